@@ -95,7 +95,7 @@ static void submit_wait_to_leader(struct server *s, struct wait_task *w,
     forward_put_command(&r->body, args, 3);
     r->position = at->last_write;
     r->reads_only = true;
-    r->ignores_outage = true;
+    r->timeout.ignores_outage = true;
     r->read = READ_LINEARIZABLE;
     r->deadline.ns += (uint64_t)ms * NS_PER_MS;
     if (w->timeout_at.ns != 0 && end_ns < r->deadline.ns) r->deadline.ns = end_ns;
@@ -122,7 +122,7 @@ static bool request_successor_position(struct server *s, struct wait_task *w,
                                                          true);
         const uint64_t end_ns = w->timeout_at.ns + server_timeout_ns(s, GRACE_MS, 2);
         if (w->timeout_at.ns != 0 && end_ns < r->deadline.ns) r->deadline.ns = end_ns;
-        r->ignores_outage = w->awaits_result = w->requests_position = true;
+        r->timeout.ignores_outage = w->awaits_result = w->requests_position = true;
         task_submit_request(s, &w->task, r);
         return true;
     }

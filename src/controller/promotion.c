@@ -30,7 +30,7 @@ static struct request *new_mirror_status_request(struct server *s, struct group_
                                                .adoption_round = cutover_adoption_round(&s->meta),
                                                .n_commands = 1});
     forward_put_command(&r->body, args, 3);
-    r->reads_only = r->must_read_at_leader = true;
+    r->reads_only = r->replica_read.needs_leader = true;
     r->read = READ_LINEARIZABLE;
     return r;
 }

@@ -139,7 +139,7 @@ static bool authorize_request(struct server *s, const struct client_ctx *c, stru
     struct buf error = buf_new(s->mem);
     struct forward f;
 
-    if (!is_waiting && !(r->state == REQUEST_SENT && r->has_lock_wait)) return true;
+    if (!is_waiting && !(r->state == REQUEST_SENT && r->wait.has_lock_wait)) return true;
     check(forward_decode(buf_bytes(&r->body), &f));
     const bool permitted = authorize_encoded_commands(s, c, f, &(struct reply){&error, r->resp});
     const struct forward_reply denied = {.status = FORWARD_DONE, .bytes = buf_bytes(&error)};

@@ -103,7 +103,7 @@ bool departure_is_drained(const struct server *s)
  * servers. */
 static bool must_finish_before_exit(const struct server *s, const struct request *r)
 {
-    if (r->group.v == META_GROUP || r->has_lock_wait || r->awaited_resource != 0) return false;
+    if (r->group.v == META_GROUP || r->wait.has_lock_wait || r->wait.resource != 0) return false;
     if (r->kind == FORWARD_WAIT || (!r->writes && r->kind != FORWARD_RESOLVE)) return false;
     return r->state != REQUEST_WAITING || !outage_is_partitioned(s, r->group);
 }
@@ -135,7 +135,7 @@ static bool has_request_in_flight(const struct server *s, struct server_id to)
 
     while (hmap_next(&s->route->sent_requests, &at, &id, &value)) {
         const struct request *r = value;
-        if (r->target.v == to.v && r->kind != FORWARD_WAIT) return true;
+        if (r->destination.server.v == to.v && r->kind != FORWARD_WAIT) return true;
     }
     return false;
 }

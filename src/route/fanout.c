@@ -243,13 +243,13 @@ static void submit_to_current_shard(struct server *s, struct fanout *f, const st
     forward_put_command(&r->body, args, n_args);
     r->writes = (command_by_id(f->command)->flags & CF_WRITE) != 0;
     r->reads_only = !r->writes;
-    r->must_read_at_leader = f->kind == FANOUT_LOCK_LIST || f->kind == FANOUT_MIRROR ||
-                             f->is_import;
+    r->replica_read.needs_leader = f->kind == FANOUT_LOCK_LIST || f->kind == FANOUT_MIRROR ||
+                                   f->is_import;
     r->routed_meta_version = f->meta_version;
     if (f->kind != FANOUT_FLUSH && f->kind != FANOUT_LOCK_LIST && f->kind != FANOUT_MIRROR)
         r->database = f->database;
     r->read = shard->read;
-    r->maxlag_ms = shard->maxlag_ms;
+    r->replica_read.maxlag_ms = shard->maxlag_ms;
     task_submit_request(s, &f->task, r);
 }
 

@@ -75,7 +75,7 @@ static bool is_read_any(const struct request *r)
 
     /* A client with CLIENT TRACKING reads at the leader (TR1 in pubsub/tracking.h). */
     return r->read == READ_ANY && r->reads_only && r->kind == FORWARD_COMMANDS &&
-           !r->must_read_at_leader && (c == NULL || c->tracker == NULL);
+           !r->replica_read.needs_leader && (c == NULL || c->tracker == NULL);
 }
 
 /* Returns the replica that may execute `r` and is closer than `usual`, or 0. */
@@ -114,8 +114,8 @@ bool nearby_redirect(const struct server *s, const struct group_state *gs, struc
 {
     struct server_id replica;
 
-    if (r->nearby_state == NEARBY_REFUSED) return true;
-    r->nearby_state = NEARBY_UNUSED;
+    if (r->replica_read.nearby_state == NEARBY_REFUSED) return true;
+    r->replica_read.nearby_state = NEARBY_UNUSED;
     if (LIKELY(is_on_one_lan(s))) return true;
     if (queue == NULL || queue->n_in_flight == 0)
         replica = find_closer_replica(s, gs, r, path->target);
@@ -128,7 +128,7 @@ bool nearby_redirect(const struct server *s, const struct group_state *gs, struc
      * The read is being forwarded only because the local replica lags. */
     if (replica.v == 0 || replica.v == s->identity.server.v) return true;
 
-    r->nearby_state = NEARBY_SENT;
+    r->replica_read.nearby_state = NEARBY_SENT;
     /* In MODE multi, use term 0, which holds back the client's later requests until the replica has
      * replied. A MODE multi replica that refuses this request would otherwise still execute the
      * later ones, out of order. */
@@ -152,8 +152,8 @@ void nearby_on_refused(struct server *s, struct group_state *gs, struct request 
 {
     if (is_leaderless_shard(s, r->group))
         gs->route->nearby_retry_at.ns = s->now.ns + retarget_interval_ns(s);
-    r->nearby_state = NEARBY_REFUSED;
-    r->target.v = 0;
+    r->replica_read.nearby_state = NEARBY_REFUSED;
+    r->destination.server.v = 0;
     request_enter_state(s, r, REQUEST_WAITING);
     group_state_schedule_retry(s, gs);
 }
@@ -202,7 +202,7 @@ static bool serve_follower_read(struct server *s, struct group_state *gs, struct
         shard_applied_index(gs->shard).v == 0 || shard_has_partial_entry(gs->shard))
         return false;
     r->read = READ_ANY;
-    r->maxlag_ms = policy->maxlag_ms;
+    r->replica_read.maxlag_ms = policy->maxlag_ms;
     r->writes = false;
     r->reads_only = true;
     shard_set_read_visibility(gs->shard, READ_ANY);
@@ -232,8 +232,8 @@ static bool local_site_accepts_request(struct server *s, const struct group_stat
 bool nearby_handle_request(struct server *s, struct group_state *gs, struct request *r,
                            const struct forward *f)
 {
-    r->nearby_state = NEARBY_SENT;
-    r->term.v = r->required_term.v = 0;
+    r->replica_read.nearby_state = NEARBY_SENT;
+    r->destination.term.v = r->required_term.v = 0;
     if (reply_flow_defer_if_run_ended(s, r)) return true;
     if (!is_leaderless_shard(s, r->group)) {
         if (serve_follower_read(s, gs, r, f)) return true;

@@ -43,19 +43,20 @@ static bool acquire_hash_slot(struct server *s, struct group_state *gs, struct b
     return shard_acquire_slot_early(gs->shard, key, s->now);
 }
 
-/* Marks the waiting requests that precede `write` in its queue, back to and including the
- * previous write, to be replicated like writes (request.replicate_as_write). An ordinary MODE paxos
- * read needs a majority to confirm its result, and `write` would have to wait for that.
- * The previous write is included because it may turn out to change nothing, and would
- * then need confirmation like a read. */
+/* Marks the waiting requests that precede `write` in its queue, back to and including the previous
+ * write, to be replicated like writes (request.paxos.replicate_as_write). An ordinary MODE paxos
+ * read needs a majority to confirm its result, and `write` would have to wait for that. The
+ * previous write is included because it may turn out to change nothing, and would then need
+ * confirmation like a read. */
 static void replicate_earlier_reads(struct server *s, struct group_state *gs,
                                     const struct request *write)
 {
     for (struct request *r = write->queue_prev;
-         r != NULL && r->state == REQUEST_WAITING && !r->replicate_as_write; r = r->queue_prev) {
+         r != NULL && r->state == REQUEST_WAITING && !r->paxos.replicate_as_write;
+         r = r->queue_prev) {
         const struct key_access access = first_key_access(s, r);
         if (access.key.at == NULL) return;
-        r->replicate_as_write = access.writes || acquire_hash_slot(s, gs, access.key);
+        r->paxos.replicate_as_write = access.writes || acquire_hash_slot(s, gs, access.key);
         if (access.writes) return;
     }
 }
@@ -85,7 +86,8 @@ void paxos_prefetch_lost_slots(struct server *s, struct group_state *gs,
         return;
     queue->prefetched_at = s->now;
     for (uint32_t n = 0; n < REACQUIRE_REQUESTS_MAX && (r = r->queue_next) != NULL; n++) {
-        if (r->state != REQUEST_WAITING || (r->reads_only && !r->replicate_as_write)) continue;
+        if (r->state != REQUEST_WAITING || (r->reads_only && !r->paxos.replicate_as_write))
+            continue;
         const struct key_access access = first_key_access(s, r);
         if (access.key.at != NULL) (void)acquire_hash_slot(s, gs, access.key);
     }

@@ -36,11 +36,11 @@ bool paxos_wait_should_retry(struct server *s, struct request *r, const struct f
 
     if (LIKELY(!discarded) && (error != ERROR_UNCERTAIN || !MUTATED(mutant == MUTANT_paxos_again)))
         return false;
-    if (r->origin != FROM_CLIENT || r->reply->client_ctx == NULL || r->n_retries >= RETRIES_MAX ||
-        MUTATED(mutant == MUTANT_paxos_not_repeated))
+    if (r->origin != FROM_CLIENT || r->reply->client_ctx == NULL ||
+        r->paxos.n_retries >= RETRIES_MAX || MUTATED(mutant == MUTANT_paxos_not_repeated))
         return false;
     if (r->reply->next != NULL && !MUTATED(mutant == MUTANT_paxos_repeat_overtaken)) return false;
-    r->n_retries++;
+    r->paxos.n_retries++;
     r->deadline = server_request_deadline(s, r->body.len);
     return true;
 }

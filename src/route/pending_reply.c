@@ -524,7 +524,7 @@ static enum shard_condition_state reply_condition_state(const struct pending_rep
     const struct request *r = a->owner_request;
 
     if (r != NULL && r->state == REQUEST_CONFIRMING_READ && gs->shard != NULL) {
-        if (r->evaluated_too_early)
+        if (r->paxos.evaluated_too_early)
             /* The read was evaluated before an earlier request of the same client had
              * finished. Report the condition as met, so that request_on_condition_result()
              * discards the reply and retries the read. */

@@ -82,7 +82,7 @@ void script_cache_send_for_request(struct server *s, const struct request *r)
     const bool is_decoded = request_decode(s, f, &d);
     for (uint32_t i = 0; is_decoded && i < d.n_commands; i++)
         if (command_is_script(d.commands[i]) && !command_is_fcall(d.commands[i]))
-            send_or_cache_script(s, r->target, d.commands[i], d.args[i][1]);
+            send_or_cache_script(s, r->destination.server, d.commands[i], d.args[i][1]);
     decoded_request_free(s, &d);
 }
 

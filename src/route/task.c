@@ -220,7 +220,7 @@ void task_on_request_result(struct server *s, const struct request *r,
     t->last_result = (struct task_result){.outcome = error,
                                           .group = r->group,
                                           .routed_meta_version = r->routed_meta_version,
-                                          .meta_index = r->meta_index,
+                                          .meta_index = r->replica_wait.meta_index,
                                           .deadline = r->deadline};
     t->result_buf.len = 0;
     if (error == ERROR_NONE) {

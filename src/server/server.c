@@ -666,7 +666,8 @@ void server_check_invariants(const struct server *s)
         if (gs->shard != NULL) shard_check_invariants(gs->shard);
         if (gs->shard != NULL) idle_heartbeat_verify(s, gs);
         request_queues_verify(gs);
-        for (const struct request *r = gs->route->replica_waits; r != NULL; r = r->next)
+        for (const struct request *r = gs->route->replica_waits; r != NULL;
+             r = r->replica_wait.next)
             /* Every waiting request has a timeout (invariant R1 in route/request/request.h). */
             check(r->timer.position != 0);
     }

@@ -39,7 +39,7 @@ enum {
 
 bool shard_has_partial_entry(const struct shard *s)
 {
-    return s->partial_entry.index.v > s->applied.v;
+    return s->apply.partial_entry.index.v > s->applied.v;
 }
 
 bool apply_is_large_entry(const struct shard *s, const struct raft_entry *entry)
@@ -131,7 +131,7 @@ static uint64_t apply_effects(struct shard *s, const struct raft_entry *entry, s
         else if (!staged)
             (is_staging ? store_stage_committed : store_apply)(s->store, entry->index, &e);
         if (is_staging) nodes = store_staged_count(s->store);
-        if (!staged && s->access_history != NULL) access_record_effect(s, &e);
+        if (!staged && s->evict.access_history != NULL) access_record_effect(s, &e);
         if (!staged) closed_prefix_on_effect(s, &e);
         if (UNLIKELY((e.flags & EFFECT_SYSTEM) != 0)) seal_on_effect(s, &e);
         if (!staged) txn_on_effect(s, entry->index, &e, true);
@@ -184,9 +184,9 @@ static void advance_applied_index(struct shard *s, const struct raft_entry *e)
 {
     if (e->kind == RAFT_COMMAND) {
         entry_time_on_applied(s, e->payload);
-        s->logged_bytes += e->payload.len;
-        s->entry_bytes_mean += (e->payload.len + 64) / 16;
-        s->entry_bytes_mean -= s->entry_bytes_mean / 16;
+        s->checkpoint.logged_bytes += e->payload.len;
+        s->apply.entry_bytes_mean += (e->payload.len + 64) / 16;
+        s->apply.entry_bytes_mean -= s->apply.entry_bytes_mean / 16;
     }
     if (UNLIKELY(e->term.v != s->applied_term.v)) term_history_end_term(s);
     s->applied = e->index;
@@ -222,29 +222,29 @@ static bool can_apply_in_steps(const struct shard *s, const struct raft_entry *e
 
 static void begin_partial_entry(struct shard *s, const struct raft_entry *e, bool staged)
 {
-    s->partial_entry = (struct shard_partial_entry){.index = e->index, .staged = staged};
+    s->apply.partial_entry = (struct shard_partial_entry){.index = e->index, .staged = staged};
     if (!staged)
-        s->partial_entry.offset = (size_t)(entry_effects_cursor(e->payload, NULL).at -
-                                           e->payload.at);
+        s->apply.partial_entry.offset = (size_t)(entry_effects_cursor(e->payload, NULL).at -
+                                                 e->payload.at);
 }
 
-/* Continues the large entry in s->partial_entry with about `work_max` units of work, and returns
- * the work done. */
+/* Continues the large entry in s->apply.partial_entry with about `work_max` units of work, and
+ * returns the work done. */
 static uint64_t apply_partial_entry(struct shard *s, uint64_t work_max)
 {
     const struct raft_entry e = next_entry_to_apply(s);
     uint64_t work;
     bool is_done;
 
-    if (s->partial_entry.staged) {
+    if (s->apply.partial_entry.staged) {
         const uint64_t before = store_staged_count(s->store);
         is_done = store_commit_limited(s->store, e.index, work_max);
         work = before - store_staged_count(s->store);
     } else {
-        struct cursor in = cursor_of((struct bytes){e.payload.at + s->partial_entry.offset,
-                                                    e.payload.len - s->partial_entry.offset});
+        struct cursor in = cursor_of((struct bytes){e.payload.at + s->apply.partial_entry.offset,
+                                                    e.payload.len - s->apply.partial_entry.offset});
         work = apply_effects(s, &e, &in, false, (struct apply_budget){work_max, UINT64_MAX});
-        s->partial_entry.offset = e.payload.len - cursor_remaining(&in);
+        s->apply.partial_entry.offset = e.payload.len - cursor_remaining(&in);
         is_done = cursor_remaining(&in) == 0;
     }
     if (is_done) advance_applied_index(s, &e);
@@ -252,7 +252,7 @@ static uint64_t apply_partial_entry(struct shard *s, uint64_t work_max)
 }
 
 /* Applies an entry that is not large, and returns the work done. If the entry's range removals
- * alone take `work_max` units of work, leaves the rest in s->partial_entry. */
+ * alone take `work_max` units of work, leaves the rest in s->apply.partial_entry. */
 static uint64_t apply_small_entry(struct shard *s, const struct raft_entry *e, bool staged,
                                   uint64_t work_max)
 {
@@ -263,7 +263,7 @@ static uint64_t apply_small_entry(struct shard *s, const struct raft_entry *e, b
                                         (struct apply_budget){UINT64_MAX, work_max});
 
     if (UNLIKELY(cursor_remaining(&in) > 0))
-        s->partial_entry = (struct shard_partial_entry){
+        s->apply.partial_entry = (struct shard_partial_entry){
             .index = e->index, .offset = e->payload.len - cursor_remaining(&in)};
     return work;
 }
@@ -320,7 +320,7 @@ static uint64_t apply_allowance(const struct shard *s)
     if (work == NULL || MUTATED(s->config.bug_apply_unlimited)) return UINT64_MAX;
     const uint64_t work_min = 1 + work->apply_max / MIN_BUDGET_DIVISOR;
     return (work->apply_left / 2 > work_min ? work->apply_left / 2 : work_min) +
-           (staged > s->n_staged_after_apply ? staged - s->n_staged_after_apply : 0);
+           (staged > s->apply.n_staged ? staged - s->apply.n_staged : 0);
 }
 
 void apply_committed(struct shard *s, struct log_index commit)
@@ -337,7 +337,7 @@ void apply_committed(struct shard *s, struct log_index commit)
             work->apply_left -= done < work->apply_left ? done : work->apply_left;
         }
     }
-    s->n_staged_after_apply = store_staged_count(s->store);
+    s->apply.n_staged = store_staged_count(s->store);
     if (s->applied.v != before.v) report_applied_to_raft(s);
 }
 

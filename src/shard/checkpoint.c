@@ -34,18 +34,18 @@ enum {
 
 void shard_request_checkpoint(struct shard *s)
 {
-    s->want_checkpoint = true;
+    s->checkpoint.is_wanted = true;
 }
 
 void shard_request_digest(struct shard *s)
 {
-    s->want_digest = true;
-    s->digest_needs_checkpoint = true;
+    s->storage.want_digest = true;
+    s->storage.digest_needs_checkpoint = true;
 }
 
 bool shard_get_digest(const struct shard *s, struct store_digest *out)
 {
-    return !s->want_digest && store_digest_result(s->store, out);
+    return !s->storage.want_digest && store_digest_result(s->store, out);
 }
 
 struct store_export *shard_open_export(struct shard *s)
@@ -65,20 +65,20 @@ struct store_export *shard_open_export(struct shard *s)
 
 bool shard_owns_job(const struct shard *s, const struct kv_job *job)
 {
-    return s->job == job;
+    return s->storage.job == job;
 }
 
 bool shard_has_storage_job(const struct shard *s)
 {
-    return s->job != NULL;
+    return s->storage.job != NULL;
 }
 
 static void start_storage_job(struct shard *s, struct kv_job *job, enum shard_job_kind kind,
                               struct shard_out *out)
 {
-    check(s->job == NULL && out->job == NULL);
-    s->job = job;
-    s->job_kind = kind;
+    check(s->storage.job == NULL && out->job == NULL);
+    s->storage.job = job;
+    s->storage.job_kind = kind;
     out->job = job;
 }
 
@@ -114,7 +114,7 @@ static bool is_memtable_large(const struct shard *s)
     if (cache == NULL || cache->bytes + bytes >= cache->bytes_max) return true;
     const uint64_t logged_min_bytes = LOGGED_BYTES_FACTOR * s->config.memtable_bytes_max;
     return bytes >= MEMTABLE_HARD_LIMIT_FACTOR * limit ||
-           s->logged_bytes >= checkpoint_log_limit_bytes(logged_min_bytes, data_bytes);
+           s->checkpoint.logged_bytes >= checkpoint_log_limit_bytes(logged_min_bytes, data_bytes);
 }
 
 /* Data that will not be read soon, such as a queue's backlog, is marked "evict first". It
@@ -126,14 +126,14 @@ void checkpoint_on_idle(struct shard *s)
 
     if (bytes >= s->config.memtable_bytes_max / EVICT_FIRST_MIN_DIVISOR &&
         bytes >= store_memtable_bytes(s->store) / EVICT_FIRST_DIVISOR)
-        s->want_checkpoint = true;
+        s->checkpoint.is_wanted = true;
 }
 
 static bool needs_checkpoint(const struct shard *s)
 {
-    return s->want_checkpoint || store_has_frozen_memtable(s->store) || has_partial_checkpoint(s) ||
-           s->digest_needs_checkpoint || is_memtable_large(s) ||
-           store_quarantine_is_unsaved(s->store);
+    return s->checkpoint.is_wanted || store_has_frozen_memtable(s->store) ||
+           has_partial_checkpoint(s) || s->storage.digest_needs_checkpoint ||
+           is_memtable_large(s) || store_quarantine_is_unsaved(s->store);
 }
 
 void shard_encode_checkpoint_extra(struct shard *s, const struct raft_config *config,
@@ -147,16 +147,16 @@ void checkpoint_freeze_memtable(struct shard *s)
 {
     struct raft_config config;
     const bool known = raft_config_at(s->raft, s->applied, &config);
-    s->checkpoint_extra.len = 0;
+    s->checkpoint.extra.len = 0;
     if (known) {
-        shard_encode_checkpoint_extra(s, &config, &s->checkpoint_extra);
-        term_history_save(s, &s->checkpoint_extra);
+        shard_encode_checkpoint_extra(s, &config, &s->checkpoint.extra);
+        term_history_save(s, &s->checkpoint.extra);
     }
-    const struct store_base base = {s->applied, s->applied_term, buf_bytes(&s->checkpoint_extra)};
+    const struct store_base base = {s->applied, s->applied_term, buf_bytes(&s->checkpoint.extra)};
     store_freeze_memtable(s->store, &base);
-    s->frozen_lsn = s->appended_lsn;
-    s->logged_frozen_bytes = s->logged_bytes;
-    s->logged_bytes = 0;
+    s->checkpoint.frozen_lsn = s->wal.appended_lsn;
+    s->checkpoint.logged_frozen_bytes = s->checkpoint.logged_bytes;
+    s->checkpoint.logged_bytes = 0;
     s->backup_hold.is_frozen = s->backup_hold.required_index.v != 0 &&
                                s->applied.v >= s->backup_hold.required_index.v;
 }
@@ -167,27 +167,28 @@ void checkpoint_freeze_memtable(struct shard *s)
 static void start_checkpoint(struct shard *s, const struct wal *wal, struct shard_out *out)
 {
     if (site_recovery_delays_checkpoint(s)) {
-        s->retry_at.ns = s->now.ns + SYNC_POLL_MS * NS_PER_MS;
+        s->storage.retry_at.ns = s->now.ns + SYNC_POLL_MS * NS_PER_MS;
         return;
     }
     if (!store_has_frozen_memtable(s->store)) {
         if (HAS_HOOK(s, can_freeze_memtable) && !s->mode->hooks.can_freeze_memtable(s)) return;
         checkpoint_freeze_memtable(s);
     }
-    if (store_checkpoint_needs_parts(s->store) && wal_durable_lsn(wal).v < s->frozen_lsn.v) {
-        s->retry_at.ns = s->now.ns + SYNC_POLL_MS * NS_PER_MS;
+    if (store_checkpoint_needs_parts(s->store) &&
+        wal_durable_lsn(wal).v < s->checkpoint.frozen_lsn.v) {
+        s->storage.retry_at.ns = s->now.ns + SYNC_POLL_MS * NS_PER_MS;
         return;
     }
     struct kv_job *job = store_checkpoint_job(s->store, NULL);
     if (job == NULL) return;
-    s->want_checkpoint = false;
-    s->digest_needs_checkpoint = false;
+    s->checkpoint.is_wanted = false;
+    s->storage.digest_needs_checkpoint = false;
     start_storage_job(s, job, SHARD_JOB_CHECKPOINT, out);
 }
 
 void checkpoint_on_iteration(struct shard *s, const struct wal *wal, struct shard_out *out)
 {
-    if (s->install.active || s->applied.v == 0 || shard_is_halted(s)) return;
+    if (s->snapshot.install.active || s->applied.v == 0 || shard_is_halted(s)) return;
     if (shard_has_partial_entry(s) && !MUTATED(s->config.bug_partial_checkpoint)) return;
     /* If a backup waits for this shard, freeze the memtable immediately, which fixes the
      * contents of the next checkpoint. The backup keeps cross-shard transactions paused
@@ -195,13 +196,13 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal, struct shar
      * runs. */
     if (backup_hold_needs_freeze(s) && !store_has_frozen_memtable(s->store))
         checkpoint_freeze_memtable(s);
-    if (s->job != NULL) return;
-    if (s->retry_at.ns > s->now.ns) return;
-    s->retry_at.ns = 0;
+    if (s->storage.job != NULL) return;
+    if (s->storage.retry_at.ns > s->now.ns) return;
+    s->storage.retry_at.ns = 0;
 
     if (needs_checkpoint(s) && !repair_delays_checkpoint(s)) start_checkpoint(s, wal, out);
-    if (s->job != NULL) return;
-    if (s->want_digest && !s->digest_needs_checkpoint) {
+    if (s->storage.job != NULL) return;
+    if (s->storage.want_digest && !s->storage.digest_needs_checkpoint) {
         struct kv_job *job = s->mode->create_digest_job(s);
         if (job != NULL) start_storage_job(s, job, SHARD_JOB_DIGEST, out);
         return;
@@ -211,8 +212,8 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal, struct shar
         start_storage_job(s, scrub, SHARD_JOB_SWEEP, out);
         return;
     }
-    if (s->now.ns < s->sweep_at.ns) return;
-    s->sweep_at.ns = s->now.ns + SWEEP_CHECK_MS * NS_PER_MS;
+    if (s->now.ns < s->storage.sweep_at.ns) return;
+    s->storage.sweep_at.ns = s->now.ns + SWEEP_CHECK_MS * NS_PER_MS;
     struct kv_job *sweep = store_count_ttls_job(s->store);
     if (sweep == NULL) sweep = store_sweep_job(s->store);
     if (sweep != NULL) start_storage_job(s, sweep, SHARD_JOB_SWEEP, out);
@@ -222,24 +223,25 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal, struct shar
  * fit into `log_keep_bytes` at the recent average entry size. */
 static struct log_index count_entries_to_retain(const struct shard *s)
 {
-    return (struct log_index){s->config.log_keep_bytes / s->entry_bytes_mean};
+    return (struct log_index){s->config.log_keep_bytes / s->apply.entry_bytes_mean};
 }
 
 struct log_index shard_log_truncation_limit(const struct shard *s)
 {
     struct log_index base = store_checkpoint_base(s->store).index;
 
-    if (UNLIKELY(s->feed_floor.v != 0) && s->feed_floor.v < base.v) base = s->feed_floor;
+    if (UNLIKELY(s->checkpoint.feed_floor.v != 0) && s->checkpoint.feed_floor.v < base.v)
+        base = s->checkpoint.feed_floor;
     return s->mode->log_truncation_limit(s, base);
 }
 
 static void on_checkpoint_complete(struct shard *s)
 {
-    s->disk_full = false;
+    s->storage.disk_full = false;
     /* The new group's first checkpoint is durable, so the replica may now send
      * messages. */
-    if (s->is_bootstrapping) {
-        s->is_bootstrapping = false;
+    if (s->checkpoint.is_bootstrapping) {
+        s->checkpoint.is_bootstrapping = false;
         return;
     }
     struct raft_event ev = {.kind = RAFT_COMPACT, .now = s->now};
@@ -262,32 +264,33 @@ void checkpoint_on_job_done(struct shard *s, int error)
     }
     /* The checkpoint job failed. No data is lost, because the previous checkpoint and the
      * log still contain it all. The memtable stays frozen, and the job is retried. */
-    s->disk_full = true;
-    s->want_checkpoint = true;
-    s->retry_at.ns = s->now.ns + JOB_RETRY_MS * NS_PER_MS;
+    s->storage.disk_full = true;
+    s->checkpoint.is_wanted = true;
+    s->storage.retry_at.ns = s->now.ns + JOB_RETRY_MS * NS_PER_MS;
 }
 
 void shard_on_job_done(struct shard *s, struct kv_job *job, int error, struct instant now)
 {
-    check(s->job == job);
+    check(s->storage.job == job);
     s->now = now;
-    const enum shard_job_kind kind = s->job_kind;
-    s->job = NULL;
-    s->job_kind = SHARD_JOB_NONE;
-    s->sweep_at.ns = 0;
+    const enum shard_job_kind kind = s->storage.job_kind;
+    s->storage.job = NULL;
+    s->storage.job_kind = SHARD_JOB_NONE;
+    s->storage.sweep_at.ns = 0;
     if (kind == SHARD_JOB_STATE_TRANSFER) {
         site_transfer_on_job_done(s, error);
         return;
     }
     store_job_done(s->store, job, error);
     if (kind == SHARD_JOB_CHECKPOINT) checkpoint_on_job_done(s, error);
-    if (kind == SHARD_JOB_INSTALL && s->install.active) {
+    if (kind == SHARD_JOB_INSTALL && s->snapshot.install.active) {
         transfer_on_install_job_done(s, error);
-        if (error == 0 && !s->install.active) repair_on_snapshot_installed(s);
+        if (error == 0 && !s->snapshot.install.active) repair_on_snapshot_installed(s);
     }
     if (kind == SHARD_JOB_DIGEST) {
-        s->want_digest = false;
+        s->storage.want_digest = false;
         if (HAS_HOOK(s, on_digest_done)) s->mode->hooks.on_digest_done(s);
     }
-    if (kind == SHARD_JOB_SWEEP && error != 0) s->retry_at.ns = now.ns + JOB_RETRY_MS * NS_PER_MS;
+    if (kind == SHARD_JOB_SWEEP && error != 0)
+        s->storage.retry_at.ns = now.ns + JOB_RETRY_MS * NS_PER_MS;
 }

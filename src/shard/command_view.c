@@ -29,23 +29,24 @@ void evaluation_record_read(struct shard *s, bool found, const struct item *item
         /* A cross-shard transaction that is already committed wrote this item. If the log
          * entry with the write is lost, the next leader applies the write again from the
          * transaction's PREPARED record. So the reply need not wait for that entry. */
-        s->reply_index = s->applied;
+        s->eval.reply_index = s->applied;
         return;
     }
     /* A key may be absent because of an uncommitted delete, so the reply waits for all
      * uncommitted entries. This can be longer than necessary but is never too short. */
-    const uint64_t dependency = found                  ? item->changed_at_index.v
-                                : shows_uncommitted(s) ? s->next_index.v - !s->is_entry_open
-                                                       : 0;
-    if (dependency > s->read_dependency.v) s->read_dependency.v = dependency;
-    if (!found) s->reply_index = s->applied;
+    const uint64_t dependency = found ? item->changed_at_index.v
+                                : shows_uncommitted(s)
+                                    ? s->next_entry.index.v - !s->next_entry.is_open
+                                    : 0;
+    if (dependency > s->eval.read_dependency.v) s->eval.read_dependency.v = dependency;
+    if (!found) s->eval.reply_index = s->applied;
 }
 
 static void count_hit_or_miss(const struct shard *s, bool found, const struct item *item)
 {
     struct shard_counts *counts = s->config.counts;
-    if (s->read_time.ms == 0 || counts == NULL) return;
-    if (found && (item->expires_at_ms == 0 || item->expires_at_ms >= s->read_time.ms))
+    if (s->eval.read_time.ms == 0 || counts == NULL) return;
+    if (found && (item->expires_at_ms == 0 || item->expires_at_ms >= s->eval.read_time.ms))
         counts->hits++;
     else
         counts->misses++;
@@ -79,7 +80,7 @@ static bool find_key(struct shard *s, struct bytes key, struct item *out)
     bool found = false;
 
     if (s->site == NULL) return store_find(s->store, key, out);
-    if (s->request != NULL) return site_find_key(s, key, out);
+    if (s->eval.request != NULL) return site_find_key(s, key, out);
     return store_try_read(s->store, run_site_find, &(struct site_lookup){s, key, out, &found}) &&
            found;
 }
@@ -89,7 +90,7 @@ static bool find_key(struct shard *s, struct bytes key, struct item *out)
  * more. */
 static void stop_if_corrupt(struct shard *s)
 {
-    if (corruption_was_encountered(s) && s->is_sharing_entry) store_unwind(s->store);
+    if (corruption_was_encountered(s) && s->next_entry.is_shared) store_unwind(s->store);
 }
 
 static bool view_guard(void *ctx, void (*run)(const void *arg), const void *arg)
@@ -116,9 +117,9 @@ static bool view_find(void *ctx, struct bytes key, struct item *out)
  * nothing changed, if the entry cannot be built in that buffer. */
 static bool emit_in_place(struct shard *s, const struct effect *e, const struct effect *staged)
 {
-    struct block *block = e->block != NULL ? e->block : s->borrowed_block;
-    const size_t writable_from = e->block != NULL ? 0 : s->borrowed_offset;
-    if (block == NULL || s->entry_block != NULL || e->kind != EFFECT_PUT) return false;
+    struct block *block = e->block != NULL ? e->block : s->eval.borrowed_block;
+    const size_t writable_from = e->block != NULL ? 0 : s->eval.borrowed_offset;
+    if (block == NULL || s->next_entry.block != NULL || e->kind != EFFECT_PUT) return false;
     /* A command that writes an element of a collection may continue after this effect.
      * The command then still needs the key's bytes in the receive buffer, which building
      * the log entry there would overwrite. */
@@ -130,25 +131,26 @@ static bool emit_in_place(struct shard *s, const struct effect *e, const struct 
      * whole buffer allocated. */
     if (at < writable_from || e->value.len < buffer.len / 2) return false;
 
-    const size_t before = s->entry.len;
-    effect_encode_header(&s->entry, e);
-    if (s->entry.len > at - writable_from) {
-        s->entry.len = before;
+    const size_t before = s->next_entry.buf.len;
+    effect_encode_header(&s->next_entry.buf, e);
+    if (s->next_entry.buf.len > at - writable_from) {
+        s->next_entry.buf.len = before;
         return false;
     }
     struct effect copy = *staged;
-    struct cursor key = {s->entry.at + before + 2, s->entry.at + s->entry.len};
+    struct cursor key = {s->next_entry.buf.at + before + 2,
+                         s->next_entry.buf.at + s->next_entry.buf.len};
     /* The key and meta bytes in the receive buffer are about to be overwritten, so point
      * to their copies in the encoded effect. */
     const bool found = get_blob(&key, &copy.key) &&
                        (e != staged || e->meta.len == 0 || get_blob(&key, &copy.meta));
     check(found);
-    uint8_t *start = block->bytes.at + at - s->entry.len;
-    memcpy(start, s->entry.at, s->entry.len);
-    s->entry_block = block_ref(block);
-    s->entry_in_place = (struct bytes){start, s->entry.len + e->value.len};
-    copy.block = copy.value.at == e->value.at ? s->entry_block : NULL;
-    store_stage(s->store, s->next_index, &copy);
+    uint8_t *start = block->bytes.at + at - s->next_entry.buf.len;
+    memcpy(start, s->next_entry.buf.at, s->next_entry.buf.len);
+    s->next_entry.block = block_ref(block);
+    s->next_entry.in_place = (struct bytes){start, s->next_entry.buf.len + e->value.len};
+    copy.block = copy.value.at == e->value.at ? s->next_entry.block : NULL;
+    store_stage(s->store, s->next_entry.index, &copy);
     return true;
 }
 
@@ -157,14 +159,14 @@ static bool emit_in_place(struct shard *s, const struct effect *e, const struct 
  * out of that buffer. */
 static void move_entry_to_own_block(struct shard *s)
 {
-    if (s->entry_block == NULL) {
-        s->entry_block = block_from_buf(&s->entry);
-    } else if (s->entry_in_place.len > 0) {
+    if (s->next_entry.block == NULL) {
+        s->next_entry.block = block_from_buf(&s->next_entry.buf);
+    } else if (s->next_entry.in_place.len > 0) {
         struct buf copy = buf_new(s->config.mem);
-        buf_put(&copy, s->entry_in_place.at, s->entry_in_place.len);
-        block_unref(s->entry_block);
-        s->entry_block = block_from_buf(&copy);
-        s->entry_in_place.len = 0;
+        buf_put(&copy, s->next_entry.in_place.at, s->next_entry.in_place.len);
+        block_unref(s->next_entry.block);
+        s->next_entry.block = block_from_buf(&copy);
+        s->next_entry.in_place.len = 0;
     }
 }
 
@@ -178,7 +180,7 @@ static void emit_large_effect(struct shard *s, const struct effect *e, const str
 
     if (emit_in_place(s, e, staged)) return;
     move_entry_to_own_block(s);
-    struct buf *entry = &s->entry_block->bytes;
+    struct buf *entry = &s->next_entry.block->bytes;
     const uintptr_t at = (uintptr_t)e->value.at - (uintptr_t)entry->at;
     /* The value points into the log entry itself, where an earlier command of this EXEC
      * put it. Growing the entry may move the value, so grow the entry first and then
@@ -190,22 +192,23 @@ static void emit_large_effect(struct shard *s, const struct effect *e, const str
     effect_encode(entry, &logged);
     if (same_value) {
         stored.value.at = entry->at + entry->len - logged.value.len;
-        stored.block = s->entry_block;
+        stored.block = s->next_entry.block;
     }
-    store_stage(s->store, s->next_index, &stored);
+    store_stage(s->store, s->next_entry.index, &stored);
 }
 
 void shard_append_effect(struct shard *s, const struct effect *e)
 {
-    if (UNLIKELY(s->entry_block != NULL)) move_entry_to_own_block(s);
-    effect_encode(s->entry_block != NULL ? &s->entry_block->bytes : &s->entry, e);
+    if (UNLIKELY(s->next_entry.block != NULL)) move_entry_to_own_block(s);
+    effect_encode(s->next_entry.block != NULL ? &s->next_entry.block->bytes : &s->next_entry.buf,
+                  e);
 }
 
 void shard_append_and_stage(struct shard *s, const struct effect *e, const struct effect *staged)
 {
     if (mode_has(s, CAPABILITY_MERGES_WRITES)) stop_if_corrupt(s);
     closed_prefix_on_effect(s, staged);
-    if (UNLIKELY(s->absent_keys.count > 0)) {
+    if (UNLIKELY(s->absent.keys.count > 0)) {
         absent_keys_on_write(s, staged->key);
         if (staged->kind == EFFECT_RENAME) absent_keys_on_write(s, staged->value);
     }
@@ -213,7 +216,8 @@ void shard_append_and_stage(struct shard *s, const struct effect *e, const struc
         raft_expedite_commit(s->raft);
         seal_on_effect(s, e);
     }
-    if (UNLIKELY(s->on_staged != NULL) && e->type != ITEM_STRING) s->on_staged(s->on_staged_ctx, e);
+    if (UNLIKELY(s->notify.on_staged != NULL) && e->type != ITEM_STRING)
+        s->notify.on_staged(s->notify.on_staged_ctx, e);
     if (notifications_is_tracking(s)) notifications_record_change(s, staged);
     if ((e->flags & EFFECT_EXPIRED) != 0 && s->config.counts != NULL) s->config.counts->expired++;
     if (UNLIKELY(e->value.len >= BLOCK_BYTES_MIN)) {
@@ -222,17 +226,18 @@ void shard_append_and_stage(struct shard *s, const struct effect *e, const struc
     }
     shard_append_effect(s, e);
     if (s->site == NULL || !site_try_apply_to_memtable(s, staged))
-        store_stage(s->store, s->next_index, staged);
+        store_stage(s->store, s->next_entry.index, staged);
     if (staged->kind != EFFECT_PUT && (staged->flags & EFFECT_SYSTEM) == 0)
-        s->last_delete_index = s->next_index;
+        s->absent.last_delete_index = s->next_entry.index;
     if (UNLIKELY(staged->kind == EFFECT_FLUSH)) source_on_flushall(s);
-    txn_on_effect(s, s->next_index, staged, false);
+    txn_on_effect(s, s->next_entry.index, staged, false);
 }
 
 void shard_emit_effect(struct shard *s, const struct effect *e)
 {
     if (s->config.work != NULL) s->config.work->emitted++;
-    if (s->entry.len == 0 && s->entry_block == NULL) entry_time_encode(s, &s->entry, NULL);
+    if (s->next_entry.buf.len == 0 && s->next_entry.block == NULL)
+        entry_time_encode(s, &s->next_entry.buf, NULL);
     if (HAS_HOOK(s, emit_effect))
         s->mode->hooks.emit_effect(s, e);
     else
@@ -247,9 +252,9 @@ static void view_emit(void *ctx, const struct effect *e)
     store_allow_page_fetch(s->store, false);
     /* In MODE multi the `expired` event is sent when the key is removed, not each time
      * that the expired key is read. */
-    if (UNLIKELY(s->events != NULL) &&
+    if (UNLIKELY(s->notify.events != NULL) &&
         (mode_has(s, CAPABILITY_LOGS_EXPIRY) || (e->flags & EFFECT_EXPIRED) == 0))
-        event_record_effect(s->events, e);
+        event_record_effect(s->notify.events, e);
     shard_emit_effect(s, e);
 }
 
@@ -336,13 +341,13 @@ static bool supports_batch_effects(const struct shard *s)
  * cannot be evaluated again. */
 static bool has_overwritten_request(const struct shard *s)
 {
-    return s->borrowed_block != NULL && s->entry_block != NULL;
+    return s->eval.borrowed_block != NULL && s->next_entry.block != NULL;
 }
 
 static struct block *view_share(void *ctx, struct bytes key, const struct item *item, bool *waits)
 {
     struct shard *s = ctx;
-    const struct shard_request *q = s->request;
+    const struct shard_request *q = s->eval.request;
     bool needs_verification = false;
 
     if (q->verification != NULL && value_verification_covers(*q->verification, key, item))
@@ -351,15 +356,15 @@ static struct block *view_share(void *ctx, struct bytes key, const struct item *
     /* Waiting for the value's verification means undoing the request. Do not wait if that is
      * impossible, as for the earlier commands of a request in a shared log entry. */
     if (!needs_verification || has_overwritten_request(s) ||
-        (s->is_sharing_entry && q->n_commands > 1))
+        (s->next_entry.is_shared && q->n_commands > 1))
         return block;
     if (q->verification != NULL) {
         value_verification_free(s->config.mem, *q->verification);
         *q->verification = value_verification_new(s->config.mem, key, item);
     }
     /* The request will be retried and count this cache hit again, so undo the count. */
-    if (s->read_time.ms != 0 && s->config.counts != NULL) s->config.counts->hits--;
-    s->refusal = SHARD_BUSY;
+    if (s->eval.read_time.ms != 0 && s->config.counts != NULL) s->config.counts->hits--;
+    s->eval.refusal = SHARD_BUSY;
     *waits = true;
     return NULL;
 }
@@ -401,7 +406,7 @@ void shard_reply_error(struct shard *s, struct reply *reply, enum error_code err
 static enum error_code view_check_script_key(void *ctx, struct bytes key, bool writes)
 {
     struct shard *s = ctx;
-    const struct shard_request *q = s->request;
+    const struct shard_request *q = s->eval.request;
 
     if (key.len > KEY_MAX) return ERROR_KEY_LONG;
     if (s->config.meta != NULL && feed_name_is_live(s->config.meta, key))
@@ -413,18 +418,18 @@ static enum error_code view_check_script_key(void *ctx, struct bytes key, bool w
      * those are locked. */
     if (q->is_cross_shard) return ERROR_LUA_KEY_TXN;
     if (closed_prefix_refuses_key(s, key, writes)) return ERROR_CLOSED;
-    if (MUTATED(s->config.data_bugs.script_halves) && s->entry.len > 0) {
-        s->is_entry_open = true;
+    if (MUTATED(s->config.data_bugs.script_halves) && s->next_entry.buf.len > 0) {
+        s->next_entry.is_open = true;
         evaluation_begin_entry(s, q->now);
     }
     if (txn_delays_script_key(s, key, writes))
-        s->refusal = SHARD_KEYS_LOCKED;
+        s->eval.refusal = SHARD_KEYS_LOCKED;
     else if (q->read != READ_ANY && mode_has(s, CAPABILITY_LOGS_EXPIRY) &&
              evaluation_is_key_expired(s, key, q->now))
         /* The key has expired. Its removal must be logged before the script may see it as
          * absent, so the shard must accept writes (see shard_request_has_expired_key()). */
-        s->refusal = shard_check_can_write(s, q);
-    return s->refusal == SHARD_ACCEPTED ? ERROR_NONE : ERROR_CLAIMED;
+        s->eval.refusal = shard_check_can_write(s, q);
+    return s->eval.refusal == SHARD_ACCEPTED ? ERROR_NONE : ERROR_CLAIMED;
 }
 
 /* Makes the running request wait for memory that is about to be freed, or for eviction. A request
@@ -432,25 +437,25 @@ static enum error_code view_check_script_key(void *ctx, struct bytes key, bool w
 static bool view_await_memory(void *ctx, bool throttled)
 {
     struct shard *s = ctx;
-    const struct shard_request *q = s->request;
+    const struct shard_request *q = s->eval.request;
 
-    if (q == NULL || q->is_cross_shard || q->log_full || s->disk_full) return false;
+    if (q == NULL || q->is_cross_shard || q->log_full || s->storage.disk_full) return false;
     if (has_overwritten_request(s)) return false;
     if (throttled && admit_check_growth(s) != SHARD_ACCEPTED) {
         if (admit_check_growth(s) == SHARD_OVER_LIMIT) return false;
-        s->refusal = SHARD_EVICTING;
+        s->eval.refusal = SHARD_EVICTING;
         return true;
     }
     if (throttled ? (q->pressure & PRESSURE_FULL) != 0 : !(q->pressure & PRESSURE_DRAINING))
         return false;
-    s->refusal = throttled ? SHARD_THROTTLED : SHARD_AWAITS_MEMORY;
+    s->eval.refusal = throttled ? SHARD_THROTTLED : SHARD_AWAITS_MEMORY;
     return true;
 }
 
 static uint64_t view_entry_bytes(void *ctx)
 {
     const struct shard *s = ctx;
-    return s->entry_block != NULL ? s->entry_block->bytes.len : s->entry.len;
+    return s->next_entry.block != NULL ? s->next_entry.block->bytes.len : s->next_entry.buf.len;
 }
 
 void evaluation_init_view(struct shard *s)

@@ -42,7 +42,7 @@ void corruption_check_system_items(struct shard *s)
 
 bool corruption_was_encountered(const struct shard *s)
 {
-    return UNLIKELY(store_read_failure_count(s->store) != s->failures_before);
+    return UNLIKELY(store_read_failure_count(s->store) != s->eval.failures_before);
 }
 
 bool corruption_delays_request(const struct shard *s)
@@ -118,7 +118,7 @@ void corruption_replace_keys(struct shard *s, const struct shard_request *q)
     }
     /* Removing the key tried to read it, in order to free its pages. Do not count that failed read
      * against the request. */
-    s->failures_before = store_read_failure_count(s->store);
+    s->eval.failures_before = store_read_failure_count(s->store);
 }
 
 /* ---- undoing ---- */
@@ -127,17 +127,17 @@ void corruption_truncate_entry(struct shard *s, size_t len)
 {
     struct effect e;
 
-    if (s->entry_block != NULL) {
-        buf_put(&s->entry, s->entry_block->bytes.at, len);
-        block_unref(s->entry_block);
-        s->entry_block = NULL;
+    if (s->next_entry.block != NULL) {
+        buf_put(&s->next_entry.buf, s->next_entry.block->bytes.at, len);
+        block_unref(s->next_entry.block);
+        s->next_entry.block = NULL;
     }
-    s->entry.len = len;
-    store_discard_staged_from(s->store, s->next_index);
+    s->next_entry.buf.len = len;
+    store_discard_staged_from(s->store, s->next_entry.index);
     if (len == 0) return;
-    for (struct cursor in = entry_effects_cursor(buf_bytes(&s->entry), NULL);
+    for (struct cursor in = entry_effects_cursor(buf_bytes(&s->next_entry.buf), NULL);
          effect_decode(&in, &e) == EFFECT_OK;)
-        store_stage(s->store, s->next_index, &e);
+        store_stage(s->store, s->next_entry.index, &e);
 }
 
 bool corruption_run_or_halt(struct shard *s, void (*run)(const void *arg), const void *arg)
@@ -161,9 +161,9 @@ bool corruption_site_try(struct shard *s, void (*run)(const void *arg), const vo
 {
     if (store_try_read(s->store, run, arg)) return true;
     /* Discard the entry that the call was building. Later calls skip the key. */
-    if (!s->is_entry_open && !site_has_partial_entry(s)) {
+    if (!s->next_entry.is_open && !site_has_partial_entry(s)) {
         store_discard_staged_from(s->store, (struct log_index){raft_last_index(s->raft).v + 1});
-        s->entry.len = 0;
+        s->next_entry.buf.len = 0;
     }
     return false;
 }

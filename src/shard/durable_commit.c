@@ -7,11 +7,11 @@
 bool shard_commit_is_logged(struct shard *s, struct log_index index, struct lsn durable,
                             bool *must_step)
 {
-    if (s->logged_commit.v >= index.v) return s->logged_commit_lsn.v <= durable.v;
+    if (s->wal.logged_commit.v >= index.v) return s->wal.logged_commit_lsn.v <= durable.v;
     /* Wait until the entry is synced, because Raft never logs a commit index beyond the synced
      * entries. */
-    if (s->commit_requested.v < index.v && shard_raft_status(s).durable.v >= index.v) {
-        s->commit_requested = index;
+    if (s->wal.commit_requested.v < index.v && shard_raft_status(s).durable.v >= index.v) {
+        s->wal.commit_requested = index;
         shard_log_commit_index(s);
         *must_step = true;
     }

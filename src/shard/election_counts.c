@@ -15,9 +15,9 @@ void counts_on_role_change(struct shard *s, const struct raft_info *info)
     struct shard_counts *counts = s->config.counts;
 
     if (counts == NULL || !mode_has(s, CAPABILITY_LEADER)) return;
-    counts->elections += (uint32_t)info->elections - s->counted_elections;
-    s->counted_elections = (uint32_t)info->elections;
-    if (info->leader.v == 0 || info->term.v == s->counted_term.v) return;
-    counts->leader_changes += s->counted_term.v != 0;
-    s->counted_term = info->term;
+    counts->elections += (uint32_t)info->elections - s->counted.elections;
+    s->counted.elections = (uint32_t)info->elections;
+    if (info->leader.v == 0 || info->term.v == s->counted.term.v) return;
+    counts->leader_changes += s->counted.term.v != 0;
+    s->counted.term = info->term;
 }

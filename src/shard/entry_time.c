@@ -46,7 +46,7 @@ void entry_time_encode(const struct shard *s, struct buf *out, const struct entr
         s->config.group.v == META_GROUP || s->config.without_entry_times ||
         !mode_has(s, CAPABILITY_LEADER))
         return;
-    store_time(meta, s->entry_time.ms);
+    store_time(meta, s->next_entry.time.ms);
     if (prepare != NULL) {
         store_time(meta + TIME_BYTES, prepare->prepared_ms);
         store_u64le(meta + RESOLVING_BYTES - 8, prepare->prepared_index.v);
@@ -60,7 +60,7 @@ void entry_time_overwrite(const struct shard *s, struct bytes payload)
 
     if (!mode_has(s, CAPABILITY_LEADER)) return;
     (void)entry_effects_cursor(payload, &meta);
-    if (meta.len >= TIME_BYTES) store_time((uint8_t *)(uintptr_t)meta.at, s->entry_time.ms);
+    if (meta.len >= TIME_BYTES) store_time((uint8_t *)(uintptr_t)meta.at, s->next_entry.time.ms);
 }
 
 void entry_time_on_applied(struct shard *s, struct bytes payload)
@@ -76,7 +76,7 @@ struct shard_watermark shard_watermark(struct shard *s, struct wall_time now)
 
     evaluation_flush_shared_entry(s);
     entry_time_advance(s, now);
-    struct shard_watermark w = {.time_ms = s->entry_time.ms, .last = raft_last_index(s->raft)};
+    struct shard_watermark w = {.time_ms = s->next_entry.time.ms, .last = raft_last_index(s->raft)};
     (void)shard_txn_count(s, &w.n_prepared);
     while (w.n_prepared > 0 && (o = shard_txn_next(s, &at)) != NULL)
         if (o->state == TXN_PREPARED && (oldest == NULL || o->change.v < oldest->change.v))

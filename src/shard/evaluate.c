@@ -81,13 +81,13 @@ static enum shard_refusal check_write_under_pressure(const struct shard *s,
 {
     const bool grows = may_add_data(q);
 
-    if (grows && (q->log_full || s->disk_full)) return SHARD_DISK_FULL;
+    if (grows && (q->log_full || s->storage.disk_full)) return SHARD_DISK_FULL;
     if (grows && (q->pressure & PRESSURE_FULL)) return SHARD_NO_MEMORY;
     if (q->is_cross_shard) return SHARD_ACCEPTED;
     if (q->log_behind) return q->log_full ? SHARD_BACKLOG_FULL : SHARD_THROTTLED;
     if (q->pressure & PRESSURE_AWAITS_CHECKPOINT) return SHARD_THROTTLED;
     if (grows && (q->pressure & PRESSURE_DELAYS_GROWTH)) return SHARD_THROTTLED;
-    const bool commits = s->is_entry_open || raft_uncommitted_bytes(s->raft) > 0;
+    const bool commits = s->next_entry.is_open || raft_uncommitted_bytes(s->raft) > 0;
     return commits && (q->pressure & PRESSURE_AWAITS_COMMIT) ? SHARD_THROTTLED : SHARD_ACCEPTED;
 }
 
@@ -106,7 +106,7 @@ static enum shard_refusal check_can_propose(const struct shard *s, const struct 
     if (UNLIKELY(is_overlay_too_large(s))) return SHARD_THROTTLED;
     if (q->is_clock_skewed && s->site != NULL && s->site->is_lww) return SHARD_CLOCK_SKEWED;
     if (LIKELY((q->pressure & ~PRESSURE_DRAINING) == 0 && !q->log_full && !q->log_behind &&
-               !s->disk_full))
+               !s->storage.disk_full))
         return SHARD_ACCEPTED;
     return q->log_full && !q->log_low ? SHARD_DISK_FULL : check_write_under_pressure(s, q);
 }
@@ -115,7 +115,7 @@ static enum shard_refusal check_can_write(const struct shard *s, const struct sh
 {
     const enum shard_refusal refusal = check_can_propose(s, q);
 
-    if (LIKELY(s->eviction == NULL) || refusal != SHARD_ACCEPTED || !has_write_command(q))
+    if (LIKELY(s->evict.state == NULL) || refusal != SHARD_ACCEPTED || !has_write_command(q))
         return refusal;
     return admit_check_request(s, q);
 }
@@ -164,7 +164,7 @@ bool shard_request_has_expired_key(struct shard *s, const struct shard_request *
     enum { KEYS_MAX = 256 };
     struct wall_time first;
 
-    if (!mode_has(s, CAPABILITY_LOGS_EXPIRY) || s->evict_options.is_mirror) return false;
+    if (!mode_has(s, CAPABILITY_LOGS_EXPIRY) || s->evict.options.is_mirror) return false;
     if (!store_next_expiry_time(s->store, &first) || first.ms >= q->now.ms) return false;
 
     for (uint32_t i = 0; i < q->n_commands; i++) {
@@ -183,32 +183,32 @@ bool shard_request_has_expired_key(struct shard *s, const struct shard_request *
 static void rollback_request(struct shard *s, const struct shard_request *q, struct buf *out,
                              size_t start, size_t at)
 {
-    if (MUTATED(s->config.evict_bugs.rollback_counted) && s->eviction != NULL)
+    if (MUTATED(s->config.evict_bugs.rollback_counted) && s->evict.state != NULL)
         (void)size_item_add_entry_changes(s);
     if (!MUTATED(s->config.data_bugs.script_stays)) {
-        store_discard_staged_from(s->store, s->next_index);
+        store_discard_staged_from(s->store, s->next_entry.index);
         absent_keys_on_rollback(s);
-        s->entry.len = s->entry_in_place.len = 0;
-        block_unref(s->entry_block);
-        s->entry_block = NULL;
+        s->next_entry.buf.len = s->next_entry.in_place.len = 0;
+        block_unref(s->next_entry.block);
+        s->next_entry.block = NULL;
     }
     if (HAS_HOOK(s, on_rollback)) s->mode->hooks.on_rollback(s, q->now);
     lock_on_rollback(s, q);
     notifications_begin(s);
     /* The reply may depend on data that the undone commands had read, so make the reply
      * wait for all earlier log entries. */
-    s->read_dependency.v = s->reply_index.v = s->next_index.v - 1;
+    s->eval.read_dependency.v = s->eval.reply_index.v = s->next_entry.index.v - 1;
     if (q->external != NULL) external_section_release(q->external);
     if (q->outbox != NULL && q->outbox->messages != NULL) q->outbox->messages->len = 0;
-    if (s->refusal != SHARD_ACCEPTED) at = out->len;
+    if (s->eval.refusal != SHARD_ACCEPTED) at = out->len;
     memmove(out->at + start, out->at + at, out->len - at);
     out->len -= at - start;
 }
 
 static enum error_code out_of_space_error(const struct shard *s, const struct shard_request *q)
 {
-    if (q->log_full || s->disk_full) return ERROR_FULL_DISK;
-    if (UNLIKELY(s->eviction != NULL) && has_write_command(q) && admit_refuses_script(s, q))
+    if (q->log_full || s->storage.disk_full) return ERROR_FULL_DISK;
+    if (UNLIKELY(s->evict.state != NULL) && has_write_command(q) && admit_refuses_script(s, q))
         return ERROR_OOM;
     if (LIKELY((q->pressure & (PRESSURE_FULL | PRESSURE_DELAYS_GROWTH)) == 0)) return ERROR_NONE;
     return q->is_cross_shard && !(q->pressure & PRESSURE_FULL) ? ERROR_NONE : ERROR_FULL_MEMORY;
@@ -219,11 +219,11 @@ static enum error_code out_of_space_error(const struct shard *s, const struct sh
 static NOT_INLINED void refuse_corrupt_request(struct shard *s, const struct shard_request *q,
                                                struct reply *reply, size_t start, size_t entry_len)
 {
-    const bool wrote = s->entry.len != entry_len || s->entry_block != NULL;
+    const bool wrote = s->next_entry.buf.len != entry_len || s->next_entry.block != NULL;
 
     reply->out->len = start;
     if (q->external != NULL) external_section_release(q->external);
-    if (s->is_sharing_entry && wrote && mode_has(s, CAPABILITY_MERGES_WRITES)) {
+    if (s->next_entry.is_shared && wrote && mode_has(s, CAPABILITY_MERGES_WRITES)) {
         /* The request's earlier writes are already merged into the data and cannot be undone. */
         shard_reply_error(s, reply, ERROR_CORRUPT_PARTLY, NULL);
         return;
@@ -232,9 +232,9 @@ static NOT_INLINED void refuse_corrupt_request(struct shard *s, const struct sha
     if (q->is_cross_shard)
         shard_reply_error(s, reply, ERROR_CORRUPT, NULL);
     else
-        s->refusal = SHARD_CORRUPT;
-    if (!s->is_sharing_entry) rollback_request(s, q, reply->out, start, start);
-    if (s->is_sharing_entry && wrote) corruption_truncate_entry(s, entry_len);
+        s->eval.refusal = SHARD_CORRUPT;
+    if (!s->next_entry.is_shared) rollback_request(s, q, reply->out, start, start);
+    if (s->next_entry.is_shared && wrote) corruption_truncate_entry(s, entry_len);
     notifications_begin(s);
 }
 
@@ -274,11 +274,11 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
                          bool may_write_now)
 {
     const uint64_t from = command_reply_bytes(reply, q->external);
-    s->request = q;
-    const size_t start = reply->out->len, entry_len = s->entry.len;
+    s->eval.request = q;
+    const size_t start = reply->out->len, entry_len = s->next_entry.buf.len;
     bool stopped = false;
     if (may_write_now && UNLIKELY(shard_is_corrupt(s))) corruption_replace_keys(s, q);
-    if (UNLIKELY(s->events != NULL)) s->events->origins = cursor_of(q->origins);
+    if (UNLIKELY(s->notify.events != NULL)) s->notify.events->origins = cursor_of(q->origins);
     if (q->is_exec) reply_array(reply, q->n_commands);
     fetch_begin_pages(s, q);
     for (uint32_t i = 0; i < q->n_commands && !stopped && !corruption_was_encountered(s); i++) {
@@ -301,18 +301,18 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
             .scripts = s->config.scripts,
             .outbox = q->outbox,
             .caller = q->caller,
-            .events = s->events,
+            .events = s->notify.events,
             .full_error = out_of_space_error(s, q),
             .aborted = &stopped,
         };
-        s->read_time.ms = (q->commands[i]->flags & CF_WRITE) != 0 ? 0 : q->now.ms;
-        if (UNLIKELY(s->events != NULL)) event_begin_command(s->events);
-        if (s->access_history != NULL) access_begin_command(s);
+        s->eval.read_time.ms = (q->commands[i]->flags & CF_WRITE) != 0 ? 0 : q->now.ms;
+        if (UNLIKELY(s->notify.events != NULL)) event_begin_command(s->notify.events);
+        if (s->evict.access_history != NULL) access_begin_command(s);
         command_run(&call);
         stopped |= fails_import(q, reply->out, at) || has_script_run_out_of_space(&call, at);
         /* A command in a shared entry stops only to wait, and has then changed
          * nothing. The entry's other requests must not be undone. */
-        if (UNLIKELY(stopped) && s->is_sharing_entry)
+        if (UNLIKELY(stopped) && s->next_entry.is_shared)
             reply->out->len = start;
         else if (UNLIKELY(stopped))
             rollback_request(s, q, reply->out, start, at);
@@ -324,10 +324,10 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
         refuse_corrupt_request(s, q, reply, start, entry_len);
         stopped = true;
     }
-    if (UNLIKELY(awaits_page)) s->refusal = SHARD_FETCHING;
-    s->read_time.ms = 0;
-    s->request = NULL;
-    if (UNLIKELY(s->events != NULL) && !may_write_now) notifications_queue_events(s, false);
+    if (UNLIKELY(awaits_page)) s->eval.refusal = SHARD_FETCHING;
+    s->eval.read_time.ms = 0;
+    s->eval.request = NULL;
+    if (UNLIKELY(s->notify.events != NULL) && !may_write_now) notifications_queue_events(s, false);
     return !stopped;
 }
 
@@ -338,12 +338,12 @@ static bool run_in_mirror(struct shard *s, const struct shard_request *q, struct
     const enum error_code refusal = shard_mirror_refusal(s, q);
     const uint64_t before = s->view.entry_bytes(s);
 
-    s->must_confirm_leader |= q->is_import || refusal != ERROR_NONE;
+    s->eval.must_confirm_leader |= q->is_import || refusal != ERROR_NONE;
     if (refusal != ERROR_NONE) {
         shard_reply_error(s, reply, refusal, NULL);
         return false;
     }
-    if (!run_commands(s, q, reply, may_write_now && (q->is_import || !s->evict_options.is_mirror)))
+    if (!run_commands(s, q, reply, may_write_now && (q->is_import || !s->evict.options.is_mirror)))
         return false;
     if (s->view.entry_bytes(s) != before) mirror_record_client_write(s, q);
     return true;
@@ -364,7 +364,7 @@ bool evaluation_run_checked(struct shard *s, const struct shard_request *q, stru
     if (fence_error == ERROR_NONE && are_watches_unchanged(s, q))
         return evaluation_run_commands(s, q, reply, may_write_now);
     if (corruption_was_encountered(s))
-        s->refusal = SHARD_CORRUPT;
+        s->eval.refusal = SHARD_CORRUPT;
     else if (fence_error != ERROR_NONE)
         shard_reply_error(s, reply, fence_error, "fence");
     else
@@ -374,57 +374,59 @@ bool evaluation_run_checked(struct shard *s, const struct shard_request *q, stru
 
 static bool has_effects(const struct shard *s)
 {
-    return s->entry.len > 0 || s->entry_block != NULL;
+    return s->next_entry.buf.len > 0 || s->next_entry.block != NULL;
 }
 
 static struct bytes entry_payload(const struct shard *s)
 {
-    if (s->entry_in_place.len > 0) return s->entry_in_place;
-    return buf_bytes(s->entry_block != NULL ? &s->entry_block->bytes : &s->entry);
+    if (s->next_entry.in_place.len > 0) return s->next_entry.in_place;
+    return buf_bytes(s->next_entry.block != NULL ? &s->next_entry.block->bytes
+                                                 : &s->next_entry.buf);
 }
 
 static void reset_entry(struct shard *s)
 {
-    block_unref(s->entry_block);
-    s->entry_block = NULL;
-    s->entry_in_place.len = 0;
-    if (s->entry.cap > ENTRY_RETAINED_BYTES_MAX) buf_free(&s->entry);
-    s->is_entry_open = false;
+    block_unref(s->next_entry.block);
+    s->next_entry.block = NULL;
+    s->next_entry.in_place.len = 0;
+    if (s->next_entry.buf.cap > ENTRY_RETAINED_BYTES_MAX) buf_free(&s->next_entry.buf);
+    s->next_entry.is_open = false;
 }
 
 static void propose_entry(struct shard *s)
 {
-    if (UNLIKELY(s->eviction != NULL) && size_item_add_entry_changes(s)) size_item_log(s, false);
+    if (UNLIKELY(s->evict.state != NULL) && size_item_add_entry_changes(s)) size_item_log(s, false);
     /* Move a large entry into a reference-counted block, which the Raft log and the WAL can use
      * without copying it. */
-    if (UNLIKELY(s->entry.len > ENTRY_RETAINED_BYTES_MAX) && s->entry_block == NULL)
-        s->entry_block = block_from_buf(&s->entry);
-    if (s->entry_block != NULL && s->entry_in_place.len == 0) block_shrink_to_fit(s->entry_block);
+    if (UNLIKELY(s->next_entry.buf.len > ENTRY_RETAINED_BYTES_MAX) && s->next_entry.block == NULL)
+        s->next_entry.block = block_from_buf(&s->next_entry.buf);
+    if (s->next_entry.block != NULL && s->next_entry.in_place.len == 0)
+        block_shrink_to_fit(s->next_entry.block);
     const struct bytes payload = entry_payload(s);
     if (HAS_HOOK(s, complete_header)) s->mode->hooks.complete_header(s, payload);
     entry_time_overwrite(s, payload);
-    const struct log_index at = raft_propose(s->raft, payload, s->entry_block);
-    check(at.v == s->next_index.v);
+    const struct log_index at = raft_propose(s->raft, payload, s->next_entry.block);
+    check(at.v == s->next_entry.index.v);
     if (HAS_HOOK(s, on_entry_logged)) s->mode->hooks.on_entry_logged(s, at, payload);
     reset_entry(s);
 }
 
 void evaluation_flush_shared_entry(struct shard *s)
 {
-    if (s->is_entry_open) propose_entry(s);
+    if (s->next_entry.is_open) propose_entry(s);
 }
 
 void evaluation_begin_entry(struct shard *s, struct wall_time now)
 {
     evaluation_flush_shared_entry(s);
     if (HAS_HOOK(s, finish_entry)) s->mode->hooks.finish_entry(s);
-    s->next_index.v = raft_last_index(s->raft).v + 1;
-    s->read_dependency.v = s->reply_index.v = 0;
-    s->must_confirm_leader = false;
-    s->refusal = SHARD_ACCEPTED;
-    s->failures_before = store_read_failure_count(s->store);
+    s->next_entry.index.v = raft_last_index(s->raft).v + 1;
+    s->eval.read_dependency.v = s->eval.reply_index.v = 0;
+    s->eval.must_confirm_leader = false;
+    s->eval.refusal = SHARD_ACCEPTED;
+    s->eval.failures_before = store_read_failure_count(s->store);
     notifications_begin(s);
-    s->entry.len = 0;
+    s->next_entry.buf.len = 0;
     entry_time_advance(s, now);
     evaluation_refresh_view(s);
     if (HAS_HOOK(s, begin_entry)) s->mode->hooks.begin_entry(s, now);
@@ -435,7 +437,7 @@ void evaluation_begin_entry(struct shard *s, struct wall_time now)
  * confirmation is needed. */
 static void set_write_condition(const struct shard *s, struct shard_reply_condition *condition)
 {
-    condition->index = condition->reply_index = s->next_index;
+    condition->index = condition->reply_index = s->next_entry.index;
     condition->wrote = true;
     condition->uncommitted_bytes = raft_uncommitted_bytes(s->raft);
 }
@@ -444,10 +446,11 @@ static void set_read_condition(struct shard *s, enum policy_read read,
                                struct shard_reply_condition *condition)
 {
     condition->uncommitted_bytes = raft_uncommitted_bytes(s->raft);
-    if (s->read_dependency.v > s->acked.v) condition->index = s->read_dependency;
-    condition->reply_index = s->reply_index.v > s->read_dependency.v ? s->reply_index
-                                                                     : s->read_dependency;
-    if (s->must_confirm_leader)
+    if (s->eval.read_dependency.v > s->acked.v) condition->index = s->eval.read_dependency;
+    condition->reply_index = s->eval.reply_index.v > s->eval.read_dependency.v
+                                 ? s->eval.reply_index
+                                 : s->eval.read_dependency;
+    if (s->eval.must_confirm_leader)
         read = MUTATED(s->config.lock_bugs.skips_leader_check) ? READ_ANY : READ_LINEARIZABLE;
     /* The leader's lease is checked after the data was read. So a process pause during
      * the read cannot produce a stale reply. */
@@ -466,7 +469,7 @@ void evaluation_end_entry(struct shard *s, enum policy_read read,
     } else {
         set_read_condition(s, read, condition);
     }
-    if (UNLIKELY(s->events != NULL)) notifications_queue_events(s, condition->wrote);
+    if (UNLIKELY(s->notify.events != NULL)) notifications_queue_events(s, condition->wrote);
 }
 
 static enum shard_refusal check_client_position(const struct shard *s,
@@ -486,7 +489,7 @@ static enum shard_refusal check_client_position(const struct shard *s,
  * an older value than the one that EXEC later finds unchanged. */
 static void wait_for_entire_log(const struct shard *s, struct shard_reply_condition *condition)
 {
-    const uint64_t last = s->next_index.v - 1;
+    const uint64_t last = s->next_entry.index.v - 1;
 
     if (condition->index.v < last) condition->index.v = last;
     condition->reply_index = condition->index;
@@ -544,28 +547,28 @@ static bool can_share_entry(struct shard *s, const struct shard_request *q)
 static void run_in_shared_entry(struct shard *s, const struct shard_request *q, struct reply *reply,
                                 struct shard_reply_condition *condition, bool may_write_now)
 {
-    if (s->is_entry_open && (s->site == NULL || s->site->now.ms == q->now.ms))
-        s->read_dependency.v = s->reply_index.v = 0;
+    if (s->next_entry.is_open && (s->site == NULL || s->site->now.ms == q->now.ms))
+        s->eval.read_dependency.v = s->eval.reply_index.v = 0;
     else
         evaluation_begin_entry(s, q->now);
 
-    const size_t before = s->entry.len;
+    const size_t before = s->next_entry.buf.len;
     entry_time_advance(s, q->now);
-    s->failures_before = store_read_failure_count(s->store);
+    s->eval.failures_before = store_read_failure_count(s->store);
     notifications_begin(s);
-    s->is_sharing_entry = true;
+    s->next_entry.is_shared = true;
     (void)evaluation_run_commands(s, q, reply, may_write_now);
-    s->is_sharing_entry = false;
+    s->next_entry.is_shared = false;
     *condition = (struct shard_reply_condition){.term = s->leader_term};
-    const bool wrote = s->entry.len != before || s->entry_block != NULL;
-    if (UNLIKELY(s->events != NULL)) notifications_queue_events(s, wrote);
+    const bool wrote = s->next_entry.buf.len != before || s->next_entry.block != NULL;
+    if (UNLIKELY(s->notify.events != NULL)) notifications_queue_events(s, wrote);
     if (!wrote) {
         set_read_condition(s, q->read, condition);
         return;
     }
     set_write_condition(s, condition);
-    s->is_entry_open = true;
-    if (s->entry.len > SHARED_ENTRY_BYTES_MAX || s->entry_block != NULL)
+    s->next_entry.is_open = true;
+    if (s->next_entry.buf.len > SHARED_ENTRY_BYTES_MAX || s->next_entry.block != NULL)
         evaluation_flush_shared_entry(s);
 }
 
@@ -577,15 +580,15 @@ bool evaluation_run_and_record_id(struct shard *s, const struct shard_request *q
     const size_t start = reply->out->len;
     /* The log entry may be non-empty before the commands run: in MODE paxos it starts
      * with the ballot. */
-    const size_t entry_before = s->entry.len;
+    const size_t entry_before = s->next_entry.buf.len;
     struct shard_request inline_request = *q;
     inline_request.external = NULL;
     const bool has_run = evaluation_run_checked(s, &inline_request, reply, true);
-    if (s->refusal != SHARD_ACCEPTED || !has_run) return has_run;
+    if (s->eval.refusal != SHARD_ACCEPTED || !has_run) return has_run;
     const struct bytes encoded_reply = {reply->out->at + start, reply->out->len - start};
     /* A script that fails keeps its earlier writes, so a retry must not run it again. */
     const bool failed = encoded_reply.len > 0 && encoded_reply.at[0] == '-';
-    const bool wrote = s->entry.len != entry_before || s->entry_block != NULL;
+    const bool wrote = s->next_entry.buf.len != entry_before || s->next_entry.block != NULL;
     if (!failed || (wrote && command_is_script(q->commands[0])))
         dedup_record_reply(s, q, reply->version, encoded_reply);
     return true;
@@ -618,7 +621,7 @@ static enum shard_refusal run_deduplicated(struct shard *s, const struct shard_r
     if (lock_acquire_must_wait(s, q)) return SHARD_AWAITS_LOCK;
 
     const bool has_run = evaluation_run_and_record_id(s, q, reply);
-    if (s->refusal != SHARD_ACCEPTED) return s->refusal;
+    if (s->eval.refusal != SHARD_ACCEPTED) return s->eval.refusal;
     evaluation_end_entry(s, q->read, condition);
     if (!has_run) set_watch_condition(s, q, condition);
     return SHARD_ACCEPTED;
@@ -682,7 +685,7 @@ enum txn_vote evaluation_vote_on_txn(struct shard *s, const struct shard_request
     if (vote != TXN_VOTE_YES || !has_effects(s)) return vote;
     const struct cursor in = entry_effects_cursor(entry_payload(s), NULL);
     buf_put(effects, in.at, cursor_remaining(&in));
-    store_discard_staged_from(s->store, s->next_index);
+    store_discard_staged_from(s->store, s->next_entry.index);
     absent_keys_on_rollback(s);
     reset_entry(s);
     return TXN_VOTE_YES;
@@ -773,21 +776,21 @@ static enum shard_refusal run_request(struct shard *s, const struct shard_reques
     if (lock_acquire_must_wait(s, q)) return SHARD_AWAITS_LOCK;
     if (can_share_entry(s, q)) {
         run_in_shared_entry(s, q, reply, condition, may_write_now);
-        refusal = s->refusal;
-        s->refusal = SHARD_ACCEPTED;
+        refusal = s->eval.refusal;
+        s->eval.refusal = SHARD_ACCEPTED;
         return refusal;
     }
     evaluation_begin_entry(s, q->now);
     /* A large write may overwrite the request's receive buffer to build its log entry
      * there. Forbid that for a script, which may have to be evaluated again from the same
      * buffer. */
-    s->borrowed_block = q->borrowed_block != NULL && evaluation_may_use_undeclared_keys(q)
-                            ? NULL
-                            : q->borrowed_block;
-    s->borrowed_offset = q->borrowed_offset;
+    s->eval.borrowed_block = q->borrowed_block != NULL && evaluation_may_use_undeclared_keys(q)
+                                 ? NULL
+                                 : q->borrowed_block;
+    s->eval.borrowed_offset = q->borrowed_offset;
     const bool has_run = evaluation_run_checked(s, q, reply, may_write_now);
-    s->borrowed_block = NULL;
-    if (s->refusal != SHARD_ACCEPTED) return s->refusal;
+    s->eval.borrowed_block = NULL;
+    if (s->eval.refusal != SHARD_ACCEPTED) return s->eval.refusal;
     evaluation_end_entry(s, q->read, condition);
     if (!has_run) set_watch_condition(s, q, condition);
     return SHARD_ACCEPTED;
@@ -817,14 +820,15 @@ enum shard_refusal shard_check_can_run(struct shard *s, const struct shard_reque
 
 const struct view *shard_uncommitted_view(struct shard *s, struct wall_time now)
 {
-    if (!s->is_entry_open || mode_has(s, CAPABILITY_MERGES_WRITES)) evaluation_begin_entry(s, now);
+    if (!s->next_entry.is_open || mode_has(s, CAPABILITY_MERGES_WRITES))
+        evaluation_begin_entry(s, now);
     return &s->view;
 }
 
 void shard_set_staged_callback(struct shard *s, shard_staged_fn *staged, void *ctx)
 {
-    s->on_staged = staged;
-    s->on_staged_ctx = ctx;
+    s->notify.on_staged = staged;
+    s->notify.on_staged_ctx = ctx;
 }
 
 /* Refuses WATCH if a watched key has expired and the key's removal cannot be logged now.
@@ -849,7 +853,7 @@ enum shard_refusal shard_watch(struct shard *s, const struct shard_request *q,
     if (expiry_refusal != SHARD_ACCEPTED) return expiry_refusal;
     evaluation_begin_entry(s, q->now);
     for (uint32_t i = 0;
-         mode_has(s, CAPABILITY_LOGS_EXPIRY) && !s->evict_options.is_mirror && i < q->n_watches;
+         mode_has(s, CAPABILITY_LOGS_EXPIRY) && !s->evict.options.is_mirror && i < q->n_watches;
          i++)
         (void)command_delete_if_expired(&s->view, q->watches[i].key, q->now);
     const bool lost = is_watch_position_lost(s, q);
@@ -864,9 +868,9 @@ enum shard_refusal shard_watch(struct shard *s, const struct shard_request *q,
 
 uint64_t shard_key_unchanged_ns(const struct shard *s, struct log_index *change)
 {
-    const struct log_index last = change->v != 0 ? *change : s->last_delete_index;
+    const struct log_index last = change->v != 0 ? *change : s->absent.last_delete_index;
 
-    if (change->v == 0) change->v = SHARD_CHANGE_ABSENT | s->last_delete_index.v;
+    if (change->v == 0) change->v = SHARD_CHANGE_ABSENT | s->absent.last_delete_index.v;
     for (int i = 0; i < 2; i++)
         if (last.v <= s->unchanged_samples[i].applied.v)
             return s->now.ns - s->unchanged_samples[i].at.ns;
@@ -909,7 +913,7 @@ enum shard_condition_state shard_check_reply_condition(
     if (condition->term.v == 0) return CONDITION_MET;
     if (condition->is_paxos) return acceptor_check_reply_condition(s, condition);
     if (s->leader_term.v != condition->term.v) return CONDITION_LOST;
-    if (condition->index.v > s->acked.v || condition->round > s->confirmed_round)
+    if (condition->index.v > s->acked.v || condition->round > s->read_index.confirmed_round)
         return CONDITION_PENDING;
     return CONDITION_MET;
 }

@@ -31,13 +31,13 @@ void expiry_sweep_dead_pages(struct shard *s, uint64_t staged_max)
 
 bool shard_has_cleanup_backlog(const struct shard *s)
 {
-    return s->cleanup_index.v != 0;
+    return s->cleanup.index.v != 0;
 }
 
 bool shard_remove_expired(struct shard *s, struct wall_time now, struct instant at)
 {
     dedup_sample_applied(s, at);
-    if (s->cleanup_index.v <= s->applied.v) s->cleanup_index.v = 0;
+    if (s->cleanup.index.v <= s->applied.v) s->cleanup.index.v = 0;
     if (!s->is_ready || raft_may_propose(s->raft) != RAFT_PROPOSED) return false;
     if (reshard_is_key_frozen(s, BYTES_OF(""))) return false;
     return s->mode->remove_expired(s, now);
@@ -66,11 +66,11 @@ bool log_mode_remove_expired(struct shard *s, struct wall_time now)
     }
     if (!shard_has_cleanup_backlog(s)) {
         expiry_sweep_dead_pages(s, store_staged_count(s->store) + EXPIRY_STAGED_PER_ENTRY_MAX);
-        if (store_staged_count(s->store) >= staged_max) s->cleanup_index = s->next_index;
+        if (store_staged_count(s->store) >= staged_max) s->cleanup.index = s->next_entry.index;
     }
     /* The last key was a hash that may have more expired fields. Those are found only
      * after this log entry is committed, so request another pass. */
-    if (n_removed == FIELD_TTL_CUT_MAX) s->cleanup_index = s->next_index;
+    if (n_removed == FIELD_TTL_CUT_MAX) s->cleanup.index = s->next_entry.index;
     if (shard_has_cleanup_backlog(s)) raft_expedite_commit(s->raft);
     dedup_remove_old_ids(s);
     struct shard_reply_condition condition;

@@ -26,12 +26,12 @@ enum shard_condition_state shard_feed_barrier_state(const struct shard *s,
 
 void shard_feed_retain_log(struct shard *s, struct log_index floor)
 {
-    s->feed_floor = floor;
+    s->checkpoint.feed_floor = floor;
 }
 
 bool shard_may_lose_commits(const struct shard *s)
 {
-    return s->may_lose_commits;
+    return s->wal.may_lose_commits;
 }
 
 struct log_index shard_log_start(const struct shard *s, const struct wal *wal)

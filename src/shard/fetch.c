@@ -64,8 +64,8 @@ bool fetch_end_pages(struct shard *s, const struct shard_request *q)
 
 bool fetch_delays_entries(const struct shard *s)
 {
-    return UNLIKELY(s->apply_fetch_tag != 0) &&
-           store_fetch_is_running(s->config.shared, s->apply_fetch_tag);
+    return UNLIKELY(s->apply.fetch_tag != 0) &&
+           store_fetch_is_running(s->config.shared, s->apply.fetch_tag);
 }
 
 /* Starts background disk reads for the records that a log entry changes. Returns the tag of the
@@ -88,10 +88,10 @@ static uint64_t fetch_entry(struct shard *s, struct bytes payload, uint32_t *lef
  * entry has waited too often. */
 static bool wait_for_fetch(struct shard *s, uint64_t tag)
 {
-    const bool waits = tag != 0 && s->fetch_rounds < FETCH_ROUNDS_MAX;
+    const bool waits = tag != 0 && s->apply.fetch_rounds < FETCH_ROUNDS_MAX;
 
-    s->apply_fetch_tag = waits ? tag : 0;
-    s->fetch_rounds = waits ? s->fetch_rounds + 1 : 0;
+    s->apply.fetch_tag = waits ? tag : 0;
+    s->apply.fetch_rounds = waits ? s->apply.fetch_rounds + 1 : 0;
     return waits;
 }
 
@@ -105,10 +105,10 @@ struct log_index fetch_apply_limit(struct shard *s, struct log_index commit)
     /* A leader already has its own entries' changes in memory, so applying them needs no disk
      * read. */
     if (s->leader_term.v != 0 || shard_is_leaderless(s) || s->applied.v >= commit.v ||
-        shard_has_partial_entry(s) || shard_is_halted(s) || s->install.active)
+        shard_has_partial_entry(s) || shard_is_halted(s) || s->snapshot.install.active)
         return commit;
     if (fetch_delays_entries(s)) return s->applied;
-    if (s->apply_fetch_tag == 0 && !store_recently_read_engine(s->store)) return commit;
+    if (s->apply.fetch_tag == 0 && !store_recently_read_engine(s->store)) return commit;
     for (struct log_index i = {s->applied.v + 1};
          left > 0 && i.v <= commit.v && raft_entry_at(s->raft, i, &e); i.v++) {
         const uint64_t entry_tag = e.kind == RAFT_COMMAND && i.v > s->uncommitted.last_index.v
@@ -117,7 +117,7 @@ struct log_index fetch_apply_limit(struct shard *s, struct log_index commit)
         if (tag == 0) tag = entry_tag;
         if (tag == 0) limit = i;
     }
-    if (limit.v > s->applied.v) s->fetch_rounds = 0;
+    if (limit.v > s->applied.v) s->apply.fetch_rounds = 0;
     if (!wait_for_fetch(s, tag) && limit.v == s->applied.v) limit.v++;
     return limit;
 }

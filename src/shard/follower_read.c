@@ -20,8 +20,8 @@ bool shard_read_locally(struct shard *s, const struct shard_request *q, struct r
     if (fetch_delays_request(s, q)) return false;
     evaluation_begin_entry(s, q->now);
     (void)evaluation_run_commands(s, q, reply, false);
-    check(s->entry.len == 0);
-    return s->refusal == SHARD_ACCEPTED;
+    check(s->next_entry.buf.len == 0);
+    return s->eval.refusal == SHARD_ACCEPTED;
 }
 
 uint64_t shard_request_read_index(struct shard *s, struct instant now)
@@ -33,10 +33,10 @@ enum shard_condition_state shard_check_read_index(const struct shard *s, uint64_
 {
     /* Use the leader's first reply that covers this ReadIndex round. Later replies carry
      * higher commit indexes, so the read would wait longer. */
-    for (uint32_t i = 0; i < s->n_read_rounds; i++) {
-        if (s->read_rounds[i].round < round) continue;
-        if (s->read_rounds[i].index.v == 0) return CONDITION_LOST;
-        return s->read_rounds[i].index.v <= s->applied.v ? CONDITION_MET : CONDITION_PENDING;
+    for (uint32_t i = 0; i < s->read_index.n_replies; i++) {
+        if (s->read_index.replies[i].round < round) continue;
+        if (s->read_index.replies[i].index.v == 0) return CONDITION_LOST;
+        return s->read_index.replies[i].index.v <= s->applied.v ? CONDITION_MET : CONDITION_PENDING;
     }
     return CONDITION_PENDING;
 }

@@ -33,15 +33,15 @@ static bool may_match_elsewhere(const struct shard *s, const struct key_pattern 
 }
 
 /* Returns whether a script that lists keys must be evaluated again later. If so, sets
- * s->refusal to the reason. */
+ * s->eval.refusal to the reason. */
 static bool must_delay_listing(struct shard *s)
 {
     if (HAS_HOOK(s, delay_listing) && s->mode->hooks.delay_listing(s)) {
-        s->refusal = SHARD_BUSY;
+        s->eval.refusal = SHARD_BUSY;
     } else if (!MUTATED(s->config.bug_lists_locked) && txn_delays_all_keys_access(s)) {
-        s->refusal = SHARD_KEYS_LOCKED;
+        s->eval.refusal = SHARD_KEYS_LOCKED;
     }
-    return s->refusal != SHARD_ACCEPTED;
+    return s->eval.refusal != SHARD_ACCEPTED;
 }
 
 enum error_code listing_check_allowed(void *ctx, const struct bytes *glob,
@@ -53,11 +53,11 @@ enum error_code listing_check_allowed(void *ctx, const struct bytes *glob,
     key_pattern_parse(&pattern, glob != NULL ? *glob : BYTES_OF("*"));
     begin->v = pattern.has_slot ? (uint64_t)pattern.slot << SLOT_SHIFT : 0;
     end->v = (uint64_t)(pattern.has_slot ? pattern.slot + 1u : SLOTS) << SLOT_SHIFT;
-    if (glob == NULL && !mode_has(s, CAPABILITY_SLOT_OWNERS) && s->request->is_cross_shard)
+    if (glob == NULL && !mode_has(s, CAPABILITY_SLOT_OWNERS) && s->eval.request->is_cross_shard)
         return ERROR_NONE;
     if ((glob != NULL || mode_has(s, CAPABILITY_SLOT_OWNERS)) && may_match_elsewhere(s, &pattern))
         return mode_has(s, CAPABILITY_SLOT_OWNERS) ? ERROR_LUA_LIST_SLOT : ERROR_LUA_LIST_APART;
-    if (s->request->is_cross_shard) return ERROR_LUA_KEY_TXN;
+    if (s->eval.request->is_cross_shard) return ERROR_LUA_KEY_TXN;
     if (closed_prefix_refuses_key(s, (struct bytes){pattern.prefix, pattern.prefix_len}, false))
         return ERROR_CLOSED;
     return must_delay_listing(s) ? ERROR_CLAIMED : ERROR_NONE;

@@ -12,19 +12,21 @@ struct shard_memory_use shard_memory_use(const struct shard *s)
 
     /* A replica writes no checkpoint while it receives a snapshot. Writers must not wait
      * for its memtable, because the transfer may take hours. */
-    if (s->install.active || s->applied.v == store_checkpoint_base(s->store).index.v) return use;
+    if (s->snapshot.install.active || s->applied.v == store_checkpoint_base(s->store).index.v)
+        return use;
     use.memtable_bytes = store_memtable_bytes(s->store);
     use.checkpoint_bytes = store_checkpoint_bytes(s->store);
-    if (s->job != NULL)
-        use.log_bytes = s->logged_bytes +
-                        (store_has_frozen_memtable(s->store) ? s->logged_frozen_bytes : 0);
+    if (s->storage.job != NULL)
+        use.log_bytes = s->checkpoint.logged_bytes + (store_has_frozen_memtable(s->store)
+                                                          ? s->checkpoint.logged_frozen_bytes
+                                                          : 0);
     return use;
 }
 
 bool shard_request_early_checkpoint(struct shard *s)
 {
-    if (s->want_checkpoint || store_has_frozen_memtable(s->store)) return false;
-    s->want_checkpoint = true;
+    if (s->checkpoint.is_wanted || store_has_frozen_memtable(s->store)) return false;
+    s->checkpoint.is_wanted = true;
     return true;
 }
 
@@ -32,7 +34,7 @@ void shard_free_buffers(struct shard *s)
 {
     /* A MODE multi entry stays in the buffer while it is applied in several steps. */
     if (s->site != NULL && site_has_partial_entry(s)) return;
-    if (!s->is_entry_open) buf_free(&s->entry);
+    if (!s->next_entry.is_open) buf_free(&s->next_entry.buf);
     raft_free_spare_buffers(s->raft);
     store_free_buffers(s->store);
 }

@@ -70,8 +70,8 @@ void notifications_record_change(struct shard *s, const struct effect *e)
         n->all_changed = true;
         return;
     }
-    if (s->request != NULL && (e->flags & EFFECT_EXPIRED) == 0 && !e->is_field_expiry)
-        c.writer = s->request->writer;
+    if (s->eval.request != NULL && (e->flags & EFFECT_EXPIRED) == 0 && !e->is_field_expiry)
+        c.writer = s->eval.request->writer;
     append_change(n, &c);
     c.key = e->value;
     if (e->kind == EFFECT_RENAME) append_change(n, &c);
@@ -107,7 +107,7 @@ void notifications_track_expiry(struct shard *s, struct bytes key, int64_t expir
     struct notifications *n = s->config.notifications;
 
     if (mode_has(s, CAPABILITY_LEADER)) return;
-    if (s->request == NULL || expires_at_ms < s->request->now.ms) return;
+    if (s->eval.request == NULL || expires_at_ms < s->eval.request->now.ms) return;
     const uint64_t hash = hash64_seed(key, site_group(s).v);
     struct expiry_timer *l = hmap_find(&n->expiry_timers, hash);
     if (l != NULL && l->node.key <= (uint64_t)expires_at_ms) return;
@@ -137,7 +137,7 @@ void notifications_expire_keys(struct notifications *n, struct wall_time now)
 
 /* ---- events ---- */
 
-/* The header that precedes one request's events in shard.pending_events. */
+/* The header that precedes one request's events in shard.notify.pending. */
 struct pending_events_header {
     /* The log entry that the request wrote; index 0 if the request only read. */
     struct shard_position entry;
@@ -149,19 +149,19 @@ struct pending_events_header {
 
 void notifications_queue_events(struct shard *s, bool wrote)
 {
-    struct buf *events = &s->events->out;
+    struct buf *events = &s->notify.events->out;
     struct pending_events_header h = {.len = events->len};
 
     events->len = 0;
     if (h.len == 0 ||
-        s->pending_events.len - s->pending_events_offset + h.len > PENDING_EVENTS_BYTES_MAX)
+        s->notify.pending.len - s->notify.pending_offset + h.len > PENDING_EVENTS_BYTES_MAX)
         return;
-    if (wrote) h.entry = (struct shard_position){s->next_index, s->leader_term, false};
+    if (wrote) h.entry = (struct shard_position){s->next_entry.index, s->leader_term, false};
     if (wrote) raft_expedite_commit(s->raft);
     if (wrote && s->acceptor != NULL) h.ticket = s->acceptor->ticket;
     if (h.ticket != 0) paxos_ticket_share(s->acceptor->core, h.ticket);
-    buf_put(&s->pending_events, &h, sizeof h);
-    buf_put(&s->pending_events, events->at, h.len);
+    buf_put(&s->notify.pending, &h, sizeof h);
+    buf_put(&s->notify.pending, events->at, h.len);
 }
 
 /* Returns whether the write that caused these keyspace events is committed, pending or
@@ -185,29 +185,29 @@ static enum shard_condition_state pending_events_state(const struct shard *s,
 
 bool shard_has_pending_events(const struct shard *s)
 {
-    return s->pending_events_offset < s->pending_events.len;
+    return s->notify.pending_offset < s->notify.pending.len;
 }
 
 bool shard_next_events(struct shard *s, struct bytes *events)
 {
-    struct buf *all = &s->pending_events;
+    struct buf *all = &s->notify.pending;
     struct pending_events_header h;
 
     if (LIKELY(all->len == 0)) return false;
-    while (s->pending_events_offset < all->len) {
-        memcpy(&h, all->at + s->pending_events_offset, sizeof h);
+    while (s->notify.pending_offset < all->len) {
+        memcpy(&h, all->at + s->notify.pending_offset, sizeof h);
         const enum shard_condition_state state = pending_events_state(s, &h);
         if (state == CONDITION_PENDING) break;
         if (h.ticket != 0) paxos_ticket_release(s->acceptor->core, h.ticket);
-        *events = (struct bytes){all->at + s->pending_events_offset + sizeof h, h.len};
-        s->pending_events_offset += sizeof h + h.len;
+        *events = (struct bytes){all->at + s->notify.pending_offset + sizeof h, h.len};
+        s->notify.pending_offset += sizeof h + h.len;
         if (state == CONDITION_MET) return true;
     }
     /* Remove the events that were already returned from the buffer only when they fill
      * half of it, so that the rest is rarely moved. */
-    if (s->pending_events_offset < all->len / 2) return false;
-    buf_remove_prefix(all, s->pending_events_offset);
-    s->pending_events_offset = 0;
+    if (s->notify.pending_offset < all->len / 2) return false;
+    buf_remove_prefix(all, s->notify.pending_offset);
+    s->notify.pending_offset = 0;
     if (all->len == 0) buf_free(all);
     return false;
 }

@@ -12,7 +12,7 @@ enum shard_position_state shard_position_in_wal(const struct shard *s,
 {
     const enum shard_position_state state = s->mode->position_in_wal(s, p);
 
-    *end = s->appended_lsn;
+    *end = s->wal.appended_lsn;
     return state == POSITION_REACHED && shard_raft_status(s).needs_repair ? POSITION_NOT_REACHED
                                                                           : state;
 }
@@ -28,7 +28,7 @@ struct shard_position shard_position_at(const struct shard *s, struct log_index 
     }
     /* A committed entry is normally safe from loss (`is_committed`). Under DURABILITY memory it is
      * not, because a power failure may lose committed entries. */
-    const bool is_committed = index.v <= s->applied.v && !s->may_lose_commits;
+    const bool is_committed = index.v <= s->applied.v && !s->wal.may_lose_commits;
     return (struct shard_position){index, term, is_committed};
 }
 

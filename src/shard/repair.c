@@ -153,7 +153,7 @@ struct log_index shard_awaited_snapshot_index(const struct shard *s)
 {
     /* Keep asking during a transfer, because the sender may fail before its end. A leader
      * that is already sending ignores the request. */
-    const bool has_arrived = s->install.active && s->install.is_complete;
+    const bool has_arrived = s->snapshot.install.active && s->snapshot.install.is_complete;
 
     return awaits_snapshot(s) && !has_arrived ? s->applied : (struct log_index){0};
 }
@@ -168,14 +168,14 @@ void shard_send_snapshot(struct shard *s, struct server_id to, struct log_index 
     if (!raft_find_peer_status(s->raft, to, &peer)) return;
     /* Recount the shard's data size. The follower under repair may once have been the leader, and
      * computed the stored size from its wrong data. */
-    if (s->eviction != NULL && get_or_create_repair(s)->recounted_for.v < index.v) {
+    if (s->evict.state != NULL && get_or_create_repair(s)->recounted_for.v < index.v) {
         s->repair->recounted_for = index;
         size_item_restart_count(s);
     }
     if (store_checkpoint_base(s->store).index.v >= index.v)
         transfer_start_sending(s, to);
     else
-        s->want_checkpoint = true;
+        s->checkpoint.is_wanted = true;
 }
 
 bool repair_accepts_snapshot(const struct shard *s, const struct raft_msg *m)
@@ -190,7 +190,7 @@ void repair_on_snapshot_installed(struct shard *s)
     raft_set_digest_result(s->raft, RAFT_DIGEST_NONE);
     /* Forget any partly applied entry. It was applied to the old data, and may have to be applied
      * again from its start after the snapshot. */
-    s->partial_entry = (struct shard_partial_entry){0};
+    s->apply.partial_entry = (struct shard_partial_entry){0};
     s->is_withheld = false;
     if (s->repair != NULL) *s->repair = (struct shard_repair){0};
 }
@@ -225,7 +225,7 @@ enum integrity_progress shard_digest_progress(const struct shard *s, uint64_t *h
 
 void shard_confirm_digest(struct shard *s)
 {
-    if (store_confirm_digest(s->store, s->repair->index)) s->want_checkpoint = true;
+    if (store_confirm_digest(s->store, s->repair->index)) s->checkpoint.is_wanted = true;
 }
 
 bool repair_delays_checkpoint(const struct shard *s)
@@ -246,17 +246,17 @@ static void freeze_at_index(struct shard *s, struct shard_repair *r)
 
 static void start_hashing(struct shard *s, struct shard_repair *r, struct shard_out *out)
 {
-    if (s->job != NULL || store_has_frozen_memtable(s->store)) return;
-    out->job = s->job = store_digest_job(s->store, NULL, false);
-    r->step = s->job == NULL ? STEP_NONE : STEP_HASHING;
-    if (s->job != NULL) s->job_kind = SHARD_JOB_DIGEST;
+    if (s->storage.job != NULL || store_has_frozen_memtable(s->store)) return;
+    out->job = s->storage.job = store_digest_job(s->store, NULL, false);
+    r->step = s->storage.job == NULL ? STEP_NONE : STEP_HASHING;
+    if (s->storage.job != NULL) s->storage.job_kind = SHARD_JOB_DIGEST;
 }
 
 static void collect_digest(struct shard *s, struct shard_repair *r)
 {
     struct store_digest digest;
 
-    if (s->job_kind == SHARD_JOB_DIGEST) return;
+    if (s->storage.job_kind == SHARD_JOB_DIGEST) return;
     const bool has_result = store_digest_result(s->store, &digest);
     r->step = has_result && digest.index.v == r->index.v ? STEP_DONE : STEP_NONE;
     r->hash = digest.hash;
@@ -270,7 +270,7 @@ void repair_on_iteration(struct shard *s, struct shard_out *out)
     /* Abandon the digest if records are corrupt. A replica that only seems to lack records still
      * computes it, because its key count may be what is wrong. */
     const struct store_corruption c = store_corruption_status(s->store);
-    if (s->install.active || s->disk_full || c.count > 0 || c.is_halted)
+    if (s->snapshot.install.active || s->storage.disk_full || c.count > 0 || c.is_halted)
         r->step = STEP_NONE;
     else if (r->step == STEP_APPLYING)
         freeze_at_index(s, r);

@@ -28,14 +28,14 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
     mode_select(s, &shard_log_mode);
     s->now = now;
     s->prng = prng_seed(config->raft.seed ^ 0x73686172);
-    s->scratch = buf_new(config->mem);
-    s->entry = buf_new(config->mem);
-    s->pending_events = buf_new(config->mem);
-    s->checkpoint_extra = buf_new(config->mem);
-    s->ended_terms = buf_new(config->mem);
-    s->install.extra = buf_new(config->mem);
-    s->install.backlog = buf_new(config->mem);
-    s->entry_bytes_mean = 256;
+    s->wal.scratch = buf_new(config->mem);
+    s->next_entry.buf = buf_new(config->mem);
+    s->notify.pending = buf_new(config->mem);
+    s->checkpoint.extra = buf_new(config->mem);
+    s->apply.ended_terms = buf_new(config->mem);
+    s->snapshot.install.extra = buf_new(config->mem);
+    s->snapshot.install.backlog = buf_new(config->mem);
+    s->apply.entry_bytes_mean = 256;
 
     const struct store_config sc = {config->group,
                                     config->kv,
@@ -50,7 +50,7 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
     s->store = store_open(&sc, &found);
     evaluation_init_view(s);
     lock_init_state(s);
-    s->absent_keys = hmap_new(s->config.mem);
+    s->absent.keys = hmap_new(s->config.mem);
     s->maybe_closed = hmap_new(config->mem);
     closed_prefix_rebuild(s);
     corruption_check_system_items(s);
@@ -94,18 +94,18 @@ void shard_free(struct shard *s)
     evict_free_state(s);
     absent_keys_clear(s);
     access_free(s);
-    buf_free(&s->scratch);
-    buf_free(&s->entry);
-    buf_free(&s->pending_events);
-    buf_free(&s->checkpoint_extra);
-    buf_free(&s->ended_terms);
-    buf_free(&s->install.extra);
-    buf_free(&s->install.backlog);
-    mem_free(mem, s->senders, s->n_senders * sizeof *s->senders);
-    mem_free(mem, s->pending, s->pending_cap * sizeof *s->pending);
-    mem_free(mem, s->read_rounds, s->read_rounds_cap * sizeof *s->read_rounds);
-    mem_free(mem, s->queued_msgs, s->queued_msgs_cap * sizeof *s->queued_msgs);
-    mem_free(mem, s->out_msgs, s->out_msgs_cap * sizeof *s->out_msgs);
+    buf_free(&s->wal.scratch);
+    buf_free(&s->next_entry.buf);
+    buf_free(&s->notify.pending);
+    buf_free(&s->checkpoint.extra);
+    buf_free(&s->apply.ended_terms);
+    buf_free(&s->snapshot.install.extra);
+    buf_free(&s->snapshot.install.backlog);
+    mem_free(mem, s->snapshot.senders, s->snapshot.n_senders * sizeof *s->snapshot.senders);
+    mem_free(mem, s->wal.pending, s->wal.pending_cap * sizeof *s->wal.pending);
+    mem_free(mem, s->read_index.replies, s->read_index.replies_cap * sizeof *s->read_index.replies);
+    mem_free(mem, s->outbox.queue, s->outbox.queue_cap * sizeof *s->outbox.queue);
+    mem_free(mem, s->outbox.msgs, s->outbox.msgs_cap * sizeof *s->outbox.msgs);
     mem_free(mem, s, sizeof *s);
 }
 
@@ -133,9 +133,9 @@ void shard_bootstrap(struct shard *s, const struct raft_config *config, uint32_t
     recreate_raft(s, &start);
     s->applied = start.base;
     s->applied_term = start.base_term;
-    s->is_bootstrapping = true;
+    s->checkpoint.is_bootstrapping = true;
     if (HAS_HOOK(s, on_bootstrap)) s->mode->hooks.on_bootstrap(s, first);
-    s->want_checkpoint = true;
+    s->checkpoint.is_wanted = true;
 }
 
 /* The `tag` field of a WAL record holds the kind of the Raft entry. */
@@ -174,7 +174,7 @@ void shard_restore_wal_record(struct shard *s, const struct wal_record *r)
     }
     case WAL_STATE: {
         struct raft_hard_state state;
-        s->has_hard_state = true;
+        s->wal.has_hard_state = true;
         if (!raft_hard_state_decode(r->body, &state)) {
             shard_mark_needs_repair(s);
             return;
@@ -226,7 +226,7 @@ bool shard_is_log_missing(const struct shard *s)
 {
     const struct term term = store_checkpoint_base(s->store).term;
 
-    return term.v != term_of_epoch(term_epoch(term)).v && !s->has_hard_state;
+    return term.v != term_of_epoch(term_epoch(term)).v && !s->wal.has_hard_state;
 }
 
 /* Completes a multi-part checkpoint that a crash interrupted. Such a checkpoint has some
@@ -286,7 +286,7 @@ bool shard_receive_raft(struct shard *s, const struct raft_msg *m, struct instan
     s->now = now;
     /* A replica of a new group ignores snapshots until its first checkpoint is durable.
      * Until then the replica can neither reply nor install a snapshot. */
-    if (s->is_bootstrapping && m->kind == RAFT_SNAPSHOT) return true;
+    if (s->checkpoint.is_bootstrapping && m->kind == RAFT_SNAPSHOT) return true;
     struct raft_event ev = prepare_raft_event(s, RAFT_RECV);
     ev.msg = m;
     raft_step(s->raft, &ev);
@@ -357,14 +357,15 @@ void shard_on_wal_durable(struct shard *s, struct lsn durable, struct lsn writte
                           bool has_progressed, struct instant now)
 {
     s->now = now;
-    uint64_t mark = has_progressed ? s->durable_mark : 0;
-    while (s->n_pending > 0 && is_write_durable(&s->pending[s->pending_head], durable, written)) {
-        mark = s->pending[s->pending_head].mark;
-        s->pending_head = (s->pending_head + 1) % s->pending_cap;
-        s->n_pending--;
+    uint64_t mark = has_progressed ? s->wal.durable_mark : 0;
+    while (s->wal.n_pending > 0 &&
+           is_write_durable(&s->wal.pending[s->wal.pending_head], durable, written)) {
+        mark = s->wal.pending[s->wal.pending_head].mark;
+        s->wal.pending_head = (s->wal.pending_head + 1) % s->wal.pending_cap;
+        s->wal.n_pending--;
     }
     if (mark == 0) return;
-    s->durable_mark = mark;
+    s->wal.durable_mark = mark;
     struct raft_event ev = prepare_raft_event(s, RAFT_DURABLE);
     ev.write_seq = mark;
     raft_step(s->raft, &ev);
@@ -460,12 +461,13 @@ static void on_role_change(struct shard *s)
         evict_free_state(s);
         absent_keys_clear(s);
         txn_on_step_down(s);
-        s->cleanup_index.v = 0;
+        s->cleanup.index.v = 0;
         if (had_staged && s->txns != NULL) txn_rebuild_state(s);
         s->leader_term.v = 0;
-        s->confirmed_round = 0;
-        for (uint32_t i = 0; i < s->n_senders; i++)
-            if (s->senders[i].to.v != 0) transfer_on_peer_lost(s, s->senders[i].to);
+        s->read_index.confirmed_round = 0;
+        for (uint32_t i = 0; i < s->snapshot.n_senders; i++)
+            if (s->snapshot.senders[i].to.v != 0)
+                transfer_on_peer_lost(s, s->snapshot.senders[i].to);
     }
     if (s->leader_term.v != 0) return;
     uncommitted_drop_if_new_leader(s);
@@ -473,7 +475,7 @@ static void on_role_change(struct shard *s)
     uncommitted_drop_entries(s);
     s->leader_term = info.term;
     /* Deletes by earlier leaders were not tracked, so assume that the last entry was a delete. */
-    s->last_delete_index = info.last;
+    s->absent.last_delete_index = info.last;
 }
 
 /* ---- output ---- */
@@ -487,9 +489,9 @@ static void on_role_change(struct shard *s)
  * always a later write, so no message would ever be sent. */
 static struct raft_msg *find_superseded_message(const struct shard *s, const struct raft_msg *m)
 {
-    if (m->after_write_seq <= s->durable_mark) return NULL;
-    for (uint32_t i = s->n_queued_msgs; i-- > 0;) {
-        struct raft_msg *queued = &s->queued_msgs[i];
+    if (m->after_write_seq <= s->wal.durable_mark) return NULL;
+    for (uint32_t i = s->outbox.n_queue; i-- > 0;) {
+        struct raft_msg *queued = &s->outbox.queue[i];
         if (queued->kind == m->kind && queued->to.v == m->to.v && queued->term.v == m->term.v &&
             queued->after_write_seq == m->after_write_seq &&
             ((queued->flags ^ m->flags) & RAFT_REJECT) == 0)
@@ -505,26 +507,26 @@ void shard_queue_message(struct shard *s, const struct raft_msg *m)
         *superseded = *m;
         return;
     }
-    if (s->n_queued_msgs == s->queued_msgs_cap) {
-        const uint32_t cap = s->queued_msgs_cap == 0 ? 4 : s->queued_msgs_cap * 2;
-        s->queued_msgs = mem_resize(s->config.mem, s->queued_msgs,
-                                    s->queued_msgs_cap * sizeof *s->queued_msgs,
-                                    cap * sizeof *s->queued_msgs);
-        s->queued_msgs_cap = cap;
+    if (s->outbox.n_queue == s->outbox.queue_cap) {
+        const uint32_t cap = s->outbox.queue_cap == 0 ? 4 : s->outbox.queue_cap * 2;
+        s->outbox.queue = mem_resize(s->config.mem, s->outbox.queue,
+                                     s->outbox.queue_cap * sizeof *s->outbox.queue,
+                                     cap * sizeof *s->outbox.queue);
+        s->outbox.queue_cap = cap;
     }
-    s->queued_msgs[s->n_queued_msgs++] = *m;
+    s->outbox.queue[s->outbox.n_queue++] = *m;
 }
 
 static void grow_pending_writes(struct shard *s)
 {
-    const uint32_t cap = s->pending_cap == 0 ? 4 : 2 * s->pending_cap;
+    const uint32_t cap = s->wal.pending_cap == 0 ? 4 : 2 * s->wal.pending_cap;
     struct shard_pending_write *ring = mem_alloc(s->config.mem, cap * sizeof *ring);
-    for (uint32_t i = 0; i < s->n_pending; i++)
-        ring[i] = s->pending[(s->pending_head + i) % s->pending_cap];
-    mem_free(s->config.mem, s->pending, s->pending_cap * sizeof *ring);
-    s->pending = ring;
-    s->pending_cap = cap;
-    s->pending_head = 0;
+    for (uint32_t i = 0; i < s->wal.n_pending; i++)
+        ring[i] = s->wal.pending[(s->wal.pending_head + i) % s->wal.pending_cap];
+    mem_free(s->config.mem, s->wal.pending, s->wal.pending_cap * sizeof *ring);
+    s->wal.pending = ring;
+    s->wal.pending_cap = cap;
+    s->wal.pending_head = 0;
 }
 
 /* Adds a batch of log writes to the ring of batches that are not yet durable. If the ring
@@ -532,21 +534,22 @@ static void grow_pending_writes(struct shard *s)
  * later. */
 static void add_pending_write(struct shard *s, struct shard_pending_write pending)
 {
-    if (s->n_pending == SHARD_PENDING_WRITES_MAX) {
-        s->n_pending--;
-        pending.lazy = pending.lazy &&
-                       s->pending[(s->pending_head + s->n_pending) % s->pending_cap].lazy;
-    } else if (s->n_pending == s->pending_cap)
+    if (s->wal.n_pending == SHARD_PENDING_WRITES_MAX) {
+        s->wal.n_pending--;
+        pending.lazy =
+            pending.lazy &&
+            s->wal.pending[(s->wal.pending_head + s->wal.n_pending) % s->wal.pending_cap].lazy;
+    } else if (s->wal.n_pending == s->wal.pending_cap)
         grow_pending_writes(s);
-    s->pending[(s->pending_head + s->n_pending++) % s->pending_cap] = pending;
+    s->wal.pending[(s->wal.pending_head + s->wal.n_pending++) % s->wal.pending_cap] = pending;
 }
 
 static void append_to_wal(struct shard *s, const struct raft_out *r, struct wal *wal)
 {
     struct lsn lsn = {0};
-    if (s->log_base_wanted) {
+    if (s->wal.base_wanted) {
         const struct store_base base = store_checkpoint_base(s->store);
-        const uint8_t clears = s->log_base_clears;
+        const uint8_t clears = s->wal.base_clears;
         const struct wal_record record = {
             .kind = WAL_BASE,
             .group = s->config.group,
@@ -555,25 +558,25 @@ static void append_to_wal(struct shard *s, const struct raft_out *r, struct wal 
             .body = {&clears, 1},
         };
         lsn = wal_append(wal, &record);
-        s->log_base_wanted = false;
+        s->wal.base_wanted = false;
     }
     if (r->write_seq == 0) return;
 
     if (r->write_state) {
-        s->scratch.len = 0;
-        raft_hard_state_encode(&s->scratch, &r->state);
+        s->wal.scratch.len = 0;
+        raft_hard_state_encode(&s->wal.scratch, &r->state);
         const struct wal_record record = {
             .kind = WAL_STATE,
             .group = s->config.group,
             .index = r->state.commit,
             .term = r->state.term,
             .lazy = r->may_skip_fsync,
-            .body = buf_bytes(&s->scratch),
+            .body = buf_bytes(&s->wal.scratch),
         };
         lsn = wal_append(wal, &record);
         /* A replica that awaits repair ignores the commit index at a restart. */
-        s->logged_commit.v = r->state.trust == RAFT_TRUST_INTACT ? r->state.commit.v : 0;
-        s->logged_commit_lsn = lsn;
+        s->wal.logged_commit.v = r->state.trust == RAFT_TRUST_INTACT ? r->state.commit.v : 0;
+        s->wal.logged_commit_lsn = lsn;
     }
     const bool is_lazy = r->may_skip_fsync &&
                          !reshard_needs_sync(s, r->append_from, r->append_upto);
@@ -593,7 +596,7 @@ static void append_to_wal(struct shard *s, const struct raft_out *r, struct wal 
         };
         lsn = wal_append(wal, &record);
     }
-    s->appended_lsn = lsn;
+    s->wal.appended_lsn = lsn;
     add_pending_write(s, (struct shard_pending_write){r->write_seq, lsn, is_lazy});
 }
 
@@ -601,44 +604,46 @@ static void append_to_wal(struct shard *s, const struct raft_out *r, struct wal 
  * messages keep their order. */
 static void release_durable_messages(struct shard *s, struct shard_out *out)
 {
-    if (s->out_msgs_cap < s->n_queued_msgs) {
-        s->out_msgs = mem_resize(s->config.mem, s->out_msgs, s->out_msgs_cap * sizeof *s->out_msgs,
-                                 s->queued_msgs_cap * sizeof *s->out_msgs);
-        s->out_msgs_cap = s->queued_msgs_cap;
+    if (s->outbox.msgs_cap < s->outbox.n_queue) {
+        s->outbox.msgs = mem_resize(s->config.mem, s->outbox.msgs,
+                                    s->outbox.msgs_cap * sizeof *s->outbox.msgs,
+                                    s->outbox.queue_cap * sizeof *s->outbox.msgs);
+        s->outbox.msgs_cap = s->outbox.queue_cap;
     }
     uint32_t n_remaining = 0;
-    for (uint32_t i = 0; i < s->n_queued_msgs; i++) {
-        if (s->queued_msgs[i].after_write_seq <= s->durable_mark) {
-            s->out_msgs[out->n_msgs++] = s->queued_msgs[i];
+    for (uint32_t i = 0; i < s->outbox.n_queue; i++) {
+        if (s->outbox.queue[i].after_write_seq <= s->wal.durable_mark) {
+            s->outbox.msgs[out->n_msgs++] = s->outbox.queue[i];
             continue;
         }
         /* A message that points to entries or data cannot stay queued, because that
          * memory may be freed. Drop the message; the leader sends it again. This happens
          * only if a sole voter with learners leads before its own vote is durable. */
-        if (s->queued_msgs[i].n_entries > 0 || s->queued_msgs[i].data.len > 0) continue;
-        s->queued_msgs[n_remaining++] = s->queued_msgs[i];
+        if (s->outbox.queue[i].n_entries > 0 || s->outbox.queue[i].data.len > 0) continue;
+        s->outbox.queue[n_remaining++] = s->outbox.queue[i];
     }
-    s->n_queued_msgs = n_remaining;
-    out->msgs = s->out_msgs;
+    s->outbox.n_queue = n_remaining;
+    out->msgs = s->outbox.msgs;
 }
 
 static void save_read_index_replies(struct shard *s, const struct raft_out *r)
 {
     for (uint32_t i = 0; i < r->n_reads; i++) {
-        if (s->n_read_rounds == SHARD_READ_ROUNDS_MAX) {
-            memmove(s->read_rounds, s->read_rounds + 1,
-                    (SHARD_READ_ROUNDS_MAX - 1) * sizeof *s->read_rounds);
-            s->n_read_rounds--;
+        if (s->read_index.n_replies == SHARD_READ_ROUNDS_MAX) {
+            memmove(s->read_index.replies, s->read_index.replies + 1,
+                    (SHARD_READ_ROUNDS_MAX - 1) * sizeof *s->read_index.replies);
+            s->read_index.n_replies--;
         }
-        if (s->n_read_rounds == s->read_rounds_cap) {
-            const uint32_t cap = s->read_rounds_cap == 0 ? 4 : 2 * s->read_rounds_cap;
-            s->read_rounds = mem_resize(s->config.mem, s->read_rounds,
-                                        s->read_rounds_cap * sizeof *s->read_rounds,
-                                        cap * sizeof *s->read_rounds);
-            s->read_rounds_cap = cap;
+        if (s->read_index.n_replies == s->read_index.replies_cap) {
+            const uint32_t cap = s->read_index.replies_cap == 0 ? 4 : 2 * s->read_index.replies_cap;
+            s->read_index.replies = mem_resize(s->config.mem, s->read_index.replies,
+                                               s->read_index.replies_cap *
+                                                   sizeof *s->read_index.replies,
+                                               cap * sizeof *s->read_index.replies);
+            s->read_index.replies_cap = cap;
         }
-        s->read_rounds[s->n_read_rounds++] = (struct shard_read_index_reply){r->reads[i].round,
-                                                                             r->reads[i].index};
+        s->read_index.replies[s->read_index.n_replies++] = (struct shard_read_index_reply){
+            r->reads[i].round, r->reads[i].index};
     }
 }
 
@@ -655,12 +660,12 @@ static bool free_idle_memory(struct shard *s)
 {
     const bool is_memory_freed = raft_shrink_idle(s->raft) && store_trim_idle(s->store);
 
-    if (s->n_queued_msgs > 0 || s->n_pending > 0) return is_memory_freed;
-    mem_free(s->config.mem, s->queued_msgs, s->queued_msgs_cap * sizeof *s->queued_msgs);
-    mem_free(s->config.mem, s->pending, s->pending_cap * sizeof *s->pending);
-    s->queued_msgs = NULL;
-    s->pending = NULL;
-    s->queued_msgs_cap = s->pending_cap = s->pending_head = 0;
+    if (s->outbox.n_queue > 0 || s->wal.n_pending > 0) return is_memory_freed;
+    mem_free(s->config.mem, s->outbox.queue, s->outbox.queue_cap * sizeof *s->outbox.queue);
+    mem_free(s->config.mem, s->wal.pending, s->wal.pending_cap * sizeof *s->wal.pending);
+    s->outbox.queue = NULL;
+    s->wal.pending = NULL;
+    s->outbox.queue_cap = s->wal.pending_cap = s->wal.pending_head = 0;
     return is_memory_freed;
 }
 
@@ -669,9 +674,9 @@ static bool free_idle_memory(struct shard *s)
  * passed: a replica without data has no job to retry, and never clears `retry_at`. */
 static struct instant job_retry_time(const struct shard *s)
 {
-    const bool waits = s->job == NULL && s->retry_at.ns > s->now.ns;
+    const bool waits = s->storage.job == NULL && s->storage.retry_at.ns > s->now.ns;
 
-    return waits ? s->retry_at : (struct instant){0};
+    return waits ? s->storage.retry_at : (struct instant){0};
 }
 
 static void report_discarded_entries(const struct raft_out *r, struct shard_out *out)
@@ -731,7 +736,7 @@ static void apply_and_acknowledge(struct shard *s, const struct raft_out *r, str
     dedup_sample_applied(s, now);
     const struct log_index applicable = repair_apply_limit(s, r->commit);
     transfer_abort_if_log_suffices(s, applicable);
-    if (!s->install.active) apply_committed(s, fetch_apply_limit(s, applicable));
+    if (!s->snapshot.install.active) apply_committed(s, fetch_apply_limit(s, applicable));
     /* A reply that requires a commit also waits until the entry is applied, so that later
      * reads see the write. */
     s->acked = r->acked.v <= r->commit.v && s->applied.v < r->acked.v ? s->applied : r->acked;
@@ -757,8 +762,8 @@ static void update_readiness(struct shard *s, const struct raft_out *r, struct w
     struct raft_info info;
     raft_info(s->raft, &info);
     if (r->role_changed) counts_on_role_change(s, &info);
-    s->may_lose_commits = info.config.rules.skips_fsync ||
-                          (info.config.n_old > 0 && info.config.old_rules.skips_fsync);
+    s->wal.may_lose_commits = info.config.rules.skips_fsync ||
+                              (info.config.n_old > 0 && info.config.old_rules.skips_fsync);
     s->is_ready = s->leader_term.v != 0 && info.ready && info.applied.v == s->applied.v;
     if (!mode_has(s, CAPABILITY_LEADER) && wall.ms == 0) s->is_ready = false;
     if (UNLIKELY(shard_is_halted(s))) s->is_ready = false;
@@ -771,7 +776,7 @@ static void schedule_remaining_work(struct shard *s, const struct raft_out *r, b
     out->wake = earlier_wake(out->wake, earlier_wake(r->wake_at, transfer_wake_time(s)));
     out->wake = earlier_wake(out->wake, job_retry_time(s));
     if (!is_memory_freed) out->wake = earlier_wake(out->wake, (struct instant){now.ns + NS_PER_MS});
-    if (s->applied.v < repair_apply_limit(s, r->commit).v && !s->install.active &&
+    if (s->applied.v < repair_apply_limit(s, r->commit).v && !s->snapshot.install.active &&
         !shard_is_halted(s) && !fetch_delays_entries(s))
         out->wake = now;
     if (store_continue_value_loads(s->store)) out->wake = now;
@@ -787,7 +792,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     s->now = now;
     s->wall = wall;
     *out = (struct shard_out){0};
-    if (s->is_bootstrapping) {
+    if (s->checkpoint.is_bootstrapping) {
         checkpoint_on_iteration(s, wal, out);
         out->wake = job_retry_time(s);
         return;
@@ -800,8 +805,9 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     raft_end_iteration(s->raft, now, &r);
     handle_raft_output(s, &r, wal, out);
 
-    const bool confirmed = s->leader_term.v != 0 && r.confirmed_round > s->confirmed_round;
-    if (confirmed) s->confirmed_round = r.confirmed_round;
+    const bool confirmed = s->leader_term.v != 0 &&
+                           r.confirmed_round > s->read_index.confirmed_round;
+    if (confirmed) s->read_index.confirmed_round = r.confirmed_round;
     apply_and_acknowledge(s, &r, now);
     advance_transfers_and_jobs(s, &r, wal, out);
     release_durable_messages(s, out);
@@ -815,7 +821,8 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     /* Report to the WAL that the checkpointed entries are no longer needed. The WAL still keeps
      * some of them for lagging followers, up to its own size limit. */
     const struct log_index floor = shard_log_truncation_limit(s);
-    if (floor.v > s->released_index.v) out->released_index = s->released_index = floor;
+    if (floor.v > s->checkpoint.released_index.v)
+        out->released_index = s->checkpoint.released_index = floor;
     schedule_remaining_work(s, &r, is_memory_freed, now, out);
     /* Applying entries sent an event to the Raft core, which needs another event loop
      * iteration to act on it. That iteration is urgent only for a leader that cannot
@@ -892,7 +899,7 @@ struct term shard_term(const struct shard *s)
 
 bool shard_is_syncing(const struct shard *s)
 {
-    return s->n_pending > 0;
+    return s->wal.n_pending > 0;
 }
 
 const char *shard_describe_problem(const struct shard *s)
@@ -909,8 +916,8 @@ const char *shard_describe_problem(const struct shard *s)
     if (info.needs_repair)
         return "log is corrupt; the replica does not vote until its peers have repaired "
                "it";
-    if (s->disk_full) return "no disk space for a checkpoint; only deletes are accepted";
-    if (s->install.active) return "receiving a snapshot";
+    if (s->storage.disk_full) return "no disk space for a checkpoint; only deletes are accepted";
+    if (s->snapshot.install.active) return "receiving a snapshot";
     return shard_survivor_problem(s);
 }
 
@@ -920,7 +927,7 @@ void shard_check_invariants(const struct shard *s)
     struct raft_info info;
     raft_info(s->raft, &info);
     /* The applied index never exceeds the commit index (S1 in shard_state.h). */
-    check(s->applied.v <= info.commit.v || s->install.active);
+    check(s->applied.v <= info.commit.v || s->snapshot.install.active);
     /* Only a follower lets reads see uncommitted entries that it has received (S2 in
      * shard_state.h). */
     check(s->leader_term.v == 0 || s->uncommitted.last_index.v == 0);
@@ -932,8 +939,9 @@ void shard_check_invariants(const struct shard *s)
           !store_has_staged(s->store));
     /* Each pending batch of log writes is newer than the last durable batch (S3 in
      * shard_state.h). */
-    for (uint32_t i = 0; i < s->n_pending; i++)
-        check(s->pending[(s->pending_head + i) % s->pending_cap].mark > s->durable_mark);
+    for (uint32_t i = 0; i < s->wal.n_pending; i++)
+        check(s->wal.pending[(s->wal.pending_head + i) % s->wal.pending_cap].mark >
+              s->wal.durable_mark);
     /* Every refused key prefix is in the in-memory set (S5 in shard_state.h). */
     check_slow(closed_prefix_set_is_valid(s));
     /* A ready leader has a timer for exactly the stored locks (S6 in shard_state.h). */

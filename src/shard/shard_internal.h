@@ -70,7 +70,7 @@ int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id);
 /* Ensures that the timestamps of later log entries are not before `now`. */
 static inline void entry_time_advance(struct shard *s, struct wall_time now)
 {
-    if (now.ms > s->entry_time.ms) s->entry_time = now;
+    if (now.ms > s->next_entry.time.ms) s->next_entry.time = now;
 }
 
 /* ---- expiry.c ---- */
@@ -86,8 +86,8 @@ static inline void notifications_begin(struct shard *s)
 {
     struct notifications *n = s->config.notifications;
 
-    s->events = n != NULL && n->events.flags != 0 ? &n->events : NULL;
-    if (UNLIKELY(s->events != NULL)) s->events->out.len = 0;
+    s->notify.events = n != NULL && n->events.flags != 0 ? &n->events : NULL;
+    if (UNLIKELY(s->notify.events != NULL)) s->notify.events->out.len = 0;
 }
 /* Queues the keyspace events of the current request. If `wrote` is true, they are
  * published after the current log entry is committed. Otherwise they wait only for

@@ -13,10 +13,10 @@
  *     S1  `applied` never exceeds the Raft commit index and never decreases.
  *     S2  Effects are staged only while this replica leads in `leader_term`, or while it is
  *         a follower that shows entries up to `uncommitted.last_index` > `applied`.
- *     S3  The marks in `pending` are above `durable_mark`. Marks and LSNs are ascending. A
- *         lazy mark counts once its LSN is written, but never before an earlier mark.
- *     S4  Every queued message waits for a mark above `durable_mark`. For each mark there is
- *         at most one message per peer, term and kind. Rejections count as a separate kind.
+ *     S3  The marks in `wal.pending` are above `wal.durable_mark`. Marks and LSNs are ascending.
+ *         A lazy mark counts once its LSN is written, but never before an earlier mark.
+ *     S4  Every queued message waits for a mark above `wal.durable_mark`. For each mark there
+ *         is at most one message per peer, term and kind. Rejections count as a separate kind.
  *     S5  Every closed prefix, whether staged or committed, is in `maybe_closed`.
  *     S6  A ready leader has a lease for exactly the locks in its store, including staged
  *         changes. */
@@ -212,6 +212,199 @@ enum shard_job_kind {
     SHARD_JOB_STATE_TRANSFER, /* MODE multi only (multi/site_transfer.c). */
 };
 
+/* The state of applying committed entries (apply.c). */
+struct shard_apply {
+    struct shard_partial_entry partial_entry;
+    uint64_t n_staged; /* Number of staged changes after the last apply_committed(). */
+    /* The tag of the disk read that applying entries waits for, or 0, and the number of reads that
+     * the next entry has already waited for (fetch.h). */
+    uint64_t fetch_tag;
+    uint32_t fetch_rounds;
+    /* Moving average of the entry size. Converts `log_keep_bytes` to a number of
+     * entries. */
+    uint64_t entry_bytes_mean;
+    /* The term history (term_history.h) without the term of the last applied entry. */
+    struct buf ended_terms;
+};
+
+/* This shard's records in the write-ahead log, and their durability (shard.c). */
+struct shard_wal {
+    bool has_hard_state; /* Recovery found a term and vote in the WAL. */
+    /* DURABILITY memory is in effect, so a power failure may lose committed entries. */
+    bool may_lose_commits;
+    /* Ring of batches of log writes that are not yet durable. */
+    struct shard_pending_write *pending;
+    uint32_t pending_head, n_pending, pending_cap;
+    uint64_t durable_mark;
+    struct buf scratch; /* Reusable buffer for the body of a WAL record. */
+    /* A snapshot was installed, and the WAL record that says where the log now begins
+     * (WAL_BASE) is still to be written. */
+    bool base_wanted;
+    /* The pending WAL_BASE record discards all of this shard's earlier log entries. */
+    bool base_clears;
+    struct lsn appended_lsn; /* WAL position after this shard's last record. */
+    /* The commit index that a restart would read from the WAL, the WAL position after that
+     * record, and the last index for which a record was requested (durable_commit.h). */
+    struct log_index logged_commit;
+    struct lsn logged_commit_lsn;
+    struct log_index commit_requested;
+};
+
+/* Outgoing Raft messages (shard.c). */
+struct shard_outbox {
+    /* Messages that wait until the log writes they depend on are durable. */
+    struct raft_msg *queue;
+    uint32_t n_queue, queue_cap;
+    struct raft_msg *msgs;
+    uint32_t msgs_cap;
+};
+
+/* The log entry that is being built (evaluate.c, command_view.c). */
+struct shard_next_entry {
+    struct log_index index; /* Log index that the current entry will get. */
+    struct wall_time time;  /* The time for the next log entry (entry_time.h). */
+    /* The current entry is not yet proposed, and more requests may add effects to it
+     * (run_in_shared_entry()). */
+    bool is_open;
+    bool is_shared; /* The running request shares its log entry with other requests. */
+    /* The encoded changes (effects). */
+    struct buf buf;
+    /* Once the entry contains a large value, this reference-counted block holds the entry instead
+     * of `buf`. */
+    struct block *block;
+    /* If `block` is the receive buffer of a request or message, the part of that buffer that is the
+     * entry; otherwise empty. */
+    struct bytes in_place;
+};
+
+/* The state of evaluating one request (evaluate.c). */
+struct shard_evaluation {
+    const struct shard_request *request; /* The request being evaluated, or NULL. */
+    /* The current request's receive buffer, if the shard may build the log entry inside it (see
+     * shard_request.borrowed_block); otherwise NULL. */
+    struct block *borrowed_block;
+    size_t borrowed_offset;
+    /* The reason to refuse the current request, if one was found only during its
+     * evaluation, such as a locked key that a script accesses. Otherwise SHARD_ACCEPTED. */
+    enum shard_refusal refusal;
+    uint64_t failures_before; /* store_read_failure_count() when the evaluation began. */
+    /* Evaluation time while a read-only command runs; otherwise 0. Used to count hits and
+     * misses. */
+    struct wall_time read_time;
+    /* Newest log entry, possibly uncommitted, whose changes the current request has read.
+     * The reply must wait for this entry. */
+    struct log_index read_dependency;
+    /* Newest log entry that the current reply depends on. If a key was absent, this
+     * covers the entries that may have deleted it. */
+    struct log_index reply_index;
+    /* The current reply depends on who holds a lock, so a majority must confirm this
+     * server's leadership before the reply is sent. */
+    bool must_confirm_leader;
+};
+
+/* Deletions and watched keys that are absent (absent_keys.c). */
+struct shard_absent {
+    struct log_index last_delete_index; /* The last entry that may have deleted a key. */
+    /* Maps the hash of a watched, absent key to its struct absent_key. */
+    struct hmap keys;
+    /* The records that the latest write removed from `keys`, kept in case that write is undone. */
+    struct absent_key *written;
+};
+
+/* Keyspace events (notifications.c), and the callback for blocking commands. */
+struct shard_notify {
+    /* Keyspace events of the request being evaluated; NULL if events are disabled. */
+    struct event_collector *events;
+    /* Keyspace events that wait until their writes are committed. The unsent events start at
+     * `pending_offset`. */
+    struct buf pending;
+    size_t pending_offset;
+    /* Called for changes that the leader logs, so that blocking commands notice new data
+     * (see shard_set_staged_callback()); NULL if not set. */
+    shard_staged_fn *on_staged;
+    void *on_staged_ctx;
+};
+
+/* The background removal of old request ids and deleted data (expiry.c, txn/dedup.c). */
+struct shard_cleanup {
+    struct applied_samples applied_samples;
+    /* If the last log entry of the background cleanup reached its size limit, that
+     * entry's index, until the entry is applied; otherwise 0. See shard_has_cleanup_backlog(). */
+    struct log_index index;
+    /* Where the scan over request ids continues; 0 at the start. */
+    struct key_position dedup_cursor;
+};
+
+/* Eviction (evict/). */
+struct shard_evict {
+    struct shard_evict_options options;
+    /* The leader's state of eviction; NULL unless this leader maintains the data size. */
+    struct eviction *state;
+    struct access_history *access_history; /* The keys' access history, or NULL. */
+    struct shard_access *access;           /* The state of evict/access.c, or NULL. */
+};
+
+/* Leadership confirmation for reads (shard.c, follower_read.c). */
+struct shard_read_index {
+    /* Rounds of leadership confirmation for reads (Raft ReadIndex) that have
+     * completed. */
+    uint64_t confirmed_round;
+    struct shard_read_index_reply *replies;
+    uint32_t n_replies, replies_cap;
+};
+
+/* The storage engine's background jobs for this shard (checkpoint.c). */
+struct shard_storage {
+    struct kv_job *job; /* The running storage job, or NULL. */
+    enum shard_job_kind job_kind;
+    bool want_digest, digest_needs_checkpoint;
+    bool disk_full;
+    /* Earliest time of the next storage job, for example after a failure. */
+    struct instant retry_at;
+    /* Time of the next check for data that the storage engine can delete, such as the
+     * data that FLUSHALL or a dropped shard has left behind. */
+    struct instant sweep_at;
+};
+
+/* Checkpoints and log compaction (checkpoint.c). */
+struct shard_checkpoint {
+    bool is_wanted;
+    /* The first checkpoint of a new group is not yet durable, so the replica sends
+     * nothing. */
+    bool is_bootstrapping;
+    /* WAL position after this shard's last record at the time when the memtable was
+     * frozen for a checkpoint. */
+    struct lsn frozen_lsn;
+    uint64_t logged_bytes;        /* Bytes of entries applied since the memtable was frozen. */
+    uint64_t logged_frozen_bytes; /* Bytes of the entries in the frozen memtable. */
+    /* Data that the checkpoint being written stores beside the keys, such as the Raft
+     * membership (see shard_encode_checkpoint_extra()). */
+    struct buf extra;
+    /* The log after this index is retained for the change feed; 0 if it is not. */
+    struct log_index feed_floor;
+    struct log_index released_index;
+};
+
+/* The snapshots that are being sent and received (snapshot_transfer.c). */
+struct shard_snapshots {
+    /* Array of RAFT_SNAPSHOTS_MAX senders, allocated on first use. */
+    struct outgoing_snapshot *senders;
+    uint32_t n_senders;
+    struct incoming_snapshot install;
+    /* An incoming snapshot at feature level 4 (catch_up/snapshot_receiver.c), or NULL. */
+    struct snapshot_receiver *receiver;
+    struct shard_catch_up_report catch_up_report; /* To be reported in shard_out. */
+    /* A differential snapshot has failed verification, so the next snapshot is full. */
+    bool wants_full;
+};
+
+/* The low bits of raft_info.elections, and the last term with a known leader, as of the last
+ * counts_on_role_change() (election_counts.c). */
+struct shard_counted {
+    uint32_t elections;
+    struct term term;
+};
+
 struct shard {
     struct shard_config config;
     struct raft *raft;
@@ -221,89 +414,20 @@ struct shard {
     struct acceptor *acceptor;     /* Non-NULL only in MODE paxos (paxos/acceptor.h). */
     struct instant now;
     struct wall_time wall;
-    struct wall_time entry_time; /* The time for the next log entry (entry_time.h). */
+    struct prng prng;
 
     struct log_index applied;
     struct term applied_term; /* Term of the entry at `applied`. */
-    struct shard_uncommitted uncommitted;
-    struct shard_partial_entry partial_entry;
-    uint64_t n_staged_after_apply; /* Number of staged changes after the last apply_committed(). */
-    bool has_hard_state;           /* Recovery found a term and vote in the WAL. */
-    /* The first checkpoint of a new group is not yet durable, so the replica sends
-     * nothing. */
-    bool is_bootstrapping;
-    /* Term in which this replica leads; 0 if it is not the leader. */
-    struct term leader_term;
-    bool is_ready; /* This replica leads and can evaluate requests. */
-    /* DURABILITY memory is in effect, so a power failure may lose committed entries. */
-    bool may_lose_commits;
-    uint8_t mode_column; /* A copy of mode->column, so that requests can check the mode quickly. */
-    /* The low bits of raft_info.elections, and the last term with a known leader, as of the
-     * last counts_on_role_change(). */
-    uint32_t counted_elections;
-    struct term counted_term;
-    struct prng prng;
-
-    /* ---- durability ---- */
-    /* Ring of batches of log writes that are not yet durable. */
-    struct shard_pending_write *pending;
-    uint32_t pending_head, n_pending, pending_cap;
-    uint64_t durable_mark;
-    /* Outgoing Raft messages that wait until the log writes they depend on are
-     * durable. */
-    struct raft_msg *queued_msgs;
-    uint32_t n_queued_msgs, queued_msgs_cap;
-    struct raft_msg *out_msgs;
-    uint32_t out_msgs_cap;
-    struct buf scratch; /* Reusable buffer for the body of a WAL record. */
-    /* A snapshot was installed, and the WAL record that says where the log now begins
-     * (WAL_BASE) is still to be written. */
-    bool log_base_wanted;
-    /* The pending WAL_BASE record discards all of this shard's earlier log entries. */
-    bool log_base_clears;
-    /* The term history (term_history.h) without the term of the last applied entry. */
-    struct buf ended_terms;
-
-    /* ---- evaluation of requests ---- */
-    struct view view; /* The interface through which commands read and write. */
-    /* The current entry is not yet proposed, and more requests may add effects to it
-     * (run_in_shared_entry()). */
-    bool is_entry_open;
-    bool is_sharing_entry; /* The running request shares its log entry with other requests. */
-    /* Encoded changes (effects) of the log entry that is being built. */
-    struct buf entry;
-    /* Once the log entry that is being built contains a large value, this
-     * reference-counted block holds the entry instead of the buffer `entry`. */
-    struct block *entry_block;
-    /* If `entry_block` is the receive buffer of a request or message, the part of that
-     * buffer that is the entry; otherwise empty. */
-    struct bytes entry_in_place;
-    /* The current request's receive buffer, if the shard may build the log entry inside it (see
-     * shard_request.borrowed_block); otherwise NULL. */
-    struct block *borrowed_block;
-    size_t borrowed_offset;
-    const struct shard_request *request; /* The request being evaluated, or NULL. */
-    /* The reason to refuse the current request, if one was found only during its
-     * evaluation, such as a locked key that a script accesses. Otherwise SHARD_ACCEPTED. */
-    enum shard_refusal refusal;
-    /* The tag of the disk read that applying entries waits for, or 0, and the number of reads that
-     * the next entry has already waited for (fetch.h). */
-    uint64_t apply_fetch_tag;
-    uint32_t fetch_rounds;
-    uint64_t failures_before; /* store_read_failure_count() when the evaluation began. */
-    /* Evaluation time while a read-only command runs; otherwise 0. Used to count hits and
-     * misses. */
-    struct wall_time read_time;
-    struct log_index next_index; /* Log index that the current entry will get. */
-    /* Newest log entry, possibly uncommitted, whose changes the current request has read.
-     * The reply must wait for this entry. */
-    struct log_index read_dependency;
-    /* Newest log entry that the current reply depends on. If a key was absent, this
-     * covers the entries that may have deleted it. */
-    struct log_index reply_index;
     /* Replies that depend only on log entries up to this index may be sent to clients.
      * This is normally the last entry that is committed and applied. */
     struct log_index acked;
+    /* Term in which this replica leads; 0 if it is not the leader. */
+    struct term leader_term;
+    bool is_ready;       /* This replica leads and can evaluate requests. */
+    bool is_withheld;    /* The replica awaits repair and serves no requests (repair.h). */
+    uint8_t mode_column; /* A copy of mode->column, so that requests can check the mode quickly. */
+
+    struct view view; /* The interface through which commands read and write. */
     /* Hashes of the key prefixes that the shard refuses or once refused (closed_prefix.c). */
     struct hmap maybe_closed;
     /* Two samples of the applied index for shard_key_unchanged_ns(). The second is at least
@@ -315,99 +439,27 @@ struct shard {
     /* The last term in which this leader found that the mirror rules (mirror.h) do not require it
      * to record clients' writes. */
     struct term untracked_term;
-    struct log_index last_delete_index; /* The last entry that may have deleted a key. */
-    /* Maps the hash of a watched, absent key to its struct absent_key. */
-    struct hmap absent_keys;
-    /* The records that the latest write removed from `absent_keys`, kept in case that write is
-     * undone. */
-    struct absent_key *absent_written;
     /* Cross-shard transaction state (txn/txn.c); NULL until the first transaction. */
     struct shard_txns *txns;
-
-    /* Called for changes that the leader logs, so that blocking commands notice new data
-     * (see shard_set_staged_callback()); NULL if not set. */
-    shard_staged_fn *on_staged;
-    void *on_staged_ctx;
-
-    /* ---- keyspace events (notifications.c) ---- */
-    /* Keyspace events of the request being evaluated; NULL if events are disabled. */
-    struct event_collector *events;
-    /* Keyspace events that wait until their writes are committed. The unsent events start at
-     * `pending_events_offset`. */
-    struct buf pending_events;
-    size_t pending_events_offset;
-
-    /* ---- background removal of old request ids and deleted data ---- */
-    struct applied_samples applied_samples;
-    /* If the last log entry of the background cleanup reached its size limit, that
-     * entry's index, until the entry is applied; otherwise 0. See shard_has_cleanup_backlog(). */
-    struct log_index cleanup_index;
-    /* Where the scan over request ids continues; 0 at the start. */
-    struct key_position dedup_cursor;
-
-    /* ---- eviction (evict/) ---- */
-    struct shard_evict_options evict_options;
-    /* The leader's state of eviction; NULL unless this leader maintains the data size. */
-    struct eviction *eviction;
-    struct access_history *access_history; /* The keys' access history, or NULL. */
-    struct shard_access *access;           /* The state of evict/access.c, or NULL. */
-
-    struct shard_locks locks;
-    /* The current reply depends on who holds a lock, so a majority must confirm this
-     * server's leadership before the reply is sent. */
-    bool must_confirm_leader;
-
-    /* Rounds of leadership confirmation for reads (Raft ReadIndex) that have
-     * completed. */
-    uint64_t confirmed_round;
-    struct shard_read_index_reply *read_rounds;
-    uint32_t n_read_rounds, read_rounds_cap;
-
-    /* ---- checkpoints and snapshots ---- */
-    struct backup_hold backup_hold;
-    struct kv_job *job; /* The running storage job, or NULL. */
-    enum shard_job_kind job_kind;
-    bool want_checkpoint, want_digest, digest_needs_checkpoint;
-    /* Earliest time of the next storage job, for example after a failure. */
-    struct instant retry_at;
-    /* Time of the next check for data that the storage engine can delete, such as the
-     * data that FLUSHALL or a dropped shard has left behind. */
-    struct instant sweep_at;
-    struct lsn appended_lsn; /* WAL position after this shard's last record. */
-    /* The commit index that a restart would read from the WAL, the WAL position after that
-     * record, and the last index for which a record was requested (durable_commit.h). */
-    struct log_index logged_commit;
-    struct lsn logged_commit_lsn;
-    struct log_index commit_requested;
-    /* WAL position after this shard's last record at the time when the memtable was
-     * frozen for a checkpoint. */
-    struct lsn frozen_lsn;
-    uint64_t logged_bytes;        /* Bytes of entries applied since the memtable was frozen. */
-    uint64_t logged_frozen_bytes; /* Bytes of the entries in the frozen memtable. */
-    bool disk_full;
-    /* Data that the checkpoint being written stores beside the keys, such as the Raft
-     * membership (see shard_encode_checkpoint_extra()). */
-    struct buf checkpoint_extra;
-    /* Array of RAFT_SNAPSHOTS_MAX senders, allocated on first use. */
-    struct outgoing_snapshot *senders;
-    uint32_t n_senders;
-    struct incoming_snapshot install;
-    /* An incoming snapshot at feature level 4 (catch_up/snapshot_receiver.c), or NULL. */
-    struct snapshot_receiver *receiver;
-    struct shard_catch_up_report catch_up_report; /* To be reported in shard_out. */
-    /* A differential snapshot has failed verification, so the next snapshot is full. */
-    bool wants_full_snapshot;
-    /* Moving average of the entry size. Converts `log_keep_bytes` to a number of
-     * entries. */
-    uint64_t entry_bytes_mean;
-
     /* The state of repair.c, or NULL until the first comparison or repair. */
     struct shard_repair *repair;
-    bool is_withheld; /* The replica awaits repair and serves no requests (repair.h). */
 
+    struct shard_evaluation eval;
+    struct shard_next_entry next_entry;
+    struct shard_apply apply;
+    struct shard_uncommitted uncommitted;
+    struct shard_wal wal;
+    struct shard_outbox outbox;
+    struct shard_read_index read_index;
+    struct shard_absent absent;
+    struct shard_notify notify;
+    struct shard_cleanup cleanup;
+    struct shard_evict evict;
+    struct shard_locks locks;
+    struct backup_hold backup_hold;
+    struct shard_storage storage;
+    struct shard_checkpoint checkpoint;
+    struct shard_snapshots snapshot;
     struct shard_reshard reshard;
-
-    /* The log after this index is retained for the change feed; 0 if it is not. */
-    struct log_index feed_floor;
-    struct log_index released_index;
+    struct shard_counted counted;
 };

@@ -29,8 +29,8 @@ enum { RESEND_MS = 1000, RESEND_ROUND_TRIPS = 4, STUCK_MS = 300000 };
 
 static struct outgoing_snapshot *find_sender(struct shard *s, struct server_id to)
 {
-    for (uint32_t i = 0; i < s->n_senders; i++)
-        if (s->senders[i].to.v == to.v) return &s->senders[i];
+    for (uint32_t i = 0; i < s->snapshot.n_senders; i++)
+        if (s->snapshot.senders[i].to.v == to.v) return &s->snapshot.senders[i];
     return NULL;
 }
 
@@ -38,11 +38,12 @@ static struct outgoing_snapshot *find_sender(struct shard *s, struct server_id t
  * Raft core may send concurrently. */
 static struct outgoing_snapshot *find_unused_sender(struct shard *s)
 {
-    if (s->n_senders == 0) {
-        s->n_senders = RAFT_SNAPSHOTS_MAX;
-        s->senders = mem_alloc_zeroed(s->config.mem, s->n_senders * sizeof *s->senders);
-        for (uint32_t i = 0; i < s->n_senders; i++)
-            s->senders[i].send_buffer = buf_new(s->config.mem);
+    if (s->snapshot.n_senders == 0) {
+        s->snapshot.n_senders = RAFT_SNAPSHOTS_MAX;
+        s->snapshot.senders = mem_alloc_zeroed(s->config.mem,
+                                               s->snapshot.n_senders * sizeof *s->snapshot.senders);
+        for (uint32_t i = 0; i < s->snapshot.n_senders; i++)
+            s->snapshot.senders[i].send_buffer = buf_new(s->config.mem);
     }
     return find_sender(s, (struct server_id){0});
 }
@@ -65,7 +66,7 @@ static void restart_sender(struct shard *s, struct outgoing_snapshot *x)
     x->has_read_all = false;
     x->send_buffer.len = 0;
     if (x->snapshot == NULL) {
-        s->want_checkpoint = true;
+        s->checkpoint.is_wanted = true;
         return;
     }
     const struct store_base base = store_snapshot_base(x->snapshot);
@@ -114,14 +115,14 @@ void transfer_start_sending(struct shard *s, struct server_id to)
     if (store_checkpoint_base(s->store).index.v != 0)
         start_sender(s, x);
     else
-        s->want_checkpoint = true;
+        s->checkpoint.is_wanted = true;
 }
 
 void transfer_on_checkpoint_ready(struct shard *s)
 {
-    for (uint32_t i = 0; i < s->n_senders; i++)
-        if (s->senders[i].to.v != 0 && s->senders[i].snapshot == NULL)
-            start_sender(s, &s->senders[i]);
+    for (uint32_t i = 0; i < s->snapshot.n_senders; i++)
+        if (s->snapshot.senders[i].to.v != 0 && s->snapshot.senders[i].snapshot == NULL)
+            start_sender(s, &s->snapshot.senders[i]);
 }
 
 void transfer_on_peer_lost(struct shard *s, struct server_id peer)
@@ -138,9 +139,9 @@ void transfer_on_peer_lost(struct shard *s, struct server_id peer)
 
 void transfer_end_all(struct shard *s)
 {
-    for (uint32_t i = 0; i < s->n_senders; i++) {
-        snapshot_sender_close(s, &s->senders[i]);
-        buf_free(&s->senders[i].send_buffer);
+    for (uint32_t i = 0; i < s->snapshot.n_senders; i++) {
+        snapshot_sender_close(s, &s->snapshot.senders[i]);
+        buf_free(&s->snapshot.senders[i].send_buffer);
     }
     snapshot_receiver_free(s);
 }
@@ -289,8 +290,8 @@ static void send_pieces(struct shard *s, struct outgoing_snapshot *x, bool shoul
 void transfer_on_iteration(struct shard *s)
 {
     if (s->leader_term.v == 0) return;
-    for (uint32_t i = 0; i < s->n_senders; i++) {
-        struct outgoing_snapshot *x = &s->senders[i];
+    for (uint32_t i = 0; i < s->snapshot.n_senders; i++) {
+        struct outgoing_snapshot *x = &s->snapshot.senders[i];
         if (x->to.v == 0) continue;
         if (x->session != NULL) {
             if (!snapshot_sender_step(s, x)) end_sender(s, x, false);
@@ -329,8 +330,8 @@ void transfer_on_iteration(struct shard *s)
 struct instant transfer_wake_time(const struct shard *s)
 {
     struct instant wake = snapshot_receiver_wake_time(s);
-    for (uint32_t i = 0; i < s->n_senders; i++) {
-        const struct outgoing_snapshot *x = &s->senders[i];
+    for (uint32_t i = 0; i < s->snapshot.n_senders; i++) {
+        const struct outgoing_snapshot *x = &s->snapshot.senders[i];
         if (x->to.v == 0) continue;
         uint64_t at = x->snapshot != NULL ? resend_window_due_at(&x->window).ns
                                           : x->last_reply_at.ns + catch_up_timeout_ns(s, x->to) + 1;
@@ -364,7 +365,7 @@ struct raft_msg transfer_make_reply(struct shard *s, struct server_id to,
 
 static void send_install_reply(struct shard *s, uint8_t flags)
 {
-    const struct incoming_snapshot *in = &s->install;
+    const struct incoming_snapshot *in = &s->snapshot.install;
     struct raft_msg m = transfer_make_reply(s, in->from, &in->base, flags);
 
     m.offset = in->received;
@@ -384,15 +385,15 @@ void transfer_install_abort(struct shard *s)
 {
     snapshot_receiver_free(s);
     store_install_abort(s->store);
-    s->install.active = false;
-    s->install.is_complete = false;
-    s->install.backlog.len = 0;
+    s->snapshot.install.active = false;
+    s->snapshot.install.is_complete = false;
+    s->snapshot.install.backlog.len = 0;
 }
 
 void transfer_abort_if_log_suffices(struct shard *s, struct log_index commit)
 {
     struct raft_entry e;
-    if (!s->install.active || s->job != NULL || commit.v <= s->applied.v) return;
+    if (!s->snapshot.install.active || s->storage.job != NULL || commit.v <= s->applied.v) return;
     /* The entry after the last applied one is in our log, so a leader is now sending log
      * entries instead of the snapshot. The rest of the snapshot may never arrive, so
      * abort its installation. */
@@ -401,7 +402,7 @@ void transfer_abort_if_log_suffices(struct shard *s, struct log_index commit)
 
 bool transfer_install_begin(struct shard *s, const struct raft_msg *m, struct bytes *rest)
 {
-    struct incoming_snapshot *in = &s->install;
+    struct incoming_snapshot *in = &s->snapshot.install;
     struct cursor c = cursor_of(m->data);
     struct bytes extra;
     struct raft_config config;
@@ -423,7 +424,7 @@ bool transfer_install_begin(struct shard *s, const struct raft_msg *m, struct by
 
 bool transfer_is_installing(const struct shard *s, const struct raft_msg *m)
 {
-    const struct incoming_snapshot *in = &s->install;
+    const struct incoming_snapshot *in = &s->snapshot.install;
 
     return in->active && in->from.v == m->from.v && in->base.index.v == m->index.v &&
            in->base.term.v == m->log_term.v;
@@ -431,12 +432,13 @@ bool transfer_is_installing(const struct shard *s, const struct raft_msg *m)
 
 static void receive_plain_piece(struct shard *s, const struct raft_msg *m)
 {
-    struct incoming_snapshot *in = &s->install;
+    struct incoming_snapshot *in = &s->snapshot.install;
     struct bytes bytes = m->data;
     if (s->config.counts != NULL) s->config.counts->snapshot_bytes_received += bytes.len;
-    if (s->receiver != NULL || !transfer_is_installing(s, m)) {
-        if (s->job == NULL && (in->active || s->receiver != NULL)) transfer_install_abort(s);
-        if (s->job != NULL || m->offset != 0) {
+    if (s->snapshot.receiver != NULL || !transfer_is_installing(s, m)) {
+        if (s->storage.job == NULL && (in->active || s->snapshot.receiver != NULL))
+            transfer_install_abort(s);
+        if (s->storage.job != NULL || m->offset != 0) {
             request_restart(s, m);
             return;
         }
@@ -482,9 +484,10 @@ void transfer_on_unneeded_piece(struct shard *s, const struct raft_msg *m)
  * earlier snapshot data waiting to be written to disk. */
 static void pass_backlog_to_store(struct shard *s)
 {
-    struct incoming_snapshot *in = &s->install;
+    struct incoming_snapshot *in = &s->snapshot.install;
     if (in->backlog.len == 0 || in->is_complete) return;
-    const bool paced = s->receiver == NULL && in->backlog.len > s->config.snapshot_piece_bytes;
+    const bool paced = s->snapshot.receiver == NULL &&
+                       in->backlog.len > s->config.snapshot_piece_bytes;
     switch (store_install_receive(s->store, buf_bytes(&in->backlog))) {
     case STORE_INSTALL_MORE: break;
     case STORE_INSTALL_COMPLETE: in->is_complete = true; break;
@@ -500,10 +503,10 @@ static void pass_backlog_to_store(struct shard *s)
 
 static void start_install_job(struct shard *s, struct shard_out *out)
 {
-    struct incoming_snapshot *in = &s->install;
-    if (!in->active || s->job != NULL) return;
-    if (s->retry_at.ns > s->now.ns) return;
-    s->retry_at.ns = 0;
+    struct incoming_snapshot *in = &s->snapshot.install;
+    if (!in->active || s->storage.job != NULL) return;
+    if (s->storage.retry_at.ns > s->now.ns) return;
+    s->storage.retry_at.ns = 0;
     struct kv_job *job = store_install_job(s->store);
     if (job == NULL) {
         pass_backlog_to_store(s);
@@ -511,8 +514,8 @@ static void start_install_job(struct shard *s, struct shard_out *out)
         job = store_install_job(s->store);
     }
     if (job == NULL) return;
-    s->job = job;
-    s->job_kind = SHARD_JOB_INSTALL;
+    s->storage.job = job;
+    s->storage.job_kind = SHARD_JOB_INSTALL;
     out->job = job;
     out->discards_entries = in->is_complete &&
                             raft_snapshot_discards_acked(s->raft, in->base.index, in->base.term);
@@ -527,25 +530,25 @@ void transfer_install_on_iteration(struct shard *s, struct shard_out *out)
     snapshot_receiver_step(s);
     start_install_job(s, out);
     snapshot_receiver_send(s);
-    out->catch_up_report = s->catch_up_report;
-    s->catch_up_report.from.v = 0;
+    out->catch_up_report = s->snapshot.catch_up_report;
+    s->snapshot.catch_up_report.from.v = 0;
 }
 
 void transfer_on_install_job_done(struct shard *s, int error)
 {
-    struct incoming_snapshot *in = &s->install;
+    struct incoming_snapshot *in = &s->snapshot.install;
     if (!in->active) return;
     if (error != 0) {
         /* Writing the snapshot failed. The replica's old state is intact, and the sender
          * will start over. Also request a checkpoint: its success clears `disk_full` once
          * space is available, even if no further snapshot arrives. */
-        s->disk_full = s->want_checkpoint = true;
-        s->retry_at.ns = s->now.ns + NS_PER_SEC;
+        s->storage.disk_full = s->checkpoint.is_wanted = true;
+        s->storage.retry_at.ns = s->now.ns + NS_PER_SEC;
         send_install_reply(s, RAFT_REJECT);
         transfer_install_abort(s);
         return;
     }
-    s->disk_full = false;
+    s->storage.disk_full = false;
     if (!store_poll_installed(s->store)) return;
     uncommitted_drop_entries(s);
     closed_prefix_rebuild(s);
@@ -565,13 +568,13 @@ void transfer_on_install_job_done(struct shard *s, int error)
     s->applied_term = in->base.term;
     reshard_rebuild(s);
     /* A WAL_BASE record will say that the log now begins at the snapshot. Decide now
-     * whether that record discards all earlier entries (`log_base_clears`). By the time
+     * whether that record discards all earlier entries (`wal.base_clears`). By the time
      * that the record is written, entries after the snapshot may have arrived. */
     struct raft_info info;
     raft_info(s->raft, &info);
-    s->log_base_wanted = true;
+    s->wal.base_wanted = true;
     if (s->config.counts != NULL) s->config.counts->snapshots_installed++;
-    s->log_base_clears = info.last.v == in->base.index.v;
+    s->wal.base_clears = info.last.v == in->base.index.v;
     snapshot_receiver_report_result(s, true);
     snapshot_receiver_free(s);
     send_install_reply(s, RAFT_LAST_CHUNK);

@@ -60,7 +60,7 @@ static bool decode_saved_history(struct cursor saved, struct term_ends *out)
 /* Fills `out` with the terms that have ended, followed by that of the last applied entry. */
 static void get_own_history(const struct shard *s, struct term_ends *out)
 {
-    const bool is_valid = decode_term_ends(cursor_of(buf_bytes(&s->ended_terms)), out);
+    const bool is_valid = decode_term_ends(cursor_of(buf_bytes(&s->apply.ended_terms)), out);
 
     check(is_valid && out->n < TERMS_MAX);
     if (s->applied.v > 0) out->at[out->n++] = (struct term_end){s->applied_term, s->applied};
@@ -78,8 +78,8 @@ void term_history_end_term(struct shard *s)
     if (!keeps_term_history(s)) return;
     get_own_history(s, &own);
     const uint32_t dropped = own.n == TERMS_MAX;
-    s->ended_terms.len = 0;
-    encode_term_ends(&s->ended_terms, own.at + dropped, own.n - dropped);
+    s->apply.ended_terms.len = 0;
+    encode_term_ends(&s->apply.ended_terms, own.at + dropped, own.n - dropped);
 }
 
 static bool has_entry(const struct term_ends *ends, const struct shard_position *p)
@@ -136,10 +136,10 @@ void term_history_load(struct shard *s, struct cursor saved)
     const bool is_valid = decode_saved_history(saved, &ends);
 
     check(is_valid);
-    s->ended_terms.len = 0;
+    s->apply.ended_terms.len = 0;
     /* Omit the last term from `ended_terms`. That is the checkpoint's own term, which may still get
      * more entries. */
-    if (ends.n > 0) encode_term_ends(&s->ended_terms, ends.at, ends.n - 1);
+    if (ends.n > 0) encode_term_ends(&s->apply.ended_terms, ends.at, ends.n - 1);
 }
 
 /* ---- comparing ---- */
@@ -216,7 +216,7 @@ bool shard_compare_term_history(const struct shard *s, struct bytes history, uin
 
 struct log_comparison term_history_compare_snapshot(const struct shard *s)
 {
-    const struct store_base *base = &s->install.base;
+    const struct store_base *base = &s->snapshot.install.base;
     struct cursor saved = cursor_of(base->extra);
     struct log_comparison c = {0};
     struct raft_config config;

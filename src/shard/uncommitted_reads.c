@@ -70,7 +70,7 @@ static bool stage_uncommitted_entry(struct shard *s, const struct raft_entry *en
             break;
         e.block = entry->block;
         store_stage(s->store, entry->index, &e);
-        if (s->access_history != NULL) access_record_effect(s, &e);
+        if (s->evict.access_history != NULL) access_record_effect(s, &e);
     }
     if (result == EFFECT_END) return true;
     store_discard_staged_from(s->store, entry->index);
@@ -81,7 +81,7 @@ static bool stage_uncommitted_entry(struct shard *s, const struct raft_entry *en
  * same as for a leader's uncommitted entries. */
 static bool can_stage_uncommitted(const struct shard *s)
 {
-    return s->uncommitted.blocked_at.v <= s->applied.v && !s->install.active &&
+    return s->uncommitted.blocked_at.v <= s->applied.v && !s->snapshot.install.active &&
            !shard_is_halted(s) &&
            s->uncommitted.last_index.v < s->applied.v + UNCOMMITTED_ENTRIES_MAX &&
            s->uncommitted.bytes < s->config.raft.uncommitted_bytes_max;

@@ -27,7 +27,7 @@ void raft_reset_election_timer(struct raft *raft)
 {
     const uint64_t election_ns = raft_election_timeout_ns(raft);
 
-    raft->election_deadline.ns = raft->now.ns + election_ns + prng_below(&raft->prng, election_ns);
+    raft->election.deadline.ns = raft->now.ns + election_ns + prng_below(&raft->prng, election_ns);
 }
 
 bool raft_has_entry_in_epoch(const struct raft *raft)
@@ -63,9 +63,9 @@ static void enter_term(struct raft *raft, struct term term)
     raft_idle_wake(raft);
     raft->state.term = term;
     raft->state.vote.v = 0;
-    raft->state_dirty = true;
-    raft->offered_snapshot.index.v = 0;
-    raft->has_leader_snapshot = false;
+    raft->disk.state_dirty = true;
+    raft->follower.offered_snapshot.index.v = 0;
+    raft->follower.has_leader_snapshot = false;
 }
 
 /* Returns to the follower role and clears the state of the previous role. */
@@ -73,14 +73,14 @@ static void leave_role(struct raft *raft)
 {
     raft_idle_wake(raft);
     raft_end_leader_transfer(raft);
-    if (raft->role == RAFT_LEADER) raft->lag_start_at = raft->now;
+    if (raft->role == RAFT_LEADER) raft->staleness.lag_start_at = raft->now;
     raft->role = RAFT_FOLLOWER;
-    raft->is_transfer_election = false;
-    raft->uncommitted_bytes = raft->uncommitted_block_bytes = 0;
-    raft->load_wanted = raft->is_loading = false;
-    raft->n_loaded = 0;
-    raft->round_wanted = false;
-    raft->lease_used = false;
+    raft->election.is_transfer = false;
+    raft->leadership.uncommitted_bytes = raft->leadership.uncommitted_block_bytes = 0;
+    raft->loader.is_wanted = raft->loader.is_loading = false;
+    raft->loader.n_entries = 0;
+    raft->read.round_wanted = false;
+    raft->read.lease_used = false;
 }
 
 void raft_become_follower(struct raft *raft, struct term term, struct server_id leader)
@@ -92,13 +92,14 @@ void raft_become_follower(struct raft *raft, struct term term, struct server_id 
         raft->leader.v = 0;
         /* Drop the AppendEntries reply that is waiting to be sent. That reply was meant
          * for the old term's leader. */
-        raft->ack = (struct raft_pending_ack){0};
+        raft->follower.ack = (struct raft_pending_ack){0};
         /* `verified` is the index up to which our log is known to match the leader's log.
          * Committed entries match the log of every later leader [RAFT 5.4]. The exception
          * is a leader that a forced failover appointed, so in that case no entry is known
          * to match yet. */
-        raft->verified = raft_has_entry_in_epoch(raft) ? raft->commit : (struct log_index){0};
-        raft->round_seen = 0;
+        raft->follower.verified = raft_has_entry_in_epoch(raft) ? raft->commit
+                                                                : (struct log_index){0};
+        raft->follower.round_seen = 0;
     }
     if (raft->role != RAFT_FOLLOWER) {
         leave_role(raft);
@@ -108,7 +109,7 @@ void raft_become_follower(struct raft *raft, struct term term, struct server_id 
     if (leader.v != raft->leader.v) {
         raft_fail_pending_reads(raft);
         raft->leader = leader;
-        raft->leader_lost = false;
+        raft->election.leader_lost = false;
     }
 }
 
@@ -120,10 +121,11 @@ void raft_step_down(struct raft *raft)
 void raft_on_leader_contact(struct raft *raft, const struct raft_msg *msg)
 {
     raft_become_follower(raft, raft->state.term, msg->from);
-    raft->leader_contact_at = raft->now;
-    raft->leader_lost = raft->campaign_skipped = false;
+    raft->election.leader_contact_at = raft->now;
+    raft->election.leader_lost = raft->election.campaign_skipped = false;
     raft_reset_election_timer(raft);
-    if (msg->flags & RAFT_LEASE) raft->no_vote_until_ns = raft->now.ns + raft->settings.election_ns;
+    if (msg->flags & RAFT_LEASE)
+        raft->election.no_vote_until_ns = raft->now.ns + raft->settings.election_ns;
 }
 
 /* Returns true if a leader other than `requester` is active or may hold a lease. */
@@ -134,9 +136,9 @@ static bool leader_is_active(const struct raft *raft, struct server_id requester
      * active only if a quorum has replied recently. */
     if (raft->role == RAFT_LEADER) return raft_has_quorum_contact(raft);
     if (raft->leader.v != 0 && raft->leader.v == requester.v) return false;
-    if (raft->now.ns < raft->no_vote_until_ns) return true;
-    return raft->leader.v != 0 && !raft->leader_lost &&
-           raft->now.ns < raft->leader_contact_at.ns + raft_election_timeout_ns(raft);
+    if (raft->now.ns < raft->election.no_vote_until_ns) return true;
+    return raft->leader.v != 0 && !raft->election.leader_lost &&
+           raft->now.ns < raft->election.leader_contact_at.ns + raft_election_timeout_ns(raft);
 }
 
 bool raft_must_deny_vote(const struct raft *raft, const struct raft_msg *msg)
@@ -207,7 +209,7 @@ void raft_handle_vote(struct raft *raft, const struct raft_msg *msg)
                          candidate_is_up_to_date(raft, msg);
 
     if (granted) {
-        if (raft->state.vote.v == 0) raft->state_dirty = true;
+        if (raft->state.vote.v == 0) raft->disk.state_dirty = true;
         raft->state.vote = msg->from;
         raft_reset_election_timer(raft);
     }
@@ -224,7 +226,7 @@ static void request_votes(struct raft *raft, enum raft_msg_kind kind, struct ter
         if (!peer->voter) continue;
         raft_enqueue_message(raft, &(struct raft_msg){
                                        .kind = kind,
-                                       .flags = raft->is_transfer_election ? RAFT_TRANSFER : 0,
+                                       .flags = raft->election.is_transfer ? RAFT_TRANSFER : 0,
                                        .to = peer->id,
                                        .term = term,
                                        .index = raft->log.last,
@@ -275,18 +277,18 @@ void raft_handle_forced_failover(struct raft *raft, const struct raft_event *eve
 
     if (event->config == NULL || !raft_may_lead_new_epoch(raft, epoch) ||
         !raft_members_has_voter(&members, raft->settings.self)) {
-        raft->n_ignored++;
+        raft->counts.ignored++;
         return;
     }
     if (term_epoch(raft->state.term) < epoch)
         raft_become_follower(raft, term_of_epoch(epoch), (struct server_id){0});
-    raft->ack = (struct raft_pending_ack){0};
+    raft->follower.ack = (struct raft_pending_ack){0};
     become_campaigner(raft, RAFT_CANDIDATE);
-    raft->elections++;
+    raft->counts.elections++;
     enter_term(raft, term_next(raft->state.term));
     raft->state.vote = raft->settings.self;
-    raft->verified = raft->commit;
-    raft->round_seen = 0;
+    raft->follower.verified = raft->commit;
+    raft->follower.round_seen = 0;
     raft_become_leader(raft, RAFT_TRUST_ON_FORCED_FAILOVER);
     raft_force_config(raft, event->config);
 }
@@ -295,21 +297,21 @@ static void count_votes(struct raft *raft);
 
 static void start_election(struct raft *raft, bool transfer)
 {
-    raft->ack = (struct raft_pending_ack){0};
+    raft->follower.ack = (struct raft_pending_ack){0};
     become_campaigner(raft, RAFT_CANDIDATE);
-    raft->is_transfer_election = transfer;
-    raft->elections++;
+    raft->election.is_transfer = transfer;
+    raft->counts.elections++;
     enter_term(raft, term_next(raft->state.term));
     raft->state.vote = raft->settings.self;
-    raft->verified = raft->commit;
-    raft->round_seen = 0;
+    raft->follower.verified = raft->commit;
+    raft->follower.round_seen = 0;
     request_votes(raft, RAFT_VOTE, raft->state.term);
 }
 
 static void start_prevote(struct raft *raft)
 {
     become_campaigner(raft, RAFT_PRECANDIDATE);
-    raft->is_transfer_election = false;
+    raft->election.is_transfer = false;
     request_votes(raft, RAFT_PREVOTE, term_next(raft->state.term));
 }
 
@@ -351,7 +353,7 @@ void raft_handle_vote_reply(struct raft *raft, const struct raft_msg *msg)
 void raft_handle_timeout_now(struct raft *raft, const struct raft_msg *msg)
 {
     if (raft->role == RAFT_LEADER || raft->leader.v != msg->from.v) return;
-    if (msg->round < raft->round_seen || !raft_may_campaign(raft)) return;
+    if (msg->round < raft->follower.round_seen || !raft_may_campaign(raft)) return;
 
     start_election(raft, true);
     count_votes(raft);
@@ -383,11 +385,13 @@ void raft_election_on_leader_lost(struct raft *raft)
     const uint64_t interval_ns = raft_voters_timeout_ns(raft, raft->settings.heartbeat_ns, 1);
     const uint64_t wait_ns = campaign_position(raft) * interval_ns +
                              prng_below(&raft->prng, interval_ns / 2 + 1);
-    uint64_t at_ns = raft->now.ns > raft->no_vote_until_ns ? raft->now.ns : raft->no_vote_until_ns;
+    uint64_t at_ns = raft->now.ns > raft->election.no_vote_until_ns
+                         ? raft->now.ns
+                         : raft->election.no_vote_until_ns;
 
-    raft->leader_lost = true;
+    raft->election.leader_lost = true;
     at_ns += wait_ns;
-    if (at_ns < raft->election_deadline.ns) raft->election_deadline.ns = at_ns;
+    if (at_ns < raft->election.deadline.ns) raft->election.deadline.ns = at_ns;
 }
 
 /* Makes a pre-candidate retry its PreVote soon. The PreVote has not reached a quorum so
@@ -399,9 +403,10 @@ void raft_election_on_peer_up(struct raft *raft)
 
 static void on_election_timeout(struct raft *raft)
 {
-    const bool skips = !raft->campaign_skipped && raft_is_unfit_leader(raft, raft->settings.self);
+    const bool skips = !raft->election.campaign_skipped &&
+                       raft_is_unfit_leader(raft, raft->settings.self);
 
-    raft->campaign_skipped |= skips;
+    raft->election.campaign_skipped |= skips;
     /* The election timer has expired, but this replica may not campaign (a learner, for
      * example). The replica only records that the leader is now unknown. */
     if (skips || !raft_may_campaign(raft)) {
@@ -429,7 +434,7 @@ void raft_election_on_tick(struct raft *raft)
     if (raft_may_lead_immediately(raft)) {
         start_prevote(raft);
         count_votes(raft);
-    } else if (raft->now.ns >= raft->election_deadline.ns) {
+    } else if (raft->now.ns >= raft->election.deadline.ns) {
         on_election_timeout(raft);
     }
 }

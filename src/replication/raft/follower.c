@@ -45,10 +45,10 @@ static void reject_append(struct raft *raft, const struct raft_msg *msg)
     struct log_index hint = raft_log_find_conflict_by_term(&raft->log, msg->index, msg->log_term);
 
     if (hint.v < raft->commit.v) hint = raft->commit;
-    raft->ack.reject = true;
-    raft->ack.rejected_index = msg->index;
-    raft->ack.hint = hint;
-    raft->ack.hint_term = raft_log_term(&raft->log, hint);
+    raft->follower.ack.reject = true;
+    raft->follower.ack.rejected_index = msg->index;
+    raft->follower.ack.hint = hint;
+    raft->follower.ack.hint_term = raft_log_term(&raft->log, hint);
 }
 
 /* Handles a conflict with the leader's log at or below the commit index, and returns whether this
@@ -62,7 +62,7 @@ static bool check_divergence(struct raft *raft, const struct raft_msg *msg)
     const struct term ours = raft_log_term(&raft->log, raft->commit);
 
     raft->is_diverged = term_epoch(msg->term) > term_epoch(ours);
-    raft->n_ignored += !raft->is_diverged;
+    raft->counts.ignored += !raft->is_diverged;
     return raft->is_diverged;
 }
 
@@ -74,17 +74,18 @@ static void on_committed_conflict(struct raft *raft, const struct raft_msg *msg,
 {
     if (!check_divergence(raft, msg)) return;
     raft_save_discarded(raft, last_match);
-    raft->divergence_point_known = true;
+    raft->divergence.is_point_known = true;
     if (last_match.v + 1 >= raft->log.first_in_memory.v) return;
-    raft->diverged_from.v = (last_match.v > raft->log.base.v ? last_match.v : raft->log.base.v) + 1;
-    raft->diverged_upto.v = raft->log.first_in_memory.v - 1;
+    raft->divergence.from.v = (last_match.v > raft->log.base.v ? last_match.v : raft->log.base.v) +
+                              1;
+    raft->divergence.upto.v = raft->log.first_in_memory.v - 1;
 }
 
 /* Handles a conflict whose first index cannot be found, because that part of our log or of
  * the leader's log has been compacted. */
 static void on_compacted_conflict(struct raft *raft, const struct raft_msg *msg)
 {
-    raft->divergence_point_unknown = check_divergence(raft, msg);
+    raft->divergence.is_point_unknown = check_divergence(raft, msg);
 }
 
 /* Rejects an AppendEntries request whose prevLogIndex conflicts with a committed entry, which can
@@ -95,10 +96,10 @@ static void reject_append_below_commit(struct raft *raft, const struct raft_msg 
 {
     const struct log_index below = {msg->index.v - 1};
 
-    raft->ack.reject = true;
-    raft->ack.rejected_index = msg->index;
-    raft->ack.hint = raft_log_find_conflict_by_term(&raft->log, below, msg->log_term);
-    raft->ack.hint_term = raft_log_term(&raft->log, raft->ack.hint);
+    raft->follower.ack.reject = true;
+    raft->follower.ack.rejected_index = msg->index;
+    raft->follower.ack.hint = raft_log_find_conflict_by_term(&raft->log, below, msg->log_term);
+    raft->follower.ack.hint_term = raft_log_term(&raft->log, raft->follower.ack.hint);
 }
 
 /* Compares the `n` `entries`, which start at index prev + 1, with our log. Returns the
@@ -149,11 +150,12 @@ static bool append_leader_entries(struct raft *raft, struct log_index prev,
  * schedules an acknowledgement. */
 static void accept_append(struct raft *raft, const struct raft_msg *msg, struct log_index upto)
 {
-    if (upto.v > raft->verified.v) raft->verified = upto;
+    if (upto.v > raft->follower.verified.v) raft->follower.verified = upto;
     /* Commit only up to `verified`, the index up to which our log is known to match the
      * leader's log. After a forced failover, `verified` restarts at 0 and can be below
      * our commit index. */
-    const uint64_t known = msg->commit.v < raft->verified.v ? msg->commit.v : raft->verified.v;
+    const uint64_t known = msg->commit.v < raft->follower.verified.v ? msg->commit.v
+                                                                     : raft->follower.verified.v;
     if (known > raft->commit.v) raft->commit.v = known;
     /* A leader that has committed an entry of its own term knows the true commit index, and only
      * committed entries were applied. So `applied_before_restart`, which is an upper bound, can be
@@ -161,20 +163,21 @@ static void accept_append(struct raft *raft, const struct raft_msg *msg, struct 
     if (msg->commit.v < raft->applied_before_restart.v &&
         raft_log_term(&raft->log, msg->commit).v == msg->term.v)
         raft->applied_before_restart = msg->commit;
-    raft->ack.accept = true;
-    raft->ack.has_large_entry |= msg->n_entries > 0 && msg->entries[0].block != NULL;
-    if (raft->ack.reject && raft->ack.rejected_index.v <= raft->verified.v)
-        raft->ack.reject = false;
+    raft->follower.ack.accept = true;
+    raft->follower.ack.has_large_entry |= msg->n_entries > 0 && msg->entries[0].block != NULL;
+    if (raft->follower.ack.reject &&
+        raft->follower.ack.rejected_index.v <= raft->follower.verified.v)
+        raft->follower.ack.reject = false;
     if (msg->flags & RAFT_REPAIRED) raft_trust_apply_event(raft, RAFT_TRUST_ON_REPAIRED);
 }
 
 static void record_read_round(struct raft *raft, const struct raft_msg *msg)
 {
-    struct raft_pending_ack *ack = &raft->ack;
+    struct raft_pending_ack *ack = &raft->follower.ack;
 
     if (!ack->accept && !ack->reject) *ack = (struct raft_pending_ack){0};
-    if (msg->n_entries == 0 || msg->round > raft->round_seen) ack->is_urgent = true;
-    if (msg->round > raft->round_seen) raft->round_seen = msg->round;
+    if (msg->n_entries == 0 || msg->round > raft->follower.round_seen) ack->is_urgent = true;
+    if (msg->round > raft->follower.round_seen) raft->follower.round_seen = msg->round;
     if (msg->round > ack->round) ack->round = msg->round;
     if (msg->sent_ns > ack->sent_ns) ack->sent_ns = msg->sent_ns;
     ack->flags |= msg->flags & RAFT_LEASE;
@@ -184,18 +187,20 @@ static void record_read_round(struct raft *raft, const struct raft_msg *msg)
 
 static void record_echo(struct raft *raft, const struct raft_msg *msg)
 {
-    const uint64_t newest = raft->n_echoes > 0 ? raft->echoes[raft->n_echoes - 1].at_ns
-                                               : raft->current_as_of_ns;
+    const uint64_t newest = raft->staleness.n_echoes > 0
+                                ? raft->staleness.echoes[raft->staleness.n_echoes - 1].at_ns
+                                : raft->staleness.current_as_of_ns;
 
-    if (msg->last.v > raft->leader_last.v) raft->leader_last = msg->last;
+    if (msg->last.v > raft->staleness.leader_last.v) raft->staleness.leader_last = msg->last;
     if (msg->echo_ns <= newest || msg->echo_ns > raft->now.ns) return;
     /* Store the timestamp that the leader echoed, together with the leader's last log
      * index. Once that index is applied, our state is known to be at least as recent as
      * the timestamp. If the array is full, replace the newest timestamp. Dropping the
      * oldest instead could keep a slow follower from ever reaching the index of any
      * stored timestamp. */
-    if (raft->n_echoes == RAFT_ECHOES_MAX) raft->n_echoes--;
-    raft->echoes[raft->n_echoes++] = (struct raft_echo){msg->echo_ns, msg->last};
+    if (raft->staleness.n_echoes == RAFT_ECHOES_MAX) raft->staleness.n_echoes--;
+    raft->staleness.echoes[raft->staleness.n_echoes++] = (struct raft_echo){msg->echo_ns,
+                                                                            msg->last};
     raft_update_staleness(raft);
 }
 
@@ -203,11 +208,12 @@ void raft_update_staleness(struct raft *raft)
 {
     uint32_t n = 0;
 
-    while (n < raft->n_echoes && raft->echoes[n].last.v <= raft->applied.v)
-        raft->current_as_of_ns = raft->echoes[n++].at_ns;
+    while (n < raft->staleness.n_echoes && raft->staleness.echoes[n].last.v <= raft->applied.v)
+        raft->staleness.current_as_of_ns = raft->staleness.echoes[n++].at_ns;
     if (n == 0) return;
-    raft->n_echoes -= n;
-    memmove(raft->echoes, raft->echoes + n, raft->n_echoes * sizeof *raft->echoes);
+    raft->staleness.n_echoes -= n;
+    memmove(raft->staleness.echoes, raft->staleness.echoes + n,
+            raft->staleness.n_echoes * sizeof *raft->staleness.echoes);
 }
 
 /* Returns true if this follower has memory for more log entries. Returns false if the
@@ -222,7 +228,7 @@ static bool has_log_space(const struct raft *raft)
  * The leader can lack those entries only after a forced failover. */
 static bool leader_has_compacted_entries(const struct raft *raft)
 {
-    return raft_has_entry_in_epoch(raft) || raft->has_leader_snapshot;
+    return raft_has_entry_in_epoch(raft) || raft->follower.has_leader_snapshot;
 }
 
 void raft_handle_append(struct raft *raft, const struct raft_msg *msg)
@@ -232,7 +238,7 @@ void raft_handle_append(struct raft *raft, const struct raft_msg *msg)
     uint32_t n = has_log_space(raft) ? msg->n_entries : 0;
 
     if (!is_valid_append(msg)) {
-        raft->n_ignored++;
+        raft->counts.ignored++;
         return;
     }
     raft_on_leader_contact(raft, msg);
@@ -282,8 +288,8 @@ void raft_handle_snapshot(struct raft *raft, const struct raft_msg *msg)
 
     raft_on_leader_contact(raft, msg);
     if (raft->is_diverged) return;
-    raft->offered_snapshot.index = msg->index;
-    raft->offered_snapshot.term = msg->log_term;
+    raft->follower.offered_snapshot.index = msg->index;
+    raft->follower.offered_snapshot.term = msg->log_term;
     /* After a forced failover, the new leader may lack entries that we have committed. If
      * its snapshot does not match our log, the snapshot may replace such entries, and
      * there is no way to find out which ones. */
@@ -296,7 +302,7 @@ void raft_handle_snapshot(struct raft *raft, const struct raft_msg *msg)
     /* This replica has already committed everything in the snapshot. Acknowledge our
      * position, so that the leader continues from there. */
     record_read_round(raft, &(struct raft_msg){.n_entries = 1});
-    raft->ack.accept = true;
+    raft->follower.ack.accept = true;
 }
 
 bool raft_should_accept_snapshot(const struct raft *raft, const struct raft_msg *msg)
@@ -317,7 +323,7 @@ void raft_on_snapshot_installed(struct raft *raft, const struct raft_event *even
     check(event->config != NULL);
     if (event->index.v <= raft->applied.v || event->index.v <= raft->log.base.v) return;
     if (!matches_log && (raft->role == RAFT_LEADER || event->index.v <= raft->commit.v)) {
-        raft->n_ignored++;
+        raft->counts.ignored++;
         return;
     }
     if (matches_log)
@@ -329,16 +335,17 @@ void raft_on_snapshot_installed(struct raft *raft, const struct raft_event *even
     if (raft->commit.v < event->index.v) raft->commit = event->index;
     /* A snapshot that arrived before a forced failover may be installed after it. Such a
      * snapshot may differ from the new leader's log, and must not be acknowledged. */
-    raft->has_leader_snapshot = raft->offered_snapshot.index.v == event->index.v &&
-                                raft->offered_snapshot.term.v == event->term.v;
-    if (leader_has_compacted_entries(raft) && raft->verified.v < event->index.v)
-        raft->verified = event->index;
+    raft->follower.has_leader_snapshot = raft->follower.offered_snapshot.index.v ==
+                                             event->index.v &&
+                                         raft->follower.offered_snapshot.term.v == event->term.v;
+    if (leader_has_compacted_entries(raft) && raft->follower.verified.v < event->index.v)
+        raft->follower.verified = event->index;
     if (raft->durable.v < event->index.v) raft->durable = event->index;
-    if (raft->first_unwritten.v > 0 && raft->first_unwritten.v <= event->index.v)
-        raft->first_unwritten.v = event->index.v < raft->log.last.v ? event->index.v + 1 : 0;
+    if (raft->disk.first_unwritten.v > 0 && raft->disk.first_unwritten.v <= event->index.v)
+        raft->disk.first_unwritten.v = event->index.v < raft->log.last.v ? event->index.v + 1 : 0;
     if (raft->role == RAFT_FOLLOWER && raft->leader.v != 0) {
         record_read_round(raft, &(struct raft_msg){.n_entries = 1});
-        raft->ack.accept = true;
+        raft->follower.ack.accept = true;
     }
 }
 
@@ -346,7 +353,7 @@ void raft_on_snapshot_installed(struct raft *raft, const struct raft_event *even
 
 static void emit_ack(struct raft *raft, struct log_index match, uint64_t write_seq)
 {
-    const struct raft_pending_ack *ack = &raft->ack;
+    const struct raft_pending_ack *ack = &raft->follower.ack;
 
     *raft_emit_message(raft) = (struct raft_msg){
         .kind = RAFT_APPEND_REPLY,
@@ -364,7 +371,7 @@ static void emit_ack(struct raft *raft, struct log_index match, uint64_t write_s
 
 static void emit_rejection(struct raft *raft)
 {
-    const struct raft_pending_ack *ack = &raft->ack;
+    const struct raft_pending_ack *ack = &raft->follower.ack;
 
     *raft_emit_message(raft) = (struct raft_msg){
         .kind = RAFT_APPEND_REPLY,
@@ -385,9 +392,11 @@ static void emit_rejection(struct raft *raft)
  * no client waits for followers. */
 static bool may_delay_ack(const struct raft *raft)
 {
-    if (raft->ack.is_urgent || raft->ack.reject || raft->ack.has_large_entry) return false;
-    return raft->now.ns < raft->ack_sent_at.ns + RAFT_DELAYED_ACK_NS &&
-           raft->verified.v < raft->ack_sent_index.v + RAFT_DELAYED_ACK_ENTRIES &&
+    if (raft->follower.ack.is_urgent || raft->follower.ack.reject ||
+        raft->follower.ack.has_large_entry)
+        return false;
+    return raft->now.ns < raft->follower.ack_sent_at.ns + RAFT_DELAYED_ACK_NS &&
+           raft->follower.verified.v < raft->follower.ack_sent_index.v + RAFT_DELAYED_ACK_ENTRIES &&
            raft_is_ack_async(raft);
 }
 
@@ -398,8 +407,9 @@ static bool may_delay_ack(const struct raft *raft)
  * saves. */
 struct instant raft_delayed_ack_deadline(const struct raft *raft)
 {
-    return (struct instant){raft->ack.accept ? raft->ack_sent_at.ns + 3 * RAFT_DELAYED_ACK_NS
-                                             : UINT64_MAX};
+    return (struct instant){raft->follower.ack.accept
+                                ? raft->follower.ack_sent_at.ns + 3 * RAFT_DELAYED_ACK_NS
+                                : UINT64_MAX};
 }
 
 /* This function must run after output_disk_write(), which assigns a sequence number to this
@@ -407,20 +417,20 @@ struct instant raft_delayed_ack_deadline(const struct raft *raft)
  * write is durable. */
 void raft_follower_send_reply(struct raft *raft)
 {
-    const struct raft_pending_ack *ack = &raft->ack;
+    const struct raft_pending_ack *ack = &raft->follower.ack;
 
     if (raft->role == RAFT_FOLLOWER && raft->leader.v != 0 && ack->accept) {
         if (may_delay_ack(raft)) return;
-        raft->ack_sent_at = raft->now;
-        raft->ack_sent_index = raft->verified;
-        const uint64_t mark = raft_write_seq_for_index(raft, raft->verified);
+        raft->follower.ack_sent_at = raft->now;
+        raft->follower.ack_sent_index = raft->follower.verified;
+        const uint64_t mark = raft_write_seq_for_index(raft, raft->follower.verified);
         if (MUTATED(raft->settings.bug_ack_before_durable)) {
-            emit_ack(raft, raft->verified, 0);
+            emit_ack(raft, raft->follower.verified, 0);
         } else {
             if (mark > 0 && ack->is_urgent) emit_ack(raft, raft->durable, 0);
-            emit_ack(raft, raft->verified, mark);
+            emit_ack(raft, raft->follower.verified, mark);
         }
     }
     if (raft->role == RAFT_FOLLOWER && raft->leader.v != 0 && ack->reject) emit_rejection(raft);
-    raft->ack = (struct raft_pending_ack){0};
+    raft->follower.ack = (struct raft_pending_ack){0};
 }

@@ -38,11 +38,11 @@ void raft_idle_record_activity(struct raft *raft)
 static void restart_timers_after_idle(struct raft *raft)
 {
     raft_idle_record_activity(raft);
-    raft->lag_start_at = raft->now;
+    raft->staleness.lag_start_at = raft->now;
     if (raft->role != RAFT_LEADER) {
         /* While the group was idle, the leader's server kept confirming the leadership with
          * server-level heartbeats, so the last contact with the leader is now. */
-        raft->leader_contact_at = raft->now;
+        raft->election.leader_contact_at = raft->now;
         raft_reset_election_timer(raft);
         return;
     }
@@ -105,7 +105,7 @@ void raft_idle_on_message(struct raft *raft, const struct raft_msg *msg)
 static bool is_fully_committed(const struct raft *raft)
 {
     return raft->commit.v == raft->log.last.v && raft->durable.v == raft->log.last.v &&
-           raft->n_writes == 0 && !raft->state_dirty &&
+           raft->disk.n_writes == 0 && !raft->disk.state_dirty &&
            raft_trust_counts_in_quorum(raft->state.trust);
 }
 
@@ -146,8 +146,9 @@ bool raft_should_become_idle(const struct raft *raft)
         !is_fully_committed(raft))
         return false;
     if (raft->applied.v != raft->commit.v || raft_is_joint(raft)) return false;
-    if (raft->transfer_to.v != 0 || raft->is_loading || raft->n_snapshotting > 0) return false;
-    if (raft->round_wanted || raft->confirmed_round != raft->round) return false;
+    if (raft->transfer.to.v != 0 || raft->loader.is_loading || raft->n_snapshotting > 0)
+        return false;
+    if (raft->read.round_wanted || raft->read.confirmed_round != raft->read.round) return false;
     for (uint32_t i = 0; i < raft->n_peers; i++)
         if (!may_idle_without_peer(raft, &raft->peers[i]) &&
             !is_peer_caught_up(raft, &raft->peers[i]))
@@ -168,11 +169,12 @@ void raft_follower_try_become_idle(struct raft *raft, const struct raft_msg *msg
     if (raft->role != RAFT_FOLLOWER || raft->leader.v != msg->from.v) return;
     if (raft->is_diverged) return;
     if (msg->index.v != raft->log.last.v || !is_fully_committed(raft)) return;
-    if (raft->read_requested != raft->read_completed || raft->ack.reject) return;
+    if (raft->follower_read.requested != raft->follower_read.completed || raft->follower.ack.reject)
+        return;
     raft->is_idle = true;
     /* Drop the pending AppendEntries reply. The leader is now idle and expects no
      * reply. */
-    raft->ack = (struct raft_pending_ack){0};
+    raft->follower.ack = (struct raft_pending_ack){0};
 }
 
 void raft_idle_on_peer_up(struct raft *raft, struct server_id id)
@@ -196,16 +198,16 @@ void raft_idle_on_peer_unreachable(struct raft *raft, struct server_id id)
 
 bool raft_shrink_idle(struct raft *raft)
 {
-    check(raft->is_idle && raft->n_queue == 0 && raft->n_writes == 0);
+    check(raft->is_idle && raft->outbox.n_queue == 0 && raft->disk.n_writes == 0);
 
     const bool is_done = raft->applied.v != raft->log.last.v || raft_log_shrink_idle(&raft->log);
-    mem_free(raft->mem, raft->queue, raft->queue_cap * sizeof *raft->queue);
-    mem_free(raft->mem, raft->msgs, raft->msgs_cap * sizeof *raft->msgs);
-    mem_free(raft->mem, raft->writes, raft->writes_cap * sizeof *raft->writes);
-    raft->queue = raft->msgs = NULL;
-    raft->writes = NULL;
-    raft->queue_cap = raft->msgs_cap = raft->n_msgs = 0;
-    raft->writes_cap = raft->writes_head = 0;
+    mem_free(raft->mem, raft->outbox.queue, raft->outbox.queue_cap * sizeof *raft->outbox.queue);
+    mem_free(raft->mem, raft->outbox.msgs, raft->outbox.msgs_cap * sizeof *raft->outbox.msgs);
+    mem_free(raft->mem, raft->disk.writes, raft->disk.writes_cap * sizeof *raft->disk.writes);
+    raft->outbox.queue = raft->outbox.msgs = NULL;
+    raft->disk.writes = NULL;
+    raft->outbox.queue_cap = raft->outbox.msgs_cap = raft->outbox.n_msgs = 0;
+    raft->disk.writes_cap = raft->disk.writes_head = 0;
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         struct raft_progress *peer = &raft->peers[i];
         if (peer->inflight_count > 0) continue;
@@ -226,13 +228,13 @@ void raft_idle_check_invariants(const struct raft *raft)
     check(raft->role == RAFT_LEADER || (raft->role == RAFT_FOLLOWER && raft->leader.v != 0));
     check(raft->commit.v == raft->log.last.v);
     check(raft->durable.v == raft->log.last.v);
-    check(raft->n_writes == 0 && !raft->state_dirty);
+    check(raft->disk.n_writes == 0 && !raft->disk.state_dirty);
     check(raft_trust_counts_in_quorum(raft->state.trust));
-    check(raft->transfer_to.v == 0);
+    check(raft->transfer.to.v == 0);
     if (raft->role != RAFT_LEADER) return;
     /* An idle leader has committed an entry of its term, and no read is waiting for a
      * round of heartbeats (I12 in raft_state.h). */
-    check(raft_has_committed_in_term(raft) && raft->confirmed_round == raft->round);
+    check(raft_has_committed_in_term(raft) && raft->read.confirmed_round == raft->read.round);
     /* Every connected member has the idle leader's whole log (I12 in raft_state.h). */
     for (uint32_t i = 0; i < raft->n_peers; i++)
         check(raft->peers[i].is_disconnected || raft->peers[i].match.v == raft->log.last.v);

@@ -107,7 +107,7 @@ static uint64_t member_field_value(const struct raft *raft, enum raft_quorum_fie
     if (id.v == raft->settings.self.v) {
         switch (field) {
         case RAFT_QUORUM_MATCH: return raft->durable.v;
-        case RAFT_QUORUM_ROUND: return raft->round;
+        case RAFT_QUORUM_ROUND: return raft->read.round;
         case RAFT_QUORUM_LEASE:
         case RAFT_QUORUM_CONTACT: return raft->now.ns;
         }
@@ -366,7 +366,7 @@ static void free_inflight_window(struct raft *raft, struct raft_progress *peer)
  * the reply that proves that no such election can start. */
 static void on_peer_removed(struct raft *raft, struct raft_progress *peer)
 {
-    if (peer->lease_barrier_round > peer->round_acked) raft->lease_disabled = true;
+    if (peer->lease_barrier_round > peer->round_acked) raft->read.lease_disabled = true;
     raft->n_snapshotting -= peer->snapshotting;
     free_inflight_window(raft, peer);
 }
@@ -597,7 +597,7 @@ void raft_handle_config_change(struct raft *raft, const struct raft_config *conf
 {
     const struct raft_members *current = raft_current_config(raft);
 
-    if (raft->role != RAFT_LEADER || raft->transfer_to.v != 0) return;
+    if (raft->role != RAFT_LEADER || raft->transfer.to.v != 0) return;
     raft_idle_record_activity(raft);
     if (!raft_has_committed_in_term(raft) || raft_is_joint(raft)) return;
     if (raft_current_config_index(raft).v > raft->commit.v) return;

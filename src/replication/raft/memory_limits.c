@@ -45,8 +45,8 @@ bool raft_pause_allows_append(const struct raft *raft, const struct raft_progres
 void raft_free_spare_buffers(struct raft *raft)
 {
     raft_log_free_spare_chunks(&raft->log);
-    block_unref(raft->loaded_block);
-    raft->loaded_block = NULL;
-    raft->n_loaded = 0;
-    buf_free(&raft->loaded_bytes);
+    block_unref(raft->loader.block);
+    raft->loader.block = NULL;
+    raft->loader.n_entries = 0;
+    buf_free(&raft->loader.bytes);
 }

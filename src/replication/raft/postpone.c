@@ -24,19 +24,19 @@ static void postpone_leader_timers(struct raft *raft, struct server_id busy, uin
     if (!is_self) return;
     /* Postpone the stuck-disk timer too, because this server could not notice a completed disk
      * write while it was busy. */
-    if (raft->n_writes > 0)
-        postpone_instant(&raft->writes[raft->writes_head].progress_at, ns, raft->now.ns);
-    if (raft->step_down_deadline.ns != 0) raft->step_down_deadline.ns += ns;
+    if (raft->disk.n_writes > 0)
+        postpone_instant(&raft->disk.writes[raft->disk.writes_head].progress_at, ns, raft->now.ns);
+    if (raft->leadership.step_down_deadline.ns != 0) raft->leadership.step_down_deadline.ns += ns;
 }
 
 static void postpone_follower_timers(struct raft *raft, struct server_id busy, uint64_t ns)
 {
-    if (raft->leader.v == 0 || raft->leader_lost) return;
+    if (raft->leader.v == 0 || raft->election.leader_lost) return;
     if (busy.v != raft->leader.v && busy.v != raft->settings.self.v) return;
-    postpone_instant(&raft->election_deadline, ns,
+    postpone_instant(&raft->election.deadline, ns,
                      raft->now.ns + 2 * raft_election_timeout_ns(raft));
-    postpone_instant(&raft->leader_contact_at, ns, raft->now.ns);
-    postpone_instant(&raft->read_since, ns, raft->now.ns);
+    postpone_instant(&raft->election.leader_contact_at, ns, raft->now.ns);
+    postpone_instant(&raft->follower_read.since, ns, raft->now.ns);
 }
 
 void raft_postpone_timers(struct raft *raft, struct server_id busy, uint64_t ns, struct instant now)

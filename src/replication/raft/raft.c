@@ -16,23 +16,23 @@ enum { LOG_CACHE_MEMORY_DIVISOR = 32 };
 
 static struct raft_write *pending_write_at(const struct raft *raft, uint32_t nth)
 {
-    return &raft->writes[(raft->writes_head + nth) % raft->writes_cap];
+    return &raft->disk.writes[(raft->disk.writes_head + nth) % raft->disk.writes_cap];
 }
 
 static void push_pending_write(struct raft *raft, struct raft_write write)
 {
-    if (raft->n_writes == raft->writes_cap) {
-        const uint32_t cap = raft->writes_cap > 0 ? 2 * raft->writes_cap : 4;
+    if (raft->disk.n_writes == raft->disk.writes_cap) {
+        const uint32_t cap = raft->disk.writes_cap > 0 ? 2 * raft->disk.writes_cap : 4;
         struct raft_write *ring = mem_alloc(raft->mem, cap * sizeof *ring);
-        for (uint32_t i = 0; i < raft->n_writes; i++)
+        for (uint32_t i = 0; i < raft->disk.n_writes; i++)
             ring[i] = *pending_write_at(raft, i);
-        mem_free(raft->mem, raft->writes, raft->writes_cap * sizeof *ring);
-        raft->writes = ring;
-        raft->writes_cap = cap;
-        raft->writes_head = 0;
+        mem_free(raft->mem, raft->disk.writes, raft->disk.writes_cap * sizeof *ring);
+        raft->disk.writes = ring;
+        raft->disk.writes_cap = cap;
+        raft->disk.writes_head = 0;
     }
-    raft->n_writes++;
-    *pending_write_at(raft, raft->n_writes - 1) = write;
+    raft->disk.n_writes++;
+    *pending_write_at(raft, raft->disk.n_writes - 1) = write;
 }
 
 /* Searches the pending disk writes for the first one that covers `index`. If the log was truncated
@@ -41,31 +41,31 @@ static void push_pending_write(struct raft *raft, struct raft_write write)
 uint64_t raft_write_seq_for_index(const struct raft *raft, struct log_index index)
 {
     if (index.v <= raft->durable.v) return 0;
-    for (uint32_t i = 0; i < raft->n_writes; i++) {
+    for (uint32_t i = 0; i < raft->disk.n_writes; i++) {
         const struct raft_write *write = pending_write_at(raft, i);
         if (write->upto.v >= index.v) return write->seq;
     }
     /* No pending disk write covers `index`. That is a bug: this function was called
      * before output_disk_write() had issued this iteration's write. */
     check(false);
-    return raft->write_seq;
+    return raft->disk.write_seq;
 }
 
 static void on_durable(struct raft *raft, uint64_t write_seq)
 {
-    if (write_seq > raft->write_seq) {
-        raft->n_ignored++;
+    if (write_seq > raft->disk.write_seq) {
+        raft->counts.ignored++;
         return;
     }
     /* The disk is making progress, so restart the stuck-disk timer. */
-    if (raft->n_writes > 0) pending_write_at(raft, 0)->progress_at = raft->now;
-    if (write_seq > raft->durable_write_seq) raft->durable_write_seq = write_seq;
-    while (raft->n_writes > 0 && pending_write_at(raft, 0)->seq <= write_seq) {
+    if (raft->disk.n_writes > 0) pending_write_at(raft, 0)->progress_at = raft->now;
+    if (write_seq > raft->disk.durable_write_seq) raft->disk.durable_write_seq = write_seq;
+    while (raft->disk.n_writes > 0 && pending_write_at(raft, 0)->seq <= write_seq) {
         const struct raft_write *write = pending_write_at(raft, 0);
         if (write->upto.v > raft->durable.v) raft->durable = write->upto;
-        raft->writes_head = (raft->writes_head + 1) % raft->writes_cap;
-        raft->n_writes--;
-        if (raft->n_writes > 0) pending_write_at(raft, 0)->progress_at = raft->now;
+        raft->disk.writes_head = (raft->disk.writes_head + 1) % raft->disk.writes_cap;
+        raft->disk.n_writes--;
+        if (raft->disk.n_writes > 0) pending_write_at(raft, 0)->progress_at = raft->now;
     }
 }
 
@@ -85,13 +85,13 @@ struct log_index raft_append_entry(struct raft *raft, enum raft_entry_kind kind,
     const struct log_index index = raft_log_append(&raft->log, term, kind, payload, block);
     block_unref(new_block);
 
-    if (raft->first_unwritten.v == 0) raft->first_unwritten = index;
+    if (raft->disk.first_unwritten.v == 0) raft->disk.first_unwritten = index;
     if (raft->role == RAFT_LEADER) {
-        raft->uncommitted_bytes += raft_log_entry_bytes(payload);
-        if (block != NULL) raft->uncommitted_block_bytes += payload.len;
+        raft->leadership.uncommitted_bytes += raft_log_entry_bytes(payload);
+        if (block != NULL) raft->leadership.uncommitted_block_bytes += payload.len;
     }
-    raft->iteration_bytes += payload.len;
-    raft->appended_at = raft->now;
+    raft->outbox.iteration_bytes += payload.len;
+    raft->disk.appended_at = raft->now;
     raft_idle_wake(raft);
     raft_idle_record_activity(raft);
     if (kind == RAFT_CONFIG) raft_membership_on_append(raft, raft_log_entry(&raft->log, index));
@@ -102,9 +102,9 @@ struct log_index raft_append_entry(struct raft *raft, enum raft_entry_kind kind,
 static void clamp_indexes(struct raft *raft, struct log_index last)
 {
     if (raft->durable.v > last.v) raft->durable = last;
-    if (raft->verified.v > last.v) raft->verified = last;
-    if (raft->first_unwritten.v > last.v) raft->first_unwritten.v = 0;
-    for (uint32_t i = 0; i < raft->n_writes; i++)
+    if (raft->follower.verified.v > last.v) raft->follower.verified = last;
+    if (raft->disk.first_unwritten.v > last.v) raft->disk.first_unwritten.v = 0;
+    for (uint32_t i = 0; i < raft->disk.n_writes; i++)
         if (pending_write_at(raft, i)->upto.v > last.v) pending_write_at(raft, i)->upto = last;
 }
 
@@ -126,10 +126,10 @@ enum { DISCARDED_WAIT_TIMEOUTS = 10 };
 
 static void clear_reported_discarded(struct raft *raft)
 {
-    if (!raft->discarded_reported) return;
-    raft->discarded_reported = false;
-    raft->n_discarded = 0;
-    buf_free(&raft->discarded_bytes);
+    if (!raft->discard.is_reported) return;
+    raft->discard.is_reported = false;
+    raft->discard.n_entries = 0;
+    buf_free(&raft->discard.bytes);
 }
 
 void raft_save_discarded(struct raft *raft, struct log_index after)
@@ -138,23 +138,24 @@ void raft_save_discarded(struct raft *raft, struct log_index after)
     for (uint64_t at = after.v + 1; at <= raft->log.last.v; at++) {
         const struct raft_entry *e = raft_log_entry(&raft->log, (struct log_index){at});
         if (e == NULL || e->kind != RAFT_COMMAND) continue;
-        if (raft->n_discarded == 0)
-            raft->discarded_deadline.ns = raft->now.ns +
-                                          DISCARDED_WAIT_TIMEOUTS * raft->settings.election_ns;
-        if (raft->n_discarded == 0 || after.v < raft->discarded_from.v)
-            raft->discarded_from.v = after.v + 1;
-        if (raft->n_discarded == raft->discarded_cap) {
-            const uint32_t cap = raft->discarded_cap > 0 ? 2 * raft->discarded_cap : 16;
-            raft->discarded = mem_resize(raft->mem, raft->discarded,
-                                         raft->discarded_cap * sizeof *raft->discarded,
-                                         cap * sizeof *raft->discarded);
-            raft->discarded_cap = cap;
+        if (raft->discard.n_entries == 0)
+            raft->discard.deadline.ns = raft->now.ns +
+                                        DISCARDED_WAIT_TIMEOUTS * raft->settings.election_ns;
+        if (raft->discard.n_entries == 0 || after.v < raft->discard.from.v)
+            raft->discard.from.v = after.v + 1;
+        if (raft->discard.n_entries == raft->discard.entries_cap) {
+            const uint32_t cap = raft->discard.entries_cap > 0 ? 2 * raft->discard.entries_cap : 16;
+            raft->discard.entries = mem_resize(raft->mem, raft->discard.entries,
+                                               raft->discard.entries_cap *
+                                                   sizeof *raft->discard.entries,
+                                               cap * sizeof *raft->discard.entries);
+            raft->discard.entries_cap = cap;
         }
-        raft->discarded[raft->n_discarded] = *e;
+        raft->discard.entries[raft->discard.n_entries] = *e;
         /* buf_put() below copies the payload, so the saved entry holds no reference to
          * the payload's original buffer (block). */
-        raft->discarded[raft->n_discarded++].block = NULL;
-        buf_put(&raft->discarded_bytes, e->payload.at, e->payload.len);
+        raft->discard.entries[raft->discard.n_entries++].block = NULL;
+        buf_put(&raft->discard.bytes, e->payload.at, e->payload.len);
     }
 }
 
@@ -162,7 +163,7 @@ void raft_save_discarded(struct raft *raft, struct log_index after)
  * with the committed entries. */
 static bool can_never_commit(const struct raft *raft, const struct raft_entry *e)
 {
-    return raft->divergence_point_known ||
+    return raft->divergence.is_point_known ||
            (e->index.v > raft->log.base.v && e->index.v <= raft->commit.v) ||
            e->term.v < raft_log_term(&raft->log, raft->commit).v;
 }
@@ -170,33 +171,33 @@ static bool can_never_commit(const struct raft *raft, const struct raft_entry *e
 void raft_take_discarded(struct raft *raft, struct raft_out *out)
 {
     clear_reported_discarded(raft);
-    if (raft->n_discarded == 0) return;
+    if (raft->discard.n_entries == 0) return;
 
-    const uint8_t *at = raft->discarded_bytes.at;
+    const uint8_t *at = raft->discard.bytes.at;
     uint32_t n = 0;
-    for (uint32_t i = 0; i < raft->n_discarded; i++) {
-        struct raft_entry e = raft->discarded[i];
+    for (uint32_t i = 0; i < raft->discard.n_entries; i++) {
+        struct raft_entry e = raft->discard.entries[i];
         e.payload.at = at;
         at += e.payload.len;
         /* Do not report an entry as discarded if it is in the log again. Another leader
          * may have resent the entry after the truncation. */
         if (raft->is_diverged || raft_log_term(&raft->log, e.index).v != e.term.v)
-            raft->discarded[n++] = e;
+            raft->discard.entries[n++] = e;
     }
-    raft->n_discarded = n;
-    raft->discarded_reported = true;
-    out->discarded = raft->discarded;
-    out->n_discarded = raft->n_discarded;
+    raft->discard.n_entries = n;
+    raft->discard.is_reported = true;
+    out->discarded = raft->discard.entries;
+    out->n_discarded = raft->discard.n_entries;
     out->discarded_are_lost = true;
     for (uint32_t i = 0; i < n; i++)
-        out->discarded_are_lost &= can_never_commit(raft, &raft->discarded[i]);
+        out->discarded_are_lost &= can_never_commit(raft, &raft->discard.entries[i]);
 }
 
 static void output_discarded(struct raft *raft, struct raft_out *out)
 {
     clear_reported_discarded(raft);
-    if (raft->is_diverged || raft->commit.v >= raft->discarded_from.v ||
-        raft->now.ns >= raft->discarded_deadline.ns)
+    if (raft->is_diverged || raft->commit.v >= raft->discard.from.v ||
+        raft->now.ns >= raft->discard.deadline.ns)
         raft_take_discarded(raft, out);
 }
 
@@ -233,37 +234,39 @@ void raft_reset_log(struct raft *raft, struct log_index base, struct term base_t
 
 bool raft_has_committed_in_term(const struct raft *raft)
 {
-    return raft->role == RAFT_LEADER && raft->commit.v >= raft->noop_index.v;
+    return raft->role == RAFT_LEADER && raft->commit.v >= raft->leadership.noop_index.v;
 }
 
 /* ---- messages ---- */
 
 struct raft_msg *raft_emit_message(struct raft *raft)
 {
-    if (raft->n_msgs == raft->msgs_cap) {
-        const uint32_t cap = raft->msgs_cap > 0 ? 2 * raft->msgs_cap : 4;
-        raft->msgs = mem_resize(raft->mem, raft->msgs, raft->msgs_cap * sizeof *raft->msgs,
-                                cap * sizeof *raft->msgs);
-        raft->msgs_cap = cap;
+    if (raft->outbox.n_msgs == raft->outbox.msgs_cap) {
+        const uint32_t cap = raft->outbox.msgs_cap > 0 ? 2 * raft->outbox.msgs_cap : 4;
+        raft->outbox.msgs = mem_resize(raft->mem, raft->outbox.msgs,
+                                       raft->outbox.msgs_cap * sizeof *raft->outbox.msgs,
+                                       cap * sizeof *raft->outbox.msgs);
+        raft->outbox.msgs_cap = cap;
     }
-    return &raft->msgs[raft->n_msgs++];
+    return &raft->outbox.msgs[raft->outbox.n_msgs++];
 }
 
 /* The queue is limited, so that a flood of requests from a peer cannot exhaust memory.
  * Excess messages are dropped. */
 void raft_enqueue_message(struct raft *raft, const struct raft_msg *msg)
 {
-    if (raft->n_queue == RAFT_QUEUE_MAX) {
-        raft->n_ignored++;
+    if (raft->outbox.n_queue == RAFT_QUEUE_MAX) {
+        raft->counts.ignored++;
         return;
     }
-    if (raft->n_queue == raft->queue_cap) {
-        const uint32_t cap = raft->queue_cap > 0 ? 2 * raft->queue_cap : 4;
-        raft->queue = mem_resize(raft->mem, raft->queue, raft->queue_cap * sizeof *raft->queue,
-                                 cap * sizeof *raft->queue);
-        raft->queue_cap = cap;
+    if (raft->outbox.n_queue == raft->outbox.queue_cap) {
+        const uint32_t cap = raft->outbox.queue_cap > 0 ? 2 * raft->outbox.queue_cap : 4;
+        raft->outbox.queue = mem_resize(raft->mem, raft->outbox.queue,
+                                        raft->outbox.queue_cap * sizeof *raft->outbox.queue,
+                                        cap * sizeof *raft->outbox.queue);
+        raft->outbox.queue_cap = cap;
     }
-    raft->queue[raft->n_queue++] = *msg;
+    raft->outbox.queue[raft->outbox.n_queue++] = *msg;
 }
 
 /* Returns false for a message that no correct peer could have sent to this replica. */
@@ -344,14 +347,14 @@ static bool check_sender_is_leader(struct raft *raft, const struct raft_msg *msg
 {
     if (raft->role != RAFT_LEADER && (raft->leader.v == 0 || raft->leader.v == msg->from.v))
         return true;
-    raft->n_ignored++;
+    raft->counts.ignored++;
     return false;
 }
 
 static void on_message(struct raft *raft, const struct raft_msg *msg)
 {
     if (!is_plausible_message(raft, msg)) {
-        raft->n_ignored++;
+        raft->counts.ignored++;
         return;
     }
     raft_idle_on_message(raft, msg);
@@ -404,7 +407,7 @@ static void on_compact(struct raft *raft, struct log_index index, struct log_ind
     uint64_t upto = index.v > keep.v ? index.v - keep.v : 0;
 
     if (index.v > raft->applied.v) {
-        raft->n_ignored++;
+        raft->counts.ignored++;
         return;
     }
     for (uint32_t i = 0; i < raft->n_peers && raft->role == RAFT_LEADER; i++) {
@@ -418,9 +421,9 @@ static void on_compact(struct raft *raft, struct log_index index, struct log_ind
     /* The compacted entries count as durable even if their log write has not completed,
      * because the checkpoint on disk includes them. */
     if (raft->durable.v < upto) raft->durable.v = upto;
-    if (raft->first_unwritten.v > 0 && raft->first_unwritten.v <= upto)
-        raft->first_unwritten.v = upto < raft->log.last.v ? upto + 1 : 0;
-    if (raft->verified.v < upto) raft->verified.v = upto;
+    if (raft->disk.first_unwritten.v > 0 && raft->disk.first_unwritten.v <= upto)
+        raft->disk.first_unwritten.v = upto < raft->log.last.v ? upto + 1 : 0;
+    if (raft->follower.verified.v < upto) raft->follower.verified.v = upto;
 }
 
 static void on_tick(struct raft *raft)
@@ -491,8 +494,8 @@ void raft_step(struct raft *raft, const struct raft_event *event)
 enum raft_propose_result raft_may_propose(const struct raft *raft)
 {
     if (raft->role != RAFT_LEADER) return RAFT_NOT_LEADER;
-    if (raft->transfer_to.v != 0 || raft_is_removed_voter(raft)) return RAFT_TRANSFERRING;
-    if (raft->uncommitted_bytes - raft->uncommitted_block_bytes >=
+    if (raft->transfer.to.v != 0 || raft_is_removed_voter(raft)) return RAFT_TRANSFERRING;
+    if (raft->leadership.uncommitted_bytes - raft->leadership.uncommitted_block_bytes >=
         raft->settings.uncommitted_bytes_max)
         return RAFT_UNCOMMITTED_LIMIT;
     return raft_has_enough_followers(raft) ? RAFT_PROPOSED : RAFT_TOO_FEW_FOLLOWERS;
@@ -500,7 +503,7 @@ enum raft_propose_result raft_may_propose(const struct raft *raft)
 
 uint64_t raft_uncommitted_bytes(const struct raft *raft)
 {
-    return raft->uncommitted_bytes;
+    return raft->leadership.uncommitted_bytes;
 }
 
 /* This function does not enforce uncommitted_bytes_max. The caller checks that limit
@@ -508,7 +511,7 @@ uint64_t raft_uncommitted_bytes(const struct raft *raft)
  * always be completed. */
 struct log_index raft_propose(struct raft *raft, struct bytes payload, struct block *block)
 {
-    if (raft->role != RAFT_LEADER || raft->transfer_to.v != 0 || raft_is_removed_voter(raft))
+    if (raft->role != RAFT_LEADER || raft->transfer.to.v != 0 || raft_is_removed_voter(raft))
         return (struct log_index){0};
     return raft_append_entry(raft, RAFT_COMMAND, raft->state.term, payload, block);
 }
@@ -523,10 +526,10 @@ static void advance_leader(struct raft *raft)
      * again. */
     raft_maybe_commit(raft);
     const uint64_t acked = raft_acked_index(raft);
-    if (acked > raft->acked.v) raft->acked.v = acked;
-    if (raft->round_wanted) {
-        raft->round_wanted = false;
-        raft->round++;
+    if (acked > raft->leadership.acked.v) raft->leadership.acked.v = acked;
+    if (raft->read.round_wanted) {
+        raft->read.round_wanted = false;
+        raft->read.round++;
     }
     raft_confirm_reads(raft);
     raft_advance_leader_transfer(raft);
@@ -543,7 +546,7 @@ void raft_persist_commit(struct raft *raft)
 {
     if (commit_index_to_persist(raft).v <= raft->state.commit.v) return;
     raft_idle_wake(raft);
-    raft->must_persist_commit = true;
+    raft->disk.must_persist_commit = true;
 }
 
 /* Returns true if the commit index should be persisted now. Raft does not require this,
@@ -554,9 +557,9 @@ void raft_persist_commit(struct raft *raft)
 static bool should_persist_commit(const struct raft *raft)
 {
     if (raft->is_idle || commit_index_to_persist(raft).v <= raft->state.commit.v) return false;
-    return raft->must_persist_commit ||
-           (raft->commit.v == raft->log.last.v && raft->n_writes == 0 &&
-            raft->now.ns >= raft->appended_at.ns + raft->settings.heartbeat_ns);
+    return raft->disk.must_persist_commit ||
+           (raft->commit.v == raft->log.last.v && raft->disk.n_writes == 0 &&
+            raft->now.ns >= raft->disk.appended_at.ns + raft->settings.heartbeat_ns);
 }
 
 /* Returns true if the commit index should be persisted together with a write of log entries. MODE
@@ -564,7 +567,7 @@ static bool should_persist_commit(const struct raft *raft)
  * may have to list every entry after that index in the rollback/ directory. */
 static bool should_piggyback_commit(const struct raft *raft)
 {
-    return raft->now.ns >= raft->commit_persisted_at.ns + NS_PER_SEC &&
+    return raft->now.ns >= raft->disk.commit_persisted_at.ns + NS_PER_SEC &&
            raft_replies_before_commit(raft) &&
            commit_index_to_persist(raft).v > raft->state.commit.v;
 }
@@ -574,25 +577,25 @@ static void output_disk_write(struct raft *raft, struct raft_out *out)
 {
     const bool persists_commit = should_persist_commit(raft);
 
-    if (!raft->state_dirty && !persists_commit && raft->first_unwritten.v == 0) return;
+    if (!raft->disk.state_dirty && !persists_commit && raft->disk.first_unwritten.v == 0) return;
 
-    out->write_seq = ++raft->write_seq;
-    const bool syncs_state = raft->state_dirty || persists_commit;
+    out->write_seq = ++raft->disk.write_seq;
+    const bool syncs_state = raft->disk.state_dirty || persists_commit;
     if (syncs_state || should_piggyback_commit(raft)) {
         /* Outgoing messages must wait until a changed term, vote or need for repair
          * (state.trust) is on disk. They need not wait for a write that only updates the
          * commit index. */
-        if (raft->state_dirty) raft->state_write_seq = out->write_seq;
-        raft->state_dirty = raft->must_persist_commit = false;
+        if (raft->disk.state_dirty) raft->disk.state_write_seq = out->write_seq;
+        raft->disk.state_dirty = raft->disk.must_persist_commit = false;
         raft->state.commit = commit_index_to_persist(raft);
-        raft->commit_persisted_at = raft->now;
+        raft->disk.commit_persisted_at = raft->now;
         out->write_state = true;
         out->state = raft->state;
     }
-    if (raft->first_unwritten.v != 0) {
-        out->append_from = raft->first_unwritten;
+    if (raft->disk.first_unwritten.v != 0) {
+        out->append_from = raft->disk.first_unwritten;
         out->append_upto = raft->log.last;
-        raft->first_unwritten.v = 0;
+        raft->disk.first_unwritten.v = 0;
     }
     /* A configuration entry is always synced, even with DURABILITY memory. The entry
      * contains the DURABILITY setting, which detect_reboot() reads after a power loss to
@@ -609,14 +612,14 @@ static void output_disk_write(struct raft *raft, struct raft_out *out)
  * wait; README.md explains why. */
 static void finalize_messages(struct raft *raft)
 {
-    const uint64_t state_after = raft->state_write_seq > raft->durable_write_seq
-                                     ? raft->state_write_seq
+    const uint64_t state_after = raft->disk.state_write_seq > raft->disk.durable_write_seq
+                                     ? raft->disk.state_write_seq
                                      : 0;
     const bool skips_wait = MUTATED(raft->settings.bug_vote_before_durable);
     const enum raft_trust trust = raft->state.trust;
 
-    for (uint32_t i = 0; i < raft->n_msgs; i++) {
-        struct raft_msg *msg = &raft->msgs[i];
+    for (uint32_t i = 0; i < raft->outbox.n_msgs; i++) {
+        struct raft_msg *msg = &raft->outbox.msgs[i];
         const bool is_vote = msg->kind == RAFT_VOTE || msg->kind == RAFT_VOTE_REPLY;
         const bool is_reply = msg->kind == RAFT_APPEND_REPLY || msg->kind == RAFT_VOTE_REPLY ||
                               msg->kind == RAFT_PREVOTE_REPLY;
@@ -631,30 +634,30 @@ static void finalize_messages(struct raft *raft)
 
 static void output_messages(struct raft *raft, struct raft_out *out)
 {
-    for (uint32_t i = 0; i < raft->n_queue; i++)
-        *raft_emit_message(raft) = raft->queue[i];
-    raft->n_queue = 0;
+    for (uint32_t i = 0; i < raft->outbox.n_queue; i++)
+        *raft_emit_message(raft) = raft->outbox.queue[i];
+    raft->outbox.n_queue = 0;
     raft_follower_send_reply(raft);
-    raft->has_unsent_entries = false;
+    raft->outbox.has_unsent_entries = false;
     if (raft->role == RAFT_LEADER) raft_leader_send_appends(raft, out);
-    raft->iteration_bytes = 0;
+    raft->outbox.iteration_bytes = 0;
     finalize_messages(raft);
-    out->msgs = raft->msgs;
-    out->n_msgs = raft->n_msgs;
+    out->msgs = raft->outbox.msgs;
+    out->n_msgs = raft->outbox.n_msgs;
 }
 
 static struct instant next_timeout(const struct raft *raft)
 {
-    struct instant at = raft->election_deadline;
+    struct instant at = raft->election.deadline;
 
     if (raft->is_idle) return (struct instant){0};
-    if (raft->role == RAFT_LEADER && raft->has_unsent_entries) return raft->now;
+    if (raft->role == RAFT_LEADER && raft->outbox.has_unsent_entries) return raft->now;
     if (raft->role == RAFT_LEADER) return raft_leader_next_timeout(raft);
     if (raft_may_lead_immediately(raft)) return raft->now;
     if (raft_delayed_ack_deadline(raft).ns < at.ns) at = raft_delayed_ack_deadline(raft);
-    if (raft->read_requested != raft->read_completed) {
-        const uint64_t refuse_at = raft->read_since.ns + raft_election_timeout_ns(raft);
-        const uint64_t again_at = raft->read_sent_at.ns + raft->settings.heartbeat_ns;
+    if (raft->follower_read.requested != raft->follower_read.completed) {
+        const uint64_t refuse_at = raft->follower_read.since.ns + raft_election_timeout_ns(raft);
+        const uint64_t again_at = raft->follower_read.sent_at.ns + raft->settings.heartbeat_ns;
         if (refuse_at < at.ns) at.ns = refuse_at;
         if (again_at < at.ns) at.ns = again_at;
     }
@@ -663,12 +666,12 @@ static struct instant next_timeout(const struct raft *raft)
 
 static void output_role_change(struct raft *raft, struct raft_out *out)
 {
-    out->role_changed = raft->role != raft->reported_role ||
-                        raft->leader.v != raft->reported_leader.v ||
-                        raft->state.term.v != raft->reported_term.v;
-    raft->reported_role = raft->role;
-    raft->reported_leader = raft->leader;
-    raft->reported_term = raft->state.term;
+    out->role_changed = raft->role != raft->reported.role ||
+                        raft->leader.v != raft->reported.leader.v ||
+                        raft->state.term.v != raft->reported.term.v;
+    raft->reported.role = raft->role;
+    raft->reported.leader = raft->leader;
+    raft->reported.term = raft->state.term;
 }
 
 /* Returns the number of bytes of log entries that this group may keep in memory. Applied
@@ -689,12 +692,12 @@ void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *
 {
     if (now.ns > raft->now.ns) raft->now = now;
     *out = (struct raft_out){0};
-    raft->n_msgs = 0;
+    raft->outbox.n_msgs = 0;
 
     raft_idle_on_iteration(raft);
     /* By now the caller has sent the client replies for all entries up to the `acked`
      * index that the previous iteration reported. */
-    raft->replied_index = raft->acked;
+    raft->leadership.replied_index = raft->leadership.acked;
     if (raft->role == RAFT_LEADER) advance_leader(raft);
     raft_log_evict(&raft->log, raft->applied.v < raft->durable.v ? raft->applied : raft->durable,
                    log_memory_limit(raft));
@@ -704,24 +707,24 @@ void raft_end_iteration(struct raft *raft, struct instant now, struct raft_out *
     /* A leader that was removed from the voters steps down only here, after this
      * iteration's messages have announced that the removal is committed [THESIS
      * 4.2.2]. */
-    if (raft->must_step_down) raft_step_down(raft);
+    if (raft->leadership.must_step_down) raft_step_down(raft);
 
     raft_output_read_results(raft, out);
     out->commit = raft->commit;
-    out->acked = raft->role == RAFT_LEADER ? raft->acked : raft->commit;
+    out->acked = raft->role == RAFT_LEADER ? raft->leadership.acked : raft->commit;
     output_discarded(raft, out);
     out->is_diverged = raft->is_diverged;
-    out->diverged_from = raft->diverged_from;
-    out->diverged_upto = raft->diverged_upto;
-    out->confirmed_round = raft->role == RAFT_LEADER ? raft->confirmed_round : 0;
+    out->diverged_from = raft->divergence.from;
+    out->diverged_upto = raft->divergence.upto;
+    out->confirmed_round = raft->role == RAFT_LEADER ? raft->read.confirmed_round : 0;
     out->peer_with_data_loss = raft->peer_with_data_loss;
     raft->peer_with_data_loss.v = 0;
     output_role_change(raft, out);
     out->is_idle = raft->is_idle;
     out->wake_at = next_timeout(raft);
-    if (raft->n_discarded > 0 && !raft->discarded_reported &&
-        (out->wake_at.ns == 0 || raft->discarded_deadline.ns < out->wake_at.ns))
-        out->wake_at = raft->discarded_deadline;
+    if (raft->discard.n_entries > 0 && !raft->discard.is_reported &&
+        (out->wake_at.ns == 0 || raft->discard.deadline.ns < out->wake_at.ns))
+        out->wake_at = raft->discard.deadline;
     raft_check_invariants(raft);
 }
 
@@ -741,16 +744,16 @@ struct raft *raft_new(const struct raft_settings *settings, const struct raft_st
     raft->settings = *settings;
     raft->mem = settings->mem;
     raft->prng = prng_seed(settings->seed);
-    raft->now = raft->lag_start_at = start->now;
+    raft->now = raft->staleness.lag_start_at = start->now;
     raft->state = start->state;
     /* If this replica may have lost data, write that fact to disk before any message
      * reports it with RAFT_NEEDS_REPAIR. */
-    raft->state_dirty = !raft_trust_counts_in_quorum(start->state.trust);
-    raft->reported_term = start->state.term;
-    raft->loaded_bytes = buf_new(raft->mem);
-    raft->discarded_bytes = buf_new(raft->mem);
+    raft->disk.state_dirty = !raft_trust_counts_in_quorum(start->state.trust);
+    raft->reported.term = start->state.term;
+    raft->loader.bytes = buf_new(raft->mem);
+    raft->discard.bytes = buf_new(raft->mem);
     raft_log_init(&raft->log, raft->mem, start->base, start->base_term);
-    raft->commit = raft->applied = raft->durable = raft->verified = start->base;
+    raft->commit = raft->applied = raft->durable = raft->follower.verified = start->base;
     /* Assume the maximum until raft_finish_restore() computes a better upper bound. */
     raft->applied_before_restart.v = UINT64_MAX;
     raft_membership_init(raft, &start->config);
@@ -760,9 +763,10 @@ struct raft *raft_new(const struct raft_settings *settings, const struct raft_st
         raft->peers[i].is_disconnected = true; /* Peers count as disconnected until RAFT_PEER_UP. */
     /* Start ReadIndex request numbers at a random value, so that a late reply to a
      * request sent before this server restarted matches no new request. */
-    raft->read_requested = raft->read_completed = prng_next(&raft->prng) >> 24 << 20;
+    raft->follower_read.requested = raft->follower_read.completed = prng_next(&raft->prng) >>
+                                                                    24 << 20;
     raft_reset_election_timer(raft);
-    if (start->is_bootstrap) raft->election_deadline.ns = start->now.ns + settings->heartbeat_ns;
+    if (start->is_bootstrap) raft->election.deadline.ns = start->now.ns + settings->heartbeat_ns;
     return raft;
 }
 
@@ -773,14 +777,14 @@ void raft_free(struct raft *raft)
     raft_log_free(&raft->log);
     raft_restore_free(raft);
     raft_membership_free(raft);
-    buf_free(&raft->loaded_bytes);
-    buf_free(&raft->discarded_bytes);
-    mem_free(mem, raft->discarded, raft->discarded_cap * sizeof *raft->discarded);
-    block_unref(raft->loaded_block);
-    mem_free(mem, raft->loaded, raft->loaded_cap * sizeof *raft->loaded);
-    mem_free(mem, raft->writes, raft->writes_cap * sizeof *raft->writes);
-    mem_free(mem, raft->queue, raft->queue_cap * sizeof *raft->queue);
-    mem_free(mem, raft->msgs, raft->msgs_cap * sizeof *raft->msgs);
+    buf_free(&raft->loader.bytes);
+    buf_free(&raft->discard.bytes);
+    mem_free(mem, raft->discard.entries, raft->discard.entries_cap * sizeof *raft->discard.entries);
+    block_unref(raft->loader.block);
+    mem_free(mem, raft->loader.entries, raft->loader.entries_cap * sizeof *raft->loader.entries);
+    mem_free(mem, raft->disk.writes, raft->disk.writes_cap * sizeof *raft->disk.writes);
+    mem_free(mem, raft->outbox.queue, raft->outbox.queue_cap * sizeof *raft->outbox.queue);
+    mem_free(mem, raft->outbox.msgs, raft->outbox.msgs_cap * sizeof *raft->outbox.msgs);
     mem_free(mem, raft, sizeof *raft);
 }
 
@@ -792,9 +796,10 @@ void raft_info(const struct raft *raft, struct raft_info *out)
         .role = raft->role,
         .term = raft->state.term,
         .leader = raft->leader,
-        .ready = raft_has_committed_in_term(raft) && raft->applied.v >= raft->noop_index.v,
+        .ready = raft_has_committed_in_term(raft) &&
+                 raft->applied.v >= raft->leadership.noop_index.v,
         .needs_repair = !raft_trust_counts_in_quorum(raft->state.trust),
-        .transferring = raft->transfer_to.v != 0,
+        .transferring = raft->transfer.to.v != 0,
         .joint = raft_is_joint(raft),
         .is_idle = raft->is_idle,
         .first = {raft->log.base.v + 1},
@@ -806,21 +811,22 @@ void raft_info(const struct raft *raft, struct raft_info *out)
         .config = *raft_current_config(raft),
         .config_index = raft_current_config_index(raft),
         .config_committed = raft_current_config_index(raft).v <= raft->commit.v,
-        .uncommitted_bytes = raft->uncommitted_bytes,
+        .uncommitted_bytes = raft->leadership.uncommitted_bytes,
         .log_bytes = raft->log.bytes,
-        .elections = raft->elections,
-        .n_ignored = raft->n_ignored,
-        .n_data_losses_detected = raft->n_data_losses_detected,
-        .leader_contact_at = raft->leader_contact_at,
-        .acked = raft->role == RAFT_LEADER ? raft->acked : raft->commit,
+        .elections = raft->counts.elections,
+        .n_ignored = raft->counts.ignored,
+        .n_data_losses_detected = raft->counts.data_losses_detected,
+        .leader_contact_at = raft->election.leader_contact_at,
+        .acked = raft->role == RAFT_LEADER ? raft->leadership.acked : raft->commit,
         .last_term = raft_log_term(&raft->log, raft->log.last),
         .rebooted = raft->state.trust == RAFT_TRUST_REBOOTED,
         .is_diverged = raft->is_diverged,
-        .divergence_point_unknown = raft->divergence_point_unknown,
-        .state_durable = !raft->state_dirty && raft->state_write_seq <= raft->durable_write_seq,
-        .power_losses = raft->power_losses,
-        .current_as_of_ns = raft->current_as_of_ns,
-        .leader_last = raft->role == RAFT_LEADER ? raft->log.last : raft->leader_last,
+        .divergence_point_unknown = raft->divergence.is_point_unknown,
+        .state_durable = !raft->disk.state_dirty &&
+                         raft->disk.state_write_seq <= raft->disk.durable_write_seq,
+        .power_losses = raft->counts.power_losses,
+        .current_as_of_ns = raft->staleness.current_as_of_ns,
+        .leader_last = raft->role == RAFT_LEADER ? raft->log.last : raft->staleness.leader_last,
         .has_reapplied_log = raft->applied.v >= raft->applied_before_restart.v,
     };
 }
@@ -837,7 +843,7 @@ struct server_id raft_leader(const struct raft *raft)
 
 struct log_index raft_verified_index(const struct raft *raft)
 {
-    return raft->verified;
+    return raft->follower.verified;
 }
 
 struct log_index raft_last_index(const struct raft *raft)
@@ -910,7 +916,7 @@ static void check_progress_invariants(const struct raft *raft)
 
 static void check_write_and_config_lists(const struct raft *raft)
 {
-    for (uint32_t i = 0; i < raft->n_writes; i++) {
+    for (uint32_t i = 0; i < raft->disk.n_writes; i++) {
         /* No pending disk write covers an index beyond the end of the log, and the writes' sequence
          * numbers increase (I3 in raft_state.h). */
         check(pending_write_at(raft, i)->upto.v <= raft->log.last.v);
@@ -945,7 +951,7 @@ void raft_check_invariants(const struct raft *raft)
     check(raft_log_term(&raft->log, raft->log.last).v <= raft->state.term.v);
     /* The index up to which the log is known to match the leader's is within the log (I6
      * in raft_state.h). */
-    check(raft->verified.v <= raft->log.last.v);
+    check(raft->follower.verified.v <= raft->log.last.v);
     /* A candidate or leader has voted for itself. A candidate has lost no data that would
      * bar it from elections, and a leader is not awaiting repair after any data loss (I8
      * in raft_state.h). */
@@ -955,8 +961,8 @@ void raft_check_invariants(const struct raft *raft)
     if (raft->role == RAFT_LEADER) {
         /* The no-op entry with which this leader began has the current term, unless that
          * entry has been compacted (I4 in raft_state.h). */
-        check(raft_log_term(&raft->log, raft->noop_index).v == raft->state.term.v ||
-              raft->noop_index.v < raft->log.base.v);
+        check(raft_log_term(&raft->log, raft->leadership.noop_index).v == raft->state.term.v ||
+              raft->leadership.noop_index.v < raft->log.base.v);
         check_progress_invariants(raft);
     }
     raft_idle_check_invariants(raft);

@@ -27,16 +27,16 @@ static void list_impaired_voters(const struct raft *raft, struct raft_health *ou
 static void measure_follower_lag(const struct raft *raft, struct instant now,
                                  struct raft_health *out)
 {
-    const uint64_t age_ns = elapsed_since_later_ns(now, raft->current_as_of_ns,
-                                                   raft->lag_start_at.ns);
+    const uint64_t age_ns = elapsed_since_later_ns(now, raft->staleness.current_as_of_ns,
+                                                   raft->staleness.lag_start_at.ns);
 
     if (raft->leader.v == 0)
-        out->leaderless_ns = elapsed_since_later_ns(now, raft->leader_contact_at.ns,
-                                                    raft->lag_start_at.ns);
+        out->leaderless_ns = elapsed_since_later_ns(now, raft->election.leader_contact_at.ns,
+                                                    raft->staleness.lag_start_at.ns);
     /* Report no lag for a follower that has applied the whole log of an active leader. Even without
      * writes, `current_as_of_ns` is a round trip and a heartbeat interval in the past. */
     const bool is_current = raft->leader.v != 0 && age_ns < raft_election_timeout_ns(raft) &&
-                            raft->applied.v >= raft->leader_last.v;
+                            raft->applied.v >= raft->staleness.leader_last.v;
     if (!is_current) out->lag_ns = age_ns;
 }
 
@@ -46,12 +46,12 @@ void raft_health(const struct raft *raft, struct instant now, struct raft_health
 
     out->config = raft_current_config(raft);
     out->leader = raft->leader;
-    out->had_leader = raft->leader.v != 0 || raft->leader_contact_at.ns != 0 ||
-                      raft->leader_since.ns != 0;
+    out->had_leader = raft->leader.v != 0 || raft->election.leader_contact_at.ns != 0 ||
+                      raft->leadership.since.ns != 0;
     out->leaderless_ns = out->lag_ns = 0;
     out->needs_repair = !raft_trust_counts_in_quorum(raft->state.trust);
-    out->disk_stuck = raft->n_writes > 0 &&
-                      now.ns >= raft->writes[raft->writes_head].progress_at.ns + stuck_ns;
+    out->disk_stuck = raft->disk.n_writes > 0 &&
+                      now.ns >= raft->disk.writes[raft->disk.writes_head].progress_at.ns + stuck_ns;
     out->n_impaired = 0;
     /* Nothing more to report for an idle group: the replica is up to date, and no reachable member
      * needs repair or a snapshot (I11 and I12 in raft_state.h). */

@@ -14,11 +14,11 @@
  *        to entries that were truncated.
  *   I3   The sequence numbers of pending disk writes increase, and no pending write
  *        covers an index above `last`.
- *   I4   All entries of a leader's log from its initial no-op entry (noop_index) onward
- *        have the leader's term.
+ *   I4   All entries of a leader's log from its initial no-op entry (leadership.noop_index)
+ *        onward have the leader's term.
  *   I5   The term of the last entry is at most the current term.
- *   I6   A follower has acknowledged no entry above `verified`, the index up to which
- *        its log is known to match the leader's, and verified <= last.
+ *   I6   A follower has acknowledged no entry above `follower.verified`, the index up to which
+ *        its log is known to match the leader's, and follower.verified <= last.
  *   I7   For every peer of a leader, match < next <= last + 1.
  *   I8   A candidate or leader has voted for itself. A candidate has lost no data that
  *        would bar it from elections, and a leader is not awaiting repair after any
@@ -249,56 +249,26 @@ struct raft_pending_ack {
     uint8_t flags;
 };
 
-struct raft {
-    struct raft_settings settings;
-    struct mem *mem;
-    struct prng prng;
-    struct instant now;
-
-    struct raft_hard_state state;
+/* The disk writes that the core has requested or is about to request (raft.c). */
+struct raft_disk {
     bool state_dirty;
-    /* The sequence number of the disk write that persists `state`. */
+    /* The sequence number of the disk write that persists raft.state. */
     uint64_t state_write_seq;
     /* True if raft_persist_commit() has requested that the next disk write persist the commit
-     * index, which is stored in `state`. */
+     * index, which is stored in raft.state. */
     bool must_persist_commit;
     struct instant commit_persisted_at;
-
-    enum raft_role role;
-    struct server_id leader;
-    struct raft_log log;
-    struct log_index commit, applied, durable;
     /* The first entry not yet passed to the caller for writing, or 0. */
     struct log_index first_unwritten;
-    /* The log is known to match the current leader's log up to this index. */
-    struct log_index verified;
-    /* The newest snapshot that the leader of the current term has sent. */
-    struct {
-        struct log_index index;
-        struct term term;
-    } offered_snapshot;
-    /* True if a snapshot from the leader of the current term has been installed. */
-    bool has_leader_snapshot;
-    /* An upper bound on the log index that this replica had applied before its last
-     * restart. Until the replica has applied this index again, a local read could return
-     * older data than a read before the restart did. */
-    struct log_index applied_before_restart;
     struct instant appended_at;
-
     struct raft_write *writes; /* A ring buffer of pending disk writes. */
     uint32_t writes_head, n_writes, writes_cap;
     uint64_t write_seq, durable_write_seq;
+};
 
-    struct raft_config_entry *configs;
-    uint32_t n_configs, configs_cap;
-
-    struct raft_progress *peers; /* All members of the group except this replica. */
-    uint32_t n_peers;
-    /* Number of peers to which a snapshot is being sent (raft_progress.snapshotting). */
-    uint32_t n_snapshotting;
-
-    /* Election state. */
-    struct instant election_deadline;
+/* Election timers and voting (election.c). */
+struct raft_election {
+    struct instant deadline;
     struct instant leader_contact_at;
     /* True if the leader is presumed dead, for example because its connection broke. */
     bool leader_lost;
@@ -308,20 +278,19 @@ struct raft {
     /* This replica grants no vote before this time, because the leader may be serving
      * lease reads until then. */
     uint64_t no_vote_until_ns;
-    bool is_transfer_election; /* True if this election was started by TimeoutNow. */
-    /* The highest ReadIndex heartbeat round received from the leader in this term. */
-    uint64_t round_seen;
+    bool is_transfer; /* True if this election was started by TimeoutNow. */
+};
 
-    /* The fields from `acked` to `round_wanted` are used only while this replica is the
-     * leader. */
-    /* Entries up to this index have reached enough followers for their clients to get a
-     * reply; see raft_out.acked. */
+/* Used only while this replica is the leader (replicate.c). */
+struct raft_leadership {
+    /* Entries up to this index have reached enough followers for their clients to get a reply; see
+     * raft_out.acked. */
     struct log_index acked;
     /* The value of `acked` in the previous event loop iteration. The caller has already
      * sent the client replies for the entries up to this index. */
     struct log_index replied_index;
     struct log_index noop_index;
-    struct instant leader_since;
+    struct instant since;
     uint64_t uncommitted_bytes; /* Total size of the uncommitted entries. */
     /* The part of uncommitted_bytes that consists of large payloads, each held in a
      * struct block. This part is limited by available memory, not by
@@ -329,43 +298,64 @@ struct raft {
     uint64_t uncommitted_block_bytes;
     /* The last committed entry whose size has been subtracted from uncommitted_bytes. */
     struct log_index accounted_index;
-    struct server_id transfer_to;
-    /* True if the target of a leadership transfer has the whole log, and the whole log is
-     * committed. */
-    bool transfer_ready;
-    bool transfer_sent;
+    /* Commits up to this index are sent to followers without delay; see raft_expedite_commit(). */
+    struct log_index expedited_index;
     /* A leader that is giving up leadership finishes pending requests until this time at
      * the latest. 0 if the leader is not waiting to do so. */
     struct instant step_down_deadline;
     /* True if the leader was removed from the voters and steps down at the end of this
      * iteration. */
     bool must_step_down;
-    struct instant transfer_deadline;
-    /* True if lease reads are disabled for the rest of this term, because a server that
-     * has left the group may still start an election in response to our TimeoutNow. */
-    bool lease_disabled;
-    bool lease_used;
-    uint64_t round, confirmed_round;
-    /* The latest heartbeat round that a read on this leader waits for. */
-    uint64_t read_round;
-    bool round_wanted;
+};
 
-    /* Entries read back from disk for a lagging follower. Messages point to these
-     * entries, but they never become part of the in-memory log. */
-    bool load_wanted, is_loading;
-    struct raft_load load;
-    struct server_id load_peer;
-    struct raft_entry *loaded;
-    uint32_t n_loaded, loaded_cap;
-    struct buf loaded_bytes;
-    /* If the entries read back from disk are large, the reference-counted buffer that
-     * holds their payloads in place of loaded_bytes. Otherwise NULL. */
-    struct block *loaded_block;
+/* The leadership transfer that this leader has started (replicate.c). */
+struct raft_transfer {
+    struct server_id to;
+    /* True if the target of a leadership transfer has the whole log, and the whole log is
+     * committed. */
+    bool is_ready;
+    bool is_sent;
+    struct instant deadline;
+};
 
+/* Entries read back from disk for a lagging follower (replicate.c). Messages point to these
+ * entries, but they never become part of the in-memory log. */
+struct raft_loader {
+    bool is_wanted, is_loading;
+    struct raft_load request;
+    struct server_id peer;
+    struct raft_entry *entries;
+    uint32_t n_entries, entries_cap;
+    struct buf bytes;
+    /* If the entries read back from disk are large, the reference-counted buffer that holds their
+     * payloads in place of `bytes`. Otherwise NULL. */
+    struct block *block;
+};
+
+/* What this replica has received from the leader and acknowledged (follower.c). */
+struct raft_follower {
+    /* The log is known to match the current leader's log up to this index. */
+    struct log_index verified;
+    /* The newest snapshot that the leader of the current term has sent. */
+    struct {
+        struct log_index index;
+        struct term term;
+    } offered_snapshot;
+    /* True if a snapshot from the leader of the current term has been installed. */
+    bool has_leader_snapshot;
+    /* The highest ReadIndex heartbeat round received from the leader in this term. */
+    uint64_t round_seen;
+    /* When this follower last acknowledged entries to the leader. */
+    struct instant ack_sent_at;
+    struct log_index ack_sent_index; /* The log index that this follower last acknowledged. */
+    struct raft_pending_ack ack;
+};
+
+/* How recent this follower's state is (follower.c). See "Staleness" in raft.h. */
+struct raft_staleness {
     /* Timestamps that this follower sent and the leader echoed, each with the leader's last log
      * index at the time, oldest first. Once that index is applied, the follower's state is at least
-     * as recent as the timestamp, which is then moved to `current_as_of_ns`. See "Staleness" in
-     * raft.h. */
+     * as recent as the timestamp, which is then moved to `current_as_of_ns`. */
     struct raft_echo echoes[RAFT_ECHOES_MAX];
     uint32_t n_echoes;
     uint64_t current_as_of_ns;
@@ -373,78 +363,141 @@ struct raft {
     /* When this replica was created, or last stopped leading or being idle. `current_as_of_ns` does
      * not advance in those states, so raft_health() measures lag from this time. */
     struct instant lag_start_at;
+};
 
-    /* Entries that were removed from the log although a client may have seen them
-     * acknowledged, to be reported in raft_out.discarded. Their payloads are concatenated
-     * in discarded_bytes, and the payload pointers are set only when the entries are
-     * output. */
-    struct raft_entry *discarded;
-    uint32_t n_discarded, discarded_cap;
-    struct buf discarded_bytes;
-    bool discarded_reported;
-    /* The discarded entries are reported once this index is committed, or at
-     * `discarded_deadline`. */
-    struct log_index discarded_from;
-    struct instant discarded_deadline;
-    /* Commits up to this index are sent to followers without delay; see raft_expedite_commit(). */
-    struct log_index expedited_index;
+/* The committed entries that a forced failover has overridden (follower.c). */
+struct raft_divergence {
+    /* The range of those entries that are no longer in memory. Reported in struct raft_out. */
+    struct log_index from, upto;
+    /* After a forced failover, whether the first lost entry was found, or could not be found
+     * because of log compaction. */
+    bool is_point_known, is_point_unknown;
+};
 
-    /* The fields from `ack_sent_at` to `reads_out` are used only while this replica is a
-     * follower. */
-    /* When this follower last acknowledged entries to the leader. */
-    struct instant ack_sent_at;
-    struct log_index ack_sent_index; /* The log index that this follower last acknowledged. */
-    struct raft_pending_ack ack;
+/* The leader's read rounds and lease (read.c). */
+struct raft_leader_read {
+    uint64_t round, confirmed_round;
+    /* The latest heartbeat round that a read on this leader waits for. */
+    uint64_t awaited_round;
+    bool round_wanted;
+    /* True if lease reads are disabled for the rest of this term, because a server that
+     * has left the group may still start an election in response to our TimeoutNow. */
+    bool lease_disabled;
+    bool lease_used;
+};
+
+/* This follower's ReadIndex requests (read.c). */
+struct raft_follower_read {
     /* The numbers of the latest ReadIndex request and of the latest request that has a
      * result. The requests in between are pending. */
-    uint64_t read_requested, read_completed;
-    bool read_to_send;
-    struct instant read_since, read_sent_at;
-    /* The ReadIndex result received in this iteration; `round` is 0 if there is none. */
-    struct raft_read_result read_result;
-    uint64_t read_failed;
-    struct raft_read_result reads_out[2];
+    uint64_t requested, completed;
+    bool must_send;
+    struct instant since, sent_at;
+    /* The ReadIndex result received in this iteration; its `round` is 0 if there is none. */
+    struct raft_read_result result;
+    uint64_t failed;
+    struct raft_read_result out[2];
+};
 
+/* Entries that were removed from the log although a client may have seen them acknowledged, to be
+ * reported in raft_out.discarded (raft.c). */
+struct raft_discard {
+    /* The payloads are concatenated in `bytes`, and the payload pointers are set only when the
+     * entries are output. */
+    struct raft_entry *entries;
+    uint32_t n_entries, entries_cap;
+    struct buf bytes;
+    bool is_reported;
+    /* The discarded entries are reported once this index is committed, or at `deadline`. */
+    struct log_index from;
+    struct instant deadline;
+};
+
+/* The outgoing messages of this event loop iteration (raft.c). */
+struct raft_outbox {
+    struct raft_msg *queue, *msgs;
+    uint32_t n_queue, queue_cap, n_msgs, msgs_cap;
     uint64_t iteration_bytes; /* Bytes appended or sent in this iteration. */
     /* True if the leader stopped sending entries because it reached the limit for one
      * event loop iteration (RAFT_ITERATION_BYTES). Sending continues in the next
      * iteration. */
     bool has_unsent_entries;
+};
 
-    struct raft_msg *queue, *msgs;
-    uint32_t n_queue, queue_cap, n_msgs, msgs_cap;
-
-    /* This field and the next two are used only during recovery at startup (restore.c).
-     * `is_replay_conflicting` is true while the replayed entries conflict with the state
-     * machine's checkpoint and are skipped. */
+/* Used only during recovery at startup (restore.c). */
+struct raft_restore {
+    /* True while the replayed entries conflict with the state machine's checkpoint and are
+     * skipped. */
     bool is_replay_conflicting;
     /* The kind of data loss that recovery has detected, or 0. */
     enum raft_trust_event detected_loss;
     /* The terms of the replayed entries that the state machine's checkpoint already
      * includes (those up to log.base), or NULL if there were none. */
     struct raft_log *older_terms;
+};
 
-    enum raft_role reported_role;
-    struct server_id reported_leader;
-    struct term reported_term;
+/* The role, leader and term as of the last output (raft.c). */
+struct raft_reported {
+    enum raft_role role;
+    struct server_id leader;
+    struct term term;
+};
+
+/* Event counts for struct raft_info. */
+struct raft_counts {
+    uint64_t elections, ignored, data_losses_detected, power_losses;
+};
+
+struct raft {
+    struct raft_settings settings;
+    struct mem *mem;
+    struct prng prng;
+    struct instant now;
+
+    struct raft_hard_state state;
+    enum raft_role role;
+    struct server_id leader;
+    struct raft_log log;
+    struct log_index commit, applied, durable;
+    /* An upper bound on the log index that this replica had applied before its last
+     * restart. Until the replica has applied this index again, a local read could return
+     * older data than a read before the restart did. */
+    struct log_index applied_before_restart;
+
+    struct raft_config_entry *configs;
+    uint32_t n_configs, configs_cap;
+
+    struct raft_progress *peers; /* All members of the group except this replica. */
+    uint32_t n_peers;
+    /* Number of peers to which a snapshot is being sent (raft_progress.snapshotting). */
+    uint32_t n_snapshotting;
+
     /* The group has no work, sends no heartbeats and runs no timers (idle.c). */
     bool is_idle;
     bool woken;             /* True if the group stopped being idle in this iteration. */
     struct instant busy_at; /* When the leader last had work to do. */
-
     /* A peer that the leader found, in this iteration, to have lost acknowledged entries,
      * or 0. Reported in raft_out.peer_with_data_loss. */
     struct server_id peer_with_data_loss;
     /* A forced failover appointed a leader that is missing entries which this replica has
      * committed. The replica then ignores all AppendEntries requests. See "Epochs" in raft.h. */
     bool is_diverged;
-    /* The range of committed entries that a forced failover has overridden and that are
-     * no longer in memory. Reported in struct raft_out. */
-    struct log_index diverged_from, diverged_upto;
-    /* After a forced failover, whether the first lost entry was found, or could not be found
-     * because of log compaction. */
-    bool divergence_point_known, divergence_point_unknown;
-    uint64_t elections, n_ignored, n_data_losses_detected, power_losses;
+
+    struct raft_disk disk;
+    struct raft_election election;
+    struct raft_leadership leadership;
+    struct raft_transfer transfer;
+    struct raft_loader loader;
+    struct raft_follower follower;
+    struct raft_staleness staleness;
+    struct raft_divergence divergence;
+    struct raft_leader_read read;
+    struct raft_follower_read follower_read;
+    struct raft_discard discard;
+    struct raft_outbox outbox;
+    struct raft_restore restore;
+    struct raft_reported reported;
+    struct raft_counts counts;
 };
 
 /* ---- raft.c ---- */

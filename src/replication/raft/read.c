@@ -35,7 +35,7 @@ enum { READS_SPREAD_MS = 25 };
  * returns false. */
 static bool transfer_is_over(const struct raft *raft)
 {
-    if (raft->transfer_to.v != 0 || raft->lease_disabled) return false;
+    if (raft->transfer.to.v != 0 || raft->read.lease_disabled) return false;
     for (uint32_t i = 0; i < raft->n_peers; i++)
         if (raft->peers[i].round_acked < raft->peers[i].lease_barrier_round) return false;
     return true;
@@ -56,7 +56,7 @@ bool raft_lease_valid(const struct raft *raft, struct instant now)
 bool raft_may_confirm_reads(const struct raft *raft)
 {
     if (MUTATED(raft->settings.bug_lease_through_transfer)) return raft->role == RAFT_LEADER;
-    return raft->role == RAFT_LEADER && !raft->transfer_ready && !raft_is_removed_voter(raft);
+    return raft->role == RAFT_LEADER && !raft->transfer.is_ready && !raft_is_removed_voter(raft);
 }
 
 static uint64_t read_at_leader(struct raft *raft, enum raft_read_mode mode)
@@ -67,13 +67,14 @@ static uint64_t read_at_leader(struct raft *raft, enum raft_read_mode mode)
         if (raft_lease_valid(raft, raft->now)) return 0;
         /* There is no valid lease, so this read uses ReadIndex. To obtain a lease for
          * later reads, AppendEntries requests carry the flag RAFT_LEASE from now on. */
-        raft->lease_used = true;
+        raft->read.lease_used = true;
     }
-    if (MUTATED(raft->settings.bug_stale_read_round) && raft->round > 0) return raft->round;
+    if (MUTATED(raft->settings.bug_stale_read_round) && raft->read.round > 0)
+        return raft->read.round;
     raft_idle_wake(raft);
-    raft->round_wanted = true;
-    if (raft_may_confirm_reads(raft)) raft->read_round = raft->round + 1;
-    return raft->round + 1;
+    raft->read.round_wanted = true;
+    if (raft_may_confirm_reads(raft)) raft->read.awaited_round = raft->read.round + 1;
+    return raft->read.round + 1;
 }
 
 static uint64_t read_at_follower(struct raft *raft)
@@ -81,12 +82,13 @@ static uint64_t read_at_follower(struct raft *raft)
     /* If the group is idle, restart this follower's timers. The leader leaves the idle
      * state when our ReadIndex request arrives. */
     raft_idle_wake(raft);
-    if (!raft->read_to_send) {
-        if (raft->read_requested == raft->read_completed) raft->read_since = raft->now;
-        raft->read_requested++;
-        raft->read_to_send = true;
+    if (!raft->follower_read.must_send) {
+        if (raft->follower_read.requested == raft->follower_read.completed)
+            raft->follower_read.since = raft->now;
+        raft->follower_read.requested++;
+        raft->follower_read.must_send = true;
     }
-    return raft->read_requested;
+    return raft->follower_read.requested;
 }
 
 uint64_t raft_request_read(struct raft *raft, enum raft_read_mode mode, struct instant now)
@@ -102,7 +104,7 @@ uint64_t raft_request_read(struct raft *raft, enum raft_read_mode mode, struct i
 static bool should_replace_newest_read(const struct raft *raft, const struct raft_progress *peer)
 {
     if (peer->n_reads == 0) return false;
-    if (peer->reads[peer->n_reads - 1].round == raft->round + 1) return true;
+    if (peer->reads[peer->n_reads - 1].round == raft->read.round + 1) return true;
     if (peer->n_reads == 1) return false;
     const uint64_t spacing_ns = raft_voters_timeout_ns(raft, READS_SPREAD_MS * NS_PER_MS, 1) /
                                 (RAFT_READS_MAX - 1);
@@ -131,8 +133,8 @@ void raft_handle_read_index(struct raft *raft, const struct raft_msg *msg)
     }
     struct raft_read_request *newest = &peer->reads[peer->n_reads - 1];
     if (msg->round > newest->number) newest->number = msg->round;
-    newest->round = raft->round + 1;
-    raft->round_wanted = true;
+    newest->round = raft->read.round + 1;
+    raft->read.round_wanted = true;
 }
 
 static void send_read_index_reply(struct raft *raft, struct raft_progress *peer)
@@ -154,10 +156,10 @@ void raft_confirm_reads(struct raft *raft)
     if (!raft_has_committed_in_term(raft)) return;
 
     const uint64_t round = raft_quorum_value(raft, RAFT_QUORUM_ROUND);
-    if (round > raft->confirmed_round) raft->confirmed_round = round;
+    if (round > raft->read.confirmed_round) raft->read.confirmed_round = round;
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         struct raft_progress *peer = &raft->peers[i];
-        while (peer->n_reads > 0 && peer->reads[0].round <= raft->confirmed_round)
+        while (peer->n_reads > 0 && peer->reads[0].round <= raft->read.confirmed_round)
             send_read_index_reply(raft, peer);
     }
 }
@@ -166,27 +168,30 @@ void raft_confirm_reads(struct raft *raft)
 
 void raft_fail_pending_reads(struct raft *raft)
 {
-    if (raft->read_requested == raft->read_completed) return;
+    if (raft->follower_read.requested == raft->follower_read.completed) return;
 
-    raft->read_failed = raft->read_requested;
-    raft->read_completed = raft->read_requested;
-    raft->read_to_send = false;
+    raft->follower_read.failed = raft->follower_read.requested;
+    raft->follower_read.completed = raft->follower_read.requested;
+    raft->follower_read.must_send = false;
 }
 
 void raft_handle_read_index_reply(struct raft *raft, const struct raft_msg *msg)
 {
     if (raft->role != RAFT_FOLLOWER || msg->from.v != raft->leader.v) return;
-    if (msg->round <= raft->read_completed || msg->round > raft->read_requested) return;
+    if (msg->round <= raft->follower_read.completed || msg->round > raft->follower_read.requested)
+        return;
     if (msg->flags & RAFT_REJECT) {
         raft_fail_pending_reads(raft);
         return;
     }
-    raft->read_result = (struct raft_read_result){msg->round, msg->index};
-    raft->read_completed = msg->round;
-    raft->read_since = raft->now;
+    raft->follower_read.result = (struct raft_read_result){msg->round, msg->index};
+    raft->follower_read.completed = msg->round;
+    raft->follower_read.since = raft->now;
     /* The read index is the leader's commit index, so advance ours, but only over entries
      * that are known to match the leader's log. */
-    const struct log_index known = msg->index.v < raft->verified.v ? msg->index : raft->verified;
+    const struct log_index known = msg->index.v < raft->follower.verified.v
+                                       ? msg->index
+                                       : raft->follower.verified;
     if (known.v > raft->commit.v) raft->commit = known;
 }
 
@@ -195,29 +200,30 @@ void raft_handle_read_index_reply(struct raft *raft, const struct raft_msg *msg)
  * latest request is resent every heartbeat interval. */
 void raft_send_read_index(struct raft *raft)
 {
-    if (raft->read_requested == raft->read_completed) return;
+    if (raft->follower_read.requested == raft->follower_read.completed) return;
     if (raft->role != RAFT_FOLLOWER || raft->leader.v == 0 ||
-        raft->now.ns >= raft->read_since.ns + raft_election_timeout_ns(raft)) {
+        raft->now.ns >= raft->follower_read.since.ns + raft_election_timeout_ns(raft)) {
         raft_fail_pending_reads(raft);
         return;
     }
-    if (!raft->read_to_send && raft->now.ns < raft->read_sent_at.ns + raft->settings.heartbeat_ns)
+    if (!raft->follower_read.must_send &&
+        raft->now.ns < raft->follower_read.sent_at.ns + raft->settings.heartbeat_ns)
         return;
-    raft->read_to_send = false;
-    raft->read_sent_at = raft->now;
+    raft->follower_read.must_send = false;
+    raft->follower_read.sent_at = raft->now;
     raft_enqueue_message(raft, &(struct raft_msg){
                                    .kind = RAFT_READ_INDEX,
                                    .to = raft->leader,
                                    .term = raft->state.term,
-                                   .round = raft->read_requested,
+                                   .round = raft->follower_read.requested,
                                });
 }
 
 static void output_read_result(struct raft *raft, struct raft_out *out,
                                struct raft_read_result done)
 {
-    raft->reads_out[out->n_reads++] = done;
-    out->reads = raft->reads_out;
+    raft->follower_read.out[out->n_reads++] = done;
+    out->reads = raft->follower_read.out;
 }
 
 /* Adds this iteration's ReadIndex results to `out` in ascending order of request number.
@@ -225,12 +231,12 @@ static void output_read_result(struct raft *raft, struct raft_out *out,
  * number. */
 void raft_output_read_results(struct raft *raft, struct raft_out *out)
 {
-    const struct raft_read_result done = raft->read_result;
-    const uint64_t refused = raft->read_failed;
+    const struct raft_read_result done = raft->follower_read.result;
+    const uint64_t refused = raft->follower_read.failed;
 
     if (done.round != 0 && done.round < refused) output_read_result(raft, out, done);
     if (refused != 0) output_read_result(raft, out, (struct raft_read_result){refused, {0}});
     if (done.round != 0 && done.round > refused) output_read_result(raft, out, done);
-    raft->read_result = (struct raft_read_result){0};
-    raft->read_failed = 0;
+    raft->follower_read.result = (struct raft_read_result){0};
+    raft->follower_read.failed = 0;
 }

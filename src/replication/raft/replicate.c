@@ -142,27 +142,27 @@ void raft_become_leader(struct raft *raft, enum raft_trust_event cause)
 {
     raft->role = RAFT_LEADER;
     raft->leader = raft->settings.self;
-    raft->leader_lost = false;
-    raft->leader_since = raft->now;
+    raft->election.leader_lost = false;
+    raft->leadership.since = raft->now;
     raft_idle_record_activity(raft);
-    raft->lease_disabled = raft->lease_used = false;
-    raft->confirmed_round = raft->read_round = raft->round;
-    raft->round_wanted = true;
-    raft->uncommitted_bytes = raft->uncommitted_block_bytes = 0;
-    raft->accounted_index = raft->acked = raft->commit;
-    raft->power_losses += raft->state.trust == RAFT_TRUST_REBOOTED &&
-                          raft_won_only_by_unanimity(raft);
+    raft->read.lease_disabled = raft->read.lease_used = false;
+    raft->read.confirmed_round = raft->read.awaited_round = raft->read.round;
+    raft->read.round_wanted = true;
+    raft->leadership.uncommitted_bytes = raft->leadership.uncommitted_block_bytes = 0;
+    raft->leadership.accounted_index = raft->leadership.acked = raft->commit;
+    raft->counts.power_losses += raft->state.trust == RAFT_TRUST_REBOOTED &&
+                                 raft_won_only_by_unanimity(raft);
     raft_trust_apply_event(raft, cause);
     for (uint32_t i = 0; i < raft->n_peers; i++)
         raft_progress_reset(raft, &raft->peers[i]);
     for (uint64_t at = raft->commit.v + 1; at <= raft->log.last.v; at++) {
         const struct raft_entry *entry = raft_log_entry(&raft->log, (struct log_index){at});
         if (entry == NULL) continue;
-        raft->uncommitted_bytes += raft_log_entry_bytes(entry->payload);
-        if (entry->block != NULL) raft->uncommitted_block_bytes += entry->payload.len;
+        raft->leadership.uncommitted_bytes += raft_log_entry_bytes(entry->payload);
+        if (entry->block != NULL) raft->leadership.uncommitted_block_bytes += entry->payload.len;
     }
-    raft->noop_index = raft_append_entry(raft, RAFT_NOOP, raft->state.term, (struct bytes){NULL, 0},
-                                         NULL);
+    raft->leadership.noop_index = raft_append_entry(raft, RAFT_NOOP, raft->state.term,
+                                                    (struct bytes){NULL, 0}, NULL);
 }
 
 /* ---- replies from followers ---- */
@@ -190,7 +190,7 @@ static void on_append_accepted(struct raft *raft, struct raft_progress *peer,
                                const struct raft_msg *msg)
 {
     if (msg->index.v > raft->log.last.v) {
-        raft->n_ignored++;
+        raft->counts.ignored++;
         return;
     }
     if (msg->index.v > peer->match.v) {
@@ -222,8 +222,8 @@ void raft_handle_append_reply(struct raft *raft, const struct raft_msg *msg)
     struct raft_progress *peer = raft_find_progress(raft, msg->from);
 
     if (peer == NULL || raft->role != RAFT_LEADER) return;
-    if (msg->round > raft->round || msg->sent_ns > raft->now.ns) {
-        raft->n_ignored++;
+    if (msg->round > raft->read.round || msg->sent_ns > raft->now.ns) {
+        raft->counts.ignored++;
         return;
     }
     raft_repair_on_reply(raft, peer, msg);
@@ -290,34 +290,35 @@ void raft_leader_on_snapshot_sent(struct raft *raft, const struct raft_event *ev
 
 static void copy_loaded_entries(struct raft *raft, const struct raft_entry *entries, uint32_t n)
 {
-    block_unref(raft->loaded_block);
-    raft->loaded_block = NULL;
-    raft->loaded_bytes.len = 0;
+    block_unref(raft->loader.block);
+    raft->loader.block = NULL;
+    raft->loader.bytes.len = 0;
     /* Ensure a non-NULL pointer even if all payloads are empty. */
-    buf_reserve(&raft->loaded_bytes, 1);
+    buf_reserve(&raft->loader.bytes, 1);
     for (uint32_t i = 0; i < n; i++)
-        buf_put(&raft->loaded_bytes, entries[i].payload.at, entries[i].payload.len);
+        buf_put(&raft->loader.bytes, entries[i].payload.at, entries[i].payload.len);
 
-    const uint8_t *at = raft->loaded_bytes.at;
-    if (raft->loaded_bytes.len >= BLOCK_BYTES_MIN)
-        raft->loaded_block = block_from_buf(&raft->loaded_bytes);
+    const uint8_t *at = raft->loader.bytes.at;
+    if (raft->loader.bytes.len >= BLOCK_BYTES_MIN)
+        raft->loader.block = block_from_buf(&raft->loader.bytes);
     for (uint32_t i = 0; i < n; i++) {
-        raft->loaded[i] = entries[i];
-        raft->loaded[i].payload.at = at;
-        raft->loaded[i].block = entries[i].payload.len >= BLOCK_BYTES_MIN ? raft->loaded_block
-                                                                          : NULL;
-        at += raft->loaded[i].payload.len;
+        raft->loader.entries[i] = entries[i];
+        raft->loader.entries[i].payload.at = at;
+        raft->loader.entries[i].block = entries[i].payload.len >= BLOCK_BYTES_MIN
+                                            ? raft->loader.block
+                                            : NULL;
+        at += raft->loader.entries[i].payload.len;
     }
-    raft->n_loaded = n;
+    raft->loader.n_entries = n;
 }
 
 void raft_leader_on_entries_loaded(struct raft *raft, const struct raft_event *event)
 {
-    const struct raft_load requested = raft->load;
+    const struct raft_load requested = raft->loader.request;
     uint32_t n = 0;
 
-    if (!raft->is_loading) return;
-    raft->is_loading = false;
+    if (!raft->loader.is_loading) return;
+    raft->loader.is_loading = false;
     if (raft->role != RAFT_LEADER) return;
     while (n < event->n_entries) {
         const struct raft_entry *e = &event->entries[n];
@@ -326,33 +327,34 @@ void raft_leader_on_entries_loaded(struct raft *raft, const struct raft_event *e
             break;
         n++;
     }
-    raft->n_loaded = 0;
+    raft->loader.n_entries = 0;
     /* The entries that a lagging follower needs are no longer on disk, or their terms on
      * disk differ from those in our log. The follower needs a snapshot instead. */
     if (n == 0) {
-        struct raft_progress *peer = raft_find_progress(raft, raft->load_peer);
+        struct raft_progress *peer = raft_find_progress(raft, raft->loader.peer);
         if (peer != NULL && peer->next.v < raft->log.first_in_memory.v) request_snapshot(peer);
         return;
     }
-    if (raft->loaded_cap < n) {
-        raft->loaded = mem_resize(raft->mem, raft->loaded, raft->loaded_cap * sizeof *raft->loaded,
-                                  n * sizeof *raft->loaded);
-        raft->loaded_cap = n;
+    if (raft->loader.entries_cap < n) {
+        raft->loader.entries = mem_resize(raft->mem, raft->loader.entries,
+                                          raft->loader.entries_cap * sizeof *raft->loader.entries,
+                                          n * sizeof *raft->loader.entries);
+        raft->loader.entries_cap = n;
     }
     copy_loaded_entries(raft, event->entries, n);
 }
 
 static void request_entries_from_disk(struct raft *raft, const struct raft_progress *peer)
 {
-    if (raft->is_loading || raft->load_wanted) return;
+    if (raft->loader.is_loading || raft->loader.is_wanted) return;
 
-    raft->load = (struct raft_load){
+    raft->loader.request = (struct raft_load){
         .from = peer->next,
         .upto = {raft->log.first_in_memory.v - 1},
         .bytes_max = raft->settings.append_bytes_max,
     };
-    raft->load_peer = peer->id;
-    raft->load_wanted = true;
+    raft->loader.peer = peer->id;
+    raft->loader.is_wanted = true;
 }
 
 /* Returns the consecutive entries starting at `from` that are in memory or were loaded
@@ -361,11 +363,11 @@ static const struct raft_entry *sendable_entries(const struct raft *raft, struct
                                                  uint64_t *n)
 {
     if (from.v >= raft->log.first_in_memory.v) return raft_log_slice(&raft->log, from, n);
-    if (raft->n_loaded > 0 && from.v >= raft->loaded[0].index.v &&
-        from.v < raft->loaded[0].index.v + raft->n_loaded) {
-        const uint64_t at = from.v - raft->loaded[0].index.v;
-        *n = raft->n_loaded - at;
-        return &raft->loaded[at];
+    if (raft->loader.n_entries > 0 && from.v >= raft->loader.entries[0].index.v &&
+        from.v < raft->loader.entries[0].index.v + raft->loader.n_entries) {
+        const uint64_t at = from.v - raft->loader.entries[0].index.v;
+        *n = raft->loader.n_entries - at;
+        return &raft->loader.entries[at];
     }
     *n = 0;
     return NULL;
@@ -378,7 +380,7 @@ static void emit_append(struct raft *raft, struct raft_progress *peer, struct lo
 {
     uint8_t flags = 0;
 
-    if (raft->lease_used) flags |= RAFT_LEASE;
+    if (raft->read.lease_used) flags |= RAFT_LEASE;
     if (peer->repair == RAFT_REPAIR_FINISHING) flags |= RAFT_REPAIRED;
     if (peer->repair == RAFT_REPAIR_DETECTED) flags |= RAFT_NEEDS_REPAIR;
     if (raft->is_idle) flags |= RAFT_IDLE;
@@ -390,7 +392,7 @@ static void emit_append(struct raft *raft, struct raft_progress *peer, struct lo
         .index = prev,
         .log_term = raft_log_term(&raft->log, prev),
         .commit = raft->commit,
-        .round = raft->round,
+        .round = raft->read.round,
         .sent_ns = raft->now.ns,
         .echo_ns = peer->echo_ns,
         .last = peer->echo_ns != 0 ? raft->log.last : (struct log_index){0},
@@ -398,7 +400,7 @@ static void emit_append(struct raft *raft, struct raft_progress *peer, struct lo
         .entries = n > 0 ? entries : NULL,
     };
     peer->append_sent_at = raft->now;
-    peer->round_sent = raft->round;
+    peer->round_sent = raft->read.round;
     peer->sent_commit.v = max_u64(peer->sent_commit.v, min_u64(raft->commit.v, prev.v + n));
     peer->send_now = false;
     if (n == 0) return;
@@ -475,18 +477,18 @@ static void send_pipelined(struct raft *raft, struct raft_progress *peer)
             if (peer->pause == RAFT_PAUSE_NONE) request_entries_from_disk(raft, peer);
             return;
         }
-        if (raft->iteration_bytes > RAFT_ITERATION_BYTES || space == 0) {
-            raft->has_unsent_entries = true;
+        if (raft->outbox.iteration_bytes > RAFT_ITERATION_BYTES || space == 0) {
+            raft->outbox.has_unsent_entries = true;
             return;
         }
         const struct log_index prev = {peer->next.v - 1};
         const uint32_t taken = count_entries_for_append(raft, entries, n, &bytes);
         if (follows_large && !is_large_append(raft, bytes)) {
-            raft->has_unsent_entries |= has_backpressure;
+            raft->outbox.has_unsent_entries |= has_backpressure;
             return;
         }
         if (!raft_pause_allows_append(raft, peer, taken, bytes)) return;
-        if (entries[0].block == NULL) raft->iteration_bytes += bytes;
+        if (entries[0].block == NULL) raft->outbox.iteration_bytes += bytes;
         emit_append(raft, peer, prev, entries, taken);
         peer->next.v += taken;
         space -= min_u64(space, bytes);
@@ -522,7 +524,7 @@ static uint64_t next_commit_notify_ns(const struct raft *raft, const struct raft
     if (peer->state != RAFT_PROGRESS_PIPELINE || peer->sent_commit.v >= known) return UINT64_MAX;
     const bool is_async = raft_is_ack_async(raft);
     if (!raft_current_rules(raft)->replies_before_commit ||
-        (is_async && peer->sent_commit.v >= raft->expedited_index.v))
+        (is_async && peer->sent_commit.v >= raft->leadership.expedited_index.v))
         return peer->append_sent_at.ns + raft->settings.heartbeat_ns / RAFT_COMMIT_NOTIFY_DIVISOR;
     if (peer->n_streamed < RAFT_STREAM_APPENDS) return peer->append_sent_at.ns;
     return peer->append_sent_at.ns + (is_async ? RAFT_EXPEDITED_WAIT_NS : RAFT_STREAM_WAIT_NS);
@@ -531,8 +533,8 @@ static uint64_t next_commit_notify_ns(const struct raft *raft, const struct raft
 void raft_expedite_commit(struct raft *raft)
 {
     if (raft->role != RAFT_LEADER || raft->n_peers == 0 || !raft_is_ack_async(raft)) return;
-    raft->expedited_index.v = raft->log.last.v + 1;
-    if (!raft->is_idle) raft->round_wanted = true;
+    raft->leadership.expedited_index.v = raft->log.last.v + 1;
+    if (!raft->is_idle) raft->read.round_wanted = true;
 }
 
 /* Sends an append without entries (a heartbeat). Its prevLogIndex is normally the last
@@ -554,7 +556,7 @@ static void send_heartbeat(struct raft *raft, struct raft_progress *peer)
 static void replicate_to_peer(struct raft *raft, struct raft_progress *peer)
 {
     const bool is_heartbeat_due = raft->now.ns >= next_heartbeat_ns(raft, peer);
-    const uint64_t sent_before = raft->n_msgs;
+    const uint64_t sent_before = raft->outbox.n_msgs;
 
     if (peer->state != RAFT_PROGRESS_SNAPSHOT && peer->next.v <= raft->log.base.v)
         set_progress_state(peer, RAFT_PROGRESS_SNAPSHOT);
@@ -575,9 +577,9 @@ static void replicate_to_peer(struct raft *raft, struct raft_progress *peer)
             request_snapshot(peer);
         break;
     }
-    if (raft->n_msgs > sent_before) return;
+    if (raft->outbox.n_msgs > sent_before) return;
     if (is_heartbeat_due || peer->send_now || raft->now.ns >= next_commit_notify_ns(raft, peer) ||
-        (raft->round > peer->round_sent &&
+        (raft->read.round > peer->round_sent &&
          (peer->voter || raft_current_config(raft)->n_voters == 1)))
         send_heartbeat(raft, peer);
 }
@@ -612,11 +614,11 @@ void raft_leader_send_appends(struct raft *raft, struct raft_out *out)
         peer->snapshot_ready = false;
         out->snapshots_wanted[out->n_snapshots_wanted++] = peer->id;
     }
-    if (raft->load_wanted) {
-        raft->load_wanted = false;
-        raft->is_loading = true;
+    if (raft->loader.is_wanted) {
+        raft->loader.is_wanted = false;
+        raft->loader.is_loading = true;
         out->load_wanted = true;
-        out->load = raft->load;
+        out->load = raft->loader.request;
     }
 }
 
@@ -639,14 +641,16 @@ void raft_maybe_commit(struct raft *raft)
      * not know how far it had applied. The replica cannot have applied more than a leader has
      * committed in its own term, so lower the bound to that index. */
     if (upto.v < raft->applied_before_restart.v) raft->applied_before_restart = upto;
-    while (raft->accounted_index.v < upto.v) {
-        raft->accounted_index.v++;
-        const struct raft_entry *entry = raft_log_entry(&raft->log, raft->accounted_index);
+    while (raft->leadership.accounted_index.v < upto.v) {
+        raft->leadership.accounted_index.v++;
+        const struct raft_entry *entry = raft_log_entry(&raft->log,
+                                                        raft->leadership.accounted_index);
         if (entry == NULL) continue;
         const uint64_t cost = raft_log_entry_bytes(entry->payload);
         const uint64_t block = entry->block != NULL ? entry->payload.len : 0;
-        raft->uncommitted_bytes -= min_u64(cost, raft->uncommitted_bytes);
-        raft->uncommitted_block_bytes -= min_u64(block, raft->uncommitted_block_bytes);
+        raft->leadership.uncommitted_bytes -= min_u64(cost, raft->leadership.uncommitted_bytes);
+        raft->leadership.uncommitted_block_bytes -= min_u64(
+            block, raft->leadership.uncommitted_block_bytes);
     }
 }
 
@@ -657,7 +661,7 @@ static uint64_t check_quorum_deadline(const struct raft *raft)
 {
     const uint64_t contact_ns = raft_quorum_value(raft, RAFT_QUORUM_CONTACT);
 
-    return max_u64(contact_ns, raft->leader_since.ns) + raft_election_timeout_ns(raft);
+    return max_u64(contact_ns, raft->leadership.since.ns) + raft_election_timeout_ns(raft);
 }
 
 bool raft_has_quorum_contact(const struct raft *raft)
@@ -671,8 +675,8 @@ bool raft_has_quorum_contact(const struct raft *raft)
  * over. */
 static uint64_t disk_stall_deadline(const struct raft *raft)
 {
-    if (raft->n_writes == 0 || raft_is_sole_voter(raft)) return UINT64_MAX;
-    return raft->writes[raft->writes_head].progress_at.ns +
+    if (raft->disk.n_writes == 0 || raft_is_sole_voter(raft)) return UINT64_MAX;
+    return raft->disk.writes[raft->disk.writes_head].progress_at.ns +
            RAFT_DISK_STALL_TIMEOUTS * raft->settings.election_ns;
 }
 
@@ -682,7 +686,7 @@ void raft_leader_on_tick(struct raft *raft)
         raft_step_down(raft);
         return;
     }
-    if (raft->transfer_to.v != 0 && raft->now.ns >= raft->transfer_deadline.ns)
+    if (raft->transfer.to.v != 0 && raft->now.ns >= raft->transfer.deadline.ns)
         raft_end_leader_transfer(raft);
 }
 
@@ -690,10 +694,11 @@ struct instant raft_leader_next_timeout(const struct raft *raft)
 {
     uint64_t at = min_u64(check_quorum_deadline(raft), disk_stall_deadline(raft));
 
-    if (raft->transfer_to.v != 0) at = min_u64(at, raft->transfer_deadline.ns);
-    if (raft->step_down_deadline.ns > raft->now.ns)
-        at = min_u64(at, raft->replied_index.v < raft->acked.v ? raft->now.ns
-                                                               : raft->step_down_deadline.ns);
+    if (raft->transfer.to.v != 0) at = min_u64(at, raft->transfer.deadline.ns);
+    if (raft->leadership.step_down_deadline.ns > raft->now.ns)
+        at = min_u64(at, raft->leadership.replied_index.v < raft->leadership.acked.v
+                             ? raft->now.ns
+                             : raft->leadership.step_down_deadline.ns);
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         at = min_u64(at, next_heartbeat_ns(raft, &raft->peers[i]));
         at = min_u64(at, next_commit_notify_ns(raft, &raft->peers[i]));
@@ -745,12 +750,12 @@ void raft_start_leader_transfer(struct raft *raft, struct server_id id)
     if (id.v == 0) id = most_up_to_date_voter(raft);
     for (uint16_t i = 0; i < c->n_voters; i++)
         voter = voter || c->voters[i].v == id.v;
-    if (!voter || id.v == raft->settings.self.v || id.v == raft->transfer_to.v) return;
+    if (!voter || id.v == raft->settings.self.v || id.v == raft->transfer.to.v) return;
 
     raft_idle_record_activity(raft);
     raft_end_leader_transfer(raft);
-    raft->transfer_to = id;
-    raft->transfer_deadline.ns = raft->now.ns + raft_election_timeout_ns(raft);
+    raft->transfer.to = id;
+    raft->transfer.deadline.ns = raft->now.ns + raft_election_timeout_ns(raft);
 }
 
 /* Ends or abandons the leadership transfer. If TimeoutNow was already sent, the target
@@ -761,18 +766,18 @@ void raft_start_leader_transfer(struct raft *raft, struct server_id id)
  * group, no reply will come, so leases are disabled for the rest of the term. */
 void raft_end_leader_transfer(struct raft *raft)
 {
-    struct raft_progress *peer = raft_find_progress(raft, raft->transfer_to);
+    struct raft_progress *peer = raft_find_progress(raft, raft->transfer.to);
 
-    if (raft->transfer_to.v != 0 && raft->transfer_sent) {
+    if (raft->transfer.to.v != 0 && raft->transfer.is_sent) {
         if (peer != NULL)
-            peer->lease_barrier_round = raft->round + 1;
+            peer->lease_barrier_round = raft->read.round + 1;
         else
-            raft->lease_disabled = true;
-        raft->round_wanted = true;
+            raft->read.lease_disabled = true;
+        raft->read.round_wanted = true;
     }
-    raft->transfer_to.v = 0;
-    raft->transfer_ready = raft->transfer_sent = raft->must_step_down = false;
-    raft->step_down_deadline.ns = 0;
+    raft->transfer.to.v = 0;
+    raft->transfer.is_ready = raft->transfer.is_sent = raft->leadership.must_step_down = false;
+    raft->leadership.step_down_deadline.ns = 0;
 }
 
 static void send_timeout_now(struct raft *raft, struct server_id id)
@@ -781,7 +786,7 @@ static void send_timeout_now(struct raft *raft, struct server_id id)
                                    .kind = RAFT_TIMEOUT_NOW,
                                    .to = id,
                                    .term = raft->state.term,
-                                   .round = raft->round,
+                                   .round = raft->read.round,
                                });
 }
 
@@ -795,33 +800,35 @@ static void send_timeout_now(struct raft *raft, struct server_id id)
  * follower that writes must wait for (the keyspace's ACK option) is stuck. */
 static bool may_step_down(struct raft *raft)
 {
-    if (raft->step_down_deadline.ns == 0)
-        raft->step_down_deadline.ns = raft->now.ns + raft_election_timeout_ns(raft) / 2;
-    return raft->now.ns >= raft->step_down_deadline.ns ||
-           (raft->applied.v == raft->log.last.v && raft->replied_index.v == raft->log.last.v &&
-            raft->confirmed_round >= raft->read_round);
+    if (raft->leadership.step_down_deadline.ns == 0)
+        raft->leadership.step_down_deadline.ns = raft->now.ns + raft_election_timeout_ns(raft) / 2;
+    return raft->now.ns >= raft->leadership.step_down_deadline.ns ||
+           (raft->applied.v == raft->log.last.v &&
+            raft->leadership.replied_index.v == raft->log.last.v &&
+            raft->read.confirmed_round >= raft->read.awaited_round);
 }
 
 void raft_advance_leader_transfer(struct raft *raft)
 {
     if (raft_is_removed_voter(raft) && raft->commit.v == raft->log.last.v) {
-        raft->must_step_down = may_step_down(raft);
+        raft->leadership.must_step_down = may_step_down(raft);
         const struct server_id best = most_up_to_date_voter(raft);
         /* Let the best remaining voter campaign without waiting for its election
          * timeout. */
-        if (raft->must_step_down && best.v != 0) send_timeout_now(raft, best);
+        if (raft->leadership.must_step_down && best.v != 0) send_timeout_now(raft, best);
         return;
     }
-    if (raft->transfer_to.v == 0 || raft->transfer_sent) return;
+    if (raft->transfer.to.v == 0 || raft->transfer.is_sent) return;
 
-    const struct raft_progress *peer = raft_find_progress(raft, raft->transfer_to);
+    const struct raft_progress *peer = raft_find_progress(raft, raft->transfer.to);
     if (peer == NULL || !raft_members_has_voter(raft_current_config(raft), peer->id)) {
         raft_end_leader_transfer(raft);
         return;
     }
-    raft->transfer_ready = peer->match.v == raft->log.last.v && peer->repair == RAFT_REPAIR_NONE &&
-                           raft->commit.v == raft->log.last.v;
-    if (!raft->transfer_ready || !may_step_down(raft)) return;
+    raft->transfer.is_ready = peer->match.v == raft->log.last.v &&
+                              peer->repair == RAFT_REPAIR_NONE &&
+                              raft->commit.v == raft->log.last.v;
+    if (!raft->transfer.is_ready || !may_step_down(raft)) return;
     send_timeout_now(raft, peer->id);
-    raft->transfer_sent = true;
+    raft->transfer.is_sent = true;
 }

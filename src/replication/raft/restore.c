@@ -12,7 +12,7 @@ void raft_wait_out_old_lease(struct raft *raft)
     /* In term 0 there has been no leader, so this replica cannot have granted a read
      * lease and may vote immediately. */
     if (raft->state.term.v == 0) return;
-    raft->no_vote_until_ns = raft->now.ns + raft->settings.election_ns;
+    raft->election.no_vote_until_ns = raft->now.ns + raft->settings.election_ns;
     /* Campaign soon after `no_vote_until_ns`, when any lease from before the restart has
      * expired, instead of waiting for a full election timeout. The group may have had no
      * quorum, and so no leader, without this replica. */
@@ -27,18 +27,18 @@ void raft_restore_term(struct raft *raft, struct term term)
     if (term.v <= raft->state.term.v) return;
     raft->state.term = term;
     raft->state.vote = raft->settings.self;
-    raft->state_dirty = true;
+    raft->disk.state_dirty = true;
     raft_wait_out_old_lease(raft);
 }
 
 /* Marks this replica as having lost log entries. The loss is also remembered in
- * raft->detected_loss, because recovery may afterwards replay a record of the persistent state
- * (struct raft_hard_state). That record was written before the loss and must not mark the
+ * raft->restore.detected_loss, because recovery may afterwards replay a record of the persistent
+ * state (struct raft_hard_state). That record was written before the loss and must not mark the
  * replica as healthy again. */
 void raft_mark_needs_repair(struct raft *raft)
 {
-    raft->detected_loss = RAFT_TRUST_ON_CORRUPTION;
-    raft_trust_apply_event(raft, raft->detected_loss);
+    raft->restore.detected_loss = RAFT_TRUST_ON_CORRUPTION;
+    raft_trust_apply_event(raft, raft->restore.detected_loss);
 }
 
 bool raft_is_corrupt(const struct raft *raft)
@@ -48,7 +48,7 @@ bool raft_is_corrupt(const struct raft *raft)
 
 void raft_accept_data_loss(struct raft *raft)
 {
-    raft->detected_loss = 0;
+    raft->restore.detected_loss = 0;
     raft->applied_before_restart = raft->commit;
     raft_trust_apply_event(raft, RAFT_TRUST_ON_REPAIRED);
 }
@@ -58,10 +58,10 @@ void raft_accept_data_loss(struct raft *raft)
  * snapshot that lists this replica as the only voter, and elect itself. */
 void raft_restore_for_rejoin(struct raft *raft, const struct raft_hard_state *state)
 {
-    raft->detected_loss = RAFT_TRUST_ON_REJOIN;
+    raft->restore.detected_loss = RAFT_TRUST_ON_REJOIN;
     raft->state.term = state->term;
     raft->state.vote = state->vote;
-    raft_trust_apply_event(raft, raft->detected_loss);
+    raft_trust_apply_event(raft, raft->restore.detected_loss);
     raft_wait_out_old_lease(raft);
 }
 
@@ -76,7 +76,7 @@ void raft_set_digest_result(struct raft *raft, enum raft_digest_result result)
     if (raft->state.digest_result == result) return;
     raft_idle_wake(raft);
     raft->state.digest_result = result;
-    raft->state_dirty = true;
+    raft->disk.state_dirty = true;
 }
 
 enum raft_digest_result raft_digest_result(const struct raft *raft)
@@ -89,7 +89,7 @@ void raft_restore_hard_state(struct raft *raft, const struct raft_hard_state *st
     if (state->term.v < raft->state.term.v) return;
     raft->state = *state;
     raft_wait_out_old_lease(raft);
-    if (raft->detected_loss != 0) raft_trust_apply_event(raft, raft->detected_loss);
+    if (raft->restore.detected_loss != 0) raft_trust_apply_event(raft, raft->restore.detected_loss);
 }
 
 /* Records the term of a replayed entry that the state machine's checkpoint already
@@ -98,10 +98,10 @@ void raft_restore_hard_state(struct raft *raft, const struct raft_hard_state *st
  * forced failover. */
 static void restore_compacted_term(struct raft *raft, struct log_index index, struct term term)
 {
-    struct raft_log *older = raft->older_terms;
+    struct raft_log *older = raft->restore.older_terms;
 
     if (older == NULL) {
-        raft->older_terms = older = mem_alloc(raft->mem, sizeof *older);
+        raft->restore.older_terms = older = mem_alloc(raft->mem, sizeof *older);
         raft_log_init(older, raft->mem, index, term);
     } else if (index.v <= older->base.v || index.v > older->last.v + 1) {
         raft_log_reset(older, index, term);
@@ -113,10 +113,10 @@ static void restore_compacted_term(struct raft *raft, struct log_index index, st
 
 void raft_restore_free(struct raft *raft)
 {
-    if (raft->older_terms == NULL) return;
-    raft_log_free(raft->older_terms);
-    mem_free(raft->mem, raft->older_terms, sizeof *raft->older_terms);
-    raft->older_terms = NULL;
+    if (raft->restore.older_terms == NULL) return;
+    raft_log_free(raft->restore.older_terms);
+    mem_free(raft->mem, raft->restore.older_terms, sizeof *raft->restore.older_terms);
+    raft->restore.older_terms = NULL;
 }
 
 /* Extends the log backward with the terms of the entries that the state machine's
@@ -124,7 +124,7 @@ void raft_restore_free(struct raft *raft)
  * are used only if they end exactly at the checkpoint's index (log.base) and term. */
 static void prepend_compacted_terms(struct raft *raft)
 {
-    struct raft_log *older = raft->older_terms, *log = &raft->log;
+    struct raft_log *older = raft->restore.older_terms, *log = &raft->log;
 
     if (older != NULL && older->last.v == log->base.v &&
         raft_log_term(older, log->base).v == log->base_term.v)
@@ -143,8 +143,8 @@ void raft_restore_snapshot_record(struct raft *raft, struct log_index index, str
         return;
     }
     if (!clears_log) return;
-    raft->is_replay_conflicting = false;
-    if (raft->older_terms != NULL) raft_log_reset(raft->older_terms, index, term);
+    raft->restore.is_replay_conflicting = false;
+    if (raft->restore.older_terms != NULL) raft_log_reset(raft->restore.older_terms, index, term);
     raft_truncate_log(raft, raft->log.base);
 }
 
@@ -167,11 +167,11 @@ void raft_restore_entry(struct raft *raft, const struct raft_entry *entry)
     if (entry->index.v <= raft->log.base.v) {
         restore_compacted_term(raft, entry->index, entry->term);
         raft_truncate_log(raft, raft->log.base);
-        raft->is_replay_conflicting = entry->index.v == raft->log.base.v &&
-                                      entry->term.v != raft->log.base_term.v;
+        raft->restore.is_replay_conflicting = entry->index.v == raft->log.base.v &&
+                                              entry->term.v != raft->log.base_term.v;
         return;
     }
-    if (raft->is_replay_conflicting || entry->term.v < raft->log.base_term.v) return;
+    if (raft->restore.is_replay_conflicting || entry->term.v < raft->log.base_term.v) return;
     /* Restore the term even if the entry is dropped below because of a gap in the log. Any entry
      * that later replaces this one then gets a higher term. */
     raft_restore_term(raft, entry->term);
@@ -182,7 +182,7 @@ void raft_restore_entry(struct raft *raft, const struct raft_entry *entry)
     raft_truncate_log(raft, (struct log_index){entry->index.v - 1});
     raft_append_entry(raft, entry->kind, entry->term, entry->payload, entry->block);
     raft->durable = raft->log.last;
-    raft->first_unwritten.v = 0;
+    raft->disk.first_unwritten.v = 0;
 }
 
 static bool uses_memory_durability(const struct raft *raft)
@@ -206,7 +206,7 @@ static void detect_reboot(struct raft *raft)
     if (state->term.v != 0) {
         if (uses_memory_durability(raft) && !MUTATED(raft->settings.bug_reboot_ignored))
             raft_trust_apply_event(raft, RAFT_TRUST_ON_REBOOT);
-        raft->state_dirty = true;
+        raft->disk.state_dirty = true;
     }
     state->boot_id = raft->settings.boot_id;
 }

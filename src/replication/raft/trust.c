@@ -64,7 +64,7 @@ void raft_trust_apply_event(struct raft *raft, enum raft_trust_event event)
     raft->state.trust = trust;
     /* Schedule a disk write of the changed trust state. Outgoing messages wait until that
      * write is durable. */
-    raft->state_dirty = true;
+    raft->disk.state_dirty = true;
 }
 
 /* ---- the leader's repair state for each peer ---- */
@@ -79,8 +79,8 @@ static void begin_repair(struct raft *raft, struct raft_progress *peer,
     peer->repair = state;
     if (!MUTATED(raft->settings.bug_unrepaired_counts)) peer->match.v = 0;
     peer->repair_target_index = raft->log.last;
-    peer->repair_round = raft->round + 1;
-    raft->round_wanted = true;
+    peer->repair_round = raft->read.round + 1;
+    raft->read.round_wanted = true;
     if (peer->state != RAFT_PROGRESS_SNAPSHOT)
         raft_progress_become_probe(peer, raft->log.last.v + 1);
 }
@@ -107,7 +107,7 @@ static void on_data_loss_detected(struct raft *raft, struct raft_progress *peer)
     begin_repair(raft, peer, RAFT_REPAIR_DETECTED);
     peer->send_now = true;
     raft->peer_with_data_loss = peer->id;
-    raft->n_data_losses_detected++;
+    raft->counts.data_losses_detected++;
 }
 
 /* Updates the repair state of `peer` from its reply `msg`. A reply without

@@ -69,8 +69,8 @@ bool reply_flow_must_wait(struct server *s, struct request *r)
     /* If the reply's size is not known yet, no space is needed now: a reply that turns out too
      * large can be discarded and produced again later. */
     if (carries_client_commands(r) &&
-        (r->reply_bytes > 0 ? !reply_fits(s, r, r->reply_bytes)
-                            : has_too_many_unsent_replies(s, c, r->reply))) {
+        (r->reply_flow.discarded_bytes > 0 ? !reply_fits(s, r, r->reply_flow.discarded_bytes)
+                                           : has_too_many_unsent_replies(s, c, r->reply))) {
         await_reply_space(s, r);
         return true;
     }
@@ -165,8 +165,9 @@ static bool must_withhold_reply(struct server *s, struct request *r, uint64_t by
     const struct client_ctx *c = request_client_ctx(r);
 
     if (c == NULL) return false;
-    r->reply_bytes = bytes > CLIENT_SHARE_MIN ? bytes : 0;
-    if (r->reply_bytes > 0 ? reply_fits(s, r, bytes) : !has_too_many_unsent_replies(s, c, r->reply))
+    r->reply_flow.discarded_bytes = bytes > CLIENT_SHARE_MIN ? bytes : 0;
+    if (r->reply_flow.discarded_bytes > 0 ? reply_fits(s, r, bytes)
+                                          : !has_too_many_unsent_replies(s, c, r->reply))
         return false;
     await_reply_space(s, r);
     return true;
@@ -179,7 +180,7 @@ bool reply_flow_withhold_follower_read(struct server *s, struct request *r,
                                                                  &reply->external);
     const uint64_t sent_bytes = reply->bytes.len + reply->external.len;
 
-    if (r->origin == FROM_PEER && sent_bytes > forward_limit_bytes(r->flow.limit)) {
+    if (r->origin == FROM_PEER && sent_bytes > forward_limit_bytes(r->reply_flow.forward.limit)) {
         reply_flow_end_run(s, r);
         if (s->route->pubsub_messages.len > 0) return false;
         return_as_deferred(s, r, sent_bytes);
@@ -223,9 +224,10 @@ static bool may_reserve_space(struct server *s, const struct request *r, uint64_
  * reserve for the reply. */
 static void set_reply_limit(struct request *r, uint64_t bytes)
 {
-    r->flow.limit = forward_limit_from_bytes(bytes);
-    r->reserved_bytes = r->flow.limit == FORWARD_UNLIMITED ? bytes
-                                                           : forward_limit_bytes(r->flow.limit);
+    r->reply_flow.forward.limit = forward_limit_from_bytes(bytes);
+    r->reply_flow.reserved_bytes = r->reply_flow.forward.limit == FORWARD_UNLIMITED
+                                       ? bytes
+                                       : forward_limit_bytes(r->reply_flow.forward.limit);
 }
 
 bool reply_flow_may_forward(struct server *s, struct request *r, const struct request_queue *queue)
@@ -234,21 +236,22 @@ bool reply_flow_may_forward(struct server *s, struct request *r, const struct re
     const struct client_ctx *c = request_client_ctx(r);
     const bool follows = queue != NULL && queue->n_in_flight > 0;
 
-    r->flow = (struct forward_flow){0};
-    r->reserved_bytes = 0;
+    r->reply_flow.forward = (struct forward_flow){0};
+    r->reply_flow.reserved_bytes = 0;
     /* The leader does not keep a disconnected client's requests in order: it would execute this
      * request even after deferring an earlier one. So the request waits while earlier ones are in
      * flight. */
     if (c == NULL) return r->origin != FROM_CLIENT || !follows;
     if (follows && queue->has_deferred_request) return false;
 
-    set_reply_limit(r, r->reply_bytes > c->recent_reply_bytes ? r->reply_bytes
-                                                              : c->recent_reply_bytes);
-    if (!may_reserve_space(s, r, r->reserved_bytes)) {
+    set_reply_limit(r, r->reply_flow.discarded_bytes > c->recent_reply_bytes
+                           ? r->reply_flow.discarded_bytes
+                           : c->recent_reply_bytes);
+    if (!may_reserve_space(s, r, r->reply_flow.reserved_bytes)) {
         /* The estimate from the client's recent replies does not fit, but this reply may be
          * smaller. Try a smaller reservation if the client has no earlier pending reply. */
-        set_reply_limit(r, r->reply_bytes);
-        if (r->reply != c->first_reply || !may_reserve_space(s, r, r->reserved_bytes)) {
+        set_reply_limit(r, r->reply_flow.discarded_bytes);
+        if (r->reply != c->first_reply || !may_reserve_space(s, r, r->reply_flow.reserved_bytes)) {
             await_reply_space(s, r);
             return false;
         }
@@ -256,10 +259,10 @@ bool reply_flow_may_forward(struct server *s, struct request *r, const struct re
     /* While memory is plentiful, one request at a time may have a reply of any size. That
      * usually saves a very large read from being evaluated twice. */
     if (m->reserved_bytes == 0 && m->total_bytes < m->limit_bytes / 4)
-        r->flow.limit = FORWARD_UNLIMITED;
-    r->flow.follows = follows;
+        r->reply_flow.forward.limit = FORWARD_UNLIMITED;
+    r->reply_flow.forward.follows = follows;
     if (s->meta.cluster.feature_level < META_FEATURE_REPLY_LIMIT)
-        r->flow = (struct forward_flow){0};
+        r->reply_flow.forward = (struct forward_flow){0};
     return true;
 }
 
@@ -268,26 +271,27 @@ void reply_flow_reserve_space(struct server *s, struct request *r)
     struct client_ctx *c = request_client_ctx(r);
 
     if (c == NULL) return;
-    if (r->state == REQUEST_READ_INDEX) r->reserved_bytes = r->reply_bytes;
+    if (r->state == REQUEST_READ_INDEX)
+        r->reply_flow.reserved_bytes = r->reply_flow.discarded_bytes;
     /* If the shard has refused this request because its keys are moving, the shard may refuse it
      * again. Hold back the client's later requests in that case. */
     if (r->state == REQUEST_SENT && r->queue != NULL)
-        r->queue->has_deferred_request = r->keys_are_moving;
-    r->has_reserved = true;
-    c->reserved_bytes += r->reserved_bytes;
-    s->route->memory.reserved_bytes += r->reserved_bytes;
-    s->route->memory.total_bytes += r->reserved_bytes;
+        r->queue->has_deferred_request = r->wait.keys_are_moving;
+    r->reply_flow.has_reserved = true;
+    c->reserved_bytes += r->reply_flow.reserved_bytes;
+    s->route->memory.reserved_bytes += r->reply_flow.reserved_bytes;
+    s->route->memory.total_bytes += r->reply_flow.reserved_bytes;
     client_memory_update_largest(&s->route->memory, c);
 }
 
 void reply_flow_release_space(struct server *s, struct request *r)
 {
-    if (!r->has_reserved) return;
+    if (!r->reply_flow.has_reserved) return;
     struct client_ctx *c = request_client_ctx(r);
-    if (c != NULL) c->reserved_bytes -= r->reserved_bytes;
-    s->route->memory.reserved_bytes -= r->reserved_bytes;
-    s->route->memory.total_bytes -= r->reserved_bytes;
-    r->has_reserved = false;
+    if (c != NULL) c->reserved_bytes -= r->reply_flow.reserved_bytes;
+    s->route->memory.reserved_bytes -= r->reply_flow.reserved_bytes;
+    s->route->memory.total_bytes -= r->reply_flow.reserved_bytes;
+    r->reply_flow.has_reserved = false;
 }
 
 void reply_flow_record_reply_size(struct request *r, const struct forward_reply *reply)
@@ -312,7 +316,7 @@ void reply_flow_on_deferred(struct server *s, struct request *r, const struct fo
         return;
     }
     if (get_u64(&in, &bytes) && bytes > 0 && bytes <= SERVER_BYTES_MAX) {
-        r->reply_bytes = bytes;
+        r->reply_flow.discarded_bytes = bytes;
         if (c != NULL && bytes > c->recent_reply_bytes) c->recent_reply_bytes = bytes;
     }
     request_leave_state(s, r);
@@ -331,7 +335,7 @@ static uint64_t *run_table_entry(struct server *s, uint64_t key)
 
 void reply_flow_on_peer_request(struct server *s, const struct request *r)
 {
-    if (r->flow.limit == 0 || r->flow.follows) return;
+    if (r->reply_flow.forward.limit == 0 || r->reply_flow.forward.follows) return;
     const uint64_t key = request_queue_peer_key(r);
     *run_table_entry(s, key) = key;
 }
@@ -357,7 +361,7 @@ static void return_as_deferred(struct server *s, struct request *r, uint64_t byt
 
 bool reply_flow_defer_if_run_ended(struct server *s, struct request *r)
 {
-    if (r->origin != FROM_PEER || !r->flow.follows) return false;
+    if (r->origin != FROM_PEER || !r->reply_flow.forward.follows) return false;
     const uint64_t key = request_queue_peer_key(r);
     if (*run_table_entry(s, key) == key || MUTATED(s->config.mutant == MUTANT_deferred_overtaken))
         return false;
@@ -369,18 +373,19 @@ enum reply_flow_result reply_flow_check_reply(struct server *s, struct group_sta
                                               struct request *r, struct pending_reply *a,
                                               const struct shard_reply_condition *condition)
 {
-    r->reserved_bytes = 0;
+    r->reply_flow.reserved_bytes = 0;
     if (!carries_client_commands(r)) return REPLY_ACCEPTED;
     const bool may_withhold = has_no_effect(s, condition);
 
     if (r->origin == FROM_CLIENT) {
-        r->reserved_bytes = last_reply_memory_bytes(s, a);
-        if (!may_withhold || !must_withhold_reply(s, r, r->reserved_bytes)) return REPLY_ACCEPTED;
+        r->reply_flow.reserved_bytes = last_reply_memory_bytes(s, a);
+        if (!may_withhold || !must_withhold_reply(s, r, r->reply_flow.reserved_bytes))
+            return REPLY_ACCEPTED;
         discard_last_reply(s, gs, a, condition);
         return REPLY_WITHHELD;
     }
     const uint64_t bytes = pending_reply_len(a);
-    if (r->origin != FROM_PEER || bytes <= forward_limit_bytes(r->flow.limit))
+    if (r->origin != FROM_PEER || bytes <= forward_limit_bytes(r->reply_flow.forward.limit))
         return REPLY_ACCEPTED;
     reply_flow_end_run(s, r);
     if (!may_withhold) return REPLY_ACCEPTED;

@@ -123,7 +123,7 @@ enum error_code throttle_on_request_delayed(struct server *s, struct request *r,
         !is_within_last_ms(s, g->last_throttled_at, WAITERS_SIGNAL_TTL_MS))
         g->stalled_since = s->now;
     g->last_throttled_at = t->throttled_at = s->now;
-    g->has_waiters = t->has_waiters = r->was_throttled = true;
+    g->has_waiters = t->has_waiters = r->throttle.has_waited = true;
     if (refusal == SHARD_AWAITS_MEMORY) t->awaits_full_drain = true;
     if (throttle_used_bytes(s) > t->iteration_bytes_max) t->should_retry = true;
     if (!is_within_last_ms(s, g->stalled_since, THROTTLE_STUCK_MS) &&
@@ -146,8 +146,8 @@ static struct instant leader_last_throttled_at(const struct server *s, const str
     /* If `r` is still waiting, check the first request in its queue, which may have been
      * forwarded. */
     const struct request *sent = r->state == REQUEST_WAITING ? r->queue->first : r;
-    const bool deposed = gs->shard != NULL && sent->term.v != 0 &&
-                         sent->term.v < shard_term(gs->shard).v &&
+    const bool deposed = gs->shard != NULL && sent->destination.term.v != 0 &&
+                         sent->destination.term.v < shard_term(gs->shard).v &&
                          shard_has_capability(gs->shard, CAPABILITY_SHARED_POSITIONS);
 
     /* Do not extend a report to the meta leader. The throttle signal may concern another shard, and
@@ -155,19 +155,20 @@ static struct instant leader_last_throttled_at(const struct server *s, const str
     if (sent->state != REQUEST_SENT || deposed || r->group.v == META_GROUP ||
         !is_within_last_ms(s, sent->created_at, FORWARDED_MS_MAX))
         return (struct instant){0};
-    return throttle_peer_last_waiters_at(s, sent->target);
+    return throttle_peer_last_waiters_at(s, sent->destination.server);
 }
 
 bool throttle_extend_deadline(struct server *s, struct group_state *gs, struct request *r)
 {
-    if (r->hit_key_lock || r->keys_are_moving || r->replica_is_stale || s->now.ns < r->deadline.ns)
+    if (r->wait.hit_key_lock || r->wait.keys_are_moving || r->replica_read.is_stale ||
+        s->now.ns < r->deadline.ns)
         return false;
     const struct instant at = leader_last_throttled_at(s, gs, r);
     const uint64_t end_ns = at.ns + server_request_timeout_ns(s);
 
     if (at.ns == 0 || end_ns <= s->now.ns) return false;
     r->deadline.ns = end_ns;
-    r->extended_deadline.ns = 0;
+    r->timeout.extended_deadline.ns = 0;
     return true;
 }
 

@@ -262,7 +262,7 @@ static void on_try_result(struct server *s, struct request *r, const struct forw
         return;
     }
     const enum error_code problem = cluster_error_of(reply, error);
-    if (r->target.v != 0) sub->leader = r->target;
+    if (r->destination.server.v != 0) sub->leader = r->destination.server;
     if (group_state_is_leader(sub->shard->gs)) sub->leader = s->identity.server;
     if (keeps_waiting_after_error(s, b, r, problem)) {
         if (!sub->was_queued) b->failure = problem;
@@ -659,7 +659,7 @@ static void renew_lease_if_needed(struct server *s, struct blocked_shard *shard)
         return;
     struct request *r = new_block_request(s, shard, (struct forward){.resp_version = 2},
                                           TRY_PEEK_ONLY, shard->n_subrequests);
-    r->reads_only = r->ignores_outage = true;
+    r->reads_only = r->timeout.ignores_outage = true;
     r->on_done = on_lease_renewed;
     r->ctx = shard;
     if (has_new_term) shard->term = term;

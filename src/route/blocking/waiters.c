@@ -289,7 +289,7 @@ static struct shard_waiters *get_shard_waiters(struct server *s, struct group_st
 static struct server_lease *lease_renew(struct server *s, struct group_state *gs,
                                         const struct request *r)
 {
-    const struct server_id from = r->origin == FROM_PEER ? r->peer : s->identity.server;
+    const struct server_id from = r->origin == FROM_PEER ? r->sender.server : s->identity.server;
     struct shard_waiters *owner = get_shard_waiters(s, gs);
     struct server_lease *lease = lease_find(owner, from);
 

@@ -70,16 +70,16 @@ static enum shard_refusal evaluate_wait(struct server *s, struct group_state *gs
     }
 
     r->position = write_position;
-    r->n_acks_needed = n_acks <= 0               ? 0
-                       : n_acks < RAFT_PEERS_MAX ? (uint32_t)n_acks
-                                                 : RAFT_PEERS_MAX;
+    r->replica_wait.n_acks_needed = n_acks <= 0               ? 0
+                                    : n_acks < RAFT_PEERS_MAX ? (uint32_t)n_acks
+                                                              : RAFT_PEERS_MAX;
     const uint64_t day_ms = UINT64_C(86400000);
     const uint64_t wait_ms = ms > 0 && (uint64_t)ms < day_ms ? (uint64_t)ms : day_ms;
     r->deadline.ns = s->now.ns + wait_ms * NS_PER_MS;
     heap_remove(&s->route->timers, &r->timer);
-    r->target = s->identity.server;
-    r->term = shard_term(gs->shard);
-    if (shard_count_acked_replicas(gs->shard, &write_position) < r->n_acks_needed)
+    r->destination.server = s->identity.server;
+    r->destination.term = shard_term(gs->shard);
+    if (shard_count_acked_replicas(gs->shard, &write_position) < r->replica_wait.n_acks_needed)
         shard_request_immediate_acks(gs->shard);
     request_enter_state(s, r, REQUEST_AWAITING_ACKS);
     group_state_mark_dirty(s, gs);
@@ -91,8 +91,9 @@ bool request_finish_if_transfer_ended(struct server *s, const struct group_state
 {
     struct buf bytes = buf_new(s->mem);
     struct reply reply = {&bytes, 2};
-    const bool ended = leader_transfer_check_progress(s, gs, r->target, r->term, &reply) ==
-                       LEADER_TRANSFER_ENDED;
+    const bool ended = leader_transfer_check_progress(s, gs, r->destination.server,
+                                                      r->destination.term,
+                                                      &reply) == LEADER_TRANSFER_ENDED;
     const struct forward_reply done = {.status = FORWARD_DONE, .bytes = buf_bytes(&bytes)};
 
     if (ended) request_finish(s, r, &done, ERROR_NONE);
@@ -109,8 +110,8 @@ static enum shard_refusal evaluate_leader_transfer(struct server *s, struct grou
         return SHARD_NOT_LEADER;
     if (to.v != s->identity.server.v) shard_transfer_leadership(gs->shard, to, s->now);
     group_state_mark_dirty(s, gs);
-    r->target = to;
-    r->term = shard_term(gs->shard);
+    r->destination.server = to;
+    r->destination.term = shard_term(gs->shard);
     request_enter_state(s, r, REQUEST_LEADER_TRANSFER);
     (void)request_finish_if_transfer_ended(s, gs, r);
     return SHARD_ACCEPTED;
@@ -160,8 +161,8 @@ static void wait_for_key_locks(struct server *s, struct request *r)
     if (r->kind != FORWARD_PREPARE && r->deadline.ns > s->now.ns + half_ns)
         r->deadline.ns = s->now.ns + half_ns;
     heap_set(&s->route->timers, &r->timer, r->deadline.ns);
-    r->hit_key_lock = true;
-    r->awaited_resource = r->serial;
+    r->wait.hit_key_lock = true;
+    r->wait.resource = r->serial;
 }
 
 /* Limits the wait of a forwarded request at a MODE multi replica that lacks data the
@@ -188,7 +189,7 @@ static enum shard_refusal limit_eviction_wait(struct server *s, const struct req
         server_group_state_ensure(s, r->group)->shard);
     const uint64_t began_ns = since.ns > r->created_at.ns ? since.ns : r->created_at.ns;
 
-    if (!r->was_throttled) keyspace_stats_of_group(s, r->group)->shards.evict_waits++;
+    if (!r->throttle.has_waited) keyspace_stats_of_group(s, r->group)->shards.evict_waits++;
     return since.ns != 0 && s->now.ns > began_ns + server_request_timeout_ns(s) / 2
                ? SHARD_OVER_LIMIT
                : refusal;
@@ -216,7 +217,7 @@ static bool finish_if_refusal_is_final(struct server *s, struct request *r,
     const enum error_code error = throttled ? throttle_on_request_delayed(s, r, refusal)
                                             : request_error_for_refusal(s, refusal);
 
-    r->replica_is_stale = refusal == SHARD_BEHIND;
+    r->replica_read.is_stale = refusal == SHARD_BEHIND;
     limit_wait_at_site(s, r);
     if (refusal == SHARD_KEYS_LOCKED) wait_for_key_locks(s, r);
     if (error == ERROR_NONE) return false;
@@ -230,11 +231,11 @@ static void wait_for_resource(struct server *s, const struct group_state *gs, st
 {
     const struct shard_lock_wait parking = shard_last_lock_wait(gs->shard);
 
-    r->awaited_resource = parking.wakeup_id;
+    r->wait.resource = parking.wakeup_id;
     /* Keep the request's place in line even if an earlier request of the client is deferred
      * (reply_flow.h). */
-    r->flow.follows = false;
-    r->deadline = r->lock_wait_until = parking.until;
+    r->reply_flow.forward.follows = false;
+    r->deadline = r->wait.lock_until = parking.until;
     heap_set(&s->route->timers, &r->timer, r->deadline.ns);
 }
 
@@ -251,7 +252,7 @@ static bool handle_moving_keys(struct server *s, struct group_state *gs, struct 
                                struct forward f, enum shard_refusal *refusal)
 {
     *refusal = cutover_handle_refusal(s, r, f);
-    r->keys_are_moving = true;
+    r->wait.keys_are_moving = true;
     if (*refusal == SHARD_PREFIX_CLOSED && r->origin == FROM_PEER)
         cutover_return_to_sender(s, gs, r);
     else if (cutover_hold_timed_out(s, r))
@@ -264,7 +265,7 @@ static bool handle_moving_keys(struct server *s, struct group_state *gs, struct 
 bool request_evaluate(struct server *s, struct group_state *gs, struct request *r, struct forward f,
                       enum shard_refusal *refusal)
 {
-    r->keys_are_moving = false;
+    r->wait.keys_are_moving = false;
     if (reply_flow_defer_if_run_ended(s, r)) return true;
     if (request_database_was_swapped(s, r)) return handle_moving_keys(s, gs, r, f, refusal);
     if (UNLIKELY(s->route->awaits_subscriptions) && r->group.v != META_GROUP) {
@@ -319,11 +320,11 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
         if (*refusal == SHARD_AWAITS_LOCK) wait_for_resource(s, gs, r);
         if (*refusal == SHARD_FETCHING) fetch_wait_begin(s, gs, r);
         if (value_wait_is_pending(r)) group_state_mark_dirty(s, gs);
-        if (r->replicate_as_write && r->reads_only &&
+        if (r->paxos.replicate_as_write && r->reads_only &&
             (*refusal == SHARD_THROTTLED || request_error_for_refusal(s, *refusal) != ERROR_NONE)) {
             /* The shard refused to replicate this read like a write, for example because
              * the log is full. Retry it as an ordinary read, which needs no log space. */
-            r->replicate_as_write = false;
+            r->paxos.replicate_as_write = false;
             group_state_schedule_retry(s, gs);
             return false;
         }
@@ -336,17 +337,17 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
     }
     if (r->origin == FROM_PEER && !MUTATED(s->config.mutant == MUTANT_site_reply_uncovered))
         shard_cover_reply_position(gs->shard, &r->position, s->wal_errno != 0, &condition);
-    if (r->was_throttled) gs->route->throttle.stalled_since.ns = 0;
+    if (r->throttle.has_waited) gs->route->throttle.stalled_since.ns = 0;
     group_state_mark_dirty(s, gs);
     if (r->state != 0) request_leave_state(s, r);
     if (a->owner_request == NULL) {
         a->source_request = NULL;
         request_free(s, r);
-    } else if (condition.is_paxos && !r->replicate_as_write && !condition.wrote) {
-        r->target = s->identity.server;
-        r->term = shard_term(gs->shard);
-        r->conn.v = PAXOS_READ_CONN_ID;
-        r->evaluated_too_early = false;
+    } else if (condition.is_paxos && !r->paxos.replicate_as_write && !condition.wrote) {
+        r->destination.server = s->identity.server;
+        r->destination.term = shard_term(gs->shard);
+        r->destination.conn.v = PAXOS_READ_CONN_ID;
+        r->paxos.evaluated_too_early = false;
         request_save_body(r, &f);
         request_enter_state(s, r, REQUEST_CONFIRMING_READ);
     } else {
@@ -443,7 +444,9 @@ bool request_target_still_leads(struct server *s, struct group_state *gs, const 
 {
     struct term term;
 
-    return r->term.v != 0 && presumed_leader(s, gs, &term).v == r->target.v && term.v == r->term.v;
+    return r->destination.term.v != 0 &&
+           presumed_leader(s, gs, &term).v == r->destination.server.v &&
+           term.v == r->destination.term.v;
 }
 
 /* Moves the request's body into a reference-counted block, unless it is in one. */
@@ -460,7 +463,7 @@ static struct shard_position position_to_send(const struct request *r)
 {
     const struct client_ctx *c = request_result_client(r);
 
-    if (r->term.v != NEARBY_TERM || c == NULL) return required_position(r);
+    if (r->destination.term.v != NEARBY_TERM || c == NULL) return required_position(r);
     return client_seen_position(c, r->group);
 }
 
@@ -473,11 +476,12 @@ static void send_request_body(struct server *s, struct request *r, struct buf *o
     const size_t at = out->len;
     buf_put(out, r->body.at, large ? FORWARD_TARGET_BYTES : r->body.len);
     const struct forward_position position = position_to_wire(position_to_send(r));
-    const struct term term = {r->nearby_state == NEARBY_SENT ? NEARBY_TERM : r->term.v};
+    const struct term term = {r->replica_read.nearby_state == NEARBY_SENT ? NEARBY_TERM
+                                                                          : r->destination.term.v};
     forward_set_target(out->at + at, r->id, term, r->database, &position);
-    forward_set_flow(out->at + at, r->flow);
+    forward_set_flow(out->at + at, r->reply_flow.forward);
     if (!large) {
-        peer_message_end(s, r->target, start);
+        peer_message_end(s, r->destination.server, start);
         return;
     }
     move_body_to_block(r);
@@ -487,7 +491,7 @@ static void send_request_body(struct server *s, struct request *r, struct buf *o
         .len = r->body.len - FORWARD_TARGET_BYTES,
         .insert_offset = out->len,
     };
-    peer_message_end_with_external(s, r->target, start, &rest);
+    peer_message_end_with_external(s, r->destination.server, start, &rest);
 }
 
 /* Returns the request queue that `r` is in or would join, or NULL if its client has no
@@ -509,7 +513,7 @@ static struct server_id choose_forward_target(struct server *s, struct group_sta
     const struct shard_position seen = required_position(r);
     const struct server_id site = position_origin_server(&seen);
 
-    if (site.v == 0 || site.v == leader.v || r->target.v != 0) return leader;
+    if (site.v == 0 || site.v == leader.v || r->destination.server.v != 0) return leader;
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
     if (shard == NULL || meta_shard_has_capability(&s->meta, shard, CAPABILITY_SHARED_POSITIONS) ||
         !meta_shard_has_member(shard, site) || !outage_may_send_request(s, site))
@@ -538,8 +542,8 @@ static bool try_forward(struct server *s, struct group_state *gs, struct request
 {
     const struct request_queue *queue = find_queue_for_request(r);
     struct request_path path;
-    if (UNLIKELY(r->keys_are_moving) && s->now.ns < r->resend_at.ns) {
-        schedule_retry_by(s, r->resend_at);
+    if (UNLIKELY(r->wait.keys_are_moving) && s->now.ns < r->wait.resend_at.ns) {
+        schedule_retry_by(s, r->wait.resend_at);
         return false;
     }
     path.target = choose_forward_target(s, gs, r, &path.term);
@@ -556,9 +560,9 @@ static bool try_forward(struct server *s, struct group_state *gs, struct request
     const uint64_t count = ++s->route->next_request_id & ((UINT64_C(1) << FORWARD_COUNT_BITS) - 1);
     r->id = (c != NULL ? c->id : r->serial) << FORWARD_COUNT_BITS | count;
     if (request_client_id(c) == 0) r->id |= FORWARD_NO_CLIENT_ID;
-    r->target = target;
-    r->term = path.term;
-    r->conn = path.conn;
+    r->destination.server = target;
+    r->destination.term = path.term;
+    r->destination.conn = path.conn;
     if (r->may_use_script_sha) script_cache_send_for_request(s, r);
     size_t start;
     struct buf *body = peer_message_begin(s, target, r->group, MESSAGE_FORWARD, &start);
@@ -603,7 +607,7 @@ enum shard_position_state request_check_replica_position(struct server *s,
     shard_set_read_visibility(gs->shard, r->read);
     const enum shard_position_state state = shard_check_position(gs->shard, &p);
 
-    r->replica_is_stale = state == POSITION_NOT_REACHED;
+    r->replica_read.is_stale = state == POSITION_NOT_REACHED;
     if (state != POSITION_LOST) return state;
     if (c != NULL && !client_is_in_session(c, r->group))
         /* A failover has lost data that the client has seen. Only a session (SESSION or
@@ -623,7 +627,7 @@ bool request_read_local_replica(struct server *s, struct group_state *gs, struct
     struct reply reply = {&bytes, r->resp};
     bool was_served = true;
     struct external_section external = {0};
-    r->fetch_tag = 0;
+    r->fetch.tag = 0;
     if (request_decode(s, f, &d)) {
         struct shard_request q = request_to_shard_request(s, &d, r);
         if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.external = &external;
@@ -643,8 +647,8 @@ bool request_read_local_replica(struct server *s, struct group_state *gs, struct
                                        .bytes = buf_bytes(&bytes),
                                        .position = position_to_wire(seen),
                                        .external = external};
-    const bool waits = !was_served && (value_wait_is_pending(r) || r->fetch_tag != 0);
-    if (r->fetch_tag != 0) fetch_wait_begin(s, gs, r);
+    const bool waits = !was_served && (value_wait_is_pending(r) || r->fetch.tag != 0);
+    if (r->fetch.tag != 0) fetch_wait_begin(s, gs, r);
     if (waits) {
         value_wait_begin_read(s, r);
     } else if (was_served && !reply_flow_withhold_follower_read(s, r, &done)) {
@@ -683,8 +687,9 @@ bool request_replica_lags(const struct server *s, const struct group_state *gs,
                           const struct request *r)
 {
     return !has_caught_up_since_restart(s, gs) ||
-           (r->maxlag_ms > 0 &&
-            !shard_is_within_lag(gs->shard, lag_clock_now(s), r->maxlag_ms * NS_PER_MS));
+           (r->replica_read.maxlag_ms > 0 &&
+            !shard_is_within_lag(gs->shard, lag_clock_now(s),
+                                 r->replica_read.maxlag_ms * NS_PER_MS));
 }
 
 /* Serves a read from the local follower replica if the keyspace's READ option allows
@@ -693,7 +698,7 @@ bool request_replica_lags(const struct server *s, const struct group_state *gs,
 static bool try_follower_read(struct server *s, struct group_state *gs, struct request *r)
 {
     if (!r->reads_only || r->kind != FORWARD_COMMANDS || r->origin == FROM_PEER) return false;
-    if (r->must_read_at_leader || !request_has_local_replica(s, gs)) return false;
+    if (r->replica_read.needs_leader || !request_has_local_replica(s, gs)) return false;
     if (shard_applied_index(gs->shard).v == 0) return false;
     /* Do not read locally if the disk cannot be written. A follower that cannot persist its term
      * sends no messages, and so stops receiving entries. */
@@ -718,10 +723,10 @@ static bool try_follower_read(struct server *s, struct group_state *gs, struct r
         case POSITION_NOT_REACHED: return false;
         case POSITION_LOST: return true;
         }
-        r->replica_is_stale = request_replica_lags(s, gs, r);
-        if (r->replica_is_stale) return false;
+        r->replica_read.is_stale = request_replica_lags(s, gs, r);
+        if (r->replica_read.is_stale) return false;
         if (request_read_local_replica(s, gs, r)) return true;
-        r->must_read_at_leader = true;
+        r->replica_read.needs_leader = true;
         return false;
     }
     if (r->read != READ_LINEARIZABLE || !replica_can_read(gs)) return false;
@@ -734,9 +739,9 @@ static bool try_follower_read(struct server *s, struct group_state *gs, struct r
     if (!request_queue_may_send(find_queue_for_request(r), r,
                                 request_local_path(s, gs, r->reads_only)))
         return false;
-    r->read_index_round = shard_request_read_index(gs->shard, s->now);
-    r->target = s->identity.server;
-    r->term = shard_term(gs->shard);
+    r->replica_wait.read_index_round = shard_request_read_index(gs->shard, s->now);
+    r->destination.server = s->identity.server;
+    r->destination.term = shard_term(gs->shard);
     request_enter_state(s, r, REQUEST_READ_INDEX);
     group_state_mark_dirty(s, gs);
     return true;
@@ -860,15 +865,15 @@ static bool evaluate_or_forward(struct server *s, struct group_state *gs, struct
 {
     if (group_state_is_leader(gs)) {
         const struct request_path path = request_local_path(
-            s, gs, r->reads_only && !r->replicate_as_write);
+            s, gs, r->reads_only && !r->paxos.replicate_as_write);
         if (!request_queue_may_send(find_queue_for_request(r), r, path)) return false;
         enum shard_refusal refusal;
         return evaluate_stored_body(s, gs, r, &refusal) || fail_if_term_ended(s, gs, r, refusal);
     }
     if (r->origin == FROM_PEER) {
         if (request_local_leader_term(gs).v != 0) return false;
-        if (r->nearby_state == NEARBY_SENT && (r->verification != NULL || r->n_fetches > 0) &&
-            nearby_retry_read(s, gs, r))
+        if (r->replica_read.nearby_state == NEARBY_SENT &&
+            (r->verification != NULL || r->fetch.count > 0) && nearby_retry_read(s, gs, r))
             return true;
         request_refuse_to_peer(s, gs, r, FORWARD_REFUSED);
         return true;
@@ -915,11 +920,11 @@ bool request_try_dispatch(struct server *s, struct group_state *gs, struct reque
         if (reroute_internal_request(s, r)) return true;
     }
     if (value_wait_is_pending(r) && value_wait_continue(s, gs, r)) return false;
-    if (r->fetch_tag != 0 && fetch_wait_is_pending(s, r)) return false;
+    if (r->fetch.tag != 0 && fetch_wait_is_pending(s, r)) return false;
     if (reply_flow_must_wait(s, r)) return false;
     switch (check_session_positions(s, r)) {
     case POSITION_REACHED: return evaluate_or_forward(s, gs, r);
-    case POSITION_NOT_REACHED: r->replica_is_stale = true; return false;
+    case POSITION_NOT_REACHED: r->replica_read.is_stale = true; return false;
     case POSITION_LOST: break;
     }
     request_finish(s, r, NULL, ERROR_LOST);

@@ -35,7 +35,7 @@ struct request_queue;
 enum request_state {
     /* Waits in a request queue until there is a leader that accepts the request. */
     REQUEST_WAITING = 1,
-    /* Forwarded to server `target` and awaiting its reply. The request is in the map
+    /* Forwarded to `destination.server` and awaiting its reply. The request is in the map
      * route.sent_requests. */
     REQUEST_SENT,
     /* A linearizable read at a follower waits for the leader to confirm that the follower
@@ -69,6 +69,126 @@ enum request_state {
 /* The creator of a request, which receives the result. */
 enum request_origin { FROM_CLIENT = 1, FROM_PEER, FROM_TASK, FROM_SERVER };
 
+/* The server that executes the request, or to which the request transfers leadership. */
+struct request_destination {
+    /* REQUEST_SENT: the receiving server. REQUEST_LEADER_TRANSFER: the intended new leader. */
+    struct server_id server;
+    /* In state REQUEST_SENT: the term in which `server` is believed to lead. In state
+     * REQUEST_LEADER_TRANSFER: the term in which the leadership transfer began. */
+    struct term term;
+    struct conn_id conn; /* REQUEST_SENT: the peer connection that was used. */
+};
+
+/* FROM_PEER: the server that sent the request, and that server's id for the request. */
+struct request_sender {
+    struct server_id server;
+    uint64_t request_id;
+};
+
+/* Used only in MODE paxos (paxos_wait.h). */
+struct request_paxos {
+    /* Number of times that a majority did not confirm this read's result, or that this write was
+     * discarded. */
+    uint32_t n_retries;
+    /* This read was evaluated before an earlier request of the same client had finished, and must
+     * be evaluated again. */
+    bool evaluated_too_early;
+    /* The request is replicated like a write even if it changes nothing. Unlike an ordinary read,
+     * it then never has to be executed a second time (paxos_prefetch.h). */
+    bool replicate_as_write;
+};
+
+/* Whether a replica other than the leader may serve the read. */
+struct request_replica_read {
+    /* With the keyspace option `READ any`: how far a replica may lag the leader and still
+     * serve the read. 0 means unlimited. */
+    uint64_t maxlag_ms;
+    /* Whether the request was sent to a nearby replica (nearby.h), and the result. */
+    enum { NEARBY_UNUSED = 0, NEARBY_SENT, NEARBY_REFUSED } nearby_state;
+    /* This read must go to the leader, not to the local follower replica. */
+    bool needs_leader;
+    /* The command must read at the leader in whichever shard it is routed to, so rerouting keeps
+     * `needs_leader` set. */
+    bool command_needs_leader;
+    /* The local replica lags by more than `maxlag_ms` or has not reached the required
+     * position, so the request must go to the leader or wait. */
+    bool is_stale;
+};
+
+/* What delays a request in state REQUEST_WAITING or REQUEST_DELAYING_ERROR (request_wait.c). */
+struct request_wait {
+    /* In state REQUEST_WAITING: the shard currently refuses one of the request's keys,
+     * because the key may be moving to another shard (cutover.h). */
+    bool keys_are_moving;
+    /* With `keys_are_moving`: the request is not forwarded to the same shard before this time. */
+    struct instant resend_at;
+    /* REQUEST_WAITING: id of the resource, such as a lock, that the request waits for, or
+     * 0. Equal to `serial` if the request waits for keys that a transaction has
+     * locked. */
+    uint64_t resource;
+    struct instant lock_until; /* The end of the request's wait for a lock, or 0. */
+    /* REQUEST_WAITING: the request has found one of its keys locked by a cross-shard transaction.
+     * The lock may have been released since. */
+    bool hit_key_lock;
+    /* The command has its own timeout (LOCK ACQUIRE with WAIT), and the leader may keep
+     * the request waiting that long. */
+    bool has_lock_wait;
+    enum error_code delayed_error; /* REQUEST_DELAYING_ERROR: the error to send. */
+};
+
+/* The progress of the local replica that the request waits for (request_retry.c). */
+struct request_replica_wait {
+    uint64_t read_index_round; /* REQUEST_READ_INDEX: number of the ReadIndex round to wait for. */
+    /* For a change of the cluster metadata: the change's index in the meta shard's log.
+     * In state REQUEST_AWAITING_APPLY, the request waits until this server has applied that index.
+     * The `on_done` callback may read the field. */
+    struct log_index meta_index;
+    /* In state REQUEST_AWAITING_ACKS: the number of replicas whose acknowledgement WAIT is
+     * waiting for. */
+    uint32_t n_acks_needed;
+    struct request *next, **prev_next; /* Links in route_group.replica_waits. */
+};
+
+/* Flow control of the reply (reply_flow.h). */
+struct request_reply_flow {
+    /* `discarded_bytes` is the size of an earlier reply that was discarded for lack of memory, or
+     * 0. `reserved_bytes` is the memory reserved for the reply, which counts toward the client
+     * buffers while `has_reserved` is set. `forward` is sent with the request, or was received with
+     * it. */
+    uint64_t discarded_bytes, reserved_bytes;
+    bool has_reserved;
+    struct forward_flow forward;
+};
+
+/* The request's background disk reads (fetch_wait.h). */
+struct request_fetch {
+    /* The id of the read that the request waits for, or 0, and the number of reads that the request
+     * has waited for. */
+    uint64_t tag;
+    uint32_t count;
+    bool has_prefetched_keys; /* Background disk reads for the request's keys have been started. */
+};
+
+/* The request's share in the write throttle (throttle.h). */
+struct request_throttle {
+    uint64_t queued_bytes; /* The request's part of the throttle's `queued_bytes`. */
+    bool has_waited;       /* The request has waited for the write throttle. */
+};
+
+/* Exceptions to the request's normal deadline (request_wait.c). */
+struct request_timeout {
+    /* An earlier deadline that replaces the normal one while the shard has an outage, so
+     * that the request fails quickly if no leader appears. 0 if the deadline was not
+     * shortened. */
+    struct instant outage_deadline;
+    /* The request's timeout is extended while large transfers or a log backlog delay the
+     * reply, but not beyond this time. 0 until the request first times out. */
+    struct instant extended_deadline;
+    /* The request waits for a leader until its deadline. Without this flag, a request may
+     * fail early when the shard is known to have an outage (outage.h). */
+    bool ignores_outage;
+};
+
 struct request {
     enum request_state state;
     enum request_origin origin;
@@ -86,46 +206,14 @@ struct request {
      * was created. SWAPDB can move the shard to another database. */
     uint8_t database;
     bool writes, reads_only;
-    /* MODE paxos: number of times that a majority did not confirm this read's result, or that this
-     * write was discarded. */
-    uint32_t n_retries;
-    /* MODE paxos: this read was evaluated before an earlier request of the same client
-     * had finished, and must be evaluated again. */
-    bool evaluated_too_early;
-    /* MODE paxos: the request is replicated like a write even if it changes nothing.
-     * Unlike an ordinary read, it then never has to be executed a second time
-     * (paxos_prefetch.h). */
-    bool replicate_as_write;
-    /* This read must go to the leader, not to the local follower replica. */
-    bool must_read_at_leader;
-    /* The command must read at the leader in whichever shard it is routed to, so rerouting keeps
-     * `must_read_at_leader` set. */
-    bool command_needs_leader;
-    /* Whether the request was sent to a nearby replica (nearby.h), and the result. */
-    enum { NEARBY_UNUSED = 0, NEARBY_SENT, NEARBY_REFUSED } nearby_state;
-    /* In state REQUEST_WAITING: the shard currently refuses one of the request's keys,
-     * because the key may be moving to another shard (cutover.h). */
-    bool keys_are_moving;
-    /* With `keys_are_moving`: the request is not forwarded to the same shard before this time. */
-    struct instant resend_at;
-    /* REQUEST_WAITING: the request has found one of its keys locked by a cross-shard transaction.
-     * The lock may have been released since. */
-    bool hit_key_lock;
+    enum policy_read read;
+    /* The request may name scripts by SHA1 (EVALSHA). This server must send those scripts
+     * to the leader before the request (script_cache.c). */
+    bool may_use_script_sha;
     /* For the PREPARE of a two-phase commit: the only Raft term in which the request may
      * be executed. Such a request is not retried, except while it waits for locked keys.
      * 0 for other kinds of request. */
     struct term required_term;
-    /* REQUEST_WAITING: id of the resource, such as a lock, that the request waits for, or
-     * 0. Equal to `serial` if the request waits for keys that a transaction has
-     * locked. */
-    uint64_t awaited_resource;
-    struct instant lock_wait_until; /* The end of the request's wait for a lock, or 0. */
-    /* The command has its own timeout (LOCK ACQUIRE with WAIT), and the leader may keep
-     * the request waiting that long. */
-    bool has_lock_wait;
-    /* The request may name scripts by SHA1 (EVALSHA). This server must send those scripts
-     * to the leader before the request (script_cache.c). */
-    bool may_use_script_sha;
     /* Version of the cluster metadata that was used to map the request's keys to
      * `group`. */
     uint64_t routed_meta_version;
@@ -134,43 +222,17 @@ struct request {
      * keys. Other requests use the newest position that their client has seen at the time
      * of sending. */
     struct shard_position position;
-    enum policy_read read;
-    /* With the keyspace option `READ any`: how far a replica may lag the leader and still
-     * serve the read. 0 means unlimited. */
-    uint64_t maxlag_ms;
-    /* The local replica lags by more than `maxlag_ms` or has not reached the required
-     * position, so the request must go to the leader or wait. */
-    bool replica_is_stale;
-    /* The request waits for a leader until its deadline. Without this flag, a request may
-     * fail early when the shard is known to have an outage (outage.h). */
-    bool ignores_outage;
-    /* Flow control (reply_flow.h). `reply_bytes` is the size of an earlier reply that was discarded
-     * for lack of memory, or 0. `reserved_bytes` is the memory reserved for the reply, which counts
-     * toward the client buffers while `has_reserved` is set. `flow` is sent with the request, or
-     * was received with it. */
-    uint64_t reply_bytes, reserved_bytes;
-    bool has_reserved;
-    struct forward_flow flow;
     /* The verification of a large value in the reply (value_wait.h), or NULL. */
     struct value_verification *verification;
-    /* The id of the background disk read (fetch) that the request waits for, or 0, and the number
-     * of such reads that the request has waited for (fetch_wait.h). */
-    uint64_t fetch_tag;
-    uint32_t n_fetches;
-    bool has_prefetched_keys; /* Background disk reads for the request's keys have been started. */
-    bool was_throttled;       /* The request has waited for the write throttle. */
-    uint64_t queued_bytes;    /* The request's part of throttle.queued_bytes. */
-    enum error_code delayed_error; /* REQUEST_DELAYING_ERROR: the error to send. */
     struct instant created_at;
-    /* An earlier deadline that replaces the normal one while the shard has an outage, so
-     * that the request fails quickly if no leader appears. 0 if the deadline was not
-     * shortened. */
-    struct instant outage_deadline;
+    struct instant deadline;
+    struct heap_node timer;
+    struct request_queue *queue; /* Request queue that contains the request, or NULL. */
+    struct request *queue_prev, *queue_next;
+
     struct pending_reply *reply; /* FROM_CLIENT: the pending reply to fill. */
     struct task *task;           /* FROM_TASK: the task that receives the result. */
-    /* FROM_PEER: the sender. `peer_id` is the sender's id for the request. */
-    struct server_id peer;
-    uint64_t peer_id;
+    struct request_sender sender;
     /* For a request that this server created for its own use (FROM_SERVER): the callback
      * that receives the result. May be NULL. */
     void (*on_done)(struct server *s, struct request *r, const struct forward_reply *reply,
@@ -179,28 +241,16 @@ struct request {
     /* The connection to which the `on_done` callback sends its reply, or 0 if there is
      * none. */
     struct conn_id client;
-    /* REQUEST_SENT: the receiving server. REQUEST_LEADER_TRANSFER: the intended new leader. */
-    struct server_id target;
-    /* In state REQUEST_SENT: the term in which `target` is believed to lead. In state
-     * REQUEST_LEADER_TRANSFER: the term in which the leadership transfer began. */
-    struct term term;
-    struct conn_id conn;       /* REQUEST_SENT: the peer connection that was used. */
-    uint64_t read_index_round; /* REQUEST_READ_INDEX: number of the ReadIndex round to wait for. */
-    /* For a change of the cluster metadata: the change's index in the meta shard's log.
-     * In state REQUEST_AWAITING_APPLY, the request waits until this server has applied that index.
-     * The `on_done` callback may read the field. */
-    struct log_index meta_index;
-    /* In state REQUEST_AWAITING_ACKS: the number of replicas whose acknowledgement WAIT is
-     * waiting for. */
-    uint32_t n_acks_needed;
-    struct instant deadline;
-    /* The request's timeout is extended while large transfers or a log backlog delay the
-     * reply, but not beyond this time. 0 until the request first times out. */
-    struct instant extended_deadline;
-    struct heap_node timer;
-    struct request_queue *queue; /* Request queue that contains the request, or NULL. */
-    struct request *queue_prev, *queue_next;
-    struct request *next, **prev_next; /* Links in route_group.replica_waits. */
+
+    struct request_destination destination;
+    struct request_wait wait;
+    struct request_replica_wait replica_wait;
+    struct request_replica_read replica_read;
+    struct request_paxos paxos;
+    struct request_reply_flow reply_flow;
+    struct request_fetch fetch;
+    struct request_throttle throttle;
+    struct request_timeout timeout;
 };
 
 /* Returns the CLIENT ID of `c`, or 0 if `c` is NULL or the id is too large to fit into a

@@ -62,18 +62,20 @@ static struct request *new_command_request(struct server *s, struct client_ctx *
     r->origin = FROM_CLIENT;
     r->writes = (command->flags & CF_WRITE) != 0;
     r->reads_only = !r->writes;
-    r->must_read_at_leader = (command->flags & (CF_LOCK | CF_ACCESS_HISTORY)) != 0 ||
-                             c->is_importing;
+    r->replica_read.needs_leader = (command->flags & (CF_LOCK | CF_ACCESS_HISTORY)) != 0 ||
+                                   c->is_importing;
     const uint64_t lock_wait_ms = shard_lock_wait_ms(command, args, n_args);
-    r->has_lock_wait = lock_wait_ms > 0;
+    r->wait.has_lock_wait = lock_wait_ms > 0;
     r->deadline.ns += lock_wait_ms * NS_PER_MS;
     r->may_use_script_sha = command_is_script(command);
     /* FCALL_RO may run on a follower only if this server has both a replica and the current
      * function. This server cannot know whether another follower has the function. */
     if (command->id == COMMAND_FCALL_RO)
-        r->must_read_at_leader = !script_cache_has_function(s, args[1]) ||
-                                 !request_has_local_replica(s, server_group_state_ensure(s, group));
-    r->command_needs_leader = r->must_read_at_leader || command->id == COMMAND_FCALL_RO;
+        r->replica_read.needs_leader = !script_cache_has_function(s, args[1]) ||
+                                       !request_has_local_replica(
+                                           s, server_group_state_ensure(s, group));
+    r->replica_read.command_needs_leader = r->replica_read.needs_leader ||
+                                           command->id == COMMAND_FCALL_RO;
     return r;
 }
 
@@ -217,10 +219,10 @@ bool request_start_command(struct server *s, struct client_ctx *c, const struct 
         }
     }
     struct request *r = new_command_request(s, c, gs->group, command, args, n_args);
-    r->reply_bytes = withheld_bytes;
-    r->replicate_as_write = repeatable;
+    r->reply_flow.discarded_bytes = withheld_bytes;
+    r->paxos.replicate_as_write = repeatable;
     r->read = keyspace->policy.read;
-    r->maxlag_ms = keyspace->policy.maxlag_ms;
+    r->replica_read.maxlag_ms = keyspace->policy.maxlag_ms;
     r->reply = a == NULL ? pending_reply_reserve(c) : a;
     r->reply->source_request = r;
     request_submit(s, r);

@@ -162,9 +162,10 @@ static struct notifications_writer writer_of_request(const struct request *r)
 {
     if (r->origin == FROM_CLIENT)
         return (struct notifications_writer){.client = request_client_id(r->reply->client_ctx)};
-    if (r->origin != FROM_PEER || (r->peer_id & FORWARD_NO_CLIENT_ID) != 0)
+    if (r->origin != FROM_PEER || (r->sender.request_id & FORWARD_NO_CLIENT_ID) != 0)
         return (struct notifications_writer){.client = 0};
-    return (struct notifications_writer){r->peer, (uint32_t)(r->peer_id >> FORWARD_COUNT_BITS)};
+    return (struct notifications_writer){r->sender.server,
+                                         (uint32_t)(r->sender.request_id >> FORWARD_COUNT_BITS)};
 }
 
 /* Returns the permissions that the request carries, or NULL if it has none. */
@@ -205,7 +206,8 @@ struct shard_request request_to_shard_request(struct server *s, const struct dec
         .log_low = request_has_space_for_deletes(s),
         .log_behind = !wal_has_space(s->wal),
         .ticket = r->serial,
-        .read_as_write = r->replicate_as_write || r->n_retries >= PAXOS_READ_RETRIES_MAX,
+        .read_as_write = r->paxos.replicate_as_write ||
+                         r->paxos.n_retries >= PAXOS_READ_RETRIES_MAX,
         .is_clock_skewed = request_has_clock_skew(s, policy),
         .read = policy == NULL ? READ_LINEARIZABLE : policy_leader_read_level(policy),
         .lock_error = request_lock_support_error(s, policy),
@@ -291,7 +293,7 @@ enum shard_refusal evaluate_meta_request(struct server *s, struct group_state *g
     struct buf effects = buf_new(s->mem);
     struct reply reply = {&a->bytes, r->resp};
     struct meta_change change = {&effects};
-    const struct server_id from = r->origin == FROM_PEER ? r->peer : s->identity.server;
+    const struct server_id from = r->origin == FROM_PEER ? r->sender.server : s->identity.server;
     s->route->evaluate_meta_command(s, from, args, n, &change, &reply);
     enum shard_refusal refusal = SHARD_ACCEPTED;
     *condition = (struct shard_reply_condition){0};

@@ -42,9 +42,8 @@ void request_save_body(struct request *r, const struct forward *f);
  * have no reachable leader for a long time. */
 void request_try_next_replica(struct server *s, struct group_state *gs,
                               struct server_id refused_by);
-/* Returns whether r->target, which has just refused `r`, is still the presumed leader and
- * the term is unchanged. If so, a retry would go to the same server and be refused
- * again. */
+/* Returns whether r->destination.server, which has just refused `r`, is still the presumed leader
+ * and the term is unchanged. If so, a retry would go to the same server and be refused again. */
 bool request_target_still_leads(struct server *s, struct group_state *gs, const struct request *r);
 /* Returns whether this server has a replica of the group that is not being removed. A
  * replica that is being removed receives no more updates, so that replica's view of the

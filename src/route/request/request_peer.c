@@ -29,14 +29,14 @@ static void handle_forwarded_request(struct server *s, const struct peer_message
     struct request *r = request_new(s, f->kind, group, f->resp_version);
     s->route->last_peer_request_at = s->now;
     r->origin = FROM_PEER;
-    r->peer = message->from;
-    r->peer_id = f->id;
+    r->sender.server = message->from;
+    r->sender.request_id = f->id;
     r->database = f->database;
-    r->term = f->term;
+    r->destination.term = f->term;
     if (f->kind == FORWARD_PREPARE) r->required_term = f->term;
     r->position = position_from_wire(&f->position);
     r->writes = true;
-    r->flow = f->flow;
+    r->reply_flow.forward = f->flow;
     reply_flow_on_peer_request(s, r);
     if (f->term.v == NEARBY_TERM) {
         if (nearby_handle_request(s, gs, r, f)) return;
@@ -102,14 +102,14 @@ static void finish_with_peer_reply(struct server *s, struct request *r,
 static void update_leader_hint(struct server *s, struct group_state *gs, const struct request *r,
                                const struct forward_reply *reply)
 {
-    const struct server_id from = r->target;
+    const struct server_id from = r->destination.server;
     const bool accepts_hint = nearby_accepts_leader_hint(s, gs, from, reply);
 
     if (accepts_hint) {
         gs->route->leader_hint = reply->leader;
         gs->route->leader_hint_term = reply->term;
     }
-    if (reply->status != FORWARD_REFUSED || r->nearby_state == NEARBY_SENT) return;
+    if (reply->status != FORWARD_REFUSED || r->replica_read.nearby_state == NEARBY_SENT) return;
     if (!accepts_hint && gs->route->leader_hint.v == from.v) gs->route->leader_hint.v = 0;
     if (!accepts_hint || !request_leader_hint_is_usable(s, gs))
         request_try_next_replica(s, gs, from);
@@ -121,7 +121,7 @@ static void handle_forward_reply(struct server *s, struct server_id from,
     struct request *r = hmap_find(&s->route->sent_requests, reply->id);
     /* Ignore the reply if no request is waiting for it from this server, for example
      * because the request has timed out. */
-    if (r == NULL || r->target.v != from.v) return;
+    if (r == NULL || r->destination.server.v != from.v) return;
     struct group_state *gs = server_group_state_ensure(s, r->group);
     if (reply->status == FORWARD_DONE || reply->status == FORWARD_REFUSED)
         update_leader_hint(s, gs, r, reply);
@@ -143,18 +143,18 @@ static void handle_forward_reply(struct server *s, struct server_id from,
             return;
         }
         request_leave_state(s, r);
-        if (r->nearby_state == NEARBY_SENT) {
+        if (r->replica_read.nearby_state == NEARBY_SENT) {
             nearby_on_refused(s, gs, r);
             return;
         }
-        if (r->has_lock_wait) request_restart_lock_wait(s, r);
+        if (r->wait.has_lock_wait) request_restart_lock_wait(s, r);
         request_enter_state(s, r, REQUEST_WAITING);
         if (request_has_outdated_route(s, r) || !request_target_still_leads(s, gs, r))
             group_state_schedule_retry(s, gs);
         return;
     }
     /* A follower's reply does not show that the group has a leader. */
-    if (r->term.v != NEARBY_TERM) {
+    if (r->destination.term.v != NEARBY_TERM) {
         gs->route->n_replicas_tried = 0;
         gs->route->backoff_until.ns = 0;
         outage_on_leader_found(s, gs);
@@ -166,7 +166,7 @@ static void handle_forward_reply(struct server *s, struct server_id from,
         request_leave_state(s, r);
         r->body.len = 0;
         buf_put(&r->body, reply->bytes.at, reply->bytes.len);
-        r->meta_index = reply->position.index;
+        r->replica_wait.meta_index = reply->position.index;
         request_enter_state(s, r, REQUEST_AWAITING_APPLY);
         return;
     }

@@ -25,9 +25,9 @@ uint64_t request_queue_peer_key(const struct request *r)
 {
     uint8_t identity[16];
 
-    store_u32le(identity, r->peer.v);
+    store_u32le(identity, r->sender.server.v);
     store_u32le(identity + 4, r->group.v);
-    store_u64le(identity + 8, r->peer_id >> FORWARD_COUNT_BITS);
+    store_u64le(identity + 8, r->sender.request_id >> FORWARD_COUNT_BITS);
     return hash64((struct bytes){identity, sizeof identity}) | 1;
 }
 
@@ -115,7 +115,7 @@ static void link_waiting_queue(struct server *s, struct route_group *gs,
                                struct request_queue *queue)
 {
     struct wait_list *list = queue->wait_list = find_or_create_wait_list(
-        s, gs, queue->first_waiting->awaited_resource);
+        s, gs, queue->first_waiting->wait.resource);
     struct request_queue ***end = list != NULL ? &list->end : &gs->request_queues_end;
 
     if (list != NULL) {
@@ -155,7 +155,7 @@ static void set_first_waiting(struct server *s, struct request_queue *queue, str
                was_in_wait_list = queue->wait_list != NULL;
     const uint64_t resource_id = was_in_wait_list ? queue->wait_list->resource_id : 0;
 
-    if (was_linked && r != NULL && r->awaited_resource == resource_id) {
+    if (was_linked && r != NULL && r->wait.resource == resource_id) {
         queue->first_waiting = r;
         return;
     }
@@ -215,7 +215,8 @@ void request_queue_mark_in_flight(struct server *s, struct request *r, bool is_e
 
     queue->n_in_flight++;
     queue->n_exclusive += is_exclusive;
-    queue->path = (struct request_path){r->target, r->term, r->conn};
+    queue->path = (struct request_path){r->destination.server, r->destination.term,
+                                        r->destination.conn};
     if (queue->first_waiting == r) advance_first_waiting(s, queue);
 }
 
@@ -237,7 +238,7 @@ void request_queue_clear_in_flight(struct server *s, struct request *r, bool is_
 
 void request_queue_remove(struct server *s, struct request *r)
 {
-    struct group_state *gs = r->hit_key_lock ? server_group_state_ensure(s, r->group) : NULL;
+    struct group_state *gs = r->wait.hit_key_lock ? server_group_state_ensure(s, r->group) : NULL;
     struct request_queue *queue = r->queue;
 
     if (gs != NULL && gs->shard != NULL) {
@@ -325,7 +326,7 @@ static bool retry_first_waiting(struct server *s, struct group_state *gs,
     struct request *r = queue->first_waiting;
 
     r->state = 0;
-    r->awaited_resource = 0;
+    r->wait.resource = 0;
     if (request_try_dispatch(s, gs, r)) return true;
     r->state = REQUEST_WAITING;
     set_first_waiting(s, queue, r);
@@ -370,7 +371,7 @@ void request_queues_retry(struct server *s, struct group_state *gs)
  * that the request succeeded. */
 static bool is_sender_unreachable(struct server *s, const struct request *r)
 {
-    return r->origin == FROM_PEER && !peer_is_reachable(s, r->peer);
+    return r->origin == FROM_PEER && !peer_is_reachable(s, r->sender.server);
 }
 
 void wait_list_on_resource_released(struct server *s, struct group_state *gs, uint64_t resource_id)
@@ -386,7 +387,7 @@ void wait_list_on_resource_released(struct server *s, struct group_state *gs, ui
         }
         queue->is_being_retried = true;
         waits_again = !retry_first_waiting(s, gs, queue) &&
-                      queue->first_waiting->awaited_resource == resource_id;
+                      queue->first_waiting->wait.resource == resource_id;
         queue->is_being_retried = false;
         if (queue->first == NULL) request_queue_free(s, queue);
     }
@@ -394,7 +395,7 @@ void wait_list_on_resource_released(struct server *s, struct group_state *gs, ui
 
 void request_leave_wait_list(struct server *s, struct request *r)
 {
-    r->awaited_resource = 0;
+    r->wait.resource = 0;
     set_first_waiting(s, r->queue, r);
 }
 
@@ -404,7 +405,7 @@ static void retry_resource_wait(struct server *s, struct request *r)
 {
     if (r->origin == FROM_CLIENT) {
         r->deadline = server_request_deadline(s, r->body.len);
-        if (r->has_lock_wait) request_restart_lock_wait(s, r);
+        if (r->wait.has_lock_wait) request_restart_lock_wait(s, r);
         heap_set(&s->route->timers, &r->timer, r->deadline.ns);
     }
     request_leave_wait_list(s, r);

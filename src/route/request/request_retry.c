@@ -23,7 +23,7 @@ static void check_read_index_request(struct server *s, struct group_state *gs, s
         requeue_request(s, r);
         return;
     }
-    switch (shard_check_read_index(gs->shard, r->read_index_round)) {
+    switch (shard_check_read_index(gs->shard, r->replica_wait.read_index_round)) {
     case CONDITION_PENDING: return;
     case CONDITION_MET:
         switch (request_check_replica_position(s, gs, r)) {
@@ -36,7 +36,7 @@ static void check_read_index_request(struct server *s, struct group_state *gs, s
                 return;
             break;
         }
-        r->must_read_at_leader = true;
+        r->replica_read.needs_leader = true;
         requeue_request(s, r);
         return;
     case CONDITION_DISCARDED:
@@ -48,18 +48,18 @@ static void check_replica_waits(struct server *s, struct group_state *gs)
 {
     struct request *next;
     for (struct request *r = gs->route->replica_waits; r != NULL; r = next) {
-        next = r->next;
+        next = r->replica_wait.next;
         if (r->state == REQUEST_READ_INDEX) {
             check_read_index_request(s, gs, r);
         } else if (r->state == REQUEST_AWAITING_ACKS) {
             const uint32_t n = shard_count_acked_replicas(gs->shard, &r->position);
             if (!shard_is_ready_leader(gs->shard))
                 request_finish(s, r, NULL, ERROR_UNCERTAIN);
-            else if (n >= r->n_acks_needed)
+            else if (n >= r->replica_wait.n_acks_needed)
                 request_finish_with_ack_count(s, r, n);
         } else if (r->state == REQUEST_LEADER_TRANSFER) {
             (void)request_finish_if_transfer_ended(s, gs, r);
-        } else if (shard_applied_index(gs->shard).v >= r->meta_index.v) {
+        } else if (shard_applied_index(gs->shard).v >= r->replica_wait.meta_index.v) {
             struct forward_reply done = {.status = FORWARD_DONE, .bytes = buf_bytes(&r->body)};
             request_finish(s, r, &done, ERROR_NONE);
         }

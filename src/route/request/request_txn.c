@@ -100,7 +100,8 @@ enum shard_refusal evaluate_txn_prepare(struct server *s, struct group_state *gs
         return SHARD_NOT_LEADER;
     /* The transaction's coordinator sets how long this PREPARE may wait for keys that
      * other transactions have locked. */
-    if (wait_ms > 0 && !r->hit_key_lock) r->deadline.ns = s->now.ns + (uint64_t)wait_ms * NS_PER_MS;
+    if (wait_ms > 0 && !r->wait.hit_key_lock)
+        r->deadline.ns = s->now.ns + (uint64_t)wait_ms * NS_PER_MS;
     enum shard_refusal refusal = SHARD_NOT_LEADER;
     if (request_decode(s, f, &d)) {
         struct shard_request q = request_to_shard_request(s, &d, r);

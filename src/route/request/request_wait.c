@@ -29,10 +29,11 @@ struct client_ctx *request_result_client(const struct request *r)
 
 bool request_is_stale_at_site(const struct server *s, const struct request *r)
 {
-    if (!r->replica_is_stale || r->origin != FROM_PEER || r->kind == FORWARD_WAIT) return false;
+    if (!r->replica_read.is_stale || r->origin != FROM_PEER || r->kind == FORWARD_WAIT)
+        return false;
     /* Exclude a request that came here only because this replica is nearby: its sender can try
      * another replica. */
-    if (r->nearby_state == NEARBY_SENT) return false;
+    if (r->replica_read.nearby_state == NEARBY_SENT) return false;
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
     return shard != NULL &&
            !meta_shard_has_capability(&s->meta, shard, CAPABILITY_SHARED_POSITIONS);
@@ -42,26 +43,26 @@ bool request_is_stale_at_site(const struct server *s, const struct request *r)
  * could overtake a request that is sent in pieces or that waits at the leader. */
 static bool must_be_sent_alone(const struct request *r)
 {
-    return r->body.len > PIECE_BYTES_MAX / 2 || r->has_lock_wait;
+    return r->body.len > PIECE_BYTES_MAX / 2 || r->wait.has_lock_wait;
 }
 
 /* ---- creation and state changes ---- */
 
 static void link_replica_wait(struct group_state *gs, struct request *r)
 {
-    r->next = NULL;
-    r->prev_next = gs->route->replica_waits_end;
+    r->replica_wait.next = NULL;
+    r->replica_wait.prev_next = gs->route->replica_waits_end;
     *gs->route->replica_waits_end = r;
-    gs->route->replica_waits_end = &r->next;
+    gs->route->replica_waits_end = &r->replica_wait.next;
 }
 
 static void unlink_replica_wait(struct group_state *gs, struct request *r)
 {
-    *r->prev_next = r->next;
-    if (r->next != NULL)
-        r->next->prev_next = r->prev_next;
+    *r->replica_wait.prev_next = r->replica_wait.next;
+    if (r->replica_wait.next != NULL)
+        r->replica_wait.next->replica_wait.prev_next = r->replica_wait.prev_next;
     else
-        gs->route->replica_waits_end = r->prev_next;
+        gs->route->replica_waits_end = r->replica_wait.prev_next;
 }
 
 struct request *request_new(struct server *s, enum forward_kind kind, struct group_id group,
@@ -121,7 +122,7 @@ void request_leave_state(struct server *s, struct request *r)
     case REQUEST_DELAYING_ERROR: return;
     case REQUEST_SENT:
         hmap_remove(&s->route->sent_requests, r->id);
-        r->conn.v = 0;
+        r->destination.conn.v = 0;
         break;
     case REQUEST_READ_INDEX:
     case REQUEST_AWAITING_ACKS:
@@ -129,7 +130,7 @@ void request_leave_state(struct server *s, struct request *r)
     case REQUEST_AWAITING_APPLY:
         unlink_replica_wait(server_group_state_ensure(s, r->group), r);
         break;
-    case REQUEST_CONFIRMING_READ: r->conn.v = 0; break;
+    case REQUEST_CONFIRMING_READ: r->destination.conn.v = 0; break;
     }
     request_queue_clear_in_flight(s, r, state == REQUEST_SENT && must_be_sent_alone(r));
 }
@@ -139,8 +140,8 @@ static void update_queued_bytes(struct server *s, struct request *r, bool queued
 {
     const uint64_t bytes = queued ? sizeof *r + r->body.cap : 0;
 
-    s->route->throttle.queued_bytes += bytes - r->queued_bytes;
-    r->queued_bytes = bytes;
+    s->route->throttle.queued_bytes += bytes - r->throttle.queued_bytes;
+    r->throttle.queued_bytes = bytes;
 }
 
 void request_free(struct server *s, struct request *r)
@@ -169,17 +170,18 @@ static bool is_paxos_request(const struct server *s, const struct request *r)
  * replica lacks a majority. */
 static bool fails_early_in_outage(const struct server *s, const struct request *r)
 {
-    return !r->ignores_outage && (r->origin == FROM_CLIENT || r->origin == FROM_TASK ||
-                                  (r->origin == FROM_SERVER && r->kind == FORWARD_BLOCK) ||
-                                  (r->origin == FROM_PEER && is_paxos_request(s, r)));
+    return !r->timeout.ignores_outage && (r->origin == FROM_CLIENT || r->origin == FROM_TASK ||
+                                          (r->origin == FROM_SERVER && r->kind == FORWARD_BLOCK) ||
+                                          (r->origin == FROM_PEER && is_paxos_request(s, r)));
 }
 
 /* Shortens the timeout of a waiting request because no leader is expected soon. */
 static void set_outage_deadline(struct server *s, struct request *r)
 {
-    if (r->outage_deadline.ns == 0) r->outage_deadline.ns = s->now.ns + OUTAGE_WAIT_MS * NS_PER_MS;
-    if (r->outage_deadline.ns < r->timer.key)
-        heap_set(&s->route->timers, &r->timer, r->outage_deadline.ns);
+    if (r->timeout.outage_deadline.ns == 0)
+        r->timeout.outage_deadline.ns = s->now.ns + OUTAGE_WAIT_MS * NS_PER_MS;
+    if (r->timeout.outage_deadline.ns < r->timer.key)
+        heap_set(&s->route->timers, &r->timer, r->timeout.outage_deadline.ns);
 }
 
 /* Sets the request's timer to the deadline. For a forwarded read the timer fires earlier,
@@ -204,7 +206,7 @@ void request_enter_state(struct server *s, struct request *r, enum request_state
         state == REQUEST_AWAITING_CONDITION)
         reply_flow_reserve_space(s, r);
     update_queued_bytes(s, r,
-                        r->writes && !r->has_lock_wait && r->kind != FORWARD_BLOCK &&
+                        r->writes && !r->wait.has_lock_wait && r->kind != FORWARD_BLOCK &&
                             (state == REQUEST_WAITING || state == REQUEST_SENT));
     switch (state) {
     case REQUEST_WAITING:
@@ -223,9 +225,9 @@ void request_enter_state(struct server *s, struct request *r, enum request_state
     case REQUEST_SENT:
         /* During an outage, a request waits only OUTAGE_WAIT_MS. Start that time now, so that it
          * includes this attempt to reach a replica. */
-        if (UNLIKELY(gs->route->leaderless_since.ns != 0) && r->outage_deadline.ns == 0 &&
+        if (UNLIKELY(gs->route->leaderless_since.ns != 0) && r->timeout.outage_deadline.ns == 0 &&
             outage_is_ongoing(s, gs))
-            r->outage_deadline.ns = s->now.ns + OUTAGE_WAIT_MS * NS_PER_MS;
+            r->timeout.outage_deadline.ns = s->now.ns + OUTAGE_WAIT_MS * NS_PER_MS;
         hmap_put(&s->route->sent_requests, r->id, r);
         break;
     case REQUEST_CONFIRMING_READ: break;
@@ -244,13 +246,14 @@ static void reply_to_peer(struct server *s, struct request *r, const struct forw
 {
     const struct group_state *gs = server_group_state_ensure(s, r->group);
     struct forward_reply out = *reply;
-    out.id = r->peer_id;
+    out.id = r->sender.request_id;
     if (out.status == FORWARD_DONE && gs->shard != NULL && shard_is_ready_leader(gs->shard)) {
         out.leader = s->identity.server;
         out.term = shard_term(gs->shard);
     }
     size_t start;
-    struct buf *body = peer_message_begin(s, r->peer, r->group, MESSAGE_FORWARD_REPLY, &start);
+    struct buf *body = peer_message_begin(s, r->sender.server, r->group, MESSAGE_FORWARD_REPLY,
+                                          &start);
     /* The reply cannot be sent. The server that forwarded the request will time out, and
      * will report UNCERTAIN if the request was a write. */
     if (body == NULL) return;
@@ -263,9 +266,9 @@ static void reply_to_peer(struct server *s, struct request *r, const struct forw
     forward_reply_encode(body, &out);
     buf_free(&compatible_error);
     if (external.block == NULL)
-        peer_message_end(s, r->peer, start);
+        peer_message_end(s, r->sender.server, start);
     else
-        peer_message_end_with_external(s, r->peer, start, &external);
+        peer_message_end_with_external(s, r->sender.server, start, &external);
 }
 
 static void write_error_reply(struct buf *out, uint8_t resp, enum error_code error)
@@ -326,7 +329,7 @@ static bool delay_noquorum_error(struct server *s, struct request *r,
 
     if (r->origin != FROM_CLIENT || s->now.ns >= due_ns) return false;
     if (!result_is_error(reply, error, ERROR_NOQUORUM)) return false;
-    r->delayed_error = ERROR_NOQUORUM;
+    r->wait.delayed_error = ERROR_NOQUORUM;
     r->deadline.ns = due_ns;
     r->reply->source_request = NULL;
     request_enter_state(s, r, REQUEST_DELAYING_ERROR);
@@ -362,7 +365,7 @@ void request_finish(struct server *s, struct request *r, const struct forward_re
         if (r->reply->client_ctx != NULL)
             client_record_position(r->reply->client_ctx, r->group, &seen,
                                    may_have_written(s, r, reply));
-        else if (r->has_lock_wait)
+        else if (r->wait.has_lock_wait)
             undo_lock_acquire(s, r, reply->bytes);
         buf_put(&r->reply->bytes, reply->bytes.at, reply->bytes.len);
         r->reply->external = reply->external;
@@ -458,14 +461,14 @@ void request_on_condition_result(struct server *s, struct request *r, struct pen
          * be evaluated after it. Otherwise the client would see a newer state before an
          * older one. */
         const bool too_early = error == ERROR_NONE &&
-                               (r->evaluated_too_early || !request_is_first_in_queue(r));
+                               (r->paxos.evaluated_too_early || !request_is_first_in_queue(r));
         request_leave_state(s, r);
         if ((error == ERROR_NOLEADER || too_early) && gs->shard != NULL) {
             for (struct request *later = r->queue_next; later != NULL; later = later->queue_next)
-                later->evaluated_too_early = later->evaluated_too_early ||
-                                             later->state == REQUEST_CONFIRMING_READ;
-            r->evaluated_too_early = too_early;
-            r->n_retries += !too_early;
+                later->paxos.evaluated_too_early = later->paxos.evaluated_too_early ||
+                                                   later->state == REQUEST_CONFIRMING_READ;
+            r->paxos.evaluated_too_early = too_early;
+            r->paxos.n_retries += !too_early;
             request_enter_state(s, r, REQUEST_WAITING);
             group_state_schedule_retry(s, gs);
             return;
@@ -488,7 +491,7 @@ static struct request *request_of_timer(struct heap_node *node)
  * later request of the same client has already finished (L3 in request_queue.h). */
 static void retry_lost_read(struct server *s, struct group_state *gs, struct request *r)
 {
-    if (gs->route->leader_hint.v == r->target.v) gs->route->leader_hint.v = 0;
+    if (gs->route->leader_hint.v == r->destination.server.v) gs->route->leader_hint.v = 0;
     if (request_was_overtaken(r)) {
         request_finish(s, r, NULL, ERROR_NOLEADER);
         return;
@@ -507,7 +510,7 @@ void requests_on_conn_lost(struct server *s, struct conn_id conn)
     void *value;
     while (hmap_next(&s->route->sent_requests, &at, &id, &value)) {
         struct request *r = value;
-        if (r->conn.v != conn.v) continue;
+        if (r->destination.conn.v != conn.v) continue;
         /* A write on the lost connection may have been applied. The client's earlier
          * reads must then not be sent again, because they could see that later write (L3
          * in request_queue.h). */
@@ -524,7 +527,7 @@ void requests_on_conn_lost(struct server *s, struct conn_id conn)
             retry_lost_read(s, gs, r);
             continue;
         }
-        if (gs->route->leader_hint.v == r->target.v) gs->route->leader_hint.v = 0;
+        if (gs->route->leader_hint.v == r->destination.server.v) gs->route->leader_hint.v = 0;
         request_finish(s, r, NULL, ERROR_UNCERTAIN);
     }
     heap_free(&lost);
@@ -534,7 +537,7 @@ void requests_on_replica_removed(struct server *s, struct group_state *gs)
 {
     struct request *next;
     for (struct request *r = gs->route->replica_waits; r != NULL; r = next) {
-        next = r->next;
+        next = r->replica_wait.next;
         if (r->state == REQUEST_READ_INDEX) {
             request_leave_state(s, r);
             request_enter_state(s, r, REQUEST_WAITING);
@@ -556,9 +559,11 @@ void requests_on_term_change(struct server *s, struct group_state *gs)
     void *value;
     while (hmap_next(&s->route->sent_requests, &at, &id, &value)) {
         struct request *r = value;
-        if (r->group.v != gs->group.v || r->term.v >= term.v || r->term.v == 0) continue;
+        if (r->group.v != gs->group.v || r->destination.term.v >= term.v ||
+            r->destination.term.v == 0)
+            continue;
         const uint64_t soon = s->now.ns + rtt_timeout_ns(GRACE_MS * NS_PER_MS, GRACE_ROUND_TRIPS,
-                                                         peer_rtt_ns(s, r->target));
+                                                         peer_rtt_ns(s, r->destination.server));
         if (r->timer.key > soon || r->reads_only) heap_set(&s->route->timers, &r->timer, soon);
     }
 }
@@ -571,8 +576,11 @@ static bool is_delayed_by_bulk_data(const struct server *s, const struct group_s
                                     const struct request *r)
 {
     if (r->state != REQUEST_SENT) return false;
-    if (gs->shard != NULL && r->term.v != 0 && r->term.v < shard_term(gs->shard).v) return false;
-    return peer_has_large_in_transit(s, r->target) || wal_backlog_bytes(s->wal) >= WAL_SYNC_BYTES;
+    if (gs->shard != NULL && r->destination.term.v != 0 &&
+        r->destination.term.v < shard_term(gs->shard).v)
+        return false;
+    return peer_has_large_in_transit(s, r->destination.server) ||
+           wal_backlog_bytes(s->wal) >= WAL_SYNC_BYTES;
 }
 
 /* Handles the early timer of a forwarded read. Retries the read elsewhere if the target
@@ -581,12 +589,13 @@ static bool is_delayed_by_bulk_data(const struct server *s, const struct group_s
 static bool recheck_forwarded_read(struct server *s, struct group_state *gs, struct request *r)
 {
     if (r->state != REQUEST_SENT || !r->reads_only || s->now.ns >= r->deadline.ns) return false;
-    const bool deposed = gs->shard != NULL && r->term.v != 0 && r->term.v < shard_term(gs->shard).v;
+    const bool deposed = gs->shard != NULL && r->destination.term.v != 0 &&
+                         r->destination.term.v < shard_term(gs->shard).v;
     /* Retry only if no later request of the client is in flight. Otherwise the repeated
      * read could see the effects of a later write. */
     const bool is_only_in_flight = r->queue->n_in_flight == 1;
     if (deposed && !is_only_in_flight) return false;
-    if (is_only_in_flight && (deposed || !outage_has_recent_contact(s, r->target)))
+    if (is_only_in_flight && (deposed || !outage_has_recent_contact(s, r->destination.server)))
         retry_lost_read(s, gs, r);
     else
         set_request_timer(s, r);
@@ -600,7 +609,7 @@ static bool restore_deadline_after_outage(struct server *s, const struct group_s
 {
     if (r->state != REQUEST_WAITING || s->now.ns >= r->deadline.ns) return false;
     if (outage_is_ongoing(s, gs)) return false;
-    r->outage_deadline.ns = 0;
+    r->timeout.outage_deadline.ns = 0;
     set_request_timer(s, r);
     return true;
 }
@@ -623,7 +632,7 @@ static bool extend_lock_wait_deadline(struct server *s, struct request *r)
     const bool in_wait_list = request_is_in_wait_list(r);
 
     if (r->state != REQUEST_WAITING) return false;
-    while (ahead != NULL && !request_is_in_wait_list(ahead) && !ahead->has_lock_wait)
+    while (ahead != NULL && !request_is_in_wait_list(ahead) && !ahead->wait.has_lock_wait)
         ahead = ahead->queue_prev;
     if (!in_wait_list && ahead == NULL) return false;
     r->deadline.ns = (in_wait_list ? s->now.ns : ahead->deadline.ns) + server_request_timeout_ns(s);
@@ -643,10 +652,11 @@ static bool postpone_timeout_if_server_busy(struct server *s, const struct group
 
     if (r->state == REQUEST_AWAITING_ACKS || r->state == REQUEST_DELAYING_ERROR) return false;
     if (server_request_timed_out(s, r->deadline, gs->timeouts_postponed_until)) return false;
-    if (r->state == REQUEST_SENT && gs->shard != NULL && r->term.v != 0 &&
-        r->term.v < shard_term(gs->shard).v) {
+    if (r->state == REQUEST_SENT && gs->shard != NULL && r->destination.term.v != 0 &&
+        r->destination.term.v < shard_term(gs->shard).v) {
         if (s->now.ns >= gs->timeouts_postponed_until.ns ||
-            s->now.ns >= peer_last_contact(s, r->target).ns + LAST_CONTACT_MS_MAX * NS_PER_MS)
+            s->now.ns >=
+                peer_last_contact(s, r->destination.server).ns + LAST_CONTACT_MS_MAX * NS_PER_MS)
             return false;
     } else if (s->now.ns < r->deadline.ns) {
         return false;
@@ -663,9 +673,10 @@ static bool extend_deadline_if_progressing(const struct server *s, const struct 
 {
     const uint64_t timeout_ns = server_request_timeout_ns(s);
 
-    if (r->origin != FROM_CLIENT || r->queue == NULL || r->hit_key_lock || r->keys_are_moving ||
-        r->replica_is_stale || r->has_lock_wait || is_paxos_request(s, r) ||
-        group_state_is_leader(gs) || (r->state != REQUEST_WAITING && r->state != REQUEST_SENT))
+    if (r->origin != FROM_CLIENT || r->queue == NULL || r->wait.hit_key_lock ||
+        r->wait.keys_are_moving || r->replica_read.is_stale || r->wait.has_lock_wait ||
+        is_paxos_request(s, r) || group_state_is_leader(gs) ||
+        (r->state != REQUEST_WAITING && r->state != REQUEST_SENT))
         return false;
     if (s->now.ns < r->deadline.ns || s->now.ns < r->created_at.ns + timeout_ns ||
         s->now.ns >= r->queue->advanced_at.ns + timeout_ns / 2)
@@ -693,32 +704,33 @@ void request_on_timer(struct server *s, struct request *r)
     /* The timeout is extended while large transfers delay the reply. Such transfers may
      * never end, so the extension is at most the time needed to send the largest possible
      * value. */
-    if (r->extended_deadline.ns == 0) r->extended_deadline = server_request_deadline(s, VALUE_MAX);
-    if (s->now.ns < r->extended_deadline.ns && is_delayed_by_bulk_data(s, gs, r)) {
+    if (r->timeout.extended_deadline.ns == 0)
+        r->timeout.extended_deadline = server_request_deadline(s, VALUE_MAX);
+    if (s->now.ns < r->timeout.extended_deadline.ns && is_delayed_by_bulk_data(s, gs, r)) {
         heap_set(&s->route->timers, &r->timer, s->now.ns + NS_PER_SEC);
         return;
     }
     switch (r->state) {
     case REQUEST_WAITING:
-        if (s->now.ns >= r->deadline.ns && !r->keys_are_moving && !r->replica_is_stale)
+        if (s->now.ns >= r->deadline.ns && !r->wait.keys_are_moving && !r->replica_read.is_stale)
             outage_on_leader_timeout(s, gs);
-        if (r->kind == FORWARD_PREPARE && r->hit_key_lock)
+        if (r->kind == FORWARD_PREPARE && r->wait.hit_key_lock)
             fail_prepare_on_lock_timeout(s, r);
-        else if (r->origin == FROM_PEER && !r->hit_key_lock && !request_is_stale_at_site(s, r))
+        else if (r->origin == FROM_PEER && !r->wait.hit_key_lock && !request_is_stale_at_site(s, r))
             request_refuse_to_peer(s, gs, r, FORWARD_REFUSED);
         else
             request_finish(s, r, NULL,
-                           r->keys_are_moving       ? ERROR_CLOSED
-                           : r->hit_key_lock        ? ERROR_CLAIMED
-                           : r->replica_is_stale    ? ERROR_STALE
-                           : is_paxos_request(s, r) ? ERROR_NOQUORUM
-                                                    : ERROR_NOLEADER);
+                           r->wait.keys_are_moving    ? ERROR_CLOSED
+                           : r->wait.hit_key_lock     ? ERROR_CLAIMED
+                           : r->replica_read.is_stale ? ERROR_STALE
+                           : is_paxos_request(s, r)   ? ERROR_NOQUORUM
+                                                      : ERROR_NOLEADER);
         return;
     case REQUEST_SENT:
         request_finish(s, r, NULL,
-                       !r->reads_only        ? ERROR_UNCERTAIN_LATE
-                       : r->replica_is_stale ? ERROR_STALE
-                                             : ERROR_NOQUORUM);
+                       !r->reads_only             ? ERROR_UNCERTAIN_LATE
+                       : r->replica_read.is_stale ? ERROR_STALE
+                                                  : ERROR_NOQUORUM);
         return;
     case REQUEST_CONFIRMING_READ:
         heap_set(&s->route->timers, &r->timer, s->now.ns + NS_PER_SEC);
@@ -739,8 +751,8 @@ void request_on_timer(struct server *s, struct request *r)
      * such as the commit, has a separate deadline. */
     case REQUEST_AWAITING_CONDITION: return;
     case REQUEST_DELAYING_ERROR:
-        check(r->delayed_error != ERROR_NONE);
-        request_finish(s, r, NULL, r->delayed_error);
+        check(r->wait.delayed_error != ERROR_NONE);
+        request_finish(s, r, NULL, r->wait.delayed_error);
         return;
     }
 }

@@ -57,7 +57,7 @@ bool cutover_keys_have_moved(struct server *s, const struct request *r, struct f
  * shards. */
 static uint64_t held_since_ns(const struct request *r)
 {
-    return r->lock_wait_until.ns > r->created_at.ns ? r->lock_wait_until.ns : r->created_at.ns;
+    return r->wait.lock_until.ns > r->created_at.ns ? r->wait.lock_until.ns : r->created_at.ns;
 }
 
 enum shard_refusal cutover_handle_refusal(struct server *s, struct request *r, struct forward f)
@@ -66,8 +66,8 @@ enum shard_refusal cutover_handle_refusal(struct server *s, struct request *r, s
     /* If the request has waited for a lock or for locked keys, that wait has replaced its deadline,
      * so restore the normal one. A forwarded request that waited for locked keys keeps its shorter
      * deadline, as in cutover_hold_timed_out(). */
-    const bool has_waited = r->lock_wait_until.ns != 0 ||
-                            (r->hit_key_lock && r->origin != FROM_PEER &&
+    const bool has_waited = r->wait.lock_until.ns != 0 ||
+                            (r->wait.hit_key_lock && r->origin != FROM_PEER &&
                              r->kind != FORWARD_PREPARE);
 
     if (has_waited && r->deadline.ns < end_ns) {

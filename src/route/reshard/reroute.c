@@ -91,14 +91,14 @@ static void retarget_request(struct server *s, struct request *r, struct group_i
     r->routed_meta_version = s->meta.version;
     r->position = (struct shard_position){0};
     r->read = policy->read;
-    r->maxlag_ms = policy->maxlag_ms;
-    r->must_read_at_leader = r->command_needs_leader;
-    r->keys_are_moving = r->replica_is_stale = r->hit_key_lock = false;
-    r->nearby_state = NEARBY_UNUSED;
-    r->target.v = 0;
-    r->awaited_resource = r->lock_wait_until.ns = r->outage_deadline.ns = 0;
+    r->replica_read.maxlag_ms = policy->maxlag_ms;
+    r->replica_read.needs_leader = r->replica_read.command_needs_leader;
+    r->wait.keys_are_moving = r->replica_read.is_stale = r->wait.hit_key_lock = false;
+    r->replica_read.nearby_state = NEARBY_UNUSED;
+    r->destination.server.v = 0;
+    r->wait.resource = r->wait.lock_until.ns = r->timeout.outage_deadline.ns = 0;
     if (r->deadline.ns < end_ns) r->deadline.ns = end_ns;
-    if (r->has_lock_wait) request_restart_lock_wait(s, r);
+    if (r->wait.has_lock_wait) request_restart_lock_wait(s, r);
 }
 
 /* Moves a waiting request of a client to the queue for `group`. `orphans` is NULL if the
@@ -174,7 +174,8 @@ static bool has_returnable_request(struct server *s, const struct client_ctx *c)
 
     for (const struct request_queue *q = c->request_queues; q != NULL; q = q->client_next) {
         if (q->n_in_flight == 0) continue;
-        if (q->n_in_flight > 1 || !q->first->has_lock_wait || q->first->state != REQUEST_SENT ||
+        if (q->n_in_flight > 1 || !q->first->wait.has_lock_wait ||
+            q->first->state != REQUEST_SENT ||
             find_placement(s, q->first, &group) != PLACEMENT_STAYS)
             return true;
     }
@@ -269,7 +270,8 @@ void reroute_on_request_returned(struct server *s, struct request *r)
     const struct client_ctx *c = request_client_ctx(r);
     /* Below feature level 4, a leader that returns a request does not also return the client's
      * later requests, so it may have executed them. */
-    const bool may_be_overtaken = c != NULL && r->flow.limit == 0 && c->last_reply != r->reply;
+    const bool may_be_overtaken = c != NULL && r->reply_flow.forward.limit == 0 &&
+                                  c->last_reply != r->reply;
 
     if (may_be_overtaken || request_was_overtaken(r)) {
         request_leave_state(s, r);
@@ -277,12 +279,13 @@ void reroute_on_request_returned(struct server *s, struct request *r)
         return;
     }
     request_leave_state(s, r);
-    r->keys_are_moving = true;
+    r->wait.keys_are_moving = true;
     /* The leader's cluster metadata differs from this server's. If this server is behind, the
      * request is rerouted as soon as newer metadata arrives. In case the leader is behind, resend
      * the request after a pause. */
-    r->resend_at.ns = s->now.ns + PAUSE_MS_MIN * NS_PER_MS +
-                      (r->has_lock_wait ? 0 : (s->now.ns - r->created_at.ns) / PAUSE_AGE_DIVISOR);
+    r->wait.resend_at.ns =
+        s->now.ns + PAUSE_MS_MIN * NS_PER_MS +
+        (r->wait.has_lock_wait ? 0 : (s->now.ns - r->created_at.ns) / PAUSE_AGE_DIVISOR);
     request_enter_state(s, r, REQUEST_WAITING);
     r->queue->has_deferred_request = true;
     group_state_schedule_retry(s, server_group_state_ensure(s, r->group));

@@ -360,11 +360,12 @@ void catch_up_report_result(struct catch_up *c, bool is_valid)
 {
     struct shard *s = c->shard;
 
-    s->catch_up_report = (struct shard_catch_up_report){.from = c->config.peer,
-                                                        .failed = !is_valid,
-                                                        .received_bytes = c->bytes_received,
-                                                        .reused_bytes = c->decoder.reused_bytes,
-                                                        .summary_bytes = c->bytes_sent};
-    s->wants_full_snapshot = !is_valid;
+    s->snapshot.catch_up_report = (struct shard_catch_up_report){
+        .from = c->config.peer,
+        .failed = !is_valid,
+        .received_bytes = c->bytes_received,
+        .reused_bytes = c->decoder.reused_bytes,
+        .summary_bytes = c->bytes_sent};
+    s->snapshot.wants_full = !is_valid;
     if (!is_valid && s->config.counts != NULL) s->config.counts->snapshot_fallbacks++;
 }

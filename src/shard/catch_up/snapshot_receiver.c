@@ -43,17 +43,17 @@ static void end_session(struct snapshot_receiver *r)
 
 void snapshot_receiver_free(struct shard *s)
 {
-    if (s->receiver == NULL) return;
-    end_session(s->receiver);
-    buf_free(&s->receiver->outbox);
-    mem_free(s->config.mem, s->receiver, sizeof *s->receiver);
-    s->receiver = NULL;
+    if (s->snapshot.receiver == NULL) return;
+    end_session(s->snapshot.receiver);
+    buf_free(&s->snapshot.receiver->outbox);
+    mem_free(s->config.mem, s->snapshot.receiver, sizeof *s->snapshot.receiver);
+    s->snapshot.receiver = NULL;
 }
 
 void snapshot_receiver_report_result(struct shard *s, bool is_valid)
 {
-    if (s->receiver != NULL && s->receiver->catch_up != NULL)
-        catch_up_report_result(s->receiver->catch_up, is_valid);
+    if (s->snapshot.receiver != NULL && s->snapshot.receiver->catch_up != NULL)
+        catch_up_report_result(s->snapshot.receiver->catch_up, is_valid);
 }
 
 static struct raft_msg make_reply(struct shard *s, const struct raft_msg *m, uint8_t flags)
@@ -85,7 +85,7 @@ static bool is_same_attempt(const struct snapshot_receiver *r, const struct raft
 /* Starts the session. The install is active, so no checkpoint changes the old data. */
 static void begin_session(struct shard *s, struct snapshot_receiver *r)
 {
-    for (uint32_t i = 0; i < 2 && !s->wants_full_snapshot; i++)
+    for (uint32_t i = 0; i < 2 && !s->snapshot.wants_full; i++)
         r->old[i] = store_snapshot_open_lenient(s->store);
     if (r->old[0] == NULL || r->old[1] == NULL) end_session(r);
     r->seed = prng_next(&s->prng) ^ s->now.ns;
@@ -101,11 +101,11 @@ static void begin_session(struct shard *s, struct snapshot_receiver *r)
 
 static void save_offer(struct shard *s, const struct raft_msg *m)
 {
-    if (s->receiver == NULL) {
-        s->receiver = mem_alloc_zeroed(s->config.mem, sizeof *s->receiver);
-        s->receiver->outbox = buf_new(s->config.mem);
+    if (s->snapshot.receiver == NULL) {
+        s->snapshot.receiver = mem_alloc_zeroed(s->config.mem, sizeof *s->snapshot.receiver);
+        s->snapshot.receiver->outbox = buf_new(s->config.mem);
     }
-    struct snapshot_receiver *r = s->receiver;
+    struct snapshot_receiver *r = s->snapshot.receiver;
     end_session(r);
     r->offer = *m;
     r->offer.data = (struct bytes){NULL, 0};
@@ -121,34 +121,34 @@ static bool prepare_old_data(struct shard *s, struct snapshot_receiver *r)
 {
     const struct log_index applicable = repair_apply_limit(s, shard_raft_status(s).commit);
 
-    if (s->applied.v != r->applied.v || s->job_kind == SHARD_JOB_CHECKPOINT)
+    if (s->applied.v != r->applied.v || s->storage.job_kind == SHARD_JOB_CHECKPOINT)
         r->waits_until.ns = s->now.ns + PREPARE_WAIT_MS * NS_PER_MS;
     r->applied = s->applied;
-    if (s->wants_full_snapshot || s->disk_full || s->now.ns >= r->waits_until.ns)
-        return s->job == NULL;
+    if (s->snapshot.wants_full || s->storage.disk_full || s->now.ns >= r->waits_until.ns)
+        return s->storage.job == NULL;
     if (s->applied.v < applicable.v) return false;
     if (!r->has_requested && s->applied.v > 0 &&
         store_memtable_bytes(s->store) > s->config.snapshot_small_bytes)
-        r->has_requested = s->want_checkpoint = true;
-    return s->job == NULL &&
-           !(r->has_requested && (s->want_checkpoint || store_has_frozen_memtable(s->store)));
+        r->has_requested = s->checkpoint.is_wanted = true;
+    return s->storage.job == NULL &&
+           !(r->has_requested && (s->checkpoint.is_wanted || store_has_frozen_memtable(s->store)));
 }
 
 static bool on_offer(struct shard *s, const struct raft_msg *m)
 {
-    struct snapshot_receiver *r = s->receiver;
+    struct snapshot_receiver *r = s->snapshot.receiver;
 
     if (is_same_leader(r, m) && m->last.v < r->offer.last.v) return true;
     const bool resumes = r != NULL && transfer_is_installing(s, m);
-    if (s->install.active && !resumes) {
-        if (s->job != NULL) {
+    if (s->snapshot.install.active && !resumes) {
+        if (s->storage.job != NULL) {
             send_reply(s, m, 0);
             return true;
         }
         transfer_install_abort(s);
     }
-    if (!is_same_attempt(s->receiver, m)) save_offer(s, m);
-    r = s->receiver;
+    if (!is_same_attempt(s->snapshot.receiver, m)) save_offer(s, m);
+    r = s->snapshot.receiver;
     if (r->catch_up != NULL) {
         catch_up_resend(r->catch_up);
         return true;
@@ -165,7 +165,7 @@ static bool on_offer(struct shard *s, const struct raft_msg *m)
 
 bool snapshot_receiver_on_message(struct shard *s, const struct raft_msg *m)
 {
-    struct snapshot_receiver *r = s->receiver;
+    struct snapshot_receiver *r = s->snapshot.receiver;
 
     if (m->flags & RAFT_OFFERS_DIFFERENTIAL) return on_offer(s, m);
     if (is_same_attempt(r, m) && r->catch_up != NULL && r->seed == m->commit.v)
@@ -176,30 +176,31 @@ bool snapshot_receiver_on_message(struct shard *s, const struct raft_msg *m)
 
 static bool has_backlog_space(const struct shard *s)
 {
-    return s->install.backlog.len < BACKLOG_BYTES;
+    return s->snapshot.install.backlog.len < BACKLOG_BYTES;
 }
 
 /* Returns whether the session's data has turned out to be invalid or incomplete. */
 static bool is_session_invalid(const struct shard *s, enum catch_up_state state)
 {
-    if (state == CATCH_UP_COMPLETE) return s->install.backlog.len == 0 && !s->install.is_complete;
+    if (state == CATCH_UP_COMPLETE)
+        return s->snapshot.install.backlog.len == 0 && !s->snapshot.install.is_complete;
     return state == CATCH_UP_INVALID;
 }
 
 void snapshot_receiver_step(struct shard *s)
 {
-    struct snapshot_receiver *r = s->receiver;
+    struct snapshot_receiver *r = s->snapshot.receiver;
     struct bytes record;
 
     if (r == NULL || r->catch_up == NULL) return;
     catch_up_scan_within_budget(r->catch_up);
     for (; has_backlog_space(s) && catch_up_take_record(r->catch_up, &record); r->n_records++)
-        store_snapshot_append_record(&s->install.backlog, record, &r->last_checksum);
+        store_snapshot_append_record(&s->snapshot.install.backlog, record, &r->last_checksum);
 }
 
 void snapshot_receiver_send(struct shard *s)
 {
-    struct snapshot_receiver *r = s->receiver;
+    struct snapshot_receiver *r = s->snapshot.receiver;
 
     if (r == NULL || r->catch_up == NULL) return;
     const enum catch_up_state state = catch_up_state(r->catch_up);
@@ -210,7 +211,7 @@ void snapshot_receiver_send(struct shard *s)
         m.commit.v = r->seed;
         m.offset = r->n_omitted;
         snapshot_queue_messages(s, r->catch_up, m, &r->outbox);
-    } else if (s->job == NULL) {
+    } else if (s->storage.job == NULL) {
         catch_up_report_result(r->catch_up, false);
         send_reply(s, &r->offer, RAFT_REJECT);
         transfer_install_abort(s);
@@ -219,11 +220,11 @@ void snapshot_receiver_send(struct shard *s)
 
 struct instant snapshot_receiver_wake_time(const struct shard *s)
 {
-    const struct catch_up *c = s->receiver != NULL ? s->receiver->catch_up : NULL;
+    const struct catch_up *c = s->snapshot.receiver != NULL ? s->snapshot.receiver->catch_up : NULL;
 
     if (c == NULL) return (struct instant){0};
     if (catch_up_can_scan(c) || (has_backlog_space(s) && catch_up_has_record(c))) return s->now;
     /* No timer is needed, because the end of the storage job wakes the shard. */
-    if (s->job != NULL && catch_up_state(c) != CATCH_UP_RUNNING) return (struct instant){0};
+    if (s->storage.job != NULL && catch_up_state(c) != CATCH_UP_RUNNING) return (struct instant){0};
     return is_session_invalid(s, catch_up_state(c)) ? s->now : catch_up_wake_time(c);
 }

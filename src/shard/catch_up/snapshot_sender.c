@@ -29,7 +29,7 @@ struct record_source snapshot_record_source(struct store_snapshot *snap)
 void snapshot_queue_messages(struct shard *s, struct catch_up *session, struct raft_msg m,
                              struct buf *outbox)
 {
-    const uint32_t first = s->n_queued_msgs;
+    const uint32_t first = s->outbox.n_queue;
     uint64_t space = shard_send_space(s, m.to);
     size_t at = 0;
 
@@ -40,8 +40,8 @@ void snapshot_queue_messages(struct shard *s, struct catch_up *session, struct r
     }
     /* The buffer may have moved while it grew, so set the pointers last. */
     at = 0;
-    for (uint32_t i = first; i < s->n_queued_msgs; at += s->queued_msgs[i++].data.len)
-        s->queued_msgs[i].data.at = outbox->at + at;
+    for (uint32_t i = first; i < s->outbox.n_queue; at += s->outbox.queue[i++].data.len)
+        s->outbox.queue[i].data.at = outbox->at + at;
 }
 
 static bool is_small_snapshot(struct shard *s, struct store_snapshot *snap)

@@ -19,35 +19,36 @@ struct shard_access {
 
 static void advance_history(struct shard *s, struct instant now)
 {
-    s->access->now = now;
-    (void)history_advance(s->access_history, store_key_count(s->store), now);
+    s->evict.access->now = now;
+    (void)history_advance(s->evict.access_history, store_key_count(s->store), now);
 }
 
 static inline void record_access(struct shard *s, uint32_t hash, struct instant now)
 {
-    if (UNLIKELY(now.ns > s->access->now.ns)) advance_history(s, now);
-    history_record_access(s->access_history, hash);
+    if (UNLIKELY(now.ns > s->evict.access->now.ns)) advance_history(s, now);
+    history_record_access(s->evict.access_history, hash);
 }
 
 static struct instant request_time(const struct shard *s)
 {
-    return s->request != NULL && s->request->monotonic_now.ns != 0 ? s->request->monotonic_now
-                                                                   : s->now;
+    return s->eval.request != NULL && s->eval.request->monotonic_now.ns != 0
+               ? s->eval.request->monotonic_now
+               : s->now;
 }
 
 static void view_record_access(void *ctx, struct bytes key, bool despite_no_touch)
 {
     struct shard *s = ctx;
-    struct buf *report = &s->access->report;
+    struct buf *report = &s->evict.access->report;
 
-    if (s->request == NULL || (s->request->no_touch && !despite_no_touch)) return;
+    if (s->eval.request == NULL || (s->eval.request->no_touch && !despite_no_touch)) return;
     /* Normally the key has just been looked up, so reuse the hash from that lookup. */
     const uint32_t hash = despite_no_touch ? history_hash(key)
                                            : history_hash_at(store_last_lookup_position(s->store));
     /* Count one access per command, although a command on a collection looks up its key again after
      * each change. */
-    if (hash == s->access->last_found) return;
-    s->access->last_found = hash;
+    if (hash == s->evict.access->last_found) return;
+    s->evict.access->last_found = hash;
     if (s->leader_term.v == 0 && report->len < ACCESS_REPORT_BYTES_MAX) buf_put_u32(report, hash);
     record_access(s, hash, request_time(s));
 }
@@ -56,46 +57,48 @@ static bool view_access(void *ctx, struct bytes key, bool frequency, bool sets, 
 {
     struct shard *s = ctx;
 
-    if (frequency != (history_kind(s->access_history) == HISTORY_LFU)) return false;
+    if (frequency != (history_kind(s->evict.access_history) == HISTORY_LFU)) return false;
     advance_history(s, request_time(s));
     if (sets)
-        history_set_idle_or_freq(s->access_history, history_hash(key), *value);
+        history_set_idle_or_freq(s->evict.access_history, history_hash(key), *value);
     else
-        *value = history_get_idle_or_freq(s->access_history, history_hash(key));
+        *value = history_get_idle_or_freq(s->evict.access_history, history_hash(key));
     return true;
 }
 
 void access_apply_policy(struct shard *s)
 {
-    const enum evict_policy policy = s->evict_options.policy;
+    const enum evict_policy policy = s->evict.options.policy;
     const enum history_kind kind = evict_is_lfu(policy) ? HISTORY_LFU : HISTORY_LRU;
     const bool is_needed = evict_is_lru(policy) || evict_is_lfu(policy);
 
-    if (is_needed && s->access_history != NULL && history_kind(s->access_history) == kind) return;
+    if (is_needed && s->evict.access_history != NULL &&
+        history_kind(s->evict.access_history) == kind)
+        return;
     access_free(s);
     if (!is_needed) return;
-    s->access_history = history_new(s->config.mem, kind, s->now);
-    s->access = mem_alloc(s->config.mem, sizeof *s->access);
-    *s->access = (struct shard_access){.report = buf_new(s->config.mem)};
+    s->evict.access_history = history_new(s->config.mem, kind, s->now);
+    s->evict.access = mem_alloc(s->config.mem, sizeof *s->evict.access);
+    *s->evict.access = (struct shard_access){.report = buf_new(s->config.mem)};
     s->view.record_access = view_record_access;
     s->view.access_stats = view_access;
 }
 
 void access_free(struct shard *s)
 {
-    if (s->access_history == NULL) return;
-    history_free(s->access_history);
-    buf_free(&s->access->report);
-    mem_free(s->config.mem, s->access, sizeof *s->access);
-    s->access_history = NULL;
-    s->access = NULL;
+    if (s->evict.access_history == NULL) return;
+    history_free(s->evict.access_history);
+    buf_free(&s->evict.access->report);
+    mem_free(s->config.mem, s->evict.access, sizeof *s->evict.access);
+    s->evict.access_history = NULL;
+    s->evict.access = NULL;
     s->view.record_access = NULL;
     s->view.access_stats = NULL;
 }
 
 void access_begin_command(struct shard *s)
 {
-    s->access->last_found = NO_HASH;
+    s->evict.access->last_found = NO_HASH;
 }
 
 void access_record_effect(struct shard *s, const struct effect *e)
@@ -107,24 +110,24 @@ void access_record_effect(struct shard *s, const struct effect *e)
 
     /* Count one access per command, although a command on a collection logs one effect per
      * element. */
-    if (hash == s->access->last_applied && s->now.ns <= s->access->now.ns) return;
-    s->access->last_applied = hash;
+    if (hash == s->evict.access->last_applied && s->now.ns <= s->evict.access->now.ns) return;
+    s->evict.access->last_applied = hash;
     record_access(s, hash, s->now);
 }
 
 struct access_history *shard_access_history(const struct shard *s)
 {
-    return s->access_history;
+    return s->evict.access_history;
 }
 
 struct bytes shard_access_report(const struct shard *s)
 {
-    return s->access != NULL ? buf_bytes(&s->access->report) : (struct bytes){NULL, 0};
+    return s->evict.access != NULL ? buf_bytes(&s->evict.access->report) : (struct bytes){NULL, 0};
 }
 
 void shard_access_report_clear(struct shard *s)
 {
-    buf_free(&s->access->report);
+    buf_free(&s->evict.access->report);
 }
 
 bool access_report_is_valid(struct bytes report)
@@ -134,6 +137,6 @@ bool access_report_is_valid(struct bytes report)
 
 void shard_access_report_apply(struct shard *s, struct bytes report, struct instant now)
 {
-    for (size_t at = 0; s->access_history != NULL && at < report.len; at += HASH_BYTES)
+    for (size_t at = 0; s->evict.access_history != NULL && at < report.len; at += HASH_BYTES)
         record_access(s, load_u32le(report.at + at), now);
 }

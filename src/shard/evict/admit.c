@@ -10,17 +10,17 @@
  * first sets the shard's budget, that share is proportional to the shard's number of hash slots. */
 static bool exceeds_allowance(const struct shard *s)
 {
-    const struct eviction *ev = s->eviction;
-    const uint64_t part = s->evict_options.part_bytes;
+    const struct eviction *ev = s->evict.state;
+    const uint64_t part = s->evict.options.part_bytes;
 
-    if (part == s->evict_options.maxmemory_bytes) return false;
+    if (part == s->evict.options.maxmemory_bytes) return false;
     if (ev->budget.limit_bytes > 0) return shard_needs_evict_budget(s);
     return ev->size.bytes > part + part / EVICT_MARGIN_DIVISOR;
 }
 
 enum shard_refusal admit_check_growth(const struct shard *s)
 {
-    const struct eviction *ev = s->eviction;
+    const struct eviction *ev = s->evict.state;
 
     if (ev == NULL || ev->size.counted_upto != DATA_SIZE_COMPLETE) return SHARD_ACCEPTED;
     const uint64_t limit = shard_data_limit(s);
@@ -28,8 +28,8 @@ enum shard_refusal admit_check_growth(const struct shard *s)
     if (!exceeds_allowance(s) &&
         (ev->size.bytes <= limit || ev->size.bytes - limit <= limit / EVICT_MARGIN_DIVISOR))
         return SHARD_ACCEPTED;
-    if (ev->budget.is_full && s->evict_options.policy == EVICT_NONE) return SHARD_OVER_LIMIT;
-    if (ev->exhausted_index.v == raft_last_index(s->raft).v && !s->is_entry_open)
+    if (ev->budget.is_full && s->evict.options.policy == EVICT_NONE) return SHARD_OVER_LIMIT;
+    if (ev->exhausted_index.v == raft_last_index(s->raft).v && !s->next_entry.is_open)
         return SHARD_OVER_LIMIT;
     return MUTATED(s->config.evict_bugs.never_waits) ? SHARD_ACCEPTED : SHARD_EVICTING;
 }
@@ -74,7 +74,7 @@ bool admit_refuses_script(const struct shard *s, const struct shard_request *q)
 
 bool admit_on_iteration(struct shard *s)
 {
-    struct eviction *ev = s->eviction;
+    struct eviction *ev = s->evict.state;
 
     if (ev == NULL) return true;
     const bool has_waited = ev->writes_wait_since.ns != 0;
@@ -87,5 +87,5 @@ bool admit_on_iteration(struct shard *s)
 
 struct instant shard_evicting_since(const struct shard *s)
 {
-    return s->eviction != NULL ? s->eviction->writes_wait_since : (struct instant){0};
+    return s->evict.state != NULL ? s->evict.state->writes_wait_since : (struct instant){0};
 }

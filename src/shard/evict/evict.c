@@ -19,25 +19,25 @@ enum {
 
 static void create_eviction_state(struct shard *s, struct data_size size)
 {
-    s->eviction = mem_alloc_zeroed(s->config.mem, sizeof *s->eviction);
-    s->eviction->size = size;
-    victims_init(&s->eviction->victims, s->config.mem);
+    s->evict.state = mem_alloc_zeroed(s->config.mem, sizeof *s->evict.state);
+    s->evict.state->size = size;
+    victims_init(&s->evict.state->victims, s->config.mem);
 }
 
 void evict_on_become_leader(struct shard *s)
 {
     struct data_size size;
 
-    if (s->eviction == NULL && mode_has(s, CAPABILITY_EVICTION) && size_item_load(s, &size))
+    if (s->evict.state == NULL && mode_has(s, CAPABILITY_EVICTION) && size_item_load(s, &size))
         create_eviction_state(s, size);
 }
 
 void evict_free_state(struct shard *s)
 {
-    if (s->eviction == NULL) return;
-    victims_free(&s->eviction->victims);
-    mem_free(s->config.mem, s->eviction, sizeof *s->eviction);
-    s->eviction = NULL;
+    if (s->evict.state == NULL) return;
+    victims_free(&s->evict.state->victims);
+    mem_free(s->config.mem, s->evict.state, sizeof *s->evict.state);
+    s->evict.state = NULL;
 }
 
 /* ---- evicting ---- */
@@ -45,7 +45,7 @@ void evict_free_state(struct shard *s)
 /* Returns by how many bytes the data size exceeds the limit, or 0. */
 static uint64_t excess_bytes(const struct shard *s)
 {
-    const struct eviction *ev = s->eviction;
+    const struct eviction *ev = s->evict.state;
     const uint64_t limit = shard_data_limit(s);
     const uint64_t bytes = ev->size.bytes +
                            (MUTATED(ev->hidden_index.v > s->applied.v) ? ev->hidden_bytes : 0);
@@ -74,12 +74,12 @@ static void evict_key(struct shard *s, const struct victim *v)
 {
     const struct effect e = make_eviction_effect(v);
     const struct evict_bugs *bugs = &s->config.evict_bugs;
-    struct eviction *ev = s->eviction;
+    struct eviction *ev = s->evict.state;
     const bool bug_untracked = MUTATED(bugs->untracked) && notifications_is_tracking(s);
 
     if (bug_untracked) s->config.notifications->is_tracking = false;
     if (MUTATED(bugs->unlogged)) {
-        store_stage(s->store, s->next_index, &e);
+        store_stage(s->store, s->next_entry.index, &e);
         size_item_log(s, false);
     } else {
         s->view.emit(s, &e);
@@ -88,7 +88,7 @@ static void evict_key(struct shard *s, const struct victim *v)
     if (MUTATED(bugs->ignores_staged)) {
         ev->hidden_bytes = (MUTATED(ev->hidden_index.v > s->applied.v) ? ev->hidden_bytes : 0) +
                            v->bytes;
-        ev->hidden_index = s->next_index;
+        ev->hidden_index = s->next_entry.index;
     }
     if (s->config.counts != NULL) s->config.counts->evicted++;
 }
@@ -105,7 +105,7 @@ static enum victim_search log_eviction_entry(struct shard *s)
     evaluation_begin_entry(s, s->wall);
     uint64_t excess = excess_bytes(s);
     for (uint32_t n = 0; n < KEYS_PER_ENTRY && excess > 0 && !has_dead_pages(s); n++) {
-        search = victims_next(s, &s->eviction->victims, &v);
+        search = victims_next(s, &s->evict.state->victims, &v);
         if (search != VICTIM_FOUND) break;
         evict_key(s, &v);
         excess -= v.bytes < excess ? v.bytes : excess;
@@ -120,7 +120,7 @@ static enum victim_search log_eviction_entry(struct shard *s)
  * limit (admit.h) are applied. */
 static void record_search_result(struct shard *s, enum victim_search search)
 {
-    struct eviction *ev = s->eviction;
+    struct eviction *ev = s->evict.state;
 
     if (search == VICTIM_FOUND) {
         ev->failed_index.v = ev->exhausted_index.v = ev->retry_at.ns = 0;
@@ -131,7 +131,7 @@ static void record_search_result(struct shard *s, enum victim_search search)
         ev->failed_index = last;
     const bool is_final = search == VICTIM_NONE &&
                           (s->applied.v >= ev->failed_index.v || ev->exhausted_index.v == last.v ||
-                           s->evict_options.policy == EVICT_NONE);
+                           s->evict.options.policy == EVICT_NONE);
     ev->exhausted_index.v = is_final ? last.v : 0;
     ev->retry_at.ns = search == VICTIM_NONE ? 0 : s->now.ns + NS_PER_MS;
 }
@@ -150,10 +150,9 @@ static bool can_log_evictions(const struct shard *s, const struct wal *wal)
 static struct instant evict_keys(struct shard *s, const struct wal *wal)
 {
     const uint64_t before = store_staged_count(s->store);
-    const uint64_t written = before > s->n_staged_after_apply ? before - s->n_staged_after_apply
-                                                              : 0;
+    const uint64_t written = before > s->apply.n_staged ? before - s->apply.n_staged : 0;
     const uint64_t staged_max = before + written + ITEMS_PER_ITERATION;
-    struct eviction *ev = s->eviction;
+    struct eviction *ev = s->evict.state;
     enum victim_search search = VICTIM_FOUND;
 
     if (excess_bytes(s) > 0 && s->now.ns < ev->retry_at.ns) return ev->retry_at;
@@ -199,7 +198,7 @@ static void update_size_item(struct shard *s)
         size_item_log_removal(s);
         evict_free_state(s);
     } else {
-        const bool is_new = s->eviction == NULL;
+        const bool is_new = s->evict.state == NULL;
         if (is_new) create_eviction_state(s, (struct data_size){0});
         size_item_continue_count(s);
         size_item_log(s, is_new);
@@ -209,8 +208,8 @@ static void update_size_item(struct shard *s)
 
 static bool is_size_ready(const struct shard *s)
 {
-    return s->eviction != NULL && evict_is_configured(s) &&
-           s->eviction->size.counted_upto == DATA_SIZE_COMPLETE;
+    return s->evict.state != NULL && evict_is_configured(s) &&
+           s->evict.state->size.counted_upto == DATA_SIZE_COMPLETE;
 }
 
 void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out)
@@ -225,7 +224,7 @@ void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out)
         out->wake.ns = s->now.ns + RETRY_MS * NS_PER_MS;
         /* Writes now wait for something other than eviction. Reset the eviction wait time, so that
          * they do not fail with OOM. */
-        if (s->eviction != NULL) s->eviction->writes_wait_since.ns = 0;
+        if (s->evict.state != NULL) s->evict.state->writes_wait_since.ns = 0;
     } else if (is_size_ready(s)) {
         out->wake = evict_keys(s, wal);
     } else {

@@ -50,11 +50,11 @@ void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out);
 /* Returns whether the keyspace's options need the data size. */
 static inline bool evict_is_configured(const struct shard *s)
 {
-    return s->evict_options.policy != EVICT_NONE || s->evict_options.maxmemory_bytes > 0;
+    return s->evict.options.policy != EVICT_NONE || s->evict.options.maxmemory_bytes > 0;
 }
 
 /* Calls evict_step() if the shard uses eviction. */
 static inline void evict_on_iteration(struct shard *s, const struct wal *wal, struct shard_out *out)
 {
-    if (UNLIKELY(s->eviction != NULL || evict_is_configured(s))) evict_step(s, wal, out);
+    if (UNLIKELY(s->evict.state != NULL || evict_is_configured(s))) evict_step(s, wal, out);
 }

@@ -25,27 +25,27 @@ void shard_load_evict_options(struct shard *s)
     if (k == NULL) return;
     /* Discard the eviction budget when the options change, because the old budget could evict too
      * much. */
-    if (s->eviction != NULL && (s->evict_options.maxmemory_bytes != k->policy.maxmemory_bytes ||
-                                s->evict_options.policy != k->policy.evict ||
-                                s->evict_options.is_mirror != k->policy.mirror))
-        s->eviction->budget = (struct shard_evict_budget){0};
-    s->evict_options.policy = k->policy.evict;
-    s->evict_options.is_mirror = k->policy.mirror;
-    s->evict_options.maxmemory_bytes = k->policy.maxmemory_bytes;
-    s->evict_options.part_bytes = shard_share_of(k->policy.maxmemory_bytes,
+    if (s->evict.state != NULL && (s->evict.options.maxmemory_bytes != k->policy.maxmemory_bytes ||
+                                   s->evict.options.policy != k->policy.evict ||
+                                   s->evict.options.is_mirror != k->policy.mirror))
+        s->evict.state->budget = (struct shard_evict_budget){0};
+    s->evict.options.policy = k->policy.evict;
+    s->evict.options.is_mirror = k->policy.mirror;
+    s->evict.options.maxmemory_bytes = k->policy.maxmemory_bytes;
+    s->evict.options.part_bytes = shard_share_of(k->policy.maxmemory_bytes,
                                                  meta_shard(s->config.meta, s->config.group));
     access_apply_policy(s);
 }
 
 void shard_set_evict_share(struct shard *s, uint64_t bytes, uint64_t reported_bytes)
 {
-    s->evict_options.share_bytes = bytes;
-    s->evict_options.reported_share_bytes = reported_bytes;
+    s->evict.options.share_bytes = bytes;
+    s->evict.options.reported_share_bytes = reported_bytes;
 }
 
 bool shard_set_evict_budget(struct shard *s, struct shard_evict_budget budget)
 {
-    struct eviction *ev = s->eviction;
+    struct eviction *ev = s->evict.state;
 
     if (ev == NULL) return false;
     const bool was_restricted = shard_needs_evict_budget(s) ||
@@ -56,7 +56,8 @@ bool shard_set_evict_budget(struct shard *s, struct shard_evict_budget budget)
 
 bool shard_needs_evict_budget(const struct shard *s)
 {
-    return s->eviction != NULL && s->eviction->size.bytes >= s->eviction->budget.allowance_bytes;
+    return s->evict.state != NULL &&
+           s->evict.state->size.bytes >= s->evict.state->budget.allowance_bytes;
 }
 
 /* In each round, the shards below the current limit keep their sizes. The remaining space is
@@ -83,29 +84,29 @@ uint64_t evict_common_limit(const uint64_t *sizes, size_t n, uint64_t total_byte
 
 static bool is_limit_enforced(const struct shard *s)
 {
-    return !s->evict_options.is_mirror && !s->reshard.importing && evict_is_configured(s);
+    return !s->evict.options.is_mirror && !s->reshard.importing && evict_is_configured(s);
 }
 
 uint64_t shard_data_limit(const struct shard *s)
 {
     if (!is_limit_enforced(s)) return 0;
-    if (s->evict_options.maxmemory_bytes == 0) return s->evict_options.share_bytes;
+    if (s->evict.options.maxmemory_bytes == 0) return s->evict.options.share_bytes;
     /* Without an eviction policy, a large shard cannot free space for the others. Each shard's
      * growth is then limited by `allowance_bytes` instead. */
-    if (s->eviction == NULL || s->eviction->budget.limit_bytes == 0 ||
-        s->evict_options.policy == EVICT_NONE)
-        return s->evict_options.maxmemory_bytes;
-    return s->eviction->budget.limit_bytes;
+    if (s->evict.state == NULL || s->evict.state->budget.limit_bytes == 0 ||
+        s->evict.options.policy == EVICT_NONE)
+        return s->evict.options.maxmemory_bytes;
+    return s->evict.state->budget.limit_bytes;
 }
 
 uint64_t shard_reported_limit(const struct shard *s)
 {
     if (!is_limit_enforced(s)) return 0;
-    return s->evict_options.maxmemory_bytes > 0 ? s->evict_options.part_bytes
-                                                : s->evict_options.reported_share_bytes;
+    return s->evict.options.maxmemory_bytes > 0 ? s->evict.options.part_bytes
+                                                : s->evict.options.reported_share_bytes;
 }
 
 enum evict_policy shard_evict_policy(const struct shard *s)
 {
-    return s->evict_options.policy;
+    return s->evict.options.policy;
 }

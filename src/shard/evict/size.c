@@ -30,8 +30,8 @@ struct shard_size shard_data_size(struct shard *s)
 {
     struct data_size size = {0};
 
-    if (s->eviction != NULL)
-        size = s->eviction->size;
+    if (s->evict.state != NULL)
+        size = s->evict.state->size;
     else if (evict_is_configured(s))
         (void)size_item_load(s, &size);
     return (struct shard_size){size.bytes, size.counted_upto == DATA_SIZE_COMPLETE};
@@ -41,18 +41,18 @@ void size_item_continue_count(struct shard *s)
 {
     const struct shard_work_budget *work = s->config.work;
     const bool is_limited = work != NULL && work->apply_max < COUNT_STEPS_MAX;
-    struct data_size next = s->eviction->size;
+    struct data_size next = s->evict.state->size;
 
     data_size_continue_count(s->store, &next,
                              is_limited ? 1 + (uint32_t)work->apply_max : COUNT_STEPS_MAX);
     /* If this step of the count has met a corrupt record and a healthy replica may take over,
      * discard the step. The next leader repeats it. */
-    if (!corruption_delays_request(s)) s->eviction->size = next;
+    if (!corruption_delays_request(s)) s->evict.state->size = next;
 }
 
 void size_item_restart_count(struct shard *s)
 {
-    s->eviction->size = (struct data_size){0};
+    s->evict.state->size = (struct data_size){0};
 }
 
 /* Unlike shard_append_and_stage(), this function does not ask the followers to acknowledge
@@ -62,12 +62,12 @@ static void log_size_effect(struct shard *s, struct effect e)
     e.flags |= EFFECT_SYSTEM;
     e.key = (struct bytes){size_key, sizeof size_key};
     shard_append_effect(s, &e);
-    store_stage(s->store, s->next_index, &e);
+    store_stage(s->store, s->next_entry.index, &e);
 }
 
 void size_item_log(struct shard *s, bool is_new)
 {
-    const struct data_size *size = &s->eviction->size;
+    const struct data_size *size = &s->evict.state->size;
     uint8_t value[2 * sizeof(uint64_t)];
     const size_t len = size->counted_upto == DATA_SIZE_COMPLETE ? sizeof(uint64_t) : sizeof value;
 
@@ -86,10 +86,10 @@ void size_item_log_removal(struct shard *s)
 
 bool size_item_add_entry_changes(struct shard *s)
 {
-    struct data_size *size = &s->eviction->size;
+    struct data_size *size = &s->evict.state->size;
     const struct data_size before = *size;
 
-    data_size_add_entry(s->store, s->next_index, size,
+    data_size_add_entry(s->store, s->next_entry.index, size,
                         MUTATED(s->config.evict_bugs.pages_uncounted));
     return size->bytes != before.bytes || size->counted_upto != before.counted_upto;
 }

@@ -9,7 +9,7 @@
  * The item exists only while the keyspace has MAXMEMORY or EVICT. A leader that finds the
  * item updates it whatever the options say, so the item is never outdated.
  *
- * All functions but size_item_load() require s->eviction and a current log entry. */
+ * All functions but size_item_load() require s->evict.state and a current log entry. */
 #pragma once
 
 #include "shard/shard.h"
@@ -22,9 +22,9 @@ bool size_item_load(struct shard *s, struct data_size *out);
 void size_item_continue_count(struct shard *s);
 /* Discards the leader's data size, so that the data is counted again. */
 void size_item_restart_count(struct shard *s);
-/* Adds the size item, with the value s->eviction->size, to the entry. */
+/* Adds the size item, with the value s->evict.state->size, to the entry. */
 void size_item_log(struct shard *s, bool is_new);
 /* Adds the removal of the size item to the entry. */
 void size_item_log_removal(struct shard *s);
-/* Adds the entry's changes to s->eviction->size, and returns whether the size has changed. */
+/* Adds the entry's changes to s->evict.state->size, and returns whether the size has changed. */
 bool size_item_add_entry_changes(struct shard *s);

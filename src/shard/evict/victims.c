@@ -46,7 +46,7 @@ void victims_free(struct victims *v)
 
 static bool needs_ttl(const struct shard *s)
 {
-    return evict_is_volatile(s->evict_options.policy) && !MUTATED(s->config.evict_bugs.without_ttl);
+    return evict_is_volatile(s->evict.options.policy) && !MUTATED(s->config.evict_bugs.without_ttl);
 }
 
 static bool is_locked(const struct shard *s, struct bytes key)
@@ -56,15 +56,15 @@ static bool is_locked(const struct shard *s, struct bytes key)
 
 static bool uses_history(const struct shard *s)
 {
-    return s->access_history != NULL &&
-           (evict_is_lru(s->evict_options.policy) || evict_is_lfu(s->evict_options.policy));
+    return s->evict.access_history != NULL &&
+           (evict_is_lru(s->evict.options.policy) || evict_is_lfu(s->evict.options.policy));
 }
 
 /* Returns the part of a key's rank that follows from its item. The key with the highest
  * rank is evicted first, and equal ranks amount to a random choice. */
 static uint64_t rank_of_item(const struct shard *s, const struct item *item)
 {
-    const enum evict_policy policy = s->evict_options.policy;
+    const enum evict_policy policy = s->evict.options.policy;
 
     if (policy == EVICT_LRM || policy == EVICT_VOLATILE_LRM) return ~item->changed_at_index.v;
     return policy == EVICT_VOLATILE_TTL ? ~(uint64_t)item->expires_at_ms : 0;
@@ -76,7 +76,7 @@ static bool try_select_victim(struct shard *s, struct bytes key, uint64_t rank_m
 {
     struct item item;
 
-    if (uses_history(s) && history_coldness(s->access_history, history_hash(key)) < rank_min)
+    if (uses_history(s) && history_coldness(s->evict.access_history, history_hash(key)) < rank_min)
         return false;
     if (is_locked(s, key) || closed_prefix_refuses_key(s, key, true)) return false;
     if (reshard_is_key_frozen(s, key) || !store_find(s->store, key, &item)) return false;
@@ -142,7 +142,7 @@ static void sample_keys(struct shard *s, struct victims *v, struct sample *x)
     x->s = s;
     x->keys = (struct key_sample){.refs = x->refs, .copies = buf_new(s->config.mem)};
     x->needs_ttl = needs_ttl(s);
-    x->reads_items = x->needs_ttl || s->evict_options.policy == EVICT_LRM || !scan.omits_staged;
+    x->reads_items = x->needs_ttl || s->evict.options.policy == EVICT_LRM || !scan.omits_staged;
     memset(x->ranks, 0, sizeof x->ranks);
     for (uint32_t i = 0; i < VICTIMS_CURSORS; i++) {
         x->keys.n_max = x->keys.n + CURSOR_KEYS_MIN + CURSOR_KEYS_STEP * i;
@@ -159,11 +159,12 @@ static void sample_keys(struct shard *s, struct victims *v, struct sample *x)
 
 static void rank_by_history(struct shard *s, struct sample *x)
 {
-    (void)history_advance(s->access_history, store_key_count(s->store), s->now);
+    (void)history_advance(s->evict.access_history, store_key_count(s->store), s->now);
     for (uint32_t i = 0; i < x->keys.n; i++)
-        history_prefetch(s->access_history, history_hash_at(x->refs[i].position));
+        history_prefetch(s->evict.access_history, history_hash_at(x->refs[i].position));
     for (uint32_t i = 0; i < x->keys.n; i++)
-        x->ranks[i] = history_coldness(s->access_history, history_hash_at(x->refs[i].position));
+        x->ranks[i] = history_coldness(s->evict.access_history,
+                                       history_hash_at(x->refs[i].position));
 }
 
 /* Sets `best` to the indexes of the sample's `n` highest ranks, highest first. */
@@ -234,9 +235,9 @@ static enum victim_search next_from_expiry_index(struct shard *s, struct victim 
 
 enum victim_search victims_next(struct shard *s, struct victims *v, struct victim *out)
 {
-    if (s->evict_options.policy == EVICT_NONE || store_key_count(s->store) == 0) return VICTIM_NONE;
+    if (s->evict.options.policy == EVICT_NONE || store_key_count(s->store) == 0) return VICTIM_NONE;
     if (needs_ttl(s) &&
-        (s->evict_options.policy == EVICT_VOLATILE_TTL || v->n_from_expiry_index > 0)) {
+        (s->evict.options.policy == EVICT_VOLATILE_TTL || v->n_from_expiry_index > 0)) {
         const enum victim_search search = next_from_expiry_index(s, out);
         if (search == VICTIM_NONE)
             v->n_from_expiry_index = 1;

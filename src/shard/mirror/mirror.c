@@ -74,7 +74,7 @@ bool mirror_awaits_commit(struct shard *s)
     struct item item;
 
     if (!mode_has(s, CAPABILITY_MIRROR) || MUTATED(s->config.mirror_bugs.acks_early)) return false;
-    if (s->evict_options.is_mirror) return true;
+    if (s->evict.options.is_mirror) return true;
     return s->untracked_term.v != s->leader_term.v &&
            !is_write_record_final(s, find_write_record(s, &item), &item);
 }
@@ -138,7 +138,7 @@ enum shard_refusal mirror_check_request(struct shard *s, const struct shard_requ
 
     if (!mode_has(s, CAPABILITY_MIRROR) || !has_write_command(q, true)) return SHARD_ACCEPTED;
     if (has_old_metadata(s)) return SHARD_BEHIND;
-    if (q->is_import && s->evict_options.is_mirror && find_write_record(s, &item) == RECORD_ABSENT)
+    if (q->is_import && s->evict.options.is_mirror && find_write_record(s, &item) == RECORD_ABSENT)
         return create_write_record(s);
     return SHARD_ACCEPTED;
 }
@@ -147,7 +147,7 @@ enum error_code shard_mirror_refusal(const struct shard *s, const struct shard_r
 {
     const struct mirror_bugs *bugs = &s->config.mirror_bugs;
 
-    if (q->is_import == s->evict_options.is_mirror || !has_write_command(q, q->is_import))
+    if (q->is_import == s->evict.options.is_mirror || !has_write_command(q, q->is_import))
         return ERROR_NONE;
     if (q->is_import) return MUTATED(bugs->unfenced) ? ERROR_NONE : ERROR_NOT_MIRROR;
     return ERROR_MIRROR;
@@ -201,7 +201,7 @@ void mirror_run_command(void *ctx, const struct command_call *call)
 {
     struct shard *s = ctx;
 
-    s->must_confirm_leader = true;
+    s->eval.must_confirm_leader = true;
     if ((call->command->flags & CF_WRITE) != 0 && !call->is_import)
         shard_reply_error(s, call->reply, ERROR_NOT_IMPORT, NULL);
     else if (call->command->id == COMMAND_MIRROR_APPLY)

@@ -53,13 +53,13 @@ void mirror_run_command(void *ctx, const struct command_call *call);
 /* Returns whether keys and hash fields stay stored after their TTL (M2). */
 static inline bool mirror_keeps_expired_keys(const struct shard *s)
 {
-    return s->evict_options.is_mirror && !MUTATED(s->config.mirror_bugs.expires);
+    return s->evict.options.is_mirror && !MUTATED(s->config.mirror_bugs.expires);
 }
 
 /* Returns whether any of the mirror rules above may apply to the request. For most requests, none
  * does. */
 static inline bool mirror_applies_to_request(struct shard *s, const struct shard_request *q)
 {
-    return s->evict_options.is_mirror || q->is_import ||
+    return s->evict.options.is_mirror || q->is_import ||
            (s->untracked_term.v != s->leader_term.v && mirror_tracks_writes(s));
 }

@@ -136,11 +136,12 @@ void mirror_apply(struct shard *s, const struct command_call *call)
 {
     /* Do not build the log entry inside the receive buffer. That would overwrite the effects and
      * arguments that precede a large value. */
-    s->borrowed_block = NULL;
+    s->eval.borrowed_block = NULL;
     /* The request does not name its keys, so it waits for every prepared transaction. */
-    if (txn_delays_all_keys_access(s)) s->refusal = SHARD_KEYS_LOCKED;
-    const enum error_code refusal = s->refusal != SHARD_ACCEPTED ? ERROR_CLAIMED
-                                                                 : apply_mirrored_effects(s, call);
+    if (txn_delays_all_keys_access(s)) s->eval.refusal = SHARD_KEYS_LOCKED;
+    const enum error_code refusal = s->eval.refusal != SHARD_ACCEPTED
+                                        ? ERROR_CLAIMED
+                                        : apply_mirrored_effects(s, call);
     *call->aborted = refusal != ERROR_NONE;
     if (refusal != ERROR_NONE)
         shard_reply_error(s, call->reply, refusal, NULL);

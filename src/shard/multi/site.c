@@ -442,8 +442,9 @@ static void end_cleanup_entry(struct shard *s)
 {
     struct shard_reply_condition condition;
 
-    if (s->entry.len > 0)
-        s->config.budget->cleanup_units += CLEANUP_ENTRY_UNITS + s->entry.len / CLEANUP_UNIT_BYTES;
+    if (s->next_entry.buf.len > 0)
+        s->config.budget->cleanup_units += CLEANUP_ENTRY_UNITS +
+                                           s->next_entry.buf.len / CLEANUP_UNIT_BYTES;
     evaluation_end_entry(s, READ_ANY, &condition);
 }
 
@@ -664,8 +665,8 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
         site->core_awaits_wal = true;
         site_request_wal_read(s, c.load_from, out);
     }
-    if (c.caught_up && !site->has_caught_up) site->has_caught_up = s->want_checkpoint = true;
-    if (site->has_caught_up && !site->ready && !s->want_checkpoint && s->job == NULL) {
+    if (c.caught_up && !site->has_caught_up) site->has_caught_up = s->checkpoint.is_wanted = true;
+    if (site->has_caught_up && !site->ready && !s->checkpoint.is_wanted && s->storage.job == NULL) {
         site->ready = true;
         shard_set_sites(s, site->ids_version, site->ids, site->n_ids);
     }

@@ -517,7 +517,7 @@ bool site_memtable_is_ahead_of_wal(const struct shard *s);
  * until the log has caught up, so that a later call succeeds. */
 bool site_can_freeze_memtable(struct shard *s);
 /* Merges effects from `rest`, a part of another replica's entry that will get the log
- * index s->next_index. Stops after about `units` of work (site_budget.h), and returns the
+ * index s->next_entry.index. Stops after about `units` of work (site_budget.h), and returns the
  * units spent. If `direct` is true, the changes go to the memtable. */
 uint64_t site_merge_remote_effects(struct shard *s, const struct stamp *stamp, struct cursor *rest,
                                    bool direct, uint64_t units);

@@ -205,7 +205,7 @@ static void log_bulk_step(struct shard *s, struct effect e)
 
     evaluation_begin_entry(s, s->wall);
     shard_append_effect(s, &e);
-    apply_bulk_step(s, s->next_index, &e);
+    apply_bulk_step(s, s->next_entry.index, &e);
     evaluation_end_entry(s, READ_ANY, &condition);
 }
 
@@ -298,7 +298,7 @@ static void replicate_counter_resets(struct shard *s, struct bytes key)
 
     evaluation_begin_entry(s, s->wall);
     site_stamp_entry(s);
-    site_collection_open(s, &sb, key, s->next_index);
+    site_collection_open(s, &sb, key, s->next_entry.index);
     for (uint64_t n = cells_per_step(s);
          n > 0 && crdt_collection_pop_reset(&sb.crdt, &scratch, &name); n--) {
         const struct cell_write w = {.kind = WRITE_REMOVE, .dot = site->stamp.dot};
@@ -326,7 +326,7 @@ static void advance_bulk_pass(struct shard *s, struct bytes key, struct stable_p
     struct store_crdt_collection sb;
     uint8_t stable_ms[sizeof settled.time_ms];
 
-    site_collection_open(s, &sb, key, s->next_index);
+    site_collection_open(s, &sb, key, s->next_entry.index);
     const bool is_stable = sb.crdt.bulk.index.v <= settled.index.v &&
                            sb.crdt.bulk.applied_at.ms < settled.time_ms;
     crdt_collection_close(&sb.crdt);
@@ -334,7 +334,7 @@ static void advance_bulk_pass(struct shard *s, struct bytes key, struct stable_p
     log_bulk_step(s,
                   make_step_effect(s, key, ITEM_NONE, (struct bytes){stable_ms, sizeof stable_ms}));
 
-    site_collection_open(s, &sb, key, s->next_index);
+    site_collection_open(s, &sb, key, s->next_entry.index);
     for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
         site_queue_restore(s, &sb, type);
     crdt_collection_close(&sb.crdt);
@@ -354,7 +354,7 @@ static bool free_replaced_pages(struct shard *s)
     shard_emit_effect(
         s, &(struct effect){.kind = EFFECT_FREE_PAGES, .flags = EFFECT_SYSTEM, .key = key});
     evaluation_end_entry(s, READ_ANY, &condition);
-    s->cleanup_index = s->next_index;
+    s->cleanup.index = s->next_entry.index;
     s->config.budget->cleanup_units += SWEEP_UNITS;
     return true;
 }

@@ -328,7 +328,7 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
     const bool overwrites = s->site->intent.overwrites;
     struct store_crdt_collection sb;
 
-    site_collection_open(s, &sb, e->key, s->next_index);
+    site_collection_open(s, &sb, e->key, s->next_entry.index);
     /* Before setting a TTL, restore the elements that became invisible when the
      * collection expired but whose TTL another replica has extended (site_expiry.c). The
      * new TTL replaces all earlier ones, including that extension. site_collection_creation_time()
@@ -352,7 +352,7 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
         return false;
     }
     if (clears)
-        s->last_delete_index = s->next_index;
+        s->absent.last_delete_index = s->next_entry.index;
     else if (type == ITEM_STRING)
         write_cell(s, &sb, CELL_STRING, *e);
     else if (e->kind == EFFECT_EXPIRY)

@@ -215,7 +215,7 @@ static uint32_t restore_hidden_of_key(struct shard *s, struct bytes key, uint32_
     evaluation_flush_shared_entry(s);
     if (!store_find(s->store, key, &item) || !meta_is_crdt_collection(item.meta)) return 0;
     evaluation_begin_entry(s, s->wall);
-    store_crdt_collection_open(&sb, s->store, key, s->next_index, s->site->now);
+    store_crdt_collection_open(&sb, s->store, key, s->next_entry.index, s->site->now);
     const uint32_t n = site_restore_hidden(s, &sb, elements_max);
     if (n > 0)
         store_crdt_collection_stage(&sb);
@@ -253,6 +253,6 @@ void site_record_expired_event(struct shard *s, struct bytes key)
 {
     const struct effect e = {.kind = EFFECT_DELETE, .flags = EFFECT_EXPIRED, .key = key};
 
-    if (s->events != NULL && s->site->ids[0].v == s->config.self.v)
-        event_record_effect(s->events, &e);
+    if (s->notify.events != NULL && s->site->ids[0].v == s->config.self.v)
+        event_record_effect(s->notify.events, &e);
 }

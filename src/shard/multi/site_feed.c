@@ -361,7 +361,7 @@ bool site_feed_is_durable(const struct shard *s, struct site_feed_sync_point *sy
                           struct lsn synced)
 {
     if (s->applied.v < sync_point->index.v) return false;
-    if (s->may_lose_commits && sync_point->end.v == 0) sync_point->end = s->appended_lsn;
+    if (s->wal.may_lose_commits && sync_point->end.v == 0) sync_point->end = s->wal.appended_lsn;
     return synced.v >= sync_point->end.v;
 }
 

@@ -140,8 +140,8 @@ bool site_recovery_delays_checkpoint(const struct shard *s)
 
 void site_recovery_before_job(struct shard *s, struct shard_out *out)
 {
-    if (out->job != NULL &&
-        (s->job_kind == SHARD_JOB_CHECKPOINT || s->job_kind == SHARD_JOB_STATE_TRANSFER))
+    if (out->job != NULL && (s->storage.job_kind == SHARD_JOB_CHECKPOINT ||
+                             s->storage.job_kind == SHARD_JOB_STATE_TRANSFER))
         report_orphans(s, out);
 }
 
@@ -189,7 +189,7 @@ void site_recovery_on_iteration(struct shard *s, struct shard_out *out)
         r->has_ended = true;
         /* Request a checkpoint, so that a restart does not find the gap in the log and the entries
          * after it again. */
-        s->want_checkpoint = true;
+        s->checkpoint.is_wanted = true;
         out->wake = s->now;
     }
 }

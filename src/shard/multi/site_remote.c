@@ -104,7 +104,7 @@ static void apply_entry_step(struct shard *s, const struct stamp *stamp, uint64_
     if (cursor_remaining(&r->unmerged) == 0) {
         r->unmerged.at = NULL;
         evaluation_end_entry(s, READ_ANY, &condition);
-    } else if (s->events != NULL) {
+    } else if (s->notify.events != NULL) {
         /* All shards share the buffer of keyspace events, so empty the buffer. */
         notifications_queue_events(s, true);
     }
@@ -120,22 +120,22 @@ static void begin_remote_entry(struct shard *s, const struct causal_entry *e)
     site->is_stamped = true;
     r->payload = e->payload;
     if (e->block == NULL) {
-        buf_put(&s->entry, e->payload.at, e->payload.len);
-        r->payload = buf_bytes(&s->entry);
+        buf_put(&s->next_entry.buf, e->payload.at, e->payload.len);
+        r->payload = buf_bytes(&s->next_entry.buf);
     } else {
-        s->entry_block = block_ref(e->block);
-        s->entry_in_place = e->payload;
+        s->next_entry.block = block_ref(e->block);
+        s->next_entry.in_place = e->payload;
     }
     r->unmerged = entry_effects_cursor(r->payload, NULL);
     r->writes_to_memtable = !site->memtable_is_paused;
     if (r->writes_to_memtable) {
         store_commit(s->store, raft_last_index(s->raft));
-        site->memtable_index = s->next_index;
+        site->memtable_index = s->next_entry.index;
     }
     site_budget_spend(s, ENTRY_UNITS);
     apply_entry_step(s, &e->stamp, site_budget_step_units(s));
     if (!site_has_partial_entry(s)) return;
-    causal_on_logged(site->causal, s->next_index, &e->stamp);
+    causal_on_logged(site->causal, s->next_entry.index, &e->stamp);
     site->is_stamped = false;
     s->config.budget->n_split++;
     site_budget_enqueue(s);
@@ -261,6 +261,6 @@ void site_remote_free(struct shard *s)
     end_validation(&s->site->remote);
     buf_free(&s->site->remote.bulk_writes);
     if (!site_has_partial_entry(s)) return;
-    block_unref(s->entry_block);
-    s->entry_block = NULL;
+    block_unref(s->next_entry.block);
+    s->next_entry.block = NULL;
 }

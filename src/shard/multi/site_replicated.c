@@ -102,11 +102,13 @@ void site_replicated_save(struct shard *s, struct wal *wal, struct shard_out *ou
      * peer had, or which a peer has lost. */
     if (site_all_peers_have_reported(s)) r->vector.n = 0;
     if (replicated_vector(s)->n > SAVED_WRITERS_MAX) return;
-    s->scratch.len = 0;
-    buf_put_u8(&s->scratch, 0);
-    version_vector_encode(&s->scratch, &r->vector);
-    const struct wal_record record = {
-        .kind = WAL_BASE, .group = s->config.group, .lazy = true, .body = buf_bytes(&s->scratch)};
+    s->wal.scratch.len = 0;
+    buf_put_u8(&s->wal.scratch, 0);
+    version_vector_encode(&s->wal.scratch, &r->vector);
+    const struct wal_record record = {.kind = WAL_BASE,
+                                      .group = s->config.group,
+                                      .lazy = true,
+                                      .body = buf_bytes(&s->wal.scratch)};
     const uint64_t hash = hash64(record.body);
     if (hash == r->saved_hash || (r->saved_hash == 0 && r->vector.n == 0)) return;
     r->saved_hash = hash;

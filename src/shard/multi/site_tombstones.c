@@ -167,7 +167,7 @@ bool site_collection_clean_up(struct shard *s, struct bytes key, struct stable_p
     struct store_crdt_collection sb;
     struct crdt_cleanup_entry due;
 
-    store_crdt_collection_open(&sb, s->store, key, s->next_index, s->site->now);
+    store_crdt_collection_open(&sb, s->store, key, s->next_entry.index, s->site->now);
     /* The indexes are out of date until the key's bulk writes have reached all cells. */
     if (crdt_bulk_next_work(&sb.crdt) != CRDT_WORK_NONE) {
         crdt_collection_close(&sb.crdt);

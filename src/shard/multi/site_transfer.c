@@ -111,7 +111,7 @@ void site_transfer_start(struct shard *s, struct server_id from)
     t->merged_store = site_transfer_open_store(s, SHARD_GROUP_TEMPORARY, &found);
     store_set_owner(t->merged_store, s->store);
     t->phase = found ? TRANSFER_DROP_LEFTOVER : TRANSFER_AWAIT_CHECKPOINT;
-    s->want_checkpoint = true;
+    s->checkpoint.is_wanted = true;
 }
 
 /* An incoming state transfer replays the local log from the checkpoint at which it
@@ -220,7 +220,7 @@ static void begin_receiving(struct shard *s, struct site_receiver *t)
     site_records_add_writers(&t->writers, format.writers);
     for (uint32_t i = 0; i < 2; i++) {
         t->local_scans[i] = site_records_new(s->config.mem, t->local_checkpoint, format);
-        if (!s->wants_full_snapshot) config.old[i] = site_records_source(&t->local_scans[i]);
+        if (!s->snapshot.wants_full) config.old[i] = site_records_source(&t->local_scans[i]);
     }
     t->session = catch_up_new(s, &config);
 }
@@ -322,8 +322,8 @@ static void submit_transfer_job(struct shard *s, struct site_receiver *t, struct
 {
     if (job == NULL) return;
     t->job = job;
-    s->job = job;
-    s->job_kind = SHARD_JOB_STATE_TRANSFER;
+    s->storage.job = job;
+    s->storage.job_kind = SHARD_JOB_STATE_TRANSFER;
     out->job = job;
 }
 
@@ -346,7 +346,7 @@ static bool must_flush_merged_store(const struct shard *s, const struct site_rec
 static void checkpoint_merged_store(struct shard *s, struct site_receiver *t, bool all,
                                     struct shard_out *out)
 {
-    if (s->job != NULL || out->job != NULL || t->replayed_bytes > 0) return;
+    if (s->storage.job != NULL || out->job != NULL || t->replayed_bytes > 0) return;
     if (!all && store_memtable_bytes(t->merged_store) < s->config.memtable_bytes_max &&
         !must_flush_merged_store(s, t))
         return;
@@ -362,7 +362,7 @@ static void open_local_checkpoint(struct shard *s, struct site_receiver *t)
 
     /* Wait for a complete checkpoint, which contains every write acknowledged before the
      * transfer began. */
-    if (s->want_checkpoint || s->job != NULL ||
+    if (s->checkpoint.is_wanted || s->storage.job != NULL ||
         store_partial_checkpoint_index(s->store, &term).v != 0)
         return;
     t->local_checkpoint = site_transfer_open_store(s, 0, &found);
@@ -489,7 +489,7 @@ static void start_transfer_io(struct shard *s, struct site_receiver *t, struct s
 
     switch (t->phase) {
     case TRANSFER_DROP_LEFTOVER:
-        if (s->job == NULL && out->job == NULL)
+        if (s->storage.job == NULL && out->job == NULL)
             submit_transfer_job(s, t, store_drop_job(t->merged_store), out);
         return;
     case TRANSFER_AWAIT_CHECKPOINT: open_local_checkpoint(s, t); return;
@@ -500,7 +500,7 @@ static void start_transfer_io(struct shard *s, struct site_receiver *t, struct s
     case TRANSFER_REPLAY_LOG:
         t->needs_wal_read = t->needs_wal_read && !site_get_log_entry(s, next, &entry);
         if (t->needs_wal_read) site_request_wal_read(s, next, out);
-        if (s->job == NULL && out->job == NULL) prepare_store_switch(s, t, out);
+        if (s->storage.job == NULL && out->job == NULL) prepare_store_switch(s, t, out);
         return;
     case TRANSFER_SWITCH_STORE: return;
     }
@@ -576,10 +576,10 @@ void site_transfer_on_iteration(struct shard *s, struct shard_out *out)
  * anyway, such as the end of a storage job, so that no timer is needed. */
 static bool receiver_awaits_event(const struct shard *s, const struct site_receiver *t)
 {
-    if (t->job != NULL || s->job != NULL || t->needs_wal_read) return true;
+    if (t->job != NULL || s->storage.job != NULL || t->needs_wal_read) return true;
     /* The next checkpoint is waiting for a WAL sync. */
     if (s->site->memtable_is_paused) return true;
-    if (s->retry_at.ns > s->now.ns) return true;
+    if (s->storage.retry_at.ns > s->now.ns) return true;
     /* site_transfer_step() will run anyway, and shard_end_iteration() runs after it. */
     if (site_has_partial_entry(s) || receiver_can_work(s, t)) return true;
     return t->phase == TRANSFER_REPLAY_LOG && t->applied.v == s->applied.v;

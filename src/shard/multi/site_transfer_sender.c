@@ -88,7 +88,7 @@ static struct site_sender *sender_new(struct shard *s, struct server_id to, uint
 
     if (store_partial_checkpoint_index(s->store, &term).v != 0) return NULL;
     if (store_checkpoint_is_corrupt(s->store)) {
-        s->want_checkpoint = true;
+        s->checkpoint.is_wanted = true;
         return NULL;
     }
     struct store *store = site_transfer_open_store(s, 0, &found);

@@ -321,7 +321,7 @@ static bool may_see_conflict(const struct shard *s, const struct site_conflict *
     uint8_t policy;
 
     return get_u8(&in, &policy) && get_blob(&in, &key) &&
-           caller_may_see_key(s->request->caller, command_by_id(COMMAND_CONFLICTS), key,
+           caller_may_see_key(s->eval.request->caller, command_by_id(COMMAND_CONFLICTS), key,
                               EXPOSES_VALUE);
 }
 

@@ -29,7 +29,7 @@ void site_stamp_entry(struct shard *s)
     causal_next_stamp(site->causal, site->now, &site->stamp);
     site->meta.len = 0;
     stamp_encode(&site->meta, &site->stamp);
-    entry_encode_meta(&s->entry, buf_bytes(&site->meta));
+    entry_encode_meta(&s->next_entry.buf, buf_bytes(&site->meta));
     site->is_stamped = true;
 }
 
@@ -50,10 +50,10 @@ bool site_try_apply_to_memtable(struct shard *s, const struct effect *e)
 
     site->has_found = false;
     /* A request that shares its entry is never undone, so its changes may bypass the overlay. */
-    if (!s->is_sharing_entry || site->memtable_is_paused || store_has_staged(s->store))
+    if (!s->next_entry.is_shared || site->memtable_is_paused || store_has_staged(s->store))
         return false;
-    store_apply(s->store, s->next_index, e);
-    site->memtable_index = s->next_index;
+    store_apply(s->store, s->next_entry.index, e);
+    site->memtable_index = s->next_entry.index;
     return true;
 }
 
@@ -284,7 +284,7 @@ static void merge_effect(const struct merge_context *j, struct log_index index, 
     /* Note whether the key has already expired here. If it is a collection, this effect
      * from another replica may finish removing it before this replica's own cleanup does.
      * The `expired` keyspace event must then be created below. */
-    const bool was_expired = UNLIKELY(s->events != NULL) && !j->is_replay &&
+    const bool was_expired = UNLIKELY(s->notify.events != NULL) && !j->is_replay &&
                              site_find_key(s, e->key, &item) && item.expires_at_ms != 0 &&
                              item.expires_at_ms < s->wall.ms;
     const bool was_key = site_load_cell(s, e->key, &item);
@@ -385,9 +385,9 @@ uint64_t site_merge_remote_effects(struct shard *s, const struct stamp *stamp, s
                                    bool direct, uint64_t units)
 {
     const struct merge_context j = {
-        .s = s, .stamp = stamp, .block = s->entry_block, .writes_to_memtable = direct};
+        .s = s, .stamp = stamp, .block = s->next_entry.block, .writes_to_memtable = direct};
 
-    return merge_effects_within_budget(&j, s->next_index, rest, units);
+    return merge_effects_within_budget(&j, s->next_entry.index, rest, units);
 }
 
 void site_replay_entry(struct shard *s, const struct raft_entry *entry)

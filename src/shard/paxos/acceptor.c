@@ -198,14 +198,14 @@ static bool is_flushall(const struct shard_request *q)
 }
 
 /* Returns whether a request with a CLIENT REQUEST id should be executed. If not, either
- * the request is a retry and its original reply was written, or s->refusal is set because
+ * the request is a retry and its original reply was written, or s->eval.refusal is set because
  * the shard cannot store another id. */
 static bool should_run_request_id(struct shard *s, const struct shard_request *q,
                                   struct reply *reply)
 {
     if (dedup_repeat_reply(s, q, reply)) return false;
-    if (!dedup_has_space(s)) s->refusal = SHARD_DEDUP_FULL;
-    return s->refusal == SHARD_ACCEPTED;
+    if (!dedup_has_space(s)) s->eval.refusal = SHARD_DEDUP_FULL;
+    return s->eval.refusal == SHARD_ACCEPTED;
 }
 
 /* Returns whether replies to writes may carry a MODE paxos position (hash slot and
@@ -243,10 +243,11 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
         (void)evaluation_run_checked(s, q, reply, true);
     else if (should_run_request_id(s, q, reply))
         (void)evaluation_run_and_record_id(s, q, reply);
-    if (s->refusal != SHARD_ACCEPTED) return s->refusal;
+    if (s->eval.refusal != SHARD_ACCEPTED) return s->eval.refusal;
     /* If the request was undone, the entry's Paxos header is gone too, so start the entry again.
      * The error reply depends on the data, so a majority must still confirm an entry. */
-    if (s->entry.len == 0 && s->entry_block == NULL) acceptor_begin_proposal(s, q->now, a->slot);
+    if (s->next_entry.buf.len == 0 && s->next_entry.block == NULL)
+        acceptor_begin_proposal(s, q->now, a->slot);
     const bool changes = a->has_effects;
     evaluation_end_entry(s, READ_ANY, condition);
     *condition = (struct shard_reply_condition){.term = s->leader_term,
@@ -276,7 +277,7 @@ static enum shard_refusal run_read(struct shard *s, const struct shard_request *
     (void)evaluation_run_checked(s, q, reply, false);
     a->is_recording_lookups = false;
     if (a->needs_owner) return run_write(s, q, reply, condition);
-    if (s->refusal != SHARD_ACCEPTED) return s->refusal;
+    if (s->eval.refusal != SHARD_ACCEPTED) return s->eval.refusal;
     const bool has_keys = a->slot != PAXOS_SLOTS;
     if (a->scanned_first <= a->scanned_last) {
         const struct key_position own = acceptor_slot_start(a->slot);
@@ -426,8 +427,9 @@ bool acceptor_begin_id_removal(struct shard *s, struct bytes key, struct log_ind
     /* End the current log entry first, because acquiring another hash slot logs an entry
      * of its own. */
     end_id_removal(s);
-    if (!paxos_owns_slot(a->core, slot) && (change.v > s->applied_samples.previous_expired_upto.v ||
-                                            !paxos_try_acquire(a->core, slot, s->now)))
+    if (!paxos_owns_slot(a->core, slot) &&
+        (change.v > s->cleanup.applied_samples.previous_expired_upto.v ||
+         !paxos_try_acquire(a->core, slot, s->now)))
         return false;
     acceptor_begin_proposal(s, s->wall, slot);
     a->dedup_cleanup_slot = slot;
@@ -463,7 +465,7 @@ bool acceptor_remove_expired(struct shard *s, struct wall_time now)
         if (n_removed == 0) break;
         acceptor_end_proposal(s);
         /* The hash may have more expired fields, so request another pass. */
-        if (n_removed == FIELD_TTL_CUT_MAX) s->cleanup_index = s->next_index;
+        if (n_removed == FIELD_TTL_CUT_MAX) s->cleanup.index = s->next_entry.index;
         n += n_removed;
     }
     a->dedup_cleanup_slot = PAXOS_SLOTS;

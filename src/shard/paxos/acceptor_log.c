@@ -46,7 +46,7 @@ void acceptor_stamp_entry(struct shard *s, const struct paxos_stamp *stamp, bool
     set_stamp(a, stamp, is_proposer);
     a->scratch.len = 0;
     paxos_stamp_encode(&a->scratch, stamp);
-    entry_encode_meta(&s->entry, buf_bytes(&a->scratch));
+    entry_encode_meta(&s->next_entry.buf, buf_bytes(&a->scratch));
 }
 
 /* Returns the effect in the form in which it is stored: with the ballot of the current
@@ -111,7 +111,7 @@ void acceptor_on_entry_logged(struct shard *s, struct log_index at, struct bytes
     update_slot_state(s, at, key, &record);
     store_stage(s->store, at, &record);
     if (a->is_proposer)
-        a->ticket = paxos_propose_write(a->core, &a->stamp, payload, s->entry_block);
+        a->ticket = paxos_propose_write(a->core, &a->stamp, payload, s->next_entry.block);
     a->has_stamp = false;
 }
 
@@ -222,23 +222,23 @@ static enum paxos_log_result log_remote_write(void *ctx, const struct paxos_stam
     evaluation_begin_entry(s, s->wall);
     set_stamp(s->acceptor, stamp, false);
     if (block == NULL || payload.len < BLOCK_BYTES_MIN) {
-        buf_put(&s->entry, payload.at, payload.len);
-        payload = buf_bytes(&s->entry);
+        buf_put(&s->next_entry.buf, payload.at, payload.len);
+        payload = buf_bytes(&s->next_entry.buf);
         block = NULL;
     } else {
-        s->entry_block = block_ref(block);
-        s->entry_in_place = payload;
+        s->next_entry.block = block_ref(block);
+        s->next_entry.in_place = payload;
     }
     struct cursor in = entry_effects_cursor(payload, NULL);
     while (effect_decode(&in, &e) == EFFECT_OK) {
         e.block = block;
         const struct effect staged = effect_with_ballot(s, &e);
-        store_stage(s->store, s->next_index, &staged);
+        store_stage(s->store, s->next_entry.index, &staged);
         closed_prefix_on_effect(s, &staged);
         if (notifications_is_tracking(s)) notifications_record_change(s, &staged);
         if (e.type == ITEM_STRING) continue;
         acceptor_invalidate_size(s->acceptor, e.kind == EFFECT_RENAME ? e.value : e.key);
-        if (s->on_staged != NULL) s->on_staged(s->on_staged_ctx, &e);
+        if (s->notify.on_staged != NULL) s->notify.on_staged(s->notify.on_staged_ctx, &e);
     }
     (void)store_clear_failures_since(s->store, failures);
     end_remote_entry(s);

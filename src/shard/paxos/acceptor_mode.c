@@ -15,7 +15,7 @@ static bool sweep_dead_pages_locally(struct shard *s, struct wall_time now)
     if (shard_has_cleanup_backlog(s) || shard_count_dedup_items(s) == 0) return false;
     evaluation_begin_entry(s, now);
     expiry_sweep_dead_pages(s, staged_max);
-    if (store_staged_count(s->store) >= staged_max) s->cleanup_index = s->next_index;
+    if (store_staged_count(s->store) >= staged_max) s->cleanup.index = s->next_entry.index;
     evaluation_end_entry(s, READ_ANY, &condition);
     return condition.wrote;
 }

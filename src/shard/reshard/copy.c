@@ -55,7 +55,7 @@ static void copy_collection(struct shard *s, const struct stored_item *item)
     copy->after_record.n_trees = copy->n_trees;
     if (MUTATED(s->config.reshard_bugs.keeps_tree_ids)) copy->new_id = copy->old_id;
 
-    struct buf *value = &s->scratch;
+    struct buf *value = &s->wal.scratch;
     value->len = 0;
     buf_put_varint(value, copy->new_id.entry);
     buf_put_varint(value, copy->new_id.nth);

@@ -182,18 +182,18 @@ static void stage_effects_unchanged(struct shard *s, struct bytes effects, struc
     struct effect e;
 
     if (block != NULL && effects.len >= BLOCK_BYTES_MIN) {
-        s->entry_block = block_ref(block);
-        s->entry_in_place = effects;
+        s->next_entry.block = block_ref(block);
+        s->next_entry.in_place = effects;
     } else {
-        buf_put(&s->entry, effects.at, effects.len);
+        buf_put(&s->next_entry.buf, effects.at, effects.len);
     }
     for (struct cursor in = cursor_of(effects); effect_decode(&in, &e) == EFFECT_OK;) {
-        e.block = s->entry_block;
-        store_stage(s->store, s->next_index, &e);
-        if (s->access_history != NULL) access_record_effect(s, &e);
+        e.block = s->next_entry.block;
+        store_stage(s->store, s->next_entry.index, &e);
+        if (s->evict.access_history != NULL) access_record_effect(s, &e);
         if (s->config.work != NULL) s->config.work->emitted++;
     }
-    s->last_delete_index = s->next_index;
+    s->absent.last_delete_index = s->next_entry.index;
 }
 
 static void merge_system_items(struct shard *s, struct bytes effects)
@@ -293,13 +293,13 @@ struct shard_import_result shard_import_batch(struct shard *s, const struct resh
     const bool bug_repeats = MUTATED(s->config.reshard_bugs.batch_twice) && next->sequence > 1 &&
                              next->sequence <= last.sequence;
     if (next->sequence > last.sequence || bug_repeats) {
-        if (s->disk_full) return (struct shard_import_result){.status = BATCH_NO_SPACE};
+        if (s->storage.disk_full) return (struct shard_import_result){.status = BATCH_NO_SPACE};
         if (next->sequence > last.sequence + 1 || !has_space ||
             shard_check_can_write(s, &none) != SHARD_ACCEPTED)
             return (struct shard_import_result){.status = BATCH_REFUSED, .sequence = last.sequence};
         if (!takes_over) log_batch(s, batch, block);
         last = takes_over ? log_takeover(s, &last, next) : *next;
-        change = s->next_index;
+        change = s->next_entry.index;
     }
     return (struct shard_import_result){.status = BATCH_COMMITTED,
                                         .sequence = last.sequence,

@@ -111,7 +111,7 @@ struct log_index source_log_truncation_limit(const struct shard *s, struct log_i
 
     if (m != NULL && meta_reshard_is_copying(m) && resume_is_enabled(s) &&
         meta_reshard_role(m, s->config.group) == RESHARD_ROLE_SOURCE)
-        return s->released_index;
+        return s->checkpoint.released_index;
     if (s->reshard.source == NULL) return base;
 
     const struct log_index next = s->reshard.source->log.next;
@@ -144,7 +144,7 @@ static enum source_pause open_checkpoint(struct shard *s, struct source_status *
     }
     if (store_checkpoint_base(s->store).index.v < src->awaited_index.v) {
         if (s->applied.v < src->awaited_index.v || store_has_frozen_memtable(s->store) ||
-            s->want_checkpoint)
+            s->checkpoint.is_wanted)
             return PAUSE_EVENT;
         shard_request_checkpoint(s);
         status->must_step = true;
@@ -254,7 +254,8 @@ static enum source_pause tail_log(struct shard *s, int64_t *budget_bytes)
     if (is_in_sealing_round(s) && src->has_sent_end) return PAUSE_DONE;
     if (ends && upto.v > src->end_after.v) upto = src->end_after;
     int64_t own_bytes = (*budget_bytes > 0 ? *budget_bytes : 0) +
-                        (int64_t)(2 * (s->applied.v - src->applied_before.v) * s->entry_bytes_mean);
+                        (int64_t)(2 * (s->applied.v - src->applied_before.v) *
+                                  s->apply.entry_bytes_mean);
     const enum source_pause pause = source_tail_log(s, upto, &own_bytes);
     if (own_bytes < *budget_bytes) *budget_bytes = own_bytes;
     if (pause == PAUSE_DONE && ends && src->log.next.v > src->end_after.v) send_end_batch(s);
@@ -287,7 +288,7 @@ static uint64_t lag_bytes(const struct shard *s)
     const uint64_t next = src->log.next.v;
     const uint64_t entries = next != 0 && next <= s->applied.v ? s->applied.v + 1 - next : 0;
 
-    return src->totals.queued_bytes + entries * s->entry_bytes_mean;
+    return src->totals.queued_bytes + entries * s->apply.entry_bytes_mean;
 }
 
 /* Returns whether this new leader must still wait before it issues its first fencing token. The

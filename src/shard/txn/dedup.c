@@ -85,7 +85,8 @@ bool dedup_repeat_reply(struct shard *s, const struct shard_request *q, struct r
     struct item item;
 
     if (!store_find_system_item(s->store, (struct bytes){key.at, key.len}, &item)) return false;
-    if (item.changed_at_index.v > s->read_dependency.v) s->read_dependency = item.changed_at_index;
+    if (item.changed_at_index.v > s->eval.read_dependency.v)
+        s->eval.read_dependency = item.changed_at_index;
     /* A retry after a resharding may be split among the shards differently than the first attempt.
      * The stored fingerprint and reply may then cover other commands, so such a retry gets
      * ERROR_REQUEST_DONE. */
@@ -115,7 +116,7 @@ uint64_t shard_count_dedup_items(const struct shard *s)
 {
     const uint64_t n_slot_records = s->acceptor == NULL ? 0 : s->acceptor->n_slot_records;
     const uint64_t others = n_slot_records + shard_count_locks(s) + s->locks.has_last_token +
-                            (s->eviction != NULL) + s->reshard.n_streams;
+                            (s->evict.state != NULL) + s->reshard.n_streams;
     const uint64_t all = store_system_item_count(s->store);
 
     return all > others ? all - others : 0;
@@ -143,7 +144,7 @@ void dedup_record_reply(struct shard *s, const struct shard_request *q, uint8_t 
         .value = buf_bytes(&value),
     };
     if (MUTATED(s->config.bug_dedup_unlogged))
-        store_stage(s->store, s->next_index, &e);
+        store_stage(s->store, s->next_entry.index, &e);
     else
         shard_emit_effect(s, &e);
     buf_free(&value);
@@ -153,7 +154,7 @@ void dedup_record_reply(struct shard *s, const struct shard_request *q, uint8_t 
 
 void dedup_sample_applied(struct shard *s, struct instant now)
 {
-    struct applied_samples *a = &s->applied_samples;
+    struct applied_samples *a = &s->cleanup.applied_samples;
     const uint64_t keep_ns = s->config.dedup_keep_ns;
 
     /* An idle follower runs no event loop iterations, so it may sample the applied index
@@ -184,23 +185,23 @@ void dedup_remove_old_ids(struct shard *s)
     struct bytes key;
     struct item item;
 
-    if (s->applied_samples.expired_upto.v == 0 || shard_count_dedup_items(s) == 0) return;
-    if (s->dedup_cursor.v == 0) {
-        s->dedup_cursor = system_kind_start(dedup_item_kind(s));
+    if (s->cleanup.applied_samples.expired_upto.v == 0 || shard_count_dedup_items(s) == 0) return;
+    if (s->cleanup.dedup_cursor.v == 0) {
+        s->cleanup.dedup_cursor = system_kind_start(dedup_item_kind(s));
         s->reshard.sweeps_inherited = s->reshard.last_record_index.v <=
-                                      s->applied_samples.expired_upto.v;
+                                      s->cleanup.applied_samples.expired_upto.v;
     }
     while (steps-- > 0 && n_removed < SWEEP_ENTRY_MAX) {
-        if (!store_next_key(s->store, s->dedup_cursor, skip, &place, &key, &item) ||
+        if (!store_next_key(s->store, s->cleanup.dedup_cursor, skip, &place, &key, &item) ||
             place.v >= end) {
-            s->dedup_cursor.v = 0;
+            s->cleanup.dedup_cursor.v = 0;
             if (s->reshard.sweeps_inherited) s->reshard.inherited_requests = 0;
             return;
         }
-        if (place.v != s->dedup_cursor.v) skip = 0;
-        s->dedup_cursor = place;
+        if (place.v != s->cleanup.dedup_cursor.v) skip = 0;
+        s->cleanup.dedup_cursor = place;
         skip++;
-        if (item.changed_at_index.v > s->applied_samples.expired_upto.v) continue;
+        if (item.changed_at_index.v > s->cleanup.applied_samples.expired_upto.v) continue;
         uint8_t copy[SYSTEM_KEY_MAX];
         /* Copy the key, because the pointer that the store returned is valid only until
          * the next store call. */
@@ -218,5 +219,5 @@ void dedup_remove_old_ids(struct shard *s)
     }
     /* The store orders request ids by hash. Let the next call continue at the next hash
      * value. Any remaining ids with the current hash are left to the next full scan. */
-    s->dedup_cursor.v++;
+    s->cleanup.dedup_cursor.v++;
 }

@@ -532,7 +532,7 @@ static void grant_lock(struct shard *s, const struct acquire_args *acquire, stru
                                      0};
     emit_lock_item(s, SYSTEM_LOCK, acquire->name, &lock, is_new);
     if (is_new) lease = lease_new(s, acquire->name);
-    lease->grant_index = s->next_index;
+    lease->grant_index = s->next_entry.index;
     lease_set_ttl(s, lease, lock.ttl_ms);
     reply_int(reply, (int64_t)lock.token);
 }
@@ -638,7 +638,7 @@ enum error_code lock_check_fences(struct shard *s, const struct shard_request *q
         if (LIKELY(q->commands[i]->id != COMMAND_FENCE)) continue;
         if (q->lock_error != ERROR_NONE) return q->lock_error;
         if (!q->is_exec && !q->is_cross_shard) return ERROR_FENCE_ALONE;
-        s->must_confirm_leader = true;
+        s->eval.must_confirm_leader = true;
         const enum error_code error = check_token(s, q->args[i][1], q->args[i][2], &lock);
         if (error != ERROR_NONE) return error;
     }
@@ -772,10 +772,10 @@ static enum error_code run_lock_list(struct shard *s, const struct shard_request
 void lock_run_command(void *ctx, const struct command_call *call)
 {
     struct shard *s = ctx;
-    const struct shard_request *q = s->request;
+    const struct shard_request *q = s->eval.request;
     enum error_code error = q->lock_error;
 
-    s->must_confirm_leader = true;
+    s->eval.must_confirm_leader = true;
     if (error == ERROR_NONE) {
         /* Only commands with CF_LOCK reach this function. */
         switch ((int)call->command->id) {

@@ -486,7 +486,7 @@ bool txn_queue_if_blocked(struct shard *s, const struct shard_request *q)
  * true. */
 static bool queue_for_claim(struct shard *s, uint64_t claim)
 {
-    const struct shard_request *q = s->request;
+    const struct shard_request *q = s->eval.request;
 
     if (s->leader_term.v == 0 || q->ticket == 0) return true;
     struct buf claims = buf_new(s->config.mem);
@@ -500,7 +500,7 @@ static bool queue_for_claim(struct shard *s, uint64_t claim)
  * no other transaction locks the key while the script waits. */
 bool txn_delays_script_key(struct shard *s, struct bytes key, bool writes)
 {
-    return s->txns != NULL && is_key_blocked(s, key, writes, s->request->now) &&
+    return s->txns != NULL && is_key_blocked(s, key, writes, s->eval.request->now) &&
            queue_for_claim(s, txn_claim_for_key(key, true));
 }
 
@@ -531,8 +531,9 @@ static void emit_prepared_record(struct shard *s, const struct txn *txn, struct 
 {
     /* Store the keyspace events in the transaction's PREPARED record, so that any leader
      * that commits the transaction can send them. */
-    const bool stores_events = s->events != NULL && s->events->out.len <= txn_bytes_max(s);
-    const struct bytes events = stores_events ? buf_bytes(&s->events->out) : BYTES_OF("");
+    const bool stores_events = s->notify.events != NULL &&
+                               s->notify.events->out.len <= txn_bytes_max(s);
+    const struct bytes events = stores_events ? buf_bytes(&s->notify.events->out) : BYTES_OF("");
     struct buf record = buf_new(s->config.mem);
 
     txn_record_encode_header(&record, txn, TXN_PREPARED);
@@ -662,9 +663,9 @@ static void emit_prepared_effects(struct shard *s, const struct txn_record_reade
     struct cursor in = cursor_of(buf_bytes(&r->bytes));
     in.at += r->at;
     check(get_u32(&in, &n) && get_bytes(&in, n, &events));
-    if (s->events != NULL) buf_put(&s->events->out, events.at, events.len);
+    if (s->notify.events != NULL) buf_put(&s->notify.events->out, events.at, events.len);
     const struct bytes effects = {in.at, cursor_remaining(&in)};
-    entry_time_encode(s, &s->entry,
+    entry_time_encode(s, &s->next_entry.buf,
                       &(struct entry_time){.prepared_ms = entry_time_decode(effects).time_ms,
                                            .prepared_index = shard_txn_find(s, r->id)->change});
     in = entry_effects_cursor(effects, NULL);

@@ -134,7 +134,7 @@ static void shutdown_frees_pending_failover_reply_once(void **state)
         struct stub_server *h = stub_server_new();
         struct client_ctx *c = &stub_server_open_client(h, 1)->client_ctx;
         forced_failover_start(&h->s, c, &keyspace, (struct server_id){0});
-        submitted->meta_index.v = meta_applied_index + 1;
+        submitted->replica_wait.meta_index.v = meta_applied_index + 1;
         deliver_meta_leader_reply(h, BYTES_OF("+OK\r\n"));
         assert_non_null(h->s.route->tasks.polling.first);
         if (is_disconnected) {
@@ -187,7 +187,7 @@ static void failover_reply_waits_for_local_metadata_to_catch_up(void **state)
     struct buf out = buf_new(&h->mem);
 
     forced_failover_start(&h->s, c, &keyspace, (struct server_id){0});
-    submitted->meta_index.v = 5;
+    submitted->replica_wait.meta_index.v = 5;
     h->s.config.limits.request_timeout_ns = NS_PER_SEC;
     meta_applied_index = 4;
     deliver_meta_leader_reply(h, BYTES_OF("+OK\r\n"));

@@ -253,7 +253,7 @@ static void begin_keyspace_alter(struct server *s, struct client_ctx *c)
     const struct forward_reply reply = {.bytes = BYTES_OF(":1\r\n")};
 
     keyspace_run_change_command(s, c, &alter, NULL, 0);
-    submitted->meta_index.v = 5;
+    submitted->replica_wait.meta_index.v = 5;
     task_on_request_result(s, submitted, &reply, ERROR_NONE);
     mem_free(s->mem, submitted, sizeof *submitted);
 }

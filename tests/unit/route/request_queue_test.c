@@ -95,9 +95,9 @@ static void send_request(uint32_t i, uint64_t term)
 {
     struct request *r = &fixture.requests[i];
 
-    r->target.v = 2;
-    r->term.v = term;
-    r->conn.v = 9;
+    r->destination.server.v = 2;
+    r->destination.term.v = term;
+    r->destination.conn.v = 9;
     r->state = REQUEST_SENT;
     request_queue_mark_in_flight(&fixture.s, r, false);
 }
@@ -131,10 +131,10 @@ bool request_try_dispatch(struct server *s, struct group_state *gs, struct reque
     (void)s;
     (void)gs;
     fixture.tried[fixture.n_tried++] = i;
-    r->awaited_resource = 0;
+    r->wait.resource = 0;
     if (fixture.is_blocked[i]) return false;
     if (fixture.needed_resource[i] != 0 && fixture.needed_resource[i] != fixture.free_resource) {
-        r->awaited_resource = fixture.needed_resource[i];
+        r->wait.resource = fixture.needed_resource[i];
         return false;
     }
     if (fixture.needed_resource[i] != 0) fixture.free_resource = 0;
@@ -185,9 +185,9 @@ static void add_peer_request(uint32_t i, uint32_t peer, uint64_t client)
 {
     fixture.requests[i] = (struct request){.origin = FROM_PEER,
                                            .serial = ++fixture.next_serial,
-                                           .peer = {peer},
+                                           .sender.server = {peer},
                                            .timer.position = 1,
-                                           .peer_id = client << FORWARD_COUNT_BITS | i};
+                                           .sender.request_id = client << FORWARD_COUNT_BITS | i};
 }
 
 static bool may_send(uint32_t i, uint32_t target, uint64_t term, uint64_t conn)

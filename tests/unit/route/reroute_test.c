@@ -206,7 +206,7 @@ static void cutover_extends_timeout_of_write_on_locked_keys(void **state)
 {
     (void)state;
     setup(TIMEOUT_MS / 2);
-    fixture.write.hit_key_lock = true;
+    fixture.write.wait.hit_key_lock = true;
     advance_ms(100);
     (void)cutover_handle_refusal(&fixture.s, &fixture.write,
                                  (struct forward){.kind = FORWARD_COMMANDS});

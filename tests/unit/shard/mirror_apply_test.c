@@ -68,7 +68,7 @@ static struct test_shard test_shard_new(bool is_mirror)
     struct shard_world *w = shards_new(1, 1);
     struct shard *shard = w->replicas[shards_await_leader(w)].shard;
 
-    w->is_import = shard->evict_options.is_mirror = is_mirror;
+    w->is_import = shard->evict.options.is_mirror = is_mirror;
     return (struct test_shard){w, shard, 0};
 }
 
@@ -164,14 +164,14 @@ static bool send_mirror_apply(struct test_shard *s, struct bytes effects)
 static void assert_same_keys(struct test_shard *source, struct test_shard *mirror)
 {
     /* The source must not remove expired keys while they are compared. */
-    source->w->is_import = source->shard->evict_options.is_mirror = true;
+    source->w->is_import = source->shard->evict.options.is_mirror = true;
     for (uint64_t key = 0; key < KEYS; key++) {
         assert_true(
             bytes_equal(run_pattern(source, "DUMP K", key), run_pattern(mirror, "DUMP K", key)));
         assert_true(bytes_equal(run_pattern(source, "PEXPIRETIME K", key),
                                 run_pattern(mirror, "PEXPIRETIME K", key)));
     }
-    source->w->is_import = source->shard->evict_options.is_mirror = false;
+    source->w->is_import = source->shard->evict.options.is_mirror = false;
 }
 
 static struct test_shard source_new(uint64_t seed)

@@ -5,7 +5,7 @@
 
 static void set_mirror(struct shard_world *w, uint32_t id, bool mirror)
 {
-    w->replicas[id].shard->evict_options.is_mirror = mirror;
+    w->replicas[id].shard->evict.options.is_mirror = mirror;
 }
 
 static void set_membership_version(struct shard_world *w, uint32_t leader, uint64_t version)

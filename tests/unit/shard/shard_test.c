@@ -51,7 +51,7 @@ static void stalled_follower_coalesces_delayed_replies(void **state)
         shards_run_until_idle(w);
         assert_int_equal(shards_condition(w, leader), CONDITION_MET);
     }
-    assert_in_range(s->n_queued_msgs, 1, 3); /* At most one delayed reply per unsynced write. */
+    assert_in_range(s->outbox.n_queue, 1, 3); /* At most one delayed reply per unsynced write. */
     shard_check_invariants(s);
     assert_true(raft_find_peer_status(shard_raft(w->replicas[leader].shard),
                                       (struct server_id){slow}, &peer));
@@ -59,7 +59,7 @@ static void stalled_follower_coalesces_delayed_replies(void **state)
     w->replicas[slow].disk_stalled = false;
     /* No time passes, so only the delayed replies can update the leader. */
     shards_run_until_idle(w);
-    assert_int_equal(s->n_queued_msgs, 0);
+    assert_int_equal(s->outbox.n_queue, 0);
     assert_true(raft_find_peer_status(shard_raft(w->replicas[leader].shard),
                                       (struct server_id){slow}, &peer));
     assert_int_equal(peer.match.v, shards_raft_info(w, leader).last.v);
@@ -461,7 +461,7 @@ static uint32_t drop_duplicate_or_corrupt_piece(struct shard_world *w, uint32_t 
     (void)from;
     if (m->kind != RAFT_SNAPSHOT) return 1;
     w->filter_count++;
-    const struct incoming_snapshot *in = &w->replicas[m->to.v].shard->install;
+    const struct incoming_snapshot *in = &w->replicas[m->to.v].shard->snapshot.install;
     if (!has_corrupted_piece && w->filter_count > 10 && in->active && m->offset == in->received) {
         assert_in_range(m->data.len, 40, sizeof corrupted);
         memcpy(corrupted, m->data.at, m->data.len);
@@ -557,7 +557,8 @@ static uint32_t inject_stale_snapshot_piece(struct shard_world *w, uint32_t from
     struct shard *const s = w->replicas[m->to.v].shard;
 
     (void)from;
-    if (m->kind != RAFT_SNAPSHOT || w->filter_count == 3 || m->offset != s->install.received)
+    if (m->kind != RAFT_SNAPSHOT || w->filter_count == 3 ||
+        m->offset != s->snapshot.install.received)
         return 1;
     for (uint32_t i = 1; i < saved_pieces.n; i++) {
         struct raft_msg stale = saved_pieces.m[i];
@@ -700,7 +701,7 @@ static void R81_abandoned_snapshot_resumes_where_it_stopped(void **state)
     shards_isolate(w, lagging, false);
     shards_run(w, 1000);
     shards_isolate(w, lagging, true);
-    assert_true(r->shard->install.active && !r->shard->install.is_complete);
+    assert_true(r->shard->snapshot.install.active && !r->shard->snapshot.install.is_complete);
     r->jobs_stalled = false;
     shards_run(w, 25000);
     shards_isolate(w, lagging, false);
@@ -714,7 +715,7 @@ static void R81_abandoned_snapshot_resumes_where_it_stopped(void **state)
  * the replica's next event loop iteration. */
 static void run_jobs_until_snapshot_installed(struct shard_world *w, struct test_replica *r)
 {
-    for (uint32_t i = 0; i < 1000 && !r->shard->log_base_wanted; i++) {
+    for (uint32_t i = 0; i < 1000 && !r->shard->wal.base_wanted; i++) {
         struct kv_job *job = r->job;
         r->job = NULL;
         if (job == NULL)
@@ -722,7 +723,7 @@ static void run_jobs_until_snapshot_installed(struct shard_world *w, struct test
         else
             shard_on_job_done(r->shard, job, kv_memory_run_job(r->kv, job, 0), w->now);
     }
-    assert_true(r->shard->log_base_wanted);
+    assert_true(r->shard->wal.base_wanted);
 }
 
 /* A snapshot replaces a conflicting log that extends past the snapshot, and the first
@@ -803,12 +804,12 @@ static void R77_partial_snapshot_of_failed_leader_is_discarded(void **state)
     shards_isolate(w, lagging, false);
     shards_run(w, 300);
 
-    assert_true(w->replicas[lagging].shard->install.active);
+    assert_true(w->replicas[lagging].shard->snapshot.install.active);
     shards_crash(w, first);
     assert_int_equal(shards_await_leader(w), third);
     shards_expect(w, third, "SET after 1", "+OK\r\n");
     shards_run(w, 1000);
-    assert_false(w->replicas[lagging].shard->install.active);
+    assert_false(w->replicas[lagging].shard->snapshot.install.active);
     assert_string_equal(shards_get_locally(w, lagging, "after"), "$1\r\n1\r\n");
     w->replicas[third].jobs_stalled = false;
     w->filter = NULL;

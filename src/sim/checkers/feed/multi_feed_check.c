@@ -269,7 +269,7 @@ static bool has_exact_vector(const struct shard *s, const struct version_vector 
 {
     const struct version_vector *own = causal_logged_vector(s->site->causal);
 
-    return !site_has_partial_entry(s) && !s->is_entry_open && version_vector_covers(own, v) &&
+    return !site_has_partial_entry(s) && !s->next_entry.is_open && version_vector_covers(own, v) &&
            version_vector_covers(v, own);
 }
 

@@ -740,7 +740,8 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     record_stable_point(s, log, shard);
     /* Do not read keys while a log entry is still being built, because reads would show
      * writes that are not in the log yet. */
-    if (shard->is_entry_open || is_applying || w->machines[machine].has_flipped_byte) return true;
+    if (shard->next_entry.is_open || is_applying || w->machines[machine].has_flipped_byte)
+        return true;
     for (uint32_t i = 0; i < s->n_touched_keys; i++)
         sites_check_key(s, machine, shard, s->touched_keys[i]);
     if (s->n_keys > 0)

@@ -131,7 +131,8 @@ static uint64_t count_elections_until_leader(struct rig *a, struct rig *b)
                 rig_end_iteration(both[i]);
         }
         for (uint32_t i = 0; i < 2; i++)
-            if (both[i]->raft->role == RAFT_LEADER) return a->raft->elections + b->raft->elections;
+            if (both[i]->raft->role == RAFT_LEADER)
+                return a->raft->counts.elections + b->raft->counts.elections;
     }
     return 0;
 }

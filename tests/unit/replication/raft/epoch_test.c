@@ -212,10 +212,10 @@ static void follower_verifies_only_entries_it_has_compared(void **state)
     const struct raft_msg *m = rig_last_sent(&rig, RAFT_APPEND_REPLY, 2);
     assert_non_null(m);
     assert_true(m->flags & RAFT_REJECT);
-    assert_int_equal(rig.raft->verified.v, 0);
+    assert_int_equal(rig.raft->follower.verified.v, 0);
     append_in_term(&rig, term_in_epoch(1, 1), 3, (struct term){1});
     rig_complete_writes(&rig);
-    assert_int_equal(rig.raft->verified.v, 4);
+    assert_int_equal(rig.raft->follower.verified.v, 4);
     assert_false(rig_info(&rig).is_diverged);
     rig_close(&rig);
 }

@@ -210,7 +210,7 @@ static void idle_leader_wakes_on_any_message_except_late_ack(void **state)
                                      .flags = RAFT_NEEDS_REPAIR,
                                      .from = {3},
                                      .term = rig.raft->state.term,
-                                     .round = rig.raft->round});
+                                     .round = rig.raft->read.round});
     expect_awake(&rig);
     rig_close(&rig);
 

@@ -180,7 +180,7 @@ static void check_commit(struct world *w, uint32_t id, uint64_t commit)
         if (e.kind == RAFT_CONFIG && w->committed_config[i].n_old > 0) w->joint_configs++;
     }
     if (commit < n->applied) REPORT_VIOLATION(w, "n%u: commit went back", id);
-    if (n->raft->n_data_losses_detected > 0 && !w->settings.bug_ack_before_durable)
+    if (n->raft->counts.data_losses_detected > 0 && !w->settings.bug_ack_before_durable)
         REPORT_VIOLATION(w, "n%u: a peer that lost nothing is said to have", id);
 }
 
@@ -350,7 +350,7 @@ static void send_messages(struct world *w, uint32_t id, const struct raft_out *o
                              .bytes = buf_new(&w->mem)};
         raft_msg_encode(&k->bytes, m);
     }
-    release_held_packets(w, id, n->raft->durable_write_seq);
+    release_held_packets(w, id, n->raft->disk.durable_write_seq);
 }
 
 /* --- nodes --- */

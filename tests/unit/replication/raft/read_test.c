@@ -20,7 +20,7 @@ static void R53_reply_to_older_round_does_not_confirm_read(void **state)
                                      .from = {2},
                                      .term = {1},
                                      .index = {1},
-                                     .round = rig.raft->round};
+                                     .round = rig.raft->read.round};
         const uint64_t round = raft_request_read(rig.raft, RAFT_READ_ROUND, rig.now);
         rig_end_iteration(&rig);
         rig_recv(&rig, old); /* This reply was sent before the read arrived. */
@@ -146,7 +146,7 @@ static void R57_R58_lease_starts_when_heartbeat_is_sent(void **state)
     assert_true(m->flags & RAFT_LEASE);
     const uint64_t sent = m->sent_ns;
     rig.now.ns += 300 * NS_PER_MS;
-    ack_with_lease(&rig, 2, sent, rig.raft->round);
+    ack_with_lease(&rig, 2, sent, rig.raft->read.round);
     assert_int_equal(raft_request_read(rig.raft, RAFT_READ_LEASE, rig.now), 0);
     assert_true(raft_lease_valid(rig.raft, (struct instant){sent + 950 * NS_PER_MS - 1}));
     assert_false(raft_lease_valid(rig.raft, (struct instant){sent + 950 * NS_PER_MS}));
@@ -165,22 +165,22 @@ static void R59_leadership_transfer_revokes_lease(void **state)
         rig_become_ready_leader(&rig);
         raft_request_read(rig.raft, RAFT_READ_LEASE, rig.now);
         rig_end_iteration(&rig);
-        ack_with_lease(&rig, 2, rig.now.ns, rig.raft->round);
+        ack_with_lease(&rig, 2, rig.now.ns, rig.raft->read.round);
         assert_true(raft_lease_valid(rig.raft, rig.now));
         rig_step(&rig, (struct raft_event){.kind = RAFT_TRANSFER_TO, .peer = {3}});
         assert_non_null(rig_last_sent(&rig, RAFT_TIMEOUT_NOW, 3));
         assert_int_equal(raft_lease_valid(rig.raft, rig.now), mutant == 1);
         /* After the transfer is abandoned, the leader has no lease until the target
          * replies to a new round. */
-        const uint64_t old_round = rig.raft->round;
+        const uint64_t old_round = rig.raft->read.round;
         rig.now.ns += NS_PER_SEC / 2;
         ack_with_lease(&rig, 2, rig.now.ns, old_round);
         rig_tick_after(&rig, NS_PER_SEC / 2);
         assert_false(rig_info(&rig).transferring);
-        ack_with_lease(&rig, 2, rig.now.ns, rig.raft->round);
+        ack_with_lease(&rig, 2, rig.now.ns, rig.raft->read.round);
         ack_with_lease(&rig, 3, rig.now.ns, old_round);
         assert_int_equal(raft_lease_valid(rig.raft, rig.now), mutant == 1);
-        ack_with_lease(&rig, 3, rig.now.ns, rig.raft->round);
+        ack_with_lease(&rig, 3, rig.now.ns, rig.raft->read.round);
         assert_true(raft_lease_valid(rig.raft, rig.now));
         rig_close(&rig);
     }

@@ -394,7 +394,7 @@ static void R102_follower_is_excluded_from_quorum_until_repaired(void **state)
         s.bug_unrepaired_counts = mutant == 1;
         rig_open(&rig, 1, s, (struct raft_start){.config = rig_voters(3)});
         rig_become_ready_leader(&rig);
-        ack_needing_repair(&rig, 2, 0, rig.raft->round);
+        ack_needing_repair(&rig, 2, 0, rig.raft->read.round);
         rig_recv(&rig, (struct raft_msg){.kind = RAFT_SNAPSHOT_REPLY, .from = {2}, .term = {1}});
         /* Only an append reply can end the repair; a snapshot reply cannot. */
         assert_true(rig_peer(&rig, 2).needs_repair);
@@ -442,7 +442,7 @@ static void rejoin_with_hard_state_needs_no_other_voter(void **state)
                                      .from = {2},
                                      .term = rig.raft->state.term,
                                      .index = {1},
-                                     .round = rig.raft->round});
+                                     .round = rig.raft->read.round});
     assert_true(rig_last_sent(&rig, RAFT_APPEND, 2)->flags & RAFT_REPAIRED);
     rig_close(&rig);
 }
@@ -458,9 +458,9 @@ static void R102_repair_starts_over_after_follower_restart(void **state)
     rig_propose(&rig, "a");
     rig_end_iteration(&rig);
     rig_complete_writes(&rig);
-    ack_needing_repair(&rig, 2, 0, rig.raft->round);
+    ack_needing_repair(&rig, 2, 0, rig.raft->read.round);
     rig_end_iteration(&rig);
-    ack_needing_repair(&rig, 2, 2, rig.raft->round);
+    ack_needing_repair(&rig, 2, 2, rig.raft->read.round);
     rig_recv_ack(&rig, 3, 1);
     assert_true(rig_last_sent(&rig, RAFT_APPEND, 2)->flags & RAFT_REPAIRED);
     assert_int_equal(rig_peer(&rig, 2).match.v, 2);
@@ -470,7 +470,7 @@ static void R102_repair_starts_over_after_follower_restart(void **state)
     assert_true(rig_peer(&rig, 2).needs_repair);
     /* The match index of the previous incarnation is discarded. */
     assert_int_equal(rig_peer(&rig, 2).match.v, 0);
-    ack_needing_repair(&rig, 2, 2, rig.raft->round);
+    ack_needing_repair(&rig, 2, 2, rig.raft->read.round);
     rig_end_iteration(&rig);
     /* The repair must not end before a new round is confirmed. */
     for (uint32_t i = 0; i < rig.out.n_msgs; i++)
@@ -566,7 +566,7 @@ static void R97_leader_detects_follower_that_lost_acked_entries(void **state)
     rig_complete_writes(&rig);
     /* The leader and a replica that needs repair are not a quorum. */
     assert_int_equal(rig.out.commit.v, 1);
-    ack_needing_repair(&rig, 2, 3, rig.raft->round);
+    ack_needing_repair(&rig, 2, 3, rig.raft->read.round);
     assert_true(rig_peer(&rig, 2).needs_repair);
     assert_false(rig_peer(&rig, 2).data_loss_detected);
     rig.now.ns += NS_PER_MS;
@@ -626,11 +626,11 @@ static void reply_from_before_data_loss_does_not_end_repair(void **state)
                                  .from = {2},
                                  .term = {1},
                                  .index = {2},
-                                 .round = rig.raft->round,
+                                 .round = rig.raft->read.round,
                                  .sent_ns = rig.now.ns};
     rig.now.ns += NS_PER_MS;
     /* The follower has restarted without entry 2. */
-    ack_needing_repair(&rig, 2, 0, rig.raft->round);
+    ack_needing_repair(&rig, 2, 0, rig.raft->read.round);
     rig_recv(&rig, old);
     assert_true(rig_peer(&rig, 2).needs_repair);
     assert_int_equal(rig.out.commit.v, 1);

@@ -78,7 +78,8 @@ void rig_tick_after(struct rig *rig, uint64_t ns)
 
 void rig_complete_writes(struct rig *rig)
 {
-    rig_step(rig, (struct raft_event){.kind = RAFT_DURABLE, .write_seq = rig->raft->write_seq});
+    rig_step(rig,
+             (struct raft_event){.kind = RAFT_DURABLE, .write_seq = rig->raft->disk.write_seq});
 }
 
 void rig_apply_committed(struct rig *rig)
@@ -151,7 +152,7 @@ void rig_recv_ack(struct rig *rig, uint32_t from, uint64_t match)
                       .from = {from},
                       .term = rig->raft->state.term,
                       .index = {match},
-                      .round = rig->raft->round,
+                      .round = rig->raft->read.round,
                       .sent_ns = rig->now.ns,
                   });
 }
@@ -224,7 +225,7 @@ struct raft_msg rig_make_rejection(const struct rig *rig, uint32_t from, uint64_
                              .index = {prev},
                              .commit = {hint},
                              .log_term = {hint_term},
-                             .round = rig->raft->round};
+                             .round = rig->raft->read.round};
 }
 
 void rig_restore_entries(struct rig *rig, const uint64_t *terms, uint32_t n)

@@ -589,7 +589,7 @@ static void P25_single_voter_read_needs_as_many_acks_as_write(void **state)
                                              .from = {2 + n_replies % 2},
                                              .term = {1},
                                              .index = {1},
-                                             .round = rig.raft->round,
+                                             .round = rig.raft->read.round,
                                              .sent_ns = rig.now.ns});
         }
         rig_tick_after(&rig, NS_PER_SEC);
@@ -761,7 +761,7 @@ static void leader_echoes_newest_timestamp_until_disconnect(void **state)
                                      .from = {2},
                                      .term = rig.raft->state.term,
                                      .index = rig.raft->log.last,
-                                     .round = rig.raft->round,
+                                     .round = rig.raft->read.round,
                                      .sent_ns = rig.now.ns,
                                      .echo_ns = 4242});
     rig_tick_after(&rig, 200 * NS_PER_MS);

@@ -346,7 +346,7 @@ static void failed_verification_falls_back_to_full_snapshot(void **state)
     reconnect_and_expect_snapshot(w, lagging);
     assert_int_equal(w->replicas[lagging].counts.snapshot_fallbacks, 1);
     assert_true(w->replicas[lagging].counts.snapshot_bytes_received > KEYS * VALUE);
-    assert_false(w->replicas[lagging].shard->wants_full_snapshot);
+    assert_false(w->replicas[lagging].shard->snapshot.wants_full);
     shards_free(w);
 }
 
@@ -425,7 +425,7 @@ static void snapshot_sender_stops_even_if_final_reply_is_lost(void **state)
     shards_isolate(w, lagging, false);
     shards_run(w, 2000);
     assert_int_equal(w->filter_count, 2);
-    assert_int_equal(w->replicas[leader].shard->senders[0].to.v, 0);
+    assert_int_equal(w->replicas[leader].shard->snapshot.senders[0].to.v, 0);
     shards_free(w);
 }
 

@@ -32,8 +32,8 @@ static void restart_without_record(struct shard_world *w, uint32_t id, struct by
 static void set_maxmemory_on_all_replicas(struct shard_world *w)
 {
     for (uint32_t id = 1; id <= w->n_replicas; id++)
-        w->replicas[id].shard->evict_options.maxmemory_bytes =
-            w->replicas[id].shard->evict_options.part_bytes = 1 << 20;
+        w->replicas[id].shard->evict.options.maxmemory_bytes =
+            w->replicas[id].shard->evict.options.part_bytes = 1 << 20;
 }
 
 static void make_replica_leader(struct shard_world *w, uint32_t to)

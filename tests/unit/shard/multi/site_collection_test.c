@@ -283,7 +283,7 @@ static void digest_detects_change_of_one_element(void **state)
     expect_digests_equal(w);
     run_formatted_command(w, 1, "ZINCRBY board 1 player0");
     /* The log entry is small, regardless of the size of the sorted set. */
-    assert_in_range(w->replicas[1].shard->entry.len, 1, 120);
+    assert_in_range(w->replicas[1].shard->next_entry.buf.len, 1, 120);
     assert_int_not_equal(shards_digest(w, 1), shards_digest(w, 2));
     shards_free(w);
 }

@@ -288,7 +288,8 @@ static void transfer_to_idle_follower_does_not_restart_id_retention(void **state
 
     /* The test cluster runs every replica in each iteration. To imitate an idle follower,
      * postpone the follower's next periodic sample of its applied index. */
-    follower->applied_samples.next_sample_at.ns = w->now.ns + w->dedup_keep_ns - 1100 * NS_PER_MS;
+    follower->cleanup.applied_samples.next_sample_at.ns = w->now.ns + w->dedup_keep_ns -
+                                                          1100 * NS_PER_MS;
     expect_reply_with_request_id(w, old, "id", "INCR n", ":1\r\n");
     shards_run(w, w->dedup_keep_ns / NS_PER_MS - 1000);
     shard_transfer_leadership(w->replicas[old].shard, (struct server_id){next}, w->now);

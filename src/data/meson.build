@@ -18,6 +18,7 @@ core_sources += files(
     'synopsis.c',
     'type.c',
     'archive/cut.c',
+    'archive/cut_tracker.c',
     'archive/horizon.c',
     'collection/batch.c',
     'collection/blocking.c',

@@ -7,16 +7,12 @@
 #include <string.h>
 #include <time.h>
 
+#include "base/minmax.h"
 #include "host/os/memory.h"
 #include "libclient/output/json_print.h"
 #include "libclient/output/units.h"
 
 enum { PAIRS_SHOWN_MAX = 12, VALUE_SHOWN_BYTES = 40 };
-
-static int64_t max_i64(int64_t a, int64_t b)
-{
-    return a > b ? a : b;
-}
 
 /* ---- backlog between pairs of servers ---- */
 

@@ -2,6 +2,7 @@
 /* Parses stream names, ids and the field `next`. See parse.h. */
 #include "mirror/feed/parse.h"
 
+#include "base/hash.h"
 #include "base/text.h"
 
 #define DIGITS "0123456789"
@@ -59,6 +60,7 @@ bool parse_feed_stream_name(struct bytes text, struct stream_name_parts *out)
     out->shard = (uint32_t)shard;
     out->cluster = pop_span(&text, HEX_DIGITS, true);
     out->is_raw = skip_prefix(&text, ":raw");
+    if (!out->is_raw) skip_prefix(&text, ":full");
     return text.len == 0 && out->cluster.len == CLUSTER_ID_BYTES && out->keyspace.len > 0 &&
            out->keyspace.len <= KEYSPACE_BYTES_MAX;
 }
@@ -105,6 +107,13 @@ bool feed_parse_next_source(struct bytes *rest, struct bytes *name)
     return (skip_prefix(rest, "[") || skip_prefix(rest, ",")) && pop_json_string(rest, name);
 }
 
+static uint32_t parse_slot(struct bytes text)
+{
+    int64_t slot;
+
+    return parse_i64(text, &slot) && slot >= 0 && slot < SLOTS ? (uint32_t)slot : 0;
+}
+
 bool feed_parse_next_successor(struct bytes *rest, struct feed_successor *out)
 {
     struct bytes name, value;
@@ -121,6 +130,8 @@ bool feed_parse_next_successor(struct bytes *rest, struct feed_successor *out)
         if (bytes_equal(name, BYTES_OF("stream"))) out->stream = value;
         if (bytes_equal(name, BYTES_OF("id"))) out->id = value;
         if (bytes_equal(name, BYTES_OF("after"))) out->sources = value;
+        if (bytes_equal(name, BYTES_OF("first_slot"))) out->first_slot = parse_slot(value);
+        if (bytes_equal(name, BYTES_OF("last_slot"))) out->last_slot = parse_slot(value);
     } while (skip_prefix(rest, ","));
     return skip_prefix(rest, "}");
 }
@@ -131,6 +142,7 @@ bool feed_next_field_is_valid(struct bytes next)
     struct stream_name_parts parts;
     struct bytes source;
 
+    if (bytes_equal(next, BYTES_OF("[]"))) return true;
     do {
         if (!feed_parse_next_successor(&next, &successor) ||
             !parse_feed_stream_name(successor.stream, &parts) || !feed_id_is_valid(successor.id))

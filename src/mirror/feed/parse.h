@@ -4,7 +4,7 @@
 
 #include "base/bytes.h"
 
-/* The parts of "__feed__:{KEYSPACE}:SHARD:CLUSTER", which may end with ":raw". */
+/* The parts of "__feed__:{KEYSPACE}:SHARD:CLUSTER", which may end with ":raw" or ":full". */
 struct stream_name_parts {
     struct bytes keyspace, cluster;
     uint32_t shard;
@@ -23,6 +23,7 @@ int feed_id_compare(struct bytes a, struct bytes b);
 struct feed_successor {
     struct bytes stream, id;
     struct bytes sources; /* A JSON array of stream names, for feed_parse_next_source(). */
+    uint32_t first_slot, last_slot;
 };
 
 /* Returns whether `next` is well-formed. */

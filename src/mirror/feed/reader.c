@@ -140,18 +140,28 @@ static uint64_t hang_timeout_ms(const struct feed_reader *r, const struct feed_s
 
 static bool send_xread(const struct feed_reader *r, struct feed_stream *s)
 {
-    char count[16], block[16];
-    const char *const blocking[] = {"XREAD", "COUNT",   count,   "BLOCK",
-                                    block,   "STREAMS", s->name, s->id};
-    const char *const plain[] = {"XREAD", "COUNT", count, "STREAMS", s->name, s->id};
+    char count[16], block[16], epoch[16];
+    const char *args[10] = {"XREAD", "COUNT", count};
+    int n = 3;
 
     snprintf(count, sizeof count, "%u", r->options.count);
     snprintf(block, sizeof block, "%u", r->options.block_ms);
+    snprintf(epoch, sizeof epoch, "%u", s->epoch);
+    if (r->options.block_ms > 0) {
+        args[n++] = "BLOCK";
+        args[n++] = block;
+    }
+    if (s->epoch > 0) {
+        args[n++] = "EPOCH";
+        args[n++] = epoch;
+    }
+    args[n++] = "STREAMS";
+    args[n++] = s->name;
+    args[n++] = s->id;
     /* A MODE multi id may be too long for the socket's buffer. */
     const bool is_long = strlen(s->id) > 4096;
     if (is_long) resp_client_set_blocking(&s->client, true);
-    const bool sent = r->options.block_ms > 0 ? resp_client_send_command(&s->client, 8, blocking)
-                                              : resp_client_send_command(&s->client, 6, plain);
+    const bool sent = resp_client_send_command(&s->client, n, args);
     if (is_long) resp_client_set_blocking(&s->client, false);
     return sent;
 }

@@ -58,6 +58,7 @@ struct feed_stream {
     /* Requests one FEED_INFO event. XINFO STREAM is sent before the next XREAD, so the
      * event may take `block_ms` if an XREAD has already been sent. */
     bool wants_info;
+    uint32_t epoch; /* If not 0, the option EPOCH of each XREAD. */
 
     /* The reader's own fields. */
     struct resp_client client;
@@ -153,6 +154,8 @@ struct feed_stream *feed_reader_add_stream(struct feed_reader *r, struct bytes n
                                            struct bytes id, struct bytes pending_sources);
 /* Returns the stream with this name, or NULL. */
 struct feed_stream *feed_reader_find_stream(const struct feed_reader *r, struct bytes name);
+/* Removes from each stream's `pending_sources` the names that the reader does not have. */
+void feed_reader_drop_unknown_sources(struct feed_reader *r);
 /* Closes and frees a stream. A finished stream stays in the reader until it is removed. */
 void feed_reader_remove_stream(struct feed_reader *r, struct feed_stream *s);
 /* Continues a stream after `id`, even if the stream has finished or failed. */

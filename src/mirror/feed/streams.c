@@ -142,3 +142,20 @@ void feed_stream_finish(struct feed_reader *r, struct feed_stream *source, struc
     }
     buf_free(&pending_sources);
 }
+
+void feed_reader_drop_unknown_sources(struct feed_reader *r)
+{
+    struct mem mem = memory_malloc_allocator();
+    struct buf sources = buf_new(&mem);
+
+    for (uint32_t i = 0; i < r->n_streams; i++) {
+        sources.len = 0;
+        for (struct bytes rest = bytes_of_str(r->streams[i]->pending_sources); rest.len > 0;) {
+            const struct bytes name = feed_pop_word(&rest);
+            if (feed_reader_find_stream(r, name) != NULL)
+                append_source_if_unfinished(r, &sources, name);
+        }
+        replace_text(&r->streams[i]->pending_sources, buf_bytes(&sources));
+    }
+    buf_free(&sources);
+}

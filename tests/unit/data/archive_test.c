@@ -2,6 +2,7 @@
 /* Tests the rules of a point-in-time restore (data/archive) in cases that need skewed clocks
  * and are therefore rare in the simulator. */
 #include "data/archive/cut.h"
+#include "data/archive/cut_tracker.h"
 #include "data/archive/horizon.h"
 #include "mem_test_alloc.h"
 #include "unit.h"
@@ -88,6 +89,29 @@ static void horizon_waits_for_prepared_txns_and_their_entries(void **state)
     horizon_free(&h);
 }
 
+static void promise_holds_only_for_parts_read_before_its_request(void **state)
+{
+    struct mem mem = mem_for_test();
+    struct cut_tracker t = cut_tracker_new(&mem);
+
+    (void)state;
+    cut_tracker_add_stream(&t, 1);
+    cut_tracker_add_stream(&t, 2);
+    cut_tracker_on_reply(&t, 1, (struct cut_progress){.closed_ms = 50, .promised_ms = 100});
+    assert_int_equal(cut_tracker_closed_time(&t, 1), 100);
+    cut_tracker_on_reply(&t, 2, (struct cut_progress){.closed_ms = 95, .earliest_part_ms = 90});
+    assert_int_equal(cut_tracker_closed_time(&t, 1), 90);
+    assert_int_equal(cut_tracker_closed_time(&t, 2), 95);
+    cut_tracker_on_reply(&t, 1, (struct cut_progress){.promised_ms = 110});
+    assert_int_equal(cut_tracker_closed_time(&t, 1), 90);
+    cut_tracker_on_reply(&t, 1, (struct cut_progress){.promised_ms = 120});
+    assert_int_equal(cut_tracker_closed_time(&t, 1), 120);
+    cut_tracker_on_forced_failover(&t, 1, 105);
+    cut_tracker_on_reply(&t, 1, (struct cut_progress){.promised_ms = 130});
+    assert_int_equal(cut_tracker_closed_time(&t, 1), 105);
+    cut_tracker_free(&t);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -95,6 +119,7 @@ int main(void)
         cmocka_unit_test(exclusion_spreads_to_dependent_writes_and_successors),
         cmocka_unit_test(restore_excludes_entries_after_shard_limit),
         cmocka_unit_test(horizon_waits_for_prepared_txns_and_their_entries),
+        cmocka_unit_test(promise_holds_only_for_parts_read_before_its_request),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

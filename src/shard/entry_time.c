@@ -29,7 +29,7 @@ struct entry_time entry_time_decode(struct bytes payload)
     struct bytes meta;
 
     (void)entry_effects_cursor(payload, &meta);
-    if (meta.len >= TIME_BYTES) t.time_ms = load_time(meta.at);
+    if (meta.len >= TIME_BYTES) t.time_ms = t.commit_ms = t.closed_ms = load_time(meta.at);
     if (meta.len >= RESOLVING_BYTES) {
         t.prepared_ms = load_time(meta.at + TIME_BYTES);
         t.prepared_index.v = load_u64le(meta.at + RESOLVING_BYTES - 8);
@@ -37,15 +37,24 @@ struct entry_time entry_time_decode(struct bytes payload)
     return t;
 }
 
+static bool has_level(const struct shard *s, uint32_t level)
+{
+    return s->config.meta != NULL && s->config.meta->cluster.feature_level >= level;
+}
+
+static bool has_entry_times(const struct shard *s)
+{
+    const bool is_meta = s->config.group.v == META_GROUP;
+
+    return has_level(s, is_meta ? META_FEATURE_COMMIT_TIME : META_FEATURE_ENTRY_TIME) &&
+           !s->config.without_entry_times && mode_has(s, CAPABILITY_LEADER);
+}
+
 void entry_time_encode(const struct shard *s, struct buf *out, const struct entry_time *prepare)
 {
-    const struct meta *m = s->config.meta;
     uint8_t meta[RESOLVING_BYTES];
 
-    if (m == NULL || m->cluster.feature_level < META_FEATURE_ENTRY_TIME ||
-        s->config.group.v == META_GROUP || s->config.without_entry_times ||
-        !mode_has(s, CAPABILITY_LEADER))
-        return;
+    if (!has_entry_times(s)) return;
     store_time(meta, s->next_entry.time.ms);
     if (prepare != NULL) {
         store_time(meta + TIME_BYTES, prepare->prepared_ms);
@@ -87,4 +96,9 @@ struct shard_watermark shard_watermark(struct shard *s, struct wall_time now)
     }
     if (s->reshard.may_be_sealed) w.time_ms = 0;
     return w;
+}
+
+int64_t shard_latest_write_ms(const struct shard *s, struct wall_time now)
+{
+    return s->next_entry.time.ms > now.ms ? s->next_entry.time.ms : now.ms;
 }

@@ -23,6 +23,9 @@
 /* All times are Unix times in milliseconds. A value that the entry lacks is 0. */
 struct entry_time {
     int64_t time_ms;
+    /* The commit time and the closed time (docs/internals/recovery.md). Both equal time_ms in an
+     * entry that was logged below feature level 5. */
+    int64_t commit_ms, closed_ms;
     int64_t prepared_ms;
     struct log_index prepared_index; /* Nonzero only in an entry that resolves a transaction. */
 };
@@ -42,9 +45,13 @@ struct shard_watermark {
 };
 
 /* Returns the watermark of a ready leader, and keeps later entries from getting an earlier
- * time. The result is valid once `last` is committed and a majority has confirmed the
+ * time. Its time is the closed time that the leader promises. The result is valid once `last` is committed and a majority has confirmed the
  * leader. */
 struct shard_watermark shard_watermark(struct shard *s, struct wall_time now);
+
+/* Returns a time that is not before the commit time of any write in the replica's checkpoint or
+ * applied entries. The replica need not be the leader. */
+int64_t shard_latest_write_ms(const struct shard *s, struct wall_time now);
 
 /* ---- for src/shard ---- */
 

@@ -64,6 +64,10 @@ struct shard_hooks {
     bool (*delay_listing)(struct shard *s);
     /* Called after the changes of a request were undone. */
     void (*on_rollback)(struct shard *s, struct wall_time now);
+    /* Emits the changes of MIRROR WRITE, whose encoded `effects` are not validated yet. If the
+     * result is an error, the caller undoes the request. */
+    enum error_code (*write_mirrored)(struct shard *s, const struct command_call *call,
+                                      struct bytes effects);
 
     /* ---- reads ---- */
     /* These report the keys and the key ranges that a reply depends on. */

@@ -64,6 +64,8 @@ WITH_KEYS = {
 # Commands without keys that would read or change the keys of others.
 ON_ALL_KEYS = {
     "mine 1 1 1": "mirror|apply",
+    "mine 1": "mirror|write",
+    "other 1": "mirror|write",
     "": "flushall flushdb backup|next",
     "0 1": "swapdb",
     "0 1 other": "mirror|swapdb",

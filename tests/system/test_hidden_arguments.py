@@ -22,7 +22,7 @@ OWN_SHOWN = set("""
     server|activate server|drain server|remove server|replace shard|list""".split())
 OWN_HIDDEN = set("""
     acl|restore client|request fence lock|acquire lock|release lock|renew mirror|advance
-    mirror|apply session|resume txdump txfilter txresult vdel vset""".split())
+    mirror|apply mirror|write session|resume txdump txfilter txresult vdel vset""".split())
 OWN_WITH_ONLY_KEYS = set("""
     acl|dump backup|done backup|end backup|fix backup|next keyspace|list lock|info mirror|position
     server|init server|list session|token txsize vget""".split())
@@ -63,7 +63,7 @@ def calls(server):
         parts, secret = name.split("|"), f"{SECRET}/{name}/"
         arguments = ["key" if word == "K" else secret for word in words[len(parts):]]
         marked[name] = parts + (arguments or [secret])
-    marked["mirror|apply"][2] = "key"
+    marked["mirror|apply"][2] = marked["mirror|write"][2] = "key"
     return marked
 
 

@@ -197,6 +197,22 @@ static void run_written_command(struct shard *s, const struct command_call *call
         mirror_set_write_record(s, false);
 }
 
+/* Executes MIRROR WRITE key effects. */
+static void run_write_command(struct shard *s, const struct command_call *call)
+{
+    enum error_code refusal = ERROR_MIRROR_WRITE_MODE;
+
+    /* Building the log entry inside the receive buffer would overwrite the effects. */
+    s->eval.borrowed_block = NULL;
+    if (HAS_HOOK(s, write_mirrored))
+        refusal = s->mode->hooks.write_mirrored(s, call, call->args[3]);
+    *call->aborted = refusal != ERROR_NONE;
+    if (refusal != ERROR_NONE)
+        shard_reply_error(s, call->reply, refusal, NULL);
+    else
+        reply_ok(call->reply);
+}
+
 void mirror_run_command(void *ctx, const struct command_call *call)
 {
     struct shard *s = ctx;
@@ -206,6 +222,8 @@ void mirror_run_command(void *ctx, const struct command_call *call)
         shard_reply_error(s, call->reply, ERROR_NOT_IMPORT, NULL);
     else if (call->command->id == COMMAND_MIRROR_APPLY)
         mirror_apply(s, call);
+    else if (call->command->id == COMMAND_MIRROR_WRITE)
+        run_write_command(s, call);
     else if (call->command->id == COMMAND_MIRROR_STATUS)
         mirror_reply_status(s, call);
     else if ((call->command->flags & CF_FANOUT) != 0)

@@ -191,6 +191,7 @@ const struct shard_mode shard_multi_mode = {
         NULL,                            /* supports_collections */
         NULL,                            /* delay_listing */
         site_begin_entry,                /* on_rollback */
+        NULL,                            /* write_mirrored */
         NULL,                            /* record_lookup */
         NULL,                            /* record_scan */
         site_durable_position,           /* position_at */

@@ -14,6 +14,7 @@ static void every_write_command_has_event_row(void **state)
         [COMMAND_XACK] = true, /* Redis sends no notification for XACK. */
         /* An event names a command, which a mirror does not know. */
         [COMMAND_MIRROR_APPLY] = true,
+        [COMMAND_MIRROR_WRITE] = true,
     };
 
     (void)state;

@@ -8,6 +8,7 @@ root=$(cd "$(dirname "$0")/.." && pwd)
 
 "$root/scripts/deps.sh" build bench >&2
 "$root/scripts/redis-versions.sh"
+"$root/scripts/s3-servers.sh"
 case " $* " in
 *" --sennit"* | *" --help"* | *" -h "*) ;;
 *) "$root/scripts/build.sh" release sennit >&2 ;;

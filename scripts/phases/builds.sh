@@ -7,6 +7,7 @@ phase_deps() {
     [ "$long" = no ] || groups+=(long)
     expect "all packages are installed" scripts/deps.sh "${groups[@]}"
     scripts/redis-versions.sh
+    scripts/s3-servers.sh
 }
 
 build_without_warning() {

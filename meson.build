@@ -92,7 +92,7 @@ server_sources = [main_sources, host_sources, libclient_sources, mirror_sources,
 server_args = ['-D_GNU_SOURCE', '-DSENNIT_VERSION="@0@"'.format(meson.project_version())]
 server = {
     'include_directories': src_inc,
-    'dependencies': [libuv, liburing, lmdb, rocksdb, libssl, libcrypto, threads, libm],
+    'dependencies': [libuv, liburing, lmdb, rocksdb, libssl, libcrypto, threads, libm, zstd],
 }
 
 # The release build of the server uses link-time optimization, and the option "trained" adds a profile

@@ -36,8 +36,11 @@ static bool rename_file(struct path_at from, struct path_at to, bool may_replace
     if (may_replace) return renameat(from.dir_fd, from.path, to.dir_fd, to.path) == 0;
     if (renameat2(from.dir_fd, from.path, to.dir_fd, to.path, RENAME_NOREPLACE) == 0) return true;
     /* Some file systems lack RENAME_NOREPLACE, and others lack hard links. */
-    return (errno == EINVAL || errno == ENOSYS) &&
-           linkat(from.dir_fd, from.path, to.dir_fd, to.path, 0) == 0;
+    if ((errno != EINVAL && errno != ENOSYS) ||
+        linkat(from.dir_fd, from.path, to.dir_fd, to.path, 0) != 0)
+        return false;
+    unlinkat(from.dir_fd, from.path, 0);
+    return true;
 }
 
 enum publish_result publish_file(int fd, struct path_at from, struct path_at to,

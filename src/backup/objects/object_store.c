@@ -1,0 +1,143 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Opens an object store, and passes listings and deletes to its backend. See object_store.h. */
+#include <openssl/crypto.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <strings.h>
+
+#include "backup/objects/backend.h"
+#include "backup/objects/secret_file.h"
+
+enum { LOCATION_MAX = 3800 };
+
+enum object_result object_fail(struct object_store *s, enum object_result result, const char *name,
+                               const char *format, ...)
+{
+    const size_t len = (size_t)snprintf(s->error, sizeof s->error, "%s/%s ",
+                                        object_store_location(s), name);
+    va_list args;
+
+    va_start(args, format);
+    vsnprintf(s->error + len, sizeof s->error - len, format, args);
+    va_end(args);
+    return result;
+}
+
+void object_check_name(const char *name)
+{
+    const size_t len = strlen(name);
+
+    check(len > 0 && len < OBJECT_NAME_MAX && name[0] != '/' && name[len - 1] != '/');
+    check(!bytes_start_with(bytes_of_str(name), "../") && strstr(name, "/../") == NULL);
+}
+
+bool object_location_is_s3(const char *location)
+{
+    return strncasecmp(location, "s3://", 5) == 0;
+}
+
+static bool set_location(struct object_store *s, const char *location)
+{
+    const size_t scheme_len = strspn(location, "abcdefghijklmnopqrstuvwxyz0123456789");
+    size_t len = strlen(location);
+
+    while (len > 1 && location[len - 1] == '/')
+        len--;
+    buf_put(&s->location, location, len);
+    buf_put_u8(&s->location, 0);
+    /* A URL may contain a password, so the message has only the scheme. */
+    if (!object_location_is_s3(location) && strncmp(location + scheme_len, "://", 3) == 0)
+        snprintf(s->error, sizeof s->error,
+                 "%.*s:// is not supported; use a directory, or s3://BUCKET/PREFIX with the "
+                 "server's URL in AWS_ENDPOINT_URL",
+                 (int)scheme_len, location);
+    else if (len == 0 || len > LOCATION_MAX)
+        snprintf(s->error, sizeof s->error, "a backup's location must have 1 to %d bytes",
+                 LOCATION_MAX);
+    return s->error[0] == 0;
+}
+
+static bool load_key(struct object_store *s, const char *path)
+{
+    if (path == NULL) return true;
+    const char *problem = secret_file_read_key(s->mem, path, &s->key);
+
+    s->has_key = problem == NULL;
+    if (problem != NULL)
+        snprintf(s->error, sizeof s->error,
+                 "cannot use the key file %s: %s; a key file has 64 hexadecimal digits, as from "
+                 "`openssl rand -hex 32`",
+                 path, problem);
+    return s->has_key;
+}
+
+struct object_store *object_store_open(struct mem *mem, const struct object_store_options *options,
+                                       char error[OBJECT_ERROR_MAX])
+{
+    struct object_store *s = mem_alloc_zeroed(mem, sizeof *s);
+
+    s->mem = mem;
+    s->location = buf_new(mem);
+    s->backend = &directory_backend;
+    if (set_location(s, options->location) && load_key(s, options->key_file) &&
+        (s->backend->open == NULL || s->backend->open(s, options)))
+        return s;
+    memcpy(error, s->error, OBJECT_ERROR_MAX);
+    object_store_close(s);
+    return NULL;
+}
+
+void object_store_close(struct object_store *s)
+{
+    if (s == NULL) return;
+    if (s->state != NULL) s->backend->close(s);
+    buf_free(&s->location);
+    OPENSSL_cleanse(&s->key, sizeof s->key);
+    mem_free(s->mem, s, sizeof *s);
+}
+
+const char *object_store_error(const struct object_store *s)
+{
+    return s->error;
+}
+
+const char *object_store_location(const struct object_store *s)
+{
+    return (const char *)s->location.at;
+}
+
+bool object_store_can_flush(const struct object_store *s)
+{
+    return s->backend->flush != NULL;
+}
+
+bool object_store_is_encrypted(const struct object_store *s)
+{
+    return s->has_key;
+}
+
+bool object_store_list(struct object_store *s, const char *prefix, enum object_depth depth,
+                       bool (*visit)(void *context, const struct object_entry *entry),
+                       void *context)
+{
+    check(strlen(prefix) < OBJECT_NAME_MAX);
+    return s->backend->list(s, &(struct object_listing){prefix, depth, visit, context});
+}
+
+bool object_store_delete(struct object_store *s, const char *name)
+{
+    object_check_name(name);
+    return s->backend->remove(s, name);
+}
+
+bool object_store_delete_prefix(struct object_store *s, const char *prefix)
+{
+    check(strlen(prefix) < OBJECT_NAME_MAX);
+    return s->backend->remove_prefix(s, prefix);
+}
+
+enum object_result object_store_poll(struct object_store *s, uint32_t wait_ms, uint32_t *n_pending)
+{
+    *n_pending = 0;
+    return s->backend->poll == NULL ? OBJECT_OK : s->backend->poll(s, wait_ms, n_pending);
+}

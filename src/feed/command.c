@@ -19,7 +19,23 @@ static void reply_mode_error(struct server *s, struct client_ctx *c, struct byte
         error_format(ERROR_FEED_MODE, NULL, (struct error_keyspace){k->name.at, "paxos"}, text));
 }
 
-void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keyspace)
+static void list_catalog_stream(struct server *s, struct client_ctx *c)
+{
+    const struct feed_name name = feed_name_for_shard(&s->meta, FEED_CATALOG_KEYSPACE,
+                                                      (struct group_id){META_GROUP});
+    char text[FEED_NAME_MAX];
+
+    if (!feed_name_is_supported(&s->meta, &name)) {
+        client_reply_error_code(s, c, ERROR_FEED_VERSION);
+        return;
+    }
+    struct reply r = immediate_reply_begin(c);
+    reply_array(&r, 1);
+    reply_bulk(&r, feed_name_format(&name, text));
+    immediate_reply_end(s, c);
+}
+
+static void list_keyspace_streams(struct server *s, struct client_ctx *c, struct bytes keyspace)
 {
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, keyspace);
     char text[FEED_NAME_MAX];
@@ -52,6 +68,40 @@ void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keys
     buf_free(&names);
 }
 
+void feed_list_streams(struct server *s, struct client_ctx *c, struct bytes keyspace)
+{
+    if (bytes_equal(keyspace, FEED_CATALOG_KEYSPACE))
+        list_catalog_stream(s, c);
+    else
+        list_keyspace_streams(s, c, keyspace);
+}
+
+/* Returns whether the client may run the command `id`, whose name is `container` `subcommand`. */
+static bool may_run(const struct client_ctx *c, enum command_id id, const char *container,
+                    const char *subcommand)
+{
+    const struct bytes args[] = {bytes_of_str(container), bytes_of_str(subcommand),
+                                 BYTES_OF("default")};
+    const struct command *command = command_by_id(id);
+    struct acl_denial denial;
+
+    return !c->is_restricted ||
+           acl_check_command(c->user, command, args, command_arity_ok(command, 2) ? 2 : 3, &denial);
+}
+
+uint8_t feed_denied_catalog_parts(const struct client_ctx *c)
+{
+    return (may_run(c, COMMAND_ACL_DUMP, "ACL", "DUMP") ? 0 : FEED_QUERY_OMITS_USERS) |
+           (may_run(c, COMMAND_FUNCTION_DUMP, "FUNCTION", "DUMP") ? 0 : FEED_QUERY_OMITS_FUNCTIONS);
+}
+
+static enum error_code check_catalog_access(const struct client_ctx *c, enum feed_form form)
+{
+    if (form == FEED_RAW) return ERROR_FEED_RAW_MODE;
+    return may_run(c, COMMAND_KEYSPACE_INFO, "KEYSPACE", "INFO") ? ERROR_NONE
+                                                                 : ERROR_FEED_CATALOG_DENIED;
+}
+
 static bool may_read_keyspace(const struct client_ctx *c, const struct command *command,
                               const struct meta_keyspace *k)
 {
@@ -67,30 +117,37 @@ enum error_code feed_resolve_stream(const struct server *s, const struct client_
                                     struct feed_name *name, const struct meta_shard **shard)
 {
     if (!feed_name_parse_text(text, name)) return ERROR_FEED_MIXED;
-    if (s->meta.cluster.feature_level < META_FEATURE_FEED) return ERROR_FEED_VERSION;
+    if (!feed_name_is_supported(&s->meta, name)) return ERROR_FEED_VERSION;
     if (feed_name_is_foreign(&s->meta, name)) return ERROR_FEED_FOREIGN;
     *shard = feed_name_find_shard(&s->meta, name);
     if (*shard == NULL)
         return feed_name_is_resharded(&s->meta, name) ? ERROR_FEED_RESHARDED : ERROR_FEED_UNKNOWN;
+    if (feed_name_is_catalog(name)) return check_catalog_access(c, name->form);
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, name->keyspace);
     if (!policy_has_capability(&k->policy, CAPABILITY_FEED)) return ERROR_FEED_MODE;
-    if (name->is_raw && !policy_has_capability(&k->policy, CAPABILITY_RAW_FEED))
+    if (name->form == FEED_RAW && !policy_has_capability(&k->policy, CAPABILITY_RAW_FEED))
         return ERROR_FEED_RAW_MODE;
-    return name->is_raw && !may_read_keyspace(c, command, k) ? ERROR_FEED_RAW_DENIED : ERROR_NONE;
+    return name->form != FEED_JSON && !may_read_keyspace(c, command, k) ? ERROR_FEED_RAW_DENIED
+                                                                        : ERROR_NONE;
 }
 
 static enum error_code parse_option(struct bytes name, struct bytes value,
                                     struct feed_read_args *call)
 {
-    int64_t count;
+    int64_t n;
 
     if (bytes_equal_nocase(name, "block")) {
         if (!parse_i64(value, &call->block_ms)) return ERROR_X_BLOCK;
         return call->block_ms < 0 ? ERROR_TIMEOUT_BELOW : ERROR_NONE;
     }
+    if (bytes_equal_nocase(name, "epoch")) {
+        if (!parse_i64(value, &n) || n < 0 || n > UINT32_MAX) return ERROR_NOT_INT;
+        call->epoch = (uint32_t)n;
+        return ERROR_NONE;
+    }
     if (!bytes_equal_nocase(name, "count")) return ERROR_SYNTAX;
-    if (!parse_i64(value, &count)) return ERROR_NOT_INT;
-    call->count = count > 0 && count < UINT32_MAX ? (uint32_t)count : UINT32_MAX;
+    if (!parse_i64(value, &n)) return ERROR_NOT_INT;
+    call->count = n > 0 && n < UINT32_MAX ? (uint32_t)n : UINT32_MAX;
     return ERROR_NONE;
 }
 
@@ -143,6 +200,9 @@ void feed_execute_command(struct server *s, struct client_ctx *c, const struct c
     const struct meta_shard *shard = NULL;
     struct feed_name name = {0};
 
+    if (o == ERROR_NONE && call.epoch != 0 &&
+        s->meta.cluster.feature_level < META_FEATURE_FULL_FEED)
+        o = ERROR_FEED_VERSION;
     for (uint32_t i = 0; o == ERROR_NONE && i < call.n_streams; i++)
         o = feed_resolve_stream(s, c, command, call.names[i], &name, &shard);
     if (o == ERROR_NONE && shard != NULL) keyspace_stats_of_group(s, shard->group)->feed_requests++;

@@ -38,13 +38,8 @@ void feed_info_put_common(struct server *s, struct feed_job *job, struct bytes f
 enum feed_step feed_info_step(struct server *s, struct feed_job *job)
 {
     char first[FEED_ID_MAX], last[FEED_ID_MAX];
-    const bool is_first_step = job->barrier_at.ns == 0;
-    const bool is_confirmed = feed_job_confirm_leadership(s, job);
 
-    /* The leadership check confirms the log only as of the job's first step, so read the watermark
-     * in that step too. */
-    if (is_first_step) job->watermark = shard_watermark(job->shard, s->wall);
-    if (!is_confirmed) return FEED_STEP_WAIT;
+    if (!feed_job_confirm_watermark(s, job)) return FEED_STEP_WAIT;
     struct log_index start = feed_reshard_start_index(job, shard_log_start(job->shard, s->wal));
     const struct log_index end = feed_reshard_last_index(job);
     if (start.v > end.v) return feed_job_fail(job, ERROR_FEED_RESHARDED);

@@ -2,6 +2,7 @@
 /* Schedules the steps of jobs, and delivers their outcomes. See job.h. */
 #include "feed/job.h"
 
+#include "feed/id.h"
 #include "feed/log.h"
 #include "feed/multi.h"
 #include "feed/read.h"
@@ -132,6 +133,25 @@ bool feed_job_confirm_leadership(struct server *s, struct feed_job *job)
     return !is_barrier_pending(job);
 }
 
+bool feed_job_confirm_watermark(struct server *s, struct feed_job *job)
+{
+    /* A leadership check confirms the log only as of its start, so start a new check. */
+    if (!job->has_watermark) {
+        job->watermark = shard_watermark(job->shard, s->wall);
+        job->has_watermark = true;
+        job->barrier_at.ns = 0;
+    }
+    return feed_job_confirm_leadership(s, job);
+}
+
+/* Returns whether the replica has missed the forced failover that the reader knows of. */
+static bool has_missed_epoch(const struct feed_job *job)
+{
+    return job->query.epoch != 0 && shard_has_capability(job->shard, CAPABILITY_LEADER) &&
+           term_epoch(feed_id_at(job->shard, shard_applied_index(job->shard)).term) <
+               job->query.epoch;
+}
+
 static bool caller_may_read_key(void *ctx, struct bytes key)
 {
     return caller_may_see_key(ctx, command_by_id(COMMAND_KEYSPACE_FEED), key, EXPOSES_VALUE);
@@ -144,8 +164,8 @@ static bool bind_job_to_replica(struct server *s, struct feed_job *job)
     job->gs = server_group_state_find(s, job->group);
     job->shard = group_state_replica(job->gs);
     job->meta_shard = meta_shard(&s->meta, job->group);
-    if (job->shard == NULL || job->meta_shard == NULL || job->group.v == META_GROUP) return false;
-    if (shard_reshard_is_importing(job->shard)) return false;
+    if (job->shard == NULL || job->meta_shard == NULL) return false;
+    if (shard_reshard_is_importing(job->shard) || has_missed_epoch(job)) return false;
     if ((job->query.flags & FEED_QUERY_ANY_REPLICA) == 0) {
         if (job->term.v == 0) job->term = shard_term(job->shard);
         if (!shard_is_ready_leader(job->shard) || shard_term(job->shard).v != job->term.v)
@@ -175,6 +195,11 @@ static const struct feed_mode site_feed = {feed_multi_step, false};
 static uint64_t wait_end_ns(const struct feed_job *job)
 {
     return job->started_at.ns + job->query.wait_ms * NS_PER_MS;
+}
+
+bool feed_job_must_reply(const struct server *s, const struct feed_job *job)
+{
+    return s->now.ns >= wait_end_ns(job) && (job->query.flags & FEED_QUERY_RENEWS) == 0;
 }
 
 /* Runs one step of the job. A leader reports "no changes" only after a majority has confirmed its

@@ -7,6 +7,7 @@
  * subtracts its work from s->feed->budget_bytes. */
 #pragma once
 
+#include "base/text.h"
 #include "data/feed/encoder.h"
 #include "feed/state.h"
 #include "shard/entry_time.h"
@@ -51,9 +52,10 @@ struct feed_job {
     struct buf out;
     struct external_section external;
 
-    struct shard_watermark watermark; /* For XINFO STREAM. */
-    struct feed_multi *multi;         /* The state of multi.c, or NULL. */
-    struct feed_log_state *tail;      /* The state of log.c, or NULL. */
+    struct shard_watermark watermark; /* See feed_job_confirm_watermark(). */
+    bool has_watermark;
+    struct feed_multi *multi;    /* The state of multi.c, or NULL. */
+    struct feed_log_state *tail; /* The state of log.c, or NULL. */
     /* For a snapshot: `chunk_id` is the n of the chunk id `0-n` after which the job continues. The
      * next field is when the job last requested a checkpoint. */
     uint64_t chunk_id;
@@ -71,8 +73,11 @@ struct feed_entry_field {
 
 /* The fields that accompany the changes in a stream entry. */
 struct feed_entry_fields {
-    struct feed_entry_field at[8];
+    struct feed_entry_field at[12];
     uint32_t n;
+    /* The fields `commit`, `closed` and `promised` (docs/internals/recovery.md). A time is left out
+     * if it is 0, or if the job does not have the full form. */
+    int64_t commit_ms, closed_ms, promised_ms;
 };
 
 /* ---- job.c ---- */
@@ -90,10 +95,16 @@ void feed_jobs_free(struct server *s);
  * write that was acknowledged before the first call. Until then, the step must return
  * FEED_STEP_WAIT. The job fails with NOLEADER if that takes longer than request-timeout. */
 MUST_USE bool feed_job_confirm_leadership(struct server *s, struct feed_job *job);
+/* Works like feed_job_confirm_leadership(), and also sets job->watermark in the first call. */
+MUST_USE bool feed_job_confirm_watermark(struct server *s, struct feed_job *job);
+/* Returns whether the client's wait for an entry is over. In the full form, a step must then
+ * deliver an entry with a closed time instead of returning FEED_STEP_IDLE. */
+bool feed_job_must_reply(const struct server *s, const struct feed_job *job);
 
 /* ---- outcome.c ---- */
 static inline enum feed_form feed_job_form(const struct feed_job *job)
 {
+    if ((job->query.flags & FEED_QUERY_FULL) != 0) return FEED_FULL;
     return (job->query.flags & FEED_QUERY_RAW) != 0 ? FEED_RAW : FEED_JSON;
 }
 
@@ -104,6 +115,9 @@ static inline void feed_fields_add(struct feed_entry_fields *fields, const char 
     fields->at[fields->n++] = (struct feed_entry_field){name, value};
 }
 
+/* Adds a field unless its value is 0. `text` receives the digits. */
+void feed_fields_add_number(struct feed_entry_fields *fields, const char *name, int64_t value,
+                            char text[I64_TEXT_MAX]);
 /* Calls feed_encoder_begin() with the job's form, filter and hash slots. */
 void feed_job_begin_encoder(const struct feed_job *job, struct feed_encoder *encoder,
                             struct buf *out);

@@ -5,7 +5,7 @@
 #include "feed/log.h"
 
 #include "base/mutation.h"
-#include "base/text.h"
+#include "feed/catalog.h"
 #include "feed/reshard.h"
 #include "feed/snapshot.h"
 #include "feed/transaction.h"
@@ -40,6 +40,7 @@ struct feed_log_state {
     struct block *payload_block; /* Keeps a large payload valid while the log changes, or NULL. */
     struct entry_time time;
     struct feed_transaction transaction;
+    struct catalog_entry catalog; /* In the catalog stream, `payload` points into this entry. */
     struct feed_encoder encoder;
     struct buf changes;
 };
@@ -52,6 +53,7 @@ void feed_log_free_state(struct server *s, struct feed_job *job)
     log_reader_free(&t->reader);
     block_unref(t->payload_block);
     feed_transaction_free(&t->transaction);
+    catalog_entry_free(&t->catalog);
     buf_free(&t->changes);
     mem_free(s->mem, t, sizeof *t);
 }
@@ -90,11 +92,14 @@ static void begin_entry(struct server *s, struct feed_job *job)
 {
     struct feed_log_state *t = job->tail;
 
-    if (t->payload.len > SMALL_BYTES) retain_payload(s, job);
     t->is_encoding = true;
     t->read_bytes += t->payload.len + ENTRY_COST_BYTES;
     t->changes.len = 0;
     t->time = entry_time_decode(t->payload);
+    if (job->group.v == META_GROUP)
+        t->payload = catalog_translate_entry(s, job, t->payload, &t->catalog);
+    else if (t->payload.len > SMALL_BYTES)
+        retain_payload(s, job);
     const bool may_resolve = t->time.prepared_index.v != 0 || t->time.time_ms == 0;
     feed_transaction_begin(&t->transaction, may_resolve ? t->payload : BYTES_OF(""));
     feed_job_begin_encoder(job, &t->encoder, &t->changes);
@@ -124,26 +129,36 @@ static bool fits_in_reply(const struct feed_job *job, size_t bytes)
            job->out.len + job->external.len + ENTRY_HEAD_BYTES + bytes <= FEED_REPLY_BYTES;
 }
 
-/* Adds a field unless its value is 0. `text` receives the digits. */
-static void add_number(struct feed_entry_fields *fields, const char *name, int64_t value,
-                       char text[I64_TEXT_MAX])
+static bool has_changes(const struct feed_log_state *t)
 {
-    if (value != 0)
-        feed_fields_add(fields, name,
-                        (struct bytes){(const uint8_t *)text, format_i64(text, value)});
+    return t->encoder.n_changes > 0 || feed_transaction_is_found(&t->transaction);
+}
+
+/* Returns the leader's promise, if the job has confirmed one that holds after the entry `index`. */
+static int64_t promised_time(struct server *s, struct feed_job *job, struct log_index index)
+{
+    return job->has_watermark && index.v >= job->watermark.last.v &&
+                   feed_job_confirm_watermark(s, job)
+               ? job->watermark.time_ms
+               : 0;
 }
 
 /* Appends the encoded entry to the outcome. */
-static void put_entry(struct feed_job *job)
+static void put_entry(struct server *s, struct feed_job *job)
 {
     struct feed_log_state *t = job->tail;
-    struct feed_entry_fields fields = {.n = 0};
+    struct feed_entry_fields fields = {.commit_ms = has_changes(t) ? t->time.commit_ms : 0,
+                                       .closed_ms = t->time.closed_ms,
+                                       .promised_ms = promised_time(s, job, t->id.index)};
+    const struct entry_time shown = feed_job_form(job) == FEED_FULL ? (struct entry_time){0}
+                                                                    : t->time;
     char id[FEED_ID_MAX], numbers[3][I64_TEXT_MAX];
 
-    add_number(&fields, "time", t->time.time_ms, numbers[0]);
+    feed_fields_add_number(&fields, "time", shown.time_ms, numbers[0]);
     feed_transaction_add_fields(&t->transaction, job->group, &fields);
-    add_number(&fields, "prepared", t->time.prepared_ms, numbers[1]);
-    add_number(&fields, "prepared-index", (int64_t)t->time.prepared_index.v, numbers[2]);
+    feed_fields_add_number(&fields, "prepared", shown.prepared_ms, numbers[1]);
+    feed_fields_add_number(&fields, "prepared-index", (int64_t)shown.prepared_index.v, numbers[2]);
+    if (job->group.v == META_GROUP) catalog_add_fields(job, &t->catalog, &fields);
     const struct bytes changes = buf_bytes(&t->changes);
     struct block *block = changes.len >= BLOCK_BYTES_MIN ? block_from_buf(&t->changes) : NULL;
     feed_job_put_entry(job, feed_id_format(t->id, id),
@@ -159,8 +174,8 @@ static bool end_entry(struct server *s, struct feed_job *job)
 
     feed_encoder_end(&t->encoder, &t->changes);
     if (!fits_in_reply(job, t->changes.len)) return false;
-    if (is_last || t->encoder.n_changes > 0 || feed_transaction_is_found(&t->transaction)) {
-        put_entry(job);
+    if (is_last || has_changes(t)) {
+        put_entry(s, job);
         if (UNLIKELY(s->feed->snapshots != NULL))
             feed_snapshots_advance_retention(s, job, t->cursor.index, t->id.index);
     }
@@ -226,6 +241,7 @@ static enum feed_step start_reading(struct server *s, struct feed_job *job, stru
     t->last_index = last_deliverable(s, job);
     t->final = shard_reshard_final_index(job->shard);
     t->transaction = feed_transaction_new(s->mem);
+    t->catalog = catalog_entry_new(s->mem);
     t->changes = buf_new(s->mem);
     return read_entries(s, job);
 }
@@ -257,6 +273,21 @@ static enum feed_step reject_cursor(struct server *s, struct feed_job *job, stru
     return feed_job_fail(job, is_future ? ERROR_FEED_FUTURE : ERROR_FEED_LOST);
 }
 
+/* Handles a cursor at the end of the log. The full form replies with the leader's promise, which
+ * costs one round of heartbeats and no log entry. */
+static enum feed_step wait_for_entries(struct server *s, struct feed_job *job,
+                                       struct feed_id cursor)
+{
+    char id[FEED_ID_MAX];
+
+    if (feed_job_form(job) != FEED_FULL || !feed_job_must_reply(s, job)) return FEED_STEP_IDLE;
+    if (!feed_job_confirm_watermark(s, job)) return FEED_STEP_WAIT;
+    feed_job_put_empty(
+        job, feed_id_format(cursor, id),
+        &(struct feed_entry_fields){.promised_ms = promised_time(s, job, cursor.index)});
+    return FEED_STEP_DONE;
+}
+
 static enum feed_step read_after_cursor(struct server *s, struct feed_job *job,
                                         struct feed_id cursor)
 {
@@ -270,7 +301,7 @@ static enum feed_step read_after_cursor(struct server *s, struct feed_job *job,
     if (is_valid && cursor.index.v < applied.v) return start_reading(s, job, cursor);
     if (job->query.flags & FEED_QUERY_ANY_REPLICA)
         return feed_job_defer_to_other_replica(job, FEED_LOG_SHORT);
-    if (is_valid) return FEED_STEP_IDLE;
+    if (is_valid) return wait_for_entries(s, job, cursor);
     if (cursor.index.v <= applied.v && term.v == 0 && cursor.term.v <= job->term.v)
         return feed_job_defer_to_other_replica(job, FEED_LOG_SHORT);
     /* The cursor may come from a newer leader, so confirm this server's leadership before rejecting
@@ -297,6 +328,7 @@ enum feed_step feed_log_step(struct server *s, struct feed_job *job)
     if (job->tail != NULL) return read_entries(s, job);
     if (bytes_equal(job->query.id, BYTES_OF("$"))) return read_from_now(s, job);
     if (!feed_id_parse(job->query.id, &cursor)) return feed_job_fail(job, ERROR_FEED_ID);
+    if (cursor.term.v == 0 && job->group.v == META_GROUP) return catalog_snapshot_step(s, job);
     if (cursor.term.v == 0) return feed_snapshot_step(s, job, cursor.index.v);
     if (!feed_reshard_check_cursor(s, job, &cursor, &step)) return step;
     return read_after_cursor(s, job, cursor);

@@ -1,4 +1,5 @@
 core_sources += files(
+    'catalog.c',
     'command.c',
     'feed.c',
     'id.c',

@@ -4,6 +4,14 @@
 #include "feed/job.h"
 #include "shard/repair.h"
 
+void feed_fields_add_number(struct feed_entry_fields *fields, const char *name, int64_t value,
+                            char text[I64_TEXT_MAX])
+{
+    if (value != 0)
+        feed_fields_add(fields, name,
+                        (struct bytes){(const uint8_t *)text, format_i64(text, value)});
+}
+
 void feed_job_begin_encoder(const struct feed_job *job, struct feed_encoder *encoder,
                             struct buf *out)
 {
@@ -12,16 +20,31 @@ void feed_job_begin_encoder(const struct feed_job *job, struct feed_encoder *enc
     encoder->last_slot = job->meta_shard->slot_last;
 }
 
+/* Returns the fields of an entry, including its times. `texts` receives their digits. */
+static struct feed_entry_fields with_times(const struct feed_job *job,
+                                           const struct feed_entry_fields *given,
+                                           char texts[3][I64_TEXT_MAX])
+{
+    struct feed_entry_fields fields = given != NULL ? *given : (struct feed_entry_fields){.n = 0};
+
+    if (feed_job_form(job) != FEED_FULL) return fields;
+    feed_fields_add_number(&fields, "commit", fields.commit_ms, texts[0]);
+    feed_fields_add_number(&fields, "closed", fields.closed_ms, texts[1]);
+    feed_fields_add_number(&fields, "promised", fields.promised_ms, texts[2]);
+    return fields;
+}
+
 void feed_job_put_entry(struct feed_job *job, struct bytes id, struct bytes changes,
                         struct block *block, const struct feed_entry_fields *fields)
 {
-    const uint32_t n_fields = fields != NULL ? fields->n : 0;
+    char texts[3][I64_TEXT_MAX];
+    const struct feed_entry_fields all = with_times(job, fields, texts);
     struct reply r = {&job->out, 2};
 
     reply_array(&r, 2);
     reply_bulk(&r, id);
-    reply_array(&r, 2 + 2 * (uint64_t)n_fields);
-    reply_bulk_str(&r, feed_job_form(job) == FEED_RAW ? "effects" : "changes");
+    reply_array(&r, 2 + 2 * (uint64_t)all.n);
+    reply_bulk_str(&r, feed_job_form(job) != FEED_JSON ? "effects" : "changes");
     if (block != NULL && changes.len >= BLOCK_BYTES_MIN && job->external.block == NULL) {
         reply_bulk_begin(&r, changes.len);
         job->external = (struct external_section){
@@ -33,9 +56,9 @@ void feed_job_put_entry(struct feed_job *job, struct bytes id, struct bytes chan
     } else {
         reply_bulk(&r, changes);
     }
-    for (uint32_t i = 0; i < n_fields; i++) {
-        reply_bulk_str(&r, fields->at[i].name);
-        reply_bulk(&r, fields->at[i].value);
+    for (uint32_t i = 0; i < all.n; i++) {
+        reply_bulk_str(&r, all.at[i].name);
+        reply_bulk(&r, all.at[i].value);
     }
     job->status = FEED_ENTRIES;
     job->n_entries++;
@@ -44,7 +67,7 @@ void feed_job_put_entry(struct feed_job *job, struct bytes id, struct bytes chan
 void feed_job_put_empty(struct feed_job *job, struct bytes id,
                         const struct feed_entry_fields *fields)
 {
-    const struct bytes none = feed_job_form(job) == FEED_RAW ? BYTES_OF("") : BYTES_OF("[]");
+    const struct bytes none = feed_job_form(job) != FEED_JSON ? BYTES_OF("") : BYTES_OF("[]");
 
     feed_job_put_entry(job, id, none, NULL, fields);
 }

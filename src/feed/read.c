@@ -25,7 +25,7 @@ struct feed_read {
     const struct command *command;
     struct buf streams; /* The name and the id of each remaining stream, as blobs. */
     size_t stream_at;   /* The offset of the current stream in `streams`. */
-    uint32_t count, n_replied;
+    uint32_t count, epoch, n_replied;
     bool blocks;
     struct instant block_until;
     enum unblock_reason unblock;
@@ -147,18 +147,31 @@ static void cancel_query(struct server *s, struct feed_read *r)
     forget_query(s, r);
 }
 
-static struct feed_query build_query(struct server *s, struct feed_read *r, bool is_raw)
+static uint8_t query_flags(const struct feed_read *r, const struct feed_name *name)
+{
+    const struct client_ctx *c = r->task.reply->client_ctx;
+
+    return (uint8_t)((name->form == FEED_RAW ? FEED_QUERY_RAW : 0) |
+                     (name->form == FEED_FULL ? FEED_QUERY_FULL : 0) |
+                     (is_xinfo(r) ? FEED_QUERY_INFO : 0) |
+                     (r->n_short > 0 ? FEED_QUERY_ANY_REPLICA : 0) |
+                     (r->renews ? FEED_QUERY_RENEWS : 0) |
+                     (feed_name_is_catalog(name) ? feed_denied_catalog_parts(c) : 0));
+}
+
+static struct feed_query build_query(struct server *s, struct feed_read *r,
+                                     const struct feed_name *name)
 {
     const struct client_ctx *c = r->task.reply->client_ctx;
     const uint64_t left_ns = r->block_until.ns > s->now.ns ? r->block_until.ns - s->now.ns : 0;
-    const bool is_filtered = !is_raw && c->is_restricted &&
+    const bool is_filtered = name->form == FEED_JSON && !feed_name_is_catalog(name) &&
+                             c->is_restricted &&
                              !acl_feed_is_unfiltered(c->user, r->command, BYTES_OF(""));
 
     r->renews = left_ns > WAIT_MS_MAX * NS_PER_MS;
     return (struct feed_query){
-        .flags = (uint8_t)((is_raw ? FEED_QUERY_RAW : 0) | (is_xinfo(r) ? FEED_QUERY_INFO : 0) |
-                           (r->n_short > 0 ? FEED_QUERY_ANY_REPLICA : 0) |
-                           (r->renews ? FEED_QUERY_RENEWS : 0)),
+        .flags = query_flags(r, name),
+        .epoch = r->epoch,
         .count = r->count,
         .wait_ms = r->renews ? WAIT_MS_MAX : (uint32_t)((left_ns + NS_PER_MS - 1) / NS_PER_MS),
         .id = current_stream(r).id,
@@ -173,7 +186,7 @@ static bool send_query(struct server *s, struct feed_read *r, const struct feed_
 {
     const struct feed_message m = {.kind = FEED_MESSAGE_QUERY,
                                    .query_id = ++s->feed->last_serial,
-                                   .query = build_query(s, r, name->is_raw)};
+                                   .query = build_query(s, r, name)};
 
     if (r->target.v == s->identity.server.v)
         feed_job_start(s, r->target, m.query_id, name->group, &m.query);
@@ -393,6 +406,7 @@ void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_r
     s->feed->reads = r;
     r->command = call->command;
     r->count = call->count;
+    r->epoch = call->epoch;
     r->blocks = call->block_ms != FEED_BLOCK_NONE;
     if (r->blocks)
         r->block_until.ns = ms == FEED_BLOCK_FOREVER || ms >= (UINT64_MAX - s->now.ns) / NS_PER_MS

@@ -12,7 +12,7 @@ enum { FEED_BLOCK_NONE = -1, FEED_BLOCK_FOREVER = 0 };
 struct feed_read_args {
     const struct command *command;
     const struct bytes *names, *ids; /* `ids` is NULL for XINFO STREAM. */
-    uint32_t n_streams, count;
+    uint32_t n_streams, count, epoch;
     int64_t block_ms;
 };
 
@@ -29,6 +29,8 @@ void feed_read_on_working(struct server *s, uint64_t serial);
 void feed_reads_sweep(struct server *s);
 
 /* ---- command.c ---- */
+/* Returns the flags FEED_QUERY_OMITS_* for the parts of the catalog that the client may not read. */
+uint8_t feed_denied_catalog_parts(const struct client_ctx *c);
 /* Returns the error for the client's access to the stream `text`, or ERROR_NONE after setting
  * `name` and `shard`. */
 enum error_code feed_resolve_stream(const struct server *s, const struct client_ctx *c,

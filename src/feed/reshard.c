@@ -8,7 +8,8 @@
 #include "meta/reshard.h"
 #include "shard/reshard/reshard.h"
 
-#define START_ID "1-0"
+/* A new shard's log starts after index 1 (shard_bootstrap()), with an entry that Raft writes. */
+enum { FIRST_ENTRY_INDEX = 2 };
 
 /* ---- the ends of a stream ---- */
 
@@ -34,16 +35,18 @@ struct log_index feed_reshard_last_index(const struct feed_job *job)
     return final.v != 0 && final.v < applied.v ? final : applied;
 }
 
-/* Replaces the placeholder cursor 1-0 with the position at which the stream of a shard created by a
- * resharding starts. If no entry follows that position, the reader gets only the position's id, as
+/* Replaces the placeholder cursor 1-0 with the position at which the stream of a new shard
+ * starts. If no entry follows that position, the reader gets only the position's id, as
  * for the id $. Returns false and sets `step` if the job ends here. */
 static bool resolve_start_cursor(const struct server *s, struct feed_job *job,
                                  struct feed_id *cursor, enum feed_step *step)
 {
-    struct log_index start;
+    struct log_index start = {FIRST_ENTRY_INDEX};
+    struct reshard_origin origin;
     char text[FEED_ID_MAX];
 
-    if (!shard_reshard_get_import_end(job->shard, &start)) {
+    if (meta_reshard_find_origin(&s->meta, job->group, &origin) &&
+        !shard_reshard_get_import_end(job->shard, &start)) {
         *step = feed_job_fail(job, ERROR_FEED_LOST);
         return false;
     }
@@ -65,10 +68,8 @@ bool feed_reshard_check_cursor(struct server *s, struct feed_job *job, struct fe
                                enum feed_step *step)
 {
     const struct log_index final = shard_reshard_final_index(job->shard);
-    struct reshard_origin origin;
 
-    if (bytes_equal(job->query.id, BYTES_OF(START_ID)) &&
-        meta_reshard_find_origin(&s->meta, job->group, &origin) &&
+    if (bytes_equal(job->query.id, BYTES_OF(FEED_START_ID)) &&
         !resolve_start_cursor(s, job, cursor, step))
         return false;
     if (feed_reshard_start_index(job, cursor->index).v > cursor->index.v) {
@@ -96,6 +97,20 @@ static void put_stream_name(struct buf *out, struct feed_name name, struct group
     buf_putf(out, "\"%s\"", (const char *)feed_name_format(&name, text).at);
 }
 
+void feed_put_stream_object(struct buf *out, const struct feed_name *name, const char *id,
+                            uint32_t first_slot, uint32_t last_slot, struct group_list after)
+{
+    buf_putf(out, "{\"stream\":");
+    put_stream_name(out, *name, name->group);
+    buf_putf(out, ",\"id\":\"%s\",\"first_slot\":%u,\"last_slot\":%u,\"after\":[", id, first_slot,
+             last_slot);
+    for (uint32_t k = 0; k < after.n; k++) {
+        if (k > 0) buf_put_u8(out, ',');
+        put_stream_name(out, *name, after.at[k]);
+    }
+    buf_putf(out, "]}");
+}
+
 /* Appends the JSON object that describes the stream `name`, whose shard was created by the
  * resharding `c`. */
 static void put_destination(struct buf *out, const struct meta *m, const struct meta_cutover *c,
@@ -105,15 +120,8 @@ static void put_destination(struct buf *out, const struct meta *m, const struct 
     struct reshard_origin origin;
 
     check(meta_reshard_find_origin(m, name->group, &origin));
-    buf_putf(out, "{\"stream\":");
-    put_stream_name(out, *name, name->group);
-    buf_putf(out, ",\"id\":\"" START_ID "\",\"first_slot\":%u,\"last_slot\":%u,\"after\":[",
-             i * SLOTS / n, (i + 1) * SLOTS / n - 1);
-    for (uint32_t k = 0; k < origin.sources.n; k++) {
-        if (k > 0) buf_put_u8(out, ',');
-        put_stream_name(out, *name, origin.sources.at[k]);
-    }
-    buf_putf(out, "]}");
+    feed_put_stream_object(out, name, FEED_START_ID, i * SLOTS / n, (i + 1) * SLOTS / n - 1,
+                           origin.sources);
 }
 
 enum feed_step feed_reshard_put_next_streams(struct server *s, struct feed_job *job,
@@ -129,11 +137,11 @@ enum feed_step feed_reshard_put_next_streams(struct server *s, struct feed_job *
     const struct group_range successors = meta_reshard_successor_shards(&s->meta, job->group);
     struct feed_name name = feed_name_for_shard(&s->meta, bytes_of_str(k->name.at),
                                                 successors.first);
-    struct feed_entry_fields fields = {.n = 0};
+    struct feed_entry_fields fields = {.commit_ms = shard_latest_write_ms(job->shard, s->wall)};
     struct buf next = buf_new(s->mem);
     char text[FEED_ID_MAX];
 
-    name.is_raw = feed_job_form(job) == FEED_RAW;
+    name.form = feed_job_form(job);
     for (uint32_t i = 0; i < successors.n; i++, name.group.v++) {
         buf_put_u8(&next, i == 0 ? '[' : ',');
         put_destination(&next, &s->meta, c, &name);

@@ -4,11 +4,14 @@
  * The stream of a source ends at the source's final entry, which becomes an entry with the
  * field `next`. The stream of a destination starts after the destination's last END, so the
  * copied data is not reported. `next` names that start with the id 1-0, which no log entry
- * has. The source thus needs to know nothing about the logs of its destinations. */
+ * has. The source thus needs to know nothing about the logs of its destinations. In any other
+ * shard, that id stands for the beginning of the log. */
 #pragma once
 
 #include "feed/id.h"
 #include "feed/job.h"
+
+#define FEED_START_ID "1-0"
 
 /* Returns whether a resharding has replaced the job's shard, so that its data is deleted or about
  * to be. Such a shard starts no snapshot, and accepts no reader with the id $. */
@@ -23,6 +26,10 @@ struct log_index feed_reshard_last_index(const struct feed_job *job);
  * need not be read. */
 MUST_USE bool feed_reshard_check_cursor(struct server *s, struct feed_job *job,
                                         struct feed_id *cursor, enum feed_step *step);
+/* Appends the JSON object that announces a stream in the fields `next` and `streams`. The reader
+ * starts the stream at `id`, once the streams of the shards `after` have ended. */
+void feed_put_stream_object(struct buf *out, const struct feed_name *name, const char *id,
+                            uint32_t first_slot, uint32_t last_slot, struct group_list after);
 /* Ends the job with the stream's final entry `id`, whose field `next` lists the streams in which
  * the reader continues. */
 enum feed_step feed_reshard_put_next_streams(struct server *s, struct feed_job *job,

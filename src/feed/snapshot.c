@@ -32,6 +32,7 @@ struct feed_snapshot {
     enum feed_form form;
     struct buf caller;
     struct feed_id position;     /* The last log entry that the checkpoint includes. */
+    int64_t commit_ms;           /* No write in the checkpoint has a later commit time. */
     struct store_export *source; /* NULL once the last chunk is encoded. */
 
     uint32_t n_chunks; /* The number of encoded chunks. */
@@ -165,6 +166,7 @@ static void snapshot_new(struct server *s, struct feed_job *job, struct store_ex
                                 .form = feed_job_form(job),
                                 .caller = buf_new(s->mem),
                                 .position = {base.term, base.index},
+                                .commit_ms = shard_latest_write_ms(job->shard, s->wall),
                                 .source = source,
                                 .piece = buf_new(s->mem),
                                 .changes = buf_new(s->mem),
@@ -297,7 +299,7 @@ static void put_chunk(struct feed_job *job, const struct feed_snapshot *p)
 
 static void put_snapshot_end(struct server *s, struct feed_job *job, const struct feed_snapshot *p)
 {
-    struct feed_entry_fields fields = {.n = 0};
+    struct feed_entry_fields fields = {.commit_ms = p->commit_ms};
     struct buf changes = buf_new(s->mem);
     struct feed_id position = p->position;
     struct feed_encoder encoder;

@@ -52,7 +52,7 @@ bool feed_name_parse_text(struct bytes text, struct feed_name *out)
         !skip_text(&in, ":") || !parse_cluster_prefix(read_until(&in, ':'), &out->cluster))
         return false;
     out->group.v = (uint32_t)group;
-    out->is_raw = skip_text(&in, ":raw");
+    out->form = skip_text(&in, ":raw") ? FEED_RAW : skip_text(&in, ":full") ? FEED_FULL : FEED_JSON;
     return cursor_remaining(&in) == 0;
 }
 
@@ -64,15 +64,25 @@ static uint32_t cluster_id_prefix(const struct meta *m)
 struct feed_name feed_name_for_shard(const struct meta *m, struct bytes keyspace,
                                      struct group_id group)
 {
-    return (struct feed_name){keyspace, group, cluster_id_prefix(m), false};
+    return (struct feed_name){keyspace, group, cluster_id_prefix(m), FEED_JSON};
 }
 
 struct bytes feed_name_format(const struct feed_name *name, char out[FEED_NAME_MAX])
 {
+    static const char *const suffixes[] = {
+        [FEED_JSON] = "", [FEED_RAW] = ":raw", [FEED_FULL] = ":full"};
+
     snprintf(out, FEED_NAME_MAX, "__feed__:{%.*s}:%u:%08x%s", (int)name->keyspace.len,
-             (const char *)name->keyspace.at, name->group.v, name->cluster,
-             name->is_raw ? ":raw" : "");
+             (const char *)name->keyspace.at, name->group.v, name->cluster, suffixes[name->form]);
     return bytes_of_str(out);
+}
+
+bool feed_name_is_supported(const struct meta *m, const struct feed_name *name)
+{
+    const bool needs_full_feed = name->form == FEED_FULL || feed_name_is_catalog(name);
+
+    return m->cluster.feature_level >=
+           (needs_full_feed ? META_FEATURE_FULL_FEED : META_FEATURE_FEED);
 }
 
 bool feed_name_is_foreign(const struct meta *m, const struct feed_name *name)
@@ -85,7 +95,8 @@ const struct meta_shard *feed_name_find_shard(const struct meta *m, const struct
     const struct meta_keyspace *k = meta_keyspace_by_name(m, name->keyspace);
     const struct meta_shard *shard = meta_shard(m, name->group);
 
-    if (m->cluster.feature_level < META_FEATURE_FEED || feed_name_is_foreign(m, name)) return NULL;
+    if (!feed_name_is_supported(m, name) || feed_name_is_foreign(m, name)) return NULL;
+    if (feed_name_is_catalog(name)) return name->group.v == META_GROUP ? shard : NULL;
     if (k == NULL || shard == NULL) return NULL;
     return shard->keyspace == k->id || feed_name_is_resharded(m, name) ? shard : NULL;
 }

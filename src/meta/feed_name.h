@@ -1,21 +1,30 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The names of change feed streams: __feed__:{KEYSPACE}:GROUP:CLUSTER, optionally followed
- * by :raw. CLUSTER is the first 8 hexadecimal digits of the cluster id.
+ * by :raw or :full. CLUSTER is the first 8 hexadecimal digits of the cluster id. The catalog
+ * stream has the keyspace `*` and the group of the meta shard.
  *
  * A name is "well-formed" if it has this syntax, and "live" if it also names a shard of this
  * cluster. Only live names are reserved. Any other name may be an ordinary key. */
 #pragma once
 
+#include "data/feed/encoder.h"
 #include "meta/meta.h"
 
 enum { FEED_NAME_MAX = META_NAME_MAX + 40 };
+
+#define FEED_CATALOG_KEYSPACE BYTES_OF("*")
 
 struct feed_name {
     struct bytes keyspace;
     struct group_id group;
     uint32_t cluster;
-    bool is_raw;
+    enum feed_form form;
 };
+
+static inline bool feed_name_is_catalog(const struct feed_name *name)
+{
+    return bytes_equal(name->keyspace, FEED_CATALOG_KEYSPACE);
+}
 
 /* Returns false for almost every text that is not a well-formed name. The test is fast
  * enough for each argument of each command. */
@@ -32,6 +41,8 @@ struct feed_name feed_name_for_shard(const struct meta *m, struct bytes keyspace
                                      struct group_id group);
 /* Writes the name to `out` and returns the text. */
 struct bytes feed_name_format(const struct feed_name *name, char out[FEED_NAME_MAX]);
+/* Returns whether the cluster's feature level allows the stream. */
+bool feed_name_is_supported(const struct meta *m, const struct feed_name *name);
 /* Returns whether the name belongs to another cluster. */
 bool feed_name_is_foreign(const struct meta *m, const struct feed_name *name);
 /* Returns the shard of this cluster that the stream name refers to, or NULL if there is none. */

@@ -154,6 +154,8 @@ enum {
     /* Feature level for TXN_VOTE_BACKUP_HOLD, the transaction vote of a shard that is held for a
      * backup. */
     META_FEATURE_VOTE_HELD = 5,
+    /* The change feed's full form and catalog stream (docs/internals/recovery.md). */
+    META_FEATURE_FULL_FEED = 5,
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,

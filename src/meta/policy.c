@@ -2,6 +2,7 @@
 /* Parses, validates, prints and encodes the options of a keyspace. */
 #include "meta/policy.h"
 
+#include "base/hex.h"
 #include "base/text.h"
 #include "meta/capability.h"
 #include "meta/option/option.h"
@@ -314,6 +315,18 @@ void policy_print(struct buf *out, const struct policy *p)
     /* SCRIPT comes last, because its value can contain spaces. */
     if (p->script.len > 0) buf_put(out, " SCRIPT ", 8);
     buf_put(out, p->script.at, p->script.len);
+}
+
+void policy_print_for_manifest(struct buf *out, const struct policy *p)
+{
+    struct policy shown = *p;
+
+    shown.is_numbered_db |= p->database != 0;
+    shown.script.len = 0;
+    policy_print(out, &shown);
+    if (p->script.len == 0) return;
+    buf_putf(out, " SCRIPT ");
+    hex_encode(out, p->script);
 }
 
 static bool is_conflict_valid(const struct policy *p)

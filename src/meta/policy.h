@@ -131,6 +131,9 @@ MUST_USE bool policy_parse(struct policy *p, bool create, const struct bytes *ar
 MUST_USE bool policy_is_consistent(const struct policy *p, struct buf *error_text);
 /* Appends the policy as command options, for example "MODE raft REPLICAS 3 ...". */
 void policy_print(struct buf *out, const struct policy *p);
+/* Works like policy_print(), but in the form of a backup's manifest: SCRIPT is hex-encoded, and
+ * keyspace `default` has the option DATABASE after a SWAPDB. */
+void policy_print_for_manifest(struct buf *out, const struct policy *p);
 /* Returns the READ level that the leader must satisfy before it replies to a read. */
 enum policy_read policy_leader_read_level(const struct policy *p);
 /* Returns the name of a MODE value. */

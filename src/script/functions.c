@@ -45,6 +45,14 @@ void library_encode_header(struct buf *record, struct bytes name, struct bytes c
     buf_put_blob(record, code);
 }
 
+bool library_decode_header(struct cursor *in, struct bytes *name, struct bytes *code)
+{
+    uint8_t version;
+
+    return get_u8(in, &version) && version == RECORD_VERSION && get_blob(in, name) &&
+           function_name_is_valid(*name) && get_blob(in, code);
+}
+
 void function_encode(struct buf *record, const struct library_function *f)
 {
     buf_put_blob(record, f->name);
@@ -67,11 +75,8 @@ bool function_decode_next(struct cursor *in, struct library_function *out)
 static bool library_decode(struct function_library *l)
 {
     struct cursor in = cursor_of(buf_bytes(&l->record));
-    uint8_t version;
 
-    if (!get_u8(&in, &version) || version != RECORD_VERSION || !get_blob(&in, &l->name) ||
-        !function_name_is_valid(l->name) || !get_blob(&in, &l->code))
-        return false;
+    if (!library_decode_header(&in, &l->name, &l->code)) return false;
     l->functions = in;
     while (cursor_remaining(&in) > 0) {
         uint8_t *at = l->record.at + l->record.len - cursor_remaining(&in);

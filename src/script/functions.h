@@ -61,6 +61,8 @@ uint64_t function_name_hash(struct bytes name);
 /* Appends the start of a function library's stored form (its record): the library's name
  * and code. The caller must then call function_encode() for each function. */
 void library_encode_header(struct buf *record, struct bytes name, struct bytes code);
+/* Reads what library_encode_header() has written. Returns false if the record is malformed. */
+MUST_USE bool library_decode_header(struct cursor *in, struct bytes *name, struct bytes *code);
 /* Appends one function to a library record. */
 void function_encode(struct buf *record, const struct library_function *f);
 /* Reads the next function of a record. Returns false at the end or on malformed input. */

@@ -23,7 +23,12 @@ enum feed_query_flag {
     /* The client's timeout is longer than `wait_ms`, so the sender repeats the query after
      * FEED_EMPTY instead of replying to the client. */
     FEED_QUERY_RENEWS = 8,
-    FEED_QUERY_FLAGS = 15,
+    /* The remaining flags exist from feature level 5. */
+    FEED_QUERY_FULL = 16,
+    /* The client may not read these parts of the catalog. */
+    FEED_QUERY_OMITS_USERS = 32,
+    FEED_QUERY_OMITS_FUNCTIONS = 64,
+    FEED_QUERY_FLAGS = 127,
 };
 
 struct feed_query {
@@ -34,6 +39,7 @@ struct feed_query {
     /* The access rules of the client's user, if that user may not read all keys
      * (route/authorize.h). Otherwise empty. */
     struct bytes caller;
+    uint32_t epoch; /* The option EPOCH, or 0. Since feature level 5. */
 };
 
 enum feed_status {

@@ -18,12 +18,14 @@
 
 static const char help[] =
     "usage: sennit feed [options] KEYSPACE\n"
+    "       sennit feed [options] --catalog\n"
     "\n"
     "  Prints a snapshot of a keyspace and then every change, as one JSON line for each\n"
     "  entry of the change feed. Reads all shards, follows reshardings, and reconnects\n"
     "  after failures. SIGINT and SIGTERM save the position and exit with code 0. A gap\n"
     "  in the feed is an error with exit code 1.\n"
     "\n"
+    "  --catalog                print the keyspaces, functions and users instead of keys\n"
     "  --cursor-file FILE       resume from the position in FILE, and save the position\n"
     "                           there; a crash may repeat lines, but skips none\n"
     "  --from START             snapshot or now: where to start if there is no cursor\n"
@@ -287,7 +289,9 @@ int command_feed(int n, const char *const *args)
     struct cli_target target = cli_target_default();
     const char *from = "snapshot";
     struct arg_list words;
+    bool is_catalog = false;
     const struct cli_option options[] = {
+        {"--catalog", .flag = &is_catalog},
         {"--cursor-file", .value = &job.file.name, .value_hint = "a file"},
         {"--from", .value = &from, .value_hint = "snapshot or now"},
         {"--once", .flag = &job.is_once},
@@ -301,12 +305,14 @@ int command_feed(int n, const char *const *args)
     }
     const int rc = cli_parse_args(&syntax, n, args, &words);
     if (rc != 0) return rc;
-    if (words.n != 1) return usage_error("feed: expected one keyspace; see `sennit feed --help`");
+    if (is_catalog && words.n != 0) return usage_error("feed: --catalog takes no keyspace");
+    if (!is_catalog && words.n != 1)
+        return usage_error("feed: expected one keyspace; see `sennit feed --help`");
     if (strcmp(from, "now") != 0 && strcmp(from, "snapshot") != 0)
         return usage_error("feed: --from must be snapshot or now");
 
     mem = memory_malloc_allocator();
-    job.keyspace = words.items[0];
+    job.keyspace = is_catalog ? "*" : words.items[0];
     job.lines = buf_new(&mem);
     const bool ok = start_feed_job(&job, &target, strcmp(from, "now") == 0) && run_feed_loop(&job);
     remove_all_streams(&job);

@@ -13,7 +13,11 @@
  * text needs. */
 static const struct {
     const char *name, *open, *close;
-} json_fields[] = {{"time", "", ""}, {"shards", "[", "]"}, {"prepared", "", ""}, {"next", "", ""}};
+} json_fields[] = {{"time", "", ""},
+                   {"shards", "[", "]"},
+                   {"prepared", "", ""},
+                   {"next", "", ""},
+                   {"streams", "", ""}};
 
 static void append_raw_json_field(struct buf *out, const char *name, const char *open,
                                   struct bytes text, const char *close)
@@ -26,7 +30,7 @@ static void append_raw_json_field(struct buf *out, const char *name, const char 
 
 void feed_lines_format(struct buf *out, uint32_t shard, const struct feed_entry *entry)
 {
-    const struct bytes txn = row_get_text(entry->fields, "txn");
+    static const char *const text_fields[] = {"txn", "adopted", "omitted"};
 
     json_open(out, NULL, '{');
     json_add_uint(out, "shard", shard);
@@ -34,7 +38,10 @@ void feed_lines_format(struct buf *out, uint32_t shard, const struct feed_entry 
     append_raw_json_field(out, "changes", "", entry->data, "");
     if (entry->snapshot.len > 0) json_add_text(out, "snapshot", entry->snapshot);
     if (value_map_get(entry->fields, "current") != NULL) json_add_bool(out, "current", true);
-    if (txn.len > 0) json_add_text(out, "txn", txn);
+    for (size_t i = 0; i < sizeof text_fields / sizeof *text_fields; i++) {
+        const struct bytes text = row_get_text(entry->fields, text_fields[i]);
+        if (text.len > 0) json_add_text(out, text_fields[i], text);
+    }
     for (size_t i = 0; i < sizeof json_fields / sizeof *json_fields; i++) {
         const struct bytes text = row_get_text(entry->fields, json_fields[i].name);
         if (text.len > 0)

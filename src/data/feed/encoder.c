@@ -72,7 +72,7 @@ static bool begin_effect(struct feed_encoder *enc, struct effect *e, struct byte
         if (!is_included) return false;
         *e = (struct effect){.kind = EFFECT_DELETE, .flags = EFFECT_WAS_COLLECTION, .key = e->key};
         raw.len = 0;
-        if (enc->form == FEED_RAW) effect_encode(out, e);
+        if (enc->form != FEED_JSON) effect_encode(out, e);
     }
     if (!is_included) return true;
     if (enc->form == FEED_JSON) return feed_changes_open(&enc->changes, e);

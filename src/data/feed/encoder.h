@@ -18,7 +18,7 @@
 #include "data/feed/change.h"
 #include "data/feed/change_reader.h"
 
-enum feed_form { FEED_JSON = 1, FEED_RAW };
+enum feed_form { FEED_JSON = 1, FEED_RAW, FEED_FULL };
 
 /* Selects the keys whose changes are encoded. If `includes_key` is NULL, all keys are. */
 struct feed_filter {

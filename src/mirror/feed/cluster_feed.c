@@ -185,7 +185,8 @@ static struct cluster_entry accept_entry(struct cluster_feed *f, struct cluster_
                                   .begins_snapshot = bytes_equal(e->snapshot, BYTES_OF("begin")),
                                   .is_txn_part = row_get_text(e->fields, "txn").len > 0,
                                   .ends_stream = e->next.len > 0,
-                                  .adopted = row_get_text(e->fields, "adopted")};
+                                  .adopted = row_get_text(e->fields, "adopted"),
+                                  .omitted = row_get_text(e->fields, "omitted")};
 
     /* A snapshot of one entry is marked only with `end`. */
     entry.begins_snapshot |= bytes_equal(previous_id, BYTES_OF("0"));

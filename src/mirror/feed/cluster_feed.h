@@ -60,6 +60,9 @@ struct cluster_entry {
     bool ends_stream; /* A resharding or a DROP has ended the stream. */
     /* In the catalog stream: the keyspace that has adopted its keys from `default`, or empty. */
     struct bytes adopted;
+    /* In the catalog stream: "functions", "users" or "functions,users" if the user may not read
+     * those keys, or empty. */
+    struct bytes omitted;
 };
 
 /* The pointers that a callback receives are valid during the call. A `struct cluster_stream` is

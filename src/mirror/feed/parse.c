@@ -53,7 +53,8 @@ bool parse_feed_stream_name(struct bytes text, struct stream_name_parts *out)
     int64_t shard;
 
     if (!skip_prefix(&text, "__feed__:{")) return false;
-    out->keyspace = pop_span(&text, NAME_BYTES, true);
+    const bool is_catalog = bytes_start_with(text, "*");
+    out->keyspace = is_catalog ? pop_bytes(&text, 1) : pop_span(&text, NAME_BYTES, true);
     if (!skip_prefix(&text, "}:") || !parse_i64(pop_span(&text, DIGITS, true), &shard) ||
         shard > UINT32_MAX || !skip_prefix(&text, ":"))
         return false;

@@ -80,6 +80,7 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(site_mass_unreset, site_bugs.bulk_unreset),
     SETS(site_unwaited, site_bugs.finishes_partial_entry),
     SETS(site_feed_skips, site_bugs.feed_skips),
+    SETS(site_feed_omits_siblings, site_bugs.feed_omits_siblings),
     SETS(acceptor_ignores_lost_log, site_bugs.ignores_lost_log),
     SETS(site_serves_lost_log, site_bugs.ignores_lost_log),
     SETS(site_joins_early, site_bugs.joins_early),

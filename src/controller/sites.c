@@ -19,6 +19,7 @@
 #include "replication/multi/causal.h"
 #include "route/outage.h"
 #include "route/route.h"
+#include "shard/multi/site_mirror.h"
 #include "shard/repair.h"
 
 static_assert(2 * META_REPLICAS_MAX <= CAUSAL_SITES_MAX,
@@ -129,12 +130,29 @@ static bool is_paxos_change_complete(struct server *s, struct group_state *gs,
     return false;
 }
 
+/* Returns whether all replicas of a mirror have the same writes (site_mirror.h). An unreachable
+ * replica blocks this, unless an operator has removed its server. */
+static bool is_mirror_in_sync(struct server *s, struct group_state *gs,
+                              const struct meta_shard *record)
+{
+    struct server_id ids[META_REPLICAS_MAX];
+    uint32_t n = 0;
+
+    for (uint8_t i = 0; i < record->n_voters; i++)
+        if (!is_leaving_and_unreachable(s, record->voters[i])) ids[n++] = record->voters[i];
+    return site_mirror_is_in_sync_with(gs->shard, ids, n);
+}
+
 static bool is_multi_change_complete(struct server *s, struct group_state *gs,
                                      const struct meta_shard *record)
 {
     struct server_id reachable[META_REPLICAS_MAX];
     uint32_t n = 0;
 
+    /* Version 0 is a new shard, which has no writes. */
+    if (reconcile_shard_policy(s, record)->mirror && record->version > 0 &&
+        !is_mirror_in_sync(s, gs, record))
+        return false;
     for (uint8_t i = 0; i < record->n_old; i++)
         if (!shard_has_all_writes_of(gs->shard, record->old[i]) &&
             !is_leaving_and_unreachable(s, record->old[i]))

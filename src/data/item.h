@@ -91,6 +91,9 @@ enum system_kind {
     /* The Raft term history of a shard whose keys a resharding has moved to this shard
      * (src/shard/reshard/former_log.h). */
     SYSTEM_FORMER_LOG = 12,
+    /* Names a MODE multi string whose value has changed by a partial expiry. The same log entry
+     * creates and deletes the item (src/shard/multi/site.c). */
+    SYSTEM_REREAD = 13,
     SYSTEM_KIND_END,
 };
 enum { SYSTEM_KEY_MAX = 256, SYSTEM_META_MAX = 32, SYSTEM_VALUE_MAX = 8 * 1024 };

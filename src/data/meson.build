@@ -52,6 +52,7 @@ core_sources += files(
     'multi/crdt_collection.c',
     'multi/crdt_bulk.c',
     'multi/merged.c',
+    'multi/siblings.c',
     'multi/versions.c',
     'rdb/crc64.c',
     'rdb/dump.c',

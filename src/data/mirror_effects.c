@@ -10,6 +10,7 @@
 #include "base/prng.h"
 #include "data/collection/batch.h"
 #include "data/collection/elements.h"
+#include "data/multi/siblings.h"
 #include "data/type.h"
 
 struct effect_validator {
@@ -179,6 +180,14 @@ static bool check_collection_effect(struct effect_validator *k, const struct eff
                                           : data_type_of(k->type)->tree.accepts_effect(&k->c, e);
 }
 
+/* Returns whether `e` is a conflicting removal that can be skipped, because it names an element of
+ * another type than the key's. */
+static bool removes_from_other_type(const struct effect_validator *k, const struct effect *e)
+{
+    return k->m->resolves_conflicts && e->kind == EFFECT_REMOVE && !effect_is_batch(e) &&
+           (data_type_of(k->type)->tree.parts & PART_BIT(e->field.at[0])) == 0;
+}
+
 static enum error_code emit_element_effect(struct effect_validator *k, const struct effect *e)
 {
     const bool creates = (e->flags & EFFECT_CREATED) != 0;
@@ -192,7 +201,7 @@ static enum error_code emit_element_effect(struct effect_validator *k, const str
     open_collection(k, &item);
     const bool is_valid = check_collection_effect(k, e);
     collection_close(&k->c);
-    if (!is_valid) return ERROR_EFFECTS_INVALID;
+    if (!is_valid) return removes_from_other_type(k, e) ? ERROR_NONE : ERROR_EFFECTS_INVALID;
     k->view->emit(k->view->ctx, e);
     k->in_run = true;
     k->run_key = e->key;
@@ -211,7 +220,8 @@ static bool finish_collection_run(struct effect_validator *k)
     open_collection(k, &item);
     const bool is_usable = type_has_flag(item.type, TYPE_MAY_BE_EMPTY) || k->c.tree.count > 0;
     collection_close(&k->c);
-    return is_usable;
+    if (!is_usable && k->m->resolves_conflicts) eval_delete_key(k->m->call, k->run_key, item.type);
+    return is_usable || k->m->resolves_conflicts;
 }
 
 /* ---- whole keys ---- */
@@ -247,13 +257,20 @@ static enum error_code emit_key_effect(struct effect_validator *k, struct effect
     return ERROR_NONE;
 }
 
+static bool has_valid_meta(const struct effect_validator *k, const struct effect *e)
+{
+    return e->meta.len == 0 ||
+           (k->m->resolves_conflicts && e->kind == EFFECT_PUT && e->type == ITEM_STRING &&
+            meta_is_siblings(e->meta) && siblings_count(e->value) > 0);
+}
+
 static enum error_code check_and_emit_effect(struct effect_validator *k, const struct effect *e)
 {
     const struct view *view = k->view;
     const bool is_same_key = k->in_run && e->kind != EFFECT_FLUSH &&
                              bytes_equal(k->run_key, e->key);
 
-    if ((e->flags & (EFFECT_SYSTEM | EFFECT_TOMBSTONED)) != 0 || e->meta.len > 0 ||
+    if ((e->flags & (EFFECT_SYSTEM | EFFECT_TOMBSTONED)) != 0 || !has_valid_meta(k, e) ||
         e->kind == EFFECT_IMPORT)
         return ERROR_EFFECTS_INVALID;
     if (!(is_same_key && e->field.len > 0) && !finish_collection_run(k))

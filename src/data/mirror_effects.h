@@ -17,7 +17,9 @@ struct mirror_effects {
     enum error_code (*check_key)(void *ctx, const struct effect *e);
     /* An effect "conflicts" if its key is missing, has another type, or exists although the effect
      * creates it. A leader logs such effects after its storage engine has lost a key. If this flag
-     * is set, they are applied as a follower would apply them. Otherwise they are refused. */
+     * is set, they are applied as a follower would apply them. Otherwise they are refused.
+     * The flag also admits the full feed of MODE multi, in which conflicts are normal: a string may
+     * have siblings (multi/siblings.h), and a collection that becomes empty is deleted. */
     bool resolves_conflicts;
     uint64_t n_conflicts; /* The number of conflicts that were resolved. */
     bool has_flushed;     /* Set if the effects have deleted all earlier keys. */

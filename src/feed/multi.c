@@ -8,9 +8,16 @@
  * without changes may have searched much of the log. */
 enum { ENTRY_COST_BYTES = 128 << 10 };
 
+/* A reader of the full form can use only states that are current. If each round trip brought one
+ * step's changes, a steady load could keep the reader behind forever. So a job joins the entries of
+ * several steps until the result is current, or exceeds one of these limits. */
+enum { JOINED_BYTES_MAX = 4 << 20, JOINED_MS_MAX = 1000 };
+
 struct feed_multi {
-    struct site_feed_entry entry;
-    bool has_entry;
+    struct site_feed_entry entry; /* The entry to send, if `has_entry` is set. */
+    struct site_feed_entry next;  /* The result of the current step. */
+    bool has_entry, is_complete;
+    struct instant built_since; /* When the first step built `entry`. */
     struct instant waits_since; /* When the job began to wait for the replica, or 0. */
 };
 
@@ -19,6 +26,7 @@ static struct feed_multi *get_or_create_state(struct server *s, struct feed_job 
     if (job->multi == NULL) {
         job->multi = mem_alloc_zeroed(s->mem, sizeof *job->multi);
         job->multi->entry.id = job->multi->entry.changes = buf_new(s->mem);
+        job->multi->next = job->multi->entry;
     }
     return job->multi;
 }
@@ -28,6 +36,8 @@ void feed_multi_free_state(struct server *s, struct feed_job *job)
     if (job->multi == NULL) return;
     buf_free(&job->multi->entry.id);
     buf_free(&job->multi->entry.changes);
+    buf_free(&job->multi->next.id);
+    buf_free(&job->multi->next.changes);
     mem_free(s->mem, job->multi, sizeof *job->multi);
     job->multi = NULL;
 }
@@ -49,8 +59,9 @@ static enum feed_step wait_for_replica(struct server *s, struct feed_job *job)
 static enum feed_step send_when_durable(struct server *s, struct feed_job *job)
 {
     struct site_feed_entry *entry = &job->multi->entry;
-    struct feed_entry_fields fields = {0};
+    struct feed_entry_fields fields = {.commit_ms = entry->time_ms, .closed_ms = entry->time_ms};
 
+    job->multi->is_complete = true;
     if (!site_feed_is_durable(job->shard, &entry->sync_point, wal_durable_lsn(s->wal))) {
         wal_request_sync(s->wal, entry->sync_point.end);
         return wait_for_replica(s, job);
@@ -58,36 +69,74 @@ static enum feed_step send_when_durable(struct server *s, struct feed_job *job)
     if (entry->begins_snapshot) feed_fields_add(&fields, "snapshot", BYTES_OF("begin"));
     if (entry->ends_snapshot) feed_fields_add(&fields, "snapshot", BYTES_OF("end"));
     if (entry->is_current) feed_fields_add(&fields, "current", BYTES_OF("1"));
-    feed_job_put_entry(job, buf_bytes(&entry->id), buf_bytes(&entry->changes), NULL, &fields);
+    struct block *block = block_from_buf(&entry->changes);
+    feed_job_put_entry(job, buf_bytes(&entry->id), buf_bytes(&block->bytes), block, &fields);
+    block_unref(block);
     return FEED_STEP_DONE;
+}
+
+/* Appends the changes of m->next to m->entry, which takes over the other fields. */
+static void join_next_entry(struct feed_multi *m)
+{
+    const struct site_feed_entry earlier = m->entry;
+
+    m->entry = m->next;
+    m->next = earlier;
+    if (!m->has_entry) return;
+    const struct buf later = m->entry.changes;
+    m->entry.changes = earlier.changes;
+    m->next.changes = later;
+    buf_put(&m->entry.changes, later.at, later.len);
+}
+
+static bool should_join_more(const struct server *s, const struct feed_multi *m)
+{
+    return m->entry.is_full && !m->entry.is_current && !m->entry.begins_snapshot &&
+           m->entry.changes.len < JOINED_BYTES_MAX &&
+           s->now.ns < m->built_since.ns + JOINED_MS_MAX * NS_PER_MS;
 }
 
 static enum feed_step on_entry_built(struct server *s, struct feed_job *job)
 {
-    const struct site_feed_entry *entry = &job->multi->entry;
-    const size_t cost = ENTRY_COST_BYTES + entry->changes.len;
+    struct feed_multi *m = job->multi;
+    const size_t cost = ENTRY_COST_BYTES + m->next.changes.len;
 
     s->feed->budget_bytes -= cost < s->feed->budget_bytes ? cost : s->feed->budget_bytes;
-    job->multi->has_entry = true;
-    job->multi->waits_since.ns = 0;
+    if (s->config.on_multi_feed != NULL)
+        s->config.on_multi_feed(s->config.host_ctx, job->shard, &m->next, s->wall);
+    join_next_entry(m);
+    if (!m->has_entry) m->built_since = s->now;
+    m->has_entry = true;
+    m->waits_since.ns = 0;
     /* Building the feed entry may have completed a log entry, so schedule the replica to write
      * it. */
     group_state_mark_dirty(s, job->gs);
-    if (s->config.on_multi_feed != NULL)
-        s->config.on_multi_feed(s->config.host_ctx, job->shard, entry, s->wall);
-    return send_when_durable(s, job);
+    return should_join_more(s, m) ? FEED_STEP_MORE : send_when_durable(s, job);
+}
+
+static enum site_feed_result read_next_entry(struct server *s, struct feed_job *job)
+{
+    struct feed_multi *m = job->multi;
+    const bool is_full = feed_job_form(job) == FEED_FULL;
+    const struct site_feed_request request = {
+        .id = m->has_entry ? buf_bytes(&m->entry.id) : job->query.id,
+        .is_full = is_full,
+        .reports_idle = is_full && feed_job_must_reply(s, job),
+        .filter = job->filter,
+        .first_slot = job->meta_shard->slot_first,
+        .last_slot = job->meta_shard->slot_last,
+        .now = s->wall};
+
+    return site_feed_read(job->shard, &request, &m->next);
 }
 
 static enum feed_step multi_read_step(struct server *s, struct feed_job *job)
 {
-    const struct meta_shard *shard = meta_shard(&s->meta, job->group);
-    const struct site_feed_request request = {.id = job->query.id,
-                                              .filter = job->filter,
-                                              .first_slot = shard->slot_first,
-                                              .last_slot = shard->slot_last,
-                                              .now = s->wall};
+    const enum site_feed_result result = read_next_entry(s, job);
 
-    switch (site_feed_read(job->shard, &request, &job->multi->entry)) {
+    /* The reader meets the obstacle again in its next request. */
+    if (result != SITE_FEED_ENTRY && job->multi->has_entry) return send_when_durable(s, job);
+    switch (result) {
     case SITE_FEED_ENTRY: return on_entry_built(s, job);
     case SITE_FEED_IDLE: feed_multi_free_state(s, job); return FEED_STEP_IDLE;
     case SITE_FEED_NEEDS_WAL_READ: group_state_mark_dirty(s, job->gs); break;
@@ -97,6 +146,7 @@ static enum feed_step multi_read_step(struct server *s, struct feed_job *job)
     case SITE_FEED_FUTURE: return feed_job_fail(job, ERROR_FEED_FUTURE);
     case SITE_FEED_TRIMMED: return feed_job_defer_to_other_replica(job, FEED_LOG_SHORT);
     case SITE_FEED_LOST: return feed_job_fail(job, ERROR_FEED_WRITES_LOST);
+    case SITE_FEED_NO_MEMORY: return feed_job_fail(job, ERROR_FEED_MEMORY);
     case SITE_FEED_CORRUPT: return feed_job_end_corrupt(s, job);
     }
     return wait_for_replica(s, job);
@@ -116,6 +166,6 @@ static enum feed_step multi_info_step(struct server *s, struct feed_job *job)
 enum feed_step feed_multi_step(struct server *s, struct feed_job *job)
 {
     if ((job->query.flags & FEED_QUERY_INFO) != 0) return multi_info_step(s, job);
-    return get_or_create_state(s, job)->has_entry ? send_when_durable(s, job)
-                                                  : multi_read_step(s, job);
+    return get_or_create_state(s, job)->is_complete ? send_when_durable(s, job)
+                                                    : multi_read_step(s, job);
 }

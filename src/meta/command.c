@@ -83,6 +83,8 @@ static const char *missing_feature_error(const struct meta *m, const struct poli
 
     if (m->cluster.feature_level < BY_MODE(mode, 0u, META_FEATURE_MULTI, META_FEATURE_PAXOS))
         return BY_MODE(mode, NULL, MODE_UNAVAILABLE("multi"), MODE_UNAVAILABLE("paxos"));
+    if (p->mirror && mode != COLUMN_LOG && m->cluster.feature_level < META_FEATURE_FULL_FEED)
+        return policy_options[OPTION_MIRROR].feature_error;
     /* If several options are unavailable, report the one with the lowest level. */
     const struct policy_option *missing = NULL;
     for (enum policy_option_id id = 0; id < OPTION_END; id++) {

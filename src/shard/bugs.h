@@ -87,6 +87,7 @@ struct site_bugs {
     bool finishes_partial_entry;
     /* Bug: a cursor of the change feed advances past an entry that was not reported. */
     bool feed_skips;
+    bool feed_omits_siblings; /* Bug: the full feed reports only the value that GET returns. */
 };
 
 /* Deliberate bugs in cross-shard transactions that the simulator enables to test its

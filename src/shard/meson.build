@@ -55,6 +55,7 @@ core_sources += files(
     'multi/site_intent.c',
     'multi/site_conflict_detect.c',
     'multi/site_bulk.c',
+    'multi/site_mirror.c',
     'multi/site_mode.c',
     'multi/site_records.c',
     'multi/site_recovery.c',

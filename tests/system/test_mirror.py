@@ -64,8 +64,6 @@ def test_only_an_import_writes_to_a_mirror(three, mirror):
         "OK", 1]
     assert is_read_only(mirror("SET", "k", 1))
     assert "mirror (read-only)" in run("status", "--server", address(three[0])).stdout
-    reply = three[0].ask("KEYSPACE", "CREATE", "m", "MODE", "multi", "MIRROR", "yes")
-    assert reply.code == "BADPOLICY"
 
 
 def test_nothing_expires_until_the_promotion(three, mirror):

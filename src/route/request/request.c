@@ -20,6 +20,7 @@
 #include "route/reshard/source_positions.h"
 #include "route/value_wait.h"
 #include "shard/evict/admit.h"
+#include "shard/multi/site_mirror.h"
 #include "shard/position.h"
 
 static struct shard_position required_position(const struct request *r)
@@ -503,6 +504,34 @@ static const struct request_queue *find_queue_for_request(const struct request *
     return r->queue != NULL || c == NULL ? r->queue : request_queue_find(c, r->group);
 }
 
+/* Returns the only server that may execute `r` if `r` is an import's write to a MODE multi mirror
+ * (shard/multi/site_mirror.h). Otherwise returns 0. */
+static struct server_id find_import_replica(const struct server *s, const struct request *r)
+{
+    const struct server_id none = {0};
+    struct forward f;
+
+    if (!r->writes || r->origin == FROM_PEER) return none;
+    if (r->kind != FORWARD_COMMANDS && r->kind != FORWARD_EXEC) return none;
+    const struct server_id replica = site_mirror_import_replica(&s->meta, r->group);
+    return replica.v != 0 && forward_decode(buf_bytes(&r->body), &f) && f.is_import ? replica
+                                                                                    : none;
+}
+
+/* Returns the import replica as the target of `r`, or 0 while `r` must wait after a refusal. */
+static struct server_id choose_import_target(struct server *s, struct request *r,
+                                             struct server_id replica)
+{
+    enum { RESEND_MS = 50 };
+
+    if (r->destination.server.v != 0 && s->now.ns < r->wait.resend_at.ns) {
+        schedule_retry_by(s, r->wait.resend_at);
+        return (struct server_id){0};
+    }
+    r->wait.resend_at.ns = s->now.ns + RESEND_MS * NS_PER_MS;
+    return replica;
+}
+
 /* Returns the server to forward to. In MODE multi the first attempt goes to the replica
  * that last served the connection, because only that replica is sure to have all data
  * that the connection has read or written. */
@@ -546,7 +575,10 @@ static bool try_forward(struct server *s, struct group_state *gs, struct request
         schedule_retry_by(s, r->wait.resend_at);
         return false;
     }
-    path.target = choose_forward_target(s, gs, r, &path.term);
+    const struct server_id import_replica = find_import_replica(s, r);
+    path.term.v = 0;
+    path.target = import_replica.v != 0 ? choose_import_target(s, r, import_replica)
+                                        : choose_forward_target(s, gs, r, &path.term);
     path.conn = peer_send_conn_id(s, path.target);
     if (!nearby_redirect(s, gs, r, queue, &path)) return false;
     const struct server_id target = path.target;
@@ -863,6 +895,10 @@ static enum shard_position_state check_session_positions(struct server *s, const
  * request_try_dispatch(). */
 static bool evaluate_or_forward(struct server *s, struct group_state *gs, struct request *r)
 {
+    const struct server_id import_replica = find_import_replica(s, r);
+
+    if (import_replica.v != 0 && import_replica.v != s->identity.server.v)
+        return try_forward(s, gs, r);
     if (group_state_is_leader(gs)) {
         const struct request_path path = request_local_path(
             s, gs, r->reads_only && !r->paxos.replicate_as_write);

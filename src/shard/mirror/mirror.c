@@ -220,6 +220,8 @@ void mirror_run_command(void *ctx, const struct command_call *call)
     s->eval.must_confirm_leader = true;
     if ((call->command->flags & CF_WRITE) != 0 && !call->is_import)
         shard_reply_error(s, call->reply, ERROR_NOT_IMPORT, NULL);
+    else if (call->command->id == COMMAND_MIRROR_APPLY && !mode_has(s, CAPABILITY_LEADER))
+        shard_reply_error(s, call->reply, ERROR_MIRROR_APPLY_MODE, NULL);
     else if (call->command->id == COMMAND_MIRROR_APPLY)
         mirror_apply(s, call);
     else if (call->command->id == COMMAND_MIRROR_WRITE)

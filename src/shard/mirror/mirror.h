@@ -19,6 +19,8 @@
  *  M7  Whatever the option READ says, a leader confirms its leadership before it replies to
  *      an import or to a MIRROR command, and before it refuses a write under M1.
  *
+ * shard/multi/site_mirror.h has the rules of MODE multi.
+ *
  * The state is kept in system items (data/item.h), which a flush does not delete:
  *
  *    key u8 SYSTEM_MIRROR, the position's name    value: the position, any text

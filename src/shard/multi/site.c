@@ -448,13 +448,37 @@ static void end_cleanup_entry(struct shard *s)
     evaluation_end_entry(s, READ_ANY, &condition);
 }
 
+/* Logs and replicates the positions of strings that have lost only some of their values or
+ * increments to expiry. No write has made that change, so the full feed would not report it. */
+static void log_rereads(struct shard *s, struct wall_time now, struct bytes places)
+{
+    static const uint8_t key[] = {SYSTEM_REREAD};
+    const struct meta *m = s->config.meta;
+    struct effect put = {.kind = EFFECT_PUT,
+                         .flags = EFFECT_SYSTEM | EFFECT_CREATED,
+                         .type = ITEM_STRING,
+                         .key = {key, sizeof key}};
+    const struct effect delete = {.kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = put.key};
+
+    if (places.len == 0 || !s->site->ready ||
+        (m != NULL && m->cluster.feature_level < META_FEATURE_FULL_FEED))
+        return;
+    evaluation_begin_entry(s, now);
+    for (struct cursor in = cursor_of(places); get_bytes(&in, sizeof(uint64_t), &put.value);) {
+        shard_emit_effect(s, &put);
+        shard_emit_effect(s, &delete);
+    }
+    end_cleanup_entry(s);
+}
+
 /* Cleans up the next string key that has tombstones or expired versions from before
  * `before_ms`. Removes them, provided that every replica has received the key's last
  * change (log index at most `seen`). Returns true if the caller should continue with
- * another key. */
+ * another key. Appends the key's position to `rereads` if only a part of the key has expired. */
 static bool clean_next_string_key(struct shard *s, int64_t before_ms, struct log_index seen,
-                                  uint32_t *steps)
+                                  uint32_t *steps, struct buf *rereads)
 {
+    struct crdt_hidden_element first;
     struct effect out;
     struct bytes key;
     struct item item;
@@ -465,11 +489,15 @@ static bool clean_next_string_key(struct shard *s, int64_t before_ms, struct log
     /* Some replica may not have received the key's last change yet, so try again
      * later. */
     if (item.changed_at_index.v > seen.v) return false;
+    const bool has_expired_part = crdt_cell_next_hidden_expiry(&s->site->cell, 0, &first) &&
+                                  first.expires_at_ms < before_ms;
     cell_remove_garbage(&s->site->cell, before_ms);
     site_cell_to_effect(s, key, was_key, &out);
     if (out.kind == EFFECT_PUT && out.expires_at_ms == item.expires_at_ms) return false;
     if (out.kind == EFFECT_DELETE && was_key) out.flags |= EFFECT_EXPIRED;
     if (out.kind == EFFECT_DELETE && was_key) site_record_expired_event(s, out.key);
+    if (has_expired_part && out.kind != EFFECT_DELETE && out.type != ITEM_TOMBSTONE)
+        buf_put_u64(rereads, key_position_of(key).v);
     shard_emit_effect(s, &out);
     return true;
 }
@@ -509,13 +537,16 @@ bool site_remove_expired(struct shard *s, struct wall_time now)
         const bool first = n == 0;
 
         if (!has_cleanup_budget(s)) return true;
+        struct buf rereads = buf_new(mem_temporary(s->config.mem));
         evaluation_begin_entry(s, now);
         site_mark_entry_local(s);
         while (n < CLEANUP_KEYS_PER_ENTRY &&
-               clean_next_string_key(s, settled.time_ms, settled.index, &steps))
+               clean_next_string_key(s, settled.time_ms, settled.index, &steps, &rereads))
             n++;
         if (first) dedup_remove_old_ids(s);
         end_cleanup_entry(s);
+        log_rereads(s, now, buf_bytes(&rereads));
+        buf_free(&rereads);
         if (!clean_next_collection(s, now, settled, &steps)) break;
     }
     return worked || n >= CLEANUP_KEYS_PER_ENTRY || steps == 0;

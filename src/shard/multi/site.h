@@ -284,6 +284,12 @@ bool site_is_collection_effect(const struct effect *e);
 /* Returns the type of the collection that clients see in a stored item, or ITEM_STRING if
  * they see none. */
 enum item_type site_visible_type(const struct shard *s, struct item item);
+/* Returns the time at which the running request sees the TTLs of collections. For an import, no
+ * collection has expired (site_mirror.h). */
+static inline int64_t site_collection_now_ms(const struct shard *s)
+{
+    return s->eval.request != NULL && s->eval.request->is_import ? 0 : s->site->now.ms;
+}
 /* Converts a command's change `e` into CRDT writes of single elements of the key that is
  * stored as `item`. Returns false if `e` writes a string and the key has no collection
  * data left; the caller must then apply `e` as a plain string write. */

@@ -102,7 +102,8 @@ static void resolve_visible_value(struct shard *s, struct bytes key, struct item
     struct site *site = s->site;
     struct visible_state shown;
 
-    if (meta_is_crdt_collection(item->meta) && crdt_collection_to_visible_item(item, site->now.ms))
+    if (meta_is_crdt_collection(item->meta) &&
+        crdt_collection_to_visible_item(item, site_collection_now_ms(s)))
         return;
     decode_string_cell(s, key, item);
     if (!cell_visible_state(&site->cell, site->now.ms, &shown)) {

@@ -310,7 +310,7 @@ static void write_element(struct shard *s, struct store_crdt_collection *sb, enu
 enum item_type site_visible_type(const struct shard *s, struct item item)
 {
     return meta_is_crdt_collection(item.meta) &&
-                   crdt_collection_to_visible_item(&item, s->site->now.ms)
+                   crdt_collection_to_visible_item(&item, site_collection_now_ms(s))
                ? item.type
                : ITEM_STRING;
 }

@@ -273,14 +273,17 @@ static enum site_feed_result check_reader_not_ahead(const struct shard *s,
 }
 
 /* Sets the cursor from the requested id. Returns SITE_FEED_ENTRY if an entry is due. */
-static enum site_feed_result init_cursor(struct shard *s, struct bytes id,
+static enum site_feed_result init_cursor(struct shard *s, const struct site_feed_request *request,
                                          struct site_feed_cursor *c, struct site_feed_entry *out)
 {
     const struct site *site = s->site;
+    const struct bytes id = request->id;
 
     out->begins_snapshot = bytes_equal(id, BYTES_OF("0")) || bytes_equal(id, BYTES_OF("0-0"));
     const bool is_new = out->begins_snapshot || bytes_equal(id, BYTES_OF("$"));
-    if (!is_new && !site_feed_cursor_parse(id, s->config.group, c)) return SITE_FEED_MALFORMED;
+    if (!is_new && !bytes_equal(id, BYTES_OF("1-0")) &&
+        !site_feed_cursor_parse(id, s->config.group, c))
+        return SITE_FEED_MALFORMED;
     if (store_corruption_status(s->store).is_halted) return SITE_FEED_CORRUPT;
     if (!s->is_ready || s->is_withheld || !site->has_started || !site->ready ||
         site->is_switching_store || site_has_partial_entry(s))
@@ -292,10 +295,39 @@ static enum site_feed_result init_cursor(struct shard *s, struct bytes id,
     if (is_new) {
         version_vector_merge(&c->done, &c->shown);
         c->scan.is_active = out->begins_snapshot;
-    } else if (has_reported_all_log(c) && !c->scan.is_active && !site_feed_is_in_large_key(c)) {
+    } else if (has_reported_all_log(c) && !c->scan.is_active && !site_feed_is_in_large_key(c) &&
+               !request->reports_idle) {
         return SITE_FEED_IDLE;
     }
     return find_start_index(s, c) ? SITE_FEED_ENTRY : SITE_FEED_TRIMMED;
+}
+
+static void begin_changes(const struct site_feed_request *request, struct site_feed_entry *out)
+{
+    const struct feed_change flush = {
+        .op = FEED_FLUSH, .first_slot = request->first_slot, .last_slot = request->last_slot};
+
+    if (!request->is_full) buf_put_u8(&out->changes, '[');
+    if (out->begins_snapshot && request->is_full)
+        effect_encode(&out->changes, &(struct effect){.kind = EFFECT_FLUSH});
+    else if (out->begins_snapshot)
+        feed_change_write(&out->changes, &flush);
+}
+
+static void end_json(struct site_feed_entry *out)
+{
+    if (out->ends_snapshot)
+        feed_change_write(&out->changes, &(struct feed_change){.op = FEED_SNAPSHOT_END});
+    buf_put_u8(&out->changes, ']');
+}
+
+static void set_commit_time(struct site_feed_builder *b, struct site_feed_entry *out)
+{
+    const int64_t now_ms = b->shard->site->now.ms;
+
+    if (!out->is_current) return;
+    if (now_ms > b->cursor.time_ms) b->cursor.time_ms = now_ms;
+    out->time_ms = b->cursor.time_ms;
 }
 
 static enum site_feed_result build_entry(struct site_feed_builder *b, struct site_feed_entry *out)
@@ -308,6 +340,7 @@ static enum site_feed_result build_entry(struct site_feed_builder *b, struct sit
     (void)store_try_read(s->store, fill_entry, &(struct fill_entry_args){b, &result});
     s->site->has_found = false;
     if (store_clear_failures_since(s->store, failures)) return SITE_FEED_CORRUPT;
+    if (b->lacks_memory) return SITE_FEED_NO_MEMORY;
     if (result != SITE_FEED_ENTRY) return result;
 
     if (!site_feed_is_in_large_key(c) &&
@@ -317,11 +350,11 @@ static enum site_feed_result build_entry(struct site_feed_builder *b, struct sit
                       !site_feed_is_in_large_key(c) &&
                       (!c->scan.is_active || c->scan.place.v == SITE_FEED_SCAN_END);
     out->ends_snapshot = c->scan.is_active && out->is_current;
-    if (out->ends_snapshot) {
-        feed_change_write(&out->changes, &(struct feed_change){.op = FEED_SNAPSHOT_END});
-        c->scan.is_active = false;
-    }
-    buf_put_u8(&out->changes, ']');
+    if (out->ends_snapshot) c->scan.is_active = false;
+    if (b->is_full)
+        set_commit_time(b, out);
+    else
+        end_json(out);
     site_feed_cursor_format(&out->id, c, s->config.group);
     out->sync_point = (struct site_feed_sync_point){.index = raft_last_index(s->raft)};
     return SITE_FEED_ENTRY;
@@ -333,25 +366,26 @@ enum site_feed_result site_feed_read(struct shard *s, const struct site_feed_req
     struct mem *mem = s->config.mem;
     struct site_feed_builder b = {.shard = s,
                                   .filter = request->filter,
+                                  .is_full = request->is_full,
                                   .cursor = site_feed_cursor_new(mem),
                                   .changes = &out->changes,
                                   .reported = hmap_new(mem),
-                                  .scratch = buf_new(mem)};
-    enum site_feed_result result = init_cursor(s, request->id, &b.cursor, out);
+                                  .scratch = buf_new(mem),
+                                  .siblings = sibling_list_new(mem)};
+    enum site_feed_result result = init_cursor(s, request, &b.cursor, out);
 
     out->id.len = out->changes.len = 0;
+    out->time_ms = 0;
+    out->is_full = request->is_full;
     if (result == SITE_FEED_ENTRY) {
-        const struct feed_change flush = {
-            .op = FEED_FLUSH, .first_slot = request->first_slot, .last_slot = request->last_slot};
-
-        buf_put_u8(&out->changes, '[');
-        if (out->begins_snapshot) feed_change_write(&out->changes, &flush);
+        begin_changes(request, out);
         site_begin_entry(s, request->now);
         result = build_entry(&b, out);
     }
     site_feed_cursor_free(&b.cursor);
     hmap_free(&b.reported);
     buf_free(&b.scratch);
+    sibling_list_free(&b.siblings);
     return result;
 }
 

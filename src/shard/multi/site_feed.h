@@ -12,6 +12,10 @@
  *      if (site_feed_read(s, &request, &entry) == SITE_FEED_ENTRY)
  *          send the entry once site_feed_is_durable(s, &entry.sync_point, wal_durable_lsn(wal))
  *
+ * The full form reports the same state as effects (data/effect.h): a string as one PUT of any size,
+ * with its siblings (data/multi/siblings.h), an element as PUT or REMOVE, a collection's TTL as
+ * EXPIRY, and an absent or replaced key as DELETE. No effect on a key has flags.
+ *
  * tests/model/multi/feed.py is the model. */
 #pragma once
 
@@ -19,7 +23,9 @@
 #include "shard/shard.h"
 
 struct site_feed_request {
-    struct bytes id; /* "0", "$" or the id of an earlier entry. */
+    struct bytes id; /* "0", "$", "1-0" for the start of the log, or the id of an earlier entry. */
+    bool is_full;    /* The entry has the full form instead of JSON. */
+    bool reports_idle; /* The result is an empty entry instead of SITE_FEED_IDLE. */
     struct feed_filter filter;
     uint32_t first_slot, last_slot; /* The shard's hash slots, for the change `flush`. */
     struct wall_time now;
@@ -32,9 +38,13 @@ struct site_feed_sync_point {
 };
 
 struct site_feed_entry {
-    struct buf id, changes;              /* The caller must initialize and free both buffers. */
+    struct buf id, changes; /* The caller must initialize and free both buffers. */
+    bool is_full;
     bool begins_snapshot, ends_snapshot; /* At most one of these is set. */
     bool is_current;                     /* After this entry, the reader has the site's state. */
+    /* In the full form with `is_current`: the time of that state. The time never decreases along a
+     * reader's ids, even if the reader moves to a site with a slower clock. Otherwise 0. */
+    int64_t time_ms;
     struct site_feed_sync_point sync_point;
 };
 
@@ -51,10 +61,11 @@ enum site_feed_result {
      * progressed, and reply STALE after a timeout. */
     SITE_FEED_BEHIND,
     SITE_FEED_MALFORMED,
-    SITE_FEED_FUTURE,  /* The id includes writes that this site has not made yet. */
-    SITE_FEED_TRIMMED, /* The site's log lacks writes that the reader needs. */
-    SITE_FEED_LOST,    /* The reader has seen writes that no site has any more. */
-    SITE_FEED_CORRUPT, /* A key that the reader needs is corrupt at this site. */
+    SITE_FEED_FUTURE,    /* The id includes writes that this site has not made yet. */
+    SITE_FEED_TRIMMED,   /* The site's log lacks writes that the reader needs. */
+    SITE_FEED_LOST,      /* The reader has seen writes that no site has any more. */
+    SITE_FEED_CORRUPT,   /* A key that the reader needs is corrupt at this site. */
+    SITE_FEED_NO_MEMORY, /* A large string does not fit into the server's memory. */
 };
 
 /* Builds the feed entry that follows request->id. `out` is valid only if the result is

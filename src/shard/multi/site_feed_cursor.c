@@ -5,7 +5,7 @@
 
 #include <inttypes.h>
 
-enum { HAS_SCAN = 1, HAS_LARGE_KEY = 2, FLAGS_END = 4 };
+enum { HAS_SCAN = 1, HAS_LARGE_KEY = 2, HAS_TIME = 4, FLAGS_END = 8 };
 enum { PAIR_DIGITS = 5, BYTE_DIGITS = 3, CHECKSUM_BYTES = 4, ID_BYTES_MAX = 1 << 20 };
 
 struct site_feed_cursor site_feed_cursor_new(struct mem *mem)
@@ -57,7 +57,8 @@ static void encode_vector_deltas(struct buf *out, const struct version_vector *v
 static void encode_cursor(struct buf *out, const struct site_feed_cursor *c)
 {
     buf_put_u8(out, (uint8_t)((c->scan.is_active ? HAS_SCAN : 0) |
-                              (c->large_key.is_set ? HAS_LARGE_KEY : 0)));
+                              (c->large_key.is_set ? HAS_LARGE_KEY : 0) |
+                              (c->time_ms != 0 ? HAS_TIME : 0)));
     version_vector_encode(out, &c->shown);
     encode_vector_deltas(out, &c->done, &c->shown);
     version_vector_encode(out, &c->partial);
@@ -80,6 +81,7 @@ static void encode_cursor(struct buf *out, const struct site_feed_cursor *c)
         buf_put_blob(out, buf_bytes(&c->large_key.position));
         encode_vector_deltas(out, &c->large_key.start_vector, &c->shown);
     }
+    if (c->time_ms != 0) buf_put_varint(out, (uint64_t)c->time_ms);
 }
 
 static void put_digits(struct buf *out, uint32_t number, uint32_t digits)
@@ -153,6 +155,7 @@ static bool decode_large_key(struct cursor *in, const struct version_vector *sho
 
 static bool decode_cursor(struct cursor in, struct site_feed_cursor *c)
 {
+    uint64_t time_ms = 0;
     uint8_t flags;
 
     if (!get_u8(&in, &flags) || flags >= FLAGS_END || !version_vector_decode(&in, &c->shown) ||
@@ -166,7 +169,9 @@ static bool decode_cursor(struct cursor in, struct site_feed_cursor *c)
     if ((flags & HAS_SCAN) != 0 && !decode_scan(&in, &c->scan)) return false;
     if ((flags & HAS_LARGE_KEY) != 0 && !decode_large_key(&in, &c->shown, &c->large_key))
         return false;
-    return cursor_remaining(&in) == 0;
+    if ((flags & HAS_TIME) != 0 && (!get_varint(&in, &time_ms) || time_ms == 0)) return false;
+    c->time_ms = (int64_t)time_ms;
+    return c->time_ms >= 0 && cursor_remaining(&in) == 0;
 }
 
 /* Converts the remaining digits of an id to bytes. */

@@ -14,6 +14,7 @@
  *      u8 count, and for each hint u32 log, varint index
  *      flag 1   varint place, varint skip, and u64 u64 last_key if skip is not 0
  *      flag 2   blob key, u8 type, blob position, `start_vector`
+ *      flag 4   varint time_ms
  *      u32 checksum of the preceding bytes and the shard's group id
  *
  * `done` and `start_vector` are one varint for each writer in `shown`: the distance to `shown`. */
@@ -66,6 +67,7 @@ struct site_feed_cursor {
     uint8_t n_hints;
     struct site_feed_scan scan;
     struct site_feed_large_key large_key;
+    int64_t time_ms; /* The last commit time in the full form, or 0. */
 };
 
 /* Returns a cursor at the start of the feed. */

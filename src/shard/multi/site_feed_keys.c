@@ -3,6 +3,7 @@
  * site_feed_keys.h. */
 #include "shard/multi/site_feed_keys.h"
 
+#include "base/mutation.h"
 #include "data/type.h"
 
 enum {
@@ -56,11 +57,19 @@ static void put_change(struct site_feed_builder *b, struct feed_change change)
     feed_change_write(b->changes, &change);
 }
 
+static void put_effect(struct site_feed_builder *b, struct effect e)
+{
+    e.key = b->key.name;
+    effect_encode(b->changes, &e);
+}
+
 void site_feed_close_key(struct site_feed_builder *b)
 {
     struct site_feed_key *k = &b->key;
 
-    if (k->needs_expire_change)
+    if (k->needs_expire_change && b->is_full)
+        put_effect(b, (struct effect){.kind = EFFECT_EXPIRY, .expires_at_ms = k->expire_at_ms});
+    else if (k->needs_expire_change)
         put_change(b,
                    (struct feed_change){.op = FEED_EXPIRE,
                                         .expire_at_ms = k->expire_at_ms,
@@ -143,10 +152,55 @@ static bool find_string(struct site_feed_builder *b, struct item *item)
     return item->expires_at_ms == 0 || item->expires_at_ms >= site->now.ms;
 }
 
+/* Puts the siblings of the string that find_string() has found into `e`, if there are several and
+ * they fit into one value. */
+static void add_siblings(struct site_feed_builder *b, struct effect *e)
+{
+    const struct site *site = b->shard->site;
+    struct visible_state shown;
+
+    if (site->found.meta.len > 0 && !meta_is_crdt_collection(site->found.meta)) return;
+    if (!cell_visible_state(&site->cell, site->now.ms, &shown)) return;
+    sibling_list_load_cell(&b->siblings, &site->cell, &shown, site->now.ms);
+    if (b->siblings.n < 2 || b->siblings.n > SIBLINGS_ENCODED_MAX) return;
+    b->scratch.len = 0;
+    sibling_list_encode(&b->siblings, &b->scratch);
+    if (b->scratch.len > VALUE_MAX) return;
+    e->meta = SIBLINGS_META;
+    e->value = buf_bytes(&b->scratch);
+}
+
+/* Reports the string that find_string() has found in the full form. The value is not divided,
+ * because a MODE multi mirror would have to write the whole value again for each piece. */
+static void put_string_effect(struct site_feed_builder *b, const struct item *item)
+{
+    struct effect e = {.kind = EFFECT_PUT,
+                       .type = ITEM_STRING,
+                       .key = b->key.name,
+                       .expires_at_ms = item->expires_at_ms,
+                       .value = item->value};
+
+    if (!MUTATED(b->shard->config.site_bugs.feed_omits_siblings)) add_siblings(b, &e);
+    if (e.value.len > ENTRY_BYTES && !mem_has_space(b->shard->config.mem, e.value.len)) {
+        b->lacks_memory = true;
+        return;
+    }
+    buf_reserve(b->changes, effect_size_max(&e));
+    effect_encode_header(b->changes, &e);
+    if (e.value.at == NULL && e.value.len > 0)
+        store_read_value(b->shard->store, e.key, 0, e.value.len, b->changes);
+    else
+        buf_put(b->changes, e.value.at, e.value.len);
+}
+
 /* Reports the piece of the string at `offset`. Returns whether that piece is the last. */
 static bool report_string_piece(struct site_feed_builder *b, const struct item *item,
                                 uint64_t offset)
 {
+    if (b->is_full) {
+        put_string_effect(b, item);
+        return true;
+    }
     uint8_t next[sizeof offset];
     struct feed_change change = {.op = FEED_PUT,
                                  .type = ITEM_CHUNKED_STRING,
@@ -188,6 +242,21 @@ static struct feed_change element_change(const struct site_feed_builder *b, enum
     return change;
 }
 
+/* Appends the effect that sets the element `e`, whose value is in memory. */
+static void put_element_effect(struct site_feed_builder *b, const struct tree_element *e,
+                               struct bytes value)
+{
+    struct effect put = {.kind = EFFECT_PUT, .type = b->key.type, .field = e->key, .value = value};
+
+    if (e->key.at[0] == PART_SCORES) {
+        b->scratch.len = 0;
+        tree_key_append_field(&b->scratch, tree_key_member(e->key));
+        put.field = buf_bytes(&b->scratch);
+        put.value = (struct bytes){e->key.at + 1, SCORE_BYTES};
+    }
+    put_effect(b, put);
+}
+
 static void report_stored_element(struct site_feed_builder *b, const struct tree_element *e)
 {
     struct feed_change change = element_change(b, FEED_PUT, e->key);
@@ -201,7 +270,10 @@ static void report_stored_element(struct site_feed_builder *b, const struct tree
         store_read_page(b->shard->store, current_collection(b)->id, e->external_page, &b->scratch);
         change.value = buf_bytes(&b->scratch);
     }
-    put_change(b, change);
+    if (b->is_full)
+        put_element_effect(b, e, change.value);
+    else
+        put_change(b, change);
     b->key.needs_expire_change |= b->key.expire_at_ms != 0;
 }
 
@@ -224,6 +296,8 @@ static void report_element(struct site_feed_builder *b, struct bytes field)
     e.key = field;
     if (exists)
         report_stored_element(b, &e);
+    else if (b->is_full)
+        put_effect(b, (struct effect){.kind = EFFECT_REMOVE, .field = field});
     else
         put_change(b, element_change(b, FEED_REMOVE, field));
 }
@@ -270,7 +344,9 @@ static void report_entire_key(struct site_feed_builder *b, bool replaces)
         (void)report_string_piece(b, &item, 0);
         return;
     }
-    if (replaces)
+    if (replaces && b->is_full)
+        put_effect(b, (struct effect){.kind = EFFECT_DELETE});
+    else if (replaces)
         put_change(b,
                    (struct feed_change){.op = FEED_DELETE, .expired = b->key.type == ITEM_STRING});
     if (b->key.is_collection) (void)report_elements(b, none);
@@ -329,9 +405,41 @@ static bool is_element_or_ttl_change(const struct site_feed_key *k, const struct
            site_effect_cell_name(e, &unused).type == k->type;
 }
 
+/* Reports the strings at `place`, the key position in a SYSTEM_REREAD item. */
+static void report_strings_at(struct site_feed_builder *b, struct key_position place,
+                              struct dot dot)
+{
+    struct key_position found;
+    struct bytes key;
+    struct item item;
+
+    for (uint32_t skip = 0;
+         store_next_key(b->shard->store, place, skip, &found, &key, &item) && found.v == place.v;
+         skip++) {
+        if (meta_is_crdt_collection(item.meta) || can_omit_key(b, key, dot)) continue;
+        open_key(b, key);
+        report_entire_key(b, true);
+        site_feed_close_key(b);
+    }
+}
+
+static void report_system_effect(struct site_feed_builder *b, const struct effect *e,
+                                 struct dot dot)
+{
+    if (!b->is_full || e->kind != EFFECT_PUT) return;
+    if (e->key.at[0] == SYSTEM_REREAD && e->value.len == sizeof(uint64_t)) {
+        const struct key_position place = {load_u64le(e->value.at)};
+        if (key_position_kind(place) == POSITION_KEY) report_strings_at(b, place, dot);
+    }
+}
+
 void site_feed_report_effect(struct site_feed_builder *b, const struct effect *e, struct dot dot)
 {
-    if ((e->flags & EFFECT_SYSTEM) != 0 || can_omit_key(b, e->key, dot)) return;
+    if ((e->flags & EFFECT_SYSTEM) != 0) {
+        report_system_effect(b, e, dot);
+        return;
+    }
+    if (can_omit_key(b, e->key, dot)) return;
     open_key(b, e->key);
     if (!is_element_or_ttl_change(&b->key, e)) {
         report_entire_key(b, true);

@@ -12,6 +12,7 @@
  * The reader therefore still has the elements if another site extends the TTL. */
 #pragma once
 
+#include "data/multi/siblings.h"
 #include "shard/multi/site.h"
 #include "shard/multi/site_feed.h"
 #include "shard/multi/site_feed_cursor.h"
@@ -20,6 +21,7 @@
 struct site_feed_builder {
     struct shard *shard;
     struct feed_filter filter;
+    bool is_full;
     struct site_feed_cursor cursor;
     struct buf *changes;
     /* The work that the entry may still do, in effects, keys and elements. */
@@ -27,6 +29,8 @@ struct site_feed_builder {
     /* The hashes of the keys and elements that the entry has reported. */
     struct hmap reported;
     struct buf scratch;
+    struct sibling_list siblings;
+    bool lacks_memory; /* A large string was left out, so the entry must not be sent. */
 
     /* The key that is being reported. `name` points into a log entry or the store. */
     struct site_feed_key {

@@ -5,6 +5,7 @@
 #include "meta/meta.h"
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
+#include "shard/multi/site_mirror.h"
 #include "shard/multi/site_recovery.h"
 #include "shard/multi/site_replicated.h"
 #include "shard/position.h"
@@ -66,6 +67,13 @@ static enum shard_refusal check_can_serve(const struct shard *s)
     return SHARD_ACCEPTED;
 }
 
+static bool is_behind_request(const struct shard *s, const struct shard_request *q)
+{
+    for (uint32_t i = 0; UNLIKELY(q->is_import) && i < q->n_commands; i++)
+        if ((q->commands[i]->flags & CF_WRITE) != 0 && !site_mirror_accepts_imports(s)) return true;
+    return site_is_missing_context_version(s, q);
+}
+
 static bool may_return_string(const struct command *c, uint32_t n_args)
 {
     return c->id == COMMAND_GET || c->id == COMMAND_MGET || c->id == COMMAND_GETEX ||
@@ -93,6 +101,7 @@ static bool may_return_unloaded_value(struct shard *s, const struct shard_reques
  * the same version id (dot), and clients identify concurrent versions by that id. */
 static bool can_share_entry(struct shard *s, const struct shard_request *q)
 {
+    if (UNLIKELY(q->is_import)) return false; /* A failed import is undone. */
     /* An EXEC may be undone to await memory, or the verification of a value. */
     if (q->is_exec && (q->pressure != 0 || may_return_unloaded_value(s, q))) return false;
     return !evaluation_may_use_undeclared_keys(q) && lock_check_fences(s, q) == ERROR_NONE &&
@@ -167,41 +176,41 @@ const struct shard_mode shard_multi_mode = {
     site_receive,              /* receive */
     delays_stop,               /* delays_stop */
     {
-        site_free,                       /* free */
-        on_bootstrap,                    /* on_bootstrap */
-        site_on_peer_change,             /* on_peer_change */
-        on_iteration,                    /* on_iteration */
-        must_send_state,                 /* must_send_state */
-        on_entry_restored,               /* on_entry_restored */
-        site_replicated_restore,         /* on_base_restored */
-        site_register_writer,            /* prepare_replay */
-        site_replay_entry,               /* replay_entry */
-        site_on_log_discarded,           /* on_log_discarded */
-        site_can_freeze_memtable,        /* can_freeze_memtable */
-        site_save,                       /* save */
-        prepare_export,                  /* prepare_export */
-        site_on_digest_done,             /* on_digest_done */
-        check_can_serve,                 /* check_can_serve */
-        site_is_missing_context_version, /* is_behind_request */
-        NULL,                            /* run_request */
-        NULL,                            /* watch */
-        corruption_remove_site_keys,     /* remove_corrupt_keys */
-        can_share_entry,                 /* can_share_entry */
-        NULL,                            /* check_limits */
-        NULL,                            /* supports_collections */
-        NULL,                            /* delay_listing */
-        site_begin_entry,                /* on_rollback */
-        NULL,                            /* write_mirrored */
-        NULL,                            /* record_lookup */
-        NULL,                            /* record_scan */
-        site_durable_position,           /* position_at */
-        site_check_position,             /* check_position */
-        site_finish_entry,               /* finish_entry */
-        site_begin_entry,                /* begin_entry */
-        site_mark_entry_local,           /* mark_entry_local */
-        NULL,                            /* begin_id_removal */
-        site_emit_effect,                /* emit_effect */
-        site_set_entry_effect_count,     /* complete_header */
-        site_on_entry_logged,            /* on_entry_logged */
+        site_free,                   /* free */
+        on_bootstrap,                /* on_bootstrap */
+        site_on_peer_change,         /* on_peer_change */
+        on_iteration,                /* on_iteration */
+        must_send_state,             /* must_send_state */
+        on_entry_restored,           /* on_entry_restored */
+        site_replicated_restore,     /* on_base_restored */
+        site_register_writer,        /* prepare_replay */
+        site_replay_entry,           /* replay_entry */
+        site_on_log_discarded,       /* on_log_discarded */
+        site_can_freeze_memtable,    /* can_freeze_memtable */
+        site_save,                   /* save */
+        prepare_export,              /* prepare_export */
+        site_on_digest_done,         /* on_digest_done */
+        check_can_serve,             /* check_can_serve */
+        is_behind_request,           /* is_behind_request */
+        NULL,                        /* run_request */
+        NULL,                        /* watch */
+        corruption_remove_site_keys, /* remove_corrupt_keys */
+        can_share_entry,             /* can_share_entry */
+        NULL,                        /* check_limits */
+        NULL,                        /* supports_collections */
+        NULL,                        /* delay_listing */
+        site_begin_entry,            /* on_rollback */
+        site_mirror_write,           /* write_mirrored */
+        NULL,                        /* record_lookup */
+        NULL,                        /* record_scan */
+        site_durable_position,       /* position_at */
+        site_check_position,         /* check_position */
+        site_finish_entry,           /* finish_entry */
+        site_begin_entry,            /* begin_entry */
+        site_mark_entry_local,       /* mark_entry_local */
+        NULL,                        /* begin_id_removal */
+        site_emit_effect,            /* emit_effect */
+        site_set_entry_effect_count, /* complete_header */
+        site_on_entry_logged,        /* on_entry_logged */
     },
 };

@@ -14,6 +14,7 @@
  * Removing those elements when the DEL arrives would need a search of the whole collection within
  * one event loop iteration. */
 #include "base/mutation.h"
+#include "shard/mirror/mirror.h"
 #include "shard/multi/site.h"
 
 enum { CLEANUP_CELLS_PER_ENTRY = 16 };
@@ -161,6 +162,15 @@ static void remove_expired_collection(struct shard *s, struct store_crdt_collect
     if (s->config.counts != NULL) s->config.counts->expired++;
 }
 
+/* Returns whether `name` is the head of an expired collection that only the mirror's source may
+ * remove (site_mirror.h). */
+static bool is_kept_by_mirror(const struct shard *s, const struct crdt_collection *b,
+                              struct cell_name name)
+{
+    return mirror_keeps_expired_keys(s) && cell_name_is_head(name) &&
+           crdt_collection_count(b, name.type) > 0;
+}
+
 bool site_collection_clean_up(struct shard *s, struct bytes key, struct stable_point settled)
 {
     struct buf scratch = buf_new(mem_temporary(s->config.mem));
@@ -179,7 +189,8 @@ bool site_collection_clean_up(struct shard *s, struct bytes key, struct stable_p
         buf_free(&scratch);
         return true;
     }
-    const bool any = next_stable_cleanup(&sb.crdt, settled, &scratch, &due);
+    const bool any = next_stable_cleanup(&sb.crdt, settled, &scratch, &due) &&
+                     !is_kept_by_mirror(s, &sb.crdt, due.name);
     const bool searched = any && due.name.type == ITEM_TOMBSTONE &&
                           !MUTATED(s->config.site_bugs.del_keeps_unseen) &&
                           remove_elements_older_than_del(s, &sb, &scratch);

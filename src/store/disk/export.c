@@ -5,7 +5,7 @@
 #include "base/check.h"
 #include "base/temporary.h"
 #include "data/backup_format.h"
-#include "data/multi/merged.h"
+#include "data/multi/siblings.h"
 #include "data/string/chunks.h"
 #include "store/disk/export_dump.h"
 #include "store/disk/export_effects.h"
@@ -40,15 +40,12 @@ struct store_export {
     uint64_t n_omitted;
 
     struct cell_decoder *cell_decoder; /* The CRDT decoder in MODE multi, else NULL. */
-    /* MODE multi: the concurrent values of the key being exported, latest last. Unused if
-     * the key's record holds a single plain value. */
-    const struct value_version **values;
-    uint32_t n_values, next_value, values_cap;
+    /* The values of the MODE multi key being exported. Empty if the key's record holds a single
+     * plain value. */
+    struct sibling_list values;
+    uint32_t next_value;
     int64_t expires_at_ms; /* The expiry time of the key that `values` belongs to. */
-    /* MODE multi: a value that is computed for the backup instead of read from disk. It
-     * is a counter's total, or the result of merging a key's concurrent values. */
-    struct value_version computed;
-    struct buf computed_buf; /* The buffer that holds the bytes of computed.value. */
+    struct buf encoded;    /* The value of the current key if it has SIBLINGS_META. */
 };
 
 void store_export_set_cell_decoder(struct store_export *x, struct cell_decoder **cells)
@@ -60,8 +57,8 @@ void store_export_set_cell_decoder(struct store_export *x, struct cell_decoder *
 void store_export_close(struct store_export *x)
 {
     if (x->is_dumping || x->is_chunked) dump_encoder_close(&x->dump);
-    mem_free(x->mem, x->values, x->values_cap * sizeof *x->values);
-    buf_free(&x->computed_buf);
+    sibling_list_free(&x->values);
+    buf_free(&x->encoded);
     buf_free(&x->omitted_prefix);
     if (x->cell_decoder != NULL) cell_decoder_free(x->cell_decoder);
     checkpoint_iter_close(&x->from.iter, x->mem);
@@ -78,7 +75,8 @@ struct store_export *store_export_open(struct mem *mem, struct kv kv, struct gro
     x->mem = mem;
     x->temporary = temporary_mem_new(mem);
     x->group = group;
-    x->computed_buf = buf_new(mem);
+    x->values = sibling_list_new(mem);
+    x->encoded = buf_new(mem);
     x->omitted_prefix = buf_new(mem);
     if (!checkpoint_iter_open(&x->from.iter, kv, mem, group)) {
         store_export_close(x);
@@ -189,7 +187,6 @@ static void read_record(struct store_export *x, struct data_key *at, struct item
 static void load_sibling_values(struct store_export *x)
 {
     struct cell_decoder *c = x->cell_decoder;
-    const uint32_t cap = x->values_cap;
     struct data_key at;
     struct item_record r;
     struct visible_state shown;
@@ -198,42 +195,39 @@ static void load_sibling_values(struct store_export *x)
     cell_decoder_load(c, &x->from, &at, &r);
     if (!cell_visible_state(&c->cell, c->expiry_cutoff_ms, &shown)) return;
     x->expires_at_ms = shown.expires_at_ms;
-    if (cap <= c->cell.reg.n) {
-        x->values_cap = c->cell.reg.n + 1;
-        x->values = mem_resize(x->mem, x->values, cap * sizeof *x->values,
-                               x->values_cap * sizeof *x->values);
+    sibling_list_load_cell(&x->values, &c->cell, &shown, c->expiry_cutoff_ms);
+}
+
+/* Fills x->values from a record that a restore has built from the full feed of MODE multi. */
+static void load_encoded_siblings(struct store_export *x, const struct item_record *r)
+{
+    const struct data_key at = checkpoint_iter_data_key(&x->from.iter);
+
+    x->encoded.len = 0;
+    if ((r->flags & RECORD_PIECES) == 0) buf_put(&x->encoded, r->value.at, r->value.len);
+    for (uint32_t n = 0; x->encoded.len < r->length; n++) {
+        const struct bytes piece = checkpoint_read_piece(&x->from, &at, r->length, n);
+        buf_put(&x->encoded, piece.at, piece.len);
     }
-    if (!shown.has_increments)
-        x->n_values = reg_unexpired_versions(&c->cell.reg, c->expiry_cutoff_ms, x->values);
-    if (!shown.has_increments && shown.value->rule.len == 0) return;
-    /* This key has a merge rule that combines its concurrent values, or is a counter. A
-     * key restored from a backup has no merge rule, so the backup stores the combined
-     * value. */
-    x->computed.value = merged_cell_value(&c->cell, &shown, ITEM_STRING, c->expiry_cutoff_ms,
-                                          &x->computed_buf);
-    if (!shown.has_increments && !merged_value_is_lossless(&c->cell.reg, c->expiry_cutoff_ms)) {
-        x->computed.dot = shown.value->dot;
-        x->values[x->n_values - 1] = &x->computed;
-        return;
-    }
-    x->values[0] = &x->computed;
-    x->n_values = 1;
+    x->expires_at_ms = r->expires_at_ms;
+    sibling_list_decode(&x->values, buf_bytes(&x->encoded));
 }
 
 static bool find_next_exported_key(struct store_export *x, struct item_record *r)
 {
     while (next_user_key(x, r)) {
         resolve_visible_value(x, r);
-        x->n_values = x->next_value = 0;
+        x->values.n = x->next_value = 0;
         if (r->type == ITEM_TOMBSTONE) continue;
         if (is_omitted(x, current_key(x, r))) {
             x->n_omitted++;
             continue;
         }
+        if (meta_is_siblings(r->meta)) load_encoded_siblings(x, r);
         if (x->cell_decoder == NULL || item_is_tree_type(r->type)) return true;
         if (r->meta.len > 0 && !meta_is_crdt_collection(r->meta)) return true;
         load_sibling_values(x);
-        if (x->n_values > 0) return true;
+        if (x->values.n > 0) return true;
     }
     return false;
 }
@@ -246,8 +240,7 @@ static struct bytes read_value_from(struct store_export *x, uint64_t from)
     struct item_record r;
 
     read_record(x, &of, &r);
-    const struct bytes full_value = x->next_value > 0 ? x->values[x->next_value - 1]->value
-                                                      : r.value;
+    const struct bytes full_value = x->next_value > 0 ? x->values.at[x->next_value - 1] : r.value;
     if (x->next_value > 0 || (r.flags & RECORD_PIECES) == 0)
         return (struct bytes){full_value.at + from, full_value.len - from};
 
@@ -263,8 +256,8 @@ static_assert(STORE_PIECE_BYTES % BACKUP_PIECE_BYTES == 0, "a piece lies in one 
  * several concurrent values gets one record per call, each with the next value. */
 static void put_key_record(struct store_export *x, struct buf *out, const struct item_record *r)
 {
-    const bool is_sibling = x->next_value < x->n_values;
-    const struct bytes value = is_sibling ? x->values[x->next_value++]->value : r->value;
+    const bool is_sibling = x->next_value < x->values.n;
+    const struct bytes value = is_sibling ? x->values.at[x->next_value++] : r->value;
 
     x->length = is_sibling ? value.len : r->length;
     x->written_bytes = 0;
@@ -339,7 +332,7 @@ static void put_next_key(struct store_export *x, struct buf *out)
     struct item_record r;
 
     if (x->is_dumping && put_next_dump_part(x, out)) return;
-    if (x->next_value < x->n_values) {
+    if (x->next_value < x->values.n) {
         read_record(x, &at, &r);
         put_key_record(x, out, &r);
     } else if (!find_next_exported_key(x, &r)) {
@@ -353,8 +346,8 @@ static void put_next_key(struct store_export *x, struct buf *out)
         /* A collection is exported in one or more parts, so the first put_next_dump_part() call
          * always writes one. */
         check(put_next_dump_part(x, out));
-    } else if (x->n_values > 1) {
-        backup_put_siblings(&x->writer, out, x->n_values);
+    } else if (x->values.n > 1) {
+        backup_put_siblings(&x->writer, out, x->values.n);
     } else {
         put_key_record(x, out, &r);
     }

@@ -3,6 +3,7 @@
 #include "sim/checkers/feed/multi_feed_check.h"
 
 #include "context/context.h"
+#include "data/multi/siblings.h"
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/multi/site_feed_cursor.h"
@@ -16,6 +17,7 @@ enum { STATES_MAX = 64 };
 /* The keys that a site showed at the time `at`. */
 struct site_state {
     uint64_t id_hash;
+    bool is_full;
     struct wall_time at;
     struct feed_map map;
 };
@@ -25,13 +27,16 @@ struct multi_feed_check {
     /* A ring buffer of the replica's state at each recent feed entry with the field `current`. */
     struct site_state states[STATES_MAX];
     uint64_t n_states;
+    /* For the full form: maps hash64() of a key to the earliest time at which a reported state of
+     * the key changed without a write. */
+    struct hmap rereads;
 };
 
 /* ---- a reader's copy ---- */
 
-struct multi_feed_copy multi_feed_copy_new(struct mem *mem)
+struct multi_feed_copy multi_feed_copy_new(struct mem *mem, bool is_full)
 {
-    return (struct multi_feed_copy){feed_map_new(mem), hmap_new(mem)};
+    return (struct multi_feed_copy){feed_map_new(mem), hmap_new(mem), is_full};
 }
 
 void multi_feed_copy_assign(struct multi_feed_copy *to, const struct multi_feed_copy *from)
@@ -78,22 +83,56 @@ void multi_feed_copy_apply(struct multi_feed_copy *copy, struct bytes changes)
     buf_free(&key);
 }
 
+void multi_feed_copy_apply_effects(struct multi_feed_copy *copy, struct bytes effects)
+{
+    struct buf changes = buf_new(copy->rereads.mem);
+    struct feed_encoder encoder;
+    size_t budget = SIZE_MAX / 8;
+
+    feed_encoder_begin(&encoder, FEED_JSON, (struct feed_filter){0}, &changes);
+    feed_encoder_add(&encoder, effects);
+    check(feed_encoder_step(&encoder, &budget, &changes) == FEED_DONE);
+    feed_encoder_end(&encoder, &changes);
+    multi_feed_copy_apply(copy, buf_bytes(&changes));
+    buf_free(&changes);
+}
+
 /* ---- the state of a site ---- */
 
 static struct multi_feed_check *get_or_create_checker(struct world *w)
 {
     if (w->multi_feed_check == NULL) {
         w->multi_feed_check = mem_alloc_zeroed(&w->mem, sizeof *w->multi_feed_check);
+        w->multi_feed_check->rereads = hmap_new(&w->mem);
         for (uint32_t i = 0; i < STATES_MAX; i++)
             w->multi_feed_check->states[i].map = feed_map_new(&w->mem);
     }
     return w->multi_feed_check;
 }
 
+/* Replaces the value of the resolved string `item` with its siblings, if it has several. */
+static void show_siblings(struct shard *s, struct bytes key, struct item *item, struct buf *encoded)
+{
+    struct sibling_list siblings = sibling_list_new(encoded->mem);
+    struct visible_state shown;
+    struct item stored;
+
+    (void)site_load_cell(s, key, &stored);
+    if (cell_visible_state(&s->site->cell, s->site->now.ms, &shown))
+        sibling_list_load_cell(&siblings, &s->site->cell, &shown, s->site->now.ms);
+    encoded->len = 0;
+    if (siblings.n > 1) {
+        sibling_list_encode(&siblings, encoded);
+        item->value = buf_bytes(encoded);
+    }
+    sibling_list_free(&siblings);
+}
+
 /* Reads the keys as commands would see them at the time state->at. */
 static void load_site_state(struct site_state *state, struct shard *s)
 {
     struct key_position from = {0}, position;
+    struct buf encoded = buf_new(state->map.keys.mem);
     struct bytes key;
     struct item item;
 
@@ -102,9 +141,45 @@ static void load_site_state(struct site_state *state, struct shard *s)
     site_begin_entry(s, state->at);
     for (uint32_t skip = 0; store_next_key(s->store, from, skip, &position, &key, &item);) {
         site_resolve_value(s, key, &item);
+        if (state->is_full && item.type == ITEM_STRING) show_siblings(s, key, &item, &encoded);
         feed_map_load_item(&state->map, s->store, key, &item);
         skip = position.v == from.v ? skip + 1 : 1;
         from = position;
+    }
+    buf_free(&encoded);
+}
+
+/* Returns when the key changes without a write although it does not expire, or 0 for never. That
+ * happens when a part of a string expires, or a collection that hides another type. */
+static int64_t find_reread_time(struct shard *s, struct bytes key)
+{
+    struct crdt_hidden_element first;
+    struct visible_state shown;
+    struct item item;
+
+    (void)site_load_cell(s, key, &item);
+    struct item top = item, later = item;
+    if (meta_is_crdt_collection(item.meta) && crdt_collection_to_visible_item(&top, 0)) {
+        const bool hides = cell_counts_as_key(&s->site->cell) ||
+                           crdt_collection_to_visible_item(&later, top.expires_at_ms + 1);
+        return hides ? top.expires_at_ms : 0;
+    }
+    if (!cell_visible_state(&s->site->cell, s->site->now.ms, &shown) ||
+        !crdt_cell_next_hidden_expiry(&s->site->cell, s->site->now.ms, &first))
+        return 0;
+    return first.expires_at_ms == shown.expires_at_ms ? 0 : first.expires_at_ms;
+}
+
+static void record_reread_times(struct multi_feed_check *c, struct shard *s, struct bytes effects)
+{
+    struct effect e;
+
+    for (struct cursor in = cursor_of(effects); effect_decode(&in, &e) == EFFECT_OK;) {
+        if (e.kind == EFFECT_FLUSH || (e.flags & EFFECT_SYSTEM) != 0) continue;
+        const uintptr_t at_ms = (uintptr_t)find_reread_time(s, e.key);
+        const uintptr_t known_ms = (uintptr_t)hmap_find(&c->rereads, hash64(e.key));
+        if (at_ms != 0 && (known_ms == 0 || at_ms < known_ms))
+            (void)hmap_put(&c->rereads, hash64(e.key), (void *)at_ms);
     }
 }
 
@@ -126,9 +201,12 @@ void multi_feed_check_record_state(void *world, struct shard *site,
 
     if (now.ms > c->latest.ms) c->latest = now;
     /* The checker must not be the first to read a corrupt record. */
-    if (!entry->is_current || may_have_corrupt_records(w)) return;
+    if (may_have_corrupt_records(w)) return;
+    if (entry->is_full) record_reread_times(c, site, buf_bytes(&entry->changes));
+    if (!entry->is_current) return;
     struct site_state *state = &c->states[c->n_states++ % STATES_MAX];
     state->id_hash = hash64(buf_bytes(&entry->id));
+    state->is_full = entry->is_full;
     state->at = c->latest;
     load_site_state(state, site);
 }
@@ -144,10 +222,12 @@ static const struct feed_key *find_visible_key(const struct feed_map *map, uint6
     return k->type == ITEM_STRING || k->elements.count > 0 ? k : NULL;
 }
 
-static bool is_key_equal(const struct multi_feed_copy *copy, const struct site_state *state,
-                         uint64_t hash)
+static bool is_key_equal(struct world *w, const struct multi_feed_copy *copy,
+                         const struct site_state *state, uint64_t hash)
 {
-    const int64_t reread_at_ms = (int64_t)(uintptr_t)hmap_find(&copy->rereads, hash);
+    const struct hmap *rereads = copy->is_full ? &get_or_create_checker(w)->rereads
+                                               : &copy->rereads;
+    const int64_t reread_at_ms = (int64_t)(uintptr_t)hmap_find(rereads, hash);
     const struct feed_key *a = find_visible_key(&copy->map, hash, state->at),
                           *b = find_visible_key(&state->map, hash, state->at);
 
@@ -181,7 +261,7 @@ static void compare_copy_with_site(struct world *w, const struct multi_feed_copy
 
     for (uint32_t i = 0; i < 2; i++)
         for (uint64_t at = 0; hmap_next(&maps[i]->keys, &at, &hash, &key);)
-            if (!is_key_equal(copy, state, hash)) fail_at_key(w, maps, hash, rule);
+            if (!is_key_equal(w, copy, state, hash)) fail_at_key(w, maps, hash, rule);
 }
 
 /* Only the last STATES_MAX states are kept, so the check is skipped for an entry that a stalled
@@ -279,7 +359,8 @@ bool multi_feed_check_final(struct world *w, struct group_id group,
     const struct meta *meta = reshard_newest_meta(w);
     const struct meta_shard *shard = meta == NULL ? NULL : meta_shard(meta, group);
     struct site_feed_cursor cursor = site_feed_cursor_new(&w->mem);
-    struct site_state state = {.at = get_or_create_checker(w)->latest,
+    struct site_state state = {.is_full = copy->is_full,
+                               .at = get_or_create_checker(w)->latest,
                                .map = feed_map_new(&w->mem)};
     bool is_final = shard != NULL;
 
@@ -293,6 +374,8 @@ bool multi_feed_check_final(struct world *w, struct group_id group,
     for (uint32_t i = 0; is_final && i < w->plan->machines; i++) {
         struct shard *s = find_member_site(&w->machines[i], shard);
         if (s == NULL || shard_is_corrupt(s)) continue;
+        /* The times of rereads are not recorded in such a run. */
+        if (copy->is_full && may_have_corrupt_records(w)) continue;
         load_site_state(&state, s);
         compare_copy_with_site(w, copy, &state, "FM3");
     }

@@ -6,9 +6,12 @@
  *         showed to clients when it built the entry.
  *    FM2  GONE needs a short log or a new replica, and LOST or FUTURE needs a lost disk.
  *    FM3  In the quiet period, the reader reaches the state of all sites.
+ *    FM4  In the full form, exactly the entries with `current` have a commit time and a
+ *         closed time. The two are equal, and never decrease. FM1 includes the siblings.
  *
  * The sites' clocks differ, so states are compared as of the latest time at which any site
- * has built an entry. Keys whose `reread_at_ms` has passed by then are not compared. */
+ * has built an entry. Keys whose `reread_at_ms` has passed by then are not compared. The full
+ * form has no such field, so the checker computes that time when a site reports the key. */
 #pragma once
 
 #include "shard/multi/site_feed.h"
@@ -19,13 +22,16 @@
 struct multi_feed_copy {
     struct feed_map map;
     struct hmap rereads; /* Maps hash64() of a key to its `reread_at_ms`. */
+    bool is_full;        /* The reader reads the full form, and so holds encoded siblings. */
 };
 
-struct multi_feed_copy multi_feed_copy_new(struct mem *mem);
+struct multi_feed_copy multi_feed_copy_new(struct mem *mem, bool is_full);
 /* Replaces the contents of `to` with those of `from`. */
 void multi_feed_copy_assign(struct multi_feed_copy *to, const struct multi_feed_copy *from);
 /* Applies the JSON array `changes`. */
 void multi_feed_copy_apply(struct multi_feed_copy *copy, struct bytes changes);
+/* Applies the effects of an entry in the full form. */
+void multi_feed_copy_apply_effects(struct multi_feed_copy *copy, struct bytes effects);
 
 /* Records the state of the site that has just built `entry`. This implements
  * server_config.on_multi_feed. */

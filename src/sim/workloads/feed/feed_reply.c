@@ -34,6 +34,8 @@ static void set_entry_field(struct feed_reply_entry *e, struct bytes name, struc
     if (bytes_equal(name, BYTES_OF("prepared-index"))) e->prepared_index = value;
     if (bytes_equal(name, BYTES_OF("snapshot"))) e->snapshot = value;
     if (bytes_equal(name, BYTES_OF("next"))) e->next = value;
+    if (bytes_equal(name, BYTES_OF("commit"))) e->commit = value;
+    if (bytes_equal(name, BYTES_OF("closed"))) e->closed = value;
     if (bytes_equal(name, BYTES_OF("current"))) e->is_current = true;
 }
 

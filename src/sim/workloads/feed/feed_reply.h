@@ -13,6 +13,7 @@ struct feed_reply_entry {
     struct bytes id;
     struct bytes changes, effects; /* The JSON form and the raw form. */
     struct bytes time, txn, shards, prepared, prepared_index, snapshot, next;
+    struct bytes commit, closed; /* Only in the full form. */
     bool is_current;
 };
 

@@ -2,6 +2,7 @@
 /* Implements the readers of multi_feed_reader.h. */
 #include "sim/workloads/feed/multi_feed_reader.h"
 
+#include "base/text.h"
 #include "meta/feed_name.h"
 #include "sim/checkers/feed/multi_feed_check.h"
 #include "sim/checkers/reshard_check.h"
@@ -22,6 +23,7 @@ struct reader_position {
     struct buf id; /* Empty for the id 0. */
     struct multi_feed_copy copy;
     bool is_current;
+    int64_t closed_ms; /* The last closed time in the full form, or 0. */
 };
 
 struct multi_feed_reader {
@@ -46,9 +48,9 @@ struct multi_feed_readers {
 
 /* ---- positions ---- */
 
-static struct reader_position position_new(struct mem *mem)
+static struct reader_position position_new(struct mem *mem, bool is_full)
 {
-    return (struct reader_position){.id = buf_new(mem), .copy = multi_feed_copy_new(mem)};
+    return (struct reader_position){.id = buf_new(mem), .copy = multi_feed_copy_new(mem, is_full)};
 }
 
 /* Moves the position to the id 0. The next entry then has a `flush`, which clears the reader's copy
@@ -57,6 +59,7 @@ static void position_restart(struct reader_position *p)
 {
     p->id.len = 0;
     p->is_current = false;
+    p->closed_ms = 0;
 }
 
 static void position_assign(struct reader_position *to, const struct reader_position *from)
@@ -65,9 +68,25 @@ static void position_assign(struct reader_position *to, const struct reader_posi
     buf_put(&to->id, from->id.at, from->id.len);
     multi_feed_copy_assign(&to->copy, &from->copy);
     to->is_current = from->is_current;
+    to->closed_ms = from->closed_ms;
 }
 
 /* ---- replies ---- */
+
+/* Checks the times of an entry in the full form (FM4). */
+static void check_times(struct multi_feed_reader *r, const struct feed_reply_entry *e)
+{
+    int64_t commit_ms = 0;
+
+    check(e->commit.len == 0 || parse_i64(e->commit, &commit_ms));
+    if (!bytes_equal(e->commit, e->closed) || e->is_current != (commit_ms > 0) ||
+        (e->is_current && commit_ms < r->position.closed_ms))
+        world_fail(r->all->world,
+                   "multi feed reader %u has the closed time %lld, and receives the commit time "
+                   "%lld (FM4)",
+                   r->number, (long long)r->position.closed_ms, (long long)commit_ms);
+    if (e->is_current) r->position.closed_ms = commit_ms;
+}
 
 static void apply_feed_entry(struct multi_feed_reader *r, const struct feed_reply_entry *e)
 {
@@ -77,7 +96,12 @@ static void apply_feed_entry(struct multi_feed_reader *r, const struct feed_repl
               e->is_current ? " current" : "",
               e->changes.len < SHOWN_BYTES ? (int)e->changes.len : SHOWN_BYTES, e->changes.at);
     check(bytes_equal(e->snapshot, BYTES_OF("begin")) == (r->position.id.len == 0));
-    multi_feed_copy_apply(&r->position.copy, e->changes);
+    if (r->position.copy.is_full) {
+        check_times(r, e);
+        multi_feed_copy_apply_effects(&r->position.copy, e->effects);
+    } else {
+        multi_feed_copy_apply(&r->position.copy, e->changes);
+    }
     r->position.id.len = 0;
     buf_put(&r->position.id, e->id.at, e->id.len);
     r->position.is_current = e->is_current;
@@ -140,8 +164,10 @@ static void send_request(struct multi_feed_reader *r, const struct meta *meta,
                          const struct meta_keyspace *k)
 {
     struct world *w = r->all->world;
-    const struct feed_name name = feed_name_for_shard(meta, bytes_of_str(k->name.at), r->group);
+    struct feed_name name = feed_name_for_shard(meta, bytes_of_str(k->name.at), r->group);
     char name_text[FEED_NAME_MAX];
+
+    if (r->position.copy.is_full) name.form = FEED_FULL;
     const struct bytes stream = feed_name_format(&name, name_text);
     struct buf line = buf_new(&w->mem);
 
@@ -225,15 +251,18 @@ static void add_reader(struct multi_feed_readers *all, struct group_id group)
 {
     struct world *w = all->world;
     struct multi_feed_reader *r = &all->readers[all->n_readers];
+    const bool is_full = all->n_readers % DEDICATED_READERS == DEDICATED_READERS - 1 &&
+                         reshard_newest_meta(w)->cluster.feature_level >= META_FEATURE_FULL_FEED;
 
     *r = (struct multi_feed_reader){
         .all = all,
         .number = all->n_readers,
         .prng = prng_for_stream(w->seed, PRNG_MULTI_FEED + all->n_readers),
         .group = group,
-        .position = position_new(&w->mem),
-        .saved = position_new(&w->mem),
+        .position = position_new(&w->mem, is_full),
+        .saved = position_new(&w->mem, is_full),
         .last_error = buf_new(&w->mem)};
+    if (is_full) buf_putf(&r->position.id, "1-0");
     all->n_readers++;
     sim_conn_init(&r->conn, w, on_reply, on_disconnect, r);
     on_tick(r, 0, 0);

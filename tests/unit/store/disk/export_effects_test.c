@@ -6,7 +6,10 @@
 
 #include <stdio.h>
 
-#include "data/command.h"
+#include "data/backup_format.h"
+#include "data/collection/collection.h"
+#include "data/mirror_effects.h"
+#include "data/multi/siblings.h"
 #include "mem_test_alloc.h"
 #include "resp/reply.h"
 #include "store/disk/export.h"
@@ -334,6 +337,87 @@ static void corrupt_page_fails_effects_export(void **state)
     stored[len / 2] ^= 1;
 }
 
+static enum error_code allow_any_key(void *ctx, const struct effect *e)
+{
+    (void)ctx;
+    (void)e;
+    return ERROR_NONE;
+}
+
+/* Applies one effect to the source store as a restore does. */
+static enum error_code restore_effect(struct export_fixture *r, struct effect e)
+{
+    const struct view view = {
+        .ctx = &r->source, .find = view_find, .emit = view_emit, .get_page = view_page};
+    struct prng prng = prng_seed(1);
+    const struct command_call call = {
+        .prng = &prng, .view = &view, .reply = &(struct reply){.out = &r->source.reply}};
+    struct mirror_effects m = {
+        .call = &call, .check_key = allow_any_key, .resolves_conflicts = true};
+    struct buf encoded = buf_new(&r->mem);
+
+    e.key = BYTES_OF("k");
+    effect_encode(&encoded, &e);
+    const enum error_code error = mirror_effects_emit(&m, buf_bytes(&encoded));
+    commit(&r->source);
+    buf_free(&encoded);
+    return error;
+}
+
+static void restored_state_effects_may_miss_the_type_or_empty_a_key(void **state)
+{
+    struct export_fixture *r = *state;
+    struct effect e = {.kind = EFFECT_REMOVE, .field = BYTES_OF("\3position")};
+    struct buf member = buf_new(&r->mem);
+    struct item item;
+
+    run_on_source_and_commit(r, "SADD k m");
+    assert_int_equal(restore_effect(r, e), ERROR_NONE);
+    assert_true(store_find(r->source.store, BYTES_OF("k"), &item));
+    tree_key_append_field(&member, BYTES_OF("m"));
+    e.field = buf_bytes(&member);
+    assert_int_equal(restore_effect(r, e), ERROR_NONE);
+    assert_false(store_find(r->source.store, BYTES_OF("k"), &item));
+    buf_free(&member);
+}
+
+static void restored_siblings_are_exported_as_siblings(void **state)
+{
+    struct export_fixture *r = *state;
+    struct effect e = {
+        .kind = EFFECT_PUT, .type = ITEM_STRING, .expires_at_ms = 7, .meta = SIBLINGS_META};
+    struct buf encoded = buf_new(&r->mem), stream = buf_new(&r->mem), values = buf_new(&r->mem);
+    struct backup_reader reader = {0};
+    struct backup_record record;
+    uint64_t n_siblings = 0;
+    size_t used;
+
+    buf_put_blob(&encoded, buf_bytes(&r->large));
+    e.value = buf_bytes(&encoded);
+    assert_int_equal(restore_effect(r, e), ERROR_EFFECTS_INVALID);
+    buf_put_blob(&encoded, BYTES_OF("latest"));
+    e.value = buf_bytes(&encoded);
+    assert_int_equal(restore_effect(r, e), ERROR_NONE);
+
+    struct store_export *x = open_export(r);
+    while (store_export_read(x, BACKUP_RECORD_MAX, &stream)) {
+    }
+    store_export_close(x);
+    for (struct bytes in = buf_bytes(&stream); in.len > 0; in.at += used, in.len -= used) {
+        assert_int_equal(backup_read_record(&reader, in, &record, &used), BACKUP_OK);
+        if (record.kind == BACKUP_SIBLINGS) n_siblings = record.n_siblings;
+        if (record.kind == BACKUP_KEY) assert_int_equal(record.expires_at_ms, 7);
+        if (record.kind == BACKUP_KEY || record.kind == BACKUP_PIECE)
+            buf_put(&values, record.value.at, record.value.len);
+    }
+    assert_int_equal(n_siblings, 2);
+    buf_put(&r->large, "latest", strlen("latest"));
+    assert_true(bytes_equal(buf_bytes(&values), buf_bytes(&r->large)));
+    buf_free(&encoded);
+    buf_free(&stream);
+    buf_free(&values);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -345,6 +429,8 @@ int main(void)
         TEST(batch_removals_apply_to_different_page_layout),
         TEST(zset_batch_removal_needs_no_index_by_name),
         TEST(corrupt_page_fails_effects_export),
+        TEST(restored_state_effects_may_miss_the_type_or_empty_a_key),
+        TEST(restored_siblings_are_exported_as_siblings),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

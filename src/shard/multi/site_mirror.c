@@ -1,0 +1,227 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Applies the effects of another cluster's full feed as local writes. See site_mirror.h.
+ *
+ * The effects report the source's state at several points in time, so an effect may not fit the
+ * key's current type. A later effect then replaces the whole key (site_feed_keys.h). */
+#include "shard/multi/site_mirror.h"
+
+#include "base/hash.h"
+#include "base/prng.h"
+#include "data/collection/bulk.h"
+#include "data/multi/siblings.h"
+#include "data/type.h"
+#include "meta/meta.h"
+#include "shard/corruption.h"
+#include "shard/keyspace_error.h"
+#include "shard/multi/site.h"
+
+/* ---- the import replica ---- */
+
+struct server_id site_mirror_import_replica(const struct meta *m, struct group_id group)
+{
+    const struct meta_keyspace *k = keyspace_of_group(m, group);
+
+    if (k == NULL || !k->policy.mirror ||
+        !policy_has_capability(&k->policy, CAPABILITY_MERGES_WRITES))
+        return (struct server_id){0};
+    return meta_shard(m, group)->voters[0];
+}
+
+bool site_mirror_accepts_imports(const struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+    const struct server_id replica = site_mirror_import_replica(m, s->config.group);
+
+    return replica.v == 0 ||
+           (replica.v == s->config.self.v && meta_shard(m, s->config.group)->settled);
+}
+
+bool site_mirror_is_in_sync_with(const struct shard *s, const struct server_id *ids, uint32_t n)
+{
+    const struct causal *core = s->site->causal;
+    struct causal_peer_status peer;
+
+    if (s->next_entry.is_open ||
+        !version_vector_covers(causal_durable_vector(core), causal_logged_vector(core)))
+        return false;
+    for (uint32_t i = 0; causal_get_peer_status(core, i, s->now, &peer); i++)
+        if (server_ids_contain(ids, n, peer.id) &&
+            (!peer.has_same_members || peer.n_to_receive > 0 || peer.n_to_send > 0))
+            return false;
+    return true;
+}
+
+/* ---- MIRROR WRITE ---- */
+
+/* A key whose later siblings are not written yet. */
+struct pending_siblings {
+    struct bytes key;
+    int64_t expires_at_ms;
+    struct cursor values;
+};
+
+struct mirror_write {
+    struct shard *shard;
+    const struct view *view;
+    struct buf pending;        /* An array of struct pending_siblings. */
+    struct hmap pending_index; /* Maps a key's hash to its offset in `pending`, plus 1. */
+    uint64_t seed;
+};
+
+static struct pending_siblings *pending_at(const struct mirror_write *w, size_t offset)
+{
+    return (struct pending_siblings *)(void *)(w->pending.at + offset);
+}
+
+static void cancel_pending_siblings(struct mirror_write *w, struct bytes key)
+{
+    if (w->pending_index.count == 0) return;
+    const uintptr_t found = (uintptr_t)hmap_remove(&w->pending_index, hash64_seed(key, w->seed));
+    if (found != 0) pending_at(w, found - 1)->values = (struct cursor){0};
+}
+
+static void emit(const struct mirror_write *w, struct effect e)
+{
+    w->view->emit(w->view->ctx, &e);
+}
+
+/* Returns the type of the key's collection, or ITEM_STRING if the key is a string or absent. */
+static enum item_type find_collection(const struct mirror_write *w, struct bytes key,
+                                      struct item *item)
+{
+    return w->view->find(w->view->ctx, key, item) ? item->type : ITEM_STRING;
+}
+
+static enum error_code put_string(struct mirror_write *w, const struct effect *e)
+{
+    struct pending_siblings later = {e->key, e->expires_at_ms, cursor_of(e->value)};
+    struct effect first = {.kind = EFFECT_PUT,
+                           .type = ITEM_STRING,
+                           .key = e->key,
+                           .expires_at_ms = e->expires_at_ms,
+                           .value = e->value};
+
+    if (e->type != ITEM_STRING) return ERROR_EFFECTS_INVALID;
+    if (e->meta.len > 0) {
+        if (!meta_is_siblings(e->meta) || siblings_count(e->value) == 0)
+            return ERROR_EFFECTS_INVALID;
+        /* Last-writer-wins keeps only the latest value. */
+        do {
+            check(get_blob(&later.values, &first.value));
+        } while (w->shard->site->is_lww && cursor_remaining(&later.values) > 0);
+        (void)hmap_put(&w->pending_index, hash64_seed(e->key, w->seed),
+                       (void *)(uintptr_t)(w->pending.len + 1));
+        buf_put(&w->pending, &later, sizeof later);
+    }
+    emit(w, first);
+    return ERROR_NONE;
+}
+
+/* Returns whether a command could have written the element that `e` names. */
+static bool fits_type(const struct effect *e, enum item_type type)
+{
+    const struct data_type *t = data_type_of(type);
+
+    return crdt_collection_has_type(type) && t->merge.is_valid_field(e->field) &&
+           t->tree.accepts_effect(NULL, e);
+}
+
+static enum error_code put_element(struct mirror_write *w, const struct effect *e)
+{
+    const struct cell_write write = {.kind = WRITE_PUT, .value = e->value};
+
+    if (!fits_type(e, e->type) || e->value.len > CRDT_COLLECTION_ELEMENT_MAX ||
+        !crdt_collection_is_valid_write((struct cell_name){e->type, e->field}, &write, false))
+        return ERROR_EFFECTS_INVALID;
+    emit(w, (struct effect){.kind = EFFECT_PUT,
+                            .type = e->type,
+                            .key = e->key,
+                            .field = e->field,
+                            .value = e->value});
+    return ERROR_NONE;
+}
+
+static void remove_element(struct mirror_write *w, const struct effect *e)
+{
+    struct item item;
+    const enum item_type type = find_collection(w, e->key, &item);
+
+    if (!fits_type(e, type)) return;
+    emit(w, (struct effect){.kind = EFFECT_REMOVE, .key = e->key, .field = e->field});
+    if (find_collection(w, e->key, &item) != type)
+        emit(w, (struct effect){.kind = EFFECT_DELETE, .key = e->key, .emptied = true});
+}
+
+static enum error_code apply_effect(struct mirror_write *w, const struct effect *e)
+{
+    const struct meta *m = w->shard->config.meta;
+    const bool is_string = e->kind == EFFECT_PUT && e->field.len == 0;
+    struct item item;
+
+    if (e->flags != 0 || e->kind == EFFECT_FLUSH || (e->meta.len > 0 && !is_string))
+        return ERROR_EFFECTS_INVALID;
+    if (m != NULL && !meta_group_owns_key(m, w->shard->config.group, e->key))
+        return ERROR_EFFECTS_FOREIGN;
+    if (e->kind == EFFECT_PUT || e->kind == EFFECT_DELETE) cancel_pending_siblings(w, e->key);
+    switch ((int)e->kind) {
+    case EFFECT_PUT: return is_string ? put_string(w, e) : put_element(w, e);
+    case EFFECT_REMOVE:
+        if (e->field.len == 0) return ERROR_EFFECTS_INVALID;
+        remove_element(w, e);
+        return ERROR_NONE;
+    case EFFECT_EXPIRY:
+        if (find_collection(w, e->key, &item) != ITEM_STRING &&
+            item.expires_at_ms != e->expires_at_ms)
+            emit(w, *e);
+        return ERROR_NONE;
+    case EFFECT_DELETE:
+        if (w->view->find(w->view->ctx, e->key, &item)) emit(w, *e);
+        return ERROR_NONE;
+    default: return ERROR_EFFECTS_INVALID;
+    }
+}
+
+/* Starts a new log entry, and adds one more sibling to each pending key. All writes of an entry have
+ * the same dot, so a second value in the same entry would replace the first. */
+static void write_next_siblings(struct mirror_write *w, struct wall_time now)
+{
+    struct effect e = {.kind = EFFECT_PUT, .type = ITEM_STRING, .has_context = true};
+    struct shard_reply_condition condition;
+    size_t kept = 0;
+
+    for (size_t at = 0; at < w->pending.len; at += sizeof(struct pending_siblings)) {
+        struct pending_siblings p = *pending_at(w, at);
+
+        if (cursor_remaining(&p.values) == 0) continue;
+        if (kept == 0) {
+            evaluation_end_entry(w->shard, READ_ANY, &condition);
+            evaluation_begin_entry(w->shard, now);
+        }
+        e.key = p.key;
+        e.expires_at_ms = p.expires_at_ms;
+        check(get_blob(&p.values, &e.value));
+        emit(w, e);
+        *pending_at(w, kept) = p;
+        kept += sizeof p;
+    }
+    w->pending.len = kept;
+}
+
+enum error_code site_mirror_write(struct shard *s, const struct command_call *call,
+                                  struct bytes effects)
+{
+    struct mem *mem = mem_temporary(s->config.mem);
+    struct mirror_write w = {s, call->view, buf_new(mem), hmap_new(mem), prng_next(call->prng)};
+    enum error_code error = bulk_check_limits(call, call->args[2],
+                                              (struct bulk_size){.bytes = effects.len});
+    struct effect e;
+
+    s->site->intent.overwrites = true;
+    for (struct cursor in = cursor_of(effects); error == ERROR_NONE && cursor_remaining(&in) > 0;)
+        error = effect_decode(&in, &e) == EFFECT_OK ? apply_effect(&w, &e) : ERROR_EFFECTS_INVALID;
+    while (error == ERROR_NONE && w.pending.len > 0 && !corruption_was_encountered(s))
+        write_next_siblings(&w, call->now);
+    buf_free(&w.pending);
+    hmap_free(&w.pending_index);
+    return error;
+}

@@ -1,0 +1,277 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The full feed of MODE multi, and MIRROR WRITE.
+
+The source and the mirror are two numbered databases of one cluster, so that their keys have the
+same names.
+"""
+import itertools
+import random
+import struct
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from cluster import Cluster, wait_until
+from feed_reader import checked, read_keys
+from sites import alone
+from wire import Error, table, text
+
+ARGS = ("--request-timeout", "1s", "--max-clock-skew", "500ms")
+CONFLICTS = {"crdt": (), "lww": (), "siblings": (),
+             "merge": ("SCRIPT", "return table.concat(values, '+')")}
+FLUSH = b"\x06\x00\x00"
+FAR_MS = 2 ** 42
+
+
+def blob(value):
+    assert len(value) < 128
+    return bytes([len(value)]) + value
+
+
+def put(key, value, meta=b"", kind=1, field=b""):
+    """Returns an encoded PUT effect (src/data/effect.h)."""
+    head = b"\x01" + (b"\x10" + blob(key) + blob(meta) if meta else b"\x00" + blob(key))
+    return head + struct.pack("<Bq", kind, 0) + blob(field) + blob(value)
+
+
+def delete(key):
+    return b"\x05\x00" + blob(key)
+
+
+class Database:
+    def __init__(self, cluster, number, *options):
+        self.cluster, self.number, self.name = cluster, number, f"d{number}"
+        wait_until(lambda: self.exists() or cluster[0].ask(
+            "KEYSPACE", "CREATE", self.name, "MODE", "multi", "DATABASE", number, *options) == "OK")
+        self.conns = []
+        for server in cluster:
+            self.conns.append(server.conn())
+            wait_until(lambda: self.exists(server))
+            assert self.conns[-1]("SELECT", number) == "OK"
+
+    def exists(self, server=None):
+        reply = (server or self.cluster[0]).ask("KEYSPACE", "INFO", self.name)
+        return not isinstance(reply, Error) and table(reply)["unsettled"] == 0
+
+    def drop(self):
+        for c in self.conns:
+            c.close()
+        self.cluster[0].ask("KEYSPACE", "DROP", self.name)
+
+    def set_mirror(self, value, server=None):
+        return (server or self.cluster[0]).ask("KEYSPACE", "ALTER", self.name, "MIRROR", value)
+
+    def contents(self, i):
+        """Returns each key's type, expiry time, value and siblings at server i."""
+        c = self.conns[i]
+        return {key: (*state, c("VGET", key)[1] if state[0] == "string" else None)
+                for key, state in read_keys(c).items()}
+
+    def converge(self):
+        wait_until(lambda: self.contents(0) == self.contents(1) == self.contents(2))
+
+
+class Copier:
+    """Copies a source to a mirror, each time through other servers."""
+
+    def __init__(self, cluster, number, conflict):
+        options = ("CONFLICT", conflict, *CONFLICTS[conflict])
+        self.source = Database(cluster, number, *options)
+        self.mirror = Database(cluster, number + 1, *options, "MIRROR", "yes")
+        self.stream = text(cluster[0].ask("KEYSPACE", "FEED", self.source.name)[0]) + ":full"
+        self.cursor, self.closed_ms, self.is_lww = "1-0", 0, conflict == "lww"
+        self.imports = [server.conn() for server in cluster]
+        for c in self.imports:
+            assert c.pipeline([("SELECT", number + 1), ("CLIENT", "IMPORT", "ON")]) == ["OK", "OK"]
+        self.turns = itertools.cycle(self.imports)
+
+    def close(self):
+        for c in self.imports:
+            c.close()
+        self.source.drop()
+        self.mirror.drop()
+
+    def read(self, i):
+        (cursor, fields), = checked(self.source.conns[i]("XREAD", "STREAMS", self.stream,
+                                                         self.cursor))[0][1]
+        self.cursor, fields = cursor, table(fields)
+        assert ("current" in fields) == ("commit" in fields) == ("closed" in fields)
+        if "commit" in fields:
+            assert self.closed_ms <= int(fields["commit"]) == int(fields["closed"])
+            self.closed_ms = int(fields["closed"])
+        return fields
+
+    def copy(self, i=0):
+        """Reads server i up to its current state. Returns the size of the effects."""
+        size = 0
+        while True:
+            fields = self.read(i)
+            effects = fields["effects"].removeprefix(FLUSH)
+            size += len(effects)
+            for _ in range(2):  # The repetition must change nothing.
+                assert next(self.turns)("MIRROR", "WRITE", "k", effects) == "OK"
+            if "current" in fields:
+                return size
+
+    def check(self, i=0):
+        self.copy(i)
+        expected = self.source.contents(i)
+        wait_until(lambda: all(self.mirror.contents(n) == expected for n in range(3)),
+                   what="the mirror equals the source")
+
+
+@pytest.fixture(scope="module")
+def three():
+    with Cluster(3, args=ARGS, partitions=True) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def copier(three, request):
+    made = Copier(three, 1, getattr(request, "param", "crdt"))
+    yield made
+    three.heal()
+    three.wait_ready()
+    made.close()
+
+
+def random_command(rng):
+    """Keys have no fixed type, so that concurrent writes give some keys several types."""
+    key, word, n = f"k{rng.randrange(12)}", f"w{rng.randrange(6)}", rng.randrange(40)
+    return rng.choice([
+        ("SET", key, word), ("SET", key, n, "PXAT", FAR_MS), ("VSET", key, "", word),
+        ("INCRBY", key, n), ("INCRBY", "count", n), ("SETBIT", "bits", n, n % 2),
+        ("PFADD", "unique", n), ("APPEND", key, word), ("DEL", key), ("RENAME", key, "k0"),
+        ("PEXPIREAT", key, FAR_MS + n), ("PERSIST", key), ("HSET", key, word, "v" * n * 100),
+        ("HINCRBY", key, "n", n), ("HDEL", key, word, "n"), ("SADD", key, word, n),
+        ("SREM", key, word), ("SPOP", key), ("ZADD", key, n, word), ("ZINCRBY", key, 0.5, word),
+        ("ZADD", key, "GT", n, word), ("ZPOPMIN", key), ("LPUSH", key, word, n),
+        ("RPUSH", key, word), ("LPOP", key), ("LSET", key, 0, word), ("LREM", key, 0, word)])
+
+
+def write_concurrently(database, commands_of):
+    alone(database.cluster)
+    for i, c in enumerate(database.conns):
+        c.pipeline(commands_of(i))
+    database.cluster.heal()
+    database.cluster.wait_ready()
+    database.converge()
+
+
+@pytest.mark.parametrize("copier", CONFLICTS, indirect=True)
+def test_the_mirror_equals_the_source_after_random_commands(copier):
+    rng = random.Random(7)
+    for _ in range(3):
+        write_concurrently(copier.source, lambda i: [
+            ("SET", "concurrent", i), *(random_command(rng) for _ in range(40))])
+        assert len(copier.source.contents(0)[b"concurrent"][-1]) == (1 if copier.is_lww else 3)
+        copier.check(rng.randrange(3))
+        for _ in range(8):
+            for c in copier.source.conns:
+                c.pipeline([random_command(rng) for _ in range(5)])
+            copier.copy(rng.randrange(3))
+        copier.source.converge()
+        copier.check(rng.randrange(3))
+
+    assert copier.imports[0]("FLUSHDB") == "OK"
+    copier.cursor = "0"
+    copier.check()
+
+
+@pytest.mark.parametrize("copier", ["merge"], indirect=True)
+def test_a_promoted_mirror_keeps_siblings_and_list_order(copier):
+    a, b = copier.source.conns[0], copier.mirror.conns[1]
+    a.pipeline([("VSET", "cart", "", item) for item in ("milk", "x" * 2_000_000, "eggs")])
+    a.pipeline([("RPUSH", "list", "b", "c"), ("LPUSH", "list", "a")])
+    copier.check()
+    assert b("SET", "cart", "early").code == "READONLY"
+
+    assert copier.mirror.set_mirror("no") == "OK"
+    assert copier.imports[0]("MIRROR", "WRITE", "k", delete(b"cart")).code == "READONLY"
+    assert b("GET", "cart") == b"milk+" + b"x" * 2_000_000 + b"+eggs"
+    assert b("VSET", "cart", b("VGET", "cart")[0], "all") == "OK"
+    assert b("VGET", "cart")[1] == [b"all"]
+    b.pipeline([("RPUSH", "list", "d"), ("LPUSH", "list", "0")])
+    assert b("LRANGE", "list", 0, -1) == [b"0", b"a", b"b", b"c", b"d"]
+
+
+def test_counters_add_after_a_promotion(copier):
+    copier.source.conns[0].pipeline([("INCRBY", "n", 10), ("HINCRBY", "h", "f", 10)])
+    copier.check()
+    assert copier.mirror.set_mirror("no") == "OK"
+    write_concurrently(copier.mirror, lambda _: [("INCR", "n"), ("HINCRBY", "h", "f", 1)])
+    assert copier.mirror.conns[0].pipeline([("GET", "n"), ("HGET", "h", "f")]) == [b"13", b"13"]
+
+
+def test_one_element_is_sent_alone_and_bad_effects_change_nothing(copier):
+    a, importer = copier.source.conns[0], copier.imports[0]
+    a("ZADD", "z", *itertools.chain(*((i, f"m{i}") for i in range(3000))))
+    copier.check()
+    a("ZINCRBY", "z", 1, "m7")
+    assert 0 < copier.copy() < 100
+    assert copier.copy() == 0
+
+    for bad in (b"\x01", FLUSH, put(b"s", b"v", meta=b"B"), put(b"s", blob(b"one"), b"\x80\0"),
+                put(b"l", b"v", kind=6, field=b"\x03" + bytes(8)),
+                put(b"h", b"v", kind=3, field=b"\x02hashname"), b"\x08\x00\x01z\x01y"):
+        reply = importer("MIRROR", "WRITE", "k", delete(b"z") + bad)
+        assert reply.startswith("ERR the effects are malformed"), bad
+    assert importer("MIRROR", "APPLY", "k", "", "1", delete(b"z")).code == "MODE"
+    assert copier.mirror.conns[0]("MIRROR", "WRITE", "k", delete(b"z")).code == "READONLY"
+    copier.check()
+
+
+@pytest.mark.long
+def test_changes_by_expiry_reach_the_mirror(copier):
+    a, b, _ = copier.source.conns
+    a.pipeline([("SADD", "set", "x", "y"), ("PEXPIRE", "set", 1000)])
+    copier.copy()
+    a("PERSIST", "set")
+    a.pipeline([("VSET", "s", "", "short"), ("PEXPIRE", "s", 3000), ("VSET", "s", "", "long")])
+    wait_until(lambda: b("GET", "s") == b"long")
+    held = copier.read(0)["effects"]
+
+    # The mirror must not remove the set, whose new TTL is still on its way.
+    wait_until(lambda: a("VGET", "s")[1] == [b"long"])
+    assert copier.mirror.conns[0]("EXISTS", "set") == 0
+    assert copier.imports[0]("MIRROR", "WRITE", "k", held) == "OK"
+    assert len(copier.imports[0]("VGET", "s")[1]) == 2
+    wait_until(lambda: copier.copy() > 0, what="the feed reports the expired sibling")
+    copier.check()
+
+
+@pytest.mark.long
+def test_a_repeated_write_is_never_concurrent(three, copier):
+    alone(three)
+    replies = [c("MIRROR", "WRITE", "k", put(b"k", b"old")) for c in copier.imports]
+    assert replies.count("OK") == 1
+    three.heal()
+    for c in copier.imports:
+        wait_until(lambda c=c: c("MIRROR", "WRITE", "k", delete(b"k")) == "OK")
+    copier.check()
+
+
+@pytest.mark.long
+def test_a_switchover_waits_for_the_writes_of_every_replica(three, copier):
+    source = copier.source
+    three.isolate(three[2])
+    wait_until(lambda: source.set_mirror("yes").code == "UNCERTAIN"
+               and table(three[0].ask("KEYSPACE", "INFO", source.name))["unsettled"] == 1)
+    assert source.conns[2]("SET", "late", 1) == "OK"
+    three.heal()
+    wait_until(lambda: source.set_mirror("yes") == "OK")
+    for c in source.conns:
+        assert c("GET", "late") == b"1" and c("SET", "later", 1).code == "READONLY"
+    copier.check()
+
+
+def test_a_slow_reader_is_current_after_each_request(three, copier):
+    def load(server):
+        with server.conn() as c:
+            c("SELECT", copier.source.number)
+            c.pipeline([("SET", f"{server.name}{i}", i) for i in range(8000)])
+
+    for _ in range(2):
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(load, three))
+        assert "current" in copier.read(0)

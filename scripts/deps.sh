@@ -7,13 +7,13 @@
 #
 # The groups are server (to compile only the server), build (to compile and try everything), test,
 # long (for the long tests, in addition to test) and bench. redis-versions.sh installs the optional
-# releases of Redis and Valkey that Debian lacks.
+# releases of Redis and Valkey that Debian lacks, and s3-servers.sh the S3 servers.
 set -euo pipefail
 
 server_packages=(
     gcc libc6-dev meson ninja-build pkg-config python3
     libuv1-dev liburing-dev liblmdb-dev libxxhash-dev libssl-dev liblua5.1-0-dev lua-bitop-dev
-    libhttp-parser-dev libzstd-dev librocksdb-dev
+    libhttp-parser-dev libzstd-dev librocksdb-dev libcurl4-openssl-dev
 )
 build_packages=("${server_packages[@]}" libcmocka-dev redis-tools)
 test_packages=(

@@ -78,7 +78,7 @@ class S3Server:
 
     def __init__(self, kind="rclone"):
         program = program_of(kind)
-        self.kind, self.port = kind, free_port()
+        self.kind, self.port, self.sockets = kind, free_port(), []
         self.dir = tempfile.mkdtemp(prefix="sennit-test-s3-")
         self.log = os.path.join(self.dir, "log")
         os.mkdir(os.path.join(self.dir, "data"))
@@ -106,11 +106,14 @@ class S3Server:
             json.dump({"identities": [identity]}, f)
         ports = ["master.port", "master.port.grpc", "volume.port", "volume.port.grpc",
                  "filer.port", "filer.port.grpc", "s3.port.grpc"]
+        ports = {name: free_port() for name in ports}
+        self.sockets = [f"/tmp/seaweedfs-{name.split('.')[0]}-grpc-{port}.sock"
+                        for name, port in ports.items() if name.endswith("grpc")]
         return ["server", "-dir=data", "-ip=127.0.0.1", "-ip.bind=127.0.0.1",
                 "-master.telemetry=false", "-master.peers=none", "-master.volumeSizeLimitMB=1024",
                 "-volume.max=64", "-volume.minFreeSpace=0", "-filer.localSocket=filer.sock",
                 "-s3", "-s3.config=s3.json", f"-s3.port={self.port}", "-s3.port.iceberg=0",
-                "-s3.localSocket=s3.sock", *(f"-{name}={free_port()}" for name in ports)]
+                "-s3.localSocket=s3.sock", *(f"-{name}={port}" for name, port in ports.items())]
 
     def _create_bucket(self):
         if self.process.poll() is not None:
@@ -172,6 +175,8 @@ class S3Server:
         self.process.kill()
         self.process.wait(30)
         shutil.rmtree(self.dir, ignore_errors=True)
+        for path in filter(os.path.exists, self.sockets):
+            os.remove(path)
 
     def __enter__(self):
         return self

@@ -51,10 +51,12 @@ struct object_backend {
     enum object_result (*poll)(struct object_store *s, uint32_t wait_ms, uint32_t *n_pending);
 };
 
-extern const struct object_backend directory_backend;
+extern const struct object_backend directory_backend, bucket_backend;
 
 /* Sets the store's error to "LOCATION/NAME " and the formatted text. Returns `result`. */
 enum object_result object_fail(struct object_store *s, enum object_result result, const char *name,
                                const char *format, ...) PRINTF_LIKE(4, 5);
+/* Returns whether `name` is a valid name of an object, or such a name and a slash. */
+bool object_name_is_valid(const char *name);
 /* Aborts unless `name` is a valid name of an object. */
 void object_check_name(const char *name);

@@ -71,7 +71,7 @@ static bool walk_entry(struct walk *w, char *name)
     }
     if (w->should_delete)
         return unlink(path) == 0 || errno == ENOENT || fail_with_errno(w->store, "delete", path);
-    if (is_partial_name(name)) return true;
+    if (is_partial_name(name) || !object_name_is_valid(name)) return true;
     if (S_ISLNK(st.st_mode) && stat(path, &st) != 0) st.st_size = 0;
 
     const struct object_entry entry = {name, S_ISDIR(st.st_mode) ? 0 : (uint64_t)st.st_size};

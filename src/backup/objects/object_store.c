@@ -23,12 +23,17 @@ enum object_result object_fail(struct object_store *s, enum object_result result
     return result;
 }
 
+bool object_name_is_valid(const char *name)
+{
+    char path[OBJECT_NAME_MAX + 2];
+
+    return name[0] != 0 && snprintf(path, sizeof path, "/%s/", name) < (int)sizeof path &&
+           name[0] != '/' && strstr(path, "/./") == NULL && strstr(path, "/../") == NULL;
+}
+
 void object_check_name(const char *name)
 {
-    const size_t len = strlen(name);
-
-    check(len > 0 && len < OBJECT_NAME_MAX && name[0] != '/' && name[len - 1] != '/');
-    check(!bytes_start_with(bytes_of_str(name), "../") && strstr(name, "/../") == NULL);
+    check(object_name_is_valid(name) && name[strlen(name) - 1] != '/');
 }
 
 bool object_location_is_s3(const char *location)
@@ -78,7 +83,7 @@ struct object_store *object_store_open(struct mem *mem, const struct object_stor
 
     s->mem = mem;
     s->location = buf_new(mem);
-    s->backend = &directory_backend;
+    s->backend = object_location_is_s3(options->location) ? &bucket_backend : &directory_backend;
     if (set_location(s, options->location) && load_key(s, options->key_file) &&
         (s->backend->open == NULL || s->backend->open(s, options)))
         return s;

@@ -1,0 +1,269 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Stores objects under a prefix of an S3 bucket. Reads, listings and deletes run in the caller's
+ * thread, and uploads in the background (uploader.h). */
+#include <openssl/crypto.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "backup/objects/backend.h"
+#include "backup/objects/s3/text.h"
+#include "backup/objects/s3/uploader.h"
+
+enum { RETRY_MS = 60000, RANGE_BYTES = 4 << 20, KEY_MAX_BYTES = 1024, TOKEN_MAX = 4096 };
+
+struct bucket {
+    struct s3_config config;
+    struct s3_client client;
+    struct uploader *uploader; /* Starts with the first writer. */
+    bool (*is_interrupted)(void);
+};
+
+static bool is_request_cancelled(void *bucket)
+{
+    const struct bucket *b = bucket;
+
+    return b->is_interrupted != NULL && b->is_interrupted();
+}
+
+static bool copy_client_error(struct object_store *s)
+{
+    memcpy(s->error, ((struct bucket *)s->state)->client.error, sizeof s->error);
+    return false;
+}
+
+static bool bucket_open(struct object_store *s, const struct object_store_options *options)
+{
+    struct bucket *b = s->state = mem_alloc_zeroed(s->mem, sizeof *b);
+    struct s3_credentials credentials;
+
+    const bool ok = s3_config_load(&b->config, object_store_location(s), s->error) &&
+                    s3_credentials_load(&credentials, s->error) &&
+                    (s3_client_init(&b->client, &b->config, &credentials,
+                                    options->retry_ms != 0 ? options->retry_ms : RETRY_MS) ||
+                     copy_client_error(s));
+    OPENSSL_cleanse(&credentials, sizeof credentials);
+    b->is_interrupted = options->is_interrupted;
+    b->client.is_cancelled = is_request_cancelled;
+    b->client.context = b;
+    return ok;
+}
+
+static void bucket_close(struct object_store *s)
+{
+    struct bucket *b = s->state;
+
+    uploader_stop(b->uploader);
+    s3_client_free(&b->client);
+    mem_free(s->mem, b, sizeof *b);
+}
+
+/* ---- listing and deleting ---- */
+
+static bool request_page(struct object_store *s, const struct object_listing *listing,
+                         const char *token)
+{
+    struct bucket *b = s->state;
+    struct buf query = buf_new(s->mem);
+
+    if (token[0] != 0) {
+        buf_putf(&query, "continuation-token=");
+        s3_put_url_encoded(&query, bytes_of_str(token), false);
+        buf_put_u8(&query, '&');
+    }
+    if (listing->depth == OBJECT_LIST_CHILDREN) buf_putf(&query, "delimiter=%%2F&");
+    buf_putf(&query, "list-type=2&prefix=");
+    s3_put_url_encoded(&query, bytes_of_str(b->config.prefix), false);
+    s3_put_url_encoded(&query, bytes_of_str(listing->prefix), false);
+    buf_put_u8(&query, 0);
+    const bool ok = s3_send(&b->client, &(struct s3_request){"GET", NULL, (const char *)query.at,
+                                                             .result_tag = "ListBucketResult"});
+    buf_free(&query);
+    return ok || copy_client_error(s);
+}
+
+/* Visits the elements <tag> of a page, whose child <name_tag> has the key. Returns false if the
+ * visitor has ended the listing. */
+static bool visit_entries(const struct bucket *b, const struct object_listing *listing,
+                          struct bytes page, const char *tag, const char *name_tag)
+{
+    const size_t prefix_len = strlen(b->config.prefix);
+    char key[KEY_MAX_BYTES + 1], size[24];
+    struct bytes entry;
+
+    while (s3_xml_next(&page, tag, &entry)) {
+        s3_xml_text(entry, name_tag, key, sizeof key);
+        if (!bytes_start_with(bytes_of_str(key), b->config.prefix)) continue;
+        const char *name = key + prefix_len;
+        /* Consoles represent a folder as an empty object whose key ends with a slash. */
+        const bool is_folder_marker = s3_xml_text(entry, "Size", size, sizeof size) &&
+                                      name[0] != 0 && name[strlen(name) - 1] == '/';
+        if (!object_name_is_valid(name) || is_folder_marker ||
+            !bytes_start_with(bytes_of_str(name), listing->prefix))
+            continue;
+        if (!listing->visit(listing->context,
+                            &(struct object_entry){name, strtoull(size, NULL, 10)}))
+            return false;
+    }
+    return true;
+}
+
+static bool bucket_list(struct object_store *s, const struct object_listing *listing)
+{
+    struct bucket *b = s->state;
+    struct buf page = buf_new(s->mem);
+    char token[TOKEN_MAX] = "", next[TOKEN_MAX], is_truncated[8];
+    bool ok;
+
+    while ((ok = request_page(s, listing, token))) {
+        /* The page is copied, because the visitor may send requests. */
+        page.len = 0;
+        buf_put(&page, b->client.reply.body.at, b->client.reply.body.len);
+        const struct bytes xml = buf_bytes(&page);
+        s3_xml_text(xml, "IsTruncated", is_truncated, sizeof is_truncated);
+        s3_xml_text(xml, "NextContinuationToken", next, sizeof next);
+        if (!visit_entries(b, listing, xml, "Contents", "Key") ||
+            !visit_entries(b, listing, xml, "CommonPrefixes", "Prefix") ||
+            strcmp(is_truncated, "true") != 0)
+            break;
+        ok = next[0] != 0 && strcmp(next, token) != 0;
+        if (!ok) {
+            object_fail(s, OBJECT_FAILED, listing->prefix,
+                        "cannot be listed: the server does not continue a truncated listing");
+            break;
+        }
+        memcpy(token, next, sizeof token);
+    }
+    buf_free(&page);
+    return ok;
+}
+
+static bool bucket_remove(struct object_store *s, const char *name)
+{
+    struct s3_client *c = &((struct bucket *)s->state)->client;
+
+    return s3_send(c, &(struct s3_request){.method = "DELETE", .name = name}) ||
+           strcmp(c->reply.code, "NoSuchKey") == 0 || copy_client_error(s);
+}
+
+static bool collect_name(void *names, const struct object_entry *entry)
+{
+    enum { NAMES_BYTES_MAX = 1 << 20 };
+
+    buf_put(names, entry->name, strlen(entry->name) + 1);
+    return ((struct buf *)names)->len < NAMES_BYTES_MAX;
+}
+
+/* Lists and deletes in turns, because some servers lose their place in a listing whose keys are
+ * deleted. */
+static bool bucket_remove_prefix(struct object_store *s, const char *prefix)
+{
+    struct buf names = buf_new(s->mem);
+    char first[OBJECT_NAME_MAX] = "";
+    bool ok;
+
+    while ((ok = object_store_list(s, prefix, OBJECT_LIST_ALL, collect_name, &names)) &&
+           names.len > 0 && strcmp(first, (const char *)names.at) != 0) {
+        snprintf(first, sizeof first, "%s", (const char *)names.at);
+        for (size_t at = 0; ok && at < names.len; at += strlen((const char *)names.at + at) + 1)
+            ok = bucket_remove(s, (const char *)names.at + at);
+        names.len = 0;
+        if (!ok) break;
+    }
+    buf_free(&names);
+    return ok;
+}
+
+/* ---- reading ---- */
+
+/* Sets *size to the size of the whole object. Returns false unless the reply starts at `offset`. */
+static bool parse_range_reply(const struct s3_reply *reply, uint64_t offset, uint64_t *size)
+{
+    const char *slash = strchr(reply->content_range, '/');
+    char start[48];
+
+    /* Some servers send a range with the status 200. */
+    *size = slash != NULL ? strtoull(slash + 1, NULL, 10) : reply->body.len;
+    if (slash == NULL) return offset == 0 && reply->status == 200;
+    snprintf(start, sizeof start, "bytes %llu-", (unsigned long long)offset);
+    return bytes_start_with(bytes_of_str(reply->content_range), start) &&
+           offset + reply->body.len <= *size && (reply->body.len > 0 || *size == 0);
+}
+
+static enum object_result bucket_read(struct object_store *s, struct object_source *source,
+                                      uint64_t offset, struct buf *out)
+{
+    struct s3_client *c = &((struct bucket *)s->state)->client;
+    char range[64];
+    uint64_t size;
+
+    if (source->is_open && offset >= source->stored_bytes) return OBJECT_OK;
+    snprintf(range, sizeof range, "Range: bytes=%llu-%llu", (unsigned long long)offset,
+             (unsigned long long)offset + RANGE_BYTES - 1);
+    if (!s3_send(c, &(struct s3_request){"GET", source->name, .headers = {range}})) {
+        if (c->reply.status == 416 && offset == 0) return OBJECT_OK; /* The object is empty. */
+        if (strcmp(c->reply.code, "NoSuchKey") == 0)
+            return object_fail(s, OBJECT_NOT_FOUND, source->name, "does not exist");
+        copy_client_error(s);
+        return OBJECT_FAILED;
+    }
+    if (!parse_range_reply(&c->reply, offset, &size))
+        return object_fail(s, OBJECT_FAILED, source->name,
+                           "cannot be read: the server has not sent the requested range");
+    if (source->is_open &&
+        (size != source->stored_bytes || strcmp(source->etag, c->reply.etag) != 0))
+        return object_fail(s, OBJECT_CORRUPT, source->name, "was replaced while it was being read");
+    source->is_open = true;
+    source->stored_bytes = size;
+    snprintf(source->etag, sizeof source->etag, "%s", c->reply.etag);
+    buf_put(out, c->reply.body.at, c->reply.body.len);
+    return OBJECT_OK;
+}
+
+/* ---- writing ---- */
+
+static struct uploader *uploader_of(const struct object_store *s)
+{
+    return ((struct bucket *)s->state)->uploader;
+}
+
+static void *bucket_begin(struct object_store *s, const char *name)
+{
+    struct bucket *b = s->state;
+
+    if (b->uploader == NULL) b->uploader = uploader_start(&b->client, b->is_interrupted, s->error);
+    return b->uploader != NULL ? uploader_begin(name) : NULL;
+}
+
+static bool bucket_append(struct object_store *s, void *upload, struct bytes bytes)
+{
+    return uploader_append(uploader_of(s), upload, bytes);
+}
+
+static enum object_result bucket_finish(struct object_store *s, void *upload)
+{
+    return uploader_finish(uploader_of(s), upload) ? OBJECT_OK : OBJECT_FAILED;
+}
+
+static void bucket_release(struct object_store *s, void *upload)
+{
+    uploader_release(uploader_of(s), upload);
+}
+
+static enum object_result bucket_poll(struct object_store *s, uint32_t wait_ms, uint32_t *n_pending)
+{
+    return uploader_of(s) == NULL ? OBJECT_OK : uploader_poll(uploader_of(s), wait_ms, n_pending);
+}
+
+const struct object_backend bucket_backend = {
+    .open = bucket_open,
+    .close = bucket_close,
+    .list = bucket_list,
+    .remove = bucket_remove,
+    .remove_prefix = bucket_remove_prefix,
+    .read = bucket_read,
+    .begin = bucket_begin,
+    .append = bucket_append,
+    .finish = bucket_finish,
+    .release = bucket_release,
+    .poll = bucket_poll,
+};

@@ -1,0 +1,168 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes URLs, and finds values in XML, JSON and profile files. See text.h. */
+#include "backup/objects/s3/text.h"
+
+#include <ctype.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "host/config/text_file.h"
+
+enum { PATTERN_MAX = 64 };
+
+static struct bytes skip(struct bytes b, size_t n)
+{
+    return (struct bytes){b.at + n, b.len - n};
+}
+
+/* Advances *text past the next occurrence of `pattern`. Returns false if there is none. */
+static bool skip_past(struct bytes *text, const char *pattern)
+{
+    const size_t len = strlen(pattern);
+    const uint8_t *found = text->len > 0 ? memmem(text->at, text->len, pattern, len) : NULL;
+
+    if (found != NULL) *text = skip(*text, (size_t)(found - text->at) + len);
+    return found != NULL;
+}
+
+void s3_put_url_encoded(struct buf *out, struct bytes text, bool is_path)
+{
+    for (size_t i = 0; i < text.len; i++) {
+        const uint8_t c = text.at[i];
+        if (isalnum(c) || c == '-' || c == '.' || c == '_' || c == '~' || (c == '/' && is_path))
+            buf_put_u8(out, c);
+        else
+            buf_putf(out, "%%%02X", c);
+    }
+}
+
+/* ---- XML ---- */
+
+bool s3_xml_next(struct bytes *xml, const char *tag, struct bytes *content)
+{
+    char start[PATTERN_MAX], end[PATTERN_MAX];
+
+    snprintf(start, sizeof start, "<%s", tag);
+    snprintf(end, sizeof end, "</%s>", tag);
+    do {
+        if (!skip_past(xml, start) || xml->len == 0) return false;
+    } while (xml->at[0] != '>' && !isspace(xml->at[0]));
+    if (!skip_past(xml, ">")) return false;
+    content->at = xml->at;
+    if (!skip_past(xml, end)) return false;
+    content->len = (size_t)(xml->at - content->at) - strlen(end);
+    return true;
+}
+
+/* Removes one character or entity from *text, and returns the character. Unknown entities, and
+ * those of characters outside ASCII, stay as they are. */
+static char take_xml_character(struct bytes *text)
+{
+    static const char *const entities[] = {"&amp;", "&lt;", "&gt;", "&quot;", "&apos;"};
+    char start[12] = "", *end;
+
+    memcpy(start, text->at, text->len < sizeof start ? text->len : sizeof start - 1);
+    for (size_t i = 0; start[0] == '&' && i < sizeof entities / sizeof *entities; i++) {
+        if (!bytes_start_with(*text, entities[i])) continue;
+        *text = skip(*text, strlen(entities[i]));
+        return "&<>\"'"[i];
+    }
+    if (start[0] == '&' && start[1] == '#') {
+        const bool is_hex = start[2] == 'x';
+        const unsigned long code = strtoul(start + 2 + is_hex, &end, is_hex ? 16 : 10);
+        if (*end == ';' && code < 0x80) {
+            *text = skip(*text, (size_t)(end + 1 - start));
+            return (char)code;
+        }
+    }
+    *text = skip(*text, 1);
+    return start[0];
+}
+
+bool s3_xml_text(struct bytes xml, const char *tag, char *out, size_t size)
+{
+    struct bytes text;
+    size_t len = 0;
+
+    out[0] = 0;
+    if (!s3_xml_next(&xml, tag, &text)) return false;
+    while (text.len > 0 && len + 1 < size)
+        out[len++] = take_xml_character(&text);
+    out[text.len == 0 ? len : 0] = 0;
+    return text.len == 0;
+}
+
+/* ---- JSON ---- */
+
+/* Removes one character or escape sequence from *text, and returns the character. Returns 0 if the
+ * sequence is malformed or the character is not printable ASCII. */
+static char take_json_character(struct bytes *text)
+{
+    char digits[5] = "", *end = digits;
+    unsigned long code = text->at[0];
+    size_t len = 1;
+
+    if (code == '\\' && text->len >= 6 && text->at[1] == 'u') {
+        memcpy(digits, text->at + 2, 4);
+        code = strtoul(digits, &end, 16);
+        len = 6;
+    } else if (code == '\\') {
+        if (text->len < 2 || strchr("\"\\/", text->at[1]) == NULL) return 0;
+        code = text->at[1];
+        len = 2;
+    }
+    *text = skip(*text, len);
+    return *end == 0 && code >= ' ' && code < 0x7f ? (char)code : 0;
+}
+
+static bool skip_punctuation(struct bytes *json, const char *mark)
+{
+    while (json->len > 0 && isspace(json->at[0]))
+        *json = skip(*json, 1);
+    return bytes_start_with(*json, mark) && skip_past(json, mark);
+}
+
+bool s3_json_text(struct bytes json, const char *name, char *out, size_t size)
+{
+    char pattern[PATTERN_MAX];
+    size_t len = 0;
+
+    snprintf(pattern, sizeof pattern, "\"%s\"", name);
+    bool ok = skip_past(&json, pattern) && skip_punctuation(&json, ":") &&
+              skip_punctuation(&json, "\"");
+    while (ok && !bytes_start_with(json, "\""))
+        ok = json.len > 0 && len + 1 < size && (out[len++] = take_json_character(&json)) != 0;
+    out[ok ? len : 0] = 0;
+    return ok;
+}
+
+/* ---- profile files ---- */
+
+/* Splits `line` at the first `separator`, and trims both parts. */
+static bool split_line(struct bytes line, const char *separator, struct bytes *left,
+                       struct bytes *right)
+{
+    struct bytes rest = line;
+
+    if (!skip_past(&rest, separator)) return false;
+    *left = text_trim((struct bytes){line.at, line.len - rest.len - 1});
+    *right = text_trim(rest);
+    return true;
+}
+
+struct bytes s3_profile_value(struct bytes file, const char *section, const char *name)
+{
+    struct bytes line, left, right, value = BYTES_OF("");
+    bool is_in_section = false;
+
+    while (text_next_line(&file, &line)) {
+        line = text_trim(line);
+        if (bytes_start_with(line, "["))
+            is_in_section = split_line(skip(line, 1), "]", &left, &right) &&
+                            bytes_equal(left, bytes_of_str(section));
+        else if (is_in_section && split_line(line, "=", &left, &right) &&
+                 bytes_equal_nocase(left, name))
+            value = right;
+    }
+    return value;
+}

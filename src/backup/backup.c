@@ -12,6 +12,7 @@
  * replaces a shard whose snapshot has not been taken yet. */
 #include "backup/backup.h"
 
+#include <ctype.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
@@ -33,6 +34,7 @@ enum {
     RETRY_PAUSE_MS = 300,
     ATTEMPTS_MAX = 5,   /* The limit for restarts after the keyspaces or shards have changed. */
     PIPELINE_DEPTH = 2, /* Number of BACKUP NEXT requests in flight. */
+    COMPRESSION_FEATURE_LEVEL = 5,
 };
 
 struct backup_run {
@@ -150,8 +152,7 @@ static int verify_backup(struct backup_run *r)
 {
     uint32_t n_corrupt = 0;
 
-    if (!backup_dir_open(&r->dir, &r->mem, r->opts->dir, &r->manifest))
-        return print_problem("%s", r->dir.error);
+    if (!backup_dir_read_manifest(&r->dir, &r->manifest)) return print_problem("%s", r->dir.error);
     r->progress = progress_begin("verified", 0, total_file_bytes(&r->manifest));
     for (uint32_t i = 0; i < r->manifest.n_shards; i++) {
         if (verify_shard(r, &r->manifest.shards[i])) continue;
@@ -311,7 +312,7 @@ static enum step_result begin_shard_download(struct backup_run *r, struct manife
 /* The progress of one shard's download. */
 struct shard_download {
     struct manifest_shard *shard;
-    int fd;
+    struct object_writer *file;
     struct backup_reader reader;
     struct buf in; /* Received bytes that do not form a complete record yet. */
 };
@@ -371,7 +372,7 @@ static enum step_result receive_shard_data(struct backup_run *r, struct shard_do
         if (!validate_received_piece(r, download, reply->text))
             return fail_permanently(r,
                                     "the server sent corrupt backup data; please report this bug");
-        if (!shard_file_write(&r->dir, download->fd, reply->text))
+        if (!shard_file_write(&r->dir, download->file, reply->text))
             return fail_permanently(r, r->dir.error);
         if (!send_backup_next(r)) return STEP_RETRY;
         if (r->snapshots != NULL) snapshot_set_keep_alive(r->snapshots, r->download_link);
@@ -405,10 +406,10 @@ static enum step_result try_download_shard(struct backup_run *r, struct manifest
     if (strcmp(r->manifest.keyspaces[shard->keyspace].name, "default") == 0 &&
         (!detect_keyspace_changes(r, r->download_link) || r->is_outdated))
         return STEP_RETRY;
-    download.fd = shard_file_create(&r->dir, shard->shard);
-    if (download.fd < 0) return fail_permanently(r, r->dir.error);
+    download.file = shard_file_create(&r->dir, shard->shard);
+    if (download.file == NULL) return fail_permanently(r, r->dir.error);
     step = receive_shard_data(r, &download);
-    if (!shard_file_sync_and_close(&r->dir, download.fd) && step == STEP_DONE)
+    if (!shard_file_close(&r->dir, download.file, step == STEP_DONE) && step == STEP_DONE)
         step = fail_permanently(r, r->dir.error);
     buf_free(&download.in);
     /* Close the connection before a retry, because pipelined replies may still arrive. */
@@ -622,7 +623,10 @@ static bool restart_backup(struct backup_run *r)
 {
     progress_hide(&r->progress);
     fputs("sennit: restarting the backup: the keyspaces or their shards have changed\n", stderr);
-    shard_files_remove(&r->dir, &r->manifest);
+    if (!shard_files_remove(&r->dir)) {
+        print_problem("%s", r->dir.error);
+        return false;
+    }
     manifest_free(&r->manifest);
     manifest_free(&r->layout);
     r->layout = r->manifest = manifest_new(&r->mem);
@@ -651,14 +655,40 @@ static bool back_up_until_layout_stable(struct backup_run *r)
     return true;
 }
 
+/* Returns the cluster's feature level, or 0 if the server is too old to report it in INFO. */
+static int fetch_feature_level(struct cluster_link *link)
+{
+    static const char field[] = "\ncluster_feature_level:";
+    const struct resp_value *info = link_call_checked(link, 2,
+                                                      (const char *const[]){"INFO", "cluster"});
+    const struct bytes text = info != NULL ? value_text(info) : BYTES_OF("");
+    const uint8_t *at = text.len > 0 ? memmem(text.at, text.len, field, sizeof field - 1) : NULL;
+    int level = 0;
+
+    if (at == NULL) return 0;
+    for (at += sizeof field - 1; at < text.at + text.len && isdigit(*at) && level < 1000; at++)
+        level = level * 10 + (*at - '0');
+    return level;
+}
+
+/* A cluster below the feature level of compressed backups can still be downgraded, so the previous
+ * release must be able to restore its backups. */
+static bool should_compress(struct backup_run *r)
+{
+    const struct backup_options *opts = r->opts;
+
+    if (opts->is_temporary || opts->without_compression) return false;
+    return opts->key_file != NULL || object_location_is_s3(opts->dir) ||
+           fetch_feature_level(&r->link) >= COMPRESSION_FEATURE_LEVEL;
+}
+
 static int create_backup(struct backup_run *r)
 {
     if (!link_open(&r->link, &r->opts->target, LINK_TIMEOUT_MS))
         return print_problem("%s", r->link.error);
     if (!link_fetch_layout(&r->link, &r->mem, &r->layout))
         return print_problem("%s", r->link.error);
-    if (!backup_dir_create(&r->dir, &r->mem, r->opts->dir))
-        return print_problem("%s", r->dir.error);
+    if (!backup_dir_begin(&r->dir, should_compress(r))) return print_problem("%s", r->dir.error);
     r->manifest = manifest_new(&r->mem);
     r->download_link = &r->link;
     r->progress = progress_begin("backed up", 0, 0);
@@ -668,8 +698,10 @@ static int create_backup(struct backup_run *r)
         (void)link_call(&r->link, 2, (const char *const[]){"BACKUP", "DONE"});
         return print_result(r, "backed up");
     }
-    backup_dir_discard(&r->dir, &r->manifest);
+    const bool is_discarded = backup_dir_discard(&r->dir);
     if (r->opts->is_temporary) return 1;
+    if (!is_discarded)
+        return print_problem("no backup was made; partial files may remain in %s", r->opts->dir);
     return print_problem("no backup was made; the partial files were removed");
 }
 
@@ -680,7 +712,10 @@ int create_or_verify_backup(const struct backup_options *opts)
     run.opts = opts;
     run.mem = memory_new_allocator(0);
     run.layout = run.manifest = manifest_new(&run.mem);
-    const int code = opts->verify ? verify_backup(&run) : create_backup(&run);
+    const int code = !backup_dir_init(&run.dir, &run.mem, opts->dir, opts->key_file)
+                         ? print_problem("%s", run.dir.error)
+                     : opts->verify ? verify_backup(&run)
+                                    : create_backup(&run);
     link_close(&run.link);
     backup_dir_close(&run.dir);
     manifest_free(&run.layout);

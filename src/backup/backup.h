@@ -9,7 +9,8 @@ struct backup_options {
     struct cli_target target;
     const char *dir;
     struct arg_list keyspaces; /* The --keyspace names. Empty means all keyspaces. */
-    bool verify, json, without_users;
+    const char *key_file;      /* NULL for no encryption. */
+    bool verify, json, without_users, without_compression;
     bool is_temporary; /* The backup is for backup_create() or backup_create_base(). */
     bool is_base;      /* The backup is for backup_create_base(). */
     bool follow, list;

@@ -3,7 +3,6 @@
  * layout. */
 #include "backup/backup_dir.h"
 
-#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -13,12 +12,19 @@
 
 #include "libclient/publish_file.h"
 
-enum { FILE_NAME_MAX = 32, READ_BYTES = 1 << 20 };
+#define MANIFEST_NAME "manifest"
 
-static bool set_io_error(struct backup_dir *d, const char *what, const char *file, int error)
+enum { FILE_NAME_MAX = 32 };
+
+static bool set_io_error(struct backup_dir *d, const char *what)
 {
-    snprintf(d->error, sizeof d->error, "cannot %s %s%s%s: %s", what, d->path,
-             file[0] != 0 ? "/" : "", file, strerror(error));
+    snprintf(d->error, sizeof d->error, "cannot %s %s: %s", what, d->path, strerror(errno));
+    return false;
+}
+
+static bool set_store_error(struct backup_dir *d)
+{
+    snprintf(d->error, sizeof d->error, "%s", object_store_error(d->store));
     return false;
 }
 
@@ -27,52 +33,59 @@ static void format_shard_file_name(uint32_t shard, char name[FILE_NAME_MAX])
     snprintf(name, FILE_NAME_MAX, "shard-%u.copy", shard);
 }
 
+static enum object_encoding shard_file_encoding(const struct backup_dir *d)
+{
+    return d->is_compressed ? OBJECT_FRAMED : OBJECT_PLAIN;
+}
+
 /* ---- the directory ---- */
 
 enum dir_content { DIR_IS_EMPTY, DIR_HAS_MANIFEST, DIR_HAS_ONLY_SHARDS, DIR_HAS_OTHER_FILES };
 
-static bool classify_dir_content(struct backup_dir *d, enum dir_content *out)
+static bool classify_entry(void *dir_content, const struct object_entry *entry)
 {
-    const int fd = dup(d->fd);
-    DIR *dir = fd < 0 ? NULL : fdopendir(fd);
-    const struct dirent *entry;
+    enum dir_content *content = dir_content;
 
-    if (dir == NULL) return set_io_error(d, "read", "", errno);
-    rewinddir(dir);
-    *out = DIR_IS_EMPTY;
-    while ((entry = readdir(dir)) != NULL) {
-        if (strcmp(entry->d_name, ".") == 0 || strcmp(entry->d_name, "..") == 0) continue;
-        if (strcmp(entry->d_name, "manifest") == 0) {
-            *out = DIR_HAS_MANIFEST;
-            break;
-        }
-        const bool is_backup_file = strncmp(entry->d_name, "shard-", 6) == 0 ||
-                                    strcmp(entry->d_name, "manifest.partial") == 0;
-        if (!is_backup_file)
-            *out = DIR_HAS_OTHER_FILES;
-        else if (*out == DIR_IS_EMPTY)
-            *out = DIR_HAS_ONLY_SHARDS;
+    if (strcmp(entry->name, MANIFEST_NAME) == 0)
+        *content = DIR_HAS_MANIFEST;
+    else if (strncmp(entry->name, "shard-", 6) != 0)
+        *content = DIR_HAS_OTHER_FILES;
+    else if (*content == DIR_IS_EMPTY)
+        *content = DIR_HAS_ONLY_SHARDS;
+    return *content != DIR_HAS_MANIFEST;
+}
+
+static bool open_and_classify(struct backup_dir *d, enum dir_content *out)
+{
+    if (!object_location_is_s3(d->path)) {
+        d->fd = open(d->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+        if (d->fd < 0) return set_io_error(d, "open");
     }
-    closedir(dir);
-    return true;
+    *out = DIR_IS_EMPTY;
+    return object_store_list(d->store, "", OBJECT_LIST_CHILDREN, classify_entry, out) ||
+           set_store_error(d);
 }
 
-static bool open_directory(struct backup_dir *d)
+bool backup_dir_init(struct backup_dir *d, struct mem *mem, const char *path, const char *key_file)
 {
-    d->fd = open(d->path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    return d->fd >= 0 || set_io_error(d, "open", "", errno);
+    *d = (struct backup_dir){.mem = mem, .path = path, .fd = -1, .shards = buf_new(mem)};
+    d->store = object_store_open(
+        mem, &(struct object_store_options){.location = path, .key_file = key_file}, d->error);
+    return d->store != NULL;
 }
 
-bool backup_dir_create(struct backup_dir *d, struct mem *mem, const char *path)
+bool backup_dir_begin(struct backup_dir *d, bool is_compressed)
 {
     enum dir_content content;
 
-    *d = (struct backup_dir){.mem = mem, .path = path, .fd = -1};
-    d->was_created = mkdir(path, 0700) == 0;
-    if (!d->was_created && errno != EEXIST) return set_io_error(d, "create", "", errno);
-    if (!open_directory(d) || !classify_dir_content(d, &content)) return false;
+    d->is_compressed = is_compressed;
+    if (!object_location_is_s3(d->path)) {
+        d->was_created = mkdir(d->path, 0700) == 0;
+        if (!d->was_created && errno != EEXIST) return set_io_error(d, "create");
+    }
+    if (!open_and_classify(d, &content)) return false;
     if (content == DIR_IS_EMPTY) return true;
-    snprintf(d->error, sizeof d->error, "%s %s", path,
+    snprintf(d->error, sizeof d->error, "%s %s", d->path,
              content == DIR_HAS_MANIFEST ? "already contains a backup; choose another directory"
              : content == DIR_HAS_ONLY_SHARDS
                  ? "contains an incomplete backup; remove it, or choose another directory"
@@ -80,30 +93,19 @@ bool backup_dir_create(struct backup_dir *d, struct mem *mem, const char *path)
     return false;
 }
 
+bool backup_dir_create(struct backup_dir *d, struct mem *mem, const char *path)
+{
+    return backup_dir_init(d, mem, path, NULL) && backup_dir_begin(d, false);
+}
+
 void backup_dir_close(struct backup_dir *d)
 {
     if (d->path == NULL) return;
     if (d->fd >= 0) close(d->fd);
     d->fd = -1;
-}
-
-static bool read_manifest(struct backup_dir *d, struct buf *text)
-{
-    const int fd = openat(d->fd, "manifest", O_RDONLY | O_CLOEXEC);
-    ssize_t n = 1;
-
-    if (fd < 0) return set_io_error(d, "open", "manifest", errno);
-    while (n > 0 && text->len <= MANIFEST_BYTES_MAX) {
-        buf_reserve(text, READ_BYTES);
-        n = read(fd, text->at + text->len, READ_BYTES);
-        if (n < 0 && errno == EINTR)
-            n = 1;
-        else if (n > 0)
-            text->len += (size_t)n;
-    }
-    const int error = errno;
-    close(fd);
-    return n >= 0 || set_io_error(d, "read", "manifest", error);
+    object_store_close(d->store);
+    d->store = NULL;
+    buf_free(&d->shards);
 }
 
 static bool parse_manifest(struct backup_dir *d, struct bytes text, struct manifest *out)
@@ -118,7 +120,7 @@ static bool parse_manifest(struct backup_dir *d, struct bytes text, struct manif
         snprintf(d->error, sizeof d->error,
                  "%s has a newer backup format than this version supports (%d); use the "
                  "sennit version that made the backup, or a newer one",
-                 d->path, MANIFEST_FORMAT_FUNCTIONS);
+                 d->path, MANIFEST_FORMAT_COMPRESSED);
         return false;
     case MANIFEST_CORRUPT: break;
     }
@@ -127,104 +129,135 @@ static bool parse_manifest(struct backup_dir *d, struct bytes text, struct manif
     return false;
 }
 
-bool backup_dir_open(struct backup_dir *d, struct mem *mem, const char *path, struct manifest *out)
+bool backup_dir_read_manifest(struct backup_dir *d, struct manifest *out)
 {
     enum dir_content content;
-    struct buf text = buf_new(mem);
+    struct buf text = buf_new(d->mem);
 
-    *d = (struct backup_dir){.mem = mem, .path = path, .fd = -1};
-    *out = manifest_new(mem);
-    if (!open_directory(d) || !classify_dir_content(d, &content)) return false;
+    *out = manifest_new(d->mem);
+    if (!open_and_classify(d, &content)) return false;
     if (content != DIR_HAS_MANIFEST) {
-        snprintf(d->error, sizeof d->error, "%s %s", path,
+        snprintf(d->error, sizeof d->error, "%s %s", d->path,
                  content == DIR_HAS_ONLY_SHARDS ? "is an incomplete backup: it has no manifest"
                                                 : "is not a backup: it has no manifest");
         return false;
     }
-    const bool ok = read_manifest(d, &text) && parse_manifest(d, buf_bytes(&text), out);
+    const enum object_result result = object_store_get(d->store, MANIFEST_NAME, OBJECT_DETECT,
+                                                       MANIFEST_BYTES_MAX, &text);
+    const bool ok = result == OBJECT_OK ? parse_manifest(d, buf_bytes(&text), out)
+                                        : set_store_error(d);
+    d->is_compressed = out->is_compressed;
     buf_free(&text);
     return ok;
 }
 
+bool backup_dir_open(struct backup_dir *d, struct mem *mem, const char *path, struct manifest *out)
+{
+    *out = manifest_new(mem);
+    return backup_dir_init(d, mem, path, NULL) && backup_dir_read_manifest(d, out);
+}
+
 /* ---- writing ---- */
 
-int shard_file_create(struct backup_dir *d, uint32_t shard)
+static bool check_written(struct backup_dir *d, enum object_result result)
+{
+    if (result != OBJECT_EXISTS) return result == OBJECT_OK || set_store_error(d);
+    d->has_other_writer = true;
+    snprintf(d->error, sizeof d->error, "%.4096s; give each backup its own directory",
+             object_store_error(d->store));
+    return false;
+}
+
+/* Waits for the background uploads, and returns whether all have succeeded. */
+static bool await_uploads(struct backup_dir *d)
+{
+    uint32_t n_pending;
+
+    return check_written(d, object_store_poll(d->store, UINT32_MAX, &n_pending));
+}
+
+static bool remove_shard_file(struct backup_dir *d, uint32_t shard)
 {
     char name[FILE_NAME_MAX];
 
     format_shard_file_name(shard, name);
-    const int fd = openat(d->fd, name, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0600);
-    if (fd < 0) set_io_error(d, "create", name, errno);
-    return fd;
+    return object_store_delete(d->store, name) || set_store_error(d);
 }
 
-bool shard_file_write(struct backup_dir *d, int fd, struct bytes bytes)
+static bool has_created_shard_file(const struct backup_dir *d, uint32_t shard)
 {
-    return write_fully(fd, bytes) || set_io_error(d, "write to", "", errno);
+    for (size_t at = 0; at < d->shards.len; at += sizeof shard)
+        if (load_u32le(d->shards.at + at) == shard) return true;
+    return false;
 }
 
-bool shard_file_sync_and_close(struct backup_dir *d, int fd)
+struct object_writer *shard_file_create(struct backup_dir *d, uint32_t shard)
 {
-    const bool synced = fsync(fd) == 0 || set_io_error(d, "sync a file in", "", errno);
-
-    return (close(fd) == 0 || set_io_error(d, "close a file in", "", errno)) && synced;
-}
-
-/* Syncs the parent directory, so that the backup directory itself survives a crash. */
-static bool sync_parent_directory(struct backup_dir *d)
-{
-    const int fd = openat(d->fd, "..", O_RDONLY | O_DIRECTORY | O_CLOEXEC);
-    if (fd < 0) return set_io_error(d, "open the parent directory of", "", errno);
-    const bool synced = fsync(fd) == 0 ||
-                        set_io_error(d, "sync the parent directory of", "", errno);
-    close(fd);
-    return synced;
-}
-
-/* Gives the manifest its final name. The entries of the shard files become durable first. */
-static bool publish_manifest(struct backup_dir *d, int fd)
-{
-    if (fsync(d->fd) != 0) return set_io_error(d, "sync", "", errno);
-    const enum publish_result result = publish_file(fd, (struct path_at){d->fd, "manifest.partial"},
-                                                    (struct path_at){d->fd, "manifest"},
-                                                    PUBLISH_REPLACE);
-    if (result == PUBLISH_FILE_SYNC_FAILED) return set_io_error(d, "sync a file in", "", errno);
-    if (result == PUBLISH_RENAME_FAILED)
-        return set_io_error(d, "rename", "manifest.partial", errno);
-    return result == PUBLISH_DONE || set_io_error(d, "sync", "", errno);
-}
-
-bool backup_dir_write_manifest(struct backup_dir *d, const struct manifest *m)
-{
-    const int fd = openat(d->fd, "manifest.partial", O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC,
-                          0600);
-    if (fd < 0) return set_io_error(d, "create", "manifest.partial", errno);
-
-    struct buf text = buf_new(d->mem);
-    manifest_encode(m, &text);
-    const bool ok = shard_file_write(d, fd, buf_bytes(&text)) && publish_manifest(d, fd);
-    buf_free(&text);
-    if (close(fd) != 0) return set_io_error(d, "close a file in", "", errno);
-    return ok && sync_parent_directory(d);
-}
-
-void shard_files_remove(struct backup_dir *d, const struct manifest *m)
-{
+    const bool is_retry = has_created_shard_file(d, shard);
     char name[FILE_NAME_MAX];
 
-    for (uint32_t i = 0; i < m->n_shards; i++) {
-        format_shard_file_name(m->shards[i].shard, name);
-        unlinkat(d->fd, name, 0);
+    if (is_retry && (!await_uploads(d) || !remove_shard_file(d, shard))) return NULL;
+    format_shard_file_name(shard, name);
+    struct object_writer *file = object_writer_open(d->store, name, shard_file_encoding(d));
+    /* The flush gives the file its name, so that a killed backup is recognized as incomplete. */
+    if (!check_written(d, file != NULL ? object_writer_flush(file) : OBJECT_FAILED)) {
+        object_writer_close(file);
+        return NULL;
     }
+    if (!is_retry) buf_put_u32(&d->shards, shard);
+    return file;
 }
 
-void backup_dir_discard(struct backup_dir *d, const struct manifest *m)
+bool shard_file_write(struct backup_dir *d, struct object_writer *file, struct bytes bytes)
 {
-    if (d->fd < 0) return;
-    unlinkat(d->fd, "manifest", 0);
-    unlinkat(d->fd, "manifest.partial", 0);
-    shard_files_remove(d, m);
+    return object_write(file, bytes) || set_store_error(d);
+}
+
+bool shard_file_close(struct backup_dir *d, struct object_writer *file, bool is_complete)
+{
+    const bool ok = is_complete && check_written(d, object_writer_finish_later(file));
+
+    object_writer_close(file);
+    return ok;
+}
+
+bool shard_files_remove(struct backup_dir *d)
+{
+    /* A failed upload matters only if it shows that the files may belong to another backup. */
+    if (!await_uploads(d) && d->has_other_writer) return false;
+    for (; d->shards.len > 0; d->shards.len -= sizeof(uint32_t))
+        if (d->has_other_writer ||
+            !remove_shard_file(d, load_u32le(d->shards.at + d->shards.len - sizeof(uint32_t))))
+            return false;
+    return true;
+}
+
+bool backup_dir_write_manifest(struct backup_dir *d, struct manifest *m)
+{
+    const enum object_encoding encoding = object_store_is_encrypted(d->store) ? OBJECT_FRAMED
+                                                                              : OBJECT_PLAIN;
+    struct buf text = buf_new(d->mem);
+
+    if (!await_uploads(d)) return false;
+    m->is_compressed = d->is_compressed;
+    manifest_encode(m, &text);
+    d->may_have_manifest = true;
+    const bool ok = check_written(
+        d, object_store_put(d->store, MANIFEST_NAME, encoding, buf_bytes(&text)));
+    buf_free(&text);
+    /* The directory itself must survive a crash too. */
+    return ok && (d->fd < 0 || sync_directory_at((struct path_at){d->fd, ".."}) ||
+                  set_io_error(d, "sync the parent directory of"));
+}
+
+bool backup_dir_discard(struct backup_dir *d)
+{
+    if (d->may_have_manifest &&
+        (d->has_other_writer || !object_store_delete(d->store, MANIFEST_NAME)))
+        return false;
+    if (!shard_files_remove(d)) return false;
     if (d->was_created) rmdir(d->path);
+    return true;
 }
 
 /* ---- reading ---- */
@@ -247,52 +280,70 @@ static bool set_invalid_data_error(struct shard_reader *s)
 bool shard_reader_open(struct shard_reader *s, struct backup_dir *d,
                        const struct manifest_shard *shard)
 {
-    char name[FILE_NAME_MAX];
-    struct stat stat;
+    char name[FILE_NAME_MAX], why[96];
 
     *s = (struct shard_reader){
         .dir = d, .shard = shard, .in = buf_new(d->mem), .key = buf_new(d->mem)};
     format_shard_file_name(shard->shard, name);
-    s->fd = openat(d->fd, name, O_RDONLY | O_CLOEXEC);
-    if (s->fd < 0 || fstat(s->fd, &stat) != 0) return set_io_error(d, "open", name, errno);
-    if ((uint64_t)stat.st_size == shard->file_bytes) return true;
+    if (object_reader_open(d->store, name, shard_file_encoding(d), &s->file) != OBJECT_OK)
+        return set_store_error(d);
+    s->position.frame.stored = object_reader_position(s->file);
 
-    char why[96];
+    const uint64_t size = object_reader_stored_bytes(s->file);
+    if (d->is_compressed || size == shard->file_bytes) return true;
     snprintf(why, sizeof why, "the file has %llu bytes, but the manifest says %llu",
-             (unsigned long long)stat.st_size, (unsigned long long)shard->file_bytes);
+             (unsigned long long)size, (unsigned long long)shard->file_bytes);
     return set_corruption_error(s, why);
 }
 
 void shard_reader_close(struct shard_reader *s)
 {
-    if (s->fd >= 0) close(s->fd);
-    s->fd = -1;
+    object_reader_close(s->file);
+    s->file = NULL;
     buf_free(&s->in);
     buf_free(&s->key);
 }
 
+/* Appends the next frame to s->in. That frame starts at `offset` in the shard's stream. */
+static bool read_frame(struct shard_reader *s, uint64_t offset)
+{
+    s->last_frame = (struct shard_file_frame){object_reader_position(s->file), offset};
+
+    const enum object_result result = object_read(s->file, &s->in);
+    s->at_eof = result == OBJECT_END;
+    return result == OBJECT_OK || s->at_eof || set_store_error(s->dir);
+}
+
 bool shard_reader_seek(struct shard_reader *s, const struct shard_file_position *position)
 {
+    const struct shard_file_frame frame = position->frame;
+
     s->position = *position;
-    s->in.len = s->in_offset = 0;
+    s->last_frame = frame;
+    s->in.len = 0;
+    s->in_offset = position->offset - frame.offset;
     s->at_eof = false;
-    return lseek(s->fd, (off_t)position->offset, SEEK_SET) >= 0 ||
-           set_io_error(s->dir, "read", "", errno);
+    object_reader_seek(s->file, frame.stored);
+    while (s->in.len < s->in_offset) {
+        if (!read_frame(s, frame.offset + s->in.len)) return false;
+        if (s->at_eof) return set_invalid_data_error(s);
+    }
+    return true;
 }
 
 static bool fill_read_buffer(struct shard_reader *s)
 {
     buf_remove_prefix(&s->in, s->in_offset);
     s->in_offset = 0;
-    buf_reserve(&s->in, READ_BYTES);
-    ssize_t n;
-    do {
-        n = read(s->fd, s->in.at + s->in.len, READ_BYTES);
-    } while (n < 0 && errno == EINTR);
-    if (n < 0) return set_io_error(s->dir, "read a file in", "", errno);
-    s->at_eof = n == 0;
-    s->in.len += (size_t)n;
-    return true;
+    return read_frame(s, s->position.offset + s->in.len);
+}
+
+/* Returns whether the file ends after the trailer, at the size that the manifest gives. */
+static bool check_end_of_file(struct shard_reader *s)
+{
+    if (!s->at_eof && !fill_read_buffer(s)) return false;
+    return (s->in.len == s->in_offset && s->position.offset == s->shard->file_bytes) ||
+           set_invalid_data_error(s);
 }
 
 /* Returns false if a header or trailer record disagrees with the manifest, which means
@@ -344,6 +395,7 @@ bool shard_reader_next(struct shard_reader *s, struct backup_record *out, bool *
         case BACKUP_OK:
             s->in_offset += used;
             s->position.offset += used;
+            s->position.frame = s->last_frame;
             if (out->kind == BACKUP_KEY && s->dir->new_prefix != NULL)
                 return replace_key_prefix(s, &out->key);
             return matches_manifest(s, out);
@@ -351,9 +403,7 @@ bool shard_reader_next(struct shard_reader *s, struct backup_record *out, bool *
             if (s->at_eof) return set_invalid_data_error(s);
             if (!fill_read_buffer(s)) return false;
             break;
-        case BACKUP_DONE:
-            *end = true;
-            return s->position.offset == s->shard->file_bytes || set_invalid_data_error(s);
+        case BACKUP_DONE: *end = true; return check_end_of_file(s);
         case BACKUP_NEWER_FORMAT:
             snprintf(s->dir->error, sizeof s->dir->error,
                      "%s/shard-%u.copy has a newer format than this version supports (%d)",

@@ -23,7 +23,8 @@ static struct export_dir *volatile active_dir;
 static bool is_export_file_name(const char *name)
 {
     static const char *const patterns[] = {
-        "shard-*.copy", "manifest", "manifest.partial", RDB_NAME, SCRATCH_NAME,
+        "shard-*.copy", "shard-*.copy.partial", "manifest", "manifest.partial", RDB_NAME,
+        SCRATCH_NAME,
         /* The storage engine of a point-in-time restore (backup/archive/replay.h). */
         "[0-9]*.sst", "[0-9]*.log", "[0-9]*.dbtmp", "MANIFEST-*", "OPTIONS-*", "CURRENT",
         "IDENTITY", "LOCK", "LOG", "LOG.old.*", "incoming", "probe"};

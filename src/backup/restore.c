@@ -712,7 +712,8 @@ static bool open_backup(struct restore_run *r)
                                   &r->manifest))
             return report_failure(r, "nothing was restored");
         print_restore_times(r);
-    } else if (!backup_dir_open(&r->dir, &r->mem, opts->dir, &r->manifest)) {
+    } else if (!backup_dir_init(&r->dir, &r->mem, opts->dir, opts->key_file) ||
+               !backup_dir_read_manifest(&r->dir, &r->manifest)) {
         return report_failure(r, r->dir.error);
     } else if (opts->time_ms != 0) {
         print_problem("%s is not a continuous backup; omit --to", opts->dir);

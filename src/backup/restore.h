@@ -8,6 +8,7 @@
 struct restore_options {
     struct cli_target target;
     const char *dir;
+    const char *key_file;            /* NULL if the backup is not encrypted. */
     struct arg_list keyspaces;       /* The --keyspace names. Empty means all keyspaces. */
     const char *new_name, *work_dir; /* --as and --work-dir, or NULL. */
     int64_t time_ms;                 /* --to, or 0. */

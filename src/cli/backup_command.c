@@ -21,6 +21,10 @@ static const char help[] =
     "  transaction. DIR/manifest is written last; a backup without it is incomplete.\n"
     "  Use `sennit restore` to load the backup into a cluster.\n"
     "\n"
+    "  DIR may be s3://BUCKET/PREFIX. Set AWS_REGION for Amazon S3, or\n"
+    "  AWS_ENDPOINT_URL for another server. The credentials come from\n"
+    "  AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from ~/.aws/credentials.\n"
+    "\n"
     "  With --follow, the backup is continuous: it also saves every later change of\n"
     "  MODE raft and primary keyspaces, about a second behind, until it is stopped.\n"
     "  `sennit restore --to` then restores any point in time. The same command\n"
@@ -29,6 +33,9 @@ static const char help[] =
     "  --keyspace NAME          back up only this keyspace, and no functions or\n"
     "                           users; may be repeated\n"
     "  --no-users               leave out the users and their password hashes\n"
+    "  --key-file FILE          encrypt or decrypt with this key; create one with\n"
+    "                           `openssl rand -hex 32`\n"
+    "  --no-compress            make a backup that sennit 0.3.0 can restore\n"
     "  --follow                 make a continuous backup\n"
     "  --full-every DURATION    with --follow: interval between full backups\n"
     "                           (default 24h)\n"
@@ -81,6 +88,8 @@ static int parse_backup_options(struct backup_options *opts, int n, const char *
         {"--verify", .flag = &opts->verify},
         {"--keyspace", .values = &opts->keyspaces, .value_hint = "a name"},
         {"--no-users", .flag = &opts->without_users},
+        {"--key-file", .value = &opts->key_file, .value_hint = "a file"},
+        {"--no-compress", .flag = &opts->without_compression},
         {"--follow", .flag = &opts->follow},
         {"--full-every", .value = &opts->full_every, .value_hint = "a duration"},
         {"--keep", .value = &opts->keep, .value_hint = "a duration"},
@@ -106,6 +115,8 @@ static int parse_backup_options(struct backup_options *opts, int n, const char *
     if (!opts->follow &&
         (opts->full_every != NULL || opts->keep != NULL || opts->segment_size != NULL))
         return usage_error("backup: --full-every, --keep and --segment-size need --follow");
+    if (opts->without_compression && (opts->key_file != NULL || opts->follow))
+        return usage_error("backup: --no-compress cannot be used with --key-file or --follow");
     opts->dir = words.items[0];
     return 0;
 }

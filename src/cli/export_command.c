@@ -23,6 +23,7 @@ static const char help[] =
     "  --latest-sibling         keep only the latest of a key's concurrent values\n"
     "  --old-stream-encoding    allow rare stream entries that only Redis 7 can load\n"
     "  --backup DIR             convert this backup; needs no server\n"
+    "  --key-file FILE          with --backup: the key of an encrypted backup\n"
     "  --overwrite              replace FILE if it exists\n"
     "  --json                   print the result as JSON\n" HELP_SERVER "\n"
     "example: export a cluster, and start Redis with the data\n"
@@ -47,6 +48,7 @@ static int parse_export_options(struct export_options *o, int n, const char *con
         {"--latest-sibling", .flag = &o->latest_sibling},
         {"--old-stream-encoding", .flag = &o->old_stream_encoding},
         {"--backup", .value = &o->backup_path, .value_hint = "a directory"},
+        {"--key-file", .value = &o->key_file, .value_hint = "a file"},
         {"--overwrite", .flag = &o->overwrite},
         {"--json", .flag = &o->json}};
     const struct command_syntax grammar = {"export", options, sizeof options / sizeof *options,
@@ -67,6 +69,8 @@ static int parse_export_options(struct export_options *o, int n, const char *con
         return usage_error("export: --format %s keeps field TTLs; omit --drop-field-ttls", format);
     if (o->old_stream_encoding && o->format == EXPORT_VALKEY_9)
         return usage_error("export: --old-stream-encoding contradicts --format valkey-9");
+    if (o->key_file != NULL && o->backup_path == NULL)
+        return usage_error("export: --key-file needs --backup; an RDB file is not encrypted");
     o->file = words.items[0];
     return 0;
 }

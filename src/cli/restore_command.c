@@ -12,7 +12,8 @@ static const char help[] =
     "\n"
     "  Restores a backup from `sennit backup` into a running cluster. Creates the\n"
     "  keyspaces with their policies, sets the keys with their expiry times, and\n"
-    "  checks the key counts. Expired keys are skipped.\n"
+    "  checks the key counts. Expired keys are skipped. DIR may be\n"
+    "  s3://BUCKET/PREFIX, as for `sennit backup`.\n"
     "\n"
     "  An existing keyspace keeps its policy, including its number of shards. The\n"
     "  exception is `default`, which gets the backup's policy apart from SHARDS and\n"
@@ -29,6 +30,7 @@ static const char help[] =
     "                           /var/tmp); needs three times the size of the data\n"
     "  --as NAME                restore the one --keyspace under this name, which\n"
     "                           becomes the prefix of its keys\n"
+    "  --key-file FILE          the key of an encrypted backup\n"
     "  --continue               resume an interrupted restore; an existing key that\n"
     "                           differs from the backup is reported and left unchanged\n"
     "  --overwrite              replace existing keys and users with those from\n"
@@ -61,6 +63,7 @@ static int parse_restore_options(struct restore_options *opts, int n, const char
         {"--to", .value = &time, .value_hint = "a time"},
         {"--as", .value = &opts->new_name, .value_hint = "a name"},
         {"--work-dir", .value = &opts->work_dir, .value_hint = "a directory"},
+        {"--key-file", .value = &opts->key_file, .value_hint = "a file"},
         {"--continue", .flag = &opts->resume},
         {"--overwrite", .flag = &opts->overwrite},
         {"--keyspace", .values = &opts->keyspaces, .value_hint = "a name"},

@@ -132,6 +132,7 @@ static void append_shard_line(const struct manifest *m, const struct manifest_sh
 /* Returns the oldest format that can express the manifest. */
 static uint32_t required_format_version(const struct manifest *m)
 {
+    if (m->is_compressed) return MANIFEST_FORMAT_COMPRESSED;
     if (m->users.len > 0) return MANIFEST_FORMAT_USERS;
     return m->functions.len > 0 ? MANIFEST_FORMAT_FUNCTIONS : MANIFEST_FORMAT;
 }
@@ -361,7 +362,8 @@ enum manifest_result manifest_parse(struct mem *mem, struct bytes text, struct m
     if (!next_token(&rest, '\n', &first) || !split_words(first, &l)) return MANIFEST_UNRECOGNIZED;
     if (l.n != 2 || !parse_number_field(&l, 0, "sennit-backup", INT64_MAX, &format))
         return MANIFEST_UNRECOGNIZED;
-    if (format > MANIFEST_FORMAT_USERS) return MANIFEST_NEWER_FORMAT;
+    if (format > MANIFEST_FORMAT_COMPRESSED) return MANIFEST_NEWER_FORMAT;
+    out->is_compressed = format == MANIFEST_FORMAT_COMPRESSED;
     if (parse_manifest_lines(text, out) && format == required_format_version(out))
         return MANIFEST_OK;
     manifest_free(out);

@@ -2,7 +2,7 @@
 /* The manifest is the text file that lists the contents of a backup. It is written last,
  * so a directory without a manifest is not a complete backup.
  *
- *   sennit-backup 1                          3 with users, else 2 with functions
+ *   sennit-backup 1                          4 if compressed, else 3 with users, 2 with functions
  *   cluster <16 hex digits> version <text> time <ms>
  *   keyspace <name> <OPTION value>...        one line per keyspace
  *   shard <n> keyspace <name> slots <a>-<b> epoch <n> term <n> index <n> time <ms>
@@ -15,7 +15,7 @@
  *
  * A shard line describes the file shard-<n>.copy. Epoch, term and index give the log
  * position of the snapshot. `value_bytes` is the total size of the values, and `file_bytes` is the
- * file size. `xxh3` is the checksum in the file's trailer (data/backup_format.h). */
+ * file size before compression. `xxh3` is the checksum in the file's trailer (data/backup_format.h). */
 #pragma once
 
 #include "base/buf.h"
@@ -25,6 +25,7 @@ enum {
     MANIFEST_FORMAT = 1,
     MANIFEST_FORMAT_FUNCTIONS = 2,
     MANIFEST_FORMAT_USERS = 3,
+    MANIFEST_FORMAT_COMPRESSED = 4,
     MANIFEST_NAME_MAX = 64,
     MANIFEST_POLICY_MAX = 64 * 1024,
     MANIFEST_VERSION_MAX = 31,
@@ -51,6 +52,7 @@ struct manifest {
     struct cluster_id cluster;
     char version[MANIFEST_VERSION_MAX + 1];
     int64_t time_ms;
+    bool is_compressed; /* The shard files are framed objects (backup/objects/frame.h). */
     struct manifest_keyspace_entry *keyspaces;
     struct manifest_shard *shards;
     struct buf functions; /* The FUNCTION DUMP payload, or empty. */

@@ -2,7 +2,6 @@
 /* Replaces the disk for backup/archive/replay.c. The storage engine is in memory, and the shard
  * files are discarded. */
 #include <string.h>
-#include <sys/mman.h>
 
 #include "backup/archive/replay.h"
 #include "mem_test_alloc.h"
@@ -49,16 +48,22 @@ int kv_rocksdb_run_job(void *engine, struct kv_job *job)
     return kv_memory_run_job(((struct kv_rocksdb *)engine)->engine, job, 0);
 }
 
-int shard_file_create(struct backup_dir *d, uint32_t shard)
+struct object_writer *shard_file_create(struct backup_dir *d, uint32_t shard)
 {
-    (void)d, (void)shard;
+    (void)shard;
     file_bytes = 0;
-    return memfd_create("shard", 0);
+    return (struct object_writer *)d; /* The other stubs do not use the writer. */
 }
 
-bool shard_file_write(struct backup_dir *d, int fd, struct bytes bytes)
+bool shard_file_close(struct backup_dir *d, struct object_writer *file, bool is_complete)
 {
-    (void)fd;
+    (void)d, (void)file;
+    return is_complete;
+}
+
+bool shard_file_write(struct backup_dir *d, struct object_writer *file, struct bytes bytes)
+{
+    (void)file;
     file_bytes += bytes.len;
     if (file_bytes > FILE_BYTES_MAX) strcpy(d->error, "disk full");
     return file_bytes <= FILE_BYTES_MAX;

@@ -444,7 +444,7 @@ def flip(path, at):
 
 def swap(path):
     empty = [os.path.join(path, f) for f in os.listdir(path)
-             if f.startswith("shard-") and os.path.getsize(os.path.join(path, f)) < 100]
+             if f.startswith("shard-") and os.path.getsize(os.path.join(path, f)) < 200]
     os.rename(empty[0], empty[0] + ".x")
     os.rename(empty[1], empty[0])
     os.rename(empty[0] + ".x", empty[1])
@@ -452,7 +452,7 @@ def swap(path):
 
 def newer(path):
     with open(os.path.join(path, "manifest"), "r+b") as f:
-        text_of = f.read().replace(b"sennit-backup 1", b"sennit-backup 4")
+        text_of = f.read().replace(b"sennit-backup 4", b"sennit-backup 5")
         f.seek(0)
         f.write(text_of)
 
@@ -462,7 +462,7 @@ def newer(path):
     (lambda p: flip(shard_file(p), 40), ["is corrupt"]),
     (lambda p: flip(shard_file(p), os.path.getsize(shard_file(p)) // 2), ["at byte"]),
     (lambda p: flip(shard_file(p), os.path.getsize(shard_file(p)) - 1), ["is corrupt"]),
-    (lambda p: os.truncate(shard_file(p), os.path.getsize(shard_file(p)) - 8), ["bytes, but"]),
+    (lambda p: os.truncate(shard_file(p), os.path.getsize(shard_file(p)) - 8), ["is truncated"]),
     (lambda p: os.remove(shard_file(p)), ["No such file"]),
     (swap, ["shard or log position"]),
     (lambda p: flip(os.path.join(p, "manifest"), 200), ["manifest is corrupt"]),
@@ -528,7 +528,8 @@ def test_a_password_is_needed_and_given(make_cluster, tmp_path):
 def test_a_full_disk_leaves_no_copy(one, small_disk):  # noqa: F811
     disk = small_disk(8)
     fill(one[0], 20000, value_bytes=1000, prefix="full")
-    told(backup(one[0], os.path.join(disk, "copy")), "No space left", "no backup was made")
+    told(backup(one[0], os.path.join(disk, "copy"), "--no-compress"), "No space left",
+         "no backup was made")
     assert os.listdir(disk) == []
 
 

@@ -240,7 +240,7 @@ def test_backups_contain_the_users(cluster, make_cluster, tmp_path):
     assert b"source".hex() not in (tmp_path / "full" / "manifest").read_text()
     done = tool("backup", source, "job", "job", tmp_path / "data")
     assert done.returncode == 0 and "the backup has no users" in done.stderr
-    assert (tmp_path / "data" / "manifest").read_text().startswith("sennit-backup 1\n")
+    assert "\nusers " not in (tmp_path / "data" / "manifest").read_text()
 
     target = make_cluster(1)[0]
     assert target.ask("ACL", "SETUSER", "root", ">target", *FULL) == "OK"

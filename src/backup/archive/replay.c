@@ -3,7 +3,6 @@
 #include "backup/archive/replay.h"
 
 #include <errno.h>
-#include <unistd.h>
 
 #include "base/hash.h"
 #include "data/mirror_effects.h"
@@ -240,8 +239,8 @@ static void count_records(struct backup_reader *reader, struct bytes bytes)
 
 static bool export_shard(struct archive_replay *r, struct manifest_shard *shard)
 {
-    const int fd = shard_file_create(r->dir, shard->shard);
-    if (fd < 0) return report_rebuild_error(r, r->dir->error);
+    struct object_writer *file = shard_file_create(r->dir, shard->shard);
+    if (file == NULL) return report_rebuild_error(r, r->dir->error);
 
     struct store_export *x = store_export_open(r->mem, kv_rocksdb_as_kv(r->engine),
                                                (struct group_id){shard->shard});
@@ -252,7 +251,7 @@ static bool export_shard(struct archive_replay *r, struct manifest_shard *shard)
     check(x != NULL);
     while (ok && store_export_read(x, 4 * BACKUP_RECORD_MAX, &out)) {
         count_records(&reader, buf_bytes(&out));
-        ok = shard_file_write(r->dir, fd, buf_bytes(&out)) ||
+        ok = shard_file_write(r->dir, file, buf_bytes(&out)) ||
              report_rebuild_error(r, r->dir->error);
         shard->file_bytes += out.len;
         out.len = 0;
@@ -264,7 +263,7 @@ static bool export_shard(struct archive_replay *r, struct manifest_shard *shard)
     shard->checksum = reader.prev_checksum;
     buf_free(&out);
     store_export_close(x);
-    close(fd);
+    if (!shard_file_close(r->dir, file, ok) && ok) ok = report_rebuild_error(r, r->dir->error);
     return ok && (reader.has_trailer || report_rebuild_error(r, strerror(EIO)));
 }
 

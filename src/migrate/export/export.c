@@ -110,12 +110,13 @@ static bool run_export(const struct export_options *o, struct export_dir *dir)
     struct mem mem = memory_new_allocator(0);
     struct progress_line progress;
     struct backup_dir backup;
-    struct manifest manifest;
+    struct manifest manifest = manifest_new(&mem);
     struct export_job job = {o, &backup, &manifest, .progress = &progress, .start_ms = clock_ms()};
 
     if (o->backup_path == NULL && !backup_create(&o->target, dir->path)) return false;
-    bool ok = backup_dir_open(&backup, &mem, o->backup_path != NULL ? o->backup_path : dir->path,
-                              &manifest);
+    bool ok = backup_dir_init(&backup, &mem, o->backup_path != NULL ? o->backup_path : dir->path,
+                              o->key_file) &&
+              backup_dir_read_manifest(&backup, &manifest);
     if (!ok) print_problem("%s", backup.error);
     ok = ok && write_rdb_file(&job, dir);
     backup_dir_close(&backup);

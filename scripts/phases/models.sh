@@ -17,6 +17,7 @@ phase_model() {
     model=tests/model/txn
     expect "each rule of transactions and locks is needed" /usr/bin/python3 $model/cases.py
     expect "random transactions pass" /usr/bin/python3 $model/search.py "${model_search[@]}"
+    expect "a cut has all or none of a transaction" /usr/bin/python3 $model/times.py
     model=tests/model/reshard
     expect "each rule of resharding is needed" /usr/bin/python3 $model/cases.py
     expect "all short reshardings pass" /usr/bin/python3 $model/exhaustive.py

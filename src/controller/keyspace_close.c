@@ -11,6 +11,7 @@
  * finds the closing in the shard's log and counts again. In MODE multi every replica
  * (site) accepts writes, so each site closes and reports separately. */
 #include "controller/controller.h"
+#include "shard/commit_clock.h"
 #include "shard/txn/txn.h"
 
 enum {
@@ -102,10 +103,13 @@ static void on_close_report_reply(struct server *s, struct request *r,
 
 static void send_close_report(struct server *s, struct shard_close_task *c)
 {
-    const struct meta_command command = {.kind = META_COMMAND_CLOSED,
-                                         .keyspace = c->keyspace,
-                                         .group = c->gs->group,
-                                         .keys = c->count.keys};
+    const struct shard *shard = c->gs->shard;
+    const struct meta_command command = {
+        .kind = shard_has_commit_times(shard) ? META_COMMAND_CLOSED_AT : META_COMMAND_CLOSED,
+        .time_ms = shard_latest_write_ms(shard, s->wall),
+        .keyspace = c->keyspace,
+        .group = c->gs->group,
+        .keys = c->count.keys};
     struct request *r = request_new_meta_command(s, 2, &command);
 
     r->on_done = on_close_report_reply;

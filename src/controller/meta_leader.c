@@ -14,6 +14,7 @@
 #include "meta/users.h"
 #include "meta/withdrawal.h"
 #include "peer/probe.h"
+#include "shard/commit_clock.h"
 
 /* ---- planning ---- */
 
@@ -154,6 +155,9 @@ void meta_leader_evaluate_request(struct server *s, struct server_id from, const
         reply_error(reply, "ERR cannot decode the meta command from another server");
         return;
     }
+    if (command.time_ms > 0 && !MUTATED(s->config.mutant == MUTANT_time_unreported))
+        shard_order_after(server_group_state_find(s, (struct group_id){META_GROUP})->shard,
+                          command.time_ms);
     switch (command.kind) {
     case META_COMMAND_NONE: evaluate_client_command(s, args, n_args, change, reply); return;
     case META_COMMAND_JOIN:
@@ -199,6 +203,7 @@ void meta_leader_evaluate_request(struct server *s, struct server_id from, const
         (void)meta_end_postponement(&s->meta, command.group, command.version, change);
         break;
     case META_COMMAND_CLOSED:
+    case META_COMMAND_CLOSED_AT:
         keyspace_close_record_report(s, from, &command);
         (void)keyspace_close_finish_change(s, change);
         break;
@@ -207,6 +212,7 @@ void meta_leader_evaluate_request(struct server *s, struct server_id from, const
             forced_failover_record_report(s, command.server, &command.rows[i]);
         break;
     case META_COMMAND_RESHARD_REPORT:
+    case META_COMMAND_RESHARD_REPORT_AT:
         reshard_leader_receive_reports(s, command.reports, change, reply);
         return;
     case META_COMMAND_KIND_END: check(false);

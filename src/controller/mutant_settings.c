@@ -157,6 +157,8 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(txn_free_read, txn_bugs.skips_read_locks),
     SETS(txn_undone, txn_bugs.omits_done_record),
     SETS(txn_unproved, txn_bugs.skips_leader_check),
+    SETS(time_closed_past_prepared, time_bugs.closes_past_prepared),
+    SETS(time_ignores_metadata, time_bugs.ignores_metadata),
 };
 
 /* The rule of MODE paxos that each mutant disables. */

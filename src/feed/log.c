@@ -139,7 +139,7 @@ static int64_t promised_time(struct server *s, struct feed_job *job, struct log_
 {
     return job->has_watermark && index.v >= job->watermark.last.v &&
                    feed_job_confirm_watermark(s, job)
-               ? job->watermark.time_ms
+               ? job->watermark.promised_ms
                : 0;
 }
 

@@ -306,6 +306,7 @@ static bool apply_record_put(struct meta *m, const struct meta_record_key *key, 
     case RECORD_SHARD: return apply_shard_record(m, key->id, value);
     case RECORD_RESHARD: return reshard_record_apply(m, value);
     case RECORD_CUTOVER: return reshard_cutover_apply(m, key->id, value);
+    case RECORD_COMMIT_TIME: return record_commit_time_decode(value, &m->commit_ms);
     }
     return false;
 }
@@ -316,6 +317,7 @@ static bool apply_record_delete(struct meta *m, const struct meta_record_key *ke
 
     switch (key->kind) {
     case RECORD_CLUSTER:
+    case RECORD_COMMIT_TIME:
     case RECORD_RESHARD: return false; /* These records are never deleted. */
     case RECORD_CUTOVER: reshard_cutover_remove(m, key->id); return true;
     case RECORD_SERVER: remove_server(m, key->id); return true;
@@ -353,7 +355,7 @@ bool meta_apply(struct meta *m, const struct effect *e)
     if (e->kind == EFFECT_DELETE) known = apply_record_delete(m, &key);
     if (e->kind == EFFECT_PUT && e->type == ITEM_STRING)
         known = apply_record_put(m, &key, e->value);
-    if (!known) return false;
+    if (!known || key.kind == RECORD_COMMIT_TIME) return known;
     m->version++;
     if (key.kind != RECORD_SHARD) m->version_non_shard = m->version;
     if (key.kind != RECORD_KEYSPACE) return true;

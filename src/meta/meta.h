@@ -336,6 +336,7 @@ struct meta {
     struct meta_keyspace former;
     struct meta_cutover *cutovers; /* The history of reshardings, oldest first. */
     uint32_t n_cutovers;
+    int64_t commit_ms; /* The commit time of the last change (shard/commit_clock.h), or 0. */
     /* Incremented by every change. Routing caches compare this value. */
     uint64_t version;
     /* The value of `version` at the last change to any metadata record except a shard's

@@ -38,6 +38,10 @@ bool record_key_decode(struct bytes key, struct meta_record_key *out)
         *out = (struct meta_record_key){.kind = key.at[0] == 'c' ? RECORD_CLUSTER : RECORD_RESHARD};
         return true;
     }
+    if (key.len == 1 && key.at[0] == 't') {
+        *out = (struct meta_record_key){.kind = RECORD_COMMIT_TIME};
+        return true;
+    }
     if (key.len < 3 || key.at[1] != '/') return false;
 
     const struct bytes rest = {key.at + 2, key.len - 2};
@@ -120,6 +124,14 @@ void record_put_cluster(struct buf *effects, const struct meta_cluster *c, bool 
     buf_put_u32(&v, c->next_group_id);
     if (c->forming_size != 0) buf_put_u32(&v, c->forming_size);
     record_put_encoded(effects, BYTES_OF("c"), &v, is_new);
+}
+
+void record_put_commit_time(struct buf *effects, int64_t time_ms, bool is_new)
+{
+    struct buf v = record_value_new(effects);
+
+    buf_put_u64(&v, (uint64_t)time_ms);
+    record_put_encoded(effects, BYTES_OF("t"), &v, is_new);
 }
 
 void record_put_server(struct buf *effects, const struct meta_server *s, bool is_new)
@@ -275,6 +287,18 @@ static bool decode_bool(struct cursor *in, bool *out)
 
     if (!get_u8(in, &v) || v > 1) return false;
     *out = v == 1;
+    return true;
+}
+
+bool record_commit_time_decode(struct bytes in, int64_t *out_ms)
+{
+    struct cursor c = cursor_of(in);
+    uint64_t time_ms;
+
+    if (!record_check_version(&c) || !get_u64(&c, &time_ms) || cursor_remaining(&c) > 0 ||
+        time_ms == 0 || time_ms >= INT64_MAX)
+        return false;
+    *out_ms = (int64_t)time_ms;
     return true;
 }
 

@@ -21,7 +21,8 @@ enum meta_record_kind {
     RECORD_SHARD,
     RECORD_LIBRARY,
     RECORD_RESHARD,
-    RECORD_CUTOVER
+    RECORD_CUTOVER,
+    RECORD_COMMIT_TIME,
 };
 
 /* A decoded key of the meta shard: the kind of record, and its id or name. */
@@ -41,6 +42,7 @@ MUST_USE bool record_cluster_decode(struct bytes in, struct meta_cluster *out);
 MUST_USE bool record_server_decode(struct bytes in, struct meta_server *out);
 MUST_USE bool record_keyspace_decode(struct bytes in, struct meta_keyspace *out);
 MUST_USE bool record_shard_decode(struct bytes in, struct meta_shard *out);
+MUST_USE bool record_commit_time_decode(struct bytes in, int64_t *out_ms);
 
 /* Each of these functions appends to `effects` a logged update that stores one metadata
  * record. `is_new` must be true if the record did not exist before. */
@@ -49,6 +51,7 @@ void record_put_server(struct buf *effects, const struct meta_server *s, bool is
 void record_put_keyspace(struct buf *effects, const struct meta_keyspace *k, bool is_new);
 void record_put_shard(struct buf *effects, const struct meta_shard *s, bool is_new);
 void record_put_library(struct buf *effects, const struct function_library *l, bool is_new);
+void record_put_commit_time(struct buf *effects, int64_t time_ms, bool is_new);
 /* Each of these functions appends to `effects` a logged update that deletes one metadata
  * record. */
 void record_delete_library(struct buf *effects, const struct function_library *l);

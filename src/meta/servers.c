@@ -370,6 +370,8 @@ void meta_recover_cluster(const struct meta *m, struct server_id self, struct cl
         s.n_learners = s.n_old = s.n_withdrawn = 0;
         record_put_shard(out->effects, &s, new_epoch == 0);
     }
+    /* The recovered cluster has a new history, so its commit times start again. */
+    if (m->commit_ms != 0) record_put_commit_time(out->effects, 1, false);
     cluster.id = id;
     cluster.forming_size = 0;
     record_put_cluster(out->effects, &cluster, false);

@@ -110,6 +110,11 @@ struct txn_bugs {
     bool skips_leader_check;
 };
 
+/* Deliberate bugs in commit times and closed times, which context/mutant.def describes. */
+struct time_bugs {
+    bool closes_past_prepared, ignores_metadata;
+};
+
 /* Deliberate eviction bugs for the simulator, which context/mutant.def describes. All are
  * false in production. */
 struct evict_bugs {

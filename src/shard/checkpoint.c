@@ -3,6 +3,7 @@
  * Log truncation, snapshots for followers and digests all depend on checkpoints. A shard
  * runs one storage job at a time. */
 #include "base/mutation.h"
+#include "shard/commit_clock.h"
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/multi/site_recovery.h"
@@ -150,6 +151,7 @@ void checkpoint_freeze_memtable(struct shard *s)
     s->checkpoint.extra.len = 0;
     if (known) {
         shard_encode_checkpoint_extra(s, &config, &s->checkpoint.extra);
+        commit_clock_save(s, &s->checkpoint.extra);
         term_history_save(s, &s->checkpoint.extra);
     }
     const struct store_base base = {s->applied, s->applied_term, buf_bytes(&s->checkpoint.extra)};

@@ -428,6 +428,7 @@ void evaluation_begin_entry(struct shard *s, struct wall_time now)
     notifications_begin(s);
     s->next_entry.buf.len = 0;
     entry_time_advance(s, now);
+    commit_clock_tick(s, now);
     evaluation_refresh_view(s);
     if (HAS_HOOK(s, begin_entry)) s->mode->hooks.begin_entry(s, now);
 }
@@ -897,6 +898,7 @@ enum shard_refusal shard_propose_effects(struct shard *s, struct bytes effects,
 
     evaluation_begin_entry(s, s->wall);
     if (HAS_HOOK(s, mark_entry_local)) s->mode->hooks.mark_entry_local(s);
+    commit_clock_emit_record(s);
     struct cursor in = cursor_of(effects);
     struct effect e;
     enum effect_result result;

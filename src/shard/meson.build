@@ -4,6 +4,7 @@ core_sources += files(
     'checkpoint.c',
     'closed_prefix.c',
     'command_view.c',
+    'commit_clock.c',
     'corruption.c',
     'election_counts.c',
     'durable_commit.c',

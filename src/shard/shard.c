@@ -3,6 +3,7 @@
  * shard_end_iteration() produces all of the replica's output. */
 #include "base/mutation.h"
 #include "shard/absent_keys.h"
+#include "shard/commit_clock.h"
 #include "shard/corruption.h"
 #include "shard/evict/access.h"
 #include "shard/evict/evict.h"
@@ -64,6 +65,7 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
         start.state.term = base.term;
         struct cursor extra = cursor_of(base.extra);
         bool ok = base.extra.len == 0 || raft_config_decode_next(&extra, &start.config);
+        commit_clock_load(s, &extra);
         if (term_history_is_valid(extra))
             term_history_load(s, extra);
         else

@@ -231,6 +231,8 @@ struct shard_config {
     const struct meta *meta;
     /* Log entries get no timestamps. Only the simulator sets this (context/config.h). */
     bool without_entry_times;
+    /* Whether the times passed to the shard are the agreed cluster time. NULL means yes. */
+    const bool *is_time_agreed;
     struct group_id group;
     struct server_id self;
     struct raft_settings raft;
@@ -298,6 +300,7 @@ struct shard_config {
     struct store_bugs tree_bugs;
     struct data_mutants data_bugs;
     struct txn_bugs txn_bugs;
+    struct time_bugs time_bugs;
     struct evict_bugs evict_bugs;
     struct reshard_bugs reshard_bugs;
 };

@@ -65,12 +65,21 @@ bool txn_is_key_locked(const struct shard *s, struct bytes key);
 /* Returns the time at which this shard prepared the transaction, which must be PREPARED.
  * Returns 0 if that happened below feature level 4, or if the record is corrupt. */
 int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id);
+/* Returns the earliest commit time that a prepared transaction may get, or INT64_MAX. */
+int64_t txn_oldest_prepare_ms(const struct shard *s);
 
 /* ---- entry_time.c ---- */
-/* Ensures that the timestamps of later log entries are not before `now`. */
+static inline bool shard_is_time_agreed(const struct shard *s)
+{
+    return s->config.is_time_agreed == NULL || *s->config.is_time_agreed;
+}
+
+/* Ensures that the times of the current and later log entries are not before `now`. */
 static inline void entry_time_advance(struct shard *s, struct wall_time now)
 {
     if (now.ms > s->next_entry.time.ms) s->next_entry.time = now;
+    if (now.ms > s->commit_clock.next_ms && shard_is_time_agreed(s))
+        s->commit_clock.next_ms = now.ms;
 }
 
 /* ---- expiry.c ---- */

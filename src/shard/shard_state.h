@@ -259,6 +259,13 @@ struct shard_outbox {
     uint32_t msgs_cap;
 };
 
+/* See commit_clock.h. */
+struct shard_commit_clock {
+    int64_t next_ms;    /* The commit time of the next ordinary entry. */
+    int64_t applied_ms; /* The latest commit time or closed time of the applied entries. */
+    bool is_in_use;     /* The replica has seen a commit time. */
+};
+
 /* The log entry that is being built (evaluate.c, command_view.c). */
 struct shard_next_entry {
     struct log_index index; /* Log index that the current entry will get. */
@@ -446,6 +453,7 @@ struct shard {
 
     struct shard_evaluation eval;
     struct shard_next_entry next_entry;
+    struct shard_commit_clock commit_clock;
     struct shard_apply apply;
     struct shard_uncommitted uncommitted;
     struct shard_wal wal;

@@ -17,6 +17,7 @@
  * storage engine. The next attempt uses the newest checkpoint. */
 #include "base/rtt.h"
 #include "shard/catch_up/snapshot.h"
+#include "shard/commit_clock.h"
 #include "shard/corruption.h"
 #include "shard/reshard/hooks.h"
 #include "shard/rtt.h"
@@ -408,7 +409,9 @@ bool transfer_install_begin(struct shard *s, const struct raft_msg *m, struct by
     struct raft_config config;
     if (!get_blob(&c, &extra)) return false;
     struct cursor saved = cursor_of(extra);
-    if (!raft_config_decode_next(&saved, &config) || !term_history_is_valid(saved)) return false;
+    if (!raft_config_decode_next(&saved, &config)) return false;
+    (void)commit_clock_read_saved(&saved);
+    if (!term_history_is_valid(saved)) return false;
     in->extra.len = 0;
     buf_put(&in->extra, extra.at, extra.len);
     in->active = true;
@@ -558,6 +561,7 @@ void transfer_on_install_job_done(struct shard *s, int error)
     struct cursor saved = cursor_of(in->base.extra);
     const bool ok = raft_config_decode_next(&saved, &config);
     check(ok);
+    commit_clock_load(s, &saved);
     term_history_load(s, saved);
     struct raft_event ev = {.kind = RAFT_SNAPSHOT_INSTALLED, .now = s->now};
     ev.index = in->base.index;

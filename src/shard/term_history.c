@@ -3,6 +3,7 @@
 #include "shard/term_history.h"
 
 #include "meta/meta.h"
+#include "shard/commit_clock.h"
 #include "shard/shard_state.h"
 
 enum {
@@ -221,9 +222,10 @@ struct log_comparison term_history_compare_snapshot(const struct shard *s)
     struct log_comparison c = {0};
     struct raft_config config;
     struct term_ends ends;
-    const bool is_valid = raft_config_decode_next(&saved, &config) &&
-                          decode_saved_history(saved, &ends);
+    const bool has_config = raft_config_decode_next(&saved, &config);
 
+    (void)commit_clock_read_saved(&saved);
+    const bool is_valid = has_config && decode_saved_history(saved, &ends);
     check(is_valid);
     if (ends.n == 0) ends.at[ends.n++] = (struct term_end){base->term, base->index};
     compare_log_with_history(s->raft, &ends, &c);

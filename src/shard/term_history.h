@@ -29,10 +29,10 @@ bool term_history_leader_has_entry(struct bytes history, const struct shard_posi
 void term_history_end_term(struct shard *s);
 /* Returns whether the history shows that the entry at `p` was applied. */
 bool term_history_has_entry(const struct shard *s, const struct shard_position *p);
-/* Appends the history to a checkpoint's metadata, after the membership. */
+/* Appends the history to a checkpoint's metadata, after the membership and the commit time. */
 void term_history_save(const struct shard *s, struct buf *out);
 /* Returns whether `saved` is empty or a valid term history. `saved` is the part of a checkpoint's
- * metadata after the membership. */
+ * metadata after the membership and the commit time. */
 bool term_history_is_valid(struct cursor saved);
 /* Replaces the history with `saved`, which must be valid. */
 void term_history_load(struct shard *s, struct cursor saved);

@@ -168,9 +168,10 @@ static bool commit_and_reply(struct server *s, struct txn_coordinator *x)
     if (x->task.reply->client_ctx != NULL && !x->task.is_rerouted)
         x->task.reply->client_ctx->database = x->plan->database;
     send_published_messages(s, x);
+    if (MUTATED(s->config.mutant == MUTANT_time_undecided)) c->commit_ms = 0;
     s->stats.transactions += c->kind == FORWARD_PREPARE;
     for (uint32_t i = 0; c->kind == FORWARD_PREPARE && i < c->n; i++)
-        txn_send_decision(s, c->participants[i].group, &c->id, TXN_COMMIT);
+        txn_send_decision(s, c->participants[i].group, &c->id, TXN_COMMIT, c->commit_ms);
     attempt_end(s, x, TXN_COMMIT);
     return true;
 }

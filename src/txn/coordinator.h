@@ -62,6 +62,6 @@ void txn_add_in_doubt_stats(const struct server *s, const struct group_state *gs
                             struct in_doubt_stats *d);
 
 /* ---- internal to src/txn ---- */
-/* Sends a transaction's outcome to a shard. */
+/* Sends a transaction's outcome to a shard. `commit_ms` is the commit time, or 0. */
 void txn_send_decision(struct server *s, struct group_id group, const struct txn_id *id,
-                       enum txn_decision end);
+                       enum txn_decision end, int64_t commit_ms);

@@ -8,7 +8,7 @@
  *    DONE here       Remove the record once no shard is PREPARED any more.
  *
  * If the transaction has a hub (shard/txn/txn.h), the other shards ask only the hub, and
- * keep waiting while the hub is PREPARED.
+ * keep waiting while the hub is PREPARED. The commit time is the latest reported time.
  *
  * Each shard does this for itself, and only after its own record is committed. A deposed
  * leader may have a record that will never commit, and must not make other shards commit
@@ -17,6 +17,7 @@
  * The sweep also ends the reservations of failed coordinators. */
 #include <stdlib.h>
 
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "route/request/request_wait.h"
 #include "route/route.h"
@@ -98,27 +99,30 @@ static bool have_all_reported(const struct open_txn *o)
 
 /* ---- handling replies ---- */
 
-static void decide_locally(struct server *s, struct group_state *gs, const struct txn_id *id,
+static void decide_locally(struct server *s, struct group_state *gs, const struct open_txn *o,
                            enum txn_decision end)
 {
+    const struct txn_id id = o->txn.id; /* The decision frees `o`. */
     struct shard_reply_condition condition;
 
-    if (shard_txn_resolve(gs->shard, id, end, &condition) != SHARD_ACCEPTED) return;
+    if (shard_txn_resolve(gs->shard, &id, end, o->latest_ms, &condition) != SHARD_ACCEPTED) return;
     group_state_mark_dirty(s, gs);
 }
 
 static void on_participant_state(struct server *s, struct group_state *gs, const struct txn_id *id,
-                                 struct group_id from, enum txn_state state)
+                                 struct group_id from, enum txn_state state, int64_t time_ms)
 {
     struct open_txn *o = shard_txn_find(gs->shard, id);
 
     if (o == NULL) return;
+    if (!MUTATED(s->config.mutant == MUTANT_time_in_doubt_own))
+        o->latest_ms = max_i64(o->latest_ms, time_ms);
     if (o->state == TXN_PREPARED && state != TXN_PREPARED) {
-        decide_locally(s, gs, id, state == TXN_DONE ? TXN_COMMIT : TXN_ABORT);
+        decide_locally(s, gs, o, state == TXN_DONE ? TXN_COMMIT : TXN_ABORT);
         return;
     }
     if (o->state == TXN_DONE && state == TXN_PREPARED) {
-        txn_send_decision(s, from, id, TXN_COMMIT);
+        txn_send_decision(s, from, id, TXN_COMMIT, o->time_ms);
         return;
     }
     const uint32_t n = txn_n_groups(&o->txn), i = participant_index(&o->txn, from);
@@ -131,7 +135,7 @@ static void on_participant_state(struct server *s, struct group_state *gs, const
     if (i == n || waits_for_hub) return;
     o->n_reported += !o->has_reported[i];
     o->has_reported[i] = true;
-    if (o->state == TXN_PREPARED && have_all_reported(o)) decide_locally(s, gs, id, TXN_COMMIT);
+    if (o->state == TXN_PREPARED && have_all_reported(o)) decide_locally(s, gs, o, TXN_COMMIT);
 }
 
 static void remove_finished_records(struct server *s, struct group_state *gs)
@@ -148,13 +152,29 @@ static void remove_finished_records(struct server *s, struct group_state *gs)
     mem_free(s->mem, ids, QUERY_TXNS_MAX * sizeof *ids);
 }
 
-/* Returns whether a shard's reply to a status request consists of `n` bytes that are each
- * an enum txn_state. Any other reply is an error message. */
+/* Decodes the time of transaction `i` in a status reply about `n` transactions. A reply without
+ * times gives 0. Returns false if the reply is malformed. */
+static bool get_reported_time(struct bytes reply, uint32_t n, uint32_t i, int64_t *out_ms)
+{
+    const size_t size = sizeof(uint64_t);
+
+    *out_ms = 0;
+    return reply.len == n ||
+           (reply.len == n + n * size &&
+            txn_time_decode((struct bytes){reply.at + n + i * size, size}, out_ms));
+}
+
+/* Returns whether a shard's reply to a status request has an enum txn_state for each of `n`
+ * transactions. Any other reply is an error message. */
 static bool is_valid_status_reply(struct bytes reply, uint32_t n)
 {
-    for (uint32_t i = 0; i < reply.len; i++)
-        if (reply.at[i] < TXN_NO_RECORD || reply.at[i] >= TXN_STATE_END) return false;
-    return reply.len == n;
+    int64_t time_ms;
+
+    for (uint32_t i = 0; i < n; i++)
+        if (!get_reported_time(reply, n, i, &time_ms) || reply.at[i] < TXN_NO_RECORD ||
+            reply.at[i] >= TXN_STATE_END)
+            return false;
+    return true;
 }
 
 static void on_status_reply(struct server *s, struct request *r, const struct forward_reply *reply,
@@ -162,12 +182,14 @@ static void on_status_reply(struct server *s, struct request *r, const struct fo
 {
     struct status_query *query = r->ctx;
     struct group_state *gs = server_group_state_ensure(s, query->from);
+    int64_t time_ms;
 
     if (o == ERROR_NONE && group_state_is_leader(gs) &&
         is_valid_status_reply(reply->bytes, query->n)) {
-        for (uint32_t i = 0; i < query->n; i++)
+        for (uint32_t i = 0; i < query->n && get_reported_time(reply->bytes, query->n, i, &time_ms);
+             i++)
             on_participant_state(s, gs, &query->ids[i], query->to,
-                                 (enum txn_state)reply->bytes.at[i]);
+                                 (enum txn_state)reply->bytes.at[i], time_ms);
         remove_finished_records(s, gs);
     }
     mem_free(s->mem, query, sizeof *query + query->n * sizeof *query->ids);
@@ -274,12 +296,12 @@ static void apply_known_states(struct server *s, struct group_state *gs, const s
 
     /* Count this shard's own state like a report from another shard. If no other shard
      * takes part, that already decides the outcome. */
-    on_participant_state(s, gs, id, gs->group, o->state);
+    on_participant_state(s, gs, id, gs->group, o->state, o->time_ms);
     o = shard_txn_find(gs->shard, id);
     for (uint32_t i = 0; o != NULL && i < txn_n_groups(&o->txn); i++) {
         const struct group_id group = txn_group(&o->txn, i);
         if (!is_shard_dropped(s, group)) continue;
-        on_participant_state(s, gs, id, group, TXN_NO_RECORD);
+        on_participant_state(s, gs, id, group, TXN_NO_RECORD, 0);
         o = shard_txn_find(gs->shard, id);
     }
 }

@@ -123,7 +123,7 @@ static void release_reservation(struct reserve_target *t)
     const struct txn_id id = reservation_id(t);
 
     if (t->reservation_number != 0)
-        txn_send_decision(t->reserver->server, t->group, &id, TXN_ABORT);
+        txn_send_decision(t->reserver->server, t->group, &id, TXN_ABORT, 0);
     t->reservation_number = t->read_commands_hash = 0;
 }
 

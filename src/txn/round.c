@@ -2,6 +2,7 @@
 /* Collects the votes of a round, and sends the decision to the shards. */
 #include "txn/round.h"
 
+#include "base/minmax.h"
 #include "route/request/request_wait.h"
 
 static size_t round_size(const struct txn_round *c)
@@ -63,9 +64,27 @@ static void send_decision(struct server *s, const struct txn_round *c,
 
     if (c->decision == TXN_COMMIT || !participant->is_sent || participant->request != NULL) return;
     if (participant_voted_yes(participant))
-        txn_send_decision(s, group, &c->id, c->decision);
+        txn_send_decision(s, group, &c->id, c->decision, 0);
     else if (is_vote_uncertain(participant))
-        txn_send_decision(s, group, &c->id, TXN_IN_DOUBT);
+        txn_send_decision(s, group, &c->id, TXN_IN_DOUBT, 0);
+}
+
+/* Removes the prepare time from a vote TXN_VOTE_YES_AT, which then is a TXN_VOTE_YES. */
+static void take_prepare_time(struct txn_round *c, struct txn_participant *participant)
+{
+    struct buf *reply = &participant->reply;
+    const size_t size = sizeof(uint64_t);
+    int64_t time_ms;
+
+    if (c->kind != FORWARD_PREPARE || reply->len == 0 || reply->at[0] != TXN_VOTE_YES_AT) return;
+    if (reply->len <= size ||
+        !txn_time_decode((struct bytes){reply->at + reply->len - size, size}, &time_ms)) {
+        participant->outcome = ERROR_UNCERTAIN;
+        return;
+    }
+    reply->at[0] = TXN_VOTE_YES;
+    reply->len -= size;
+    c->commit_ms = max_i64(c->commit_ms, time_ms);
 }
 
 void round_on_reply(struct server *s, struct request *r, const struct forward_reply *reply,
@@ -79,6 +98,7 @@ void round_on_reply(struct server *s, struct request *r, const struct forward_re
     if (o == ERROR_NONE) {
         buf_put(&participant->reply, reply->bytes.at, reply->bytes.len);
         participant->position = position_from_wire(&reply->position);
+        take_prepare_time(c, participant);
     }
     c->n_in_flight--;
     if (!c->is_detached) {
@@ -145,16 +165,20 @@ enum round_result round_tally_votes(const struct txn_round *c,
 /* If the message is lost, the shards resolve the transaction among themselves
  * (in_doubt.c). */
 void txn_send_decision(struct server *s, struct group_id group, const struct txn_id *id,
-                       enum txn_decision end)
+                       enum txn_decision end, int64_t commit_ms)
 {
     struct request *r = request_new(s, FORWARD_RESOLVE, group, 2);
     const struct forward f = {.kind = FORWARD_RESOLVE, .resp_version = 2, .n_commands = 1};
     const uint8_t digit = (uint8_t)('0' + end);
     struct buf txn = buf_new(s->mem);
+    uint8_t time[sizeof(uint64_t)];
 
+    store_u64le(time, (uint64_t)commit_ms);
     forward_encode(&r->body, &f);
     txn_encode(&txn, &(struct txn){.id = *id});
-    forward_put_command(&r->body, (struct bytes[]){buf_bytes(&txn), {&digit, 1}}, 2);
+    forward_put_command(&r->body,
+                        (struct bytes[]){buf_bytes(&txn), {&digit, 1}, {time, sizeof time}},
+                        commit_ms != 0 ? 3 : 2);
     buf_free(&txn);
     r->origin = FROM_SERVER;
     /* The request is idempotent, so it may be resent like a read after a lost

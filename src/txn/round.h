@@ -29,6 +29,7 @@ struct txn_round {
      * stopped waiting for this attempt (`is_detached`). If the value is TXN_COMMIT, nothing is
      * sent, because no decision is needed or it was already sent. */
     enum txn_decision decision;
+    int64_t commit_ms; /* The latest prepare time of the votes so far, or 0. */
     uint32_t n_in_flight;
     /* The shard that is prepared first, so that the commands for the other shards can be
      * derived from its replies; 0 if none. */

@@ -46,6 +46,7 @@ struct meta_command {
     uint32_t databases[2];
     uint64_t keys;
     uint64_t version; /* The version of the shard's record that the sender has seen. */
+    int64_t time_ms;  /* Not before the commit time of any write in the reported shards. */
     uint32_t n_rows;
     struct meta_command_row rows[META_COMMAND_ROWS_MAX];
 };

@@ -122,6 +122,7 @@ unit_tests = [
     ['client/session_token', ['server/stub_server.c', 'client/session_token_test.c']],
     ['shard/resend_window', ['shard/resend_window_test.c']],
     ['shard/shard', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/shard_test.c']],
+    ['shard/commit_clock', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/commit_clock_test.c']],
     ['shard/term_history', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/term_history_test.c']],
     ['shard/multi/site', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/multi/site_test.c']],
     ['shard/multi/site_collection', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/multi/site_collection_test.c']],

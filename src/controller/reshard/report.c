@@ -2,8 +2,10 @@
 /* Sends the reports of the sources that this server leads to the meta leader, all in one
  * RESHARD_REPORT command, and keeps the progress from the reply. A server that leads no
  * source sends the command without reports. docs/internals/wire-format.md has the bytes. */
+#include "base/minmax.h"
 #include "controller/reshard/control.h"
 #include "meta/reshard.h"
+#include "shard/commit_clock.h"
 
 enum {
     REPEAT_MS = 200,
@@ -189,23 +191,39 @@ static const struct meta_shard *find_full_destination(const struct server *s)
     return NULL;
 }
 
+/* Returns a time that is not before any write of a source that has sent END, or else 0. */
+static int64_t end_time_ms(const struct server *s, const struct reshard_report *report)
+{
+    const struct shard *source = server_group_state_find(s, report->group)->shard;
+
+    return report->state == RESHARD_STATE_ENDED && shard_has_commit_times(source)
+               ? shard_latest_write_ms(source, s->wall)
+               : 0;
+}
+
 static void send_reports(struct server *s, struct reshard_reporter *reporter)
 {
     const struct meta_shard *full = find_full_destination(s);
     struct buf encoded = buf_new(s->mem);
     uint64_t at = 0, group;
+    int64_t time_ms = 0;
     void *report;
 
-    while (hmap_next(&reporter->reports, &at, &group, &report))
-        if (leads_in_reported_term(s, report)) encode_reshard_report(&encoded, report);
+    while (hmap_next(&reporter->reports, &at, &group, &report)) {
+        if (!leads_in_reported_term(s, report)) continue;
+        encode_reshard_report(&encoded, report);
+        time_ms = max_i64(time_ms, end_time_ms(s, report));
+    }
     if (full != NULL)
         encode_reshard_report(&encoded, &(struct reshard_report){.group = full->group,
                                                                  .staging = reporter->staging,
                                                                  .state = RESHARD_STATE_NO_SPACE});
-    struct request *r = request_new_meta_command(
-        s, 2,
-        &(struct meta_command){.kind = META_COMMAND_RESHARD_REPORT,
-                               .reports = buf_bytes(&encoded)});
+    const struct meta_command command = {
+        .kind = time_ms != 0 ? META_COMMAND_RESHARD_REPORT_AT : META_COMMAND_RESHARD_REPORT,
+        .reports = buf_bytes(&encoded),
+        .time_ms = time_ms,
+    };
+    struct request *r = request_new_meta_command(s, 2, &command);
     buf_free(&encoded);
     reporter->is_urgent = false;
     reporter->sent_at = s->now;

@@ -6,6 +6,7 @@
 #include "base/text.h"
 #include "route/fetch_wait.h"
 #include "route/route.h"
+#include "shard/commit_clock.h"
 #include "shard/txn/backup_hold.h"
 #include "shard/txn/reservation.h"
 
@@ -27,6 +28,13 @@ bool txn_decode(struct bytes in, struct txn *out)
         return false;
     out->groups = (struct bytes){at.at, cursor_remaining(&at)};
     return out->groups.len % sizeof(uint32_t) == 0;
+}
+
+bool txn_time_decode(struct bytes in, int64_t *out_ms)
+{
+    if (in.len != sizeof(uint64_t) || load_u64le(in.at) > COMMIT_MS_MAX) return false;
+    *out_ms = (int64_t)load_u64le(in.at);
+    return true;
 }
 
 void prepare_header_encode(struct buf *out, const struct prepare_header *h)
@@ -83,6 +91,16 @@ static const struct reservation_request *reservation_decode(struct bytes in, str
     return out;
 }
 
+/* Stores the vote in the first byte of the reply, and appends the prepare time if there is one. */
+static void complete_vote(struct buf *reply, const struct shard *shard, const struct txn_id *id,
+                          enum txn_vote vote)
+{
+    const int64_t time_ms = vote == TXN_VOTE_YES ? shard_txn_time_ms(shard, id) : 0;
+
+    reply->at[0] = (uint8_t)(time_ms != 0 ? TXN_VOTE_YES_AT : vote);
+    if (time_ms != 0) buf_put_u64(reply, (uint64_t)time_ms);
+}
+
 enum shard_refusal evaluate_txn_prepare(struct server *s, struct group_state *gs, struct request *r,
                                         struct forward f, struct shard_position position,
                                         struct pending_reply *a,
@@ -126,7 +144,7 @@ enum shard_refusal evaluate_txn_prepare(struct server *s, struct group_state *gs
                       ? shard_txn_prepare(gs->shard, &q, &txn, &reply, condition, &vote)
                       : SHARD_PREFIX_CLOSED;
         if (refusal == SHARD_ACCEPTED)
-            a->bytes.at[0] = (uint8_t)vote;
+            complete_vote(&a->bytes, gs->shard, &txn.id, vote);
         else
             a->bytes.len = 0;
     }
@@ -198,14 +216,17 @@ enum shard_refusal evaluate_txn_resolve(struct group_state *gs, struct forward f
                                         struct pending_reply *a,
                                         struct shard_reply_condition *condition)
 {
-    struct bytes args[2];
+    struct bytes args[3];
     struct txn txn;
+    int64_t end, commit_ms = 0;
 
-    if (!pop_header_command(&f, args, 2) || !txn_decode(args[0], &txn)) return SHARD_NOT_LEADER;
-    int64_t end;
+    if (!pop_header_command(&f, args, 2) &&
+        !(pop_header_command(&f, args, 3) && txn_time_decode(args[2], &commit_ms)))
+        return SHARD_NOT_LEADER;
+    if (!txn_decode(args[0], &txn)) return SHARD_NOT_LEADER;
     if (!parse_i64(args[1], &end) || end < TXN_ABORT || end > TXN_IN_DOUBT) return SHARD_NOT_LEADER;
     const enum shard_refusal refusal = shard_txn_resolve(gs->shard, &txn.id, (enum txn_decision)end,
-                                                         condition);
+                                                         commit_ms, condition);
     if (refusal == SHARD_ACCEPTED) buf_put_u8(&a->bytes, 1);
     return refusal;
 }
@@ -229,6 +250,7 @@ enum shard_refusal evaluate_txn_status(struct server *s, struct group_state *gs,
     struct bytes *queries = mem_alloc_zeroed(s->mem, n * sizeof *queries);
     enum shard_refusal refusal = n > 0 && pop_header_command(&f, queries, n) ? SHARD_ACCEPTED
                                                                              : SHARD_NOT_LEADER;
+    struct buf times = buf_new(s->mem);
 
     for (uint32_t i = 0; refusal == SHARD_ACCEPTED && i < n; i++) {
         struct txn txn;
@@ -244,7 +266,10 @@ enum shard_refusal evaluate_txn_status(struct server *s, struct group_state *gs,
         if (refusal != SHARD_ACCEPTED) break;
         merge_reply_conditions(condition, &single);
         buf_put_u8(&a->bytes, (uint8_t)state);
+        buf_put_u64(&times, (uint64_t)shard_txn_time_ms(gs->shard, &txn.id));
     }
+    if (shard_has_commit_times(gs->shard)) buf_put(&a->bytes, times.at, times.len);
+    buf_free(&times);
     if (refusal != SHARD_ACCEPTED) a->bytes.len = 0;
     mem_free(s->mem, queries, n * sizeof *queries);
     return refusal;

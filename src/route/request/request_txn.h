@@ -14,19 +14,21 @@
  *             followed by the replies of the commands.
  *             From feature level 4, a sixth argument may name a reservation: its u64
  *             number, and the key locks to reserve, if any.
+ *             From level 5, a yes vote is TXN_VOTE_YES_AT, and the reply ends with a time.
  *   TXN_READ  Reads keys without locking them. Carries the keys, encoded as watched
  *             keys, and the commands that read them. The reply is a yes vote, u64
  *             minimum ns since any of the keys changed, u64 log index of each key's
  *             last change, and the reply that EXEC would return.
  *   RESOLVE   The second phase of two-phase commit. Carries the transaction, and its
- *             outcome as a digit.
+ *             outcome as a digit. From level 5, the commit time follows.
  *   TXN_STATUS
  *             Queries the state of in-doubt transactions. Each argument is a
  *             transaction followed by u8: whether the sender has it in state PREPARED.
- *             The reply is one state byte per transaction.
+ *             The reply is one state byte per transaction. From level 5, one time
+ *             per transaction follows (open_txn.time_ms).
  *
  * A transaction is encoded as u32 server, u64 incarnation, u64 number. In PREPARE, the
- * participating groups follow as u32 each. */
+ * participating groups follow as u32 each. A time is a u64. */
 #pragma once
 
 #include "route/request/request_eval.h"
@@ -53,6 +55,9 @@ void txn_encode(struct buf *out, const struct txn *txn);
 /* Decodes the output of txn_encode(). The result points into `in`. Returns false if `in` is
  * malformed. */
 MUST_USE bool txn_decode(struct bytes in, struct txn *out);
+
+/* Decodes a prepare time or a commit time. Returns false if `in` is malformed. */
+MUST_USE bool txn_time_decode(struct bytes in, int64_t *out_ms);
 
 /* Evaluates PREPARE, the first phase of two-phase commit. Each evaluate_ function in this file
  * writes its reply into `a`, sets `condition` and returns SHARD_ACCEPTED, or returns the reason why

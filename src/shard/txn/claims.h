@@ -15,7 +15,7 @@ struct shard_txns {
     /* Hashes of the transaction ids that must not be prepared in this term, because this
      * shard has reported to another shard that it has no record of them. */
     struct hmap blocked_ids;
-    uint32_t n_prepared;
+    struct heap prepared; /* The PREPARED transactions (open_txn.by_time). */
     /* Number of prepared transactions and reservations that hold key locks (claims). */
     uint32_t n_holders;
     uint32_t n_writes; /* Number of write claims. */

@@ -131,6 +131,18 @@ struct txn_record_head txn_record_open(struct txn_record_reader *r, struct shard
     return h;
 }
 
+struct entry_time txn_record_read_times(struct txn_record_reader *r, enum txn_state state)
+{
+    if (state == TXN_PREPARED) (void)txn_record_skip(r, txn_record_read_number(r, 4));
+    txn_record_load(r, r->at + TXN_TIMES_BYTES_MAX);
+    if (r->is_corrupt) return (struct entry_time){0};
+
+    const struct bytes rest = {r->bytes.at + r->at, r->bytes.len - r->at};
+    if (state == TXN_PREPARED) return entry_time_decode(rest);
+    if (rest.len < sizeof(uint64_t)) return (struct entry_time){0};
+    return (struct entry_time){.commit_ms = (int64_t)load_u64le(rest.at), .is_level_5 = true};
+}
+
 void txn_record_encode_header(struct buf *out, const struct txn *txn, enum txn_state state)
 {
     const uint32_t n = txn_n_groups(txn);

@@ -3,8 +3,12 @@
  * record is divided into numbered system items. For use within src/shard/txn. */
 #pragma once
 
+#include "shard/entry_time.h"
 #include "shard/shard_internal.h"
 #include "shard/txn/txn.h"
+
+/* Maximum size of the times in a PREPARED record, including their header. */
+enum { TXN_TIMES_BYTES_MAX = 24 };
 
 /* Reads a transaction's record, whose items are loaded only as far as needed. */
 struct txn_record_reader {
@@ -38,6 +42,8 @@ uint32_t txn_record_read_number(struct txn_record_reader *r, size_t len);
  * caller must check r->is_corrupt, and free r->bytes. */
 struct txn_record_head txn_record_open(struct txn_record_reader *r, struct shard *s,
                                        const struct txn_id *id);
+/* Returns the times of a record that has just been opened. A DONE record has only commit_ms. */
+struct entry_time txn_record_read_times(struct txn_record_reader *r, enum txn_state state);
 /* Appends the header of a record. txn_record_emit() fills in the number of parts. */
 void txn_record_encode_header(struct buf *out, const struct txn *txn, enum txn_state state);
 /* Emits the effects that delete the items from number `from` up to, but not including, `upto`. */

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "meta/meta.h"
 #include "shard/corruption.h"
@@ -16,9 +17,6 @@
 #include "shard/txn/claims.h"
 #include "shard/txn/record.h"
 #include "shard/txn/reservation.h"
-
-/* Maximum size of the timestamp in a PREPARED record, including the timestamp's header. */
-enum { TIME_BYTES_MAX = 16 };
 
 /* A request that waits for keys that transactions have locked. The request has a node in each key's
  * queue, in arrival order. shard_next_wakeup() returns its `ticket` once none of the keys is
@@ -232,7 +230,7 @@ static void remove_open_txn(struct shard *s, const struct txn_id *id)
     if (o == NULL) return;
     if (o->state == TXN_PREPARED) {
         claims_unlock_keys(s->txns, o->claims);
-        s->txns->n_prepared--;
+        heap_remove(&s->txns->prepared, &o->by_time);
         claims_wake_waiters(s, o->claims);
     }
     mem_free(s->config.mem, o, open_txn_size(o));
@@ -243,6 +241,8 @@ static void add_open_txn(struct shard *s, const struct txn_id *id, struct log_in
 {
     struct txn_record_reader r;
     const struct txn_record_head h = txn_record_open(&r, s, id);
+    const struct entry_time times = txn_record_read_times(&r, h.state);
+    const int64_t time_ms = times.is_level_5 ? times.commit_ms : 0;
 
     if (r.is_corrupt) {
         buf_free(&r.bytes);
@@ -255,6 +255,8 @@ static void add_open_txn(struct shard *s, const struct txn_id *id, struct log_in
     *o = (struct open_txn){.txn = {*id, {o->storage, h.groups_len}},
                            .state = h.state,
                            .change = change,
+                           .time_ms = time_ms,
+                           .latest_ms = time_ms,
                            .since = s->now,
                            .has_reported = (bool *)(claims + h.claims_len),
                            .is_in_doubt = inherited,
@@ -265,7 +267,7 @@ static void add_open_txn(struct shard *s, const struct txn_id *id, struct log_in
     buf_free(&r.bytes);
     if (o->state == TXN_PREPARED) {
         claims_lock_keys(s->txns, o->claims);
-        s->txns->n_prepared++;
+        heap_set(&s->txns->prepared, &o->by_time, (uint64_t)times.commit_ms);
     }
     const void *old = hmap_put(&s->txns->open_txns, txn_id_hash(id), o);
     check(old == NULL);
@@ -279,6 +281,7 @@ void claims_init(struct shard *s)
                                    .reservations = hmap_new(s->config.mem),
                                    .locked_keys = hmap_new(s->config.mem),
                                    .blocked_ids = hmap_new(s->config.mem),
+                                   .prepared = heap_new(s->config.mem),
                                    .waiters = hmap_new(s->config.mem),
                                    .key_queues = hmap_new(s->config.mem)};
 }
@@ -301,6 +304,7 @@ void txn_free_state(struct shard *s)
     void *value;
 
     if (s->txns == NULL) return;
+    heap_free(&s->txns->prepared);
     while (hmap_next(&s->txns->open_txns, &at, &hash, &value))
         mem_free(s->config.mem, value, open_txn_size(value));
     reservations_free(s);
@@ -538,7 +542,7 @@ static void emit_prepared_record(struct shard *s, const struct txn *txn, struct 
 
     txn_record_encode_header(&record, txn, TXN_PREPARED);
     buf_reserve(&record,
-                2 * sizeof(uint32_t) + claims.len + events.len + TIME_BYTES_MAX + effects.len);
+                2 * sizeof(uint32_t) + claims.len + events.len + TXN_TIMES_BYTES_MAX + effects.len);
     buf_put_u32(&record, (uint32_t)(claims.len / sizeof(uint64_t)));
     buf_put(&record, claims.at, claims.len);
     buf_put_u32(&record, (uint32_t)events.len);
@@ -630,13 +634,16 @@ int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id)
     struct txn_record_reader r;
 
     (void)txn_record_open(&r, s, id);
-    (void)txn_record_skip(&r, txn_record_read_number(&r, 4));
-    txn_record_load(&r, r.at + TIME_BYTES_MAX);
-    int64_t time_ms = 0;
-    if (!r.is_corrupt)
-        time_ms = entry_time_decode((struct bytes){r.bytes.at + r.at, r.bytes.len - r.at}).time_ms;
+    const int64_t time_ms = txn_record_read_times(&r, TXN_PREPARED).time_ms;
     buf_free(&r.bytes);
     return time_ms;
+}
+
+int64_t txn_oldest_prepare_ms(const struct shard *s)
+{
+    const struct heap_node *oldest = s->txns != NULL ? heap_min(&s->txns->prepared) : NULL;
+
+    return oldest != NULL ? (int64_t)oldest->key : INT64_MAX;
 }
 
 /* Opens a PREPARED record and loads all its items. Returns false if an item is corrupt.
@@ -653,7 +660,8 @@ static bool open_complete_record(struct txn_record_reader *r, struct shard *s,
 
 /* Starts the log entry that commits a transaction, by adding the effects stored in its PREPARED
  * record `r`. */
-static void emit_prepared_effects(struct shard *s, const struct txn_record_reader *r)
+static void emit_prepared_effects(struct shard *s, const struct txn_record_reader *r,
+                                  int64_t commit_ms)
 {
     struct bytes events;
     struct effect e;
@@ -665,8 +673,10 @@ static void emit_prepared_effects(struct shard *s, const struct txn_record_reade
     check(get_u32(&in, &n) && get_bytes(&in, n, &events));
     if (s->notify.events != NULL) buf_put(&s->notify.events->out, events.at, events.len);
     const struct bytes effects = {in.at, cursor_remaining(&in)};
+    const struct entry_time prepare = entry_time_decode(effects);
     entry_time_encode(s, &s->next_entry.buf,
-                      &(struct entry_time){.prepared_ms = entry_time_decode(effects).time_ms,
+                      &(struct entry_time){.commit_ms = max_i64(commit_ms, prepare.commit_ms),
+                                           .prepared_ms = prepare.time_ms,
                                            .prepared_index = shard_txn_find(s, r->id)->change});
     in = entry_effects_cursor(effects, NULL);
     while ((result = effect_decode(&in, &e)) == EFFECT_OK)
@@ -675,7 +685,7 @@ static void emit_prepared_effects(struct shard *s, const struct txn_record_reade
 }
 
 enum shard_refusal shard_txn_resolve(struct shard *s, const struct txn_id *id,
-                                     enum txn_decision decision,
+                                     enum txn_decision decision, int64_t commit_ms,
                                      struct shard_reply_condition *condition)
 {
     reservation_release(s, id);
@@ -693,9 +703,11 @@ enum shard_refusal shard_txn_resolve(struct shard *s, const struct txn_id *id,
 
     struct buf done = buf_new(s->config.mem);
     txn_record_encode_header(&done, &o->txn, TXN_DONE);
+    if (commit_ms != 0) buf_put_u64(&done, (uint64_t)commit_ms);
     evaluation_begin_entry(s, s->wall);
     if (commit) {
-        emit_prepared_effects(s, &prepared);
+        commit_clock_observe(s, commit_ms);
+        emit_prepared_effects(s, &prepared, commit_ms);
         buf_free(&prepared.bytes);
     }
     if (commit && !MUTATED(s->config.txn_bugs.omits_done_record))
@@ -785,6 +797,13 @@ struct open_txn *shard_txn_find(const struct shard *s, const struct txn_id *id)
     return o != NULL && txn_id_equal(&o->txn.id, id) ? o : NULL;
 }
 
+int64_t shard_txn_time_ms(const struct shard *s, const struct txn_id *id)
+{
+    const struct open_txn *o = shard_txn_find(s, id);
+
+    return o != NULL ? o->time_ms : 0;
+}
+
 struct open_txn *shard_txn_next(const struct shard *s, uint64_t *at)
 {
     uint64_t hash;
@@ -796,7 +815,7 @@ struct open_txn *shard_txn_next(const struct shard *s, uint64_t *at)
 
 uint32_t shard_txn_count(const struct shard *s, uint32_t *prepared)
 {
-    *prepared = s->txns == NULL ? 0 : s->txns->n_prepared;
+    *prepared = s->txns == NULL ? 0 : s->txns->prepared.count;
     return s->txns == NULL ? 0 : (uint32_t)s->txns->open_txns.count;
 }
 

@@ -25,6 +25,9 @@
  *      the same keys. The holder of a reservation (reservation.h) has already waited.
  *  C4  A shard that its own record does not list commits only after the coordinator or
  *      the hub has done so.
+ *  C5  All shards log the same commit time, the latest of their prepare times. Votes, decisions
+ *      and status replies carry these times. A PREPARE below feature level 5 contributes no time,
+ *      but its shard never logs a commit time before that PREPARE.
  *
  * The record is split into system items with the key u8 SYSTEM_TXN, u32 server, u64
  * incarnation, u64 number, u32 part. Their concatenated values are:
@@ -32,6 +35,7 @@
  *      u8 format 1, u8 state, u32 parts, u8 n, n * u32 group
  *      if PREPARED: u32 n, n * u64 claim, u32 n, n bytes of events (data/event.h),
  *                   effects, from level 4 with the metadata of an entry (entry_time.h)
+ *      if DONE: u64 commit time, unless it is unknown
  *
  * Format 2 is for more than TXN_LEVEL_3_GROUPS groups. There the first n is a u32.
  *
@@ -43,6 +47,7 @@
 #pragma once
 
 #include "base/hash.h"
+#include "base/heap.h"
 #include "shard/shard.h"
 
 enum {
@@ -109,6 +114,8 @@ enum txn_vote {
     TXN_VOTE_RESERVED,
     /* A backup has paused new transactions (backup_hold.h). src/route sends this vote. */
     TXN_VOTE_BACKUP_HOLD,
+    /* TXN_VOTE_YES in a reply that ends with the u64 prepare time. src/route sends this vote. */
+    TXN_VOTE_YES_AT,
 };
 
 enum txn_decision {
@@ -128,9 +135,9 @@ MUST_USE enum shard_refusal shard_txn_prepare(struct shard *s, const struct shar
                                               enum txn_vote *vote);
 /* Commits or aborts a prepared transaction, or marks it as in doubt (TXN_IN_DOUBT). Does
  * nothing if the transaction is not PREPARED here. If `id` names a reservation, ends that
- * reservation. */
+ * reservation. `commit_ms` is the commit time (C5), or 0 if there is none. */
 MUST_USE enum shard_refusal shard_txn_resolve(struct shard *s, const struct txn_id *id,
-                                              enum txn_decision decision,
+                                              enum txn_decision decision, int64_t commit_ms,
                                               struct shard_reply_condition *condition);
 /* Sets `state` to the transaction's state in this shard, for another shard that asks. The
  * result is valid once `condition` is met. `prepared` means that the asking shard is
@@ -150,6 +157,12 @@ struct open_txn {
     enum txn_state state; /* TXN_PREPARED or TXN_DONE. */
     /* The log entry that gave the transaction its current `state`. */
     struct log_index change;
+    /* The prepare time or, in state TXN_DONE, the commit time. 0 if there is none (C5). */
+    int64_t time_ms;
+    /* The latest of `time_ms` and the times that other shards have reported. */
+    int64_t latest_ms;
+    /* If PREPARED: the node in shard_txns.prepared, with the earliest possible commit time. */
+    struct heap_node by_time;
     /* When this server learned that the transaction has its current `state`. */
     struct instant since;
     /* Used to resolve a transaction whose coordinator sent no decision (src/txn/in_doubt.c).
@@ -169,6 +182,8 @@ struct open_txn {
 /* Returns this shard's record of the transaction `id`, which is prepared (TXN_PREPARED)
  * or committed (TXN_DONE). Returns NULL if there is no record. */
 struct open_txn *shard_txn_find(const struct shard *s, const struct txn_id *id);
+/* Returns the `time_ms` of the transaction's record, or 0 if there is no record. */
+int64_t shard_txn_time_ms(const struct shard *s, const struct txn_id *id);
 /* Iterates over this shard's transaction records and returns NULL at the end. Start with
  * `*at` set to 0. No record may be added or removed during the iteration. */
 struct open_txn *shard_txn_next(const struct shard *s, uint64_t *at);

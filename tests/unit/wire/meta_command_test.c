@@ -81,6 +81,10 @@ static const struct encoding_case {
      TEXT("\2\10POSTPONE\20\5\0\0\0\6\0\0\0\7\0\0\0\0\0\0\0")},
     {{.kind = META_COMMAND_RESUME, .group = {5}, .version = 7},
      TEXT("\2\6RESUME\14\5\0\0\0\7\0\0\0\0\0\0\0")},
+    {{.kind = META_COMMAND_CLOSED_AT, .keyspace = 3, .group = {5}, .keys = 6, .time_ms = 7},
+     TEXT("\2\11CLOSED_AT\30\3\0\0\0\5\0\0\0\6\0\0\0\0\0\0\0\7\0\0\0\0\0\0\0")},
+    {{.kind = META_COMMAND_RESHARD_REPORT_AT, .reports = TEXT("abc"), .time_ms = 7},
+     TEXT("\3\21RESHARD_REPORT_AT\3abc\10\7\0\0\0\0\0\0\0")},
 };
 enum { N_CASES = sizeof cases / sizeof cases[0], ARGS_MAX = 2 + META_COMMAND_ROWS_MAX + 1 };
 

@@ -30,7 +30,7 @@ static void commit(struct shard_world *w, uint32_t id, const struct txn *txn)
 {
     struct shard_reply_condition condition;
 
-    assert_int_equal(shard_txn_resolve(w->replicas[id].shard, &txn->id, TXN_COMMIT, &condition),
+    assert_int_equal(shard_txn_resolve(w->replicas[id].shard, &txn->id, TXN_COMMIT, 0, &condition),
                      SHARD_ACCEPTED);
 }
 

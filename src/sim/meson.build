@@ -83,6 +83,8 @@ sim_sources = files(
     'scale/scale.c',
     'scale/writers.c',
     'workloads/feed/archiver.c',
+    'workloads/feed/cut_reader.c',
+    'workloads/feed/cuts.c',
     'workloads/broken_links.c',
     'workloads/failed_disk.c',
     'workloads/sim_conn.c',

@@ -182,6 +182,8 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(backups, "backups completed")                                                             \
     MARK(backups_interrupted, "backups interrupted")                                               \
     MARK(restores, "points in time that were restored")                                            \
+    MARK(cuts, "cuts that were checked")                                                           \
+    MARK(final_cuts, "cuts with all acknowledged writes")                                          \
     MARK(feed_changes, "feed entries with changes that matched the log")                           \
     MARK(feed_snapshots, "feed snapshots that matched the log")                                    \
     MARK(feed_restarts, "feed snapshots that began again")                                         \

@@ -121,6 +121,8 @@ extern const struct workload workload_mirror, workload_async_mirror;
 extern const struct workload workload_mirror_feed;
 /* Tests point-in-time restore. See point_in_time.c. */
 extern const struct workload workload_point_in_time;
+/* Tests commit times, closed times and cuts. See cuts.c. */
+extern const struct workload workload_cuts;
 /* Tests KEYS and SCAN during reshardings. See reshard_scans.c. */
 extern const struct workload workload_reshard_scans;
 /* Creates the shards of a scale plan and writes to them. See scale/writers.h. */

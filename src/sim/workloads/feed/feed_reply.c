@@ -36,6 +36,9 @@ static void set_entry_field(struct feed_reply_entry *e, struct bytes name, struc
     if (bytes_equal(name, BYTES_OF("next"))) e->next = value;
     if (bytes_equal(name, BYTES_OF("commit"))) e->commit = value;
     if (bytes_equal(name, BYTES_OF("closed"))) e->closed = value;
+    if (bytes_equal(name, BYTES_OF("promised"))) e->promised = value;
+    if (bytes_equal(name, BYTES_OF("streams"))) e->streams = value;
+    if (bytes_equal(name, BYTES_OF("adopted"))) e->adopted = value;
     if (bytes_equal(name, BYTES_OF("current"))) e->is_current = true;
 }
 

@@ -25,6 +25,7 @@ phase_model() {
     model=tests/model/paxos
     expect "each rule of Paxos keyspaces is needed" /usr/bin/python3 $model/cases.py
     expect "random MODE paxos histories pass" /usr/bin/python3 $model/search.py "${model_search[@]}"
+    expect "any witness can continue a MODE paxos feed" /usr/bin/python3 $model/feed.py
 }
 
 # phase_exhaustive MODEL checks every scenario of one model up to a size.

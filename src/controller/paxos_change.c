@@ -11,6 +11,7 @@
 #include "base/mutation.h"
 #include "controller/controller.h"
 #include "route/outage.h"
+#include "shard/evict/limit.h"
 
 enum { PAUSE_MS_MAX = 1000, PAUSE_ROUND_TRIPS = 6, REPEAT_MS = 100 };
 
@@ -67,6 +68,8 @@ static void install_member_list(struct server *s, struct group_state *gs,
                                 const struct meta_shard *record)
 {
     gs->controller->paxos_change = (struct paxos_change){0};
+    /* The new epoch must not be used with the old value of MIRROR. */
+    shard_load_evict_options(gs->shard);
     shard_set_paxos_members(gs->shard, member_list_epoch(record), record->voters, record->n_voters,
                             record->old, count_old_voters(record));
     peers_report_connected_to_shard(s, gs->shard);

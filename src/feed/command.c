@@ -9,6 +9,12 @@
 /* In MODE multi, a feed entry's id contains a version vector and can therefore be long. */
 enum { ID_BYTES_MAX = 256 << 10 };
 
+static bool has_feed(const struct meta *m, const struct meta_keyspace *k)
+{
+    return policy_has_capability(&k->policy, CAPABILITY_EARLY_FEED) ||
+           m->cluster.feature_level >= META_FEATURE_FULL_FEED;
+}
+
 static void reply_mode_error(struct server *s, struct client_ctx *c, struct bytes keyspace)
 {
     char text[ERROR_FORMAT_MAX];
@@ -44,7 +50,7 @@ static void list_keyspace_streams(struct server *s, struct client_ctx *c, struct
         client_reply_error_code(s, c, k == NULL ? ERROR_NOKEYSPACE : ERROR_FEED_VERSION);
         return;
     }
-    if (!policy_has_capability(&k->policy, CAPABILITY_FEED)) {
+    if (!has_feed(&s->meta, k)) {
         reply_mode_error(s, c, keyspace);
         return;
     }
@@ -124,7 +130,7 @@ enum error_code feed_resolve_stream(const struct server *s, const struct client_
         return feed_name_is_resharded(&s->meta, name) ? ERROR_FEED_RESHARDED : ERROR_FEED_UNKNOWN;
     if (feed_name_is_catalog(name)) return check_catalog_access(c, name->form);
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, name->keyspace);
-    if (!policy_has_capability(&k->policy, CAPABILITY_FEED)) return ERROR_FEED_MODE;
+    if (!has_feed(&s->meta, k)) return ERROR_FEED_MODE;
     if (name->form == FEED_RAW && !policy_has_capability(&k->policy, CAPABILITY_RAW_FEED))
         return ERROR_FEED_RAW_MODE;
     return name->form != FEED_JSON && !may_read_keyspace(c, command, k) ? ERROR_FEED_RAW_DENIED

@@ -5,6 +5,7 @@
 #include "feed/id.h"
 #include "feed/log.h"
 #include "feed/multi.h"
+#include "feed/paxos.h"
 #include "feed/read.h"
 #include "route/authorize.h"
 #include "shard/feed_source.h"
@@ -70,6 +71,7 @@ static void job_free(struct server *s, struct feed_job *job)
     heap_remove(&f->timers, &job->timer);
     feed_log_free_state(s, job);
     feed_multi_free_state(s, job);
+    feed_paxos_free_state(s, job);
     external_section_release(&job->external);
     buf_free(&job->out);
     buf_free(&job->texts);
@@ -99,11 +101,12 @@ static bool is_for_local_client(const struct server *s, const struct feed_job *j
 
 static void deliver_outcome(struct server *s, struct feed_job *job)
 {
+    const struct server_id leader = {job->shard != NULL ? shard_leader(job->shard).v : 0};
     const struct feed_message m = {
         .kind = FEED_MESSAGE_RESULT,
         .query_id = job->query_serial,
         .outcome = {.status = job->status,
-                    .leader = {job->shard != NULL ? shard_leader(job->shard).v : 0},
+                    .leader = job->redirect.v != 0 ? job->redirect : leader,
                     .n = job->n_entries,
                     .bytes = buf_bytes(&job->out)},
     };
@@ -191,6 +194,7 @@ struct feed_mode {
 
 static const struct feed_mode log_feed = {step_log_job, true};
 static const struct feed_mode site_feed = {feed_multi_step, false};
+static const struct feed_mode paxos_feed = {feed_paxos_step, false};
 
 static uint64_t wait_end_ns(const struct feed_job *job)
 {
@@ -211,9 +215,8 @@ static enum feed_step step_job(struct server *s, struct feed_job *job)
     if (is_barrier_pending(job) &&
         server_request_timed_out(s, deadline, job->gs->timeouts_postponed_until))
         return feed_job_fail(job, ERROR_NOLEADER);
-    /* MODE paxos lacks CAPABILITY_FEED, so clients cannot start a job there. */
     const struct feed_mode *mode = BY_MODE(shard_column(job->shard), &log_feed, &site_feed,
-                                           &site_feed);
+                                           &paxos_feed);
     const enum feed_step result = mode->step(s, job);
     if (result != FEED_STEP_IDLE || s->now.ns < wait_end_ns(job)) return result;
     if ((job->query.flags & FEED_QUERY_RENEWS) != 0 || !mode->confirms_leadership)
@@ -284,6 +287,7 @@ void feed_on_wal_read(struct server *s, const struct wal_read_result *done)
 
     if (job == NULL) return;
     feed_log_on_wal_read(job, done);
+    feed_paxos_on_wal_read(job, done);
     schedule_job_now(s, job);
 }
 

@@ -48,6 +48,7 @@ struct feed_job {
 
     /* The outcome so far. */
     enum feed_status status;
+    struct server_id redirect; /* With FEED_REFUSED: the server to try instead of the leader. */
     uint32_t n_entries;
     struct buf out;
     struct external_section external;
@@ -55,6 +56,7 @@ struct feed_job {
     struct shard_watermark watermark; /* See feed_job_confirm_watermark(). */
     bool has_watermark;
     struct feed_multi *multi;    /* The state of multi.c, or NULL. */
+    struct feed_paxos *paxos;    /* The state of paxos.c, or NULL. */
     struct feed_log_state *tail; /* The state of log.c, or NULL. */
     /* For a snapshot: `chunk_id` is the n of the chunk id `0-n` after which the job continues. The
      * next field is when the job last requested a checkpoint. */

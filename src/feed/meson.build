@@ -8,6 +8,7 @@ core_sources += files(
     'log.c',
     'multi.c',
     'outcome.c',
+    'paxos.c',
     'read.c',
     'reshard.c',
     'snapshot.c',

@@ -77,8 +77,8 @@ static bool can_query_server(const struct server *s, struct server_id id)
     return id.v != 0 && (id.v == s->identity.server.v || outage_may_send_request(s, id));
 }
 
-/* Returns the presumed leader, or else the next voter to try, or 0. In MODE multi, every
- * replica leads a group of its own. */
+/* Returns the presumed leader, or else the next voter to try, or 0. In MODE multi and MODE paxos,
+ * every replica leads a group of its own. */
 static struct server_id choose_leader(struct server *s, struct feed_read *r,
                                       const struct meta_shard *shard)
 {
@@ -86,7 +86,9 @@ static struct server_id choose_leader(struct server *s, struct feed_read *r,
     const struct shard *replica = group_state_replica(gs);
     const struct server_id known = replica != NULL ? shard_leader(replica) : gs->route->leader_hint;
 
-    if (group_state_is_leader(gs)) return s->identity.server;
+    const bool is_redirected = r->leader_hint.v != 0 && replica != NULL &&
+                               !shard_has_capability(replica, CAPABILITY_LEADER);
+    if (group_state_is_leader(gs) && !is_redirected) return s->identity.server;
     if (can_query_server(s, r->leader_hint)) return r->leader_hint;
     if (r->n_tries == 0 && known.v != s->identity.server.v && can_query_server(s, known))
         return known;

@@ -38,8 +38,8 @@ enum capability {
     CAPABILITY_MIRROR = IN_MODES(1, 0, 0),
     /* Commands such as BLPOP can wait for a key. */
     CAPABILITY_BLOCKING = IN_MODES(1, 0, 1),
-    /* The keyspace has a change feed, and that feed also has a raw form. */
-    CAPABILITY_FEED = IN_MODES(1, 1, 0),
+    /* The keyspace has a change feed at feature level 4, and that feed also has a raw form. */
+    CAPABILITY_EARLY_FEED = IN_MODES(1, 1, 0),
     CAPABILITY_RAW_FEED = IN_MODES(1, 0, 0),
     /* A replica gets all acknowledged writes only by asking a majority (shard_has_caught_up()). */
     CAPABILITY_MAJORITY_CATCH_UP = IN_MODES(0, 0, 1),

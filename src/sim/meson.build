@@ -107,6 +107,7 @@ sim_sources = files(
     'workloads/commands/users.c',
     'workloads/heavy_commands.c',
     'workloads/commands/job_queues.c',
+    'workloads/leaderless/paxos_feed.c',
     'workloads/leaderless/paxos_key_lists.c',
     'workloads/commands/exec_steps.c',
     'workloads/admin/planned_clients.c',

@@ -147,6 +147,9 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(multi_feed_current, "MODE multi feed entries that matched the site's state")              \
     MARK(multi_feed_partial, "MODE multi feed entries that left the reader behind")                \
     MARK(multi_feed_gaps, "MODE multi feed cursors rejected with GONE or LOST")                    \
+    MARK(paxos_feed_commits, "MODE paxos feed entries with a commit")                              \
+    MARK(paxos_feed_partial, "MODE paxos feed entries without a commit")                           \
+    MARK(paxos_feed_gaps, "MODE paxos feed cursors rejected with GONE")                            \
     MARK(bulk_removals, "collections removed by one mass write")                                   \
     MARK(bulk_expiries, "expired collections hidden by one mass write")                            \
     MARK(bulk_scan_reads, "reads during a scan for the survivors of a mass write")                 \

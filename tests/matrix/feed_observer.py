@@ -15,7 +15,8 @@ class FeedCopy:
     """One process of `sennit feed`, and the keys that result from its lines."""
 
     def __init__(self, testbed, name, options):
-        self.model = Model(strict=options["mode"] != "multi")
+        self.model = Model(strict=options["mode"] not in ("multi", "paxos"))
+        self.hides_expired_keys = options["mode"] == "multi"
         self.first_snapshots = options["shards"]
         self.snapshots = 0
         self.line = b""
@@ -58,7 +59,6 @@ class Feed(Observer):
     """The feeds give the cluster's keys, without a second snapshot. A drop ends its feed."""
 
     name = "feed"
-    modes = ("raft", "primary", "multi")
     copies = {}
 
     def attach(self):
@@ -104,7 +104,7 @@ class Feed(Observer):
         for name, copy in self.copies.items():
             copy.read()
             # Only MODE multi leaves expired keys to the reader.
-            now_ms = None if copy.model.strict else time.time() * 1000
+            now_ms = time.time() * 1000 if copy.hides_expired_keys else None
             keys.update({(name, key): value for key, value in copy.model.contents(now_ms).items()})
         state.assert_same(expected, {"keys": keys})
 

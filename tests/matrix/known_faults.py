@@ -9,7 +9,6 @@ import collections
 KnownFault = collections.namedtuple("KnownFault", "observer operations modes aspects reason")
 
 KNOWN_FAULTS = [KnownFault(*row) for row in (
-    ("feed", "*", "paxos", ["process"], "MODE paxos has no change feed"),
     ("mirror", "*", "multi paxos", ["process"], "a mirror covers only MODE raft and primary"),
     ("mirror", "create", "raft primary", ["keyspaces", "keys"],
      "a mirror does not follow a new keyspace"),

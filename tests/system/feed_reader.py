@@ -261,7 +261,7 @@ class Reader:
 
     def __init__(self, c, keyspace, cursor="0"):
         mode = text(table(checked(c("KEYSPACE", "INFO", keyspace)))["mode"])
-        self.model = Model(strict=mode != "multi")
+        self.model = Model(strict=mode not in ("multi", "paxos"))
         self.streams = [Stream(c, name, cursor, self.model)
                         for name in checked(c("KEYSPACE", "FEED", keyspace))]
 

@@ -119,9 +119,6 @@ def test_each_bad_request_has_its_own_error(three, feed):
     assert c("XREAD", "BLOCK", -1, "STREAMS", name, "0") == "ERR timeout is negative"
     assert c("XREAD", "OTHER", 1, "STREAMS", name, "0") == "ERR syntax error"
 
-    assert c("KEYSPACE", "CREATE", "px", "MODE", "paxos") == "OK"
-    assert c("KEYSPACE", "FEED", "px").startswith("MODE keyspace 'px' is MODE paxos, which has no")
-
 
 def test_dropping_the_keyspace_ends_blocked_reads(three):
     keyspace, name = create(three)

@@ -202,7 +202,7 @@ def test_a_dropped_keyspace_ends_the_command(one, cursor):
 
 def test_errors_before_the_first_line(one, cursor):
     s = one[0]
-    assert "no feed" in fails(s, create(one, "MODE paxos"), "--cursor-file", cursor)
+    assert "NOKEYSPACE" in fails(s, "missing", "--cursor-file", cursor)
     assert not cursor.exists()
     assert "cannot write the cursor file" in fails(s, "default", "--cursor-file", cursor / "x")
     assert "not a regular file" in fails(s, "default", "--cursor-file", cursor.parent)

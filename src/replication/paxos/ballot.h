@@ -32,6 +32,12 @@ static inline bool ballot_equal(struct ballot a, struct ballot b)
     return a.round == b.round && a.number == b.number;
 }
 
+/* Returns whether `later` is `earlier` or a later write of the same round. */
+static inline bool ballot_includes(struct ballot later, struct ballot earlier)
+{
+    return later.round == earlier.round && later.number >= earlier.number;
+}
+
 /* Returns the id of the server that proposed `round`. */
 static inline struct server_id round_proposer(uint64_t round)
 {

@@ -2,10 +2,12 @@
 core_sources += files(
     'acceptor.c',
     'backlog.c',
+    'history.c',
     'in_doubt.c',
     'message.c',
     'paxos.c',
     'proposer.c',
     'survey.c',
     'round_robin.c',
+    'witness.c',
 )

@@ -34,7 +34,18 @@
  *   BALLOTS       replies to SURVEY: varint ticket id, varint last slot, u8 (1 if the
  *                 request's epoch is on disk), blob. For each slot that has a state,
  *                 the blob has: varint slot, accepted ballot, last ballot accepted in
- *                 an earlier round. */
+ *                 an earlier round.
+ *
+ * From feature level 5, these messages serve the change feed (witness.h). Their hash slot is 0, and
+ * each has a varint comparison id first:
+ *
+ *   LIST_CHANGES  u8 (1 if the reader has witnesses), blob: varint log id, varint log index
+ *   CHANGES       u8 (1 if the log id and index are valid), blob: varint log id, varint durable
+ *                 index, and for each slot that has changed since the requested index, or for all
+ *                 slots: varint slot, durable ballot
+ *   LIST_HISTORY  blob of varint slots
+ *   HISTORY       blob. For each requested slot that has a state: varint slot, accepted ballot,
+ *                 last ballot accepted in an earlier round, last ballot received as a copy. */
 #include "replication/paxos/paxos_state.h"
 
 enum {
@@ -64,6 +75,10 @@ static const uint8_t message_fields[PAXOS_MSG_END] = {
     [PAXOS_MSG_BALLOTS] = HAS_ROUND | HAS_PROMISED | HAS_FLAG | HAS_BODY,
     [PAXOS_MSG_QUEUED] = 0,
     [PAXOS_MSG_RIVALS] = HAS_ROUND | HAS_BALLOT | HAS_BODY,
+    [PAXOS_MSG_LIST_CHANGES] = HAS_ROUND | HAS_FLAG | HAS_BODY,
+    [PAXOS_MSG_CHANGES] = HAS_ROUND | HAS_FLAG | HAS_BODY,
+    [PAXOS_MSG_LIST_HISTORY] = HAS_ROUND | HAS_BODY,
+    [PAXOS_MSG_HISTORY] = HAS_ROUND | HAS_BODY,
 };
 
 /* ---- stamps ---- */
@@ -257,6 +272,10 @@ bool paxos_dispatch(struct paxos *p, const struct paxos_message *m)
 {
     if (m->kind == PAXOS_MSG_SURVEY) return paxos_on_survey(p, m);
     if (m->kind == PAXOS_MSG_BALLOTS) return paxos_on_ballots(p, m);
+    if (m->kind == PAXOS_MSG_LIST_CHANGES) return paxos_on_list_changes(p, m);
+    if (m->kind == PAXOS_MSG_CHANGES) return paxos_on_changes(p, m);
+    if (m->kind == PAXOS_MSG_LIST_HISTORY) return paxos_on_list_history(p, m);
+    if (m->kind == PAXOS_MSG_HISTORY) return paxos_on_history(p, m);
     return is_reply(m->kind) ? paxos_handle_reply(p, m) : paxos_handle_request(p, m);
 }
 

@@ -27,6 +27,7 @@ bool paxos_restore_slot(struct paxos *p, uint32_t slot, struct bytes saved)
         return false;
     struct paxos_slot *state = paxos_slot_ensure(p, slot);
     state->latest = state->durable = k;
+    state->copied = k.accepted;
     /* The checkpoint does not store the log index of the hash slot's last entry. Use 1,
      * because 0 would mean that nothing was ever logged for the slot; see
      * paxos_slot_has_state(). */
@@ -78,6 +79,8 @@ void paxos_free(struct paxos *p)
     void *value;
 
     paxos_surveys_free(p);
+    paxos_comparisons_free(p);
+    paxos_history_free(p);
     paxos_in_doubt_free_all(p);
     paxos_backlog_free(p);
     while (hmap_next(&p->slots, &at, &key, &value)) {
@@ -307,6 +310,7 @@ void paxos_on_logged(struct paxos *p, struct log_index index, const struct paxos
         state->preempted = 0;
     update_acceptor_state(p, &state->latest, s, deletes);
     state->index = p->last = index;
+    if (s->kind != PAXOS_PROMISE) paxos_history_record(p, state, s);
     append_unsynced_entry(p, &(struct paxos_unsynced_entry){index, state, state->latest});
 }
 
@@ -429,7 +433,11 @@ void paxos_end_iteration(struct paxos *p, struct instant now, struct paxos_out *
     paxos_backlog_resume(p);
     schedule_wakeup(out, paxos_in_doubt_on_iteration(p));
     schedule_wakeup(out, paxos_surveys_on_iteration(p));
+    schedule_wakeup(out, paxos_comparisons_on_iteration(p));
+    paxos_history_send_durable(p);
     paxos_collect_messages(p, out);
+    out->wants_catch_up = p->history.wants_catch_up;
+    p->history.wants_catch_up = false;
     out->progressed = p->progressed;
     p->progressed = false;
     const struct heap_node *next = heap_min(&p->timers);

@@ -150,6 +150,9 @@ enum paxos_rule {
     /* The state that decides the outcome of such a write must have been accepted by a majority. */
     RULE_ANCESTRY_CHOSEN,
     RULE_REFUSED_WRITE, /* An acceptor that has refused a write confirms no reads. */
+    RULE_FEED_RECENT,   /* The server catches up before it reads keys for a change feed. */
+    RULE_FEED_CHOSEN,   /* A change feed reports only states that a majority has had. */
+    RULE_FEED_EXACT,    /* A member that has skipped a reported state stops being a witness. */
     /* The next rules give clients a definite result, fairness and speed. */
     RULE_IN_DOUBT,     /* A preempted server finds out the outcome of its writes. */
     RULE_RIVALS,       /* Phase 1 waits for the servers that may have pending writes. */
@@ -167,7 +170,8 @@ enum paxos_rule {
     RULE_ELEMENT_VERSION,
     /* A collection that arrives in a copy of a hash slot replaces the local collection. */
     RULE_STATE_REPLACES,
-    RULE_CATCH_UP, /* A replica catches up before it serves a backup. */
+    RULE_CATCH_UP,          /* A replica catches up before it serves a backup. */
+    RULE_FEED_WHOLE_WRITES, /* A hash slot that the feed reads again includes its newer keys. */
     PAXOS_RULE_END,
 };
 
@@ -332,6 +336,8 @@ struct paxos_out {
     /* True if a waiting request may be able to continue, for example because a read or
      * write has finished or a hash slot was acquired. */
     bool progressed;
+    /* This server may have missed writes, and should catch up with paxos_confirm_range_read(). */
+    bool wants_catch_up;
 };
 /* Properties of the cluster that change while the core runs. */
 struct paxos_network {

@@ -46,6 +46,10 @@ enum paxos_msg_kind {
     PAXOS_MSG_BALLOTS,
     PAXOS_MSG_QUEUED,
     PAXOS_MSG_RIVALS,
+    PAXOS_MSG_LIST_CHANGES,
+    PAXOS_MSG_CHANGES,
+    PAXOS_MSG_LIST_HISTORY,
+    PAXOS_MSG_HISTORY,
     PAXOS_MSG_END,
 };
 
@@ -160,6 +164,13 @@ struct paxos_slot {
      * this file). */
     struct paxos_acceptor_state durable;
     struct log_index index; /* The log index of the hash slot's latest entry. */
+    /* The log index of the last change to the accepted state, and the hash slots that come before
+     * and after this one in the order of that index (history.c). */
+    struct log_index changed_at;
+    struct paxos_slot *older, *newer;
+    /* The last state that came from a copy or a checkpoint. This acceptor has had every later state
+     * that its accepted state builds on. */
+    struct ballot copied;
     /* The proposer state, or NULL unless this server is acquiring the hash slot, owns the
      * slot, or is backing off. */
     struct paxos_proposer *proposer;
@@ -249,6 +260,23 @@ struct paxos_catch_up {
     struct instant started;
 };
 
+struct slot_repair {
+    uint32_t slot;
+    /* The handle of the empty write that brings the hash slot up to date; 0 while the
+     * slot is still being acquired. */
+    uint64_t ticket;
+};
+
+/* The state of history.c. */
+struct paxos_history {
+    uint64_t log_id; /* This field and the next are the arguments of paxos_set_log(). */
+    struct log_index base;
+    struct paxos_slot *newest; /* The hash slot that has changed last, or NULL. */
+    struct paxos_held_history *first_held, *last_held;
+    size_t held_bytes;
+    bool wants_catch_up;
+};
+
 struct paxos {
     struct paxos_config config;
     struct mem *mem;
@@ -305,6 +333,8 @@ struct paxos {
      * catch up a second time (survey.c). */
     struct paxos_catch_up catch_ups[PAXOS_SURVEYS_MAX];
     uint32_t n_catch_ups;
+    struct paxos_comparison *comparisons;
+    struct paxos_history history;
 
     struct paxos_batch *msgs;
     uint32_t n_msgs, msgs_cap;
@@ -513,3 +543,26 @@ void paxos_send_ballots(struct paxos *p, uint32_t to, struct paxos_message reply
 struct instant paxos_surveys_on_iteration(struct paxos *p);
 /* Ends all pending range reads (surveys) as PAXOS_LOST. */
 void paxos_surveys_free(struct paxos *p);
+/* Brings one hash slot up to date by acquiring the slot and making an empty write. Call
+ * this repeatedly. Returns true once a majority has accepted the write. */
+bool paxos_advance_slot_repair(struct paxos *p, struct slot_repair *r);
+
+/* ---- history.c ---- */
+/* Records that the latest log entry, with the header `s`, has changed the hash slot's state. */
+void paxos_history_record(struct paxos *p, struct paxos_slot *state, const struct paxos_stamp *s);
+/* Handle the requests LIST_CHANGES and LIST_HISTORY. Return false if the request is malformed. */
+bool paxos_on_list_changes(struct paxos *p, const struct paxos_message *m);
+bool paxos_on_list_history(struct paxos *p, const struct paxos_message *m);
+/* Queues the HISTORY messages whose states are now durable. */
+void paxos_history_send_durable(struct paxos *p);
+/* Discards the HISTORY messages that are still waiting. */
+void paxos_history_free(struct paxos *p);
+
+/* ---- witness.c ---- */
+/* Handle the replies CHANGES and HISTORY. Return false if the reply is malformed. */
+bool paxos_on_changes(struct paxos *p, const struct paxos_message *m);
+bool paxos_on_history(struct paxos *p, const struct paxos_message *m);
+/* Advances all comparisons. Returns when to call again, or 0. */
+struct instant paxos_comparisons_on_iteration(struct paxos *p);
+/* Frees all comparisons. */
+void paxos_comparisons_free(struct paxos *p);

@@ -19,9 +19,9 @@
  * the catch-up this server has every write that was acknowledged before the request arrived.
  *
  * A "census" uses the same messages to find the hash slots that a membership change can skip,
- * because no member of a majority has a write there. A member counts only if the current epoch is
- * on its disk. Otherwise the member could still accept a write from an earlier epoch, and that
- * write could succeed with the old members alone. */
+ * because no member of a majority has a promise or a write there. A member counts only if the
+ * current epoch is on its disk. Otherwise the member could still accept a write from an earlier
+ * epoch, and that write could succeed with the old members alone. */
 #include "replication/paxos/paxos_state.h"
 
 enum {
@@ -51,13 +51,7 @@ struct surveyed_slot {
     /* Bit mask of the other members that have accepted a higher ballot than the one that
      * the local read saw. */
     uint32_t ahead;
-};
-
-struct slot_repair {
-    uint32_t slot;
-    /* The handle of the empty write that brings the hash slot up to date; 0 while the
-     * slot is still being acquired. */
-    uint64_t ticket;
+    bool is_listed; /* Another member has a promise or a write for this hash slot. */
 };
 
 struct paxos_survey {
@@ -211,18 +205,13 @@ void paxos_send_ballots(struct paxos *p, uint32_t to, struct paxos_message reply
     p->scratch.len = 0;
     for (uint32_t i = reply.slot; i <= reply.promised; i++) {
         const struct paxos_slot *b = hmap_find(&p->slots, i);
-        if (b == NULL || b->durable.accepted.round == 0) continue;
+        if (b == NULL || b->durable.promised == 0) continue;
         buf_put_varint(&p->scratch, i);
         ballot_put(&p->scratch, b->durable.accepted);
         ballot_put(&p->scratch, b->durable.previous);
     }
     reply.body = buf_bytes(&p->scratch);
     paxos_send(p, to, &reply);
-}
-
-static bool ballot_includes(struct ballot later, struct ballot earlier)
-{
-    return later.round == earlier.round && later.number >= earlier.number;
 }
 
 bool paxos_on_ballots(struct paxos *p, const struct paxos_message *m)
@@ -243,6 +232,7 @@ bool paxos_on_ballots(struct paxos *p, const struct paxos_message *m)
             !ballot_get(&in, &accepted) || !ballot_get(&in, &previous))
             return false;
         struct surveyed_slot *b = &v->slots[slot - v->range.first];
+        b->is_listed = true;
         if (ballot_includes(accepted, b->read) || ballot_includes(previous, b->read))
             b->holders |= member_bit(m->from);
         if (ballot_compare(accepted, b->read) > 0) b->ahead |= member_bit(m->from);
@@ -303,8 +293,8 @@ static enum paxos_outcome advance_census(struct paxos *p, struct paxos_survey *v
     }
     memset(v->occupied, 0, PAXOS_SLOTS / 8);
     for (uint32_t i = v->range.first; i <= v->range.last; i++) {
-        const bool elsewhere = v->slots[i - v->range.first].highest.round != 0;
-        if (!paxos_slot_is_empty(p, i) || (elsewhere && paxos_rule_is_on(p, RULE_CENSUS_EMPTY)))
+        const bool elsewhere = v->slots[i - v->range.first].is_listed;
+        if (paxos_slot_has_state(p, i) || (elsewhere && paxos_rule_is_on(p, RULE_CENSUS_EMPTY)))
             v->occupied[i / 8] |= (uint8_t)(1u << i % 8);
     }
     return PAXOS_AGREED;
@@ -321,9 +311,7 @@ static bool slot_needs_repair(const struct paxos *p, const struct paxos_survey *
            (ballot_equal(now, b->read) && !is_read_state_chosen(p, v, b));
 }
 
-/* Brings one hash slot up to date by acquiring the slot and making an empty write. Call
- * this repeatedly. Returns true once a majority has accepted the write. */
-static bool advance_slot_repair(struct paxos *p, struct slot_repair *r)
+bool paxos_advance_slot_repair(struct paxos *p, struct slot_repair *r)
 {
     if (r->ticket == 0 && paxos_try_acquire_for_sweep(p, r->slot, p->now))
         r->ticket = paxos_write_noop(p, r->slot);
@@ -348,7 +336,8 @@ static bool catch_up_range(struct paxos *p, struct paxos_survey *v)
         v->deadline.ns = p->now.ns + p->resend_ns;
     }
     for (uint32_t i = 0; i < v->n_repairs; i++)
-        if (!advance_slot_repair(p, &v->repairs[i])) v->repairs[n_remaining++] = v->repairs[i];
+        if (!paxos_advance_slot_repair(p, &v->repairs[i]))
+            v->repairs[n_remaining++] = v->repairs[i];
     v->n_repairs = n_remaining;
     for (; v->next_slot <= v->range.last; v->next_slot++) {
         if (!slot_needs_repair(p, v, v->next_slot)) continue;
@@ -359,7 +348,7 @@ static bool catch_up_range(struct paxos *p, struct paxos_survey *v)
         }
         if (v->n_repairs == v->repairs_cap) return false;
         struct slot_repair r = {.slot = v->next_slot};
-        if (!advance_slot_repair(p, &r)) v->repairs[v->n_repairs++] = r;
+        if (!paxos_advance_slot_repair(p, &r)) v->repairs[v->n_repairs++] = r;
     }
     return v->n_repairs == 0;
 }

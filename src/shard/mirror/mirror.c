@@ -224,6 +224,8 @@ void mirror_run_command(void *ctx, const struct command_call *call)
         shard_reply_error(s, call->reply, ERROR_MIRROR_APPLY_MODE, NULL);
     else if (call->command->id == COMMAND_MIRROR_APPLY)
         mirror_apply(s, call);
+    else if (call->command->id == COMMAND_MIRROR_ADVANCE && mode_has(s, CAPABILITY_SLOT_OWNERS))
+        shard_reply_error(s, call->reply, ERROR_POSITION_MODE, NULL);
     else if (call->command->id == COMMAND_MIRROR_WRITE)
         run_write_command(s, call);
     else if (call->command->id == COMMAND_MIRROR_STATUS)

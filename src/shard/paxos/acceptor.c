@@ -8,7 +8,9 @@
 #include "data/collection/field_ttl.h"
 #include "data/type.h"
 #include "meta/meta.h"
+#include "replication/paxos/witness.h"
 #include "shard/corruption.h"
+#include "shard/mirror/mirror.h"
 #include "shard/rtt.h"
 
 enum {
@@ -308,6 +310,8 @@ enum shard_refusal acceptor_run_request(struct shard *s, const struct shard_requ
 
     *condition = (struct shard_reply_condition){0};
     if (keys.is_cross_slot) return accept_with_error(s, reply, ERROR_BUCKETS);
+    if (is_flushall(q) && shard_mirror_refusal(s, q) != ERROR_NONE)
+        return accept_with_error(s, reply, shard_mirror_refusal(s, q));
     if (has_command_flag(q, CF_FANOUT) && !paxos_may_confirm_range_read(s->acceptor->core))
         return SHARD_BUSY;
     if (!keys.has_keys && is_flushall(q) && acceptor_flush_hits_corruption(s, q))
@@ -337,6 +341,7 @@ enum error_code shard_check_can_block(struct shard *s, const struct shard_reques
     if (!acceptor_supports_collections(s)) return ERROR_TYPES_VERSION;
     const enum error_code error = data_type_of(type)->leaderless_error;
     if (error != ERROR_NONE) return error;
+    if (shard_mirror_refusal(s, q) != ERROR_NONE) return shard_mirror_refusal(s, q);
     s->acceptor->slot = keys.slot;
     return keys.is_cross_slot ? ERROR_BUCKETS : ERROR_NONE;
 }
@@ -457,7 +462,7 @@ bool acceptor_remove_expired(struct shard *s, struct wall_time now)
     struct bytes key;
     uint32_t n = 0;
 
-    while (n < EXPIRED_PER_ITERATION &&
+    while (n < EXPIRED_PER_ITERATION && !mirror_keeps_expired_keys(s) &&
            store_next_expired_key(s->store, (struct wall_time){now.ms - 1}, &steps, &key) &&
            should_expire_here(s, key, now)) {
         acceptor_begin_proposal(s, now, key_slot(key));
@@ -511,6 +516,14 @@ static void add_paxos_counts(struct shard *s)
     *old = now;
 }
 
+/* The local Raft group keeps the membership version at which this replica was created, and so that
+ * version identifies the log. */
+static void set_log_id(struct shard *s)
+{
+    paxos_set_log(s->acceptor->core, shard_raft_status(s).config.version + 1,
+                  store_checkpoint_base(s->store).index);
+}
+
 void acceptor_on_iteration(struct shard *s, struct shard_out *out)
 {
     struct acceptor *a = s->acceptor;
@@ -522,6 +535,7 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     const struct paxos_network network = {
         .rtt_ns = shard_rtt_ns(s),
         .has_turns = m == NULL || m->cluster.feature_level >= META_FEATURE_PAXOS_CONTENTION};
+    if (paxos_log_id(a->core) == 0) set_log_id(s);
     paxos_begin_iteration(a->core, &network, s->now);
     paxos_on_durable(a->core, s->applied);
     acceptor_catch_up_on_iteration(s);
@@ -530,9 +544,10 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     paxos_end_iteration(a->core, s->now, &p);
     a->is_refusing = false;
     a->work = 0;
+    if (p.wants_catch_up) (void)shard_has_caught_up(s, s->now);
     /* Run another iteration to write new entries to the WAL, or to check the result of a quorum
      * read of a slot range (survey). */
-    if (raft_last_index(s->raft).v > logged.v ||
+    if (raft_last_index(s->raft).v > logged.v || p.wants_catch_up ||
         (p.progressed && (a->catch_up.target.ns != 0 || a->sweep.active)))
         out->wake = s->now;
     if (s->config.counts != NULL) add_paxos_counts(s);

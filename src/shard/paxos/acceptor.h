@@ -128,10 +128,18 @@ bool acceptor_collection_is_valid(const struct effect *collection);
 /* Adds the effects that create a received collection to the current log entry. The key
  * must be absent. */
 void acceptor_install_collection(struct shard *s, const struct effect *collection);
+/* Appends the effects that create the collection `item` under the absent `key`. */
+void acceptor_put_collection_effects(struct shard *s, struct bytes key, const struct item *item,
+                                     struct buf *out);
 /* Records an effect of a local request for acceptor_exceeds_limits(). */
 void acceptor_track_growth(struct acceptor *a, const struct effect *e);
 /* Discards the remembered size of a collection that another server has changed. */
 void acceptor_invalidate_size(struct acceptor *a, struct bytes key);
+
+/* ---- acceptor_mirror.c ---- */
+/* The hook write_mirrored (shard/mode.h). */
+enum error_code acceptor_write_mirrored(struct shard *s, const struct command_call *call,
+                                        struct bytes effects);
 
 /* ---- acceptor_range.c ---- */
 /* Returns whether all servers support the messages SURVEY and BALLOTS. */
@@ -169,6 +177,8 @@ void acceptor_sweep_cancel(struct shard *s);
 /* ---- acceptor_log.c ---- */
 /* The callbacks through which the Paxos core reads and writes this shard. */
 extern const struct paxos_log acceptor_log_callbacks;
+/* Returns whether the other replicas accept the effect in a write to the hash slot. */
+bool acceptor_is_valid_effect(const struct effect *e, uint32_t slot);
 /* Returns the hash slot in the key of an internal record (system item). The slot number
  * follows the key's first byte, which is the kind of record. */
 static inline uint32_t acceptor_slot_of_system_key(struct bytes system_key)

@@ -64,10 +64,9 @@ static void encode_element(const struct stored_collection *from, struct tree_ele
         store_read_page(from->store, from->c.id, e.external_page, out);
 }
 
-void acceptor_encode_collection(struct shard *s, const struct item *item, struct buf *out)
+static void encode_elements(struct shard *s, const struct item *item, struct buf *out)
 {
-    struct buf field = buf_new(mem_temporary(s->config.mem)),
-               all = buf_new(mem_temporary(s->config.mem));
+    struct buf field = buf_new(mem_temporary(s->config.mem));
     struct ordered_walk w;
     struct stored_collection from;
     struct tree_element e;
@@ -77,14 +76,21 @@ void acceptor_encode_collection(struct shard *s, const struct item *item, struct
     /* The TTLs of hash fields follow the fields in the tree. */
     uint64_t n = collection_count(&from.c, item->type) + from.c.ttls.count;
     s->acceptor->work += n;
-    buf_put_u8(&all, ordered);
+    buf_put_u8(out, ordered);
     ordered_walk_begin(&w, &from.c, ordered ? ITEM_HASH : ITEM_NONE, 0);
     for (; n > 0 && ordered_walk_next(&w, &e); n--)
-        encode_element(&from, e, &field, &all);
+        encode_element(&from, e, &field, out);
     ordered_walk_end(&w);
     collection_close(&from.c);
-    buf_put_blob(out, buf_bytes(&all));
     buf_free(&field);
+}
+
+void acceptor_encode_collection(struct shard *s, const struct item *item, struct buf *out)
+{
+    struct buf all = buf_new(mem_temporary(s->config.mem));
+
+    encode_elements(s, item, &all);
+    buf_put_blob(out, buf_bytes(&all));
     buf_free(&all);
 }
 
@@ -139,6 +145,24 @@ void acceptor_install_collection(struct shard *s, const struct effect *collectio
     }
     if (collection->expires_at_ms != 0) shard_append_and_stage(s, &expiry, &expiry);
     acceptor_invalidate_size(s->acceptor, collection->key);
+}
+
+void acceptor_put_collection_effects(struct shard *s, struct bytes key, const struct item *item,
+                                     struct buf *out)
+{
+    const struct effect expiry = {
+        .kind = EFFECT_EXPIRY, .key = key, .expires_at_ms = item->expires_at_ms};
+    struct effect collection = {.type = item->type, .key = key}, put;
+    struct buf encoded = buf_new(mem_temporary(s->config.mem));
+
+    encode_elements(s, item, &encoded);
+    collection.value = buf_bytes(&encoded);
+    struct cursor in;
+    check(begin_reading_elements(&collection, &in, &put));
+    for (; read_next_element(&in, &put); put.flags = 0)
+        effect_encode(out, &put);
+    if (expiry.expires_at_ms != 0) effect_encode(out, &expiry);
+    buf_free(&encoded);
 }
 
 /* ---- size limits ---- */

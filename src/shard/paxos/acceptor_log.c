@@ -187,7 +187,7 @@ static bool is_collection(enum item_type type)
     return type >= ITEM_HASH && type <= ITEM_LIST;
 }
 
-static bool is_valid_remote_effect(const struct effect *e, uint32_t slot)
+bool acceptor_is_valid_effect(const struct effect *e, uint32_t slot)
 {
     if (e->kind == EFFECT_FLUSH || e->meta.len > 0) return false;
     if (e->kind == EFFECT_REMOVE && e->field.len == 0) return false;
@@ -206,7 +206,7 @@ static bool is_valid_remote_entry(struct bytes payload, uint32_t slot)
     struct effect e;
 
     while ((got = effect_decode(&in, &e)) == EFFECT_OK)
-        if (!is_valid_remote_effect(&e, slot)) return false;
+        if (!acceptor_is_valid_effect(&e, slot)) return false;
     return got == EFFECT_END;
 }
 

@@ -127,7 +127,7 @@ const struct shard_mode shard_paxos_mode = {
         acceptor_supports_collections,    /* supports_collections */
         delay_listing,                    /* delay_listing */
         NULL,                             /* on_rollback */
-        NULL,                             /* write_mirrored */
+        acceptor_write_mirrored,          /* write_mirrored */
         acceptor_record_lookup,           /* record_lookup */
         acceptor_record_scan,             /* record_scan */
         acceptor_position,                /* position_at */

@@ -111,7 +111,9 @@ void acceptor_sweep_on_iteration(struct shard *s)
     }
     if (w->phase != SWEEP_COPIES) return;
     while (w->n_in_flight < paxos_acquire_window(a->core) && w->next_slot <= w->last_slot) {
-        struct acceptor_sweep_slot b = {.slot = w->next_slot++};
+        /* The write also supersedes the round of an owner that has not written yet. */
+        struct acceptor_sweep_slot b = {.slot = w->next_slot++,
+                                        .must_write = acceptor_supports_surveys(s)};
         const bool occupied = (w->occupied[b.slot / 8] >> b.slot % 8 & 1) != 0;
         if (occupied && !advance_slot(s, &b)) w->in_flight[w->n_in_flight++] = b;
     }

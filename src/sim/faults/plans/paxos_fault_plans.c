@@ -56,6 +56,37 @@ static const struct plan plans[] = {
         .n_marks = 4,
     },
     {
+        .name = "paxos-feed",
+        .about = "the change feed of MODE paxos: kills, power cuts, pauses and partitions",
+        .machines = 4, .shards = 1, .faults_ms = 10000, .workload = &workload_paxos_feed,
+        .traits = PLAN_LONG_LOGS,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_KILL, 4, 12, 20, 1000, 0, 0}, {FAULT_POWER_LOSS, 0, 3, 50, 1000, 0, 0},
+            {FAULT_PARTITION_ONEWAY, 4, 10, 200, 1000, 0, 0}, {FAULT_PAUSE, 0, 2, 200, 2000, 0, 0},
+            {FAULT_PARTITION, 2, 5, 200, 2000, 0, 0}, {FAULT_DISCONNECT, 4, 12, 0, 0, 0, 0},
+            {FAULT_CLOCK_JUMP, 0, 2, 0, 0, -5000, 5000},
+        },
+        .marks = {MARK_paxos_feed_commits, MARK_paxos_feed_partial, MARK_kills, MARK_links_cut},
+        .n_marks = 4,
+        .policies = {"MODE paxos"},
+    },
+    {
+        .name = "paxos-feed-members",
+        .about = "the change feed of MODE paxos in small entries, while the members change",
+        .machines = 5, .shards = 1, .faults_ms = 12000, .workload = &workload_paxos_feed,
+        .traits = PLAN_LONG_LOGS | PLAN_CHECKPOINTS, .multi_work_max = 12,
+        .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 3000,
+        .faults = {
+            {FAULT_MEMBERSHIP, 2, 5, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE},
+            {FAULT_LOST_DISK, 0, 1, 50, 2000, 0, 0}, {FAULT_KILL, 0, 4, 50, 2000, 0, 0},
+            {FAULT_PARTITION, 0, 3, 200, 2000, 0, 0},
+        },
+        .marks = {MARK_paxos_feed_commits, MARK_paxos_feed_partial, MARK_kills},
+        .n_marks = 3,
+        .policies = {"MODE paxos"},
+    },
+    {
         .name = "paxos-trees",
         .about = "collections and scripts in MODE paxos: kills, power cuts, partitions "
                  "and lost disks",

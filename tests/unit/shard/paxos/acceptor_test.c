@@ -288,7 +288,7 @@ static void occupied_slot_query_counts_only_members_in_new_epoch(void **state)
                      PAXOS_LOG_OK);
     assert_int_equal(query_occupied_slots(w, occupied), PAXOS_AGREED);
     for (uint32_t i = 0; i < PAXOS_SLOTS; i++)
-        assert_int_equal(occupied[i / 8] >> i % 8 & 1, i == slot);
+        assert_int_equal(occupied[i / 8] >> i % 8 & 1, i == slot || i == promise.slot);
     shards_free(w);
 }
 

@@ -1,0 +1,334 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A workload (workload.h) that reads the full form of a MODE paxos change feed at changing servers.
+ *
+ * Each of a few hash slots has a counter. The write that raises the counter to n also deletes the
+ * key n - 1, and creates the key n with a value that no other write uses. The counter therefore
+ * determines the state of the hash slot.
+ *
+ *    PF1  A delivered value belongs to the write that was chosen for its number.
+ *    PF2  A reader's counter never decreases.
+ *    PF3  At a commit, the reader has one state of each hash slot, with every write that was
+ *         acknowledged before the request. Commit times do not decrease.
+ *    PF4  A cursor stays valid, unless the members have changed. In the quiet period, each reader
+ *         reaches a commit.
+ *    PF5  Each witness in a cursor has the reader's newest keys, or its log names them later. */
+#include <stdio.h>
+
+#include "base/text.h"
+#include "context/context.h"
+#include "data/effect.h"
+#include "meta/feed_name.h"
+#include "shard/paxos/feed_cursor.h"
+#include "sim/checkers/reshard_check.h"
+#include "sim/workloads/feed/feed_reply.h"
+#include "sim/workloads/workload.h"
+
+enum { COUNTERS = 4, WRITES_MAX = 20000, READERS = 2, ID_BYTES_MAX = 1024 };
+
+#define WRITE_SCRIPT                                                                               \
+    "local n = redis.call('INCR', KEYS[1]) redis.call('DEL', KEYS[1] .. (n - 1)) "                 \
+    "redis.call('SET', KEYS[1] .. n, ARGV[1]) return n"
+
+/* A reader's copy of one hash slot. */
+struct counter_copy {
+    uint32_t n, n_keys;
+    bool has_key[WRITES_MAX + 1];
+    uint32_t required; /* The highest number that was acknowledged before the request. */
+};
+
+struct paxos_reader {
+    char id[ID_BYTES_MAX];
+    struct counter_copy counters[COUNTERS];
+    int64_t commit_ms;
+    bool is_final, is_done; /* The request was sent after the last write, and it has a commit. */
+};
+
+struct paxos_feed_state {
+    struct paxos_reader readers[READERS];
+    struct pending_write {
+        uint32_t counter, value;
+    } writes[WORKLOAD_CLIENTS];
+    uint32_t n_writes;
+    uint32_t acknowledged[COUNTERS];
+    /* The value of each numbered key, as an acknowledgement or the feed has shown it, or 0. */
+    uint32_t values[COUNTERS][WRITES_MAX + 1];
+    bool has_failed[WRITES_MAX + 1]; /* Indexed by value. */
+};
+
+static const struct meta_shard *find_own_shard(const struct meta *meta)
+{
+    const struct meta_keyspace *k = meta == NULL ? NULL
+                                                 : meta_keyspace_by_name(meta, BYTES_OF("own"));
+
+    return k == NULL || k->state != KEYSPACE_ACTIVE ? NULL : meta_keyspace_shard_at(meta, k->id, 0);
+}
+
+static void record_value(struct workload_run *run, uint32_t counter, uint32_t n, uint32_t value)
+{
+    struct paxos_feed_state *all = run->state;
+
+    check(n <= WRITES_MAX && value <= WRITES_MAX);
+    if (all->has_failed[value] ||
+        (all->values[counter][n] != 0 && all->values[counter][n] != value))
+        world_fail(run->world,
+                   "the feed delivered a value for key %u of counter %u that was not "
+                   "chosen (PF1)",
+                   n, counter);
+    all->values[counter][n] = value;
+}
+
+/* ---- readers ---- */
+
+static uint32_t parse_number(struct bytes text)
+{
+    int64_t n;
+
+    check(parse_i64(text, &n) && n >= 0 && n <= WRITES_MAX);
+    return (uint32_t)n;
+}
+
+/* The keys are `own:{C}` and `own:{C}N`. */
+static void apply_effect(struct workload_client *client, struct paxos_reader *r,
+                         const struct effect *e)
+{
+    const size_t prefix_len = sizeof "own:{0}" - 1;
+
+    if (e->kind == EFFECT_FLUSH) {
+        for (struct counter_copy *c = r->counters; c < r->counters + COUNTERS; c++)
+            *c = (struct counter_copy){.required = c->required};
+        return;
+    }
+    if (!bytes_start_with(e->key, "own:{")) return;
+    const uint32_t counter = (uint32_t)(e->key.at[prefix_len - 2] - '0');
+    struct counter_copy *c = &r->counters[counter];
+    const uint32_t value = e->kind == EFFECT_PUT ? parse_number(e->value) : 0;
+    if (e->key.len == prefix_len) {
+        if (value < c->n)
+            world_fail(client->run->world, "counter %u of reader %u went from %u to %u (PF2)",
+                       counter, client->index, c->n, value);
+        c->n = value;
+        return;
+    }
+    const uint32_t n = parse_number(
+        (struct bytes){e->key.at + prefix_len, e->key.len - prefix_len});
+    c->n_keys = c->n_keys - c->has_key[n] + (value != 0);
+    c->has_key[n] = value != 0;
+    if (value != 0) record_value(client->run, counter, n, value);
+}
+
+static void check_commit(struct workload_client *client, struct paxos_reader *r, struct bytes time)
+{
+    struct world *w = client->run->world;
+    int64_t commit_ms;
+
+    check(parse_i64(time, &commit_ms));
+    if (commit_ms < r->commit_ms)
+        world_fail(w, "the commit time of reader %u has decreased (PF3)", client->index);
+    r->commit_ms = commit_ms;
+    for (uint32_t i = 0; i < COUNTERS; i++) {
+        const struct counter_copy *c = &r->counters[i];
+        if (c->n < c->required)
+            world_fail(w, "reader %u has counter %u at %u, but %u was acknowledged (PF3)",
+                       client->index, i, c->n, c->required);
+        if (c->n_keys != (c->n > 0) || (c->n > 0 && !c->has_key[c->n]))
+            world_fail(w, "reader %u has counter %u at %u with %u keys, %s that key (PF3)",
+                       client->index, i, c->n, c->n_keys, c->has_key[c->n] ? "with" : "without");
+    }
+    r->is_done = r->is_final;
+}
+
+/* Returns whether a log entry after `index` names the key, or is no longer in memory. */
+static bool may_name_key(const struct raft *raft, struct log_index index, struct bytes key)
+{
+    struct raft_entry entry;
+    struct effect e;
+
+    while (++index.v <= raft_last_index(raft).v) {
+        if (!raft_entry_at(raft, index, &entry)) return true;
+        if (entry.kind != RAFT_COMMAND) continue;
+        struct cursor in = entry_effects_cursor(entry.payload, NULL);
+        while (effect_decode(&in, &e) == EFFECT_OK)
+            if (bytes_equal(e.key, key)) return true;
+    }
+    return false;
+}
+
+static void check_witness(struct world *w, const struct paxos_reader *r, struct shard *replica,
+                          const struct paxos_witness *witness)
+{
+    char name[32];
+    struct item item;
+
+    if (!shard_is_ready_leader(replica) ||
+        shard_raft_status(replica).config.version + 1 != witness->log_id)
+        return;
+    for (uint32_t i = 0; i < COUNTERS; i++) {
+        snprintf(name, sizeof name, "own:{%u}%u", i, r->counters[i].n);
+        if (r->counters[i].has_key[r->counters[i].n] &&
+            !store_find(shard_store(replica), bytes_of_str(name), &item) &&
+            !may_name_key(shard_raft(replica), witness->index, bytes_of_str(name)))
+            world_fail(w, "witness %u has never had the key %s (PF5)", witness->id.v, name);
+    }
+}
+
+static void check_witnesses(struct world *w, const struct paxos_reader *r, struct group_id group)
+{
+    struct paxos_feed_cursor cursor;
+
+    check(paxos_feed_cursor_parse(&w->mem, bytes_of_str(r->id), group, &cursor));
+    for (struct machine *m = w->machines; m < w->machines + w->plan->machines; m++) {
+        struct shard *replica = machine_find_replica(m, group);
+        for (uint32_t i = 0; replica != NULL && i < cursor.witnesses.n; i++)
+            if (cursor.witnesses.at[i].id.v == m->process->server->identity.server.v)
+                check_witness(w, r, replica, &cursor.witnesses.at[i]);
+    }
+}
+
+static void apply_entry(struct workload_client *client, struct paxos_reader *r,
+                        const struct feed_reply_entry *entry)
+{
+    struct world *w = client->run->world;
+    struct cursor in = cursor_of(entry->effects);
+    struct effect e;
+
+    check(entry->id.len < sizeof r->id);
+    memcpy(r->id, entry->id.at, entry->id.len);
+    r->id[entry->id.len] = 0;
+    while (effect_decode(&in, &e) == EFFECT_OK)
+        apply_effect(client, r, &e);
+    check(cursor_remaining(&in) == 0);
+    if (entry->commit.len > 0) check_commit(client, r, entry->commit);
+    w->report.marks[entry->commit.len > 0 ? MARK_paxos_feed_commits : MARK_paxos_feed_partial]++;
+}
+
+static void restart_reader(struct paxos_reader *r)
+{
+    strcpy(r->id, "0");
+    r->commit_ms = 0;
+}
+
+static void on_gap(struct workload_client *client, struct paxos_reader *r)
+{
+    struct world *w = client->run->world;
+    const struct meta_shard *shard = find_own_shard(reshard_newest_meta(w));
+
+    if (shard != NULL && shard->version == 0)
+        world_fail(w, "reader %u got GONE, but the members have not changed (PF4)", client->index);
+    w->report.marks[MARK_paxos_feed_gaps]++;
+    restart_reader(r);
+}
+
+static void on_read_reply(struct workload_client *client, enum op_outcome outcome,
+                          struct bytes reply)
+{
+    struct paxos_reader *r =
+        &((struct paxos_feed_state *)client->run->state)->readers[client->index];
+    struct feed_reply_entry entry;
+
+    if (bytes_start_with(reply, "-GONE")) on_gap(client, r);
+    if (bytes_start_with(reply, "-FUTURE"))
+        world_fail(client->run->world, "reader %u got FUTURE (PF4)", client->index);
+    if (outcome != OUTCOME_OK) return;
+    struct feed_reply entries = feed_reply_open(reply);
+    check(feed_reply_next_entry(&entries, &entry) && entries.entries_left == 0);
+    apply_entry(client, r, &entry);
+    check_witnesses(client->run->world, r, (struct group_id){feed_stream_group_id(entries.stream)});
+}
+
+static bool has_pending_writes(const struct workload_run *run)
+{
+    for (uint32_t i = READERS; i < WORKLOAD_CLIENTS; i++)
+        if (run->clients[i].is_waiting) return true;
+    return false;
+}
+
+static void send_read(struct workload_client *client, const struct meta *meta,
+                      const struct meta_shard *shard)
+{
+    struct paxos_feed_state *all = client->run->state;
+    struct paxos_reader *r = &all->readers[client->index];
+    struct feed_name name = feed_name_for_shard(meta, BYTES_OF("own"), shard->group);
+    char text[FEED_NAME_MAX];
+
+    name.form = FEED_FULL;
+    const struct bytes stream = feed_name_format(&name, text);
+    if (!client->run->is_finishing && prng_chance(&client->prng, 3)) restart_reader(r);
+    for (uint32_t i = 0; i < COUNTERS; i++)
+        r->counters[i].required = all->acknowledged[i];
+    r->is_final = client->run->is_finishing && !has_pending_writes(client->run);
+    workload_send(client, "XREAD %sSTREAMS %.*s %s",
+                  prng_chance(&client->prng, 500) ? "BLOCK 100 " : "", (int)stream.len, stream.at,
+                  r->id);
+}
+
+/* ---- all clients ---- */
+
+static void init(struct workload_run *run)
+{
+    struct paxos_feed_state *all = run->state;
+
+    for (uint32_t i = 0; i < READERS; i++)
+        strcpy(all->readers[i].id, i == 0 ? "1-0" : "0");
+}
+
+static void send_write(struct workload_client *client)
+{
+    struct paxos_feed_state *all = client->run->state;
+    struct pending_write *write = &all->writes[client->index];
+
+    if (client->run->is_finishing || all->n_writes == WRITES_MAX) return;
+    /* A server that keeps a hash slot also writes to it during a partition. */
+    write->counter = prng_chance(&client->prng, 800)
+                         ? client->conn.target % COUNTERS
+                         : (uint32_t)prng_below(&client->prng, COUNTERS);
+    write->value = ++all->n_writes;
+    workload_send(client, "EVAL \"" WRITE_SCRIPT "\" 1 own:{%u} %u", write->counter, write->value);
+}
+
+static void send_request(struct workload_client *client)
+{
+    struct world *w = client->run->world;
+    const struct paxos_feed_state *all = client->run->state;
+    const struct meta *meta = reshard_newest_meta(w);
+    const struct meta_shard *shard = find_own_shard(meta);
+    const bool is_reader = client->index < READERS;
+
+    client->run->is_done = all->readers[0].is_done && all->readers[1].is_done;
+    if (shard == NULL || client->run->is_done) return;
+    if (prng_chance(&client->prng, is_reader ? 100 : 10)) {
+        client->conn.target = (uint32_t)prng_below(&client->prng, w->plan->machines);
+        sim_conn_disconnect(&client->conn);
+    } else if (is_reader && prng_chance(&client->prng, 10)) {
+        client->next_ns = w->time.now_ns + prng_below(&client->prng, 2 * NS_PER_SEC);
+    } else if (is_reader) {
+        send_read(client, meta, shard);
+    } else {
+        send_write(client);
+    }
+}
+
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
+{
+    struct paxos_feed_state *all = client->run->state;
+    const struct pending_write *write = &all->writes[client->index];
+
+    if (client->index < READERS) {
+        on_read_reply(client, outcome, reply);
+        return;
+    }
+    all->has_failed[write->value] = outcome == OUTCOME_FAILED;
+    if (outcome != OUTCOME_OK) return;
+    const uint32_t n = (uint32_t)workload_parse_counter(reply);
+    record_value(client->run, write->counter, n, write->value);
+    if (n > all->acknowledged[write->counter]) all->acknowledged[write->counter] = n;
+}
+
+const struct workload workload_paxos_feed = {
+    .state_bytes = sizeof(struct paxos_feed_state),
+    .init = init,
+    .send_request = send_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 20,
+    .owns_keyspace = true,
+    .timeout_message = "a reader of the MODE paxos feed reaches no commit (PF4)",
+};

@@ -18,6 +18,7 @@ fuzz_targets = [
     ['json', 'json_fuzz.c'],
     ['manifest', 'manifest_fuzz.c'],
     ['merge', 'merge_fuzz.c'],
+    ['object', 'object_fuzz.c'],
     ['pack', 'pack_fuzz.c'],
     ['paxos', 'paxos_fuzz.c'],
     ['peer', 'peer_fuzz.c'],
@@ -46,6 +47,7 @@ fuzz_support = static_library('fuzz_support',
 # The code under test that is not part of the core.
 fuzz_host_sources = []
 foreach name : [
+    'backup/objects/frame', 'backup/objects/s3/text',
     'backup/archive/catalog', 'backup/archive/generation', 'backup/archive/record',
     'backup/archive/replay', 'backup/archive/timestamp', 'cli/bench/reply_scanner',
     'cli/feed/cursor_file', 'host/config/config', 'host/config/config_edit',

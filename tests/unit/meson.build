@@ -228,7 +228,15 @@ engine = ['engine/directory.c', 'engine/fetch_results.c', 'engine/identity_file.
     'os/memory.c', 'os/priority.c']
 engine_support = ['host/engine/files.c', 'store/disk/sample_records.c']
 engine_libraries = [rocksdb, threads]
+object_store = ['../libclient/publish_file.c', '../libclient/retry.c', 'config/text_file.c', 'os/clock.c',
+    'os/entropy.c', 'os/memory.c', 'os/priority.c']
+foreach name : ['directory', 'frame', 'object_store', 'reader', 's3/bucket', 's3/client', 's3/config',
+    's3/credential_process', 's3/curl_library', 's3/text', 's3/upload', 's3/uploader', 'secret_file', 'writer']
+    object_store += '../backup/objects/' + name + '.c'
+endforeach
 host_unit_tests = [
+    ['backup/object_store', ['backup/object_store_test.c', 'host/engine/files.c'], object_store,
+        [curl, libcrypto, threads, zstd]],
     ['libclient/resp_client', ['libclient/resp_client_test.c'],
         ['../libclient/transport.c', '../libclient/resp_client.c', 'tls/certificate.c'] + config_parser, [libssl, libcrypto]],
     ['host/io/proxy', ['host/io/proxy_test.c'],

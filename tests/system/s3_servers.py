@@ -74,7 +74,7 @@ def signed_headers(method, host, path, query, body):
 
 
 class S3Server:
-    """One server with the empty bucket BUCKET."""
+    """One server with the empty bucket BUCKET. SeaweedFS delays writes in its first 15 seconds."""
 
     def __init__(self, kind="rclone"):
         program = program_of(kind)
@@ -83,11 +83,11 @@ class S3Server:
         self.log = os.path.join(self.dir, "log")
         os.mkdir(os.path.join(self.dir, "data"))
         args = self._rclone_args() if kind == "rclone" else self._seaweedfs_args()
+        # The server inherits no configuration and no proxy.
+        env = {"HOME": self.dir, "TMPDIR": self.dir}
         with open(self.log, "wb") as log:
-            # The environment is empty, so that the server finds no configuration and no proxy.
             self.process = subprocess.Popen([program, *args], cwd=self.dir, stdout=log, stderr=log,
-                                            stdin=subprocess.DEVNULL,
-                                            env={"HOME": self.dir, "TMPDIR": self.dir})
+                                            stdin=subprocess.DEVNULL, env=env)
         try:
             wait_until(self._create_bucket, 90, every_s=0.1)
             assert self.process.poll() is None, open(self.log).read()
@@ -259,14 +259,16 @@ class S3Proxy:
     """Forwards requests to an S3Server. `rule` gets each Request, may sleep, and returns None to
     forward the request, a Reply to send instead, a function that changes the server's Reply, or one
     of CUT_REQUEST, LOSE_REPLY and CUT_REPLY. `requests` lists all requests, with the size of each
-    body instead of its bytes."""
+    body instead of its bytes. With the ssl.SSLContext `tls`, the proxy speaks HTTPS."""
 
-    def __init__(self, server):
+    def __init__(self, server, tls=None):
         self.target, self.port = server.port, free_port()
         self.rule = lambda request: None
         self.requests = []
         self.http = http.server.ThreadingHTTPServer(("127.0.0.1", self.port), ProxyHandler)
         self.http.proxy = self
+        if tls:
+            self.http.socket = tls.wrap_socket(self.http.socket, server_side=True)
         threading.Thread(target=self.http.serve_forever, args=(0.02,), daemon=True).start()
 
     def env(self, **changes):

@@ -262,7 +262,7 @@ def test_a_leader_that_dies_in_the_middle_costs_time_only(make_cluster, tmp_path
 
     def hurt(process):
         wait_until(lambda: (path / "shard-1.copy").exists() and
-                   (path / "shard-1.copy").stat().st_size > 0, 30, "its copy has begun", 0.002)
+                   (path / "shard-1.copy").stat().st_size > 100, 30, "its copy has begun", 0.002)
         leader.kill9()
         assert process.poll() is None
     cluster.servers.sort(key=lambda s: s is leader)  # another one is asked

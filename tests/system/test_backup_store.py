@@ -5,6 +5,7 @@ import json
 import os
 import random
 import shutil
+import ssl
 import subprocess
 import threading
 
@@ -12,6 +13,7 @@ import pytest
 
 import s3_servers
 from cluster import SENNIT, Cluster, free_port, run, wait_until
+from releases import level_4
 from s3_servers import ACCESS_KEY, CUT_REPLY, CUT_REQUEST, LOSE_REPLY, SECRET_KEY, error
 from test_backup import backup, everything, flip, good, restore, shard_file, told
 
@@ -127,6 +129,22 @@ def test_key_files_as_people_save_them(source, key, tmp_path):
     assert not (tmp_path / "no").exists()
 
 
+def test_the_previous_release_restores_uncompressed_backups(source, make_cluster, tmp_path):
+    old = make_cluster(1, binary=level_4())[0]
+
+    def restore_with_old_release(name):
+        return subprocess.run([level_4(), "restore", "--server", f"127.0.0.1:{old.port}",
+                               "--continue", tmp_path / name], capture_output=True, text=True)
+
+    good(back_up_small(source, tmp_path / "compressed"))
+    told(restore_with_old_release("compressed"), "newer backup format")
+    good(back_up_small(source, tmp_path / "plain", "--no-compress"))
+    good(restore_with_old_release("plain"))
+    good(back_up_small(old, tmp_path / "before the upgrade"))
+    good(restore_with_old_release("before the upgrade"))
+    assert old.ask("DBSIZE") == 500
+
+
 # ---- S3 ----
 
 @pytest.fixture(scope="module",
@@ -152,6 +170,7 @@ def refused(done, *words):
     return told(done, *words)
 
 
+@pytest.mark.long_except("rclone")
 @pytest.mark.parametrize("kind", s3_servers.KINDS)
 def test_a_backup_on_s3_is_restored(source, target, key, kind):
     with s3_servers.S3Server(kind) as s3:
@@ -286,6 +305,20 @@ def test_another_backups_object_is_neither_replaced_nor_deleted(source, s3, prox
     assert s3.keys(prefix) == taken and s3.get(taken[0]) == b"theirs"
 
 
+def test_the_certificate_of_the_server_is_verified(source, s3, prefix, tmp_path):
+    cert, cert_key = tmp_path / "s3.crt", tmp_path / "s3.key"
+    subprocess.run(["openssl", "req", "-x509", "-newkey", "ed25519", "-nodes", "-subj", "/CN=s3",
+                    "-addext", "subjectAltName=IP:127.0.0.1", "-out", cert, "-keyout", cert_key],
+                   check=True, capture_output=True)
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(cert, cert_key)
+    with s3_servers.S3Proxy(s3, tls) as proxy:
+        env = proxy.env(AWS_ENDPOINT_URL=f"https://127.0.0.1:{proxy.port}")
+        refused(back_up_small(source, s3.url(prefix), env=env), "certificate")
+        assert proxy.requests == []
+        good(back_up_small(source, s3.url(prefix), env={**env, "AWS_CA_BUNDLE": str(cert)}))
+
+
 def test_a_server_without_conditional_writes(source, s3, proxy, prefix):
     proxy.rule = lambda r: error(501, "NotImplemented") if r.headers["If-None-Match"] else None
     good(back_up_small(source, s3.url(prefix), env=proxy.env()))
@@ -309,8 +342,29 @@ def test_a_listing_with_several_pages(source, s3, proxy, prefix):
     good(back_up_small(source, s3.url(prefix), env=s3.env()))
     for i in range(1010):
         s3.put(f"{prefix}/a{i}", b"x")
+    # The manifest must be on the second page, and rclone sorts by time instead of by name.
+    s3.put(f"{prefix}/manifest", s3.get(f"{prefix}/manifest"))
     good(verify(s3.url(prefix), env=proxy.env()))
     assert any("continuation-token" in request.query for request in proxy.requests)
+
+
+@pytest.mark.long
+def test_a_backup_starts_again_when_its_server_restarts(make_cluster, s3, proxy, prefix):
+    server, rng = make_cluster(1)[0], random.Random(2)
+    assert server.ask("KEYSPACE", "CREATE", "two", "MODE", "raft", "SHARDS", 1) == "OK"
+    with server.conn(timeout=60) as c:
+        c.pipeline([("SET", f"two:{i}", rng.randbytes(200_000)) for i in range(400)])
+    restarts = []
+
+    def rule(request):
+        if request.query.get("partNumber") == "1" and not restarts:
+            restarts.append(server.kill9())
+            server.start()
+
+    proxy.rule = rule
+    told(backup(server, s3.url(prefix), env=proxy.env()), "restarting the backup", code=0)
+    assert json.loads(good(verify(s3.url(prefix), "--json", env=s3.env())).stdout)["keys"] == 400
+    assert not any(name.startswith(prefix) for name in s3.unfinished_uploads())
 
 
 def test_a_stalled_backup_shows_no_credentials_and_is_no_backup(source, s3, proxy, prefix):

@@ -71,7 +71,7 @@ static bool request_page(struct object_store *s, const struct object_listing *li
         buf_put_u8(&query, '&');
     }
     if (listing->depth == OBJECT_LIST_CHILDREN) buf_putf(&query, "delimiter=%%2F&");
-    buf_putf(&query, "list-type=2&prefix=");
+    buf_putf(&query, "list-type=2&max-keys=1000&prefix=");
     s3_put_url_encoded(&query, bytes_of_str(b->config.prefix), false);
     s3_put_url_encoded(&query, bytes_of_str(listing->prefix), false);
     buf_put_u8(&query, 0);

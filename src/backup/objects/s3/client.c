@@ -20,6 +20,7 @@ enum {
     CONNECT_TIMEOUT_S = 10,
     STALL_TIMEOUT_S = 30, /* A transfer fails after this long below STALL_BYTES_S. */
     STALL_BYTES_S = 100,
+    POST_STALL_TIMEOUT_S = 600, /* The completion of a multipart upload can take minutes. */
     REPLY_BYTES_MAX = 16 << 20,
     FIRST_PAUSE_MS = 50,
     PAUSE_MAX_MS = 5000,
@@ -170,6 +171,8 @@ static CURLcode set_request_options(struct s3_client *c, const struct s3_request
                      request->body.len > 0 ? (const char *)request->body.at : "");
     }
     if (strcmp(request->method, "HEAD") == 0) c->curl->set(c->handle, CURLOPT_NOBODY, 1L);
+    if (strcmp(request->method, "POST") == 0 && request->body.len > 0)
+        c->curl->set(c->handle, CURLOPT_LOW_SPEED_TIME, (long)POST_STALL_TIMEOUT_S);
     c->curl->set(c->handle, CURLOPT_CUSTOMREQUEST, request->method);
     c->curl->set(c->handle, CURLOPT_USERNAME, c->credentials.id);
     c->curl->set(c->handle, CURLOPT_PASSWORD, c->credentials.secret);

@@ -10,6 +10,7 @@
 #include "base/prng.h"
 #include "data/collection/batch.h"
 #include "data/collection/elements.h"
+#include "data/feed/portable_item.h"
 #include "data/multi/siblings.h"
 #include "data/type.h"
 
@@ -270,6 +271,8 @@ static enum error_code check_and_emit_effect(struct effect_validator *k, const s
     const bool is_same_key = k->in_run && e->kind != EFFECT_FLUSH &&
                              bytes_equal(k->run_key, e->key);
 
+    if (k->m->emit_portable != NULL && e->meta.len == 0 && effect_is_portable(e))
+        return finish_collection_run(k) ? k->m->emit_portable(view->ctx, e) : ERROR_EFFECTS_INVALID;
     if ((e->flags & (EFFECT_SYSTEM | EFFECT_TOMBSTONED)) != 0 || !has_valid_meta(k, e) ||
         e->kind == EFFECT_IMPORT)
         return ERROR_EFFECTS_INVALID;

@@ -15,6 +15,9 @@ struct mirror_effects {
     /* Returns the reason why the effect may not change its key in this shard, or
      * ERROR_NONE. The argument is call->view->ctx. */
     enum error_code (*check_key)(void *ctx, const struct effect *e);
+    /* Applies an effect on a lock, a fencing token or a request id (feed/portable_item.h), and
+     * must validate its value. If this callback is NULL, such effects are refused. */
+    enum error_code (*emit_portable)(void *ctx, const struct effect *e);
     /* An effect "conflicts" if its key is missing, has another type, or exists although the effect
      * creates it. A leader logs such effects after its storage engine has lost a key. If this flag
      * is set, they are applied as a follower would apply them. Otherwise they are refused.

@@ -3,7 +3,7 @@
 #include "acl/check.h"
 #include "base/text.h"
 #include "feed/read.h"
-#include "meta/record.h"
+#include "meta/former_shard.h"
 #include "route/authorize.h"
 
 /* In MODE multi, a feed entry's id contains a version vector and can therefore be long. */
@@ -109,13 +109,12 @@ static enum error_code check_catalog_access(const struct client_ctx *c, enum fee
 }
 
 static bool may_read_keyspace(const struct client_ctx *c, const struct command *command,
-                              const struct meta_keyspace *k)
+                              struct bytes name, bool is_numbered_db)
 {
-    const bool has_prefix = k->id != KEYSPACE_DEFAULT && !k->policy.is_numbered_db;
+    const bool has_prefix = !is_numbered_db && !bytes_equal(name, BYTES_OF("default"));
 
     return !c->is_restricted ||
-           acl_feed_is_unfiltered(c->user, command,
-                                  has_prefix ? bytes_of_str(k->name.at) : BYTES_OF(""));
+           acl_feed_is_unfiltered(c->user, command, has_prefix ? name : BYTES_OF(""));
 }
 
 enum error_code feed_resolve_stream(const struct server *s, const struct client_ctx *c,
@@ -129,12 +128,18 @@ enum error_code feed_resolve_stream(const struct server *s, const struct client_
     if (*shard == NULL)
         return feed_name_is_resharded(&s->meta, name) ? ERROR_FEED_RESHARDED : ERROR_FEED_UNKNOWN;
     if (feed_name_is_catalog(name)) return check_catalog_access(c, name->form);
+    if (meta_shard_is_dropped(*shard))
+        return may_read_keyspace(c, command, name->keyspace, (*shard)->dropped.is_numbered_db)
+                   ? ERROR_NONE
+                   : ERROR_FEED_RAW_DENIED;
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, name->keyspace);
     if (!has_feed(&s->meta, k)) return ERROR_FEED_MODE;
     if (name->form == FEED_RAW && !policy_has_capability(&k->policy, CAPABILITY_RAW_FEED))
         return ERROR_FEED_RAW_MODE;
-    return name->form != FEED_JSON && !may_read_keyspace(c, command, k) ? ERROR_FEED_RAW_DENIED
-                                                                        : ERROR_NONE;
+    return name->form != FEED_JSON &&
+                   !may_read_keyspace(c, command, name->keyspace, k->policy.is_numbered_db)
+               ? ERROR_FEED_RAW_DENIED
+               : ERROR_NONE;
 }
 
 static enum error_code parse_option(struct bytes name, struct bytes value,

@@ -7,6 +7,7 @@
 #include "feed/multi.h"
 #include "feed/paxos.h"
 #include "feed/read.h"
+#include "meta/former_shard.h"
 #include "route/authorize.h"
 #include "shard/feed_source.h"
 #include "shard/reshard/reshard.h"
@@ -168,6 +169,7 @@ static bool bind_job_to_replica(struct server *s, struct feed_job *job)
     job->shard = group_state_replica(job->gs);
     job->meta_shard = meta_shard(&s->meta, job->group);
     if (job->shard == NULL || job->meta_shard == NULL) return false;
+    if (meta_shard_is_dropped(job->meta_shard) && feed_job_form(job) != FEED_FULL) return false;
     if (shard_reshard_is_importing(job->shard) || has_missed_epoch(job)) return false;
     if ((job->query.flags & FEED_QUERY_ANY_REPLICA) == 0) {
         if (job->term.v == 0) job->term = shard_term(job->shard);

@@ -98,6 +98,8 @@ static void begin_entry(struct server *s, struct feed_job *job)
     t->time = entry_time_decode(t->payload);
     if (job->group.v == META_GROUP)
         t->payload = catalog_translate_entry(s, job, t->payload, &t->catalog);
+    else if (feed_job_form(job) == FEED_FULL && reshard_entry_is_cleanup(t->payload))
+        t->payload = BYTES_OF("");
     else if (t->payload.len > SMALL_BYTES)
         retain_payload(s, job);
     const bool may_resolve = t->time.prepared_index.v != 0 || t->time.time_ms == 0;

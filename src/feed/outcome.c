@@ -2,6 +2,7 @@
 /* Builds the outcome of a job. See job.h. */
 #include "data/eval.h"
 #include "feed/job.h"
+#include "meta/former_shard.h"
 #include "shard/repair.h"
 
 void feed_fields_add_number(struct feed_entry_fields *fields, const char *name, int64_t value,
@@ -86,6 +87,10 @@ enum error_code feed_size_error(const struct server *s, const struct buf *change
 enum feed_step feed_job_fail(struct feed_job *job, enum error_code o)
 {
     if (job->n_entries > 0) return FEED_STEP_DONE;
+    /* Such errors ask for a new snapshot, which a dropped keyspace does not have. */
+    if (meta_shard_is_dropped(job->meta_shard) &&
+        (o == ERROR_FEED_RESHARDED || o == ERROR_FEED_GONE || o == ERROR_FEED_LOST))
+        o = ERROR_FEED_UNKNOWN;
     reply_error(&(struct reply){&job->out, 2}, error_by_code(o)->text);
     job->status = FEED_FAILED;
     return FEED_STEP_DONE;

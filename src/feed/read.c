@@ -4,6 +4,7 @@
 
 #include "acl/check.h"
 #include "feed/job.h"
+#include "meta/former_shard.h"
 #include "route/authorize.h"
 #include "route/nearby.h"
 #include "route/outage.h"
@@ -362,7 +363,9 @@ static bool query_next_replica(struct server *s, struct feed_read *r)
         r->target = r->n_short == 0 ? choose_leader(s, r, shard)
                                     : choose_replica(s, r, shard, &has_candidates);
         if (!has_candidates || (r->retry_until.ns != 0 && s->now.ns >= r->retry_until.ns))
-            return fail_read(r, r->n_short > 0 ? ERROR_FEED_GONE : ERROR_NOLEADER);
+            return fail_read(r, r->n_short == 0                ? ERROR_NOLEADER
+                                : meta_shard_is_dropped(shard) ? ERROR_FEED_UNKNOWN
+                                                               : ERROR_FEED_GONE);
         if (send_query(s, r, &name)) {
             task_sleep(s, &r->task);
             return false;

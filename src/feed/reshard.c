@@ -5,6 +5,7 @@
 
 #include "base/hash.h"
 #include "base/mutation.h"
+#include "meta/former_shard.h"
 #include "meta/reshard.h"
 #include "shard/reshard/reshard.h"
 
@@ -124,29 +125,36 @@ static void put_destination(struct buf *out, const struct meta *m, const struct 
                            origin.sources);
 }
 
+/* Appends the field `next`. Returns false if this server's metadata does not show yet why the
+ * stream has ended. */
+static bool put_successors(struct buf *out, const struct meta *m, const struct feed_job *job)
+{
+    const struct meta_cutover *c = meta_reshard_cutover_of_source(m, job->group);
+    const struct meta_keyspace *k = c != NULL ? meta_keyspace(m, c->keyspace) : NULL;
+    const struct group_range successors = meta_reshard_successor_shards(m, job->group);
+
+    if (k == NULL && !meta_shard_is_dropped(job->meta_shard)) return false;
+    struct feed_name name = feed_name_for_shard(
+        m, bytes_of_str(k != NULL ? k->name.at : job->meta_shard->dropped.name), successors.first);
+    name.form = feed_job_form(job);
+    buf_put_u8(out, '[');
+    for (uint32_t i = 0; i < successors.n; i++, name.group.v++) {
+        if (i > 0) buf_put_u8(out, ',');
+        put_destination(out, m, c, &name);
+    }
+    buf_put_u8(out, ']');
+    return true;
+}
+
 enum feed_step feed_reshard_put_next_streams(struct server *s, struct feed_job *job,
                                              struct feed_id id)
 {
-    const struct meta_cutover *c = meta_reshard_cutover_of_source(&s->meta, job->group);
-    const struct meta_keyspace *k = c != NULL ? meta_keyspace(&s->meta, c->keyspace) : NULL;
-
-    /* This server's metadata may not include the resharding yet, so let another replica serve the
-     * query. */
-    if (k == NULL) return feed_job_defer_to_other_replica(job, FEED_REFUSED);
-
-    const struct group_range successors = meta_reshard_successor_shards(&s->meta, job->group);
-    struct feed_name name = feed_name_for_shard(&s->meta, bytes_of_str(k->name.at),
-                                                successors.first);
     struct feed_entry_fields fields = {.commit_ms = shard_latest_write_ms(job->shard, s->wall)};
     struct buf next = buf_new(s->mem);
     char text[FEED_ID_MAX];
 
-    name.form = feed_job_form(job);
-    for (uint32_t i = 0; i < successors.n; i++, name.group.v++) {
-        buf_put_u8(&next, i == 0 ? '[' : ',');
-        put_destination(&next, &s->meta, c, &name);
-    }
-    buf_put_u8(&next, ']');
+    if (!put_successors(&next, &s->meta, job))
+        return feed_job_defer_to_other_replica(job, FEED_REFUSED);
     feed_fields_add(&fields, "next", buf_bytes(&next));
     if (job->n_entries == 0 || job->out.len + job->external.len + next.len < FEED_REPLY_BYTES)
         feed_job_put_empty(job, feed_id_format(id, text), &fields);

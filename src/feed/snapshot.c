@@ -2,10 +2,12 @@
 /* Starts, continues and ends the snapshots of the change feed. See snapshot.h. */
 #include "feed/snapshot.h"
 
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "feed/reshard.h"
 #include "shard/feed_source.h"
 #include "shard/repair.h"
+#include "shard/reshard/reshard.h"
 #include "store/corruption.h"
 #include "store/disk/export.h"
 
@@ -153,10 +155,22 @@ static uint64_t next_base_id(struct server *s, const struct feed_job *job, uint6
     return second << 32 | term_hash << CHUNK_BITS;
 }
 
+/* Returns the commit time of a snapshot that is opened now. A snapshot of the full form omits the
+ * keys that an ADOPT has moved, so that time must not be before the ADOPT. */
+static int64_t snapshot_time(const struct server *s, const struct feed_job *job)
+{
+    const struct shard *meta = server_group_state_find(s, (struct group_id){META_GROUP})->shard;
+
+    return max_i64(shard_latest_write_ms(job->shard, s->wall),
+                   shard_latest_write_ms(meta, s->wall));
+}
+
 static void snapshot_new(struct server *s, struct feed_job *job, struct store_export *source)
 {
     const struct store_base base = store_export_base(source);
 
+    if (feed_job_form(job) == FEED_FULL)
+        store_export_use_full_form(source, job->meta_shard->slot_first, job->meta_shard->slot_last);
     limit_snapshots(s);
     struct feed_snapshot *p = mem_alloc(s->mem, sizeof *p);
     *p = (struct feed_snapshot){.next = s->feed->snapshots,
@@ -166,7 +180,7 @@ static void snapshot_new(struct server *s, struct feed_job *job, struct store_ex
                                 .form = feed_job_form(job),
                                 .caller = buf_new(s->mem),
                                 .position = {base.term, base.index},
-                                .commit_ms = shard_latest_write_ms(job->shard, s->wall),
+                                .commit_ms = snapshot_time(s, job),
                                 .source = source,
                                 .piece = buf_new(s->mem),
                                 .changes = buf_new(s->mem),
@@ -207,6 +221,11 @@ static enum feed_step start_snapshot(struct server *s, struct feed_job *job)
 
     if (job->chunk_id >> 32 >= UINT32_MAX - DAY_S) return feed_job_fail(job, ERROR_FEED_FUTURE);
     if (shard_integrity(job->shard) >= INTEGRITY_CORRUPT) return feed_job_end_corrupt(s, job);
+    if (feed_job_form(job) == FEED_FULL && shard_reshard_awaits_adoption(job->shard)) {
+        job->barrier_at.ns = 0; /* The checkpoint must have the last writes to the moving keys. */
+        return waited_ns < server_request_timeout_ns(s) ? FEED_STEP_WAIT
+                                                        : feed_job_fail(job, ERROR_NOLEADER);
+    }
     if (!feed_job_confirm_leadership(s, job)) return FEED_STEP_WAIT;
     if (feed_reshard_has_ended(job)) return feed_job_fail(job, ERROR_FEED_RESHARDED);
     if (s->n_backups >= BACKUPS_MAX)

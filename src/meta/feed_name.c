@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/text.h"
+#include "meta/former_shard.h"
 #include "meta/reshard.h"
 
 enum { CLUSTER_DIGITS = 8 };
@@ -97,6 +98,11 @@ const struct meta_shard *feed_name_find_shard(const struct meta *m, const struct
 
     if (!feed_name_is_supported(m, name) || feed_name_is_foreign(m, name)) return NULL;
     if (feed_name_is_catalog(name)) return name->group.v == META_GROUP ? shard : NULL;
+    if (meta_shard_is_dropped(shard))
+        return name->form == FEED_FULL &&
+                       bytes_equal(name->keyspace, bytes_of_str(shard->dropped.name))
+                   ? shard
+                   : NULL;
     if (k == NULL || shard == NULL) return NULL;
     return shard->keyspace == k->id || feed_name_is_resharded(m, name) ? shard : NULL;
 }

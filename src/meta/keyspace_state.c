@@ -20,6 +20,7 @@
  *
  * A keyspace with the DATABASE option is not selected by key prefix and cannot hide keys,
  * so it becomes ACTIVE immediately. */
+#include "meta/former_shard.h"
 #include "meta/keyspace_shards.h"
 #include "meta/meta.h"
 #include "meta/placement_region.h"
@@ -56,11 +57,11 @@ static void reject_keyspace_creation(const struct meta_keyspace *old, uint64_t k
     record_delete_keyspace(out->effects, &k);
 }
 
-static void delete_keyspace(const struct meta *m, const struct meta_keyspace *k,
-                            struct meta_change *out)
+static void delete_keyspace(const struct meta *m, const struct meta_observer *observer,
+                            const struct meta_keyspace *k, struct meta_change *out)
 {
     record_delete_keyspace(out->effects, k);
-    keyspace_shards_delete(m, k->id, out);
+    meta_retire_keyspace_shards(m, observer, k, out);
 }
 
 uint32_t meta_keyspace_to_close(const struct meta_keyspace *k)
@@ -107,7 +108,7 @@ bool meta_complete_create_or_drop(const struct meta *m, const struct meta_observ
         if (meta_keyspace_to_close(k) == 0 || !have_all_shards_closed(m, k, closed, ctx, &keys))
             continue;
         if (k->state == KEYSPACE_DROPPING)
-            delete_keyspace(m, k, out);
+            delete_keyspace(m, observer, k, out);
         else if (keys > 0)
             reject_keyspace_creation(k, keys, out);
         else if (placement_has_home_server(m, &k->policy))

@@ -269,6 +269,13 @@ enum forced_failover_state {
     FORCED_FAILOVER_END
 };
 
+/* The dropped keyspace that a former shard belonged to (former_shard.h). */
+struct dropped_keyspace {
+    uint32_t number; /* Orders the drops. 0 if the shard's keyspace was not dropped. */
+    bool is_numbered_db;
+    char name[META_NAME_MAX + 1];
+};
+
 struct meta_shard {
     struct group_id group;
     uint32_t keyspace; /* Keyspace id, or 0 for the meta shard. */
@@ -309,6 +316,7 @@ struct meta_shard {
     /* If set, the shard's membership changes are postponed until its only replica is repaired
      * (postponement.h). */
     bool is_postponed;
+    struct dropped_keyspace dropped;
     /* The value of meta.version at the last change of this record. Not stored on disk. */
     uint64_t changed_at_version;
 };

@@ -5,10 +5,13 @@
 
 #include "base/hash.h"
 #include "base/text.h"
+#include "meta/former_shard.h"
 #include "meta/region_option.h"
 
 /* The longest key is "k/" followed by the longest keyspace name. */
 enum { RECORD_KEY_MAX = 2 + META_NAME_MAX };
+/* The byte that follows an empty list of withdrawn servers in a shard's record. */
+enum { SHARD_IS_POSTPONED = 1, SHARD_IS_DROPPED };
 
 bool meta_name_is_valid(struct bytes name)
 {
@@ -189,6 +192,15 @@ static void encode_server_ids(struct buf *out, const struct server_id *ids, uint
         buf_put_u32(out, ids[i].v);
 }
 
+static void encode_dropped_keyspace(struct buf *out, const struct dropped_keyspace *k)
+{
+    encode_server_ids(out, NULL, 0);
+    buf_put_u8(out, SHARD_IS_DROPPED);
+    buf_put_u32(out, k->number);
+    buf_put_u8(out, k->is_numbered_db);
+    buf_put_blob(out, bytes_of_str(k->name));
+}
+
 void record_put_shard(struct buf *effects, const struct meta_shard *s, bool is_new)
 {
     struct buf v = record_value_new(effects);
@@ -210,8 +222,12 @@ void record_put_shard(struct buf *effects, const struct meta_shard *s, bool is_n
     encode_server_ids(&v, s->voters, s->n_voters);
     encode_server_ids(&v, s->learners, s->n_learners);
     encode_server_ids(&v, s->old, s->n_old);
-    if (s->n_withdrawn > 0 || s->is_postponed) encode_server_ids(&v, s->withdrawn, s->n_withdrawn);
-    if (s->is_postponed) buf_put_u8(&v, 1);
+    if (s->dropped.number != 0) {
+        encode_dropped_keyspace(&v, &s->dropped);
+    } else if (s->n_withdrawn > 0 || s->is_postponed) {
+        encode_server_ids(&v, s->withdrawn, s->n_withdrawn);
+        if (s->is_postponed) buf_put_u8(&v, SHARD_IS_POSTPONED);
+    }
     record_put_encoded(effects, record_key_for_id(key, 'g', s->group.v), &v, is_new);
 }
 
@@ -401,8 +417,25 @@ static bool are_members_valid(const struct meta_shard *s)
            are_ids_distinct(s->old, s->n_old);
 }
 
+/* Reads what follows an empty list of withdrawn servers. */
+static bool decode_shard_state(struct cursor *c, struct meta_shard *s)
+{
+    struct dropped_keyspace *k = &s->dropped;
+    struct bytes name;
+    uint8_t state;
+
+    if (!get_u8(c, &state)) return false;
+    s->is_postponed = state == SHARD_IS_POSTPONED;
+    if (state != SHARD_IS_DROPPED) return s->is_postponed;
+    if (!get_u32(c, &k->number) || k->number == 0 || !decode_bool(c, &k->is_numbered_db) ||
+        !get_blob(c, &name) || !meta_name_is_valid(name))
+        return false;
+    memcpy(k->name, name.at, name.len);
+    return s->keyspace == KEYSPACE_FORMER;
+}
+
 /* Reads the optional end of a shard's record: the servers that have left the shard to rebuild a
- * corrupt replica, and whether membership changes are postponed. */
+ * corrupt replica, whether membership changes are postponed, or the dropped keyspace. */
 static bool decode_withdrawn_servers(struct cursor *c, struct meta_shard *s)
 {
     struct server_id ids[META_REPLICAS_MAX];
@@ -410,7 +443,7 @@ static bool decode_withdrawn_servers(struct cursor *c, struct meta_shard *s)
     if (cursor_remaining(c) == 0) return true;
     if (!decode_server_ids(c, ids, &s->n_withdrawn) || s->n_withdrawn > META_WITHDRAWN_MAX)
         return false;
-    if (s->n_withdrawn == 0) return decode_bool(c, &s->is_postponed) && s->is_postponed;
+    if (s->n_withdrawn == 0) return decode_shard_state(c, s);
     for (uint8_t i = 0; i < s->n_withdrawn; i++) {
         if (meta_shard_has_member(s, ids[i])) return false;
         s->withdrawn[i] = ids[i];

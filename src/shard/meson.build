@@ -20,6 +20,7 @@ core_sources += files(
     'memory_use.c',
     'mirror/mirror.c',
     'mirror/mirror_apply.c',
+    'mirror/mirror_portable.c',
     'notifications.c',
     'position.c',
     'uncommitted_reads.c',

@@ -107,6 +107,9 @@ struct applied_sample {
 struct applied_samples {
     struct applied_sample ring[APPLIED_SAMPLES_MAX]; /* A ring whose oldest sample is at `first`. */
     uint32_t first, n;
+    /* A mirror keeps its request ids, and so does a former mirror until `keep_all_until`. */
+    bool is_mirror, keeps_all;
+    struct instant keep_all_until;
     /* The applied index and the time at which it last changed. `when` is set to 0 once this sample
      * has been copied into `ring`. */
     struct applied_sample newest;
@@ -143,10 +146,11 @@ struct shard_locks {
     /* Term in which the lock timers (`leases`) were created from the locks in the store;
      * 0 if they have not been created. */
     struct term term;
-    struct hmap leases;        /* Maps the hash of a lock's name to its struct lease. */
-    struct heap leases_by_end; /* The locks' timers (struct lease), ordered by end time. */
-    bool has_last_token;       /* The store has a record of the last fencing token. */
-    struct instant leader_since;
+    struct hmap leases;          /* Maps the hash of a lock's name to its struct lease. */
+    struct heap leases_by_end;   /* The locks' timers (struct lease), ordered by end time. */
+    bool has_last_token;         /* The store has a record of the last fencing token. */
+    bool is_mirror;              /* The locks have no timers (mirror/mirror_portable.h). */
+    struct instant leader_since; /* Or the time of the promotion, if that is later. */
     /* A new leader may have to wait before it issues the first fencing token. This is the
      * end of that wait if a request is waiting; otherwise 0. */
     struct instant token_wait_until;

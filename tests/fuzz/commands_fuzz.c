@@ -152,7 +152,7 @@ static enum error_code allow_key(void *ctx, const struct effect *e)
 
 static void eval_effects(const struct command_call *call)
 {
-    struct mirror_effects m = {.call = call, .check_key = allow_key};
+    struct mirror_effects m = {.call = call, .check_key = allow_key, .emit_portable = allow_key};
 
     reply_int(call->reply, mirror_effects_emit(&m, call->args[1]) == ERROR_NONE);
 }

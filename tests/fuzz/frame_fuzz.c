@@ -126,6 +126,7 @@ static void check_feed_message(struct bytes in, struct buf *again)
     feed_message_encode(again, &m);
     check(feed_message_decode(buf_bytes(again), &second));
     check(second.kind == m.kind && second.query_id == m.query_id);
+    check(second.query.epoch == m.query.epoch);
     check(bytes_equal(second.query.id, m.query.id));
     check(bytes_equal(second.outcome.bytes, m.outcome.bytes));
 }

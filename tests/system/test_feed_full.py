@@ -2,6 +2,7 @@
 """The full form of the change feed in MODE raft and primary, and the catalog stream."""
 import io
 import json
+import struct
 import time
 
 import pytest
@@ -11,7 +12,9 @@ from feed_reader import FeedError, checked
 from test_feed import code_of, create
 from wire import table, text
 
-PUT, DELETE, FLUSH = 1, 5, 6
+PUT, ADD, DELETE, FLUSH = 1, 2, 5, 6
+SYSTEM = 4
+REQUEST_ID, LOCK, TOKEN = b"\x01", b"\x04", b"\x05"
 LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return 1 end)"
 
 
@@ -27,13 +30,19 @@ def decode(effects):
     """Returns (kind, key, value) for each effect. Only the effects on strings are understood."""
     data, decoded = io.BytesIO(effects), []
     while head := data.read(2):
-        assert head[0] in (PUT, DELETE, FLUSH), head
+        assert head[0] in (PUT, ADD, DELETE, FLUSH), head
         key, value = read_blob(data), None
-        if head[0] == PUT:
-            data.read(10)  # The type, the expiry time and an empty field.
+        if head[0] in (PUT, ADD):
+            # Skip the type, the expiry time, an empty field and the increment.
+            data.read(10 if head[0] == PUT else 18)
             value = read_blob(data)
         decoded.append((head[0], key, value))
     return decoded
+
+
+def system_effect(key, value=None):
+    head = bytes([DELETE if value is None else PUT, SYSTEM, len(key)]) + key
+    return head if value is None else head + b"\x01" + bytes(9) + bytes([len(value)]) + value
 
 
 class Full:
@@ -51,15 +60,17 @@ class Full:
         for kind, key, value in effects_of(entries):
             if kind == FLUSH:
                 self.keys.clear()
-            elif kind == PUT:
+            elif value is not None:
                 self.keys[key] = value
             else:
                 self.keys.pop(key, None)
         return entries
 
     def read_until(self, field):
-        entries = []
-        wait_until(lambda: entries.extend(self.read()) or field in entries[-1], what=field)
+        entries, deadline = self.read(), time.monotonic() + 30
+        while field not in entries[-1]:
+            assert time.monotonic() < deadline, entries[-1]
+            entries += self.read("BLOCK", 10)
         return entries
 
     def catch_up(self):
@@ -135,9 +146,11 @@ def test_the_full_form_needs_all_keys_of_the_keyspace(three):
 
 def options_of(c, keyspace):
     """Returns the options that a backup derives from KEYSPACE INFO."""
-    info = table(c("KEYSPACE", "INFO", keyspace))
-    return {name.upper(): (value.hex() if name == "script" else text(str(value).encode()
-                           if isinstance(value, int) else value)) for name, value in info.items()}
+    def shown(name, value):
+        return str(value) if isinstance(value, int) else value.hex() if name == "script" else (
+            text(value))
+    return {name.upper(): shown(name, value)
+            for name, value in table(c("KEYSPACE", "INFO", keyspace)).items()}
 
 
 def test_the_log_and_a_snapshot_give_the_same_catalog(make_cluster):
@@ -216,3 +229,177 @@ def test_the_tool_prints_the_catalog(three, tmp_path):
     [line] = [line for line in lines() if line["changes"]]
     assert line["changes"][0]["key"] == f"keyspace/{keyspace}"
     assert [item["stream"] for item in line["streams"]] == [name]
+
+
+# ---- locks, fencing tokens and request ids ----
+
+class Target:
+    """Applies effects to a new mirror with one shard, in a cluster of its own."""
+
+    def __init__(self, cluster, keyspace):
+        self.keyspace = keyspace
+        self.c, self.importer = cluster[0].conn(), cluster[0].conn()
+        assert self.c("KEYSPACE", "CREATE", keyspace, "MODE", "raft", "MIRROR", "yes") == "OK"
+        assert self.importer("CLIENT", "IMPORT", "ON") == "OK"
+
+    def apply(self, effects):
+        [status] = map(table, self.importer("MIRROR", "STATUS", self.keyspace))
+        return self.importer("MIRROR", "APPLY", status["name"], status["cursor"], "x 1-1", effects)
+
+    def follow(self, stream):
+        assert self.apply(b"".join(entry["effects"] for entry in stream.catch_up())) == "OK"
+
+
+def once(c, request_id, *command):
+    assert c("CLIENT", "REQUEST", request_id) == "OK"
+    return c(*command)
+
+
+def test_a_promoted_mirror_keeps_locks_tokens_and_request_ids(three, make_cluster):
+    keyspace, name = create(three)
+    held, short, released, stale, n = (f"{keyspace}:{word}" for word in "abcdn")
+    c, target = three[0].conn(), Target(make_cluster(1), keyspace)
+    tokens = {lock: c("LOCK", "ACQUIRE", lock, 60_000) for lock in (held, released, stale)}
+    assert once(c, "in-snapshot", "INCR", n) == 1
+    target.follow(Full(c, name))
+    assert c("LOCK", "RELEASE", stale, tokens[stale]) == 1
+    target.follow(stream := Full(c, name))
+    assert c("LOCK", "RELEASE", released, tokens[released]) == 1
+    assert once(c, "in-log", "INCR", n) == 2
+    assert c("KEYSPACE", "FLUSH", keyspace) == "OK"
+    target.follow(stream)
+    future = tokens[held] + 10 ** 12
+    for token in (future, 1):
+        assert target.apply(system_effect(TOKEN, struct.pack("<BQI", 1, token, 0))) == "OK"
+    assert target.apply(system_effect(LOCK + short.encode(), struct.pack("<BQI", 1, 7, 1))) == "OK"
+    assert c("LOCK", "ACQUIRE", short, 1)
+    wait_until(lambda: c("LOCK", "INFO", short) is None)
+    assert table(target.c("LOCK", "INFO", short))["token"] == 7
+    assert code_of(target.importer("LOCK", "RELEASE", short, 7)) == "READONLY"
+
+    c = target.c
+    assert c("KEYSPACE", "ALTER", keyspace, "MIRROR", "no") == "OK"
+    assert c("LOCK", "ACQUIRE", held, 1000) is None
+    assert c("LOCK", "RENEW", held, tokens[held], 1000) == "OK"
+    for lock in (released, stale, short):
+        assert c("LOCK", "ACQUIRE", lock, 1000, "WAIT", 5000) > future
+    assert (once(c, "in-snapshot", "INCR", n), once(c, "in-log", "INCR", n)) == (1, 2)
+    assert code_of(once(c, "in-log", "DECR", n)) == "DONE"
+    assert c("GET", n) is None
+
+
+def test_a_mirror_refuses_malformed_system_effects(three):
+    target = Target(three, "strict")
+    lock = struct.pack("<BQI", 1, 7, 1000)
+    valid = system_effect(LOCK + b"strict:a", lock)
+    for key, value in ((LOCK + b"strict:b", b"x"), (LOCK + b"other:b", lock), (TOKEN, None),
+                       (TOKEN, struct.pack("<BQI", 1, 2 ** 53, 0)), (TOKEN + b"x", lock),
+                       (LOCK, struct.pack("<HH", 2, 1)), (LOCK, None), (REQUEST_ID + b"a", b"x"),
+                       (b"\x02", lock), (b"\x03txn", lock)):
+        assert code_of(target.apply(valid + system_effect(key, value))), key
+    assert target.c("LOCK", "INFO", "strict:a") is None
+    assert target.apply(valid + valid + system_effect(REQUEST_ID + b"absent")) == "OK"
+    assert target.c("LOCK", "INFO", "strict:a") is not None
+
+
+# ---- the ends of streams ----
+
+def test_adopted_keys_move_without_deletes_or_copies(make_cluster):
+    c = make_cluster(1)[0].conn(timeout=60)
+    assert c("MSET", "moves:1", "a", "stays", "b") == "OK"
+    assert c("LOCK", "ACQUIRE", "moves:lock", 60_000)
+    name = text(c("KEYSPACE", "FEED", "default")[0])
+    old, changes = Full(c, name), catalog(c)
+    old.catch_up()
+    changes.read()
+    assert c("KEYSPACE", "CREATE", "moves", "MODE", "raft", "SHARDS", 2, "ADOPT") == "OK"
+    snapshot = Full(c, name)
+    end = snapshot.read_until("commit")[-1]
+    assert b"stays" in snapshot.keys and not any(b"moves" in key for key in snapshot.keys)
+    assert c("SET", "moves:2", "c") == "OK"
+    assert c("KEYSPACE", "DROP", "moves") == "OK"  # This waits for the cleanup.
+    assert effects_of(old.catch_up()) == []
+
+    [entry] = [entry for entry in changes.catch_up() if "streams" in entry]
+    assert entry["adopted"] == b"moves" and int(entry["commit"]) <= int(end["commit"])
+    assert [effect for item in streams_of([entry])
+            for effect in effects_of(Full(c, item["stream"], item["id"]).read_until("next"))] == [
+        (PUT, b"moves:2", b"c")]
+
+
+def test_a_lagging_reader_finishes_a_dropped_keyspace(three):
+    keyspace, name = create(three)
+    c = three[1].conn(timeout=60)
+    assert c("SET", f"{keyspace}:1", "a") == "OK"
+    assert c("KEYSPACE", "ALTER", keyspace, "SHARDS", 2) == "OK"
+    assert c("SET", f"{keyspace}:2", "b") == "OK"
+    assert c("KEYSPACE", "DROP", keyspace) == "OK"
+    assert c("KEYSPACE", "CREATE", keyspace, "MODE", "raft") == "OK"
+
+    entries = Full(c, name, "1-0").read_until("next")
+    successors = streams_of(entries, "next")
+    for item in successors:
+        entries += Full(c, item["stream"], item["id"]).read_until("next")
+        assert entries[-1]["next"] == b"[]" and "commit" in entries[-1]
+    assert [value for _, _, value in effects_of(entries)] == [b"a", b"b"]
+
+    full = successors[0]["stream"]
+    for other, cursor in ((full, "0"), (full, "$"), (full.removesuffix(":full"), "1-0"),
+                          (full.replace(":full", ":raw"), "1-0"),
+                          (full.replace(keyspace, "default"), "1-0")):
+        assert code_of(c("XREAD", "STREAMS", other, cursor)) == "NOKEYSPACE"
+    assert c("ACL", "SETUSER", "late", "on", "nopass", "+xread", "+keyspace|feed", "~x:*") == "OK"
+    assert c("AUTH", "late", "") == "OK"
+    assert code_of(c("XREAD", "STREAMS", full, "1-0")) == "NOPERM"
+
+
+@pytest.mark.long
+def test_only_the_newest_drops_stay_readable_also_after_a_restart(make_cluster):
+    cluster = make_cluster(1)
+    names = []
+    for _ in range(17):
+        keyspace, name = create(cluster)
+        assert cluster[0].ask("SET", f"{keyspace}:1", "a") == "OK"
+        assert cluster[0].ask("KEYSPACE", "DROP", keyspace) == "OK"
+        names.append(name + ":full")
+    cluster[0].kill9()
+    cluster.restart(cluster[0])
+    c = cluster[0].conn()
+    wait_until(lambda: str(c("XREAD", "STREAMS", names[0], "1-0")).startswith("NOKEYSPACE"))
+    for name in names[1:]:
+        assert len(effects_of(Full(c, name, "1-0").read_until("next"))) == 1
+
+
+# ---- forced failovers ----
+
+def test_epoch_keeps_a_reader_from_the_replaced_leader(make_cluster):
+    cluster = make_cluster(3, partitions=True, args=["--request-timeout", "1s"])
+    keyspace = "manual"
+    cluster.voters[keyspace] = 1
+    assert cluster[0].ask("KEYSPACE", "CREATE", keyspace, "MODE", "primary", "FAILOVER",
+                          "manual") == "OK"
+    cluster.wait_ready()
+    name = text(cluster[0].ask("KEYSPACE", "FEED", keyspace)[0])
+    old = cluster.wait_leader(keyspace)
+    new = cluster.others(old)[0]
+    changes, stream = catalog(new.conn()), Full(old.conn(), name)
+    changes.read()
+    stream.catch_up()
+    cluster.wait_equal_digests(keyspace)
+    shared = stream.cursor
+
+    cluster.isolate(old)
+    wait_until(lambda: new.ask("FAILOVER", keyspace, "FORCE").startswith("OK"), 60)
+    cluster.wait_writes(new, f"{keyspace}:new")
+    assert old.ask("SET", f"{keyspace}:lost", "x") == "OK"
+    assert code_of(stream.c("XREAD", "EPOCH", 1, "STREAMS", stream.name, shared)) == "NOLEADER"
+    assert f"{keyspace}:lost".encode() in [key for _, key, _ in effects_of(stream.read())]
+
+    key = b"epoch/" + name.split(":")[2].encode()
+    changes.catch_up()
+    fresh = catalog(changes.c)
+    fresh.read()
+    assert changes.keys[key] == fresh.keys[key] == b"1"
+    entries = Full(changes.c, name, shared).read("EPOCH", 1)
+    assert {key for _, key, _ in effects_of(entries)} == {f"{keyspace}:new".encode()}
+    assert code_of(changes.c("XREAD", "EPOCH", 1, "STREAMS", stream.name, stream.cursor)) == "LOST"

@@ -9,12 +9,15 @@
  * KEYSPACE CREATE, deletes its copies of the keys, and then removes the seal. The seal hides
  * the copies, so it must go last.
  *
+ * The former shard of a dropped keyspace deletes its data in the same way as a source.
+ *
  * Every step can be repeated, so a new leader starts from the beginning. */
 #include "base/mutation.h"
 #include "controller/reshard/control.h"
 #include "meta/former_shard.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
+#include "shard/corruption.h"
 #include "shard/reshard/reshard.h"
 #include "shard/txn/txn.h"
 
@@ -23,6 +26,7 @@ enum {
     FORMER_CHECK_INTERVAL_MS = 1000,
     /* Maximum number of expired shards to report per FORMER_CHECK_INTERVAL_MS. */
     EXPIRED_REPORTS_MAX = 8,
+    DROP_TIMEOUT_MS = 30000, /* The time in which a dropped shard must delete its data. */
 };
 
 /* The shards that this server leads and that are still cleaning up after a resharding moved their
@@ -31,6 +35,8 @@ struct reshard_cleanup {
     struct buf groups; /* An array of struct group_id. */
     uint64_t meta_version;
     struct instant next_check_at, next_former_check_at;
+    uint64_t version_keyspaces;
+    struct instant keyspaces_changed_at; /* No keyspace was dropped later. */
 };
 
 static bool is_in_cleanup_phase(const struct meta *m, enum reshard_kind kind)
@@ -151,6 +157,20 @@ static bool has_lost_majority(const struct server *s, const struct group_state *
     return n_removed > 0 && 2 * (n_removed + 1) >= info.config.n_voters;
 }
 
+/* Returns whether the replica of a dropped keyspace's shard must go now, because it occupies a full
+ * disk or cannot delete its data. */
+static bool is_drop_overdue(const struct server *s, const struct group_state *gs)
+{
+    const struct instant since = s->controller->reshard_cleanups->keyspaces_changed_at;
+
+    if (gs == NULL || gs->shard == NULL || !meta_shard_is_dropped(meta_shard(&s->meta, gs->group)))
+        return false;
+    if (s->wal_errno != 0 || s->store_errno != 0 || shard_is_corrupt(gs->shard)) return true;
+    const struct log_index final = shard_reshard_final_index(gs->shard);
+    return (final.v == 0 || final.v > shard_applied_index(gs->shard).v) &&
+           s->now.ns > since.ns + DROP_TIMEOUT_MS * NS_PER_MS;
+}
+
 /* Asks the meta leader to drop the shards that a resharding has replaced, once no change feed
  * reader can read their logs to the end any more. Also completes any cleanup that the resharding
  * did not wait for. */
@@ -163,7 +183,7 @@ static void report_expired_former_shards(struct server *s)
                          (shard = meta_keyspace_shard_at(&s->meta, KEYSPACE_FORMER, i)) != NULL;
          i++) {
         struct group_state *gs = server_group_state_find(s, shard->group);
-        if (!has_lost_majority(s, gs)) {
+        if (!has_lost_majority(s, gs) && !is_drop_overdue(s, gs)) {
             if (!group_state_is_leader(gs) || !clean_up_replaced_shard(s, gs)) continue;
             const struct log_index first = wal_first_index(s->wal, gs->group);
             if (first.v != 0 && first.v <= shard_reshard_final_index(gs->shard).v) continue;
@@ -178,10 +198,16 @@ void reshard_cleanups_on_iteration(struct server *s)
     struct reshard_cleanup *c = s->controller->reshard_cleanups;
     size_t n_remaining = 0;
 
-    if (s->meta.n_cutovers == 0 || s->phase != PHASE_RUNNING) return;
+    if (s->phase != PHASE_RUNNING) return;
+    if (s->meta.n_cutovers == 0 && meta_keyspace_shard_at(&s->meta, KEYSPACE_FORMER, 0) == NULL)
+        return;
     if (c == NULL) {
         c = s->controller->reshard_cleanups = mem_alloc_zeroed(s->mem, sizeof *c);
         c->groups = buf_new(s->mem);
+    }
+    if (c->version_keyspaces != s->meta.version_keyspaces) {
+        c->version_keyspaces = s->meta.version_keyspaces;
+        c->keyspaces_changed_at = c->next_former_check_at = s->now;
     }
     if (s->now.ns >= c->next_former_check_at.ns) {
         c->next_former_check_at.ns = s->now.ns + FORMER_CHECK_INTERVAL_MS * NS_PER_MS;

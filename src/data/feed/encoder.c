@@ -3,6 +3,7 @@
 #include "data/feed/encoder.h"
 
 #include "base/hash.h"
+#include "data/feed/portable_item.h"
 
 /* The fixed cost of decoding an effect, charged to the work budget as this many bytes. */
 enum { EFFECT_WORK = 32 };
@@ -63,8 +64,10 @@ static bool is_key_included(const struct feed_encoder *enc, struct bytes key)
 static bool begin_effect(struct feed_encoder *enc, struct effect *e, struct bytes raw,
                          struct buf *out)
 {
-    if (!feed_effect_changes_user_data(e)) return true;
-    const bool is_included = e->kind == EFFECT_FLUSH || is_key_included(enc, e->key);
+    const bool is_portable = enc->form == FEED_FULL && effect_is_portable(e);
+
+    if (!is_portable && !feed_effect_changes_user_data(e)) return true;
+    const bool is_included = is_portable || e->kind == EFFECT_FLUSH || is_key_included(enc, e->key);
 
     if (e->kind == EFFECT_RENAME && is_key_included(enc, e->value) != is_included) {
         /* A collection that the filter excluded was renamed to an included key. The reader needs

@@ -10,7 +10,8 @@
  *     feed_encoder_end(&enc, out);
  *
  * The raw form is a sequence of encoded effects (effect.h) that any shard can apply. It has
- * no entry metadata, system items, sweeps or imports.
+ * no entry metadata, system items, sweeps or imports. The full form is the raw form with the
+ * portable items (portable_item.h).
  *
  * The encoder owns no memory and may be abandoned at any time, but must not be moved. */
 #pragma once

@@ -5,10 +5,12 @@
 #include "base/mutation.h"
 #include "base/text.h"
 #include "data/collection/bulk.h"
+#include "data/feed/portable_item.h"
 #include "data/mirror_effects.h"
 #include "meta/meta.h"
 #include "shard/keyspace_error.h"
 #include "shard/mirror/mirror.h"
+#include "shard/mirror/mirror_portable.h"
 #include "shard/reshard/hooks.h"
 
 enum { CONTACT_BYTES = 2 * sizeof(uint64_t) };
@@ -73,6 +75,21 @@ static enum error_code check_effect_keys(void *ctx, const struct effect *e)
     return check_key_writable(s, e->value);
 }
 
+static enum error_code emit_portable_effect(void *ctx, const struct effect *e)
+{
+    struct shard *s = ctx;
+    struct shard_seal seal;
+    struct bytes name;
+    enum error_code refusal = ERROR_NONE;
+
+    if (!mirror_keeps_portable_items(s)) return ERROR_EFFECTS_INVALID;
+    if (portable_effect_key(e, &name))
+        refusal = check_key_writable(s, name);
+    else if (e->key.at[0] == SYSTEM_LOCK && shard_reshard_find_seal(s, &seal))
+        refusal = ERROR_CLOSED;
+    return refusal != ERROR_NONE ? refusal : mirror_emit_portable(s, e);
+}
+
 static void emit_system_item(struct shard *s, struct bytes key, struct bytes value)
 {
     struct item old;
@@ -116,7 +133,8 @@ static enum error_code check_cursor(struct shard *s, const struct command_call *
 
 static enum error_code apply_mirrored_effects(struct shard *s, const struct command_call *call)
 {
-    struct mirror_effects effects = {.call = call, .check_key = check_effect_keys};
+    struct mirror_effects effects = {
+        .call = call, .check_key = check_effect_keys, .emit_portable = emit_portable_effect};
     int64_t source_ms = 0;
 
     if (call->n_args > 7) return ERROR_SYNTAX;

@@ -4,7 +4,10 @@
  *
  * No request can create such a key or lock after the cutover, so one pass over the store
  * finds them all. A new leader starts the pass again. The deletions are logged without
- * keyspace events, because the keys still exist in their new shards. */
+ * keyspace events, because the keys still exist in their new shards.
+ *
+ * The change feed's full form omits the deletions after an ADOPT. Their entries therefore begin
+ * with a PUT and a DELETE of the system item "u8 SYSTEM_RESHARD, u8 1". */
 #include "meta/reshard.h"
 #include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
@@ -22,6 +25,35 @@ struct delete_pass {
     struct bytes prefix;
     struct buf deletions; /* Encoded effects. */
 };
+
+static const uint8_t cleanup_key[] = {SYSTEM_RESHARD, 1};
+
+bool reshard_entry_is_cleanup(struct bytes payload)
+{
+    struct cursor in = entry_effects_cursor(payload, NULL);
+    struct effect e;
+
+    /* Look at the flags first, because decoding a large effect takes time. */
+    return cursor_remaining(&in) > 1 && (in.at[1] & EFFECT_SYSTEM) != 0 &&
+           effect_decode(&in, &e) == EFFECT_OK &&
+           bytes_equal(e.key, (struct bytes){cleanup_key, sizeof cleanup_key});
+}
+
+/* Call this before adding a deletion to the current entry. */
+static void mark_cleanup_entry(struct shard *s, struct bytes prefix)
+{
+    const struct bytes key = {cleanup_key, sizeof cleanup_key};
+
+    if (prefix.len == 0 || s->next_entry.buf.len > 0 ||
+        s->config.meta->cluster.feature_level < META_FEATURE_FULL_FEED)
+        return;
+    shard_emit_effect(s, &(struct effect){.kind = EFFECT_PUT,
+                                          .flags = EFFECT_SYSTEM | EFFECT_CREATED,
+                                          .type = ITEM_STRING,
+                                          .key = key});
+    shard_emit_effect(s,
+                      &(struct effect){.kind = EFFECT_DELETE, .flags = EFFECT_SYSTEM, .key = key});
+}
 
 static bool has_prefix(struct bytes name, struct bytes prefix)
 {
@@ -55,6 +87,7 @@ static struct key_position delete_moved_keys(struct shard *s, struct key_positio
     if (s->config.work != NULL && s->config.work->apply_max < SCAN_STEPS)
         scan.steps = 1 + (int64_t)s->config.work->apply_max;
     const bool has_more = store_scan(s->store, &scan);
+    if (p.deletions.len > 0) mark_cleanup_entry(s, prefix);
     for (struct cursor in = cursor_of(buf_bytes(&p.deletions));
          effect_decode(&in, &e) == EFFECT_OK;)
         shard_emit_effect(s, &e);
@@ -78,10 +111,12 @@ static struct key_position delete_moved_locks(struct shard *s, struct key_positi
         if (at.v != from.v) skip = 0;
         from = at;
         const struct bytes name = {memcpy(copy, key.at + 1, key.len - 1), key.len - 1};
-        if (has_prefix(name, prefix))
+        if (has_prefix(name, prefix)) {
+            mark_cleanup_entry(s, prefix);
             lock_remove(s, name);
-        else
+        } else {
             skip++;
+        }
     }
     return (struct key_position){PASS_DONE};
 }

@@ -44,8 +44,9 @@ bool seal_awaits_cleanup(struct shard *s);
 bool seal_awaits_metadata(struct shard *s);
 /* Returns whether the request must wait because its keys are about to move (R1 in reshard.h). */
 bool seal_blocks_request(struct shard *s, const struct shard_request *q);
-/* Returns whether the key or lock must not expire or be evicted, because the replica is importing
- * or the seal covers the key. For the empty key, the result applies to all keys. */
+/* Returns whether the key or lock must not expire or be evicted, because the replica is importing,
+ * its keyspace is being dropped, or the seal covers the key. For the empty key, the result applies
+ * to all keys. */
 bool reshard_is_key_frozen(struct shard *s, struct bytes key);
 /* Sets view.is_moved_out if the shard has old copies of keys that an ADOPT has moved away. */
 void seal_refresh_view(struct shard *s);

@@ -46,7 +46,8 @@ bool shard_reshard_find_seal(struct shard *s, struct shard_seal *out);
  * then call shard_end_iteration(). */
 bool shard_reshard_restore_seal(struct shard *s);
 /* Returns the index of the final entry, with which a source deletes all its keys after the cutover
- * (R7), or 0 if there is none. The entry may be uncommitted. */
+ * (R7), or 0 if there is none. The entry may be uncommitted. The shard of a dropped keyspace
+ * also logs a final entry (meta/former_shard.h). */
 struct log_index shard_reshard_final_index(struct shard *s);
 /* Logs the final entry, unless the shard has one. Returns true if the leader has logged the
  * entry. The caller must then call shard_end_iteration(). */
@@ -56,6 +57,12 @@ bool shard_reshard_log_final(struct shard *s);
  * loop iteration after the cutover. Sets `*has_advanced` unless the deletion had to wait. The
  * caller must then call shard_end_iteration(). */
 bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced);
+/* Returns whether a log entry only deletes keys and locks that an ADOPT has moved away. Such
+ * entries are marked from feature level 5. */
+bool reshard_entry_is_cleanup(struct bytes payload);
+/* Returns whether an ADOPT may be moving keys of this shard, with an outcome that this server does
+ * not know yet. */
+bool shard_reshard_awaits_adoption(struct shard *s);
 /* Logs the removal of the seal, if the leader can log it now. Returns true once the
  * removal is committed. The caller must then call shard_end_iteration(). */
 bool shard_reshard_unseal(struct shard *s);

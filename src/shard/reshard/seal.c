@@ -15,12 +15,15 @@
  *    key    u8 SYSTEM_RESHARD, u8 0
  *    value  u8 format 1 */
 #include "base/mutation.h"
+#include "meta/former_shard.h"
 #include "meta/reshard.h"
 #include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
 #include "store/disk/export.h"
 
 enum { SEAL_FORMAT = 1 };
+/* The round of a dropped shard's seal. The metadata never shows this round as abandoned. */
+#define ROUND_OF_DROP UINT64_MAX
 
 static const uint8_t seal_key_bytes[] = {SYSTEM_RESHARD};
 static const uint8_t final_key_bytes[] = {SYSTEM_RESHARD, 0};
@@ -164,12 +167,17 @@ bool shard_reshard_log_final(struct shard *s)
     struct shard_reply_condition condition;
     struct shard_seal seal;
     const struct meta_cutover *c = meta_reshard_cutover_of_source(s->config.meta, s->config.group);
+    const bool is_dropped = meta_shard_is_dropped(meta_shard(s->config.meta, s->config.group));
 
-    if (!s->is_ready || c == NULL || shard_reshard_final_index(s).v != 0) return false;
+    if (!s->is_ready || (c == NULL && !is_dropped) || shard_reshard_final_index(s).v != 0)
+        return false;
+    if (c == NULL && !shard_reshard_find_seal(s, &seal) &&
+        log_seal(s, ROUND_OF_DROP, BYTES_OF("")).v == 0)
+        return false;
     /* `sennit recover` may have continued from a log that ends before the seal. The new
      * seal uses the cutover's round, because recovery advances the current round, and a seal
      * for that round would count as abandoned. */
-    if (!shard_reshard_find_seal(s, &seal) || seal.prefix.len > 0)
+    if (c != NULL && (!shard_reshard_find_seal(s, &seal) || seal.prefix.len > 0))
         return log_seal(s, c->round, BYTES_OF("")).v != 0;
     /* A recovered log can also have prepared transactions. Wait for them, because their commits
      * still write keys. */
@@ -224,6 +232,15 @@ bool seal_awaits_metadata(struct shard *s)
                RESHARD_ROUND_OPEN;
 }
 
+bool shard_reshard_awaits_adoption(struct shard *s)
+{
+    struct shard_seal seal;
+
+    if (!shard_reshard_find_seal(s, &seal))
+        return s->reshard.may_be_sealed && seal_awaits_metadata(s);
+    return seal.prefix.len > 0 && !is_adopted(s, &seal);
+}
+
 /* Returns whether the request may use keys that it does not name. A backup begins with a
  * request that has neither commands nor keys. */
 static bool visits_any_key(const struct shard_request *q)
@@ -267,7 +284,7 @@ bool reshard_is_key_frozen(struct shard *s, struct bytes key)
 {
     struct shard_seal seal;
 
-    return s->reshard.importing ||
+    return s->reshard.importing || closed_prefix_refuses_key(s, BYTES_OF(""), true) ||
            (shard_reshard_find_seal(s, &seal) && seal_covers_key(&seal, key));
 }
 

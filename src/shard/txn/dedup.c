@@ -11,6 +11,7 @@
  *    key     u8 SYSTEM_DEDUP, id
  *            in MODE paxos: u8 SYSTEM_PAXOS_DEDUP, u16 hash slot (big-endian), id
  *    value   u8 format 1, u8 reply kept, u64 fingerprint of the commands, reply
+ *            from feature level 5, an id that a mirror has received has format 2
  *
  * A request is remembered even if it changed nothing. A request that got an error is not
  * remembered, so a retry executes it again. The exception is a script that failed after
@@ -22,6 +23,7 @@
  * deletes. A leader that started recently keeps ids longer, which is safe. */
 #include "base/hash.h"
 #include "base/mutation.h"
+#include "shard/mirror/mirror_portable.h"
 #include "shard/paxos/acceptor.h"
 #include "shard/txn/record_codec.h"
 
@@ -87,13 +89,14 @@ bool dedup_repeat_reply(struct shard *s, const struct shard_request *q, struct r
     if (!store_find_system_item(s->store, (struct bytes){key.at, key.len}, &item)) return false;
     if (item.changed_at_index.v > s->eval.read_dependency.v)
         s->eval.read_dependency = item.changed_at_index;
-    /* A retry after a resharding may be split among the shards differently than the first attempt.
+    /* A retry after a resharding or a promotion may be split differently than the first attempt.
      * The stored fingerprint and reply may then cover other commands, so such a retry gets
      * ERROR_REQUEST_DONE. */
     const bool is_known = dedup_value_decode(item.value, &first);
     const bool is_same = is_known && first.fingerprint == request_fingerprint(q, reply->version);
-    const bool is_redivided = item.changed_at_index.v <= s->reshard.last_record_index.v &&
-                              (q->is_cross_shard || !is_same);
+    const bool has_moved = item.changed_at_index.v <= s->reshard.last_record_index.v ||
+                           (is_known && first.is_mirrored);
+    const bool is_redivided = has_moved && (q->is_cross_shard || !is_same);
     if (!is_known || is_redivided || (is_same && !first.has_reply))
         reply_error(reply, error_by_code(ERROR_REQUEST_DONE)->text);
     else if (!is_same)
@@ -132,7 +135,7 @@ void dedup_record_reply(struct shard *s, const struct shard_request *q, uint8_t 
 {
     const struct dedup_key key = dedup_item_key(s, q->request_id);
     const struct dedup_value record = {encoded_reply.len <= DEDUP_REPLY_BYTES_MAX,
-                                       request_fingerprint(q, resp_version), encoded_reply};
+                                       request_fingerprint(q, resp_version), encoded_reply, false};
     struct buf value = buf_new(s->config.mem);
 
     dedup_value_encode(&value, &record);
@@ -157,6 +160,9 @@ void dedup_sample_applied(struct shard *s, struct instant now)
     struct applied_samples *a = &s->cleanup.applied_samples;
     const uint64_t keep_ns = s->config.dedup_keep_ns;
 
+    if (a->is_mirror) a->keep_all_until.ns = now.ns + keep_ns;
+    a->is_mirror = mirror_keeps_portable_items(s);
+    a->keeps_all = a->is_mirror || now.ns < a->keep_all_until.ns;
     /* An idle follower runs no event loop iterations, so it may sample the applied index
      * only minutes after applying the last entry. Record the time at which the applied
      * index changed and use that time for the sample, so that request ids do not seem
@@ -176,6 +182,14 @@ void dedup_sample_applied(struct shard *s, struct instant now)
     a->next_sample_at.ns = now.ns + keep_ns / (APPLIED_SAMPLES_MAX - 2);
 }
 
+/* Returns whether old ids stay because the shard is a mirror, or was one recently. The deletes of
+ * some ids may have been lost in a gap of the feed, so the number of such ids is limited. */
+static bool keeps_old_ids(const struct shard *s)
+{
+    return s->cleanup.applied_samples.keeps_all &&
+           shard_count_dedup_items(s) < s->config.dedup_max / 2;
+}
+
 void dedup_remove_old_ids(struct shard *s)
 {
     const uint64_t end = system_kind_start(dedup_item_kind(s) + 1).v;
@@ -186,6 +200,7 @@ void dedup_remove_old_ids(struct shard *s)
     struct item item;
 
     if (s->cleanup.applied_samples.expired_upto.v == 0 || shard_count_dedup_items(s) == 0) return;
+    if (keeps_old_ids(s)) return;
     if (s->cleanup.dedup_cursor.v == 0) {
         s->cleanup.dedup_cursor = system_kind_start(dedup_item_kind(s));
         s->reshard.sweeps_inherited = s->reshard.last_record_index.v <=

@@ -30,6 +30,7 @@
 #include "base/text.h"
 #include "data/caller.h"
 #include "meta/meta.h"
+#include "shard/mirror/mirror_portable.h"
 #include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
 #include "shard/txn/lock_move.h"
@@ -45,7 +46,7 @@ enum {
     /* Retry delay if the leader cannot log the removal of an expired lock. */
     EXPIRE_RETRY_MS = 100,
 };
-#define TOKEN_MAX ((INT64_C(1) << 53) - 1)
+#define EPOCH_OF_OTHER_CLUSTER UINT32_MAX /* The epoch of a token that a mirror has received. */
 /* A new leader may have to wait before it issues the first fencing token. Requests that wait for
  * that use this value in shard_lock_wait.wakeup_id, instead of a lock's hash. */
 #define TOKEN_WAKEUP_ID UINT64_MAX
@@ -221,12 +222,17 @@ void lock_reset_state(struct shard *s)
     lock_init_state(s);
 }
 
-void lock_free_state(struct shard *s)
+static void free_all_leases(struct shard *s)
 {
     struct heap_node *node;
 
     while ((node = heap_min(&s->locks.leases_by_end)) != NULL)
         lease_free(s, (struct lease *)(void *)node);
+}
+
+void lock_free_state(struct shard *s)
+{
+    free_all_leases(s);
     hmap_free(&s->locks.leases);
     heap_free(&s->locks.leases_by_end);
     buf_free(&s->locks.wakeups);
@@ -249,16 +255,20 @@ static bool next_lock(const struct shard *s, struct key_position *from, uint32_t
     return true;
 }
 
-static void start_all_leases(struct shard *s)
+void lock_update_leases(struct shard *s)
 {
     struct key_position from = system_kind_start(SYSTEM_LOCK);
     uint32_t skip = 0;
     struct bytes name;
     struct lock_record lock;
 
+    if (s->locks.term.v == s->leader_term.v && s->locks.is_mirror == mirror_keeps_portable_items(s))
+        return;
+    free_all_leases(s);
     s->locks.term = s->leader_term;
+    s->locks.is_mirror = mirror_keeps_portable_items(s);
     s->locks.leader_since = s->now;
-    while (next_lock(s, &from, &skip, &name, &lock))
+    while (!s->locks.is_mirror && next_lock(s, &from, &skip, &name, &lock))
         lease_set_ttl(s, lease_new(s, name), remaining_ms(&lock));
     s->locks.has_last_token = find_lock_item(s, SYSTEM_FENCING_TOKEN, (struct bytes){NULL, 0},
                                              &lock);
@@ -293,7 +303,7 @@ bool lock_leases_are_valid(const struct shard *s)
     struct bytes name;
     struct lock_record lock;
 
-    if (!s->is_ready || s->locks.term.v != s->leader_term.v) return true;
+    if (!s->is_ready || s->locks.term.v != s->leader_term.v || s->locks.is_mirror) return true;
     for (; next_lock(s, &from, &skip, &name, &lock); n++)
         if (lease_find(s, name) == NULL) return false;
     return n == shard_count_locks(s);
@@ -340,7 +350,7 @@ void lock_on_iteration(struct shard *s)
         l->token_wait_until.ns = 0;
         shard_queue_wakeup(s, TOKEN_WAKEUP_ID);
     }
-    remove_expired_locks(s);
+    if (!mirror_keeps_portable_items(s)) remove_expired_locks(s);
 }
 
 struct instant lock_wake_time(struct shard *s)
@@ -349,7 +359,7 @@ struct instant lock_wake_time(struct shard *s)
      * begins to serve clients. */
     if (!s->is_ready || !mode_has(s, CAPABILITY_LOCK_TIMERS) || s->reshard.importing)
         return (struct instant){0};
-    if (s->locks.term.v != s->leader_term.v) start_all_leases(s);
+    lock_update_leases(s);
 
     const struct heap_node *node = heap_min(&s->locks.leases_by_end);
     struct instant wake = s->locks.token_wait_until;
@@ -388,7 +398,7 @@ static enum error_code parse_token(struct bytes text, uint64_t *token)
 {
     int64_t v;
 
-    if (!parse_i64(text, &v) || v <= 0 || v > TOKEN_MAX) return ERROR_LOCK_TOKEN;
+    if (!parse_i64(text, &v) || v <= 0 || v > LOCK_TOKEN_MAX) return ERROR_LOCK_TOKEN;
     *token = (uint64_t)v;
     return ERROR_NONE;
 }
@@ -477,6 +487,7 @@ bool lock_acquire_must_wait(struct shard *s, const struct shard_request *q)
 
     if (q->n_commands != 1 || q->commands[0]->id != COMMAND_LOCK_ACQUIRE) return false;
     if (q->lock_error != ERROR_NONE) return false;
+    lock_update_leases(s);
     if (parse_acquire_args(q->args[0], q->n_args[0], &acquire) != ERROR_NONE) return false;
     switch (check_availability(s, q, &acquire, &lock)) {
     case LOCK_AVAILABLE:
@@ -509,7 +520,7 @@ static uint64_t issue_token(struct shard *s, struct wall_time now)
     const bool found = find_lock_item(s, SYSTEM_FENCING_TOKEN, none, &last);
     if (MUTATED(s->config.lock_bugs.ignores_last_token)) last.token = 0;
     last.token++;
-    if (now_us > last.token && now_us < (uint64_t)TOKEN_MAX) last.token = now_us;
+    if (now_us > last.token && now_us < (uint64_t)LOCK_TOKEN_MAX) last.token = now_us;
     last.ttl_ms = term_epoch(s->leader_term);
     last.owner = none;
     emit_lock_item(s, SYSTEM_FENCING_TOKEN, none, &last, !found);
@@ -623,7 +634,7 @@ void lock_on_rollback(struct shard *s, const struct shard_request *q)
 {
     for (uint32_t i = 0; i < q->n_commands; i++) {
         struct lock_record lock;
-        if (q->commands[i]->id != COMMAND_LOCK_RELEASE) continue;
+        if (q->commands[i]->id != COMMAND_LOCK_RELEASE || s->locks.is_mirror) continue;
         const struct bytes name = q->args[i][2];
         if (is_valid_name(name) && find_lock_item(s, SYSTEM_LOCK, name, &lock) &&
             lease_find(s, name) == NULL)
@@ -645,7 +656,7 @@ enum error_code lock_check_fences(struct shard *s, const struct shard_request *q
     return ERROR_NONE;
 }
 
-/* ---- resharding ---- */
+/* ---- resharding and mirrors ---- */
 
 uint64_t lock_last_token(struct shard *s)
 {
@@ -666,6 +677,46 @@ void lock_inherit_token(struct shard *s, uint64_t token)
 
     if (token > last.token) last.token = token;
     emit_lock_item(s, SYSTEM_FENCING_TOKEN, BYTES_OF(""), &last, !found);
+}
+
+void lock_inherit_mirrored_token(struct shard *s, uint64_t token)
+{
+    struct lock_record last = {.token = 0};
+    const bool found = find_lock_item(s, SYSTEM_FENCING_TOKEN, BYTES_OF(""), &last);
+
+    last = (struct lock_record){.token = token > last.token ? token : last.token,
+                                .ttl_ms = EPOCH_OF_OTHER_CLUSTER};
+    emit_lock_item(s, SYSTEM_FENCING_TOKEN, BYTES_OF(""), &last, !found);
+}
+
+void lock_update_lease(struct shard *s, struct bytes name)
+{
+    struct lock_record lock;
+
+    lock_update_leases(s);
+    if (s->locks.is_mirror) return;
+    struct lease *lease = lease_find(s, name);
+    if (find_lock_item(s, SYSTEM_LOCK, name, &lock)) {
+        if (lease == NULL || lease->end.key < instant_after_ms(s, remaining_ms(&lock)).ns)
+            lease_set_ttl(s, lease != NULL ? lease : lease_new(s, name), remaining_ms(&lock));
+    } else if (lease != NULL) {
+        lease_free(s, lease);
+        shard_queue_wakeup(s, name_hash(name));
+    }
+}
+
+void lock_remove_in_slots(struct shard *s, uint32_t first_slot, uint32_t last_slot)
+{
+    struct key_position from = system_kind_start(SYSTEM_LOCK);
+    struct lock_item_key copy;
+    struct bytes name;
+    struct lock_record lock;
+
+    for (uint32_t skip = 0; next_lock(s, &from, &skip, &name, &lock);) {
+        if (key_slot(name) < first_slot || key_slot(name) > last_slot) continue;
+        lock_remove(s, (struct bytes){memcpy(copy.at, name.at, name.len), name.len});
+        skip--;
+    }
 }
 
 uint64_t lock_count_prefix(const struct shard *s, struct bytes prefix)
@@ -693,6 +744,7 @@ bool lock_was_ever_granted(const struct shard *s)
 void lock_remove(struct shard *s, struct bytes name)
 {
     emit_lock_removal(s, name);
+    if (s->locks.is_mirror) return;
     lease_free(s, lease_find(s, name));
     shard_queue_wakeup(s, name_hash(name));
 }
@@ -706,7 +758,8 @@ static void reply_lock_info(const struct shard *s, const struct shard_request *q
     const struct shard_lock_queue *queue = q->lock_queues == NULL
                                                ? NULL
                                                : hmap_find(q->lock_queues, name_hash(name));
-    const uint64_t end_ns = lease == NULL ? 0 : lease->end.key;
+    const uint64_t end_ns = lease != NULL ? lease->end.key
+                                          : instant_after_ms(s, remaining_ms(lock)).ns;
 
     reply_map(reply, 6);
     reply_bulk_str(reply, "name");
@@ -776,6 +829,8 @@ void lock_run_command(void *ctx, const struct command_call *call)
     enum error_code error = q->lock_error;
 
     s->eval.must_confirm_leader = true;
+    if (error == ERROR_NONE && s->is_ready) lock_update_leases(s);
+    if (s->locks.is_mirror && (call->command->flags & CF_WRITE) != 0) error = ERROR_MIRROR;
     if (error == ERROR_NONE) {
         /* Only commands with CF_LOCK reach this function. */
         switch ((int)call->command->id) {

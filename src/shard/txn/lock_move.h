@@ -14,6 +14,15 @@ bool lock_must_wait_for_token(struct shard *s);
  * shard will then issue tokens without waiting for clock differences, so lock_must_wait_for_token()
  * must be false in every source shard of the resharding. */
 void lock_inherit_token(struct shard *s, uint64_t token);
+/* Raises a mirror's last fencing token to at least `token`, as part of the current log entry. The
+ * first token after the promotion waits for clock differences. */
+void lock_inherit_mirrored_token(struct shard *s, uint64_t token);
+/* Starts or stops all leases if the replica has become the leader, or MIRROR has changed. */
+void lock_update_leases(struct shard *s);
+/* Starts, extends or ends the lease of a lock whose item was changed outside lock.c. */
+void lock_update_lease(struct shard *s, struct bytes name);
+/* Adds the removal of all locks in a range of hash slots to the current entry. */
+void lock_remove_in_slots(struct shard *s, uint32_t first_slot, uint32_t last_slot);
 /* Returns the number of locks whose names have the keyspace prefix `prefix`. */
 uint64_t lock_count_prefix(const struct shard *s, struct bytes prefix);
 /* Returns whether the shard, or its source in a resharding, has ever granted a lock. */

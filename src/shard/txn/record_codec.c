@@ -2,7 +2,7 @@
 /* Encodes and decodes the values of locks and request ids. See record_codec.h. */
 #include "shard/txn/record_codec.h"
 
-enum { LOCK_FORMAT = 1, LOCK_FORMAT_USED = 2, DEDUP_FORMAT = 1 };
+enum { LOCK_FORMAT = 1, LOCK_FORMAT_USED = 2, DEDUP_FORMAT = 1, DEDUP_FORMAT_MIRRORED = 2 };
 
 void lock_encode(struct buf *out, const struct lock_record *lock)
 {
@@ -29,7 +29,7 @@ bool lock_decode(struct bytes value, struct lock_record *out)
 
 void dedup_value_encode(struct buf *out, const struct dedup_value *v)
 {
-    buf_put_u8(out, DEDUP_FORMAT);
+    buf_put_u8(out, v->is_mirrored ? DEDUP_FORMAT_MIRRORED : DEDUP_FORMAT);
     buf_put_u8(out, v->has_reply);
     buf_put_u64(out, v->fingerprint);
     if (v->has_reply) buf_put(out, v->reply.at, v->reply.len);
@@ -40,9 +40,10 @@ bool dedup_value_decode(struct bytes value, struct dedup_value *out)
     struct cursor in = cursor_of(value);
     uint8_t format, has_reply;
 
-    if (!get_u8(&in, &format) || format != DEDUP_FORMAT || !get_u8(&in, &has_reply) ||
-        !get_u64(&in, &out->fingerprint))
+    if (!get_u8(&in, &format) || (format != DEDUP_FORMAT && format != DEDUP_FORMAT_MIRRORED) ||
+        !get_u8(&in, &has_reply) || !get_u64(&in, &out->fingerprint))
         return false;
+    out->is_mirrored = format == DEDUP_FORMAT_MIRRORED;
     out->has_reply = has_reply != 0;
     out->reply = (struct bytes){in.at, out->has_reply ? cursor_remaining(&in) : 0};
     return true;

@@ -5,6 +5,8 @@
 
 #include "base/buf.h"
 
+#define LOCK_TOKEN_MAX ((INT64_C(1) << 53) - 1)
+
 struct lock_record {
     uint64_t token;
     uint32_t ttl_ms;
@@ -28,6 +30,7 @@ struct dedup_value {
     bool has_reply; /* False if the reply was too long to keep. */
     uint64_t fingerprint;
     struct bytes reply;
+    bool is_mirrored; /* The request was executed in another cluster. */
 };
 
 /* Appends the value that is stored under a request id for deduplication. */

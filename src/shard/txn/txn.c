@@ -9,9 +9,11 @@
 
 #include "base/minmax.h"
 #include "base/mutation.h"
+#include "data/feed/portable_item.h"
 #include "meta/meta.h"
 #include "shard/corruption.h"
 #include "shard/entry_time.h"
+#include "shard/mirror/mirror_portable.h"
 #include "shard/shard_internal.h"
 #include "shard/txn/backup_hold.h"
 #include "shard/txn/claims.h"
@@ -680,7 +682,7 @@ static void emit_prepared_effects(struct shard *s, const struct txn_record_reade
                                            .prepared_index = shard_txn_find(s, r->id)->change});
     in = entry_effects_cursor(effects, NULL);
     while ((result = effect_decode(&in, &e)) == EFFECT_OK)
-        shard_emit_effect(s, &e);
+        (effect_is_portable(&e) ? mirror_store_portable : shard_emit_effect)(s, &e);
     check(result == EFFECT_END);
 }
 

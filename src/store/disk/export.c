@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/temporary.h"
 #include "data/backup_format.h"
+#include "data/feed/portable_item.h"
 #include "data/multi/siblings.h"
 #include "data/string/chunks.h"
 #include "store/disk/export_dump.h"
@@ -33,6 +34,11 @@ struct store_export {
      * far. The reader and its buffers belong to `temporary`. */
     struct key_effects *effects;
     uint64_t keys_read;
+    /* For store_export_use_full_form(). */
+    bool is_full_form;
+    uint16_t first_slot, last_slot;
+    uint8_t portable_kind; /* The kind of system items being read, or 0 while keys are read. */
+    bool is_inside_kind;   /* The iterator is at an item of that kind. */
 
     /* The arguments of store_export_omit_prefix(), and the number of keys omitted so far. */
     bool (*prefix_of)(struct bytes key, struct bytes *prefix);
@@ -416,19 +422,69 @@ struct read_effects_args {
     struct buf *chunk;
 };
 
-/* Starts reading the next key as effects. Returns false after the last key. */
-static bool open_next_key(struct store_export *x)
+void store_export_use_full_form(struct store_export *x, uint16_t first_slot, uint16_t last_slot)
+{
+    x->is_full_form = true;
+    x->first_slot = first_slot;
+    x->last_slot = last_slot;
+}
+
+/* Moves to the next key, and starts reading it as effects unless it is omitted. */
+static void open_next_key(struct store_export *x)
 {
     struct item_record r;
 
-    if (!find_next_exported_key(x, &r)) {
+    if (!next_user_key(x, &r)) {
         verify_key_count(x, x->keys_read);
-        return false;
+        x->portable_kind = SYSTEM_DEDUP;
+        if (!x->is_full_form) x->state = AT_DONE;
+        return;
     }
+    if (r.type == ITEM_TOMBSTONE) return;
     x->keys_read++;
+    if (x->is_full_form && is_omitted(x, current_key(x, &r))) return;
     const struct data_key at = checkpoint_iter_data_key(&x->from.iter);
     key_effects_open(x->effects, &at, &r);
-    return true;
+}
+
+/* Moves to the next system item of the kind x->portable_kind. Returns false after the last one. */
+static bool next_item_of_kind(struct store_export *x, struct checkpoint_record *out)
+{
+    struct engine_key first;
+
+    engine_key_for_item(&first, x->from.iter.root.gen, system_kind_start(x->portable_kind).v,
+                        BYTES_OF(""));
+    const enum item_read result = x->is_inside_kind
+                                      ? checkpoint_iter_next(&x->from.iter, out)
+                                      : checkpoint_iter_seek(&x->from.iter, &first, out);
+    x->is_inside_kind = result != ITEM_READ_END &&
+                        !(out->has_position &&
+                          out->at.position >= system_kind_start((uint8_t)(x->portable_kind + 1)).v);
+    if (x->is_inside_kind && result == ITEM_READ_CORRUPT)
+        checkpoint_fail_on_record(&x->from, out->key);
+    return x->is_inside_kind;
+}
+
+/* Appends the next request id, fencing token or lock, in that order. The lock reset follows the
+ * token, so a shard that has never granted a lock has none. */
+static void put_portable_item(struct store_export *x, struct buf *out)
+{
+    struct checkpoint_record record;
+    struct bytes name;
+
+    if (!next_item_of_kind(x, &record)) {
+        if (x->portable_kind == SYSTEM_LOCK) x->state = AT_DONE;
+        x->portable_kind = x->portable_kind == SYSTEM_DEDUP ? SYSTEM_FENCING_TOKEN : SYSTEM_LOCK;
+        return;
+    }
+    const struct effect e = {.kind = EFFECT_PUT,
+                             .flags = EFFECT_SYSTEM,
+                             .type = ITEM_STRING,
+                             .key = current_key(x, &record.r),
+                             .value = record.r.value};
+    if (!portable_effect_key(&e, &name) || !is_omitted(x, name)) effect_encode(out, &e);
+    if (x->portable_kind == SYSTEM_FENCING_TOKEN)
+        lock_reset_encode(out, x->first_slot, x->last_slot);
 }
 
 static bool is_chunk_full(const struct read_effects_args *r)
@@ -446,7 +502,10 @@ static void put_effects(const void *arg)
     key_effects_release_records(x->effects);
     while (*r->budget > 0 && x->state != AT_DONE && !is_chunk_full(r)) {
         const size_t before = r->chunk->len;
-        if (!key_effects_next(x->effects, r->chunk) && !open_next_key(x)) x->state = AT_DONE;
+        if (x->portable_kind != 0)
+            put_portable_item(x, r->chunk);
+        else if (!key_effects_next(x->effects, r->chunk))
+            open_next_key(x);
         const size_t work = EFFECT_WORK + r->chunk->len - before;
         *r->budget -= work < *r->budget ? work : *r->budget;
     }
@@ -458,7 +517,6 @@ enum export_effects_result store_export_read_effects(struct store_export *x, siz
     const struct read_effects_args r = {x, chunk_bytes, budget, chunk};
 
     check(x->cell_decoder == NULL && chunk_bytes > 0);
-    x->prefix_of = NULL;
     if (x->effects == NULL) x->effects = key_effects_new(&x->from, x->temporary);
     if (x->from.corrupt_key.len > 0 || !unwind_try(&x->from.unwind, put_effects, &r))
         return EXPORT_EFFECTS_CORRUPT;

@@ -40,6 +40,10 @@ uint64_t store_export_key_count(const struct store_export *x);
  * left to append. */
 MUST_USE bool store_export_read(struct store_export *x, size_t bytes_max, struct buf *out);
 
+/* Makes store_export_read_effects() produce the feed's full form, in which the portable items
+ * (data/feed/portable_item.h) follow the keys. The arguments are the shard's hash slots. */
+void store_export_use_full_form(struct store_export *x, uint16_t first_slot, uint16_t last_slot);
+
 enum export_effects_result {
     EXPORT_EFFECTS_MORE = 1, /* The budget is used up, and the chunk is incomplete. */
     EXPORT_EFFECTS_CHUNK,    /* The chunk is complete, and more chunks follow. */
@@ -49,8 +53,8 @@ enum export_effects_result {
 /* Reads the checkpoint of a MODE raft or primary shard as effects instead of a backup
  * stream, for a snapshot of the change feed. Applied to an empty shard, the effects rebuild
  * all users' keys, including those that have expired but are still stored.
- * store_export_omit_prefix() does not apply, because the log after the checkpoint still deletes the
- * keys that have moved to another keyspace.
+ * store_export_omit_prefix() applies only to the full form, because in the other forms the log
+ * after the checkpoint still deletes the keys that have moved to another keyspace.
  *
  * Appends to `chunk`, and subtracts the bytes read from *budget. The chunk is complete when
  * it holds only whole effects and has at least `chunk_bytes`; a large value makes it longer.

@@ -461,7 +461,28 @@ static void only_newest_former_shards_are_retained(void **state)
     meta_world_free(&w);
 }
 
-static void former_shards_are_pruned_after_drop_or_server_loss(void **state)
+static void only_the_newest_dropped_keyspaces_keep_former_shards(void **state)
+{
+    (void)state;
+    struct meta_world w;
+    struct group_id first = {0};
+
+    create_three_server_cluster(&w);
+    for (uint32_t i = 0; i <= FORMER_DROPS_MAX; i++) {
+        assert_accepted(&w, "KEYSPACE CREATE a MODE raft SHARDS 2");
+        if (i == 0) first = routed_shard(&w, "a:1")->group;
+        assert_accepted(&w, "KEYSPACE DROP a");
+        assert_string_equal(meta_shard(&w.meta, first)->dropped.name, "a");
+    }
+    assert_accepted(&w, "KEYSPACE CREATE m MODE multi");
+    assert_accepted(&w, "KEYSPACE DROP m");
+    prune_former_and_commit(&w);
+    assert_null(meta_shard(&w.meta, first));
+    assert_int_equal(count_former_shard_records(&w), 2 * FORMER_DROPS_MAX);
+    meta_world_free(&w);
+}
+
+static void former_shards_are_pruned_after_server_loss(void **state)
 {
     (void)state;
     struct meta_world w;
@@ -476,7 +497,7 @@ static void former_shards_are_pruned_after_drop_or_server_loss(void **state)
     assert_accepted(&w, "KEYSPACE DROP a");
     w.lost = 1u << 2;
     prune_former_and_commit(&w);
-    assert_int_equal(count_former_shard_records(&w), 1);
+    assert_int_equal(count_former_shard_records(&w), 4);
     w.lost |= 1u << 3;
     prune_former_and_commit(&w);
     assert_int_equal(count_former_shard_records(&w), 0);
@@ -547,7 +568,8 @@ int main(void)
         cmocka_unit_test(cutover_records_epoch_only_if_feature_level_allows),
         cmocka_unit_test(cutover_history_is_limited_but_keeps_every_shard_origin),
         cmocka_unit_test(only_newest_former_shards_are_retained),
-        cmocka_unit_test(former_shards_are_pruned_after_drop_or_server_loss),
+        cmocka_unit_test(only_the_newest_dropped_keyspaces_keep_former_shards),
+        cmocka_unit_test(former_shards_are_pruned_after_server_loss),
         cmocka_unit_test(malformed_reshard_records_are_refused),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -76,7 +76,7 @@ static bool is_final_reshard_entry(struct bytes payload)
     struct effect e;
 
     return effect_decode(&in, &e) == EFFECT_OK && (e.flags & EFFECT_SYSTEM) != 0 &&
-           e.key.len == 2 && e.key.at[0] == SYSTEM_RESHARD;
+           e.key.len == 2 && e.key.at[0] == SYSTEM_RESHARD && e.key.at[1] == 0;
 }
 
 static void add_entry(struct feed_log *log, const struct raft *raft, struct log_index index)

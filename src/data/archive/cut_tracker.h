@@ -19,7 +19,9 @@
 /* What one reply of a stream says about times. An absent value is 0. */
 struct cut_progress {
     int64_t closed_ms, promised_ms;
-    int64_t earliest_part_ms; /* The earliest commit time of a transaction's part in the reply. */
+    /* The earliest commit time in the reply of a transaction's part, or of a snapshot, which may
+     * contain parts. */
+    int64_t earliest_part_ms;
 };
 
 struct cut_tracker {

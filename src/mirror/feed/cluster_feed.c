@@ -16,6 +16,7 @@
 enum {
     BLOCK_MS = 50, /* An idle stream delays a cut by up to twice this time, plus round trips. */
     REPAIR_RETRY_MS = 200,
+    STALL_MS = 10000, /* A closed time that stays the same for this long is a problem. */
 };
 
 #define EPOCH_PREFIX "epoch/"
@@ -119,18 +120,37 @@ static bool is_selected(const struct cluster_feed *f, struct bytes keyspace)
     return names->n == 0;
 }
 
-static void add_announced_streams(struct cluster_feed *f, struct bytes streams, bool is_adopted)
+static bool is_in_default(const struct cluster_stream *s)
 {
+    return s->feed->shard != CATALOG_SHARD && strcmp(s->feed->keyspace, "default") == 0;
+}
+
+/* Returns whether a snapshot of `default` may lack the keys that were adopted at this time. */
+static bool has_later_default_snapshot(const struct cluster_feed *f, int64_t time_ms)
+{
+    for (uint32_t i = 0; i < f->reader.n_streams; i++) {
+        const struct cluster_stream *s = f->reader.streams[i]->context;
+        if (is_in_default(s) && s->snapshot_ms >= time_ms) return true;
+    }
+    return false;
+}
+
+static void add_announced_streams(struct cluster_feed *f, struct bytes streams,
+                                  const struct cluster_entry *entry)
+{
+    const bool is_adopted = entry->adopted.len > 0;
     const bool has_adopted_keys = is_adopted && is_selected(f, BYTES_OF("default"));
+    const bool needs_snapshots = is_adopted && (!has_adopted_keys ||
+                                                has_later_default_snapshot(f, entry->commit_ms));
     struct stream_name_parts name;
     struct feed_successor item;
 
+    if (is_adopted && !needs_snapshots) f->adopted_ms = entry->commit_ms;
     if (streams.len > 0 && !feed_next_field_is_valid(streams)) stop_on_unexpected_reply(f);
     while (feed_parse_next_successor(&streams, &item) &&
            parse_feed_stream_name(item.stream, &name)) {
         const struct stream_position p = {.name = item.stream,
-                                          .id = is_adopted && !has_adopted_keys ? BYTES_OF("0")
-                                                                                : item.id,
+                                          .id = needs_snapshots ? BYTES_OF("0") : item.id,
                                           .first_slot = item.first_slot,
                                           .last_slot = item.last_slot};
         /* After a restart, the sink may already have resumed the stream. */
@@ -201,6 +221,23 @@ static struct cluster_entry accept_entry(struct cluster_feed *f, struct cluster_
     return entry;
 }
 
+/* Reports a stream that replies, but whose closed time does not advance. Its commit times may be in
+ * the future, so that cuts of the other streams advance without this stream's writes. */
+static void detect_stall(struct cluster_feed *f, struct cluster_stream *s)
+{
+    const int64_t closed_ms = cluster_feed_closed_time(f, s);
+
+    if (closed_ms == 0 || closed_ms != s->stall.closed_ms) {
+        s->stall.closed_ms = closed_ms;
+        s->stall.due_ms = clock_ms() + STALL_MS;
+    } else if (clock_ms() >= s->stall.due_ms) {
+        s->stall.due_ms = clock_ms() + STALL_MS;
+        f->sink.on_problem(f->sink.context, s,
+                           "commit times stand still, because a transaction is unresolved or the "
+                           "cluster time was set back; see docs/operations/troubleshooting.md");
+    }
+}
+
 static void handle_entries(struct cluster_feed *f, const struct feed_event *event)
 {
     struct cluster_stream *s = event->stream->context;
@@ -209,13 +246,14 @@ static void handle_entries(struct cluster_feed *f, const struct feed_event *even
 
     for (const struct feed_entry *e = event->entries; e < event->entries + event->n_entries; e++) {
         const struct cluster_entry entry = accept_entry(f, s, e, previous_id);
-        if (entry.is_txn_part &&
+        /* A snapshot may contain parts of transactions. */
+        if ((entry.is_txn_part || entry.ends_snapshot) &&
             (progress.earliest_part_ms == 0 || entry.commit_ms < progress.earliest_part_ms))
             progress.earliest_part_ms = entry.commit_ms;
         progress.promised_ms = get_time_field(e, "promised");
         attach_successors(f, e->next);
         if (s->feed->shard == CATALOG_SHARD) {
-            add_announced_streams(f, row_get_text(e->fields, "streams"), entry.adopted.len > 0);
+            add_announced_streams(f, row_get_text(e->fields, "streams"), &entry);
             follow_forced_failovers(f, &entry);
         }
         if (entry.effects.len > 0 || entry.ends_stream || !bytes_equal(e->id, previous_id) ||
@@ -226,6 +264,7 @@ static void handle_entries(struct cluster_feed *f, const struct feed_event *even
     }
     progress.closed_ms = s->closed_ms;
     cut_tracker_on_reply(&f->tracker, s->feed->shard, progress);
+    detect_stall(f, s);
     if (s->feed->is_finished) remove_stream(f, s);
 }
 
@@ -262,8 +301,11 @@ static bool is_listed(struct bytes streams, const char *name)
 static void repair_stream(struct cluster_feed *f, struct cluster_stream *s, bool is_current)
 {
     const bool is_unknown = bytes_start_with(bytes_of_str(s->failure), "NOKEYSPACE");
+    /* A snapshot of `default` would not bring back the lost writes to adopted keys. */
+    const bool loses_adopted_keys = is_in_default(s) && f->adopted_ms != 0 &&
+                                    s->closed_ms < f->adopted_ms;
 
-    if (!is_current && !is_unknown) {
+    if ((!is_current || loses_adopted_keys) && !is_unknown) {
         stop(f, CLUSTER_FEED_GAP, "shard %u of keyspace %s: %s", s->feed->shard, s->feed->keyspace,
              s->failure);
         return;

@@ -47,7 +47,11 @@ struct cluster_stream {
     /* The remaining fields are private. */
     int64_t closed_ms;
     bool awaits_commit; /* The last entry with effects had no commit time. */
-    char *failure;      /* The error reply that has stopped the stream, or NULL. */
+    struct {
+        int64_t closed_ms;
+        uint64_t due_ms; /* When to report that `closed_ms` has not changed. */
+    } stall;
+    char *failure; /* The error reply that has stopped the stream, or NULL. */
 };
 
 struct cluster_entry {
@@ -79,7 +83,7 @@ struct cluster_feed_sink {
     void (*on_gap)(void *context, struct cluster_stream *s, const char *error);
     /* Reports that the feed is about to free the stream. */
     void (*on_remove)(void *context, struct cluster_stream *s);
-    /* Reports a failure that has lasted for several attempts. `s` may be NULL. */
+    /* Reports a failure that has lasted for several attempts, or a stalled closed time. `s` may be NULL. */
     void (*on_problem)(void *context, struct cluster_stream *s, const char *error);
 };
 
@@ -113,6 +117,7 @@ struct cluster_feed {
     struct mem mem;
     struct cut_tracker tracker;
     uint64_t repair_due_ms; /* When to look up the failed streams in the catalog, or 0. */
+    int64_t adopted_ms; /* The last ADOPT whose keys come from the streams of `default`, or 0. */
     bool has_polled;
 };
 

@@ -207,13 +207,25 @@ static void write_next_siblings(struct mirror_write *w, struct wall_time now)
     w->pending.len = kept;
 }
 
+/* Returns the size of the effects without the values of strings. The source has accepted each of
+ * those values in a SET, which needs no memory beyond the server's usual limit check. */
+static struct bulk_size size_without_strings(struct bytes effects)
+{
+    struct bulk_size size = {.bytes = effects.len};
+    struct effect e;
+
+    for (struct cursor in = cursor_of(effects); effect_decode(&in, &e) == EFFECT_OK;)
+        if (e.type == ITEM_STRING) size.bytes -= e.value.len;
+    return size;
+}
+
 enum error_code site_mirror_write(struct shard *s, const struct command_call *call,
                                   struct bytes effects)
 {
     struct mem *mem = mem_temporary(s->config.mem);
     struct mirror_write w = {s, call->view, buf_new(mem), hmap_new(mem), prng_next(call->prng)};
     enum error_code error = bulk_check_limits(call, call->args[2],
-                                              (struct bulk_size){.bytes = effects.len});
+                                              size_without_strings(effects));
     struct effect e;
 
     s->site->intent.overwrites = true;

@@ -6,6 +6,7 @@
 #include "controller/integrity.h"
 #include "route/outage.h"
 #include "server/module_states.h"
+#include "shard/multi/site_mirror.h"
 #include "shard/repair.h"
 #include "unit.h"
 
@@ -16,7 +17,8 @@ static struct {
     struct module_states modules;
     struct group_state gs;
     struct meta_server leaving, *servers[1];
-    uint32_t reachable, ready, writes_replicated;
+    struct policy policy;
+    uint32_t reachable, ready, writes_replicated, out_of_sync;
     uint64_t version; /* Version of the last list passed to shard_set_sites(). */
     uint32_t n_listed, listed, retries;
     enum notice_kind notice_kind; /* Kind of the last logged event. */
@@ -151,7 +153,15 @@ const struct policy *reconcile_shard_policy(const struct server *s, const struct
 {
     (void)s;
     (void)shard;
-    return NULL;
+    return &world.policy;
+}
+
+bool site_mirror_is_in_sync_with(const struct shard *s, const struct server_id *ids, uint32_t n)
+{
+    (void)s;
+    for (uint32_t i = 0; i < n; i++)
+        if (world.out_of_sync & 1u << ids[i].v) return false;
+    return true;
 }
 
 void peers_report_connected_to_shard(struct server *s, struct shard *shard)
@@ -271,6 +281,25 @@ static void move_waits_for_unreachable_leaving_site_unless_removed(void **state)
     assert_false(sites_is_change_complete(&world.s, gs, &moving));
 }
 
+static void change_of_a_mirror_waits_for_unreachable_voters(void **state)
+{
+    (void)state;
+    struct group_state *gs = open_world();
+
+    world.writes_replicated = 1u << 3;
+    world.out_of_sync = 1u << 2;
+    world.reachable = ~world.out_of_sync;
+    world.leaving = (struct meta_server){.id = {2}, .state = SERVER_ACTIVE};
+    world.servers[0] = &world.leaving;
+    world.s.meta.servers = world.servers;
+    world.s.meta.n_servers = 1;
+    assert_true(sites_is_change_complete(&world.s, gs, &moving));
+    world.policy.mirror = true;
+    assert_false(sites_is_change_complete(&world.s, gs, &moving));
+    world.leaving.state = SERVER_LEAVING;
+    assert_true(sites_is_change_complete(&world.s, gs, &moving));
+}
+
 static void refused_peer_write_is_logged(void **state)
 {
     (void)state;
@@ -294,6 +323,7 @@ int main(void)
         cmocka_unit_test(leaving_site_gets_site_list_but_serves_no_requests),
         cmocka_unit_test(move_completes_when_reachable_sites_have_all_writes),
         cmocka_unit_test(move_waits_for_unreachable_leaving_site_unless_removed),
+        cmocka_unit_test(change_of_a_mirror_waits_for_unreachable_voters),
         cmocka_unit_test(refused_peer_write_is_logged),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -195,6 +195,19 @@ def test_a_promoted_mirror_keeps_siblings_and_list_order(copier):
     assert b("LRANGE", "list", 0, -1) == [b"0", b"a", b"b", b"c", b"d"]
 
 
+def test_request_ids_come_with_the_log_and_with_a_snapshot(copier):
+    def increment(c, request_id):
+        return c.pipeline([("CLIENT", "REQUEST", request_id), ("INCR", "n")])[1]
+
+    assert increment(copier.source.conns[0], "first") == 1
+    copier.cursor = "0"
+    copier.copy()
+    assert increment(copier.source.conns[0], "second") == 2
+    copier.check()
+    assert copier.mirror.set_mirror("no") == "OK"
+    assert [increment(copier.mirror.conns[2], i) for i in ("first", "second", "new")] == [1, 2, 3]
+
+
 def test_counters_add_after_a_promotion(copier):
     copier.source.conns[0].pipeline([("INCRBY", "n", 10), ("HINCRBY", "h", "f", 10)])
     copier.check()

@@ -5,7 +5,9 @@
  * A snapshot needs no checkpoint in this mode, because no effect moves data between keys
  * without naming the data. Each entry of a snapshot first reports the new log entries, and
  * then scans further keys. A long snapshot therefore retains no log. */
+#include "base/minmax.h"
 #include "base/mutation.h"
+#include "meta/meta.h"
 #include "shard/multi/site_feed_keys.h"
 #include "shard/position.h"
 #include "store/corruption.h"
@@ -203,27 +205,43 @@ static void revalidate_scan_position(struct store *store, struct site_feed_scan 
     scan->skip = 0;
 }
 
+/* Finds the scan's next item. In the full form, the request ids follow the keys. */
+static bool find_scanned_item(struct site_feed_builder *b, struct key_position *place,
+                              struct bytes *key, struct item *item)
+{
+    const struct site_feed_scan *scan = &b->cursor.scan;
+    struct store *store = b->shard->store;
+    bool found = store_next_key_or_tombstone(store, scan->place, scan->skip, place, key, item);
+
+    if (key_position_kind(scan->place) == POSITION_KEY) {
+        if (found || !b->is_full) return found;
+        found = store_next_key(store, system_kind_start(SYSTEM_DEDUP), 0, place, key, item);
+    }
+    return found && b->is_full && key->at[0] == SYSTEM_DEDUP;
+}
+
 /* Reports the next keys of the snapshot. The scan also visits tombstones, so that they count
  * against the work budget. */
 static void report_scanned_keys(struct site_feed_builder *b)
 {
     struct site_feed_scan *scan = &b->cursor.scan;
-    struct store *store = b->shard->store;
     struct key_position place;
     struct bytes key;
     struct item item;
 
-    revalidate_scan_position(store, scan);
+    revalidate_scan_position(b->shard->store, scan);
     while (scan->place.v != SITE_FEED_SCAN_END) {
-        if (!store_next_key_or_tombstone(store, scan->place, scan->skip, &place, &key, &item))
-            place.v = SITE_FEED_SCAN_END;
+        if (!find_scanned_item(b, &place, &key, &item)) place.v = SITE_FEED_SCAN_END;
         if (place.v != scan->place.v) scan->skip = 0;
         scan->place = place;
         if (place.v == SITE_FEED_SCAN_END || !can_add_more(b)) return;
         scan->skip++;
         scan->last_key = hash128(key);
         b->units_left--;
-        if (item.type != ITEM_TOMBSTONE) site_feed_report_scanned_key(b, key);
+        if (key_position_kind(place) != POSITION_KEY)
+            site_feed_report_request_id(b, key, item.value);
+        else if (item.type != ITEM_TOMBSTONE)
+            site_feed_report_scanned_key(b, key);
     }
 }
 
@@ -323,10 +341,12 @@ static void end_json(struct site_feed_entry *out)
 
 static void set_commit_time(struct site_feed_builder *b, struct site_feed_entry *out)
 {
-    const int64_t now_ms = b->shard->site->now.ms;
+    const struct meta *m = b->shard->config.meta;
+    /* The time must follow the creation of the keyspace, even if this site's clock is slow. */
+    const int64_t now_ms = max_i64(b->shard->site->now.ms, m != NULL ? m->commit_ms + 1 : 0);
 
     if (!out->is_current) return;
-    if (now_ms > b->cursor.time_ms) b->cursor.time_ms = now_ms;
+    b->cursor.time_ms = max_i64(b->cursor.time_ms, now_ms);
     out->time_ms = b->cursor.time_ms;
 }
 

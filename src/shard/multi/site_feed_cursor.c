@@ -133,7 +133,8 @@ static bool decode_scan(struct cursor *in, struct site_feed_scan *scan)
     scan->is_active = true;
     scan->skip = (uint32_t)skip;
     if (scan->place.v == SITE_FEED_SCAN_END) return skip == 0;
-    return key_position_kind(scan->place) == POSITION_KEY &&
+    return (key_position_kind(scan->place) == POSITION_KEY ||
+            key_position_kind(scan->place) == POSITION_SYSTEM) &&
            (skip == 0 || (get_u64(in, &scan->last_key.lo) && get_u64(in, &scan->last_key.hi)));
 }
 

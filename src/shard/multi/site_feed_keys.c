@@ -423,10 +423,21 @@ static void report_strings_at(struct site_feed_builder *b, struct key_position p
     }
 }
 
+void site_feed_report_request_id(struct site_feed_builder *b, struct bytes key, struct bytes value)
+{
+    site_feed_close_key(b);
+    effect_encode(b->changes, &(struct effect){.kind = EFFECT_PUT,
+                                               .flags = EFFECT_SYSTEM,
+                                               .type = ITEM_STRING,
+                                               .key = key,
+                                               .value = value});
+}
+
 static void report_system_effect(struct site_feed_builder *b, const struct effect *e,
                                  struct dot dot)
 {
     if (!b->is_full || e->kind != EFFECT_PUT) return;
+    if (e->key.at[0] == SYSTEM_DEDUP) site_feed_report_request_id(b, e->key, e->value);
     if (e->key.at[0] == SYSTEM_REREAD && e->value.len == sizeof(uint64_t)) {
         const struct key_position place = {load_u64le(e->value.at)};
         if (key_position_kind(place) == POSITION_KEY) report_strings_at(b, place, dot);

@@ -58,5 +58,7 @@ void site_feed_report_effect(struct site_feed_builder *b, const struct effect *e
 void site_feed_close_key(struct site_feed_builder *b);
 /* Reports a key that a snapshot has found, unless the key is deleted. */
 void site_feed_report_scanned_key(struct site_feed_builder *b, struct bytes key);
+/* Reports the system item of a request id in the full form. */
+void site_feed_report_request_id(struct site_feed_builder *b, struct bytes key, struct bytes value);
 /* Reports the next part of the large key that is reported in part. */
 void site_feed_continue_large_key(struct site_feed_builder *b);

@@ -14,6 +14,7 @@
 #include "shard/corruption.h"
 #include "shard/keyspace_error.h"
 #include "shard/multi/site.h"
+#include "shard/txn/record_codec.h"
 
 /* ---- the import replica ---- */
 
@@ -152,12 +153,28 @@ static void remove_element(struct mirror_write *w, const struct effect *e)
         emit(w, (struct effect){.kind = EFFECT_DELETE, .key = e->key, .emptied = true});
 }
 
+/* Stores a request id, which this replica later removes by its own timer. */
+static enum error_code put_request_id(struct shard *s, struct effect e)
+{
+    struct dedup_value record;
+    struct item item;
+
+    if (e.kind != EFFECT_PUT || e.type != ITEM_STRING || e.key.at[0] != SYSTEM_DEDUP ||
+        e.key.len < 2 || !dedup_value_decode(e.value, &record))
+        return ERROR_EFFECTS_INVALID;
+    if (store_find_system_item(s->store, e.key, &item) || !dedup_has_space(s)) return ERROR_NONE;
+    e.flags = EFFECT_SYSTEM | EFFECT_CREATED;
+    shard_emit_effect(s, &e);
+    return ERROR_NONE;
+}
+
 static enum error_code apply_effect(struct mirror_write *w, const struct effect *e)
 {
     const struct meta *m = w->shard->config.meta;
     const bool is_string = e->kind == EFFECT_PUT && e->field.len == 0;
     struct item item;
 
+    if (e->flags == EFFECT_SYSTEM) return put_request_id(w->shard, *e);
     if (e->flags != 0 || e->kind == EFFECT_FLUSH || (e->meta.len > 0 && !is_string))
         return ERROR_EFFECTS_INVALID;
     if (m != NULL && !meta_group_owns_key(m, w->shard->config.group, e->key))
@@ -224,8 +241,7 @@ enum error_code site_mirror_write(struct shard *s, const struct command_call *ca
 {
     struct mem *mem = mem_temporary(s->config.mem);
     struct mirror_write w = {s, call->view, buf_new(mem), hmap_new(mem), prng_next(call->prng)};
-    enum error_code error = bulk_check_limits(call, call->args[2],
-                                              size_without_strings(effects));
+    enum error_code error = bulk_check_limits(call, call->args[2], size_without_strings(effects));
     struct effect e;
 
     s->site->intent.overwrites = true;

@@ -170,6 +170,14 @@ static void add_siblings(struct site_feed_builder *b, struct effect *e)
     e->value = buf_bytes(&b->scratch);
 }
 
+/* Returns whether a value may be copied into the entry. The memory in use may include the value twice,
+ * in the store and in a log entry that was read from disk for the feed. Those copies do not count,
+ * or a large string could block the feed forever. Copies for other readers do count. */
+static bool has_memory_for_value(const struct mem *mem, uint64_t len)
+{
+    return len <= ENTRY_BYTES || mem_has_space(mem, 0) || mem->used - mem->limit <= 2 * len;
+}
+
 /* Reports the string that find_string() has found in the full form. The value is not divided,
  * because a MODE multi mirror would have to write the whole value again for each piece. */
 static void put_string_effect(struct site_feed_builder *b, const struct item *item)
@@ -181,7 +189,7 @@ static void put_string_effect(struct site_feed_builder *b, const struct item *it
                        .value = item->value};
 
     if (!MUTATED(b->shard->config.site_bugs.feed_omits_siblings)) add_siblings(b, &e);
-    if (e.value.len > ENTRY_BYTES && !mem_has_space(b->shard->config.mem, e.value.len)) {
+    if (!has_memory_for_value(b->shard->config.mem, e.value.len)) {
         b->lacks_memory = true;
         return;
     }

@@ -5,6 +5,7 @@
 
 #include <stdio.h>
 
+#include "admin/status/registration_status.h"
 #include "base/hash.h"
 #include "base/text.h"
 #include "controller/bootstrap.h"

@@ -14,6 +14,7 @@
 #include "base/json.h"
 #include "base/text.h"
 #include "controller/integrity.h"
+#include "controller/retention/state.h"
 #include "peer/clock_sync.h"
 #include "peer/links.h"
 #include "peer/secrets.h"

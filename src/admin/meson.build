@@ -23,6 +23,7 @@ core_sources += files(
     'health/regions.c',
     'health/remedy.c',
     'replica_list.c',
+    'status/registration_status.c',
     'status/reshard_status.c',
     'scrub.c',
     'sentinel.c',

@@ -16,6 +16,7 @@
 #include "admin/info.h"
 #include "admin/prometheus.h"
 #include "admin/status/mirror_status.h"
+#include "admin/status/registration_status.h"
 #include "admin/status/reshard_status.h"
 #include "base/counters.h"
 #include "shard/evict/limit.h"

@@ -17,6 +17,7 @@
 #include "client/multi.h"
 #include "client/permission.h"
 #include "controller/reshard/control.h"
+#include "controller/retention/registrations.h"
 #include "route/publish.h"
 #include "route/reshard/source_positions.h"
 

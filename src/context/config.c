@@ -38,6 +38,7 @@ struct server_limits server_limits_default(void)
         .apply_work_max = 8192,
         .wal_segment_bytes = 64 << 20,
         .wal_keep_bytes = 128 << 20,
+        .wal_keep_max_bytes = UINT64_C(4) << 30,
         .replace_after_ns = 600 * NS_PER_SEC,
         .scrub_interval_ns = 24 * 3600 * NS_PER_SEC,
         .transfer_bytes_per_s = 64 << 20,

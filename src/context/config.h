@@ -86,7 +86,7 @@ struct server_limits {
     /* The budget for applying committed entries in one event loop iteration. One unit is about one
      * small change to a key (shard/apply.c). */
     uint64_t apply_work_max;
-    uint64_t wal_segment_bytes, wal_keep_bytes;
+    uint64_t wal_segment_bytes, wal_keep_bytes, wal_keep_max_bytes;
     uint64_t replace_after_ns;
     uint64_t scrub_interval_ns; /* 0 disables the background scrub. */
     /* Rate limit for sending snapshots, shared by all shards. 0 means unlimited. */

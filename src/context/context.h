@@ -49,6 +49,7 @@ struct group_state {
     struct shard *shard; /* The local replica, or NULL if there is none. */
     /* The replica must not serve requests, because it is being removed or lacks data. */
     bool withheld;
+    bool is_being_deleted; /* The removal of the replica has reached its data. */
     /* The replica is the learner of a MODE paxos shard with an even number of replicas. This
      * learner has no data and serves no requests, but status reports it as healthy. */
     bool is_site_learner;
@@ -165,7 +166,8 @@ struct server_stats {
 
 /* The limits of backups and of snapshots of the change feed. Both read a checkpoint, which
  * prevents the storage engine from reclaiming space. A client may be idle for BACKUP_IDLE_MS.
- * After BACKUP_GRACE_MS, it must have read BACKUP_RATE_BYTES_S on average. */
+ * After BACKUP_GRACE_MS, it must have read BACKUP_RATE_BYTES_S on average. feed/snapshot.h
+ * relaxes these limits for snapshots. */
 enum {
     BACKUPS_MAX = 8,
     BACKUP_RATE_BYTES_S = 1 << 20,
@@ -230,7 +232,7 @@ struct server {
     bool is_low_on_space;
     struct kv_status engine; /* The storage engine's status at the last periodic check. */
     struct kv_reader *kv_reader;
-    uint32_t n_backups; /* Number of running backups and change feed snapshots. */
+    uint32_t n_backups; /* Number of running backups. */
     struct store_read_cache read_cache;
     struct store_shared stores;
     struct shard_rate_limit transfer_rate;

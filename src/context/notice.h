@@ -55,6 +55,7 @@ enum notice_kind {
     /* Log line: another server sent a malformed MODE multi write. Rate-limited per
      * server. */
     NOTICE_MALFORMED_WRITE,
+    NOTICE_RETENTION, /* Log line: the log that a backup or a standby needs exceeds the limit. */
 };
 
 enum { NOTICES_MAX = 64, NOTICE_TEXT_MAX = 400 };

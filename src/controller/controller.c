@@ -6,6 +6,7 @@
 #include "controller/integrity.h"
 #include "controller/reshard/control.h"
 #include "controller/reshard/sender.h"
+#include "controller/retention/retention.h"
 
 void controller_init(struct server *s)
 {
@@ -16,6 +17,7 @@ void controller_init(struct server *s)
     peers_register_handler(s, MESSAGE_PAUSED, paxos_change_handle_paused);
     s->controller->absence_report = buf_new(s->mem);
     reshard_senders_init(s);
+    retention_init(s);
     s->controller->changed_shards = buf_new(s->mem);
     s->controller->settled_reports = hmap_new(s->mem);
 }
@@ -34,6 +36,7 @@ void controller_free(struct server *s)
     reshard_leader_free(s);
     reshard_cleanups_free(s);
     reshard_senders_free(s);
+    retention_free(s);
     bootstrap_free(s);
     buf_free(&s->controller->absence_report);
     buf_free(&s->controller->changed_shards);

@@ -81,6 +81,12 @@ struct controller_group { /* The controller's state for one Raft group. */
     struct force_reports *force_reports;
     /* The state of checks and repairs (integrity.h), or NULL until it is needed. */
     struct integrity_tracker *integrity;
+    struct replica_retention {    /* See retention/former_replica.h. A time that is unknown is 0. */
+        int64_t since_ms;         /* The replica has logged every write since this Unix time. */
+        int64_t members_since_ms; /* The earliest `since_ms` that a member has reported. */
+        int64_t stopped_ms;       /* When the replica was first ready to be deleted. */
+        bool is_logged;
+    } retention;
 };
 
 enum { REFUSED_KEYSPACES_MAX = 16 };
@@ -94,6 +100,7 @@ struct refused_keyspace {
 struct controller {
     /* The state of bootstrap.c, or NULL if this server never waited for its cluster. */
     struct bootstrap *bootstrap;
+    struct retention *retention;
     /* A snapshot replaced the meta shard's state, so the metadata must be rebuilt. */
     bool needs_meta_rebuild;
     /* The metadata version that the local replicas were last compared with. */

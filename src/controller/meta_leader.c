@@ -4,6 +4,7 @@
 #include "base/mutation.h"
 #include "controller/controller.h"
 #include "controller/reshard/control.h"
+#include "controller/retention/registrations.h"
 #include "controller/settled_reports.h"
 #include "controller/users.h"
 #include "meta/default_eviction.h"
@@ -138,6 +139,8 @@ static void evaluate_client_command(struct server *s, const struct bytes *args, 
         meta_eval_server_command(&s->meta, &callbacks, args, n_args, change, reply);
     else if (bytes_equal_nocase(args[0], "function"))
         meta_eval_function_command(&s->meta, s->scripts, args, n_args, change, reply);
+    else if (bytes_equal_nocase(args[0], "backup"))
+        meta_eval_backup_command(registrations_latest(s), args, n_args, s->wall, change, reply);
     else if (bytes_equal_nocase(args[0], "acl"))
         meta_eval_acl_command(&s->meta, buf_bytes(&s->users->committed), s->config.password.len > 0,
                               args, n_args, change, reply);

@@ -11,6 +11,9 @@
 #include "controller/disk_failover.h"
 #include "controller/mutant_settings.h"
 #include "controller/reshard/control.h"
+#include "controller/retention/former_replica.h"
+#include "controller/retention/registrations.h"
+#include "controller/retention/retention.h"
 #include "controller/settled_reports.h"
 #include "controller/survivors.h"
 #include "controller/users.h"
@@ -53,7 +56,7 @@ static void record_changed_shard(struct server *s, const struct effect *e)
 
 static void apply_meta_effect(struct server *s, const struct effect *e)
 {
-    if (users_apply_effect(s, e)) return;
+    if (users_apply_effect(s, e) || registrations_apply_effect(s, e)) return;
     if (!meta_apply(&s->meta, e) || !meta_apply_library_effect(s->scripts, e))
         reconcile_exit_on_newer_meta(s);
     keyspace_record_refused_create(s, e);
@@ -98,6 +101,7 @@ void reconcile_rebuild_meta(struct server *s)
     if (gs == NULL || gs->shard == NULL) return;
     const uint64_t version = s->meta.version;
     library_set_clear(&s->scripts->functions);
+    registrations_clear(s);
     meta_free(&s->meta);
     meta_init(&s->meta, s->mem, s->config.feature_level);
     struct store *store = shard_store(gs->shard);
@@ -284,6 +288,7 @@ static void create_replica(struct server *s, struct group_id group, const struct
         shard_bootstrap(gs->shard, &members, target->epoch,
                         is_initial && (is_site || target->founder.v == s->identity.server.v));
     }
+    gs->controller->retention = (struct replica_retention){.since_ms = is_initial ? 1 : 0};
     shard_start(gs->shard, s->now);
     peers_report_connected_to_shard(s, gs->shard);
     group_state_mark_dirty(s, gs);
@@ -354,8 +359,12 @@ static void reconcile_shard(struct server *s, const struct meta_shard *target)
     struct group_state *gs = needs_state ? server_group_state_ensure(s, target->group)
                                          : server_group_state_find(s, target->group);
     if (gs == NULL) return;
+    if (is_placed_on_this_server(s, target)) former_replica_on_member(s, gs);
     if (meta_shard_is_leaderless(&s->meta, target)) sites_apply_shard_record(s, gs, target);
     if (gs->shard != NULL) shard_load_evict_options(gs->shard);
+    /* Once the shard is settled, a new replica has received its snapshot. */
+    if (target->settled && gs->controller->retention.since_ms == 0)
+        gs->controller->retention.since_ms = s->wall.ms;
     group_state_schedule_retry(s, gs);
 }
 
@@ -505,7 +514,7 @@ static bool should_delay_server_removal(void *ctx, struct server_id id)
     if (info.joint || !info.config_committed || raft_members_has_voter(&info.config, id))
         return true;
     return !survivors_are_verified(s, gs, meta_shard(&s->meta, gs->group)) ||
-           departure_delays_removal(s, id);
+           former_replica_delays_removal(s, id) || departure_delays_removal(s, id);
 }
 
 struct meta_observer reconcile_meta_callbacks(struct server *s)
@@ -572,6 +581,7 @@ void reconcile_on_iteration(struct server *s)
 {
     if (s->controller->needs_meta_rebuild) reconcile_rebuild_meta(s);
     reconcile_apply_meta_changes(s);
+    retention_on_iteration(s);
     retire_on_iteration(s);
     if (s->phase == PHASE_STOPPING) return;
     if (s->now.ns < s->controller->next_plan_at.ns) {

@@ -26,10 +26,13 @@
  * A replica whose writes may be lost stops, and waits a limited time for the members to
  * report which writes they have (holdings.h). The other writes are saved in rollback/.
  *
+ * A replica stays while a backup or a standby needs its log (retention/former_replica.h).
+ *
  * A removed replica leaves a tombstone (context/replica_tombstone.h). */
 #include "base/mutation.h"
 #include "context/replica_tombstone.h"
 #include "controller/holdings.h"
+#include "controller/retention/former_replica.h"
 #include "meta/reshard.h"
 #include "peer/idle_heartbeat.h"
 #include "shard/multi/site_holdings.h"
@@ -88,6 +91,7 @@ static void write_tombstone(struct server *s, struct group_state *gs)
     replica_tombstone_key(gs->group, j->key);
     j->hard_state = buf_new(s->mem);
     shard_save_hard_state(gs->shard, &j->hard_state);
+    gs->is_being_deleted = true;
     gs->controller->retire_phase = RETIRE_WRITE_TOMBSTONE;
     submit_retire_job(s, gs, &j->job);
 }
@@ -102,7 +106,7 @@ static void finish_replica_removal(struct server *s, struct group_state *gs)
     gs->shard = NULL;
     s->controller->n_retired++;
     gs->controller->retire_phase = RETIRE_NONE;
-    gs->withheld = gs->is_site_learner = false;
+    gs->withheld = gs->is_site_learner = gs->is_being_deleted = false;
     gs->controller->rollback_from.v = gs->controller->rollback_upto.v =
         gs->controller->pending_trim_index.v = 0;
     gs->controller->retire_epoch = 0;
@@ -129,7 +133,7 @@ static void save_next_rollback_entries(struct server *s, struct group_state *gs)
         gs->controller->rollback_from.v > gs->controller->rollback_upto.v) {
         if (s->removed)
             gs->controller->retire_phase = RETIRE_DATA_RETAINED;
-        else
+        else if (!former_replica_must_stay(s, gs))
             write_tombstone(s, gs);
         return;
     }
@@ -617,7 +621,8 @@ void retire_on_iteration(struct server *s)
             if (gs->group.v < s->meta.cluster.next_group_id) retire_replica(s, gs);
         } else if (!meta_shard_is_leaderless(&s->meta, target)) {
             send_membership_query(s, gs, target);
-        } else if (retire_is_unlisted_site(s, gs)) {
+        } else if (retire_is_unlisted_site(s, gs) && !former_replica_must_stay(s, gs)) {
+            /* A site must keep running to serve the change feed, so it waits before it stops. */
             retire_unlisted_site(s, gs, target);
         }
     }

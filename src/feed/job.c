@@ -9,8 +9,10 @@
 #include "feed/read.h"
 #include "meta/former_shard.h"
 #include "route/authorize.h"
+#include "shard/corruption.h"
 #include "shard/feed_source.h"
 #include "shard/reshard/reshard.h"
+#include "wal/wal_time.h"
 
 enum {
     /* The work of all jobs in one event loop iteration, in bytes read and written. */
@@ -161,13 +163,27 @@ static bool caller_may_read_key(void *ctx, struct bytes key)
     return caller_may_see_key(ctx, command_by_id(COMMAND_KEYSPACE_FEED), key, EXPOSES_VALUE);
 }
 
+/* Returns whether the job may read the log of a replica that has moved to another server, although
+ * that replica serves no requests (controller/retention/former_replica.h). */
+static bool may_read_former_replica(const struct server *s, const struct feed_job *job)
+{
+    const struct group_state *gs = job->gs;
+
+    return (job->query.flags & FEED_QUERY_ANY_REPLICA) != 0 && wal_is_retaining(s->wal) &&
+           gs != NULL && gs->shard != NULL && !gs->is_being_deleted && job->meta_shard != NULL &&
+           !meta_shard_has_member(job->meta_shard, s->identity.server) &&
+           term_epoch(shard_raft_status(gs->shard).last_term) >= job->meta_shard->epoch &&
+           !shard_is_corrupt(gs->shard) &&
+           !shard_has_capability(gs->shard, CAPABILITY_QUORUM_READS);
+}
+
 /* Sets the fields that are valid during a step. Returns false if the local replica cannot
  * serve the job, or could not serve it at some time since the first step. */
 static bool bind_job_to_replica(struct server *s, struct feed_job *job)
 {
     job->gs = server_group_state_find(s, job->group);
-    job->shard = group_state_replica(job->gs);
     job->meta_shard = meta_shard(&s->meta, job->group);
+    job->shard = may_read_former_replica(s, job) ? job->gs->shard : group_state_replica(job->gs);
     if (job->shard == NULL || job->meta_shard == NULL) return false;
     if (meta_shard_is_dropped(job->meta_shard) && feed_job_form(job) != FEED_FULL) return false;
     if (shard_reshard_is_importing(job->shard) || has_missed_epoch(job)) return false;

@@ -11,6 +11,7 @@
 #include "feed/transaction.h"
 #include "shard/feed_source.h"
 #include "shard/log_reader.h"
+#include "shard/quiet_entries.h"
 #include "shard/reshard/reshard.h"
 
 enum {
@@ -290,6 +291,23 @@ static enum feed_step wait_for_entries(struct server *s, struct feed_job *job,
     return FEED_STEP_DONE;
 }
 
+/* If the log has dropped the entries after the cursor, but those entries had no changes, replies
+ * with an empty entry that moves the cursor past them. Returns whether it has done so. */
+static bool skip_dropped_entries(struct server *s, struct feed_job *job, struct feed_id cursor)
+{
+    struct log_index end = shard_skip_quiet_entries(job->shard, cursor.term, cursor.index);
+    char id[FEED_ID_MAX];
+
+    if (LIKELY(end.v == cursor.index.v)) return false;
+    const struct log_index start = shard_log_start(job->shard, s->wal);
+    const struct log_index final = shard_reshard_final_index(job->shard);
+    if (MUTATED(s->config.mutant == MUTANT_feed_skips_dropped_changes)) end = start;
+    if (cursor.index.v >= start.v || end.v < start.v || (final.v != 0 && final.v <= start.v))
+        return false;
+    feed_job_put_empty(job, feed_id_format(feed_id_at(job->shard, start), id), NULL);
+    return true;
+}
+
 static enum feed_step read_after_cursor(struct server *s, struct feed_job *job,
                                         struct feed_id cursor)
 {
@@ -300,6 +318,7 @@ static enum feed_step read_after_cursor(struct server *s, struct feed_job *job,
                                MUTATED(s->config.mutant == MUTANT_feed_ignores_term));
     const bool is_valid = cursor.index.v <= applied.v && term_matches;
 
+    if (skip_dropped_entries(s, job, cursor)) return FEED_STEP_DONE;
     if (is_valid && cursor.index.v < applied.v) return start_reading(s, job, cursor);
     if (job->query.flags & FEED_QUERY_ANY_REPLICA)
         return feed_job_defer_to_other_replica(job, FEED_LOG_SHORT);

@@ -59,7 +59,10 @@ static enum feed_step wait_for_replica(struct server *s, struct feed_job *job)
 static enum feed_step send_when_durable(struct server *s, struct feed_job *job)
 {
     struct site_feed_entry *entry = &job->multi->entry;
-    struct feed_entry_fields fields = {.commit_ms = entry->time_ms, .closed_ms = entry->time_ms};
+    /* A replica that has moved away lacks newer writes, so its state is not current. */
+    const bool is_former = job->gs->withheld;
+    const int64_t time_ms = is_former ? 0 : entry->time_ms;
+    struct feed_entry_fields fields = {.commit_ms = time_ms, .closed_ms = time_ms};
 
     job->multi->is_complete = true;
     if (!site_feed_is_durable(job->shard, &entry->sync_point, wal_durable_lsn(s->wal))) {
@@ -68,7 +71,7 @@ static enum feed_step send_when_durable(struct server *s, struct feed_job *job)
     }
     if (entry->begins_snapshot) feed_fields_add(&fields, "snapshot", BYTES_OF("begin"));
     if (entry->ends_snapshot) feed_fields_add(&fields, "snapshot", BYTES_OF("end"));
-    if (entry->is_current) feed_fields_add(&fields, "current", BYTES_OF("1"));
+    if (entry->is_current && !is_former) feed_fields_add(&fields, "current", BYTES_OF("1"));
     struct block *block = block_from_buf(&entry->changes);
     feed_job_put_entry(job, buf_bytes(&entry->id), buf_bytes(&block->bytes), block, &fields);
     block_unref(block);
@@ -121,7 +124,7 @@ static enum site_feed_result read_next_entry(struct server *s, struct feed_job *
     const struct site_feed_request request = {
         .id = m->has_entry ? buf_bytes(&m->entry.id) : job->query.id,
         .is_full = is_full,
-        .reports_idle = is_full && feed_job_must_reply(s, job),
+        .reports_idle = is_full && feed_job_must_reply(s, job) && !job->gs->withheld,
         .filter = job->filter,
         .first_slot = job->meta_shard->slot_first,
         .last_slot = job->meta_shard->slot_last,

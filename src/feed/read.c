@@ -8,6 +8,7 @@
 #include "route/authorize.h"
 #include "route/nearby.h"
 #include "route/outage.h"
+#include "wal/wal_time.h"
 
 enum {
     RETRY_MS = 20,
@@ -18,6 +19,8 @@ enum {
     ACCEPTED_MS = 1000,
     /* A reply that has reached this size omits the remaining streams. */
     STREAMS_BYTES_MAX = 8 << 20,
+    /* A backup or a standby waits this long for an unreachable server that may have its log. */
+    RESTART_WAIT_MS = 120000,
 };
 
 struct feed_read {
@@ -40,6 +43,9 @@ struct feed_read {
     /* The replicas whose log lacks the entries that this read needs. The leader comes first. */
     struct server_id short_logs[2 * META_REPLICAS_MAX + 1];
     uint32_t n_short;
+    /* The index in meta.servers from which to search for a replica that has moved away. */
+    uint32_t next_server;
+    bool asks_former_replica; /* `target` is the server at that index. */
 
     /* The query that awaits its outcome. `serial` is 0 if there is none. */
     uint64_t serial;
@@ -123,6 +129,53 @@ static struct server_id choose_replica(const struct server *s, const struct feed
     return (struct server_id){0};
 }
 
+/* Returns the next reachable server that is no member of the shard, or 0. While the log is retained
+ * for a backup or a standby, such a server may have kept a replica that has moved away. */
+static struct server_id choose_former_replica(const struct server *s, struct feed_read *r,
+                                              const struct meta_shard *shard)
+{
+    if (!wal_is_retaining(s->wal) || shard->group.v == META_GROUP) return (struct server_id){0};
+    for (; r->next_server < s->meta.n_servers; r->next_server++) {
+        const struct server_id id = s->meta.servers[r->next_server]->id;
+        if (!meta_shard_has_member(shard, id) && can_query_server(s, id)) return id;
+    }
+    return (struct server_id){0};
+}
+
+/* Sets r->target to the next server to query, or to 0 if none is reachable. Returns false if no
+ * server is left that may have the requested entries. */
+static bool choose_target(struct server *s, struct feed_read *r, const struct meta_shard *shard)
+{
+    bool has_candidates = true;
+
+    r->asks_former_replica = false;
+    r->target = r->n_short == 0 ? choose_leader(s, r, shard)
+                                : choose_replica(s, r, shard, &has_candidates);
+    if (r->n_short == 0 || r->target.v != 0) return true;
+    r->target = choose_former_replica(s, r, shard);
+    r->asks_former_replica = r->target.v != 0;
+    return has_candidates || r->asks_former_replica;
+}
+
+/* Returns the error for a read whose entries no reachable replica has. GONE makes a backup or a
+ * standby take a new snapshot, so they first wait for any server that may be restarting. */
+static enum error_code missing_log_error(const struct server *s, const struct feed_name *name,
+                                         const struct meta_shard *shard)
+{
+    const enum error_code gone = meta_shard_is_dropped(shard) ? ERROR_FEED_UNKNOWN
+                                                              : ERROR_FEED_GONE;
+
+    if (name->form != FEED_FULL || !wal_is_retaining(s->wal)) return gone;
+    for (uint32_t i = 0; i < s->meta.n_servers; i++) {
+        const struct server_id id = s->meta.servers[i]->id;
+        const struct instant contact = peer_last_contact(s, id);
+        const uint64_t absent_ns = s->now.ns - (contact.ns != 0 ? contact.ns : s->started.ns);
+        if (!can_query_server(s, id) && absent_ns < RESTART_WAIT_MS * NS_PER_MS)
+            return ERROR_NOLEADER;
+    }
+    return gone;
+}
+
 /* ---- queries ---- */
 
 static struct term local_term(const struct server *s, struct group_id group)
@@ -166,7 +219,8 @@ static struct feed_query build_query(struct server *s, struct feed_read *r,
                                      const struct feed_name *name)
 {
     const struct client_ctx *c = r->task.reply->client_ctx;
-    const uint64_t left_ns = r->block_until.ns > s->now.ns ? r->block_until.ns - s->now.ns : 0;
+    const bool waits = r->block_until.ns > s->now.ns && !r->asks_former_replica;
+    const uint64_t left_ns = waits ? r->block_until.ns - s->now.ns : 0;
     const bool is_filtered = name->form == FEED_JSON && !feed_name_is_catalog(name) &&
                              c->is_restricted &&
                              !acl_feed_is_unfiltered(c->user, r->command, BYTES_OF(""));
@@ -306,7 +360,7 @@ static void next_stream(struct feed_read *r)
 {
     r->stream_at = current_stream(r).end;
     r->is_complete |= r->stream_at == r->streams.len;
-    r->leader_hint.v = r->n_short = r->n_tries = 0;
+    r->leader_hint.v = r->n_short = r->n_tries = r->next_server = 0;
 }
 
 void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_outcome *outcome,
@@ -317,6 +371,10 @@ void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_o
     if (r == NULL) return;
     forget_query(s, r);
     task_wake(s, &r->task);
+    if (r->asks_former_replica && outcome->status != FEED_ENTRIES) {
+        r->next_server++;
+        return;
+    }
     if (outcome->status == FEED_REFUSED) {
         schedule_retry(s, r, r->n_short == 0 ? outcome->leader : (struct server_id){0});
         return;
@@ -326,6 +384,10 @@ void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_o
     if (r->n_short == 0 && gs->shard == NULL) gs->route->leader_hint = r->target;
     if (outcome->status == FEED_LOG_SHORT) {
         r->short_logs[r->n_short++] = r->target;
+    } else if (outcome->status == FEED_FAILED && r->n_replied > 0 &&
+               bytes_start_with(outcome->bytes, "-TRYAGAIN")) {
+        /* Deliver the earlier streams, whose snapshots must end before this one can start. */
+        r->is_complete = true;
     } else if (outcome->status == FEED_FAILED) {
         clear_reply(r);
         buf_put(&r->task.reply->bytes, outcome->bytes.at, outcome->bytes.len);
@@ -354,18 +416,15 @@ static bool query_next_replica(struct server *s, struct feed_read *r)
 {
     const struct meta_shard *shard;
     struct feed_name name;
-    bool has_candidates = true;
     const enum error_code o = feed_resolve_stream(s, r->task.reply->client_ctx, r->command,
                                                   current_stream(r).name, &name, &shard);
 
     if (o != ERROR_NONE) return fail_read(r, o);
     if (s->now.ns >= r->retry_at.ns) {
-        r->target = r->n_short == 0 ? choose_leader(s, r, shard)
-                                    : choose_replica(s, r, shard, &has_candidates);
-        if (!has_candidates || (r->retry_until.ns != 0 && s->now.ns >= r->retry_until.ns))
-            return fail_read(r, r->n_short == 0                ? ERROR_NOLEADER
-                                : meta_shard_is_dropped(shard) ? ERROR_FEED_UNKNOWN
-                                                               : ERROR_FEED_GONE);
+        if (!choose_target(s, r, shard) ||
+            (r->retry_until.ns != 0 && s->now.ns >= r->retry_until.ns))
+            return fail_read(r,
+                             r->n_short > 0 ? missing_log_error(s, &name, shard) : ERROR_NOLEADER);
         if (send_query(s, r, &name)) {
             task_sleep(s, &r->task);
             return false;

@@ -23,6 +23,7 @@ enum {
     /* The snapshots that a server remembers, including those that are completely read. */
     SNAPSHOTS_MAX = 64,
     CHECKPOINT_RETRY_MS = 100,
+    ABANDONED_MS = 10 * BACKUP_IDLE_MS,
 };
 
 struct feed_snapshot {
@@ -54,7 +55,9 @@ struct feed_snapshot {
     bool has_ended;     /* The reader was sent the snapshot's last entry. */
     bool has_caught_up; /* The reader was sent the whole log, so nothing is retained. */
     struct instant opened_at, last_used_at;
-    struct instant retained_until; /* The end of the retention; 0 until `source` is closed. */
+    struct lsn opened_lsn;
+    /* When a fast reader has caught up with the log; 0 until `source` is closed. */
+    struct instant catch_up_due_at;
     uint64_t emitted_bytes;
 };
 
@@ -87,9 +90,9 @@ static void close_source(struct server *s, struct feed_snapshot *p)
     if (p->source == NULL) return;
     store_export_close(p->source);
     p->source = NULL;
-    s->n_backups--;
+    s->feed->snapshot_turn_at = s->now;
     buf_free(&p->piece);
-    p->retained_until.ns = s->now.ns + (s->now.ns - p->opened_at.ns) + BACKUP_GRACE_MS * NS_PER_MS;
+    p->catch_up_due_at.ns = s->now.ns + (s->now.ns - p->opened_at.ns) + BACKUP_GRACE_MS * NS_PER_MS;
 }
 
 static void snapshot_free(struct server *s, struct feed_snapshot *p)
@@ -113,15 +116,20 @@ void feed_snapshots_free(struct server *s)
         snapshot_free(s, s->feed->snapshots);
 }
 
-/* Frees the least recently used snapshot that is completely encoded, if there are too many. */
+static bool is_less_useful(const struct feed_snapshot *a, const struct feed_snapshot *b)
+{
+    if (a->has_caught_up != b->has_caught_up) return a->has_caught_up;
+    return a->last_used_at.ns <= b->last_used_at.ns;
+}
+
+/* Frees the least useful snapshot that is completely encoded, if there are too many. */
 static void limit_snapshots(struct server *s)
 {
     struct feed_snapshot *oldest = NULL;
     uint32_t n = 0;
 
     for (struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = p->next, n++)
-        if (p->source == NULL && (oldest == NULL || p->last_used_at.ns <= oldest->last_used_at.ns))
-            oldest = p;
+        if (p->source == NULL && (oldest == NULL || is_less_useful(p, oldest))) oldest = p;
     if (n >= SNAPSHOTS_MAX && oldest != NULL) snapshot_free(s, oldest);
 }
 
@@ -187,10 +195,11 @@ static void snapshot_new(struct server *s, struct feed_job *job, struct store_ex
                                 .retained_after = base.index,
                                 .delivered = base.index,
                                 .opened_at = s->now,
+                                .opened_lsn = s->durable,
                                 .last_used_at = s->now};
     buf_put(&p->caller, job->query.caller.at, job->query.caller.len);
     s->feed->snapshots = p;
-    s->n_backups++;
+    s->feed->snapshot_turn_at = s->now;
     update_log_retention(s, p->group);
     job->chunk_id = p->base_id;
 }
@@ -214,6 +223,30 @@ static bool ensure_recent_checkpoint(struct server *s, struct feed_job *job)
     return false;
 }
 
+static bool has_free_slot(const struct server *s, const struct feed_job *job)
+{
+    const bool is_full_form = feed_job_form(job) == FEED_FULL;
+    uint32_t n = 0;
+
+    for (const struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = p->next)
+        n += p->source != NULL && (p->form == FEED_FULL) == is_full_form;
+    return n < BACKUPS_MAX;
+}
+
+/* Waits for another snapshot to end, for at most request-timeout. If none has ended for that long,
+ * a request without BLOCK fails immediately. Its connection may be the one that must read the other
+ * snapshots. */
+static enum feed_step wait_for_slot(struct server *s, struct feed_job *job)
+{
+    const struct instant turn_at = s->feed->snapshot_turn_at;
+    const struct instant since = job->query.wait_ms == 0 && turn_at.ns < job->started_at.ns
+                                     ? turn_at
+                                     : job->started_at;
+
+    if (s->now.ns < since.ns + server_request_timeout_ns(s)) return FEED_STEP_WAIT;
+    return feed_job_fail(job, ERROR_FEED_SNAPSHOTS);
+}
+
 /* Opens a new snapshot for the job. Returns FEED_STEP_MORE once the snapshot exists. */
 static enum feed_step start_snapshot(struct server *s, struct feed_job *job)
 {
@@ -228,9 +261,7 @@ static enum feed_step start_snapshot(struct server *s, struct feed_job *job)
     }
     if (!feed_job_confirm_leadership(s, job)) return FEED_STEP_WAIT;
     if (feed_reshard_has_ended(job)) return feed_job_fail(job, ERROR_FEED_RESHARDED);
-    if (s->n_backups >= BACKUPS_MAX)
-        return waited_ns < server_request_timeout_ns(s) ? FEED_STEP_WAIT
-                                                        : feed_job_fail(job, ERROR_FEED_SNAPSHOTS);
+    if (!has_free_slot(s, job)) return wait_for_slot(s, job);
     if (!ensure_recent_checkpoint(s, job))
         return waited_ns < BACKUP_GRACE_MS * NS_PER_MS ? FEED_STEP_WAIT
                                                        : feed_job_fail(job, ERROR_FEED_CHECKPOINT);
@@ -363,7 +394,7 @@ enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64
     struct feed_snapshot *p = find_snapshot(s, job, job->chunk_id);
 
     if (!can_continue(p, job, after)) return start_snapshot(s, job);
-    p->last_used_at = s->now;
+    p->last_used_at = s->feed->snapshot_read_at = s->now;
     if (after == p->n_chunks && p->source != NULL) {
         if (p->phase == CHUNK_NEW && !mem_has_space(s->mem, 2 * FEED_REPLY_BYTES))
             return feed_job_fail(job, ERROR_FEED_MEMORY);
@@ -398,7 +429,7 @@ void feed_snapshots_advance_retention(struct server *s, const struct feed_job *j
             (found == NULL || p->retained_after.v > found->retained_after.v))
             found = p;
     if (found == NULL) return;
-    found->last_used_at = s->now;
+    found->last_used_at = s->feed->snapshot_read_at = s->now;
     if (delivered.v > found->delivered.v) found->delivered = delivered;
     found->has_caught_up = delivered.v == shard_applied_index(job->shard).v;
     if (cursor.v == found->retained_after.v && !found->has_caught_up) return;
@@ -413,15 +444,20 @@ static bool is_reader_too_slow(const struct server *s, const struct feed_snapsho
 {
     const uint64_t due_ns = p->emitted_bytes / BACKUP_RATE_BYTES_S * NS_PER_SEC +
                             BACKUP_GRACE_MS * NS_PER_MS;
+    const uint64_t idle_ns = s->now.ns - p->last_used_at.ns;
 
-    if (s->now.ns - p->last_used_at.ns > BACKUP_IDLE_MS * NS_PER_MS) return true;
+    if (idle_ns > ABANDONED_MS * NS_PER_MS) return true;
+    if (idle_ns > BACKUP_IDLE_MS * NS_PER_MS &&
+        s->now.ns - s->feed->snapshot_read_at.ns > BACKUP_IDLE_MS * NS_PER_MS)
+        return true;
+    if (s->durable.v - p->opened_lsn.v < s->config.limits.wal_keep_max_bytes) return false;
     return p->source != NULL ? s->now.ns - p->opened_at.ns > due_ns
-                             : s->now.ns > p->retained_until.ns;
+                             : s->now.ns > p->catch_up_due_at.ns;
 }
 
 void feed_snapshots_sweep(struct server *s)
 {
-    const bool is_disk_full = s->wal_errno != 0 || s->store_errno != 0;
+    const bool is_disk_full = s->wal_errno != 0 || s->store_errno != 0 || s->is_low_on_space;
     struct feed_snapshot *next;
 
     for (struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = next) {

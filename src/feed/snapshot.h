@@ -11,7 +11,16 @@
  *      24   the chunk's number, from 1
  *
  * The log after the checkpoint is retained during the snapshot. Afterwards the retention
- * follows the reader for a limited time, until the reader has reached the end of the log. */
+ * follows the reader, until the reader has reached the end of the log.
+ *
+ * Snapshots take turns. A server reads at most BACKUPS_MAX checkpoints for the full form, and as
+ * many for the other forms. Further requests wait or get TRYAGAIN. One consumer may read many
+ * shards over a slow link, so the speed of a single snapshot says little. A snapshot therefore ends
+ * early only in these cases:
+ *
+ *  - No snapshot on this server was read for BACKUP_IDLE_MS, or this one for ten times as long.
+ *  - The snapshot is slower than BACKUP_RATE_BYTES_S, and the log has grown by wal-keep-max.
+ *  - The snapshot keeps a full disk from being freed. */
 #pragma once
 
 #include "feed/id.h"

@@ -23,6 +23,8 @@ struct feed {
 
     struct feed_snapshot *snapshots; /* Newest first (snapshot.h). */
     uint32_t snapshot_second;        /* The time part of the newest snapshot's ids. */
+    /* When a snapshot was last read, and when one last started or ended. */
+    struct instant snapshot_read_at, snapshot_turn_at;
 };
 
 /* Sends a message to another server, or drops the message if there is no connection. `external` is

@@ -154,7 +154,10 @@ static void group_state_step(struct server *s, struct group_state *gs)
     shard_end_iteration(gs->shard, s->wal, s->now, wall, &out);
     scrub_log_findings(s, gs);
     if (shard_has_partial_entry(gs->shard)) group_state_postpone_timeouts(s, gs);
-    if (out.catch_up_report.from.v != 0) log_snapshot_result(s, gs, &out.catch_up_report);
+    if (out.catch_up_report.from.v != 0) {
+        log_snapshot_result(s, gs, &out.catch_up_report);
+        gs->controller->retention.since_ms = s->wall.ms;
+    }
     if (out.peer_with_lost_log.v != 0)
         server_log(s, LOG_ERROR,
                    "lost log entries: server %s lacks entries of shard %u that it had "

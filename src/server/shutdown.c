@@ -10,6 +10,7 @@
  *
  * Steps 1 to 3 together take at most STOP_MS or STOP_ROUND_TRIPS. A server that is being
  * removed takes steps 2 and 3 before the other servers disconnect it. */
+#include "controller/retention/former_replica.h"
 #include "server/lifecycle.h"
 #include "server/server.h"
 
@@ -116,7 +117,9 @@ void shutdown_drain_before_removal(struct server *s)
         lifecycle->awaits_removal = self != NULL && self->state == SERVER_LEAVING &&
                                     meta_count_server_replicas(&s->meta, self->id) == 0;
     }
-    if (UNLIKELY(lifecycle->awaits_removal)) {
+    /* A departing server gets no requests, but a backup may still need its log. */
+    if (UNLIKELY(lifecycle->awaits_removal) &&
+        !former_replica_delays_removal(s, s->identity.server)) {
         if (advance_departure(s)) departure_finish(s);
     } else if (UNLIKELY(s->route->departure.number != 0)) {
         departure_cancel(s);

@@ -21,6 +21,7 @@
 #include "shard/entry_time.h"
 #include "shard/evict/access.h"
 #include "shard/multi/site.h"
+#include "shard/quiet_entries.h"
 #include "shard/reshard/hooks.h"
 #include "shard/term_history.h"
 
@@ -189,6 +190,7 @@ static void advance_applied_index(struct shard *s, const struct raft_entry *e)
         s->apply.entry_bytes_mean -= s->apply.entry_bytes_mean / 16;
     }
     if (UNLIKELY(e->term.v != s->applied_term.v)) term_history_end_term(s);
+    quiet_entries_on_applied(s, e);
     s->applied = e->index;
     s->applied_term = e->term;
 }

@@ -5,12 +5,15 @@
 #include "base/mutation.h"
 #include "shard/commit_clock.h"
 #include "shard/corruption.h"
+#include "shard/feed_source.h"
 #include "shard/multi/site.h"
 #include "shard/multi/site_recovery.h"
+#include "shard/quiet_entries.h"
 #include "shard/repair.h"
 #include "shard/reshard/hooks.h"
 #include "shard/term_history.h"
 #include "store/disk/export.h"
+#include "wal/wal_time.h"
 
 enum {
     JOB_RETRY_MS = 1000,
@@ -152,6 +155,7 @@ void checkpoint_freeze_memtable(struct shard *s)
     if (known) {
         shard_encode_checkpoint_extra(s, &config, &s->checkpoint.extra);
         commit_clock_save(s, &s->checkpoint.extra);
+        quiet_entries_save(s, &s->checkpoint.extra);
         term_history_save(s, &s->checkpoint.extra);
     }
     const struct store_base base = {s->applied, s->applied_term, buf_bytes(&s->checkpoint.extra)};
@@ -174,8 +178,11 @@ static void start_checkpoint(struct shard *s, const struct wal *wal, struct shar
     }
     if (!store_has_frozen_memtable(s->store)) {
         if (HAS_HOOK(s, can_freeze_memtable) && !s->mode->hooks.can_freeze_memtable(s)) return;
+        quiet_entries_prune(s, shard_log_start(s, wal));
         checkpoint_freeze_memtable(s);
     }
+    s->checkpoint.first_retained = wal_is_retaining(wal) ? wal_first_index(wal, s->config.group)
+                                                         : (struct log_index){0};
     if (store_checkpoint_needs_parts(s->store) &&
         wal_durable_lsn(wal).v < s->checkpoint.frozen_lsn.v) {
         s->storage.retry_at.ns = s->now.ns + SYNC_POLL_MS * NS_PER_MS;
@@ -221,11 +228,15 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal, struct shar
     if (sweep != NULL) start_storage_job(s, sweep, SHARD_JOB_SWEEP, out);
 }
 
-/* Returns how many checkpointed entries the log keeps for lagging followers: as many as
- * fit into `log_keep_bytes` at the recent average entry size. */
-static struct log_index count_entries_to_retain(const struct shard *s)
+/* Returns how many entries up to `limit` the log keeps. Lagging followers get as many as fit into
+ * `log_keep_bytes` at the recent average entry size. The change feed needs the terms of all
+ * entries that the write-ahead log retains. */
+static struct log_index count_entries_to_retain(const struct shard *s, struct log_index limit)
 {
-    return (struct log_index){s->config.log_keep_bytes / s->apply.entry_bytes_mean};
+    const uint64_t n = s->config.log_keep_bytes / s->apply.entry_bytes_mean;
+    const uint64_t first = s->checkpoint.first_retained.v;
+
+    return (struct log_index){first != 0 && first + n <= limit.v ? limit.v - first + 1 : n};
 }
 
 struct log_index shard_log_truncation_limit(const struct shard *s)
@@ -250,7 +261,7 @@ static void on_checkpoint_complete(struct shard *s)
     /* Use the checkpoint's own index, not the applied index at the start of the job. A
      * retried checkpoint keeps the older index at which the memtable was frozen. */
     ev.index = shard_log_truncation_limit(s);
-    ev.keep = count_entries_to_retain(s);
+    ev.keep = count_entries_to_retain(s, ev.index);
     raft_step(s->raft, &ev);
     transfer_on_checkpoint_ready(s);
 }

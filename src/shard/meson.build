@@ -23,6 +23,7 @@ core_sources += files(
     'mirror/mirror_portable.c',
     'notifications.c',
     'position.c',
+    'quiet_entries.c',
     'uncommitted_reads.c',
     'repair.c',
     'rtt.c',

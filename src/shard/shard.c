@@ -34,6 +34,7 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
     s->notify.pending = buf_new(config->mem);
     s->checkpoint.extra = buf_new(config->mem);
     s->apply.ended_terms = buf_new(config->mem);
+    s->apply.quiet_ranges = buf_new(config->mem);
     s->snapshot.install.extra = buf_new(config->mem);
     s->snapshot.install.backlog = buf_new(config->mem);
     s->apply.entry_bytes_mean = 256;
@@ -101,6 +102,7 @@ void shard_free(struct shard *s)
     buf_free(&s->notify.pending);
     buf_free(&s->checkpoint.extra);
     buf_free(&s->apply.ended_terms);
+    buf_free(&s->apply.quiet_ranges);
     buf_free(&s->snapshot.install.extra);
     buf_free(&s->snapshot.install.backlog);
     mem_free(mem, s->snapshot.senders, s->snapshot.n_senders * sizeof *s->snapshot.senders);

@@ -229,6 +229,7 @@ struct shard_apply {
     uint64_t entry_bytes_mean;
     /* The term history (term_history.h) without the term of the last applied entry. */
     struct buf ended_terms;
+    struct buf quiet_ranges; /* See quiet_entries.h. */
 };
 
 /* This shard's records in the write-ahead log, and their durability (shard.c). */
@@ -393,6 +394,8 @@ struct shard_checkpoint {
     struct buf extra;
     /* The log after this index is retained for the change feed; 0 if it is not. */
     struct log_index feed_floor;
+    /* The oldest entry that the write-ahead log retains for a backup or a standby, or 0. */
+    struct log_index first_retained;
     struct log_index released_index;
 };
 

@@ -4,6 +4,7 @@
 
 #include "meta/meta.h"
 #include "shard/commit_clock.h"
+#include "shard/quiet_entries.h"
 #include "shard/shard_state.h"
 
 enum {
@@ -50,9 +51,11 @@ static void encode_term_ends(struct buf *out, const struct term_end *ends, uint3
 
 static bool decode_saved_history(struct cursor saved, struct term_ends *out)
 {
+    struct bytes quiet_ranges;
     uint8_t format;
 
     out->n = 0;
+    if (!quiet_entries_decode(&saved, &quiet_ranges)) return false;
     return !get_u8(&saved, &format) || (format == SAVED_HISTORY && decode_term_ends(saved, out));
 }
 
@@ -134,9 +137,13 @@ bool term_history_is_valid(struct cursor saved)
 void term_history_load(struct shard *s, struct cursor saved)
 {
     struct term_ends ends;
-    const bool is_valid = decode_saved_history(saved, &ends);
+    struct bytes quiet_ranges;
+    const bool is_valid = decode_saved_history(saved, &ends) &&
+                          quiet_entries_decode(&saved, &quiet_ranges);
 
     check(is_valid);
+    s->apply.quiet_ranges.len = 0;
+    buf_put(&s->apply.quiet_ranges, quiet_ranges.at, quiet_ranges.len);
     s->apply.ended_terms.len = 0;
     /* Omit the last term from `ended_terms`. That is the checkpoint's own term, which may still get
      * more entries. */

@@ -34,7 +34,7 @@ void term_history_save(const struct shard *s, struct buf *out);
 /* Returns whether `saved` is empty or a valid term history. `saved` is the part of a checkpoint's
  * metadata after the membership and the commit time. */
 bool term_history_is_valid(struct cursor saved);
-/* Replaces the history with `saved`, which must be valid. */
+/* Replaces the history and the quiet entries (quiet_entries.h) with the valid `saved`. */
 void term_history_load(struct shard *s, struct cursor saved);
 /* Compares the log with the snapshot that is being installed. */
 struct log_comparison term_history_compare_snapshot(const struct shard *s);

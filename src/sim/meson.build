@@ -113,6 +113,7 @@ sim_sources = files(
     'workloads/admin/planned_clients.c',
     'workloads/admin/planned_operations.c',
     'workloads/feed/point_in_time.c',
+    'workloads/feed/retention.c',
     'workloads/commands/publish_order.c',
     'workloads/admin/secret_rotation.c',
     'workloads/leaderless/ttl_extension.c',

@@ -196,6 +196,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(feed_failovers, "feed cursors that continued in a newer term")                            \
     MARK(feed_transactions, "feed entries of cross-shard transactions")                            \
     MARK(feed_gone, "feed cursors rejected with GONE")                                             \
+    MARK(former_replicas, "runs in which a moved replica was kept for a backup")                   \
     MARK(feed_lost, "feed cursors rejected with LOST")                                             \
     MARK(feed_successors, "feed streams continued after a resharding")                             \
     MARK(multi_backlogs, "times a server had buffered more than one window of entries")            \

@@ -245,6 +245,15 @@ static void append_opening_records(struct wal *wal, struct wal_segment *segment)
     segment->opening_end = segment->end;
 }
 
+/* Stores the current time in a new segment; see wal_time.h. */
+static void append_time_record(struct wal *wal, struct wal_segment *segment)
+{
+    struct wal_record record = {.kind = WAL_WATERMARK};
+
+    record.index.v = (uint64_t)wal->time_of(wal->time_ctx, &record);
+    wal_track_record(wal, segment, &record, append_record(wal, segment, &record));
+}
+
 static struct wal_segment *start_segment(struct wal *wal, uint64_t size)
 {
     struct wal_batch *batch = &wal->next_batch;
@@ -303,8 +312,11 @@ struct lsn wal_append(struct wal *wal, const struct wal_record *record)
 
     const uint64_t size = wal_record_size(record->body.len);
     struct wal_segment *segment = wal_last_segment(wal);
-    if (segment == NULL || wal->is_sealed || !fits_in_segment(segment, size))
-        segment = start_segment(wal, size);
+    if (segment == NULL || wal->is_sealed || !fits_in_segment(segment, size)) {
+        const bool stores_time = wal_is_retaining(wal);
+        segment = start_segment(wal, size + (stores_time ? wal_record_size(0) : 0));
+        if (stores_time) append_time_record(wal, segment);
+    }
 
     const uint64_t lsn = append_record(wal, segment, record);
     wal_track_record(wal, segment, record, lsn);

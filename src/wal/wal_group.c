@@ -169,6 +169,8 @@ void wal_track_record(struct wal *wal, struct wal_segment *segment, const struct
         group_free(wal, group);
         break;
     case WAL_WATERMARK:
+        if (record->index.v != 0) segment->begun_ms = (int64_t)record->index.v;
+        break;
     case WAL_KIND_END: break;
     }
 }

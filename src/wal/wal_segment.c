@@ -287,7 +287,9 @@ static void retire_oldest_segment(struct wal *wal)
      * newest segment does not count, because it may be almost empty. */
     const uint64_t retained_bytes = wal->segment_file_bytes - oldest->length -
                                     wal->segments[wal->n_segments - 1].length;
-    if (!wal_is_short_of_space(wal) && retained_bytes < wal->config.keep_bytes) return;
+    if (!wal_is_short_of_space(wal) &&
+        (retained_bytes < wal->config.keep_bytes || wal_segment_is_retained(wal, oldest)))
+        return;
     if (wal_segment_is_needed(wal, oldest)) return;
     if (oldest->length < oldest->created_length) {
         drop_without_note(wal);

@@ -288,6 +288,9 @@ struct wal {
     struct wal_config config;
     wal_time_fn *time_of; /* May be NULL. */
     void *time_ctx;
+    /* The oldest segment that wal_retain_since() asks for, or 0. It may have been dropped. */
+    uint64_t retained_from_seq;
+    uint64_t retention_limit_bytes;
     struct mem *mem;
     enum wal_phase phase;
     bool failed;
@@ -492,6 +495,10 @@ static inline uint64_t wal_file_offset(const struct wal_segment *segment, uint64
 {
     return WAL_SEGMENT_HEADER_BYTES + (lsn - segment->base);
 }
+
+/* ---- wal_time.c ---- */
+/* Returns whether wal_retain_since() keeps the segment. */
+bool wal_segment_is_retained(const struct wal *wal, const struct wal_segment *segment);
 
 /* ---- wal_recover.c ---- */
 /* Starts recovery by reading each file's segment header and its last 64 bytes, which may

@@ -169,6 +169,8 @@ enum message_kind {
     /* A MODE paxos replica is ready for a new member list (src/controller/paxos_change.c).
      * Since feature level 5. */
     MESSAGE_PAUSED,
+    /* Log retention for backups and standbys (src/controller/retention). Since feature level 5. */
+    MESSAGE_RETENTION,
     MESSAGE_KIND_END,
 };
 

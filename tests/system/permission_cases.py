@@ -89,13 +89,15 @@ WITHOUT_KEYS = {
         "pubsub|shardchannels pubsub|shardnumsub punsubscribe quit randomkey readonly readwrite "
         "reset role script|flush script|kill sentinel|masters sentinel|myid server|init "
         "server|list session|token shard|list slowlog|len slowlog|reset sunsubscribe time "
-        "unsubscribe unwatch",
+        "unsubscribe unwatch backup|list",
     "none": "acl|deluser acl|getuser acl|restore auth backup|hold client|caching client|no-evict "
             "client|no-touch client|pause client|reply client|request client|setname "
             "client|unblock cluster|keyslot echo failover function|delete function|load "
             "function|restore latency|history psubscribe script|debug script|exists script|load "
             "server|activate server|drain server|remove server|replace session|resume shutdown "
             "ssubscribe subscribe client|import",
+    "none neither 0": "backup|report",
+    "nobody": "backup|unregister",
     "none none": "acl|dryrun acl|setuser client|setinfo command|getkeys config|set publish "
                  "spublish",
     "other": "keyspace|check keyspace|digest keyspace|feed keyspace|info "

@@ -244,7 +244,7 @@ def test_a_snapshot_continues_on_any_server_and_ignores_later_writes(three, feed
     again.catch_up()
 
 
-def test_snapshots_and_backups_share_a_limit(make_cluster):
+def test_ordinary_snapshots_cannot_take_the_slots_of_backups(make_cluster):
     cluster = make_cluster(1, args=["--request-timeout", "1s"])
     c = cluster[0].conn()
     name = c("KEYSPACE", "FEED", "default")[0]
@@ -253,7 +253,8 @@ def test_snapshots_and_backups_share_a_limit(make_cluster):
     for stream in streams:
         stream.read()
     assert code_of(c("XREAD", "STREAMS", name, "0")) == "TRYAGAIN"
-    assert code_of(c("BACKUP", "BEGIN", 1)) == "FULL"
+    assert not isinstance(c("BACKUP", "BEGIN", 1), Error)
+    assert not isinstance(c("XREAD", "STREAMS", name + b":full", "0"), Error)
     streams[0].catch_up()
     assert Stream(c, name).read()
 

@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "admin/admin.h"
+#include "admin/status/registration_status.h"
 #include "admin/status/reshard_status.h"
 #include "admin/status/status_state.h"
 #include "base/histogram.h"
@@ -249,6 +250,7 @@ static void put_document_tail(const struct server *s, const struct gather *g,
                     s->meta.n_keyspaces + s->meta.has_cluster);
     put_capped_list(out, "shards", &lists->shards, lists->n_shards, s->meta.n_shards);
     reshard_status_write_json(s, out);
+    registration_status_write_json(s, out);
     put_recent_records(s, g, "slow_commands", STATUS_RECORD_SLOW_COMMAND, out);
     put_recent_records(s, g, "conflicts", STATUS_RECORD_CONFLICT, out);
     buf_putf(out, "}\n");

@@ -78,7 +78,7 @@ struct config {
     uint64_t client_memory;
     struct output_limits client_output_limits;
     uint64_t request_timeout_ns, busy_timeout_ns;
-    uint64_t wal_keep_bytes, transfer_bytes_per_s;
+    uint64_t wal_keep_bytes, wal_keep_max_bytes, transfer_bytes_per_s;
     uint64_t max_clock_skew_ns;
     uint64_t replace_after_ns, scrub_interval_ns;
     uint64_t slow_ns, slow_calls_max, acl_log_max, latency_ns;

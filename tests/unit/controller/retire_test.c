@@ -10,6 +10,7 @@
 #include <stdlib.h>
 
 #include "controller/holdings.h"
+#include "controller/retention/former_replica.h"
 #include "controller/rollback.h"
 #include "mem_test_alloc.h"
 #include "meta/reshard.h"
@@ -283,6 +284,13 @@ struct log_index shard_applied_index(const struct shard *s)
 {
     (void)s;
     return world.info.last;
+}
+
+bool former_replica_must_stay(struct server *s, struct group_state *gs)
+{
+    (void)s;
+    (void)gs;
+    return false;
 }
 
 struct log_index wal_first_index(const struct wal *wal, struct group_id group)

@@ -3,6 +3,7 @@
  * plan.h describes the fields. */
 #include "meta/meta.h"
 #include "sim/faults/plan.h"
+#include "sim/workloads/workload.h"
 
 /* clang-format off */
 static const struct plan plans[] = {
@@ -36,6 +37,20 @@ static const struct plan plans[] = {
                   MARK_collection_txns},
         .n_marks = 5,
         .policies = {"MODE raft"},
+    },
+    {
+        .name = "retention",
+        .about = "a registered backup lags while servers restart and its shard moves",
+        .machines = 4, .shards = 1, .faults_ms = 20000, .workload = &workload_retention,
+        .initial_level = META_FEATURE_LEVEL_MAX, .traits = PLAN_SHORT_LOGS,
+        .timestamps_entries = true,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 3000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 2000, 0, 0}, {FAULT_PARTITION, 0, 1, 200, 2000, 0, 0},
+            {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_former_replicas},
+        .n_marks = 1,
     },
     {
         .name = "feed-txn",

@@ -1,0 +1,22 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reports the registered backups and standbys, for BACKUP LIST, /api/status and /metrics. All three
+ * use this server's copy, so they work without a quorum. */
+#pragma once
+
+#include "admin/prometheus.h"
+#include "context/context.h"
+
+enum registration_metric {
+    REGISTRATION_REPORT_AGE,
+    REGISTRATION_HAS_PROBLEM,
+    REGISTRATION_RESTORABLE_TIME,
+    REGISTRATION_STANDBY_LAG,
+};
+
+/* Writes the reply to BACKUP LIST. */
+void registration_list_command(const struct server *s, struct reply *reply);
+/* Appends the field "backups" of /api/status. */
+void registration_status_write_json(const struct server *s, struct buf *out);
+/* Writes one sample for each registration that has the metric. */
+void registration_status_write_metric(const struct server *s, struct prometheus *p,
+                                      enum registration_metric metric);

@@ -1,0 +1,186 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Decides how long a replica that has moved away keeps its log. See former_replica.h. */
+#include "controller/retention/former_replica.h"
+
+#include "base/mutation.h"
+#include "shard/corruption.h"
+
+enum { CHECK_INTERVAL_MS = 1000 };
+
+/* Returns the shard's record if the local replica is no member of that shard, or else NULL. */
+static const struct meta_shard *find_left_shard(const struct server *s,
+                                                const struct group_state *gs)
+{
+    const struct meta_shard *record = meta_shard(&s->meta, gs->group);
+
+    if (gs->shard == NULL || gs->group.v == META_GROUP || record == NULL) return NULL;
+    return meta_shard_has_member(record, s->identity.server) ? NULL : record;
+}
+
+static bool is_log_needed(const struct server *s, const struct group_state *gs)
+{
+    const struct retention *r = s->controller->retention;
+    const struct replica_retention *log = &gs->controller->retention;
+    const struct meta_shard *record = find_left_shard(s, gs);
+
+    if (record == NULL || r->since_ms == 0 || r->is_over_limit || gs->is_being_deleted ||
+        MUTATED(s->config.mutant == MUTANT_moved_log_dropped))
+        return false;
+    /* A MODE paxos replica can serve the feed only as a member, together with a majority. */
+    if (shard_has_capability(gs->shard, CAPABILITY_QUORUM_READS)) return false;
+    if (log->members_since_ms != 0 && log->members_since_ms <= r->since_ms) return false;
+    if (log->stopped_ms != 0 && log->stopped_ms <= r->since_ms) return false;
+    const struct raft_info info = shard_raft_status(gs->shard);
+    return !info.is_diverged && term_epoch(info.last_term) >= record->epoch &&
+           !shard_is_corrupt(gs->shard) && wal_first_index(s->wal, gs->group).v != 0;
+}
+
+bool former_replica_must_stay(struct server *s, struct group_state *gs)
+{
+    struct replica_retention *log = &gs->controller->retention;
+
+    if (!is_log_needed(s, gs)) return false;
+    if (log->stopped_ms == 0) log->stopped_ms = s->wall.ms;
+    return true;
+}
+
+/* A stopped Raft replica continues as after a restart. A site has missed writes whose tombstones
+ * may be gone, so it starts again without data. */
+void former_replica_on_member(struct server *s, struct group_state *gs)
+{
+    struct controller_group *c = gs->controller;
+
+    if (LIKELY(c->retention.stopped_ms == 0) || gs->shard == NULL) return;
+    c->retention = (struct replica_retention){.since_ms = c->retention.since_ms};
+    if (shard_is_leaderless(gs->shard)) {
+        retire_replica(s, gs);
+    } else if (c->retire_phase == RETIRE_WAIT_FOR_IO && !gs->is_being_deleted) {
+        c->retire_phase = RETIRE_NONE;
+        c->rollback_from.v = c->rollback_upto.v = c->retire_epoch = 0;
+        c->retire_comparison = (struct log_comparison){0};
+        gs->withheld = false;
+    }
+}
+
+bool former_replica_delays_removal(const struct server *s, struct server_id id)
+{
+    const struct retention *r = s->controller->retention;
+
+    return r->since_ms != 0 && reconcile_is_server_alive(s, id) &&
+           hmap_find(&r->removable, id.v) == NULL;
+}
+
+/* ---- messages ---- */
+
+static void record_removable(struct server *s, struct server_id id)
+{
+    struct retention *r = s->controller->retention;
+
+    if (meta_server(&s->meta, id) != NULL) (void)hmap_put(&r->removable, id.v, r);
+}
+
+static void reply_log_since(struct server *s, const struct group_state *gs, struct server_id to)
+{
+    uint8_t since[sizeof(uint64_t)];
+
+    if (group_state_replica(gs) == NULL || gs->controller->retention.since_ms == 0) return;
+    store_u64le(since, (uint64_t)gs->controller->retention.since_ms);
+    retention_send(s, to, gs->group, RETENTION_LOG_SINCE, (struct bytes){since, sizeof since});
+}
+
+bool former_replica_on_message(struct server *s, const struct peer_message *message)
+{
+    struct group_state *gs = server_group_state_find(s, message->group);
+    struct cursor in = cursor_of(message->body);
+    uint64_t since_ms;
+    uint8_t kind;
+
+    if (!get_u8(&in, &kind)) return false;
+    if (kind == RETENTION_REMOVABLE) {
+        record_removable(s, message->from);
+    } else if (kind == RETENTION_QUERY_LOG) {
+        reply_log_since(s, gs, message->from);
+    } else if (kind != RETENTION_LOG_SINCE || !get_u64(&in, &since_ms) || since_ms > INT64_MAX) {
+        return false;
+    } else if (gs != NULL && gs->shard != NULL) {
+        int64_t *oldest = &gs->controller->retention.members_since_ms;
+        if (*oldest == 0 || (int64_t)since_ms < *oldest) *oldest = (int64_t)since_ms;
+    }
+    return cursor_remaining(&in) == 0;
+}
+
+/* ---- the periodic check ---- */
+
+static void log_if_first_kept(struct server *s, struct group_state *gs)
+{
+    const struct registration *oldest = registration_find_oldest(&s->controller->retention->latest);
+
+    if (gs->controller->retention.is_logged) return;
+    gs->controller->retention.is_logged = true;
+    server_log(s, LOG_INFO,
+               "keeping the moved replica of shard %u until %s '%s' has read its log; "
+               "BACKUP UNREGISTER ends the wait",
+               gs->group.v, registration_kind_name(oldest), oldest->name.at);
+}
+
+/* Returns whether the group has a local replica that is no member, and whose log is needed. */
+static bool check_replica(struct server *s, struct group_state *gs)
+{
+    struct replica_retention *log = &gs->controller->retention;
+    const struct meta_shard *record = find_left_shard(s, gs);
+
+    if (gs->controller->retire_phase == RETIRE_WAIT_FOR_IO) group_state_mark_dirty(s, gs);
+    if (record == NULL) log->members_since_ms = 0;
+    if (record == NULL || !is_log_needed(s, gs)) return false;
+    for (uint32_t i = 0; i < (uint32_t)record->n_voters + record->n_learners; i++)
+        retention_send(
+            s, i < record->n_voters ? record->voters[i] : record->learners[i - record->n_voters],
+            gs->group, RETENTION_QUERY_LOG, BYTES_OF(""));
+    if (log->stopped_ms != 0 && log->members_since_ms != 0) log_if_first_kept(s, gs);
+    return true;
+}
+
+static bool is_ready_for_removal(const struct server *s, struct server_id id)
+{
+    const struct meta_server *server = meta_server(&s->meta, id);
+
+    return server != NULL && server->state == SERVER_LEAVING &&
+           meta_count_server_replicas(&s->meta, id) == 0;
+}
+
+/* Forgets the servers that were removed or activated again, and reports to the meta leader if this
+ * server may be removed. */
+static void update_removable_servers(struct server *s, bool has_needed_log)
+{
+    const struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
+    struct hmap *removable = &s->controller->retention->removable;
+    uint64_t at = 0, id;
+    void *unused;
+
+    while (hmap_next(removable, &at, &id, &unused)) {
+        if (is_ready_for_removal(s, (struct server_id){(uint32_t)id})) continue;
+        (void)hmap_remove(removable, id);
+        at = 0;
+    }
+    if (has_needed_log || group_state_replica(meta) == NULL ||
+        !is_ready_for_removal(s, s->identity.server))
+        return;
+    record_removable(s, s->identity.server);
+    retention_send(s, shard_leader(meta->shard), meta->group, RETENTION_REMOVABLE, BYTES_OF(""));
+}
+
+void former_replicas_check(struct server *s)
+{
+    struct retention *r = s->controller->retention;
+    bool has_needed_log = false;
+
+    if (!r->is_tracking_replicas || s->now.ns < r->check_replicas_at.ns) return;
+    r->check_replicas_at.ns = s->now.ns + CHECK_INTERVAL_MS * NS_PER_MS;
+    r->n_former_replicas = 0;
+    for (uint32_t i = 0; i < s->n_groups; i++) {
+        if (!check_replica(s, s->all_groups[i])) continue;
+        has_needed_log = true;
+        r->n_former_replicas += s->all_groups[i]->controller->retention.stopped_ms != 0;
+    }
+    update_removable_servers(s, has_needed_log);
+}

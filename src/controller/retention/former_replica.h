@@ -1,0 +1,31 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Keeps a replica that has moved to another server (a "former replica") while a registered job may
+ * need its log. A new replica starts from a snapshot, and so lacks the older log entries.
+ *
+ * A former replica serves only the change feed, whose reads ask all servers before they reply GONE.
+ * The replica is deleted as soon as one of these conditions holds:
+ *
+ *  - A member of the shard has the whole log since the retained time. That is the usual case,
+ *    because a move replaces only one of several replicas.
+ *  - All jobs have passed the time of the move.
+ *  - The retention has reached its limit. A stopped replica prevents the log from shrinking.
+ *  - The shard is dropped, or has had a forced failover.
+ *
+ * The meta leader does not remove a reachable server that has such a replica. Nothing is stored: a
+ * restarted server assumes that its own logs start at the restart, and asks the members again. */
+#pragma once
+
+#include "controller/retention/state.h"
+
+/* Returns whether the local replica, which is ready to be deleted, must stay for now. */
+bool former_replica_must_stay(struct server *s, struct group_state *gs);
+/* Ends the wait of a former replica, because the shard's record lists this server again. */
+void former_replica_on_member(struct server *s, struct group_state *gs);
+/* Returns whether server `id`, which has no other replicas, must not be removed yet. The result is
+ * valid on that server and on the meta leader. */
+bool former_replica_delays_removal(const struct server *s, struct server_id id);
+/* Asks the members of the former replicas' shards for their logs, and continues the removal of the
+ * replicas that are no longer needed. Call this periodically. */
+void former_replicas_check(struct server *s);
+/* Handles every MESSAGE_RETENTION except RETENTION_REPORT. */
+peer_message_fn former_replica_on_message;

@@ -1,0 +1,201 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Encodes registrations and evaluates the commands that change them. See registration.h. */
+#include "meta/registration/registration.h"
+
+#include "base/text.h"
+#include "base/utf8.h"
+#include "meta/record.h"
+
+enum { KEY_PREFIX_BYTES = 2, DAY_MS = 86400000 };
+
+/* ---- the set ---- */
+
+const struct registration *registration_find(const struct registration_set *set, struct bytes name)
+{
+    for (uint32_t i = 0; i < set->n; i++)
+        if (bytes_equal(meta_text_bytes(&set->at[i].name), name)) return &set->at[i];
+    return NULL;
+}
+
+bool registration_put(struct registration_set *set, const struct registration *r)
+{
+    registration_remove(set, meta_text_bytes(&r->name));
+    if (set->n == REGISTRATIONS_MAX) return false;
+
+    uint32_t at = set->n++;
+    for (; at > 0 && strcmp(set->at[at - 1].name.at, r->name.at) > 0; at--)
+        set->at[at] = set->at[at - 1];
+    set->at[at] = *r;
+    return true;
+}
+
+void registration_remove(struct registration_set *set, struct bytes name)
+{
+    const struct registration *r = registration_find(set, name);
+
+    if (r == NULL) return;
+    const size_t at = (size_t)(r - set->at);
+    memmove(set->at + at, set->at + at + 1, (--set->n - at) * sizeof *r);
+}
+
+const struct registration *registration_find_oldest(const struct registration_set *set)
+{
+    const struct registration *oldest = NULL;
+
+    for (const struct registration *r = set->at; r < set->at + set->n; r++)
+        if (oldest == NULL || r->retain_from_ms < oldest->retain_from_ms) oldest = r;
+    return oldest;
+}
+
+const char *registration_kind_name(const struct registration *r)
+{
+    return r->kind == REGISTRATION_BACKUP ? "backup" : "standby";
+}
+
+bool registration_is_stopped(const struct registration *r, struct wall_time now)
+{
+    /* A report from the future shows that the clock was set back, not that the job runs. */
+    return now.ms - r->reported_ms > REGISTRATION_STOPPED_MS ||
+           r->reported_ms - now.ms > REGISTRATION_STOPPED_MS;
+}
+
+/* ---- records ---- */
+
+static bool is_valid_name(struct bytes name)
+{
+    return name.len > 0 && name.len <= META_ADDRESS_MAX && utf8_is_printable(name);
+}
+
+void registration_encode(struct buf *out, const struct registration *r)
+{
+    buf_put_u8(out, RECORD_VERSION);
+    buf_put_blob(out, meta_text_bytes(&r->name));
+    buf_put_u8(out, (uint8_t)r->kind);
+    buf_put_u64(out, (uint64_t)r->time_ms);
+    buf_put_u64(out, (uint64_t)r->retain_from_ms);
+    buf_put_u64(out, (uint64_t)r->reported_ms);
+    buf_put_blob(out, meta_text_bytes(&r->problem));
+}
+
+static bool get_time_ms(struct cursor *in, int64_t *out)
+{
+    uint64_t ms;
+
+    if (!get_u64(in, &ms) || ms > INT64_MAX / 2) return false;
+    *out = (int64_t)ms;
+    return true;
+}
+
+bool registration_decode(struct bytes value, struct registration *out)
+{
+    struct cursor in = cursor_of(value);
+    struct bytes name, problem;
+    uint8_t kind;
+
+    if (!record_check_version(&in) || !get_blob(&in, &name) || !get_u8(&in, &kind) ||
+        !get_time_ms(&in, &out->time_ms) || !get_time_ms(&in, &out->retain_from_ms) ||
+        !get_time_ms(&in, &out->reported_ms) || !get_blob(&in, &problem))
+        return false;
+    if (cursor_remaining(&in) > 0 || !is_valid_name(name) || problem.len > META_ADDRESS_MAX ||
+        (kind != REGISTRATION_BACKUP && kind != REGISTRATION_STANDBY))
+        return false;
+    out->kind = (enum registration_kind)kind;
+    meta_text_set(&out->name, name);
+    meta_text_set(&out->problem, problem);
+    return true;
+}
+
+bool registration_parse_key(struct bytes key, struct bytes *name)
+{
+    if (!bytes_start_with(key, "b/")) return false;
+    *name = (struct bytes){key.at + KEY_PREFIX_BYTES, key.len - KEY_PREFIX_BYTES};
+    return true;
+}
+
+static struct bytes format_key(uint8_t out[KEY_PREFIX_BYTES + META_ADDRESS_MAX],
+                               const struct registration *r)
+{
+    out[0] = 'b';
+    out[1] = '/';
+    memcpy(out + KEY_PREFIX_BYTES, r->name.at, r->name.len);
+    return (struct bytes){out, KEY_PREFIX_BYTES + (size_t)r->name.len};
+}
+
+/* ---- commands ---- */
+
+/* Returns the error for invalid arguments of BACKUP REPORT, or else sets `time_ms`. */
+static const char *check_report(const struct bytes *args, uint32_t n_args, struct wall_time now,
+                                int64_t *time_ms)
+{
+    if (n_args < 5 || n_args > 6)
+        return "ERR wrong number of arguments for 'backup|report' command";
+    if (!is_valid_name(args[2])) return "ERR the name must be 1 to 255 bytes of printable UTF-8";
+    if (!bytes_equal_nocase(args[3], "backup") && !bytes_equal_nocase(args[3], "standby"))
+        return "ERR the kind must be 'backup' or 'standby'";
+    if (!parse_i64(args[4], time_ms) || *time_ms < 0 || *time_ms > now.ms + DAY_MS)
+        return "ERR the time must be 0, or a Unix time in milliseconds that is not in the future";
+    return NULL;
+}
+
+bool registration_parse_report(const struct registration_set *set, const struct bytes *args,
+                               uint32_t n_args, struct wall_time now, struct registration *out,
+                               struct reply *reply)
+{
+    int64_t time_ms = 0;
+    const char *error = check_report(args, n_args, now, &time_ms);
+
+    if (error != NULL) {
+        reply_error(reply, error);
+        return false;
+    }
+    const struct registration *old = registration_find(set, args[2]);
+    *out = (struct registration){
+        .kind = bytes_equal_nocase(args[3], "backup") ? REGISTRATION_BACKUP : REGISTRATION_STANDBY,
+        .time_ms = time_ms,
+        .retain_from_ms = time_ms != 0 && time_ms < now.ms ? time_ms : now.ms,
+        .reported_ms = now.ms};
+    if (time_ms == 0 && old != NULL) out->retain_from_ms = old->retain_from_ms;
+    meta_text_set(&out->name, args[2]);
+    struct bytes problem = n_args == 6 ? args[5] : BYTES_OF("");
+    if (problem.len > META_ADDRESS_MAX) problem.len = META_ADDRESS_MAX;
+    meta_text_set(&out->problem, problem);
+    return true;
+}
+
+static void eval_report(const struct registration_set *set, const struct registration *r,
+                        struct meta_change *out, struct reply *reply)
+{
+    const bool is_new = registration_find(set, meta_text_bytes(&r->name)) == NULL;
+    uint8_t key[KEY_PREFIX_BYTES + META_ADDRESS_MAX];
+    struct buf value = buf_new(out->effects->mem);
+
+    if (is_new && set->n == REGISTRATIONS_MAX) {
+        reply_errorf(reply,
+                     "ERR too many registered backups and standbys: at most %d; see BACKUP "
+                     "LIST, and remove one with BACKUP UNREGISTER",
+                     REGISTRATIONS_MAX);
+        return;
+    }
+    registration_encode(&value, r);
+    record_put_encoded(out->effects, format_key(key, r), &value, is_new);
+    reply_ok(reply);
+}
+
+void meta_eval_backup_command(const struct registration_set *set, const struct bytes *args,
+                              uint32_t n_args, struct wall_time now, struct meta_change *out,
+                              struct reply *reply)
+{
+    uint8_t key[KEY_PREFIX_BYTES + META_ADDRESS_MAX];
+    struct registration report;
+
+    if (n_args != 3 || !bytes_equal_nocase(args[1], "unregister")) {
+        if (registration_parse_report(set, args, n_args, now, &report, reply))
+            eval_report(set, &report, out, reply);
+        return;
+    }
+    const struct registration *r = registration_find(set, args[2]);
+    if (r != NULL)
+        effect_encode(out->effects,
+                      &(struct effect){.kind = EFFECT_DELETE, .key = format_key(key, r)});
+    reply_int(reply, r != NULL);
+}

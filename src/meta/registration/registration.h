@@ -1,0 +1,69 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A registration records how far a continuous backup or a standby has read the change feed, so that
+ * the servers retain their logs for it. BACKUP REPORT creates and updates registrations.
+ *
+ *    key "b/<name>": u8 version (1), blob name, u8 kind, u64 time_ms, u64 retain_from_ms,
+ *                    u64 reported_ms, blob problem
+ *
+ * These records are not part of struct meta. A change of struct meta makes servers route requests
+ * again and invalidate the keys that clients track, and a report must not have that cost. */
+#pragma once
+
+#include "meta/meta.h"
+
+enum {
+    META_FEATURE_REGISTRATION = 5,
+    REGISTRATIONS_MAX = 16,
+    /* A job reports every 5 seconds, and counts as stopped after this time without a report. */
+    REGISTRATION_STOPPED_MS = 20000,
+};
+
+enum registration_kind { REGISTRATION_BACKUP = 1, REGISTRATION_STANDBY };
+
+/* All times are Unix times in milliseconds. */
+struct registration {
+    struct meta_text name; /* Printable UTF-8. */
+    enum registration_kind kind;
+    int64_t time_ms;        /* The time of the job's newest cut, or 0 if it has none. */
+    int64_t retain_from_ms; /* The job needs the log entries from this time on. */
+    int64_t reported_ms;
+    struct meta_text problem; /* Any bytes. Empty if the job works. */
+};
+
+struct registration_set {
+    uint32_t n;
+    struct registration at[REGISTRATIONS_MAX]; /* Sorted by name. */
+};
+
+/* Returns the registration with this name, or NULL. */
+const struct registration *registration_find(const struct registration_set *set, struct bytes name);
+/* Adds or replaces a registration. Returns false if the set is full. */
+bool registration_put(struct registration_set *set, const struct registration *r);
+/* Removes the registration with this name, if there is one. */
+void registration_remove(struct registration_set *set, struct bytes name);
+/* Returns the registration that needs the oldest log entries, or NULL if the set is empty. */
+const struct registration *registration_find_oldest(const struct registration_set *set);
+
+/* Returns "backup" or "standby". */
+const char *registration_kind_name(const struct registration *r);
+/* Returns whether the job has not reported for REGISTRATION_STOPPED_MS. */
+bool registration_is_stopped(const struct registration *r, struct wall_time now);
+
+/* Appends the value of the registration's record. */
+void registration_encode(struct buf *out, const struct registration *r);
+/* Decodes the value of a record. Returns false if the value is malformed. */
+MUST_USE bool registration_decode(struct bytes value, struct registration *out);
+/* Returns whether `key` of the meta shard belongs to a registration, and sets `name` if so. */
+bool registration_parse_key(struct bytes key, struct bytes *name);
+
+/* Sets `out` to the registration that results from the command BACKUP REPORT in `args`. On failure,
+ * writes an error reply and returns false. */
+MUST_USE bool registration_parse_report(const struct registration_set *set,
+                                        const struct bytes *args, uint32_t n_args,
+                                        struct wall_time now, struct registration *out,
+                                        struct reply *reply);
+/* Evaluates BACKUP REPORT or BACKUP UNREGISTER on the meta leader. Appends any update to `out`, and
+ * writes a reply. */
+void meta_eval_backup_command(const struct registration_set *set, const struct bytes *args,
+                              uint32_t n_args, struct wall_time now, struct meta_change *out,
+                              struct reply *reply);

@@ -52,7 +52,7 @@ tests:
       - {series: 'sennit_build_info{job="cache", instance="s3"}', values: 1 stale}
       - {series: 'up{job="node", instance="n1"}', values: 0x20}
     promql_expr_test:
-      - expr: &firing count by (alertname, job, instance, keyspace) (ALERTS{alertstate="firing"})
+      - expr: &firing count by (alertname, job, instance, keyspace, name) (ALERTS{alertstate="firing"})
         eval_time: 1m
         exp_samples: []
       - expr: *firing
@@ -240,6 +240,53 @@ tests:
         eval_time: 6m
         exp_samples:
           - {labels: '{alertname="SennitBackupOld", job="sennit-old"}', value: 1}
+
+  - name: SennitBackupStopped fires alone for a dead job, but not for a partitioned server
+    interval: 1m
+    input_series:
+      - {series: 'sennit_backup_report_age_seconds{name="dead"}', values: 3+60x15}
+      - {series: 'sennit_backup_restorable_timestamp_seconds{name="dead"}', values: 0x15}
+      - {series: 'sennit_backup_report_age_seconds{name="alive", instance="s1"}', values: 3x15}
+      - {series: 'sennit_backup_report_age_seconds{name="alive", instance="s2"}', values: 3+60x15}
+      - {series: 'sennit_backup_report_age_seconds{name="restarted"}', values: 3 3 63 3x12}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 2m, exp_samples: []}
+      - expr: *firing
+        eval_time: 3m
+        exp_samples: &dead
+          - {labels: '{alertname="SennitBackupStopped", name="dead"}', value: 1}
+      - {expr: *firing, eval_time: 15m, exp_samples: *dead}
+
+  - name: SennitBackupBehind fires for a job that runs, but lags or fails
+    interval: 1m
+    input_series:
+      - {series: 'sennit_backup_restorable_timestamp_seconds{name="current"}', values: 0+60x12}
+      - {series: 'sennit_backup_restorable_timestamp_seconds{name="stuck"}', values: 0x12}
+      - {series: 'sennit_standby_lag_seconds{name="slow"}', values: 0 90x11}
+      - {series: 'sennit_backup_has_problem{name="failing"}', values: 0 1x11}
+      - {series: 'sennit_backup_has_problem{name="brief"}', values: 0 1 1 0x9}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 5m, exp_samples: []}
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="SennitBackupBehind", name="stuck"}', value: 1}
+          - {labels: '{alertname="SennitBackupBehind", name="slow"}', value: 1}
+          - {labels: '{alertname="SennitBackupBehind", name="failing"}', value: 1}
+
+  - name: SennitRetentionNearLimit fires before the limit, and not without a job
+    interval: 1m
+    input_series:
+      - {series: 'sennit_wal_retained_bytes{instance="s1"}', values: 500+100x5}
+      - {series: 'sennit_wal_retained_limit_bytes{instance="s1"}', values: 1000x5}
+      - {series: 'sennit_wal_retained_bytes{instance="s2"}', values: 0x5}
+      - {series: 'sennit_wal_retained_limit_bytes{instance="s2"}', values: 0x5}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 3m, exp_samples: []}
+      - expr: *firing
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="SennitRetentionNearLimit", instance="s1"}', value: 1}
 
   - name: SennitMirrorBehind fires for a stalled or lagging mirror, but not for a short outage
     interval: 1m

@@ -175,6 +175,46 @@ groups:
           summary: The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old.
           runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitbackupold
 
+      # Every server reports every job. A partitioned server misses reports, so the best value counts.
+      - alert: SennitBackupStopped
+        expr: min by (job, namespace, cluster, kind, name) (sennit_backup_report_age_seconds) > 60
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            The {{ $labels.kind }} {{ $labels.name }} has not reported for
+            {{ $value | humanizeDuration }}.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitbackupstopped
+
+      - alert: SennitBackupBehind
+        expr: |
+          (
+            min by (job, namespace, cluster, kind, name) (sennit_backup_has_problem) == 1
+            or min by (job, namespace, cluster, kind, name) (sennit_standby_lag_seconds) > 60
+            or time() - max by (job, namespace, cluster, kind, name) (
+              sennit_backup_restorable_timestamp_seconds
+            ) > 180
+          )
+          unless min by (job, namespace, cluster, kind, name) (sennit_backup_report_age_seconds) > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The {{ $labels.kind }} {{ $labels.name }} lags or reports a problem.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitbackupbehind
+
+      - alert: SennitRetentionNearLimit
+        expr: sennit_wal_retained_bytes > 0.75 * sennit_wal_retained_limit_bytes
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }} retains {{ $value | humanize1024 }}B of log for a backup or a
+            standby, which is near the limit.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitretentionnearlimit
+
       # A stalled mirror cannot measure its lag, so the time since its last contact counts too.
       - alert: SennitMirrorBehind
         expr: |

@@ -23,6 +23,7 @@ cli_sources = files(
     'restore_command.c',
     'safe_stop.c',
     'server_command.c',
+    'status/backup_status.c',
     'status/cluster_snapshot.c',
     'status/eviction_status.c',
     'status/mirror_status.c',

@@ -1,5 +1,6 @@
 dashboard_files = files(
     'dashboard/api.js',
+    'dashboard/backups.js',
     'dashboard/chart.js',
     'dashboard/command.js',
     'dashboard/compare.js',

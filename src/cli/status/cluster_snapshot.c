@@ -11,6 +11,7 @@
 
 #include "base/hash.h"
 #include "base/text.h"
+#include "cli/status/backup_status.h"
 #include "cli/status/region_status.h"
 #include "cli/status/secret_status.h"
 #include "host/tls/certificate.h"
@@ -650,6 +651,8 @@ bool cluster_snapshot_fetch(struct cluster_snapshot *snap, struct cluster_link *
         cluster_snapshot_free(snap);
         return false;
     }
+    /* An older server lacks this command, and the user may lack the permission. */
+    (void)fetch_subcommand_reply(link, "BACKUP", "LIST", &snap->backups);
     link_add_servers(link, value_text(snap->nodes.reply));
     fetch_server_infos(snap, link);
     count_leaders_and_connected(snap);
@@ -668,6 +671,7 @@ bool cluster_snapshot_fetch(struct cluster_snapshot *snap, struct cluster_link *
         add_security_problems(snap, &snap->servers[i]);
     add_shard_problems(snap);
     add_region_problems(snap);
+    backup_status_add_problems(snap);
     for (uint32_t i = 0; i < snap->n_keyspaces; i++)
         add_tombstone_problem(snap, row_get_text(snap->keyspace_infos[i].reply, "name"));
     snap->took_ms = clock_ms() - snap->taken_at_ms;
@@ -689,6 +693,7 @@ void cluster_snapshot_free(struct cluster_snapshot *snap)
     owned_reply_free(&snap->shards);
     owned_reply_free(&snap->keyspace_list);
     owned_reply_free(&snap->health);
+    owned_reply_free(&snap->backups);
     free(snap->servers);
     free(snap->keyspace_infos);
     free(snap->problems);

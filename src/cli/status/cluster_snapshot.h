@@ -55,6 +55,7 @@ struct cluster_snapshot {
      * and KEYSPACE HEALTH, and an array of n_keyspaces KEYSPACE INFO replies. */
     struct owned_reply nodes, cluster_info, server_list, shards, keyspace_list, health,
         *keyspace_infos;
+    struct owned_reply backups; /* The reply to BACKUP LIST, or empty if that command fails. */
     struct site_backlogs sites;
     struct snapshot_server *servers;
     uint32_t n_servers, n_connected, n_keyspaces, n_shards;

@@ -12,6 +12,7 @@
 
 #include "base/text.h"
 #include "cli/cli.h"
+#include "cli/status/backup_status.h"
 #include "cli/status/cluster_snapshot.h"
 #include "cli/status/eviction_status.h"
 #include "cli/status/mirror_status.h"
@@ -543,6 +544,7 @@ static void print_status_screen(FILE *out, const struct options *opts,
     reshard_status_print(out, snap);
     eviction_table_print(out, snap, opts->coloured);
     mirror_table_print(out, snap, opts->coloured);
+    backup_table_print(out, snap, opts->coloured);
     region_table_print(out, snap, opts->coloured);
     if (compact) {
         fputs("\n  --all shows shards, replication details and all columns\n", out);
@@ -584,6 +586,9 @@ static void add_server_json(struct buf *doc, const struct snapshot_server *s)
     json_add_uint(doc, "rollback_files", server_info_number(s, "rollback_files"));
     json_add_uint(doc, "rollback_entries", server_info_number(s, "rollback_entries"));
     json_add_uint(doc, "wal_retention_seconds", server_info_number(s, "wal_retention_seconds"));
+    json_add_uint(doc, "wal_retained_bytes", server_info_number(s, "wal_retained_bytes"));
+    json_add_uint(doc, "wal_retained_limit_bytes",
+                  server_info_number(s, "wal_retained_limit_bytes"));
     json_add_int(doc, "level", row_get_integer(s->row, "level"));
     json_add_uint(doc, "used_memory", server_info_number(s, "used_memory"));
     json_add_bool(doc, "connected", s->connected);
@@ -628,6 +633,7 @@ static void print_status_json(FILE *out, const struct cluster_snapshot *snap)
     json_add_rows(&doc, "shards", snap->shards.reply);
     site_backlogs_add_json(&doc, "sites", &snap->sites);
     site_backlogs_add_json(&doc, "replication", &snap->sites);
+    backup_status_add_json(&doc, snap);
     json_add_int(&doc, "code", snap->code);
     json_add_str(&doc, "summary", snap->summary);
     json_add_str(&doc, "help", snap->help);

@@ -25,6 +25,9 @@
  * @property {number} maxmemory
  * @property {number} [disk_free_bytes]
  * @property {number} [disk_size_bytes]
+ * @property {number} [wal_retained_bytes]
+ * @property {number} [wal_retained_limit_bytes]
+ * @property {number} [former_replicas]
  * @property {number} [clock_offset_ms]
  * @property {string} [clock_state]
  * @property {number} [tls_certificate_expiry_timestamp_seconds]
@@ -90,6 +93,15 @@
  * @property {number | null} lag_ms
  * @property {number | null} contact_ms
  *
+ * @typedef {object} Backup A registered continuous backup or standby.
+ * @property {string} name
+ * @property {'backup' | 'standby'} kind
+ * @property {'starting' | 'running' | 'failing' | 'stopped'} state
+ * @property {number | null} time_ms The newest restorable time.
+ * @property {number | null} lag_ms A duration.
+ * @property {number} report_age_ms A duration.
+ * @property {string | null} problem
+ *
  * @typedef {object} Resharding
  * @property {string} keyspace
  * @property {string} source The keyspace that the keys come from. This is `default` for ADOPT.
@@ -115,6 +127,7 @@
  * @property {Shard[]} shards
  * @property {number} shards_omitted
  * @property {Resharding | null} resharding
+ * @property {Backup[]} backups
  * @property {SlowCommand[]} slow_commands
  * @property {Conflict[]} conflicts
  *

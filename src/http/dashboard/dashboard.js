@@ -4,6 +4,7 @@
  * description of elements (dom.js), and has no state of its own. */
 
 import { EventFeed, HttpError, fetchStatus } from './api.js';
+import { backupProblemSections, backupsSection } from './backups.js';
 import { compareSection } from './compare.js';
 import { h, render, visible } from './dom.js';
 import { compareNames, time } from './format.js';
@@ -110,8 +111,10 @@ function sections(page) {
   return [
     healthSection(page),
     ...credentialSections(page),
+    ...backupProblemSections(page),
     overviewSection(page),
     keyspacesSection(page),
+    backupsSection(page),
     regionsSection(page),
     h('div.pair', { key: 'layout', class: servers.length > NARROW_TOPOLOGY_SERVERS ? 'stacked' : 'uneven' },
       topologySection(page), timelineSection(page)),

@@ -22,7 +22,7 @@ const CERTIFICATE_WARNING_MS = 14 * 86_400_000;
  * @param {string} sentence
  * @param {Content[]} content
  */
-function banner(id, tone, label, sentence, ...content) {
+export function banner(id, tone, label, sentence, ...content) {
   const [main, ...details] = sentence.split(/(?<=;) /);
   return h('section.banner', { id, key: id, class: tone, 'aria-labelledby': `${id}-title` },
     icon(tone),

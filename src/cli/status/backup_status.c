@@ -1,0 +1,187 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Prints the reply to BACKUP LIST, and finds the problems in it. See backup_status.h. */
+#include "cli/status/backup_status.h"
+
+#include <time.h>
+
+#include "base/utf8.h"
+#include "libclient/output/json_print.h"
+#include "libclient/output/units.h"
+
+enum {
+    RETENTION_WARN_PERCENT = 75,
+    LAG_WARN_MS = 60000,
+    PROBLEM_TEXT_MAX = 512,
+    TIME_TEXT_MAX = 32,
+};
+
+static uint32_t count_jobs(const struct cluster_snapshot *snap)
+{
+    const struct resp_value *list = snap->backups.reply;
+
+    return list != NULL && list->kind == VALUE_ARRAY ? list->n : 0;
+}
+
+static const struct resp_value *job_at(const struct cluster_snapshot *snap, uint32_t i)
+{
+    return value_array_at(snap->backups.reply, i);
+}
+
+static bool has_state(const struct resp_value *job, const char *state)
+{
+    return bytes_equal(row_get_text(job, "state"), bytes_of_str(state));
+}
+
+/* ---- problems ---- */
+
+/* Returns a text such as "backup 'daily'". */
+static const char *describe_job(const struct resp_value *job, char out[PROBLEM_TEXT_MAX])
+{
+    const struct bytes kind = row_get_text(job, "kind"), name = row_get_text(job, "name");
+
+    snprintf(out, PROBLEM_TEXT_MAX, "%.*s '%.*s'", (int)kind.len, (const char *)kind.at,
+             (int)name.len, (const char *)name.at);
+    return out;
+}
+
+static void add_job_problem(struct cluster_snapshot *snap, const struct resp_value *job)
+{
+    char who[PROBLEM_TEXT_MAX], problem[PROBLEM_TEXT_MAX], age[UNIT_TEXT_MAX];
+    struct bytes reported = row_get_text(job, "problem");
+    const int64_t lag_ms = row_get_integer(job, "lag_ms");
+
+    problem[utf8_escape(&reported, problem, sizeof problem - 1)] = 0;
+    if (has_state(job, "stopped"))
+        cluster_snapshot_add_problem(
+            snap, STYLE_ERROR,
+            "%s has not reported for %s; start it again, or remove it with BACKUP UNREGISTER%s%s",
+            describe_job(job, who),
+            format_human_duration((uint64_t)row_get_integer(job, "report_age_ms"), age),
+            problem[0] != 0 ? "; its last problem: " : "", problem);
+    else if (problem[0] != 0)
+        cluster_snapshot_add_problem(snap, STYLE_ERROR, "%s reports: %s", describe_job(job, who),
+                                     problem);
+    else if (lag_ms > LAG_WARN_MS)
+        cluster_snapshot_add_problem(snap, STYLE_WARNING, "%s is %s behind", describe_job(job, who),
+                                     format_human_duration((uint64_t)lag_ms, age));
+}
+
+/* Describes the job that needs the oldest log. */
+static const char *describe_oldest_job(const struct cluster_snapshot *snap,
+                                       char out[PROBLEM_TEXT_MAX])
+{
+    const struct resp_value *oldest = NULL;
+
+    for (uint32_t i = 0; i < count_jobs(snap); i++)
+        if (oldest == NULL || row_get_integer(job_at(snap, i), "retain_from_ms") <
+                                  row_get_integer(oldest, "retain_from_ms"))
+            oldest = job_at(snap, i);
+    return oldest != NULL ? describe_job(oldest, out) : "a backup or a standby";
+}
+
+static void add_retention_problems(struct cluster_snapshot *snap, const struct snapshot_server *s)
+{
+    const uint64_t bytes = server_info_number(s, "wal_retained_bytes"),
+                   limit = server_info_number(s, "wal_retained_limit_bytes"),
+                   n_former = server_info_number(s, "former_replicas");
+    char who[PROBLEM_TEXT_MAX], size[UNIT_TEXT_MAX], limit_size[UNIT_TEXT_MAX];
+
+    if (bytes > 0 && bytes >= limit / 100 * RETENTION_WARN_PERCENT)
+        cluster_snapshot_add_problem(
+            snap, bytes >= limit ? STYLE_ERROR : STYLE_WARNING,
+            "%.*s retains %s of log for %s, which needs a new snapshot beyond %s; let that job "
+            "catch up, raise wal-keep-max, or free disk space",
+            (int)s->name.len, (const char *)s->name.at, format_human_size(bytes, size),
+            describe_oldest_job(snap, who), format_human_size(limit, limit_size));
+    if (n_former > 0)
+        cluster_snapshot_add_problem(
+            snap, STYLE_WARNING,
+            "%.*s keeps the logs of %llu moved replica%s for %s; do not stop that server until "
+            "the job has caught up, or use BACKUP UNREGISTER",
+            (int)s->name.len, (const char *)s->name.at, (unsigned long long)n_former,
+            n_former == 1 ? "" : "s", describe_oldest_job(snap, who));
+}
+
+void backup_status_add_problems(struct cluster_snapshot *snap)
+{
+    bool is_retaining = false;
+
+    for (uint32_t i = 0; i < count_jobs(snap); i++)
+        add_job_problem(snap, job_at(snap, i));
+    for (uint32_t i = 0; i < snap->n_servers; i++) {
+        add_retention_problems(snap, &snap->servers[i]);
+        is_retaining |= server_info_number(&snap->servers[i], "wal_retained_bytes") > 0;
+    }
+    if (is_retaining && snap->backups.reply == NULL)
+        cluster_snapshot_add_problem(snap, STYLE_WARNING,
+                                     "the backups and standbys are not shown, because BACKUP LIST "
+                                     "has failed; the user needs +backup|list");
+}
+
+/* ---- output ---- */
+
+static const char *format_cut_time(int64_t ms, char out[TIME_TEXT_MAX])
+{
+    const time_t seconds = (time_t)(ms / 1000);
+    struct tm utc;
+
+    if (ms <= 0 || gmtime_r(&seconds, &utc) == NULL ||
+        strftime(out, TIME_TEXT_MAX, "%Y-%m-%dT%H:%M:%SZ", &utc) == 0)
+        return "none yet";
+    return out;
+}
+
+static void add_job_row(struct text_table *table, const struct resp_value *job)
+{
+    const int64_t lag_ms = row_get_integer(job, "lag_ms");
+    const enum text_style style = has_state(job, "running")    ? STYLE_PLAIN
+                                  : has_state(job, "starting") ? STYLE_WARNING
+                                                               : STYLE_ERROR;
+    char time[TIME_TEXT_MAX], text[UNIT_TEXT_MAX];
+
+    text_table_add(table, row_get_text(job, "name"), STYLE_PLAIN);
+    text_table_add(table, row_get_text(job, "kind"), STYLE_PLAIN);
+    text_table_add(table, row_get_text(job, "state"), style);
+    text_table_addf(table, STYLE_PLAIN, "%s",
+                    format_cut_time(row_get_integer(job, "time_ms"), time));
+    text_table_addf(table, lag_ms > LAG_WARN_MS ? STYLE_WARNING : STYLE_PLAIN, "%s",
+                    lag_ms >= 0 ? format_human_duration((uint64_t)lag_ms, text) : "");
+    text_table_addf(table, STYLE_PLAIN, "%s ago",
+                    format_human_duration((uint64_t)row_get_integer(job, "report_age_ms"), text));
+}
+
+void backup_table_print(FILE *out, const struct cluster_snapshot *snap, bool coloured)
+{
+    static const struct text_column columns[] = {
+        {"JOB", COLUMN_TEXT},           {"KIND", COLUMN_TEXT},  {"STATE", COLUMN_TEXT},
+        {"RESTORABLE TO", COLUMN_TEXT}, {"LAG", COLUMN_NUMBER}, {"REPORTED", COLUMN_NUMBER}};
+    struct text_table table = text_table_new(columns, sizeof columns / sizeof columns[0]);
+
+    for (uint32_t i = 0; i < count_jobs(snap); i++)
+        add_job_row(&table, job_at(snap, i));
+    if (table.n_cells > 0) {
+        fputc('\n', out);
+        (void)text_table_print(&table, out, coloured);
+    }
+    text_table_free(&table);
+}
+
+void backup_status_add_json(struct buf *doc, const struct cluster_snapshot *snap)
+{
+    json_open(doc, "backups", '[');
+    for (uint32_t i = 0; i < count_jobs(snap); i++) {
+        const struct resp_value *job = job_at(snap, i);
+        const int64_t time_ms = row_get_integer(job, "time_ms");
+        json_open(doc, NULL, '{');
+        json_add_text(doc, "name", row_get_text(job, "name"));
+        json_add_text(doc, "kind", row_get_text(job, "kind"));
+        json_add_text(doc, "state", row_get_text(job, "state"));
+        json_add_int_or_null(doc, "time_ms", time_ms > 0, time_ms);
+        json_add_int_or_null(doc, "lag_ms", time_ms > 0, row_get_integer(job, "lag_ms"));
+        json_add_int(doc, "report_age_ms", row_get_integer(job, "report_age_ms"));
+        json_add_int(doc, "retain_from_ms", row_get_integer(job, "retain_from_ms"));
+        json_add_text_or_null(doc, "problem", row_get_text(job, "problem"));
+        json_close(doc, '}');
+    }
+    json_close(doc, ']');
+}

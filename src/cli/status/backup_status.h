@@ -1,0 +1,15 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Shows the registered continuous backups and standbys in `sennit status`. */
+#pragma once
+
+#include <stdio.h>
+
+#include "cli/status/cluster_snapshot.h"
+
+/* Adds a problem for each job that is stopped or failing, and for each server whose retained log is
+ * near its limit. */
+void backup_status_add_problems(struct cluster_snapshot *snap);
+/* Prints one row for each job, or nothing if none is registered. */
+void backup_table_print(FILE *out, const struct cluster_snapshot *snap, bool coloured);
+/* Appends the field "backups", in the format of /api/status. */
+void backup_status_add_json(struct buf *doc, const struct cluster_snapshot *snap);

@@ -8,6 +8,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "backup/objects/frame.h"
 #include "libclient/output/progress.h"
 #include "libclient/report.h"
 #include "migrate/spool.h"
@@ -41,6 +42,7 @@ static const char *describe_non_rdb_format(struct bytes head)
     };
 
     if (head.len == 0) return "is empty; check the command that wrote it";
+    if (object_frame_looks_like_header(head)) return MESSAGE_BACKUP;
     for (size_t i = 0; i < sizeof formats / sizeof *formats; i++) {
         const size_t offset = formats[i].offset, len = strlen(formats[i].magic);
         if (head.len >= offset + len && memcmp(head.at + offset, formats[i].magic, len) == 0)

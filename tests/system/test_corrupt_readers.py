@@ -186,7 +186,8 @@ def test_a_request_to_several_shards_gets_its_result(cluster, request_kind):
 @pytest.mark.parametrize("mode", MODES)
 def test_a_backup_completes(cluster, mode, tmp_path):
     with Damaged(cluster, mode) as d:
-        done = run("backup", "--server", d.address, str(tmp_path / "backup"), timeout=120)
+        done = run("backup", "--no-compress", "--server", d.address, str(tmp_path / "backup"),
+                   timeout=120)
         assert done.returncode == 0, done.stderr
         assert d.value in file_contents(tmp_path)
 

@@ -14,7 +14,7 @@ struct backup_options {
     bool is_temporary; /* The backup is for backup_create() or backup_create_base(). */
     bool is_base;      /* The backup is for backup_create_base(). */
     bool follow, list;
-    const char *full_every, *keep, *segment_size;
+    const char *full_every, *keep, *segment_size, *epoch;
 };
 
 /* Creates the backup, or verifies it if `verify` is set. Returns the exit code. */

@@ -3,6 +3,8 @@
 #include "backup/load.h"
 
 #include "backup/key_loader/attempt.h"
+#include "base/minmax.h"
+#include "data/rdb/dump.h"
 
 /* A value that is stored as a series of PIECE records. */
 struct piecewise_value {
@@ -11,6 +13,41 @@ struct piecewise_value {
     uint64_t length;
     struct load_key *key;
 };
+
+int64_t backup_load_expiry_ms(const struct backup_loader *b, int64_t stored_ms)
+{
+    int64_t ms;
+
+    if (stored_ms == 0 || __builtin_add_overflow(stored_ms, b->ttl_shift_ms, &ms)) return stored_ms;
+    return max_i64(ms, 1);
+}
+
+/* Rewrites the payload of a hash with field TTLs, piece by piece. The fields' times are relative to
+ * the earliest one, which follows the payload's first byte (data/rdb/dump.h). */
+struct field_ttl_shift {
+    uint64_t length, offset, crc;
+    struct buf piece;
+};
+
+static struct bytes shift_field_ttls(const struct backup_loader *b, struct field_ttl_shift *s,
+                                     struct bytes piece)
+{
+    enum { CRC_BYTES = 8, HEADER_BYTES = 1 + 8 };
+
+    if (b->ttl_shift_ms == 0 || s->length < HEADER_BYTES + DUMP_FOOTER_BYTES) return piece;
+    const uint64_t crc_offset = s->length - CRC_BYTES;
+    const size_t n_covered = min_u64(piece.len, crc_offset - min_u64(crc_offset, s->offset));
+    s->piece.len = 0;
+    buf_put(&s->piece, piece.at, piece.len);
+    if (s->offset == 0)
+        store_u64le(s->piece.at + 1,
+                    (uint64_t)backup_load_expiry_ms(b, (int64_t)load_u64le(piece.at + 1)));
+    s->crc = crc64(s->crc, (struct bytes){s->piece.at, n_covered});
+    for (size_t i = n_covered; i < piece.len; i++)
+        s->piece.at[i] = (uint8_t)(s->crc >> 8 * (s->offset + i - crc_offset));
+    s->offset += piece.len;
+    return buf_bytes(&s->piece);
+}
 
 bool backup_load_next_record(struct backup_loader *b, enum backup_kind kind,
                              struct backup_record *out)
@@ -30,17 +67,23 @@ static bool read_value_pieces(void *source, load_chunk_fn *on_piece, void *conte
 {
     const struct piecewise_value *p = source;
     struct backup_loader *b = p->backup;
+    struct field_ttl_shift shift = {p->length, .piece = buf_new(b->load.mem)};
     struct backup_record piece;
+    bool ok = true;
 
     if (b->reader.position.offset != p->start.offset && !shard_reader_seek(&b->reader, &p->start))
         return load_report_error(&b->load, b->dir->error);
     for (uint64_t at = 0; at < p->length; at += piece.value.len) {
-        if (!backup_load_next_record(b, BACKUP_PIECE, &piece)) return false;
+        ok = backup_load_next_record(b, BACKUP_PIECE, &piece);
+        if (!ok) break;
         if (at == 0 && p->key->type == ITEM_HASH)
             p->key->has_field_ttls = backup_has_field_ttls(piece.value.at[0]);
+        if (on_piece != NULL && p->key->has_field_ttls)
+            piece.value = shift_field_ttls(b, &shift, piece.value);
         if (on_piece != NULL && !on_piece(context, piece.value)) on_piece = NULL;
     }
-    return true;
+    buf_free(&shift.piece);
+    return ok;
 }
 
 /* Loads a long string or one part of a collection, unless `should_skip` is set. */
@@ -69,26 +112,31 @@ static bool load_large_record(struct backup_loader *b, struct load_key *key,
 
 /* Loads a KEY record, unless the key has expired. `part` is all zero if the record holds the entire
  * key. */
-static bool load_key_record(struct backup_loader *b, const struct backup_record *r,
+static bool load_key_record(struct backup_loader *b, struct backup_record *r,
                             struct backup_key_part part)
 {
     struct key_loader *l = &b->load;
     const bool is_first = part.n_before == 0;
-    const bool should_skip = is_first ? load_is_expired(l, r->expires_at_ms)
+    const int64_t expiry_ms = backup_load_expiry_ms(b, r->expires_at_ms);
+    const bool should_skip = is_first ? load_is_expired(l, expiry_ms)
                                       : l->collection_counter == NULL;
     struct load_key key = {.name = r->key,
                            .type = r->type,
-                           .expiry_ms = r->expires_at_ms,
+                           .expiry_ms = expiry_ms,
                            .elements = part.n_total > 0 ? part.n_total : r->length,
                            .has_field_ttls = r->type == ITEM_HASH && r->value.len > 0 &&
                                              backup_has_field_ttls(r->value.at[0]),
                            .is_strict = b->strict};
+    struct field_ttl_shift shift = {r->length, .piece = buf_new(l->mem)};
 
+    if (key.has_field_ttls) r->value = shift_field_ttls(b, &shift, r->value);
     if (is_first) l->collection_counter = NULL;
     l->counts->expired += is_first && should_skip;
-    if (r->length > BACKUP_PIECE_BYTES || part.n_total > 0)
-        return load_large_record(b, &key, r, part.n_before, should_skip);
-    return should_skip || load_small_value(l, &key, r->value);
+    const bool ok = r->length > BACKUP_PIECE_BYTES || part.n_total > 0
+                        ? load_large_record(b, &key, r, part.n_before, should_skip)
+                        : should_skip || load_small_value(l, &key, r->value);
+    buf_free(&shift.piece);
+    return ok;
 }
 
 bool backup_load_shard(struct backup_loader *b, const struct manifest_shard *shard)
@@ -105,6 +153,8 @@ bool backup_load_shard(struct backup_loader *b, const struct manifest_shard *sha
         if (!ok || end) break;
         const bool is_key = record.kind == BACKUP_KEY || record.kind == BACKUP_SIBLINGS;
         if (record.kind == BACKUP_PART) part = record.part;
+        if (b->keeps_ttl && is_key && part.n_before == 0)
+            b->ttl_shift_ms = l->clock_offset_ms + (int64_t)clock_ms() - shard->time_ms;
         if (record.kind == BACKUP_SIBLINGS) ok = backup_load_siblings(b, record.n_siblings);
         if (record.kind == BACKUP_KEY) ok = load_key_record(b, &record, part);
         progress_add(l->progress, is_key && part.n_before == 0,

@@ -13,6 +13,9 @@ struct backup_loader {
     /* The warning has been printed that only one of a key's concurrent values (siblings)
      * is restored. */
     bool has_warned_of_siblings;
+    /* Each key gets the TTL that it had at the time of the backup, instead of its expiry time. */
+    bool keeps_ttl;
+    int64_t ttl_shift_ms; /* With `keeps_ttl`: what is added to the current key's expiry times. */
     struct shard_reader reader; /* The file of the shard being loaded. */
 };
 
@@ -23,5 +26,7 @@ MUST_USE bool backup_load_shard(struct backup_loader *b, const struct manifest_s
  * failure. */
 MUST_USE bool backup_load_next_record(struct backup_loader *b, enum backup_kind kind,
                                       struct backup_record *out);
+/* Returns the expiry time with which the current key is restored. */
+int64_t backup_load_expiry_ms(const struct backup_loader *b, int64_t stored_ms);
 /* Loads the next `n` records, which are the siblings of one key (siblings.c). */
 MUST_USE bool backup_load_siblings(struct backup_loader *b, uint64_t n);

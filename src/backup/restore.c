@@ -18,9 +18,8 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "backup/archive/directory.h"
+#include "backup/archive/archive.h"
 #include "backup/archive/extract.h"
-#include "backup/archive/timestamp.h"
 #include "backup/load.h"
 #include "backup/metadata.h"
 #include "backup/restore_warnings.h"
@@ -664,6 +663,7 @@ static bool restore_keyspaces_and_keys(struct restore_run *r)
         if (is_keyspace_selected(r, i) && !create_or_alter_keyspace(r, &r->manifest.keyspaces[i]))
             return false;
     r->loader.dir = &r->dir;
+    r->loader.keeps_ttl = r->opts->keeps_ttl;
     r->loader.load = (struct key_loader){.link = &r->link,
                                          .mem = &r->mem,
                                          .progress = &r->progress,
@@ -676,42 +676,19 @@ static bool restore_keyspaces_and_keys(struct restore_run *r)
     return ok;
 }
 
-/* Prints the time that is restored, and the parts of the backup that are from another time. */
-static void print_restore_times(const struct restore_run *r)
-{
-    const struct manifest *m = &r->manifest;
-    const bool has_functions = m->functions.len > 0 && r->opts->keyspaces.n == 0;
-    char time[TIMESTAMP_TEXT_MAX];
-
-    fprintf(stderr, "sennit: restoring the state at %s\n",
-            timestamp_format(r->extract.time_ms, time));
-    timestamp_format(r->extract.base_time_ms, time);
-    for (uint32_t i = r->extract.first_base_keyspace; i < m->n_keyspaces; i++) {
-        const struct bytes mode = manifest_policy_option(m->keyspaces[i].policy, "MODE");
-        fprintf(stderr,
-                "sennit: keyspace %s is MODE %.*s, and is restored as of the full backup at "
-                "%s\n",
-                m->keyspaces[i].name, (int)mode.len, (const char *)mode.at, time);
-    }
-    if (has_functions || should_restore_users(r))
-        fprintf(stderr, "sennit: %s are restored as of the full backup at %s\n",
-                !has_functions            ? "the users"
-                : should_restore_users(r) ? "the functions and users"
-                                          : "the functions",
-                time);
-}
-
 /* Reads the manifest, or builds one for a continuous backup. */
 static bool open_backup(struct restore_run *r)
 {
     const struct restore_options *opts = r->opts;
+    const struct extract_options extraction = {opts->dir, opts->key_file, opts->time_ms,
+                                               &opts->keyspaces, opts->without_users};
+    const enum archive_presence presence = archive_probe(opts->dir);
 
-    r->is_continuous = archive_dir_exists(opts->dir);
+    if (presence == ARCHIVE_UNREACHABLE) return false;
+    r->is_continuous = presence == ARCHIVE_PRESENT;
     if (r->is_continuous) {
-        if (!extract_plan_restore(&r->extract, &r->mem, opts->dir, opts->time_ms, &opts->keyspaces,
-                                  &r->manifest))
+        if (!extract_plan_restore(&r->extract, &extraction, &r->manifest))
             return report_failure(r, "nothing was restored");
-        print_restore_times(r);
     } else if (!backup_dir_init(&r->dir, &r->mem, opts->dir, opts->key_file) ||
                !backup_dir_read_manifest(&r->dir, &r->manifest)) {
         return report_failure(r, r->dir.error);
@@ -756,7 +733,8 @@ static int run_restore(struct restore_run *r)
         return print_problem("the restore is not complete: %llu keys were set; run it again "
                              "with %s to resume",
                              (unsigned long long)sum.written,
-                             r->opts->overwrite ? "--overwrite" : "--continue");
+                             r->opts->overwrite || r->opts->keeps_ttl ? "--overwrite"
+                                                                      : "--continue");
     }
     print_result(r, (double)(clock_ms() - start_ms) / 1000);
     const uint64_t conflicts = sum_tallies(r).conflicts;

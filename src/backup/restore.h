@@ -12,7 +12,7 @@ struct restore_options {
     struct arg_list keyspaces;       /* The --keyspace names. Empty means all keyspaces. */
     const char *new_name, *work_dir; /* --as and --work-dir, or NULL. */
     int64_t time_ms;                 /* --to, or 0. */
-    bool resume, overwrite, yes, json, without_users, without_regions;
+    bool resume, overwrite, yes, json, without_users, without_regions, keeps_ttl;
 };
 
 /* Restores the backup and prints the result. Returns the exit code. */

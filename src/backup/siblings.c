@@ -32,7 +32,7 @@ static bool read_siblings(struct key_siblings *b)
         if (!backup_load_next_record(b->backup, BACKUP_KEY, &record)) return false;
         if (i == 0) buf_put(&b->text, record.key.at, record.key.len);
         b->key.len = record.key.len;
-        b->expires_at_ms = record.expires_at_ms;
+        b->expires_at_ms = backup_load_expiry_ms(b->backup, record.expires_at_ms);
         buf_put(&b->text, record.value.at, record.value.len);
         for (uint64_t left = record.length - record.value.len; left > 0;) {
             if (!backup_load_next_record(b->backup, BACKUP_PIECE, &piece)) return false;

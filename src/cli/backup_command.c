@@ -4,7 +4,6 @@
 #include <string.h>
 
 #include "backup/archive/archive.h"
-#include "backup/archive/directory.h"
 #include "backup/backup.h"
 #include "base/text.h"
 #include "cli/cli.h"
@@ -25,8 +24,8 @@ static const char help[] =
     "  AWS_ENDPOINT_URL for another server. The credentials come from\n"
     "  AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from ~/.aws/credentials.\n"
     "\n"
-    "  With --follow, the backup is continuous: it also saves every later change of\n"
-    "  MODE raft and primary keyspaces, about a second behind, until it is stopped.\n"
+    "  With --follow, the backup is continuous: it also saves every later change,\n"
+    "  about a second behind (on S3, about 10 seconds), until it is stopped.\n"
     "  `sennit restore --to` then restores any point in time. The same command\n"
     "  continues a backup that was stopped.\n"
     "\n"
@@ -41,7 +40,8 @@ static const char help[] =
     "                           (default 24h)\n"
     "  --keep DURATION          with --follow: delete the backups that only older\n"
     "                           times need, such as 168h (default: keep all)\n"
-    "  --segment-size SIZE      with --follow: size of each file (default 64mb)\n"
+    "  --segment-size SIZE      with --follow: size of each file before compression\n"
+    "                           (default 64mb)\n"
     "  --list                   print the times that a continuous backup can\n"
     "                           restore; needs no server\n"
     "  --verify                 verify the backup in DIR; needs no server\n"
@@ -68,8 +68,14 @@ static bool parse_duration_option(const char *option, const char *text, uint64_t
 static int run_continuous_backup(const struct backup_options *opts)
 {
     enum { DAY_MS = 24 * 3600 * 1000, SEGMENT_BYTES = 64 << 20, SEGMENT_BYTES_MIN = 4096 };
-    struct archive_options o = {&opts->target,       opts->dir, &opts->keyspaces,
-                                opts->without_users, DAY_MS,    .segment_bytes = SEGMENT_BYTES};
+    struct archive_options o = {&opts->target,
+                                opts->dir,
+                                &opts->keyspaces,
+                                opts->without_users,
+                                DAY_MS,
+                                .segment_bytes = SEGMENT_BYTES,
+                                .key_file = opts->key_file};
+    int64_t epoch = 0;
 
     if (!parse_duration_option("--full-every", opts->full_every, &o.full_every_ms) ||
         !parse_duration_option("--keep", opts->keep, &o.keep_ms))
@@ -79,6 +85,10 @@ static int run_continuous_backup(const struct backup_options *opts)
          o.segment_bytes < SEGMENT_BYTES_MIN))
         return usage_error("backup: invalid --segment-size '%s': expected at least 4kb",
                            opts->segment_size);
+    if (opts->epoch != NULL &&
+        (!parse_i64(bytes_of_str(opts->epoch), &epoch) || epoch < 1 || epoch > UINT32_MAX))
+        return usage_error("backup: invalid --epoch '%s': expected a positive number", opts->epoch);
+    o.epoch = (uint32_t)epoch;
     return archive_run_continuous_backup(&o);
 }
 
@@ -94,6 +104,8 @@ static int parse_backup_options(struct backup_options *opts, int n, const char *
         {"--full-every", .value = &opts->full_every, .value_hint = "a duration"},
         {"--keep", .value = &opts->keep, .value_hint = "a duration"},
         {"--segment-size", .value = &opts->segment_size, .value_hint = "a size"},
+        /* For the job that the cluster runs (backup/archive/writer_claim.h). */
+        {"--epoch", .value = &opts->epoch, .value_hint = "a number"},
         {"--list", .flag = &opts->list},
         {"--json", .flag = &opts->json}};
     const struct command_syntax grammar = {"backup", options, sizeof options / sizeof *options,
@@ -117,6 +129,7 @@ static int parse_backup_options(struct backup_options *opts, int n, const char *
         return usage_error("backup: --full-every, --keep and --segment-size need --follow");
     if (opts->without_compression && (opts->key_file != NULL || opts->follow))
         return usage_error("backup: --no-compress cannot be used with --key-file or --follow");
+    if (!opts->follow && opts->epoch != NULL) return usage_error("backup: --epoch needs --follow");
     opts->dir = words.items[0];
     return 0;
 }
@@ -133,7 +146,9 @@ int command_backup(int n, const char *const *args)
     if (exit_code != 0) return exit_code;
 
     if (opts.follow) return run_continuous_backup(&opts);
-    if (opts.list || (opts.verify && archive_dir_exists(opts.dir)))
-        return archive_list_or_verify(opts.dir, opts.verify, opts.json);
+    const enum archive_presence presence = opts.verify ? archive_probe(opts.dir) : ARCHIVE_ABSENT;
+    if (presence == ARCHIVE_UNREACHABLE) return 1;
+    if (opts.list || presence == ARCHIVE_PRESENT)
+        return archive_list_or_verify(opts.dir, opts.key_file, opts.verify, opts.json);
     return create_or_verify_backup(&opts);
 }

@@ -21,8 +21,6 @@ static const char help[] =
     "  must be empty, unless you pass --continue or --overwrite.\n"
     "\n"
     "  A continuous backup (`sennit backup --follow`) is restored to a point in time.\n"
-    "  Its MODE multi and paxos keyspaces, functions and users are restored as of the\n"
-    "  last full backup before that time.\n"
     "\n"
     "  --to TIME                restore the state at this time, such as\n"
     "                           2026-01-02T03:04:05Z (default: the latest time)\n"
@@ -31,6 +29,8 @@ static const char help[] =
     "  --as NAME                restore the one --keyspace under this name, which\n"
     "                           becomes the prefix of its keys\n"
     "  --key-file FILE          the key of an encrypted backup\n"
+    "  --keep-ttl               give each key and hash field the TTL that it had at\n"
+    "                           the restored time, instead of its expiry time\n"
     "  --continue               resume an interrupted restore; an existing key that\n"
     "                           differs from the backup is reported and left unchanged\n"
     "  --overwrite              replace existing keys and users with those from\n"
@@ -64,6 +64,7 @@ static int parse_restore_options(struct restore_options *opts, int n, const char
         {"--as", .value = &opts->new_name, .value_hint = "a name"},
         {"--work-dir", .value = &opts->work_dir, .value_hint = "a directory"},
         {"--key-file", .value = &opts->key_file, .value_hint = "a file"},
+        {"--keep-ttl", .flag = &opts->keeps_ttl},
         {"--continue", .flag = &opts->resume},
         {"--overwrite", .flag = &opts->overwrite},
         {"--keyspace", .values = &opts->keyspaces, .value_hint = "a name"},
@@ -82,6 +83,9 @@ static int parse_restore_options(struct restore_options *opts, int n, const char
     if (opts->resume && opts->overwrite)
         return usage_error("restore: --continue keeps existing keys and --overwrite "
                            "replaces them; use only one");
+    if (opts->resume && opts->keeps_ttl)
+        return usage_error("restore: --keep-ttl gives new expiry times in each run, so --continue "
+                           "cannot compare the keys; use --overwrite");
     const char *why = time != NULL ? timestamp_parse(time, &opts->time_ms) : NULL;
     if (why != NULL) return usage_error("restore: invalid --to '%s': %s", time, why);
     opts->dir = words.items[0];

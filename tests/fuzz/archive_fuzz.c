@@ -6,6 +6,9 @@
  * A record that decodes must encode to the same bytes. If the generation loads, its catalog
  * must be consistent, and one changed or missing byte must make the load fail.
  *
+ * Each body is also decoded as a record of format 2, with the same round trip, and applied to a
+ * generation's state. A head of that state must rebuild the state, and the state must accept a cut.
+ *
  * The effects of all entries are also replayed. If they are accepted, the store must be
  * consistent, and the export must have all its keys. */
 #include <fcntl.h>
@@ -13,7 +16,8 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "backup/archive/generation.h"
+#include "backup/archive/format1/generation.h"
+#include "backup/archive/generation_state.h"
 #include "backup/archive/replay.h"
 #include "backup/archive/timestamp.h"
 #include "base/hash.h"
@@ -106,26 +110,80 @@ static bool try_load_generation(struct mem *mem, struct bytes segment)
 static void replay_entries(struct mem *mem, struct bytes input)
 {
     struct backup_dir dir = {.mem = mem, .path = directory, .fd = directory_fd};
-    struct manifest_shard shard = {.shard = 1};
-    enum replay_result result = REPLAY_APPLIED;
+    struct manifest_shard shard = {0};
+    bool ok = true;
     struct cursor in = cursor_of(input);
     struct archive_record r;
     struct archive_replay replay;
     struct bytes body;
 
-    check(replay_open(&replay, &dir, &shard, 1));
-    while (result == REPLAY_APPLIED && get_blob(&in, &body))
+    check(replay_open(&replay, &dir, 1, 1));
+    while (ok && get_blob(&in, &body))
         if (archive_record_decode(body, &r) == ARCHIVE_DECODED && r.effects.len > 0)
-            result = replay_apply_effects(&replay, 0, r.effects, r.entry.shard % 2 * SLOTS / 2,
-                                          SLOTS - 1);
-    check(result != REPLAY_FAILED);
-    if (result == REPLAY_APPLIED) {
+            ok = replay_apply_entry(&replay, 0,
+                                    &(struct replay_entry){r.effects, r.entry.shard % 2 * SLOTS / 2,
+                                                           SLOTS - 1, .keyspace = BYTES_OF("k")});
+    if (ok) {
         store_verify(replay.stores[0]);
-        check(replay_write_shard_files(&replay, &shard)
+        check(replay_write_shard_file(&replay, 0, &shard)
                   ? shard.n_keys == store_key_count(replay.stores[0])
                   : dir.error[0] != 0);
     }
     replay_close(&replay);
+}
+
+/* ---- format 2 ---- */
+
+static void apply_segment_record(struct generation_state *state, struct bytes body)
+{
+    struct buf encoded = buf_new(state->mem), again = buf_new(state->mem);
+    struct segment_record r;
+
+    buf_put_u32(&encoded, (uint32_t)body.len);
+    buf_put(&encoded, body.at, body.len);
+    struct cursor in = cursor_of(buf_bytes(&encoded));
+    if (segment_record_decode(&in, &r) == SEGMENT_DECODED) {
+        segment_record_encode(&again, &r);
+        check(bytes_equal(buf_bytes(&again), buf_bytes(&encoded)));
+        if (generation_state_apply(state, &r))
+            (void)segment_record_covers(&r, &(struct arg_list){{"k"}, 1}, r.settled_ms);
+    }
+    buf_free(&encoded);
+    buf_free(&again);
+}
+
+static void check_head_rebuilds_state(const struct generation_state *state)
+{
+    struct generation_state copy = generation_state_new(state->mem);
+    struct buf head = buf_new(state->mem);
+    const struct arg_list all = {0};
+    struct segment_record r;
+
+    generation_state_encode_head(state, 0, &head);
+    struct cursor in = cursor_of(buf_bytes(&head));
+    check(segment_record_decode(&in, &r) == SEGMENT_DECODED && generation_state_apply(&copy, &r));
+    check(copy.streams.count == state->streams.count && copy.gaps.len == state->gaps.len);
+    check(span_list_extent(&copy.spans, &all).to_ms == span_list_extent(&state->spans, &all).to_ms);
+    generation_state_free(&copy);
+    buf_free(&head);
+}
+
+static void apply_segment_records(struct mem *mem, struct bytes input)
+{
+    struct generation_state state = generation_state_new(mem);
+    const struct stream_progress stream = {.keyspace = "k", .closed_ms = INT64_MAX};
+    struct buf cut = buf_new(mem);
+    struct bytes body;
+
+    for (struct cursor in = cursor_of(input); get_blob(&in, &body);)
+        apply_segment_record(&state, body);
+    check_head_rebuilds_state(&state);
+    if (state.settled_ms < INT64_MAX / 4)
+        generation_state_advance(&state, &stream, 1, state.settled_ms + 10000);
+    generation_state_encode_cut(&state, &cut);
+    check_head_rebuilds_state(&state);
+    generation_state_free(&state);
+    buf_free(&cut);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
@@ -152,6 +210,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     }
     buf_free(&segment);
     replay_entries(&mem, (struct bytes){data, size});
+    apply_segment_records(&mem, (struct bytes){data, size});
     check(mem.used == 0);
     return 0;
 }

@@ -22,14 +22,6 @@ KNOWN_FAULTS = [KnownFault(*row) for row in (
     ("mirror", "lock", "raft", ["locks"], "a mirror has no locks"),
     ("mirror", "change_users", "raft primary", ["users"], "a mirror has no users"),
     ("mirror", "change_functions", "raft primary", ["functions"], "a mirror has no functions"),
-    ("point_in_time", "*", "multi paxos", ["keys", "earlier keys", "keyspaces"],
-     "MODE multi and paxos are restored as of the last full backup"),
-    ("point_in_time", "create drop adopt", "*", ["times"],
-     "creating or dropping a keyspace leaves a gap in a continuous backup"),
-    ("point_in_time", "change_users", "*", ["users"],
-     "users are restored as of the last full backup"),
-    ("point_in_time", "change_functions", "*", ["functions"],
-     "functions are restored as of the last full backup"),
 )]
 
 

@@ -9,12 +9,11 @@ import time
 
 import state
 from cluster import run
-from observer import LEADER_MODES, Background, Observer, address_of
+from observer import Background, Observer, address_of
 from redis_servers import DEBIAN, Redis
 from state import Mismatch
 from testbed import PATIENCE_S
 
-OPTIONS_DELAY_MS = 10000  # A continuous backup records changed keyspace options within this time.
 CLOCK_MARGIN_MS = 200  # Covers the difference between the servers' clocks.
 
 
@@ -81,7 +80,6 @@ class PointInTime(Observer):
     """
 
     name = "point_in_time"
-    modes = LEADER_MODES
     process = None
 
     def attach(self):
@@ -129,9 +127,6 @@ class PointInTime(Observer):
             found = self.restore(time_ms, *[word for n in names for word in ("--keyspace", n)])
             return state.assert_same(state.keys_in(expected, names), found)
         details = state.differences(expected, self.restore(time_ms))
-        if details.keys() == {"keyspaces"}:
-            time.sleep(max(0, (time_ms + OPTIONS_DELAY_MS) / 1000 - time.time()))
-            details = state.differences(expected, self.restore(self.wait_restorable()))
         if self.scratch:
             found = state.keys_in(self.restore(self.earlier_ms), self.scratch)
             if wrong := state.differences(self.earlier, found):

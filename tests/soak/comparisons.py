@@ -13,6 +13,9 @@ from restore_observers import CLOCK_MARGIN_MS
 from testbed import MODES, PATIENCE_S
 
 RESTORES_PER_ROUND = 2
+# How much older than its time a restored value may be. The leaderless modes have a state at least
+# every 5 seconds, and a fault can keep writes from the MODE multi replica that the backup reads.
+RESTORE_LAGS_MS = ((LEADER_MODES, 0), (("paxos",), 5000), (("multi",), 2 * PATIENCE_S * 1000))
 
 
 def compare_everything(run, rng):
@@ -60,8 +63,7 @@ def choose_time_ms(run, rng):
     earliest_ms = int(max(run.started, time.time() - age_s) * 1000)
     spans = [(max(first, earliest_ms), last) for first, last in run.archive.spans()
              if last > earliest_ms]
-    if "backup-gaps" in run.exposed:
-        spans = [(earliest_ms, spans[-1][1])]
+    assert len(spans) == 1 or run.testbed.faults, f"the backup has gaps without a fault: {spans}"
     span, = rng.choices(spans, [last - first + 1 for first, last in spans])
     return rng.randint(*span)
 
@@ -70,15 +72,16 @@ def compare_restore(run, time_ms):
     """Restores a time into a new cluster. Each key must have the value that it had then."""
     epoch = datetime.datetime.fromtimestamp(0, datetime.timezone.utc)
     moment = (epoch + datetime.timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds")
-    names = MODES if "leaderless-restore" in run.exposed else LEADER_MODES
     run.log(f"restoring {moment}")
     run.counts["restores"] += 1
     with run.archive.new_target() as target:
         done = cluster.run("restore", "--server", address_of(target[0]), "--yes", "--to", moment,
                            "--work-dir", run.testbed.directory,
-                           *[word for name in names for word in ("--keyspace", name)],
+                           *[word for name in MODES for word in ("--keyspace", name)],
                            run.archive.path, timeout=3 * PATIENCE_S)
         assert done.returncode == 0, f"the restore of {moment} failed: {done.stderr}"
-        period = ((time_ms - CLOCK_MARGIN_MS) / 1000, (time_ms + CLOCK_MARGIN_MS) / 1000)
         with target[0].conn(timeout=PATIENCE_S) as c:
-            run.clients.compare(c, f"the restore of {moment}", names, period)
+            for names, lag_ms in RESTORE_LAGS_MS:
+                period = ((time_ms - lag_ms - CLOCK_MARGIN_MS) / 1000,
+                          (time_ms + CLOCK_MARGIN_MS) / 1000)
+                run.clients.compare(c, f"the restore of {moment}", names, period)

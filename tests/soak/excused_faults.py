@@ -9,10 +9,4 @@ KNOWN_FAULTS = {
         "transaction. The run compares the mirror only after the mirror has caught up.",
     "leaderless-mirror":
         "MODE multi and MODE paxos have no mirror, so the run compares only the other modes.",
-    "leaderless-restore":
-        "A continuous backup has MODE multi and MODE paxos only as of its last full backup, so the "
-        "run compares only the other modes.",
-    "backup-gaps":
-        "A continuous backup has a gap whenever a keyspace is created or dropped, so the run "
-        "restores only times that `sennit backup --list` names.",
 }

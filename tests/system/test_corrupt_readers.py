@@ -217,12 +217,15 @@ def test_a_continuous_backup_continues(cluster, mode, tmp_path):
     with Damaged(cluster, mode) as d, subprocess.Popen(
             [SENNIT, "backup", "--follow", "--server", d.address, path]) as follower:
         try:
-            wait_until(lambda: follower.poll() is not None or (
-                run("backup", "--verify", path).returncode == 0
-                and d.value in file_contents(tmp_path)), 90, "the first full backup", 0.2)
+            wait_until(lambda: follower.poll() is not None
+                       or run("backup", "--verify", path).returncode == 0,
+                       90, "the first full backup", 0.2)
             assert follower.poll() is None
         finally:
             follower.kill()
+        done = run("restore", "--server", d.address, "--keyspace", d.name, "--as", mode, path)
+        assert done.returncode == 0, done.stderr
+        assert cluster[0].ask("GET", d.key.replace(d.name, mode, 1)) == d.value
 
 
 @pytest.mark.long

@@ -1,120 +1,32 @@
 # SPDX-License-Identifier: Apache-2.0
 """Continuous backup and point-in-time restore, with real servers."""
-import datetime
 import itertools
 import json
 import os
 import random
 import resource
 import shutil
-import struct
-import subprocess
+import signal
 import time
 
 import pytest
 
-from cluster import SENNIT, Cluster, run, wait_until
-from feed_reader import read_keys
+from cluster import Cluster, run, wait_until
+from continuous_backup import (FAR_MS, PATIENCE_S, Follower, contents, flip, halve, moment, names,
+                               now_ms, refused, restore, restored, spans, stamp, write)
 from load import Workers, fill
-from peer_wire import xxh3
+from s3_servers import Reply, S3Proxy, S3Server
 from wire import Closed, Error
 
-FAR_MS = 4102444800000
-PATIENCE_S = 90
-names = (f"old{i}" for i in itertools.count())
+LIBRARY = "#!lua name={}\nredis.register_function('{}', function() return 1 end)"
 
 
-def stamp(time_ms, hours=0):
-    zone = datetime.timezone(datetime.timedelta(hours=hours))
-    epoch = datetime.datetime.fromtimestamp(0, zone)
-    return (epoch + datetime.timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds")
+def listing(path, *args, **kwargs):
+    return json.loads(run("backup", "--list", "--json", *args, path, **kwargs).stdout)
 
 
-def now_ms(c):
-    seconds, micros = c("TIME")
-    return int(seconds) * 1000 + int(micros) // 1000
-
-
-def moment(server):
-    """Returns a time between the earlier and the later writes, even if the clocks differ."""
-    with server.conn() as c:
-        time_ms = now_ms(c) + 100
-        wait_until(lambda: now_ms(c) > time_ms + 100)
-    return time_ms
-
-
-class Follower:
-    """A running `sennit backup --follow`."""
-
-    def __init__(self, server, path, *args, **kwargs):
-        self.path, self.log = str(path), f"{path}.log"
-        with open(self.log, "ab") as log:
-            self.process = subprocess.Popen(
-                [SENNIT, "backup", "--server", f"127.0.0.1:{server.port}", "--follow",
-                 *args, self.path], stdout=log, stderr=log, **kwargs)
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.process.kill()
-        self.process.wait()
-
-    def output(self):
-        with open(self.log) as log:
-            return log.read()
-
-    def wait_past(self, time_ms):
-        """Waits until a time at or after time_ms can be restored."""
-        def reached():
-            if self.process.poll() is not None:
-                pytest.fail(self.output())
-            return spans(self.path)[-1][1] >= time_ms
-        wait_until(reached, PATIENCE_S, every_s=0.2)
-
-    def stop(self):
-        self.process.terminate()
-        assert self.process.wait(PATIENCE_S) == 0, self.output()
-
-
-def spans(path):
-    done = run("backup", "--list", "--json", path)
-    assert done.returncode == 0, done.stderr
-    return [(s["from_ms"], s["to_ms"]) for s in json.loads(done.stdout)["spans"]]
-
-
-def restore(server, path, *args):
-    return run("restore", "--server", f"127.0.0.1:{server.port}", *args, path, timeout=300)
-
-
-def refused(done, *words, code=1):
-    assert done.returncode == code, (done.stdout, done.stderr)
-    assert all(word in done.stderr for word in words), done.stderr
-
-
-def contents(server, keyspace):
-    """Returns the keys of a keyspace, without its name."""
-    with server.conn(timeout=60) as c:
-        keys = read_keys(c, f"{keyspace}:*") | read_keys(c, f"{{{keyspace}:*")
-    return {key.replace(keyspace.encode(), b"", 1): value for key, value in keys.items()}
-
-
-def restored(server, path, keyspace, time_ms=None):
-    """Restores a keyspace under a new name, and returns its keys."""
-    name = next(names)
-    to = () if time_ms is None else ("--to", stamp(time_ms))
-    done = restore(server, path, "--keyspace", keyspace, "--as", name, *to)
-    assert done.returncode == 0, done.stderr
-    found = contents(server, name)
-    assert server.ask("KEYSPACE", "DROP", name) == "OK"
-    return found
-
-
-def write(server, *commands):
-    with server.conn(timeout=60) as c:
-        for command in commands:
-            reply = c(*(command.split() if isinstance(command, str) else command))
-            assert not isinstance(reply, Error), (command, reply)
+def segments_of(path, generation=1):
+    return sorted((path / f"full-{generation:06}").glob("segment-*"))
 
 
 @pytest.fixture(scope="module")
@@ -147,25 +59,18 @@ def history(source, tmp_path_factory):
              "XREADGROUP GROUP group reader STREAMS shop:stream >", "LTRIM shop:long 10 -10",
              "SETRANGE shop:large 700000 changed", f"SET shop:ttl 1 PXAT {FAR_MS}",
              "MSET shop:{a}1 1 shop:{b}1 2 shop:{c}1 3 plain 2", "SET sites:a late",
-             "RENAME shop:zset shop:{a}zset", ("SET", "shop:more", rng.randbytes(70000)))
+             "RENAME shop:zset shop:{a}zset", ("SET", "shop:more", rng.randbytes(70000)),
+             "KEYSPACE CREATE flags MODE paxos", "HSET flags:a on 1",
+             "LOCK ACQUIRE shop:lock 600000",
+             "ACL SETUSER auditor on nopass +get", ("FUNCTION", "LOAD", LIBRARY.format("a", "a")))
         step("KEYSPACE ALTER shop SHARDS 2", "LMOVE shop:list shop:{b}list RIGHT LEFT",
-             "DEL shop:large")
+             "DEL shop:large", "SET sites:a later", "KEYSPACE DROP flags", "ACL DELUSER auditor",
+             "FUNCTION DELETE a", ("SET", "shop:more", rng.randbytes(70000)))
         step("KEYSPACE FLUSH shop", "MSET shop:{a}2 1 shop:{b}2 2")
-        write(source, "KEYSPACE DROP shop", "KEYSPACE CREATE shop MODE primary ACK async")
-        wait_until(lambda: len(spans(path)) > 1 and "no longer" in follower.output(), PATIENCE_S)
-        wait_until(lambda: "gap in the backup" in follower.output(), PATIENCE_S)
-        write(source, "SET shop:new 1")
-        wait_until(lambda: restorable(path, source, follower), PATIENCE_S)
-        step("SET shop:new 2")
+        step("KEYSPACE DROP shop", "KEYSPACE CREATE shop MODE primary ACK async", "SET shop:new 1")
         follower.stop()
-    return str(path), states
-
-
-def restorable(path, server, follower):
-    """Returns whether the backup's newest span has begun."""
-    time_ms = moment(server)
-    follower.wait_past(time_ms)
-    return spans(path)[-1][0] <= time_ms
+    assert len(spans(path)) == 1 and "gap" not in follower.output()
+    return path, states
 
 
 def test_each_time_is_restored_beside_the_live_keyspace(source, history):
@@ -182,22 +87,24 @@ def test_a_whole_cluster_is_restored(history, make_cluster, tmp_path):
     write(target, "KEYSPACE CREATE shop MODE raft SHARDS 5")
     done = restore(target, path, "--to", stamp(states[0][0], hours=-7), "--work-dir", tmp_path)
     assert done.returncode == 0, done.stderr
-    assert "keyspace sites is MODE multi, and is restored as of the full backup" in done.stderr
-    assert "users are restored as of the full backup" in done.stderr
+    assert "locks are not restored" in done.stderr
     assert contents(target, "shop") == states[0][1]
-    assert target.ask("MGET", "plain") == [b"2"] and target.ask("GET", "sites:a") == b"early"
+    assert target.ask("MGET", "plain") == [b"2"] and target.ask("GET", "sites:a") == b"late"
+    assert target.ask("HGET", "flags:a", "on") == b"1" and target.ask("FCALL", "a", 0) == 1
     assert target.ask("XPENDING", "shop:stream", "group")[0] == 1
-    assert b"clerk" in target.ask("ACL", "USERS")
+    assert {b"clerk", b"auditor"} < set(target.ask("ACL", "USERS"))
     assert os.listdir(tmp_path) == []
+    files = sorted(path.rglob("*"))
     refused(run("backup", "--server", f"127.0.0.1:{target.port}", "--follow", path),
             "is a backup of cluster")
+    assert sorted(path.rglob("*")) == files
 
 
 def test_bad_times_and_options_are_refused(source, history, tmp_path):
     path, _ = history
     listed = spans(path)
     beside = ("--keyspace", "shop", "--as", "never")
-    for time_ms in (listed[0][0] - 1, listed[0][1] + 1, listed[-1][1] + 1):
+    for time_ms in (listed[0][0] - 1, listed[0][1] + 1):
         refused(restore(source, path, *beside, "--to", stamp(time_ms)), "nearest restorable")
     for text, why in (("2026-01-02T03:04:05", "no zone"), ("2026-02-30T03:04:05Z", "no such"),
                       ("yesterday", "such as"), ("2026-01-02T03:04:05+25:00", "such as")):
@@ -207,6 +114,7 @@ def test_bad_times_and_options_are_refused(source, history, tmp_path):
     refused(restore(source, path, "--keyspace", "absent", "--as", "never"), "no keyspace")
     refused(restore(source, path, "--keyspace", "shop"), "already holds")
     refused(restore(source, path, *beside, "--work-dir", tmp_path / "absent"), "cannot write")
+    refused(restore(source, path, *beside, "--keep-ttl", "--continue"), "--overwrite", code=2)
     refused(run("backup", "--keep", "1h", tmp_path), "need --follow", code=2)
     refused(run("backup", "--list", tmp_path), "not a continuous backup")
     (tmp_path / "other").write_text("mine")
@@ -224,77 +132,115 @@ def test_a_user_who_cannot_read_all_keys_is_refused(source, tmp_path):
     refused(run("backup", "--list", tmp_path / "backup"), "cannot be restored yet")
 
 
-def flip(file):
-    with open(file, "r+b") as f:
-        f.seek(os.path.getsize(file) // 3)
-        byte = f.read(1)[0]
-        f.seek(-1, os.SEEK_CUR)
-        f.write(bytes([byte ^ 1]))
+def lose_tail(file):
+    os.truncate(file, os.path.getsize(file) - 10)
 
 
-def halve(file):
-    os.truncate(file, os.path.getsize(file) // 2)
-
-
-@pytest.mark.parametrize("damage", [flip, halve, os.remove])
-def test_damaged_files_are_found_before_any_change(source, history, tmp_path, damage):
-    generation = os.path.join(history[0], "full-000001")
-    segments = sorted(name for name in os.listdir(generation) if name.startswith("segment-"))
-    assert len(segments) > 2
-    for i, name in enumerate((segments[0], segments[1], segments[-1], "end", "base/manifest")):
-        copy = shutil.copytree(history[0], tmp_path / str(i))
-        damage(copy / "full-000001" / name)
-        refused(run("backup", "--verify", copy), os.path.basename(name))
-        refused(restore(source, copy, "--keyspace", "shop", "--as", "never"),
-                os.path.basename(name), "nothing was restored")
+@pytest.mark.parametrize("damage", [flip, halve, lose_tail, os.remove])
+def test_damage_costs_only_the_times_that_need_the_file(source, history, tmp_path, damage):
+    path, states = history
+    last = len(segments_of(path)) - 1
+    assert last > 3
+    for i in (0, last - 1) if damage is os.remove else (0, last - 1, last):
+        copy = shutil.copytree(path, tmp_path / str(i))
+        file = segments_of(copy)[i]
+        damage(file)
+        verified = run("backup", "--verify", "--json", copy)
+        refused(verified, file.name[:16])
+        if i != last - 1 or damage is os.remove:
+            refused(restore(source, copy, "--keyspace", "shop", "--as", "never"), file.name[:16],
+                    "nothing was restored")
+        if i == last - 1:
+            assert json.loads(verified.stdout)["spans"][0]["to_ms"] >= states[0][0]
+            assert restored(source, copy, "shop", states[0][0]) == states[0][1]
     assert b"never" not in source.ask("KEYSPACE", "LIST")
 
 
-def forge(path, copy, old, new):
-    """Copies a backup of one segment, replaces some bytes and corrects the checksums."""
-    generation = shutil.copytree(path, copy) / "full-000001"
-    segment = generation / "segment-00000001"
-    rest, forged, checksum = segment.read_bytes(), b"", 0
-    assert rest.count(old) == 1 and len(new) == len(old)
-    while rest:
-        size = int.from_bytes(rest[:4], "little")
-        body, rest = rest[4:4 + size].replace(old, new), rest[12 + size:]
-        checksum = xxh3(body, size, checksum)
-        forged += struct.pack("<I", size) + body + struct.pack("<Q", checksum)
-    segment.write_bytes(forged)
-    end = struct.pack("<3Q", 1, len(forged), checksum)
-    (generation / "end").write_bytes(end + struct.pack("<Q", xxh3(end, len(end), 0)))
-    return copy
-
-
-def test_changes_with_valid_checksums_are_compared_with_the_data(source, tmp_path):
-    def effect(kind, flags, item_type, *rest):
-        return bytes([kind, flags, 6]) + b"odd:ab" + bytes([item_type, *bytes(8), *rest])
-
-    path, first = tmp_path / "backup", [9, 3, 0x80, *bytes(7)]
-    write(source, "KEYSPACE CREATE odd MODE raft SHARDS 1", "RPUSH odd:ab first")
-    with Follower(source, path, "--keyspace", "odd") as follower:
+def test_adopted_keys_and_swapped_databases_are_restored(make_cluster, tmp_path):
+    server, path = make_cluster(1)[0], tmp_path / "backup"
+    write(server, "KEYSPACE ALTER default SHARDS 2", "MSET cart:1 a cart:2 b other c",
+          ("RPUSH", "cart:list", *range(3000)), "SELECT 1", "SET k one", "SELECT 2", "SET k two")
+    with Follower(server, path) as follower:
         follower.wait_past(0)
-        before_ms = moment(source)
-        write(source, "SET odd:ab " + "x" * 18)
-        follower.wait_past(moment(source))
-        follower.stop()
-    # SET deletes the list and creates a string.
-    logged = b"\x05\x40\x06odd:ab" + effect(1, 1, 1, 0, 18, *b"x" * 18)
+        write(server, "ZADD loose 1 a", "RENAME loose cart:zset")
+        before = moment(server), contents(server, "cart")
+        follower.wait_past(before[0])
+        follower.process.send_signal(signal.SIGSTOP)  # The streams then arrive in any order.
+        write(server, "KEYSPACE CREATE cart MODE raft SHARDS 2 ADOPT", "LPOP cart:list",
+              "KEYSPACE FLUSH default", "SET fresh 1", "SWAPDB 1 2")
+        adopted = moment(server), contents(server, "cart")
+        follower.process.send_signal(signal.SIGCONT)
+        follower.wait_past(adopted[0])
+        write(server, "KEYSPACE DROP cart")
+        wait_until(lambda: server.ask("SET", "cart:2", "again") == "OK")
+        follower.wait_past(moment(server))
+    assert len(spans(path)) == 1, follower.output()
 
-    increments_list = effect(2, 0, 6, *first, *bytes(8), 10, *b"1" * 10)
-    copy = forge(path, tmp_path / "invalid", logged, increments_list)
-    refused(restore(source, copy, "--keyspace", "odd", "--as", "never"),
-            "keyspace odd", "invalid", "--to", "nothing was restored")
-    assert list(restored(source, copy, "odd", before_ms)) == [b":ab"]
+    target = make_cluster(1)[0]
+    assert restore(target, path, "--to", stamp(adopted[0])).returncode == 0
+    assert contents(target, "cart") == adopted[1] and b"cart" in target.ask("KEYSPACE", "LIST")
+    assert target.ask("MGET", "other", "fresh") == [None, b"1"]
+    with target.conn() as c:
+        assert c.pipeline([("SELECT", 1), ("GET", "k")])[1] == b"two"
+    assert restored(target, path, "cart", adopted[0]) == adopted[1]
+    assert len(restored(target, path, "default", before[0])) == len(before[1]) + 1
+    assert set(restored(target, path, "default")) == {b":fresh", b":cart:2"}
 
-    # A leader logs this effect if its storage engine has lost the list.
-    creates_list = effect(1, 1, 6, *first[:-1], 1, 18, *b"y" * 18)
-    copy = forge(path, tmp_path / "lost", logged, creates_list)
-    done = restore(source, copy, "--keyspace", "odd", "--as", "merged")
-    assert done.returncode == 0 and "may have lost a key" in done.stderr, done.stderr
-    assert source.ask("LRANGE", "merged:ab", 0, -1) == [b"first", b"y" * 18]
-    write(source, "KEYSPACE DROP odd", "KEYSPACE DROP merged")
+
+@pytest.mark.parametrize("is_continuous", [False, True])
+def test_keep_ttl_shifts_the_expiry_times_of_keys_and_fields(source, tmp_path, is_continuous):
+    path, name, old = tmp_path / "backup", f"ttl{is_continuous:d}", next(names)
+    fields = [word for i in range(3) for word in (i, b"x" * 200000)]
+    write(source, f"KEYSPACE CREATE {name} MODE raft", f"SET {name}:key 1 PX 100000",
+          f"HSET {name}:small a 1 b 2", f"HPEXPIRE {name}:small 200000 FIELDS 1 a",
+          ("HSET", f"{name}:large", *fields), f"HPEXPIRE {name}:large 300000 FIELDS 2 0 2",
+          f"SET {name}:forever 1")
+    with source.conn() as c:
+        started_ms = now_ms(c)
+    if is_continuous:
+        with Follower(source, path, "--keyspace", name) as follower:
+            follower.wait_past(0)
+            follower.stop()
+    else:
+        assert run("backup", "--server", f"127.0.0.1:{source.port}", "--keyspace", name,
+                   path).returncode == 0
+    saved_ms = moment(source)
+    restoring_ms = moment(source)
+    done = restore(source, path, "--keyspace", name, "--as", old, "--keep-ttl")
+    assert done.returncode == 0, done.stderr
+    ended_ms = moment(source)
+
+    def expiry_times(keyspace):
+        return [source.ask("PEXPIRETIME", f"{keyspace}:key"),
+                source.ask("HPEXPIRETIME", f"{keyspace}:small", "FIELDS", 1, "a")[0],
+                *source.ask("HPEXPIRETIME", f"{keyspace}:large", "FIELDS", 2, 0, 2)]
+    for original_ms, restored_ms in zip(expiry_times(name), expiry_times(old)):
+        assert restoring_ms - saved_ms <= restored_ms - original_ms <= ended_ms - started_ms
+    assert source.ask("HPEXPIRETIME", f"{old}:large", "FIELDS", 1, 1) == [-1]
+    assert source.ask("HGET", f"{old}:large", 2) == b"x" * 200000
+    assert source.ask("TTL", f"{old}:forever") == -1
+
+
+def test_a_replaced_writer_cannot_damage_the_archive(source, tmp_path):
+    path, only = tmp_path / "backup", ("--keyspace", "moved", "--segment-size", "4kb")
+    write(source, "KEYSPACE CREATE moved MODE raft")
+    with Follower(source, path, *only, "--epoch", "1") as old:
+        old.wait_past(0)
+        old.process.send_signal(signal.SIGSTOP)
+        with Follower(source, path, *only, "--epoch", "2") as new:
+            write(source, *[("RPUSH", "moved:list", str(i) * 3000) for i in range(5)])
+            new.wait_past(moment(source))
+            old.process.send_signal(signal.SIGCONT)
+            assert old.process.wait(PATIENCE_S) == 1 and "has replaced" in old.output()
+            write(source, "RPUSH moved:list last")
+            new.wait_past(moment(source))
+    refused(run("backup", "--server", f"127.0.0.1:{source.port}", "--follow", "--epoch", "1", path),
+            "epoch 2 has replaced")
+    assert run("backup", "--verify", path).returncode == 0 and len(spans(path)) == 1
+    assert restored(source, path, "moved") == contents(source, "moved")
+    done = restore(source, path, "--continue")
+    assert "keyspace default is not restored" in done.stderr, done.stderr
+    assert "users are not restored" in done.stderr
 
 
 def test_an_ordinary_backup_is_restored_under_another_name(source, tmp_path):
@@ -322,10 +268,10 @@ def test_the_backup_resumes_after_a_kill_and_a_full_disk(source, tmp_path):
     time_ms, expected = moment(source), contents(source, "log")
     with Follower(source, path, *only, preexec_fn=limit_files) as follower:
         follower.wait_past(time_ms)
-        write(source, ("SET", "log:large", b"x" * 200000))
+        write(source, ("SET", "log:large", os.urandom(200000)))
         assert follower.process.wait(PATIENCE_S) == 1
         assert "cannot write" in follower.output()
-    assert os.path.getsize(path / "full-000001" / "segment-00000001") == 100000
+    assert os.path.getsize(segments_of(path)[-1]) == 100000
     assert run("backup", "--verify", path).returncode == 0
     assert restored(source, path, "log") == expected
     with Follower(source, path, *only) as follower:
@@ -343,13 +289,14 @@ def test_full_backups_repeat_without_a_gap_and_old_ones_are_deleted(source, tmp_
         wait_until(lambda: "full backup 1: deleted" in follower.output(), PATIENCE_S)
         follower.stop()
     assert "gap" not in follower.output() and len(spans(path)) == 1
-    assert not any("000001" in name or "partial" in name for name in os.listdir(path))
+    assert "full-000001" not in os.listdir(path)
     assert restored(source, path, "kept") == contents(source, "kept")
 
 
 @pytest.mark.long
 def test_a_backup_that_falls_behind_reports_the_gap(make_cluster, tmp_path):
-    server = make_cluster(1, args=("--wal-keep", "64kb", "--log-bytes-checkpoint", "1mb"))[0]
+    server = make_cluster(1, args=("--wal-keep", "64kb", "--wal-keep-max", "64kb",
+                                   "--log-bytes-checkpoint", "1mb"))[0]
     path = tmp_path / "backup"
     write(server, "KEYSPACE CREATE lag MODE raft", "SET lag:a 1")
     with Follower(server, path) as follower:
@@ -367,6 +314,85 @@ def test_a_backup_that_falls_behind_reports_the_gap(make_cluster, tmp_path):
     assert "GONE" in follower.output() and len(spans(path)) == 2
     assert list(restored(server, path, "lag", spans(path)[0][1])) == [b":a"]
     assert restored(server, path, "lag") == contents(server, "lag")
+
+
+@pytest.mark.long
+def test_an_unavailable_shard_costs_only_its_keyspace(make_cluster, tmp_path):
+    cluster, path = make_cluster(3, regions=("eu", "us", "ap")), tmp_path / "backup"
+    write(cluster[0], "KEYSPACE CREATE orders MODE raft",
+          "KEYSPACE CREATE cache MODE primary REGIONS ap:1")
+    with Follower(cluster[0], path) as follower:
+        follower.wait_past(0)
+        cluster[2].kill9()
+        cluster.wait_writes(cluster[0], "orders:1")
+        time_ms = moment(cluster[0])
+        wait_until(lambda: any(s["without"] == ["cache"] and s["to_ms"] > time_ms
+                               for s in listing(path)["partial_spans"]), PATIENCE_S, every_s=0.2)
+        lines = run("backup", "--list", path).stdout.splitlines()
+        assert lines[-2].startswith("restorable without cache: ")
+        assert lines[-1].startswith("restorable: ") and spans(path)[-1][1] < time_ms
+        target = make_cluster(1)[0]
+        refused(restore(target, path, "--to", stamp(time_ms)), "lacks these keyspaces: cache")
+        assert list(restored(target, path, "orders", time_ms)) == [b":1"]
+        assert list(restored(target, path, "orders")) == [b":1"]
+        cluster.restart(cluster[2])
+        follower.wait_past(time_ms)
+    assert len(spans(path)) == 1 and listing(path)["partial_spans"] == []
+
+
+@pytest.mark.long
+def test_leaderless_changes_during_an_interruption_are_a_gap_of_their_keyspace(source, tmp_path):
+    path = tmp_path / "backup"
+    write(source, "KEYSPACE CREATE busy MODE multi", "KEYSPACE CREATE idle MODE paxos",
+          "SET busy:a 1", "SET idle:a 1")
+    with Follower(source, path) as follower:
+        follower.wait_past(moment(source))
+    write(source, "SET busy:a 2")
+    time_ms = moment(source)
+    wait_until(lambda: moment(source) > time_ms + 6000)
+    with Follower(source, path) as follower:
+        follower.wait_past(moment(source))
+    assert [s["without"] for s in listing(path)["partial_spans"]] == [["busy"]]
+    refused(restore(source, path, "--keyspace", "busy", "--as", "never", "--to", stamp(time_ms)),
+            "nearest restorable")
+    assert restored(source, path, "idle", time_ms) == contents(source, "idle")
+    assert restored(source, path, "busy") == contents(source, "busy")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("kind", ["rclone", "seaweedfs"])
+def test_an_encrypted_backup_on_s3_survives_failing_requests(source, tmp_path, kind):
+    for name in "key", "wrong":
+        (tmp_path / name).write_text(os.urandom(32).hex())
+    server, key = f"127.0.0.1:{source.port}", ("--key-file", tmp_path / "key")
+    write(source, f"KEYSPACE CREATE {kind} MODE raft", f"RPUSH {kind}:list 1")
+    with S3Server(kind) as s3, S3Proxy(s3) as proxy:
+        url, env = s3.url("archive"), s3.env()
+
+        def wait_past(time_ms):
+            wait_until(lambda: listing(url, *key, env=env)["spans"][-1]["to_ms"] >= time_ms,
+                       PATIENCE_S, every_s=0.5)
+
+        with Follower(source, url, *key, "--keyspace", kind, log=tmp_path / "log",
+                      env=proxy.env()) as follower:
+            wait_past(0)
+            proxy.rule = lambda _: Reply(403, [], b"")
+            write(source, f"RPUSH {kind}:list 2")
+            wait_until(lambda: "403" in follower.output(), PATIENCE_S)
+            proxy.rule = lambda _: None
+            wait_past(moment(source))
+            follower.stop()
+        assert len(listing(url, *key, env=env)["spans"]) == 1
+        objects = s3.keys()
+        for command in ("--list",), ("--follow", "--server", server):
+            refused(run("backup", *command, "--key-file", tmp_path / "wrong", url, env=env), "key")
+        assert s3.keys() == objects
+        assert run("backup", "--verify", *key, url, env=env).returncode == 0
+        name = next(names)
+        done = run("restore", "--server", server, *key, "--keyspace", kind, "--as", name, url,
+                   env=env)
+        assert done.returncode == 0, done.stderr
+        assert source.ask("LRANGE", f"{name}:list", 0, 1) == [b"1", b"2"]
 
 
 @pytest.mark.long

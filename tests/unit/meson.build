@@ -237,6 +237,9 @@ endforeach
 host_unit_tests = [
     ['backup/object_store', ['backup/object_store_test.c', 'host/engine/files.c'], object_store,
         [curl, libcrypto, threads, zstd]],
+    ['backup/generation_state', ['backup/generation_state_test.c'],
+        ['../backup/archive/generation_state.c', '../backup/archive/segment_record.c', '../backup/archive/spans.c',
+         '../mirror/feed/parse.c'], []],
     ['libclient/resp_client', ['libclient/resp_client_test.c'],
         ['../libclient/transport.c', '../libclient/resp_client.c', 'tls/certificate.c'] + config_parser, [libssl, libcrypto]],
     ['host/io/proxy', ['host/io/proxy_test.c'],

@@ -1,311 +1,222 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the two passes that extract.h describes. */
+/* Chooses the generation for a restore, and runs the steps of its format. See extract.h. */
 #include "backup/archive/extract.h"
 
-#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "backup/archive/directory.h"
-#include "backup/archive/replay.h"
+#include "backup/archive/segment_replay.h"
 #include "backup/archive/timestamp.h"
 #include "base/hash.h"
-#include "libclient/output/progress.h"
+#include "base/minmax.h"
 #include "libclient/report.h"
-
-static bool span_contains(struct archive_span span, int64_t time_ms)
-{
-    return span.from_ms <= time_ms && time_ms <= span.to_ms;
-}
 
 /* ---- choosing the generation ---- */
 
-/* Returns whether the loaded generation can be restored to x->time_ms. If not, narrows `gap` to the
- * nearest restorable times before and after x->time_ms. */
-static bool is_time_restorable(const struct archive_extraction *x, struct archive_span *gap)
-{
-    const struct archive_catalog *c = &x->generation.catalog;
-
-    for (size_t i = 0; i < catalog_n_spans(c); i++) {
-        const struct archive_span span = catalog_span_at(c, i);
-        if (span_contains(span, x->time_ms)) return true;
-        if (span.to_ms < x->time_ms && span.to_ms > gap->from_ms) gap->from_ms = span.to_ms;
-        if (span.from_ms > x->time_ms && span.from_ms < gap->to_ms) gap->to_ms = span.from_ms;
-    }
-    return false;
-}
-
-static void print_nearest_restorable_times(const struct archive_extraction *x, const char *path,
-                                           struct archive_span gap)
+static void print_nearest_restorable_times(const struct extract_options *o,
+                                           const struct span_list *spans)
 {
     char time[TIMESTAMP_TEXT_MAX], before[TIMESTAMP_TEXT_MAX], after[TIMESTAMP_TEXT_MAX];
-    const bool has_before = gap.from_ms != 0, has_after = gap.to_ms != INT64_MAX;
+    struct archive_span gap = {0, INT64_MAX};
 
-    if (!has_before && !has_after) return;
-    print_problem("%s cannot be restored to %s: the nearest restorable time%s %s%s%s; `sennit "
-                  "backup "
-                  "--list` shows all times",
-                  path, timestamp_format(x->time_ms, time),
-                  has_before && has_after ? "s are" : " is",
-                  has_before ? timestamp_format(gap.from_ms, before) : "",
-                  has_before && has_after ? " and " : "",
-                  has_after ? timestamp_format(gap.to_ms, after) : "");
+    timestamp_format(o->time_ms, time);
+    for (size_t i = 0; i < span_list_count(spans); i++) {
+        const struct listed_span *s = span_list_at(spans, i);
+        if (span_contains(s->times, o->time_ms))
+            print_problem("at %s, the backup lacks these keyspaces: %.*s; restore the others with "
+                          "--keyspace",
+                          time, (int)s->excluded.len, (const char *)s->excluded.at);
+        if (!span_has_keyspaces(buf_bytes(&s->excluded), o->keyspaces)) continue;
+        if (s->times.to_ms < o->time_ms) gap.from_ms = max_i64(gap.from_ms, s->times.to_ms);
+        if (s->times.from_ms > o->time_ms) gap.to_ms = min_i64(gap.to_ms, s->times.from_ms);
+    }
+    const bool has_before = gap.from_ms != 0, has_after = gap.to_ms != INT64_MAX;
+    if (!has_before && !has_after)
+        archive_report_incomplete(o->location);
+    else
+        print_problem("%s cannot be restored to %s: the nearest restorable time%s %s%s%s; `sennit "
+                      "backup --list` shows all times",
+                      o->location, time, has_before && has_after ? "s are" : " is",
+                      has_before ? timestamp_format(gap.from_ms, before) : "",
+                      has_before && has_after ? " and " : "",
+                      has_after ? timestamp_format(gap.to_ms, after) : "");
 }
 
-/* Opens the newest generation that has x->time_ms. A generation that cannot be read is
- * skipped, unless the latest time is wanted. */
-static bool open_generation_for_time(struct archive_extraction *x, struct mem *mem,
-                                     const struct archive_dir *dir)
+/* Loads the newest generation that has x->time_ms, and collects the spans of the newer ones. */
+static bool load_generation_for_time(struct archive_extraction *x, const struct extract_options *o,
+                                     struct span_list *spans)
 {
-    struct archive_span gap = {0, INT64_MAX};
-    struct archive_generation *g = &x->generation;
-    char path[PATH_MAX];
-
-    for (size_t i = archive_dir_n_generations(dir); i-- > 0;) {
-        generation_close(g);
-        archive_dir_generation_path(dir, archive_dir_generation_at(dir, i), false, path);
-        const bool is_read = generation_open(g, mem, path) && generation_load_catalog(g, true);
-        if (!is_read && x->time_ms == 0) return false;
-        if (x->time_ms == 0) x->time_ms = catalog_last_span(&g->catalog).to_ms;
-        if (is_read && is_time_restorable(x, &gap)) return true;
+    for (size_t i = archive_n_generations(&x->archive); i-- > 0;) {
+        stored_generation_free(&x->generation);
+        if (!stored_generation_load(&x->generation, &x->archive,
+                                    archive_generation_at(&x->archive, i), false))
+            return false;
+        if (span_list_covers(&x->generation.state.spans, o->keyspaces, x->time_ms)) return true;
+        span_list_add_all(spans, &x->generation.state.spans);
     }
-    print_nearest_restorable_times(x, dir->path, gap);
+    print_nearest_restorable_times(o, spans);
     return false;
 }
 
-/* ---- the first pass ---- */
-
-/* Returns whether a record is a change that the restore must include or exclude
- * (data/archive/cut.h). Entries without changes must not decide where a shard's restore stops,
- * because the source shard of a resharding still logs such entries after the new shards have
- * begun. */
-static bool is_change_entry(const struct archive_record *r)
+static void print_later_partial_span(const struct archive_extraction *x,
+                                     const struct span_list *spans)
 {
-    return r->kind == ARCHIVE_ENTRY && (r->position.flags & ARCHIVE_SNAPSHOT) == 0 &&
-           (r->effects.len > 0 || r->entry.txn != 0);
+    const struct listed_span *last = span_list_at(spans, span_list_count(spans) - 1);
+    char time[TIMESTAMP_TEXT_MAX];
+
+    if (last->times.to_ms > x->time_ms)
+        fprintf(stderr,
+                "sennit: --keyspace can restore times up to %s, except for these keyspaces: %.*s\n",
+                timestamp_format(last->times.to_ms, time), (int)last->excluded.len,
+                (const char *)last->excluded.at);
 }
 
-/* Passes a record to the code that chooses the entries to restore (data/archive/cut.h). Call this
- * before the record is applied to the catalog. */
-static void add_record_to_cut(struct archive_extraction *x, const struct archive_record *r)
+/* Sets x->time_ms to the latest time. Fails if damage may hide a later one. Generations overlap, so
+ * the search includes the one before the newest that has the keyspaces. */
+static bool find_latest_time(struct archive_extraction *x, const struct extract_options *o,
+                             struct span_list *spans)
 {
-    const struct archive_catalog *c = &x->generation.catalog;
-    const struct catalog_stream *s;
-    uint32_t shard;
-    uint64_t limit;
+    char time[TIMESTAMP_TEXT_MAX];
+    bool is_damaged = false, is_done = false;
 
-    if (is_change_entry(r)) restore_cut_add_entry(&x->cut, &r->entry);
-    if (r->kind == ARCHIVE_DROP)
-        for (uint64_t at = 0; (s = catalog_next_value(&c->streams, &at)) != NULL;)
-            if (s->keyspace == catalog_find_keyspace(c, r->name))
-                restore_cut_remove_shard(&x->cut, s->shard);
-    if (r->kind != ARCHIVE_HORIZON) return;
-    for (struct cursor in = cursor_of(r->limits); get_u32(&in, &shard) && get_u64(&in, &limit);)
-        restore_cut_set_shard_limit(&x->cut, shard, limit);
-    if (!span_contains(r->span, x->time_ms)) restore_cut_pass_horizon(&x->cut);
-}
-
-static bool compute_restore_cut(struct archive_extraction *x)
-{
-    struct archive_generation *g = &x->generation;
-    const struct catalog_stream *s;
-    struct archive_record r;
-    uint32_t source;
-
-    if (!generation_rewind(g, false)) return false;
-    do {
-        if (!generation_read_record(g, &r)) return false;
-        add_record_to_cut(x, &r);
-        if (!generation_apply_record(g, &r)) return false;
-    } while (r.kind != ARCHIVE_HORIZON || !span_contains(r.span, x->time_ms));
-    x->n_records = g->catalog.n_records;
-    for (uint64_t at = 0; (s = catalog_next_value(&g->catalog.streams, &at)) != NULL;)
-        for (struct cursor in = cursor_of(buf_bytes(&s->sources)); get_u32(&in, &source);)
-            restore_cut_add_successor(&x->cut, source, s->shard);
-    restore_cut_finish(&x->cut);
+    for (size_t i = archive_n_generations(&x->archive); !is_done && i-- > 0;) {
+        stored_generation_free(&x->generation);
+        if (!stored_generation_load(&x->generation, &x->archive,
+                                    archive_generation_at(&x->archive, i), false))
+            return false;
+        is_done = x->time_ms != 0;
+        is_damaged |= !is_done && x->generation.is_damaged;
+        span_list_add_all(spans, &x->generation.state.spans);
+        x->time_ms = span_list_extent(spans, o->keyspaces).to_ms;
+    }
+    if (x->time_ms == 0 && !is_damaged) archive_report_incomplete(o->location);
+    if (x->time_ms != 0 && is_damaged)
+        print_problem("the latest time is unknown; pass --to %s or an earlier time",
+                      timestamp_format(x->time_ms, time));
+    if (x->time_ms == 0 || is_damaged) return false;
+    print_later_partial_span(x, spans);
     return true;
 }
 
-static bool is_keyspace_selected(const struct arg_list *wanted, const char *name)
+static bool choose_generation(struct archive_extraction *x, const struct extract_options *o)
 {
-    return wanted->n == 0 || arg_list_contains(wanted, name);
-}
+    struct span_list spans = span_list_new(x->archive.mem);
+    const bool ok = (x->time_ms != 0 || find_latest_time(x, o, &spans)) &&
+                    load_generation_for_time(x, o, &spans);
 
-static void add_feed_keyspaces(struct archive_extraction *x, const struct arg_list *wanted,
-                               struct manifest *m)
-{
-    const struct catalog_stream *s;
-
-    for (uint64_t at = 0; (s = catalog_next_value(&x->generation.catalog.streams, &at)) != NULL;) {
-        const struct catalog_keyspace *k = s->keyspace;
-        const struct manifest_shard shard = {
-            .shard = s->shard, .keyspace = m->n_keyspaces, .slot_last = SLOTS - 1};
-        if (!is_keyspace_selected(wanted, k->name) ||
-            manifest_find_keyspace(m, bytes_of_str(k->name)) < m->n_keyspaces)
-            continue;
-        manifest_add_keyspace(m, bytes_of_str(k->name), buf_bytes(&k->policy));
-        buf_put_u64(&x->added_at_records, k->added_at_record);
-        buf_put(&x->shards, &shard, sizeof shard);
-    }
-    x->first_base_keyspace = m->n_keyspaces;
-}
-
-/* Adds the keyspaces, shards, functions and users of the generation's base backup to the
- * manifest. */
-static bool add_base_to_manifest(struct archive_extraction *x, const struct arg_list *wanted,
-                                 struct manifest *m)
-{
-    static struct backup_dir dir;
-    char path[PATH_MAX + 8];
-    struct manifest base;
-
-    snprintf(path, sizeof path, "%s/base", x->generation.path);
-    const bool ok = backup_dir_open(&dir, m->mem, path, &base);
-    if (!ok) print_problem("%s", dir.error);
-    for (uint32_t i = 0; i < base.n_shards; i++) {
-        const struct manifest_keyspace_entry *k = &base.keyspaces[base.shards[i].keyspace];
-        const uint32_t at = manifest_find_keyspace(m, bytes_of_str(k->name));
-        /* Skip a keyspace of the base backup if it was dropped and a keyspace with a change feed
-         * now has its name. */
-        if (!is_keyspace_selected(wanted, k->name) || at < x->first_base_keyspace) continue;
-        if (at == m->n_keyspaces)
-            manifest_add_keyspace(m, bytes_of_str(k->name), bytes_of_str(k->policy));
-        struct manifest_shard *shard = manifest_add_shard(m);
-        *shard = base.shards[i];
-        shard->keyspace = at;
-    }
-    x->base_time_ms = base.time_ms;
-    buf_put(&m->functions, base.functions.at, base.functions.len);
-    buf_put(&m->users, base.users.at, base.users.len);
-    manifest_free(&base);
-    backup_dir_close(&dir);
+    span_list_free(&spans);
     return ok;
 }
 
-bool extract_plan_restore(struct archive_extraction *x, struct mem *mem, const char *path,
-                          int64_t time_ms, const struct arg_list *wanted, struct manifest *manifest)
+/* ---- planning ---- */
+
+/* Prints the parts of a generation of format 1 that are from the time of its full backup. */
+static void print_base_times(const struct format1_extraction *x, const struct extract_options *o,
+                             const struct manifest *m)
 {
-    struct archive_dir dir;
+    const bool has_functions = m->functions.len > 0 && o->keyspaces->n == 0;
+    const bool has_users = m->users.len > 0 && o->keyspaces->n == 0 && !o->without_users;
+    char time[TIMESTAMP_TEXT_MAX];
 
-    *x = (struct archive_extraction){
-        .time_ms = time_ms,
-        .generation = {.catalog = catalog_new(mem), .dir_fd = -1, .fd = -1},
-        .added_at_records = buf_new(mem),
-        .shards = buf_new(mem)};
-    const bool is_open = archive_dir_open(&dir, mem, path) &&
-                         open_generation_for_time(x, mem, &dir);
-    archive_dir_close(&dir);
-    x->cut = restore_cut_new(mem, x->time_ms);
-    if (!is_open || !compute_restore_cut(x)) return false;
-    add_feed_keyspaces(x, wanted, manifest);
-    return add_base_to_manifest(x, wanted, manifest);
-}
-
-/* ---- the second pass ---- */
-
-/* Returns the index of the store for a keyspace, or x->first_base_keyspace if it has none. */
-static uint32_t keyspace_store_index(const struct archive_extraction *x,
-                                     const struct catalog_keyspace *k)
-{
-    uint32_t i = 0;
-
-    while (i < x->first_base_keyspace &&
-           load_u64le(x->added_at_records.at + i * sizeof k->added_at_record) != k->added_at_record)
-        i++;
-    return i;
-}
-
-static bool replay_entry(struct archive_replay *replay, uint32_t store,
-                         const struct catalog_stream *s, const struct archive_record *r)
-{
-    const uint64_t n_conflicts = replay->n_conflicts;
-    const enum replay_result result = replay_apply_effects(replay, store, r->effects, s->slot_first,
-                                                           s->slot_last);
-    const bool is_first_conflict = n_conflicts == 0 && replay->n_conflicts > 0;
-    char text[TIMESTAMP_TEXT_MAX];
-
-    if (result != REPLAY_INVALID && !is_first_conflict) return result == REPLAY_APPLIED;
-    const char *time = r->entry.time_ms != 0 ? timestamp_format(r->entry.time_ms, text)
-                                             : "the start of a full backup";
-    if (result == REPLAY_INVALID)
-        print_problem("the backup has a change to keyspace %s at %s that is invalid, or that needs "
-                      "a newer sennit version; choose an earlier time with --to",
-                      s->keyspace->name, time);
-    else
-        print_problem("warning: a change to keyspace %s at %s does not match the earlier data, so "
-                      "a replica may have lost a key; the change was applied as far as possible",
-                      s->keyspace->name, time);
-    return result == REPLAY_APPLIED;
-}
-
-static bool replay_included_entries(struct archive_extraction *x, struct archive_replay *replay)
-{
-    struct archive_generation *g = &x->generation;
-    struct progress_line progress = progress_begin("replayed", 0, 0);
-    struct archive_record r;
-    bool ok = generation_rewind(g, false);
-
-    while (ok && g->catalog.n_records < x->n_records) {
-        ok = generation_read_record(g, &r) && generation_apply_record(g, &r);
-        if (!ok || r.effects.len == 0) continue;
-        const struct catalog_stream *s = catalog_find_stream(&g->catalog, r.entry.shard);
-        const uint32_t i = keyspace_store_index(x, s->keyspace);
-        if (i < x->first_base_keyspace &&
-            (!is_change_entry(&r) || restore_cut_includes(&x->cut, &r.entry)))
-            ok = replay_entry(replay, i, s, &r);
-        progress_add(&progress, 0, r.effects.len);
+    timestamp_format(x->base_time_ms, time);
+    for (uint32_t i = x->first_base_keyspace; i < m->n_keyspaces; i++) {
+        const struct bytes mode = manifest_policy_option(m->keyspaces[i].policy, "MODE");
+        fprintf(stderr,
+                "sennit: keyspace %s is MODE %.*s, and is restored as of the full backup at "
+                "%s\n",
+                m->keyspaces[i].name, (int)mode.len, (const char *)mode.at, time);
     }
-    progress_hide(&progress);
-    return ok;
+    if (has_functions || has_users)
+        fprintf(stderr, "sennit: %s are restored as of the full backup at %s\n",
+                !has_functions ? "the users"
+                : has_users    ? "the functions and users"
+                               : "the functions",
+                time);
+    if (o->keyspaces->n == 0)
+        fprintf(stderr,
+                "sennit: this backup was made below feature level 5, so it lacks any keyspace of "
+                "MODE multi or paxos that was created after %s\n",
+                time);
 }
 
-/* Links the shard files of the base backup into the temporary directory. */
-static bool symlink_base_shard_files(const struct archive_extraction *x, const struct manifest *m,
-                                     int dir_fd)
+static bool plan_format1(struct archive_extraction *x, const struct extract_options *o,
+                         struct manifest *m)
 {
-    char real[PATH_MAX], name[32], file[PATH_MAX + 64];
-    bool ok = realpath(x->generation.path, real) != NULL;
+    char path[PATH_MAX];
 
-    for (uint32_t i = 0; ok && i < m->n_shards; i++) {
-        snprintf(name, sizeof name, "shard-%u.copy", m->shards[i].shard);
-        snprintf(file, sizeof file, "%s/base/%s", real, name);
-        ok = symlinkat(file, dir_fd, name) == 0;
-    }
-    if (!ok) print_problem("cannot write to %s: %s", x->temp_dir.path, strerror(errno));
-    return ok;
+    archive_generation_path(&x->archive, x->generation.objects.number, path);
+    x->has_format1 = true;
+    if (!format1_plan_restore(&x->format1, path, x->time_ms, o->keyspaces, m)) return false;
+    print_base_times(&x->format1, o, m);
+    return true;
 }
 
-bool extract_write_shard_files(struct archive_extraction *x, const char *work_dir,
-                               struct manifest *manifest, struct backup_dir *dir)
+bool extract_plan_restore(struct archive_extraction *x, const struct extract_options *o,
+                          struct manifest *m)
 {
-    struct manifest_shard *shards = (void *)x->shards.at;
-    struct archive_replay replay;
+    char time[TIMESTAMP_TEXT_MAX];
 
+    *x = (struct archive_extraction){o->time_ms, .generation.state = generation_state_new(m->mem)};
+    if (!archive_open_existing(&x->archive, m->mem, o->location, o->key_file) ||
+        !choose_generation(x, o))
+        return false;
+    fprintf(stderr, "sennit: restoring the state at %s\n", timestamp_format(x->time_ms, time));
+    m->time_ms = x->time_ms;
+    if (x->generation.objects.is_format1) return plan_format1(x, o, m);
+    x->has_plan = true;
+    if (!restore_plan_load(&x->plan, &x->archive, &x->generation, x->time_ms, o->keyspaces))
+        return false;
+    restore_plan_fill_manifest(&x->plan, m);
+    restore_plan_print_omissions(&x->plan, o->without_users);
+    return true;
+}
+
+/* ---- rebuilding ---- */
+
+static bool create_temp_dir(struct archive_extraction *x, const char *work_dir,
+                            struct backup_dir *dir)
+{
     if (work_dir == NULL) work_dir = getenv("TMPDIR");
     snprintf(x->temp_name, sizeof x->temp_name, "%s/sennit-restore-%d",
              work_dir != NULL && work_dir[0] != 0 ? work_dir : "/var/tmp", (int)getpid());
     x->has_temp_dir = export_dir_open(&x->temp_dir, x->temp_name, false);
     if (!x->has_temp_dir) return false;
-    if (!backup_dir_create(dir, manifest->mem, x->temp_dir.path)) {
-        print_problem("%s", dir->error);
-        return false;
+    if (backup_dir_create(dir, x->archive.mem, x->temp_dir.path)) return true;
+    print_problem("%s", dir->error);
+    return false;
+}
+
+bool extract_write_shard_files(struct archive_extraction *x, const char *work_dir,
+                               struct manifest *m, struct backup_dir *dir)
+{
+    const uint32_t n = x->has_format1 ? x->format1.first_base_keyspace : m->n_keyspaces;
+    uint32_t last_shard = 0;
+    struct archive_replay replay;
+
+    if (!create_temp_dir(x, work_dir, dir)) return false;
+    if (x->has_format1 && !format1_link_base_files(&x->format1, m, dir)) return false;
+    /* Each rebuilt keyspace becomes one shard, whose number no shard of a base backup has. */
+    for (uint32_t i = 0; i < m->n_shards; i++)
+        last_shard = (uint32_t)max_u64(last_shard, m->shards[i].shard);
+    bool ok = replay_open(&replay, dir, last_shard + 1, n + 1) &&
+              (x->has_format1 ? format1_replay(&x->format1, &replay)
+                              : segment_replay_run(&x->plan, &replay));
+    for (uint32_t i = 0; ok && i < n; i++) {
+        struct manifest_shard *shard = manifest_add_shard(m);
+        *shard = (struct manifest_shard){
+            .keyspace = i, .slot_last = SLOTS - 1, .time_ms = x->time_ms};
+        ok = replay_write_shard_file(&replay, i, shard);
     }
-    const bool ok = replay_open(&replay, dir, shards, x->first_base_keyspace) &&
-                    replay_included_entries(x, &replay) &&
-                    replay_write_shard_files(&replay, shards) &&
-                    symlink_base_shard_files(x, manifest, dir->fd);
     replay_close(&replay);
-    for (uint32_t i = 0; i < x->first_base_keyspace; i++)
-        *manifest_add_shard(manifest) = shards[i];
     return ok;
 }
 
 void extract_free(struct archive_extraction *x)
 {
     if (x->has_temp_dir) export_dir_remove(&x->temp_dir);
-    generation_close(&x->generation);
-    restore_cut_free(&x->cut);
-    buf_free(&x->added_at_records);
-    buf_free(&x->shards);
+    if (x->has_format1) format1_extraction_free(&x->format1);
+    if (x->has_plan) restore_plan_free(&x->plan);
+    stored_generation_free(&x->generation);
+    archive_close(&x->archive);
 }

@@ -1,305 +1,453 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements `sennit backup --follow`, which decides when generations begin and end.
  *
- * A new generation starts with its base, which a child process takes so that this process
- * keeps reading the feeds. The previous generation continues until the new one can be
- * restored, so that a periodic full backup leaves no gap. */
-#include <errno.h>
+ * The previous generation continues until the next one can restore all keyspaces, so that a
+ * periodic full backup leaves no gap. Below feature level 5, format1/follow.h writes the
+ * generations. When the level rises, its generation is the previous one. */
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
-#include <sys/prctl.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
-#include "backup/archive/directory.h"
-#include "backup/archive/recorder.h"
+#include "backup/archive/cluster_recorder.h"
+#include "backup/archive/format1/follow.h"
+#include "backup/archive/prune.h"
+#include "backup/archive/stored_generation.h"
 #include "backup/archive/timestamp.h"
-#include "backup/backup.h"
+#include "backup/archive/writer_claim.h"
+#include "base/minmax.h"
+#include "host/os/entropy.h"
 #include "host/os/memory.h"
 #include "libclient/report.h"
 
-enum { WAIT_MS = 50, SHARED_WAIT_MS = 5, RETRY_DELAY_MS = 5000, PRUNE_INTERVAL_MS = 60000 };
-
-struct continuous_backup {
-    const struct archive_options *options;
-    struct archive_options recorder_options; /* `options`, with the server that replied last. */
-    struct cli_target target;
-    struct mem mem;
-    struct cluster_link link;
-    uint64_t cluster;
-    struct archive_dir dir;
-    struct feed_recorder recorders[2];
-    /* The recorders of the newest complete generation and of the partial one, or NULL. */
-    struct feed_recorder *current, *next;
-    uint32_t next_number; /* The partial generation, or 0. */
-    /* The child process that takes the base backup of the partial generation, or 0. */
-    pid_t base_pid;
-    struct archive_span reported_span; /* The newest range of restorable times that was reported. */
-    uint64_t retry_due_ms, prune_due_ms;
-    bool should_retry; /* A generation has begun, so failures to begin another are retried. */
+enum {
+    WAIT_MS = 50,
+    SHARED_WAIT_MS = 5,
+    RETRY_DELAY_MS = 5000,
+    REPORT_INTERVAL_MS = 5000,
+    REPORT_NAME_MAX = 255,
+    CLAIM_CHECK_INTERVAL_MS = 2000,
+    S3_CLAIM_CHECK_INTERVAL_MS = 30000,
+    STOP_TIMEOUT_S = 20, /* For the last upload after a signal. */
 };
 
-static volatile sig_atomic_t is_stopping;
+struct continuous_backup {
+    struct archive_options options; /* Its target is that of `source`. */
+    struct mem mem;
+    struct backup_source source;
+    struct archive archive;
+    struct writer_claim claim;
+    struct format1_backup format1;
+    bool has_format1;
+    struct cluster_recorder recorders[2];
+    /* The recorders of the newest generation with a whole span and of the next one, or NULL. */
+    struct cluster_recorder *current, *next;
+    uint32_t unused_number; /* A generation without any span, which is started again, or 0. */
+    struct archive_span reported_span; /* The newest whole span that is durable. */
+    /* The current generation at the last pruning, and the last time of the oldest one. */
+    uint32_t pruned_generation;
+    int64_t oldest_kept_ms;
+    uint64_t retry_due_ms, report_due_ms, claim_due_ms;
+    bool should_retry;     /* A generation has begun, so failures to begin another are retried. */
+    bool has_store_failed; /* Writing a segment has failed. */
+};
 
-static void on_stop_signal(int number)
+static volatile sig_atomic_t is_stopping, is_out_of_time;
+
+static void on_signal(int number)
 {
-    (void)number;
+    if (is_stopping) is_out_of_time = 1;
+    if (number != SIGALRM) alarm(STOP_TIMEOUT_S);
     is_stopping = 1;
 }
 
-/* Connects to any server. The next base backup and the next feed recorder use that server. */
-static bool connect_to_any_server(struct continuous_backup *f)
+static bool is_interrupted(void)
 {
-    static const char field[] = "cluster_id:";
-    const struct resp_value *info = link_reconnect(&f->link)
-                                        ? link_call_checked(&f->link, 1,
-                                                            (const char *const[]){"INFO"})
-                                        : NULL;
-    const uint8_t *id = info == NULL ? NULL
-                                     : memmem(info->text.at, info->text.len, field, strlen(field));
-
-    if (id == NULL) {
-        print_problem("%s", info == NULL ? f->link.error : "the server reports no cluster id");
-        return false;
-    }
-    const uint64_t cluster = strtoull((const char *)id + strlen(field), NULL, 16);
-    link_close(&f->link);
-    if (f->cluster != 0 && cluster != f->cluster) {
-        print_problem("a server's address now belongs to a different cluster");
-        return false;
-    }
-    f->cluster = cluster;
-    f->target.server = f->link.servers[f->link.current];
-    return true;
+    return is_out_of_time;
 }
 
-static void close_recorder(struct feed_recorder **r)
+static struct archive_span last_whole_span(const struct cluster_recorder *r)
 {
-    if (*r != NULL) recorder_close(*r);
-    *r = NULL;
+    return span_list_last_whole(&r->writer.state.spans);
 }
 
-static struct feed_recorder *open_recorder(struct continuous_backup *f, uint32_t number,
-                                           bool resumes)
-{
-    struct feed_recorder *r = &f->recorders[f->current == &f->recorders[0]];
-    char path[PATH_MAX];
+/* ---- reporting ---- */
 
-    recorder_open(r, &f->mem, &f->recorder_options,
-                  archive_dir_generation_path(&f->dir, number, !resumes, path), f->cluster,
-                  resumes);
-    return r;
-}
-
-/* ---- the next generation ---- */
-
-/* Deletes the partial generation. Returns false if the command must end. */
-static bool abandon_next_generation(struct continuous_backup *f)
-{
-    const uint32_t number = f->next_number;
-
-    if (f->base_pid != 0) {
-        kill(f->base_pid, SIGKILL);
-        while (waitpid(f->base_pid, NULL, 0) < 0 && errno == EINTR) {
-        }
-    }
-    close_recorder(&f->next);
-    f->base_pid = 0;
-    f->next_number = 0;
-    f->retry_due_ms = clock_ms() + RETRY_DELAY_MS;
-    return (number == 0 || archive_dir_delete_partial(&f->dir, number)) && f->should_retry;
-}
-
-static _Noreturn void run_base_backup_child(const struct continuous_backup *f, pid_t parent)
-{
-    char generation[PATH_MAX], path[PATH_MAX + 8];
-
-    /* After kill -9 of the parent, the child must not keep the lock or write more files. */
-    if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0 || getppid() != parent) _exit(1);
-    close(f->dir.fd);
-    snprintf(path, sizeof path, "%s/base",
-             archive_dir_generation_path(&f->dir, f->next_number, true, generation));
-    _exit(!backup_create_base(&f->target, path, f->options->keyspaces, f->options->without_users));
-}
-
-static bool begin_next_generation(struct continuous_backup *f)
-{
-    const pid_t parent = getpid();
-    uint32_t number;
-
-    if (!connect_to_any_server(f)) return abandon_next_generation(f);
-    if (!archive_dir_create_generation(&f->dir, &number)) return false;
-    f->next_number = number;
-    printf("full backup %u: started\n", number);
-    const pid_t child = fork();
-    if (child == 0) run_base_backup_child(f, parent);
-    if (child < 0) {
-        print_problem("cannot start a process for the full backup: %s", strerror(errno));
-        return abandon_next_generation(f);
-    }
-    f->base_pid = child;
-    return true;
-}
-
-static bool poll_base_backup(struct continuous_backup *f)
-{
-    int status = 0;
-    const pid_t ended = waitpid(f->base_pid, &status, WNOHANG);
-
-    if (ended == 0) return true;
-    f->base_pid = 0;
-    if (ended < 0 || status != 0) return abandon_next_generation(f);
-    f->next = open_recorder(f, f->next_number, false);
-    return f->next->state == RECORDER_RUNNING || abandon_next_generation(f);
-}
-
-static bool publish_next_if_restorable(struct continuous_backup *f)
-{
-    const struct archive_catalog *c = &f->next->generation.catalog;
-
-    if (catalog_n_spans(c) == 0) return true;
-    /* Avoid a gap in the restorable times: wait until the previous generation can be restored up to
-     * the start of the new generation, unless the previous generation is stuck. */
-    const struct archive_span span = catalog_last_span(c);
-    if (f->current != NULL && f->reported_span.to_ms < span.from_ms &&
-        span.to_ms - span.from_ms < RETRY_DELAY_MS)
-        return true;
-    if (!archive_dir_publish_generation(&f->dir, f->next_number)) return false;
-    printf("full backup %u: complete\n", f->next_number);
-    archive_dir_generation_path(&f->dir, f->next_number, false, f->next->generation.path);
-    close_recorder(&f->current);
-    f->current = f->next;
-    f->next = NULL;
-    f->next_number = 0;
-    f->prune_due_ms = 0;
-    f->should_retry = true;
-    (void)feed_reader_query(&f->current->reader, 2, (const char *const[]){"BACKUP", "DONE"});
-    return true;
-}
-
-static bool is_full_backup_due(const struct continuous_backup *f)
-{
-    if (f->current == NULL) return true;
-    const int64_t start_ms = catalog_span_at(&f->current->generation.catalog, 0).from_ms;
-    return f->reported_span.to_ms - start_ms >= (int64_t)f->options->full_every_ms;
-}
-
-static bool poll_next_generation(struct continuous_backup *f, int timeout_ms)
-{
-    if (f->base_pid != 0) return poll_base_backup(f);
-    if (f->next == NULL)
-        return !is_full_backup_due(f) || clock_ms() < f->retry_due_ms || begin_next_generation(f);
-    recorder_process_events(f->next, timeout_ms);
-    if (f->next->state == RECORDER_RUNNING) return publish_next_if_restorable(f);
-    f->should_retry = f->next->state == RECORDER_GAP;
-    return abandon_next_generation(f);
-}
-
-/* ---- the current generation ---- */
-
-static void report_span(struct continuous_backup *f, struct archive_span span)
+static void print_span(struct continuous_backup *f, struct archive_span span)
 {
     char from[TIMESTAMP_TEXT_MAX], last[TIMESTAMP_TEXT_MAX];
 
+    if (span.to_ms <= f->reported_span.to_ms) return;
     timestamp_format(span.from_ms, from);
     if (f->reported_span.to_ms != 0 && span.from_ms > f->reported_span.to_ms + 1)
-        fprintf(stderr, "sennit: gap in the backup: times between %s and %s cannot be restored\n",
+        fprintf(stderr,
+                "sennit: gap in the backup: times between %s and %s cannot be restored for all "
+                "keyspaces\n",
                 timestamp_format(f->reported_span.to_ms, last), from);
     if (span.from_ms != f->reported_span.from_ms) printf("following: restorable from %s\n", from);
     f->reported_span = span;
 }
 
-/* Deletes the oldest generations while they end more than --keep before the newest time. */
-static bool prune_old_generations(struct continuous_backup *f)
+/* Prints the whole spans that have become durable. */
+static void print_durable_spans(struct continuous_backup *f, const struct segment_writer *w)
 {
-    char path[PATH_MAX];
-    bool is_old = true;
-
-    if (f->options->keep_ms == 0 || clock_ms() < f->prune_due_ms) return true;
-    f->prune_due_ms = clock_ms() + PRUNE_INTERVAL_MS;
-    while (is_old && archive_dir_n_generations(&f->dir) > 1) {
-        struct archive_generation g;
-        uint32_t number = 0;
-        /* Find the oldest readable generation. Older, unreadable generations are deleted together
-         * with that generation. */
-        bool is_read = false;
-        for (size_t i = 0; !is_read && i + 1 < archive_dir_n_generations(&f->dir); i++) {
-            number = archive_dir_generation_at(&f->dir, i);
-            is_read = generation_open(&g, &f->mem,
-                                      archive_dir_generation_path(&f->dir, number, false, path)) &&
-                      generation_load_catalog(&g, true);
-            is_old = is_read && f->reported_span.to_ms - catalog_last_span(&g.catalog).to_ms >
-                                    (int64_t)f->options->keep_ms;
-            generation_close(&g);
-        }
-        if (!is_old) break;
-        printf("full backup %u: deleted\n", archive_dir_generation_at(&f->dir, 0));
-        if (!archive_dir_delete_oldest(&f->dir)) return false;
+    if (w->durable.to_ms <= f->reported_span.to_ms) return;
+    for (size_t i = 0; i < span_list_count(&w->state.spans); i++) {
+        const struct listed_span *span = span_list_at(&w->state.spans, i);
+        if (span->excluded.len == 0 && span->times.to_ms < w->durable.from_ms)
+            print_span(f, span->times);
     }
+    print_span(f, w->durable);
+}
+
+/* Sends BACKUP REPORT, so that the servers keep their logs and show this backup's state. */
+static void report_to_cluster(struct continuous_backup *f, const char *problem)
+{
+    char path[PATH_MAX], time[24];
+    const char *name = f->options.dir;
+
+    f->report_due_ms = clock_ms() + REPORT_INTERVAL_MS;
+    if (!f->source.has_cluster_feed) return;
+    if (name[0] != '/' && !object_location_is_s3(name) && realpath(name, path) != NULL) name = path;
+    if (strlen(name) > REPORT_NAME_MAX) name += strlen(name) - REPORT_NAME_MAX;
+    snprintf(time, sizeof time, "%lld", (long long)f->reported_span.to_ms);
+    backup_source_notify(&f->source, problem != NULL ? 6 : 5,
+                         (const char *const[]){"BACKUP", "REPORT", name, "backup", time, problem});
+}
+
+static const char *recent_problem(const struct cluster_recorder *r)
+{
+    return r != NULL && r->problem_ms != 0 && clock_ms() - r->problem_ms < REPORT_INTERVAL_MS
+               ? r->problem
+               : NULL;
+}
+
+/* ---- recorders ---- */
+
+static struct cluster_recorder *open_recorder(struct continuous_backup *f, struct segment_name name,
+                                              struct generation_state state)
+{
+    struct cluster_recorder *r = &f->recorders[f->current == &f->recorders[0]];
+
+    name.epoch = f->claim.epoch;
+    cluster_recorder_open(r, &f->archive, &f->options, name, state);
+    return r;
+}
+
+/* Ends a generation, and deletes it if it cannot restore anything. Returns false if the store has
+ * failed. */
+static bool close_recorder(struct continuous_backup *f, struct cluster_recorder **recorder)
+{
+    struct cluster_recorder *r = *recorder;
+
+    if (r == NULL) return true;
+    const uint32_t number = r->writer.name.generation;
+    const bool is_useless = span_list_count(&r->writer.state.spans) == 0;
+    if (!is_useless) cluster_recorder_finish(r);
+    if (r == f->current) print_durable_spans(f, &r->writer);
+    f->has_store_failed |= r->writer.has_failed;
+    cluster_recorder_close(r);
+    *recorder = NULL;
+    if (is_useless) f->unused_number = number;
+    return !f->has_store_failed &&
+           (!is_useless || archive_delete_segments(&f->archive, number, f->claim.epoch));
+}
+
+static void stop_format1(struct continuous_backup *f)
+{
+    if (f->has_format1) format1_backup_close(&f->format1);
+    f->has_format1 = false;
+}
+
+/* ---- the next generation ---- */
+
+static bool is_full_backup_due(const struct continuous_backup *f)
+{
+    if (f->current == NULL) return f->source.has_cluster_feed;
+
+    const struct span_list *spans = &f->current->writer.state.spans;
+    const struct archive_span extent = span_list_extent(spans, &(struct arg_list){0});
+    return extent.to_ms - extent.from_ms >= (int64_t)f->options.full_every_ms ||
+           span_list_count(spans) >= GENERATION_SPANS_MAX;
+}
+
+static bool begin_next_generation(struct continuous_backup *f)
+{
+    struct generation_state state = generation_state_new(&f->mem);
+    uint32_t number = f->unused_number;
+
+    f->retry_due_ms = clock_ms() + RETRY_DELAY_MS;
+    if (!backup_source_refresh(&f->source)) {
+        print_problem("%s", f->source.link.error);
+        return f->should_retry;
+    }
+    if (!archive_list(&f->archive)) return f->should_retry;
+    if (!writer_claim_is_current(&f->claim, &f->archive)) return false;
+    const size_t n = archive_n_generations(&f->archive);
+    if (number == 0) number = n == 0 ? 1 : archive_generation_at(&f->archive, n - 1) + 1;
+    f->unused_number = 0;
+    if (!archive_delete_segments(&f->archive, number, f->claim.epoch)) return f->should_retry;
+
+    printf("full backup %u: started\n", number);
+    state.identity = (struct generation_identity){f->source.cluster, entropy_u64() | 1,
+                                                  cluster_recorder_selection(&f->options)};
+    f->next = open_recorder(f, (struct segment_name){number, 1, 0, 0}, state);
+    return f->next->state == RECORDER_RUNNING || (close_recorder(f, &f->next) && f->should_retry);
+}
+
+/* Replaces the previous generation once that generation can be restored up to the start of the next
+ * one, or is stuck. */
+static bool switch_to_next_if_restorable(struct continuous_backup *f)
+{
+    const struct archive_span span = f->next->writer.durable;
+    const bool has_previous = f->current != NULL || (f->has_format1 && f->format1.current != NULL);
+    const int64_t previous_ms = f->current != NULL ? last_whole_span(f->current).to_ms
+                                                   : f->reported_span.to_ms;
+
+    if (span.to_ms == 0 ||
+        (has_previous && previous_ms < span.from_ms && span.to_ms - span.from_ms < RETRY_DELAY_MS))
+        return true;
+    printf("full backup %u: complete\n", f->next->writer.name.generation);
+    stop_format1(f);
+    if (!close_recorder(f, &f->current)) return false;
+    f->current = f->next;
+    f->next = NULL;
+    f->should_retry = true;
+    f->retry_due_ms = f->report_due_ms = 0;
+    backup_source_notify(&f->source, 2, (const char *const[]){"BACKUP", "DONE"});
     return true;
 }
 
+static bool poll_next_generation(struct continuous_backup *f, int timeout_ms)
+{
+    if (f->next == NULL)
+        return !is_full_backup_due(f) || clock_ms() < f->retry_due_ms || begin_next_generation(f);
+    cluster_recorder_poll(f->next, timeout_ms);
+    if (f->next->state == RECORDER_RUNNING) return switch_to_next_if_restorable(f);
+    f->should_retry = f->next->state == RECORDER_GAP || f->next->writer.has_failed;
+    f->retry_due_ms = clock_ms() + RETRY_DELAY_MS;
+    return close_recorder(f, &f->next) && f->should_retry;
+}
+
+/* ---- the current generation ---- */
+
 static bool poll_current_generation(struct continuous_backup *f, int timeout_ms)
 {
+    if (f->has_format1) {
+        if (!format1_backup_poll(&f->format1, timeout_ms)) return false;
+        print_span(f, f->format1.span);
+        f->should_retry |= f->format1.should_retry;
+        return true;
+    }
     if (f->current == NULL) {
         if (f->next == NULL) sleep_ms(WAIT_MS);
         return true;
     }
-    recorder_process_events(f->current, timeout_ms);
-    if (f->current->state == RECORDER_FAILED) return false;
-    if (f->current->state == RECORDER_RUNNING) {
-        report_span(f, catalog_last_span(&f->current->generation.catalog));
-        return prune_old_generations(f);
+    cluster_recorder_poll(f->current, timeout_ms);
+    print_durable_spans(f, &f->current->writer);
+    return f->current->state == RECORDER_RUNNING ||
+           (f->current->state == RECORDER_GAP && close_recorder(f, &f->current));
+}
+
+/* Applies --keep if a generation has ended, or the oldest one has become old enough. */
+static bool prune_if_due(struct continuous_backup *f)
+{
+    const uint32_t current = f->current != NULL ? f->current->writer.name.generation
+                             : f->has_format1   ? f->format1.current_number
+                                                : 0;
+    const int64_t oldest_ms = f->reported_span.to_ms - (int64_t)f->options.keep_ms;
+
+    if (f->options.keep_ms == 0 || current == 0 ||
+        (current == f->pruned_generation && oldest_ms <= f->oldest_kept_ms))
+        return true;
+    if (!archive_list(&f->archive)) return false;
+    f->pruned_generation = current;
+    return writer_claim_is_current(&f->claim, &f->archive) &&
+           archive_prune(&f->archive, current, oldest_ms, &f->oldest_kept_ms);
+}
+
+static bool run_periodic_tasks(struct continuous_backup *f)
+{
+    const bool is_s3 = object_location_is_s3(f->options.dir);
+
+    if (clock_ms() >= f->report_due_ms) {
+        if (!f->source.has_cluster_feed && !backup_source_refresh(&f->source))
+            print_problem("%s", f->source.link.error);
+        report_to_cluster(f, recent_problem(f->current != NULL ? f->current : f->next));
     }
-    close_recorder(&f->current);
+    if (clock_ms() >= f->claim_due_ms) {
+        f->claim_due_ms = clock_ms() +
+                          (is_s3 ? S3_CLAIM_CHECK_INTERVAL_MS : CLAIM_CHECK_INTERVAL_MS);
+        if (archive_list(&f->archive) && !writer_claim_is_current(&f->claim, &f->archive))
+            return false;
+    }
+    if (prune_if_due(f)) return true;
+    f->has_store_failed = f->archive.epoch <= f->claim.epoch;
+    return false;
+}
+
+/* ---- starting ---- */
+
+/* Continues a generation of format 2 after its last intact cut, if that is possible. */
+static struct cluster_recorder *resume_generation(struct continuous_backup *f,
+                                                  struct stored_generation *g)
+{
+    const struct generation_state state = g->state;
+
+    if (g->n_segments == 0 || g->objects.missing != 0) return NULL;
+    if (state.identity.selection != cluster_recorder_selection(&f->options)) {
+        print_problem("full backup %u was made with other --keyspace or --no-users options, and is "
+                      "not continued",
+                      g->objects.number);
+        return NULL;
+    }
+    const struct segment_name *last = chain_at(&g->objects, g->n_segments - 1);
+    g->state = generation_state_new(&f->mem);
+    return open_recorder(
+        f, (struct segment_name){last->generation, last->number + 1, 0, last->epoch}, state);
+}
+
+/* Loads the newest generation into g[0]. If that is not complete, loads the one before into g[1].
+ * Leaves the number 0 in an unused element. */
+static bool load_newest_generations(struct continuous_backup *f, struct stored_generation g[2])
+{
+    size_t n = 0;
+
+    for (size_t i = archive_n_generations(&f->archive); n < 2 && i-- > 0; n++) {
+        if (!stored_generation_load(&g[n], &f->archive, archive_generation_at(&f->archive, i),
+                                    false) ||
+            !writer_claim_check_cluster(&f->archive, g[n].state.identity.cluster,
+                                        f->source.cluster))
+            return false;
+        f->source.has_cluster_feed |= g[n].objects.epoch != 0;
+        if (span_list_last_whole(&g[n].state.spans).to_ms != 0) break;
+    }
     return true;
 }
 
-static bool start_continuous_backup(struct continuous_backup *f)
+static bool check_format_is_supported(const struct continuous_backup *f)
 {
-    if (!link_open(&f->link, &f->target, CALL_TIMEOUT_MS)) {
-        print_problem("%s", f->link.error);
-        return false;
-    }
-    if (!connect_to_any_server(f) ||
-        !archive_dir_open_for_writing(&f->dir, &f->mem, f->options->dir))
-        return false;
-    const size_t n = archive_dir_n_generations(&f->dir);
-    if (n == 0) return true;
+    if (f->source.has_cluster_feed ||
+        (f->options.key_file == NULL && !object_location_is_s3(f->options.dir)))
+        return true;
+    print_problem("a continuous backup %s needs feature level 5; finish the upgrade first",
+                  f->options.key_file != NULL ? "with --key-file" : "to S3");
+    return false;
+}
 
-    f->current = open_recorder(f, archive_dir_generation_at(&f->dir, n - 1), true);
-    if (f->current->state == RECORDER_RUNNING) {
-        f->should_retry = true;
-        report_span(f, catalog_last_span(&f->current->generation.catalog));
+static bool resume_generations(struct continuous_backup *f, struct stored_generation g[2])
+{
+    struct stored_generation *complete = g[1].objects.number != 0 ? &g[1] : &g[0];
+    const struct archive_span span = span_list_last_whole(&complete->state.spans);
+    const bool is_newest_complete = span_list_last_whole(&g[0].state.spans).to_ms != 0;
+    const bool resumes_format1 = span.to_ms != 0 && complete->objects.is_format1 &&
+                                 f->options.key_file == NULL &&
+                                 !object_location_is_s3(f->options.dir);
+
+    print_span(f, span);
+    report_to_cluster(f, NULL);
+    f->has_format1 = resumes_format1 || !f->source.has_cluster_feed;
+    if (f->has_format1 && !format1_backup_open(&f->format1, &f->mem, &f->options, &f->source,
+                                               resumes_format1 ? complete->objects.number : 0))
+        return false;
+    f->format1.lock_fd = f->claim.lock_fd;
+    if (span.to_ms != 0) f->current = resume_generation(f, complete);
+    if (!is_newest_complete && span_list_count(&g[0].state.spans) > 0)
+        f->next = resume_generation(f, &g[0]);
+    else if (!is_newest_complete && !g[0].is_damaged && g[0].objects.epoch != 0)
+        f->unused_number = g[0].objects.number;
+    f->should_retry |= f->current != NULL;
+    return true;
+}
+
+/* Claims the archive, and continues its newest generations. */
+static bool start_writing(struct continuous_backup *f)
+{
+    struct stored_generation g[2] = {{.state = generation_state_new(&f->mem)},
+                                     {.state = generation_state_new(&f->mem)}};
+    const bool ok = load_newest_generations(f, g) && check_format_is_supported(f) &&
+                    writer_claim_take(&f->claim, &f->archive, &f->options, f->source.cluster,
+                                      max_u64(g[0].objects.epoch, g[1].objects.epoch)) &&
+                    resume_generations(f, g);
+
+    stored_generation_free(&g[0]);
+    stored_generation_free(&g[1]);
+    return ok;
+}
+
+/* Records until a signal or a failure, and then closes all generations. */
+static bool record_until_stopped(struct continuous_backup *f)
+{
+    const bool is_restart = f->claim.epoch != 0;
+    bool ok = start_writing(f);
+
+    f->has_store_failed |= !ok && is_restart;
+    while (ok && !is_stopping) {
+        const bool has_previous = f->current != NULL || f->has_format1;
+        const int timeout_ms = has_previous && f->next != NULL ? SHARED_WAIT_MS : WAIT_MS;
+        ok = poll_current_generation(f, f->next != NULL ? 0 : timeout_ms) &&
+             poll_next_generation(f, timeout_ms) && run_periodic_tasks(f);
     }
-    return f->current->state != RECORDER_FAILED;
+    stop_format1(f);
+    ok = close_recorder(f, &f->next) && ok;
+    return close_recorder(f, &f->current) && ok;
+}
+
+/* Waits until S3 is available again after a failure. Returns false if the command must end. */
+static bool wait_for_store(struct continuous_backup *f)
+{
+    uint32_t n_pending;
+
+    if (!f->has_store_failed || !f->should_retry || !object_location_is_s3(f->options.dir))
+        return false;
+    do {
+        report_to_cluster(f, object_store_error(f->archive.store));
+        sleep_ms(RETRY_DELAY_MS);
+        while (object_store_poll(f->archive.store, WAIT_MS, &n_pending) == OBJECT_OK &&
+               n_pending > 0 && !is_stopping) {
+        }
+    } while (!is_stopping && !(archive_list(&f->archive) && backup_source_refresh(&f->source)));
+    f->has_store_failed = false;
+    f->unused_number = f->pruned_generation = 0;
+    return !is_stopping && writer_claim_is_current(&f->claim, &f->archive);
+}
+
+static void install_signal_handlers(void)
+{
+    const struct sigaction stop = {.sa_handler = on_signal};
+
+    sigaction(SIGINT, &stop, NULL);
+    sigaction(SIGTERM, &stop, NULL);
+    sigaction(SIGALRM, &stop, NULL);
+    signal(SIGCHLD, SIG_DFL);
+    signal(SIGXFSZ, SIG_IGN); /* A write beyond the file size limit then returns an error. */
 }
 
 int archive_run_continuous_backup(const struct archive_options *options)
 {
     static struct continuous_backup f;
-    const struct sigaction stop = {.sa_handler = on_stop_signal};
+    const struct object_store_options store = {options->dir, options->key_file,
+                                               .is_interrupted = is_interrupted};
     char last[TIMESTAMP_TEXT_MAX];
+    bool ok = false;
 
-    f = (struct continuous_backup){options, *options, *options->target, memory_new_allocator(0),
-                                   .dir.fd = -1};
-    f.recorder_options.target = &f.target;
+    f = (struct continuous_backup){*options, memory_new_allocator(0), .claim.lock_fd = -1};
+    f.options.target = &f.source.target;
     setvbuf(stdout, NULL, _IOLBF, 0);
-    sigaction(SIGINT, &stop, NULL);
-    sigaction(SIGTERM, &stop, NULL);
-    signal(SIGCHLD, SIG_DFL);
-    signal(SIGXFSZ, SIG_IGN); /* A write beyond the file size limit then returns an error. */
-    bool ok = start_continuous_backup(&f);
-    while (ok && !is_stopping) {
-        const int timeout_ms = f.current != NULL && f.next != NULL ? SHARED_WAIT_MS : WAIT_MS;
-        ok = poll_current_generation(&f, f.next != NULL ? 0 : timeout_ms) &&
-             poll_next_generation(&f, timeout_ms);
+    if (!backup_source_open(&f.source, options->target)) return 1;
+    if (check_format_is_supported(&f) && archive_open(&f.archive, &f.mem, &store) &&
+        writer_claim_prepare(&f.claim, &f.archive, options, f.source.cluster)) {
+        install_signal_handlers();
+        do {
+            ok = record_until_stopped(&f);
+        } while (!ok && wait_for_store(&f));
     }
-    (void)abandon_next_generation(&f);
-    close_recorder(&f.current);
-    link_close(&f.link);
-    archive_dir_close(&f.dir);
+    /* A replaced writer must not overwrite its successor's report. */
+    if (f.claim.epoch != 0 && options->epoch == 0 && f.archive.epoch <= f.claim.epoch)
+        report_to_cluster(&f, f.has_store_failed ? object_store_error(f.archive.store)
+                                                 : "`sennit backup --follow` has exited");
+    writer_claim_close(&f.claim);
+    archive_close(&f.archive);
     if (f.reported_span.to_ms != 0)
         printf("stopped: restorable up to %s\n", timestamp_format(f.reported_span.to_ms, last));
     return !ok;

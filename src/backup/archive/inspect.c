@@ -3,110 +3,112 @@
 #include <stdio.h>
 
 #include "backup/archive/archive.h"
-#include "backup/archive/directory.h"
-#include "backup/archive/generation.h"
+#include "backup/archive/stored_generation.h"
 #include "backup/archive/timestamp.h"
-#include "backup/backup_dir.h"
 #include "host/os/memory.h"
 #include "libclient/output/json_print.h"
 #include "libclient/report.h"
+#include "mirror/feed/parse.h"
 
-static bool verify_shard(struct backup_dir *dir, const struct manifest_shard *shard)
+struct inspection {
+    struct span_list spans;
+    size_t n_complete, n_damaged; /* A damaged generation does not count as complete. */
+};
+
+static void add_span_json(struct buf *doc, const struct listed_span *span)
 {
-    struct shard_reader reader;
-    struct backup_record record;
-    bool end = false, ok = shard_reader_open(&reader, dir, shard);
+    struct bytes names = buf_bytes(&span->excluded);
+    char time[TIMESTAMP_TEXT_MAX];
 
-    while (ok && !end)
-        ok = shard_reader_next(&reader, &record, &end);
-    shard_reader_close(&reader);
-    return ok;
-}
-
-static bool verify_base_backup(struct mem *mem, const char *generation)
-{
-    static struct backup_dir dir;
-    char path[PATH_MAX + 8];
-    struct manifest m;
-
-    snprintf(path, sizeof path, "%s/base", generation);
-    bool ok = backup_dir_open(&dir, mem, path, &m);
-    for (uint32_t i = 0; ok && i < m.n_shards; i++)
-        ok = verify_shard(&dir, &m.shards[i]);
-    if (!ok) print_problem("%s", dir.error);
-    manifest_free(&m);
-    backup_dir_close(&dir);
-    return ok;
-}
-
-/* Appends the spans of a generation to `spans`, and joins spans that overlap. */
-static void merge_spans(struct buf *spans, const struct archive_catalog *c)
-{
-    for (size_t i = 0; i < catalog_n_spans(c); i++) {
-        const struct archive_span span = catalog_span_at(c, i);
-        struct archive_span *last = spans->len == 0
-                                        ? NULL
-                                        : (void *)(spans->at + spans->len - sizeof span);
-        if (last == NULL || span.from_ms > last->to_ms + 1 || span.from_ms < last->from_ms)
-            buf_put(spans, &span, sizeof span);
-        else if (span.to_ms > last->to_ms)
-            last->to_ms = span.to_ms;
+    json_open(doc, NULL, '{');
+    json_add_str(doc, "from", timestamp_format(span->times.from_ms, time));
+    json_add_str(doc, "to", timestamp_format(span->times.to_ms, time));
+    json_add_int(doc, "from_ms", span->times.from_ms);
+    json_add_int(doc, "to_ms", span->times.to_ms);
+    if (names.len > 0) {
+        json_open(doc, "without", '[');
+        for (struct bytes name; (name = feed_pop_word(&names)).len > 0;)
+            json_add_text(doc, NULL, name);
+        json_close(doc, ']');
     }
+    json_close(doc, '}');
 }
 
-static void print_restorable_spans(const struct buf *spans, size_t n_generations, bool json)
+static void print_json(const struct inspection *in)
 {
-    const struct archive_span *all = (const void *)spans->at;
-    char from[TIMESTAMP_TEXT_MAX], to[TIMESTAMP_TEXT_MAX];
     struct buf doc = json_begin();
 
     json_open(&doc, NULL, '{');
-    json_add_uint(&doc, "full_backups", n_generations);
-    json_open(&doc, "spans", '[');
-    for (size_t i = 0; i < spans->len / sizeof *all; i++) {
-        timestamp_format(all[i].from_ms, from);
-        timestamp_format(all[i].to_ms, to);
-        if (!json) printf("restorable: %s to %s\n", from, to);
-        json_open(&doc, NULL, '{');
-        json_add_str(&doc, "from", from);
-        json_add_str(&doc, "to", to);
-        json_add_int(&doc, "from_ms", all[i].from_ms);
-        json_add_int(&doc, "to_ms", all[i].to_ms);
-        json_close(&doc, '}');
+    json_add_uint(&doc, "full_backups", in->n_complete);
+    for (int is_partial = 0; is_partial <= 1; is_partial++) {
+        json_open(&doc, is_partial ? "partial_spans" : "spans", '[');
+        for (size_t i = 0; i < span_list_count(&in->spans); i++)
+            if ((span_list_at(&in->spans, i)->excluded.len > 0) == is_partial)
+                add_span_json(&doc, span_list_at(&in->spans, i));
+        json_close(&doc, ']');
     }
-    json_close(&doc, ']');
     json_close(&doc, '}');
-    if (json)
-        json_print_line(stdout, &doc);
-    else
-        buf_free(&doc);
+    json_print_line(stdout, &doc);
 }
 
-int archive_list_or_verify(const char *path, bool verifies, bool json)
+/* The whole spans come last, because scripts take the last word as the newest restorable time. */
+static void print_text(const struct inspection *in)
+{
+    char from[TIMESTAMP_TEXT_MAX], to[TIMESTAMP_TEXT_MAX];
+
+    for (int is_partial = 1; is_partial >= 0; is_partial--) {
+        for (size_t i = 0; i < span_list_count(&in->spans); i++) {
+            const struct listed_span *s = span_list_at(&in->spans, i);
+            if ((s->excluded.len > 0) != is_partial) continue;
+            printf("restorable%s%.*s: %s to %s\n", is_partial ? " without " : "",
+                   (int)s->excluded.len, is_partial ? (const char *)s->excluded.at : "",
+                   timestamp_format(s->times.from_ms, from), timestamp_format(s->times.to_ms, to));
+        }
+    }
+}
+
+static bool inspect_generations(struct archive *a, bool verifies, struct inspection *out)
+{
+    bool ok = true;
+
+    for (size_t i = 0; ok && i < archive_n_generations(a); i++) {
+        struct stored_generation g;
+        ok = stored_generation_load(&g, a, archive_generation_at(a, i), verifies);
+        span_list_add_all(&out->spans, &g.state.spans);
+        out->n_damaged += g.is_damaged;
+        out->n_complete += !g.is_damaged && span_list_last_whole(&g.state.spans).to_ms != 0;
+        stored_generation_free(&g);
+    }
+    return ok;
+}
+
+static int print_inspection(const struct inspection *in, const char *location, bool verifies,
+                            bool json)
+{
+    const size_t n = in->n_complete + in->n_damaged;
+
+    if (verifies && n > 0 && in->n_damaged == 0 && !json)
+        printf("verified: %zu full backup%s with changes\n", n, n == 1 ? "" : "s");
+    if (json && (n > 0 || span_list_count(&in->spans) > 0)) print_json(in);
+    if (!json) print_text(in);
+    fflush(stdout);
+    if (n == 0) return archive_report_incomplete(location);
+    if (in->n_damaged == 0) return 0;
+    return print_problem("%zu of %zu full backups in %s cannot be read%s", in->n_damaged, n,
+                         location, span_list_count(&in->spans) > 0 ? " completely" : "");
+}
+
+int archive_list_or_verify(const char *location, const char *key_file, bool verifies, bool json)
 {
     struct mem mem = memory_new_allocator(0);
-    struct buf spans = buf_new(&mem);
-    struct archive_dir dir;
-    size_t n_bad = 0;
-    const bool is_open = archive_dir_open(&dir, &mem, path);
-    const size_t n = is_open ? archive_dir_n_generations(&dir) : 0;
+    struct inspection in = {span_list_new(&mem), 0, 0};
+    struct archive a;
+    const int code = archive_open_existing(&a, &mem, location, key_file) &&
+                             inspect_generations(&a, verifies, &in)
+                         ? print_inspection(&in, location, verifies, json)
+                         : 1;
 
-    for (size_t i = 0; i < n; i++) {
-        struct archive_generation g;
-        char name[PATH_MAX];
-        archive_dir_generation_path(&dir, archive_dir_generation_at(&dir, i), false, name);
-        if (generation_open(&g, &mem, name) && generation_load_catalog(&g, !verifies) &&
-            (!verifies || verify_base_backup(&mem, name)))
-            merge_spans(&spans, &g.catalog);
-        else
-            n_bad++;
-        generation_close(&g);
-    }
-    if (is_open && verifies && n_bad == 0 && !json)
-        printf("verified: %zu full backup%s with changes\n", n, n == 1 ? "" : "s");
-    if (is_open) print_restorable_spans(&spans, n - n_bad, json);
-    buf_free(&spans);
-    archive_dir_close(&dir);
-    if (n_bad > 0) print_problem("%zu of %zu full backups in %s cannot be read", n_bad, n, path);
-    return !is_open || n_bad > 0;
+    span_list_free(&in.spans);
+    archive_close(&a);
+    return code;
 }

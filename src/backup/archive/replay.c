@@ -4,6 +4,7 @@
 
 #include <errno.h>
 
+#include "backup/archive/timestamp.h"
 #include "base/hash.h"
 #include "data/mirror_effects.h"
 #include "host/os/entropy.h"
@@ -17,21 +18,25 @@ enum {
     /* Estimated memory use of one effect, which may change a whole page. */
     EFFECT_COST_BYTES = 4096,
     FLUSH_BATCH_KEYS = 4096,
+    MOVE_CHUNK_BYTES = 1 << 20,
     POSITION_SLOT_SHIFT = 48,
     ENGINE_MEMORY_BYTES = 128 << 20,
 };
 
 static const struct term placeholder_term = {1};
 
-bool replay_open(struct archive_replay *r, struct backup_dir *dir,
-                 const struct manifest_shard *shards, uint32_t n)
+bool replay_open(struct archive_replay *r, struct backup_dir *dir, uint32_t first_shard, uint32_t n)
 {
     const struct kv_rocksdb_config config = {
         .dir = dir->path, .mode = ROCKSDB_CREATE, .memory_bytes = ENGINE_MEMORY_BYTES};
     struct kv_rocksdb_error error;
     bool found;
 
-    *r = (struct archive_replay){dir->mem, dir, kv_rocksdb_open(&config, &error), .index = 1,
+    *r = (struct archive_replay){dir->mem,
+                                 dir,
+                                 kv_rocksdb_open(&config, &error),
+                                 .index = 1,
+                                 .first_shard = first_shard,
                                  .prng = prng_seed(entropy_u64())};
     if (r->engine == NULL) {
         print_problem("cannot create a store in %s: %s", dir->path, error.text);
@@ -40,7 +45,7 @@ bool replay_open(struct archive_replay *r, struct backup_dir *dir,
     r->stores = mem_alloc(r->mem, n * sizeof(struct store *));
     for (; r->n_stores < n; r->n_stores++)
         r->stores[r->n_stores] = store_open(
-            &(struct store_config){.group = {shards[r->n_stores].shard},
+            &(struct store_config){.group = {first_shard + r->n_stores},
                                    .kv = kv_rocksdb_as_kv(r->engine),
                                    .mem = r->mem},
             &found);
@@ -69,6 +74,8 @@ static bool checkpoint_all_stores(struct archive_replay *r)
 {
     const struct store_base base = {.index = {r->index}, .term = placeholder_term};
 
+    if (r->checkpoint_index == r->index) return true;
+    r->checkpoint_index = r->index;
     for (uint32_t i = 0; i < r->n_stores; i++) {
         struct kv_job *job = store_checkpoint_job(r->stores[i], &base);
         const int error = kv_rocksdb_run_job(r->engine, job);
@@ -118,10 +125,19 @@ static bool commit_staged_effects(struct archive_replay *r, struct store *s)
     }
 }
 
-/* Appends an effect that deletes each of the next keys from *from up to the hash slot
- * `slot_last`, and advances *from. */
-static void encode_delete_batch(struct store *s, struct key_position *from, uint64_t slot_last,
-                                struct buf *out)
+static bool is_key_selected(const struct key_selection *keys, struct bytes key)
+{
+    const uint16_t slot = key_slot(key);
+
+    return keys->slot_first <= slot && slot <= keys->slot_last &&
+           (keys->skipped_slots == NULL || !keys->skipped_slots[slot]) &&
+           (keys->prefix.len == 0 || bytes_equal(manifest_key_prefix(key), keys->prefix));
+}
+
+/* Appends an effect that deletes each selected key among the next keys from *from on, and advances
+ * *from. Returns whether more keys may follow. */
+static bool encode_delete_batch(struct store *s, struct key_position *from,
+                                const struct key_selection *keys, struct buf *out)
 {
     struct key_position at;
     struct bytes key;
@@ -129,33 +145,35 @@ static void encode_delete_batch(struct store *s, struct key_position *from, uint
 
     for (uint32_t n = 0, skip = 0; n < FLUSH_BATCH_KEYS; n++) {
         if (!store_next_key(s, *from, skip, &at, &key, &item) ||
-            at.v >> POSITION_SLOT_SHIFT > slot_last)
-            return;
+            at.v >> POSITION_SLOT_SHIFT > keys->slot_last)
+            return false;
         skip = at.v == from->v ? skip + 1 : 1;
         *from = at;
+        if (!is_key_selected(keys, key)) continue;
         effect_encode(
             out, &(struct effect){.kind = EFFECT_DELETE,
                                   .flags = item_is_tree_type(item.type) ? EFFECT_WAS_COLLECTION : 0,
                                   .key = key});
     }
+    return true;
 }
 
-static bool delete_keys_in_slots(struct archive_replay *r, struct store *s, uint64_t slot_first,
-                                 uint64_t slot_last)
+static bool delete_keys(struct archive_replay *r, struct store *s, const struct key_selection *keys)
 {
-    struct key_position from = {slot_first << POSITION_SLOT_SHIFT};
+    struct key_position from = {keys->slot_first << POSITION_SLOT_SHIFT};
     struct buf deletes = buf_new(r->mem);
     struct effect e;
-    bool ok = commit_staged_effects(r, s);
+    bool ok = commit_staged_effects(r, s), has_more = true;
 
-    do {
+    while (ok && has_more) {
         deletes.len = 0;
-        encode_delete_batch(s, &from, slot_last, &deletes);
+        has_more = encode_delete_batch(s, &from, keys, &deletes);
         for (struct cursor in = cursor_of(buf_bytes(&deletes));
              effect_decode(&in, &e) == EFFECT_OK;)
             stage_effect(r, s, &e);
-        ok = ok && commit_staged_effects(r, s);
-    } while (ok && deletes.len > 0);
+        ok = commit_staged_effects(r, s);
+        store_release_records(s);
+    }
     buf_free(&deletes);
     return ok;
 }
@@ -165,7 +183,7 @@ static bool delete_keys_in_slots(struct archive_replay *r, struct store *s, uint
 struct replay_entry_context {
     struct archive_replay *replay;
     struct store *store;
-    uint64_t slot_first, slot_last;
+    struct key_selection flushed_keys;
     bool has_failed;
 };
 
@@ -190,8 +208,7 @@ static void on_effect_emitted(void *ctx, const struct effect *e)
     if (e->kind != EFFECT_FLUSH)
         stage_effect(entry->replay, entry->store, e);
     else
-        entry->has_failed = !delete_keys_in_slots(entry->replay, entry->store, entry->slot_first,
-                                                  entry->slot_last);
+        entry->has_failed = !delete_keys(entry->replay, entry->store, &entry->flushed_keys);
 }
 
 /* Allows any key, but refuses the entry's remaining effects if an earlier flush has failed. */
@@ -203,10 +220,39 @@ static enum error_code check_effect_key(void *ctx, const struct effect *e)
     return entry->has_failed ? ERROR_CLOSED : ERROR_NONE;
 }
 
-enum replay_result replay_apply_effects(struct archive_replay *r, uint32_t i, struct bytes effects,
-                                        uint64_t slot_first, uint64_t slot_last)
+/* Skips a lock, a fencing token or a request id. */
+static enum error_code skip_portable_effect(void *ctx, const struct effect *e)
 {
-    struct replay_entry_context entry = {r, r->stores[i], slot_first, slot_last, false};
+    struct archive_replay *r = ((struct replay_entry_context *)ctx)->replay;
+
+    if (e->kind != EFFECT_PUT || e->key.len < 2) return ERROR_NONE;
+    r->has_skipped_locks |= e->key.at[0] == SYSTEM_LOCK;
+    r->has_skipped_request_ids |= e->key.at[0] == SYSTEM_DEDUP ||
+                                  e->key.at[0] == SYSTEM_PAXOS_DEDUP;
+    return ERROR_NONE;
+}
+
+static void print_bad_entry(const struct replay_entry *e, bool is_invalid)
+{
+    char text[TIMESTAMP_TEXT_MAX];
+    const char *time = e->time_ms != 0 ? timestamp_format(e->time_ms, text)
+                                       : "the start of a full backup";
+
+    if (is_invalid)
+        print_problem("the backup has a change to keyspace %.*s at %s that is invalid, or that "
+                      "needs a newer sennit version; choose an earlier time with --to",
+                      (int)e->keyspace.len, (const char *)e->keyspace.at, time);
+    else
+        print_problem(
+            "warning: a change to keyspace %.*s at %s does not match the earlier data, so "
+            "a replica may have lost a key; the change was applied as far as possible",
+            (int)e->keyspace.len, (const char *)e->keyspace.at, time);
+}
+
+bool replay_apply_entry(struct archive_replay *r, uint32_t i, const struct replay_entry *e)
+{
+    struct replay_entry_context entry = {
+        r, r->stores[i], {.slot_first = e->slot_first, .slot_last = e->slot_last}, false};
     const struct view view = {.ctx = &entry,
                               .find = find_item_in_store,
                               .emit = on_effect_emitted,
@@ -215,14 +261,63 @@ enum replay_result replay_apply_effects(struct archive_replay *r, uint32_t i, st
     struct buf no_reply = buf_new(r->mem);
     const struct command_call call = {
         .prng = &r->prng, .view = &view, .reply = &(struct reply){.out = &no_reply}};
-    struct mirror_effects m = {
-        .call = &call, .check_key = check_effect_key, .resolves_conflicts = true};
-    const enum error_code refusal = mirror_effects_emit(&m, effects);
+    struct mirror_effects m = {.call = &call,
+                               .check_key = check_effect_key,
+                               .emit_portable = skip_portable_effect,
+                               .resolves_conflicts = true};
+    const bool is_invalid = mirror_effects_emit(&m, e->effects) != ERROR_NONE;
 
-    r->n_conflicts += m.n_conflicts;
-    if (entry.has_failed) return REPLAY_FAILED;
-    if (refusal != ERROR_NONE) return REPLAY_INVALID;
-    return commit_staged_effects(r, entry.store) ? REPLAY_APPLIED : REPLAY_FAILED;
+    if (entry.has_failed) return false;
+    if (is_invalid || (m.n_conflicts > 0 && !e->is_state && !r->has_warned)) {
+        print_bad_entry(e, is_invalid);
+        r->has_warned = true;
+    }
+    return !is_invalid && commit_staged_effects(r, entry.store);
+}
+
+/* ---- moving keys ---- */
+
+static struct store_export *open_export(struct archive_replay *r, uint32_t i)
+{
+    struct store_export *x = store_export_open(r->mem, kv_rocksdb_as_kv(r->engine),
+                                               (struct group_id){r->first_shard + i});
+
+    check(x != NULL);
+    return x;
+}
+
+static bool copy_keys(struct archive_replay *r, uint32_t from, uint32_t to,
+                      const struct key_selection *keys)
+{
+    struct store_export *x = open_export(r, from);
+    struct buf chunk = buf_new(r->mem), selected = buf_new(r->mem);
+    enum export_effects_result result = EXPORT_EFFECTS_CHUNK;
+    struct effect e;
+    bool ok = true;
+
+    while (ok && result == EXPORT_EFFECTS_CHUNK) {
+        size_t budget = SIZE_MAX;
+        chunk.len = selected.len = 0;
+        result = store_export_read_effects(x, MOVE_CHUNK_BYTES, &budget, &chunk);
+        for (struct cursor in = cursor_of(buf_bytes(&chunk)); effect_decode(&in, &e) == EFFECT_OK;)
+            if (is_key_selected(keys, e.key)) effect_encode(&selected, &e);
+        ok = result == EXPORT_EFFECTS_CORRUPT
+                 ? report_rebuild_error(r, strerror(EIO))
+                 : replay_apply_entry(r, to,
+                                      &(struct replay_entry){.effects = buf_bytes(&selected),
+                                                             .keyspace = keys->prefix});
+    }
+    buf_free(&chunk);
+    buf_free(&selected);
+    store_export_close(x);
+    return ok;
+}
+
+bool replay_move_keys(struct archive_replay *r, uint32_t from, uint32_t to,
+                      const struct key_selection *keys)
+{
+    return (to == REPLAY_NO_STORE || (checkpoint_all_stores(r) && copy_keys(r, from, to, keys))) &&
+           delete_keys(r, r->stores[from], keys);
 }
 
 /* ---- the export ---- */
@@ -237,18 +332,18 @@ static void count_records(struct backup_reader *reader, struct bytes bytes)
         bytes = (struct bytes){bytes.at + used, bytes.len - used};
 }
 
-static bool export_shard(struct archive_replay *r, struct manifest_shard *shard)
+bool replay_write_shard_file(struct archive_replay *r, uint32_t i, struct manifest_shard *shard)
 {
+    shard->shard = r->first_shard + i;
+    if (!checkpoint_all_stores(r)) return false;
     struct object_writer *file = shard_file_create(r->dir, shard->shard);
     if (file == NULL) return report_rebuild_error(r, r->dir->error);
 
-    struct store_export *x = store_export_open(r->mem, kv_rocksdb_as_kv(r->engine),
-                                               (struct group_id){shard->shard});
+    struct store_export *x = open_export(r, i);
     struct backup_reader reader = {0};
     struct buf out = buf_new(r->mem);
     bool ok = true;
 
-    check(x != NULL);
     while (ok && store_export_read(x, 4 * BACKUP_RECORD_MAX, &out)) {
         count_records(&reader, buf_bytes(&out));
         ok = shard_file_write(r->dir, file, buf_bytes(&out)) ||
@@ -265,13 +360,4 @@ static bool export_shard(struct archive_replay *r, struct manifest_shard *shard)
     store_export_close(x);
     if (!shard_file_close(r->dir, file, ok) && ok) ok = report_rebuild_error(r, r->dir->error);
     return ok && (reader.has_trailer || report_rebuild_error(r, strerror(EIO)));
-}
-
-bool replay_write_shard_files(struct archive_replay *r, struct manifest_shard *shards)
-{
-    bool ok = checkpoint_all_stores(r);
-
-    for (uint32_t i = 0; ok && i < r->n_stores; i++)
-        ok = export_shard(r, &shards[i]);
-    return ok;
 }

@@ -21,28 +21,46 @@ struct archive_replay {
     struct kv_rocksdb *engine;
     struct store **stores;
     uint32_t n_stores;
-    uint64_t index;           /* The number of entries applied so far. */
-    uint64_t unchecked_bytes; /* Applied since the memory use was last measured. */
-    uint64_t n_conflicts;     /* See struct mirror_effects. */
+    uint64_t index;            /* The number of entries applied so far. */
+    uint64_t checkpoint_index; /* The value of `index` when the stores were last written. */
+    uint64_t unchecked_bytes;  /* Applied since the memory use was last measured. */
+    bool has_warned;           /* Of an entry that did not match the earlier data. */
+    bool has_skipped_locks, has_skipped_request_ids;
+    uint32_t first_shard; /* The shard number of the first store. */
     struct prng prng;
 };
 
-/* Creates an empty store for each of the `n` shard ids. The engine's files are in `dir`.
- * Call replay_close() in either case. */
-MUST_USE bool replay_open(struct archive_replay *r, struct backup_dir *dir,
-                          const struct manifest_shard *shards, uint32_t n);
-/* Frees the stores and the engine's disk space. */
+#define REPLAY_NO_STORE UINT32_MAX
+
+/* Creates `n` empty stores with consecutive shard numbers. The engine's files are in `dir`. Call
+ * replay_close() in either case. */
+MUST_USE bool replay_open(struct archive_replay *r, struct backup_dir *dir, uint32_t first_shard,
+                          uint32_t n);
+/* Frees the stores and the engine's disk space. After a failure, no other call is allowed. */
 void replay_close(struct archive_replay *r);
 
-enum replay_result {
-    REPLAY_APPLIED = 1,
-    REPLAY_INVALID, /* No command produces these effects. No error has been printed. */
-    REPLAY_FAILED,
+struct replay_entry {
+    struct bytes effects;
+    uint64_t slot_first, slot_last; /* The hash slots that a flush deletes. */
+    struct bytes keyspace;          /* For messages. */
+    int64_t time_ms;                /* For messages. Is 0 in a snapshot. */
+    /* The effects set the state of their keys, so a mismatch with the earlier data is normal. */
+    bool is_state;
 };
-/* Applies the effects of one entry to store i. A flush deletes the given hash slots. After any
- * result other than REPLAY_APPLIED, only replay_close() may be called. */
-MUST_USE enum replay_result replay_apply_effects(struct archive_replay *r, uint32_t i,
-                                                 struct bytes effects, uint64_t slot_first,
-                                                 uint64_t slot_last);
-/* Writes the file of each store's shard, and completes the descriptions in `shards`. */
-MUST_USE bool replay_write_shard_files(struct archive_replay *r, struct manifest_shard *shards);
+
+/* Applies an entry to store i, without its locks and request ids. */
+MUST_USE bool replay_apply_entry(struct archive_replay *r, uint32_t i,
+                                 const struct replay_entry *e);
+
+struct key_selection {
+    uint64_t slot_first, slot_last;
+    struct bytes prefix;       /* The keyspace in the keys' names, or empty for all keys. */
+    const bool *skipped_slots; /* NULL, or a flag for each of the SLOTS. */
+};
+
+/* Moves keys to another store, or deletes them if `to` is REPLAY_NO_STORE. */
+MUST_USE bool replay_move_keys(struct archive_replay *r, uint32_t from, uint32_t to,
+                               const struct key_selection *keys);
+/* Writes the shard file of store i, and completes the description in *shard. */
+MUST_USE bool replay_write_shard_file(struct archive_replay *r, uint32_t i,
+                                      struct manifest_shard *shard);

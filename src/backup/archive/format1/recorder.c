@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Turns the events of the feed reader into records. See recorder.h. */
-#include "backup/archive/recorder.h"
+#include "backup/archive/format1/recorder.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -293,19 +293,13 @@ void recorder_process_events(struct feed_recorder *r, int timeout_ms)
 
 /* ---- opening ---- */
 
-static void resume_generation(struct feed_recorder *r, uint64_t cluster)
+static void resume_generation(struct feed_recorder *r)
 {
     const struct archive_catalog *c = &r->generation.catalog;
     const struct catalog_stream *s;
 
     if (!generation_load_catalog(&r->generation, true)) {
         r->state = RECORDER_GAP;
-        return;
-    }
-    if (c->cluster != cluster) {
-        print_problem("%s is a backup of cluster %016" PRIx64 ", but the server belongs to cluster "
-                      "%016" PRIx64 "; choose a new directory",
-                      r->options->dir, c->cluster, cluster);
         return;
     }
     if (!generation_resume_writing(&r->generation)) return;
@@ -328,7 +322,7 @@ void recorder_open(struct feed_recorder *r, struct mem *mem, const struct archiv
     if (!feed_reader_open(&r->reader, options->target, &feed))
         print_problem("%s", r->reader.link.error);
     else if (resumes)
-        resume_generation(r, cluster);
+        resume_generation(r);
     else if (generation_begin_segment(&r->generation, cluster))
         r->state = RECORDER_RUNNING;
 }

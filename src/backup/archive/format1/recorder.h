@@ -5,16 +5,9 @@
 #pragma once
 
 #include "backup/archive/archive.h"
-#include "backup/archive/generation.h"
+#include "backup/archive/format1/generation.h"
 #include "data/archive/horizon.h"
 #include "mirror/feed/reader.h"
-
-enum recorder_state {
-    RECORDER_RUNNING = 1,
-    /* A feed cannot be continued, so a new generation is needed. The reason was printed. */
-    RECORDER_GAP,
-    RECORDER_FAILED, /* A permanent failure, which was printed. */
-};
 
 struct feed_recorder {
     const struct archive_options *options;

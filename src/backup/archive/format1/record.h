@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Encodes and decodes the records in the segments of a continuous backup.
+/* Encodes and decodes the records in the segments of a continuous backup of format 1.
  * docs/internals/disk-format.md has the format. */
 #pragma once
 
+#include "backup/archive/spans.h"
 #include "data/archive/cut.h"
 
 enum archive_record_kind {
@@ -19,11 +20,6 @@ enum archive_flag {
     /* The entry belongs to a snapshot, or the stream's snapshot is incomplete. */
     ARCHIVE_SNAPSHOT = 1,
     ARCHIVE_FINISHED = 2, /* A resharding has ended the stream. */
-};
-
-/* A range of restorable times, in Unix milliseconds. Both ends are included. */
-struct archive_span {
-    int64_t from_ms, to_ms;
 };
 
 struct archive_head {

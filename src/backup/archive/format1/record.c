@@ -1,39 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Encodes and decodes the records of a continuous backup. The same functions do both, so each
- * record's fields are listed only once. */
-#include "backup/archive/record.h"
+/* Lists the fields of each record of format 1. See record.h. */
+#include "backup/archive/format1/record.h"
+
+#include "backup/archive/codec.h"
 
 enum { RECORD_FORMAT = 1 };
-
-struct record_codec {
-    struct buf *out; /* NULL when decoding. */
-    struct cursor in;
-    bool failed;
-};
-
-static void encode_or_decode_number(struct record_codec *c, uint64_t *v)
-{
-    if (c->out != NULL)
-        buf_put_varint(c->out, *v);
-    else if (!get_varint(&c->in, v))
-        c->failed = true;
-}
-
-static void encode_or_decode_time(struct record_codec *c, int64_t *time_ms)
-{
-    uint64_t v = (uint64_t)*time_ms;
-
-    encode_or_decode_number(c, &v);
-    *time_ms = (int64_t)v;
-}
-
-static void encode_or_decode_blob(struct record_codec *c, struct bytes *v)
-{
-    if (c->out != NULL)
-        buf_put_blob(c->out, *v);
-    else if (!get_blob(&c->in, v))
-        c->failed = true;
-}
 
 static void encode_or_decode_position(struct record_codec *c, struct archive_position *p)
 {

@@ -3,7 +3,7 @@
  * is found with KEYSPACE LIST. A dropped keyspace is found when its feed fails. */
 #include <stdio.h>
 
-#include "backup/archive/recorder.h"
+#include "backup/archive/format1/recorder.h"
 #include "base/hash.h"
 #include "libclient/report.h"
 #include "mirror/feed/parse.h"

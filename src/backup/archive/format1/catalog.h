@@ -4,7 +4,7 @@
  * the last segment is enough to rebuild it. */
 #pragma once
 
-#include "backup/archive/record.h"
+#include "backup/archive/format1/record.h"
 #include "libclient/manifest.h"
 
 struct catalog_keyspace {

@@ -14,7 +14,7 @@
 
 #include <limits.h>
 
-#include "backup/archive/catalog.h"
+#include "backup/archive/format1/catalog.h"
 
 struct generation_position {
     uint64_t segment, offset, checksum;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Applies the records of a continuous backup to its catalog. */
-#include "backup/archive/catalog.h"
+#include "backup/archive/format1/catalog.h"
 
 #include "base/hash.h"
 #include "mirror/feed/parse.h"

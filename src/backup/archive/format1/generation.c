@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reads and writes the segments and the file `end`. See generation.h. */
-#include "backup/archive/generation.h"
+#include "backup/archive/format1/generation.h"
 
 #include <errno.h>
 #include <fcntl.h>

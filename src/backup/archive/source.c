@@ -1,0 +1,74 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads the id and the feature level of a cluster. See source.h. */
+#include "backup/archive/source.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "libclient/report.h"
+
+enum {
+    CLUSTER_FEED_LEVEL = 5,
+    NOTIFY_TIMEOUT_MS = 2000, /* The feeds are not read while a call waits. */
+};
+
+/* Returns the number after `field` in the text of a reply, or 0. */
+static uint64_t find_number(const struct resp_value *reply, const char *field, int base)
+{
+    const uint8_t *at = reply == NULL || reply->text.len == 0
+                            ? NULL
+                            : memmem(reply->text.at, reply->text.len, field, strlen(field));
+
+    return at == NULL ? 0 : strtoull((const char *)at + strlen(field), NULL, base);
+}
+
+static bool read_cluster_info(struct backup_source *s)
+{
+    const struct resp_value *info = link_call_checked(&s->link, 1, (const char *const[]){"INFO"});
+    const uint64_t cluster = find_number(info, "cluster_id:", 16);
+
+    if (cluster != 0 && (s->cluster == 0 || cluster == s->cluster)) {
+        s->cluster = cluster;
+        /* The field is absent before version 0.4.0. */
+        s->has_cluster_feed |= find_number(info, "cluster_feature_level:", 10) >=
+                               CLUSTER_FEED_LEVEL;
+        return true;
+    }
+    if (info != NULL)
+        snprintf(s->link.error, sizeof s->link.error, "%s",
+                 cluster == 0 ? "the server reports no cluster id"
+                              : "a server's address now belongs to a different cluster");
+    return false;
+}
+
+/* Closes the connection. A server that hangs still accepts connections, so after a failure the next
+ * call begins with another server. */
+static void end_call(struct backup_source *s, bool has_succeeded)
+{
+    link_close(&s->link);
+    if (!has_succeeded) s->link.current = (s->link.current + 1) % s->link.n_servers;
+}
+
+bool backup_source_refresh(struct backup_source *s)
+{
+    s->link.timeout_ms = CALL_TIMEOUT_MS;
+    const bool ok = link_reconnect(&s->link) && read_cluster_info(s);
+
+    if (ok) s->target.server = s->link.servers[s->link.current];
+    end_call(s, ok);
+    return ok;
+}
+
+bool backup_source_open(struct backup_source *s, const struct cli_target *target)
+{
+    *s = (struct backup_source){.target = *target};
+    if (link_open(&s->link, target, CALL_TIMEOUT_MS) && backup_source_refresh(s)) return true;
+    print_problem("%s", s->link.error);
+    return false;
+}
+
+void backup_source_notify(struct backup_source *s, int n, const char *const *args)
+{
+    s->link.timeout_ms = NOTIFY_TIMEOUT_MS;
+    end_call(s, link_reconnect(&s->link) && link_call_checked(&s->link, n, args) != NULL);
+}

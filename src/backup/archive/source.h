@@ -1,0 +1,21 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The connection on which `sennit backup --follow` identifies its cluster and reports to it. The
+ * connection is closed between calls. */
+#pragma once
+
+#include "libclient/cluster_link.h"
+
+struct backup_source {
+    struct cli_target target; /* Has the server that replied last. */
+    uint64_t cluster;
+    bool has_cluster_feed; /* The cluster has feature level 5. */
+    struct cluster_link link;
+};
+
+/* Connects to the cluster, and calls backup_source_refresh(). Prints an error on failure. */
+MUST_USE bool backup_source_open(struct backup_source *s, const struct cli_target *target);
+/* Finds a server of the same cluster that replies, and reads the feature level. Returns false, with
+ * the reason in link.error, on failure. */
+MUST_USE bool backup_source_refresh(struct backup_source *s);
+/* Sends a command to one server, and ignores the result. */
+void backup_source_notify(struct backup_source *s, int n, const char *const *args);

@@ -1,0 +1,89 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Locks an archive and chooses a writer's epoch. See writer_claim.h. */
+#include "backup/archive/writer_claim.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <inttypes.h>
+#include <sys/file.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "base/minmax.h"
+#include "libclient/publish_file.h"
+#include "libclient/report.h"
+
+/* A writer's epoch is at least --epoch times this number, so that each restart with the same option
+ * gets an epoch of its own. */
+#define EPOCH_OPTION_FACTOR UINT64_C(1000000000)
+
+static bool report_io_error(const char *what, const char *path)
+{
+    print_problem("cannot %s %s: %s", what, path, strerror(errno));
+    return false;
+}
+
+static bool lock_directory(struct writer_claim *c, const struct archive_options *options)
+{
+    const char *path = options->dir;
+    const bool was_created = mkdir(path, 0700) == 0;
+
+    if (!was_created && errno != EEXIST) return report_io_error("create", path);
+    c->lock_fd = open(path, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (c->lock_fd < 0) return report_io_error("open", path);
+    if (was_created && !sync_directory_at((struct path_at){c->lock_fd, ".."}))
+        return report_io_error("create", path);
+    if (flock(c->lock_fd, LOCK_EX | LOCK_NB) == 0 || options->epoch != 0) return true;
+    if (errno != EWOULDBLOCK) return report_io_error("lock", path);
+    print_problem("another `sennit backup --follow` is writing to %s", path);
+    return false;
+}
+
+bool writer_claim_check_cluster(const struct archive *a, uint64_t owner, uint64_t cluster)
+{
+    if (owner == 0 || owner == cluster) return true;
+    print_problem("%s is a backup of cluster %016" PRIx64 ", but the server belongs to cluster "
+                  "%016" PRIx64 "; choose a new directory",
+                  a->location, owner, cluster);
+    return false;
+}
+
+bool writer_claim_prepare(struct writer_claim *c, struct archive *a,
+                          const struct archive_options *options, uint64_t cluster)
+{
+    if (!object_location_is_s3(a->location) && !lock_directory(c, options)) return false;
+    if (!archive_list(a)) return false;
+    if (!a->has_marker && !a->is_empty) {
+        print_problem("%s is not empty and is not a continuous backup; choose a new directory",
+                      a->location);
+        return false;
+    }
+    return writer_claim_check_cluster(a, a->cluster, cluster) && archive_check_key(a);
+}
+
+bool writer_claim_take(struct writer_claim *c, struct archive *a,
+                       const struct archive_options *options, uint64_t cluster,
+                       uint64_t highest_epoch)
+{
+    highest_epoch = max_u64(highest_epoch, a->epoch);
+    if (options->epoch != 0 && highest_epoch / EPOCH_OPTION_FACTOR > options->epoch) {
+        print_problem("a backup with epoch %" PRIu64 " has replaced this one in %s",
+                      highest_epoch / EPOCH_OPTION_FACTOR, a->location);
+        return false;
+    }
+    c->epoch = max_u64(highest_epoch + 1, options->epoch * EPOCH_OPTION_FACTOR);
+    return archive_claim(a, c->epoch, cluster);
+}
+
+bool writer_claim_is_current(const struct writer_claim *c, const struct archive *a)
+{
+    if (a->epoch <= c->epoch) return true;
+    print_problem("another `sennit backup --follow` has replaced this one in %s", a->location);
+    return false;
+}
+
+void writer_claim_close(struct writer_claim *c)
+{
+    if (c->lock_fd >= 0) close(c->lock_fd);
+    c->lock_fd = -1;
+}

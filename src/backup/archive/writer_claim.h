@@ -1,0 +1,32 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Makes one `sennit backup --follow` the writer of an archive.
+ *
+ * In a directory, a lock refuses a second writer. S3 has no locks, and a job that the cluster has
+ * moved (--epoch) must not wait for its predecessor. There the new writer replaces the old one,
+ * which stops when it finds the new claim. Until then, epochs keep their objects apart (layout.h).
+ *
+ * On failure, functions print the error and return false. */
+#pragma once
+
+#include "backup/archive/archive.h"
+#include "backup/archive/layout.h"
+
+struct writer_claim {
+    uint64_t epoch; /* 0 before writer_claim_take(). */
+    int lock_fd;    /* The locked directory, or -1. */
+};
+
+/* Checks that the archive may be written with this key and for this cluster, and locks it. Writes
+ * nothing, but creates the directory. */
+MUST_USE bool writer_claim_prepare(struct writer_claim *c, struct archive *a,
+                                   const struct archive_options *options, uint64_t cluster);
+/* Fails if the archive is known to belong to `owner`, and that is another cluster. */
+MUST_USE bool writer_claim_check_cluster(const struct archive *a, uint64_t owner, uint64_t cluster);
+/* Chooses an epoch above `highest_epoch` and all claims, and writes the claim. */
+MUST_USE bool writer_claim_take(struct writer_claim *c, struct archive *a,
+                                const struct archive_options *options, uint64_t cluster,
+                                uint64_t highest_epoch);
+/* Fails if the last listing of the archive has shown a later writer. */
+MUST_USE bool writer_claim_is_current(const struct writer_claim *c, const struct archive *a);
+/* Releases the lock. */
+void writer_claim_close(struct writer_claim *c);

@@ -29,7 +29,7 @@ void feed_read_on_working(struct server *s, uint64_t serial);
 void feed_reads_sweep(struct server *s);
 
 /* ---- command.c ---- */
-/* Returns the flags FEED_QUERY_OMITS_* for the parts of the catalog that the client may not read. */
+/* Returns the flags FEED_QUERY_OMITS_* for the catalog keys that the client may not read. */
 uint8_t feed_denied_catalog_parts(const struct client_ctx *c);
 /* Returns the error for the client's access to the stream `text`, or ERROR_NONE after setting
  * `name` and `shard`. */

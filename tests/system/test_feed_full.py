@@ -238,7 +238,7 @@ class Target:
 
     def __init__(self, cluster, keyspace):
         self.keyspace = keyspace
-        self.c, self.importer = cluster[0].conn(), cluster[0].conn()
+        self.c, self.importer = cluster[0].conn(timeout=60), cluster[0].conn()
         assert self.c("KEYSPACE", "CREATE", keyspace, "MODE", "raft", "MIRROR", "yes") == "OK"
         assert self.importer("CLIENT", "IMPORT", "ON") == "OK"
 
@@ -278,6 +278,7 @@ def test_a_promoted_mirror_keeps_locks_tokens_and_request_ids(three, make_cluste
     assert code_of(target.importer("LOCK", "RELEASE", short, 7)) == "READONLY"
 
     c = target.c
+    assert c("KEYSPACE", "ALTER", keyspace, "SHARDS", 2) == "OK"
     assert c("KEYSPACE", "ALTER", keyspace, "MIRROR", "no") == "OK"
     assert c("LOCK", "ACQUIRE", held, 1000) is None
     assert c("LOCK", "RENEW", held, tokens[held], 1000) == "OK"

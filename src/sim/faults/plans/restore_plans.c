@@ -76,7 +76,7 @@ static const struct plan plans[] = {
         .about = "cuts of the full feeds across reshardings, ADOPT and DROP, while clocks jump",
         CUTS_FIELDS, .faults_ms = 5000, .traits = PLAN_LONG_LOGS,
         .initial_level = META_FEATURE_LEVEL_MAX,
-        .reshard = {.keyspaces = {"own", "own", "fill"}},
+        .reshard = {.keyspaces = {"own", "fill", "fill"}},
         .faults = {
             {FAULT_FAILOVER, 0, 4, 0, 0, 0, 0},
             {FAULT_RESHARD, 0, 2, 50, 500, ACTION_KILL, ACTION_DISCONNECT},

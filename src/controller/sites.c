@@ -112,7 +112,8 @@ static bool is_paxos_change_complete(struct server *s, struct group_state *gs,
 
     /* A change of MIRROR keeps the members, but needs the sweep too (acceptor_mirror.c). */
     const bool may_fence = record->version > 0 &&
-                           s->meta.cluster.feature_level >= META_FEATURE_FULL_FEED;
+                           s->meta.cluster.feature_level >= META_FEATURE_FULL_FEED &&
+                           !MUTATED(s->config.mutant == MUTANT_paxos_fence_unswept);
     if (record->n_old == 0 && !may_fence) return true;
     if (gs->controller->paxos_change.epoch != 0) return false;
     for (uint8_t i = 0; i < record->n_voters && sweeper.v == 0; i++) {

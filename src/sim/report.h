@@ -149,6 +149,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(multi_feed_gaps, "MODE multi feed cursors rejected with GONE or LOST")                    \
     MARK(paxos_feed_commits, "MODE paxos feed entries with a commit")                              \
     MARK(paxos_feed_partial, "MODE paxos feed entries without a commit")                           \
+    MARK(paxos_fences, "MODE paxos keyspaces that became mirrors")                                 \
     MARK(paxos_feed_gaps, "MODE paxos feed cursors rejected with GONE")                            \
     MARK(bulk_removals, "collections removed by one mass write")                                   \
     MARK(bulk_expiries, "expired collections hidden by one mass write")                            \

@@ -8,6 +8,7 @@
 #include "data/effect.h"
 #include "mem_test_alloc.h"
 #include "replication/paxos/paxos_state.h"
+#include "replication/paxos/witness.h"
 
 struct member {
     struct paxos *core;
@@ -75,6 +76,20 @@ static void read_and_write_slot(struct member *m, uint32_t slot, struct instant 
     (void)paxos_propose_write(m->core, &s, BYTES_OF("w"), NULL);
 }
 
+/* Returns the id of the comparison that continues the one with the id `id`. */
+static uint64_t advance_comparison(struct member *m, uint64_t id, uint32_t slot, struct instant now)
+{
+    const enum paxos_comparison_state state = paxos_comparison_state(m->core, id);
+
+    if (state == COMPARISON_AWAITS_READ) {
+        paxos_comparison_add_slot(m->core, id, slot);
+        paxos_comparison_confirm(m->core, id, true, now);
+    }
+    if (state == COMPARISON_PENDING || state == COMPARISON_AWAITS_READ) return id;
+    paxos_comparison_free(m->core, id);
+    return paxos_comparison_start(m->core, &(struct paxos_witnesses){0}, true, now);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     static const struct server_id ids[] = {{1}, {2}, {3}};
@@ -88,9 +103,11 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
                                         .ctx = &m};
     struct instant now = {1};
     struct paxos_out out;
+    uint64_t comparison = 0;
     uint8_t from, len;
 
     m.core = paxos_new(&config);
+    paxos_set_log(m.core, 1, (struct log_index){1});
     paxos_set_members(m.core, 1, ids, 3, NULL, 0);
     paxos_on_peer_connected(m.core, ids[1]);
     paxos_on_peer_connected(m.core, ids[2]);
@@ -102,6 +119,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
         now.ns += from;
         (void)paxos_receive(m.core, ids[1 + from % 2], message, NULL, now);
         read_and_write_slot(&m, from % 4, now);
+        comparison = advance_comparison(&m, comparison, from % 4, now);
         paxos_begin_iteration(m.core, &(struct paxos_network){.has_turns = from < 128}, now);
         if (from % 8 != 0) paxos_on_durable(m.core, (struct log_index){m.last_index});
         paxos_end_iteration(m.core, now, &out);

@@ -146,8 +146,8 @@ static bool start_new_snapshot(struct feed_job *job, struct feed_stream *s)
 
 /* ---- events ---- */
 
-/* Records where --once stops. MODE multi, whose XINFO has no field `prepared`, can compare
- * only the first number of two ids. */
+/* Records where --once stops. MODE multi and paxos, whose XINFO has no field `prepared`, can
+ * compare only the first number of two ids. */
 static void record_stop_id(struct feed_stream *s, const struct resp_value *info)
 {
     char *end = feed_copy_text(row_get_text(info, "last-generated-id"));
@@ -157,8 +157,8 @@ static void record_stop_id(struct feed_stream *s, const struct resp_value *info)
     s->context = end;
 }
 
-/* Returns whether --once may stop reading the stream. A MODE multi stream must also have caught up,
- * because its keys may otherwise be from different points in time. */
+/* Returns whether --once may stop reading the stream. In those modes, the stream must also have
+ * caught up, because its keys may otherwise be from different points in time. */
 static bool has_reached_stop_id(const struct feed_stream *s, bool is_current)
 {
     const char *end = s->context;

@@ -32,7 +32,7 @@
  *   SURVEY        requests the ballots of a range of slots, starting at the slot in the
  *                 header: varint ticket id, varint last slot
  *   BALLOTS       replies to SURVEY: varint ticket id, varint last slot, u8 (1 if the
- *                 request's epoch is on disk), blob. For each slot that has a state,
+ *                 request's epoch is on disk), blob. For each slot with a promise,
  *                 the blob has: varint slot, accepted ballot, last ballot accepted in
  *                 an earlier round.
  *

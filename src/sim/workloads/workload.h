@@ -146,8 +146,8 @@ extern const struct workload workload_key_lists;
 /* Test contention for hash slots in MODE paxos. See paxos_contention.c. */
 extern const struct workload workload_paxos_hot, workload_paxos_stalls, workload_paxos_races,
     workload_paxos_pipelines;
-/* Tests the change feed of MODE paxos. See paxos_feed.c. */
-extern const struct workload workload_paxos_feed;
+/* Test the change feed of MODE paxos, and its change to MIRROR yes. See paxos_feed.c. */
+extern const struct workload workload_paxos_feed, workload_paxos_fence;
 /* Tests reads of missed writes in MODE paxos. See paxos_missed_writes.c. */
 extern const struct workload workload_paxos_missed;
 /* Tests that the sweep of a MODE paxos shard discards no write. See paxos_sweeps.c. */

@@ -87,6 +87,19 @@ static const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
+        .name = "paxos-fence",
+        .about = "a MODE paxos keyspace becomes a mirror while a server is partitioned",
+        .machines = 3, .shards = 1, .faults_ms = 3000, .workload = &workload_paxos_fence,
+        .traits = PLAN_LONG_LOGS,
+        .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 3000,
+        .faults = {
+            {FAULT_PARTITION, 1, 1, 9000, 12000, 0, 0}, {FAULT_KILL, 0, 1, 50, 1000, 0, 0},
+        },
+        .marks = {MARK_paxos_fences, MARK_paxos_feed_commits, MARK_links_cut},
+        .n_marks = 3,
+        .policies = {"MODE paxos"},
+    },
+    {
         .name = "paxos-trees",
         .about = "collections and scripts in MODE paxos: kills, power cuts, partitions "
                  "and lost disks",

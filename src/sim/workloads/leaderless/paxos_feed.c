@@ -11,7 +11,9 @@
  *         acknowledged before the request. Commit times do not decrease.
  *    PF4  A cursor stays valid, unless the members have changed. In the quiet period, each reader
  *         reaches a commit.
- *    PF5  Each witness in a cursor has the reader's newest keys, or its log names them later. */
+ *    PF5  Each witness in a cursor has the reader's newest keys, or its log names them later.
+ *    PF6  The first commit after the acknowledgement of MIRROR yes has the final counters, and no
+ *         later write is acknowledged. Only workload_paxos_fence makes that change. */
 #include <stdio.h>
 
 #include "base/text.h"
@@ -23,7 +25,7 @@
 #include "sim/workloads/feed/feed_reply.h"
 #include "sim/workloads/workload.h"
 
-enum { COUNTERS = 4, WRITES_MAX = 20000, READERS = 2, ID_BYTES_MAX = 1024 };
+enum { COUNTERS = 4, WRITES_MAX = 20000, READERS = 2, ID_BYTES_MAX = 1024, STUCK_MS = 300 };
 
 #define WRITE_SCRIPT                                                                               \
     "local n = redis.call('INCR', KEYS[1]) redis.call('DEL', KEYS[1] .. (n - 1)) "                 \
@@ -40,19 +42,23 @@ struct paxos_reader {
     char id[ID_BYTES_MAX];
     struct counter_copy counters[COUNTERS];
     int64_t commit_ms;
+    bool has_error;
+    bool is_after_fence;    /* The request was sent after the acknowledgement of MIRROR yes. */
     bool is_final, is_done; /* The request was sent after the last write, and it has a commit. */
 };
 
 struct paxos_feed_state {
     struct paxos_reader readers[READERS];
     struct pending_write {
-        uint32_t counter, value;
+        uint32_t counter, value; /* The value is 0 for KEYSPACE ALTER. */
     } writes[WORKLOAD_CLIENTS];
     uint32_t n_writes;
     uint32_t acknowledged[COUNTERS];
     /* The value of each numbered key, as an acknowledgement or the feed has shown it, or 0. */
     uint32_t values[COUNTERS][WRITES_MAX + 1];
     bool has_failed[WRITES_MAX + 1]; /* Indexed by value. */
+    bool is_fenced, has_final_counters;
+    uint32_t final_counters[COUNTERS];
 };
 
 static const struct meta_shard *find_own_shard(const struct meta *meta)
@@ -116,6 +122,27 @@ static void apply_effect(struct workload_client *client, struct paxos_reader *r,
     if (value != 0) record_value(client->run, counter, n, value);
 }
 
+static void check_final_counter(struct workload_run *run, uint32_t counter, uint32_t n)
+{
+    const struct paxos_feed_state *all = run->state;
+
+    if (all->has_final_counters && n > all->final_counters[counter])
+        world_fail(run->world, "counter %u of the mirror went from %u to %u (PF6)", counter,
+                   all->final_counters[counter], n);
+}
+
+static void record_final_counters(struct workload_run *run, const struct paxos_reader *r)
+{
+    struct paxos_feed_state *all = run->state;
+
+    for (uint32_t i = 0; i < COUNTERS; i++) {
+        check_final_counter(run, i, r->counters[i].n);
+        check(!all->has_final_counters || r->counters[i].n == all->final_counters[i]);
+        all->final_counters[i] = r->counters[i].n;
+    }
+    all->has_final_counters = true;
+}
+
 static void check_commit(struct workload_client *client, struct paxos_reader *r, struct bytes time)
 {
     struct world *w = client->run->world;
@@ -134,6 +161,7 @@ static void check_commit(struct workload_client *client, struct paxos_reader *r,
             world_fail(w, "reader %u has counter %u at %u with %u keys, %s that key (PF3)",
                        client->index, i, c->n, c->n_keys, c->has_key[c->n] ? "with" : "without");
     }
+    if (r->is_after_fence) record_final_counters(client->run, r);
     r->is_done = r->is_final;
 }
 
@@ -228,7 +256,8 @@ static void on_read_reply(struct workload_client *client, enum op_outcome outcom
     if (bytes_start_with(reply, "-GONE")) on_gap(client, r);
     if (bytes_start_with(reply, "-FUTURE"))
         world_fail(client->run->world, "reader %u got FUTURE (PF4)", client->index);
-    if (outcome != OUTCOME_OK) return;
+    r->has_error = outcome != OUTCOME_OK;
+    if (r->has_error) return;
     struct feed_reply entries = feed_reply_open(reply);
     check(feed_reply_next_entry(&entries, &entry) && entries.entries_left == 0);
     apply_entry(client, r, &entry);
@@ -255,6 +284,7 @@ static void send_read(struct workload_client *client, const struct meta *meta,
     if (!client->run->is_finishing && prng_chance(&client->prng, 3)) restart_reader(r);
     for (uint32_t i = 0; i < COUNTERS; i++)
         r->counters[i].required = all->acknowledged[i];
+    r->is_after_fence = all->is_fenced;
     r->is_final = client->run->is_finishing && !has_pending_writes(client->run);
     workload_send(client, "XREAD %sSTREAMS %.*s %s",
                   prng_chance(&client->prng, 500) ? "BLOCK 100 " : "", (int)stream.len, stream.at,
@@ -271,16 +301,37 @@ static void init(struct workload_run *run)
         strcpy(all->readers[i].id, i == 0 ? "1-0" : "0");
 }
 
+/* The change to a mirror waits for a write that is stuck at a partitioned server. */
+static bool should_fence(const struct workload_run *run)
+{
+    const struct world *w = run->world;
+
+    if (run->workload != &workload_paxos_fence || w->faults_began_ns == 0 ||
+        ((const struct paxos_feed_state *)run->state)->is_fenced)
+        return false;
+    for (const struct workload_client *c = run->clients + READERS;
+         c < run->clients + WORKLOAD_CLIENTS; c++)
+        if (c->is_waiting && w->time.now_ns > c->conn.sent_ns + STUCK_MS * NS_PER_MS) return true;
+    return false;
+}
+
 static void send_write(struct workload_client *client)
 {
     struct paxos_feed_state *all = client->run->state;
     struct pending_write *write = &all->writes[client->index];
 
     if (client->run->is_finishing || all->n_writes == WRITES_MAX) return;
-    /* A server that keeps a hash slot also writes to it during a partition. */
-    write->counter = prng_chance(&client->prng, 800)
-                         ? client->conn.target % COUNTERS
-                         : (uint32_t)prng_below(&client->prng, COUNTERS);
+    if (should_fence(client->run)) {
+        write->value = 0;
+        workload_send(client, "KEYSPACE ALTER own MIRROR yes");
+        return;
+    }
+    /* A server that keeps a hash slot also writes to it during a partition. Before a fence, no other
+     * server may supersede that write, which even a refused command would do. */
+    const bool keeps_slot = client->run->workload == &workload_paxos_fence ||
+                            prng_chance(&client->prng, 800);
+    write->counter = keeps_slot ? client->conn.target % COUNTERS
+                                : (uint32_t)prng_below(&client->prng, COUNTERS);
     write->value = ++all->n_writes;
     workload_send(client, "EVAL \"" WRITE_SCRIPT "\" 1 own:{%u} %u", write->counter, write->value);
 }
@@ -288,14 +339,18 @@ static void send_write(struct workload_client *client)
 static void send_request(struct workload_client *client)
 {
     struct world *w = client->run->world;
-    const struct paxos_feed_state *all = client->run->state;
+    struct paxos_feed_state *all = client->run->state;
     const struct meta *meta = reshard_newest_meta(w);
     const struct meta_shard *shard = find_own_shard(meta);
     const bool is_reader = client->index < READERS;
 
     client->run->is_done = all->readers[0].is_done && all->readers[1].is_done;
     if (shard == NULL || client->run->is_done) return;
-    if (prng_chance(&client->prng, is_reader ? 100 : 10)) {
+    if (is_reader && all->readers[client->index].has_error) {
+        all->readers[client->index].has_error = false;
+        sim_conn_select_next_server(&client->conn);
+        sim_conn_disconnect(&client->conn);
+    } else if (prng_chance(&client->prng, is_reader ? 100 : 10)) {
         client->conn.target = (uint32_t)prng_below(&client->prng, w->plan->machines);
         sim_conn_disconnect(&client->conn);
     } else if (is_reader && prng_chance(&client->prng, 10)) {
@@ -316,19 +371,23 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
         on_read_reply(client, outcome, reply);
         return;
     }
+    if (write->value == 0) {
+        all->is_fenced |= outcome == OUTCOME_OK;
+        client->run->world->report.marks[MARK_paxos_fences] += outcome == OUTCOME_OK;
+        return;
+    }
     all->has_failed[write->value] = outcome == OUTCOME_FAILED;
     if (outcome != OUTCOME_OK) return;
     const uint32_t n = (uint32_t)workload_parse_counter(reply);
     record_value(client->run, write->counter, n, write->value);
+    check_final_counter(client->run, write->counter, n);
     if (n > all->acknowledged[write->counter]) all->acknowledged[write->counter] = n;
 }
 
-const struct workload workload_paxos_feed = {
-    .state_bytes = sizeof(struct paxos_feed_state),
-    .init = init,
-    .send_request = send_request,
-    .on_reply = on_reply,
-    .pause_ms_max = 20,
-    .owns_keyspace = true,
-    .timeout_message = "a reader of the MODE paxos feed reaches no commit (PF4)",
-};
+#define PAXOS_FEED_WORKLOAD                                                                        \
+    .state_bytes = sizeof(struct paxos_feed_state), .init = init, .send_request = send_request,    \
+    .on_reply = on_reply, .pause_ms_max = 20, .owns_keyspace = true,                               \
+    .timeout_message = "a reader of the MODE paxos feed reaches no commit (PF4)"
+
+const struct workload workload_paxos_feed = {PAXOS_FEED_WORKLOAD};
+const struct workload workload_paxos_fence = {PAXOS_FEED_WORKLOAD};

@@ -2,6 +2,7 @@
 """The change feed of MODE paxos, and MODE paxos mirrors."""
 import itertools
 import json
+import threading
 
 import pytest
 
@@ -141,6 +142,33 @@ def test_a_write_without_a_majority_is_not_delivered(three):
     three.wait_ready()
     entries = check(stream, a, k)
     assert [change["value"] for entry in entries for change in entry["changes"]] == ["chosen again"]
+
+
+def test_commits_keep_coming_and_are_whole_while_all_servers_write(three):
+    k = create(three)
+    write(three[0], k, *[("SET", f"{{big}}{i}", "x" * 500_000) for i in range(8)])
+    stop = threading.Event()
+
+    def transfer(server):
+        with server.conn() as c:
+            for n in itertools.takewhile(lambda _: not stop.is_set(), itertools.count()):
+                c.transaction(("INCR", f"{k}:{{{n % 5}}}a"), ("DECR", f"{k}:{{{n % 5}}}b{n % 50}"))
+
+    writers = [threading.Thread(target=transfer, args=(server,)) for server in three]
+    for writer in writers:
+        writer.start()
+    try:
+        stream = stream_of(three[0], k)
+        assert len(read_to_commit(stream, three[0])) > 2
+        for n in range(60):
+            read_to_commit(stream, three[n % 3])
+            assert sum(int(value) for key, (_, _, value) in stream.model.contents().items()
+                       if b"big" not in key) == 0
+    finally:
+        stop.set()
+        for writer in writers:
+            writer.join()
+    check(stream, three[1], k)
 
 
 def test_a_cursor_survives_the_replacement_of_every_member():

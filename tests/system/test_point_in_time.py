@@ -22,7 +22,9 @@ LIBRARY = "#!lua name={}\nredis.register_function('{}', function() return 1 end)
 
 
 def listing(path, *args, **kwargs):
-    return json.loads(run("backup", "--list", "--json", *args, path, **kwargs).stdout)
+    done = run("backup", "--list", "--json", *args, path, **kwargs)
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)
 
 
 def segments_of(path, generation=1):

@@ -9,6 +9,12 @@
 #include "route/reshard/cutover.h"
 #include "route/stats/cross_slot.h"
 
+/* A mirror applies each cut as one transaction, so `--cross-shard no` does not bind an import. */
+static bool may_span_shards(const struct server *s, const struct client *c)
+{
+    return txn_cross_shard_is_allowed(s) || c->client_ctx.is_importing;
+}
+
 enum { QUEUE_RETAINED_BYTES_MAX = 16 * 1024 };
 
 void multi_unwatch(struct client *c)
@@ -95,7 +101,7 @@ static enum error_code route_queued_command(struct server *s, struct client *c,
         return ERROR_NONE;
     }
     if (in_one_shard) error = ERROR_CROSSSLOT;
-    if (error != ERROR_CROSSSLOT || !txn_cross_shard_is_allowed(s) ||
+    if (error != ERROR_CROSSSLOT || !may_span_shards(s, c) ||
         (!in_one_shard && !txn_plan_can_split(command)))
         return error == ERROR_NONE ? ERROR_SYNTAX : error;
     /* The transaction now spans several shards. EXEC will divide its commands among
@@ -244,8 +250,8 @@ static void submit_cross_shard_exec(struct server *s, struct client *c)
     p->watch_meta_version = c->queue_meta_version;
     c->watches = buf_new(s->mem);
     c->multi_queue = buf_new(s->mem);
-    const enum error_code error = txn_cross_shard_is_allowed(s) ? txn_plan_build(p, &c->client_ctx)
-                                                                : ERROR_CROSSSLOT;
+    const enum error_code error = may_span_shards(s, c) ? txn_plan_build(p, &c->client_ctx)
+                                                        : ERROR_CROSSSLOT;
     multi_reset(c);
     if (error == ERROR_NONE) {
         txn_coordinate(s, &c->client_ctx, p);

@@ -11,7 +11,8 @@
 
 /* Returns whether the client's user may not run the command. For an unrestricted user this
  * costs one test of a flag. A command that is unknown (NULL) or has the wrong arity gets
- * another error, so the result is false. */
+ * another error, so the result is false. An import needs no permission for MULTI and EXEC,
+ * because the rules for the user of `sennit mirror` 0.3.0 lack them. */
 static inline bool permission_is_denied(const struct server *s, const struct client *c,
                                         const struct command *command, const struct bytes *args,
                                         uint32_t n_args)
@@ -20,6 +21,8 @@ static inline bool permission_is_denied(const struct server *s, const struct cli
 
     return UNLIKELY(c->client_ctx.is_restricted) && command != NULL &&
            command_arity_ok(command, n_args) &&
+           !(c->client_ctx.is_importing &&
+             (command->id == COMMAND_MULTI || command->id == COMMAND_EXEC)) &&
            !users_check_permission(s, c->client_ctx.user, command, args, n_args, &denial);
 }
 

@@ -2,10 +2,10 @@
 /* Refuses KEYSPACE ALTER ... MIRROR no while a shard of the mirror is receiving a snapshot,
  * because that shard lacks keys (M9 in shard/mirror/mirror_apply.h).
  *
- * The client's server asks each shard's leader for its MIRROR STATUS, and then sends the
- * command to the meta leader. A first snapshot cannot be missed, because `sennit mirror`
- * stores a cursor in every shard before it copies any key. A new snapshot (--resnapshot)
- * that begins between the check and the promotion is not noticed. */
+ * The client's server asks each shard's leader for its MIRROR STATUS. From feature level 5, it then
+ * sends MIRROR FENCE, after which no mirror process can begin another change (M10 in
+ * shard/mirror/mirror_record.h). Finally it sends the command to the meta leader. Below level 5, a
+ * new snapshot that begins between the check and the promotion is not noticed. */
 #pragma once
 
 #include "route/task.h"
@@ -15,6 +15,7 @@ struct promotion_check {
     struct request *command;
     uint32_t keyspace;
     uint32_t n_queried;
+    bool must_fence, has_sent_fence;
 };
 
 /* Starts a check and returns true if the KEYSPACE ALTER in `args` promotes a mirror. */

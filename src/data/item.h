@@ -94,6 +94,8 @@ enum system_kind {
     /* Names a MODE multi string whose value has changed by a partial expiry. The same log entry
      * creates and deletes the item (src/shard/multi/site.c). */
     SYSTEM_REREAD = 13,
+    /* A part of a record of `sennit mirror` (src/shard/mirror/mirror_record.h). */
+    SYSTEM_MIRROR_RECORD = 14,
     SYSTEM_KIND_END,
 };
 enum { SYSTEM_KEY_MAX = 256, SYSTEM_META_MAX = 32, SYSTEM_VALUE_MAX = 8 * 1024 };

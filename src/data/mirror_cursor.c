@@ -33,6 +33,14 @@ struct bytes mirror_cursor_name(char out[MIRROR_NAME_MAX], struct bytes keyspace
     return bytes_of_str(out);
 }
 
+struct bytes mirror_record_name(char out[MIRROR_RECORD_NAME_MAX], const char *keyspace,
+                                bool has_leader)
+{
+    snprintf(out, MIRROR_RECORD_NAME_MAX, "%s:{0}keyspace/%s", has_leader ? keyspace : "default",
+             keyspace);
+    return bytes_of_str(out);
+}
+
 /* Returns the part of `text` after the last `separator`, or all of `text`. */
 static struct bytes suffix_after_last(struct bytes text, char separator)
 {

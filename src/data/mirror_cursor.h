@@ -9,7 +9,21 @@
 
 #include "base/bytes.h"
 
-enum { MIRROR_NAME_MAX = 96, MIRROR_CURSOR_MAX = 255 };
+enum { MIRROR_NAME_MAX = 96, MIRROR_CURSOR_MAX = 255, MIRROR_RECORD_NAME_MAX = 200 };
+
+/* The first byte of a keyspace's record (shard/mirror/mirror_record.h). */
+enum mirror_record_state {
+    RECORD_NONE = 0,
+    RECORD_LOADING = 'l',    /* The first snapshot is not complete. */
+    RECORD_AT_CUT = 'c',     /* The keys are a whole cut. */
+    RECORD_IN_JOURNAL = 'j', /* A committed journal is not completely applied. */
+    RECORD_PROMOTED = 'p',
+};
+
+/* Writes the name of a keyspace's record to `out`, and returns the name. The record is in the
+ * keyspace itself if that has a leader, and otherwise in `default`. */
+struct bytes mirror_record_name(char out[MIRROR_RECORD_NAME_MAX], const char *keyspace,
+                                bool has_leader);
 
 /* Writes the cursor name of a shard to `out`, and returns the name. The shard is one of
  * `n_shards`, and has the hash slots from `first_slot` to `last_slot`. */

@@ -327,3 +327,14 @@ enum error_code mirror_effects_emit(struct mirror_effects *m, struct bytes effec
     }
     return result == EFFECT_END && finish_collection_run(&k) ? ERROR_NONE : ERROR_EFFECTS_INVALID;
 }
+
+uint32_t mirror_effects_next_claims(struct cursor *in, struct bytes keys[2])
+{
+    struct effect e;
+
+    if (in->at == in->end || effect_decode(in, &e) != EFFECT_OK) return 0;
+    const bool is_system = (e.flags & EFFECT_SYSTEM) != 0 && e.key.len > 0;
+    keys[0] = is_system ? (struct bytes){e.key.at + 1, e.key.len - 1} : e.key;
+    keys[1] = e.value;
+    return e.kind == EFFECT_RENAME ? 2 : 1;
+}

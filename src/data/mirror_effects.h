@@ -28,6 +28,17 @@ struct mirror_effects {
     bool has_flushed;     /* Set if the effects have deleted all earlier keys. */
 };
 
+/* Returns a cursor over the effects of a MIRROR APPLY, or an empty cursor for another command. */
+static inline struct cursor mirror_effects_of_command(const struct command *c,
+                                                      const struct bytes *args)
+{
+    return cursor_of(c->id == COMMAND_MIRROR_APPLY ? args[5] : BYTES_OF(""));
+}
+
+/* Reads the next effect, and returns the number of keys that a transaction must claim for it, or 0
+ * at the end. A lock or a request id is claimed by its name. */
+uint32_t mirror_effects_next_claims(struct cursor *in, struct bytes keys[2]);
+
 /* Emits the encoded `effects` into the call's view. On an error, some effects may already
  * have been emitted, and the caller must undo the request. */
 MUST_USE enum error_code mirror_effects_emit(struct mirror_effects *m, struct bytes effects);

@@ -123,6 +123,8 @@ enum {
     META_FEATURE_ENTRY_TIME = 4,
     /* Feature level for commit times and closed times (docs/internals/recovery.md). */
     META_FEATURE_COMMIT_TIME = 5,
+    /* Feature level for the records of `sennit mirror`, and for MIRROR APPLY in transactions. */
+    META_FEATURE_STANDBY = 5,
     META_FEATURE_CHECKSUMS = 4, /* Stored records have checksums. */
     META_FEATURE_USERS = 4,     /* The record of the ACL users. */
     /* The region of a server, the REGIONS option, and more than

@@ -330,8 +330,8 @@ bool warnings_for_command(const struct meta *m, const struct bytes *args, uint32
         warn_about_unwritable(t->name.at, &t->after, out);
     if (t->kind == TRANSITION_ADOPT && t->before.mirror)
         buf_putf(out,
-                 "keyspace default has MIRROR yes, and `sennit mirror` stops when it "
-                 "receives a key that has moved to keyspace %s\n",
+                 "keyspace default has MIRROR yes, so `sennit mirror` stops at the next key of "
+                 "keyspace %s, unless the source has adopted those keys too\n",
                  t->name.at);
     return disables_locks(t) || lowers_maxmemory(t) || repartitions_slots(t) ||
            claims_key_prefix(t);

@@ -712,7 +712,9 @@ static bool prepare_mirror_command(struct server *s, struct fanout *f)
         return task_fail(&f->task, ERROR_IMPORT_VERSION);
     if (only == NULL || only->state != KEYSPACE_ACTIVE)
         return task_fail(&f->task, ERROR_NOKEYSPACE);
-    if (only->policy.mode != MODE_RAFT && only->policy.mode != MODE_PRIMARY)
+    if (!policy_has_capability(&only->policy, CAPABILITY_LEADER) &&
+        (f->command != COMMAND_MIRROR_WRITTEN ||
+         s->meta.cluster.feature_level < META_FEATURE_STANDBY))
         return task_fail(&f->task, ERROR_NOT_MIRROR);
     list_shards_to_visit(s, f, 0, only);
     return false;
@@ -937,7 +939,8 @@ void fanout_start(struct server *s, struct client_ctx *c, const struct command *
     f->database = c->database;
     f->is_import = c->is_importing;
     const bool covers_all_slots = kind == FANOUT_FLUSH || kind == FANOUT_RANDOMKEY ||
-                                  kind == FANOUT_LOCK_LIST || kind == FANOUT_MIRROR;
+                                  kind == FANOUT_LOCK_LIST || kind == FANOUT_MIRROR ||
+                                  c->is_importing;
     if (covers_all_slots || slots == NULL)
         slot_set_add_range(&f->slots, (struct slot_range){0, SLOTS});
     else

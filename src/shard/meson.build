@@ -21,6 +21,7 @@ core_sources += files(
     'mirror/mirror.c',
     'mirror/mirror_apply.c',
     'mirror/mirror_portable.c',
+    'mirror/mirror_record.c',
     'notifications.c',
     'position.c',
     'quiet_entries.c',

@@ -586,7 +586,7 @@ void txn_coordinate_rerouted(struct server *s, const struct request *r, struct f
     buf_put(&p->commands, f.commands.at, cursor_remaining(&f.commands));
     /* The task's first step builds the plan and reports any planning error. */
     p->is_stale = true;
-    if (!txn_cross_shard_is_allowed(s)) p->failure = ERROR_CROSSSLOT;
+    if (!txn_cross_shard_is_allowed(s) && !p->imports) p->failure = ERROR_CROSSSLOT;
     transaction_init(s, x, p);
     task_start_deferred(s, &x->task);
     task_schedule_wakeup(s, s->now);

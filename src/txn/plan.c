@@ -6,6 +6,7 @@
 #include "base/hash.h"
 #include "base/text.h"
 #include "data/keys/database.h"
+#include "data/mirror_effects.h"
 #include "data/rdb/txdump.h"
 #include "route/authorize.h"
 #include "route/route.h"
@@ -157,6 +158,20 @@ static void claim_keys(struct txn_plan *p, const struct plan_client_command *cal
         txn_plan_claim_key(p, call->args[at], writes);
 }
 
+/* A MIRROR APPLY writes the keys in its effects, which all belong to the shard of `part`. */
+static void claim_mirrored_keys(struct txn_plan *p, const struct plan_part *part,
+                                struct cursor effects)
+{
+    struct bytes keys[2];
+
+    for (uint32_t n; p->lists_claims && (n = mirror_effects_next_claims(&effects, keys)) > 0;) {
+        while (n-- > 0) {
+            const struct plan_claim claim = {part->group, txn_claim_for_key(keys[n], true)};
+            buf_put(&p->claims, &claim, sizeof claim);
+        }
+    }
+}
+
 void txn_plan_claim_all_keys(struct txn_plan *p, const struct plan_client_command *call)
 {
     claim_keys(p, call, true);
@@ -210,6 +225,7 @@ static void add_command_to_part(struct txn_plan *p, struct plan_part *part, cons
                  bytes_of_str(c != p->current_command ? p->current_command->name : ""));
     buf_put_u32(&p->joins, (uint32_t)(part - p->parts));
     claim_keys(p, &(struct plan_client_command){c, args, n_args}, (c->flags & CF_WRITE) != 0);
+    claim_mirrored_keys(p, part, mirror_effects_of_command(c, args));
     /* Treat a read-only script as a write, so that the transaction uses two-phase commit.
      * The script may access undeclared keys, and only a PREPARE detects and refuses
      * that. */

@@ -64,9 +64,10 @@ WITH_KEYS = {
 # Commands without keys that would read or change the keys of others.
 ON_ALL_KEYS = {
     "mine 1 1 1": "mirror|apply",
-    "mine 1": "mirror|write",
-    "other 1": "mirror|write",
+    "mine 1": "mirror|write mirror|store",
+    "other 1": "mirror|write mirror|store",
     "": "flushall flushdb backup|next",
+    "other:{0}": "mirror|load mirror|fence",
     "0 1": "swapdb",
     "0 1 other": "mirror|swapdb",
     "1": "backup|begin",

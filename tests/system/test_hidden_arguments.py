@@ -22,10 +22,11 @@ OWN_SHOWN = set("""
     server|activate server|drain server|remove server|replace shard|list backup|unregister""".split())
 OWN_HIDDEN = set("""
     acl|restore client|request fence lock|acquire lock|release lock|renew mirror|advance
-    mirror|apply mirror|write session|resume txdump txfilter txresult vdel vset backup|report""".split())
+    mirror|apply mirror|store mirror|write
+    session|resume txdump txfilter txresult vdel vset backup|report""".split())
 OWN_WITH_ONLY_KEYS = set("""
     acl|dump backup|done backup|end backup|fix backup|next keyspace|list lock|info mirror|position
-    server|init server|list session|token txsize vget backup|list""".split())
+    mirror|fence mirror|load server|init server|list session|token txsize vget backup|list""".split())
 
 # The commands of Redis whose arguments are in the audit log.
 AUDITED = set("""
@@ -63,7 +64,8 @@ def calls(server):
         parts, secret = name.split("|"), f"{SECRET}/{name}/"
         arguments = ["key" if word == "K" else secret for word in words[len(parts):]]
         marked[name] = parts + (arguments or [secret])
-    marked["mirror|apply"][2] = marked["mirror|write"][2] = "key"
+    for name in ("apply", "write", "store", "load", "fence"):
+        marked[f"mirror|{name}"][2] = "key"
     return marked
 
 

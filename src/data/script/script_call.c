@@ -111,7 +111,9 @@ static enum error_code check_command_allowed(const struct script_run *r, const s
         return ERROR_LUA_REFUSED;
     if (c->flags & (CF_SCRIPT | CF_LOCK)) return ERROR_LUA_REFUSED;
     if ((c->flags & CF_KEYLESS) && strcmp(c->group, "scripting") == 0) return ERROR_LUA_REFUSED;
-    if (c->id == COMMAND_MIRROR_APPLY || c->id == COMMAND_MIRROR_WRITE) return ERROR_LUA_REFUSED;
+    if (c->id == COMMAND_MIRROR_APPLY || c->id == COMMAND_MIRROR_WRITE ||
+        c->id == COMMAND_MIRROR_STORE || c->id == COMMAND_MIRROR_FENCE)
+        return ERROR_LUA_REFUSED;
     const bool publishes = c->id == COMMAND_PUBLISH || c->id == COMMAND_SPUBLISH;
     if (r->is_read_only && ((c->flags & CF_WRITE) || publishes)) return ERROR_LUA_READS_ONLY;
     /* The script is not read-only, so `may_write` can be false only because the keyspace is a

@@ -5,6 +5,7 @@
 #include "base/mutation.h"
 #include "meta/meta.h"
 #include "shard/mirror/mirror_apply.h"
+#include "shard/mirror/mirror_record.h"
 
 enum write_record { RECORD_ABSENT, RECORD_UNWRITTEN, RECORD_WRITTEN };
 
@@ -82,7 +83,7 @@ bool mirror_awaits_commit(struct shard *s)
 static bool has_write_command(const struct shard_request *q, bool counts_scripts)
 {
     for (uint32_t i = 0; i < q->n_commands; i++)
-        if ((q->commands[i]->flags & CF_WRITE) != 0 &&
+        if ((q->commands[i]->flags & CF_WRITE) != 0 && !mirror_is_record_command(q->commands[i]) &&
             (counts_scripts || !command_is_script(q->commands[i])))
             return true;
     return false;
@@ -228,6 +229,8 @@ void mirror_run_command(void *ctx, const struct command_call *call)
         shard_reply_error(s, call->reply, ERROR_POSITION_MODE, NULL);
     else if (call->command->id == COMMAND_MIRROR_WRITE)
         run_write_command(s, call);
+    else if (mirror_is_record_command(call->command))
+        mirror_run_record_command(s, call);
     else if (call->command->id == COMMAND_MIRROR_STATUS)
         mirror_reply_status(s, call);
     else if ((call->command->flags & CF_FANOUT) != 0)

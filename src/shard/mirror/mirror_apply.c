@@ -67,6 +67,8 @@ static enum error_code check_effect_keys(void *ctx, const struct effect *e)
     struct shard *s = ctx;
     struct shard_seal seal;
 
+    /* No claim covers all keys. */
+    if (e->kind == EFFECT_FLUSH && s->eval.request->is_cross_shard) return ERROR_MIRROR_FLUSH;
     if (e->kind == EFFECT_FLUSH)
         return shard_reshard_find_seal(s, &seal) ? ERROR_CLOSED : ERROR_NONE;
     const enum error_code refusal = check_key_writable(s, e->key);
@@ -138,6 +140,9 @@ static enum error_code apply_mirrored_effects(struct shard *s, const struct comm
     int64_t source_ms = 0;
 
     if (call->n_args > 7) return ERROR_SYNTAX;
+    if (s->eval.request->is_cross_shard && s->config.meta != NULL &&
+        s->config.meta->cluster.feature_level < META_FEATURE_STANDBY)
+        return ERROR_IMPORT_VERSION;
     if (call->n_args == 7 && !parse_i64(call->args[6], &source_ms)) return ERROR_NOT_INT;
     enum error_code refusal = check_cursor(s, call);
     if (refusal == ERROR_NONE)
@@ -155,8 +160,9 @@ void mirror_apply(struct shard *s, const struct command_call *call)
     /* Do not build the log entry inside the receive buffer. That would overwrite the effects and
      * arguments that precede a large value. */
     s->eval.borrowed_block = NULL;
-    /* The request does not name its keys, so it waits for every prepared transaction. */
-    if (txn_delays_all_keys_access(s)) s->eval.refusal = SHARD_KEYS_LOCKED;
+    /* The effects may have a flush, so the request waits for every prepared transaction. */
+    if (!s->eval.request->is_cross_shard && txn_delays_all_keys_access(s))
+        s->eval.refusal = SHARD_KEYS_LOCKED;
     const enum error_code refusal = s->eval.refusal != SHARD_ACCEPTED
                                         ? ERROR_CLAIMED
                                         : apply_mirrored_effects(s, call);

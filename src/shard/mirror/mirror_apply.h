@@ -3,7 +3,8 @@
  * (mirror.h), and the progress that the shard records.
  *
  *  M8  MIRROR APPLY compares the stored cursor, and logs the effects and the new cursor in
- *      one entry. If anything fails, the command changes nothing.
+ *      one entry. If anything fails, the command changes nothing. In a cross-shard
+ *      transaction, the command claims the keys of its effects.
  *  M9  A promotion is refused while a shard's cursor is inside a snapshot
  *      (controller/promotion.h).
  *

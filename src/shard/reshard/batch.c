@@ -148,10 +148,11 @@ bool batch_allows_system_effect(const struct effect *e)
     const uint8_t kind = e->key.at[0];
 
     if (e->key.len < 2) return false;
-    if (e->kind == EFFECT_DELETE) return kind == SYSTEM_LOCK && e->flags == EFFECT_SYSTEM;
+    if (e->kind == EFFECT_DELETE)
+        return (kind == SYSTEM_LOCK || kind == SYSTEM_MIRROR_RECORD) && e->flags == EFFECT_SYSTEM;
     return e->kind == EFFECT_PUT && e->type == ITEM_STRING &&
            (kind == SYSTEM_DEDUP || kind == SYSTEM_LOCK || kind == SYSTEM_MIRROR ||
-            kind == SYSTEM_FORMER_LOG);
+            kind == SYSTEM_FORMER_LOG || kind == SYSTEM_MIRROR_RECORD);
 }
 
 /* Validates a system item in a batch. A malformed lock would crash every leader of the destination

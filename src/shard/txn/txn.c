@@ -10,6 +10,7 @@
 #include "base/minmax.h"
 #include "base/mutation.h"
 #include "data/feed/portable_item.h"
+#include "data/mirror_effects.h"
 #include "meta/meta.h"
 #include "shard/corruption.h"
 #include "shard/entry_time.h"
@@ -380,6 +381,11 @@ static bool is_command_blocked(struct shard *s, const struct shard_request *q, u
     if (c->flags & CF_FANOUT) return has_conflicting_lock(s->txns, CLAIM_ALL_KEYS | writes);
     while ((at = command_next_key(c, at, q->args[i], q->n_args[i])) != 0)
         if (is_key_blocked(s, q->args[i][at], writes, q->now)) return true;
+    struct cursor effects = mirror_effects_of_command(c, q->args[i]);
+    struct bytes keys[2];
+    for (uint32_t n; (n = mirror_effects_next_claims(&effects, keys)) > 0;)
+        while (n-- > 0)
+            if (is_key_blocked(s, keys[n], true, q->now)) return true;
     return false;
 }
 
@@ -423,6 +429,11 @@ void claims_collect(const struct shard *s, const struct shard_request *q, struct
         if (c->flags & CF_FANOUT) buf_put_u64(out, CLAIM_ALL_KEYS | writes);
         while ((at = command_next_key(c, at, q->args[i], q->n_args[i])) != 0)
             append_claim(out, q->args[i][at], writes);
+        struct cursor effects = mirror_effects_of_command(c, q->args[i]);
+        struct bytes keys[2];
+        for (uint32_t n; (n = mirror_effects_next_claims(&effects, keys)) > 0;)
+            while (n-- > 0)
+                append_claim(out, keys[n], true);
     }
     const size_t n = out->len / sizeof(uint64_t);
     size_t n_unique = 0;

@@ -15,6 +15,8 @@ static void every_write_command_has_event_row(void **state)
         /* An event names a command, which a mirror does not know. */
         [COMMAND_MIRROR_APPLY] = true,
         [COMMAND_MIRROR_WRITE] = true,
+        [COMMAND_MIRROR_STORE] = true,
+        [COMMAND_MIRROR_FENCE] = true,
     };
 
     (void)state;

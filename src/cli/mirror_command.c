@@ -1,30 +1,33 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the help, the options and the threads of `sennit mirror`. See mirror.h. */
-#include <pthread.h>
+/* Implements the help and the options of `sennit mirror`. See mirror.h. */
 #include <stdio.h>
-#include <stdlib.h>
-#include <unistd.h>
 
 #include "base/text.h"
 #include "cli/cli.h"
 #include "mirror/mirror.h"
 
-enum { RETRY_MS = 200, TIMEOUT_S_MAX = 86400 };
+enum { TIMEOUT_S_MAX = 86400 };
 
 static const char help[] =
-    "usage: sennit mirror --from HOST:PORT --to HOST:PORT [options] KEYSPACE...\n"
+    "usage: sennit mirror --from HOST:PORT --to HOST:PORT [options] --all\n"
+    "       sennit mirror --from HOST:PORT --to HOST:PORT [options] KEYSPACE...\n"
+    "       sennit mirror --to HOST:PORT --promote [KEYSPACE...]\n"
     "\n"
-    "  Copies keyspaces into another cluster, and then keeps applying their\n"
-    "  changes. The command creates the target keyspaces, which are read-only until\n"
-    "  KEYSPACE ALTER name MIRROR no promotes them. The target stores the progress,\n"
-    "  so you can stop the command at any time, or run it on two machines.\n"
+    "  Copies a cluster or some of its keyspaces into another cluster, and then keeps\n"
+    "  applying their changes. The target is read-only until you promote it, and\n"
+    "  always has whole transactions. The target stores the progress, so you can stop\n"
+    "  the command at any time, or run it on two machines.\n"
     "\n"
     "  --from HOST:PORT         any server of the source cluster\n"
     "  --to HOST:PORT           any server of the target cluster\n"
+    "  --all                    mirror all keyspaces, including future ones, and the\n"
+    "                           functions and users\n"
+    "  --promote                stop the mirror and make the target writable, without\n"
+    "                           contacting the source\n"
     "  --resnapshot             if the source no longer has the next changes, take a\n"
     "                           new snapshot instead of stopping\n"
-    "  --replace                start with a new snapshot, which deletes the data in\n"
-    "                           the target; the target must have MIRROR yes\n"
+    "  --replace                start with a new snapshot, which replaces the data\n"
+    "                           in the target; the target must have MIRROR yes\n"
     "  --switch                 make the source read-only, wait for its last change,\n"
     "                           promote the target and exit\n"
     "  --timeout SECONDS        undo --switch if the last change has not arrived\n"
@@ -49,10 +52,8 @@ static const char help[] =
     "  --to-key FILE            its private key, unless the key is in the same file\n"
     "  --to-sni NAME            name to verify, instead of the host in the address\n"
     "\n"
-    "example: keep a copy of two keyspaces for disaster recovery\n"
-    "  sennit mirror --from eu1:6379 --to dr1:6379 default orders\n";
-
-/* ---- options ---- */
+    "example: keep a standby cluster for disaster recovery\n"
+    "  sennit mirror --from eu1:6379 --to dr1:6379 --all\n";
 
 /* The options for the source or the destination cluster as they were typed, and the credentials
  * that they name. */
@@ -81,14 +82,41 @@ static bool load_side_options(struct side_options *side, struct cli_target *out)
            credentials_load_into(&side->login, &side->credentials);
 }
 
-static int parse_mirror_options(int n, const char *const *args, struct side_options sides[2],
-                                struct mirror_options *o, struct arg_list *keyspaces)
+static int check_choice_of_keyspaces(const struct side_options sides[2],
+                                     const struct mirror_options *o, bool is_all, bool promotes)
 {
+    const struct arg_list *keyspaces = &o->keyspaces;
+
+    if (promotes && (sides[1].address == NULL || o->is_switchover || o->may_replace))
+        return usage_error("mirror: --promote requires --to, and cannot be combined with --switch "
+                           "or --replace");
+    if (!promotes &&
+        (sides[0].address == NULL || sides[1].address == NULL || (keyspaces->n == 0 && !is_all)))
+        return usage_error("mirror: --from, --to and a keyspace are required, or --all instead of "
+                           "the keyspace; see `sennit mirror --help`");
+    if (is_all && keyspaces->n > 0)
+        return usage_error("mirror: --all cannot be combined with names of keyspaces");
+    for (struct arg_list earlier = *keyspaces; --earlier.n >= 0;) {
+        const char *name = keyspaces->items[earlier.n];
+        if (arg_list_contains(&earlier, name))
+            return usage_error("mirror: keyspace '%s' is named twice", name);
+        if (!manifest_is_valid_name(bytes_of_str(name)))
+            return print_problem("%s: %s", name, error_by_code(ERROR_NOKEYSPACE)->text);
+    }
+    return 0;
+}
+
+static int parse_mirror_options(int n, const char *const *args, struct side_options sides[2],
+                                struct mirror_options *o, bool *promotes)
+{
+    bool is_all = false;
     const char *timeout = NULL;
     int64_t seconds = 30;
     const struct cli_option options[] = {
         SIDE_OPTIONS("--from", &sides[0]),
         SIDE_OPTIONS("--to", &sides[1]),
+        {"--all", .flag = &is_all},
+        {"--promote", .flag = promotes},
         {"--resnapshot", .flag = &o->may_resnapshot},
         {"--replace", .flag = &o->may_replace},
         {"--switch", .flag = &o->is_switchover},
@@ -96,121 +124,32 @@ static int parse_mirror_options(int n, const char *const *args, struct side_opti
     const struct command_syntax syntax = {"mirror", options, sizeof options / sizeof *options,
                                           NULL};
 
-    if (cli_parse_args(&syntax, n, args, keyspaces) != 0) return 2;
-    if (sides[0].address == NULL || sides[1].address == NULL || keyspaces->n == 0)
-        return usage_error("mirror: --from, --to and a keyspace are required; see `sennit "
-                           "mirror --help`");
-    for (struct arg_list earlier = *keyspaces; --earlier.n > 0;)
-        if (arg_list_contains(&earlier, keyspaces->items[earlier.n]))
-            return usage_error("mirror: keyspace '%s' is named twice", keyspaces->items[earlier.n]);
+    if (cli_parse_args(&syntax, n, args, &o->keyspaces) != 0) return 2;
+    const int code = check_choice_of_keyspaces(sides, o, is_all, *promotes);
+    if (code != 0) return code;
     if (timeout != NULL && !o->is_switchover)
         return usage_error("mirror: --timeout requires --switch");
     if (timeout != NULL &&
         (!parse_i64(bytes_of_str(timeout), &seconds) || seconds < 1 || seconds > TIMEOUT_S_MAX))
         return usage_error("mirror: --timeout must be 1 to %d seconds", TIMEOUT_S_MAX);
     o->timeout_ms = (uint64_t)seconds * 1000;
-    return load_side_options(&sides[0], &o->from) && load_side_options(&sides[1], &o->to) ? 0 : 2;
-}
-
-/* ---- one keyspace ---- */
-
-/* Retries the setup until it succeeds or fails permanently. Prints the reason for the first
- * retry. */
-static enum mirror_result set_up_with_retries(struct mirror *m)
-{
-    enum mirror_result result;
-    bool has_warned = false;
-
-    while ((result = mirror_set_up(m)) == MIRROR_RETRY) {
-        if (!has_warned && m->error[0] != 0)
-            print_problem("%s: %s; retrying", m->keyspace, m->error);
-        has_warned |= m->error[0] != 0;
-        sleep_ms(RETRY_MS);
-    }
-    return result;
-}
-
-static void *keyspace_thread_main(void *arg)
-{
-    struct mirror *m = arg;
-    enum mirror_result result = MIRROR_OK;
-
-    while (result == MIRROR_OK && (result = mirror_follow(m)) == MIRROR_RETRY) {
-        if (m->error[0] != 0) print_problem("%s: %s; retrying", m->keyspace, m->error);
-        sleep_ms(RETRY_MS);
-        result = set_up_with_retries(m);
-    }
-    if (result == MIRROR_FAILED) print_problem("%s: stopped: %s", m->keyspace, m->error);
-    if (result == MIRROR_PROMOTED && !m->options->is_switchover)
-        mirror_print_status(m, "stopped, because the target has been promoted");
-    m->result = (int)result;
-    return NULL;
-}
-
-/* Connects and checks one keyspace. Returns 0, or an exit code after printing an error. */
-static int open_keyspace_mirror(struct mirror *m, const struct mirror_options *options,
-                                const char *keyspace)
-{
-    enum mirror_result result = mirror_open(m, options, keyspace);
-
-    if (result == MIRROR_OK) result = set_up_with_retries(m);
-    if (result == MIRROR_FAILED) return print_problem("%s: %s", keyspace, m->error);
-    if (result == MIRROR_OK) return 0;
-    m->result = MIRROR_PROMOTED;
-    if (options->is_switchover) return 0;
-    return print_problem("%s: the target has been promoted; to delete its data, set MIRROR yes on "
-                         "the target and use --replace",
-                         keyspace);
-}
-
-/* ---- all keyspaces ---- */
-
-/* A keyspace that fails does not stop the others. */
-static int run_all_mirrors(struct mirror *mirrors, uint32_t n)
-{
-    pthread_t threads[CLI_ARGS_MAX] = {0};
-    int code = 0;
-
-    for (uint32_t i = 0; i < n && code == 0; i++)
-        if (mirrors[i].result == 0 &&
-            pthread_create(&threads[i], NULL, keyspace_thread_main, &mirrors[i]) != 0)
-            code = print_problem("cannot start a thread; mirror fewer keyspaces in one process");
-    if (code != 0 || mirrors[0].options->is_switchover) {
-        if (code == 0) code = mirror_run_switchover(mirrors, n);
-        /* Exit without joining the threads, which may be waiting for a server and have nothing to
-         * save. */
-        for (uint32_t i = 0; i < n; i++)
-            if (threads[i] != 0) pthread_detach(threads[i]);
-        fflush(NULL);
-        _exit(code);
-    }
-    for (uint32_t i = 0; i < n; i++) {
-        pthread_join(threads[i], NULL);
-        if (mirrors[i].result == MIRROR_FAILED) code = 1;
-    }
-    return code;
+    return (*promotes || load_side_options(&sides[0], &o->from)) &&
+                   load_side_options(&sides[1], &o->to)
+               ? 0
+               : 2;
 }
 
 int command_mirror(int n, const char *const *args)
 {
     static struct side_options sides[2];
     struct mirror_options options = {0};
-    struct arg_list keyspaces;
-    uint32_t n_open = 0;
+    bool promotes = false;
 
     if (has_help_flag(n, args)) {
         fputs(help, stdout);
         return 0;
     }
-    int code = parse_mirror_options(n, args, sides, &options, &keyspaces);
+    const int code = parse_mirror_options(n, args, sides, &options, &promotes);
     if (code != 0) return code;
-    struct mirror *mirrors = calloc((size_t)keyspaces.n, sizeof *mirrors);
-    check(mirrors != NULL);
-    for (; n_open < (uint32_t)keyspaces.n && code == 0; n_open++)
-        code = open_keyspace_mirror(&mirrors[n_open], &options, keyspaces.items[n_open]);
-    if (code == 0) code = run_all_mirrors(mirrors, n_open);
-    for (uint32_t i = 0; i < n_open; i++)
-        mirror_close(&mirrors[i]);
-    free(mirrors);
-    return code;
+    return promotes ? mirror_promote(&options) : mirror_run(&options);
 }

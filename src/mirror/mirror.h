@@ -1,112 +1,39 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* `sennit mirror` copies keyspaces from a *source* cluster into a *target* cluster.
- *
- * The process has no state of its own. Each shard of the target stores a *cursor*, which is
- * the name of a raw feed stream, a space, and the id of the last applied entry. MIRROR APPLY
- * replaces the cursor together with the data (shard/mirror/mirror_apply.h).
- *
- * Each keyspace has a thread, which alternates between two steps:
- *
- *   setup.c    checks both sides, and gives the target the shards and cursors it needs.
- *   follow.c   copies the feeds, with one writer (writer.h) for each shard, until the shards
- *              of either side have changed.
- *
- * switchover.c watches the cursors from the main thread. */
+/* `sennit mirror` copies keyspaces from a *source* cluster into a *target* cluster. The process has
+ * no state of its own. README.md describes the parts. */
 #pragma once
 
-#include <stdatomic.h>
-
-#include "base/buf.h"
 #include "data/error_code.h"
-#include "data/mirror_cursor.h"
-#include "mirror/feed/parse.h"
-#include "mirror/feed/reader.h"
+#include "libclient/arg_list.h"
+#include "libclient/cluster_link.h"
 
 struct mirror_options {
     struct cli_target from, to;
+    struct arg_list keyspaces; /* Empty for the whole cluster. */
     bool may_resnapshot, may_replace, is_switchover;
     uint64_t timeout_ms; /* For how long a switchover may keep the source read-only. */
 };
 
 enum mirror_result {
     MIRROR_OK = 1,
-    MIRROR_RETRY,    /* Start again with the setup. mirror.error has the reason, if any. */
-    MIRROR_FAILED,   /* mirror.error has the reason. */
-    MIRROR_PROMOTED, /* The target has MIRROR no. */
+    MIRROR_RETRY,    /* Start again with the setup. The error text has the reason, if any. */
+    MIRROR_FAILED,   /* The error text has the reason. */
+    MIRROR_PROMOTED, /* The target has been promoted. */
 };
 
-/* The connections and the progress of one keyspace. */
-struct mirror {
-    const struct mirror_options *options;
-    const char *keyspace;
-    struct mem mem;
-    struct feed_reader source;
-    /* The link to the target cluster. Its connections have sent CLIENT IMPORT ON. */
-    struct cluster_link target;
-    bool has_started;                 /* The setup has succeeded at least once. */
-    bool made_read_only;              /* The setup has set MIRROR yes on an existing keyspace. */
-    bool needs_new_snapshots;         /* The next setup starts a new snapshot of every shard. */
-    struct owned_reply target_shards; /* The target's MIRROR STATUS at the end of the setup. */
-    char error[LINK_ERROR_MAX + 256];
-    /* 0 while the keyspace's thread runs, and then the thread's enum mirror_result. */
-    atomic_int result;
-};
+/* Mirrors until every keyspace has stopped, or performs a switchover. Returns the exit code. */
+int mirror_run(const struct mirror_options *options);
+/* Promotes the keyspaces of the target. Returns the exit code. */
+int mirror_promote(const struct mirror_options *options);
 
-/* ---- connection.c ---- */
-
-/* Connects to both clusters. Call mirror_close() whatever the result is. */
-enum mirror_result mirror_open(struct mirror *m, const struct mirror_options *options,
-                               const char *keyspace);
-void mirror_close(struct mirror *m);
-/* Sets m->error and returns `result`. */
-PRINTF_LIKE(3, 4)
-enum mirror_result mirror_set_error(struct mirror *m, enum mirror_result result, const char *format,
-                                    ...);
-/* Prints a line about the keyspace to stdout. */
-PRINTF_LIKE(2, 3) void mirror_print_status(const struct mirror *m, const char *format, ...);
+/* Prints a line about a keyspace to stdout. */
+PRINTF_LIKE(2, 3) void mirror_print(const char *keyspace, const char *format, ...);
 /* Returns whether `reply` is exactly the error `code`. */
 bool mirror_reply_is_error(const struct resp_value *reply, enum error_code code);
 /* Returns whether the error reply means that the target's options, shards or cursors have changed
- * since mirror_set_up(). */
+ * since they were read. */
 bool mirror_has_target_changed(const struct resp_value *reply);
 /* Closes the link's connection, so that the next connection goes to another server. */
 void mirror_avoid_server(struct cluster_link *l);
-
-/* Sends a command on the source's or the target's link. The arguments end with NULL. If `out` is
- * not NULL, the reply replaces *out. After a failure, that reply is an error or NULL. */
-enum mirror_result mirror_call(struct mirror *m, struct cluster_link *l, struct owned_reply *out,
-                               const char *const *args);
-#define MIRROR_CALL(m, l, out, ...) mirror_call(m, l, out, (const char *const[]){__VA_ARGS__, NULL})
-
-/* Returns whether a reply to KEYSPACE INFO shows MIRROR yes. */
-bool mirror_is_read_only(const struct resp_value *info);
-
-/* ---- cursor.c ---- */
-
-struct mirror_cursor {
-    struct bytes stream, id;
-    struct stream_name_parts name; /* The parts of `stream`. */
-};
-/* Returns false if `text` is not a cursor of `sennit mirror`. */
-MUST_USE bool mirror_cursor_parse(struct bytes text, struct mirror_cursor *out);
-
-/* ---- setup.c ---- */
-
-/* Prepares the target and fills m->target_shards, in which every shard then has a cursor. */
-enum mirror_result mirror_set_up(struct mirror *m);
-/* Reshards the target to match a resharded source. The `n` successors are the streams of the
- * source's new shards, in slot order. The target must have applied all entries of the old
- * streams. */
-enum mirror_result mirror_follow_resharding(struct mirror *m, struct feed_stream *const *successors,
-                                            uint32_t n);
-
-/* ---- follow.c ---- */
-
-/* Copies the feeds into the shards in m->target_shards. The result is never MIRROR_OK. */
-enum mirror_result mirror_follow(struct mirror *m);
-
-/* ---- switchover.c ---- */
-
-/* Makes the sources read-only, waits for the `n` mirrors and promotes them. The mirrors'
- * threads must be running, unless their result is set. Returns the exit code. */
-int mirror_run_switchover(struct mirror *mirrors, uint32_t n);
+/* Sends CLIENT IMPORT ON. For cluster_link.on_connect. */
+bool mirror_enable_import(struct cluster_link *l);

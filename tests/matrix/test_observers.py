@@ -68,7 +68,7 @@ def plant_feed(testbed, observer, _):
 
 
 def plant_mirror(testbed, observer, _):
-    suspend(observer.processes["raft"].process)
+    suspend(observer.process.process)
     change_a_key(testbed)
     return "public-planted"
 

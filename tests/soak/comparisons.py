@@ -30,8 +30,7 @@ def compare_everything(run, rng):
             run.log(f"checking the observer {name}")
             observer.check()
     with run.mirror.target[0].conn() as c:
-        names = MODES if "leaderless-mirror" in run.exposed else LEADER_MODES
-        run.clients.compare(c, "the mirror", names)
+        run.clients.compare(c, "the mirror", MODES)
     run.check_processes()
     run.testbed.catch_up_observers()
     run.clients.resume()
@@ -51,10 +50,9 @@ def review_rollback_files(run):
 
 
 def compare_running_mirror(run):
-    if "mirror-transactions" in run.exposed:
-        with run.mirror.target[0].conn() as c:
-            for _ in range(1000):
-                check_sum(c.transaction(*[a.read for a in run.clients.accounts]), "the mirror")
+    with run.mirror.target[0].conn() as c:
+        for _ in range(100):
+            check_sum(c.transaction(*[a.read for a in run.clients.accounts]), "the mirror")
 
 
 def choose_time_ms(run, rng):

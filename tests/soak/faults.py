@@ -92,7 +92,7 @@ def full_disk(run, victim, rng):
 @fault(weight=1, can_overlap=False)
 def kill_followers(run, _victim, _rng):
     """Kills the mirror and the continuous backup. Both must continue where they were."""
-    processes = [*run.mirror.processes.values(), run.archive.process]
+    processes = [run.mirror.process, run.archive.process]
     run.check_processes()
     for process in processes:
         process.kill()

@@ -185,7 +185,7 @@ class Run:
         assert not problems, "\n".join(problems)
         for server in self.testbed.members:
             assert server.is_running, f"{server.name} has exited with {server.process.returncode}"
-        for process in (*self.mirror.processes.values(), self.archive.process):
+        for process in (self.mirror.process, self.archive.process):
             assert not process.has_ended, f"{process.command} has exited: {process.text[-2000:]}"
 
     def report_failure(self):
@@ -194,9 +194,9 @@ class Run:
         if self.clients is not None:
             for text in (*self.clients.violations, *self.clients.take_errors()[-20:]):
                 self.log(f"client: {text}")
-            for name, process in (*self.mirror.processes.items(), ("backup", self.archive.process)):
+            for name, observer in (("mirror", self.mirror), ("backup", self.archive)):
                 with open(os.path.join(self.directory, f"follower-{name}.log"), "w") as file:
-                    file.write(process.text)
+                    file.write(observer.process.text)
         for server in self.cluster.servers if self.cluster else ():
             code = server.process and server.process.poll()
             tail = "\n".join(server.log_text().splitlines()[-LOG_TAIL_LINES:])

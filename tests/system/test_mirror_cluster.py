@@ -147,9 +147,10 @@ def test_refusals_leave_the_target_unchanged(source, target, make_cluster):
         create(server, "held")
         assert server.ask("SET", f"held:{value}", 1) == "OK"
     create(a, "many", "MODE", "multi")
+    create(b, "many")
     before = dump(b, "held")
     assert "NOKEYSPACE" in run_mirror(a, b, "absent", code=1)
-    assert "requires MODE raft or primary" in run_mirror(a, b, "many", code=1)
+    assert "the target has another mode" in run_mirror(a, b, "many", code=1)
     assert "same cluster" in run_mirror(a, a, "held", code=1)
     assert "named twice" in run_mirror(a, b, "held", "held", code=2)
     assert "already holds other data" in run_mirror(a, b, "held", "--replace", code=1)

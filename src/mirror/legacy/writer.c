@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Sends the entries of one feed stream to one shard of the target. See writer.h. */
-#include "mirror/writer.h"
+#include "mirror/legacy/writer.h"
 
 #include <errno.h>
 #include <stdio.h>

@@ -10,7 +10,7 @@
  * restart each other's snapshots. */
 #pragma once
 
-#include "mirror/mirror.h"
+#include "mirror/legacy/legacy.h"
 
 struct apply_batch;
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Parses the cursor that a shard of the target stores. See mirror.h. */
-#include "mirror/mirror.h"
+/* Parses the cursor that a shard of the target stores. See legacy.h. */
+#include "mirror/legacy/legacy.h"
 
 bool mirror_cursor_parse(struct bytes text, struct mirror_cursor *out)
 {

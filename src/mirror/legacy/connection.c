@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Connects `sennit mirror` to both clusters, and sends the commands that are not
- * pipelined. See mirror.h. */
+ * pipelined. See legacy.h. */
 #include <stdarg.h>
 #include <stdio.h>
 
 #include "host/os/memory.h"
-#include "mirror/mirror.h"
+#include "mirror/legacy/legacy.h"
 
 /* The timeout is short, because the keyspace's other shards are not mirrored while a connection is
  * being opened. */
@@ -30,13 +30,7 @@ void mirror_print_status(const struct mirror *m, const char *format, ...)
     va_start(args, format);
     vsnprintf(text, sizeof text, format, args);
     va_end(args);
-    printf("%s: %s\n", m->keyspace, text);
-    fflush(stdout);
-}
-
-static bool enable_client_import(struct cluster_link *l)
-{
-    return link_call_checked(l, 3, (const char *const[]){"CLIENT", "IMPORT", "ON"}) != NULL;
+    mirror_print(m->keyspace, "%s", text);
 }
 
 enum mirror_result mirror_open(struct mirror *m, const struct mirror_options *options,
@@ -58,8 +52,8 @@ enum mirror_result mirror_open(struct mirror *m, const struct mirror_options *op
         return mirror_set_error(m, MIRROR_FAILED, "target: %s",
                                 m->target.is_denied ? m->target.error : m->target.client.error);
     m->target.timeout_ms = CONNECT_TIMEOUT_MS;
-    m->target.on_connect = enable_client_import;
-    if (enable_client_import(&m->target)) return MIRROR_OK;
+    m->target.on_connect = mirror_enable_import;
+    if (mirror_enable_import(&m->target)) return MIRROR_OK;
     return mirror_set_error(m, MIRROR_FAILED, "target: %s", m->target.error);
 }
 
@@ -68,25 +62,6 @@ void mirror_close(struct mirror *m)
     feed_reader_close(&m->source);
     link_close(&m->target);
     owned_reply_free(&m->target_shards);
-}
-
-bool mirror_reply_is_error(const struct resp_value *reply, enum error_code code)
-{
-    return reply->kind == VALUE_ERROR &&
-           bytes_equal(reply->text, bytes_of_str(error_by_code(code)->text));
-}
-
-bool mirror_has_target_changed(const struct resp_value *reply)
-{
-    return mirror_reply_is_error(reply, ERROR_NOT_MIRROR) || has_error_code(reply, "NOKEYSPACE") ||
-           mirror_reply_is_error(reply, ERROR_CURSOR_NAME) ||
-           mirror_reply_is_error(reply, ERROR_POSITION_MOVED);
-}
-
-void mirror_avoid_server(struct cluster_link *l)
-{
-    link_close(l);
-    l->current = (l->current + 1) % l->n_servers;
 }
 
 enum mirror_result mirror_call(struct mirror *m, struct cluster_link *l, struct owned_reply *out,

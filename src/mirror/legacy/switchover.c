@@ -16,7 +16,7 @@
 #include <stdlib.h>
 
 #include "libclient/report.h"
-#include "mirror/mirror.h"
+#include "mirror/legacy/legacy.h"
 
 enum {
     POLL_MS = 20,

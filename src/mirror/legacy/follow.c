@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Passes the entries of a keyspace's feed streams to their writers. See mirror.h. */
+/* Passes the entries of a keyspace's feed streams to their writers. See legacy.h. */
 #include <stdlib.h>
 
 #include "libclient/report.h"
-#include "mirror/writer.h"
+#include "mirror/legacy/writer.h"
 
 struct mirror_follower {
     struct mirror *m;

@@ -1,0 +1,104 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Chooses the protocol of `sennit mirror` by the feature levels of both clusters. See mirror.h. */
+#include "mirror/mirror.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "libclient/report.h"
+#include "mirror/legacy/legacy.h"
+#include "mirror/standby/session.h"
+
+enum { PROBE_PAUSE_MS = 200 };
+
+void mirror_print(const char *keyspace, const char *format, ...)
+{
+    char text[LINK_ERROR_MAX];
+    va_list args;
+
+    va_start(args, format);
+    vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    printf("%s: %s\n", keyspace, text);
+    fflush(stdout);
+}
+
+bool mirror_reply_is_error(const struct resp_value *reply, enum error_code code)
+{
+    return reply->kind == VALUE_ERROR &&
+           bytes_equal(reply->text, bytes_of_str(error_by_code(code)->text));
+}
+
+bool mirror_has_target_changed(const struct resp_value *reply)
+{
+    return mirror_reply_is_error(reply, ERROR_NOT_MIRROR) || has_error_code(reply, "NOKEYSPACE") ||
+           mirror_reply_is_error(reply, ERROR_CURSOR_NAME) ||
+           mirror_reply_is_error(reply, ERROR_POSITION_MOVED);
+}
+
+void mirror_avoid_server(struct cluster_link *l)
+{
+    link_close(l);
+    l->current = (l->current + 1) % l->n_servers;
+}
+
+bool mirror_enable_import(struct cluster_link *l)
+{
+    return link_call_checked(l, 3, (const char *const[]){"CLIENT", "IMPORT", "ON"}) != NULL;
+}
+
+/* Finds out whether a cluster has feature level 5, which the catalog stream needs too. Returns
+ * false after printing an error. */
+static bool probe_level(const struct cli_target *address, const char *side, bool *has_level_5)
+{
+    const char *const args[] = {"KEYSPACE", "FEED", "*"};
+    const struct resp_value *reply = NULL;
+    struct cluster_link l;
+    bool ok = link_open(&l, address, CALL_TIMEOUT_MS) || l.is_open;
+
+    if (!ok) print_problem("%s: %s", side, l.is_denied ? l.error : l.client.error);
+    for (bool has_warned = false; ok; has_warned = true) {
+        reply = l.is_open || link_reconnect(&l) ? link_call(&l, 3, args) : NULL;
+        if (reply != NULL && !is_transient_error(reply)) break;
+        if (!has_warned) print_problem("%s: the cluster is not ready; retrying", side);
+        mirror_avoid_server(&l);
+        sleep_ms(PROBE_PAUSE_MS);
+    }
+    if (ok && (has_error_code(reply, "NOPERM") || has_error_code(reply, "NOAUTH"))) {
+        print_problem("%s: %.*s", side, (int)reply->text.len, (const char *)reply->text.at);
+        ok = false;
+    }
+    *has_level_5 = ok && reply->kind == VALUE_ARRAY;
+    link_close(&l);
+    return ok;
+}
+
+int mirror_run(const struct mirror_options *options)
+{
+    bool is_source_new, is_target_new;
+
+    if (!probe_level(&options->from, "source", &is_source_new) ||
+        !probe_level(&options->to, "target", &is_target_new))
+        return 1;
+    if (is_source_new && is_target_new) return standby_run(options);
+    const char *side = is_source_new ? "target" : "source";
+    if (options->keyspaces.n == 0)
+        return print_problem("--all requires feature level 5, which the %s lacks; finish its "
+                             "upgrade, or name the keyspaces",
+                             side);
+    print_problem("warning: the %s is below feature level 5, so each shard is mirrored by itself, "
+                  "without locks and keyspace changes; restart this command after the upgrade",
+                  side);
+    return legacy_mirror_run(options);
+}
+
+int mirror_promote(const struct mirror_options *options)
+{
+    bool is_target_new;
+
+    if (!probe_level(&options->to, "target", &is_target_new)) return 1;
+    if (is_target_new) return standby_promote(options);
+    return print_problem(
+        "--promote requires feature level 5, which the target lacks; send KEYSPACE "
+        "ALTER name MIRROR no for each keyspace");
+}

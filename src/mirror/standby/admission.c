@@ -1,0 +1,150 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Decides whether the contents of a target keyspace can be continued or replaced. See session.h. */
+#include <stdio.h>
+
+#include "libclient/report.h"
+#include "mirror/legacy/legacy.h"
+#include "mirror/standby/options.h"
+#include "mirror/standby/session.h"
+
+struct contents {
+    bool has_state;       /* The keyspace has a record with positions. */
+    bool has_cursor;      /* Some shard has a cursor. */
+    bool has_old_cursors; /* Every shard has a cursor of version 0.3.0. */
+    bool is_partial;      /* The first snapshot is not complete. */
+    bool has_other_source;
+};
+
+bool get_saved_state(const struct target_keyspace *k, struct keyspace_state *out)
+{
+    /* The record of a keyspace without a leader is in `default`, and so outlives a DROP. */
+    return k->exists && (k->has_leader || k->record.first_shard == k->first_shard) &&
+           keyspace_state_decode(k->record.body, out);
+}
+
+static struct contents inspect_contents(const struct session *s, const struct target_keyspace *k)
+{
+    const struct bytes catalog_name = bytes_of_str(s->feed.catalog_name);
+    struct keyspace_state state;
+    struct stream_name_parts source;
+    struct mirror_cursor cursor;
+
+    if (get_saved_state(k, &state))
+        return (struct contents){
+            .has_state = true,
+            .has_cursor = true,
+            .is_partial = k->record.state == RECORD_LOADING,
+            .has_other_source = !bytes_equal(state.catalog_name, catalog_name)};
+    struct contents c = {.has_old_cursors = k->has_leader};
+    check(parse_feed_stream_name(catalog_name, &source));
+    for (const struct target_shard *shard = k->shards; shard < k->shards + k->n_shards; shard++) {
+        const struct bytes text = bytes_of_str(shard->cursor);
+        const bool is_old = mirror_cursor_parse(text, &cursor);
+        c.has_cursor |= text.len > 0;
+        c.has_old_cursors &= is_old;
+        c.is_partial |= mirror_cursor_is_partial(text);
+        c.has_other_source |= text.len > 0 &&
+                              !(is_old && bytes_equal(cursor.name.cluster, source.cluster));
+    }
+    return c;
+}
+
+static enum mirror_result fail_as_promoted(struct session *s, const struct target_keyspace *k)
+{
+    return session_fail(s, k->name, MIRROR_PROMOTED,
+                        "the target has been promoted; to delete its data, %s",
+                        !k->is_mirror   ? "set MIRROR yes on the target and use --replace"
+                        : k->has_leader ? "use --resnapshot"
+                                        : "use --replace");
+}
+
+static enum mirror_result set_read_only(struct target *t, struct target_keyspace *k,
+                                        const char *value)
+{
+    bool has_moved = false;
+    const enum mirror_result result = target_call(t, -1,
+                                                  WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("ALTER"),
+                                                        bytes_of_str(k->name), BYTES_OF("MIRROR"),
+                                                        bytes_of_str(value)));
+
+    return result == MIRROR_OK ? target_refresh(t, k, &has_moved) : result;
+}
+
+/* Handles a target with MIRROR no, such as the keyspace `default` of a new cluster. */
+static enum mirror_result admit_writable(struct session *s, struct target_keyspace *k,
+                                         struct contents c, enum keyspace_start *out)
+{
+    if (c.has_cursor && !c.has_other_source) return fail_as_promoted(s, k);
+    if (!k->has_keys && !c.has_cursor) {
+        enum mirror_result result = set_read_only(&s->target, k, "yes");
+        *out = START_LOAD;
+        if (result != MIRROR_OK || !k->has_keys) return result;
+        /* A client has written just before the keyspace became read-only. */
+        if (set_read_only(&s->target, k, "no") != MIRROR_OK)
+            print_problem("%s: the target still has MIRROR yes: %s", k->name, s->target.error);
+    }
+    return session_fail(s, k->name, MIRROR_FAILED,
+                        "the target already holds other data; to delete that data, set MIRROR yes "
+                        "on the target and use --replace");
+}
+
+/* Returns why the stored positions may not describe the keys, or NULL. */
+static const char *find_doubt(const struct target_keyspace *k, struct contents c)
+{
+    if (k->record.state == RECORD_IN_JOURNAL) return "the target's journal is lost";
+    if (c.has_state && k->has_leader && k->record.first_shard == k->first_shard &&
+        k->record.cursor_sum != target_cursor_sum(k))
+        return "a shard of the target has lost changes, or another tool has written to it";
+    if (!c.has_state && !c.has_old_cursors && k->has_keys && !c.is_partial)
+        return "the target already holds other data";
+    return NULL;
+}
+
+static enum mirror_result admit_read_only(struct session *s, const struct target_keyspace *k,
+                                          struct contents c, enum keyspace_start *out)
+{
+    const struct standby *p = s->standby;
+    const bool may_resnapshot = p->options->may_resnapshot;
+    const bool is_promoted = k->record.state == RECORD_PROMOTED && c.has_cursor;
+    const char *doubt = find_doubt(k, c);
+
+    *out = k->has_keys && !c.is_partial ? START_REPLACE : START_LOAD;
+    if (is_promoted && p->has_started && !p->is_replacing && !p->needs_snapshots)
+        return fail_as_promoted(s, k);
+    if (p->is_replacing) return MIRROR_OK;
+    if (k->record.state != RECORD_IN_JOURNAL &&
+        (c.has_other_source || (c.has_cursor ? k->was_written && !c.is_partial : k->has_keys)))
+        return session_fail(s, k->name, MIRROR_FAILED, "the target %s; --replace deletes its data",
+                            c.has_other_source ? "mirrors another source"
+                                               : "already holds other data");
+    /* Keys may have expired or been evicted after the promotion. */
+    if (is_promoted) return may_resnapshot && k->has_leader ? MIRROR_OK : fail_as_promoted(s, k);
+    if (doubt != NULL && !may_resnapshot && !c.is_partial)
+        return session_fail(s, k->name, MIRROR_FAILED, "%s; --resnapshot replaces its data", doubt);
+    if (doubt != NULL || p->needs_snapshots) return MIRROR_OK;
+    if (c.has_state) *out = START_RESUME;
+    if (c.has_old_cursors && !c.is_partial) *out = START_CURSORS;
+    return MIRROR_OK;
+}
+
+enum mirror_result admit_keyspace(struct session *s, struct target_keyspace *k, const char *policy,
+                                  enum keyspace_start *out)
+{
+    *out = START_LOAD;
+    if (!k->exists) return MIRROR_OK;
+    const struct contents c = inspect_contents(s, k);
+    const bool is_compatible = policy[0] == 0 ||
+                               options_are_compatible(policy, (const char *)k->policy.at);
+    const enum mirror_result result = k->is_mirror    ? admit_read_only(s, k, c, out)
+                                      : is_compatible ? admit_writable(s, k, c, out)
+                                                      : MIRROR_OK;
+
+    if (result != MIRROR_OK || is_compatible || *out == START_RESUME) return result;
+    /* The whole cluster is being replaced, so the keyspace is dropped and created again. */
+    if (k->is_mirror && standby_follows_all(s->standby) && *out != START_CURSORS) return MIRROR_OK;
+    const struct bytes mode = manifest_policy_option(policy, "MODE");
+    return session_fail(s, k->name, MIRROR_FAILED,
+                        "the source is MODE %.*s, but the target has another mode; drop the "
+                        "keyspace on the target",
+                        (int)mode.len, (const char *)mode.at);
+}

@@ -1,0 +1,274 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Plans the changes that repeat the source's catalog on the target. See session.h. */
+#include "libclient/report.h"
+#include "meta/users.h"
+#include "mirror/feed/parse.h"
+#include "mirror/standby/options.h"
+#include "mirror/standby/session.h"
+
+#define CARRIED_USER "user/"
+
+/* ---- keyspaces ---- */
+
+/* The operator has chosen the target's number of shards if it differs from the source's old one. */
+static void follow_shards(struct session *s, struct followed_keyspace *k, const char *old)
+{
+    const char *policy = (const char *)k->policy.at;
+    struct target_keyspace *copy;
+    bool has_moved = false;
+
+    if (options_shards(old) == options_shards(policy) || !options_have_leader(policy)) return;
+    enum mirror_result result = target_get(&s->target, bytes_of_str(k->name), &copy);
+    if (result == MIRROR_OK) result = target_refresh(&s->target, copy, &has_moved);
+    if (result != MIRROR_OK)
+        (void)session_fail(s, NULL, result, "%s", s->target.error);
+    else if (k->wanted_shards != 0 || !copy->exists || copy->n_shards == options_shards(old))
+        k->wanted_shards = options_shards(policy);
+}
+
+void catalog_plan_alter(struct session *s, struct followed_keyspace *k, const char *old)
+{
+    const char *policy = (const char *)k->policy.at;
+    struct buf payload = buf_new(&s->mem);
+
+    if (!options_differ(old, policy)) return;
+    k->is_dirty = true;
+    follow_shards(s, k, old);
+    options_put_alter_args(&payload, old, policy, old);
+    const bool has_change = payload.len > 0 || options_database(old) != options_database(policy);
+    payload.len = 0;
+    buf_put_blob(&payload, bytes_of_str(old));
+    buf_put(&payload, policy, strlen(policy));
+    if (has_change)
+        plan_add(&s->journal.plan, &(struct operation){.kind = OP_ALTER,
+                                                       .keyspace = bytes_of_str(k->name),
+                                                       .payload = buf_bytes(&payload)});
+    buf_free(&payload);
+}
+
+/* DROP and ADOPT change which keys belong to `default`. A snapshot of `default` from after such a
+ * change does not fit the streams from before it. */
+static void check_default_precedes(struct session *s, const char *keyspace, int64_t time_ms)
+{
+    for (struct dlist_link *l = s->queue.streams.first; l != NULL; l = l->next) {
+        if (!bytes_equal(CUT_STREAM_OF(l)->keyspace, BYTES_OF("default")) ||
+            cut_stream_position(CUT_STREAM_OF(l)).floor_ms <= time_ms ||
+            !session_find_keyspace(s, BYTES_OF("default"))->is_copying)
+            continue;
+        s->standby->needs_snapshots = true;
+        (void)session_fail(s, NULL, MIRROR_RETRY,
+                           "keyspace %s has been created or dropped during a snapshot", keyspace);
+    }
+}
+
+static void plan_drop(struct session *s, struct followed_keyspace *k, int64_t time_ms)
+{
+    struct followed_keyspace *home = session_find_keyspace(s, BYTES_OF("default"));
+    const struct bytes name = bytes_of_str(k->name);
+
+    /* Only `default` needs the DROP, because it gets the keys with that prefix. */
+    if (home == NULL) {
+        (void)session_fail(s, k->name, MIRROR_FAILED,
+                           "source: NOKEYSPACE the keyspace has been dropped; the target is "
+                           "unchanged; --replace replaces its data");
+        return;
+    }
+    check_default_precedes(s, k->name, time_ms);
+    for (struct dlist_link *l = s->queue.streams.first; l != NULL; l = l->next)
+        if (bytes_equal(CUT_STREAM_OF(l)->keyspace, name) &&
+            cut_stream_exists(&s->queue, CUT_STREAM_OF(l)))
+            FOLLOWED_STREAM_OF(l)->is_discarded = true;
+    plan_add(&s->journal.plan, &(struct operation){.kind = OP_DROP, .keyspace = name});
+    carried_set(&s->carried, CATALOG_KEYSPACE, name, false);
+    home->is_dirty = true;
+    session_remove_keyspace(s, k);
+}
+
+static bool has_stream(const struct session *s, struct bytes keyspace)
+{
+    for (struct dlist_link *l = s->queue.streams.first; l != NULL; l = l->next)
+        if (bytes_equal(CUT_STREAM_OF(l)->keyspace, keyspace) &&
+            cut_stream_exists(&s->queue, CUT_STREAM_OF(l)) && !FOLLOWED_STREAM_OF(l)->is_discarded)
+            return true;
+    return false;
+}
+
+static void plan_create(struct session *s, const struct catalog_item *item,
+                        const struct released_entry *e)
+{
+    struct followed_keyspace *k = session_add_keyspace(s, item->name, item->value, e->id);
+
+    k->is_adopted = bytes_equal(e->adopted, item->name);
+    if (k->is_adopted) check_default_precedes(s, k->name, e->commit_ms);
+    plan_add(&s->journal.plan, &(struct operation){.kind = OP_CREATE,
+                                                   .flags = k->is_adopted ? OP_ADOPTS : 0,
+                                                   .keyspace = item->name,
+                                                   .payload = item->value});
+    carried_set(&s->carried, CATALOG_KEYSPACE, item->name, true);
+    k->is_dirty = session_find_keyspace(s, BYTES_OF("default"))->is_dirty = true;
+}
+
+static void plan_keyspace_change(struct session *s, const struct catalog_item *item,
+                                 const struct released_entry *e)
+{
+    struct followed_keyspace *k = session_find_keyspace(s, item->name);
+
+    if (k == NULL) {
+        if (!item->is_deleted && has_stream(s, item->name)) plan_create(s, item, e);
+    } else if (feed_id_compare(e->id, buf_bytes(&k->catalog_id)) <= 0) {
+        return;
+    } else if (item->is_deleted) {
+        plan_drop(s, k, e->commit_ms);
+    } else {
+        struct buf old = k->policy;
+        k->policy = buf_new(&s->mem);
+        followed_keyspace_set_policy(k, item->value);
+        catalog_plan_alter(s, k, (const char *)old.at);
+        buf_free(&old);
+    }
+}
+
+/* ---- functions ---- */
+
+static void plan_function(struct session *s, const struct catalog_item *item)
+{
+    if (item->is_deleted)
+        plan_add_command(&s->journal.plan,
+                         WORDS(BYTES_OF("FUNCTION"), BYTES_OF("DELETE"), item->name));
+    else
+        plan_add_command(&s->journal.plan, WORDS(BYTES_OF("FUNCTION"), BYTES_OF("LOAD"),
+                                                 BYTES_OF("REPLACE"), item->value));
+    carried_set(&s->carried, CATALOG_FUNCTION, item->name, !item->is_deleted);
+}
+
+/* Deletes first, because a function may have moved to another library. */
+static void plan_functions(struct session *s, struct bytes effects)
+{
+    struct catalog_item item;
+
+    for (int pass = 0; pass < 2; pass++)
+        for (struct cursor in = cursor_of(effects); catalog_next(&in, CATALOG_FUNCTION, &item);)
+            if (item.is_deleted == (pass == 0)) plan_function(s, &item);
+}
+
+/* Reads the next name of the given kind from a list of carried objects. */
+static bool next_carried(struct cursor *in, const char *kind, struct bytes *name)
+{
+    while (get_blob(in, name)) {
+        if (!bytes_start_with(*name, kind)) continue;
+        *name = (struct bytes){name->at + strlen(kind), name->len - strlen(kind)};
+        return true;
+    }
+    return false;
+}
+
+static struct buf copy_carried(struct session *s)
+{
+    struct buf copy = buf_new(&s->mem);
+
+    buf_put(&copy, s->carried.at, s->carried.len);
+    return copy;
+}
+
+/* ---- users ---- */
+
+struct bytes standby_target_user(const struct mirror_options *options)
+{
+    const struct cli_credentials *login = options->to.credentials;
+
+    return login != NULL && login->user != NULL ? bytes_of_str(login->user) : META_USER_DEFAULT;
+}
+
+bool dump_find_user(struct bytes users, struct bytes name, struct bytes *encoded)
+{
+    struct meta_user user;
+
+    for (struct cursor in = meta_users_cursor(users); meta_users_next(&in, &user);) {
+        *encoded = user.encoded;
+        if (bytes_equal(user.name, name)) return true;
+    }
+    return false;
+}
+
+static void warn_if_login_differs(struct session *s, const struct meta_user *user)
+{
+    struct bytes own;
+
+    if (target_call(&s->target, -1, WORDS(BYTES_OF("ACL"), BYTES_OF("DUMP"))) == MIRROR_OK &&
+        dump_find_user(s->target.reply->text, user->name, &own) && bytes_equal(own, user->encoded))
+        return;
+    print_problem("warning: the user '%.*s' differs from the source's and is not mirrored, because "
+                  "this process logs in to the target with it; use a separate --to-user",
+                  (int)user->name.len, (const char *)user->name.at);
+}
+
+static void plan_user_deletions(struct session *s, struct bytes users)
+{
+    struct buf old = copy_carried(s);
+    struct bytes name, encoded;
+
+    for (struct cursor in = cursor_of(buf_bytes(&old)); next_carried(&in, CARRIED_USER, &name);) {
+        if (dump_find_user(users, name, &encoded)) continue;
+        carried_set(&s->carried, CARRIED_USER, name, false);
+        if (!bytes_equal(name, standby_target_user(s->standby->options)))
+            plan_add_command(&s->journal.plan, WORDS(BYTES_OF("ACL"), BYTES_OF("DELUSER"), name));
+    }
+    buf_free(&old);
+}
+
+/* Never changes the user as which this process logs in, because that could lock the process out. */
+static void plan_users(struct session *s, struct bytes users)
+{
+    struct cursor in = meta_users_cursor(users);
+    struct buf dump = buf_new(&s->mem);
+    struct meta_user user;
+
+    plan_user_deletions(s, users);
+    if (users.len == 0) return;
+    buf_put(&dump, users.at, users.len - cursor_remaining(&in));
+    for (const uint8_t *at = in.at; meta_users_next(&in, &user); at = in.at) {
+        if (bytes_equal(user.name, standby_target_user(s->standby->options))) {
+            warn_if_login_differs(s, &user);
+            continue;
+        }
+        buf_put(&dump, at, (size_t)(in.at - at));
+        carried_set(&s->carried, CARRIED_USER, user.name, true);
+    }
+    plan_add_command(&s->journal.plan, WORDS(BYTES_OF("ACL"), BYTES_OF("RESTORE"), buf_bytes(&dump),
+                                             BYTES_OF("REPLACE")));
+    buf_free(&dump);
+}
+
+/* ---- entries ---- */
+
+void catalog_plan_functions_and_users(struct session *s, struct bytes effects)
+{
+    struct buf old = copy_carried(s);
+    struct catalog_item item;
+    struct bytes name;
+
+    for (struct cursor in = cursor_of(buf_bytes(&old)); next_carried(&in, CATALOG_FUNCTION, &name);)
+        if (!catalog_find(effects, CATALOG_FUNCTION, name, &item))
+            plan_function(s, &(struct catalog_item){.name = name, .is_deleted = true});
+    buf_free(&old);
+    plan_functions(s, effects);
+    plan_users(s, catalog_find(effects, CATALOG_USERS, BYTES_OF(""), &item) ? item.value
+                                                                            : BYTES_OF(""));
+    session_find_keyspace(s, BYTES_OF("default"))->is_dirty = true;
+}
+
+void catalog_plan_entry(struct session *s, const struct released_entry *e)
+{
+    struct followed_keyspace *home = session_find_keyspace(s, BYTES_OF("default"));
+    struct catalog_item item;
+
+    for (struct cursor in = cursor_of(e->effects); catalog_next(&in, CATALOG_KEYSPACE, &item);)
+        plan_keyspace_change(s, &item, e);
+    if (!standby_follows_all(s->standby) ||
+        feed_id_compare(e->id, buf_bytes(&home->catalog_id)) <= 0)
+        return;
+    plan_functions(s, e->effects);
+    if (catalog_find(e->effects, CATALOG_USERS, BYTES_OF(""), &item))
+        plan_users(s, item.is_deleted ? BYTES_OF("") : item.value);
+    home->is_dirty = true;
+}

@@ -1,0 +1,231 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Turns the queue's batches into plans, and applies a plan whenever it ends at a cut. See
+ * session.h. */
+#include <stdio.h>
+
+#include "base/minmax.h"
+#include "mirror/feed/parse.h"
+#include "mirror/standby/options.h"
+#include "mirror/standby/session.h"
+
+enum { POLL_MS = 100, SWITCHOVER_HEARTBEAT_MS = 100 };
+
+/* ---- planning ---- */
+
+static void plan_entry(void *context, struct cut_stream *cut, const struct released_entry *e)
+{
+    struct session *s = context;
+    struct followed_stream *stream = FOLLOWED_STREAM_OF(&cut->link);
+
+    if (cut == s->queue.catalog) {
+        catalog_plan_entry(s, e);
+        return;
+    }
+    struct followed_keyspace *k = session_find_keyspace(s, cut->keyspace);
+    if (k == NULL) return;
+    const struct operation op = {
+        .flags = (uint8_t)((k->is_loading ? OP_IS_LOADING : 0) |
+                           (options_have_leader((const char *)k->policy.at) ? 0
+                                                                            : OP_IS_LEADERLESS)),
+        .keyspace = cut->keyspace,
+        .first_slot = cut->first_slot,
+        .last_slot = cut->last_slot,
+        .payload = e->effects};
+    if (!plan_add_entry(&s->journal.plan, &op, stream->skips_flush))
+        (void)session_fail(s, k->name, MIRROR_FAILED,
+                           "source: malformed effects; the source may run a newer version");
+    stream->skips_flush = false;
+    k->is_dirty = true;
+}
+
+/* Removes the streams that have ended, and finds the keyspaces whose streams are all settled. */
+static void sweep_streams(struct session *s)
+{
+    struct followed_keyspace *k;
+
+    for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;)
+        k->is_settled = s->queue.catalog->is_settled;
+    for (struct dlist_link *l = s->queue.streams.first, *next; l != NULL; l = next) {
+        struct followed_stream *stream = FOLLOWED_STREAM_OF(l);
+        next = l->next;
+        if (!cut_stream_exists(&s->queue, &stream->cut)) continue;
+        k = session_find_keyspace(s, stream->cut.keyspace);
+        if (k == NULL || stream->is_discarded || (stream->cut.has_ended && stream->cut.is_settled))
+            session_remove_stream(s, stream);
+        else
+            k->is_settled &= stream->cut.is_settled;
+    }
+}
+
+/* ---- records ---- */
+
+static void encode_keyspace(const struct session *s, const struct followed_keyspace *k,
+                            struct buf *out)
+{
+    const struct bytes read_id = cut_stream_position(s->queue.catalog).id;
+    const struct bytes own_id = buf_bytes(&k->catalog_id), name = bytes_of_str(k->name);
+    const bool is_default = bytes_equal(name, BYTES_OF("default"));
+    const struct keyspace_state state = {
+        .catalog_name = bytes_of_str(s->feed.catalog_name),
+        .catalog_id = feed_id_compare(read_id, own_id) > 0 ? read_id : own_id,
+        .cut_ms = k->cut_ms,
+        .flags = (uint8_t)((k->is_adopted ? KEYSPACE_IS_ADOPTED : 0) |
+                           (standby_follows_all(s->standby) ? KEYSPACE_IS_WHOLE_CLUSTER : 0)),
+        .wanted_shards = k->wanted_shards,
+        .policy = {k->policy.at, k->policy.len - 1},
+        .carried = is_default ? buf_bytes(&s->carried) : BYTES_OF("")};
+
+    keyspace_state_encode(out, &state);
+    for (struct dlist_link *l = s->queue.streams.first; l != NULL; l = l->next) {
+        const struct followed_stream *stream = FOLLOWED_STREAM_OF(l);
+        const struct cut_stream *cut = &stream->cut;
+        if (!bytes_equal(cut->keyspace, name) || !cut_stream_exists(&s->queue, cut)) continue;
+        saved_stream_encode(out, &(struct saved_stream){bytes_of_str(stream->name), cut->first_slot,
+                                                        cut->last_slot, stream->epoch,
+                                                        cut_stream_position(cut)});
+    }
+}
+
+static void plan_record(const struct session *s, const struct followed_keyspace *k,
+                        bool is_heartbeat, struct buf *records)
+{
+    struct buf payload = buf_new(records->mem);
+
+    buf_put_u8(&payload, k->is_loading && !k->is_settled ? RECORD_LOADING : RECORD_AT_CUT);
+    encode_keyspace(s, k, &payload);
+    plan_add(records, &(struct operation){.kind = OP_RECORD,
+                                          .flags = is_heartbeat ? OP_IS_HEARTBEAT : 0,
+                                          .keyspace = bytes_of_str(k->name),
+                                          .payload = buf_bytes(&payload)});
+    buf_free(&payload);
+}
+
+static void finish_copying(struct session *s, struct followed_keyspace *k)
+{
+    k->is_loading = k->is_copying = false;
+    for (struct dlist_link *l = s->queue.streams.first; l != NULL; l = l->next)
+        if (bytes_equal(CUT_STREAM_OF(l)->keyspace, bytes_of_str(k->name)))
+            CUT_STREAM_OF(l)->is_loading = false;
+    mirror_print(k->name, "following the source");
+}
+
+static bool must_write_record(const struct followed_keyspace *k, bool is_whole, bool is_heartbeat)
+{
+    return (is_whole || k->is_loading) &&
+           (k->is_dirty || is_heartbeat || (k->is_copying && k->is_settled));
+}
+
+enum mirror_result session_commit(struct session *s, int64_t time_ms, bool is_whole,
+                                  bool is_heartbeat)
+{
+    struct buf records = buf_new(&s->mem);
+    struct followed_keyspace *k;
+    bool is_copying = false;
+
+    for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;) {
+        if (!must_write_record(k, is_whole, is_heartbeat)) continue;
+        if (k->is_settled) k->cut_ms = time_ms;
+        plan_record(s, k, is_heartbeat, &records);
+    }
+    const bool has_work = records.len > 0 || s->journal.plan.len > 0;
+    const enum mirror_result result = has_work ? journal_apply(&s->journal, buf_bytes(&records))
+                                               : MIRROR_OK;
+    buf_free(&records);
+    if (result != MIRROR_OK || !has_work) return result;
+    for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;) {
+        if (must_write_record(k, is_whole, is_heartbeat)) {
+            k->is_dirty = false;
+            if (k->is_copying && k->is_settled) finish_copying(s, k);
+        }
+        is_copying |= k->is_copying && !k->is_loading;
+    }
+    s->is_staging = s->standby->is_standing_by = false;
+    if (is_whole && !is_copying) s->standby->is_replacing = s->standby->needs_snapshots = false;
+    return MIRROR_OK;
+}
+
+/* ---- the loop ---- */
+
+/* Asks the source to keep the logs that the stored positions need. Failures do not matter. */
+static void report_to_source(struct session *s)
+{
+    char name[MIRROR_RECORD_NAME_MAX], time[24];
+    const struct followed_keyspace *k;
+    int64_t time_ms = INT64_MAX;
+
+    for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;)
+        time_ms = min_i64(time_ms, k->is_loading ? 0 : k->cut_ms);
+    standby_registration_name(s->standby, s->target.cluster, name);
+    snprintf(time, sizeof time, "%lld", (long long)time_ms);
+    (void)feed_reader_query(
+        &s->feed.reader, s->problem[0] != 0 ? 6 : 5,
+        (const char *const[]){"BACKUP", "REPORT", name, "standby", time, s->problem});
+}
+
+struct loop {
+    struct cut_batch batch;
+    uint64_t heartbeat_due_ms, report_due_ms;
+    int64_t heartbeat_time_ms; /* The time of the cut of the last heartbeat. */
+};
+
+static bool has_loading_keyspace(const struct session *s)
+{
+    const struct followed_keyspace *k;
+
+    for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;)
+        if (k->is_loading) return true;
+    return false;
+}
+
+static enum mirror_result apply_batch(struct session *s, struct loop *l)
+{
+    const struct cut_batch *b = &l->batch;
+
+    s->is_staging |= b->has_guarded;
+    if (s->is_staging && !b->is_whole) return journal_stage(&s->journal);
+    /* A heartbeat shows that the source is reachable, so it needs a later cut. */
+    const bool is_heartbeat = b->is_whole && clock_ms() >= l->heartbeat_due_ms &&
+                              b->time_ms > l->heartbeat_time_ms;
+    if (is_heartbeat) {
+        s->problem[0] = 0;
+        l->heartbeat_time_ms = b->time_ms;
+        l->heartbeat_due_ms = clock_ms() + (s->standby->options->is_switchover
+                                                ? SWITCHOVER_HEARTBEAT_MS
+                                                : HEARTBEAT_MS);
+    }
+    const enum mirror_result result = session_commit(s, b->time_ms, b->is_whole, is_heartbeat);
+    return result == MIRROR_OK && has_loading_keyspace(s) ? journal_confirm(&s->journal) : result;
+}
+
+static enum mirror_result run_iteration(struct session *s, struct loop *l)
+{
+    const bool is_busy = l->batch.has_entries;
+    enum mirror_result result = MIRROR_OK;
+
+    if (clock_ms() >= l->report_due_ms) {
+        report_to_source(s);
+        l->report_due_ms = clock_ms() + HEARTBEAT_MS;
+    }
+    if (!is_busy || s->queue.bytes <= QUEUE_BYTES)
+        result = session_read_source(s, is_busy ? 0 : POLL_MS);
+    if (result != MIRROR_OK) return result;
+    l->batch = cut_queue_release(&s->queue, !is_busy && s->queue.bytes > 2 * (size_t)QUEUE_BYTES,
+                                 plan_entry, s);
+    if (s->result != MIRROR_OK) return s->result;
+    sweep_streams(s);
+    result = apply_batch(s, l);
+    return result == MIRROR_OK ? session_follow_shards(s) : result;
+}
+
+enum mirror_result session_follow(struct session *s)
+{
+    /* A process that stands by does not compete while the source is idle. */
+    const bool waits = s->standby->is_standing_by && !s->standby->options->is_switchover;
+    struct loop l = {.heartbeat_due_ms = waits ? clock_ms() + HEARTBEAT_MS : 0};
+    enum mirror_result result;
+
+    do {
+        result = run_iteration(s, &l);
+    } while (result == MIRROR_OK);
+    return result;
+}

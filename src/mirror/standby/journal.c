@@ -1,0 +1,241 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Stages, commits and finishes plans. See journal.h. */
+#include "mirror/standby/journal.h"
+
+#include <stdio.h>
+
+#include "base/minmax.h"
+
+#define NAME_MIDDLE ":{0}journal/"
+
+enum { PAGES_DELETED_TOGETHER = 16 };
+
+struct bytes journal_page_name(const struct journal *j, uint64_t page,
+                               char out[MIRROR_RECORD_NAME_MAX])
+{
+    snprintf(out, MIRROR_RECORD_NAME_MAX, "%s:{%llu}journal/%s", j->home->name,
+             (unsigned long long)page, j->owner);
+    return bytes_of_str(out);
+}
+
+static uint64_t count_pages(uint64_t size)
+{
+    return (size + JOURNAL_PAGE_BYTES - 1) / JOURNAL_PAGE_BYTES;
+}
+
+static enum mirror_result load_page(struct journal *j, uint64_t page)
+{
+    char name[MIRROR_RECORD_NAME_MAX];
+
+    return target_call(
+        j->target, j->home->database,
+        WORDS(BYTES_OF("MIRROR"), BYTES_OF("LOAD"), journal_page_name(j, page, name)));
+}
+
+static enum mirror_result set_corrupt(struct journal *j)
+{
+    return target_set_error(j->target, MIRROR_FAILED,
+                            "target: the journal %s is corrupt; use --replace", j->name);
+}
+
+enum mirror_result journal_load_head(struct journal *j, struct journal_head *out)
+{
+    const enum mirror_result result = load_page(j, 0);
+    struct mirror_record r;
+
+    if (result != MIRROR_OK) return result;
+    if (!mirror_record_decode(j->target->reply->text, &r)) return set_corrupt(j);
+    *out = (struct journal_head){.state = r.state, .stamp = r.stamp};
+    struct cursor in = cursor_of(r.body);
+    return r.state == RECORD_NONE || (get_u64(&in, &out->id) && get_u64(&in, &out->size) &&
+                                      get_u64(&in, &out->offset))
+               ? MIRROR_OK
+               : set_corrupt(j);
+}
+
+enum mirror_result journal_open(struct journal *j, struct target *t, struct bytes home,
+                                struct bytes owner, uint32_t session)
+{
+    *j = (struct journal){
+        .target = t, .last_stamp = (uint64_t)session << 32, .plan = buf_new(&t->mem)};
+    copy_text(j->owner, sizeof j->owner, owner);
+    const enum mirror_result result = target_get(t, home, &j->home);
+    if (result != MIRROR_OK) return result;
+    journal_page_name(j, 0, j->name);
+    return j->home->exists ? journal_load_head(j, &j->head) : MIRROR_OK;
+}
+
+enum mirror_result journal_open_by_name(struct journal *j, struct target *t, struct bytes name,
+                                        uint32_t session)
+{
+    char text[MIRROR_RECORD_NAME_MAX];
+
+    copy_text(text, sizeof text, name);
+    const size_t len = strcspn(text, ":");
+    const char *owner = bytes_start_with(bytes_of_str(text + len), NAME_MIDDLE)
+                            ? text + len + strlen(NAME_MIDDLE)
+                            : "";
+    return journal_open(j, t, (struct bytes){name.at, len}, bytes_of_str(owner), session);
+}
+
+void journal_close(struct journal *j)
+{
+    buf_free(&j->plan);
+}
+
+enum mirror_result journal_confirm(struct journal *j)
+{
+    struct transaction x = {.head = j->head};
+
+    if (x.head.state == RECORD_NONE) x.head.state = RECORD_AT_CUT;
+    return clock_ms() < j->confirmed_ms + JOURNAL_CONFIRM_MS ? MIRROR_OK : transaction_run(j, &x);
+}
+
+enum mirror_result journal_discard(struct journal *j)
+{
+    enum mirror_result result = MIRROR_OK;
+
+    while (result == MIRROR_OK && j->head.size > 0) {
+        const uint64_t n = count_pages(j->head.size);
+        const uint64_t left = n - min_u64(n, PAGES_DELETED_TOGETHER);
+        result = transaction_run(
+            j, &(struct transaction){.head = {RECORD_AT_CUT, .size = left * JOURNAL_PAGE_BYTES},
+                                     .first_page = left + 1,
+                                     .n_pages = n - left});
+    }
+    return result;
+}
+
+/* ---- finishing ---- */
+
+/* j->plan holds the journal's bytes from head.offset on. Loads pages until it has a whole
+ * operation. */
+static enum mirror_result load_next_operation(struct journal *j, struct operation *op, size_t *len)
+{
+    for (;;) {
+        struct cursor in = cursor_of(buf_bytes(&j->plan));
+        const uint64_t end = j->head.offset + j->plan.len, skip = end % JOURNAL_PAGE_BYTES;
+        if (plan_next(&in, op)) {
+            *len = (size_t)(in.at - j->plan.at);
+            return MIRROR_OK;
+        }
+        if (end >= j->head.size) return set_corrupt(j);
+        enum mirror_result result = load_page(j, end / JOURNAL_PAGE_BYTES + 1);
+        if (result != MIRROR_OK) return result;
+        const struct bytes page = j->target->reply->text;
+        if (page.len != min_u64(j->head.size - (end - skip), JOURNAL_PAGE_BYTES)) {
+            /* Another process may have finished the journal. */
+            j->confirmed_ms = 0;
+            result = journal_confirm(j);
+            return result == MIRROR_OK ? set_corrupt(j) : result;
+        }
+        buf_put(&j->plan, page.at + skip, page.len - skip);
+    }
+}
+
+static enum mirror_result run_next_step(struct journal *j)
+{
+    struct operation op;
+    size_t op_len = 0, len = 0;
+    enum mirror_result result = load_next_operation(j, &op, &op_len);
+
+    if (result == MIRROR_OK) result = transaction_measure(j, buf_bytes(&j->plan), &len);
+    if (result == MIRROR_OK && len == 0 && op.kind == OP_RENAME) len = op_len;
+    if (result == MIRROR_OK && len == 0) result = operation_execute(j, &op);
+    if (result != MIRROR_OK) return result;
+
+    struct transaction x = {.head = j->head, .plan = {j->plan.at, len}};
+    const size_t done = len > 0 ? len : op_len;
+    x.head.offset += done;
+    if (x.head.offset == x.head.size) {
+        x.head.state = RECORD_AT_CUT;
+        x.first_page = 1;
+        x.n_pages = x.head.size <= JOURNAL_PAGE_BYTES;
+        if (x.n_pages > 0) x.head.size = 0;
+    }
+    result = transaction_run(j, &x);
+    if (result == MIRROR_OK && !x.is_misfit) buf_remove_prefix(&j->plan, done);
+    return result;
+}
+
+enum mirror_result journal_finish(struct journal *j)
+{
+    enum mirror_result result = MIRROR_OK;
+
+    while (result == MIRROR_OK && j->head.state == RECORD_IN_JOURNAL)
+        result = run_next_step(j);
+    if (j->plan.cap > TRANSACTION_BYTES_MAX) buf_free(&j->plan);
+    return result == MIRROR_OK ? journal_discard(j) : result;
+}
+
+/* ---- staging and committing ---- */
+
+static struct transaction make_page_transaction(const struct journal *j,
+                                                enum mirror_record_state state, struct bytes page)
+{
+    return (struct transaction){.head = {state, .id = j->last_stamp, j->head.size + page.len},
+                                .page = page,
+                                .first_page = j->head.size / JOURNAL_PAGE_BYTES + 1,
+                                .n_pages = 1};
+}
+
+/* Stages all pages but the last, which has 1 to JOURNAL_PAGE_BYTES bytes. */
+static enum mirror_result stage_pages(struct journal *j)
+{
+    enum mirror_result result = MIRROR_OK;
+    size_t at = 0;
+
+    for (; result == MIRROR_OK && j->plan.len - at > JOURNAL_PAGE_BYTES; at += JOURNAL_PAGE_BYTES) {
+        struct transaction x = make_page_transaction(
+            j, RECORD_LOADING, (struct bytes){j->plan.at + at, JOURNAL_PAGE_BYTES});
+        result = transaction_run(j, &x);
+    }
+    if (at > 0) buf_remove_prefix(&j->plan, at);
+    return result;
+}
+
+enum mirror_result journal_stage(struct journal *j)
+{
+    const enum mirror_result result = stage_pages(j);
+
+    return result == MIRROR_OK ? journal_confirm(j) : result;
+}
+
+static enum mirror_result commit_journal(struct journal *j, struct bytes records)
+{
+    struct buf marks = buf_new(&j->target->mem);
+    struct target_keyspace *k;
+    struct operation op;
+    enum mirror_result result = MIRROR_OK;
+
+    for (struct cursor in = cursor_of(records); result == MIRROR_OK && plan_next(&in, &op);) {
+        result = target_get(j->target, op.keyspace, &k);
+        op.payload = (struct bytes){(const uint8_t[]){RECORD_IN_JOURNAL}, 1};
+        if (result == MIRROR_OK && k->exists) plan_add(&marks, &op);
+    }
+    if (result == MIRROR_OK) result = stage_pages(j);
+    struct transaction x = make_page_transaction(j, RECORD_IN_JOURNAL, buf_bytes(&j->plan));
+    x.plan = buf_bytes(&marks);
+    if (result == MIRROR_OK) result = transaction_run(j, &x);
+    buf_free(&marks);
+    /* A journal of one page need not be read back. */
+    if (j->head.size != j->plan.len) j->plan.len = 0;
+    return result;
+}
+
+enum mirror_result journal_apply(struct journal *j, struct bytes records)
+{
+    enum mirror_result result = MIRROR_OK;
+    size_t len = 0;
+
+    buf_put(&j->plan, records.at, records.len);
+    if (j->head.size == 0) result = transaction_measure(j, buf_bytes(&j->plan), &len);
+    if (result == MIRROR_OK && len == j->plan.len) {
+        struct transaction x = {.head = {RECORD_AT_CUT}, .plan = buf_bytes(&j->plan)};
+        result = transaction_run(j, &x);
+        if (!x.is_misfit) j->plan.len = 0;
+    }
+    if (result != MIRROR_OK || j->plan.len == 0) return result;
+    result = commit_journal(j, records);
+    return result == MIRROR_OK ? journal_finish(j) : result;
+}

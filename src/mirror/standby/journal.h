@@ -1,0 +1,101 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Applies plans (plan.h) to the target, each of them completely or not at all.
+ *
+ * Most plans are one transaction. Any other plan goes through a *journal* in the target:
+ *
+ *  1. Stage: store the plan in *pages*. The keys are unchanged, and can be promoted.
+ *  2. Commit: in one transaction, mark the journal's *head* and the record of each keyspace in the
+ *     plan with RECORD_IN_JOURNAL. The server then refuses to promote those keyspaces.
+ *  3. Finish: apply the plan in steps, each of which advances an offset in the head. Any process
+ *     can do that. The plan's last operations replace the marked records.
+ *
+ * A step is a transaction with the head, or else is idempotent. Every transaction compares the head
+ * and the records that it replaces, so only one of two processes proceeds.
+ *
+ * The head is the record "HOME:{0}journal/OWNER", and page n is "HOME:{n}journal/OWNER", from 1.
+ * HOME is a keyspace with a leader. The head's state is RECORD_LOADING while staging, and
+ * RECORD_AT_CUT while any pages are garbage. */
+#pragma once
+
+#include "mirror/standby/plan.h"
+#include "mirror/standby/target.h"
+
+enum {
+    JOURNAL_PAGE_BYTES = 1 << 20,
+    TRANSACTION_BYTES_MAX = 4 << 20,
+    /* Another process takes over when the head of a busy journal has not changed for this long. */
+    JOURNAL_TAKEOVER_MS = 3000,
+    JOURNAL_CONFIRM_MS = JOURNAL_TAKEOVER_MS / 4,
+};
+
+struct journal_head {
+    enum mirror_record_state state;
+    uint64_t stamp;
+    uint64_t id;           /* Identifies the committed plan. */
+    uint64_t size, offset; /* The bytes in the pages, and those that are applied. */
+};
+
+struct journal {
+    struct target *target;
+    struct target_keyspace *home;
+    char owner[KEYSPACE_NAME_SIZE], name[MIRROR_RECORD_NAME_MAX];
+    struct journal_head head; /* As last read or written. */
+    uint64_t last_stamp;
+    uint64_t confirmed_ms; /* When the last successful transaction was sent. */
+    bool has_rival;        /* A transaction has failed because another process has written. */
+    struct buf plan;       /* The operations that are not staged yet. The caller appends to it. */
+};
+
+/* Reads the head. Call journal_close() whatever the result is. `session` must be random. */
+enum mirror_result journal_open(struct journal *j, struct target *t, struct bytes home,
+                                struct bytes owner, uint32_t session);
+/* Works like journal_open(), for the name in record.journal. */
+enum mirror_result journal_open_by_name(struct journal *j, struct target *t, struct bytes name,
+                                        uint32_t session);
+void journal_close(struct journal *j);
+/* Reads the stored head into *out. */
+enum mirror_result journal_load_head(struct journal *j, struct journal_head *out);
+
+/* Stages the complete pages of j->plan. If there are none, shows other processes that this one is
+ * alive. */
+enum mirror_result journal_stage(struct journal *j);
+/* Applies the staged operations, j->plan, and `records`, which has an OP_RECORD for each keyspace
+ * that those operations change. */
+enum mirror_result journal_apply(struct journal *j, struct bytes records);
+/* Finishes a committed journal, and deletes all pages. */
+enum mirror_result journal_finish(struct journal *j);
+/* Deletes all pages, even if they are committed. */
+enum mirror_result journal_discard(struct journal *j);
+/* Rewrites the head unless a transaction has just succeeded. Call this before a write that cannot
+ * compare the head, because another process may have taken over. */
+enum mirror_result journal_confirm(struct journal *j);
+/* Writes the name of a page, or of the head if `page` is 0. */
+struct bytes journal_page_name(const struct journal *j, uint64_t page,
+                               char out[MIRROR_RECORD_NAME_MAX]);
+
+/* ---- transaction.c ---- */
+
+struct transaction {
+    struct journal_head head; /* The new head, without the stamp. */
+    struct bytes plan;
+    /* Stores `page` in each of the `n_pages` pages from `first_page` on. Empty deletes them. */
+    struct bytes page;
+    uint64_t first_page, n_pages;
+    /* Set if nothing was applied, because the plan no longer fits the target's shards. */
+    bool is_misfit;
+};
+
+/* Sets *len to the length of the first operations of `plan` that can be one transaction. Outside a
+ * committed journal, that excludes the keys of MODE multi and paxos, unless they are loading. */
+enum mirror_result transaction_measure(struct journal *j, struct bytes plan, size_t *len);
+/* Applies a plan that transaction_measure() has accepted, or one OP_RENAME, exactly once. */
+enum mirror_result transaction_run(struct journal *j, struct transaction *x);
+/* Appends the effects of an operation to the buffers of the keyspace's shards. */
+void transaction_route(struct target_keyspace *k, const struct operation *op);
+
+/* ---- operation.c ---- */
+
+/* Executes an operation that cannot be part of a transaction. Repeating it does no harm. */
+enum mirror_result operation_execute(struct journal *j, const struct operation *op);
+/* Creates a keyspace with MIRROR yes, unless an empty one exists. */
+enum mirror_result operation_create(struct target *t, const struct operation *op);

@@ -1,0 +1,110 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Compares policies, and builds the arguments of KEYSPACE commands. See options.h. */
+#include "mirror/standby/options.h"
+
+#include "base/hex.h"
+#include "base/text.h"
+#include "libclient/manifest.h"
+#include "meta/option/option.h"
+
+static struct bytes get_option(const char *policy, enum policy_option_id id)
+{
+    return manifest_policy_option(policy, policy_options[id].name);
+}
+
+static bool is_same(const char *a, const char *b, enum policy_option_id id)
+{
+    return bytes_equal(get_option(a, id), get_option(b, id));
+}
+
+static uint32_t get_number(const char *policy, enum policy_option_id id)
+{
+    int64_t n;
+
+    return parse_i64(get_option(policy, id), &n) && n >= 0 && n <= policy_options[id].max
+               ? (uint32_t)n
+               : 0;
+}
+
+static bool is_mirrored(enum policy_option_id id)
+{
+    return (policy_options[id].flags & OPTION_NOT_MIRRORED) == 0;
+}
+
+bool options_have_leader(const char *policy)
+{
+    const struct bytes mode = get_option(policy, OPTION_MODE);
+
+    return bytes_equal(mode, BYTES_OF("raft")) || bytes_equal(mode, BYTES_OF("primary"));
+}
+
+bool options_have_prefix(struct bytes name, const char *policy)
+{
+    return get_option(policy, OPTION_DATABASE).len == 0 && !bytes_equal(name, BYTES_OF("default"));
+}
+
+uint8_t options_database(const char *policy)
+{
+    return (uint8_t)get_number(policy, OPTION_DATABASE);
+}
+
+uint32_t options_shards(const char *policy)
+{
+    return get_number(policy, OPTION_SHARDS);
+}
+
+bool options_are_compatible(const char *a, const char *b)
+{
+    return is_same(a, b, OPTION_MODE) || (options_have_leader(a) && options_have_leader(b));
+}
+
+bool options_differ(const char *a, const char *b)
+{
+    for (enum policy_option_id id = 0; id < OPTION_END; id++)
+        if (is_mirrored(id) && !is_same(a, b, id)) return true;
+    return false;
+}
+
+const char *options_find_visible_difference(const char *a, const char *b)
+{
+    static const enum policy_option_id visible[] = {OPTION_MODE,   OPTION_CONFLICT,  OPTION_SCRIPT,
+                                                    OPTION_STRICT, OPTION_MAXMEMORY, OPTION_EVICT};
+
+    for (size_t i = 0; i < sizeof visible / sizeof *visible; i++)
+        if (!is_same(a, b, visible[i])) return policy_options[visible[i]].name;
+    return options_database(a) != options_database(b) ? "DATABASE" : NULL;
+}
+
+static void put_option(struct buf *args, enum policy_option_id id, struct bytes value)
+{
+    struct buf script = buf_new(args->mem);
+
+    /* A policy leaves out EVICT none. */
+    if (id == OPTION_EVICT && value.len == 0) value = BYTES_OF("none");
+    if (id == OPTION_SCRIPT && hex_decode(value, &script)) value = buf_bytes(&script);
+    if (value.len > 0) {
+        buf_put_blob(args, bytes_of_str(policy_options[id].name));
+        buf_put_blob(args, value);
+    }
+    buf_free(&script);
+}
+
+void options_put_create_args(struct buf *args, const char *policy)
+{
+    for (enum policy_option_id id = 0; id < OPTION_END; id++)
+        if (is_mirrored(id) && get_option(policy, id).len > 0)
+            put_option(args, id, get_option(policy, id));
+}
+
+void options_put_alter_args(struct buf *args, const char *old, const char *new, const char *target)
+{
+    const bool changes_mode = !is_same(old, new, OPTION_MODE) && is_same(old, target, OPTION_MODE);
+
+    for (enum policy_option_id id = 0; id < OPTION_END; id++) {
+        const bool is_reset = changes_mode &&
+                              (policy_options[id].flags & OPTION_KEPT_ACROSS_MODES) == 0;
+        if (is_mirrored(id) && id != OPTION_DATABASE && id != OPTION_SHARDS &&
+            (is_reset || (!is_same(old, new, id) && is_same(old, target, id))))
+            put_option(args, id, get_option(new, id));
+    }
+}

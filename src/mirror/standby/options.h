@@ -1,0 +1,28 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Decides which keyspace options the target gets. A *policy* is a keyspace's options in the text
+ * form of a manifest (libclient/manifest.h). This module does no I/O. */
+#pragma once
+
+#include "base/buf.h"
+
+/* Returns whether the policy is MODE raft or primary. */
+bool options_have_leader(const char *policy);
+/* Returns whether the keyspace is selected by a key prefix. */
+bool options_have_prefix(struct bytes name, const char *policy);
+/* Returns the value of DATABASE, or 0. */
+uint8_t options_database(const char *policy);
+/* Returns the value of SHARDS. */
+uint32_t options_shards(const char *policy);
+/* Returns whether keyspaces with these policies can apply each other's effects. */
+bool options_are_compatible(const char *a, const char *b);
+/* Returns whether the policies differ in an option that a mirror copies. */
+bool options_differ(const char *a, const char *b);
+/* Returns the name of an option whose different values give clients different results, or NULL. */
+const char *options_find_visible_difference(const char *a, const char *b);
+
+/* Appends the options of a KEYSPACE CREATE for a copy of `policy`, as one blob per argument. */
+void options_put_create_args(struct buf *args, const char *policy);
+/* Appends the options of a KEYSPACE ALTER that repeats the source's change from `old` to `new`,
+ * except for DATABASE and SHARDS. An option for which the target has another value than `old` is
+ * left out, because the operator has chosen that value. */
+void options_put_alter_args(struct buf *args, const char *old, const char *new, const char *target);

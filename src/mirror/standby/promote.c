@@ -1,0 +1,283 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements `sennit mirror --promote`, which needs only the target. See session.h.
+ *
+ *  1. Mark the records of all keyspaces as promoted, in one transaction. No mirror process can
+ *     write after that, so the keyspaces stay at one cut. If a journal is committed, first wait for
+ *     its process to finish it, or else finish it here.
+ *  2. Set MIRROR no on each keyspace.
+ *
+ * Running the command again completes an interrupted promotion. */
+#include <stdio.h>
+#include <time.h>
+
+#include "base/minmax.h"
+#include "host/os/entropy.h"
+#include "libclient/report.h"
+#include "mirror/standby/session.h"
+
+enum { COMMAND_TIMEOUT_MS = 30000, FENCE_PAUSE_MS = 10, TAKEOVER_MS = 1000 };
+
+struct promotion {
+    struct target *t;
+    const struct arg_list *names;
+    uint32_t session;
+    uint64_t journal_stamp, journal_since_ms; /* The last head that was seen, and since when. */
+};
+
+static struct target_keyspace *next_mirror(const struct promotion *p, uint64_t *at)
+{
+    struct target_keyspace *k;
+
+    while ((k = target_next(p->t, at)) != NULL)
+        if (k->is_mirror && (p->names->n == 0 || arg_list_contains(p->names, k->name))) break;
+    return k;
+}
+
+static uint32_t count_mirrors(const struct promotion *p)
+{
+    uint32_t n = 0;
+
+    for (uint64_t at = 0; next_mirror(p, &at) != NULL;)
+        n++;
+    return n;
+}
+
+static enum mirror_result reload_keyspaces(struct promotion *p)
+{
+    struct target *t = p->t;
+    struct target_keyspace *k;
+    bool has_changed = false;
+    enum mirror_result result = MIRROR_OK;
+
+    t->deadline_ms = clock_ms() + COMMAND_TIMEOUT_MS;
+    for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(t, &at)) != NULL;)
+        result = target_refresh(t, k, &has_changed);
+    if (result == MIRROR_OK && p->names->n == 0) result = target_get_all(t);
+    for (int i = 0; result == MIRROR_OK && i < p->names->n; i++) {
+        result = target_get(t, bytes_of_str(p->names->items[i]), &k);
+        if (result == MIRROR_OK && !k->exists)
+            return target_set_error(t, MIRROR_FAILED, "%s: target: %s", k->name,
+                                    error_by_code(ERROR_NOKEYSPACE)->text);
+    }
+    for (uint64_t at = 0; result == MIRROR_OK && (k = next_mirror(p, &at)) != NULL;)
+        result = target_reload_record(t, k, &has_changed);
+    return result;
+}
+
+/* The options of a keyspace cannot change while it is being resharded. */
+static enum mirror_result cancel_reshardings(struct promotion *p)
+{
+    struct target_keyspace *k;
+
+    for (uint64_t at = 0; (k = next_mirror(p, &at)) != NULL;)
+        if (k->is_resharding && target_call(p->t, -1,
+                                            WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("CANCEL"),
+                                                  bytes_of_str(k->name))) == MIRROR_RETRY)
+            return MIRROR_RETRY;
+    return MIRROR_OK;
+}
+
+/* ---- journals ---- */
+
+/* Finishes the journal that has marked `k`, unless its process is still advancing it. The cached
+ * cursors are then outdated, so this uses a new connection. */
+static enum mirror_result finish_abandoned_journal(struct promotion *p,
+                                                   const struct target_keyspace *k)
+{
+    struct target t;
+    struct journal j = {0};
+    enum mirror_result result = target_open(&t, &p->t->link.target);
+
+    if (result == MIRROR_OK) result = journal_open_by_name(&j, &t, k->record.journal, p->session++);
+    if (result == MIRROR_OK && j.head.stamp != p->journal_stamp) {
+        p->journal_stamp = j.head.stamp;
+        p->journal_since_ms = clock_ms();
+    } else if (result == MIRROR_OK && clock_ms() >= p->journal_since_ms + TAKEOVER_MS) {
+        if (j.head.state == RECORD_IN_JOURNAL) mirror_print(k->name, "finishing the last cut");
+        result = j.head.state == RECORD_IN_JOURNAL
+                     ? journal_finish(&j)
+                     : target_set_error(&t, MIRROR_FAILED,
+                                        "%s: the target's journal is lost, so the keys are "
+                                        "incomplete; restore a backup",
+                                        k->name);
+    }
+    (void)target_set_error(p->t, result, "%s", t.error);
+    journal_close(&j);
+    target_close(&t);
+    return result == MIRROR_RETRY ? MIRROR_OK : result;
+}
+
+static enum mirror_result wait_for_journals(struct promotion *p)
+{
+    enum mirror_result result = reload_keyspaces(p);
+    const struct target_keyspace *k;
+
+    if (result == MIRROR_OK) result = cancel_reshardings(p);
+    for (uint64_t at = 0; result == MIRROR_OK && (k = next_mirror(p, &at)) != NULL;)
+        if (k->record.state == RECORD_IN_JOURNAL) return finish_abandoned_journal(p, k);
+    return result;
+}
+
+/* Deletes the pages of a snapshot that was being staged. A failure only wastes space. */
+static void discard_staged_pages(struct promotion *p, const struct target_keyspace *k)
+{
+    const struct bytes name = bytes_of_str(k->name);
+    struct journal j;
+
+    if (journal_open(&j, p->t, k->has_leader ? name : BYTES_OF("default"), name, p->session++) ==
+            MIRROR_OK &&
+        j.head.state != RECORD_IN_JOURNAL)
+        (void)journal_discard(&j);
+    journal_close(&j);
+}
+
+/* ---- fencing ---- */
+
+static enum mirror_result check_complete(struct promotion *p)
+{
+    const struct target_keyspace *k;
+
+    for (uint64_t at = 0; (k = next_mirror(p, &at)) != NULL;) {
+        bool is_partial = k->record.state == RECORD_LOADING;
+        for (uint32_t i = 0; i < k->n_shards && k->record.state == RECORD_NONE; i++)
+            is_partial |= mirror_cursor_is_partial(bytes_of_str(k->shards[i].cursor));
+        if (is_partial)
+            return target_set_error(p->t, MIRROR_FAILED,
+                                    "%s: the first snapshot is not complete, so keys are missing; "
+                                    "nothing was promoted; name the other keyspaces to promote "
+                                    "only those",
+                                    k->name);
+    }
+    return MIRROR_OK;
+}
+
+static enum mirror_result send_fences(struct promotion *p)
+{
+    struct pipeline multi = pipeline_new(p->t);
+    char name[MIRROR_RECORD_NAME_MAX];
+    const struct target_keyspace *k;
+
+    for (uint64_t at = 0; (k = next_mirror(p, &at)) != NULL;) {
+        const bool is_first = multi.n_commands == 0;
+        pipeline_select(p->t, &multi, target_record_name(p->t, k, name));
+        if (is_first) pipeline_add(&multi, WORDS(BYTES_OF("MULTI")));
+        pipeline_add(&multi, WORDS(BYTES_OF("MIRROR"), BYTES_OF("FENCE"), bytes_of_str(name)));
+    }
+    if (multi.n_commands > 0) pipeline_add(&multi, WORDS(BYTES_OF("EXEC")));
+    const enum mirror_result result = target_send_once(p->t, &multi);
+    buf_free(&multi.bytes);
+    return result;
+}
+
+/* Returns whether a process has created a keyspace, or has written, since the last fence. */
+static bool has_unfenced_mirror(const struct promotion *p)
+{
+    const struct target_keyspace *k;
+
+    for (uint64_t at = 0; (k = next_mirror(p, &at)) != NULL;)
+        if (k->record.state != RECORD_NONE && k->record.state != RECORD_PROMOTED) return true;
+    return false;
+}
+
+static enum mirror_result fence_mirrors(struct promotion *p)
+{
+    const uint64_t end_ms = clock_ms() + COMMAND_TIMEOUT_MS;
+    enum mirror_result result = reload_keyspaces(p);
+
+    while (result == MIRROR_OK && (result = check_complete(p)) == MIRROR_OK) {
+        result = send_fences(p);
+        const bool is_fenced = result == MIRROR_OK;
+        if (mirror_reply_is_error(&p->t->refusal, ERROR_MIRROR_JOURNAL)) {
+            sleep_ms(FENCE_PAUSE_MS);
+            result = wait_for_journals(p);
+        } else if (is_fenced ||
+                   (result == MIRROR_RETRY && clock_ms() < end_ms && target_wait_to_retry(p->t))) {
+            result = reload_keyspaces(p);
+        }
+        if (is_fenced && !has_unfenced_mirror(p)) break;
+    }
+    return result;
+}
+
+/* ---- promoting ---- */
+
+/* A cut does not rewrite the records of idle keyspaces, so this uses the session's latest cut. */
+static int64_t find_cut_time(const struct promotion *p, const struct target_keyspace *k)
+{
+    const struct target_keyspace *other;
+    struct keyspace_state state;
+    int64_t time_ms = 0;
+
+    for (uint64_t at = 0; (other = target_next(p->t, &at)) != NULL;)
+        if (stamp_session(other->record.stamp) == stamp_session(k->record.stamp) &&
+            other->record.state == RECORD_PROMOTED && get_saved_state(other, &state))
+            time_ms = max_i64(time_ms, state.cut_ms);
+    return time_ms;
+}
+
+static void print_promotion(const struct promotion *p, const struct target_keyspace *k)
+{
+    const int64_t time_ms = find_cut_time(p, k);
+    const time_t seconds = time_ms / 1000;
+    struct tm utc;
+    char text[32];
+
+    if (time_ms == 0 || gmtime_r(&seconds, &utc) == NULL) {
+        mirror_print(k->name, "promoted");
+        return;
+    }
+    strftime(text, sizeof text, "%Y-%m-%dT%H:%M:%S", &utc);
+    mirror_print(k->name, "promoted with the source's writes before %s.%03dZ", text,
+                 (int)(time_ms % 1000));
+}
+
+/* One keyspace that is unavailable does not keep the others read-only. */
+static enum mirror_result make_writable(struct promotion *p, bool prints)
+{
+    enum mirror_result outcome = MIRROR_OK;
+    const struct target_keyspace *k;
+
+    for (int pass = 0; pass < 2; pass++) {
+        for (uint64_t at = 0; (k = next_mirror(p, &at)) != NULL;) {
+            if (k->has_leader != (pass == 0)) continue;
+            p->t->deadline_ms = clock_ms() + COMMAND_TIMEOUT_MS;
+            const enum mirror_result result = target_call(
+                p->t, -1,
+                WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("ALTER"), bytes_of_str(k->name),
+                      BYTES_OF("MIRROR"), BYTES_OF("no")));
+            if (result == MIRROR_OK && prints) print_promotion(p, k);
+            if (result == MIRROR_OK) continue;
+            print_problem("%s: %s", k->name, p->t->error);
+            outcome = target_set_error(p->t, MIRROR_FAILED,
+                                       "some keyspaces may still be read-only; run this command "
+                                       "again");
+        }
+    }
+    return outcome;
+}
+
+enum mirror_result promote_keyspaces(struct target *t, const struct arg_list *names, bool prints)
+{
+    struct promotion p = {.t = t, .names = names, .session = (uint32_t)entropy_u64() | 1};
+    const struct target_keyspace *k;
+    enum mirror_result result = fence_mirrors(&p);
+
+    if (result == MIRROR_OK && prints && count_mirrors(&p) == 0)
+        printf("nothing to promote: no keyspace has MIRROR yes\n");
+    if (result == MIRROR_OK) result = cancel_reshardings(&p);
+    if (result == MIRROR_OK) result = make_writable(&p, prints);
+    for (uint64_t at = 0; result == MIRROR_OK && (k = next_mirror(&p, &at)) != NULL;)
+        discard_staged_pages(&p, k);
+    return result;
+}
+
+int standby_promote(const struct mirror_options *options)
+{
+    struct target t;
+    enum mirror_result result = target_open(&t, &options->to);
+
+    if (result == MIRROR_OK) result = promote_keyspaces(&t, &options->keyspaces, true);
+    if (result != MIRROR_OK) print_problem("%s", t.error);
+    target_close(&t);
+    return result != MIRROR_OK;
+}

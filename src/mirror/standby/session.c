@@ -1,0 +1,246 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Starts sessions, and decides what follows their end. See session.h. */
+#include "mirror/standby/session.h"
+
+#include <pthread.h>
+#include <stdarg.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#include "base/hash.h"
+#include "host/os/entropy.h"
+#include "host/os/memory.h"
+#include "libclient/report.h"
+
+enum { RETRY_MS = 200 };
+
+enum mirror_result session_fail(struct session *s, const char *keyspace, enum mirror_result result,
+                                const char *format, ...)
+{
+    char text[sizeof s->target.error];
+    va_list args;
+
+    if (s->result != MIRROR_OK) return s->result;
+    va_start(args, format);
+    vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    memcpy(s->target.error, text, sizeof text);
+    snprintf(s->culprit, sizeof s->culprit, "%s", keyspace != NULL ? keyspace : "");
+    return s->result = result;
+}
+
+/* ---- keyspaces ---- */
+
+struct followed_keyspace *session_find_keyspace(const struct session *s, struct bytes name)
+{
+    return hmap_find(&s->keyspaces, hash64(name));
+}
+
+struct followed_keyspace *session_next_keyspace(const struct session *s, uint64_t *at)
+{
+    uint64_t hash;
+    void *value;
+
+    return hmap_next(&s->keyspaces, at, &hash, &value) ? value : NULL;
+}
+
+void followed_keyspace_set_policy(struct followed_keyspace *k, struct bytes policy)
+{
+    k->policy.len = 0;
+    buf_put(&k->policy, policy.at, policy.len);
+    buf_put_u8(&k->policy, 0);
+}
+
+struct followed_keyspace *session_add_keyspace(struct session *s, struct bytes name,
+                                               struct bytes policy, struct bytes catalog_id)
+{
+    struct followed_keyspace *k = mem_alloc_zeroed(&s->mem, sizeof *k);
+
+    copy_text(k->name, sizeof k->name, name);
+    k->policy = k->catalog_id = buf_new(&s->mem);
+    followed_keyspace_set_policy(k, policy);
+    buf_put(&k->catalog_id, catalog_id.at, catalog_id.len);
+    hmap_put(&s->keyspaces, hash64(bytes_of_str(k->name)), k);
+    return k;
+}
+
+void session_remove_keyspace(struct session *s, struct followed_keyspace *k)
+{
+    hmap_remove(&s->keyspaces, hash64(bytes_of_str(k->name)));
+    buf_free(&k->policy);
+    buf_free(&k->catalog_id);
+    mem_free(&s->mem, k, sizeof *k);
+}
+
+bool standby_has_stopped(const struct standby *p, struct bytes name)
+{
+    for (uint32_t i = 0; i < p->n_stopped; i++)
+        if (bytes_equal(name, bytes_of_str(p->stopped[i]))) return true;
+    return false;
+}
+
+void standby_registration_name(const struct standby *p, const char *target_cluster,
+                               char out[MIRROR_RECORD_NAME_MAX])
+{
+    const bool is_all = standby_follows_all(p);
+
+    snprintf(out, MIRROR_RECORD_NAME_MAX, "%s%sto cluster %s",
+             is_all ? "" : p->options->keyspaces.items[0], is_all ? "" : " ", target_cluster);
+}
+
+/* ---- sessions ---- */
+
+static enum mirror_result open_session(struct standby *p, struct session *s)
+{
+    *s = (struct session){.standby = p,
+                          .mem = memory_malloc_allocator(),
+                          .id = (uint32_t)entropy_u64() | 1,
+                          .result = MIRROR_OK};
+    s->queue = (struct cut_queue){.mem = &s->mem, .batch_bytes = JOURNAL_PAGE_BYTES};
+    s->keyspaces = hmap_new(&s->mem);
+    s->carried = buf_new(&s->mem);
+    const enum mirror_result result = target_open(&s->target, &p->options->to);
+    return result == MIRROR_OK ? session_set_up(s) : result;
+}
+
+static void close_session(struct session *s)
+{
+    struct followed_keyspace *k;
+
+    s->standby->has_rival |= s->journal.has_rival;
+    if ((uint32_t)s->journal.last_stamp > 0) s->standby->last_session = s->id;
+    while (s->queue.streams.first != NULL)
+        session_remove_stream(s, FOLLOWED_STREAM_OF(s->queue.streams.first));
+    if (s->queue.catalog != NULL)
+        session_remove_stream(s, FOLLOWED_STREAM_OF(&s->queue.catalog->link));
+    if (s->is_feed_open) cluster_feed_close(&s->feed);
+    for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL; at = 0)
+        session_remove_keyspace(s, k);
+    hmap_free(&s->keyspaces);
+    buf_free(&s->carried);
+    link_close(&s->resharder);
+    journal_close(&s->journal);
+    target_close(&s->target);
+}
+
+static const char *label_failure(const struct session *s)
+{
+    const struct arg_list *names = &s->standby->options->keyspaces;
+
+    return s->culprit[0] != 0 ? s->culprit : names->n == 1 ? names->items[0] : "mirror";
+}
+
+/* Takes a keyspace out of the mirror. Returns whether other keyspaces continue. */
+static bool stop_culprit(struct standby *p, const struct session *s)
+{
+    const struct arg_list *names = &p->options->keyspaces;
+
+    if (s->culprit[0] == 0 || p->n_stopped == CLI_ARGS_MAX) return false;
+    memcpy(p->stopped[p->n_stopped++], s->culprit, sizeof s->culprit);
+    for (int i = 0; i < names->n; i++)
+        if (!standby_has_stopped(p, bytes_of_str(names->items[i]))) return true;
+    return false;
+}
+
+/* Closes a session that has ended with `result`, and opens sessions until one is set up or has
+ * failed permanently. Prints the reason for the first retry. */
+static enum mirror_result reopen_session(struct standby *p, struct session *s,
+                                         enum mirror_result result)
+{
+    bool has_warned = false;
+
+    do {
+        if (result == MIRROR_RETRY && !has_warned && s->target.error[0] != 0) {
+            print_problem("%s: %s; retrying", label_failure(s), s->target.error);
+            has_warned = true;
+        }
+        close_session(s);
+        sleep_ms(RETRY_MS);
+        result = open_session(p, s);
+    } while (result == MIRROR_RETRY && !(p->delays_switchover && p->is_standing_by));
+    return result;
+}
+
+/* Removes the standby from the source's BACKUP LIST, or leaves the reason for its end there. */
+static void report_end(struct session *s, enum mirror_result result)
+{
+    char name[MIRROR_RECORD_NAME_MAX];
+    const char *const unregister[] = {"BACKUP", "UNREGISTER", name};
+    const char *const report[] = {"BACKUP", "REPORT", name, "standby", "0", s->target.error};
+
+    if (!s->is_feed_open || s->target.cluster[0] == 0) return;
+    standby_registration_name(s->standby, s->target.cluster, name);
+    if (result == MIRROR_PROMOTED)
+        (void)feed_reader_query(&s->feed.reader, 3, unregister);
+    else
+        (void)feed_reader_query(&s->feed.reader, 6, report);
+}
+
+int standby_follow(struct standby *p, struct session *s)
+{
+    enum mirror_result result = p->has_started ? MIRROR_OK : MIRROR_RETRY;
+
+    for (;;) {
+        if (result == MIRROR_OK) result = session_follow(s);
+        /* Another process has repeated a SWAPDB of the source. */
+        if (mirror_reply_is_error(&s->target.refusal, ERROR_RECORD_NAME)) result = MIRROR_RETRY;
+        if (result == MIRROR_FAILED)
+            p->has_failed = print_problem("%s: stopped: %s", label_failure(s), s->target.error);
+        if (result == MIRROR_PROMOTED && !p->options->is_switchover)
+            mirror_print(label_failure(s), "stopped, because the target has been promoted");
+        if (result != MIRROR_RETRY && !stop_culprit(p, s)) break;
+        /* A switchover needs all keyspaces. */
+        if (result == MIRROR_FAILED && p->options->is_switchover) break;
+        result = reopen_session(p, s, result);
+    }
+    p->has_ended = true;
+    report_end(s, result);
+    close_session(s);
+    return p->has_failed;
+}
+
+static void *follower_thread_main(void *arg)
+{
+    struct session *s = arg;
+
+    (void)standby_follow(s->standby, s);
+    return NULL;
+}
+
+/* Exits without joining the thread, which may be waiting for a server and has nothing to save. */
+static int run_switchover(struct standby *p, struct session *s)
+{
+    const struct standby at_start = *p;
+    pthread_t thread;
+
+    p->delays_switchover = false;
+    if (pthread_create(&thread, NULL, follower_thread_main, s) != 0)
+        return print_problem("cannot start a thread; nothing was switched");
+    pthread_detach(thread);
+    const int code = standby_switch_over(p, &at_start);
+    fflush(NULL);
+    _exit(code);
+}
+
+int standby_run(const struct mirror_options *options)
+{
+    static struct standby p;
+    static struct session s;
+
+    p = (struct standby){.options = options,
+                         .is_replacing = options->may_replace,
+                         .delays_switchover = options->is_switchover};
+    enum mirror_result result = open_session(&p, &s);
+    if (result == MIRROR_RETRY) result = reopen_session(&p, &s, result);
+    /* An interrupted switchover has promoted some keyspaces. */
+    while (result == MIRROR_PROMOTED && options->is_switchover && stop_culprit(&p, &s))
+        result = reopen_session(&p, &s, result);
+    if (result == MIRROR_OK || result == MIRROR_RETRY)
+        return options->is_switchover ? run_switchover(&p, &s) : standby_follow(&p, &s);
+    const bool completes_switchover = result == MIRROR_PROMOTED && options->is_switchover;
+    if (!completes_switchover) print_problem("%s: %s", label_failure(&s), s.target.error);
+    close_session(&s);
+    p.has_ended = true;
+    return completes_switchover ? standby_switch_over(&p, &p) : 1;
+}

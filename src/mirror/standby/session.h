@@ -1,0 +1,180 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A *session* reads the target's state, and then follows the source until something unexpected
+ * happens. The process then starts a new session, exactly as a restarted process would. */
+#pragma once
+
+#include <stdatomic.h>
+
+#include "mirror/standby/journal.h"
+#include "mirror/standby/source.h"
+
+enum {
+    HEARTBEAT_MS = 5000,
+    QUEUE_BYTES = 64 << 20, /* The streams that are ahead pause when this much is buffered. */
+};
+
+/* What a process remembers between its sessions. */
+struct standby {
+    const struct mirror_options *options;
+    /* The names of the keyspaces that have stopped, while the others continue. */
+    char stopped[CLI_ARGS_MAX][KEYSPACE_NAME_SIZE];
+    uint32_t n_stopped;
+    uint32_t last_session;
+    bool has_started;     /* A setup has succeeded. */
+    bool is_replacing;    /* --replace is given, and the new snapshot is not yet applied. */
+    bool needs_snapshots; /* A gap concerns all keyspaces. */
+    bool has_rival;       /* Another process has just written. */
+    bool is_standing_by;  /* This process has written nothing since it reported a rival. */
+    bool has_failed;      /* A keyspace has stopped with an error. */
+    /* The switchover has not begun, so a setup must not wait for another process. */
+    bool delays_switchover;
+    atomic_bool has_ended;
+};
+
+struct followed_keyspace {
+    char name[KEYSPACE_NAME_SIZE];
+    struct buf policy;     /* The source's options, with a terminating zero. */
+    struct buf catalog_id; /* The catalog's entries up to this id do not apply to the keyspace. */
+    int64_t cut_ms;        /* Of the stored record. */
+    uint32_t wanted_shards;
+    bool is_adopted;
+    bool is_loading; /* The target has no data worth keeping, so entries are applied directly. */
+    bool is_copying; /* A snapshot is not complete. */
+    bool is_dirty;   /* The record must be written. */
+    bool is_settled; /* All its streams are settled after the last batch. */
+};
+
+struct followed_stream {
+    struct cut_stream cut;
+    struct cluster_stream *source; /* NULL once the feed has removed the stream. */
+    char *name, *keyspace_name;
+    uint32_t epoch;
+    bool skips_flush;  /* The target has none of the keys that the first snapshot would delete. */
+    bool is_discarded; /* The stream's keyspace has been dropped. */
+    char *gap;         /* The error of a gap that has just been reported, or NULL. */
+    struct followed_stream *next_new;
+};
+
+struct session {
+    struct standby *standby;
+    struct mem mem;
+    uint32_t id;
+    struct target target; /* Has the error text of the session. */
+    struct journal journal;
+    struct cluster_feed feed;
+    bool is_feed_open;
+    struct cut_queue queue;
+    struct hmap keyspaces; /* Maps the hash of a name to its struct followed_keyspace. */
+    struct buf carried;    /* See struct keyspace_state. */
+    struct followed_stream *new_streams; /* Those that the next entry announces. */
+    bool is_staging;                     /* The plan has changes that must wait for a whole cut. */
+    /* The first failure in a callback, or MIRROR_OK. */
+    enum mirror_result result;
+    char culprit[KEYSPACE_NAME_SIZE]; /* The only keyspace that the failure concerns, or empty. */
+    char problem[256]; /* Why the source has delivered no cut since the last heartbeat, or empty. */
+    /* The connection on which the target is being resharded, and when to check the shards. */
+    struct cluster_link resharder;
+    uint64_t reshard_due_ms;
+};
+
+static inline bool standby_follows_all(const struct standby *p)
+{
+    return p->options->keyspaces.n == 0;
+}
+
+/* ---- session.c ---- */
+
+/* Implements mirror_run() at feature level 5. */
+int standby_run(const struct mirror_options *options);
+/* Runs sessions until all keyspaces have stopped. `s` is open, and is closed afterwards. */
+int standby_follow(struct standby *p, struct session *s);
+/* Returns whether the keyspace has stopped. */
+bool standby_has_stopped(const struct standby *p, struct bytes name);
+/* Records a failure, which concerns only `keyspace` unless that is NULL. Returns `result`. */
+PRINTF_LIKE(4, 5)
+enum mirror_result session_fail(struct session *s, const char *keyspace, enum mirror_result result,
+                                const char *format, ...);
+/* Returns a followed keyspace, or NULL. */
+struct followed_keyspace *session_find_keyspace(const struct session *s, struct bytes name);
+/* Iterates over the followed keyspaces. Start with *at set to 0. */
+struct followed_keyspace *session_next_keyspace(const struct session *s, uint64_t *at);
+struct followed_keyspace *session_add_keyspace(struct session *s, struct bytes name,
+                                               struct bytes policy, struct bytes catalog_id);
+void session_remove_keyspace(struct session *s, struct followed_keyspace *k);
+/* Replaces the source's options of a keyspace. */
+void followed_keyspace_set_policy(struct followed_keyspace *k, struct bytes policy);
+/* Writes the name under which the source lists this standby in BACKUP LIST. */
+void standby_registration_name(const struct standby *p, const char *target_cluster,
+                               char out[MIRROR_RECORD_NAME_MAX]);
+
+/* ---- streams.c ---- */
+
+#define FOLLOWED_STREAM_OF(link_) CONTAINER_OF(CUT_STREAM_OF(link_), struct followed_stream, cut)
+
+/* Returns the callbacks that fill s->queue. */
+struct cluster_feed_sink session_make_sink(struct session *s);
+/* Adds a stream to the feed and the queue. Returns NULL if the stream is malformed or exists. */
+struct followed_stream *session_resume_stream(struct session *s, const struct saved_stream *saved);
+/* Removes a stream from the queue, and stops reading it. */
+void session_remove_stream(struct session *s, struct followed_stream *stream);
+/* Reads the replies that have arrived, after waiting at most `timeout_ms` for the first. */
+enum mirror_result session_read_source(struct session *s, int timeout_ms);
+
+/* ---- setup.c ---- */
+
+/* Checks both sides, creates missing keyspaces, and starts the streams. */
+enum mirror_result session_set_up(struct session *s);
+
+/* ---- admission.c ---- */
+
+enum keyspace_start {
+    START_RESUME = 1, /* From the keyspace's record. */
+    START_CURSORS,    /* From the cursors that version 0.3.0 has stored. */
+    START_LOAD,       /* With a snapshot. The target has nothing worth keeping. */
+    START_REPLACE,    /* With a snapshot, during which the target keeps its keys. */
+};
+
+/* Decides how a keyspace starts, or refuses the target's contents. Makes an empty target
+ * read-only. `policy` has the source's options, and is empty if the source lacks the keyspace. */
+enum mirror_result admit_keyspace(struct session *s, struct target_keyspace *k, const char *policy,
+                                  enum keyspace_start *out);
+/* Decodes the state in the keyspace's record. Returns false if there is none. */
+bool get_saved_state(const struct target_keyspace *k, struct keyspace_state *out);
+
+/* ---- catalog.c ---- */
+
+/* Plans the changes of a catalog entry. */
+void catalog_plan_entry(struct session *s, const struct released_entry *e);
+/* Plans to give the target the functions and users of a whole catalog. */
+void catalog_plan_functions_and_users(struct session *s, struct bytes effects);
+/* Plans the source's change of a keyspace's options from `old` to k->policy. */
+void catalog_plan_alter(struct session *s, struct followed_keyspace *k, const char *old);
+/* Returns the user as which the process logs in to the target. */
+struct bytes standby_target_user(const struct mirror_options *options);
+/* Finds the encoding of a user in a payload of ACL DUMP. */
+bool dump_find_user(struct bytes users, struct bytes name, struct bytes *encoded);
+
+/* ---- follow.c ---- */
+
+/* Applies the plan, and writes the records of the dirty keyspaces. Without `is_whole`, leaves out
+ * the keyspaces that are not loading. `time_ms` is the time of the last batch. */
+enum mirror_result session_commit(struct session *s, int64_t time_ms, bool is_whole,
+                                  bool is_heartbeat);
+/* Follows the source. The result is never MIRROR_OK. */
+enum mirror_result session_follow(struct session *s);
+
+/* ---- reshard.c ---- */
+
+/* Starts or checks the resharding of a target keyspace, without waiting for it. */
+enum mirror_result session_follow_shards(struct session *s);
+
+/* ---- promote.c and switchover.c ---- */
+
+/* Implements mirror_promote() at feature level 5. */
+int standby_promote(const struct mirror_options *options);
+/* Promotes the named keyspaces, or all mirrors if the list is empty. */
+enum mirror_result promote_keyspaces(struct target *t, const struct arg_list *names, bool prints);
+/* Makes the source read-only, waits for the target and promotes it. Another thread must be running
+ * standby_follow(), unless all keyspaces have been promoted. `at_start` is a copy of `p` from
+ * before that thread was started. Returns the exit code. */
+int standby_switch_over(const struct standby *p, const struct standby *at_start);

@@ -1,0 +1,523 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Sets up a session from the source's catalog and the target's records. See session.h. */
+#include <stdio.h>
+#include <stdlib.h>
+
+#include "base/hash.h"
+#include "base/text.h"
+#include "mirror/feed/streams.h"
+#include "mirror/legacy/legacy.h"
+#include "mirror/standby/options.h"
+#include "mirror/standby/session.h"
+
+enum { WATCH_MS = 250, IDLE_TAKEOVER_MS = 1000 };
+
+/* A keyspace that the session follows. */
+struct member {
+    struct target_keyspace *copy;
+    char *policy; /* In the source's catalog, or empty. */
+    enum keyspace_start start;
+    bool was_writable;
+};
+
+struct setup {
+    struct session *s;
+    struct standby *p;
+    struct source_entry catalog;
+    struct buf members;          /* An array of struct member. */
+    struct member *with_default; /* The member `default`, or NULL. */
+    struct keyspace_state home;  /* The saved state of `default`, or zeros. */
+};
+
+#define FOR_MEMBERS(u, m)                                                                          \
+    for (struct member *m = (struct member *)(void *)(u)->members.at;                              \
+         (u)->members.len > 0 && (uint8_t *)m < (u)->members.at + (u)->members.len; m++)
+
+static bool starts_with_snapshot(const struct member *m)
+{
+    return m->start == START_LOAD || m->start == START_REPLACE;
+}
+
+/* ---- both clusters ---- */
+
+static enum mirror_result fail_in_source(struct session *s, const char *error)
+{
+    return session_fail(s, NULL, source_has_refused(&s->feed.reader) ? MIRROR_FAILED : MIRROR_RETRY,
+                        "source: %s", error);
+}
+
+static enum mirror_result open_source(struct setup *u)
+{
+    struct session *s = u->s;
+    const struct cluster_feed_options options = {&u->p->options->from, &u->p->options->keyspaces};
+    const struct cluster_feed_sink sink = session_make_sink(s);
+
+    s->is_feed_open = true;
+    if (cluster_feed_open(&s->feed, &options, &sink) != CLUSTER_FEED_RUNNING)
+        return fail_in_source(s, s->feed.error);
+    if (!source_read_entry(&s->feed.reader, bytes_of_str(s->feed.catalog_name), BYTES_OF("0"),
+                           &u->catalog))
+        return fail_in_source(s, s->feed.reader.link.error);
+    if (standby_follows_all(u->p) && row_get_text(u->catalog.fields, "omitted").len > 0)
+        return session_fail(s, NULL, MIRROR_FAILED,
+                            "source: NOPERM --all needs the permissions +function|dump and "
+                            "+acl|dump");
+    return MIRROR_OK;
+}
+
+static enum mirror_result check_clusters(struct setup *u)
+{
+    struct session *s = u->s;
+    struct stream_name_parts source;
+    const enum mirror_result result = target_identify(&s->target);
+
+    if (result != MIRROR_OK) return result;
+    check(parse_feed_stream_name(bytes_of_str(s->feed.catalog_name), &source));
+    if (!bytes_equal(source.cluster, bytes_of_str(s->target.cluster))) return MIRROR_OK;
+    return session_fail(s, NULL, MIRROR_FAILED,
+                        "--from and --to are the same cluster; a mirror needs an independent "
+                        "cluster");
+}
+
+/* ---- the members ---- */
+
+static struct member *find_member(const struct setup *u, struct bytes name)
+{
+    FOR_MEMBERS(u, m)
+    if (bytes_equal(name, bytes_of_str(m->copy->name))) return m;
+    return NULL;
+}
+
+static enum mirror_result add_member(struct setup *u, struct bytes name)
+{
+    struct catalog_item item;
+    struct member m = {0};
+
+    if (standby_has_stopped(u->p, name) || find_member(u, name) != NULL) return MIRROR_OK;
+    const enum mirror_result result = target_get(&u->s->target, name, &m.copy);
+    if (result != MIRROR_OK) return result;
+    m.policy = feed_copy_text(catalog_find(u->catalog.effects, CATALOG_KEYSPACE, name, &item)
+                                  ? item.value
+                                  : BYTES_OF(""));
+    m.was_writable = m.copy->exists && !m.copy->is_mirror;
+    buf_put(&u->members, &m, sizeof m);
+    u->with_default = find_member(u, BYTES_OF("default"));
+    return MIRROR_OK;
+}
+
+/* Returns whether a keyspace that was not named belongs to the mirror because of its record. */
+static bool is_implied_member(const struct setup *u, const struct target_keyspace *k)
+{
+    struct keyspace_state state;
+
+    if (standby_follows_all(u->p) && u->p->is_replacing && k->is_mirror) return true;
+    return get_saved_state(k, &state) &&
+           bytes_equal(state.catalog_name, bytes_of_str(u->s->feed.catalog_name)) &&
+           (standby_follows_all(u->p) || (state.flags & KEYSPACE_IS_ADOPTED) != 0);
+}
+
+static enum mirror_result list_members(struct setup *u)
+{
+    const struct arg_list *names = &u->p->options->keyspaces;
+    struct target *t = &u->s->target;
+    enum mirror_result result = MIRROR_OK;
+    struct target_keyspace *k;
+    struct catalog_item item;
+
+    for (int i = 0; result == MIRROR_OK && i < names->n; i++)
+        result = add_member(u, bytes_of_str(names->items[i]));
+    for (struct cursor in = cursor_of(u->catalog.effects);
+         result == MIRROR_OK && names->n == 0 && catalog_next(&in, CATALOG_KEYSPACE, &item);)
+        result = add_member(u, item.name);
+    if (result != MIRROR_OK || u->with_default == NULL) return result;
+    result = target_get_all(t);
+    for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(t, &at)) != NULL;)
+        if (is_implied_member(u, k)) result = add_member(u, bytes_of_str(k->name));
+    return result;
+}
+
+/* The journal is in `default` if that is a member, because only then can members be dropped. */
+static enum mirror_result open_journal(struct setup *u)
+{
+    const struct member *owner = u->with_default;
+    bool has_leader = owner != NULL;
+
+    FOR_MEMBERS(u, m)
+    {
+        const bool can_be_home = options_have_leader(
+            m->copy->exists ? (const char *)m->copy->policy.at : m->policy);
+        if (owner == NULL || (can_be_home && !has_leader)) owner = m;
+        has_leader |= can_be_home;
+    }
+    const struct bytes name = bytes_of_str(owner->copy->name);
+    return journal_open(&u->s->journal, &u->s->target, has_leader ? name : BYTES_OF("default"),
+                        name, u->s->id);
+}
+
+/* ---- other processes ---- */
+
+static enum mirror_result check_for_writes(struct setup *u, bool *has_changed)
+{
+    struct journal *j = &u->s->journal;
+    const uint64_t stamp = j->head.stamp;
+    enum mirror_result result = j->home->exists ? journal_load_head(j, &j->head) : MIRROR_OK;
+
+    *has_changed = j->head.stamp != stamp;
+    FOR_MEMBERS(u, m)
+    if (result == MIRROR_OK && m->copy->exists && !*has_changed)
+        result = target_reload_record(j->target, m->copy, has_changed);
+    return result;
+}
+
+static bool is_unfinished_by_other(const struct setup *u, enum mirror_record_state state,
+                                   uint64_t stamp)
+{
+    return (state == RECORD_LOADING || state == RECORD_IN_JOURNAL) &&
+           stamp_session(stamp) != u->p->last_session;
+}
+
+/* Two processes that kept competing would restart each other's snapshots. So a process waits until
+ * the other one has stopped writing, and then reads everything again. */
+static enum mirror_result stand_by(struct setup *u)
+{
+    const struct journal_head *head = &u->s->journal.head;
+    bool is_unfinished = is_unfinished_by_other(u, head->size > 0 ? RECORD_LOADING : head->state,
+                                                head->stamp);
+    bool has_changed = u->p->has_rival, has_seen_change = false;
+
+    FOR_MEMBERS(u, m)
+    is_unfinished |= is_unfinished_by_other(u, m->copy->record.state, m->copy->record.stamp);
+    if (!is_unfinished && !has_changed) return MIRROR_OK;
+    u->p->has_rival = false;
+    for (uint64_t since_ms = clock_ms();
+         clock_ms() < since_ms + (is_unfinished ? JOURNAL_TAKEOVER_MS : IDLE_TAKEOVER_MS);) {
+        if (has_changed && !u->p->is_standing_by)
+            mirror_print(u->s->journal.owner, "another process is copying; standing by");
+        u->p->is_standing_by |= has_changed;
+        if (u->p->is_standing_by && u->p->delays_switchover)
+            return session_fail(u->s, NULL, MIRROR_RETRY, "%s", "");
+        sleep_ms(WATCH_MS);
+        const enum mirror_result result = check_for_writes(u, &has_changed);
+        if (result != MIRROR_OK) return result;
+        if (has_changed) since_ms = clock_ms();
+        has_seen_change |= has_changed;
+    }
+    if (!has_seen_change) return MIRROR_OK;
+    return session_fail(u->s, NULL, MIRROR_RETRY, "%s", "");
+}
+
+/* Finishes the journal that has marked a member. With --replace, gives up one that fails. */
+static enum mirror_result finish_journal(struct setup *u, const struct target_keyspace *k)
+{
+    struct session *s = u->s;
+    struct journal j;
+    enum mirror_result result = journal_open_by_name(&j, &s->target, k->record.journal, s->id);
+    const bool is_committed = result == MIRROR_OK && j.head.state == RECORD_IN_JOURNAL;
+
+    if (is_committed) {
+        u->p->last_session = s->id;
+        result = journal_finish(&j);
+        if (result == MIRROR_FAILED && u->p->is_replacing) result = journal_discard(&j);
+        u->p->has_rival |= j.has_rival;
+    }
+    journal_close(&j);
+    return result == MIRROR_OK && is_committed ? session_fail(s, NULL, MIRROR_RETRY, "%s", "")
+                                               : result;
+}
+
+static enum mirror_result finish_journals(struct setup *u)
+{
+    enum mirror_result result = MIRROR_OK;
+
+    FOR_MEMBERS(u, m)
+    if (result == MIRROR_OK && m->copy->record.state == RECORD_IN_JOURNAL)
+        result = finish_journal(u, m->copy);
+    return result == MIRROR_OK ? journal_finish(&u->s->journal) : result;
+}
+
+/* ---- admission ---- */
+
+static enum mirror_result admit_member(struct setup *u, struct member *m)
+{
+    struct session *s = u->s;
+    bool has_changed = false;
+    enum mirror_result result = admit_keyspace(s, m->copy, m->policy, &m->start);
+
+    if (result == MIRROR_OK && m->policy[0] == 0 &&
+        (u->with_default == NULL || (!m->copy->exists && !u->p->has_started)))
+        return session_fail(s, m->copy->name, MIRROR_FAILED, "source: %s",
+                            error_by_code(ERROR_NOKEYSPACE)->text);
+    if (result == MIRROR_OK && !m->copy->exists && u->p->has_started && u->with_default == NULL)
+        return session_fail(s, m->copy->name, MIRROR_FAILED, "target: %s",
+                            error_by_code(ERROR_NOKEYSPACE)->text);
+    if (result != MIRROR_FAILED || s->result == MIRROR_OK) return result;
+    /* The record and the cursors were read at different times. */
+    char error[sizeof s->target.error];
+    memcpy(error, s->target.error, sizeof error);
+    if (check_for_writes(u, &has_changed) != MIRROR_OK || !has_changed)
+        return target_set_error(&s->target, MIRROR_FAILED, "%s", error);
+    u->p->has_rival = true;
+    return target_set_error(&s->target, MIRROR_RETRY, "%s", "");
+}
+
+/* Checks the read-only keyspaces and those with keys first, so that a refusal changes nothing. */
+static enum mirror_result admit_members(struct setup *u)
+{
+    enum mirror_result result = MIRROR_OK;
+    bool keeps_data = false;
+
+    for (int pass = 0; pass < 2; pass++)
+        FOR_MEMBERS(u, m)
+        {
+            const bool changes_target = m->was_writable && !m->copy->has_keys;
+            if (result == MIRROR_OK && changes_target == (pass == 1)) result = admit_member(u, m);
+            keeps_data |= m->start == START_REPLACE;
+        }
+    if (result != MIRROR_OK || u->with_default == NULL) return result;
+    if (u->with_default->start == START_LOAD && keeps_data && !u->with_default->was_writable)
+        u->with_default->start = START_REPLACE;
+    /* The keyspaces that are created or dropped with the new snapshot of `default` wait for it. */
+    FOR_MEMBERS(u, m)
+    if (u->with_default->start == START_REPLACE && m->start == START_LOAD) m->start = START_REPLACE;
+    if (!get_saved_state(u->with_default->copy, &u->home)) u->home = (struct keyspace_state){0};
+    buf_put(&u->s->carried, u->home.carried.at, u->home.carried.len);
+    return MIRROR_OK;
+}
+
+/* ---- streams ---- */
+
+static uint32_t find_epoch(const struct setup *u, uint32_t shard)
+{
+    char number[I64_TEXT_MAX];
+    struct catalog_item item;
+    int64_t epoch;
+
+    return catalog_find(u->catalog.effects, "epoch/",
+                        (struct bytes){(const uint8_t *)number, format_i64(number, shard)},
+                        &item) &&
+                   parse_i64(item.value, &epoch)
+               ? (uint32_t)epoch
+               : 0;
+}
+
+static bool add_stream(struct setup *u, const struct followed_keyspace *k,
+                       const struct saved_stream *saved, bool skips_flush)
+{
+    struct followed_stream *stream = session_resume_stream(u->s, saved);
+
+    if (stream == NULL) return false;
+    stream->cut.is_loading = k->is_loading;
+    stream->skips_flush = skips_flush;
+    return true;
+}
+
+static bool add_snapshot_streams(struct setup *u, const struct followed_keyspace *k)
+{
+    struct bytes list = row_get_text(u->catalog.fields, "streams");
+    struct stream_name_parts name;
+    struct feed_successor item;
+    bool ok = true;
+
+    while (ok && feed_parse_next_successor(&list, &item) &&
+           (ok = parse_feed_stream_name(item.stream, &name))) {
+        const struct saved_stream saved = {item.stream,
+                                           item.first_slot,
+                                           item.last_slot,
+                                           find_epoch(u, name.shard),
+                                           {.id = BYTES_OF("0"), .floor_ms = INT64_MAX}};
+        if (bytes_equal(name.keyspace, bytes_of_str(k->name))) ok = add_stream(u, k, &saved, true);
+    }
+    return ok;
+}
+
+/* Version 0.3.0 copied each shard by itself, so only a cut after now includes all its changes. */
+static bool add_cursor_streams(struct setup *u, const struct followed_keyspace *k,
+                               const struct target_keyspace *copy)
+{
+    char name[MIRROR_CURSOR_MAX + 1];
+    struct mirror_cursor cursor;
+    bool ok = true;
+
+    for (const struct target_shard *s = copy->shards; ok && s < copy->shards + copy->n_shards;
+         s++) {
+        check(mirror_cursor_parse(bytes_of_str(s->cursor), &cursor));
+        snprintf(name, sizeof name, "%.*sfull", (int)(cursor.stream.len - strlen("raw")),
+                 (const char *)cursor.stream.at);
+        const struct saved_stream saved = {bytes_of_str(name),
+                                           s->first_slot,
+                                           s->last_slot,
+                                           find_epoch(u, cursor.name.shard),
+                                           {.id = cursor.id, .floor_ms = u->catalog.commit_ms + 1}};
+        ok = add_stream(u, k, &saved, false);
+    }
+    return ok;
+}
+
+static bool resume_member(struct setup *u, const struct member *m)
+{
+    struct keyspace_state state;
+    struct saved_stream saved;
+    bool ok = true;
+
+    check(get_saved_state(m->copy, &state));
+    struct followed_keyspace *k = session_add_keyspace(u->s, bytes_of_str(m->copy->name),
+                                                       state.policy, state.catalog_id);
+    k->cut_ms = state.cut_ms;
+    k->wanted_shards = state.wanted_shards;
+    k->is_adopted = (state.flags & KEYSPACE_IS_ADOPTED) != 0;
+    k->is_loading = k->is_copying = m->copy->record.state == RECORD_LOADING;
+    while (ok && saved_stream_next(&state.streams, &saved))
+        ok = add_stream(u, k, &saved, false);
+    return ok;
+}
+
+static bool start_member(struct setup *u, const struct member *m)
+{
+    const struct bytes name = bytes_of_str(m->copy->name);
+    struct followed_keyspace *k = session_add_keyspace(u->s, name, bytes_of_str(m->policy),
+                                                       u->catalog.id);
+    struct keyspace_state state;
+
+    k->is_adopted = get_saved_state(m->copy, &state) && (state.flags & KEYSPACE_IS_ADOPTED) != 0;
+    k->is_loading = m->start == START_LOAD;
+    k->is_copying = starts_with_snapshot(m);
+    k->is_dirty = true;
+    if (u->with_default != NULL) carried_set(&u->s->carried, CATALOG_KEYSPACE, name, true);
+    return k->is_copying ? add_snapshot_streams(u, k) : add_cursor_streams(u, k, m->copy);
+}
+
+/* A keyspace that the source has created since the stored cut starts when the catalog reaches
+ * it. */
+static bool starts_later(const struct setup *u, const struct member *m)
+{
+    return !m->copy->exists && u->with_default != NULL && u->with_default->start == START_RESUME &&
+           standby_follows_all(u->p) && (u->home.flags & KEYSPACE_IS_WHOLE_CLUSTER) != 0 &&
+           !carried_contains(u->home.carried, CATALOG_KEYSPACE, bytes_of_str(m->copy->name));
+}
+
+static enum mirror_result start_streams(struct setup *u)
+{
+    struct saved_stream catalog = {.name = bytes_of_str(u->s->feed.catalog_name),
+                                   .position.id = u->catalog.id};
+    struct keyspace_state state;
+
+    FOR_MEMBERS(u, m)
+    if (m->start == START_RESUME && get_saved_state(m->copy, &state) &&
+        feed_id_compare(state.catalog_id, catalog.position.id) < 0)
+        catalog.position.id = state.catalog_id;
+    bool ok = session_resume_stream(u->s, &catalog) != NULL;
+    FOR_MEMBERS(u, m)
+    {
+        if (m->start == START_RESUME)
+            ok = ok && resume_member(u, m);
+        else if (m->policy[0] != 0 && !starts_later(u, m))
+            ok = ok && start_member(u, m);
+    }
+    return ok ? MIRROR_OK
+              : session_fail(u->s, NULL, MIRROR_FAILED,
+                             "the target's positions are malformed; use --replace");
+}
+
+/* ---- preparing snapshots ---- */
+
+static bool must_recreate(const struct member *m)
+{
+    const struct bytes name = bytes_of_str(m->copy->name);
+    const char *own = (const char *)m->copy->policy.at;
+
+    return m->copy->exists &&
+           (m->policy[0] == 0 || !options_are_compatible(m->policy, own) ||
+            (m->copy->record.state != RECORD_NONE &&
+             options_have_prefix(name, m->policy) != options_have_prefix(name, own)));
+}
+
+/* A keyspace that the operator has created with MIRROR yes keeps its options. */
+static void plan_options(struct setup *u, const struct member *m, struct followed_keyspace *k)
+{
+    struct keyspace_state state;
+    const bool copies_all = m->was_writable || (standby_follows_all(u->p) && u->p->is_replacing);
+
+    if (!copies_all && !get_saved_state(m->copy, &state)) return;
+    char *old = feed_copy_text(copies_all ? bytes_of_str((const char *)m->copy->policy.at)
+                                          : state.policy);
+    if (!copies_all) k->wanted_shards = state.wanted_shards;
+    catalog_plan_alter(u->s, k, old);
+    free(old);
+}
+
+/* Plans the steps before the snapshots of the members that start as `start` says. A keyspace can
+ * be created only when `default` has no key with its prefix, and when its database is free. */
+static void plan_preparation(struct setup *u, enum keyspace_start start)
+{
+    enum { EMPTY, ALTER, CREATE, N_STEPS };
+    struct buf *plan = &u->s->journal.plan;
+
+    for (int step = EMPTY; step < N_STEPS; step++)
+        FOR_MEMBERS(u, m)
+        {
+            struct operation op = {.keyspace = bytes_of_str(m->copy->name), .last_slot = SLOTS - 1};
+            struct followed_keyspace *k = session_find_keyspace(u->s, op.keyspace);
+            const bool can_drop = u->with_default != NULL && must_recreate(m);
+            if (m->start != start) continue;
+            if (step == EMPTY && (can_drop || m->copy->has_keys || m->copy->was_written))
+                op.kind = can_drop ? OP_DROP : OP_FLUSH;
+            if (step == ALTER && m->copy->exists && !can_drop) plan_options(u, m, k);
+            if (step == CREATE && k != NULL && (can_drop || !m->copy->exists)) op.kind = OP_CREATE;
+            if (op.kind == OP_CREATE) op.payload = bytes_of_str(m->policy);
+            if (op.kind != 0) plan_add(plan, &op);
+            if (k == NULL) carried_set(&u->s->carried, CATALOG_KEYSPACE, op.keyspace, false);
+        }
+    const struct member *home = u->with_default;
+    const bool is_new = home != NULL && (home->start != START_RESUME ||
+                                         (u->home.flags & KEYSPACE_IS_WHOLE_CLUSTER) == 0);
+    if (standby_follows_all(u->p) && is_new && (home->start == START_LOAD) == (start == START_LOAD))
+        catalog_plan_functions_and_users(u->s, u->catalog.effects);
+}
+
+/* Without `default`, the journal may be in a keyspace that does not exist yet. */
+static enum mirror_result create_members(struct setup *u)
+{
+    enum mirror_result result = MIRROR_OK;
+
+    FOR_MEMBERS(u, m)
+    if (result == MIRROR_OK && u->with_default == NULL && !m->copy->exists)
+        result = operation_create(&u->s->target,
+                                  &(struct operation){.keyspace = bytes_of_str(m->copy->name),
+                                                      .payload = bytes_of_str(m->policy)});
+    return result;
+}
+
+static enum mirror_result prepare_target(struct setup *u)
+{
+    struct session *s = u->s;
+    const struct followed_keyspace *k;
+
+    plan_preparation(u, START_LOAD);
+    enum mirror_result result = s->result;
+    if (result == MIRROR_OK) result = session_commit(s, 0, false, false);
+    if (result != MIRROR_OK) return result;
+    plan_preparation(u, START_REPLACE);
+    s->is_staging = s->journal.plan.len > 0;
+    for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;)
+        if (k->is_copying || !u->p->is_standing_by)
+            mirror_print(k->name, k->is_copying ? "copying a snapshot" : "following the source");
+    return s->result;
+}
+
+enum mirror_result session_set_up(struct session *s)
+{
+    static enum mirror_result (*const steps[])(struct setup * u) = {
+        open_source,     check_clusters, list_members,   open_journal,  stand_by,
+        finish_journals, admit_members,  create_members, start_streams, prepare_target};
+    struct setup u = {.s = s, .p = s->standby, .members = buf_new(&s->mem)};
+    enum mirror_result result = MIRROR_OK;
+
+    for (size_t i = 0; result == MIRROR_OK && i < sizeof steps / sizeof *steps; i++)
+        result = steps[i](&u);
+    FOR_MEMBERS(&u, m)
+    free(m->policy);
+    buf_free(&u.members);
+    owned_reply_free(&u.catalog.reply);
+    u.p->has_started |= result == MIRROR_OK;
+    return result;
+}

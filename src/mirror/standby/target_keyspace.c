@@ -1,0 +1,254 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Fetches and caches the target's keyspaces. See target.h. */
+#include <stdio.h>
+
+#include "base/hash.h"
+#include "base/text.h"
+#include "mirror/feed/parse.h"
+#include "mirror/standby/options.h"
+#include "mirror/standby/target.h"
+
+static enum mirror_result set_unexpected(struct target *t, const char *command)
+{
+    return target_set_error(t, MIRROR_FAILED, "target: unexpected reply to %s", command);
+}
+
+static struct target_keyspace *find_cached(const struct target *t, struct bytes name)
+{
+    return hmap_find(&t->keyspaces, hash64(name));
+}
+
+static void replace_shards(struct target *t, struct target_keyspace *k, uint32_t n)
+{
+    for (uint32_t i = 0; i < k->n_shards; i++)
+        buf_free(&k->shards[i].effects);
+    if (k->n_shards > 0) mem_free(&t->mem, k->shards, k->n_shards * sizeof *k->shards);
+    k->n_shards = n;
+    k->shards = n > 0 ? mem_alloc(&t->mem, n * sizeof *k->shards) : NULL;
+    for (uint32_t i = 0; i < n; i++)
+        k->shards[i] = (struct target_shard){.first_slot = i * SLOTS / n,
+                                             .last_slot = (i + 1) * SLOTS / n - 1,
+                                             .effects = buf_new(&t->mem)};
+}
+
+/* ---- fetching ---- */
+
+enum mirror_result target_identify(struct target *t)
+{
+    struct stream_name_parts name;
+    const enum mirror_result result = target_call(
+        t, -1, WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("FEED"), BYTES_OF("*")));
+
+    if (result != MIRROR_OK) return result;
+    if (t->reply->kind != VALUE_ARRAY || t->reply->n != 1 ||
+        !parse_feed_stream_name(value_text(t->reply + 1), &name))
+        return set_unexpected(t, "KEYSPACE FEED");
+    copy_text(t->cluster, sizeof t->cluster, name.cluster);
+    return MIRROR_OK;
+}
+
+/* Waits while the keyspace is being created or dropped. */
+static enum mirror_result fetch_options(struct target *t, struct target_keyspace *k)
+{
+    enum mirror_result result;
+
+    while ((result = target_call(
+                t, -1, WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("INFO"), bytes_of_str(k->name)))) ==
+               MIRROR_OK &&
+           !bytes_equal(row_get_text(t->reply, "state"), BYTES_OF("active"))) {
+        result = target_set_error(t, MIRROR_RETRY,
+                                  "target: keyspace %s is being created or dropped", k->name);
+        if (!target_wait_to_retry(t)) break;
+    }
+    if (result != MIRROR_OK) return result;
+    if (!policy_from_keyspace_info(t->reply, &k->policy)) return set_unexpected(t, "KEYSPACE INFO");
+    buf_put_u8(&k->policy, 0);
+    k->is_mirror = row_get_text(t->reply, "mirror").len > 0;
+    k->is_resharding = row_get_text(t->reply, "reshard_phase").len > 0;
+    k->has_leader = options_have_leader((const char *)k->policy.at);
+    k->is_paxos = bytes_equal(row_get_text(t->reply, "mode"), BYTES_OF("paxos"));
+    return MIRROR_OK;
+}
+
+static enum mirror_result fetch_leaderless_shards(struct target *t, struct target_keyspace *k)
+{
+    const char *policy = (const char *)k->policy.at;
+    const struct bytes name = bytes_of_str(k->name);
+    struct stream_name_parts first;
+    enum mirror_result result = target_call(t, -1,
+                                            WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("FEED"), name));
+
+    if (result != MIRROR_OK) return result;
+    if (t->reply->kind != VALUE_ARRAY || t->reply->n == 0 || t->reply->n > SLOTS ||
+        !parse_feed_stream_name(value_text(t->reply + 1), &first))
+        return set_unexpected(t, "KEYSPACE FEED");
+    if (first.shard != k->first_shard) replace_shards(t, k, t->reply->n);
+    k->first_shard = first.shard;
+    k->database = options_have_prefix(name, policy) ? find_cached(t, BYTES_OF("default"))->database
+                                                    : options_database(policy);
+    result = target_call(t, -1, WORDS(BYTES_OF("MIRROR"), BYTES_OF("WRITTEN"), name));
+    k->has_keys = result == MIRROR_OK && t->reply->integer > 0;
+    return result;
+}
+
+static enum mirror_result fetch_cursors(struct target *t, struct target_keyspace *k)
+{
+    const enum mirror_result result = target_call(
+        t, -1, WORDS(BYTES_OF("MIRROR"), BYTES_OF("STATUS"), bytes_of_str(k->name)));
+
+    if (result != MIRROR_OK) return result;
+    if (t->reply->kind != VALUE_ARRAY || t->reply->n == 0 || t->reply->n > SLOTS)
+        return set_unexpected(t, "MIRROR STATUS");
+    const struct resp_value *row = t->reply + 1;
+    const bool has_moved = row_get_count(row, "shard") != k->first_shard;
+    if (has_moved) replace_shards(t, k, t->reply->n);
+    k->first_shard = (uint32_t)row_get_count(row, "shard");
+    k->database = (uint8_t)row_get_count(row, "database");
+    k->has_keys = k->was_written = false;
+    for (uint32_t i = 0; i < t->reply->n; i++, row += row->span) {
+        k->has_keys |= row_get_count(row, "keys") > 0;
+        k->was_written |= row_get_count(row, "written") > 0;
+        if (!has_moved) continue;
+        copy_text(k->shards[i].name, MIRROR_NAME_MAX, row_get_text(row, "name"));
+        copy_text(k->shards[i].cursor, MIRROR_CURSOR_MAX + 1, row_get_text(row, "cursor"));
+    }
+    return MIRROR_OK;
+}
+
+uint8_t target_record_name(const struct target *t, const struct target_keyspace *k,
+                           char out[MIRROR_RECORD_NAME_MAX])
+{
+    mirror_record_name(out, k->name, k->has_leader);
+    return (k->has_leader ? k : find_cached(t, BYTES_OF("default")))->database;
+}
+
+enum mirror_result target_reload_record(struct target *t, struct target_keyspace *k,
+                                        bool *has_changed)
+{
+    char name[MIRROR_RECORD_NAME_MAX];
+    const uint8_t database = target_record_name(t, k, name);
+    const uint64_t stamp = k->record.stamp;
+    const enum mirror_result result = target_call(
+        t, database, WORDS(BYTES_OF("MIRROR"), BYTES_OF("LOAD"), bytes_of_str(name)));
+
+    if (result != MIRROR_OK) return result;
+    k->stored.len = 0;
+    buf_put(&k->stored, t->reply->text.at, t->reply->text.len);
+    if (!mirror_record_decode(buf_bytes(&k->stored), &k->record))
+        return target_set_error(t, MIRROR_FAILED,
+                                "target: the record of keyspace %s has an unknown format; use the "
+                                "newest version of sennit",
+                                k->name);
+    *has_changed |= k->record.stamp != stamp;
+    return MIRROR_OK;
+}
+
+static void forget_keyspace(struct target *t, struct target_keyspace *k)
+{
+    replace_shards(t, k, 0);
+    k->exists = k->is_mirror = k->has_keys = k->was_written = k->is_resharding = false;
+    k->first_shard = 0;
+    k->stored.len = 0;
+    k->record = (struct mirror_record){.state = RECORD_NONE};
+}
+
+enum mirror_result target_refresh(struct target *t, struct target_keyspace *k, bool *has_moved)
+{
+    const uint32_t first_shard = k->first_shard, database = k->database;
+    const bool existed = k->exists;
+    bool has_changed = false;
+    enum mirror_result result = fetch_options(t, k);
+
+    if (result == MIRROR_OK)
+        result = k->has_leader ? fetch_cursors(t, k) : fetch_leaderless_shards(t, k);
+    if (result == MIRROR_OK && !existed) result = target_reload_record(t, k, &has_changed);
+    k->exists |= result == MIRROR_OK;
+    if (result == MIRROR_FAILED && has_error_code(&t->refusal, "NOKEYSPACE")) {
+        forget_keyspace(t, k);
+        result = MIRROR_OK;
+    }
+    *has_moved |= k->first_shard != first_shard || k->database != database;
+    return result;
+}
+
+static enum mirror_result get_keyspace(struct target *t, struct bytes name,
+                                       struct target_keyspace **out)
+{
+    struct target_keyspace *k = *out = find_cached(t, name);
+    bool has_moved = false;
+
+    if (k != NULL) return MIRROR_OK;
+    k = *out = mem_alloc_zeroed(&t->mem, sizeof *k);
+    copy_text(k->name, sizeof k->name, name);
+    k->policy = k->stored = k->next_stored = buf_new(&t->mem);
+    hmap_put(&t->keyspaces, hash64(name), k);
+    return target_refresh(t, k, &has_moved);
+}
+
+enum mirror_result target_get(struct target *t, struct bytes name, struct target_keyspace **out)
+{
+    if ((*out = find_cached(t, name)) != NULL) return MIRROR_OK;
+    /* Other keyspaces may share its database, or keep their records in it. */
+    const enum mirror_result result = get_keyspace(t, BYTES_OF("default"), out);
+    return result == MIRROR_OK ? get_keyspace(t, name, out) : result;
+}
+
+enum mirror_result target_get_all(struct target *t)
+{
+    struct owned_reply names = {0};
+    struct target_keyspace *k;
+    bool has_moved = false;
+    enum mirror_result result = target_call(t, -1, WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("LIST")));
+
+    if (result == MIRROR_OK) resp_client_take_reply(&t->link.client, &names);
+    for (uint32_t i = 0; result == MIRROR_OK && i < names.reply->n; i++) {
+        result = target_get(t, value_text(names.reply + 1 + i), &k);
+        if (result == MIRROR_OK && !k->exists) result = target_refresh(t, k, &has_moved);
+    }
+    owned_reply_free(&names);
+    return result;
+}
+
+struct target_keyspace *target_next(const struct target *t, uint64_t *at)
+{
+    uint64_t hash;
+    void *value;
+
+    while (hmap_next(&t->keyspaces, at, &hash, &value))
+        if (((struct target_keyspace *)value)->exists) return value;
+    return NULL;
+}
+
+/* ---- routing ---- */
+
+struct target_shard *target_shard_of_slot(const struct target_keyspace *k, uint32_t slot)
+{
+    struct target_shard *s = &k->shards[(uint64_t)slot * k->n_shards / SLOTS];
+
+    return slot > s->last_slot ? s + 1 : s;
+}
+
+struct bytes target_key_in_slot(struct target *t, const struct target_keyspace *k, uint32_t slot,
+                                char out[MIRROR_NAME_MAX])
+{
+    enum { TAGS = 110000 }; /* Every hash slot has a tag below this number. */
+    char text[I64_TEXT_MAX];
+
+    if (t->slot_tags == NULL) {
+        t->slot_tags = mem_alloc(&t->mem, SLOTS * sizeof *t->slot_tags);
+        for (uint32_t tag = 0; tag < TAGS; tag++)
+            t->slot_tags[key_slot((struct bytes){(const uint8_t *)text, format_i64(text, tag)})] =
+                tag;
+    }
+    snprintf(out, MIRROR_NAME_MAX, "%s:{%u}", k->name, t->slot_tags[slot]);
+    return bytes_of_str(out);
+}
+
+uint64_t target_cursor_sum(const struct target_keyspace *k)
+{
+    uint64_t sum = 0;
+
+    for (const struct target_shard *s = k->shards; s < k->shards + k->n_shards; s++)
+        sum = hash64_seed(bytes_of_str(s->next_cursor[0] != 0 ? s->next_cursor : s->cursor), sum);
+    return sum;
+}

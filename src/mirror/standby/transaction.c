@@ -1,0 +1,420 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Turns operations into one transaction on the target's current shards. See journal.h.
+ *
+ * The transaction has a MIRROR APPLY for each shard that changes, and a MIRROR STORE for the head
+ * and each record. The effects of MODE multi and paxos precede it as idempotent MIRROR WRITEs. */
+#include <stdio.h>
+
+#include "base/hash.h"
+#include "base/text.h"
+#include "data/item.h"
+#include "mirror/standby/journal.h"
+
+#define REPLICA_WAIT_MS "200"
+
+struct attempt {
+    struct journal *j;
+    struct target *t;
+    const struct transaction *x;
+    uint64_t stamp;
+    struct pipeline writes, multi;
+    bool has_lone_copy; /* Only one replica has acknowledged a MIRROR WRITE. */
+};
+
+/* ---- routing ---- */
+
+/* Returns the hash slot of an effect, or SLOTS if every shard needs the effect. That is so for a
+ * fencing token and for a request id, which name no key. */
+static uint32_t find_effect_slot(const struct effect *e)
+{
+    if ((e->flags & EFFECT_SYSTEM) == 0) return key_slot(e->key);
+    if (e->key.len > 1 && e->key.at[0] == SYSTEM_LOCK)
+        return key_slot((struct bytes){e->key.at + 1, e->key.len - 1});
+    if (e->key.len > 2 && e->key.at[0] == SYSTEM_PAXOS_DEDUP)
+        return ((uint32_t)e->key.at[1] << 8 | e->key.at[2]) % SLOTS;
+    return SLOTS;
+}
+
+void transaction_route(struct target_keyspace *k, const struct operation *op)
+{
+    struct cursor in = cursor_of(op->payload);
+    struct effect e;
+
+    for (const uint8_t *at = in.at; effect_decode(&in, &e) == EFFECT_OK; at = in.at) {
+        const uint32_t slot = k->n_shards > 1 ? find_effect_slot(&e) : 0;
+        struct target_shard *s = target_shard_of_slot(k, slot < SLOTS ? slot : op->first_slot);
+        const struct target_shard *last = slot < SLOTS ? s : target_shard_of_slot(k, op->last_slot);
+        for (; s <= last; s++)
+            buf_put(&s->effects, at, (size_t)(in.at - at));
+    }
+}
+
+/* A resharding that is under way may already be separating the two keys. */
+static bool fits_rename(const struct target_keyspace *k, const struct operation *op,
+                        struct effect *e)
+{
+    struct cursor in = cursor_of(op->payload);
+
+    return effect_decode(&in, e) != EFFECT_OK ||
+           (!k->is_resharding && target_shard_of_slot(k, key_slot(e->key)) ==
+                                     target_shard_of_slot(k, key_slot(e->value)));
+}
+
+static bool fits_transaction(const struct journal *j, const struct target_keyspace *k,
+                             const struct operation *op)
+{
+    struct effect e;
+
+    if (op->kind == OP_RECORD || !k->is_mirror) return true;
+    if (op->kind == OP_RENAME) return fits_rename(k, op, &e);
+    if (k->has_leader) return op->payload.len <= TRANSACTION_BYTES_MAX;
+    return j->head.state == RECORD_IN_JOURNAL || (op->flags & OP_IS_LOADING) != 0;
+}
+
+enum mirror_result transaction_measure(struct journal *j, struct bytes plan, size_t *len)
+{
+    struct target_keyspace *k;
+    struct operation op;
+    size_t bytes = 0;
+
+    *len = 0;
+    for (struct cursor in = cursor_of(plan); plan_next(&in, &op);
+         *len = (size_t)(in.at - plan.at)) {
+        if (op.kind != OP_EFFECTS && op.kind != OP_RENAME && op.kind != OP_RECORD) break;
+        const enum mirror_result result = target_get(j->target, op.keyspace, &k);
+        if (result != MIRROR_OK) return result;
+        bytes += op.kind != OP_RECORD ? op.payload.len : 0;
+        if (!fits_transaction(j, k, &op) || (bytes > TRANSACTION_BYTES_MAX && *len > 0)) break;
+    }
+    return MIRROR_OK;
+}
+
+/* ---- MODE multi and MODE paxos ---- */
+
+static void add_write(struct attempt *a, const struct target_keyspace *k, uint32_t slot,
+                      struct bytes effects)
+{
+    char key[MIRROR_NAME_MAX];
+
+    if (effects.len == 0) return;
+    pipeline_select(a->t, &a->writes, k->database);
+    pipeline_add(&a->writes, WORDS(BYTES_OF("MIRROR"), BYTES_OF("WRITE"),
+                                   target_key_in_slot(a->t, k, slot, key), effects));
+}
+
+static void add_paxos_writes(struct attempt *a, const struct target_keyspace *k,
+                             const struct operation *op)
+{
+    struct cursor in = cursor_of(op->payload);
+    const uint8_t *from = in.at, *at = in.at;
+    uint32_t slot = 0;
+    struct effect e;
+
+    for (; effect_decode(&in, &e) == EFFECT_OK; at = in.at) {
+        const uint32_t next = find_effect_slot(&e) % SLOTS;
+        if (next == slot) continue;
+        add_write(a, k, slot, (struct bytes){from, (size_t)(at - from)});
+        from = at;
+        slot = next;
+    }
+    add_write(a, k, slot, (struct bytes){from, (size_t)(at - from)});
+}
+
+static void add_multi_writes(struct attempt *a, const struct target_keyspace *k)
+{
+    const struct bytes replicas = manifest_policy_option((const char *)k->policy.at, "REPLICAS");
+
+    for (const struct target_shard *s = k->shards; s < k->shards + k->n_shards; s++) {
+        add_write(a, k, s->first_slot, buf_bytes(&s->effects));
+        a->has_lone_copy |= s->effects.len > 0 && !bytes_equal(replicas, BYTES_OF("1"));
+    }
+}
+
+/* ---- shards with a leader ---- */
+
+/* A shard's cursor names a stream with its first hash slot, for MIRROR STATUS. An id that starts
+ * with 0 makes the server report a snapshot. */
+static void choose_cursor(const struct attempt *a, struct target_shard *s, bool is_partial,
+                          struct cursor streams)
+{
+    struct saved_stream stream;
+    bool is_found = false;
+
+    while (!is_found && saved_stream_next(&streams, &stream))
+        is_found = stream.first_slot <= s->first_slot && s->first_slot <= stream.last_slot;
+    if (!is_found) stream.name = BYTES_OF("journal");
+    const int len = snprintf(s->next_cursor, sizeof s->next_cursor / 2, "%.*s ",
+                             (int)stream.name.len, (const char *)stream.name.at);
+    char *id = s->next_cursor + (len < MIRROR_CURSOR_MAX / 2 ? len : 0);
+    if (is_found && !is_partial)
+        copy_text(id, MIRROR_CURSOR_MAX / 2, stream.position.id);
+    else
+        snprintf(id, MIRROR_CURSOR_MAX / 2, "%d-%llu", !is_partial, (unsigned long long)a->stamp);
+}
+
+/* `record` is the keyspace's OP_RECORD, or NULL. */
+static void add_applies(struct attempt *a, struct target_keyspace *k,
+                        const struct operation *record)
+{
+    const uint8_t state = record != NULL ? record->payload.at[0] : RECORD_NONE;
+    struct keyspace_state saved = {0};
+    char time[I64_TEXT_MAX];
+    const bool has_streams = record != NULL &&
+                             keyspace_state_decode(
+                                 (struct bytes){record->payload.at + 1, record->payload.len - 1},
+                                 &saved);
+    const bool writes_all = has_streams &&
+                            ((record->flags & OP_IS_HEARTBEAT) != 0 || state != k->record.state ||
+                             k->first_shard != k->record.first_shard);
+
+    for (struct target_shard *s = k->shards; s < k->shards + k->n_shards; s++) {
+        /* A mark changes one cursor, so that the commit fails in a promoted keyspace. */
+        if (s->effects.len == 0 && !writes_all && !(state == RECORD_IN_JOURNAL && s == k->shards))
+            continue;
+        choose_cursor(a, s,
+                      has_streams ? state == RECORD_LOADING
+                                  : mirror_cursor_is_partial(bytes_of_str(s->cursor)),
+                      saved.streams);
+        pipeline_select(a->t, &a->multi, k->database);
+        pipeline_add(&a->multi, WORDS(BYTES_OF("MIRROR"), BYTES_OF("APPLY"), bytes_of_str(s->name),
+                                      bytes_of_str(s->cursor), bytes_of_str(s->next_cursor),
+                                      buf_bytes(&s->effects),
+                                      {(const uint8_t *)time, format_i64(time, saved.cut_ms)}));
+    }
+}
+
+/* ---- building an attempt ---- */
+
+static void add_store(struct attempt *a, uint8_t database, const char *name, struct bytes value,
+                      enum mirror_record_state old_state, uint64_t old_stamp)
+{
+    uint8_t old[RECORD_VERSION_BYTES] = {(uint8_t)old_state};
+    const size_t len = old_state == RECORD_NONE ? 0 : old_stamp == 0 ? 1 : sizeof old;
+
+    store_u64le(old + 1, old_stamp);
+    pipeline_select(a->t, &a->multi, database);
+    pipeline_add(&a->multi, WORDS(BYTES_OF("MIRROR"), BYTES_OF("STORE"), bytes_of_str(name), value,
+                                  {old, len}));
+}
+
+static void add_keyspace(struct attempt *a, struct target_keyspace *k,
+                         const struct operation *record)
+{
+    char name[MIRROR_RECORD_NAME_MAX];
+
+    if (k->has_leader)
+        add_applies(a, k, record);
+    else
+        add_multi_writes(a, k);
+    if (record == NULL) return;
+    mirror_record_encode(&k->next_stored, &(struct mirror_record){
+                                              (enum mirror_record_state)record->payload.at[0],
+                                              a->stamp,
+                                              k->first_shard,
+                                              target_cursor_sum(k),
+                                              bytes_of_str(a->j->name),
+                                              {record->payload.at + 1, record->payload.len - 1}});
+    const uint8_t database = target_record_name(a->t, k, name);
+    add_store(a, database, name, buf_bytes(&k->next_stored), k->record.state, k->record.stamp);
+}
+
+static void add_head_and_pages(struct attempt *a)
+{
+    const struct journal *j = a->j;
+    const struct journal_head *head = &a->x->head;
+    struct buf value = buf_new(&a->t->mem);
+    char name[MIRROR_RECORD_NAME_MAX];
+
+    mirror_record_encode(&value, &(struct mirror_record){.state = head->state, .stamp = a->stamp});
+    buf_put_u64(&value, head->id);
+    buf_put_u64(&value, head->size);
+    buf_put_u64(&value, head->offset);
+    add_store(a, j->home->database, j->name, buf_bytes(&value), j->head.state, j->head.stamp);
+    buf_free(&value);
+    for (uint64_t i = 0; i < a->x->n_pages; i++)
+        pipeline_add(&a->multi,
+                     WORDS(BYTES_OF("MIRROR"), BYTES_OF("STORE"),
+                           journal_page_name(j, a->x->first_page + i, name), a->x->page));
+}
+
+static void add_operation(struct attempt *a, struct target_keyspace *k, const struct operation *op)
+{
+    struct effect e;
+
+    k->is_touched = true;
+    if (op->kind == OP_RECORD) {
+        if (op->payload.len > 0 && k->next_stored.len == 0) add_keyspace(a, k, op);
+    } else if (op->kind == OP_RENAME && !fits_rename(k, op, &e)) {
+        pipeline_select(a->t, &a->multi, k->database);
+        pipeline_add(&a->multi, WORDS(BYTES_OF("RENAME"), e.key, e.value));
+    } else if (k->is_paxos) {
+        add_paxos_writes(a, k, op);
+    } else {
+        transaction_route(k, op);
+    }
+}
+
+/* A committed journal must be finished even if the operator has dropped one of its keyspaces. */
+static enum mirror_result build_attempt(struct attempt *a)
+{
+    struct target_keyspace *k;
+    struct operation op;
+
+    pipeline_select(a->t, &a->multi, a->j->home->database);
+    pipeline_add(&a->multi, WORDS(BYTES_OF("MULTI")));
+    add_head_and_pages(a);
+    for (struct cursor in = cursor_of(a->x->plan); plan_next(&in, &op);) {
+        const enum mirror_result result = target_get(a->t, op.keyspace, &k);
+        if (result != MIRROR_OK) return result;
+        if (k->is_mirror)
+            add_operation(a, k, &op);
+        else if (a->j->head.state != RECORD_IN_JOURNAL)
+            return target_set_error(a->t, MIRROR_RETRY, "%s", "");
+    }
+    for (uint64_t at = 0; (k = target_next(a->t, &at)) != NULL;)
+        if (k->is_touched && k->next_stored.len == 0) add_keyspace(a, k, NULL);
+    pipeline_add(&a->multi, WORDS(BYTES_OF("EXEC")));
+    return MIRROR_OK;
+}
+
+/* Updates the cache if the attempt has been applied, and clears its traces. */
+static void end_attempt(struct attempt *a, bool is_applied)
+{
+    struct target_keyspace *k;
+
+    for (uint64_t at = 0; (k = target_next(a->t, &at)) != NULL;) {
+        if (!k->is_touched) continue;
+        for (struct target_shard *s = k->shards; s < k->shards + k->n_shards; s++) {
+            if (is_applied && s->next_cursor[0] != 0)
+                memcpy(s->cursor, s->next_cursor, sizeof s->cursor);
+            s->next_cursor[0] = 0;
+            buf_free(&s->effects);
+        }
+        if (is_applied && k->next_stored.len > 0) {
+            const struct buf old = k->stored;
+            k->stored = k->next_stored;
+            k->next_stored = old;
+            check(mirror_record_decode(buf_bytes(&k->stored), &k->record));
+        }
+        k->next_stored.len = 0;
+        k->is_touched = false;
+    }
+    buf_free(&a->writes.bytes);
+    buf_free(&a->multi.bytes);
+}
+
+/* ---- sending ---- */
+
+static enum mirror_result send_attempt(struct attempt *a)
+{
+    const enum mirror_result result = target_send_once(a->t, &a->writes);
+
+    /* Try to survive the loss of that replica's disk. The mirror must not depend on a second
+     * replica, so the reply is ignored. */
+    if (result == MIRROR_OK && a->has_lone_copy && a->t->link.n_servers > 1)
+        (void)link_call(&a->t->link, 3, (const char *const[]){"WAIT", "1", REPLICA_WAIT_MS});
+    return result == MIRROR_OK ? target_send_once(a->t, &a->multi) : result;
+}
+
+/* MIRROR WRITE compares nothing. So a process that may have been replaced reads the head first. */
+static enum mirror_result check_head_before_writes(struct attempt *a)
+{
+    struct journal_head head;
+
+    if (a->writes.n_commands == 0 || clock_ms() < a->j->confirmed_ms + JOURNAL_CONFIRM_MS)
+        return MIRROR_OK;
+    const enum mirror_result result = journal_load_head(a->j, &head);
+    if (result != MIRROR_OK || head.stamp == a->j->head.stamp || head.stamp == a->stamp)
+        return result;
+    a->j->has_rival = true;
+    return target_set_error(a->t, MIRROR_RETRY, "%s", "");
+}
+
+static enum mirror_result refresh_keyspaces(struct attempt *a, bool *has_moved)
+{
+    struct target_keyspace *k;
+    enum mirror_result result = target_get(a->t, BYTES_OF("default"), &k);
+
+    if (result == MIRROR_OK) result = target_refresh(a->t, k, has_moved);
+    for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(a->t, &at)) != NULL;)
+        if (k->is_touched || k == a->j->home) result = target_refresh(a->t, k, has_moved);
+    return result == MIRROR_OK && !a->j->home->exists
+               ? target_set_error(a->t, MIRROR_RETRY, "%s", "")
+               : result;
+}
+
+static enum mirror_result find_rival(struct attempt *a)
+{
+    enum mirror_result result = MIRROR_OK;
+    struct target_keyspace *k;
+
+    for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(a->t, &at)) != NULL;)
+        if (k->is_touched) result = target_reload_record(a->t, k, &a->j->has_rival);
+    return result == MIRROR_OK ? target_set_error(a->t, MIRROR_RETRY, "%s", "") : result;
+}
+
+/* Finds out what has become of an attempt that ended with `failure`. If the result is MIRROR_OK,
+ * the attempt was applied, or else should be repeated. */
+static enum mirror_result explain_failure(struct attempt *a, enum mirror_result failure,
+                                          bool *is_applied)
+{
+    struct target *t = a->t;
+    const bool has_changed = mirror_has_target_changed(&t->refusal);
+    const bool needs_snapshot = mirror_reply_is_error(&t->refusal, ERROR_EFFECTS_CONFLICT);
+    char error[sizeof t->error];
+    struct journal_head head;
+    bool has_moved = false;
+
+    memcpy(error, t->error, sizeof error);
+    if (failure == MIRROR_RETRY && !target_wait_to_retry(t)) return failure;
+    enum mirror_result result = refresh_keyspaces(a, &has_moved);
+    if (result == MIRROR_OK) result = journal_load_head(a->j, &head);
+    if (result != MIRROR_OK) return result;
+    *is_applied = head.stamp == a->stamp;
+    a->j->has_rival = !*is_applied && head.stamp != a->j->head.stamp;
+    if (a->j->has_rival) return target_set_error(t, MIRROR_RETRY, "%s", "");
+    if (*is_applied || has_moved || failure == MIRROR_RETRY) return MIRROR_OK;
+    return has_changed ? find_rival(a)
+                       : target_set_error(t, MIRROR_FAILED, "%s%s", error,
+                                          needs_snapshot ? "; use --replace" : "");
+}
+
+static enum mirror_result check_still_fits(struct journal *j, struct transaction *x)
+{
+    struct cursor in = cursor_of(x->plan);
+    struct operation op;
+    size_t len;
+    const enum mirror_result result = transaction_measure(j, x->plan, &len);
+
+    x->is_misfit = len < x->plan.len && plan_next(&in, &op) && cursor_remaining(&in) > 0;
+    return result;
+}
+
+enum mirror_result transaction_run(struct journal *j, struct transaction *x)
+{
+    const uint64_t stamp = ++j->last_stamp;
+    enum mirror_result result = MIRROR_OK;
+    bool is_applied = false;
+    uint64_t sent_ms = 0;
+
+    while (result == MIRROR_OK && !is_applied && !x->is_misfit) {
+        struct attempt a = {
+            j, j->target, x, stamp, pipeline_new(j->target), pipeline_new(j->target), false};
+        result = build_attempt(&a);
+        if (result == MIRROR_OK) result = check_head_before_writes(&a);
+        sent_ms = clock_ms();
+        if (result == MIRROR_OK) {
+            result = send_attempt(&a);
+            is_applied = result == MIRROR_OK;
+            if (!is_applied) result = explain_failure(&a, result, &is_applied);
+        }
+        end_attempt(&a, is_applied);
+        if (result == MIRROR_OK && !is_applied) result = check_still_fits(j, x);
+    }
+    if (!is_applied) return result;
+    j->head = x->head;
+    j->head.stamp = stamp;
+    j->confirmed_ms = sent_ms;
+    j->target->n_failures = 0;
+    return MIRROR_OK;
+}

@@ -1,0 +1,294 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`sennit mirror` applies whole cuts: --all, --promote, --switch, the journal and old cursors."""
+import contextlib
+import os
+import random
+import threading
+
+import pytest
+
+from cluster import run, wait_until
+from live_migration import Fault, Link, address
+from mirror_process import Mirror, dump, fields, run_mirror, shards, wait_equal
+
+LIBRARY = "#!lua name=%s\nredis.register_function('%s', function() return 7 end)"
+ACCOUNTS = [f"{name}:{i}" for name in ("bank", "till") for i in range(12)]
+
+
+@pytest.fixture
+def pair(make_cluster):
+    return make_cluster(1)[0], make_cluster(1)[0]
+
+
+def keyspace(server, *words):
+    assert server.ask("KEYSPACE", *words) == "OK"
+
+
+def info(server, name):
+    return fields(server.ask("KEYSPACE", "INFO", name))
+
+
+def promote(target, *names, code=0):
+    done = run("mirror", "--to", address(target), "--promote", *names)
+    assert done.returncode == code, done.stderr
+    return done.stdout + done.stderr
+
+
+def wait_arrived(source, target, key="marker"):
+    """Waits until the target has every write that the source has acknowledged."""
+    value = os.urandom(8)
+    assert source.ask("SET", key, value) == "OK"
+    wait_until(lambda: target.ask("GET", key) == value, 60, "the mirror has caught up")
+
+
+def balance(server):
+    return sum(int(value or 0) for value in server.ask("MGET", *ACCOUNTS))
+
+
+@contextlib.contextmanager
+def transfers(server):
+    done = threading.Event()
+
+    def transfer():
+        with contextlib.suppress(Exception), server.conn() as c:
+            while not done.wait(0.002):
+                amount, (a, b) = random.randrange(1, 1000), random.sample(ACCOUNTS, 2)
+                c.transaction(("DECRBY", a, amount), ("INCRBY", b, amount))
+    threads = [threading.Thread(target=transfer, daemon=True) for _ in range(3)]
+    for thread in threads:
+        thread.start()
+    yield
+    done.set()
+    for thread in threads:
+        thread.join(60)
+
+
+def test_readers_and_a_promotion_see_whole_transactions(pair):
+    a, b = pair
+    keyspace(a, "CREATE", "bank", "MODE", "raft", "SHARDS", 4)
+    keyspace(a, "CREATE", "till", "MODE", "primary")
+    keyspace(b, "CREATE", "bank", "MODE", "raft", "SHARDS", 3, "MIRROR", "yes")
+    with transfers(a), Mirror(a, b, "bank", "till") as mirror:
+        mirror.wait_for("following the source", 2)
+        for _ in range(4):
+            seen = set()
+            while len(seen) < 5:
+                seen.add(tuple(b.ask("MGET", *ACCOUNTS)))
+                assert balance(b) == 0 and mirror.process.poll() is None
+            mirror.kill()
+            assert balance(b) == 0
+            mirror.start()
+        a.kill9()
+        assert "bank: promoted with the source's writes before 20" in promote(b)
+    assert balance(b) == 0 and b.ask("INCR", "till:new") == 1 and info(b, "bank")["shards"] == 3
+    assert "nothing to promote" in promote(b)
+
+
+def test_all_repeats_the_catalog_and_switches_over(pair):
+    a, b = pair
+    keyspace(a, "ALTER", "default", "MAXMEMORY", "100mb", "EVICT", "lru")
+    assert a.ask("MSET", "moved:1", 1, "stays", 2) == "OK"
+    assert a.ask("FUNCTION", "LOAD", LIBRARY % ("old", "f")) == b"old"
+    assert a.ask("ACL", "SETUSER", "gone", "on") == "OK"
+    with Mirror(a, b, "--all") as mirror:
+        mirror.wait_for("following the source")
+        keyspace(a, "CREATE", "moved", "MODE", "raft", "ADOPT")
+        keyspace(a, "CREATE", "brief", "MODE", "raft")
+        assert a.ask("MSET", "brief:1", 1, "moved:2", 2) == "OK"
+        wait_arrived(a, b)
+        mirror.kill()
+        keyspace(a, "DROP", "brief")
+        keyspace(a, "ALTER", "default", "EVICT", "none")
+        with a.conn() as c:
+            c.pipeline([("SET", "brief:2", 2), ("FUNCTION", "DELETE", "old"),
+                        ("FUNCTION", "LOAD", LIBRARY % ("new", "f")), ("ACL", "DELUSER", "gone"),
+                        ("ACL", "SETUSER", "bob", "on", ">secret"), ("SELECT", 3), ("SET", "k", 3),
+                        ("SWAPDB", 3, 4)])
+        mirror.start()
+        wait_arrived(a, b)
+        keyspace(b, "CREATE", "extra", "MODE", "raft")
+        assert "differ in the keyspace 'extra'" in run_mirror(a, b, "--all", "--switch", code=1)
+        keyspace(b, "DROP", "extra")
+        assert "switched over" in run_mirror(a, b, "--all", "--switch", code=0)
+        assert mirror.wait() == 0 and mirror.text.count("snapshot") == 1
+    assert sorted(b.ask("KEYSPACE", "LIST")) == [b"db3", b"default", b"moved"]
+    assert b.ask("MGET", "moved:1", "moved:2", "brief:1", "brief:2") == [b"1", b"2", None, b"2"]
+    assert info(b, "default")["maxmemory"] == 100 << 20 and "evict" not in info(b, "default")
+    assert b.ask("FCALL", "f", 0) == 7 and b.ask("ACL", "USERS") == [b"bob", b"default"]
+    with b.conn() as c:
+        assert c.pipeline([("SELECT", 4), ("INCR", "k")])[1] == 4
+    assert a.ask("SET", "moved:3", 1).code == "READONLY"
+
+
+def test_a_switchover_keeps_locks_and_request_ids(pair):
+    a, b = pair
+    keyspace(a, "CREATE", "jobs", "MODE", "raft", "SHARDS", 2)
+    keyspace(b, "CREATE", "jobs", "MODE", "raft", "SHARDS", 3, "MIRROR", "yes")
+    once = [("CLIENT", "REQUEST", "payment-1"), ("INCR", "jobs:paid")]
+    early = a.ask("LOCK", "ACQUIRE", "jobs:early", 600000)
+    with Mirror(a, b, "jobs") as mirror, a.conn() as c:
+        mirror.wait_for("following the source")
+        late = c("LOCK", "ACQUIRE", "jobs:late", 600000)
+        assert c.pipeline(once) == ["OK", 1]
+        assert "switched over" in run_mirror(a, b, "jobs", "--switch", code=0)
+    with b.conn() as c:
+        assert [c("LOCK", "ACQUIRE", name, 1000) for name in ("jobs:early", "jobs:late")] == [
+            None, None]
+        assert c("LOCK", "RELEASE", "jobs:early", early) in (1, "OK")
+        assert c("LOCK", "ACQUIRE", "jobs:early", 1000) > late
+        assert c.pipeline(once) == ["OK", 1]
+
+
+@pytest.mark.parametrize("mode", ["multi", "paxos"])
+def test_leaderless_modes_are_mirrored_and_switched_over(pair, mode):
+    a, b = pair
+    keyspace(a, "CREATE", "x", "MODE", mode, "SHARDS", 2)
+    with a.conn() as c:
+        c.pipeline([("SET", f"x:{i}", i) for i in range(20)] + [("SADD", "x:set", 1, 2)])
+        with Mirror(a, b, "x") as mirror:
+            mirror.wait_for("following the source")
+            assert dump(b, "x") == dump(a, "x")
+            assert c("KEYSPACE", "FLUSH", "x") == "OK"
+            c.pipeline([("HSET", "x:h", "f", 1), ("INCR", "x:n"), ("SET", "x:1", 1, "EX", 900)])
+            assert "switched over" in run_mirror(a, b, "x", "--switch", code=0)
+    assert dump(b, "x") == dump(a, "x") and b.ask("INCR", "x:n") == 2
+
+
+def test_flushes_and_renames_that_do_not_fit_the_shards(pair):
+    a, b = pair
+    keyspace(a, "CREATE", "o", "MODE", "raft", "SHARDS", 2)
+    keyspace(b, "CREATE", "o", "MODE", "raft", "SHARDS", 3, "MIRROR", "yes")
+    with Mirror(a, b, "o") as mirror, a.conn() as c:
+        mirror.wait_for("following the source")
+        c.pipeline([("SET", f"o:{i}", i) for i in range(50)])
+        assert c("KEYSPACE", "FLUSH", "o") == "OK"
+        c.pipeline([("RPUSH", "o:0", *range(300)), ("LPOP", "o:0", 5), ("LPUSH", "o:0", "a")])
+        for i in range(12):
+            c.pipeline([("RENAME", f"o:{i}", f"o:{i + 1}"), ("LSET", f"o:{i + 1}", i, "x"),
+                        ("LPUSH", f"o:{i + 1}", i)])
+        wait_equal(a, b, "o")
+
+
+@pytest.mark.long
+def test_a_promotion_finishes_a_committed_journal(make_cluster):
+    a, b = (make_cluster(1, args=["--memory", "128mb"])[0] for _ in range(2))
+    keyspace(a, "CREATE", "o", "MODE", "raft")
+    value = os.urandom(1 << 20) * 30
+    with Link(b) as link, Mirror(a, link, "o") as mirror:
+        mirror.wait_for("following the source")
+        link.watch = Fault(b"LOAD\r\n$14\r\no:{3}journal/o", "before", lambda: mirror)
+        assert a.ask("SET", "o:large", value, "EX", 900) == "OK"
+        mirror.wait()
+    assert "--promote" in b.ask("KEYSPACE", "ALTER", "o", "MIRROR", "no")
+    assert "finishing the last cut" in promote(b)
+    assert b.ask("GET", "o:large") == value and b.ask("TTL", "o:large") > 0
+    assert b.ask("MIRROR", "LOAD", "o:{1}journal/o") == b""
+
+
+def test_the_old_keys_stay_promotable_during_a_new_snapshot(pair):
+    a, b = pair
+    keyspace(a, "CREATE", "o", "MODE", "raft")
+    with Mirror(a, b, "o") as mirror:
+        mirror.wait_for("following the source")
+        wait_arrived(a, b, "o:old")
+    before = dump(b, "o")
+    assert a.ask("MSET", *(w for i in range(40) for w in (f"o:{i}", "x" * 100000))) == "OK"
+    with Link(b) as link, Mirror(a, link, "o", "--replace") as mirror:
+        link.watch = Fault(b"o:{3}journal/o", "before", lambda: mirror)
+        mirror.wait()
+    assert dump(b, "o") == before and shards(b, "o")[0]["state"] == "following"
+    assert "promoted" in promote(b, "o")
+    assert dump(b, "o") == before and b.ask("MIRROR", "LOAD", "o:{1}journal/o") == b""
+
+    # Keys may have expired in between, so the positions no longer count.
+    keyspace(b, "ALTER", "o", "MIRROR", "yes")
+    assert "--resnapshot" in run_mirror(a, b, "o", code=1)
+    assert "already been promoted" in run_mirror(a, b, "o", "--switch", code=1)
+    assert "switched over" in run_mirror(a, b, "o", "--switch", "--resnapshot", code=0)
+    assert dump(b, "o") == dump(a, "o")
+
+
+def test_the_cursors_of_version_0_3_are_continued(pair):
+    a, b = pair
+    keyspace(a, "CREATE", "o", "MODE", "raft", "SHARDS", 2)
+    keyspace(b, "CREATE", "o", "MODE", "raft", "SHARDS", 2, "MIRROR", "yes")
+    with a.conn() as source, b.conn() as target:
+        assert target("CLIENT", "IMPORT", "ON") == "OK"
+        source.pipeline([("RPUSH", f"o:{i}", 1) for i in range(8)])
+        for stream, shard in zip(source("KEYSPACE", "FEED", "o"), shards(b, "o")):
+            entries = source("XREAD", "STREAMS", stream + b":raw", 0)[0][1]
+            assert target("MIRROR", "APPLY", shard["name"], "", stream + b":raw " + entries[-1][0],
+                          b"".join(entry[1][1] for entry in entries)) == "OK"
+        source.pipeline([("RPUSH", f"o:{i}", 2) for i in range(8)])
+    with Mirror(a, b, "o") as mirror:
+        wait_equal(a, b, "o")
+        assert "snapshot" not in mirror.text
+
+
+def test_records_are_compared_and_their_names_are_checked(make_cluster):
+    with make_cluster(1)[0].conn() as c:
+        name, value = "default:{0}test", os.urandom(20000)
+        assert c("MIRROR", "STORE", name, value).startswith("ERR only an import")
+        assert c("CLIENT", "IMPORT", "ON") == "OK"
+        assert c("MIRROR", "STORE", name, value, "") == "OK" and c("MIRROR", "LOAD", name) == value
+        for old in ("", b"?" + value[:8]):
+            assert "not the expected" in c("MIRROR", "STORE", name, "x", old)
+        assert c("MIRROR", "STORE", name, "x", value[:9]) == "OK"
+        assert c("MIRROR", "LOAD", name) == b"x" and c("DBSIZE") == 0
+        for bad in ("", "default:", "default:{}x", "other:{0}", "default:{0}" + "x" * 200):
+            assert "record's name" in c("MIRROR", "LOAD", bad)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("ending", ["switch", "promote"])
+def test_a_busy_mirror_of_all_modes_ends_at_a_cut(make_cluster, ending):
+    source, target = make_cluster(3), make_cluster(3)
+    a, b, names = source[0], target[0], ("bank", "till", "multi", "paxos")
+    for name, mode in zip(names, ("raft", "raft", "multi", "paxos")):
+        keyspace(a, "CREATE", name, "MODE", mode, "SHARDS", 2)
+    done = threading.Event()
+
+    def count():
+        with contextlib.suppress(Exception), a.conn() as c:
+            while not done.wait(0.005):
+                c.pipeline([("INCR", f"{name}:n") for name in names[2:]])
+    counter = threading.Thread(target=count, daemon=True)
+    with transfers(a), Mirror(a, b, "--all") as mirror:
+        counter.start()
+        mirror.wait_for("following the source", 5)
+        for victim in (target[1], target[2], source[1]):
+            victim.kill9()
+            wait_until(lambda: a.ask("SET", "alive", 1) == "OK", 60)
+            wait_arrived(a, b)
+            (source if victim is source[1] else target).restart(victim)
+            source.wait_ready()
+            target.wait_ready()
+        if ending == "switch":
+            assert "switched over" in run_mirror(a, b, "--all", "--switch", code=0)
+        else:
+            promote(b)
+        assert mirror.wait() == 0 and mirror.text.count("snapshot") == 5
+        done.set()
+    counter.join(60)
+    assert balance(b) == 0 and b.ask("INCR", "paxos:other") == 1
+    for name in names if ending == "switch" else ():
+        wait_until(lambda: dump(a, name) == dump(b, name), 30, f"{name} is equal")
+
+
+@pytest.mark.long
+def test_the_mirror_follows_while_both_sides_are_resharded(make_cluster):
+    a, b = make_cluster(1)[0], make_cluster(1, args=["--transfer-rate", "50kb"])[0]
+    keyspace(a, "CREATE", "bank", "MODE", "raft")
+    keyspace(a, "CREATE", "till", "MODE", "raft", "SHARDS", 2)
+    assert a.ask("MSET", *(w for i in range(500) for w in (f"bank:x{i}", "x" * 10000))) == "OK"
+    with transfers(a), Mirror(a, b, "--all") as mirror:
+        mirror.wait_for("following the source", 3)
+        keyspace(b, "ALTER", "till", "SHARDS", 3)
+        keyspace(a, "ALTER", "till", "SHARDS", 5)
+        keyspace(a, "ALTER", "bank", "SHARDS", 2)
+        wait_until(lambda: "reshard_phase" in info(b, "bank"), 60)
+        wait_arrived(a, b, "bank:marker")
+        assert info(b, "bank")["shards"] == 1 and balance(b) == 0
+        promote(b)
+        assert mirror.wait() == 0
+    assert balance(b) == 0 and info(b, "till")["shards"] == 3

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The full feed of MODE multi, and MIRROR WRITE.
+"""The full feed of MODE multi, applied with MIRROR WRITE and by a restore.
 
 The source and the mirror are two numbered databases of one cluster, so that their keys have the
 same names.
@@ -12,6 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from cluster import Cluster, wait_until
+from continuous_backup import Follower, moment, restore, stamp
 from feed_reader import checked, read_keys
 from sites import alone
 from wire import Error, table, text
@@ -38,6 +39,12 @@ def delete(key):
     return b"\x05\x00" + blob(key)
 
 
+def read_with_siblings(c):
+    """Returns each key's type, expiry time, value and siblings."""
+    return {key: (*state, c("VGET", key)[1] if state[0] == "string" else None)
+            for key, state in read_keys(c).items()}
+
+
 class Database:
     def __init__(self, cluster, number, *options):
         self.cluster, self.number, self.name = cluster, number, f"d{number}"
@@ -62,10 +69,7 @@ class Database:
         return (server or self.cluster[0]).ask("KEYSPACE", "ALTER", self.name, "MIRROR", value)
 
     def contents(self, i):
-        """Returns each key's type, expiry time, value and siblings at server i."""
-        c = self.conns[i]
-        return {key: (*state, c("VGET", key)[1] if state[0] == "string" else None)
-                for key, state in read_keys(c).items()}
+        return read_with_siblings(self.conns[i])
 
     def converge(self):
         wait_until(lambda: self.contents(0) == self.contents(1) == self.contents(2))
@@ -114,10 +118,11 @@ class Copier:
                 return size
 
     def check(self, i=0):
-        self.copy(i)
-        expected = self.source.contents(i)
-        wait_until(lambda: all(self.mirror.contents(n) == expected for n in range(3)),
-                   what="the mirror equals the source")
+        def is_equal():
+            self.copy(i)
+            expected = self.source.contents(i)
+            return all(self.mirror.contents(n) == expected for n in range(3))
+        wait_until(is_equal, what="the mirror equals the source")
 
 
 @pytest.fixture(scope="module")
@@ -176,6 +181,31 @@ def test_the_mirror_equals_the_source_after_random_commands(copier):
     assert copier.imports[0]("FLUSHDB") == "OK"
     copier.cursor = "0"
     copier.check()
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("copier", CONFLICTS, indirect=True)
+def test_a_restore_equals_the_source_at_that_time(three, copier, tmp_path):
+    def stable_state(follower):
+        """Under CONFLICT lww, the source may still remove elements that a DEL had not seen."""
+        before = copier.source.contents(0)
+        follower.wait_past(moment(three[0]))
+        time_ms = moment(three[0])
+        return copier.source.contents(0) == before and (time_ms, before)
+
+    rng, path, states = random.Random(8), tmp_path / "backup", []
+    with Follower(three[0], path) as follower:
+        follower.wait_past(0)
+        for _ in range(3):
+            write_concurrently(copier.source, lambda i: [
+                ("SET", "concurrent", i), *(random_command(rng) for _ in range(60))])
+            states.append(wait_until(lambda: stable_state(follower)))
+            follower.wait_past(states[-1][0])
+    for time_ms, expected in states:
+        with Cluster(1) as target, target[0].conn() as c:
+            done = restore(target[0], path, "--keyspace", "d1", "--to", stamp(time_ms))
+            assert done.returncode == 0, done.stderr
+            assert c("SELECT", 1) == "OK" and read_with_siblings(c) == expected
 
 
 @pytest.mark.parametrize("copier", ["merge"], indirect=True)

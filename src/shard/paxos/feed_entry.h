@@ -65,7 +65,7 @@ enum paxos_feed_result paxos_feed_begin(struct paxos_feed_entry *e, struct shard
                                         const struct paxos_feed_request *request);
 /* Returns whether this replica knows of something to report. Other replicas may know more. */
 bool paxos_feed_has_local_changes(const struct paxos_feed_entry *e, const struct shard *s);
-/* Continues to build the entry. After any result but PAXOS_FEED_PENDING, the entry must be ended. */
+/* Continues to build the entry. Any result but PAXOS_FEED_PENDING is final. */
 enum paxos_feed_result paxos_feed_step(struct paxos_feed_entry *e, struct shard *s,
                                        struct instant now, struct wall_time wall);
 /* Frees the entry. `s` is NULL if the replica no longer exists. */

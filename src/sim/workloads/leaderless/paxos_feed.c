@@ -326,8 +326,8 @@ static void send_write(struct workload_client *client)
         workload_send(client, "KEYSPACE ALTER own MIRROR yes");
         return;
     }
-    /* A server that keeps a hash slot also writes to it during a partition. Before a fence, no other
-     * server may supersede that write, which even a refused command would do. */
+    /* A server that keeps a hash slot also writes to it during a partition. Before a fence, no
+     * other server may supersede that write, which even a refused command would do. */
     const bool keeps_slot = client->run->workload == &workload_paxos_fence ||
                             prng_chance(&client->prng, 800);
     write->counter = keeps_slot ? client->conn.target % COUNTERS

@@ -14,8 +14,8 @@
  *
  * The full form reports the same state as effects (data/effect.h): a string as one PUT of any size,
  * with its siblings (data/multi/siblings.h), an element as PUT or REMOVE, a collection's TTL as
- * EXPIRY, and an absent or replaced key as DELETE. No effect on a key has flags. A request id is
- * a PUT of its system item. Its removal is not reported, because each replica removes ids by itself.
+ * EXPIRY, and an absent or replaced key as DELETE. No effect on a key has flags. A request id is a
+ * PUT of its system item. Its removal is not reported, because each replica removes ids by itself.
  *
  * tests/model/multi/feed.py is the model. */
 #pragma once

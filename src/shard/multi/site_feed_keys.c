@@ -170,9 +170,9 @@ static void add_siblings(struct site_feed_builder *b, struct effect *e)
     e->value = buf_bytes(&b->scratch);
 }
 
-/* Returns whether a value may be copied into the entry. The memory in use may include the value twice,
- * in the store and in a log entry that was read from disk for the feed. Those copies do not count,
- * or a large string could block the feed forever. Copies for other readers do count. */
+/* Returns whether a value may be copied into the entry. The memory in use may include the value
+ * twice, in the store and in a log entry that was read from disk for the feed. Those copies do not
+ * count, or a large string could block the feed forever. Copies for other readers do count. */
 static bool has_memory_for_value(const struct mem *mem, uint64_t len)
 {
     return len <= ENTRY_BYTES || mem_has_space(mem, 0) || mem->used - mem->limit <= 2 * len;

@@ -198,8 +198,8 @@ static enum error_code apply_effect(struct mirror_write *w, const struct effect 
     }
 }
 
-/* Starts a new log entry, and adds one more sibling to each pending key. All writes of an entry have
- * the same dot, so a second value in the same entry would replace the first. */
+/* Starts a new log entry, and adds one more sibling to each pending key. All writes of an entry
+ * have the same dot, so a second value in the same entry would replace the first. */
 static void write_next_siblings(struct mirror_write *w, struct wall_time now)
 {
     struct effect e = {.kind = EFFECT_PUT, .type = ITEM_STRING, .has_context = true};

@@ -20,7 +20,8 @@
 
 struct meta;
 
-/* Returns the server of the shard's import replica, or 0 unless the shard is a MODE multi mirror. */
+/* Returns the server of the shard's import replica, or 0 unless the shard is a MODE multi
+ * mirror. */
 struct server_id site_mirror_import_replica(const struct meta *m, struct group_id group);
 /* Returns whether this replica may execute an import's write now (I1 and I2 above). */
 bool site_mirror_accepts_imports(const struct shard *s);

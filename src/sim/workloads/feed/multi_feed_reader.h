@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Clients that read the change feed of the shards of MODE multi keyspaces, one shard each. At
- * random, a reader switches servers, stalls, returns to an older cursor, or starts again from
- * a snapshot. Every third reader uses the full form. checkers/feed/multi_feed_check.h has the rules.
+ * random, a reader switches servers, stalls, returns to an older cursor, or starts again from a
+ * snapshot. Every third reader uses the full form. checkers/feed/multi_feed_check.h has the rules.
  *
  * The functions do nothing unless plan_has_feed_reader() is true. */
 #pragma once

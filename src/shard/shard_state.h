@@ -314,7 +314,7 @@ struct shard_evaluation {
     bool must_confirm_leader;
 };
 
-/* Deletions and watched keys that are absent (absent_keys.c). */
+/* Lets EXEC notice that a watched key was created and deleted again (absent_keys.c). */
 struct shard_absent {
     struct log_index last_delete_index; /* The last entry that may have deleted a key. */
     /* Maps the hash of a watched, absent key to its struct absent_key. */

@@ -26,7 +26,7 @@
 /* A sweep acquires each hash slot that has data once (acceptor_sweep.c). It acquires
  * up to paxos_acquire_window() slots concurrently. */
 struct acceptor_sweep {
-    /* Sweeps are numbered in the order of their start. */
+    /* A sweep writes once to every hash slot that has data. Sweeps are numbered as they start. */
     uint64_t last_started, last_completed;
     bool active;
     uint64_t epoch;

@@ -368,8 +368,8 @@ static struct slot_item *grow_item_list(struct mem *mem, struct slot_item *list,
     return list;
 }
 
-/* Returns the effect that stores the item `k`, which another replica has sent. The caller
- * adds EFFECT_CREATED if the key is new. For a collection, the value lists the elements
+/* Returns the logged write that stores the key `k`, which another replica has sent. The caller
+ * adds EFFECT_CREATED if the key is new. For a collection, k's value lists the elements
  * (acceptor_collection.c). */
 static struct effect make_put_effect(const struct slot_item *k)
 {

@@ -134,6 +134,23 @@ def test_the_page_shows_every_section_and_key_names_stay_text(browser, make_clus
 
 
 @pytest.mark.long
+def test_backups_and_standbys_are_listed_with_their_problems(browser, make_cluster, look):
+    server = make_cluster(1, http=True, args=("--wal-keep-max", "1mb"))[0]
+    now_ms = int(server.ask("TIME")[0]) * 1000
+    assert server.ask("BACKUP", "REPORT", MARKUP, "backup", now_ms - 4000, MARKUP + "\n") == "OK"
+    assert server.ask("BACKUP", "REPORT", "dr.example:6379", "standby", now_ms) == "OK"
+    assert server.ask("SET", "large", "v" * 900_000) == "OK"
+    browser.open(server.http_url)
+    assert browser.texts("#backups tbody th") == [f"{MARKUP} backup", "dr.example:6379 standby"]
+    assert browser.text("#backups small") == MARKUP + r"\x0a"
+    browser.wait_text("#backup-problems", "s1 retains")
+    look("backups")
+    browser.wait_text("#backups tbody tr:last-child", "Stopped")
+    assert browser.texts("main img") == []
+    browser.check_clean()
+
+
+@pytest.mark.long
 def test_a_failed_reload_and_an_expiring_certificate_are_listed(browser, make_cluster, look):
     cluster = make_cluster(1, http=True, tls=True, args=(
         "--tls-clients", "allow", "--tls-auto-reload-interval", "200ms"))

@@ -9,6 +9,7 @@ from cluster import run, wait_until
 from feed_reader import Stream, read_keys
 from test_feed import code_of, create, fill, tail
 from test_feed_failures import SHORT_LOG, catch_up, first_index, overwrite
+from test_full import small_disk  # noqa: F401 (a fixture)
 from wire import Error, table, text
 
 NAME = 'a"<b>\\ß'
@@ -181,6 +182,18 @@ def test_the_log_shrinks_when_the_job_advances_after_a_restart(make_cluster, mod
     wait_until(is_gone, 30, every_s=0.5)
 
 
+@pytest.mark.long
+def test_a_small_disk_limits_the_retention_before_writes_fail(make_cluster,
+                                                              small_disk):  # noqa: F811
+    cluster = make_cluster(1, args=SHORT_LOG, directory=small_disk(800))
+    server = cluster[0]
+    assert server.ask("BACKUP", "REPORT", "job", "backup", 0) == "OK"
+    write_noise(cluster, 900)
+    assert int(server.info()["wal_retained_limit_bytes"]) < 200 << 20
+    assert "free some disk space" in server.log_text()
+    assert "cannot extend" not in server.log_text()
+
+
 def test_a_quiet_cursor_survives_the_writes_of_other_keyspaces(make_cluster):
     cluster = make_cluster(1, args=SHORT_LOG)
     server = cluster[0]
@@ -220,6 +233,7 @@ def test_a_cursor_survives_the_removal_of_the_only_replica(make_cluster, mode, r
     assert new.ask("SERVER", "REPLACE", old.name, new.name) == "OK"
     wait_until(lambda: int(old.info()["former_replicas"]) == 2, 60)
     if restarts:
+        time.sleep(2)  # The server reports once a second that it must not be removed.
         old.kill9()
         cluster.restart(old)
         wait_until(lambda: int(old.info()["former_replicas"]) == 2, 60)

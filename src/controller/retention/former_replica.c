@@ -5,7 +5,10 @@
 #include "base/mutation.h"
 #include "shard/corruption.h"
 
-enum { CHECK_INTERVAL_MS = 1000 };
+enum {
+    CHECK_INTERVAL_MS = 1000,
+    RESTART_WAIT_MS = 120000, /* How long an unreachable server with a needed log may take. */
+};
 
 /* Returns the shard's record if the local replica is no member of that shard, or else NULL. */
 static const struct meta_shard *find_left_shard(const struct server *s,
@@ -66,17 +69,20 @@ bool former_replica_delays_removal(const struct server *s, struct server_id id)
 {
     const struct retention *r = s->controller->retention;
 
-    return r->since_ms != 0 && reconcile_is_server_alive(s, id) &&
-           hmap_find(&r->removable, id.v) == NULL;
+    if (r->since_ms == 0 || hmap_find(&r->removable, id.v) != NULL) return false;
+    return reconcile_is_server_alive(s, id) ||
+           (hmap_find(&r->needed, id.v) != NULL &&
+            s->now.ns - peer_last_contact(s, id).ns < RESTART_WAIT_MS * NS_PER_MS);
 }
 
 /* ---- messages ---- */
 
-static void record_removable(struct server *s, struct server_id id)
+static void record_leaving_server(struct server *s, struct server_id id, uint8_t kind)
 {
     struct retention *r = s->controller->retention;
 
-    if (meta_server(&s->meta, id) != NULL) (void)hmap_put(&r->removable, id.v, r);
+    if (meta_server(&s->meta, id) != NULL)
+        (void)hmap_put(kind == RETENTION_REMOVABLE ? &r->removable : &r->needed, id.v, r);
 }
 
 static void reply_log_since(struct server *s, const struct group_state *gs, struct server_id to)
@@ -96,8 +102,8 @@ bool former_replica_on_message(struct server *s, const struct peer_message *mess
     uint8_t kind;
 
     if (!get_u8(&in, &kind)) return false;
-    if (kind == RETENTION_REMOVABLE) {
-        record_removable(s, message->from);
+    if (kind == RETENTION_REMOVABLE || kind == RETENTION_NEEDED) {
+        record_leaving_server(s, message->from, kind);
     } else if (kind == RETENTION_QUERY_LOG) {
         reply_log_since(s, gs, message->from);
     } else if (kind != RETENTION_LOG_SINCE || !get_u64(&in, &since_ms) || since_ms > INT64_MAX) {
@@ -148,25 +154,29 @@ static bool is_ready_for_removal(const struct server *s, struct server_id id)
            meta_count_server_replicas(&s->meta, id) == 0;
 }
 
-/* Forgets the servers that were removed or activated again, and reports to the meta leader if this
- * server may be removed. */
-static void update_removable_servers(struct server *s, bool has_needed_log)
+/* Removes the servers that have left the cluster or were activated again. */
+static void prune_leaving_servers(const struct server *s, struct hmap *servers)
 {
-    const struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
-    struct hmap *removable = &s->controller->retention->removable;
     uint64_t at = 0, id;
     void *unused;
 
-    while (hmap_next(removable, &at, &id, &unused)) {
+    while (hmap_next(servers, &at, &id, &unused)) {
         if (is_ready_for_removal(s, (struct server_id){(uint32_t)id})) continue;
-        (void)hmap_remove(removable, id);
+        (void)hmap_remove(servers, id);
         at = 0;
     }
-    if (has_needed_log || group_state_replica(meta) == NULL ||
-        !is_ready_for_removal(s, s->identity.server))
-        return;
-    record_removable(s, s->identity.server);
-    retention_send(s, shard_leader(meta->shard), meta->group, RETENTION_REMOVABLE, BYTES_OF(""));
+}
+
+/* If this server is leaving, reports to the meta leader whether it may be removed. */
+static void report_if_leaving(struct server *s, bool has_needed_log)
+{
+    const struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
+    const enum retention_message_kind kind = has_needed_log ? RETENTION_NEEDED
+                                                            : RETENTION_REMOVABLE;
+
+    if (group_state_replica(meta) == NULL || !is_ready_for_removal(s, s->identity.server)) return;
+    record_leaving_server(s, s->identity.server, (uint8_t)kind);
+    retention_send(s, shard_leader(meta->shard), meta->group, kind, BYTES_OF(""));
 }
 
 void former_replicas_check(struct server *s)
@@ -182,5 +192,7 @@ void former_replicas_check(struct server *s)
         has_needed_log = true;
         r->n_former_replicas += s->all_groups[i]->controller->retention.stopped_ms != 0;
     }
-    update_removable_servers(s, has_needed_log);
+    prune_leaving_servers(s, &r->removable);
+    prune_leaving_servers(s, &r->needed);
+    report_if_leaving(s, has_needed_log);
 }

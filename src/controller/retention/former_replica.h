@@ -11,8 +11,9 @@
  *  - The retention has reached its limit. A stopped replica prevents the log from shrinking.
  *  - The shard is dropped, or has had a forced failover.
  *
- * The meta leader does not remove a reachable server that has such a replica. Nothing is stored: a
- * restarted server assumes that its own logs start at the restart, and asks the members again. */
+ * The meta leader does not remove a server that has such a replica, unless that server has been
+ * unreachable for 2 minutes. Nothing is stored: a restarted server assumes that its own logs start
+ * at the restart, and asks the members again. */
 #pragma once
 
 #include "controller/retention/state.h"

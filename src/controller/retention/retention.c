@@ -44,12 +44,14 @@ void retention_init(struct server *s)
 {
     s->controller->retention = mem_alloc_zeroed(s->mem, sizeof *s->controller->retention);
     s->controller->retention->removable = hmap_new(s->mem);
+    s->controller->retention->needed = hmap_new(s->mem);
     peers_register_handler(s, MESSAGE_RETENTION, on_retention_message);
 }
 
 void retention_free(struct server *s)
 {
     hmap_free(&s->controller->retention->removable);
+    hmap_free(&s->controller->retention->needed);
     mem_free(s->mem, s->controller->retention, sizeof *s->controller->retention);
 }
 

@@ -11,6 +11,7 @@ enum retention_message_kind {
     RETENTION_QUERY_LOG,  /* Asks a member of the shard for its `log_since_ms`. */
     RETENTION_LOG_SINCE,  /* The reply: u64 log_since_ms. */
     RETENTION_REMOVABLE,  /* To the meta leader: the sender has no log that a job needs. */
+    RETENTION_NEEDED,     /* To the meta leader: the sender is leaving, but has such a log. */
 };
 
 struct retention {
@@ -26,7 +27,8 @@ struct retention {
     bool is_tracking_replicas; /* This process has seen a registration. */
     uint32_t n_former_replicas;
     struct instant check_replicas_at;
-    struct hmap removable; /* Has the ids of the servers that have sent RETENTION_REMOVABLE. */
+    /* The ids of the servers that have sent RETENTION_REMOVABLE and RETENTION_NEEDED. */
+    struct hmap removable, needed;
 };
 
 /* Sends a MESSAGE_RETENTION, or drops it if there is no connection. */

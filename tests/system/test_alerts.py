@@ -97,6 +97,8 @@ def test_a_server_has_every_metric_and_error_code_in_the_rules_and_the_dashboard
         assert c("KEYSPACE", "CREATE", "copy", "MODE", "raft", "SHARDS", 1, "MIRROR", "yes") == "OK"
         assert c("CLIENT", "IMPORT", "ON") == "OK"
         assert c("MIRROR", "APPLY", "copy:{0}feed/1", "", "1-1", "") == "OK"
+        for kind in ("backup", "standby"):
+            assert c("BACKUP", "REPORT", kind, kind, int(c("TIME")[0]) * 1000) == "OK"
 
     def nothing_is_missing():
         metrics = "".join(s.http_get("/metrics").text
@@ -107,6 +109,8 @@ def test_a_server_has_every_metric_and_error_code_in_the_rules_and_the_dashboard
         return 'le="0.1024"' in metrics
     wait_until(nothing_is_missing, every_s=0.2)
     assert cluster[0].ask("KEYSPACE", "DROP", "copy") == "OK"
+    for kind in ("backup", "standby"):
+        assert cluster[0].ask("BACKUP", "UNREGISTER", kind) == 1
 
 
 @pytest.mark.long

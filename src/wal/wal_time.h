@@ -9,8 +9,8 @@
 
 #include "wal/wal.h"
 
-/* Returns when a log entry was written, as Unix time in ms, or 0 if that is unknown. Once the log is
- * open, returns the current time for any record. */
+/* Returns when a log entry was written, as Unix time in ms, or 0 if that is unknown. Once the log
+ * is open, returns the current time for any record. */
 typedef int64_t wal_time_fn(void *ctx, const struct wal_record *entry);
 
 /* Sets the function that returns a log entry's timestamp. The WAL calls it for the first entries of

@@ -1,5 +1,6 @@
 backup_sources = files(
     'archive/cluster_recorder.c',
+    'archive/direct_keys.c',
     'archive/extract.c',
     'archive/follow.c',
     'archive/format1/catalog.c',

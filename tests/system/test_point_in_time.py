@@ -48,8 +48,10 @@ def history(source, tmp_path_factory):
         states.append((moment(source), contents(source, "shop")))
         follower.wait_past(states[-1][0])
 
-    write(source, "KEYSPACE CREATE shop MODE raft SHARDS 3", "KEYSPACE CREATE sites MODE multi",
-          "SET sites:a early", "SET plain 1", "ACL SETUSER clerk on nopass +get",
+    write(source, "KEYSPACE CREATE shop MODE raft SHARDS 3",
+          "KEYSPACE CREATE sites MODE multi CONFLICT siblings",
+          ("VSET", "sites:both", "", "x"), ("VSET", "sites:both", "", "y"), "SET sites:a early",
+          "SET plain 1", "ACL SETUSER clerk on nopass +get",
           "RPUSH shop:list a b c d", "LPOP shop:list", "HSET shop:hash b 1 a 2",
           "ZADD shop:zset 1 a 2 b 3 c", "XADD shop:stream 1-1 f v", "SADD {shop:1}set x y",
           "XGROUP CREATE shop:stream group 0", ("SET", "shop:large", rng.randbytes(1200000)),
@@ -93,6 +95,7 @@ def test_a_whole_cluster_is_restored(history, make_cluster, tmp_path):
     assert contents(target, "shop") == states[0][1]
     assert target.ask("MGET", "plain") == [b"2"] and target.ask("GET", "sites:a") == b"late"
     assert target.ask("HGET", "flags:a", "on") == b"1" and target.ask("FCALL", "a", 0) == 1
+    assert sorted(target.ask("VGET", "sites:both")[1]) == [b"x", b"y"]
     assert target.ask("XPENDING", "shop:stream", "group")[0] == 1
     assert {b"clerk", b"auditor"} < set(target.ask("ACL", "USERS"))
     assert os.listdir(tmp_path) == []
@@ -245,6 +248,22 @@ def test_a_replaced_writer_cannot_damage_the_archive(source, tmp_path):
     assert "users are not restored" in done.stderr
 
 
+def test_keys_with_a_single_write_obey_later_flushes_and_renames(source, tmp_path):
+    path, states = tmp_path / "backup", []
+    write(source, "KEYSPACE CREATE cold MODE raft SHARDS 2")
+    with Follower(source, path, "--keyspace", "cold") as follower:
+        follower.wait_past(0)
+        for commands in (["MSET cold:a 1 cold:b 2 cold:c 3", f"SET cold:ttl 4 PXAT {FAR_MS}"],
+                         ["RPUSH cold:{x}1 a", "SET cold:{x}2 b", "RENAME cold:{x}1 cold:{x}2",
+                          f"PEXPIREAT cold:a {FAR_MS}", "DEL cold:b"],
+                         ["KEYSPACE FLUSH cold", "SET cold:d 5"]):
+            write(source, *commands)
+            states.append((moment(source), contents(source, "cold")))
+        follower.wait_past(states[-1][0])
+    for time_ms, expected in states:
+        assert restored(source, path, "cold", time_ms) == expected
+
+
 def test_an_ordinary_backup_is_restored_under_another_name(source, tmp_path):
     write(source, "KEYSPACE CREATE once MODE raft SHARDS 2", "SET {once:1}a 1", "SET bare 1",
           ("RPUSH", "once:list", *range(5000)), ("SET", "once:large", b"x" * 300000))
@@ -264,6 +283,7 @@ def test_the_backup_resumes_after_a_kill_and_a_full_disk(source, tmp_path):
 
     with Follower(source, path, *only) as follower:
         follower.wait_past(0)
+        assert str(path) in str(source.ask("BACKUP", "LIST"))
         refused(run("backup", "--server", f"127.0.0.1:{source.port}", "--follow", path),
                 "another `sennit backup --follow`")
     write(source, "RPUSH log:list 2", "KEYSPACE ALTER log SHARDS 3", "RPUSH log:list 3")
@@ -343,6 +363,25 @@ def test_an_unavailable_shard_costs_only_its_keyspace(make_cluster, tmp_path):
 
 
 @pytest.mark.long
+def test_the_backup_follows_the_new_side_of_a_forced_failover(make_cluster, tmp_path):
+    cluster = make_cluster(3, regions=("eu", "us", "ap"), partitions=True)
+    path, survivor = tmp_path / "backup", cluster[1]
+    write(survivor, "KEYSPACE CREATE home MODE raft REGIONS eu:1,us:1")
+    cluster.wait_writes(survivor, "home:before")
+    with Follower(cluster[0], path, "--keyspace", "home") as follower:
+        follower.wait_past(moment(survivor))
+        cluster.isolate(cluster[0])
+        wait_until(lambda: run("cluster", "failover", "home", "--region", "us", "--force", "--yes",
+                               "--server", f"127.0.0.1:{survivor.port}").returncode == 0,
+                   PATIENCE_S, every_s=1)
+        cluster.wait_writes(survivor, "home:after")
+        follower.wait_past(moment(survivor))
+    target = make_cluster(1)[0]
+    assert restore(target, path, "--no-regions").returncode == 0
+    assert contents(target, "home") == contents(survivor, "home")
+
+
+@pytest.mark.long
 def test_leaderless_changes_during_an_interruption_are_a_gap_of_their_keyspace(source, tmp_path):
     path = tmp_path / "backup"
     write(source, "KEYSPACE CREATE busy MODE multi", "KEYSPACE CREATE idle MODE paxos",
@@ -405,6 +444,8 @@ def test_more_data_than_the_replay_keeps_in_memory(make_cluster, tmp_path):
     with Follower(server, path, "--keyspace", "big") as follower:
         follower.wait_past(0)
         write(server, "LTRIM big:list 100 -100", "LSET big:list 4000 changed")
+        with server.conn(timeout=60) as c:  # Keys with a single write would bypass the store.
+            c.pipeline([("PEXPIREAT", key, FAR_MS) for key in c("KEYS", "big:*")])
         follower.wait_past(moment(server))
     assert restored(server, path, "big") == contents(server, "big")
 

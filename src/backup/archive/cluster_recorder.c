@@ -3,7 +3,7 @@
  *
  * Entries are written in the order in which they arrive, with one exception. The streams of a
  * keyspace that ADOPT has created are paused until `default` has delivered all writes to the
- * adopted keys, so that a restore can apply the entries in one pass. */
+ * adopted keys, so that a restore can apply the entries in their order. */
 #include "backup/archive/cluster_recorder.h"
 
 #include <stdio.h>

@@ -201,7 +201,7 @@ bool extract_write_shard_files(struct archive_extraction *x, const char *work_di
         last_shard = (uint32_t)max_u64(last_shard, m->shards[i].shard);
     bool ok = replay_open(&replay, dir, last_shard + 1, n + 1) &&
               (x->has_format1 ? format1_replay(&x->format1, &replay)
-                              : segment_replay_run(&x->plan, &replay));
+                              : segment_replay_run(&x->plan, &replay, m));
     for (uint32_t i = 0; ok && i < n; i++) {
         struct manifest_shard *shard = manifest_add_shard(m);
         *shard = (struct manifest_shard){

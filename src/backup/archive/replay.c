@@ -62,7 +62,7 @@ void replay_close(struct archive_replay *r)
     kv_rocksdb_destroy(r->dir->path);
 }
 
-static bool report_rebuild_error(const struct archive_replay *r, const char *error)
+bool replay_report_error(const struct archive_replay *r, const char *error)
 {
     print_problem("cannot rebuild the data in %s: %s; the restore needs free space for about three "
                   "times the size of the data, and --work-dir chooses another place",
@@ -80,7 +80,7 @@ static bool checkpoint_all_stores(struct archive_replay *r)
         struct kv_job *job = store_checkpoint_job(r->stores[i], &base);
         const int error = kv_rocksdb_run_job(r->engine, job);
         store_job_done(r->stores[i], job, error);
-        if (error != 0) return report_rebuild_error(r, strerror(error));
+        if (error != 0) return replay_report_error(r, strerror(error));
     }
     for (uint32_t i = 0; i < r->n_stores; i++) {
         store_renew_reader(r->stores[i]);
@@ -302,7 +302,7 @@ static bool copy_keys(struct archive_replay *r, uint32_t from, uint32_t to,
         for (struct cursor in = cursor_of(buf_bytes(&chunk)); effect_decode(&in, &e) == EFFECT_OK;)
             if (is_key_selected(keys, e.key)) effect_encode(&selected, &e);
         ok = result == EXPORT_EFFECTS_CORRUPT
-                 ? report_rebuild_error(r, strerror(EIO))
+                 ? replay_report_error(r, strerror(EIO))
                  : replay_apply_entry(r, to,
                                       &(struct replay_entry){.effects = buf_bytes(&selected),
                                                              .keyspace = keys->prefix});
@@ -337,7 +337,7 @@ bool replay_write_shard_file(struct archive_replay *r, uint32_t i, struct manife
     shard->shard = r->first_shard + i;
     if (!checkpoint_all_stores(r)) return false;
     struct object_writer *file = shard_file_create(r->dir, shard->shard);
-    if (file == NULL) return report_rebuild_error(r, r->dir->error);
+    if (file == NULL) return replay_report_error(r, r->dir->error);
 
     struct store_export *x = open_export(r, i);
     struct backup_reader reader = {0};
@@ -347,7 +347,7 @@ bool replay_write_shard_file(struct archive_replay *r, uint32_t i, struct manife
     while (ok && store_export_read(x, 4 * BACKUP_RECORD_MAX, &out)) {
         count_records(&reader, buf_bytes(&out));
         ok = shard_file_write(r->dir, file, buf_bytes(&out)) ||
-             report_rebuild_error(r, r->dir->error);
+             replay_report_error(r, r->dir->error);
         shard->file_bytes += out.len;
         out.len = 0;
     }
@@ -358,6 +358,6 @@ bool replay_write_shard_file(struct archive_replay *r, uint32_t i, struct manife
     shard->checksum = reader.prev_checksum;
     buf_free(&out);
     store_export_close(x);
-    if (!shard_file_close(r->dir, file, ok) && ok) ok = report_rebuild_error(r, r->dir->error);
-    return ok && (reader.has_trailer || report_rebuild_error(r, strerror(EIO)));
+    if (!shard_file_close(r->dir, file, ok) && ok) ok = replay_report_error(r, r->dir->error);
+    return ok && (reader.has_trailer || replay_report_error(r, strerror(EIO)));
 }

@@ -39,6 +39,9 @@ MUST_USE bool replay_open(struct archive_replay *r, struct backup_dir *dir, uint
 /* Frees the stores and the engine's disk space. After a failure, no other call is allowed. */
 void replay_close(struct archive_replay *r);
 
+/* Prints that the temporary files cannot be written, and returns false. */
+bool replay_report_error(const struct archive_replay *r, const char *error);
+
 struct replay_entry {
     struct bytes effects;
     uint64_t slot_first, slot_last; /* The hash slots that a flush deletes. */

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "backup/archive/catalog_keys.h"
+#include "backup/archive/direct_keys.h"
 #include "backup/archive/segment_reader.h"
 #include "backup/archive/timestamp.h"
 #include "base/hash.h"
@@ -29,6 +30,8 @@ struct replayed_adoption {
 struct segment_replay {
     const struct restore_plan *plan;
     struct archive_replay *replay;
+    struct direct_keys *direct;
+    bool is_counting;    /* This is the first pass. */
     struct hmap streams; /* Maps a shard to its struct replayed_stream. */
     /* The store of `default`, which may be needed only for the keys that are adopted from it. */
     uint32_t default_store;
@@ -86,7 +89,9 @@ static bool move_adopted_keys(struct segment_replay *x, struct replayed_adoption
     if (x->default_store == REPLAY_NO_STORE ||
         memchr(a->has_left_slot + first, false, last - first + 1) == NULL)
         return true;
-    const bool ok = replay_move_keys(x->replay, x->default_store, a->store, &keys);
+    if (x->is_counting) direct_keys_require_store(x->direct, x->default_store, first, last);
+    const bool ok = x->is_counting ||
+                    replay_move_keys(x->replay, x->default_store, a->store, &keys);
     mark_slots_left(a, first, last);
     return ok;
 }
@@ -156,6 +161,13 @@ static void prepare_adoptions(struct segment_replay *x)
 static bool apply_effects(struct segment_replay *x, const struct replayed_stream *s,
                           const struct segment_record *r, struct bytes effects)
 {
+    if (x->is_counting) {
+        direct_keys_count(x->direct, s->store, effects, r->position.first_slot,
+                          r->position.last_slot);
+        return true;
+    }
+    if (!direct_keys_write(x->direct, s->store, &effects))
+        return replay_report_error(x->replay, x->replay->dir->error);
     return effects.len == 0 ||
            replay_apply_entry(x->replay, s->store,
                               &(struct replay_entry){effects, r->position.first_slot,
@@ -250,19 +262,21 @@ static bool replay_segments(struct segment_replay *x)
     return result == SEGMENT_READ_RECORD;
 }
 
-bool segment_replay_run(const struct restore_plan *plan, struct archive_replay *replay)
+static bool run_pass(const struct restore_plan *plan, struct archive_replay *replay,
+                     struct direct_keys *direct, bool is_counting)
 {
-    struct segment_replay x = {plan, replay, hmap_new(replay->mem),
+    struct segment_replay x = {plan,
+                               replay,
+                               direct,
+                               is_counting,
+                               hmap_new(replay->mem),
                                .spans = span_list_new(replay->mem),
-                               .progress = progress_begin("replayed", 0, 0)};
+                               .progress = progress_begin(is_counting ? "read" : "replayed", 0, 0)};
     uint64_t shard;
     void *stream;
 
     prepare_adoptions(&x);
     const bool ok = replay_segments(&x) && complete_adoptions(&x, INT64_MAX);
-    if (ok && replay->has_skipped_locks) fputs("sennit: locks are not restored\n", stderr);
-    if (ok && replay->has_skipped_request_ids)
-        fputs("sennit: request ids are not restored\n", stderr);
     for (uint64_t at = 0; hmap_next(&x.streams, &at, &shard, &stream);) {
         buf_free(&((struct replayed_stream *)stream)->undecided);
         mem_free(replay->mem, stream, sizeof(struct replayed_stream));
@@ -270,5 +284,22 @@ bool segment_replay_run(const struct restore_plan *plan, struct archive_replay *
     hmap_free(&x.streams);
     span_list_free(&x.spans);
     mem_free(replay->mem, x.adoptions, x.n_adoptions * sizeof *x.adoptions);
+    return ok;
+}
+
+bool segment_replay_run(const struct restore_plan *plan, struct archive_replay *replay,
+                        struct manifest *m)
+{
+    struct direct_keys direct;
+
+    direct_keys_init(&direct, replay->dir, m->n_keyspaces, replay->first_shard + replay->n_stores);
+    bool ok = run_pass(plan, replay, &direct, true);
+    direct_keys_rewind(&direct);
+    ok = ok && run_pass(plan, replay, &direct, false) &&
+         (direct_keys_finish(&direct, m) || replay_report_error(replay, replay->dir->error));
+    direct_keys_free(&direct);
+    if (ok && replay->has_skipped_locks) fputs("sennit: locks are not restored\n", stderr);
+    if (ok && replay->has_skipped_request_ids)
+        fputs("sennit: request ids are not restored\n", stderr);
     return ok;
 }

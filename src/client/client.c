@@ -653,8 +653,10 @@ static size_t parse_and_run_commands(struct server *s, struct client *c, struct 
         }
         at += parsed.used;
         if (UNLIKELY(c->is_over_maxclients) && refuse_if_over_maxclients(s, c, command)) return at;
-        if (s->route->borrowed_block != NULL)
+        if (s->route->borrowed_block != NULL) {
             s->route->borrowed_offset = (size_t)(rest.at - s->route->borrowed_block->bytes.at);
+            calls_save_args(s, command, parsed.args, parsed.n_args, parsed.used);
+        }
         /* Stays NULL if the command is unknown. Otherwise session_dispatch_command() stores the
          * command here. */
         c->client_ctx.last_command = NULL;

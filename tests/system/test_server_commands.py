@@ -493,6 +493,13 @@ def slowlog(c, count=-1):
     return [[text(w) for w in entry[3]] for entry in c("SLOWLOG", "GET", count)]
 
 
+def test_slowlog_shows_the_name_and_key_of_a_large_set(make_cluster):
+    with make_cluster(1)[0].conn() as c:
+        assert c("CONFIG", "SET", "slowlog-log-slower-than", "0") == "OK"
+        assert c("SET", "large", "x" * 900000) == "OK"
+        assert [b"SET", b"large"] in [entry[3][:2] for entry in c("SLOWLOG", "GET")]
+
+
 def test_slowlog_names_what_took_long(make_cluster):
     s = make_cluster(1)[0]
     with s.conn() as c:

@@ -252,6 +252,29 @@ void calls_set_keyspace_by_first_key(struct server *s, const struct client_ctx *
         calls_set_keyspace(&s->route->calls, k->id, (command->flags & CF_WRITE) != 0, false);
 }
 
+void calls_save_args(struct server *s, const struct command *command, const struct bytes *args,
+                     uint32_t n_args, size_t bytes)
+{
+    struct buf *saved = &s->route->calls.saved_args;
+
+    if (saved->mem == NULL) *saved = buf_new(s->mem);
+    saved->len = 0;
+    if (command != NULL && (command->flags & (CF_WRITE | CF_SHARD)) == (CF_WRITE | CF_SHARD) &&
+        bytes >= s->route->borrowed_block->bytes.len / 2)
+        slowlog_encode_args(saved, command, args, n_args);
+}
+
+static void encode_args(const struct server *s, struct buf *out, const struct command *command,
+                        const struct bytes *args, uint32_t n_args)
+{
+    const struct buf *saved = &s->route->calls.saved_args;
+
+    if (UNLIKELY(s->route->borrowed_block != NULL) && saved->len > 0)
+        buf_put(out, saved->at, saved->len);
+    else
+        slowlog_encode_args(out, command, args, n_args);
+}
+
 static bool is_slowlog_enabled(const struct server *s)
 {
     return s->config.limits.slowlog_threshold_ns != UINT64_MAX &&
@@ -284,7 +307,7 @@ static bool report_if_execution_was_slow(struct server *s, const struct client_c
     if (waits && ns < LONG_EXECUTION_MS * NS_PER_MS) return false;
 
     struct buf slowlog_args = buf_new(s->mem);
-    slowlog_encode_args(&slowlog_args, command, args, n_args);
+    encode_args(s, &slowlog_args, command, args, n_args);
     report_call_duration(s, c, buf_bytes(&slowlog_args), ns);
     buf_free(&slowlog_args);
     return true;
@@ -362,7 +385,7 @@ void calls_record_command(struct server *s, struct client_ctx *c, const struct b
     }
     struct pending_call *w = get_pending_call(s, a);
     if (w->runs.len == 0 && !was_reported && is_slowlog_enabled(s))
-        slowlog_encode_args(&w->slowlog_args, command, args, n_args);
+        encode_args(s, &w->slowlog_args, command, args, n_args);
     append_call_run(w, s->now, command->id, target);
 }
 
@@ -469,6 +492,7 @@ void calls_free(struct server *s)
 
     calls_reset(s);
     slowlog_free(s);
+    if (calls->saved_args.mem != NULL) buf_free(&calls->saved_args);
     while (calls->pending_call_pool != NULL) {
         struct pending_call *w = calls->pending_call_pool;
         calls->pending_call_pool = w->next;

@@ -103,6 +103,7 @@ struct command_stats {
     /* Start time of the command being executed. Set only for commands that may run long,
      * because reading the clock for every command would cost too much. */
     struct instant command_started_at;
+    struct buf saved_args; /* See calls_save_args(). Valid while there is a borrowed block. */
 
     struct pending_call *pending_call_pool;
     uint32_t n_pooled_calls;
@@ -140,6 +141,10 @@ static inline void calls_set_keyspace(struct command_stats *calls, uint32_t keys
 void calls_set_keyspace_by_first_key(struct server *s, const struct client_ctx *c,
                                      const struct command *command, const struct bytes *args,
                                      uint32_t n_args);
+/* Saves the arguments for SLOWLOG, if the command may overwrite them by building its log entry in
+ * the receive buffer (route.borrowed_block). The command takes `bytes` bytes of that buffer. */
+void calls_save_args(struct server *s, const struct command *command, const struct bytes *args,
+                     uint32_t n_args, size_t bytes);
 /* Counts the client's command that was just executed. If the reply is not ready, the call
  * is attached to the pending reply and counted later. */
 void calls_record_command(struct server *s, struct client_ctx *c, const struct bytes *args,

@@ -161,6 +161,21 @@ def test_damage_costs_only_the_times_that_need_the_file(source, history, tmp_pat
     assert b"never" not in source.ask("KEYSPACE", "LIST")
 
 
+def test_the_backup_continues_after_a_damaged_last_segment(source, tmp_path):
+    path, only = tmp_path / "backup", ("--keyspace", "healed")
+    write(source, "KEYSPACE CREATE healed MODE raft")
+    for i, damage in enumerate((lose_tail, flip, None)):
+        with Follower(source, path, *only) as follower:
+            write(source, f"RPUSH healed:list {i}")
+            follower.wait_past(moment(source))
+            follower.stop()
+        if damage is not None:
+            damage(segments_of(path)[-1])
+            refused(run("backup", "--verify", path), "segment-")
+    assert run("backup", "--verify", path).returncode == 0 and len(spans(path)) == 1
+    assert restored(source, path, "healed") == contents(source, "healed")
+
+
 def test_adopted_keys_and_swapped_databases_are_restored(make_cluster, tmp_path):
     server, path = make_cluster(1)[0], tmp_path / "backup"
     write(server, "KEYSPACE ALTER default SHARDS 2", "MSET cart:1 a cart:2 b other c",
@@ -357,6 +372,7 @@ def test_an_unavailable_shard_costs_only_its_keyspace(make_cluster, tmp_path):
         refused(restore(target, path, "--to", stamp(time_ms)), "lacks these keyspaces: cache")
         assert list(restored(target, path, "orders", time_ms)) == [b":1"]
         assert list(restored(target, path, "orders")) == [b":1"]
+        wait_until(lambda: "keyspace cache" in str(cluster[0].ask("BACKUP", "LIST")), PATIENCE_S)
         cluster.restart(cluster[2])
         follower.wait_past(time_ms)
     assert len(spans(path)) == 1 and listing(path)["partial_spans"] == []

@@ -316,9 +316,8 @@ static void on_problem(void *context, struct cluster_stream *stream, const char 
         snprintf(r->problem, sizeof r->problem, "%s", error);
     else
         snprintf(r->problem, sizeof r->problem, "keyspace %s: %s", stream->feed->keyspace, error);
-    r->problem_ms = clock_ms();
-    if (r->problem_ms < r->print_due_ms) return;
-    r->print_due_ms = r->problem_ms + PRINT_INTERVAL_MS;
+    if (clock_ms() < r->print_due_ms) return;
+    r->print_due_ms = clock_ms() + PRINT_INTERVAL_MS;
     fprintf(stderr, "sennit: the backup is waiting: %s\n", r->problem);
 }
 
@@ -328,6 +327,7 @@ static void on_problem(void *context, struct cluster_stream *stream, const char 
 static void prepare_cut(struct cluster_recorder *r)
 {
     struct generation_state *state = &r->writer.state;
+    const int64_t previous_ms = span_list_last_whole(&state->spans).to_ms;
     struct buf progress = buf_new(state->mem);
 
     for (uint32_t i = 0; i < r->feed.reader.n_streams; i++) {
@@ -345,6 +345,7 @@ static void prepare_cut(struct cluster_recorder *r)
     generation_state_advance(state, (const void *)progress.at,
                              progress.len / sizeof(struct stream_progress),
                              cluster_feed_closed_time(&r->feed, r->catalog));
+    if (span_list_last_whole(&state->spans).to_ms > previous_ms) r->problem[0] = 0;
     buf_free(&progress);
 }
 

@@ -10,9 +10,7 @@ struct cluster_recorder {
     enum recorder_state state;
     struct cluster_feed feed;
     struct segment_writer writer;
-    /* The last temporary problem, and when it occurred. */
-    char problem[256];
-    uint64_t problem_ms;
+    char problem[256]; /* The last problem since the restorable time has advanced, or empty. */
 
     /* The remaining fields are private. */
     const struct archive_options *options;

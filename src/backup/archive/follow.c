@@ -115,11 +115,11 @@ static void report_to_cluster(struct continuous_backup *f, const char *problem)
                          (const char *const[]){"BACKUP", "REPORT", name, "backup", time, problem});
 }
 
-static const char *recent_problem(const struct cluster_recorder *r)
+static const char *current_problem(const struct continuous_backup *f)
 {
-    return r != NULL && r->problem_ms != 0 && clock_ms() - r->problem_ms < REPORT_INTERVAL_MS
-               ? r->problem
-               : NULL;
+    const struct cluster_recorder *r = f->current != NULL ? f->current : f->next;
+
+    return r != NULL && r->problem[0] != 0 ? r->problem : NULL;
 }
 
 /* ---- recorders ---- */
@@ -273,7 +273,7 @@ static bool run_periodic_tasks(struct continuous_backup *f)
     if (clock_ms() >= f->report_due_ms) {
         if (!f->source.has_cluster_feed && !backup_source_refresh(&f->source))
             print_problem("%s", f->source.link.error);
-        report_to_cluster(f, recent_problem(f->current != NULL ? f->current : f->next));
+        report_to_cluster(f, current_problem(f));
     }
     if (clock_ms() >= f->claim_due_ms) {
         f->claim_due_ms = clock_ms() +

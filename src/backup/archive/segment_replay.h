@@ -10,8 +10,8 @@
 #include "backup/archive/replay.h"
 #include "backup/archive/restore_plan.h"
 
-/* Rebuilds the keyspaces of the plan's manifest `m` in the first stores of `replay`, which must have
- * one more store. Adds the files of the keys that bypass the stores to `m`. Prints an error and
- * returns false on failure. */
+/* Rebuilds the keyspaces of the plan's manifest `m` in the first stores of `replay`, which must
+ * have one more store. Adds the files of the keys that bypass the stores to `m`. Prints an error
+ * and returns false on failure. */
 MUST_USE bool segment_replay_run(const struct restore_plan *plan, struct archive_replay *replay,
                                  struct manifest *m);

@@ -27,6 +27,7 @@ class Mirror(Observer):
         with self.testbed.conn() as source:
             keyspaces = state.read_keyspaces(source)
         for name, options in keyspaces.items():
+            assert f"{name}: " in self.process.text, self.process.text
             if options["mode"] in LEADER_MODES:
                 shards = checked(self.target[0].ask("MIRROR", "STATUS", name))
                 assert {fields(row)["state"] for row in shards} == {"following"}, self.process.text

@@ -72,6 +72,8 @@ def test_a_gap_stops_the_mirror_unless_it_may_take_a_new_snapshot(make_cluster, 
     assert a.ask("SET", "orders:old", 1) == "OK"
     with Mirror(a, b, "orders") as mirror:
         mirror.wait_for("following the source")
+    for row in a.ask("BACKUP", "LIST"):
+        assert a.ask("BACKUP", "UNREGISTER", fields(row)["name"]) == 1
     before = dump(b, "orders")
     assert a.ask("DEL", "orders:old") == 1
     if shard_count > 1:
@@ -87,7 +89,7 @@ def test_a_gap_stops_the_mirror_unless_it_may_take_a_new_snapshot(make_cluster, 
     assert dump(b, "orders") == before
     with Mirror(a, b, "orders", "--resnapshot"):
         wait_equal(a, b, "orders")
-    assert len(shards(b, "orders")) == shard_count
+        wait_until(lambda: len(shards(b, "orders")) == shard_count, 60)
 
 
 def test_a_switchover_that_cannot_finish_makes_the_source_writable_again(make_cluster):

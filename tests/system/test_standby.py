@@ -270,9 +270,9 @@ def test_a_busy_mirror_of_all_modes_ends_at_a_cut(make_cluster, ending):
         assert mirror.wait() == 0 and mirror.text.count("snapshot") == 5
         done.set()
     counter.join(60)
-    assert balance(b) == 0 and b.ask("INCR", "paxos:other") == 1
     for name in names if ending == "switch" else ():
         wait_until(lambda: dump(a, name) == dump(b, name), 30, f"{name} is equal")
+    assert balance(b) == 0 and b.ask("INCR", "paxos:other") == 1
 
 
 @pytest.mark.long

@@ -171,10 +171,10 @@ static void add_applies(struct attempt *a, struct target_keyspace *k,
         /* A mark changes one cursor, so that the commit fails in a promoted keyspace. */
         if (s->effects.len == 0 && !writes_all && !(state == RECORD_IN_JOURNAL && s == k->shards))
             continue;
-        choose_cursor(a, s,
-                      has_streams ? state == RECORD_LOADING
-                                  : mirror_cursor_is_partial(bytes_of_str(s->cursor)),
-                      saved.streams);
+        const bool was_partial = s->cursor[0] == 0
+                                     ? k->record.state == RECORD_NONE
+                                     : mirror_cursor_is_partial(bytes_of_str(s->cursor));
+        choose_cursor(a, s, has_streams ? state == RECORD_LOADING : was_partial, saved.streams);
         pipeline_select(a->t, &a->multi, k->database);
         pipeline_add(&a->multi, WORDS(BYTES_OF("MIRROR"), BYTES_OF("APPLY"), bytes_of_str(s->name),
                                       bytes_of_str(s->cursor), bytes_of_str(s->next_cursor),

@@ -7,7 +7,8 @@ import threading
 
 import pytest
 
-from cluster import run, wait_until
+import releases
+from cluster import SENNIT, run, wait_until
 from live_migration import Fault, Link, address
 from mirror_process import Mirror, dump, fields, run_mirror, shards, wait_equal
 
@@ -223,6 +224,28 @@ def test_the_cursors_of_version_0_3_are_continued(pair):
     with Mirror(a, b, "o") as mirror:
         wait_equal(a, b, "o")
         assert "snapshot" not in mirror.text
+
+
+@pytest.mark.long
+def test_a_mirror_continues_across_the_upgrade_of_both_sides(make_cluster):
+    clusters = [make_cluster(1, binary=releases.level_4()) for _ in range(2)]
+    a, b = (cluster[0] for cluster in clusters)
+    keyspace(a, "CREATE", "bank", "MODE", "raft", "SHARDS", 3)
+    keyspace(a, "CREATE", "till", "MODE", "raft")
+    assert "feature level 5" in run_mirror(a, b, "--all", code=1)
+    with transfers(a), Mirror(a, b, "bank", "till") as mirror:
+        mirror.wait_for("following the source", 2)
+        wait_arrived(a, b, "bank:marker")
+        mirror.kill()
+        wait_until(lambda: dump(a, "bank") != dump(b, "bank"))
+    for cluster in clusters:
+        cluster[0].kill9()
+        cluster[0].binary = SENNIT
+        cluster.restart(cluster[0])
+        wait_until(lambda: isinstance(cluster[0].ask("KEYSPACE", "FEED", "*"), list), 60)
+    output = run_mirror(a, b, "bank", "till", "--switch", code=0)
+    assert "snapshot" not in output and "below feature level" not in output
+    assert balance(b) == 0 and dump(b, "bank") == dump(a, "bank")
 
 
 def test_records_are_compared_and_their_names_are_checked(make_cluster):

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compares the cluster, the observers, the mirror and restores with the clients' models."""
+import contextlib
 import datetime
 import glob
 import os
@@ -15,7 +16,7 @@ from testbed import MODES, PATIENCE_S
 RESTORES_PER_ROUND = 2
 # How much older than its time a restored value may be. The leaderless modes have a state at least
 # every 5 seconds, and a fault can keep writes from the MODE multi replica that the backup reads.
-RESTORE_LAGS_MS = ((LEADER_MODES, 0), (("paxos",), 5000), (("multi",), 2 * PATIENCE_S * 1000))
+RESTORE_LAGS_MS = {"raft": 0, "primary": 0, "paxos": 5000, "multi": 2 * PATIENCE_S * 1000}
 
 
 def compare_everything(run, rng):
@@ -66,20 +67,36 @@ def choose_time_ms(run, rng):
     return rng.randint(*span)
 
 
+def period_of(time_ms, lag_ms):
+    """Returns the Unix times (first, last) between which the state for `time_ms` may lie."""
+    return (time_ms - lag_ms - CLOCK_MARGIN_MS) / 1000, (time_ms + CLOCK_MARGIN_MS) / 1000
+
+
+def compare_periods(run, conn, where, periods):
+    """Each key must have a value that it had in the period of its keyspace."""
+    for names in (LEADER_MODES, ("paxos",), ("multi",)):
+        run.clients.compare(conn, where, names, periods[names[0]])
+
+
 def compare_restore(run, time_ms):
-    """Restores a time into a new cluster. Each key must have the value that it had then."""
+    with restored(run, time_ms) as (conn, where):
+        compare_periods(run, conn, where, {mode: period_of(time_ms, lag_ms)
+                                           for mode, lag_ms in RESTORE_LAGS_MS.items()})
+
+
+@contextlib.contextmanager
+def restored(run, time_ms):
+    """Restores a time into a new cluster. Yields a connection and a name for messages."""
     epoch = datetime.datetime.fromtimestamp(0, datetime.timezone.utc)
     moment = (epoch + datetime.timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds")
     run.log(f"restoring {moment}")
     run.counts["restores"] += 1
-    with run.archive.new_target() as target:
+    with cluster.Cluster(2) as target:  # ACK 1 needs two servers.
         done = cluster.run("restore", "--server", address_of(target[0]), "--yes", "--to", moment,
                            "--work-dir", run.testbed.directory,
                            *[word for name in MODES for word in ("--keyspace", name)],
                            run.archive.path, timeout=3 * PATIENCE_S)
         assert done.returncode == 0, f"the restore of {moment} failed: {done.stderr}"
-        with target[0].conn(timeout=PATIENCE_S) as c:
-            for names, lag_ms in RESTORE_LAGS_MS:
-                period = ((time_ms - lag_ms - CLOCK_MARGIN_MS) / 1000,
-                          (time_ms + CLOCK_MARGIN_MS) / 1000)
-                run.clients.compare(c, f"the restore of {moment}", names, period)
+        target.wait_equal_digests("multi", len(target), PATIENCE_S)
+        with target[0].conn(timeout=PATIENCE_S) as conn:
+            yield conn, f"the restore of {moment}"

@@ -18,6 +18,7 @@ TESTS = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 sys.path[1:1] = [os.path.join(TESTS, "matrix"), os.path.join(TESTS, "system")]
 
 import comparisons  # noqa: E402
+import disaster  # noqa: E402
 import exits  # noqa: E402
 import operator_steps  # noqa: E402
 from clients import Clients  # noqa: E402
@@ -40,7 +41,7 @@ LOG_TAIL_LINES = 25
 
 class Run:
     """One run. Each *step* is an operation, a fault or both. After each *round* of steps, the
-    clients pause, and the cluster and all observers are compared."""
+    clients pause, and the cluster and all observers are compared. The run ends with a disaster."""
 
     def __init__(self, seed, directory, exposed=()):
         self.seed, self.directory, self.exposed = seed, directory, set(exposed)
@@ -70,13 +71,17 @@ class Run:
                 continue
             observer = (Clients(self.testbed, CLIENT_INTERVAL_S, **login)
                         if observer_class is Clients else observer_class(self.testbed))
-            stack.callback(observer.close)
+            stack.callback(self.close_observer, observer.name)
             self.observers[observer.name] = observer
         self.clients, self.mirror = self.observers["clients"], self.observers["mirror"]
         self.archive = self.observers["point_in_time"]
         if "backup" in self.observers:
             self.observers["backup"].interval_s = BACKUP_INTERVAL_S
         self.started = time.time()
+
+    def close_observer(self, name):
+        if name in self.observers:
+            self.observers.pop(name).close()
 
     def run(self, minutes):
         deadline = time.monotonic() + minutes * 60
@@ -89,6 +94,7 @@ class Run:
                 if time.monotonic() < deadline:
                     self.step(random.Random(self.rng.random()), has_faults)
             comparisons.compare_everything(self, random.Random(self.rng.random()))
+        disaster.run_disaster(self, random.Random(f"disaster {self.seed}"))
         self.counts["client requests"] = self.clients.acknowledged
 
     def step(self, rng, has_faults):

@@ -8,7 +8,9 @@ import pytest
 from soak import soak  # This import adds tests/matrix to the module path.
 from clients import Clients
 from retries import WrongData, require
+from sequences import Write, check_prefix
 from testbed import PATIENCE_S, Testbed
+from wire import Error
 
 pytestmark = pytest.mark.long
 
@@ -49,3 +51,23 @@ def test_the_models_notice_wrong_data(make_cluster, plant):
             clients.check()
     finally:
         clients.close()
+
+
+@pytest.mark.parametrize("changes, period, message", [
+    ({"b2": 0}, (3, 4), r"has \[1, 0\]"),
+    ({"a": 2}, (3, 4), r"has \[2\]"),
+    ({"lock": 8}, (3, 4), r"has \[8\]"),
+    ({"refused": 1}, (3, 4), "has the refused"),
+    ({"lock": None}, (0, 4), "lacks the earlier"),
+    ({}, (7, 8), "acknowledged before"),
+    ({}, (1, 2), "sent after"),
+])
+def test_the_sequences_notice_a_state_that_the_source_never_had(changes, period, message):
+    writes = [Write(["a"], False, 1, 1.1, 1), Write(["lock"], True, 2, 2.1, 7),
+              Write(["refused"], False, 2.2, 2.3, Error("NOLEADER")),
+              Write(["unknown"], False, 2.4), Write(["b1", "b2"], False, 3, 3.1, 1),
+              Write(["late"], False, 5, 5.1, 1)]
+    values = {"a": 1, "lock": 7, "b1": 1, "b2": 1}
+    assert check_prefix(writes, values, "the copy", (3, 4)) == 3
+    with pytest.raises(WrongData, match=message):
+        check_prefix(writes, values | changes, "the copy", period)

@@ -1,0 +1,124 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The last step of a run: the whole cluster dies while the clients write.
+
+The promoted standby and each restore must then be a state that the cluster had at their time.
+"""
+import datetime
+import re
+import time
+
+import cluster
+import comparisons
+import exits
+import state
+from continuous_backup import spans
+from observer import address_of
+from retries import require
+from sequences import LOCK_TTL_MS, add_sequence_writers
+from testbed import MODES, PATIENCE_S, eventually
+
+CLIENT_INTERVAL_S = 0.05
+RANDOM_RESTORES = 2
+# Without a fault, the leaderless modes have a state at least every 5 seconds. A MODE multi replica
+# also misses the last writes of the servers that died before it.
+LAGS_MS = {"raft": 0, "primary": 0, "paxos": 5000, "multi": 10000}
+
+
+def run_disaster(run, rng):
+    """Needs a healthy cluster. Afterwards, no server of that cluster runs."""
+    for name in set(run.observers) - {"clients", "mirror", "point_in_time"}:
+        run.close_observer(name)
+    before = state.without(read_idle_state(run), "keys")
+    run.clients.interval_s = CLIENT_INTERVAL_S
+    writers = add_sequence_writers(run.clients)
+    run.clients.wait_progress(10, PATIENCE_S)
+    first_ms = run.archive.wait_restorable()
+    wait_mirrored(run)
+    time.sleep(rng.uniform(0, 4))
+    kill_source(run, rng)
+    run.clients.close()
+    run.clients.check_replies()
+
+    compare_standby(run, writers, before, first_ms)
+    last_ms = spans(run.archive.path)[-1][1]
+    for time_ms in (last_ms, *(rng.randint(first_ms, last_ms) for _ in range(RANDOM_RESTORES))):
+        with comparisons.restored(run, time_ms) as (conn, where):
+            compare_copy(run, writers, conn, None, where, time_ms)
+            check_writable(conn, where, run.clients.fencing_token)
+    problems = exits.take_unexpected()
+    assert not problems, "\n".join(problems)
+
+
+def read_idle_state(run):
+    run.clients.pause()
+    found = run.testbed.read_state()
+    run.clients.resume()
+    return found
+
+
+def wait_mirrored(run):
+    """Waits until the standby has reached the present, so that its comparison is not empty."""
+    run.testbed.execute("SET", "raft:disaster", "soon")
+
+    def check():
+        assert run.mirror.target[0].ask("GET", "raft:disaster") == b"soon", run.mirror.process.text
+    eventually(check)
+
+
+def kill_source(run, rng):
+    """Kills all servers, together or one after the other, and sometimes the tools among them."""
+    run.check_processes()
+    victims = [(server.name, server.kill9) for server in run.testbed.members]
+    for name, observer in (("the mirror", run.mirror), ("the backup", run.archive)):
+        if rng.random() < 0.5:
+            victims.append((name, observer.process.kill))
+    rng.shuffle(victims)
+    pause_s = rng.choice((0, 0, 0.05, 0.8))
+    for name, kill in victims:
+        run.log(f"disaster: killing {name}")
+        kill()
+        time.sleep(pause_s * rng.random())
+
+
+def promote(run):
+    """Promotes the standby, and returns the time that the command reports for all keyspaces."""
+    done = cluster.run("mirror", "--to", address_of(run.mirror.target[0]), "--promote",
+                       timeout=PATIENCE_S)
+    run.log(f"promoted the standby:\n{done.stdout}{done.stderr}".rstrip())
+    assert done.returncode == 0, "the promotion has failed"
+    times = dict(re.findall(r"(\S+): promoted with the source's writes before (\S+)", done.stdout))
+    require(times.keys() >= set(MODES) and len(set(times.values())) == 1,
+            f"the keyspaces were not promoted at one time: {times}")
+    return round(datetime.datetime.fromisoformat(times["raft"]).timestamp() * 1000)
+
+
+def compare_standby(run, writers, before, first_ms):
+    """`before` has the catalog and the locks from before the writers started."""
+    time_ms, target, where = promote(run), run.mirror.target, "the promoted standby"
+    require(time_ms >= first_ms, f"{where} is from {time_ms}, but had already reached {first_ms}")
+    target.wait_equal_digests("multi", len(target), PATIENCE_S)
+    with target[0].conn(timeout=PATIENCE_S) as conn:
+        found = state.read_state(conn)
+        locks = found["locks"]
+        found["locks"] = {name: locks.get(name) for name in before["locks"]}
+        state.assert_same(before, found)
+        compare_copy(run, writers, conn, locks, where, time_ms)
+        replies = conn.pipeline([("LOCK", "ACQUIRE", name, 1000) for name in locks])
+        require(not any(replies), f"{where} has granted a held lock: {list(zip(locks, replies))}")
+        check_writable(conn, where, max(
+            (token for name, token in locks.items() if name.startswith("raft:")), default=0))
+
+
+def compare_copy(run, writers, conn, locks, where, time_ms):
+    periods = {mode: comparisons.period_of(time_ms, lag_ms) for mode, lag_ms in LAGS_MS.items()}
+    comparisons.compare_periods(run, conn, where, periods)
+    counts = [f"{writer.compare(conn, locks, where, periods[writer.modes[0]])} of "
+              f"{len(writer.writes)}" for writer in writers]
+    run.log(f"{where} has these writes of the sequences: {', '.join(counts)}")
+
+
+def check_writable(conn, where, fencing_token):
+    for mode in MODES:
+        assert conn("INCR", f"{mode}:after-disaster") == 1, f"{mode} of {where} is not writable"
+    token = state.checked(conn("LOCK", "ACQUIRE", "raft:after-disaster:lock", LOCK_TTL_MS))
+    require(token > fencing_token, f"{where} has issued the token {token} after {fencing_token}")

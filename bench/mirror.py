@@ -48,15 +48,15 @@ class Mirror:
 
     process: subprocess.Popen[bytes]
 
-    def __init__(self, source: Source, target: Server):
-        self.source, self.target = source, target
+    def __init__(self, source: Source, target: Server, selection: str = "default"):
+        self.source, self.target, self.selection = source, target, selection
 
     def start(self) -> None:
         """The proxy recognizes a process by its id, so a shell waits until the id is registered."""
         self.process = subprocess.Popen(
             ["sh", "-c", 'read -r _; exec "$@"', "sh", Sennit.program, "mirror", "--from",
              self.source.distant[self.source.wait_leader()], "--to",
-             f"127.0.0.1:{self.target.port}", "default"],
+             f"127.0.0.1:{self.target.port}", self.selection],
             stdin=subprocess.PIPE, stdout=subprocess.DEVNULL)
         self.source.proxy.call("register", "mirror", "us", self.process.pid)
         assert self.process.stdin is not None

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compares the target of `sennit mirror --all` with its source."""
 import state
+from cluster import Cluster
 from observer import LEADER_MODES, Background, Observer, address_of
 from state import Mismatch, checked, fields
 
@@ -12,7 +13,7 @@ class Mirror(Observer):
     target = process = None
 
     def attach(self):
-        self.target = self.new_target()
+        self.target = Cluster(2)  # An operation may give a keyspace ACK 1.
         flags = ["--from-" + word[2:] if word.startswith("--") else word
                  for word in self.testbed.cli_flags()[2:]]
         self.process = Background(

@@ -153,6 +153,14 @@ static bool validate_setting(const struct server *s, const struct setting *setti
                                    : "can't set immutable config");
         return false;
     }
+    /* These settings can send all data, or any file as a password, to another machine. */
+    if (setting->reloads == RELOAD_JOBS &&
+        (s->admin->current_client == NULL || s->admin->current_client->user != s->users->admin)) {
+        reply_config_set_error(r, name,
+                               "can't set protected config: connect to admin.sock in the data "
+                               "directory, or change the config file and send SIGHUP");
+        return false;
+    }
     /* The host checks these values when it loads the files. */
     if (setting->reloads != RELOAD_NONE && !setting_is_number(setting)) return true;
     if (setting->kind == SETTING_IS_OUTPUT_LIMITS) {

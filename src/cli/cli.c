@@ -334,6 +334,7 @@ int cli_main(int argc, const char *const *argv)
         if (strcmp(argv[1], commands[i].name) == 0) return commands[i].run(argc - 2, argv + 2);
         names[i] = commands[i].name;
     }
+    if (strcmp(argv[1], "job") == 0) return command_job(argc - 2, argv + 2);
     if (strcmp(argv[1], "--version") == 0) {
         printf("sennit %s\n", SENNIT_VERSION);
         return 0;

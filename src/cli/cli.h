@@ -42,6 +42,7 @@ int command_backup(int n, const char *const *args);
 /* Runs `sennit restore`, which loads a backup into a running cluster. */
 int command_restore(int n, const char *const *args);
 /* Runs `sennit mirror`, which copies keyspaces into another cluster. */
+int command_job(int n, const char *const *args);
 int command_mirror(int n, const char *const *args);
 /* Runs `sennit import`, which imports an RDB file or a running Redis server. */
 int command_import(int n, const char *const *args);

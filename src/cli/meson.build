@@ -13,6 +13,7 @@ cli_sources = files(
     'feed/feed_command.c',
     'feed/lines.c',
     'import_command.c',
+    'job_command.c',
     'keyspace_check.c',
     'keyspace_command.c',
     'keyspace_reshard.c',

@@ -4,6 +4,7 @@
 
 #include "base/text.h"
 #include "cli/cli.h"
+#include "libclient/job_mode.h"
 #include "mirror/mirror.h"
 
 enum { TIMEOUT_S_MAX = 86400 };
@@ -120,6 +121,8 @@ static int parse_mirror_options(int n, const char *const *args, struct side_opti
         {"--resnapshot", .flag = &o->may_resnapshot},
         {"--replace", .flag = &o->may_replace},
         {"--switch", .flag = &o->is_switchover},
+        /* For a server whose setting mirror-from has been removed. */
+        {"--unregister", .flag = &o->only_unregisters},
         {"--timeout", .value = &timeout, .value_hint = "a number of seconds"}};
     const struct command_syntax syntax = {"mirror", options, sizeof options / sizeof *options,
                                           NULL};
@@ -151,5 +154,7 @@ int command_mirror(int n, const char *const *args)
     }
     const int code = parse_mirror_options(n, args, sides, &options, &promotes);
     if (code != 0) return code;
+    if (job_mode_is_enabled()) return mirror_run_job(&options);
+    if (options.only_unregisters) return usage_error("mirror: only a server uses --unregister");
     return promotes ? mirror_promote(&options) : mirror_run(&options);
 }

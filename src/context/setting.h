@@ -50,6 +50,7 @@ enum setting_group {
     SETTING_GROUP_STORAGE,
     SETTING_GROUP_CLIENTS,
     SETTING_GROUP_CLUSTER,
+    SETTING_GROUP_JOBS,
     SETTING_GROUP_LOGGING,
     SETTING_GROUP_REDIS,
     SETTING_GROUPS,
@@ -70,6 +71,7 @@ enum reload_kind {
     RELOAD_TLS,
     RELOAD_PASSWORDS,
     RELOAD_CLUSTER_SECRETS,
+    RELOAD_JOBS, /* Also reads these settings from the config file again. */
     RELOAD_KINDS,
 };
 
@@ -88,7 +90,7 @@ struct setting {
     enum setting_group group;
     bool is_flag;
     bool may_set;      /* CONFIG SET may change the setting. */
-    bool may_be_empty; /* An empty path is valid, and means that there is no file. */
+    bool may_be_empty; /* An empty value is valid, and means that there is none. */
     /* CONFIG SET of this setting reloads these files, and fails if they are invalid. */
     enum reload_kind reloads;
     uint64_t min, max; /* Inclusive range of a numeric setting. */

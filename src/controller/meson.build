@@ -29,6 +29,7 @@ core_sources += files(
     'reshard/sender.c',
     'reshard/report.c',
     'reshard/space.c',
+    'retention/cluster_job.c',
     'retention/former_replica.c',
     'retention/registrations.c',
     'retention/retention.c',

@@ -18,6 +18,7 @@
 #include "host/disk/data_dir.h"
 #include "host/disk/rollback.h"
 #include "host/engine/store_dir.h"
+#include "host/jobs/supervisor.h"
 #include "host/loop.h"
 #include "host/os/clock.h"
 #include "host/os/entropy.h"
@@ -54,6 +55,7 @@ struct host {
     struct mem mem;
     struct kv_rocksdb *engine;
     struct loop *loop;
+    struct supervisor *supervisor;
     struct audit_file *audit;     /* NULL without an audit log. */
     struct members_file *members; /* NULL without --members-file. */
     uint32_t clients_max, store_files_max;
@@ -215,6 +217,7 @@ static bool on_config_get(void *ctx, const char *name, char *out, size_t out_byt
     if (setting == NULL)
         return reload_get_info_field(loop_get_reload_state(h->loop), name, out, out_bytes) ||
                (h->audit != NULL && audit_file_get_info_field(h->audit, name, out, out_bytes)) ||
+               supervisor_get_info_field(h->supervisor, name, out, out_bytes) ||
                loop_get_thread_info_field(h->loop, name, out, out_bytes) ||
                loop_get_tls_info_field(h->loop, name, out, out_bytes) ||
                tls_credentials_get_info_field(h->tls, name, out, out_bytes) ||
@@ -251,8 +254,12 @@ static void on_config_set(void *ctx, const char *name, const char *value)
 static const char *on_config_rewrite(void *ctx, uint64_t *request)
 {
     const struct host *h = ctx;
+    const char *reply = config_rewrite_poll(h->rewrite, request);
 
-    return config_rewrite_poll(h->rewrite, request);
+    /* Read the saved lines, so that a later SIGHUP notices their removal. */
+    if (reply != NULL && bytes_start_with(bytes_of_str(reply), "OK"))
+        reload_request(loop_get_reload_state(h->loop), RELOAD_JOBS);
+    return reply;
 }
 
 static const char *on_config_reload(void *ctx, const struct bytes *pairs, uint32_t n,
@@ -314,8 +321,10 @@ static int serve_until_exit(struct host *h, struct server *server)
     struct secret_files *files = secret_files_new(loop_get_reload_state(h->loop), server,
                                                   h->secrets, &h->log);
     struct tls_reload *tls = h->tls != NULL ? tls_reload_new(h->loop, h->tls) : NULL;
-    const int code = loop_run(h->loop, server);
 
+    h->supervisor = supervisor_new(h->loop);
+    const int code = loop_run(h->loop, server);
+    supervisor_kill_all(h->supervisor);
     if (code != 0 && h->audit != NULL) audit_file_close(h->audit);
     /* After an error, exit without joining the threads, because one may be stuck on the
      * disk that caused the error. Durable data is already on disk, so no cleanup is
@@ -324,6 +333,7 @@ static int serve_until_exit(struct host *h, struct server *server)
     if (code != 0) _exit(code == SERVER_RESTART_CODE ? 1 : code);
     loop_free(h->loop);
     server_free(server);
+    supervisor_free(h->supervisor);
     secret_files_free(files);
     tls_reload_free(tls);
     return 0;

@@ -9,6 +9,7 @@
 #include "base/hash.h"
 #include "base/hex.h"
 #include "base/text.h"
+#include "libclient/job_mode.h"
 #include "meta/option/option.h"
 
 /* ---- connecting ---- */
@@ -104,6 +105,10 @@ static void add_server_from_nodes_line(struct cluster_link *l, struct bytes line
 
 void link_add_servers(struct cluster_link *l, struct bytes text)
 {
+    if (job_mode_is_enabled() && l->target.server.port == 0) {
+        l->has_unused_servers = text.len > 0 && memchr(text.at, '\n', text.len - 1) != NULL;
+        return;
+    }
     while (text.len > 0) {
         const uint8_t *end = memchr(text.at, '\n', text.len);
         const size_t len = end == NULL ? text.len : (size_t)(end - text.at);

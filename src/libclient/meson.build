@@ -2,6 +2,7 @@ libclient_sources = files(
     'cluster_link.c',
     'credentials.c',
     'hints.c',
+    'job_mode.c',
     'manifest.c',
     'output/json_print.c',
     'output/progress.c',

@@ -3,6 +3,7 @@ mirror_sources = files(
     'feed/parse.c',
     'feed/reader.c',
     'feed/streams.c',
+    'job.c',
     'legacy/connection.c',
     'legacy/cursor.c',
     'legacy/follow.c',

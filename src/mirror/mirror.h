@@ -10,7 +10,7 @@
 struct mirror_options {
     struct cli_target from, to;
     struct arg_list keyspaces; /* Empty for the whole cluster. */
-    bool may_resnapshot, may_replace, is_switchover;
+    bool may_resnapshot, may_replace, is_switchover, only_unregisters;
     uint64_t timeout_ms; /* For how long a switchover may keep the source read-only. */
 };
 
@@ -23,6 +23,9 @@ enum mirror_result {
 
 /* Mirrors until every keyspace has stopped, or performs a switchover. Returns the exit code. */
 int mirror_run(const struct mirror_options *options);
+/* Works like mirror_run(), for the setting mirror-from. Never uses a target that has been promoted,
+ * and returns JOB_EXIT_FINAL for such a target. */
+int mirror_run_job(const struct mirror_options *options);
 /* Promotes the keyspaces of the target. Returns the exit code. */
 int mirror_promote(const struct mirror_options *options);
 

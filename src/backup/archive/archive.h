@@ -35,6 +35,8 @@ enum archive_presence {
 enum archive_presence archive_probe(const char *location);
 /* Runs `sennit backup --follow` until a signal or a permanent failure. Returns the exit code. */
 int archive_run_continuous_backup(const struct archive_options *options);
+/* Checks that a writer with at least this --epoch has claimed `location`. Returns the exit code. */
+int archive_check_claimed(const char *location, uint64_t epoch);
 /* Prints the restorable times. With `verifies`, first reads and checks all objects. Returns the
  * exit code. */
 int archive_list_or_verify(const char *location, const char *key_file, bool verifies, bool json);

@@ -18,7 +18,9 @@
 #include "base/minmax.h"
 #include "host/os/entropy.h"
 #include "host/os/memory.h"
+#include "libclient/job_mode.h"
 #include "libclient/report.h"
+#include "meta/registration/registration.h"
 
 enum {
     WAIT_MS = 50,
@@ -109,6 +111,7 @@ static void report_to_cluster(struct continuous_backup *f, const char *problem)
     f->report_due_ms = clock_ms() + REPORT_INTERVAL_MS;
     if (!f->source.has_cluster_feed) return;
     if (name[0] != '/' && !object_location_is_s3(name) && realpath(name, path) != NULL) name = path;
+    if (job_mode_is_enabled()) name = REGISTRATION_BACKUP_TO;
     if (strlen(name) > REPORT_NAME_MAX) name += strlen(name) - REPORT_NAME_MAX;
     snprintf(time, sizeof time, "%lld", (long long)f->reported_span.to_ms);
     backup_source_notify(&f->source, problem != NULL ? 6 : 5,

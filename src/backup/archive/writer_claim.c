@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include "base/minmax.h"
+#include "host/os/memory.h"
 #include "libclient/publish_file.h"
 #include "libclient/report.h"
 
@@ -80,6 +81,22 @@ bool writer_claim_is_current(const struct writer_claim *c, const struct archive 
     if (a->epoch <= c->epoch) return true;
     print_problem("another `sennit backup --follow` has replaced this one in %s", a->location);
     return false;
+}
+
+int archive_check_claimed(const char *location, uint64_t epoch)
+{
+    struct mem mem = memory_malloc_allocator();
+    struct archive a;
+    const bool is_open = archive_open(&a, &mem,
+                                      &(struct object_store_options){location, .key_file = NULL});
+    const bool is_claimed = is_open && a.epoch / EPOCH_OPTION_FACTOR >= epoch;
+
+    if (is_open && !is_claimed)
+        print_problem(
+            "%s lacks the backup that another server is writing; use shared storage or S3",
+            location);
+    archive_close(&a);
+    return !is_claimed;
 }
 
 void writer_claim_close(struct writer_claim *c)

@@ -102,12 +102,55 @@ static void add_retention_problems(struct cluster_snapshot *snap, const struct s
             n_former == 1 ? "" : "s", describe_oldest_job(snap, who));
 }
 
+/* Warns if the reachable servers have different values in the INFO field `fingerprint`. */
+static void add_differing_settings_problem(struct cluster_snapshot *snap, const char *fingerprint,
+                                           const char *setting)
+{
+    const struct snapshot_server *first = NULL;
+
+    for (const struct snapshot_server *s = snap->servers; s < snap->servers + snap->n_servers;
+         s++) {
+        if (server_info_text(s, "process_id").len == 0) continue;
+        if (first == NULL) first = s;
+        if (bytes_equal(server_info_text(s, fingerprint), server_info_text(first, fingerprint)))
+            continue;
+        cluster_snapshot_add_problem(
+            snap, STYLE_WARNING,
+            "the settings of %s differ between %.*s and %.*s, so a failover would change or stop "
+            "the job; use the same values on all servers",
+            setting, (int)first->name.len, (const char *)first->name.at, (int)s->name.len,
+            (const char *)s->name.at);
+        return;
+    }
+}
+
+static void add_cluster_job_problems(struct cluster_snapshot *snap)
+{
+    add_differing_settings_problem(snap, "backup_to_fingerprint", "backup-to");
+    add_differing_settings_problem(snap, "mirror_from_fingerprint", "mirror-from");
+    for (const struct snapshot_server *s = snap->servers; s < snap->servers + snap->n_servers;
+         s++) {
+        const struct bytes error = server_info_text(s, "jobs_reload_error");
+        if (error.len > 0)
+            cluster_snapshot_add_problem(
+                snap, STYLE_WARNING, "%.*s cannot reload its config file: %.*s", (int)s->name.len,
+                (const char *)s->name.at, (int)error.len, (const char *)error.at);
+        if (server_info_number(s, "backup_to_unshared") != 0)
+            cluster_snapshot_add_problem(
+                snap, STYLE_WARNING,
+                "the directory of backup-to is not shared: %.*s does not see the backup, and would "
+                "start another one after a failover; use shared storage or S3",
+                (int)s->name.len, (const char *)s->name.at);
+    }
+}
+
 void backup_status_add_problems(struct cluster_snapshot *snap)
 {
     bool is_retaining = false;
 
     for (uint32_t i = 0; i < count_jobs(snap); i++)
         add_job_problem(snap, job_at(snap, i));
+    add_cluster_job_problems(snap);
     for (uint32_t i = 0; i < snap->n_servers; i++) {
         add_retention_problems(snap, &snap->servers[i]);
         is_retaining |= server_info_number(&snap->servers[i], "wal_retained_bytes") > 0;

@@ -127,3 +127,18 @@ void registrations_unregister_command(struct server *s, struct client_ctx *c,
 {
     forward_to_meta_leader(s, c, args, n_args);
 }
+
+void registrations_submit(struct server *s, const struct bytes *args, uint32_t n_args)
+{
+    const struct retention *all = s->controller->retention;
+    const struct registration *saved = registration_find(&all->saved, args[2]);
+    struct buf error = buf_new(s->mem);
+    struct registration r;
+    const bool is_report = registration_parse_report(&all->latest, args, n_args, s->wall, &r,
+                                                     &(struct reply){&error, 2});
+
+    buf_free(&error);
+    if (is_report && saved != NULL) distribute_report(s, &r);
+    if (!is_report || must_save(saved, &r))
+        request_submit(s, request_new_for_meta_leader(s, 2, args, n_args));
+}

@@ -16,6 +16,8 @@ void registrations_report_command(struct server *s, struct client_ctx *c, const 
 /* Executes BACKUP UNREGISTER. */
 void registrations_unregister_command(struct server *s, struct client_ctx *c,
                                       const struct bytes *args, uint32_t n_args);
+/* Executes BACKUP REPORT or BACKUP UNREGISTER for this server itself, and ignores any error. */
+void registrations_submit(struct server *s, const struct bytes *args, uint32_t n_args);
 /* Applies a committed effect of the meta shard. Returns false if it is not for a registration. */
 bool registrations_apply_effect(struct server *s, const struct effect *e);
 /* Removes all registrations, before the metadata is loaded again. */

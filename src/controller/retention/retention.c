@@ -127,4 +127,5 @@ void retention_on_iteration(struct server *s)
     wal_set_retention_limit(s->wal, r->limit_bytes);
     update_limit_state(s, oldest);
     former_replicas_check(s);
+    cluster_jobs_report(s);
 }

@@ -7,6 +7,7 @@
  * segments are dropped, and the job needs a new snapshot.
  *
  *    registrations.h    the jobs and their reports
+ *    cluster_job.h      the jobs that the cluster runs itself
  *    former_replica.h   the log of a replica that has moved to another server */
 #pragma once
 

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "controller/controller.h"
+#include "controller/retention/cluster_job.h"
 #include "meta/registration/registration.h"
 
 /* The first byte of a MESSAGE_RETENTION. */
@@ -22,6 +23,8 @@ struct retention {
     bool is_over_limit;    /* The log that the oldest registration needs exceeds the limit. */
     bool needs_checkpoint; /* `saved` has changed. */
     struct instant update_at;
+
+    struct cluster_job jobs[JOB_KINDS];
 
     /* The state of former_replica.c. */
     bool is_tracking_replicas; /* This process has seen a registration. */

@@ -195,10 +195,6 @@ static bool parse_name_setting(const struct located_setting *p, struct bytes v, 
 static bool parse_path_setting(const struct located_setting *p, struct bytes v, char *out,
                                struct config_error *why)
 {
-    if (v.len == 0 && p->setting->may_be_empty) {
-        out[0] = 0;
-        return true;
-    }
     if (v.len == 0 || v.len > CONFIG_PATH_MAX || memchr(v.at, 0, v.len) != NULL)
         return config_error_set(why, "%s must be a path of 1 to %d bytes", p->location,
                                 CONFIG_PATH_MAX);
@@ -358,11 +354,25 @@ static bool parse_number_setting(struct config *c, const struct located_setting 
     return true;
 }
 
+/* Returns whether the value is a URL with an '@', whose secret the process list would show. */
+static bool has_url_credentials(struct bytes v)
+{
+    for (size_t i = 0; i + 3 < v.len; i++)
+        if (memcmp(v.at + i, "://", 3) == 0) return memchr(v.at + i, '@', v.len - i) != NULL;
+    return false;
+}
+
 static bool parse_setting_value(struct config *c, const struct located_setting *p, struct bytes v,
                                 struct config_error *why)
 {
     void *field = (char *)c + field_offsets[p->setting - settings];
 
+    if (v.len == 0 && p->setting->may_be_empty) {
+        *(char *)field = 0;
+        return true;
+    }
+    if (p->setting->reloads == RELOAD_JOBS && has_url_credentials(v))
+        return config_error_set(why, "%s must not contain a user or a password", p->location);
     switch (p->setting->kind) {
     case SETTING_IS_FIXED:
     case SETTING_IS_DERIVED: break;

@@ -13,6 +13,7 @@ static const char *const group_titles[SETTING_GROUPS] = {
     [SETTING_GROUP_STORAGE] = "Memory and storage",
     [SETTING_GROUP_CLIENTS] = "Clients",
     [SETTING_GROUP_CLUSTER] = "Timeouts and replication",
+    [SETTING_GROUP_JOBS] = "Continuous backup and standby",
     [SETTING_GROUP_LOGGING] = "Logging",
     [SETTING_GROUP_REDIS] = "Redis compatibility",
 };

@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "host/config/config_parse.h"
@@ -105,6 +106,31 @@ void config_load(struct config *c, int n, const char *const *args, struct config
     /* Without the file's settings, the remaining checks would report false errors. */
     if (is_complete) config_derive_and_validate(c, problems);
     derive_memory_defaults(c, problems);
+}
+
+bool config_load_changes(struct config *c, const bool may_change[SETTINGS],
+                         struct config_error *why)
+{
+    char value[CONFIG_PATH_MAX + 1];
+    struct config file;
+    struct stat st;
+
+    if (stat(c->config_file, &st) != 0 || !S_ISREG(st.st_mode)) return true;
+    struct config_problems *problems = calloc(1, sizeof *problems);
+    exit_unless_allocated(problems);
+    config_init_defaults(&file);
+    memcpy(file.config_file, c->config_file, sizeof file.config_file);
+    bool ok = load_config_file(&file, problems) && problems->n_errors == 0;
+    for (unsigned i = problems->n_listed; i-- > 0;)
+        if (problems->listed[i].is_error) config_error_set(why, "%s", problems->listed[i].text);
+    free(problems);
+    for (enum setting_id id = 0; ok && id < SETTINGS; id++) {
+        if (!may_change[id] || file.file_hashes[id] == c->file_hashes[id]) continue;
+        c->file_hashes[id] = file.file_hashes[id];
+        config_format_value_with_unit(&file, id, value, sizeof value);
+        ok = config_set_value(c, id, file.sources[id], bytes_of_str(value), why);
+    }
+    return ok;
 }
 
 /* Returns the first line of a secret file. A text file is decoded first. A binary secret

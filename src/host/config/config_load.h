@@ -21,6 +21,10 @@ static inline struct bytes secret_bytes(const struct secret *s)
  * validates the result. Adds every error and warning to `problems`. */
 void config_load(struct config *c, int n, const char *const *args,
                  struct config_problems *problems);
+/* Reads the config file again, and applies the changed lines of the settings for which `may_change`
+ * is set. A removed line restores the default. Does nothing without a regular config file. */
+MUST_USE bool config_load_changes(struct config *c, const bool may_change[SETTINGS],
+                                  struct config_error *why);
 /* Reads a password or cluster secret, which is the whole first line of a file, including
  * any spaces and quotes. On failure, returns false and writes an error message to
  * `why`. */

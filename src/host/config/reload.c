@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "base/utf8.h"
+#include "host/config/config_load.h"
 #include "host/config/text_file.h"
 #include "host/os/allocation.h"
 
@@ -16,6 +17,7 @@ static const char *const info_prefixes[RELOAD_KINDS] = {
     [RELOAD_TLS] = "tls",
     [RELOAD_PASSWORDS] = "password",
     [RELOAD_CLUSTER_SECRETS] = "cluster_secret",
+    [RELOAD_JOBS] = "jobs",
 };
 
 struct reload_group {
@@ -40,6 +42,8 @@ struct reload_run {
 
 struct reload {
     struct config config;
+    /* The settings of RELOAD_JOBS that no flag or variable has set at the start. */
+    bool follows_file[SETTINGS];
     const struct log *log;
     void (*wake)(void *ctx);
     void *wake_ctx;
@@ -60,7 +64,9 @@ static void *reload_thread_main(void *ctx)
     for (enum reload_kind k = 0; k < RELOAD_KINDS; k++) {
         const struct reloader *reloader = &r->groups[k].reloader;
         struct reload_result *result = &r->run.results[k];
-        if (result->is_included)
+        if (!result->is_included) continue;
+        if (k != RELOAD_JOBS || r->run.is_config_set ||
+            config_load_changes(&r->run.config, r->follows_file, &result->error))
             result->loaded = reloader->load(reloader->ctx, &r->run.config, &result->error);
     }
     atomic_store(&r->run.is_done, true);
@@ -136,10 +142,12 @@ static void finish_config_set_reload(struct reload *r)
 
 static void finish_reload_run(struct reload *r)
 {
-    if (r->run.is_config_set)
+    if (r->run.is_config_set) {
         finish_config_set_reload(r);
-    else
-        install_each_result(r);
+        return;
+    }
+    if (r->run.results[RELOAD_JOBS].loaded != NULL) r->config = r->run.config;
+    install_each_result(r);
 }
 
 /* ---- starting a run ---- */
@@ -318,6 +326,9 @@ struct reload *reload_new(const struct config *c, const struct log *log, void (*
 
     exit_unless_allocated(r);
     r->config = *c;
+    for (enum setting_id id = 0; id < SETTINGS; id++)
+        r->follows_file[id] = settings[id].reloads == RELOAD_JOBS &&
+                              c->sources[id].origin <= CONFIG_FROM_FILE;
     r->log = log;
     r->wake = wake;
     r->wake_ctx = ctx;

@@ -43,7 +43,9 @@ const struct registration *registration_find_oldest(const struct registration_se
     const struct registration *oldest = NULL;
 
     for (const struct registration *r = set->at; r < set->at + set->n; r++)
-        if (oldest == NULL || r->retain_from_ms < oldest->retain_from_ms) oldest = r;
+        if (strcmp(r->name.at, REGISTRATION_MIRROR_FROM) != 0 &&
+            (oldest == NULL || r->retain_from_ms < oldest->retain_from_ms))
+            oldest = r;
     return oldest;
 }
 

@@ -18,6 +18,10 @@ enum {
     REGISTRATION_STOPPED_MS = 20000,
 };
 
+/* The names of the jobs that the cluster runs itself (controller/retention/cluster_job.h). */
+#define REGISTRATION_BACKUP_TO "backup-to"
+#define REGISTRATION_MIRROR_FROM "mirror-from"
+
 enum registration_kind { REGISTRATION_BACKUP = 1, REGISTRATION_STANDBY };
 
 /* All times are Unix times in milliseconds. */
@@ -41,7 +45,8 @@ const struct registration *registration_find(const struct registration_set *set,
 bool registration_put(struct registration_set *set, const struct registration *r);
 /* Removes the registration with this name, if there is one. */
 void registration_remove(struct registration_set *set, struct bytes name);
-/* Returns the registration that needs the oldest log entries, or NULL if the set is empty. */
+/* Returns the registration that needs the oldest log entries, or NULL if none needs any.
+ * REGISTRATION_MIRROR_FROM reads another cluster, and so needs none. */
 const struct registration *registration_find_oldest(const struct registration_set *set);
 
 /* Returns "backup" or "standby". */

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Plans the changes that repeat the source's catalog on the target. See session.h. */
+#include "libclient/job_mode.h"
 #include "libclient/report.h"
 #include "meta/users.h"
 #include "mirror/feed/parse.h"
@@ -176,6 +177,7 @@ struct bytes standby_target_user(const struct mirror_options *options)
 {
     const struct cli_credentials *login = options->to.credentials;
 
+    if (job_mode_is_enabled()) return BYTES_OF(""); /* The admin socket needs no user. */
     return login != NULL && login->user != NULL ? bytes_of_str(login->user) : META_USER_DEFAULT;
 }
 
@@ -210,7 +212,8 @@ static void plan_user_deletions(struct session *s, struct bytes users)
     for (struct cursor in = cursor_of(buf_bytes(&old)); next_carried(&in, CARRIED_USER, &name);) {
         if (dump_find_user(users, name, &encoded)) continue;
         carried_set(&s->carried, CARRIED_USER, name, false);
-        if (!bytes_equal(name, standby_target_user(s->standby->options)))
+        if (!bytes_equal(name, standby_target_user(s->standby->options)) &&
+            !bytes_equal(name, META_USER_DEFAULT))
             plan_add_command(&s->journal.plan, WORDS(BYTES_OF("ACL"), BYTES_OF("DELUSER"), name));
     }
     buf_free(&old);

@@ -4,6 +4,8 @@
 #include <stdio.h>
 
 #include "base/minmax.h"
+#include "libclient/job_mode.h"
+#include "meta/registration/registration.h"
 #include "mirror/feed/parse.h"
 #include "mirror/standby/options.h"
 #include "mirror/standby/session.h"
@@ -160,6 +162,11 @@ static void report_to_source(struct session *s)
     (void)feed_reader_query(
         &s->feed.reader, s->problem[0] != 0 ? 6 : 5,
         (const char *const[]){"BACKUP", "REPORT", name, "standby", time, s->problem});
+    /* The target's status shows the job of its setting mirror-from. */
+    if (job_mode_is_enabled() && s->target.link.is_open)
+        (void)link_call(&s->target.link, 6,
+                        (const char *const[]){"BACKUP", "REPORT", REGISTRATION_MIRROR_FROM,
+                                              "standby", time, s->problem});
 }
 
 struct loop {

@@ -311,7 +311,8 @@ static enum mirror_result send_attempt(struct attempt *a)
 
     /* Try to survive the loss of that replica's disk. The mirror must not depend on a second
      * replica, so the reply is ignored. */
-    if (result == MIRROR_OK && a->has_lone_copy && a->t->link.n_servers > 1)
+    if (result == MIRROR_OK && a->has_lone_copy &&
+        (a->t->link.n_servers > 1 || a->t->link.has_unused_servers))
         (void)link_call(&a->t->link, 3, (const char *const[]){"WAIT", "1", REPLICA_WAIT_MS});
     return result == MIRROR_OK ? target_send_once(a->t, &a->multi) : result;
 }

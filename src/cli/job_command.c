@@ -1,0 +1,33 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements `sennit job`, which only a server runs (host/jobs/child.h):
+ *
+ *    sennit job SERVER_PID backup ...
+ *    sennit job SERVER_PID mirror ...
+ *    sennit job SERVER_PID check-directory EPOCH DIR */
+#include <signal.h>
+#include <string.h>
+#include <sys/prctl.h>
+#include <unistd.h>
+
+#include "backup/archive/archive.h"
+#include "base/text.h"
+#include "cli/cli.h"
+#include "libclient/job_mode.h"
+
+int command_job(int n, const char *const *args)
+{
+    int64_t number;
+
+    /* The server may have died before the first call. */
+    if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0 || n < 2 ||
+        !parse_i64(bytes_of_str(args[0]), &number) || number != getppid())
+        return usage_error("job: only a server runs this command; see the setting backup-to");
+    (void)prctl(PR_SET_NAME, "sennit-job");
+    job_mode_enable();
+    if (strcmp(args[1], "backup") == 0) return command_backup(n - 2, args + 2);
+    if (strcmp(args[1], "mirror") == 0) return command_mirror(n - 2, args + 2);
+    if (strcmp(args[1], "check-directory") != 0 || n != 4 ||
+        !parse_i64(bytes_of_str(args[2]), &number))
+        return usage_error("job: invalid arguments");
+    return archive_check_claimed(args[3], (uint64_t)number);
+}

@@ -52,7 +52,8 @@ tests:
       - {series: 'sennit_build_info{job="cache", instance="s3"}', values: 1 stale}
       - {series: 'up{job="node", instance="n1"}', values: 0x20}
     promql_expr_test:
-      - expr: &firing count by (alertname, job, instance, keyspace, name) (ALERTS{alertstate="firing"})
+      - expr: &firing >-
+          count by (alertname, job, instance, keyspace, name) (ALERTS{alertstate="firing"})
         eval_time: 1m
         exp_samples: []
       - expr: *firing

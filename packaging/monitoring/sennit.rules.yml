@@ -175,7 +175,7 @@ groups:
           summary: The last backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old.
           runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitbackupold
 
-      # Every server reports every job. A partitioned server misses reports, so the best value counts.
+      # Every server reports every job. A partitioned one misses reports, so take the minimum.
       - alert: SennitBackupStopped
         expr: min by (job, namespace, cluster, kind, name) (sennit_backup_report_age_seconds) > 60
         for: 2m
@@ -196,7 +196,8 @@ groups:
               sennit_backup_restorable_timestamp_seconds
             ) > 180
           )
-          unless min by (job, namespace, cluster, kind, name) (sennit_backup_report_age_seconds) > 60
+          unless
+          min by (job, namespace, cluster, kind, name) (sennit_backup_report_age_seconds) > 60
         for: 5m
         labels:
           severity: warning

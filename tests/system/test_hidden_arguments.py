@@ -19,14 +19,16 @@ OWN_SHOWN = set("""
     backup|begin backup|hold client|import conflicts failover keyspace|alter keyspace|cancel
     keyspace|check keyspace|create keyspace|digest keyspace|drop keyspace|feed keyspace|flush
     keyspace|health keyspace|info lock|list mirror|reset mirror|status mirror|swapdb mirror|written
-    server|activate server|drain server|remove server|replace shard|list backup|unregister""".split())
+    server|activate server|drain server|remove server|replace shard|list
+    backup|unregister""".split())
 OWN_HIDDEN = set("""
     acl|restore client|request fence lock|acquire lock|release lock|renew mirror|advance
     mirror|apply mirror|store mirror|write
     session|resume txdump txfilter txresult vdel vset backup|report""".split())
 OWN_WITH_ONLY_KEYS = set("""
     acl|dump backup|done backup|end backup|fix backup|next keyspace|list lock|info mirror|position
-    mirror|fence mirror|load server|init server|list session|token txsize vget backup|list""".split())
+    mirror|fence mirror|load server|init server|list session|token txsize vget
+    backup|list""".split())
 
 # The commands of Redis whose arguments are in the audit log.
 AUDITED = set("""

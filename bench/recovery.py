@@ -103,7 +103,7 @@ def measure_lag(run: Run, mirror: Mirror) -> Figures:
     mirror.lag_ms(writer)
     with writes(writer, SETS, run.keys, SET_RATE) as sets, \
             writes(writer, TRANSACTIONS, run.keys, TRANSACTION_RATE) as transactions:
-        lags = mirror.lags_ms(writer, run.times(3, 10))
+        lags = mirror.lags_ms(writer, run.times(3, 8))
     return {"rate": sets["rate"] + 2 * transactions["rate"], "p50": percentile(lags, 50),
             "max": lags[-1]}
 
@@ -264,7 +264,7 @@ def measure_writes(run: Run, cluster: Cluster) -> Figures:
 def behind_s(run: Run, cluster: Cluster, archive: Archive) -> float:
     """Returns the highest age of the newest restorable time. Listing takes CPU time, so this turn
     does not count for the rate."""
-    ages, end = [], time.monotonic() + run.times(3, 25)
+    ages, end = [], time.monotonic() + run.times(3, 22)
     with writes(cluster.wait_leader(), BACKUP_LOAD, run.keys):
         while time.monotonic() < end:
             time.sleep(0.25)
@@ -357,7 +357,7 @@ PARTS = (
     Part("backup", "raft", "a continuous backup of three servers to S3",
          {"sennit": three_servers}, keys=(10_000, 100_000), measures=(measure_backup,)),
     Part("restore", "raft", "a restore into one server, beside an import of the same keys",
-         {"sennit": lambda d: Sennit(d, 1, "MODE raft")}, keys=(10_000, 500_000),
+         {"sennit": lambda d: Sennit(d, 1, "MODE raft")}, keys=(10_000, 400_000),
          measures=(measure_restore,)),
 )
 

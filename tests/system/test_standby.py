@@ -3,6 +3,7 @@
 import contextlib
 import os
 import random
+import re
 import threading
 
 import pytest
@@ -184,6 +185,22 @@ def test_a_promotion_finishes_a_committed_journal(make_cluster):
     assert "finishing the last cut" in promote(b)
     assert b.ask("GET", "o:large") == value and b.ask("TTL", "o:large") > 0
     assert b.ask("MIRROR", "LOAD", "o:{1}journal/o") == b""
+
+
+@pytest.mark.long
+def test_a_promotion_that_finishes_a_journal_reports_one_time(pair):
+    a, b = pair
+    keyspace(a, "CREATE", "idle", "MODE", "raft")
+    keyspace(a, "CREATE", "x", "MODE", "multi")
+    with Link(b) as link, Mirror(a, link, "--all") as mirror:
+        mirror.wait_for("following the source", 3)
+        link.watch = Fault(b"MIRROR\r\n$5\r\nWRITE", "before", lambda: mirror)
+        assert a.ask("SET", "x:1", 1) == "OK"
+        mirror.wait()
+    output = promote(b)
+    times = re.findall(r"writes before (\S+)", output)
+    assert "finishing the last cut" in output and times == [times[0]] * 3, output
+    assert b.ask("GET", "x:1") == b"1"
 
 
 def test_the_old_keys_stay_promotable_during_a_new_snapshot(pair):

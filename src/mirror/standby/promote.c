@@ -22,6 +22,8 @@ struct promotion {
     const struct arg_list *names;
     uint32_t session;
     uint64_t journal_stamp, journal_since_ms; /* The last head that was seen, and since when. */
+    /* The session that committed the last abandoned journal, and the one that finished it here. */
+    uint32_t abandoning_session, finishing_session;
 };
 
 static struct target_keyspace *next_mirror(const struct promotion *p, uint64_t *at)
@@ -87,13 +89,16 @@ static enum mirror_result finish_abandoned_journal(struct promotion *p,
     struct target t;
     struct journal j = {0};
     enum mirror_result result = target_open(&t, &p->t->link.target);
+    const uint32_t session = p->session++;
 
-    if (result == MIRROR_OK) result = journal_open_by_name(&j, &t, k->record.journal, p->session++);
+    if (result == MIRROR_OK) result = journal_open_by_name(&j, &t, k->record.journal, session);
     if (result == MIRROR_OK && j.head.stamp != p->journal_stamp) {
         p->journal_stamp = j.head.stamp;
         p->journal_since_ms = clock_ms();
     } else if (result == MIRROR_OK && clock_ms() >= p->journal_since_ms + TAKEOVER_MS) {
         if (j.head.state == RECORD_IN_JOURNAL) mirror_print(k->name, "finishing the last cut");
+        p->abandoning_session = stamp_session(k->record.stamp);
+        p->finishing_session = session;
         result = j.head.state == RECORD_IN_JOURNAL
                      ? journal_finish(&j)
                      : target_set_error(&t, MIRROR_FAILED,
@@ -201,6 +206,14 @@ static enum mirror_result fence_mirrors(struct promotion *p)
 
 /* ---- promoting ---- */
 
+/* Returns the session of the mirror process that has planned the keyspace's record. */
+static uint32_t planning_session(const struct promotion *p, const struct target_keyspace *k)
+{
+    const uint32_t session = stamp_session(k->record.stamp);
+
+    return session == p->finishing_session ? p->abandoning_session : session;
+}
+
 /* A cut does not rewrite the records of idle keyspaces, so this uses the session's latest cut. */
 static int64_t find_cut_time(const struct promotion *p, const struct target_keyspace *k)
 {
@@ -209,7 +222,7 @@ static int64_t find_cut_time(const struct promotion *p, const struct target_keys
     int64_t time_ms = 0;
 
     for (uint64_t at = 0; (other = target_next(p->t, &at)) != NULL;)
-        if (stamp_session(other->record.stamp) == stamp_session(k->record.stamp) &&
+        if (planning_session(p, other) == planning_session(p, k) &&
             other->record.state == RECORD_PROMOTED && get_saved_state(other, &state))
             time_ms = max_i64(time_ms, state.cut_ms);
     return time_ms;

@@ -25,6 +25,9 @@ static const char help[] =
     "                           functions and users\n"
     "  --promote                stop the mirror and make the target writable, without\n"
     "                           contacting the source\n"
+    "  --compare                copy nothing; print the keys that differ, and exit\n"
+    "                           with 1 if there are any\n"
+    "  --json                   print the result of --compare as JSON\n"
     "  --resnapshot             if the source no longer has the next changes, take a\n"
     "                           new snapshot instead of stopping\n"
     "  --replace                start with a new snapshot, which replaces the data\n"
@@ -32,7 +35,8 @@ static const char help[] =
     "  --switch                 make the source read-only, wait for its last change,\n"
     "                           promote the target and exit\n"
     "  --timeout SECONDS        undo --switch if the last change has not arrived\n"
-    "                           after this time (default 30)\n"
+    "                           after this time (default 30); --compare waits as\n"
+    "                           long for a target that does not advance\n"
     "\n"
     "Connection to the source:\n"
     "  --from-user NAME         user to log in as\n"
@@ -95,6 +99,10 @@ static int check_choice_of_keyspaces(const struct side_options sides[2],
         (sides[0].address == NULL || sides[1].address == NULL || (keyspaces->n == 0 && !is_all)))
         return usage_error("mirror: --from, --to and a keyspace are required, or --all instead of "
                            "the keyspace; see `sennit mirror --help`");
+    if (o->compares && (promotes || o->is_switchover || o->may_replace || o->may_resnapshot))
+        return usage_error("mirror: --compare cannot be combined with --promote, --switch, "
+                           "--replace or --resnapshot");
+    if (o->prints_json && !o->compares) return usage_error("mirror: --json requires --compare");
     if (is_all && keyspaces->n > 0)
         return usage_error("mirror: --all cannot be combined with names of keyspaces");
     for (struct arg_list earlier = *keyspaces; --earlier.n >= 0;) {
@@ -118,6 +126,8 @@ static int parse_mirror_options(int n, const char *const *args, struct side_opti
         SIDE_OPTIONS("--to", &sides[1]),
         {"--all", .flag = &is_all},
         {"--promote", .flag = promotes},
+        {"--compare", .flag = &o->compares},
+        {"--json", .flag = &o->prints_json},
         {"--resnapshot", .flag = &o->may_resnapshot},
         {"--replace", .flag = &o->may_replace},
         {"--switch", .flag = &o->is_switchover},
@@ -130,8 +140,8 @@ static int parse_mirror_options(int n, const char *const *args, struct side_opti
     if (cli_parse_args(&syntax, n, args, &o->keyspaces) != 0) return 2;
     const int code = check_choice_of_keyspaces(sides, o, is_all, *promotes);
     if (code != 0) return code;
-    if (timeout != NULL && !o->is_switchover)
-        return usage_error("mirror: --timeout requires --switch");
+    if (timeout != NULL && !o->is_switchover && !o->compares)
+        return usage_error("mirror: --timeout requires --switch or --compare");
     if (timeout != NULL &&
         (!parse_i64(bytes_of_str(timeout), &seconds) || seconds < 1 || seconds > TIMEOUT_S_MAX))
         return usage_error("mirror: --timeout must be 1 to %d seconds", TIMEOUT_S_MAX);
@@ -156,5 +166,6 @@ int command_mirror(int n, const char *const *args)
     if (code != 0) return code;
     if (job_mode_is_enabled()) return mirror_run_job(&options);
     if (options.only_unregisters) return usage_error("mirror: only a server uses --unregister");
+    if (options.compares) return mirror_compare(&options);
     return promotes ? mirror_promote(&options) : mirror_run(&options);
 }

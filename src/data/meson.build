@@ -45,6 +45,7 @@ core_sources += files(
     'feed/change.c',
     'feed/change_reader.c',
     'feed/encoder.c',
+    'feed/hasher.c',
     'feed/portable_item.c',
     'keys/database.c',
     'keys/generic.c',

@@ -142,6 +142,33 @@ enum error_code feed_resolve_stream(const struct server *s, const struct client_
                : ERROR_NONE;
 }
 
+/* Parses one of the options of held.h. */
+static enum error_code parse_hash_option(struct bytes name, struct bytes value,
+                                         struct held_request *h)
+{
+    const bool wants_keys = bytes_equal_nocase(name, "keys");
+    const bool is_exact = bytes_equal_nocase(name, "exacthash");
+    int64_t n;
+
+    if (bytes_equal_nocase(name, "seed")) {
+        if (!parse_i64(value, &n)) return ERROR_NOT_INT;
+        h->options.seed = (uint64_t)n;
+        return ERROR_NONE;
+    }
+    if (h->output != 0) return ERROR_SYNTAX;
+    if (wants_keys || bytes_equal_nocase(name, "effects")) {
+        h->output = wants_keys ? HASHER_KEYS : HASHER_EFFECTS;
+        h->selection = value;
+        return value.len > ID_BYTES_MAX ? ERROR_SYNTAX : ERROR_NONE;
+    }
+    if (!is_exact && !bytes_equal_nocase(name, "hash")) return ERROR_SYNTAX;
+    if (!parse_i64(value, &n) || n < 0 || n > BUCKET_BITS_MAX) return ERROR_NOT_INT;
+    h->output = HASHER_RUNS;
+    h->options.bits = (uint32_t)n;
+    h->options.is_exact = is_exact;
+    return ERROR_NONE;
+}
+
 static enum error_code parse_option(struct bytes name, struct bytes value,
                                     struct feed_read_args *call)
 {
@@ -156,7 +183,7 @@ static enum error_code parse_option(struct bytes name, struct bytes value,
         call->epoch = (uint32_t)n;
         return ERROR_NONE;
     }
-    if (!bytes_equal_nocase(name, "count")) return ERROR_SYNTAX;
+    if (!bytes_equal_nocase(name, "count")) return parse_hash_option(name, value, &call->hashing);
     if (!parse_i64(value, &n)) return ERROR_NOT_INT;
     call->count = n > 0 && n < UINT32_MAX ? (uint32_t)n : UINT32_MAX;
     return ERROR_NONE;
@@ -216,6 +243,9 @@ void feed_execute_command(struct server *s, struct client_ctx *c, const struct c
         o = ERROR_FEED_VERSION;
     for (uint32_t i = 0; o == ERROR_NONE && i < call.n_streams; i++)
         o = feed_resolve_stream(s, c, command, call.names[i], &name, &shard);
+    if (o == ERROR_NONE && call.hashing.output != 0 &&
+        (call.n_streams > 1 || name.form != FEED_FULL))
+        o = ERROR_SYNTAX;
     if (o == ERROR_NONE && shard != NULL) keyspace_stats_of_group(s, shard->group)->feed_requests++;
     if (o == ERROR_NONE)
         feed_read_start(s, c, &call);

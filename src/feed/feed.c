@@ -74,6 +74,7 @@ void feed_sweep(struct server *s)
 {
     feed_reads_sweep(s);
     feed_snapshots_sweep(s);
+    feed_held_sweep(s, false);
 }
 
 void feed_free(struct server *s)
@@ -82,6 +83,7 @@ void feed_free(struct server *s)
 
     feed_jobs_free(s);
     feed_snapshots_free(s);
+    feed_held_sweep(s, true);
     hmap_free(&f->queries);
     hmap_free(&f->jobs);
     hmap_free(&f->jobs_by_group);

@@ -2,6 +2,7 @@ core_sources += files(
     'catalog.c',
     'command.c',
     'feed.c',
+    'held.c',
     'id.c',
     'info.c',
     'job.c',

@@ -36,6 +36,10 @@ struct feed_read {
     bool is_complete; /* The reply needs no further stream. */
     bool has_failed;  /* The reply is an error. */
 
+    bool is_hashing; /* The command has the option HASH. */
+    struct hash_options hash_options;
+    struct held_entry *held; /* The entry from which the reply is being built, or NULL. */
+
     /* The search for a replica that serves the current stream. */
     struct server_id leader_hint; /* The leader according to the last refusal. */
     uint32_t n_tries;
@@ -363,6 +367,54 @@ static void next_stream(struct feed_read *r)
     r->leader_hint.v = r->n_short = r->n_tries = r->next_server = 0;
 }
 
+/* ---- held entries ---- */
+
+static void hold_entry(struct server *s, struct feed_read *r, const struct feed_outcome *outcome,
+                       const struct external_section *external)
+{
+    r->held = held_entry_new(s, current_stream(r).name, r->hash_options, outcome->bytes, external);
+    if (r->held == NULL)
+        (void)task_fail(&r->task, ERROR_FEED_CORRUPT);
+    else
+        held_entry_begin_reply(r->held, HASHER_RUNS, BYTES_OF(""));
+}
+
+static void start_hashing(struct server *s, struct client_ctx *c, struct feed_read *r,
+                          const struct feed_read_args *call)
+{
+    struct held_entry *e = feed_held_take(s, c);
+
+    r->is_hashing = call->hashing.output == HASHER_RUNS;
+    r->hash_options = call->hashing.options;
+    r->count = 1;
+    if (!r->is_hashing && e != NULL && held_entry_matches(e, call->names[0], call->ids[0])) {
+        r->held = e;
+        held_entry_begin_reply(e, call->hashing.output, call->hashing.selection);
+        return;
+    }
+    held_entry_free(s, e);
+    if (!r->is_hashing) (void)task_fail(&r->task, ERROR_FEED_ID);
+}
+
+static bool reply_from_held_entry(struct server *s, struct feed_read *r)
+{
+    struct feed_outcome outcome = {.n = 1};
+    struct external_section external;
+    const enum hasher_result result = held_entry_step(r->held, &outcome.bytes, &external);
+
+    if (result == HASHER_MALFORMED) return fail_read(r, ERROR_FEED_CORRUPT);
+    if (result == HASHER_MORE) {
+        task_schedule_wakeup(s, s->now);
+        return false;
+    }
+    append_stream_entries(r, &outcome, &external);
+    feed_held_keep(s, r->task.reply->client_ctx, r->held);
+    r->held = NULL;
+    return finish_reply(r);
+}
+
+/* ---- outcomes ---- */
+
 void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_outcome *outcome,
                           const struct external_section *external)
 {
@@ -392,6 +444,8 @@ void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_o
         clear_reply(r);
         buf_put(&r->task.reply->bytes, outcome->bytes.at, outcome->bytes.len);
         r->has_failed = r->is_complete = true;
+    } else if (outcome->status == FEED_ENTRIES && r->is_hashing) {
+        hold_entry(s, r, outcome, external);
     } else if (outcome->status == FEED_ENTRIES) {
         append_stream_entries(r, outcome, external);
         next_stream(r);
@@ -442,7 +496,7 @@ static bool read_step(struct server *s, struct task *t)
     if (t->failure != ERROR_NONE) return fail_read(r, t->failure);
     if (r->unblock == UNBLOCK_ERROR) return fail_read(r, ERROR_UNBLOCKED);
     if (r->is_complete || r->unblock != UNBLOCK_NONE) return finish_reply(r);
-    return query_next_replica(s, r);
+    return r->held != NULL ? reply_from_held_entry(s, r) : query_next_replica(s, r);
 }
 
 static void read_end(struct server *s, struct task *t)
@@ -455,6 +509,7 @@ static void read_end(struct server *s, struct task *t)
     *r->prev_next = r->next;
     if (r->next != NULL) r->next->prev_next = r->prev_next;
     buf_free(&r->streams);
+    held_entry_free(s, r->held);
 }
 
 void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_read_args *call)
@@ -481,6 +536,7 @@ void feed_read_start(struct server *s, struct client_ctx *c, const struct feed_r
         buf_put_blob(&r->streams, call->names[i]);
         buf_put_blob(&r->streams, call->ids != NULL ? call->ids[i] : BYTES_OF(""));
     }
+    if (call->hashing.output != 0) start_hashing(s, c, r, call);
     task_start(s, &r->task);
 }
 
@@ -490,6 +546,7 @@ bool feed_unblock(struct server *s, struct client_ctx *c, enum unblock_reason wh
 {
     struct feed_read *r = c->feed_read;
 
+    if (why == UNBLOCK_DISCONNECTED) held_entry_free(s, feed_held_take(s, c));
     if (r == NULL || (why != UNBLOCK_DISCONNECTED && (!r->blocks || r->is_complete))) return false;
     r->unblock = why;
     cancel_query(s, r);

@@ -4,7 +4,7 @@
  * it. Queries change nothing, so a read repeats them freely after a failure. */
 #pragma once
 
-#include "feed/state.h"
+#include "feed/held.h"
 
 enum { FEED_BLOCK_NONE = -1, FEED_BLOCK_FOREVER = 0 };
 
@@ -14,6 +14,7 @@ struct feed_read_args {
     const struct bytes *names, *ids; /* `ids` is NULL for XINFO STREAM. */
     uint32_t n_streams, count, epoch;
     int64_t block_ms;
+    struct held_request hashing;
 };
 
 /* ---- read.c ---- */

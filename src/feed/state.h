@@ -7,13 +7,15 @@
 
 struct feed_read;
 struct feed_snapshot;
+struct held_entry;
 
 struct feed {
     uint64_t last_serial; /* The last number given to a query or a job. */
 
     /* The commands of this server's clients (read.h). */
     struct feed_read *reads;
-    struct hmap queries; /* Maps the serial of a query that awaits its outcome to its read. */
+    struct hmap queries;     /* Maps the serial of a query that awaits its outcome to its read. */
+    struct held_entry *held; /* See held.h. */
 
     /* The queries that this server's replicas execute (job.h). */
     struct hmap jobs;          /* Maps feed_job.last_serial to the job. */

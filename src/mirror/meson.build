@@ -1,4 +1,10 @@
 mirror_sources = files(
+    'diff/compare.c',
+    'diff/difference.c',
+    'diff/in_flight.c',
+    'diff/key_table.c',
+    'diff/report.c',
+    'diff/scanner.c',
     'feed/cluster_feed.c',
     'feed/parse.c',
     'feed/reader.c',
@@ -23,6 +29,7 @@ mirror_sources = files(
     'standby/promote.c',
     'standby/record.c',
     'standby/reshard.c',
+    'standby/resync.c',
     'standby/session.c',
     'standby/setup.c',
     'standby/source.c',

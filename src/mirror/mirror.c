@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "libclient/report.h"
+#include "mirror/diff/compare.h"
 #include "mirror/legacy/legacy.h"
 #include "mirror/standby/session.h"
 
@@ -90,6 +91,19 @@ int mirror_run(const struct mirror_options *options)
                   "without locks and keyspace changes; restart this command after the upgrade",
                   side);
     return legacy_mirror_run(options);
+}
+
+int mirror_compare(const struct mirror_options *options)
+{
+    bool is_source_new, is_target_new;
+
+    if (!probe_level(&options->from, "source", &is_source_new) ||
+        !probe_level(&options->to, "target", &is_target_new))
+        return 1;
+    if (is_source_new && is_target_new) return mirror_compare_clusters(options);
+    return print_problem(
+        "--compare requires feature level 5, which the %s lacks; finish its upgrade",
+        is_source_new ? "target" : "source");
 }
 
 int mirror_promote(const struct mirror_options *options)

@@ -11,7 +11,10 @@ struct mirror_options {
     struct cli_target from, to;
     struct arg_list keyspaces; /* Empty for the whole cluster. */
     bool may_resnapshot, may_replace, is_switchover, only_unregisters;
-    uint64_t timeout_ms; /* For how long a switchover may keep the source read-only. */
+    bool compares, prints_json;
+    /* For how long a switchover may keep the source read-only, or a comparison waits for a target
+     * that does not advance. */
+    uint64_t timeout_ms;
 };
 
 enum mirror_result {
@@ -28,6 +31,8 @@ int mirror_run(const struct mirror_options *options);
 int mirror_run_job(const struct mirror_options *options);
 /* Promotes the keyspaces of the target. Returns the exit code. */
 int mirror_promote(const struct mirror_options *options);
+/* Prints the keys in which the two clusters differ. Returns the exit code. */
+int mirror_compare(const struct mirror_options *options);
 
 /* Prints a line about a keyspace to stdout. */
 PRINTF_LIKE(2, 3) void mirror_print(const char *keyspace, const char *format, ...);

@@ -63,6 +63,7 @@ unit_tests = [
     ['data/float80', ['data/float80_test.c']],
     ['data/effect', ['data/effect_test.c']],
     ['data/feed/encoder', ['data/feed/encoder_test.c']],
+    ['data/feed/hasher', ['data/feed/hasher_test.c']],
     ['data/keys/generic', ['data/test_db.c', 'data/keys/generic_test.c']],
     ['data/collection/geohash', ['data/collection/geohash_test.c']],
     ['data/keys/scan', ['data/test_db.c', 'data/keys/scan_test.c']],

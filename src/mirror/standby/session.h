@@ -5,6 +5,7 @@
 
 #include <stdatomic.h>
 
+#include "mirror/diff/difference.h"
 #include "mirror/standby/journal.h"
 #include "mirror/standby/source.h"
 
@@ -20,9 +21,10 @@ struct standby {
     char stopped[CLI_ARGS_MAX][KEYSPACE_NAME_SIZE];
     uint32_t n_stopped;
     uint32_t last_session;
-    bool has_started;     /* A setup has succeeded. */
+    uint32_t n_failed_comparisons; /* In a row. */
+    bool has_started;              /* A setup has succeeded. */
     bool is_replacing;    /* --replace is given, and the new snapshot is not yet applied. */
-    bool needs_snapshots; /* A gap concerns all keyspaces. */
+    bool needs_snapshots; /* After a gap, all keyspaces are compared with the source. */
     bool has_rival;       /* Another process has just written. */
     bool is_standing_by;  /* This process has written nothing since it reported a rival. */
     bool has_failed;      /* A keyspace has stopped with an error. */
@@ -124,6 +126,14 @@ enum mirror_result session_read_source(struct session *s, int timeout_ms);
 
 /* Checks both sides, creates missing keyspaces, and starts the streams. */
 enum mirror_result session_set_up(struct session *s);
+
+/* ---- resync.c ---- */
+
+/* Compares a target keyspace with the source. If the result is MIRROR_OK but *out is not complete,
+ * the keyspace needs a whole snapshot. */
+enum mirror_result session_find_difference(struct session *s,
+                                           const struct difference_request *request,
+                                           struct difference *out);
 
 /* ---- admission.c ---- */
 

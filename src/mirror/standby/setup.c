@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "base/text.h"
 #include "mirror/feed/streams.h"
 #include "mirror/legacy/legacy.h"
@@ -18,6 +19,7 @@ struct member {
     char *policy; /* In the source's catalog, or empty. */
     enum keyspace_start start;
     bool was_writable;
+    struct difference difference; /* If it is complete, it replaces the snapshot. */
 };
 
 struct setup {
@@ -27,6 +29,7 @@ struct setup {
     struct buf members;          /* An array of struct member. */
     struct member *with_default; /* The member `default`, or NULL. */
     struct keyspace_state home;  /* The saved state of `default`, or zeros. */
+    size_t difference_bytes;
 };
 
 #define FOR_MEMBERS(u, m)                                                                          \
@@ -311,23 +314,49 @@ static bool add_stream(struct setup *u, const struct followed_keyspace *k,
     return true;
 }
 
-static bool add_snapshot_streams(struct setup *u, const struct followed_keyspace *k)
+/* Encodes the source's streams of a keyspace, at the id that starts a snapshot. */
+static bool list_snapshot_streams(const struct setup *u, struct bytes keyspace, struct buf *out)
 {
     struct bytes list = row_get_text(u->catalog.fields, "streams");
     struct stream_name_parts name;
     struct feed_successor item;
-    bool ok = true;
 
-    while (ok && feed_parse_next_successor(&list, &item) &&
-           (ok = parse_feed_stream_name(item.stream, &name))) {
+    while (feed_parse_next_successor(&list, &item)) {
+        if (!parse_feed_stream_name(item.stream, &name)) return false;
         const struct saved_stream saved = {item.stream,
                                            item.first_slot,
                                            item.last_slot,
                                            find_epoch(u, name.shard),
                                            {.id = BYTES_OF("0"), .floor_ms = INT64_MAX}};
-        if (bytes_equal(name.keyspace, bytes_of_str(k->name))) ok = add_stream(u, k, &saved, true);
+        if (bytes_equal(name.keyspace, keyspace)) saved_stream_encode(out, &saved);
     }
+    return true;
+}
+
+static bool add_snapshot_streams(struct setup *u, const struct followed_keyspace *k)
+{
+    struct buf streams = buf_new(&u->s->mem);
+    struct saved_stream saved;
+    bool ok = list_snapshot_streams(u, bytes_of_str(k->name), &streams);
+
+    for (struct cursor in = cursor_of(buf_bytes(&streams)); ok && saved_stream_next(&in, &saved);)
+        ok = add_stream(u, k, &saved, true);
+    buf_free(&streams);
     return ok;
+}
+
+/* Continues the streams after the snapshots that the difference stands for. */
+static bool add_compared_streams(struct setup *u, const struct difference *d)
+{
+    struct saved_stream saved;
+
+    for (struct cursor in = cursor_of(buf_bytes(&d->streams)); saved_stream_next(&in, &saved);) {
+        struct followed_stream *stream = session_resume_stream(u->s, &saved);
+        if (stream == NULL) return false;
+        /* The feed must know whether a snapshot of `default` was taken after an ADOPT. */
+        stream->source->snapshot_ms = saved.position.floor_ms - 1;
+    }
+    return true;
 }
 
 /* Version 0.3.0 copied each shard by itself, so only a cut after now includes all its changes. */
@@ -383,6 +412,7 @@ static bool start_member(struct setup *u, const struct member *m)
     k->is_copying = starts_with_snapshot(m);
     k->is_dirty = true;
     if (u->with_default != NULL) carried_set(&u->s->carried, CATALOG_KEYSPACE, name, true);
+    if (m->difference.is_complete) return add_compared_streams(u, &m->difference);
     return k->is_copying ? add_snapshot_streams(u, k) : add_cursor_streams(u, k, m->copy);
 }
 
@@ -431,6 +461,46 @@ static bool must_recreate(const struct member *m)
              options_have_prefix(name, m->policy) != options_have_prefix(name, own)));
 }
 
+static enum mirror_result find_difference(struct setup *u, struct member *m)
+{
+    const struct difference *d = &m->difference;
+    struct buf streams = buf_new(&u->s->mem);
+    struct difference_request request = {.keyspace = bytes_of_str(m->copy->name),
+                                         .is_leaderless = !m->copy->has_leader,
+                                         .bytes_max = DIFFERENCE_BYTES_MAX - u->difference_bytes};
+    enum mirror_result result = MIRROR_OK;
+
+    if (list_snapshot_streams(u, request.keyspace, &streams) && streams.len > 0) {
+        request.streams = buf_bytes(&streams);
+        result = session_find_difference(u->s, &request, &m->difference);
+    }
+    u->difference_bytes = min_u64(u->difference_bytes + d->deletes.len + d->effects.len,
+                                  DIFFERENCE_BYTES_MAX);
+    buf_free(&streams);
+    return result;
+}
+
+static enum mirror_result find_differences(struct setup *u)
+{
+    enum mirror_result result = MIRROR_OK;
+
+    FOR_MEMBERS(u, m)
+    if (result == MIRROR_OK && m->start == START_REPLACE && m->copy->has_keys && !must_recreate(m))
+        result = find_difference(u, m);
+    if (result == MIRROR_OK) u->p->n_failed_comparisons = 0;
+    return result;
+}
+
+/* Plans the deletes that take the place of the flush. Unlike a flush, they do not make the target
+ * forget that clients have written to it. */
+static void plan_deletes(struct buf *plan, const struct member *m)
+{
+    buf_put(plan, m->difference.deletes.at, m->difference.deletes.len);
+    if (m->copy->was_written)
+        plan_add_command(plan,
+                         WORDS(BYTES_OF("MIRROR"), BYTES_OF("RESET"), bytes_of_str(m->copy->name)));
+}
+
 /* A keyspace that the operator has created with MIRROR yes keeps its options. */
 static void plan_options(struct setup *u, const struct member *m, struct followed_keyspace *k)
 {
@@ -449,7 +519,7 @@ static void plan_options(struct setup *u, const struct member *m, struct followe
  * be created only when `default` has no key with its prefix, and when its database is free. */
 static void plan_preparation(struct setup *u, enum keyspace_start start)
 {
-    enum { EMPTY, ALTER, CREATE, N_STEPS };
+    enum { EMPTY, ALTER, CREATE, FILL, N_STEPS };
     struct buf *plan = &u->s->journal.plan;
 
     for (int step = EMPTY; step < N_STEPS; step++)
@@ -459,7 +529,11 @@ static void plan_preparation(struct setup *u, enum keyspace_start start)
             struct followed_keyspace *k = session_find_keyspace(u->s, op.keyspace);
             const bool can_drop = u->with_default != NULL && must_recreate(m);
             if (m->start != start) continue;
-            if (step == EMPTY && (can_drop || m->copy->has_keys || m->copy->was_written))
+            if (step == FILL && m->difference.is_complete)
+                buf_put(plan, m->difference.effects.at, m->difference.effects.len);
+            if (step == EMPTY && m->difference.is_complete)
+                plan_deletes(plan, m);
+            else if (step == EMPTY && (can_drop || m->copy->has_keys || m->copy->was_written))
                 op.kind = can_drop ? OP_DROP : OP_FLUSH;
             if (step == ALTER && m->copy->exists && !can_drop) plan_options(u, m, k);
             if (step == CREATE && k != NULL && (can_drop || !m->copy->exists)) op.kind = OP_CREATE;
@@ -507,15 +581,19 @@ static enum mirror_result prepare_target(struct setup *u)
 enum mirror_result session_set_up(struct session *s)
 {
     static enum mirror_result (*const steps[])(struct setup * u) = {
-        open_source,     check_clusters, list_members,   open_journal,  stand_by,
-        finish_journals, admit_members,  create_members, start_streams, prepare_target};
+        open_source,    check_clusters,  list_members,  open_journal,
+        stand_by,       finish_journals, admit_members, find_differences,
+        create_members, start_streams,   prepare_target};
     struct setup u = {.s = s, .p = s->standby, .members = buf_new(&s->mem)};
     enum mirror_result result = MIRROR_OK;
 
     for (size_t i = 0; result == MIRROR_OK && i < sizeof steps / sizeof *steps; i++)
         result = steps[i](&u);
     FOR_MEMBERS(&u, m)
-    free(m->policy);
+    {
+        free(m->policy);
+        difference_free(&m->difference);
+    }
     buf_free(&u.members);
     owned_reply_free(&u.catalog.reply);
     u.p->has_started |= result == MIRROR_OK;

@@ -182,8 +182,10 @@ static void handle_gap(struct session *s, struct followed_stream *stream)
     }
     mirror_print(stream->keyspace_name, "starting a new snapshot, because shard %u replied %s",
                  stream->source->feed->shard, stream->gap);
-    if (k != NULL && !k->is_copying) mirror_print(k->name, "copying a snapshot");
-    if (k != NULL) k->is_copying = true;
+    if (k == NULL || k->is_copying) return;
+    /* The next session transfers only the difference. */
+    s->standby->needs_snapshots = true;
+    (void)session_fail(s, NULL, MIRROR_RETRY, "%s", "");
 }
 
 static enum mirror_result handle_feed_end(struct session *s)

@@ -1,0 +1,37 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Compares the keys of a keyspace in two clusters, while the source takes writes.
+ *
+ * The hashes of the buckets select the *suspects*. A *round* marks the source's logs, waits for the
+ * target to pass that mark, lists the suspects on both sides, and then reads the logs from the mark
+ * (in_flight.h). A key is equal if any round finds it equal. It differs if two rounds find a
+ * mismatch without a change. One round is not enough, because a key may expire between the two
+ * readings, and a replica of MODE multi may lack a write. */
+#pragma once
+
+#include "mirror/diff/in_flight.h"
+
+enum { COMPARE_LISTED_MAX = 1000 };
+
+struct comparer {
+    struct mem mem;
+    struct scanner sides[N_SIDES];
+    struct target target;
+    char catalog_name[64]; /* The source's. */
+    uint64_t timeout_ms;
+    bool is_stalled; /* The mirror has not advanced for `timeout_ms`. */
+    const char *error;
+};
+
+struct comparison {
+    bool exists[N_SIDES];
+    uint64_t n_different;
+    uint64_t n_changing; /* Keys that have changed in too many rounds to be compared. */
+    bool is_cut_short;   /* The search has stopped, because COMPARE_LISTED_MAX keys differ. */
+    struct buf listed;   /* For the first keys that differ: u8 enum key_difference, blob key. */
+};
+
+/* Fills *out, whose buffer must be initialized. Returns false after setting c->error. */
+MUST_USE bool compare_keyspace(struct comparer *c, struct bytes keyspace, struct comparison *out);
+
+/* Implements mirror_compare() at feature level 5 (report.c). */
+int mirror_compare_clusters(const struct mirror_options *options);

@@ -1,0 +1,198 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Marks the source's logs, and reads them from a mark. See in_flight.h. */
+#include "mirror/diff/in_flight.h"
+
+#include "base/hash.h"
+#include "base/minmax.h"
+#include "base/text.h"
+#include "mirror/feed/parse.h"
+#include "mirror/standby/session.h"
+
+enum { POLL_MS = 100, TIMELESS_ENTRIES_MAX = 500 };
+
+/* ---- marks ---- */
+
+static const struct resp_value *read_end(struct scanner *source, struct bytes name)
+{
+    const struct resp_value *list = scanner_read(source, name, BYTES_OF("$"), NULL, 0);
+
+    return list != NULL ? list + 1 : NULL;
+}
+
+static void set_id(struct buf *id, const struct resp_value *entry)
+{
+    const struct bytes text = value_text(value_array_at(entry, 0));
+
+    id->len = 0;
+    buf_put(id, text.at, text.len);
+}
+
+static int64_t get_latest_time(const struct resp_value *entry)
+{
+    static const char *const names[] = {"commit", "closed", "promised"};
+    int64_t time_ms, latest_ms = 0;
+
+    for (size_t i = 0; i < sizeof names / sizeof *names; i++)
+        if (parse_i64(row_get_text(value_array_at(entry, 1), names[i]), &time_ms))
+            latest_ms = max_i64(latest_ms, time_ms);
+    return latest_ms;
+}
+
+/* The entry for the id `$` may lack a time, so the time comes from a later entry. */
+static bool mark_stream(struct scanner *source, struct bytes name, struct buf *id,
+                        struct log_mark *mark)
+{
+    const struct bytes options[] = {BYTES_OF("COUNT"), BYTES_OF("1"), BYTES_OF("BLOCK"),
+                                    BYTES_OF("20")};
+    const struct resp_value *entry = read_end(source, name);
+
+    if (entry == NULL) return false;
+    set_id(id, entry);
+    buf_put_blob(&mark->positions, name);
+    buf_put_blob(&mark->positions, buf_bytes(id));
+    for (int n = 0; get_latest_time(entry) == 0; n++) {
+        if (n == TIMELESS_ENTRIES_MAX)
+            return scanner_fail(source, "a shard reports no commit time");
+        const struct resp_value *list = scanner_read(source, name, buf_bytes(id), options, 4);
+        if (list == NULL) return false;
+        set_id(id, entry = list + 1);
+    }
+    mark->time_ms = max_i64(mark->time_ms, get_latest_time(entry));
+    return true;
+}
+
+bool log_mark_set(struct scanner *source, const struct keyspace_summary *k, struct log_mark *mark)
+{
+    struct buf id = buf_new(source->mem);
+    struct bytes name;
+    bool ok = true;
+
+    mark->positions.len = 0;
+    mark->time_ms = 0;
+    for (struct cursor in = cursor_of(buf_bytes(&k->streams)); ok && get_blob(&in, &name);)
+        ok = mark_stream(source, name, &id, mark);
+    buf_free(&id);
+    return ok;
+}
+
+/* ---- waiting ---- */
+
+/* Sets *cut_ms to the time of the keyspace's cut, 0 if that time is not known yet, or INT64_MAX if
+ * the keyspace does not mirror the source. */
+static bool load_cut_time(struct target *t, struct target_keyspace *k, struct bytes catalog_name,
+                          int64_t *cut_ms)
+{
+    struct keyspace_state state;
+    bool has_changed = false;
+
+    *cut_ms = INT64_MAX;
+    if (!k->is_mirror) return true;
+    if (target_reload_record(t, k, &has_changed) != MIRROR_OK) return false;
+    if (k->record.state == RECORD_IN_JOURNAL || k->record.state == RECORD_LOADING)
+        *cut_ms = 0;
+    else if (k->record.state == RECORD_AT_CUT && get_saved_state(k, &state) &&
+             bytes_equal(state.catalog_name, catalog_name))
+        *cut_ms = state.cut_ms;
+    return true;
+}
+
+enum wait_result log_mark_await(const struct log_mark *mark, struct target *t,
+                                struct bytes keyspace, struct bytes catalog_name,
+                                uint64_t timeout_ms)
+{
+    struct target_keyspace *k;
+    bool has_moved = false;
+    int64_t cut_ms;
+
+    t->deadline_ms = clock_ms() + timeout_ms;
+    if (target_get(t, keyspace, &k) != MIRROR_OK || target_refresh(t, k, &has_moved) != MIRROR_OK)
+        return WAIT_FAILED;
+    /* A mirror of `default` may be about to create the keyspace. */
+    if (!k->exists && target_get(t, BYTES_OF("default"), &k) != MIRROR_OK) return WAIT_FAILED;
+    for (uint64_t stamp = k->record.stamp; clock_ms() < t->deadline_ms; sleep_ms(POLL_MS)) {
+        if (!load_cut_time(t, k, catalog_name, &cut_ms)) return WAIT_FAILED;
+        if (cut_ms > mark->time_ms) return WAIT_PASSED;
+        if (k->record.stamp != stamp) t->deadline_ms = clock_ms() + timeout_ms;
+        stamp = k->record.stamp;
+    }
+    return WAIT_STALLED;
+}
+
+/* ---- changes ---- */
+
+static void mark_key(struct key_table *keys, struct bytes key)
+{
+    struct key_row *row = key_table_find(keys, key);
+
+    if (row != NULL) row->has_changed = true;
+}
+
+static void mark_effects(struct key_table *keys, struct bytes effects, bool *is_idle)
+{
+    struct key_row *row;
+    struct effect e;
+
+    for (struct cursor in = cursor_of(effects); effect_decode(&in, &e) == EFFECT_OK;) {
+        if ((e.flags & EFFECT_SYSTEM) != 0) continue;
+        *is_idle = false;
+        if (e.kind != EFFECT_FLUSH) mark_key(keys, e.key);
+        if (e.kind == EFFECT_RENAME) mark_key(keys, e.value);
+        for (uint64_t at = 0; e.kind == EFFECT_FLUSH && (row = key_table_next(keys, &at)) != NULL;)
+            row->has_changed = true;
+    }
+}
+
+struct log_reading {
+    struct bytes name;
+    /* The ids of MODE multi and paxos have no order. Their logs end at an entry with a time. */
+    bool has_leader;
+    struct buf id, end_id;
+};
+
+static bool read_log(struct scanner *source, struct log_reading *r, struct key_table *keys,
+                     bool *is_idle)
+{
+    const struct bytes options[] = {BYTES_OF("COUNT"), BYTES_OF("10000")};
+    const struct resp_value *entry = read_end(source, r->name);
+    bool is_at_end = false;
+
+    if (entry == NULL) return false;
+    set_id(&r->end_id, entry);
+    while (!is_at_end) {
+        const struct resp_value *list = scanner_read(source, r->name, buf_bytes(&r->id), options,
+                                                     2);
+        if (list == NULL) return false;
+        entry = list + 1;
+        for (uint32_t i = 0; i < list->n; i++, entry += entry->span) {
+            const struct resp_value *fields = value_array_at(entry, 1);
+            if (row_get_text(fields, "next").len > 0)
+                return scanner_fail(source, "the keyspace was resharded or dropped");
+            mark_effects(keys, row_get_text(fields, "effects"), is_idle);
+            set_id(&r->id, entry);
+            is_at_end = r->has_leader
+                            ? feed_id_compare(buf_bytes(&r->id), buf_bytes(&r->end_id)) >= 0
+                            : row_get_text(fields, "commit").len > 0;
+        }
+    }
+    return true;
+}
+
+bool log_mark_find_changes(struct scanner *source, const struct keyspace_summary *k,
+                           const struct log_mark *mark, struct key_table *keys, bool *is_idle)
+{
+    struct log_reading r = {.has_leader = k->has_leader};
+    struct cursor in = cursor_of(buf_bytes(&mark->positions));
+    struct bytes id;
+    bool ok = true;
+
+    *is_idle = true;
+    r.id = r.end_id = buf_new(source->mem);
+    while (ok && get_blob(&in, &r.name) && get_blob(&in, &id)) {
+        r.id.len = 0;
+        buf_put(&r.id, id.at, id.len);
+        ok = read_log(source, &r, keys, is_idle);
+    }
+    buf_free(&r.id);
+    buf_free(&r.end_id);
+    return ok;
+}

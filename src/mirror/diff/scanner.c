@@ -1,0 +1,333 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Sends the requests of a scan. See scanner.h. */
+#include "mirror/diff/scanner.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "base/hash.h"
+#include "base/minmax.h"
+#include "base/text.h"
+#include "host/os/entropy.h"
+#include "mirror/mirror.h"
+#include "resp/reply.h"
+
+enum {
+    BUCKET_KEYS = 16,
+    OPTIONS_MAX = 8,
+    REPLY_TIMEOUT_MS = 70000, /* A snapshot may wait a minute for its checkpoint. */
+    RETRY_LIMIT_MS = 20000,
+    RETRY_PAUSE_MS = 100,
+};
+#define REPLY_MAX_BYTES ((size_t)4 << 30)
+
+bool scanner_fail(struct scanner *c, const char *format, ...)
+{
+    char text[LINK_ERROR_MAX];
+    va_list args;
+
+    va_start(args, format);
+    vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    snprintf(c->error, sizeof c->error, "%s: %s", c->side == SIDE_SOURCE ? "source" : "target",
+             text);
+    return false;
+}
+
+static bool fail_as_unexpected(struct scanner *c)
+{
+    c->is_hopeless = true;
+    return scanner_fail(c, "unexpected reply; the server may run an incompatible version");
+}
+
+bool scanner_open(struct scanner *c, struct mem *mem, enum side side,
+                  const struct cli_target *address)
+{
+    *c = (struct scanner){.mem = mem, .side = side};
+    /* A user who may not run CLUSTER NODES can still read through one server. */
+    if (link_open(&c->link, address, REPLY_TIMEOUT_MS) || c->link.is_open) return true;
+    c->is_hopeless = c->link.is_denied;
+    return scanner_fail(c, "%s", c->link.is_denied ? c->link.error : c->link.client.error);
+}
+
+void scanner_close(struct scanner *c)
+{
+    link_close(&c->link);
+}
+
+/* ---- commands ---- */
+
+static const struct resp_value *send_once(struct scanner *c, struct bytes request)
+{
+    struct cluster_link *l = &c->link;
+    const struct resp_value *reply;
+
+    if (!l->is_open && !link_reconnect(l)) {
+        (void)scanner_fail(c, "%s", l->error);
+        return NULL;
+    }
+    l->client.reply_max = REPLY_MAX_BYTES;
+    if (resp_client_send(&l->client, request) && resp_client_receive(&l->client, &reply))
+        return reply;
+    (void)scanner_fail(c, "%s", l->client.error);
+    return NULL;
+}
+
+/* Returns the reply, which may be a permanent error. */
+static const struct resp_value *call(struct scanner *c, const struct bytes *args, uint32_t n_args)
+{
+    const struct retry retry = retry_begin(RETRY_LIMIT_MS, RETRY_PAUSE_MS);
+    struct buf request = buf_new(c->mem);
+    struct reply out = {&request, 2};
+    const struct resp_value *reply;
+
+    reply_array(&out, n_args);
+    for (uint32_t i = 0; i < n_args; i++)
+        reply_bulk(&out, args[i]);
+    do {
+        if (c->on_progress != NULL) c->on_progress(c->context);
+        reply = send_once(c, buf_bytes(&request));
+        if (reply != NULL && reply->kind == VALUE_ERROR)
+            (void)scanner_fail(c, "%.*s", (int)reply->text.len, (const char *)reply->text.at);
+        if (reply != NULL && is_transient_or_full_error(reply)) reply = NULL;
+        if (reply == NULL) mirror_avoid_server(&c->link);
+    } while (reply == NULL && retry_wait(&retry));
+    buf_free(&request);
+    c->is_hopeless |= reply != NULL && has_error_code(reply, "NOPERM");
+    return reply;
+}
+
+static bool is_pair(const struct resp_value *v)
+{
+    return v->kind == VALUE_ARRAY && v->n == 2;
+}
+
+static bool is_entry_list(const struct resp_value *list)
+{
+    const struct resp_value *entry = list + 1;
+
+    if (list->kind != VALUE_ARRAY || list->n == 0) return false;
+    for (uint32_t i = 0; i < list->n; i++, entry += entry->span)
+        if (!is_pair(entry)) return false;
+    return true;
+}
+
+const struct resp_value *scanner_read(struct scanner *c, struct bytes name, struct bytes id,
+                                      const struct bytes *options, uint32_t n_options)
+{
+    struct bytes args[OPTIONS_MAX + 4] = {BYTES_OF("XREAD")};
+    uint32_t n = 1;
+
+    check(n_options <= OPTIONS_MAX);
+    for (uint32_t i = 0; i < n_options; i++)
+        args[n++] = options[i];
+    args[n++] = BYTES_OF("STREAMS");
+    args[n++] = name;
+    args[n++] = id;
+    const struct resp_value *reply = call(c, args, n);
+    if (reply == NULL || reply->kind == VALUE_ERROR) return NULL;
+    if (reply->kind == VALUE_ARRAY && reply->n == 1 && is_pair(reply + 1) &&
+        is_entry_list(value_array_at(reply + 1, 1)))
+        return value_array_at(reply + 1, 1);
+    (void)fail_as_unexpected(c);
+    return NULL;
+}
+
+/* ---- keyspaces ---- */
+
+static const struct resp_value *ask_about(struct scanner *c, const char *container,
+                                          const char *verb, struct bytes keyspace)
+{
+    return call(c, (const struct bytes[]){bytes_of_str(container), bytes_of_str(verb), keyspace},
+                3);
+}
+
+uint64_t scanner_estimate_keys(struct scanner *c, struct bytes keyspace)
+{
+    const struct resp_value *list = ask_about(c, "SHARD", "LIST", keyspace);
+    uint64_t sum = 0, shard = 0, most = 0;
+
+    c->is_hopeless = false;
+    if (list == NULL || list->kind != VALUE_ARRAY) return 0;
+    for (const struct resp_value *row = list + 1; row < list + list->span; row += row->span) {
+        if (row_get_count(row, "shard") != shard) {
+            sum += most;
+            most = 0;
+        }
+        shard = row_get_count(row, "shard");
+        most = max_u64(most, row_get_count(row, "keys"));
+    }
+    return sum + most;
+}
+
+bool scanner_describe(struct scanner *c, struct bytes keyspace, struct keyspace_summary *out)
+{
+    const struct resp_value *reply = ask_about(c, "KEYSPACE", "INFO", keyspace);
+
+    *out = (struct keyspace_summary){.streams = out->streams};
+    out->streams.len = 0;
+    if (reply == NULL) return false;
+    if (reply->kind == VALUE_ERROR) return has_error_code(reply, "NOKEYSPACE");
+    const struct bytes mode = row_get_text(reply, "mode");
+    out->exists = true;
+    out->has_leader = bytes_equal(mode, BYTES_OF("raft")) || bytes_equal(mode, BYTES_OF("primary"));
+    reply = ask_about(c, "KEYSPACE", "FEED", keyspace);
+    if (reply == NULL || reply->kind == VALUE_ERROR) return false;
+    if (reply->kind != VALUE_ARRAY || reply->n == 0) return fail_as_unexpected(c);
+    for (uint32_t i = 0; i < reply->n; i++) {
+        const struct bytes name = value_text(reply + 1 + i);
+        buf_put_varint(&out->streams, name.len + strlen(":full"));
+        buf_put(&out->streams, name.at, name.len);
+        buf_putf(&out->streams, ":full");
+    }
+    return true;
+}
+
+struct hash_options hash_options_for(uint64_t n_keys, bool is_exact)
+{
+    struct hash_options o = {.seed = entropy_u64() >> 1, .is_exact = is_exact};
+
+    while (o.bits < BUCKET_BITS_MAX && n_keys > (uint64_t)BUCKET_KEYS * bucket_count(o.bits))
+        o.bits++;
+    return o;
+}
+
+/* ---- one snapshot ---- */
+
+struct scan scan_new(struct mem *mem, struct bytes name, uint32_t epoch)
+{
+    struct scan s = {.name = name, .epoch = epoch};
+
+    s.id = s.run_storage = s.selection = buf_new(mem);
+    buf_put_u8(&s.id, '0');
+    return s;
+}
+
+void scan_free(struct scan *s)
+{
+    buf_free(&s->id);
+    buf_free(&s->run_storage);
+    buf_free(&s->selection);
+}
+
+static bool decode_runs(struct scanner *c, struct scan *s, struct bytes encoded)
+{
+    struct hashed_run run = {0};
+
+    s->run_storage.len = s->selection.len = s->n_runs = 0;
+    for (struct cursor in = cursor_of(encoded); cursor_remaining(&in) > 0; s->n_runs++) {
+        if (!hashed_run_next(&in, &run) ||
+            (run.bucket != BUCKET_NONE && run.bucket >= bucket_count(c->options.bits)))
+            return fail_as_unexpected(c);
+        buf_put(&s->run_storage, &run, sizeof run);
+    }
+    s->runs = (struct hashed_run *)(void *)s->run_storage.at;
+    return true;
+}
+
+static struct bytes format_number(char text[I64_TEXT_MAX], uint64_t n)
+{
+    return (struct bytes){(const uint8_t *)text, format_i64(text, (int64_t)n)};
+}
+
+bool scan_next_entry(struct scanner *c, struct scan *s)
+{
+    char bits[I64_TEXT_MAX], seed[I64_TEXT_MAX], epoch[I64_TEXT_MAX];
+    const struct bytes options[] = {bytes_of_str(c->options.is_exact ? "EXACTHASH" : "HASH"),
+                                    format_number(bits, c->options.bits),
+                                    BYTES_OF("SEED"),
+                                    format_number(seed, c->options.seed),
+                                    BYTES_OF("EPOCH"),
+                                    format_number(epoch, s->epoch)};
+    const bool is_first = bytes_equal(buf_bytes(&s->id), BYTES_OF("0"));
+    const struct resp_value *list = scanner_read(c, s->name, buf_bytes(&s->id), options, 6);
+
+    if (list == NULL) return false;
+    const struct bytes id = value_text(value_array_at(list + 1, 0));
+    const struct resp_value *fields = value_array_at(list + 1, 1);
+    if (!is_first && bytes_equal(row_get_text(fields, "snapshot"), BYTES_OF("begin")))
+        return scanner_fail(c, "a snapshot was interrupted, for example by a failover");
+    s->id.len = 0;
+    buf_put(&s->id, id.at, id.len);
+    if (!parse_i64(row_get_text(fields, "commit"), &s->commit_ms)) s->commit_ms = 0;
+    return decode_runs(c, s, row_get_text(fields, "effects"));
+}
+
+void scan_select_run(struct scan *s, size_t i)
+{
+    while (s->selection.len <= i / 8)
+        buf_put_u8(&s->selection, 0);
+    s->selection.at[i / 8] |= (uint8_t)(1 << i % 8);
+}
+
+bool scan_fetch_selected(struct scanner *c, struct scan *s, enum hasher_output output,
+                         struct bytes *out)
+{
+    const struct bytes options[] = {bytes_of_str(output == HASHER_KEYS ? "KEYS" : "EFFECTS"),
+                                    buf_bytes(&s->selection)};
+
+    *out = BYTES_OF("");
+    if (s->selection.len == 0) return true;
+    const struct resp_value *list = scanner_read(c, s->name, buf_bytes(&s->id), options, 2);
+    if (list != NULL) *out = row_get_text(value_array_at(list + 1, 1), "effects");
+    return list != NULL;
+}
+
+/* ---- whole keyspaces ---- */
+
+static bool sum_stream(struct scanner *c, struct scan *s, uint64_t *sums)
+{
+    while (s->commit_ms == 0) {
+        if (!scan_next_entry(c, s)) return false;
+        for (size_t i = 0; i < s->n_runs; i++) {
+            const struct hashed_run run = s->runs[i];
+            if (run.bucket != BUCKET_NONE)
+                sums[run.bucket] += c->side == SIDE_SOURCE ? 0 - run.hash : run.hash;
+        }
+    }
+    return true;
+}
+
+bool scanner_sum_buckets(struct scanner *c, struct bytes streams, uint64_t *sums)
+{
+    struct bytes name;
+    bool ok = true;
+
+    for (struct cursor in = cursor_of(streams); ok && get_blob(&in, &name);) {
+        struct scan s = scan_new(c->mem, name, 0);
+        ok = sum_stream(c, &s, sums);
+        scan_free(&s);
+    }
+    return ok;
+}
+
+static bool list_stream(struct scanner *c, struct scan *s, const bool *is_wanted,
+                        struct key_table *table)
+{
+    struct bytes keys;
+
+    while (s->commit_ms == 0) {
+        if (!scan_next_entry(c, s)) return false;
+        for (size_t i = 0; i < s->n_runs; i++)
+            if (s->runs[i].bucket != BUCKET_NONE && is_wanted[s->runs[i].bucket])
+                scan_select_run(s, i);
+        if (!scan_fetch_selected(c, s, HASHER_KEYS, &keys)) return false;
+        if (key_table_add(table, c->side, keys)) continue;
+        return table->is_full ? scanner_fail(c, "too many keys differ") : fail_as_unexpected(c);
+    }
+    return true;
+}
+
+bool scanner_list_keys(struct scanner *c, struct bytes streams, const bool *is_wanted,
+                       struct key_table *table)
+{
+    struct bytes name;
+    bool ok = true;
+
+    for (struct cursor in = cursor_of(streams); ok && get_blob(&in, &name);) {
+        struct scan s = scan_new(c->mem, name, 0);
+        ok = list_stream(c, &s, is_wanted, table);
+        scan_free(&s);
+    }
+    return ok;
+}

@@ -14,7 +14,7 @@
 #include "memory_file.h"
 #include "mirror/feed/parse.h"
 #include "mirror/feed/streams.h"
-#include "mirror/mirror.h"
+#include "mirror/legacy/legacy.h"
 
 #define STREAM BYTES_OF("__feed__:{k}:1:0123abcd")
 

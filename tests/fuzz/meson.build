@@ -58,8 +58,8 @@ foreach name : [
     'libclient/publish_file', 'libclient/resp_client', 'migrate/convert/convert',
     'migrate/convert/convert_network', 'migrate/convert/convert_read',
     'migrate/convert/convert_settings', 'migrate/convert/convert_state',
-    'migrate/convert/convert_users', 'migrate/psync_decoder', 'mirror/cursor', 'mirror/feed/parse',
-    'mirror/feed/streams',
+    'migrate/convert/convert_users', 'migrate/psync_decoder', 'mirror/feed/parse',
+    'mirror/feed/streams', 'mirror/legacy/cursor',
 ]
     fuzz_host_sources += '../../src/' + name + '.c'
 endforeach

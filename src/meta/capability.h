@@ -79,5 +79,5 @@ static inline enum mode_column policy_column(const struct policy *p)
 /* Returns whether the mode of a keyspace has the capability. */
 static inline bool policy_has_capability(const struct policy *p, enum capability capability)
 {
-    return (policy_column(p) & capability) != 0;
+    return (policy_column(p) & (unsigned)capability) != 0;
 }

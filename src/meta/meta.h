@@ -433,7 +433,7 @@ enum mode_column meta_shard_column(const struct meta *m, const struct meta_shard
 static inline bool meta_shard_has_capability(const struct meta *m, const struct meta_shard *s,
                                              enum capability capability)
 {
-    return (meta_shard_column(m, s) & capability) != 0;
+    return (meta_shard_column(m, s) & (unsigned)capability) != 0;
 }
 /* Returns whether the shard is MODE multi or MODE paxos. The replicas ("sites") of such a
  * shard do not form one Raft group. Each is listed as a voter and keeps its log in a

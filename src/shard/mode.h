@@ -140,7 +140,7 @@ static inline void mode_select(struct shard *s, const struct shard_mode *mode)
 
 static inline bool mode_has(const struct shard *s, enum capability capability)
 {
-    return (s->mode_column & capability) != 0;
+    return (s->mode_column & (unsigned)capability) != 0;
 }
 
 /* The first test lets MODE raft and MODE primary, which have no hooks, avoid reading the function

@@ -648,7 +648,7 @@ enum mode_column shard_column(const struct shard *s);
 /* Returns whether the mode of the replica has the capability. */
 static inline bool shard_has_capability(const struct shard *s, enum capability capability)
 {
-    return (shard_column(s) & capability) != 0;
+    return (shard_column(s) & (unsigned)capability) != 0;
 }
 /* Returns whether the mode lacks CAPABILITY_LEADER. Such a replica is the only voter of a local
  * Raft group, which serves as its log. */

@@ -23,8 +23,11 @@
 #include "base/mutation.h"
 #include "base/text.h"
 #include "controller/integrity.h"
+#include "meta/former_shard.h"
 #include "meta/reshard.h"
 #include "shard/reshard/reshard.h"
+
+#define NO_SUCH_SHARD "ERR no such shard; SHARD LIST shows the shard numbers"
 
 enum {
     CHUNK_BYTES = 1 << 20,
@@ -158,9 +161,13 @@ static void start_streaming_export(struct server *s, struct backup *b,
     reply_backup_header(s, p, r);
 }
 
-void backup_reply_export_failed(struct shard *shard, struct reply *r)
+void backup_reply_export_failed(const struct server *s, struct shard *shard, struct reply *r)
 {
-    if (shard_reshard_final_index(shard).v != 0)
+    const struct meta_shard *record = meta_shard(&s->meta, shard_group(shard));
+
+    if (record == NULL || meta_shard_is_dropped(record))
+        reply_error(r, NO_SUCH_SHARD);
+    else if (shard_reshard_final_index(shard).v != 0)
         reply_error(r, "TRYAGAIN a resharding has replaced the shard; back up the shards "
                        "that SHARD LIST shows now");
     else
@@ -176,7 +183,7 @@ static void open_shard_export(struct server *s, struct backup_begin_task *begin,
 
     p->reader = shard_open_export(shard);
     if (p->reader == NULL) {
-        backup_reply_export_failed(shard, &r);
+        backup_reply_export_failed(s, shard, &r);
         return;
     }
     check(store_export_base(p->reader).index.v >= begin->required_index.v);
@@ -291,7 +298,7 @@ struct group_id backup_parse_shard_id(struct bytes number)
 bool backup_check_leads_shard(struct server *s, struct client_ctx *c, struct group_id group)
 {
     if (group.v == META_GROUP || !is_serving_shard(s, group)) {
-        client_reply_error(s, c, "ERR no such shard; SHARD LIST shows the shard numbers");
+        client_reply_error(s, c, NO_SUCH_SHARD);
         return false;
     }
     if (group_state_is_leader(server_group_state_find(s, group))) return true;

@@ -126,6 +126,11 @@ static int run_remove_record_job(struct kv_job *job, struct kv_txn *txn)
     return job->ops->remove(txn, engine_key_bytes(&((struct stored_record *)(void *)job)->key));
 }
 
+static bool is_record_corrupt(const struct stored_record *s)
+{
+    return s->len == 0 || s->value[s->len - 1] == '!';
+}
+
 /* Returns whether the victim's checkpoint still has the corruption. */
 static bool is_still_corrupt(struct world *w, const struct repairs_state *r)
 {
@@ -134,7 +139,20 @@ static bool is_still_corrupt(struct world *w, const struct repairs_state *r)
     if (r->corrupt_key == NO_KEY) return false;
     if (!find_stored_record(w, &w->machines[r->victim], r->corrupt_key, &s))
         return r->kind == CORRUPTION_HIDE;
-    return s.len == 0 || s.value[s.len - 1] == '!';
+    return is_record_corrupt(&s);
+}
+
+/* Returns whether no replica has an intact record of the corrupted key. A replica overwrites its
+ * corrupt record if the key was also in its memtable, for example after a restart. */
+static bool is_key_lost(struct world *w, const struct repairs_state *r)
+{
+    struct stored_record s;
+
+    if (r->kind != CORRUPTION_ALL || r->n_corruptions == 0) return false;
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        if (find_stored_record(w, &w->machines[i], r->corrupt_key, &s) && !is_record_corrupt(&s))
+            return false;
+    return true;
 }
 
 static void hide_record(struct world *w, const struct machine *m, uint32_t key)
@@ -351,7 +369,7 @@ static void on_reply(struct workload_client *c, enum op_outcome outcome, struct 
         w->report.marks[MARK_sole_replica_writes] += r->is_partitioned &&
                                                      c->conn.target == r->victim;
     } else if (request->kind == REQUEST_CHECK) {
-        const bool is_lost = r->kind == CORRUPTION_ALL && r->n_corruptions > 0;
+        const bool is_lost = is_key_lost(w, r);
         const bool is_alone = r->kind == CORRUPTION_SURVIVOR && r->has_altered;
         w->report.marks[MARK_data_checks]++;
         r->is_checked = c->run->is_finishing && (is_lost || !is_still_corrupt(w, r)) &&
@@ -452,7 +470,7 @@ static void inspect_server(struct workload_run *run, const struct machine *m)
     struct world *w = run->world;
     struct shard *shard = machine_find_replica(m, world_group_under_test(w));
 
-    if (shard == NULL && m->process->is_ready && r->kind == CORRUPTION_ALL && r->n_corruptions > 0)
+    if (shard == NULL && m->process->is_ready && is_key_lost(w, r))
         world_fail(w, "%s removed its replica although none is healthy (RP4)", m->name);
     /* Disable the read cache, which could still serve a key that was removed from the storage
      * engine. */

@@ -62,7 +62,8 @@ static void fuzz_duplex(struct mem *mem, struct bytes messages)
 
     buf_put(&c.out.buf, "outgoing", 8);
     while (get_blob(&in, &message) && duplex_receive(&c, message)) {
-        check(c.received <= c.receive_limit && c.acked <= c.sent && c.sent <= 8);
+        check(c.received <= c.receive_limit && c.window.acked <= c.window.sent &&
+              c.window.sent <= 8);
         duplex_consume(&c, byte_queue_len(&c.in) / 2, DUPLEX_WINDOW_MIN);
         reply.len = 0;
         duplex_encode_message(&c, (size_t)duplex_sendable_bytes(&c), &reply);

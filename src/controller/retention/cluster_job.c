@@ -49,7 +49,7 @@ struct cluster_job_order cluster_job_update(struct server *s, enum cluster_job_k
     job->state = *state;
     if (meta == NULL || !state->is_configured ||
         s->meta.cluster.feature_level < META_FEATURE_REGISTRATION)
-        return (struct cluster_job_order){JOB_IDLE};
+        return (struct cluster_job_order){.role = JOB_IDLE};
     const struct raft_info raft = shard_raft_status(meta);
     const struct meta_keyspace *home = meta_keyspace_by_name(&s->meta, BYTES_OF("default"));
     const bool has_written = job->has_written && job->term.v == raft.term.v;

@@ -231,7 +231,7 @@ enum mirror_result journal_apply(struct journal *j, struct bytes records)
     buf_put(&j->plan, records.at, records.len);
     if (j->head.size == 0) result = transaction_measure(j, buf_bytes(&j->plan), &len);
     if (result == MIRROR_OK && len == j->plan.len) {
-        struct transaction x = {.head = {RECORD_AT_CUT}, .plan = buf_bytes(&j->plan)};
+        struct transaction x = {.head.state = RECORD_AT_CUT, .plan = buf_bytes(&j->plan)};
         result = transaction_run(j, &x);
         if (!x.is_misfit) j->plan.len = 0;
     }

@@ -161,13 +161,13 @@ static void start_streaming_export(struct server *s, struct backup *b,
     reply_backup_header(s, p, r);
 }
 
-void backup_reply_export_failed(const struct server *s, struct shard *shard, struct reply *r)
+void backup_reply_export_failed(const struct server *s, struct group_id group, struct reply *r)
 {
-    const struct meta_shard *record = meta_shard(&s->meta, shard_group(shard));
+    const struct meta_shard *record = meta_shard(&s->meta, group);
 
     if (record == NULL || meta_shard_is_dropped(record))
         reply_error(r, NO_SUCH_SHARD);
-    else if (shard_reshard_final_index(shard).v != 0)
+    else if (shard_reshard_final_index(server_group_state_find(s, group)->shard).v != 0)
         reply_error(r, "TRYAGAIN a resharding has replaced the shard; back up the shards "
                        "that SHARD LIST shows now");
     else
@@ -183,7 +183,7 @@ static void open_shard_export(struct server *s, struct backup_begin_task *begin,
 
     p->reader = shard_open_export(shard);
     if (p->reader == NULL) {
-        backup_reply_export_failed(s, shard, &r);
+        backup_reply_export_failed(s, begin->group, &r);
         return;
     }
     check(store_export_base(p->reader).index.v >= begin->required_index.v);

@@ -78,7 +78,7 @@ void backup_hold_command(struct server *s, struct client_ctx *c, const struct by
  * and opens a reader of that state for each shard. */
 void backup_fix_command(struct server *s, struct client_ctx *c);
 /* Replies with the reason why shard_open_export() has failed for the shard. */
-void backup_reply_export_failed(const struct server *s, struct shard *shard, struct reply *r);
+void backup_reply_export_failed(const struct server *s, struct group_id group, struct reply *r);
 /* Resumes the cross-shard transactions that the backup has paused, and closes the
  * checkpoint readers (exports) that BACKUP BEGIN has not taken over. */
 void backup_release_hold(struct server *s, struct backup *b);

@@ -123,7 +123,7 @@ static void open_held_exports(struct server *s, struct backup *b, struct reply *
         struct backup_shard_export *p = &b->held_shards[i];
         p->reader = shard_backup_take_export(held_shard_replica(s, p), b->client_ctx->id);
         if (p->reader != NULL) continue;
-        backup_reply_export_failed(s, held_shard_replica(s, p), r);
+        backup_reply_export_failed(s, p->group, r);
         backup_release_hold(s, b);
         return;
     }

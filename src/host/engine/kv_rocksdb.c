@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Configures, opens and closes RocksDB, and translates its errors. See kv_rocksdb.h. */
+#include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <signal.h>
@@ -339,6 +340,22 @@ static void *close_with_error(struct kv_rocksdb *e, int code, struct kv_rocksdb_
     return NULL;
 }
 
+static void exit_out_of_memory(void)
+{
+    exit_unless_allocated(NULL);
+}
+
+/* Calls std::set_new_handler(). A failed allocation in RocksDB would otherwise abort the process
+ * with an uncaught C++ exception. */
+static void report_failed_allocations(void)
+{
+    void *const address = dlsym(RTLD_DEFAULT, "_ZSt15set_new_handlerPFvvE");
+    void (*(*set_new_handler)(void (*)(void)))(void);
+
+    memcpy(&set_new_handler, &address, sizeof address);
+    if (address != NULL) (void)set_new_handler(exit_out_of_memory);
+}
+
 struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
                                    struct kv_rocksdb_error *error)
 {
@@ -346,6 +363,7 @@ struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
     pthread_t starter;
 
     exit_unless_allocated(e);
+    report_failed_allocations();
     *error = (struct kv_rocksdb_error){0};
     /* Exceeding the file size limit must return EFBIG instead of killing the process. */
     signal(SIGXFSZ, SIG_IGN);

@@ -32,7 +32,12 @@ def use_keyspace(server, c, mode):
     execute(c, "KEYSPACE", "CREATE", name, "MODE", mode, "SHARDS", SHARDS)
     execute(c, "SET", f"{name}:1", 1)
     execute(c, "KEYSPACE", "DROP", name)
-    wait_until(lambda: n_removed() == n_before + SHARDS, 60)
+
+    def is_removed():
+        # A dropped shard stays for the change feed until the log no longer has its entries.
+        execute(c, "SET", "filler", "x" * 1_000_000)
+        return n_removed() == n_before + SHARDS
+    wait_until(is_removed, 60)
 
 
 def use_users_and_functions(_server, c, _mode):
@@ -66,9 +71,14 @@ def test_memory_returns(make_cluster, use, mode):
     with server.conn() as c:
         use(server, c, mode)
         before = min(memory_after_checkpoint(server, c) for _ in range(2))
-        for _ in range(4):
+        for _ in range(3):
             use(server, c, mode)
-        wait_until(lambda: memory_after_checkpoint(server, c) < before + SLACK_BYTES, 90)
+
+        def has_returned():
+            # Another use moves the buffers on in their cycle, but only makes a leak larger.
+            use(server, c, mode)
+            return memory_after_checkpoint(server, c) < before + SLACK_BYTES
+        wait_until(has_returned, 90)
 
 
 def test_the_subscriptions_of_a_removed_server_are_freed(make_cluster):

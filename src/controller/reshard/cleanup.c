@@ -25,7 +25,7 @@ enum {
     CHECK_INTERVAL_MS = 100,
     FORMER_CHECK_INTERVAL_MS = 1000,
     /* Maximum number of expired shards to report per FORMER_CHECK_INTERVAL_MS. */
-    EXPIRED_REPORTS_MAX = 8,
+    EXPIRED_REPORTS_MAX = 64,
     DROP_TIMEOUT_MS = 30000, /* The time in which a dropped shard must delete its data. */
 };
 

@@ -144,18 +144,28 @@ static void add_cluster_job_problems(struct cluster_snapshot *snap)
     }
 }
 
+static bool has_registered_jobs(const struct cluster_snapshot *snap)
+{
+    for (uint32_t i = 0; i < snap->n_servers; i++)
+        if (server_info_number(&snap->servers[i], "registered_jobs") > 0) return true;
+    return false;
+}
+
+void backup_status_fetch(struct cluster_snapshot *snap, struct cluster_link *link)
+{
+    if (!link->is_open || !has_registered_jobs(snap)) return;
+    if (link_call_checked(link, 2, (const char *const[]){"BACKUP", "LIST"}) != NULL)
+        resp_client_take_reply(&link->client, &snap->backups);
+}
+
 void backup_status_add_problems(struct cluster_snapshot *snap)
 {
-    bool is_retaining = false;
-
     for (uint32_t i = 0; i < count_jobs(snap); i++)
         add_job_problem(snap, job_at(snap, i));
     add_cluster_job_problems(snap);
-    for (uint32_t i = 0; i < snap->n_servers; i++) {
+    for (uint32_t i = 0; i < snap->n_servers; i++)
         add_retention_problems(snap, &snap->servers[i]);
-        is_retaining |= server_info_number(&snap->servers[i], "wal_retained_bytes") > 0;
-    }
-    if (is_retaining && snap->backups.reply == NULL)
+    if (has_registered_jobs(snap) && snap->backups.reply == NULL)
         cluster_snapshot_add_problem(snap, STYLE_WARNING,
                                      "the backups and standbys are not shown, because BACKUP LIST "
                                      "has failed; the user needs +backup|list");

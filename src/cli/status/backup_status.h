@@ -13,3 +13,6 @@ void backup_status_add_problems(struct cluster_snapshot *snap);
 void backup_table_print(FILE *out, const struct cluster_snapshot *snap, bool coloured);
 /* Appends the field "backups", in the format of /api/status. */
 void backup_status_add_json(struct buf *doc, const struct cluster_snapshot *snap);
+/* Sends BACKUP LIST if a server's INFO counts a registered job. Without such a job, the user needs
+ * no permission for that command. */
+void backup_status_fetch(struct cluster_snapshot *snap, struct cluster_link *link);

@@ -651,10 +651,9 @@ bool cluster_snapshot_fetch(struct cluster_snapshot *snap, struct cluster_link *
         cluster_snapshot_free(snap);
         return false;
     }
-    /* An older server lacks this command, and the user may lack the permission. */
-    (void)fetch_subcommand_reply(link, "BACKUP", "LIST", &snap->backups);
     link_add_servers(link, value_text(snap->nodes.reply));
     fetch_server_infos(snap, link);
+    backup_status_fetch(snap, link);
     count_leaders_and_connected(snap);
     fetch_multi_backlogs(snap, link);
     if (reply_row_count(&snap->health) > 0)

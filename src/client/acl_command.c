@@ -9,7 +9,7 @@
 #include "context/users.h"
 #include "context/users_check.h"
 #include "data/category.h"
-#include "meta/feed_name.h"
+#include "meta/feed/feed_name.h"
 
 enum {
     GENPASS_BITS_DEFAULT = 256,

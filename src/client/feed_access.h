@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Decides whether a command uses the change feed, or an ordinary key with a similar name.
- * meta/feed_name.h defines well-formed and live names.
+ * meta/feed/feed_name.h defines well-formed and live names.
  *
  * A well-formed name that is not live may belong to a keyspace that this server does not know
  * yet, to an ordinary key, or to a feed that no longer exists. A lookup decides between these

@@ -181,9 +181,9 @@ struct server_config {
     /* Disables the health checks and event messages of admin/status/status.h. The simulator sets
      * this field in most plans, so that recorded seeds still reproduce the same runs. */
     bool without_timeline;
-    /* Disables the timestamps in log entries (shard/entry_time.h). The simulator sets this field in
-     * runs that do not read the change feed, so that recorded seeds still reproduce the same
-     * runs. */
+    /* Disables the timestamps in log entries (shard/time/entry_time.h). The simulator sets this
+     * field in runs that do not read the change feed, so that recorded seeds still reproduce the
+     * same runs. */
     bool without_entry_times;
     /* Called with `host_ctx` when a replica of MODE multi has built a feed entry, so that the
      * simulator can record the replica's state. May be NULL. */

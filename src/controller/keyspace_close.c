@@ -11,7 +11,7 @@
  * finds the closing in the shard's log and counts again. In MODE multi every replica
  * (site) accepts writes, so each site closes and reports separately. */
 #include "controller/controller.h"
-#include "shard/commit_clock.h"
+#include "shard/time/commit_clock.h"
 #include "shard/txn/txn.h"
 
 enum {

@@ -15,7 +15,7 @@
 #include "meta/users.h"
 #include "meta/withdrawal.h"
 #include "peer/probe.h"
-#include "shard/commit_clock.h"
+#include "shard/time/commit_clock.h"
 
 /* ---- planning ---- */
 

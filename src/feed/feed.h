@@ -3,7 +3,7 @@
  * has the module's entry points. README.md explains the design. */
 #pragma once
 
-#include "meta/feed_name.h"
+#include "meta/feed/feed_name.h"
 #include "route/route.h"
 
 /* Marks the feed's calls of wal_read(), so that their results are passed back to the feed. */

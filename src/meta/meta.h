@@ -119,7 +119,7 @@ enum {
     /* Feature level for a replica's report of why the removal of a server must wait
      * (shard/repair.h). */
     META_FEATURE_SURVIVORS = 5,
-    /* Feature level for timestamps in log entries (shard/entry_time.h). */
+    /* Feature level for timestamps in log entries (shard/time/entry_time.h). */
     META_FEATURE_ENTRY_TIME = 4,
     /* Feature level for commit times and closed times (docs/internals/recovery.md). */
     META_FEATURE_COMMIT_TIME = 5,
@@ -346,7 +346,7 @@ struct meta {
     struct meta_keyspace former;
     struct meta_cutover *cutovers; /* The history of reshardings, oldest first. */
     uint32_t n_cutovers;
-    int64_t commit_ms; /* The commit time of the last change (shard/commit_clock.h), or 0. */
+    int64_t commit_ms; /* The commit time of the last change (shard/time/commit_clock.h), or 0. */
     /* Incremented by every change. Routing caches compare this value. */
     uint64_t version;
     /* The value of `version` at the last change to any metadata record except a shard's

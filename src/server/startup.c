@@ -31,7 +31,7 @@
 #include "meta/record.h"
 #include "server/lifecycle.h"
 #include "server/server.h"
-#include "shard/entry_time.h"
+#include "shard/time/entry_time.h"
 #include "store/corruption.h"
 #include "store/disk/engine_copy.h"
 #include "wal/wal_time.h"

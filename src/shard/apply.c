@@ -18,12 +18,12 @@
 #include "base/mutation.h"
 #include "data/collection/collection.h"
 #include "shard/corruption.h"
-#include "shard/entry_time.h"
 #include "shard/evict/access.h"
 #include "shard/multi/site.h"
 #include "shard/quiet_entries.h"
 #include "shard/reshard/hooks.h"
 #include "shard/term_history.h"
+#include "shard/time/entry_time.h"
 
 enum {
     /* Maximum total entry_weight() that one replica applies per iteration. */

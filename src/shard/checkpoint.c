@@ -3,7 +3,6 @@
  * Log truncation, snapshots for followers and digests all depend on checkpoints. A shard
  * runs one storage job at a time. */
 #include "base/mutation.h"
-#include "shard/commit_clock.h"
 #include "shard/corruption.h"
 #include "shard/feed_source.h"
 #include "shard/multi/site.h"
@@ -12,6 +11,7 @@
 #include "shard/repair.h"
 #include "shard/reshard/hooks.h"
 #include "shard/term_history.h"
+#include "shard/time/commit_clock.h"
 #include "store/disk/export.h"
 #include "wal/wal_time.h"
 

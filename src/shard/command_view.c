@@ -4,17 +4,17 @@
  * current log entry and stage them in the store's overlay. */
 #include "base/mutation.h"
 #include "data/collection/field_ttl.h"
-#include "meta/feed_name.h"
+#include "meta/feed/feed_name.h"
 #include "meta/meta.h"
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
-#include "shard/entry_time.h"
 #include "shard/evict/admit.h"
 #include "shard/fetch.h"
 #include "shard/keyspace_error.h"
 #include "shard/mirror/mirror.h"
 #include "shard/multi/site.h"
 #include "shard/reshard/hooks.h"
+#include "shard/time/entry_time.h"
 #include "store/disk/verification.h"
 
 static bool shows_uncommitted(const struct shard *s)

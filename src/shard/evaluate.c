@@ -7,7 +7,6 @@
 #include "script/cache.h"
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
-#include "shard/entry_time.h"
 #include "shard/evict/access.h"
 #include "shard/evict/admit.h"
 #include "shard/evict/size.h"
@@ -16,6 +15,7 @@
 #include "shard/multi/site.h"
 #include "shard/repair.h"
 #include "shard/reshard/hooks.h"
+#include "shard/time/entry_time.h"
 
 enum {
     /* Writes wait if the uncommitted changes in memory (the overlay) exceed this size

@@ -3,7 +3,6 @@
  * shard_end_iteration() produces all of the replica's output. */
 #include "base/mutation.h"
 #include "shard/absent_keys.h"
-#include "shard/commit_clock.h"
 #include "shard/corruption.h"
 #include "shard/evict/access.h"
 #include "shard/evict/evict.h"
@@ -13,6 +12,7 @@
 #include "shard/repair.h"
 #include "shard/reshard/hooks.h"
 #include "shard/term_history.h"
+#include "shard/time/commit_clock.h"
 #include "store/disk/verification.h"
 
 /* Applying entries sends an event to the Raft core, which then needs another event loop

@@ -17,12 +17,12 @@
  * storage engine. The next attempt uses the newest checkpoint. */
 #include "base/rtt.h"
 #include "shard/catch_up/snapshot.h"
-#include "shard/commit_clock.h"
 #include "shard/corruption.h"
 #include "shard/reshard/hooks.h"
 #include "shard/rtt.h"
 #include "shard/shard_internal.h"
 #include "shard/term_history.h"
+#include "shard/time/commit_clock.h"
 
 enum { RESEND_MS = 1000, RESEND_ROUND_TRIPS = 4, STUCK_MS = 300000 };
 

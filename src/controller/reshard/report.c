@@ -5,7 +5,7 @@
 #include "base/minmax.h"
 #include "controller/reshard/control.h"
 #include "meta/reshard.h"
-#include "shard/commit_clock.h"
+#include "shard/time/commit_clock.h"
 
 enum {
     REPEAT_MS = 200,

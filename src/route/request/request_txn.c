@@ -6,7 +6,7 @@
 #include "base/text.h"
 #include "route/fetch_wait.h"
 #include "route/route.h"
-#include "shard/commit_clock.h"
+#include "shard/time/commit_clock.h"
 #include "shard/txn/backup_hold.h"
 #include "shard/txn/reservation.h"
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests the commit times and closed times of log entries (shard/commit_clock.h). */
-#include "shard/entry_time.h"
+/* Tests the commit times and closed times of log entries (shard/time/commit_clock.h). */
 #include "shard/shard_world.h"
+#include "shard/time/entry_time.h"
 
 enum { HOUR_MS = 3600000 };
 

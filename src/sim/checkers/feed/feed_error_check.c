@@ -3,7 +3,7 @@
 #include "sim/checkers/feed/feed_error_check.h"
 
 #include "context/context.h"
-#include "meta/feed_name.h"
+#include "meta/feed/feed_name.h"
 #include "shard/feed_source.h"
 #include "shard/keyspace_error.h"
 #include "shard/reshard/reshard.h"

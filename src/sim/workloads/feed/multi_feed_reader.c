@@ -3,7 +3,7 @@
 #include "sim/workloads/feed/multi_feed_reader.h"
 
 #include "base/text.h"
-#include "meta/feed_name.h"
+#include "meta/feed/feed_name.h"
 #include "sim/checkers/feed/multi_feed_check.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/workloads/feed/feed_reply.h"

@@ -19,7 +19,7 @@
 #include "base/text.h"
 #include "context/context.h"
 #include "data/effect.h"
-#include "meta/feed_name.h"
+#include "meta/feed/feed_name.h"
 #include "shard/paxos/feed_cursor.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/workloads/feed/feed_reply.h"

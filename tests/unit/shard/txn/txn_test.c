@@ -3,8 +3,8 @@
  * transaction (shard/txn/txn.h). A "claim" is a transaction's lock on a key. T numbers
  * are those of tests/model/txn/rules.py. */
 #include "shard/corruption.h"
-#include "shard/entry_time.h"
 #include "shard/shard_world.h"
+#include "shard/time/entry_time.h"
 #include "shard/txn/reservation.h"
 #include "store/disk/record.h"
 

@@ -21,7 +21,7 @@
  * request. The batches of a resharding have no time. */
 #pragma once
 
-#include "shard/commit_clock.h"
+#include "shard/time/commit_clock.h"
 
 /* All times are Unix times in milliseconds. A value that the entry lacks is 0. */
 struct entry_time {

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Advances and saves a shard's commit clock. commit_clock.h states the rules K1 to K4. */
-#include "shard/commit_clock.h"
+#include "shard/time/commit_clock.h"
 
 #include "base/minmax.h"
 #include "base/mutation.h"

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Parses and formats the names of change feed streams. See feed_name.h. */
-#include "meta/feed_name.h"
+#include "meta/feed/feed_name.h"
 
 #include <stdio.h>
 

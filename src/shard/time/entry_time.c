@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Writes and reads the times of log entries. See entry_time.h. */
-#include "shard/entry_time.h"
+#include "shard/time/entry_time.h"
 
 #include "base/minmax.h"
 #include "base/mutation.h"

@@ -23,7 +23,7 @@ size_t s3_upload_part_bytes(uint32_t n_parts)
 {
     const uint32_t step = (n_parts < PARTS_MAX ? n_parts : PARTS_MAX - 1) / PARTS_PER_SIZE;
 
-    return (size_t)FIRST_PART_BYTES << (step > 0 ? step - 1 : 0);
+    return step == 0 ? FIRST_PART_BYTES : ((size_t)FIRST_PART_BYTES / 2) << step;
 }
 
 static enum object_result fail_upload(const struct s3_upload *u, struct s3_client *c,

@@ -50,7 +50,7 @@ def boot(roots, suite, deb, work, network, keep):
     def machines(*names):
         template = roots.with_systemd(suite).copy(work / "template")
         shutil.copy(deb, template / "root")
-        template.run(f"{APT} install --download-only /root/{deb.name}")
+        template.run(f"{APT} install --install-recommends --download-only /root/{deb.name}")
         write_hosts(template / "etc/hosts", network, {name: [name] for name in names})
         started = [keep(Machine(template.copy(work / name), network, name)) for name in names]
         for machine in started:

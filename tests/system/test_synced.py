@@ -9,6 +9,7 @@ import subprocess
 import pytest
 
 from cluster import SENNIT, run, wait_until
+from preload import skip_if_sanitized
 from test_cli import ports_for
 from test_primary import acked_alone, wait_whole, with_primary
 
@@ -16,8 +17,7 @@ from test_primary import acked_alone, wait_whole, with_primary
 @pytest.fixture
 def unsynced(tmp_path, monkeypatch):
     """unsynced(folder): names below it that a power cut could still take."""
-    if b"__asan_init" in open(SENNIT, "rb").read():
-        pytest.skip("the sanitizers' runtime must be loaded first")
+    skip_if_sanitized("the sanitizers' runtime must be loaded first")
     shim, log = tmp_path / "synced.so", tmp_path / "synced.log"
     source = os.path.join(os.path.dirname(os.path.abspath(__file__)), "synced.c")
     subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", shim, source, "-ldl"], check=True)

@@ -79,14 +79,14 @@ static const char fixed_options[] =
     "memtable_whole_key_filtering=true";
 
 #ifdef __SANITIZE_THREAD__
-/* ThreadSanitizer cannot see the atomic operations of an uninstrumented library. It also takes an
+/* ThreadSanitizer cannot see the atomic operations in RocksDB and its libraries. It also takes an
  * unlock that ends a RocksDB function for one of the caller's, whose lock it has not seen. And it
  * misses opendir(), so closedir() seems to race with the previous user of the descriptor number. */
 __attribute__((visibility("default"))) const char *__tsan_default_suppressions(void);
 const char *__tsan_default_suppressions(void)
 {
-    return "called_from_lib:librocksdb.so\nrace:librocksdb.so\nmutex:src/host/engine/"
-           "\nrace:closedir\n";
+    return "called_from_lib:librocksdb.so\ncalled_from_lib:liblz4.so\nrace:librocksdb.so\n"
+           "race:libstdc++.so\nmutex:src/host/engine/\nrace:closedir\n";
 }
 #endif
 

@@ -35,7 +35,8 @@ def use_keyspace(server, c, mode):
 
     def is_removed():
         # A dropped shard stays for the change feed until the log no longer has its entries.
-        execute(c, "SET", "filler", "x" * 1_000_000)
+        for _ in range(20 if mode == "raft" else 0):
+            execute(c, "SET", "filler", "x" * 60000)
         return n_removed() == n_before + SHARDS
     wait_until(is_removed, 60)
 
@@ -63,7 +64,7 @@ def memory_after_checkpoint(server, c):
 
 
 @pytest.mark.parametrize("use, mode", [
-    (use_keyspace, "raft"), pytest.param(use_keyspace, "multi", marks=pytest.mark.long),
+    (use_keyspace, "multi"), pytest.param(use_keyspace, "raft", marks=pytest.mark.long),
     pytest.param(use_keyspace, "paxos", marks=pytest.mark.long),
     pytest.param(use_users_and_functions, None, marks=pytest.mark.long)])
 def test_memory_returns(make_cluster, use, mode):

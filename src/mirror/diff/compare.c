@@ -55,7 +55,7 @@ static bool pass_new_mark(struct rounds *r)
     return result == WAIT_FAILED ? fail_with(r, c->target.error) : describe(r, SIDE_TARGET);
 }
 
-static void judge_row(struct rounds *r, struct key_row *row)
+static void decide_row(struct rounds *r, struct key_row *row)
 {
     const enum key_difference difference = key_row_difference(row);
 
@@ -68,14 +68,14 @@ static void judge_row(struct rounds *r, struct key_row *row)
 }
 
 /* Prepares the next round for the keys that stay undecided, and returns their number. */
-static uint64_t judge_rows(struct rounds *r)
+static uint64_t decide_rows(struct rounds *r)
 {
     struct key_row *row;
     uint64_t n = 0;
 
     memset(r->is_wanted, 0, r->n_buckets);
     for (uint64_t at = 0; (row = key_table_next(&r->keys, &at)) != NULL;) {
-        if (!row->is_decided) judge_row(r, row);
+        if (!row->is_decided) decide_row(r, row);
         if (row->is_decided) continue;
         memset(row->sides, 0, sizeof row->sides);
         row->has_changed = false;
@@ -108,7 +108,7 @@ static bool compare_wanted_buckets(struct rounds *r)
 
     for (int round = 0; round < ROUNDS_MAX && n_undecided > 0; round++) {
         if (!read_suspects(r)) return false;
-        n_undecided = judge_rows(r);
+        n_undecided = decide_rows(r);
     }
     r->out->n_changing += n_undecided;
     return true;

@@ -83,7 +83,7 @@ static bool fetch_stream(struct search *x, struct scan *s, const struct saved_st
             return scanner_fail(x->source, "the keyspace was flushed");
         if (x->fetched.len + op.payload.len > x->request->bytes_max ||
             !add_source_keys(x, op.payload)) {
-            x->source->is_hopeless = true;
+            x->source->is_error_permanent = true;
             return scanner_fail(x->source, "the difference is too large");
         }
         if (op.payload.len > 0) plan_add(&x->fetched, &op);
@@ -132,7 +132,7 @@ static bool list_target(struct search *x)
     if (memchr(x->is_replaced, true, x->n_buckets) == NULL ||
         scanner_list_keys(x->target, buf_bytes(&x->copy.streams), x->is_replaced, &x->keys))
         return true;
-    x->target->is_hopeless |= x->keys.is_full;
+    x->target->is_error_permanent |= x->keys.is_full;
     return false;
 }
 

@@ -137,8 +137,8 @@ static void print_text(const char *name, const struct comparison *result)
 static bool compare_with_retries(struct comparer *c, const char *name, struct comparison *result)
 {
     for (int attempt = 1; !compare_keyspace(c, bytes_of_str(name), result); attempt++) {
-        const bool gives_up = attempt == ATTEMPTS_MAX || c->sides[SIDE_SOURCE].is_hopeless ||
-                              c->sides[SIDE_TARGET].is_hopeless;
+        const bool gives_up = attempt == ATTEMPTS_MAX || c->sides[SIDE_SOURCE].is_error_permanent ||
+                              c->sides[SIDE_TARGET].is_error_permanent;
         print_problem("%s: %s%s", name, c->error, gives_up ? "" : "; retrying");
         if (gives_up) return false;
         sleep_ms(RETRY_PAUSE_MS);

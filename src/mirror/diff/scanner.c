@@ -36,7 +36,7 @@ bool scanner_fail(struct scanner *c, const char *format, ...)
 
 static bool fail_as_unexpected(struct scanner *c)
 {
-    c->is_hopeless = true;
+    c->is_error_permanent = true;
     return scanner_fail(c, "unexpected reply; the server may run an incompatible version");
 }
 
@@ -46,7 +46,7 @@ bool scanner_open(struct scanner *c, struct mem *mem, enum side side,
     *c = (struct scanner){.mem = mem, .side = side};
     /* A user who may not run CLUSTER NODES can still read through one server. */
     if (link_open(&c->link, address, REPLY_TIMEOUT_MS) || c->link.is_open) return true;
-    c->is_hopeless = c->link.is_denied;
+    c->is_error_permanent = c->link.is_denied;
     return scanner_fail(c, "%s", c->link.is_denied ? c->link.error : c->link.client.error);
 }
 
@@ -93,7 +93,7 @@ static const struct resp_value *call(struct scanner *c, const struct bytes *args
         if (reply == NULL) mirror_avoid_server(&c->link);
     } while (reply == NULL && retry_wait(&retry));
     buf_free(&request);
-    c->is_hopeless |= reply != NULL && has_error_code(reply, "NOPERM");
+    c->is_error_permanent |= reply != NULL && has_error_code(reply, "NOPERM");
     return reply;
 }
 
@@ -135,8 +135,8 @@ const struct resp_value *scanner_read(struct scanner *c, struct bytes name, stru
 
 /* ---- keyspaces ---- */
 
-static const struct resp_value *ask_about(struct scanner *c, const char *container,
-                                          const char *verb, struct bytes keyspace)
+static const struct resp_value *call_for_keyspace(struct scanner *c, const char *container,
+                                                  const char *verb, struct bytes keyspace)
 {
     return call(c, (const struct bytes[]){bytes_of_str(container), bytes_of_str(verb), keyspace},
                 3);
@@ -144,25 +144,25 @@ static const struct resp_value *ask_about(struct scanner *c, const char *contain
 
 uint64_t scanner_estimate_keys(struct scanner *c, struct bytes keyspace)
 {
-    const struct resp_value *list = ask_about(c, "SHARD", "LIST", keyspace);
-    uint64_t sum = 0, shard = 0, most = 0;
+    const struct resp_value *list = call_for_keyspace(c, "SHARD", "LIST", keyspace);
+    uint64_t sum = 0, shard = 0, shard_keys = 0;
 
-    c->is_hopeless = false;
+    c->is_error_permanent = false;
     if (list == NULL || list->kind != VALUE_ARRAY) return 0;
     for (const struct resp_value *row = list + 1; row < list + list->span; row += row->span) {
         if (row_get_count(row, "shard") != shard) {
-            sum += most;
-            most = 0;
+            sum += shard_keys;
+            shard_keys = 0;
         }
         shard = row_get_count(row, "shard");
-        most = max_u64(most, row_get_count(row, "keys"));
+        shard_keys = max_u64(shard_keys, row_get_count(row, "keys"));
     }
-    return sum + most;
+    return sum + shard_keys;
 }
 
 bool scanner_describe(struct scanner *c, struct bytes keyspace, struct keyspace_summary *out)
 {
-    const struct resp_value *reply = ask_about(c, "KEYSPACE", "INFO", keyspace);
+    const struct resp_value *reply = call_for_keyspace(c, "KEYSPACE", "INFO", keyspace);
 
     *out = (struct keyspace_summary){.streams = out->streams};
     out->streams.len = 0;
@@ -171,7 +171,7 @@ bool scanner_describe(struct scanner *c, struct bytes keyspace, struct keyspace_
     const struct bytes mode = row_get_text(reply, "mode");
     out->exists = true;
     out->has_leader = bytes_equal(mode, BYTES_OF("raft")) || bytes_equal(mode, BYTES_OF("primary"));
-    reply = ask_about(c, "KEYSPACE", "FEED", keyspace);
+    reply = call_for_keyspace(c, "KEYSPACE", "FEED", keyspace);
     if (reply == NULL || reply->kind == VALUE_ERROR) return false;
     if (reply->kind != VALUE_ARRAY || reply->n == 0) return fail_as_unexpected(c);
     for (uint32_t i = 0; i < reply->n; i++) {

@@ -16,7 +16,7 @@ struct scanner {
     void (*on_progress)(void *context);
     void *context;
     char error[LINK_ERROR_MAX + 16];
-    bool is_hopeless; /* Another attempt would fail in the same way. */
+    bool is_error_permanent; /* Another attempt would fail in the same way. */
 };
 
 /* What a cluster reports about a keyspace. */

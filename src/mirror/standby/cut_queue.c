@@ -254,7 +254,7 @@ static void release_entry(struct release *r, struct cut_stream *s, struct queued
     e->is_done = true;
     if (e->entry.effects.len == 0) return;
     r->batch.has_entries = true;
-    r->batch.has_guarded |= !s->is_loading;
+    r->batch.has_live_data |= !s->is_loading;
     if (s == r->q->catalog) r->q->n_catalog_released++;
     r->callback(r->context, s, &e->entry);
 }
@@ -317,13 +317,13 @@ static void release_stream(struct release *r, struct cut_stream *s)
                         (s->first == NULL || !s->first->is_early);
     }
     s->is_settled &= time_ms > 0 && s->closed_ms >= time_ms;
-    r->batch.is_whole &= s->is_settled || s->is_loading;
+    r->batch.is_cut &= s->is_settled || s->is_loading;
 }
 
 struct cut_batch cut_queue_release(struct cut_queue *q, bool is_forced, cut_release_fn *release,
                                    void *context)
 {
-    struct release r = {q, release, context, {choose_time(q, is_forced), .is_whole = true}, 0};
+    struct release r = {q, release, context, {choose_time(q, is_forced), .is_cut = true}, 0};
 
     for (struct dlist_link *l = q->streams.first; l != NULL; l = l->next)
         if (cut_stream_exists(q, CUT_STREAM_OF(l))) release_stream(&r, CUT_STREAM_OF(l));
@@ -334,7 +334,7 @@ struct cut_batch cut_queue_release(struct cut_queue *q, bool is_forced, cut_rele
         struct cut_stream *s = CUT_STREAM_OF(l);
         if (s->birth <= n_released || !cut_stream_exists(q, s)) continue;
         s->is_settled = s->floor_ms == 0;
-        r.batch.is_whole &= s->is_settled;
+        r.batch.is_cut &= s->is_settled;
     }
     return r.batch;
 }

@@ -81,9 +81,9 @@ typedef void cut_release_fn(void *context, struct cut_stream *s, const struct re
 
 struct cut_batch {
     int64_t time_ms;
-    bool is_whole;    /* All streams are settled, except perhaps those that are loading. */
-    bool has_entries; /* The batch has an entry with effects. */
-    bool has_guarded; /* Such an entry belongs to a stream that is not loading. */
+    bool is_cut;        /* All streams are settled, except perhaps those that are loading. */
+    bool has_entries;   /* The batch has an entry with effects. */
+    bool has_live_data; /* Such an entry belongs to a stream that is not loading. */
 };
 
 /* Starts a stream at `position`. The first stream that is added is the catalog. If `origin` is not
@@ -98,7 +98,7 @@ void cut_queue_push(struct cut_queue *q, struct cut_stream *s, const struct clus
  * been released. */
 void cut_queue_mark_gap(struct cut_queue *q, struct cut_stream *s);
 /* Releases the next batch, which may be empty. With `is_forced`, the batch may exceed the closed
- * times, to free memory while a transaction stays unresolved. Such a batch is not whole. */
+ * times, to free memory while a transaction stays unresolved. Such a batch is not a cut. */
 struct cut_batch cut_queue_release(struct cut_queue *q, bool is_forced, cut_release_fn *release,
                                    void *context);
 

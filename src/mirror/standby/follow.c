@@ -72,7 +72,7 @@ static void encode_keyspace(const struct session *s, const struct followed_keysp
         .catalog_id = feed_id_compare(read_id, own_id) > 0 ? read_id : own_id,
         .cut_ms = k->cut_ms,
         .flags = (uint8_t)((k->is_adopted ? KEYSPACE_IS_ADOPTED : 0) |
-                           (standby_follows_all(s->standby) ? KEYSPACE_IS_WHOLE_CLUSTER : 0)),
+                           (standby_follows_all(s->standby) ? KEYSPACE_FOLLOWS_ALL : 0)),
         .wanted_shards = k->wanted_shards,
         .policy = {k->policy.at, k->policy.len - 1},
         .carried = is_default ? buf_bytes(&s->carried) : BYTES_OF("")};
@@ -111,13 +111,13 @@ static void finish_copying(struct session *s, struct followed_keyspace *k)
     mirror_print(k->name, "following the source");
 }
 
-static bool must_write_record(const struct followed_keyspace *k, bool is_whole, bool is_heartbeat)
+static bool must_write_record(const struct followed_keyspace *k, bool is_cut, bool is_heartbeat)
 {
-    return (is_whole || k->is_loading) &&
+    return (is_cut || k->is_loading) &&
            (k->is_dirty || is_heartbeat || (k->is_copying && k->is_settled));
 }
 
-enum mirror_result session_commit(struct session *s, int64_t time_ms, bool is_whole,
+enum mirror_result session_commit(struct session *s, int64_t time_ms, bool is_cut,
                                   bool is_heartbeat)
 {
     struct buf records = buf_new(&s->mem);
@@ -125,7 +125,7 @@ enum mirror_result session_commit(struct session *s, int64_t time_ms, bool is_wh
     bool is_copying = false;
 
     for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;) {
-        if (!must_write_record(k, is_whole, is_heartbeat)) continue;
+        if (!must_write_record(k, is_cut, is_heartbeat)) continue;
         if (k->is_settled) k->cut_ms = time_ms;
         plan_record(s, k, is_heartbeat, &records);
     }
@@ -135,14 +135,14 @@ enum mirror_result session_commit(struct session *s, int64_t time_ms, bool is_wh
     buf_free(&records);
     if (result != MIRROR_OK || !has_work) return result;
     for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;) {
-        if (must_write_record(k, is_whole, is_heartbeat)) {
+        if (must_write_record(k, is_cut, is_heartbeat)) {
             k->is_dirty = false;
             if (k->is_copying && k->is_settled) finish_copying(s, k);
         }
         is_copying |= k->is_copying && !k->is_loading;
     }
     s->is_staging = s->standby->is_standing_by = false;
-    if (is_whole && !is_copying) s->standby->is_replacing = s->standby->needs_snapshots = false;
+    if (is_cut && !is_copying) s->standby->is_replacing = s->standby->needs_snapshots = false;
     return MIRROR_OK;
 }
 
@@ -188,10 +188,10 @@ static enum mirror_result apply_batch(struct session *s, struct loop *l)
 {
     const struct cut_batch *b = &l->batch;
 
-    s->is_staging |= b->has_guarded;
-    if (s->is_staging && !b->is_whole) return journal_stage(&s->journal);
+    s->is_staging |= b->has_live_data;
+    if (s->is_staging && !b->is_cut) return journal_stage(&s->journal);
     /* A heartbeat shows that the source is reachable, so it needs a later cut. */
-    const bool is_heartbeat = b->is_whole && clock_ms() >= l->heartbeat_due_ms &&
+    const bool is_heartbeat = b->is_cut && clock_ms() >= l->heartbeat_due_ms &&
                               b->time_ms > l->heartbeat_time_ms;
     if (is_heartbeat) {
         s->problem[0] = 0;
@@ -200,7 +200,7 @@ static enum mirror_result apply_batch(struct session *s, struct loop *l)
                                                 ? SWITCHOVER_HEARTBEAT_MS
                                                 : HEARTBEAT_MS);
     }
-    const enum mirror_result result = session_commit(s, b->time_ms, b->is_whole, is_heartbeat);
+    const enum mirror_result result = session_commit(s, b->time_ms, b->is_cut, is_heartbeat);
     return result == MIRROR_OK && has_loading_keyspace(s) ? journal_confirm(&s->journal) : result;
 }
 

@@ -7,7 +7,7 @@
 #include "data/collection/batch.h"
 #include "data/string/chunks.h"
 
-enum { WHOLE_STRING_MAX = 2 << 20 };
+enum { UNCHUNKED_STRING_BYTES_MAX = 2 << 20 };
 
 /* Appends an operation without its payload, and returns the offset of the payload. */
 static size_t begin_operation(struct buf *plan, const struct operation *op,
@@ -80,8 +80,8 @@ static void add_effect(struct buf *plan, const struct operation *entry, const st
 
 static bool is_large_string(const struct operation *entry, const struct effect *e)
 {
-    return e->kind == EFFECT_PUT && e->field.len == 0 && e->value.len > WHOLE_STRING_MAX &&
-           (entry->flags & OP_IS_LEADERLESS) == 0;
+    return e->kind == EFFECT_PUT && e->field.len == 0 &&
+           e->value.len > UNCHUNKED_STRING_BYTES_MAX && (entry->flags & OP_IS_LEADERLESS) == 0;
 }
 
 /* Writes a large string in chunks, as APPEND does. Every later effect on a plain string also

@@ -30,7 +30,7 @@ struct mirror_record {
     struct bytes body;
 };
 
-enum { KEYSPACE_IS_ADOPTED = 1, KEYSPACE_IS_WHOLE_CLUSTER = 2 };
+enum { KEYSPACE_IS_ADOPTED = 1, KEYSPACE_FOLLOWS_ALL = 2 };
 
 struct keyspace_state {
     struct bytes catalog_name; /* Identifies the source cluster. */

@@ -26,7 +26,7 @@ enum mirror_result session_fail(struct session *s, const char *keyspace, enum mi
     vsnprintf(text, sizeof text, format, args);
     va_end(args);
     memcpy(s->target.error, text, sizeof text);
-    snprintf(s->culprit, sizeof s->culprit, "%s", keyspace != NULL ? keyspace : "");
+    snprintf(s->failed_keyspace, sizeof s->failed_keyspace, "%s", keyspace != NULL ? keyspace : "");
     return s->result = result;
 }
 
@@ -108,7 +108,7 @@ static void close_session(struct session *s)
 {
     struct followed_keyspace *k;
 
-    s->standby->has_rival |= s->journal.has_rival;
+    s->standby->has_other_writer |= s->journal.has_other_writer;
     if ((uint32_t)s->journal.last_stamp > 0) s->standby->last_session = s->id;
     while (s->queue.streams.first != NULL)
         session_remove_stream(s, FOLLOWED_STREAM_OF(s->queue.streams.first));
@@ -128,16 +128,18 @@ static const char *label_failure(const struct session *s)
 {
     const struct arg_list *names = &s->standby->options->keyspaces;
 
-    return s->culprit[0] != 0 ? s->culprit : names->n == 1 ? names->items[0] : "mirror";
+    return s->failed_keyspace[0] != 0 ? s->failed_keyspace
+           : names->n == 1            ? names->items[0]
+                                      : "mirror";
 }
 
 /* Takes a keyspace out of the mirror. Returns whether other keyspaces continue. */
-static bool stop_culprit(struct standby *p, const struct session *s)
+static bool stop_failed_keyspace(struct standby *p, const struct session *s)
 {
     const struct arg_list *names = &p->options->keyspaces;
 
-    if (s->culprit[0] == 0 || p->n_stopped == CLI_ARGS_MAX) return false;
-    memcpy(p->stopped[p->n_stopped++], s->culprit, sizeof s->culprit);
+    if (s->failed_keyspace[0] == 0 || p->n_stopped == CLI_ARGS_MAX) return false;
+    memcpy(p->stopped[p->n_stopped++], s->failed_keyspace, sizeof s->failed_keyspace);
     for (int i = 0; i < names->n; i++)
         if (!standby_has_stopped(p, bytes_of_str(names->items[i]))) return true;
     return false;
@@ -189,7 +191,7 @@ int standby_follow(struct standby *p, struct session *s)
             p->has_failed = print_problem("%s: stopped: %s", label_failure(s), s->target.error);
         if (result == MIRROR_PROMOTED && !p->options->is_switchover)
             mirror_print(label_failure(s), "stopped, because the target has been promoted");
-        if (result != MIRROR_RETRY && !stop_culprit(p, s)) break;
+        if (result != MIRROR_RETRY && !stop_failed_keyspace(p, s)) break;
         /* A switchover needs all keyspaces. */
         if (result == MIRROR_FAILED && p->options->is_switchover) break;
         result = reopen_session(p, s, result);
@@ -234,7 +236,7 @@ int standby_run(const struct mirror_options *options)
     enum mirror_result result = open_session(&p, &s);
     if (result == MIRROR_RETRY) result = reopen_session(&p, &s, result);
     /* An interrupted switchover has promoted some keyspaces. */
-    while (result == MIRROR_PROMOTED && options->is_switchover && stop_culprit(&p, &s))
+    while (result == MIRROR_PROMOTED && options->is_switchover && stop_failed_keyspace(&p, &s))
         result = reopen_session(&p, &s, result);
     if (result == MIRROR_OK || result == MIRROR_RETRY)
         return options->is_switchover ? run_switchover(&p, &s) : standby_follow(&p, &s);

@@ -23,11 +23,11 @@ struct standby {
     uint32_t last_session;
     uint32_t n_failed_comparisons; /* In a row. */
     bool has_started;              /* A setup has succeeded. */
-    bool is_replacing;    /* --replace is given, and the new snapshot is not yet applied. */
-    bool needs_snapshots; /* After a gap, all keyspaces are compared with the source. */
-    bool has_rival;       /* Another process has just written. */
-    bool is_standing_by;  /* This process has written nothing since it reported a rival. */
-    bool has_failed;      /* A keyspace has stopped with an error. */
+    bool is_replacing;     /* --replace is given, and the new snapshot is not yet applied. */
+    bool needs_snapshots;  /* After a gap, all keyspaces are compared with the source. */
+    bool has_other_writer; /* Another process has just written. */
+    bool is_standing_by;   /* This process has written nothing since it reported another writer. */
+    bool has_failed;       /* A keyspace has stopped with an error. */
     /* The switchover has not begun, so a setup must not wait for another process. */
     bool delays_switchover;
     atomic_bool has_ended;
@@ -72,7 +72,8 @@ struct session {
     bool is_staging;                     /* The plan has changes that must wait for a whole cut. */
     /* The first failure in a callback, or MIRROR_OK. */
     enum mirror_result result;
-    char culprit[KEYSPACE_NAME_SIZE]; /* The only keyspace that the failure concerns, or empty. */
+    char failed_keyspace
+        [KEYSPACE_NAME_SIZE]; /* The only keyspace that the failure concerns, or empty. */
     char problem[256]; /* Why the source has delivered no cut since the last heartbeat, or empty. */
     /* The connection on which the target is being resharded, and when to check the shards. */
     struct cluster_link resharder;
@@ -166,9 +167,9 @@ bool dump_find_user(struct bytes users, struct bytes name, struct bytes *encoded
 
 /* ---- follow.c ---- */
 
-/* Applies the plan, and writes the records of the dirty keyspaces. Without `is_whole`, leaves out
+/* Applies the plan, and writes the records of the dirty keyspaces. Without `is_cut`, leaves out
  * the keyspaces that are not loading. `time_ms` is the time of the last batch. */
-enum mirror_result session_commit(struct session *s, int64_t time_ms, bool is_whole,
+enum mirror_result session_commit(struct session *s, int64_t time_ms, bool is_cut,
                                   bool is_heartbeat);
 /* Follows the source. The result is never MIRROR_OK. */
 enum mirror_result session_follow(struct session *s);

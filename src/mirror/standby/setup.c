@@ -186,12 +186,12 @@ static enum mirror_result stand_by(struct setup *u)
     const struct journal_head *head = &u->s->journal.head;
     bool is_unfinished = is_unfinished_by_other(u, head->size > 0 ? RECORD_LOADING : head->state,
                                                 head->stamp);
-    bool has_changed = u->p->has_rival, has_seen_change = false;
+    bool has_changed = u->p->has_other_writer, has_seen_change = false;
 
     FOR_MEMBERS(u, m)
     is_unfinished |= is_unfinished_by_other(u, m->copy->record.state, m->copy->record.stamp);
     if (!is_unfinished && !has_changed) return MIRROR_OK;
-    u->p->has_rival = false;
+    u->p->has_other_writer = false;
     for (uint64_t since_ms = clock_ms();
          clock_ms() < since_ms + (is_unfinished ? JOURNAL_TAKEOVER_MS : IDLE_TAKEOVER_MS);) {
         if (has_changed && !u->p->is_standing_by)
@@ -221,7 +221,7 @@ static enum mirror_result finish_journal(struct setup *u, const struct target_ke
         u->p->last_session = s->id;
         result = journal_finish(&j);
         if (result == MIRROR_FAILED && u->p->is_replacing) result = journal_discard(&j);
-        u->p->has_rival |= j.has_rival;
+        u->p->has_other_writer |= j.has_other_writer;
     }
     journal_close(&j);
     return result == MIRROR_OK && is_committed ? session_fail(s, NULL, MIRROR_RETRY, "%s", "")
@@ -259,7 +259,7 @@ static enum mirror_result admit_member(struct setup *u, struct member *m)
     memcpy(error, s->target.error, sizeof error);
     if (check_for_writes(u, &has_changed) != MIRROR_OK || !has_changed)
         return target_set_error(&s->target, MIRROR_FAILED, "%s", error);
-    u->p->has_rival = true;
+    u->p->has_other_writer = true;
     return target_set_error(&s->target, MIRROR_RETRY, "%s", "");
 }
 
@@ -421,7 +421,7 @@ static bool start_member(struct setup *u, const struct member *m)
 static bool starts_later(const struct setup *u, const struct member *m)
 {
     return !m->copy->exists && u->with_default != NULL && u->with_default->start == START_RESUME &&
-           standby_follows_all(u->p) && (u->home.flags & KEYSPACE_IS_WHOLE_CLUSTER) != 0 &&
+           standby_follows_all(u->p) && (u->home.flags & KEYSPACE_FOLLOWS_ALL) != 0 &&
            !carried_contains(u->home.carried, CATALOG_KEYSPACE, bytes_of_str(m->copy->name));
 }
 
@@ -543,7 +543,7 @@ static void plan_preparation(struct setup *u, enum keyspace_start start)
         }
     const struct member *home = u->with_default;
     const bool is_new = home != NULL && (home->start != START_RESUME ||
-                                         (u->home.flags & KEYSPACE_IS_WHOLE_CLUSTER) == 0);
+                                         (u->home.flags & KEYSPACE_FOLLOWS_ALL) == 0);
     if (standby_follows_all(u->p) && is_new && (home->start == START_LOAD) == (start == START_LOAD))
         catalog_plan_functions_and_users(u->s, u->catalog.effects);
 }

@@ -327,7 +327,7 @@ static enum mirror_result check_head_before_writes(struct attempt *a)
     const enum mirror_result result = journal_load_head(a->j, &head);
     if (result != MIRROR_OK || head.stamp == a->j->head.stamp || head.stamp == a->stamp)
         return result;
-    a->j->has_rival = true;
+    a->j->has_other_writer = true;
     return target_set_error(a->t, MIRROR_RETRY, "%s", "");
 }
 
@@ -350,7 +350,7 @@ static enum mirror_result find_rival(struct attempt *a)
     struct target_keyspace *k;
 
     for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(a->t, &at)) != NULL;)
-        if (k->is_touched) result = target_reload_record(a->t, k, &a->j->has_rival);
+        if (k->is_touched) result = target_reload_record(a->t, k, &a->j->has_other_writer);
     return result == MIRROR_OK ? target_set_error(a->t, MIRROR_RETRY, "%s", "") : result;
 }
 
@@ -372,8 +372,8 @@ static enum mirror_result explain_failure(struct attempt *a, enum mirror_result 
     if (result == MIRROR_OK) result = journal_load_head(a->j, &head);
     if (result != MIRROR_OK) return result;
     *is_applied = head.stamp == a->stamp;
-    a->j->has_rival = !*is_applied && head.stamp != a->j->head.stamp;
-    if (a->j->has_rival) return target_set_error(t, MIRROR_RETRY, "%s", "");
+    a->j->has_other_writer = !*is_applied && head.stamp != a->j->head.stamp;
+    if (a->j->has_other_writer) return target_set_error(t, MIRROR_RETRY, "%s", "");
     if (*is_applied || has_moved || failure == MIRROR_RETRY) return MIRROR_OK;
     return has_changed ? find_rival(a)
                        : target_set_error(t, MIRROR_FAILED, "%s%s", error,

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Feeds random logs through the cut queue, restarts it from the saved positions, and checks that
- * each whole batch ends at a cut, and that every write is released once and in its key's order. */
+ * each batch with `is_cut` ends at a cut, and that every write is released once and in its key's order. */
 #include "mirror/standby/cut_queue.h"
 
 #include <stdio.h>
@@ -171,7 +171,7 @@ static bool run_world(uint64_t seed, bool has_bug)
         for (uint32_t stream = pick(&w, N_STREAMS), n = pick(&w, 12); n > 0; n--)
             read_entry(&w, stream);
         const struct cut_batch b = cut_queue_release(&w.queue, pick(&w, 10) == 0, on_release, &w);
-        if (b.is_whole) store_cut(&w, b.time_ms);
+        if (b.is_cut) store_cut(&w, b.time_ms);
         if (pick(&w, 25) > 0 || step > 2000) continue;
         stop_queue(&w);
         start_queue(&w);
@@ -180,7 +180,7 @@ static bool run_world(uint64_t seed, bool has_bug)
     return !w.has_violation;
 }
 
-static void test_whole_batches_are_cuts_across_restarts(void **state)
+static void test_batches_are_cuts_across_restarts(void **state)
 {
     (void)state;
     for (uint64_t seed = 1; seed <= unit_seeds(1000); seed++)
@@ -200,7 +200,7 @@ static void test_forgetting_the_entries_ahead_is_caught(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_whole_batches_are_cuts_across_restarts),
+        cmocka_unit_test(test_batches_are_cuts_across_restarts),
         cmocka_unit_test(test_forgetting_the_entries_ahead_is_caught),
     };
 

@@ -327,7 +327,7 @@ static void on_problem(void *context, struct cluster_stream *stream, const char 
 static void prepare_cut(struct cluster_recorder *r)
 {
     struct generation_state *state = &r->writer.state;
-    const int64_t previous_ms = span_list_last_whole(&state->spans).to_ms;
+    const int64_t previous_ms = span_list_last_complete(&state->spans).to_ms;
     struct buf progress = buf_new(state->mem);
 
     for (uint32_t i = 0; i < r->feed.reader.n_streams; i++) {
@@ -345,7 +345,7 @@ static void prepare_cut(struct cluster_recorder *r)
     generation_state_advance(state, (const void *)progress.at,
                              progress.len / sizeof(struct stream_progress),
                              cluster_feed_closed_time(&r->feed, r->catalog));
-    if (span_list_last_whole(&state->spans).to_ms > previous_ms) r->problem[0] = 0;
+    if (span_list_last_complete(&state->spans).to_ms > previous_ms) r->problem[0] = 0;
     buf_free(&progress);
 }
 

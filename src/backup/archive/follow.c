@@ -42,13 +42,13 @@ struct continuous_backup {
     struct format1_backup format1;
     bool has_format1;
     struct cluster_recorder recorders[2];
-    /* The recorders of the newest generation with a whole span and of the next one, or NULL. */
+    /* The recorders of the newest generation with a complete span and of the next one, or NULL. */
     struct cluster_recorder *current, *next;
     uint32_t unused_number; /* A generation without any span, which is started again, or 0. */
-    struct archive_span reported_span; /* The newest whole span that is durable. */
+    struct archive_span reported_span; /* The newest complete span that is durable. */
     /* The current generation at the last pruning, and the last time of the oldest one. */
     uint32_t pruned_generation;
-    int64_t oldest_kept_ms;
+    int64_t oldest_retained_ms;
     uint64_t retry_due_ms, report_due_ms, claim_due_ms;
     bool should_retry;     /* A generation has begun, so failures to begin another are retried. */
     bool has_store_failed; /* Writing a segment has failed. */
@@ -68,9 +68,9 @@ static bool is_interrupted(void)
     return is_out_of_time;
 }
 
-static struct archive_span last_whole_span(const struct cluster_recorder *r)
+static struct archive_span last_complete_span(const struct cluster_recorder *r)
 {
-    return span_list_last_whole(&r->writer.state.spans);
+    return span_list_last_complete(&r->writer.state.spans);
 }
 
 /* ---- reporting ---- */
@@ -90,7 +90,7 @@ static void print_span(struct continuous_backup *f, struct archive_span span)
     f->reported_span = span;
 }
 
-/* Prints the whole spans that have become durable. */
+/* Prints the complete spans that have become durable. */
 static void print_durable_spans(struct continuous_backup *f, const struct segment_writer *w)
 {
     if (w->durable.to_ms <= f->reported_span.to_ms) return;
@@ -204,7 +204,7 @@ static bool switch_to_next_if_restorable(struct continuous_backup *f)
 {
     const struct archive_span span = f->next->writer.durable;
     const bool has_previous = f->current != NULL || (f->has_format1 && f->format1.current != NULL);
-    const int64_t previous_ms = f->current != NULL ? last_whole_span(f->current).to_ms
+    const int64_t previous_ms = f->current != NULL ? last_complete_span(f->current).to_ms
                                                    : f->reported_span.to_ms;
 
     if (span.to_ms == 0 ||
@@ -261,12 +261,12 @@ static bool prune_if_due(struct continuous_backup *f)
     const int64_t oldest_ms = f->reported_span.to_ms - (int64_t)f->options.keep_ms;
 
     if (f->options.keep_ms == 0 || current == 0 ||
-        (current == f->pruned_generation && oldest_ms <= f->oldest_kept_ms))
+        (current == f->pruned_generation && oldest_ms <= f->oldest_retained_ms))
         return true;
     if (!archive_list(&f->archive)) return false;
     f->pruned_generation = current;
     return writer_claim_is_current(&f->claim, &f->archive) &&
-           archive_prune(&f->archive, current, oldest_ms, &f->oldest_kept_ms);
+           archive_prune(&f->archive, current, oldest_ms, &f->oldest_retained_ms);
 }
 
 static bool run_periodic_tasks(struct continuous_backup *f)
@@ -323,7 +323,7 @@ static bool load_newest_generations(struct continuous_backup *f, struct stored_g
                                         f->source.cluster))
             return false;
         f->source.has_cluster_feed |= g[n].objects.epoch != 0;
-        if (span_list_last_whole(&g[n].state.spans).to_ms != 0) break;
+        if (span_list_last_complete(&g[n].state.spans).to_ms != 0) break;
     }
     return true;
 }
@@ -341,8 +341,8 @@ static bool check_format_is_supported(const struct continuous_backup *f)
 static bool resume_generations(struct continuous_backup *f, struct stored_generation g[2])
 {
     struct stored_generation *complete = g[1].objects.number != 0 ? &g[1] : &g[0];
-    const struct archive_span span = span_list_last_whole(&complete->state.spans);
-    const bool is_newest_complete = span_list_last_whole(&g[0].state.spans).to_ms != 0;
+    const struct archive_span span = span_list_last_complete(&complete->state.spans);
+    const bool is_newest_complete = span_list_last_complete(&g[0].state.spans).to_ms != 0;
     const bool resumes_format1 = span.to_ms != 0 && complete->objects.is_format1 &&
                                  f->options.key_file == NULL &&
                                  !object_location_is_s3(f->options.dir);

@@ -10,7 +10,7 @@
 enum {
     /* A stream that is this far behind the catalog no longer delays the other keyspaces. */
     LAG_MS_MAX = 2000,
-    /* A generation begins with a partial span only if it needs this long for a whole one. */
+    /* A generation begins with a partial span only if it needs this long for a complete one. */
     FIRST_SPAN_WAIT_MS = 5000,
     GAPS_MAX = 256, /* From this number on, the gaps of one keyspace are joined. */
 };

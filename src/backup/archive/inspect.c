@@ -51,7 +51,7 @@ static void print_json(const struct inspection *in)
     json_print_line(stdout, &doc);
 }
 
-/* The whole spans come last, because scripts take the last word as the newest restorable time. */
+/* The complete spans come last, because scripts take the last word as the newest restorable time. */
 static void print_text(const struct inspection *in)
 {
     char from[TIMESTAMP_TEXT_MAX], to[TIMESTAMP_TEXT_MAX];
@@ -76,7 +76,7 @@ static bool inspect_generations(struct archive *a, bool verifies, struct inspect
         ok = stored_generation_load(&g, a, archive_generation_at(a, i), verifies);
         span_list_add_all(&out->spans, &g.state.spans);
         out->n_damaged += g.is_damaged;
-        out->n_complete += !g.is_damaged && span_list_last_whole(&g.state.spans).to_ms != 0;
+        out->n_complete += !g.is_damaged && span_list_last_complete(&g.state.spans).to_ms != 0;
         stored_generation_free(&g);
     }
     return ok;

@@ -16,11 +16,11 @@ static int64_t last_time_of_any_keyspace(const struct span_list *spans)
     return last_ms;
 }
 
-bool archive_prune(struct archive *a, uint32_t current, int64_t oldest_ms, int64_t *kept_ms)
+bool archive_prune(struct archive *a, uint32_t current, int64_t oldest_ms, int64_t *retained_ms)
 {
     size_t first = 0;
 
-    *kept_ms = INT64_MAX;
+    *retained_ms = INT64_MAX;
     for (size_t i = 0; i < archive_n_generations(a) && archive_generation_at(a, i) < current; i++) {
         struct stored_generation g;
         const bool is_loaded = stored_generation_load(&g, a, archive_generation_at(a, i), false);
@@ -32,7 +32,7 @@ bool archive_prune(struct archive *a, uint32_t current, int64_t oldest_ms, int64
          * intact generation. */
         if (is_damaged) continue;
         if (!is_deleted && last_ms >= oldest_ms) {
-            *kept_ms = last_ms;
+            *retained_ms = last_ms;
             break;
         }
         if (last_ms == 0 && first < i) continue;

@@ -46,7 +46,7 @@ void segment_writer_open(struct segment_writer *w, struct archive *a, struct seg
                                  .state = state,
                                  .name = name,
                                  .segment_bytes = segment_bytes,
-                                 .durable = span_list_last_whole(&state.spans),
+                                 .durable = span_list_last_complete(&state.spans),
                                  .buffer = buf_new(a->mem)};
     begin_segment(w, 0);
 }
@@ -72,7 +72,7 @@ static void begin_next_segment(struct segment_writer *w, uint32_t flags)
     if (!check_result(w, object_writer_finish_later(w->object) == OBJECT_OK)) return;
     w->n_later_uploads++;
     if (w->uploading.to_ms == 0) {
-        w->uploading = span_list_last_whole(&w->state.spans);
+        w->uploading = span_list_last_complete(&w->state.spans);
         w->n_later_uploads = 0;
     }
     object_writer_close(w->object);
@@ -101,7 +101,7 @@ static bool write_cut(struct segment_writer *w)
 
 void segment_writer_cut(struct segment_writer *w)
 {
-    const struct archive_span newest = span_list_last_whole(&w->state.spans);
+    const struct archive_span newest = span_list_last_complete(&w->state.spans);
     const bool is_file = object_store_can_flush(w->archive->store);
     /* The first restorable time of a generation is uploaded immediately. */
     const bool is_first = !is_file && newest.to_ms != 0 && w->durable.to_ms == 0 &&
@@ -121,7 +121,7 @@ void segment_writer_finish(struct segment_writer *w)
 {
     if (write_cut(w)) begin_next_segment(w, HEAD_IS_LAST);
     if (!w->has_failed && check_result(w, object_writer_finish(w->object) == OBJECT_OK))
-        w->durable = span_list_last_whole(&w->state.spans);
+        w->durable = span_list_last_complete(&w->state.spans);
 }
 
 void segment_writer_close(struct segment_writer *w)

@@ -16,7 +16,7 @@ struct segment_writer {
     struct segment_name name; /* Of the current segment. */
     uint64_t segment_bytes;   /* A segment ends at the first cut after this size. */
     bool has_failed;
-    struct archive_span durable; /* The newest whole span that is durable, or two zeros. */
+    struct archive_span durable; /* The newest complete span that is durable, or two zeros. */
 
     /* The remaining fields are private. */
     struct object_writer *object;

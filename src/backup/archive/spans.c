@@ -70,12 +70,12 @@ static void sort_items(struct span_list *l)
     }
 }
 
-/* Removes the times of `whole` from both ends of `partial`. Returns whether any time is left. */
-static bool trim_span(struct archive_span *partial, struct archive_span whole)
+/* Removes the times of `complete` from both ends of `partial`. Returns whether any time is left. */
+static bool trim_span(struct archive_span *partial, struct archive_span complete)
 {
-    if (whole.from_ms <= partial->from_ms && partial->to_ms <= whole.to_ms) return false;
-    if (span_contains(whole, partial->from_ms)) partial->from_ms = whole.to_ms + 1;
-    if (span_contains(whole, partial->to_ms)) partial->to_ms = whole.from_ms - 1;
+    if (complete.from_ms <= partial->from_ms && partial->to_ms <= complete.to_ms) return false;
+    if (span_contains(complete, partial->from_ms)) partial->from_ms = complete.to_ms + 1;
+    if (span_contains(complete, partial->to_ms)) partial->to_ms = complete.from_ms - 1;
     return true;
 }
 
@@ -136,7 +136,7 @@ struct archive_span span_list_extent(const struct span_list *l, const struct arg
     return extent;
 }
 
-struct archive_span span_list_last_whole(const struct span_list *l)
+struct archive_span span_list_last_complete(const struct span_list *l)
 {
     for (size_t i = span_list_count(l); i-- > 0;)
         if (get_item(l, i)->excluded.len == 0) return get_item(l, i)->times;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A list of the times that a continuous backup can restore. A *whole* span can restore every
+/* A list of the times that a continuous backup can restore. A *complete* span can restore every
  * keyspace. A *partial* span excludes some keyspaces, for example because they were unavailable. */
 #pragma once
 
@@ -37,8 +37,8 @@ struct span_list span_list_new(struct mem *mem);
 void span_list_free(struct span_list *l);
 size_t span_list_count(const struct span_list *l);
 const struct listed_span *span_list_at(const struct span_list *l, size_t i);
-/* Adds a span, and joins it with adjacent spans that exclude the same keyspaces. Partial spans give
- * way to whole ones. Returns false if the list already had these times. */
+/* Adds a span, and joins it with adjacent spans that exclude the same keyspaces. A complete span
+ * replaces the same times of partial spans. Returns false if the list already had these times. */
 bool span_list_add(struct span_list *l, struct archive_span times, struct bytes excluded);
 /* Adds all spans of `other`. */
 void span_list_add_all(struct span_list *l, const struct span_list *other);
@@ -46,7 +46,7 @@ void span_list_add_all(struct span_list *l, const struct span_list *other);
 /* Returns the first and the last time at which the keyspaces in `wanted` can be restored. Both are
  * 0 if there is no such time. */
 struct archive_span span_list_extent(const struct span_list *l, const struct arg_list *wanted);
-/* Returns the newest whole span, or two zeros. */
-struct archive_span span_list_last_whole(const struct span_list *l);
+/* Returns the newest complete span, or two zeros. */
+struct archive_span span_list_last_complete(const struct span_list *l);
 /* Returns whether the keyspaces in `wanted` can be restored to `time_ms`. */
 bool span_list_covers(const struct span_list *l, const struct arg_list *wanted, int64_t time_ms);

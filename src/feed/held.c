@@ -4,12 +4,12 @@
 
 #include "base/text.h"
 
-enum { STEP_BYTES = 256 << 10, KEEP_MS = 60000 };
+enum { STEP_BYTES = 256 << 10, HOLD_MS = 60000 };
 
 struct held_entry {
     struct held_entry *next;
     uint64_t client_id;
-    struct instant kept_at;
+    struct instant held_since;
     struct buf name;
     struct hash_options options;
     struct block *text, *large; /* The outcome's bytes, and its external section or NULL. */
@@ -152,7 +152,7 @@ enum hasher_result held_entry_step(struct held_entry *e, struct bytes *outcome,
 void feed_held_keep(struct server *s, const struct client_ctx *c, struct held_entry *e)
 {
     e->client_id = c->id;
-    e->kept_at = s->now;
+    e->held_since = s->now;
     e->next = s->feed->held;
     s->feed->held = e;
 }
@@ -171,7 +171,7 @@ struct held_entry *feed_held_take(struct server *s, const struct client_ctx *c)
 void feed_held_sweep(struct server *s, bool frees_all)
 {
     for (struct held_entry **at = &s->feed->held, *e; (e = *at) != NULL;) {
-        if (frees_all || s->now.ns > e->kept_at.ns + KEEP_MS * NS_PER_MS) {
+        if (frees_all || s->now.ns > e->held_since.ns + HOLD_MS * NS_PER_MS) {
             *at = e->next;
             held_entry_free(s, e);
         } else {

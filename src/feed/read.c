@@ -49,7 +49,7 @@ struct feed_read {
     uint32_t n_short;
     /* The index in meta.servers from which to search for a replica that has moved away. */
     uint32_t next_server;
-    bool asks_former_replica; /* `target` is the server at that index. */
+    bool targets_former_replica; /* `target` is the server at that index. */
 
     /* The query that awaits its outcome. `serial` is 0 if there is none. */
     uint64_t serial;
@@ -152,13 +152,13 @@ static bool choose_target(struct server *s, struct feed_read *r, const struct me
 {
     bool has_candidates = true;
 
-    r->asks_former_replica = false;
+    r->targets_former_replica = false;
     r->target = r->n_short == 0 ? choose_leader(s, r, shard)
                                 : choose_replica(s, r, shard, &has_candidates);
     if (r->n_short == 0 || r->target.v != 0) return true;
     r->target = choose_former_replica(s, r, shard);
-    r->asks_former_replica = r->target.v != 0;
-    return has_candidates || r->asks_former_replica;
+    r->targets_former_replica = r->target.v != 0;
+    return has_candidates || r->targets_former_replica;
 }
 
 /* Returns the error for a read whose entries no reachable replica has. GONE makes a backup or a
@@ -223,7 +223,7 @@ static struct feed_query build_query(struct server *s, struct feed_read *r,
                                      const struct feed_name *name)
 {
     const struct client_ctx *c = r->task.reply->client_ctx;
-    const bool waits = r->block_until.ns > s->now.ns && !r->asks_former_replica;
+    const bool waits = r->block_until.ns > s->now.ns && !r->targets_former_replica;
     const uint64_t left_ns = waits ? r->block_until.ns - s->now.ns : 0;
     const bool is_filtered = name->form == FEED_JSON && !feed_name_is_catalog(name) &&
                              c->is_restricted &&
@@ -423,7 +423,7 @@ void feed_read_on_outcome(struct server *s, uint64_t serial, const struct feed_o
     if (r == NULL) return;
     forget_query(s, r);
     task_wake(s, &r->task);
-    if (r->asks_former_replica && outcome->status != FEED_ENTRIES) {
+    if (r->targets_former_replica && outcome->status != FEED_ENTRIES) {
         r->next_server++;
         return;
     }

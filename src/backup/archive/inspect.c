@@ -51,7 +51,7 @@ static void print_json(const struct inspection *in)
     json_print_line(stdout, &doc);
 }
 
-/* The complete spans come last, because scripts take the last word as the newest restorable time. */
+/* Complete spans come last, because scripts take the last word as the newest restorable time. */
 static void print_text(const struct inspection *in)
 {
     char from[TIMESTAMP_TEXT_MAX], to[TIMESTAMP_TEXT_MAX];

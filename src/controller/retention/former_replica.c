@@ -117,7 +117,7 @@ bool former_replica_on_message(struct server *s, const struct peer_message *mess
 
 /* ---- the periodic check ---- */
 
-static void log_if_first_kept(struct server *s, struct group_state *gs)
+static void log_retention_once(struct server *s, struct group_state *gs)
 {
     const struct registration *oldest = registration_find_oldest(&s->controller->retention->latest);
 
@@ -142,7 +142,7 @@ static bool check_replica(struct server *s, struct group_state *gs)
         retention_send(
             s, i < record->n_voters ? record->voters[i] : record->learners[i - record->n_voters],
             gs->group, RETENTION_QUERY_LOG, BYTES_OF(""));
-    if (log->stopped_ms != 0 && log->members_since_ms != 0) log_if_first_kept(s, gs);
+    if (log->stopped_ms != 0 && log->members_since_ms != 0) log_retention_once(s, gs);
     return true;
 }
 

@@ -26,14 +26,14 @@ static char **filter_environment(void)
 
     while (environ[n] != NULL)
         n++;
-    char **kept = calloc(n + 1, sizeof *kept);
-    exit_unless_allocated(kept);
+    char **filtered = calloc(n + 1, sizeof *filtered);
+    exit_unless_allocated(filtered);
     n = 0;
     for (char **at = environ; *at != NULL; at++)
         if (!bytes_start_with(bytes_of_str(*at), CONFIG_VARIABLE_PREFIX) &&
             !bytes_start_with(bytes_of_str(*at), "NOTIFY_SOCKET="))
-            kept[n++] = *at;
-    return kept;
+            filtered[n++] = *at;
+    return filtered;
 }
 
 static void init_attributes(posix_spawnattr_t *attributes)

@@ -72,8 +72,8 @@ struct session {
     bool is_staging;                     /* The plan has changes that must wait for a whole cut. */
     /* The first failure in a callback, or MIRROR_OK. */
     enum mirror_result result;
-    char failed_keyspace
-        [KEYSPACE_NAME_SIZE]; /* The only keyspace that the failure concerns, or empty. */
+    /* The only keyspace that the failure concerns, or empty. */
+    char failed_keyspace[KEYSPACE_NAME_SIZE];
     char problem[256]; /* Why the source has delivered no cut since the last heartbeat, or empty. */
     /* The connection on which the target is being resharded, and when to check the shards. */
     struct cluster_link resharder;

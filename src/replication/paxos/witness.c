@@ -39,8 +39,8 @@ struct paxos_comparison {
         uint64_t log_id;
         struct log_index old_index, listed_index;
     } members[PAXOS_MEMBERS_MAX];
-    uint32_t old;           /* The reader's witnesses before this entry. */
-    uint32_t asked, listed; /* The members that were asked for their changes, and that replied. */
+    uint32_t old;               /* The reader's witnesses before this entry. */
+    uint32_t requested, listed; /* The members that were sent LIST_CHANGES, and that replied. */
     bool has_old, is_complete;
 
     struct compared_slot *slots;
@@ -59,7 +59,7 @@ struct paxos_comparison {
     uint32_t responded; /* The members that have replied since `deadline` was set. */
     uint32_t witnesses; /* The members that have had every state that was read. */
     bool must_check;
-    struct instant ask_at; /* When to send LIST_HISTORY again, or 0. */
+    struct instant request_at; /* When to send LIST_HISTORY again, or 0. */
 };
 
 static struct paxos_comparison *find_comparison(const struct paxos *p, uint64_t id)
@@ -81,12 +81,12 @@ static struct compared_slot *find_slot(const struct paxos_comparison *c, uint64_
 static struct compared_slot *ensure_slot(struct paxos *p, struct paxos_comparison *c,
                                          uint32_t number)
 {
-    struct compared_slot *b = find_slot(c, number);
+    struct compared_slot *s = find_slot(c, number);
 
-    if (b != NULL) return b;
+    if (s != NULL) return s;
     if (c->n_slots == c->slots_cap) {
         const uint32_t cap = c->slots_cap == 0 ? 16 : 2 * c->slots_cap;
-        c->slots = mem_resize(p->mem, c->slots, c->slots_cap * sizeof *b, cap * sizeof *b);
+        c->slots = mem_resize(p->mem, c->slots, c->slots_cap * sizeof *s, cap * sizeof *s);
         c->slots_cap = cap;
     }
     c->slots[c->n_slots++] = (struct compared_slot){.number = number};
@@ -108,7 +108,7 @@ static void restart_wait(const struct paxos *p, struct paxos_comparison *c)
 
 /* ---- listing the changed hash slots ---- */
 
-static void ask_for_changes(struct paxos *p, struct paxos_comparison *c, uint32_t members)
+static void request_changes(struct paxos *p, struct paxos_comparison *c, uint32_t members)
 {
     struct paxos_message m = {.kind = PAXOS_MSG_LIST_CHANGES, .round = c->id, .agrees = c->has_old};
 
@@ -120,7 +120,7 @@ static void ask_for_changes(struct paxos *p, struct paxos_comparison *c, uint32_
         m.body = buf_bytes(&p->scratch);
         paxos_send(p, i, &m);
     }
-    c->asked |= members;
+    c->requested |= members;
     restart_wait(p, c);
 }
 
@@ -147,7 +147,7 @@ uint64_t paxos_comparison_start(struct paxos *p, const struct paxos_witnesses *w
         c->old |= member_bit(i);
     }
     admits |= !paxos_is_quorum(p, c->old & connected);
-    ask_for_changes(p, c, admits ? connected : c->old & connected);
+    request_changes(p, c, admits ? connected : c->old & connected);
     return c->id;
 }
 
@@ -167,10 +167,10 @@ bool paxos_on_changes(struct paxos *p, const struct paxos_message *m)
     while (cursor_remaining(&in) > 0) {
         if (!get_varint(&in, &slot) || slot >= PAXOS_SLOTS || !ballot_get(&in, &ballot))
             return false;
-        struct compared_slot *b = ensure_slot(p, c, (uint32_t)slot);
-        if (ballot_compare(ballot, b->highest) > 0)
-            *b = (struct compared_slot){.number = b->number, .highest = ballot};
-        if (ballot_equal(ballot, b->highest)) b->highest_holders |= sender;
+        struct compared_slot *s = ensure_slot(p, c, (uint32_t)slot);
+        if (ballot_compare(ballot, s->highest) > 0)
+            *s = (struct compared_slot){.number = s->number, .highest = ballot};
+        if (ballot_equal(ballot, s->highest)) s->highest_holders |= sender;
     }
     c->members[m->from] = listed;
     c->listed |= sender;
@@ -182,36 +182,36 @@ static void advance_listing(struct paxos *p, struct paxos_comparison *c)
 {
     const uint32_t connected = paxos_connected_members(p);
     const bool is_overdue = p->now.ns >= c->deadline.ns;
-    const bool has_all = (c->asked & connected & ~c->listed) == 0;
+    const bool has_all = (c->requested & connected & ~c->listed) == 0;
 
     if (paxos_is_quorum(p, c->listed) && (has_all || is_overdue)) {
         enter_phase(p, c, PHASE_AWAITS_WRITES);
         restart_wait(p, c);
-    } else if (is_overdue || (has_all && (connected & ~c->asked) != 0)) {
-        ask_for_changes(p, c, connected);
+    } else if (is_overdue || (has_all && (connected & ~c->requested) != 0)) {
+        request_changes(p, c, connected);
     }
 }
 
 /* ---- catching up ---- */
 
-static bool needs_repair(const struct paxos *p, const struct compared_slot *b)
+static bool needs_repair(const struct paxos *p, const struct compared_slot *s)
 {
-    return b->needs_write || (ballot_compare(paxos_accepted_ballot(p, b->number), b->highest) < 0 &&
+    return s->needs_write || (ballot_compare(paxos_accepted_ballot(p, s->number), s->highest) < 0 &&
                               paxos_rule_is_on(p, RULE_FEED_RECENT));
 }
 
 /* Returns true once the hash slot needs no further repair. */
 static bool advance_repair(struct paxos *p, struct paxos_comparison *c, struct slot_repair *r)
 {
-    struct compared_slot *b = find_slot(c, r->slot);
+    struct compared_slot *s = find_slot(c, r->slot);
     struct paxos_slot *state = paxos_slot_ensure(p, r->slot);
 
     /* The empty write must also supersede a state that only a minority has. */
-    if (b->highest.round > state->latest.promised && b->highest.round > state->highest_seen_round)
-        paxos_on_competing_round(p, state, b->highest.round);
+    if (s->highest.round > state->latest.promised && s->highest.round > state->highest_seen_round)
+        paxos_on_competing_round(p, state, s->highest.round);
     if (!paxos_advance_slot_repair(p, r)) return false;
-    b->needs_write = false;
-    return !needs_repair(p, b);
+    s->needs_write = false;
+    return !needs_repair(p, s);
 }
 
 static void advance_catch_up(struct paxos *p, struct paxos_comparison *c)
@@ -244,14 +244,14 @@ static void advance_catch_up(struct paxos *p, struct paxos_comparison *c)
 
 /* ---- reading ---- */
 
-static void record_read(const struct paxos *p, struct compared_slot *b)
+static void record_read(const struct paxos *p, struct compared_slot *s)
 {
-    b->read = paxos_accepted_ballot(p, b->number);
-    b->holders = member_bit(p->self) | (ballot_equal(b->read, b->highest) ? b->highest_holders : 0);
-    b->passed_by = 0;
+    s->read = paxos_accepted_ballot(p, s->number);
+    s->holders = member_bit(p->self) | (ballot_equal(s->read, s->highest) ? s->highest_holders : 0);
+    s->passed_by = 0;
     /* Every member starts with the empty state. */
-    b->is_read = b->read.round != 0;
-    b->is_stale = false;
+    s->is_read = s->read.round != 0;
+    s->is_stale = false;
 }
 
 void paxos_comparison_add_slot(struct paxos *p, uint64_t id, uint32_t slot)
@@ -261,9 +261,9 @@ void paxos_comparison_add_slot(struct paxos *p, uint64_t id, uint32_t slot)
 
 bool paxos_comparison_is_stale(const struct paxos *p, uint64_t id, uint32_t slot)
 {
-    const struct compared_slot *b = find_slot(find_comparison(p, id), slot);
+    const struct compared_slot *s = find_slot(find_comparison(p, id), slot);
 
-    return b != NULL && b->is_stale;
+    return s != NULL && s->is_stale;
 }
 
 /* Adds the hash slots that have not changed on this server, but that another member must have too
@@ -294,13 +294,13 @@ void paxos_comparison_confirm(struct paxos *p, uint64_t id, bool is_complete, st
     c->read_index = p->last;
     c->must_check = true;
     c->awaited = 0;
-    c->ask_at = now;
+    c->request_at = now;
     enter_phase(p, c, PHASE_CONFIRMING);
 }
 
 /* ---- confirming ---- */
 
-static void ask_for_history(struct paxos *p, struct paxos_comparison *c)
+static void request_history(struct paxos *p, struct paxos_comparison *c)
 {
     struct paxos_message m = {.kind = PAXOS_MSG_LIST_HISTORY, .round = c->id};
     const uint32_t members = paxos_connected_members(p) & ~c->awaited & ~c->witnesses;
@@ -308,14 +308,14 @@ static void ask_for_history(struct paxos *p, struct paxos_comparison *c)
     for (uint32_t i = 0; i < p->n_members; i++) {
         if ((members & member_bit(i)) == 0) continue;
         p->scratch.len = 0;
-        for (const struct compared_slot *b = c->slots; b < c->slots + c->n_slots; b++)
-            if (b->is_read && (b->holders & member_bit(i)) == 0)
-                buf_put_varint(&p->scratch, b->number);
+        for (const struct compared_slot *s = c->slots; s < c->slots + c->n_slots; s++)
+            if (s->is_read && (s->holders & member_bit(i)) == 0)
+                buf_put_varint(&p->scratch, s->number);
         m.body = buf_bytes(&p->scratch);
         paxos_send(p, i, &m);
     }
     c->awaited |= members;
-    c->ask_at.ns = 0;
+    c->request_at.ns = 0;
 }
 
 bool paxos_on_history(struct paxos *p, const struct paxos_message *m)
@@ -332,29 +332,29 @@ bool paxos_on_history(struct paxos *p, const struct paxos_message *m)
         if (!get_varint(&in, &slot) || !ballot_get(&in, &accepted) || !ballot_get(&in, &previous) ||
             !ballot_get(&in, &copied))
             return false;
-        struct compared_slot *b = find_slot(c, slot);
-        if (b == NULL || !b->is_read) continue;
-        const bool may_have_skipped = ballot_compare(copied, b->read) > 0 &&
+        struct compared_slot *s = find_slot(c, slot);
+        if (s == NULL || !s->is_read) continue;
+        const bool may_have_skipped = ballot_compare(copied, s->read) > 0 &&
                                       paxos_rule_is_on(p, RULE_FEED_EXACT);
         if (!may_have_skipped &&
-            (ballot_includes(accepted, b->read) || ballot_includes(previous, b->read)))
-            b->holders |= sender;
-        else if (ballot_compare(accepted, b->read) > 0)
-            b->passed_by |= sender;
+            (ballot_includes(accepted, s->read) || ballot_includes(previous, s->read)))
+            s->holders |= sender;
+        else if (ballot_compare(accepted, s->read) > 0)
+            s->passed_by |= sender;
     }
     c->awaited &= ~sender;
     c->responded |= sender;
     c->must_check = true;
-    if (c->ask_at.ns == 0) c->ask_at.ns = p->now.ns + p->backoff_ns;
+    if (c->request_at.ns == 0) c->request_at.ns = p->now.ns + p->backoff_ns;
     return true;
 }
 
 /* Returns the members whose lack of the hash slot's state delays the entry. */
 static uint32_t missing_holders(const struct paxos *p, const struct paxos_comparison *c,
-                                const struct compared_slot *b)
+                                const struct compared_slot *s)
 {
-    if (!b->is_read) return 0;
-    return ~b->holders & (paxos_is_quorum(p, b->holders) ? c->wanted : UINT32_MAX);
+    if (!s->is_read) return 0;
+    return ~s->holders & (paxos_is_quorum(p, s->holders) ? c->wanted : UINT32_MAX);
 }
 
 /* Sets c->witnesses, and returns whether every state that was read is chosen. */
@@ -363,10 +363,10 @@ static bool are_states_chosen(const struct paxos *p, struct paxos_comparison *c)
     bool are_chosen = true;
 
     c->witnesses = UINT32_MAX;
-    for (const struct compared_slot *b = c->slots; b < c->slots + c->n_slots; b++) {
-        if (!b->is_read) continue;
-        c->witnesses &= b->holders;
-        are_chosen = are_chosen && paxos_is_quorum(p, b->holders);
+    for (const struct compared_slot *s = c->slots; s < c->slots + c->n_slots; s++) {
+        if (!s->is_read) continue;
+        c->witnesses &= s->holders;
+        are_chosen = are_chosen && paxos_is_quorum(p, s->holders);
     }
     return are_chosen;
 }
@@ -382,18 +382,18 @@ static bool mark_skipped_slots(const struct paxos *p, struct paxos_comparison *c
 {
     bool any = false;
 
-    for (struct compared_slot *b = c->slots; b < c->slots + c->n_slots; b++) {
-        b->is_stale = (missing_holders(p, c, b) & b->passed_by) != 0 &&
-                      !ballot_equal(paxos_accepted_ballot(p, b->number), b->read);
-        any |= b->is_stale;
+    for (struct compared_slot *s = c->slots; s < c->slots + c->n_slots; s++) {
+        s->is_stale = (missing_holders(p, c, s) & s->passed_by) != 0 &&
+                      !ballot_equal(paxos_accepted_ballot(p, s->number), s->read);
+        any |= s->is_stale;
     }
     return any;
 }
 
 static void start_repair_pass(struct paxos *p, struct paxos_comparison *c)
 {
-    for (struct compared_slot *b = c->slots; b < c->slots + c->n_slots; b++)
-        b->is_stale = b->needs_write = missing_holders(p, c, b) != 0;
+    for (struct compared_slot *s = c->slots; s < c->slots + c->n_slots; s++)
+        s->is_stale = s->needs_write = missing_holders(p, c, s) != 0;
     c->next_slot = 0;
     c->n_repair_passes++;
     enter_phase(p, c, PHASE_REPAIRING);
@@ -407,7 +407,7 @@ static void on_confirmation_overdue(struct paxos *p, struct paxos_comparison *c,
 
     if (!are_chosen && !paxos_is_quorum(p, responsive)) {
         restart_wait(p, c);
-        c->ask_at = p->now;
+        c->request_at = p->now;
         return;
     }
     c->wanted &= responsive;
@@ -440,8 +440,8 @@ static void advance_confirmation(struct paxos *p, struct paxos_comparison *c)
         c->wanted &= connected;
         check_confirmation(p, c);
     }
-    if (c->phase == PHASE_CONFIRMING && c->ask_at.ns != 0 && p->now.ns >= c->ask_at.ns)
-        ask_for_history(p, c);
+    if (c->phase == PHASE_CONFIRMING && c->request_at.ns != 0 && p->now.ns >= c->request_at.ns)
+        request_history(p, c);
 }
 
 /* ---- results ---- */
@@ -503,9 +503,9 @@ static struct instant advance_comparison(struct paxos *p, struct paxos_compariso
     if (c->phase == PHASE_CONFIRMING) advance_confirmation(p, c);
     if (c->phase == PHASE_AWAITS_WRITES || c->phase == PHASE_REPAIRING) advance_catch_up(p, c);
     if (c->phase == PHASE_READING || c->phase >= PHASE_CONFIRMED) return (struct instant){0};
-    const bool asks_first = c->phase == PHASE_CONFIRMING && c->ask_at.ns != 0 &&
-                            c->ask_at.ns < c->deadline.ns;
-    return asks_first ? c->ask_at : c->deadline;
+    const bool requests_first = c->phase == PHASE_CONFIRMING && c->request_at.ns != 0 &&
+                                c->request_at.ns < c->deadline.ns;
+    return requests_first ? c->request_at : c->deadline;
 }
 
 struct instant paxos_comparisons_on_iteration(struct paxos *p)

@@ -50,7 +50,7 @@ uint64_t paxos_log_id(const struct paxos *p);
 bool paxos_may_have_changes_after(const struct paxos *p, struct log_index index);
 
 enum paxos_comparison_state {
-    COMPARISON_PENDING = 1, /* Ask again after paxos_out.progressed is set. */
+    COMPARISON_PENDING = 1, /* Call again after paxos_out.progressed is set. */
     /* The caller must read its keys, or the stale hash slots again, and then call
      * paxos_comparison_confirm(). */
     COMPARISON_AWAITS_READ,

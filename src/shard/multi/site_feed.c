@@ -360,7 +360,7 @@ static enum site_feed_result build_entry(struct site_feed_builder *b, struct sit
     (void)store_try_read(s->store, fill_entry, &(struct fill_entry_args){b, &result});
     s->site->has_found = false;
     if (store_clear_failures_since(s->store, failures)) return SITE_FEED_CORRUPT;
-    if (b->lacks_memory) return SITE_FEED_NO_MEMORY;
+    if (b->is_out_of_memory) return SITE_FEED_NO_MEMORY;
     if (result != SITE_FEED_ENTRY) return result;
 
     if (!site_feed_is_in_large_key(c) &&

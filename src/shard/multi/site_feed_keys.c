@@ -190,7 +190,7 @@ static void put_string_effect(struct site_feed_builder *b, const struct item *it
 
     if (!MUTATED(b->shard->config.site_bugs.feed_omits_siblings)) add_siblings(b, &e);
     if (!has_memory_for_value(b->shard->config.mem, e.value.len)) {
-        b->lacks_memory = true;
+        b->is_out_of_memory = true;
         return;
     }
     buf_reserve(b->changes, effect_size_max(&e));

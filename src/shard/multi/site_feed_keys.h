@@ -30,7 +30,7 @@ struct site_feed_builder {
     struct hmap reported;
     struct buf scratch;
     struct sibling_list siblings;
-    bool lacks_memory; /* A large string was left out, so the entry must not be sent. */
+    bool is_out_of_memory; /* A large string was left out, so the entry must not be sent. */
 
     /* The key that is being reported. `name` points into a log entry or the store. */
     struct site_feed_key {

@@ -204,13 +204,13 @@ static void write_next_siblings(struct mirror_write *w, struct wall_time now)
 {
     struct effect e = {.kind = EFFECT_PUT, .type = ITEM_STRING, .has_context = true};
     struct shard_reply_condition condition;
-    size_t kept = 0;
+    size_t remaining_bytes = 0;
 
     for (size_t at = 0; at < w->pending.len; at += sizeof(struct pending_siblings)) {
         struct pending_siblings p = *pending_at(w, at);
 
         if (cursor_remaining(&p.values) == 0) continue;
-        if (kept == 0) {
+        if (remaining_bytes == 0) {
             evaluation_end_entry(w->shard, READ_ANY, &condition);
             evaluation_begin_entry(w->shard, now);
         }
@@ -218,10 +218,10 @@ static void write_next_siblings(struct mirror_write *w, struct wall_time now)
         e.expires_at_ms = p.expires_at_ms;
         check(get_blob(&p.values, &e.value));
         emit(w, e);
-        *pending_at(w, kept) = p;
-        kept += sizeof p;
+        *pending_at(w, remaining_bytes) = p;
+        remaining_bytes += sizeof p;
     }
-    w->pending.len = kept;
+    w->pending.len = remaining_bytes;
 }
 
 /* Returns the size of the effects without the values of strings. The source has accepted each of

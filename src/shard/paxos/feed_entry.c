@@ -295,7 +295,7 @@ static enum paxos_feed_result read_keys(struct paxos_feed_entry *e, struct shard
 
     (void)store_try_read(s->store, read_keys_unguarded, &(struct read_call){e, s, &result});
     if (store_clear_failures_since(s->store, failures)) return PAXOS_FEED_CORRUPT;
-    if (e->keys.lacks_memory) return PAXOS_FEED_NO_MEMORY;
+    if (e->keys.is_out_of_memory) return PAXOS_FEED_NO_MEMORY;
     if (result != PAXOS_FEED_ENTRY) return result;
     paxos_comparison_confirm(s->acceptor->core, e->comparison, e->is_complete, now);
     return PAXOS_FEED_PENDING;

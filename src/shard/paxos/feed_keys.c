@@ -44,7 +44,7 @@ static void put_string(struct feed_keys *keys, struct shard *s, const struct eff
 {
     if (put->value.len > SMALL_VALUE_BYTES &&
         !mem_has_space(keys->mem, VALUE_COPIES * put->value.len)) {
-        keys->lacks_memory = true;
+        keys->is_out_of_memory = true;
     } else if (put->value.at != NULL || put->value.len == 0) {
         effect_encode(out, put);
     } else {

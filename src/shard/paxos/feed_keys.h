@@ -13,10 +13,10 @@ struct feed_key {
 
 struct feed_keys {
     struct mem *mem;
-    struct hmap slots; /* Maps a hash slot to its keys and effects. */
-    struct hmap seen;  /* Maps one half of each key's 128-bit hash to the other half. */
-    size_t bytes;      /* The size of all effects. */
-    bool lacks_memory; /* A value did not fit into memory, so the effects are incomplete. */
+    struct hmap slots;     /* Maps a hash slot to its keys and effects. */
+    struct hmap seen;      /* Maps one half of each key's 128-bit hash to the other half. */
+    size_t bytes;          /* The size of all effects. */
+    bool is_out_of_memory; /* A value did not fit into memory, so the effects are incomplete. */
 };
 
 struct feed_keys feed_keys_new(struct mem *mem);

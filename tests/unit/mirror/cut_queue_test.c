@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Feeds random logs through the cut queue, restarts it from the saved positions, and checks that
- * each batch with `is_cut` ends at a cut, and that every write is released once and in its key's order. */
+ * `is_cut` is true only at a cut, and that every write is released once and in its key's order. */
 #include "mirror/standby/cut_queue.h"
 
 #include <stdio.h>

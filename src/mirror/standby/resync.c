@@ -53,7 +53,7 @@ enum mirror_result session_find_difference(struct session *s,
     if (failed == NULL) failed = difference_find(r->sides, request, out);
     if (failed == NULL)
         mirror_print(name, "keys that differ: %llu", (unsigned long long)out->n_keys);
-    else if (failed->is_hopeless || ++s->standby->n_failed_comparisons >= ATTEMPTS_MAX)
+    else if (failed->is_error_permanent || ++s->standby->n_failed_comparisons >= ATTEMPTS_MAX)
         mirror_print(name, "all keys will be copied; %s", failed->error);
     else
         result = session_fail(s, NULL, MIRROR_RETRY, "%s", failed->error);

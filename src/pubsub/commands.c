@@ -22,8 +22,6 @@ static uint32_t count_client_subscriptions(const struct client_ctx *c, enum subs
                : c->n_subscriptions[CHANNEL_NAME] + c->n_subscriptions[CHANNEL_PATTERN];
 }
 
-/* Confirms a subscription. The client receives only messages that arrive after this
- * point. */
 static void confirm_subscription(struct reply *r, struct subscription *l)
 {
     struct client_ctx *c = l->client_ctx;
@@ -53,12 +51,17 @@ static bool are_all_acknowledged(struct server *s, const struct subscribe_task *
     return true;
 }
 
-static void subscribe_confirm(struct subscribe_task *t)
+static void subscribe_confirm(struct server *s, struct subscribe_task *t)
 {
     struct reply r = {&t->task.reply->bytes, t->task.resp};
 
     for (uint32_t i = 0; i < t->n; i++)
         confirm_subscription(&r, t->subscriptions[i]);
+    for (uint32_t i = 0; i < t->n; i++) {
+        const struct pending_reply *held = t->subscriptions[i]->held_messages;
+        if (held != NULL) buf_put(r.out, held->bytes.at, held->bytes.len);
+        pubsub_free_held_messages(s, t->subscriptions[i]);
+    }
 }
 
 static bool subscribe_step(struct server *s, struct task *task)
@@ -69,7 +72,7 @@ static bool subscribe_step(struct server *s, struct task *task)
         task_schedule_wakeup(s, task->deadline);
         return false;
     }
-    subscribe_confirm(t);
+    subscribe_confirm(s, t);
     return true;
 }
 
@@ -79,7 +82,7 @@ static void subscribe_on_timeout(struct server *s, struct task *task)
     struct subscribe_task *t = (struct subscribe_task *)(void *)task;
 
     (void)are_all_acknowledged(s, t, true);
-    subscribe_confirm(t);
+    subscribe_confirm(s, t);
 }
 
 static void subscribe_end(struct server *s, struct task *task)

@@ -161,6 +161,37 @@ static struct pending_reply *append_large_message(struct server *s, struct pendi
     return a;
 }
 
+/* ---- messages that arrive before the confirmation ---- */
+
+/* Starts to hold the client's messages until the subscription is confirmed. Returns false if the
+ * message was published for an earlier subscriber. The next messages of that publisher may not
+ * have been sent, so delivering this one could leave a gap. */
+static bool hold_messages(struct server *s, struct subscription *l, const struct pubsub_delivery *d)
+{
+    struct client_ctx *c = l->client_ctx;
+
+    if (d->known_change < l->channel->first_change) return false;
+    if (c->deferred_pushes != NULL) return true;
+    c->deferred_pushes = l->held_messages = mem_alloc(s->mem, sizeof *l->held_messages);
+    *l->held_messages = (struct pending_reply){
+        .state = PENDING_REPLY_READY, .client_ctx = c, .bytes = buf_new(s->mem)};
+    return true;
+}
+
+void pubsub_free_held_messages(struct server *s, struct subscription *l)
+{
+    struct pending_reply *held = l->held_messages;
+
+    if (held == NULL) return;
+    l->client_ctx->deferred_pushes = l->held_messages = NULL;
+    l->client_ctx->pending_reply_bytes -= held->counted_bytes;
+    client_memory_release_reply(s, held);
+    buf_free(&held->bytes);
+    mem_free(s->mem, held, sizeof *held);
+}
+
+/* ---- delivering ---- */
+
 void pubsub_deliver_to_channel(struct server *s, const struct pubsub_channel *channel,
                                struct pubsub_delivery *d)
 {
@@ -176,11 +207,12 @@ void pubsub_deliver_to_channel(struct server *s, const struct pubsub_channel *ch
     void *value;
 
     while (hmap_next(&channel->local_subscriptions, &at, &key, &value)) {
-        const struct subscription *l = value;
+        struct subscription *l = value;
         struct client_ctx *c = l->client_ctx;
         if (UNLIKELY(c->is_restricted) && !notify_is_visible(c, via, d->name, &d->payload))
             continue;
-        struct pending_reply *a = l->is_confirmed ? pubsub_begin_push(s, c, len) : NULL;
+        if (UNLIKELY(!l->is_confirmed) && !hold_messages(s, l, d)) continue;
+        struct pending_reply *a = pubsub_begin_push(s, c, len);
         if (a == NULL) continue;
         struct external_section *frame = &frames[c->resp == 3];
         if (!is_shared || a == c->deferred_pushes) {
@@ -195,17 +227,15 @@ void pubsub_deliver_to_channel(struct server *s, const struct pubsub_channel *ch
     }
 }
 
-void pubsub_deliver_locally(struct server *s, enum subscription_kind kind, struct bytes name,
-                            struct bytes message)
+void pubsub_deliver_locally(struct server *s, enum subscription_kind kind, struct pubsub_delivery d)
 {
     const struct channel_table *own = &s->channel->local_channels;
-    const struct pubsub_channel *c = channel_table_find(own, kind, name);
-    struct pubsub_delivery d = {name, message, NULL};
+    const struct pubsub_channel *c = channel_table_find(own, kind, d.name);
 
     if (c != NULL) pubsub_deliver_to_channel(s, c, &d);
     for (c = own->patterns; kind == CHANNEL_NAME && c != NULL; c = c->next_pattern)
         if (c->n_subscribers > 0 &&
-            channel_pattern_matches(c, name, &s->channel->match_queue.spent_steps))
+            channel_pattern_matches(c, d.name, &s->channel->match_queue.spent_steps))
             pubsub_deliver_to_channel(s, c, &d);
     block_unref(d.payload_block);
 }

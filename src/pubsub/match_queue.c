@@ -52,17 +52,25 @@ static bool must_queue(const struct server *s, enum subscription_kind kind, size
     return steps > 0 && q->spent_steps + steps > q->budget_steps;
 }
 
+static uint64_t known_change(const struct pubsub_peer *from)
+{
+    return from != NULL ? from->acked_change : UINT64_MAX;
+}
+
 static struct queued_message *enqueue(struct server *s, enum subscription_kind kind,
-                                      struct bytes name, struct bytes payload, bool is_origin)
+                                      struct bytes name, struct bytes payload,
+                                      const struct pubsub_peer *from)
 {
     struct match_queue *q = &s->channel->match_queue;
     struct queued_message *m = mem_alloc(s->mem, sizeof *m + name.len + payload.len);
 
-    *m = (struct queued_message){
-        .kind = kind,
-        .is_origin = is_origin,
-        .delivery = {{m->bytes, name.len}, {m->bytes + name.len, payload.len}, NULL},
-        .servers = buf_new(s->mem)};
+    *m = (struct queued_message){.kind = kind,
+                                 .is_origin = from == NULL,
+                                 .delivery = {{m->bytes, name.len},
+                                              {m->bytes + name.len, payload.len},
+                                              NULL,
+                                              known_change(from)},
+                                 .servers = buf_new(s->mem)};
     if (name.len > 0) memcpy(m->bytes, name.at, name.len);
     if (payload.len > 0) memcpy(m->bytes + name.len, payload.at, payload.len);
     *(q->first != NULL ? &q->last->next : &q->first) = m;
@@ -180,14 +188,17 @@ bool match_queue_end_iteration(struct server *s)
 /* ---- publishing ---- */
 
 void match_queue_publish(struct server *s, enum subscription_kind kind, struct bytes name,
-                         struct bytes message, bool is_origin)
+                         struct bytes message, const struct pubsub_peer *from)
 {
+    const bool is_origin = from == NULL;
+
     if (UNLIKELY(must_queue(s, kind, name.len, is_origin))) {
-        (void)enqueue(s, kind, name, message, is_origin);
+        (void)enqueue(s, kind, name, message, from);
         match_within_budget(s);
         return;
     }
-    pubsub_deliver_locally(s, kind, name, message);
+    pubsub_deliver_locally(s, kind,
+                           (struct pubsub_delivery){name, message, NULL, known_change(from)});
     if (is_origin) pubsub_publish_to_peers(s, kind, name, message);
 }
 
@@ -224,7 +235,7 @@ void match_queue_execute_publish(struct server *s, struct client_ctx *c,
                                           .step = publish_step};
     struct publish_task *t = task_new(s, c, &kind);
 
-    enqueue(s, publish_command_kind(command), args[1], args[2], true)->task = t;
+    enqueue(s, publish_command_kind(command), args[1], args[2], NULL)->task = t;
     match_within_budget(s);
     task_start(s, &t->task);
 }

@@ -14,6 +14,7 @@
 #include "pubsub/channel_table.h"
 
 struct client_ctx;
+struct pubsub_peer;
 struct server;
 
 struct match_queue {
@@ -25,10 +26,11 @@ struct match_queue {
     struct glob_search search; /* The match in progress. */
 };
 
-/* Delivers a message to the subscribers on this server, now or in a later iteration. If
- * `is_origin`, also sends the message to the other servers that have subscribers. */
+/* Delivers a message to the subscribers on this server, now or in a later iteration. `from`
+ * is the publisher's server. If it is NULL, the message was published here, and is also sent to the
+ * other servers that have subscribers. */
 void match_queue_publish(struct server *s, enum subscription_kind kind, struct bytes name,
-                         struct bytes message, bool is_origin);
+                         struct bytes message, const struct pubsub_peer *from);
 /* Returns whether the command is a PUBLISH or SPUBLISH whose message must wait in the queue. */
 bool match_queue_is_needed(const struct server *s, const struct command *command,
                            const struct bytes *args, uint32_t n_args);

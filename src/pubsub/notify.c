@@ -35,7 +35,7 @@ static void publish_event(struct server *s, struct buf *name, struct bytes rest,
                           struct bytes message)
 {
     buf_put(name, rest.at, rest.len);
-    match_queue_publish(s, CHANNEL_NAME, buf_bytes(name), message, true);
+    match_queue_publish(s, CHANNEL_NAME, buf_bytes(name), message, NULL);
     name->len -= rest.len;
 }
 

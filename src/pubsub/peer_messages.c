@@ -441,7 +441,8 @@ uint64_t pubsub_count_remote_subscribers(const struct server *s, enum subscripti
     return sum;
 }
 
-static bool deliver_complete_message(struct server *s, struct bytes complete)
+static bool deliver_complete_message(struct server *s, const struct pubsub_peer *o,
+                                     struct bytes complete)
 {
     struct cursor in = cursor_of(complete);
     struct bytes name;
@@ -454,7 +455,7 @@ static bool deliver_complete_message(struct server *s, struct bytes complete)
     if ((kind & PART_KIND_MASK) == PART_KIND_MONITOR)
         monitor_deliver(s, message);
     else
-        match_queue_publish(s, kind & PART_KIND_MASK, name, message, false);
+        match_queue_publish(s, kind & PART_KIND_MASK, name, message, o);
     return true;
 }
 
@@ -472,7 +473,7 @@ static bool handle_message_part(struct server *s, struct pubsub_peer *o, struct 
 
     if ((flags & PART_FIRST) != 0) {
         o->partial_message.len = 0;
-        if ((flags & PART_LAST) != 0) return deliver_complete_message(s, body);
+        if ((flags & PART_LAST) != 0) return deliver_complete_message(s, o, body);
         buf_put(&o->partial_message, body.at, body.len);
         return true;
     }
@@ -482,7 +483,7 @@ static bool handle_message_part(struct server *s, struct pubsub_peer *o, struct 
     if (o->partial_message.len + body.len > 2 * CHANNEL_MESSAGE_MAX) return false;
     buf_put(&o->partial_message, body.at + 1, body.len - 1);
     if ((flags & PART_LAST) == 0) return true;
-    const bool is_valid = deliver_complete_message(s, buf_bytes(&o->partial_message));
+    const bool is_valid = deliver_complete_message(s, o, buf_bytes(&o->partial_message));
     buf_free(&o->partial_message);
     return is_valid;
 }

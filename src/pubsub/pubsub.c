@@ -41,6 +41,7 @@ void subscription_free(struct server *s, struct subscription *l)
 {
     struct pubsub_channel *channel = l->channel;
 
+    pubsub_free_held_messages(s, l);
     *l->prev = l->next;
     if (l->next != NULL) l->next->prev = l->prev;
     if (l->is_confirmed) l->client_ctx->n_subscriptions[channel->kind]--;
@@ -68,7 +69,7 @@ static void publish_outbox(struct server *s, struct bytes messages)
     uint8_t kind;
 
     while (get_u8(&in, &kind) && get_blob(&in, &name) && get_blob(&in, &message))
-        match_queue_publish(s, kind, name, message, true);
+        match_queue_publish(s, kind, name, message, NULL);
 }
 
 static uint64_t count_subscribers(void *ctx, enum subscription_kind kind, struct bytes name)

@@ -15,8 +15,9 @@
  *  CH2  The messages published on one connection arrive in the order of publication.
  *  CH3  Every server receives the changes of a server's subscriptions in order. A channel without
  *       subscribers is kept until that change has been sent to all servers.
- *  CH4  A subscription receives messages, and counts in its client's number of subscriptions, only
- *       after the confirmation. */
+ *  CH4  A subscription counts in its client's number of subscriptions only after the confirmation.
+ *       PUBLISH counts it as soon as the publisher's server knows it. Such a message is held, and
+ *       sent after the confirmation. */
 #pragma once
 
 #include "pubsub/channel_table.h"
@@ -29,6 +30,9 @@ struct subscription {
     struct pubsub_channel *channel;
     /* The subscription has been confirmed to the client. */
     bool is_confirmed;
+    /* The client's messages since the first one that this subscription received before its
+     * confirmation, or NULL. */
+    struct pending_reply *held_messages;
     struct subscription *next, **prev; /* The list of the client's subscriptions. */
 };
 
@@ -217,6 +221,8 @@ MUST_USE bool pubsub_sync_on_reply(struct pubsub_peer *o, struct cursor *in);
 struct pubsub_delivery {
     struct bytes name, payload;
     struct block *payload_block; /* The copy of a large payload, or NULL if none was made yet. */
+    /* The last subscription change of this server that the publisher's server knew. */
+    uint64_t known_change;
 };
 /* Delivers a message to this server's subscribers of one channel or pattern. */
 void pubsub_deliver_to_channel(struct server *s, const struct pubsub_channel *channel,
@@ -226,8 +232,10 @@ void pubsub_deliver_to_channel(struct server *s, const struct pubsub_channel *ch
  * client-output-buffer-limit, or maxmemory-clients. */
 struct pending_reply *pubsub_begin_push(struct server *s, struct client_ctx *c, size_t len);
 /* Delivers a message to the subscribers on this server. */
-void pubsub_deliver_locally(struct server *s, enum subscription_kind kind, struct bytes name,
-                            struct bytes message);
+void pubsub_deliver_locally(struct server *s, enum subscription_kind kind,
+                            struct pubsub_delivery d);
+/* Frees the subscription's held messages, if any, so that later messages are sent immediately. */
+void pubsub_free_held_messages(struct server *s, struct subscription *l);
 
 /* ---- peer_messages.c ---- */
 enum pubsub_message_kind {

@@ -33,6 +33,20 @@ def test_a_message_reaches_all_who_listen_anywhere(three):
     wait_until(lambda: three[2].ask("PUBLISH", "news", "x") == 0)
 
 
+@pytest.mark.parametrize("publisher", [0, 1])
+def test_a_counted_subscriber_gets_the_message_after_its_confirmation(make_cluster, publisher):
+    cluster = make_cluster(3)
+    with listen(cluster[0], "old") as subscriber, cluster[publisher].conn() as c:
+        cluster[2].pause()  # The confirmation waits for this server.
+        subscriber.send("SUBSCRIBE", "new")
+        wait_until(lambda: c("PUBLISH", "new", "first") == 1, every_s=0)
+        assert c("PUBLISH", "old", "second") == 1
+        assert [subscriber.read() for _ in range(3)] == [
+            [b"subscribe", b"new", 2], [b"message", b"new", b"first"],
+            [b"message", b"old", b"second"]]
+        cluster[2].resume()
+
+
 @pytest.mark.parametrize("resp", [2, 3])
 def test_so_does_one_on_a_shard_channel(three, resp):
     """A plain channel of the same name is another one, and no pattern matches it."""

@@ -216,12 +216,13 @@ def test_the_full_form_applies_to_a_mirror_with_its_request_ids(three):
     k = create(three)
     stream = stream_of(a, k, "1-0", ":full")
     steps = []
+    # An entry may repeat earlier keys, and MIRROR WRITE takes the keys of one hash slot.
     for verb, key, *rest in ALL_TYPES + [("SET", "set", "string"), ("DEL", "z")]:
-        write(a, k, (verb, key, *rest))
-        steps.append((f"{k}:{key}", effects_after(stream, b)))
-    once = [("CLIENT", "REQUEST", "id-1"), ("INCR", f"{k}:n")]
+        write(a, k, (verb, "{t}" + key, *rest))
+        steps.append((f"{k}:{{t}}{key}", effects_after(stream, b)))
+    once = [("CLIENT", "REQUEST", "id-1"), ("INCR", f"{k}:{{t}}n")]
     assert a.conn().pipeline(once) == ["OK", 1]
-    steps.append((f"{k}:n", effects_after(stream, c)))
+    steps.append((f"{k}:{{t}}n", effects_after(stream, c)))
     [idle] = read_to_commit(stream, c)
     assert idle["effects"] == b"" and idle["commit"] == idle["closed"]
     expected = read_keys(a.conn(), f"{k}:*")
@@ -236,7 +237,7 @@ def test_the_full_form_applies_to_a_mirror_with_its_request_ids(three):
             assert "malformed" in mirror("MIRROR", "WRITE", steps[0][0], bad)
         assert mirror("MIRROR", "ADVANCE", f"{k}:position", "", "1").code == "MODE"
     assert read_keys(c.conn(), f"{k}:*") == expected
-    assert c.ask("HKEYS", f"{k}:h") == [b"z", b"a"]
+    assert c.ask("HKEYS", f"{k}:{{t}}h") == [b"z", b"a"]
     assert a.ask("KEYSPACE", "ALTER", k, "MIRROR", "no") == "OK"
     assert c.conn().pipeline(once) == ["OK", 1]
     assert importer(b)("MIRROR", "WRITE", *steps[0]).code == "READONLY"

@@ -694,7 +694,7 @@ def test_a_connection_sees_its_own_writes_at_any_server(make_cluster, ack):
                     assert replies == [i + 1, b"%d" % (i + 1)]
 
 
-@pytest.mark.parametrize("first", [("GET", "p:a"), ("SET", "p:b", "1")])
+@pytest.mark.parametrize("first", [("GET", "p:a"), ("SET", "p:b", "2")])
 def test_walks_go_on_without_a_majority(make_cluster, first):
     """READ any: also on a connection that has read or written before."""
     cluster = with_primary(make_cluster(3, args=QUICK))

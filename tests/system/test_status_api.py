@@ -145,9 +145,11 @@ def test_concurrent_requests_share_a_query(modes):
 
 
 def test_keyspace_changes_are_events_on_every_server(modes):
+    # One event has the elections of a second, and names only two keyspaces.
+    wait_event(modes[2], "election", "orders")
     for command in ("CREATE k MODE raft SHARDS 12", "ALTER k READ any"):
         assert modes[0].ask("KEYSPACE", *command.split()) == "OK"
-    wait_event(modes[2], "election", r"became the leader of \d+ shards of k")
+    wait_event(modes[2], "election", r"became the leader of .*\b\d+ shards of k\b")
     assert modes[0].ask("KEYSPACE", "DROP", "k") == "OK"
     for server in modes:
         dropped = wait_event(server, "keyspace", "^Keyspace k was dropped$")

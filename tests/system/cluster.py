@@ -428,6 +428,16 @@ class Cluster:
             return shards and all(self.is_whole(rows) for rows in shards.values())
         wait_until(ready, within_s, "the cluster is ready", 0.05)
 
+    def wait_metadata(self):
+        """Waits until every running server has applied the metadata that any of them has now.
+        KEYSPACE CREATE and DROP reply before the other servers have applied the change."""
+        def applied(server):
+            return max(row["applied"] for row in self.shard_rows(server)
+                       if row["keyspace"] == "(meta)" and row["name"] == server.name)
+        running = [s for s in self.servers if s.is_running and not s.paused]
+        latest = max(map(applied, running))
+        wait_until(lambda: min(map(applied, running)) >= latest, what="the metadata has spread")
+
     def is_whole(self, rows):
         """Of one shard: what each of its replicas says of itself, and its leader of others."""
         voters = [r for r in rows if r["own"] and r["role"] in VOTING]

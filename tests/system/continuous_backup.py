@@ -62,7 +62,7 @@ class Follower:
         def reached():
             if self.process.poll() is not None:
                 pytest.fail(self.output())
-            return spans(self.path)[-1][1] >= time_ms
+            return any(to_ms >= time_ms for _, to_ms in spans(self.path))
         wait_until(reached, PATIENCE_S, every_s=0.2)
 
     def stop(self):

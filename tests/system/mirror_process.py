@@ -2,13 +2,15 @@
 """Runs `sennit mirror`, and compares the two sides of a mirror."""
 import contextlib
 import queue
+import signal
 import socket
 import tempfile
 import threading
 import time
+from concurrent.futures import Future
 
 from cluster import SENNIT, free_port, wait_until
-from live_migration import Import, address
+from live_migration import Fault, Import, Link, address
 from retries import require
 from wire import Error, table, text
 
@@ -29,6 +31,16 @@ def run_mirror(source, target, *args, code):
     with Mirror(source, target, *args) as process:
         assert process.wait() == code
         return process.text
+
+
+def kill_mirror_before(piece, source, target, *args):
+    """Runs the command, and kills it just before the bytes `piece` would reach the target."""
+    started = Future()
+    with Link(target) as link:
+        link.watch = Fault(piece, "before", started.result)
+        with Mirror(source, link, *args) as process:
+            started.set_result(process)
+            assert process.wait() == -signal.SIGKILL
 
 
 def fields(reply):

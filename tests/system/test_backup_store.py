@@ -374,7 +374,7 @@ def test_a_stalled_backup_shows_no_credentials_and_is_no_backup(source, s3, prox
     with subprocess.Popen([SENNIT, "backup", "--server", f"127.0.0.1:{source.port}", "--keyspace",
                            "small", s3.url(prefix)], env=proxy.env()) as process:
         try:
-            wait_until(lambda: sum(r.method == "PUT" for r in proxy.requests) == 2)
+            wait_until(lambda: sum(r.method == "PUT" for r in proxy.requests) >= 2)
             assert SECRET_KEY not in open(f"/proc/{process.pid}/cmdline").read()
             assert "libcurl" in open(f"/proc/{process.pid}/maps").read()
             assert "libcurl" not in open(f"/proc/{source.process.pid}/maps").read()

@@ -126,7 +126,7 @@ def test_backup_moves_to_another_server_under_load(make_cluster, tmp_path):
     wait_past(cluster, "backup-to", moment(second))
     [other] = [s for s in running(cluster) if s is not second]
     wait_until(lambda: info(other, "backup_to_unshared") == "0", every_s=0.2)
-    assert "backup-to: following: restorable from" in second.log_text()
+    wait_until(lambda: "backup-to: following: restorable from" in second.log_text())
 
     configure(cluster, "backup-to", "")
     wait_until(lambda: jobs(cluster) == {}, every_s=0.2)
@@ -267,6 +267,7 @@ def test_standby_follows_its_setting_until_it_is_promoted(make_cluster):
     # Even an empty cluster stays writable when its source returns and its servers restart.
     write(server, "FLUSHALL")
     source.restart(source[0])
+    source.wait_ready()  # The job makes only one attempt to unregister.
     server.kill9()
     standby.restart(first)
     standby.restart(server)

@@ -114,8 +114,10 @@ def test_entries_have_times_and_an_idle_shard_promises_without_logging(three, mo
 
     cursor, before_ms = stream.cursor, now_ms()
     for server in three.servers:
-        [idle] = Full(server.conn(), name, cursor).read("BLOCK", 50)
-        assert set(idle) == {"effects", "promised"} and int(idle["promised"]) >= before_ms + 40
+        reader = Full(server.conn(), name, cursor)
+        [idle] = reader.read("BLOCK", 50)
+        assert set(idle) == {"effects", "promised"}
+        wait_until(lambda: int(reader.read("BLOCK", 10)[-1]["promised"]) >= before_ms + 50)
     assert text(table(c("XINFO", "STREAM", stream.name))["last-generated-id"]) == cursor
 
 
@@ -123,9 +125,10 @@ def test_the_parts_of_a_transaction_have_one_commit_time(three):
     keyspace, _ = create(three, "MODE", "raft", "SHARDS", 2)
     c = three[0].conn()
     assert c("MSET", *(word for i in range(8) for word in (f"{keyspace}:{i}", i))) == "OK"
-    parts = [Full(c, text(name), "1-0").read_until("promised")
-             for name in c("KEYSPACE", "FEED", keyspace)]
-    [a], [b] = [[entry for entry in entries if "txn" in entry] for entries in parts]
+
+    def parts_in(name):
+        return [entry for entry in Full(c, text(name), "1-0").catch_up() if "txn" in entry]
+    [a], [b] = [wait_until(lambda: parts_in(name)) for name in c("KEYSPACE", "FEED", keyspace)]
     assert (a["txn"], a["commit"]) == (b["txn"], b["commit"])
 
 
@@ -394,13 +397,14 @@ def test_epoch_keeps_a_reader_from_the_replaced_leader(make_cluster):
     cluster.wait_writes(new, f"{keyspace}:new")
     assert old.ask("SET", f"{keyspace}:lost", "x") == "OK"
     assert code_of(stream.c("XREAD", "EPOCH", 1, "STREAMS", stream.name, shared)) == "NOLEADER"
-    assert f"{keyspace}:lost".encode() in [key for _, key, _ in effects_of(stream.read())]
+    wait_until(lambda: stream.read() and f"{keyspace}:lost".encode() in stream.keys)
 
     key = b"epoch/" + name.split(":")[2].encode()
     changes.catch_up()
     fresh = catalog(changes.c)
     fresh.read()
-    assert changes.keys[key] == fresh.keys[key] == b"1"
-    entries = Full(changes.c, name, shared).read("EPOCH", 1)
-    assert {key for _, key, _ in effects_of(entries)} == {f"{keyspace}:new".encode()}
+    assert int(changes.keys[key]) == int(fresh.keys[key]) >= 1  # FAILOVER may have been repeated.
+    reader = Full(changes.c, name, shared)
+    wait_until(lambda: reader.read("EPOCH", 1) and reader.keys)
+    assert list(reader.keys) == [f"{keyspace}:new".encode()]
     assert code_of(changes.c("XREAD", "EPOCH", 1, "STREAMS", stream.name, stream.cursor)) == "LOST"

@@ -75,6 +75,7 @@ def test_a_snapshot_and_then_the_changed_keys_at_any_server(three):
     a, b, c = three
     k = create(three)
     write(a, k, *ALL_TYPES)
+    three.wait_equal_digests(k)  # A replica that lags would report these keys a second time.
     stream = stream_of(a, k)
     entries = check(stream, b, k)
     assert entries[0]["snapshot"] == b"begin" and entries[0]["changes"][0]["op"] == "flush"
@@ -131,6 +132,7 @@ def test_a_write_without_a_majority_is_not_delivered(three):
     a, b, _ = three
     k = create(three)
     write(a, k, ("SET", "x", "chosen"))
+    three.wait_equal_digests(k)
     stream = stream_of(a, k)
     check(stream, a, k)
     three.isolate(a)

@@ -10,8 +10,8 @@ import threading
 import pytest
 
 from cluster import run, wait_until
-from live_migration import Fault, Link, address
-from mirror_process import Mirror, dump, run_mirror, shards
+from live_migration import Link, address
+from mirror_process import Mirror, dump, kill_mirror_before, run_mirror, shards
 from wire import Error
 
 MODES = ["raft", "multi", "paxos"]
@@ -137,7 +137,8 @@ def test_a_drill_is_found_and_undone(pair, mode):
         assert f"keys that differ: {len(planted) + (mode == 'raft')}\n" in mirror.text
         send(a, [("RPUSH", "k:list0", "c"), ("HSET", "k:hash0", "h", 1), ("ZREM", "k:zset1", "a")])
         wait_arrived(a, b, "k")
-    assert dump(a, "k") == dump(b, "k")
+        # In MODE multi and paxos, the earlier writes of another shard may arrive after the marker.
+        wait_until(lambda: dump(a, "k") == dump(b, "k"), 30, "all shards have arrived", 0.1)
     with Mirror(a, b, "k"):
         wait_arrived(a, b, "k")
 
@@ -206,7 +207,8 @@ def test_compare_waits_for_a_lagging_mirror_and_finds_real_differences(pair, mod
 @pytest.mark.long
 @pytest.mark.parametrize("mode", MODES)
 def test_large_keys_on_several_servers(make_cluster, mode):
-    a, b = make_cluster(3)[0], make_cluster(3)[0]
+    source, target = make_cluster(3), make_cluster(3)
+    a, b = source[0], target[0]
     create(a, "k", mode, "SHARDS", 3)
     create(b, "k", mode, "SHARDS", 2, "MIRROR", "yes")
     fill(a, "k", mode)
@@ -214,14 +216,18 @@ def test_large_keys_on_several_servers(make_cluster, mode):
         send(a, [("HSET", key, *(w for i in range(at, at + 100) for w in (i, "v" * 400)))
                  for at in range(0, 5000, 100)] + [("PEXPIREAT", key, LATER_MS)])
     send(a, [("SET", f"k:wide{i}", os.urandom(20000)) for i in range(200)])
+    source.wait_equal_digests("k")
+    target.wait_metadata()
     copy_and_promote(a, b, "k")
     planted = plant(b, "k", mode) | {"k:big1": "value"}
     send(b, [("HSET", "k:big1", 4000, "w")])
-    wait_until(lambda: compare(a, b, "k")[0] == planted, 60, "all replicas have the changes")
+    target.wait_equal_digests("k")
+    assert compare(a, b, "k")[0] == planted
     with replace(a, b, "k") as mirror:
         mirror.wait_for("following the source")
         assert "keys that differ" in mirror.text
     wait_until(lambda: dump(a, "k") == dump(b, "k"), 30, "all replicas have the difference")
+    target.wait_equal_digests("k")
     assert compare(a, b, "k", "--timeout", "1")[0] == {}
 
 
@@ -254,11 +260,7 @@ def test_the_old_keys_stay_promotable_until_the_difference_is_committed(pair):
     send(a, [("SET", f"k:new{i}", "x" * 10000) for i in range(300)] + [("DEL", "k:1")])
     before = dump(b, "k")
     set_mirror(b, "k", "yes")
-    with Link(b) as link:
-        link.watch = Fault(b"{2}journal", "before", lambda: mirror)
-        with Mirror(a, link, "--replace", "k") as mirror:
-            mirror.wait()
-        assert link.watch.has_struck
+    kill_mirror_before(b"{2}journal", a, b, "--replace", "k")
     assert run("mirror", "--to", address(b), "--promote").returncode == 0
     assert dump(b, "k") == before
 

@@ -50,20 +50,21 @@ class Database:
         self.cluster, self.number, self.name = cluster, number, f"d{number}"
         wait_until(lambda: self.exists() or cluster[0].ask(
             "KEYSPACE", "CREATE", self.name, "MODE", "multi", "DATABASE", number, *options) == "OK")
-        self.conns = []
-        for server in cluster:
-            self.conns.append(server.conn())
-            wait_until(lambda: self.exists(server))
-            assert self.conns[-1]("SELECT", number) == "OK"
+        wait_until(self.exists)
+        cluster.wait_metadata()
+        self.conns = [server.conn() for server in cluster]
+        assert [c("SELECT", number) for c in self.conns] == ["OK"] * len(cluster)
 
-    def exists(self, server=None):
-        reply = (server or self.cluster[0]).ask("KEYSPACE", "INFO", self.name)
+    def exists(self):
+        reply = self.cluster[0].ask("KEYSPACE", "INFO", self.name)
         return not isinstance(reply, Error) and table(reply)["unsettled"] == 0
 
     def drop(self):
         for c in self.conns:
             c.close()
-        self.cluster[0].ask("KEYSPACE", "DROP", self.name)
+        # The next test uses the same name, so a DROP that times out must still finish.
+        wait_until(lambda: self.cluster[0].ask("KEYSPACE", "DROP", self.name).startswith(
+            ("OK", "NOKEYSPACE")))
 
     def set_mirror(self, value, server=None):
         return (server or self.cluster[0]).ask("KEYSPACE", "ALTER", self.name, "MIRROR", value)
@@ -267,10 +268,10 @@ def test_one_element_is_sent_alone_and_bad_effects_change_nothing(copier):
 @pytest.mark.long
 def test_changes_by_expiry_reach_the_mirror(copier):
     a, b, _ = copier.source.conns
-    a.pipeline([("SADD", "set", "x", "y"), ("PEXPIRE", "set", 1000)])
+    a.pipeline([("SADD", "set", "x", "y"), ("PEXPIRE", "set", 5000)])
     copier.copy()
     a("PERSIST", "set")
-    a.pipeline([("VSET", "s", "", "short"), ("PEXPIRE", "s", 3000), ("VSET", "s", "", "long")])
+    a.pipeline([("VSET", "s", "", "short"), ("PEXPIRE", "s", 6000), ("VSET", "s", "", "long")])
     wait_until(lambda: b("GET", "s") == b"long")
     held = copier.read(0)["effects"]
 

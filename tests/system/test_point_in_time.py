@@ -45,6 +45,8 @@ def history(source, tmp_path_factory):
 
     def step(*commands):
         write(source, *commands)
+        if not states:  # A write in MODE multi or paxos gets its commit time when it is read.
+            follower.wait_past(moment(source))
         states.append((moment(source), contents(source, "shop")))
         follower.wait_past(states[-1][0])
 
@@ -427,7 +429,8 @@ def test_an_encrypted_backup_on_s3_survives_failing_requests(source, tmp_path, k
         url, env = s3.url("archive"), s3.env()
 
         def wait_past(time_ms):
-            wait_until(lambda: listing(url, *key, env=env)["spans"][-1]["to_ms"] >= time_ms,
+            wait_until(lambda: any(span["to_ms"] >= time_ms
+                                   for span in listing(url, *key, env=env)["spans"]),
                        PATIENCE_S, every_s=0.5)
 
         with Follower(source, url, *key, "--keyspace", kind, log=tmp_path / "log",

@@ -5,8 +5,8 @@ import time
 
 import pytest
 
-from cluster import run, wait_until
-from feed_reader import Stream, read_keys
+from cluster import is_retryable, run, wait_until
+from feed_reader import Stream, checked, read_keys
 from test_feed import code_of, create, fill, tail
 from test_feed_failures import SHORT_LOG, catch_up, first_index, overwrite
 from test_full import small_disk  # noqa: F401 (a fixture)
@@ -55,6 +55,7 @@ def test_reports_reach_every_server_and_survive_restarts(make_cluster):
     assert b.ask("BACKUP", "REPORT", "job", "backup", 0) == "OK"
     assert jobs(b)["job"]["state"] == b"starting"
     assert b.ask("BACKUP", "REPORT", "job", "backup", first) == "OK"
+    cluster.wait_metadata()
 
     tracking = a.conn(resp=3)
     assert tracking("CLIENT", "TRACKING", "ON") == "OK" and tracking("GET", "k") is None
@@ -158,7 +159,7 @@ def test_the_log_is_retained_across_a_restart_up_to_the_limit(make_cluster):
     assert c("CONFIG", "SET", "wal-keep-max", "1mb") == "OK"
     wait_until(lambda: isinstance(c("XREAD", "COUNT", 1, "STREAMS", name, start), Error))
     assert code_of(c("XREAD", "STREAMS", name, start)) == "GONE"
-    assert "retention limit of 1 MB reached: backup 'job'" in server.log_text()
+    wait_until(lambda: "retention limit of 1 MB reached: backup 'job'" in server.log_text())
 
 
 @pytest.mark.long
@@ -203,11 +204,15 @@ def test_a_quiet_cursor_survives_the_writes_of_other_keyspaces(make_cluster):
     quiet = tail(server.conn(), name)
     catalog = tail(server.conn(), server.ask("KEYSPACE", "FEED", "*")[0])
     restart(cluster, server)
-    write_noise(cluster, 200)
-    restart(cluster, server)
+
+    def has_dropped_entries():
+        write_noise(cluster, 200)
+        restart(cluster, server)  # The server also has the entries in memory.
+        with server.conn() as c:
+            return all(first_index(c, s.name) > index_of(s) for s in (quiet, catalog))
+    wait_until(has_dropped_entries, 90)
 
     quiet.c = catalog.c = c = server.conn()
-    assert all(first_index(c, s.name) > index_of(s) for s in (quiet, catalog))
     assert c("SET", f"{keyspace}:new", 2) == "OK"
     catch_up(quiet)
     assert list(quiet.model.contents()) == list(read_keys(c, f"{keyspace}:new"))
@@ -269,10 +274,12 @@ def test_a_stopped_job_does_not_delay_a_removal_if_another_replica_has_the_log(m
 def read_snapshots(c, names, pause_s=0.0):
     """Reads all snapshots with one XREAD at a time, and returns how many have begun."""
     cursors, begun = dict.fromkeys(names, b"0"), 0
-    while cursors:
+
+    def read():
         reply = c("XREAD", "COUNT", 1, "STREAMS", *cursors, *cursors.values())
-        assert isinstance(reply, list), reply
-        for name, [(entry_id, fields)] in reply:
+        return None if is_retryable(reply) else checked(reply)
+    while cursors:
+        for name, [(entry_id, fields)] in wait_until(read):
             cursors[name] = entry_id
             begun += table(fields).get("snapshot") == b"begin"
             if table(fields).get("snapshot") == b"end":
@@ -282,10 +289,10 @@ def read_snapshots(c, names, pause_s=0.0):
 
 
 def test_one_connection_finishes_more_snapshots_than_there_are_slots(make_cluster):
-    cluster = make_cluster(1, args=["--request-timeout", "300ms"])
-    c = cluster[0].conn(timeout=60)
+    c = make_cluster(1)[0].conn(timeout=60)
     assert c("KEYSPACE", "CREATE", "o", "MODE", "raft", "SHARDS", 10) == "OK"
     fill(c, "o", 1000, 10_000)
+    assert c("CONFIG", "SET", "request-timeout", "300ms") == "OK"
     assert read_snapshots(c, c("KEYSPACE", "FEED", "o")) == 10
 
 

@@ -11,7 +11,7 @@ import pytest
 import releases
 from cluster import SENNIT, run, wait_until
 from live_migration import Fault, Link, address
-from mirror_process import Mirror, dump, fields, run_mirror, shards, wait_equal
+from mirror_process import Mirror, dump, fields, kill_mirror_before, run_mirror, shards, wait_equal
 
 LIBRARY = "#!lua name=%s\nredis.register_function('%s', function() return 7 end)"
 ACCOUNTS = [f"{name}:{i}" for name in ("bank", "till") for i in range(12)]
@@ -211,9 +211,7 @@ def test_the_old_keys_stay_promotable_during_a_new_snapshot(pair):
         wait_arrived(a, b, "o:old")
     before = dump(b, "o")
     assert a.ask("MSET", *(w for i in range(40) for w in (f"o:{i}", "x" * 100000))) == "OK"
-    with Link(b) as link, Mirror(a, link, "o", "--replace") as mirror:
-        link.watch = Fault(b"o:{3}journal/o", "before", lambda: mirror)
-        mirror.wait()
+    kill_mirror_before(b"o:{3}journal/o", a, b, "o", "--replace")
     assert dump(b, "o") == before and shards(b, "o")[0]["state"] == "following"
     assert "promoted" in promote(b, "o")
     assert dump(b, "o") == before and b.ask("MIRROR", "LOAD", "o:{1}journal/o") == b""

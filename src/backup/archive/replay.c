@@ -105,7 +105,8 @@ static bool checkpoint_if_over_limit(struct archive_replay *r)
 
 static void stage_effect(struct archive_replay *r, struct store *s, const struct effect *e)
 {
-    store_stage(s, (struct log_index){r->index}, e);
+    /* The index must be above that of the last checkpoint, or the store never writes the change. */
+    store_stage(s, (struct log_index){r->index + 1}, e);
     r->unchecked_bytes += EFFECT_COST_BYTES + e->value.len;
 }
 
@@ -116,7 +117,7 @@ static bool commit_staged_effects(struct archive_replay *r, struct store *s)
     struct bytes key;
 
     for (;;) {
-        store_commit(s, (struct log_index){r->index++});
+        store_commit(s, (struct log_index){++r->index});
         if (!checkpoint_if_over_limit(r)) return false;
         if (!store_find_deleted_tree(s, &key)) return true;
         key.at = memcpy(copy, key.at, key.len);

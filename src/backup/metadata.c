@@ -6,7 +6,6 @@
 #include <stdio.h>
 
 #include "libclient/report.h"
-#include "resp/reply.h"
 
 enum {
     /* Size of a FUNCTION DUMP reply without libraries, which has only a 2-byte version
@@ -22,13 +21,10 @@ static const struct resp_value *call_once(struct cluster_link *l, struct mem *me
                                           const struct bytes *words, uint32_t n)
 {
     struct buf request = buf_new(mem);
-    struct reply out = {&request, 2};
     const struct resp_value *reply = NULL;
 
     if (!l->is_open && !link_reconnect(l)) return NULL;
-    reply_array(&out, n);
-    for (uint32_t i = 0; i < n; i++)
-        reply_bulk(&out, words[i]);
+    resp_encode_command(&request, words, n);
     if (!resp_client_send(&l->client, buf_bytes(&request)) ||
         !resp_client_receive(&l->client, &reply)) {
         snprintf(l->error, sizeof l->error, "%s", l->client.error);

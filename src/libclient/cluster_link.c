@@ -136,6 +136,17 @@ bool link_open(struct cluster_link *l, const struct cli_target *target, unsigned
     return false;
 }
 
+bool link_open_at_least_one(struct cluster_link *l, const struct cli_target *target,
+                            unsigned timeout_ms)
+{
+    return link_open(l, target, timeout_ms) || l->is_open;
+}
+
+bool link_enable_import(struct cluster_link *l)
+{
+    return link_call_checked(l, 3, (const char *const[]){"CLIENT", "IMPORT", "ON"}) != NULL;
+}
+
 void link_close(struct cluster_link *l)
 {
     close_connection(l);

@@ -54,6 +54,13 @@ struct cluster_link {
  * failure. */
 MUST_USE bool link_open(struct cluster_link *l, const struct cli_target *target,
                         unsigned timeout_ms);
+/* Works like link_open(), but also succeeds if the other servers stay unknown. A user who may not
+ * run CLUSTER NODES can then work through one server. */
+MUST_USE bool link_open_at_least_one(struct cluster_link *l, const struct cli_target *target,
+                                     unsigned timeout_ms);
+/* Sends CLIENT IMPORT ON, so that the connection can write to mirror keyspaces. Returns false on
+ * failure. For `on_connect`. */
+bool link_enable_import(struct cluster_link *l);
 /* Adds the addresses in a CLUSTER NODES reply to the known servers. */
 void link_add_servers(struct cluster_link *l, struct bytes nodes);
 /* Closes the connection, if open. The link keeps its known servers. */

@@ -17,6 +17,7 @@
 #include <unistd.h>
 
 #include "base/text.h"
+#include "resp/reply.h"
 
 enum { PING_TIMEOUT_MS = 5000 };
 
@@ -351,6 +352,15 @@ bool resp_client_send(struct resp_client *c, struct bytes bytes)
         bytes.len -= (size_t)n;
     }
     return true;
+}
+
+void resp_encode_command(struct buf *out, const struct bytes *args, uint32_t n_args)
+{
+    struct reply r = {out, 2};
+
+    reply_array(&r, n_args);
+    for (uint32_t i = 0; i < n_args; i++)
+        reply_bulk(&r, args[i]);
 }
 
 bool resp_client_send_command(struct resp_client *c, int n, const char *const *args)

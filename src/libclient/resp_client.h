@@ -15,6 +15,7 @@
  * client. */
 #pragma once
 
+#include "base/buf.h"
 #include "host/config/config.h"
 #include "host/config/config_load.h"
 #include "libclient/transport.h"
@@ -100,6 +101,8 @@ void resp_client_take_reply(struct resp_client *c, struct owned_reply *out);
 /* Frees the reply and resets *owned to empty. */
 void owned_reply_free(struct owned_reply *owned);
 
+/* Appends a command with binary-safe arguments to `out`, for resp_client_send(). */
+void resp_encode_command(struct buf *out, const struct bytes *args, uint32_t n_args);
 /* Sends RESP-encoded commands without waiting for replies, for pipelining. Returns false
  * on failure. */
 MUST_USE bool resp_client_send(struct resp_client *c, struct bytes bytes);

@@ -131,7 +131,7 @@ static bool prepare_for_snapshot(void *context)
         return false;
     }
     f->replaces_promoted = f->ignores_position = false;
-    load->target.link.on_connect = apply_enable_import_mode;
+    load->target.link.on_connect = link_enable_import;
     if (link_reconnect(&load->target.link)) return import_target_refresh(&load->target);
     print_problem("%s", load->target.link.error);
     return false;

@@ -15,7 +15,7 @@ static void unregister_from_source(const struct mirror_options *options, const c
     struct cluster_link l;
 
     standby_registration_name(&(struct standby){.options = options}, cluster, name);
-    if (!(link_open(&l, &options->from, UNREGISTER_TIMEOUT_MS) || l.is_open) ||
+    if (!link_open_at_least_one(&l, &options->from, UNREGISTER_TIMEOUT_MS) ||
         link_call_checked(&l, 3, args) == NULL)
         mirror_print("source",
                      "cannot unregister; if the source returns, send it BACKUP "

@@ -43,11 +43,6 @@ void mirror_avoid_server(struct cluster_link *l)
     l->current = (l->current + 1) % l->n_servers;
 }
 
-bool mirror_enable_import(struct cluster_link *l)
-{
-    return link_call_checked(l, 3, (const char *const[]){"CLIENT", "IMPORT", "ON"}) != NULL;
-}
-
 /* Finds out whether a cluster has feature level 5, which the catalog stream needs too. Returns
  * false after printing an error. */
 static bool probe_level(const struct cli_target *address, const char *side, bool *has_level_5)
@@ -55,7 +50,7 @@ static bool probe_level(const struct cli_target *address, const char *side, bool
     const char *const args[] = {"KEYSPACE", "FEED", "*"};
     const struct resp_value *reply = NULL;
     struct cluster_link l;
-    bool ok = link_open(&l, address, CALL_TIMEOUT_MS) || l.is_open;
+    bool ok = link_open_at_least_one(&l, address, CALL_TIMEOUT_MS);
 
     if (!ok) print_problem("%s: %s", side, l.is_denied ? l.error : l.client.error);
     for (bool has_warned = false; ok; has_warned = true) {

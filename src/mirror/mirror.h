@@ -43,5 +43,3 @@ bool mirror_reply_is_error(const struct resp_value *reply, enum error_code code)
 bool mirror_has_target_changed(const struct resp_value *reply);
 /* Closes the link's connection, so that the next connection goes to another server. */
 void mirror_avoid_server(struct cluster_link *l);
-/* Sends CLIENT IMPORT ON. For cluster_link.on_connect. */
-bool mirror_enable_import(struct cluster_link *l);

@@ -20,7 +20,7 @@ static bool prepare_connection(struct cluster_link *l)
 {
     const struct applier *a = l->context;
 
-    return apply_enable_import_mode(l) && (a->loader_id[0] == 0 || apply_set_client_name(l));
+    return link_enable_import(l) && (a->loader_id[0] == 0 || apply_set_client_name(l));
 }
 
 static void choose_position_keyspace(struct applier *a, const char *source)

@@ -69,9 +69,6 @@ const char *apply_error(const struct applier *a);
 
 /* Returns whether `slots`, as for apply_open(), includes the hash slot of `key`. */
 bool apply_slots_contain_key(const uint8_t *slots, struct bytes key);
-/* Puts a connection into import mode, so that it can write to mirror keyspaces. Used as the
- * link.on_connect callback. */
-bool apply_enable_import_mode(struct cluster_link *l);
 
 /* Reads the stored position, from which apply_add_command() then continues. Does not disturb
  * another import. */

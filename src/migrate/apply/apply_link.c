@@ -48,11 +48,6 @@ static bool reply_matches_error(const struct resp_value *reply, enum error_code 
     return reply->text.len >= text.len && memcmp(reply->text.at, text.at, text.len) == 0;
 }
 
-bool apply_enable_import_mode(struct cluster_link *l)
-{
-    return link_call_checked(l, 3, (const char *const[]){"CLIENT", "IMPORT", "ON"}) != NULL;
-}
-
 bool apply_wait_to_retry(struct applier *a)
 {
     if (a->retry.deadline_ms == 0) a->retry = retry_begin(RETRY_TIMEOUT_MS, RETRY_PAUSE_MS);
@@ -63,11 +58,7 @@ bool apply_wait_to_retry(struct applier *a)
 
 static void append_command(struct applier *a, const struct bytes *args, uint32_t n_args)
 {
-    struct reply r = {&a->request, 2};
-
-    reply_array(&r, n_args);
-    for (uint32_t i = 0; i < n_args; i++)
-        reply_bulk(&r, args[i]);
+    resp_encode_command(&a->request, args, n_args);
     a->n_replies++;
 }
 

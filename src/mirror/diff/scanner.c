@@ -10,7 +10,6 @@
 #include "base/text.h"
 #include "host/os/entropy.h"
 #include "mirror/mirror.h"
-#include "resp/reply.h"
 
 enum {
     BUCKET_KEYS = 16,
@@ -44,8 +43,7 @@ bool scanner_open(struct scanner *c, struct mem *mem, enum side side,
                   const struct cli_target *address)
 {
     *c = (struct scanner){.mem = mem, .side = side};
-    /* A user who may not run CLUSTER NODES can still read through one server. */
-    if (link_open(&c->link, address, REPLY_TIMEOUT_MS) || c->link.is_open) return true;
+    if (link_open_at_least_one(&c->link, address, REPLY_TIMEOUT_MS)) return true;
     c->is_error_permanent = c->link.is_denied;
     return scanner_fail(c, "%s", c->link.is_denied ? c->link.error : c->link.client.error);
 }
@@ -78,12 +76,9 @@ static const struct resp_value *call(struct scanner *c, const struct bytes *args
 {
     const struct retry retry = retry_begin(RETRY_LIMIT_MS, RETRY_PAUSE_MS);
     struct buf request = buf_new(c->mem);
-    struct reply out = {&request, 2};
     const struct resp_value *reply;
 
-    reply_array(&out, n_args);
-    for (uint32_t i = 0; i < n_args; i++)
-        reply_bulk(&out, args[i]);
+    resp_encode_command(&request, args, n_args);
     do {
         if (c->on_progress != NULL) c->on_progress(c->context);
         reply = send_once(c, buf_bytes(&request));

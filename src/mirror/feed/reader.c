@@ -29,8 +29,7 @@ bool feed_reader_open(struct feed_reader *r, const struct cli_target *target,
                       const struct feed_reader_options *options)
 {
     *r = (struct feed_reader){.options = *options, .nodes_due_ms = clock_ms() + NODES_INTERVAL_MS};
-    /* A user who may not run CLUSTER NODES can still read through one server. */
-    const bool ok = link_open(&r->link, target, CALL_TIMEOUT_MS) || r->link.is_open;
+    const bool ok = link_open_at_least_one(&r->link, target, CALL_TIMEOUT_MS);
     r->link.timeout_ms = CONNECT_TIMEOUT_MS;
     return ok;
 }

@@ -52,8 +52,8 @@ enum mirror_result mirror_open(struct mirror *m, const struct mirror_options *op
         return mirror_set_error(m, MIRROR_FAILED, "target: %s",
                                 m->target.is_denied ? m->target.error : m->target.client.error);
     m->target.timeout_ms = CONNECT_TIMEOUT_MS;
-    m->target.on_connect = mirror_enable_import;
-    if (mirror_enable_import(&m->target)) return MIRROR_OK;
+    m->target.on_connect = link_enable_import;
+    if (link_enable_import(&m->target)) return MIRROR_OK;
     return mirror_set_error(m, MIRROR_FAILED, "target: %s", m->target.error);
 }
 

@@ -36,11 +36,10 @@ enum mirror_result target_open(struct target *t, const struct cli_target *addres
 
     *t = (struct target){.mem = memory_malloc_allocator(), .refusal.kind = VALUE_NULL};
     t->keyspaces = hmap_new(&t->mem);
-    /* A user who may not run CLUSTER NODES can still write through one server. */
-    const bool is_open = link_open(l, address, CALL_TIMEOUT_MS) || l->is_open;
+    const bool is_open = link_open_at_least_one(l, address, CALL_TIMEOUT_MS);
     l->timeout_ms = CONNECT_TIMEOUT_MS;
-    l->on_connect = mirror_enable_import;
-    if (is_open && mirror_enable_import(l)) return MIRROR_OK;
+    l->on_connect = link_enable_import;
+    if (is_open && link_enable_import(l)) return MIRROR_OK;
     const bool is_refused = l->is_denied || (l->is_open && !is_transient_error(l->client.values));
     link_close(l);
     return target_set_error(t, is_refused ? MIRROR_FAILED : MIRROR_RETRY, "target: %s",
@@ -76,11 +75,7 @@ struct pipeline pipeline_new(struct target *t)
 
 void pipeline_add(struct pipeline *p, const struct bytes *args, uint32_t n_args)
 {
-    struct reply out = {&p->bytes, 2};
-
-    reply_array(&out, n_args);
-    for (uint32_t i = 0; i < n_args; i++)
-        reply_bulk(&out, args[i]);
+    resp_encode_command(&p->bytes, args, n_args);
     p->n_commands++;
 }
 

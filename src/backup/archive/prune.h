@@ -5,8 +5,8 @@
 #include "backup/archive/layout.h"
 
 /* Deletes the oldest generations before the generation `current` while all their times are before
- * `oldest_ms`, and completes interrupted deletions. Sets *retained_ms to the last time of the oldest
- * remaining generation before `current`, or to INT64_MAX. Prints an error and returns false on
- * failure. */
+ * `oldest_ms`, and completes interrupted deletions. Sets *retained_ms to the last time of the
+ * oldest remaining generation before `current`, or to INT64_MAX. Prints an error and returns false
+ * on failure. */
 MUST_USE bool archive_prune(struct archive *a, uint32_t current, int64_t oldest_ms,
                             int64_t *retained_ms);

@@ -116,8 +116,6 @@ MUST_USE enum object_result object_writer_finish_later(struct object_writer *w);
  * OBJECT_FAILED of a background upload. *n_pending then counts the objects that were dropped. */
 MUST_USE enum object_result object_store_poll(struct object_store *s, uint32_t wait_ms,
                                               uint32_t *n_pending);
-/* Returns the object's size in the store so far, after compression. */
-uint64_t object_writer_stored_bytes(const struct object_writer *w);
 /* Frees the writer. An object that was neither flushed nor finished is discarded. */
 void object_writer_close(struct object_writer *w);
 /* Writes a small object in one call, with the results of object_writer_finish(). */

@@ -12,7 +12,7 @@ struct object_writer {
     struct frame_codec codec;
     struct buf content; /* The bytes of the next frame. */
     struct buf encoded; /* Bytes that the backend has not received yet. */
-    uint64_t n_frames, stored_bytes;
+    uint64_t n_frames;
 };
 
 struct object_writer *object_writer_open(struct object_store *s, const char *name,
@@ -44,7 +44,6 @@ static bool emit_frame(struct object_writer *w, bool is_last)
     const struct bytes bytes = buf_bytes(w->is_framed ? &w->encoded : &w->content);
 
     w->has_failed = !w->store->backend->append(w->store, w->upload, bytes);
-    w->stored_bytes += bytes.len;
     w->content.len = w->encoded.len = 0;
     return !w->has_failed;
 }
@@ -87,11 +86,6 @@ enum object_result object_writer_finish(struct object_writer *w)
         w->store, result == OBJECT_OK ? UINT32_MAX : 0, &n_pending);
 
     return uploaded != OBJECT_OK ? uploaded : result;
-}
-
-uint64_t object_writer_stored_bytes(const struct object_writer *w)
-{
-    return w->stored_bytes;
 }
 
 void object_writer_close(struct object_writer *w)

@@ -28,7 +28,7 @@ static bool has_user_key(const struct effect *e)
     return e->kind != EFFECT_FLUSH && (e->flags & EFFECT_SYSTEM) == 0;
 }
 
-uint32_t bucket_of_effect(const struct effect *e, uint32_t bits)
+static uint32_t bucket_of_effect(const struct effect *e, uint32_t bits)
 {
     return has_user_key(e) ? bucket_of_key(e->key, bits) : BUCKET_NONE;
 }

@@ -73,8 +73,6 @@ MUST_USE enum hasher_result feed_hasher_step(struct feed_hasher *h, size_t budge
 
 /* Returns the number of buckets. */
 uint32_t bucket_count(uint32_t bits);
-/* Returns the bucket of an effect's key, or BUCKET_NONE. */
-uint32_t bucket_of_effect(const struct effect *e, uint32_t bits);
 /* Returns the bucket of a user's key. */
 uint32_t bucket_of_key(struct bytes key, uint32_t bits);
 /* Reads the next run of HASHER_RUNS. *run must hold the previous run, or zeros. */

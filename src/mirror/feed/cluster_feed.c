@@ -426,15 +426,3 @@ int64_t cluster_feed_closed_time(const struct cluster_feed *f, const struct clus
     if (s->feed->pending_sources[0] != 0) return INT64_MAX;
     return s->snapshot_ms == INT64_MAX ? 0 : cut_tracker_closed_time(&f->tracker, s->feed->shard);
 }
-
-int64_t cluster_feed_cut_time(const struct cluster_feed *f)
-{
-    int64_t time_ms = f->reader.n_streams > 0 ? INT64_MAX : 0, snapshot_ms = 0;
-
-    for (uint32_t i = 0; i < f->reader.n_streams; i++) {
-        const struct cluster_stream *s = f->reader.streams[i]->context;
-        time_ms = min_i64(time_ms, cluster_feed_closed_time(f, s));
-        snapshot_ms = max_i64(snapshot_ms, s->snapshot_ms);
-    }
-    return time_ms > snapshot_ms ? time_ms : 0;
-}

@@ -6,7 +6,7 @@
  *      cluster_feed_add_stream(&f, &saved[i]);    for each stream, to resume
  *      cluster_feed_start(&f);                    or this, to start with snapshots
  *      while (cluster_feed_poll(&f, NULL, 0, 100) == CLUSTER_FEED_RUNNING)
- *          apply the entries whose commit time is before cluster_feed_cut_time(&f);
+ *          apply the entries whose commit time is before every cluster_feed_closed_time();
  *
  * The sink receives each stream's entries in log order, which is not the order of their commit
  * times. The streams are interleaved arbitrarily, except that a stream starts only after the
@@ -146,5 +146,3 @@ enum cluster_feed_state cluster_feed_poll(struct cluster_feed *f, struct pollfd 
  * catalog stream forms a cut at the earliest of their closed times, if that time is after each
  * stream's `snapshot_ms`. The result may decrease, but earlier cuts stay valid. */
 int64_t cluster_feed_closed_time(const struct cluster_feed *f, const struct cluster_stream *s);
-/* Returns the time of the latest cut of all streams, or 0 if there is none. */
-int64_t cluster_feed_cut_time(const struct cluster_feed *f);

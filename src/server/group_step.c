@@ -134,6 +134,31 @@ static void log_snapshot_result(struct server *s, const struct group_state *gs,
                    (unsigned long long)c->reused_bytes, (unsigned long long)c->summary_bytes);
 }
 
+/* Logs or saves the entries that a replica has lost, and retires a diverged local replica. */
+static void handle_lost_entries(struct server *s, struct group_state *gs,
+                                const struct shard_out *out)
+{
+    char name[META_LABEL_MAX];
+
+    if (out->peer_with_lost_log.v != 0)
+        server_log(s, LOG_ERROR,
+                   "lost log entries: server %s lacks entries of shard %u that it had "
+                   "acknowledged (was an old copy of its data directory restored?); its "
+                   "replica does not count toward a quorum until it is repaired",
+                   meta_server_label(&s->meta, out->peer_with_lost_log, name),
+                   (unsigned)gs->group.v);
+    rollback_save_discarded(s, gs, out);
+    if (out->is_diverged) {
+        server_log(s, LOG_WARNING,
+                   "rebuilding the replica of shard %u: the new leader's log lacks "
+                   "entries that this replica had committed",
+                   gs->group.v);
+        gs->controller->rollback_from = out->diverged_from;
+        gs->controller->rollback_upto = out->diverged_upto;
+        retire_replica(s, gs);
+    }
+}
+
 static void group_state_step(struct server *s, struct group_state *gs)
 {
     const bool retry = gs->needs_retry;
@@ -146,7 +171,6 @@ static void group_state_step(struct server *s, struct group_state *gs)
         return;
     }
     struct shard_out out;
-    char name[META_LABEL_MAX];
     const bool time_known = !clock_is_waiting(clock_sync_local_clock(s), s->now);
     const struct wall_time wall = time_known ? s->wall : (struct wall_time){0};
     throttle_pause_followers(s, gs);
@@ -158,23 +182,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
         log_snapshot_result(s, gs, &out.catch_up_report);
         gs->controller->retention.since_ms = s->wall.ms;
     }
-    if (out.peer_with_lost_log.v != 0)
-        server_log(s, LOG_ERROR,
-                   "lost log entries: server %s lacks entries of shard %u that it had "
-                   "acknowledged (was an old copy of its data directory restored?); its "
-                   "replica does not count toward a quorum until it is repaired",
-                   meta_server_label(&s->meta, out.peer_with_lost_log, name),
-                   (unsigned)gs->group.v);
-    rollback_save_discarded(s, gs, &out);
-    if (out.is_diverged) {
-        server_log(s, LOG_WARNING,
-                   "rebuilding the replica of shard %u: the new leader's log lacks "
-                   "entries that this replica had committed",
-                   gs->group.v);
-        gs->controller->rollback_from = out.diverged_from;
-        gs->controller->rollback_upto = out.diverged_upto;
-        retire_replica(s, gs);
-    }
+    handle_lost_entries(s, gs, &out);
     sites_log_refused_write(s, gs, &out);
     if (!gs->syncing && shard_is_syncing(gs->shard)) {
         gs->syncing = true;

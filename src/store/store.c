@@ -503,6 +503,7 @@ static void copy_system_items(struct store *s, const struct memtable *from, bool
         if (!node_is_system(n)) break;
         if (hash_index_find(&s->index, n->position, node_key(n)) != NULL) continue;
         struct node *copy = read_cache_copy_node(s, n);
+        copy->is_dead = false; /* A frozen node is dead if a memory compaction has moved it. */
         hash_index_add(&s->index, copy);
         if (adds_to_memtable) memtable_put(s->memtable, copy);
     }

@@ -78,8 +78,10 @@ static void verify_frozen_memtable(const struct store *s)
         const uint64_t *entry = hash_index_find(&s->index, n->position, node_key(n));
 
         check(node_changed_at(n).v <= s->frozen_root.index.v);
-        if (entry != NULL)
-            check(node_changed_at(hash_index_entry_node(entry)).v >= node_changed_at(n).v);
+        if (entry != NULL) {
+            const struct node *newest = hash_index_entry_node(entry);
+            check(!newest->is_dead && node_changed_at(newest).v >= node_changed_at(n).v);
+        }
         /* A checkpoint is still writing this key version, so it cannot have been evicted.
          * Only a later FLUSHALL can have removed the key from the hash index. */
         if (entry == NULL) check(s->memtable->wiped);

@@ -89,6 +89,11 @@ void out_of_space_set_low(struct server *s, bool is_low)
         server_log(s, LOG_INFO, "store in %s has enough free space again", path);
 }
 
+bool out_of_space_is_active(const struct server *s)
+{
+    return s->wal_errno != 0 || s->store_errno != 0 || s->is_low_on_space;
+}
+
 enum error_code out_of_space_error_code(const struct server *s)
 {
     switch (s->wal_errno != 0 ? s->wal_errno : s->store_errno) {

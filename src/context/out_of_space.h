@@ -5,6 +5,7 @@
  * error that names the cause. */
 #pragma once
 
+#include <stdbool.h>
 #include <stddef.h>
 
 #include "data/error_code.h"
@@ -21,6 +22,8 @@ void out_of_space_set_wal_errno(struct server *s, int error);
 void out_of_space_set_store_errno(struct server *s, int error);
 /* Sets s->is_low_on_space, and logs a change. */
 void out_of_space_set_low(struct server *s, bool is_low);
+/* Returns whether the WAL or the store cannot be written, or only the store's reserve is free. */
+bool out_of_space_is_active(const struct server *s);
 /* Returns the FULL error code for a write that is refused because of the recorded
  * errno. */
 enum error_code out_of_space_error_code(const struct server *s);

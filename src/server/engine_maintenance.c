@@ -11,6 +11,7 @@
 enum {
     RENEWALS_MAX = 256,
     SEARCH_INTERVAL_MS = 20000,
+    FULL_DISK_SEARCH_INTERVAL_MS = 1000,
     /* One sweep examines at most this many groups, and starts at most this many checkpoints. */
     SEARCH_GROUPS_MAX = 256,
     CHECKPOINTS_MAX = 4,
@@ -29,9 +30,12 @@ void engine_maintenance_renew_readers(struct server *s, struct engine_maintenanc
 
 static void checkpoint_deletions(struct server *s, struct engine_maintenance *m)
 {
-    if (m->n_groups_left == 0 && s->now.ns >= m->next_search_at.ns) {
+    const uint64_t interval_ms = out_of_space_is_active(s) ? FULL_DISK_SEARCH_INTERVAL_MS
+                                                           : SEARCH_INTERVAL_MS;
+
+    if (m->n_groups_left == 0 && s->now.ns >= m->last_search_at.ns + interval_ms * NS_PER_MS) {
         m->n_groups_left = s->n_groups;
-        m->next_search_at.ns = s->now.ns + SEARCH_INTERVAL_MS * NS_PER_MS;
+        m->last_search_at = s->now;
     }
     for (uint32_t i = 0, started = 0;
          m->n_groups_left > 0 && i < SEARCH_GROUPS_MAX && started < CHECKPOINTS_MAX; i++) {

@@ -14,9 +14,9 @@
 struct engine_maintenance {
     uint32_t renew_index; /* The index of the next group whose read transaction is restarted. */
     /* The number of groups still to be checked for deletes that no checkpoint has written, and the
-     * time at which the next such search starts. */
+     * time at which the last such search started. */
     uint32_t n_groups_left;
-    struct instant next_search_at;
+    struct instant last_search_at;
     /* The engine may delete the corrupt files of earlier repairs. */
     bool has_discarded_corrupt_files;
 };

@@ -167,6 +167,16 @@ void checkpoint_freeze_memtable(struct shard *s)
                                s->applied.v >= s->backup_hold.required_index.v;
 }
 
+/* Abandons a checkpoint that did not fit on the disk, if FLUSHALL has deleted its keys since.
+ * Retries could fail forever, because only a checkpoint lets the write-ahead log free space. */
+static void abandon_wiped_checkpoint(struct shard *s)
+{
+    const bool backup_needs_it = s->backup_hold.is_frozen && !s->backup_hold.is_exported;
+
+    if (s->storage.disk_full && !backup_needs_it && store_discard_wiped_frozen_memtable(s->store))
+        s->checkpoint.logged_bytes += s->checkpoint.logged_frozen_bytes;
+}
+
 /* Freezes the memtable and starts the checkpoint job. A large checkpoint is written in
  * several storage transactions. After a crash in between, only the log can complete it.
  * So such a checkpoint waits until the WAL is synced, even under DURABILITY memory. */
@@ -176,6 +186,7 @@ static void start_checkpoint(struct shard *s, const struct wal *wal, struct shar
         s->storage.retry_at.ns = s->now.ns + SYNC_POLL_MS * NS_PER_MS;
         return;
     }
+    abandon_wiped_checkpoint(s);
     if (!store_has_frozen_memtable(s->store)) {
         if (HAS_HOOK(s, can_freeze_memtable) && !s->mode->hooks.can_freeze_memtable(s)) return;
         quiet_entries_prune(s, shard_log_start(s, wal));

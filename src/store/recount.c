@@ -22,7 +22,9 @@ void recount_on_freeze(struct store *s)
 
     r->frozen_ttls = subtract_ttl_sums(s->ttls, r->ttls_before);
     r->ttls_before = s->ttls;
-    r->written = (struct totals_delta){.is_unknown = s->root.partial_index.v != 0};
+    /* An earlier checkpoint that was never completed may have changed the engine. */
+    r->written = (struct totals_delta){.is_unknown = r->written.is_unknown ||
+                                                     s->root.partial_index.v != 0};
 }
 
 void recount_begin_job(struct store *s)
@@ -102,6 +104,7 @@ void recount_on_job_done(struct store *s, int error)
     }
     r->written = s->job->written;
     if (s->job->next_part_start != 0) return;
+    r->written = (struct totals_delta){0};
     correct_totals(s);
     if (!s->job->corrects_counts && !s->frozen->wiped) return;
     r->digest_error = (struct item_counts){0};

@@ -13,6 +13,7 @@ from load import Load
 from wire import Conn, Error
 
 NEEDS_ROOT = "mounting a small file system needs root"
+BTRFS_METADATA_MB = 120
 
 
 def mount_tmpfs(path, megabytes):
@@ -20,11 +21,13 @@ def mount_tmpfs(path, megabytes):
 
 
 def mount_btrfs(path, megabytes):
-    """Writes over what is there need new blocks."""
+    """Writes over what is there need new blocks. The metadata gets the default profile, which takes
+    BTRFS_METADATA_MB. With `-m single` it gets only 8 MB, and cannot grow once the data has claimed
+    the rest of so small a device."""
     image = f"{path}.img"
     with open(image, "wb") as f:
-        f.truncate(megabytes << 20)
-    run("mkfs.btrfs", "-q", "-m", "single", image)
+        f.truncate((megabytes + BTRFS_METADATA_MB) << 20)
+    run("mkfs.btrfs", "-q", "-m", "dup", image)
     run("mount", "-o", "loop", image, path)
 
 
@@ -86,6 +89,12 @@ def fill_up(server, limit_mb=2000):
                 return i, reply
             time.sleep(0.1)
     raise AssertionError("it is never full")
+
+
+def reports_full_disk(server):
+    """The store refuses writes before the disk is entirely full, unless the log is faster."""
+    log = server.log_text()
+    return "no space is left on the disk" in log or "disk almost full" in log
 
 
 def check_full_and_recovery(cluster, free_some, reason):
@@ -165,7 +174,7 @@ def test_a_full_disk_of_one_of_three_does_not_stop_the_others(make_cluster, smal
     if leader is third:
         assert third.ask("FAILOVER", "default", "TO", "s1") == "OK"
         leader = cluster.wait_leader(other_than=third)
-    value = b"x" * 1000000
+    value = os.urandom(1000000)  # The store compresses its files.
     with Conn(leader.port, timeout=30) as c:
         for i in range(450):
             assert c("SET", f"fill{i}", value) == "OK"
@@ -179,6 +188,39 @@ def test_a_full_disk_of_one_of_three_does_not_stop_the_others(make_cluster, smal
         c("DEL", *[f"fill{i}" for i in range(450)])
     cluster.wait_equal_digests(within_s=60)
     load.check(third)
+
+
+def check_flushall_frees_the_disk(server):
+    fill_up(server)
+    assert server.ask("FLUSHALL") == "OK"
+    wait_until(lambda: server.ask("SET", "later", os.urandom(1000000)) == "OK", 30, "writes go on")
+    server.kill9()
+    server.start()
+    wait_until(lambda: server.ask("KEYS", "*") == [b"later"])
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("megabytes", [100, 280])
+def test_flushall_frees_a_full_disk(make_cluster, small_disk, megabytes):
+    cluster = make_cluster(0, directory=small_disk(megabytes))
+    cluster.add()
+    cluster.wait_writes()
+    check_flushall_frees_the_disk(cluster[0])
+
+
+def test_flushall_replaces_a_checkpoint_that_does_not_fit(make_cluster, small_disk):
+    disk = small_disk(400)
+    cluster = make_cluster(0, directory=disk)
+    server = cluster.add()
+    cluster.wait_writes()
+    for i in range(20):
+        assert server.ask("SET", f"early{i}", os.urandom(1000000)) == "OK"
+    assert server.ask("LOCK", "ACQUIRE", "held", 600_000)
+    stat = os.statvfs(disk)
+    run("fallocate", "-l", stat.f_bavail * stat.f_frsize - (8 << 20), f"{disk}/ballast")
+    wait_until(lambda: "cannot write the store" in server.log_text())
+    check_flushall_frees_the_disk(server)
+    assert server.ask("LOCK", "INFO", "held") is not None
 
 
 @pytest.mark.parametrize("memory_mb,shards,nodes", [(64, 1, 1), (64, 1, 3), (256, 8, 1)])

@@ -155,6 +155,30 @@ void store_freeze_memtable(struct store *s, const struct store_base *base)
     page_undo_on_freeze(s);
 }
 
+/* Adds the frozen memtable's system items to the current memtable, except for those that have a
+ * newer version there. */
+static void thaw_system_items(struct store *s)
+{
+    struct runs_iter iter = memtable_iter_from(s->frozen, system_kind_start(0).v, NULL);
+    const struct node *n;
+
+    while ((n = memtable_iter_next(s->frozen, &iter)) != NULL && node_is_system(n)) {
+        struct node *newest = hash_index_entry_node(
+            hash_index_find(&s->index, n->position, node_key(n)));
+        if (!store_is_node_in_memtable(s, newest)) memtable_put(s->memtable, newest);
+    }
+}
+
+bool store_discard_wiped_frozen_memtable(struct store *s)
+{
+    if (s->frozen == NULL || !s->memtable->wiped || store_has_job(s)) return false;
+
+    thaw_system_items(s);
+    store_free_frozen_memtable(s);
+    read_cache_on_checkpoint_done(s);
+    return true;
+}
+
 uint64_t store_checkpoint_bytes(const struct store *s)
 {
     const uint64_t estimate = (uint64_t)s->memtable->n * ENGINE_BYTES_PER_KEY;

@@ -735,6 +735,8 @@ static void store_matches_model_under_random_operations(void **state)
                 crash(w);
             else if (roll < 9)
                 sweep(w, w->store);
+            else if (roll < 15 && store_discard_wiped_frozen_memtable(w->store))
+                w->has_frozen = false;
             else
                 random_step(w);
         }
@@ -817,6 +819,34 @@ static void discarded_staged_entries_use_no_memory(void **state)
     assert_store_matches_model(w);
     block_unref(block);
     suite_fixture_free(w);
+}
+
+static void flush_replaces_a_failed_checkpoint_but_keeps_its_system_items(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= unit_seeds(10); seed++) {
+        struct suite_fixture *w = suite_fixture_new(suite, seed);
+
+        for (uint32_t i = 0; i < 2 * KEYS; i++) {
+            if (i == KEYS && seed % 2 == 0) checkpoint(w);
+            apply(w, random_op(w, last_model_index(w) + 1));
+        }
+        fail_job(w, w->store, begin_checkpoint(w));
+        assert_false(store_discard_wiped_frozen_memtable(w->store));
+        put(w, KEYS - 1, 50, 0);
+        apply(w, (struct model_op){.index = last_model_index(w) + 1, .kind = EFFECT_FLUSH});
+        put(w, 5, 50, 5000);
+        put(w, KEYS - 2, 50, 0);
+        assert_true(store_discard_wiped_frozen_memtable(w->store));
+        w->has_frozen = false;
+        assert_store_matches_model(w);
+        checkpoint(w);
+        sweep(w, w->store);
+        assert_engine_matches_model(w);
+        crash(w);
+        assert_store_matches_model(w);
+        suite_fixture_free(w);
+    }
 }
 
 static void flush_keeps_system_items_and_old_records_are_swept(void **state)
@@ -1638,6 +1668,7 @@ int suite_run(const struct suite_engine *engine, const char *name)
         cmocka_unit_test(store_matches_model_under_random_operations),
         cmocka_unit_test(staged_changes_are_visible_and_can_be_discarded),
         cmocka_unit_test(discarded_staged_entries_use_no_memory),
+        cmocka_unit_test(flush_replaces_a_failed_checkpoint_but_keeps_its_system_items),
         cmocka_unit_test(flush_keeps_system_items_and_old_records_are_swept),
         cmocka_unit_test(expired_key_is_reported_until_deleted),
         cmocka_unit_test(installed_snapshot_equals_its_source),

@@ -171,6 +171,21 @@ def test_a_disk_without_space_for_the_copy_is_refused(make_cluster, small_disk):
 
 
 @pytest.mark.long
+def test_the_copy_may_not_use_the_reserve_of_the_store(make_cluster, small_disk):  # noqa: F811
+    """The copy of 30 MB would fit, but the store would then need 60 MB for a compaction."""
+    disk = small_disk(400)
+    cluster = make_cluster(0, directory=disk)
+    server = cluster.add()
+    cluster.wait_writes()
+    for i in range(30):
+        assert server.ask("SET", i, os.urandom(1000000)) == "OK"
+    cluster.wait_equal_digests()  # This writes a checkpoint.
+    wait_until(lambda: int(server.info()["store_bytes"]) > 30_000_000)
+    leave_free(server, disk, 60)
+    assert_error(server.ask("KEYSPACE", "ALTER", "default", "SHARDS", 2), "FULL", "reserve")
+
+
+@pytest.mark.long
 def test_a_disk_that_fills_during_the_copy_cancels(make_cluster, small_disk):  # noqa: F811
     cluster = make_cluster(2, args=SLOW)
     disk = small_disk(300)

@@ -13,6 +13,7 @@
  *
  * Every step can be repeated, so a new leader starts from the beginning. */
 #include "base/mutation.h"
+#include "context/out_of_space.h"
 #include "controller/reshard/control.h"
 #include "meta/former_shard.h"
 #include "meta/record.h"
@@ -165,7 +166,7 @@ static bool is_drop_overdue(const struct server *s, const struct group_state *gs
 
     if (gs == NULL || gs->shard == NULL || !meta_shard_is_dropped(meta_shard(&s->meta, gs->group)))
         return false;
-    if (s->wal_errno != 0 || s->store_errno != 0 || shard_is_corrupt(gs->shard)) return true;
+    if (out_of_space_is_active(s) || shard_is_corrupt(gs->shard)) return true;
     const struct log_index final = shard_reshard_final_index(gs->shard);
     return (final.v == 0 || final.v > shard_applied_index(gs->shard).v) &&
            s->now.ns > since.ns + DROP_TIMEOUT_MS * NS_PER_MS;

@@ -3,6 +3,7 @@
  * RESHARD_REPORT command, and keeps the progress from the reply. A server that leads no
  * source sends the command without reports. docs/internals/wire-format.md has the bytes. */
 #include "base/minmax.h"
+#include "context/out_of_space.h"
 #include "controller/reshard/control.h"
 #include "meta/reshard.h"
 #include "shard/time/commit_clock.h"
@@ -184,8 +185,7 @@ static const struct meta_shard *find_full_destination(const struct server *s)
 {
     const struct meta_shard *d;
 
-    if ((s->wal_errno == 0 && s->store_errno == 0) || !meta_reshard_is_copying(&s->meta))
-        return NULL;
+    if (!out_of_space_is_active(s) || !meta_reshard_is_copying(&s->meta)) return NULL;
     for (uint32_t i = 0; (d = meta_keyspace_shard_at(&s->meta, s->meta.staging.id, i)) != NULL; i++)
         if (meta_shard_has_member(d, s->identity.server)) return d;
     return NULL;

@@ -3,6 +3,7 @@
  * iteration among them, sends their batches and reports their progress. See sender.h. */
 #include "controller/reshard/sender.h"
 
+#include "context/out_of_space.h"
 #include "controller/controller.h"
 #include "controller/reshard/report.h"
 #include "meta/reshard.h"
@@ -178,9 +179,8 @@ static void report_source_status(struct server *s, const struct group_state *gs,
 {
     /* Report a full local disk, because the resharding may have filled it with the retained log and
      * the second copy of the data. */
-    const enum reshard_state state = s->wal_errno != 0 || s->store_errno != 0
-                                         ? RESHARD_STATE_NO_SPACE
-                                         : source_report_state(status);
+    const enum reshard_state state = out_of_space_is_active(s) ? RESHARD_STATE_NO_SPACE
+                                                               : source_report_state(status);
 
     reshard_report_send(
         s, &(struct reshard_report){

@@ -3,6 +3,7 @@
 #include "controller/reshard/space.h"
 
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "base/text.h"
 #include "controller/controller.h"
 #include "data/collection/collection.h"
@@ -119,12 +120,21 @@ static void count_next_items(struct server *s, struct status_space *count)
                                                                            : DATA_SIZE_COMPLETE;
 }
 
+/* Returns how much data fits on the disk beside the space that the storage engine reserves. That
+ * reserve grows with the data, up to its limit. */
+static uint64_t usable_bytes(uint64_t free_bytes, uint64_t store_bytes)
+{
+    return max_u64(free_bytes - min_u64(free_bytes, KV_RESERVE_BYTES_MAX),
+                   (free_bytes - min_u64(free_bytes, store_bytes)) / 2);
+}
+
 /* Fills the request `space` with this server's measurements, so that it can be sent back as the
  * reply. */
 static void measure_local_space(struct server *s, struct status_space *space)
 {
     space->is_known = read_host_number(s, "disk_free_bytes", &space->free_bytes) &&
                       read_host_number(s, "store_used_bytes", &space->stored_bytes);
+    space->free_bytes = usable_bytes(space->free_bytes, space->stored_bytes);
     /* The store is compressed, but the copy passes through the write-ahead log, which is not. */
     space->stored_bytes += s->config.limits.log_bytes_checkpoint;
     /* The newest data is not in the storage engine yet. */
@@ -385,7 +395,7 @@ enum space_result space_check_step(struct server *s, struct space_check *c, stru
     if (d == NULL) return SPACE_SUFFICIENT;
     reply_errorf(reply,
                  "FULL the resharding needs about %llu MB of disk space on server '%s', "
-                 "but only %llu MB are free; nothing was changed",
+                 "but only %llu MB are free beyond the store's reserve; nothing was changed",
                  megabytes_rounded_up(needed_bytes(d, c->counted_bytes)),
                  meta_server_name(&s->meta, d->server),
                  (unsigned long long)d->free_bytes / 1000000);

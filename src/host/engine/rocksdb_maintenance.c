@@ -22,6 +22,7 @@
 
 #include "base/check.h"
 #include "base/file_error.h"
+#include "base/minmax.h"
 #include "host/engine/directory.h"
 #include "host/engine/rocksdb_state.h"
 #include "host/os/priority.h"
@@ -35,7 +36,6 @@ enum {
     QUIET_BYTES = 64 << 10,
     QUIET_TICKS = 10,
     TICKS_BETWEEN_COMPACTIONS = 5,
-    COMPACTION_BYTES_MAX = 512 << 20,
     /* RocksDB needs this much for its manifest and its other small files. */
     METADATA_HEADROOM_BYTES = 256 << 10,
     RESERVE_BYTES = 4 << 20,
@@ -114,8 +114,7 @@ void rocks_update_stats(struct kv_rocksdb *e)
                         rocks_get_int_property(e, "rocksdb.cur-size-all-mem-tables"),
     };
     const uint64_t free_bytes = directory_free_bytes(e->dir);
-    const uint64_t reserve_bytes = stats.file_bytes < COMPACTION_BYTES_MAX ? stats.file_bytes
-                                                                           : COMPACTION_BYTES_MAX;
+    const uint64_t reserve_bytes = min_u64(stats.file_bytes, KV_RESERVE_BYTES_MAX);
 
     stats.free_bytes = free_bytes > reserve_bytes ? free_bytes - reserve_bytes : 0;
     for (unsigned level = 0; level < LEVELS; level++)

@@ -3,6 +3,7 @@
 #include "route/backpressure/disk_state.h"
 
 #include "context/event_log.h"
+#include "context/out_of_space.h"
 #include "route/route.h"
 
 enum {
@@ -48,7 +49,7 @@ static enum disk_state classify_own_disk(const struct server *s)
 
     if (d->wal_stalled_ns >= hung_ns || d->store_stalled_ns >= hung_ns) return DISK_HUNG;
     if (s->wal_errno != 0 && !s->wal_allows_deletes) return DISK_LOG_FULL;
-    if (s->wal_errno != 0 || s->store_errno != 0 || s->is_low_on_space) return DISK_FULL;
+    if (out_of_space_is_active(s)) return DISK_FULL;
     return d->own != DISK_OK && s->now.ns < d->failed_at.ns + RECOVERING_MS * NS_PER_MS
                ? DISK_RECOVERING
                : DISK_OK;

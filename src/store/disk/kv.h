@@ -69,6 +69,9 @@ static inline bool kv_is_control_key(struct bytes key)
     return key.at[0] != 'D' && key.at[0] != 'P' && key.at[0] != 'T';
 }
 
+/* The engine reserves free disk space for a compaction: the size of its files, but at most this. */
+enum { KV_RESERVE_BYTES_MAX = 512 << 20 };
+
 struct kv_status {
     bool has_corrupt_file;
     /* A failed write has left the engine read-only, although the disk works again. */

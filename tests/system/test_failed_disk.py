@@ -11,7 +11,7 @@ import pytest
 from cluster import Server, run, wait_until
 from preload import build_preload
 from test_errnos import Refusals
-from test_full import fill_up, small_disk  # noqa: F401 (a fixture)
+from test_full import fill_up, reports_full_disk, small_disk  # noqa: F401 (a fixture)
 from wire import Error
 
 HANGS = -1  # See errnos.c.
@@ -203,8 +203,8 @@ def test_real_disks_fill_one_after_another(make_cluster, small_disk):  # noqa: F
         wait_until(lambda s=cluster[i]: s.ask("PING") == "PONG", 30)
     cluster.wait_ready()
     n, _ = fill_up(cluster[0])
-    assert "no space is left" in cluster[0].log_text()
-    assert any("no space is left" in s.log_text() for s in cluster.others(cluster[0]))
+    assert reports_full_disk(cluster[0])
+    assert any(reports_full_disk(s) for s in cluster.others(cluster[0]))
     for i, server in enumerate(cluster):
         assert server.ask("STRLEN", f"fill{n - 1}") == 1000000
         assert server.ask("DEL", f"fill{i}") == 1

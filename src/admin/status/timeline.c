@@ -363,7 +363,8 @@ void timeline_tick(struct server *s)
     if (!is_logging_events(s)) start_event_logging(s);
     observe_memory_limit(s);
     const uint64_t conditions = observe_servers(s) * 31 + s->meta.version + t->memory_full +
-                                (uint64_t)s->wal_errno + (uint64_t)s->store_errno;
+                                (uint64_t)s->wal_errno + (uint64_t)s->store_errno +
+                                s->is_low_on_space;
     if (conditions != t->conditions_hash) status_schedule_health_check(s);
     t->conditions_hash = conditions;
     if (s->now.ns < t->elections_log_at.ns && s->phase != PHASE_STOPPING) return;

@@ -321,7 +321,7 @@ static uint8_t current_signal_bits(const struct server *s)
     const struct throttle *t = &s->route->throttle;
     const bool progresses = t->is_low_on_memory &&
                             is_within_last_ms(s, t->progress_at, PROGRESS_TIMEOUT_MS);
-    const bool full = !disk_has_space(s) || (t->pressure & PRESSURE_FULL);
+    const bool full = !disk_has_space(s) || s->is_low_on_space || (t->pressure & PRESSURE_FULL);
 
     return (t->is_low_on_memory ? SIGNAL_LOW_MEMORY : 0) | (progresses ? SIGNAL_DRAINING : 0) |
            (t->is_over_limit ? SIGNAL_OVER_LIMIT : 0) | (full ? SIGNAL_FULL : 0) |

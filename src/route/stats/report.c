@@ -137,7 +137,7 @@ static const char *local_write_refusal_text(const struct server *s, const struct
         .n_args = &n_args,
         .n_commands = 1,
         .pressure = s->route->throttle.pressure & PRESSURE_FULL,
-        .log_full = s->wal_errno,
+        .log_full = s->wal_errno != 0 || s->is_low_on_space,
         .log_behind = !wal_has_space(s->wal),
         .is_clock_skewed = clock_sync_is_skewed(s, s->identity.server),
     };

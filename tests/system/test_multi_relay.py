@@ -49,7 +49,11 @@ def test_a_write_crosses_the_link_once_and_survives_the_relay(make_cluster):
 
 @pytest.mark.long
 def test_32_sites_converge(make_cluster):
-    cluster = make_cluster(32, regions=["eu", "us", "ap", "sa"] * 8)
+    # The servers connect directly. One Python proxy for 496 links would delay their heartbeats.
+    cluster = make_cluster(0)
+    for region in ["eu", "us", "ap", "sa"] * 8:
+        cluster.add(region=region)
+    cluster.wait_ready()
     create(cluster, "wide", "CONFLICT", "siblings", "REGIONS", "eu:8,us:8,ap:8,sa:8")
     cluster.voters["wide"] = 32
     for server in cluster:

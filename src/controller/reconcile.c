@@ -527,8 +527,14 @@ struct meta_observer reconcile_meta_callbacks(struct server *s)
     };
 
     return (struct meta_observer){
-        get_server_health,          get_shard_leader, s, is_server_clock_wrong, bugs,
-        should_delay_server_removal};
+        .health = get_server_health,
+        .leader = get_shard_leader,
+        .ctx = s,
+        .has_bad_clock = is_server_clock_wrong,
+        .bugs = bugs,
+        .delays_removal = should_delay_server_removal,
+        .has_registered_job = registration_find_oldest(registrations_latest(s)) != NULL,
+    };
 }
 
 /* ---- reports to the meta leader ---- */

@@ -50,6 +50,11 @@ static bool can_elect_leader(const struct meta *m, const struct meta_observer *o
 
 /* ---- dropped keyspaces ---- */
 
+static bool has_registered_job(const struct meta_observer *observer)
+{
+    return observer != NULL && observer->has_registered_job;
+}
+
 static uint32_t last_drop_number(const struct meta *m)
 {
     const struct meta_shard *shard;
@@ -66,8 +71,7 @@ void meta_retire_keyspace_shards(const struct meta *m, const struct meta_observe
     struct dropped_keyspace dropped = {last_drop_number(m) + 1, k->policy.is_numbered_db, ""};
     const struct meta_shard *shard;
 
-    if (m->cluster.feature_level < META_FEATURE_FULL_FEED ||
-        !policy_has_capability(&k->policy, CAPABILITY_LEADER)) {
+    if (!has_registered_job(observer) || !policy_has_capability(&k->policy, CAPABILITY_LEADER)) {
         keyspace_shards_delete(m, k->id, out);
         return;
     }
@@ -90,8 +94,8 @@ void meta_retire_keyspace_shards(const struct meta *m, const struct meta_observe
     }
 }
 
-/* Deletes the shards of dropped keyspaces that exceed a limit or have lost their servers. The
- * newest drops stay, within the `n_allowed` shards. */
+/* Deletes the shards of dropped keyspaces that exceed a limit, have lost their servers or have no
+ * registered job to read them. The newest drops stay, within the `n_allowed` shards. */
 static void prune_dropped_shards(const struct meta *m, const struct meta_observer *observer,
                                  uint32_t n_allowed, struct meta_change *out)
 {
@@ -106,7 +110,8 @@ static void prune_dropped_shards(const struct meta *m, const struct meta_observe
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, KEYSPACE_FORMER, i)) != NULL; i++) {
         const uint32_t age = last - shard->dropped.number;
         if (meta_shard_is_dropped(shard) &&
-            (age >= FORMER_DROPS_MAX || n_up_to_age[age] > n_allowed ||
+            (!has_registered_job(observer) || age >= FORMER_DROPS_MAX ||
+             n_up_to_age[age] > n_allowed ||
              !can_elect_leader(m, observer, shard, HEALTH_UNREACHABLE)))
             record_delete_shard(out->effects, shard);
     }

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The former shards of the cluster. A "former shard" is a source of a finished KEYSPACE
  * ALTER ... SHARDS. It has deleted its data, and remains a Raft group only so that readers
- * of the change feed can finish its log. From feature level 5, the shards of a dropped MODE raft
- * or primary keyspace become former shards too. Only the feed's full form can read those.
+ * of the change feed can finish its log. While a continuous backup or a standby is registered,
+ * the shards of a dropped MODE raft or primary keyspace become former shards too. Only the feed's
+ * full form can read those.
  *
  * Former shards belong to the hidden keyspace KEYSPACE_FORMER. meta_shard() and
  * meta_keyspace_shard_at() find them, but m->shards does not list them. They are therefore not
@@ -11,8 +12,9 @@
  * A former shard is dropped when one of these events occurs:
  *
  *  - The write-ahead log of its leader no longer has the shard's last changes.
- *  - `sennit recover` runs, or its keyspace is dropped below feature level 5.
- *  - Its keyspace was dropped, and it cannot delete its data or a disk is full.
+ *  - `sennit recover` runs.
+ *  - Its keyspace was dropped, and no job is registered, a disk is full, or the shard cannot delete
+ *    its data.
  *  - Half of its voters are lost or have left the cluster, counting one with a corrupt log.
  *  - Newer former shards exceed one of the limits below. */
 #pragma once

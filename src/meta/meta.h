@@ -509,6 +509,7 @@ struct meta_observer {
      * has requests in progress or the remaining metadata is still being verified. This callback may
      * be NULL. */
     bool (*delays_removal)(void *ctx, struct server_id id);
+    bool has_registered_job; /* A continuous backup or a standby reads this cluster's feeds. */
 };
 /* The output of a metadata change. `effects` collects the encoded record updates, which
  * form the payload of one log entry of the meta shard. */

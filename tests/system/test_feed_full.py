@@ -308,8 +308,14 @@ def test_a_mirror_refuses_malformed_system_effects(three):
 
 # ---- the ends of streams ----
 
+def register(server):
+    """Registers a job, for which the shards of dropped keyspaces stay readable."""
+    assert server.ask("BACKUP", "REPORT", "job", "backup", 0) == "OK"
+    return server
+
+
 def test_adopted_keys_move_without_deletes_or_copies(make_cluster):
-    c = make_cluster(1)[0].conn(timeout=60)
+    c = register(make_cluster(1)[0]).conn(timeout=60)
     assert c("MSET", "moves:1", "a", "stays", "b") == "OK"
     assert c("LOCK", "ACQUIRE", "moves:lock", 60_000)
     name = text(c("KEYSPACE", "FEED", "default")[0])
@@ -333,7 +339,7 @@ def test_adopted_keys_move_without_deletes_or_copies(make_cluster):
 
 def test_a_lagging_reader_finishes_a_dropped_keyspace(three):
     keyspace, name = create(three)
-    c = three[1].conn(timeout=60)
+    c = register(three[1]).conn(timeout=60)
     assert c("SET", f"{keyspace}:1", "a") == "OK"
     assert c("KEYSPACE", "ALTER", keyspace, "SHARDS", 2) == "OK"
     assert c("SET", f"{keyspace}:2", "b") == "OK"
@@ -360,6 +366,7 @@ def test_a_lagging_reader_finishes_a_dropped_keyspace(three):
 @pytest.mark.long
 def test_only_the_newest_drops_stay_readable_also_after_a_restart(make_cluster):
     cluster = make_cluster(1)
+    register(cluster[0])
     names = []
     for _ in range(17):
         keyspace, name = create(cluster)
@@ -372,6 +379,8 @@ def test_only_the_newest_drops_stay_readable_also_after_a_restart(make_cluster):
     wait_until(lambda: str(c("XREAD", "STREAMS", names[0], "1-0")).startswith("NOKEYSPACE"))
     for name in names[1:]:
         assert len(effects_of(Full(c, name, "1-0").read_until("next"))) == 1
+    assert c("BACKUP", "UNREGISTER", "job") == 1
+    wait_until(lambda: str(c("XREAD", "STREAMS", names[-1], "1-0")).startswith("NOKEYSPACE"))
 
 
 # ---- forced failovers ----

@@ -32,13 +32,7 @@ def use_keyspace(server, c, mode):
     execute(c, "KEYSPACE", "CREATE", name, "MODE", mode, "SHARDS", SHARDS)
     execute(c, "SET", f"{name}:1", 1)
     execute(c, "KEYSPACE", "DROP", name)
-
-    def is_removed():
-        # A dropped shard stays for the change feed until the log no longer has its entries.
-        for _ in range(20 if mode == "raft" else 0):
-            execute(c, "SET", "filler", "x" * 60000)
-        return n_removed() == n_before + SHARDS
-    wait_until(is_removed, 60)
+    wait_until(lambda: n_removed() == n_before + SHARDS, 60)
 
 
 def use_users_and_functions(_server, c, _mode):
@@ -64,7 +58,7 @@ def memory_after_checkpoint(server, c):
 
 
 @pytest.mark.parametrize("use, mode", [
-    (use_keyspace, "multi"), pytest.param(use_keyspace, "raft", marks=pytest.mark.long),
+    (use_keyspace, "raft"), pytest.param(use_keyspace, "multi", marks=pytest.mark.long),
     pytest.param(use_keyspace, "paxos", marks=pytest.mark.long),
     pytest.param(use_users_and_functions, None, marks=pytest.mark.long)])
 def test_memory_returns(make_cluster, use, mode):

@@ -157,7 +157,8 @@ struct meta_observer meta_world_observer(struct meta_world *w)
     return (struct meta_observer){.health = fake_server_health,
                                   .leader = fake_shard_leader,
                                   .ctx = w,
-                                  .has_bad_clock = fake_has_bad_clock};
+                                  .has_bad_clock = fake_has_bad_clock,
+                                  .has_registered_job = w->has_registered_job};
 }
 
 void meta_world_settle_shards(struct meta_world *w)

@@ -26,6 +26,7 @@ struct meta_world {
     uint32_t unreachable, lost;
     struct server_id leader; /* The leader of every shard, or 0 if unknown. */
     uint32_t bad_clocks;     /* Bit mask by server id: servers whose clock is wrong. */
+    bool has_registered_job;
 };
 
 /* Creates a cluster with the single server "n1" in `zone`. */

@@ -468,6 +468,7 @@ static void only_the_newest_dropped_keyspaces_keep_former_shards(void **state)
     struct group_id first = {0};
 
     create_three_server_cluster(&w);
+    w.has_registered_job = true;
     for (uint32_t i = 0; i <= FORMER_DROPS_MAX; i++) {
         assert_accepted(&w, "KEYSPACE CREATE a MODE raft SHARDS 2");
         if (i == 0) first = routed_shard(&w, "a:1")->group;
@@ -482,12 +483,35 @@ static void only_the_newest_dropped_keyspaces_keep_former_shards(void **state)
     meta_world_free(&w);
 }
 
+static void dropped_shards_stay_only_while_a_job_is_registered(void **state)
+{
+    (void)state;
+    struct meta_world w;
+
+    create_three_server_cluster(&w);
+    assert_accepted(&w, "KEYSPACE CREATE a MODE raft SHARDS 2");
+    assert_accepted(&w, "KEYSPACE DROP a");
+    assert_int_equal(count_former_shard_records(&w), 0);
+
+    w.has_registered_job = true;
+    assert_accepted(&w, "KEYSPACE CREATE a MODE raft SHARDS 2");
+    assert_accepted(&w, "KEYSPACE DROP a");
+    reshard_to_completion(&w, "default", 2);
+    prune_former_and_commit(&w);
+    assert_int_equal(count_former_shard_records(&w), 3);
+    w.has_registered_job = false;
+    prune_former_and_commit(&w);
+    assert_int_equal(count_former_shard_records(&w), 1);
+    meta_world_free(&w);
+}
+
 static void former_shards_are_pruned_after_server_loss(void **state)
 {
     (void)state;
     struct meta_world w;
 
     create_three_server_cluster(&w);
+    w.has_registered_job = true;
     assert_accepted(&w, "KEYSPACE CREATE a MODE raft SHARDS 2");
     reshard_to_completion(&w, "a", 1);
     reshard_to_completion(&w, "default", 2);
@@ -569,6 +593,7 @@ int main(void)
         cmocka_unit_test(cutover_history_is_limited_but_keeps_every_shard_origin),
         cmocka_unit_test(only_newest_former_shards_are_retained),
         cmocka_unit_test(only_the_newest_dropped_keyspaces_keep_former_shards),
+        cmocka_unit_test(dropped_shards_stay_only_while_a_job_is_registered),
         cmocka_unit_test(former_shards_are_pruned_after_server_loss),
         cmocka_unit_test(malformed_reshard_records_are_refused),
     };

@@ -52,6 +52,7 @@ struct cuts_state {
     struct prng prng;
     struct cut_write writes[WRITES_MAX];
     uint32_t n_writes, n_writes_before_reader;
+    bool is_registered; /* BACKUP REPORT has succeeded, so dropped shards stay readable. */
     struct cut_write *pending[WORKLOAD_CLIENTS];
     uint32_t replies_left[WORKLOAD_CLIENTS];
     struct buf changes; /* An array of struct cut_change. */
@@ -207,7 +208,7 @@ static void send_next_request(struct workload_client *client)
     struct cut_reader *r = &p->reader;
 
     if (client->index == 0 && r->world == NULL && p->n_writes >= p->n_writes_before_reader) {
-        workload_send(client, "KEYSPACE FEED *");
+        workload_send(client, p->is_registered ? "KEYSPACE FEED *" : "BACKUP REPORT cuts backup 0");
     } else if (!client->run->is_finishing || r->world == NULL) {
         if (client->run->world->faults_began_ns != 0 && p->n_writes < WRITES_MAX)
             send_marked_write(client, p);
@@ -224,9 +225,10 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     struct cut_write *x = p->pending[client->index];
 
     if (x == NULL) {
-        if (outcome == OUTCOME_OK)
+        if (outcome == OUTCOME_OK && p->is_registered)
             cut_reader_begin(&p->reader, client->run->world,
                              (struct cut_sink){p, on_effect, on_cut}, reply);
+        p->is_registered |= outcome == OUTCOME_OK;
         return;
     }
     client->is_waiting = reply.len > 0 && --p->replies_left[client->index] > 0;

@@ -66,12 +66,18 @@ static bool open_and_classify(struct backup_dir *d, enum dir_content *out)
            set_store_error(d);
 }
 
+static bool open_store(struct backup_dir *d, struct mem *mem,
+                       const struct object_store_options *options)
+{
+    *d = (struct backup_dir){
+        .mem = mem, .path = options->location, .fd = -1, .shards = buf_new(mem)};
+    d->store = object_store_open(mem, options, d->error);
+    return d->store != NULL;
+}
+
 bool backup_dir_init(struct backup_dir *d, struct mem *mem, const char *path, const char *key_file)
 {
-    *d = (struct backup_dir){.mem = mem, .path = path, .fd = -1, .shards = buf_new(mem)};
-    d->store = object_store_open(
-        mem, &(struct object_store_options){.location = path, .key_file = key_file}, d->error);
-    return d->store != NULL;
+    return open_store(d, mem, &(struct object_store_options){path, .key_file = key_file});
 }
 
 bool backup_dir_begin(struct backup_dir *d, bool is_compressed)
@@ -93,9 +99,10 @@ bool backup_dir_begin(struct backup_dir *d, bool is_compressed)
     return false;
 }
 
-bool backup_dir_create(struct backup_dir *d, struct mem *mem, const char *path)
+bool backup_dir_create_temporary(struct backup_dir *d, struct mem *mem, const char *path)
 {
-    return backup_dir_init(d, mem, path, NULL) && backup_dir_begin(d, false);
+    return open_store(d, mem, &(struct object_store_options){path, .is_temporary = true}) &&
+           backup_dir_begin(d, false);
 }
 
 void backup_dir_close(struct backup_dir *d)

@@ -46,8 +46,8 @@ MUST_USE bool backup_dir_init(struct backup_dir *d, struct mem *mem, const char 
 MUST_USE bool backup_dir_begin(struct backup_dir *d, bool is_compressed);
 /* Parses the manifest of an existing backup into *out. */
 MUST_USE bool backup_dir_read_manifest(struct backup_dir *d, struct manifest *out);
-/* Initializes *d and begins a backup that is neither compressed nor encrypted. */
-MUST_USE bool backup_dir_create(struct backup_dir *d, struct mem *mem, const char *path);
+/* Initializes *d and begins a backup that is not compressed, encrypted or synced. */
+MUST_USE bool backup_dir_create_temporary(struct backup_dir *d, struct mem *mem, const char *path);
 /* Initializes *d and reads the manifest of a backup that is not encrypted. */
 MUST_USE bool backup_dir_open(struct backup_dir *d, struct mem *mem, const char *path,
                               struct manifest *out);

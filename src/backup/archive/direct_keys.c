@@ -10,6 +10,7 @@ enum {
     COUNTS_BYTES = 64 << 20,
     FILES_MAX = 64, /* Each open file has buffers. Further keyspaces have no direct keys. */
     BUFFER_BYTES = 256 << 10,
+    BATCH_EFFECTS = 32,
     SEEN_ONCE = 1,
     SEEN_AGAIN = 2,
 };
@@ -29,16 +30,34 @@ struct direct_keyspace {
     uint64_t file_bytes;
 };
 
+/* The two bits that count the effects of a key. */
+struct key_count {
+    uint8_t *byte;
+    unsigned shift;
+};
+
+/* Almost every access to a count misses the CPU's cache. So effects are decoded in batches, whose
+ * counts are fetched concurrently. */
+struct effect_batch {
+    struct cursor in;
+    size_t n;
+    struct batched_effect {
+        struct effect effect;
+        struct bytes encoded;
+        struct key_count count;
+    } at[BATCH_EFFECTS];
+};
+
 static const struct term placeholder_term = {1};
 static const struct log_index placeholder_index = {1};
 
 void direct_keys_init(struct direct_keys *d, struct backup_dir *dir, uint32_t n_keyspaces,
                       uint32_t first_shard)
 {
-    /* A small restore touches only a few pages of the mapping. */
     void *counts = mmap(NULL, COUNTS_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1,
                         0);
 
+    if (counts != MAP_FAILED) (void)madvise(counts, COUNTS_BYTES, MADV_HUGEPAGE);
     *d = (struct direct_keys){.dir = dir,
                               .counts = counts != MAP_FAILED ? counts : NULL,
                               .keyspaces = mem_alloc(dir->mem, n_keyspaces * sizeof *d->keyspaces),
@@ -62,24 +81,38 @@ void direct_keys_free(struct direct_keys *d)
     if (d->counts != NULL) munmap(d->counts, COUNTS_BYTES);
 }
 
-/* ---- the first pass ---- */
-
-/* Returns the byte that has a key's count, and sets *shift to the position of its two bits. The
- * keyspace is not part of the hash, because ADOPT moves keys. */
-static uint8_t *find_count(const struct direct_keys *d, struct bytes key, unsigned *shift)
+/* The keyspace is not part of the hash, because ADOPT moves keys. */
+static struct key_count find_count(const struct direct_keys *d, struct bytes key)
 {
     const uint64_t hash = hash64(key);
 
-    *shift = 2 * (unsigned)(hash % 4);
-    return &d->counts[hash / 4 % COUNTS_BYTES];
+    return (struct key_count){&d->counts[hash / 4 % COUNTS_BYTES], 2 * (unsigned)(hash % 4)};
 }
 
-static void count_key(struct direct_keys *d, struct bytes key)
+/* Decodes the next effects of batch->in, which reads `effects`. Returns false if there are none. */
+static bool decode_batch(const struct direct_keys *d, struct bytes effects,
+                         struct effect_batch *batch)
 {
-    unsigned shift;
-    uint8_t *count = find_count(d, key, &shift);
+    for (batch->n = 0; batch->n < BATCH_EFFECTS; batch->n++) {
+        struct batched_effect *b = &batch->at[batch->n];
+        const size_t remaining = cursor_remaining(&batch->in);
+        struct cursor in = batch->in;
+        if (effect_decode(&in, &b->effect) != EFFECT_OK) break;
+        batch->in = in;
+        b->encoded = (struct bytes){effects.at + effects.len - remaining,
+                                    remaining - cursor_remaining(&in)};
+        b->count = find_count(d, b->effect.key);
+        __builtin_prefetch(b->count.byte);
+    }
+    return batch->n > 0;
+}
 
-    *count |= (uint8_t)(((*count >> shift & SEEN_ONCE) != 0 ? SEEN_AGAIN : SEEN_ONCE) << shift);
+/* ---- the first pass ---- */
+
+static void increase_count(struct key_count c)
+{
+    *c.byte |= (uint8_t)(((*c.byte >> c.shift & SEEN_ONCE) != 0 ? SEEN_AGAIN : SEEN_ONCE)
+                         << c.shift);
 }
 
 void direct_keys_require_store(struct direct_keys *d, uint32_t keyspace, uint32_t first_slot,
@@ -102,16 +135,17 @@ void direct_keys_require_store(struct direct_keys *d, uint32_t keyspace, uint32_
 void direct_keys_count(struct direct_keys *d, uint32_t keyspace, struct bytes effects,
                        uint32_t first_slot, uint32_t last_slot)
 {
-    struct effect e;
+    struct effect_batch batch;
 
     d->n_entries++;
-    for (struct cursor in = cursor_of(effects);
-         d->counts != NULL && effect_decode(&in, &e) == EFFECT_OK;) {
-        if (e.kind == EFFECT_FLUSH)
-            direct_keys_require_store(d, keyspace, first_slot, last_slot);
-        else
-            count_key(d, e.key);
-        if (e.kind == EFFECT_RENAME) count_key(d, e.value);
+    for (batch.in = cursor_of(effects); d->counts != NULL && decode_batch(d, effects, &batch);) {
+        for (const struct batched_effect *b = batch.at; b < batch.at + batch.n; b++) {
+            if (b->effect.kind == EFFECT_FLUSH)
+                direct_keys_require_store(d, keyspace, first_slot, last_slot);
+            else
+                increase_count(b->count);
+            if (b->effect.kind == EFFECT_RENAME) increase_count(find_count(d, b->effect.value));
+        }
     }
 }
 
@@ -123,16 +157,15 @@ void direct_keys_rewind(struct direct_keys *d)
 }
 
 static bool is_direct(const struct direct_keys *d, const struct direct_keyspace *k,
-                      const struct effect *e)
+                      const struct batched_effect *b)
 {
     const struct stored_slots *stored = (const void *)k->stored.at;
-    unsigned shift;
+    const struct effect *e = &b->effect;
 
     if (e->kind != EFFECT_PUT || e->type != ITEM_STRING || (e->flags & ~EFFECT_CREATED) != 0 ||
         e->field.len > 0 || e->meta.len > 0 || e->value.len > BACKUP_PIECE_BYTES)
         return false;
-    const uint8_t count = *find_count(d, e->key, &shift);
-    if ((count >> shift & SEEN_AGAIN) != 0) return false;
+    if ((*b->count.byte >> b->count.shift & SEEN_AGAIN) != 0) return false;
     if (d->n_entries > k->n_stored_entries) return true;
     const uint16_t slot = key_slot(e->key);
     for (size_t i = 0; i < k->stored.len / sizeof *stored; i++)
@@ -169,20 +202,22 @@ static bool write_key(struct direct_keys *d, uint32_t keyspace, const struct eff
 
 bool direct_keys_write(struct direct_keys *d, uint32_t keyspace, struct bytes *effects)
 {
-    struct cursor in = cursor_of(*effects);
-    size_t start = 0, n_handled = 0; /* The bytes before `n_handled` are written or copied. */
-    struct effect e;
+    size_t n_handled = 0; /* The bytes before `n_handled` are written or copied. */
+    struct effect_batch batch;
 
     d->n_entries++;
     if (d->counts == NULL || keyspace >= d->n_keyspaces ||
         (d->keyspaces[keyspace].file == NULL && d->n_files == FILES_MAX))
         return true;
     d->other_effects.len = 0;
-    for (; effect_decode(&in, &e) == EFFECT_OK; start = effects->len - cursor_remaining(&in)) {
-        if (!is_direct(d, &d->keyspaces[keyspace], &e)) continue;
-        if (!write_key(d, keyspace, &e)) return false;
-        buf_put(&d->other_effects, effects->at + n_handled, start - n_handled);
-        n_handled = effects->len - cursor_remaining(&in);
+    for (batch.in = cursor_of(*effects); decode_batch(d, *effects, &batch);) {
+        for (const struct batched_effect *b = batch.at; b < batch.at + batch.n; b++) {
+            const size_t start = (size_t)(b->encoded.at - effects->at);
+            if (!is_direct(d, &d->keyspaces[keyspace], b)) continue;
+            if (!write_key(d, keyspace, &b->effect)) return false;
+            buf_put(&d->other_effects, effects->at + n_handled, start - n_handled);
+            n_handled = start + b->encoded.len;
+        }
     }
     if (n_handled == 0) return true;
     buf_put(&d->other_effects, effects->at + n_handled, effects->len - n_handled);

@@ -182,7 +182,7 @@ static bool create_temp_dir(struct archive_extraction *x, const char *work_dir,
              work_dir != NULL && work_dir[0] != 0 ? work_dir : "/var/tmp", (int)getpid());
     x->has_temp_dir = export_dir_open(&x->temp_dir, x->temp_name, false);
     if (!x->has_temp_dir) return false;
-    if (backup_dir_create(dir, x->archive.mem, x->temp_dir.path)) return true;
+    if (backup_dir_create_temporary(dir, x->archive.mem, x->temp_dir.path)) return true;
     print_problem("%s", dir->error);
     return false;
 }

@@ -11,7 +11,7 @@ struct object_store {
     const struct object_backend *backend;
     void *state;         /* Belongs to the backend. */
     struct buf location; /* A C string. */
-    bool has_key;
+    bool is_temporary, has_key;
     struct frame_key key;
     char error[OBJECT_ERROR_MAX];
 };

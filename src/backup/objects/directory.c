@@ -274,6 +274,7 @@ static enum object_result directory_flush(struct object_store *s, void *upload)
 
     if (u->fd < 0)
         return object_fail(s, OBJECT_EXISTS, u->name, "is being written by another process");
+    if (u->is_published && s->is_temporary) return OBJECT_OK;
     if (u->is_published)
         return fdatasync(u->fd) == 0 || fail_with_errno(s, "sync", u->path) ? OBJECT_OK
                                                                             : OBJECT_FAILED;

@@ -62,8 +62,15 @@ static bool set_location(struct object_store *s, const char *location)
     return s->error[0] == 0;
 }
 
-static bool load_key(struct object_store *s, const char *path)
+static bool load_key(struct object_store *s, const struct object_store_options *options)
 {
+    const char *path = options->key_file;
+
+    if (options->key_owner != NULL) {
+        s->has_key = options->key_owner->has_key;
+        s->key = options->key_owner->key;
+        return true;
+    }
     if (path == NULL) return true;
     const char *problem = secret_file_read_key(s->mem, path, &s->key);
 
@@ -83,8 +90,9 @@ struct object_store *object_store_open(struct mem *mem, const struct object_stor
 
     s->mem = mem;
     s->location = buf_new(mem);
+    s->is_temporary = options->is_temporary;
     s->backend = object_location_is_s3(options->location) ? &bucket_backend : &directory_backend;
-    if (set_location(s, options->location) && load_key(s, options->key_file) &&
+    if (set_location(s, options->location) && load_key(s, options) &&
         (s->backend->open == NULL || s->backend->open(s, options)))
         return s;
     memcpy(error, s->error, OBJECT_ERROR_MAX);

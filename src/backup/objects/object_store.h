@@ -36,6 +36,9 @@ enum object_encoding {
 struct object_store_options {
     const char *location; /* A directory, which need not exist yet, or "s3://bucket/prefix". */
     const char *key_file; /* NULL for no encryption. */
+    /* If not NULL, the store gets this store's key, and `key_file` is not read. */
+    const struct object_store *key_owner;
+    bool is_temporary; /* Files are not synced, because only this process reads them. */
     /* For how long a failing S3 request is retried. 0 means the default of one minute. */
     uint32_t retry_ms;
     /* If not NULL, waits and transfers fail soon after this function returns true. The upload

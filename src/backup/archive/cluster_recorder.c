@@ -17,6 +17,7 @@
 enum {
     CUT_INTERVAL_MS = 500,
     POLL_BUDGET_MS = 20,
+    GATHER_MS = 40,
     PRINT_INTERVAL_MS = 10000,
     /* A stream that has vanished normally belongs to a dropped keyspace. If the catalog does not
      * confirm that within this time, a new generation begins. */
@@ -256,6 +257,11 @@ static void update_streams(struct cluster_recorder *r)
             s->closed_ms = 0;
         else if (closed_ms != INT64_MAX)
             s->closed_ms = max_i64(s->closed_ms, closed_ms);
+        /* The commit times of MODE multi and paxos are the times of reading, so those streams do not wait. */
+        stream->feed->gather_ms = s->closed_ms != 0 && stream != r->catalog &&
+                                          (s->flags & STREAM_IS_LEADERLESS) == 0
+                                      ? GATHER_MS
+                                      : 0;
         if ((s->flags & STREAM_AWAITS_ADOPTION) != 0) resume_if_adopted(r, stream);
     }
 }

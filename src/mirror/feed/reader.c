@@ -19,6 +19,7 @@ enum {
     RETRY_STEP_MS = 25,
     RETRY_MAX_MS = 1000,
     NODES_INTERVAL_MS = 60000,
+    SMALL_REPLY_BYTES = 128 << 10,      /* A larger reply may mean that the reader is behind. */
     INPUT_RETAINED_BYTES_MAX = 8 << 20, /* A larger input buffer is freed after its reply. */
 };
 #define REPLY_MAX_BYTES ((size_t)4 << 30)
@@ -173,6 +174,7 @@ static bool send_next_request(struct feed_reader *r, struct feed_stream *s)
     const uint64_t now = clock_ms();
     bool sent;
 
+    s->is_gathering = false;
     if (s->wants_info) {
         s->request = FEED_REQUEST_INFO;
         sent = resp_client_send_command(&s->client, 3, info);
@@ -229,6 +231,20 @@ static bool parse_entries(struct feed_reader *r, const struct resp_value *reply,
     return true;
 }
 
+/* Sends the request that follows a reply with `n` entries, now or after s->gather_ms. */
+static void request_next_entries(struct feed_reader *r, struct feed_stream *s, uint32_t n)
+{
+    size_t bytes = 0;
+
+    for (uint32_t i = 0; i < n; i++)
+        bytes += r->entries[i].data.len;
+    s->is_gathering = s->gather_ms > 0 && bytes > 0 && bytes < SMALL_REPLY_BYTES;
+    if (s->is_gathering)
+        s->due_ms = clock_ms() + s->gather_ms;
+    else
+        send_next_request(r, s); /* After a failure, serve_stream() sends the request again. */
+}
+
 static struct feed_event handle_xread_reply(struct feed_reader *r, struct feed_stream *s,
                                             const struct resp_value *reply)
 {
@@ -248,7 +264,7 @@ static struct feed_event handle_xread_reply(struct feed_reader *r, struct feed_s
     if (last->next.len > 0)
         feed_stream_finish(r, s, last->next);
     else
-        send_next_request(r, s); /* After a failure, serve_stream() sends the request again. */
+        request_next_entries(r, s, n);
     return (struct feed_event){FEED_ENTRIES, s, r->entries, n, .previous_id = r->previous_id};
 }
 
@@ -303,7 +319,7 @@ static bool is_stream_active(const struct feed_stream *s)
 static bool has_stream_work(const struct feed_stream *s, uint64_t now)
 {
     return s->is_readable || s->is_outdated || now >= s->due_ms ||
-           (s->is_connected && s->request == FEED_REQUEST_NONE);
+           (s->is_connected && s->request == FEED_REQUEST_NONE && !s->is_gathering);
 }
 
 static struct feed_event serve_stream(struct feed_reader *r, struct feed_stream *s)

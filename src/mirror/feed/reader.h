@@ -59,10 +59,14 @@ struct feed_stream {
      * event may take `block_ms` if an XREAD has already been sent. */
     bool wants_info;
     uint32_t epoch; /* If not 0, the option EPOCH of each XREAD. */
+    /* After a reply with only a few changes, the next XREAD waits for this time. A busy shard then
+     * sends fewer and larger replies, which costs both sides less CPU time. */
+    uint32_t gather_ms;
 
     /* The reader's own fields. */
     struct resp_client client;
     bool has_started, is_connected, is_readable;
+    bool is_gathering; /* The next request waits until `due_ms`. */
     /* The outstanding request was sent before feed_stream_rewind(), so its reply is outdated. */
     bool is_outdated;
     enum feed_request request; /* The request whose reply is outstanding. */

@@ -275,6 +275,18 @@ tests:
           - {labels: '{alertname="SennitBackupBehind", name="slow"}', value: 1}
           - {labels: '{alertname="SennitBackupBehind", name="failing"}', value: 1}
 
+  - name: SennitBackupWarning fires while a job reports a warning
+    interval: 1m
+    input_series:
+      - {series: 'sennit_backup_has_warning{name="gap"}', values: 0 1x3 0x3}
+      - {series: 'sennit_backup_has_warning{name="fine"}', values: 0x8}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="SennitBackupWarning", name="gap"}', value: 1}
+      - {expr: *firing, eval_time: 7m, exp_samples: []}
+
   - name: SennitRetentionNearLimit fires before the limit, and not without a job
     interval: 1m
     input_series:

@@ -205,6 +205,15 @@ groups:
           summary: The {{ $labels.kind }} {{ $labels.name }} lags or reports a problem.
           runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitbackupbehind
 
+      - alert: SennitBackupWarning
+        expr: min by (job, namespace, cluster, kind, name) (sennit_backup_has_warning) == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: The {{ $labels.kind }} {{ $labels.name }} reports a warning.
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitbackupwarning
+
       - alert: SennitRetentionNearLimit
         expr: sennit_wal_retained_bytes > 0.75 * sennit_wal_retained_limit_bytes
         for: 1m

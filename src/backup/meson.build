@@ -15,6 +15,7 @@ backup_sources = files(
     'archive/generation_state.c',
     'archive/inspect.c',
     'archive/layout.c',
+    'archive/maintenance.c',
     'archive/prune.c',
     'archive/replay.c',
     'archive/restore_plan.c',

@@ -56,6 +56,7 @@ enum notice_kind {
      * server. */
     NOTICE_MALFORMED_WRITE,
     NOTICE_RETENTION, /* Log line: the log that a backup or a standby needs exceeds the limit. */
+    NOTICE_COMMIT_TIMES_AHEAD, /* Log line: the cluster time was set back behind a commit time. */
 };
 
 enum { NOTICES_MAX = 64, NOTICE_TEXT_MAX = 400 };

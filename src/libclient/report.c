@@ -2,6 +2,7 @@
 /* Prints errors, warnings and questions to stderr. See report.h. */
 #include "libclient/report.h"
 
+#include <pthread.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -9,6 +10,15 @@
 #include <unistd.h>
 
 #include "libclient/hints.h"
+#include "libclient/retry.h"
+
+enum { WARNING_LIFETIME_MS = 3600 * 1000 };
+
+static struct {
+    pthread_mutex_t lock;
+    uint64_t expiry_ms;
+    char text[WARNING_TEXT_MAX];
+} last_warning = {.lock = PTHREAD_MUTEX_INITIALIZER};
 
 int usage_error(const char *format, ...)
 {
@@ -35,6 +45,32 @@ int print_problem(const char *format, ...)
     hints_print(stderr, text);
     free(text);
     return 1;
+}
+
+void print_warning(const char *format, ...)
+{
+    va_list args;
+    char *text;
+
+    va_start(args, format);
+    const int len = vasprintf(&text, format, args);
+    va_end(args);
+    check(len >= 0);
+    print_problem("warning: %s", text);
+    pthread_mutex_lock(&last_warning.lock);
+    last_warning.expiry_ms = clock_ms() + WARNING_LIFETIME_MS;
+    snprintf(last_warning.text, sizeof last_warning.text, "%s", text);
+    pthread_mutex_unlock(&last_warning.lock);
+    free(text);
+}
+
+const char *recent_warning(char out[WARNING_TEXT_MAX])
+{
+    pthread_mutex_lock(&last_warning.lock);
+    snprintf(out, WARNING_TEXT_MAX, "%s",
+             clock_ms() < last_warning.expiry_ms ? last_warning.text : "");
+    pthread_mutex_unlock(&last_warning.lock);
+    return out;
 }
 
 bool confirm_action(bool yes, const char *format, ...)

@@ -6,11 +6,18 @@
 
 #include "base/check.h"
 
+enum { WARNING_TEXT_MAX = 256 };
+
 /* Prints a usage error to stderr and returns exit code 2. */
 PRINTF_LIKE(1, 2) int usage_error(const char *format, ...);
 /* Prints an error or warning to stderr, followed by any hints (hints.h), and returns exit
  * code 1. */
 PRINTF_LIKE(1, 2) int print_problem(const char *format, ...);
+/* Prints "warning: " and the text, which recent_warning() then returns. Any thread may call this. */
+PRINTF_LIKE(1, 2) void print_warning(const char *format, ...);
+/* Returns the start of the last hour's latest warning, or an empty text. A continuous backup or a
+ * standby reports that text to the cluster. */
+const char *recent_warning(char out[WARNING_TEXT_MAX]);
 /* Asks the user to confirm an irreversible action, and returns whether to proceed.
  * Returns true without asking if `yes` is set or if stdin or stderr is not a terminal. If
  * the user declines, prints that nothing was changed. */

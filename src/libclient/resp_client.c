@@ -17,6 +17,7 @@
 #include <unistd.h>
 
 #include "base/text.h"
+#include "libclient/job_mode.h"
 #include "resp/reply.h"
 
 enum { PING_TIMEOUT_MS = 5000 };
@@ -468,6 +469,7 @@ bool resp_client_receive(struct resp_client *c, const struct resp_value **reply)
     enum parse_result result = c->len > c->consumed ? parse_reply(c) : PARSE_INCOMPLETE;
 
     while (result == PARSE_INCOMPLETE) {
+        job_mode_send_heartbeat();
         if (!receive_more(c)) return false;
         result = parse_reply(c);
     }

@@ -6,6 +6,7 @@
 #include <time.h>
 
 #include "data/error_code.h"
+#include "libclient/job_mode.h"
 
 /* ---- error replies ---- */
 
@@ -68,6 +69,7 @@ void sleep_ms(unsigned ms)
 {
     struct timespec left = {.tv_sec = ms / 1000, .tv_nsec = (long)(ms % 1000) * 1000000};
 
+    job_mode_send_heartbeat();
     nanosleep(&left, NULL);
 }
 

@@ -138,11 +138,12 @@ def test_backups_and_standbys_are_listed_with_their_problems(browser, make_clust
     server = make_cluster(1, http=True, args=("--wal-keep-max", "1mb"))[0]
     now_ms = int(server.ask("TIME")[0]) * 1000
     assert server.ask("BACKUP", "REPORT", MARKUP, "backup", now_ms - 4000, MARKUP + "\n") == "OK"
-    assert server.ask("BACKUP", "REPORT", "dr.example:6379", "standby", now_ms) == "OK"
+    assert server.ask("BACKUP", "REPORT", "dr.example:6379", "standby", now_ms, "", "a gap") == "OK"
     assert server.ask("SET", "large", "v" * 900_000) == "OK"
     browser.open(server.http_url)
     assert browser.texts("#backups tbody th") == [f"{MARKUP} backup", "dr.example:6379 standby"]
-    assert browser.text("#backups small") == MARKUP + r"\x0a"
+    assert browser.texts("#backups small")[0] == MARKUP + r"\x0a"
+    assert browser.texts("#backups small")[-1] == "a gap"
     browser.wait_text("#backup-problems", "s1 retains")
     look("backups")
     browser.wait_text("#backups tbody tr:last-child", "Stopped")

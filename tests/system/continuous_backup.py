@@ -70,6 +70,12 @@ class Follower:
         assert self.process.wait(PATIENCE_S) == 0, self.output()
 
 
+def registration(server, path):
+    """Returns the row of BACKUP LIST for a backup in a directory, or an empty one."""
+    rows = [dict(zip(row[::2], row[1::2])) for row in server.ask("BACKUP", "LIST")]
+    return next((row for row in rows if row[b"name"] == str(path).encode()), {})
+
+
 def spans(path):
     done = run("backup", "--list", "--json", path)
     assert done.returncode == 0, done.stderr

@@ -174,6 +174,21 @@ def test_sighup_starts_and_stops_a_job_after_an_upgrade(make_cluster, tmp_path):
     assert server.terminate() == 0
 
 
+@pytest.mark.long
+def test_only_a_job_that_hangs_is_restarted(make_cluster, tmp_path):
+    source = make_cluster(1)
+    cluster = make_cluster(1, args=["--backup-to", str(tmp_path / "archive"),
+                                    "--mirror-from", f"127.0.0.1:{source[0].port}"])
+    wait_past(cluster, "mirror-from", 0)
+    wait_past(cluster, "backup-to", 0)
+    (_, mirror), (server, backup) = runner(cluster, "mirror-from"), runner(cluster, "backup-to")
+    os.kill(backup, signal.SIGSTOP)
+    wait_until(lambda: "backup-to: job failed: the process has hung" in server.log_text(),
+               2 * PATIENCE_S, every_s=1)
+    wait_past(cluster, "backup-to", moment(server))
+    assert runner(cluster, "mirror-from")[1] == mirror
+
+
 def test_only_the_admin_socket_and_the_config_file_change_a_job(make_cluster, tmp_path):
     config = tmp_path / "sennit.conf"
     config.write_text("")

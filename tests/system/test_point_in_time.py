@@ -4,6 +4,7 @@ import itertools
 import json
 import os
 import random
+import re
 import resource
 import shutil
 import signal
@@ -13,7 +14,8 @@ import pytest
 
 from cluster import Cluster, run, wait_until
 from continuous_backup import (FAR_MS, PATIENCE_S, Follower, contents, flip, halve, moment, names,
-                               now_ms, refused, restore, restored, spans, stamp, write)
+                               now_ms, refused, registration, restore, restored, spans, stamp,
+                               write)
 from load import Workers, fill
 from s3_servers import Reply, S3Proxy, S3Server
 from wire import Closed, Error
@@ -176,6 +178,78 @@ def test_the_backup_continues_after_a_damaged_last_segment(source, tmp_path):
             refused(run("backup", "--verify", path), "segment-")
     assert run("backup", "--verify", path).returncode == 0 and len(spans(path)) == 1
     assert restored(source, path, "healed") == contents(source, "healed")
+
+
+def remove_archive(file):
+    os.rename(file.parents[1], file.parents[2] / "removed")
+
+
+@pytest.mark.parametrize("damage", [flip, pytest.param(os.remove, marks=pytest.mark.long),
+                                    pytest.param(remove_archive, marks=pytest.mark.long)])
+def test_damage_under_a_running_backup_starts_a_full_backup(make_cluster, tmp_path, damage):
+    server, path = make_cluster(1)[0], tmp_path / "backup"
+    write(server, "KEYSPACE CREATE k MODE raft", ("SET", "k:a", os.urandom(70000)))
+    with Follower(server, path, "--segment-size", "64kb") as follower:
+        follower.wait_past(0)
+        wait_until(lambda: len(segments_of(path)) > 1, PATIENCE_S)
+        damage(segments_of(path)[0])
+        write(server, "SET k:b later")
+        wait_until(lambda: "full backup 2: complete" in follower.output(), PATIENCE_S)
+        wait_until(lambda: registration(server, path).get(b"warning"), PATIENCE_S)
+        wait_until(lambda: (path / "continuous").exists(), PATIENCE_S)
+        follower.stop()
+    assert "full backup 1 has a corrupt or missing file" in follower.output()
+    assert restored(server, path, "k") == contents(server, "k")
+
+
+@pytest.mark.long
+def test_a_missing_object_on_s3_starts_a_full_backup(make_cluster, tmp_path):
+    server = make_cluster(1)[0]
+    write(server, "SET a 1")
+    with S3Server() as s3, S3Proxy(s3) as proxy:
+        url = s3.url("archive")
+        with Follower(server, url, log=tmp_path / "log", env=proxy.env()) as follower:
+            wait_until(lambda: "full backup 1: complete" in follower.output(), PATIENCE_S)
+            empty = Reply(200, [], b"<ListBucketResult></ListBucketResult>")
+            proxy.rule = lambda r: empty if "full-000001" in str(r.query) else None
+            wait_until(lambda: "full backup 2: complete" in follower.output(), 2 * PATIENCE_S)
+        assert listing(url, env=s3.env())["full_backups"] == 2
+
+
+@pytest.mark.long
+def test_a_backup_that_starts_without_a_leader_waits(make_cluster, tmp_path):
+    cluster = make_cluster(3, args=["--request-timeout", "1s"])
+    server = cluster[0]
+
+    def count_refusals():
+        found = re.search(rb"errorstat_NOLEADER:count=(\d+)", server.ask("INFO", "errorstats"))
+        return int(found[1]) if found else 0
+
+    cluster[1].kill9()
+    cluster[2].kill9()
+    before = count_refusals()
+    with Follower(server, tmp_path / "backup") as follower:
+        wait_until(lambda: count_refusals() > before + 2 or follower.process.poll(), PATIENCE_S)
+        cluster[1].start()
+        follower.wait_past(0)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("days", [0.1, 2])
+def test_a_cluster_time_that_was_set_back_is_a_problem(make_cluster, wall_clock, tmp_path, days):
+    server, path = make_cluster(0).new_server(), tmp_path / "backup"
+    clock = wall_clock(server)
+    for seconds in days * 86400, -days * 86400:
+        if server.is_running:
+            server.terminate()
+        clock.jump(int(seconds))
+        server.start()
+        wait_until(lambda: server.ask("SET", "a", seconds) == "OK")
+    with Follower(server, path):
+        wait_until(lambda: b"stand still" in registration(server, path).get(b"problem", b""),
+                   PATIENCE_S)
+        wait_until(lambda: "ahead of the cluster time" in server.log_text(), PATIENCE_S)
+        assert "stand still" in run("status", "--server", f"127.0.0.1:{server.port}").stdout
 
 
 def test_adopted_keys_and_swapped_databases_are_restored(make_cluster, tmp_path):

@@ -86,7 +86,7 @@ def test_bad_reports_are_refused_and_the_number_is_limited(make_cluster):
                        (("n" * 256, "backup", 0), "name"), (("a", "other", 0), "kind"),
                        (("a", "backup", -1), "time"), (("a", "backup", "soon"), "time"),
                        (("a", "backup", now_ms() * 1000), "time"),
-                       (("a", "backup", 0, "x", "y"), "arguments")]:
+                       (("a", "backup", 0, "x", "y", "z"), "arguments")]:
         reply = c("BACKUP", "REPORT", *args)
         assert isinstance(reply, Error) and word in reply, args
     assert jobs(server) == {}
@@ -108,20 +108,23 @@ def test_status_shows_times_and_problems_as_text(make_cluster):
     server = make_cluster(1, http=True)[0]
     cut = now_ms() - 3000
     assert server.ask("BACKUP", "REPORT", NAME, "backup", cut, PROBLEM) == "OK"
-    assert server.ask("BACKUP", "REPORT", "far", "standby", cut) == "OK"
+    assert server.ask("BACKUP", "REPORT", "far", "standby", cut, "", "a gap") == "OK"
 
     for document in (status_of(server), json.loads(server.http_get("/api/status").text)):
         backup, standby = document["backups"]
         assert (backup["name"], backup["state"], backup["time_ms"]) == (NAME, "failing", cut)
         assert backup["problem"] == "<script>\x1b[2J\nno\\xff space"
         assert standby["state"] == "running" and standby["lag_ms"] >= 2000
+        assert (backup["warning"], standby["warning"]) == (None, "a gap")
     screen = run("status", "--server", f"127.0.0.1:{server.port}").stdout
     assert time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(cut // 1000)) in screen
     assert "\x1b" not in screen and "\\x1b[2J" in screen
+    assert "standby 'far' warns: a gap" in screen
     metrics = server.http_get("/metrics").text
     labels = '{name="a\\"<b>\\\\ß",kind="backup"}'
     assert f"sennit_backup_restorable_timestamp_seconds{labels} {cut // 1000}\n" in metrics
     assert f"sennit_backup_has_problem{labels} 1\n" in metrics
+    assert 'sennit_backup_has_warning{name="far",kind="standby"} 1\n' in metrics
     assert 'sennit_standby_lag_seconds{name="far",kind="standby"} ' in metrics
 
     assert not any("retains" in line for line in status_of(server)["attention"])

@@ -232,7 +232,7 @@ engine = ['engine/directory.c', 'engine/fetch_results.c', 'engine/identity_file.
     'os/memory.c', 'os/priority.c']
 engine_support = ['host/engine/files.c', 'store/disk/sample_records.c']
 engine_libraries = [rocksdb, threads]
-object_store = ['../libclient/publish_file.c', '../libclient/retry.c', 'config/text_file.c', 'os/clock.c',
+object_store = ['../libclient/job_mode.c', '../libclient/publish_file.c', '../libclient/retry.c', 'config/text_file.c', 'os/clock.c',
     'os/entropy.c', 'os/memory.c', 'os/priority.c']
 foreach name : ['directory', 'frame', 'object_store', 'reader', 's3/bucket', 's3/client', 's3/config',
     's3/credential_process', 's3/curl_library', 's3/text', 's3/upload', 's3/uploader', 'secret_file', 'writer']
@@ -245,7 +245,8 @@ host_unit_tests = [
         ['../backup/archive/generation_state.c', '../backup/archive/segment_record.c', '../backup/archive/spans.c',
          '../mirror/feed/parse.c'], []],
     ['libclient/resp_client', ['libclient/resp_client_test.c'],
-        ['../libclient/transport.c', '../libclient/resp_client.c', 'tls/certificate.c'] + config_parser, [libssl, libcrypto]],
+        ['../libclient/job_mode.c', '../libclient/transport.c', '../libclient/resp_client.c', 'tls/certificate.c']
+            + config_parser, [libssl, libcrypto]],
     ['host/io/proxy', ['host/io/proxy_test.c'],
         ['io/proxy.c', 'io/queue.c', 'io/worker.c', 'net/busy_thread.c', 'net/conn.c', 'net/dial.c',
             'net/name_lookup.c', 'net/socket_batch.c',

@@ -34,7 +34,7 @@ void registration_list_command(const struct server *s, struct reply *reply)
 
     reply_array(reply, set->n);
     for (const struct registration *r = set->at; r < set->at + set->n; r++) {
-        reply_map(reply, 8);
+        reply_map(reply, 9);
         reply_map_field_str(reply, "name", r->name.at);
         reply_map_field_str(reply, "kind", registration_kind_name(r));
         reply_map_field_str(reply, "state", state_name(s, r));
@@ -44,6 +44,8 @@ void registration_list_command(const struct server *s, struct reply *reply)
         reply_map_field_int(reply, "retain_from_ms", r->retain_from_ms);
         reply_bulk_str(reply, "problem");
         reply_bulk(reply, meta_text_bytes(&r->problem));
+        reply_bulk_str(reply, "warning");
+        reply_bulk(reply, meta_text_bytes(&r->warning));
     }
 }
 
@@ -62,6 +64,7 @@ void registration_status_write_json(const struct server *s, struct buf *out)
         json_add_int(out, "report_age_ms", report_age_ms(s, r));
         json_add_int(out, "retain_from_ms", r->retain_from_ms);
         json_add_text_or_null(out, "problem", meta_text_bytes(&r->problem));
+        json_add_text_or_null(out, "warning", meta_text_bytes(&r->warning));
         json_close(out, '}');
     }
     json_close(out, ']');
@@ -75,6 +78,7 @@ static void write_sample(const struct server *s, struct prometheus *p, const str
         prometheus_write_seconds(p, (uint64_t)report_age_ms(s, r) * NS_PER_MS);
         return;
     case REGISTRATION_HAS_PROBLEM: prometheus_write_integer(p, r->problem.len > 0); return;
+    case REGISTRATION_HAS_WARNING: prometheus_write_integer(p, r->warning.len > 0); return;
     case REGISTRATION_RESTORABLE_TIME:
         if (r->kind == REGISTRATION_BACKUP && r->time_ms != 0)
             prometheus_write_integer(p, (uint64_t)r->time_ms / 1000);

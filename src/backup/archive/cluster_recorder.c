@@ -18,6 +18,8 @@ enum {
     CUT_INTERVAL_MS = 500,
     POLL_BUDGET_MS = 20,
     GATHER_MS = 40,
+    ELECTION_TIMEOUT_MS = 20000,
+    ELECTION_PAUSE_MS = 300,
     PRINT_INTERVAL_MS = 10000,
     /* A stream that has vanished normally belongs to a dropped keyspace. If the catalog does not
      * confirm that within this time, a new generation begins. */
@@ -114,16 +116,16 @@ static uint32_t report_omitted_parts(const struct cluster_recorder *r,
 
     for (int i = 0; i < selected->n; i++)
         if (!names_contain(buf_bytes(&r->names), bytes_of_str(selected->items[i])))
-            print_problem("warning: there is no keyspace '%s' to follow yet", selected->items[i]);
+            print_warning("there is no keyspace '%s' to follow yet", selected->items[i]);
     if (selected->n > 0) return CATALOG_OMITS_FUNCTIONS | CATALOG_OMITS_USERS;
     if (memmem(e->omitted.at, e->omitted.len, "functions", strlen("functions")) != NULL) {
-        print_problem("warning: the backup has no functions, because this user may not run "
+        print_warning("the backup has no functions, because this user may not run "
                       "FUNCTION DUMP; grant +function|dump");
         flags = CATALOG_OMITS_FUNCTIONS;
     }
     if (r->options->without_users) return flags | CATALOG_OMITS_USERS;
     if (memmem(e->omitted.at, e->omitted.len, "users", strlen("users")) == NULL) return flags;
-    print_problem("warning: the backup has no users, because this user may not run ACL DUMP; "
+    print_warning("the backup has no users, because this user may not run ACL DUMP; "
                   "grant +acl|dump, or pass --no-users");
     return flags | CATALOG_OMITS_USERS;
 }
@@ -351,7 +353,9 @@ static void prepare_cut(struct cluster_recorder *r)
     generation_state_advance(state, (const void *)progress.at,
                              progress.len / sizeof(struct stream_progress),
                              cluster_feed_closed_time(&r->feed, r->catalog));
-    if (span_list_last_complete(&state->spans).to_ms > previous_ms) r->problem[0] = 0;
+    if (span_list_last_complete(&state->spans).to_ms > previous_ms &&
+        !cluster_feed_has_stall(&r->feed))
+        r->problem[0] = 0;
     buf_free(&progress);
 }
 
@@ -437,21 +441,30 @@ static bool resume_streams(struct cluster_recorder *r)
     return r->catalog != NULL;
 }
 
+/* Opens the feed, which needs a leader of the metadata. */
+static enum cluster_feed_state open_feed(struct cluster_recorder *r)
+{
+    const struct cluster_feed_sink sink = {r, on_add, on_entry, on_gap, on_remove, on_problem};
+    const struct cluster_feed_options options = {r->options->target, r->options->keyspaces};
+    const struct retry retry = retry_begin(ELECTION_TIMEOUT_MS, ELECTION_PAUSE_MS);
+
+    while (cluster_feed_open(&r->feed, &options, &sink) != CLUSTER_FEED_RUNNING &&
+           strstr(r->feed.error, "NOLEADER ") != NULL && retry_wait(&retry))
+        cluster_feed_close(&r->feed);
+    return r->feed.state;
+}
+
 void cluster_recorder_open(struct cluster_recorder *r, struct archive *a,
                            const struct archive_options *options, struct segment_name name,
                            struct generation_state state)
 {
-    const struct cluster_feed_sink sink = {r, on_add, on_entry, on_gap, on_remove, on_problem};
-
     *r = (struct cluster_recorder){.state = RECORDER_RUNNING,
                                    .options = options,
                                    .cut_due_ms = clock_ms() + CUT_INTERVAL_MS,
                                    .effects = buf_new(a->mem),
                                    .names = buf_new(a->mem)};
     segment_writer_open(&r->writer, a, name, state, options->segment_bytes);
-    if (cluster_feed_open(&r->feed,
-                          &(struct cluster_feed_options){options->target, options->keyspaces},
-                          &sink) == CLUSTER_FEED_RUNNING) {
+    if (open_feed(r) == CLUSTER_FEED_RUNNING) {
         r->is_recording = resume_streams(r);
         if (!r->is_recording) {
             print_problem("full backup %u has an invalid stream position", name.generation);

@@ -11,11 +11,12 @@
 
 #include "backup/archive/cluster_recorder.h"
 #include "backup/archive/format1/follow.h"
-#include "backup/archive/prune.h"
+#include "backup/archive/maintenance.h"
 #include "backup/archive/stored_generation.h"
 #include "backup/archive/timestamp.h"
 #include "backup/archive/writer_claim.h"
 #include "base/minmax.h"
+#include "host/os/clock.h"
 #include "host/os/entropy.h"
 #include "host/os/memory.h"
 #include "libclient/job_mode.h"
@@ -26,6 +27,8 @@ enum {
     WAIT_MS = 50,
     SHARED_WAIT_MS = 5,
     RETRY_DELAY_MS = 5000,
+    /* Storage that damages every generation must not cause one full backup after another. */
+    REPAIR_INTERVAL_MS = 10 * 60 * 1000,
     REPORT_INTERVAL_MS = 5000,
     REPORT_NAME_MAX = 255,
     CLAIM_CHECK_INTERVAL_MS = 2000,
@@ -46,10 +49,10 @@ struct continuous_backup {
     struct cluster_recorder *current, *next;
     uint32_t unused_number; /* A generation without any span, which is started again, or 0. */
     struct archive_span reported_span; /* The newest complete span that is durable. */
-    /* The current generation at the last pruning, and the last time of the oldest one. */
-    uint32_t pruned_generation;
-    int64_t oldest_retained_ms;
-    uint64_t retry_due_ms, report_due_ms, claim_due_ms;
+    struct maintenance *maintenance;
+    uint32_t last_current; /* The number of the latest generation that has been the current one. */
+    bool is_damaged;       /* That generation has a corrupt or missing segment. */
+    uint64_t retry_due_ms, repair_due_ms, report_due_ms, claim_due_ms;
     bool should_retry;     /* A generation has begun, so failures to begin another are retried. */
     bool has_store_failed; /* Writing a segment has failed. */
 };
@@ -82,10 +85,9 @@ static void print_span(struct continuous_backup *f, struct archive_span span)
     if (span.to_ms <= f->reported_span.to_ms) return;
     timestamp_format(span.from_ms, from);
     if (f->reported_span.to_ms != 0 && span.from_ms > f->reported_span.to_ms + 1)
-        fprintf(stderr,
-                "sennit: gap in the backup: times between %s and %s cannot be restored for all "
-                "keyspaces\n",
-                timestamp_format(f->reported_span.to_ms, last), from);
+        print_warning(
+            "gap in the backup: times between %s and %s cannot be restored for all keyspaces",
+            timestamp_format(f->reported_span.to_ms, last), from);
     if (span.from_ms != f->reported_span.from_ms) printf("following: restorable from %s\n", from);
     f->reported_span = span;
 }
@@ -105,23 +107,29 @@ static void print_durable_spans(struct continuous_backup *f, const struct segmen
 /* Sends BACKUP REPORT, so that the servers keep their logs and show this backup's state. */
 static void report_to_cluster(struct continuous_backup *f, const char *problem)
 {
-    char path[PATH_MAX], time[24];
+    char path[PATH_MAX], time[24], warning[WARNING_TEXT_MAX];
     const char *name = f->options.dir;
 
     f->report_due_ms = clock_ms() + REPORT_INTERVAL_MS;
     if (!f->source.has_cluster_feed) return;
     if (name[0] != '/' && !object_location_is_s3(name) && realpath(name, path) != NULL) name = path;
     if (job_mode_is_enabled()) name = REGISTRATION_BACKUP_TO;
-    if (strlen(name) > REPORT_NAME_MAX) name += strlen(name) - REPORT_NAME_MAX;
+    while (strlen(name) > REPORT_NAME_MAX || (name[0] & 0xc0) == 0x80) /* Keeps the UTF-8 valid. */
+        name++;
     snprintf(time, sizeof time, "%lld", (long long)f->reported_span.to_ms);
-    backup_source_notify(&f->source, problem != NULL ? 6 : 5,
-                         (const char *const[]){"BACKUP", "REPORT", name, "backup", time, problem});
+    backup_source_notify(&f->source, 7,
+                         (const char *const[]){"BACKUP", "REPORT", name, "backup", time,
+                                               problem != NULL ? problem : "",
+                                               recent_warning(warning)});
 }
 
 static const char *current_problem(const struct continuous_backup *f)
 {
     const struct cluster_recorder *r = f->current != NULL ? f->current : f->next;
 
+    if (f->is_damaged && r != NULL && r->problem[0] == 0)
+        return "a file of the backup is corrupt or missing, so the latest times cannot be restored "
+               "until a new full backup is complete";
     return r != NULL && r->problem[0] != 0 ? r->problem : NULL;
 }
 
@@ -167,11 +175,21 @@ static void stop_format1(struct continuous_backup *f)
 static bool is_full_backup_due(const struct continuous_backup *f)
 {
     if (f->current == NULL) return f->source.has_cluster_feed;
+    if (f->is_damaged && clock_ms() >= f->repair_due_ms) return true;
 
     const struct span_list *spans = &f->current->writer.state.spans;
     const struct archive_span extent = span_list_extent(spans, &(struct arg_list){0});
     return extent.to_ms - extent.from_ms >= (int64_t)f->options.full_every_ms ||
            span_list_count(spans) >= GENERATION_SPANS_MAX;
+}
+
+/* The files of the current generation may have been deleted, but its number must not be reused. */
+static uint32_t highest_generation(const struct continuous_backup *f)
+{
+    const size_t n = archive_n_generations(&f->archive);
+
+    return (uint32_t)max_u64(n > 0 ? archive_generation_at(&f->archive, n - 1) : 0,
+                             f->last_current);
 }
 
 static bool begin_next_generation(struct continuous_backup *f)
@@ -186,8 +204,7 @@ static bool begin_next_generation(struct continuous_backup *f)
     }
     if (!archive_list(&f->archive)) return f->should_retry;
     if (!writer_claim_is_current(&f->claim, &f->archive)) return false;
-    const size_t n = archive_n_generations(&f->archive);
-    if (number == 0) number = n == 0 ? 1 : archive_generation_at(&f->archive, n - 1) + 1;
+    if (number == 0) number = highest_generation(f) + 1;
     f->unused_number = 0;
     if (!archive_delete_segments(&f->archive, number, f->claim.epoch)) return f->should_retry;
 
@@ -216,6 +233,8 @@ static bool switch_to_next_if_restorable(struct continuous_backup *f)
     f->current = f->next;
     f->next = NULL;
     f->should_retry = true;
+    if (f->is_damaged) f->repair_due_ms = clock_ms() + REPAIR_INTERVAL_MS;
+    f->is_damaged = false;
     f->retry_due_ms = f->report_due_ms = 0;
     backup_source_notify(&f->source, 2, (const char *const[]){"BACKUP", "DONE"});
     return true;
@@ -252,39 +271,47 @@ static bool poll_current_generation(struct continuous_backup *f, int timeout_ms)
            (f->current->state == RECORDER_GAP && close_recorder(f, &f->current));
 }
 
-/* Applies --keep if a generation has ended, or the oldest one has become old enough. */
-static bool prune_if_due(struct continuous_backup *f)
+static void warn_about_damage(uint32_t generation)
 {
-    const uint32_t current = f->current != NULL ? f->current->writer.name.generation
-                             : f->has_format1   ? f->format1.current_number
-                                                : 0;
-    const int64_t oldest_ms = f->reported_span.to_ms - (int64_t)f->options.keep_ms;
+    print_warning("full backup %u has a corrupt or missing file, so some times cannot be restored; "
+                  "`sennit backup --verify` lists the others",
+                  generation);
+}
 
-    if (f->options.keep_ms == 0 || current == 0 ||
-        (current == f->pruned_generation && oldest_ms <= f->oldest_retained_ms))
-        return true;
-    if (!archive_list(&f->archive)) return false;
-    f->pruned_generation = current;
-    return writer_claim_is_current(&f->claim, &f->archive) &&
-           archive_prune(&f->archive, current, oldest_ms, &f->oldest_retained_ms);
+static void update_maintenance(struct continuous_backup *f)
+{
+    struct maintenance_orders orders = {.epoch = f->claim.epoch};
+
+    if (f->current != NULL) {
+        orders.generation = f->last_current = f->current->writer.name.generation;
+        orders.n_segments = f->current->writer.last_stored;
+    } else if (f->has_format1) {
+        orders.generation = f->format1.current_number;
+    }
+    /* A cluster time that jumps ahead must not make all generations look old. */
+    if (f->options.keep_ms != 0)
+        orders.oldest_ms = min_i64(f->reported_span.to_ms, clock_wall().ms) -
+                           (int64_t)f->options.keep_ms;
+    if (!maintenance_update(f->maintenance, &orders) || f->is_damaged) return;
+    warn_about_damage(orders.generation);
+    f->is_damaged = true;
+    f->report_due_ms = 0;
 }
 
 static bool run_periodic_tasks(struct continuous_backup *f)
 {
     const bool is_s3 = object_location_is_s3(f->options.dir);
 
+    update_maintenance(f);
     if (clock_ms() >= f->report_due_ms) {
         if (!f->source.has_cluster_feed && !backup_source_refresh(&f->source))
             print_problem("%s", f->source.link.error);
         report_to_cluster(f, current_problem(f));
     }
-    if (clock_ms() >= f->claim_due_ms) {
-        f->claim_due_ms = clock_ms() +
-                          (is_s3 ? S3_CLAIM_CHECK_INTERVAL_MS : CLAIM_CHECK_INTERVAL_MS);
-        if (archive_list(&f->archive) && !writer_claim_is_current(&f->claim, &f->archive))
-            return false;
-    }
-    if (prune_if_due(f)) return true;
+    if (clock_ms() < f->claim_due_ms) return true;
+    f->claim_due_ms = clock_ms() + (is_s3 ? S3_CLAIM_CHECK_INTERVAL_MS : CLAIM_CHECK_INTERVAL_MS);
+    if (!archive_list(&f->archive) || writer_claim_renew(&f->claim, &f->archive, f->source.cluster))
+        return true;
     f->has_store_failed = f->archive.epoch <= f->claim.epoch;
     return false;
 }
@@ -297,6 +324,7 @@ static struct cluster_recorder *resume_generation(struct continuous_backup *f,
 {
     const struct generation_state state = g->state;
 
+    if (g->objects.missing != 0) warn_about_damage(g->objects.number);
     if (g->n_segments == 0 || g->objects.missing != 0) return NULL;
     if (state.identity.selection != cluster_recorder_selection(&f->options)) {
         print_problem("full backup %u was made with other --keyspace or --no-users options, and is "
@@ -391,6 +419,7 @@ static bool record_until_stopped(struct continuous_backup *f)
         ok = poll_current_generation(f, f->next != NULL ? 0 : timeout_ms) &&
              poll_next_generation(f, timeout_ms) && run_periodic_tasks(f);
     }
+    (void)maintenance_update(f->maintenance, &(struct maintenance_orders){0});
     stop_format1(f);
     ok = close_recorder(f, &f->next) && ok;
     return close_recorder(f, &f->current) && ok;
@@ -411,7 +440,7 @@ static bool wait_for_store(struct continuous_backup *f)
         }
     } while (!is_stopping && !(archive_list(&f->archive) && backup_source_refresh(&f->source)));
     f->has_store_failed = false;
-    f->unused_number = f->pruned_generation = 0;
+    f->unused_number = 0;
     return !is_stopping && writer_claim_is_current(&f->claim, &f->archive);
 }
 
@@ -441,9 +470,11 @@ int archive_run_continuous_backup(const struct archive_options *options)
     if (check_format_is_supported(&f) && archive_open(&f.archive, &f.mem, &store) &&
         writer_claim_prepare(&f.claim, &f.archive, options, f.source.cluster)) {
         install_signal_handlers();
+        f.maintenance = maintenance_start(&f.archive);
         do {
             ok = record_until_stopped(&f);
         } while (!ok && wait_for_store(&f));
+        maintenance_stop(f.maintenance);
     }
     /* A replaced writer must not overwrite its successor's report. */
     if (f.claim.epoch != 0 && options->epoch == 0 && f.archive.epoch <= f.claim.epoch)

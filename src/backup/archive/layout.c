@@ -280,6 +280,7 @@ bool archive_claim(struct archive *a, uint64_t epoch, uint64_t cluster)
     char name[OBJECT_NAME_MAX];
 
     if (!a->has_marker && !put_empty_object(a, MARKER_NAME, true)) return false;
+    if (a->epoch == epoch) return true;
     if (!put_empty_object(a, claim_name(epoch, cluster, name), false)) return false;
     return a->epoch == 0 || object_store_delete(a->store, claim_name(a->epoch, a->cluster, name)) ||
            archive_report_error(a);

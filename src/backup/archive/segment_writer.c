@@ -73,6 +73,7 @@ static void begin_next_segment(struct segment_writer *w, uint32_t flags)
     w->n_later_uploads++;
     if (w->uploading.to_ms == 0) {
         w->uploading = span_list_last_complete(&w->state.spans);
+        w->uploading_number = w->name.number;
         w->n_later_uploads = 0;
     }
     object_writer_close(w->object);
@@ -90,6 +91,7 @@ static void poll_uploads(struct segment_writer *w)
         w->uploading.to_ms == 0 || n_pending > w->n_later_uploads)
         return;
     w->durable = w->uploading;
+    w->last_stored = w->uploading_number;
     w->uploading.to_ms = 0;
 }
 
@@ -111,10 +113,12 @@ void segment_writer_cut(struct segment_writer *w)
     if (is_first || segment_writer_is_full(w) || clock_ms() >= w->end_due_ms)
         begin_next_segment(w, 0);
     if (w->has_failed) return;
-    if (!is_file)
+    if (!is_file) {
         poll_uploads(w);
-    else if (check_result(w, object_writer_flush(w->object) == OBJECT_OK))
+    } else if (check_result(w, object_writer_flush(w->object) == OBJECT_OK)) {
         w->durable = newest;
+        w->last_stored = w->name.number;
+    }
 }
 
 void segment_writer_finish(struct segment_writer *w)

@@ -17,14 +17,15 @@ struct segment_writer {
     uint64_t segment_bytes;   /* A segment ends at the first cut after this size. */
     bool has_failed;
     struct archive_span durable; /* The newest complete span that is durable, or two zeros. */
+    uint32_t last_stored; /* The last segment of this writer that is known to be readable, or 0. */
 
     /* The remaining fields are private. */
     struct object_writer *object;
     struct buf buffer;
     uint64_t written_bytes, end_due_ms;
-    /* The value for `durable` after an upload, and the number of uploads started after that one. */
+    /* The values for `durable` and `last_stored` after an upload, and the number of later uploads. */
     struct archive_span uploading;
-    uint32_t n_later_uploads;
+    uint32_t uploading_number, n_later_uploads;
 };
 
 /* Begins the segment `name`, and takes over `state`. Call segment_writer_close() in any case. */

@@ -83,6 +83,15 @@ bool writer_claim_is_current(const struct writer_claim *c, const struct archive 
     return false;
 }
 
+bool writer_claim_renew(const struct writer_claim *c, struct archive *a, uint64_t cluster)
+{
+    if (!writer_claim_is_current(c, a) || !writer_claim_check_cluster(a, a->cluster, cluster))
+        return false;
+    if (a->has_marker && a->epoch == c->epoch) return true;
+    print_warning("another program has deleted files in %s", a->location);
+    return archive_claim(a, c->epoch, cluster);
+}
+
 int archive_check_claimed(const char *location, uint64_t epoch)
 {
     struct mem mem = memory_malloc_allocator();

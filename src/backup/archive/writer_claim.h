@@ -28,5 +28,8 @@ MUST_USE bool writer_claim_take(struct writer_claim *c, struct archive *a,
                                 uint64_t highest_epoch);
 /* Fails if the last listing of the archive has shown a later writer. */
 MUST_USE bool writer_claim_is_current(const struct writer_claim *c, const struct archive *a);
+/* Writes the marker and the claim again if the last listing lacks them, for example because a
+ * lifecycle rule of the bucket has deleted them. Fails if that listing has another writer. */
+MUST_USE bool writer_claim_renew(const struct writer_claim *c, struct archive *a, uint64_t cluster);
 /* Releases the lock. */
 void writer_claim_close(struct writer_claim *c);

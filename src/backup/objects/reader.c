@@ -4,6 +4,7 @@
 
 #include "backup/objects/backend.h"
 #include "base/minmax.h"
+#include "libclient/job_mode.h"
 
 /* The frame number in a position after the last frame. */
 #define AFTER_LAST_FRAME UINT64_MAX
@@ -140,6 +141,7 @@ enum object_result object_read(struct object_reader *r, struct buf *out)
 {
     const size_t before = out->len;
 
+    job_mode_send_heartbeat();
     if (!r->is_framed) return read_plain(r, out);
     while (r->position.frame != AFTER_LAST_FRAME) {
         const enum object_result result = read_frame(r, out);

@@ -66,6 +66,17 @@ static void add_job_problem(struct cluster_snapshot *snap, const struct resp_val
                                      format_human_duration((uint64_t)lag_ms, age));
 }
 
+static void add_job_warning(struct cluster_snapshot *snap, const struct resp_value *job)
+{
+    char who[PROBLEM_TEXT_MAX], warning[PROBLEM_TEXT_MAX];
+    struct bytes reported = row_get_text(job, "warning");
+
+    warning[utf8_escape(&reported, warning, sizeof warning - 1)] = 0;
+    if (warning[0] != 0)
+        cluster_snapshot_add_problem(snap, STYLE_WARNING, "%s warns: %s", describe_job(job, who),
+                                     warning);
+}
+
 /* Describes the job that needs the oldest log. */
 static const char *describe_oldest_job(const struct cluster_snapshot *snap,
                                        char out[PROBLEM_TEXT_MAX])
@@ -160,8 +171,10 @@ void backup_status_fetch(struct cluster_snapshot *snap, struct cluster_link *lin
 
 void backup_status_add_problems(struct cluster_snapshot *snap)
 {
-    for (uint32_t i = 0; i < count_jobs(snap); i++)
+    for (uint32_t i = 0; i < count_jobs(snap); i++) {
         add_job_problem(snap, job_at(snap, i));
+        add_job_warning(snap, job_at(snap, i));
+    }
     add_cluster_job_problems(snap);
     for (uint32_t i = 0; i < snap->n_servers; i++)
         add_retention_problems(snap, &snap->servers[i]);
@@ -234,6 +247,7 @@ void backup_status_add_json(struct buf *doc, const struct cluster_snapshot *snap
         json_add_int(doc, "report_age_ms", row_get_integer(job, "report_age_ms"));
         json_add_int(doc, "retain_from_ms", row_get_integer(job, "retain_from_ms"));
         json_add_text_or_null(doc, "problem", row_get_text(job, "problem"));
+        json_add_text_or_null(doc, "warning", row_get_text(job, "warning"));
         json_close(doc, '}');
     }
     json_close(doc, ']');

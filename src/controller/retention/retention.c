@@ -7,6 +7,7 @@
 #include "base/text.h"
 #include "controller/retention/former_replica.h"
 #include "controller/retention/registrations.h"
+#include "shard/time/commit_clock.h"
 #include "wal/wal_time.h"
 
 enum {
@@ -14,6 +15,8 @@ enum {
     /* A job's position may be somewhat before its cut, for example at a prepared transaction. */
     MARGIN_MS = 5000,
     DISK_RESERVE_BYTES = 512 << 20,
+    COMMIT_TIME_CHECK_INTERVAL_MS = 5000,
+    COMMIT_TIME_AHEAD_MS_MAX = 10000, /* In addition to max-clock-skew. */
 };
 
 /* ---- messages ---- */
@@ -100,6 +103,30 @@ static void update_limit_state(struct server *s, const struct registration *olde
     r->is_over_limit = is_over_limit;
 }
 
+/* Logs if commit times wait for a cluster time that was set back, which stops all jobs' cuts. */
+static void check_commit_times(struct server *s)
+{
+    struct retention *r = s->controller->retention;
+    int64_t ahead_ms = 0;
+
+    if (s->now.ns < r->check_commit_times_at.ns) return;
+    r->check_commit_times_at.ns = s->now.ns + COMMIT_TIME_CHECK_INTERVAL_MS * NS_PER_MS;
+    for (uint32_t i = 0; r->latest.n > 0 && i < s->n_groups; i++) {
+        const struct shard *shard = group_state_replica(s->all_groups[i]);
+        if (shard != NULL)
+            ahead_ms = max_i64(ahead_ms, shard_latest_write_ms(shard, s->wall) - s->wall.ms);
+    }
+    if (ahead_ms > COMMIT_TIME_AHEAD_MS_MAX + (int64_t)s->config.limits.max_clock_skew_ms)
+        notice_log_state(
+            s, NOTICE_COMMIT_TIMES_AHEAD, 0, LOG_WARNING,
+            "commit times are %lld s ahead of the cluster time, so backups and standbys "
+            "lack new writes for that long; see docs/operations/troubleshooting.md",
+            (long long)ahead_ms / 1000);
+    else
+        notice_log_state_end(s, NOTICE_COMMIT_TIMES_AHEAD, 0,
+                             "commit times no longer delay a backup or a standby");
+}
+
 /* Requests a checkpoint of the meta shard, so that a restarted server knows the registrations
  * before it drops any segment. */
 static void checkpoint_registrations(struct server *s)
@@ -126,6 +153,7 @@ void retention_on_iteration(struct server *s)
     r->limit_bytes = compute_limit_bytes(s);
     wal_set_retention_limit(s->wal, r->limit_bytes);
     update_limit_state(s, oldest);
+    check_commit_times(s);
     former_replicas_check(s);
     cluster_jobs_report(s);
 }

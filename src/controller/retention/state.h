@@ -22,7 +22,7 @@ struct retention {
     uint64_t limit_bytes;  /* The setting wal-keep-max, or less if the disk is getting full. */
     bool is_over_limit;    /* The log that the oldest registration needs exceeds the limit. */
     bool needs_checkpoint; /* `saved` has changed. */
-    struct instant update_at;
+    struct instant update_at, check_commit_times_at;
 
     struct cluster_job jobs[JOB_KINDS];
 

@@ -121,6 +121,7 @@ static bool read_output(struct child *c, struct child_output *out)
     char data[READ_BYTES];
     const ssize_t n = read(out->fd, data, sizeof data);
 
+    c->has_written |= n > 0;
     for (ssize_t i = 0; i < n; i++) {
         if (data[i] == '\n')
             end_line(c, out);

@@ -23,6 +23,7 @@ struct child {
     const struct log *log; /* Receives the output, unless it is NULL. */
     const char *label;     /* Starts each log line. */
     struct child_output outputs[2];
+    bool has_written;           /* Any output sets this field, and the caller may clear it. */
     char error[CHILD_LINE_MAX]; /* The last error message, or why the process has ended. */
 };
 

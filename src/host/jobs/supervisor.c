@@ -18,6 +18,8 @@ enum {
     RETRY_MAX_MS = 30000,
     STABLE_MS = 60000,       /* A process that has run this long resets the delay. */
     STOP_TIMEOUT_MS = 25000, /* A backup may need 20 seconds for its last upload. */
+    /* Without a heartbeat (libclient/job_mode.h). A mirror may wait 70 seconds for one reply. */
+    HANG_TIMEOUT_MS = 90000,
     /* A network file system may show a new file late, so one failed check proves nothing. */
     CHECK_FAILURES_MIN = 2,
 };
@@ -33,7 +35,8 @@ struct job {
     bool is_stopping;
     bool must_unregister; /* The source still retains its log for the removed mirror-from. */
     uint32_t n_starts, n_failures;
-    uint64_t started_ms, due_ms;
+    bool is_hung; /* The process was killed, because it has sent no heartbeat. */
+    uint64_t started_ms, heartbeat_ms, due_ms;
     struct meta_text failure; /* Why the last process has failed, or empty. */
 };
 
@@ -97,6 +100,25 @@ static void on_process_exit(struct supervisor *v, struct job *job, int exit_code
     }
 }
 
+static void poll_process(struct supervisor *v, struct job *job)
+{
+    struct child *c = &job->child;
+    int exit_code;
+    const bool has_ended = child_poll(c, &exit_code);
+
+    if (c->has_written) job->heartbeat_ms = now_ms(v);
+    c->has_written = false;
+    job->is_hung |= !has_ended && now_ms(v) - job->heartbeat_ms >= HANG_TIMEOUT_MS;
+    if (job->is_hung) {
+        snprintf(c->error, sizeof c->error, "the process has hung for %d s, and was killed",
+                 HANG_TIMEOUT_MS / 1000);
+        child_signal(c, SIGKILL);
+    }
+    if (!has_ended) return;
+    job->is_hung = false;
+    on_process_exit(v, job, exit_code);
+}
+
 static void start_process(struct supervisor *v, struct job *job)
 {
     const struct config *c = current_config(v);
@@ -113,7 +135,7 @@ static void start_process(struct supervisor *v, struct job *job)
         v->last_mirror = *c;
         command_line_for_mirror(&l, c, v->loop->admin.path, job->n_starts++);
     }
-    job->started_ms = now_ms(v);
+    job->started_ms = job->heartbeat_ms = now_ms(v);
     job->child.log = is_check ? NULL : v->loop->log;
     if (!child_start(&job->child, l.args))
         on_failure(v, job);
@@ -128,6 +150,7 @@ static void start_unregistering(struct supervisor *v, struct job *job)
     struct command_line l = {0};
 
     job->must_unregister = false;
+    job->heartbeat_ms = now_ms(v);
     command_line_for_mirror(&l, &v->last_mirror, v->loop->admin.path, job->n_starts - 1);
     command_line_add(&l, "--unregister");
     job->is_stopping = child_start(&job->child, l.args);
@@ -169,10 +192,7 @@ static void follow_order(struct supervisor *v, struct job *job)
 
 static void step_job(struct supervisor *v, struct job *job)
 {
-    int exit_code;
-
-    if (job->child.pid != 0 && child_poll(&job->child, &exit_code))
-        on_process_exit(v, job, exit_code);
+    if (job->child.pid != 0) poll_process(v, job);
     follow_order(v, job);
     if (now_ms(v) < job->due_ms) return;
     if (job->is_stopping) child_signal(&job->child, SIGKILL);

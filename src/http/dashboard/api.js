@@ -101,6 +101,7 @@
  * @property {number | null} lag_ms A duration.
  * @property {number} report_age_ms A duration.
  * @property {string | null} problem
+ * @property {string | null} warning
  *
  * @typedef {object} Resharding
  * @property {string} keyspace

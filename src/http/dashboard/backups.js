@@ -30,7 +30,9 @@ function jobProblems(job) {
   const subject = `The ${job.kind} “${job.name}”`;
   if (job.state === 'stopped') return [`${subject} has not reported for ${duration(job.report_age_ms)}.`];
   if (job.state === 'failing') return [`${subject} reports a problem.`];
-  return (job.lag_ms ?? 0) > LAG_WARNING_MS ? [`${subject} is ${duration(job.lag_ms)} behind.`] : [];
+  if ((job.lag_ms ?? 0) > LAG_WARNING_MS)
+      return [ `${subject} is ${duration(job.lag_ms)} behind.` ];
+  return job.warning ? [ `${subject} reports a warning.` ] : [];
 }
 
 /** @param {Server} server */
@@ -60,15 +62,16 @@ export function backupProblemSections({ status }) {
 /** @param {Backup} job */
 function jobRow(job) {
   const { label, tone } = STATES[job.state];
-  return h('tr', { key: job.name },
-    h('th', { scope: 'row' }, name(job.name), ' ', h('span.mode', {}, job.kind)),
-    h('td.prose', {},
-      h('div.subject', {},
-        h('span.state', { class: tone }, icon(tone)),
-        h('div', {}, label, job.problem && h('small', {}, name(job.problem))))),
-    h('td', {}, job.time_ms ? timestamp(job.time_ms) : UNKNOWN),
-    h('td.number', { class: (job.lag_ms ?? 0) > LAG_WARNING_MS && 'warning' }, duration(job.lag_ms)),
-    h('td.number', {}, `${duration(job.report_age_ms)} ago`));
+  return h('tr', {key : job.name},
+           h('th', {scope : 'row'}, name(job.name), ' ', h('span.mode', {}, job.kind)),
+           h('td.prose', {},
+             h('div.subject', {}, h('span.state', {class : tone}, icon(tone)),
+               h('div', {}, label, job.problem && h('small', {}, name(job.problem)),
+                 job.warning && h('small', {}, name(job.warning))))),
+           h('td', {}, job.time_ms ? timestamp(job.time_ms) : UNKNOWN),
+           h('td.number', {class : (job.lag_ms ?? 0) > LAG_WARNING_MS && 'warning'},
+             duration(job.lag_ms)),
+           h('td.number', {}, `${duration(job.report_age_ms)} ago`));
 }
 
 /** @param {Page} page */

@@ -77,6 +77,7 @@ void registration_encode(struct buf *out, const struct registration *r)
     buf_put_u64(out, (uint64_t)r->retain_from_ms);
     buf_put_u64(out, (uint64_t)r->reported_ms);
     buf_put_blob(out, meta_text_bytes(&r->problem));
+    buf_put_blob(out, meta_text_bytes(&r->warning));
 }
 
 static bool get_time_ms(struct cursor *in, int64_t *out)
@@ -91,19 +92,22 @@ static bool get_time_ms(struct cursor *in, int64_t *out)
 bool registration_decode(struct bytes value, struct registration *out)
 {
     struct cursor in = cursor_of(value);
-    struct bytes name, problem;
+    struct bytes name, problem, warning;
     uint8_t kind;
 
     if (!record_check_version(&in) || !get_blob(&in, &name) || !get_u8(&in, &kind) ||
         !get_time_ms(&in, &out->time_ms) || !get_time_ms(&in, &out->retain_from_ms) ||
-        !get_time_ms(&in, &out->reported_ms) || !get_blob(&in, &problem))
+        !get_time_ms(&in, &out->reported_ms) || !get_blob(&in, &problem) ||
+        !get_blob(&in, &warning))
         return false;
     if (cursor_remaining(&in) > 0 || !is_valid_name(name) || problem.len > META_ADDRESS_MAX ||
+        warning.len > META_ADDRESS_MAX ||
         (kind != REGISTRATION_BACKUP && kind != REGISTRATION_STANDBY))
         return false;
     out->kind = (enum registration_kind)kind;
     meta_text_set(&out->name, name);
     meta_text_set(&out->problem, problem);
+    meta_text_set(&out->warning, warning);
     return true;
 }
 
@@ -129,14 +133,22 @@ static struct bytes format_key(uint8_t out[KEY_PREFIX_BYTES + META_ADDRESS_MAX],
 static const char *check_report(const struct bytes *args, uint32_t n_args, struct wall_time now,
                                 int64_t *time_ms)
 {
-    if (n_args < 5 || n_args > 6)
+    if (n_args < 5 || n_args > 7)
         return "ERR wrong number of arguments for 'backup|report' command";
     if (!is_valid_name(args[2])) return "ERR the name must be 1 to 255 bytes of printable UTF-8";
     if (!bytes_equal_nocase(args[3], "backup") && !bytes_equal_nocase(args[3], "standby"))
         return "ERR the kind must be 'backup' or 'standby'";
-    if (!parse_i64(args[4], time_ms) || *time_ms < 0 || *time_ms > now.ms + DAY_MS)
+    /* After the cluster time was set back, a job must be able to report that as its problem. */
+    const int64_t max_ms = n_args > 5 && args[5].len > 0 ? INT64_MAX / 2 : now.ms + DAY_MS;
+    if (!parse_i64(args[4], time_ms) || *time_ms < 0 || *time_ms > max_ms)
         return "ERR the time must be 0, or a Unix time in milliseconds that is not in the future";
     return NULL;
+}
+
+static void set_truncated_text(struct meta_text *out, struct bytes text)
+{
+    if (text.len > META_ADDRESS_MAX) text.len = META_ADDRESS_MAX;
+    meta_text_set(out, text);
 }
 
 bool registration_parse_report(const struct registration_set *set, const struct bytes *args,
@@ -158,9 +170,8 @@ bool registration_parse_report(const struct registration_set *set, const struct 
         .reported_ms = now.ms};
     if (time_ms == 0 && old != NULL) out->retain_from_ms = old->retain_from_ms;
     meta_text_set(&out->name, args[2]);
-    struct bytes problem = n_args == 6 ? args[5] : BYTES_OF("");
-    if (problem.len > META_ADDRESS_MAX) problem.len = META_ADDRESS_MAX;
-    meta_text_set(&out->problem, problem);
+    if (n_args > 5) set_truncated_text(&out->problem, args[5]);
+    if (n_args > 6) set_truncated_text(&out->warning, args[6]);
     return true;
 }
 

@@ -3,7 +3,7 @@
  * the servers retain their logs for it. BACKUP REPORT creates and updates registrations.
  *
  *    key "b/<name>": u8 version (1), blob name, u8 kind, u64 time_ms, u64 retain_from_ms,
- *                    u64 reported_ms, blob problem
+ *                    u64 reported_ms, blob problem, blob warning
  *
  * These records are not part of struct meta. A change of struct meta makes servers route requests
  * again and invalidate the keys that clients track, and a report must not have that cost. */
@@ -32,6 +32,7 @@ struct registration {
     int64_t retain_from_ms; /* The job needs the log entries from this time on. */
     int64_t reported_ms;
     struct meta_text problem; /* Any bytes. Empty if the job works. */
+    struct meta_text warning; /* Any bytes. A recent event that does not stop the job, or empty. */
 };
 
 struct registration_set {

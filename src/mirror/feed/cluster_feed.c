@@ -229,9 +229,11 @@ static void detect_stall(struct cluster_feed *f, struct cluster_stream *s)
 
     if (closed_ms == 0 || closed_ms != s->stall.closed_ms) {
         s->stall.closed_ms = closed_ms;
+        s->stall.is_reported = false;
         s->stall.due_ms = clock_ms() + STALL_MS;
     } else if (clock_ms() >= s->stall.due_ms) {
         s->stall.due_ms = clock_ms() + STALL_MS;
+        s->stall.is_reported = true;
         f->sink.on_problem(f->sink.context, s,
                            "commit times stand still, because a transaction is unresolved or the "
                            "cluster time was set back; see docs/operations/troubleshooting.md");
@@ -425,4 +427,12 @@ int64_t cluster_feed_closed_time(const struct cluster_feed *f, const struct clus
     /* The sources' closed times also hold for the stream that will continue them. */
     if (s->feed->pending_sources[0] != 0) return INT64_MAX;
     return s->snapshot_ms == INT64_MAX ? 0 : cut_tracker_closed_time(&f->tracker, s->feed->shard);
+}
+
+bool cluster_feed_has_stall(const struct cluster_feed *f)
+{
+    for (uint32_t i = 0; i < f->reader.n_streams; i++)
+        if (((const struct cluster_stream *)f->reader.streams[i]->context)->stall.is_reported)
+            return true;
+    return false;
 }

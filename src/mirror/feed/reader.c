@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "libclient/job_mode.h"
 #include "mirror/feed/parse.h"
 #include "mirror/feed/streams.h"
 
@@ -372,6 +373,7 @@ static void poll_streams_and_caller_fds(struct feed_reader *r, struct pollfd *ca
 struct feed_event feed_reader_wait(struct feed_reader *r, struct pollfd *caller_fds,
                                    size_t n_caller_fds, int timeout_ms)
 {
+    job_mode_send_heartbeat();
     poll_streams_and_caller_fds(r, caller_fds, n_caller_fds, timeout_ms);
     const uint64_t now = clock_ms();
     for (uint32_t i = 0; i < r->n_streams; i++) {

@@ -199,7 +199,7 @@ static void warn_if_login_differs(struct session *s, const struct meta_user *use
     if (target_call(&s->target, -1, WORDS(BYTES_OF("ACL"), BYTES_OF("DUMP"))) == MIRROR_OK &&
         dump_find_user(s->target.reply->text, user->name, &own) && bytes_equal(own, user->encoded))
         return;
-    print_problem("warning: the user '%.*s' differs from the source's and is not mirrored, because "
+    print_warning("the user '%.*s' differs from the source's and is not mirrored, because "
                   "this process logs in to the target with it; use a separate --to-user",
                   (int)user->name.len, (const char *)user->name.at);
 }

@@ -5,6 +5,7 @@
 
 #include "base/minmax.h"
 #include "libclient/job_mode.h"
+#include "libclient/report.h"
 #include "meta/registration/registration.h"
 #include "mirror/feed/parse.h"
 #include "mirror/standby/options.h"
@@ -151,7 +152,7 @@ enum mirror_result session_commit(struct session *s, int64_t time_ms, bool is_cu
 /* Asks the source to keep the logs that the stored positions need. Failures do not matter. */
 static void report_to_source(struct session *s)
 {
-    char name[MIRROR_RECORD_NAME_MAX], time[24];
+    char name[MIRROR_RECORD_NAME_MAX], time[24], warning[WARNING_TEXT_MAX];
     const struct followed_keyspace *k;
     int64_t time_ms = INT64_MAX;
 
@@ -159,14 +160,14 @@ static void report_to_source(struct session *s)
         time_ms = min_i64(time_ms, k->is_loading ? 0 : k->cut_ms);
     standby_registration_name(s->standby, s->target.cluster, name);
     snprintf(time, sizeof time, "%lld", (long long)time_ms);
-    (void)feed_reader_query(
-        &s->feed.reader, s->problem[0] != 0 ? 6 : 5,
-        (const char *const[]){"BACKUP", "REPORT", name, "standby", time, s->problem});
+    (void)feed_reader_query(&s->feed.reader, 7,
+                            (const char *const[]){"BACKUP", "REPORT", name, "standby", time,
+                                                  s->problem, recent_warning(warning)});
     /* The target's status shows the job of its setting mirror-from. */
     if (job_mode_is_enabled() && s->target.link.is_open)
-        (void)link_call(&s->target.link, 6,
+        (void)link_call(&s->target.link, 7,
                         (const char *const[]){"BACKUP", "REPORT", REGISTRATION_MIRROR_FROM,
-                                              "standby", time, s->problem});
+                                              "standby", time, s->problem, warning});
 }
 
 struct loop {
@@ -194,7 +195,7 @@ static enum mirror_result apply_batch(struct session *s, struct loop *l)
     const bool is_heartbeat = b->is_cut && clock_ms() >= l->heartbeat_due_ms &&
                               b->time_ms > l->heartbeat_time_ms;
     if (is_heartbeat) {
-        s->problem[0] = 0;
+        if (!cluster_feed_has_stall(&s->feed)) s->problem[0] = 0;
         l->heartbeat_time_ms = b->time_ms;
         l->heartbeat_due_ms = clock_ms() + (s->standby->options->is_switchover
                                                 ? SWITCHOVER_HEARTBEAT_MS

@@ -15,7 +15,7 @@ static enum mirror_result warn_if_refused(struct target *t, enum mirror_result r
                                           const char *change, const char *keyspace)
 {
     if (result != MIRROR_FAILED || t->refusal.kind != VALUE_ERROR) return result;
-    print_problem("warning: the target has refused a change of %s%s, and now differs from the "
+    print_warning("the target has refused a change of %s%s, and now differs from the "
                   "source: %s",
                   change, keyspace, t->refusal_text);
     return MIRROR_OK;
@@ -68,7 +68,7 @@ static enum mirror_result send_create(struct target *t, const char *name, const 
     buf_free(&args);
     if (result == MIRROR_OK) mirror_print(name, "created the target keyspace");
     if (result == MIRROR_OK && regions.len > 0)
-        print_problem("warning: the source of keyspace %s has REGIONS %.*s, but the target can "
+        print_warning("the source of keyspace %s has REGIONS %.*s, but the target can "
                       "store its keys in any region; set REGIONS there with `sennit keyspace "
                       "alter`",
                       name, (int)regions.len, (const char *)regions.at);

@@ -14,6 +14,7 @@
 #include "base/minmax.h"
 #include "host/os/entropy.h"
 #include "host/os/memory.h"
+#include "libclient/job_mode.h"
 #include "libclient/retry.h"
 
 enum {
@@ -92,6 +93,7 @@ static int on_progress(void *client, curl_off_t to_receive, curl_off_t received,
     const struct s3_client *c = client;
 
     (void)to_receive, (void)received, (void)to_send, (void)sent;
+    job_mode_send_heartbeat();
     return c->is_cancelled(c->context);
 }
 

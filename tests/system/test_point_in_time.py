@@ -141,6 +141,17 @@ def test_a_user_who_cannot_read_all_keys_is_refused(source, tmp_path):
     refused(run("backup", "--list", tmp_path / "backup"), "cannot be restored yet")
 
 
+def test_a_restore_deletes_the_files_of_a_killed_restore(source, history, tmp_path):
+    stale, live = (tmp_path / f"sennit-restore-{pid}.partial" for pid in (2**30, os.getpid()))
+    for directory in stale, live:
+        directory.mkdir(0o1700)
+        (directory / "shard-1.copy").write_text("keys")
+    name = next(names)
+    done = restore(source, history[0], "--keyspace", "shop", "--as", name, "--work-dir", tmp_path)
+    assert done.returncode == 0 and list(tmp_path.iterdir()) == [live], done.stderr
+    write(source, f"KEYSPACE DROP {name}")
+
+
 def lose_tail(file):
     os.truncate(file, os.path.getsize(file) - 10)
 

@@ -2,8 +2,13 @@
 /* Chooses the generation for a restore, and runs the steps of its format. See extract.h. */
 #include "backup/archive/extract.h"
 
+#include <dirent.h>
+#include <errno.h>
+#include <fcntl.h>
+#include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "backup/archive/segment_replay.h"
@@ -11,6 +16,8 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "libclient/report.h"
+
+#define TEMP_PREFIX "sennit-restore-"
 
 /* ---- choosing the generation ---- */
 
@@ -174,12 +181,35 @@ bool extract_plan_restore(struct archive_extraction *x, const struct extract_opt
 
 /* ---- rebuilding ---- */
 
+/* Deletes the temporary directories of this user's killed restores, which hold unencrypted data. */
+static void remove_stale_temp_dirs(const char *work_dir)
+{
+    DIR *dir = opendir(work_dir);
+    struct export_dir stale;
+    char name[PATH_MAX], *suffix;
+    struct stat st;
+
+    for (const struct dirent *e; dir != NULL && (e = readdir(dir)) != NULL;) {
+        if (!bytes_start_with(bytes_of_str(e->d_name), TEMP_PREFIX)) continue;
+        const long pid = strtol(e->d_name + strlen(TEMP_PREFIX), &suffix, 10);
+        if (pid <= 0 || pid > INT_MAX || strcmp(suffix, ".partial") != 0 ||
+            kill((pid_t)pid, 0) == 0 || errno != ESRCH ||
+            fstatat(dirfd(dir), e->d_name, &st, AT_SYMLINK_NOFOLLOW) != 0 || st.st_uid != geteuid())
+            continue;
+        /* The directory's lock protects a restore in another container. */
+        snprintf(name, sizeof name, "%s/" TEMP_PREFIX "%ld", work_dir, pid);
+        if (export_dir_open(&stale, name, false)) export_dir_remove(&stale);
+    }
+    if (dir != NULL) closedir(dir);
+}
+
 static bool create_temp_dir(struct archive_extraction *x, const char *work_dir,
                             struct backup_dir *dir)
 {
     if (work_dir == NULL) work_dir = getenv("TMPDIR");
-    snprintf(x->temp_name, sizeof x->temp_name, "%s/sennit-restore-%d",
-             work_dir != NULL && work_dir[0] != 0 ? work_dir : "/var/tmp", (int)getpid());
+    if (work_dir == NULL || work_dir[0] == 0) work_dir = "/var/tmp";
+    remove_stale_temp_dirs(work_dir);
+    snprintf(x->temp_name, sizeof x->temp_name, "%s/" TEMP_PREFIX "%d", work_dir, (int)getpid());
     x->has_temp_dir = export_dir_open(&x->temp_dir, x->temp_name, false);
     if (!x->has_temp_dir) return false;
     if (backup_dir_create_temporary(dir, x->archive.mem, x->temp_dir.path)) return true;

@@ -8,7 +8,7 @@
 
 void job_mode_enable(void);
 bool job_mode_is_enabled(void);
-/* Shows the server that the process does not hang, with at most one empty line of output per second.
+/* Shows the server that the process does not hang, with at most one empty line per second.
  * Every wait and every step of long work calls this. Does nothing unless the mode is enabled. */
 void job_mode_send_heartbeat(void);
 /* Drops the calling thread's heartbeats, because they do not show that the job advances. */

@@ -259,7 +259,7 @@ static void update_streams(struct cluster_recorder *r)
             s->closed_ms = 0;
         else if (closed_ms != INT64_MAX)
             s->closed_ms = max_i64(s->closed_ms, closed_ms);
-        /* The commit times of MODE multi and paxos are the times of reading, so those streams do not wait. */
+        /* MODE multi and paxos do not wait, because their commit time is the time of reading. */
         stream->feed->gather_ms = s->closed_ms != 0 && stream != r->catalog &&
                                           (s->flags & STREAM_IS_LEADERLESS) == 0
                                       ? GATHER_MS

@@ -74,7 +74,7 @@ const struct segment_name *chain_at(const struct generation_objects *g, size_t i
 
 /* Checks that the latest claim can be read with the store's key. */
 MUST_USE bool archive_check_key(struct archive *a);
-/* Writes the marker and a claim unless the last listing has them, and deletes the previous claim. */
+/* Writes the marker and a claim unless the last listing has them, and deletes the old claim. */
 MUST_USE bool archive_claim(struct archive *a, uint64_t epoch, uint64_t cluster);
 /* Deletes a generation of either format. An interrupted call leaves it marked as deleted. */
 MUST_USE bool archive_delete_generation(struct archive *a, uint32_t number);

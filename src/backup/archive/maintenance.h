@@ -3,7 +3,7 @@
  * Both can take minutes, during which the feed must still be read.
  *
  * A corrupt or missing segment makes all later times of its generation unrestorable, and writing
- * does not reveal that. So the thread lists the generation often, and reads it from time to time. */
+ * does not reveal that. So the thread lists the generation often, and sometimes reads it. */
 #pragma once
 
 #include "backup/archive/layout.h"
@@ -18,7 +18,8 @@ struct maintenance_orders {
 
 struct maintenance;
 
-/* Starts the thread, which opens `archive` again. A process has at most one such thread. If it cannot be started, as in the simulator, maintenance_update() does its work. */
+/* Starts the thread, which opens `archive` again. A process has at most one such thread. If it
+ * cannot be started, as in the simulator, maintenance_update() does its work. */
 struct maintenance *maintenance_start(const struct archive *archive);
 /* Replaces the orders. Returns whether the thread has found damage in orders->generation. */
 bool maintenance_update(struct maintenance *m, const struct maintenance_orders *orders);

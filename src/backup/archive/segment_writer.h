@@ -23,7 +23,7 @@ struct segment_writer {
     struct object_writer *object;
     struct buf buffer;
     uint64_t written_bytes, end_due_ms;
-    /* The values for `durable` and `last_stored` after an upload, and the number of later uploads. */
+    /* The values of `durable` and `last_stored` after an upload, and the count of later uploads. */
     struct archive_span uploading;
     uint32_t uploading_number, n_later_uploads;
 };

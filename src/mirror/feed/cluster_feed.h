@@ -147,6 +147,6 @@ enum cluster_feed_state cluster_feed_poll(struct cluster_feed *f, struct pollfd 
  * catalog stream forms a cut at the earliest of their closed times, if that time is after each
  * stream's `snapshot_ms`. The result may decrease, but earlier cuts stay valid. */
 int64_t cluster_feed_closed_time(const struct cluster_feed *f, const struct cluster_stream *s);
-/* Returns whether a stream's closed time has not changed since on_problem() reported its stall. Cuts
- * may still advance, but without that stream's new writes. */
+/* Returns whether a stream's closed time has not changed since on_problem() reported its stall.
+ * Cuts may still advance, but without that stream's new writes. */
 bool cluster_feed_has_stall(const struct cluster_feed *f);

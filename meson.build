@@ -159,11 +159,22 @@ if not get_option('tests')
     subdir_done()
 endif
 
+# The simulator runs the tools. The release build's objects have no mutants, so it needs its own.
+tool_sources = [libclient_sources, mirror_sources, backup_sources]
+sim_tools = static_library('sim_tools', sim_tool_sources, sim_host_sources, id_headers,
+    is_whole ? tool_sources : [],
+    objects: is_whole ? [] : sennit.extract_objects(tool_sources),
+    c_args: server_args + test_args + '-U_FORTIFY_SOURCE',
+    include_directories: src_inc,
+    dependencies: [libssl, libcrypto, threads, libm, zstd, curl],
+    pic: false,
+)
 executable('sennit-sim',
     sim_sources, id_headers,
     c_args: test_args,
     include_directories: src_inc,
-    link_with: sennit_core,
+    link_args: sim_link_args,
+    link_with: [sim_tools, sennit_core],
 )
 
 # Prints the tables from which tools/reference.sh generates docs/reference/.

@@ -12,7 +12,7 @@ SOURCE = pathlib.Path(__file__).resolve().parent.parent / "src"
 EXEMPT = ("sim/", "controller/mutant_settings.c")
 IGNORED = re.compile(r'/\*.*?\*/|"(?:\\.|[^"\\\n])*"|\bMUTATED\((?:[^()]|\([^()]*\))*\)', re.S)
 READ = re.compile(r"(?:(?:\.|->)(?:bug_\w+|disabled_rule)|bugs(?:\.|->)\w+)\b(?!\s*=[^=])"
-                  r"|[!=]=\s*(?:IO_)?MUTANT_\w+")
+                  r"|[!=]=\s*(?:IO_)?MUTANT_\w+|\btool_mutant\b(?!;)")
 
 
 def main() -> int:

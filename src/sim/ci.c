@@ -178,6 +178,8 @@ static bool next_plan_run(void *ctx, uint32_t i, struct run_options *out)
         out->seed = feed_seed(t->options, out->plan, round - t->options->n_seeds);
         return out->seed != 0;
     }
+    /* A drill runs two clusters and several tools, so it gets half of the seeds. */
+    if (out->plan->drill != NULL) return is_for_marks || round < (t->options->n_seeds + 1) / 2;
     if (!plan_is_scale(out->plan)) return true;
     /* A scale plan has no random faults and is expensive, so it gets few seeds. */
     out->cpu_seconds_max *= SCALE_TIME_FACTOR;

@@ -78,6 +78,13 @@ sim_sources = files(
     'faults/restored_disk.c',
     'faults/plans/scale_plans.c',
     'faults/schedule.c',
+    'faults/plans/drill_plans.c',
+    'recovery/archive_drill.c',
+    'recovery/console.c',
+    'recovery/drill.c',
+    'recovery/ledger.c',
+    'recovery/ledger_check.c',
+    'recovery/standby_drill.c',
     'scale/census.c',
     'scale/figures.c',
     'scale/scale.c',
@@ -162,3 +169,31 @@ sim_sources = files(
     'world/work.c',
     'world/world.c',
 )
+
+# The files that run the tools in the simulator (tool_host/tool.h), and the parts of src/host that the
+# tools need.
+sim_tool_sources = files(
+    'tool_host/channel.c',
+    'tool_host/directory.c',
+    'tool_host/engine.c',
+    'tool_host/system_calls.c',
+    'tool_host/tool.c',
+)
+sim_host_sources = files(
+    '../host/config/config.c',
+    '../host/config/config_hint.c',
+    '../host/config/config_parse.c',
+    '../host/config/config_problems.c',
+    '../host/config/redis_directive.c',
+    '../host/config/text_file.c',
+    '../host/os/clock.c',
+    '../host/os/entropy.c',
+    '../host/os/memory.c',
+    '../host/os/priority.c',
+    '../host/tls/certificate.c',
+)
+sim_link_args = []
+foreach name : ['alarm', 'clock_gettime', 'close', 'connect', 'fdatasync', 'fsync', 'getrandom',
+                'nanosleep', 'poll', 'pthread_create', 'recv', 'send']
+    sim_link_args += '-Wl,--wrap=' + name
+endforeach

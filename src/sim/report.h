@@ -187,6 +187,12 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(backups_interrupted, "backups interrupted")                                               \
     MARK(restores, "points in time that were restored")                                            \
     MARK(cuts, "cuts that were checked")                                                           \
+    MARK(checked_copies, "promoted standbys and restores that were checked")                       \
+    MARK(mirrored_locks, "locks that were held in a promoted standby")                             \
+    MARK(finished_journals, "journals that a promotion finished")                                  \
+    MARK(difference_snapshots, "snapshots that sent only the difference")                          \
+    MARK(comparisons, "comparisons that found two clusters equal")                                 \
+    MARK(replaced_jobs, "jobs that started beside their predecessors")                             \
     MARK(final_cuts, "cuts with all acknowledged writes")                                          \
     MARK(feed_changes, "feed entries with changes that matched the log")                           \
     MARK(feed_snapshots, "feed snapshots that matched the log")                                    \

@@ -22,6 +22,7 @@
 #include "sim/faults/flipped_byte.h"
 #include "sim/faults/lost_disk.h"
 #include "sim/faults/swarm.h"
+#include "sim/recovery/drill.h"
 #include "sim/scale/scale.h"
 #include "sim/workloads/admin/cluster_backup.h"
 #include "sim/workloads/admin/reshard_operator.h"
@@ -272,6 +273,19 @@ static void run_phases(struct world *w, const struct run_options *options)
     cross_shard_check(w);
 }
 
+static void run_drill_phases(struct world *w, const struct run_options *options)
+{
+    struct world *target = drill_new_target(w, options->salt);
+
+    distance_set_up(w, &options->distance);
+    memcpy(w->schedule.is_omitted, options->is_fault_omitted, sizeof options->is_fault_omitted);
+    run_setup_phase(w);
+    run_setup_phase(target);
+    drill_run(w, target);
+    kill_all_servers(target);
+    world_add_to_trace(w, target->report.trace_hash, 0);
+}
+
 _Noreturn void run_in_this_process(const struct run_options *options)
 {
     struct swarm swarm;
@@ -289,6 +303,8 @@ _Noreturn void run_in_this_process(const struct run_options *options)
                     NULL);
     if (plan_is_scale(w->plan))
         scale_run(w);
+    else if (plan->drill != NULL)
+        run_drill_phases(w, options);
     else
         run_phases(w, options);
     kill_all_servers(w);

@@ -13,6 +13,7 @@
 #include "base/minmax.h"
 #include "data/effect.h"
 #include "libclient/report.h"
+#include "libclient/tool_mutant.h"
 
 enum {
     CUT_INTERVAL_MS = 500,
@@ -174,7 +175,7 @@ static void add_gap_before_entry(struct cluster_recorder *r, const struct cluste
     const struct recorded_stream *s = stream->context;
     const int64_t last_ms = max_i64(s->closed_ms, s->created_ms);
 
-    if (e->ends_snapshot ||
+    if ((e->ends_snapshot && !MUTATED(tool_mutant == MUTANT_archive_snapshot_included)) ||
         ((s->flags & STREAM_IS_LEADERLESS) != 0 && e->commit_ms - last_ms > STATE_INTERVAL_MS_MAX))
         generation_state_add_gap(
             &r->writer.state, stream->feed->keyspace,
@@ -240,7 +241,9 @@ static void resume_if_adopted(struct cluster_recorder *r, struct cluster_stream 
 {
     struct recorded_stream *s = stream->context;
 
-    if (!has_default_reached(r, s->created_ms)) return;
+    if (!has_default_reached(r, s->created_ms) &&
+        !MUTATED(tool_mutant == MUTANT_archive_adoption_early))
+        return;
     segment_writer_append(&r->writer,
                           &(struct segment_record){SEGMENT_ADOPTED, .commit_ms = s->created_ms});
     if (has_default_gap_since(r, s->created_ms)) feed_stream_rewind(stream->feed, BYTES_OF("0"));

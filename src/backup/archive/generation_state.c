@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "base/minmax.h"
+#include "libclient/tool_mutant.h"
 
 enum {
     /* A stream that is this far behind the catalog no longer delays the other keyspaces. */
@@ -259,6 +260,7 @@ void generation_state_advance(struct generation_state *s, const struct stream_pr
             append_gap(&gaps, bytes_of_str(p->keyspace),
                        (struct archive_span){closed_ms + 1, end_ms}, false);
     }
+    if (MUTATED(tool_mutant == MUTANT_archive_cut_ignores_shards)) last_ms = catalog_ms;
     add_spans(s, &gaps, last_ms, streams, n);
     buf_free(&gaps);
     s->settled_ms = max_i64(s->settled_ms, settled_ms);

@@ -11,6 +11,7 @@
 #include "base/minmax.h"
 #include "host/os/memory.h"
 #include "libclient/report.h"
+#include "libclient/tool_mutant.h"
 
 #define MARKER_NAME "continuous"
 #define GENERATION_FORMAT "full-%06" PRIu32
@@ -221,6 +222,7 @@ static void select_chain(struct generation_objects *g)
     uint32_t wanted = all[i - 1].number;
     while (i-- > 0) {
         const struct segment_name s = all[i];
+        if (MUTATED(tool_mutant == MUTANT_archive_chain_mixes_epochs)) epoch = s.epoch;
         if (s.number > wanted || s.epoch > epoch || (s.number == wanted && s.epoch < epoch))
             continue;
         if (s.number < wanted) {

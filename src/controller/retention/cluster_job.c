@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/minmax.h"
+#include "base/mutation.h"
 #include "controller/retention/registrations.h"
 
 enum {
@@ -53,10 +54,12 @@ struct cluster_job_order cluster_job_update(struct server *s, enum cluster_job_k
     const struct raft_info raft = shard_raft_status(meta);
     const struct meta_keyspace *home = meta_keyspace_by_name(&s->meta, BYTES_OF("default"));
     const bool has_written = job->has_written && job->term.v == raft.term.v;
-    return (struct cluster_job_order){raft.ready    ? JOB_RUN
+    const bool runs = raft.ready || MUTATED(s->config.mutant == MUTANT_job_on_followers);
+    const bool is_epoch_constant = MUTATED(s->config.mutant == MUTANT_job_epoch_constant);
+    return (struct cluster_job_order){runs          ? JOB_RUN
                                       : has_written ? JOB_CHECK
                                                     : JOB_IDLE,
-                                      epoch_of_term(raft.term),
+                                      is_epoch_constant ? 1 : epoch_of_term(raft.term),
                                       home != NULL && home->policy.mirror};
 }
 

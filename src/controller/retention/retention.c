@@ -145,9 +145,13 @@ void retention_on_iteration(struct server *s)
 
     if (s->now.ns < r->update_at.ns) return;
     r->update_at.ns = s->now.ns + UPDATE_INTERVAL_MS * NS_PER_MS;
-    if (r->needs_checkpoint) checkpoint_registrations(s);
+    if (r->needs_checkpoint && !MUTATED(s->config.mutant == MUTANT_retention_lost_at_restart))
+        checkpoint_registrations(s);
 
     const struct registration *oldest = registration_find_oldest(&r->latest);
+    for (uint32_t i = 0;
+         MUTATED(s->config.mutant == MUTANT_retention_follows_newest) && i < r->latest.n; i++)
+        if (r->latest.at[i].retain_from_ms > oldest->retain_from_ms) oldest = &r->latest.at[i];
     r->since_ms = oldest != NULL ? compute_since_ms(s, oldest) : 0;
     wal_retain_since(s->wal, r->since_ms);
     r->limit_bytes = compute_limit_bytes(s);

@@ -3,6 +3,7 @@
 #include "mirror/diff/compare.h"
 
 #include "base/minmax.h"
+#include "libclient/tool_mutant.h"
 
 enum {
     ROUNDS_MAX = 4,
@@ -59,6 +60,9 @@ static void decide_row(struct rounds *r, struct key_row *row)
 {
     const enum key_difference difference = key_row_difference(row);
 
+    if (MUTATED(tool_mutant == MUTANT_compare_counts_in_flight)) row->has_changed = false;
+    if (MUTATED(tool_mutant == MUTANT_compare_ignores_values) && difference == KEY_VALUE_DIFFERS)
+        row->has_changed = true;
     if (difference != KEY_EQUAL && !row->has_changed) row->n_mismatches++;
     row->is_decided = difference == KEY_EQUAL || row->n_mismatches == MISMATCHES_NEEDED;
     if (row->n_mismatches == MISMATCHES_NEEDED && r->out->n_different++ < COMPARE_LISTED_MAX) {

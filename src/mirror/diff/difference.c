@@ -3,6 +3,7 @@
 #include "mirror/diff/difference.h"
 
 #include "base/hash.h"
+#include "libclient/tool_mutant.h"
 #include "mirror/standby/plan.h"
 #include "mirror/standby/record.h"
 
@@ -34,7 +35,9 @@ static void select_needed_runs(struct search *x, struct scan *s)
 {
     for (size_t i = 0; i < s->n_runs; i++) {
         const uint32_t b = s->runs[i].bucket;
-        if (b != BUCKET_NONE && !x->is_seen[b] && x->sums[b] == s->runs[i].hash)
+        if (b != BUCKET_NONE && !x->is_seen[b] &&
+            (x->sums[b] == s->runs[i].hash ||
+             (MUTATED(tool_mutant == MUTANT_difference_ignores_hash) && x->sums[b] != 0)))
             x->is_replaced[b] = false;
         else
             scan_select_run(s, i);
@@ -153,7 +156,9 @@ static void plan_deletes(struct search *x, struct buf *effects)
     for (uint64_t at = 0; (row = key_table_next(&x->keys, &at)) != NULL;) {
         if (key_row_difference(row) == KEY_EQUAL) continue;
         x->out->n_keys++;
-        if (row->sides[SIDE_TARGET].exists)
+        if (row->sides[SIDE_TARGET].exists &&
+            (row->sides[SIDE_SOURCE].exists ||
+             !MUTATED(tool_mutant == MUTANT_difference_keeps_keys)))
             effect_encode(effects, &(struct effect){.kind = EFFECT_DELETE, .key = row->key});
         if (effects->len >= PLAN_PIECE_BYTES) add_to_plan(&x->out->deletes, op, effects);
     }

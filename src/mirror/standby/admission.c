@@ -121,7 +121,8 @@ static enum mirror_result admit_read_only(struct session *s, const struct target
     if (is_promoted) return may_resnapshot && k->has_leader ? MIRROR_OK : fail_as_promoted(s, k);
     if (doubt != NULL && !may_resnapshot && !c.is_partial)
         return session_fail(s, k->name, MIRROR_FAILED, "%s; --resnapshot replaces its data", doubt);
-    if (doubt != NULL || p->needs_snapshots) return MIRROR_OK;
+    if (doubt != NULL || p->needs_snapshots || (p->restarts_loading && c.is_partial))
+        return MIRROR_OK;
     if (c.has_state) *out = START_RESUME;
     if (c.has_old_cursors && !c.is_partial) *out = START_CURSORS;
     return MIRROR_OK;

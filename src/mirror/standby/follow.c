@@ -6,6 +6,7 @@
 #include "base/minmax.h"
 #include "libclient/job_mode.h"
 #include "libclient/report.h"
+#include "libclient/tool_mutant.h"
 #include "meta/registration/registration.h"
 #include "mirror/feed/parse.h"
 #include "mirror/standby/options.h"
@@ -210,7 +211,7 @@ static enum mirror_result run_iteration(struct session *s, struct loop *l)
     const bool is_busy = l->batch.has_entries;
     enum mirror_result result = MIRROR_OK;
 
-    if (clock_ms() >= l->report_due_ms) {
+    if (clock_ms() >= l->report_due_ms && !MUTATED(tool_mutant == MUTANT_standby_unreported)) {
         report_to_source(s);
         l->report_due_ms = clock_ms() + HEARTBEAT_MS;
     }

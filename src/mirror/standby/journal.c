@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/minmax.h"
+#include "libclient/tool_mutant.h"
 
 #define NAME_MIDDLE ":{0}journal/"
 
@@ -162,6 +163,8 @@ enum mirror_result journal_finish(struct journal *j)
 {
     enum mirror_result result = MIRROR_OK;
 
+    if (MUTATED(tool_mutant == MUTANT_journal_abandoned) && (uint32_t)j->last_stamp == 0)
+        return journal_discard(j);
     while (result == MIRROR_OK && j->head.state == RECORD_IN_JOURNAL)
         result = run_next_step(j);
     if (j->plan.cap > TRANSACTION_BYTES_MAX) buf_free(&j->plan);
@@ -211,7 +214,8 @@ static enum mirror_result commit_journal(struct journal *j, struct bytes records
     for (struct cursor in = cursor_of(records); result == MIRROR_OK && plan_next(&in, &op);) {
         result = target_get(j->target, op.keyspace, &k);
         op.payload = (struct bytes){(const uint8_t[]){RECORD_IN_JOURNAL}, 1};
-        if (result == MIRROR_OK && k->exists) plan_add(&marks, &op);
+        if (result == MIRROR_OK && k->exists && !MUTATED(tool_mutant == MUTANT_journal_unmarked))
+            plan_add(&marks, &op);
     }
     if (result == MIRROR_OK) result = stage_pages(j);
     struct transaction x = make_page_transaction(j, RECORD_IN_JOURNAL, buf_bytes(&j->plan));
@@ -223,13 +227,28 @@ static enum mirror_result commit_journal(struct journal *j, struct bytes records
     return result;
 }
 
+/* For a mutant: applies the first `len` bytes of j->plan as one transaction, if they fit. */
+static enum mirror_result apply_separately(struct journal *j, size_t len)
+{
+    struct transaction x = {.head.state = RECORD_AT_CUT, .plan = {j->plan.at, len}};
+    enum mirror_result result = transaction_measure(j, x.plan, &len);
+
+    if (result != MIRROR_OK || j->head.size > 0 || len == 0 || len < x.plan.len) return result;
+    result = transaction_run(j, &x);
+    if (!x.is_misfit) buf_remove_prefix(&j->plan, len);
+    return result;
+}
+
 enum mirror_result journal_apply(struct journal *j, struct bytes records)
 {
     enum mirror_result result = MIRROR_OK;
     size_t len = 0;
 
+    if (MUTATED(tool_mutant == MUTANT_standby_record_late))
+        result = apply_separately(j, j->plan.len);
     buf_put(&j->plan, records.at, records.len);
-    if (j->head.size == 0) result = transaction_measure(j, buf_bytes(&j->plan), &len);
+    if (result == MIRROR_OK && j->head.size == 0)
+        result = transaction_measure(j, buf_bytes(&j->plan), &len);
     if (result == MIRROR_OK && len == j->plan.len) {
         struct transaction x = {.head.state = RECORD_AT_CUT, .plan = buf_bytes(&j->plan)};
         result = transaction_run(j, &x);

@@ -13,6 +13,7 @@
 #include "base/minmax.h"
 #include "host/os/entropy.h"
 #include "libclient/report.h"
+#include "libclient/tool_mutant.h"
 #include "mirror/standby/session.h"
 
 enum { COMMAND_TIMEOUT_MS = 30000, FENCE_PAUSE_MS = 10, TAKEOVER_MS = 1000 };
@@ -273,7 +274,9 @@ enum mirror_result promote_keyspaces(struct target *t, const struct arg_list *na
 {
     struct promotion p = {.t = t, .names = names, .session = (uint32_t)entropy_u64() | 1};
     const struct target_keyspace *k;
-    enum mirror_result result = fence_mirrors(&p);
+    enum mirror_result result = MUTATED(tool_mutant == MUTANT_promotion_unfenced)
+                                    ? reload_keyspaces(&p)
+                                    : fence_mirrors(&p);
 
     if (result == MIRROR_OK && prints && count_mirrors(&p) == 0)
         printf("nothing to promote: no keyspace has MIRROR yes\n");

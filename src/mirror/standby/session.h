@@ -24,6 +24,7 @@ struct standby {
     uint32_t n_failed_comparisons; /* In a row. */
     bool has_started;              /* A setup has succeeded. */
     bool is_replacing;     /* --replace is given, and the new snapshot is not yet applied. */
+    bool restarts_loading; /* After a gap, the first snapshots that are incomplete start again. */
     bool needs_snapshots;  /* After a gap, all keyspaces are compared with the source. */
     bool has_other_writer; /* Another process has just written. */
     bool is_standing_by;   /* This process has written nothing since it reported another writer. */

@@ -6,6 +6,7 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "base/text.h"
+#include "data/feed/portable_item.h"
 #include "mirror/feed/streams.h"
 #include "mirror/legacy/legacy.h"
 #include "mirror/standby/options.h"
@@ -501,6 +502,22 @@ static void plan_deletes(struct buf *plan, const struct member *m)
                          WORDS(BYTES_OF("MIRROR"), BYTES_OF("RESET"), bytes_of_str(m->copy->name)));
 }
 
+/* Plans to delete the old locks of `default`, which would keep a keyspace with their prefix from
+ * being created. The snapshot also deletes them, but only after that step. */
+static void plan_lock_reset(struct setup *u, enum keyspace_start start)
+{
+    const struct member *m = u->with_default;
+    struct buf reset = buf_new(&u->s->mem);
+
+    if (m == NULL || m->start != start || m->copy->record.state == RECORD_NONE) return;
+    lock_reset_encode(&reset, 0, SLOTS - 1);
+    plan_add(&u->s->journal.plan, &(struct operation){.kind = OP_EFFECTS,
+                                                      .keyspace = BYTES_OF("default"),
+                                                      .last_slot = SLOTS - 1,
+                                                      .payload = buf_bytes(&reset)});
+    buf_free(&reset);
+}
+
 /* A keyspace that the operator has created with MIRROR yes keeps its options. */
 static void plan_options(struct setup *u, const struct member *m, struct followed_keyspace *k)
 {
@@ -522,6 +539,7 @@ static void plan_preparation(struct setup *u, enum keyspace_start start)
     enum { EMPTY, ALTER, CREATE, FILL, N_STEPS };
     struct buf *plan = &u->s->journal.plan;
 
+    plan_lock_reset(u, start);
     for (int step = EMPTY; step < N_STEPS; step++)
         FOR_MEMBERS(u, m)
         {
@@ -597,5 +615,6 @@ enum mirror_result session_set_up(struct session *s)
     buf_free(&u.members);
     owned_reply_free(&u.catalog.reply);
     u.p->has_started |= result == MIRROR_OK;
+    u.p->restarts_loading &= result != MIRROR_OK;
     return result;
 }

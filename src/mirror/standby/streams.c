@@ -5,6 +5,7 @@
 
 #include "base/minmax.h"
 #include "libclient/report.h"
+#include "libclient/tool_mutant.h"
 #include "mirror/feed/parse.h"
 #include "mirror/feed/streams.h"
 #include "mirror/standby/session.h"
@@ -188,6 +189,21 @@ static void handle_gap(struct session *s, struct followed_stream *stream)
     (void)session_fail(s, NULL, MIRROR_RETRY, "%s", "");
 }
 
+/* Returns whether streams have failed, and all of them are in the first snapshot of their keyspace.
+ * The streams of `default` do not count, because they also carry the keys of an ADOPT. */
+static bool have_only_loading_streams_failed(const struct session *s)
+{
+    bool has_failure = false;
+
+    for (struct dlist_link *l = s->queue.streams.first; l != NULL; l = l->next) {
+        const struct followed_stream *stream = FOLLOWED_STREAM_OF(l);
+        if (stream->source == NULL || stream->source->failure == NULL) continue;
+        if (!stream->cut.is_loading || strcmp(stream->keyspace_name, "default") == 0) return false;
+        has_failure = true;
+    }
+    return has_failure;
+}
+
 static enum mirror_result handle_feed_end(struct session *s)
 {
     const struct followed_keyspace *k;
@@ -197,6 +213,10 @@ static enum mirror_result handle_feed_end(struct session *s)
         return session_fail(s, NULL, MIRROR_FAILED, "source: %s", s->feed.error);
     for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;)
         may_resnapshot &= k->is_copying || s->standby->options->may_resnapshot;
+    if (!may_resnapshot && have_only_loading_streams_failed(s)) {
+        s->standby->restarts_loading = true;
+        return session_fail(s, NULL, MIRROR_RETRY, "source: %s", s->feed.error);
+    }
     if (!may_resnapshot)
         return session_fail(s, NULL, MIRROR_FAILED,
                             "source: %s; the target is unchanged; --resnapshot replaces its data",
@@ -217,6 +237,8 @@ static void update_stream(struct session *s, struct followed_stream *stream)
     stream->cut.closed_ms = source == NULL || source->snapshot_ms == INT64_MAX
                                 ? INT64_MAX
                                 : cluster_feed_closed_time(&s->feed, source);
+    if (MUTATED(tool_mutant == MUTANT_standby_ignores_closed))
+        stream->cut.closed_ms = max_i64(stream->cut.closed_ms, s->queue.catalog->closed_ms);
     if (source != NULL) stream->epoch = source->feed->epoch;
 }
 

@@ -8,6 +8,7 @@
 #include "base/hash.h"
 #include "base/text.h"
 #include "data/item.h"
+#include "libclient/tool_mutant.h"
 #include "mirror/standby/journal.h"
 
 #define REPLICA_WAIT_MS "200"
@@ -35,6 +36,15 @@ static uint32_t find_effect_slot(const struct effect *e)
     return SLOTS;
 }
 
+static bool is_dropped_by_mutant(const struct effect *e)
+{
+    const uint8_t kind = (e->flags & EFFECT_SYSTEM) != 0 && e->key.len > 0 ? e->key.at[0] : 0;
+
+    return (MUTATED(tool_mutant == MUTANT_standby_drops_locks) && kind == SYSTEM_LOCK) ||
+           (MUTATED(tool_mutant == MUTANT_standby_drops_tokens) && kind == SYSTEM_FENCING_TOKEN) ||
+           (MUTATED(tool_mutant == MUTANT_standby_drops_request_ids) && kind == SYSTEM_DEDUP);
+}
+
 void transaction_route(struct target_keyspace *k, const struct operation *op)
 {
     struct cursor in = cursor_of(op->payload);
@@ -44,7 +54,7 @@ void transaction_route(struct target_keyspace *k, const struct operation *op)
         const uint32_t slot = k->n_shards > 1 ? find_effect_slot(&e) : 0;
         struct target_shard *s = target_shard_of_slot(k, slot < SLOTS ? slot : op->first_slot);
         const struct target_shard *last = slot < SLOTS ? s : target_shard_of_slot(k, op->last_slot);
-        for (; s <= last; s++)
+        for (; s <= last && !is_dropped_by_mutant(&e); s++)
             buf_put(&s->effects, at, (size_t)(in.at - at));
     }
 }
@@ -261,7 +271,8 @@ static enum mirror_result build_attempt(struct attempt *a)
     struct operation op;
 
     pipeline_select(a->t, &a->multi, a->j->home->database);
-    pipeline_add(&a->multi, WORDS(BYTES_OF("MULTI")));
+    if (!MUTATED(tool_mutant == MUTANT_standby_splits_cut))
+        pipeline_add(&a->multi, WORDS(BYTES_OF("MULTI")));
     add_head_and_pages(a);
     for (struct cursor in = cursor_of(a->x->plan); plan_next(&in, &op);) {
         const enum mirror_result result = target_get(a->t, op.keyspace, &k);
@@ -273,7 +284,8 @@ static enum mirror_result build_attempt(struct attempt *a)
     }
     for (uint64_t at = 0; (k = target_next(a->t, &at)) != NULL;)
         if (k->is_touched && k->next_stored.len == 0) add_keyspace(a, k, NULL);
-    pipeline_add(&a->multi, WORDS(BYTES_OF("EXEC")));
+    if (!MUTATED(tool_mutant == MUTANT_standby_splits_cut))
+        pipeline_add(&a->multi, WORDS(BYTES_OF("EXEC")));
     return MIRROR_OK;
 }
 

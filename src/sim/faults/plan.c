@@ -27,6 +27,7 @@ extern const struct plan_table repair_plans;
 extern const struct plan_table checksum_plans;
 extern const struct plan_table mirror_plans;
 extern const struct plan_table restore_plans;
+extern const struct plan_table drill_plans;
 extern const struct plan_table reshard_plans;
 extern const struct plan_table scale_plans;
 extern const struct plan_table feed_plans;
@@ -39,7 +40,7 @@ static const struct plan_table *const tables[] = {
     &slow_link_plans,  &placement_plans, &region_plans,    &high_latency_plans,
     &repair_plans,     &checksum_plans,  &catch_up_plans,  &eviction_plans,
     &mirror_plans,     &reshard_plans,   &restore_plans,   &scale_plans,
-    &feed_plans,       &swarm_plans,
+    &feed_plans,       &drill_plans,     &swarm_plans,
 };
 
 uint32_t plan_count(void)

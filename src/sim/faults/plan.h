@@ -329,6 +329,8 @@ struct plan_reshard {
     bool may_flush_default;
 };
 
+struct drill;
+
 struct plan {
     const char *name, *about;
     uint32_t machines;
@@ -422,6 +424,9 @@ struct plan {
     struct plan_scale {
         uint32_t zones, shards;
     } scale;
+    /* If not NULL, the run has a second cluster, and this function directs the run after the setup
+     * (recovery/drill.h). */
+    void (*drill)(struct drill *d);
     const struct workload *workload; /* An additional workload (workload.h), or NULL. */
     /* Further workloads that run concurrently with `workload`. Unused elements are NULL. */
     const struct workload *extra_workloads[PLAN_EXTRA_WORKLOADS_MAX];

@@ -70,6 +70,10 @@ void sim_conn_on_net_event(struct sim_conn *c, struct net_stream *s, enum input_
         if (kind == INPUT_OPEN) net_close(&c->world->net, s, 0);
         return;
     }
+    if (c->on_net_event != NULL) {
+        c->on_net_event(c, kind);
+        return;
+    }
     switch (kind) {
     case INPUT_OPEN: c->is_connected = true; break;
     case INPUT_READ:

@@ -23,6 +23,8 @@ struct sim_conn {
     /* If set, this callback replaces on_parsed_reply(). A raw reply may have any length, whereas
      * the size of a parsed reply is limited. */
     void (*on_raw_reply)(void *ctx, struct bytes reply);
+    /* If set, this callback handles all network events, and no other callback is used. */
+    void (*on_net_event)(struct sim_conn *c, enum input_kind kind);
     void *ctx;
 };
 

@@ -123,6 +123,8 @@ extern const struct workload workload_mirror_feed;
 extern const struct workload workload_point_in_time;
 /* Tests commit times, closed times and cuts. See cuts.c. */
 extern const struct workload workload_cuts;
+/* Writes the history against which a drill checks its copies. See recovery/ledger.h. */
+extern const struct workload workload_ledger;
 /* Tests the retention of the log for a registered backup. See retention.c. */
 extern const struct workload workload_retention;
 /* Tests KEYS and SCAN during reshardings. See reshard_scans.c. */

@@ -47,3 +47,10 @@ bool timeline_run_next(struct timeline *t)
     copy.callback(copy.ctx, copy.a, copy.b);
     return true;
 }
+
+void timeline_advance(struct timeline *t, uint64_t now_ns)
+{
+    if (now_ns <= t->now_ns) return;
+    t->now_ns = now_ns;
+    t->n_events_at_now = 0;
+}

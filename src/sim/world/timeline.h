@@ -22,5 +22,7 @@ void timeline_init(struct timeline *t, struct mem *mem);
 /* Schedules callback(ctx, a, b) for `at_ns`, or for now if that time has passed. */
 void timeline_schedule(struct timeline *t, uint64_t at_ns, timeline_callback *callback, void *ctx,
                        uint64_t a, uint64_t b);
+/* Advances the time to `now_ns`, if that is later. No event may be due before that time. */
+void timeline_advance(struct timeline *t, uint64_t now_ns);
 /* Advances the time to the next event and runs it. Returns false if there is no event. */
 bool timeline_run_next(struct timeline *t);

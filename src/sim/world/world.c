@@ -8,6 +8,7 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "context/context.h"
 #include "sim/checkers/raft/checks.h"
 #include "sim/checkers/reshard_check.h"
@@ -138,6 +139,7 @@ static void draw_snapshot_limits(const struct world *w, struct machine *m)
      * distant client that reads megabytes would fall below the minimum rate for reading a
      * snapshot. */
     if (w->plan->workload != &workload_fast_writers) m->limits.feed_chunk_bytes = 400;
+    if (w->plan->drill != NULL) m->limits.feed_chunk_bytes = 4000; /* Drills take many snapshots. */
     m->limits.snapshot_range_bytes = (uint32_t)pick_random(&p, range_bytes, 4);
     if (prng_chance(&p, 800)) m->limits.snapshot_small_bytes = 1;
 }
@@ -297,20 +299,32 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt, bo
     return w;
 }
 
+static uint64_t next_event_ns(const struct world *w)
+{
+    const struct heap_node *next = w != NULL ? heap_min(&w->time.heap) : NULL;
+
+    return next != NULL ? next->key : UINT64_MAX;
+}
+
 bool world_run_until(struct world *w, uint64_t until_ns, bool (*until)(struct world *w))
 {
     enum { EVENTS_MAX = 40000000, SIMULTANEOUS_MAX = 200000 };
 
     while (until == NULL || !until(w)) {
-        const struct heap_node *next = heap_min(&w->time.heap);
-        if (next == NULL || next->key > until_ns) {
+        struct world *first = next_event_ns(w->other) < next_event_ns(w) ? w->other : w;
+        const uint64_t next_ns = next_event_ns(first);
+        if (w->other != NULL) {
+            timeline_advance(&w->time, min_u64(next_ns, until_ns));
+            timeline_advance(&w->other->time, min_u64(next_ns, until_ns));
+        }
+        if (next_ns == UINT64_MAX || next_ns > until_ns) {
             w->time.now_ns = until_ns;
             return false;
         }
-        (void)timeline_run_next(&w->time);
+        (void)timeline_run_next(&first->time);
         if (w->time.n_events > EVENTS_MAX && !plan_is_scale(w->plan))
             world_fail(w, "the run exceeded the limit on events");
-        if (w->time.n_events_at_now > SIMULTANEOUS_MAX)
+        if (first->time.n_events_at_now > SIMULTANEOUS_MAX)
             world_fail(w, "time does not advance: a server probably keeps asking to be "
                           "woken at a time that has passed");
     }

@@ -243,6 +243,8 @@ struct world {
      * as its own allocator. */
     struct mem mem, server_mem;
     struct timeline time;
+    /* A second cluster whose events run in the same virtual time (recovery/drill.h), or NULL. */
+    struct world *other;
     struct net net;
     struct prng disk_prng, server_prng, fault_prng;
     struct machine *machines; /* Has at least PLAN_MACHINES_MAX elements. */

@@ -17,6 +17,7 @@ enum {
     CLIENT_BACKUP = 0,
     CLIENT_OPERATOR = 1,
     CLIENT_WRITER = 2,
+    CLIENT_CURRENT_JOB = 3, /* A second job, which never lags. */
     /* A pause is longer than the retention's margin, so that the margin does not hide a bug. */
     PAUSE_MS_MIN = 8000,
     PAUSE_MS_MAX = 14000,
@@ -38,7 +39,7 @@ struct retention_run {
     bool is_reporting; /* The pending request is a periodic BACKUP REPORT. */
     char stream[128], id[48];
     int64_t time_ms; /* The time of the last entry read. */
-    uint64_t report_at_ns, paused_until_ns;
+    uint64_t report_at_ns, current_report_at_ns, paused_until_ns;
 
     uint64_t move_at_ns;             /* When the operator sends its next command, or 0. */
     char drained[META_NAME_MAX + 1]; /* The server that the operator drains, or empty. */
@@ -105,6 +106,16 @@ static void on_backup_reply(struct workload_client *client, struct retention_run
     }
 }
 
+static void report_current_job(struct workload_client *client, struct retention_run *r)
+{
+    const struct world *w = client->run->world;
+
+    if (r->step != STEP_READ || w->time.now_ns < r->current_report_at_ns) return;
+    r->current_report_at_ns = w->time.now_ns + REPORT_INTERVAL_MS * NS_PER_MS;
+    workload_send(client, "BACKUP REPORT current standby %lld",
+                  (long long)world_true_wall_time(w).ms);
+}
+
 /* ---- the operator ---- */
 
 /* Alternately drains the server that has the replica, and activates that server again. */
@@ -144,6 +155,8 @@ static void send_request(struct workload_client *client)
         send_backup_request(client, r);
     else if (client->index == CLIENT_OPERATOR)
         send_operator_request(client, r);
+    else if (client->index == CLIENT_CURRENT_JOB)
+        report_current_job(client, r);
     else if (client->index == CLIENT_WRITER && r->step == STEP_READ && !client->run->is_finishing)
         workload_send(client, "SET r:%u %0*d", (uint32_t)prng_below(&client->prng, 20), VALUE_BYTES,
                       0);

@@ -1,0 +1,164 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The drill for the setting backup-to. The drill takes the place of each server's supervisor, and
+ * runs `sennit backup --follow` where the server demands that. Those processes are suspended and
+ * killed at random, and a replaced process keeps running. Then the source dies, and several times
+ * are restored to the target and checked. Besides the rules of ledger.h:
+ *
+ *  AR1  No two servers run the job in the same epoch.
+ *  AR2  A backup becomes restorable, and a time that a backup has reported stays restorable.
+ *  AR3  A restore succeeds, or else refuses its time before it starts. */
+#include <inttypes.h>
+
+#include "backup/archive/archive.h"
+#include "backup/restore.h"
+#include "base/minmax.h"
+#include "controller/retention/cluster_job.h"
+#include "sim/recovery/drill.h"
+
+#define ARCHIVE TOOL_DIRECTORY "/archive"
+
+enum {
+    SUPERVISOR_INTERVAL_MS = 50,
+    FIRST_SPAN_TIMEOUT_S = 90,
+    SEGMENT_BYTES = 4096,
+    RESTORES = 4,
+    ATTEMPTS_MAX = 20,
+};
+
+struct job {
+    struct tool *tool;
+    uint32_t epoch; /* The last epoch in which the server has run the job. */
+};
+
+struct archive_drill {
+    struct drill *d;
+    struct job jobs[PLAN_MACHINES_MAX];
+    uint64_t full_every_ms;
+    int64_t reported_ms; /* The latest time that a job has reported as restorable. */
+};
+
+static int run_backup(const void *options)
+{
+    return archive_run_continuous_backup(options);
+}
+
+static int run_restore(const void *options)
+{
+    return restore_backup(options);
+}
+
+/* ---- the jobs ---- */
+
+static void start_job(struct archive_drill *a, const struct machine *m, uint32_t epoch)
+{
+    const struct cli_target server = tool_address(m);
+    const struct archive_options options = {.target = &server,
+                                            .dir = ARCHIVE,
+                                            .keyspaces = &(struct arg_list){.n = 0},
+                                            .full_every_ms = a->full_every_ms,
+                                            .segment_bytes = SEGMENT_BYTES,
+                                            .epoch = epoch};
+    struct job *job = &a->jobs[m->index];
+
+    for (const struct job *other = a->jobs; other < a->jobs + PLAN_MACHINES_MAX; other++) {
+        if (other == job || other->tool == NULL) continue;
+        if (other->epoch == epoch)
+            world_fail(m->world, "two servers run the job in epoch %u (AR1)", epoch);
+        m->world->report.marks[MARK_replaced_jobs] += other->tool->is_running;
+    }
+    tool_kill(job->tool);
+    *job = (struct job){drill_start_tool(a->d, "backup", run_backup, &options), epoch};
+}
+
+static void supervise_job(struct archive_drill *a, const struct machine *m)
+{
+    const struct job *job = &a->jobs[m->index];
+    const bool is_running = job->tool != NULL && job->tool->is_running;
+
+    if (job->tool != NULL)
+        a->reported_ms = max_i64(a->reported_ms, drill_find_time(job->tool, "restorable from "));
+    if (m->process == NULL || !m->process->is_ready || m->n_pause_faults > 0) return;
+    const struct cluster_job_order order = cluster_job_update(
+        m->process->server, JOB_BACKUP,
+        &(struct cluster_job_state){.is_configured = true, .has_process = is_running});
+    if (order.role == JOB_RUN && (!is_running || order.epoch != job->epoch))
+        start_job(a, m, order.epoch);
+}
+
+static void disturb_job(struct drill *d, struct tool *t)
+{
+    if (t == NULL || !t->is_running) return;
+    switch (prng_below(&d->prng, 200)) {
+    case 0: tool_terminate(t); break;
+    case 1: tool_suspend(t, prng_below(&d->prng, 3 * NS_PER_SEC)); break;
+    case 2:
+    case 3: tool_kill(t); break;
+    default: break;
+    }
+}
+
+static void run_jobs(struct archive_drill *a)
+{
+    struct drill *d = a->d;
+    struct world *w = d->source;
+    const uint64_t end_ns = w->time.now_ns +
+                            prng_range(&d->prng, w->plan->faults_ms / 2, w->plan->faults_ms) *
+                                NS_PER_MS;
+
+    while (w->time.now_ns < end_ns || a->reported_ms == 0) {
+        if (w->time.now_ns > end_ns + FIRST_SPAN_TIMEOUT_S * NS_PER_SEC)
+            world_fail(w, "the backup does not become restorable (AR2)");
+        for (uint32_t i = 0; i < w->plan->machines; i++) {
+            supervise_job(a, &w->machines[i]);
+            disturb_job(d, a->jobs[i].tool);
+        }
+        drill_wait_randomly(d, 2 * SUPERVISOR_INTERVAL_MS);
+    }
+}
+
+/* ---- restores ---- */
+
+/* Restores a time, or the latest time if `time_ms` is 0. Returns the restored time, or 0 if the
+ * archive lacks the time. */
+static int64_t restore_and_check(struct drill *d, int64_t time_ms)
+{
+    struct restore_options options = {
+        .dir = ARCHIVE, .work_dir = TOOL_DIRECTORY, .time_ms = time_ms, .yes = true};
+    struct tool *t = NULL;
+
+    for (int i = 0; i < ATTEMPTS_MAX; i++) {
+        console_call_for_keyspaces(d->console, "KEYSPACE DROP", "");
+        (void)console_call(d->console, "FLUSHALL");
+        options.target = drill_pick_server(d, d->target);
+        t = drill_start_tool(d, "restore", run_restore, &options);
+        if (drill_await_tool(d, t) == 0) {
+            time_ms = drill_find_time(t, "restoring the state at ");
+            ledger_check_keys(d->ledger, d->console, time_ms);
+            return time_ms;
+        }
+        if (strstr(tool_output(t), "cannot be restored to") != NULL) return 0;
+        if (d->target->is_quiet_period) break;
+        world_end_faults(d->target);
+    }
+    world_fail(d->target, "a restore fails (AR3): %s", tool_output(t));
+}
+
+void archive_drill(struct drill *d)
+{
+    struct archive_drill a = {d, .full_every_ms = prng_range(&d->prng, 2000, 12000)};
+    const int64_t start_ms = world_true_wall_time(d->source).ms;
+
+    run_jobs(&a);
+    drill_destroy_source(d);
+    drill_wait_randomly(d, 600);
+    for (uint32_t i = 0; i < d->source->plan->machines; i++)
+        tool_kill(a.jobs[i].tool);
+
+    const int64_t latest_ms = restore_and_check(d, 0);
+    if (latest_ms < a.reported_ms)
+        world_fail(d->target, "the latest time is %" PRId64 " ms before a reported time (AR2)",
+                   a.reported_ms - latest_ms);
+    for (int i = 1; i < RESTORES; i++)
+        (void)restore_and_check(
+            d, (int64_t)prng_range(&d->prng, (uint64_t)start_ms, (uint64_t)latest_ms));
+}

@@ -1,0 +1,36 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The source's workload in the plans for disaster recovery, and the check of a copy of the source.
+ *
+ * The keys form *accounts*, each with one hash tag. A write is a transaction on one to four
+ * accounts. In each, the write appends its number to a list, and changes a string or a hash as that
+ * number dictates. The lists thus state which writes a copy has, and the copy equals a state that
+ * the source had if:
+ *
+ *  DR1  Each write is in all of its accounts or in none, at most once, and has not failed.
+ *  DR2  Each list is a prefix of the source's list.
+ *  DR3  Each account's other keys are the result of the writes in its list.
+ *  DR4  The copy has the writes before the time that the tool reports, and none after that time.
+ *
+ * A promoted standby must also have what the source had stored with those writes:
+ *
+ *  DR5  The locks are held or free as in the source.
+ *  DR6  A new fencing token is above the source's tokens.
+ *  DR7  A write that is sent again with its request id is not executed again.
+ *
+ * Meanwhile an operator adopts accounts from `default`, reshards, flushes and drops keyspaces. */
+#pragma once
+
+#include "sim/recovery/console.h"
+
+struct ledger;
+
+enum ledger_activity { LEDGER_ALL = 0, LEDGER_WITHOUT_OPERATOR, LEDGER_PAUSED };
+
+/* Returns the state of the world's workload_ledger. */
+struct ledger *ledger_of(struct world *source);
+/* Chooses the clients that send further requests. */
+void ledger_set_activity(struct ledger *l, enum ledger_activity activity);
+/* Checks DR1 to DR4 for the cluster of `copy`. `time_ms` is 0 if the copy's time is unknown. */
+void ledger_check_keys(struct ledger *l, struct console *copy, int64_t time_ms);
+/* Checks DR5 to DR7, after ledger_check_keys(). */
+void ledger_check_locks_and_ids(struct ledger *l, struct console *copy);

@@ -1,0 +1,199 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* The drill for `sennit mirror --all`. In each round, two mirror processes are started, suspended
+ * and killed at random, and then the target is promoted and checked. The next round turns the
+ * target into a standby again with --replace, which sends the difference. The source dies in the
+ * last round. Besides the rules of ledger.h:
+ *
+ *  SB1  A mirror process stops only after a promotion. In particular, the source keeps its log.
+ *  SB2  A promotion fails only before the first snapshot is complete.
+ *  SB3  The standby catches up, and --compare then reports no difference despite further writes.
+ *  SB4  --compare reports a changed value. */
+#include "mirror/mirror.h"
+#include "sim/recovery/drill.h"
+
+enum { MIRRORS = 2, ROUNDS = 2, ATTEMPTS_MAX = 30, CATCH_UP_TIMEOUT_S = 90, COMPARE_MS = 30000 };
+
+struct standby_drill {
+    struct drill *d;
+    struct tool *mirrors[MIRRORS];
+};
+
+static int run_mirror(const void *options)
+{
+    return mirror_run(options);
+}
+
+static int run_promote(const void *options)
+{
+    return mirror_promote(options);
+}
+
+static int run_compare(const void *options)
+{
+    return mirror_compare(options);
+}
+
+static struct tool *start_tool(struct drill *d, const char *name, int (*main)(const void *options),
+                               bool may_replace)
+{
+    struct mirror_options o = {.may_replace = may_replace, .timeout_ms = COMPARE_MS};
+
+    o.from = drill_pick_server(d, d->source);
+    o.to = drill_pick_server(d, d->target);
+    return drill_start_tool(d, name, main, &o);
+}
+
+static bool has_printed(struct tool *t, const char *text)
+{
+    return strstr(tool_output(t), text) != NULL;
+}
+
+/* ---- mirroring ---- */
+
+/* A process may also end because its first server is down. */
+static void check_not_stopped(struct drill *d, struct tool *t)
+{
+    if (t != NULL && (has_printed(t, "stopped:") || has_printed(t, " --re")))
+        world_fail(d->target, "%s has stopped (SB1): %s", t->name, tool_output(t));
+}
+
+/* Starts a mirror process, and waits until that process has applied a cut. */
+static void start_following(struct standby_drill *s, bool may_replace)
+{
+    struct drill *d = s->d;
+    const uint64_t deadline_ns = d->target->time.now_ns + CATCH_UP_TIMEOUT_S * NS_PER_SEC;
+    struct tool **t = &s->mirrors[0];
+
+    do {
+        if (*t == NULL || !(*t)->is_running) *t = start_tool(d, "mirror", run_mirror, may_replace);
+        console_wait(d->console, 50);
+        check_not_stopped(d, *t);
+        if (d->target->time.now_ns > deadline_ns)
+            world_fail(d->target, "the standby does not catch up (SB3): %s", tool_output(*t));
+    } while (!has_printed(*t, "own: following the source"));
+    d->source->report.marks[MARK_difference_snapshots] += has_printed(*t, "keys that differ");
+}
+
+static void disturb_mirrors(struct standby_drill *s)
+{
+    struct drill *d = s->d;
+    struct tool **t = &s->mirrors[prng_chance(&d->prng, 300)];
+
+    check_not_stopped(d, *t);
+    if (*t != NULL && (*t)->is_running && prng_chance(&d->prng, 400)) {
+        tool_suspend(*t, prng_below(&d->prng, 4 * NS_PER_SEC));
+        return;
+    }
+    tool_kill(*t);
+    drill_wait_randomly(d, 300);
+    *t = start_tool(d, "mirror", run_mirror, false);
+}
+
+static void kill_mirrors(struct standby_drill *s)
+{
+    for (int i = 0; i < MIRRORS; i++) {
+        tool_kill(s->mirrors[i]);
+        s->mirrors[i] = NULL;
+    }
+}
+
+/* ---- comparing ---- */
+
+/* Returns a tool that has found the clusters equal, or has listed a key of "own". The catalog is
+ * read only once, so a change of the catalog that is in flight needs another attempt. */
+static struct tool *compare_clusters(struct drill *d)
+{
+    struct tool *t = NULL;
+
+    for (int i = 0; i < ATTEMPTS_MAX; i++) {
+        t = start_tool(d, "compare", run_compare, false);
+        if (drill_await_tool(d, t) == 0 || has_printed(t, "\"own:")) return t;
+        console_wait(d->console, 500);
+    }
+    world_fail(d->target, "--compare keeps failing (SB3): %s", tool_output(t));
+}
+
+static void check_no_difference(struct drill *d)
+{
+    ledger_set_activity(d->ledger, LEDGER_WITHOUT_OPERATOR);
+    struct tool *t = compare_clusters(d);
+    ledger_set_activity(d->ledger, LEDGER_ALL);
+    if (t->exit_code != 0)
+        world_fail(d->target, "--compare reports a false difference (SB3): %s", tool_output(t));
+    d->source->report.marks[MARK_comparisons]++;
+}
+
+static void check_difference_is_found(struct drill *d)
+{
+    (void)console_call(console_new(d->source), "SET own:probe source");
+    (void)console_call(d->console, "SET own:probe target");
+    struct tool *t = compare_clusters(d);
+    if (!has_printed(t, "own:probe"))
+        world_fail(d->target, "--compare misses a changed value (SB4): %s", tool_output(t));
+}
+
+/* ---- promoting ---- */
+
+/* Returns the tool that has promoted the target, or NULL if the first snapshot is incomplete. */
+static struct tool *promote(struct drill *d, bool may_be_incomplete)
+{
+    struct tool *t = NULL;
+
+    for (int i = 0; i < ATTEMPTS_MAX; i++) {
+        t = start_tool(d, "promote", run_promote, false);
+        if (prng_chance(&d->prng, 200)) {
+            drill_wait_randomly(d, 100);
+            tool_kill(t);
+        }
+        if (drill_await_tool(d, t) == 0) return t;
+        if (may_be_incomplete && has_printed(t, "snapshot is not complete")) return NULL;
+        console_wait(d->console, 300);
+    }
+    world_fail(d->target, "the promotion keeps failing (SB2): %s", tool_output(t));
+}
+
+static void promote_and_check(struct standby_drill *s, bool may_be_incomplete)
+{
+    struct drill *d = s->d;
+
+    for (int i = 0; i < MIRRORS; i++) {
+        check_not_stopped(d, s->mirrors[i]);
+        if (prng_chance(&d->prng, 600)) tool_kill(s->mirrors[i]);
+    }
+    struct tool *t = promote(d, may_be_incomplete);
+    ledger_set_activity(d->ledger, LEDGER_PAUSED);
+    if (t != NULL) {
+        d->source->report.marks[MARK_finished_journals] += has_printed(t, "finishing the last cut");
+        ledger_check_keys(d->ledger, d->console, drill_find_time(t, "writes before "));
+        ledger_check_locks_and_ids(d->ledger, d->console);
+    }
+    kill_mirrors(s);
+}
+
+static void run_round(struct standby_drill *s, int round)
+{
+    struct drill *d = s->d;
+    const bool may_be_incomplete = round == 0 && prng_chance(&d->prng, 300);
+
+    if (round > 0) console_call_for_keyspaces(d->console, "KEYSPACE ALTER", "MIRROR yes");
+    ledger_set_activity(d->ledger, LEDGER_ALL);
+    if (!may_be_incomplete) start_following(s, round > 0);
+    if (!may_be_incomplete && prng_chance(&d->prng, 250)) check_no_difference(d);
+    for (uint64_t n = prng_below(&d->prng, 4) + may_be_incomplete; n > 0; n--) {
+        drill_wait_randomly(d, 800);
+        disturb_mirrors(s);
+    }
+    drill_wait_randomly(d, 1200);
+    if (round == ROUNDS - 1) drill_destroy_source(d);
+    promote_and_check(s, may_be_incomplete);
+    if (!may_be_incomplete && round < ROUNDS - 1 && prng_chance(&d->prng, 400))
+        check_difference_is_found(d);
+}
+
+void standby_drill(struct drill *d)
+{
+    struct standby_drill s = {.d = d};
+
+    for (int round = 0; round < ROUNDS; round++)
+        run_round(&s, round);
+}

@@ -104,12 +104,37 @@ static void emit_system_item(struct shard *s, struct bytes key, struct bytes val
                                           .value = value});
 }
 
+/* Empties the cursors that earlier shards have left from an incomplete snapshot. After the next
+ * resharding, they would refuse a promotion. A resharding does not pass on deletes of cursors. */
+static void clear_partial_cursors(struct shard *s)
+{
+    struct key_position from = system_kind_start(SYSTEM_MIRROR), at;
+    struct buf keys = buf_new(s->config.mem);
+    struct bytes key;
+    struct item item;
+
+    for (uint32_t skip = 0;
+         store_next_key(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_MIRROR;
+         from = at) {
+        skip = at.v == from.v ? skip + 1 : 1;
+        if (mirror_cursor_name_shard_count((struct bytes){key.at + 1, key.len - 1}) != 0 &&
+            item.value.len > 0 && mirror_cursor_is_partial(item.value))
+            buf_put_blob(&keys, key);
+    }
+    for (struct cursor in = cursor_of(buf_bytes(&keys)); get_blob(&in, &key);)
+        emit_system_item(s, key, BYTES_OF(""));
+    buf_free(&keys);
+}
+
 static void emit_progress(struct shard *s, const struct command_call *call, int64_t source_ms)
 {
     const bool lags = source_ms > 0 && source_ms < call->now.ms;
     uint8_t key[SYSTEM_KEY_MAX], contact[CONTACT_BYTES];
 
     emit_system_item(s, cursor_item_key(key, call->args[2], false), call->args[4]);
+    if ((call->args[3].len == 0 || mirror_cursor_is_partial(call->args[3])) &&
+        call->args[4].len > 0 && !mirror_cursor_is_partial(call->args[4]))
+        clear_partial_cursors(s);
     store_u64le(contact, (uint64_t)call->now.ms);
     store_u64le(contact + sizeof(uint64_t), lags ? (uint64_t)(call->now.ms - source_ms) : 0);
     emit_system_item(s, cursor_item_key(key, call->args[2], true),

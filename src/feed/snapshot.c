@@ -173,12 +173,24 @@ static int64_t snapshot_time(const struct server *s, const struct feed_job *job)
                    shard_latest_write_ms(meta, s->wall));
 }
 
+/* Returns the last log index whose request ids may have the replies of another keyspace, which the
+ * reader need not be allowed to read. An ADOPT copies all ids of `default`, and later reshardings
+ * pass them on. A reader of `default` may read every key. */
+static struct log_index last_foreign_id_index(const struct server *s, const struct feed_job *job)
+{
+    const struct meta_keyspace *home = meta_keyspace_by_name(&s->meta, BYTES_OF("default"));
+
+    return job->meta_shard->keyspace == home->id ? (struct log_index){0}
+                                                 : shard_reshard_last_record_index(job->shard);
+}
+
 static void snapshot_new(struct server *s, struct feed_job *job, struct store_export *source)
 {
     const struct store_base base = store_export_base(source);
 
     if (feed_job_form(job) == FEED_FULL)
-        store_export_use_full_form(source, job->meta_shard->slot_first, job->meta_shard->slot_last);
+        store_export_use_full_form(source, job->meta_shard->slot_first, job->meta_shard->slot_last,
+                                   last_foreign_id_index(s, job));
     limit_snapshots(s);
     struct feed_snapshot *p = mem_alloc(s->mem, sizeof *p);
     *p = (struct feed_snapshot){.next = s->feed->snapshots,

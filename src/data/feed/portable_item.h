@@ -9,6 +9,8 @@
  *      SYSTEM_PAXOS_DEDUP, slot, id    PUT, DELETE    the shard of that hash slot
  *
  * The values have their stored form (shard/txn/record_codec.h). All these effects are idempotent.
+ * In a snapshot, a request id that a resharding has copied may have an empty value, because its
+ * reply may belong to another keyspace. A receiver replies to a retry of that request with DONE.
  *
  * A flush keeps system items. A snapshot therefore has a "lock reset" before its locks, which
  * deletes the receiver's locks in the source shard's hash slots. The reset is a PUT of the key

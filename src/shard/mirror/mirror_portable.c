@@ -37,10 +37,10 @@ void mirror_store_portable(struct shard *s, const struct effect *e)
 static enum error_code emit_request_id(struct shard *s, struct effect e)
 {
     struct buf value = buf_new(s->config.mem);
-    struct dedup_value record;
+    struct dedup_value record = {.has_reply = false};
 
     if (e.kind == EFFECT_PUT) {
-        if (!dedup_value_decode(e.value, &record)) return ERROR_EFFECTS_INVALID;
+        if (e.value.len > 0 && !dedup_value_decode(e.value, &record)) return ERROR_EFFECTS_INVALID;
         record.is_mirrored = true;
         dedup_value_encode(&value, &record);
         e.value = buf_bytes(&value);

@@ -37,6 +37,7 @@ struct store_export {
     /* For store_export_use_full_form(). */
     bool is_full_form;
     uint16_t first_slot, last_slot;
+    struct log_index inherited_upto;
     uint8_t portable_kind; /* The kind of system items being read, or 0 while keys are read. */
     bool is_inside_kind;   /* The iterator is at an item of that kind. */
 
@@ -422,9 +423,11 @@ struct read_effects_args {
     struct buf *chunk;
 };
 
-void store_export_use_full_form(struct store_export *x, uint16_t first_slot, uint16_t last_slot)
+void store_export_use_full_form(struct store_export *x, uint16_t first_slot, uint16_t last_slot,
+                                struct log_index inherited_upto)
 {
     x->is_full_form = true;
+    x->inherited_upto = inherited_upto;
     x->first_slot = first_slot;
     x->last_slot = last_slot;
 }
@@ -477,11 +480,13 @@ static void put_portable_item(struct store_export *x, struct buf *out)
         x->portable_kind = x->portable_kind == SYSTEM_DEDUP ? SYSTEM_FENCING_TOKEN : SYSTEM_LOCK;
         return;
     }
+    const bool omits_value = x->portable_kind == SYSTEM_DEDUP &&
+                             record.r.changed_at_index.v <= x->inherited_upto.v;
     const struct effect e = {.kind = EFFECT_PUT,
                              .flags = EFFECT_SYSTEM,
                              .type = ITEM_STRING,
                              .key = current_key(x, &record.r),
-                             .value = record.r.value};
+                             .value = omits_value ? BYTES_OF("") : record.r.value};
     if (!portable_effect_key(&e, &name) || !is_omitted(x, name)) effect_encode(out, &e);
     if (x->portable_kind == SYSTEM_FENCING_TOKEN)
         lock_reset_encode(out, x->first_slot, x->last_slot);

@@ -41,8 +41,10 @@ uint64_t store_export_key_count(const struct store_export *x);
 MUST_USE bool store_export_read(struct store_export *x, size_t bytes_max, struct buf *out);
 
 /* Makes store_export_read_effects() produce the feed's full form, in which the portable items
- * (data/feed/portable_item.h) follow the keys. The arguments are the shard's hash slots. */
-void store_export_use_full_form(struct store_export *x, uint16_t first_slot, uint16_t last_slot);
+ * (data/feed/portable_item.h) follow the keys. The slots are those of the shard. The request ids
+ * that were stored up to the log index `inherited_upto` get an empty value. */
+void store_export_use_full_form(struct store_export *x, uint16_t first_slot, uint16_t last_slot,
+                                struct log_index inherited_upto);
 
 enum export_effects_result {
     EXPORT_EFFECTS_MORE = 1, /* The budget is used up, and the chunk is incomplete. */

@@ -101,7 +101,9 @@ static enum shard_refusal check_can_propose(const struct shard *s, const struct 
      * it. */
     case RAFT_UNCOMMITTED_LIMIT:
         return raft_has_quorum_contact(s->raft) ? SHARD_THROTTLED : SHARD_BACKLOG_FULL;
-    case RAFT_TOO_FEW_FOLLOWERS: return SHARD_TOO_FEW_REPLICAS;
+    case RAFT_TOO_FEW_FOLLOWERS:
+        if (!mirror_waives_ack(s)) return SHARD_TOO_FEW_REPLICAS;
+        break;
     }
     if (UNLIKELY(is_overlay_too_large(s))) return SHARD_THROTTLED;
     if (q->is_clock_skewed && s->site != NULL && s->site->is_lww) return SHARD_CLOCK_SKEWED;
@@ -436,8 +438,9 @@ void evaluation_begin_entry(struct shard *s, struct wall_time now)
 /* Sets the reply condition for a write: the reply waits for the commit of the current log
  * entry. The commit also proves that this server is still the leader, so no separate
  * confirmation is needed. */
-static void set_write_condition(const struct shard *s, struct shard_reply_condition *condition)
+static void set_write_condition(struct shard *s, struct shard_reply_condition *condition)
 {
+    if (!s->evict.options.is_mirror) s->last_unmirrored_write = s->next_entry.index;
     condition->index = condition->reply_index = s->next_entry.index;
     condition->wrote = true;
     condition->uncommitted_bytes = raft_uncommitted_bytes(s->raft);

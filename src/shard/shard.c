@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The life cycle of a shard replica: creation, recovery and event handling.
  * shard_end_iteration() produces all of the replica's output. */
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
@@ -478,6 +479,7 @@ static void on_role_change(struct shard *s)
     if (!leads) return;
     uncommitted_drop_entries(s);
     s->leader_term = info.term;
+    s->last_unmirrored_write.v = 0;
     /* Deletes by earlier leaders were not tracked, so assume that the last entry was a delete. */
     s->absent.last_delete_index = info.last;
 }
@@ -741,10 +743,15 @@ static void apply_and_acknowledge(struct shard *s, const struct raft_out *r, str
     const struct log_index applicable = repair_apply_limit(s, r->commit);
     transfer_abort_if_log_suffices(s, applicable);
     if (!s->snapshot.install.active) apply_committed(s, fetch_apply_limit(s, applicable));
+    const uint64_t acked_before = s->acked.v;
     /* A reply that requires a commit also waits until the entry is applied, so that later
      * reads see the write. */
     s->acked = r->acked.v <= r->commit.v && s->applied.v < r->acked.v ? s->applied : r->acked;
     if (s->acked.v > s->applied.v && mirror_awaits_commit(s)) s->acked = s->applied;
+    if (LIKELY(s->acked.v >= s->applied.v)) return;
+    /* The entries for which a mirror has waived ACK stay readable after its promotion. */
+    s->acked.v = max_u64(s->acked.v, min_u64(acked_before, s->applied.v));
+    if (mirror_waives_ack(s)) s->acked = s->applied;
 }
 
 /* Continues the work that reads the applied state. A replica runs one storage job at a time, so

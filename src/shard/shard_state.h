@@ -453,6 +453,8 @@ struct shard {
     /* The last term in which this leader found that the mirror rules (mirror.h) do not require it
      * to record clients' writes. */
     struct term untracked_term;
+    /* This leader's last write from a time when the shard was no mirror (M11 in mirror.h). */
+    struct log_index last_unmirrored_write;
     /* Cross-shard transaction state (txn/txn.c); NULL until the first transaction. */
     struct shard_txns *txns;
     /* The state of repair.c, or NULL until the first comparison or repair. */

@@ -80,6 +80,14 @@ bool mirror_awaits_commit(struct shard *s)
            !is_write_record_final(s, find_write_record(s, &item), &item);
 }
 
+bool mirror_waives_ack(const struct shard *s)
+{
+    return s->evict.options.is_mirror && s->config.meta != NULL &&
+           s->config.meta->cluster.feature_level >= META_FEATURE_STANDBY &&
+           s->last_unmirrored_write.v <= s->acked.v &&
+           raft_may_propose(s->raft) == RAFT_TOO_FEW_FOLLOWERS;
+}
+
 static bool has_write_command(const struct shard_request *q, bool counts_scripts)
 {
     for (uint32_t i = 0; i < q->n_commands; i++)

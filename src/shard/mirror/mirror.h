@@ -18,6 +18,9 @@
  *      A failover could otherwise lose one shard's part of a batch, but keep the position.
  *  M7  Whatever the option READ says, a leader confirms its leadership before it replies to
  *      an import or to a MIRROR command, and before it refuses a write under M1.
+ *  M11 From feature level 5, a mirror that has too few reachable followers for its ACK waits
+ *      only for the commit. Otherwise it could neither follow nor be promoted. The clients'
+ *      writes from before MIRROR yes still wait for ACK.
  *
  * shard/multi/site_mirror.h has the rules of MODE multi.
  *
@@ -37,6 +40,8 @@
 bool mirror_tracks_writes(struct shard *s);
 /* Returns whether replies must wait for the commit (M6 above). */
 bool mirror_awaits_commit(struct shard *s);
+/* Returns whether this leader now ignores the option ACK (M11 above). */
+bool mirror_waives_ack(const struct shard *s);
 /* Returns whether the leader's MIRROR option is current enough to evaluate the request (M4 above).
  * May log the write record. */
 enum shard_refusal mirror_check_request(struct shard *s, const struct shard_request *q);

@@ -501,7 +501,10 @@ static void fail_with_protocol_error(struct server *s, struct client *c, const c
 
 static struct resp_limits parser_limits_for_client(const struct server *s, const struct client *c)
 {
-    const uint64_t value_bytes_max = s->config.limits.value_bytes_max;
+    /* One argument of a mirror holds many values, or the largest value with its key. Only MIRROR
+     * WRITE accepts more than VALUE_MAX (session.c). */
+    const uint64_t value_bytes_max = c->client_ctx.is_importing ? VALUE_MAX + (1 << 20)
+                                                                : s->config.limits.value_bytes_max;
 
     if (UNLIKELY(!c->client_ctx.authenticated))
         return (struct resp_limits){RESP_UNAUTH_BULK_MAX, RESP_UNAUTH_ARGS_MAX, 64 * 1024};

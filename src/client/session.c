@@ -271,6 +271,15 @@ static void refuse_request_id(struct server *s, struct client *c, const struct c
     client_reply_error(s, &c->client_ctx, text);
 }
 
+/* The parser lets an import exceed VALUE_MAX, which is only for the effects of MIRROR WRITE. */
+static bool has_oversized_argument(const struct command *command, const struct bytes *args,
+                                   uint32_t n_args)
+{
+    for (uint32_t i = 0; i < n_args; i++)
+        if (args[i].len > VALUE_MAX && (command->id != COMMAND_MIRROR_WRITE || i != 3)) return true;
+    return false;
+}
+
 /* Makes `command` the client's current command, whose reply is written next. */
 static inline void set_current_command(struct server *s, struct client *c,
                                        const struct command *command)
@@ -310,6 +319,8 @@ void session_dispatch_command(struct server *s, struct client *c, const struct c
         reply_wrong_arity(s, c, command);
     else if (UNLIKELY(!c->client_ctx.authenticated) && !(command->flags & CF_NOAUTH))
         client_reply_error_code(s, &c->client_ctx, ERROR_NOAUTH);
+    else if (UNLIKELY(c->client_ctx.is_importing) && has_oversized_argument(command, args, n_args))
+        client_reply_error_code(s, &c->client_ctx, ERROR_STRING_LONG);
     else if (UNLIKELY(is_resp2_subscriber(c)) &&
              !(command->flags & (CF_SUBSCRIPTION | CF_SUBSCRIBER_OK)))
         refuse_in_subscribed_mode(s, c, command);

@@ -107,6 +107,12 @@ static enum feed_step on_entry_built(struct server *s, struct feed_job *job)
     s->feed->budget_bytes -= cost < s->feed->budget_bytes ? cost : s->feed->budget_bytes;
     if (s->config.on_multi_feed != NULL)
         s->config.on_multi_feed(s->config.host_ctx, job->shard, &m->next, s->wall);
+    if (m->next.n_omitted_siblings > 0)
+        server_log(
+            s, LOG_WARNING,
+            "siblings omitted from the feed of shard %u: %u; a mirror or a continuous backup "
+            "gets at most 512 MB per key; resolve the siblings with VSET",
+            job->group.v, m->next.n_omitted_siblings);
     join_next_entry(m);
     if (!m->has_entry) m->built_since = s->now;
     m->has_entry = true;

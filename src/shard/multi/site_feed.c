@@ -402,6 +402,7 @@ enum site_feed_result site_feed_read(struct shard *s, const struct site_feed_req
         site_begin_entry(s, request->now);
         result = build_entry(&b, out);
     }
+    out->n_omitted_siblings = b.n_omitted_siblings;
     site_feed_cursor_free(&b.cursor);
     hmap_free(&b.reported);
     buf_free(&b.scratch);

@@ -47,6 +47,7 @@ struct site_feed_entry {
      * reader's ids, even if the reader moves to a site with a slower clock. Otherwise 0. */
     int64_t time_ms;
     struct site_feed_sync_point sync_point;
+    uint32_t n_omitted_siblings; /* In the full form: those that do not fit into VALUE_MAX. */
 };
 
 enum site_feed_result {

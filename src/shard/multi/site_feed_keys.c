@@ -152,8 +152,21 @@ static bool find_string(struct site_feed_builder *b, struct item *item)
     return item->expires_at_ms == 0 || item->expires_at_ms >= site->now.ms;
 }
 
-/* Puts the siblings of the string that find_string() has found into `e`, if there are several and
- * they fit into one value. */
+/* Returns how many of the newest siblings fit into one value. */
+static uint32_t count_fitting_siblings(const struct sibling_list *l)
+{
+    enum { LENGTH_BYTES_MAX = 5 };
+    uint64_t bytes = 0;
+    uint32_t n = 0;
+
+    while (n < l->n && n < SIBLINGS_ENCODED_MAX &&
+           (bytes += LENGTH_BYTES_MAX + l->at[l->n - 1 - n].len) <= VALUE_MAX)
+        n++;
+    return n;
+}
+
+/* Puts the siblings of the string that find_string() has found into `e`, if there are several.
+ * Leaves out the oldest ones if they do not fit into one value. */
 static void add_siblings(struct site_feed_builder *b, struct effect *e)
 {
     const struct site *site = b->shard->site;
@@ -162,10 +175,13 @@ static void add_siblings(struct site_feed_builder *b, struct effect *e)
     if (site->found.meta.len > 0 && !meta_is_crdt_collection(site->found.meta)) return;
     if (!cell_visible_state(&site->cell, site->now.ms, &shown)) return;
     sibling_list_load_cell(&b->siblings, &site->cell, &shown, site->now.ms);
-    if (b->siblings.n < 2 || b->siblings.n > SIBLINGS_ENCODED_MAX) return;
+    if (b->siblings.n < 2) return;
+    const uint32_t n = count_fitting_siblings(&b->siblings);
+    b->n_omitted_siblings += b->siblings.n - (n > 0 ? n : 1);
+    if (n < 2) return;
     b->scratch.len = 0;
-    sibling_list_encode(&b->siblings, &b->scratch);
-    if (b->scratch.len > VALUE_MAX) return;
+    sibling_list_encode(&(struct sibling_list){.at = b->siblings.at + b->siblings.n - n, .n = n},
+                        &b->scratch);
     e->meta = SIBLINGS_META;
     e->value = buf_bytes(&b->scratch);
 }

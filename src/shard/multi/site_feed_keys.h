@@ -30,6 +30,7 @@ struct site_feed_builder {
     struct hmap reported;
     struct buf scratch;
     struct sibling_list siblings;
+    uint32_t n_omitted_siblings;
     bool is_out_of_memory; /* A large string was left out, so the entry must not be sent. */
 
     /* The key that is being reported. `name` points into a log entry or the store. */

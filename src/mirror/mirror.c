@@ -44,20 +44,20 @@ void mirror_avoid_server(struct cluster_link *l)
 }
 
 /* Finds out whether a cluster has feature level 5, which the catalog stream needs too. Returns
- * false after printing an error. */
-static bool probe_level(const struct cli_target *address, const char *side, bool *has_level_5)
+ * false after printing an error. The caller must close the link. */
+static bool open_and_probe(struct cluster_link *l, const struct cli_target *address,
+                           const char *side, bool *has_level_5)
 {
     const char *const args[] = {"KEYSPACE", "FEED", "*"};
     const struct resp_value *reply = NULL;
-    struct cluster_link l;
-    bool ok = link_open_at_least_one(&l, address, CALL_TIMEOUT_MS);
+    bool ok = link_open_at_least_one(l, address, CALL_TIMEOUT_MS);
 
-    if (!ok) print_problem("%s: %s", side, l.is_denied ? l.error : l.client.error);
+    if (!ok) print_problem("%s: %s", side, l->is_denied ? l->error : l->client.error);
     for (bool has_warned = false; ok; has_warned = true) {
-        reply = l.is_open || link_reconnect(&l) ? link_call(&l, 3, args) : NULL;
+        reply = l->is_open || link_reconnect(l) ? link_call(l, 3, args) : NULL;
         if (reply != NULL && !is_transient_error(reply)) break;
         if (!has_warned) print_problem("%s: the cluster is not ready; retrying", side);
-        mirror_avoid_server(&l);
+        mirror_avoid_server(l);
         sleep_ms(PROBE_PAUSE_MS);
     }
     if (ok && (has_error_code(reply, "NOPERM") || has_error_code(reply, "NOAUTH"))) {
@@ -65,19 +65,21 @@ static bool probe_level(const struct cli_target *address, const char *side, bool
         ok = false;
     }
     *has_level_5 = ok && reply->kind == VALUE_ARRAY;
+    return ok;
+}
+
+static bool probe_level(const struct cli_target *address, const char *side, bool *has_level_5)
+{
+    struct cluster_link l;
+    const bool ok = open_and_probe(&l, address, side, has_level_5);
+
     link_close(&l);
     return ok;
 }
 
-int mirror_run(const struct mirror_options *options)
+/* `side` is a cluster that is below feature level 5. */
+static int run_below_level_5(const struct mirror_options *options, const char *side)
 {
-    bool is_source_new, is_target_new;
-
-    if (!probe_level(&options->from, "source", &is_source_new) ||
-        !probe_level(&options->to, "target", &is_target_new))
-        return 1;
-    if (is_source_new && is_target_new) return standby_run(options);
-    const char *side = is_source_new ? "target" : "source";
     if (options->keyspaces.n == 0)
         return print_problem("--all requires feature level 5, which the %s lacks; finish its "
                              "upgrade, or name the keyspaces",
@@ -86,6 +88,21 @@ int mirror_run(const struct mirror_options *options)
                   "without locks and keyspace changes; restart this command after the upgrade",
                   side);
     return legacy_mirror_run(options);
+}
+
+/* The standby reuses the link to the source, because that cluster is usually distant. */
+int mirror_run(const struct mirror_options *options)
+{
+    struct cluster_link source;
+    bool is_source_new = false, is_target_new = false;
+    const bool ok = open_and_probe(&source, &options->from, "source", &is_source_new) &&
+                    probe_level(&options->to, "target", &is_target_new);
+    const bool is_standby = is_source_new && is_target_new;
+    const int code = is_standby ? standby_run(options, &source) : 1;
+
+    link_close(&source);
+    return ok && !is_standby ? run_below_level_5(options, is_source_new ? "target" : "source")
+                             : code;
 }
 
 int mirror_compare(const struct mirror_options *options)

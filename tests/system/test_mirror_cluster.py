@@ -240,8 +240,9 @@ def test_each_side_has_its_own_tls_options_and_user(make_cluster, tmp_path):
         flags += [f"--{side}-user", side, f"--{side}-password-file", tmp_path / side]
         flags += [word for name, path in server.tls_files.items()
                   for word in (f"--{side}-{name}", path)]
-    with Mirror(a, b, "orders", *flags):
+    with Mirror(a, b, "orders", *flags) as mirror:
         wait_equal(a, b, "orders")
+        mirror.wait_for("has refused BACKUP REPORT")
     assert "target: " in run_mirror(a, b, "orders", *flags, "--to-user", "from", code=1)
     assert b.ask("ACL", "SETUSER", "to", "resetkeys", "~orders:{*") == "OK"
     assert a.ask("SET", "orders:2", 2) == "OK"

@@ -141,6 +141,22 @@ def test_a_switchover_keeps_locks_and_request_ids(pair):
         assert c.pipeline(once) == ["OK", 1]
 
 
+def test_an_adopted_keyspace_passes_on_request_ids_without_other_keys_replies(pair):
+    a, b = pair
+    old, new = ([("CLIENT", "REQUEST", name), ("INCR", "o:n")] for name in ("old", "new"))
+    with a.conn(timeout=60) as c:
+        c.pipeline([("SET", "k", "secret"), ("CLIENT", "REQUEST", "k"), ("GETDEL", "k"), *old])
+        assert c("KEYSPACE", "CREATE", "o", "MODE", "raft", "ADOPT") == "OK"
+        assert c.pipeline(old + new) == ["OK", 1, "OK", 2]
+        stream = c("KEYSPACE", "FEED", "o")[0] + b":full"
+        for start in ("0", "1-0"):
+            assert "secret" not in repr(c("XREAD", "STREAMS", stream, start))
+    assert "switched over" in run_mirror(a, b, "o", "--switch", code=0)
+    with b.conn() as c:
+        assert c.pipeline(old)[1].code == "DONE" and c.pipeline(new) == ["OK", 2]
+        assert c("GET", "o:n") == b"2"
+
+
 @pytest.mark.parametrize("mode", ["multi", "paxos"])
 def test_leaderless_modes_are_mirrored_and_switched_over(pair, mode):
     a, b = pair
@@ -228,17 +244,22 @@ def test_the_cursors_of_version_0_3_are_continued(pair):
     a, b = pair
     keyspace(a, "CREATE", "o", "MODE", "raft", "SHARDS", 2)
     keyspace(b, "CREATE", "o", "MODE", "raft", "SHARDS", 2, "MIRROR", "yes")
+    once = [("CLIENT", "REQUEST", "payment-1"), ("INCR", "o:paid")]
     with a.conn() as source, b.conn() as target:
         assert target("CLIENT", "IMPORT", "ON") == "OK"
-        source.pipeline([("RPUSH", f"o:{i}", 1) for i in range(8)])
+        source.pipeline([("RPUSH", f"o:{i}", 1) for i in range(8)] + once)
+        held, released = (source("LOCK", "ACQUIRE", name, 600000) for name in ("o:held", "o:free"))
         for stream, shard in zip(source("KEYSPACE", "FEED", "o"), shards(b, "o")):
             entries = source("XREAD", "STREAMS", stream + b":raw", 0)[0][1]
             assert target("MIRROR", "APPLY", shard["name"], "", stream + b":raw " + entries[-1][0],
                           b"".join(entry[1][1] for entry in entries)) == "OK"
         source.pipeline([("RPUSH", f"o:{i}", 2) for i in range(8)])
-    with Mirror(a, b, "o") as mirror:
-        wait_equal(a, b, "o")
-        assert "snapshot" not in mirror.text
+        assert source("LOCK", "RELEASE", "o:free", released) in (1, "OK")
+    assert "snapshot" not in run_mirror(a, b, "o", "--switch", code=0)
+    assert dump(b, "o") == dump(a, "o")
+    with b.conn() as c:
+        assert c("LOCK", "RENEW", "o:held", held, 1000) == "OK"
+        assert c("LOCK", "ACQUIRE", "o:free", 1000) > released and c.pipeline(once) == ["OK", 1]
 
 
 @pytest.mark.long

@@ -35,6 +35,7 @@ static void select_needed_runs(struct search *x, struct scan *s)
 {
     for (size_t i = 0; i < s->n_runs; i++) {
         const uint32_t b = s->runs[i].bucket;
+        if (b != BUCKET_NONE && x->request->skips_keys) continue;
         if (b != BUCKET_NONE && !x->is_seen[b] &&
             (x->sums[b] == s->runs[i].hash ||
              (MUTATED(tool_mutant == MUTANT_difference_ignores_hash) && x->sums[b] != 0)))
@@ -116,6 +117,7 @@ static bool sum_target(struct search *x)
 {
     struct mem *mem = x->target->mem;
 
+    if (x->request->skips_keys) return true;
     if (!scanner_describe(x->target, x->request->keyspace, &x->copy)) return false;
     if (!x->copy.exists) return scanner_fail(x->target, "the keyspace was dropped");
     x->source->options = x->target->options = hash_options_for(
@@ -132,7 +134,7 @@ static bool sum_target(struct search *x)
 
 static bool list_target(struct search *x)
 {
-    if (memchr(x->is_replaced, true, x->n_buckets) == NULL ||
+    if (x->request->skips_keys || memchr(x->is_replaced, true, x->n_buckets) == NULL ||
         scanner_list_keys(x->target, buf_bytes(&x->copy.streams), x->is_replaced, &x->keys))
         return true;
     x->target->is_error_permanent |= x->keys.is_full;

@@ -20,6 +20,7 @@ enum { DIFFERENCE_BYTES_MAX = 128 << 20 };
 struct difference_request {
     struct bytes keyspace;
     bool is_leaderless;
+    bool skips_keys;      /* Only the source's locks, fencing tokens and request ids are wanted. */
     struct bytes streams; /* The source's streams, as saved_stream_encode() writes them. */
     size_t bytes_max;
 };

@@ -15,6 +15,7 @@
 
 enum {
     BLOCK_MS = 50, /* An idle stream delays a cut by up to twice this time, plus round trips. */
+    HURRIED_BLOCK_MS_MIN = 5,
     REPAIR_RETRY_MS = 200,
     STALL_MS = 10000, /* A closed time that stays the same for this long is a problem. */
 };
@@ -384,7 +385,9 @@ enum cluster_feed_state cluster_feed_open(struct cluster_feed *f,
                                .sink = *sink,
                                .mem = memory_malloc_allocator()};
     f->tracker = cut_tracker_new(&f->mem);
-    if (feed_reader_open(&f->reader, options->target, &reading))
+    const bool has_link = options->link != NULL && options->link->is_open;
+    if (has_link) feed_reader_open_with_link(&f->reader, options->link, &reading);
+    if (has_link || feed_reader_open(&f->reader, options->target, &reading))
         find_catalog_stream(f);
     else
         stop(f, CLUSTER_FEED_FAILED, "%s", f->reader.link.error);
@@ -420,6 +423,14 @@ enum cluster_feed_state cluster_feed_poll(struct cluster_feed *f, struct pollfd 
     if (e.kind == FEED_RETRYING && e.stream->n_failures > f->reader.link.n_servers)
         f->sink.on_problem(f->sink.context, e.stream->context, e.error);
     return f->state;
+}
+
+/* One millisecond per stream adds at most about 1,000 requests per second. */
+void cluster_feed_set_hurry(struct cluster_feed *f, bool hurries)
+{
+    const uint64_t hurried_ms = max_u64(f->reader.n_streams, HURRIED_BLOCK_MS_MIN);
+
+    f->reader.options.block_ms = hurries ? (unsigned)min_u64(hurried_ms, BLOCK_MS) : BLOCK_MS;
 }
 
 int64_t cluster_feed_closed_time(const struct cluster_feed *f, const struct cluster_stream *s)

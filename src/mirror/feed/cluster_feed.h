@@ -93,6 +93,8 @@ struct cluster_feed_options {
     /* The keyspaces to follow, or an empty list for all. A keyspace that adopts keys from a
      * followed `default` is followed too. The catalog stream is not filtered. */
     const struct arg_list *keyspaces;
+    /* If not NULL and open, a link to `target` that the feed takes over. */
+    struct cluster_link *link;
 };
 
 enum cluster_feed_state {
@@ -142,6 +144,10 @@ struct stream_position cluster_stream_position(const struct cluster_stream *s);
  * `caller_fds`, as feed_reader_wait() does. */
 enum cluster_feed_state cluster_feed_poll(struct cluster_feed *f, struct pollfd *caller_fds,
                                           size_t n_caller_fds, int timeout_ms);
+
+/* While `hurries` is set, idle streams report their closed times more often. That shortens the wait
+ * for a cut, and costs the source a round of heartbeats per report. */
+void cluster_feed_set_hurry(struct cluster_feed *f, bool hurries);
 
 /* Returns the stream's closed time, or 0 during a snapshot. Any set of streams that includes the
  * catalog stream forms a cut at the earliest of their closed times, if that time is after each

@@ -36,6 +36,15 @@ bool feed_reader_open(struct feed_reader *r, const struct cli_target *target,
     return ok;
 }
 
+void feed_reader_open_with_link(struct feed_reader *r, struct cluster_link *link,
+                                const struct feed_reader_options *options)
+{
+    *r = (struct feed_reader){
+        .link = *link, .options = *options, .nodes_due_ms = clock_ms() + NODES_INTERVAL_MS};
+    r->link.timeout_ms = CONNECT_TIMEOUT_MS;
+    link->is_open = false;
+}
+
 void feed_reader_close(struct feed_reader *r)
 {
     while (r->n_streams > 0)
@@ -55,10 +64,37 @@ static void avoid_server(struct cluster_link *l, uint32_t server)
     l->current = (server + 1) % l->n_servers;
 }
 
+/* Reads the reply to feed_reader_notify(). Call this before any other use of the link. */
+static void skip_owed_reply(struct feed_reader *r)
+{
+    struct cluster_link *l = &r->link;
+    const struct resp_value *reply;
+    const bool can_receive = r->owes_reply && l->is_open;
+
+    r->owes_reply = false;
+    if (!can_receive) return;
+    if (!resp_client_receive(&l->client, &reply) || is_transient_error(reply))
+        avoid_server(l, l->current);
+    else if (reply->kind == VALUE_ERROR)
+        snprintf(r->notify_error, sizeof r->notify_error, "%.*s", (int)reply->text.len,
+                 (const char *)reply->text.at);
+}
+
+void feed_reader_notify(struct feed_reader *r, int n, const char *const *args)
+{
+    struct cluster_link *l = &r->link;
+
+    skip_owed_reply(r);
+    r->owes_reply = (l->is_open || link_connect_by_index(l, l->current)) &&
+                    resp_client_send_command(&l->client, n, args);
+    if (!r->owes_reply) avoid_server(l, l->current);
+}
+
 const struct resp_value *feed_reader_query(struct feed_reader *r, int n, const char *const *args)
 {
     struct cluster_link *l = &r->link;
 
+    skip_owed_reply(r);
     /* Try each server, plus one extra attempt in case the existing connection broke while it was
      * idle. */
     for (uint32_t i = 0; i <= l->n_servers; i++) {
@@ -112,6 +148,7 @@ static struct feed_event connect_stream(struct feed_reader *r, struct feed_strea
 {
     struct cluster_link *l = &r->link;
 
+    skip_owed_reply(r);
     s->server_index = l->current;
     if (!l->is_open && !link_connect_by_index(l, l->current)) {
         /* Fail only after as many refusals as there are servers. A login can fail on one server

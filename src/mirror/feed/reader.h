@@ -124,9 +124,11 @@ struct feed_reader {
     struct feed_reader_options options;
     struct feed_stream **streams; /* In the order in which they were added. */
     uint32_t n_streams;
+    char notify_error[256]; /* See feed_reader_notify(). The caller may clear this text. */
 
     /* The reader's own fields. */
     uint32_t next_stream;     /* The stream to serve first, so that no stream starves. */
+    bool owes_reply;          /* The link has not received the reply to feed_reader_notify(). */
     uint32_t n_auth_failures; /* Connections in a row that failed because of the credentials. */
     uint64_t nodes_due_ms;    /* When to query the addresses of the servers again. */
     struct feed_entry *entries;
@@ -141,6 +143,9 @@ struct feed_reader {
  * reason in link.error. Call feed_reader_close() in either case. */
 MUST_USE bool feed_reader_open(struct feed_reader *r, const struct cli_target *target,
                                const struct feed_reader_options *options);
+/* Works like feed_reader_open(), but takes over the connection of an open link. */
+void feed_reader_open_with_link(struct feed_reader *r, struct cluster_link *link,
+                                const struct feed_reader_options *options);
 /* Closes all connections and frees all streams. */
 void feed_reader_close(struct feed_reader *r);
 
@@ -148,6 +153,9 @@ void feed_reader_close(struct feed_reader *r);
  * connections fail or errors are temporary. Returns NULL on failure or for an error reply,
  * with the reason in link.error. The reply is valid until the next call on the reader. */
 const struct resp_value *feed_reader_query(struct feed_reader *r, int n, const char *const *args);
+/* Sends a command whose failure does not matter, without waiting for the reply. The command is
+ * executed before any later query. A permanent error reply sets r->notify_error in a later call. */
+void feed_reader_notify(struct feed_reader *r, int n, const char *const *args);
 /* Adds the current streams of a keyspace in slot order, starting after `id` ("0" or "$").
  * Returns false on failure, with the reason in link.error. */
 MUST_USE bool feed_reader_add_keyspace(struct feed_reader *r, const char *keyspace, const char *id);

@@ -12,7 +12,12 @@
 #include "mirror/standby/options.h"
 #include "mirror/standby/session.h"
 
-enum { POLL_MS = 100, SWITCHOVER_HEARTBEAT_MS = 100 };
+enum {
+    POLL_MS = 100,
+    SWITCHOVER_HEARTBEAT_MS = 100,
+    FIRST_REPORT_MS = 1000,
+    HURRY_MS = 250, /* After a change, further changes are expected for this long. */
+};
 
 /* ---- planning ---- */
 
@@ -150,20 +155,26 @@ enum mirror_result session_commit(struct session *s, int64_t time_ms, bool is_cu
 
 /* ---- the loop ---- */
 
-/* Asks the source to keep the logs that the stored positions need. Failures do not matter. */
-static void report_to_source(struct session *s)
+int64_t session_oldest_cut(const struct session *s)
 {
-    char name[MIRROR_RECORD_NAME_MAX], time[24], warning[WARNING_TEXT_MAX];
     const struct followed_keyspace *k;
     int64_t time_ms = INT64_MAX;
 
     for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;)
         time_ms = min_i64(time_ms, k->is_loading ? 0 : k->cut_ms);
+    return time_ms == INT64_MAX ? 0 : time_ms;
+}
+
+/* Asks the source to keep the logs that the stored positions need. */
+static void report_to_source(struct session *s)
+{
+    char name[MIRROR_RECORD_NAME_MAX], time[24], warning[WARNING_TEXT_MAX];
+
     standby_registration_name(s->standby, s->target.cluster, name);
-    snprintf(time, sizeof time, "%lld", (long long)time_ms);
-    (void)feed_reader_query(&s->feed.reader, 7,
-                            (const char *const[]){"BACKUP", "REPORT", name, "standby", time,
-                                                  s->problem, recent_warning(warning)});
+    snprintf(time, sizeof time, "%lld", (long long)session_oldest_cut(s));
+    feed_reader_notify(&s->feed.reader, 7,
+                       (const char *const[]){"BACKUP", "REPORT", name, "standby", time, s->problem,
+                                             recent_warning(warning)});
     /* The target's status shows the job of its setting mirror-from. */
     if (job_mode_is_enabled() && s->target.link.is_open)
         (void)link_call(&s->target.link, 7,
@@ -171,9 +182,21 @@ static void report_to_source(struct session *s)
                                               "standby", time, s->problem, warning});
 }
 
+static void warn_if_unregistered(struct session *s)
+{
+    const char *error = s->feed.reader.notify_error;
+
+    if (error[0] == 0 || s->standby->has_warned_unregistered) return;
+    s->standby->has_warned_unregistered = true;
+    print_problem(
+        "warning: the source keeps no logs for this mirror, because it has refused BACKUP "
+        "REPORT: %s",
+        error);
+}
+
 struct loop {
     struct cut_batch batch;
-    uint64_t heartbeat_due_ms, report_due_ms;
+    uint64_t heartbeat_due_ms, report_due_ms, hurry_until_ms;
     int64_t heartbeat_time_ms; /* The time of the cut of the last heartbeat. */
 };
 
@@ -183,6 +206,15 @@ static bool has_loading_keyspace(const struct session *s)
 
     for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;)
         if (k->is_loading) return true;
+    return false;
+}
+
+static bool has_copying_keyspace(const struct session *s)
+{
+    const struct followed_keyspace *k;
+
+    for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;)
+        if (k->is_copying) return true;
     return false;
 }
 
@@ -215,6 +247,9 @@ static enum mirror_result run_iteration(struct session *s, struct loop *l)
         report_to_source(s);
         l->report_due_ms = clock_ms() + HEARTBEAT_MS;
     }
+    warn_if_unregistered(s);
+    if (is_busy) l->hurry_until_ms = clock_ms() + HURRY_MS;
+    cluster_feed_set_hurry(&s->feed, clock_ms() < l->hurry_until_ms);
     if (!is_busy || s->queue.bytes <= QUEUE_BYTES)
         result = session_read_source(s, is_busy ? 0 : POLL_MS);
     if (result != MIRROR_OK) return result;
@@ -230,7 +265,10 @@ enum mirror_result session_follow(struct session *s)
 {
     /* A process that stands by does not compete while the source is idle. */
     const bool waits = s->standby->is_standing_by && !s->standby->options->is_switchover;
-    struct loop l = {.heartbeat_due_ms = waits ? clock_ms() + HEARTBEAT_MS : 0};
+    /* A report needs a connection of its own, so a restarted process catches up first. */
+    struct loop l = {.heartbeat_due_ms = waits ? clock_ms() + HEARTBEAT_MS : 0,
+                     .report_due_ms = has_copying_keyspace(s) ? 0 : clock_ms() + FIRST_REPORT_MS,
+                     .hurry_until_ms = clock_ms() + HURRY_MS};
     enum mirror_result result;
 
     do {

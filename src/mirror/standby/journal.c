@@ -11,11 +11,11 @@
 
 enum { PAGES_DELETED_TOGETHER = 16 };
 
-struct bytes journal_page_name(const struct journal *j, uint64_t page,
-                               char out[MIRROR_RECORD_NAME_MAX])
+struct bytes journal_page_name(const struct journal *j, const struct target_keyspace *k,
+                               uint64_t page, char out[MIRROR_RECORD_NAME_MAX])
 {
-    snprintf(out, MIRROR_RECORD_NAME_MAX, "%s:{%llu}journal/%s", j->home->name,
-             (unsigned long long)page, j->owner);
+    snprintf(out, MIRROR_RECORD_NAME_MAX, "%s:{%llu}journal/%s", k->name, (unsigned long long)page,
+             j->owner);
     return bytes_of_str(out);
 }
 
@@ -24,46 +24,57 @@ static uint64_t count_pages(uint64_t size)
     return (size + JOURNAL_PAGE_BYTES - 1) / JOURNAL_PAGE_BYTES;
 }
 
-static enum mirror_result load_page(struct journal *j, uint64_t page)
-{
-    char name[MIRROR_RECORD_NAME_MAX];
-
-    return target_call(
-        j->target, j->home->database,
-        WORDS(BYTES_OF("MIRROR"), BYTES_OF("LOAD"), journal_page_name(j, page, name)));
-}
-
 static enum mirror_result set_corrupt(struct journal *j)
 {
     return target_set_error(j->target, MIRROR_FAILED,
                             "target: the journal %s is corrupt; use --replace", j->name);
 }
 
-enum mirror_result journal_load_head(struct journal *j, struct journal_head *out)
+/* Sets *hosts to a part of the target's reply. */
+static enum mirror_result load_head(struct journal *j, struct journal_head *out,
+                                    struct cursor *hosts)
 {
-    const enum mirror_result result = load_page(j, 0);
+    const enum mirror_result result = page_load_record(j, j->home, 0);
     struct mirror_record r;
 
     if (result != MIRROR_OK) return result;
     if (!mirror_record_decode(j->target->reply->text, &r)) return set_corrupt(j);
     *out = (struct journal_head){.state = r.state, .stamp = r.stamp};
-    struct cursor in = cursor_of(r.body);
-    return r.state == RECORD_NONE || (get_u64(&in, &out->id) && get_u64(&in, &out->size) &&
-                                      get_u64(&in, &out->offset))
+    *hosts = cursor_of(r.body);
+    return r.state == RECORD_NONE || (get_u64(hosts, &out->id) && get_u64(hosts, &out->size) &&
+                                      get_u64(hosts, &out->offset))
                ? MIRROR_OK
                : set_corrupt(j);
+}
+
+enum mirror_result journal_load_head(struct journal *j, struct journal_head *out)
+{
+    struct cursor hosts;
+
+    return load_head(j, out, &hosts);
+}
+
+enum mirror_result journal_reload(struct journal *j)
+{
+    struct cursor hosts = {0};
+    const enum mirror_result result = j->home->exists ? load_head(j, &j->head, &hosts) : MIRROR_OK;
+
+    j->hosts.len = 0;
+    if (result == MIRROR_OK && hosts.at != NULL)
+        buf_put(&j->hosts, hosts.at, cursor_remaining(&hosts));
+    return result;
 }
 
 enum mirror_result journal_open(struct journal *j, struct target *t, struct bytes home,
                                 struct bytes owner, uint32_t session)
 {
-    *j = (struct journal){
-        .target = t, .last_stamp = (uint64_t)session << 32, .plan = buf_new(&t->mem)};
+    *j = (struct journal){.target = t, .last_stamp = (uint64_t)session << 32};
+    j->plan = j->hosts = j->dropped = buf_new(&t->mem);
     copy_text(j->owner, sizeof j->owner, owner);
     const enum mirror_result result = target_get(t, home, &j->home);
     if (result != MIRROR_OK) return result;
-    journal_page_name(j, 0, j->name);
-    return j->home->exists ? journal_load_head(j, &j->head) : MIRROR_OK;
+    journal_page_name(j, j->home, 0, j->name);
+    return journal_reload(j);
 }
 
 enum mirror_result journal_open_by_name(struct journal *j, struct target *t, struct bytes name,
@@ -82,6 +93,8 @@ enum mirror_result journal_open_by_name(struct journal *j, struct target *t, str
 void journal_close(struct journal *j)
 {
     buf_free(&j->plan);
+    buf_free(&j->hosts);
+    buf_free(&j->dropped);
 }
 
 enum mirror_result journal_confirm(struct journal *j)
@@ -115,23 +128,52 @@ static enum mirror_result load_next_operation(struct journal *j, struct operatio
 {
     for (;;) {
         struct cursor in = cursor_of(buf_bytes(&j->plan));
-        const uint64_t end = j->head.offset + j->plan.len, skip = end % JOURNAL_PAGE_BYTES;
+        const uint64_t end = j->head.offset + j->plan.len;
+        bool is_complete = false;
         if (plan_next(&in, op)) {
             *len = (size_t)(in.at - j->plan.at);
             return MIRROR_OK;
         }
         if (end >= j->head.size) return set_corrupt(j);
-        enum mirror_result result = load_page(j, end / JOURNAL_PAGE_BYTES + 1);
+        enum mirror_result result = page_load(j, end, &j->plan, &is_complete);
         if (result != MIRROR_OK) return result;
-        const struct bytes page = j->target->reply->text;
-        if (page.len != min_u64(j->head.size - (end - skip), JOURNAL_PAGE_BYTES)) {
-            /* Another process may have finished the journal. */
-            j->confirmed_ms = 0;
-            result = journal_confirm(j);
-            return result == MIRROR_OK ? set_corrupt(j) : result;
-        }
-        buf_put(&j->plan, page.at + skip, page.len - skip);
+        if (is_complete) continue;
+        /* Another process may have finished the journal. */
+        j->confirmed_ms = 0;
+        result = journal_confirm(j);
+        return result == MIRROR_OK ? set_corrupt(j) : result;
     }
+}
+
+/* Applies `x` in place of the `len` bytes at the journal's offset. */
+static enum mirror_result advance(struct journal *j, struct transaction *x, size_t len)
+{
+    x->head = j->head;
+    x->head.offset += len;
+    if (x->head.offset == x->head.size) {
+        x->head.state = RECORD_AT_CUT;
+        x->first_page = 1;
+        x->n_pages = x->head.size <= JOURNAL_PAGE_BYTES;
+        if (x->n_pages > 0) x->head.size = 0;
+    }
+    const enum mirror_result result = transaction_run(j, x);
+    if (result == MIRROR_OK && !x->is_misfit && !x->has_given_up) buf_remove_prefix(&j->plan, len);
+    return result;
+}
+
+/* A RENAME is much cheaper than a copy, but its size and memory are limited. */
+static enum mirror_result run_rename(struct journal *j, const struct operation *op, size_t len)
+{
+    struct transaction x = {.plan = {j->plan.at, len}, .may_give_up = true};
+    struct buf last_step = buf_new(j->plan.mem);
+    enum mirror_result result = advance(j, &x, len);
+
+    if (result != MIRROR_OK || !x.has_given_up) return result;
+    result = rename_by_copying(j, op, &last_step);
+    if (result == MIRROR_OK)
+        result = advance(j, &(struct transaction){.plan = buf_bytes(&last_step)}, len);
+    buf_free(&last_step);
+    return result;
 }
 
 static enum mirror_result run_next_step(struct journal *j)
@@ -141,22 +183,11 @@ static enum mirror_result run_next_step(struct journal *j)
     enum mirror_result result = load_next_operation(j, &op, &op_len);
 
     if (result == MIRROR_OK) result = transaction_measure(j, buf_bytes(&j->plan), &len);
-    if (result == MIRROR_OK && len == 0 && op.kind == OP_RENAME) len = op_len;
+    if (result == MIRROR_OK && op.kind == OP_RENAME && len <= op_len)
+        return run_rename(j, &op, op_len);
     if (result == MIRROR_OK && len == 0) result = operation_execute(j, &op);
     if (result != MIRROR_OK) return result;
-
-    struct transaction x = {.head = j->head, .plan = {j->plan.at, len}};
-    const size_t done = len > 0 ? len : op_len;
-    x.head.offset += done;
-    if (x.head.offset == x.head.size) {
-        x.head.state = RECORD_AT_CUT;
-        x.first_page = 1;
-        x.n_pages = x.head.size <= JOURNAL_PAGE_BYTES;
-        if (x.n_pages > 0) x.head.size = 0;
-    }
-    result = transaction_run(j, &x);
-    if (result == MIRROR_OK && !x.is_misfit) buf_remove_prefix(&j->plan, done);
-    return result;
+    return advance(j, &(struct transaction){.plan = {j->plan.at, len}}, len > 0 ? len : op_len);
 }
 
 enum mirror_result journal_finish(struct journal *j)
@@ -173,26 +204,15 @@ enum mirror_result journal_finish(struct journal *j)
 
 /* ---- staging and committing ---- */
 
-static struct transaction make_page_transaction(const struct journal *j,
-                                                enum mirror_record_state state, struct bytes page)
-{
-    return (struct transaction){.head = {state, .id = j->last_stamp, j->head.size + page.len},
-                                .page = page,
-                                .first_page = j->head.size / JOURNAL_PAGE_BYTES + 1,
-                                .n_pages = 1};
-}
-
 /* Stages all pages but the last, which has 1 to JOURNAL_PAGE_BYTES bytes. */
 static enum mirror_result stage_pages(struct journal *j)
 {
     enum mirror_result result = MIRROR_OK;
     size_t at = 0;
 
-    for (; result == MIRROR_OK && j->plan.len - at > JOURNAL_PAGE_BYTES; at += JOURNAL_PAGE_BYTES) {
-        struct transaction x = make_page_transaction(
-            j, RECORD_LOADING, (struct bytes){j->plan.at + at, JOURNAL_PAGE_BYTES});
-        result = transaction_run(j, &x);
-    }
+    for (; result == MIRROR_OK && j->plan.len - at > JOURNAL_PAGE_BYTES; at += JOURNAL_PAGE_BYTES)
+        result = page_append(j, RECORD_LOADING, (struct bytes){j->plan.at + at, j->plan.len - at},
+                             BYTES_OF(""));
     if (at > 0) buf_remove_prefix(&j->plan, at);
     return result;
 }
@@ -218,9 +238,8 @@ static enum mirror_result commit_journal(struct journal *j, struct bytes records
             plan_add(&marks, &op);
     }
     if (result == MIRROR_OK) result = stage_pages(j);
-    struct transaction x = make_page_transaction(j, RECORD_IN_JOURNAL, buf_bytes(&j->plan));
-    x.plan = buf_bytes(&marks);
-    if (result == MIRROR_OK) result = transaction_run(j, &x);
+    if (result == MIRROR_OK)
+        result = page_append(j, RECORD_IN_JOURNAL, buf_bytes(&j->plan), buf_bytes(&marks));
     buf_free(&marks);
     /* A journal of one page need not be read back. */
     if (j->head.size != j->plan.len) j->plan.len = 0;

@@ -35,6 +35,13 @@ struct journal_head {
     uint64_t size, offset; /* The bytes in the pages, and those that are applied. */
 };
 
+/* The payload of an operation, as offsets in the journal. */
+struct staged_payload {
+    uint64_t from, to;
+    struct target_keyspace *host; /* NULL if the payload stays in the pages. */
+    bool is_guest;                /* The host is another keyspace than the operation's. */
+};
+
 struct journal {
     struct target *target;
     struct target_keyspace *home;
@@ -44,6 +51,12 @@ struct journal {
     uint64_t confirmed_ms; /* When the last successful transaction was sent. */
     bool has_other_writer; /* A transaction has failed because another process has written. */
     struct buf plan;       /* The operations that are not staged yet. The caller appends to it. */
+    bool is_for_promotion; /* A keyspace that the target refuses to create is left out. */
+
+    /* For page.c. The lists are those of carried_set(). */
+    struct buf hosts;   /* The keyspaces that have parts of the pages. The head stores this list. */
+    struct buf dropped; /* The keyspaces that the staged operations drop. */
+    struct staged_payload last_payload; /* Of the last operation that begins in a staged page. */
 };
 
 /* Reads the head. Call journal_close() whatever the result is. `session` must be random. */
@@ -55,6 +68,8 @@ enum mirror_result journal_open_by_name(struct journal *j, struct target *t, str
 void journal_close(struct journal *j);
 /* Reads the stored head into *out. */
 enum mirror_result journal_load_head(struct journal *j, struct journal_head *out);
+/* Replaces j->head and j->hosts with the stored ones. */
+enum mirror_result journal_reload(struct journal *j);
 
 /* Stages the complete pages of j->plan. If there are none, shows other processes that this one is
  * alive. */
@@ -69,9 +84,23 @@ enum mirror_result journal_discard(struct journal *j);
 /* Rewrites the head unless a transaction has just succeeded. Call this before a write that cannot
  * compare the head, because another process may have taken over. */
 enum mirror_result journal_confirm(struct journal *j);
-/* Writes the name of a page, or of the head if `page` is 0. */
-struct bytes journal_page_name(const struct journal *j, uint64_t page,
-                               char out[MIRROR_RECORD_NAME_MAX]);
+/* Writes the name of a page's record in the keyspace `k`. Page 0 is the head. */
+struct bytes journal_page_name(const struct journal *j, const struct target_keyspace *k,
+                               uint64_t page, char out[MIRROR_RECORD_NAME_MAX]);
+
+/* ---- page.c ---- */
+
+/* Stores the first bytes of `rest` as the next page, in one transaction with `plan` and a head in
+ * the given state. `rest` must end with a whole operation. */
+enum mirror_result page_append(struct journal *j, enum mirror_record_state state, struct bytes rest,
+                               struct bytes plan);
+/* Appends the journal's bytes from `offset` to the end of that page. Sets *is_complete to false if
+ * some of them are lost. */
+enum mirror_result page_load(struct journal *j, uint64_t offset, struct buf *out,
+                             bool *is_complete);
+/* Sends MIRROR LOAD for the name that journal_page_name() writes. */
+enum mirror_result page_load_record(struct journal *j, const struct target_keyspace *k,
+                                    uint64_t number);
 
 /* ---- transaction.c ---- */
 
@@ -80,9 +109,13 @@ struct transaction {
     struct bytes plan;
     /* Stores `page` in each of the `n_pages` pages from `first_page` on. Empty deletes them. */
     struct bytes page;
+    struct bytes parts; /* For each part of `page`: blob host, blob value. */
     uint64_t first_page, n_pages;
     /* Set if nothing was applied, because the plan no longer fits the target's shards. */
     bool is_misfit;
+    /* The caller sets the first flag if it has another way to apply the plan. The second is then
+     * set, instead of a failure, if the target refuses the plan or several attempts fail. */
+    bool may_give_up, has_given_up;
 };
 
 /* Sets *len to the length of the first operations of `plan` that can be one transaction. Outside a
@@ -97,5 +130,16 @@ void transaction_route(struct target_keyspace *k, const struct operation *op);
 
 /* Executes an operation that cannot be part of a transaction. Repeating it does no harm. */
 enum mirror_result operation_execute(struct journal *j, const struct operation *op);
+/* Applies an OP_EFFECTS to each shard by itself. Skips the shards that have just applied an
+ * operation with the same `step`. */
+enum mirror_result operation_apply_alone(struct journal *j, struct target_keyspace *k,
+                                         const struct operation *op, uint64_t step);
 /* Creates a keyspace with MIRROR yes, unless an empty one exists. */
 enum mirror_result operation_create(struct target *t, const struct operation *op);
+
+/* ---- rename.c ---- */
+
+/* Copies the old key of an OP_RENAME to the new name, in pieces. Appends the operation that deletes
+ * the old key to the plan `last_step`, which must be applied together with the head. */
+enum mirror_result rename_by_copying(struct journal *j, const struct operation *op,
+                                     struct buf *last_step);

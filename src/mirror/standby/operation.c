@@ -103,6 +103,18 @@ enum mirror_result operation_create(struct target *t, const struct operation *op
                                : target_set_error(t, MIRROR_FAILED, "%s", error);
 }
 
+/* A mirror waits for the operator, but a promotion must not. The later operations on a keyspace
+ * that is missing are skipped, and adopted keys stay in `default`. */
+static enum mirror_result create_in_journal(struct journal *j, const struct operation *op)
+{
+    const enum mirror_result result = operation_create(j->target, op);
+
+    if (result != MIRROR_FAILED || !j->is_for_promotion) return result;
+    print_problem("warning: promoting without keyspace %.*s of the source: %s",
+                  (int)op->keyspace.len, (const char *)op->keyspace.at, j->target->error);
+    return MIRROR_OK;
+}
+
 static enum mirror_result drop_keyspace(struct target *t, struct target_keyspace *k)
 {
     char name[MIRROR_RECORD_NAME_MAX];
@@ -137,30 +149,45 @@ static enum mirror_result move_to_database(struct target *t, struct target_keysp
     return result == MIRROR_OK ? refresh_all(t) : result;
 }
 
+/* KEYSPACE ALTER times out while new replicas are being filled, although the options have changed.
+ * So each attempt sends only the options that still have their old values. */
+static enum mirror_result send_alter(struct target *t, struct target_keyspace *k, const char *old,
+                                     const char *new)
+{
+    for (bool has_moved = false;;) {
+        struct buf args = begin_keyspace_command(t, "ALTER", k->name);
+        const size_t empty_len = args.len;
+        const uint64_t deadline_ms = t->deadline_ms;
+        options_put_alter_args(&args, old, new, (const char *)k->policy.at);
+        const bool has_options = k->exists && args.len > empty_len;
+        t->deadline_ms = 1;
+        const enum mirror_result sent = has_options ? target_call_blobs(t, buf_bytes(&args))
+                                                    : MIRROR_OK;
+        t->deadline_ms = deadline_ms;
+        buf_free(&args);
+        if (!has_options || (sent == MIRROR_RETRY && !target_wait_to_retry(t))) return sent;
+        if (sent == MIRROR_FAILED)
+            return warn_if_refused(t, sent, "the options of keyspace ", k->name);
+        const enum mirror_result result = target_refresh(t, k, &has_moved);
+        if (result != MIRROR_OK || sent == MIRROR_OK) return result;
+    }
+}
+
 static enum mirror_result alter_keyspace(struct target *t, struct target_keyspace *k,
                                          const struct operation *op)
 {
     struct cursor in = cursor_of(op->payload);
     struct bytes old_text = {0};
-    enum mirror_result result = MIRROR_OK;
-    bool has_moved = false;
 
     if (!get_blob(&in, &old_text)) return MIRROR_OK;
     struct buf old = copy_policy(t, old_text);
     struct buf new = copy_policy(t, (struct bytes){in.at, cursor_remaining(&in)});
-    struct buf args = begin_keyspace_command(t, "ALTER", k->name);
     const char *policy = (const char *)new.at;
-    const size_t empty_len = args.len;
-    options_put_alter_args(&args, (const char *)old.at, policy, (const char *)k->policy.at);
-    if (args.len > empty_len)
-        result = warn_if_refused(t, target_call_blobs(t, buf_bytes(&args)),
-                                 "the options of keyspace ", k->name);
-    if (result == MIRROR_OK && args.len > empty_len) result = target_refresh(t, k, &has_moved);
+    enum mirror_result result = send_alter(t, k, (const char *)old.at, policy);
     if (result == MIRROR_OK && k->exists && !options_have_prefix(op->keyspace, policy) &&
         !options_have_prefix(op->keyspace, (const char *)k->policy.at) &&
         options_database(policy) != k->database)
         result = move_to_database(t, k, options_database(policy));
-    buf_free(&args);
     buf_free(&new);
     buf_free(&old);
     return result;
@@ -170,14 +197,13 @@ static enum mirror_result alter_keyspace(struct target *t, struct target_keyspac
 
 /* Applies the shard's buffer, unless the shard's cursor shows that this step has done so. */
 static enum mirror_result apply_alone(struct journal *j, const struct target_keyspace *k,
-                                      struct target_shard *s)
+                                      struct target_shard *s, uint64_t step)
 {
     struct target *t = j->target;
     char cursor[MIRROR_CURSOR_MAX + 1];
 
     snprintf(cursor, sizeof cursor, "journal:%llu %d-%llu", (unsigned long long)j->head.id,
-             !mirror_cursor_is_partial(bytes_of_str(s->cursor)),
-             (unsigned long long)j->head.offset);
+             !mirror_cursor_is_partial(bytes_of_str(s->cursor)), (unsigned long long)step);
     if (s->effects.len == 0 || strcmp(cursor, s->cursor) == 0) return MIRROR_OK;
     enum mirror_result result = journal_confirm(j);
     if (result == MIRROR_OK)
@@ -191,18 +217,26 @@ static enum mirror_result apply_alone(struct journal *j, const struct target_key
                : result;
 }
 
-static enum mirror_result apply_buffers_alone(struct journal *j, const struct target_keyspace *k)
+static enum mirror_result apply_buffers_alone(struct journal *j, const struct target_keyspace *k,
+                                              uint64_t step)
 {
     const uint32_t first_shard = k->first_shard;
     enum mirror_result result = MIRROR_OK;
 
     for (uint32_t i = 0; i < k->n_shards; i++) {
-        if (result == MIRROR_OK) result = apply_alone(j, k, &k->shards[i]);
+        if (result == MIRROR_OK) result = apply_alone(j, k, &k->shards[i], step);
         if (k->first_shard != first_shard)
             return target_set_error(j->target, MIRROR_RETRY, "%s", "");
         buf_free(&k->shards[i].effects);
     }
     return result;
+}
+
+enum mirror_result operation_apply_alone(struct journal *j, struct target_keyspace *k,
+                                         const struct operation *op, uint64_t step)
+{
+    transaction_route(k, op);
+    return apply_buffers_alone(j, k, step);
 }
 
 /* ---- flushes ---- */
@@ -275,7 +309,7 @@ static enum mirror_result flush_slots(struct journal *j, struct target_keyspace 
     for (struct target_shard *s = k->shards; s < k->shards + k->n_shards; s++)
         if (k->has_leader && s->first_slot >= op->first_slot && s->last_slot <= op->last_slot)
             effect_encode(&s->effects, &(struct effect){.kind = EFFECT_FLUSH});
-    enum mirror_result result = apply_buffers_alone(j, k);
+    enum mirror_result result = apply_buffers_alone(j, k, j->head.offset);
     if (result != MIRROR_OK || !needs_scan) return result;
     if (!has_prefix) {
         result = target_get_all(j->target);
@@ -306,13 +340,12 @@ enum mirror_result operation_execute(struct journal *j, const struct operation *
 
     if (result != MIRROR_OK) return result;
     if (op->kind == OP_COMMAND) return run_command(t, op);
-    if (op->kind == OP_CREATE) return operation_create(t, op);
+    if (op->kind == OP_CREATE) return create_in_journal(j, op);
     result = target_get(t, op->keyspace, &k);
     if (result == MIRROR_OK) result = target_refresh(t, k, &has_moved);
     if (result != MIRROR_OK || !k->is_mirror) return result;
     if (op->kind == OP_DROP) return drop_keyspace(t, k);
     if (op->kind == OP_ALTER) return alter_keyspace(t, k, op);
     if (op->kind == OP_FLUSH) return flush_slots(j, k, op);
-    transaction_route(k, op);
-    return apply_buffers_alone(j, k);
+    return operation_apply_alone(j, k, op, j->head.offset);
 }

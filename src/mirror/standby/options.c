@@ -58,6 +58,37 @@ bool options_are_compatible(const char *a, const char *b)
     return is_same(a, b, OPTION_MODE) || (options_have_leader(a) && options_have_leader(b));
 }
 
+/* Reads the next name from a value of REGIONS, such as "eu:3,us:1". */
+static bool next_region(struct cursor *in, struct bytes *name)
+{
+    for (name->at = in->at, name->len = 0; in->at < in->end && *in->at != ':'; in->at++)
+        name->len++;
+    while (in->at < in->end && *in->at++ != ',')
+        continue;
+    return name->len > 0;
+}
+
+static bool has_region(struct bytes regions, struct bytes wanted)
+{
+    struct bytes name;
+
+    for (struct cursor in = cursor_of(regions); next_region(&in, &name);)
+        if (bytes_equal(name, wanted)) return true;
+    return false;
+}
+
+bool options_stay_in_regions(const char *inner, const char *outer)
+{
+    const struct bytes used = get_option(inner, OPTION_REGIONS);
+    const struct bytes allowed = get_option(outer, OPTION_REGIONS);
+    struct bytes name;
+
+    if (allowed.len == 0) return true;
+    for (struct cursor in = cursor_of(used); next_region(&in, &name);)
+        if (!has_region(allowed, name)) return false;
+    return used.len > 0;
+}
+
 bool options_differ(const char *a, const char *b)
 {
     for (enum policy_option_id id = 0; id < OPTION_END; id++)

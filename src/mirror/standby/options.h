@@ -15,6 +15,8 @@ uint8_t options_database(const char *policy);
 uint32_t options_shards(const char *policy);
 /* Returns whether keyspaces with these policies can apply each other's effects. */
 bool options_are_compatible(const char *a, const char *b);
+/* Returns whether a keyspace with the policy `inner` stays in the regions that `outer` allows. */
+bool options_stay_in_regions(const char *inner, const char *outer);
 /* Returns whether the policies differ in an option that a mirror copies. */
 bool options_differ(const char *a, const char *b);
 /* Returns the name of an option whose different values give clients different results, or NULL. */

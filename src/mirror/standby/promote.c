@@ -17,6 +17,7 @@
 #include "mirror/standby/session.h"
 
 enum { COMMAND_TIMEOUT_MS = 30000, FENCE_PAUSE_MS = 10, TAKEOVER_MS = 1000 };
+enum { CONCURRENT_ALTERS_MAX = 64 };
 
 struct promotion {
     struct target *t;
@@ -100,6 +101,7 @@ static enum mirror_result finish_abandoned_journal(struct promotion *p,
         if (j.head.state == RECORD_IN_JOURNAL) mirror_print(k->name, "finishing the last cut");
         p->abandoning_session = stamp_session(k->record.stamp);
         p->finishing_session = session;
+        j.is_for_promotion = true;
         result = j.head.state == RECORD_IN_JOURNAL
                      ? journal_finish(&j)
                      : target_set_error(&t, MIRROR_FAILED,
@@ -245,29 +247,75 @@ static void print_promotion(const struct promotion *p, const struct target_keysp
                  (int)(time_ms % 1000));
 }
 
-/* One keyspace that is unavailable does not keep the others read-only. */
-static enum mirror_result make_writable(struct promotion *p, bool prints)
-{
-    enum mirror_result outcome = MIRROR_OK;
-    const struct target_keyspace *k;
+/* A KEYSPACE ALTER on a connection of its own. */
+struct pending_alter {
+    const struct target_keyspace *keyspace;
+    struct resp_client client;
+    bool is_sent;
+};
 
-    for (int pass = 0; pass < 2; pass++) {
-        for (uint64_t at = 0; (k = next_mirror(p, &at)) != NULL;) {
-            if (k->has_leader != (pass == 0)) continue;
-            p->t->deadline_ms = clock_ms() + COMMAND_TIMEOUT_MS;
-            const enum mirror_result result = target_call(
-                p->t, -1,
-                WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("ALTER"), bytes_of_str(k->name),
-                      BYTES_OF("MIRROR"), BYTES_OF("no")));
-            if (result == MIRROR_OK && prints) print_promotion(p, k);
-            if (result == MIRROR_OK) continue;
-            print_problem("%s: %s", k->name, p->t->error);
-            outcome = target_set_error(p->t, MIRROR_FAILED,
-                                       "some keyspaces may still be read-only; run this command "
-                                       "again");
+static void begin_alter(struct target *t, const struct target_keyspace *k,
+                        struct pending_alter *out)
+{
+    struct cluster_link *l = &t->link;
+    const char *const args[] = {"KEYSPACE", "ALTER", k->name, "MIRROR", "no"};
+
+    out->keyspace = k;
+    out->is_sent = (l->is_open || link_reconnect(l)) &&
+                   resp_client_send_command(&l->client, 5, args);
+    if (!out->is_sent) link_close(l);
+    out->client = l->client;
+    l->is_open = false;
+}
+
+/* Waits for the reply, and repeats the command if it has failed. */
+static enum mirror_result end_alter(struct target *t, struct pending_alter *a)
+{
+    const struct resp_value *reply;
+    const bool ok = a->is_sent && resp_client_receive(&a->client, &reply) &&
+                    reply->kind != VALUE_ERROR;
+
+    if (a->is_sent) resp_client_close(&a->client);
+    t->deadline_ms = clock_ms() + COMMAND_TIMEOUT_MS;
+    return ok ? MIRROR_OK
+              : target_call(t, -1,
+                            WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("ALTER"),
+                                  bytes_of_str(a->keyspace->name), BYTES_OF("MIRROR"),
+                                  BYTES_OF("no")));
+}
+
+/* Each command waits for several rounds of reports, so the commands run concurrently. One keyspace
+ * that is unavailable does not keep the others read-only. Returns false if any has failed. */
+static bool make_writable(struct promotion *p, bool has_leader, bool prints)
+{
+    struct pending_alter *alters = mem_alloc(&p->t->mem, CONCURRENT_ALTERS_MAX * sizeof *alters);
+    const struct target_keyspace *k;
+    uint64_t at = 0;
+    bool ok = true;
+
+    for (uint32_t n = CONCURRENT_ALTERS_MAX; n == CONCURRENT_ALTERS_MAX;) {
+        for (n = 0; n < CONCURRENT_ALTERS_MAX && (k = next_mirror(p, &at)) != NULL;)
+            if (k->has_leader == has_leader) begin_alter(p->t, k, &alters[n++]);
+        for (struct pending_alter *a = alters; a < alters + n; a++) {
+            const bool is_promoted = end_alter(p->t, a) == MIRROR_OK;
+            if (is_promoted && prints) print_promotion(p, a->keyspace);
+            if (!is_promoted) print_problem("%s: %s", a->keyspace->name, p->t->error);
+            ok &= is_promoted;
         }
     }
-    return outcome;
+    mem_free(&p->t->mem, alters, CONCURRENT_ALTERS_MAX * sizeof *alters);
+    return ok;
+}
+
+/* MODE multi and paxos come last, because they may wait for a replica that is down. */
+static enum mirror_result make_all_writable(struct promotion *p, bool prints)
+{
+    const bool ok = make_writable(p, true, prints);
+
+    return make_writable(p, false, prints) && ok
+               ? MIRROR_OK
+               : target_set_error(p->t, MIRROR_FAILED,
+                                  "some keyspaces may still be read-only; run this command again");
 }
 
 enum mirror_result promote_keyspaces(struct target *t, const struct arg_list *names, bool prints)
@@ -281,7 +329,7 @@ enum mirror_result promote_keyspaces(struct target *t, const struct arg_list *na
     if (result == MIRROR_OK && prints && count_mirrors(&p) == 0)
         printf("nothing to promote: no keyspace has MIRROR yes\n");
     if (result == MIRROR_OK) result = cancel_reshardings(&p);
-    if (result == MIRROR_OK) result = make_writable(&p, prints);
+    if (result == MIRROR_OK) result = make_all_writable(&p, prints);
     for (uint64_t at = 0; result == MIRROR_OK && (k = next_mirror(&p, &at)) != NULL;)
         discard_staged_pages(&p, k);
     return result;

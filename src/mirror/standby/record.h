@@ -5,8 +5,9 @@
  *    u8 state (enum mirror_record_state), u64 stamp, u8 format 1, u32 first_shard, u64 cursor_sum,
  *    blob journal, body
  *
- * The body of a journal's head is u64 id, u64 size, u64 offset. The body of a keyspace's record is
- * empty in the state RECORD_IN_JOURNAL, and otherwise:
+ * The body of a journal's head is u64 id, u64 size, u64 offset, and a blob for each host (page.c).
+ * The body of a keyspace's record is empty in the state RECORD_IN_JOURNAL and if the keyspace has
+ * no positions, and otherwise:
  *
  *    blob catalog_name, blob catalog_id, i64 cut_ms, u8 flags, u32 wanted_shards, blob policy,
  *    blob carried, and for each stream: blob name, u16 first_slot, u16 last_slot, u32 epoch,

@@ -19,8 +19,8 @@ static void report_to_source(void *context)
     if (clock_ms() < r->report_due_ms) return;
     r->report_due_ms = clock_ms() + HEARTBEAT_MS;
     standby_registration_name(r->s->standby, r->s->target.cluster, name);
-    (void)feed_reader_query(&r->s->feed.reader, 5,
-                            (const char *const[]){"BACKUP", "REPORT", name, "standby", "0"});
+    feed_reader_notify(&r->s->feed.reader, 5,
+                       (const char *const[]){"BACKUP", "REPORT", name, "standby", "0"});
 }
 
 /* Returns NULL, or the scanner that has failed. */
@@ -38,6 +38,15 @@ static const struct scanner *open_scanners(struct resync *r)
     return NULL;
 }
 
+static enum mirror_result handle_failure(struct session *s, const char *keyspace,
+                                         const struct scanner *failed)
+{
+    if (!failed->is_error_permanent && ++s->standby->n_failed_comparisons < ATTEMPTS_MAX)
+        return session_fail(s, NULL, MIRROR_RETRY, "%s", failed->error);
+    mirror_print(keyspace, "all keys will be copied; %s", failed->error);
+    return MIRROR_OK;
+}
+
 enum mirror_result session_find_difference(struct session *s,
                                            const struct difference_request *request,
                                            struct difference *out)
@@ -48,15 +57,13 @@ enum mirror_result session_find_difference(struct session *s,
 
     r->s = s;
     copy_text(name, sizeof name, request->keyspace);
-    mirror_print(name, "comparing the target with the source");
+    mirror_print(name, request->skips_keys ? "copying the locks and request ids"
+                                           : "comparing the target with the source");
     const struct scanner *failed = open_scanners(r);
     if (failed == NULL) failed = difference_find(r->sides, request, out);
-    if (failed == NULL)
+    if (failed == NULL && !request->skips_keys)
         mirror_print(name, "keys that differ: %llu", (unsigned long long)out->n_keys);
-    else if (failed->is_error_permanent || ++s->standby->n_failed_comparisons >= ATTEMPTS_MAX)
-        mirror_print(name, "all keys will be copied; %s", failed->error);
-    else
-        result = session_fail(s, NULL, MIRROR_RETRY, "%s", failed->error);
+    if (failed != NULL) result = handle_failure(s, name, failed);
     for (int side = 0; side < N_SIDES; side++)
         scanner_close(&r->sides[side]);
     mem_free(&s->mem, r, sizeof *r);

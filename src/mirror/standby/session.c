@@ -169,12 +169,13 @@ static enum mirror_result reopen_session(struct standby *p, struct session *s,
 /* Removes the standby from the source's BACKUP LIST, or leaves the reason for its end there. */
 static void report_end(struct session *s, enum mirror_result result)
 {
-    char name[MIRROR_RECORD_NAME_MAX];
+    char name[MIRROR_RECORD_NAME_MAX], time[24];
     const char *const unregister[] = {"BACKUP", "UNREGISTER", name};
-    const char *const report[] = {"BACKUP", "REPORT", name, "standby", "0", s->target.error};
+    const char *const report[] = {"BACKUP", "REPORT", name, "standby", time, s->target.error};
 
     if (!s->is_feed_open || s->target.cluster[0] == 0) return;
     standby_registration_name(s->standby, s->target.cluster, name);
+    snprintf(time, sizeof time, "%lld", (long long)session_oldest_cut(s));
     if (result == MIRROR_PROMOTED)
         (void)feed_reader_query(&s->feed.reader, 3, unregister);
     else
@@ -227,12 +228,13 @@ static int run_switchover(struct standby *p, struct session *s)
     _exit(code);
 }
 
-int standby_run(const struct mirror_options *options)
+int standby_run(const struct mirror_options *options, struct cluster_link *source_link)
 {
     static struct standby p;
     static struct session s;
 
     p = (struct standby){.options = options,
+                         .source_link = source_link,
                          .is_replacing = options->may_replace,
                          .delays_switchover = options->is_switchover};
     enum mirror_result result = open_session(&p, &s);

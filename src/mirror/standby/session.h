@@ -17,6 +17,7 @@ enum {
 /* What a process remembers between its sessions. */
 struct standby {
     const struct mirror_options *options;
+    struct cluster_link *source_link; /* Open until the first session takes it over. */
     /* The names of the keyspaces that have stopped, while the others continue. */
     char stopped[CLI_ARGS_MAX][KEYSPACE_NAME_SIZE];
     uint32_t n_stopped;
@@ -31,6 +32,7 @@ struct standby {
     bool has_failed;       /* A keyspace has stopped with an error. */
     /* The switchover has not begun, so a setup must not wait for another process. */
     bool delays_switchover;
+    bool has_warned_unregistered;
     atomic_bool has_ended;
 };
 
@@ -88,8 +90,8 @@ static inline bool standby_follows_all(const struct standby *p)
 
 /* ---- session.c ---- */
 
-/* Implements mirror_run() at feature level 5. */
-int standby_run(const struct mirror_options *options);
+/* Implements mirror_run() at feature level 5. May take over the open link to the source. */
+int standby_run(const struct mirror_options *options, struct cluster_link *source_link);
 /* Runs sessions until all keyspaces have stopped. `s` is open, and is closed afterwards. */
 int standby_follow(struct standby *p, struct session *s);
 /* Returns whether the keyspace has stopped. */
@@ -172,6 +174,8 @@ bool dump_find_user(struct bytes users, struct bytes name, struct bytes *encoded
  * the keyspaces that are not loading. `time_ms` is the time of the last batch. */
 enum mirror_result session_commit(struct session *s, int64_t time_ms, bool is_cut,
                                   bool is_heartbeat);
+/* Returns the time of the oldest stored cut, or 0 if a keyspace has none. */
+int64_t session_oldest_cut(const struct session *s);
 /* Follows the source. The result is never MIRROR_OK. */
 enum mirror_result session_follow(struct session *s);
 

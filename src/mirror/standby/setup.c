@@ -20,7 +20,8 @@ struct member {
     char *policy; /* In the source's catalog, or empty. */
     enum keyspace_start start;
     bool was_writable;
-    struct difference difference; /* If it is complete, it replaces the snapshot. */
+    /* If it is complete, it replaces the snapshot. For START_CURSORS, it has no keys. */
+    struct difference difference;
 };
 
 struct setup {
@@ -53,7 +54,8 @@ static enum mirror_result fail_in_source(struct session *s, const char *error)
 static enum mirror_result open_source(struct setup *u)
 {
     struct session *s = u->s;
-    const struct cluster_feed_options options = {&u->p->options->from, &u->p->options->keyspaces};
+    const struct cluster_feed_options options = {&u->p->options->from, &u->p->options->keyspaces,
+                                                 u->p->source_link};
     const struct cluster_feed_sink sink = session_make_sink(s);
 
     s->is_feed_open = true;
@@ -164,7 +166,7 @@ static enum mirror_result check_for_writes(struct setup *u, bool *has_changed)
 {
     struct journal *j = &u->s->journal;
     const uint64_t stamp = j->head.stamp;
-    enum mirror_result result = j->home->exists ? journal_load_head(j, &j->head) : MIRROR_OK;
+    enum mirror_result result = journal_reload(j);
 
     *has_changed = j->head.stamp != stamp;
     FOR_MEMBERS(u, m)
@@ -254,12 +256,14 @@ static enum mirror_result admit_member(struct setup *u, struct member *m)
     if (result == MIRROR_OK && !m->copy->exists && u->p->has_started && u->with_default == NULL)
         return session_fail(s, m->copy->name, MIRROR_FAILED, "target: %s",
                             error_by_code(ERROR_NOKEYSPACE)->text);
-    if (result != MIRROR_FAILED || s->result == MIRROR_OK) return result;
+    const bool is_refused = result == MIRROR_FAILED && s->result != MIRROR_OK;
+    if (!is_refused && (result != MIRROR_OK || m->start != START_REPLACE || u->p->is_replacing))
+        return result;
     /* The record and the cursors were read at different times. */
     char error[sizeof s->target.error];
     memcpy(error, s->target.error, sizeof error);
     if (check_for_writes(u, &has_changed) != MIRROR_OK || !has_changed)
-        return target_set_error(&s->target, MIRROR_FAILED, "%s", error);
+        return target_set_error(&s->target, result, "%s", error);
     u->p->has_other_writer = true;
     return target_set_error(&s->target, MIRROR_RETRY, "%s", "");
 }
@@ -360,14 +364,22 @@ static bool add_compared_streams(struct setup *u, const struct difference *d)
     return true;
 }
 
-/* Version 0.3.0 copied each shard by itself, so only a cut after now includes all its changes. */
+/* Version 0.3.0 copied each shard by itself, and no locks or request ids. Those come from
+ * snapshots, and the log's older effects on them are harmless to repeat. So only a cut after those
+ * snapshots includes all changes. */
 static bool add_cursor_streams(struct setup *u, const struct followed_keyspace *k,
-                               const struct target_keyspace *copy)
+                               const struct member *m)
 {
+    const struct target_keyspace *copy = m->copy;
+    int64_t floor_ms = u->catalog.commit_ms + 1;
+    struct saved_stream scanned;
     char name[MIRROR_CURSOR_MAX + 1];
     struct mirror_cursor cursor;
     bool ok = true;
 
+    for (struct cursor in = cursor_of(buf_bytes(&m->difference.streams));
+         saved_stream_next(&in, &scanned);)
+        floor_ms = max_i64(floor_ms, scanned.position.floor_ms);
     for (const struct target_shard *s = copy->shards; ok && s < copy->shards + copy->n_shards;
          s++) {
         check(mirror_cursor_parse(bytes_of_str(s->cursor), &cursor));
@@ -377,7 +389,7 @@ static bool add_cursor_streams(struct setup *u, const struct followed_keyspace *
                                            s->first_slot,
                                            s->last_slot,
                                            find_epoch(u, cursor.name.shard),
-                                           {.id = cursor.id, .floor_ms = u->catalog.commit_ms + 1}};
+                                           {.id = cursor.id, .floor_ms = floor_ms}};
         ok = add_stream(u, k, &saved, false);
     }
     return ok;
@@ -413,8 +425,9 @@ static bool start_member(struct setup *u, const struct member *m)
     k->is_copying = starts_with_snapshot(m);
     k->is_dirty = true;
     if (u->with_default != NULL) carried_set(&u->s->carried, CATALOG_KEYSPACE, name, true);
-    if (m->difference.is_complete) return add_compared_streams(u, &m->difference);
-    return k->is_copying ? add_snapshot_streams(u, k) : add_cursor_streams(u, k, m->copy);
+    if (m->start == START_CURSORS) return add_cursor_streams(u, k, m);
+    return m->difference.is_complete ? add_compared_streams(u, &m->difference)
+                                     : add_snapshot_streams(u, k);
 }
 
 /* A keyspace that the source has created since the stored cut starts when the catalog reaches
@@ -468,12 +481,18 @@ static enum mirror_result find_difference(struct setup *u, struct member *m)
     struct buf streams = buf_new(&u->s->mem);
     struct difference_request request = {.keyspace = bytes_of_str(m->copy->name),
                                          .is_leaderless = !m->copy->has_leader,
+                                         .skips_keys = m->start == START_CURSORS,
                                          .bytes_max = DIFFERENCE_BYTES_MAX - u->difference_bytes};
-    enum mirror_result result = MIRROR_OK;
+    /* The difference is wrong if the target is promoted and written before it is committed. */
+    enum mirror_result result = request.skips_keys ? MIRROR_OK
+                                                   : target_ensure_stamp(&u->s->target, m->copy,
+                                                                         (uint64_t)u->s->id << 32);
 
-    if (list_snapshot_streams(u, request.keyspace, &streams) && streams.len > 0) {
+    if (result == MIRROR_OK && list_snapshot_streams(u, request.keyspace, &streams) &&
+        streams.len > 0) {
         request.streams = buf_bytes(&streams);
         result = session_find_difference(u->s, &request, &m->difference);
+        if (!d->is_complete) m->start = START_REPLACE;
     }
     u->difference_bytes = min_u64(u->difference_bytes + d->deletes.len + d->effects.len,
                                   DIFFERENCE_BYTES_MAX);
@@ -486,7 +505,9 @@ static enum mirror_result find_differences(struct setup *u)
     enum mirror_result result = MIRROR_OK;
 
     FOR_MEMBERS(u, m)
-    if (result == MIRROR_OK && m->start == START_REPLACE && m->copy->has_keys && !must_recreate(m))
+    if (result == MIRROR_OK &&
+        (m->start == START_CURSORS ||
+         (m->start == START_REPLACE && m->copy->has_keys && !must_recreate(m))))
         result = find_difference(u, m);
     if (result == MIRROR_OK) u->p->n_failed_comparisons = 0;
     return result;
@@ -589,6 +610,9 @@ static enum mirror_result prepare_target(struct setup *u)
     if (result == MIRROR_OK) result = session_commit(s, 0, false, false);
     if (result != MIRROR_OK) return result;
     plan_preparation(u, START_REPLACE);
+    FOR_MEMBERS(u, m)
+    if (m->start == START_CURSORS)
+        buf_put(&s->journal.plan, m->difference.effects.at, m->difference.effects.len);
     s->is_staging = s->journal.plan.len > 0;
     for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;)
         if (k->is_copying || !u->p->is_standing_by)

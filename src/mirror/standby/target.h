@@ -34,6 +34,9 @@ struct target_keyspace {
     /* For transaction.c. */
     bool is_touched;
     struct buf next_stored;
+    uint64_t fetched_ms; /* When `policy` was fetched. */
+    /* For page.c. */
+    bool has_searched_for_host, has_warned_of_regions;
 };
 
 struct target {
@@ -100,6 +103,8 @@ enum mirror_result target_get(struct target *t, struct bytes name, struct target
  * record if the keyspace still exists. Sets *has_moved if its shards or its database have
  * changed. */
 enum mirror_result target_refresh(struct target *t, struct target_keyspace *k, bool *has_moved);
+/* Fetches the options of an existing keyspace again, unless they are less than a second old. */
+enum mirror_result target_refresh_options(struct target *t, struct target_keyspace *k);
 /* Fetches all keyspaces that are not in the cache. */
 enum mirror_result target_get_all(struct target *t);
 /* Iterates over the existing keyspaces in the cache. Start with *at set to 0. */
@@ -107,6 +112,9 @@ struct target_keyspace *target_next(const struct target *t, uint64_t *at);
 /* Replaces the cached record with the stored one. Sets *has_changed if its stamp differs. */
 enum mirror_result target_reload_record(struct target *t, struct target_keyspace *k,
                                         bool *has_changed);
+/* Gives the keyspace a record with a stamp, if it has none. Every later promotion then changes the
+ * record, and so makes the next transaction fail. */
+enum mirror_result target_ensure_stamp(struct target *t, struct target_keyspace *k, uint64_t stamp);
 /* Writes the name of the keyspace's record to `out`, and returns the record's database. */
 uint8_t target_record_name(const struct target *t, const struct target_keyspace *k,
                            char out[MIRROR_RECORD_NAME_MAX]);

@@ -8,6 +8,8 @@
 #include "mirror/standby/options.h"
 #include "mirror/standby/target.h"
 
+enum { OPTIONS_FRESH_MS = 1000 };
+
 static enum mirror_result set_unexpected(struct target *t, const char *command)
 {
     return target_set_error(t, MIRROR_FAILED, "target: unexpected reply to %s", command);
@@ -63,6 +65,7 @@ static enum mirror_result fetch_options(struct target *t, struct target_keyspace
     if (result != MIRROR_OK) return result;
     if (!policy_from_keyspace_info(t->reply, &k->policy)) return set_unexpected(t, "KEYSPACE INFO");
     buf_put_u8(&k->policy, 0);
+    k->fetched_ms = clock_ms();
     k->is_mirror = row_get_text(t->reply, "mirror").len > 0;
     k->is_resharding = row_get_text(t->reply, "reshard_phase").len > 0;
     k->has_leader = options_have_leader((const char *)k->policy.at);
@@ -91,7 +94,8 @@ static enum mirror_result fetch_leaderless_shards(struct target *t, struct targe
     return result;
 }
 
-static enum mirror_result fetch_cursors(struct target *t, struct target_keyspace *k)
+/* Keeps the cached cursors of unchanged shards, unless `replaces` is set. */
+static enum mirror_result fetch_cursors(struct target *t, struct target_keyspace *k, bool replaces)
 {
     const enum mirror_result result = target_call(
         t, -1, WORDS(BYTES_OF("MIRROR"), BYTES_OF("STATUS"), bytes_of_str(k->name)));
@@ -108,7 +112,7 @@ static enum mirror_result fetch_cursors(struct target *t, struct target_keyspace
     for (uint32_t i = 0; i < t->reply->n; i++, row += row->span) {
         k->has_keys |= row_get_count(row, "keys") > 0;
         k->was_written |= row_get_count(row, "written") > 0;
-        if (!has_moved) continue;
+        if (!has_moved && !replaces) continue;
         copy_text(k->shards[i].name, MIRROR_NAME_MAX, row_get_text(row, "name"));
         copy_text(k->shards[i].cursor, MIRROR_CURSOR_MAX + 1, row_get_text(row, "cursor"));
     }
@@ -143,6 +147,30 @@ enum mirror_result target_reload_record(struct target *t, struct target_keyspace
     return MIRROR_OK;
 }
 
+enum mirror_result target_ensure_stamp(struct target *t, struct target_keyspace *k, uint64_t stamp)
+{
+    char name[MIRROR_RECORD_NAME_MAX];
+    const uint8_t database = target_record_name(t, k, name);
+    const enum mirror_record_state state = k->record.state;
+    struct buf value = buf_new(&t->mem);
+    bool has_changed = false;
+
+    if (k->record.stamp != 0) return MIRROR_OK;
+    mirror_record_encode(&value,
+                         &(struct mirror_record){state == RECORD_NONE ? RECORD_AT_CUT : state,
+                                                 stamp, .first_shard = k->first_shard});
+    enum mirror_result result = target_call(t, database,
+                                            WORDS(BYTES_OF("MIRROR"), BYTES_OF("STORE"),
+                                                  bytes_of_str(name), buf_bytes(&value),
+                                                  buf_bytes(&k->stored)));
+    buf_free(&value);
+    if (result == MIRROR_OK || mirror_has_target_changed(&t->refusal))
+        result = target_reload_record(t, k, &has_changed);
+    return result == MIRROR_OK && k->record.stamp != stamp
+               ? target_set_error(t, MIRROR_RETRY, "%s", "")
+               : result;
+}
+
 static void forget_keyspace(struct target *t, struct target_keyspace *k)
 {
     replace_shards(t, k, 0);
@@ -160,8 +188,11 @@ enum mirror_result target_refresh(struct target *t, struct target_keyspace *k, b
     enum mirror_result result = fetch_options(t, k);
 
     if (result == MIRROR_OK)
-        result = k->has_leader ? fetch_cursors(t, k) : fetch_leaderless_shards(t, k);
+        result = k->has_leader ? fetch_cursors(t, k, false) : fetch_leaderless_shards(t, k);
     if (result == MIRROR_OK && !existed) result = target_reload_record(t, k, &has_changed);
+    /* The cursors must not be older than the record. If they are newer, the record shows that. */
+    if (result == MIRROR_OK && !existed && k->has_leader && k->record.state != RECORD_NONE)
+        result = fetch_cursors(t, k, true);
     k->exists |= result == MIRROR_OK;
     if (result == MIRROR_FAILED && has_error_code(&t->refusal, "NOKEYSPACE")) {
         forget_keyspace(t, k);
@@ -169,6 +200,15 @@ enum mirror_result target_refresh(struct target *t, struct target_keyspace *k, b
     }
     *has_moved |= k->first_shard != first_shard || k->database != database;
     return result;
+}
+
+enum mirror_result target_refresh_options(struct target *t, struct target_keyspace *k)
+{
+    bool has_moved = false;
+
+    if (!k->exists || clock_ms() < k->fetched_ms + OPTIONS_FRESH_MS) return MIRROR_OK;
+    const enum mirror_result result = fetch_options(t, k);
+    return result == MIRROR_FAILED ? target_refresh(t, k, &has_moved) : result;
 }
 
 static enum mirror_result get_keyspace(struct target *t, struct bytes name,

@@ -13,6 +13,8 @@
 
 #define REPLICA_WAIT_MS "200"
 
+enum { ATTEMPTS_BEFORE_GIVING_UP = 3 };
+
 struct attempt {
     struct journal *j;
     struct target *t;
@@ -228,23 +230,49 @@ static void add_keyspace(struct attempt *a, struct target_keyspace *k,
     add_store(a, database, name, buf_bytes(&k->next_stored), k->record.state, k->record.stamp);
 }
 
+static void add_pages(struct attempt *a, const struct target_keyspace *k, struct bytes value)
+{
+    char name[MIRROR_RECORD_NAME_MAX];
+
+    pipeline_select(a->t, &a->multi, k->database);
+    for (uint64_t i = 0; i < a->x->n_pages; i++)
+        pipeline_add(&a->multi,
+                     WORDS(BYTES_OF("MIRROR"), BYTES_OF("STORE"),
+                           journal_page_name(a->j, k, a->x->first_page + i, name), value));
+}
+
+/* Stores the parts of a new page, or deletes the parts of the deleted pages from all hosts. */
+static enum mirror_result add_parts(struct attempt *a)
+{
+    const bool deletes = a->x->n_pages > 0 && a->x->page.len == 0;
+    struct cursor in = cursor_of(deletes ? buf_bytes(&a->j->hosts) : a->x->parts);
+    struct bytes name, value = BYTES_OF("");
+    struct target_keyspace *host;
+
+    while (get_blob(&in, &name) && (deletes || get_blob(&in, &value))) {
+        const enum mirror_result result = target_get(a->t, name, &host);
+        if (result != MIRROR_OK) return result;
+        if (!host->exists || !host->has_leader) continue;
+        host->is_touched = true;
+        add_pages(a, host, value);
+    }
+    return MIRROR_OK;
+}
+
 static void add_head_and_pages(struct attempt *a)
 {
     const struct journal *j = a->j;
     const struct journal_head *head = &a->x->head;
     struct buf value = buf_new(&a->t->mem);
-    char name[MIRROR_RECORD_NAME_MAX];
 
     mirror_record_encode(&value, &(struct mirror_record){.state = head->state, .stamp = a->stamp});
     buf_put_u64(&value, head->id);
     buf_put_u64(&value, head->size);
     buf_put_u64(&value, head->offset);
+    if (head->size > 0) buf_put(&value, j->hosts.at, j->hosts.len);
     add_store(a, j->home->database, j->name, buf_bytes(&value), j->head.state, j->head.stamp);
     buf_free(&value);
-    for (uint64_t i = 0; i < a->x->n_pages; i++)
-        pipeline_add(&a->multi,
-                     WORDS(BYTES_OF("MIRROR"), BYTES_OF("STORE"),
-                           journal_page_name(j, a->x->first_page + i, name), a->x->page));
+    add_pages(a, j->home, a->x->page);
 }
 
 static void add_operation(struct attempt *a, struct target_keyspace *k, const struct operation *op)
@@ -274,8 +302,10 @@ static enum mirror_result build_attempt(struct attempt *a)
     if (!MUTATED(tool_mutant == MUTANT_standby_splits_cut))
         pipeline_add(&a->multi, WORDS(BYTES_OF("MULTI")));
     add_head_and_pages(a);
+    enum mirror_result result = add_parts(a);
+    if (result != MIRROR_OK) return result;
     for (struct cursor in = cursor_of(a->x->plan); plan_next(&in, &op);) {
-        const enum mirror_result result = target_get(a->t, op.keyspace, &k);
+        result = target_get(a->t, op.keyspace, &k);
         if (result != MIRROR_OK) return result;
         if (k->is_mirror)
             add_operation(a, k, &op);
@@ -410,7 +440,7 @@ enum mirror_result transaction_run(struct journal *j, struct transaction *x)
     bool is_applied = false;
     uint64_t sent_ms = 0;
 
-    while (result == MIRROR_OK && !is_applied && !x->is_misfit) {
+    for (uint32_t n = 1; result == MIRROR_OK && !is_applied && !x->is_misfit; n++) {
         struct attempt a = {
             j, j->target, x, stamp, pipeline_new(j->target), pipeline_new(j->target), false};
         result = build_attempt(&a);
@@ -422,6 +452,10 @@ enum mirror_result transaction_run(struct journal *j, struct transaction *x)
             if (!is_applied) result = explain_failure(&a, result, &is_applied);
         }
         end_attempt(&a, is_applied);
+        x->has_given_up = x->may_give_up && !is_applied &&
+                          (result == MIRROR_FAILED ||
+                           (result == MIRROR_OK && n == ATTEMPTS_BEFORE_GIVING_UP));
+        if (x->has_given_up) return MIRROR_OK;
         if (result == MIRROR_OK && !is_applied) result = check_still_fits(j, x);
     }
     if (!is_applied) return result;

@@ -112,6 +112,8 @@ static enum error_code fence_record(struct shard *s, const struct command_call *
         if (item.value.at[0] == RECORD_IN_JOURNAL) return ERROR_MIRROR_JOURNAL;
         memcpy(value, item.value.at, item.value.len);
     }
+    if (item.value.len >= 1 + sizeof(uint64_t) && value[0] == RECORD_PROMOTED)
+        store_u32le(value + 1, load_u32le(value + 1) + 1);
     value[0] = RECORD_PROMOTED;
     emit_item(s, &item, (struct bytes){value, max_u64(item.value.len, 1)});
     return ERROR_NONE;

@@ -8,6 +8,7 @@
  *
  *  M10 A promotion first marks the keyspace's record as promoted, and fails if the record says that
  *      the keys are not a whole cut. Each transaction of a mirror process compares that record.
+ *      If the record is already marked, the promotion increments the u32 after the first byte.
  *
  * A record is divided into system items. Each item but the last has SYSTEM_VALUE_MAX bytes:
  *

@@ -47,8 +47,9 @@ static bool call_once(struct console *c, const char *text)
         console_wait(c, 1);
 
     const struct bytes reply = buf_bytes(&c->reply);
-    return reply.len > 0 && (reply.at[0] != '-' || bytes_start_with(reply, "-ERR ") ||
-                             bytes_start_with(reply, "-NOKEYSPACE "));
+    return reply.len > 0 &&
+           (reply.at[0] != '-' || bytes_start_with(reply, "-ERR ") ||
+            bytes_start_with(reply, "-DONE ") || bytes_start_with(reply, "-NOKEYSPACE "));
 }
 
 struct bytes console_call(struct console *c, const char *format, ...)

@@ -14,7 +14,8 @@ struct console {
 /* Returns a console for a cluster. The console is never freed. */
 struct console *console_new(struct world *cluster);
 /* Sends inline commands, separated by "\r\n", and returns the last reply, which is valid until the
- * next call. Repeats the commands after any error but ERR and NOKEYSPACE, or a lost connection. */
+ * next call. Repeats the commands after a lost connection, and after any error but ERR, DONE and
+ * NOKEYSPACE. */
 struct bytes console_call(struct console *c, const char *format, ...) PRINTF_LIKE(2, 3);
 /* Runs the simulation for this long. */
 void console_wait(struct console *c, uint64_t ms);

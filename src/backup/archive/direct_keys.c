@@ -5,14 +5,32 @@
 #include <sys/mman.h>
 
 #include "base/hash.h"
+#include "host/os/entropy.h"
 
 enum {
-    COUNTS_BYTES = 64 << 20,
+    STATES_BYTES = 32 << 20,
+    LAST_EFFECTS_MAX = 2 << 20,
+    LAST_EFFECT_PROBES = 8,
     FILES_MAX = 64, /* Each open file has buffers. Further keyspaces have no direct keys. */
     BUFFER_BYTES = 256 << 10,
     BATCH_EFFECTS = 32,
-    SEEN_ONCE = 1,
-    SEEN_AGAIN = 2,
+};
+
+enum key_state {
+    KEY_UNSEEN = 0,
+    KEY_SINGLE,   /* The hash has one effect, which is plain. */
+    KEY_REPEATED, /* The hash has several effects, which are all plain. */
+    KEY_STORED,   /* The keys with this hash go through the store. */
+};
+
+struct last_effect {
+    uint64_t fingerprint; /* A second hash, of the key and its keyspace. */
+    uint64_t number;      /* 0 in a free element. */
+};
+
+struct key_tables {
+    uint8_t states[STATES_BYTES]; /* Two bits for each hash. */
+    struct last_effect last_effects[LAST_EFFECTS_MAX];
 };
 
 /* Up to the entry `n_entries`, the keys in these hash slots must be in the store. */
@@ -30,21 +48,15 @@ struct direct_keyspace {
     uint64_t file_bytes;
 };
 
-/* The two bits that count the effects of a key. */
-struct key_count {
-    uint8_t *byte;
-    unsigned shift;
-};
-
-/* Almost every access to a count misses the CPU's cache. So effects are decoded in batches, whose
- * counts are fetched concurrently. */
+/* Almost every access to a state misses the CPU's cache. So effects are decoded in batches, whose
+ * states are fetched concurrently. */
 struct effect_batch {
     struct cursor in;
     size_t n;
     struct batched_effect {
         struct effect effect;
         struct bytes encoded;
-        struct key_count count;
+        uint64_t hash, number;
     } at[BATCH_EFFECTS];
 };
 
@@ -54,12 +66,14 @@ static const struct log_index placeholder_index = {1};
 void direct_keys_init(struct direct_keys *d, struct backup_dir *dir, uint32_t n_keyspaces,
                       uint32_t first_shard)
 {
-    void *counts = mmap(NULL, COUNTS_BYTES, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1,
-                        0);
+    void *tables = mmap(NULL, sizeof *d->tables, PROT_READ | PROT_WRITE,
+                        MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
 
-    if (counts != MAP_FAILED) (void)madvise(counts, COUNTS_BYTES, MADV_HUGEPAGE);
+    if (tables != MAP_FAILED) (void)madvise(tables, sizeof *d->tables, MADV_HUGEPAGE);
     *d = (struct direct_keys){.dir = dir,
-                              .counts = counts != MAP_FAILED ? counts : NULL,
+                              .tables = tables != MAP_FAILED ? tables : NULL,
+                              .seed = entropy_u64(),
+                              .skips_replaced_effects = n_keyspaces <= FILES_MAX,
                               .keyspaces = mem_alloc(dir->mem, n_keyspaces * sizeof *d->keyspaces),
                               .n_keyspaces = n_keyspaces,
                               .first_shard = first_shard,
@@ -78,20 +92,48 @@ void direct_keys_free(struct direct_keys *d)
     }
     mem_free(d->dir->mem, d->keyspaces, d->n_keyspaces * sizeof *d->keyspaces);
     buf_free(&d->other_effects);
-    if (d->counts != NULL) munmap(d->counts, COUNTS_BYTES);
+    if (d->tables != NULL) munmap(d->tables, sizeof *d->tables);
 }
 
-/* The keyspace is not part of the hash, because ADOPT moves keys. */
-static struct key_count find_count(const struct direct_keys *d, struct bytes key)
-{
-    const uint64_t hash = hash64(key);
+/* ---- the tables ---- */
 
-    return (struct key_count){&d->counts[hash / 4 % COUNTS_BYTES], 2 * (unsigned)(hash % 4)};
+/* The keyspace is not part of the hash, because ADOPT moves keys. */
+static uint8_t *state_byte(const struct direct_keys *d, uint64_t hash)
+{
+    return &d->tables->states[hash / 4 % STATES_BYTES];
+}
+
+static enum key_state get_state(const struct direct_keys *d, uint64_t hash)
+{
+    return (enum key_state)(*state_byte(d, hash) >> 2 * (hash % 4) & 3);
+}
+
+/* A state only increases. */
+static void raise_state(const struct direct_keys *d, uint64_t hash, enum key_state state)
+{
+    const enum key_state old = get_state(d, hash);
+
+    if (state > old) *state_byte(d, hash) ^= (uint8_t)((old ^ state) << 2 * (hash % 4));
+}
+
+/* Returns the key's element, or else a free one for the key, or else NULL. Elements are never
+ * freed, so a key that has once found no space never gets an element. */
+static struct last_effect *find_last_effect(const struct direct_keys *d, uint32_t keyspace,
+                                            const struct batched_effect *b)
+{
+    const uint64_t fingerprint = hash64_seed(b->effect.key, d->seed + keyspace);
+
+    for (uint64_t i = 0; d->skips_replaced_effects && i < LAST_EFFECT_PROBES; i++) {
+        struct last_effect *last =
+            &d->tables->last_effects[((b->hash >> 32) + i) % LAST_EFFECTS_MAX];
+        if (last->number == 0) last->fingerprint = fingerprint;
+        if (last->fingerprint == fingerprint) return last;
+    }
+    return NULL;
 }
 
 /* Decodes the next effects of batch->in, which reads `effects`. Returns false if there are none. */
-static bool decode_batch(const struct direct_keys *d, struct bytes effects,
-                         struct effect_batch *batch)
+static bool decode_batch(struct direct_keys *d, struct bytes effects, struct effect_batch *batch)
 {
     for (batch->n = 0; batch->n < BATCH_EFFECTS; batch->n++) {
         struct batched_effect *b = &batch->at[batch->n];
@@ -101,18 +143,32 @@ static bool decode_batch(const struct direct_keys *d, struct bytes effects,
         batch->in = in;
         b->encoded = (struct bytes){effects.at + effects.len - remaining,
                                     remaining - cursor_remaining(&in)};
-        b->count = find_count(d, b->effect.key);
-        __builtin_prefetch(b->count.byte);
+        b->hash = hash64(b->effect.key);
+        b->number = ++d->n_effects;
+        __builtin_prefetch(state_byte(d, b->hash));
     }
     return batch->n > 0;
 }
 
 /* ---- the first pass ---- */
 
-static void increase_count(struct key_count c)
+static bool is_plain(const struct effect *e)
 {
-    *c.byte |= (uint8_t)(((*c.byte >> c.shift & SEEN_ONCE) != 0 ? SEEN_AGAIN : SEEN_ONCE)
-                         << c.shift);
+    if (e->field.len > 0 || e->meta.len > 0) return false;
+    if (e->kind == EFFECT_DELETE) return (e->flags & ~(EFFECT_EXPIRED | EFFECT_EVICTED)) == 0;
+    return e->kind == EFFECT_PUT && e->type == ITEM_STRING && (e->flags & ~EFFECT_CREATED) == 0 &&
+           e->value.len <= BACKUP_PIECE_BYTES;
+}
+
+static void count_plain_effect(struct direct_keys *d, uint32_t keyspace,
+                               const struct batched_effect *b)
+{
+    const enum key_state state = get_state(d, b->hash);
+
+    raise_state(d, b->hash, state == KEY_UNSEEN ? KEY_SINGLE : KEY_REPEATED);
+    if (state == KEY_UNSEEN || state == KEY_STORED) return;
+    struct last_effect *last = find_last_effect(d, keyspace, b);
+    if (last != NULL) last->number = b->number;
 }
 
 void direct_keys_require_store(struct direct_keys *d, uint32_t keyspace, uint32_t first_slot,
@@ -136,43 +192,61 @@ void direct_keys_count(struct direct_keys *d, uint32_t keyspace, struct bytes ef
                        uint32_t first_slot, uint32_t last_slot)
 {
     struct effect_batch batch;
+    bool has_flushed = false; /* The second pass sends all of such an entry to the store. */
 
     d->n_entries++;
-    for (batch.in = cursor_of(effects); d->counts != NULL && decode_batch(d, effects, &batch);) {
+    for (batch.in = cursor_of(effects); d->tables != NULL && decode_batch(d, effects, &batch);) {
         for (const struct batched_effect *b = batch.at; b < batch.at + batch.n; b++) {
+            has_flushed |= b->effect.kind == EFFECT_FLUSH;
             if (b->effect.kind == EFFECT_FLUSH)
                 direct_keys_require_store(d, keyspace, first_slot, last_slot);
+            else if (is_plain(&b->effect) && !has_flushed)
+                count_plain_effect(d, keyspace, b);
             else
-                increase_count(b->count);
-            if (b->effect.kind == EFFECT_RENAME) increase_count(find_count(d, b->effect.value));
+                raise_state(d, b->hash, KEY_STORED);
+            if (b->effect.kind == EFFECT_RENAME)
+                raise_state(d, hash64(b->effect.value), KEY_STORED);
         }
     }
 }
 
 /* ---- the second pass ---- */
 
+enum effect_destination { TO_STORE = 1, TO_FILE, TO_NOWHERE };
+
 void direct_keys_rewind(struct direct_keys *d)
 {
-    d->n_entries = 0;
+    d->n_entries = d->n_effects = 0;
 }
 
-static bool is_direct(const struct direct_keys *d, const struct direct_keyspace *k,
-                      const struct batched_effect *b)
+/* Returns whether a flush or an ADOPT, in the current entry or a later one, covers the key. */
+static bool is_in_stored_slot(const struct direct_keys *d, const struct direct_keyspace *k,
+                              struct bytes key)
 {
     const struct stored_slots *stored = (const void *)k->stored.at;
-    const struct effect *e = &b->effect;
 
-    if (e->kind != EFFECT_PUT || e->type != ITEM_STRING || (e->flags & ~EFFECT_CREATED) != 0 ||
-        e->field.len > 0 || e->meta.len > 0 || e->value.len > BACKUP_PIECE_BYTES)
-        return false;
-    if ((*b->count.byte >> b->count.shift & SEEN_AGAIN) != 0) return false;
-    if (d->n_entries > k->n_stored_entries) return true;
-    const uint16_t slot = key_slot(e->key);
+    if (d->n_entries > k->n_stored_entries) return false;
+    const uint16_t slot = key_slot(key);
     for (size_t i = 0; i < k->stored.len / sizeof *stored; i++)
         if (d->n_entries <= stored[i].n_entries && stored[i].first <= slot &&
             slot <= stored[i].last)
-            return false;
-    return true;
+            return true;
+    return false;
+}
+
+static enum effect_destination choose_destination(const struct direct_keys *d, uint32_t keyspace,
+                                                  const struct batched_effect *b)
+{
+    const enum key_state state = get_state(d, b->hash);
+
+    if (state == KEY_STORED || !is_plain(&b->effect)) return TO_STORE;
+    const bool is_live = b->effect.kind == EFFECT_PUT &&
+                         !is_in_stored_slot(d, &d->keyspaces[keyspace], b->effect.key);
+    if (state == KEY_SINGLE) return is_live ? TO_FILE : TO_STORE;
+    const struct last_effect *last = find_last_effect(d, keyspace, b);
+    if (last == NULL || last->number == 0) return TO_STORE;
+    /* No key moves, so a stored slot means that a later flush deletes the key. */
+    return last->number == b->number && is_live ? TO_FILE : TO_NOWHERE;
 }
 
 static bool write_records(struct direct_keys *d, struct direct_keyspace *k)
@@ -206,15 +280,16 @@ bool direct_keys_write(struct direct_keys *d, uint32_t keyspace, struct bytes *e
     struct effect_batch batch;
 
     d->n_entries++;
-    if (d->counts == NULL || keyspace >= d->n_keyspaces ||
+    if (d->tables == NULL || keyspace >= d->n_keyspaces ||
         (d->keyspaces[keyspace].file == NULL && d->n_files == FILES_MAX))
         return true;
     d->other_effects.len = 0;
     for (batch.in = cursor_of(*effects); decode_batch(d, *effects, &batch);) {
         for (const struct batched_effect *b = batch.at; b < batch.at + batch.n; b++) {
             const size_t start = (size_t)(b->encoded.at - effects->at);
-            if (!is_direct(d, &d->keyspaces[keyspace], b)) continue;
-            if (!write_key(d, keyspace, &b->effect)) return false;
+            const enum effect_destination destination = choose_destination(d, keyspace, b);
+            if (destination == TO_STORE) continue;
+            if (destination == TO_FILE && !write_key(d, keyspace, &b->effect)) return false;
             buf_put(&d->other_effects, effects->at + n_handled, start - n_handled);
             n_handled = start + b->encoded.len;
         }

@@ -2,20 +2,29 @@
 /* Lets a restore write most strings directly to shard files, because the temporary store of
  * replay.h is several times slower than loading the keys into a cluster.
  *
- * A key is *direct* if only one effect of the whole replay names it, that effect sets a short
- * string, and no later flush or ADOPT covers the key's hash slot. A first pass over the entries
- * counts the effects by the hash of their key, in a table of a fixed size. A collision only sends
- * both keys through the store. The second pass must see the same entries in the same order. */
+ * A *plain* effect sets a short string or deletes a string, so it does not depend on earlier
+ * effects. A key is *direct* if all its effects are plain, and only the last of them is written.
+ * A first pass over the entries finds those keys with two tables of a fixed size:
+ *
+ *  - `states` has the enum key_state of each hash. Keys with the same hash share a state.
+ *  - `last_effects` has the number of the last effect of each key that is KEY_REPEATED. A key that
+ *    does not fit goes through the store.
+ *
+ * The second pass must see the same entries in the same order. */
 #pragma once
 
 #include "backup/backup_dir.h"
 
 struct direct_keys {
     struct backup_dir *dir;
-    uint8_t *counts; /* Two bits for each hash: seen once, and seen again. */
+    struct key_tables *tables; /* NULL if there is no memory for them. */
+    uint64_t seed;
+    /* Clear this before the first pass if keys will move between keyspaces. Only keys with a single
+     * effect are then direct. */
+    bool skips_replaced_effects;
     struct direct_keyspace *keyspaces;
     uint32_t n_keyspaces, n_files, first_shard;
-    uint64_t n_entries; /* In the current pass. */
+    uint64_t n_entries, n_effects; /* In the current pass. */
     struct buf other_effects;
 };
 

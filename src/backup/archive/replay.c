@@ -13,14 +13,14 @@
 #include "store/disk/export.h"
 
 enum {
-    MEMTABLE_BYTES_MAX = 16 << 20, /* All stores are written to disk at this size. */
+    MEMTABLE_BYTES_MAX = 128 << 20, /* All stores are written to disk at this size. */
     MEMORY_CHECK_INTERVAL_BYTES = 1 << 20,
     /* Estimated memory use of one effect, which may change a whole page. */
     EFFECT_COST_BYTES = 4096,
     FLUSH_BATCH_KEYS = 4096,
     MOVE_CHUNK_BYTES = 1 << 20,
     POSITION_SLOT_SHIFT = 48,
-    ENGINE_MEMORY_BYTES = 32 << 20,
+    ENGINE_MEMORY_BYTES = 128 << 20,
 };
 
 static const struct term placeholder_term = {1};

@@ -294,6 +294,7 @@ bool segment_replay_run(const struct restore_plan *plan, struct archive_replay *
     struct direct_keys direct;
 
     direct_keys_init(&direct, replay->dir, m->n_keyspaces, replay->first_shard + replay->n_stores);
+    direct.skips_replaced_effects &= plan->adoptions.len == 0;
     bool ok = run_pass(plan, replay, &direct, true);
     direct_keys_rewind(&direct);
     ok = ok && run_pass(plan, replay, &direct, false) &&

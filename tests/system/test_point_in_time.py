@@ -366,6 +366,47 @@ def test_keys_with_a_single_write_obey_later_flushes_and_renames(source, tmp_pat
         assert restored(source, path, "cold", time_ms) == expected
 
 
+def test_overwritten_strings_are_restored(source, tmp_path):
+    path, rng, states = tmp_path / "backup", random.Random(2), []
+    forms = ["SET {} {}"] * 6 + [f"SET {{}} {{}} PXAT {FAR_MS}", "DEL {}", "DEL {}"]
+
+    def change(keys, forms):
+        write(source, *(rng.choice(forms).format(f"hot:{rng.choice(keys)}", i) for i in range(100)))
+
+    write(source, "KEYSPACE CREATE hot MODE raft SHARDS 2")
+    change(range(10), forms)
+    with Follower(source, path, "--keyspace", "hot") as follower:
+        follower.wait_past(0)
+        for has_flush in False, True, False:
+            change(range(40), forms)
+            if has_flush:
+                write(source, "KEYSPACE FLUSH hot")
+            change(range(30, 50), forms * 3 + ["APPEND {} {}", "PERSIST {}"])
+            states.append((moment(source), contents(source, "hot")))
+        follower.wait_past(states[-1][0])
+    for time_ms, expected in states:
+        assert restored(source, path, "hot", time_ms) == expected
+
+
+def test_equal_key_names_in_two_databases_are_restored(make_cluster, tmp_path):
+    server, target, path = make_cluster(1)[0], make_cluster(1)[0], tmp_path / "backup"
+    with Follower(server, path) as follower:
+        follower.wait_past(0)
+        write(server, "SET a 1", "SET a 2", "SET b 1", "SELECT 1", "SET a 3", "SET b 2", "DEL b")
+        follower.wait_past(moment(server))
+    assert restore(target, path).returncode == 0
+    with target.conn() as c:
+        assert c("MGET", "a", "b") == [b"2", b"1"]
+        assert c("SELECT", 1) == "OK" and c("MGET", "a", "b") == [b"3", None]
+
+
+def test_a_refused_registration_is_printed(make_cluster, tmp_path):
+    server = make_cluster(1)[0]
+    write(server, *(f"BACKUP REPORT {i} backup 0" for i in range(16)))
+    with Follower(server, tmp_path / "backup") as follower:
+        wait_until(lambda: "too many registered" in follower.output(), PATIENCE_S)
+
+
 def test_an_ordinary_backup_is_restored_under_another_name(source, tmp_path):
     write(source, "KEYSPACE CREATE once MODE raft SHARDS 2", "SET {once:1}a 1", "SET bare 1",
           ("RPUSH", "once:list", *range(5000)), ("SET", "once:large", b"x" * 300000))

@@ -54,6 +54,7 @@ struct continuous_backup {
     bool is_damaged;       /* That generation has a corrupt or missing segment. */
     uint64_t retry_due_ms, repair_due_ms, report_due_ms, claim_due_ms;
     bool should_retry;     /* A generation has begun, so failures to begin another are retried. */
+    bool is_report_refused;
     bool has_store_failed; /* Writing a segment has failed. */
 };
 
@@ -117,10 +118,15 @@ static void report_to_cluster(struct continuous_backup *f, const char *problem)
     while (strlen(name) > REPORT_NAME_MAX || (name[0] & 0xc0) == 0x80) /* Keeps the UTF-8 valid. */
         name++;
     snprintf(time, sizeof time, "%lld", (long long)f->reported_span.to_ms);
-    backup_source_notify(&f->source, 7,
-                         (const char *const[]){"BACKUP", "REPORT", name, "backup", time,
-                                               problem != NULL ? problem : "",
-                                               recent_warning(warning)});
+    const bool is_refused = !backup_source_notify(
+        &f->source, 7,
+        (const char *const[]){"BACKUP", "REPORT", name, "backup", time,
+                              problem != NULL ? problem : "", recent_warning(warning)});
+    if (is_refused && !f->is_report_refused)
+        print_problem(
+            "warning: the servers keep no logs for this backup, and status does not show it: %s",
+            f->source.link.error);
+    f->is_report_refused = is_refused;
 }
 
 static const char *current_problem(const struct continuous_backup *f)

@@ -67,8 +67,12 @@ bool backup_source_open(struct backup_source *s, const struct cli_target *target
     return false;
 }
 
-void backup_source_notify(struct backup_source *s, int n, const char *const *args)
+bool backup_source_notify(struct backup_source *s, int n, const char *const *args)
 {
     s->link.timeout_ms = NOTIFY_TIMEOUT_MS;
-    end_call(s, link_reconnect(&s->link) && link_call_checked(&s->link, n, args) != NULL);
+    const bool ok = link_reconnect(&s->link) && link_call_checked(&s->link, n, args) != NULL;
+    const bool is_refused = !ok && s->link.is_open && !is_transient_error(s->link.client.values);
+
+    end_call(s, ok);
+    return !is_refused;
 }

@@ -17,5 +17,6 @@ MUST_USE bool backup_source_open(struct backup_source *s, const struct cli_targe
 /* Finds a server of the same cluster that replies, and reads the feature level. Returns false, with
  * the reason in link.error, on failure. */
 MUST_USE bool backup_source_refresh(struct backup_source *s);
-/* Sends a command to one server, and ignores the result. */
-void backup_source_notify(struct backup_source *s, int n, const char *const *args);
+/* Sends a command to one server. Returns false, with the reason in link.error, only if the server
+ * replies with a permanent error. */
+bool backup_source_notify(struct backup_source *s, int n, const char *const *args);

@@ -7,6 +7,7 @@
 #include "base/utf8.h"
 #include "libclient/output/json_print.h"
 #include "libclient/output/units.h"
+#include "meta/registration/registration.h"
 
 enum {
     RETENTION_WARN_PERCENT = 75,
@@ -77,15 +78,17 @@ static void add_job_warning(struct cluster_snapshot *snap, const struct resp_val
                                      warning);
 }
 
-/* Describes the job that needs the oldest log. */
+/* Describes the job that needs the oldest log. mirror-from reads another cluster. */
 static const char *describe_oldest_job(const struct cluster_snapshot *snap,
                                        char out[PROBLEM_TEXT_MAX])
 {
     const struct resp_value *oldest = NULL;
 
     for (uint32_t i = 0; i < count_jobs(snap); i++)
-        if (oldest == NULL || row_get_integer(job_at(snap, i), "retain_from_ms") <
-                                  row_get_integer(oldest, "retain_from_ms"))
+        if (!bytes_equal(row_get_text(job_at(snap, i), "name"),
+                         BYTES_OF(REGISTRATION_MIRROR_FROM)) &&
+            (oldest == NULL || row_get_integer(job_at(snap, i), "retain_from_ms") <
+                                   row_get_integer(oldest, "retain_from_ms")))
             oldest = job_at(snap, i);
     return oldest != NULL ? describe_job(oldest, out) : "a backup or a standby";
 }

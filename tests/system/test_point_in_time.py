@@ -589,7 +589,7 @@ def test_more_data_than_the_replay_keeps_in_memory(make_cluster, tmp_path):
     with Follower(server, path, "--keyspace", "big") as follower:
         follower.wait_past(0)
         write(server, "LTRIM big:list 100 -100", "LSET big:list 4000 changed")
-        with server.conn(timeout=60) as c:  # Keys with a single write would bypass the store.
+        with server.conn(timeout=60) as c:  # Keys that are only set would bypass the store.
             c.pipeline([("PEXPIREAT", key, FAR_MS) for key in c("KEYS", "big:*")])
         follower.wait_past(moment(server))
     assert restored(server, path, "big") == contents(server, "big")

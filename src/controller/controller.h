@@ -76,6 +76,8 @@ struct controller_group { /* The controller's state for one Raft group. */
         uint32_t paused_members; /* A bit for each member that has paused too. */
         struct instant resend_at, deadline;
     } paxos_change;
+    /* The replica of a MODE multi mirror has yet to log the version of the shard's record. */
+    bool must_log_version;
     /* On the meta leader, during FAILOVER ... FORCE: the reports in which the replicas
      * state where their logs end. NULL if no report has arrived. */
     struct force_reports *force_reports;
@@ -85,6 +87,9 @@ struct controller_group { /* The controller's state for one Raft group. */
         int64_t since_ms;         /* The replica has logged every write since this Unix time. */
         int64_t members_since_ms; /* The earliest `since_ms` that a member has reported. */
         int64_t stopped_ms;       /* When the replica was first ready to be deleted. */
+        /* The version of the MODE paxos membership change that waits for jobs, and since when. */
+        uint64_t delayed_version;
+        int64_t delayed_ms;
         bool is_logged;
     } retention;
 };
@@ -251,6 +256,8 @@ void keyspace_run_change_command(struct server *s, struct client_ctx *c,
 /* Runs SWAPDB for a client, and replies when the other servers have applied the
  * change. */
 void keyspace_run_swapdb(struct server *s, struct client_ctx *c, const struct meta_command *swap);
+/* Executes MIRROR CLAIM (meta/mirror_claim.h). */
+void keyspace_run_claim(struct server *s, struct client_ctx *c, const struct bytes *args);
 /* Records a refused keyspace creation, if the metadata effect `e` that was just applied
  * contains one. */
 void keyspace_record_refused_create(struct server *s, const struct effect *e);
@@ -302,6 +309,8 @@ peer_message_fn paxos_change_handle_paused;
  * when the record changes or the replica is created. */
 void sites_apply_shard_record(struct server *s, struct group_state *gs,
                               const struct meta_shard *record);
+/* Continues a change of the member list that the local replica has delayed. */
+void sites_continue_change(struct server *s, struct group_state *gs);
 /* Decides whether this server's replica (site) of a MODE multi or MODE paxos shard may
  * serve requests. Sets gs->withheld if the replica is still receiving its data or is
  * leaving the shard. */

@@ -11,6 +11,7 @@
  * finds the closing in the shard's log and counts again. In MODE multi every replica
  * (site) accepts writes, so each site closes and reports separately. */
 #include "controller/controller.h"
+#include "feed/feed.h"
 #include "shard/time/commit_clock.h"
 #include "shard/txn/txn.h"
 
@@ -41,6 +42,7 @@ struct shard_close_task {
     enum meta_keyspace_state state;
     struct group_state *gs;
     struct term term;
+    struct instant started_at;
     struct shard_prefix_count count;
     /* Earliest times for counting the keys with the new keyspace's prefix again, and for
      * sending the next report to the meta leader. */
@@ -188,6 +190,7 @@ static bool advance_close_task(struct server *s, struct shard_close_task *c,
             return false;
         }
     }
+    if (!creating && shard_is_leaderless(shard) && feed_delays_drop(s, c->started_at)) return false;
     const bool committed = closed.change.v <= shard_applied_index(shard).v;
     if (committed && c->report_request == NULL && s->now.ns >= c->report_at.ns)
         send_close_report(s, c);
@@ -277,6 +280,7 @@ static void start_close_task(struct server *s, const struct meta_keyspace *k,
     c->state = k->state;
     c->gs = gs;
     c->term = shard_term(gs->shard);
+    c->started_at = s->now;
     c->next = s->controller->shard_closes;
     s->controller->shard_closes = c;
 }

@@ -41,3 +41,9 @@ void feed_execute_command(struct server *s, struct client_ctx *c, const struct c
 bool feed_unblock(struct server *s, struct client_ctx *c, enum unblock_reason why);
 /* Applies the new rules of the client's user to the client's read of a feed, if any. */
 void feed_recheck_permissions(struct server *s, struct client_ctx *c);
+/* Returns whether the DROP of a MODE multi or paxos shard, which began here at `since`, must wait
+ * for readers. The feed of these modes reads the data itself, so a backup or a standby must get the
+ * end of the stream before the data is deleted. The wait is at most twice request-timeout. */
+bool feed_delays_drop(const struct server *s, struct instant since);
+/* Returns whether a reader is using a snapshot of the local replica, or the log after it. */
+bool feed_has_snapshot(const struct server *s, struct group_id group);

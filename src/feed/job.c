@@ -2,12 +2,14 @@
 /* Schedules the steps of jobs, and delivers their outcomes. See job.h. */
 #include "feed/job.h"
 
+#include "base/minmax.h"
 #include "feed/id.h"
 #include "feed/log.h"
 #include "feed/multi.h"
 #include "feed/paxos.h"
 #include "feed/read.h"
 #include "meta/former_shard.h"
+#include "meta/withdrawal.h"
 #include "route/authorize.h"
 #include "shard/corruption.h"
 #include "shard/feed_source.h"
@@ -177,13 +179,28 @@ static bool may_read_former_replica(const struct server *s, const struct feed_jo
            !shard_has_capability(gs->shard, CAPABILITY_QUORUM_READS);
 }
 
+/* Returns whether the local MODE paxos replica is leaving its shard. That replica serves no
+ * requests, but may be a reader's only witness (replication/paxos/witness.h). */
+static bool is_leaving_witness(const struct server *s, const struct feed_job *job)
+{
+    const struct meta_shard *record = job->meta_shard;
+    const struct server_id self = s->identity.server;
+
+    return job->gs != NULL && job->gs->shard != NULL && !job->gs->is_being_deleted &&
+           record != NULL && shard_is_acceptor(job->gs->shard) &&
+           !meta_shard_has_member(record, self) && meta_shard_may_have_replica(record, self) &&
+           !meta_is_replica_withdrawn(record, self) && !shard_is_corrupt(job->gs->shard);
+}
+
 /* Sets the fields that are valid during a step. Returns false if the local replica cannot
  * serve the job, or could not serve it at some time since the first step. */
 static bool bind_job_to_replica(struct server *s, struct feed_job *job)
 {
     job->gs = server_group_state_find(s, job->group);
     job->meta_shard = meta_shard(&s->meta, job->group);
-    job->shard = may_read_former_replica(s, job) ? job->gs->shard : group_state_replica(job->gs);
+    job->shard = may_read_former_replica(s, job) || is_leaving_witness(s, job)
+                     ? job->gs->shard
+                     : group_state_replica(job->gs);
     if (job->shard == NULL || job->meta_shard == NULL) return false;
     if (meta_shard_is_dropped(job->meta_shard) && feed_job_form(job) != FEED_FULL) return false;
     if (shard_reshard_is_importing(job->shard) || has_missed_epoch(job)) return false;
@@ -222,6 +239,23 @@ static uint64_t wait_end_ns(const struct feed_job *job)
 bool feed_job_must_reply(const struct server *s, const struct feed_job *job)
 {
     return s->now.ns >= wait_end_ns(job) && (job->query.flags & FEED_QUERY_RENEWS) == 0;
+}
+
+bool feed_job_ends_with_drop(struct server *s, const struct feed_job *job)
+{
+    if (feed_job_form(job) != FEED_FULL ||
+        meta_keyspace(&s->meta, job->meta_shard->keyspace)->state != KEYSPACE_DROPPING)
+        return false;
+    s->feed->drop_read_at = s->now;
+    return true;
+}
+
+bool feed_delays_drop(const struct server *s, struct instant since)
+{
+    enum { QUIET_MS = 2000 }; /* A reader that is not at the end asks again within this time. */
+
+    return wal_is_retaining(s->wal) && s->now.ns < since.ns + 2 * server_request_timeout_ns(s) &&
+           s->now.ns < max_u64(since.ns, s->feed->drop_read_at.ns) + QUIET_MS * NS_PER_MS;
 }
 
 /* Runs one step of the job. A leader reports "no changes" only after a majority has confirmed its

@@ -102,6 +102,9 @@ MUST_USE bool feed_job_confirm_watermark(struct server *s, struct feed_job *job)
 /* Returns whether the client's wait for an entry is over. In the full form, a step must then
  * deliver an entry with a closed time instead of returning FEED_STEP_IDLE. */
 bool feed_job_must_reply(const struct server *s, const struct feed_job *job);
+/* Returns whether the job reads the full form of a keyspace that is being dropped. In MODE multi
+ * and paxos, the next current entry then ends the stream, and feed_delays_drop() waits for it. */
+bool feed_job_ends_with_drop(struct server *s, const struct feed_job *job);
 
 /* ---- outcome.c ---- */
 static inline enum feed_form feed_job_form(const struct feed_job *job)

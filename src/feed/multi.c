@@ -17,6 +17,7 @@ struct feed_multi {
     struct site_feed_entry entry; /* The entry to send, if `has_entry` is set. */
     struct site_feed_entry next;  /* The result of the current step. */
     bool has_entry, is_complete;
+    bool ends_with_drop;        /* The keyspace was being dropped when `entry` was built. */
     struct instant built_since; /* When the first step built `entry`. */
     struct instant waits_since; /* When the job began to wait for the replica, or 0. */
 };
@@ -72,6 +73,8 @@ static enum feed_step send_when_durable(struct server *s, struct feed_job *job)
     if (entry->begins_snapshot) feed_fields_add(&fields, "snapshot", BYTES_OF("begin"));
     if (entry->ends_snapshot) feed_fields_add(&fields, "snapshot", BYTES_OF("end"));
     if (entry->is_current && !is_former) feed_fields_add(&fields, "current", BYTES_OF("1"));
+    if (time_ms != 0 && job->multi->ends_with_drop)
+        feed_fields_add(&fields, "next", BYTES_OF("[]"));
     struct block *block = block_from_buf(&entry->changes);
     feed_job_put_entry(job, buf_bytes(&entry->id), buf_bytes(&block->bytes), block, &fields);
     block_unref(block);
@@ -127,15 +130,18 @@ static enum site_feed_result read_next_entry(struct server *s, struct feed_job *
 {
     struct feed_multi *m = job->multi;
     const bool is_full = feed_job_form(job) == FEED_FULL;
+    const bool is_dropping = feed_job_ends_with_drop(s, job);
     const struct site_feed_request request = {
         .id = m->has_entry ? buf_bytes(&m->entry.id) : job->query.id,
         .is_full = is_full,
-        .reports_idle = is_full && feed_job_must_reply(s, job) && !job->gs->withheld,
+        .reports_idle = is_full && (is_dropping || feed_job_must_reply(s, job)) &&
+                        !job->gs->withheld,
         .filter = job->filter,
         .first_slot = job->meta_shard->slot_first,
         .last_slot = job->meta_shard->slot_last,
         .now = s->wall};
 
+    m->ends_with_drop = is_dropping;
     return site_feed_read(job->shard, &request, &m->next);
 }
 

@@ -15,6 +15,7 @@ enum {
 struct feed_paxos {
     enum { PHASE_IDLE = 1, PHASE_BUILDING, PHASE_ENCODING } phase;
     struct instant since; /* When the phase began. */
+    bool ends_with_drop;  /* The keyspace was being dropped when the entry was begun. */
     struct paxos_feed_entry entry;
     struct buf effects, changes;
     struct feed_encoder encoder;
@@ -25,7 +26,8 @@ void feed_paxos_free_state(struct server *s, struct feed_job *job)
     struct feed_paxos *t = job->paxos;
 
     if (t == NULL) return;
-    paxos_feed_end(&t->entry, group_state_replica(server_group_state_find(s, job->group)));
+    const struct group_state *gs = server_group_state_find(s, job->group);
+    paxos_feed_end(&t->entry, gs != NULL ? gs->shard : NULL);
     buf_free(&t->effects);
     buf_free(&t->changes);
     mem_free(s->mem, t, sizeof *t);
@@ -96,6 +98,8 @@ static enum feed_step put_entry(struct server *s, struct feed_job *job, struct b
     if (e->ends_snapshot) feed_fields_add(&fields, "snapshot", BYTES_OF("end"));
     if (e->is_current) feed_fields_add(&fields, "current", BYTES_OF("1"));
     if (e->is_current) fields.commit_ms = fields.closed_ms = e->cursor.time_ms;
+    if (e->is_current && job->paxos->ends_with_drop)
+        feed_fields_add(&fields, "next", BYTES_OF("[]"));
     paxos_feed_cursor_format(&id, &e->cursor, job->group);
     feed_job_put_entry(job, buf_bytes(&id), buf_bytes(block != NULL ? &block->bytes : changes),
                        block, &fields);
@@ -159,6 +163,7 @@ static enum paxos_feed_result begin_entry(struct server *s, struct feed_job *job
     struct feed_paxos *t = job->paxos = mem_alloc(s->mem, sizeof *t);
     *t = (struct feed_paxos){.phase = PHASE_IDLE,
                              .since = s->now,
+                             .ends_with_drop = feed_job_ends_with_drop(s, job),
                              .effects = buf_new(s->mem),
                              .changes = buf_new(s->mem)};
     return paxos_feed_begin(&t->entry, job->shard, &request);
@@ -167,7 +172,7 @@ static enum paxos_feed_result begin_entry(struct server *s, struct feed_job *job
 static enum feed_step on_entry_built(struct server *s, struct feed_job *job)
 {
     if (is_info(job)) return put_info(s, job);
-    if (job->paxos->entry.has_progress ||
+    if (job->paxos->entry.has_progress || job->paxos->ends_with_drop ||
         (feed_job_form(job) == FEED_FULL && feed_job_must_reply(s, job)))
         return encode_entry(s, job);
     feed_paxos_free_state(s, job);
@@ -204,7 +209,7 @@ static enum feed_step idle_step(struct server *s, struct feed_job *job)
 
     if (result != PAXOS_FEED_PENDING) return end_without_entry(s, job, result);
     if (!paxos_feed_has_local_changes(&t->entry, job->shard) && !feed_job_must_reply(s, job) &&
-        s->now.ns < since.ns + POLL_MS * NS_PER_MS) {
+        !t->ends_with_drop && s->now.ns < since.ns + POLL_MS * NS_PER_MS) {
         t->since = since;
         return FEED_STEP_IDLE;
     }

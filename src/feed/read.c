@@ -3,6 +3,7 @@
 #include "feed/read.h"
 
 #include "acl/check.h"
+#include "feed/id.h"
 #include "feed/job.h"
 #include "meta/former_shard.h"
 #include "route/authorize.h"
@@ -50,6 +51,8 @@ struct feed_read {
     /* The index in meta.servers from which to search for a replica that has moved away. */
     uint32_t next_server;
     bool targets_former_replica; /* `target` is the server at that index. */
+    bool resumes_snapshot;       /* The search is for the replica that has the reader's snapshot. */
+    bool is_snapshot_gone;       /* That search has failed, so the leader starts a new snapshot. */
 
     /* The query that awaits its outcome. `serial` is 0 if there is none. */
     uint64_t serial;
@@ -146,18 +149,37 @@ static struct server_id choose_former_replica(const struct server *s, struct fee
     return (struct server_id){0};
 }
 
+/* Returns whether the current stream's id is a chunk of a snapshot that one replica holds. */
+static bool continues_snapshot(const struct server *s, const struct feed_read *r,
+                               const struct meta_shard *shard)
+{
+    struct feed_id id;
+
+    return s->meta.cluster.feature_level >= META_FEATURE_FULL_FEED &&
+           shard->group.v != META_GROUP && !meta_shard_is_leaderless(&s->meta, shard) &&
+           feed_id_parse(current_stream(r).id, &id) && id.term.v == 0 && id.index.v != 0;
+}
+
 /* Sets r->target to the next server to query, or to 0 if none is reachable. Returns false if no
  * server is left that may have the requested entries. */
 static bool choose_target(struct server *s, struct feed_read *r, const struct meta_shard *shard)
 {
     bool has_candidates = true;
 
+    r->resumes_snapshot = !r->is_snapshot_gone && continues_snapshot(s, r, shard);
     r->targets_former_replica = false;
     r->target = r->n_short == 0 ? choose_leader(s, r, shard)
                                 : choose_replica(s, r, shard, &has_candidates);
     if (r->n_short == 0 || r->target.v != 0) return true;
     r->target = choose_former_replica(s, r, shard);
     r->targets_former_replica = r->target.v != 0;
+    if (r->resumes_snapshot && r->target.v == 0) {
+        r->is_snapshot_gone = true;
+        r->resumes_snapshot = false;
+        r->n_short = r->n_tries = r->next_server = 0;
+        r->target = choose_leader(s, r, shard);
+        return true;
+    }
     return has_candidates || r->targets_former_replica;
 }
 
@@ -215,6 +237,7 @@ static uint8_t query_flags(const struct feed_read *r, const struct feed_name *na
                      (name->form == FEED_FULL ? FEED_QUERY_FULL : 0) |
                      (is_xinfo(r) ? FEED_QUERY_INFO : 0) |
                      (r->n_short > 0 ? FEED_QUERY_ANY_REPLICA : 0) |
+                     (r->resumes_snapshot ? FEED_QUERY_RESUMES : 0) |
                      (r->renews ? FEED_QUERY_RENEWS : 0) |
                      (feed_name_is_catalog(name) ? feed_denied_catalog_parts(c) : 0));
 }
@@ -365,6 +388,7 @@ static void next_stream(struct feed_read *r)
     r->stream_at = current_stream(r).end;
     r->is_complete |= r->stream_at == r->streams.len;
     r->leader_hint.v = r->n_short = r->n_tries = r->next_server = 0;
+    r->is_snapshot_gone = false;
 }
 
 /* ---- held entries ---- */

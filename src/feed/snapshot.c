@@ -63,11 +63,26 @@ struct feed_snapshot {
 
 /* ---- lifecycle ---- */
 
-static struct shard *snapshot_leader(const struct server *s, const struct feed_snapshot *p)
+/* Returns the replica that serves the snapshot, or NULL if that replica is gone or has had a forced
+ * failover. The snapshot has only committed entries, so it stays valid under a new leader. */
+static struct shard *snapshot_replica(const struct server *s, const struct feed_snapshot *p)
 {
     const struct group_state *gs = server_group_state_find(s, p->group);
 
-    return group_state_is_leader(gs) && shard_term(gs->shard).v == p->term.v ? gs->shard : NULL;
+    if (gs == NULL || gs->shard == NULL || gs->is_being_deleted ||
+        term_epoch(shard_term(gs->shard)) != term_epoch(p->term))
+        return NULL;
+    if (group_state_is_leader(gs) && shard_term(gs->shard).v == p->term.v) return gs->shard;
+    const bool may_continue = s->meta.cluster.feature_level >= META_FEATURE_FULL_FEED &&
+                              shard_integrity(gs->shard) < INTEGRITY_CORRUPT;
+    return may_continue ? gs->shard : NULL;
+}
+
+bool feed_has_snapshot(const struct server *s, struct group_id group)
+{
+    for (const struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = p->next)
+        if (p->group.v == group.v && !p->has_caught_up) return true;
+    return false;
 }
 
 /* Makes the group's replica retain the log that its snapshots need. */
@@ -77,7 +92,7 @@ static void update_log_retention(struct server *s, struct group_id group)
     struct log_index floor = {0};
 
     for (const struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = p->next)
-        if (p->group.v == group.v && !p->has_caught_up && snapshot_leader(s, p) != NULL &&
+        if (p->group.v == group.v && !p->has_caught_up && snapshot_replica(s, p) != NULL &&
             (floor.v == 0 || p->retained_after.v < floor.v))
             floor = p->retained_after;
     if (gs->shard == NULL) return;
@@ -139,7 +154,7 @@ static struct feed_snapshot *find_snapshot(const struct server *s, const struct 
     struct feed_snapshot *p = s->feed->snapshots;
 
     while (p != NULL && (p->base_id != (n & ~(uint64_t)CHUNK_LAST) || p->group.v != job->group.v ||
-                         p->term.v != job->term.v))
+                         snapshot_replica(s, p) == NULL))
         p = p->next;
     return p;
 }
@@ -405,7 +420,10 @@ enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64
     const uint32_t after = job->chunk_id & CHUNK_LAST;
     struct feed_snapshot *p = find_snapshot(s, job, job->chunk_id);
 
-    if (!can_continue(p, job, after)) return start_snapshot(s, job);
+    if (!can_continue(p, job, after))
+        return (job->query.flags & FEED_QUERY_RESUMES) != 0
+                   ? feed_job_defer_to_other_replica(job, FEED_LOG_SHORT)
+                   : start_snapshot(s, job);
     p->last_used_at = s->feed->snapshot_read_at = s->now;
     if (after == p->n_chunks && p->source != NULL) {
         if (p->phase == CHUNK_NEW && !mem_has_space(s->mem, 2 * FEED_REPLY_BYTES))
@@ -475,12 +493,12 @@ void feed_snapshots_sweep(struct server *s)
     for (struct feed_snapshot *p = s->feed->snapshots; p != NULL; p = next) {
         next = p->next;
         /* If the disk is full, abort any snapshot that prevents the log from being truncated. */
-        struct shard *leader = snapshot_leader(s, p);
-        const bool blocks_log = is_disk_full && leader != NULL && !p->has_caught_up &&
-                                store_checkpoint_base(shard_store(leader)).index.v >
+        struct shard *replica = snapshot_replica(s, p);
+        const bool blocks_log = is_disk_full && replica != NULL && !p->has_caught_up &&
+                                store_checkpoint_base(shard_store(replica)).index.v >
                                     p->retained_after.v;
-        if (leader != NULL && !blocks_log && !is_reader_too_slow(s, p)) continue;
-        if (leader != NULL && p->source != NULL)
+        if (replica != NULL && !blocks_log && !is_reader_too_slow(s, p)) continue;
+        if (replica != NULL && p->source != NULL)
             server_log(s, LOG_WARNING, "feed snapshot of shard %u aborted: %s", p->group.v,
                        blocks_log ? "the disk is full" : "the reader was idle or too slow");
         snapshot_free(s, p);

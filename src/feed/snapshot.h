@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Snapshots of the change feed: a checkpoint, encoded as a sequence of chunks.
  *
- * A snapshot belongs to the leader, so any connection can continue it. The leader keeps the last
- * chunk for a reader that repeats its request. Any other unknown chunk starts a new snapshot.
+ * The leader starts a snapshot, and any connection can continue it. From feature level 5, that
+ * replica keeps serving the snapshot after a leader change. The replica keeps the last chunk for a
+ * reader that repeats its request. A chunk that no reachable replica knows starts a new snapshot.
  *
  * The id of a chunk is 0-n, where n consists of these bits, from the highest:
  *
@@ -31,7 +32,7 @@ enum feed_step feed_snapshot_step(struct server *s, struct feed_job *job, uint64
 /* Records that a reader with the cursor `cursor` is getting the entries up to `delivered`. */
 void feed_snapshots_advance_retention(struct server *s, const struct feed_job *job,
                                       struct log_index cursor, struct log_index delivered);
-/* Ends the snapshots whose readers are too slow, or whose shard has another leader. */
+/* Ends the snapshots whose readers are too slow, or whose replica is gone. */
 void feed_snapshots_sweep(struct server *s);
 /* Frees all snapshots at shutdown. */
 void feed_snapshots_free(struct server *s);

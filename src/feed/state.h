@@ -23,6 +23,9 @@ struct feed {
     struct heap timers;        /* Every job, ordered by the time of its next step. */
     size_t budget_bytes;       /* The work that jobs may still do in this iteration, in bytes. */
 
+    /* When the full form of a MODE multi or paxos keyspace was last read during its DROP. */
+    struct instant drop_read_at;
+
     struct feed_snapshot *snapshots; /* Newest first (snapshot.h). */
     uint32_t snapshot_second;        /* The time part of the newest snapshot's ids. */
     /* When a snapshot was last read, and when one last started or ended. */

@@ -23,9 +23,8 @@ void feed_message_encode(struct buf *out, const struct feed_message *m)
 
 static bool decode_query(struct cursor *in, struct feed_query *q)
 {
-    return get_u8(in, &q->flags) && q->flags <= FEED_QUERY_FLAGS && get_u32(in, &q->count) &&
-           q->count > 0 && get_u32(in, &q->wait_ms) && get_blob(in, &q->id) &&
-           get_blob(in, &q->caller) &&
+    return get_u8(in, &q->flags) && get_u32(in, &q->count) && q->count > 0 &&
+           get_u32(in, &q->wait_ms) && get_blob(in, &q->id) && get_blob(in, &q->caller) &&
            (cursor_remaining(in) == 0 || (get_u32(in, &q->epoch) && q->epoch != 0)) &&
            cursor_remaining(in) == 0;
 }

@@ -28,7 +28,9 @@ enum feed_query_flag {
     /* The client may not read these parts of the catalog. */
     FEED_QUERY_OMITS_USERS = 32,
     FEED_QUERY_OMITS_FUNCTIONS = 64,
-    FEED_QUERY_FLAGS = 127,
+    /* A replica that lacks the requested snapshot replies FEED_LOG_SHORT instead of starting a new
+     * one, because an earlier leader may still have that snapshot. */
+    FEED_QUERY_RESUMES = 128,
 };
 
 struct feed_query {

@@ -643,3 +643,18 @@ def test_transfers_stay_whole_while_leaders_and_the_backup_are_killed(make_clust
             is_there = f"{name}:done{n}".encode() in keys
             assert is_there or done_ms + skew_ms >= time_ms
             assert not is_there or started_ms - skew_ms < time_ms
+
+
+@pytest.mark.parametrize("mode", ["multi", pytest.param("paxos", marks=pytest.mark.long)])
+def test_dropping_a_keyspace_without_a_leader_leaves_no_gap(make_cluster, tmp_path, mode):
+    server, path = make_cluster(1)[0], tmp_path / "backup"
+    write(server, f"KEYSPACE CREATE gone MODE {mode} SHARDS 2", "SET gone:first 1")
+    with Follower(server, path) as follower:
+        follower.wait_past(0)
+        wait_until(lambda: server.ask("BACKUP", "LIST"))
+        write(server, "SET gone:last 2", "SET other 3")
+        before = moment(server)
+        write(server, "KEYSPACE DROP gone")
+        follower.wait_past(moment(server))
+    assert len(spans(path)) == 1, follower.output()
+    assert set(restored(server, path, "gone", before)) == {b":first", b":last"}

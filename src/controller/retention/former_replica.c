@@ -3,6 +3,8 @@
 #include "controller/retention/former_replica.h"
 
 #include "base/mutation.h"
+#include "feed/feed.h"
+#include "meta/withdrawal.h"
 #include "shard/corruption.h"
 
 enum {
@@ -29,8 +31,9 @@ static bool is_log_needed(const struct server *s, const struct group_state *gs)
     if (record == NULL || r->since_ms == 0 || r->is_over_limit || gs->is_being_deleted ||
         MUTATED(s->config.mutant == MUTANT_moved_log_dropped))
         return false;
-    /* A MODE paxos replica can serve the feed only as a member, together with a majority. */
+    /* See former_replica_delays_paxos_move(). */
     if (shard_has_capability(gs->shard, CAPABILITY_QUORUM_READS)) return false;
+    if (feed_has_snapshot(s, gs->group)) return true;
     if (log->members_since_ms != 0 && log->members_since_ms <= r->since_ms) return false;
     if (log->stopped_ms != 0 && log->stopped_ms <= r->since_ms) return false;
     const struct raft_info info = shard_raft_status(gs->shard);
@@ -73,6 +76,46 @@ bool former_replica_delays_removal(const struct server *s, struct server_id id)
     return reconcile_is_server_alive(s, id) ||
            (hmap_find(&r->needed, id.v) != NULL &&
             s->now.ns - peer_last_contact(s, id).ns < RESTART_WAIT_MS * NS_PER_MS);
+}
+
+static void query_members(struct server *s, const struct meta_shard *record)
+{
+    for (uint32_t i = 0; i < (uint32_t)record->n_voters + record->n_learners; i++)
+        retention_send(
+            s, i < record->n_voters ? record->voters[i] : record->learners[i - record->n_voters],
+            record->group, RETENTION_QUERY_LOG, BYTES_OF(""));
+}
+
+static bool has_reachable_leaving_member(const struct server *s, const struct meta_shard *record)
+{
+    for (uint8_t i = 0; i < record->n_old; i++)
+        if (!meta_shard_has_member(record, record->old[i]) &&
+            !meta_is_replica_withdrawn(record, record->old[i]) &&
+            reconcile_is_server_alive(s, record->old[i]))
+            return true;
+    return false;
+}
+
+bool former_replica_delays_paxos_move(struct server *s, struct group_state *gs,
+                                      const struct meta_shard *record)
+{
+    const struct retention *r = s->controller->retention;
+    struct replica_retention *log = &gs->controller->retention;
+
+    if (r->since_ms == 0 || r->is_over_limit || !has_reachable_leaving_member(s, record) ||
+        MUTATED(s->config.mutant == MUTANT_moved_log_dropped))
+        return false;
+    if (log->delayed_version != record->version) {
+        log->delayed_version = record->version;
+        log->delayed_ms = s->wall.ms;
+        log->members_since_ms = 0;
+    }
+    if ((log->since_ms != 0 && log->since_ms <= r->since_ms) ||
+        (log->members_since_ms != 0 && log->members_since_ms <= r->since_ms))
+        return false;
+    query_members(s, record);
+    return r->since_ms <= log->delayed_ms && s->wall.ms >= log->delayed_ms &&
+           s->wall.ms < log->delayed_ms + RESTART_WAIT_MS;
 }
 
 /* ---- messages ---- */
@@ -138,10 +181,7 @@ static bool check_replica(struct server *s, struct group_state *gs)
     if (gs->controller->retire_phase == RETIRE_WAIT_FOR_IO) group_state_mark_dirty(s, gs);
     if (record == NULL) log->members_since_ms = 0;
     if (record == NULL || !is_log_needed(s, gs)) return false;
-    for (uint32_t i = 0; i < (uint32_t)record->n_voters + record->n_learners; i++)
-        retention_send(
-            s, i < record->n_voters ? record->voters[i] : record->learners[i - record->n_voters],
-            gs->group, RETENTION_QUERY_LOG, BYTES_OF(""));
+    query_members(s, record);
     if (log->stopped_ms != 0 && log->members_since_ms != 0) log_retention_once(s, gs);
     return true;
 }

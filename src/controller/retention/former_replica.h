@@ -3,7 +3,8 @@
  * need its log. A new replica starts from a snapshot, and so lacks the older log entries.
  *
  * A former replica serves only the change feed, whose reads ask all servers before they reply GONE.
- * The replica is deleted as soon as one of these conditions holds:
+ * The replica is deleted as soon as one of these conditions holds. The first two wait for any
+ * snapshot that a reader has begun at the replica.
  *
  *  - A member of the shard has the whole log since the retained time. That is the usual case,
  *    because a move replaces only one of several replicas.
@@ -25,6 +26,12 @@ void former_replica_on_member(struct server *s, struct group_state *gs);
 /* Returns whether server `id`, which has no other replicas, must not be removed yet. The result is
  * valid on that server and on the meta leader. */
 bool former_replica_delays_removal(const struct server *s, struct server_id id);
+/* Returns whether a MODE paxos membership change must not complete yet. Such a replica can serve
+ * the feed only together with a majority, so it stays in the change instead. If no remaining member
+ * has the log since the retained time, the jobs get 2 minutes to read once more, which makes the
+ * new members their witnesses (replication/paxos/witness.h). */
+bool former_replica_delays_paxos_move(struct server *s, struct group_state *gs,
+                                      const struct meta_shard *record);
 /* Asks the members of the former replicas' shards for their logs, and continues the removal of the
  * replicas that are no longer needed. Call this periodically. */
 void former_replicas_check(struct server *s);

@@ -2,6 +2,7 @@
 /* Tests how the meta leader decides that a dropped keyspace can be removed
  * (controller/keyspace_close.c). Servers report when they have closed the keyspace's
  * shards. A site is one server's replica of a MODE multi shard. */
+#include "feed/feed.h"
 #include "meta/meta_world.h"
 #include "server/module_states.h"
 #include "unit.h"
@@ -28,6 +29,13 @@ struct group_state *server_group_state_find(const struct server *s, struct group
     (void)s;
     (void)group;
     return NULL;
+}
+
+bool feed_delays_drop(const struct server *s, struct instant since)
+{
+    (void)s;
+    (void)since;
+    return false;
 }
 
 void group_state_mark_dirty(struct server *s, struct group_state *gs)

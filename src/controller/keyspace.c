@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Runs KEYSPACE CREATE, ALTER, CANCEL, DROP and SWAPDB on the server that the client is connected
- * to.
+/* Runs KEYSPACE CREATE, ALTER, CANCEL and DROP, SWAPDB and MIRROR CLAIM on the server that the
+ * client is connected to.
  *
  * The meta leader only starts a CREATE or DROP, and replies with the keyspace id. The
  * affected shards then close (keyspace_close.c), and the result appears in every server's
@@ -19,6 +19,7 @@
 #include "controller/propagation.h"
 #include "controller/reshard/space.h"
 #include "controller/warnings.h"
+#include "meta/mirror_claim.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
 #include "meta/survival.h"
@@ -40,7 +41,7 @@ struct keyspace_change_task {
     /* Log index of the keyspace command in the meta shard. Until this server has applied
      * that index, its metadata cannot show whether the change is complete. */
     struct log_index command_index;
-    enum { CREATE = 1, ALTER, DROP, SWAP, CANCEL } kind;
+    enum { CREATE = 1, ALTER, DROP, SWAP, CANCEL, CLAIM } kind;
     /* The id of the resharding that the command started, until it has ended. Else 0. */
     uint32_t reshard_id;
     /* The disk space check that precedes a resharding. NULL if there is none, or once the command
@@ -128,6 +129,9 @@ static bool is_change_complete(struct server *s, struct keyspace_change_task *ch
         /* Leaving a region can take several membership changes. */
         if (change->has_regions && meta_count_misplaced_shards(&s->meta, k) > 0) return false;
         return are_all_shards_settled(s, change->keyspace) && has_change_propagated(s, change);
+    case CLAIM:
+        if (k == NULL || !k->policy.mirror) return true;
+        return meta_usable_import_token(&s->meta, k) != 0 && has_change_propagated(s, change);
     case DROP: return k == NULL;
     case CANCEL:
     case SWAP: return has_change_propagated(s, change);
@@ -207,6 +211,10 @@ static bool keyspace_change_step(struct server *s, struct task *t)
     if (change->kind == CREATE && k == NULL) change->is_accepted = false;
     if (change->kind == CREATE)
         reply_create_result(s, change, k, &reply);
+    else if (change->kind == CLAIM && (k == NULL || !k->policy.mirror))
+        return task_fail(t, ERROR_NOT_MIRROR);
+    else if (change->kind == CLAIM)
+        reply_int(&reply, (int64_t)meta_usable_import_token(&s->meta, k));
     else
         reply_ok(&reply);
     return true;
@@ -255,6 +263,19 @@ void keyspace_run_swapdb(struct server *s, struct client_ctx *c, const struct me
     change->warnings.text = buf_new(s->mem);
     warnings_for_swapdb(&s->meta, swap->databases, &change->warnings.text);
     task_submit_request(s, &change->task, request_new_meta_command(s, c->resp, swap));
+    task_start(s, &change->task);
+}
+
+void keyspace_run_claim(struct server *s, struct client_ctx *c, const struct bytes *args)
+{
+    if (!c->is_importing || s->meta.cluster.feature_level < META_FEATURE_STANDBY) {
+        client_reply_error_code(s, c, c->is_importing ? ERROR_IMPORT_VERSION : ERROR_NOT_IMPORT);
+        return;
+    }
+    struct keyspace_change_task *change = task_new(s, c, &keyspace_change_kind);
+    change->kind = CLAIM;
+    change->warnings.text = buf_new(s->mem);
+    task_submit_request(s, &change->task, request_new_for_meta_leader(s, c->resp, args, 3));
     task_start(s, &change->task);
 }
 

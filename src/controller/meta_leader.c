@@ -10,6 +10,7 @@
 #include "meta/default_eviction.h"
 #include "meta/former_shard.h"
 #include "meta/functions.h"
+#include "meta/mirror_claim.h"
 #include "meta/postponement.h"
 #include "meta/region_option.h"
 #include "meta/users.h"
@@ -141,6 +142,9 @@ static void evaluate_client_command(struct server *s, const struct bytes *args, 
         meta_eval_function_command(&s->meta, s->scripts, args, n_args, change, reply);
     else if (bytes_equal_nocase(args[0], "backup"))
         meta_eval_backup_command(registrations_latest(s), args, n_args, s->wall, change, reply);
+    else if (bytes_equal_nocase(args[0], "mirror") && n_args == 3)
+        meta_claim_mirror(&s->meta, &callbacks, args[2],
+                          MUTATED(s->config.mutant == MUTANT_mirror_replica_kept), change, reply);
     else if (bytes_equal_nocase(args[0], "acl"))
         meta_eval_acl_command(&s->meta, buf_bytes(&s->users->committed), s->config.password.len > 0,
                               args, n_args, change, reply);

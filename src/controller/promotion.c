@@ -121,6 +121,8 @@ bool promotion_check_step(struct server *s, struct promotion_check *c, struct ta
     }
     const struct meta_shard *shard =
         c->has_sent_fence ? NULL : meta_keyspace_shard_at(&s->meta, c->keyspace, c->n_queried++);
+    /* Such a replica may report an outdated state, so only the keyspace's record decides. */
+    if (shard != NULL && meta_shard_is_leaderless(&s->meta, shard)) shard = NULL;
     if (shard == NULL && c->must_fence && !c->has_sent_fence) return submit_fence(s, c, t);
     struct request *r = shard != NULL ? new_mirror_status_request(s, shard->group) : c->command;
     if (shard == NULL) {

@@ -16,6 +16,7 @@
  * removed its server. */
 #include "base/mutation.h"
 #include "controller/integrity.h"
+#include "controller/retention/former_replica.h"
 #include "replication/multi/causal.h"
 #include "route/outage.h"
 #include "route/route.h"
@@ -125,7 +126,7 @@ static bool is_paxos_change_complete(struct server *s, struct group_state *gs,
     if (sweeper.v != s->identity.server.v) return false;
     if (gs->controller->sweep_version == record->version &&
         shard_is_slot_sweep_done(gs->shard, gs->controller->sweep_id))
-        return true;
+        return !former_replica_delays_paxos_move(s, gs, record);
     if (shard_is_sweeping_slots(gs->shard)) return false;
     gs->controller->sweep_version = record->version;
     gs->controller->sweep_id = shard_start_slot_sweep(gs->shard, record->slot_first,
@@ -134,17 +135,22 @@ static bool is_paxos_change_complete(struct server *s, struct group_state *gs,
     return false;
 }
 
-/* Returns whether all replicas of a mirror have the same writes (site_mirror.h). An unreachable
- * replica blocks this, unless an operator has removed its server. */
+/* Returns whether a mirror's change may complete (I3 in site_mirror.h). Without an import replica,
+ * an unreachable replica blocks the change, unless an operator has removed its server. */
 static bool is_mirror_in_sync(struct server *s, struct group_state *gs,
                               const struct meta_shard *record)
 {
     struct server_id ids[META_REPLICAS_MAX];
     uint32_t n = 0;
 
+    if (record->import_replica.v != 0)
+        return record->n_old == 0 || (record->import_replica.v == s->identity.server.v &&
+                                      site_mirror_is_replicated(gs->shard));
+    if (gs->controller->must_log_version) return false;
     for (uint8_t i = 0; i < record->n_voters; i++)
         if (!is_leaving_and_unreachable(s, record->voters[i])) ids[n++] = record->voters[i];
-    return site_mirror_is_in_sync_with(gs->shard, ids, n);
+    return site_mirror_is_in_sync_with(gs->shard, ids, n) ||
+           MUTATED(s->config.mutant == MUTANT_mirror_change_unsynced);
 }
 
 static bool is_multi_change_complete(struct server *s, struct group_state *gs,
@@ -166,6 +172,21 @@ static bool is_multi_change_complete(struct server *s, struct group_state *gs,
     return shard_are_sites_ready(gs->shard, reachable, n);
 }
 
+/* Logs the version of a mirror's record, and returns whether the replica must keep its old member
+ * list until then (I5 in site_mirror.h). A replica that cannot write to its log serves no requests,
+ * and needs the list to leave the shard. */
+static bool must_delay_mirror_list(struct server *s, struct group_state *gs,
+                                   const struct meta_shard *record)
+{
+    if (gs->controller->retire_phase != RETIRE_NONE || gs->route->disks.is_withheld) return false;
+    const enum site_version_state state = site_mirror_log_version(gs->shard, record, s->now);
+    if (state == SITE_VERSION_LOGGED) return false;
+    gs->controller->must_log_version = true;
+    group_state_mark_active(s, gs);
+    if (state == SITE_VERSION_APPENDED) group_state_mark_dirty(s, gs);
+    return record->import_replica.v == 0 && site_mirror_may_keep_list(gs->shard);
+}
+
 /* Passes the list of sites to the local MODE multi replica, but only if the list includes this
  * server. Otherwise the replica would forget which of its writes the other replicas have. */
 static void apply_multi_members(struct server *s, struct group_state *gs,
@@ -174,7 +195,9 @@ static void apply_multi_members(struct server *s, struct group_state *gs,
     struct server_id ids[2 * META_REPLICAS_MAX];
     uint32_t n = 0;
 
+    gs->controller->must_log_version = false;
     if (!meta_shard_may_have_replica(record, s->identity.server)) return;
+    if (reconcile_shard_policy(s, record)->mirror && must_delay_mirror_list(s, gs, record)) return;
     for (uint8_t i = 0; i < record->n_voters; i++)
         ids[n++] = record->voters[i];
     for (uint8_t i = 0; i < record->n_old; i++)
@@ -212,6 +235,16 @@ void sites_apply_shard_record(struct server *s, struct group_state *gs,
      * which servers are connected. */
     peers_report_connected_to_shard(s, gs->shard);
     sites_update_withheld(s, gs, record);
+}
+
+void sites_continue_change(struct server *s, struct group_state *gs)
+{
+    if (LIKELY(!gs->controller->must_log_version)) return;
+    const struct meta_shard *record = meta_shard(&s->meta, gs->group);
+    gs->controller->must_log_version = false;
+    if (record == NULL || gs->shard == NULL) return;
+    sites_apply_shard_record(s, gs, record);
+    if (!gs->controller->must_log_version) group_state_schedule_retry(s, gs);
 }
 
 bool sites_is_change_complete(struct server *s, struct group_state *gs,

@@ -62,10 +62,15 @@ void keyspace_shards_reassign(const struct meta *m, const struct meta_observer *
     for (uint32_t i = 0; (s = meta_keyspace_shard_at(m, old->id, i)) != NULL; i++) {
         struct meta_shard next = *s;
         next.keyspace = updated->id;
-        if (must_change && (next.forced_failover == FORCED_FAILOVER_FENCED ||
+        /* The placement would add a withdrawn server again, so the planner continues later. */
+        if (must_change && (next.forced_failover == FORCED_FAILOVER_FENCED || s->n_withdrawn > 0 ||
                             !placement_choose_members(&placement, &options, &next))) {
             next.version++;
             next.settled = false;
+        }
+        if (old->policy.mirror != updated->policy.mirror) {
+            next.import_replica.v = 0;
+            next.import_token += next.import_token != 0;
         }
         /* A new home region overrides the leader that an operator chose earlier. */
         if (moves_home && !meta_shard_is_leaderless(m, s)) {

@@ -319,6 +319,10 @@ struct meta_shard {
      * (postponement.h). */
     bool is_postponed;
     struct dropped_keyspace dropped;
+    /* In a mirror of MODE multi or paxos (mirror_claim.h): the token that MIRROR WRITE requires,
+     * and in MODE multi the voter that executes the writes of imports. Each may be 0. */
+    uint64_t import_token;
+    struct server_id import_replica;
     /* The value of meta.version at the last change of this record. Not stored on disk. */
     uint64_t changed_at_version;
 };

@@ -5,6 +5,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "meta/meta.h"
+#include "meta/mirror_claim.h"
 #include "meta/placement_region.h"
 #include "meta/postponement.h"
 #include "meta/record.h"
@@ -277,6 +278,8 @@ bool meta_mark_shard_settled(const struct meta *m, struct group_id group, uint64
     struct meta_shard next = *current;
     next.settled = true;
     next.n_old = 0;
+    if (next.import_replica.v == 0 && meta_shard_is_multi_mirror(m, current))
+        next.import_replica = next.voters[0];
     record_put_shard(out->effects, &next, false);
     return true;
 }

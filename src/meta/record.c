@@ -11,7 +11,7 @@
 /* The longest key is "k/" followed by the longest keyspace name. */
 enum { RECORD_KEY_MAX = 2 + META_NAME_MAX };
 /* The byte that follows an empty list of withdrawn servers in a shard's record. */
-enum { SHARD_IS_POSTPONED = 1, SHARD_IS_DROPPED };
+enum { SHARD_IS_POSTPONED = 1, SHARD_IS_DROPPED, SHARD_HAS_IMPORTS };
 
 bool meta_name_is_valid(struct bytes name)
 {
@@ -201,6 +201,22 @@ static void encode_dropped_keyspace(struct buf *out, const struct dropped_keyspa
     buf_put_blob(out, bytes_of_str(k->name));
 }
 
+/* Encodes the optional end of a shard's record. A server that is no longer a voter stops being the
+ * import replica here, whichever change has removed that server. */
+static void encode_shard_state(struct buf *out, const struct meta_shard *s)
+{
+    const bool has_import_replica = server_ids_contain(s->voters, s->n_voters, s->import_replica);
+    const bool has_imports = has_import_replica || s->import_token != 0;
+
+    if (s->n_withdrawn == 0 && !s->is_postponed && !has_imports) return;
+    encode_server_ids(out, s->withdrawn, s->n_withdrawn);
+    if (s->is_postponed) buf_put_u8(out, SHARD_IS_POSTPONED);
+    if (!has_imports) return;
+    buf_put_u8(out, SHARD_HAS_IMPORTS);
+    buf_put_u64(out, s->import_token);
+    buf_put_u32(out, has_import_replica ? s->import_replica.v : 0);
+}
+
 void record_put_shard(struct buf *effects, const struct meta_shard *s, bool is_new)
 {
     struct buf v = record_value_new(effects);
@@ -222,12 +238,10 @@ void record_put_shard(struct buf *effects, const struct meta_shard *s, bool is_n
     encode_server_ids(&v, s->voters, s->n_voters);
     encode_server_ids(&v, s->learners, s->n_learners);
     encode_server_ids(&v, s->old, s->n_old);
-    if (s->dropped.number != 0) {
+    if (s->dropped.number != 0)
         encode_dropped_keyspace(&v, &s->dropped);
-    } else if (s->n_withdrawn > 0 || s->is_postponed) {
-        encode_server_ids(&v, s->withdrawn, s->n_withdrawn);
-        if (s->is_postponed) buf_put_u8(&v, SHARD_IS_POSTPONED);
-    }
+    else
+        encode_shard_state(&v, s);
     record_put_encoded(effects, record_key_for_id(key, 'g', s->group.v), &v, is_new);
 }
 
@@ -417,16 +431,11 @@ static bool are_members_valid(const struct meta_shard *s)
            are_ids_distinct(s->old, s->n_old);
 }
 
-/* Reads what follows an empty list of withdrawn servers. */
-static bool decode_shard_state(struct cursor *c, struct meta_shard *s)
+static bool decode_dropped_keyspace(struct cursor *c, struct meta_shard *s)
 {
     struct dropped_keyspace *k = &s->dropped;
     struct bytes name;
-    uint8_t state;
 
-    if (!get_u8(c, &state)) return false;
-    s->is_postponed = state == SHARD_IS_POSTPONED;
-    if (state != SHARD_IS_DROPPED) return s->is_postponed;
     if (!get_u32(c, &k->number) || k->number == 0 || !decode_bool(c, &k->is_numbered_db) ||
         !get_blob(c, &name) || !meta_name_is_valid(name))
         return false;
@@ -434,8 +443,27 @@ static bool decode_shard_state(struct cursor *c, struct meta_shard *s)
     return s->keyspace == KEYSPACE_FORMER;
 }
 
-/* Reads the optional end of a shard's record: the servers that have left the shard to rebuild a
- * corrupt replica, whether membership changes are postponed, or the dropped keyspace. */
+static bool decode_imports(struct cursor *c, struct meta_shard *s)
+{
+    if (!get_u64(c, &s->import_token) || !get_u32(c, &s->import_replica.v)) return false;
+    return s->import_replica.v == 0 ? s->import_token != 0
+                                    : server_ids_contain(s->voters, s->n_voters, s->import_replica);
+}
+
+/* Reads what follows the list of withdrawn servers. */
+static bool decode_shard_state(struct cursor *c, struct meta_shard *s)
+{
+    uint8_t state;
+
+    if (!get_u8(c, &state)) return s->n_withdrawn > 0;
+    if (state == SHARD_IS_DROPPED) return s->n_withdrawn == 0 && decode_dropped_keyspace(c, s);
+    s->is_postponed = state == SHARD_IS_POSTPONED && s->n_withdrawn == 0;
+    if (s->is_postponed && !get_u8(c, &state)) return true;
+    return state == SHARD_HAS_IMPORTS && decode_imports(c, s);
+}
+
+/* Reads the optional end of a shard's record, which starts with the servers that have left the
+ * shard to rebuild their replica. */
 static bool decode_withdrawn_servers(struct cursor *c, struct meta_shard *s)
 {
     struct server_id ids[META_REPLICAS_MAX];
@@ -443,12 +471,11 @@ static bool decode_withdrawn_servers(struct cursor *c, struct meta_shard *s)
     if (cursor_remaining(c) == 0) return true;
     if (!decode_server_ids(c, ids, &s->n_withdrawn) || s->n_withdrawn > META_WITHDRAWN_MAX)
         return false;
-    if (s->n_withdrawn == 0) return decode_shard_state(c, s);
     for (uint8_t i = 0; i < s->n_withdrawn; i++) {
         if (meta_shard_has_member(s, ids[i])) return false;
         s->withdrawn[i] = ids[i];
     }
-    return are_ids_distinct(ids, s->n_withdrawn);
+    return are_ids_distinct(ids, s->n_withdrawn) && decode_shard_state(c, s);
 }
 
 bool record_shard_decode(struct bytes in, struct meta_shard *out)

@@ -133,6 +133,13 @@ bool meta_withdraw_replica(const struct meta *m, struct group_id group, struct s
     return next.n_voters > 0 && put_next_shard_version(&next, false, out);
 }
 
+void meta_exclude_replica(struct meta_shard *s, struct server_id id)
+{
+    remove_server_id(s->voters, &s->n_voters, id);
+    s->withdrawn[s->n_withdrawn++] = id;
+    s->settled = false;
+}
+
 bool meta_readmit_replica(const struct meta *m, struct group_id group, struct server_id id,
                           uint64_t version, struct meta_change *out)
 {
@@ -162,6 +169,8 @@ bool meta_drop_lost_withdrawn(const struct meta *m, const struct meta_observer *
     for (uint8_t i = 0; s->settled && i < s->n_withdrawn; i++) {
         const struct server_id id = s->withdrawn[i];
         const struct meta_server *server = meta_server(m, id);
+        /* An excluded replica is intact, so the planner must not add its server again. */
+        if (server != NULL && s->import_token != 0 && !meta_shard_is_paxos(m, s)) continue;
         if (server != NULL && server->state == SERVER_ACTIVE &&
             (observer == NULL || observer->health(observer->ctx, id) != HEALTH_LOST))
             continue;

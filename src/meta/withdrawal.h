@@ -57,3 +57,6 @@ bool meta_readmit_replica(const struct meta *m, struct group_id group, struct se
  * planner can replace them. Returns true if `s` changed. */
 bool meta_drop_lost_withdrawn(const struct meta *m, const struct meta_observer *observer,
                               struct meta_shard *s);
+/* Withdraws the MODE multi voter `id` in the record `s`, without waiting for its writes
+ * (mirror_claim.h). The caller must raise the record's version. */
+void meta_exclude_replica(struct meta_shard *s, struct server_id id);

@@ -20,6 +20,7 @@ mirror_sources = files(
     'mirror.c',
     'standby/admission.c',
     'standby/catalog.c',
+    'standby/claim.c',
     'standby/cut_queue.c',
     'standby/follow.c',
     'standby/journal.c',

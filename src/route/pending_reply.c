@@ -486,6 +486,7 @@ void pending_reply_await_condition(struct server *s, struct pending_reply *a,
         if (condition->reply_index.v > a->condition.reply_index.v)
             a->condition.reply_index = condition->reply_index;
         a->condition.wrote |= condition->wrote;
+        a->condition.awaits_second_replica |= condition->awaits_second_replica;
         if (condition->uncommitted_bytes >= BLOCK_BYTES_MIN)
             a->deadline = server_request_deadline(s, condition->uncommitted_bytes);
         if (state == CONDITION_PENDING) attach_pubsub_messages(s, a);

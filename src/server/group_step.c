@@ -208,6 +208,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     integrity_advance_checks(s, gs);
     notify_publish_shard_events(s, gs->shard);
     paxos_change_continue_pause(s, gs);
+    sites_continue_change(s, gs);
     requests_retry_unlocked(s, gs);
     if (out.progressed) pending_replies_check_conditions(s, gs);
     if (out.progressed || retry) feed_on_progress(s, gs->group);

@@ -80,6 +80,7 @@ static void run_group_periodic_checks(struct server *s, struct group_state *gs)
     txn_resolve_in_doubt(s, gs);
     integrity_advance_checks(s, gs);
     paxos_change_continue_pause(s, gs);
+    sites_continue_change(s, gs);
     membership_advance_change(s, gs);
     /* Check for a role change to log. This periodic check is needed because the Raft
      * module produces no event when a learner becomes a follower or the reverse. */

@@ -13,6 +13,7 @@
 #include "shard/fetch.h"
 #include "shard/mirror/mirror.h"
 #include "shard/multi/site.h"
+#include "shard/multi/site_mirror.h"
 #include "shard/repair.h"
 #include "shard/reshard/hooks.h"
 #include "shard/time/entry_time.h"
@@ -797,6 +798,7 @@ static enum shard_refusal run_request(struct shard *s, const struct shard_reques
     if (s->eval.refusal != SHARD_ACCEPTED) return s->eval.refusal;
     evaluation_end_entry(s, q->read, condition);
     if (!has_run) set_watch_condition(s, q, condition);
+    if (UNLIKELY(q->is_import) && has_run) site_mirror_extend_condition(s, q, condition);
     return SHARD_ACCEPTED;
 }
 
@@ -919,6 +921,8 @@ enum shard_condition_state shard_check_reply_condition(
     if (condition->is_paxos) return acceptor_check_reply_condition(s, condition);
     if (s->leader_term.v != condition->term.v) return CONDITION_LOST;
     if (condition->index.v > s->acked.v || condition->round > s->read_index.confirmed_round)
+        return CONDITION_PENDING;
+    if (UNLIKELY(condition->awaits_second_replica) && !site_mirror_is_replicated(s))
         return CONDITION_PENDING;
     return CONDITION_MET;
 }

@@ -80,6 +80,7 @@ struct shard_reply_condition {
     /* The request wrote to the log. If the condition can no longer be met, the client
      * gets UNCERTAIN instead of NOLEADER. */
     bool wrote;
+    bool awaits_second_replica; /* MIRROR WRITE in MODE multi (I2 in multi/site_mirror.h). */
     /* Uncommitted log bytes at the time of evaluation, including this request's. */
     uint64_t uncommitted_bytes;
 };
@@ -287,7 +288,7 @@ struct shard_config {
     bool bug_never_closed;
     struct mirror_bugs { /* The mutants mirror_* (context/mutant.def). */
         bool unchecked, expires, unfenced, untracked, acks_early;
-        bool ignores_cursor;
+        bool ignores_cursor, ignores_token, any_replica, acks_alone, version_unlogged;
     } mirror_bugs;
     /* Bug: a script may list keys although other shards can contain matching keys. */
     bool bug_lists_part;

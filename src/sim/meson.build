@@ -125,6 +125,7 @@ sim_sources = files(
     'workloads/admin/secret_rotation.c',
     'workloads/leaderless/ttl_extension.c',
     'workloads/commands/locks.c',
+    'workloads/leaderless/leaderless_mirror.c',
     'workloads/leaderless/multi_backlog.c',
     'workloads/leaderless/multi_collections.c',
     'workloads/feed/multi_feed_reader.c',

@@ -198,6 +198,8 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(feed_snapshots, "feed snapshots that matched the log")                                    \
     MARK(feed_restarts, "feed snapshots that began again")                                         \
     MARK(feed_rewinds, "feed readers that returned to an older cursor")                            \
+    MARK(mirror_steps, "acknowledged writes to a mirror of MODE multi or paxos")                   \
+    MARK(mirror_fenced_writes, "writes to a mirror that had an old token")                         \
     MARK(mirror_states, "states of a mirror that matched its source")                              \
     MARK(mirror_conflicts, "batches of a mirror that found another cursor")                        \
     MARK(feed_failovers, "feed cursors that continued in a newer term")                            \

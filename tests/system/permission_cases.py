@@ -72,7 +72,7 @@ ON_ALL_KEYS = {
     "0 1 other": "mirror|swapdb",
     "1": "backup|begin",
     "other 1 1 1": "mirror|apply",
-    "other": "keyspace|cancel keyspace|drop keyspace|flush mirror|reset",
+    "other": "keyspace|cancel keyspace|drop keyspace|flush mirror|claim mirror|reset",
     "other READ any": "keyspace|alter",
     "another MODE raft": "keyspace|create",
 }

@@ -288,7 +288,7 @@ def test_changes_by_expiry_reach_the_mirror(copier):
 def test_a_repeated_write_is_never_concurrent(three, copier):
     alone(three)
     replies = [c("MIRROR", "WRITE", "k", put(b"k", b"old")) for c in copier.imports]
-    assert replies.count("OK") == 1
+    assert all(isinstance(reply, Error) for reply in replies)
     three.heal()
     for c in copier.imports:
         wait_until(lambda c=c: c("MIRROR", "WRITE", "k", delete(b"k")) == "OK")

@@ -6,7 +6,7 @@ import time
 import pytest
 
 from cluster import is_retryable, run, wait_until
-from feed_reader import Stream, checked, read_keys
+from feed_reader import Model, Stream, checked, read_keys
 from test_feed import code_of, create, fill, tail
 from test_feed_failures import SHORT_LOG, catch_up, first_index, overwrite
 from test_full import small_disk  # noqa: F401 (a fixture)
@@ -306,3 +306,50 @@ def test_a_slow_consumer_finishes_its_snapshots(make_cluster, shards, keys):
     assert c("KEYSPACE", "CREATE", "o", "MODE", "raft", "SHARDS", shards) == "OK"
     fill(c, "o", keys, 16_000)
     assert read_snapshots(c, c("KEYSPACE", "FEED", "o"), pause_s=0.32) == shards
+
+
+@pytest.mark.parametrize("change", ["transfer", pytest.param("move", marks=pytest.mark.long)])
+def test_a_snapshot_continues_under_another_leader(make_cluster, change):
+    cluster = make_cluster(3)
+    keyspace, name = create(cluster, "MODE", "raft", *(("REPLICAS", 1) * (change == "move")))
+    old = cluster.wait_leader(keyspace)
+    other = cluster.others(old)[0]
+    assert old.ask("BACKUP", "REPORT", "job", "backup", now_ms()) == "OK"
+    fill(old.conn(), keyspace, 400, 10_000)
+    stream = Stream(other.conn(timeout=60), name)
+    stream.read(count=1)
+    if change == "move":
+        assert other.ask("SERVER", "REMOVE", old.name, "SHRINK") == "OK"
+        wait_until(lambda: int(old.info()["former_replicas"]) >= 1, 60)
+    else:
+        wait_until(lambda: old.ask("FAILOVER", keyspace, "TO", other.name) == "OK")
+    wait_until(lambda: other.ask("SET", f"{keyspace}:after", 1) == "OK")
+    assert [f["snapshot"] for _, f in catch_up(stream) if "snapshot" in f] == [b"end"]
+    assert stream.model.contents() == read_keys(stream.c, f"{keyspace}:*")
+
+
+@pytest.mark.long
+def test_a_paxos_move_waits_for_a_job_that_only_the_old_replica_can_serve(make_cluster):
+    cluster = make_cluster(1)
+    old = cluster[0]
+    keyspace, name = create(cluster, "MODE", "paxos", "REPLICAS", 1)
+    assert old.ask("BACKUP", "REPORT", "job", "backup", now_ms()) == "OK"
+    stream = Stream(old.conn(), name, "0", Model(strict=False))
+    fill(stream.c, keyspace, 400, 10_000)
+    stream.read()
+    new = cluster.add()
+    cluster.wait_ready()
+    assert new.ask("SERVER", "REPLACE", old.name, new.name) == "OK"
+    wait_until(lambda: int(old.info()["former_replicas"]) == 1, 60)
+    stream.c = c = new.conn(timeout=60)
+    wait_until(lambda: c("DEL", f"{keyspace}:0") in (0, 1))
+
+    def has_moved():
+        read_from = now_ms()
+        catch_up(stream)
+        assert c("BACKUP", "REPORT", "job", "backup", read_from) == "OK"
+        return len(c("SERVER", "LIST")) == 1
+    wait_until(has_moved, 90, every_s=0.5)
+    assert c("SET", f"{keyspace}:after", 1) == "OK"
+    catch_up(stream)
+    assert stream.model.contents() == read_keys(c, f"{keyspace}:*")

@@ -88,8 +88,10 @@ void health_explain_integrity(const struct server *s, const struct gather *g,
     const char *name = meta_server_name(&s->meta, is_rebuilt ? shard->withdrawn[0] : t.server);
 
     snprintf(h->reason, sizeof h->reason, "shard %u on %s: %s%s%s", shard->group.v, name,
-             is_rebuilt ? "the replica was corrupt and is being rebuilt"
-                        : integrity_problem(t.worst),
+             !is_rebuilt ? integrity_problem(t.worst)
+             : shard->import_token == 0
+                 ? "the replica was corrupt and is being rebuilt"
+                 : "the replica was corrupt, or unreachable for the mirror, and is being rebuilt",
              t.is_stranded ? INTEGRITY_STRANDED : "",
              t.healthy > 0 || t.worst == INTEGRITY_DISPUTED ? ""
              : shard->is_postponed ? "; it is the only replica, and cannot be moved or "

@@ -21,6 +21,14 @@ void mirror_summary_add(struct mirror_summary *sum, struct group_id group,
     if (worst->state == MIRROR_SNAPSHOT) worst->lag_ms = -1;
 }
 
+/* Replicas without a leader have separate logs, so their indexes cannot be compared. */
+static bool is_newer_row(const struct report_row *a, const struct report_row *b)
+{
+    if (a->role != REPORT_SITE && a->role != REPORT_ACCEPTOR) return a->applied.v > b->applied.v;
+    return a->mirror.state != MIRROR_NONE &&
+           (b->mirror.state == MIRROR_NONE || a->mirror.contact_ms < b->mirror.contact_ms);
+}
+
 /* Returns the row of the replica that has applied the most, or NULL. */
 static const struct report_row *highest_applied_row(const struct gather *g, struct group_id group)
 {
@@ -28,7 +36,7 @@ static const struct report_row *highest_applied_row(const struct gather *g, stru
 
     for (uint32_t i = 0; (i = gather_next_part_with_group(g, group, i)) < g->n_parts; i++) {
         const struct report_row *row = gather_find_row(&g->parts[i], group);
-        if (newest == NULL || row->applied.v > newest->applied.v) newest = row;
+        if (newest == NULL || is_newer_row(row, newest)) newest = row;
     }
     return newest;
 }

@@ -35,6 +35,10 @@ static struct contents inspect_contents(const struct session *s, const struct ta
             .has_cursor = true,
             .is_partial = k->record.state == RECORD_LOADING,
             .has_other_source = !bytes_equal(state.catalog_name, catalog_name)};
+    /* A claim has stored this record before the first MIRROR WRITE (claim.c). */
+    if (!k->has_leader && k->record.state == RECORD_LOADING &&
+        k->record.first_shard == k->first_shard)
+        return (struct contents){.has_cursor = true, .is_partial = true};
     struct contents c = {.has_old_cursors = k->has_leader};
     check(parse_feed_stream_name(catalog_name, &source));
     for (const struct target_shard *shard = k->shards; shard < k->shards + k->n_shards; shard++) {

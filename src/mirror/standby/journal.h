@@ -125,6 +125,13 @@ enum mirror_result transaction_measure(struct journal *j, struct bytes plan, siz
 enum mirror_result transaction_run(struct journal *j, struct transaction *x);
 /* Appends the effects of an operation to the buffers of the keyspace's shards. */
 void transaction_route(struct target_keyspace *k, const struct operation *op);
+/* Returns whether this OP_RECORD of a MODE multi or paxos keyspace updates the shards' status. */
+bool transaction_reports_progress(const struct target_keyspace *k, const struct operation *record);
+
+/* ---- claim.c ---- */
+
+/* Gets a token for each keyspace that the plan changes with MIRROR WRITE, unless it has one. */
+enum mirror_result claim_keyspaces(struct journal *j, struct bytes plan);
 
 /* ---- operation.c ---- */
 

@@ -31,6 +31,9 @@ struct target_keyspace {
     struct target_shard *shards;
     struct mirror_record record; /* Points into `stored`. */
     struct buf stored;
+    /* In MODE multi and paxos: the token for MIRROR WRITE, or 0 if a claim is needed. */
+    int64_t token;
+    bool is_token_new; /* No transaction has used the token yet. */
     /* For transaction.c. */
     bool is_touched;
     struct buf next_stored;

@@ -176,6 +176,7 @@ static void forget_keyspace(struct target *t, struct target_keyspace *k)
     replace_shards(t, k, 0);
     k->exists = k->is_mirror = k->has_keys = k->was_written = k->is_resharding = false;
     k->first_shard = 0;
+    k->token = 0;
     k->stored.len = 0;
     k->record = (struct mirror_record){.state = RECORD_NONE};
 }

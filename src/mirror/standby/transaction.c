@@ -2,7 +2,8 @@
 /* Turns operations into one transaction on the target's current shards. See journal.h.
  *
  * The transaction has a MIRROR APPLY for each shard that changes, and a MIRROR STORE for the head
- * and each record. The effects of MODE multi and paxos precede it as idempotent MIRROR WRITEs. */
+ * and each record. The effects of MODE multi and paxos precede it as idempotent MIRROR WRITEs,
+ * which a token fences (claim.c). */
 #include <stdio.h>
 
 #include "base/hash.h"
@@ -10,8 +11,6 @@
 #include "data/item.h"
 #include "libclient/tool_mutant.h"
 #include "mirror/standby/journal.h"
-
-#define REPLICA_WAIT_MS "200"
 
 enum { ATTEMPTS_BEFORE_GIVING_UP = 3 };
 
@@ -21,7 +20,7 @@ struct attempt {
     const struct transaction *x;
     uint64_t stamp;
     struct pipeline writes, multi;
-    bool has_lone_copy; /* Only one replica has acknowledged a MIRROR WRITE. */
+    bool has_failed_write;
 };
 
 /* ---- routing ---- */
@@ -103,15 +102,20 @@ enum mirror_result transaction_measure(struct journal *j, struct bytes plan, siz
 
 /* ---- MODE multi and MODE paxos ---- */
 
+/* Adds a MIRROR WRITE. `time` is the text of its last argument, or empty. */
 static void add_write(struct attempt *a, const struct target_keyspace *k, uint32_t slot,
-                      struct bytes effects)
+                      struct bytes effects, struct bytes time)
 {
-    char key[MIRROR_NAME_MAX];
+    char key[MIRROR_NAME_MAX], token[I64_TEXT_MAX];
+    const struct bytes args[] = {BYTES_OF("MIRROR"),
+                                 BYTES_OF("WRITE"),
+                                 target_key_in_slot(a->t, k, slot, key),
+                                 effects,
+                                 {(const uint8_t *)token, format_i64(token, k->token)},
+                                 time};
 
-    if (effects.len == 0) return;
     pipeline_select(a->t, &a->writes, k->database);
-    pipeline_add(&a->writes, WORDS(BYTES_OF("MIRROR"), BYTES_OF("WRITE"),
-                                   target_key_in_slot(a->t, k, slot, key), effects));
+    pipeline_add(&a->writes, args, time.len > 0 ? 6 : 5);
 }
 
 static void add_paxos_writes(struct attempt *a, const struct target_keyspace *k,
@@ -125,20 +129,42 @@ static void add_paxos_writes(struct attempt *a, const struct target_keyspace *k,
     for (; effect_decode(&in, &e) == EFFECT_OK; at = in.at) {
         const uint32_t next = find_effect_slot(&e) % SLOTS;
         if (next == slot) continue;
-        add_write(a, k, slot, (struct bytes){from, (size_t)(at - from)});
+        if (at > from)
+            add_write(a, k, slot, (struct bytes){from, (size_t)(at - from)}, BYTES_OF(""));
         from = at;
         slot = next;
     }
-    add_write(a, k, slot, (struct bytes){from, (size_t)(at - from)});
+    if (at > from) add_write(a, k, slot, (struct bytes){from, (size_t)(at - from)}, BYTES_OF(""));
 }
 
-static void add_multi_writes(struct attempt *a, const struct target_keyspace *k)
+bool transaction_reports_progress(const struct target_keyspace *k, const struct operation *record)
 {
-    const struct bytes replicas = manifest_policy_option((const char *)k->policy.at, "REPLICAS");
+    /* A record without positions only marks the keyspace. */
+    if (record->payload.len <= 1) return false;
+    if ((record->flags & OP_IS_HEARTBEAT) != 0) return true;
+    return k->record.state != RECORD_IN_JOURNAL &&
+           (k->record.body.len == 0 || record->payload.at[0] != k->record.state);
+}
 
+/* Adds the effects of MODE multi, and the progress of both modes. A new token must reach every
+ * MODE multi shard, because only that fences the old token there. `record` may be NULL. */
+static void add_shard_writes(struct attempt *a, const struct target_keyspace *k,
+                             const struct operation *record)
+{
+    struct keyspace_state saved;
+    char text[I64_TEXT_MAX];
+    struct bytes time = BYTES_OF("");
+
+    if (record != NULL && transaction_reports_progress(k, record) &&
+        keyspace_state_decode((struct bytes){record->payload.at + 1, record->payload.len - 1},
+                              &saved))
+        time = (struct bytes){
+            (const uint8_t *)text,
+            format_i64(text, record->payload.at[0] == RECORD_LOADING ? 0 : saved.cut_ms)};
     for (const struct target_shard *s = k->shards; s < k->shards + k->n_shards; s++) {
-        add_write(a, k, s->first_slot, buf_bytes(&s->effects));
-        a->has_lone_copy |= s->effects.len > 0 && !bytes_equal(replicas, BYTES_OF("1"));
+        if (s->effects.len > 0 || (k->is_token_new && !k->is_paxos))
+            add_write(a, k, s->first_slot, buf_bytes(&s->effects), BYTES_OF(""));
+        if (time.len > 0) add_write(a, k, s->first_slot, BYTES_OF(""), time);
     }
 }
 
@@ -217,7 +243,7 @@ static void add_keyspace(struct attempt *a, struct target_keyspace *k,
     if (k->has_leader)
         add_applies(a, k, record);
     else
-        add_multi_writes(a, k);
+        add_shard_writes(a, k, record);
     if (record == NULL) return;
     mirror_record_encode(&k->next_stored, &(struct mirror_record){
                                               (enum mirror_record_state)record->payload.at[0],
@@ -340,6 +366,9 @@ static void end_attempt(struct attempt *a, bool is_applied)
         }
         k->next_stored.len = 0;
         k->is_touched = false;
+        k->is_token_new &= !is_applied && !a->has_failed_write;
+        /* A write whose outcome is unknown may still take effect, unless a claim fences it. */
+        if (a->has_failed_write) k->token = 0;
     }
     buf_free(&a->writes.bytes);
     buf_free(&a->multi.bytes);
@@ -351,26 +380,9 @@ static enum mirror_result send_attempt(struct attempt *a)
 {
     const enum mirror_result result = target_send_once(a->t, &a->writes);
 
-    /* Try to survive the loss of that replica's disk. The mirror must not depend on a second
-     * replica, so the reply is ignored. */
-    if (result == MIRROR_OK && a->has_lone_copy &&
-        (a->t->link.n_servers > 1 || a->t->link.has_unused_servers))
-        (void)link_call(&a->t->link, 3, (const char *const[]){"WAIT", "1", REPLICA_WAIT_MS});
+    a->has_failed_write = result != MIRROR_OK;
+    if (mirror_reply_is_error(&a->t->refusal, ERROR_MIRROR_TOKEN)) return MIRROR_RETRY;
     return result == MIRROR_OK ? target_send_once(a->t, &a->multi) : result;
-}
-
-/* MIRROR WRITE compares nothing. So a process that may have been replaced reads the head first. */
-static enum mirror_result check_head_before_writes(struct attempt *a)
-{
-    struct journal_head head;
-
-    if (a->writes.n_commands == 0 || clock_ms() < a->j->confirmed_ms + JOURNAL_CONFIRM_MS)
-        return MIRROR_OK;
-    const enum mirror_result result = journal_load_head(a->j, &head);
-    if (result != MIRROR_OK || head.stamp == a->j->head.stamp || head.stamp == a->stamp)
-        return result;
-    a->j->has_other_writer = true;
-    return target_set_error(a->t, MIRROR_RETRY, "%s", "");
 }
 
 static enum mirror_result refresh_keyspaces(struct attempt *a, bool *has_moved)
@@ -441,10 +453,11 @@ enum mirror_result transaction_run(struct journal *j, struct transaction *x)
     uint64_t sent_ms = 0;
 
     for (uint32_t n = 1; result == MIRROR_OK && !is_applied && !x->is_misfit; n++) {
+        result = claim_keyspaces(j, x->plan);
+        if (result != MIRROR_OK) break;
         struct attempt a = {
             j, j->target, x, stamp, pipeline_new(j->target), pipeline_new(j->target), false};
         result = build_attempt(&a);
-        if (result == MIRROR_OK) result = check_head_before_writes(&a);
         sent_ms = clock_ms();
         if (result == MIRROR_OK) {
             result = send_attempt(&a);

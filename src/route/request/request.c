@@ -513,6 +513,7 @@ static struct server_id find_import_replica(const struct server *s, const struct
 
     if (!r->writes || r->origin == FROM_PEER) return none;
     if (r->kind != FORWARD_COMMANDS && r->kind != FORWARD_EXEC) return none;
+    if (MUTATED(s->config.mutant == MUTANT_mirror_any_replica)) return none;
     const struct server_id replica = site_mirror_import_replica(&s->meta, r->group);
     return replica.v != 0 && forward_decode(buf_bytes(&r->body), &f) && f.is_import ? replica
                                                                                     : none;
@@ -580,7 +581,7 @@ static bool try_forward(struct server *s, struct group_state *gs, struct request
     path.target = import_replica.v != 0 ? choose_import_target(s, r, import_replica)
                                         : choose_forward_target(s, gs, r, &path.term);
     path.conn = peer_send_conn_id(s, path.target);
-    if (!nearby_redirect(s, gs, r, queue, &path)) return false;
+    if (import_replica.v == 0 && !nearby_redirect(s, gs, r, queue, &path)) return false;
     const struct server_id target = path.target;
     if (target.v == 0 || target.v == s->identity.server.v) return false;
     if (!outage_may_send_request(s, target)) return false;

@@ -3,6 +3,7 @@
 #include "shard/mirror/mirror.h"
 
 #include "base/mutation.h"
+#include "base/text.h"
 #include "meta/meta.h"
 #include "shard/mirror/mirror_apply.h"
 #include "shard/mirror/mirror_record.h"
@@ -206,15 +207,36 @@ static void run_written_command(struct shard *s, const struct command_call *call
         mirror_set_write_record(s, false);
 }
 
-/* Executes MIRROR WRITE key effects. */
+static bool has_current_token(const struct shard *s, int64_t token)
+{
+    const struct meta *m = s->config.meta;
+    const struct meta_shard *record = m != NULL ? meta_shard(m, s->config.group) : NULL;
+
+    return record == NULL || record->import_token == (uint64_t)token ||
+           MUTATED(s->config.mirror_bugs.ignores_token);
+}
+
+static enum error_code write_effects(struct shard *s, const struct command_call *call)
+{
+    int64_t token = 0, source_ms = 0;
+
+    if (!HAS_HOOK(s, write_mirrored)) return ERROR_MIRROR_WRITE_MODE;
+    if (call->n_args > 6 || (call->n_args == 6 && call->args[3].len > 0)) return ERROR_SYNTAX;
+    if ((call->n_args > 4 && !parse_i64(call->args[4], &token)) ||
+        (call->n_args > 5 && !parse_i64(call->args[5], &source_ms)))
+        return ERROR_NOT_INT;
+    if (!has_current_token(s, token)) return ERROR_MIRROR_TOKEN;
+    if (call->n_args < 6) return s->mode->hooks.write_mirrored(s, call, call->args[3]);
+    mirror_record_progress(s, call->now, source_ms);
+    return ERROR_NONE;
+}
+
+/* Executes MIRROR WRITE key effects [token [source-time-ms]]. */
 static void run_write_command(struct shard *s, const struct command_call *call)
 {
-    enum error_code refusal = ERROR_MIRROR_WRITE_MODE;
-
     /* Building the log entry inside the receive buffer would overwrite the effects. */
     s->eval.borrowed_block = NULL;
-    if (HAS_HOOK(s, write_mirrored))
-        refusal = s->mode->hooks.write_mirrored(s, call, call->args[3]);
+    const enum error_code refusal = write_effects(s, call);
     *call->aborted = refusal != ERROR_NONE;
     if (refusal != ERROR_NONE)
         shard_reply_error(s, call->reply, refusal, NULL);

@@ -126,19 +126,24 @@ static void clear_partial_cursors(struct shard *s)
     buf_free(&keys);
 }
 
-static void emit_progress(struct shard *s, const struct command_call *call, int64_t source_ms)
+static void emit_progress(struct shard *s, struct bytes name, struct bytes cursor,
+                          struct wall_time now, int64_t source_ms)
 {
-    const bool lags = source_ms > 0 && source_ms < call->now.ms;
+    const bool lags = source_ms > 0 && source_ms < now.ms;
     uint8_t key[SYSTEM_KEY_MAX], contact[CONTACT_BYTES];
 
-    emit_system_item(s, cursor_item_key(key, call->args[2], false), call->args[4]);
-    if ((call->args[3].len == 0 || mirror_cursor_is_partial(call->args[3])) &&
-        call->args[4].len > 0 && !mirror_cursor_is_partial(call->args[4]))
-        clear_partial_cursors(s);
-    store_u64le(contact, (uint64_t)call->now.ms);
-    store_u64le(contact + sizeof(uint64_t), lags ? (uint64_t)(call->now.ms - source_ms) : 0);
-    emit_system_item(s, cursor_item_key(key, call->args[2], true),
-                     (struct bytes){contact, sizeof contact});
+    emit_system_item(s, cursor_item_key(key, name, false), cursor);
+    store_u64le(contact, (uint64_t)now.ms);
+    store_u64le(contact + sizeof(uint64_t), lags ? (uint64_t)(now.ms - source_ms) : 0);
+    emit_system_item(s, cursor_item_key(key, name, true), (struct bytes){contact, sizeof contact});
+}
+
+void mirror_record_progress(struct shard *s, struct wall_time now, int64_t source_ms)
+{
+    char name[MIRROR_NAME_MAX];
+
+    emit_progress(s, own_cursor_name(s, name), source_ms > 0 ? BYTES_OF("1") : BYTES_OF("0"), now,
+                  source_ms);
 }
 
 static enum error_code check_cursor(struct shard *s, const struct command_call *call)
@@ -176,7 +181,10 @@ static enum error_code apply_mirrored_effects(struct shard *s, const struct comm
     if (refusal == ERROR_NONE) refusal = mirror_effects_emit(&effects, call->args[5]);
     if (refusal != ERROR_NONE) return refusal;
     if (effects.has_flushed) mirror_set_write_record(s, false);
-    emit_progress(s, call, source_ms);
+    emit_progress(s, call->args[2], call->args[4], call->now, source_ms);
+    if ((call->args[3].len == 0 || mirror_cursor_is_partial(call->args[3])) &&
+        call->args[4].len > 0 && !mirror_cursor_is_partial(call->args[4]))
+        clear_partial_cursors(s);
     return ERROR_NONE;
 }
 

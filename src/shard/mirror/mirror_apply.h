@@ -23,6 +23,9 @@ struct shard;
 
 /* Executes MIRROR APPLY. */
 void mirror_apply(struct shard *s, const struct command_call *call);
+/* Records the progress of a MODE multi or paxos shard, whose cursor is only "0" during the first
+ * snapshot, and "1" afterwards. `source_ms` is the time of the last cut, or 0 for the snapshot. */
+void mirror_record_progress(struct shard *s, struct wall_time now, int64_t source_ms);
 /* Replies with this shard's part of MIRROR STATUS. */
 void mirror_reply_status(struct shard *s, const struct command_call *call);
 /* Returns the replica's progress as a mirror of another cluster. */

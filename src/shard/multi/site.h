@@ -171,6 +171,8 @@ struct site {
     bool ready;
     /* Log replay is complete, and messages from other replicas are accepted. */
     bool has_started;
+    /* The cluster metadata is as new as before the last restart (I5 in site_mirror.h). */
+    bool has_current_metadata;
     /* A replica that sent malformed data, to be reported in shard_out.malformed_peer. */
     struct server_id malformed_sender;
     struct site_recovery *recovery; /* NULL unless the replica's log has lost entries. */

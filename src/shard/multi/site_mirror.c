@@ -6,11 +6,12 @@
 #include "shard/multi/site_mirror.h"
 
 #include "base/hash.h"
+#include "base/mutation.h"
 #include "base/prng.h"
 #include "data/collection/bulk.h"
 #include "data/multi/siblings.h"
 #include "data/type.h"
-#include "meta/meta.h"
+#include "meta/mirror_claim.h"
 #include "shard/corruption.h"
 #include "shard/keyspace_error.h"
 #include "shard/multi/site.h"
@@ -20,21 +21,95 @@
 
 struct server_id site_mirror_import_replica(const struct meta *m, struct group_id group)
 {
-    const struct meta_keyspace *k = keyspace_of_group(m, group);
+    const struct meta_shard *record = meta_shard(m, group);
 
-    if (k == NULL || !k->policy.mirror ||
-        !policy_has_capability(&k->policy, CAPABILITY_MERGES_WRITES))
-        return (struct server_id){0};
-    return meta_shard(m, group)->voters[0];
+    return record != NULL ? record->import_replica : (struct server_id){0};
 }
 
-bool site_mirror_accepts_imports(const struct shard *s)
+static const struct meta_shard *own_record(const struct shard *s)
 {
-    const struct meta *m = s->config.meta;
-    const struct server_id replica = site_mirror_import_replica(m, s->config.group);
+    return s->config.meta != NULL ? meta_shard(s->config.meta, s->config.group) : NULL;
+}
 
-    return replica.v == 0 ||
-           (replica.v == s->config.self.v && meta_shard(m, s->config.group)->settled);
+static bool has_write_command(const struct shard_request *q)
+{
+    for (uint32_t i = 0; i < q->n_commands; i++)
+        if ((q->commands[i]->flags & CF_WRITE) != 0) return true;
+    return false;
+}
+
+bool site_mirror_delays_request(const struct shard *s, const struct shard_request *q)
+{
+    const struct mirror_bugs *bugs = &s->config.mirror_bugs;
+    const struct meta_shard *record = own_record(s);
+    const uint64_t logged = shard_raft_status(s).config.version;
+
+    s->site->has_current_metadata = record == NULL || logged <= record->version ||
+                                    MUTATED(bugs->version_unlogged);
+    if (record == NULL || !has_write_command(q)) return false;
+    if (!s->site->has_current_metadata) return true;
+    if (!q->is_import || !meta_shard_is_multi_mirror(s->config.meta, record)) return false;
+    return logged < record->version ||
+           (record->import_replica.v != s->config.self.v && !MUTATED(bugs->any_replica));
+}
+
+void site_mirror_extend_condition(const struct shard *s, const struct shard_request *q,
+                                  struct shard_reply_condition *condition)
+{
+    if (s->site == NULL || q->n_commands == 0 || q->commands[0]->id != COMMAND_MIRROR_WRITE) return;
+    /* A repetition may change nothing, and then depends on an earlier entry. */
+    condition->index = raft_last_index(s->raft);
+    condition->awaits_second_replica = !MUTATED(s->config.mirror_bugs.acks_alone);
+}
+
+bool site_mirror_is_replicated(const struct shard *s)
+{
+    const struct meta_shard *record = own_record(s);
+    struct causal_peer_status peer;
+
+    if (record == NULL) return s->config.meta == NULL;
+    if (!server_ids_contain(record->voters, record->n_voters, s->config.self)) return false;
+    /* The replication core learns of durable entries only at the end of an iteration. */
+    causal_on_durable(s->site->causal, s->applied);
+    for (uint32_t i = 0; causal_get_peer_status(s->site->causal, i, s->now, &peer); i++)
+        if (peer.n_to_send == 0 && server_ids_contain(record->voters, record->n_voters, peer.id))
+            return true;
+    return record->n_voters == 1;
+}
+
+/* ---- changes of the shard's record ---- */
+
+static bool are_all_writes_durable(const struct shard *s)
+{
+    const struct causal *core = s->site->causal;
+
+    return !s->next_entry.is_open &&
+           version_vector_covers(causal_durable_vector(core), causal_logged_vector(core));
+}
+
+enum site_version_state site_mirror_log_version(struct shard *s, const struct meta_shard *record,
+                                                struct instant now)
+{
+    const struct raft_info info = shard_raft_status(s);
+    struct raft_config next;
+
+    if (!site_can_append(s) || !info.config_committed) return SITE_VERSION_PENDING;
+    if (info.config.version < record->version) {
+        raft_members_to_config(&info.config, &next);
+        next.version = record->version;
+        shard_change_config(s, &next, now);
+        return SITE_VERSION_APPENDED;
+    }
+    /* Peers see only durable writes. A state transfer may bring those of an excluded replica. */
+    const bool is_receiving = !are_all_writes_durable(s) ||
+                              (s->site->ready && s->site->receiver != NULL);
+    return record->import_replica.v == 0 && is_receiving ? SITE_VERSION_PENDING
+                                                         : SITE_VERSION_LOGGED;
+}
+
+bool site_mirror_may_keep_list(const struct shard *s)
+{
+    return s->site->n_ids > 0 && !shard_is_halted(s) && s->site->recovery == NULL;
 }
 
 bool site_mirror_is_in_sync_with(const struct shard *s, const struct server_id *ids, uint32_t n)
@@ -42,9 +117,7 @@ bool site_mirror_is_in_sync_with(const struct shard *s, const struct server_id *
     const struct causal *core = s->site->causal;
     struct causal_peer_status peer;
 
-    if (s->next_entry.is_open ||
-        !version_vector_covers(causal_durable_vector(core), causal_logged_vector(core)))
-        return false;
+    if (!are_all_writes_durable(s)) return false;
     for (uint32_t i = 0; causal_get_peer_status(core, i, s->now, &peer); i++)
         if (server_ids_contain(ids, n, peer.id) &&
             (!peer.has_same_members || peer.n_to_receive > 0 || peer.n_to_send > 0))

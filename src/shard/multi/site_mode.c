@@ -69,8 +69,9 @@ static enum shard_refusal check_can_serve(const struct shard *s)
 
 static bool is_behind_request(const struct shard *s, const struct shard_request *q)
 {
-    for (uint32_t i = 0; UNLIKELY(q->is_import) && i < q->n_commands; i++)
-        if ((q->commands[i]->flags & CF_WRITE) != 0 && !site_mirror_accepts_imports(s)) return true;
+    if (UNLIKELY(q->is_import || !s->site->has_current_metadata) &&
+        site_mirror_delays_request(s, q))
+        return true;
     return site_is_missing_context_version(s, q);
 }
 

@@ -49,6 +49,14 @@ void acceptor_stamp_entry(struct shard *s, const struct paxos_stamp *stamp, bool
     entry_encode_meta(&s->next_entry.buf, buf_bytes(&a->scratch));
 }
 
+/* Returns whether the effect records a mirror's progress (mirror_record_progress()). That item is
+ * not part of a hash slot's state, so a replica that has missed the write keeps the old item. */
+static bool is_mirror_progress(const struct effect *e)
+{
+    return e->kind == EFFECT_PUT && (e->flags & EFFECT_SYSTEM) != 0 && e->type == ITEM_STRING &&
+           e->meta.len == 0 && e->key.len > 1 && e->key.at[0] == SYSTEM_MIRROR;
+}
+
 /* Returns the effect in the form in which it is stored: with the ballot of the current
  * log entry in its `meta` field. */
 static struct effect effect_with_ballot(struct shard *s, const struct effect *e)
@@ -56,7 +64,7 @@ static struct effect effect_with_ballot(struct shard *s, const struct effect *e)
     struct acceptor *a = s->acceptor;
     struct effect stored = *e;
 
-    if (!a->has_stamp) return stored;
+    if (!a->has_stamp || UNLIKELY(is_mirror_progress(e))) return stored;
     if (e->kind == EFFECT_DELETE && (e->flags & EFFECT_SYSTEM) == 0) a->has_deletes = true;
     if (e->kind == EFFECT_RENAME) a->has_deletes = true;
     if (e->kind != EFFECT_DELETE && e->meta.len == 0) stored.meta = buf_bytes(&a->encoded_ballot);
@@ -196,6 +204,16 @@ bool acceptor_is_valid_effect(const struct effect *e, uint32_t slot)
     return is_in_slot(e->key, (e->flags & EFFECT_SYSTEM) != 0, slot);
 }
 
+/* Corrects the flags of a mirror's progress, also in the local copy of the entry at `encoded`. */
+static void correct_progress_flags(struct shard *s, struct effect *e, const uint8_t *encoded)
+{
+    struct item item;
+
+    e->flags = EFFECT_SYSTEM |
+               (store_find_system_item(s->store, e->key, &item) ? 0 : EFFECT_CREATED);
+    ((uint8_t *)(uintptr_t)encoded)[1] = e->flags;
+}
+
 /* Returns whether every effect of another server's entry is well formed and belongs to the hash
  * slot. This is checked first, because such an entry must be applied completely or not at all (B2
  * in acceptor.h). */
@@ -206,7 +224,9 @@ static bool is_valid_remote_entry(struct bytes payload, uint32_t slot)
     struct effect e;
 
     while ((got = effect_decode(&in, &e)) == EFFECT_OK)
-        if (!acceptor_is_valid_effect(&e, slot)) return false;
+        if (is_mirror_progress(&e) ? payload.len >= BLOCK_BYTES_MIN
+                                   : !acceptor_is_valid_effect(&e, slot))
+            return false;
     return got == EFFECT_END;
 }
 
@@ -230,7 +250,8 @@ static enum paxos_log_result log_remote_write(void *ctx, const struct paxos_stam
         s->next_entry.in_place = payload;
     }
     struct cursor in = entry_effects_cursor(payload, NULL);
-    while (effect_decode(&in, &e) == EFFECT_OK) {
+    for (const uint8_t *at = in.at; effect_decode(&in, &e) == EFFECT_OK; at = in.at) {
+        if (UNLIKELY(is_mirror_progress(&e))) correct_progress_flags(s, &e, at);
         e.block = block;
         const struct effect staged = effect_with_ballot(s, &e);
         store_stage(s->store, s->next_entry.index, &staged);

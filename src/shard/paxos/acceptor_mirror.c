@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Executes MIRROR WRITE in MODE paxos, as an ordinary write to one hash slot.
  *
- * The rules M1 and M2 of shard/mirror/mirror.h hold here too. A change of MIRROR starts a new epoch
- * of the member list, and is acknowledged after a sweep (acceptor_sweep.c). A replica that has
- * missed the change proposes in the old epoch, so a majority refuses its writes. The sweep has also
- * superseded each of its rounds, so no later owner adopts such a write. */
+ * The rules M1 and M2 of shard/mirror/mirror.h hold here too. A change of MIRROR, and MIRROR CLAIM,
+ * start a new epoch of the member list, and are acknowledged after a sweep (acceptor_sweep.c). A
+ * replica that has missed the change proposes in the old epoch, so a majority refuses its writes.
+ * The sweep has also superseded each of its rounds, so no later owner adopts such a write. */
 #include "data/collection/bulk.h"
 #include "data/mirror_effects.h"
 #include "meta/meta.h"

@@ -119,6 +119,8 @@ extern const struct workload workload_eviction;
 extern const struct workload workload_mirror, workload_async_mirror;
 /* Tests MIRROR APPLY with the raw change feed. See mirror_feed.c. */
 extern const struct workload workload_mirror_feed;
+/* Tests the mirrors of MODE multi and paxos. See leaderless_mirror.c. */
+extern const struct workload workload_leaderless_mirror;
 /* Tests point-in-time restore. See point_in_time.c. */
 extern const struct workload workload_point_in_time;
 /* Tests commit times, closed times and cuts. See cuts.c. */

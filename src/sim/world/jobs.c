@@ -6,6 +6,7 @@
 #include <errno.h>
 
 #include "base/file_error.h"
+#include "base/minmax.h"
 #include "sim/checkers/multi/sites.h"
 #include "sim/checkers/raft/rollback_check.h"
 
@@ -80,8 +81,9 @@ static void on_job_done(void *ctx, uint64_t index, uint64_t process_id)
     struct process *proc = m->process;
 
     if (proc == NULL || proc->id != process_id) return;
-    if (m->disk_stalled_until_ns > w->time.now_ns) {
-        timeline_schedule(&w->time, m->disk_stalled_until_ns, on_job_done, w, index, process_id);
+    const uint64_t stalled_until_ns = max_u64(m->disk_stalled_until_ns, m->engine_stalled_until_ns);
+    if (stalled_until_ns > w->time.now_ns) {
+        timeline_schedule(&w->time, stalled_until_ns, on_job_done, w, index, process_id);
         return;
     }
     struct kv_job *job = proc->jobs[0];

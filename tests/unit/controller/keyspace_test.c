@@ -113,6 +113,13 @@ void client_record_uncertain_write(struct client_ctx *c)
     (void)c;
 }
 
+void client_reply_error_code(struct server *s, struct client_ctx *c, enum error_code code)
+{
+    (void)s;
+    (void)c;
+    fail_msg("unexpected error %d", code);
+}
+
 void client_schedule_parse(struct server *s, struct client_ctx *c)
 {
     (void)s;

@@ -4,6 +4,7 @@
  * when a site serves requests, and when a move is complete. */
 #include "controller/controller.h"
 #include "controller/integrity.h"
+#include "controller/retention/former_replica.h"
 #include "route/outage.h"
 #include "server/module_states.h"
 #include "shard/multi/site_mirror.h"
@@ -19,6 +20,7 @@ static struct {
     struct meta_server leaving, *servers[1];
     struct policy policy;
     uint32_t reachable, ready, writes_replicated, out_of_sync;
+    bool is_version_pending;
     uint64_t version; /* Version of the last list passed to shard_set_sites(). */
     uint32_t n_listed, listed, retries;
     enum notice_kind notice_kind; /* Kind of the last logged event. */
@@ -164,6 +166,36 @@ bool site_mirror_is_in_sync_with(const struct shard *s, const struct server_id *
     return true;
 }
 
+bool site_mirror_is_replicated(const struct shard *s)
+{
+    (void)s;
+    return world.out_of_sync == 0;
+}
+
+enum site_version_state site_mirror_log_version(struct shard *s, const struct meta_shard *record,
+                                                struct instant now)
+{
+    (void)s;
+    (void)record;
+    (void)now;
+    return world.is_version_pending ? SITE_VERSION_PENDING : SITE_VERSION_LOGGED;
+}
+
+bool site_mirror_may_keep_list(const struct shard *s)
+{
+    (void)s;
+    return true;
+}
+
+bool former_replica_delays_paxos_move(struct server *s, struct group_state *gs,
+                                      const struct meta_shard *record)
+{
+    (void)s;
+    (void)gs;
+    (void)record;
+    return false;
+}
+
 void peers_report_connected_to_shard(struct server *s, struct shard *shard)
 {
     (void)s;
@@ -300,6 +332,22 @@ static void change_of_a_mirror_waits_for_unreachable_voters(void **state)
     assert_true(sites_is_change_complete(&world.s, gs, &moving));
 }
 
+static void mirror_gets_its_list_only_after_logging_the_version(void **state)
+{
+    (void)state;
+    struct group_state *gs = open_world();
+
+    world.policy.mirror = world.is_version_pending = true;
+    world.writes_replicated = 1u << 3;
+    sites_apply_shard_record(&world.s, gs, &moving);
+    assert_int_equal(world.n_listed, 0);
+    assert_false(sites_is_change_complete(&world.s, gs, &moving));
+    world.is_version_pending = false;
+    sites_apply_shard_record(&world.s, gs, &moving);
+    assert_int_equal(world.n_listed, 3);
+    assert_true(sites_is_change_complete(&world.s, gs, &moving));
+}
+
 static void refused_peer_write_is_logged(void **state)
 {
     (void)state;
@@ -324,6 +372,7 @@ int main(void)
         cmocka_unit_test(move_completes_when_reachable_sites_have_all_writes),
         cmocka_unit_test(move_waits_for_unreachable_leaving_site_unless_removed),
         cmocka_unit_test(change_of_a_mirror_waits_for_unreachable_voters),
+        cmocka_unit_test(mirror_gets_its_list_only_after_logging_the_version),
         cmocka_unit_test(refused_peer_write_is_logged),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -71,6 +71,19 @@ static void planner_waits_for_withdrawn_server(void **state)
     meta_world_free(&w);
 }
 
+static void alter_does_not_add_a_withdrawn_server(void **state)
+{
+    struct meta_world w;
+
+    (void)state;
+    create_cluster_with_keyspace(&w, "KEYSPACE CREATE k MODE multi CONFLICT lww");
+    assert_true(withdraw_or_readmit(&w, true, 2));
+    meta_world_settle_shards(&w);
+    begin_change(&w, "KEYSPACE ALTER k REPLICAS 4");
+    assert_string_equal(meta_world_members(&w, group.v), "1 3");
+    meta_world_free(&w);
+}
+
 static void last_member_cannot_withdraw_and_readmit_cancels_withdrawal(void **state)
 {
     struct meta_world w;
@@ -217,6 +230,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(planner_waits_for_withdrawn_server),
+        cmocka_unit_test(alter_does_not_add_a_withdrawn_server),
         cmocka_unit_test(last_member_cannot_withdraw_and_readmit_cancels_withdrawal),
         cmocka_unit_test(one_of_two_acceptors_can_withdraw_during_another_rebuild),
         cmocka_unit_test(withdrawal_of_sole_remaining_member_cancels_shrink),

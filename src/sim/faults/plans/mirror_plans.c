@@ -45,6 +45,46 @@ static const struct plan plans[] = {
         },
         .marks = {MARK_requests_unknown, MARK_mirror_states, MARK_mirror_conflicts}, .n_marks = 3,
     },
+    {
+        .name = "mirror-multi",
+        .about = "a MODE multi keyspace becomes a mirror, and two imports take over from each "
+                 "other: kills, power cuts and cut links",
+        .machines = 3, .shards = 1, .faults_ms = 14000, .workload = &workload_leaderless_mirror,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 4000, 0, 0}, {FAULT_POWER_LOSS, 0, 2, 50, 4000, 0, 0},
+            {FAULT_PARTITION, 1, 2, 500, 7000, 0, 0}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
+            {FAULT_POWER_LOSS_ALL, 0, 1, 50, 300, 0, 0},
+        },
+        .marks = {MARK_mirror_steps, MARK_mirror_fenced_writes, MARK_kills}, .n_marks = 3,
+        .policies = {"MODE multi"},
+    },
+    {
+        .name = "mirror-multi-moves",
+        .about = "the same while the number of replicas changes",
+        .machines = 4, .shards = 1, .faults_ms = 14000, .workload = &workload_leaderless_mirror,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_SET_REPLICAS, 2, 6, 0, 0, 1, 4}, {FAULT_KILL, 1, 3, 50, 4000, 0, 0},
+            {FAULT_POWER_LOSS, 0, 2, 50, 4000, 0, 0}, {FAULT_PARTITION, 0, 2, 500, 7000, 0, 0},
+        },
+        .marks = {MARK_mirror_steps, MARK_mirror_fenced_writes, MARK_kills}, .n_marks = 3,
+        .policies = {"MODE multi"},
+    },
+    {
+        .name = "mirror-paxos",
+        .about = "a MODE paxos keyspace becomes a mirror, and two imports take over from each "
+                 "other: kills, power cuts and cut links",
+        .machines = 3, .shards = 1, .faults_ms = 10000, .workload = &workload_leaderless_mirror,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 2000, 0, 0}, {FAULT_POWER_LOSS, 0, 2, 50, 2000, 0, 0},
+            {FAULT_PARTITION, 1, 2, 500, 5000, 0, 0}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
+            {FAULT_POWER_LOSS_ALL, 0, 1, 50, 300, 0, 0},
+        },
+        .marks = {MARK_mirror_steps, MARK_mirror_fenced_writes, MARK_kills}, .n_marks = 3,
+        .policies = {"MODE paxos"},
+    },
 };
 /* clang-format on */
 const struct plan_table mirror_plans = PLAN_TABLE(plans);

@@ -85,6 +85,7 @@ def test_a_standby_follows_and_is_promoted_with_a_server_down(make_cluster, mode
     a, target = make_cluster(1)[0], make_cluster(3, args=("--request-timeout", "2s"))
     create(a, mode, "SHARDS", 2)
     create(target[2], mode, "SHARDS", 2, "MIRROR", "yes")
+    target.wait_metadata()
     with Mirror(a, target[2], "x") as mirror:
         mirror.wait_for("following the source")
         for i, victim in enumerate((target[0], target[1], target[0])):

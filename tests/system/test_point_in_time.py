@@ -653,6 +653,7 @@ def test_dropping_a_keyspace_without_a_leader_leaves_no_gap(make_cluster, tmp_pa
         follower.wait_past(0)
         wait_until(lambda: server.ask("BACKUP", "LIST"))
         write(server, "SET gone:last 2", "SET other 3")
+        follower.wait_past(moment(server))  # The write gets its commit time when it is read.
         before = moment(server)
         write(server, "KEYSPACE DROP gone")
         follower.wait_past(moment(server))

@@ -85,7 +85,7 @@ static bool find_latest_time(struct archive_extraction *x, const struct extract_
                              struct span_list *spans)
 {
     char time[TIMESTAMP_TEXT_MAX];
-    bool is_damaged = false, is_done = false;
+    bool is_corrupt = false, is_done = false;
 
     for (size_t i = archive_n_generations(&x->archive); !is_done && i-- > 0;) {
         stored_generation_free(&x->generation);
@@ -93,15 +93,15 @@ static bool find_latest_time(struct archive_extraction *x, const struct extract_
                                     archive_generation_at(&x->archive, i), false))
             return false;
         is_done = x->time_ms != 0;
-        is_damaged |= !is_done && x->generation.is_damaged;
+        is_corrupt |= !is_done && x->generation.is_corrupt;
         span_list_add_all(spans, &x->generation.state.spans);
         x->time_ms = span_list_extent(spans, o->keyspaces).to_ms;
     }
-    if (x->time_ms == 0 && !is_damaged) archive_report_incomplete(o->location);
-    if (x->time_ms != 0 && is_damaged)
+    if (x->time_ms == 0 && !is_corrupt) archive_report_incomplete(o->location);
+    if (x->time_ms != 0 && is_corrupt)
         print_problem("the latest time is unknown; pass --to %s or an earlier time",
                       timestamp_format(x->time_ms, time));
-    if (x->time_ms == 0 || is_damaged) return false;
+    if (x->time_ms == 0 || is_corrupt) return false;
     print_later_partial_span(x, spans);
     return true;
 }

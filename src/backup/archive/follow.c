@@ -51,9 +51,9 @@ struct continuous_backup {
     struct archive_span reported_span; /* The newest complete span that is durable. */
     struct maintenance *maintenance;
     uint32_t last_current; /* The number of the latest generation that has been the current one. */
-    bool is_damaged;       /* That generation has a corrupt or missing segment. */
+    bool is_corrupt;       /* That generation has a corrupt or missing segment. */
     uint64_t retry_due_ms, repair_due_ms, report_due_ms, claim_due_ms;
-    bool should_retry;     /* A generation has begun, so failures to begin another are retried. */
+    bool should_retry; /* A generation has begun, so failures to begin another are retried. */
     bool is_report_refused;
     bool has_store_failed; /* Writing a segment has failed. */
 };
@@ -133,7 +133,7 @@ static const char *current_problem(const struct continuous_backup *f)
 {
     const struct cluster_recorder *r = f->current != NULL ? f->current : f->next;
 
-    if (f->is_damaged && r != NULL && r->problem[0] == 0)
+    if (f->is_corrupt && r != NULL && r->problem[0] == 0)
         return "a file of the backup is corrupt or missing, so the latest times cannot be restored "
                "until a new full backup is complete";
     return r != NULL && r->problem[0] != 0 ? r->problem : NULL;
@@ -181,7 +181,7 @@ static void stop_format1(struct continuous_backup *f)
 static bool is_full_backup_due(const struct continuous_backup *f)
 {
     if (f->current == NULL) return f->source.has_cluster_feed;
-    if (f->is_damaged && clock_ms() >= f->repair_due_ms) return true;
+    if (f->is_corrupt && clock_ms() >= f->repair_due_ms) return true;
 
     const struct span_list *spans = &f->current->writer.state.spans;
     const struct archive_span extent = span_list_extent(spans, &(struct arg_list){0});
@@ -239,8 +239,8 @@ static bool switch_to_next_if_restorable(struct continuous_backup *f)
     f->current = f->next;
     f->next = NULL;
     f->should_retry = true;
-    if (f->is_damaged) f->repair_due_ms = clock_ms() + REPAIR_INTERVAL_MS;
-    f->is_damaged = false;
+    if (f->is_corrupt) f->repair_due_ms = clock_ms() + REPAIR_INTERVAL_MS;
+    f->is_corrupt = false;
     f->retry_due_ms = f->report_due_ms = 0;
     backup_source_notify(&f->source, 2, (const char *const[]){"BACKUP", "DONE"});
     return true;
@@ -298,9 +298,9 @@ static void update_maintenance(struct continuous_backup *f)
     if (f->options.keep_ms != 0)
         orders.oldest_ms = min_i64(f->reported_span.to_ms, clock_wall().ms) -
                            (int64_t)f->options.keep_ms;
-    if (!maintenance_update(f->maintenance, &orders) || f->is_damaged) return;
+    if (!maintenance_update(f->maintenance, &orders) || f->is_corrupt) return;
     warn_about_damage(orders.generation);
-    f->is_damaged = true;
+    f->is_corrupt = true;
     f->report_due_ms = 0;
 }
 
@@ -391,7 +391,7 @@ static bool resume_generations(struct continuous_backup *f, struct stored_genera
     if (span.to_ms != 0) f->current = resume_generation(f, complete);
     if (!is_newest_complete && span_list_count(&g[0].state.spans) > 0)
         f->next = resume_generation(f, &g[0]);
-    else if (!is_newest_complete && !g[0].is_damaged && g[0].objects.epoch != 0)
+    else if (!is_newest_complete && !g[0].is_corrupt && g[0].objects.epoch != 0)
         f->unused_number = g[0].objects.number;
     f->should_retry |= f->current != NULL;
     return true;

@@ -12,7 +12,7 @@
 
 struct inspection {
     struct span_list spans;
-    size_t n_complete, n_damaged; /* A damaged generation does not count as complete. */
+    size_t n_complete, n_corrupt; /* A corrupt generation does not count as complete. */
 };
 
 static void add_span_json(struct buf *doc, const struct listed_span *span)
@@ -75,8 +75,8 @@ static bool inspect_generations(struct archive *a, bool verifies, struct inspect
         struct stored_generation g;
         ok = stored_generation_load(&g, a, archive_generation_at(a, i), verifies);
         span_list_add_all(&out->spans, &g.state.spans);
-        out->n_damaged += g.is_damaged;
-        out->n_complete += !g.is_damaged && span_list_last_complete(&g.state.spans).to_ms != 0;
+        out->n_corrupt += g.is_corrupt;
+        out->n_complete += !g.is_corrupt && span_list_last_complete(&g.state.spans).to_ms != 0;
         stored_generation_free(&g);
     }
     return ok;
@@ -85,16 +85,16 @@ static bool inspect_generations(struct archive *a, bool verifies, struct inspect
 static int print_inspection(const struct inspection *in, const char *location, bool verifies,
                             bool json)
 {
-    const size_t n = in->n_complete + in->n_damaged;
+    const size_t n = in->n_complete + in->n_corrupt;
 
-    if (verifies && n > 0 && in->n_damaged == 0 && !json)
+    if (verifies && n > 0 && in->n_corrupt == 0 && !json)
         printf("verified: %zu full backup%s with changes\n", n, n == 1 ? "" : "s");
     if (json && (n > 0 || span_list_count(&in->spans) > 0)) print_json(in);
     if (!json) print_text(in);
     fflush(stdout);
     if (n == 0) return archive_report_incomplete(location);
-    if (in->n_damaged == 0) return 0;
-    return print_problem("%zu of %zu full backups in %s cannot be read%s", in->n_damaged, n,
+    if (in->n_corrupt == 0) return 0;
+    return print_problem("%zu of %zu full backups in %s cannot be read%s", in->n_corrupt, n,
                          location, span_list_count(&in->spans) > 0 ? " completely" : "");
 }
 

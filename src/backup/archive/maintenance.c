@@ -78,7 +78,7 @@ static bool are_segments_intact(struct maintenance *m, const struct generation_o
     }
     m->read_due_ms = clock_ms() + max_u64(m->is_s3 ? S3_READ_INTERVAL_MS : READ_INTERVAL_MS,
                                           bytes / READ_BYTES_PER_MS);
-    return result != SEGMENT_READ_DAMAGED && result != SEGMENT_READ_FAILED;
+    return result != SEGMENT_READ_CORRUPT && result != SEGMENT_READ_FAILED;
 }
 
 static bool is_generation_intact(struct maintenance *m, const struct maintenance_orders *o)
@@ -187,10 +187,10 @@ bool maintenance_update(struct maintenance *m, const struct maintenance_orders *
 {
     pthread_mutex_lock(&m->lock);
     m->orders = *orders;
-    const bool is_damaged = orders->generation != 0 && orders->generation == m->damaged_generation;
+    const bool is_corrupt = orders->generation != 0 && orders->generation == m->damaged_generation;
     pthread_mutex_unlock(&m->lock);
     if (!m->has_thread) run_due_tasks(m);
-    return is_damaged;
+    return is_corrupt;
 }
 
 void maintenance_stop(struct maintenance *m)

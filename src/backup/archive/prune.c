@@ -25,12 +25,12 @@ bool archive_prune(struct archive *a, uint32_t current, int64_t oldest_ms, int64
         struct stored_generation g;
         const bool is_loaded = stored_generation_load(&g, a, archive_generation_at(a, i), false);
         const int64_t last_ms = last_time_of_any_keyspace(&g.state.spans);
-        const bool is_deleted = g.objects.is_deleted, is_damaged = g.is_damaged;
+        const bool is_deleted = g.objects.is_deleted, is_corrupt = g.is_corrupt;
         stored_generation_free(&g);
         if (!is_loaded) return false;
-        /* The last time of a damaged generation is unknown, so it is deleted together with the next
+        /* The last time of a corrupt generation is unknown, so it is deleted together with the next
          * intact generation. */
-        if (is_damaged) continue;
+        if (is_corrupt) continue;
         if (!is_deleted && last_ms >= oldest_ms) {
             *retained_ms = last_ms;
             break;

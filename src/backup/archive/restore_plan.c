@@ -96,7 +96,7 @@ static enum segment_read_result read_catalog_segment(struct restore_plan *p,
     while ((result = segment_reader_next(reader, &r)) == SEGMENT_READ_RECORD &&
            !segment_record_covers(&r, p->wanted, p->time_ms))
         if (r.kind == SEGMENT_CATALOG && r.commit_ms < p->time_ms && !apply_catalog_record(p, &r))
-            return segment_reader_report_damage(reader, "invalid catalog entry");
+            return segment_reader_report_corrupt(reader, "invalid catalog entry");
     return result;
 }
 

@@ -32,13 +32,13 @@ static const char *current_name(const struct segment_reader *r, char name[OBJECT
     return segment_object_name(chain_at(r->objects, r->index), name);
 }
 
-enum segment_read_result segment_reader_report_damage(struct segment_reader *r, const char *why)
+enum segment_read_result segment_reader_report_corrupt(struct segment_reader *r, const char *why)
 {
     char name[OBJECT_NAME_MAX];
 
     if (!r->is_quiet)
         print_problem("%s/%s is corrupt: %s", r->archive->location, current_name(r, name), why);
-    return SEGMENT_READ_DAMAGED;
+    return SEGMENT_READ_CORRUPT;
 }
 
 static enum segment_read_result report_store_result(struct segment_reader *r,
@@ -47,7 +47,7 @@ static enum segment_read_result report_store_result(struct segment_reader *r,
     const bool has_failed = result == OBJECT_FAILED || result == OBJECT_WRONG_KEY;
 
     if (has_failed || !r->is_quiet) archive_report_error(r->archive);
-    return has_failed ? SEGMENT_READ_FAILED : SEGMENT_READ_DAMAGED;
+    return has_failed ? SEGMENT_READ_FAILED : SEGMENT_READ_CORRUPT;
 }
 
 /* Appends the next frame to the buffer. Returns SEGMENT_READ_RECORD if there was one. */
@@ -65,8 +65,9 @@ static enum segment_read_result read_frame(struct segment_reader *r)
     if (result == OBJECT_OK) return SEGMENT_READ_RECORD;
     if (result == OBJECT_TRUNCATED && r->has_head && r->may_lack_end) return SEGMENT_READ_END;
     if (result != OBJECT_END) return report_store_result(r, result);
-    return r->has_head && r->buffer.len == 0 ? SEGMENT_READ_END
-                                             : segment_reader_report_damage(r, "incomplete record");
+    return r->has_head && r->buffer.len == 0
+               ? SEGMENT_READ_END
+               : segment_reader_report_corrupt(r, "incomplete record");
 }
 
 static enum segment_read_result decode_next_record(struct segment_reader *r,
@@ -81,8 +82,8 @@ static enum segment_read_result decode_next_record(struct segment_reader *r,
             r->offset = r->buffer.len - cursor_remaining(&in);
             return out->kind < STATE_STREAM && (out->kind == SEGMENT_HEAD) != r->has_head
                        ? SEGMENT_READ_RECORD
-                       : segment_reader_report_damage(r, "unexpected record");
-        case SEGMENT_MALFORMED: return segment_reader_report_damage(r, "invalid record");
+                       : segment_reader_report_corrupt(r, "unexpected record");
+        case SEGMENT_MALFORMED: return segment_reader_report_corrupt(r, "invalid record");
         case SEGMENT_NEWER_FORMAT:
             print_problem("%s has a newer format than this version supports; use the sennit "
                           "version that made the backup, or a newer one",
@@ -122,7 +123,7 @@ static enum segment_read_result accept_head(struct segment_reader *r,
 {
     if ((r->identity.random != 0 && head->identity.random != r->identity.random) ||
         (r->continues && head->n_cuts != r->n_cuts))
-        return segment_reader_report_damage(r, "the segment does not continue the previous one");
+        return segment_reader_report_corrupt(r, "the segment does not continue the previous one");
     r->identity = head->identity;
     r->n_cuts = head->n_cuts;
     r->has_head = true;
@@ -139,7 +140,7 @@ enum segment_read_result segment_reader_next(struct segment_reader *r, struct se
         result = accept_head(r, out);
     else if (result == SEGMENT_READ_RECORD && out->kind == SEGMENT_CUT &&
              out->n_cuts != ++r->n_cuts)
-        result = segment_reader_report_damage(r, "unexpected record");
+        result = segment_reader_report_corrupt(r, "unexpected record");
     r->continues = result == SEGMENT_READ_END;
     return result;
 }

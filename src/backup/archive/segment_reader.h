@@ -14,11 +14,11 @@
 #include "backup/archive/layout.h"
 #include "backup/archive/segment_record.h"
 
-/* After SEGMENT_READ_DAMAGED and SEGMENT_READ_FAILED, the error has been printed. */
+/* After SEGMENT_READ_CORRUPT and SEGMENT_READ_FAILED, the error has been printed. */
 enum segment_read_result {
     SEGMENT_READ_RECORD = 1,
     SEGMENT_READ_END,     /* The segment has no further record. */
-    SEGMENT_READ_DAMAGED, /* The segment is corrupt or missing. */
+    SEGMENT_READ_CORRUPT, /* The segment is corrupt or missing. */
     SEGMENT_READ_FAILED,  /* The store has failed, or the key or format is wrong. */
 };
 
@@ -44,5 +44,5 @@ void segment_reader_seek(struct segment_reader *r, size_t index);
 /* Reads the segment's next record, which is valid until the next call. */
 MUST_USE enum segment_read_result segment_reader_next(struct segment_reader *r,
                                                       struct segment_record *out);
-/* Prints that the current segment is corrupt, and returns SEGMENT_READ_DAMAGED. */
-enum segment_read_result segment_reader_report_damage(struct segment_reader *r, const char *why);
+/* Prints that the current segment is corrupt, and returns SEGMENT_READ_CORRUPT. */
+enum segment_read_result segment_reader_report_corrupt(struct segment_reader *r, const char *why);

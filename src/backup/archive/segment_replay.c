@@ -253,11 +253,11 @@ static bool replay_segments(struct segment_replay *x)
     }
     progress_hide(&x->progress);
     if (result == SEGMENT_READ_END)
-        result = segment_reader_report_damage(&reader, "a cut is missing");
+        result = segment_reader_report_corrupt(&reader, "a cut is missing");
     segment_reader_close(&reader);
 
     const int64_t intact_ms = span_list_extent(&x->spans, x->plan->wanted).to_ms;
-    if (result == SEGMENT_READ_DAMAGED && intact_ms != 0)
+    if (result == SEGMENT_READ_CORRUPT && intact_ms != 0)
         print_problem("the intact segments reach %s; choose that or an earlier time with --to",
                       timestamp_format(intact_ms, time));
     return result == SEGMENT_READ_RECORD;

@@ -5,7 +5,7 @@
 enum {
     BUFFER_BYTES = 256 << 10,
     UPLOAD_INTERVAL_MS = 10000, /* Each request to S3 costs money. */
-    /* A listing reads the whole last segment, and a damaged segment loses its later times. */
+    /* A listing reads the whole last segment, and a corrupt segment loses its later times. */
     FILE_INTERVAL_MS = 10 * 60 * 1000,
 };
 

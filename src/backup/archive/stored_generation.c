@@ -17,7 +17,7 @@ static enum segment_read_result read_segment(struct stored_generation *g,
     while ((result = segment_reader_next(reader, &r)) == SEGMENT_READ_RECORD) {
         if (!applies) continue;
         if (!generation_state_apply(&g->state, &r))
-            return segment_reader_report_damage(reader, "invalid record");
+            return segment_reader_report_corrupt(reader, "invalid record");
         g->n_segments = i + 1;
     }
     return result;
@@ -32,9 +32,9 @@ static bool read_segments(struct stored_generation *g, struct archive *a, bool v
     segment_reader_init(&reader, a, &g->objects);
     for (size_t i = 0; i < n && result != SEGMENT_READ_FAILED && (verifies || g->n_segments == 0);
          i++) {
-        result = verifies ? read_segment(g, &reader, i, !g->is_damaged)
+        result = verifies ? read_segment(g, &reader, i, !g->is_corrupt)
                           : read_segment(g, &reader, n - 1 - i, true);
-        g->is_damaged |= result == SEGMENT_READ_DAMAGED;
+        g->is_corrupt |= result == SEGMENT_READ_CORRUPT;
     }
     segment_reader_close(&reader);
     return result != SEGMENT_READ_FAILED;
@@ -50,14 +50,14 @@ bool stored_generation_load(struct stored_generation *g, struct archive *a, uint
     if (!archive_list_generation(a, number, &g->objects)) return false;
     if (g->objects.is_deleted) return true;
     if (g->objects.is_format1) {
-        g->is_damaged = !format1_inspect(path, verifies, &g->state.identity.cluster,
+        g->is_corrupt = !format1_inspect(path, verifies, &g->state.identity.cluster,
                                          &g->state.spans);
         return true;
     }
     if (!read_segments(g, a, verifies)) return false;
     if (g->objects.missing != 0)
         print_problem("%s/segment-%08u is missing", path, g->objects.missing);
-    g->is_damaged |= g->objects.missing != 0;
+    g->is_corrupt |= g->objects.missing != 0;
     return true;
 }
 

@@ -10,7 +10,7 @@ struct stored_generation {
     /* The state at the last intact cut. Format 1 has only the cluster and the spans. */
     struct generation_state state;
     size_t n_segments; /* The number of segments in the chain that `state` describes. */
-    bool is_damaged;   /* An object is corrupt or missing, which was printed. */
+    bool is_corrupt;   /* An object is corrupt or missing, which was printed. */
 };
 
 /* Reads the last intact segment. With `verifies`, reads and checks all objects, and `state` then

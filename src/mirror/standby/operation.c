@@ -99,7 +99,7 @@ enum mirror_result operation_create(struct target *t, const struct operation *op
     memcpy(error, t->error, sizeof error);
     const enum mirror_result outcome = target_refresh(t, k, &has_moved);
     if (outcome != MIRROR_OK || k->exists) return outcome;
-    return result == MIRROR_OK ? target_set_error(t, MIRROR_RETRY, "%s", "")
+    return result == MIRROR_OK ? target_retry_quietly(t)
                                : target_set_error(t, MIRROR_FAILED, "%s", error);
 }
 
@@ -213,7 +213,7 @@ static enum mirror_result apply_alone(struct journal *j, const struct target_key
                                    buf_bytes(&s->effects)));
     if (result == MIRROR_OK) memcpy(s->cursor, cursor, sizeof cursor);
     return result == MIRROR_FAILED && mirror_has_target_changed(&t->refusal)
-               ? target_set_error(t, MIRROR_RETRY, "%s", "")
+               ? target_retry_quietly(t)
                : result;
 }
 
@@ -225,8 +225,7 @@ static enum mirror_result apply_buffers_alone(struct journal *j, const struct ta
 
     for (uint32_t i = 0; i < k->n_shards; i++) {
         if (result == MIRROR_OK) result = apply_alone(j, k, &k->shards[i], step);
-        if (k->first_shard != first_shard)
-            return target_set_error(j->target, MIRROR_RETRY, "%s", "");
+        if (k->first_shard != first_shard) return target_retry_quietly(j->target);
         buf_free(&k->shards[i].effects);
     }
     return result;

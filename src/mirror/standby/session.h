@@ -100,6 +100,11 @@ bool standby_has_stopped(const struct standby *p, struct bytes name);
 PRINTF_LIKE(4, 5)
 enum mirror_result session_fail(struct session *s, const char *keyspace, enum mirror_result result,
                                 const char *format, ...);
+/* Ends the session without a message, so that a new session reads both clusters again. */
+static inline enum mirror_result session_retry_quietly(struct session *s)
+{
+    return session_fail(s, NULL, MIRROR_RETRY, "%s", "");
+}
 /* Returns a followed keyspace, or NULL. */
 struct followed_keyspace *session_find_keyspace(const struct session *s, struct bytes name);
 /* Iterates over the followed keyspaces. Start with *at set to 0. */

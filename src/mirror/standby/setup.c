@@ -200,8 +200,7 @@ static enum mirror_result stand_by(struct setup *u)
         if (has_changed && !u->p->is_standing_by)
             mirror_print(u->s->journal.owner, "another process is copying; standing by");
         u->p->is_standing_by |= has_changed;
-        if (u->p->is_standing_by && u->p->delays_switchover)
-            return session_fail(u->s, NULL, MIRROR_RETRY, "%s", "");
+        if (u->p->is_standing_by && u->p->delays_switchover) return session_retry_quietly(u->s);
         sleep_ms(WATCH_MS);
         const enum mirror_result result = check_for_writes(u, &has_changed);
         if (result != MIRROR_OK) return result;
@@ -209,7 +208,7 @@ static enum mirror_result stand_by(struct setup *u)
         has_seen_change |= has_changed;
     }
     if (!has_seen_change) return MIRROR_OK;
-    return session_fail(u->s, NULL, MIRROR_RETRY, "%s", "");
+    return session_retry_quietly(u->s);
 }
 
 /* Finishes the journal that has marked a member. With --replace, gives up one that fails. */
@@ -227,8 +226,7 @@ static enum mirror_result finish_journal(struct setup *u, const struct target_ke
         u->p->has_other_writer |= j.has_other_writer;
     }
     journal_close(&j);
-    return result == MIRROR_OK && is_committed ? session_fail(s, NULL, MIRROR_RETRY, "%s", "")
-                                               : result;
+    return result == MIRROR_OK && is_committed ? session_retry_quietly(s) : result;
 }
 
 static enum mirror_result finish_journals(struct setup *u)
@@ -265,7 +263,7 @@ static enum mirror_result admit_member(struct setup *u, struct member *m)
     if (check_for_writes(u, &has_changed) != MIRROR_OK || !has_changed)
         return target_set_error(&s->target, result, "%s", error);
     u->p->has_other_writer = true;
-    return target_set_error(&s->target, MIRROR_RETRY, "%s", "");
+    return target_retry_quietly(&s->target);
 }
 
 /* Checks the read-only keyspaces and those with keys first, so that a refusal changes nothing. */

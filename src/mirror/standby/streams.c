@@ -123,8 +123,7 @@ static void on_entry(void *context, struct cluster_stream *source, const struct 
 
     enqueue_new_streams(s, stream, e->id);
     if (stream == NULL) return;
-    if (e->omitted.len > 0 && standby_follows_all(s->standby))
-        (void)session_fail(s, NULL, MIRROR_RETRY, "%s", "");
+    if (e->omitted.len > 0 && standby_follows_all(s->standby)) (void)session_retry_quietly(s);
     cut_queue_push(&s->queue, &stream->cut, e);
 }
 
@@ -186,7 +185,7 @@ static void handle_gap(struct session *s, struct followed_stream *stream)
     if (k == NULL || k->is_copying) return;
     /* The next session transfers only the difference. */
     s->standby->needs_snapshots = true;
-    (void)session_fail(s, NULL, MIRROR_RETRY, "%s", "");
+    (void)session_retry_quietly(s);
 }
 
 /* Returns whether streams have failed, and all of them are in the first snapshot of their keyspace.

@@ -74,6 +74,12 @@ PRINTF_LIKE(3, 4)
 enum mirror_result target_set_error(struct target *t, enum mirror_result result, const char *format,
                                     ...);
 
+/* Returns MIRROR_RETRY without an error text, for an expected change that needs a new session. */
+static inline enum mirror_result target_retry_quietly(struct target *t)
+{
+    return target_set_error(t, MIRROR_RETRY, "%s", "");
+}
+
 /* ---- commands ---- */
 
 #define WORDS(...)                                                                                 \

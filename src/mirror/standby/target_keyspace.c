@@ -166,9 +166,7 @@ enum mirror_result target_ensure_stamp(struct target *t, struct target_keyspace 
     buf_free(&value);
     if (result == MIRROR_OK || mirror_has_target_changed(&t->refusal))
         result = target_reload_record(t, k, &has_changed);
-    return result == MIRROR_OK && k->record.stamp != stamp
-               ? target_set_error(t, MIRROR_RETRY, "%s", "")
-               : result;
+    return result == MIRROR_OK && k->record.stamp != stamp ? target_retry_quietly(t) : result;
 }
 
 static void forget_keyspace(struct target *t, struct target_keyspace *k)

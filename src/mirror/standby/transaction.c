@@ -336,7 +336,7 @@ static enum mirror_result build_attempt(struct attempt *a)
         if (k->is_mirror)
             add_operation(a, k, &op);
         else if (a->j->head.state != RECORD_IN_JOURNAL)
-            return target_set_error(a->t, MIRROR_RETRY, "%s", "");
+            return target_retry_quietly(a->t);
     }
     for (uint64_t at = 0; (k = target_next(a->t, &at)) != NULL;)
         if (k->is_touched && k->next_stored.len == 0) add_keyspace(a, k, NULL);
@@ -393,9 +393,7 @@ static enum mirror_result refresh_keyspaces(struct attempt *a, bool *has_moved)
     if (result == MIRROR_OK) result = target_refresh(a->t, k, has_moved);
     for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(a->t, &at)) != NULL;)
         if (k->is_touched || k == a->j->home) result = target_refresh(a->t, k, has_moved);
-    return result == MIRROR_OK && !a->j->home->exists
-               ? target_set_error(a->t, MIRROR_RETRY, "%s", "")
-               : result;
+    return result == MIRROR_OK && !a->j->home->exists ? target_retry_quietly(a->t) : result;
 }
 
 static enum mirror_result find_rival(struct attempt *a)
@@ -405,7 +403,7 @@ static enum mirror_result find_rival(struct attempt *a)
 
     for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(a->t, &at)) != NULL;)
         if (k->is_touched) result = target_reload_record(a->t, k, &a->j->has_other_writer);
-    return result == MIRROR_OK ? target_set_error(a->t, MIRROR_RETRY, "%s", "") : result;
+    return result == MIRROR_OK ? target_retry_quietly(a->t) : result;
 }
 
 /* Finds out what has become of an attempt that ended with `failure`. If the result is MIRROR_OK,
@@ -427,7 +425,7 @@ static enum mirror_result explain_failure(struct attempt *a, enum mirror_result 
     if (result != MIRROR_OK) return result;
     *is_applied = head.stamp == a->stamp;
     a->j->has_other_writer = !*is_applied && head.stamp != a->j->head.stamp;
-    if (a->j->has_other_writer) return target_set_error(t, MIRROR_RETRY, "%s", "");
+    if (a->j->has_other_writer) return target_retry_quietly(t);
     if (*is_applied || has_moved || failure == MIRROR_RETRY) return MIRROR_OK;
     return has_changed ? find_rival(a)
                        : target_set_error(t, MIRROR_FAILED, "%s%s", error,

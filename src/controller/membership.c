@@ -62,7 +62,7 @@ static bool is_site_change_complete(struct server *s, struct group_state *gs,
 
 /* How a replication mode moves a shard to its target. */
 struct membership_mode {
-    /* Each replica is the only member of its Raft group, and sites.c changes the shard's members. */
+    /* Each replica is the only member of its Raft group. sites.c changes the shard's members. */
     bool has_local_group;
     /* Returns whether the new members have the data, once the Raft group matches the target. */
     bool (*is_complete)(struct server *s, struct group_state *gs, const struct meta_shard *record,

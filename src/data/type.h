@@ -74,8 +74,8 @@ enum feed_value {
 
 /* The operations of a type in the change feed (feed/change.h). */
 struct feed_type {
-    /* Completes `c` for a PUT, ADD or REMOVE of an element in one of the type's parts. Returns false
-     * if readers do not see the element. NULL unless item_is_tree_type(). */
+    /* Completes `c` for a PUT, ADD or REMOVE of an element in one of the type's parts. Returns
+     * false if readers do not see the element. NULL unless item_is_tree_type(). */
     bool (*translate)(const struct effect *e, struct feed_change *c);
     /* Readers can follow the removal of a range that starts in `range_part` at a tree key of at
      * least this length. 0 means that they cannot follow any. */

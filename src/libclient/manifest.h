@@ -15,7 +15,7 @@
  *
  * A shard line describes the file shard-<n>.copy. Epoch, term and index give the log
  * position of the snapshot. `value_bytes` is the total size of the values, and `file_bytes` is the
- * file size before compression. `xxh3` is the checksum in the file's trailer (data/backup_format.h). */
+ * file size before compression. `xxh3` is the checksum in the trailer (data/backup_format.h). */
 #pragma once
 
 #include "base/buf.h"

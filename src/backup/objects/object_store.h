@@ -103,8 +103,8 @@ MUST_USE struct object_writer *object_writer_open(struct object_store *s, const 
  * failure, after which the writer can only be closed. */
 MUST_USE bool object_write(struct object_writer *w, struct bytes bytes);
 /* In a directory, makes the bytes so far durable and readable: readers get them and then
- * OBJECT_TRUNCATED, or after a power failure possibly OBJECT_CORRUPT. Does nothing on S3. Returns OBJECT_OK, OBJECT_EXISTS or
- * OBJECT_FAILED. */
+ * OBJECT_TRUNCATED, or after a power failure possibly OBJECT_CORRUPT. Does nothing on S3. Returns
+ * OBJECT_OK, OBJECT_EXISTS or OBJECT_FAILED. */
 MUST_USE enum object_result object_writer_flush(struct object_writer *w);
 /* Ends the object, and waits until it and all objects finished earlier are durable. Returns
  * OBJECT_OK, OBJECT_EXISTS or OBJECT_FAILED. */

@@ -2,7 +2,7 @@
 /* Finds the keys whose changes may be in flight between the source and a running mirror.
  *
  * A *mark* is the end of the source's logs at some moment. Once the target has passed the mark, a
- * key that the logs do not mention after the mark must be equal on both sides, whenever it is read. */
+ * key that the logs do not mention after the mark must be equal on both sides from then on. */
 #pragma once
 
 #include "mirror/diff/scanner.h"

@@ -84,7 +84,7 @@ struct cluster_feed_sink {
     void (*on_gap)(void *context, struct cluster_stream *s, const char *error);
     /* Reports that the feed is about to free the stream. */
     void (*on_remove)(void *context, struct cluster_stream *s);
-    /* Reports a failure that has lasted for several attempts, or a stalled closed time. `s` may be NULL. */
+    /* Reports a repeated failure, or a stalled closed time. `s` may be NULL. */
     void (*on_problem)(void *context, struct cluster_stream *s, const char *error);
 };
 

@@ -27,7 +27,7 @@
 struct entry_time {
     int64_t time_ms;
     /* The commit time and the closed time (docs/internals/recovery.md). Both equal time_ms in an
-     * entry that was logged below feature level 5. A shard that a resharding is replacing logs the closed time 0. */
+     * entry from below feature level 5. A shard being replaced by a resharding logs closed_ms 0. */
     int64_t commit_ms, closed_ms;
     bool is_level_5;
     int64_t prepared_ms;

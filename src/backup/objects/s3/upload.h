@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The requests that upload one object: a PUT, or a multipart upload if the object has several parts.
+/* The requests that upload one object: a PUT, or a multipart upload for several parts.
  *
  * The last request has If-None-Match, so that it cannot replace an object. Some servers ignore that
  * header, so a HEAD comes first. Each upload marks its object with a random id, because a retry

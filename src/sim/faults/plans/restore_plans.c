@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The plans for point-in-time restore and for cuts. See workloads/feed/point_in_time.c and cuts.c. */
+/* The plans for point-in-time restore and cuts. See workloads/feed/point_in_time.c and cuts.c. */
 #include "meta/meta.h"
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"

@@ -66,12 +66,12 @@ class Mirror:
         self.process.kill()
         self.process.wait()
 
-    def lag_ms(self, writer: Server) -> float:
+    def lag_ms(self, writer: Server, key: str = "lag") -> float:
         """Returns the time from the reply to a write until the target shows that write."""
         with redis_client(writer) as source, redis_client(self.target) as target:
-            value = wait_until(lambda: source.incr("lag"), 60, "a write to the source")
+            value = wait_until(lambda: source.incr(key), 60, "a write to the source")
             began = time.monotonic()
-            while int(target.get("lag") or 0) < value:
+            while int(target.get(key) or 0) < value:
                 if self.process.poll() is not None or time.monotonic() - began > 120:
                     fail("the mirror has stopped, or is more than 120 s behind")
                 time.sleep(0.005)

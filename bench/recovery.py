@@ -100,7 +100,8 @@ def promotion_s(standby: Server, key: str) -> float:
 def measure_lag(run: Run, mirror: Mirror) -> Figures:
     """With four shards, three of four transactions span two shards. Each counts as two writes."""
     writer = mirror.source.wait_leader()
-    mirror.lag_ms(writer)
+    for key in ("lag", "bank:lag", "lag"):  # The first snapshots must be complete.
+        mirror.lag_ms(writer, key)
     with writes(writer, SETS, run.keys, SET_RATE) as sets, \
             writes(writer, TRANSACTIONS, run.keys, TRANSACTION_RATE) as transactions:
         lags = mirror.lags_ms(writer, run.times(3, 8))

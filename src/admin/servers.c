@@ -6,6 +6,7 @@
 #include "admin/status/status.h"
 #include "peer/clock_sync.h"
 #include "peer/links.h"
+#include "peer/tls_failure.h"
 
 struct assigned_shards {
     uint32_t n_replicas, n_preferred_leader;
@@ -55,9 +56,12 @@ static void reply_broken_links(const struct server *s, struct server_id id, stru
     for (uint32_t i = 0; i < m->n_servers; i++) {
         const struct server_id relay = links_relay_between(s, id, m->servers[i]->id);
         if (relay.v == 0) continue;
-        reply_map(r, 2);
+        struct tls_failure_text tls;
+        const bool is_tls = tls_failure_between(s, id, m->servers[i]->id, &tls);
+        reply_map(r, 2u + is_tls);
         reply_text_field(r, "to", &m->servers[i]->name);
         reply_map_field_str(r, "relay", meta_server_name(m, relay));
+        if (is_tls) reply_map_field_str(r, "tls-error", tls.cause);
     }
 }
 

@@ -16,6 +16,7 @@
 #include "meta/record.h"
 #include "peer/events.h"
 #include "peer/peer_state.h"
+#include "peer/tls_failure.h"
 
 enum {
     DIAL_BACKOFF_MIN_MS = 50,
@@ -268,6 +269,7 @@ static void on_conn_lost(struct server *s, struct peer_conn *c)
          * connection, whose requests would then end as UNCERTAIN. */
         if (find_newer_dial(s, c) == NULL) p->dial_at.ns = since.ns + wait_ms * NS_PER_MS;
         if (p->n_dial_attempts < 16) p->n_dial_attempts++;
+        tls_failure_record(s, p, c->tls_failure);
         /* Use the peer's address from the cluster metadata for the next attempt. If the
          * peer has moved, it will announce its new address again. */
         if (p->meta_address.len > 0) p->address = p->meta_address;

@@ -8,12 +8,28 @@
 
 struct server;
 
+/* Why TLS has failed on a connection that this server opened. OTHER refers to the other server's
+ * certificate, and OWN to this server's. The values are sent in TLS_FAILURES messages. */
+enum peer_tls_failure {
+    PEER_TLS_OK = 0,
+    PEER_TLS_OTHER_UNTRUSTED, /* The certificate's authority is not trusted. */
+    PEER_TLS_OWN_UNTRUSTED,
+    PEER_TLS_OTHER_EXPIRED, /* The certificate has expired, or is not valid yet. */
+    PEER_TLS_OWN_EXPIRED,
+    PEER_TLS_OTHER_INVALID, /* The certificate has another fault, such as a wrong name. */
+    PEER_TLS_OWN_INVALID,
+    PEER_TLS_PLAIN_TEXT, /* The other server does not use TLS. */
+    PEER_TLS_PROTOCOL,   /* There is no common version or cipher. */
+};
+
 /* Reports a new connection: either accepted from `address`, or the result of a
  * SERVER_CONNECT action. */
 void server_peer_open(struct server *s, struct conn_id conn, struct bytes address, bool dialed);
 /* Reports that the connection uses TLS. Call this directly after server_peer_open().
  * `channel_binding` has the 32 bytes of RFC 9266. */
 void server_peer_tls(struct server *s, struct conn_id conn, struct bytes channel_binding);
+/* Reports why TLS has failed on a dialed connection. server_peer_closed() follows. */
+void server_peer_tls_failed(struct server *s, struct conn_id conn, enum peer_tls_failure failure);
 /* Returns the buffer for the connection's next input, and sets `capacity` to its size. */
 uint8_t *server_peer_read_buffer(struct server *s, struct conn_id conn, size_t *capacity);
 /* Reports that `len` bytes were received into the buffer from server_peer_read_buffer(). */

@@ -6,6 +6,7 @@
  *
  *    LINKS body: for each broken link of the sender, u32 other server, u32 relay */
 #include "peer/peer_state.h"
+#include "peer/tls_failure.h"
 
 enum { REPEAT_MS = 1000, EXPIRES_MS = 3000, LINK_BYTES = 8 };
 
@@ -66,7 +67,14 @@ bool links_on_message(struct server *s, const struct peer_message *message)
 
 static void log_link(struct server *s, const struct meta_server *other, struct server_id relay)
 {
-    if (relay.v != 0)
+    struct tls_failure_text tls;
+
+    if (relay.v != 0 && tls_failure_between(s, s->identity.server, other->id, &tls))
+        notice_log_state(s, NOTICE_LINK_BROKEN, other->id.v, LOG_WARNING,
+                         "broken link to server '%s' at %s: traffic goes through server '%s'; %s",
+                         other->name.at, other->peer_address.at, meta_server_name(&s->meta, relay),
+                         tls.cause);
+    else if (relay.v != 0)
         notice_log_state(s, NOTICE_LINK_BROKEN, other->id.v, LOG_WARNING,
                          "broken link to server '%s' at %s: traffic goes through server "
                          "'%s'; check the network between this server and that address",
@@ -76,16 +84,26 @@ static void log_link(struct server *s, const struct meta_server *other, struct s
                              "direct link to server '%s' restored", other->name.at);
 }
 
-static void send_report(struct server *s, struct bytes report)
+static void send_report(struct server *s, enum message_kind kind, struct bytes report)
 {
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id to = s->meta.servers[i]->id;
         size_t start;
-        struct buf *body = peer_message_begin(s, to, (struct group_id){0}, MESSAGE_LINKS, &start);
+        struct buf *body = peer_message_begin(s, to, (struct group_id){0}, kind, &start);
         if (body == NULL) continue;
         buf_put(body, report.at, report.len);
         peer_message_end(s, to, start);
     }
+}
+
+static void send_tls_failures(struct server *s)
+{
+    struct buf report = buf_new(s->mem);
+
+    if (s->meta.cluster.feature_level >= META_FEATURE_TLS_FAILURES)
+        tls_failure_put_report(s, &report);
+    if (report.len > 0) send_report(s, MESSAGE_TLS_FAILURES, buf_bytes(&report));
+    buf_free(&report);
 }
 
 void links_on_iteration(struct server *s)
@@ -108,7 +126,8 @@ void links_on_iteration(struct server *s)
     const bool is_due = report.len > 0 &&
                         s->now.ns >= peers->links_sent_at.ns + REPEAT_MS * NS_PER_MS;
     if (is_due || report.len != peers->links_len) {
-        send_report(s, buf_bytes(&report));
+        send_tls_failures(s);
+        send_report(s, MESSAGE_LINKS, buf_bytes(&report));
         peers->links_sent_at = s->now;
         peers->links_len = report.len;
     }

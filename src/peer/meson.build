@@ -19,6 +19,7 @@ core_sources += files(
     'relay.c',
     'send.c',
     'send_queue.c',
+    'tls_failure.c',
     'transmit.c',
     'window.c',
 )

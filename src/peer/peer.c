@@ -17,6 +17,7 @@ struct peer *peer_get_or_create(struct server *s, struct server_id id)
     p->id = id;
     p->batch = buf_new(s->mem);
     p->broken_links = buf_new(s->mem);
+    p->tls_report = buf_new(s->mem);
     p->known_since = s->now;
     hmap_put(&s->peer->by_id, id.v, p);
     return p;
@@ -28,6 +29,7 @@ static void peer_free(struct server *s, struct peer *p)
     rtt_remove_server(&s->rtts, p->id);
     buf_free(&p->batch);
     buf_free(&p->broken_links);
+    buf_free(&p->tls_report);
     mem_free(s->mem, p, sizeof *p);
 }
 

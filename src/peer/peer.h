@@ -20,6 +20,7 @@
 
 #include "context/context.h"
 #include "peer/clock.h"
+#include "peer/events.h"
 #include "wire/frame.h"
 
 /* Counters of the bytes in BATCH and PIECE frames. */
@@ -75,6 +76,12 @@ struct peer { /* Another server of the cluster. */
      * (links.c). */
     struct buf broken_links;
     struct instant broken_links_at;
+
+    /* Why the last connection attempt failed, if TLS was the cause. Also the peer's last report of
+     * its own failures, and when the report arrived (tls_failure.c). */
+    enum peer_tls_failure tls_failure;
+    struct buf tls_report;
+    struct instant tls_report_at;
 
     struct peer_departure { /* See route/departure.h. */
         /* The incarnation of the peer that has announced its departure, and when that announcement

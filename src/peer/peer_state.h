@@ -64,6 +64,7 @@ struct peer_conn {
     /* The other server has sent a valid proof of the cluster secret, which authenticates the
      * REFUSED frame that follows. */
     bool refusal_is_proved;
+    enum peer_tls_failure tls_failure;
     bool has_hello, has_join_request;
     bool has_no_cluster; /* The other server is not yet a member of any cluster. */
     /* `is_foreign_claim` is set, and the other server has completed the handshake, including any

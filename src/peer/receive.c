@@ -3,6 +3,7 @@
  * dispatches each message to the handler for its kind. */
 #include "peer/events.h"
 #include "peer/peer_state.h"
+#include "peer/tls_failure.h"
 #include "wire/tls_hello.h"
 
 /* Maximum size of a message that is reassembled from pieces. A request can hold two
@@ -65,6 +66,7 @@ static bool on_message(struct server *s, struct peer_conn *c, const struct messa
     case MESSAGE_RELAY: return relay_on_message(s, c, m->body);
     case MESSAGE_BACKLOG: return backlog_on_message(s, m->body);
     case MESSAGE_LINKS: return links_on_message(s, &message);
+    case MESSAGE_TLS_FAILURES: return tls_failure_on_message(s, &message);
     case MESSAGE_FORWARD:
     case MESSAGE_FORWARD_REPLY:
     case MESSAGE_STATUS:

@@ -171,6 +171,8 @@ enum message_kind {
     MESSAGE_PAUSED,
     /* Log retention for backups and standbys (src/controller/retention). Since feature level 5. */
     MESSAGE_RETENTION,
+    /* Why the sender's TLS connections fail (src/peer/tls_failure.h). Since feature level 5. */
+    MESSAGE_TLS_FAILURES,
     MESSAGE_KIND_END,
 };
 

@@ -152,6 +152,7 @@ static void check_messages(struct bytes in, struct mem *mem)
         case MESSAGE_SCRIPT: break;  /* The body is a number and a string. */
         case MESSAGE_RELAY:          /* Decoded in src/peer/relay.c. */
         case MESSAGE_LINKS:          /* Decoded in src/peer/links.c. */
+        case MESSAGE_TLS_FAILURES:   /* The body contains only numbers. */
         case MESSAGE_ABSENCE:        /* Decoded in src/controller/absence.c. */
         case MESSAGE_COPIES:         /* Decoded in src/route/replica_count.c. */
         case MESSAGE_BACKLOG:        /* The body contains only numbers. */

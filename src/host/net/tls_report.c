@@ -5,6 +5,7 @@
 
 #include "context/notice.h"
 #include "host/loop_state.h"
+#include "peer/events.h"
 
 /* Returns the key by which TLS log lines are rate-limited. The key includes the remote port only
  * for an outgoing connection, because the port of an incoming connection is random. */
@@ -14,6 +15,28 @@ static uint64_t tls_notice_subject(enum conn_kind kind, bool is_dialed, const ch
     const uint64_t subject = notice_subject_of_address(address, text) + kind;
 
     return is_dialed ? subject + notice_subject_of_address("", address) : subject;
+}
+
+static enum peer_tls_failure peer_failure_of(const struct tls_error *error)
+{
+    switch (error->cause) {
+    case TLS_CAUSE_CERTIFICATE:
+        return error->flaw == TLS_FLAW_AUTHORITY ? PEER_TLS_OTHER_UNTRUSTED
+               : error->flaw == TLS_FLAW_DATES   ? PEER_TLS_OTHER_EXPIRED
+                                                 : PEER_TLS_OTHER_INVALID;
+    case TLS_CAUSE_REJECTED:
+        return error->flaw == TLS_FLAW_AUTHORITY ? PEER_TLS_OWN_UNTRUSTED
+               : error->flaw == TLS_FLAW_DATES   ? PEER_TLS_OWN_EXPIRED
+                                                 : PEER_TLS_OWN_INVALID;
+    case TLS_CAUSE_PLAIN_TEXT: return PEER_TLS_PLAIN_TEXT;
+    case TLS_CAUSE_PROTOCOL: return PEER_TLS_PROTOCOL;
+    /* A server that hangs or stops also leaves a handshake unfinished. */
+    case TLS_CAUSE_UNFINISHED:
+    case TLS_CAUSE_OVERLOAD:
+    case TLS_CAUSE_NO_CERTIFICATE:
+    case TLS_CAUSES: break;
+    }
+    return PEER_TLS_OK;
 }
 
 void tls_report_failure(struct loop *loop, struct conn_id id, enum conn_kind kind,
@@ -28,6 +51,7 @@ void tls_report_failure(struct loop *loop, struct conn_id id, enum conn_kind kin
                      tls_notice_subject(kind, is_dialed, address, error->text), LOG_WARNING,
                      "TLS failed on the %s connection %s %s: %s", is_peer ? "peer" : name,
                      is_dialed ? "to" : "from", address, error->text);
+    if (is_peer && is_dialed) server_peer_tls_failed(loop->server, id, peer_failure_of(error));
 }
 
 void tls_report_fallback(struct host_conn *c)

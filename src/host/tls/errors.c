@@ -29,7 +29,7 @@ static const struct {
     {X509_V_ERR_CERT_SIGNATURE_FAILURE, untrusted},
     {X509_V_ERR_INVALID_PURPOSE,
      "the other side's certificate has the wrong extended key usage: a client needs "
-     "clientAuth, and a server needs serverAuth and clientAuth"},
+     "clientAuth, and a server needs serverAuth, clientAuth and a host name or address"},
 };
 
 /* The texts for the reason codes of libssl. An ALERT comes from the other side. */
@@ -73,6 +73,7 @@ static const struct {
 void tls_error_set(struct tls_error *out, enum tls_cause cause, const char *text)
 {
     out->cause = cause;
+    out->flaw = TLS_FLAW_OTHER;
     snprintf(out->text, sizeof out->text, "%s", text);
 }
 
@@ -99,9 +100,21 @@ static void describe_verify_failure(SSL *ssl, struct tls_error *out)
              X509_verify_cert_error_string(result));
     if (result == X509_V_ERR_HOSTNAME_MISMATCH || result == X509_V_ERR_IP_ADDRESS_MISMATCH)
         describe_hostname_mismatch(ssl, out);
-    for (size_t i = 0; i < sizeof verify_texts / sizeof verify_texts[0]; i++)
-        if (verify_texts[i].result == result)
-            tls_error_set(out, TLS_CAUSE_CERTIFICATE, verify_texts[i].text);
+    for (size_t i = 0; i < sizeof verify_texts / sizeof verify_texts[0]; i++) {
+        if (verify_texts[i].result != result) continue;
+        tls_error_set(out, TLS_CAUSE_CERTIFICATE, verify_texts[i].text);
+        if (verify_texts[i].text == untrusted) out->flaw = TLS_FLAW_AUTHORITY;
+    }
+    if (result == X509_V_ERR_CERT_HAS_EXPIRED || result == X509_V_ERR_CERT_NOT_YET_VALID)
+        out->flaw = TLS_FLAW_DATES;
+}
+
+static enum tls_flaw flaw_of_alert(int reason)
+{
+    /* A signature fails if the trusted authority has the issuer's name but another key. */
+    if (reason == SSL_R_TLSV1_ALERT_UNKNOWN_CA || reason == SSL_R_TLSV1_ALERT_DECRYPT_ERROR)
+        return TLS_FLAW_AUTHORITY;
+    return reason == SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED ? TLS_FLAW_DATES : TLS_FLAW_OTHER;
 }
 
 /* Writes the explanation of an OpenSSL error code to *out. Returns false if there is no text for
@@ -116,6 +129,7 @@ static bool describe_openssl_error(SSL *ssl, unsigned long code, struct tls_erro
     for (size_t i = 0; i < sizeof reason_texts / sizeof reason_texts[0]; i++) {
         if (reason_texts[i].reason != ERR_GET_REASON(code)) continue;
         tls_error_set(out, reason_texts[i].cause, reason_texts[i].text);
+        out->flaw = flaw_of_alert(reason_texts[i].reason);
         return true;
     }
     return false;
@@ -127,6 +141,7 @@ void tls_error_describe(SSL *ssl, struct tls_error *out)
     const char *reason = ERR_reason_error_string(code);
 
     out->cause = TLS_CAUSE_PROTOCOL;
+    out->flaw = TLS_FLAW_OTHER;
     snprintf(out->text, sizeof out->text, "the other side sent invalid TLS data (%s)",
              reason != NULL ? reason : "no details");
     if (code == 0) tls_error_set(out, TLS_CAUSE_UNFINISHED, "the other side closed the connection");

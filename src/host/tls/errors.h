@@ -18,10 +18,14 @@ enum tls_cause {
     TLS_CAUSES,
 };
 
+/* What is wrong with the certificate, for TLS_CAUSE_CERTIFICATE and TLS_CAUSE_REJECTED. */
+enum tls_flaw { TLS_FLAW_OTHER = 0, TLS_FLAW_AUTHORITY, TLS_FLAW_DATES };
+
 enum { TLS_ERROR_MAX = 320 };
 
 struct tls_error {
     enum tls_cause cause;
+    enum tls_flaw flaw;
     char text[TLS_ERROR_MAX]; /* A sentence that calls the remote end "the other side". */
 };
 

@@ -445,6 +445,24 @@ static void put_reloads(const struct scrape *m, const char *suffix)
     }
 }
 
+/* Writes one sample for each file of certificates, from a value that the host reports under a name
+ * such as tls_certificate_<suffix>. */
+static void put_certificate_times(const struct scrape *m, const char *suffix)
+{
+    static const struct {
+        const char *use, *file;
+    } files[] = {{"server", "certificate"},
+                 {"authority", "authority"},
+                 {"peer", "peer_certificate"},
+                 {"peer_authority", "peer_authority"}};
+    char name[64];
+
+    for (size_t i = 0; i < sizeof files / sizeof files[0]; i++) {
+        snprintf(name, sizeof name, "tls_%s_%s", files[i].file, suffix);
+        put_labelled_host_value(m, "use", files[i].use, name);
+    }
+}
+
 /* ---- the rows of stat.def ---- */
 
 #define METRIC(name_, type_, labels_, help_, samples_)                                             \

@@ -50,17 +50,20 @@ static bool host_setting_equals(const struct server *s, const char *name, const 
 
 void shell_put_tls_options(const struct server *s, struct buf *out)
 {
+    /* The host's value names the setting whose file suits the option, if any does. */
     static const struct {
-        const char *option, *setting;
+        const char *option, *host_value;
     } files[] = {
-        {"--cacert", "tls-ca-cert-file"}, {"--cert", "tls-cert-file"}, {"--key", "tls-key-file"}};
+        {"--cacert", "tls_tool_cacert"}, {"--cert", "tls_tool_cert"}, {"--key", "tls_tool_key"}};
     const size_t n = host_setting_equals(s, "tls-auth-clients", "yes") ? 3 : 1;
-    char path[PATH_TEXT_MAX];
+    char setting[32], path[PATH_TEXT_MAX];
 
     if (!host_setting_equals(s, "tls-clients", "require")) return;
     buf_putf(out, " --tls");
     for (size_t i = 0; i < n; i++) {
-        if (!get_host_setting(s, files[i].setting, path, sizeof path) || path[0] == 0) continue;
+        if (!get_host_setting(s, files[i].host_value, setting, sizeof setting) ||
+            !get_host_setting(s, setting, path, sizeof path) || path[0] == 0)
+            continue;
         const size_t start = out->len;
         buf_putf(out, " %s", files[i].option);
         /* Omit the option if its path cannot be quoted safely. The printed command then fails with

@@ -71,11 +71,13 @@ host_sources = files(
     'os/stopwatch.c',
     'os/usage.c',
     'tls/certificate.c',
+    'tls/chain.c',
     'tls/client_context.c',
     'tls/credentials.c',
     'tls/credentials_reload.c',
     'tls/errors.c',
     'tls/identity.c',
     'tls/pem_file.c',
+    'tls/server_files.c',
     'tls/session.c',
 )

@@ -158,7 +158,7 @@ def test_a_failed_reload_and_an_expiring_certificate_are_listed(browser, make_cl
     browser.open(f"http://127.0.0.1:{cluster[0].http_port}")
     browser.wait_text("#servers", "certificate until")
     assert browser.texts("#credentials") == []
-    leaf = cluster.authority.issue(MARKUP, days=3.5)
+    leaf = cluster.authority.issue(MARKUP, days=3.5, starts_in_days=-86)
     assert cluster[0].ask("CONFIG", "SET", "tls-cert-file", leaf.cert,
                           "tls-key-file", leaf.key) == "OK"
     os.remove(leaf.key)

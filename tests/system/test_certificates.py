@@ -214,7 +214,7 @@ def test_settings_that_would_have_no_effect_are_refused(ca, tmp_path):
             ({"ca_cert_file": ca.cert}, "--tls-ca-cert-file requires a certificate"),
             ({"port": 6380}, "TLS uses the `client` address"),
             ({"protocols": "TLSv1.1"}, "must be TLSv1.2, TLSv1.3 or TLSv1.2 TLSv1.3"),
-            (pair, "set tls-ca-cert-file, or set tls-peers to off"),
+            (pair, "set tls-ca-cert-file, or give the peer port its own files"),
             ({**pair, "peers": "off", "auth_clients": "yes"}, "set tls-ca-cert-file"),
             ({**pair, "ca_cert_file": ca.cert, "auth_clients": "no", "auth_clients_user": "CN"},
              "requires client certificates")):
@@ -243,7 +243,7 @@ def test_files_as_people_save_them_are_accepted(ca, tmp_path):
 
 
 def test_risks_that_do_not_prevent_a_start_are_warnings(ca, tmp_path):
-    leaf = ca.issue("s1", hosts=["db1"], days=3, client=False)
+    leaf = ca.issue("s1", hosts=["db1"], days=3, starts_in_days=-27, client=False)
     os.chmod(leaf.key, 0o644)
     replace(tmp_path / "bundle", Authority(tmp_path, "old", days=-1).pem + ca.pem)
     result = check(tmp_path, *leaf.server_flags(), peers="off", ca_cert_file=tmp_path / "bundle")
@@ -287,7 +287,7 @@ def test_sighup_loads_a_new_certificate_and_keeps_connections(shared, server):
     reloads = int(server.info()["tls_reloads"])
     assert server.ask("CONFIG", "SET", "tls-cert-file", server.certificate.cert) == "OK"
     with server.conn() as old:
-        new = shared.authority.issue("s1", days=5)
+        new = shared.authority.issue("s1", days=5, starts_in_days=-85)
         os.kill(server.pid, signal.SIGHUP)
         wait_until(lambda: presented_serial(server) == new.serial)
         assert old("PING") == "PONG"

@@ -42,7 +42,8 @@ NOTES = f"""
   host name. A changed address takes effect at the next start.
 - **`--password-file` and `--cluster-secret-file`:** The whole first line is the secret, including
   any quotes, spaces and `#` characters.
-- **`--tls-key-file-pass`:** CONFIG GET returns `(hidden)` in place of the passphrase.
+- **`--tls-key-file-pass` and `--tls-peer-key-file-pass`:** CONFIG GET returns `(hidden)` in place of
+  the passphrase.
 - **`--memory`:** The flag must be 0 or at least
   {size("host/config/config.h", "CONFIG_MEMORY_MIN")}. Near the memory limit, writers
   [wait](../operations/sizing.md#at-the-limit) for a checkpoint to free memory.

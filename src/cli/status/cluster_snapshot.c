@@ -306,14 +306,22 @@ static void add_reload_problems(struct cluster_snapshot *snap, const struct snap
     }
 }
 
-/* Adds a problem if the certificate expiry time in the INFO field `field` is near or has passed. */
+/* Adds a problem if the renewal of a certificate is overdue. `file` is the middle part of the names
+ * of the INFO fields. */
 static void add_cert_expiry_problem(struct cluster_snapshot *snap, const struct snapshot_server *s,
-                                    const char *field, const char *what)
+                                    const char *file, const char *what)
 {
-    const int64_t expiry_s = (int64_t)server_info_number(s, field);
-    const int64_t left_s = expiry_s - time(NULL);
+    char field[64];
 
-    if (expiry_s == 0 || left_s >= (int64_t)CERTIFICATE_WARNING_DAYS * DAY_S) return;
+    snprintf(field, sizeof field, "tls_%s_expiry_timestamp_seconds", file);
+    const int64_t expiry_s = (int64_t)server_info_number(s, field), left_s = expiry_s - time(NULL);
+    snprintf(field, sizeof field, "tls_%s_renewal_timestamp_seconds", file);
+    const int64_t renewal_s = (int64_t)server_info_number(s, field);
+    /* A server of version 0.3.0 does not report when the renewal is overdue. */
+    const int64_t warning_s = renewal_s != 0 ? expiry_s - renewal_s
+                                             : (int64_t)CERTIFICATE_WARNING_DAYS * DAY_S;
+
+    if (expiry_s == 0 || left_s > warning_s) return;
     cluster_snapshot_add_problem(snap, left_s > 0 ? STYLE_WARNING : STYLE_ERROR,
                                  "%s of %.*s %s on %s; replace it", what, (int)s->name.len,
                                  (const char *)s->name.at, left_s > 0 ? "expires" : "expired",
@@ -340,9 +348,10 @@ static void add_security_problems(struct cluster_snapshot *snap, const struct sn
         cluster_snapshot_add_problem(snap, STYLE_WARNING, "%s", text);
     add_audit_log_problem(snap, s);
     add_reload_problems(snap, s);
-    add_cert_expiry_problem(snap, s, "tls_certificate_expiry_timestamp_seconds", "the certificate");
-    add_cert_expiry_problem(snap, s, "tls_authority_expiry_timestamp_seconds",
-                            "a certificate authority");
+    add_cert_expiry_problem(snap, s, "certificate", "the certificate");
+    add_cert_expiry_problem(snap, s, "authority", "a certificate authority");
+    add_cert_expiry_problem(snap, s, "peer_certificate", "the peer certificate");
+    add_cert_expiry_problem(snap, s, "peer_authority", "a peer certificate authority");
 }
 
 /* Adds a problem if client buffers take much of the server's memory. Deleting keys would
@@ -376,6 +385,7 @@ static void add_broken_link_problems(struct cluster_snapshot *snap, const struct
 
     for (uint32_t i = 0; links != NULL && i < links->n; i++) {
         const struct bytes relay = row_get_text(value_array_at(links, i), "relay");
+        const struct bytes cause = row_get_text(value_array_at(links, i), "tls-error");
         const struct snapshot_server *to = cluster_snapshot_find_server(
             snap, row_get_text(value_array_at(links, i), "to"));
         if (to == NULL || to < s) continue;
@@ -383,10 +393,11 @@ static void add_broken_link_problems(struct cluster_snapshot *snap, const struct
         cluster_snapshot_add_problem(
             snap, STYLE_WARNING,
             "broken link between %.*s (%.*s) and %.*s (%.*s): their traffic goes "
-            "through %.*s",
+            "through %.*s%s%.*s",
             (int)s->name.len, (const char *)s->name.at, (int)at.len, (const char *)at.at,
             (int)to->name.len, (const char *)to->name.at, (int)to_at.len, (const char *)to_at.at,
-            (int)relay.len, (const char *)relay.at);
+            (int)relay.len, (const char *)relay.at, cause.len > 0 ? ", because " : "",
+            (int)cause.len, (const char *)cause.at);
     }
 }
 

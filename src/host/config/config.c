@@ -592,9 +592,12 @@ static void derive_advertised_address(struct config *c, enum setting_id listen_i
 /* A server with a certificate requires TLS, unless the operator chose another mode. */
 static void derive_tls_modes(struct config *c)
 {
-    if (c->tls_cert_file[0] == 0) return;
-    if (!is_explicitly_set(c, SETTING_TLS_CLIENTS)) c->tls_clients = TLS_REQUIRE;
-    if (!is_explicitly_set(c, SETTING_TLS_PEERS)) c->tls_peers = TLS_REQUIRE;
+    const bool has_certificate = c->tls_cert_file[0] != 0;
+
+    if (has_certificate && !is_explicitly_set(c, SETTING_TLS_CLIENTS)) c->tls_clients = TLS_REQUIRE;
+    if ((has_certificate || c->tls_peer_cert_file[0] != 0) &&
+        !is_explicitly_set(c, SETTING_TLS_PEERS))
+        c->tls_peers = TLS_REQUIRE;
 }
 
 void config_derive_and_validate(struct config *c, struct config_problems *problems)

@@ -95,6 +95,10 @@ struct config {
     char tls_key_file[CONFIG_PATH_MAX + 1];
     char tls_key_file_pass[CONFIG_PASSPHRASE_MAX + 1];
     char tls_ca_cert_file[CONFIG_PATH_MAX + 1];
+    char tls_peer_cert_file[CONFIG_PATH_MAX + 1];
+    char tls_peer_key_file[CONFIG_PATH_MAX + 1];
+    char tls_peer_key_file_pass[CONFIG_PASSPHRASE_MAX + 1];
+    char tls_peer_ca_cert_file[CONFIG_PATH_MAX + 1];
     enum tls_mode tls_clients, tls_peers; /* config_derive_and_validate() fills in the defaults. */
     enum tls_client_auth tls_auth_clients;
     enum tls_user_field tls_user;

@@ -107,16 +107,19 @@ static void append_setting_variables(struct line_writer *l)
     }
 }
 
-/* Returns whether a flag or a variable holds the passphrase of the TLS key. */
+/* Returns whether a flag or a variable holds the passphrase of a TLS key. */
 static bool has_passphrase(const char *arguments, size_t len)
 {
     char variable[CONFIG_VARIABLE_MAX];
 
-    config_env_variable_name(SETTING_TLS_KEY_FILE_PASS, variable);
-    for (size_t at = 0; at < len; at += strlen(arguments + at) + 1)
-        if (strcasestr(arguments + at, settings[SETTING_TLS_KEY_FILE_PASS].name) != NULL)
-            return true;
-    return getenv(variable) != NULL;
+    for (enum setting_id id = 0; id < SETTINGS; id++) {
+        if (settings[id].kind != SETTING_IS_PASSPHRASE) continue;
+        config_env_variable_name(id, variable);
+        if (getenv(variable) != NULL) return true;
+        for (size_t at = 0; at < len; at += strlen(arguments + at) + 1)
+            if (strcasestr(arguments + at, settings[id].name) != NULL) return true;
+    }
+    return false;
 }
 
 static void describe_command_line(struct line_writer *l)

@@ -113,6 +113,26 @@ int64_t certificate_expiry(const X509 *c)
     return asn1_to_unix_time(X509_get0_notAfter(c), 0);
 }
 
+void expiry_times_add(struct expiry_times *times, const X509 *c)
+{
+    const int64_t expiry_s = certificate_expiry(c), from_s = certificate_valid_from(c);
+    const int64_t share_s = from_s < expiry_s ? (expiry_s - from_s) / CERTIFICATE_WARNING_DIVISOR
+                                              : 0;
+    const int64_t longest_s = (int64_t)CERTIFICATE_WARNING_DAYS * DAY_S;
+    const int64_t renewal_s = expiry_s - (share_s < longest_s ? share_s : longest_s);
+    const bool is_first = times->expiry_s == 0;
+
+    if (is_first || expiry_s < times->expiry_s) times->expiry_s = expiry_s;
+    if (is_first || renewal_s < times->renewal_s) times->renewal_s = renewal_s;
+}
+
+bool certificate_is_current(const X509 *c)
+{
+    const int64_t now = time(NULL);
+
+    return certificate_valid_from(c) <= now && now < certificate_expiry(c);
+}
+
 bool certificate_check_dates(const X509 *c, const char *path, struct config_error *why)
 {
     const int64_t now = time(NULL);
@@ -140,4 +160,17 @@ bool certificate_matches_host(X509 *c, const char *host)
     const int as_address = X509_check_ip_asc(c, name, 0);
     if (as_address >= 0) return as_address == 1;
     return X509_check_host(c, name, 0, CERTIFICATE_HOST_FLAGS, NULL) == 1;
+}
+
+bool certificate_names_a_host(const X509 *c)
+{
+    GENERAL_NAMES *names = X509_get_ext_d2i(c, NID_subject_alt_name, NULL, NULL);
+    bool found = false;
+
+    for (int i = 0; i < sk_GENERAL_NAME_num(names); i++) {
+        const int type = sk_GENERAL_NAME_value(names, i)->type;
+        found = found || type == GEN_DNS || type == GEN_IPADD;
+    }
+    GENERAL_NAMES_free(names);
+    return found;
 }

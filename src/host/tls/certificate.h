@@ -9,8 +9,9 @@
 
 enum {
     CERTIFICATE_TEXT_MAX = 256,
-    /* The log and `sennit status` warn this long before a certificate expires. The alert
-     * rule and the dashboard use the same time. */
+    /* A renewal is overdue in the last fifth of a certificate's lifetime, but for at most 14 days.
+     * Automatic renewal usually happens when a third or a half is left. */
+    CERTIFICATE_WARNING_DIVISOR = 5,
     CERTIFICATE_WARNING_DAYS = 14,
     DAY_S = 24 * 3600,
 };
@@ -22,6 +23,13 @@ enum {
 /* A struct, so that a result can be used as an argument: certificate_subject(c).at. */
 struct certificate_text {
     char at[CERTIFICATE_TEXT_MAX];
+};
+
+/* The earliest Unix times at which one of several certificates expires, and at which a renewal
+ * becomes overdue. The log, `sennit status`, the dashboard and the alert warn from `renewal_s` on.
+ * Both times are 0 for no certificates. */
+struct expiry_times {
+    int64_t expiry_s, renewal_s;
 };
 
 /* Return a distinguished name, such as "CN=s1,O=Example". */
@@ -38,8 +46,14 @@ struct certificate_text certificate_format_time(int64_t unix_s);
 /* Return the Unix times at which the certificate becomes valid and expires. */
 int64_t certificate_valid_from(const X509 *c);
 int64_t certificate_expiry(const X509 *c);
+/* Lowers `times` to the times of certificate `c`. */
+void expiry_times_add(struct expiry_times *times, const X509 *c);
+/* Returns whether the certificate has become valid and has not expired. */
+bool certificate_is_current(const X509 *c);
 /* Returns whether the certificate is valid now. If not, writes an error that names `path`,
  * the certificate's file, to `why`. */
 MUST_USE bool certificate_check_dates(const X509 *c, const char *path, struct config_error *why);
 /* Returns whether a subject alternative name matches a host name or an address. */
 bool certificate_matches_host(X509 *c, const char *host);
+/* Returns whether any subject alternative name is a host name or an address. */
+bool certificate_names_a_host(const X509 *c);

@@ -18,7 +18,9 @@ SSL_CTX *tls_client_context_new(const char *ca_file, const char *cert_file, cons
     if (cert_file == NULL && key_file != NULL)
         config_error_set(&error, "the key %.400s needs its certificate; add --cert", key_file);
     else if ((ca_file == NULL || tls_authorities_load(&authorities, ca_file, &error)) &&
-             (cert_file == NULL || tls_identity_load(&identity, cert_file, key_file, NULL, &error)))
+             (cert_file == NULL ||
+              (tls_identity_load(&identity, cert_file, key_file, NULL, &error) &&
+               tls_identity_check_chain(&identity, &authorities, cert_file, &error))))
         ctx = tls_context_new(TLS_client_method(), &identity, &authorities, cert_file, &error);
     tls_authorities_free(&authorities);
     tls_identity_free(&identity);

@@ -80,15 +80,24 @@ static void set_auto_reload_interval(struct tls_reload *r, uint64_t ms)
         uv_timer_start(&r->timer, on_auto_reload_timer, ms, ms);
 }
 
-static void log_certificate(const struct tls_reload *r)
+static void log_certificates(const struct tls_reload *r)
 {
-    const struct tls_credentials *c = r->credentials;
+    static const char *const names[TLS_SETS] = {"TLS", "TLS peer"};
 
-    log_linef(r->loop->log, LOG_INFO,
-              "TLS certificate in use: %s, issued by %s, serial %s, expires on %s; "
-              "trusted authorities: %u",
-              c->subject.at, c->issuer.at, c->serial.at, certificate_format_time(c->expiry_s).at,
-              c->n_authorities);
+    for (unsigned i = 0; i < TLS_SETS; i++) {
+        const struct tls_set_info *set = &r->credentials->sets[i];
+        if (set->times.expiry_s != 0)
+            log_linef(r->loop->log, LOG_INFO,
+                      "%s certificate in use: %s, issued by %s, serial %s, expires on %s; "
+                      "trusted authorities: %d",
+                      names[i], set->subject.at, set->issuer.at, set->serial.at,
+                      certificate_format_time(set->times.expiry_s).at,
+                      (set->n_authorities > 0 ? set : &r->credentials->sets[TLS_SET_MAIN])
+                          ->n_authorities);
+        else if (set->n_authorities > 0)
+            log_linef(r->loop->log, LOG_INFO, "%s authorities in use: %d", names[i],
+                      set->n_authorities);
+    }
 }
 
 /* Logs warnings, such as for a certificate that expires soon, unless the previous reload had the
@@ -123,7 +132,7 @@ static bool install_credentials(void *ctx, void *loaded)
         *r->credentials = *l->credentials;
         *l->credentials = old;
         if (r->loop->io != NULL) io_proxy_set_credentials(r->loop->io, r->credentials);
-        log_certificate(r);
+        log_certificates(r);
     }
     log_new_warnings(r, &l->problems);
     set_auto_reload_interval(r, l->interval_ms);
@@ -148,7 +157,7 @@ struct tls_reload *tls_reload_new(struct loop *loop, struct tls_credentials *cre
                                        .install = install_credentials,
                                        .discard = free_loaded_credentials,
                                        .ctx = r});
-    log_certificate(r);
+    log_certificates(r);
     return r;
 }
 

@@ -8,7 +8,6 @@
 #include <time.h>
 
 #include "host/os/allocation.h"
-#include "host/tls/certificate.h"
 #include "host/tls/pem_file.h"
 
 /* OpenSSL's level 2 demands 112 bits of security: no SHA-1, and RSA keys of 2048 bits. */
@@ -43,14 +42,7 @@ bool tls_identity_load(struct tls_identity *out, const char *cert_file, const ch
             "the key in %.300s does not match the certificate %s in "
             "%.300s; replace the certificate and its key together",
             key_file, certificate_subject(sk_X509_value(out->intermediates, 0)).at, cert_file);
-    if (!certificate_check_dates(out->certificate, cert_file, why)) return false;
-    out->expiry_s = certificate_expiry(out->certificate);
-    for (int i = 0; i < sk_X509_num(out->intermediates); i++) {
-        const X509 *c = sk_X509_value(out->intermediates, i);
-        if (!certificate_check_dates(c, cert_file, why)) return false;
-        if (certificate_expiry(c) < out->expiry_s) out->expiry_s = certificate_expiry(c);
-    }
-    return true;
+    return certificate_check_dates(out->certificate, cert_file, why);
 }
 
 void tls_identity_free(struct tls_identity *identity)
@@ -72,8 +64,20 @@ static bool add_trusted_authority(struct tls_authorities *out, X509 *c, const ch
                                 "certificate of its issuer, %s",
                                 file, certificate_subject(c).at, certificate_issuer(c).at);
     if (X509_STORE_add_cert(out->store, c) != 1) exit_unless_allocated(NULL);
-    if (certificate_expiry(c) < out->expiry_s) out->expiry_s = certificate_expiry(c);
     return true;
+}
+
+/* Returns whether `all` has a certificate with the name and key of `c` that expires later. */
+static bool is_renewed(const X509 *c, const STACK_OF(X509) * all)
+{
+    for (int i = 0; i < sk_X509_num(all); i++) {
+        const X509 *other = sk_X509_value(all, i);
+        if (X509_subject_name_cmp(c, other) == 0 &&
+            certificate_expiry(other) > certificate_expiry(c) && certificate_is_current(other) &&
+            ASN1_STRING_cmp(X509_get0_pubkey_bitstr(c), X509_get0_pubkey_bitstr(other)) == 0)
+            return true;
+    }
+    return false;
 }
 
 bool tls_authorities_load(struct tls_authorities *out, const char *file, struct config_error *why)
@@ -86,7 +90,6 @@ bool tls_authorities_load(struct tls_authorities *out, const char *file, struct 
     exit_unless_allocated(out->store);
     X509_STORE_set_flags(out->store, X509_V_FLAG_PARTIAL_CHAIN);
     X509_VERIFY_PARAM_set_auth_level(X509_STORE_get0_param(out->store), SECURITY_LEVEL);
-    out->expiry_s = INT64_MAX;
     for (int i = sk_X509_num(out->all) - 1; i >= 0; i--) {
         X509 *c = sk_X509_value(out->all, i);
         if (certificate_check_dates(c, file, why)) any_is_current = true;
@@ -98,6 +101,10 @@ bool tls_authorities_load(struct tls_authorities *out, const char *file, struct 
         } else if (!add_trusted_authority(out, c, file, why)) {
             return false;
         }
+    }
+    for (int i = 0; i < sk_X509_num(out->all); i++) {
+        const X509 *c = sk_X509_value(out->all, i);
+        if (!is_renewed(c, out->all)) expiry_times_add(&out->times, c);
     }
     return any_is_current;
 }

@@ -11,28 +11,41 @@
 
 #include <openssl/ssl.h>
 
-#include "host/config/config.h"
+#include "host/tls/certificate.h"
 
 struct tls_identity {
     X509 *certificate;
     STACK_OF(X509) * intermediates;
     EVP_PKEY *key;
-    int64_t expiry_s; /* The Unix time at which the first of the certificates expires. */
+    /* The following fields are set by tls_identity_check_chain(). */
+    struct expiry_times times; /* Of the certificate and the intermediates that it needs. */
+    /* Why an intermediate certificate was removed. The text is empty if none was. */
+    struct config_error skipped;
 };
 
 struct tls_authorities {
     X509_STORE *store;
     STACK_OF(X509) * all; /* The certificates in the store. */
-    int64_t expiry_s;     /* The earliest expiry time of those certificates, as a Unix time. */
+    /* Of those certificates, except the ones that the file also has in a renewed version. */
+    struct expiry_times times;
     /* Why a certificate in the CA file was skipped. The text is empty if none was. */
     struct config_error skipped;
 };
 
-/* Loads an identity, and checks that the key matches and that the certificates are valid
- * now. The two files may be the same. See pem_key_read() for `passphrase`. */
+/* Loads an identity, and checks that the key matches and that its certificate is valid now. The two
+ * files may be the same. See pem_key_read() for `passphrase`. */
 MUST_USE bool tls_identity_load(struct tls_identity *out, const char *cert_file,
                                 const char *key_file, const char *passphrase,
                                 struct config_error *why);
+/* Checks that the intermediate certificates that the identity needs are valid now, and removes the
+ * other ones that are not. `authorities` may be zeroed. See chain.c for which are needed. */
+MUST_USE bool tls_identity_check_chain(struct tls_identity *identity,
+                                       const struct tls_authorities *authorities,
+                                       const char *cert_file, struct config_error *why);
+/* Verifies the identity as the other side would, for X509_PURPOSE_SSL_SERVER or
+ * X509_PURPOSE_SSL_CLIENT. Returns an X509_V_ code. */
+int tls_identity_verify(const struct tls_identity *identity,
+                        const struct tls_authorities *authorities, int purpose);
 void tls_identity_free(struct tls_identity *identity);
 
 /* Loads the authorities in a file. Expired authorities are left out, but at least one

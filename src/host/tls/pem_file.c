@@ -257,9 +257,12 @@ static EVP_PKEY *parse_private_key(struct pem_reader *r, const char *text)
     else if (text == NULL)
         set_pem_error(r, "has an encrypted key; decrypt it with `openssl pkey`");
     else if (text[0] == 0)
-        set_pem_error(r, "has an encrypted key; set tls-key-file-pass");
+        set_pem_error(r, "has an encrypted key; set tls-key-file-pass, or tls-peer-key-file-pass "
+                         "for the key of tls-peer-cert-file");
     else
-        set_pem_error(r, "cannot be decrypted: tls-key-file-pass is not the key's passphrase");
+        set_pem_error(r,
+                      "cannot be decrypted: the passphrase is wrong; check tls-key-file-pass, or "
+                      "tls-peer-key-file-pass for the key of tls-peer-cert-file");
     return NULL;
 }
 

@@ -134,10 +134,20 @@ static void convert_tls_protocols(struct config_conversion *c)
     convert_add_setting(c, "tls-protocols", "tls-protocols", value);
 }
 
+static void convert_passphrase(struct config_conversion *c, const char *directive,
+                               const char *variable)
+{
+    const struct redis_conf_line *line = convert_find_line(c, directive);
+
+    if (line == NULL || line->args[0].len == 0) return;
+    convert_mark_translated(c, directive);
+    convert_warn(c, line, "the passphrase is not printed; set the variable %s for the server",
+                 variable);
+}
+
 static void convert_tls_options(struct config_conversion *c, int64_t plain_port)
 {
     static const char *const between_servers[] = {"tls-replication", "tls-cluster"};
-    const struct redis_conf_line *passphrase = convert_find_line(c, "tls-key-file-pass");
 
     /* If no certificate is configured, this setting makes the server refuse to start. */
     convert_add_setting(c, "tls-port", "tls-clients", "require");
@@ -150,18 +160,16 @@ static void convert_tls_options(struct config_conversion *c, int64_t plain_port)
         if (convert_get_bool(c, between_servers[i], false))
             convert_warn(c, convert_find_line(c, between_servers[i]),
                          "before you add servers, set `tls-peers` to require, with a "
-                         "certificate that covers the peer address");
+                         "certificate that covers the peer address and has the usages serverAuth "
+                         "and clientAuth (`tls-peer-cert-file`, or else `tls-cert-file`)");
     convert_tls_protocols(c);
     if (plain_port != 0)
         convert_warn(c, convert_find_line(c, "tls-port"),
                      "a server has one client port, so the plain text port %lld is "
                      "dropped; `tls-clients = allow` accepts both kinds of client",
                      (long long)plain_port);
-    if (passphrase == NULL || passphrase->args[0].len == 0) return;
-    convert_mark_translated(c, "tls-key-file-pass");
-    convert_warn(c, passphrase,
-                 "the passphrase is not printed; set the variable "
-                 "SENNIT_TLS_KEY_FILE_PASS for the server");
+    convert_passphrase(c, "tls-key-file-pass", "SENNIT_TLS_KEY_FILE_PASS");
+    convert_passphrase(c, "tls-client-key-file-pass", "SENNIT_TLS_PEER_KEY_FILE_PASS");
 }
 
 void convert_network(struct config_conversion *c)

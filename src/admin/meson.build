@@ -34,4 +34,6 @@ core_sources += files(
     'status/status_keyspace.c',
     'steer.c',
     'status/timeline.c',
+    'status/traffic_history.c',
+    'status/traffic_sample.c',
 )

@@ -86,6 +86,12 @@ static void serve_events(struct server *s, struct http_exchange *x)
     buf_free(&text);
 }
 
+static void serve_history(struct server *s, struct http_exchange *x)
+{
+    x->response.content_type = json_content_type;
+    status_write_history_document(s, &x->response.body);
+}
+
 static const struct http_asset *find_asset(struct bytes path)
 {
     if (bytes_equal(path, BYTES_OF("/"))) path = BYTES_OF("/index.html");
@@ -118,6 +124,7 @@ static const struct route_row *find_route(struct bytes path)
         {"/metrics", serve_metrics, HTTP_CLASS_OTHER, true},
         {"/api/status", serve_status, HTTP_CLASS_OTHER, false},
         {"/api/events", serve_events, HTTP_CLASS_OTHER, false},
+        {"/api/history", serve_history, HTTP_CLASS_OTHER, false},
     };
     static const struct route_row dashboard = {"/", serve_asset, HTTP_CLASS_OTHER, false};
 
@@ -144,8 +151,8 @@ bool http_serve_request(struct server *s, struct http_exchange *x)
                                "method not allowed: use GET or HEAD");
     else if (route == NULL)
         http_response_set_text(&x->response, HTTP_STATUS_NOT_FOUND,
-                               "no such path: use /, /metrics, /livez, /readyz, /api/status "
-                               "or /api/events");
+                               "no such path: use /, /metrics, /livez, /readyz, /api/status, "
+                               "/api/events or /api/history");
     else if (x->client->is_certificate_missing && route->class == HTTP_CLASS_OTHER)
         http_response_set_text(&x->response, HTTP_STATUS_FORBIDDEN,
                                "a client certificate is required, because tls-auth-clients "

@@ -50,7 +50,8 @@ def probe(server, *args):
     ("/", "text/html; charset=utf-8"), ("/dashboard.js", "text/javascript; charset=utf-8"),
     ("/metrics", "text/plain; version=0.0.4; charset=utf-8"),
     ("/livez", "text/plain; charset=utf-8"), ("/readyz", "text/plain; charset=utf-8"),
-    ("/api/status", "application/json"), ("/api/events", "application/json")])
+    ("/api/status", "application/json"), ("/api/events", "application/json"),
+    ("/api/history", "application/json")])
 def test_each_path_has_its_type_and_the_security_fields(server, path, content_type):
     response, head = server.http_get(path), server.http_get(path, method="HEAD")
     assert response.status == head.status == 200 and response.text and not head.text
@@ -136,7 +137,7 @@ def test_a_trickling_request_and_a_stalled_reader_time_out(server):
 
 def test_a_foreign_host_name_gets_only_metrics_and_probes(server):
     foreign = {"Host": "sennit-0.sennit.default.svc:8379"}
-    for path in ("/", "/api/status", "/api/events"):
+    for path in ("/", "/api/status", "/api/events", "/api/history"):
         refusal = server.http_get(path, headers=foreign)
         assert refusal.status == 403 and "--password-file" in refusal.text
     for path in ("/metrics", "/livez", "/readyz"):
@@ -163,7 +164,7 @@ def test_a_joining_server_is_live_but_not_ready(make_cluster, waits_for_init):
     for path in ("/readyz", "/readyz?keyspace=default"):
         assert s.http_get(path).status == 503
     assert s.http_get("/metrics").status == 200
-    for path in ("/api/status", "/api/events"):
+    for path in ("/api/status", "/api/events", "/api/history"):
         assert json.loads(s.http_get(path).text)
     assert probe(s, "live").returncode == 0
     not_ready = probe(s)

@@ -97,6 +97,7 @@ unit_tests = [
     ['peer/window', ['peer/window_test.c']],
     ['peer/clock', ['peer/clock_test.c']],
     ['client/client', ['server/stub_server.c', 'client/client_test.c']],
+    ['admin/traffic_history', ['admin/traffic_history_test.c']],
     ['http/http', ['http/fixture.c', 'http/http_test.c']],
     ['controller/forced_failover', ['server/stub_server.c', 'controller/forced_failover_test.c']],
     ['controller/keyspace', ['controller/keyspace_test.c']],

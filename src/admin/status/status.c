@@ -111,6 +111,11 @@ void status_request_free(struct server *s, struct status_request *r)
     mem_free(s->mem, r, sizeof *r);
 }
 
+void status_write_history_document(const struct server *s, struct buf *out)
+{
+    traffic_history_write_json(&s->admin->status->traffic, out);
+}
+
 /* ---- messages ---- */
 
 static bool handle_report_message(struct server *s, const struct peer_message *message)
@@ -164,6 +169,7 @@ static void run_status_tick(struct server *s)
     status->last_tick_at = s->now;
     timeline_tick(s);
     event_exchange_tick(s);
+    traffic_history_tick(s, &status->traffic);
     if (status->n_requests == 0 && !can_reuse_document(s)) buf_free(&status->document);
 }
 
@@ -186,6 +192,7 @@ void status_free(struct server *s)
 
     health_check_stop(s);
     timeline_free(s);
+    traffic_history_free(s, &status->traffic);
     buf_free(&status->history.rows);
     buf_free(&status->document);
     mem_free(s->mem, status, sizeof *status);

@@ -24,6 +24,8 @@ bool status_request_poll(struct server *s, struct status_request *r, struct buf 
 void status_request_free(struct server *s, struct status_request *r);
 /* Appends the /api/events document, with the events whose id is above `after_id`. */
 void status_write_events_document(struct server *s, uint64_t after_id, struct buf *out);
+/* Appends the /api/history document. */
+void status_write_history_document(const struct server *s, struct buf *out);
 
 /* Returns the HTTP address that server `id` last announced, or an empty text. */
 struct bytes status_http_address(const struct server *s, struct server_id id);

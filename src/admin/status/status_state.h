@@ -19,6 +19,7 @@
 
 #include "admin/health/health.h"
 #include "admin/status/status.h"
+#include "admin/status/traffic_history.h"
 #include "context/event_log.h"
 #include "wire/status_record.h"
 
@@ -109,6 +110,7 @@ struct status_state {
     struct event_exchange exchange;
     struct health_check check;
     struct health_history history;
+    struct traffic_history traffic;
 
     struct buf document; /* The last /api/status document, or empty. */
     struct instant document_at;

@@ -170,6 +170,12 @@ void status_write_events_document(struct server *s, uint64_t after_id, struct bu
     buf_putf(out, "{after %llu}", (unsigned long long)after_id);
 }
 
+void status_write_history_document(const struct server *s, struct buf *out)
+{
+    (void)s;
+    buf_putf(out, "{history}");
+}
+
 struct availability availability_assess_keyspace(struct server *s, const struct meta_keyspace *k)
 {
     const bool writable = k == &fixture_of(s)->up;

@@ -192,6 +192,7 @@ static void the_dashboard_needs_the_password(void **state)
     assert_int_equal(status_of(GET("/")), 401);
     assert_contains(conn_output(0), "WWW-Authenticate: Basic");
     assert_int_equal(status_of(GET("/api/events")), 401);
+    assert_int_equal(status_of(GET("/api/history")), 401);
     assert_int_equal(status_of(GET("/metrics")), 200);
     assert_int_equal(fixture->n_logged, 0);
     for (size_t i = 0; i < sizeof wrong / sizeof wrong[0]; i++)

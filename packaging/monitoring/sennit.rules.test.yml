@@ -67,13 +67,17 @@ tests:
           - {labels: '{alertname="SennitDown", job="cache", instance="s3"}', value: 1}
           - {labels: '{alertname="SennitDown", job="sennit-a", instance="s2"}', value: 1}
 
-  - name: SennitNoLeader fires once per keyspace, and keeps namespaces apart
+  - name: SennitNoLeader fires once per cluster, lists the keyspaces, and keeps namespaces apart
     interval: 1m
     input_series:
       - {series: 'sennit_shards_leaderless{job="a", namespace="x", instance="s1", keyspace="k"}',
          values: 0 3x9}
       - {series: 'sennit_shards_leaderless{job="a", namespace="x", instance="s2", keyspace="k"}',
          values: 0 2x9}
+      - {series: 'sennit_shards_leaderless{job="a", namespace="x", instance="s2", keyspace="j"}',
+         values: 0 1x9}
+      - {series: 'sennit_shards_leaderless{job="a", namespace="x", instance="s2", keyspace="ok"}',
+         values: 0x10}
       - {series: 'sennit_shards_leaderless{job="a", namespace="y", instance="s3", keyspace="k"}',
          values: 0 1 0x8}
       - {series: 'sennit_replica_lag_seconds{job="a", namespace="x", instance="s1", keyspace="k"}',
@@ -83,15 +87,68 @@ tests:
       - expr: *firing
         eval_time: 10m
         exp_samples:
-          - {labels: '{alertname="SennitNoLeader", job="a", keyspace="k"}', value: 1}
+          - {labels: '{alertname="SennitNoLeader", job="a"}', value: 1}
     alert_rule_test:
       - alertname: SennitNoLeader
         eval_time: 2m
         exp_alerts:
-          - exp_labels: {job: a, namespace: x, keyspace: k, severity: critical}
+          - exp_labels: {job: a, namespace: x, severity: critical}
             exp_annotations:
-              summary: Keyspace k has 3 shard(s) without a leader.
+              summary: 4 shard(s) of a have no leader or no majority.
+              description: 'Affected keyspaces: j k'
               runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitnoleader
+
+  - name: a lost majority causes one critical alert, also while the cluster recovers
+    interval: 1m
+    input_series:
+      - {series: 'up{job="sennit", instance="s1"}', values: 1x30}
+      - {series: 'up{job="sennit", instance="s2"}', values: 1x2 0x14 1x12}
+      - {series: 'up{job="sennit", instance="s3"}', values: 1x2 0x14 1x12}
+      - {series: 'sennit_shards_leaderless{job="sennit", keyspace="(meta)"}',
+         values: &outage 0x2 1x14 0x12}
+      - {series: 'sennit_shards_leaderless{job="sennit", keyspace="a"}', values: *outage}
+      - {series: 'sennit_shards_leaderless{job="sennit", keyspace="b"}', values: *outage}
+      - {series: 'sennit_failures_tolerated{job="sennit", keyspace="a"}', values: 1x2 0x14 1x12}
+      - {series: 'sennit_request_duration_seconds_count{job="sennit", keyspace="a"}',
+         values: 0+100x30}
+      - {series: 'sennit_errors_total{job="sennit", keyspace="a", code="NOLEADER"}',
+         values: &errors 0x2 100+100x15 1600x11}
+      # This keyspace of MODE primary still has its leader, but too few followers.
+      - {series: 'sennit_request_duration_seconds_count{job="sennit", keyspace="c"}',
+         values: 0+100x30}
+      - {series: 'sennit_errors_total{job="sennit", keyspace="c", code="NOQUORUM"}',
+         values: *errors}
+      - {series: 'sennit_backup_report_age_seconds{job="sennit", name="b"}',
+         values: 3x2 63+60x15 3x11}
+    promql_expr_test:
+      - expr: &fired_by_severity >-
+          count by (alertname, severity, keyspace)
+          (count_over_time(ALERTS{alertstate="firing"}[1h]))
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="SennitNoLeader", severity="critical"}', value: 1}
+          - {labels: '{alertname="SennitDown", severity="warning"}', value: 2}
+
+  - name: SennitNoLeader hides neither a full disk nor the problems of another cluster
+    interval: 1m
+    input_series:
+      - {series: 'sennit_shards_leaderless{job="a", keyspace="k"}', values: 1x10}
+      - {series: 'sennit_request_duration_seconds_count{job="a", keyspace="full"}',
+         values: 0+100x10}
+      - {series: 'sennit_errors_total{job="a", keyspace="full", code="FULL"}', values: 0+100x10}
+      - {series: 'sennit_request_duration_seconds_count{job="b", keyspace="k"}', values: 0+100x10}
+      - {series: 'sennit_errors_total{job="b", keyspace="k", code="NOQUORUM"}', values: 0+100x10}
+      - {series: 'sennit_backup_report_age_seconds{job="b", name="b"}', values: 3+60x10}
+    promql_expr_test:
+      - expr: *fired_by_severity
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="SennitNoLeader", severity="critical"}', value: 1}
+          - {labels: '{alertname="SennitWritesRefused", severity="critical", keyspace="full"}',
+             value: 1}
+          - {labels: '{alertname="SennitWritesRefused", severity="critical", keyspace="k"}',
+             value: 1}
+          - {labels: '{alertname="SennitBackupStopped", severity="critical"}', value: 1}
 
   - name: SennitWritesRefused ignores one failover, rare errors and the errors of clients
     interval: 15s
@@ -337,6 +394,20 @@ tests:
         eval_time: 15m
         exp_samples:
           - {labels: '{alertname="SennitCertificateExpiring", instance="s2"}', value: 1}
+
+  - name: SennitCertificateExpiring waits until the renewal of a six-day certificate is overdue
+    interval: 1m
+    input_series:
+      - {series: 'sennit_certificate_expiry_timestamp_seconds{instance="s1", use="peer"}',
+         values: 104280x20}
+      - {series: 'sennit_certificate_renewal_timestamp_seconds{instance="s1", use="peer"}',
+         values: 600x20}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="SennitCertificateExpiring", instance="s1"}', value: 1}
 
   - name: SennitReloadFailed ignores a failure that the next reload fixes
     interval: 1m

@@ -23,20 +23,38 @@ groups:
           summary: Prometheus cannot scrape any server of {{ $labels.job }}.
           runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitclusterdown
 
+      # A lost majority affects many keyspaces, but is one incident. The alert therefore fires once
+      # for each cluster, and the alerts for its consequences are silent meanwhile.
       - alert: SennitNoLeader
-        expr: max by (job, namespace, cluster, keyspace) (sennit_shards_leaderless) > 0
+        expr: |
+          sum by (job, namespace, cluster) (
+            max by (job, namespace, cluster, keyspace) (sennit_shards_leaderless)
+          ) > 0
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: Keyspace {{ $labels.keyspace }} has {{ $value }} shard(s) without a leader.
+          summary: >-
+            {{ $value }} shard(s) of {{ $labels.job }} have no leader or no majority.
+          description: >-
+            Affected keyspaces:
+            {{- range printf "{job=%q, namespace=%q, cluster=%q}"
+            $labels.job $labels.namespace $labels.cluster
+            | printf "max by (keyspace) (sennit_shards_leaderless%s) > 0"
+            | query | sortByLabel "keyspace" }} {{ .Labels.keyspace }}{{ end }}
           runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitnoleader
 
-      # The range must not exceed `for`, or the errors of a single failover would fire the alert.
+      # The range of the rates must not exceed `for`, or the errors of a single failover would fire
+      # the alert. SennitNoLeader covers NOLEADER and NOQUORUM until they have left that range.
       - alert: SennitWritesRefused
         expr: |
           sum by (job, namespace, cluster, keyspace) (
-            rate(sennit_errors_total{code=~"NOLEADER|NOQUORUM|FULL|READONLY|CLOCKSKEW"}[2m])
+            rate(sennit_errors_total{code=~"FULL|READONLY|CLOCKSKEW"}[2m])
+            or (
+              rate(sennit_errors_total{code=~"NOLEADER|NOQUORUM"}[2m])
+              unless on (job, namespace, cluster)
+              present_over_time(ALERTS{alertname="SennitNoLeader", alertstate="firing"}[2m])
+            )
           )
           / sum by (job, namespace, cluster, keyspace) (
             rate(sennit_request_duration_seconds_count[2m])
@@ -52,7 +70,10 @@ groups:
 
       # The metric is absent if the keyspace is not meant to tolerate a failure.
       - alert: SennitNoFailureTolerated
-        expr: min by (job, namespace, cluster, keyspace) (sennit_failures_tolerated) < 1
+        expr: |
+          min by (job, namespace, cluster, keyspace) (sennit_failures_tolerated) < 1
+          unless on (job, namespace, cluster)
+          ALERTS{alertname="SennitNoLeader", alertstate="firing"}
         for: 10m
         labels:
           severity: warning
@@ -176,8 +197,12 @@ groups:
           runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitbackupold
 
       # Every server reports every job. A partitioned one misses reports, so take the minimum.
+      # A job cannot report to a cluster that has lost its majority.
       - alert: SennitBackupStopped
-        expr: min by (job, namespace, cluster, kind, name) (sennit_backup_report_age_seconds) > 60
+        expr: |
+          min by (job, namespace, cluster, kind, name) (sennit_backup_report_age_seconds) > 60
+          unless on (job, namespace, cluster)
+          ALERTS{alertname="SennitNoLeader", alertstate="firing"}
         for: 2m
         labels:
           severity: critical
@@ -238,8 +263,12 @@ groups:
             The mirror {{ $labels.keyspace }} is {{ $value | humanizeDuration }} behind its source.
           runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitmirrorbehind
 
+      # The renewal is overdue once a fifth of the lifetime is left, and at most 14 days. Servers
+      # of version 0.3.0 do not report that time, so the 14 days apply to them.
       - alert: SennitCertificateExpiring
-        expr: (sennit_certificate_expiry_timestamp_seconds - time()) / 86400 < 14
+        expr: |
+          (sennit_certificate_expiry_timestamp_seconds - time()) / 86400 < 14
+          unless sennit_certificate_renewal_timestamp_seconds > time()
         labels:
           severity: warning
         annotations:

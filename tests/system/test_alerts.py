@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The alert rules and the Grafana dashboard work with real servers and a real Prometheus."""
+import contextlib
 import json
 import pathlib
 import re
@@ -88,29 +89,53 @@ def test_every_alert_has_a_runbook_section_and_a_test():
     assert set(re.findall(r'alertname="(\w+)"', tests)) == set(alerts)
 
 
-def test_a_server_has_every_metric_and_error_code_in_the_rules_and_the_dashboard(cluster):
-    used = set(re.findall(r"\b(?:sennit|process)_\w+", RULES + json.dumps(DASHBOARD)))
-    codes = re.search(r'code=~"(.*?)"', RULES)[1].split("|")
-    assert len(used) > 20
-    # Only the leader of a mirror's shard reports the metrics of the mirror.
+def test_the_dashboard_has_panels_with_the_metrics_of_every_alert():
+    def metrics(text):
+        return set(re.findall(r"\bsennit_\w+|\bup\b", text))
+
+    alerts = re.findall(r"- alert: (\w+)\n +expr:(.*?)\n +(?:for|labels):", RULES, re.S)
+    assert len(alerts) == RULES.count("- alert:")
+    for alert, expression in alerts:
+        panels = [panel for panel in DASHBOARD["panels"]
+                  if re.search(rf"\b{alert}\b", panel.get("description", ""))]
+        shown = metrics(" ".join(target["expr"] for p in panels for target in p["targets"]))
+        # The conditions that only silence or restrict an alert need no panel.
+        cause = re.sub(r"(?ms)^ {10}(unless|and on)\b.*", "", expression)
+        assert metrics(cause) and metrics(cause) <= shown, alert
+
+
+@contextlib.contextmanager
+def jobs_reported(cluster):
+    """Reports a mirror, a backup and a standby once, so that their metrics appear."""
     with cluster[0].conn() as c:
         assert c("KEYSPACE", "CREATE", "copy", "MODE", "raft", "SHARDS", 1, "MIRROR", "yes") == "OK"
         assert c("CLIENT", "IMPORT", "ON") == "OK"
         assert c("MIRROR", "APPLY", "copy:{0}feed/1", "", "1-1", "") == "OK"
         for kind in ("backup", "standby"):
             assert c("BACKUP", "REPORT", kind, kind, int(c("TIME")[0]) * 1000) == "OK"
+    try:
+        yield
+    finally:
+        assert cluster[0].ask("KEYSPACE", "DROP", "copy") == "OK"
+        for kind in ("backup", "standby"):
+            assert cluster[0].ask("BACKUP", "UNREGISTER", kind) == 1
+
+
+def test_a_server_has_every_metric_and_error_code_in_the_rules_and_the_dashboard(cluster):
+    used = set(re.findall(r"\b(?:sennit|process)_\w+", RULES + json.dumps(DASHBOARD)))
+    codes = "|".join(re.findall(r'code=~"(.*?)"', RULES)).split("|")
+    assert len(used) > 20
 
     def nothing_is_missing():
+        # Only the leader of a mirror's shard reports the metrics of the mirror.
         metrics = "".join(s.http_get("/metrics").text
                           for s in (cluster[0], cluster.wait_leader("copy")))
         missing = used - set(re.findall(r"(?m)^\w+", metrics))
         assert not missing, missing
         assert not set(codes) - set(re.findall(r'code="(\w+)"', metrics))
         return 'le="0.1024"' in metrics
-    wait_until(nothing_is_missing, every_s=0.2)
-    assert cluster[0].ask("KEYSPACE", "DROP", "copy") == "OK"
-    for kind in ("backup", "standby"):
-        assert cluster[0].ask("BACKUP", "UNREGISTER", kind) == 1
+    with jobs_reported(cluster):
+        wait_until(nothing_is_missing, every_s=0.2)
 
 
 @pytest.mark.long
@@ -138,33 +163,37 @@ def test_every_query_of_the_dashboard_returns_data(cluster, prometheus):
                 waiting.remove(query)
         assert not waiting, waiting
         return True
-    wait_until(all_have_data, every_s=0.5)
+    with jobs_reported(cluster):
+        wait_until(all_have_data, every_s=0.5)
     for variable, value in zip(DASHBOARD["templating"]["list"][1:], ("sennit", "cart")):
         match, label = re.fullmatch(r"label_values\((.*), (\w+)\)", variable["query"]).groups()
         assert value in prometheus.api(f"label/{label}/values",
                                        **{"match[]": match.replace("$job", "sennit")})
 
 
-def test_alerts_fire_when_two_servers_are_killed_and_end_when_they_return(cluster, prometheus):
+def test_a_lost_majority_causes_one_critical_alert_that_ends_with_the_outage(cluster, prometheus):
     def firing():  # The machine that runs the tests may have a full or slow disk.
         return {alert for alert in prometheus.firing() if "Disk" not in alert[0]}
     wait_until(lambda: not firing(), every_s=0.2)
-    expected = {("SennitNoLeader", "default"), ("SennitNoLeader", "(meta)"),
-                ("SennitWritesRefused", "default"), ("SennitNoFailureTolerated", "default")}
+    expected = {("SennitNoLeader", None)}
     for server in cluster.servers[1:]:
         server.kill9()
         expected.add(("SennitDown", f"127.0.0.1:{server.http_port}"))
 
-    def all_fire():
+    def only_the_cause_is_critical():
         assert cluster[0].ask("SET", "word", "y") != "OK"
+        assert prometheus.query('rate(sennit_errors_total{code=~"NOLEADER|NOQUORUM"}[2m]) > 0')
         assert not expected - firing(), expected - firing()
+        # The list includes pending alerts, so no other critical alert is about to fire.
+        assert [alert["annotations"].get("description")
+                for alert in prometheus.api("alerts")["alerts"]
+                if alert["labels"]["severity"] == "critical"] == [
+            "Affected keyspaces: (meta) default"]
         return True
-    wait_until(all_fire, 60, every_s=0.5)
-    assert not firing() & {("SennitClusterDown", None), ("SennitNoLeader", "cart")}
+    wait_until(only_the_cause_is_critical, 60, every_s=0.5)
     rules = prometheus.api("rules")["groups"][0]["rules"]
     assert {rule["health"] for rule in rules} == {"ok"}
 
     for server in cluster.servers[1:]:
         server.start()
-    # SennitWritesRefused lasts until the errors have left its range of two minutes.
-    wait_until(lambda: firing() <= {("SennitWritesRefused", "default")}, 60, every_s=0.2)
+    wait_until(lambda: not firing(), 60, every_s=0.2)

@@ -149,6 +149,8 @@ void admin_config_get(struct server *s, const struct bytes *patterns, uint32_t n
                       struct reply *r);
 void admin_config_set(struct server *s, const struct bytes *args, uint32_t n_args, struct reply *r);
 void admin_config_resetstat(struct server *s, struct reply *r);
+/* Appends the value of the INFO field shared_settings, and returns true (config.c). */
+bool admin_config_append_shared(const struct server *s, struct buf *out);
 /* Starts a valid CONFIG SET and returns true if the command has to wait, because the host
  * must load files or the cluster must change maxmemory-policy. Otherwise does nothing, and
  * admin_config_set() executes the command. */

@@ -73,6 +73,27 @@ static bool format_setting_value(const struct server *s, const struct setting *s
     return true;
 }
 
+bool admin_config_append_shared(const struct server *s, struct buf *out)
+{
+    const size_t start = out->len;
+
+    for (const struct setting *setting = settings; setting < settings + SETTINGS; setting++) {
+        char text[VALUE_TEXT_MAX];
+        uint64_t v;
+        if (!setting->is_shared) continue;
+        check(setting_is_number(setting));
+        if (get_numeric_setting(s, setting, &v))
+            setting_format_with_unit(setting, v, text);
+        else if (!format_setting_value(s, setting, text))
+            continue;
+        buf_putf(out, "%s%s=", out->len > start ? "," : "", setting->name);
+        /* Redis clients split an INFO value at its commas. */
+        for (const char *c = text; *c != 0; c++)
+            buf_put_u8(out, (uint8_t)(*c == ',' ? '+' : *c));
+    }
+    return true;
+}
+
 static struct bytes copy_lowercase(struct bytes text, uint8_t *out, size_t capacity)
 {
     const size_t len = text.len < capacity ? text.len : capacity;

@@ -177,11 +177,11 @@ static struct region_sample *get_region_sample(struct buf *samples, struct bytes
     return added;
 }
 
-static void collect_regions(const struct meta *meta, struct keyspace_series *series,
+static void collect_regions(const struct server *s, struct keyspace_series *series,
                             const struct meta_keyspace *k)
 {
     struct region_row rows[REGION_ROWS_MAX];
-    const uint32_t n = regions_build_rows(meta, k, rows);
+    const uint32_t n = regions_build_rows(s, NULL, k, rows);
 
     for (uint32_t i = 0; i < n; i++) {
         struct region_sample *sample = get_region_sample(&series->regions, rows[i].name);
@@ -202,7 +202,7 @@ static void collect_health(struct server *s, struct keyspace_series *series,
     series->shards_leaderless += a.shards_leaderless;
     if (a.replica_lag_ms * NS_PER_MS > series->replica_lag_ns)
         series->replica_lag_ns = a.replica_lag_ms * NS_PER_MS;
-    collect_regions(&s->meta, series, k);
+    collect_regions(s, series, k);
 }
 
 static void add_series(struct scrape *m, const char *label, const struct keyspace_stats *stats)

@@ -33,6 +33,7 @@ cli_sources = files(
     'status/region_status.c',
     'status/reshard_status.c',
     'status/secret_status.c',
+    'status/setting_status.c',
     'status/status.c',
     'status/watch.c',
     'store.c',

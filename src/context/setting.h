@@ -91,6 +91,9 @@ struct setting {
     bool is_flag;
     bool may_set;      /* CONFIG SET may change the setting. */
     bool may_be_empty; /* An empty value is valid, and means that there is none. */
+    /* The value should be equal on all servers. INFO and `sennit status` show it, so the setting
+     * must be a number or a word, and never a path or a secret. */
+    bool is_shared;
     /* CONFIG SET of this setting reloads these files, and fails if they are invalid. */
     enum reload_kind reloads;
     uint64_t min, max; /* Inclusive range of a numeric setting. */

@@ -135,9 +135,12 @@ static void log_integrity_event(struct server *s, const struct group_state *gs, 
 
     server_log(s, is_problem ? LOG_ERROR : LOG_INFO, "%s: shard %u of keyspace %s: %s",
                is_problem ? "integrity problem" : "integrity restored", gs->group.v, name, text);
-    event_log_add(s, is_problem ? CLUSTER_EVENT_CORRUPT : CLUSTER_EVENT_REPAIRED,
-                  bytes_of_str(s->identity.name), bytes_of_str(k == NULL ? "" : name),
-                  "Shard %u of %s on %s: %s", gs->group.v, name, s->identity.name, text);
+    /* The event omits the internal suffix that the keyspace of a resharding has. */
+    const size_t len = strcspn(name, "~");
+    event_log_add(
+        s, is_problem ? CLUSTER_EVENT_CORRUPT : CLUSTER_EVENT_REPAIRED,
+        bytes_of_str(s->identity.name), (struct bytes){(const uint8_t *)name, k == NULL ? 0 : len},
+        "Shard %u of %.*s on %s: %s", gs->group.v, (int)len, name, s->identity.name, text);
 }
 
 /* Counts and reports a change of the local replica's state. */

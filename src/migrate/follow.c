@@ -14,6 +14,7 @@
 #include "libclient/report.h"
 #include "migrate/follow_report.h"
 #include "migrate/import.h"
+#include "migrate/job_reporter.h"
 #include "migrate/loader.h"
 #include "migrate/psync_decoder.h"
 
@@ -46,6 +47,7 @@ struct live_import {
     uint64_t n_commands, phase_checked_ms;
     bool must_flush;
     struct follow_report report;
+    struct job_reporter *reporter; /* NULL until the import begins to write. */
 };
 
 static enum follow_outcome handle_apply_result(const struct applier *a, enum apply_result result)
@@ -116,6 +118,15 @@ static bool snapshot_is_current(void *context)
     return false;
 }
 
+static bool start_reporting(void *context)
+{
+    struct live_import *f = ((struct snapshot_load *)context)->import;
+
+    if (f->reporter == NULL) f->reporter = job_reporter_start(f->options);
+    job_reporter_update(f->reporter, true, -1);
+    return true;
+}
+
 /* Deletes the keys of an earlier snapshot, now that the new one is known to be valid. */
 static bool prepare_for_snapshot(void *context)
 {
@@ -130,6 +141,7 @@ static bool prepare_for_snapshot(void *context)
         f->load_outcome = outcome;
         return false;
     }
+    start_reporting(context);
     f->replaces_promoted = f->ignores_position = false;
     load->target.link.on_connect = link_enable_import;
     if (link_reconnect(&load->target.link)) return import_target_refresh(&load->target);
@@ -157,7 +169,8 @@ static enum follow_outcome load_snapshot(struct live_import *f,
                                            .dry_run = f->options->dry_run,
                                            .keep_expired = follows,
                                            .before_batch = snapshot_is_current,
-                                           .on_validated = follows ? prepare_for_snapshot : NULL,
+                                           .on_validated = follows ? prepare_for_snapshot
+                                                                   : start_reporting,
                                            .context = &load};
     struct import_result result;
 
@@ -253,6 +266,8 @@ static void acknowledge_and_show_progress(struct live_import *f)
     /* Without --follow, --json prints only the result. */
     if (status.has_new_snapshot ? state != NULL || !f->options->json : follows)
         follow_report_update(&f->report, f->options->json, &status, committed, f->n_commands);
+    job_reporter_update(f->reporter, status.is_connected,
+                        follows && !status.has_new_snapshot ? (int64_t)f->report.lag_ms : -1);
 }
 
 /* Runs one receiver, from the stored position if there is one. */
@@ -265,6 +280,7 @@ static enum follow_outcome follow_source(struct live_import *f)
     if (outcome != OUTCOME_CONTINUE) return outcome;
     restart_parser(f, state.offset);
     const bool resumes = state.phase == APPLY_PHASE_FOLLOWING && !f->ignores_position;
+    if (resumes && f->reporter == NULL) f->reporter = job_reporter_start(f->options);
     f->receiver = receiver_start(f->options, resumes ? &state : NULL);
     if (f->receiver == NULL) return OUTCOME_FAILED;
     while ((outcome = handle_next_receiver_event(f)) == OUTCOME_CONTINUE)
@@ -353,6 +369,7 @@ int import_follow_main(const struct import_options *options)
     enum follow_outcome outcome = check_source_and_target(&f) ? OUTCOME_RESTART : OUTCOME_FAILED;
     while (outcome == OUTCOME_RESTART)
         outcome = follow_source(&f);
+    job_reporter_finish(f.reporter, outcome == OUTCOME_DONE);
     if (f.applier != NULL) apply_close(f.applier);
     if (f.observer != NULL) apply_close(f.observer);
     resp_parser_free(&f.parser);

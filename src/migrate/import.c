@@ -8,17 +8,34 @@
 #include "host/os/memory.h"
 #include "libclient/report.h"
 #include "migrate/input.h"
+#include "migrate/job_reporter.h"
 #include "migrate/loader.h"
+
+struct file_import {
+    const struct import_options *options;
+    struct job_reporter *reporter; /* NULL until the import begins to write. */
+};
+
+static bool start_reporting(void *context)
+{
+    struct file_import *import = context;
+
+    import->reporter = job_reporter_start(import->options);
+    return true;
+}
 
 static bool import_file(struct import_target *target)
 {
     const struct import_options *options = target->options;
     const char *name = strcmp(options->file, "-") == 0 ? "the standard input" : options->file;
+    struct file_import import = {.options = options};
     const struct import_request request = {
         .fd = import_open_input(options->file, name, options->spool_dir),
         .name = name,
         .overwrite = options->overwrite,
-        .dry_run = options->dry_run};
+        .dry_run = options->dry_run,
+        .on_validated = start_reporting,
+        .context = &import};
     struct import_result result;
 
     if (request.fd < 0) return false;
@@ -27,6 +44,7 @@ static bool import_file(struct import_target *target)
                                    "those of the same name in %s.",
                                    name) &&
                     import_load_rdb(target, &request, &result);
+    job_reporter_finish(import.reporter, ok);
     if (ok) import_print_result(options, &result);
     close(request.fd);
     return ok;

@@ -24,6 +24,7 @@ migrate_sources = files(
     'handshake.c',
     'import.c',
     'input.c',
+    'job_reporter.c',
     'libraries.c',
     'loader.c',
     'psync_decoder.c',

@@ -127,6 +127,12 @@ static int64_t median_wall_clock(const struct clock_samples *p, int64_t time_ms)
     return abs_difference(low, time_ms) <= abs_difference(high, time_ms) ? low : high;
 }
 
+int64_t clock_median_wall_offset(const struct clock *c, struct clock_samples *p)
+{
+    insert_sorted(p->walls, &p->n_walls, c->wall_offset_ms);
+    return median_wall_clock(p, c->offset_ms);
+}
+
 /* Returns the median of the servers' cluster times. With an even count, returns the later
  * of the two middle values, because the time of a server that was paused is too early. */
 static int64_t median_cluster_time(const struct clock_samples *p)

@@ -160,6 +160,10 @@ static inline int64_t clock_estimate_wall_offset(const struct clock_estimate *h)
                                                        : h->wall_offset_ms[1];
 }
 
+/* Adds the local wall clock to `p`, and returns the median wall clock as an offset from this
+ * server's monotonic clock. */
+int64_t clock_median_wall_offset(const struct clock *c, struct clock_samples *p);
+
 /* Adds another server's clocks to `p`, which collects the input for clock_update_cluster_time().
  * Call this for each server with a recent clock reading, then call clock_update_cluster_time(). */
 void clock_samples_add(struct clock_samples *p, const struct clock_estimate *h);

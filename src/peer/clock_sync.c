@@ -144,6 +144,12 @@ static int64_t skew_tolerance_ms(const struct server *s)
     return (int64_t)(server_timeout_ns(s, s->config.limits.max_clock_skew_ms, 1) / NS_PER_MS);
 }
 
+static bool has_recent_reading(const struct server *s, const struct peer *p)
+{
+    return p != NULL && p->clock.received_at.ns != 0 &&
+           s->now.ns < p->clock.received_at.ns + READING_VALID_MS * NS_PER_MS;
+}
+
 static void update_cluster_time(struct server *s)
 {
     struct clock_samples samples = {.n_walls = 0};
@@ -151,9 +157,7 @@ static void update_cluster_time(struct server *s)
 
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct peer *p = peer_find(s, s->meta.servers[i]->id);
-        if (p == NULL || p->clock.received_at.ns == 0) continue;
-        if (s->now.ns < p->clock.received_at.ns + READING_VALID_MS * NS_PER_MS)
-            clock_samples_add(&samples, &p->clock);
+        if (has_recent_reading(s, p)) clock_samples_add(&samples, &p->clock);
     }
     clock_update_cluster_time(&s->peer->clock, s->now, &samples, s->meta.n_servers,
                               skew_tolerance_ms(s));
@@ -216,6 +220,26 @@ bool clock_sync_is_skewed(const struct server *s, struct server_id id)
 
     if (id.v == s->identity.server.v) return s->peer->clock.state == CLOCK_SKEWED;
     return p != NULL && p->clock.is_skewed;
+}
+
+struct clock_offsets clock_sync_measure_offsets(const struct server *s)
+{
+    const struct clock *c = &s->peer->clock;
+    struct clock_samples samples = {.n_walls = 0};
+
+    for (uint32_t i = 0; i < s->meta.n_servers; i++) {
+        const struct peer *p = peer_find(s, s->meta.servers[i]->id);
+        if (!has_recent_reading(s, p)) continue;
+        const int64_t delay_ms = (int64_t)(rtt_estimate_ns(&s->rtts, p->id) / 2 / NS_PER_MS);
+        struct clock_estimate corrected = p->clock;
+        corrected.wall_offset_ms[0] += delay_ms;
+        corrected.wall_offset_ms[1] += delay_ms;
+        clock_samples_add(&samples, &corrected);
+    }
+    const int64_t median_ms = clock_median_wall_offset(c, &samples);
+    if (c->state == CLOCK_UNKNOWN || samples.n_walls <= s->meta.n_servers / 2)
+        return (struct clock_offsets){c->wall_skew_ms, c->cluster_skew_ms};
+    return (struct clock_offsets){c->wall_offset_ms - median_ms, c->offset_ms - median_ms};
 }
 
 /* ---- messages for operators ---- */

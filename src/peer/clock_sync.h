@@ -36,5 +36,12 @@ enum { CLOCK_PROBLEM_TEXT_MAX = 120 };
  * none is known. */
 void clock_sync_describe_problem(const struct server *s, struct server_id id,
                                  char out[CLOCK_PROBLEM_TEXT_MAX]);
+/* How far this server's wall clock and cluster time are ahead of the median wall clock. */
+struct clock_offsets {
+    int64_t wall_ms, cluster_time_ms;
+};
+/* Returns the offsets for INFO and the metrics. Unlike the values in struct clock, they exclude the
+ * network delay of the readings, which is taken to be half a round trip. */
+struct clock_offsets clock_sync_measure_offsets(const struct server *s);
 /* Returns this server's clock state. */
 const struct clock *clock_sync_local_clock(const struct server *s);

@@ -240,7 +240,7 @@ def test_a_killed_leader_and_a_lost_quorum(make_cluster, tmp_path):
     since = datetime.datetime.fromtimestamp(health["since_ms"] / 1000, datetime.timezone.utc)
     assert f"have failed since {since:%H:%M} UTC: " in health["summary"]
     text = cli_status(survivor)
-    assert text.startswith(health["summary"] + "\n") and f" run: {health['command']}\n" in text
+    assert text.startswith(health["headline"] + "\n") and f" run: {health['command']}\n" in text
     down = named(seen["servers"])[leader.name]
     assert (down["reachable"], down["info"]) == (False, None) and down["last_seen_ms"] < killed_ms
     assert f"http://{down['http']}" == leader.http_url

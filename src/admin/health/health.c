@@ -10,6 +10,7 @@
 
 #include "admin/admin.h"
 #include "admin/health/keyspace_check.h"
+#include "admin/health/name_list.h"
 #include "admin/health/quorum.h"
 #include "admin/health/regions.h"
 #include "admin/status/status_state.h"
@@ -60,9 +61,8 @@ struct shard_view {
     bool has_integrity_problem; /* A replica is corrupt, has diverged, or is being rebuilt. */
 };
 
-/* Returns the problem that keeps a replica from taking part in writes, or an empty text. A
- * replica with some corrupt records or with a wrong clock still takes part. */
-static struct bytes write_blocking_problem(const struct report_row *row)
+/* A replica with some corrupt records or with a wrong clock still takes part in writes. */
+struct bytes health_write_blocking_problem(const struct report_row *row)
 {
     const enum integrity_state state = integrity_state_from_problem(row->problem);
 
@@ -124,11 +124,11 @@ static void classify_voters(struct shard_view *view)
         const struct report_row *row = replica_report(view, id);
         if (!has_server_replied(view, id)) {
             view->unreachable.ids[view->unreachable.n++] = id;
-        } else if (row == NULL || write_blocking_problem(row).len > 0 ||
+        } else if (row == NULL || health_write_blocking_problem(row).len > 0 ||
                    (view->leader_report != NULL && row != view->leader_report &&
                     !view->is_leaderless && row->leader.v != view->leader.v)) {
             if (view->impaired.n == 0 && row != NULL)
-                view->impairment = write_blocking_problem(row);
+                view->impairment = health_write_blocking_problem(row);
             view->impaired.ids[view->impaired.n++] = id;
         }
     }
@@ -203,6 +203,44 @@ static void build_shard_view(struct server *s, const struct gather *g,
     if (view->is_paxos && count_working_voters(view) < view->n_needed) view->leader_report = NULL;
 }
 
+struct replica_count {
+    uint32_t n;
+    struct name_list unreachable;
+};
+
+static void count_replica(const struct shard_view *view, struct server_id id,
+                          struct replica_count *count)
+{
+    count->n++;
+    if (!has_server_replied(view, id))
+        name_list_add(&count->unreachable, bytes_of_str(meta_server_name(&view->server->meta, id)));
+}
+
+static void count_if_not_voter(const struct shard_view *view, struct server_id id,
+                               struct replica_count *count)
+{
+    for (uint32_t i = 0; i < view->voters.n; i++)
+        if (view->voters.ids[i].v == id.v) return;
+    count_replica(view, id, count);
+}
+
+/* Counts the voters and the learners. Every server has a replica of the meta shard, and a MODE
+ * paxos learner has no data. */
+static struct replica_count count_replicas(const struct shard_view *view)
+{
+    const struct meta *m = &view->server->meta;
+    struct replica_count count = {.n = 0};
+
+    for (uint32_t i = 0; i < view->voters.n; i++)
+        count_replica(view, view->voters.ids[i], &count);
+    for (uint32_t i = 0; view->keyspace == NULL && i < m->n_servers; i++)
+        count_if_not_voter(view, m->servers[i]->id, &count);
+    for (uint32_t i = 0; view->keyspace != NULL && !view->is_paxos && i < view->shard->n_learners;
+         i++)
+        count_if_not_voter(view, view->shard->learners[i], &count);
+    return count;
+}
+
 /* ---- explanations and advice ---- */
 
 PRINTF_LIKE(2, 3) static void format_health_text(char out[HEALTH_TEXT_MAX], const char *format, ...)
@@ -262,13 +300,35 @@ static void explain_cut_off(const struct shard_view *view, struct health *h)
         server == NULL ? "HOST:PORT" : server->client_address.at);
 }
 
+/* Explains how many replicas are unreachable. Only voters decide whether the shard is available, so
+ * their number is added if the shard also has learners. */
+static void explain_unreachable_replicas(const struct shard_view *view, struct health *h)
+{
+    const struct replica_count all = count_replicas(view);
+    const uint32_t n = all.unreachable.n;
+    struct buf text = buf_new(view->server->mem);
+
+    buf_putf(&text, "%u of %u replicas %s unreachable (", n, all.n, n == 1 ? "is" : "are");
+    for (uint32_t i = 0; i < n && i < NAMES_SHOWN; i++)
+        buf_putf(&text, "%s%.*s", i > 0 ? ", " : "", (int)all.unreachable.shown[i].len,
+                 (const char *)all.unreachable.shown[i].at);
+    if (n > NAMES_SHOWN) buf_putf(&text, " and %u more", n - NAMES_SHOWN);
+    buf_put_u8(&text, ')');
+    if (all.n > view->voters.n && view->unreachable.n == view->voters.n)
+        buf_putf(&text, ", including all %u voters", view->voters.n);
+    else if (all.n > view->voters.n)
+        buf_putf(&text, ", including %u of the %u voters", view->unreachable.n, view->voters.n);
+    format_health_text(h->reason, "%.*s", (int)text.len, (const char *)text.at);
+    buf_free(&text);
+}
+
 static void explain_missing_voters(const struct shard_view *view, struct health *h)
 {
     char names[NAMES_TEXT_MAX];
 
     if (view->unreachable.n == 0) {
         format_health_text(h->reason, "%u of %u replicas cannot take part in writes (%s)%s%.*s",
-                           view->impaired.n, view->voters.n,
+                           view->impaired.n, count_replicas(view).n,
                            format_server_names(view, &view->impaired, names),
                            view->impairment.len > 0 ? ": " : "", (int)view->impairment.len,
                            (const char *)view->impairment.at);
@@ -284,8 +344,7 @@ static void explain_missing_voters(const struct shard_view *view, struct health 
         format_health_text(h->reason, "%s, the only server that can accept writes, is unreachable",
                            names);
     else
-        format_health_text(h->reason, "%u of %u replicas %s unreachable (%s)", view->unreachable.n,
-                           view->voters.n, view->unreachable.n == 1 ? "is" : "are", names);
+        explain_unreachable_replicas(view, h);
 }
 
 /* Returns the first region in the keyspace's REGIONS option that has a reachable learner.
@@ -468,10 +527,10 @@ static void explain_single_copy(const struct shard_view *view, struct health *h)
 static struct bytes leader_refusal_reason(const struct shard_view *view)
 {
     if (view->leader_report == NULL || view->is_leaderless ||
-        write_blocking_problem(view->leader_report).len > 0 || view->voters.n == 1 ||
+        health_write_blocking_problem(view->leader_report).len > 0 || view->voters.n == 1 ||
         view->voters.n - view->unreachable.n >= quorum_to_acknowledge(&view->rules, view->voters.n))
         return view->leader_report == NULL ? BYTES_OF("")
-                                           : write_blocking_problem(view->leader_report);
+                                           : health_write_blocking_problem(view->leader_report);
     return bytes_of_str(refusal_text(SHARD_TOO_FEW_REPLICAS));
 }
 
@@ -600,6 +659,50 @@ static struct remedy choose_remedy(const struct shard_view *view, const struct h
     return r;
 }
 
+/* Writes the cause for the headline if server `id` reports `problem`, which may be empty. */
+static void name_server_problem(const struct shard_view *view, struct server_id id,
+                                struct bytes problem, char out[HEALTH_CAUSE_MAX])
+{
+    const enum shard_refusal refusal = refusal_of_text(problem);
+    const char *state = refusal == SHARD_DISK_FULL     ? "has a full disk"
+                        : refusal == SHARD_NO_MEMORY   ? "is at its memory limit"
+                        : refusal == SHARD_LOG_CORRUPT ? "has a corrupt log"
+                        : bytes_equal(problem, BYTES_OF(REFUSAL_DISK_HUNG))
+                            ? "has a disk that does not respond"
+                            : "cannot take part in writes";
+
+    if (bytes_equal(problem, BYTES_OF(REFUSAL_QUORUM_FULL)))
+        snprintf(out, HEALTH_CAUSE_MAX, "too many servers have a full disk");
+    else
+        snprintf(out, HEALTH_CAUSE_MAX, "server %s %s", meta_server_name(&view->server->meta, id),
+                 state);
+}
+
+/* Sets row->cause to the failure that matters most for the shard, if there is any. */
+static void name_cause(const struct shard_view *view, const struct broken_link *link,
+                       struct health_row *row)
+{
+    const struct meta *m = &view->server->meta;
+    const bool has_unreachable = view->keyspace == NULL ? view->unreachable.n > 0
+                                                        : count_replicas(view).unreachable.n > 0;
+    const bool lacks_replicas = has_unreachable &&
+                                refusal_of_text(view->refusal) == SHARD_TOO_FEW_REPLICAS;
+
+    if (view->has_integrity_problem && (row->writable || view->unreachable.n == 0))
+        snprintf(row->cause, sizeof row->cause, "a replica needs repair");
+    else if (view->refusal.len > 0 && !lacks_replicas)
+        name_server_problem(view, view->leader, view->refusal, row->cause);
+    else if (link->relay.v != 0)
+        snprintf(row->cause, sizeof row->cause, "the link between %s and %s is broken",
+                 meta_server_name(m, link->x), meta_server_name(m, link->y));
+    else if (view->unreachable.n == 0 && view->impaired.n > 0)
+        name_server_problem(view, view->impaired.ids[0], view->impairment, row->cause);
+    else if (view->leader_report == NULL && view->unreachable.n == 0)
+        snprintf(row->cause, sizeof row->cause, "a shard has no leader");
+    else if (has_unreachable)
+        snprintf(row->cause, sizeof row->cause, HEALTH_CAUSE_UNREACHABLE);
+}
+
 /* Completes h->row from the keyspace and the texts. */
 static void complete_health_row(struct health *h)
 {
@@ -619,6 +722,7 @@ struct health health_of_shard(struct server *s, const struct gather *g,
 
     h.keyspace = view.keyspace;
     h.remedy = choose_remedy(&view, &h.row);
+    name_cause(&view, &weakest, &h.row);
     if (view.has_integrity_problem && (h.row.writable || view.unreachable.n == 0)) {
         health_explain_integrity(s, g, shard, &h);
     } else if (view.leader_report == NULL) {
@@ -704,6 +808,7 @@ struct health health_of_keyspace(struct server *s, const struct gather *g,
     const uint32_t id = k == NULL ? 0 : k->id;
     const struct meta_shard *shard, *worst = meta_keyspace_shard_at(&s->meta, id, 0);
     struct health_row worst_row = {.level = HEALTH_OK};
+    uint32_t worst_unreachable = 0;
 
     if (meta_keyspace_shard_at(&s->meta, id, 1) == NULL)
         return health_from_worst_shard(s, g, k, worst);
@@ -711,7 +816,10 @@ struct health health_of_keyspace(struct server *s, const struct gather *g,
         struct broken_link weakest;
         struct shard_view view;
         const struct health_row row = rate_shard_health(s, g, shard, &view, &weakest);
-        if (i > 0 && health_row_compare(&row, &worst_row) >= 0) continue;
+        const int order = i == 0 ? -1 : health_row_compare(&row, &worst_row);
+        const uint32_t unreachable = count_replicas(&view).unreachable.n;
+        if (order > 0 || (order == 0 && unreachable <= worst_unreachable)) continue;
+        worst_unreachable = unreachable;
         worst = shard;
         worst_row = row;
     }
@@ -800,7 +908,7 @@ static void reply_keyspace_health(struct server *s, const struct gather *g, stru
         health_history_set_since(s, &h->row, s->wall);
         text.len = 0;
         health_append_sentence(h, s->wall, &text);
-        reply_map(r, 13);
+        reply_map(r, 14);
         reply_map_field_str(r, "name", h->row.name);
         reply_map_field_int(r, "level", h->row.level);
         reply_map_field_int(r, "readable", h->row.readable);
@@ -810,13 +918,17 @@ static void reply_keyspace_health(struct server *s, const struct gather *g, stru
         reply_bulk_str(r, "summary");
         reply_bulk(r, buf_bytes(&text));
         reply_map_field_str(r, "why", h->reason);
-        reply_map_field_str(r, "help", h->advice);
+        text.len = 0;
+        remedy_append_advice(s, h->advice, &text);
+        reply_bulk_str(r, "help");
+        reply_bulk(r, buf_bytes(&text));
         text.len = 0;
         remedy_append_shell_command(s, g, h->keyspace, &h->remedy, &text);
         reply_bulk_str(r, "command");
         reply_bulk(r, buf_bytes(&text));
         reply_map_field_int(r, "since_ms", h->row.since.ms != 0 ? h->row.since.ms : -1);
-        regions_write_health_fields(&s->meta, h->keyspace, r);
+        regions_write_health_fields(s, g, h->keyspace, r);
+        reply_map_field_str(r, "cause", h->row.cause);
     }
     buf_free(&text);
     health_list_free(s, &l);

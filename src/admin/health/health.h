@@ -53,6 +53,8 @@ bool health_explain_row(struct server *s, const struct gather *g, const struct h
 struct health_list health_of_all_keyspaces(struct server *s, const struct gather *g);
 /* Frees the result of health_of_all_keyspaces(). */
 void health_list_free(struct server *s, struct health_list *l);
+/* Returns the problem that keeps a replica from taking part in writes, or an empty text. */
+struct bytes health_write_blocking_problem(const struct report_row *row);
 /* Appends a one-sentence summary that names the keyspace, such as "Reads and writes to
  * orders have failed since 03:02 UTC: 2 of 3 replicas are unreachable (s2, s3)". */
 void health_append_sentence(const struct health *h, struct wall_time now, struct buf *out);

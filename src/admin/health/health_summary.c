@@ -5,6 +5,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/text.h"
+
 enum { NAMES_SHOWN = 6, MINUTE_MS = 60000, DAY_MINUTES = 24 * 60 };
 
 /* The worse health level comes first, then the row that tolerates fewer server failures.
@@ -75,6 +77,20 @@ uint32_t health_find_advice_row(const struct health_row *rows, uint32_t n)
     for (uint32_t i = 0; i < n; i++)
         if (rows[i].has_advice) return i;
     return 0;
+}
+
+size_t health_find_advice_command(const char *advice)
+{
+    const size_t len = strlen(advice);
+
+    for (size_t at = 0; at < len; at++) {
+        const struct bytes rest = {(const uint8_t *)advice + at, len - at};
+        if ((bytes_start_with(rest, ": sennit cluster ") ||
+             bytes_start_with(rest, ": sennit keyspace ")) &&
+            strpbrk(advice + at, ";,)`") == NULL && strcmp(advice + len - 6, "--help") != 0)
+            return at + 2;
+    }
+    return len;
 }
 
 static int days_in_month(int year, int month)

@@ -9,7 +9,9 @@
 #include "meta/meta.h"
 
 #define HEALTH_META_NAME "(meta)" /* The name of the meta shard among the keyspaces. */
-enum { HEALTH_SUMMARY_MAX = 1200, UTC_TEXT_MAX = 48 };
+/* The cause of a row whose replicas are unreachable. The headline names the servers instead. */
+#define HEALTH_CAUSE_UNREACHABLE "replicas are unreachable"
+enum { HEALTH_SUMMARY_MAX = 1200, HEALTH_CAUSE_MAX = 200, UTC_TEXT_MAX = 48 };
 
 /* The values are also the exit codes of `sennit status`. */
 enum health_level {
@@ -20,7 +22,7 @@ enum health_level {
     HEALTH_UNWRITABLE = 3, /* The keyspace is not writable. */
 };
 
-/* The health of one keyspace, without the texts. */
+/* The health of one keyspace, without the explanation and the advice. */
 struct health_row {
     char name[META_NAME_MAX + 1];
     uint32_t keyspace; /* The keyspace id, or 0 for the meta shard. */
@@ -35,6 +37,9 @@ struct health_row {
     uint64_t cause_hash;    /* A hash of the explanation, or 0 if nothing is wrong. */
     struct group_id shard;  /* The least healthy shard, which the row describes. */
     struct wall_time since; /* When the keyspace entered this state, or 0 if unknown. */
+    /* A short clause for the headline, such as "the disk of s1 is full". Empty if nothing has
+     * failed. */
+    char cause[HEALTH_CAUSE_MAX];
 };
 
 /* Orders rows for qsort(), with the least healthy first. */
@@ -55,6 +60,10 @@ void health_summarize_cluster(const struct health_row *rows, uint32_t n, struct 
                               char out[HEALTH_SUMMARY_MAX]);
 /* Returns the index of the row whose advice belongs under the summary. */
 uint32_t health_find_advice_row(const struct health_row *rows, uint32_t n);
+
+/* Returns the offset of the `sennit cluster` or `sennit keyspace` command with which `advice` ends.
+ * Returns the length of `advice` if there is no such command that connects to a server. */
+size_t health_find_advice_command(const char *advice);
 
 /* Formats `time` as "03:02 UTC", with the date if `time` is more than 12 hours before
  * `now`. The reader may be in any time zone, and the server log also uses UTC. Returns

@@ -2,7 +2,10 @@
 /* Builds and writes the rows of regions.h. */
 #include "admin/health/regions.h"
 
+#include "admin/admin.h"
+#include "admin/health/health.h"
 #include "base/json.h"
+#include "meta/record.h"
 
 static const char *const loss_names[] = {
     [REGION_LOSS_NO_EFFECT] = "no-effect",
@@ -20,9 +23,56 @@ static bool has_row(const struct region_row *rows, uint32_t n, struct bytes name
     return false;
 }
 
-uint32_t regions_build_rows(const struct meta *m, const struct meta_keyspace *k,
-                            struct region_row rows[REGION_ROWS_MAX])
+struct cluster_view {
+    const struct server *s;
+    const struct gather *g; /* May be NULL. */
+};
+
+static bool is_reachable(const struct cluster_view *view, struct server_id id)
 {
+    const struct gather_part *part = view->g == NULL ? NULL : gather_find_part(view->g, id);
+
+    return part != NULL ? part->state == PART_RECEIVED : admin_is_server_up(view->s, id);
+}
+
+static enum replica_condition get_condition(const void *context, struct group_id group,
+                                            struct server_id id)
+{
+    const struct cluster_view *view = context;
+
+    if (!is_reachable(view, id)) return REPLICA_UNREACHABLE;
+    const struct report_row *row = view->g == NULL
+                                       ? NULL
+                                       : gather_find_row(gather_find_part(view->g, id), group);
+    return row != NULL && health_write_blocking_problem(row).len > 0 ? REPLICA_IMPAIRED
+                                                                     : REPLICA_WORKING;
+}
+
+/* Returns whether the region has servers, and all of them are unreachable. */
+static bool is_region_down(const struct server *s, const struct gather *g, struct bytes region)
+{
+    bool has_server = false;
+
+    for (uint32_t i = 0; i < s->meta.n_servers; i++) {
+        if (!bytes_equal(meta_text_bytes(&s->meta.servers[i]->region), region)) continue;
+        if (is_reachable(&(struct cluster_view){s, g}, s->meta.servers[i]->id)) return false;
+        has_server = true;
+    }
+    return has_server;
+}
+
+static const char *normal_loss_name(const struct server *s, const struct meta_keyspace *k,
+                                    struct bytes region)
+{
+    return loss_names[meta_region_loss_impact(&s->meta, k, region, NULL)];
+}
+
+uint32_t regions_build_rows(const struct server *s, const struct gather *g,
+                            const struct meta_keyspace *k, struct region_row rows[REGION_ROWS_MAX])
+{
+    const struct meta *m = &s->meta;
+    const struct cluster_view view = {s, g};
+    const struct replica_conditions now = {get_condition, &view};
     struct bytes all[META_SERVERS_MAX];
     const uint32_t n_all = meta_list_regions(m, all);
     uint32_t n = 0;
@@ -35,7 +85,7 @@ uint32_t regions_build_rows(const struct meta *m, const struct meta_keyspace *k,
     for (uint32_t i = 0; i < n_all && n < REGION_ROWS_MAX; i++)
         if (!has_row(rows, n, all[i])) rows[n++] = (struct region_row){.name = all[i]};
     for (uint32_t i = 0; i < n; i++)
-        rows[i].loss = meta_region_loss_impact(m, k, rows[i].name);
+        rows[i].loss = meta_region_loss_impact(m, k, rows[i].name, &now);
     return n;
 }
 
@@ -49,29 +99,32 @@ static uint32_t count_misplaced_shards(const struct meta *m, const struct meta_k
     return k == NULL ? 0 : meta_count_misplaced_shards(m, k);
 }
 
-void regions_write_health_fields(const struct meta *m, const struct meta_keyspace *k,
-                                 struct reply *r)
+void regions_write_health_fields(const struct server *s, const struct gather *g,
+                                 const struct meta_keyspace *k, struct reply *r)
 {
     struct region_row rows[REGION_ROWS_MAX];
-    const uint32_t n = regions_build_rows(m, k, rows);
+    const uint32_t n = regions_build_rows(s, g, k, rows);
 
     reply_bulk_str(r, "regions");
     reply_array(r, n);
     for (uint32_t i = 0; i < n; i++) {
-        reply_map(r, 4);
+        reply_map(r, 6);
         reply_bulk_str(r, "name");
         reply_bulk(r, rows[i].name);
         reply_map_field_int(r, "replicas_wanted", rows[i].wanted);
         reply_map_field_int(r, "replicas_missing", rows[i].missing);
         reply_map_field_str(r, "if_lost", loss_names[rows[i].loss]);
+        reply_map_field_str(r, "if_lost_normally", normal_loss_name(s, k, rows[i].name));
+        reply_map_field_int(r, "down", is_region_down(s, g, rows[i].name));
     }
-    reply_map_field_int(r, "misplaced_shards", count_misplaced_shards(m, k));
+    reply_map_field_int(r, "misplaced_shards", count_misplaced_shards(&s->meta, k));
 }
 
-void regions_put_json(const struct meta *m, const struct meta_keyspace *k, struct buf *out)
+void regions_put_json(const struct server *s, const struct gather *g, const struct meta_keyspace *k,
+                      struct buf *out)
 {
     struct region_row rows[REGION_ROWS_MAX];
-    const uint32_t n = regions_build_rows(m, k, rows);
+    const uint32_t n = regions_build_rows(s, g, k, rows);
 
     json_open(out, "regions", '[');
     for (uint32_t i = 0; i < n; i++) {
@@ -80,8 +133,10 @@ void regions_put_json(const struct meta *m, const struct meta_keyspace *k, struc
         json_add_uint(out, "replicas_wanted", rows[i].wanted);
         json_add_uint(out, "replicas_missing", rows[i].missing);
         json_add_str(out, "if_lost", loss_names[rows[i].loss]);
+        json_add_str(out, "if_lost_normally", normal_loss_name(s, k, rows[i].name));
+        json_add_bool(out, "down", is_region_down(s, g, rows[i].name));
         json_close(out, '}');
     }
     json_close(out, ']');
-    json_add_uint(out, "misplaced_shards", count_misplaced_shards(m, k));
+    json_add_uint(out, "misplaced_shards", count_misplaced_shards(&s->meta, k));
 }

@@ -212,6 +212,15 @@ static bool put_remedy_command(struct server *s, const struct gather *g,
     return false;
 }
 
+void remedy_append_advice(struct server *s, const char *advice, struct buf *out)
+{
+    buf_putf(out, "%s", advice);
+    const size_t end = out->len;
+
+    if (advice[health_find_advice_command(advice)] != 0 && !put_connection_options(s, out))
+        out->len = end;
+}
+
 void remedy_append_shell_command(struct server *s, const struct gather *g,
                                  const struct meta_keyspace *k, const struct remedy *remedy,
                                  struct buf *out)

@@ -33,6 +33,8 @@ struct remedy {
     struct server_set servers;
 };
 
+/* Appends `advice`. If it ends with a command, adds the options that connect to this server. */
+void remedy_append_advice(struct server *s, const char *advice, struct buf *out);
 /* Appends the command for `remedy`, or nothing if no command is known. `k` is the
  * keyspace that the remedy is for, and `g` has the reports from which it was derived.
  * Both may be NULL for REMEDY_INIT. */

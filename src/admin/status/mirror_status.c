@@ -4,6 +4,9 @@
 
 #include "base/json.h"
 
+/* An idle mirror records a contact every 5 seconds. A source may need longer to begin a snapshot. */
+enum { STOPPED_AFTER_MS = 20000, SNAPSHOT_STOPPED_AFTER_MS = 60000 };
+
 void mirror_summary_add(struct mirror_summary *sum, struct group_id group,
                         struct mirror_progress progress)
 {
@@ -16,6 +19,8 @@ void mirror_summary_add(struct mirror_summary *sum, struct group_id group,
         worst->contact_ms = progress.contact_ms;
         sum->stalest = group;
     }
+    if (is_first || (uint64_t)progress.contact_ms < (uint64_t)sum->newest_contact_ms)
+        sum->newest_contact_ms = progress.contact_ms;
     if (is_first || progress.lag_ms > worst->lag_ms) worst->lag_ms = progress.lag_ms;
     worst->state = sum->shards_in_snapshot > 0 ? MIRROR_SNAPSHOT : MIRROR_FOLLOWING;
     if (worst->state == MIRROR_SNAPSHOT) worst->lag_ms = -1;
@@ -54,6 +59,14 @@ struct mirror_summary mirror_summary_from_reports(const struct server *s, const 
     return sum;
 }
 
+/* During a snapshot, a shard may wait for the others, so a contact of any shard is enough. */
+bool mirror_summary_is_stopped(const struct mirror_summary *sum)
+{
+    if (sum->worst.state == MIRROR_SNAPSHOT)
+        return sum->newest_contact_ms > SNAPSHOT_STOPPED_AFTER_MS;
+    return sum->worst.contact_ms > STOPPED_AFTER_MS;
+}
+
 void mirror_summary_reply(const struct mirror_summary *sum, struct reply *r)
 {
     reply_map_field_str(r, "mirror_state", mirror_state_name(sum->worst.state));
@@ -61,6 +74,7 @@ void mirror_summary_reply(const struct mirror_summary *sum, struct reply *r)
     reply_map_field_int(r, "mirror_lag_ms", sum->worst.lag_ms);
     reply_map_field_int(r, "mirror_contact_ms", sum->worst.contact_ms);
     reply_map_field_uint(r, "mirror_stalest_shard", sum->stalest.v);
+    reply_map_field_uint(r, "mirror_stopped", mirror_summary_is_stopped(sum));
 }
 
 void mirror_status_write_json(const struct server *s, const struct gather *g,
@@ -81,5 +95,6 @@ void mirror_status_write_json(const struct server *s, const struct gather *g,
     json_add_int_or_null(out, "lag_ms", worst->lag_ms >= 0, worst->lag_ms);
     json_add_int_or_null(out, "contact_ms", worst->contact_ms >= 0, worst->contact_ms);
     json_add_uint(out, "stalest_shard", sum.stalest.v);
+    json_add_bool(out, "stopped", mirror_summary_is_stopped(&sum));
     json_close(out, '}');
 }

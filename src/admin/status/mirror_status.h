@@ -10,10 +10,13 @@
 struct mirror_summary {
     struct mirror_progress worst;
     uint32_t shards_in_snapshot;
-    struct group_id stalest; /* The shard whose last contact is the oldest. */
+    struct group_id stalest;   /* The shard whose last contact is the oldest. */
+    int64_t newest_contact_ms; /* The time since any shard had a contact, or -1. */
 };
 
-enum { MIRROR_INFO_PAIRS = 5 };
+enum { MIRROR_INFO_PAIRS = 6 };
+
+#define MIRROR_STOPPED_ADVICE "check that the source is available and that the mirror is running"
 
 /* Adds one shard to a summary, which starts as all zeros. */
 void mirror_summary_add(struct mirror_summary *sum, struct group_id group,
@@ -21,6 +24,8 @@ void mirror_summary_add(struct mirror_summary *sum, struct group_id group,
 /* Returns the summary of a keyspace from the reports in `g`. */
 struct mirror_summary mirror_summary_from_reports(const struct server *s, const struct gather *g,
                                                   uint32_t keyspace);
+/* Returns whether the mirror has had no contact with its source for too long. */
+bool mirror_summary_is_stopped(const struct mirror_summary *sum);
 /* Writes the MIRROR_INFO_PAIRS fields of KEYSPACE INFO. */
 void mirror_summary_reply(const struct mirror_summary *sum, struct reply *r);
 /* Appends the field "mirror" of a keyspace in /api/status. `k` may be NULL. */

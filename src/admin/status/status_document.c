@@ -39,8 +39,9 @@ void status_write_histogram_json(struct buf *out, const char *name,
 void status_write_health_json(struct server *s, const struct gather *g,
                               const struct cluster_health *health, struct buf *out)
 {
-    struct buf command = buf_new(s->mem);
+    struct buf command = buf_new(s->mem), advice = buf_new(s->mem);
 
+    remedy_append_advice(s, health->advice_keyspace.advice, &advice);
     remedy_append_shell_command(s, g, health->advice_keyspace.keyspace,
                                 &health->advice_keyspace.remedy, &command);
     json_add_str(out, "level",
@@ -48,10 +49,11 @@ void status_write_health_json(struct server *s, const struct gather *g,
                  : health->level == HEALTH_AT_RISK ? "at-risk"
                                                    : "unavailable");
     json_add_str(out, "summary", health->summary);
-    json_add_str(out, "help", health->advice_keyspace.advice);
+    json_add_text(out, "help", buf_bytes(&advice));
     json_add_text_or_null(out, "command", buf_bytes(&command));
     json_add_int_or_null(out, "since_ms", health->since.ms != 0, health->since.ms);
     buf_free(&command);
+    buf_free(&advice);
 }
 
 /* ---- servers ---- */
@@ -210,7 +212,8 @@ static void put_tls_options(struct server *s, struct buf *out)
 
 /* Appends the document up to the start of the "servers" array. */
 static void put_document_head(struct server *s, const struct gather *g, struct wall_time time,
-                              const struct cluster_health *health, struct buf *out)
+                              const struct cluster_health *health, struct bytes headline,
+                              struct buf *out)
 {
     char cluster[17];
 
@@ -224,6 +227,7 @@ static void put_document_head(struct server *s, const struct gather *g, struct w
     json_add_bool(out, "password", users_require_login(s));
     put_tls_options(s, out);
     json_open(out, "health", '{');
+    json_add_text(out, "headline", headline);
     status_write_health_json(s, g, health, out);
     json_close(out, '}');
     json_open(out, "bucket_limits_us", '[');
@@ -251,6 +255,7 @@ static void put_document_tail(const struct server *s, const struct gather *g,
     put_capped_list(out, "shards", &lists->shards, lists->n_shards, s->meta.n_shards);
     reshard_status_write_json(s, out);
     registration_status_write_json(s, out);
+    status_write_problems_json(s, g, out);
     put_recent_records(s, g, "slow_commands", STATUS_RECORD_SLOW_COMMAND, out);
     put_recent_records(s, g, "conflicts", STATUS_RECORD_CONFLICT, out);
     buf_putf(out, "}\n");
@@ -259,7 +264,11 @@ static void put_document_tail(const struct server *s, const struct gather *g,
 void status_write_document(struct server *s, const struct health_check *c,
                            const struct cluster_health *health, struct buf *out)
 {
-    put_document_head(s, c->gather, c->started_at_wall, health, out);
+    struct buf headline = buf_new(s->mem);
+
+    status_append_headline(s, c, health->summary, &headline);
+    put_document_head(s, c->gather, c->started_at_wall, health, buf_bytes(&headline), out);
+    buf_free(&headline);
     for (uint32_t i = 0; i < s->meta.n_servers; i++)
         put_server(s, s->meta.servers[i], gather_find_part(c->gather, s->meta.servers[i]->id), out);
     put_document_tail(s, c->gather, &c->lists, out);
@@ -301,7 +310,7 @@ void status_write_startup_document(struct server *s, struct buf *out)
     meta_text_set(&self.client_address, s->config.advertise_client);
     explain_startup_state(s, self.name.at, &health);
     status_encode_server_stats(s, &part.records);
-    put_document_head(s, NULL, s->wall, &health, out);
+    put_document_head(s, NULL, s->wall, &health, bytes_of_str(health.summary), out);
     put_server(s, &self, &part, out);
     put_document_tail(s, &none, &(struct status_lists){0}, out);
     buf_free(&part.records);

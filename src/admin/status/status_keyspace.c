@@ -268,6 +268,7 @@ static void put_shard(const struct keyspace_view *v, const char *keyspace,
         if (h->role == ROLE_NONE || server_name_at(v->s, v->g, i) == NULL) continue;
         json_open(out, server_name_at(v->s, v->g, i), '{');
         json_add_str(out, "role", role_names[h->role]);
+        json_add_bool(out, "reachable", h->role != ROLE_LOST);
         json_add_int_or_null(out, "lag_entries", h->row != NULL || h->lag > 0, (int64_t)h->lag);
         json_close(out, '}');
     }
@@ -391,7 +392,7 @@ void status_write_keyspace_json(struct server *s, const struct gather *g,
     json_add_uint(out, "lag_entries", v.lag);
     json_add_uint(out, "conflicts", v.conflicts);
     put_placement(&v, out);
-    regions_put_json(&s->meta, health->keyspace, out);
+    regions_put_json(s, g, health->keyspace, out);
     put_traffic(&v, row->keyspace, out);
     json_close(out, '}');
     lists->n_keyspaces++;

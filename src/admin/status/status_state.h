@@ -5,7 +5,7 @@
  *    event_exchange.c   exchanges events and profiles with the other servers
  *    health_check.c     queries all servers and assesses every keyspace
  *    status_stats.c     collects this server's statistics for such a query
- *    status_document.c, status_keyspace.c   write the JSON
+ *    status_document.c, status_keyspace.c, problems.c   write the JSON
  *
  * A health check runs when /api/status is requested. To know when a failure began, a
  * check also runs without a request: after anything has happened that can change the
@@ -162,6 +162,13 @@ void status_encode_server_stats(struct server *s, struct buf *out);
 /* Adds a keyspace and its shards to `lists`. `health` describes the keyspace. */
 void status_write_keyspace_json(struct server *s, const struct gather *g,
                                 const struct health *health, struct status_lists *lists);
+
+/* ---- problems.c ---- */
+/* Appends the headline (health/headline.h) for the finished check `c`. */
+void status_append_headline(struct server *s, const struct health_check *c, const char *summary,
+                            struct buf *out);
+/* Appends the fields "problems" and "differing_settings". */
+void status_write_problems_json(const struct server *s, const struct gather *g, struct buf *out);
 
 /* ---- status_document.c ---- */
 /* The health of the whole cluster. */

@@ -14,6 +14,7 @@
 #include "base/json.h"
 #include "meta/record.h"
 #include "meta/region_option.h"
+#include "meta/reshard.h"
 #include "peer/clock_sync.h"
 #include "peer/links.h"
 
@@ -285,7 +286,8 @@ void status_on_leader_elected(struct server *s, struct group_id group, struct se
     uint32_t i = 0;
 
     status_schedule_health_check(s);
-    if (shard == NULL) return;
+    /* The hidden shards of a resharding serve no clients. */
+    if (shard == NULL || meta_reshard_is_staged(&s->meta, shard)) return;
     /* Log another server's election only if that server is too old to report it. Newer versions
      * send their own elections to all servers, even those without a replica. */
     if (leader.v != s->identity.server.v &&

@@ -11,7 +11,6 @@
 
 enum {
     RETENTION_WARN_PERCENT = 75,
-    LAG_WARN_MS = 60000,
     PROBLEM_TEXT_MAX = 512,
     TIME_TEXT_MAX = 32,
 };
@@ -33,7 +32,21 @@ static bool has_state(const struct resp_value *job, const char *state)
     return bytes_equal(row_get_text(job, "state"), bytes_of_str(state));
 }
 
+static bool is_import(const struct resp_value *job)
+{
+    return bytes_equal(row_get_text(job, "kind"), BYTES_OF("import"));
+}
+
 /* ---- problems ---- */
+
+void backup_status_add_failed_jobs(const struct cluster_snapshot *snap,
+                                   struct headline_facts *facts)
+{
+    for (uint32_t i = 0; i < count_jobs(snap); i++)
+        if (has_state(job_at(snap, i), "stopped") || has_state(job_at(snap, i), "failing"))
+            headline_add_failed_job(facts, row_get_text(job_at(snap, i), "kind"),
+                                    row_get_text(job_at(snap, i), "name"));
+}
 
 /* Returns a text such as "backup 'daily'". */
 static const char *describe_job(const struct resp_value *job, char out[PROBLEM_TEXT_MAX])
@@ -62,7 +75,7 @@ static void add_job_problem(struct cluster_snapshot *snap, const struct resp_val
     else if (problem[0] != 0)
         cluster_snapshot_add_problem(snap, STYLE_ERROR, "%s reports: %s", describe_job(job, who),
                                      problem);
-    else if (lag_ms > LAG_WARN_MS)
+    else if (lag_ms > REGISTRATION_LAG_WARN_MS)
         cluster_snapshot_add_problem(snap, STYLE_WARNING, "%s is %s behind", describe_job(job, who),
                                      format_human_duration((uint64_t)lag_ms, age));
 }
@@ -78,14 +91,15 @@ static void add_job_warning(struct cluster_snapshot *snap, const struct resp_val
                                      warning);
 }
 
-/* Describes the job that needs the oldest log. mirror-from reads another cluster. */
+/* Describes the job that needs the oldest log. mirror-from and imports need none. */
 static const char *describe_oldest_job(const struct cluster_snapshot *snap,
                                        char out[PROBLEM_TEXT_MAX])
 {
     const struct resp_value *oldest = NULL;
 
     for (uint32_t i = 0; i < count_jobs(snap); i++)
-        if (!bytes_equal(row_get_text(job_at(snap, i), "name"),
+        if (!is_import(job_at(snap, i)) &&
+            !bytes_equal(row_get_text(job_at(snap, i), "name"),
                          BYTES_OF(REGISTRATION_MIRROR_FROM)) &&
             (oldest == NULL || row_get_integer(job_at(snap, i), "retain_from_ms") <
                                    row_get_integer(oldest, "retain_from_ms")))
@@ -212,8 +226,8 @@ static void add_job_row(struct text_table *table, const struct resp_value *job)
     text_table_add(table, row_get_text(job, "kind"), STYLE_PLAIN);
     text_table_add(table, row_get_text(job, "state"), style);
     text_table_addf(table, STYLE_PLAIN, "%s",
-                    format_cut_time(row_get_integer(job, "time_ms"), time));
-    text_table_addf(table, lag_ms > LAG_WARN_MS ? STYLE_WARNING : STYLE_PLAIN, "%s",
+                    is_import(job) ? "" : format_cut_time(row_get_integer(job, "time_ms"), time));
+    text_table_addf(table, lag_ms > REGISTRATION_LAG_WARN_MS ? STYLE_WARNING : STYLE_PLAIN, "%s",
                     lag_ms >= 0 ? format_human_duration((uint64_t)lag_ms, text) : "");
     text_table_addf(table, STYLE_PLAIN, "%s ago",
                     format_human_duration((uint64_t)row_get_integer(job, "report_age_ms"), text));

@@ -4,6 +4,7 @@
 
 #include <stdio.h>
 
+#include "admin/health/headline.h"
 #include "cli/status/cluster_snapshot.h"
 
 /* Adds a problem for each job that is stopped or failing, and for each server whose retained log is
@@ -16,3 +17,6 @@ void backup_status_add_json(struct buf *doc, const struct cluster_snapshot *snap
 /* Sends BACKUP LIST if a server's INFO counts a registered job. Without such a job, the user needs
  * no permission for that command. */
 void backup_status_fetch(struct cluster_snapshot *snap, struct cluster_link *link);
+/* Adds the jobs that have stopped or are failing to `facts`. */
+void backup_status_add_failed_jobs(const struct cluster_snapshot *snap,
+                                   struct headline_facts *facts);

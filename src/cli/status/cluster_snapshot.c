@@ -12,8 +12,10 @@
 #include "base/hash.h"
 #include "base/text.h"
 #include "cli/status/backup_status.h"
+#include "cli/status/mirror_status.h"
 #include "cli/status/region_status.h"
 #include "cli/status/secret_status.h"
+#include "host/os/memory.h"
 #include "host/tls/certificate.h"
 #include "libclient/output/units.h"
 
@@ -237,8 +239,9 @@ static void fetch_multi_backlogs(struct cluster_snapshot *snap, const struct clu
 
 /* ---- finding problems ---- */
 
-void cluster_snapshot_add_problem(struct cluster_snapshot *snap, enum text_style style,
-                                  const char *format, ...)
+struct snapshot_problem *cluster_snapshot_add_problem(struct cluster_snapshot *snap,
+                                                      enum text_style style, const char *format,
+                                                      ...)
 {
     struct snapshot_problem n = {.style = style};
     va_list args;
@@ -252,6 +255,7 @@ void cluster_snapshot_add_problem(struct cluster_snapshot *snap, enum text_style
     for (; at > 0 && snap->problems[at - 1].style < style; at--)
         snap->problems[at] = snap->problems[at - 1];
     snap->problems[at] = n;
+    return &snap->problems[at];
 }
 
 static void add_server_problems(struct cluster_snapshot *snap, const struct snapshot_server *s)
@@ -271,7 +275,8 @@ static void add_server_problems(struct cluster_snapshot *snap, const struct snap
     else if (!s->connected)
         cluster_snapshot_add_problem(snap, STYLE_ERROR, "%.*s is unreachable at %.*s",
                                      (int)s->name.len, (const char *)s->name.at,
-                                     (int)s->address.len, (const char *)s->address.at);
+                                     (int)s->address.len, (const char *)s->address.at)
+            ->is_in_server_table = true;
     if (state.len > 0 && !bytes_equal(state, BYTES_OF("active")) &&
         !bytes_equal(state, BYTES_OF("drained")))
         cluster_snapshot_add_problem(snap, STYLE_WARNING, "%.*s is %.*s, %lld shards left to move",
@@ -544,7 +549,8 @@ bool cluster_snapshot_has_majority(const struct cluster_snapshot *snap)
 
 static struct health_row parse_health_row(const struct resp_value *v)
 {
-    const struct bytes name = row_get_text(v, "name"), why = row_get_text(v, "why");
+    const struct bytes name = row_get_text(v, "name"), why = row_get_text(v, "why"),
+                       cause = row_get_text(v, "cause");
     struct health_row row = {.level = (enum health_level)row_get_integer(v, "level"),
                              .readable = row_get_integer(v, "readable") == 1,
                              .writable = row_get_integer(v, "writable") == 1,
@@ -554,7 +560,37 @@ static struct health_row parse_health_row(const struct resp_value *v)
                              .cause_hash = why.len == 0 ? 0 : hash64(why)};
 
     snprintf(row.name, sizeof row.name, "%.*s", (int)name.len, (const char *)name.at);
+    snprintf(row.cause, sizeof row.cause, "%.*s", (int)cause.len, (const char *)cause.at);
     return row;
+}
+
+/* Sets the headline. A server of version 0.3.0 or older reports no causes, so its summary is used. */
+static void build_headline(struct cluster_snapshot *snap, const struct health_row *rows, uint32_t n)
+{
+    struct headline_server *servers = calloc(snap->n_servers + 1, sizeof *servers);
+    struct headline_facts facts = {
+        .servers = servers, .n_servers = snap->n_servers, .rows = rows, .n_rows = n};
+    struct mem mem = memory_new_allocator(0);
+    struct buf text = buf_new(&mem);
+
+    check(servers != NULL);
+    for (uint32_t i = 0; i < snap->n_servers; i++) {
+        const struct snapshot_server *s = &snap->servers[i];
+        servers[i] = (struct headline_server){s->name, row_get_text(s->row, "region"), s->connected,
+                                              s->info.reply != NULL};
+        if (bytes_start_with(s->flags, "myself")) facts.queried = s->name;
+    }
+    backup_status_add_failed_jobs(snap, &facts);
+    mirror_status_add_failed_jobs(snap, &facts);
+    if (value_map_get(first_health_row(snap), "cause") != NULL)
+        headline_append(&facts, snap->summary, &text);
+    else
+        buf_putf(&text, "%s", snap->summary);
+    snprintf(snap->headline, sizeof snap->headline, "%.*s", (int)text.len, (const char *)text.at);
+    if (snap->summary_style == STYLE_PLAIN && strcmp(snap->headline, snap->summary) != 0)
+        snap->summary_style = STYLE_WARNING;
+    buf_free(&text);
+    free(servers);
 }
 
 /* Adds each distinct problem in KEYSPACE HEALTH to the status output once. */
@@ -597,6 +633,7 @@ static void summarize_health(struct cluster_snapshot *snap)
     if (snap->code != STATUS_HEALTHY) snap->since_ms = row_get_integer(worst, "since_ms");
     if (snap->code != STATUS_HEALTHY && !health_is_limited_by_config(&rows[0]))
         snap->summary_style = snap->code == STATUS_UNAVAILABLE ? STYLE_ERROR : STYLE_WARNING;
+    build_headline(snap, rows, n);
     add_health_problems(snap, rows, n);
     free(rows);
 }
@@ -634,6 +671,7 @@ static void summarize_by_leaders(struct cluster_snapshot *snap)
              : snap->code == STATUS_AT_RISK
                  ? "every shard has a leader, but a server is unreachable"
                  : "every shard has a leader");
+    memcpy(snap->headline, snap->summary, sizeof snap->headline);
     snprintf(snap->help, sizeof snap->help,
              "upgrade the queried server: its version does not report how many more "
              "servers may fail");
@@ -682,6 +720,7 @@ bool cluster_snapshot_fetch(struct cluster_snapshot *snap, struct cluster_link *
     add_shard_problems(snap);
     add_region_problems(snap);
     backup_status_add_problems(snap);
+    mirror_status_add_problems(snap);
     for (uint32_t i = 0; i < snap->n_keyspaces; i++)
         add_tombstone_problem(snap, row_get_text(snap->keyspace_infos[i].reply, "name"));
     snap->took_ms = clock_ms() - snap->taken_at_ms;

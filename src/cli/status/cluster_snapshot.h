@@ -47,6 +47,7 @@ struct snapshot_server {
 /* A problem to show to the operator. */
 struct snapshot_problem {
     enum text_style style;
+    bool is_in_server_table; /* The screen does not repeat such a problem. */
     char text[STATUS_TEXT_MAX];
 };
 
@@ -62,8 +63,9 @@ struct cluster_snapshot {
     enum status_exit_code code;
     /* A one-sentence health summary, and advice on what to do. */
     char summary[STATUS_TEXT_MAX], help[STATUS_TEXT_MAX];
-    struct bytes command; /* The shell command that helps, or empty. */
-    int64_t since_ms;     /* When the problem in the summary began, or -1. */
+    char headline[STATUS_TEXT_MAX]; /* See admin/health/headline.h. */
+    struct bytes command;           /* The shell command that helps, or empty. */
+    int64_t since_ms;               /* When the problem in the summary began, or -1. */
     enum text_style summary_style;
     struct snapshot_problem *problems; /* The most severe problem is first. */
     uint32_t n_problems;
@@ -75,10 +77,12 @@ struct cluster_snapshot {
 MUST_USE bool cluster_snapshot_fetch(struct cluster_snapshot *snap, struct cluster_link *link);
 /* Frees the snapshot and resets it to empty. */
 void cluster_snapshot_free(struct cluster_snapshot *snap);
-/* Adds a problem with printf-style text to snap->problems. */
+/* Adds a problem with printf-style text to snap->problems. Returns the problem, which is valid
+ * until the next call. */
 PRINTF_LIKE(3, 4)
-void cluster_snapshot_add_problem(struct cluster_snapshot *snap, enum text_style style,
-                                  const char *format, ...);
+struct snapshot_problem *cluster_snapshot_add_problem(struct cluster_snapshot *snap,
+                                                      enum text_style style, const char *format,
+                                                      ...);
 /* Returns whether the queried server can reach a majority of the meta shard. If not,
  * another server may have a better view of the cluster. */
 bool cluster_snapshot_has_majority(const struct cluster_snapshot *snap);

@@ -26,6 +26,15 @@ static bool has_loss_outcome(const struct resp_value *region, const char *outcom
     return outcome != NULL && bytes_equal(row_get_text(region, "if_lost"), bytes_of_str(outcome));
 }
 
+/* Returns whether the region has the majority of the meta shard while all servers are up. */
+static bool has_meta_majority(const struct resp_value *region)
+{
+    const char *field = value_map_get(region, "if_lost_normally") != NULL ? "if_lost_normally"
+                                                                          : "if_lost";
+
+    return bytes_equal(row_get_text(region, field), BYTES_OF("needs-recover"));
+}
+
 /* ---- problems ---- */
 
 static void add_keyspace_region_problems(struct cluster_snapshot *snap, struct bytes keyspace)
@@ -64,7 +73,7 @@ void add_region_problems(struct cluster_snapshot *snap)
         add_keyspace_region_problems(snap, row_get_text(snap->keyspace_infos[i].reply, "name"));
     for (uint32_t i = 0; meta != NULL && meta->n > 1 && i < meta->n; i++) {
         const struct bytes name = region_display_name(value_array_at(meta, i));
-        if (!has_loss_outcome(value_array_at(meta, i), "needs-recover")) continue;
+        if (!has_meta_majority(value_array_at(meta, i))) continue;
         cluster_snapshot_add_problem(snap, STYLE_WARNING,
                                      "region %.*s has the majority of the cluster metadata, so no "
                                      "keyspace can fail over if that region is lost; %s",
@@ -88,8 +97,20 @@ static const struct {
                        {"needs-recover", NULL, STYLE_WARNING},
                        {"loses-all-data", NULL, STYLE_WARNING}};
 
+static bool is_down(const struct resp_value *region)
+{
+    return row_get_integer(region, "down") == 1;
+}
+
+static bool accepts_writes(const struct cluster_snapshot *snap, struct bytes keyspace)
+{
+    return row_get_integer(cluster_snapshot_health_row(snap, keyspace), "level") !=
+           HEALTH_UNWRITABLE;
+}
+
 static void add_region_loss_row(struct text_table *table, struct bytes keyspace,
-                                struct bytes option, const struct resp_value *rows)
+                                struct bytes option, const struct resp_value *rows,
+                                bool is_writable)
 {
     struct mem mem = memory_new_allocator(0);
     struct buf list = buf_new(&mem);
@@ -98,8 +119,9 @@ static void add_region_loss_row(struct text_table *table, struct bytes keyspace,
     text_table_add(table, option, STYLE_PLAIN);
     for (size_t column = 0; column < sizeof outcome_columns / sizeof *outcome_columns; column++) {
         list.len = 0;
-        for (uint32_t i = 0; i < rows->n; i++) {
+        for (uint32_t i = 0; is_writable && i < rows->n; i++) {
             const struct resp_value *region = value_array_at(rows, i);
+            if (is_down(region)) continue;
             if (!has_loss_outcome(region, outcome_columns[column].outcome) &&
                 !has_loss_outcome(region, outcome_columns[column].other_outcome))
                 continue;
@@ -109,16 +131,17 @@ static void add_region_loss_row(struct text_table *table, struct bytes keyspace,
         text_table_add(table, list.len > 0 ? buf_bytes(&list) : BYTES_OF(""),
                        outcome_columns[column].style);
     }
+    text_table_add(table, bytes_of_str(is_writable ? "" : "already fails"), STYLE_ERROR);
     buf_free(&list);
 }
 
 void region_table_print(FILE *out, const struct cluster_snapshot *snap, bool coloured)
 {
     static const struct text_column columns[] = {
-        {"KEYSPACE", COLUMN_TEXT},      {"REGIONS", COLUMN_TEXT},
-        {"SURVIVES", COLUMN_TEXT},      {"LOSES RECENT WRITES", COLUMN_TEXT},
-        {"NEEDS FORCE", COLUMN_TEXT},   {"NEEDS RECOVER", COLUMN_TEXT},
-        {"LOSES ALL DATA", COLUMN_TEXT}};
+        {"KEYSPACE", COLUMN_TEXT},       {"REGIONS", COLUMN_TEXT},
+        {"SURVIVES", COLUMN_TEXT},       {"LOSES RECENT WRITES", COLUMN_TEXT},
+        {"NEEDS FORCE", COLUMN_TEXT},    {"NEEDS RECOVER", COLUMN_TEXT},
+        {"LOSES ALL DATA", COLUMN_TEXT}, {"STATE", COLUMN_TEXT}};
     const struct resp_value *meta = keyspace_region_rows(snap, BYTES_OF("(meta)"));
 
     if (meta == NULL) return;
@@ -128,10 +151,14 @@ void region_table_print(FILE *out, const struct cluster_snapshot *snap, bool col
         const struct resp_value *rows = keyspace_region_rows(snap, row_get_text(info, "name"));
         if (rows != NULL)
             add_region_loss_row(&table, row_get_text(info, "name"), row_get_text(info, "regions"),
-                                rows);
+                                rows, accepts_writes(snap, row_get_text(info, "name")));
     }
-    add_region_loss_row(&table, BYTES_OF("(meta)"), BYTES_OF(""), meta);
-    fputs("\n  If a region is lost:\n", out);
+    add_region_loss_row(&table, BYTES_OF("(meta)"), BYTES_OF(""), meta,
+                        accepts_writes(snap, BYTES_OF("(meta)")));
+    fputs(snap->n_connected < snap->n_servers
+              ? "\n  If a region is lost in addition to the unreachable servers:\n"
+              : "\n  If a region is lost:\n",
+          out);
     (void)text_table_print(&table, out, coloured);
     text_table_free(&table);
 }

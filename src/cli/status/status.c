@@ -20,6 +20,7 @@
 #include "cli/status/region_status.h"
 #include "cli/status/reshard_status.h"
 #include "cli/status/secret_status.h"
+#include "cli/status/setting_status.h"
 #include "cli/status/watch.h"
 #include "libclient/hints.h"
 #include "libclient/output/json_print.h"
@@ -352,14 +353,20 @@ static void add_number_cell(struct text_table *table, const struct resp_value *r
     text_table_add(table, v >= min_shown ? row_get_text(row, name) : BYTES_OF(""), style);
 }
 
+static bool is_on_unreachable_server(const struct cluster_snapshot *snap,
+                                     const struct resp_value *row)
+{
+    const struct snapshot_server *s = cluster_snapshot_find_server(snap, row_get_text(row, "name"));
+
+    return s != NULL && !s->connected;
+}
+
 /* Returns the problem text of a replica. The text is empty if the replica's server is
  * unreachable, because that is reported once per server. */
 static struct bytes replica_problem_text(const struct cluster_snapshot *snap,
                                          const struct resp_value *row)
 {
-    const struct snapshot_server *s = cluster_snapshot_find_server(snap, row_get_text(row, "name"));
-
-    return s != NULL && !s->connected ? BYTES_OF("") : row_get_text(row, "trouble");
+    return is_on_unreachable_server(snap, row) ? BYTES_OF("") : row_get_text(row, "trouble");
 }
 
 static void add_replica_row(struct text_table *table, const struct cluster_snapshot *snap,
@@ -373,7 +380,7 @@ static void add_replica_row(struct text_table *table, const struct cluster_snaps
     text_table_add(table, row_get_text(row, "name"), STYLE_PLAIN);
     text_table_add(table, row_get_text(row, "keyspace"), STYLE_PLAIN);
     text_table_add(table, row_get_text(row, "slots"), STYLE_PLAIN);
-    text_table_add(table, role,
+    text_table_add(table, is_on_unreachable_server(snap, row) ? BYTES_OF("unreachable") : role,
                    bytes_equal(role, BYTES_OF("unknown")) ||
                            bytes_equal(role, BYTES_OF("candidate"))
                        ? STYLE_WARNING
@@ -442,14 +449,13 @@ static void print_problem_list(FILE *out, const struct cluster_snapshot *snap,
 
     for (uint32_t i = 0; i < snap->n_problems; i++) {
         char text[STATUS_TEXT_MAX + 8];
-        if (strcmp(snap->problems[i].text, snap->summary) == 0)
-            /* Skip a problem that the summary line already states. */
+        if (snap->problems[i].is_in_server_table ||
+            strcmp(snap->problems[i].text, snap->headline) == 0)
             continue;
+        if (shown++ == 0) fputc('\n', out);
         snprintf(text, sizeof text, "  ! %s", snap->problems[i].text);
         print_styled_line(out, opts, snap->problems[i].style, 4, text);
-        shown++;
     }
-    if (shown > 0) fputc('\n', out);
 }
 
 static const char *plural(uint32_t n)
@@ -457,7 +463,33 @@ static const char *plural(uint32_t n)
     return n == 1 ? "" : "s";
 }
 
-/* Prints the one-sentence health summary, followed by advice if there is any. */
+/* Returns the advice, with the connection options of this command in a command at its end. */
+static const char *adapt_advice(const char *advice, char out[STATUS_TEXT_MAX])
+{
+    const size_t len = health_find_advice_command(advice);
+    const struct bytes command = hints_adapt_command(bytes_of_str(advice + len));
+
+    snprintf(out, STATUS_TEXT_MAX, "%.*s%.*s", (int)len, advice, (int)command.len,
+             (const char *)command.at);
+    return out;
+}
+
+/* Prints the advice. A command at its end is not wrapped, so that it can be copied. */
+static void print_advice(FILE *out, const char *advice)
+{
+    const size_t len = health_find_advice_command(advice);
+    char text[STATUS_TEXT_MAX + 32];
+
+    snprintf(text, sizeof text, "  to do: %.*s", (int)(advice[len] != 0 ? len - 1 : len), advice);
+    print_wrapped(out, terminal_width(), 9, text);
+    if (advice[len] != 0) fputc(' ', out);
+    print_escaped(out, hints_adapt_command(bytes_of_str(advice + len)));
+    fputc('\n', out);
+    /* An older server adds no connection options. */
+    if (strstr(advice + len, " --server ") == NULL) hints_print(out, advice);
+}
+
+/* Prints the headline, followed by advice if there is any. */
 static void print_summary(FILE *out, const struct options *opts,
                           const struct cluster_snapshot *snap)
 {
@@ -465,12 +497,10 @@ static void print_summary(FILE *out, const struct options *opts,
 
     snprintf(text, sizeof text, "%s%s",
              snap->code == STATUS_HEALTHY && snap->n_problems == 0 ? "healthy: " : "",
-             snap->summary);
+             snap->headline);
     print_styled_line(out, opts, snap->summary_style, 2, text);
     if (snap->help[0] == 0) return;
-    snprintf(text, sizeof text, "  to do: %s", snap->help);
-    print_styled_line(out, opts, STYLE_PLAIN, 9, text);
-    hints_print(out, snap->help);
+    print_advice(out, snap->help);
     if (snap->command.len == 0) return;
     /* The command is not wrapped, so that it can be copied. */
     fputs("    run: ", out);
@@ -535,9 +565,10 @@ static void print_status_screen(FILE *out, const struct options *opts,
         print_styled_line(out, opts, STYLE_PLAIN, 2, text);
     }
     fputc('\n', out);
-    print_problem_list(out, snap, opts);
     const bool compact = !opts->all && !has_problem(snap);
     bool shows_all_columns = print_servers(out, snap, before, opts, compact);
+    print_problem_list(out, snap, opts);
+    differing_settings_print(out, snap);
     secrets_print_table(out, snap, compact, opts->coloured);
     fputc('\n', out);
     shows_all_columns = print_keyspaces(out, snap, opts, compact) && shows_all_columns;
@@ -607,7 +638,7 @@ static void add_server_json(struct buf *doc, const struct snapshot_server *s)
 static void print_status_json(FILE *out, const struct cluster_snapshot *snap)
 {
     struct buf doc = json_begin();
-    char url[STATUS_TEXT_MAX];
+    char url[STATUS_TEXT_MAX], advice[STATUS_TEXT_MAX];
 
     json_open(&doc, NULL, '{');
     json_add_uint(&doc, "level", cluster_snapshot_feature_level(snap));
@@ -634,9 +665,11 @@ static void print_status_json(FILE *out, const struct cluster_snapshot *snap)
     site_backlogs_add_json(&doc, "sites", &snap->sites);
     site_backlogs_add_json(&doc, "replication", &snap->sites);
     backup_status_add_json(&doc, snap);
+    differing_settings_add_json(&doc, snap);
     json_add_int(&doc, "code", snap->code);
     json_add_str(&doc, "summary", snap->summary);
-    json_add_str(&doc, "help", snap->help);
+    json_add_str(&doc, "headline", snap->headline);
+    json_add_str(&doc, "help", adapt_advice(snap->help, advice));
     json_add_text(&doc, "command", hints_adapt_command(snap->command));
     json_add_str(&doc, "dashboard", dashboard_url(snap, url));
     json_add_int(&doc, "since_ms", snap->since_ms);

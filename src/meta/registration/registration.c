@@ -8,6 +8,10 @@
 
 enum { KEY_PREFIX_BYTES = 2, DAY_MS = 86400000 };
 
+static const char *const kind_names[] = {[REGISTRATION_BACKUP] = "backup",
+                                         [REGISTRATION_STANDBY] = "standby",
+                                         [REGISTRATION_IMPORT] = "import"};
+
 /* ---- the set ---- */
 
 const struct registration *registration_find(const struct registration_set *set, struct bytes name)
@@ -43,7 +47,7 @@ const struct registration *registration_find_oldest(const struct registration_se
     const struct registration *oldest = NULL;
 
     for (const struct registration *r = set->at; r < set->at + set->n; r++)
-        if (strcmp(r->name.at, REGISTRATION_MIRROR_FROM) != 0 &&
+        if (r->kind != REGISTRATION_IMPORT && strcmp(r->name.at, REGISTRATION_MIRROR_FROM) != 0 &&
             (oldest == NULL || r->retain_from_ms < oldest->retain_from_ms))
             oldest = r;
     return oldest;
@@ -51,7 +55,7 @@ const struct registration *registration_find_oldest(const struct registration_se
 
 const char *registration_kind_name(const struct registration *r)
 {
-    return r->kind == REGISTRATION_BACKUP ? "backup" : "standby";
+    return kind_names[r->kind];
 }
 
 bool registration_is_stopped(const struct registration *r, struct wall_time now)
@@ -101,8 +105,7 @@ bool registration_decode(struct bytes value, struct registration *out)
         !get_blob(&in, &warning))
         return false;
     if (cursor_remaining(&in) > 0 || !is_valid_name(name) || problem.len > META_ADDRESS_MAX ||
-        warning.len > META_ADDRESS_MAX ||
-        (kind != REGISTRATION_BACKUP && kind != REGISTRATION_STANDBY))
+        warning.len > META_ADDRESS_MAX || kind < REGISTRATION_BACKUP || kind > REGISTRATION_IMPORT)
         return false;
     out->kind = (enum registration_kind)kind;
     meta_text_set(&out->name, name);
@@ -129,6 +132,14 @@ static struct bytes format_key(uint8_t out[KEY_PREFIX_BYTES + META_ADDRESS_MAX],
 
 /* ---- commands ---- */
 
+/* Returns the kind with this name, or 0. */
+static enum registration_kind parse_kind(struct bytes name)
+{
+    for (enum registration_kind kind = REGISTRATION_BACKUP; kind <= REGISTRATION_IMPORT; kind++)
+        if (bytes_equal_nocase(name, kind_names[kind])) return kind;
+    return 0;
+}
+
 /* Returns the error for invalid arguments of BACKUP REPORT, or else sets `time_ms`. */
 static const char *check_report(const struct bytes *args, uint32_t n_args, struct wall_time now,
                                 int64_t *time_ms)
@@ -136,8 +147,7 @@ static const char *check_report(const struct bytes *args, uint32_t n_args, struc
     if (n_args < 5 || n_args > 7)
         return "ERR wrong number of arguments for 'backup|report' command";
     if (!is_valid_name(args[2])) return "ERR the name must be 1 to 255 bytes of printable UTF-8";
-    if (!bytes_equal_nocase(args[3], "backup") && !bytes_equal_nocase(args[3], "standby"))
-        return "ERR the kind must be 'backup' or 'standby'";
+    if (parse_kind(args[3]) == 0) return "ERR the kind must be 'backup', 'standby' or 'import'";
     /* After the cluster time was set back, a job must be able to report that as its problem. */
     const int64_t max_ms = n_args > 5 && args[5].len > 0 ? INT64_MAX / 2 : now.ms + DAY_MS;
     if (!parse_i64(args[4], time_ms) || *time_ms < 0 || *time_ms > max_ms)
@@ -163,11 +173,11 @@ bool registration_parse_report(const struct registration_set *set, const struct 
         return false;
     }
     const struct registration *old = registration_find(set, args[2]);
-    *out = (struct registration){
-        .kind = bytes_equal_nocase(args[3], "backup") ? REGISTRATION_BACKUP : REGISTRATION_STANDBY,
-        .time_ms = time_ms,
-        .retain_from_ms = time_ms != 0 && time_ms < now.ms ? time_ms : now.ms,
-        .reported_ms = now.ms};
+    *out = (struct registration){.kind = parse_kind(args[3]),
+                                 .time_ms = time_ms,
+                                 .retain_from_ms = time_ms != 0 && time_ms < now.ms ? time_ms
+                                                                                    : now.ms,
+                                 .reported_ms = now.ms};
     if (time_ms == 0 && old != NULL) out->retain_from_ms = old->retain_from_ms;
     meta_text_set(&out->name, args[2]);
     if (n_args > 5) set_truncated_text(&out->problem, args[5]);
@@ -179,14 +189,16 @@ static void eval_report(const struct registration_set *set, const struct registr
                         struct meta_change *out, struct reply *reply)
 {
     const bool is_new = registration_find(set, meta_text_bytes(&r->name)) == NULL;
+    const uint32_t limit = r->kind == REGISTRATION_IMPORT ? REGISTRATIONS_MAX_FOR_IMPORT
+                                                          : REGISTRATIONS_MAX;
     uint8_t key[KEY_PREFIX_BYTES + META_ADDRESS_MAX];
     struct buf value = buf_new(out->effects->mem);
 
-    if (is_new && set->n == REGISTRATIONS_MAX) {
+    if (is_new && set->n >= limit) {
         reply_errorf(reply,
-                     "ERR too many registered backups and standbys: at most %d; see BACKUP "
+                     "ERR too many registered backups and standbys: at most %u; see BACKUP "
                      "LIST, and remove one with BACKUP UNREGISTER",
-                     REGISTRATIONS_MAX);
+                     limit);
         return;
     }
     registration_encode(&value, r);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A registration records how far a continuous backup or a standby has read the change feed, so that
- * the servers retain their logs for it. BACKUP REPORT creates and updates registrations.
+ * the servers retain their logs for it. BACKUP REPORT creates and updates registrations. An
+ * import registers too, but only to appear in the status.
  *
  *    key "b/<name>": u8 version (1), blob name, u8 kind, u64 time_ms, u64 retain_from_ms,
  *                    u64 reported_ms, blob problem, blob warning
@@ -14,6 +15,9 @@
 enum {
     META_FEATURE_REGISTRATION = 5,
     REGISTRATIONS_MAX = 16,
+    /* An import is refused from this number of registrations on, to leave space for backups. */
+    REGISTRATIONS_MAX_FOR_IMPORT = 12,
+    REGISTRATION_LAG_WARN_MS = 60000,
     /* A job reports every 5 seconds, and counts as stopped after this time without a report. */
     REGISTRATION_STOPPED_MS = 20000,
 };
@@ -22,7 +26,7 @@ enum {
 #define REGISTRATION_BACKUP_TO "backup-to"
 #define REGISTRATION_MIRROR_FROM "mirror-from"
 
-enum registration_kind { REGISTRATION_BACKUP = 1, REGISTRATION_STANDBY };
+enum registration_kind { REGISTRATION_BACKUP = 1, REGISTRATION_STANDBY, REGISTRATION_IMPORT };
 
 /* All times are Unix times in milliseconds. */
 struct registration {
@@ -47,10 +51,10 @@ bool registration_put(struct registration_set *set, const struct registration *r
 /* Removes the registration with this name, if there is one. */
 void registration_remove(struct registration_set *set, struct bytes name);
 /* Returns the registration that needs the oldest log entries, or NULL if none needs any.
- * REGISTRATION_MIRROR_FROM reads another cluster, and so needs none. */
+ * REGISTRATION_MIRROR_FROM and imports read from elsewhere, and so need none. */
 const struct registration *registration_find_oldest(const struct registration_set *set);
 
-/* Returns "backup" or "standby". */
+/* Returns "backup", "standby" or "import". */
 const char *registration_kind_name(const struct registration *r);
 /* Returns whether the job has not reported for REGISTRATION_STOPPED_MS. */
 bool registration_is_stopped(const struct registration *r, struct wall_time now);

@@ -8,6 +8,7 @@
 
 #include "../meta/meta_world.h"
 #include "admin/admin.h"
+#include "admin/health/headline.h"
 #include "admin/status/status_state.h"
 #include "server/module_states.h"
 #include "unit.h"
@@ -295,6 +296,72 @@ static void health_sentence_includes_outage_start(void **state)
     fixture_free(r);
 }
 
+static void unreachable_replicas_are_counted_with_the_learners(void **state)
+{
+    (void)state;
+    struct fixture *r = fixture_new(5, "KEYSPACE CREATE k MODE raft REPLICAS 3 LEARNERS 2");
+    const struct meta_shard *shard = meta_keyspace_shard_at(
+        &r->world.meta, meta_keyspace_by_name(&r->world.meta, BYTES_OF("k"))->id, 0);
+
+    set_reports(r, "FFFFF", "");
+    for (uint32_t i = 0; i < shard->n_voters; i++)
+        r->parts[shard->voters[i].v - 1].state = PART_LOST;
+    const struct health h = health_of(r, "k");
+    assert_non_null(strstr(h.reason, "3 of 5 replicas are unreachable"));
+    assert_non_null(strstr(h.reason, "including all 3 voters"));
+    fixture_free(r);
+}
+
+static void headline_names_cause_and_keyspaces(void **state)
+{
+    /* `regions` has one letter for each server, or is empty. */
+    static const struct {
+        const char *roles, *regions, *problem, *headline;
+    } cases[] = {
+        {"LFF", "", "", "summary"},
+        {"LF.", "", "", "server n3 is unreachable: default and k cannot tolerate another failure"},
+        {"LF.", "aab", "", "region b is down: default and k cannot tolerate another failure"},
+        {"LF.", "abb", "",
+         "server n3 is unreachable: default and k cannot tolerate another failure"},
+        {"C..", "abc", "",
+         "regions b and c are unreachable from n1: reads and writes to default and k fail"},
+        {"C..", "aab", "",
+         "region b and server n2 are unreachable from n1: reads and writes to default and k fail"},
+        {"CFF", "", "", "a shard has no leader: reads and writes to default and k fail"},
+        {"LFF", "", "its disk has no room; writes are refused",
+         "server n1 has a full disk: writes to default and k fail"},
+        {"LF.", "", "the memory bound is reached; writes are refused",
+         "server n1 is at its memory limit: writes to default and k fail"},
+    };
+
+    (void)state;
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        struct fixture *r = fixture_new(3, "KEYSPACE CREATE k MODE raft");
+        struct buf text = buf_new(&r->world.mem);
+        struct headline_server servers[3];
+        struct health_row rows[3];
+        set_reports(r, cases[i].roles, cases[i].problem);
+        for (uint32_t k = 0; k < 3; k++) {
+            const bool has_region = cases[i].regions[0] != 0;
+            rows[k] = health_of(r, (const char *[]){"default", "k", "(meta)"}[k]).row;
+            servers[k] = (struct headline_server){
+                .name = bytes_of_str(r->world.meta.servers[k]->name.at),
+                .region = {(const uint8_t *)cases[i].regions + (has_region ? k : 0), has_region},
+                .is_reachable = cases[i].roles[k] != '.'};
+        }
+        const struct headline_facts facts = {.queried = BYTES_OF("n1"),
+                                             .servers = servers,
+                                             .n_servers = 3,
+                                             .rows = rows,
+                                             .n_rows = 3};
+        headline_append(&facts, "summary", &text);
+        buf_put_u8(&text, 0);
+        assert_string_equal((const char *)text.at, cases[i].headline);
+        buf_free(&text);
+        fixture_free(r);
+    }
+}
+
 static void restart_command_matches_launch_method(void **state)
 {
     static const struct {
@@ -345,6 +412,8 @@ int main(void)
         cmocka_unit_test(keyspace_being_created_is_only_at_risk),
         cmocka_unit_test(health_sentence_names_keyspace),
         cmocka_unit_test(health_sentence_includes_outage_start),
+        cmocka_unit_test(unreachable_replicas_are_counted_with_the_learners),
+        cmocka_unit_test(headline_names_cause_and_keyspaces),
         cmocka_unit_test(restart_command_matches_launch_method),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -567,11 +567,11 @@ static void region_loss_impact_depends_on_placement(void **state)
         snprintf(line, sizeof line, "KEYSPACE CREATE k MODE %s", cases[i].options);
         run_command_and_plan(&w, line);
         assert_int_equal(meta_list_regions(&w.meta, regions), 2 + has_three);
-        assert_int_equal(meta_region_loss_impact(&w.meta, keyspace(&w, "k"), regions[0]),
+        assert_int_equal(meta_region_loss_impact(&w.meta, keyspace(&w, "k"), regions[0], NULL),
                          cases[i].of_a);
-        assert_int_equal(meta_region_loss_impact(&w.meta, keyspace(&w, "k"), regions[1]),
+        assert_int_equal(meta_region_loss_impact(&w.meta, keyspace(&w, "k"), regions[1], NULL),
                          cases[i].of_b);
-        assert_int_equal(meta_region_loss_impact(&w.meta, NULL, regions[0]),
+        assert_int_equal(meta_region_loss_impact(&w.meta, NULL, regions[0], NULL),
                          has_three ? REGION_LOSS_FAILOVER : REGION_LOSS_NEEDS_RECOVER);
         meta_world_free(&w);
     }

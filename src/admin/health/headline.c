@@ -1,0 +1,185 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Builds the headline from its causes and their effects on the keyspaces. See headline.h. */
+#include "admin/health/headline.h"
+
+#include <string.h>
+
+#include "admin/health/name_list.h"
+
+enum { CAUSES_SHOWN = 2 };
+
+/* ---- unreachable servers and regions ---- */
+
+/* Returns whether all servers of a named region are unreachable. */
+static bool is_region_down(const struct headline_facts *f, struct bytes region)
+{
+    for (uint32_t i = 0; i < f->n_servers; i++)
+        if (f->servers[i].is_reachable && bytes_equal(f->servers[i].region, region)) return false;
+    return region.len > 0;
+}
+
+static bool is_first_of_region(const struct headline_facts *f, uint32_t server)
+{
+    for (uint32_t i = 0; i < server; i++)
+        if (bytes_equal(f->servers[i].region, f->servers[server].region)) return false;
+    return true;
+}
+
+static bool is_meta_row(const struct health_row *row)
+{
+    return strcmp(row->name, HEALTH_META_NAME) == 0;
+}
+
+static bool has_majority(const struct headline_facts *f)
+{
+    for (uint32_t i = 0; i < f->n_rows; i++)
+        if (is_meta_row(&f->rows[i]))
+            return f->rows[i].writable || strcmp(f->rows[i].cause, HEALTH_CAUSE_UNREACHABLE) != 0;
+    return true;
+}
+
+/* Appends a text such as "regions eu and us", or nothing for an empty list. */
+static void put_named_list(struct buf *out, const char *noun, const struct name_list *names)
+{
+    if (names->n == 0) return;
+    buf_putf(out, "%s%s ", noun, names->n > 1 ? "s" : "");
+    name_list_append(names, out);
+}
+
+/* Appends the unreachable regions and servers, if there are any. A server without a majority may
+ * be the one that is partitioned, so it does not claim that the others are down. */
+static void put_outage(const struct headline_facts *f, struct buf *out)
+{
+    struct name_list regions = {.n = 0}, servers = {.n = 0};
+    bool are_running = true;
+
+    for (uint32_t i = 0; i < f->n_servers; i++) {
+        const struct headline_server *s = &f->servers[i];
+        if (s->is_reachable) continue;
+        are_running = are_running && s->is_running;
+        if (!is_region_down(f, s->region))
+            name_list_add(&servers, s->name);
+        else if (is_first_of_region(f, i))
+            name_list_add(&regions, s->region);
+    }
+    if (regions.n + servers.n == 0) return;
+    put_named_list(out, "region", &regions);
+    if (regions.n > 0 && servers.n > 0) buf_putf(out, " and ");
+    put_named_list(out, "server", &servers);
+    buf_putf(out, regions.n + servers.n > 1 ? " are " : " is ");
+    if (!has_majority(f))
+        buf_putf(out, "unreachable from %.*s", (int)f->queried.len, (const char *)f->queried.at);
+    else
+        buf_putf(out, are_running ? "partitioned" : servers.n > 0 ? "unreachable" : "down");
+}
+
+/* ---- causes ---- */
+
+/* Appends the distinct causes of the least healthy keyspaces. */
+static void put_causes(const struct headline_facts *f, struct buf *out)
+{
+    const char *shown[CAUSES_SHOWN];
+    const size_t start = out->len;
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < f->n_rows; i++) {
+        const char *cause = f->rows[i].cause;
+        bool is_new = cause[0] != 0;
+        for (uint32_t k = 0; k < n; k++)
+            is_new = is_new && strcmp(shown[k], cause) != 0;
+        if (!is_new) continue;
+        if (n == CAUSES_SHOWN) {
+            buf_putf(out, ", among other problems");
+            return;
+        }
+        shown[n++] = cause;
+        if (out->len > start) buf_putf(out, ", and ");
+        const size_t before = out->len;
+        if (strcmp(cause, HEALTH_CAUSE_UNREACHABLE) == 0) put_outage(f, out);
+        if (out->len == before) buf_putf(out, "%s", cause);
+    }
+}
+
+static void put_failed_jobs(const struct headline_facts *f, struct buf *out)
+{
+    buf_putf(out, "%.*s '%.*s'", (int)f->job_kind.len, (const char *)f->job_kind.at,
+             (int)f->job_name.len, (const char *)f->job_name.at);
+    if (f->n_failed_jobs > 1)
+        buf_putf(out, " and %u more job%s", f->n_failed_jobs - 1, f->n_failed_jobs > 2 ? "s" : "");
+    buf_putf(out, " %s not working", f->n_failed_jobs > 1 ? "are" : "is");
+}
+
+/* ---- effects ---- */
+
+enum effect_on_keyspace { UNAVAILABLE, READ_ONLY, AT_RISK, DEGRADED, UNAFFECTED };
+
+static const struct {
+    const char *before, *after_one, *after_several;
+    const char *meta; /* The text if only the meta shard is affected in this way. */
+} effect_texts[UNAFFECTED] = {
+    [UNAVAILABLE] = {"reads and writes to ", " fail", " fail",
+                     "the cluster metadata cannot be changed"},
+    [READ_ONLY] = {"writes to ", " fail", " fail", "the cluster metadata cannot be changed"},
+    [AT_RISK] = {"", " cannot tolerate another failure", " cannot tolerate another failure",
+                 "the cluster metadata cannot tolerate another failure"},
+    [DEGRADED] = {"", " has fewer working replicas", " have fewer working replicas",
+                  "every keyspace is writable"},
+};
+
+static enum effect_on_keyspace effect_of(const struct health_row *row)
+{
+    if (row->cause[0] == 0) return UNAFFECTED;
+    if (!row->writable) return row->readable ? READ_ONLY : UNAVAILABLE;
+    return row->level == HEALTH_AT_RISK && !health_is_limited_by_config(row) ? AT_RISK : DEGRADED;
+}
+
+/* Appends one clause for each effect. The meta shard is mentioned only if no keyspace is affected
+ * as badly. */
+static void put_effects(const struct headline_facts *f, struct buf *out)
+{
+    const size_t start = out->len;
+
+    for (enum effect_on_keyspace effect = UNAVAILABLE; effect < UNAFFECTED; effect++) {
+        struct name_list names = {.n = 0};
+        bool has_meta = false;
+        for (const struct health_row *row = f->rows; row < f->rows + f->n_rows; row++) {
+            if (effect_of(row) != effect) continue;
+            has_meta |= is_meta_row(row);
+            if (!is_meta_row(row)) name_list_add(&names, bytes_of_str(row->name));
+        }
+        if (names.n > 0) {
+            buf_putf(out, "%s%s", out->len > start ? "; " : "", effect_texts[effect].before);
+            name_list_append(&names, out);
+            buf_putf(out, "%s",
+                     names.n > 1 ? effect_texts[effect].after_several
+                                 : effect_texts[effect].after_one);
+        } else if (has_meta && out->len == start) {
+            buf_putf(out, "%s", effect_texts[effect].meta);
+        }
+    }
+}
+
+void headline_add_failed_job(struct headline_facts *facts, struct bytes kind, struct bytes name)
+{
+    if (facts->n_failed_jobs++ > 0) return;
+    facts->job_kind = kind;
+    facts->job_name = name;
+}
+
+void headline_append(const struct headline_facts *facts, const char *summary, struct buf *out)
+{
+    const size_t start = out->len;
+    bool is_writable = true;
+
+    put_causes(facts, out);
+    if (out->len > start) {
+        buf_putf(out, ": ");
+        put_effects(facts, out);
+        return;
+    }
+    for (uint32_t i = 0; i < facts->n_rows; i++)
+        is_writable = is_writable && facts->rows[i].writable;
+    if (is_writable) put_outage(facts, out);
+    if (is_writable && out->len == start && facts->n_failed_jobs > 0) put_failed_jobs(facts, out);
+    buf_putf(out, "%s", out->len > start ? ", but every keyspace is writable" : summary);
+}

@@ -1,0 +1,33 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Builds the headline: one short sentence that names the cause of an incident and the affected
+ * keyspaces. It is the first line of `sennit status` and of the dashboard.
+ *
+ *    region eu is down: reads and writes to profiles fail; default cannot tolerate another failure
+ *
+ * The function needs no server state, so the server and `sennit status` share it. */
+#pragma once
+
+#include "admin/health/health_summary.h"
+
+struct headline_server {
+    struct bytes name, region;
+    bool is_reachable;
+    bool is_running; /* The server is unreachable, but is known to reply to clients. */
+};
+
+struct headline_facts {
+    struct bytes queried; /* The name of the server whose view this is. */
+    const struct headline_server *servers;
+    uint32_t n_servers;
+    const struct health_row *rows; /* Sorted by health_row_compare(), and not empty. */
+    uint32_t n_rows;
+    /* The backups, standbys, imports and mirrors that have stopped or are failing. The kind and the
+     * name are those of the first. */
+    uint32_t n_failed_jobs;
+    struct bytes job_kind, job_name;
+};
+
+/* Counts a job that has stopped or is failing. The texts must outlive `facts`. */
+void headline_add_failed_job(struct headline_facts *facts, struct bytes kind, struct bytes name);
+/* Appends the headline. That is `summary` (health_summary.h) if nothing has failed. */
+void headline_append(const struct headline_facts *facts, const char *summary, struct buf *out);

@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements `sennit job`, which only a server runs (host/jobs/child.h):
  *
- *    sennit job SERVER_PID backup ...
+ *    sennit job SERVER_PID [--credentials-file FILE] backup ...
  *    sennit job SERVER_PID mirror ...
  *    sennit job SERVER_PID check-directory EPOCH DIR */
 #include <signal.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/prctl.h>
 #include <unistd.h>
@@ -24,6 +25,12 @@ int command_job(int n, const char *const *args)
         return usage_error("job: only a server runs this command; see the setting backup-to");
     (void)prctl(PR_SET_NAME, "sennit-job");
     job_mode_enable();
+    if (n > 3 && strcmp(args[1], "--credentials-file") == 0) {
+        if (setenv("AWS_SHARED_CREDENTIALS_FILE", args[2], 1) != 0)
+            return print_problem("job: out of memory");
+        args += 2;
+        n -= 2;
+    }
     if (strcmp(args[1], "backup") == 0) return command_backup(n - 2, args + 2);
     if (strcmp(args[1], "mirror") == 0) return command_mirror(n - 2, args + 2);
     if (strcmp(args[1], "check-directory") != 0 || n != 4 ||

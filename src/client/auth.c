@@ -148,10 +148,16 @@ static bool authenticate(struct server *s, struct client *c, struct bytes name,
     const struct user_entry *entry = password_check(s, name, password, may_skip_password(s, c),
                                                     hash);
 
-    if (!s->users->are_known && !bytes_equal(name, META_USER_DEFAULT)) {
+    /* recheck_login() repeats an accepted login when the cluster's users arrive. */
+    const bool is_initial_user = entry != NULL && s->config.initial_users.len > 0;
+    if (!s->users->are_known && !is_initial_user && !bytes_equal(name, META_USER_DEFAULT)) {
         client_reply_error(s, &c->client_ctx,
-                           "LOADING this server has not received the users yet; try again, "
-                           "or log in as the user default");
+                           s->config.initial_users.len > 0
+                               ? "LOADING this server has not received the users yet, and the "
+                                 "login does not match its initial-users-file; check the "
+                                 "password, or use the admin socket"
+                               : "LOADING this server has not received the users yet; try again, "
+                                 "or log in as the user default");
         return false;
     }
     audit_login(s, name, c->client_ctx.address, "password", entry != NULL);

@@ -167,6 +167,9 @@ struct server_config {
     /* A further password and cluster secret that are accepted during a rotation, or
      * empty. All four values can change while the server runs (secret_files.h). */
     struct bytes password_second, secret_second;
+    /* A record of users (meta/users.h), or empty. The founder stores these users in the new
+     * cluster, and every server enforces them until it has a record from the cluster. */
+    struct bytes initial_users;
     const char *version; /* sennit's version, such as "0.1.0". */
     /* The client port is reachable from other machines, and --insecure is not set. Only
      * local clients may then log in without a password. */

@@ -199,7 +199,8 @@ static void copy_config_strings(struct server *s)
                            &c->zone,           &c->join,
                            &c->password,       &c->secret,
                            &c->config_file,    &c->password_second,
-                           &c->secret_second,  &c->region};
+                           &c->secret_second,  &c->region,
+                           &c->initial_users};
     size_t total = 1;
     for (size_t i = 0; i < sizeof all / sizeof *all; i++)
         total += all[i]->len;

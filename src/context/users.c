@@ -116,10 +116,12 @@ static bool append_stored_user(const struct server *s, struct users *next, struc
                                   stored.created_revision, stored.encoded});
 }
 
-/* Fills next->entries from next->enforced. Returns false if a user is unreadable. */
+/* Fills next->entries from next->enforced, or from the initial users if that record is empty.
+ * Returns false if a user is unreadable. */
 static bool build_user_entries(const struct server *s, struct users *next)
 {
-    const struct bytes record = buf_bytes(&next->enforced);
+    const struct bytes record = next->enforced.len > 0 ? buf_bytes(&next->enforced)
+                                                       : s->config.initial_users;
     struct meta_user stored;
     bool ok = true;
 

@@ -50,6 +50,8 @@ static void create_cluster_metadata(struct server *s, struct meta_change *change
     const bool forms = list != NULL && !MUTATED(s->config.mutant == MUTANT_init_serves_early);
     meta_create_cluster(change, s->identity.cluster, s->config.feature_level, forms ? list->n : 0,
                         &self, s->config.limits.evict_policy);
+    if (s->config.initial_users.len > 0)
+        meta_users_put_record(change, s->config.initial_users, true);
 }
 
 void meta_leader_propose_next_change(struct server *s)

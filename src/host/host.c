@@ -373,6 +373,7 @@ static int run_server(struct host *h, const char *version)
         .join = bytes_of_str(choose_join_addresses(h)),
         .password = secret_bytes(&h->secrets->password.first),
         .password_second = secret_bytes(&h->secrets->password.second),
+        .initial_users = {h->secrets->users.record, h->secrets->users.len},
         .secret = secret_bytes(&h->secrets->cluster.first),
         .secret_second = secret_bytes(&h->secrets->cluster.second),
         .version = version,

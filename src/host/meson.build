@@ -13,6 +13,7 @@ host_sources = files(
     'config/config_parse.c',
     'config/config_problems.c',
     'config/config_rewrite.c',
+    'config/initial_users.c',
     'config/redis_directive.c',
     'config/reload.c',
     'config/replace_file.c',

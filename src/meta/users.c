@@ -287,6 +287,33 @@ static bool check_users_limits(const struct users_change *c)
     return false;
 }
 
+void meta_users_put_record(struct meta_change *out, struct bytes record, bool is_first)
+{
+    effect_encode(out->effects, &(struct effect){.kind = EFFECT_PUT,
+                                                 .flags = is_first ? EFFECT_CREATED : 0,
+                                                 .type = ITEM_STRING,
+                                                 .key = META_USERS_KEY,
+                                                 .value = record});
+}
+
+bool meta_users_set_user(struct buf *record, struct bytes name, const struct bytes *rules,
+                         uint32_t n_rules, struct buf *error)
+{
+    struct users_change c = {.mem = record->mem,
+                             .record = buf_bytes(record),
+                             .new_record = buf_new(record->mem),
+                             .result = buf_new(record->mem),
+                             .reply = &(struct reply){error, 2}};
+
+    buf_put_u8(&c.new_record, RECORD_VERSION);
+    buf_put_u64(&c.new_record, meta_users_revision(c.record) + 1);
+    const bool ok = eval_acl_setuser(&c, name, rules, n_rules) && check_users_limits(&c);
+    buf_free(ok ? record : &c.new_record);
+    if (ok) *record = c.new_record;
+    buf_free(&c.result);
+    return ok;
+}
+
 const char *meta_users_unsupported_error(const struct meta *m)
 {
     if (!m->has_cluster || m->cluster.feature_level >= META_FEATURE_USERS) return NULL;
@@ -313,12 +340,7 @@ void meta_eval_acl_command(const struct meta *m, struct bytes record, bool has_p
         reply_error(reply, error);
     } else if (eval_acl_subcommand(&c, args, n_args) && check_users_limits(&c)) {
         if (!bytes_equal(users_record_body(buf_bytes(&c.new_record)), users_record_body(record)))
-            effect_encode(out->effects,
-                          &(struct effect){.kind = EFFECT_PUT,
-                                           .flags = record.len == 0 ? EFFECT_CREATED : 0,
-                                           .type = ITEM_STRING,
-                                           .key = META_USERS_KEY,
-                                           .value = buf_bytes(&c.new_record)});
+            meta_users_put_record(out, buf_bytes(&c.new_record), record.len == 0);
         if (bytes_equal_nocase(args[1], "restore")) reply_array(reply, c.n_retained);
         buf_put(reply->out, c.result.at, c.result.len);
     }

@@ -43,6 +43,14 @@ struct acl_user *meta_users_load_user(struct mem *mem, struct bytes record, stru
 /* Appends the ACL rule that consists of `sign` ('#' or '!') and the password's hash. */
 void meta_users_put_hash_rule(struct buf *out, char sign, struct bytes password);
 
+/* Appends the update that stores `record`. `is_first` says that the cluster has no record yet. */
+void meta_users_put_record(struct meta_change *out, struct bytes record, bool is_first);
+
+/* Applies ACL SETUSER to `record`, which is not stored in a cluster yet. On failure, returns false
+ * and appends an error reply to `error`. */
+MUST_USE bool meta_users_set_user(struct buf *record, struct bytes name, const struct bytes *rules,
+                                  uint32_t n_rules, struct buf *error);
+
 /* Returns the error for a cluster that cannot store users yet, or NULL. */
 const char *meta_users_unsupported_error(const struct meta *m);
 /* Evaluates ACL SETUSER, DELUSER or RESTORE against the committed `record`. On success,

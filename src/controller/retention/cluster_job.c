@@ -48,7 +48,8 @@ struct cluster_job_order cluster_job_update(struct server *s, enum cluster_job_k
 
     job->is_problem_new |= !state->has_process && job->state.has_process;
     job->state = *state;
-    if (meta == NULL || !state->is_configured ||
+    /* A cluster that is still forming refuses the job's commands. */
+    if (meta == NULL || !state->is_configured || s->meta.cluster.forming_size != 0 ||
         s->meta.cluster.feature_level < META_FEATURE_REGISTRATION)
         return (struct cluster_job_order){.role = JOB_IDLE};
     const struct raft_info raft = shard_raft_status(meta);
@@ -173,7 +174,7 @@ void cluster_jobs_report(struct server *s)
 {
     const struct shard *meta = find_meta_shard(s);
 
-    if (meta == NULL) return;
+    if (meta == NULL || s->meta.cluster.forming_size != 0) return;
     const struct raft_info raft = shard_raft_status(meta);
     for (enum cluster_job_kind kind = 0; kind < JOB_KINDS; kind++) {
         struct cluster_job *job = &s->controller->retention->jobs[kind];

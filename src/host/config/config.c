@@ -491,7 +491,8 @@ static void check_network_exposure(const struct config *c, struct config_problem
 
     if (c->insecure) return;
     config_format_location(c, SETTING_CLIENT, location);
-    if (!is_explicitly_set(c, SETTING_PASSWORD_FILE) && !endpoint_is_loopback(&c->client))
+    if (!is_explicitly_set(c, SETTING_PASSWORD_FILE) &&
+        !is_explicitly_set(c, SETTING_INITIAL_USERS_FILE) && !endpoint_is_loopback(&c->client))
         config_add_error(problems,
                          "%s: %s is reachable from other machines, and there is no password; "
                          "set --password-file FILE, or --insecure if the network is trusted",

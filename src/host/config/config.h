@@ -59,6 +59,7 @@ struct config {
     char config_file[CONFIG_PATH_MAX + 1];
     char password_file[CONFIG_PATH_MAX + 1];
     char second_password_file[CONFIG_PATH_MAX + 1];
+    char initial_users_file[CONFIG_PATH_MAX + 1];
     char secret_file[CONFIG_PATH_MAX + 1];
     char second_secret_file[CONFIG_PATH_MAX + 1];
     char audit_file[CONFIG_PATH_MAX + 1];
@@ -106,6 +107,7 @@ struct config {
     uint64_t tls_auto_reload_ns;
     char backup_to[CONFIG_PATH_MAX + 1];
     char backup_key_file[CONFIG_PATH_MAX + 1];
+    char backup_credentials_file[CONFIG_PATH_MAX + 1];
     uint64_t backup_keep_ns;
     char mirror_from[CONFIG_PATH_MAX + 1]; /* In the format of `join`. */
     char mirror_user[CONFIG_NAME_MAX + 1];

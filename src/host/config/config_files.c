@@ -91,6 +91,22 @@ void config_files_load_secret(const struct config *c, enum setting_id id, struct
     warn_if_world_accessible(location, path, problems);
 }
 
+static void load_initial_users(const struct config *c, struct initial_users *out,
+                               struct config_problems *problems)
+{
+    char location[CONFIG_LOCATION_MAX], details[PERMISSIONS_MAX];
+    struct config_error why;
+
+    out->len = 0;
+    if (c->initial_users_file[0] == 0) return;
+    config_format_location(c, SETTING_INITIAL_USERS_FILE, location);
+    if (!initial_users_load(c->initial_users_file, out, &why)) {
+        describe_denied_access(c->initial_users_file, R_OK, details);
+        config_add_error(problems, "%s: %s%s", location, why.text, details);
+    }
+    warn_if_world_accessible(location, c->initial_users_file, problems);
+}
+
 /* Reports an error if the data is in a directory that version 0.1.0 named by mistake.
  * That version read the comment and quotes on the config file's `data` line as part of
  * the path. Starting with an empty directory instead would look like a loss of all
@@ -137,6 +153,7 @@ void config_files_load(const struct config *c, struct config_secrets *out,
     config_files_load_secret(c, SETTING_SECOND_PASSWORD_FILE, &out->password.second, problems);
     config_files_load_secret(c, SETTING_CLUSTER_SECRET_FILE, &out->cluster.first, problems);
     config_files_load_secret(c, SETTING_SECOND_CLUSTER_SECRET_FILE, &out->cluster.second, problems);
+    load_initial_users(c, &out->users, problems);
     check_audit_file_is_distinct(c, problems);
     check_legacy_data_path(c, problems);
 }

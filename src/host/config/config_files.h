@@ -4,6 +4,7 @@
 #pragma once
 
 #include "host/config/config_load.h"
+#include "host/config/initial_users.h"
 
 /* A password or cluster secret, and the second one for a rotation. A secret is empty if
  * its setting is not given. */
@@ -13,10 +14,11 @@ struct secret_pair {
 
 struct config_secrets {
     struct secret_pair password, cluster;
+    struct initial_users users;
 };
 
-/* Reads the passwords and the cluster secrets, and checks that the server would not
- * overlook its data. A secret file may be a pipe. */
+/* Reads the passwords, the cluster secrets and the initial users, and checks that the server would
+ * not overlook its data. A secret file may be a pipe. */
 void config_files_load(const struct config *c, struct config_secrets *out,
                        struct config_problems *problems);
 /* Reads the secret file that the setting `id` names, if any. Unlike the other functions,

@@ -33,6 +33,23 @@ static bool read_entire_file(const char *path, uint8_t *into, size_t capacity, s
     return !failed && !is_too_long;
 }
 
+const char *config_read_text_file(const char *path, struct buf *out)
+{
+    uint8_t *raw = malloc(CONFIG_FILE_MAX);
+    size_t len = 0;
+
+    exit_unless_allocated(raw);
+    const char *problem = read_entire_file(path, raw, CONFIG_FILE_MAX, &len) ? NULL
+                                                                             : strerror(errno);
+    if (problem == NULL) {
+        buf_reserve(out, TEXT_DECODED_BYTES_MAX(len));
+        problem = text_file_decode((struct bytes){raw, len}, out->at + out->len, &len);
+    }
+    if (problem == NULL) out->len += len;
+    free(raw);
+    return problem;
+}
+
 /* Applies the config file. Returns false if the file cannot be read. */
 static bool load_config_file(struct config *c, struct config_problems *problems)
 {

@@ -25,6 +25,9 @@ void config_load(struct config *c, int n, const char *const *args,
  * is set. A removed line restores the default. Does nothing without a regular config file. */
 MUST_USE bool config_load_changes(struct config *c, const bool may_change[SETTINGS],
                                   struct config_error *why);
+/* Appends a text file of at most CONFIG_FILE_MAX bytes to `out`, as UTF-8. Returns NULL, or the
+ * reason for a failure. */
+MUST_USE const char *config_read_text_file(const char *path, struct buf *out);
 /* Reads a password or cluster secret, which is the whole first line of a file, including
  * any spaces and quotes. On failure, returns false and writes an error message to
  * `why`. */

@@ -89,6 +89,7 @@ void command_line_for_backup(struct command_line *l, const struct config *c, con
     snprintf(l->epoch, sizeof l->epoch, "%u", epoch);
     if (c->backup_keep_ns != 0)
         config_format_value_with_unit(c, SETTING_BACKUP_KEEP, l->keep, sizeof l->keep);
+    add_option(l, "--credentials-file", c->backup_credentials_file);
     add_option(l, "backup", "--follow");
     add_option(l, "--server", socket);
     add_option(l, "--epoch", l->epoch);

@@ -1,0 +1,81 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The setting initial-users-file: a cluster has its users before it serves the first client."""
+import shutil
+
+import pytest
+
+from cluster import Cluster, run, wait_until
+
+USERS = "# The first users\r\nuser admin on >first ~* +@all\n\n  user app on >a (~app:* +get)"
+
+
+def reply(server, user, password, *command):
+    with server.conn() as c:
+        login = c("AUTH", user, password)
+        return c(*command) if login == "OK" else login
+
+
+def check_default_is_refused(server):
+    assert server.ask("PING").code == "NOAUTH"
+    assert reply(server, "default", "x", "PING").code == "WRONGPASS"
+
+
+def test_the_users_apply_from_the_start_and_the_cluster_overrides_them(tmp_path):
+    (tmp_path / "users").write_text(USERS)
+    (tmp_path / "password").write_text("first")
+    with Cluster(0, args=["--initial-users-file", str(tmp_path / "users")]) as cluster:
+        a, b, c = servers = [cluster.new_server() for _ in range(3)]
+        join = ",".join(s.advertised for s in servers)
+        c.args = []  # A server without the file receives the users too.
+        b.args += ["--backup-to", str(tmp_path / "backup")]
+        a.args += ["--backup-to", str(tmp_path / "backup")]
+        for s in servers:
+            s.start(join)
+        wait_until(lambda: reply(a, "admin", "first", "PING") == "PONG")
+        check_default_is_refused(a)
+        assert reply(a, "app", "a", "SHUTDOWN").code == "NOPERM"
+        assert "initial-users-file" in reply(a, "admin", "wrong", "PING")
+
+        done = run("cluster", "init", "--wait", "--server", f"{a.host}:{a.port}",
+                   "--user", "admin", "--password-file", tmp_path / "password", timeout=90)
+        assert done.returncode == 0, done.stderr
+        for s in servers:
+            wait_until(lambda: reply(s, "app", "a", "GET", "app:1") is None)
+            check_default_is_refused(s)
+            assert "job failed" not in open(s.log).read()
+
+        # Neither a restart nor a lost disk brings back an old password or a deleted user.
+        wait_until(lambda: reply(a, "admin", "first", "ACL", "DELUSER", "app") in (0, 1))
+        wait_until(lambda: reply(a, "admin", "first", "ACL", "SETUSER", "admin", ">second") == "OK")
+        wait_until(lambda: reply(a, "admin", "second", "ACL", "SETUSER", "admin", "resetpass",
+                                 ">second") == "OK")
+        a.kill9()
+        a.start(join)
+        wait_until(lambda: reply(a, "admin", "second", "GET", "x") is None)
+        b.kill9()
+        shutil.rmtree(b.data)
+        b.start(join)
+        wait_until(lambda: reply(b, "admin", "first", "PING") == "PONG")
+        with b.conn(user="admin", password="first") as stale:
+            assert stale("GET", "x").code == "LOADING"
+            done = run("cluster", "replace", b.name, "--server", f"{a.data}/admin.sock",
+                       "--no-wait")
+            assert done.returncode == 0, done.stderr
+            wait_until(lambda: reply(b, "admin", "second", "GET", "x") is None, 60)
+            assert stale("GET", "x").code == "NOAUTH"
+        for s in (a, b):
+            assert reply(s, "admin", "first", "PING").code == "WRONGPASS"
+            assert reply(s, "app", "a", "PING").code == "WRONGPASS"
+
+
+@pytest.mark.parametrize("text, complaint", [
+    ("# nobody\n", "has no users"),
+    ("admin on >hunter2\n", "users:1: expected `user NAME RULE...`"),
+    ("\nuser admin on hunter2\n", "users:2: Error in ACL SETUSER"),
+    ("user admin" + " on" * 3000, "too many rules"),
+    ("".join(f"user {i}{'x' * 200} on\n" for i in range(400)), "too many users"),
+], ids=range(5))
+def test_a_bad_file_is_refused_without_showing_a_password(tmp_path, text, complaint):
+    (tmp_path / "users").write_text(text)
+    done = run("config", "check", "--initial-users-file", tmp_path / "users", cwd=tmp_path)
+    assert done.returncode == 2 and complaint in done.stderr and "hunter2" not in done.stderr

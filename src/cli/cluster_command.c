@@ -12,6 +12,7 @@
 #include "cli/cli.h"
 #include "cli/cluster_init.h"
 #include "cli/cluster_wait.h"
+#include "cli/setup/setup_command.h"
 #include "libclient/cluster_link.h"
 #include "libclient/output/json_print.h"
 #include "libclient/output/text_table.h"
@@ -20,6 +21,9 @@
 enum { POLL_MS = 300, STUCK_MS = 5000 };
 
 static const struct subcommand subcommands[] = {
+    /* setup_command.c has this subcommand's options and help. */
+    {"setup", 0, CLI_ARGS_MAX, "setup HOST... [options]", "write the files of a production cluster",
+     ""},
     {"init", 0, 0, "init [--wait] [--timeout TIME] [--json]",
      "create the cluster of the servers in a --join list", CLUSTER_INIT_HELP},
     {"list", 0, 0, "list [--json]", "list the servers and their replica counts",
@@ -575,12 +579,15 @@ int command_cluster(int n, const char *const *args)
                                           &target};
     static struct cluster_link link; /* Static because it is too large for the stack. */
 
+    if (n > 0 && strcmp(args[0], "setup") == 0) return command_cluster_setup(n - 1, args + 1);
     if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
     int rc = cli_parse_args(&syntax, n, args, &o.args);
     if (rc == 0) rc = parse_color_option("cluster", color, &o.coloured);
     if (rc != 0) return rc;
     o.subcommand = find_subcommand(&subcommand_table, &o.args);
     if (o.subcommand == NULL || check_flags(&o) != 0) return 2;
+    if (is_subcommand(&o, "setup"))
+        return usage_error("cluster setup: put the options after the word setup");
     if (is_subcommand(&o, "join"))
         return explain_how_to_join(o.args.n == 2 ? o.args.items[1] : NULL);
     if (is_subcommand(&o, "init"))

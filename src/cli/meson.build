@@ -24,6 +24,15 @@ cli_sources = files(
     'restore_command.c',
     'safe_stop.c',
     'server_command.c',
+    'setup/files.c',
+    'setup/hosts.c',
+    'setup/kubernetes.c',
+    'setup/logins.c',
+    'setup/next_steps.c',
+    'setup/prometheus.c',
+    'setup/servers.c',
+    'setup/setup.c',
+    'setup/setup_command.c',
     'status/backup_status.c',
     'status/cluster_snapshot.c',
     'status/eviction_status.c',
@@ -45,5 +54,11 @@ cli_sources = files(
     'up/startup.c',
     'up/summary.c',
     'up/up.c',
+)
+cli_sources += custom_target('alert_rules',
+    output: 'alert_rules.c',
+    command: [files('../../tools/embed_text.sh'), 'cli/setup/setup.h', 'setup_alert_rules',
+        files('../../packaging/monitoring/sennit.rules.yml')],
+    capture: true,
 )
 subdir('bench')

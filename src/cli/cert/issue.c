@@ -216,7 +216,9 @@ static bool create_and_save_certificate(const struct cert_request *r,
     bool ok = build_and_sign_certificate(r, &identity, authority != NULL ? authority : &identity);
     const char *reason = ERR_reason_error_string(ERR_get_error());
 
-    if (ok)
+    if (ok && r->out_dir != NULL)
+        ok = cert_save(r->out_dir, "tls", &identity, r->overwrite, why);
+    else if (ok)
         ok = cert_save(r->dir, authority != NULL ? r->name : "ca", &identity, r->overwrite, why);
     else
         config_error_set(why, "cannot create the certificate: %s",

@@ -26,6 +26,8 @@ struct cert_request {
     const char *dir;
     /* The certificate's common name, which is also the name of the files. NULL for a CA. */
     const char *name;
+    /* If not NULL, the files are OUT_DIR/tls.crt and OUT_DIR/tls.key instead. */
+    const char *out_dir;
     /* Host names and addresses for a server, or URIs for a client. */
     const char *const *hosts;
     size_t n_hosts;

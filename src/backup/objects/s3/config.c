@@ -139,6 +139,13 @@ static bool parse_location(struct s3_config *c, const char *location, char *erro
     return true;
 }
 
+bool s3_location_check(const char *location, char error[OBJECT_ERROR_MAX])
+{
+    struct s3_config unused;
+
+    return parse_location(&unused, location, error);
+}
+
 static bool set_custom_endpoint(struct s3_config *c, struct bytes url, char *error)
 {
     while (url.len > 0 && url.at[url.len - 1] == '/')

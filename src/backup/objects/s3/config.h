@@ -27,5 +27,7 @@ struct s3_credentials {
 /* Parses `location`, which is s3://bucket/prefix, and finds the endpoint and the region. */
 MUST_USE bool s3_config_load(struct s3_config *out, const char *location,
                              char error[OBJECT_ERROR_MAX]);
+/* Checks only the syntax of `location`. */
+MUST_USE bool s3_location_check(const char *location, char error[OBJECT_ERROR_MAX]);
 /* Reads the current credentials. Any thread may call this function. */
 MUST_USE bool s3_credentials_load(struct s3_credentials *out, char error[OBJECT_ERROR_MAX]);

@@ -1,0 +1,84 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Writes the users of a new cluster. Servers get only the hashes of the passwords. */
+#include "cli/setup/files.h"
+#include "host/config/config_parse.h"
+#include "host/config/text_file.h"
+#include "meta/users.h"
+
+static const struct {
+    const char *name, *purpose, *rules;
+} users[] = {
+    {"admin", "An administrator.", "~* &* +@all"},
+    {"app", "An application: all keys, but no administration and no FLUSHALL or KEYS.",
+     "~* &* +@all -@dangerous +info +role +sentinel -script|flush -function"},
+    {"monitor", "The dashboard, `sennit status` and Redis exporters: key names, but no GET.",
+     "%R~* +@connection -@dangerous +info +config|get +cluster|info +cluster|nodes +server|list "
+     "+shard|list +keyspace|list +keyspace|info +keyspace|health +backup|list +latency|latest "
+     "+latency|histogram +slowlog|get +slowlog|len"},
+};
+enum { N_USERS = sizeof users / sizeof *users };
+
+bool setup_create_users(struct setup *s)
+{
+    struct buf acl = buf_new(&s->mem);
+    char password[SECRET_DIGITS + 1];
+    bool ok = true;
+
+    buf_putf(&acl, "# Read only until the cluster exists. Then change users with ACL SETUSER.\n"
+                   "user default off\n");
+    for (size_t i = 0; ok && i < N_USERS; i++) {
+        const char *name = users[i].name;
+        ok = setup_make_folder(s, name) && setup_copy_authority(s, name, "ca.crt") &&
+             setup_write_random_secret(s, name, "password", password);
+        if (!ok) break;
+        buf_putf(&acl, "\n# %s\nuser %s on ", users[i].purpose, name);
+        meta_users_put_hash_rule(&acl, '#', bytes_of_str(password));
+        buf_putf(&acl, " %s\n", users[i].rules);
+    }
+    ok = ok && setup_write_file(s, "shared", "users.acl", buf_bytes(&acl), MODE_PRIVATE);
+    buf_free(&acl);
+    return ok;
+}
+
+/* Appends the profile `old` with the current servers in its line `server`. */
+static void put_updated_profile(const struct setup *s, struct bytes old, struct buf *out)
+{
+    struct config_line parsed;
+
+    for (struct bytes line; text_next_line(&old, &line); buf_put_u8(out, '\n')) {
+        if (config_split_line(line, &parsed) &&
+            bytes_equal(text_trim(parsed.name), BYTES_OF("server"))) {
+            buf_putf(out, "server = ");
+            setup_put_endpoints(s, s->n_hosts, SETUP_CLIENT_PORT, out);
+        } else {
+            buf_put(out, line.at, line.len);
+        }
+    }
+}
+
+static bool write_profile(struct setup *s, const char *user)
+{
+    struct buf old = buf_new(&s->mem), new = buf_new(&s->mem);
+
+    if (s->is_first_run)
+        buf_putf(&old,
+                 "# For --profile, SENNIT_PROFILE or ~/.config/sennit/profile. Paths are relative "
+                 "to this file.\nserver =\nuser = %s\npassword-file = password\ncacert = ca.crt\n",
+                 user);
+    bool ok = s->is_first_run || setup_read_file(s, user, "profile", &old);
+    put_updated_profile(s, buf_bytes(&old), &new);
+    ok = ok && setup_write_file(s, user, "profile", buf_bytes(&new), MODE_PRIVATE);
+    buf_free(&old);
+    buf_free(&new);
+    return ok;
+}
+
+bool setup_write_profiles(struct setup *s)
+{
+    for (size_t i = 0; i < N_USERS; i++) {
+        /* The operator may have moved a user's folder to another machine. */
+        if (!s->is_first_run && !setup_file_exists(users[i].name, "profile")) continue;
+        if (!write_profile(s, users[i].name)) return false;
+    }
+    return true;
+}

@@ -1,0 +1,214 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The files of `sennit cluster setup`. test_manual.py and packaging/test_production.py run them."""
+import base64
+import hashlib
+import os
+import pathlib
+import resource
+import shutil
+import signal
+import subprocess
+
+import pytest
+import yaml
+
+from cluster import ROOT, run
+
+CREDENTIALS = "[default]\naws_access_key_id = A\naws_secret_access_key = B\nregion = eu-west-1\n"
+BACKUP = ["--backup-to", "s3://bucket/sennit"]
+
+
+@pytest.fixture
+def setup(tmp_path):
+    """setup(ARG...) runs the command for the directory prod, and checks its exit code."""
+    (tmp_path / "keys").write_text(CREDENTIALS)
+
+    def call(*args, code=0, **options):
+        done = run("cluster", "setup", "--dir", "prod", *args, cwd=tmp_path, **options)
+        assert done.returncode == code, done.stderr
+        return done.stdout + done.stderr
+    return call
+
+
+@pytest.fixture
+def prod(tmp_path):
+    return tmp_path / "prod"
+
+
+def contents(directory):
+    return {str(path.relative_to(directory)): path.is_file() and path.read_bytes()
+            for path in directory.rglob("*")}
+
+
+def changed(before, directory):
+    after = contents(directory)
+    return {name for name in before if before[name] != after.get(name)}
+
+
+def settings(path):
+    return dict(line.split(" = ") for line in path.read_text().splitlines()
+                if line and not line.startswith("#"))
+
+
+def test_the_files_are_private_and_valid(setup, prod, tmp_path):
+    output = setup("db1.example.com,region=eu,zone=a", "10.0.0.2,region=us",
+                   "fd00::3,region=ap,name=c", *BACKUP, "--s3-credentials", "keys",
+                   "--config-dir", tmp_path / "etc", umask=0)
+    for path in [prod, *prod.rglob("*")]:
+        is_public = path.suffix == ".crt" or path.parent.name == "prometheus"
+        assert path.stat().st_mode & 0o777 == \
+            (0o700 if path.is_dir() else 0o644 if is_public else 0o600), path
+
+    for host, name, peer in [("db1.example.com", "db1", "db1.example.com:16379"),
+                             ("10.0.0.2", "10.0.0.2", "10.0.0.2:16379"),
+                             ("fd00::3", "c", "[fd00::3]:16379")]:
+        conf = settings(prod / host / "sennit.conf")
+        assert (conf["name"], conf["advertise-peer"]) == (name, peer)
+        assert conf["join"] == "db1.example.com:16379,10.0.0.2:16379,[fd00::3]:16379"
+        assert conf["disconnect-on-outage"] == "yes"
+        shutil.copytree(prod / host, tmp_path / "etc", dirs_exist_ok=True)
+        done = run("config", "check", tmp_path / "etc/sennit.conf", cwd=tmp_path, env={})
+        assert (done.returncode, done.stderr) == (0, "")
+
+    # No host gets a password or the authority's key, and no secret is printed.
+    on_hosts = b"".join(contents(tmp_path / "etc").values())
+    assert (prod / "authority/ca.key").read_bytes() not in on_hosts
+    for user in ("admin", "app", "monitor"):
+        password = (prod / user / "password").read_bytes().strip()
+        assert password not in on_hosts + output.encode()
+        assert hashlib.sha256(password).hexdigest().encode() in on_hosts
+
+
+def test_prometheus_accepts_its_folder(setup, prod):
+    setup("db1", "db2", "db3")
+    assert (prod / "prometheus/sennit.rules.yml").read_bytes() == \
+        pathlib.Path(ROOT, "packaging/monitoring/sennit.rules.yml").read_bytes()
+    if shutil.which("promtool"):
+        done = subprocess.run(["promtool", "check", "config", prod / "prometheus/prometheus.yml"],
+                              capture_output=True, text=True)
+        assert done.returncode == 0 and "1 rule files found" in done.stdout, done
+
+
+def test_a_later_run_adds_a_host_and_keeps_the_rest(setup, prod):
+    setup("db1", "db2", "db3", *BACKUP, "--alias", "lb.example.com")
+    with open(prod / "shared/sennit.conf", "a") as file:
+        file.write("memory = 8gb\n")
+    before = contents(prod)
+    setup("db1", "db2", "db3", *BACKUP, "--alias", "lb.example.com")
+    assert contents(prod) == before
+
+    assert "added to prod: db4 db5" in setup("db3", "db4", "db5")
+    assert changed(before, prod) == {"admin/profile", "app/profile", "monitor/profile",
+                                     "prometheus/sennit-targets.yml"}
+    conf = settings(prod / "db5/sennit.conf")
+    assert (conf["join"], conf["memory"]) == ("db1:16379,db2:16379,db3:16379", "8gb")
+    assert (prod / "db5/cluster-secret").read_bytes() == before["db1/cluster-secret"]
+    assert "lb.example.com" in run("cert", "show", prod / "db5/tls.crt").stdout
+
+    shutil.rmtree(prod / "db1")
+    setup()
+    assert settings(prod / "admin/profile")["server"] == "db2:6379,db3:6379,db4:6379,db5:6379"
+    assert yaml.safe_load((prod / "prometheus/sennit-targets.yml").read_text()) == \
+        [{"targets": [f"db{i}:8379" for i in (2, 3, 4, 5)]}]
+
+
+def test_a_single_host_creates_its_cluster_and_the_next_one_joins(setup, prod):
+    assert "at least 3 servers" in setup("db1")
+    setup("db2")
+    assert "join" not in settings(prod / "db1/sennit.conf")
+    assert settings(prod / "db2/sennit.conf")["join"] == "db1:16379"
+
+
+def test_renewal_and_late_credentials_change_only_their_files(setup, prod):
+    assert "--s3-credentials FILE" in setup("db1", "db2", *BACKUP)
+    before = contents(prod)
+    setup("--renew", "--alias", "lb", "--s3-credentials", "keys")
+    assert changed(before, prod) == {f"db{i}/tls.{x}" for i in (1, 2) for x in ("crt", "key")}
+    assert (prod / "db2/s3-credentials").read_text() == CREDENTIALS
+
+
+@pytest.mark.parametrize("args, complaint", [
+    ([], "list the hosts"),
+    (["db1", "--renew"], "has no cluster yet"),
+    (["db1", "db2:6379"], "without a port"),
+    (["db1", "../db2"], "not a host name"),
+    (["db1", "root@db2"], "not a host name"),
+    (["db1", "*.example.com"], "not a host name"),
+    (["db1", "0.0.0.0"], "not a host name"),
+    (["db1", ""], "not a host name"),
+    (["db1", "x" * 300], "too long"),
+    (["db1,db2,db3"], "separate hosts with spaces"),
+    (["db1", "DB1"], "listed twice"),
+    (["db1", "admin"], "has another use"),
+    (["db.eu.example.com", "db.us.example.com"], "would both be named db"),
+    (["db1,region=eu", "db2"], "give every host a region"),
+    (["db1,zone=a b"], "letters, digits"),
+    ([f"db{i}" for i in range(33)], "at most 32 hosts"),
+    (["db1", "--backup-to", "backups"], "absolute path"),
+    (["db1", "--backup-to", "s3://"], "invalid bucket name"),
+    (["db1", "--backup-to", "s3://b/x\ninsecure = yes"], "white space"),
+    (["db1", "--s3-credentials", "missing"], "cannot read missing"),
+    (["db1", "--s3-credentials", os.devnull], "needs the line [default]"),
+    (["db1", "--alias", "lb:6379"], "without a port"),
+    (["db1", "--config-dir", "etc"], "absolute path"),
+    (["db1", "--kubernetes", "shop"], "no hosts"),
+    (["--kubernetes", "Shop"], "lower-case"),
+])
+def test_bad_input_writes_nothing(setup, tmp_path, args, complaint):
+    assert complaint in setup(*args, code=2)
+    assert os.listdir(tmp_path) == ["keys"]
+
+
+def test_a_later_run_refuses_contradictions(setup, prod, tmp_path):
+    setup("db1", "db2", *BACKUP, "--s3-credentials", "keys")
+    (tmp_path / "keys").write_text(CREDENTIALS.replace("= B", "= C"))
+    before = contents(prod)
+    for args, complaint in [(["db3", "--backup-to", "s3://other"], "--backup-to differs"),
+                            (["db3", "--config-dir", "/opt"], "--config-dir differs"),
+                            (["db3", "--s3-credentials", "keys"], "has other contents"),
+                            (["db3", "--alias", "lb"], "add --renew"),
+                            (["db3", "db1,zone=b"], "already has another"),
+                            (["db3", "db1.example.com"], "would both be named db1"),
+                            (["--kubernetes", "shop"], "without --kubernetes")]:
+        assert complaint in setup(*args, code=2)
+    assert contents(prod) == before
+
+
+def test_an_existing_directory_must_be_empty(setup, prod):
+    prod.mkdir()
+    (prod / "notes").write_text("mine")
+    assert "choose a new --dir" in setup("db1", code=2)
+    (prod / "notes").unlink()
+    setup("db1", "--dir", "prod/")
+
+
+def test_a_failed_write_leaves_no_partial_folder(setup, prod, tmp_path):
+    def limit_file_size():
+        signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
+        resource.setrlimit(resource.RLIMIT_FSIZE, (4096, 4096))
+    assert "nothing was written" in setup("db1", code=1, preexec_fn=limit_file_size)
+    assert os.listdir(tmp_path) == ["keys"]
+
+    setup("db1")
+    (prod / "authority/ca.key").rename(tmp_path / "ca.key")
+    before = contents(prod)
+    assert "ca.key" in setup("db2", code=1)
+    assert contents(prod) == before
+
+
+def test_kubernetes_secrets_hold_the_folders(setup, prod):
+    setup("--kubernetes", "shop", *BACKUP, "--s3-credentials", "keys")
+    folders = {"sennit": "kubernetes", "sennit-admin": "admin", "sennit-app": "app",
+               "sennit-monitor": "monitor"}
+    for secret in yaml.safe_load_all((prod / "secret.yaml").read_text()):
+        assert secret["metadata"]["namespace"] == "shop"
+        assert {name: base64.b64decode(data) for name, data in secret["data"].items()} == \
+            contents(prod / folders.pop(secret["metadata"]["name"]))
+    assert folders == {}
+    assert not {"name", "client", "join"} & set(settings(prod / "kubernetes/sennit.conf"))
+    assert "*.sennit-peers.shop.svc" in run("cert", "show", prod / "kubernetes/tls.crt").stdout
+
+    before = contents(prod)
+    assert "another namespace" in setup("--kubernetes", "bank", code=2)
+    setup("--kubernetes", "shop", "--renew")
+    assert changed(before, prod) == {"kubernetes/tls.crt", "kubernetes/tls.key", "secret.yaml"}

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 import contextlib
+import functools
 import os
 import pathlib
 import shutil
@@ -7,6 +8,7 @@ import shutil
 import pytest
 
 import netns
+from package import build
 from roots import Cache
 
 
@@ -25,6 +27,16 @@ def roots(scratch):
     directory = pathlib.Path(os.environ.get("SENNIT_ROOTS") or scratch / "cache").resolve()
     directory.mkdir(parents=True, exist_ok=True)
     return Cache(directory)
+
+
+@pytest.fixture(scope="session")
+def built(roots, scratch):
+    """built(suite) returns the root in which the package was built, and the build's output."""
+    @functools.cache
+    def once(suite):
+        builder = roots.builder(suite).copy(scratch / f"builder-{suite}")
+        return builder, build(builder, "src")
+    return once
 
 
 @pytest.fixture

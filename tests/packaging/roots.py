@@ -83,6 +83,14 @@ class Cache:
                 f"{APT} install systemd-sysv man-db redis-tools; apt-get clean; : >/etc/machine-id")
         return self._get(f"{suite}-systemd", create)
 
+    def with_ssh(self, suite):
+        """Returns a root with systemd and an ssh server, but without Redis tools."""
+        def create(path):
+            self.with_systemd(suite).copy(path).run(
+                f"{APT} purge redis-tools; {APT} install openssh-server; apt-get clean; "
+                ": >/etc/machine-id")
+        return self._get(f"{suite}-ssh", create)
+
     def builder(self, suite):
         """Returns a root with lintian and the build dependencies that debian/control lists."""
         control = (SOURCE / "debian/control").read_bytes()

@@ -1,7 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds the package in clean roots of Debian 12 and 13, and uses it under a real systemd."""
-import functools
-import os
 import pathlib
 import shutil
 
@@ -10,7 +8,8 @@ import pytest
 from cluster import wait_until
 from examples import block, run_block
 from nspawn import Machine, succeeds, write_hosts
-from roots import APT, copy_source, run
+from package import build
+from roots import APT, run
 
 pytestmark = pytest.mark.long
 each_suite = pytest.mark.parametrize("suite", ["bookworm", "trixie"])
@@ -19,23 +18,6 @@ ADMIN = "redis-cli -s /var/lib/sennit/admin.sock"
 
 def eventually(function, *args):
     wait_until(lambda: succeeds(function, *args), 90, str(args), every_s=0.5)
-
-
-def build(builder, directory, setup=":"):
-    """Builds the packages from a copy of the source in `directory`. Returns the build's output."""
-    copy_source(builder / directory)
-    options = os.environ.get("DEB_BUILD_OPTIONS", "")
-    return builder.run(f"{setup}; DEB_BUILD_OPTIONS='{options}' /{directory}/scripts/deb.sh")
-
-
-@pytest.fixture(scope="module")
-def built(roots, scratch):
-    """built(suite) returns the root in which the package was built, and the build's output."""
-    @functools.cache
-    def once(suite):
-        builder = roots.builder(suite).copy(scratch / f"builder-{suite}")
-        return builder, build(builder, "src")
-    return once
 
 
 @pytest.fixture

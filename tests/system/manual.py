@@ -16,11 +16,21 @@ the cluster of `sennit up`. The language of a fenced block decides how the block
 HTML comments control the test without appearing on the page:
 
     <!-- example: no cluster -->       The page starts its own servers.
+    <!-- example: production cluster -->   The page runs beside the cluster described below.
     <!-- example: run COMMAND -->      Runs a command. `eventually COMMAND` polls until success.
     <!-- example: background -->       The next block's commands run as if in other terminals.
     <!-- example: eventually -->       The next block's commands only read, and are repeated until
                                        replication has produced the printed output.
     <!-- example: tested by FILE -->   The named test runs the next block.
+
+The production cluster is the result of steps 3 to 5 of docs/operations/production.md. The examples
+run on the administration machine, which has the directory `prod`, the administrator's profile and
+~/.aws/credentials. The hosts db1 to db3 run servers, and db4 is empty. They have the addresses
+10.0.0.1 to 10.0.0.4 on the loopback interface, so a server is not reachable as localhost. Each host
+has its own /etc/sennit, /var/lib/sennit and /var/log/sennit. stand_in.py provides ssh, scp,
+systemctl, journalctl, sudo and chown. The cluster's backup goes to s3://backups/sennit. If
+scripts/s3-servers.sh has not been run, the backup goes to a directory instead, and a page with
+s3:// in a console block is skipped.
 """
 import os
 import re
@@ -31,6 +41,7 @@ import sys
 import tempfile
 import time
 
+import production
 from cluster import ROOT, SENNIT, slowdown
 
 UNSHARE = ["unshare", "--map-root-user", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
@@ -38,6 +49,7 @@ PART = re.compile(r"^ *<!-- example: (.*?) -->$|^( *)```(\w*)\n(.*?)^ *```$", re
 PROMPT = re.compile(r"127\.0\.0\.1:(\d+)(?:\[\d+\])?(?:\(TX\))?> (.*)")
 PROGRAMS = {"python": "/usr/bin/python3", "javascript": "node"}
 NOT_COMMANDS = ("text", "mermaid", "lua", "ini")
+EXIT_SKIPPED = 77
 PATIENCE_S = 30 * slowdown()
 
 # redis-cli formats replies as it does on a terminal, unless a pipe or $(...) reads them.
@@ -162,6 +174,13 @@ def run_block(shell, language, body, mode, following):
         raise Mismatch(f"unknown language of a block: {language!r}")
 
 
+def production_commands(text):
+    """Returns the commands of the only block of the production page that contains `text`."""
+    body, = (body for _, language, body in parts(production.PAGE.read_text(encoding="utf-8"))
+             if language == "console" and text in body)
+    return commands(body)
+
+
 def run_page(page, scratch):
     with open(page, encoding="utf-8") as file:
         text = file.read()
@@ -170,7 +189,13 @@ def run_page(page, scratch):
     all_parts = list(parts(text))
     shell = Shell(scratch)
     shell.check("ip link set lo up")
-    if "<!-- example: no cluster -->" not in text and \
+    if "<!-- example: production cluster -->" in text:
+        if not production.has_s3_server() and \
+                any(language == "console" and "s3://" in body for _, language, body in all_parts):
+            print(f"{page}: skipped; run scripts/s3-servers.sh", file=sys.stderr)
+            sys.exit(EXIT_SKIPPED)
+        production.start_cluster(shell, production_commands)
+    elif "<!-- example: no cluster -->" not in text and \
             any(language in ("console", *PROGRAMS) for _, language, _ in all_parts):
         shell.check("sennit up", "... servers are ready ... Ctrl-C ...", "background")
     mode = None
@@ -181,7 +206,7 @@ def run_page(page, scratch):
                 mode = None
             elif body.startswith("run "):
                 shell.check(body[len("run "):])
-            elif body != "no cluster":
+            elif body not in ("no cluster", "production cluster"):
                 mode = body
         except Mismatch as error:
             sys.exit(f"{page}:{line}: {error}")

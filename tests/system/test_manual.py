@@ -26,6 +26,8 @@ def run(page):
 @pytest.mark.parametrize("page", PAGES)
 def test_the_examples_of_a_page_run_as_printed(page):
     result = run(page)
+    if result.returncode == manual.EXIT_SKIPPED:
+        pytest.skip(result.stderr)
     assert result.returncode == 0, result.stderr
 
 

@@ -1,0 +1,31 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Builds the Debian package in a root that has the build dependencies."""
+import os
+import shutil
+
+from roots import copy_source
+
+# With SENNIT_PREBUILT, this compiler skips the server's objects and "links" the given binary.
+# All other steps of the package build stay the same.
+PREBUILT_CC = r"""#!/bin/sh
+for arg; do [ "$previous" = -o ] && output=$arg; previous=$arg; done
+case $output in
+sennit) exec cp /prebuilt/sennit sennit ;;
+sennit.p/*.o | *_core.a.p/*.o) exec cp /prebuilt/empty.o "$output" ;;
+*) exec gcc "$@" ;;
+esac
+"""
+
+
+def build(builder, directory, setup=":"):
+    """Builds the packages from a copy of the source in `directory`. Returns the build's output."""
+    copy_source(builder / directory)
+    options = os.environ.get("DEB_BUILD_OPTIONS", "")
+    if binary := os.environ.get("SENNIT_PREBUILT"):
+        (builder / "prebuilt").mkdir(exist_ok=True)
+        shutil.copy(binary, builder / "prebuilt/sennit")
+        (builder / "prebuilt/cc").write_text(PREBUILT_CC)
+        builder.run("cd /prebuilt; chmod +x cc; strip sennit; gcc -c -x c /dev/null -o empty.o")
+        setup += "; export CC=/prebuilt/cc DPKG_DEB_COMPRESSOR_LEVEL=0"
+        options += " nostrip"
+    return builder.run(f"{setup}; DEB_BUILD_OPTIONS='{options}' /{directory}/scripts/deb.sh")

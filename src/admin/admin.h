@@ -158,6 +158,8 @@ bool admin_config_set_start_async(struct server *s, struct client_ctx *c, const 
                                   uint32_t n_args);
 /* Executes CONFIG REWRITE, which replies when the host has saved the file (config.c). */
 void admin_config_rewrite(struct server *s, struct client_ctx *c);
+/* Executes CONFIG RELOAD, which replies when the host has read its files again (config.c). */
+void admin_config_reload(struct server *s, struct client_ctx *c);
 /* Executes INFO (info.c and stat.def). */
 void admin_info_command(struct server *s, const struct bytes *args, uint32_t n_args,
                         struct reply *r);

@@ -430,20 +430,21 @@ bool admin_config_set_start_async(struct server *s, struct client_ctx *c, const 
     return true;
 }
 
-/* ---- REWRITE ---- */
+/* ---- REWRITE and RELOAD ---- */
 
-struct config_rewrite_task {
+/* A command that the host executes. */
+struct host_task {
     struct task task;
+    const char *(*poll)(void *ctx, uint64_t *request);
     uint64_t request;
 };
 
-static bool config_rewrite_step(struct server *s, struct task *t)
+static bool host_task_step(struct server *s, struct task *t)
 {
-    struct config_rewrite_task *rewrite = (struct config_rewrite_task *)(void *)t;
+    struct host_task *ht = (struct host_task *)(void *)t;
     struct reply r = {&t->reply->bytes, t->resp};
-    const char *text = s->config.config_rewrite == NULL
-                           ? "ERR The server is running without a config file"
-                           : s->config.config_rewrite(s->config.host_ctx, &rewrite->request);
+    const char *text = ht->poll == NULL ? "ERR The server is running without a config file"
+                                        : ht->poll(s->config.host_ctx, &ht->request);
 
     if (!has_host_replied(s, text)) return false;
     if (bytes_equal((struct bytes){(const uint8_t *)text, 2}, BYTES_OF("OK")))
@@ -453,13 +454,25 @@ static bool config_rewrite_step(struct server *s, struct task *t)
     return true;
 }
 
+static void start_host_task(struct server *s, struct client_ctx *c,
+                            const char *(*poll)(void *ctx, uint64_t *request))
+{
+    static const struct task_kind kind = {
+        .size = sizeof(struct host_task), .outlives_client = true, .step = host_task_step};
+    struct host_task *ht = task_new(s, c, &kind);
+
+    ht->poll = poll;
+    task_start(s, &ht->task);
+}
+
 void admin_config_rewrite(struct server *s, struct client_ctx *c)
 {
-    static const struct task_kind kind = {.size = sizeof(struct config_rewrite_task),
-                                          .outlives_client = true,
-                                          .step = config_rewrite_step};
+    start_host_task(s, c, s->config.config_rewrite);
+}
 
-    task_start(s, task_new(s, c, &kind));
+void admin_config_reload(struct server *s, struct client_ctx *c)
+{
+    start_host_task(s, c, s->config.config_reload_all);
 }
 
 void admin_config_set(struct server *s, const struct bytes *args, uint32_t n_args, struct reply *r)

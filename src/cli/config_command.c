@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements `sennit config`, which checks a server's configuration, prints a sample
- * file or translates a redis.conf. No subcommand changes a file or opens a port. */
+ * file, translates a redis.conf or makes a running server reload its files. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 #include "cli/cli.h"
+#include "cli/config_reload.h"
 #include "host/config/config_files.h"
 #include "host/config/config_help.h"
 #include "host/os/allocation.h"
@@ -26,6 +27,16 @@ static const struct subcommand subcommands[] = {
      "\n"
      "example: check the file before a restart\n"
      "  sennit config check --config /etc/sennit/sennit.conf\n"},
+    {"reload", 0, 0, "reload [--server DATA/admin.sock] [--wait]",
+     "make a running server read its files again",
+     "  The server reads its certificates, its secret files and the backup-* and\n"
+     "  mirror-* settings again, and reopens its audit log. Other settings need\n"
+     "  CONFIG SET or a restart. `systemctl reload sennit` runs this command.\n"
+     "\n"
+     "  Exit codes: 0 reloaded; 1 a file was refused, or the server did not reply.\n"
+     "\n"
+     "example:\n"
+     "  sennit config reload --server /var/lib/sennit/admin.sock\n"},
     {"sample", 0, 0, "sample", "print a config file with every setting and its default",
      "  All settings are commented out, so the unedited file changes nothing.\n"
      "\n"
@@ -51,6 +62,7 @@ static const struct subcommand_table subcommand_table = {
     "  --config FILE            check: the config file (default $SENNIT_CONFIG)\n"
     "  --print                  check: show the value and source of every setting\n"
     "  --write-password FILE    convert: create this file with the password of Redis\n"
+    "  --wait                   reload: wait at most 10 s for a starting server\n"
     "  --commands               convert: print only the KEYSPACE and ACL commands\n",
     "example: create a config file, edit it, and check it\n"
     "  sennit config sample > sennit.conf\n"
@@ -159,6 +171,7 @@ int command_config(int n, const char *const *args)
 
     if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
     if (n > 0 && strcmp(args[0], "check") == 0) return check_config(n - 1, args + 1);
+    if (n > 0 && strcmp(args[0], "reload") == 0) return config_reload_main(n - 1, args + 1);
     const int rc = cli_parse_args(&syntax, n, args, &positional);
     if (rc != 0) return rc;
     if (find_subcommand(&subcommand_table, &positional) == NULL) return 2;

@@ -8,6 +8,7 @@ cli_sources = files(
     'cluster_init.c',
     'cluster_wait.c',
     'config_command.c',
+    'config_reload.c',
     'export_command.c',
     'feed/cursor_file.c',
     'feed/feed_command.c',

@@ -6,6 +6,7 @@
 #include "cli/cli.h"
 #include "host/config/config_help.h"
 #include "host/host.h"
+#include "host/loop.h"
 #include "host/os/memory.h"
 
 static void print_help(void)
@@ -40,6 +41,7 @@ int command_server(int n, const char *const *args)
         print_help();
         return 0;
     }
+    loop_defer_sighup();
     config_load(&config, n, args, &problems);
     config_files_load(&config, &secrets, &problems);
     struct tls_credentials *tls = tls_credentials_load(&config, &problems);

@@ -234,6 +234,9 @@ struct server_config {
      * "OK", the values of the settings with setting.reloads are in force. May be NULL. */
     const char *(*config_reload)(void *ctx, const struct bytes *pairs, uint32_t n,
                                  uint64_t *request);
+    /* Starts or continues reloading every file, for CONFIG RELOAD. Works like config_rewrite(). May
+     * be NULL. */
+    const char *(*config_reload_all)(void *ctx, uint64_t *request);
     /* Queues a line of the audit log, without blocking. `fields` has the members of a JSON
      * object, without the time and the server's name. NULL if there is no audit log. */
     void (*audit)(void *ctx, const char *server_name, struct bytes fields);

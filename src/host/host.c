@@ -59,6 +59,7 @@ struct host {
     struct audit_file *audit;     /* NULL without an audit log. */
     struct members_file *members; /* NULL without --members-file. */
     uint32_t clients_max, store_files_max;
+    char reload_error[4 * CONFIG_ERROR_MAX]; /* The last error reply to CONFIG RELOAD. */
 };
 
 static int log_startup_error(const struct host *h, int code, const char *text)
@@ -270,6 +271,29 @@ static const char *on_config_reload(void *ctx, const struct bytes *pairs, uint32
     return reload_poll_config_set(loop_get_reload_state(h->loop), pairs, n, request);
 }
 
+static const char *on_config_reload_all(void *ctx, uint64_t *request)
+{
+    struct host *h = ctx;
+    const struct reload *reload = loop_get_reload_state(h->loop);
+
+    if (*request == 0) loop_reload_all(h->loop);
+    *request = 1;
+    if (reload_is_running(reload) || (h->audit != NULL && audit_file_is_reopening(h->audit)))
+        return NULL;
+    const char *audit_error = h->audit != NULL ? audit_file_reopen_error(h->audit) : NULL;
+    struct buf errors = buf_new(&h->mem);
+    reload_append_errors(reload, &errors);
+    if (audit_error != NULL)
+        buf_putf(&errors, "cannot reopen the audit log %s: %s; ", h->config->audit_file,
+                 audit_error);
+    const bool has_failed = errors.len > 0;
+    if (has_failed)
+        snprintf(h->reload_error, sizeof h->reload_error, "ERR %.*sthe previous state stays in use",
+                 (int)errors.len, (const char *)errors.at);
+    buf_free(&errors);
+    return has_failed ? h->reload_error : "OK";
+}
+
 static void write_audit_record(void *ctx, const char *server_name, struct bytes fields)
 {
     const struct host *h = ctx;
@@ -396,6 +420,7 @@ static int run_server(struct host *h, const char *version)
         .config_set = on_config_set,
         .config_rewrite = c->config_file[0] != 0 ? on_config_rewrite : NULL,
         .config_reload = on_config_reload,
+        .config_reload_all = on_config_reload_all,
         .audit = h->audit != NULL ? write_audit_record : NULL,
         .clock = read_loop_clock,
         .run_time_ns = clock_script_time_ns,

@@ -466,7 +466,11 @@ static void on_sighup(uv_signal_t *handle, int number)
     const struct loop *loop = handle->data;
 
     (void)number;
-    if (loop->is_exiting) return;
+    if (!loop->is_exiting) loop_reload_all(loop);
+}
+
+void loop_reload_all(const struct loop *loop)
+{
     if (loop->audit != NULL) audit_file_reopen(loop->audit);
     reload_request_all(loop->reload);
 }
@@ -700,6 +704,20 @@ static bool has_open_sockets(const struct loop *loop)
     return loop->net.conns.count > 0 || (loop->io != NULL && io_proxy_socket_count(loop->io) > 0);
 }
 
+static void mask_sighup(int how)
+{
+    sigset_t signals;
+
+    sigemptyset(&signals);
+    sigaddset(&signals, SIGHUP);
+    check(pthread_sigmask(how, &signals, NULL) == 0);
+}
+
+void loop_defer_sighup(void)
+{
+    mask_sighup(SIG_BLOCK);
+}
+
 int loop_run(struct loop *loop, struct server *server)
 {
     loop->server = server;
@@ -708,6 +726,7 @@ int loop_run(struct loop *loop, struct server *server)
     check(uv_signal_start(&loop->sigterm, on_stop_signal, SIGTERM) == 0);
     check(uv_signal_start(&loop->sigint, on_stop_signal, SIGINT) == 0);
     check(uv_signal_start(&loop->sighup, on_sighup, SIGHUP) == 0);
+    mask_sighup(SIG_UNBLOCK);
     /* Run the first iteration without waiting for an event, to perform the actions that
      * server_new() queued. */
     loop->has_pending_work = true;

@@ -84,6 +84,11 @@ struct instant loop_now(const struct loop *loop);
 /* Runs the event loop until the server core issues a SERVER_EXIT action, and returns that
  * action's exit code. */
 int loop_run(struct loop *loop, struct server *server);
+/* Keeps SIGHUP pending until loop_run(), so that log rotation does not kill a server that is
+ * starting. Call this function before any thread starts. */
+void loop_defer_sighup(void);
+/* Starts to reopen the audit log and to reload every file, as SIGHUP does. */
+void loop_reload_all(const struct loop *loop);
 /* Returns the state with which the loop reloads files on SIGHUP. */
 struct reload *loop_get_reload_state(const struct loop *loop);
 /* Writes the value of an INFO field about TLS connections. Returns false if the field is

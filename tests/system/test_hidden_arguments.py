@@ -29,7 +29,7 @@ OWN_HIDDEN = set("""
 OWN_WITH_ONLY_KEYS = set("""
     acl|dump backup|done backup|end backup|fix backup|next keyspace|list lock|info mirror|position
     mirror|fence mirror|load server|init server|list session|token txsize vget
-    backup|list""".split())
+    backup|list config|reload""".split())
 
 # The commands of Redis whose arguments are in the audit log.
 AUDITED = set("""

@@ -267,6 +267,15 @@ bool reload_is_running(const struct reload *r)
     return r->is_running;
 }
 
+void reload_append_errors(const struct reload *r, struct buf *out)
+{
+    for (enum reload_kind k = 0; k < RELOAD_KINDS; k++) {
+        const struct reload_group *g = &r->groups[k];
+        if (g->error[0] != 0)
+            buf_putf(out, "cannot reload %s: %s; ", g->reloader.description, g->error);
+    }
+}
+
 bool reload_is_done(const struct reload *r)
 {
     return r->is_running && atomic_load(&r->run.is_done);

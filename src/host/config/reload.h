@@ -6,13 +6,15 @@
  * loop. The event loop then installs the results. One run is active at a time. If a file
  * is invalid, the previous content of its whole group stays in use.
  *
- *   SIGHUP, timers  reload_request(). The groups succeed or fail separately.
+ *   SIGHUP, timers  reload_request(). The groups succeed or fail separately. CONFIG RELOAD does the
+ *                   same as SIGHUP, and waits for the result.
  *   CONFIG SET      reload_poll_config_set(). The run uses a copy of the configuration with the new
  *                   values. The copy and the files take effect together, or not at all.
  *
  * Only the event loop's thread calls these functions. */
 #pragma once
 
+#include "base/buf.h"
 #include "host/config/config.h"
 #include "host/os/log.h"
 
@@ -54,6 +56,8 @@ const char *reload_poll_config_set(struct reload *r, const struct bytes *pairs, 
 bool reload_is_done(const struct reload *r);
 /* Returns whether a reload has started and reload_finish() has not ended it yet. */
 bool reload_is_running(const struct reload *r);
+/* Appends a clause that ends in "; " for each group whose configured files are invalid. */
+void reload_append_errors(const struct reload *r, struct buf *out);
 /* Installs the reloaded files. The server core must be ready for events. */
 void reload_finish(struct reload *r);
 

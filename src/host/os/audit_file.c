@@ -35,8 +35,9 @@ struct audit_file {
     const char *path;
     struct log log; /* A private copy of the server log's settings, which CONFIG SET may change. */
     pthread_t thread;
-    atomic_bool must_reopen;
-    atomic_int error; /* The errno that prevents writing, or 0. */
+    atomic_uint_fast64_t n_reopens_requested, n_reopens_done;
+    atomic_int reopen_error; /* The errno of the last attempt to reopen the file, or 0. */
+    atomic_int error;        /* The errno that prevents writing, or 0. */
     atomic_uint_fast64_t n_queued, n_written, n_lost;
     atomic_uint_fast64_t close_deadline_ns; /* 0 until audit_file_close(). */
 
@@ -159,8 +160,12 @@ static void record_write_result(struct audit_file *f, int error)
 
 static void reopen_if_requested(struct audit_file *f)
 {
-    const int error = atomic_exchange(&f->must_reopen, false) ? open_audit_path(f) : 0;
+    const uint64_t n_requested = f->n_reopens_requested;
 
+    if (n_requested == f->n_reopens_done) return;
+    const int error = open_audit_path(f);
+    f->reopen_error = error;
+    f->n_reopens_done = n_requested;
     if (error != 0 && f->fd >= 0)
         log_linef(&f->log, LOG_ERROR,
                   "cannot reopen the audit log %s: %s; the previous file stays in use", f->path,
@@ -218,7 +223,7 @@ static bool is_batch_empty(const struct audit_batch *b)
 static struct audit_batch *wait_for_batch(struct audit_file *f)
 {
     pthread_mutex_lock(&f->mutex);
-    while (is_batch_empty(f->queue) && !f->must_reopen && f->close_deadline_ns == 0)
+    while (is_batch_empty(f->queue) && !audit_file_is_reopening(f) && f->close_deadline_ns == 0)
         pthread_cond_wait(&f->has_work, &f->mutex);
     struct audit_batch *taken = f->queue;
     f->queue = &f->batches[taken == f->batches];
@@ -284,8 +289,20 @@ static void wake_audit_thread(struct audit_file *f)
 
 void audit_file_reopen(struct audit_file *f)
 {
-    f->must_reopen = true;
+    f->n_reopens_requested++;
     wake_audit_thread(f);
+}
+
+bool audit_file_is_reopening(const struct audit_file *f)
+{
+    return f->n_reopens_done != f->n_reopens_requested;
+}
+
+const char *audit_file_reopen_error(const struct audit_file *f)
+{
+    const int error = f->reopen_error;
+
+    return error != 0 ? audit_error_text(error) : NULL;
 }
 
 bool audit_file_get_info_field(struct audit_file *f, const char *name, char *out, size_t out_bytes)

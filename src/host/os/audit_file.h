@@ -26,6 +26,10 @@ struct audit_file *audit_file_open(const char *path, const struct log *log,
 void audit_file_append(struct audit_file *f, const char *server_name, struct bytes fields);
 /* Makes the thread open the path again before it writes more, for log rotation. */
 void audit_file_reopen(struct audit_file *f);
+/* Returns whether the thread has yet to execute an audit_file_reopen(). */
+bool audit_file_is_reopening(const struct audit_file *f);
+/* Returns why the last attempt to reopen the file has failed, or NULL if it has not. */
+const char *audit_file_reopen_error(const struct audit_file *f);
 /* Writes the INFO field audit_lines_written, audit_lines_lost or audit_error. Returns false for any
  * other name. */
 bool audit_file_get_info_field(struct audit_file *f, const char *name, char *out, size_t out_bytes);

@@ -241,8 +241,8 @@ static void command_list_and_count_cover_table(void **state)
     snprintf(count, sizeof count, ":%d", n_top_level);
     expect(db, "COMMAND COUNT", count, "");
     expect(db, "COMMAND LIST FILTERBY PATTERN config*",
-           "*6 $6 config $11 config|help $10 config|get $10 config|set "
-           "$14 config|rewrite $16 config|resetstat",
+           "*7 $6 config $11 config|help $10 config|get $10 config|set "
+           "$14 config|rewrite $13 config|reload $16 config|resetstat",
            "");
     expect(db, "COMMAND LIST FILTERBY ACLCAT transaction",
            "*5 $5 multi $4 exec $7 discard $5 watch $7 unwatch", "");

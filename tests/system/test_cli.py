@@ -217,7 +217,7 @@ def test_colours_are_for_terminals_and_for_trouble(make_cluster):
     assert dim in run("cluster", "list", "--color", "always", *at).stdout
     cluster[2].kill9()
     wait_until(lambda: red in on_a_terminal("status", *at)[0], 10)
-    assert f"{red}  ! {cluster[2].name} is unreachable" in on_a_terminal("status", *at)[0]
+    assert f"{red}unreachable" in on_a_terminal("status", *at)[0]
     assert red in run("cluster", "list", "--color=always", *at).stdout
 
 

@@ -177,6 +177,7 @@ def test_a_failing_backup_is_the_headline_and_imports_leave_it_space(make_cluste
         assert s.ask("BACKUP", "UNREGISTER", f"i{i}") == 1
     assert s.ask("BACKUP", "REPORT", "daily", "backup", 0, "access denied") == "OK"
     wait_headline(s, "backup 'daily' is not working, but every keyspace is writable")
+    assert document(s)["health"]["help"] == report(s)["help"] == ""  # Not "no action is required".
     assert document(s)["problems"] == [
         {"severity": "error", "kind": "backup", "text": "backup 'daily' reports: access denied"}]
 
@@ -185,16 +186,19 @@ def test_a_failing_backup_is_the_headline_and_imports_leave_it_space(make_cluste
 def test_a_killed_import_and_a_killed_mirror_are_problems(make_cluster, redis):
     source, target, importing = (make_cluster(1, http=True)[0] for _ in range(3))
     assert source.ask("SET", "a", 1) == "OK"
-    with Mirror(source, target) as mirror, Import(redis, importing, "--follow") as follower:
+    for mode in ("multi", "paxos"):
+        create(source, mode, f"MODE {mode}")
+    with Mirror(source, target, "--all") as mirror, \
+            Import(redis, importing, "--follow") as follower:
         wait_until(lambda: target.ask("GET", "a") == importing.ask("GET", "a") == b"1")
         follower.kill()
         wait_headline(importing, "import '.*' is not working, but every keyspace is writable")
         # The mirror has been idle for as long as the import has been dead.
         assert document(target)["problems"] == report(target)["attention"] == []
         mirror.kill()
-        wait_headline(target, "mirror 'default' is not working, but every keyspace is writable")
+        wait_headline(target, "mirror 'default' and 2 more jobs are not working, but .*")
     wait_headline(source, "standby '.*' is not working, but every keyspace is writable")
     for server, kind in ((importing, "import"), (target, "mirror"), (source, "standby")):
-        assert [p["kind"] for p in document(server)["problems"]] == [kind]
+        assert {p["kind"] for p in document(server)["problems"]} == {kind}
         assert report(server)["attention"][0].startswith(kind)
         print(screen(server))

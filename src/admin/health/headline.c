@@ -166,6 +166,13 @@ void headline_add_failed_job(struct headline_facts *facts, struct bytes kind, st
     facts->job_name = name;
 }
 
+bool headline_hides_advice(struct bytes headline, const char *summary,
+                           const struct health_row *worst)
+{
+    return health_is_limited_by_config(worst) && worst->cause[0] == 0 &&
+           !bytes_equal(headline, bytes_of_str(summary));
+}
+
 void headline_append(const struct headline_facts *facts, const char *summary, struct buf *out)
 {
     const size_t start = out->len;

@@ -29,5 +29,9 @@ struct headline_facts {
 
 /* Counts a job that has stopped or is failing. The texts must outlive `facts`. */
 void headline_add_failed_job(struct headline_facts *facts, struct bytes kind, struct bytes name);
+/* Returns whether the advice of the `worst` row does not belong under `headline`. Such advice says
+ * that no action is required, while the headline reports a failure. */
+bool headline_hides_advice(struct bytes headline, const char *summary,
+                           const struct health_row *worst);
 /* Appends the headline. That is `summary` (health_summary.h) if nothing has failed. */
 void headline_append(const struct headline_facts *facts, const char *summary, struct buf *out);

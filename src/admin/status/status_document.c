@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "admin/admin.h"
+#include "admin/health/headline.h"
 #include "admin/status/registration_status.h"
 #include "admin/status/reshard_status.h"
 #include "admin/status/status_state.h"
@@ -265,9 +266,12 @@ void status_write_document(struct server *s, const struct health_check *c,
                            const struct cluster_health *health, struct buf *out)
 {
     struct buf headline = buf_new(s->mem);
+    struct cluster_health shown = *health;
 
     status_append_headline(s, c, health->summary, &headline);
-    put_document_head(s, c->gather, c->started_at_wall, health, buf_bytes(&headline), out);
+    if (headline_hides_advice(buf_bytes(&headline), health->summary, &health->advice_keyspace.row))
+        shown.advice_keyspace = (struct health){.keyspace = NULL};
+    put_document_head(s, c->gather, c->started_at_wall, &shown, buf_bytes(&headline), out);
     buf_free(&headline);
     for (uint32_t i = 0; i < s->meta.n_servers; i++)
         put_server(s, s->meta.servers[i], gather_find_part(c->gather, s->meta.servers[i]->id), out);

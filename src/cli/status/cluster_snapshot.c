@@ -589,6 +589,10 @@ static void build_headline(struct cluster_snapshot *snap, const struct health_ro
     snprintf(snap->headline, sizeof snap->headline, "%.*s", (int)text.len, (const char *)text.at);
     if (snap->summary_style == STYLE_PLAIN && strcmp(snap->headline, snap->summary) != 0)
         snap->summary_style = STYLE_WARNING;
+    if (headline_hides_advice(buf_bytes(&text), snap->summary, &rows[0])) {
+        snap->help[0] = 0;
+        snap->command.len = 0;
+    }
     buf_free(&text);
     free(servers);
 }

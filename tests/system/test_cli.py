@@ -494,7 +494,7 @@ def test_up_starts_is_used_stops_and_comes_back(up):
     with Conn(second.port + 1) as c:
         wait_until(lambda: c("GET", "greeting") == b"hello", 10)
         assert b"bank" in c("KEYSPACE", "LIST")
-        assert c("GET", "bank:alice") == b"hello"
+        assert c("GET", "bank:greeting") == b"hello"
     assert second.stop(signal.SIGTERM) == 0, second.text()
 
 

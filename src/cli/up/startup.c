@@ -10,31 +10,32 @@
 #include "libclient/retry.h"
 
 /* The example keyspaces, which cover every replication mode. If a server refuses to
- * create a keyspace, the summary omits that keyspace. */
+ * create a keyspace, the summary omits that keyspace. The summary's commands store a string in each
+ * key, so no example of the manual may use these keys for another type. */
 const struct example_keyspace example_keyspaces[N_EXAMPLE_KEYSPACES] = {
     {"default", "greeting", "raft: on a majority, linearizable", {NULL}, EXAMPLE_HOME},
     {"cache",
-     "cache:page",
+     "cache:greeting",
      "primary, ACK async: evicts above 256 MB",
      {"MODE", "primary", "ACK", "async", "MAXMEMORY", "256mb", "EVICT", "lru"},
      EXAMPLE_HOME},
     {"orders",
-     "orders:1",
+     "orders:greeting",
      "primary, ACK 1: on two servers' disks",
      {"MODE", "primary", "ACK", "1"},
      EXAMPLE_HOME},
     {"bank",
-     "bank:alice",
+     "bank:greeting",
      "raft: for data that must not be lost",
      {"MODE", "raft"},
      EXAMPLE_MAJORITY},
     {"config",
-     "config:flag",
+     "config:greeting",
      "paxos: on a majority, no leader",
      {"MODE", "paxos"},
      EXAMPLE_MAJORITY},
     {"cart",
-     "cart:42",
+     "cart:greeting",
      "multi: write on any server, merge later",
      {"MODE", "multi"},
      EXAMPLE_EVERYWHERE},

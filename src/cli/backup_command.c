@@ -7,6 +7,7 @@
 #include "backup/backup.h"
 #include "base/text.h"
 #include "cli/cli.h"
+#include "cli/connection.h"
 #include "host/os/clock.h"
 
 static const char help[] =
@@ -94,7 +95,9 @@ static int run_continuous_backup(const struct backup_options *opts)
 
 static int parse_backup_options(struct backup_options *opts, int n, const char *const *args)
 {
+    static struct connection connection;
     const struct cli_option options[] = {
+        CONNECTION_OPTIONS(&connection),
         {"--verify", .flag = &opts->verify},
         {"--keyspace", .values = &opts->keyspaces, .value_hint = "a name"},
         {"--no-users", .flag = &opts->without_users},
@@ -109,7 +112,7 @@ static int parse_backup_options(struct backup_options *opts, int n, const char *
         {"--list", .flag = &opts->list},
         {"--json", .flag = &opts->json}};
     const struct command_syntax grammar = {"backup", options, sizeof options / sizeof *options,
-                                           &opts->target};
+                                           NULL};
     struct arg_list words;
 
     const int exit_code = cli_parse_args(&grammar, n, args, &words);
@@ -131,7 +134,7 @@ static int parse_backup_options(struct backup_options *opts, int n, const char *
         return usage_error("backup: --no-compress cannot be used with --key-file or --follow");
     if (!opts->follow && opts->epoch != NULL) return usage_error("backup: --epoch needs --follow");
     opts->dir = words.items[0];
-    return 0;
+    return opts->list || opts->verify ? 0 : connection_load(&connection, &opts->target);
 }
 
 int command_backup(int n, const char *const *args)

@@ -2,15 +2,13 @@
 /* Dispatches to the commands, and implements the shared helpers declared in cli.h. */
 #include "cli/cli.h"
 
-#include <errno.h>
-#include <limits.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
+#include "cli/connection.h"
 #include "host/config/config_hint.h"
-#include "host/net/unix_socket.h"
 #include "libclient/hints.h"
 
 struct cli_command {
@@ -119,34 +117,6 @@ static int store_option_value(const struct command_syntax *syntax, const struct 
     return 0;
 }
 
-int parse_server_address(struct bytes text, struct endpoint *out)
-{
-    char path[PATH_MAX];
-    struct sockaddr_un at;
-    int dir_fd; /* Stays open until the process exits, because `at` may refer to it. */
-
-    if (memchr(text.at, '/', text.len) == NULL || memmem(text.at, text.len, "://", 3)) {
-        if (endpoint_parse(text, out)) return 0;
-        return usage_error("--server must be HOST:PORT, such as 127.0.0.1:6379, or a "
-                           "path with a slash, such as ./admin.sock");
-    }
-    snprintf(path, sizeof path, "%.*s", (int)text.len, (const char *)text.at);
-    if (!unix_socket_make_address(path, &at, &dir_fd))
-        return usage_error("--server %s: %s", path, strerror(errno));
-    *out = (struct endpoint){.port = 0};
-    memcpy(out->host, at.sun_path, sizeof at.sun_path);
-    return 0;
-}
-
-static int load_target(struct cli_target *t, const char *server, struct credential_options *options)
-{
-    if (server != NULL && parse_server_address(bytes_of_str(server), &t->server) != 0) return 2;
-    t->credentials = credentials_load(options, true);
-    if (t->credentials == NULL) return 2;
-    hints_set_options(server, options);
-    return 0;
-}
-
 enum { OPTIONS_MAX = 40 };
 
 static int add_positional_arg(const struct command_syntax *syntax, const struct cli_option *options,
@@ -167,10 +137,8 @@ static int add_positional_arg(const struct command_syntax *syntax, const struct 
 int cli_parse_args(const struct command_syntax *syntax, int n, const char *const *args,
                    struct arg_list *out)
 {
-    const char *server = NULL;
-    struct credential_options login_options = {.tls = false};
-    const struct cli_option shared[] = {{"--server", .value = &server, .value_hint = "HOST:PORT"},
-                                        CREDENTIAL_OPTIONS(&login_options)};
+    static struct connection connection;
+    const struct cli_option shared[] = {CONNECTION_OPTIONS(&connection)};
     const size_t n_shared = syntax->target != NULL ? sizeof shared / sizeof *shared : 0;
     const size_t n_options = syntax->n_options + n_shared;
     struct cli_option options[OPTIONS_MAX];
@@ -194,7 +162,7 @@ int cli_parse_args(const struct command_syntax *syntax, int n, const char *const
             *options[k].flag = true;
         if (rc != 0) return rc;
     }
-    return syntax->target == NULL ? 0 : load_target(syntax->target, server, &login_options);
+    return syntax->target == NULL ? 0 : connection_load(&connection, syntax->target);
 }
 
 static const struct subcommand *subcommand_by_name(const struct subcommand_table *table,
@@ -266,7 +234,11 @@ const struct subcommand *find_subcommand(const struct subcommand_table *table,
 
 bool cli_target_connect(const struct cli_target *t, struct resp_client *c)
 {
-    if (resp_client_open(c, &t->server, CALL_TIMEOUT_MS, t->credentials)) return true;
+    struct cli_target chosen = *t;
+
+    if (target_choose_server(&chosen, c) &&
+        resp_client_open(c, &chosen.server, CALL_TIMEOUT_MS, t->credentials))
+        return true;
     print_problem("%s%s", c->error, c->is_denied ? "" : ADVICE_NO_SERVER);
     resp_client_close(c);
     return false;

@@ -57,9 +57,6 @@ int command_bench(int n, const char *const *args);
 
 /* Returns the default target: 127.0.0.1:6379. */
 struct cli_target cli_target_default(void);
-/* Parses a value of --server: HOST:PORT, or the path of an admin socket if the value has
- * a slash. Returns 0, or an exit code after printing an error. */
-int parse_server_address(struct bytes text, struct endpoint *out);
 
 /* A command-line option. Exactly one of `flag`, `value` and `values` is non-NULL. */
 struct cli_option {
@@ -77,8 +74,7 @@ struct command_syntax {
     const char *command;
     const struct cli_option *options;
     size_t n_options;
-    /* Receives --server and the options of credentials.h. NULL if the command does not use these
-     * shared options. An entry of `options` overrides a shared option of the same name. */
+    /* Receives the options of connection.h. NULL if the command does not use these options. */
     struct cli_target *target;
 };
 
@@ -134,10 +130,13 @@ int report_unknown_flag(const char *command, const char *flag, const char *const
 
 /* ---- helpers for commands that connect to a server ---- */
 
+#define HELP_PROFILE                                                                               \
+    "  --profile FILE           file with the connection options, or none (default:\n"             \
+    "                           SENNIT_PROFILE, or else ~/.config/sennit/profile)\n"
 #define HELP_SERVER                                                                                \
     "  --server HOST:PORT       any server of the cluster (default 127.0.0.1:6379)\n"              \
     "  --server DATA/admin.sock a server on this machine, without a "                              \
-    "password\n" HELP_CREDENTIALS
+    "password\n" HELP_PROFILE HELP_CREDENTIALS
 #define HELP_COLOR                                                                                 \
     "  --color WHEN             auto, always or never (default auto: color on a\n"                 \
     "                           terminal, unless NO_COLOR is set or TERM is dumb)\n"

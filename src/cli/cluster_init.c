@@ -137,7 +137,10 @@ int cluster_init(const struct cli_target *target, const struct cluster_init_opti
                            "not '%s'",
                            options->timeout);
     state.link.target = *target;
-    state.link.servers[state.link.n_servers++] = target->server;
+    /* If no server replies yet, the polling loop waits for the first server or reports it. */
+    const bool has_server = target_choose_server(&state.link.target, &state.link.client);
+    state.link.servers[state.link.n_servers++] = has_server ? state.link.target.server
+                                                            : target->server;
     state.link.timeout_ms = REPLY_TIMEOUT_MS;
     const enum init_status status = poll_until_ready(&state, options, timeout_ns / NS_PER_MS);
     if (status == INIT_READY && state.is_new_cluster) wait_for_other_servers(&state);

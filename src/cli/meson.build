@@ -1,4 +1,5 @@
 cli_sources = files(
+    'address_list.c',
     'backup_command.c',
     'cert/cert_command.c',
     'cert/issue.c',
@@ -9,6 +10,7 @@ cli_sources = files(
     'cluster_wait.c',
     'config_command.c',
     'config_reload.c',
+    'connection.c',
     'export_command.c',
     'feed/cursor_file.c',
     'feed/feed_command.c',
@@ -21,6 +23,7 @@ cli_sources = files(
     'lock_command.c',
     'mirror_command.c',
     'probe.c',
+    'profile.c',
     'recover.c',
     'restore_command.c',
     'safe_stop.c',

@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the help and the options of `sennit mirror`. See mirror.h. */
 #include <stdio.h>
+#include <string.h>
 
 #include "base/text.h"
 #include "cli/cli.h"
+#include "cli/connection.h"
 #include "libclient/job_mode.h"
 #include "mirror/mirror.h"
 
@@ -37,8 +39,11 @@ static const char help[] =
     "  --timeout SECONDS        undo --switch if the last change has not arrived\n"
     "                           after this time (default 30); --compare waits as\n"
     "                           long for a target that does not advance\n"
+    "  --profile FILE           file with connection options, or none; applies only to\n"
+    "                           the cluster whose address it lists\n"
     "\n"
     "Connection to the source:\n"
+    "  --from-profile FILE      profile of the source, instead of --from\n"
     "  --from-user NAME         user to log in as\n"
     "  --from-password-file FILE\n"
     "                           file that contains the password for AUTH\n"
@@ -49,6 +54,7 @@ static const char help[] =
     "  --from-sni NAME          name to verify, instead of the host in the address\n"
     "\n"
     "Connection to the target:\n"
+    "  --to-profile FILE        profile of the target, instead of --to\n"
     "  --to-user NAME           user to log in as\n"
     "  --to-password-file FILE  file that contains the password for AUTH\n"
     "  --to-tls                 connect with TLS; implied by the next four options\n"
@@ -60,17 +66,10 @@ static const char help[] =
     "example: keep a standby cluster for disaster recovery\n"
     "  sennit mirror --from eu1:6379 --to dr1:6379 --all\n";
 
-/* The options for the source or the destination cluster as they were typed, and the credentials
- * that they name. */
-struct side_options {
-    const char *address;
-    struct credential_options login;
-    struct cli_credentials credentials;
-};
-
 /* clang-format off */
 #define SIDE_OPTIONS(prefix, o) \
-    {prefix, .value = &(o)->address, .value_hint = "HOST:PORT"}, \
+    {prefix, .value = &(o)->server, .value_hint = "HOST:PORT"}, \
+    {prefix "-profile", .value = &(o)->profile_flag, .value_hint = "a file, or none"}, \
     {prefix "-user", .value = &(o)->login.user, .value_hint = "a name"}, \
     {prefix "-password-file", .value = &(o)->login.password_file, .value_hint = "a file"}, \
     {prefix "-tls", .flag = &(o)->login.tls}, \
@@ -80,23 +79,34 @@ struct side_options {
     {prefix "-sni", .value = &(o)->login.sni, .value_hint = "a host name"}
 /* clang-format on */
 
-static bool load_side_options(struct side_options *side, struct cli_target *out)
+static bool is_side_given(const struct connection *side)
 {
-    out->credentials = &side->credentials;
-    return parse_server_address(bytes_of_str(side->address), &out->server) == 0 &&
-           credentials_load_into(&side->login, &side->credentials);
+    return side->server != NULL ||
+           (side->profile_flag != NULL && strcmp(side->profile_flag, PROFILE_NONE) != 0);
 }
 
-static int check_choice_of_keyspaces(const struct side_options sides[2],
+/* Loads the options of one cluster. `shared_profile` is the value of --profile, which applies only
+ * if that profile lists the cluster's address. */
+static int load_side(struct connection *side, const char *flag, const char *shared_profile,
+                     struct cli_target *out)
+{
+    const bool has_own_profile = side->profile_flag != NULL;
+
+    if (!has_own_profile) side->profile_flag = shared_profile;
+    if (connection_load_side(side, flag, out) != 0) return 2;
+    return has_own_profile ? connection_require_named_profile(side, flag) : 0;
+}
+
+static int check_choice_of_keyspaces(const struct connection sides[2],
                                      const struct mirror_options *o, bool is_all, bool promotes)
 {
     const struct arg_list *keyspaces = &o->keyspaces;
 
-    if (promotes && (sides[1].address == NULL || o->is_switchover || o->may_replace))
+    if (promotes && (!is_side_given(&sides[1]) || o->is_switchover || o->may_replace))
         return usage_error("mirror: --promote requires --to, and cannot be combined with --switch "
                            "or --replace");
     if (!promotes &&
-        (sides[0].address == NULL || sides[1].address == NULL || (keyspaces->n == 0 && !is_all)))
+        (!is_side_given(&sides[0]) || !is_side_given(&sides[1]) || (keyspaces->n == 0 && !is_all)))
         return usage_error("mirror: --from, --to and a keyspace are required, or --all instead of "
                            "the keyspace; see `sennit mirror --help`");
     if (o->compares && (promotes || o->is_switchover || o->may_replace || o->may_resnapshot))
@@ -115,15 +125,16 @@ static int check_choice_of_keyspaces(const struct side_options sides[2],
     return 0;
 }
 
-static int parse_mirror_options(int n, const char *const *args, struct side_options sides[2],
+static int parse_mirror_options(int n, const char *const *args, struct connection sides[2],
                                 struct mirror_options *o, bool *promotes)
 {
     bool is_all = false;
-    const char *timeout = NULL;
+    const char *timeout = NULL, *profile = NULL;
     int64_t seconds = 30;
     const struct cli_option options[] = {
         SIDE_OPTIONS("--from", &sides[0]),
         SIDE_OPTIONS("--to", &sides[1]),
+        {"--profile", .value = &profile, .value_hint = "a file, or none"},
         {"--all", .flag = &is_all},
         {"--promote", .flag = promotes},
         {"--compare", .flag = &o->compares},
@@ -146,15 +157,13 @@ static int parse_mirror_options(int n, const char *const *args, struct side_opti
         (!parse_i64(bytes_of_str(timeout), &seconds) || seconds < 1 || seconds > TIMEOUT_S_MAX))
         return usage_error("mirror: --timeout must be 1 to %d seconds", TIMEOUT_S_MAX);
     o->timeout_ms = (uint64_t)seconds * 1000;
-    return (*promotes || load_side_options(&sides[0], &o->from)) &&
-                   load_side_options(&sides[1], &o->to)
-               ? 0
-               : 2;
+    if (!*promotes && load_side(&sides[0], "--from", profile, &o->from) != 0) return 2;
+    return load_side(&sides[1], "--to", profile, &o->to);
 }
 
 int command_mirror(int n, const char *const *args)
 {
-    static struct side_options sides[2];
+    static struct connection sides[2];
     struct mirror_options options = {0};
     bool promotes = false;
 

@@ -5,7 +5,8 @@
  * without a TLS option, the probe tries plain text first, and switches to TLS if the server
  * asks for that. The probe then does not verify the certificate, just like the probes of
  * Kubernetes. It sends no secret, and an expired certificate must not make a supervisor
- * restart every server. For the same reason, it ignores the variables of credentials.h. */
+ * restart every server. For the same reason, it ignores the variables of credentials.h and
+ * the profile. */
 #include <errno.h>
 #include <openssl/ssl.h>
 #include <stdio.h>
@@ -29,7 +30,8 @@ static const char help[] =
     "  --http HOST:PORT  HTTP address of the server (default: SENNIT_HTTP, or else\n"
     "                    SENNIT_CLIENT with 2000 added to the port, or else\n"
     "                    127.0.0.1:8379)\n"
-    "\n" HELP_TLS "  --user NAME              accepted and ignored, as is --password-file\n"
+    "\n" HELP_TLS "  --user NAME              accepted and ignored, as are --password-file and\n"
+    "                           --profile\n"
     "\n"
     "example:\n"
     "  sennit probe live --http 127.0.0.1:8379\n";
@@ -132,10 +134,12 @@ static int run_probe(const struct endpoint *at, const struct cli_credentials *cr
 
 int command_probe(int n, const char *const *args)
 {
-    const char *http = NULL;
+    const char *http = NULL, *ignored_profile = NULL;
     struct credential_options tls_options = {.tls = false};
-    const struct cli_option options[] = {{"--http", .value = &http, .value_hint = "HOST:PORT"},
-                                         CREDENTIAL_OPTIONS(&tls_options)};
+    const struct cli_option options[] = {
+        {"--http", .value = &http, .value_hint = "HOST:PORT"},
+        {"--profile", .value = &ignored_profile, .value_hint = "a file"},
+        CREDENTIAL_OPTIONS(&tls_options)};
     const struct command_syntax syntax = {"probe", options, sizeof options / sizeof *options, NULL};
     struct endpoint address;
     struct arg_list words;

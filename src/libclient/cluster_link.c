@@ -14,6 +14,49 @@
 
 /* ---- connecting ---- */
 
+enum ping_result { PING_NO_REPLY, PING_LOADING, PING_READY };
+
+static enum ping_result ping_server(const struct endpoint *address,
+                                    const struct cli_credentials *credentials,
+                                    struct resp_client *c)
+{
+    enum { PING_TIMEOUT_MS = 3000 };
+    const struct resp_value *reply;
+    enum ping_result result = PING_NO_REPLY;
+    const bool is_open = resp_client_open(c, address, PING_TIMEOUT_MS, credentials);
+
+    c->strict_timeout = true;
+    if (is_open && resp_client_call(c, 1, (const char *const[]){"PING"}, &reply))
+        result = has_error_code(reply, "LOADING") ? PING_LOADING : PING_READY;
+    resp_client_close(c);
+    return result;
+}
+
+bool target_choose_server(struct cli_target *t, struct resp_client *c)
+{
+    const struct address_list *list = t->alternatives;
+    const struct endpoint first = t->server;
+    struct resp_client other;
+
+    if (list == NULL || list->n <= 1) return true;
+    enum ping_result best = ping_server(&first, t->credentials, c);
+    for (const struct endpoint *e = list->at; best != PING_READY && e < list->at + list->n; e++) {
+        if (e->port == first.port && strcmp(e->host, first.host) == 0) continue;
+        const enum ping_result result = ping_server(e, t->credentials, &other);
+        if (result > best) {
+            best = result;
+            t->server = *e;
+        }
+        /* A refused login explains more than a server that is down. */
+        if (other.is_denied && !c->is_denied) *c = other;
+    }
+    if (best != PING_NO_REPLY) return true;
+    const size_t len = strlen(c->error);
+    if (!c->is_denied)
+        snprintf(c->error + len, sizeof c->error - len, " (all %u addresses failed)", list->n);
+    return false;
+}
+
 static void close_connection(struct cluster_link *l)
 {
     if (l->is_open) resp_client_close(&l->client);
@@ -129,9 +172,14 @@ static bool discover_servers(struct cluster_link *l)
 
 bool link_open(struct cluster_link *l, const struct cli_target *target, unsigned timeout_ms)
 {
-    *l = (struct cluster_link){
-        .target = *target, .servers = {target->server}, .n_servers = 1, .timeout_ms = timeout_ms};
-    if (link_connect_by_index(l, 0)) return discover_servers(l);
+    *l = (struct cluster_link){.target = *target, .n_servers = 1, .timeout_ms = timeout_ms};
+    const bool has_server = target_choose_server(&l->target, &l->client);
+    l->servers[0] = l->target.server;
+    if (has_server && link_connect_by_index(l, 0)) return discover_servers(l);
+    if (!has_server) {
+        l->is_denied = l->client.is_denied;
+        snprintf(l->error, sizeof l->error, "%s", l->client.error);
+    }
     if (!l->is_denied) snprintf(l->error, sizeof l->error, "%s" ADVICE_NO_SERVER, l->client.error);
     return false;
 }

@@ -21,11 +21,22 @@ enum { CALL_TIMEOUT_MS = 15000 };
 
 #define ADVICE_NO_SERVER "; is a server running there? (use --server HOST:PORT for another address)"
 
+struct address_list {
+    uint32_t n;
+    struct endpoint at[LINK_SERVERS_MAX];
+};
+
 /* The server to connect to, from --server and the options of credentials.h. */
 struct cli_target {
     struct endpoint server;
     const struct cli_credentials *credentials; /* Set by cli_parse_args(). */
+    /* Addresses of the same cluster to try if `server` does not reply, or NULL. */
+    const struct address_list *alternatives;
 };
+
+/* If the target has several addresses, sets t->server to the first one whose server replies.
+ * Returns false if no server replies, and leaves the reason in the closed client *c. */
+MUST_USE bool target_choose_server(struct cli_target *t, struct resp_client *c);
 
 struct cluster_link {
     struct cli_target target;

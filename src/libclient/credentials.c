@@ -55,57 +55,98 @@ bool credentials_is_valid_sni(const char *name)
     return strlen(name) <= CONFIG_HOST_MAX && name[0] != '.';
 }
 
-static int load_tls(struct credential_options *o, struct cli_credentials *out)
+static int complete_tls(struct credential_options *o, const struct credential_options *profile)
 {
     const char *variable = credentials_imply_tls(o) ? NULL : getenv_trimmed("SENNIT_TLS");
-    /* A certificate and its key belong together, so they come from the same source. */
-    const bool has_pair = o->cert != NULL || o->key != NULL;
-    char why[1024];
 
     if (variable != NULL && bytes_equal_nocase(bytes_of_str(variable), "no")) return 0;
     if (variable != NULL && !bytes_equal_nocase(bytes_of_str(variable), "yes"))
         return usage_error("SENNIT_TLS must be yes or no");
     o->cacert = flag_or_env(o->cacert, "SENNIT_CACERT");
     o->sni = flag_or_env(o->sni, "SENNIT_SNI");
-    if (!has_pair) {
+    if (o->cacert == NULL) o->cacert = profile->cacert;
+    if (o->sni == NULL) o->sni = profile->sni;
+    /* A certificate and its key belong together, so they come from the same source. */
+    if (o->cert == NULL && o->key == NULL) {
         o->cert = getenv_trimmed("SENNIT_CERT");
         o->key = getenv_trimmed("SENNIT_KEY");
     }
-    o->tls = variable != NULL || credentials_imply_tls(o);
-    if (!o->tls) return 0;
+    if (o->cert == NULL && o->key == NULL) {
+        o->cert = profile->cert;
+        o->key = profile->key;
+    }
+    o->tls = variable != NULL || profile->tls || credentials_imply_tls(o);
     if (o->sni != NULL && !credentials_is_valid_sni(o->sni))
         return usage_error("--sni must be a host name of at most %d bytes", CONFIG_HOST_MAX);
+    return 0;
+}
+
+/* Reads the password that SENNIT_PASSWORD_FILE names. A failure is only a warning, so that the
+ * admin socket stays usable in a container whose password file is missing. */
+static const char *read_password_of_variable(struct cli_credentials *out)
+{
+    const char *file = getenv_trimmed("SENNIT_PASSWORD_FILE");
+    struct config_error why;
+
+    if (file == NULL || secret_load(file, &out->password, &why)) return file;
+    print_problem("ignoring SENNIT_PASSWORD_FILE: %s", why.text);
+    return NULL;
+}
+
+static void complete_login(struct credential_options *o, const struct credential_options *profile,
+                           struct cli_credentials *out)
+{
+    const char *profile_user = profile->user != NULL ? profile->user : "default";
+
+    out->is_login_from_env = o->user == NULL && o->password_file == NULL && profile->user == NULL &&
+                             profile->password_file == NULL;
+    o->user = flag_or_env(o->user, "SENNIT_USER");
+    if (o->user == NULL) o->user = profile->user;
+    if (o->password_file == NULL) o->password_file = read_password_of_variable(out);
+    /* The profile's password belongs to the profile's user. */
+    if (o->password_file == NULL && (o->user == NULL || strcmp(o->user, profile_user) == 0))
+        o->password_file = profile->password_file;
+}
+
+static const struct credential_options no_profile;
+
+bool credentials_complete(struct credential_options *options,
+                          const struct credential_options *profile, struct cli_credentials *out)
+{
+    if (profile == NULL) profile = &no_profile;
+    if (complete_tls(options, profile) != 0) return false;
+    complete_login(options, profile, out);
+    return true;
+}
+
+static int read_tls_files(const struct credential_options *o, struct cli_credentials *out)
+{
+    char why[1024];
+
+    if (!o->tls) return 0;
     out->sni = o->sni;
     out->tls = tls_client_context_new(o->cacert, o->cert, o->key, why, sizeof why);
     return out->tls != NULL ? 0 : usage_error("%s", why);
 }
 
-static int load_user_and_password(struct credential_options *o, struct cli_credentials *out)
+bool credentials_read_files(const struct credential_options *o, struct cli_credentials *out)
 {
-    const bool has_file_flag = o->password_file != NULL;
     struct config_error why;
 
-    out->is_login_from_env = o->user == NULL && !has_file_flag;
-    out->user = o->user = flag_or_env(o->user, "SENNIT_USER");
-    o->password_file = flag_or_env(o->password_file, "SENNIT_PASSWORD_FILE");
-    if (o->password_file == NULL || secret_load(o->password_file, &out->password, &why)) return 0;
-    if (has_file_flag) return usage_error("--password-file: %s", why.text);
-    /* Only warn, so that the admin socket stays usable in a container whose password file is
-     * missing. */
-    print_problem("ignoring SENNIT_PASSWORD_FILE: %s", why.text);
-    o->password_file = NULL;
-    return 0;
+    if (read_tls_files(o, out) != 0) return false;
+    out->user = o->user;
+    if (o->password_file == NULL || out->password.len > 0) return true;
+    if (secret_load(o->password_file, &out->password, &why)) return true;
+    usage_error("--password-file: %s", why.text);
+    return false;
 }
 
 const struct cli_credentials *credentials_load(struct credential_options *options, bool with_login)
 {
     static struct cli_credentials loaded;
 
-    if (load_tls(options, &loaded) != 0) return NULL;
-    return !with_login || load_user_and_password(options, &loaded) == 0 ? &loaded : NULL;
-}
-
-bool credentials_load_into(struct credential_options *options, struct cli_credentials *out)
-{
-    return load_tls(options, out) == 0 && load_user_and_password(options, out) == 0;
+    if (complete_tls(options, &no_profile) != 0) return NULL;
+    if (!with_login) return read_tls_files(options, &loaded) == 0 ? &loaded : NULL;
+    complete_login(options, &no_profile, &loaded);
+    return credentials_read_files(options, &loaded) ? &loaded : NULL;
 }

@@ -37,10 +37,14 @@ const char *getenv_trimmed(const char *name);
  * `with_login` is set. Returns the credentials, which stay valid until the process exits, or NULL
  * after printing a usage error. Call this function only once. */
 const struct cli_credentials *credentials_load(struct credential_options *options, bool with_login);
-/* Works like credentials_load() with `with_login`, for a command that connects to several clusters.
- * Returns false after printing a usage error. *out must start as all zeros. */
-MUST_USE bool credentials_load_into(struct credential_options *options,
-                                    struct cli_credentials *out);
+/* These two functions are the steps of credentials_load(), for a command that may have a profile.
+ * The options of `profile`, which may be NULL, apply where there is no flag and no variable. *out
+ * must start as all zeros. Both functions return false after printing a usage error. */
+MUST_USE bool credentials_complete(struct credential_options *options,
+                                   const struct credential_options *profile,
+                                   struct cli_credentials *out);
+MUST_USE bool credentials_read_files(const struct credential_options *options,
+                                     struct cli_credentials *out);
 
 #define HELP_TLS                                                                                   \
     "  --tls                    connect with TLS; the next four options imply --tls\n"             \

@@ -2,23 +2,42 @@
 /* Adds the options of the running command to suggested commands. See hints.h. */
 #include "libclient/hints.h"
 
+#include <stdarg.h>
+#include <stdatomic.h>
 #include <string.h>
 
 #include "context/shell_command.h"
 #include "host/os/memory.h"
 
-static const char *current_server;
-static struct credential_options current_options;
+static struct hint_options current;
+static char notes[2048];
+static atomic_bool has_printed_notes;
 
-void hints_set_options(const char *server, const struct credential_options *options)
+void hints_set_options(const struct hint_options *options)
 {
-    current_server = server;
-    current_options = *options;
+    current = *options;
 }
 
-static bool uses_tls_or_user(void)
+void hints_add_note(const char *format, ...)
 {
-    return current_options.tls || current_options.user != NULL;
+    const size_t len = strlen(notes);
+    char text[1000];
+    va_list args;
+
+    va_start(args, format);
+    vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    snprintf(notes + len, sizeof notes - len, "        %s\n", text);
+}
+
+void hints_print_notes(FILE *out)
+{
+    if (!atomic_exchange(&has_printed_notes, true)) fputs(notes, out);
+}
+
+static bool logs_in(void)
+{
+    return current.completed.user != NULL || current.completed.password_file != NULL;
 }
 
 static void append_shell_value(struct buf *out, const char *value, const char *placeholder)
@@ -48,6 +67,14 @@ void hints_append_options(struct buf *out, const struct credential_options *opti
         buf_putf(out, " --askpass");
 }
 
+/* Appends the options with which another sennit command connects like the running one. */
+static void append_sennit_options(struct buf *out, bool with_server)
+{
+    if (with_server) append_option(out, "--server", current.server);
+    append_option(out, "--profile", current.profile);
+    hints_append_options(out, &current.login, false);
+}
+
 /* ---- commands from a server ---- */
 
 /* Removes the first word and the space after it from *text, and returns the word with its
@@ -67,6 +94,12 @@ static struct bytes pop_shell_word(struct bytes *text)
     return word;
 }
 
+static void append_word(struct buf *out, struct bytes word)
+{
+    buf_put_u8(out, ' ');
+    buf_put(out, word.at, word.len);
+}
+
 static bool word_equals(struct bytes word, const char *text)
 {
     return bytes_equal(word, bytes_of_str(text));
@@ -74,16 +107,17 @@ static bool word_equals(struct bytes word, const char *text)
 
 /* Returns whether `word` is an option that the running command's options replace. If so,
  * removes the option's value from *rest. */
-static bool skip_replaced_option(struct bytes word, struct bytes *rest)
+static bool skip_replaced_option(struct bytes word, struct bytes *rest, bool replaces_all)
 {
-    const bool logs_in = current_options.user != NULL || current_options.password_file != NULL;
+    const bool replaces_tls = replaces_all || current.completed.tls;
+    const bool replaces_login = replaces_all || logs_in();
 
-    if ((current_options.tls && word_equals(word, "--tls")) ||
-        (logs_in && word_equals(word, "--askpass")))
+    if ((replaces_tls && word_equals(word, "--tls")) ||
+        (replaces_login && word_equals(word, "--askpass")))
         return true;
-    if ((current_options.tls && (word_equals(word, "--cacert") || word_equals(word, "--cert") ||
-                                 word_equals(word, "--key"))) ||
-        (logs_in && word_equals(word, "--password-file"))) {
+    if ((replaces_tls && (word_equals(word, "--cacert") || word_equals(word, "--cert") ||
+                          word_equals(word, "--key"))) ||
+        (replaces_login && word_equals(word, "--password-file"))) {
         pop_shell_word(rest);
         return true;
     }
@@ -97,8 +131,9 @@ struct bytes hints_adapt_command(struct bytes command)
     struct bytes rest = command;
     const struct bytes program = pop_shell_word(&rest);
     const bool is_redis_cli = word_equals(program, "redis-cli");
+    const bool replaces_address = !is_redis_cli && current.is_address_fixed;
 
-    if (!uses_tls_or_user() || (!is_redis_cli && !word_equals(program, "sennit"))) return command;
+    if (!is_redis_cli && !word_equals(program, "sennit")) return command;
     if (out.mem == NULL) {
         mem = memory_new_allocator(0);
         out = buf_new(&mem);
@@ -107,13 +142,22 @@ struct bytes hints_adapt_command(struct bytes command)
     buf_put(&out, program.at, program.len);
     /* Insert the current connection options after each server address, where admin/health/remedy.c
      * puts them too. */
-    for (bool is_address = false; rest.len > 0;) {
+    while (rest.len > 0) {
         const struct bytes word = pop_shell_word(&rest);
-        if (skip_replaced_option(word, &rest)) continue;
-        buf_put_u8(&out, ' ');
-        buf_put(&out, word.at, word.len);
-        if (is_address) hints_append_options(&out, &current_options, is_redis_cli);
-        is_address = word_equals(word, is_redis_cli ? "-p" : "--server");
+        if (skip_replaced_option(word, &rest, replaces_address)) continue;
+        if (!word_equals(word, is_redis_cli ? "-p" : "--server")) {
+            append_word(&out, word);
+            continue;
+        }
+        const struct bytes address = pop_shell_word(&rest);
+        if (!replaces_address) {
+            append_word(&out, word);
+            append_word(&out, address);
+        }
+        if (is_redis_cli)
+            hints_append_options(&out, &current.completed, true);
+        else
+            append_sennit_options(&out, replaces_address);
     }
     return buf_bytes(&out);
 }
@@ -137,9 +181,9 @@ static void append_missing_acl_rule(struct buf *out, const char *denial)
     snprintf(rule, sizeof rule, "+%.*s", (int)strcspn(command, "'"), command);
     buf_putf(out, "        use another --user, or grant the permission: ACL SETUSER ");
     append_shell_value(out,
-                       current_options.user != NULL   ? current_options.user
-                       : current_options.cert != NULL ? "USER"
-                                                      : "default",
+                       current.completed.user != NULL   ? current.completed.user
+                       : current.completed.cert != NULL ? "USER"
+                                                        : "default",
                        "USER");
     buf_put_u8(out, ' ');
     append_shell_value(out, rule, "+COMMAND");
@@ -148,7 +192,8 @@ static void append_missing_acl_rule(struct buf *out, const char *denial)
 
 static bool mentions_sennit_command(const char *text)
 {
-    static const char *const commands[] = {"sennit status", "sennit cluster ", "sennit keyspace "};
+    static const char *const commands[] = {"sennit status", "sennit cluster ", "sennit keyspace ",
+                                           "sennit export "};
 
     for (size_t i = 0; i < sizeof commands / sizeof *commands; i++)
         if (strstr(text, commands[i]) != NULL) return true;
@@ -159,15 +204,14 @@ void hints_print(FILE *out, const char *text)
 {
     const char *denial = strstr(text, "NOPERM ");
     struct mem mem = memory_new_allocator(0);
-    struct buf lines = buf_new(&mem);
+    struct buf lines = buf_new(&mem), options = buf_new(&mem);
 
     if (denial != NULL) append_missing_acl_rule(&lines, denial);
-    if (uses_tls_or_user() && mentions_sennit_command(text)) {
-        buf_putf(&lines, "        add to that command:");
-        if (strstr(text, "--server") == NULL) append_option(&lines, "--server", current_server);
-        hints_append_options(&lines, &current_options, false);
-        buf_put_u8(&lines, '\n');
-    }
+    if (mentions_sennit_command(text)) append_sennit_options(&options, !strstr(text, "--server"));
+    if (options.len > 0)
+        buf_putf(&lines, "        add to that command:%.*s\n", (int)options.len,
+                 (const char *)options.at);
     if (lines.len > 0) fwrite(lines.at, 1, lines.len, out);
     buf_free(&lines);
+    buf_free(&options);
 }

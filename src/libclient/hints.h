@@ -1,10 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Makes the commands that sennit suggests work with TLS and users.
+/* Makes the commands that sennit suggests reach the same cluster, with the same login.
  *
  * A server that suggests a command knows only its own files, and advice in a sentence
  * names a command without any options. The options of the running command are known to
- * work from this machine, so the suggestions get those options. Without TLS and without a
- * user, nothing is changed. */
+ * work from this machine, so the suggestions get those options. */
 #pragma once
 
 #include <stdio.h>
@@ -12,9 +11,22 @@
 #include "base/buf.h"
 #include "libclient/credentials.h"
 
-/* Records how the running command connects. `server` is the value of --server, or NULL.
- * The strings must stay valid until the process exits. */
-void hints_set_options(const char *server, const struct credential_options *options);
+/* How the running command connects. The strings must stay valid until the process exits. */
+struct hint_options {
+    const char *server, *profile;    /* The values of --server and --profile, or NULL. */
+    struct credential_options login; /* The other options that a sennit command needs. */
+    /* The options that redis-cli needs, which include those of the profile. */
+    struct credential_options completed;
+    /* The login works only at this command's address, which is in a profile or an admin socket. */
+    bool is_address_fixed;
+};
+
+void hints_set_options(const struct hint_options *options);
+/* Adds a line to print once, with the first error or question. A note says which profile applies.
+ */
+PRINTF_LIKE(1, 2) void hints_add_note(const char *format, ...);
+/* Prints the notes, unless they have been printed already. */
+void hints_print_notes(FILE *out);
 /* Appends `options` as shell words, each after a space. */
 void hints_append_options(struct buf *out, const struct credential_options *options,
                           bool for_redis_cli);

@@ -43,6 +43,7 @@ int print_problem(const char *format, ...)
     check(len >= 0);
     fprintf(stderr, "sennit: %s\n", text);
     hints_print(stderr, text);
+    hints_print_notes(stderr);
     free(text);
     return 1;
 }
@@ -79,6 +80,7 @@ bool confirm_action(bool yes, const char *format, ...)
     va_list args;
 
     if (yes || isatty(STDIN_FILENO) == 0 || isatty(STDERR_FILENO) == 0) return true;
+    hints_print_notes(stderr);
     va_start(args, format);
     vfprintf(stderr, format, args);
     va_end(args);

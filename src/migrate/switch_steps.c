@@ -21,7 +21,7 @@ static bool check_apply_result(const struct switch_master *m, enum apply_result 
 
 static bool open_master(struct switch_session *s, const struct source_master *found)
 {
-    const struct cli_target target = {found->address, s->options->source.credentials};
+    const struct cli_target target = {found->address, s->options->source.credentials, NULL};
     struct switch_master *m = &s->masters[s->n_masters++];
 
     if (!source_open(&m->source, &target) ||

@@ -26,6 +26,8 @@ from wire import Conn, Error, table, text
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 SENNIT = os.path.abspath(os.environ.get("SENNIT", os.path.join(ROOT, "build", "sennit")))
+# No test may use the connection profile of the person who runs the tests.
+os.environ["SENNIT_PROFILE"] = "none"
 # All servers inherit this variable, so SENNIT_IO_THREADS=4 runs any test with four threads.
 IO_THREADS = int(os.environ.get("SENNIT_IO_THREADS", "1"))
 IO_THREAD_FILES = 10 * (IO_THREADS - 1)  # The descriptors that a server reserves for its threads.

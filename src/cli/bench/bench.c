@@ -85,7 +85,7 @@ static int check_and_resolve_server(const struct endpoint *server,
                                     struct bench_server *out)
 {
     static const char *const ping[] = {"PING"};
-    const struct cli_target target = {*server, credentials};
+    const struct cli_target target = {*server, credentials, NULL};
     const struct resp_value *reply;
     struct resp_client client;
     int code = 0;
@@ -138,7 +138,7 @@ static int prepare_benchmark(struct bench *b)
 static int fetch_keyspace_policy(const struct bench_options *p, struct keyspace_measurement *m)
 {
     const char *const args[] = {"KEYSPACE", "INFO", m->keyspace != NULL ? m->keyspace : "default"};
-    const struct cli_target target = {p->servers[0], p->credentials};
+    const struct cli_target target = {p->servers[0], p->credentials, NULL};
     const struct resp_value *reply;
     struct resp_client client;
     int code = 0;

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/text.h"
+#include "cli/address_list.h"
 
 const char bench_help[] =
     "usage: sennit bench [options]\n"
@@ -41,6 +42,7 @@ const char bench_help[] =
     /* clang-format off */
     HELP_COLOR
     "  --server HOST:PORT,...   servers to spread the connections over (127.0.0.1:6379)\n"
+    HELP_PROFILE
     HELP_CREDENTIALS
     /* clang-format on */
     "\n"
@@ -142,9 +144,10 @@ static int for_each_list_item(struct bench_options *p, const struct arg_list *li
 
 static int add_server_option(struct bench_options *p, struct bytes word)
 {
-    if (p->n_servers == BENCH_SERVERS_MAX)
+    if (p->connection.addresses.n == BENCH_SERVERS_MAX)
         return usage_error("bench: at most %d servers", BENCH_SERVERS_MAX);
-    return parse_server_address(word, &p->servers[p->n_servers++]);
+    const char *problem = address_list_add(&p->connection.addresses, word);
+    return problem == NULL ? 0 : usage_error("--server %s", problem);
 }
 
 static int add_keyspace_option(struct bench_options *p, struct bytes word)
@@ -220,6 +223,26 @@ static int check_option_combinations(struct bench_options *p, const struct raw_o
     return 0;
 }
 
+/* Fills p->servers. The connections are spread over the addresses of --server. The addresses of a
+ * profile are alternatives, so the benchmark uses the first one that replies. */
+static int load_servers(struct bench_options *p, const struct raw_options *raw)
+{
+    const struct address_list *addresses = &p->connection.addresses;
+    const uint32_t n_given = addresses->n;
+    struct cli_target target;
+    struct resp_client client;
+
+    if (n_given > 0) p->connection.server = raw->servers.items[0];
+    if (connection_load(&p->connection, &target) != 0) return 2;
+    p->credentials = target.credentials;
+    if (n_given == 0 && !target_choose_server(&target, &client))
+        return print_problem("%s", client.error);
+    p->servers[p->n_servers++] = target.server;
+    for (; p->n_servers < n_given; p->n_servers++)
+        p->servers[p->n_servers] = addresses->at[p->n_servers];
+    return 0;
+}
+
 int bench_options_parse(struct bench_options *p, int n, const char *const *args)
 {
     struct raw_options raw = {.mix = NULL};
@@ -243,10 +266,9 @@ int bench_options_parse(struct bench_options *p, int n, const char *const *args)
         {"--histogram", .flag = &p->histogram},
         {"--json", .flag = &p->json},
         {"--color", .value = &raw.color, .value_hint = "auto, always or never"},
-        {"--server", .values = &raw.servers, .value_hint = "HOST:PORT"}};
-    struct cli_target target = cli_target_default();
-    const struct command_syntax syntax = {"bench", options, sizeof options / sizeof *options,
-                                          &target};
+        {"--server", .values = &raw.servers, .value_hint = "HOST:PORT"},
+        CONNECTION_OPTIONS(&p->connection)};
+    const struct command_syntax syntax = {"bench", options, sizeof options / sizeof *options, NULL};
     struct arg_list words;
 
     *p = (struct bench_options){.threads = 1,
@@ -265,7 +287,5 @@ int bench_options_parse(struct bench_options *p, int n, const char *const *args)
     if (rc == 0) rc = for_each_list_item(p, &raw.keyspaces, add_keyspace_option);
     if (rc == 0) rc = for_each_list_item(p, &raw.servers, add_server_option);
     if (rc == 0) rc = parse_color_option("bench", raw.color, &p->coloured);
-    if (p->n_servers == 0) p->servers[p->n_servers++] = target.server;
-    p->credentials = target.credentials;
-    return rc;
+    return rc == 0 ? load_servers(p, &raw) : rc;
 }

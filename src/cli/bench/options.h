@@ -4,10 +4,12 @@
 
 #include "cli/bench/requests.h"
 #include "cli/cli.h"
+#include "cli/connection.h"
 
 enum { BENCH_SERVERS_MAX = 64, BENCH_KEYSPACES_MAX = 64, BENCH_CLIENTS_MAX = 10000 };
 
 struct bench_options {
+    struct connection connection;
     struct endpoint servers[BENCH_SERVERS_MAX];
     uint32_t n_servers;
     const struct cli_credentials *credentials;
@@ -23,6 +25,6 @@ struct bench_options {
     bool open_loop, fill, histogram, json, coloured;
 };
 
-/* Parses the command line into *p. Returns 0, or 2 after printing a usage error. */
+/* Parses the command line into *p. Returns 0, or an exit code after printing an error. */
 int bench_options_parse(struct bench_options *p, int n, const char *const *args);
 extern const char bench_help[];

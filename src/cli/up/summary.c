@@ -14,6 +14,7 @@
 static const char *format_connection_options(const struct local_cluster *up, bool for_redis_cli,
                                              struct buf *storage)
 {
+    if (up->has_profile && !for_redis_cli) buf_putf(storage, " --profile none");
     hints_append_options(storage, &up->credential_options, for_redis_cli);
     buf_put_u8(storage, 0);
     return (const char *)storage->at;
@@ -200,6 +201,9 @@ void up_print_summary(const struct local_cluster *up,
         printf("  Test a failover: kill a server, then connect to another port:\n    "
                "kill -9 %ld\n",
                (long)up->servers[0].pid);
+    if (up->has_profile)
+        printf("  The profile %s is not used here. Give sennit commands the options above.\n",
+               up->profile_path);
     printf("  Ctrl-C stops the cluster. Restart with the same --dir to keep the data.\n");
     fflush(stdout);
     buf_free(&for_sennit);

@@ -20,6 +20,7 @@
 #include <unistd.h>
 
 #include "base/text.h"
+#include "cli/profile.h"
 
 static const char help[] =
     "usage: sennit up [--nodes N] [--dir DIR] [--port P] [--http P|off] [--tls]\n"
@@ -265,6 +266,8 @@ int command_up(int n, const char *const *args)
     block_awaited_signals(&up);
     if (!prepare_dir_and_ports(&up, nodes > 0 || up.n_regions == 0 ? up.n_servers : UP_NODES_MAX))
         return 1;
+    up.has_profile = profile_locate(NULL, up.profile_path);
+    if (up.has_profile) profile_mark_local_cluster(up.profile_path, up.port);
     up.credentials = credentials_load(&up.credential_options, true);
     return up.credentials != NULL ? run_local_cluster(&up) : 2;
 }

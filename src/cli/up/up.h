@@ -53,6 +53,9 @@ struct local_cluster {
     uint64_t rtt_ns; /* The round trip between regions. 0 if there is no delay proxy. */
     char dir[UP_PATH_MAX];
     char program[PATH_MAX];
+    /* The user's connection profile, which is for another cluster. */
+    bool has_profile;
+    char profile_path[PATH_MAX];
     /* How this process and the printed commands connect to the servers. */
     struct credential_options credential_options;
     const struct cli_credentials *credentials;

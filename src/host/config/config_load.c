@@ -17,9 +17,7 @@
  * in UTF-16 and with a line ending. */
 enum { SECRET_FILE_MAX = 2 * CONFIG_SECRET_MAX + 16 };
 
-/* Reads an entire file of at most `capacity` bytes. Returns false and sets errno on failure, which
- * is EFBIG for a longer file. */
-static bool read_entire_file(const char *path, uint8_t *into, size_t capacity, size_t *len)
+bool config_read_file(const char *path, uint8_t *into, size_t capacity, size_t *len)
 {
     FILE *f = fopen(path, "rbe");
     if (f == NULL) return false;
@@ -39,7 +37,7 @@ const char *config_read_text_file(const char *path, struct buf *out)
     size_t len = 0;
 
     exit_unless_allocated(raw);
-    const char *problem = read_entire_file(path, raw, CONFIG_FILE_MAX, &len) ? NULL
+    const char *problem = config_read_file(path, raw, CONFIG_FILE_MAX, &len) ? NULL
                                                                              : strerror(errno);
     if (problem == NULL) {
         buf_reserve(out, TEXT_DECODED_BYTES_MAX(len));
@@ -59,7 +57,7 @@ static bool load_config_file(struct config *c, struct config_problems *problems)
 
     exit_unless_allocated(raw);
     exit_unless_allocated(text);
-    const char *problem = read_entire_file(c->config_file, raw, CONFIG_FILE_MAX, &len)
+    const char *problem = config_read_file(c->config_file, raw, CONFIG_FILE_MAX, &len)
                               ? text_file_decode((struct bytes){raw, len}, text, &len)
                               : strerror(errno);
     config_format_location(c, SETTING_CONFIG, location);
@@ -169,7 +167,7 @@ bool secret_load(const char *path, struct secret *out, struct config_error *why)
     uint8_t raw[SECRET_FILE_MAX], text[TEXT_DECODED_BYTES_MAX(SECRET_FILE_MAX)];
     size_t len = 0;
 
-    if (!read_entire_file(path, raw, sizeof raw, &len))
+    if (!config_read_file(path, raw, sizeof raw, &len))
         return config_error_set(why, "cannot read %.800s: %s", path, strerror(errno));
     const struct bytes line = secret_first_line((struct bytes){raw, len}, text);
     if (line.len == 0 || line.len > CONFIG_SECRET_MAX)

@@ -28,6 +28,9 @@ MUST_USE bool config_load_changes(struct config *c, const bool may_change[SETTIN
 /* Appends a text file of at most CONFIG_FILE_MAX bytes to `out`, as UTF-8. Returns NULL, or the
  * reason for a failure. */
 MUST_USE const char *config_read_text_file(const char *path, struct buf *out);
+/* Reads an entire file of at most `capacity` bytes. Returns false and sets errno on failure, which
+ * is EFBIG for a longer file. */
+MUST_USE bool config_read_file(const char *path, uint8_t *into, size_t capacity, size_t *len);
 /* Reads a password or cluster secret, which is the whole first line of a file, including
  * any spaces and quotes. On failure, returns false and writes an error message to
  * `why`. */

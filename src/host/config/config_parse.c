@@ -194,7 +194,7 @@ static bool is_tool_variable(struct bytes name)
 {
     static const char *const names[] = {
         "FUZZ_SECONDS", "JOBS", "LEVEL_3", "LONG",   "OLD",  "REDIS", "SIM_ABORT", "VERSION",
-        "WAIT_SERVER",  "USER", "TLS",     "CACERT", "CERT", "KEY",   "SNI"};
+        "WAIT_SERVER",  "USER", "TLS",     "CACERT", "CERT", "KEY",   "SNI",       "PROFILE"};
 
     for (size_t i = 0; i < sizeof names / sizeof names[0]; i++)
         if (bytes_equal(name, bytes_of_str(names[i]))) return true;

@@ -74,8 +74,10 @@ void admin_server_list_command(struct server *s, struct reply *r)
         const struct assigned_shards h = count_assigned_shards(s, server->id);
         const uint32_t remaining = server->state == SERVER_ACTIVE ? 0 : held;
         char problem[CLOCK_PROBLEM_TEXT_MAX];
+        struct tls_failure_text tls;
+        const bool is_tls = tls_failure_between(s, s->identity.server, server->id, &tls);
 
-        reply_map(r, 18);
+        reply_map(r, 18u + is_tls);
         reply_map_field_int(r, "id", server->id.v);
         reply_text_field(r, "name", &server->name);
         reply_bulk_str(r, "state");
@@ -106,5 +108,6 @@ void admin_server_list_command(struct server *s, struct reply *r)
         reply_map_field_str(r, "problem", problem);
         reply_map_field_int(r, "shards-remaining", remaining);
         reply_text_field(r, "region", &server->region);
+        if (is_tls) reply_map_field_str(r, "tls-error", tls.cause);
     }
 }

@@ -15,7 +15,6 @@ enum { REPORT_EXPIRES_MS = 3000, ENTRY_BYTES = 5 };
 
 static void explain_authority(const char *verifier, const char *owner, struct tls_failure_text *out)
 {
-    out->name = "certificate authority mismatch";
     snprintf(out->cause, sizeof out->cause,
              "%s does not trust the authority that issued the TLS certificate of %s", verifier,
              owner);
@@ -27,7 +26,6 @@ static void explain_authority(const char *verifier, const char *owner, struct tl
 
 static void explain_dates(const char *verifier, const char *owner, struct tls_failure_text *out)
 {
-    out->name = "expired certificate";
     snprintf(out->cause, sizeof out->cause,
              "%s refuses the TLS certificate of %s as expired or not valid yet", verifier, owner);
     snprintf(out->advice, sizeof out->advice,
@@ -36,7 +34,6 @@ static void explain_dates(const char *verifier, const char *owner, struct tls_fa
 
 static void explain_invalid(const char *verifier, const char *owner, struct tls_failure_text *out)
 {
-    out->name = "invalid certificate";
     snprintf(out->cause, sizeof out->cause, "%s refuses the TLS certificate of %s", verifier,
              owner);
     snprintf(out->advice, sizeof out->advice,
@@ -47,7 +44,6 @@ static void explain_invalid(const char *verifier, const char *owner, struct tls_
 
 static void explain_plain_text(const char *dialer, const char *other, struct tls_failure_text *out)
 {
-    out->name = "TLS is off on one side";
     snprintf(out->cause, sizeof out->cause, "%s requires TLS, but %s does not use TLS", dialer,
              other);
     snprintf(out->advice, sizeof out->advice,
@@ -56,7 +52,6 @@ static void explain_plain_text(const char *dialer, const char *other, struct tls
 
 static void explain_protocol(const char *dialer, const char *other, struct tls_failure_text *out)
 {
-    out->name = "TLS handshake failure";
     snprintf(out->cause, sizeof out->cause, "the TLS handshake between %s and %s fails", dialer,
              other);
     snprintf(out->advice, sizeof out->advice,
@@ -155,11 +150,4 @@ bool tls_failure_between(const struct server *s, struct server_id a, struct serv
 {
     return explain_failure(s, a, b, failure_for_direction(s, a, b), out) ||
            explain_failure(s, b, a, failure_for_direction(s, b, a), out);
-}
-
-const char *tls_failure_name(const struct server *s, struct server_id id)
-{
-    struct tls_failure_text text;
-
-    return tls_failure_between(s, s->identity.server, id, &text) ? text.name : NULL;
 }

@@ -12,7 +12,6 @@
 enum { TLS_FAILURE_TEXT_MAX = 400 };
 
 struct tls_failure_text {
-    const char *name; /* A short constant text, such as "certificate authority mismatch". */
     char cause[TLS_FAILURE_TEXT_MAX]; /* Such as "s1 does not trust the authority of ...". */
     char advice[TLS_FAILURE_TEXT_MAX];
 };
@@ -21,8 +20,6 @@ struct tls_failure_text {
  * `*out` if so. */
 bool tls_failure_between(const struct server *s, struct server_id a, struct server_id b,
                          struct tls_failure_text *out);
-/* Returns the name of the TLS failure between this server and server `id`, or NULL. */
-const char *tls_failure_name(const struct server *s, struct server_id id);
 /* Records and logs how a direct connection that this server opened to `p` has ended. */
 void tls_failure_record(struct server *s, struct peer *p, enum peer_tls_failure failure);
 /* Appends the body of a TLS_FAILURES message, which lists this server's failures. */

@@ -3,6 +3,7 @@
 #include "route/outage.h"
 
 #include "base/mutation.h"
+#include "peer/tls_failure.h"
 #include "route/route.h"
 
 #define SEE_TROUBLESHOOTING "see docs/operations/troubleshooting.md"
@@ -227,9 +228,14 @@ static bool log_server_reachability(struct server *s)
             continue;
         /* A member without an address was replaced, and cannot be started again. */
         if (!is_reachable && server->peer_address.len == 0) continue;
+        struct tls_failure_text tls;
         if (is_reachable)
             notice_log_state_end(s, NOTICE_SERVER_UNREACHABLE, server->id.v,
                                  "server '%s' is reachable again", server->name.at);
+        else if (tls_failure_between(s, s->identity.server, server->id, &tls))
+            notice_log_state(s, NOTICE_SERVER_UNREACHABLE, server->id.v, LOG_WARNING,
+                             "server '%s' at %s is unreachable: %s", server->name.at,
+                             server->peer_address.at, tls.cause);
         else
             notice_log_state(s, NOTICE_SERVER_UNREACHABLE, server->id.v, LOG_WARNING,
                              "server '%s' at %s is unreachable: start it, or " SEE_TROUBLESHOOTING,

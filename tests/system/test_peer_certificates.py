@@ -254,3 +254,48 @@ def test_a_running_cluster_changes_from_one_certificate_to_two(make_cluster, tmp
     result = run("cluster", "wait", "--server", f"127.0.0.1:{cluster[0].port}",
                  *cluster[0].tls_cli_flags)
     assert result.returncode == 0, result.stderr
+
+
+def wait_for_authority_mismatch(server):
+    """Waits until `sennit status` and the dashboard's headline blame only the authority."""
+    def reports():
+        health = json.loads(server.http_get("/api/status").text)["health"]
+        texts = [health["headline"], health["help"] or "", status(server)]
+        return texts if all(re.search("not trust|add the auth", text) for text in texts) else None
+
+    for text in wait_until(reports, 30, f"{server.name} names the authority"):
+        assert not re.search("network|partitioned|restart s", text), text
+
+
+def test_an_authority_mismatch_is_not_reported_as_a_network_fault(make_cluster, ca, tmp_path):
+    cluster = make_cluster(3, http=True, args=peer_flags(ca.issue("peer")))
+    s1, s2, s3 = cluster.servers
+    new = Authority(tmp_path / "new", "new")
+    flags = peer_flags(new.issue("peer"))
+    assert config_set(s3, flags) == "OK"
+
+    # The open connections between s1 and s3 still work, so s1 relays between s2 and s3.
+    s2.kill9()
+    s2.start()
+    wait_for_authority_mismatch(s1)
+    for server, other in ((s2, s3), (s3, s2)):
+        line = f"cannot connect to server '{other.name}': {server.name} does not trust the auth"
+        wait_until(lambda: line in server.log_text())
+
+    s3.kill9()
+    s3.args = flags
+    s3.start()
+    wait_for_authority_mismatch(s3)
+    wait_for_authority_mismatch(s1)
+
+    s3.kill9()
+    wait_until(lambda: "not trust" not in status(s1), 30, "a stopped server has no TLS failure")
+    s3.start()
+    both = ca.pem + new.pem
+    replace(ca.cert, both)
+    replace(new.cert, both)
+    wait_until(lambda: s3.ask("PING"))
+    for server in cluster.servers:
+        os.kill(server.pid, signal.SIGHUP)
+    cluster.wait_ready()
+    wait_until(lambda: "not trust" not in status(s1))

@@ -17,6 +17,7 @@
 #include "base/hash.h"
 #include "meta/record.h"
 #include "peer/links.h"
+#include "peer/tls_failure.h"
 
 enum { NAMES_SHOWN = 3, NAMES_TEXT_MAX = (NAMES_SHOWN + 1) * (META_NAME_MAX + 2) };
 
@@ -703,6 +704,53 @@ static void name_cause(const struct shard_view *view, const struct broken_link *
         snprintf(row->cause, sizeof row->cause, HEALTH_CAUSE_UNREACHABLE);
 }
 
+/* Looks for a TLS failure between this server and the shard's unreachable servers. Returns whether
+ * there is one, and sets `*is_only_cause` to whether TLS fails with all of those servers. */
+static bool find_tls_failure(const struct shard_view *view, struct tls_failure_text *out,
+                             bool *is_only_cause)
+{
+    const struct server *s = view->server;
+    bool found = false;
+
+    *is_only_cause = true;
+    for (uint32_t i = 0; i < view->gather->n_parts; i++) {
+        const struct gather_part *part = &view->gather->parts[i];
+        if (part->state == PART_RECEIVED ||
+            (view->keyspace != NULL && !meta_shard_has_member(view->shard, part->server)))
+            continue;
+        if (tls_failure_between(s, s->identity.server, part->server, out))
+            found = true;
+        else
+            *is_only_cause = false;
+    }
+    return found;
+}
+
+/* Replaces the explanation of a broken link or of unreachable servers if TLS is the cause. Neither
+ * a restart nor a repair of the network would help then. */
+static void explain_tls_failure(const struct shard_view *view, const struct broken_link *link,
+                                struct health *h)
+{
+    struct tls_failure_text tls;
+    bool is_only_cause = true;
+
+    if (strcmp(h->row.cause, HEALTH_CAUSE_UNREACHABLE) == 0) {
+        if (!find_tls_failure(view, &tls, &is_only_cause)) return;
+    } else if (link->relay.v == 0 || !h->row.writable ||
+               !tls_failure_between(view->server, link->x, link->y, &tls)) {
+        return;
+    }
+    if (!is_only_cause) {
+        const size_t len = strlen(h->reason);
+        snprintf(h->reason + len, sizeof h->reason - len, "%s%s", len > 0 ? "; " : "", tls.cause);
+        return;
+    }
+    snprintf(h->row.cause, sizeof h->row.cause, "%.*s", HEALTH_CAUSE_MAX - 1, tls.cause);
+    format_health_text(h->reason, "%s", tls.cause);
+    format_health_text(h->advice, "%s", tls.advice);
+    h->remedy.kind = REMEDY_NONE;
+}
+
 /* Completes h->row from the keyspace and the texts. */
 static void complete_health_row(struct health *h)
 {
@@ -740,6 +788,7 @@ struct health health_of_shard(struct server *s, const struct gather *g,
         explain_no_redundancy(&view, &h);
         explain_single_copy(&view, &h);
     }
+    explain_tls_failure(&view, &weakest, &h);
     complete_health_row(&h);
     return h;
 }

@@ -264,8 +264,13 @@ static void add_server_problems(struct cluster_snapshot *snap, const struct snap
                        problem = row_get_text(s->row, "trouble");
     const unsigned long long discarded = server_info_number(s, "rollback_entries"),
                              files = server_info_number(s, "rollback_files");
+    const struct bytes tls_error = row_get_text(s->row, "tls-error");
 
-    if (!s->connected && s->info.reply != NULL)
+    if (!s->connected && tls_error.len > 0)
+        cluster_snapshot_add_problem(snap, STYLE_ERROR, "%.*s is disconnected: %.*s",
+                                     (int)s->name.len, (const char *)s->name.at, (int)tls_error.len,
+                                     (const char *)tls_error.at);
+    else if (!s->connected && s->info.reply != NULL)
         cluster_snapshot_add_problem(
             snap, STYLE_ERROR,
             "%.*s is partitioned: it replies to clients at %.*s, but the other servers "

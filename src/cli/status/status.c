@@ -96,6 +96,7 @@ static struct bytes format_counter_rate(const struct cluster_snapshot *snap,
 static struct bytes server_state_text(const struct snapshot_server *s)
 {
     if (s->connected) return row_get_text(s->row, "state");
+    if (row_get_text(s->row, "tls-error").len > 0) return BYTES_OF("tls-error");
     return s->info.reply != NULL ? BYTES_OF("partitioned") : BYTES_OF("unreachable");
 }
 

@@ -40,4 +40,4 @@ install_data('monitoring/sennit.rules.yml', 'monitoring/grafana-dashboard.json',
     install_dir: sharedir,
 )
 install_subdir('../docs', strip_directory: true, install_dir: docdir)
-install_data('../CHANGELOG.md', '../SECURITY.md', install_dir: docdir)
+install_data('../CHANGELOG.md', '../NOTICE', '../SECURITY.md', install_dir: docdir)

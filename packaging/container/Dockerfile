@@ -20,6 +20,7 @@ RUN apt-get update \
         --shell /usr/sbin/nologin sennit \
     && install -d -o sennit -g sennit -m 0700 /data
 COPY --from=build /usr/local/bin/sennit /usr/local/bin/
+COPY LICENSE NOTICE /usr/local/share/doc/sennit/
 
 # The user is a number, so that Kubernetes can verify that it is not root.
 USER 10001:10001

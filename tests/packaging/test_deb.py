@@ -95,7 +95,7 @@ def test_install_run_upgrade_and_purge(boot, deb, work):
     assert m.sh("systemd-analyze verify sennit.service sennit@b.service") == ""
     m.sh("cd /usr/share; ls sennit/sennit.rules.yml sennit/grafana-dashboard.json "
          "bash-completion/completions/sennit zsh/vendor-completions/_sennit "
-         "fish/vendor_completions.d/sennit.fish doc/sennit/operations/runbook.md")
+         "fish/vendor_completions.d/sennit.fish doc/sennit/operations/runbook.md doc/sennit/NOTICE")
 
     # The sandbox leaves the server everything that it uses.
     run_block(m.sh, "install.md", "enable --now")
@@ -141,6 +141,32 @@ def test_install_run_upgrade_and_purge(boot, deb, work):
     m.sh("echo 'memory = much' >>/etc/sennit/sennit.conf")
     assert not succeeds(m.sh, "systemctl restart sennit")
     assert (m.show("sennit", "SubState"), m.show("sennit", "ExecMainStatus")) == ("failed", "2")
+
+
+@each_suite
+def test_a_refused_reload_fails_and_logrotate_rotates_the_audit_logs(boot):
+    m, = boot("db1")
+    install(m)
+    m.sh("logrotate --force /etc/logrotate.d/sennit")  # No server runs, and no log exists.
+    m.sh("cd /etc/sennit; echo 'audit-file = /var/log/sennit/audit.log' >>sennit.conf; "
+         r"printf 'client = 127.0.0.1:6380\naudit-file = /var/log/sennit-b/audit.log\n' >b.conf; "
+         "systemctl start sennit sennit@b; systemctl reload sennit sennit@b")
+    pid = m.show("sennit", "MainPID")
+
+    m.sh("echo 'memory = much' >>/etc/sennit/sennit.conf")
+    assert not succeeds(m.sh, "systemctl reload sennit")
+    eventually(m.sh, "systemctl status --full sennit | grep 'ERR cannot reload.*memory'")
+
+    for _ in range(2):  # The second rotation compresses the file of the first.
+        m.sh("logrotate --force /etc/logrotate.d/sennit")
+        for name in ("sennit", "sennit-b"):
+            eventually(m.sh, f"redis-cli -s /var/lib/{name}/admin.sock AUTH nobody wrong; "
+                             f"test -s /var/log/{name}/audit.log")
+    for name in ("sennit", "sennit-b"):
+        assert m.sh(f"ls /var/log/{name}").split() == ["audit.log", "audit.log.1", "audit.log.2.gz"]
+
+    m.sh("sed -i '$d' /etc/sennit/sennit.conf; systemctl reload sennit")
+    assert (m.show("sennit", "ActiveState"), m.show("sennit", "MainPID")) == ("active", pid)
 
 
 @pytest.mark.parametrize("suite", ["bookworm"])

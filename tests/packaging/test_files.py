@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks the packaging files without building anything."""
+import pathlib
 import re
 import shutil
 
@@ -7,7 +8,8 @@ import pytest
 import yaml
 from kubernetes.client import models
 
-from cluster import SENNIT
+from cluster import SENNIT, wait_until
+from examples import block
 from roots import SOURCE, run
 
 MANIFESTS = SOURCE / "packaging/kubernetes/sennit.yaml"
@@ -26,22 +28,53 @@ def test_the_debian_package_lists_the_libraries_that_the_server_needs():
         libraries(run(SOURCE / "scripts/deps.sh", "--list", "server"))
 
 
+def test_the_package_claims_only_little_endian_architectures_with_64_bits():
+    table = run("dpkg-architecture", "--list-known", "--match-bits=64", "--match-endian=little")
+    claimed = re.search(r"(?m)^Architecture: (.*)", (SOURCE / "debian/control").read_text())[1]
+    assert "amd64" in claimed.split() and set(claimed.split()) <= set(table.split())
+
+
+@pytest.mark.parametrize("path, holder", [
+    ("/usr/include/lua5.1/lua.h", "Lua.org, PUC-Rio"),
+    ("/usr/share/doc/lua-bitop-dev/copyright", "Mike Pall"),
+    ("/usr/include/xxhash.h", "Yann Collet"),
+])
+def test_the_notice_has_the_license_of_each_static_library(path, holder):
+    def words(text):
+        return " ".join(re.findall(r"\w+", text))
+    original, notice = pathlib.Path(path).read_text(), (SOURCE / "NOTICE").read_text()
+    terms = re.search(r"(Permission is hereby|Redistribution and use).*?"
+                      r"(DEALINGS IN THE SOFTWARE|OF SUCH DAMAGE)", words(original))[0]
+    assert holder in original and holder in notice and terms in words(notice)
+
+
+def test_the_commands_before_a_restart_work_with_tls_and_without_the_user_default(make_cluster):
+    cluster = make_cluster(3, tls="mutual")
+    socket = f"{cluster[0].data}/admin.sock"
+    for user in (["admin", "on", ">secret", "+@all", "~*"], ["default", "off"]):
+        assert run("redis-cli", "-s", socket, "ACL", "SETUSER", *user) == "OK\n"
+    wait_until(lambda: all("NOAUTH" in str(server.ask("GET", "key")) for server in cluster))
+
+    pod, = check_manifests(MANIFESTS.read_text())[3].spec.template.spec.containers
+    upgrade = block("upgrade.md", "systemctl restart").split("&&")[0].split()[1:]
+    for _, *args in (upgrade, pod.lifecycle.pre_stop._exec.command):
+        output = run(SENNIT, *(re.sub(r".*/admin\.sock", socket, arg) for arg in args))
+        assert "safe to stop" in output and "warning" not in output
+
+
 @pytest.mark.parametrize("name", ["sennit.service", "sennit@.service"])
 def test_systemd_accepts_the_units_and_rates_them_as_hardened(name, tmp_path):
     built = SOURCE / "build/packaging" / name
     if not built.exists():
         pytest.skip("build/ is not configured")
     unit = tmp_path / name.replace("@", "@b")
-    unit.write_text(re.sub(r'(?m)^ExecStart="[^"]*"', f'ExecStart="{SENNIT}"', built.read_text()))
+    unit.write_text(re.sub(r'(?m)^(Exec\w+)="[^"]*"', fr'\1="{SENNIT}"', built.read_text()))
     assert run("systemd-analyze", "verify", "--man=no", unit) == ""
     run("systemd-analyze", "security", "--offline=true", "--threshold=20", unit)  # 2.0 of 10
 
 
 def test_docker_compose_accepts_the_compose_file(tmp_path):
     shutil.copy(SOURCE / "packaging/container/compose.yaml", tmp_path)
-    (tmp_path / "secrets").mkdir()
-    (tmp_path / "secrets/password").touch()
-    (tmp_path / "secrets/cluster-secret").touch()
     services = yaml.safe_load(run("docker-compose", "config", cwd=tmp_path))["services"]
     assert sorted(services) == ["init", "s1", "s2", "s3"]
     assert all(str(port).startswith("127.0.0.1:")

@@ -145,6 +145,7 @@ def test_prometheus_scrapes_over_https_with_a_client_certificate(make_cluster, t
     try:
         wait_until(lambda: len(prometheus.query("up == 1")) == 3, 60, every_s=0.2)
         assert len(prometheus.query('sennit_failures_tolerated{keyspace="default"}')) == 3
+        assert [group for group in prometheus.api("rules")["groups"] if group["rules"]]
     finally:
         prometheus.process.kill()
         prometheus.process.wait(10)

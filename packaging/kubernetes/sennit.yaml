@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Three servers. docs/operations/containers.md shows how to set the image and create the secret.
+# Three servers. docs/operations/install.md shows how to set the image and create the Secrets.
 ---
 # Gives each pod a DNS name. The names must resolve before the pods are ready, because a pod becomes
 # ready only after it has reached the other pods.
@@ -96,10 +96,8 @@ spec:
             # A pod whose volume was lost takes its old place in the cluster.
             - name: SENNIT_REPLACE_LOST
               value: "yes"
-            - name: SENNIT_PASSWORD_FILE
-              value: /etc/sennit/password
-            - name: SENNIT_CLUSTER_SECRET_FILE
-              value: /etc/sennit/cluster-secret
+            - name: SENNIT_CONFIG
+              value: /etc/sennit/sennit.conf
           ports:
             - {name: client, containerPort: 6379}
             - {name: http, containerPort: 8379}
@@ -121,11 +119,11 @@ spec:
             periodSeconds: 2
             timeoutSeconds: 2
           # A ready pod may still lag, so a pod that is stopped first lets the replicas catch up.
+          # The admin socket needs no login and no certificate.
           lifecycle:
             preStop:
               exec:
-                command: [sennit, cluster, wait, --timeout, 45s,
-                          --password-file, /etc/sennit/password]
+                command: [sennit, cluster, wait, --timeout, 45s, --server, /data/admin.sock]
           resources:
             requests: {cpu: "1", memory: 2Gi}
             limits: {memory: 2Gi}
@@ -169,8 +167,7 @@ spec:
       containers:
         - name: init
           image: sennit:0.4.0
-          args: [cluster, init, --wait, --server, "sennit-0.sennit-peers:6379",
-                 --password-file, /etc/sennit/password]
+          args: [cluster, init, --wait, --profile, /etc/sennit/profile]
           securityContext:
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false
@@ -180,7 +177,5 @@ spec:
       volumes:
         - name: secrets
           secret:
-            secretName: sennit
+            secretName: sennit-admin
             defaultMode: 288  # 0440
-            items:
-              - {key: password, path: password}

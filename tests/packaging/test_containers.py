@@ -6,15 +6,18 @@ Debian root. The tests read each container's command, environment and mounts fro
 the container with systemd-nspawn: as the image's user, with a read-only root, without io_uring, and
 in its own network namespace. A hosts file takes the place of DNS.
 """
+import base64
 import json
 import os
 import re
 import shutil
+import socket
+import ssl
 
 import pytest
 import yaml
 
-from cluster import wait_until
+from cluster import SENNIT, wait_until
 from examples import run_block
 from nspawn import Container, succeeds, write_hosts
 from roots import SOURCE, UNSHARE, copy_source, run
@@ -73,33 +76,53 @@ def image(roots, scratch):
     return Image(root, json.loads(buildah("inspect", "--type=image", "sennit"))["Docker"]["config"])
 
 
-def wait_healthy(server, password_file):
+def wait_healthy(server):
     def healthy():
-        status = server.exec("sennit", "status", "--password-file", password_file)
+        status = server.exec("sennit", "status", "--server", "/data/admin.sock")
         assert "tolerates 1 more server failure" in status and "3 of 3 servers" in status
     wait_until(lambda: succeeds(healthy), 120, "a healthy cluster", every_s=0.5)
 
 
-def redis_cli(network, name, password, *args):
-    return run("redis-cli", "-h", network.host(name), *args,
-               env=dict(os.environ, REDISCLI_AUTH=password)).strip()
+def run_setup(directory, text):
+    """Runs the block of the manual that contains `text`, with the tested program on the PATH."""
+    env = dict(os.environ, PATH=f"{os.path.dirname(SENNIT)}:{os.environ['PATH']}")
+    run_block(lambda command: run("bash", "-ec", command.removeprefix("sudo "), cwd=directory,
+                                  env=env), "install.md", text)
+
+
+def redis_cli(network, name, login, *args):
+    """Sends a command as the application, whose `password` and `ca.crt` are in `login`."""
+    return run("redis-cli", "-h", network.host(name), "--tls", "--cacert", login / "ca.crt",
+               "--user", "app", *args,
+               env=dict(os.environ, REDISCLI_AUTH=(login / "password").read_text().strip())).strip()
+
+
+def assert_hardened(network, name, login, dns_names):
+    """Checks that `default` is disabled, and that the certificate covers each of `dns_names`."""
+    context = ssl.create_default_context(cafile=login / "ca.crt")
+    for dns_name in dns_names:
+        with socket.create_connection((network.host(name), 6379), 30) as plain, \
+                context.wrap_socket(plain, server_hostname=dns_name) as client:
+            client.sendall(b"GET greeting\r\n")
+            assert client.recv(100).startswith(b"-NOAUTH")
 
 
 def test_the_image_has_no_compiler_and_refuses_to_run_without_a_password(image, work, network,
                                                                          keep):
     assert image.uid != 0 and not (image.root / "usr/bin/gcc").exists()
+    assert (image.root / "usr/local/share/doc/sennit/NOTICE").exists()
+    assert list(image.root.glob("usr/lib/*/libcurl.so.4"))  # The server loads it at run time.
     server = keep(image.start(network, "s1", [], {}, {"/data": image.volume(work / "data")}))
     assert server.process.wait(60) == 2 and "there is no password" in server.log()
 
 
 def test_the_compose_file_forms_a_cluster(image, work, network, keep):
     project = shutil.copytree(SOURCE / "packaging/container", work / "project",
-                              ignore=shutil.ignore_patterns("secrets"))
-    run_block(lambda command: run("bash", "-ec", command, cwd=project), "containers.md",
-              "mkdir -m 700")
+                              ignore=shutil.ignore_patterns("cluster", "secrets"))
+    run_setup(project, "setup s1 s2 s3")
     compose = yaml.safe_load(run("docker-compose", "config", cwd=project))
     write_hosts(work / "hosts", network, {name: [name] for name in compose["services"]})
-    password = (project / "secrets/password").read_text().strip()
+    login = project / "cluster/app"
     for name in compose["volumes"]:
         image.volume(work / name)
 
@@ -107,13 +130,10 @@ def test_the_compose_file_forms_a_cluster(image, work, network, keep):
         service = compose["services"][name]
         assert service["read_only"] and service.get("hostname", name) == name
         mounts = {"/etc/hosts": work / "hosts"}
-        for secret in service["secrets"]:
-            source = secret["source"]
-            mounts[f"/run/secrets/{source}"] = compose["secrets"][source]["file"]
         for volume, inside, _ in (text.split(":") for text in service.get("volumes", [])):
-            mounts[inside] = work / volume
-        return keep(image.start(network, name, service["command"], service.get("environment", {}),
-                                mounts))
+            mounts[inside] = work / volume  # The path of a bind mount is absolute.
+        return keep(image.start(network, name, service.get("command"),
+                                service.get("environment", {}), mounts))
 
     # The second round is `docker compose down` and `up`, which runs the init job again.
     for visits in ("1", "2"):
@@ -122,9 +142,9 @@ def test_the_compose_file_forms_a_cluster(image, work, network, keep):
         for server in servers:
             wait_until(lambda: succeeds(server.exec, *image.config["Healthcheck"]["Test"][1:]), 60,
                        "the health check", every_s=0.5)
-        wait_healthy(servers[0], "/run/secrets/password")
-        assert redis_cli(network, "s2", password, "INCR", "visits") == visits
-        assert "NOAUTH" in run("redis-cli", "-h", network.host("s2"), "GET", "visits")
+        wait_healthy(servers[0])
+        assert redis_cli(network, "s2", login, "INCR", "visits") == visits
+        assert_hardened(network, "s2", login, ["s2", "localhost", "127.0.0.1"])
         assert "io_uring" not in servers[0].exec("ls", "-l", "/proc/1/fd")
         assert [server.stop() for server in servers] == [0, 0, 0]
 
@@ -140,14 +160,14 @@ def environment(container, fields):
     return env
 
 
-def secret_volume(path, secret, pod):
-    """Writes the files of the pod's secret volume with the owner and mode of Kubernetes."""
-    source, = (volume["secret"] for volume in pod["volumes"])
+def secret_volume(path, secret, mode=0o400, group=0):
+    """Writes the files of a Secret with the owner and mode that Kubernetes gives them."""
     path.mkdir()
-    for item in source.get("items", [{"key": key, "path": key} for key in secret]):
-        (path / item["path"]).write_text(secret[item["key"]])
-        (path / item["path"]).chmod(source["defaultMode"])
-        os.chown(path / item["path"], 0, pod["securityContext"]["fsGroup"])
+    for key, value in secret["data"].items():
+        (path / key).write_bytes(base64.b64decode(value))
+        (path / key).chmod(mode)
+        os.chown(path / key, 0, group)
+    return path
 
 
 def test_the_kubernetes_manifests_form_a_cluster(image, work, network, keep):
@@ -156,7 +176,10 @@ def test_the_kubernetes_manifests_form_a_cluster(image, work, network, keep):
     stateful, job = spec["StatefulSet"]["template"]["spec"], spec["Job"]["template"]["spec"]
     names = [f"sennit-{i}" for i in range(spec["StatefulSet"]["replicas"])]
     service = spec["StatefulSet"]["serviceName"]
-    secret = {"password": "for clients\n", "cluster-secret": "for servers\n"}
+    run_setup(work, "setup --kubernetes")
+    secrets = {item["metadata"]["name"]: item for item in
+               yaml.safe_load_all((work / "cluster/secret.yaml").read_text())}
+    login = secret_volume(work / "app", secrets["sennit-app"])
     write_hosts(work / "hosts", network,
                 {name: [f"{name}.{service}.shop.svc", f"{name}.{service}"] for name in names})
 
@@ -167,7 +190,9 @@ def test_the_kubernetes_manifests_form_a_cluster(image, work, network, keep):
             (volumes / "data/lost+found").mkdir(parents=True)
             os.chown(volumes / "data", 0, pod["securityContext"]["fsGroup"])
             (volumes / "data").chmod(0o2775)
-            secret_volume(volumes / "secrets", secret, pod)
+            source, = (volume["secret"] for volume in pod["volumes"])
+            secret_volume(volumes / "secrets", secrets[source["secretName"]],
+                          source["defaultMode"], pod["securityContext"]["fsGroup"])
         mounts = {mount["mountPath"]: volumes / mount["name"]
                   for mount in container["volumeMounts"]}
         env = environment(container, {"metadata.name": name, "metadata.namespace": "shop"})
@@ -183,16 +208,20 @@ def test_the_kubernetes_manifests_form_a_cluster(image, work, network, keep):
         wait_until(lambda: probe(name, "startupProbe"), 60)
         assert (probe(name, "livenessProbe"), probe(name, "readinessProbe")) == (True, False)
     assert start("init", job).process.wait(120) == 0
-    wait_healthy(pods["sennit-0"], "/etc/sennit/password")
-    assert redis_cli(network, "sennit-1", "for clients", "SET", "greeting", "hello") == "OK"
+    wait_healthy(pods["sennit-0"])
+    assert redis_cli(network, "sennit-1", login, "SET", "greeting", "hello") == "OK"
+    assert_hardened(network, "sennit-1", login,
+                    ["sennit", "sennit.shop", "sennit.shop.svc", "sennit.shop.svc.cluster.local",
+                     f"sennit-1.{service}.shop.svc", f"sennit-7.{service}.shop.svc.cluster.local"])
 
     # The first pod loses its volume, and the init job runs again while that pod starts.
-    pods["sennit-0"].exec(*stateful["containers"][0]["lifecycle"]["preStop"]["exec"]["command"])
+    pre_stop = stateful["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
+    assert "warning" not in pods["sennit-0"].exec(*pre_stop)
     assert pods["sennit-0"].stop() == 0
     shutil.rmtree(work / "sennit-0")
     pods["sennit-0"] = start("sennit-0", stateful)
     assert start("init", job).process.wait(120) == 0
-    wait_healthy(pods["sennit-0"], "/etc/sennit/password")
+    wait_healthy(pods["sennit-0"])
     for name in names:
         wait_until(lambda: probe(name, "readinessProbe"), 60)
-        assert redis_cli(network, name, "for clients", "GET", "greeting") == "hello"
+        assert redis_cli(network, name, login, "GET", "greeting") == "hello"

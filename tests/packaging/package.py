@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds the Debian package in a root that has the build dependencies."""
 import os
-import shutil
 
-from roots import copy_source
+from roots import copy_source, run
 
 # With SENNIT_PREBUILT, this compiler skips the server's objects and "links" the given binary.
 # All other steps of the package build stay the same.
@@ -17,15 +16,20 @@ esac
 """
 
 
+def write_prebuilt_compiler(directory, binary):
+    """Fills the directory that becomes /prebuilt in a root."""
+    directory.mkdir(exist_ok=True)
+    (directory / "cc").write_text(PREBUILT_CC)
+    run("strip", "-o", directory / "sennit", binary)
+    run("sh", "-ec", "chmod +x cc; gcc -c -x c /dev/null -o empty.o", cwd=directory)
+
+
 def build(builder, directory, setup=":"):
     """Builds the packages from a copy of the source in `directory`. Returns the build's output."""
     copy_source(builder / directory)
     options = os.environ.get("DEB_BUILD_OPTIONS", "")
     if binary := os.environ.get("SENNIT_PREBUILT"):
-        (builder / "prebuilt").mkdir(exist_ok=True)
-        shutil.copy(binary, builder / "prebuilt/sennit")
-        (builder / "prebuilt/cc").write_text(PREBUILT_CC)
-        builder.run("cd /prebuilt; chmod +x cc; strip sennit; gcc -c -x c /dev/null -o empty.o")
+        write_prebuilt_compiler(builder / "prebuilt", binary)
         setup += "; export CC=/prebuilt/cc DPKG_DEB_COMPRESSOR_LEVEL=0"
         options += " nostrip"
     return builder.run(f"{setup}; DEB_BUILD_OPTIONS='{options}' /{directory}/scripts/deb.sh")

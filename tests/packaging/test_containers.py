@@ -20,6 +20,7 @@ import yaml
 from cluster import SENNIT, wait_until
 from examples import run_block
 from nspawn import Container, succeeds, write_hosts
+from package import write_prebuilt_compiler
 from roots import SOURCE, UNSHARE, copy_source, run
 
 pytestmark = pytest.mark.long
@@ -62,6 +63,10 @@ def image(roots, scratch):
     buildah("run", "--isolation=chroot", "base", "sh", "-c", "rm -r /var/lib/apt/lists/*")
     buildah("config", "--env=PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
             "base")
+    if binary := os.environ.get("SENNIT_PREBUILT"):
+        write_prebuilt_compiler(scratch / "prebuilt", binary)
+        buildah("add", "base", scratch / "prebuilt", "/prebuilt")
+        buildah("config", "--env=CC=/prebuilt/cc", "base")
     buildah("commit", "--rm", "base", "localhost/debian")
     noopt = "noopt" in os.environ.get("DEB_BUILD_OPTIONS", "")
     buildah("build", "--isolation=chroot", "--network=host", "--pull-never", "--format=docker",

@@ -2,8 +2,8 @@
 /* Implements `sennit probe`, a health check for containers that have no curl.
  *
  * A container's health check is the same command whether or not the server has TLS. So
- * without a TLS option, the probe tries plain text first, and switches to TLS if the server
- * asks for that. The probe then does not verify the certificate, just like the probes of
+ * without a TLS option, the probe uses TLS if the server's configuration or reply requires
+ * TLS. The probe then does not verify the certificate, just like the probes of
  * Kubernetes. It sends no secret, and an expired certificate must not make a supervisor
  * restart every server. For the same reason, it ignores the variables of credentials.h and
  * the profile. */
@@ -116,11 +116,33 @@ static bool response_requires_tls(const char *response)
     return strncmp(response, "HTTP/1.1 400", 12) == 0 && strstr(response, "requires TLS") != NULL;
 }
 
+/* Requests `path` with TLS if a server with this process's variables and config file requires TLS,
+ * because that server logs a warning for plain text. Returns false without printing an error,
+ * since the file may have changed after the server's start. */
+static bool get_with_configured_tls(const struct endpoint *at, const char *path,
+                                    char response[RESPONSE_MAX + 1])
+{
+    struct config_problems problems = {0};
+    struct config config;
+    struct resp_client c;
+
+    config_load(&config, 0, NULL, &problems);
+    if (config.tls_clients != TLS_REQUIRE) return false;
+    const struct cli_credentials unverified = {.tls = SSL_CTX_new(TLS_client_method())};
+    check(unverified.tls != NULL);
+    const bool replied = resp_client_open(&c, at, PROBE_TIMEOUT_MS, &unverified) &&
+                         http_get(&c, path, response);
+    resp_client_close(&c);
+    SSL_CTX_free(unverified.tls);
+    return replied;
+}
+
 static int run_probe(const struct endpoint *at, const struct cli_credentials *credentials,
                      const char *path)
 {
     char response[RESPONSE_MAX + 1], address[CONFIG_ENDPOINT_TEXT_MAX];
-    bool replied = connect_and_get(at, credentials, path, response);
+    bool replied = (credentials->tls == NULL && get_with_configured_tls(at, path, response)) ||
+                   connect_and_get(at, credentials, path, response);
 
     if (replied && credentials->tls == NULL && response_requires_tls(response)) {
         const struct cli_credentials unverified = {.tls = SSL_CTX_new(TLS_client_method())};

@@ -62,6 +62,15 @@ def test_the_commands_before_a_restart_work_with_tls_and_without_the_user_defaul
         assert "safe to stop" in output and "warning" not in output
 
 
+@pytest.mark.parametrize("tls", [True, False])
+def test_a_probe_follows_the_config_file_but_does_not_depend_on_it(make_cluster, tmp_path, tls):
+    server, = make_cluster(1, http=True, tls=tls)
+    (tmp_path / "sennit.conf").write_text("tls-cert-file = tls.crt\ntls-key-file = tls.key\n")
+    run(SENNIT, "probe", "live", env={"SENNIT_CONFIG": str(tmp_path / "sennit.conf"),
+                                      "SENNIT_HTTP": f"127.0.0.1:{server.http_port}"})
+    assert server.info().get("tls_failures_plain_text", "0") == "0"
+
+
 @pytest.mark.parametrize("name", ["sennit.service", "sennit@.service"])
 def test_systemd_accepts_the_units_and_rates_them_as_hardened(name, tmp_path):
     built = SOURCE / "build/packaging" / name

@@ -43,7 +43,9 @@ class Container:
              "systemd-nspawn", "--quiet", "--register=no", "--keep-unit", "--link-journal=no",
              "--resolv-conf=off", "--timezone=off", f"--directory={root}", f"--machine={name}",
              *options, *enter, *command],
-            env={**ENV, "SYSTEMD_NSPAWN_LOCK": "0", "SYSTEMD_NSPAWN_TMPFS_TMP": "0"},
+            env={**ENV, "SYSTEMD_NSPAWN_LOCK": "0", "SYSTEMD_NSPAWN_TMPFS_TMP": "0",
+                 # Concurrent containers would share one cgroup in a legacy hierarchy.
+                 "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1"},
             stdin=subprocess.DEVNULL, stdout=self.output, stderr=subprocess.STDOUT)
 
     def log(self):

@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # Usage: embed_text.sh HEADER NAME FILE
 #
-# Prints a C file that defines the struct bytes NAME, which HEADER declares, as the contents of FILE.
+# Prints a C file that defines NAME, a struct bytes from HEADER, as the contents of FILE.
 set -eu
 
 bytes=$(od -A n -v -t u1 "$3")

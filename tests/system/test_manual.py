@@ -44,3 +44,26 @@ def test_a_wrong_example_is_reported(tmp_path, block, complaint):
     page.write_text(f"<!-- example: no cluster -->\n{block}\n")
     result = run(page)
     assert result.returncode != 0 and complaint in result.stderr
+
+
+def test_a_page_can_manage_the_hosts_of_the_production_cluster(tmp_path):
+    page = tmp_path / "page.md"
+    page.write_text("""<!-- example: production cluster -->
+```console
+$ ssh db2 sudo systemctl restart sennit && sennit cluster wait && ssh db2 systemctl reload sennit
+$ sennit cluster setup db4 --dir prod
+$ scp prod/db4/* root@db4:/etc/sennit/ && ssh db4 systemctl enable --now sennit
+$ eventually 'sennit status | grep "4 of 4 servers"'
+$ ssh db1 'systemctl kill --signal=KILL sennit; systemctl is-active sennit'
+inactive
+```
+
+<!-- example: eventually -->
+```console
+$ sennit status --profile prod/monitor/profile
+...3 of 4 servers...
+$ curl -f --cacert prod/monitor/ca.crt -u monitor:$(<prod/monitor/password) https://db2:8379/
+```
+""")
+    result = run(page)
+    assert result.returncode == 0, result.stderr

@@ -369,6 +369,26 @@ def test_a_deleted_store_is_rebuilt(filled):
     assert repairs_in(victim.log_text()[log_length:]) == "replaced"
 
 
+def test_a_former_shard_goes_after_a_removal_and_a_lost_store(make_cluster):
+    """A resharding's source gets no new voters, so it has no leader to repair the lost replica."""
+    cluster = make_cluster(3)
+    survivor, victim, removed = cluster.servers
+    cluster.wait_writes()
+    assert survivor.ask("KEYSPACE", "ALTER", "default", "SHARDS", 2) == "OK"
+    wait_until(lambda: all(row["result"] == "healthy" for row in check(victim, "default")))
+    cluster.add()
+    removed.kill9()
+    wait_until(lambda: survivor.ask("SERVER", "REMOVE", removed.name) == "OK")
+    wait_until(lambda: removed.name not in status(survivor).stdout.split(), 60)
+    assert victim.terminate() == 0
+    delete_store(victim)
+    survivor.kill9()  # The survivor may have been the shard's leader.
+    survivor.start()
+    cluster.restart(victim)
+    wait_until(lambda: "removed the replica of shard 1 " in victim.log_text(), 40)
+    wait_until(lambda: victim.info()["replicas_unhealthy"] == "0")
+
+
 @pytest.mark.long_except("store")
 @pytest.mark.parametrize("loss", ["block", "store"])
 def test_multi_master_writes_that_no_other_server_has_are_not_lost_silently(make_cluster, loss):

@@ -142,20 +142,22 @@ static void list_led_shards(struct server *s, uint32_t keyspace, struct buf *gro
 }
 
 /* Returns whether a shard that a resharding has replaced can never elect a leader again. Such a
- * shard gets no replacements for removed voters, and a replica with a corrupt log does not vote
- * until a leader has repaired it. Corruption is known only for this server's replica. */
-static bool has_lost_majority(const struct server *s, const struct group_state *gs)
+ * shard gets no replacements for removed voters, and a replica that has lost its log or its store
+ * may be unable to vote until a leader has repaired it. Only this server's replica is known. */
+static bool has_lost_majority(const struct server *s, const struct meta_shard *record,
+                              const struct group_state *gs)
 {
     uint32_t n_removed = 0;
+    bool is_voter = false;
 
     if (gs == NULL || gs->shard == NULL) return false;
     const struct raft_info info = shard_raft_status(gs->shard);
-    if (!info.needs_repair || info.leader.v != 0 ||
-        !raft_members_has_voter(&info.config, s->identity.server))
-        return false;
-    for (uint32_t i = 0; i < info.config.n_voters; i++)
-        n_removed += meta_server_was_removed(&s->meta, info.config.voters[i]);
-    return n_removed > 0 && 2 * (n_removed + 1) >= info.config.n_voters;
+    if (info.leader.v != 0 || !(info.needs_repair || shard_is_halted(gs->shard))) return false;
+    for (uint32_t i = 0; i < record->n_voters; i++) {
+        n_removed += meta_server_was_removed(&s->meta, record->voters[i]);
+        is_voter |= record->voters[i].v == s->identity.server.v;
+    }
+    return is_voter && n_removed > 0 && 2 * (n_removed + 1) >= record->n_voters;
 }
 
 /* Returns whether the replica of a dropped keyspace's shard must go now, because it occupies a full
@@ -184,7 +186,7 @@ static void report_expired_former_shards(struct server *s)
                          (shard = meta_keyspace_shard_at(&s->meta, KEYSPACE_FORMER, i)) != NULL;
          i++) {
         struct group_state *gs = server_group_state_find(s, shard->group);
-        if (!has_lost_majority(s, gs) && !is_drop_overdue(s, gs)) {
+        if (!has_lost_majority(s, shard, gs) && !is_drop_overdue(s, gs)) {
             if (!group_state_is_leader(gs) || !clean_up_replaced_shard(s, gs)) continue;
             const struct log_index first = wal_first_index(s->wal, gs->group);
             if (first.v != 0 && first.v <= shard_reshard_final_index(gs->shard).v) continue;

@@ -15,6 +15,7 @@ dashboard_files = files(
     'dashboard/index.html',
     'dashboard/keyspaces.js',
     'dashboard/overview.js',
+    'dashboard/problems.js',
     'dashboard/regions.js',
     'dashboard/servers.js',
     'dashboard/slow_and_conflicts.js',

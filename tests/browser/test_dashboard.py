@@ -121,7 +121,7 @@ def test_the_page_shows_every_section_and_key_names_stay_text(browser, make_clus
         assert server.ask("SET", key, "1") == "OK"
     browser.open(server.http_url)
     assert browser.texts("section:not(#health) h2") == [
-        "Keyspaces", "Topology", "Timeline", "Servers", "Slow commands", "Conflicts",
+        "Servers", "Keyspaces", "Topology", "Timeline", "Slow commands", "Conflicts",
         "Compare the modes"]
     status = " ".join(run("status", "--server", f"127.0.0.1:{server.port}").stdout.split())
     assert browser.text("#health .sentence")[1:-1] in status  # The page adds a capital and a dot.
@@ -144,7 +144,7 @@ def test_backups_and_standbys_are_listed_with_their_problems(browser, make_clust
     assert browser.texts("#backups tbody th") == [f"{MARKUP} backup", "dr.example:6379 standby"]
     assert browser.texts("#backups small")[0] == MARKUP + r"\x0a"
     assert browser.texts("#backups small")[-1] == "a gap"
-    browser.wait_text("#backup-problems", "s1 retains")
+    browser.wait_text("#problems", "s1 retains")
     look("backups")
     browser.wait_text("#backups tbody tr:last-child", "Stopped")
     assert browser.texts("main img") == []
@@ -157,13 +157,13 @@ def test_a_failed_reload_and_an_expiring_certificate_are_listed(browser, make_cl
         "--tls-clients", "allow", "--tls-auto-reload-interval", "200ms"))
     browser.open(f"http://127.0.0.1:{cluster[0].http_port}")
     browser.wait_text("#servers", "certificate until")
-    assert browser.texts("#credentials") == []
+    assert browser.texts("#problems") == []
     leaf = cluster.authority.issue(MARKUP, days=3.5, starts_in_days=-86)
     assert cluster[0].ask("CONFIG", "SET", "tls-cert-file", leaf.cert,
                           "tls-key-file", leaf.key) == "OK"
     os.remove(leaf.key)
-    browser.wait_text("#credentials", f"{MARKUP}.key cannot be read")
-    browser.wait_text("#credentials", "The certificate of s1 expires in 3")
+    browser.wait_text("#problems", f"{MARKUP}.key cannot be read")
+    browser.wait_text("#problems", "The certificate of s1 expires in 3")
     assert browser.texts("main img") == []
     look("certificates")
 
@@ -215,7 +215,7 @@ def test_the_page_follows_a_failover_and_a_restart(browser, make_cluster, look):
         leader.kill9()
         successor = cluster.wait_leader(server=viewer, other_than=leader)
         wait_until(lambda: roles(browser, "default")[successor.name] == "leader", 60, every_s=0.2)
-        assert roles(browser, "default")[leader.name] == "lost"
+        assert roles(browser, "default")[leader.name] == "unreachable"
         assert leader.name in browser.wait_text("#announcement", "At risk")
         assert browser.eval("document.title").startswith("At risk")
         browser.wait_text("#servers .failed", "Unreachable since")
@@ -299,10 +299,10 @@ def test_a_password_and_copying_on_a_plain_http_origin(browser, make_cluster, tm
 
     browser.open(url, httpCredentials={"username": "default", "password": "open sesame"})
     assert browser.eval("navigator.clipboard === undefined")
-    command = browser.wait_text("#keyspaces .hint code", "--password-file FILE")
-    browser.page("focus", "#keyspaces .hint button")
+    command = browser.wait_text("#mode-paxos code", "--askpass")
+    browser.page("focus", "#mode-paxos button")
     browser.call("press", "Enter")
-    browser.wait_text("#keyspaces .hint button", "Copied")
+    browser.wait_text("#mode-paxos button", "Copied")
     assert paste(browser) == command
     browser.check_clean()
 
@@ -317,6 +317,7 @@ def test_the_keyboard_works_and_updates_disturb_nothing(browser, make_cluster):
     assert browser.eval("getComputedStyle(document.documentElement).scrollBehavior") == "auto"
     browser.wait_text("#keyspaces .hint", "No traffic")
     controls = browser.eval("""[...document.querySelectorAll('a, button, input, .scroller')]
+        .filter((element) => element.checkVisibility())
         .map((element) => element.dataset.stop = Math.random()).map(String)""")
     for control in controls:
         browser.call("press", "Tab")
@@ -374,7 +375,7 @@ def test_rates_ignore_restarts_resets_and_missing_servers(browser, make_cluster)
     """Feeds history.js with a real status in which the counters of two servers are edited."""
     browser.open(make_cluster(1, http=True)[0].http_url)
     rates, p99 = browser.eval("""(async () => {
-        const { History, requestRate } = await import('./history.js');
+        const { History } = await import('./history.js');
         const real = await (await fetch('api/status')).json();
         const history = new History();
         const polls = [  // [run id, writes] of each server, once per second
@@ -394,7 +395,7 @@ def test_rates_ignore_restarts_resets_and_missing_servers(browser, make_cluster)
                 ([name, [, n]]) => [name, {reads: [], writes: [0, 0, n], errors: 0}]))}],
         }, second * 1000));
         const series = history.keyspace('k');
-        return [series.points(requestRate).map((point) => point.value),
+        return [series.points('requests').map((point) => point.value),
                 history.percentile(series.mean().writes)];
     })()""")
     assert rates == [30, 10, 30, 10, 30, 10]
@@ -407,7 +408,7 @@ def test_regions_show_what_their_loss_means(browser, make_cluster, look):
     assert cluster[0].ask("KEYSPACE", "CREATE", "a", "MODE", "raft", "REGIONS", "eu:1,us:2") == "OK"
     browser.open(cluster[0].http_url)
     browser.wait_text("#regions", "2 replicas, 1 missing")
-    browser.wait_text("#regions", "Needs a forced failover")
+    browser.wait_text("#regions", "Writes stop until a forced failover")
     assert browser.texts("#regions thead th") == ["Keyspace", "ap", "eu", "us"]
     assert browser.texts("#topology .zones th") == ["region ap", "region eu", "region us"]
     cluster[2].kill9()
@@ -435,7 +436,7 @@ def test_nine_servers_in_three_zones_with_many_keyspaces_and_long_names(browser,
 
     cluster[4].kill9()
     browser.wait_text("#health h2", "At risk")
-    browser.wait_text("#topology tbody:first-of-type", "lost")
+    browser.wait_text("#topology tbody:first-of-type", "unreachable")
     assert browser.eval("document.querySelector('#keyspaces .state').ariaLabel") != "Healthy"
     look("large")
     browser.page("click", "#keyspaces .footer button")

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Describes and fetches the server's two JSON documents. Unknown values are null. Times that end
+/* Describes and fetches the server's JSON documents. Unknown values are null. Times that end
  * in _ms are Unix milliseconds. Histograms are counts per bucket, with one more bucket than
  * `bucket_limits_us` has limits. */
 
@@ -31,7 +31,7 @@
  * @property {number} [clock_offset_ms]
  * @property {string} [clock_state]
  * @property {number} [tls_certificate_expiry_timestamp_seconds]
- * @property {number} [tls_authority_expiry_timestamp_seconds]
+ * @property {number} [tls_peer_certificate_expiry_timestamp_seconds]
  *
  * @typedef {object} Server
  * @property {string} name
@@ -74,7 +74,7 @@
  * @property {number | null} lag_entries
  * @property {number | null} conflicts
  * @property {Record<string, Partial<Record<Role, number>>>} placement
- * @property {{name: string, replicas_wanted: number, replicas_missing: number, if_lost: RegionLoss}[]} regions
+ * @property {{name: string, replicas_wanted: number, replicas_missing: number, if_lost: RegionLoss, down: boolean}[]} regions
  * @property {number} misplaced_shards
  * @property {Record<string, Traffic>} traffic
  *
@@ -89,13 +89,14 @@
  * @typedef {{time_ms: number, server: string, keyspace: string, key: string, resolution: string}} Conflict
  *
  * @typedef {object} Mirror The worst values over the shards of a mirror of another cluster.
+ * @property {boolean} stopped
  * @property {number} snapshot_shards
  * @property {number | null} lag_ms
  * @property {number | null} contact_ms
  *
- * @typedef {object} Backup A registered continuous backup or standby.
+ * @typedef {object} Backup A registered continuous backup, standby or import.
  * @property {string} name
- * @property {'backup' | 'standby'} kind
+ * @property {'backup' | 'standby' | 'import'} kind
  * @property {'starting' | 'running' | 'failing' | 'stopped'} state
  * @property {number | null} time_ms The newest restorable time.
  * @property {number | null} lag_ms A duration.
@@ -120,7 +121,9 @@
  * @property {number} feature_level
  * @property {boolean} password Whether clients need a password.
  * @property {string} tls_options The quoted TLS options for sennit and redis-cli.
- * @property {Health} health
+ * @property {Health & {headline: string}} health
+ * @property {{severity: 'error' | 'warning', text: string}[]} problems
+ * @property {{name: string, text: string}[]} differing_settings
  * @property {number[]} bucket_limits_us
  * @property {Server[]} servers
  * @property {Keyspace[]} keyspaces
@@ -138,6 +141,13 @@
  * @property {string} kind
  * @property {'info' | 'warning' | 'error'} severity
  * @property {string} text
+ *
+ * @typedef {object} StoredSample The traffic of one interval, from /api/history.
+ * @property {number} time_ms The end of the interval.
+ * @property {number} duration_ms
+ * @property {{requests: number, errors: number, read_p99_us: number | null, write_p99_us: number | null}} cluster
+ * @property {{name: string, requests: number, p99_us: number | null}[]} keyspaces
+ * @property {{name: string, sync_p99_us: number | null}[]} servers
  */
 
 /** The name under which the server lists the shard that stores the cluster metadata. */
@@ -171,6 +181,11 @@ async function get(path) {
 /** @returns {Promise<Status>} */
 export function fetchStatus() {
   return get('api/status');
+}
+
+/** @returns {Promise<StoredSample[]>} */
+export async function fetchHistory() {
+  return (await get('api/history')).samples;
 }
 
 /** Collects the server's events. */

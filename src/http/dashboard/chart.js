@@ -3,7 +3,6 @@
  * skip the charts. Sizes are attributes because the Content-Security-Policy forbids inline styles. */
 
 import { h } from './dom.js';
-import { GAP_MS, HISTORY_MS } from './history.js';
 
 /** @import {Point} from './history.js' */
 
@@ -17,26 +16,22 @@ export function peak(points) {
 }
 
 /**
- * Splits the points at missing values and at pauses, and returns the coordinates of each part.
+ * Splits the points at missing values, and returns the coordinates of each part.
  * @param {Point[]} points
  */
 function segments(points) {
   const top = peak(points) || 1;
   /** @type {{x: string, y: string}[][]} */
   const parts = [[]];
-  points.forEach(({ age, value }, i) => {
-    if (value === null || (i > 0 && points[i - 1].age - age > GAP_MS)) parts.push([]);
-    if (value === null) return;
-    parts[parts.length - 1].push({
-      x: (WIDTH * (1 - age / HISTORY_MS)).toFixed(1),
-      y: (HEIGHT - (HEIGHT - HEADROOM) * (value / top)).toFixed(1),
-    });
-  });
+  for (const { x, value } of points) {
+    if (value === null) parts.push([]);
+    else parts[parts.length - 1].push({ x: (WIDTH * x).toFixed(1), y: (HEIGHT - (HEIGHT - HEADROOM) * (value / top)).toFixed(1) });
+  }
   return parts.filter((part) => part.length > 0);
 }
 
 /**
- * Draws the last minute. The vertical axis runs from zero to the highest value.
+ * Draws a line chart. The vertical axis runs from zero to the highest value.
  * @param {Point[]} points
  */
 export function sparkline(points) {

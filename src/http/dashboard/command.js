@@ -10,6 +10,9 @@ import { h } from './dom.js';
  */
 
 const DEFAULT_ADDRESS = '127.0.0.1:6379';
+const LOOPBACK_ADDRESS = /^(127(\.\d+){3}|\[::1\]|localhost):\d+$/;
+/** The suggested benchmarks write 1,000 keys each. */
+const TRIAL_KEYS_MAX = 2500;
 const FEEDBACK_MS = 2000;
 
 /** @param {string} word */
@@ -40,11 +43,23 @@ export function isBenchable({ name, policy }) {
 }
 
 /**
- * Returns whether the page may suggest a benchmark, which would be wrong during an incident.
+ * Returns whether the cluster is evidently a trial, like that of `sennit up`: only its own machine
+ * can reach it, nothing protects it, and it has almost no data.
  * @param {Status} status
  */
-export function maySuggestBench({ health, servers }) {
-  return health.level !== 'unavailable' && servers.every((server) => server.reachable);
+function isTrial({ password, tls_options: tls, servers, backups, keyspaces, keyspaces_omitted: omitted }) {
+  return !password && !tls && backups.length === 0 && omitted === 0
+    && servers.every(({ client }) => LOOPBACK_ADDRESS.test(client))
+    && keyspaces.every(({ name, keys, mirror }) => name === META || (!mirror && keys !== null && keys <= TRIAL_KEYS_MAX));
+}
+
+/**
+ * Returns whether the page may suggest a benchmark. A benchmark writes keys, which would be wrong
+ * in production and during an incident.
+ * @param {Status} status
+ */
+export function maySuggestBench(status) {
+  return isTrial(status) && status.health.level !== 'unavailable' && status.servers.every((server) => server.reachable);
 }
 
 /**
@@ -56,7 +71,6 @@ export function benchCommand(status, ...options) {
   return connectCommand(status, [
     'sennit', 'bench', ...options, '--keys', '1000',
     ...(address === DEFAULT_ADDRESS ? [] : ['--server', address]),
-    ...(status.password ? ['--password-file', 'FILE'] : []),
   ]);
 }
 

@@ -8,7 +8,7 @@ import { benchCommand, commandBox, createCommand, isBenchable, maySuggestBench }
 import { writeDiagram } from './diagram.js';
 import { h } from './dom.js';
 import { compareNames, latency, plural } from './format.js';
-import { HISTORY_MS } from './history.js';
+import { LIVE_MS } from './history.js';
 import { name, section } from './widgets.js';
 
 /**
@@ -46,7 +46,7 @@ function columnOf({ status, history, choices }, mode) {
   const keyspace = candidates.find((candidate) => candidate.name === choices.compared[mode])
     ?? candidates.find(hasWrites)
     ?? candidates.at(0);
-  const writes = keyspace && history.keyspace(keyspace.name).mean(HISTORY_MS)?.writes;
+  const writes = keyspace && history.keyspace(keyspace.name).mean(LIVE_MS)?.writes;
   return { mode, candidates, keyspace, median: history.percentile(writes, 0.5), p99: history.percentile(writes) };
 }
 

@@ -3,21 +3,22 @@
  * every section again when that state changes. A section is a function from a Page to a
  * description of elements (dom.js), and has no state of its own. */
 
-import { EventFeed, HttpError, fetchStatus } from './api.js';
-import { backupProblemSections, backupsSection } from './backups.js';
+import { EventFeed, HttpError, fetchHistory, fetchStatus } from './api.js';
+import { backupsSection } from './backups.js';
 import { compareSection } from './compare.js';
 import { h, render, visible } from './dom.js';
 import { compareNames, time } from './format.js';
-import { credentialSections, healthSection, healthSentence, outageSection, outageSentence } from './health.js';
+import { headline, healthSection, outageSection, outageSentence } from './health.js';
 import { History, sum } from './history.js';
 import { keyspacesSection } from './keyspaces.js';
 import { overviewSection } from './overview.js';
+import { problemSections } from './problems.js';
 import { regionsSection } from './regions.js';
 import { serversSection } from './servers.js';
 import { conflictsSection, slowSection } from './slow_and_conflicts.js';
 import { timelineSection } from './timeline.js';
 import { topologySection } from './topology.js';
-import { LEVELS, icon } from './widgets.js';
+import { icon } from './widgets.js';
 
 /**
  * @import {Mode, Status} from './api.js'
@@ -38,6 +39,8 @@ import { LEVELS, icon } from './widgets.js';
 
 const POLL_MS = 1000;
 const POLL_MAX_MS = 4000;
+/** The server stores a sample at this interval, and the page keeps its own polls for longer. */
+const HISTORY_POLL_MS = 30_000;
 /** With more servers, the topology needs the full width of the page. */
 const NARROW_TOPOLOGY_SERVERS = 4;
 
@@ -45,6 +48,8 @@ const NARROW_TOPOLOGY_SERVERS = 4;
 const choices = {
   isPaused: false,
   filter: '',
+  allServers: false,
+  allServerFigures: false,
   allKeyspaces: false,
   allEvents: false,
   onlyProblems: false,
@@ -59,6 +64,7 @@ let status = null;
 /** @type {Outage | null} */
 let outage = null;
 let repliedAt = Date.now();
+let historyFetchedAt = -Infinity;
 let announcedState = '';
 let isPolling = false;
 let timer = 0;
@@ -79,12 +85,12 @@ function announce(text) {
 
 /** Shows the health in the browser tab, and announces the health when it changes. */
 function reportHealth() {
-  const label = outage ? 'Disconnected' : status && LEVELS[status.health.level].label;
-  const sentence = outage ? outageSentence(outage, status) : status && healthSentence(status);
-  if (!label) return;
+  const health = outage ? { label: 'Disconnected', sentence: outageSentence(outage, status) } : status && headline(status);
+  if (!health) return;
+  const { label, sentence } = health;
   document.title = visible([label, status?.server, 'sennit'].filter(Boolean).join(' · '));
   // A sentence in which only a number changes would otherwise be spoken at every poll.
-  const state = `${label} ${sentence?.replace(/\d+/g, '')}`;
+  const state = `${label} ${sentence.replace(/\d+/g, '')}`;
   if (state !== announcedState) announce(`${label}. ${sentence}`);
   announcedState = state;
 }
@@ -107,18 +113,17 @@ function controls() {
 function sections(page) {
   const { servers, keyspaces, cluster_id: clusterId, feature_level: featureLevel } = page.status;
   // A server that is starting or waits for `sennit cluster init` has only its health to report.
-  if (keyspaces.length === 0) return [healthSection(page), ...credentialSections(page)];
+  if (keyspaces.length === 0) return [healthSection(page), ...problemSections(page)];
   return [
     healthSection(page),
-    ...credentialSections(page),
-    ...backupProblemSections(page),
+    serversSection(page),
+    ...problemSections(page),
     overviewSection(page),
     keyspacesSection(page),
-    backupsSection(page),
     regionsSection(page),
+    backupsSection(page),
     h('div.pair', { key: 'layout', class: servers.length > NARROW_TOPOLOGY_SERVERS ? 'stacked' : 'uneven' },
       topologySection(page), timelineSection(page)),
-    serversSection(page),
     h('div.pair', { key: 'keys' }, slowSection(page), conflictsSection(page)),
     compareSection(page),
     h('p.colophon', {},
@@ -138,12 +143,18 @@ function draw() {
   reportHealth();
 }
 
-/** Fetches the status and the events. A reply that arrives during a pause is not displayed. */
+async function refreshHistory() {
+  if (!outage && performance.now() < historyFetchedAt + HISTORY_POLL_MS) return;
+  history.stored = await fetchHistory();
+  historyFetchedAt = performance.now();
+}
+
+/** Fetches the server's documents. A reply that arrives during a pause is not displayed. */
 async function refresh() {
   const isFirst = status === null;
   try {
     const fresh = await fetchStatus();
-    await feed.update();
+    await Promise.all([feed.update(), refreshHistory()]);
     if (choices.isPaused) return;
     fresh.servers.sort((a, b) => compareNames(a.region, b.region)
       || compareNames(a.zone ?? '', b.zone ?? '') || compareNames(a.name, b.name));

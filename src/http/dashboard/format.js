@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Formats numbers, sizes, durations and times. An unknown value becomes a dash. */
+/* Formats numbers, sizes, durations, times and sentences. An unknown value becomes a dash. */
 
 /** @typedef {number | null | undefined} Maybe */
 
@@ -68,6 +68,18 @@ export function time(unixMs) {
  */
 export function plural(n, noun, nouns = `${noun}s`) {
   return `${count(n)} ${n === 1 ? noun : nouns}`;
+}
+
+/**
+ * Turns a phrase from the server into a sentence. A name at the start keeps its case.
+ * @param {import('./api.js').Status} status
+ * @param {string} phrase
+ */
+export function asSentence({ servers, keyspaces, differing_settings: settings }, phrase) {
+  const names = ['sennit', 'redis-cli', ...[...servers, ...keyspaces, ...settings].map((named) => named.name)];
+  const first = phrase.split(/[ ,:]/)[0];
+  const text = names.includes(first) ? phrase : phrase.replace(/^./, (letter) => letter.toUpperCase());
+  return text.endsWith('.') ? text : `${text}.`;
 }
 
 /** Orders names so that s2 precedes s10. */

@@ -3,17 +3,16 @@
 
 import { commandBox } from './command.js';
 import { h } from './dom.js';
-import { duration, time } from './format.js';
+import { asSentence, duration, plural, time } from './format.js';
+import { listProblems } from './problems.js';
 import { LEVELS, dashboardUrl, icon, name } from './widgets.js';
 
 /**
- * @import {Server, Status} from './api.js'
+ * @import {Status} from './api.js'
  * @import {Outage, Page} from './dashboard.js'
  * @import {Content} from './dom.js'
  * @import {Tone} from './widgets.js'
  */
-
-const CERTIFICATE_WARNING_MS = 14 * 86_400_000;
 
 /**
  * @param {string} id
@@ -22,7 +21,7 @@ const CERTIFICATE_WARNING_MS = 14 * 86_400_000;
  * @param {string} sentence
  * @param {Content[]} content
  */
-export function banner(id, tone, label, sentence, ...content) {
+function banner(id, tone, label, sentence, ...content) {
   const [main, ...details] = sentence.split(/(?<=;) /);
   return h('section.banner', { id, key: id, class: tone, 'aria-labelledby': `${id}-title` },
     icon(tone),
@@ -33,66 +32,36 @@ export function banner(id, tone, label, sentence, ...content) {
 }
 
 /**
- * Turns a phrase from the server into a sentence. A name at the start keeps its case.
+ * Returns the state of the cluster and the sentence that explains it. A problem such as a stopped
+ * backup takes the place of "Healthy".
  * @param {Status} status
- * @param {string} phrase
+ * @returns {{label: string, tone: Tone, sentence: string}}
  */
-function asSentence({ servers, keyspaces }, phrase) {
-  const names = ['sennit', 'redis-cli', ...[...servers, ...keyspaces].map((named) => named.name)];
-  const first = phrase.split(/[ ,:]/)[0];
-  const text = names.includes(first) ? phrase : phrase.replace(/^./, (letter) => letter.toUpperCase());
-  return text.endsWith('.') ? text : `${text}.`;
-}
-
-/** @param {Status} status */
-export function healthSentence(status) {
-  return asSentence(status, status.health.summary);
+export function headline(status) {
+  const { level, headline: phrase } = status.health;
+  const problem = listProblems(status).find(({ severity }) => severity !== 'info');
+  if (level === 'healthy' && problem) return { label: 'Needs attention', tone: 'warning', sentence: problem.text.split(/(?<=;) /)[0].replace(/;$/, '.') };
+  return { ...LEVELS[level], sentence: asSentence(status, phrase) };
 }
 
 /** @param {Page} page */
 export function healthSection(page) {
-  const { health, time_ms: now } = page.status;
-  const { label, tone } = LEVELS[health.level];
-  const age = health.since_ms ? now - health.since_ms : 0;
+  const { status } = page;
+  const { health } = status;
+  const { label, tone, sentence } = headline(status);
+  const age = health.since_ms && label === LEVELS[health.level].label ? status.time_ms - health.since_ms : 0;
   const title = [
     page.isStale ? `Last known state: ${label}` : label,
     !page.isStale && age >= 2000 && h('span.quiet', {}, ` for ${duration(age)}`),
   ];
-  return banner('health', tone, title, healthSentence(page.status),
-    health.help && h('p.help', {}, asSentence(page.status, health.help)),
-    health.command && commandBox(page, health.command));
-}
-
-/**
- * Returns a sentence for each failed reload and each expiring certificate of a server.
- * @param {Server} server
- * @param {number} now
- */
-function credentialProblems({ name: server, info }, now) {
-  const reloads = Object.entries(info ?? {})
-    .filter(([field]) => field.endsWith('_reload_error'))
-    .map(([, error]) => `${server} failed to reload a file and keeps its old content: ${error}.`);
-  /** @type {[string, number | undefined][]} */
-  const certificates = [
-    ['The certificate', info?.tls_certificate_expiry_timestamp_seconds],
-    ['A certificate authority', info?.tls_authority_expiry_timestamp_seconds],
-  ];
-  return reloads.concat(certificates.flatMap(([what, expiry]) => {
-    const left = (expiry ?? Infinity) * 1000 - now;
-    if (left >= CERTIFICATE_WARNING_MS) return [];
-    return `${what} of ${server} ${left > 0 ? `expires in ${duration(left)}` : `expired ${duration(-left)} ago`}.`;
-  }));
-}
-
-/**
- * Lists the problems with certificates and secret files. The result is empty if there are none.
- * @param {Page} page
- */
-export function credentialSections({ status }) {
-  const problems = status.servers.flatMap((server) => credentialProblems(server, status.time_ms));
-  if (problems.length === 0) return [];
-  return [banner('credentials', 'warning', 'Certificates and secrets', 'Replace the files listed below.',
-    ...problems.map((problem) => h('p.help', {}, problem)))];
+  const summary = asSentence(status, health.summary);
+  const problems = listProblems(status).filter(({ severity }) => severity !== 'info').length;
+  const others = problems - Number(health.level === 'healthy');
+  return banner('health', tone, title, sentence,
+    summary !== sentence && h('p.summary', {}, summary),
+    health.help && h('p.help', {}, asSentence(status, health.help)),
+    health.command && commandBox(page, health.command),
+    others > 0 && h('p.help', {}, h('a', { href: '#problems' }, plural(others, 'more problem'))));
 }
 
 /**

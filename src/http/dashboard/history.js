@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Computes rates and percentiles from the counters of consecutive polls, and keeps one minute of
- * them.
+ * them. For the time before that minute, the charts use the samples that the server has stored.
  *
  * Subtracting the sums over all servers would give a negative rate when a server drops out, and a
  * spike when that server returns. Each server's counters are therefore compared with that server's
@@ -9,7 +9,7 @@
 import { META, ofServer } from './api.js';
 
 /**
- * @import {Server, Status, Traffic} from './api.js'
+ * @import {Server, Status, StoredSample, Traffic} from './api.js'
  *
  * @typedef {object} Rates Events per second. The arrays are histograms of durations.
  * @property {number[]} reads
@@ -30,15 +30,21 @@ import { META, ofServer } from './api.js';
  * @property {number[]} syncs
  * @property {Map<string, Traffic | undefined>} traffic
  *
- * @typedef {{age: number, value: number | null}} Point
+ * @typedef {'requests' | 'errors' | 'p99_us' | 'read_p99_us' | 'write_p99_us' | 'sync_p99_us'} Measure
+ *   A quantity that a chart can show, with its name in /api/history.
+ * @typedef {{age: number, ms: number, values: Partial<Record<Measure, number | null>> | undefined}} StoredEntry
+ * @typedef {{x: number, value: number | null}} Point `x` is 0 at the start of a chart and 1 now.
  */
 
-/** The time that a chart covers. */
-export const HISTORY_MS = 60_000;
+/** The time for which the page keeps the rates of its own polls, and the least that a chart covers. */
+export const LIVE_MS = 60_000;
+const CHART_MS_MAX = 3_600_000;
+/** A chart has about this many points at most. */
+const CHART_STEPS = 120;
 /** The time over which the displayed rates and percentiles are averaged. */
 export const RECENT_MS = 5000;
 /** Polls that are further apart than this, as after a pause, leave a gap in the charts. */
-export const GAP_MS = 12_000;
+const GAP_MS = 12_000;
 
 /** @returns {Rates} */
 const noRates = () => ({ reads: [], writes: [], syncs: [], errors: 0, conflicts: 0 });
@@ -120,29 +126,78 @@ function addServer(sample, server, before, after) {
   sample.cluster = add(sample.cluster, total);
 }
 
+/** @param {Rates[]} all */
+const meanOf = (all) => all.reduce((a, b) => add(a, b, 1 / all.length), noRates());
+
 /** The rates of one keyspace, one server or the cluster over time. */
 export class Series {
-  /** @param {{age: number, rates: Rates | undefined}[]} entries The oldest entry is first. */
-  constructor(entries) {
+  /**
+   * In both lists, the oldest entry is first.
+   * @param {History} history
+   * @param {{age: number, rates: Rates | undefined}[]} entries From the page's own polls.
+   * @param {StoredEntry[]} stored
+   */
+  constructor(history, entries, stored) {
+    this.history = history;
     this.entries = entries;
+    this.stored = stored;
   }
 
   /** Returns the mean rates of the last `ms` milliseconds, or null if there is no sample. */
   mean(ms = RECENT_MS) {
     const recent = this.entries.flatMap(({ age, rates }) => (rates && age < ms ? [rates] : []));
-    return recent.length > 0 ? recent.reduce((a, b) => add(a, b, 1 / recent.length), noRates()) : null;
+    return recent.length > 0 ? meanOf(recent) : null;
   }
 
   /**
-   * @param {(rates: Rates) => number | null} measure
+   * Returns the current value.
+   * @param {Measure} measure
+   */
+  current(measure) {
+    const rates = this.mean();
+    return rates && this.history.measure(rates, measure);
+  }
+
+  /**
+   * Averages the polls over steps as long as a chart's points. Otherwise the noise of single polls
+   * would set the scale of a chart that covers an hour.
+   * @param {Measure} measure
+   */
+  #liveValues(measure) {
+    const stepMs = this.history.chartMs / CHART_STEPS;
+    const steps = [...new Set(this.entries.map(({ age }) => Math.floor(age / stepMs)))];
+    return steps.map((step) => {
+      const entries = this.entries.filter(({ age }) => Math.floor(age / stepMs) === step);
+      const rates = entries.flatMap((entry) => entry.rates ?? []);
+      const value = rates.length > 0 ? this.history.measure(meanOf(rates), measure) : null;
+      return { age: entries[entries.length - 1].age, ms: stepMs, value };
+    });
+  }
+
+  /**
+   * Returns the points of a chart. A point without a value interrupts the line.
+   * @param {Measure} measure
    * @returns {Point[]}
    */
   points(measure) {
-    return this.entries.map(({ age, rates }) => ({ age, value: rates ? measure(rates) : null }));
+    const live = this.#liveValues(measure);
+    const isCount = measure === 'requests' || measure === 'errors';
+    const stored = this.stored
+      .filter(({ age }) => age > (live[0]?.age ?? -1))
+      .map(({ age, ms, values }) => ({ age, ms, value: isCount ? (1000 * (values?.[measure] ?? 0)) / ms : values?.[measure] ?? null }));
+    // The first stored value also applies to the start of its interval.
+    const all = [...stored.slice(0, 1).map((first) => ({ ...first, age: first.age + first.ms })), ...stored, ...live];
+    return all.flatMap(({ age, ms, value }, i) => {
+      const x = Math.max(0, 1 - age / this.history.chartMs);
+      const isAfterGap = i > 0 && all[i - 1].age - age > all[i - 1].ms + ms + GAP_MS;
+      return isAfterGap ? [{ x, value: null }, { x, value }] : [{ x, value }];
+    });
   }
 }
 
 export class History {
+  /** @type {StoredSample[]} The last reply of /api/history. */
+  stored = [];
   /** @type {Sample[]} */
   #samples = [];
   /** @type {Map<string, Counters>} */
@@ -150,6 +205,14 @@ export class History {
   /** @type {number[]} */
   #limits = [];
   #now = 0;
+  #serverNowMs = 0;
+
+  /** The time that the charts cover: an hour, or less if the server has started since then. */
+  get chartMs() {
+    const oldest = this.stored.at(0);
+    const storedMs = oldest ? this.#serverNowMs - oldest.time_ms + oldest.duration_ms : 0;
+    return Math.min(Math.max(storedMs, LIVE_MS), CHART_MS_MAX);
+  }
 
   /**
    * @param {Status} status
@@ -168,28 +231,47 @@ export class History {
       if (latest) this.#previous.set(server.name, latest);
     }
     if (sample.servers.size > 0) this.#samples.push(sample);
-    this.#samples = this.#samples.filter((old) => time - old.time <= HISTORY_MS);
+    this.#samples = this.#samples.filter((old) => time - old.time <= LIVE_MS);
     this.#limits = status.bucket_limits_us;
     this.#now = time;
+    this.#serverNowMs = status.time_ms;
   }
 
-  /** @param {(sample: Sample) => Rates | undefined} pick */
-  #series(pick) {
-    return new Series(this.#samples.map((sample) => ({ age: this.#now - sample.time, rates: pick(sample) })));
+  /**
+   * @param {(sample: Sample) => Rates | undefined} pick
+   * @param {(sample: StoredSample) => StoredEntry['values']} pickStored
+   */
+  #series(pick, pickStored) {
+    const entries = this.#samples.map((sample) => ({ age: this.#now - sample.time, rates: pick(sample) }));
+    const stored = this.stored
+      .map((sample) => ({ age: this.#serverNowMs - sample.time_ms, ms: sample.duration_ms, values: pickStored(sample) }))
+      .filter(({ age }) => age >= 0 && age <= CHART_MS_MAX);
+    return new Series(this, entries, stored);
   }
 
   cluster() {
-    return this.#series((sample) => sample.cluster);
+    return this.#series((sample) => sample.cluster, (sample) => sample.cluster);
   }
 
   /** @param {string} name */
   keyspace(name) {
-    return this.#series((sample) => sample.keyspaces.get(name));
+    return this.#series((sample) => sample.keyspaces.get(name), (sample) => sample.keyspaces.find((row) => row.name === name));
   }
 
   /** @param {string} name */
   server(name) {
-    return this.#series((sample) => sample.servers.get(name));
+    return this.#series((sample) => sample.servers.get(name), (sample) => sample.servers.find((row) => row.name === name));
+  }
+
+  /**
+   * @param {Rates} rates
+   * @param {Measure} measure
+   */
+  measure(rates, measure) {
+    if (measure === 'requests') return requestRate(rates);
+    if (measure === 'errors') return rates.errors;
+    const histograms = { p99_us: requests(rates), read_p99_us: rates.reads, write_p99_us: rates.writes, sync_p99_us: rates.syncs };
+    return this.percentile(histograms[measure]);
   }
 
   /**
@@ -215,7 +297,7 @@ export class History {
  * Returns the histogram of reads and writes together.
  * @param {Rates} rates
  */
-export const requests = (rates) => addBuckets(rates.reads, rates.writes, 1);
+const requests = (rates) => addBuckets(rates.reads, rates.writes, 1);
 
 /** @param {Rates} rates */
 export const requestRate = (rates) => sum(requests(rates));

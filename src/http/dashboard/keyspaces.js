@@ -6,8 +6,8 @@ import { bar, sparkline } from './chart.js';
 import { benchCommand, commandBox, maySuggestBench } from './command.js';
 import { h, visible } from './dom.js';
 import { UNKNOWN, bytes, compareNames, count, duration, latency, plural, rate } from './format.js';
-import { HISTORY_MS, requestRate, requests } from './history.js';
-import { errorTone } from './overview.js';
+import { LIVE_MS, requestRate } from './history.js';
+import { chartSpan, errorTone } from './overview.js';
 import { LEVELS, expander, icon, name, section, table } from './widgets.js';
 
 /**
@@ -65,6 +65,7 @@ function usage({ data_bytes: size, data_limit_bytes: limit, evicted_keys: evicte
 function mirrorProgress({ mirror }) {
   if (!mirror) return null;
   const { snapshot_shards: copying, lag_ms: lag, contact_ms: contact } = mirror;
+  if (mirror.stopped) return h('small.error', {}, 'mirror: stopped');
   const isBehind = copying > 0 || Math.max(lag ?? 0, contact ?? 0) > MIRROR_WARNING_MS;
   return h('small', { class: isBehind && 'warning' },
     copying ? `mirror: copying ${plural(copying, 'shard')}` : `mirror: lag ${duration(lag)}`,
@@ -106,8 +107,6 @@ function lagCell({ lag_ms: ms, lag_entries: entries }) {
 function row({ history, status }, keyspace) {
   const series = history.keyspace(keyspace.name);
   const now = series.mean();
-  /** @param {import('./history.js').Rates} rates */
-  const p99 = (rates) => history.percentile(requests(rates));
   const isIdle = !now || requestRate(now) === 0;
   const { level, summary } = keyspace.health;
   // A summary has the form "effect: cause; details". The banner may already name the cause.
@@ -118,9 +117,9 @@ function row({ history, status }, keyspace) {
     h('td', {}, h('span.mode', {}, keyspace.mode)),
     h('td.prose', {}, keyspace.guarantee, problem && h('small', { class: LEVELS[level].tone }, problem)),
     h('td.number', { class: isIdle && 'quiet' },
-      h('div.trend', {}, sparkline(series.points(requestRate)), h('span', {}, rate(now && requestRate(now))))),
+      h('div.trend', {}, sparkline(series.points('requests')), h('span', {}, rate(series.current('requests'))))),
     h('td.number', { class: isIdle && 'quiet' },
-      h('div.trend', {}, sparkline(series.points(p99)), h('span', {}, latency(now && p99(now))))),
+      h('div.trend', {}, sparkline(series.points('p99_us')), h('span', {}, latency(series.current('p99_us'))))),
     h('td.number', { class: errorTone(now) ?? 'quiet' }, rate(now?.errors)),
     toleranceCell(keyspace),
     lagCell(keyspace),
@@ -158,10 +157,10 @@ function filterField({ choose }) {
 export function keyspacesSection(page) {
   const { status, history, choices } = page;
   const { keyspaces, more } = listedKeyspaces(page);
-  const lastMinute = history.cluster().mean(HISTORY_MS);
+  const lastMinute = history.cluster().mean(LIVE_MS);
   const note = status.keyspaces_omitted > 0
     ? `The page and its totals omit ${plural(status.keyspaces_omitted, 'more keyspace')}. Unhealthy keyspaces come first.`
-    : 'Charts show the last minute.';
+    : `Charts show the last ${chartSpan(history)}.`;
   const tools = (status.keyspaces.length > FIRST_ROWS || choices.filter !== '') && filterField(page);
   return section('keyspaces', { title: 'Keyspaces', note, tools },
     status.resharding && reshardingProgress(status.resharding),

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The totals of the whole cluster, below the health summary. */
+/* The totals of the whole cluster. */
 
 import { peak, sparkline } from './chart.js';
 import { h } from './dom.js';
@@ -8,7 +8,7 @@ import { requestRate } from './history.js';
 
 /**
  * @import {Page} from './dashboard.js'
- * @import {Rates} from './history.js'
+ * @import {Measure, Rates} from './history.js'
  */
 
 /**
@@ -20,13 +20,22 @@ export function errorTone(rates) {
   return rates.errors > 0.01 * requestRate(rates) ? 'error' : 'warning';
 }
 
+/**
+ * Formats the time that the charts cover.
+ * @param {Page['history']} history
+ */
+export function chartSpan({ chartMs }) {
+  const minutes = Math.round(chartMs / 60_000);
+  return minutes < 60 ? `${minutes}\u00a0min` : '1\u00a0h';
+}
+
 /** @param {Page} page */
 export function overviewSection({ history }) {
   const series = history.cluster();
-  const now = series.mean();
+  const span = chartSpan(history);
   /**
    * @param {string} title
-   * @param {(rates: Rates) => number | null} measure
+   * @param {Measure} measure
    * @param {(value: number | null) => string} format
    * @param {string | null} [tone]
    */
@@ -34,14 +43,15 @@ export function overviewSection({ history }) {
     const points = series.points(measure);
     return h('div.tile', { class: tone },
       h('dt', {}, title),
-      h('dd.value', {}, format(now && measure(now))),
+      h('dd.value', {}, format(series.current(measure))),
       h('dd.peak', {}, peak(points) > 0 && `peak ${format(peak(points))}`),
-      h('dd.chart', {}, sparkline(points)));
+      h('dd.chart', {}, sparkline(points)),
+      h('dd.times', { 'aria-hidden': 'true' }, h('span', {}, `${span} ago`), h('span', {}, 'now')));
   }
-  return h('section.card', { id: 'overview', key: 'overview', 'aria-label': 'Cluster totals of the last minute' },
+  return h('section.card', { id: 'overview', key: 'overview', 'aria-label': `Cluster totals of the last ${span}` },
     h('dl', {},
-      tile('Requests/s', requestRate, rate),
-      tile('Write latency, p99', (rates) => history.percentile(rates.writes), latency),
-      tile('Read latency, p99', (rates) => history.percentile(rates.reads), latency),
-      tile('Errors/s', (rates) => rates.errors, rate, errorTone(now))));
+      tile('Requests/s', 'requests', rate),
+      tile('Write latency, p99', 'write_p99_us', latency),
+      tile('Read latency, p99', 'read_p99_us', latency),
+      tile('Errors/s', 'errors', rate, errorTone(series.mean()))));
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The table of regions: a column for each region, and for each keyspace what the loss of that
- * region would mean. The section appears only if a server has a region. */
+ * region would mean in addition to the current failures. The section appears only if a server has a region. */
 
 import { h } from './dom.js';
 import { latency, plural } from './format.js';
@@ -18,8 +18,8 @@ const LOSSES = {
   'no-effect': { label: 'No effect', tone: 'good' },
   failover: { label: 'Automatic failover', tone: 'good' },
   'loses-recent-writes': { label: 'Continues, loses recent writes', tone: 'good' },
-  'needs-force': { label: 'Needs a forced failover', tone: 'warning' },
-  'needs-recover': { label: 'Needs sennit recover', tone: 'warning' },
+  'needs-force': { label: 'Writes stop until a forced failover', tone: 'warning' },
+  'needs-recover': { label: 'Writes stop until sennit recover', tone: 'warning' },
   'loses-all-data': { label: 'Loses all data', tone: 'error' },
 };
 
@@ -40,15 +40,26 @@ function serversCell(status, region) {
 
 /**
  * @param {Keyspace} keyspace
+ * @param {Keyspace['regions'][number]} region
+ * @returns {{label: string, tone: Tone}}
+ */
+function outcome(keyspace, region) {
+  if (region.down) return { label: 'Region is down', tone: 'error' };
+  if (!keyspace.health.writable) return { label: 'Writes already fail', tone: 'error' };
+  return LOSSES[region.if_lost];
+}
+
+/**
+ * @param {Keyspace} keyspace
  * @param {string} region
  */
 function lossCell(keyspace, region) {
   const row = keyspace.regions.find((candidate) => candidate.name === region);
   if (!row) return h('td');
-  const { label, tone } = LOSSES[row.if_lost];
+  const { label, tone } = outcome(keyspace, row);
   const isHome = row === keyspace.regions[0] && keyspace.mode !== 'multi' && keyspace.mode !== 'paxos';
   const details = [plural(row.replicas_wanted, 'replica'), isHome && 'home', row.replicas_missing > 0 && `${row.replicas_missing} missing`];
-  return h('td', {},
+  return h('td', { class: row.down && 'failed' },
     h('div.subject', {},
       h('span.state', { class: tone }, icon(tone)),
       h('div', {}, label,
@@ -70,7 +81,7 @@ export function regionsSection(page) {
     regions.map((region) => lossCell(keyspace, region))));
   const servers = h('tr', { key: ' servers' },
     h('th', { scope: 'row' }, 'Servers'), regions.map((region) => serversCell(status, region)));
-  return section('regions', { title: 'Regions', note: 'What happens to each keyspace if a region is lost.' },
+  return section('regions', { title: 'Regions', note: 'What happens to each keyspace if a region fails now.' },
     table('Region failures', ['Keyspace', ...regions.map((region) => region || 'no region')], [servers, ...rows]),
     more);
 }

@@ -1,17 +1,19 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The table of servers. A value is marked when it passes the threshold of the matching alert. */
+/* The table of servers, with the unreachable ones first. A value is marked when it passes the
+ * threshold of the matching alert. */
 
 import { bar, sparkline } from './chart.js';
 import { h } from './dom.js';
-import { UNKNOWN, bytes, count, duration, latency, rate, time } from './format.js';
-import { HISTORY_MS, requestRate } from './history.js';
-import { dashboardUrl, icon, name, section, table } from './widgets.js';
+import { UNKNOWN, bytes, count, duration, latency, plural, rate, time } from './format.js';
+import { LIVE_MS } from './history.js';
+import { dashboardUrl, expander, icon, name, section, table } from './widgets.js';
 
 /**
  * @import {Info, Server} from './api.js'
  * @import {Page} from './dashboard.js'
  */
 
+const FIRST_ROWS = 10;
 const SLOW_SYNC_US = 100_000;
 const NEARLY_FULL = 0.9;
 const COLUMNS = ['Server', '>Requests/s', '>Sync p99', 'Disk', 'Memory', '>Clock offset', '>Round trip', '>Clients', '>Uptime', '>Version'];
@@ -26,7 +28,8 @@ function nameCell(server, servesPage) {
   const tone = server.reachable ? reachableTone : 'error';
   const label = server.reachable ? server.state : 'unreachable';
   const href = !servesPage && dashboardUrl(server);
-  const expiry = server.info?.tls_certificate_expiry_timestamp_seconds;
+  const expiry = server.info?.tls_certificate_expiry_timestamp_seconds
+    ?? server.info?.tls_peer_certificate_expiry_timestamp_seconds;
   const details = [
     server.client, server.region, server.zone, server.state !== 'active' && server.state,
     expiry && `certificate until ${new Date(expiry * 1000).toLocaleDateString('en-CA')}`,
@@ -67,14 +70,13 @@ function usageCells({ disk_free_bytes: free, disk_size_bytes: size, used_memory:
  */
 function figureCells({ history, status }, server, info) {
   const series = history.server(server.name);
-  const now = series.mean();
-  const sync = history.percentile(series.mean(HISTORY_MS)?.syncs);
+  const sync = history.percentile(series.mean(LIVE_MS)?.syncs);
   const offset = info.clock_offset_ms;
   const hasMixedVersions = status.servers.some((other) => other.version && other.version !== server.version);
   return [
-    h('td.number', {}, rate(now && requestRate(now))),
+    h('td.number', {}, rate(series.current('requests'))),
     h('td.number', { class: (sync ?? 0) > SLOW_SYNC_US && 'warning' },
-      h('div.trend', {}, sparkline(series.points((rates) => history.percentile(rates.syncs))), h('span', {}, latency(sync)))),
+      h('div.trend', {}, sparkline(series.points('sync_p99_us')), h('span', {}, latency(sync)))),
     ...usageCells(info),
     h('td.number', { class: (info.clock_state ?? 'ok') !== 'ok' && 'warning' }, `${(offset ?? 0) > 0 ? '+' : ''}${duration(offset)}`),
     h('td.number', {}, server.name === status.server ? UNKNOWN : latency(server.round_trip_us)),
@@ -94,10 +96,18 @@ function missingCell({ reachable, last_seen_ms: lastSeen }) {
 
 /** @param {Page} page */
 export function serversSection(page) {
-  const { servers, server: own } = page.status;
-  const rows = servers.map((server) => h('tr', { key: server.name, class: !server.reachable && 'failed' },
-    nameCell(server, server.name === own),
-    server.info ? figureCells(page, server, server.info) : missingCell(server)));
+  const { status: { servers, server: own }, choices: { allServers, allServerFigures }, choose } = page;
+  const sorted = [...servers].sort((a, b) => Number(a.reachable) - Number(b.reachable));
+  const rows = sorted.slice(0, allServers ? Infinity : FIRST_ROWS).map((server) =>
+    h('tr', { key: server.name, class: server.reachable ? !allServerFigures && 'brief' : 'failed' },
+      nameCell(server, server.name === own),
+      server.info ? figureCells(page, server, server.info) : missingCell(server)));
   const note = `${servers.filter((server) => server.reachable).length} of ${servers.length} reachable`;
-  return section('servers', { title: 'Servers', note }, table('Server list', COLUMNS, rows));
+  // A phone shows only the figures that need attention, so that the whole list is short.
+  const tools = h('label.phone-only', {},
+    h('input', { type: 'checkbox', onchange: () => choose({ allServerFigures: !allServerFigures }) }),
+    'All figures');
+  return section('servers', { title: 'Servers', note, tools },
+    table('Server list', COLUMNS, rows),
+    servers.length > FIRST_ROWS && expander(allServers, plural(servers.length, 'server'), () => choose({ allServers: !allServers })));
 }

@@ -22,7 +22,7 @@ const ROLES = {
   replica: 'accepts writes, no leader',
   learner: 'copies, but does not vote',
   candidate: 'asks for votes',
-  lost: 'unreachable',
+  lost: 'its server does not respond',
 };
 const ROLE_NAMES = /** @type {Role[]} */ (Object.keys(ROLES));
 
@@ -33,10 +33,16 @@ const LISTED_SHARDS_MAX = 48;
 const FIRST_UNHEALTHY_SHARDS = 5;
 
 /**
+ * Names a role. The API says "lost" for a replica on an unreachable server, whose data may be intact.
+ * @param {Role} role
+ */
+const roleLabel = (role) => (role === 'lost' ? 'unreachable' : role);
+
+/**
  * @param {Role} role
  * @param {string} [label]
  */
-function marker(role, label = role, isLagging = false) {
+function marker(role, label = roleLabel(role), isLagging = false) {
   return h('span.marker', { key: role, class: isLagging ? `${role} lagging` : role }, icon(role), label);
 }
 
@@ -102,7 +108,7 @@ function shardRow(servers, shard, keyspace) {
       if (!replica) return [];
       const lag = replica.lag_entries ?? 0;
       const isLagging = lag >= NOTABLE_LAG_ENTRIES && replica.role !== 'lost';
-      return [marker(replica.role, isLagging ? `${replica.role}, ${count(lag)} behind` : replica.role, isLagging)];
+      return [marker(replica.role, isLagging ? `${replica.role}, ${count(lag)} behind` : roleLabel(replica.role), isLagging)];
     }));
 }
 
@@ -117,7 +123,7 @@ function summaryRow(servers, keyspace) {
       const n = ofServer(keyspace.placement, server)?.[role];
       if (!n) return [];
       if (keyspace.shards === 1) return marker(role);
-      return marker(role, role === 'lost' ? `${count(n)} lost` : plural(n, role));
+      return marker(role, role === 'lost' ? `${count(n)} unreachable` : plural(n, role));
     })));
 }
 

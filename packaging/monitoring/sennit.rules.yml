@@ -197,7 +197,7 @@ groups:
           runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitbackupold
 
       # Every server reports every job. A partitioned one misses reports, so take the minimum.
-      # A job cannot report to a cluster that has lost its majority.
+      # The failure that took the majority has often stopped the job's machine too.
       - alert: SennitBackupStopped
         expr: |
           min by (job, namespace, cluster, kind, name) (sennit_backup_report_age_seconds) > 60

@@ -124,7 +124,8 @@ def test_the_page_shows_every_section_and_key_names_stay_text(browser, make_clus
         "Servers", "Keyspaces", "Topology", "Timeline", "Slow commands", "Conflicts",
         "Compare the modes"]
     status = " ".join(run("status", "--server", f"127.0.0.1:{server.port}").stdout.split())
-    assert browser.text("#health .sentence")[1:-1] in status  # The page adds a capital and a dot.
+    # The page turns the first clause and the rest into sentences.
+    assert browser.text("#health .sentence").lower()[:-1].replace(". ", "; ") in status.lower()
     assert roles(browser, "default") == {"s1": "leader"}
     commands = browser.texts("#slow code")
     for shown in (f'"{MARKUP}"', r"bad\xff\xfe", r"a\x1b[31m\x0a", r"gpj.\u{202e}exe"):

@@ -9,7 +9,7 @@ from test_alerts import cluster, prometheus  # noqa: F401 (fixtures)
 from test_dashboard import browser, look  # noqa: F401 (fixtures)
 from test_status_api import running
 
-COMMAND = "#health code"
+COMMAND = "#health .command code"
 
 
 @pytest.mark.long

@@ -77,20 +77,20 @@ def test_a_new_page_shows_the_earlier_traffic_of_a_failed_server(
 @pytest.mark.long
 def test_the_regions_describe_the_cluster_as_it_is_now(browser, make_cluster, look):  # noqa: F811
     cluster = make_cluster(3, http=True, regions=["us", "ap", "eu"])
-    create(cluster, {"orders": "MODE raft REGIONS us:1,ap:1,eu:1"})
     browser.open(cluster[0].http_url)
-    wait_until(lambda: loss_outcomes(browser, "orders")["ap"] == "No effect", every_s=0.2)
+    wait_until(lambda: loss_outcomes(browser, "default")["ap"] == "No effect", every_s=0.2)
     cluster[2].kill9()
     browser.wait_text("#health .sentence", "Region eu is down")
 
     def a_second_failure_stops_writes():
-        outcomes = loss_outcomes(browser, "orders")
+        outcomes = loss_outcomes(browser, "default")
         assert outcomes["eu"] == "Region is down" and outcomes["ap"].startswith("Writes stop")
         return True
     wait_until(a_second_failure_stops_writes, every_s=0.2)
     look("region-down")
     cluster[1].kill9()
-    wait_until(lambda: loss_outcomes(browser, "orders")["us"] == "Writes already fail", every_s=0.2)
+    wait_until(lambda: loss_outcomes(browser, "default")["us"] == "Writes already fail",
+               every_s=0.2)
     browser.check_clean()
 
 

@@ -109,6 +109,14 @@ async function copy(element) {
 }
 
 /**
+ * Shows a command. A span for each word prevents a line break within an option such as --server.
+ * @param {string} command
+ */
+export function commandCode(command) {
+  return h('code', {}, command.split(/( +)/).map((word) => (word.trim() ? h('span', {}, word) : word)));
+}
+
+/**
  * @param {Page} page
  * @param {string} command
  */
@@ -123,7 +131,6 @@ export function commandBox({ choices, choose, announce }, command) {
   }
   const label = choices.copied?.command === command ? choices.copied.label : 'Copy';
   return h('div.command', {},
-    // A span for each word prevents a line break within an option such as --server.
-    h('code', {}, command.split(/( +)/).map((word) => (word.trim() ? h('span', {}, word) : word))),
+    commandCode(command),
     h('button', { type: 'button', onclick, 'aria-label': `${label}: ${command}` }, label));
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The top of the page: the health summary, or the notice that the page's server does not respond. */
 
-import { commandBox } from './command.js';
+import { commandBox, commandCode } from './command.js';
 import { h } from './dom.js';
 import { asSentence, duration, plural, time } from './format.js';
 import { listProblems } from './problems.js';
@@ -18,16 +18,15 @@ import { LEVELS, dashboardUrl, icon, name } from './widgets.js';
  * @param {string} id
  * @param {Tone} tone
  * @param {Content} label
- * @param {string} sentence
+ * @param {Content} sentence
  * @param {Content[]} content
  */
 function banner(id, tone, label, sentence, ...content) {
-  const [main, ...details] = sentence.split(/(?<=;) /);
   return h('section.banner', { id, key: id, class: tone, 'aria-labelledby': `${id}-title` },
     icon(tone),
     h('div', {},
       h('h2', { id: `${id}-title` }, label),
-      h('p.sentence', {}, main, details.length > 0 && h('span', {}, ` ${details.join(' ')}`)),
+      h('p.sentence', {}, sentence),
       ...content));
 }
 
@@ -38,10 +37,23 @@ function banner(id, tone, label, sentence, ...content) {
  * @returns {{label: string, tone: Tone, sentence: string}}
  */
 export function headline(status) {
-  const { level, headline: phrase } = status.health;
+  const { level, headline: phrase, summary } = status.health;
   const problem = listProblems(status).find(({ severity }) => severity !== 'info');
-  if (level === 'healthy' && problem) return { label: 'Needs attention', tone: 'warning', sentence: problem.text.split(/(?<=;) /)[0].replace(/;$/, '.') };
-  return { ...LEVELS[level], sentence: asSentence(status, phrase) };
+  const sentence = asSentence(status, phrase);
+  if (level !== 'healthy' || !problem) return { ...LEVELS[level], sentence };
+  // The server's headline covers stopped jobs, but not the problems that the page finds.
+  return { label: 'Needs attention', tone: 'warning', sentence: phrase === summary ? problem.text : sentence };
+}
+
+/**
+ * Shows the server's advice. A command at its end is set as code, without a full stop.
+ * @param {Status} status
+ * @param {string} help
+ */
+function advice(status, help) {
+  const [, text, command] = /^(.*: )(sennit [^;]* --[^;]*)$/.exec(help) ?? [];
+  if (!command) return h('p.help', {}, asSentence(status, help));
+  return h('p.help', {}, asSentence(status, text).slice(0, -1), commandCode(command));
 }
 
 /** @param {Page} page */
@@ -55,13 +67,15 @@ export function healthSection(page) {
     !page.isStale && age >= 2000 && h('span.quiet', {}, ` for ${duration(age)}`),
   ];
   const summary = asSentence(status, health.summary);
+  const repeatsHealth = health.level === 'healthy' && health.headline !== health.summary;
   const problems = listProblems(status).filter(({ severity }) => severity !== 'info').length;
-  const others = problems - Number(health.level === 'healthy');
-  return banner('health', tone, title, sentence,
-    summary !== sentence && h('p.summary', {}, summary),
-    health.help && h('p.help', {}, asSentence(status, health.help)),
+  const [main, ...details] = sentence.split('; ');
+  const clauses = [asSentence(status, main), details.length > 0 && h('span', {}, ` ${asSentence(status, details.join('; '))}`)];
+  return banner('health', tone, title, clauses,
+    summary !== sentence && !repeatsHealth && h('p.summary', {}, summary),
+    health.help && advice(status, health.help),
     health.command && commandBox(page, health.command),
-    others > 0 && h('p.help', {}, h('a', { href: '#problems' }, plural(others, 'more problem'))));
+    problems > 0 && h('p.help', {}, h('a', { href: '#problems' }, `See ${plural(problems, 'problem')} below`)));
 }
 
 /**

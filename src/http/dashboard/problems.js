@@ -94,7 +94,7 @@ function listSection(id, heading, problems) {
 export function problemSections({ status }) {
   const all = listProblems(status);
   return [
-    listSection('problems', { title: 'Needs attention' }, all.filter(({ severity }) => severity !== 'info')),
+    listSection('problems', { title: 'Problems' }, all.filter(({ severity }) => severity !== 'info')),
     listSection('settings', { title: 'Settings that differ', note: 'These should be equal on all servers.' },
       all.filter(({ severity }) => severity === 'info')),
   ];

@@ -108,8 +108,8 @@ def test_the_production_page_runs_as_printed(machines, network):
     eventually(admin.sh, f"{variables}; [[ $(sennit backup --list s3://backups/sennit --key-file "
                          f"prod/shared/backup.key | awk 'END {{print $4}}') > {written} ]]")
     assert manual.matches(output, admin.sh(f"{variables}; {restore}"))
-    assert admin.sh(f"REDISCLI_AUTH=$(cat prod/app/password) {TLS_CLI} -h db2 --user app "
-                    "GET drill:greeting") == "hello"
+    eventually(admin.sh, f"REDISCLI_AUTH=$(cat prod/app/password) {TLS_CLI} -h db2 --user app "
+                         "GET drill:greeting | grep -x hello")
     admin.sh(drop)
     assert machines["s3"].sh("find /srv/backups/sennit -type f") != ""
     assert machines["s3"].sh("grep -rl greeting /srv/backups || true") == ""

@@ -24,7 +24,7 @@ bool setup_create_users(struct setup *s)
     char password[SECRET_DIGITS + 1];
     bool ok = true;
 
-    buf_putf(&acl, "# Read only until the cluster exists. Then change users with ACL SETUSER.\n"
+    buf_putf(&acl, "# Once the cluster exists, this file is ignored. Use ACL SETUSER then.\n"
                    "user default off\n");
     for (size_t i = 0; ok && i < N_USERS; i++) {
         const char *name = users[i].name;

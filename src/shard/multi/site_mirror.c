@@ -42,13 +42,16 @@ bool site_mirror_delays_request(const struct shard *s, const struct shard_reques
 {
     const struct mirror_bugs *bugs = &s->config.mirror_bugs;
     const struct meta_shard *record = own_record(s);
-    const uint64_t logged = shard_raft_status(s).config.version;
 
-    s->site->has_current_metadata = record == NULL || logged <= record->version ||
-                                    MUTATED(bugs->version_unlogged);
     if (record == NULL || !has_write_command(q)) return false;
+    const uint64_t logged = shard_raft_status(s).config.version;
+    const bool is_mirror = meta_shard_is_multi_mirror(s->config.meta, record);
+    /* The replica loads its options only some time after the metadata has changed. */
+    s->site->has_current_metadata |= (logged <= record->version &&
+                                      is_mirror == s->evict.options.is_mirror) ||
+                                     MUTATED(bugs->version_unlogged);
     if (!s->site->has_current_metadata) return true;
-    if (!q->is_import || !meta_shard_is_multi_mirror(s->config.meta, record)) return false;
+    if (!q->is_import || !is_mirror) return false;
     return logged < record->version ||
            (record->import_replica.v != s->config.self.v && !MUTATED(bugs->any_replica));
 }

@@ -60,6 +60,15 @@ static const struct plan plans[] = {
         .policies = {"MODE multi"},
     },
     {
+        .name = "mirror-multi-cut",
+        .about = "the same with partitions that last until a replica is excluded",
+        .machines = 3, .shards = 1, .faults_ms = 6000, .workload = &workload_leaderless_mirror,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {{FAULT_PARTITION, 1, 1, 9000, 12000, 0, 0}},
+        .marks = {MARK_mirror_steps, MARK_mirror_fenced_writes, MARK_links_cut}, .n_marks = 3,
+        .policies = {"MODE multi"},
+    },
+    {
         .name = "mirror-multi-moves",
         .about = "the same while the number of replicas changes",
         .machines = 4, .shards = 1, .faults_ms = 14000, .workload = &workload_leaderless_mirror,

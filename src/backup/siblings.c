@@ -5,12 +5,14 @@
 
 #include "backup/key_loader/attempt.h"
 #include "backup/load.h"
+#include "data/multi/siblings.h"
 
 struct key_siblings {
     struct backup_loader *backup;
     struct bytes key;
     int64_t expires_at_ms;
-    uint64_t n;
+    uint64_t n;         /* The number of siblings to restore. */
+    uint64_t n_removed; /* The number of older siblings in `text` that are too large to restore. */
     /* The buffer `text` holds the key followed by the values. ends[i] is the offset in
      * `text` at which value i ends. */
     size_t *ends;
@@ -19,9 +21,10 @@ struct key_siblings {
 
 static struct bytes sibling_value(const struct key_siblings *b, uint64_t i)
 {
-    const size_t from = i == 0 ? b->key.len : b->ends[i - 1];
+    const uint64_t at = b->n_removed + i;
+    const size_t from = at == 0 ? b->key.len : b->ends[at - 1];
 
-    return (struct bytes){b->text.at + from, b->ends[i] - from};
+    return (struct bytes){b->text.at + from, b->ends[at] - from};
 }
 
 static bool read_siblings(struct key_siblings *b)
@@ -43,6 +46,18 @@ static bool read_siblings(struct key_siblings *b)
     }
     b->key.at = b->text.at;
     return true;
+}
+
+/* Removes the oldest siblings until VSET accepts the rest, so that the latest value is restored.
+ * Concurrent writes on several replicas can leave more. */
+static void remove_excess_siblings(struct key_siblings *b)
+{
+    uint64_t first = b->n - 1, bytes = sibling_size(sibling_value(b, first).len);
+
+    while (first > 0 && (bytes += sibling_size(sibling_value(b, first - 1).len)) <= VALUE_MAX)
+        first--;
+    b->n_removed = first;
+    b->n -= first;
 }
 
 static bool contains_value(const struct resp_value *existing, struct bytes value)
@@ -86,6 +101,19 @@ static enum attempt_result handle_sibling_error(struct key_loader *l,
     return ATTEMPT_DONE;
 }
 
+static void report_removed_siblings(struct key_loader *l, const struct key_siblings *b)
+{
+    char text[LOAD_KEY_TEXT_MAX];
+
+    progress_hide(l->progress);
+    fprintf(stderr,
+            "sennit: key '%s': only the latest %llu of its %llu sibling values were restored: a "
+            "restore writes at most 512 MB per key\n",
+            load_format_key(b->key, text), (unsigned long long)b->n,
+            (unsigned long long)(b->n + b->n_removed));
+    l->counts->conflicts++;
+}
+
 /* Writes a key's concurrent values (siblings) from index `first` onwards, then sets the
  * TTL. The original order is kept, so that the value that was the latest in the backup is
  * the latest again. */
@@ -119,7 +147,10 @@ static enum attempt_result write_siblings(struct key_loader *l, const struct key
         all_succeeded = false;
         result = handle_sibling_error(l, reply, b);
     }
-    if (all_succeeded) load_count_key(l, &l->counts->written, b->expires_at_ms != 0);
+    if (all_succeeded && b->n_removed > 0)
+        report_removed_siblings(l, b);
+    else if (all_succeeded)
+        load_count_key(l, &l->counts->written, b->expires_at_ms != 0);
     return result;
 }
 
@@ -160,9 +191,12 @@ static enum attempt_result try_restore_siblings(struct key_loader *l, const stru
     reply = load_receive(l);
     if (reply == NULL) return ATTEMPT_RETRY;
     if (has_error_code(reply, "MODE")) return restore_latest_sibling(l, b);
-    if (reply->kind == VALUE_ERROR) return load_handle_error_reply(l, reply, b->key);
-    const int64_t n_restored = count_restored_siblings(b, value_array_at(reply, 1));
+    /* VGET replies ERR if the existing siblings are too large for one reply. */
+    const bool is_too_large = has_error_code(reply, "ERR");
+    if (reply->kind == VALUE_ERROR && !(is_too_large && l->overwrite))
+        return load_handle_error_reply(l, reply, b->key);
     if (l->overwrite) return write_siblings(l, b, 0);
+    const int64_t n_restored = count_restored_siblings(b, value_array_at(reply, 1));
     if (n_restored < 0 || ((uint64_t)n_restored == b->n && !has_same_expiry))
         load_count_conflict(l, b->key);
     else if ((uint64_t)n_restored == b->n)
@@ -182,6 +216,7 @@ bool backup_load_siblings(struct backup_loader *backup, uint64_t n)
     enum attempt_result result = ATTEMPT_FAILED;
 
     if (load_flush(l) && read_siblings(&b)) {
+        remove_excess_siblings(&b);
         if (load_is_expired(l, b.expires_at_ms)) {
             l->counts->expired++;
             result = ATTEMPT_DONE;

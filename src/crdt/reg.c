@@ -101,6 +101,24 @@ void reg_make_tombstone(struct reg *r, struct dot dot)
     }
 }
 
+/* Removes the oldest values until the rest fit into REG_VALUE_BYTES_MAX. */
+static void remove_excess_values(struct reg *r)
+{
+    uint64_t bytes = 0;
+
+    for (uint32_t i = 0; i < r->n; i++)
+        bytes += r->at[i].value.len;
+    while (bytes > REG_VALUE_BYTES_MAX) {
+        struct value_version oldest = {0};
+
+        for (const struct value_version *v = r->at; v < r->at + r->n; v++)
+            if (v->value.len > 0 && (oldest.dot.n == 0 || version_is_later(&oldest, v)))
+                oldest = *v;
+        bytes -= oldest.value.len;
+        reg_remove_versions(r, &oldest.dot, 1);
+    }
+}
+
 void reg_apply_write(struct reg *r, const struct value_version *v, const struct dot *replaced,
                      uint32_t n_replaced)
 {
@@ -113,7 +131,9 @@ void reg_apply_write(struct reg *r, const struct value_version *v, const struct 
     }
     if (r->lww && r->n == 1 && v->rule.len == 0 && version_is_later(v, r->at)) clear_register(r);
     if (r->lww || !v->is_tombstone) insert_version(r, v);
-    if (r->lww && r->n > 1) apply_lww(r);
+    if (r->n < 2) return;
+    if (r->lww) apply_lww(r);
+    remove_excess_values(r);
 }
 
 void reg_set_expiry(struct reg *r, const struct part_expiry *d, const struct dot *replaced,
@@ -192,6 +212,7 @@ void reg_merge(struct reg *out, const struct reg *a, const struct version_vector
     add_surviving_versions(out, a, b, seen_b);
     add_surviving_versions(out, b, a, seen_a);
     if (out->lww) apply_lww(out);
+    remove_excess_values(out);
     expiry_set_merge(&out->expiries, &a->expiries, seen_a, &b->expiries, seen_b);
     remove_obsolete_expiries(out);
 }

@@ -33,6 +33,8 @@
  *
  * The number of versions is not limited here, because a replica must accept every remote
  * write. A command that adds a version checks the limit on its own replica first.
+ * Above REG_VALUE_BYTES_MAX, the oldest versions are removed. J1 and J2 may then fail for the
+ * older versions, but every replica keeps the latest one.
  *
  * Values are borrowed, not copied. A reused register keeps its capacity and so avoids
  * allocation. Arguments must not point into the register that a call modifies. */
@@ -40,6 +42,10 @@
 
 #include "crdt/expiry_set.h"
 #include "crdt/rule.h"
+
+/* Maximum total size of a register's values. One replica's clients can add at most 512 MB, so
+ * only concurrent writes of more than 7 replicas can exceed this. */
+#define REG_VALUE_BYTES_MAX (UINT64_C(7) * 512 << 20)
 
 struct value_version {
     struct dot dot;

@@ -51,6 +51,9 @@ enum {
     ITEM_META_MAX = 16 * 1024,
 };
 #define VALUE_MAX (UINT64_C(512) << 20)
+/* Maximum size of a value in a store. MODE multi stores all concurrent values of a key as one
+ * value, and cannot refuse those of other replicas (REG_VALUE_BYTES_MAX in crdt/reg.h). */
+#define STORED_VALUE_MAX (7 * VALUE_MAX + VALUE_MAX / 2)
 
 enum effect_kind {
     /* Sets the collection element named by `field` to `value`. If `field` is empty, sets

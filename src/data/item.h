@@ -169,12 +169,10 @@ enum { PAXOS_ELEMENTS_MAX = 10000, PAXOS_COLLECTION_BYTES_MAX = 8 << 20 };
 struct multi_master_view {
     /* Writes the reply to VGET: all concurrently written values (siblings) of the key,
      * and a context that identifies them in a later VSET or VDEL. */
-    void (*reply_siblings)(void *ctx, struct bytes key, struct reply *reply);
-    /* Returns whether VSET (if `adds`) or VDEL has anything to write to `key`. `context`
-     * is the client's argument that names the concurrent versions to replace. If the
+    void (*reply_siblings)(void *ctx, const struct command_call *call);
+    /* Returns whether the effect `e` of a VSET or VDEL is valid and has anything to write. If the
      * result is false, the callback has already written the reply. */
-    bool (*may_replace)(void *ctx, struct bytes key, struct bytes context, bool adds,
-                        struct reply *reply);
+    bool (*may_replace)(void *ctx, const struct effect *e, struct reply *reply);
     /* Writes this shard's part of the reply to the CONFLICTS command: the newest `count`
      * conflicts between concurrent writes that the shard has recorded. */
     void (*reply_conflicts)(void *ctx, uint64_t count, struct reply *reply);

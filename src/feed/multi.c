@@ -114,7 +114,7 @@ static enum feed_step on_entry_built(struct server *s, struct feed_job *job)
         server_log(
             s, LOG_WARNING,
             "siblings omitted from the feed of shard %u: %u; a mirror or a continuous backup "
-            "gets at most 512 MB per key; resolve the siblings with VSET",
+            "gets at most 512 MB per key; replace the siblings with SET",
             job->group.v, m->next.n_omitted_siblings);
     join_next_entry(m);
     if (!m->has_entry) m->built_since = s->now;

@@ -188,6 +188,28 @@ def test_a_cursor_survives_the_replacement_of_every_member():
             assert cluster[3].ask("SERVER", "ACTIVATE", server.name) == "OK"
 
 
+@pytest.mark.long
+def test_a_snapshot_continues_after_a_crash_and_a_move(make_cluster):
+    cluster = make_cluster(4)
+    k = create(cluster)
+    write(cluster[0], k, *[("SET", n, "x" * 10_000) for n in range(1000)])
+    stream = stream_of(cluster[0], k)
+    assert stream.read()[0][1]["snapshot"] == b"begin"
+    members = [row["name"] for row in cluster.shard_rows(cluster[0], k)]
+    crashed, moved, kept = (server for server in cluster if server.name in members)
+    crashed.kill9()
+    cluster.restart(crashed)
+    cluster.wait_ready()
+    stream.c = crashed.conn()
+    assert "snapshot" not in stream.read()[0][1]
+    assert kept.ask("SERVER", "DRAIN", moved.name) == "OK"
+    wait_until(lambda: sorted(row["name"] for row in cluster.shard_rows(kept, k))
+               == sorted(other.name for other in cluster.others(moved)), 60)
+    write(kept, k, *[("DEL", n) for n in range(0, 1000, 7)])
+    entries = check(stream, moved, k)
+    assert [entry["snapshot"] for entry in entries if "snapshot" in entry] == [b"end"]
+
+
 def test_the_feed_tool_stops_when_it_is_current(three, tmp_path):
     k = create(three, "SHARDS", 2)
     model = Model(strict=False)

@@ -15,6 +15,15 @@
 /* Exceeds the number of siblings that the replicas of a shard can create together. */
 enum { SIBLINGS_ENCODED_MAX = 8192 };
 
+/* Returns the bytes that a sibling of length `len` counts for. Siblings fit into one value, such as
+ * a PUT of the feed, if their sum is at most VALUE_MAX. */
+static inline uint64_t sibling_size(size_t len)
+{
+    enum { HEADER_BYTES = 64 };
+
+    return (uint64_t)len + HEADER_BYTES;
+}
+
 static inline bool meta_is_siblings(struct bytes meta)
 {
     return bytes_equal(meta, SIBLINGS_META);

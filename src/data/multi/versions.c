@@ -13,8 +13,7 @@ void eval_vget(const struct command_call *call)
 {
     const struct multi_master_view *multi_master = require_multi_master(call);
 
-    if (multi_master != NULL)
-        multi_master->reply_siblings(call->view->ctx, call->args[1], call->reply);
+    if (multi_master != NULL) multi_master->reply_siblings(call->view->ctx, call);
 }
 
 /* Implements "VSET key context value" and "VDEL key context". */
@@ -32,7 +31,7 @@ void eval_vset(const struct command_call *call)
     };
 
     if (multi_master == NULL) return;
-    if (!multi_master->may_replace(call->view->ctx, e.key, e.context, adds, call->reply)) return;
+    if (!multi_master->may_replace(call->view->ctx, &e, call->reply)) return;
     call->view->emit(call->view->ctx, &e);
     reply_ok(call->reply);
 }

@@ -7,6 +7,9 @@
 #include "shard/multi/site.h"
 #include "store/multi/crdt_collections.h"
 
+static_assert(REG_VALUE_BYTES_MAX + VALUE_MAX / 2 <= STORED_VALUE_MAX,
+              "a stored value holds a cell's values and their headers");
+
 /* ---- loading a cell ---- */
 
 void site_read_large_value(struct shard *s, struct bytes key, struct bytes *value)

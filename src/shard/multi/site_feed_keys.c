@@ -155,12 +155,11 @@ static bool find_string(struct site_feed_builder *b, struct item *item)
 /* Returns how many of the newest siblings fit into one value. */
 static uint32_t count_fitting_siblings(const struct sibling_list *l)
 {
-    enum { LENGTH_BYTES_MAX = 5 };
     uint64_t bytes = 0;
     uint32_t n = 0;
 
     while (n < l->n && n < SIBLINGS_ENCODED_MAX &&
-           (bytes += LENGTH_BYTES_MAX + l->at[l->n - 1 - n].len) <= VALUE_MAX)
+           (bytes += sibling_size(l->at[l->n - 1 - n].len)) <= VALUE_MAX)
         n++;
     return n;
 }

@@ -215,7 +215,7 @@ static void begin_receiving(struct shard *s, struct site_receiver *t)
     struct catch_up_config config = {.peer = t->from,
                                      .seed = t->transfer_id,
                                      .is_initiator = true,
-                                     .record_bytes_max = 2 * VALUE_MAX};
+                                     .record_bytes_max = STORED_VALUE_MAX + VALUE_MAX};
 
     site_records_add_writers(&t->writers, format.writers);
     for (uint32_t i = 0; i < 2; i++) {

@@ -119,7 +119,7 @@ bool site_merge_record(struct shard *s, struct site_receiver *t, struct cursor *
         return false;
     if (type != ITEM_STRING && !get_blob(in, &our.name.field)) return false;
     if (!get_blob(in, &their.meta) || !get_blob(in, &their.value)) return false;
-    if (our.key.len > KEY_MAX || their.value.len > VALUE_MAX) return false;
+    if (our.key.len > KEY_MAX || their.value.len > STORED_VALUE_MAX) return false;
     t->n_shared_cells += store_read_cell(t->local_checkpoint, our.key, our.name, &t->value_buf,
                                          &our.bytes);
     apply_pending_bulk_writes(s, t, &our);

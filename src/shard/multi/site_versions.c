@@ -13,7 +13,9 @@
 #include "base/hash.h"
 #include "base/hex.h"
 #include "data/caller.h"
+#include "data/eval.h"
 #include "data/multi/merged.h"
+#include "data/multi/siblings.h"
 #include "shard/multi/site.h"
 
 enum {
@@ -157,67 +159,117 @@ static bool load_string(struct shard *s, struct bytes key, struct reply *reply)
     return false;
 }
 
-static void reply_versions(void *ctx, struct bytes key, struct reply *reply)
+/* Returns whether the reply to VGET has space for `bytes` of values. Otherwise replies with an
+ * error. */
+static bool has_reply_space(const struct command_call *call, uint64_t bytes)
+{
+    const enum error_code error = eval_check_reply_capacity(call, bytes);
+
+    if (error == ERROR_REPLY_LONG)
+        reply_error(call->reply,
+                    "ERR reply too large: at most 544 MB; read the latest of the key's "
+                    "concurrent values with GET, or replace them all with SET");
+    else if (error != ERROR_NONE)
+        eval_reply_error(call, error);
+    return error == ERROR_NONE;
+}
+
+/* Replies to VGET with the context and the distinct unexpired values in site->cell. */
+static void reply_distinct_values(struct shard *s, const struct command_call *call)
+{
+    const struct reg *r = &s->site->cell.reg;
+    const uint32_t cap = r->n;
+    const struct value_version **at = mem_alloc(s->config.mem, cap * sizeof *at);
+    const uint32_t n = drop_duplicate_values(at, reg_unexpired_versions(r, s->site->now.ms, at));
+    uint64_t bytes = 0;
+
+    for (uint32_t i = 0; i < n; i++)
+        bytes += sibling_size(at[i]->value.len);
+    if (has_reply_space(call, bytes)) {
+        reply_array(call->reply, 2);
+        reply_context(s, call->args[1], call->reply);
+        reply_array(call->reply, n);
+        for (uint32_t i = 0; i < n; i++) {
+            struct bytes value = at[i]->value;
+            site_read_large_value(s, call->args[1], &value);
+            reply_bulk(call->reply, value);
+        }
+    }
+    mem_free(s->config.mem, at, cap * sizeof *at);
+}
+
+static void reply_versions(void *ctx, const struct command_call *call)
 {
     struct shard *s = ctx;
     struct site *site = s->site;
     const struct reg *r = &site->cell.reg;
     struct visible_state shown;
 
-    if (!load_string(s, key, reply)) return;
-    reply_array(reply, 2);
-    reply_context(s, key, reply);
+    if (!load_string(s, call->args[1], call->reply)) return;
     if (cell_visible_state(&site->cell, site->now.ms, &shown) &&
         (shown.has_increments || (r->n > 1 && merged_value_is_lossless(r, site->now.ms)))) {
-        reply_merged_value(site, &shown, reply);
-        return;
+        reply_array(call->reply, 2);
+        reply_context(s, call->args[1], call->reply);
+        reply_merged_value(site, &shown, call->reply);
+    } else {
+        reply_distinct_values(s, call);
     }
-    const uint32_t cap = r->n;
-    const struct value_version **at = mem_alloc(s->config.mem, cap * sizeof *at);
-    const uint32_t n = drop_duplicate_values(at, reg_unexpired_versions(r, site->now.ms, at));
-    reply_array(reply, n);
-    for (uint32_t i = 0; i < n; i++) {
-        struct bytes value = at[i]->value;
-        site_read_large_value(s, key, &value);
-        reply_bulk(reply, value);
-    }
-    mem_free(s->config.mem, at, cap * sizeof *at);
 }
 
-static bool check_versioned_write(void *ctx, struct bytes key, struct bytes text, bool adds,
-                                  struct reply *reply)
+/* Returns whether the VSET `e` leaves the key within the limits for clients. `n_kept` and
+ * `kept_bytes` describe the versions of `r` that the VSET does not replace. */
+static bool is_within_limits(const struct reg *r, const struct effect *e, uint32_t n_kept,
+                             uint64_t kept_bytes, struct reply *reply)
+{
+    const int key_len = (int)(e->key.len < 64 ? e->key.len : 64);
+    const uint64_t bytes = kept_bytes + sibling_size(e->value.len);
+
+    if (n_kept == r->n && n_kept >= SIBLINGS_MAX) {
+        reply_errorf(reply,
+                     "ERR key '%.*s' already has %u concurrent values and clients may write at "
+                     "most %d; merge the values with VGET and VSET",
+                     key_len, (const char *)e->key.at, n_kept, SIBLINGS_MAX);
+        return false;
+    }
+    if (kept_bytes == 0 || bytes <= VALUE_MAX) return true;
+    reply_errorf(reply,
+                 "ERR key '%.*s' would have %llu bytes of concurrent values and clients may write "
+                 "at most 512 MB; nothing was applied; merge the values with VGET and VSET, or "
+                 "replace them with SET",
+                 key_len, (const char *)e->key.at, (unsigned long long)bytes);
+    return false;
+}
+
+static bool check_versioned_write(void *ctx, const struct effect *e, struct reply *reply)
 {
     struct shard *s = ctx;
     struct site_context context;
     struct visible_state shown;
-    uint32_t n_siblings = 0;
+    uint32_t n_kept = 0;
+    uint64_t kept_bytes = 0;
 
-    if (!site_context_parse(s, key, text, &context)) {
+    if (!site_context_parse(s, e->key, e->context, &context)) {
         reply_error(reply, "ERR invalid context; use a context that VGET returned for this key");
         return false;
     }
-    if (!load_string(s, key, reply)) return false;
+    if (!load_string(s, e->key, reply)) return false;
     if (cell_visible_state(&s->site->cell, s->site->now.ms, &shown) && shown.has_increments) {
         reply_error(reply, "MODE VSET and VDEL cannot change a counter; use SET or DEL, which "
                            "keep concurrent increments");
         return false;
     }
     const struct reg *r = &s->site->cell.reg;
-    for (uint32_t i = 0; i < r->n; i++)
-        n_siblings += !dot_is_in_array(r->at[i].dot, context.dots, context.n);
+    for (uint32_t i = 0; i < r->n; i++) {
+        if (dot_is_in_array(r->at[i].dot, context.dots, context.n)) continue;
+        n_kept++;
+        /* Under last-writer-wins, the new value replaces all versions. */
+        if (!r->lww) kept_bytes += sibling_size(r->at[i].value.len);
+    }
+    if (e->kind == EFFECT_PUT) return is_within_limits(r, e, n_kept, kept_bytes, reply);
     /* This VDEL names none of the key's existing versions, so reply OK without writing.
      * Under last-writer-wins, a logged delete would wrongly remove all versions. */
-    if (!adds && n_siblings == r->n) {
-        reply_ok(reply);
-        return false;
-    }
-    if (!adds || n_siblings < r->n || n_siblings < SIBLINGS_MAX) return true;
-    reply_errorf(reply,
-                 "ERR key '%.*s' already has %u concurrent values and clients may write at "
-                 "most %d; merge the values with VGET and VSET",
-                 (int)(key.len < 64 ? key.len : 64), (const char *)key.at, n_siblings,
-                 SIBLINGS_MAX);
-    return false;
+    if (n_kept == r->n) reply_ok(reply);
+    return n_kept < r->n;
 }
 
 /* ---- conflicts ---- */

@@ -65,11 +65,11 @@ static uint32_t count_pieces(const struct engine_batch *b, const struct item_loc
     struct bytes value;
     struct engine_key key;
 
-    for (uint32_t n = 0; n < value_piece_count(VALUE_MAX); n++) {
+    for (uint32_t n = 0; n < value_piece_count(STORED_VALUE_MAX); n++) {
         engine_key_for_piece(&key, b->gen, at->position, at->suffix, n);
         if (!b->ops->txn_get(b->txn, engine_key_bytes(&key), &value)) return n;
     }
-    return value_piece_count(VALUE_MAX);
+    return value_piece_count(STORED_VALUE_MAX);
 }
 
 /* Reads the record that `n` replaces, and adds the replacement to b->written. */

@@ -141,7 +141,7 @@ bool record_decode(struct bytes in, struct item_record *out)
     uint64_t length = value.len;
     if ((flags & RECORD_PIECES) != 0) {
         if (!get_u64(&c, &length) || cursor_remaining(&c) != 0) return false;
-        if (length > VALUE_MAX) return false;
+        if (length > STORED_VALUE_MAX) return false;
         value = (struct bytes){NULL, 0};
     }
     if ((length > STORE_PIECE_BYTES) != ((flags & RECORD_PIECES) != 0)) return false;

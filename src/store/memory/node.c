@@ -104,11 +104,13 @@ static bool stays_in_block(const struct node_content *content)
     return content->value.len > STORE_PIECE_BYTES && content->block != NULL;
 }
 
+static_assert(STORED_VALUE_MAX < UINT32_MAX, "a node holds a value's length");
+
 static size_t allocation_size_for(const struct node_content *content)
 {
     check(content->key.len <= KEY_MAX);
     check(content->meta.len <= ITEM_META_MAX);
-    check(content->value.len <= VALUE_MAX);
+    check(content->value.len <= STORED_VALUE_MAX);
 
     const size_t size = unrounded_node_size(content->key.len, content->meta.len, content->value.len,
                                             stays_in_block(content));
@@ -209,11 +211,12 @@ struct node *node_overwrite_staged(struct arena *arena, uint64_t number,
     const size_t size = allocation_size_for(content);
     const int8_t key_delta = old->key_delta;
     const bool replaces_staged = old->replaces_staged;
+    const size_t capacity = size <= VALUE_MAX ? 2 * size : size;
 
     check(content->key_delta == 0 && !stays_in_block(content));
     if (size > old->capacity || points_into_node(old, content->key) ||
         points_into_node(old, content->meta) || points_into_node(old, content->value))
-        return init_node(alloc_staged_node(arena, number, 2 * size), arena, number, content);
+        return init_node(alloc_staged_node(arena, number, capacity), arena, number, content);
     init_node(old, arena, number, content)->key_delta = key_delta;
     old->replaces_staged = replaces_staged;
     return old;

@@ -446,6 +446,25 @@ static int teardown_model(void **state)
     return 0;
 }
 
+static void oldest_values_are_removed_above_size_limit(void **state)
+{
+    struct mem mem = mem_for_test();
+    struct reg r = reg_new(&mem, false);
+
+    (void)state;
+    /* The values are never read, so they need no bytes. The last write is the oldest. */
+    for (uint64_t writer = 1; writer <= 9; writer++) {
+        const struct value_version v = {.dot = {writer, 1},
+                                        .time = (int64_t)(writer % 9) + 1,
+                                        .value = {NULL, REG_VALUE_BYTES_MAX / 7}};
+        reg_apply_write(&r, &v, NULL, 0);
+        assert_int_equal(r.n, writer < 7 ? writer : 7);
+    }
+    assert_int_equal(r.at[0].dot.writer, 2);
+    assert_int_equal(reg_visible_version(&r, 0)->dot.writer, 8);
+    reg_free(&r);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -457,6 +476,7 @@ int main(void)
         cmocka_unit_test(expired_version_does_not_hide_sibling),
         cmocka_unit_test(context_replaces_only_versions_client_read),
         cmocka_unit_test(siblings_never_outnumber_writing_clients),
+        cmocka_unit_test(oldest_values_are_removed_above_size_limit),
         cmocka_unit_test(last_change_with_same_dot_wins),
         cmocka_unit_test(tombstone_wins_merge_with_same_dot),
         cmocka_unit_test(single_version_encodes_compactly_without_allocation),

@@ -192,7 +192,8 @@ def _read_value(c, key, kind):
             times = [0] * len(fields)
         return {f: (v, max(ms, 0)) for (f, v), ms in zip(fields.items(), times)}
     if kind == "zset":
-        return {m: float(score) for m, score in _pairs(c("ZRANGE", key, 0, -1, "WITHSCORES"))}
+        members = checked(c("ZRANGE", key, 0, -1, "WITHSCORES"))
+        return {m: float(score) for m, score in _pairs(members)}
     if kind == "stream":
         return ([(parse_id(i), fields) for i, fields in c("XRANGE", key, "-", "+")],
                 parse_id(table(c("XINFO", "STREAM", key))["last-generated-id"]))

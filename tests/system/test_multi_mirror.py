@@ -13,7 +13,7 @@ import pytest
 
 from cluster import Cluster, wait_until
 from continuous_backup import Follower, moment, restore, stamp
-from feed_reader import checked, read_keys
+from feed_reader import FeedError, checked, read_keys
 from sites import alone
 from wire import Error, table, text
 
@@ -70,7 +70,12 @@ class Database:
         return (server or self.cluster[0]).ask("KEYSPACE", "ALTER", self.name, "MIRROR", value)
 
     def contents(self, i):
-        return read_with_siblings(self.conns[i])
+        while True:
+            try:
+                return read_with_siblings(self.conns[i])
+            except FeedError as error:  # A removal can change a key's type during the read.
+                if error.code != "WRONGTYPE":
+                    raise
 
     def converge(self):
         wait_until(lambda: self.contents(0) == self.contents(1) == self.contents(2))

@@ -295,6 +295,8 @@ static bool has_removed_server(const struct world *w)
 /* Returns whether a fault can have removed a site, its disk or a part of its log. */
 static bool may_have_lost_site(const struct world *w)
 {
+    /* MIRROR CLAIM excludes an unreachable import replica, with the writes that only it has. */
+    if (w->plan->workload == &workload_leaderless_mirror) return true;
     for (uint32_t i = 0; i < w->schedule.n; i++) {
         const enum fault_kind kind = w->schedule.faults[i].kind;
         if (!w->schedule.is_omitted[i] &&

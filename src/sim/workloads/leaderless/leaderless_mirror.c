@@ -80,11 +80,19 @@ static void send_step(struct workload_client *client, struct importer *importer)
     workload_send(client, "MIRROR WRITE own:{0} \"%s\" %" PRId64, text, importer->token);
 }
 
+/* Returns whether the plan's one long partition has yet to begin. Until then the first importer
+ * writes alone and without pauses, so that the partition can interrupt its writes. */
+static bool awaits_partition(const struct workload_run *run)
+{
+    return strcmp(run->world->plan->name, "mirror-multi-cut") == 0 && !run->is_finishing &&
+           run->world->report.marks[MARK_links_cut] == 0;
+}
+
 /* Decides on the next step, if the importer owns the mirror or takes it over. */
 static void plan_step(struct workload_client *client, struct importer *importer)
 {
     struct leaderless_mirror *r = client->run->state;
-    const bool is_calm = client->run->is_finishing;
+    const bool is_calm = client->run->is_finishing || awaits_partition(client->run);
 
     if (importer->session != r->session || r->session == 0) {
         if (is_calm ? client->index != IMPORT_A : !prng_chance(&client->prng, 15)) return;

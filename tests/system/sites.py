@@ -39,7 +39,7 @@ def meet(cluster, keyspaces, within_s=30):
     """Until each server has all that the others had when this began.  Writes of a server come in
     order, so a last key from each tells."""
     keys = [f"{keyspace}:last-of-{server.name}" for keyspace in keyspaces for server in cluster]
-    conns = [server.conn() for server in cluster]
+    conns = [server.conn(timeout=within_s) for server in cluster]
     number = 1 + max(int(value or 0) for c in conns for value in c.pipeline(gets(keys)))
     for server, c in zip(cluster, conns):
         c.pipeline([("SET", key, number) for key in keys if key.endswith(f"-{server.name}")])

@@ -11,7 +11,7 @@ Both sides of that comparison map each key to (type, expiry time or 0, value). T
     hash     {field: (value, expiry time)}    stream   ([(id, [name, value, ...]), ...], last id)
     set      {member, ...}                    zset     {member: score}
 
-Model follows docs/reference/feed-changes.md.
+Model follows docs/reference/feed.md.
 """
 import base64
 import binascii

@@ -1,116 +1,114 @@
 # SPDX-License-Identifier: Apache-2.0
 """Prints docs/reference/errors.md."""
-import re
-
-from page import code, print_page, rows, table
+from page import print_page, rows, table
 
 INTRODUCTION = """
 An error reply is an error code followed by a message, as in
 `NOLEADER no leader is known for this shard`. Programs should test the code, because messages can
 change between versions. Errors that Redis also has keep their Redis text.
 [Errors and retries](../guides/errors.md) shows how an application handles errors.
-
-## Retry classes
-
-Each error belongs to a retry class, which says whether the client may send the request again. The
-class is not part of the reply.
-
-| Class | Meaning | What to do |
-| --- | --- | --- |
-| safe | Nothing was applied, and the same request may succeed later. | Retry after a pause. |
-| not retryable | The same request will be refused again. | Change the request or fix the cause. |
-| uncertain | The request may or may not have been applied. | Retry only an idempotent request. |
-
-`CLIENT REQUEST` makes a write idempotent by giving the write an id.
 """
 
-MESSAGES = """
-## Messages
+# The retry classes of error_code.def, each with its heading and its meaning.
+CLASSES = {
+    "uncertain": ("The outcome is unknown", "The request may or may not have been applied."),
+    "safe": ("Safe to retry", "Nothing was applied, and the same request may succeed later."),
+    "not_retryable": ("Not retryable",
+                      "Sending the same request again does not help until you fix the cause."),
+    "mixed": ("Depends on the message", "These codes have both temporary and permanent causes."),
+}
 
-In these messages, a word in angle brackets stands for a value that the server fills in. The server
-can add details, such as the name of the keyspace. Administrative commands and scripts have
-further messages that are not listed here.
-"""
-
-MEANINGS = {
-    "BADPOLICY": "KEYSPACE CREATE or KEYSPACE ALTER received an invalid "
-                 "[keyspace option](keyspace-options.md).",
-    "BUSYGROUP": "The stream already has a consumer group with this name.",
-    "BUSYKEY": "The key that RESTORE should create already exists.",
-    "CLOCKSKEW": "The server refuses a write to a last-writer-wins keyspace, because its clock "
-                 "differs too much from the clocks of the other servers.",
-    "CORRUPT": "The command needs a stored record whose checksum is wrong, and no healthy "
-               "replica could serve it.",
-    "CROSSSLOT": "The keys are in several shards, but this request needs them in one shard.",
-    "DONE": "A write with this CLIENT REQUEST id was already applied, but its reply was too long "
-            "to store and cannot be repeated.",
-    "ERR": "The general error code, mostly for an invalid argument or an exceeded "
-           "[limit](limits.md).",
-    "EXECABORT": "EXEC did not execute the transaction, or skipped this command of the "
-                 "transaction.",
-    "FENCED": "The fencing token does not belong to the current owner of the lock.",
-    "FULL": "A server has run out of memory, disk space or another resource that the message "
-            "names.",
-    "FUTURE": "The [change feed](feed.md) has not reached the requested id.",
-    "GONE": "The [change feed](feed.md) can no longer deliver the entries after the requested id.",
-    "INVALIDOBJ": "The value of a HyperLogLog key is corrupt.",
-    "KEYSEXIST": "The new keyspace would hide existing keys that have its name as their prefix.",
-    "LOST": "A failover may have discarded data that this session, connection or feed reader "
-            "wrote or read.",
-    "MODE": "The replication mode of the keyspace does not support this request.",
-    "MOVED": "A backup request reached a server that does not lead the shard; ordinary commands "
-             "are forwarded and never return MOVED.",
-    "NOAUTH": "The server requires a password, and the client has not sent AUTH.",
-    "NOGROUP": "The stream or its consumer group does not exist.",
-    "NOKEYSPACE": "The named keyspace or feed stream does not exist.",
-    "NOLEADER": "The server found no leader for the shard within `request-timeout`.",
-    "NOPERM": "The user may not run the command, or may not access one of its keys or channels.",
-    "NOPROTO": "HELLO asked for a protocol version other than 2 or 3.",
-    "NOQUORUM": "Too few replicas of the shard are reachable to execute the request.",
-    "NOSCRIPT": "The server has no cached script with this SHA1 digest, so the client must send "
-                "the script with EVAL.",
-    "NOTBUSY": "There is no running script to kill.",
-    "OOM": "The write would add data to a keyspace that has reached its limit, and eviction "
-           "cannot free space.",
-    "READONLY": "The shard refuses writes because its log is corrupt and no other replica can "
-                "repair the log.",
-    "STALE": "No reachable replica was as recent as the session or the MAXLAG option requires.",
-    "TRYAGAIN": "The key is briefly unavailable, for example while a transaction locks it.",
-    "TXNABORT": "A transaction over several shards was rolled back.",
-    "UNBLOCKED": "Another client ended this blocking command with CLIENT UNBLOCK.",
-    "UNCERTAIN": "The server received no confirmation of a write, so the write may or may not "
-                 "have been applied.",
-    "WRONGPASS": "The user name or password is wrong.",
-    "WRONGTYPE": "The key holds a different data type than the command expects.",
+# The cause of each error code, and what to do.
+CODES = {
+    "BADPOLICY": ("KEYSPACE CREATE or ALTER received an invalid option.",
+                  "Correct the [option](keyspace-options.md)."),
+    "BUSYGROUP": ("The stream already has a consumer group with this name.",
+                  "Use the existing group."),
+    "BUSYKEY": ("The key that RESTORE should create already exists.",
+                "Add REPLACE to overwrite the key."),
+    "CLOCKSKEW": ("The keyspace uses last-writer-wins, and the server's clock is off by more than "
+                  "`max-clock-skew`.", "Correct the clock, or write to another server."),
+    "CORRUPT": ("A stored record failed its checksum, and no healthy replica could serve it. "
+                "Nothing was applied.",
+                "See the [runbook](../operations/runbook.md#data-is-corrupt). The server's log "
+                "names the key."),
+    "CROSSSLOT": ("The request needs its keys in one shard.",
+                  "Use one keyspace and the same {hash tag} for all keys."),
+    "DONE": ("The write with this CLIENT REQUEST id was already applied, but its reply was not "
+             "stored.", "Treat the write as applied."),
+    "ERR": ("Usually an argument is invalid or exceeds a [limit](limits.md). During an upgrade, a "
+            "feature may not be available yet.", "Follow the message."),
+    "EXECABORT": ("The transaction was discarded, or an earlier step failed and this command was "
+                  "skipped.",
+                  "Check every reply of EXEC. Commands that replied without an error were "
+                  "applied."),
+    "FENCED": ("The lock is no longer held with this fencing token. Nothing was applied.",
+               "Stop the work, and acquire the lock again."),
+    "FULL": ("A server has run out of memory, disk space or another resource that the message "
+             "names.", "Free the resource or raise its limit. Reads usually still work."),
+    "FUTURE": ("The [change feed](feed.md#errors) has not reached the requested id.",
+               "Check that the id belongs to this stream."),
+    "GONE": ("The [change feed](feed.md#errors) can no longer deliver the entries after this id.",
+             "Call KEYSPACE FEED, and read again from `0`."),
+    "INVALIDOBJ": ("The value of a HyperLogLog key is corrupt.", "Delete the key."),
+    "KEYSEXIST": ("The new keyspace would hide existing keys that have its name as their prefix.",
+                  "Add ADOPT to move the keys, or delete them."),
+    "LOST": ("A failover may have discarded data that this session, connection or feed reader "
+             "wrote or read.", "Start a new session, send UNWATCH, or read the feed from `0`."),
+    "MODE": ("The keyspace's mode does not support the request, or an upgrade is not finished.",
+             "Use a keyspace in the mode that the message names, or finish the upgrade."),
+    "MOVED": ("A backup request reached a server that does not lead the shard. Ordinary commands "
+              "never return MOVED.", "Send the request to the leader."),
+    "NOAUTH": ("The connection has not logged in.", "Send AUTH."),
+    "NOGROUP": ("The stream or its consumer group does not exist.", "Run XGROUP CREATE."),
+    "NOKEYSPACE": ("The keyspace or feed stream does not exist.",
+                   "Look up the name with KEYSPACE LIST or KEYSPACE FEED."),
+    "NOLEADER": ("The server found no leader for the shard within `request-timeout`.",
+                 "Retry, preferably on another server. If the error persists, see the "
+                 "[runbook](../operations/runbook.md#writes-fail)."),
+    "NOPERM": ("The user may not run the command, or may not access one of its keys or channels.",
+               "Change the user's [rules](acl.md)."),
+    "NOPROTO": ("HELLO asked for an unknown protocol version.", "Use version 2 or 3."),
+    "NOQUORUM": ("Too few replicas of the shard are reachable.", "Do the same as for NOLEADER."),
+    "NOSCRIPT": ("The server has no cached script with this SHA1.", "Send the script with EVAL."),
+    "NOTBUSY": ("There is no running script to kill.", "No action is needed."),
+    "OOM": ("The keyspace has reached its limit and cannot evict keys, or the value is too large "
+            "for that limit.", "Delete keys, raise MAXMEMORY, or set EVICT."),
+    "READONLY": ("The keyspace is a mirror, or the shard's log is corrupt and cannot be repaired. "
+                 "An import gets this error if the keyspace is not a mirror.",
+                 "Write to the mirror's source. For a corrupt log, see `sennit recover --help`."),
+    "STALE": ("No reachable replica was as recent as the session or the MAXLAG option requires.",
+              "Retry, or read from another server."),
+    "TRYAGAIN": ("The key is briefly unavailable, for example while a transaction locks it.",
+                 "Retry after a pause."),
+    "TXNABORT": ("A transaction over several shards was rolled back.", "Retry after a pause."),
+    "UNBLOCKED": ("Another client ended this blocking command with CLIENT UNBLOCK.",
+                  "Send the command again if needed."),
+    "UNCERTAIN": ("The server received no confirmation of a write. Rarely, the write stopped at a "
+                  "corrupt record and was partly applied.",
+                  "Retry only an idempotent write. CLIENT REQUEST "
+                  "[makes a write idempotent](../guides/errors.md#make-a-write-idempotent)."),
+    "WRONGPASS": ("The user name or password is wrong, or the user is off.", "Correct the login."),
+    "WRONGTYPE": ("The key holds a different data type than the command expects.",
+                  "Check the key with TYPE."),
 }
 
 # The retry classes of the codes that have no row in error_code.def.
-UNLISTED = {"BADPOLICY": "not retryable", "MOVED": "safe", "NOPROTO": "not retryable",
-            "NOPERM": "not retryable", "WRONGPASS": "not retryable"}
+UNLISTED = {"BADPOLICY": "not_retryable", "MOVED": "safe", "NOPROTO": "not_retryable",
+            "WRONGPASS": "not_retryable"}
 
 
-def messages(name: str) -> list[tuple[str, str]]:
-    """Returns the distinct messages of an error code, each with its retry class."""
-    found = []
-    for error, retry, text in rows("error"):
-        text = re.sub(r"%(?:\.\*)?s", "<text>", re.sub(r"%l*[duf]", "<number>", text))
-        assert "%" not in text, f"unknown placeholder in: {text}"
-        if error == name:
-            found.append((code(f"{name} {text}"), retry.replace("_", " ")))
-    return list(dict.fromkeys(found))
+def retry_class(name: str) -> str:
+    classes = {retry for error, retry, _ in rows("error") if error == name} or {UNLISTED[name]}
+    return classes.pop() if len(classes) == 1 else "mixed"
 
 
-def summary(name: str) -> list[str]:
-    classes = sorted({retry for _, retry in messages(name)})
-    if not classes:
-        return [name, UNLISTED[name], MEANINGS[name]]
-    retry = classes[0] if len(classes) == 1 else "depends on the message"
-    return [f"[{name}](#{name.lower()})", retry, MEANINGS[name]]
+def section(retry: str) -> str:
+    heading, meaning = CLASSES[retry]
+    body = [[name, *CODES[name]] for name in sorted(CODES) if retry_class(name) == retry]
+    return f"## {heading}\n\n{meaning}\n\n" + table(["Code", "Cause", "What to do"], body)
 
 
-listed = {row[0] for row in rows("error")}
-print_page("Errors", "src/data/error_code.def", INTRODUCTION, "## Error codes",
-           table(["Code", "Retry class", "Meaning"], map(summary, sorted(listed | set(UNLISTED)))),
-           MESSAGES,
-           *(f"### {name}\n\n" + table(["Message", "Retry class"], messages(name))
-             for name in sorted(listed, key=lambda name: (name == "ERR", name))))
+assert {row[0] for row in rows("error")} | set(UNLISTED) == set(CODES), "CODES must list every code"
+assert set(map(retry_class, CODES)) <= set(CLASSES), "CLASSES must list every retry class"
+print_page("Errors", "src/data/error_code.def", INTRODUCTION, *map(section, CLASSES))

@@ -1,34 +1,71 @@
 # SPDX-License-Identifier: Apache-2.0
 """Prints docs/reference/info.md."""
-from page import code, print_page, rows, sentence, table
+import re
+
+from page import bullets, code, print_page, rows, sentence
 
 INTRODUCTION = """
-`INFO [section ...]` reports the state of the one server that receives the command. Fields that
-Redis also has keep their Redis names, so that Redis monitoring tools can read them.
-[Monitoring](../operations/monitor.md) explains which fields to watch, and many fields are also
-[metrics](metrics.md). A field whose value is not known is omitted. The section Multi
-has its earlier heading `# Sites` unless you request the section with `INFO multi`.
-
-| Type | Meaning |
-| --- | --- |
-| counter | A number that only grows, until the server restarts or CONFIG RESETSTAT runs. |
-| gauge | A number that can rise and fall. |
-| text | A name, a state or a fixed value. |
-| lines | Any number of lines, whose names begin with the prefix that is shown. |
+`INFO [section ...]` reports the state of the server that receives the command. A field whose value
+is not known is omitted. Counters start from 0 when the server starts, and CONFIG RESETSTAT resets
+most of them. A name in parentheses is the [metric](metrics.md) that reports the same quantity.
 """
 
+# Fields that mean the same as in Redis. The page lists them without a description.
+AS_IN_REDIS = re.compile(r"""
+    redis_version | os | arch_bits | process_id | run_id | tcp_port | uptime_in_\w+ | config_file
+    | (connected|tracking|blocked|evicted)_clients | cluster_connections | maxclients
+    | client_recent_\w+ | paused_\w+ | used_memory\w* | mem_(fragmentation_ratio|allocator)
+    | total_\w+ | maxmemory(_human)? | loading | client_output_buffer_limit_disconnections
+    | tracking_total_keys | pubsub\w+ | rejected_connections | acl_access_denied_\w+
+    | instantaneous_\w+ | (expired|evicted)_keys | keyspace_(hits|misses) | lazyfreed_objects
+    | master_(host|port|link_status|last_io_seconds_ago|sync_in_progress) | connected_slaves
+    | slave(0|_repl_offset|_priority)? | used_cpu_\w+ | cmdstat_ | errorstat_
+    | latency_percentiles_usec_""", re.X)
 
-def field(name: str, kind: str, unit: str, description: str) -> list[str]:
+# Fields that share one description, because they differ only in a part of their name.
+FAMILIES = {
+    r"loop_iterations\w*": "Event loop iterations, in total and by duration.",
+    r"conflicts_\w+": "Concurrent writes that were resolved under each value of CONFLICT.",
+    r"tls_\w+_serial": "Serial numbers of the server's certificates, in hexadecimal.",
+    r"tls_\w*authorities": "Number of trusted certificate authorities.",
+    r"tls_\w+_expiry_timestamp_seconds": "Unix time at which the first certificate in each file "
+                                         "expires.",
+    r"tls_\w+_renewal_timestamp_seconds": "Unix time from which the renewal is overdue.",
+    r"tls_(clients|peers)_\w+": "Number of open connections with and without TLS.",
+    r"tls_failures_\w+": "Failed TLS connections, by cause. `certificate` means that this server "
+                         "refused the other side's certificate, and `rejected` means the reverse.",
+    r"(password|cluster_secret)_reload_error": "Why the files cannot be reloaded. The previous "
+                                               "secrets stay in use.",
+    r"(backup_to|mirror_from)_pid": "Process id of the job, on the server that runs the job.",
+    r"(backup_to|mirror_from)_fingerprint": "Hash of the job's settings, which must be equal on "
+                                            "all servers.",
+}
+
+SECTION_NOTES = {"Multi": "This section has the heading `# Sites`, except in `INFO multi`."}
+
+metrics = {field: metric for metric, _, field, _ in rows("export")}
+
+
+def label(name: str, kind: str) -> str:
     if kind == "LINES":
-        name = name.rstrip("0") + "..."
-    return [code(name), kind.lower() + (f" ({unit})" if unit else ""), sentence(description)]
+        return code(name.rstrip("0") + "...")
+    return code(name) + (f" ({code(metrics[name])})" if name in metrics else "")
 
 
 def section(title: str, omitted: str) -> str:
-    note = (f"INFO without arguments omits this section. Use `INFO {title.lower()}` or "
-            "`INFO all`.\n\n" if omitted == "yes" else "")
-    fields = [field(*row[1:]) for row in rows("stat") if row[0] == title]
-    return f"## {title}\n\n{note}" + table(["Field", "Type", "Description"], fields)
+    redis: list[str] = []
+    described: dict[str, list[str]] = {}
+    for of, name, kind, _, text in rows("stat"):
+        if of == title and AS_IN_REDIS.fullmatch(name):
+            redis.append(label(name, kind))
+        elif of == title:
+            shared = (FAMILIES[family] for family in FAMILIES if re.fullmatch(family, name))
+            described.setdefault(next(shared, sentence(text)), []).append(label(name, kind))
+    parts = [f"## {title}", SECTION_NOTES.get(title),
+             omitted == "yes" and "INFO without arguments omits this section.",
+             redis and f"As in Redis: {', '.join(redis)}.",
+             bullets(f"{', '.join(names)}: {text}" for text, names in described.items())]
+    return "\n\n".join(part for part in parts if part)
 
 
 print_page("INFO fields", "src/admin/stat.def", INTRODUCTION,

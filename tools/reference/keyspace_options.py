@@ -8,17 +8,15 @@ from page import code, print_page, rows, size, table
 MODES = ["raft", "primary", "multi", "paxos"]
 
 INTRODUCTION = """
-The options of a keyspace determine how its keys are replicated. Option names and their keyword
-values are case-insensitive.
+The options of a keyspace determine how its keys are replicated. KEYSPACE ALTER can change an option
+unless its section says otherwise.
 
 ```text
 KEYSPACE CREATE name MODE mode [option value ...]
 KEYSPACE ALTER name option value [option value ...]
 ```
 
-An invalid option fails with BADPOLICY and changes nothing. `KEYSPACE INFO name` returns the
-current options. See also [choosing a mode](../modes/README.md) and
-[managing keyspaces](../guides/keyspaces.md).
+See also [Choose a mode](../modes/README.md) and [Keyspaces](../guides/keyspaces.md).
 
 ## Defaults
 
@@ -33,7 +31,7 @@ def default(option: str, mode: str) -> str:
     words = next(text for name, text in rows("policy") if name == mode).split()
     if option in words:
         return code(words[words.index(option) + 1])
-    return code(keyword) if keyword else "not set"
+    return code(keyword) if keyword else "unset"
 
 
 def values(option: str, error: str) -> str:
@@ -54,20 +52,19 @@ def wrap(markdown: str) -> str:
 
 def section(option: str) -> str:
     accepted = [row for row in rows("option") if row[0] == option]
-    modes = [mode for mode in MODES if any(row[1] == mode for row in accepted)]
     _, _, create_error, alter_error, description, _ = accepted[0]
     # ALTER refuses a fixed option before it parses the value, and so returns a different error.
-    alterable = "yes" if alter_error == create_error else "no"
-    if option in ("MODE", "CONFLICT"):
-        alterable = "only between some values"
-    facts = table(["Values", "Modes", "KEYSPACE ALTER can change it"],
-                  [[values(option, create_error), ", ".join(modes), alterable]])
-    return f"## {option}\n\n{facts}\n\n{wrap(description)}"
+    fixed = alter_error != create_error and option not in ("MODE", "CONFLICT")
+    # Only the upgrade page explains feature levels.
+    description = re.sub(r" [^.]* feature level \d+\.", "", description)
+    facts = [] if "\n- " in description else [f"Values: {values(option, create_error)}."]
+    facts += ["KEYSPACE ALTER cannot change this option."] if fixed else []
+    return "\n\n".join(filter(None, [f"## {option}", " ".join(facts), wrap(description)]))
 
 
 options = list(dict.fromkeys(row[0] for row in rows("option")))
 print_page("Keyspace options", "src/meta/option/option.def", INTRODUCTION,
-           table(["Option", *(f"MODE {mode}" for mode in MODES)],
+           table(["Option", *MODES],
                  ([f"[{option}](#{option.lower()})", *(default(option, mode) for mode in MODES)]
                   for option in options if option != "MODE")),
            *map(section, options))

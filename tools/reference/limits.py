@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Prints docs/reference/limits.md. Every limit is read from the source that enforces it."""
-from page import constant, count, print_page, size, table
+from page import bullets, constant, count, print_page, size
 
 ACL = "acl/user.h"
 BULK = "data/collection/bulk.h"
@@ -12,13 +12,12 @@ POLICY = "meta/policy.h"
 
 
 def limits(*body: tuple[str, str]) -> str:
-    return table(["Item", "Maximum"], body)
+    return bullets(f"{item}: {maximum}" for item, maximum in body)
 
 
 INTRODUCTION = """
-This page lists the limits on sizes and counts, and the
-[features that sennit does not support](#unsupported-features). KB, MB and GB are powers of 1024.
-Where a [setting](settings.md) is named, the number is the default of that setting.
+This page lists maximum sizes and counts. KB, MB and GB are powers of 1024. Where a
+[setting](settings.md) is named, the number is the default of that setting.
 """
 
 DATA = "## Keys and values\n\n" + limits(
@@ -37,6 +36,8 @@ DATA = "## Keys and values\n\n" + limits(
      size("data/stream/stream_tree.h", "STREAM_NAME_MAX")),
     ("Concurrent values (siblings) that clients can create for one key in MODE multi",
      count("shard/multi/site_versions.c", "SIBLINGS_MAX")),
+    ("Total size of the siblings that clients can create for one key",
+     size("data/effect.h", "VALUE_MAX")),
     ("Length of a pub/sub message", size("data/command.h", "CHANNEL_MESSAGE_MAX")),
     ("Length of the reply to one command or EXEC", size("data/command.h", "REPLY_BYTES_MAX")),
 )
@@ -45,29 +46,23 @@ COMMAND = """
 ## Work of one command
 
 As in Redis, a server executes one command at a time, so a command on millions of elements delays
-other clients for seconds. In MODE raft and primary, the number of elements that a command reads,
-stores or removes is not limited. A command that exceeds a limit below fails and changes nothing.
-
-A write needs about four times the size of its log entry in memory. The entry has the names and
-values of the elements, and about 8 to 12 bytes more for each. A stored sorted set has each member
-twice. A write that names its elements as arguments also repeats the key and 30 bytes for each.
-A large write that does not fit within `--memory` fails with FULL. Removals are not refused.
-
-RESTORE accepts the output of DUMP unless the payload exceeds `proto-max-bulk-len` or the elements
-exceed one log entry. Use `sennit backup` for such a key. A script has
-[its own limits](#scripts-and-functions), but the time for removing a large range is added to its
-run time limit.
+other clients for seconds. A command that exceeds a limit fails and changes nothing.
 
 """ + limits(
     ("Arguments of a command", count("wire/frame.h", "FORWARD_ARGS_MAX")),
-    ("Arguments of a command below feature level 4",
-     count("wire/frame.h", "FORWARD_ARGS_LEVEL_3_MAX")),
     ("Size of the log entry of a command or EXEC that writes to collections",
      size(BULK, "BULK_ENTRY_MAX")),
-    ("Elements that one command removes, replaces or copies in MODE multi below feature level 4",
-     count("data/item.h", "MULTI_MASTER_REMOVED_MAX")),
     ("Total length of the key names that KEYS returns", size("route/fanout.c", "KEYS_BYTES_MAX")),
-)
+    ("Total size of the sources of BITOP", size("data/effect.h", "VALUE_MAX")),
+    ("Fields that one BITFIELD writes", count("data/string/bitfield.c", "WRITES_MAX")),
+    ("Keys of PFCOUNT or PFMERGE", count("data/string/hyperloglog.c", "KEYS_MAX")),
+    ("Length of each value of LCS", size("data/string/lcs.c", "LENGTH_MAX")),
+) + """
+
+A log entry holds the written elements, and the members of a sorted set twice. A write needs about
+four times the size of its entry in memory, and fails with FULL if that exceeds the `memory`
+setting. Removals are not refused. If a key is too large for RESTORE, move it with `sennit backup`.
+"""
 
 CLUSTER = "## Cluster\n\n" + limits(
     ("Servers in a cluster", count("meta/meta.h", "META_SERVERS_MAX")),
@@ -86,10 +81,8 @@ CLUSTER = "## Cluster\n\n" + limits(
      size("meta/meta.h", "META_NAME_MAX")),
 ) + """
 
-Except in MODE multi, a shard has 1, 3 or 5 voters. If REPLICAS is even, the last replica is a
-learner, which stores the data and serves reads but does not count toward a majority. In a cluster
-of two servers, the second server remains a learner until a third server has caught up. Two servers
-therefore tolerate no more failures than one. In MODE paxos, such an extra replica holds no data.
+Except in MODE multi, a shard has 1, 3 or 5 voters. Two servers therefore tolerate no more failures
+than one.
 """
 
 TRANSACTIONS = "## Transactions, sessions and locks\n\n" + limits(
@@ -123,109 +116,42 @@ SCRIPTS = "## Scripts and functions\n\n" + limits(
     ("Length of the script for CONFLICT merge", size("script/merge.h", "MERGE_TEXT_MAX")),
 )
 
-PAUSES = "The server pauses the client's further commands."
-DISCONNECTS = "The server disconnects the client."
-CLIENTS = """
-## Client connections
-
-If a client sends commands faster than the server can execute them, the server reads from that
-connection more slowly.
-
-""" + table(["Item", "Maximum", "Beyond the maximum"], [
-    ("Connections to one server (`maxclients`)", count(DEFAULTS, "clients_max"),
-     "New connections can run only administrative commands."),
-    ("Requests of one client that wait for other servers",
-     count("route/backpressure/pipeline_window.h", "PIPELINE_WINDOW_MIN")
-     + ", or more over a long round trip",
-     PAUSES),
-    ("Unsent replies before a pause (`client-output-pause-bytes`)",
-     size(DEFAULTS, "client_output_pause_bytes"), PAUSES),
-    ("Unsent replies before a disconnect (`client-output-bytes-max`)",
-     size(DEFAULTS, "client_output_bytes_max"), DISCONNECTS),
-    ("Unread messages of one subscriber (`client-output-buffer-limit`)",
-     size(DEFAULTS, "hard_bytes"), DISCONNECTS),
+CLIENTS = "## Client connections\n\n" + limits(
+    ("Connections to one server (`maxclients`)", count(DEFAULTS, "clients_max")),
+    ("Further connections, which can run only administrative commands",
+     count("route/pending_reply.h", "CLIENTS_OVER_LIMIT_MAX")),
+    ("Length of one command, or of one MULTI with its watched keys (`client-query-buffer-limit`)",
+     size(DEFAULTS, "client_input_bytes_max")),
+    ("Unsent replies before the server pauses a client's commands (`client-output-pause-bytes`)",
+     size(DEFAULTS, "client_output_pause_bytes")),
+    ("Unsent replies before the server disconnects a client (`client-output-bytes-max`)",
+     size(DEFAULTS, "client_output_bytes_max")),
+    ("Unread messages before the server disconnects a subscriber (`client-output-buffer-limit`)",
+     size(DEFAULTS, "hard_bytes")),
     ("Buffers of all clients together (`maxmemory-clients`)",
-     f"{constant(DEFAULTS, 'CLIENT_MEMORY_PERCENT')}% of `--memory`",
-     "Commands with large replies wait. The server disconnects clients that do not read."),
-    ("Length of one command (`client-query-buffer-limit`)",
-     size(DEFAULTS, "client_input_bytes_max"), DISCONNECTS),
-    ("Watched keys and queued commands of one MULTI (`client-query-buffer-limit`)",
-     size(DEFAULTS, "client_input_bytes_max"), "The command fails."),
-]) + f"""
+     f"{constant(DEFAULTS, 'CLIENT_MEMORY_PERCENT')}% of `memory`"),
+) + """
 
-**Long pipelines.** A client may send a whole pipeline before it reads the first reply. The server
-buffers such input up to half of `client-query-buffer-limit`, and up to a third of the memory that
-is free under `--memory`. Beyond that, the client must read replies before it can send more.
+At `maxmemory-clients`, commands with large replies wait, and the server disconnects the largest
+clients that do not read their replies. CLIENT NO-EVICT exempts a connection.
 
-**Large transactions.** A command or MULTI that is larger than `--memory` fails with FULL. Watched
-keys beyond {size("client/multi.c", "UNCHECKED_BYTES_MAX")} must fit in the memory that is free.
-
-**Extra connections.** The server accepts {count("route/pending_reply.h", "CLIENTS_OVER_LIMIT_MAX")}
-connections beyond `maxclients`, so that an operator can always connect. A data command or PING on
-an extra connection fails with `ERR max number of clients reached`. When all extra connections are
-in use, a new connection replaces the extra connection that has been idle longest.
-
-**Timeouts.** A request that finds no leader within `request-timeout` fails with NOLEADER. If the
-server already knows that no leader can be elected, the request fails after
-{count("route/outage.h", "OUTAGE_WAIT_MS")} ms. A write that was sent to the leader but not
-confirmed in time fails with UNCERTAIN.
+A client may send a whole pipeline before it reads the first reply. The server buffers such input up
+to half of `client-query-buffer-limit`, and up to a third of its free memory. Beyond that, the
+client must read replies before it can send more.
 """
 
-REPLACES = "A new connection replaces the oldest unfinished one."
-
-TLS = """
-## TLS connections
-
-A connection counts toward `maxclients` once its handshake is complete. While many handshakes are
-waiting and other clients are active, handshakes get at most half of the server's time.
-
-""" + table(["Item", "Maximum", "Beyond the maximum"], [
+TLS = "## TLS connections\n\n" + limits(
     ("Time to send the first byte, and then time to finish the handshake",
-     f"{constant(HANDSHAKES, 'HANDSHAKE_TIMEOUT_MS') // 1000} s",
-     "The server closes the connection. In mode `allow`, a connection that has sent nothing "
-     "stays open as plain text."),
-    ("Unfinished handshakes of clients; fewer if the process may open few files",
-     count(HANDSHAKES, "CLIENT_HANDSHAKES_MAX"), REPLACES),
-    ("Unfinished handshakes on the peer port; fewer if the process may open few files",
-     count(HANDSHAKES, "PEER_HANDSHAKES_MAX"), REPLACES),
-    ("Unfinished handshakes on the HTTP port", count(HANDSHAKES, "HTTP_HANDSHAKES_MAX"), REPLACES),
-    ("Client handshakes in progress: one per "
-     f"{size(HANDSHAKES, 'MEMORY_PER_STARTED_BYTES')} of `--memory`",
-     f"{count(HANDSHAKES, 'STARTED_MIN')} to {count(HANDSHAKES, 'STARTED_MAX')}",
-     "Further handshakes wait. The server closes handshakes that have been in progress for "
-     f"{count(HANDSHAKES, 'STALLED_MS')} ms."),
-    ("Size of the other side's certificate chain", size("host/tls/session.c", "CHAIN_BYTES_MAX"),
-     "The handshake fails."),
-]) + """
+     f"{constant(HANDSHAKES, 'HANDSHAKE_TIMEOUT_MS') // 1000} s"),
+    ("Unfinished handshakes of clients", count(HANDSHAKES, "CLIENT_HANDSHAKES_MAX")),
+    ("Unfinished handshakes on the peer port", count(HANDSHAKES, "PEER_HANDSHAKES_MAX")),
+    ("Unfinished handshakes on the HTTP port", count(HANDSHAKES, "HTTP_HANDSHAKES_MAX")),
+    ("Size of the other side's certificate chain", size("host/tls/session.c", "CHAIN_BYTES_MAX")),
+) + """
 
-**Memory.** `--memory` does not include the memory of TLS. An idle connection takes about 21 KB. A
-connection holds at most 17 KB more for incomplete input, and as much for output that the client has
-not read. A handshake in progress takes about 50 KB, or about 170 KB if its first message has the
-maximum size.
-
-**Errors.** The server logs a failure as `TLS failed on the client connection from ADDRESS: CAUSE`,
-at most once a minute for each host and cause. The INFO fields `tls_failures_*` count all failures.
-
-""" + table(["Situation", "What the other side receives", "Counted as"], [
-    ("A plain-text Redis client, in mode `require`", "`ERR this server requires TLS`",
-     "`plain_text`"),
-    ("A plain-text HTTP client, in mode `require`", "Status 400 with the reason", "`plain_text`"),
-    ("A server without TLS, in mode `require`", "A refusal, which that server logs",
-     "`plain_text`"),
-    ("A certificate that is expired, untrusted, or for another name or usage", "A TLS alert",
-     "`certificate`"),
-    ("No certificate, although one is required", "A TLS alert", "`no_certificate`"),
-    ("The other side rejects this server's certificate", "", "`rejected`"),
-    ("A version before TLS 1.2, no common cipher, or corrupt data", "A TLS alert", "`protocol`"),
-    ("A handshake that times out or is abandoned", "The connection closes.", "`unfinished`"),
-    ("A handshake that is closed because of a limit above", "The connection closes.",
-     "`overload`"),
-    ("A TLS client, in mode `off`", "The connection closes, and the server logs the reason.", ""),
-]) + """
-
-In mode `allow`, a server connects in plain text only to a server that replies in plain text. An
-invalid certificate never causes a fallback. Mode `allow` does not protect against an attacker who
-can change the traffic, because that attacker can forge such a reply.
+If too many handshakes are unfinished, a new connection replaces the oldest one. The `memory`
+setting does not cover TLS, which takes about 21 KB for an idle connection, up to 55 KB for a busy
+one, and 50 to 170 KB for a handshake in progress.
 """
 
 ACL_RULES = "## ACL rules\n\n" + limits(
@@ -241,20 +167,16 @@ ACL_RULES = "## ACL rules\n\n" + limits(
      size("data/effect.h", "KEY_MAX")),
 )
 
-UNSUPPORTED = "## Unsupported features\n\n" + table(["Feature", "What happens"], [
-    ("Streams in MODE paxos", "The commands fail with the error code MODE."),
-    ("Streams and hash field TTLs in MODE multi", "The commands fail with the error code MODE."),
-    ("MAXMEMORY and EVICT in MODE multi and MODE paxos",
-     "The options fail with BADPOLICY. Limit the data with TTLs."),
-    ("ADOPT and changing SHARDS in MODE multi and MODE paxos",
-     "The command fails with BADPOLICY. Move the keys with a backup and a restore."),
-    ("TLS renegotiation", "The server closes the connection. TLS 1.3 key updates work."),
-    ("Resuming TLS sessions", "Every connection makes a full handshake."),
-    ("Certificate revocation lists", "A file that contains one is refused. "
-     "[Replace the authority](../operations/tls.md#replace-the-authority) instead."),
-]) + """
+UNSUPPORTED = """
+## Unsupported features
 
-The command reference lists the [unsupported Redis commands](commands.md#unsupported-commands).
+- MODE multi and MODE paxos have no MAXMEMORY or EVICT. Limit their data with TTLs.
+- These two modes also support neither ADOPT nor a change of SHARDS. Move the keys with a backup and
+  a restore.
+- TLS has no renegotiation, no session resumption and no certificate revocation lists. To revoke a
+  certificate, [replace the authority](../operations/security.md).
+
+The command reference lists the [unsupported commands](commands.md#unsupported-commands).
 """
 
 print_page("Limits", "constants in src/", INTRODUCTION, DATA, COMMAND, CLUSTER,

@@ -1,32 +1,40 @@
 # SPDX-License-Identifier: Apache-2.0
 """Prints docs/reference/redis-settings.md."""
-from page import code, print_page, rows, table
+from page import bullets, code, print_page, rows
 
 INTRODUCTION = """
 This page lists the directives of `redis.conf` in Redis 6.2 to 8.8 and Valkey 9.1.
-`sennit config convert` applies the list to a file, as described in
-[Migrating from Redis](../guides/migrate.md).
+`sennit config convert` [converts a file](../guides/migrate.md) and explains each directive that it
+cannot convert. In Redis, `1k` is 1000 bytes, but in sennit it is 1024.
 """
 
-SECTIONS = [
-    ("setting", "Directives that become settings", "Equivalent",
-     "[Settings](settings.md) describes the values. In Redis, `1k` is 1000 bytes, but in sennit it "
-     "is 1024."),
-    ("command", "Directives that become commands", "Equivalent",
-     "[Keyspace options](keyspace-options.md) and [users](acl.md) belong to the cluster, so you "
-     "set them once, with a command."),
-    ("unsupported", "Unsupported directives", "Alternative",
-     "The converter prints a warning, unless the directive has the value with which Redis behaves "
-     "like sennit."),
-    ("unnecessary", "Unnecessary directives", "Reason", "You can drop these directives."),
-]
+
+def directives(kind: str) -> dict[str, list[str]]:
+    """Returns the directives of one kind, grouped by their advice."""
+    groups: dict[str, list[str]] = {}
+    for of, names, advice in rows("directive"):
+        if of == kind:
+            groups.setdefault(advice, []).extend(map(code, names.split()))
+    return groups
 
 
-def section(kind: str, title: str, column: str, text: str) -> str:
-    body = [[", ".join(map(code, names.split())), note]
-            for of, names, note in rows("directive") if of == kind]
-    return f"## {title}\n\n{text}\n\n" + table(["Directive", column], body)
+def with_advice(groups: dict[str, list[str]]) -> str:
+    return bullets(f"{', '.join(names)}: {advice}." for advice, names in groups.items())
 
 
+def names_only(groups: dict[str, list[str]]) -> str:
+    return ", ".join(sorted(name for names in groups.values() for name in names)) + "."
+
+
+settings = directives("setting")
+same = {advice: names for advice, names in settings.items() if advice == f"set {names[0]}"
+        and len(names) == 1}
 print_page("Redis settings", "src/host/config/redis_directive.def", INTRODUCTION,
-           *(section(*s) for s in SECTIONS))
+           "## Directives that become settings",
+           "These [settings](settings.md) keep their names: " + names_only(same),
+           with_advice({advice: settings[advice] for advice in settings if advice not in same}),
+           "## Directives that become commands", with_advice(directives("command")),
+           "## Unsupported directives",
+           with_advice(directives("unsupported")),
+           "## Unnecessary directives",
+           "You can drop these directives: " + names_only(directives("unnecessary")))

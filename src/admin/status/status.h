@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Provides the documents of /api/status and /api/events, and watches the cluster so that
- * the documents also cover the time when nobody asked. docs/reference/status-api.md
+ * the documents also cover the time when nobody asked. docs/internals/status-api.md
  * describes the fields, and status_state.h describes how the parts work together.
  *
  *      struct status_request *r = status_request_start(s);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Defines one change of the change feed, and writes it as a JSON object.
- * docs/reference/feed-changes.md describes the format for readers.
+ * docs/reference/feed.md describes the format for readers.
  *
  *     buf_put_u8(out, '[');
  *     feed_change_write(out, &(struct feed_change){.op = FEED_DELETE, .key = key});

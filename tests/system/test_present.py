@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """As what servers present themselves (--present), and that they tell one story of who is master.
 
-docs/guides/clients.md has a row for each library.  One that can be had here is tried; of the
-others the first commands are sent as they send them, and FIRST_COMMANDS has what they hear."""
+docs/internals/discovery.md has a row for each library. Installed libraries are run. For the others,
+the test sends their first commands, and FIRST_COMMANDS has the expected replies."""
 import itertools
 import os
 import re

@@ -8,6 +8,7 @@
 #include "base/prng.h"
 #include "cli/bench/reply_scanner.h"
 #include "cli/feed/cursor_file.h"
+#include "data/effect.h"
 #include "data/mirror_cursor.h"
 #include "host/members_file.h"
 #include "mem_test_alloc.h"
@@ -15,6 +16,8 @@
 #include "mirror/feed/parse.h"
 #include "mirror/feed/streams.h"
 #include "mirror/legacy/legacy.h"
+#include "mirror/standby/plan.h"
+#include "mirror/standby/record.h"
 
 #define STREAM BYTES_OF("__feed__:{k}:1:0123abcd")
 
@@ -234,6 +237,97 @@ static void fuzz_mirror_cursor_name(struct mem *mem, struct bytes in)
     check(mirror_cursor_name_shard_count(name) == n && key_slot(name) >= first);
 }
 
+/* ---- the state of a standby ---- */
+
+/* Appends the encoding of a keyspace's decoded state. */
+static void encode_keyspace_state(struct buf *out, struct keyspace_state state)
+{
+    struct saved_stream stream;
+
+    keyspace_state_encode(out, &state);
+    while (saved_stream_next(&state.streams, &stream)) {
+        check(stream.first_slot <= stream.last_slot && stream.last_slot < SLOTS);
+        saved_stream_encode(out, &stream);
+    }
+    check(cursor_remaining(&state.streams) == 0);
+}
+
+/* The list of carried objects may be malformed, because decoding a record does not look inside. */
+static void check_carried(struct mem *mem, struct bytes list)
+{
+    struct buf carried = buf_new(mem);
+
+    buf_put(&carried, list.at, list.len);
+    carried_set(&carried, "user/", BYTES_OF("a"), true);
+    carried_set(&carried, "user/", BYTES_OF("a"), false);
+    buf_free(&carried);
+}
+
+/* An accepted record, and the keyspace's state in its body, must survive encoding again. */
+static void fuzz_standby_record(struct mem *mem, struct bytes in)
+{
+    struct buf first = buf_new(mem), second = buf_new(mem);
+    struct mirror_record r, again;
+    struct keyspace_state state;
+
+    if (!mirror_record_decode(in, &r) || r.state == RECORD_NONE) return;
+    mirror_record_encode(&first, &r);
+    check(mirror_record_decode(buf_bytes(&first), &again) && again.state == r.state &&
+          again.stamp == r.stamp && again.cursor_sum == r.cursor_sum &&
+          bytes_equal(again.journal, r.journal) && bytes_equal(again.body, r.body));
+    first.len = 0;
+    if (keyspace_state_decode(r.body, &state)) {
+        check_carried(mem, state.carried);
+        encode_keyspace_state(&first, state);
+        check(keyspace_state_decode(buf_bytes(&first), &state));
+        encode_keyspace_state(&second, state);
+        check(bytes_equal(buf_bytes(&first), buf_bytes(&second)));
+    }
+    buf_free(&first);
+    buf_free(&second);
+}
+
+/* The operations for a feed entry must have the entry's effects in order, apart from flushes. */
+static void check_planned_entry(struct mem *mem, const struct operation *entry)
+{
+    struct buf plan = buf_new(mem);
+    struct cursor effects = cursor_of(entry->payload);
+    struct operation op;
+    struct bytes piece;
+    struct effect e;
+    const bool is_valid = plan_add_entry(&plan, entry, false);
+    struct cursor in = cursor_of(buf_bytes(&plan));
+
+    while (is_valid && plan_next(&in, &op)) {
+        if (op.kind == OP_FLUSH)
+            check(effect_decode(&effects, &e) == EFFECT_OK && e.kind == EFFECT_FLUSH);
+        else
+            check(get_bytes(&effects, op.payload.len, &piece) && bytes_equal(piece, op.payload));
+    }
+    check(!is_valid || (cursor_remaining(&in) == 0 && cursor_remaining(&effects) == 0));
+    buf_free(&plan);
+}
+
+/* The input is the pages of a journal. No part of an operation may decode, because a page can end
+ * anywhere. Inputs are too short for a string that is divided into chunks. */
+static void fuzz_standby_journal(struct mem *mem, struct bytes pages)
+{
+    struct buf encoded = buf_new(mem);
+    struct operation op, again;
+
+    if (pages.len > PLAN_PIECE_BYTES) return;
+    for (struct cursor in = cursor_of(pages); plan_next(&in, &op); encoded.len = 0) {
+        plan_add(&encoded, &op);
+        struct cursor part = cursor_of((struct bytes){encoded.at, encoded.len - 1});
+        struct cursor whole = cursor_of(buf_bytes(&encoded));
+        check(!plan_next(&part, &again) && part.at == encoded.at);
+        check(plan_next(&whole, &again) && cursor_remaining(&whole) == 0 && again.kind == op.kind &&
+              bytes_equal(again.keyspace, op.keyspace) && bytes_equal(again.payload, op.payload));
+        check_planned_entry(mem, &op);
+    }
+    buf_free(&encoded);
+}
+
 /* ---- others ---- */
 
 /* An accepted file must have a list of addresses, which is also part of the file. */
@@ -270,8 +364,9 @@ static void fuzz_timestamp(struct mem *mem, struct bytes in)
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     static void (*const parsers[])(struct mem *, struct bytes) = {
-        fuzz_replies,   fuzz_cursor_file,   fuzz_successors,        fuzz_members_file,
-        fuzz_timestamp, fuzz_mirror_cursor, fuzz_mirror_cursor_name};
+        fuzz_replies,        fuzz_cursor_file,   fuzz_successors,         fuzz_members_file,
+        fuzz_timestamp,      fuzz_mirror_cursor, fuzz_mirror_cursor_name, fuzz_standby_record,
+        fuzz_standby_journal};
     struct mem mem = mem_for_test();
 
     if (size == 0 || data[0] >= sizeof parsers / sizeof *parsers) return 0;

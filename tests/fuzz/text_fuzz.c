@@ -15,6 +15,7 @@
 #include "meta/pattern.h"
 #include "meta/record.h"
 #include "shard/multi/site_feed_cursor.h"
+#include "shard/paxos/feed_cursor.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
@@ -102,6 +103,35 @@ static void fuzz_multi_cursor(struct mem *mem, struct bytes in)
     buf_free(&id);
 }
 
+static void check_paxos_cursor(struct mem *mem, struct bytes id)
+{
+    struct buf again = buf_new(mem);
+    struct paxos_feed_cursor c;
+
+    if (!paxos_feed_cursor_parse(mem, id, (struct group_id){1}, &c)) return;
+    check(c.time_ms >= 0 && c.witnesses.n > 0 && c.witnesses.n <= PAXOS_MEMBERS_MAX);
+    paxos_feed_cursor_format(&again, &c, (struct group_id){1});
+    check(bytes_equal(buf_bytes(&again), id));
+    buf_free(&again);
+}
+
+/* Works like fuzz_multi_cursor(), for MODE paxos. */
+static void fuzz_paxos_cursor(struct mem *mem, struct bytes in)
+{
+    struct buf body = buf_new(mem), id = buf_new(mem);
+
+    check_paxos_cursor(mem, in);
+    if (in.len == 0) return;
+    buf_put(&body, in.at + 1, in.len - 1);
+    buf_put_u32(&body, (uint32_t)hash64_seed(buf_bytes(&body), 1));
+    buf_putf(&id, "%u-2", in.at[0]);
+    for (size_t i = 0; i < body.len; i++)
+        buf_putf(&id, "%03u", body.at[i]);
+    check_paxos_cursor(mem, buf_bytes(&id));
+    buf_free(&body);
+    buf_free(&id);
+}
+
 /* Integers, feed ids and hexadecimal texts must survive printing. The portable parser of
  * floating-point numbers must agree with the C library on x86-64. */
 static void fuzz_numbers(struct mem *mem, struct bytes in)
@@ -144,7 +174,8 @@ static void fuzz_escape(struct mem *mem, struct bytes in)
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     static void (*const parsers[])(struct mem *, struct bytes) = {
-        fuzz_glob, fuzz_keyspace_options, fuzz_multi_cursor, fuzz_numbers, fuzz_escape};
+        fuzz_glob,    fuzz_keyspace_options, fuzz_multi_cursor,
+        fuzz_numbers, fuzz_escape,           fuzz_paxos_cursor};
     struct mem mem = mem_for_test();
 
     if (size == 0 || data[0] >= sizeof parsers / sizeof *parsers) return 0;

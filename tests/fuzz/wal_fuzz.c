@@ -5,7 +5,12 @@
  *
  * The first input byte selects where the input is split into files. If that byte's high
  * bit is set, the checksums of apparent segment headers and records are corrected first,
- * so that the fuzzer reaches the code after the checksum tests. */
+ * so that the fuzzer reaches the code after the checksum tests.
+ *
+ * Each input runs a second time with I/O errors. The last three bytes select the first operation
+ * that fails, the number of failing operations, and the errno. The log must then either report a
+ * failure and stop, or make all records durable. */
+#include <errno.h>
 #include <stdlib.h>
 
 #include "mem_test_alloc.h"
@@ -13,14 +18,21 @@
 
 #include "base/hash.h"
 
-enum { N_FILES = 2, SEGMENT_BYTES = 1024, OPS_MAX = 100000, QUEUE_MAX = 64 };
+enum { N_FILES = 2, SEGMENT_BYTES = 1024, OPS_MAX = 100000, QUEUE_MAX = 64, APPENDS = 40 };
 
 struct log_file {
     uint8_t *at;
     size_t len;
 };
 
+struct io_fault {
+    uint32_t first_op, n_ops;
+    int error;
+};
+
 struct fuzz_state {
+    struct io_fault fault;
+    uint32_t n_performed;
     struct log_file files[N_FILES];
     /* Number of files from the input. Writes to files that the log creates later are
      * discarded. */
@@ -28,7 +40,7 @@ struct fuzz_state {
     struct wal_op queue[QUEUE_MAX];
     uint32_t n_queue;
     uint64_t n_recovered;
-    bool opened;
+    bool opened, has_failed;
 };
 
 static void fix_checksums(struct log_file *f)
@@ -54,6 +66,7 @@ static void fix_checksums(struct log_file *f)
 static int perform_op(struct fuzz_state *fuzz, const struct wal_op *op, uint64_t *got)
 {
     *got = 0;
+    if (fuzz->n_performed++ - fuzz->fault.first_op < fuzz->fault.n_ops) return fuzz->fault.error;
     if (op->file >= fuzz->n_files) return 0;
 
     struct log_file *f = &fuzz->files[op->file];
@@ -70,6 +83,8 @@ static int perform_op(struct fuzz_state *fuzz, const struct wal_op *op, uint64_t
 
 static void collect_output(struct fuzz_state *fuzz, const struct wal_out *out)
 {
+    check(!fuzz->has_failed || out->n_ops == 0);
+    fuzz->has_failed |= out->failed;
     for (uint32_t i = 0; i < out->n_ops; i++) {
         check(fuzz->n_queue < QUEUE_MAX);
         fuzz->queue[fuzz->n_queue++] = out->ops[i];
@@ -89,7 +104,7 @@ static void run_queued_ops(struct fuzz_state *fuzz, struct wal *wal)
     struct wal_out out;
     uint64_t got;
 
-    for (uint32_t n = 0; fuzz->n_queue > 0; n++) {
+    for (uint32_t n = 0; fuzz->n_queue > 0 && !fuzz->has_failed; n++) {
         check(n < OPS_MAX);
         const struct wal_op op = fuzz->queue[0];
         memmove(fuzz->queue, fuzz->queue + 1, --fuzz->n_queue * sizeof fuzz->queue[0]);
@@ -99,30 +114,39 @@ static void run_queued_ops(struct fuzz_state *fuzz, struct wal *wal)
     }
 }
 
-static void append_and_read(struct fuzz_state *fuzz, struct wal *wal)
+static void end_iteration(struct fuzz_state *fuzz, struct wal *wal, uint64_t now_ns)
 {
     struct wal_out out;
 
-    for (uint64_t i = 1; i < 40; i++) {
-        const struct wal_record record = {
-            .kind = WAL_ENTRY, .group = {1}, .index = {i}, .body = BYTES_OF("body")};
-        wal_append(wal, &record);
-        wal_read(wal, i, (struct group_id){(uint32_t)i % 3}, (struct log_index){i},
-                 (struct log_index){i + 5}, 1000);
-        wal_end_iteration(wal, (struct instant){i}, &out);
-        collect_output(fuzz, &out);
-        run_queued_ops(fuzz, wal);
-    }
-    check(out.failed || out.durable.v > 0);
+    wal_allow_retry(wal);
+    wal_end_iteration(wal, (struct instant){now_ns}, &out);
+    collect_output(fuzz, &out);
+    run_queued_ops(fuzz, wal);
 }
 
-int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
-
-int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+static void append_and_read(struct fuzz_state *fuzz, struct wal *wal)
 {
-    if (size < 1 || size > 1 << 16) return 0;
+    struct lsn end = {0};
+    uint64_t i = 1;
 
-    struct fuzz_state fuzz = {0};
+    for (; i < APPENDS && !fuzz->has_failed; i++) {
+        const struct wal_record record = {
+            .kind = WAL_ENTRY, .group = {1}, .index = {i}, .body = BYTES_OF("body")};
+        end = wal_append(wal, &record);
+        wal_read(wal, i, (struct group_id){(uint32_t)i % 3}, (struct log_index){i},
+                 (struct log_index){i + 5}, 1000);
+        end_iteration(fuzz, wal, i);
+    }
+    fuzz->fault.n_ops = 0;
+    for (; !fuzz->has_failed && wal_durable_lsn(wal).v < end.v; i++) {
+        check(i < 2 * APPENDS);
+        end_iteration(fuzz, wal, i);
+    }
+}
+
+static void recover_and_append(const uint8_t *data, size_t size, struct io_fault fault)
+{
+    struct fuzz_state fuzz = {.fault = fault};
     const size_t n = size - 1;
     const size_t split = (data[0] & 0x7f) == 0 ? n : n * (data[0] & 0x7f) / 0x80 / 8 * 8;
     fuzz.files[0] = (struct log_file){malloc(split + 1), split};
@@ -150,11 +174,25 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     wal_open(wal, files, fuzz.n_files, &out);
     collect_output(&fuzz, &out);
     run_queued_ops(&fuzz, wal);
-    check(out.opened || fuzz.opened || !out.failed);
     if (fuzz.opened) append_and_read(&fuzz, wal);
     wal_free(wal);
     check(mem.used == 0);
     free(fuzz.files[0].at);
     free(fuzz.files[1].at);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    static const int errors[] = {EIO, ENOSPC, EDQUOT, EMFILE, ENOMEM, EROFS};
+
+    if (size < 1 || size > 1 << 16) return 0;
+    recover_and_append(data, size, (struct io_fault){0});
+    if (size < 3) return 0;
+    recover_and_append(
+        data, size,
+        (struct io_fault){data[size - 3], 1u + data[size - 2] % 8u,
+                          errors[data[size - 1] % (sizeof errors / sizeof *errors)]});
     return 0;
 }

@@ -877,7 +877,8 @@ static struct world *world_new(uint64_t seed, struct raft_settings settings,
     return w;
 }
 
-static void world_free(struct world *w)
+/* Returns the number of bytes that have leaked. */
+static size_t world_free(struct world *w)
 {
     for (uint32_t i = 0; i < w->n_packets; i++)
         buf_free(&w->packets[i].bytes);
@@ -890,8 +891,9 @@ static void world_free(struct world *w)
         if (n->raft != NULL) raft_free(n->raft);
         free(n->disk.log);
     }
-    if (w->mem.used != 0) REPORT_VIOLATION(w, "memory has leaked");
+    const size_t leaked = w->mem.used;
     free(w);
+    return leaked;
 }
 
 /* Ends all faults. Then checks that a leader is elected, commits an entry, and that all
@@ -949,6 +951,7 @@ bool raft_world_run(uint64_t seed, struct raft_settings settings, enum fault_pro
     coverage->joint_configs += w->joint_configs;
     coverage->repairs += w->repairs;
     coverage->leaders += w->n_leaders;
-    world_free(w);
-    return passed;
+    const size_t leaked = world_free(w);
+    if (passed && leaked > 0) snprintf(text, VIOLATION_TEXT_MAX, "%zu bytes have leaked", leaked);
+    return passed && leaked == 0;
 }

@@ -222,7 +222,10 @@ static void select_chain(struct generation_objects *g)
     uint32_t wanted = all[i - 1].number;
     while (i-- > 0) {
         const struct segment_name s = all[i];
-        if (MUTATED(tool_mutant == MUTANT_archive_chain_mixes_epochs)) epoch = s.epoch;
+        if (MUTATED(tool_mutant == MUTANT_archive_chain_mixes_epochs)) {
+            if (i > 0 && all[i - 1].number == s.number) continue;
+            epoch = s.epoch;
+        }
         if (s.number > wanted || s.epoch > epoch || (s.number == wanted && s.epoch < epoch))
             continue;
         if (s.number < wanted) {

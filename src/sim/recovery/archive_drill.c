@@ -7,8 +7,6 @@
  *  AR1  No two servers run the job in the same epoch.
  *  AR2  A backup becomes restorable, and a time that a backup has reported stays restorable.
  *  AR3  A restore succeeds, or else refuses its time before it starts. */
-#include <inttypes.h>
-
 #include "backup/archive/archive.h"
 #include "backup/restore.h"
 #include "base/minmax.h"
@@ -21,7 +19,7 @@ enum {
     SUPERVISOR_INTERVAL_MS = 50,
     FIRST_SPAN_TIMEOUT_S = 90,
     SEGMENT_BYTES = 4096,
-    RESTORES = 4,
+    RANDOM_RESTORES = 2,
     ATTEMPTS_MAX = 20,
 };
 
@@ -34,7 +32,7 @@ struct archive_drill {
     struct drill *d;
     struct job jobs[PLAN_MACHINES_MAX];
     uint64_t full_every_ms;
-    int64_t reported_ms; /* The latest time that a job has reported as restorable. */
+    int64_t reported_ms; /* The start of the latest span that a job has reported as restorable. */
 };
 
 static int run_backup(const void *options)
@@ -155,10 +153,10 @@ void archive_drill(struct drill *d)
         tool_kill(a.jobs[i].tool);
 
     const int64_t latest_ms = restore_and_check(d, 0);
-    if (latest_ms < a.reported_ms)
-        world_fail(d->target, "the latest time is %" PRId64 " ms before a reported time (AR2)",
-                   a.reported_ms - latest_ms);
-    for (int i = 1; i < RESTORES; i++)
+    /* The start of a span is just after snapshots, so that time depends on their exclusion. */
+    if (restore_and_check(d, a.reported_ms) == 0)
+        world_fail(d->target, "a reported time cannot be restored (AR2)");
+    for (int i = 0; i < RANDOM_RESTORES; i++)
         (void)restore_and_check(
             d, (int64_t)prng_range(&d->prng, (uint64_t)start_ms, (uint64_t)latest_ms));
 }

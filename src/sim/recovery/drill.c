@@ -8,7 +8,7 @@
 #include "base/minmax.h"
 #include "sim/workloads/workload.h"
 
-enum { TOOL_TIMEOUT_S = 120 };
+enum { TOOL_TIMEOUT_S = 120, TARGET_CLOCK_LAG_MS = 60000 };
 
 struct world *drill_new_target(struct world *source, uint8_t salt)
 {
@@ -22,6 +22,8 @@ struct world *drill_new_target(struct world *source, uint8_t salt)
     for (struct machine *m = target->machines; m < target->machines + plan->machines; m++) {
         snprintf(m->name, sizeof m->name, "t%u", m->index + 1);
         snprintf(m->client_address, sizeof m->client_address, "10.0.2.%u:6379", m->index + 1);
+        /* Fencing tokens follow the clock, so a slow clock shows whether they were mirrored. */
+        m->wall_offset_ms -= source->seed % 2 == 1 ? TARGET_CLOCK_LAG_MS : 0;
     }
     target->mutant = source->mutant;
     target->other = source;

@@ -8,10 +8,18 @@
  *  SB2  A promotion fails only before the first snapshot is complete.
  *  SB3  The standby catches up, and --compare then reports no difference despite further writes.
  *  SB4  --compare reports a changed value. */
+#include "data/mirror_cursor.h"
 #include "mirror/mirror.h"
 #include "sim/recovery/drill.h"
 
-enum { MIRRORS = 2, ROUNDS = 2, ATTEMPTS_MAX = 30, CATCH_UP_TIMEOUT_S = 90, COMPARE_MS = 30000 };
+enum {
+    JOURNAL_WAIT_MS = 1500,
+    MIRRORS = 2,
+    ROUNDS = 2,
+    ATTEMPTS_MAX = 30,
+    CATCH_UP_TIMEOUT_S = 90,
+    COMPARE_MS = 30000
+};
 
 struct standby_drill {
     struct drill *d;
@@ -87,6 +95,23 @@ static void disturb_mirrors(struct standby_drill *s)
     tool_kill(*t);
     drill_wait_randomly(d, 300);
     *t = start_tool(d, "mirror", run_mirror, false);
+}
+
+/* Kills the processes in the middle of a journal, which a random moment would seldom hit. A bulk
+ * string that starts with RECORD_IN_JOURNAL is the state of a record or of the journal's head. */
+static void kill_mirrors_in_journal(struct standby_drill *s)
+{
+    static const char text[] = {'\r', '\n', RECORD_IN_JOURNAL, 0};
+    bool has_ended = false;
+
+    for (int i = 0; i < MIRRORS; i++)
+        if (s->mirrors[i] != NULL)
+            tool_kill_at_text(s->mirrors[i], text, (uint32_t)prng_range(&s->d->prng, 1, 3));
+    for (int ms = 0; ms < JOURNAL_WAIT_MS && !has_ended; ms++) {
+        console_wait(s->d->console, 1);
+        for (int i = 0; i < MIRRORS; i++)
+            has_ended |= s->mirrors[i] != NULL && !s->mirrors[i]->is_running;
+    }
 }
 
 static void kill_mirrors(struct standby_drill *s)
@@ -184,6 +209,7 @@ static void run_round(struct standby_drill *s, int round)
         disturb_mirrors(s);
     }
     drill_wait_randomly(d, 1200);
+    if (prng_chance(&d->prng, 500)) kill_mirrors_in_journal(s);
     if (round == ROUNDS - 1) drill_destroy_source(d);
     promote_and_check(s, may_be_incomplete);
     if (!may_be_incomplete && round < ROUNDS - 1 && prng_chance(&d->prng, 400))

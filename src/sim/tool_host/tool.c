@@ -179,8 +179,12 @@ static void receive_call(struct tool *t)
     t->payload.len = t->call.len;
     if (w->verbose) (void)tool_output(t);
     world_add_to_trace(t->source, w->time.now_ns, t->call.kind);
-    if (t->call.kind == CALL_EXIT) {
-        end_process(t, t->call.number);
+    const bool is_fatal = t->call.kind == CALL_SEND && t->fatal_text != NULL &&
+                          memmem(t->payload.at, t->payload.len, t->fatal_text,
+                                 strlen(t->fatal_text)) != NULL &&
+                          t->n_passes-- == 0;
+    if (t->call.kind == CALL_EXIT || is_fatal) {
+        end_process(t, is_fatal ? -1 : t->call.number);
         return;
     }
     t->deadline_ns = t->call.timeout_ns == TOOL_NO_TIMEOUT
@@ -269,6 +273,12 @@ struct tool *tool_start(struct world *w, struct world *source, const char *name,
 void tool_kill(struct tool *t)
 {
     if (t != NULL && t->is_running) end_process(t, -1);
+}
+
+void tool_kill_at_text(struct tool *t, const char *text, uint32_t n_passes)
+{
+    t->fatal_text = text;
+    t->n_passes = n_passes;
 }
 
 void tool_terminate(struct tool *t)

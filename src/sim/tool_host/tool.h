@@ -32,6 +32,8 @@ struct tool {
     struct tool_socket *sockets[TOOL_SOCKETS_MAX]; /* Indexed by the tool's file descriptor. */
     struct tool_call call;                         /* The call in which the tool is waiting. */
     struct buf payload, output;
+    const char *fatal_text; /* See tool_kill_at_text(). */
+    uint32_t n_passes;
     uint64_t deadline_ns, suspended_until_ns, timer_id;
 };
 
@@ -45,6 +47,8 @@ void tool_kill(struct tool *t);
 void tool_terminate(struct tool *t);
 /* Stops the process for this long, as SIGSTOP and SIGCONT would. */
 void tool_suspend(struct tool *t, uint64_t duration_ns);
+/* Kills the process when it is about to send `text`, after it has done so `n_passes` times. */
+void tool_kill_at_text(struct tool *t, const char *text, uint32_t n_passes);
 /* Returns everything that the tool has printed to stdout and stderr. */
 const char *tool_output(struct tool *t);
 /* Returns the address of a machine's server, as the option --server would give it. */

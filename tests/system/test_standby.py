@@ -122,6 +122,14 @@ def test_all_repeats_the_catalog_and_switches_over(pair):
     assert a.ask("SET", "moved:3", 1).code == "READONLY"
 
 
+def test_all_stops_at_a_key_of_a_keyspace_that_only_the_target_has(pair):
+    a, b = pair
+    keyspace(b, "CREATE", "local", "MODE", "raft")
+    assert a.ask("SET", "local:1", "source") == b.ask("SET", "local:1", "target") == "OK"
+    assert "stopped:" in run_mirror(a, b, "--all", code=1)
+    assert b.ask("GET", "local:1") == b"target"
+
+
 def test_a_switchover_keeps_locks_and_request_ids(pair):
     a, b = pair
     keyspace(a, "CREATE", "jobs", "MODE", "raft", "SHARDS", 2)

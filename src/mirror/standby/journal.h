@@ -49,6 +49,7 @@ struct journal {
     struct journal_head head; /* As last read or written. */
     uint64_t last_stamp;
     uint64_t confirmed_ms; /* When the last successful transaction was sent. */
+    bool has_foreign_key;  /* The last failed transaction had a key of another keyspace. */
     bool has_other_writer; /* A transaction has failed because another process has written. */
     struct buf plan;       /* The operations that are not staged yet. The caller appends to it. */
     bool is_for_promotion; /* A keyspace that the target refuses to create is left out. */

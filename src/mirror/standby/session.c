@@ -14,7 +14,7 @@
 #include "libclient/report.h"
 #include "libclient/tool_mutant.h"
 
-enum { RETRY_MS = 200 };
+enum { RETRY_MS = 200, FOREIGN_KEY_RESTARTS_MAX = 3 };
 
 enum mirror_result session_fail(struct session *s, const char *keyspace, enum mirror_result result,
                                 const char *format, ...)
@@ -182,6 +182,18 @@ static void report_end(struct session *s, enum mirror_result result)
         (void)feed_reader_query(&s->feed.reader, 6, report);
 }
 
+/* Returns whether the first snapshot of `default` may have had a key of a keyspace that the source
+ * has just dropped. Those entries are applied before the session reaches the DROP in the catalog. A
+ * keyspace that only the target has causes the same error every time, hence the limit. */
+static bool may_have_passed_drop(const struct session *s)
+{
+    const struct followed_keyspace *k = session_find_keyspace(s, BYTES_OF("default"));
+
+    return k != NULL && k->is_loading && standby_follows_all(s->standby) &&
+           s->journal.has_foreign_key &&
+           s->standby->n_foreign_key_restarts < FOREIGN_KEY_RESTARTS_MAX;
+}
+
 int standby_follow(struct standby *p, struct session *s)
 {
     enum mirror_result result = p->has_started ? MIRROR_OK : MIRROR_RETRY;
@@ -190,6 +202,11 @@ int standby_follow(struct standby *p, struct session *s)
         if (result == MIRROR_OK) result = session_follow(s);
         /* Another process has repeated a SWAPDB of the source. */
         if (mirror_reply_is_error(&s->target.refusal, ERROR_RECORD_NAME)) result = MIRROR_RETRY;
+        if (result == MIRROR_FAILED && may_have_passed_drop(s)) {
+            p->n_foreign_key_restarts++;
+            p->needs_snapshots = true;
+            result = MIRROR_RETRY;
+        }
         if (result == MIRROR_FAILED)
             p->has_failed = print_problem("%s: stopped: %s", label_failure(s), s->target.error);
         if (result == MIRROR_PROMOTED && !p->options->is_switchover)

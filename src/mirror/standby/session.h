@@ -22,6 +22,7 @@ struct standby {
     char stopped[CLI_ARGS_MAX][KEYSPACE_NAME_SIZE];
     uint32_t n_stopped;
     uint32_t last_session;
+    uint32_t n_foreign_key_restarts;
     uint32_t n_failed_comparisons; /* In a row. */
     bool has_started;              /* A setup has succeeded. */
     bool is_replacing;     /* --replace is given, and the new snapshot is not yet applied. */

@@ -418,6 +418,7 @@ static enum mirror_result explain_failure(struct attempt *a, enum mirror_result 
     struct journal_head head;
     bool has_moved = false;
 
+    a->j->has_foreign_key = mirror_reply_is_error(&t->refusal, ERROR_EFFECTS_FOREIGN);
     memcpy(error, t->error, sizeof error);
     if (failure == MIRROR_RETRY && !target_wait_to_retry(t)) return failure;
     enum mirror_result result = refresh_keyspaces(a, &has_moved);

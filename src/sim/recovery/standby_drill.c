@@ -8,6 +8,8 @@
  *  SB2  A promotion fails only before the first snapshot is complete.
  *  SB3  The standby catches up, and --compare then reports no difference despite further writes.
  *  SB4  --compare reports a changed value. */
+#include <stdio.h>
+
 #include "data/mirror_cursor.h"
 #include "mirror/mirror.h"
 #include "sim/recovery/drill.h"
@@ -65,6 +67,23 @@ static void check_not_stopped(struct drill *d, struct tool *t)
         world_fail(d->target, "%s has stopped (SB1): %s", t->name, tool_output(t));
 }
 
+/* Returns whether a process follows the source, and has completed each snapshot that it began. */
+static bool is_following(struct tool *t)
+{
+    const char *output = tool_output(t);
+    char following[64], dropped[64];
+
+    for (const char *end = output; (end = strstr(end, ": copying a snapshot")) != NULL; end++) {
+        const char *name = end;
+        while (name > output && name[-1] != '\n')
+            name--;
+        snprintf(following, sizeof following, "%.*s: following", (int)(end - name), name);
+        snprintf(dropped, sizeof dropped, "%.*s: dropped", (int)(end - name), name);
+        if (strstr(end, following) == NULL && strstr(end, dropped) == NULL) return false;
+    }
+    return has_printed(t, "own: following the source");
+}
+
 /* Starts a mirror process, and waits until that process has applied a cut. */
 static void start_following(struct standby_drill *s, bool may_replace)
 {
@@ -78,7 +97,7 @@ static void start_following(struct standby_drill *s, bool may_replace)
         check_not_stopped(d, *t);
         if (d->target->time.now_ns > deadline_ns)
             world_fail(d->target, "the standby does not catch up (SB3): %s", tool_output(*t));
-    } while (!has_printed(*t, "own: following the source"));
+    } while (!is_following(*t));
     d->source->report.marks[MARK_difference_snapshots] += has_printed(*t, "keys that differ");
 }
 

@@ -533,7 +533,8 @@ struct meta_observer reconcile_meta_callbacks(struct server *s)
         .has_bad_clock = is_server_clock_wrong,
         .bugs = bugs,
         .delays_removal = should_delay_server_removal,
-        .has_registered_job = registration_find_oldest(registrations_latest(s)) != NULL,
+        .has_registered_job = registration_find_oldest(registrations_latest(s)) != NULL &&
+                              !MUTATED(s->config.mutant == MUTANT_dropped_log_deleted),
     };
 }
 

@@ -99,7 +99,8 @@ static void begin_entry(struct server *s, struct feed_job *job)
     t->time = entry_time_decode(t->payload);
     if (job->group.v == META_GROUP)
         t->payload = catalog_translate_entry(s, job, t->payload, &t->catalog);
-    else if (feed_job_form(job) == FEED_FULL && reshard_entry_is_cleanup(t->payload))
+    else if (feed_job_form(job) == FEED_FULL && reshard_entry_is_cleanup(t->payload) &&
+             !MUTATED(s->config.mutant == MUTANT_feed_shows_cleanup))
         t->payload = BYTES_OF("");
     else if (t->payload.len > SMALL_BYTES)
         retain_payload(s, job);
@@ -161,6 +162,7 @@ static void put_entry(struct server *s, struct feed_job *job)
     feed_transaction_add_fields(&t->transaction, job->group, &fields);
     feed_fields_add_number(&fields, "prepared", shown.prepared_ms, numbers[1]);
     feed_fields_add_number(&fields, "prepared-index", (int64_t)shown.prepared_index.v, numbers[2]);
+    if (MUTATED(s->config.mutant == MUTANT_feed_hides_adoption)) t->catalog.adopted.len = 0;
     if (job->group.v == META_GROUP) catalog_add_fields(job, &t->catalog, &fields);
     const struct bytes changes = buf_bytes(&t->changes);
     struct block *block = changes.len >= BLOCK_BYTES_MIN ? block_from_buf(&t->changes) : NULL;

@@ -112,7 +112,7 @@ struct txn_bugs {
 
 /* Deliberate bugs in commit times and closed times, which context/mutant.def describes. */
 struct time_bugs {
-    bool closes_past_prepared, ignores_metadata;
+    bool closes_past_prepared, ignores_metadata, goes_back;
 };
 
 /* Deliberate eviction bugs for the simulator, which context/mutant.def describes. All are

@@ -28,7 +28,7 @@ bool shard_has_commit_times(const struct shard *s)
 static int64_t read_clock(const struct shard *s, struct wall_time now)
 {
     const struct meta *m = s->config.meta;
-    int64_t ms = max_i64(1, s->commit_clock.next_ms);
+    int64_t ms = max_i64(1, MUTATED(s->config.time_bugs.goes_back) ? 0 : s->commit_clock.next_ms);
 
     if (m != NULL && (is_meta_shard(s) || !MUTATED(s->config.time_bugs.ignores_metadata)))
         ms = max_i64(ms, m->commit_ms + !is_meta_shard(s));

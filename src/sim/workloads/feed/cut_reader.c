@@ -200,12 +200,23 @@ static void report_cut(const struct cut_reader *r)
     if (time_ms > snapshot_ms && !r->has_stopped) r->sink.on_cut(r->sink.ctx, time_ms);
 }
 
+/* Other faults can make a voter unreachable, and a DROP then deletes that voter's shards. */
+static bool has_only_failovers(const struct world *w)
+{
+    for (uint32_t i = 0; i < w->schedule.n; i++)
+        if (w->schedule.faults[i].kind != FAULT_FAILOVER) return false;
+    return !w->plan->is_swarm;
+}
+
 static void on_error(struct cut_stream *s, struct bytes reply)
 {
     const bool is_gap = bytes_start_with(reply, "-GONE") || bytes_start_with(reply, "-LOST");
 
     world_log(s->reader->world, "     cut reader: %s: %.*s", s->name, (int)reply.len - 2,
               (const char *)reply.at);
+    if (s->dropped_ms != 0 && s->snapshot_ms != INT64_MAX &&
+        bytes_start_with(reply, "-NOKEYSPACE") && has_only_failovers(s->reader->world))
+        world_fail(s->reader->world, "the DROP has deleted the log of %s (CT8)", s->name);
     if (s->dropped_ms != 0 && (is_gap || bytes_start_with(reply, "-NOKEYSPACE"))) {
         if (s->snapshot_ms == INT64_MAX) s->snapshot_ms = s->dropped_ms;
         end_stream(s, BYTES_OF("[]"));

@@ -7,7 +7,8 @@
  *  CT1  No entry has a commit time before an earlier closed time of its stream.
  *  CT2  A write is later than the creation of its keyspace, and than the writes of the shards that
  *       its shard replaces. It is not before those shards' closed times.
- *  CT3  The DROP of a keyspace is later than its writes. */
+ *  CT3  The DROP of a keyspace is later than its writes.
+ *  CT8  While all servers are reachable, the reader can finish the log of a dropped keyspace. */
 #pragma once
 
 #include "data/archive/cut_tracker.h"

@@ -498,6 +498,23 @@ static enum mirror_result find_difference(struct setup *u, struct member *m)
     return result;
 }
 
+/* Makes the source keep its logs before a snapshot begins. The periodic reports do not suffice,
+ * because they can get lost. If the source refuses, session_follow() prints a warning. */
+static enum mirror_result register_with_source(struct setup *u)
+{
+    struct feed_reader *reader = &u->s->feed.reader;
+    char name[MIRROR_RECORD_NAME_MAX];
+    const char *const report[] = {"BACKUP", "REPORT", name, "standby", "0"};
+    bool has_snapshot = false;
+
+    FOR_MEMBERS(u, m)
+    has_snapshot |= m->policy[0] != 0 && starts_with_snapshot(m) && !starts_later(u, m);
+    standby_registration_name(u->p, u->s->target.cluster, name);
+    if (!has_snapshot || feed_reader_query(reader, 5, report) != NULL || reader->link.is_open)
+        return MIRROR_OK;
+    return session_fail(u->s, NULL, MIRROR_RETRY, "source: %s", reader->link.error);
+}
+
 static enum mirror_result find_differences(struct setup *u)
 {
     enum mirror_result result = MIRROR_OK;
@@ -621,9 +638,9 @@ static enum mirror_result prepare_target(struct setup *u)
 enum mirror_result session_set_up(struct session *s)
 {
     static enum mirror_result (*const steps[])(struct setup * u) = {
-        open_source,    check_clusters,  list_members,  open_journal,
-        stand_by,       finish_journals, admit_members, find_differences,
-        create_members, start_streams,   prepare_target};
+        open_source,      check_clusters,  list_members,  open_journal,
+        stand_by,         finish_journals, admit_members, register_with_source,
+        find_differences, create_members,  start_streams, prepare_target};
     struct setup u = {.s = s, .p = s->standby, .members = buf_new(&s->mem)};
     enum mirror_result result = MIRROR_OK;
 

@@ -164,6 +164,7 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(txn_undone, txn_bugs.omits_done_record),
     SETS(txn_unproved, txn_bugs.skips_leader_check),
     SETS(time_closed_past_prepared, time_bugs.closes_past_prepared),
+    SETS(time_ignores_resolved, time_bugs.ignores_resolved),
     SETS(time_goes_back, time_bugs.goes_back),
     SETS(time_ignores_metadata, time_bugs.ignores_metadata),
 };

@@ -184,6 +184,7 @@ static int64_t snapshot_time(const struct server *s, const struct feed_job *job)
 {
     const struct shard *meta = server_group_state_find(s, (struct group_id){META_GROUP})->shard;
 
+    if (MUTATED(s->config.mutant == MUTANT_time_snapshot_early)) return s->meta.commit_ms;
     return max_i64(shard_latest_write_ms(job->shard, s->wall),
                    shard_latest_write_ms(meta, s->wall));
 }
@@ -195,6 +196,8 @@ static struct log_index last_foreign_id_index(const struct server *s, const stru
 {
     const struct meta_keyspace *home = meta_keyspace_by_name(&s->meta, BYTES_OF("default"));
 
+    if (MUTATED(s->config.mutant == MUTANT_feed_shows_foreign_replies))
+        return (struct log_index){0};
     return job->meta_shard->keyspace == home->id ? (struct log_index){0}
                                                  : shard_reshard_last_record_index(job->shard);
 }

@@ -112,7 +112,9 @@ struct txn_bugs {
 
 /* Deliberate bugs in commit times and closed times, which context/mutant.def describes. */
 struct time_bugs {
-    bool closes_past_prepared, ignores_metadata, goes_back;
+    bool closes_past_prepared, ignores_metadata, ignores_resolved, goes_back;
+    /* For unit tests: a sealed shard closes times, and the clock follows a minority's time. */
+    bool closes_past_seal, without_majority;
 };
 
 /* Deliberate eviction bugs for the simulator, which context/mutant.def describes. All are

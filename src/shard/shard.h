@@ -289,6 +289,7 @@ struct shard_config {
     struct mirror_bugs { /* The mutants mirror_* (context/mutant.def). */
         bool unchecked, expires, unfenced, untracked, acks_early;
         bool ignores_cursor, ignores_token, any_replica, acks_alone, version_unlogged;
+        bool ignores_record; /* For a unit test: MIRROR STORE does not compare the old record. */
     } mirror_bugs;
     /* Bug: a script may list keys although other shards can contain matching keys. */
     bool bug_lists_part;

@@ -199,7 +199,8 @@ static bool replay_entry(struct segment_replay *x, const struct segment_record *
         return true;
     if ((r->flags & ENTRY_BEGINS_SNAPSHOT) != 0) buf_free(&s->undecided);
     if (r->commit_ms == 0) return replay_untimed_entry(x, s, r);
-    if (r->commit_ms < x->plan->time_ms || MUTATED(tool_mutant == MUTANT_restore_passes_time)) {
+    if (r->commit_ms < x->plan->time_ms || MUTATED(tool_mutant == MUTANT_restore_passes_time) ||
+        (MUTATED(tool_mutant == MUTANT_restore_uneven_cut) && s->is_default)) {
         ok = !s->is_default || protect_adopted_keys(x, r);
         for (struct cursor in = cursor_of(buf_bytes(&s->undecided)); ok && get_blob(&in, &effects);)
             ok = apply_effects(x, s, r, effects);

@@ -12,7 +12,6 @@
 #include "host/os/entropy.h"
 #include "host/os/memory.h"
 #include "libclient/report.h"
-#include "libclient/tool_mutant.h"
 
 enum { RETRY_MS = 200, FOREIGN_KEY_RESTARTS_MAX = 3 };
 
@@ -99,7 +98,6 @@ static enum mirror_result open_session(struct standby *p, struct session *s)
                           .id = (uint32_t)entropy_u64() | 1,
                           .result = MIRROR_OK};
     s->queue = (struct cut_queue){.mem = &s->mem, .batch_bytes = JOURNAL_PAGE_BYTES};
-    s->queue.bug_forgets_ahead = MUTATED(tool_mutant == MUTANT_standby_forgets_ahead);
     s->keyspaces = hmap_new(&s->mem);
     s->carried = buf_new(&s->mem);
     const enum mirror_result result = target_open(&s->target, &p->options->to);

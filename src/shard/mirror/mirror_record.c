@@ -4,6 +4,7 @@
 
 #include "base/hash.h"
 #include "base/minmax.h"
+#include "base/mutation.h"
 #include "base/text.h"
 #include "meta/meta.h"
 #include "shard/keyspace_error.h"
@@ -89,7 +90,8 @@ static enum error_code store_record(struct shard *s, const struct command_call *
     if (call->n_args > 5) return ERROR_SYNTAX;
     if (value.len > RECORD_BYTES_MAX) return ERROR_RECORD_SIZE;
     (void)find_item(s, name, 0, &item);
-    if (call->n_args == 5 && !has_expected_start(item.value, call->args[4]))
+    if (call->n_args == 5 && !has_expected_start(item.value, call->args[4]) &&
+        !MUTATED(s->config.mirror_bugs.ignores_record))
         return ERROR_POSITION_MOVED;
     for (uint32_t i = 0; find_item(s, name, i, &item) || at < value.len; i++) {
         const size_t len = min_u64(value.len - at, SYSTEM_VALUE_MAX);

@@ -32,7 +32,8 @@ static int64_t read_clock(const struct shard *s, struct wall_time now)
 
     if (m != NULL && (is_meta_shard(s) || !MUTATED(s->config.time_bugs.ignores_metadata)))
         ms = max_i64(ms, m->commit_ms + !is_meta_shard(s));
-    if (shard_is_time_agreed(s)) ms = max_i64(ms, now.ms);
+    if (shard_is_time_agreed(s) || MUTATED(s->config.time_bugs.without_majority))
+        ms = max_i64(ms, now.ms);
     return min_i64(ms, COMMIT_MS_MAX);
 }
 

@@ -72,7 +72,9 @@ static bool may_be_replaced(struct shard *s)
 /* Returns the closed time of the log, including the entry that is being built. */
 static int64_t closed_time(struct shard *s)
 {
-    if (UNLIKELY(s->reshard.may_be_sealed) && may_be_replaced(s)) return 0;
+    if (UNLIKELY(s->reshard.may_be_sealed) && may_be_replaced(s) &&
+        !MUTATED(s->config.time_bugs.closes_past_seal))
+        return 0;
     if (MUTATED(s->config.time_bugs.closes_past_prepared)) return s->commit_clock.next_ms;
     return min_i64(s->commit_clock.next_ms, txn_oldest_prepare_ms(s));
 }

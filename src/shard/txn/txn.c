@@ -719,7 +719,7 @@ enum shard_refusal shard_txn_resolve(struct shard *s, const struct txn_id *id,
     if (commit_ms != 0) buf_put_u64(&done, (uint64_t)commit_ms);
     evaluation_begin_entry(s, s->wall);
     if (commit) {
-        commit_clock_observe(s, commit_ms);
+        if (!MUTATED(s->config.time_bugs.ignores_resolved)) commit_clock_observe(s, commit_ms);
         emit_prepared_effects(s, &prepared, commit_ms);
         buf_free(&prepared.bytes);
     }

@@ -18,6 +18,7 @@
 enum {
     SUPERVISOR_INTERVAL_MS = 50,
     FIRST_SPAN_TIMEOUT_S = 90,
+    LAG_MS = 1200,
     SEGMENT_BYTES = 4096,
     RANDOM_RESTORES = 2,
     ATTEMPTS_MAX = 20,
@@ -95,13 +96,12 @@ static void disturb_job(struct drill *d, struct tool *t)
     }
 }
 
-static void run_jobs(struct archive_drill *a)
+/* Runs the jobs for between half of `ms_max` and `ms_max`, and until a backup is restorable. */
+static void run_jobs(struct archive_drill *a, uint64_t ms_max)
 {
     struct drill *d = a->d;
     struct world *w = d->source;
-    const uint64_t end_ns = w->time.now_ns +
-                            prng_range(&d->prng, w->plan->faults_ms / 2, w->plan->faults_ms) *
-                                NS_PER_MS;
+    const uint64_t end_ns = w->time.now_ns + prng_range(&d->prng, ms_max / 2, ms_max) * NS_PER_MS;
 
     while (w->time.now_ns < end_ns || a->reported_ms == 0) {
         if (w->time.now_ns > end_ns + FIRST_SPAN_TIMEOUT_S * NS_PER_SEC)
@@ -112,6 +112,17 @@ static void run_jobs(struct archive_drill *a)
         }
         drill_wait_randomly(d, 2 * SUPERVISOR_INTERVAL_MS);
     }
+}
+
+/* Adopts an account while the jobs are suspended. A job can then read the ADOPT in the catalog
+ * before the last writes to that account in `default`, which seldom happens otherwise. */
+static void adopt_while_jobs_lag(struct archive_drill *a)
+{
+    for (struct job *job = a->jobs; job < a->jobs + PLAN_MACHINES_MAX; job++)
+        if (job->tool != NULL && job->tool->is_running) tool_suspend(job->tool, LAG_MS * NS_PER_MS);
+    drill_wait_randomly(a->d, LAG_MS / 2);
+    (void)console_call(a->d->source_console, "KEYSPACE CREATE base MODE raft SHARDS 1 ADOPT");
+    run_jobs(a, 3 * LAG_MS);
 }
 
 /* ---- restores ---- */
@@ -146,7 +157,8 @@ void archive_drill(struct drill *d)
     struct archive_drill a = {d, .full_every_ms = prng_range(&d->prng, 2000, 12000)};
     const int64_t start_ms = world_true_wall_time(d->source).ms;
 
-    run_jobs(&a);
+    run_jobs(&a, d->source->plan->faults_ms);
+    if (prng_chance(&d->prng, 500)) adopt_while_jobs_lag(&a);
     drill_destroy_source(d);
     drill_wait_randomly(d, 600);
     for (uint32_t i = 0; i < d->source->plan->machines; i++)

@@ -77,7 +77,7 @@ struct bytes console_call(struct console *c, const char *format, ...)
 
 void console_call_for_keyspaces(struct console *c, const char *before, const char *after)
 {
-    static const char *const names[] = {"default", "own", "new1", "new2", "scratch", "z"};
+    static const char *const names[] = {"default", "own", "new1", "new2", "base", "scratch", "z"};
 
     for (size_t i = 0; i < sizeof names / sizeof *names; i++)
         (void)console_call(c, "%s %s %s", before, names[i], after);

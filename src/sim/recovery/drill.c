@@ -34,7 +34,7 @@ struct world *drill_new_target(struct world *source, uint8_t salt)
 void drill_run(struct world *source, struct world *target)
 {
     struct console *console = console_new(source);
-    struct drill d = {source, target, console_new(target),
+    struct drill d = {source, target, console_new(target), console,
                       .prng = prng_for_stream(source->seed, PRNG_CLIENTS + 5301)};
 
     (void)console_call(console, "KEYSPACE CREATE scratch MODE raft SHARDS 1");

@@ -9,6 +9,7 @@
 struct drill {
     struct world *source, *target;
     struct console *console; /* For the target. */
+    struct console *source_console;
     struct ledger *ledger;
     struct prng prng;
     uint32_t n_tools;

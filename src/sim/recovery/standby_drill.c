@@ -143,14 +143,26 @@ static void kill_mirrors(struct standby_drill *s)
 
 /* ---- comparing ---- */
 
+/* Keeps changing a key of the source while a tool runs, so that a change is always in flight. */
+static void write_while_running(struct drill *d, const struct tool *t)
+{
+    const uint64_t deadline_ns = d->target->time.now_ns + COMPARE_MS * NS_PER_MS;
+
+    while (t->is_running && d->target->time.now_ns < deadline_ns) {
+        (void)console_call(d->source_console, "INCR own:counter");
+        drill_wait_randomly(d, 20);
+    }
+}
+
 /* Returns a tool that has found the clusters equal, or has listed a key of "own". The catalog is
  * read only once, so a change of the catalog that is in flight needs another attempt. */
-static struct tool *compare_clusters(struct drill *d)
+static struct tool *compare_clusters(struct drill *d, bool is_mirrored)
 {
     struct tool *t = NULL;
 
     for (int i = 0; i < ATTEMPTS_MAX; i++) {
         t = start_tool(d, "compare", run_compare, false);
+        if (is_mirrored) write_while_running(d, t);
         if (drill_await_tool(d, t) == 0 || has_printed(t, "\"own:")) return t;
         console_wait(d->console, 500);
     }
@@ -160,7 +172,7 @@ static struct tool *compare_clusters(struct drill *d)
 static void check_no_difference(struct drill *d)
 {
     ledger_set_activity(d->ledger, LEDGER_WITHOUT_OPERATOR);
-    struct tool *t = compare_clusters(d);
+    struct tool *t = compare_clusters(d, true);
     ledger_set_activity(d->ledger, LEDGER_ALL);
     if (t->exit_code != 0)
         world_fail(d->target, "--compare reports a false difference (SB3): %s", tool_output(t));
@@ -171,7 +183,7 @@ static void check_difference_is_found(struct drill *d)
 {
     (void)console_call(console_new(d->source), "SET own:probe source");
     (void)console_call(d->console, "SET own:probe target");
-    struct tool *t = compare_clusters(d);
+    struct tool *t = compare_clusters(d, false);
     if (!has_printed(t, "own:probe"))
         world_fail(d->target, "--compare misses a changed value (SB4): %s", tool_output(t));
 }

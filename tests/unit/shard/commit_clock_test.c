@@ -114,7 +114,7 @@ static void commit_time_from_other_shard_does_not_change_time_field(void **state
 
 /* Seals the shard for all keys, or for the prefix of an ADOPT. Returns the closed time of an entry
  * after the seal, which must equal the promise. */
-static int64_t closed_time_after_seal(struct bytes seal_value)
+static int64_t closed_time_after_seal(struct bytes seal_value, struct time_bugs bugs)
 {
     struct shard_world *w = shards_new(1, 1);
     const uint32_t id = start_at_level_5(w);
@@ -122,6 +122,7 @@ static int64_t closed_time_after_seal(struct bytes seal_value)
     struct buf effects = buf_new(&w->mem);
     struct shard_reply_condition condition;
 
+    s->config.time_bugs = bugs;
     (void)prepare(w, id, &first_txn, "SET a 1");
     effect_encode(&effects, &(struct effect){.kind = EFFECT_PUT,
                                              .flags = EFFECT_SYSTEM | EFFECT_CREATED,
@@ -139,9 +140,14 @@ static int64_t closed_time_after_seal(struct bytes seal_value)
 
 static void shard_that_is_being_replaced_closes_no_time(void **state)
 {
+    const struct bytes all = BYTES_OF("\1\1\0\0\0\0\0\0\0");
+    const struct bytes prefix = BYTES_OF("\1\1\0\0\0\0\0\0\0prefix");
+    const struct time_bugs none = {0}, mutant = {.closes_past_seal = true};
     (void)state;
-    assert_int_equal(closed_time_after_seal(BYTES_OF("\1\1\0\0\0\0\0\0\0")), 0);
-    assert_int_not_equal(closed_time_after_seal(BYTES_OF("\1\1\0\0\0\0\0\0\0prefix")), 0);
+
+    assert_int_equal(closed_time_after_seal(all, none), 0);
+    assert_int_not_equal(closed_time_after_seal(prefix, none), 0);
+    assert_int_not_equal(closed_time_after_seal(all, mutant), 0);
 }
 
 static void clock_survives_restart_from_checkpoint(void **state)
@@ -196,6 +202,21 @@ static void time_that_is_not_agreed_does_not_move_clock(void **state)
     shards_free(w);
 }
 
+static void mutant_follows_time_that_is_not_agreed(void **state)
+{
+    struct shard_world *w = shards_new(1, 1);
+    const uint32_t id = start_at_level_5(w);
+    const int64_t before_ms = write_key(w, id).commit_ms;
+    const bool is_agreed = false;
+    (void)state;
+
+    w->replicas[id].shard->config.time_bugs.without_majority = true;
+    w->replicas[id].shard->config.is_time_agreed = &is_agreed;
+    w->wall.ms += HOUR_MS;
+    assert_true(write_key(w, id).commit_ms >= before_ms + HOUR_MS);
+    shards_free(w);
+}
+
 static void txn_prepared_below_level_5_commits_at_time_of_decision(void **state)
 {
     struct shard_world *w = shards_new(1, 1);
@@ -219,6 +240,7 @@ int main(void)
         cmocka_unit_test(clock_survives_restart_from_checkpoint),
         cmocka_unit_test(snapshot_carries_clock),
         cmocka_unit_test(time_that_is_not_agreed_does_not_move_clock),
+        cmocka_unit_test(mutant_follows_time_that_is_not_agreed),
         cmocka_unit_test(txn_prepared_below_level_5_commits_at_time_of_decision),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -333,12 +333,37 @@ static void refused_mirror_apply_changes_nothing(void **state)
     shards_free(s.w);
 }
 
+/* Returns whether a MIRROR STORE that expects an outdated record changes the record. */
+static bool is_outdated_store_accepted(bool has_bug)
+{
+    struct test_shard s = test_shard_new(true);
+    const struct bytes outdated[] = {BYTES_OF("MIRROR"), BYTES_OF("STORE"), BYTES_OF(NAME),
+                                     BYTES_OF("third"), BYTES_OF("first")};
+
+    s.shard->config.mirror_bugs.ignores_record = has_bug;
+    shards_expect(s.w, 1, "MIRROR STORE " NAME " first", "+OK\r\n");
+    shards_expect(s.w, 1, "MIRROR STORE " NAME " second first", "+OK\r\n");
+    const bool is_accepted = run_on_test_shard(&s, outdated, 5).at[0] != '-';
+    shards_expect(s.w, 1, "MIRROR LOAD " NAME,
+                  is_accepted ? "$5\r\nthird\r\n" : "$6\r\nsecond\r\n");
+    shards_free(s.w);
+    return is_accepted;
+}
+
+static void mirror_store_compares_old_record(void **state)
+{
+    (void)state;
+    assert_false(is_outdated_store_accepted(false));
+    assert_true(is_outdated_store_accepted(true));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(mirror_apply_reproduces_source_keys),
         cmocka_unit_test(corrupted_effects_leave_a_usable_shard),
         cmocka_unit_test(refused_mirror_apply_changes_nothing),
+        cmocka_unit_test(mirror_store_compares_old_record),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

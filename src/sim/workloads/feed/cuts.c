@@ -6,7 +6,12 @@
  *  CT4  The cut has all or none of a write's markers.
  *  CT5  No counter skips a value, so no write in the cut depends on one outside of the cut.
  *  CT6  All parts of a transaction have the same commit time.
- *  CT7  After the faults, a cut has all acknowledged writes. */
+ *  CT7  After the faults, a cut has all acknowledged writes.
+ *
+ * Plans with reshardings also write *probes*, two keys that no client deletes:
+ *
+ *  CT9  The cleanup after the ADOPT of "fill:probe" is not reported as a delete.
+ *  CT10 Only `default` reports the reply to a request for "probe", although ADOPT copies its id. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -24,6 +29,7 @@ enum {
     JUMP_MS_MAX = 400,
     JUMP_INTERVAL_MS = 300,
     TEXT_MAX = 1024,
+    PROBE_CLIENT = 1,
 };
 
 struct cut_write {
@@ -52,6 +58,7 @@ struct cuts_state {
     struct prng prng;
     struct cut_write writes[WRITES_MAX];
     uint32_t n_writes, n_writes_before_reader;
+    uint32_t n_probes;
     bool is_registered; /* BACKUP REPORT has succeeded, so dropped shards stay readable. */
     struct cut_write *pending[WORKLOAD_CLIENTS];
     uint32_t replies_left[WORKLOAD_CLIENTS];
@@ -93,12 +100,28 @@ static bool parse_change(const struct effect *e, struct cut_change *out)
     return e->key.at[kind_at] == 'c' && rest.len == 0 && parse_i64(e->value, &out->number);
 }
 
+static void check_probe(const struct cut_reader *r, uint32_t shard, const struct effect *e)
+{
+    const struct cut_stream *s = r->streams;
+
+    if (e->kind == EFFECT_DELETE && bytes_equal(e->key, BYTES_OF("fill:probe")))
+        world_fail(r->world, "the feed reports a delete of an adopted key (CT9)");
+    if ((e->flags & EFFECT_SYSTEM) == 0 || e->key.at[0] != SYSTEM_DEDUP || e->value.len == 0 ||
+        !bytes_start_with((struct bytes){e->key.at + 1, e->key.len - 1}, "probe-"))
+        return;
+    while (s->shard != shard)
+        s++;
+    if (strstr(s->name, "{default}") == NULL)
+        world_fail(r->world, "%s has the reply to a request for `default` (CT10)", s->name);
+}
+
 static void on_effect(void *ctx, uint32_t shard, const struct effect *e, int64_t commit_ms,
                       struct bytes txn)
 {
     struct cuts_state *p = ctx;
     struct cut_change c = {.commit_ms = commit_ms, .shard = shard};
 
+    check_probe(&p->reader, shard, e);
     for (size_t i = count_changes(p); e->kind == EFFECT_FLUSH && commit_ms == 0 && i-- > 0;)
         if (change_at(p, i)->shard == shard) remove_change(p, i);
     if (!parse_change(e, &c)) return;
@@ -202,6 +225,13 @@ static void send_marked_write(struct workload_client *client, struct cuts_state 
     workload_send(client, "MULTI\r\n%sEXEC", text);
 }
 
+static void send_probes(struct workload_client *client, struct cuts_state *p)
+{
+    p->replies_left[client->index] = 3;
+    workload_send(client, "SET fill:probe 1\r\nCLIENT REQUEST probe-%u\r\nSET probe 1",
+                  p->n_probes++);
+}
+
 static void send_next_request(struct workload_client *client)
 {
     struct cuts_state *p = client->run->state;
@@ -209,6 +239,9 @@ static void send_next_request(struct workload_client *client)
 
     if (client->index == 0 && r->world == NULL && p->n_writes >= p->n_writes_before_reader) {
         workload_send(client, p->is_registered ? "KEYSPACE FEED *" : "BACKUP REPORT cuts backup 0");
+    } else if (client->index == PROBE_CLIENT && !client->run->is_finishing &&
+               client->run->world->reshard_operator != NULL) {
+        send_probes(client, p);
     } else if (!client->run->is_finishing || r->world == NULL) {
         if (client->run->world->faults_began_ns != 0 && p->n_writes < WRITES_MAX)
             send_marked_write(client, p);
@@ -224,7 +257,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     struct cuts_state *p = client->run->state;
     struct cut_write *x = p->pending[client->index];
 
-    if (x == NULL) {
+    if (x == NULL && client->index != PROBE_CLIENT) {
         if (outcome == OUTCOME_OK && p->is_registered)
             cut_reader_begin(&p->reader, client->run->world,
                              (struct cut_sink){p, on_effect, on_cut}, reply);
@@ -232,7 +265,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
         return;
     }
     client->is_waiting = reply.len > 0 && --p->replies_left[client->index] > 0;
-    if (client->is_waiting) return;
+    if (client->is_waiting || x == NULL) return;
     x->is_acknowledged = outcome == OUTCOME_OK;
     p->pending[client->index] = NULL;
 }

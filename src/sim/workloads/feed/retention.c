@@ -3,12 +3,14 @@
  * otherwise short. The backup reads the keyspace "r", whose only replica is moved while it lags.
  *
  *    RT1  The backup never receives GONE.
- *    RT2  A server's registration never has a time that the backup has not reported. */
+ *    RT2  A server's registration never has a time that the backup has not reported.
+ *    RT3  A new registration is soon in a checkpoint, so that a restarted server keeps the log. */
 #include <stdio.h>
 
 #include "base/text.h"
 #include "controller/retention/registrations.h"
 #include "resp/reply.h"
+#include "shard/shard_internal.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/workloads/feed/feed_reply.h"
 #include "sim/workloads/workload.h"
@@ -22,6 +24,7 @@ enum {
     PAUSE_MS_MIN = 8000,
     PAUSE_MS_MAX = 14000,
     REPORT_INTERVAL_MS = 1000,
+    CHECKPOINT_MS_MAX = 1000,
     VALUE_BYTES = 600,
 };
 
@@ -34,7 +37,14 @@ enum backup_step {
     STEP_DROP
 };
 
+/* When a process first had the registration, and the meta shard's applied index at that time. */
+struct first_sight {
+    uint64_t at_ns;
+    struct log_index index;
+};
+
 struct retention_run {
+    struct first_sight sights[PLAN_MACHINES_MAX];
     enum backup_step step;
     bool is_reporting; /* The pending request is a periodic BACKUP REPORT. */
     char stream[128], id[48];
@@ -175,6 +185,23 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     if (client->index == CLIENT_OPERATOR) on_operator_reply(client, r);
 }
 
+static void check_checkpoint(struct retention_run *r, const struct machine *m)
+{
+    struct server *s = m->process->server;
+    const struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
+    const uint64_t now_ns = m->world->time.now_ns;
+    struct first_sight *sight = &r->sights[m->index];
+
+    if (registration_find(&s->controller->retention->saved, BYTES_OF("job")) == NULL) {
+        sight->at_ns = 0;
+    } else if (sight->at_ns == 0) {
+        *sight = (struct first_sight){now_ns, shard_raft_status(meta->shard).applied};
+    } else if (now_ns > sight->at_ns + CHECKPOINT_MS_MAX * NS_PER_MS &&
+               store_checkpoint_base(meta->shard->store).index.v < sight->index.v) {
+        world_fail(m->world, "s%u has no checkpoint with the registration (RT3)", m->index + 1);
+    }
+}
+
 static void after_iteration(struct workload_run *run, const struct machine *m)
 {
     const struct retention_run *r = run->state;
@@ -184,6 +211,7 @@ static void after_iteration(struct workload_run *run, const struct machine *m)
     if (job != NULL && job->time_ms > r->time_ms)
         world_fail(run->world, "s%u has a later time than the backup has reported (RT2)",
                    m->index + 1);
+    check_checkpoint(run->state, m);
     if (s->controller->retention->n_former_replicas > 0)
         run->world->report.marks[MARK_former_replicas] = 1;
 }

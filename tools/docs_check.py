@@ -25,9 +25,12 @@ def tracked(*patterns: str) -> list[pathlib.Path]:
 
 
 def anchors(page: pathlib.Path) -> set[str]:
-    """Returns the anchors that a Markdown renderer derives from the headings of a page."""
-    headings = re.findall(r"^#+ (.*)", FENCED.sub("", page.read_text()), re.M)
-    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    """Returns the anchors that a Markdown renderer derives from the headings of a page, and those
+    that the page declares in HTML."""
+    text = FENCED.sub("", page.read_text())
+    headings = re.findall(r"^#+ (.*)", text, re.M)
+    derived = {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+    return derived | set(re.findall(r'<a id="([\w-]+)">', text))
 
 
 def page_errors(page: pathlib.Path, functions: set[str]) -> Iterator[str]:

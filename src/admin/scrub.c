@@ -123,7 +123,7 @@ static void log_corruption_finding(struct server *s, unsigned shard, struct corr
         server_log(s, LOG_ERROR,
                    "corrupt record in shard %u: a corrupt file has destroyed a range of "
                    "records; check the disk; if no other replica repairs the shard, see "
-                   "docs/operations/integrity.md",
+                   "docs/operations/runbook.md",
                    shard);
         break;
     case CORRUPTION_HALTED:

@@ -77,7 +77,7 @@ static const struct subcommand subcommands[] = {
      "  A normal failover loses no acknowledged write. --force proceeds without the\n"
      "  current leaders; use it with FAILOVER manual when the primary is permanently\n"
      "  lost. The reply says whether acknowledged writes may be lost. Read\n"
-     "  docs/modes/primary.md first.\n"
+     "  docs/operations/runbook.md first.\n"
      "\n"
      "  --region makes NAME the home region of a keyspace with REGIONS. Add --force if\n"
      "  the present home region is lost.\n"

@@ -86,7 +86,7 @@ static void discard_incomplete_meta(struct server *s, struct group_state *gs)
 {
     server_log(s, LOG_ERROR,
                "corrupt cluster metadata: this server accepts no clients until another "
-               "server has repaired it; see docs/operations/integrity.md");
+               "server has repaired it; see docs/operations/runbook.md");
     store_halt(shard_store(gs->shard));
     learn_peer_addresses(s, &s->meta);
     meta_free(&s->meta);

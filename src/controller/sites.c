@@ -86,7 +86,7 @@ void sites_log_refused_write(struct server *s, const struct group_state *gs,
         notice_log_event(s, NOTICE_CLOCK_AHEAD, out->clock_ahead_peer.v, LOG_WARNING,
                          "writes from server %s have timestamps far in the future: its MODE "
                          "multi writes are applied here only when that time is reached; "
-                         "correct the wrong clock (see docs/operations/troubleshooting.md)",
+                         "correct the wrong clock (see docs/operations/runbook.md)",
                          meta_server_label(&s->meta, out->clock_ahead_peer, name));
     if (out->malformed_peer.v != 0)
         notice_log_event(s, NOTICE_MALFORMED_WRITE, out->malformed_peer.v, LOG_ERROR,

@@ -6,7 +6,7 @@
 #include "peer/tls_failure.h"
 #include "route/route.h"
 
-#define SEE_TROUBLESHOOTING "see docs/operations/troubleshooting.md"
+#define SEE_RUNBOOK "see docs/operations/runbook.md"
 
 enum {
     CHECK_INTERVAL_MS = 1000,
@@ -238,7 +238,7 @@ static bool log_server_reachability(struct server *s)
                              server->peer_address.at, tls.cause);
         else
             notice_log_state(s, NOTICE_SERVER_UNREACHABLE, server->id.v, LOG_WARNING,
-                             "server '%s' at %s is unreachable: start it, or " SEE_TROUBLESHOOTING,
+                             "server '%s' at %s is unreachable: start it, or " SEE_RUNBOOK,
                              server->name.at, server->peer_address.at);
     }
     return all_reachable;
@@ -290,12 +290,12 @@ static void log_majority_state(struct server *s, bool all_reachable)
     if (n == s->meta.n_shards)
         notice_log_state(s, NOTICE_NO_MAJORITY, 0, LOG_ERROR,
                          "no majority of servers is reachable: writes are refused; start %s, "
-                         "or " SEE_TROUBLESHOOTING,
+                         "or " SEE_RUNBOOK,
                          (const char *)names.at);
     else
         notice_log_state(s, NOTICE_NO_MAJORITY, 0, LOG_ERROR,
                          "no majority of servers is reachable for %u of %u shards: writes to shard "
-                         "%u are refused; start %s, or " SEE_TROUBLESHOOTING,
+                         "%u are refused; start %s, or " SEE_RUNBOOK,
                          n, s->meta.n_shards, lost->group.v, (const char *)names.at);
     buf_free(&names);
 }

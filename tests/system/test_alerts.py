@@ -83,7 +83,11 @@ def test_every_alert_has_a_runbook_section_and_a_test():
     alerts = re.findall(r"- alert: (\w+)", RULES)
     anchors = [alert.lower() for alert in alerts]
     assert re.findall(r"runbook_url: \S+/runbook\.md#(\w+)", RULES) == anchors
-    assert re.findall(r"(?m)^## (.*)", (MANUAL / "runbook.md").read_text()) == alerts
+    runbook = (MANUAL / "runbook.md").read_text()
+    assert sorted(re.findall(r'<a id="(\w+)">', runbook)) == sorted(anchors)
+    for alert in alerts:
+        # The section that follows the anchor names the alert, so that a search finds it.
+        assert alert in runbook.split(f'<a id="{alert.lower()}">')[1].split("\n## ")[1]
     assert re.findall(r"(?m)^\| \[(Sennit\w+)", (MANUAL / "monitor.md").read_text()) == alerts
     tests = (MONITORING / "sennit.rules.test.yml").read_text()
     assert set(re.findall(r'alertname="(\w+)"', tests)) == set(alerts)

@@ -107,28 +107,28 @@ void health_explain_integrity(const struct server *s, const struct gather *g,
     } else if (t.worst == INTEGRITY_DISPUTED) {
         snprintf(h->advice, sizeof h->advice,
                  "nothing was changed; find out which replica is right, as described in "
-                 "docs/operations/integrity.md");
+                 "docs/operations/runbook.md");
     } else if (t.healthy > 0 && t.is_stranded) {
         snprintf(h->advice, sizeof h->advice,
                  "no automatic repair is possible; copy the recent writes that you need "
                  "from %s, because the others will be lost; then restart it with an empty "
                  "data directory and run: sennit cluster replace %s; see "
-                 "docs/operations/integrity.md",
+                 "docs/operations/runbook.md",
                  name, name);
     } else if (t.healthy > 0) {
         snprintf(h->advice, sizeof h->advice,
                  "the repair is automatic; check the disk and the memory of %s", name);
     } else if (t.halted == t.corrupt) {
-        snprintf(h->advice, sizeof h->advice, "restore a backup; see docs/operations/integrity.md");
+        snprintf(h->advice, sizeof h->advice, "restore a backup; see docs/operations/runbook.md");
     } else if (t.corrupt > 1 &&
                meta_shard_has_capability(&s->meta, shard, CAPABILITY_MERGES_WRITES)) {
         snprintf(h->advice, sizeof h->advice,
                  "reduce the keyspace to one replica and write the corrupt keys again, or "
-                 "restore a backup; see docs/operations/integrity.md");
+                 "restore a backup; see docs/operations/runbook.md");
     } else {
         snprintf(h->advice, sizeof h->advice,
                  "the log of %s names the corrupt keys; write or delete them, or restore "
-                 "a backup; see docs/operations/integrity.md",
+                 "a backup; see docs/operations/runbook.md",
                  name);
     }
 }

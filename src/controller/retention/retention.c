@@ -120,7 +120,7 @@ static void check_commit_times(struct server *s)
         notice_log_state(
             s, NOTICE_COMMIT_TIMES_AHEAD, 0, LOG_WARNING,
             "commit times are %lld s ahead of the cluster time, so backups and standbys "
-            "lack new writes for that long; see docs/operations/troubleshooting.md",
+            "lack new writes for that long; see docs/operations/runbook.md",
             (long long)ahead_ms / 1000);
     else
         notice_log_state_end(s, NOTICE_COMMIT_TIMES_AHEAD, 0,

@@ -237,7 +237,7 @@ static void detect_stall(struct cluster_feed *f, struct cluster_stream *s)
         s->stall.is_reported = true;
         f->sink.on_problem(f->sink.context, s,
                            "commit times stand still, because a transaction is unresolved or the "
-                           "cluster time was set back; see docs/operations/troubleshooting.md");
+                           "cluster time was set back; see docs/operations/runbook.md");
     }
 }
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Formats the lines of the audit log, and passes them to the host. Each line is one JSON
- * object; docs/operations/audit.md describes the fields.
+ * object; docs/internals/access-control.md describes the fields.
  *
  *      if (audit_class_is_on(s, AUDIT_WRITE)) {
  *          audit_put_actor(&fields, "write", user, address);

@@ -14,6 +14,12 @@ from roots import APT, run
 pytestmark = pytest.mark.long
 each_suite = pytest.mark.parametrize("suite", ["bookworm", "trixie"])
 ADMIN = "redis-cli -s /var/lib/sennit/admin.sock"
+SETTINGS = """name = {name}
+client = 0.0.0.0:{port}
+join = db1:16379,db2:16379,db3:16379
+password-file = /etc/sennit/password
+cluster-secret-file = /etc/sennit/cluster-secret
+"""
 
 
 def eventually(function, *args):
@@ -180,35 +186,38 @@ def test_the_unit_works_under_usr_local_and_with_another_data_directory(built, b
     run_block(m.sh, "install.md", "systemd-sysusers")
     m.sh("install -d -o sennit /srv/sennit; mkdir /etc/systemd/system/sennit.service.d")
     (m.root / "etc/systemd/system/sennit.service.d/override.conf").write_text(
-        block("deploy.md", "[Service]"))
+        block("configure.md", "[Service]"))
     m.sh("systemctl daemon-reload; systemctl start sennit")
     eventually(m.sh, "redis-cli -s /srv/sennit/admin.sock CONFIG REWRITE | grep -x OK")
 
 
 @pytest.mark.parametrize("suite", ["bookworm"])
-def test_three_machines_follow_the_manual(boot):
+def test_three_machines_form_a_cluster_and_restart(boot):
     db1, db2, db3 = machines = boot("db1", "db2", "db3")
-    settings = block("deploy.md", "name = db1\n")
     for m in machines:
         install(m)
-    run_block(db1.sh, "deploy.md", "/dev/urandom")
+    for name in ("password", "cluster-secret"):
+        db1.sh(f"head -c 24 /dev/urandom | base64 > /etc/sennit/{name}")
     for m in machines:
         for name in ("password", "cluster-secret") if m is not db1 else ():
             shutil.copyfile(db1.root / f"etc/sennit/{name}", m.root / f"etc/sennit/{name}")
-        run_block(m.sh, "deploy.md", "chmod 640")
+        m.sh("cd /etc/sennit && chown root:sennit password cluster-secret && "
+             "chmod 640 password cluster-secret")
         with open(m.root / "etc/sennit/sennit.conf", "a") as file:
-            file.write(settings.replace("name = db1", f"name = {m.name}"))
-        run_block(m.sh, "deploy.md", "enable --now sennit\n")
+            file.write(SETTINGS.format(name=m.name, port=6379))
+        m.sh("sennit config check --config /etc/sennit/sennit.conf --data /var/lib/sennit && "
+             "systemctl enable --now sennit")
         assert "waiting to join" in m.show("sennit", "StatusText")
-    run_block(db1.sh, "deploy.md", "cluster init --server")
-    eventually(run_block, db1.sh, "deploy.md", "$ sennit status")
+    db1.sh("sennit cluster init --server /var/lib/sennit/admin.sock")
+    eventually(db1.sh, "sennit status --server db1:6379 --password-file /etc/sennit/password | "
+                       "grep 'tolerates 1 more'")
     assert db1.sh(f"{ADMIN} SET greeting hello") == "OK"
     for m in machines:
         run_block(m.sh, "upgrade.md", "systemctl restart")
 
     # A second server on one machine joins. After its removal, systemd does not restart it.
-    (db1.root / "etc/sennit/b.conf").write_text(block("deploy.md", "name = db1b"))
-    run_block(db1.sh, "deploy.md", "sennit@b")
+    (db1.root / "etc/sennit/b.conf").write_text(SETTINGS.format(name="db1b", port=6380))
+    run_block(db1.sh, "configure.md", "sennit@b")
     eventually(db1.sh, "sennit status --server /var/lib/sennit/admin.sock | grep '4 of 4 servers'")
     db1.sh("sennit cluster remove db1b --server /var/lib/sennit/admin.sock")
     wait_until(lambda: db1.show("sennit@b", "SubState") == "failed", 60, every_s=0.5)

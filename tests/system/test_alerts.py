@@ -27,8 +27,10 @@ class Prometheus:
     def __init__(self, cluster, directory):
         rules = re.sub(r"(?m)^( +for:) (\d+)m$", r"\1 \2s", RULES)
         (directory / "sennit.rules.yml").write_text(rules)
-        configs = re.findall(r"```yaml\n(.*?)```", (MANUAL / "monitor.md").read_text(), re.S)
-        config = configs[1 if cluster.client_certificate else 0]
+        config, = re.findall(r"```yaml\n(.*?)```", (MANUAL / "monitor.md").read_text(), re.S)
+        if not cluster.client_certificate:
+            config = re.sub(r"(?m)^ +(scheme|tls_config|ca_file|cert_file|key_file):.*\n", "",
+                            config)
         config = config.replace("15s", "500ms").replace("/usr/share/sennit/", "")
         targets = json.dumps([f"127.0.0.1:{server.http_port}" for server in cluster])
         (directory / "prometheus.yml").write_text(re.sub(r"\[.*\]", targets, config))

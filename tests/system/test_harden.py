@@ -1,25 +1,42 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The ACL rules of docs/operations/harden.md allow what each program needs, and little else.
+"""The ACL rules of docs/operations/security.md allow what each program needs, and little else.
 
-The users are created with the page's own commands. After each test, the ACL logs must be empty, so
-a program cannot pass by ignoring a denial.
+The rules come from the page, and those of `monitor` from `sennit cluster setup`. After each test,
+the ACL logs must be empty, so a program cannot pass by ignoring a denial.
 """
 import base64
 import json
 import pathlib
+import re
+import secrets
+import shlex
 import subprocess
 import urllib.request
 
 import pytest
 
-from cluster import ROOT, Cluster, free_port, run, wait_until
+from cluster import ROOT, SENNIT, Cluster, free_port, run, wait_until
 from live_migration import Import, run_import
 from redis_servers import DEBIAN, Redis
 from wire import Error
 
-PAGE = pathlib.Path(ROOT, "docs/operations/harden.md")
+PAGE = pathlib.Path(ROOT, "docs/operations/security.md")
 MODES = ("raft", "primary", "paxos", "multi")
 LIBRARY = "#!lua name=one\nredis.register_function('one', function() return 1 end)"
+
+
+def documented_rules(setup_directory):
+    """Returns the list of rules for each user."""
+    page = PAGE.read_text()
+    rules = {"app": shlex.split(re.search(r'ACL SETUSER shop on ">.*?" (.*)', page)[1])}
+    for user, title in {"backup": "sennit backup", "restore": "sennit restore",
+                        "insight": "Redis Insight"}.items():
+        rules[user] = re.search(rf"(?m)^# {title}.*\n((?:[%~+].*\n)+)", page)[1].split()
+    done = run("cluster", "setup", "db1", "--dir", setup_directory)
+    assert done.returncode == 0, done.stderr
+    users = (setup_directory / "shared/users.acl").read_text()
+    rules["monitor"] = re.search(r"(?m)^user monitor on #\w+ (.*)", users)[1].split()
+    return rules
 
 
 class Hardened:
@@ -29,12 +46,10 @@ class Hardened:
         self.cluster = cluster
         self.server = cluster[-1]
         self.directory = pathlib.Path(cluster.directory)
-        lines = [line[2:] for line in PAGE.read_text().splitlines() if line.startswith("$ ") and
-                 ("ACL GENPASS" in line or "ACL SETUSER" in line)]
-        prelude = f'redis-cli() {{ command redis-cli -p {self.server.port} "$@"; }}'
-        done = subprocess.run(["bash", "-e", "-c", "\n".join([prelude, *lines])], text=True,
-                              cwd=self.directory, capture_output=True, check=True)
-        assert done.stdout.split() == ["OK"] * 7, done.stdout
+        for user, rules in documented_rules(self.directory / "setup").items():
+            password = secrets.token_hex(32)
+            (self.directory / f"{user}.password").write_text(password + "\n")
+            assert self.server.ask("ACL", "SETUSER", user, "on", f">{password}", *rules) == "OK"
 
     def password(self, user):
         return (self.directory / f"{user}.password").read_text().strip()
@@ -103,14 +118,14 @@ def test_the_dashboard(hardened):
     with hardened.server.conn() as admin:
         assert admin("ACL", "SETUSER", "default", "off") == "OK"
         try:
-            assert (status("dashboard"), status("app")) == (200, 401)
+            assert (status("monitor"), status("app")) == (200, 401)
         finally:
             assert admin("ACL", "SETUSER", "default", "on") == "OK"
 
 
 @pytest.mark.parametrize("user, commands", [
-    ("exporter", ["CLIENT SETNAME redis_exporter", "CONFIG GET *", "INFO ALL", "LATENCY LATEST",
-                  "LATENCY HISTOGRAM", "SLOWLOG LEN", "SLOWLOG GET 1", "CLUSTER INFO", "PING"]),
+    ("monitor", ["CLIENT SETNAME redis_exporter", "CONFIG GET *", "INFO ALL", "LATENCY LATEST",
+                 "LATENCY HISTOGRAM", "SLOWLOG LEN", "SLOWLOG GET 1", "CLUSTER INFO", "PING"]),
     ("insight", ["CLIENT SETNAME insight", "INFO", "CONFIG GET databases", "MODULE LIST", "DBSIZE",
                  "CLUSTER INFO", "COMMAND INFO get", "SCAN 0 MATCH * COUNT 500", "TYPE raft:hash",
                  "TTL raft:hash", "MEMORY USAGE raft:hash", "HSCAN raft:hash 0", "SLOWLOG GET 5"]),
@@ -126,8 +141,8 @@ def test_the_real_redis_exporter(hardened):
     address = f"127.0.0.1:{free_port()}"
     with subprocess.Popen(["prometheus-redis-exporter", "-web.listen-address", address,
                            "-redis.addr", f"127.0.0.1:{hardened.server.port}",
-                           "-redis.user", "exporter",
-                           "-redis.password", hardened.password("exporter")]) as exporter:
+                           "-redis.user", "monitor",
+                           "-redis.password", hardened.password("monitor")]) as exporter:
         try:
             with wait_until(lambda: urllib.request.urlopen(f"http://{address}/metrics")) as reply:
                 metrics = reply.read().decode()
@@ -137,7 +152,7 @@ def test_the_real_redis_exporter(hardened):
 
 
 def test_sennit_status(hardened):
-    assert all(s.name in hardened.sennit("status", "status") for s in hardened.cluster)
+    assert all(s.name in hardened.sennit("monitor", "status") for s in hardened.cluster)
 
 
 def test_backup_and_restore(hardened, make_cluster, tmp_path):
@@ -150,6 +165,18 @@ def test_backup_and_restore(hardened, make_cluster, tmp_path):
         for mode in MODES:
             wait_until(lambda m=mode: c("GET", f"{m}:text") == c("HGET", f"{m}:hash", "f") == b"1")
         assert c.pipeline([("FCALL", "one", 0), ("SELECT", 3), ("GET", "k")]) == [1, "OK", b"1"]
+
+
+def test_the_backup_user_exports_and_keeps_a_continuous_backup(hardened, tmp_path):
+    hardened.sennit("backup", "export", tmp_path / "dump.rdb")
+    with subprocess.Popen([SENNIT, "backup", "--follow", tmp_path / "archive", "--user", "backup",
+                           "--password-file", hardened.directory / "backup.password",
+                           "--server", f"127.0.0.1:{hardened.server.port}"]) as backup:
+        try:
+            wait_until(lambda: "restorable: " in
+                       run("backup", "--list", tmp_path / "archive").stdout, every_s=0.2)
+        finally:
+            backup.terminate()
 
 
 def test_the_restore_user_imports_a_file_and_with_admin_follows_redis(make_cluster):
@@ -165,7 +192,8 @@ def test_the_restore_user_imports_a_file_and_with_admin_follows_redis(make_clust
             wait_until(lambda: live.server.ask("GET", "k") == b"1")
             assert redis.ask("SWAPDB", 0, 1) == "OK"
             run_import(redis, live.server, "--switch", *login)
-    assert from_file.server.ask("GET", "k") == b"1" and live.denials() == []
+    assert from_file.server.ask("GET", "k") == b"1"
+    assert from_file.denials() == live.denials() == []
     with live.server.conn() as c:
         assert c.pipeline([("SELECT", 1), ("GET", "k")]) == ["OK", b"1"]
 
@@ -175,9 +203,8 @@ def test_no_user_of_the_page_can_do_more_than_its_job(hardened):
                "CONFIG SET maxclients 1", "ACL SETUSER x", "ACL RESTORE x", "CLIENT KILL ID 1",
                "CLIENT PAUSE 1", "SERVER REMOVE s1", "SCRIPT FLUSH", "FAILOVER orders"]
     writes, reads = ["SET raft:text 2", "FUNCTION FLUSH"], ["GET raft:text"]
-    for user, more in {"app": writes + reads, "exporter": writes + reads, "insight": writes,
-                       "dashboard": writes + reads, "status": writes + reads, "backup": writes,
-                       "restore": []}.items():
+    for user, more in {"app": writes + reads, "monitor": writes + reads, "insight": writes,
+                       "backup": writes, "restore": []}.items():
         for command in harmful + more:
             reply = hardened.server.ask("ACL", "DRYRUN", user, *command.split())
             assert b"has no permissions" in reply, (user, command)

@@ -2,7 +2,7 @@
 /* The cluster secrets of the machines, and a workload (workload.h) that rotates them while
  * clients write. Secrets are numbered; every cluster starts with secret 0.
  *
- * The operator follows docs/operations/rotate-secrets.md, one machine at a time: add the
+ * The operator follows docs/operations/security.md, one machine at a time: add the
  * new secret as the second, exchange the two, and remove the old one. In a plan with
  * faults, the operator sometimes forgets a machine until after the rotation.
  *

@@ -110,7 +110,7 @@ static void report_removed_siblings(struct key_loader *l, const struct key_sibli
             "sennit: key '%s': only the latest %llu of its %llu sibling values were restored: a "
             "restore writes at most 512 MB per key\n",
             load_format_key(b->key, text), (unsigned long long)b->n,
-            (unsigned long long)(b->n + b->n_removed));
+            (unsigned long long)b->n + b->n_removed);
     l->counts->conflicts++;
 }
 

@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""scenarios.py [--write] [root] - whether docs/internals/scenarios.md tells what the tests show.
+"""scenarios.py [--write] [root] - whether tests/scenarios.md tells what the tests show.
 
 A test that shows a scenario carries its id (R27, P3) in a name or a comment.  The tables have
 one row for each of R1 to R118 (ordered shards), P1 to P33 (leader-follower) and MANY (multi-master,
@@ -111,7 +111,7 @@ def brought_in_line(lines: list[str], rows: Rows, found: Found) -> list[str]:
 def main() -> int:
     args = [a for a in sys.argv[1:] if a != "--write"]
     root = pathlib.Path(args[0] if args else pathlib.Path(__file__).resolve().parent.parent)
-    path = root / "docs" / "internals" / "scenarios.md"
+    path = root / "tests" / "scenarios.md"
     lines = path.read_text(encoding="utf-8").splitlines()
     found = ids_in_tests(root)
     rows, wrong = rows_of(lines, path.name)

@@ -2,7 +2,7 @@
 """Writes at three servers that are really cut off from each other, and what all of them show when
 they hear each other again.
 
-The rows are those of docs/internals/scenarios.md, MODE multi, for all four ways of CONFLICT.
+The rows are those of tests/scenarios.md, MODE multi, for all four ways of CONFLICT.
 All share one partition, each with keys of its own.
 """
 import time

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests cells (crdt/cell.h): single writes, conflict reports, tombstone removal and the
  * encoding. Two sites (replicas), A and B, each have one cell. G1 to G4 are invariants in
- * crdt/cell.h. Ids such as C1 are scenarios in docs/internals/scenarios.md. */
+ * crdt/cell.h. Ids such as C1 are scenarios in tests/scenarios.md. */
 #include "unit.h"
 
 #include <stdio.h>

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests the counter CRDT (crdt/counter.h) against a model that keeps every write. In the model, an
  * increment counts unless a reset has seen that increment. history.h defines the terms. K1 to K3
- * are invariants in crdt/counter.h. Ids such as C9 are scenarios in docs/internals/scenarios.md. */
+ * are invariants in crdt/counter.h. Ids such as C9 are scenarios in tests/scenarios.md. */
 #include "unit.h"
 
 #include <float.h>

@@ -2,7 +2,7 @@
 /* Tests the register CRDT (crdt/reg.h): multi-master conflict scenarios, single
  * operations, and the encoding. history.h defines the terms. J3 and J4 are invariants in
  * crdt/reg.h. Ids such as S1, MP3 and VV1 are scenarios in
- * docs/internals/scenarios.md. */
+ * tests/scenarios.md. */
 #include "unit.h"
 
 #include "crdt/reg_model.h"

@@ -2,7 +2,7 @@
 /* Tests the protocol between servers: the handshake, feature levels, forwarded requests
  * and relays. One complete server runs on an in-memory disk and storage engine. The test
  * plays the other servers, and often sends invalid messages. R and P numbers are
- * scenarios in docs/internals/scenarios.md. */
+ * scenarios in tests/scenarios.md. */
 #include "unit.h"
 
 #include <stdio.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests a Raft shard with one to four replicas: reply conditions, staged writes,
- * restarts and repair. R and P numbers are scenarios in docs/internals/scenarios.md. */
+ * restarts and repair. R and P numbers are scenarios in tests/scenarios.md. */
 #include "shard/shard_world.h"
 
 #include <stdio.h>

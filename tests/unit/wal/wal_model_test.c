@@ -2,7 +2,7 @@
 /* Tests the write-ahead log against a simple model, under random appends, power failures
  * and full disks. Recovery must return every durable record, only records that were
  * written, and never a record that an earlier recovery dropped. Ids such as R112 are
- * scenarios in docs/internals/scenarios.md. */
+ * scenarios in tests/scenarios.md. */
 #include <stdlib.h>
 
 #include "base/file_error.h"

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests the write-ahead log on a simulated disk with injected faults (see wal_disk.h).
- * Ids such as R101 are scenarios in docs/internals/scenarios.md. */
+ * Ids such as R101 are scenarios in tests/scenarios.md. */
 #include <errno.h>
 #include <stdio.h>
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests Raft elections and leadership transfer on a single core (see rig.h). Ids such as
- * R1 are scenarios in docs/internals/scenarios.md. A "mutant" is a deliberate bug that a
+ * R1 are scenarios in tests/scenarios.md. A "mutant" is a deliberate bug that a
  * bug_ setting enables, to show that the test detects it. */
 #include "rig.h"
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests epochs in the Raft core (see rig.h). In a forced failover, the meta shard starts a new
  * epoch and then names its first leader, without an election. Ids such as P5 are scenarios in
- * docs/internals/scenarios.md. A "mutant" is a deliberate bug that a bug_ setting enables.
+ * tests/scenarios.md. A "mutant" is a deliberate bug that a bug_ setting enables.
  *
  * Entries that a new epoch truncates are reported in every mode, because the lost majority may have
  * acknowledged them. */

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests idle Raft groups, which stop their heartbeats (src/replication/raft/idle.c). While a group
  * is idle, the servers' shared idle heartbeats show that the replicas are alive. Ids such as R114
- * are scenarios in docs/internals/scenarios.md. */
+ * are scenarios in tests/scenarios.md. */
 #include "rig.h"
 
 enum { IDLE_AFTER_MS = 2000 };

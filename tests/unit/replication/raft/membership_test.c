@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests Raft membership changes on a single core (see rig.h). R numbers are scenarios in
- * docs/internals/scenarios.md. */
+ * tests/scenarios.md. */
 #include "rig.h"
 
 static void change_config(struct rig *rig, struct raft_config config)

@@ -2,7 +2,7 @@
 /* Tests the rules of the Raft paper in the paper's order, followed by the parts of
  * Ongaro's thesis ([THESIS]) that the core uses. Comments quote [RAFT] by section: Ongaro
  * and Ousterhout, "In Search of an Understandable Consensus Algorithm (Extended
- * Version)", 2014. Ids such as R9 are scenarios in docs/internals/scenarios.md. A
+ * Version)", 2014. Ids such as R9 are scenarios in tests/scenarios.md. A
  * "mutant" is a deliberate bug that a bug_ setting enables. */
 #include "rig.h"
 

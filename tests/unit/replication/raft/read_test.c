@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests linearizable reads (ReadIndex), follower reads and leases on a single Raft core
  * (see rig.h). A read round is a numbered round of heartbeats that confirms leadership.
- * Ids such as R53 are scenarios in docs/internals/scenarios.md. A "mutant" is a
+ * Ids such as R53 are scenarios in tests/scenarios.md. A "mutant" is a
  * deliberate bug that a bug_ setting enables. */
 #include "rig.h"
 

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests snapshots, restarts and repair on a single Raft core (see rig.h). A replica that may have
  * lost acknowledged data "needs repair". Ids such as R72 are scenarios in
- * docs/internals/scenarios.md. A "mutant" is a deliberate bug that a bug_ setting enables. */
+ * tests/scenarios.md. A "mutant" is a deliberate bug that a bug_ setting enables. */
 #include "rig.h"
 
 /* --- snapshots and restarts --- */

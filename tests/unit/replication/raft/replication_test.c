@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests Raft log replication, on the follower and on the leader, with a single core (see
- * rig.h). Ids such as R31 are scenarios in docs/internals/scenarios.md. */
+ * rig.h). Ids such as R31 are scenarios in tests/scenarios.md. */
 #include "rig.h"
 
 #include <string.h>

@@ -2,7 +2,7 @@
 /* Tests the quorum rules that the Raft core uses for MODE primary (leader-follower): what
  * a client reply, a commit and an election require. Also tests data loss in a power
  * failure, the reporting of discarded entries, and the staleness of followers. Ids such
- * as P1 are scenarios in docs/internals/scenarios.md. A "mutant" is a deliberate bug that
+ * as P1 are scenarios in tests/scenarios.md. A "mutant" is a deliberate bug that
  * a bug_ setting enables. */
 #include "rig.h"
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests how a Raft shard sends snapshots to lagging and to new replicas. R and P numbers are
- * scenarios in docs/internals/scenarios.md. */
+ * scenarios in tests/scenarios.md. */
 #include "shard/shard_world.h"
 
 #include <stdio.h>

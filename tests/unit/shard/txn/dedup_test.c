@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests deduplication (shard/txn/dedup.c): a request with a CLIENT REQUEST id is executed
  * only once, even if it is repeated at another leader. R numbers are scenarios in
- * docs/internals/scenarios.md. */
+ * tests/scenarios.md. */
 #include "shard/shard_world.h"
 
 #include <stdio.h>

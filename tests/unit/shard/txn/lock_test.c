@@ -4,7 +4,7 @@
  * log entry.
  *
  * Rule numbers and L numbers are those of tests/model/txn/rules.py. R numbers are
- * scenarios in docs/internals/scenarios.md. */
+ * scenarios in tests/scenarios.md. */
 #include "shard/shard_world.h"
 
 #include <stdio.h>

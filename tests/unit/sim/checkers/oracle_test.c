@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Tests the simulator's reference model (oracle) of MODE multi on histories with known
  * results. A site is one server's replica. Ids such as S1 and VV5 are scenarios in
- * docs/internals/scenarios.md. */
+ * tests/scenarios.md. */
 #include "unit.h"
 
 #include "sim/checkers/multi/oracle.h"

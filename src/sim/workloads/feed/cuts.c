@@ -28,8 +28,16 @@ enum {
     WRITES_BEFORE_READER_MAX = 80,
     JUMP_MS_MAX = 400,
     JUMP_INTERVAL_MS = 300,
+    /* See is_in_pause(). These times count from the start of a cycle. */
+    LEAP_FROM_MS = 100,
+    LEAP_UNTIL_MS = 170,
+    FAILOVER_FROM_MS = 200,
+    FAILOVER_UNTIL_MS = 350,
+    PAUSE_UNTIL_MS = 550,
+    CYCLE_MS = 1000,
+    LEAP_MS = 1200,
     TEXT_MAX = 1024,
-    PROBE_CLIENT = 1,
+    EXTRA_CLIENT = 1, /* Also sends the probes and the failovers. */
 };
 
 struct cut_write {
@@ -190,6 +198,22 @@ static bool has_all_acknowledged_writes(const struct cuts_state *p)
 
 /* ---- the clocks and the clients ---- */
 
+static bool has_pauses(const struct world *w)
+{
+    return w->seed % 3 == 0 && !w->plan->is_swarm && w->plan->reshard.keyspaces[0] == NULL &&
+           w->plan->initial_level >= META_FEATURE_COMMIT_TIME;
+}
+
+/* In some runs, the writers pause in each cycle, and early in that pause all clocks leap ahead for
+ * a moment. The leaders then promise times that their logs lack, and a failover in the pause breaks
+ * those promises. Returns whether the current cycle is between these times. */
+static bool is_in_pause(const struct world *w, uint64_t from_ms, uint64_t until_ms)
+{
+    const uint64_t ms = w->time.now_ns / NS_PER_MS % CYCLE_MS;
+
+    return has_pauses(w) && !w->is_quiet_period && ms >= from_ms && ms < until_ms;
+}
+
 /* Sets the server's cluster time directly, because the servers would not follow wall clocks that
  * jump (peer/clock.h). */
 static void disturb_cluster_time(struct workload_run *run, const struct machine *m)
@@ -198,8 +222,13 @@ static void disturb_cluster_time(struct workload_run *run, const struct machine 
     const struct world *w = run->world;
     struct clock *clock = &m->process->server->peer->clock;
 
-    if (w->faults_began_ns == 0 || w->is_quiet_period || w->time.now_ns < p->jump_at_ns[m->index])
+    if (w->faults_began_ns == 0) return;
+    if (is_in_pause(w, LEAP_FROM_MS, LEAP_UNTIL_MS)) {
+        clock->offset_ms = clock->wall_offset_ms + LEAP_MS;
+        p->jump_at_ns[m->index] = 0;
         return;
+    }
+    if (w->is_quiet_period || w->time.now_ns < p->jump_at_ns[m->index]) return;
     p->jump_at_ns[m->index] = w->time.now_ns + prng_below(&p->prng, JUMP_INTERVAL_MS * NS_PER_MS);
     clock->offset_ms = clock->wall_offset_ms + (int64_t)prng_below(&p->prng, 2 * JUMP_MS_MAX) -
                        JUMP_MS_MAX;
@@ -232,14 +261,29 @@ static void send_probes(struct workload_client *client, struct cuts_state *p)
                   p->n_probes++);
 }
 
+static void send_failover(struct workload_client *client, struct cuts_state *p)
+{
+    const struct world *w = client->run->world;
+    const uint64_t cycle = w->time.now_ns / NS_PER_MS / CYCLE_MS;
+
+    p->replies_left[client->index] = 1;
+    workload_send(client, "FAILOVER own TO %s", w->machines[cycle % w->plan->machines].name);
+}
+
 static void send_next_request(struct workload_client *client)
 {
     struct cuts_state *p = client->run->state;
     struct cut_reader *r = &p->reader;
 
+    if (is_in_pause(client->run->world, 0, PAUSE_UNTIL_MS)) {
+        if (client->index == EXTRA_CLIENT && r->world != NULL &&
+            is_in_pause(r->world, FAILOVER_FROM_MS, FAILOVER_UNTIL_MS))
+            send_failover(client, p);
+        return;
+    }
     if (client->index == 0 && r->world == NULL && p->n_writes >= p->n_writes_before_reader) {
         workload_send(client, p->is_registered ? "KEYSPACE FEED *" : "BACKUP REPORT cuts backup 0");
-    } else if (client->index == PROBE_CLIENT && !client->run->is_finishing &&
+    } else if (client->index == EXTRA_CLIENT && !client->run->is_finishing &&
                client->run->world->reshard_operator != NULL) {
         send_probes(client, p);
     } else if (!client->run->is_finishing || r->world == NULL) {
@@ -257,7 +301,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     struct cuts_state *p = client->run->state;
     struct cut_write *x = p->pending[client->index];
 
-    if (x == NULL && client->index != PROBE_CLIENT) {
+    if (x == NULL && client->index != EXTRA_CLIENT) {
         if (outcome == OUTCOME_OK && p->is_registered)
             cut_reader_begin(&p->reader, client->run->world,
                              (struct cut_sink){p, on_effect, on_cut}, reply);
@@ -276,6 +320,9 @@ static void init(struct workload_run *run)
 
     p->prng = prng_for_stream(run->world->seed, PRNG_CLIENTS + 5101);
     p->n_writes_before_reader = (uint32_t)prng_range(&p->prng, 1, WRITES_BEFORE_READER_MAX);
+    if (has_pauses(run->world)) p->n_writes_before_reader = 0;
+    /* A lower level refuses BACKUP REPORT. Such a plan drops no keyspace. */
+    p->is_registered = run->world->plan->initial_level < META_FEATURE_COMMIT_TIME;
     p->changes = buf_new(&run->world->mem);
 }
 
@@ -287,5 +334,6 @@ const struct workload workload_cuts = {
     .after_iteration = disturb_cluster_time,
     .pause_ms_max = 120,
     .owns_keyspace = true,
+    .expected_error = "-ERR leadership transfer",
     .timeout_message = "no cut has all acknowledged writes (CT7)",
 };

@@ -62,7 +62,9 @@ static void send_report(struct job_reporter *r, int64_t lag_ms, const char *prob
              lag_ms < 0 ? 0 : (long long)(cluster_time_ms(r) - lag_ms));
     const struct resp_value *reply = call(
         r, 6, (const char *const[]){"BACKUP", "REPORT", r->name, "import", time_ms, problem});
-    r->is_refused = reply != NULL && has_error_code(reply, "NOPERM");
+    /* After ERR, the name may belong to another job, which the import must not unregister. */
+    r->is_refused = reply != NULL &&
+                    (has_error_code(reply, "NOPERM") || has_error_code(reply, "ERR"));
 }
 
 /* Waits until the next report is due. Returns false if the thread must stop. */

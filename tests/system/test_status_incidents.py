@@ -169,6 +169,16 @@ def test_a_killed_file_import_stays_until_it_is_repeated(make_cluster, redis):
     assert jobs(s) == []
 
 
+def test_an_import_leaves_a_backup_with_the_same_name_registered(make_cluster, redis):
+    s = make_cluster(1)[0]
+    with redis.conn() as c:
+        assert c("SAVE") == "OK"
+        path = f"{c('CONFIG', 'GET', 'dir')[1].decode()}/dump.rdb"
+    assert s.ask("BACKUP", "REPORT", "dump.rdb", "backup", 0) == "OK"
+    assert run("import", path, "--server", f"127.0.0.1:{s.port}").returncode == 0
+    assert [job[:2] for job in jobs(s)] == [("backup", "dump.rdb")]
+
+
 def test_a_failing_backup_is_the_headline_and_imports_leave_it_space(make_cluster):
     s = make_cluster(1, http=True)[0]
     replies = [s.ask("BACKUP", "REPORT", f"i{i}", "import", 0) for i in range(13)]

@@ -173,6 +173,12 @@ bool registration_parse_report(const struct registration_set *set, const struct 
         return false;
     }
     const struct registration *old = registration_find(set, args[2]);
+    /* Replacing a backup or a standby would release the logs that the job needs. */
+    if (old != NULL && old->kind != REGISTRATION_IMPORT &&
+        parse_kind(args[3]) == REGISTRATION_IMPORT) {
+        reply_error(reply, "ERR a backup or a standby has this name; use another name");
+        return false;
+    }
     *out = (struct registration){.kind = parse_kind(args[3]),
                                  .time_ms = time_ms,
                                  .retain_from_ms = time_ms != 0 && time_ms < now.ms ? time_ms

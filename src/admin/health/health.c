@@ -686,12 +686,12 @@ static void name_cause(const struct shard_view *view, const struct broken_link *
     const struct meta *m = &view->server->meta;
     const bool has_unreachable = view->keyspace == NULL ? view->unreachable.n > 0
                                                         : count_replicas(view).unreachable.n > 0;
-    const bool lacks_replicas = has_unreachable &&
-                                refusal_of_text(view->refusal) == SHARD_TOO_FEW_REPLICAS;
+    const bool is_missing_replicas = has_unreachable &&
+                                     refusal_of_text(view->refusal) == SHARD_TOO_FEW_REPLICAS;
 
     if (view->has_integrity_problem && (row->writable || view->unreachable.n == 0))
         snprintf(row->cause, sizeof row->cause, "a replica needs repair");
-    else if (view->refusal.len > 0 && !lacks_replicas)
+    else if (view->refusal.len > 0 && !is_missing_replicas)
         name_server_problem(view, view->leader, view->refusal, row->cause);
     else if (link->relay.v != 0)
         snprintf(row->cause, sizeof row->cause, "the link between %s and %s is broken",

@@ -142,7 +142,7 @@ void setup_print_next_steps(const struct setup *s, const char *dir)
     struct steps steps = {s, dir, 0};
 
     print_result(s);
-    if (s->lacks_s3_credentials) print_s3_step(&steps);
+    if (s->needs_s3_credentials) print_s3_step(&steps);
     if (s->kubernetes_namespace != NULL)
         print_kubernetes_step(&steps);
     else

@@ -24,7 +24,7 @@ static bool write_server_and_client_files(struct setup *s)
 {
     if (!setup_write_server_folders(s) || !setup_write_profiles(s) || !setup_write_prometheus(s))
         return false;
-    s->lacks_s3_credentials = s->backup_to != NULL && strncmp(s->backup_to, "s3://", 5) == 0 &&
+    s->needs_s3_credentials = s->backup_to != NULL && strncmp(s->backup_to, "s3://", 5) == 0 &&
                               !setup_file_exists("shared", SETUP_S3_CREDENTIALS);
     return s->kubernetes_namespace == NULL || setup_write_kubernetes_secrets(s);
 }

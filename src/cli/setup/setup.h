@@ -47,7 +47,7 @@ struct setup {
     struct mem mem;
     struct buf s3_credentials; /* The contents of s3_credentials_file. */
     bool is_first_run;
-    bool lacks_s3_credentials; /* The backup goes to S3, but shared/ has no credentials. */
+    bool needs_s3_credentials; /* The backup goes to S3, but shared/ has no credentials. */
     struct setup_host hosts[SETUP_HOSTS_MAX]; /* The existing hosts come first. */
     uint32_t n_hosts;
     struct config_error why;

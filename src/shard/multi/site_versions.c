@@ -216,22 +216,22 @@ static void reply_versions(void *ctx, const struct command_call *call)
     }
 }
 
-/* Returns whether the VSET `e` leaves the key within the limits for clients. `n_kept` and
- * `kept_bytes` describe the versions of `r` that the VSET does not replace. */
-static bool is_within_limits(const struct reg *r, const struct effect *e, uint32_t n_kept,
-                             uint64_t kept_bytes, struct reply *reply)
+/* Returns whether the VSET `e` leaves the key within the limits for clients. `n_retained` and
+ * `retained_bytes` describe the versions of `r` that the VSET does not replace. */
+static bool is_within_limits(const struct reg *r, const struct effect *e, uint32_t n_retained,
+                             uint64_t retained_bytes, struct reply *reply)
 {
     const int key_len = (int)(e->key.len < 64 ? e->key.len : 64);
-    const uint64_t bytes = kept_bytes + sibling_size(e->value.len);
+    const uint64_t bytes = retained_bytes + sibling_size(e->value.len);
 
-    if (n_kept == r->n && n_kept >= SIBLINGS_MAX) {
+    if (n_retained == r->n && n_retained >= SIBLINGS_MAX) {
         reply_errorf(reply,
                      "ERR key '%.*s' already has %u concurrent values and clients may write at "
                      "most %d; merge the values with VGET and VSET",
-                     key_len, (const char *)e->key.at, n_kept, SIBLINGS_MAX);
+                     key_len, (const char *)e->key.at, n_retained, SIBLINGS_MAX);
         return false;
     }
-    if (kept_bytes == 0 || bytes <= VALUE_MAX) return true;
+    if (retained_bytes == 0 || bytes <= VALUE_MAX) return true;
     reply_errorf(reply,
                  "ERR key '%.*s' would have %llu bytes of concurrent values and clients may write "
                  "at most 512 MB; nothing was applied; merge the values with VGET and VSET, or "
@@ -245,8 +245,8 @@ static bool check_versioned_write(void *ctx, const struct effect *e, struct repl
     struct shard *s = ctx;
     struct site_context context;
     struct visible_state shown;
-    uint32_t n_kept = 0;
-    uint64_t kept_bytes = 0;
+    uint32_t n_retained = 0;
+    uint64_t retained_bytes = 0;
 
     if (!site_context_parse(s, e->key, e->context, &context)) {
         reply_error(reply, "ERR invalid context; use a context that VGET returned for this key");
@@ -261,15 +261,15 @@ static bool check_versioned_write(void *ctx, const struct effect *e, struct repl
     const struct reg *r = &s->site->cell.reg;
     for (uint32_t i = 0; i < r->n; i++) {
         if (dot_is_in_array(r->at[i].dot, context.dots, context.n)) continue;
-        n_kept++;
+        n_retained++;
         /* Under last-writer-wins, the new value replaces all versions. */
-        if (!r->lww) kept_bytes += sibling_size(r->at[i].value.len);
+        if (!r->lww) retained_bytes += sibling_size(r->at[i].value.len);
     }
-    if (e->kind == EFFECT_PUT) return is_within_limits(r, e, n_kept, kept_bytes, reply);
+    if (e->kind == EFFECT_PUT) return is_within_limits(r, e, n_retained, retained_bytes, reply);
     /* This VDEL names none of the key's existing versions, so reply OK without writing.
      * Under last-writer-wins, a logged delete would wrongly remove all versions. */
-    if (n_kept == r->n) reply_ok(reply);
-    return n_kept < r->n;
+    if (n_retained == r->n) reply_ok(reply);
+    return n_retained < r->n;
 }
 
 /* ---- conflicts ---- */

@@ -3,7 +3,7 @@
 """run.py - sennit beside etcd and Redis on one machine, in one run.
 
 The systems take turns, so that whatever else the machine does hits all of them.  The results are
-medians over the turns, and their ratio.  See docs/performance.md.
+medians over the turns, and their ratio.  See bench/README.md.
 """
 import argparse
 import dataclasses

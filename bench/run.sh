@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # run.sh [--quick] [--only PART] [--json FILE] [--svg DIR] ... - sennit beside etcd and Redis, on
 # this machine; installs and builds what is missing.  Arguments go to run.py, whose --help lists
-# them; docs/performance.md says what the figures mean.
+# them; bench/README.md says what the figures mean.
 set -euo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
 

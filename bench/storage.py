@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measures one server whose data is larger than its memory, beside Kvrocks and an earlier sennit.
 
-The values are loaded first, and the chosen rows then use them. docs/performance.md has the method.
+The values are loaded first, and the chosen rows then use them. bench/README.md has the method.
 """
 import argparse
 import contextlib

@@ -38,39 +38,91 @@ struct unit {
     uint64_t scale;
 };
 
-/* Parses a number followed by a case-insensitive unit name, and stores the number times
- * the unit's scale. The `units` table ends with an entry whose scale is 0. */
+/* A decimal number: whole + fraction / divisor. */
+struct decimal {
+    uint64_t whole, fraction, divisor;
+};
+
+/* Parses the number at the start of `b`, such as 15 or 1.5, with at most six decimals. Returns the
+ * number of bytes used, or 0 if there is no valid number. */
+static size_t parse_decimal(struct bytes b, struct decimal *out)
+{
+    const size_t n = parse_digits(b, &out->whole);
+
+    out->fraction = 0;
+    out->divisor = 1;
+    if (n == 0 || n == b.len || b.at[n] != '.') return n;
+    const size_t n_decimals = parse_digits((struct bytes){b.at + n + 1, b.len - n - 1},
+                                           &out->fraction);
+    if (n_decimals == 0 || n_decimals > 6) return 0;
+    for (size_t i = 0; i < n_decimals; i++)
+        out->divisor *= 10;
+    return n + 1 + n_decimals;
+}
+
+/* Parses a number followed by a case-insensitive unit name, and stores the number times the unit's
+ * scale, rounded down. The `units` table ends with an entry whose scale is 0. A fraction needs a
+ * unit whose scale is above 1. A positive number is never rounded to 0, which often means
+ * "unlimited". */
 static bool parse_with_unit(struct bytes b, const struct unit *units, uint64_t *out)
 {
-    uint64_t v;
-    const size_t n = parse_digits(b, &v);
+    struct decimal v;
+    const size_t n = parse_decimal(b, &v);
+    const struct unit *u = units;
 
     if (n == 0) return false;
-    for (const struct unit *u = units; u->scale != 0; u++) {
-        if (!bytes_equal_nocase((struct bytes){b.at + n, b.len - n}, u->name)) continue;
-        if (v > UINT64_MAX / u->scale) return false;
-        *out = v * u->scale;
-        return true;
-    }
-    return false;
+    while (u->scale != 0 && !bytes_equal_nocase((struct bytes){b.at + n, b.len - n}, u->name))
+        u++;
+    if (u->scale == 0 || (v.divisor > 1 && (n == b.len || u->scale == 1))) return false;
+    const uint64_t part = v.fraction * u->scale / v.divisor; /* Below 2^20 * 2^40. */
+    if (v.whole > (UINT64_MAX - part) / u->scale) return false;
+    if (v.whole == 0 && v.fraction > 0 && part == 0) return false;
+    *out = v.whole * u->scale + part;
+    return true;
 }
+
+#define SIZE_UNITS(letter, scale)                                                                  \
+    {letter, scale}, {letter "b", scale}, {letter "i", scale},                                     \
+    {                                                                                              \
+        letter "ib", scale                                                                         \
+    }
 
 bool parse_size(struct bytes b, uint64_t *out)
 {
     static const struct unit sizes[] = {
-        {"", 1},         {"b", 1},       {"k", 1 << 10},  {"kb", 1 << 10}, {"m", 1 << 20},
-        {"mb", 1 << 20}, {"g", 1 << 30}, {"gb", 1 << 30}, {"", 0},
+        {"", 1},
+        {"b", 1},
+        SIZE_UNITS("k", UINT64_C(1) << 10),
+        SIZE_UNITS("m", UINT64_C(1) << 20),
+        SIZE_UNITS("g", UINT64_C(1) << 30),
+        SIZE_UNITS("t", UINT64_C(1) << 40),
+        {"", 0},
     };
     return parse_with_unit(b, sizes, out);
 }
 
 bool parse_duration(struct bytes b, uint64_t *ns_out)
 {
-    static const struct unit times[] = {
-        {"", UINT64_C(1000000000)},   {"ms", UINT64_C(1000000)},      {"s", UINT64_C(1000000000)},
-        {"m", UINT64_C(60000000000)}, {"h", UINT64_C(3600000000000)}, {"", 0},
+    static const struct unit times_ms[] = {
+        {"", 1000}, {"ms", 1}, {"s", 1000}, {"m", 60000}, {"h", 3600000}, {"d", 86400000}, {"", 0},
     };
-    return parse_with_unit(b, times, ns_out);
+    const uint64_t ns_per_ms = 1000000;
+    uint64_t ms;
+
+    if (!parse_with_unit(b, times_ms, &ms) || ms > UINT64_MAX / ns_per_ms) return false;
+    *ns_out = ms * ns_per_ms;
+    return true;
+}
+
+bool parse_count_or_duration(struct bytes b, uint64_t unit_ns, int64_t *out)
+{
+    uint64_t ns;
+
+    if (parse_i64(b, out)) return true;
+    if (b.len == 0 || b.at[b.len - 1] <= '9' || !parse_duration(b, &ns) || ns % unit_ns != 0)
+        return false;
+    *out = (int64_t)(ns / unit_ns);
+    return true;
 }
 
 size_t format_i64(char text[I64_TEXT_MAX], int64_t v)

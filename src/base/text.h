@@ -10,14 +10,18 @@
  * is malformed or the number overflows. */
 MUST_USE bool parse_i64(struct bytes b, int64_t *out);
 
-/* Parses a size in bytes, such as 512, 64k, 64kb, 1m, 1mb, 2g or 2gb (powers of 1024).
- * Returns false if the text is malformed or the size overflows. */
+/* Parses a size in bytes, such as 512, 64k, 1.5gb or 2Gi. The units k, m, g and t may be followed
+ * by b, i or ib, and are always powers of 1024. Returns false if the text is malformed or the size
+ * overflows. */
 MUST_USE bool parse_size(struct bytes b, uint64_t *out);
 
-/* Parses a duration such as 250ms, 5s, 10m or 1h into nanoseconds. A number without a
- * unit means seconds. Returns false if the text is malformed or the duration
- * overflows. */
+/* Parses a duration such as 250ms, 5s, 10m, 1.5h or 7d into nanoseconds, rounded down to whole
+ * milliseconds. A number without a unit means seconds. Returns false if the text is malformed or
+ * the duration overflows. */
 MUST_USE bool parse_duration(struct bytes b, uint64_t *ns_out);
+/* Parses a count of time units of `unit_ns` nanoseconds (at least 2). The text is an integer for
+ * parse_i64(), or a duration with a unit that is a whole number of those time units. */
+MUST_USE bool parse_count_or_duration(struct bytes b, uint64_t unit_ns, int64_t *out);
 
 enum { I64_TEXT_MAX = 21 };
 /* Writes `v` in decimal, without a terminating zero, and returns the length. */

@@ -40,7 +40,7 @@ static const char help[] =
     "  --full-every DURATION    with --follow: interval between full backups\n"
     "                           (default 24h)\n"
     "  --keep DURATION          with --follow: delete the backups that only older\n"
-    "                           times need, such as 168h (default: keep all)\n"
+    "                           times need, such as 7d (default: keep all)\n"
     "  --segment-size SIZE      with --follow: size of each file before compression\n"
     "                           (default 64mb)\n"
     "  --list                   print the times that a continuous backup can\n"

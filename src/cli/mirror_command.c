@@ -36,8 +36,8 @@ static const char help[] =
     "                           in the target; the target must have MIRROR yes\n"
     "  --switch                 make the source read-only, wait for its last change,\n"
     "                           promote the target and exit\n"
-    "  --timeout SECONDS        undo --switch if the last change has not arrived\n"
-    "                           after this time (default 30); --compare waits as\n"
+    "  --timeout TIME           undo --switch if the last change has not arrived\n"
+    "                           after this time (default 30s); --compare waits as\n"
     "                           long for a target that does not advance\n"
     "  --profile FILE           file with connection options, or none; applies only to\n"
     "                           the cluster whose address it lists\n"
@@ -153,8 +153,8 @@ static int parse_mirror_options(int n, const char *const *args, struct connectio
     if (code != 0) return code;
     if (timeout != NULL && !o->is_switchover && !o->compares)
         return usage_error("mirror: --timeout requires --switch or --compare");
-    if (timeout != NULL &&
-        (!parse_i64(bytes_of_str(timeout), &seconds) || seconds < 1 || seconds > TIMEOUT_S_MAX))
+    if (timeout != NULL && (!parse_count_or_duration(bytes_of_str(timeout), 1000000000, &seconds) ||
+                            seconds < 1 || seconds > TIMEOUT_S_MAX))
         return usage_error("mirror: --timeout must be 1 to %d seconds", TIMEOUT_S_MAX);
     o->timeout_ms = (uint64_t)seconds * 1000;
     if (!*promotes && load_side(&sides[0], "--from", profile, &o->from) != 0) return 2;

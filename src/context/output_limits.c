@@ -49,7 +49,7 @@ static const char *parse_class_limits(const struct bytes words[GROUP_WORDS],
     if (class == CLIENT_CLASSES)
         return "Invalid client class specified in buffer limit configuration.";
     if (!parse_size(words[1], &limit.hard_bytes) || !parse_size(words[2], &limit.soft_bytes) ||
-        !parse_i64(words[3], &seconds) || seconds < 0)
+        !parse_count_or_duration(words[3], 1000000000, &seconds) || seconds < 0)
         return "Error in hard, soft or soft_seconds setting in buffer limit "
                "configuration.";
     limit.soft_seconds = (uint64_t)seconds;

@@ -157,7 +157,8 @@ static bool parse_micros(struct bytes text, uint64_t *out)
 {
     int64_t us;
 
-    if (!parse_i64(text, &us) || us < 0 || (uint64_t)us > UINT64_MAX / 1000) return false;
+    if (!parse_count_or_duration(text, 1000, &us) || us < 0 || (uint64_t)us > UINT64_MAX / 1000)
+        return false;
     *out = (uint64_t)us * 1000;
     return true;
 }

@@ -110,15 +110,15 @@ static int parse_value_size_option(const char *text, struct bench_traffic *t)
     const size_t min_len = dash != NULL ? (size_t)(dash - all.at) : all.len;
     const struct bytes max_text = dash != NULL ? (struct bytes){dash + 1, all.len - min_len - 1}
                                                : all;
-    int64_t min, max;
+    uint64_t min, max;
 
-    if (!parse_i64((struct bytes){all.at, min_len}, &min) || !parse_i64(max_text, &max) ||
-        min < 0 || max < min || max > VALUE_MAX)
+    if (!parse_size((struct bytes){all.at, min_len}, &min) || !parse_size(max_text, &max) ||
+        max < min || max > VALUE_MAX)
         return usage_error("bench: --value must be a size of at most %d bytes, or a "
                            "range such as 100-2000, not '%s'",
                            VALUE_MAX, text);
-    t->value_min = (uint64_t)min;
-    t->value_max = (uint64_t)max;
+    t->value_min = min;
+    t->value_max = max;
     return 0;
 }
 

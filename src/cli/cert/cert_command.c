@@ -175,7 +175,8 @@ int command_cert(int n, const char *const *args)
         return code;
     }
     if (days_text != NULL &&
-        (!parse_i64(bytes_of_str(days_text), &days) || days < 1 || days > CERT_DAYS_MAX))
+        (!parse_count_or_duration(bytes_of_str(days_text), DAY_S * UINT64_C(1000000000), &days) ||
+         days < 1 || days > CERT_DAYS_MAX))
         return usage_error("cert: --days must be a number from 1 to %d, not '%s'", CERT_DAYS_MAX,
                            days_text);
     request.days = (unsigned)days;

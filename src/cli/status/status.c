@@ -807,12 +807,14 @@ static int parse_watch_interval(struct options *opts, const struct arg_list *wor
 {
     if (words->n == 0) return 0;
     char *end = NULL;
-    const double s = opts->watch ? strtod(words->items[0], &end) : 0;
+    uint64_t ns;
+    const bool is_duration = parse_duration(bytes_of_str(words->items[0]), &ns);
+    const double s = is_duration ? (double)ns / 1e9 : strtod(words->items[0], &end);
 
     if (!opts->watch || words->n > 1)
         return usage_error("status: unknown argument '%s'; see `sennit status --help`",
                            words->items[words->n - 1]);
-    if (end == words->items[0] || *end != 0 || !(s >= 0.1 && s <= 3600))
+    if ((!is_duration && *end != 0) || !(s >= 0.1 && s <= 3600))
         return usage_error("status: --watch takes seconds from 0.1 to 3600, not '%s'",
                            words->items[0]);
     opts->interval_ms = (unsigned)(s * 1000);

@@ -27,8 +27,8 @@ static const char sample_header[] =
     "#     sennit config check --config FILE\n"
     "#\n"
     "# An environment variable such as SENNIT_LOG_LEVEL overrides this file, and a\n"
-    "# flag such as --log-level overrides both. Sizes take the units kb, mb and gb.\n"
-    "# Times take the units ms, s, m and h.\n";
+    "# flag such as --log-level overrides both. Sizes take the units kb, mb, gb and tb.\n"
+    "# Times take the units ms, s, m, h and d. Both may have decimals, as in 1.5gb.\n";
 
 /* Appends `text` and a newline, wrapped between the columns `indent` and WIDTH. `column`
  * is the current column. Each continuation line starts with `prefix`. */

@@ -177,8 +177,11 @@ static bool parse_number(const struct policy_option *o, struct bytes text, uint6
                          struct buf *error_text)
 {
     int64_t v;
+    const bool is_parsed = o->kind == OPTION_IS_MILLISECONDS
+                               ? parse_count_or_duration(text, 1000000, &v)
+                               : parse_i64(text, &v);
 
-    if (parse_i64(text, &v) && v >= o->min && v <= o->max) {
+    if (is_parsed && v >= o->min && v <= o->max) {
         *out = (uint64_t)v;
         return true;
     }

@@ -12,6 +12,7 @@ from help_text import Command, Option, Program
 
 HEADER = "# SPDX-License-Identifier: Apache-2.0\n# Generated from `sennit --help`.\n"
 HELP = Option("--help", "", "describe the command", [])
+HELP_ALL = Option("--help-all", "", "describe all options", [])
 VERSION = Option("--version", "", "show the version", [])
 
 
@@ -21,10 +22,6 @@ class Context:
     options: list[Option]
     words: list[tuple[str, str]]  # The possible arguments, each with a description.
     path: str = ""  # "DIR" or "FILE", if the argument is a path.
-
-
-def flags_in(command: Command) -> set[str]:
-    return set(re.findall(r"--[a-z-]+", " ".join(command.usage)))
 
 
 def leaf_context(command: Command, options: list[Option]) -> Context:
@@ -39,15 +36,16 @@ def contexts(program: Program) -> list[Context]:
     out = [Context("", [HELP, VERSION], [(c.name, c.summary) for c in program.commands])]
     server = next(c for c in program.commands if c.name == "server")
     for command in program.commands:
+        if command.name == "help":
+            out.append(Context("help", [HELP], out[0].words))
+            continue
         if not command.subcommands:
-            out.append(leaf_context(command, command.options))
+            out.append(leaf_context(command, command.options + [HELP_ALL] * (command is server)))
             continue
         out.append(Context(command.name, [*command.options, HELP],
                            [(sub.name.split()[1], sub.summary) for sub in command.subcommands]))
         for sub in command.subcommands:
-            # An option that only the usage lines of other subcommands show belongs to those.
-            foreign = flags_in(command) - flags_in(sub)
-            options = {o.name: o for o in sub.options if o.name not in foreign}
+            options = {o.name: o for o in sub.options}
             if "[server options]" in sub.usage[0]:
                 options |= {o.name: o for o in server.options}
             out.append(leaf_context(sub, list(options.values())))

@@ -147,8 +147,9 @@ def read_program(binary: str) -> Program:
     sample = output("config", "sample")
     settings = parse_sample(sample)
     commands = []
-    for name, summary in re.findall(r"^  ([a-z-]+) +(.*)", output("--help").split("\n\n")[2], re.M):
-        command = parse_help(name, summary, output(name, "--help"), settings)
+    for name, summary in re.findall(r"^  ([a-z-]+)  +(.*)", output("--help"), re.M):
+        text = output(name, "--help-all" if name == "server" else "--help")
+        command = parse_help(name, summary, text, settings)
         for term, description in (row for block in command.blocks for row in block.rows):
             if not term.startswith("-") and any(
                     form.split()[2:3] == [term] for form in command.usage):

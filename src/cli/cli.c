@@ -16,25 +16,36 @@ struct cli_command {
     int (*run)(int n, const char *const *args);
 };
 
+static int command_help(int n, const char *const *args);
+static int command_version(int n, const char *const *args);
+
+/* A row without a name is the heading of the following commands. */
 static const struct cli_command commands[] = {
+    {.summary = "Run servers"},
+    {"up", "run a local cluster in the foreground", command_up},
     {"server", "run a server", command_server},
     {"config", "check a config file, print a sample, or translate a redis.conf", command_config},
     {"cert", "create or show TLS certificates", command_cert},
-    {"up", "run a local cluster in the foreground", command_up},
+    {.summary = "Manage a cluster"},
     {"status", "show the health of a cluster, its servers and its keyspaces", command_status},
-    {"probe", "check whether one server is live or ready", command_probe},
+    {"cluster", "list, drain, remove or replace servers; fail over", command_cluster},
     {"keyspace", "create, alter, drop, list or inspect keyspaces", command_keyspace},
     {"lock", "list locks and their owners", command_lock},
-    {"cluster", "list, drain, remove or replace servers; fail over", command_cluster},
-    {"recover", "turn a surviving server into a single-server cluster", command_recover},
-    {"store", "downgrade a stopped server's store, or accept lost data", command_store},
+    {"probe", "check whether one server is live or ready", command_probe},
+    {"bench", "measure the throughput and latency of sennit or Redis", command_bench},
+    {.summary = "Back up and move data"},
     {"backup", "back up a running cluster to a directory, or verify a backup", command_backup},
     {"restore", "restore a backup into a running cluster", command_restore},
     {"mirror", "copy keyspaces into another cluster continuously", command_mirror},
     {"import", "import an RDB file, or migrate from a running Redis", command_import},
     {"export", "write the data to an RDB file for Redis or Valkey", command_export},
     {"feed", "print the changes of a keyspace as JSON lines", command_feed},
-    {"bench", "measure the throughput and latency of sennit or Redis", command_bench},
+    {.summary = "Repair a stopped server"},
+    {"recover", "turn a surviving server into a single-server cluster", command_recover},
+    {"store", "downgrade a stopped server's store, or accept lost data", command_store},
+    {.summary = "About this program"},
+    {"help", "describe a command, such as `sennit help cluster wait`", command_help},
+    {"version", "show the version", command_version},
 };
 enum { N_COMMANDS = sizeof commands / sizeof commands[0] };
 
@@ -43,15 +54,14 @@ static void print_help(FILE *out)
     fputs("sennit - a replicated key-value store that speaks the Redis protocol.\n"
           "Each keyspace has its own replication mode.\n"
           "\n"
-          "usage: sennit COMMAND [options]\n"
-          "\n",
+          "usage: sennit COMMAND [options]\n",
           out);
-    for (size_t i = 0; i < N_COMMANDS; i++)
-        fprintf(out, "  %-10s %s\n", commands[i].name, commands[i].summary);
+    for (const struct cli_command *c = commands; c < commands + N_COMMANDS; c++)
+        if (c->name == NULL)
+            fprintf(out, "\n%s:\n", c->summary);
+        else
+            fprintf(out, "  %-10s %s\n", c->name, c->summary);
     fputs("\n"
-          "`sennit COMMAND --help` describes a command. `sennit --version` shows the "
-          "version.\n"
-          "\n"
           "example: start three servers, then use them from another terminal\n"
           "  sennit up --nodes 3 --dir ./data\n"
           "  redis-cli -p 6379 SET greeting hello\n",
@@ -173,6 +183,41 @@ static const struct subcommand *subcommand_by_name(const struct subcommand_table
     return NULL;
 }
 
+static bool usage_names_option(const char *usage, struct bytes option)
+{
+    for (const char *at = usage; (at = strstr(at, "--")) != NULL; at += 2)
+        if (strcspn(at, " ]|\n") == option.len && memcmp(at, option.at, option.len) == 0)
+            return true;
+    return false;
+}
+
+/* Returns whether `sub` lists the option in its usage. If `sub` is NULL, returns whether no
+ * subcommand does, which means that all subcommands share the option. */
+static bool owns_option(const struct subcommand_table *table, const struct subcommand *sub,
+                        struct bytes option)
+{
+    if (sub != NULL) return usage_names_option(sub->usage, option);
+    for (size_t i = 0; i < table->n_subcommands; i++)
+        if (usage_names_option(table->subcommands[i].usage, option)) return false;
+    return true;
+}
+
+/* Prints a paragraph with the options for which owns_option() is true, if there are any. */
+static void print_options(const struct subcommand_table *table, const struct subcommand *sub)
+{
+    const char *separator = "\n";
+    bool is_shown = false;
+
+    for (const char *line = table->options_help; *line != 0; line = strchr(line, '\n') + 1) {
+        if (strncmp(line, "  --", 4) == 0)
+            is_shown = owns_option(
+                table, sub, (struct bytes){(const uint8_t *)line + 2, strcspn(line + 2, " \n")});
+        if (!is_shown) continue;
+        printf("%s%.*s\n", separator, (int)strcspn(line, "\n"), line);
+        separator = "";
+    }
+}
+
 bool print_subcommand_help_if_requested(const struct subcommand_table *table, int n,
                                         const char *const *args)
 {
@@ -190,13 +235,14 @@ bool print_subcommand_help_if_requested(const struct subcommand_table *table, in
     putchar('\n');
     if (selected != NULL) {
         fputs(selected->help, stdout);
+        print_options(table, selected);
     } else {
         for (size_t i = 0; i < table->n_subcommands; i++)
             printf("  %-9s %s\n", table->subcommands[i].name, table->subcommands[i].summary);
-        printf("\n`sennit %s %s --help` shows details and examples for a subcommand.\n",
+        printf("\n`sennit %s %s --help` shows a subcommand's options and examples.\n",
                table->command, table->subcommands[0].name);
     }
-    printf("\n%s", table->options_help);
+    print_options(table, NULL);
     if (selected == NULL) printf("\n%s", table->example);
     return true;
 }
@@ -294,30 +340,66 @@ int parse_color_option(const char *command, const char *when, bool *coloured)
     return usage_error("%s: --color must be auto, always or never", command);
 }
 
-int cli_main(int argc, const char *const *argv)
+/* ---- dispatch ---- */
+
+/* Returns the command with this name, or NULL after printing a usage error. */
+static const struct cli_command *find_command(const char *name)
 {
     const char *names[N_COMMANDS];
+    size_t n = 0;
 
+    for (const struct cli_command *c = commands; c < commands + N_COMMANDS; c++) {
+        if (c->name == NULL) continue;
+        if (strcmp(name, c->name) == 0) return c;
+        names[n++] = c->name;
+    }
+    const char *suggestion = config_find_similar_name(name, names, n);
+    if (suggestion != NULL)
+        usage_error("unknown command '%s' (did you mean `sennit %s`?)", name, suggestion);
+    else
+        usage_error("unknown command '%s'; `sennit --help` lists the commands", name);
+    return NULL;
+}
+
+static int command_help(int n, const char *const *args)
+{
+    if (n == 0) {
+        print_help(stdout);
+        return 0;
+    }
+    if (has_help_flag(1, args)) {
+        puts("usage: sennit help [COMMAND [SUBCOMMAND]]\n\n"
+             "  Describes a command, as `sennit COMMAND --help` does.\n\n"
+             "example:\n  sennit help keyspace create");
+        return 0;
+    }
+    const struct cli_command *command = find_command(args[0]);
+    if (command == NULL) return 2;
+    if (n == 1 || command->run == command_help)
+        return command->run(1, (const char *const[]){"--help"});
+    return command->run(2, (const char *const[]){args[1], "--help"});
+}
+
+static int command_version(int n, const char *const *args)
+{
+    if (has_help_flag(n, args))
+        puts("usage: sennit version\n\n"
+             "  Shows the version of this program, as `sennit --version` does.\n\n"
+             "example:\n  sennit version");
+    else
+        printf("sennit %s\n", SENNIT_VERSION);
+    return 0;
+}
+
+int cli_main(int argc, const char *const *argv)
+{
     if (argc < 2) {
         print_help(stderr);
         return 2;
     }
-    for (size_t i = 0; i < N_COMMANDS; i++) {
-        if (strcmp(argv[1], commands[i].name) == 0) return commands[i].run(argc - 2, argv + 2);
-        names[i] = commands[i].name;
-    }
     if (strcmp(argv[1], "job") == 0) return command_job(argc - 2, argv + 2);
-    if (strcmp(argv[1], "--version") == 0) {
-        printf("sennit %s\n", SENNIT_VERSION);
-        return 0;
-    }
-    if (strcmp(argv[1], "--help") == 0 || strcmp(argv[1], "-h") == 0 ||
-        strcmp(argv[1], "help") == 0) {
-        print_help(stdout);
-        return 0;
-    }
-    const char *suggestion = config_find_similar_name(argv[1], names, N_COMMANDS);
-    if (suggestion != NULL)
-        return usage_error("unknown command '%s' (did you mean `sennit %s`?)", argv[1], suggestion);
-    return usage_error("unknown command '%s'; `sennit --help` lists the commands", argv[1]);
+    if (strcmp(argv[1], "--version") == 0) return command_version(0, NULL);
+    if (has_help_flag(1, argv + 1)) return command_help(0, NULL);
+    const struct cli_command *command = find_command(argv[1]);
+    return command != NULL ? command->run(argc - 2, argv + 2) : 2;
 }

@@ -99,7 +99,9 @@ struct subcommand_table {
     const char *command;
     const struct subcommand *subcommands;
     size_t n_subcommands;
-    const char *options_help; /* Describes the options of all subcommands. */
+    /* Describes the options of all subcommands. An option that some `usage` names is shown only for
+     * those subcommands. */
+    const char *options_help;
     const char *example;
 };
 

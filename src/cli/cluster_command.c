@@ -24,9 +24,9 @@ static const struct subcommand subcommands[] = {
     /* setup_command.c has this subcommand's options and help. */
     {"setup", 0, CLI_ARGS_MAX, "setup HOST... [options]", "write the files of a production cluster",
      ""},
-    {"init", 0, 0, "init [--wait] [--timeout TIME] [--json]",
+    {"init", 0, 0, "init [--wait] [--timeout TIME]",
      "create the cluster of the servers in a --join list", CLUSTER_INIT_HELP},
-    {"list", 0, 0, "list [--json]", "list the servers and their replica counts",
+    {"list", 0, 0, "list [--color WHEN]", "list the servers and their replica counts",
      "  Prints one line per server: its state, region, zone and addresses, the number\n"
      "  of shards that it stores and leads, and the number of shards that must still\n"
      "  move before a drain or removal is complete.\n"
@@ -84,7 +84,7 @@ static const struct subcommand subcommands[] = {
      "\n"
      "example: move leadership away from a machine before restarting it\n"
      "  sennit cluster failover orders s2\n"},
-    {"wait", 0, 0, "wait [--timeout TIME] [--max-lag TIME] [--json]",
+    {"wait", 0, 0, "wait [--timeout TIME] [--max-lag TIME]",
      "wait until it is safe to stop one server", CLUSTER_WAIT_HELP},
     {"join", 0, 1, "join [MEMBER-HOST:PEER-PORT]", "explain how to add a server to a cluster",
      "  A server can join a cluster only at its first start.\n"
@@ -95,14 +95,16 @@ static const struct subcommand subcommands[] = {
 
 static const struct subcommand_table subcommand_table = {
     "cluster", subcommands, sizeof subcommands / sizeof *subcommands,
-    "  --shrink                 drain, remove: continue with fewer voters if no other\n"
-    "                           server can take the replicas\n"
+    "  --shrink                 continue with fewer voters if no other server can\n"
+    "                           take the replicas\n"
     "  --no-wait                return without waiting for completion (Ctrl-C also\n"
     "                           stops only the waiting)\n"
-    "  --wait                   init: wait for servers that are still starting\n"
-    "  --timeout TIME           init, wait: how long to wait (default 5m); 0 checks "
-    "once\n"
-    "  --max-lag TIME           wait: how far a replica may lag (default 1s)\n"
+    "  --wait                   wait for servers that are still starting\n"
+    "  --timeout TIME           how long to wait (default 5m); 0 checks once\n"
+    "  --max-lag TIME           how far a replica may lag (default 1s)\n"
+    "  --region NAME            the new home region\n"
+    "  --force                  proceed without the current leaders, which may lose\n"
+    "                           acknowledged writes\n"
     "  --json                   print JSON\n" HELP_YES HELP_COLOR HELP_SERVER,
     "example: list the servers, then move all replicas off s3\n"
     "  sennit cluster list\n"

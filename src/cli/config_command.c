@@ -59,11 +59,11 @@ static const struct subcommand subcommands[] = {
 
 static const struct subcommand_table subcommand_table = {
     "config", subcommands, sizeof subcommands / sizeof *subcommands,
-    "  --config FILE            check: the config file (default $SENNIT_CONFIG)\n"
-    "  --print                  check: show the value and source of every setting\n"
-    "  --write-password FILE    convert: create this file with the password of Redis\n"
-    "  --wait                   reload: wait at most 10 s for a starting server\n"
-    "  --commands               convert: print only the KEYSPACE and ACL commands\n",
+    "  --config FILE            the config file (default $SENNIT_CONFIG)\n"
+    "  --print                  show the value and source of every setting\n"
+    "  --write-password FILE    create this file with the password of Redis\n"
+    "  --wait                   wait at most 10 s for a starting server\n"
+    "  --commands               print only the KEYSPACE and ACL commands\n",
     "example: create a config file, edit it, and check it\n"
     "  sennit config sample > sennit.conf\n"
     "  sennit config check --config sennit.conf --print\n"};

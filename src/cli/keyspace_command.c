@@ -20,7 +20,8 @@
 enum { HEALTH_RETRY_MS = 500 };
 
 static const struct subcommand subcommands[] = {
-    {"create", 3, CLI_ARGS_MAX, "create NAME MODE raft|paxos|primary|multi [OPTION VALUE]...",
+    {"create", 3, CLI_ARGS_MAX,
+     "create NAME MODE raft|paxos|primary|multi [OPTION VALUE]... [--yes]",
      "create a keyspace for the keys that start with NAME:",
      "  MODE raft       a majority syncs each write to disk; reads are linearizable\n"
      "  MODE paxos      the same guarantee with no leader, so a server failure needs\n"
@@ -36,11 +37,11 @@ static const struct subcommand subcommands[] = {
      "  other options   REPLICAS SHARDS READ ACK DURABILITY FAILOVER MAXLAG LEARNERS\n"
      "                  CONFLICT SURVIVE; see docs/reference/keyspace-options.md\n"
      "\n"
-     "example: accounts, and a cache whose writes wait for no follower and no disk\n"
+     "example: accounts, and a faster cache that can lose acknowledged writes\n"
      "  sennit keyspace create bank MODE raft SHARDS 4\n"
      "  sennit keyspace create cache MODE primary ACK async DURABILITY memory\n"
      "  redis-cli SET bank:alice 100\n"},
-    {"alter", 3, CLI_ARGS_MAX, "alter NAME OPTION VALUE...",
+    {"alter", 3, CLI_ARGS_MAX, "alter NAME OPTION VALUE... [--yes]",
      "change the options of a keyspace while it is in use",
      "  Returns when all shards use the new options. Until then, the stricter of the\n"
      "  old and the new options applies.\n"
@@ -72,14 +73,14 @@ static const struct subcommand subcommands[] = {
      "\n"
      "example: clear only the cache\n"
      "  sennit keyspace flush cache\n"},
-    {"list", 0, 0, "list [--json]", "list all keyspaces and their options",
+    {"list", 0, 0, "list [--color WHEN]", "list all keyspaces and their options",
      "  The text before the first ':' of a key names its keyspace. If no keyspace has\n"
      "  that name, the key belongs to `default`. A keyspace with the DATABASE option\n"
      "  holds all keys of that database.\n"
      "\n"
      "example: print only the names\n"
      "  sennit keyspace list --json | jq -r '.[].name'\n"},
-    {"info", 1, 1, "info NAME [--json]", "show the options and state of one keyspace",
+    {"info", 1, 1, "info NAME [--color WHEN]", "show the options and state of one keyspace",
      "  `unsettled` is the number of shards that do not use these options yet; `sennit\n"
      "  status` shows their current options. For MODE multi, the output includes each\n"
      "  server's replication backlog and the tombstones that await removal. For MODE\n"
@@ -88,7 +89,7 @@ static const struct subcommand subcommands[] = {
      "\n"
      "example:\n"
      "  sennit keyspace info bank\n"},
-    {"check", 1, 1, "check NAME [--json]", "find and repair corrupt replicas",
+    {"check", 1, 1, "check NAME [--color WHEN]", "find and repair corrupt replicas",
      "  Verifies the checksums of all replicas, compares the replicas in MODE raft and\n"
      "  MODE primary, and waits for the repairs. The name (meta) checks the cluster\n"
      "  metadata. Exits with 0 if every replica is healthy or was repaired, else with "
@@ -96,7 +97,7 @@ static const struct subcommand subcommands[] = {
      "\n"
      "example:\n"
      "  sennit keyspace check bank\n"},
-    {"conflicts", 0, 3, "conflicts [NAME] [COUNT N] [--json]",
+    {"conflicts", 0, 3, "conflicts [NAME] [COUNT N] [--color WHEN]",
      "list recent conflicts between concurrent writes, newest first",
      "  For each conflict in a MODE multi keyspace, shows the winning value and the\n"
      "  other values. Each shard remembers its last 128 conflicts since its server\n"
@@ -109,8 +110,8 @@ static const struct subcommand subcommands[] = {
 static const struct subcommand_table subcommand_table = {
     "keyspace", subcommands, sizeof subcommands / sizeof *subcommands,
     "  --json                   print JSON\n" HELP_YES HELP_COLOR HELP_SERVER,
-    "example: replicate keys that start with \"bank:\", and read from any replica\n"
-    "  sennit keyspace create bank MODE raft READ any\n"
+    "example: store the keys that start with \"bank:\" on a majority of replicas\n"
+    "  sennit keyspace create bank MODE raft\n"
     "  redis-cli SET bank:alice 100\n"};
 
 struct options {

@@ -16,7 +16,7 @@ static const struct subcommand subcommands[] = {
      "  A lock expires unless its owner renews it. TTL is the remaining time, measured\n"
      "  by the leader's clock. TOKEN is the fencing token.\n"
      "\n"
-     "example: release a lock immediately because its owner is known to be gone\n"
+     "example: release a lock early, which is safe only if its owner has stopped\n"
      "  sennit lock list\n"
      "  redis-cli LOCK RELEASE report 1798082034208000\n"},
 };

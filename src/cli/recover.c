@@ -19,7 +19,7 @@ static const char help[] =
     "  --data DIR               data directory of the server (default ./sennit-data)\n"
     "  --yes                    perform the recovery; copy DIR first if you can\n"
     "\n"
-    "example: do a dry run, recover, then start the server\n"
+    "example: do a dry run, recover (which can lose acknowledged writes), and start\n"
     "  sennit recover --data ./a\n"
     "  sennit recover --data ./a --yes\n"
     "  sennit server --data ./a\n";

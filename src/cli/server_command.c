@@ -2,6 +2,7 @@
 /* Implements `sennit server`, which loads the configuration and runs a server with
  * host_run(). */
 #include <stdio.h>
+#include <string.h>
 
 #include "cli/cli.h"
 #include "host/config/config_help.h"
@@ -9,12 +10,19 @@
 #include "host/loop.h"
 #include "host/os/memory.h"
 
-static void print_help(void)
+static void print_help(bool shows_all)
 {
     struct mem mem = memory_new_allocator(0);
     struct buf flags = buf_new(&mem);
 
-    config_format_help(&flags);
+    if (shows_all) {
+        config_format_help(&flags);
+    } else {
+        config_format_common_help(&flags);
+        buf_putf(
+            &flags,
+            "\n`sennit server --help-all` also lists the other options, such as those for TLS.\n");
+    }
     printf("usage: sennit server [options]\n\n%.*s\n", (int)flags.len, (const char *)flags.at);
     fputs("Every option is also a line of the config file (`log-level = debug`) and an\n"
           "environment variable (SENNIT_LOG_LEVEL=debug). An option overrides the\n"
@@ -36,9 +44,12 @@ int command_server(int n, const char *const *args)
     struct config config;
     struct config_secrets secrets;
     struct config_problems problems = {0};
+    bool wants_all_help = false;
 
-    if (has_help_flag(n, args)) {
-        print_help();
+    for (int i = 0; i < n; i++)
+        wants_all_help |= strcmp(args[i], "--help-all") == 0;
+    if (wants_all_help || has_help_flag(n, args)) {
+        print_help(wants_all_help);
         return 0;
     }
     loop_defer_sighup();

@@ -14,24 +14,29 @@
 
 enum { MEMORY_BYTES = 256 << 20 };
 
-static const char help[] =
-    "usage: sennit store downgrade [--data DIR]\n"
-    "       sennit store accept-loss --shard N --yes [--data DIR]\n"
-    "\n"
-    "  Changes the store of a stopped server.\n"
-    "\n"
-    "  downgrade    convert the store to the format of sennit 0.3 and earlier\n"
-    "  accept-loss  treat the records that a corrupt file has destroyed as deleted\n"
-    "\n"
-    "  A downgrade is possible until the cluster has reached feature level 5. Accept\n"
-    "  a loss only if the shard has no healthy replica and no backup.\n"
-    "\n"
+static const struct subcommand subcommands[] = {
+    {"downgrade", 0, 0, "downgrade [--data DIR]",
+     "convert a stopped server's store to the format of sennit 0.3",
+     "  A downgrade is possible until the cluster has reached feature level 5.\n"
+     "\n"
+     "example:\n"
+     "  sennit store downgrade --data ./a\n"},
+    {"accept-loss", 0, 0, "accept-loss --shard N --yes [--data DIR]",
+     "treat the records that a corrupt file has destroyed as deleted",
+     "  Stop the server first. Accept a loss only if the shard has no healthy replica\n"
+     "  and no backup.\n"
+     "\n"
+     "example: give up the destroyed keys of shard 7 permanently\n"
+     "  sennit store accept-loss --shard 7 --yes --data ./a\n"},
+};
+
+static const struct subcommand_table subcommand_table = {
+    "store", subcommands, sizeof subcommands / sizeof *subcommands,
     "  --data DIR               data directory of the server (default ./sennit-data)\n"
     "  --shard N                the shard that the log and `sennit status` name\n"
-    "  --yes                    confirm that the lost keys may count as absent\n"
-    "\n"
+    "  --yes                    confirm that the lost keys may count as absent\n",
     "example: go back to the previous release\n"
-    "  sennit store downgrade --data ./a\n";
+    "  sennit store downgrade --data ./a\n"};
 
 static int report_data_dir_error(const struct data_dir_error *why)
 {
@@ -97,10 +102,7 @@ int command_store(int n, const char *const *args)
     struct arg_list words;
     int64_t number;
 
-    if (has_help_flag(n, args)) {
-        fputs(help, stdout);
-        return 0;
-    }
+    if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
     const int rc = cli_parse_args(&syntax, n, args, &words);
     if (rc != 0) return rc;
     if (words.n == 1 && strcmp(words.items[0], "downgrade") == 0)

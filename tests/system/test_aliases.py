@@ -64,7 +64,7 @@ def test_flags_and_config_files_accept_both_names(make_cluster, tmp_path, name, 
 
 
 def test_help_shows_only_the_standard_name():
-    usage = run("server", "--help").stdout
+    usage = run("server", "--help-all").stdout
     assert "--disconnect-on-outage" in usage and "hang-up" not in usage
 
 

@@ -29,6 +29,43 @@ def test_version_and_help():
         assert f"\n  {name} " in usage.stdout
 
 
+def test_the_commands_help_and_version():
+    assert run("version").stdout == run("--version").stdout
+    assert "\nBack up and move data:\n  backup " in run("help").stdout
+    for words in (["backup"], ["server"], ["cluster", "wait"], ["help"], ["version"]):
+        assert run("help", *words).stdout == run(*words, "--help").stdout != ""
+    done = run("help", "bakup")
+    assert done.returncode == 2 and "did you mean `sennit backup`" in done.stderr
+
+
+def test_help_lists_only_the_options_that_apply():
+    def options(*args):
+        return set(re.findall(r"^  (--[a-z-]+)", run(*args).stdout, re.M))
+    common = options("server", "--help")
+    assert len(common) == 12 and common < options("server", "--help-all")
+    shared = options("cluster", "--help")
+    assert options("cluster", "wait", "--help") == shared | {"--timeout", "--max-lag"}
+    assert options("cluster", "drain", "--help") == shared | {"--shrink", "--no-wait", "--yes"}
+    assert options("store", "downgrade", "--help") == {"--data"}
+    assert options("cert", "show", "--help") == options("config", "sample", "--help") == set()
+
+
+def test_units_in_flags_files_config_set_and_keyspace_options(one, tmp_path):
+    (tmp_path / "conf").write_text("replace-after = 7d\n")
+    printed = run("config", "check", "--print", "--config", tmp_path / "conf",
+                  "--wal-keep", "1.5gb", "--data", tmp_path).stdout
+    assert "168h" in printed and "1536mb" in printed
+    for name, value, stored in (("wal-keep", "2Gi", 2 << 30), ("scrub-interval", "1.5d", 129600000),
+                                ("slowlog-log-slower-than", "20ms", 20000)):
+        assert one[0].ask("CONFIG", "SET", name, value) == "OK"
+        assert int(one[0].ask("CONFIG", "GET", name)[1]) == stored
+    at = ["--server", f"127.0.0.1:{one[0].port}"]
+    assert run("keyspace", "create", "units", "MODE", "raft", "MAXMEMORY", "1.5Gi", "READ", "any",
+               "MAXLAG", "1.5s", *at).returncode == 0
+    info = json.loads(run("keyspace", "info", "units", "--json", *at).stdout)
+    assert (int(info["maxmemory"]), int(info["maxlag"])) == (3 << 29, 1500)
+
+
 @pytest.mark.parametrize("name", SUBCOMMANDS)
 def test_every_subcommand_has_help_with_an_example(name):
     done = run(name, "--help")

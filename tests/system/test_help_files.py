@@ -19,6 +19,10 @@ CASES = [
     ("sennit cluster --server db:6379 dr", {"drain"}),
     ("sennit cluster drain --s", {"--server", "--shrink", "--sni"}),
     ("sennit cluster list --s", {"--server", "--sni"}),
+    ("sennit help c", {"cert", "cluster", "config"}),
+    ("sennit server --he", {"--help", "--help-all"}),
+    ("sennit cluster failover --f", {"--force"}),
+    ("sennit status --pr", {"--profile"}),
     ("sennit cert s", {"server", "show"}),
     ("sennit server --tls-peers ", {"off", "allow", "require"}),
     ("sennit server --memt", {"--memtable-bytes-max"}),
@@ -64,7 +68,7 @@ def test_the_man_pages_cover_every_command_option_and_setting(files):
     commands = re.findall(r"^  ([a-z]+)  ", run("--help").stdout, re.M)
     assert "cluster" in commands
     for command in commands:
-        text = run(command, "--help").stdout
+        text = run(command, "--help-all" if command == "server" else "--help").stdout
         subcommands = re.findall(rf"^(?:usage:| {{6}}) sennit ({command} [a-z][a-z-]*)", text, re.M)
         for name in [command, *subcommands]:
             assert f"\n   sennit {name}\n" in page

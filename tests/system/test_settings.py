@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every flag of `sennit server --help` by flag, file, CONFIG GET and CONFIG SET: one that is new
+"""Every flag of `sennit server --help-all` by flag, file, CONFIG GET and CONFIG SET: a new one
 is tried like the others."""
 import os
 import re
@@ -14,7 +14,7 @@ REDIS_NAMES = {"memory": "maxmemory", "data": "dir", "log-level": "loglevel",
 
 
 def flags():
-    names = re.findall(r"^  --([a-z-]+)", run("server", "--help").stdout, re.M)
+    names = re.findall(r"^  --([a-z-]+)", run("server", "--help-all").stdout, re.M)
     assert {"name", "memory", "insecure"} <= set(names)
     return names
 

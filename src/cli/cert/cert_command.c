@@ -12,13 +12,13 @@
 #include "host/tls/pem_file.h"
 
 static const struct subcommand subcommands[] = {
-    {"ca", 0, 0, "ca [--dir DIR] [--days N]", "create a certificate authority",
+    {"ca", 0, 0, "ca [--dir DIR] [--days N] [--overwrite]", "create a certificate authority",
      "  Writes DIR/ca.crt, which all servers and clients need, and DIR/ca.key, which\n"
      "  only `sennit cert` needs. Anyone who has ca.key can pose as a server or client.\n"
      "\n"
      "example:\n"
      "  sennit cert ca --dir certs\n"},
-    {"server", 1, CLI_ARGS_MAX, "server NAME [HOST...] [--dir DIR] [--days N]",
+    {"server", 1, CLI_ARGS_MAX, "server NAME [HOST...] [--dir DIR] [--days N] [--overwrite]",
      "issue a server's certificate",
      "  Writes DIR/NAME.crt and DIR/NAME.key. List every host name and address by\n"
      "  which clients or other servers reach the server. Without a HOST, NAME is the\n"
@@ -27,7 +27,8 @@ static const struct subcommand subcommands[] = {
      "example: issue a certificate, and renew it later\n"
      "  sennit cert server s1 db1.example.com 10.0.0.1\n"
      "  sennit cert server s1 db1.example.com 10.0.0.1 --overwrite\n"},
-    {"client", 1, 2, "client NAME [URI] [--dir DIR] [--days N]", "issue a client's certificate",
+    {"client", 1, 2, "client NAME [URI] [--dir DIR] [--days N] [--overwrite]",
+     "issue a client's certificate",
      "  Writes DIR/NAME.crt and DIR/NAME.key. NAME is the certificate's common name.\n"
      "  With the setting tls-auth-clients-user, NAME or URI is the client's user.\n"
      "\n"

@@ -87,6 +87,18 @@ void config_format_help(struct buf *out)
     }
 }
 
+void config_format_common_help(struct buf *out)
+{
+    static const enum setting_id common[] = {
+        SETTING_CONFIG, SETTING_NAME,          SETTING_DATA,
+        SETTING_CLIENT, SETTING_HTTP,          SETTING_JOIN,
+        SETTING_ZONE,   SETTING_PASSWORD_FILE, SETTING_CLUSTER_SECRET_FILE,
+        SETTING_MEMORY, SETTING_BACKUP_TO,     SETTING_LOG_LEVEL};
+
+    for (size_t i = 0; i < sizeof common / sizeof *common; i++)
+        append_flag_help(out, common[i]);
+}
+
 /* Appends the description of a setting as a sentence in a comment. Flags in the
  * description become names of settings, such as `client` for --client. */
 static void append_setting_description(struct buf *out, const char *help)

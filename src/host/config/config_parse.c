@@ -288,7 +288,7 @@ static void report_unknown_flag(struct bytes name, struct config_problems *probl
         config_add_error(problems, "unknown flag '--%.*s' (did you mean %s?)", SHORTENED(name),
                          similar->name);
     else
-        config_add_error(problems, "unknown flag '--%.*s'; `sennit server --help` lists them",
+        config_add_error(problems, "unknown flag '--%.*s'; `sennit server --help-all` lists them",
                          SHORTENED(name));
 }
 

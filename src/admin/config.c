@@ -175,8 +175,9 @@ static bool validate_setting(const struct server *s, const struct setting *setti
         return false;
     }
     /* These settings can send all data, or any file as a password, to another machine. */
+    const struct client_ctx *c = s->admin->current_client;
     if (setting->reloads == RELOAD_JOBS &&
-        (s->admin->current_client == NULL || s->admin->current_client->user != s->users->admin)) {
+        (c == NULL || c->user != s->users->admin || c->is_tunnel_exit)) {
         reply_config_set_error(r, name,
                                "can't set protected config: connect to admin.sock in the data "
                                "directory, or change the config file and send SIGHUP");

@@ -73,6 +73,7 @@ static int load_target(struct connection *c, const char *flag, struct credential
     if (c->addresses.n == 0 && c->uses_profile) c->addresses = c->profile.servers;
     if (c->addresses.n == 0) check(address_list_parse(&c->addresses, DEFAULT_ADDRESS) == NULL);
     *out = (struct cli_target){c->addresses.at[0], &c->credentials, &c->addresses};
+    if (is_admin_socket(c) && !job_mode_is_enabled()) c->credentials.admin_socket = c->addresses.at;
 
     *completed = c->login;
     if (!credentials_complete(completed, c->uses_profile ? &c->profile.login : NULL,

@@ -133,8 +133,9 @@ static void check_broken_links(struct safe_stop *s, const struct resp_value *ser
 }
 
 /* Checks that `server` reaches all other servers. Queries that server directly, because
- * only that server knows which of its links are up. */
-static void check_server_links(struct safe_stop *s, const struct cluster_link *link,
+ * only that server knows which of its links are up. Returns false, without a warning, if
+ * the query needs a tunnel and the cluster is too old for one. */
+static bool check_server_links(struct safe_stop *s, const struct cluster_link *link,
                                const struct resp_value *server)
 {
     struct resp_client c = {.transport.fd = -1, .error = "its client address is invalid"};
@@ -143,6 +144,10 @@ static void check_server_links(struct safe_stop *s, const struct cluster_link *l
 
     const bool open = endpoint_parse(row_get_text(server, "client"), &address) &&
                       resp_client_open(&c, &address, DIRECT_TIMEOUT_MS, link->target.credentials);
+    if (!open && c.lacks_tunnels) {
+        resp_client_close(&c);
+        return false;
+    }
     c.strict_timeout = true;
     if (!open || !resp_client_call(&c, 2, (const char *const[]){"SERVER", "LIST"}, &reply))
         message_list_add(&s->warnings, "the links of server %.*s were not checked: %s",
@@ -154,6 +159,22 @@ static void check_server_links(struct safe_stop *s, const struct cluster_link *l
                          FIELD_PRINTF_ARGS(server, "name"), (int)reply->text.len,
                          (const char *)reply->text.at);
     resp_client_close(&c);
+    return true;
+}
+
+/* During an upgrade, a client of the admin socket may have only check_broken_links(), which finds
+ * a broken link once a third server relays the link's traffic. */
+static void check_all_links(struct safe_stop *s, const struct cluster_link *link,
+                            const struct resp_value *servers)
+{
+    bool are_all_queried = true;
+
+    for (const struct resp_value *row = servers + 1; row != array_end(servers); row += row->span)
+        if (!field_equals(row, "state", "drained") && !check_server_links(s, link, row))
+            are_all_queried = false;
+    if (!are_all_queried)
+        message_list_add(&s->warnings, "until all servers are upgraded, a link between two other "
+                                       "servers that has only just failed is not detected");
 }
 
 /* ---- roles and membership ---- */
@@ -375,8 +396,7 @@ static enum safe_stop_result evaluate_stop_safety(struct safe_stop *s, struct cl
     s->n_baseline = 0;
     check_resharding(s, link, shards);
     warn_of_outages(s, link);
-    for (const struct resp_value *row = servers + 1; row != array_end(servers); row += row->span)
-        if (!field_equals(row, "state", "drained")) check_server_links(s, link, row);
+    check_all_links(s, link, servers);
     return s->blockers.n > 0 ? SAFE_STOP_UNSAFE : SAFE_STOP_SAFE;
 }
 

@@ -19,6 +19,7 @@
 #include <stddef.h>
 #include <stdio.h>
 
+#include "client/admin_tunnel.h"
 #include "client/audit_client.h"
 #include "client/auth.h"
 #include "client/events.h"
@@ -193,6 +194,7 @@ void clients_init(struct server *s)
     s->client->by_conn = hmap_new(s->mem);
     s->acl_log.describe_client = session_describe_client;
     client_memory_configure(s, 0);
+    admin_tunnels_init(s);
 }
 
 void clients_compute_stats(const struct server *s, struct client_connection_stats *out)
@@ -228,6 +230,7 @@ void clients_free(struct server *s)
     blocked_free(s);
     reports_free(s);
     backups_free(s);
+    admin_tunnels_free(s);
     for (uint32_t i = 0; i < s->n_groups; i++)
         free_awaiting_replies(s, s->all_groups[i]);
     free_orphaned_replies(s);
@@ -423,7 +426,8 @@ static bool may_parse(const struct client *c)
     return !(c->client_ctx.awaits_command || c->client_ctx.awaits_all_replies ||
              c->awaits_key_service || c->awaits_unpause || c->client_ctx.is_backpressured ||
              c->close_after_reply || c->close_asap || c->client_ctx.is_disconnected ||
-             c->is_throttled || c->wide_reads.is_waiting || c->exec_steps != NULL);
+             c->is_throttled || c->wide_reads.is_waiting || c->exec_steps != NULL ||
+             c->is_tunnel_entry);
 }
 
 static bool has_too_many_unsent_replies(const struct server *s, const struct client *c,
@@ -785,10 +789,11 @@ void server_on_client_data(struct server *s, struct conn_id conn, size_t len)
 
 void client_close_now(struct server *s, struct client *c, const char *why)
 {
-    struct server_action *close = server_add_action(s, SERVER_CLOSE);
-
-    close->conn = c->client_ctx.conn;
-    close->text = why;
+    if (!c->client_ctx.is_tunnel_exit) {
+        struct server_action *close = server_add_action(s, SERVER_CLOSE);
+        close->conn = c->client_ctx.conn;
+        close->text = why;
+    }
     /* A send that blocked on a full socket is no longer in progress: the host will report no
      * further result for it. */
     if (c->client_ctx.send_blocked) c->is_sending = false;
@@ -821,6 +826,7 @@ static void pause_or_resume_reading(struct server *s, struct client *c)
 
     if (pause == c->is_read_paused) return;
     c->is_read_paused = pause;
+    if (c->client_ctx.is_tunnel_exit) return;
     server_add_action(s, pause ? SERVER_PAUSE : SERVER_RESUME)->conn = c->client_ctx.conn;
 }
 
@@ -929,6 +935,7 @@ bool clients_end_iteration(struct server *s)
     client_memory_configure(s, s->client->n);
     resume_clients_awaiting_service(s);
     if (UNLIKELY(s->client->any_throttled)) cross_shard_resume_throttled(s);
+    if (UNLIKELY(s->client->tunnels != NULL)) admin_tunnels_deliver(s);
     clients_resume_parsing(s);
     input_grants_on_iteration(s);
     reports_on_iteration(s);
@@ -949,6 +956,7 @@ bool clients_end_iteration(struct server *s)
             client_end_iteration(s, c);
     }
     reply_flow_end_iteration(s);
-    return pacing_end_sends(s) || s->route->clients_to_parse != NULL ||
+    const bool has_tunnel_work = UNLIKELY(s->client->tunnels != NULL) && admin_tunnels_send(s);
+    return pacing_end_sends(s) || has_tunnel_work || s->route->clients_to_parse != NULL ||
            s->route->tasks.runnable.first != NULL || s->n_dirty > n_dirty;
 }

@@ -56,6 +56,7 @@ struct client {
     struct buf input;    /* Received bytes that await parsing. */
     size_t input_offset; /* Number of bytes of `input` that are already parsed. */
     bool is_admin_socket;
+    bool is_tunnel_entry; /* Another server parses this client's input (admin_tunnel.h). */
     char lib_ver[CLIENT_NAME_MAX + 1];
     /* The server sends the pending replies and then closes the connection. */
     bool close_after_reply;
@@ -194,6 +195,8 @@ struct clients {
     struct all_client_buffers buffers;
     struct pubsub_pacing pacing;
     struct wide_reads wide_reads;
+    struct admin_tunnel *tunnels;
+    uint32_t n_tunnels;
     enum pause_mode pause;
     struct instant pause_until;
     enum stop_cause stop_cause; /* Why the server is stopping. See shutdown.c. */

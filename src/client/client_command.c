@@ -2,6 +2,7 @@
 /* This file implements the subcommands of CLIENT, with the reply formats of Redis. */
 #include "acl/user.h"
 #include "base/text.h"
+#include "client/admin_tunnel.h"
 #include "client/auth.h"
 #include "client/permission.h"
 #include "context/users.h"

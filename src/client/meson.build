@@ -1,5 +1,6 @@
 core_sources += files(
     'acl_command.c',
+    'admin_tunnel.c',
     'audit_client.c',
     'auth.c',
     'buffers.c',

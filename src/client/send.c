@@ -2,6 +2,7 @@
 /* Sends each client's replies in order, and handles the results of the sends. */
 #include "client/client.h"
 
+#include "client/admin_tunnel.h"
 #include "client/events.h"
 
 /* Consecutive replies are joined into one send until the total would exceed this size. */
@@ -110,12 +111,17 @@ void client_send_replies(struct server *s, struct client *c)
         return;
     }
     a->submitted_bytes = a->sent_bytes + chunk.len;
-    struct server_action *send = server_add_action(s, SERVER_SEND);
-    send->conn = c->client_ctx.conn;
-    send->bytes = chunk;
-    send->has_more = a->submitted_bytes < pending_reply_len(a) || is_reply_sendable(a->next);
+    const bool has_more = a->submitted_bytes < pending_reply_len(a) || is_reply_sendable(a->next);
+    if (UNLIKELY(c->client_ctx.is_tunnel_exit)) {
+        admin_tunnel_submit_output(s, c, chunk);
+    } else {
+        struct server_action *send = server_add_action(s, SERVER_SEND);
+        send->conn = c->client_ctx.conn;
+        send->bytes = chunk;
+        send->has_more = has_more;
+    }
     if (UNLIKELY(is_paced)) {
-        pacing_charge_send(s, chunk.len, send->has_more);
+        pacing_charge_send(s, chunk.len, has_more);
         pacing_await_send_result(s, c);
     }
     /* Only a client's oldest reply is ever being sent (invariant C3 in client.h). */

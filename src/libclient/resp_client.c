@@ -202,8 +202,8 @@ static bool connect_transport(struct resp_client *c, const struct endpoint *to, 
     return c->credentials->tls == NULL || to->port == 0 || start_tls(c, what);
 }
 
-bool resp_client_open(struct resp_client *c, const struct endpoint *to, unsigned timeout_ms,
-                      const struct cli_credentials *credentials)
+static bool open_directly(struct resp_client *c, const struct endpoint *to, unsigned timeout_ms,
+                          const struct cli_credentials *credentials)
 {
     if (!connect_transport(c, to, timeout_ms, credentials)) return false;
     if (c->credentials->user == NULL && c->credentials->password.len == 0) return true;
@@ -214,6 +214,65 @@ bool resp_client_open(struct resp_client *c, const struct endpoint *to, unsigned
     const bool is_authenticated = authenticate(c);
     c->strict_timeout = false;
     return is_authenticated;
+}
+
+/* Sends a command that a server replies to quickly. Returns the reply, or NULL on failure. */
+static const struct resp_value *call_with_timeout(struct resp_client *c, int n,
+                                                  const char *const *args)
+{
+    const struct resp_value *reply;
+
+    c->strict_timeout = true;
+    const bool replied = resp_client_call(c, n, args, &reply);
+    c->strict_timeout = false;
+    return replied ? reply : NULL;
+}
+
+/* Connects to `to` through the admin socket. Sets is_denied if the cluster has no tunnels. */
+static bool open_tunnel(struct resp_client *c, const struct endpoint *to, unsigned timeout_ms,
+                        const struct cli_credentials *credentials)
+{
+    char port[8];
+
+    snprintf(port, sizeof port, "%u", (unsigned)to->port);
+    if (!connect_transport(c, credentials->admin_socket, timeout_ms, credentials)) return false;
+    const struct resp_value *reply = call_with_timeout(
+        c, 4, (const char *const[]){"CLIENT", "TUNNEL", to->host, port});
+    if (reply == NULL) return false;
+    c->address = *to;
+    c->is_tunneled = reply->kind != VALUE_ERROR;
+    if (c->is_tunneled) return true;
+    c->is_denied = starts_with(reply->text, "ERR");
+    snprintf(c->error, sizeof c->error, "%.*s", (int)reply->text.len, (const char *)reply->text.at);
+    return false;
+}
+
+/* Returns whether the server executes commands on this direct connection. */
+static bool is_login_sufficient(struct resp_client *c)
+{
+    const struct resp_value *reply = call_with_timeout(c, 1, (const char *const[]){"PING"});
+
+    return reply != NULL && (!starts_with(reply->text, "NOAUTH") ||
+                             set_credentials_error(c, "the server requires a password (NOAUTH); "
+                                                      "see --user and --password-file"));
+}
+
+bool resp_client_open(struct resp_client *c, const struct endpoint *to, unsigned timeout_ms,
+                      const struct cli_credentials *credentials)
+{
+    if (credentials == NULL || credentials->admin_socket == NULL || to->port == 0)
+        return open_directly(c, to, timeout_ms, credentials);
+    if (open_tunnel(c, to, timeout_ms, credentials)) return true;
+    /* The local server may be stopped, partitioned or too old. A direct connection may work. */
+    const struct resp_client tunnel = *c;
+    resp_client_close(c);
+    if (open_directly(c, to, timeout_ms, credentials) && is_login_sufficient(c)) return true;
+    c->lacks_tunnels = tunnel.is_denied;
+    c->is_denied = c->is_denied && c->lacks_tunnels;
+    const size_t len = strlen(c->error);
+    snprintf(c->error + len, sizeof c->error - len, " (through the admin socket: %.200s)",
+             tunnel.error);
+    return false;
 }
 
 void resp_client_close(struct resp_client *c)
@@ -389,7 +448,8 @@ static bool server_is_alive(const struct resp_client *c)
     const unsigned timeout_ms = c->timeout_ms < PING_TIMEOUT_MS ? c->timeout_ms : PING_TIMEOUT_MS;
     const struct resp_value *reply;
     struct resp_client ping_client;
-    bool is_alive = connect_transport(&ping_client, &c->address, timeout_ms, c->credentials);
+    bool is_alive = (c->is_tunneled ? open_tunnel : connect_transport)(&ping_client, &c->address,
+                                                                       timeout_ms, c->credentials);
 
     ping_client.strict_timeout = true;
     is_alive = is_alive && resp_client_call(&ping_client, 1, ping, &reply);

@@ -56,6 +56,8 @@ struct cli_credentials {
     bool is_login_from_env;
     SSL_CTX *tls;    /* NULL for plain text. A Unix socket never uses TLS. */
     const char *sni; /* The name to verify, or NULL for the host of each address. */
+    /* If not NULL, other servers are reached through this socket (client/admin_tunnel.h). */
+    const struct endpoint *admin_socket;
 };
 
 struct resp_client {
@@ -65,7 +67,10 @@ struct resp_client {
     unsigned timeout_ms;
     /* Fail at the timeout, even if the server still replies to PING. */
     bool strict_timeout;
-    size_t reply_max;  /* Replaces RESP_CLIENT_REPLY_MAX for the size of a reply, unless 0. */
+    size_t reply_max; /* Replaces RESP_CLIENT_REPLY_MAX for the size of a reply, unless 0. */
+    bool is_tunneled; /* The connection runs through credentials->admin_socket. */
+    /* The connection failed, and the cluster is too old to carry it through the admin socket. */
+    bool lacks_tunnels;
     bool is_logged_in; /* The server has accepted AUTH. */
     bool has_received; /* The server has sent a complete reply. */
     /* The failure is caused by the credentials, so another attempt would fail too. */

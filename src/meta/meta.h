@@ -154,6 +154,7 @@ enum {
     META_FEATURE_WARNINGS = 5,
     /* MESSAGE_DEPARTURE, MESSAGE_PAUSED, and the pub/sub messages SYNC and SYNCED. */
     META_FEATURE_DEPARTURE = 5,
+    META_FEATURE_ADMIN_TUNNEL = 5, /* MESSAGE_ADMIN_TUNNEL. */
     /* Feature level for TXN_VOTE_BACKUP_HOLD, the transaction vote of a shard that is held for a
      * backup. */
     META_FEATURE_VOTE_HELD = 5,

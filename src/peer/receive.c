@@ -84,6 +84,7 @@ static bool on_message(struct server *s, struct peer_conn *c, const struct messa
     case MESSAGE_PAUSED:
     case MESSAGE_RETENTION:
     case MESSAGE_DEPARTURE:
+    case MESSAGE_ADMIN_TUNNEL:
     case MESSAGE_REPORT: return s->peer->handlers[m->kind](s, &message);
     case MESSAGE_KIND_END: break;
     }

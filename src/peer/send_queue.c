@@ -80,7 +80,7 @@ static enum message_kind queue_kind(enum message_kind kind)
     if (kind == MESSAGE_FORWARD || kind == MESSAGE_FORWARD_REPLY || kind == MESSAGE_WAITER)
         return MESSAGE_FORWARD;
     if (kind == MESSAGE_CHANNEL || kind == MESSAGE_REPORT || kind == MESSAGE_RESHARD ||
-        kind == MESSAGE_FEED)
+        kind == MESSAGE_FEED || kind == MESSAGE_ADMIN_TUNNEL)
         return kind;
     return MESSAGE_KIND_END;
 }

@@ -162,6 +162,8 @@ struct client_ctx {
     /* The struct of a disconnected client stays allocated while a send is in progress, or while
      * route.clients_to_flush or route.clients_to_parse contains the client. */
     bool is_disconnected;
+    /* The client is on another server's admin socket (client/admin_tunnel.h). */
+    bool is_tunnel_exit;
     bool reply_off, reply_skip;
     bool command_failed; /* A command has failed. MULTI uses this to abort the transaction. */
     /* The user has no permission for the current command. calls_record_command() resets this. */

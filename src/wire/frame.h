@@ -173,6 +173,9 @@ enum message_kind {
     MESSAGE_RETENTION,
     /* Why the sender's TLS connections fail (src/peer/tls_failure.h). Since feature level 5. */
     MESSAGE_TLS_FAILURES,
+    /* A connection of another server's admin socket (src/client/admin_tunnel.h). Since feature
+     * level 5. */
+    MESSAGE_ADMIN_TUNNEL,
     MESSAGE_KIND_END,
 };
 

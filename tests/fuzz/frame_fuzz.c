@@ -162,6 +162,7 @@ static void check_messages(struct bytes in, struct mem *mem)
         case MESSAGE_DEPARTURE:      /* The body contains only numbers. */
         case MESSAGE_PAUSED:         /* The body contains only numbers. */
         case MESSAGE_RETENTION:      /* Decoded in src/controller/retention. */
+        case MESSAGE_ADMIN_TUNNEL:   /* Decoded in src/client/admin_tunnel.c. */
         case MESSAGE_THROTTLE:       /* The body is one byte. */
         case MESSAGE_WAITER:         /* Decoded in src/route/blocking/waiters.c. */
         case MESSAGE_CHANNEL: break; /* Decoded in src/pubsub/peer_messages.c. */

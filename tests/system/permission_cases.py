@@ -98,6 +98,7 @@ WITHOUT_KEYS = {
             "server|activate server|drain server|remove server|replace session|resume shutdown "
             "ssubscribe subscribe client|import",
     "none neither 0": "backup|report",
+    "none 0": "client|tunnel",
     "nobody": "backup|unregister",
     "none none": "acl|dryrun acl|setuser client|setinfo command|getkeys config|set publish "
                  "spublish",

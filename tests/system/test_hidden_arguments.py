@@ -16,7 +16,8 @@ SECRET = "s3cret"
 
 # Each command that Redis lacks must be in one of these three sets.
 OWN_SHOWN = set("""
-    backup|begin backup|hold client|import conflicts failover keyspace|alter keyspace|cancel
+    backup|begin backup|hold client|import client|tunnel
+    conflicts failover keyspace|alter keyspace|cancel
     keyspace|check keyspace|create keyspace|digest keyspace|drop keyspace|feed keyspace|flush
     keyspace|health keyspace|info lock|list mirror|reset mirror|status mirror|swapdb mirror|written
     mirror|claim

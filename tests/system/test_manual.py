@@ -31,6 +31,20 @@ def test_the_examples_of_a_page_run_as_printed(page):
     assert result.returncode == 0, result.stderr
 
 
+@pytest.mark.long
+def test_the_tutorial_runs_after_the_commands_of_the_banner(tmp_path):
+    page = tmp_path / "page.md"
+    # The parent of the working directory has the output of each command, including `sennit up`.
+    page.write_text("""```console
+$ grep -ho 'redis-cli -p .*' ../*.out >banner && grep -c ' SET ' banner | grep -qvx 0
+$ bash -e banner
+```
+
+""" + pathlib.Path(ROOT, "docs/tutorial.md").read_text(encoding="utf-8"), encoding="utf-8")
+    result = run(page)
+    assert result.returncode == 0, result.stderr
+
+
 @pytest.mark.parametrize("block, complaint", [
     ("```console\n$ echo one\ntwo\n```", "expected:\ntwo"),
     ("```console\n$ false\n```", "exit status 1"),

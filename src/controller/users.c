@@ -111,6 +111,18 @@ static bool are_users_known(struct server *s, const struct shard *meta)
            s->users->enforced_index.v >= shard_raft_status(meta).commit.v;
 }
 
+/* Stops enforcing initial-users-file in a cluster that was created without users. Otherwise this
+ * server would differ from the others, and the first ACL SETUSER would drop the file's users. */
+static void discard_unstored_initial_users(struct server *s)
+{
+    if (s->users->committed.len > 0 || s->config.initial_users.len == 0) return;
+    s->config.initial_users.len = 0;
+    users_on_password_change(s);
+    server_log(s, LOG_WARNING,
+               "initial-users-file ignored: the cluster was created without it, and has only the "
+               "user default; create the users with ACL SETUSER");
+}
+
 void users_enforce_saved_changes(struct server *s)
 {
     struct users *u = s->users;
@@ -125,5 +137,8 @@ void users_enforce_saved_changes(struct server *s)
     enforce_users_if_saved(s, meta);
     save_users_if_changed(s, meta);
     if (u->saving.len == 0) u->enforced_index = shard_applied_index(meta->shard);
-    if (UNLIKELY(!u->are_known)) u->are_known = are_users_known(s, meta->shard);
+    if (UNLIKELY(!u->are_known)) {
+        u->are_known = are_users_known(s, meta->shard);
+        if (u->are_known) discard_unstored_initial_users(s);
+    }
 }

@@ -68,6 +68,18 @@ def test_the_users_apply_from_the_start_and_the_cluster_overrides_them(tmp_path)
             assert reply(s, "app", "a", "PING").code == "WRONGPASS"
 
 
+def test_an_existing_cluster_without_users_ignores_the_file(make_cluster, tmp_path):
+    (tmp_path / "users").write_text(USERS)
+    cluster = make_cluster(1)
+    server = cluster[0]
+    cluster.wait_writes()
+    assert server.terminate() == 0
+    server.args = [*server.args, "--initial-users-file", str(tmp_path / "users")]
+    cluster.restart(server)
+    assert reply(server, "admin", "first", "PING").code == "WRONGPASS"
+    assert "initial-users-file ignored" in server.log_text()
+
+
 @pytest.mark.parametrize("text, complaint", [
     ("# nobody\n", "has no users"),
     ("admin on >hunter2\n", "users:1: expected `user NAME RULE...`"),

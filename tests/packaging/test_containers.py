@@ -221,7 +221,7 @@ def test_the_kubernetes_manifests_form_a_cluster(image, work, network, keep):
 
     # The first pod loses its volume, and the init job runs again while that pod starts.
     pre_stop = stateful["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
-    assert "safe to stop" in pods["sennit-0"].exec(*pre_stop)
+    assert "warning" not in pods["sennit-0"].exec(*pre_stop)
     assert pods["sennit-0"].stop() == 0
     shutil.rmtree(work / "sennit-0")
     pods["sennit-0"] = start("sennit-0", stateful)

@@ -59,7 +59,7 @@ def test_the_commands_before_a_restart_work_with_tls_and_without_the_user_defaul
     upgrade = block("upgrade.md", "systemctl restart").split("&&")[0].split()[1:]
     for _, *args in (upgrade, pod.lifecycle.pre_stop._exec.command):
         output = run(SENNIT, *(re.sub(r".*/admin\.sock", socket, arg) for arg in args))
-        assert "safe to stop" in output
+        assert "safe to stop" in output and "warning" not in output
 
 
 @pytest.mark.parametrize("tls", [True, False])

@@ -4,6 +4,7 @@
 
 #include <stdio.h>
 
+#include "base/mutation.h"
 #include "base/text.h"
 #include "client/events.h"
 #include "meta/record.h"
@@ -276,8 +277,10 @@ static void deliver_chunk(struct server *s, struct admin_tunnel *t, struct clien
 
 static bool is_broken(const struct server *s, const struct admin_tunnel *t)
 {
-    return t->is_closed || peer_send_conn_id(s, t->key.peer).v != t->peer_conn.v ||
-           s->now.ns > t->received_at.ns + SILENCE_MS * NS_PER_MS;
+    const bool may_have_lost = peer_send_conn_id(s, t->key.peer).v != t->peer_conn.v &&
+                               !MUTATED(s->config.mutant == MUTANT_tunnel_ignores_loss);
+
+    return t->is_closed || may_have_lost || s->now.ns > t->received_at.ns + SILENCE_MS * NS_PER_MS;
 }
 
 void admin_tunnels_deliver(struct server *s)

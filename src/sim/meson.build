@@ -123,6 +123,7 @@ sim_sources = files(
     'workloads/feed/retention.c',
     'workloads/commands/publish_order.c',
     'workloads/admin/secret_rotation.c',
+    'workloads/admin/tunnels.c',
     'workloads/leaderless/ttl_extension.c',
     'workloads/commands/locks.c',
     'workloads/leaderless/leaderless_mirror.c',

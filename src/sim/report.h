@@ -170,6 +170,9 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(apply_steps, "iterations that ended within a large entry")                                \
     MARK(hung_server_checks, "iterations after a hung server had to be replaced")                  \
     MARK(requests_relayed, "requests served while a link was broken")                              \
+    MARK(tunnels_completed, "admin tunnels that delivered every reply")                            \
+    MARK(tunnels_broken, "admin tunnels that ended before their last reply")                       \
+    MARK(tunnel_bytes_relayed, "bytes of admin tunnels that a third server relayed")               \
     MARK(sentinel_rejections, "Sentinel clients turned away by an isolated server")                \
     MARK(key_listings, "key listings checked")                                                     \
     MARK(key_listings_rejected, "key listings refused in scripts")                                 \

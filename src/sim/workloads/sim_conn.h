@@ -12,6 +12,7 @@ struct sim_conn {
     uint32_t node;
     struct net_stream *stream; /* NULL if not connected. */
     bool is_connected;
+    bool is_admin_socket;   /* The server treats the connection as one of its admin socket. */
     bool is_reading_paused; /* The client reads nothing until sim_conn_resume_reading(). */
     uint32_t target, n_conns;
     struct buf in;

@@ -175,6 +175,8 @@ extern const struct workload workload_slow_readers;
 extern const struct workload workload_ttl_extension;
 /* Tests the rotation of the cluster secret. See secret_rotation.h. */
 extern const struct workload workload_secret_rotation;
+/* Tests CLIENT TUNNEL. See tunnels.c. */
+extern const struct workload workload_tunnels;
 /* Tests the cost of a differential snapshot. See catch_up.c. */
 extern const struct workload workload_catch_up;
 /* Tests a burst of writes over a slow link. See slow_link.c. */

@@ -135,7 +135,8 @@ static void deliver_connection_open(struct machine *m, const struct process_inpu
     if (s->is_peer)
         server_peer_open(proc->server, conn, bytes_of_str(address), in->side == 0);
     else
-        server_on_client_open(proc->server, conn, bytes_of_str(address), false);
+        server_on_client_open(proc->server, conn, bytes_of_str(address),
+                              s->caller != NULL && s->caller->is_admin_socket);
 }
 
 static void deliver_stream_input(struct machine *m, const struct process_input *in)

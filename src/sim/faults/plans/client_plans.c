@@ -205,6 +205,21 @@ static const struct plan plans[] = {
                   MARK_ops_completed},
         .n_marks = 8,
     },
+    {
+        .name = "tunnel",
+        .about = "pipelines through CLIENT TUNNEL: broken connections, kills, and slow or "
+                 "relayed links",
+        .machines = 3, .shards = 1, .faults_ms = 15000, .workload = &workload_tunnels,
+        .net_min_us = 100, .net_max_us = 8000, .sync_min_us = 100, .sync_max_us = 3000,
+        .faults = {
+            {FAULT_DISCONNECT, 1, 4, 0, 0, 0, 0}, {FAULT_KILL, 0, 2, 50, 2000, 0, 0},
+            {FAULT_PARTITION_ONEWAY, 0, 1, 3000, 12000, 0, 0},
+            {FAULT_PARTITION, 1, 1, 6000, 12000, 0, 0}, {FAULT_SLOW_LINKS, 0, 2, 500, 4000, 5, 30},
+        },
+        .marks = {MARK_tunnels_completed, MARK_tunnels_broken, MARK_tunnel_bytes_relayed,
+                  MARK_kills},
+        .n_marks = 4,
+    },
 };
 /* clang-format on */
 const struct plan_table client_plans = PLAN_TABLE(plans);

@@ -392,9 +392,52 @@ static bool is_awaiting_rejoin(const struct options *o, const struct resp_value 
     return true;
 }
 
-/* Polls until server `id` is drained or removed, and returns the exit code. Prints the
+struct departing_server {
+    int64_t id;
+    /* The command uses this server's admin socket, which disappears with the server. */
+    bool is_local;
+    bool is_draining_first; /* See drain_before_removal(). */
+    bool is_empty;          /* The server had no replicas when it was last seen. */
+};
+
+/* Returns whether the link is connected to the admin socket of the server `id`. */
+static bool is_admin_socket_of(struct cluster_link *link, int64_t id)
+{
+    const struct resp_value *reply;
+    char prefix[24]; /* A node id starts with the server's id. */
+
+    snprintf(prefix, sizeof prefix, "%08llx", (unsigned long long)id);
+    return link->servers[link->current].port == 0 &&
+           resp_client_call(&link->client, 2, (const char *const[]){"CLUSTER", "MYID"}, &reply) &&
+           bytes_start_with(value_text(reply), prefix);
+}
+
+/* Prints the result of a wait during which no server replies, and returns the exit code. The
+ * cluster completes the removal of a server without replicas even if that server has crashed. */
+static int report_lost_contact(const struct cluster_link *link, const struct options *o,
+                               const struct departing_server *d)
+{
+    const char *name = o->args.items[1];
+
+    if (d->is_draining_first)
+        return print_problem("%s stopped replying while it was drained, and was not removed; run "
+                             "this command again on another server",
+                             name);
+    if (d->is_local && d->is_empty) return print_completion(o, "was removed from the cluster");
+    if (d->is_local)
+        return print_problem("%s has stopped, either because it was removed or because it failed; "
+                             "check with `sennit cluster list` on another server",
+                             name);
+    return print_problem("cannot follow the operation because no server replies (%s); the "
+                         "operation continues; check later with `sennit cluster list --server "
+                         "HOST:PORT`",
+                         link->error);
+}
+
+/* Polls until the server is drained or removed, and returns the exit code. Prints the
  * number of remaining shards whenever that number changes. */
-static int wait_for_drain_or_removal(struct cluster_link *link, const struct options *o, int64_t id)
+static int wait_for_drain_or_removal(struct cluster_link *link, const struct options *o,
+                                     struct departing_server *d)
 {
     const char *name = o->args.items[1];
     int64_t printed_remaining = -1;
@@ -403,24 +446,22 @@ static int wait_for_drain_or_removal(struct cluster_link *link, const struct opt
 
     for (;; sleep_ms(POLL_MS)) {
         const struct resp_value *reply;
-        if (!query_server_list_anywhere(link, &reply))
-            return print_problem("cannot follow the operation because no server replies (%s); "
-                                 "the operation continues; check later with `sennit cluster "
-                                 "list --server HOST:PORT`",
-                                 link->error);
-        const struct resp_value *row = find_server_row_by_id(reply, id);
+        if (!query_server_list_anywhere(link, &reply)) return report_lost_contact(link, o, d);
+        const struct resp_value *row = find_server_row_by_id(reply, d->id);
         if (row == NULL)
             return print_completion(o, is_replace_in_place(o) ? "has rejoined the cluster"
                                                               : "was removed from the cluster");
         const struct bytes state = row_get_text(row, "state");
         const bool is_active = bytes_equal(state, BYTES_OF("active"));
-        if (bytes_equal(state, BYTES_OF("drained"))) return print_completion(o, "is drained");
+        if (bytes_equal(state, BYTES_OF("drained")))
+            return d->is_draining_first ? 0 : print_completion(o, "is drained");
         if (is_active && !is_replace_in_place(o))
             return print_problem("%s was activated again, which cancelled the operation", name);
         if (is_active && !is_awaiting_rejoin(o, row, &has_printed_instructions))
             return print_problem("%s is back with its data and was not replaced", name);
         const int64_t remaining = is_active ? -1 : row_integer_or_zero(row, "to-go");
         const bool is_unreachable = row_integer_or_zero(row, "reachable") == 0;
+        d->is_empty = remaining == 0;
         if (remaining != printed_remaining) {
             printed_remaining = remaining;
             stuck_at = clock_ms() + STUCK_MS;
@@ -511,6 +552,42 @@ static bool is_old_version_error(const struct resp_value *reply)
            memcmp(reply->text.at, prefix, sizeof prefix - 1) == 0;
 }
 
+/* Drains the local server, and returns 0 or the exit code. A removed server exits without a last
+ * reply, and a hardened cluster accepts no other connection. If SERVER REMOVE moved the replicas,
+ * the command therefore could not distinguish the removal from a crash with unmoved replicas. */
+static int drain_before_removal(struct cluster_link *link, const struct options *o,
+                                struct departing_server *d)
+{
+    const char *const args[] = {"SERVER", "DRAIN", o->args.items[1], "SHRINK"};
+    const struct resp_value *reply = link_call(link, o->shrink ? 4 : 3, args);
+
+    if (reply == NULL) return print_problem("%s", link->error);
+    if (reply->kind == VALUE_ERROR) return print_error_reply(reply);
+    if (!o->json)
+        printf("draining %s first; if you interrupt this command, run it again\n", args[2]);
+    d->is_draining_first = true;
+    const int code = wait_for_drain_or_removal(link, o, d);
+    d->is_draining_first = false;
+    d->is_empty = true;
+    return code;
+}
+
+/* Fills *d before a command that moves replicas is sent. Returns 0, or the exit code. */
+static int prepare_departure(struct cluster_link *link, const struct options *o,
+                             struct departing_server *d)
+{
+    const struct resp_value *reply;
+
+    if (!query_server_list(&link->client, &reply))
+        return report_server_list_error(&link->client, reply);
+    d->id = departing_server_id(reply, o);
+    if (d->id == 0 || o->no_wait || is_subcommand(o, "drain") || is_replace_in_place(o)) return 0;
+    const struct bytes state = row_get_text(find_server_row_by_id(reply, d->id), "state");
+    const bool may_drain = is_subcommand(o, "remove") && !bytes_equal(state, BYTES_OF("leaving"));
+    d->is_local = is_admin_socket_of(link, d->id);
+    return d->is_local && may_drain ? drain_before_removal(link, o, d) : 0;
+}
+
 static int run_subcommand(struct cluster_link *link, const struct options *o)
 {
     struct resp_client *c = &link->client;
@@ -518,7 +595,7 @@ static int run_subcommand(struct cluster_link *link, const struct options *o)
                                 is_subcommand(o, "replace");
     const struct resp_value *reply;
     const char *args[8];
-    int64_t id = 0;
+    struct departing_server departing = {0};
 
     if (is_subcommand(o, "list")) return run_list_subcommand(c, o);
     if (is_subcommand(o, "remove") || (is_subcommand(o, "replace") && !is_replace_in_place(o)))
@@ -528,14 +605,14 @@ static int run_subcommand(struct cluster_link *link, const struct options *o)
                             print_dry_run_warnings(c, n_args, args);
     if (is_subcommand(o, "drain") ? !confirm_if_warned(has_warned, o->yes) : !confirm_request(o))
         return 1;
-    if (moves_replicas && !query_server_list(c, &reply)) return report_server_list_error(c, reply);
-    if (moves_replicas) id = departing_server_id(reply, o);
+    const int code = moves_replicas ? prepare_departure(link, o, &departing) : 0;
+    if (code != 0) return code;
     if (!resp_client_call(c, n_args, args, &reply)) return print_problem("%s", c->error);
     if (reply->kind == VALUE_ERROR && is_replace_in_place(o) && is_old_version_error(reply))
         return print_problem("a server runs an older version of sennit that does not support "
                              "this command; upgrade the other servers, then try again");
     if (reply->kind == VALUE_ERROR) return print_error_reply(reply);
-    if (moves_replicas && !o->no_wait) return wait_for_drain_or_removal(link, o, id);
+    if (moves_replicas && !o->no_wait) return wait_for_drain_or_removal(link, o, &departing);
     print_success_reply(stdout, o->json, reply);
     return 0;
 }

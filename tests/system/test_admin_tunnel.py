@@ -3,6 +3,7 @@
 import json
 import os
 import socket
+import subprocess
 
 import pytest
 
@@ -149,6 +150,37 @@ def test_what_a_tunnel_refuses(hardened, tmp_path):
     with AdminConn(first, to=second) as c:
         assert b"protected config" in c("CONFIG", "SET", "backup-to", tmp_path)
         assert b"only on the admin socket" in c("CLIENT", "TUNNEL", third.host, third.port)
+
+
+def test_a_server_is_removed_through_its_own_socket(make_cluster):
+    cluster = make_cluster(3, tls="mutual")
+    harden(cluster)
+    leaving = cluster[2]
+    done = run("cluster", "remove", leaving.name, "--server", f"{leaving.data}/admin.sock")
+    assert done.returncode == 1 and "add SHRINK" in done.stderr
+    output = sennit(leaving, "cluster", "remove", leaving.name, "--shrink")
+    assert output.endswith(f"{leaving.name} was removed from the cluster\n")
+    wait_until(lambda: not leaving.is_running)
+    wait_until(lambda: len(json.loads(sennit(cluster[0], "cluster", "list", "--json"))) == 2)
+
+
+@pytest.mark.long
+def test_a_server_that_dies_with_replicas_is_not_reported_as_removed(make_cluster):
+    cluster = make_cluster(4, tls="mutual")
+    leaving = cluster[0]
+    assert leaving.ask("KEYSPACE", "CREATE", "all", "MODE", "raft", "REPLICAS", 3) == "OK"
+    assert leaving.ask("SET", "all:large", LARGE) == "OK"
+    for server in cluster:  # The replicas cannot move in time.
+        assert server.ask("CONFIG", "SET", "transfer-rate", "64kb") == "OK"
+    harden(cluster)
+    with subprocess.Popen([SENNIT, "cluster", "remove", leaving.name, "--server",
+                           f"{leaving.data}/admin.sock"], text=True, stdin=subprocess.DEVNULL,
+                          stdout=subprocess.PIPE, stderr=subprocess.PIPE) as command:
+        assert any("left to move" in line for line in command.stdout)
+        leaving.kill9()
+        output, errors = command.communicate(timeout=60)
+    assert command.returncode == 1 and "was removed" not in output
+    assert "run this command again" in errors
 
 
 @pytest.mark.long

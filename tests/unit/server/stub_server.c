@@ -4,6 +4,7 @@
 
 #include <stdlib.h>
 
+#include "client/admin_tunnel.h"
 #include "client/auth.h"
 #include "client/multi.h"
 #include "context/audit.h"
@@ -292,6 +293,34 @@ bool blocked_unblock_client(struct server *s, struct client_ctx *c, enum unblock
     (void)c;
     (void)why;
     return false;
+}
+
+void admin_tunnels_init(struct server *s)
+{
+    (void)s;
+}
+
+void admin_tunnels_free(struct server *s)
+{
+    (void)s;
+}
+
+void admin_tunnels_deliver(struct server *s)
+{
+    (void)s;
+}
+
+bool admin_tunnels_send(struct server *s)
+{
+    (void)s;
+    return false;
+}
+
+void admin_tunnel_submit_output(struct server *s, const struct client *c, struct bytes output)
+{
+    (void)s;
+    (void)c;
+    (void)output;
 }
 
 void blocked_free(struct server *s)

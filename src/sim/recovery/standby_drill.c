@@ -201,8 +201,11 @@ static struct tool *promote(struct drill *d, bool may_be_incomplete)
             drill_wait_randomly(d, 100);
             tool_kill(t);
         }
-        if (drill_await_tool(d, t) == 0) return t;
-        if (may_be_incomplete && has_printed(t, "snapshot is not complete")) return NULL;
+        const bool has_succeeded = drill_await_tool(d, t) == 0;
+        if (may_be_incomplete &&
+            has_printed(t, has_succeeded ? "nothing to promote" : "snapshot is not complete"))
+            return NULL;
+        if (has_succeeded) return t;
         console_wait(d->console, 300);
     }
     world_fail(d->target, "the promotion keeps failing (SB2): %s", tool_output(t));

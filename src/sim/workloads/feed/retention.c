@@ -222,5 +222,6 @@ const struct workload workload_retention = {
     .on_reply = on_reply,
     .after_iteration = after_iteration,
     .pause_ms_max = 60,
+    .expected_error = "-ERR only", /* Too few servers are reachable for a removal. */
     .timeout_message = "the registered backup does not catch up although all faults have ended",
 };

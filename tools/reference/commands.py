@@ -67,7 +67,8 @@ such as RENAME, COPY, MOVE, SUNIONSTORE and BITOP can move at most
 between shards. Keys in MODE multi or paxos cannot take part in such a transaction.
 
 BLMOVE, BRPOPLPUSH, XREAD and XREADGROUP can block only on keys in one shard, and otherwise fail
-with CROSSSLOT. The other blocking commands try the shards one after another.
+with CROSSSLOT. The other blocking commands, such as BLPOP, accept keys in several shards and try
+those shards one after another.
 
 ## MODE multi
 
@@ -76,12 +77,12 @@ MODE raft or primary if one of these restrictions matters:
 
 - Streams, LINSERT and hash field TTLs are not available, because replicas cannot merge them.
 - Blocking commands are not available, because no leader can give an element to exactly one client.
-- MOVE is not available. Neither is SWAPDB, because a partitioned replica would keep writing under
-  the old database number.
+- MOVE is not available. SWAPDB is not available either, because a partitioned replica would keep
+  writing under the old database number.
 - Two replicas can pop the same element, for example with LPOP, LMOVE, SPOP or ZPOPMIN.
 - SET NX, SETNX, MSETNX, HSETNX, HSETEX FNX and RENAMENX can succeed on two replicas concurrently.
-  A write with CLIENT REQUEST can execute twice during a partition. A STRICT keyspace refuses all
-  these writes.
+  A write with CLIENT REQUEST can execute twice during a partition. With the option STRICT yes, a
+  keyspace refuses these conditional writes and writes with CLIENT REQUEST.
 
 ## MODE paxos
 

@@ -4,9 +4,9 @@ from page import print_page, rows, table
 
 INTRODUCTION = """
 An error reply is an error code followed by a message, as in
-`NOLEADER no leader is known for this shard`. Programs should test the code, because messages can
-change between versions. Errors that Redis also has keep their Redis text.
-[Errors and retries](../guides/errors.md) shows how an application handles errors.
+`NOLEADER no leader is known for this shard`. Programs should check the error code, because messages
+can change between versions. Errors that Redis also has keep their Redis text. [Errors and
+retries](../guides/errors.md) shows how an application handles errors.
 """
 
 # The retry classes of error_code.def, each with its heading and its meaning.
@@ -52,9 +52,10 @@ CODES = {
              "Call KEYSPACE FEED, and read again from `0`."),
     "INVALIDOBJ": ("The value of a HyperLogLog key is corrupt.", "Delete the key."),
     "KEYSEXIST": ("The new keyspace would hide existing keys that have its name as their prefix.",
-                  "Add ADOPT to move the keys, or delete them."),
+                  "Add ADOPT to KEYSPACE CREATE to move the keys, or delete them."),
     "LOST": ("A failover may have discarded data that this session, connection or feed reader "
-             "wrote or read.", "Start a new session, send UNWATCH, or read the feed from `0`."),
+             "wrote or read.", "Start a new session. After WATCH, send UNWATCH. As a feed reader, "
+             "read again from `0`."),
     "MODE": ("The keyspace's mode does not support the request, or an upgrade is not finished.",
              "Use a keyspace in the mode that the message names, or finish the upgrade."),
     "MOVED": ("A backup request reached a server that does not lead the shard. Ordinary commands "
@@ -69,11 +70,12 @@ CODES = {
     "NOPERM": ("The user may not run the command, or may not access one of its keys or channels.",
                "Change the user's [rules](acl.md)."),
     "NOPROTO": ("HELLO asked for an unknown protocol version.", "Use version 2 or 3."),
-    "NOQUORUM": ("Too few replicas of the shard are reachable.", "Do the same as for NOLEADER."),
+    "NOQUORUM": ("Too few replicas of the shard are reachable.", "Retry, preferably on another "
+                 "server."),
     "NOSCRIPT": ("The server has no cached script with this SHA1.", "Send the script with EVAL."),
     "NOTBUSY": ("There is no running script to kill.", "No action is needed."),
-    "OOM": ("The keyspace has reached its limit and cannot evict keys, or the value is too large "
-            "for that limit.", "Delete keys, raise MAXMEMORY, or set EVICT."),
+    "OOM": ("The keyspace has reached its MAXMEMORY limit and cannot evict keys, or the value is "
+            "too large for that limit.", "Delete keys, raise MAXMEMORY, or set EVICT."),
     "READONLY": ("The keyspace is a mirror, or the shard's log is corrupt and cannot be repaired. "
                  "An import gets this error if the keyspace is not a mirror.",
                  "Write to the mirror's source. For a corrupt log, see `sennit recover --help`."),
@@ -84,8 +86,8 @@ CODES = {
     "TXNABORT": ("A transaction over several shards was rolled back.", "Retry after a pause."),
     "UNBLOCKED": ("Another client ended this blocking command with CLIENT UNBLOCK.",
                   "Send the command again if needed."),
-    "UNCERTAIN": ("The server received no confirmation of a write. Rarely, the write stopped at a "
-                  "corrupt record and was partly applied.",
+    "UNCERTAIN": ("The server could not confirm that a write was committed. In rare cases, the "
+                  "write stopped at a corrupt record and was partly applied.",
                   "Retry only an idempotent write. CLIENT REQUEST "
                   "[makes a write idempotent](../guides/errors.md#make-a-write-idempotent)."),
     "WRONGPASS": ("The user name or password is wrong, or the user is off.", "Correct the login."),

@@ -25,23 +25,28 @@ AS_IN_REDIS = re.compile(r"""
 # Fields that share one description, because they differ only in a part of their name.
 FAMILIES = {
     r"loop_iterations\w*": "Event loop iterations, in total and by duration.",
-    r"conflicts_\w+": "Concurrent writes that were resolved under each value of CONFLICT.",
+    r"conflicts_\w+": "Number of concurrent writes that were resolved, for each value of the "
+                      "keyspace option CONFLICT.",
     r"tls_\w+_serial": "Serial numbers of the server's certificates, in hexadecimal.",
     r"tls_\w*authorities": "Number of trusted certificate authorities.",
     r"tls_\w+_expiry_timestamp_seconds": "Unix time at which the first certificate in each file "
                                          "expires.",
-    r"tls_\w+_renewal_timestamp_seconds": "Unix time from which the renewal is overdue.",
+    r"tls_\w+_renewal_timestamp_seconds": "Unix time after which the certificate in each file is "
+                                          "overdue for renewal.",
     r"tls_(clients|peers)_\w+": "Number of open connections with and without TLS.",
     r"tls_failures_\w+": "Failed TLS connections, by cause. `certificate` means that this server "
                          "refused the other side's certificate, and `rejected` means the reverse.",
-    r"(password|cluster_secret)_reload_error": "Why the files cannot be reloaded. The previous "
-                                               "secrets stay in use.",
-    r"(backup_to|mirror_from)_pid": "Process id of the job, on the server that runs the job.",
-    r"(backup_to|mirror_from)_fingerprint": "Hash of the job's settings, which must be equal on "
-                                            "all servers.",
+    r"(password|cluster_secret)_reload_error": "Why the password files or cluster secret files "
+                                               "cannot be reloaded. The previous secrets stay in "
+                                               "use.",
+    r"(backup_to|mirror_from)_pid": "Process id of the backup job (`backup-to`) or standby job "
+                                    "(`mirror-from`), on the server that runs the job.",
+    r"(backup_to|mirror_from)_fingerprint": "Hash of the settings of the backup or standby job. "
+                                            "The hash must be equal on all servers.",
 }
 
-SECTION_NOTES = {"Multi": "This section has the heading `# Sites`, except in `INFO multi`."}
+SECTION_NOTES = {"Multi": "These fields describe MODE multi. `INFO multi` prints them under the "
+                 "heading `# Multi`, and other INFO calls under `# Sites`."}
 
 metrics = {field: metric for metric, _, field, _ in rows("export")}
 

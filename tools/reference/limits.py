@@ -59,9 +59,10 @@ other clients for seconds. A command that exceeds a limit fails and changes noth
     ("Length of each value of LCS", size("data/string/lcs.c", "LENGTH_MAX")),
 ) + """
 
-A log entry holds the written elements, and the members of a sorted set twice. A write needs about
-four times the size of its entry in memory, and fails with FULL if that exceeds the `memory`
-setting. Removals are not refused. If a key is too large for RESTORE, move it with `sennit backup`.
+The log entry of a write holds every written element. Each member of a sorted set counts twice
+toward the entry's size. A write needs about four times the size of its entry in memory, and fails
+with FULL if that exceeds the `memory` setting. A write that only removes elements is exempt from
+this memory check. If a key is too large for RESTORE, move it with `sennit backup`.
 """
 
 CLUSTER = "## Cluster\n\n" + limits(
@@ -81,8 +82,8 @@ CLUSTER = "## Cluster\n\n" + limits(
      size("meta/meta.h", "META_NAME_MAX")),
 ) + """
 
-Except in MODE multi, a shard has 1, 3 or 5 voters. Two servers therefore tolerate no more failures
-than one.
+Except in MODE multi, a shard has 1, 3 or 5 voters. A cluster of two servers therefore has one voter
+per shard, and tolerates no more failures than a single server.
 """
 
 TRANSACTIONS = "## Transactions, sessions and locks\n\n" + limits(
@@ -118,7 +119,7 @@ SCRIPTS = "## Scripts and functions\n\n" + limits(
 
 CLIENTS = "## Client connections\n\n" + limits(
     ("Connections to one server (`maxclients`)", count(DEFAULTS, "clients_max")),
-    ("Further connections, which can run only administrative commands",
+    ("Extra connections beyond `maxclients`, which can run only administrative commands",
      count("route/pending_reply.h", "CLIENTS_OVER_LIMIT_MAX")),
     ("Length of one command, or of one MULTI with its watched keys (`client-query-buffer-limit`)",
      size(DEFAULTS, "client_input_bytes_max")),
@@ -132,8 +133,9 @@ CLIENTS = "## Client connections\n\n" + limits(
      f"{constant(DEFAULTS, 'CLIENT_MEMORY_PERCENT')}% of `memory`"),
 ) + """
 
-At `maxmemory-clients`, commands with large replies wait, and the server disconnects the largest
-clients that do not read their replies. CLIENT NO-EVICT exempts a connection.
+When the client buffers reach `maxmemory-clients`, commands with large replies wait. The server also
+disconnects clients that do not read their replies, starting with the largest buffers. CLIENT
+NO-EVICT exempts a connection.
 
 A client may send a whole pipeline before it reads the first reply. The server buffers such input up
 to half of `client-query-buffer-limit`, and up to a third of its free memory. Beyond that, the
@@ -171,8 +173,8 @@ UNSUPPORTED = """
 ## Unsupported features
 
 - MODE multi and MODE paxos have no MAXMEMORY or EVICT. Limit their data with TTLs.
-- These two modes also support neither ADOPT nor a change of SHARDS. Move the keys with a backup and
-  a restore.
+- MODE multi and MODE paxos support neither ADOPT nor a change of SHARDS. Instead, move the keys to
+  a new keyspace with a backup and a restore.
 - TLS has no renegotiation, no session resumption and no certificate revocation lists. To revoke a
   certificate, [replace the authority](../operations/security.md).
 

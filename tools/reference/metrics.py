@@ -10,7 +10,7 @@ INFO fields, such as those for memory, disks and connections, are listed with th
 
 Names that end in `_total` are counters, which CONFIG RESETSTAT does not change. Names that end in
 `_duration_seconds` are histograms, whose buckets double from 0.00005 to 6.5536 seconds. The other
-metrics are gauges. A value that is not known is absent.
+metrics are gauges. A metric is omitted while its value is not known.
 """
 
 LABELS_MAX = count("context/keyspace_stats.h", "KEYSPACE_LABELS_MAX")
@@ -18,13 +18,13 @@ LABELS_MAX = count("context/keyspace_stats.h", "KEYSPACE_LABELS_MAX")
 KEYSPACES = f"""
 ## Keyspaces
 
-These metrics also have the label `keyspace`. Its value `(other)` covers all keyspaces except the
-{LABELS_MAX} oldest, `(meta)` is the cluster metadata, and `(none)` covers commands without a
-keyspace.
+Each metric in this section also has the label `keyspace`. The {LABELS_MAX} oldest keyspaces appear
+under their names, and all others together under `(other)`. The value `(meta)` is the cluster
+metadata, and `(none)` covers commands without a keyspace.
 
-The server that the client is connected to counts a request. A command counts for the keyspace of
-its first key, and a transaction counts once, for its last key. A script counts as a write unless
-it is called with an `_RO` command.
+A request is counted on the server that the client is connected to. A command is counted under the
+keyspace of its first key. A transaction is counted once, under the keyspace of its last key. A
+script counts as a write unless it is called with an `_RO` command.
 """
 
 

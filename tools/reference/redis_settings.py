@@ -5,7 +5,7 @@ from page import bullets, code, print_page, rows
 INTRODUCTION = """
 This page lists the directives of `redis.conf` in Redis 6.2 to 8.8 and Valkey 9.1.
 `sennit config convert` [converts a file](../guides/migrate.md) and explains each directive that it
-cannot convert. In Redis, `1k` is 1000 bytes, but in sennit it is 1024.
+cannot convert. The size `1k` means 1000 bytes in Redis, but 1024 bytes in sennit.
 """
 
 
@@ -31,10 +31,12 @@ same = {advice: names for advice, names in settings.items() if advice == f"set {
         and len(names) == 1}
 print_page("Redis settings", "src/host/config/redis_directive.def", INTRODUCTION,
            "## Directives that become settings",
-           "These [settings](settings.md) keep their names: " + names_only(same),
+           "These directives become [settings](settings.md) with the same "
+           "name: " + names_only(same),
            with_advice({advice: settings[advice] for advice in settings if advice not in same}),
            "## Directives that become commands", with_advice(directives("command")),
            "## Unsupported directives",
            with_advice(directives("unsupported")),
            "## Unnecessary directives",
-           "You can drop these directives: " + names_only(directives("unnecessary")))
+           "sennit does not need these directives, so you can drop "
+           "them: " + names_only(directives("unnecessary")))

@@ -9,8 +9,8 @@ INTRODUCTION = """
 Settings configure one server. Replication is configured with
 [keyspace options](keyspace-options.md).
 
-A setting has the same name as a flag (`--request-timeout 2s`), as an environment variable
-(`SENNIT_REQUEST_TIMEOUT=2s`) and in the [config file](#config-file). A flag overrides the variable,
+You can give each setting as a flag (`--request-timeout 2s`), as an environment variable
+(`SENNIT_REQUEST_TIMEOUT=2s`) or in the [config file](#config-file). A flag overrides the variable,
 which overrides the file. [CONFIG SET](../operations/configure.md) changes a running server, except
 for the settings marked *restart*. Defaults are shown after `=`.
 """
@@ -40,7 +40,7 @@ NOTES = {
     "tls-peers": "`allow` does not protect against an attacker who can change the traffic.",
     "slowlog-log-slower-than": "A bare number is in microseconds.",
     "memory": f"A limit must be at least {size('host/config/config.h', 'CONFIG_MEMORY_MIN')}.",
-    "maxclients": "The server lowers this limit if it may not open enough files.",
+    "maxclients": "The server lowers this limit if its open-file limit is too low.",
     "request-timeout": "The server extends the timeout while large values are being written.",
 }
 
@@ -60,7 +60,8 @@ A size has the unit `kb`, `mb` or `gb`, which are powers of 1024. A bare number 
 
 A time has the unit `ms`, `s`, `m` or `h`. Always write the unit. A bare number is normally in
 milliseconds, as in the reply of CONFIG GET. At startup, however, `request-timeout`, `replace-after`
-and `max-clock-skew` read a bare number as seconds if the result is in range.
+and `max-clock-skew` read a bare number as seconds, if that many seconds are within the setting's
+range.
 
 ## Config file
 

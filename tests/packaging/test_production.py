@@ -128,6 +128,7 @@ def test_the_production_page_runs_as_printed(machines, network):
 
     # Renewed certificates take effect without a restart.
     run_block(admin.sh, PAGE, "--renew")
+    run_block(admin.sh, PAGE, "-enddate")
     for host in HOSTS:
         serial = admin.sh(f"sennit cert show prod/{host}/tls.crt | awk '/serial/ {{print $2}}'")
         eventually(admin.sh, f"REDISCLI_AUTH=$(cat prod/monitor/password) {TLS_CLI} -h {host} "

@@ -77,8 +77,7 @@ def start_cluster(shell, page_commands):
         endpoint, bucket = f"http://127.0.0.1:{s3_servers.S3Server().port}", "s3://backups/"
     else:
         endpoint, bucket = "http://127.0.0.1:1", f"{shell.scratch}/backups-"
-    shell.check(f"mkdir ~/.aws && printf %s {shlex.quote(s3_credentials(endpoint))} | "
-                "tee ~/.aws/credentials >s3-credentials")
+    shell.check(f"printf %s {shlex.quote(s3_credentials(endpoint))} >s3-credentials")
     for step in STEPS:
         for command, expected in page_commands(step):
             shell.check(command.replace("s3://backups/", bucket), expected)

@@ -35,7 +35,8 @@ FAMILIES = {
                                           "overdue for renewal.",
     r"tls_(clients|peers)_\w+": "Number of open connections with and without TLS.",
     r"tls_failures_\w+": "Failed TLS connections, by cause. `certificate` means that this server "
-                         "refused the other side's certificate, and `rejected` means the reverse.",
+                         "refused the other side's certificate. `rejected` means that the other "
+                         "side refused this server's certificate.",
     r"(password|cluster_secret)_reload_error": "Why the password files or cluster secret files "
                                                "cannot be reloaded. The previous secrets stay in "
                                                "use.",
@@ -46,7 +47,7 @@ FAMILIES = {
 }
 
 SECTION_NOTES = {"Multi": "These fields describe MODE multi. `INFO multi` prints them under the "
-                 "heading `# Multi`, and other INFO calls under `# Sites`."}
+                          "heading `# Multi`. Other forms of INFO use the heading `# Sites`."}
 
 metrics = {field: metric for metric, _, field, _ in rows("export")}
 

@@ -91,9 +91,11 @@ TRANSACTIONS = "## Transactions, sessions and locks\n\n" + limits(
      size("shard/txn/txn.h", "TXN_BYTES_MAX")),
     ("Data that one command moves between shards", size("shard/txn/txn.h", "TXN_BYTES_MAX")),
     ("Elements that one command moves between shards", count("txn/plan.h", "PLAN_ELEMENTS_MAX")),
-    ("Commands of one transaction in one shard; MGET, MSET and DEL count once per key",
+    ("Commands that one transaction runs in one shard, counting each key of MGET, MSET or DEL as "
+     "a command",
      "less than " + count("wire/frame.h", "FORWARD_COMMANDS_MAX")),
-    ("Keys of a blocking pop across shards", count("route/blocking/blocked.c", "SUBREQUESTS_MAX")),
+    ("Keys of a blocking pop, such as BLPOP, if they are in several shards",
+     count("route/blocking/blocked.c", "SUBREQUESTS_MAX")),
     ("Shards in one session token", count("client/session_token.c", "TOKEN_SHARDS_MAX")),
     ("CLIENT REQUEST ids that one shard stores", count(DEFAULTS, "dedup_max")),
     ("Length of a CLIENT REQUEST id", size("shard/shard.h", "SHARD_REQUEST_ID_MAX")),
@@ -143,7 +145,8 @@ client must read replies before it can send more.
 """
 
 TLS = "## TLS connections\n\n" + limits(
-    ("Time to send the first byte, and then time to finish the handshake",
+    ("Time for a new connection to send its first byte, and the same again to finish the "
+     "handshake",
      f"{constant(HANDSHAKES, 'HANDSHAKE_TIMEOUT_MS') // 1000} s"),
     ("Unfinished handshakes of clients", count(HANDSHAKES, "CLIENT_HANDSHAKES_MAX")),
     ("Unfinished handshakes on the peer port", count(HANDSHAKES, "PEER_HANDSHAKES_MAX")),
@@ -160,12 +163,12 @@ ACL_RULES = "## ACL rules\n\n" + limits(
     ("Length of a user's name", size(ACL, "ACL_NAME_MAX")),
     ("Length of one [rule](acl.md), such as a password or a pattern",
      size(ACL, "ACL_RULE_BYTES_MAX")),
-    ("Rules in one ACL SETUSER; patterns and command rules of one user",
+    ("Rules in one ACL SETUSER, and also the total of one user's patterns and command rules",
      count(ACL, "ACL_RULES_MAX")),
     ("Size of all rules of one user", size(ACL, "ACL_USER_BYTES_MAX")),
     ("Passwords of one user", count(ACL, "ACL_PASSWORDS_MAX")),
     ("Selectors of one user", count(ACL, "ACL_SELECTORS_MAX")),
-    ("Length of a channel name that a pattern other than `prefix*` can match",
+    ("Length of a channel name that a glob pattern can match (`prefix*` matches any length)",
      size("data/effect.h", "KEY_MAX")),
 )
 

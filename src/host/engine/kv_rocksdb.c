@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -251,6 +252,16 @@ static void *probe_thread_main(void *unused)
     return unused;
 }
 
+/* Returns whether the address space suffices for opening the database. RocksDB does not check all
+ * of its allocations there, and would crash. */
+static bool has_address_space_to_open(void)
+{
+    const size_t bytes = 16 << 20;
+    void *probe = mmap(NULL, bytes, PROT_NONE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+
+    return probe != MAP_FAILED && munmap(probe, bytes) == 0;
+}
+
 /* Returns whether the engine's threads can be started. This is checked first, because RocksDB
  * aborts the process if it cannot start a thread. */
 static bool can_start_threads(void)
@@ -390,6 +401,11 @@ struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
         return close_with_error(e, ENOMEM, error);
     }
     check(pthread_join(starter, NULL) == 0);
+    if (!has_address_space_to_open()) {
+        snprintf(error->text, sizeof error->text,
+                 "out of memory; raise the limit of the address space (ulimit -v)");
+        return close_with_error(e, ENOMEM, error);
+    }
 
     (void)rocks_ensure_disk_space(e, 0);
     int rc = e->mode == ROCKSDB_INSPECT ? 0 : check_space_to_open(e);

@@ -204,7 +204,7 @@ static void old_voter_stays_while_replacement_is_unreachable(void **state)
 static void reachable_member_is_not_replaced(void **state)
 {
     (void)state;
-    struct meta_world w;
+    struct meta_world w = {0};
     const struct meta_observer observer = meta_world_observer(&w);
     uint32_t id;
 

@@ -173,7 +173,7 @@ static void founders_are_balanced_and_never_change(void **state)
 static void unstarted_shard_keeps_its_initial_voters(void **state)
 {
     (void)state;
-    struct meta_world w;
+    struct meta_world w = {0};
     const struct meta_observer observer = meta_world_observer(&w);
 
     meta_world_init(&w, "");
@@ -437,7 +437,7 @@ static void planner_work_per_call_is_limited(void **state)
 {
     (void)state;
     enum { SERVERS = 40, SHARDS_EACH = 1024, KEYSPACES = 8, WORK_MAX = 1 << 18 };
-    struct meta_world w;
+    struct meta_world w = {0};
     const struct meta_observer observer = meta_world_observer(&w);
     char line[80];
     uint32_t calls = 0, n_changed = 0;

@@ -30,6 +30,7 @@ static inline bool catalog_policy_is_leaderless(struct bytes policy)
 {
     enum { OPTION_BYTES = sizeof "MODE multi" - 1 };
 
-    return policy.len > 0 && (memmem(policy.at, policy.len, "MODE multi", OPTION_BYTES) != NULL ||
-                              memmem(policy.at, policy.len, "MODE paxos", OPTION_BYTES) != NULL);
+    return policy.at != NULL &&
+           (memmem(policy.at, policy.len, "MODE multi", OPTION_BYTES) != NULL ||
+            memmem(policy.at, policy.len, "MODE paxos", OPTION_BYTES) != NULL);
 }

@@ -34,6 +34,7 @@ enum backup_step {
     STEP_LIST,
     STEP_READ,
     STEP_UNREGISTER,
+    STEP_UNREGISTER_CURRENT,
     STEP_DROP
 };
 
@@ -71,6 +72,8 @@ static void send_backup_request(struct workload_client *client, struct retention
         workload_send(client, "KEYSPACE FEED r");
     else if (r->step == STEP_UNREGISTER)
         workload_send(client, "BACKUP UNREGISTER job");
+    else if (r->step == STEP_UNREGISTER_CURRENT)
+        workload_send(client, "BACKUP UNREGISTER current");
     else if (r->step == STEP_DROP)
         workload_send(client, "KEYSPACE DROP r"); /* The final checks expect three replicas. */
     else if (now_ns >= r->paused_until_ns || client->run->is_finishing)

@@ -151,15 +151,17 @@ void checkpoint_freeze_memtable(struct shard *s)
 {
     struct raft_config config;
     const bool known = raft_config_at(s->raft, s->applied, &config);
-    s->checkpoint.extra.len = 0;
+    struct buf extra = buf_new(s->config.mem);
+
     if (known) {
-        shard_encode_checkpoint_extra(s, &config, &s->checkpoint.extra);
-        commit_clock_save(s, &s->checkpoint.extra);
-        quiet_entries_save(s, &s->checkpoint.extra);
-        term_history_save(s, &s->checkpoint.extra);
+        shard_encode_checkpoint_extra(s, &config, &extra);
+        commit_clock_save(s, &extra);
+        quiet_entries_save(s, &extra);
+        term_history_save(s, &extra);
     }
-    const struct store_base base = {s->applied, s->applied_term, buf_bytes(&s->checkpoint.extra)};
+    const struct store_base base = {s->applied, s->applied_term, buf_bytes(&extra)};
     store_freeze_memtable(s->store, &base);
+    buf_free(&extra);
     s->checkpoint.frozen_lsn = s->wal.appended_lsn;
     s->checkpoint.logged_frozen_bytes = s->checkpoint.logged_bytes;
     s->checkpoint.logged_bytes = 0;

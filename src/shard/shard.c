@@ -33,7 +33,6 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
     s->wal.scratch = buf_new(config->mem);
     s->next_entry.buf = buf_new(config->mem);
     s->notify.pending = buf_new(config->mem);
-    s->checkpoint.extra = buf_new(config->mem);
     s->apply.ended_terms = buf_new(config->mem);
     s->apply.quiet_ranges = buf_new(config->mem);
     s->snapshot.install.extra = buf_new(config->mem);
@@ -101,7 +100,6 @@ void shard_free(struct shard *s)
     buf_free(&s->wal.scratch);
     buf_free(&s->next_entry.buf);
     buf_free(&s->notify.pending);
-    buf_free(&s->checkpoint.extra);
     buf_free(&s->apply.ended_terms);
     buf_free(&s->apply.quiet_ranges);
     buf_free(&s->snapshot.install.extra);
@@ -662,7 +660,7 @@ static struct instant earlier_wake(struct instant a, struct instant b)
 
 /* Frees the buffers of an idle shard. Returns false if more memory remains to be freed.
  * The work is spread over several iterations, so that other shards are not delayed. */
-static bool free_idle_memory(struct shard *s)
+static bool free_idle_memory(struct shard *s, const struct shard_out *out)
 {
     const bool is_memory_freed = raft_shrink_idle(s->raft) && store_trim_idle(s->store);
 
@@ -672,6 +670,10 @@ static bool free_idle_memory(struct shard *s)
     s->outbox.queue = NULL;
     s->wal.pending = NULL;
     s->outbox.queue_cap = s->wal.pending_cap = s->wal.pending_head = 0;
+    if (out->n_msgs > 0) return is_memory_freed; /* The caller still has to send them. */
+    mem_free(s->config.mem, s->outbox.msgs, s->outbox.msgs_cap * sizeof *s->outbox.msgs);
+    s->outbox.msgs = NULL;
+    s->outbox.msgs_cap = 0;
     return is_memory_freed;
 }
 
@@ -822,7 +824,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     apply_and_acknowledge(s, &r, now);
     advance_transfers_and_jobs(s, &r, wal, out);
     release_durable_messages(s, out);
-    const bool is_memory_freed = !r.is_idle || free_idle_memory(s);
+    const bool is_memory_freed = !r.is_idle || free_idle_memory(s, out);
 
     update_readiness(s, &r, wall);
     if (s->is_ready && !ready_before) evict_on_become_leader(s);

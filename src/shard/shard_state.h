@@ -389,9 +389,6 @@ struct shard_checkpoint {
     struct lsn frozen_lsn;
     uint64_t logged_bytes;        /* Bytes of entries applied since the memtable was frozen. */
     uint64_t logged_frozen_bytes; /* Bytes of the entries in the frozen memtable. */
-    /* Data that the checkpoint being written stores beside the keys, such as the Raft
-     * membership (see shard_encode_checkpoint_extra()). */
-    struct buf extra;
     /* The log after this index is retained for the change feed; 0 if it is not. */
     struct log_index feed_floor;
     /* The oldest entry that the write-ahead log retains for a backup or a standby, or 0. */

@@ -33,6 +33,8 @@ static const char help[] =
     "  --compare                list the keys that differ between the two sides\n"
     "  --switch                 stop the server's writes and make sennit writable\n"
     "  --rollback               undo --switch, until the first write to sennit\n"
+    "  --method auto|psync|scan read the server as a replica (psync), or with SCAN\n"
+    "                           and DUMP (default: scan only if PSYNC is refused)\n"
     "  --from-user NAME         user to log in as at the Redis server\n"
     "  --from-password-file FILE\n"
     "                           file that contains that user's password; or set\n"
@@ -51,6 +53,7 @@ struct raw_import_options {
     const char *from;
     struct credential_options login;
     struct arg_list databases;
+    const char *method;
     bool follow, switch_over, compare, rollback;
 };
 
@@ -110,10 +113,18 @@ static int parse_source_options(const struct raw_import_options *raw, struct cli
     return read_source_password(o->password_file, &credentials.password);
 }
 
+static int parse_method(const char *text, enum import_method *out)
+{
+    if (text == NULL || strcmp(text, "auto") == 0) return 0;
+    *out = strcmp(text, "scan") == 0 ? IMPORT_METHOD_SCAN : IMPORT_METHOD_PSYNC;
+    if (*out == IMPORT_METHOD_SCAN || strcmp(text, "psync") == 0) return 0;
+    return usage_error("import: --method must be auto, psync or scan");
+}
+
 static int parse_file_action(const struct raw_import_options *raw, const struct arg_list *files,
                              struct import_options *out)
 {
-    if (raw->follow || raw->switch_over || raw->compare || raw->rollback ||
+    if (raw->follow || raw->switch_over || raw->compare || raw->rollback || raw->method != NULL ||
         raw->login.user != NULL || raw->login.password_file != NULL ||
         credentials_imply_tls(&raw->login))
         return usage_error("import: missing --from HOST:PORT, the address of the Redis "
@@ -158,6 +169,7 @@ static int import_options_parse(int n, const char *const *args, struct import_op
         {"--switch", .flag = &raw.switch_over},
         {"--compare", .flag = &raw.compare},
         {"--rollback", .flag = &raw.rollback},
+        {"--method", .value = &raw.method, .value_hint = "auto, psync or scan"},
         {"--from-user", .value = &raw.login.user, .value_hint = "a name"},
         {"--from-password-file", .value = &raw.login.password_file, .value_hint = "a file"},
         {"--from-tls", .flag = &raw.login.tls},
@@ -176,6 +188,7 @@ static int import_options_parse(int n, const char *const *args, struct import_op
     int exit_code = cli_parse_args(&grammar, n, args, &files);
     for (int i = 0; exit_code == 0 && i < raw.databases.n; i++)
         exit_code = database_rule_add("import", raw.databases.items[i], out->rules, &out->n_rules);
+    if (exit_code == 0) exit_code = parse_method(raw.method, &out->method);
     if (exit_code != 0) return exit_code;
     return raw.from == NULL ? parse_file_action(&raw, &files, out)
                             : parse_server_action(&raw, &files, out);

@@ -15,6 +15,13 @@ enum import_action {
     IMPORT_ROLLBACK,
 };
 
+/* The value of --method: how the data of a running server is read. */
+enum import_method {
+    IMPORT_METHOD_AUTO = 0, /* PSYNC, or SCAN if the server refuses PSYNC for good. */
+    IMPORT_METHOD_PSYNC,
+    IMPORT_METHOD_SCAN,
+};
+
 /* One value of --db. */
 struct database_rule {
     uint64_t source_database;
@@ -24,6 +31,7 @@ struct database_rule {
 
 struct import_options {
     enum import_action action;
+    enum import_method method;
     struct cli_target target; /* The sennit cluster. */
     struct cli_target source; /* The Redis server of --from. Not set for IMPORT_FILE. */
     const char *file; /* The path of the RDB file for IMPORT_FILE. "-" means the standard input. */

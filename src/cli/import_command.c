@@ -23,6 +23,7 @@ static const char help[] =
     "                           database with this number; may be repeated\n"
     "                           (default: database N goes to database N)\n"
     "  --overwrite              replace existing keys and function libraries\n" HELP_YES
+    "  --skip-module-keys       leave out the keys and commands of Redis modules\n"
     "  --dry-run                only check whether the import would succeed\n"
     "  --spool-dir DIR          directory for a temporary copy of a snapshot or\n"
     "                           a pipe (default: TMPDIR, or else /var/tmp)\n"
@@ -161,6 +162,7 @@ static int import_options_parse(int n, const char *const *args, struct import_op
         {"--db", .values = &raw.databases, .value_hint = "N=KEYSPACE"},
         {"--overwrite", .flag = &out->overwrite},
         {"--yes", .flag = &out->yes},
+        {"--skip-module-keys", .flag = &out->skip_module_keys},
         {"--dry-run", .flag = &out->dry_run},
         {"--spool-dir", .value = &out->spool_dir, .value_hint = "a directory"},
         {"--json", .flag = &out->json},

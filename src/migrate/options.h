@@ -39,5 +39,6 @@ struct import_options {
     const char *spool_dir;
     struct database_rule rules[CLI_ARGS_MAX];
     int n_rules;
+    bool skip_module_keys; /* Leave out the data of modules instead of stopping at it. */
     bool overwrite, yes, dry_run, json;
 };

@@ -127,7 +127,7 @@ static int store_option_value(const struct command_syntax *syntax, const struct 
     return 0;
 }
 
-enum { OPTIONS_MAX = 40 };
+enum { OPTIONS_MAX = 48 };
 
 static int add_positional_arg(const struct command_syntax *syntax, const struct cli_option *options,
                               size_t n, const char *arg, struct arg_list *out)

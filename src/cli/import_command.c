@@ -5,7 +5,7 @@
 
 #include "base/text.h"
 #include "cli/cli.h"
-#include "host/tls/client_context.h"
+#include "cli/import_source_options.h"
 #include "migrate/import.h"
 
 static const char help[] =
@@ -29,7 +29,13 @@ static const char help[] =
     "                           a pipe (default: TMPDIR, or else /var/tmp)\n"
     "  --json                   print the result as JSON\n" HELP_SERVER "\n"
     "Import from a running server:\n"
-    "  --from HOST:PORT         the Redis or Valkey server; imports one snapshot\n"
+    "  --from HOST:PORT         the Redis or Valkey server; imports one snapshot;\n"
+    "                           or redis://USER:PASSWORD@HOST:PORT, rediss:// for TLS\n"
+    "  --from-sentinel NAME     use the master of this name, also after a failover;\n"
+    "                           --from then lists Sentinels, separated by commas\n"
+    "  --all-masters            use every master of the Redis Cluster, also after a\n"
+    "                           failover; --from then lists one or more nodes\n"
+    "  --users                  also create the server's ACL users\n"
     "  --follow                 after the snapshot, keep applying the server's writes\n"
     "  --compare                list the keys that differ between the two sides\n"
     "  --switch                 stop the server's writes and make sennit writable\n"
@@ -40,6 +46,11 @@ static const char help[] =
     "  --from-password-file FILE\n"
     "                           file that contains that user's password; or set\n"
     "                           SENNIT_FROM_PASSWORD to the password\n"
+    "  --from-sentinel-user NAME\n"
+    "                           user to log in as at the Sentinels\n"
+    "  --from-sentinel-password-file FILE\n"
+    "                           file that contains the Sentinels' password; or set\n"
+    "                           SENNIT_FROM_SENTINEL_PASSWORD to the password\n"
     "  --from-tls               connect with TLS; implied by the next four options\n"
     "  --from-cacert FILE       authorities to trust (default: those of the system)\n"
     "  --from-cert FILE         client certificate, if the server requires one\n"
@@ -51,8 +62,7 @@ static const char help[] =
 
 /* The options as they were typed. */
 struct raw_import_options {
-    const char *from;
-    struct credential_options login;
+    struct raw_source_options source;
     struct arg_list databases;
     const char *method;
     bool follow, switch_over, compare, rollback;
@@ -79,41 +89,6 @@ int database_rule_add(const char *command, const char *text, struct database_rul
     return 0;
 }
 
-static int read_source_password(const char *file, struct secret *out)
-{
-    const char *variable = getenv_trimmed("SENNIT_FROM_PASSWORD");
-    struct config_error why;
-
-    if (file != NULL)
-        return secret_load(file, out, &why) ? 0 : usage_error("--from-password-file: %s", why.text);
-    if (variable == NULL) return 0;
-    if (strlen(variable) > sizeof out->at)
-        return usage_error("SENNIT_FROM_PASSWORD is too long: at most %zu bytes", sizeof out->at);
-    out->len = strlen(variable);
-    memcpy(out->at, variable, out->len);
-    return 0;
-}
-
-static int parse_source_options(const struct raw_import_options *raw, struct cli_target *out)
-{
-    static struct cli_credentials credentials;
-    const struct credential_options *o = &raw->login;
-    char why[1024];
-
-    if (!endpoint_parse(bytes_of_str(raw->from), &out->server))
-        return usage_error("import: --from must be HOST:PORT, such as 127.0.0.1:6379");
-    out->credentials = &credentials;
-    credentials.user = o->user;
-    credentials.sni = o->sni;
-    if (o->sni != NULL && !credentials_is_valid_sni(o->sni))
-        return usage_error("--from-sni must be a host name of at most %d bytes", CONFIG_HOST_MAX);
-    if (credentials_imply_tls(o)) {
-        credentials.tls = tls_client_context_new(o->cacert, o->cert, o->key, why, sizeof why);
-        if (credentials.tls == NULL) return usage_error("%s", why);
-    }
-    return read_source_password(o->password_file, &credentials.password);
-}
-
 static int parse_method(const char *text, enum import_method *out)
 {
     if (text == NULL || strcmp(text, "auto") == 0) return 0;
@@ -126,13 +101,17 @@ static int parse_file_action(const struct raw_import_options *raw, const struct 
                              struct import_options *out)
 {
     if (raw->follow || raw->switch_over || raw->compare || raw->rollback || raw->method != NULL ||
-        raw->login.user != NULL || raw->login.password_file != NULL ||
-        credentials_imply_tls(&raw->login))
+        raw->source.login.user != NULL || raw->source.login.password_file != NULL ||
+        credentials_imply_tls(&raw->source.login) || out->sentinel_master != NULL ||
+        raw->source.sentinel_user != NULL || raw->source.sentinel_password_file != NULL ||
+        out->all_masters || out->users)
         return usage_error("import: missing --from HOST:PORT, the address of the Redis "
                            "server; see `sennit import --help`");
     if (files->n == 0)
         return usage_error("import: missing FILE or --from; see `sennit import --help`");
     if (files->n > 1) return usage_error("import: too many arguments: expected one file");
+    if (strstr(files->items[0], "://") != NULL)
+        return usage_error("import: FILE must be a file; give an address with --from");
     out->action = IMPORT_FILE;
     out->file = files->items[0];
     return 0;
@@ -152,7 +131,7 @@ static int parse_server_action(const struct raw_import_options *raw, const struc
                                      : IMPORT_SNAPSHOT;
     if (out->dry_run && out->action != IMPORT_SNAPSHOT)
         return usage_error("import: --dry-run works only with FILE, or with --from alone");
-    return parse_source_options(raw, &out->source);
+    return import_parse_source_options(&raw->source, out);
 }
 
 static int import_options_parse(int n, const char *const *args, struct import_options *out)
@@ -166,19 +145,25 @@ static int import_options_parse(int n, const char *const *args, struct import_op
         {"--dry-run", .flag = &out->dry_run},
         {"--spool-dir", .value = &out->spool_dir, .value_hint = "a directory"},
         {"--json", .flag = &out->json},
-        {"--from", .value = &raw.from, .value_hint = "HOST:PORT"},
+        {"--from", .value = &raw.source.from, .value_hint = "HOST:PORT"},
         {"--follow", .flag = &raw.follow},
         {"--switch", .flag = &raw.switch_over},
         {"--compare", .flag = &raw.compare},
         {"--rollback", .flag = &raw.rollback},
         {"--method", .value = &raw.method, .value_hint = "auto, psync or scan"},
-        {"--from-user", .value = &raw.login.user, .value_hint = "a name"},
-        {"--from-password-file", .value = &raw.login.password_file, .value_hint = "a file"},
-        {"--from-tls", .flag = &raw.login.tls},
-        {"--from-cacert", .value = &raw.login.cacert, .value_hint = "a file"},
-        {"--from-cert", .value = &raw.login.cert, .value_hint = "a file"},
-        {"--from-key", .value = &raw.login.key, .value_hint = "a file"},
-        {"--from-sni", .value = &raw.login.sni, .value_hint = "a host name"}};
+        {"--all-masters", .flag = &out->all_masters},
+        {"--users", .flag = &out->users},
+        {"--from-sentinel", .value = &out->sentinel_master, .value_hint = "the name of a master"},
+        {"--from-sentinel-user", .value = &raw.source.sentinel_user, .value_hint = "a name"},
+        {"--from-sentinel-password-file", .value = &raw.source.sentinel_password_file,
+         .value_hint = "a file"},
+        {"--from-user", .value = &raw.source.login.user, .value_hint = "a name"},
+        {"--from-password-file", .value = &raw.source.login.password_file, .value_hint = "a file"},
+        {"--from-tls", .flag = &raw.source.login.tls},
+        {"--from-cacert", .value = &raw.source.login.cacert, .value_hint = "a file"},
+        {"--from-cert", .value = &raw.source.login.cert, .value_hint = "a file"},
+        {"--from-key", .value = &raw.source.login.key, .value_hint = "a file"},
+        {"--from-sni", .value = &raw.source.login.sni, .value_hint = "a host name"}};
     const struct command_syntax grammar = {"import", options, sizeof options / sizeof *options,
                                            &out->target};
     struct arg_list files;
@@ -187,13 +172,15 @@ static int import_options_parse(int n, const char *const *args, struct import_op
                                    .spool_dir = getenv_trimmed("TMPDIR")};
     /* /tmp is often in memory, and a snapshot is as large as the data. */
     if (out->spool_dir == NULL) out->spool_dir = "/var/tmp";
+    const char *from = import_hide_logins(n, args);
     int exit_code = cli_parse_args(&grammar, n, args, &files);
+    if (from != NULL && raw.source.from != NULL) raw.source.from = from;
     for (int i = 0; exit_code == 0 && i < raw.databases.n; i++)
         exit_code = database_rule_add("import", raw.databases.items[i], out->rules, &out->n_rules);
     if (exit_code == 0) exit_code = parse_method(raw.method, &out->method);
     if (exit_code != 0) return exit_code;
-    return raw.from == NULL ? parse_file_action(&raw, &files, out)
-                            : parse_server_action(&raw, &files, out);
+    return raw.source.from == NULL ? parse_file_action(&raw, &files, out)
+                                   : parse_server_action(&raw, &files, out);
 }
 
 int command_import(int n, const char *const *args)
@@ -207,8 +194,5 @@ int command_import(int n, const char *const *args)
     const int exit_code = import_options_parse(n, args, &options);
     if (exit_code != 0) return exit_code;
     if (options.action == IMPORT_FILE) return import_file_main(&options);
-    if (options.action == IMPORT_SWITCH) return import_switch_main(&options);
-    if (options.action == IMPORT_ROLLBACK) return import_rollback_main(&options);
-    if (options.action == IMPORT_COMPARE) return import_compare_main(&options);
-    return import_follow_main(&options);
+    return import_server_main(&options);
 }

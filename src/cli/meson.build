@@ -16,6 +16,7 @@ cli_sources = files(
     'feed/feed_command.c',
     'feed/lines.c',
     'import_command.c',
+    'import_source_options.c',
     'job_command.c',
     'keyspace_check.c',
     'keyspace_command.c',

@@ -172,6 +172,7 @@ static bool start_tls(struct resp_client *c, const char *what)
     const char *sni = c->credentials->sni;
 
     transport_use_tls(&c->transport, c->credentials->tls, sni != NULL ? sni : c->address.host);
+    if (c->credentials->accepts_common_name) transport_accept_common_name(&c->transport);
     const enum handshake_result result = transport_handshake(&c->transport);
     if (result == HANDSHAKE_DONE) return true;
     if (result != HANDSHAKE_FAILED)

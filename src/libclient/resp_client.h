@@ -56,6 +56,8 @@ struct cli_credentials {
     bool is_login_from_env;
     SSL_CTX *tls;    /* NULL for plain text. A Unix socket never uses TLS. */
     const char *sni; /* The name to verify, or NULL for the host of each address. */
+    /* The server is not sennit, so transport_accept_common_name() applies. */
+    bool accepts_common_name;
     /* If not NULL, other servers are reached through this socket (client/admin_tunnel.h). */
     const struct endpoint *admin_socket;
 };

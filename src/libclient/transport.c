@@ -72,6 +72,32 @@ void transport_use_tls(struct transport *c, SSL_CTX *context, const char *name)
     SSL_set_tlsext_host_name(c->tls, (char *)(uintptr_t)name);
 }
 
+/* Overrides a name mismatch if the common name matches. Every other error remains an error. */
+static int verify_common_name(int is_valid, X509_STORE_CTX *store)
+{
+    const int error = X509_STORE_CTX_get_error(store);
+
+    if (is_valid ||
+        (error != X509_V_ERR_HOSTNAME_MISMATCH && error != X509_V_ERR_IP_ADDRESS_MISMATCH))
+        return is_valid;
+    const SSL *tls = X509_STORE_CTX_get_ex_data(store, SSL_get_ex_data_X509_STORE_CTX_idx());
+    X509 *leaf = X509_STORE_CTX_get0_cert(store);
+    const unsigned flags = error == X509_V_ERR_HOSTNAME_MISMATCH
+                               ? X509_CHECK_FLAG_NO_PARTIAL_WILDCARDS
+                               : X509_CHECK_FLAG_NO_WILDCARDS;
+    if (certificate_names_a_host(leaf) ||
+        X509_check_host(leaf, SSL_get_app_data(tls), 0, flags, NULL) != 1)
+        return 0;
+    X509_STORE_CTX_set_error(store, X509_V_OK);
+    return 1;
+}
+
+void transport_accept_common_name(struct transport *c)
+{
+    SSL_set_app_data(c->tls, (char *)(uintptr_t)c->server_name);
+    SSL_set_verify(c->tls, SSL_get_verify_mode(c->tls), verify_common_name);
+}
+
 /* Converts the result of a failed OpenSSL call to the result and errno of a socket call. */
 static ssize_t convert_ssl_failure(struct transport *c, int result)
 {
@@ -158,7 +184,11 @@ static void explain_verify_failure(const struct transport *c, char text[TRANSPOR
                  "the server's certificate is not valid for %.100s, but for %.160s; "
                  "connect to a listed name, or give that name with --sni NAME",
                  c->server_name,
-                 leaf != NULL ? certificate_alternative_names(leaf).at : "other names");
+                 leaf == NULL ? "other names"
+                 : SSL_get_verify_callback(c->tls) == verify_common_name &&
+                         !certificate_names_a_host(leaf)
+                     ? certificate_subject(leaf).at
+                     : certificate_alternative_names(leaf).at);
         return;
     case X509_V_ERR_CERT_HAS_EXPIRED:
     case X509_V_ERR_CERT_NOT_YET_VALID:

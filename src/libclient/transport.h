@@ -34,6 +34,10 @@ enum handshake_result {
  * that the server's certificate must have, and must outlive the transport. A host name is also sent
  * to the server (SNI). */
 void transport_use_tls(struct transport *c, SSL_CTX *context, const char *name);
+/* Also accepts the name in the common name of a certificate that has no host name or address among
+ * its subject alternative names. Call this function before the handshake, and never for a sennit
+ * server, whose authority puts the names of users into common names. */
+void transport_accept_common_name(struct transport *c);
 /* Starts or continues the TLS handshake. */
 enum handshake_result transport_handshake(struct transport *c);
 /* Sends as many of the bytes as the socket accepts. If not all were sent, the next call

@@ -20,6 +20,7 @@
 #include "migrate/fingerprint.h"
 #include "migrate/import.h"
 #include "migrate/source.h"
+#include "migrate/source/locator.h"
 #include "migrate/target.h"
 
 enum {
@@ -337,7 +338,7 @@ static bool open_source(struct comparison *c)
     struct source_info info;
     uint32_t n = 0;
 
-    if (!source_open(&c->source, &c->options->source) || !source_read_info(&c->source, &info) ||
+    if (!source_connect(&c->source, c->options) || !source_read_info(&c->source, &info) ||
         (masters = source_list_masters(&c->source, &info, &n)) == NULL)
         return source_print_error(&c->source);
     for (uint32_t i = 0; i < n; i++)

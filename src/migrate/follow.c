@@ -17,6 +17,7 @@
 #include "migrate/job_reporter.h"
 #include "migrate/loader.h"
 #include "migrate/psync_decoder.h"
+#include "migrate/source/locator.h"
 
 enum { EVENT_WAIT_MS = 100, PHASE_CHECK_MS = 500 };
 
@@ -343,7 +344,7 @@ static bool check_source_and_target(struct live_import *f)
     struct import_source source;
     struct source_info info;
     struct import_target target;
-    bool ok = source_open(&source, &f->options->source) && source_check_importable(&source, &info);
+    bool ok = source_connect(&source, f->options) && source_check_importable(&source, &info);
 
     if (!ok) {
         source_print_error(&source);

@@ -7,6 +7,8 @@
 
 /* Imports an RDB file. */
 int import_file_main(const struct import_options *options);
+/* Runs options->action for a running server, with one of the functions below. */
+int import_server_main(const struct import_options *options);
 /* Imports one snapshot and, for IMPORT_FOLLOW, the writes after that snapshot. */
 int import_follow_main(const struct import_options *options);
 /* Moves the writes from the Redis server to sennit. */

@@ -34,6 +34,13 @@ struct import_options {
     enum import_method method;
     struct cli_target target; /* The sennit cluster. */
     struct cli_target source; /* The Redis server of --from. Not set for IMPORT_FILE. */
+    /* All addresses of --from, which are Sentinels or nodes of a Redis Cluster if there are several.
+     * `source` has the first address. Connect with source_connect(), which finds the master. */
+    struct address_list source_addresses;
+    const char *sentinel_master; /* The value of --from-sentinel, or NULL. */
+    const struct cli_credentials *sentinel_credentials;
+    struct source_locator *locator; /* See source/locator.h. NULL for IMPORT_FILE. */
+    bool all_masters, users;
     const char *file; /* The path of the RDB file for IMPORT_FILE. "-" means the standard input. */
     /* The directory for the temporary copy of a snapshot or a pipe. Never NULL. */
     const char *spool_dir;

@@ -15,6 +15,7 @@
 #include "migrate/follow_report.h"
 #include "migrate/handshake.h"
 #include "migrate/psync_decoder.h"
+#include "migrate/source/locator.h"
 #include "migrate/spool.h"
 
 enum {
@@ -213,6 +214,7 @@ static enum step_result receive_until_disconnect(struct psync_receiver *r)
         }
         if (!is_idle && now - acknowledged_ms < ACK_INTERVAL_MS) continue;
         acknowledged_ms = now;
+        if (!source_check_current(&r->source, r->options)) return STEP_RETRY;
         if (!send_acknowledgement(r)) return STEP_RETRY;
     }
     return STEP_DONE;
@@ -245,7 +247,7 @@ static void *receiver_thread_main(void *receiver)
         r->decoder = (struct psync_decoder){0};
         r->in_len = 0;
         /* Only this thread changes the id and the offset, so it may read them unlocked. */
-        if (source_open(&r->source, &r->options->source) &&
+        if (source_connect(&r->source, r->options) &&
             handshake_start_psync(&r->source, r->id, r->status.offset,
                                   r->options->action != IMPORT_FOLLOW))
             step = receive_until_disconnect(r);

@@ -1,20 +1,24 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the connection to the source, and parses the source's replies to INFO,
- * CLIENT LIST and CLUSTER SLOTS. */
+/* Implements the connection to the source, and parses the source's replies to INFO and
+ * CLIENT LIST. */
 #include "migrate/source.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "base/hash.h"
 #include "base/text.h"
 #include "base/utf8.h"
+#include "migrate/source/cluster.h"
+#include "migrate/source/reply_text.h"
+
+enum { LOOKUP_TIMEOUT_MS = 3000 };
 
 /* ---- the connection ---- */
 
 bool source_set_error(struct import_source *s, const char *what, struct bytes text)
 {
-    size_t len = (size_t)snprintf(s->error, sizeof s->error, "source %.270s: %.200s", s->address,
+    size_t len = (size_t)snprintf(s->error, sizeof s->error, "%s %.270s: %.200s",
+                                  s->kind == SOURCE_SENTINEL ? "Sentinel" : "source", s->address,
                                   what);
 
     len += utf8_escape(&text, s->error + len, sizeof s->error - 1 - len);
@@ -35,10 +39,12 @@ bool source_close_on_error(struct import_source *s)
 
     /* The client's errors suggest options such as --tls. For the source, the names of
      * those options start with --from. */
-    for (const char *at = s->client.error; *at != 0 && len + 8 < sizeof text; at++) {
+    for (const char *at = s->client.error; *at != 0 && len + 16 < sizeof text; at++) {
         text[len++] = *at;
-        if (len >= 3 && memcmp(text + len - 3, " --", 3) == 0)
-            len += (size_t)snprintf(text + len, sizeof text - len, "from-");
+        if (len < 3 || memcmp(text + len - 3, " --", 3) != 0) continue;
+        const bool is_login = strncmp(at + 1, "user", 4) == 0 || strncmp(at + 1, "pass", 4) == 0;
+        len += (size_t)snprintf(text + len, sizeof text - len, "from-%s",
+                                is_login && s->kind == SOURCE_SENTINEL ? "sentinel-" : "");
     }
     s->is_denied = s->client.is_denied;
     source_close(s);
@@ -47,9 +53,17 @@ bool source_close_on_error(struct import_source *s)
 
 bool source_open(struct import_source *s, const struct cli_target *target)
 {
-    *s = (struct import_source){.target = *target, .is_open = true};
+    return source_open_kind(s, target, SOURCE_DATA);
+}
+
+bool source_open_kind(struct import_source *s, const struct cli_target *target,
+                      enum source_kind kind)
+{
+    const unsigned timeout_ms = kind == SOURCE_DATA ? CALL_TIMEOUT_MS : LOOKUP_TIMEOUT_MS;
+
+    *s = (struct import_source){.kind = kind, .target = *target, .is_open = true};
     endpoint_format(&s->target.server, s->address);
-    if (!resp_client_open(&s->client, &s->target.server, CALL_TIMEOUT_MS, s->target.credentials))
+    if (!resp_client_open(&s->client, &s->target.server, timeout_ms, s->target.credentials))
         return source_close_on_error(s);
     s->client.strict_timeout = true;
     return true;
@@ -74,7 +88,11 @@ const struct resp_value *source_call(struct import_source *s, int n, const char 
     if (reply->kind != VALUE_ERROR) return reply;
     s->is_denied = has_error_code(reply, "NOAUTH") || has_error_code(reply, "NOPERM");
     snprintf(what, sizeof what, "%s failed: ", args[0]);
-    if (has_error_code(reply, "NOAUTH"))
+    if (has_error_code(reply, "NOAUTH") && s->kind == SOURCE_SENTINEL)
+        source_set_error(s, "",
+                         BYTES_OF("the Sentinel requires a password (NOAUTH); see "
+                                  "--from-sentinel-password-file and --from-sentinel-user"));
+    else if (has_error_code(reply, "NOAUTH"))
         source_set_error(s, "",
                          BYTES_OF("the server requires a password (NOAUTH); see "
                                   "--from-password-file and --from-user"));
@@ -83,35 +101,21 @@ const struct resp_value *source_call(struct import_source *s, int n, const char 
     return NULL;
 }
 
+bool source_same_address(const struct endpoint *a, const struct endpoint *b)
+{
+    return a->port == b->port && strcmp(a->host, b->host) == 0;
+}
+
+bool source_add_address(struct address_list *list, const struct endpoint *address)
+{
+    for (uint32_t i = 0; i < list->n; i++)
+        if (source_same_address(&list->at[i], address)) return true;
+    if (list->n == LINK_SERVERS_MAX) return false;
+    list->at[list->n++] = *address;
+    return true;
+}
+
 /* ---- INFO ---- */
-
-/* Removes the text up to the next `separator` from *text, and returns that text. */
-static struct bytes next_token(struct bytes *text, char separator)
-{
-    const uint8_t *end = memchr(text->at, separator, text->len);
-    const struct bytes part = {text->at, end != NULL ? (size_t)(end - text->at) : text->len};
-    const size_t used = part.len + (end != NULL);
-
-    *text = (struct bytes){text->at + used, text->len - used};
-    return part;
-}
-
-static bool text_equals(struct bytes text, const char *word)
-{
-    return bytes_equal(text, bytes_of_str(word));
-}
-
-static uint64_t parse_number_or_zero(struct bytes text)
-{
-    int64_t number;
-
-    return parse_i64(text, &number) && number > 0 ? (uint64_t)number : 0;
-}
-
-static void copy_text(char *out, size_t size, struct bytes text)
-{
-    snprintf(out, size, "%.*s", (int)text.len, (const char *)text.at);
-}
 
 static void check_redis_version(struct bytes version, struct source_info *out)
 {
@@ -174,9 +178,11 @@ bool source_read_info(struct import_source *s, struct source_info *out)
         parse_info_field(name, next_token(&line, '\r'), out);
     }
     return out->replication_id[0] != 0 || out->unsupported_reason[0] != 0 ||
-           source_set_error(s, "",
-                            BYTES_OF("INFO has no replication id; --from must name a Redis "
-                                     "or Valkey server, and not a proxy or a Sentinel"));
+           source_set_error(
+               s, "",
+               BYTES_OF(
+                   "INFO has no replication id; --from must name a Redis "
+                   "or Valkey server, and not a proxy; for a Sentinel, add --from-sentinel NAME"));
 }
 
 bool source_check_importable(struct import_source *s, struct source_info *out)
@@ -193,60 +199,15 @@ bool source_has_replication_id(const struct source_info *info, const char *id)
 
 /* ---- Redis Cluster ---- */
 
-/* Adds one element of CLUSTER SLOTS: the first and last slot, then the master's host, port
- * and node id. Returns false if the element is malformed. */
-static bool add_slot_range(const struct import_source *s, const struct resp_value *range,
-                           const char *own_id, struct source_master *masters, uint32_t *n)
-{
-    if (range->kind != VALUE_ARRAY || range->n < 3) return false;
-    const int64_t first = value_array_at(range, 0)->integer,
-                  last = value_array_at(range, 1)->integer;
-    const struct resp_value *node = value_array_at(range, 2);
-    if (first < 0 || last >= SLOTS || node->kind != VALUE_ARRAY || node->n < 3) return false;
-
-    const bool is_source = text_equals(value_text(value_array_at(node, 2)), own_id);
-    const struct bytes host = value_text(value_array_at(node, 0));
-    struct endpoint address = s->target.server;
-    if (!is_source) address.port = (uint16_t)value_array_at(node, 1)->integer;
-    if (!is_source && host.len > 0) copy_text(address.host, sizeof address.host, host);
-
-    uint32_t i = 0;
-    while (i < *n && (masters[i].address.port != address.port ||
-                      strcmp(masters[i].address.host, address.host) != 0))
-        i++;
-    if (i == SOURCE_MASTERS_MAX || address.port == 0) return false;
-    *n += i == *n;
-    masters[i].address = address;
-    masters[i].is_source = is_source;
-    for (int64_t slot = first; slot <= last; slot++)
-        masters[i].slots[slot / 8] |= (uint8_t)(1 << slot % 8);
-    snprintf(masters[i].position_name, sizeof masters[i].position_name, "slots-%016llx",
-             (unsigned long long)hash64((struct bytes){masters[i].slots, APPLY_SLOT_BITMAP_BYTES}));
-    return true;
-}
-
 static bool read_cluster_masters(struct import_source *s, struct source_master *masters,
                                  uint32_t *n)
 {
-    const struct resp_value *reply = SOURCE_CALL(s, "CLUSTER", "MYID");
-    char own_id[64];
-
-    if (reply == NULL) return false;
-    copy_text(own_id, sizeof own_id, value_text(reply));
-    reply = SOURCE_CALL(s, "CLUSTER", "SLOTS");
-    if (reply == NULL) return false;
-
-    const struct resp_value *range = reply + 1;
-    for (uint32_t i = 0; i < reply->n; i++, range += range->span)
-        if (!add_slot_range(s, range, own_id, masters, n))
-            return source_set_error(s, "",
-                                    BYTES_OF("the reply to CLUSTER SLOTS is malformed, or has "
-                                             "more than 256 masters"));
+    if (!redis_cluster_read_masters(s, masters, n, NULL)) return false;
     for (uint32_t i = 0; i < *n; i++)
         if (masters[i].is_source) return true;
     return source_set_error(s, "",
                             BYTES_OF("this node of a Redis Cluster has no hash slots; give "
-                                     "--from a master that has some"));
+                                     "--from a master that has some, or add --all-masters"));
 }
 
 struct source_master *source_list_masters(struct import_source *s, const struct source_info *info,

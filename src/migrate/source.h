@@ -10,12 +10,22 @@
 
 enum { SOURCE_ERROR_MAX = 1024, SOURCE_MASTERS_MAX = 256 };
 
+#define ADVICE_MOVED_SLOTS                                                                         \
+    "an import cannot follow a resharding; when the resharding has ended, run the import of "      \
+    "all masters again with --overwrite"
+
+/* The purpose of a connection. All but SOURCE_DATA have a short timeout, because other servers can
+ * supply the same information. */
+enum source_kind { SOURCE_DATA = 0, SOURCE_SENTINEL, SOURCE_CLUSTER_NODE };
+
 struct import_source {
+    enum source_kind kind;
     struct cli_target target;
     char address[CONFIG_ENDPOINT_TEXT_MAX];
     struct resp_client client;
     bool is_open;
     bool is_denied; /* The last call failed because of wrong credentials or missing permissions. */
+    bool has_moved_slots; /* The last call failed because of a resharding. Implies `is_denied`. */
     char error[SOURCE_ERROR_MAX];
 };
 
@@ -44,6 +54,9 @@ struct source_master {
 
 /* Connects and logs in. Call source_close() even after a failure. */
 MUST_USE bool source_open(struct import_source *s, const struct cli_target *target);
+/* Works like source_open(), which uses SOURCE_DATA. */
+MUST_USE bool source_open_kind(struct import_source *s, const struct cli_target *target,
+                               enum source_kind kind);
 /* Closes the connection, if it is open. */
 void source_close(struct import_source *s);
 /* Sets `error` to the server's address, `what` and the escaped `text`. Returns false. */
@@ -57,6 +70,10 @@ const struct resp_value *source_call(struct import_source *s, int n, const char 
 #define SOURCE_CALL(s, ...)                                                                        \
     source_call(s, (int)(sizeof((const char *[]){__VA_ARGS__}) / sizeof(const char *)),            \
                 (const char *const[]){__VA_ARGS__})
+
+bool source_same_address(const struct endpoint *a, const struct endpoint *b);
+/* Adds an address, unless the list has that address. Returns false if the list is full. */
+bool source_add_address(struct address_list *list, const struct endpoint *address);
 
 /* Fills *out from INFO. */
 MUST_USE bool source_read_info(struct import_source *s, struct source_info *out);

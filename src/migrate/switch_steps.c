@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "libclient/report.h"
+#include "migrate/source/locator.h"
 
 #define CONNECTION_NAME "sennit-switch"
 #define PAUSE_MS "30000"
@@ -39,7 +40,7 @@ bool switch_open(struct switch_session *s, const struct import_options *options)
     uint32_t n;
 
     *s = (struct switch_session){.options = options};
-    if (source_open(&source, &options->source) && source_check_importable(&source, &info))
+    if (source_connect(&source, options) && source_check_importable(&source, &info))
         found = source_list_masters(&source, &info, &n);
     source_close(&source);
     if (found == NULL) return source_print_error(&source);
@@ -109,7 +110,7 @@ bool switch_is_replica_of_sennit(const struct switch_session *s, const struct sw
  * search runs backwards, to prefer an address that a server announces. */
 static struct endpoint choose_replicaof_address(const struct switch_session *s)
 {
-    const bool is_local = endpoint_is_loopback(&s->options->source.server);
+    const bool is_local = endpoint_is_loopback(&s->masters->source.target.server);
 
     for (uint32_t i = s->link.n_servers; i-- > 0;) {
         const struct endpoint *e = &s->link.servers[i];

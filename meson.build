@@ -63,6 +63,7 @@ libm = cc.find_library('m')
 libcrypto = dependency('libcrypto')
 libssl = dependency('libssl', version: '>= 3.0')
 zstd = dependency('libzstd')
+zlib = dependency('zlib')
 # libcurl is loaded at run time: src/backup/objects/s3/curl_library.h.
 curl = dependency('libcurl', version: '>= 7.88').partial_dependency(compile_args: true, includes: true)
 
@@ -94,7 +95,8 @@ server_sources = [main_sources, host_sources, libclient_sources, mirror_sources,
 server_args = ['-D_GNU_SOURCE', '-DSENNIT_VERSION="@0@"'.format(meson.project_version())]
 server = {
     'include_directories': src_inc,
-    'dependencies': [libuv, liburing, lmdb, rocksdb, libssl, libcrypto, threads, libm, zstd, curl],
+    'dependencies': [libuv, liburing, lmdb, rocksdb, libssl, libcrypto, threads, libm, zstd, zlib,
+        curl],
 }
 
 # The release build of the server uses link-time optimization, and the option "trained" adds a profile

@@ -13,7 +13,7 @@ FROM ${BASE}
 RUN apt-get update \
     && apt-get install -y --no-install-recommends \
         ca-certificates libcurl4 \
-        libhttp-parser2.9 liblmdb0 librocksdb7.8 libssl3 liburing2 libuv1 libzstd1 \
+        libhttp-parser2.9 liblmdb0 librocksdb7.8 libssl3 liburing2 libuv1 libzstd1 zlib1g \
     && rm -rf /var/lib/apt/lists/* \
     && groupadd --gid 10001 sennit \
     && useradd --uid 10001 --gid 10001 --home-dir /data --no-log-init \

@@ -63,6 +63,7 @@ core_sources += files(
     'rdb/key.c',
     'rdb/listpack.c',
     'rdb/lzf.c',
+    'rdb/module.c',
     'rdb/part_dump.c',
     'rdb/payload.c',
     'rdb/restore.c',

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Recognizes the input of `sennit import`, and copies a pipe to a temporary file. */
+/* Recognizes the input of `sennit import`, and copies a pipe or the contents of a gzip file to a
+ * temporary file. */
 #include "migrate/input.h"
 
 #include <errno.h>
@@ -11,6 +12,7 @@
 #include "backup/objects/frame.h"
 #include "libclient/output/progress.h"
 #include "libclient/report.h"
+#include "migrate/gzip.h"
 #include "migrate/spool.h"
 
 enum { HEAD_BYTES = 512, COPY_BYTES = 64 << 10 };
@@ -92,36 +94,92 @@ static ssize_t read_fully(int fd, const char *name, uint8_t *into, size_t size)
     return (ssize_t)len;
 }
 
-static int copy_pipe_to_temp_file(int from, const char *name, const char *dir)
-{
-    static uint8_t chunk[COPY_BYTES];
-    struct progress_line progress = progress_begin("received", 0, 0);
-    uint64_t end = 0;
-    ssize_t n = read_fully(from, name, chunk, HEAD_BYTES);
+/* Reads the contents of a file or pipe, and decompresses them if necessary. */
+struct input_reader {
+    int fd;
+    const char *name;
+    bool is_gzip;
+    struct gzip_decoder gzip;
+    struct bytes unread; /* The part of `buffer` that has not been used yet. */
+    uint8_t buffer[COPY_BYTES];
+};
 
-    if (n < 0 || !check_rdb_magic(name, (struct bytes){chunk, (size_t)n})) return -1;
+/* Reads the next bytes into r->unread, which is empty at the end of the input. */
+static bool refill(struct input_reader *r, size_t size)
+{
+    const ssize_t n = read_fully(r->fd, r->name, r->buffer, size);
+
+    r->unread = (struct bytes){r->buffer, n > 0 ? (size_t)n : 0};
+    return n >= 0;
+}
+
+static bool read_gzip_chunk(struct input_reader *r, struct bytes *chunk)
+{
+    static uint8_t out[COPY_BYTES];
+    size_t len = 0;
+
+    for (bool is_end = false; !is_end;) {
+        len += gzip_decode(&r->gzip, &r->unread, out + len, (uint32_t)(sizeof out - len));
+        if (len == sizeof out || r->gzip.error != NULL) break;
+        if (!refill(r, sizeof r->buffer)) return false;
+        is_end = r->unread.len == 0;
+    }
+    *chunk = (struct bytes){out, len};
+    if (r->gzip.error == NULL && (len == sizeof out || gzip_is_complete(&r->gzip))) return true;
+    print_problem("cannot decompress %s: %s; copy the file again", r->name,
+                  r->gzip.error != NULL ? r->gzip.error : "the gzip data is truncated");
+    return false;
+}
+
+/* Sets *chunk to the next bytes of the contents, which are empty at the end. Returns false after
+ * printing an error. */
+static bool read_chunk(struct input_reader *r, struct bytes *chunk)
+{
+    if (r->is_gzip) return read_gzip_chunk(r, chunk);
+    if (r->unread.len == 0 && !refill(r, sizeof r->buffer)) return false;
+    *chunk = r->unread;
+    r->unread.len = 0;
+    return true;
+}
+
+static int copy_to_temp_file(struct input_reader *r, const char *dir)
+{
+    struct progress_line progress = progress_begin(r->is_gzip ? "decompressed" : "received", 0, 0);
+    struct bytes chunk;
+    uint64_t end = 0;
+
+    if (!read_chunk(r, &chunk) || !check_rdb_magic(r->name, chunk)) return -1;
     const int fd = spool_file_create(dir);
-    while (n > 0 && fd >= 0 && spool_file_append(fd, &end, (struct bytes){chunk, (size_t)n})) {
-        progress_add(&progress, 0, (uint64_t)n);
-        n = read_fully(from, name, chunk, sizeof chunk);
+    bool is_read = true;
+    while (is_read && chunk.len > 0 && fd >= 0 && spool_file_append(fd, &end, chunk)) {
+        progress_add(&progress, 0, chunk.len);
+        is_read = read_chunk(r, &chunk);
     }
     const int error = errno;
     progress_hide(&progress);
-    if (n == 0) return fd;
-    if (n > 0)
+    if (is_read && chunk.len == 0) return fd;
+    if (is_read)
         print_problem("cannot copy %s to a temporary file in %s: %s; choose another directory "
                       "with --spool-dir",
-                      name, dir, strerror(error));
+                      r->name, dir, strerror(error));
     if (fd >= 0) close(fd);
     return -1;
 }
 
-static bool check_rdb_header(int fd, const char *name)
+/* Returns `fd` if it is an uncompressed regular file, or else a temporary file with its contents. */
+static int open_contents(int fd, bool is_regular, const char *name, const char *spool_dir)
 {
-    uint8_t head[HEAD_BYTES];
-    const ssize_t n = read_fully(fd, name, head, sizeof head);
+    static struct input_reader r;
 
-    return n >= 0 && check_rdb_magic(name, (struct bytes){head, (size_t)n});
+    r.fd = fd;
+    r.name = name;
+    if (!refill(&r, HEAD_BYTES)) return -1;
+    r.is_gzip = gzip_has_magic(r.unread);
+    if (is_regular && !r.is_gzip) return check_rdb_magic(name, r.unread) ? fd : -1;
+    gzip_decoder_init(&r.gzip);
+    const int result = copy_to_temp_file(&r, spool_dir);
+    gzip_decoder_free(&r.gzip);
+    return result;
 }
 
 int import_open_input(const char *path, const char *name, const char *spool_dir)
@@ -136,10 +194,8 @@ int import_open_input(const char *path, const char *name, const char *spool_dir)
         report_directory_input(fd, name);
     else if (isatty(fd) != 0)
         print_problem("%s is a terminal; pipe an RDB file into `sennit import -`", name);
-    else if (!S_ISREG(status.st_mode))
-        result = copy_pipe_to_temp_file(fd, name, spool_dir);
-    else if (check_rdb_header(fd, name))
-        return fd;
-    if (fd >= 0) close(fd);
+    else
+        result = open_contents(fd, S_ISREG(status.st_mode), name, spool_dir);
+    if (fd >= 0 && fd != result) close(fd);
     return result;
 }

@@ -6,8 +6,8 @@
 #include "base/bytes.h"
 
 /* Returns a descriptor of a regular file with the contents of `path`, where "-" is the
- * standard input. A pipe is first copied to an unnamed file in `spool_dir`, because the
- * import reads its input several times. `name` is used in messages. Returns -1 after
+ * standard input. A pipe or gzip data is first copied to an unnamed file in `spool_dir`, because
+ * the import reads its input several times. `name` is used in messages. Returns -1 after
  * printing an error. */
 MUST_USE int import_open_input(const char *path, const char *name, const char *spool_dir);
 

@@ -41,6 +41,7 @@ struct database_key_counts {
 struct import_result {
     uint64_t imported; /* Keys that were written, or would be written in a dry run. */
     uint64_t already_present, expired, libraries;
+    uint64_t skipped_module_keys;
     uint64_t file_bytes;
     double seconds;
     struct database_key_counts databases[IMPORT_DATABASES_MAX];

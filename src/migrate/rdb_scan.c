@@ -84,7 +84,7 @@ void rdb_scan_report_error(struct rdb_scan *s, uint64_t offset, const struct rdb
     char text[LOAD_KEY_TEXT_MAX];
 
     progress_hide(&s->progress);
-    if (record->kind == RDB_KEY)
+    if (record->kind == RDB_KEY || record->kind == RDB_MODULE_KEY)
         print_problem("%s: offset %llu: key '%s' in database %llu: %s", s->name,
                       (unsigned long long)offset, load_format_key(record->key, text),
                       (unsigned long long)record->database, cause);

@@ -16,6 +16,7 @@ static void print_result_json(const struct import_options *options, const struct
     json_add_uint(&doc, "imported", r->imported);
     json_add_uint(&doc, "already_present", r->already_present);
     json_add_uint(&doc, "expired", r->expired);
+    json_add_uint(&doc, "skipped_module_keys", r->skipped_module_keys);
     json_add_uint(&doc, "libraries", r->libraries);
     json_add_uint(&doc, "bytes", r->file_bytes);
     json_add_fixed(&doc, "seconds", 3, r->seconds);
@@ -67,4 +68,7 @@ void import_print_result(const struct import_options *options, const struct impo
     if (!options->dry_run) printf(" in %.1f s", result->seconds);
     printf("; %llu already present, %llu skipped as expired\n",
            (unsigned long long)result->already_present, (unsigned long long)result->expired);
+    if (result->skipped_module_keys > 0)
+        printf("keys of modules that were skipped: %llu\n",
+               (unsigned long long)result->skipped_module_keys);
 }

@@ -129,25 +129,9 @@ static void check_redis_version(struct bytes version, struct source_info *out)
              (int)version.len, (const char *)version.at);
 }
 
-/* Checks a module entry of INFO, such as "name=search,ver=20811". Redis 8 lists vectorset, and
- * Valkey 9.1 lists lua, although both are built in. A vector set is refused only when the import
- * finds one in the data. */
-static void check_loaded_module(struct bytes value, struct source_info *out)
-{
-    next_token(&value, '=');
-    const struct bytes name = next_token(&value, ',');
-
-    if (text_equals(name, "vectorset") || text_equals(name, "lua")) return;
-    snprintf(out->unsupported_reason, sizeof out->unsupported_reason,
-             "the module '%.*s' is loaded, and sennit does not support modules; unload "
-             "the module, or run SAVE there and import the file if no key uses a module",
-             name.len < 100 ? (int)name.len : 100, (const char *)name.at);
-}
-
 static void parse_info_field(struct bytes name, struct bytes value, struct source_info *out)
 {
     if (text_equals(name, "redis_version")) check_redis_version(value, out);
-    if (text_equals(name, "module")) check_loaded_module(value, out);
     if (text_equals(name, "cluster_enabled")) out->is_cluster = text_equals(value, "1");
     if (text_equals(name, "role")) out->is_replica = !text_equals(value, "master");
     if (text_equals(name, "slave_read_only")) out->is_read_only = text_equals(value, "1");

@@ -28,7 +28,7 @@ struct record_checker {
     struct keyspace_use *usages; /* One for each keyspace of the target. */
     struct buf name, cause;
     uint64_t value_max; /* The cluster's proto-max-bulk-len. */
-    uint64_t n_refused;
+    uint64_t n_refused, n_with_module_data;
     /* The last database that was reported as impossible to import, so that it is not reported for
      * each key. */
     uint64_t refused_database;
@@ -160,6 +160,39 @@ static void check_key(struct record_checker *c, const struct rdb_record *r)
     v->has_multi_lists |= r->type == ITEM_LIST && key.keyspace->mode == TARGET_MULTI;
 }
 
+/* ---- modules ---- */
+
+/* Lists a key that has data of a module. Every such key is listed, so that the operator can
+ * decide whether the application needs it. */
+static void report_module_data(struct record_checker *c, const struct rdb_record *r)
+{
+    const bool skips = c->v->target->options->skip_module_keys;
+    char cause[96];
+
+    if (load_is_expired(c->v->load, r->expiry_ms)) return;
+    if (r->kind == RDB_MODULE_KEY)
+        snprintf(cause, sizeof cause, "the module type '%s' is %s", r->module_type,
+                 skips ? "skipped" : "not supported");
+    else
+        snprintf(cause, sizeof cause, "the key's metadata from a module is %s",
+                 skips ? "skipped, but its value is imported" : "not supported");
+    rdb_scan_report_error(c->v->scan, r->offset, r, cause);
+    c->n_with_module_data++;
+    c->v->result->skipped_module_keys += r->kind == RDB_MODULE_KEY;
+}
+
+static bool check_no_module_data(const struct record_checker *c)
+{
+    if (c->n_with_module_data == 0 || c->v->target->options->skip_module_keys) return true;
+    print_problem("sennit has no modules, but %llu %s data of a module; delete that data, or "
+                  "leave it out with --skip-module-keys",
+                  (unsigned long long)c->n_with_module_data,
+                  c->n_with_module_data == 1 ? "key has" : "keys have");
+    return false;
+}
+
+/* ---- records ---- */
+
 static bool check_record(void *checker, const struct rdb_record *r)
 {
     struct record_checker *c = checker;
@@ -167,6 +200,15 @@ static bool check_record(void *checker, const struct rdb_record *r)
     c->cause.len = 0;
     if (r->kind == RDB_KEY) {
         check_key(c, r);
+        if (r->has_module_metadata) report_module_data(c, r);
+    } else if (r->kind == RDB_MODULE_KEY) {
+        report_module_data(c, r);
+    } else if (r->kind == RDB_MODULE_AUX) {
+        /* Many modules write such a record even if they are unused, and only they can decode it. */
+        progress_hide(&c->v->scan->progress);
+        print_problem("warning: the state of the module type '%s' outside of keys, such as "
+                      "settings or search indexes, is not imported",
+                      r->module_type);
     } else if (r->kind == RDB_FUNCTION) {
         if (!import_libraries_add(c->v->libraries, r->value, &c->cause))
             refuse_record(c, r, "cannot load this function library: %.*s", (int)c->cause.len,
@@ -239,7 +281,7 @@ bool validate_rdb_file(struct rdb_validation *v)
         .refused_database = UINT64_MAX};
     const bool is_complete = check_server_feature_levels(&t->link) &&
                              rdb_scan_visit_records(v->scan, "validated", check_record, &c);
-    bool ok = is_complete && c.n_refused == 0;
+    bool ok = is_complete && check_no_module_data(&c) && c.n_refused == 0;
 
     if (is_complete && c.n_refused > 1)
         print_problem("%llu keys or libraries cannot be stored", (unsigned long long)c.n_refused);

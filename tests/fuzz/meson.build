@@ -14,6 +14,7 @@ fuzz_targets = [
     ['crdt', 'crdt_fuzz.c'],
     ['dump', 'dump_fuzz.c'],
     ['frame', 'frame_fuzz.c'],
+    ['gzip', ['gzip_fuzz.c', '../../src/migrate/gzip.c']],
     ['http', ['http_fuzz.c', '../unit/http/fixture.c']],
     ['json', 'json_fuzz.c'],
     ['manifest', 'manifest_fuzz.c'],
@@ -74,7 +75,7 @@ foreach t : fuzz_targets
     fuzzers += executable('fuzz_' + t[0], t[1], id_headers,
         include_directories: [src_inc, include_directories('../unit')],
         link_with: [sennit_core, fuzz_host, fuzz_support],
-        dependencies: lua,
+        dependencies: t[0] == 'gzip' ? [lua, zlib] : lua,
         c_args: fuzzer_args + ['-D_GNU_SOURCE'],
         link_args: ['-fsanitize=fuzzer'] + (t[0] == 'convert' ? ['-Wl,--wrap=convert_path'] : []),
     )

@@ -415,7 +415,11 @@ def test_truncated_and_corrupt_files_are_refused(server, redis, tmp_path):
               (data + b"*1\r\n$4\r\nPING\r\n", "append-only"),
               (start + b"\x07\x03bad\x81" + bytes(9), "key 'bad' in database 0", "module"),
               (start + b"\x00\x03bad\x80\x10\x00\x00\x00xyz", "offset 19: key 'bad'"),
-              (b"", "is empty"), (gzip.compress(data), "gzip -dc FILE | sennit import -"),
+              (b"", "is empty"), (gzip.compress(data)[:-1], "gzip data is truncated"),
+              (gzip.compress(data) + b"x", "unexpected bytes follow the compressed"),
+              (gzip.compress(data)[:-8] + bytes(8), "incorrect data check"),
+              (gzip.compress(data) * 2, "unexpected bytes follow the checksum"),
+              (gzip.compress(b""), "is empty"), (gzip.compress(b"port 6379"), "not an RDB file"),
               (data + bytes(512), "unexpected bytes follow"),
               (b"port 6379\n", "not an RDB file")]
     for content, *words in cases:

@@ -405,25 +405,6 @@ def test_failovers_with_ack_async_lose_no_imported_write(make_cluster, redis):
 
 # ---- refusals ----
 
-MODULE = """
-int RedisModule_OnLoad(void *context) {
-    void (*set_attributes)(void *, const char *, int, int);
-    (*(int (**)(const char *, void *))context)("RedisModule_SetModuleAttribs", &set_attributes);
-    set_attributes(context, "example", 1, 1);
-    return 0;
-}
-"""
-
-
-def test_a_server_with_a_module_is_refused(one, tmp_path):
-    module = tmp_path / "example.so"
-    subprocess.run(["cc", "-shared", "-fPIC", "-o", module, "-xc", "-"], input=MODULE, text=True,
-                   check=True)
-    with Redis(DEBIAN, "--loadmodule", module) as redis:
-        assert "module 'example'" in run_import(redis, one[0], "--follow", code=1)
-        assert resynchronizations(redis) == (0, 0) and not is_mirror(one[0])
-
-
 def test_wrong_addresses_and_a_missing_import_are_refused(one, redis):
     assert "this is a sennit server" in run_import(one[0], one[0], "--follow", code=1)
     for command in ("--switch", "--rollback"):

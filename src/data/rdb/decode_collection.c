@@ -91,7 +91,7 @@ static bool decode_next_string(struct collection_decoder *w)
     return rdb_read_string(w->r, &w->scratch, &s) && handle_string(w, s);
 }
 
-/* ---- Listpacks, ziplists and intsets. decode_compact_encoding() records their failures. ---- */
+/* ---- Compact encodings. decode_compact_encoding() records their failures. ---- */
 
 static bool decode_listpack(struct collection_decoder *w, struct bytes pack)
 {
@@ -171,6 +171,33 @@ static bool decode_ziplist(struct collection_decoder *w, struct bytes zip)
     return false;
 }
 
+/* Decodes a name or value of a zipmap, whose first byte has been read. A value has a second length,
+ * which counts unused bytes after the value. */
+static bool decode_zipmap_string(struct collection_decoder *w, struct cursor *in, uint8_t first)
+{
+    enum { LONG_LENGTH = 0xFE };
+    struct bytes s, unused;
+    uint32_t len = first;
+    uint8_t n_unused = 0;
+
+    return (first != LONG_LENGTH || get_u32(in, &len)) && (!w->has_name || get_u8(in, &n_unused)) &&
+           get_bytes(in, len, &s) && get_bytes(in, n_unused, &unused) && handle_string(w, s);
+}
+
+/* Decodes a small hash of Redis 2.4: a count, names and values, and the byte 0xFF. */
+static bool decode_zipmap(struct collection_decoder *w, struct bytes map)
+{
+    struct cursor in = cursor_of(map);
+    uint8_t count, first;
+
+    if (!get_u8(&in, &count)) return false;
+    while (get_u8(&in, &first)) {
+        if (first == 0xFF) return cursor_remaining(&in) == 0;
+        if (!decode_zipmap_string(w, &in, first)) return false;
+    }
+    return false;
+}
+
 static bool decode_intset(struct collection_decoder *w, struct bytes set)
 {
     struct cursor in = cursor_of(set);
@@ -192,6 +219,8 @@ static bool decode_compact_encoding(struct collection_decoder *w, enum rdb_kind 
 
     if (!rdb_read_string(w->r, &w->scratch, &s)) return false;
     switch ((int)kind) {
+    case KIND_HASH_ZIPMAP:
+        return decode_zipmap(w, s) || rdb_fail_corrupt(w->r, "a zipmap is invalid");
     case KIND_SET_INTSET:
         return decode_intset(w, s) || rdb_fail_corrupt(w->r, "an intset is invalid");
     case KIND_ZSET_ZIPLIST:
@@ -305,7 +334,7 @@ static bool decode_collection_item(struct collection_decoder *w, enum rdb_kind k
 
 static bool is_compact_encoding(enum rdb_kind kind)
 {
-    return (kind >= KIND_LIST_ZIPLIST && kind <= KIND_HASH_ZIPLIST) || kind == KIND_HASH_LISTPACK ||
+    return (kind >= KIND_HASH_ZIPMAP && kind <= KIND_HASH_ZIPLIST) || kind == KIND_HASH_LISTPACK ||
            kind == KIND_ZSET_LISTPACK || kind == KIND_SET_LISTPACK ||
            kind == KIND_HASH_TTL_LISTPACK || kind == KIND_HASH_TTL_LISTPACK_PRE_GA;
 }

@@ -5,13 +5,13 @@
 #include <inttypes.h>
 
 #include "data/rdb/decoder.h"
+#include "data/rdb/module.h"
 
 enum {
     /* A new RDB version adds types and leaves the existing types unchanged. sennit therefore
      * accepts this many versions beyond the newest one it knows, and refuses only their unknown
      * types. */
     VERSIONS_AHEAD = 9,
-    MODULE_NAME_CHARS = 9,
 };
 
 #define REMEDY "delete such keys, then save again"
@@ -49,6 +49,7 @@ enum item_type rdb_kind_to_item_type(enum rdb_kind kind)
     case KIND_ZSET_ZIPLIST:
     case KIND_ZSET_LISTPACK: return ITEM_ZSET;
     case KIND_HASH:
+    case KIND_HASH_ZIPMAP:
     case KIND_HASH_ZIPLIST:
     case KIND_HASH_LISTPACK: return ITEM_HASH;
     case KIND_STREAM:
@@ -60,22 +61,15 @@ enum item_type rdb_kind_to_item_type(enum rdb_kind kind)
     }
 }
 
-/* The data of a module starts with a 64-bit ID. The ID holds the name of the module's
- * type, with six bits per character, and then a version in ten bits. */
-static bool fail_module_data(struct rdb_decoder *r, const char *what, const char *remedy)
+static bool fail_module_value(struct rdb_decoder *r)
 {
-    static const char alphabet[] =
-        "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-    char name[MODULE_NAME_CHARS + 1] = {0};
-    struct cursor in = r->in;
-    uint64_t id;
+    struct rdb_decoder ahead = {.in = r->in};
+    char name[RDB_MODULE_NAME_SIZE];
 
-    if (!rdb_parse_length(&in, &id) || id <= UINT32_MAX)
+    if (!rdb_read_module_name(&ahead, name))
         return rdb_fail_corrupt(r, "the ID of a module is invalid");
-    for (uint32_t i = 0; i < MODULE_NAME_CHARS; i++)
-        name[i] = alphabet[id >> (58 - 6 * i) & 63];
-    return rdb_fail_unsupported(r, "%s '%s' is not supported, because sennit has no modules; %s",
-                                what, name, remedy);
+    return rdb_fail_unsupported(
+        r, "the module type '%s' is not supported, because sennit has no modules; " REMEDY, name);
 }
 
 /* Returns the name and remedy to report for an RDB type that Redis or Valkey defines but sennit
@@ -83,9 +77,6 @@ static bool fail_module_data(struct rdb_decoder *r, const char *what, const char
 static const char *unsupported_kind_message(enum rdb_kind kind)
 {
     switch ((int)kind) {
-    case KIND_HASH_ZIPMAP:
-        return "the zipmap encoding of Redis 2.4 is not supported; load the data into "
-               "Redis 5 or later, then save again";
     case KIND_ARRAY: return "the array type of Redis 8.8 is not supported; " REMEDY;
     case OPCODE_KEY_META:
         return "key metadata of a module is not supported, because sennit has no "
@@ -104,11 +95,7 @@ bool rdb_fail_unsupported_kind(struct rdb_decoder *r, enum rdb_kind kind, uint32
 {
     const char *known = unsupported_kind_message(kind);
 
-    if (kind == KIND_MODULE || kind == KIND_MODULE_PRE_GA)
-        return fail_module_data(r, "the module type", REMEDY);
-    if (kind == OPCODE_MODULE_AUX)
-        return fail_module_data(r, "the data of the module type",
-                                "unload the module, then save again");
+    if (kind == KIND_MODULE || kind == KIND_MODULE_PRE_GA) return fail_module_value(r);
     if (known != NULL) return rdb_fail_unsupported(r, "%s", known);
     return rdb_fail_unsupported(
         r, "unknown type %u in RDB version %" PRIu32 " of %s; %s", (unsigned)kind & 255, version,

@@ -210,6 +210,42 @@ static bool read_key_record(struct rdb_decoder *r, struct rdb_file *f, struct rd
     return true;
 }
 
+static bool skip_module_fields(struct rdb_decoder *r, struct rdb_file *f)
+{
+    for (bool is_end = false; !is_end; rdb_file_report_progress(f, r->in.at))
+        if (!rdb_skip_module_field(r, &is_end)) return false;
+    return true;
+}
+
+static bool read_module_key(struct rdb_decoder *r, struct rdb_file *f, struct rdb_record *key)
+{
+    key->database = f->database;
+    if (!read_limited_string(r, "a key", KEY_MAX, &f->key, &key->key)) return false;
+    key->kind = RDB_KEY; /* An error names the key. */
+    if (!rdb_read_module_name(r, key->module_type) || !skip_module_fields(r, f)) return false;
+    key->kind = RDB_MODULE_KEY;
+    return true;
+}
+
+static bool read_module_aux(struct rdb_decoder *r, struct rdb_file *f, struct rdb_record *record)
+{
+    if (!rdb_read_module_name(r, record->module_type) || !skip_module_fields(r, f)) return false;
+    record->kind = RDB_MODULE_AUX;
+    return true;
+}
+
+static bool read_module_metadata(struct rdb_decoder *r, struct rdb_file *f, struct rdb_record *key)
+{
+    struct bytes id;
+    uint64_t n;
+
+    if (!rdb_read_item_count(r, &n)) return false;
+    key->has_module_metadata |= n > 0;
+    for (; n > 0; n--)
+        if (!rdb_read_bytes(r, sizeof(uint32_t), &id) || !skip_module_fields(r, f)) return false;
+    return true;
+}
+
 static bool read_function_record(struct rdb_decoder *r, struct rdb_file *f,
                                  struct rdb_record *record)
 {
@@ -305,6 +341,9 @@ static bool read_opcode_or_key(struct rdb_decoder *r, struct rdb_file *f, struct
     case OPCODE_FREQUENCY:
     case OPCODE_EXPIRY_S:
     case OPCODE_EXPIRY_MS: return read_key_attribute(r, record, kind);
+    case OPCODE_KEY_META: return read_module_metadata(r, f, record);
+    case OPCODE_MODULE_AUX: return read_module_aux(r, f, record);
+    case KIND_MODULE: return read_module_key(r, f, record);
     case OPCODE_FUNCTION: return read_function_record(r, f, record);
     case OPCODE_AUX: return read_aux_record(r, f, record);
     case OPCODE_END: return read_end_record(r, f, record);

@@ -22,6 +22,7 @@
 #pragma once
 
 #include "data/rdb/dump.h"
+#include "data/rdb/module.h"
 #include "data/stream/stream_tree.h"
 
 enum {
@@ -43,6 +44,9 @@ enum rdb_record_kind {
     RDB_KEY = 1,
     RDB_FUNCTION, /* `value` is the source code of a library, for FUNCTION LOAD. */
     RDB_AUX,      /* `key` and `value` describe the file, such as "redis-ver" "7.0.15". */
+    /* A key whose value only a module can decode. Has `key`, `database` and `expiry_ms`. */
+    RDB_MODULE_KEY,
+    RDB_MODULE_AUX, /* The state of a module outside of keys. */
     /* The RDB data is complete, and its checksum is correct or absent. The caller must check
      * whether other bytes follow, such as the commands of an append-only file. */
     RDB_END,
@@ -55,6 +59,7 @@ struct rdb_record {
     struct bytes key;
     /* For RDB_KEY: the encoded value, as a slice of the file. key.h decodes it. */
     struct bytes value;
+    char module_type[RDB_MODULE_NAME_SIZE]; /* For RDB_MODULE_KEY and RDB_MODULE_AUX. */
 
     /* The remaining fields are for RDB_KEY. */
     uint64_t database;
@@ -63,6 +68,7 @@ struct rdb_record {
     int32_t frequency; /* -1 if the file does not have it. */
     enum item_type type;
     bool has_field_ttls;
+    bool has_module_metadata; /* A module has attached data to the key, which `value` lacks. */
     /* The number of elements in a collection, counted as for the AT option of RESTORE. In a stream,
      * each entry, group and consumer counts once, and each pending entry twice. */
     uint64_t n_elements;

@@ -41,12 +41,37 @@ bool rdb_key_is_small(const struct rdb_record *key)
            key->value.len <= 2 * RDB_PART_BYTES;
 }
 
+static bool append_plain_field(struct rdb_decoder *r, const struct rdb_element *e)
+{
+    dump_put_string(r->ctx, e->name);
+    dump_put_string(r->ctx, e->value);
+    return true;
+}
+
+/* Appends a zipmap as a plain hash, because servers of earlier releases cannot decode zipmaps. */
+static void append_zipmap_as_hash(const struct rdb_record *key, struct buf *out)
+{
+    static const struct rdb_sink sink = {.on_element = append_plain_field};
+    struct rdb_decoder r = {
+        .in = cursor_of(key->value), .mem = out->mem, .sink = &sink, .ctx = out};
+
+    dump_put_type(out, ITEM_HASH);
+    dump_put_length(out, key->n_elements);
+    /* This can fail only if the file has changed, which the caller detects. */
+    const bool ignored = rdb_decode_collection(&r, KIND_HASH_ZIPMAP);
+    (void)ignored;
+}
+
 void rdb_key_append_payload(const struct rdb_record *key, struct buf *out)
 {
     const size_t start = out->len;
 
-    buf_put_u8(out, (uint8_t)key->encoding);
-    buf_put(out, key->value.at, key->value.len);
+    if (key->encoding == KIND_HASH_ZIPMAP) {
+        append_zipmap_as_hash(key, out);
+    } else {
+        buf_put_u8(out, (uint8_t)key->encoding);
+        buf_put(out, key->value.at, key->value.len);
+    }
     dump_put_footer(out, key->encoding,
                     crc64(0, (struct bytes){out->at + start, out->len - start}));
 }

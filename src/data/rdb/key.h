@@ -21,7 +21,7 @@ bool rdb_key_read_string(struct rdb_file *f, const struct rdb_record *key, rdb_p
 /* Returns whether a value is small enough for rdb_key_append_payload(). */
 bool rdb_key_is_small(const struct rdb_record *key);
 /* Appends the RESTORE payload of a value of any type. The payload has key->value.len +
- * RDB_PAYLOAD_OVERHEAD_BYTES bytes. */
+ * RDB_PAYLOAD_OVERHEAD_BYTES bytes, except that a zipmap is converted to a plain hash. */
 void rdb_key_append_payload(const struct rdb_record *key, struct buf *out);
 enum { RDB_PAYLOAD_OVERHEAD_BYTES = 1 + 2 + 8 };
 

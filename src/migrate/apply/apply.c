@@ -51,6 +51,7 @@ struct applier *apply_open(const struct import_options *options, const char *sou
     a->queue = a->commands = a->request = buf_new(&a->mem);
     a->translation = (struct translation){
         .target = &a->target, .out = &a->commands, .args = buf_new(&a->mem)};
+    a->modules = module_commands_new(options, &a->mem);
     a->has_slots = slots != NULL;
     if (slots != NULL) memcpy(a->slots, slots, sizeof a->slots);
     if (import_target_open(&a->target, options, &a->mem)) {
@@ -68,6 +69,7 @@ struct applier *apply_open(const struct import_options *options, const char *sou
 void apply_close(struct applier *a)
 {
     import_target_close(&a->target);
+    module_commands_free(a->modules);
     buf_free(&a->queue);
     buf_free(&a->commands);
     buf_free(&a->request);
@@ -279,7 +281,11 @@ static const char *interpret_command(struct applier *a, const struct command *c,
     }
     const bool is_mapped = import_target_map_database(&a->target, a->source_database,
                                                       &t->destination);
-    const char *error = translate_command(t, c, args, n_args);
+    const bool is_translated = a->target.options->skip_module_keys &&
+                               translate_for_skipped_keys(t, c, args, n_args);
+    const char *error = is_translated ? NULL : translate_command(t, c, args, n_args);
+    if (error != NULL && c == NULL)
+        error = module_commands_check(a->modules, a->source_database, args, n_args);
     if (error != NULL || is_mapped || t->n_commands == 0) return error;
     return "sennit has only 16 databases; give its database a keyspace with --db";
 }

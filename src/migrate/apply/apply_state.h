@@ -15,6 +15,7 @@
 #pragma once
 
 #include "migrate/apply/apply.h"
+#include "migrate/apply/module_commands.h"
 #include "migrate/apply/translate.h"
 
 enum { POSITION_TEXT_MAX = 256, APPLY_LABEL_MAX = 48 };
@@ -54,6 +55,7 @@ struct applier {
     uint32_t source_database;
     bool in_multi;
     struct translation translation;
+    struct module_commands *modules;
     size_t translation_start; /* The offset in `commands` of the newest translation. */
     struct buf queue;         /* An array of struct queued_command. */
     struct buf commands;      /* Their translations. */

@@ -153,16 +153,58 @@ static void rdb_version_determines_meaning_of_type_byte(void **state)
     EXPECT_REFUSAL("VALKEY080\x18\1k", 9, "unknown type 24 in RDB version 80 of Valkey");
     EXPECT_REFUSAL("REDIS0015\x1d\1k", 9, "type 29 in RDB version 15 of Redis; upgrade sennit");
     EXPECT_REFUSAL("REDIS0014\x1c\1k", 9, "the array type");
-    EXPECT_REFUSAL("REDIS0013\xf3\1", 9, "key metadata of a module");
     EXPECT_REFUSAL("VALKEY080\xf3\1", 9, "slot migration");
     EXPECT_REFUSAL("REDIS0010\xf6\1", 9, "release candidates");
-    EXPECT_REFUSAL("REDIS0003\x09\1k", 9, "zipmap");
-    EXPECT_REFUSAL(HEADER "\xf7\x81\x45\xe2\x52\x38\xdf\x91\x2c\3", 9, "type 'ReJSON-RL'");
     EXPECT_REFUSAL("REDIS0099" NO_CHECKSUM, 0, "unknown RDB version 99 of Redis");
     EXPECT_REFUSAL("REDIS0080" NO_CHECKSUM, 0, "unknown RDB version 80 of Redis");
     EXPECT_REFUSAL("REDIS0000" NO_CHECKSUM, 0, "unknown RDB version 0");
     EXPECT_REFUSAL("VALKEY011" NO_CHECKSUM, 0, "unknown RDB version 11 of Valkey");
     EXPECT_REFUSAL("*2\r\n$6\r\nSELECT\r\n", 0, "not an RDB file");
+}
+
+#define JSON_ID "\x81\x45\xe2\x52\x38\xdf\x91\x2c\3"
+/* Two integers, a float, a double, and a string in each of its three encodings. */
+#define MODULE_FIELDS                                                                              \
+    "\1\7\2\x40\xff\3"                                                                             \
+    "1234\4"                                                                                       \
+    "12345678\5\2hi\5\xc1\1\1\5\xc3\2\x80\xff\xff\xff\xff\0z\0"
+
+static void the_data_of_modules_is_named_and_skipped(void **state)
+{
+    const struct bytes file = BYTES_OF("REDIS0013\xf7" JSON_ID MODULE_FIELDS
+                                       "\xfe\3\7\1j" JSON_ID MODULE_FIELDS
+                                       "\xf3\1name" MODULE_FIELDS "\0\1k\1v\0\1l\1v" NO_CHECKSUM);
+    struct mem mem = mem_for_test();
+    struct rdb_record r;
+    struct rdb_file f;
+
+    (void)state;
+    rdb_file_open(&f, file, &mem);
+    assert_true(rdb_file_next(&f, &r) && r.kind == RDB_MODULE_AUX);
+    assert_string_equal(r.module_type, "ReJSON-RL");
+    assert_true(rdb_file_next(&f, &r) && r.kind == RDB_MODULE_KEY && r.database == 3);
+    assert_true(bytes_equal(r.key, BYTES_OF("j")));
+    assert_true(rdb_file_next(&f, &r) && r.kind == RDB_KEY && r.has_module_metadata);
+    assert_true(rdb_file_next(&f, &r) && r.kind == RDB_KEY && !r.has_module_metadata);
+    assert_true(rdb_file_next(&f, &r) && r.kind == RDB_END);
+    rdb_file_close(&f);
+    for (size_t len = 0; len < file.len; len++)
+        assert_false(read_file((struct bytes){file.at, len}, &(struct read_result){0}));
+    EXPECT_REFUSAL(HEADER "\7\1j" JSON_ID "\6", 21, "unknown field");
+    EXPECT_REFUSAL(HEADER "\6\1j" JSON_ID, 9, "type 'ReJSON-RL'");
+}
+
+static void zipmaps_are_decoded(void **state)
+{
+    struct read_result r;
+
+    (void)state;
+    assert_true(
+        read_file(BYTES_OF("REDIS0003\x09\1k\x12\2\1f\1\2vxx\xfe\1\0\0\0g\1\0w\xff\xff"), &r));
+    assert_true(r.key.type == ITEM_HASH && r.key.n_elements == 2 && r.key.decoded_bytes == 4);
+    EXPECT_REFUSAL("REDIS0003\x09\1k\4\1\1f\xff\xff", 12, "no value");
+    EXPECT_REFUSAL("REDIS0003\x09\1k\7\1\1f\1\2v\xff\xff", 12, "a zipmap is invalid");
+    EXPECT_REFUSAL("REDIS0003\x09\1k\x0c\2\1f\1\0v\1f\1\0v\xff\xff", 12, "twice");
 }
 
 static void oversized_declared_lengths_allocate_nothing(void **state)
@@ -282,6 +324,8 @@ int main(void)
         cmocka_unit_test(the_checksum_matches_its_definition),
         cmocka_unit_test(opcodes_describe_only_the_next_key),
         cmocka_unit_test(rdb_version_determines_meaning_of_type_byte),
+        cmocka_unit_test(the_data_of_modules_is_named_and_skipped),
+        cmocka_unit_test(zipmaps_are_decoded),
         cmocka_unit_test(oversized_declared_lengths_allocate_nothing),
         cmocka_unit_test(values_that_restore_would_reject_are_rejected),
         cmocka_unit_test(every_truncation_and_bit_flip_is_rejected),

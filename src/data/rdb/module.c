@@ -1,0 +1,62 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Names and skips the data of Redis modules. See module.h. */
+#include "data/rdb/module.h"
+
+#include "data/rdb/decoder.h"
+
+enum { TAG_END = 0, TAG_SIGNED, TAG_UNSIGNED, TAG_FLOAT, TAG_DOUBLE, TAG_STRING };
+enum { COMPRESSED_STRING = 0xC3, FIRST_INTEGER_STRING = 0xC0 };
+
+bool rdb_read_module_name(struct rdb_decoder *r, char name[RDB_MODULE_NAME_SIZE])
+{
+    static const char alphabet[] =
+        "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+    uint64_t id;
+
+    if (!rdb_read_length(r, &id)) return false;
+    if (id <= UINT32_MAX) return rdb_fail_corrupt(r, "the ID of a module is invalid");
+    for (uint32_t i = 0; i < RDB_MODULE_NAME_SIZE - 1; i++)
+        name[i] = alphabet[id >> (58 - 6 * i) & 63];
+    name[RDB_MODULE_NAME_SIZE - 1] = 0;
+    return true;
+}
+
+/* Skips a string of any size. A module's strings can be larger than sennit's values. */
+static bool skip_string(struct rdb_decoder *r)
+{
+    const uint8_t first = cursor_remaining(&r->in) > 0 ? r->in.at[0] : 0;
+    struct rdb_raw_string number;
+    struct bytes skipped;
+    uint64_t stored, expanded;
+
+    if (first == COMPRESSED_STRING)
+        return rdb_read_bytes(r, 1, &skipped) && rdb_read_length(r, &stored) &&
+               rdb_read_length(r, &expanded) && rdb_read_bytes(r, stored, &skipped);
+    if (first >= FIRST_INTEGER_STRING) return rdb_read_raw_string(r, &number);
+    return rdb_read_length(r, &stored) && rdb_read_bytes(r, stored, &skipped);
+}
+
+bool rdb_skip_module_field(struct rdb_decoder *r, bool *is_end)
+{
+    struct bytes skipped;
+    uint64_t tag, number;
+
+    if (!rdb_read_length(r, &tag)) return false;
+    *is_end = tag == TAG_END;
+    switch (tag) {
+    case TAG_END: return true;
+    case TAG_SIGNED:
+    case TAG_UNSIGNED: return rdb_read_length(r, &number);
+    case TAG_FLOAT: return rdb_read_bytes(r, sizeof(float), &skipped);
+    case TAG_DOUBLE: return rdb_read_bytes(r, sizeof(double), &skipped);
+    case TAG_STRING: return skip_string(r);
+    default: return rdb_fail_corrupt(r, "the data of a module has an unknown field");
+    }
+}
+
+bool rdb_payload_module_type(struct bytes payload, char name[RDB_MODULE_NAME_SIZE])
+{
+    if (payload.len == 0 || payload.at[0] != KIND_MODULE) return false;
+    struct rdb_decoder r = {.in = {payload.at + 1, payload.at + payload.len}};
+    return rdb_read_module_name(&r, name);
+}

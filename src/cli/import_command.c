@@ -193,6 +193,7 @@ int command_import(int n, const char *const *args)
     }
     const int exit_code = import_options_parse(n, args, &options);
     if (exit_code != 0) return exit_code;
+    import_wait_for_servers(&options);
     if (options.action == IMPORT_FILE) return import_file_main(&options);
     return import_server_main(&options);
 }

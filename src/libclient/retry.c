@@ -2,6 +2,7 @@
 /* Classifies error replies, and paces retries. See retry.h. */
 #include "libclient/retry.h"
 
+#include <netdb.h>
 #include <string.h>
 #include <time.h>
 
@@ -18,12 +19,35 @@ bool has_error_code(const struct resp_value *reply, const char *code)
            memcmp(reply->text.at, code, len) == 0 && reply->text.at[len] == ' ';
 }
 
-static bool has_any_error_code(const struct resp_value *reply, const char *const *codes)
-{
-    while (*codes != NULL && !has_error_code(reply, *codes))
-        codes++;
-    return *codes != NULL;
-}
+/* The errors whose class does not follow from error_code.def, by the start of their text. The
+ * first matching row applies. */
+static const struct {
+    const char *start;
+    enum error_class class;
+} error_classes[] = {
+    /* The server is starting, busy or without its master. */
+    {"LOADING ", ERROR_CLASS_TEMPORARY},
+    {"BUSY ", ERROR_CLASS_TEMPORARY},
+    {"CLUSTERDOWN ", ERROR_CLASS_TEMPORARY},
+    {"MASTERDOWN ", ERROR_CLASS_TEMPORARY},
+    {"NOMASTERLINK ", ERROR_CLASS_TEMPORARY},
+    {"NOREPLICAS ", ERROR_CLASS_TEMPORARY},
+    {"ERR max number of clients", ERROR_CLASS_TEMPORARY},
+    /* Redis could not start the process that writes a snapshot. */
+    {"ERR BGSAVE failed", ERROR_CLASS_TEMPORARY},
+    {"ERR Unable to perform background save", ERROR_CLASS_TEMPORARY},
+    /* Free space does not help against these limits. */
+    {"OOM the value is larger", ERROR_CLASS_PERMANENT},
+    {"FULL this database needs a new keyspace", ERROR_CLASS_PERMANENT},
+    {"FULL ", ERROR_CLASS_NO_SPACE},
+    {"OOM ", ERROR_CLASS_NO_SPACE},
+    {"MISCONF ", ERROR_CLASS_NO_SPACE},
+    /* A retry is safe after these errors, but waiting alone does not help or is not wanted. */
+    {"NOAUTH ", ERROR_CLASS_PERMANENT},
+    {"NOSCRIPT ", ERROR_CLASS_PERMANENT},
+    {"CLOCKSKEW ", ERROR_CLASS_PERMANENT},
+    {"UNBLOCKED ", ERROR_CLASS_PERMANENT},
+};
 
 /* Returns whether error_code.def has the code of `reply`, and allows a retry in every row with
  * that code. Texts are not compared, because they differ between releases. */
@@ -40,27 +64,35 @@ static bool has_retryable_code(const struct resp_value *reply)
     return is_known;
 }
 
-static bool is_full_error(const struct resp_value *reply)
+enum error_class classify_error(struct bytes text)
 {
-    return has_error_code(reply, "FULL") || has_error_code(reply, "OOM");
+    const struct resp_value reply = {.kind = VALUE_ERROR, .text = text};
+
+    for (size_t i = 0; i < sizeof error_classes / sizeof *error_classes; i++) {
+        const size_t len = strlen(error_classes[i].start);
+        if (text.len >= len && memcmp(text.at, error_classes[i].start, len) == 0)
+            return error_classes[i].class;
+    }
+    return has_retryable_code(&reply) ? ERROR_CLASS_TEMPORARY : ERROR_CLASS_PERMANENT;
 }
 
 bool is_transient_error(const struct resp_value *reply)
 {
-    /* The temporary errors of Redis, which have no row in error_code.def. */
-    static const char *const redis[] = {"LOADING", "CLUSTERDOWN", "BUSY", "NOMASTERLINK", NULL};
-    /* A retry is safe after these errors, but waiting alone does not help or is not wanted. */
-    static const char *const need_action[] = {"NOAUTH", "NOSCRIPT", "CLOCKSKEW", "UNBLOCKED", NULL};
-
-    if (reply->kind != VALUE_ERROR || is_full_error(reply) ||
-        has_any_error_code(reply, need_action))
-        return false;
-    return has_any_error_code(reply, redis) || has_retryable_code(reply);
+    return reply->kind == VALUE_ERROR && classify_error(reply->text) == ERROR_CLASS_TEMPORARY;
 }
 
 bool is_transient_or_full_error(const struct resp_value *reply)
 {
-    return is_transient_error(reply) || is_full_error(reply);
+    return reply->kind == VALUE_ERROR && classify_error(reply->text) != ERROR_CLASS_PERMANENT;
+}
+
+bool is_transient_connect_error(const char *error)
+{
+    static const char auth[] = "AUTH: ";
+
+    if (strncmp(error, auth, strlen(auth)) == 0)
+        return classify_error(bytes_of_str(error + strlen(auth))) == ERROR_CLASS_TEMPORARY;
+    return strstr(error, gai_strerror(EAI_AGAIN)) != NULL;
 }
 
 /* ---- waiting ---- */

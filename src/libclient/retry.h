@@ -5,6 +5,14 @@
 
 #include "libclient/resp_client.h"
 
+enum error_class {
+    ERROR_CLASS_PERMANENT = 1,
+    ERROR_CLASS_TEMPORARY, /* The error ends without an operator's help. */
+    ERROR_CLASS_NO_SPACE,  /* The error ends when memory or disk space has been freed. */
+};
+
+/* Classifies the text of an error reply from sennit, Redis or Valkey. */
+enum error_class classify_error(struct bytes text);
 /* Returns whether `reply` is an error that starts with `code` and a space. */
 bool has_error_code(const struct resp_value *reply, const char *code);
 /* Returns whether `reply` is an error that ends without an operator's help, such as NOLEADER.
@@ -14,6 +22,10 @@ bool is_transient_error(const struct resp_value *reply);
 /* Works like is_transient_error(), but also accepts a lack of memory or disk space. A tool that
  * only reads, or that runs until it is stopped, waits for free space. */
 bool is_transient_or_full_error(const struct resp_value *reply);
+/* Returns whether the `error` of a failed resp_client_open() is temporary: the name server did not
+ * reply, or the login got a temporary error. A refused connection is not, because the address may
+ * be wrong. */
+bool is_transient_connect_error(const char *error);
 
 /* The time limit of a series of attempts, and the pause between two attempts. */
 struct retry {

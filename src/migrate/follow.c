@@ -19,7 +19,7 @@
 #include "migrate/psync_decoder.h"
 #include "migrate/source/locator.h"
 
-enum { EVENT_WAIT_MS = 100, PHASE_CHECK_MS = 500 };
+enum { EVENT_WAIT_MS = 100, PHASE_CHECK_MS = 500, LOSS_CHECK_MS = 2000 };
 
 enum follow_outcome {
     OUTCOME_CONTINUE = 1,
@@ -38,21 +38,22 @@ struct live_import {
     /* The import was started after `sennit import --switch`, and --overwrite allows it to start
      * over. */
     bool replaces_promoted;
-    /* The stored position is ignored, because --overwrite requires a new snapshot and loading has
-     * not begun yet. */
-    bool ignores_position;
+    /* The stored position is ignored, because a new snapshot is required and loading has not begun
+     * yet. The cause is --overwrite, or that sennit `has_lost_writes`. */
+    bool ignores_position, has_lost_writes;
     enum follow_outcome load_outcome; /* Why a callback has stopped the loader. */
     struct resp_parser parser;
     struct buf unparsed;
     uint64_t offset; /* The offset at which `unparsed` starts. */
-    uint64_t n_commands, phase_checked_ms;
+    uint64_t n_commands, phase_checked_ms, loss_checked_ms;
     bool must_flush;
     struct follow_report report;
     struct job_reporter *reporter; /* NULL until the import begins to write. */
 };
 
-static enum follow_outcome handle_apply_result(const struct applier *a, enum apply_result result)
+static enum follow_outcome handle_apply_result(struct applier *a, enum apply_result result)
 {
+    if (result == APPLY_PROMOTED) result = apply_confirm_switch(a);
     if (result == APPLY_OK) return OUTCOME_CONTINUE;
     if (result == APPLY_POSITION_MOVED) {
         follow_log("the position in sennit has changed; continuing from that position");
@@ -78,6 +79,29 @@ static enum follow_outcome read_stored_position(struct live_import *f, struct ap
 
     f->phase_checked_ms = clock_ms();
     return handle_apply_result(a, has_switched ? APPLY_PROMOTED : result);
+}
+
+static enum follow_outcome require_new_snapshot(struct live_import *f, const char *cause)
+{
+    follow_log("%s, so imported writes may be lost; loading a new snapshot", cause);
+    f->ignores_position = f->has_lost_writes = true;
+    return OUTCOME_RESTART;
+}
+
+/* Starts over if a forced failover has happened since the snapshot. One shard may then lack writes
+ * that the position in another shard includes. */
+static enum follow_outcome check_lost_writes(struct live_import *f)
+{
+    bool is_lost;
+
+    if (f->applier == NULL || f->ignores_position ||
+        apply_last_position(f->applier)->phase != APPLY_PHASE_FOLLOWING ||
+        clock_ms() - f->loss_checked_ms < LOSS_CHECK_MS)
+        return OUTCOME_CONTINUE;
+    const enum apply_result result = apply_check_lost_writes(f->observer, &is_lost);
+    f->loss_checked_ms = clock_ms();
+    if (result != APPLY_OK || !is_lost) return handle_apply_result(f->observer, result);
+    return require_new_snapshot(f, "sennit has had a forced failover");
 }
 
 /* ---- snapshots ---- */
@@ -143,7 +167,7 @@ static bool prepare_for_snapshot(void *context)
         return false;
     }
     start_reporting(context);
-    f->replaces_promoted = f->ignores_position = false;
+    f->replaces_promoted = f->ignores_position = f->has_lost_writes = false;
     load->target.link.on_connect = link_enable_import;
     if (link_reconnect(&load->target.link)) return import_target_refresh(&load->target);
     print_problem("%s", load->target.link.error);
@@ -173,12 +197,21 @@ static enum follow_outcome load_snapshot(struct live_import *f,
                                            .on_validated = follows ? prepare_for_snapshot
                                                                    : start_reporting,
                                            .context = &load};
+    struct import_options options = *f->options;
     struct import_result result;
 
+    /* The server of --server may have failed since the import started. */
+    if (follows) {
+        const enum follow_outcome outcome = read_stored_position(f, f->observer,
+                                                                 &(struct import_position){0});
+        if (outcome != OUTCOME_CONTINUE) return outcome;
+        if (options.target.server.port != 0)
+            options.target.server = apply_current_server(f->observer);
+    }
     follow_report_hide();
     restart_parser(f, snapshot->offset);
     f->load_outcome = OUTCOME_FAILED;
-    const bool is_loaded = import_target_open(&load.target, f->options, &f->mem) &&
+    const bool is_loaded = import_target_open(&load.target, &options, &f->mem) &&
                            import_load_rdb(&load.target, &request, &result);
     import_target_close(&load.target);
     if (!is_loaded) return f->load_outcome;
@@ -254,7 +287,7 @@ static enum follow_outcome handle_next_receiver_event(struct live_import *f)
     return OUTCOME_FAILED;
 }
 
-static void acknowledge_and_show_progress(struct live_import *f)
+static void show_progress(struct live_import *f)
 {
     const struct import_position *state = f->applier != NULL ? apply_last_position(f->applier)
                                                              : NULL;
@@ -263,7 +296,6 @@ static void acknowledge_and_show_progress(struct live_import *f)
     const uint64_t committed = follows ? state->offset : 0;
     const struct receiver_status status = receiver_status(f->receiver);
 
-    receiver_set_ack_offset(f->receiver, committed);
     /* Without --follow, --json prints only the result. */
     if (status.has_new_snapshot ? state != NULL || !f->options->json : follows)
         follow_report_update(&f->report, f->options->json, &status, committed, f->n_commands);
@@ -271,30 +303,47 @@ static void acknowledge_and_show_progress(struct live_import *f)
                         follows && !status.has_new_snapshot ? (int64_t)f->report.lag_ms : -1);
 }
 
+/* Reads the position from which a live import starts or restarts. If that position is older than
+ * the committed one, the other shards may have kept the writes in between. */
+static enum follow_outcome read_start_position(struct live_import *f, struct import_position *state)
+{
+    const struct import_position known = *apply_last_position(f->applier);
+    const enum follow_outcome outcome = read_stored_position(f, f->applier, state);
+
+    if (outcome != OUTCOME_CONTINUE || f->ignores_position) return outcome;
+    if (state->phase == APPLY_PHASE_FOLLOWING && state->offset < known.offset &&
+        strcmp(state->replication_id, known.replication_id) == 0)
+        return require_new_snapshot(f, "the position in sennit has moved back");
+    f->loss_checked_ms = 0;
+    return check_lost_writes(f);
+}
+
 /* Runs one receiver, from the stored position if there is one. */
 static enum follow_outcome follow_source(struct live_import *f)
 {
     struct import_position state = {.phase = APPLY_PHASE_NONE};
-    enum follow_outcome outcome = f->applier != NULL ? read_stored_position(f, f->applier, &state)
+    enum follow_outcome outcome = f->applier != NULL ? read_start_position(f, &state)
                                                      : OUTCOME_CONTINUE;
 
     if (outcome != OUTCOME_CONTINUE) return outcome;
     restart_parser(f, state.offset);
     const bool resumes = state.phase == APPLY_PHASE_FOLLOWING && !f->ignores_position;
     if (resumes && f->reporter == NULL) f->reporter = job_reporter_start(f->options);
-    f->receiver = receiver_start(f->options, resumes ? &state : NULL);
+    f->receiver = receiver_start(f->options, resumes || f->has_lost_writes ? &state : NULL,
+                                 resumes);
     if (f->receiver == NULL) return OUTCOME_FAILED;
-    while ((outcome = handle_next_receiver_event(f)) == OUTCOME_CONTINUE)
-        acknowledge_and_show_progress(f);
+    while ((outcome = handle_next_receiver_event(f)) == OUTCOME_CONTINUE &&
+           (outcome = check_lost_writes(f)) == OUTCOME_CONTINUE)
+        show_progress(f);
     receiver_stop(f->receiver);
     return outcome;
 }
 
 /* ---- starting ---- */
 
-/* Refuses to replace data that does not come from this source, unless --overwrite is set. */
-static bool check_stored_position(struct live_import *f, const struct import_source *s,
-                                  const struct source_info *info)
+/* Refuses to replace the data of a writable sennit, unless --overwrite is set. The receiver checks
+ * the source's history. */
+static bool check_stored_position(struct live_import *f)
 {
     struct import_position state;
 
@@ -303,18 +352,12 @@ static bool check_stored_position(struct live_import *f, const struct import_sou
         return false;
     f->replaces_promoted = state.phase == APPLY_PHASE_PROMOTED;
     f->ignores_position = f->options->overwrite;
-    if (f->options->overwrite) return true;
-    if (state.phase == APPLY_PHASE_PROMOTED)
+    if (f->options->overwrite || state.phase != APPLY_PHASE_PROMOTED) return true;
+    if (apply_confirm_switch(f->applier) == APPLY_FAILED)
+        print_problem("%s", apply_error(f->applier));
+    else
         print_problem("the switch has already happened; use --rollback to undo the switch, or "
                       "add --overwrite to delete sennit's keys and start again");
-    else if (state.phase == APPLY_PHASE_FOLLOWING &&
-             !source_has_replication_id(info, state.replication_id))
-        print_problem("sennit holds the data of another replication history than that of %s, "
-                      "which is another server or has been restarted; check --from, or add "
-                      "--overwrite to delete sennit's keys and start again",
-                      s->address);
-    else
-        return true;
     return false;
 }
 
@@ -331,7 +374,7 @@ static bool open_appliers(struct live_import *f, struct import_source *s,
     f->applier = apply_open(f->options, own->position_name, info->is_cluster ? own->slots : NULL);
     if (f->applier != NULL) f->observer = apply_open(f->options, own->position_name, NULL);
     free(masters);
-    if (f->observer == NULL || !check_stored_position(f, s, info)) return false;
+    if (f->observer == NULL || !check_stored_position(f)) return false;
     /* Only warn, because the operator may keep Sentinel running until just before `sennit import
      * --switch`. */
     if (!source_check_no_sentinel(s)) follow_log("warning: %s", s->error);

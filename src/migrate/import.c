@@ -1,16 +1,63 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Imports an RDB file, and selects the action for a running server. */
+/* Imports an RDB file, selects the action for a running server, and waits for the servers. */
 #include "migrate/import.h"
 
+#include <stdio.h>
 #include <string.h>
 #include <unistd.h>
 
+#include "base/utf8.h"
 #include "host/os/memory.h"
 #include "libclient/report.h"
 #include "migrate/input.h"
 #include "migrate/job_reporter.h"
 #include "migrate/loader.h"
 #include "migrate/source/locator.h"
+
+enum { START_WAIT_MS = 30000, START_PAUSE_MS = 100 };
+
+/* Returns whether the server refuses a connection for a temporary reason, and sets c->error. */
+static bool is_unavailable(const struct cli_target *target, struct resp_client *c, bool *is_loading)
+{
+    const struct resp_value *reply;
+    bool is_temporary = false;
+
+    *is_loading = false;
+    if (!resp_client_open(c, &target->server, CALL_TIMEOUT_MS, target->credentials)) {
+        is_temporary = is_transient_connect_error(c->error);
+    } else if (resp_client_call(c, 1, (const char *const[]){"PING"}, &reply)) {
+        /* A source that --switch has frozen may reply MASTERDOWN for good. */
+        is_temporary = is_transient_error(reply) && !has_error_code(reply, "MASTERDOWN");
+        *is_loading = has_error_code(reply, "LOADING");
+        struct bytes text = value_text(reply);
+        c->error[utf8_escape(&text, c->error, sizeof c->error - 1)] = 0;
+    }
+    resp_client_close(c);
+    return is_temporary;
+}
+
+/* Redis loads its data for as long as that takes, so `waits_for_loading` lifts the time limit. */
+static void wait_for_server(const struct cli_target *target, bool waits_for_loading)
+{
+    struct retry retry = retry_begin(START_WAIT_MS, START_PAUSE_MS);
+    char address[CONFIG_ENDPOINT_TEXT_MAX];
+    struct resp_client c;
+    bool is_loading;
+
+    if (target->alternatives != NULL && target->alternatives->n > 1) return;
+    endpoint_format(&target->server, address);
+    for (bool is_first = true; is_unavailable(target, &c, &is_loading); is_first = false) {
+        if (is_first) fprintf(stderr, "sennit: waiting for %s: %s\n", address, c.error);
+        if (is_loading && waits_for_loading) retry = retry_begin(START_WAIT_MS, START_PAUSE_MS);
+        if (!retry_wait(&retry)) return;
+    }
+}
+
+void import_wait_for_servers(const struct import_options *options)
+{
+    if (options->source_addresses.n == 1) wait_for_server(&options->source, true);
+    wait_for_server(&options->target, false);
+}
 
 struct file_import {
     const struct import_options *options;

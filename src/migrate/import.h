@@ -17,3 +17,6 @@ int import_switch_main(const struct import_options *options);
 int import_rollback_main(const struct import_options *options);
 /* Lists the keys that differ between the Redis server and sennit. */
 int import_compare_main(const struct import_options *options);
+/* Waits while sennit or the source refuses a connection for a temporary reason. The action then
+ * reports any error that remains. */
+void import_wait_for_servers(const struct import_options *options);

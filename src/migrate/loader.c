@@ -213,6 +213,16 @@ static bool run_import_steps(struct import_run *r, struct import_result *out)
     return false;
 }
 
+/* Returns whether waiting for space is worthwhile: a keyspace evicts, or the import is a live
+ * migration, which would otherwise need another snapshot. */
+static bool should_wait_for_space(const struct import_target *t,
+                                  const struct import_request *request)
+{
+    for (uint32_t i = 0; i < t->n_keyspaces; i++)
+        if (t->keyspaces[i].evicts) return true;
+    return request->keep_expired;
+}
+
 bool import_load_rdb(struct import_target *t, const struct import_request *request,
                      struct import_result *out)
 {
@@ -233,6 +243,7 @@ bool import_load_rdb(struct import_target *t, const struct import_request *reque
                                     .keep_expired = request->keep_expired,
                                     .before_send = can_send_batch,
                                     .context = &r}};
+    r.load.waits_for_space = should_wait_for_space(t, request);
     const bool ok = run_import_steps(&r, out);
 
     out->file_bytes = r.scan.contents.len;

@@ -16,17 +16,19 @@
 #include "migrate/handshake.h"
 #include "migrate/psync_decoder.h"
 #include "migrate/source/locator.h"
+#include "migrate/source_watch.h"
 #include "migrate/spool.h"
 
 enum {
     /* The interval of acknowledgements. After a diskless snapshot, Redis sends no command
-     * until it has received one. WAIT also counts them. */
+     * until it has received one. */
     ACK_INTERVAL_MS = 100,
     IDLE_TIMEOUT_MS = 60000, /* Redis' default for repl-timeout. */
     RETRY_DELAY_MAX_MS = 1000,
-    /* Without --follow, a snapshot is requested at most this many times. With --follow, there is no
-     * limit. */
-    SNAPSHOT_ATTEMPTS_MAX = 3,
+    /* Without --follow, the receiver gives up after this many broken links, or this many attempts
+     * of any kind. With --follow, there is no limit. */
+    BROKEN_LINKS_MAX = 3,
+    ATTEMPTS_MAX = 120,
     RECEIVE_BYTES = 256 << 10,
     READ_BYTES = 1 << 20,
 };
@@ -43,7 +45,10 @@ struct psync_receiver {
     struct import_source source;
     struct psync_decoder decoder;
     int partial_fd; /* The snapshot that is being received, or -1. */
-    unsigned failures;
+    struct handshake handshake;
+    struct source_history history;
+    struct source_watch watch;
+    unsigned failures, broken_links;
     char last_logged_error[SOURCE_ERROR_MAX];
     uint8_t in[RECEIVE_BYTES];
     size_t in_len;
@@ -56,7 +61,6 @@ struct psync_receiver {
     bool has_new_id;
     struct receiver_item snapshot; /* A complete snapshot, if its descriptor is not -1. */
     struct spool spool;
-    uint64_t committed_offset;
 };
 
 static void close_file(int *fd)
@@ -79,8 +83,27 @@ static enum step_result report_spool_error(const struct psync_receiver *r)
 
 /* ---- events of the decoder; these functions run with the lock held ---- */
 
+static void remember_history(struct psync_receiver *r, const char *id)
+{
+    const struct source_info *info = &r->handshake.info;
+
+    memcpy(r->history.id, id, REPLICATION_ID_TEXT_MAX);
+    snprintf(r->history.master_run_id, sizeof r->history.master_run_id, "%s",
+             info->is_replica ? "" : info->run_id);
+    r->handshake.is_reconnect = true;
+}
+
 static enum step_result on_snapshot_begin(struct psync_receiver *r)
 {
+    const struct source_info *info = &r->handshake.info;
+
+    /* A replica may have replaced its data since the handshake checked its history. */
+    if (info->is_replica && strcmp(r->decoder.id, info->replication_id) != 0) {
+        source_set_error(&r->source, "", BYTES_OF("the replication id has just changed"));
+        return STEP_RETRY;
+    }
+    remember_history(r, r->decoder.id);
+    r->history.offset = r->decoder.offset;
     if (r->id[0] != 0)
         follow_log("full resynchronization: %s no longer has the writes after offset "
                    "%llu; a larger repl-backlog-size makes this less likely",
@@ -88,7 +111,6 @@ static enum step_result on_snapshot_begin(struct psync_receiver *r)
     r->status = (struct receiver_status){.is_connected = true, .has_new_snapshot = true};
     r->id[0] = 0;
     r->has_new_id = false;
-    r->committed_offset = 0;
     close_file(&r->snapshot.snapshot_fd);
     r->partial_fd = spool_file_create(r->options->spool_dir);
     return r->partial_fd >= 0 && spool_clear(&r->spool) ? STEP_OK : report_spool_error(r);
@@ -120,6 +142,7 @@ static enum step_result on_partial_resync(struct psync_receiver *r)
         memcpy(r->id, r->decoder.id, REPLICATION_ID_TEXT_MAX);
         r->has_new_id = true;
     }
+    remember_history(r, r->id);
     follow_log("partial resynchronization: continuing from offset %llu of %s%s",
                (unsigned long long)r->status.offset, r->source.address,
                r->has_new_id ? ", which has a new replication id" : "");
@@ -130,10 +153,9 @@ static enum step_result on_partial_resync(struct psync_receiver *r)
 
 static enum step_result on_psync_error(struct psync_receiver *r, struct bytes text)
 {
-    const struct resp_value reply = {.kind = VALUE_ERROR, .text = text};
-
     source_set_error(&r->source, "PSYNC failed: ", text);
-    r->source.is_denied = !is_transient_error(&reply);
+    r->source.is_permanent = classify_error(text) == ERROR_CLASS_PERMANENT;
+    r->handshake.is_refused = r->source.is_permanent;
     return STEP_RETRY;
 }
 
@@ -153,7 +175,7 @@ static enum step_result handle_decoder_event(struct psync_receiver *r, enum psyn
         break;
     case PSYNC_COMMAND_DATA:
         if (!spool_write(&r->spool, data)) return report_spool_error(r);
-        r->status.offset += data.len;
+        r->history.offset = r->status.offset += data.len;
         break;
     }
     return STEP_OK;
@@ -180,13 +202,15 @@ static enum step_result decode_input(struct psync_receiver *r)
     return step;
 }
 
-static bool send_acknowledgement(struct psync_receiver *r)
+/* Acknowledges and watches the source. Returns false if the link must be closed. */
+static bool maintain_link(struct psync_receiver *r, bool is_idle)
 {
-    if (r->decoder.state != PSYNC_IN_COMMANDS) return true;
-    pthread_mutex_lock(&r->lock);
-    const uint64_t committed = r->committed_offset;
-    pthread_mutex_unlock(&r->lock);
-    return handshake_send_ack(&r->source, committed);
+    const bool in_commands = r->decoder.state == PSYNC_IN_COMMANDS;
+
+    if (r->handshake.snapshot_only) return true;
+    return (!in_commands || handshake_send_ack(&r->source, &r->handshake)) &&
+           source_watch_poll(&r->watch, &r->source, in_commands ? r->history.offset : UINT64_MAX,
+                             is_idle);
 }
 
 /* Receives everything that follows PSYNC, until the connection ends. */
@@ -215,7 +239,7 @@ static enum step_result receive_until_disconnect(struct psync_receiver *r)
         if (!is_idle && now - acknowledged_ms < ACK_INTERVAL_MS) continue;
         acknowledged_ms = now;
         if (!source_check_current(&r->source, r->options)) return STEP_RETRY;
-        if (!send_acknowledgement(r)) return STEP_RETRY;
+        if (!maintain_link(r, is_idle)) return STEP_RETRY;
     }
     return STEP_DONE;
 }
@@ -226,7 +250,8 @@ static enum step_result prepare_retry(struct psync_receiver *r)
     const bool follows = r->options->action == IMPORT_FOLLOW;
 
     r->failures++;
-    if (r->source.is_denied || (!follows && r->failures == SNAPSHOT_ATTEMPTS_MAX)) {
+    if (r->source.is_permanent || r->source.is_denied ||
+        (!follows && (r->broken_links == BROKEN_LINKS_MAX || r->failures == ATTEMPTS_MAX))) {
         follow_log("%s", r->source.error);
         return STEP_FAILED;
     }
@@ -246,12 +271,14 @@ static void *receiver_thread_main(void *receiver)
     while (step == STEP_RETRY) {
         r->decoder = (struct psync_decoder){0};
         r->in_len = 0;
-        /* Only this thread changes the id and the offset, so it may read them unlocked. */
+        /* Only this thread changes the id, so it may read the id unlocked. */
+        r->handshake.resumes = r->id[0] != 0;
         if (source_connect(&r->source, r->options) &&
-            handshake_start_psync(&r->source, r->id, r->status.offset,
-                                  r->options->action != IMPORT_FOLLOW))
+            handshake_start_psync(&r->source, &r->handshake))
             step = receive_until_disconnect(r);
+        r->broken_links += !r->source.is_open;
         source_close(&r->source);
+        source_watch_reset(&r->watch);
         close_file(&r->partial_fd);
         pthread_mutex_lock(&r->lock);
         r->status.is_connected = false;
@@ -260,6 +287,7 @@ static void *receiver_thread_main(void *receiver)
     }
     pthread_mutex_lock(&r->lock);
     r->status.has_failed = step == STEP_FAILED;
+    r->status.is_psync_refused = r->handshake.is_refused;
     pthread_mutex_unlock(&r->lock);
     pthread_cond_signal(&r->changed);
     return NULL;
@@ -268,16 +296,22 @@ static void *receiver_thread_main(void *receiver)
 /* ---- functions for the main thread ---- */
 
 struct psync_receiver *receiver_start(const struct import_options *options,
-                                      const struct import_position *position)
+                                      const struct import_position *position, bool resumes)
 {
     struct psync_receiver *r = calloc(1, sizeof *r);
 
     check(r != NULL);
     r->options = options;
     r->partial_fd = r->snapshot.snapshot_fd = -1;
+    r->handshake = (struct handshake){.history = &r->history,
+                                      .snapshot_only = options->action != IMPORT_FOLLOW};
     if (position != NULL) {
-        memcpy(r->id, position->replication_id, REPLICATION_ID_TEXT_MAX);
-        r->status.offset = r->committed_offset = position->offset;
+        memcpy(r->history.id, position->replication_id, REPLICATION_ID_TEXT_MAX);
+        r->history.offset = position->offset;
+    }
+    if (resumes) {
+        memcpy(r->id, r->history.id, REPLICATION_ID_TEXT_MAX);
+        r->status.offset = r->history.offset;
     }
     /* A limit on the file size then causes an error instead of ending the process. */
     signal(SIGXFSZ, SIG_IGN);
@@ -342,15 +376,6 @@ enum receiver_event receiver_next_event(struct psync_receiver *r, unsigned wait_
         event = poll_event(r, item, commands);
     pthread_mutex_unlock(&r->lock);
     return event;
-}
-
-void receiver_set_ack_offset(struct psync_receiver *r, uint64_t offset)
-{
-    pthread_mutex_lock(&r->lock);
-    /* Ignore an offset from before a full resynchronization, because it may belong to another
-     * replication id. */
-    if (!r->status.has_new_snapshot) r->committed_offset = offset;
-    pthread_mutex_unlock(&r->lock);
 }
 
 struct receiver_status receiver_status(struct psync_receiver *r)

@@ -34,20 +34,20 @@ struct receiver_status {
     /* The source has begun a snapshot that receiver_next_event() has not returned yet. */
     bool has_new_snapshot;
     bool has_failed;
+    bool is_psync_refused;   /* The cause of the failure is that the source allows no replicas. */
     uint64_t snapshot_bytes; /* The received bytes of that snapshot. */
     uint64_t offset;         /* The offset after the last spooled byte. */
 };
 
-/* Starts the thread. The receiver continues from `position`, or requests a snapshot if `position`
- * is NULL. Returns NULL after printing an error. */
+/* Starts the thread. If `position` is not NULL, the receiver fails instead of accepting data of
+ * another history. With `resumes`, the receiver continues from `position`, and otherwise requests a
+ * snapshot. Returns NULL after printing an error. */
 struct psync_receiver *receiver_start(const struct import_options *options,
-                                      const struct import_position *position);
+                                      const struct import_position *position, bool resumes);
 /* Stops the thread, and frees the receiver and its files. */
 void receiver_stop(struct psync_receiver *r);
 /* Returns the next event, after waiting at most `wait_ms` for one. */
 enum receiver_event receiver_next_event(struct psync_receiver *r, unsigned wait_ms,
                                         struct receiver_item *item, struct buf *commands);
-/* Sets the offset that the receiver acknowledges, which must be committed in sennit. */
-void receiver_set_ack_offset(struct psync_receiver *r, uint64_t offset);
 /* Returns the receiver's current state. */
 struct receiver_status receiver_status(struct psync_receiver *r);

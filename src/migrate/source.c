@@ -46,7 +46,7 @@ bool source_close_on_error(struct import_source *s)
         len += (size_t)snprintf(text + len, sizeof text - len, "from-%s",
                                 is_login && s->kind == SOURCE_SENTINEL ? "sentinel-" : "");
     }
-    s->is_denied = s->client.is_denied;
+    s->is_denied = s->is_permanent = s->client.is_denied;
     source_close(s);
     return source_set_error(s, "", (struct bytes){(const uint8_t *)text, len});
 }
@@ -77,15 +77,22 @@ void source_close(struct import_source *s)
 
 const struct resp_value *source_call(struct import_source *s, int n, const char *const *args)
 {
+    enum { RETRY_PAUSE_MS = 50 };
+    const struct retry retry = retry_begin(CALL_TIMEOUT_MS, RETRY_PAUSE_MS);
     const struct resp_value *reply;
     char what[64];
 
     if (!s->is_open) return NULL;
-    if (!resp_client_call(&s->client, n, args, &reply)) {
-        source_close_on_error(s);
-        return NULL;
-    }
+    /* The server closes the connection after the only temporary ERR, "max number of clients". */
+    do {
+        if (!resp_client_call(&s->client, n, args, &reply)) {
+            source_close_on_error(s);
+            return NULL;
+        }
+    } while (is_transient_error(reply) && !has_error_code(reply, "ERR") && !s->never_waits &&
+             s->kind == SOURCE_DATA && retry_wait(&retry));
     if (reply->kind != VALUE_ERROR) return reply;
+    s->is_permanent = !is_transient_or_full_error(reply);
     s->is_denied = has_error_code(reply, "NOAUTH") || has_error_code(reply, "NOPERM");
     snprintf(what, sizeof what, "%s failed: ", args[0]);
     if (has_error_code(reply, "NOAUTH") && s->kind == SOURCE_SENTINEL)
@@ -129,8 +136,45 @@ static void check_redis_version(struct bytes version, struct source_info *out)
              (int)version.len, (const char *)version.at);
 }
 
+/* Parses a replica's line, such as "ip=10.0.0.2,port=6379,state=online,offset=14,lag=0". */
+static void parse_replica(struct bytes line, struct source_info *out)
+{
+    struct endpoint address = {0};
+    bool is_online = false;
+
+    while (line.len > 0) {
+        struct bytes value = next_token(&line, ',');
+        const struct bytes name = next_token(&value, '=');
+        if (text_equals(name, "ip")) copy_text(address.host, sizeof address.host, value);
+        if (text_equals(name, "port")) address.port = (uint16_t)parse_number_or_zero(value);
+        if (text_equals(name, "state")) is_online = text_equals(value, "online");
+    }
+    out->has_replicas |= address.port != 0;
+    if (address.port != 0 && is_online && out->n_online_replicas < SOURCE_REPLICAS_MAX)
+        out->online_replicas[out->n_online_replicas++] = address;
+}
+
+/* Parses the fields that decide whether a replication link is safe. */
+static void parse_link_field(struct bytes name, struct bytes value, struct source_info *out)
+{
+    if (glob_match(BYTES_OF("slave[0-9]*"), name)) parse_replica(value, out);
+    if (text_equals(name, "run_id")) copy_text(out->run_id, sizeof out->run_id, value);
+    if (text_equals(name, "second_repl_offset"))
+        out->previous_id_end_offset = parse_number_or_zero(value);
+    if (text_equals(name, "total_net_repl_input_bytes"))
+        out->was_never_replica = text_equals(value, "0");
+    if (text_equals(name, "master_link_status")) out->is_linked = text_equals(value, "up");
+    if (text_equals(name, "loading")) out->is_loading = text_equals(value, "1");
+    if (text_equals(name, "shutdown_in_milliseconds")) out->is_shutting_down = true;
+    if (text_equals(name, "master_failover_state"))
+        out->awaits_failover = text_equals(value, "waiting-for-sync");
+    /* INFO has this field only with min-replicas-to-write, and after the role. */
+    if (text_equals(name, "min_slaves_good_slaves")) out->counts_replicas = !out->is_replica;
+}
+
 static void parse_info_field(struct bytes name, struct bytes value, struct source_info *out)
 {
+    parse_link_field(name, value, out);
     if (text_equals(name, "redis_version")) check_redis_version(value, out);
     if (text_equals(name, "cluster_enabled")) out->is_cluster = text_equals(value, "1");
     if (text_equals(name, "role")) out->is_replica = !text_equals(value, "master");
@@ -174,11 +218,6 @@ bool source_check_importable(struct import_source *s, struct source_info *out)
     return source_read_info(s, out) &&
            (out->unsupported_reason[0] == 0 ||
             source_set_error(s, "", bytes_of_str(out->unsupported_reason)));
-}
-
-bool source_has_replication_id(const struct source_info *info, const char *id)
-{
-    return strcmp(info->replication_id, id) == 0 || strcmp(info->previous_replication_id, id) == 0;
 }
 
 /* ---- Redis Cluster ---- */

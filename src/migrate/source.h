@@ -8,7 +8,7 @@
 
 #include "migrate/apply/apply.h"
 
-enum { SOURCE_ERROR_MAX = 1024, SOURCE_MASTERS_MAX = 256 };
+enum { SOURCE_ERROR_MAX = 1024, SOURCE_MASTERS_MAX = 256, SOURCE_REPLICAS_MAX = 8 };
 
 #define ADVICE_MOVED_SLOTS                                                                         \
     "an import cannot follow a resharding; when the resharding has ended, run the import of "      \
@@ -26,6 +26,10 @@ struct import_source {
     bool is_open;
     bool is_denied; /* The last call failed because of wrong credentials or missing permissions. */
     bool has_moved_slots; /* The last call failed because of a resharding. Implies `is_denied`. */
+    /* The master whose stream this replica forwards (handshake.h). The port is 0 otherwise. */
+    struct endpoint relayed_master;
+    bool is_permanent; /* The last call failed for a reason that waiting does not remove. */
+    bool never_waits;  /* source_call() returns temporary errors instead of retrying. */
     char error[SOURCE_ERROR_MAX];
 };
 
@@ -37,6 +41,17 @@ struct source_info {
     /* The replication id, and the id before the server's last promotion. */
     char replication_id[REPLICATION_ID_TEXT_MAX], previous_replication_id[REPLICATION_ID_TEXT_MAX];
     uint64_t offset;
+    uint64_t previous_id_end_offset;      /* The first offset that the previous id lacks, or 0. */
+    char run_id[REPLICATION_ID_TEXT_MAX]; /* Changes with every restart. */
+    bool was_never_replica; /* Nothing was replicated to the server since its start. */
+    bool is_linked;         /* The server is a replica that is connected to its master. */
+    bool is_loading, is_shutting_down;
+    bool awaits_failover; /* A FAILOVER is waiting for a replica to catch up. */
+    bool counts_replicas; /* The server is a master with min-replicas-to-write. */
+    /* The replicas that have a port, which an import has not. */
+    bool has_replicas;
+    struct endpoint online_replicas[SOURCE_REPLICAS_MAX];
+    uint32_t n_online_replicas;
     /* The reason why the server cannot be imported. Empty if it can be imported. */
     char unsupported_reason[400];
     bool has_valkey_format; /* The server is Valkey 9 or later. */
@@ -65,7 +80,8 @@ bool source_set_error(struct import_source *s, const char *what, struct bytes te
 bool source_close_on_error(struct import_source *s);
 /* Prints `error`, without the hints of print_problem(), which refer to sennit. Returns false. */
 bool source_print_error(const struct import_source *s);
-/* Sends a command and returns the reply. An error reply counts as a failure. */
+/* Sends a command and returns the reply. An error reply counts as a failure. A temporary error,
+ * such as BUSY, is retried for as long as a call may take. */
 const struct resp_value *source_call(struct import_source *s, int n, const char *const *args);
 #define SOURCE_CALL(s, ...)                                                                        \
     source_call(s, (int)(sizeof((const char *[]){__VA_ARGS__}) / sizeof(const char *)),            \
@@ -79,9 +95,6 @@ bool source_add_address(struct address_list *list, const struct endpoint *addres
 MUST_USE bool source_read_info(struct import_source *s, struct source_info *out);
 /* Works like source_read_info(), but fails if the server cannot be imported. */
 MUST_USE bool source_check_importable(struct import_source *s, struct source_info *out);
-/* Returns whether `id` is the server's current replication id, or its id from before its last
- * promotion. */
-bool source_has_replication_id(const struct source_info *info, const char *id);
 /* Returns the masters of a Redis Cluster, or else the source alone, and sets *n to their
  * number. The caller frees the array. */
 struct source_master *source_list_masters(struct import_source *s, const struct source_info *info,

@@ -3,6 +3,7 @@
  *
  * The switch:
  *   1. Wait until the import is close behind the source, so that the pause will be short.
+ *      Check that sennit has lost no write, and would accept the writes of clients.
  *   2. Pause the source's writers, and wait until its offset is committed in sennit.
  *   3. Freeze the source, and read its offset again. The pause may have ended early, so
  *      only this offset is final. If sennit does not reach it, unfreeze the source.
@@ -13,7 +14,7 @@
  *
  * Both commands make one side read-only before they make the other side writable. Wherever
  * a command is interrupted, at most one side is writable, and either command can be run
- * next. Neither command stores any state of its own. */
+ * next. The only stored state is a record that step 4 has begun (apply_record_switch()). */
 #include <signal.h>
 #include <stdio.h>
 
@@ -75,7 +76,7 @@ static bool roll_back_switch(struct switch_session *s)
     if (written) return refuse_rollback(s);
     if (switch_demote_sennit(s) && switch_check_client_writes(s, &written)) {
         if (written && switch_promote_sennit(s)) return refuse_rollback(s);
-        if (!written && switch_unfreeze_masters(s)) return true;
+        if (!written && switch_forget(s) && switch_unfreeze_masters(s)) return true;
     }
     print_problem("the rollback is incomplete, and both sides may be read-only; run --rollback "
                   "again, or --switch to make sennit writable");
@@ -189,17 +190,19 @@ static enum wait_result verify_frozen_source(struct switch_session *s)
 {
     const enum wait_result result = wait_for_offsets(s, FROZEN_MAX_MS);
 
+    /* Step 1 has checked each master, so a newer forced failover affects all of them. */
+    if (result == WAIT_REACHED && !switch_check_no_lost_writes(s, 1)) return WAIT_FAILED;
     if (result == WAIT_FAILED || s->is_cluster || s->masters->info.is_read_only) return result;
     print_problem("%s accepts writes as a replica; run CONFIG SET replica-read-only yes there",
                   s->masters->source.address);
     return WAIT_FAILED;
 }
 
-/* Makes the source writable after a failed attempt. If an earlier run may have frozen the
- * source, that run may also have made some of sennit's keyspaces writable. */
-static bool undo_switch_attempt(struct switch_session *s, bool was_frozen)
+/* Makes the source writable after a failed attempt. An earlier run may have made some of sennit's
+ * keyspaces writable, if that run `has_begun` step 4. */
+static bool undo_switch_attempt(struct switch_session *s, bool has_begun)
 {
-    if (was_frozen || s->is_cluster) {
+    if (has_begun) {
         if (!roll_back_switch(s)) return false;
     } else if (!switch_unfreeze_masters(s)) {
         print_problem(
@@ -225,18 +228,35 @@ static bool promote_and_unpause(struct switch_session *s)
     return is_promoted && is_released;
 }
 
+static bool check_sennit(struct switch_session *s)
+{
+    return switch_check_sennit_ready(s) && switch_check_no_lost_writes(s, s->n_masters);
+}
+
+/* Runs step 1. A refusal leaves the source writable, even if an earlier run has frozen it. */
+static bool prepare_switch(struct switch_session *s, bool was_frozen, bool has_begun)
+{
+    if ((was_frozen || wait_for_low_lag(s)) && check_sennit(s)) return true;
+    if (was_frozen || s->is_cluster)
+        (void)undo_switch_attempt(s, has_begun);
+    else
+        print_problem("nothing was switched");
+    return false;
+}
+
 static enum attempt_result attempt_switch(struct switch_session *s, uint64_t *paused_ms)
 {
     const bool was_frozen = s->masters->info.is_replica;
-    bool written = false;
+    bool written = false, has_begun;
 
     /* If a client has written to sennit, an earlier --switch has already verified the source's
      * final offset (step 3). */
-    if ((was_frozen || s->is_cluster) && !switch_check_client_writes(s, &written))
+    if (!switch_check_begun(s, &has_begun) ||
+        (has_begun && (was_frozen || s->is_cluster) && !switch_check_client_writes(s, &written)))
         return ATTEMPT_FAILED;
     if (written)
         return switch_freeze_masters(s) && promote_and_unpause(s) ? ATTEMPT_DONE : ATTEMPT_FAILED;
-    if (!was_frozen && !wait_for_low_lag(s)) return ATTEMPT_FAILED;
+    if (!prepare_switch(s, was_frozen, has_begun)) return ATTEMPT_FAILED;
 
     const uint64_t start_ms = clock_ms();
     const bool is_paused = was_frozen || pause_writers(s);
@@ -249,8 +269,8 @@ static enum attempt_result attempt_switch(struct switch_session *s, uint64_t *pa
                                         ? verify_frozen_source(s)
                                         : WAIT_FAILED;
     if (result != WAIT_REACHED)
-        return undo_switch_attempt(s, was_frozen) && result == WAIT_TIMED_OUT ? ATTEMPT_UNDONE
-                                                                              : ATTEMPT_FAILED;
+        return undo_switch_attempt(s, has_begun) && result == WAIT_TIMED_OUT ? ATTEMPT_UNDONE
+                                                                             : ATTEMPT_FAILED;
     if (!promote_and_unpause(s)) return ATTEMPT_FAILED;
     *paused_ms = clock_ms() - start_ms;
     return ATTEMPT_DONE;
@@ -260,7 +280,16 @@ static enum attempt_result attempt_switch(struct switch_session *s, uint64_t *pa
 static bool finish_promoted_switch(struct switch_session *s)
 {
     const struct switch_master *m = s->masters;
+    bool has_begun;
 
+    if (!switch_check_begun(s, &has_begun)) return false;
+    /* Older releases stored no record, but only a switch makes the source a replica of sennit. */
+    if (!has_begun && !switch_is_replica_of_sennit(s, m)) {
+        print_problem("sennit was made writable without --switch, and may lack writes of %s; "
+                      "start the import again with --follow and --overwrite",
+                      m->source.address);
+        return false;
+    }
     if (s->is_cluster) return switch_freeze_masters(s);
     if (m->info.is_read_only) return promote_and_unpause(s);
     print_problem("the switch has already happened, but %s accepts writes, which sennit does "
@@ -274,6 +303,7 @@ static bool run_switch(struct switch_session *s, uint64_t *paused_ms)
     if (s->masters->position.phase == APPLY_PHASE_PROMOTED) return finish_promoted_switch(s);
     if (!source_check_no_sentinel(&s->masters->source))
         return source_print_error(&s->masters->source);
+    if (!switch_check_nodes(s)) return false;
     catch_signals();
     /* Retry, because a replication PING can advance the source's offset too late for sennit to
      * reach that offset in step 3. */

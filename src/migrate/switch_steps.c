@@ -7,6 +7,7 @@
 
 #include "libclient/report.h"
 #include "migrate/source/locator.h"
+#include "migrate/source/reply_text.h"
 
 #define CONNECTION_NAME "sennit-switch"
 #define PAUSE_MS "30000"
@@ -32,6 +33,41 @@ static bool open_master(struct switch_session *s, const struct source_master *fo
     return m->applier != NULL;
 }
 
+/* Parses a line of CLUSTER NODES: "ID HOST:PORT@BUS-PORT FLAGS MASTER PING PONG EPOCH LINK SLOTS".
+ * Returns whether the node has an address and no hash slots. */
+static bool parse_other_node(struct bytes line, struct endpoint *out)
+{
+    char text[1024], address[CONFIG_ENDPOINT_TEXT_MAX], flags[128], slots[2];
+
+    snprintf(text, sizeof text, "%.*s", (int)line.len, (const char *)line.at);
+    if (sscanf(text, "%*s %255[^@]%*s %127s %*s %*s %*s %*s %*s %1s", address, flags, slots) != 2 ||
+        strstr(flags, "handshake") != NULL)
+        return false;
+    const char *colon = strrchr(address, ':');
+    if (colon == NULL) return false;
+    snprintf(out->host, sizeof out->host, "%.*s", (int)(colon - address), address);
+    out->port = (uint16_t)strtoul(colon + 1, NULL, 10);
+    return out->host[0] != 0 && out->port != 0;
+}
+
+/* Connects to the nodes of a Redis Cluster that have no hash slots. */
+static bool open_other_nodes(struct switch_session *s)
+{
+    const struct resp_value *reply = SOURCE_CALL(&s->masters->source, "CLUSTER", "NODES");
+
+    if (reply == NULL) return source_print_error(&s->masters->source);
+    for (struct bytes text = value_text(reply); text.len > 0;) {
+        struct cli_target target = {.credentials = s->options->source.credentials};
+        if (!parse_other_node(next_token(&text, '\n'), &target.server)) continue;
+        s->other_nodes = realloc(s->other_nodes, (s->n_other_nodes + 1) * sizeof *s->other_nodes);
+        check(s->other_nodes != NULL);
+        struct import_source *node = &s->other_nodes[s->n_other_nodes++];
+        if (!source_open(node, &target) || !source_fence_old_connections(node, CONNECTION_NAME))
+            source_close(node);
+    }
+    return true;
+}
+
 bool switch_open(struct switch_session *s, const struct import_options *options)
 {
     struct source_master *found = NULL;
@@ -54,7 +90,8 @@ bool switch_open(struct switch_session *s, const struct import_options *options)
     for (uint32_t i = 0; ok && i < n; i++)
         ok = open_master(s, &found[i]);
     free(found);
-    return ok && switch_read_master_info(s) && switch_read_positions(s);
+    return ok && (!s->is_cluster || open_other_nodes(s)) && switch_read_master_info(s) &&
+           switch_read_positions(s);
 }
 
 void switch_close(struct switch_session *s)
@@ -63,6 +100,9 @@ void switch_close(struct switch_session *s)
         source_close(&s->masters[i].source);
         if (s->masters[i].applier != NULL) apply_close(s->masters[i].applier);
     }
+    for (uint32_t i = 0; i < s->n_other_nodes; i++)
+        source_close(&s->other_nodes[i]);
+    free(s->other_nodes);
     free(s->masters);
 }
 
@@ -102,6 +142,42 @@ bool switch_is_replica_of_sennit(const struct switch_session *s, const struct sw
             strcmp(master->host, s->link.servers[i].host) == 0)
             return true;
     return master->port == 0;
+}
+
+bool switch_check_nodes(const struct switch_session *s)
+{
+    for (uint32_t i = 0; i < s->n_other_nodes; i++) {
+        if (s->other_nodes[i].is_open) continue;
+        source_print_error(&s->other_nodes[i]);
+        print_problem("this node of the Redis Cluster could accept writes after the switch; start "
+                      "the node, or remove it with CLUSTER FORGET");
+        return false;
+    }
+    return true;
+}
+
+bool switch_check_sennit_ready(struct switch_session *s)
+{
+    return check_apply_result(s->masters, apply_check_ready(s->masters->applier));
+}
+
+bool switch_check_no_lost_writes(struct switch_session *s, uint32_t n_masters)
+{
+    for (struct switch_master *m = s->masters; m < s->masters + n_masters; m++) {
+        bool is_lost;
+        if (!check_apply_result(m, apply_check_lost_writes(m->applier, &is_lost))) return false;
+        if (!is_lost) continue;
+        print_problem("a forced failover of sennit may have lost writes of %s; wait until the "
+                      "import with --follow has loaded a new snapshot",
+                      m->source.address);
+        return false;
+    }
+    return true;
+}
+
+bool switch_check_begun(struct switch_session *s, bool *has_begun)
+{
+    return check_apply_result(s->masters, apply_check_switch_begun(s->masters->applier, has_begun));
 }
 
 /* ---- changing the source ---- */
@@ -153,13 +229,34 @@ bool switch_unpause_writers(struct switch_session *s)
     return ok;
 }
 
+/* A paused replica applies no writes, so the replicas are paused only after their masters. */
+static bool freeze_cluster(struct switch_session *s)
+{
+    bool ok = send_client_pause(s, TEN_YEARS_MS);
+
+    for (uint32_t i = 0; i < s->n_other_nodes; i++)
+        if (SOURCE_CALL(&s->other_nodes[i], "CLIENT", "PAUSE", TEN_YEARS_MS, "WRITE") == NULL)
+            ok = source_print_error(&s->other_nodes[i]);
+    return ok;
+}
+
+/* An unreachable replica must not keep the masters frozen. */
+static bool unfreeze_cluster(struct switch_session *s)
+{
+    for (uint32_t i = 0; i < s->n_other_nodes; i++)
+        if (SOURCE_CALL(&s->other_nodes[i], "CLIENT", "UNPAUSE") == NULL)
+            print_warning("%s; if that node is running, run CLIENT UNPAUSE there",
+                          s->other_nodes[i].error);
+    return switch_unpause_writers(s);
+}
+
 bool switch_freeze_masters(struct switch_session *s)
 {
     const struct endpoint address = choose_replicaof_address(s);
     struct import_source *source = &s->masters->source;
     char port[8];
 
-    if (s->is_cluster) return send_client_pause(s, TEN_YEARS_MS);
+    if (s->is_cluster) return freeze_cluster(s);
     snprintf(port, sizeof port, "%u", (unsigned)address.port);
     return SOURCE_CALL(source, "REPLICAOF", address.host, port) != NULL ||
            source_print_error(source);
@@ -169,7 +266,7 @@ bool switch_unfreeze_masters(struct switch_session *s)
 {
     struct switch_master *m = s->masters;
 
-    if (s->is_cluster) return switch_unpause_writers(s);
+    if (s->is_cluster) return unfreeze_cluster(s);
     const bool ok = m->source.is_open && switch_read_master_info(s) &&
                     (!m->info.is_replica ||
                      SOURCE_CALL(&m->source, "REPLICAOF", "NO", "ONE") != NULL ||
@@ -187,6 +284,11 @@ bool switch_promote_sennit(struct switch_session *s)
 bool switch_demote_sennit(struct switch_session *s)
 {
     return check_apply_result(s->masters, apply_demote_keyspaces(s->masters->applier));
+}
+
+bool switch_forget(struct switch_session *s)
+{
+    return check_apply_result(s->masters, apply_record_switch(s->masters->applier, false));
 }
 
 bool switch_check_client_writes(struct switch_session *s, bool *written)

@@ -3,8 +3,9 @@
  * Each step acts on all masters of the source. Only a Redis Cluster has more than one.
  *
  * A master is "frozen" if it refuses writes until further notice. A standalone master is
- * frozen by REPLICAOF. A Redis Cluster does not allow REPLICAOF, so its masters are frozen
- * by a CLIENT PAUSE that does not end.
+ * frozen by REPLICAOF. A Redis Cluster does not allow REPLICAOF, so its nodes are frozen
+ * by a CLIENT PAUSE that does not end. That includes the replicas, which the cluster promotes
+ * when a master stops.
  *
  * A step that fails prints the error and returns false. */
 #pragma once
@@ -25,6 +26,9 @@ struct switch_session {
     bool is_cluster;
     struct switch_master *masters;
     uint32_t n_masters;
+    /* The other nodes of a Redis Cluster. The connection to an unreachable node is closed. */
+    struct import_source *other_nodes;
+    uint32_t n_other_nodes;
 };
 
 /* Connects to both sides, disconnects any earlier switch or rollback from the masters, and
@@ -40,6 +44,15 @@ MUST_USE bool switch_read_positions(struct switch_session *s);
 const struct switch_master *switch_find_lagging_master(const struct switch_session *s);
 /* Returns whether a switch has made the master a replica of sennit. */
 bool switch_is_replica_of_sennit(const struct switch_session *s, const struct switch_master *m);
+
+/* Checks that every node of a Redis Cluster is reachable, so that it can be frozen. */
+MUST_USE bool switch_check_nodes(const struct switch_session *s);
+/* Checks that sennit would accept the writes of clients. */
+MUST_USE bool switch_check_sennit_ready(struct switch_session *s);
+/* Checks that no forced failover may have lost writes of the first `n_masters` masters. */
+MUST_USE bool switch_check_no_lost_writes(struct switch_session *s, uint32_t n_masters);
+/* Sets *has_begun if an earlier switch has begun to make sennit writable. */
+MUST_USE bool switch_check_begun(struct switch_session *s, bool *has_begun);
 
 /* Makes the masters' writers wait, for at most 30 seconds. */
 MUST_USE bool switch_pause_writers(struct switch_session *s);
@@ -57,5 +70,7 @@ MUST_USE bool switch_unfreeze_masters(struct switch_session *s);
 MUST_USE bool switch_promote_sennit(struct switch_session *s);
 /* Makes sennit read-only. */
 MUST_USE bool switch_demote_sennit(struct switch_session *s);
+/* Removes the record of the switch from the read-only sennit. */
+MUST_USE bool switch_forget(struct switch_session *s);
 /* Sets *written if sennit has accepted a write from a client. */
 MUST_USE bool switch_check_client_writes(struct switch_session *s, bool *written);

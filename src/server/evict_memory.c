@@ -70,7 +70,11 @@ static void set_data_limits(struct server *s, struct evicting_list all)
 
     for (size_t i = 0; i < all.n; i++) {
         const struct evicting_replica *e = &all.at[i];
-        if (!e->in_pool) continue;
+        if (!e->in_pool) {
+            /* A mirror reports the limit that will apply after its promotion. */
+            shard_set_evict_share(e->gs->shard, 0, pool_bytes / e->n_local_replicas);
+            continue;
+        }
         const uint64_t old = shard_data_limit(e->gs->shard);
         const uint64_t equal_share = pool_bytes / e->n_local_replicas;
         shard_set_evict_share(e->gs->shard, limit, limit < equal_share ? limit : equal_share);

@@ -25,6 +25,22 @@ def is_mirror(server):
     return table(server.ask("KEYSPACE", "INFO", "default")).get("mirror") in ("yes", b"yes")
 
 
+def has_imported(redis, sennit, name="import redis"):
+    """Returns a function that says whether sennit has the writes that Redis has now."""
+    offset = int(info(redis)["master_repl_offset"])
+
+    def check():
+        position = sennit.ask("MIRROR", "POSITION", name)
+        words = position.split() if isinstance(position, bytes) else []
+        return len(words) >= 3 and int(words[1]) >= offset
+    return check
+
+
+def wait_imported(redis, sennit, name="import redis"):
+    """WAIT cannot do this, because the import acknowledges no write."""
+    wait_until(has_imported(redis, sennit, name), 60, "the import to catch up")
+
+
 class Import:
     """One process of `sennit import --from`. `source` and `target` need a port."""
 

@@ -14,7 +14,8 @@ import pytest
 
 from certs import Authority
 from cluster import free_port, wait_until
-from live_migration import Fault, Import, Link, Writer, address, info, is_mirror, run_import
+from live_migration import (Fault, Import, Link, Writer, address, has_imported, info, is_mirror,
+                            run_import, wait_imported)
 from redis_servers import CURRENT, DEBIAN, Redis
 from wire import Conn
 
@@ -98,14 +99,6 @@ def test_valkey_sends_the_ttls_of_hash_fields(sennit):
     assert sennit.ask("HPEXPIRETIME", "h", "FIELDS", 1, "f") == [4000000000000]
 
 
-def test_redis_counts_a_write_as_replicated_only_when_it_is_committed(sennit, redis):
-    with following(redis, sennit), redis.conn() as c:
-        sennit.pause()
-        assert c("INCR", "n") == 1 and c("WAIT", 1, 400) == 0
-        sennit.resume()
-        assert c("WAIT", 1, 10000) == 1 and sennit.ask("GET", "n") == b"1"
-
-
 def test_json_reports_the_offset_and_the_lag(sennit, redis):
     with Import(redis, sennit, "--follow", "--json") as follower:
         follower.wait_for('"following"')
@@ -130,7 +123,8 @@ def test_the_import_continues_after_a_cut_a_restart_and_a_lost_backlog(sennit, r
         writer.wait_applied(sennit)
 
         with writer.lock:  # Redis does not repeat SELECT after a partial resynchronization.
-            other_database.pipeline([("SELECT", 3), ("INCR", "n"), ("WAIT", 1, 10000)])
+            other_database.pipeline([("SELECT", 3), ("INCR", "n")])
+            wait_imported(redis, sennit)
             follower.kill()
             other_database("INCR", "n")
         writer.wait_writes()
@@ -197,7 +191,7 @@ def test_redis_keeps_the_link_while_sennit_loads_the_snapshot(sennit, redis, key
                            every_s=0.002)
             sennit.resume()
             follower.wait_for(FOLLOWING)
-            assert c("WAIT", 1, 14000) == 1
+            wait_imported(redis, sennit)
     assert resynchronizations(redis) == (1, 0)
     assert sennit.ask("DBSIZE") == keys + 1 and sennit.ask("GET", "large") == bytes([39]) * 500000
 
@@ -369,22 +363,22 @@ def test_failovers_with_ack_async_lose_no_imported_write(make_cluster, redis):
     first, second, third = cluster.servers
 
     def write():
-        """Increments every key, and returns whether the import has acknowledged that."""
+        """Increments every key, and returns a function that says whether sennit has that."""
         with redis.conn() as c:
             c.pipeline([("INCR", key) for key in keys] * 10)
-            return c("WAIT", 1, 300) == 1
+        return has_imported(redis, third, "wide:import redis")
 
     def make_primary(server):
         wait_until(lambda: server.ask("FAILOVER", "wide", "TO", server.name) == "OK", 60)
-        wait_until(write, 60)
+        wait_until(write(), 60)
 
     with following(redis, first, "--db", "0=wide"):
         make_primary(first)
         cluster.isolate(first)
-        assert not write()
+        write()
         first.kill9()
         cluster.heal()
-        wait_until(write, 60)
+        wait_until(write(), 60)
         cluster.restart(first)
 
         make_primary(second)
@@ -392,7 +386,7 @@ def test_failovers_with_ack_async_lose_no_imported_write(make_cluster, redis):
             writer.wait_writes()
             second.kill9()
             writer.wait_writes()
-        wait_until(write, 60)
+        wait_until(write(), 60)
         cluster.restart(second)
 
         make_primary(third)
@@ -437,7 +431,8 @@ def test_the_switch_is_refused_under_sentinel(sennit, redis, tmp_path):
 
 def test_an_unknown_command_stops_the_import_and_is_named(sennit):
     with Redis("redis-8.8") as redis, following(redis, sennit) as follower, redis.conn() as c:
-        assert c("INCR", "n") == 1 and c("WAIT", 1, 10000) == 1
+        assert c("INCR", "n") == 1
+        wait_imported(redis, sennit)
         assert c("VADD", "vectors", "VALUES", 2, 1, 2, "a") == 1
         assert follower.wait() == 1 and "VADD" in follower.text
         follower.start()

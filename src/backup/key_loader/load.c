@@ -192,7 +192,8 @@ enum attempt_result load_handle_error_reply(struct key_loader *l, const struct r
 
     snprintf(l->link->error, sizeof l->link->error, "%.*s", (int)reply->text.len,
              (const char *)reply->text.at);
-    if (is_transient_error(reply)) return ATTEMPT_RETRY;
+    if (l->waits_for_space ? is_transient_or_full_error(reply) : is_transient_error(reply))
+        return ATTEMPT_RETRY;
     progress_hide(l->progress);
     print_problem("key '%s' could not be set: %s", load_format_key(key, text), l->link->error);
     return ATTEMPT_FAILED;

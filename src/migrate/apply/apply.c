@@ -39,6 +39,7 @@ static void choose_position_keyspace(struct applier *a, const char *source)
         prefix = a->target.destinations[i].prefix;
     }
     snprintf(a->position_name, sizeof a->position_name, "%simport %s", prefix, source);
+    snprintf(a->switch_name, sizeof a->switch_name, "%simport switch", prefix);
 }
 
 struct applier *apply_open(const struct import_options *options, const char *source,
@@ -52,6 +53,8 @@ struct applier *apply_open(const struct import_options *options, const char *sou
     a->translation = (struct translation){
         .target = &a->target, .out = &a->commands, .args = buf_new(&a->mem)};
     a->modules = module_commands_new(options, &a->mem);
+    /* A switch that waits for sennit may be holding the source's writers. */
+    a->patience_ms = options->action == IMPORT_SWITCH ? CALL_TIMEOUT_MS : APPLY_PATIENCE_MS;
     a->has_slots = slots != NULL;
     if (slots != NULL) memcpy(a->slots, slots, sizeof a->slots);
     if (import_target_open(&a->target, options, &a->mem)) {
@@ -80,6 +83,11 @@ void apply_close(struct applier *a)
 const char *apply_error(const struct applier *a)
 {
     return a->error;
+}
+
+struct endpoint apply_current_server(const struct applier *a)
+{
+    return a->target.link.servers[a->target.link.current];
 }
 
 /* ---- the position ---- */

@@ -16,8 +16,9 @@
  *     apply_add_command(a, args, n_args, offset);     for every command of the stream
  *     apply_flush(a);                                 when no more input is waiting
  *
- * All functions block, and retry through leader changes and broken connections. They print
- * nothing. After APPLY_FAILED, apply_error() returns the cause. */
+ * All functions block, and retry through leader changes and broken connections. With --follow,
+ * they retry without a time limit, also wait for free space, and log a long wait. They print no
+ * errors. After APPLY_FAILED, apply_error() returns the cause. */
 #pragma once
 
 #include "libclient/cluster_link.h"
@@ -37,8 +38,10 @@ enum apply_result {
      * advanced it, or a failover has lost writes. Uncommitted commands were discarded.
      * Call apply_read_position(), and continue from that position. */
     APPLY_POSITION_MOVED,
-    APPLY_PROMOTED, /* A keyspace is no longer a mirror, so the batch was not applied. */
-    APPLY_FAILED,   /* The position stays before the command that failed. */
+    /* A keyspace is not a mirror, so the batch was not applied. apply_confirm_switch() finds out
+     * whether a switch is the cause. */
+    APPLY_PROMOTED,
+    APPLY_FAILED, /* The position stays before the command that failed. */
 };
 
 enum apply_phase {
@@ -66,6 +69,8 @@ struct applier *apply_open(const struct import_options *options, const char *sou
                            const uint8_t *slots);
 void apply_close(struct applier *a);
 const char *apply_error(const struct applier *a);
+/* Returns the sennit server that the applier has used last. */
+struct endpoint apply_current_server(const struct applier *a);
 
 /* Returns whether `slots`, as for apply_open(), includes the hash slot of `key`. */
 bool apply_slots_contain_key(const uint8_t *slots, struct bytes key);
@@ -93,8 +98,23 @@ MUST_USE enum apply_result apply_add_command(struct applier *a, const struct byt
 /* Commits all added commands, except those of a MULTI whose EXEC has not arrived. */
 MUST_USE enum apply_result apply_flush(struct applier *a);
 
-/* Sets MIRROR no on the keyspaces. Afterwards every server accepts writes from clients and refuses
- * writes from an import. The call is idempotent. */
+/* Sets *is_lost if a forced failover since apply_begin_snapshot() may have lost imported writes.
+ * Only a new snapshot repairs that. */
+MUST_USE enum apply_result apply_check_lost_writes(struct applier *a, bool *is_lost);
+/* Fails if a keyspace would refuse the writes of clients after apply_promote_keyspaces(). */
+MUST_USE enum apply_result apply_check_ready(struct applier *a);
+/* Stores or removes the record that a switch has begun. Remove it before the source accepts writes
+ * again. Does nothing unless the position keyspace is a mirror. */
+MUST_USE enum apply_result apply_record_switch(struct applier *a, bool has_begun);
+/* Reads the record of apply_record_switch(). */
+MUST_USE enum apply_result apply_check_switch_begun(struct applier *a, bool *has_begun);
+/* Explains APPLY_PROMOTED or APPLY_PHASE_PROMOTED, and waits for a switch that is in progress.
+ * Returns APPLY_PROMOTED if a switch has made all keyspaces writable, APPLY_POSITION_MOVED if it
+ * was rolled back, and APPLY_FAILED if nobody has switched. */
+MUST_USE enum apply_result apply_confirm_switch(struct applier *a);
+
+/* Records the switch, and sets MIRROR no on the keyspaces. Afterwards every server accepts writes
+ * from clients and refuses writes from an import. The call is idempotent. */
 MUST_USE enum apply_result apply_promote_keyspaces(struct applier *a);
 /* Sets MIRROR yes on the keyspaces again, and leaves the position as it is. */
 MUST_USE enum apply_result apply_demote_keyspaces(struct applier *a);

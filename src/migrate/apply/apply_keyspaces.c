@@ -32,11 +32,7 @@ static bool is_target_keyspace(const struct applier *a, const char *name, int64_
     return strcmp(a->position_keyspace, "default") == 0;
 }
 
-/* A callback that visit_targets() calls for each target. Returns false after setting the error. */
-typedef bool target_visitor(struct applier *a, const char *name, bool is_mirror, bool *result);
-
-static bool visit_if_target(struct applier *a, const char *name, target_visitor *visit,
-                            bool *result)
+bool apply_visit_if_target(struct applier *a, const char *name, target_visitor *visit, bool *result)
 {
     const struct resp_value *info = APPLY_CALL(a, 0, "KEYSPACE", "INFO", name);
 
@@ -49,14 +45,13 @@ static bool visit_if_target(struct applier *a, const char *name, target_visitor 
     return visit(a, name, value_map_get(info, "mirror") != NULL, result);
 }
 
-/* Calls `visit` for each keyspace that the import writes to. The keyspace that stores the position
- * is visited before the others are listed, because a database created meanwhile inherits the
- * options of `default`. */
-static enum apply_result visit_targets(struct applier *a, target_visitor *visit, bool *result)
+/* The keyspace that stores the position is visited before the others are listed, because a database
+ * created meanwhile inherits the options of `default`. */
+enum apply_result apply_visit_targets(struct applier *a, target_visitor *visit, bool *result)
 {
     struct owned_reply list = {0};
 
-    if (!visit_if_target(a, a->position_keyspace, visit, result) ||
+    if (!apply_visit_if_target(a, a->position_keyspace, visit, result) ||
         APPLY_CALL(a, 0, "KEYSPACE", "LIST") == NULL)
         return APPLY_FAILED;
     resp_client_take_reply(&a->target.link.client, &list);
@@ -65,13 +60,14 @@ static enum apply_result visit_targets(struct applier *a, target_visitor *visit,
         const struct bytes text = value_text(value_array_at(list.reply, i));
         char name[KEYSPACE_NAME_TEXT_MAX];
         snprintf(name, sizeof name, "%.*s", (int)text.len, (const char *)text.at);
-        if (strcmp(name, a->position_keyspace) != 0) ok = visit_if_target(a, name, visit, result);
+        if (strcmp(name, a->position_keyspace) != 0)
+            ok = apply_visit_if_target(a, name, visit, result);
     }
     owned_reply_free(&list);
     return ok ? APPLY_OK : APPLY_FAILED;
 }
 
-static bool detect_mirror(struct applier *a, const char *name, bool is_mirror, bool *any)
+bool apply_detect_mirror(struct applier *a, const char *name, bool is_mirror, bool *any)
 {
     (void)a;
     (void)name;
@@ -108,7 +104,23 @@ static bool reset_written_flag(struct applier *a, const char *name, bool is_mirr
 bool apply_check_any_mirror(struct applier *a, bool *any)
 {
     *any = false;
-    return visit_targets(a, detect_mirror, any) == APPLY_OK;
+    return apply_visit_targets(a, apply_detect_mirror, any) == APPLY_OK;
+}
+
+static bool count_target(struct applier *a, const char *name, bool is_mirror, bool *unused)
+{
+    (void)unused;
+    a->census.n_mirrors += is_mirror;
+    if (!is_mirror) snprintf(a->census.writable, sizeof a->census.writable, "%s", name);
+    return true;
+}
+
+bool apply_count_mirrors(struct applier *a, struct mirror_census *out)
+{
+    a->census = (struct mirror_census){0};
+    const bool ok = apply_visit_targets(a, count_target, NULL) == APPLY_OK;
+    *out = a->census;
+    return ok;
 }
 
 /* Sends MIRROR no on a connection of its own, without waiting for the reply. Clears
@@ -143,7 +155,10 @@ static bool finish_promotion(struct applier *a, const char *name, bool is_mirror
 enum apply_result apply_promote_keyspaces(struct applier *a)
 {
     bool is_complete = true;
-    const enum apply_result result = visit_targets(a, begin_promotion, &is_complete);
+
+    a->patience_ms = APPLY_PATIENCE_MS;
+    if (apply_record_switch(a, true) != APPLY_OK) return APPLY_FAILED;
+    const enum apply_result result = apply_visit_targets(a, begin_promotion, &is_complete);
     const struct resp_value *reply;
 
     while (a->n_promotions > 0) {
@@ -151,18 +166,18 @@ enum apply_result apply_promote_keyspaces(struct applier *a)
         if (!resp_client_receive(c, &reply) || reply->kind == VALUE_ERROR) is_complete = false;
         resp_client_close(c);
     }
-    return result == APPLY_OK ? visit_targets(a, finish_promotion, &is_complete) : result;
+    return result == APPLY_OK ? apply_visit_targets(a, finish_promotion, &is_complete) : result;
 }
 
 enum apply_result apply_demote_keyspaces(struct applier *a)
 {
-    return visit_targets(a, set_mirror_option, &(bool){true});
+    return apply_visit_targets(a, set_mirror_option, &(bool){true});
 }
 
 enum apply_result apply_check_client_writes(struct applier *a, bool *written)
 {
     *written = false;
-    return visit_targets(a, detect_client_writes, written);
+    return apply_visit_targets(a, detect_client_writes, written);
 }
 
 /* ---- the source's keys ---- */
@@ -359,7 +374,9 @@ enum apply_result apply_begin_snapshot(struct applier *a)
                           "keyspace '%s' can't be a mirror: a live import requires MODE "
                           "raft or primary",
                           a->position_keyspace);
+    if (result == APPLY_OK) result = apply_record_switch(a, false);
+    if (result == APPLY_OK) result = apply_record_epochs(a);
     if (result == APPLY_OK) result = apply_delete_source_keys(a, NULL);
-    if (result == APPLY_OK) result = visit_targets(a, reset_written_flag, &(bool){false});
+    if (result == APPLY_OK) result = apply_visit_targets(a, reset_written_flag, &(bool){false});
     return result;
 }

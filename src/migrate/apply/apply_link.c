@@ -7,10 +7,12 @@
 
 #include "backup/load.h"
 #include "migrate/apply/apply_state.h"
+#include "migrate/follow_report.h"
 
 enum {
     RETRY_PAUSE_MS = 20,
-    RETRY_TIMEOUT_MS = 120000,
+    FIRST_LOG_MS = 3000,
+    LOG_INTERVAL_MS = 60000,
     CALL_ARGS_MAX = 8,
     ERROR_SHOWN_BYTES_MAX = 400
 };
@@ -48,10 +50,40 @@ static bool reply_matches_error(const struct resp_value *reply, enum error_code 
     return reply->text.len >= text.len && memcmp(reply->text.at, text.at, text.len) == 0;
 }
 
+static bool runs_until_stopped(const struct applier *a)
+{
+    return a->target.options->action == IMPORT_FOLLOW;
+}
+
 bool apply_wait_to_retry(struct applier *a)
 {
-    if (a->retry.deadline_ms == 0) a->retry = retry_begin(RETRY_TIMEOUT_MS, RETRY_PAUSE_MS);
-    return !a->target.link.is_denied && retry_wait(&a->retry);
+    const uint64_t now = clock_ms();
+
+    if (a->target.link.is_denied) return false;
+    if (a->retry.deadline_ms == 0) a->log_wait_ms = now + FIRST_LOG_MS;
+    if (a->retry.deadline_ms == 0 || runs_until_stopped(a))
+        a->retry = retry_begin(a->patience_ms, RETRY_PAUSE_MS);
+    if (runs_until_stopped(a) && now >= a->log_wait_ms) {
+        a->log_wait_ms = now + LOG_INTERVAL_MS;
+        follow_log("waiting for sennit: %s", a->error);
+    }
+    return retry_wait(&a->retry);
+}
+
+static enum batch_outcome outcome_of_error(const struct applier *a, const struct resp_value *reply)
+{
+    switch (classify_error(reply->text)) {
+    case ERROR_CLASS_TEMPORARY: return BATCH_UNKNOWN;
+    case ERROR_CLASS_NO_SPACE: return runs_until_stopped(a) ? BATCH_NO_SPACE : BATCH_REFUSED;
+    case ERROR_CLASS_PERMANENT: break;
+    }
+    if (reply_matches_error(reply, ERROR_POSITION_MOVED)) return BATCH_POSITION_MOVED;
+    return reply_matches_error(reply, ERROR_NOT_MIRROR) ? BATCH_NOT_MIRROR : BATCH_REFUSED;
+}
+
+static bool should_retry(struct applier *a, enum batch_outcome outcome)
+{
+    return (outcome == BATCH_UNKNOWN || outcome == BATCH_NO_SPACE) && apply_wait_to_retry(a);
 }
 
 /* ---- requests ---- */
@@ -105,10 +137,7 @@ static const struct resp_value *receive_replies(struct applier *a, enum batch_ou
             close_failed_connection(a);
         } else if (reply->kind == VALUE_ERROR && *outcome == BATCH_COMMITTED) {
             set_error_from_reply(a, reply);
-            *outcome = is_transient_error(reply)                          ? BATCH_UNKNOWN
-                       : reply_matches_error(reply, ERROR_POSITION_MOVED) ? BATCH_POSITION_MOVED
-                       : reply_matches_error(reply, ERROR_NOT_MIRROR)     ? BATCH_NOT_MIRROR
-                                                                          : BATCH_REFUSED;
+            *outcome = outcome_of_error(a, reply);
         }
     }
     if (!l->is_open) *outcome = BATCH_UNKNOWN;
@@ -132,7 +161,7 @@ const struct resp_value *apply_call(struct applier *a, unsigned database, const 
     do {
         send_request(a);
         reply = receive_replies(a, &outcome);
-    } while (outcome == BATCH_UNKNOWN && apply_wait_to_retry(a));
+    } while (should_retry(a, outcome));
     a->retry.deadline_ms = retry_end_ms;
     return outcome == BATCH_COMMITTED ? reply : NULL;
 }
@@ -201,7 +230,7 @@ enum apply_result apply_commit_position(struct applier *a, const char *next, uns
             else
                 return APPLY_POSITION_MOVED;
         }
-    } while (outcome == BATCH_UNKNOWN && apply_wait_to_retry(a));
+    } while (should_retry(a, outcome));
     if (outcome == BATCH_NOT_MIRROR) return APPLY_PROMOTED;
     if (outcome != BATCH_COMMITTED) return APPLY_FAILED;
     apply_cache_position(a, next);

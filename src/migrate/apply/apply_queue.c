@@ -153,6 +153,9 @@ static enum apply_result receive_batch_result(struct applier *a)
     case BATCH_COMMITTED: remove_committed_commands(a, n); return APPLY_OK;
     case BATCH_UNKNOWN: return apply_wait_to_retry(a) ? APPLY_OK : APPLY_FAILED;
     case BATCH_POSITION_MOVED: return resume_from_stored_position(a);
+    case BATCH_NO_SPACE:
+        if (n > 1) break; /* A smaller batch may fit. */
+        return apply_wait_to_retry(a) ? APPLY_OK : APPLY_FAILED;
     case BATCH_NOT_MIRROR:
     case BATCH_REFUSED: break;
     }

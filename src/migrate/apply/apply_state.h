@@ -34,7 +34,17 @@ struct queued_command {
     uint8_t label[APPLY_LABEL_MAX];
 };
 
-enum { PROMOTIONS_MAX = 64 };
+enum { PROMOTIONS_MAX = 64, APPLY_PATIENCE_MS = 120000 };
+
+struct mirror_census {
+    uint32_t n_mirrors;
+    char writable[MANIFEST_NAME_MAX + 1]; /* A target that is not a mirror, or empty. */
+};
+
+/* The data size under one limit. Eviction may be unable to free `kept_bytes` of it. */
+struct size_usage {
+    uint64_t bytes, kept_bytes;
+};
 
 struct applier {
     struct mem mem;
@@ -42,6 +52,7 @@ struct applier {
     const char *position_keyspace;
     unsigned position_database;
     char position_name[POSITION_TEXT_MAX];
+    char switch_name[POSITION_TEXT_MAX]; /* See apply_records.c. */
     bool has_slots;
     uint8_t slots[APPLY_SLOT_BITMAP_BYTES];
     /* Identifies this process between apply_begin_snapshot() and apply_end_snapshot(). Else
@@ -68,10 +79,17 @@ struct applier {
     uint32_t n_replies; /* The number of replies that `request` gets. */
     /* The state of the retries. retry.deadline_ms is 0 if the last attempt succeeded. */
     struct retry retry;
+    uint64_t patience_ms; /* How long a temporary error is retried. */
+    uint64_t log_wait_ms; /* When a live import next logs that it is waiting. */
     char error[2 * LINK_ERROR_MAX];
     /* The connections on which apply_promote_keyspaces() waits for a reply. */
     struct resp_client promotion_clients[PROMOTIONS_MAX];
     uint32_t n_promotions;
+
+    /* The results of walks over the targets. */
+    struct mirror_census census;
+    struct size_usage shared_usage;
+    uint64_t harmless_epochs; /* The hash of the epochs that were last found to be unchanged. */
 };
 
 /* ---- apply_link.c: requests to sennit ---- */
@@ -92,7 +110,8 @@ MUST_USE bool apply_wait_to_retry(struct applier *a);
 
 enum batch_outcome {
     BATCH_COMMITTED,
-    BATCH_UNKNOWN, /* The batch may have been applied, and can be sent again. */
+    BATCH_UNKNOWN,  /* The batch may have been applied, and can be sent again. */
+    BATCH_NO_SPACE, /* Nothing was applied, and the import waits for memory or disk space. */
     BATCH_POSITION_MOVED,
     BATCH_NOT_MIRROR,
     BATCH_REFUSED, /* A command has failed, or the batch is too large. */
@@ -133,6 +152,18 @@ void apply_queue_clear(struct applier *a);
 
 /* ---- apply_keyspaces.c: the targets ---- */
 
+/* A callback for each target. Returns false after setting the error. */
+typedef bool target_visitor(struct applier *a, const char *name, bool is_mirror, bool *result);
+/* Calls `visit` for each target. */
+MUST_USE enum apply_result apply_visit_targets(struct applier *a, target_visitor *visit,
+                                               bool *result);
+/* Calls `visit` if the keyspace `name` is a target. */
+MUST_USE bool apply_visit_if_target(struct applier *a, const char *name, target_visitor *visit,
+                                    bool *result);
+/* A target_visitor that sets *any if the target is a mirror. */
+bool apply_detect_mirror(struct applier *a, const char *name, bool is_mirror, bool *any);
+/* Counts the targets that are mirrors, and names one that is not. */
+MUST_USE bool apply_count_mirrors(struct applier *a, struct mirror_census *out);
 /* Sets *any if at least one target is a mirror. */
 MUST_USE bool apply_check_any_mirror(struct applier *a, bool *any);
 /* Deletes the source's keys in one of its databases, or in all if `only_database` is NULL. */
@@ -140,3 +171,8 @@ MUST_USE enum apply_result apply_delete_source_keys(struct applier *a,
                                                     const uint32_t *only_database);
 /* Gives the connection the name by which other imports see that this one is loading. */
 bool apply_set_client_name(struct cluster_link *l);
+
+/* ---- apply_records.c ---- */
+
+/* Stores the shards' current epochs, for apply_check_lost_writes(). */
+MUST_USE enum apply_result apply_record_epochs(struct applier *a);

@@ -133,6 +133,8 @@ bool source_check_current(struct import_source *s, const struct import_options *
 {
     struct source_locator *l = options->locator;
     char address[CONFIG_ENDPOINT_TEXT_MAX];
+    const struct endpoint *used = s->relayed_master.port != 0 ? &s->relayed_master
+                                                              : &s->target.server;
     bool is_current = true;
 
     pthread_mutex_lock(&l->lock);
@@ -145,7 +147,7 @@ bool source_check_current(struct import_source *s, const struct import_options *
         memcpy(s->error, l->moved_error, sizeof s->error);
         s->is_denied = s->has_moved_slots = true;
         is_current = false;
-    } else if (!source_same_address(&s->target.server, &l->state.master.address)) {
+    } else if (!source_same_address(used, &l->state.master.address)) {
         endpoint_format(&l->state.master.address, address);
         is_current = source_set_error(s, "the new master is ", bytes_of_str(address));
     }

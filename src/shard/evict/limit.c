@@ -101,6 +101,9 @@ uint64_t shard_data_limit(const struct shard *s)
 
 uint64_t shard_reported_limit(const struct shard *s)
 {
+    if (s->evict.options.is_mirror && s->evict.options.maxmemory_bytes == 0 &&
+        evict_is_configured(s))
+        return s->evict.options.reported_share_bytes;
     if (!is_limit_enforced(s)) return 0;
     return s->evict.options.maxmemory_bytes > 0 ? s->evict.options.part_bytes
                                                 : s->evict.options.reported_share_bytes;

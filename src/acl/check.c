@@ -271,6 +271,13 @@ bool selector_may_run(const struct acl_selector *s, const struct command *c)
     return false;
 }
 
+bool acl_user_may_run(const struct acl_user *user, const struct command *c)
+{
+    for (uint32_t i = 0; i < user->n_selectors; i++)
+        if (selector_may_run(&user->selectors[i], c)) return true;
+    return false;
+}
+
 bool acl_key_allowed(const struct acl_user *user, const struct command *c, struct bytes key,
                      uint32_t access)
 {

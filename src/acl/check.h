@@ -38,6 +38,8 @@ bool acl_check_with_key(const struct acl_user *user, const struct command *c,
 bool acl_check_feed(const struct acl_user *user, const struct command *c, const struct bytes *args,
                     uint32_t n_args, struct acl_denial *denial);
 
+/* Returns whether a selector permits the command with some arguments. */
+bool acl_user_may_run(const struct acl_user *user, const struct command *c);
 /* Returns whether a selector grants `access` to a key that is not an argument, such as a
  * result of SCAN. Unless `c` is NULL, the same selector must permit the command `c`. */
 bool acl_key_allowed(const struct acl_user *user, const struct command *c, struct bytes key,

@@ -99,14 +99,22 @@ bool metadata_dump_users(struct cluster_link *l, struct buf *dump, bool *is_deni
     return true;
 }
 
-bool metadata_restore_users(struct cluster_link *l, const struct buf *dump, bool replace)
+const struct resp_value *metadata_add_users(struct cluster_link *l, const struct buf *dump,
+                                            bool replace)
 {
     const struct bytes words[] = {BYTES_OF("ACL"), BYTES_OF("RESTORE"), buf_bytes(dump),
                                   BYTES_OF("REPLACE")};
     const struct resp_value *skipped_users = call_with_retries(l, dump->mem, words,
                                                                replace ? 4 : 3);
 
-    if (skipped_users == NULL || skipped_users->kind != VALUE_ARRAY) return false;
+    return skipped_users != NULL && skipped_users->kind == VALUE_ARRAY ? skipped_users : NULL;
+}
+
+bool metadata_restore_users(struct cluster_link *l, const struct buf *dump, bool replace)
+{
+    const struct resp_value *skipped_users = metadata_add_users(l, dump, replace);
+
+    if (skipped_users == NULL) return false;
     for (uint32_t i = 1; i <= skipped_users->n; i++)
         print_problem("warning: the user '%.*s' differs from the backup and was kept; %s",
                       (int)skipped_users[i].text.len, (const char *)skipped_users[i].text.at,

@@ -22,3 +22,7 @@ MUST_USE bool metadata_dump_users(struct cluster_link *l, struct buf *dump, bool
  * unless `replace` is set, and a warning names each kept user that differs. With an empty
  * dump, only checks that the cluster would accept the command. */
 MUST_USE bool metadata_restore_users(struct cluster_link *l, const struct buf *dump, bool replace);
+/* Works like metadata_restore_users(), but prints nothing. Returns the array of the names of the
+ * existing users that differ and were kept, or NULL on failure. */
+const struct resp_value *metadata_add_users(struct cluster_link *l, const struct buf *dump,
+                                            bool replace);

@@ -131,6 +131,8 @@ static int parse_server_action(const struct raw_import_options *raw, const struc
                                      : IMPORT_SNAPSHOT;
     if (out->dry_run && out->action != IMPORT_SNAPSHOT)
         return usage_error("import: --dry-run works only with FILE, or with --from alone");
+    if (out->users && (raw->compare || raw->rollback))
+        return usage_error("import: --users does not work with --compare or --rollback");
     return import_parse_source_options(&raw->source, out);
 }
 

@@ -371,13 +371,15 @@ static bool open_appliers(struct live_import *f, struct import_source *s,
     const struct source_master *own = masters;
     while (!own->is_source)
         own++;
+    if (info->is_cluster) source_locator_set_slots(f->options->locator, own, NULL);
     f->applier = apply_open(f->options, own->position_name, info->is_cluster ? own->slots : NULL);
     if (f->applier != NULL) f->observer = apply_open(f->options, own->position_name, NULL);
     free(masters);
     if (f->observer == NULL || !check_stored_position(f)) return false;
     /* Only warn, because the operator may keep Sentinel running until just before `sennit import
      * --switch`. */
-    if (!source_check_no_sentinel(s)) follow_log("warning: %s", s->error);
+    if (f->options->sentinel_master == NULL && !source_check_no_sentinel(s))
+        follow_log("warning: %s", s->error);
     return true;
 }
 
@@ -396,8 +398,9 @@ static bool check_source_and_target(struct live_import *f)
     } else {
         ok = import_target_open(&target, f->options, &f->mem);
         import_target_close(&target);
-        if (ok && info.is_cluster)
-            follow_log("%s is a node of a Redis Cluster; run one import for each master",
+        if (ok && info.is_cluster && !f->options->all_masters)
+            follow_log("%s is a node of a Redis Cluster; add --all-masters, or run one import for "
+                       "each master",
                        source.address);
     }
     source_close(&source);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Imports an RDB file, selects the action for a running server, and waits for the servers. */
+/* Imports an RDB file, and waits for the servers. */
 #include "migrate/import.h"
 
 #include <stdio.h>
@@ -12,7 +12,6 @@
 #include "migrate/input.h"
 #include "migrate/job_reporter.h"
 #include "migrate/loader.h"
-#include "migrate/source/locator.h"
 
 enum { START_WAIT_MS = 30000, START_PAUSE_MS = 100 };
 
@@ -109,22 +108,4 @@ int import_file_main(const struct import_options *options)
     const bool ok = import_target_open(&target, options, &mem) && import_file(&target);
     import_target_close(&target);
     return ok ? 0 : 1;
-}
-
-static int run_server_action(const struct import_options *options)
-{
-    if (options->action == IMPORT_SWITCH) return import_switch_main(options);
-    if (options->action == IMPORT_ROLLBACK) return import_rollback_main(options);
-    if (options->action == IMPORT_COMPARE) return import_compare_main(options);
-    return import_follow_main(options);
-}
-
-int import_server_main(const struct import_options *given)
-{
-    struct import_options options = *given;
-
-    options.locator = source_locator_new(&options);
-    const int exit_code = run_server_action(&options);
-    source_locator_free(options.locator);
-    return exit_code;
 }

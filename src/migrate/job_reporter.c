@@ -104,8 +104,8 @@ struct job_reporter *job_reporter_start(const struct import_options *options)
     if (options->action == IMPORT_FILE) {
         const char *slash = strrchr(options->file, '/');
         snprintf(r->name, JOB_NAME_MAX, "%s", slash != NULL ? slash + 1 : options->file);
-    } else if (options->sentinel_master != NULL) {
-        snprintf(r->name, JOB_NAME_MAX, "%s", options->sentinel_master);
+    } else if (options->job_name != NULL) {
+        snprintf(r->name, JOB_NAME_MAX, "%s", options->job_name);
     } else {
         endpoint_format(&options->source.server, r->name);
     }

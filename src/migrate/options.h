@@ -40,6 +40,7 @@ struct import_options {
     const char *sentinel_master; /* The value of --from-sentinel, or NULL. */
     const struct cli_credentials *sentinel_credentials;
     struct source_locator *locator; /* See source/locator.h. NULL for IMPORT_FILE. */
+    const char *job_name; /* For the job registry. NULL means the address or the file's name. */
     bool all_masters, users;
     const char *file; /* The path of the RDB file for IMPORT_FILE. "-" means the standard input. */
     /* The directory for the temporary copy of a snapshot or a pipe. Never NULL. */

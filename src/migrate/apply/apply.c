@@ -13,6 +13,7 @@
 #include "host/os/memory.h"
 #include "libclient/report.h"
 #include "migrate/apply/apply_state.h"
+#include "migrate/source.h"
 
 /* ---- opening and closing ---- */
 
@@ -265,6 +266,18 @@ static enum apply_result fail_command(struct applier *a, struct bytes name, cons
                       load_format_key(name, text), a->committed.offset, why);
 }
 
+/* Returns whether a master of a Redis Cluster has written a key outside the import's hash slots,
+ * which happens when the master receives a slot. */
+static bool has_foreign_key(const struct applier *a, const struct command *c,
+                            const struct bytes *args, uint32_t n_args)
+{
+    if (!a->has_slots || n_args < 2) return false;
+    const uint32_t key = c != NULL && command_arity_ok(c, n_args)
+                             ? command_next_key(c, 0, args, n_args)
+                             : bytes_equal_nocase(args[0], "restore-asking");
+    return key != 0 && !apply_slots_contain_key(a->slots, args[key]);
+}
+
 /* Translates a command, or notes how it changes the stream's state. Returns NULL or an
  * error. */
 static const char *interpret_command(struct applier *a, const struct command *c,
@@ -287,6 +300,7 @@ static const char *interpret_command(struct applier *a, const struct command *c,
         a->source_database = (uint32_t)database;
         return NULL;
     }
+    if (has_foreign_key(a, c, args, n_args)) return "a hash slot was moved; " ADVICE_MOVED_SLOTS;
     const bool is_mapped = import_target_map_database(&a->target, a->source_database,
                                                       &t->destination);
     const bool is_translated = a->target.options->skip_module_keys &&

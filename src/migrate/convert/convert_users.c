@@ -11,12 +11,12 @@
 #include <stdlib.h>
 #include <unistd.h>
 
-#include "acl/user.h"
+#include "acl/check.h"
 #include "host/config/config_load.h"
-#include "host/os/allocation.h"
 #include "host/os/entropy.h"
 #include "meta/users.h"
 #include "migrate/convert/convert_state.h"
+#include "migrate/convert/user_rules.h"
 
 #define DEFAULT_PASSWORD_FILE "/etc/sennit/password"
 
@@ -27,26 +27,6 @@ struct user_conversion {
 };
 
 /* ---- rules ---- */
-
-static bool is_valid_rule(struct mem *mem, struct bytes rule)
-{
-    struct acl_user *scratch = acl_user_new(mem, BYTES_OF("scratch"));
-    struct buf why = buf_new(mem);
-    const bool valid = acl_user_apply_rules(scratch, &rule, 1, &why);
-
-    acl_user_free(scratch);
-    buf_free(&why);
-    return valid;
-}
-
-/* Returns further ACL rules that deny the sennit commands with which a user could bypass `rule`,
- * such as KEYSPACE FLUSH for -flushall. */
-static const char *extra_deny_rules(struct bytes rule)
-{
-    return bytes_equal_nocase(rule, "-flushall") || bytes_equal_nocase(rule, "-flushdb")
-               ? " -keyspace|flush -keyspace|drop"
-               : "";
-}
 
 static void deny_renamed_commands(struct user_conversion *u)
 {
@@ -61,11 +41,11 @@ static void deny_renamed_commands(struct user_conversion *u)
             continue;
         }
         snprintf(rule, sizeof rule, "-%s", conf_line_arg(l, 0));
-        if (!is_valid_rule(c->mem, bytes_of_str(rule))) {
+        if (!user_rule_is_valid(c->mem, bytes_of_str(rule))) {
             convert_warn(c, l, "ignored, because sennit does not have this command");
             continue;
         }
-        buf_putf(&u->deny_rules, " %s%s", rule, extra_deny_rules(bytes_of_str(rule)));
+        buf_putf(&u->deny_rules, " %s%s", rule, user_rule_extra_denials(bytes_of_str(rule)));
         convert_warn(c, l,
                      "the ACL commands deny %s to every user%s; the admin socket can "
                      "still run it, and ACL SETUSER can allow it again",
@@ -73,42 +53,19 @@ static void deny_renamed_commands(struct user_conversion *u)
     }
 }
 
-/* Returns whether a rule can be dropped without granting anything, because it names a
- * command or category that sennit does not have. */
-static bool is_rule_for_unknown_command(struct mem *mem, struct bytes rule)
-{
-    return rule.len > 1 && (rule.at[0] == '+' || rule.at[0] == '-') &&
-           rule.at[rule.len - 1] != ')' && memchr(rule.at, ' ', rule.len) == NULL &&
-           !is_valid_rule(mem, rule);
-}
-
 /* Returns the user that a `user` line defines. */
 static struct acl_user *build_user(struct user_conversion *u, const struct redis_conf_line *line)
 {
     struct config_conversion *c = u->c;
-    struct acl_user *user = acl_user_new(c->mem, line->args[0]);
-    struct bytes *rules = calloc(3 * (size_t)line->n_args, sizeof *rules);
+    const struct redis_user source = {line->args[0], line->args + 1, line->n_args - 1,
+                                      u->all_channels};
     struct buf why = buf_new(c->mem);
-    uint32_t n = 0, dropped = 0;
+    uint32_t dropped;
+    struct acl_user *user = user_rules_translate(c->mem, &source, &dropped, &why);
 
-    exit_unless_allocated(rules);
-    for (uint32_t i = 0; i < line->n_args; i++) {
-        struct bytes rule = line->args[i];
-        if (i > 0 && u->all_channels && rule.at[0] == '(') {
-            rules[n++] = BYTES_OF("(allchannels");
-            rule = (struct bytes){rule.at + 1, rule.len - 1};
-        }
-        if (i > 0 && is_rule_for_unknown_command(c->mem, rule))
-            dropped++;
-        else if (i > 0 && !bytes_equal_nocase(rule, "alldbs"))
-            rules[n++] = rule;
-        if (u->all_channels && (i == 0 || bytes_equal_nocase(rule, "reset")))
-            rules[n++] = BYTES_OF("allchannels");
-    }
-    if (!acl_user_apply_rules(user, rules, n, &why)) {
+    if (user == NULL) {
         convert_warn(c, line, "%s is disabled, because a rule cannot be translated: %.*s",
                      conf_line_arg(line, 0), (int)why.len, (const char *)why.at);
-        acl_user_free(user);
         user = acl_user_new(c->mem, line->args[0]);
     } else if (dropped > 0) {
         convert_warn(c, line,
@@ -116,9 +73,19 @@ static struct acl_user *build_user(struct user_conversion *u, const struct redis
                      "not have",
                      conf_line_arg(line, 0), dropped);
     }
-    free(rules);
     buf_free(&why);
     return user;
+}
+
+static void warn_about_administration(struct config_conversion *c,
+                                      const struct redis_conf_line *line,
+                                      const struct acl_user *user)
+{
+    if (user->enabled && acl_user_may_run(user, command_by_id(COMMAND_KEYSPACE_DROP)))
+        convert_warn(c, line,
+                     "%s may also run sennit's administrative commands; for an application, "
+                     "add the rule -@admin",
+                     conf_line_arg(line, 0));
 }
 
 /* ---- commands ---- */
@@ -142,34 +109,32 @@ static void append_quoted_argument(struct buf *out, struct bytes word)
     if (!is_plain) buf_put_u8(out, '"');
 }
 
-/* Appends the ACL SETUSER command of a user. u->deny_rules follows each set of rules. */
-static void append_setuser_command(struct user_conversion *u, const struct acl_user *user,
-                                   bool has_password_file)
+/* Returns whether a rule lets clients log in. */
+static bool is_login_rule(struct bytes rule)
 {
+    return rule.at[0] == '#' || bytes_equal_nocase(rule, "nopass") ||
+           bytes_equal_nocase(rule, "on");
+}
+
+/* Appends the ACL SETUSER command of a user. u->deny_rules follows each set of rules.
+ *
+ * The command for `default` neither enables that user nor changes its passwords. A server with the
+ * translated settings already has the right login, and a production cluster keeps `default`
+ * disabled. */
+static void append_setuser_command(struct user_conversion *u, const struct acl_user *user)
+{
+    const bool is_default = bytes_equal(user->name, META_USER_DEFAULT);
     struct buf *out = &u->c->acl_commands, rules = buf_new(u->c->mem);
-    bool in_selector = false;
 
     buf_putf(out, "ACL SETUSER");
     append_quoted_argument(out, user->name);
-    /* Avoid `reset` if there is a password file. `reset` changes the passwords, which the server
-     * then refuses. */
-    buf_putf(out, has_password_file ? " clearselectors resetkeys resetchannels" : " reset");
-    acl_user_describe(user, &rules);
-    for (size_t start = 0, end = 0; end <= rules.len; end++) {
+    buf_putf(out, is_default ? " clearselectors resetkeys resetchannels" : " reset");
+    user_rules_write(user, buf_bytes(&u->deny_rules), &rules);
+    for (size_t start = 1, end = 1; end <= rules.len; end++) {
         if (end < rules.len && rules.at[end] != ' ') continue;
-        struct bytes word = {rules.at + start, end - start};
+        const struct bytes word = {rules.at + start, end - start};
         start = end + 1;
-        in_selector |= word.at[0] == '(';
-        const bool ends_selector = in_selector && word.at[word.len - 1] == ')';
-        word.len -= ends_selector;
-        if (has_password_file && (word.at[0] == '#' || bytes_equal_nocase(word, "nopass")))
-            continue;
-        if (!bytes_equal_nocase(word, "sanitize-payload")) append_quoted_argument(out, word);
-        buf_putf(out, "%s", extra_deny_rules(word));
-        if (ends_selector || (!in_selector && (end == rules.len || rules.at[start] == '(')))
-            buf_put(out, u->deny_rules.at, u->deny_rules.len);
-        if (ends_selector) buf_put_u8(out, ')');
-        in_selector &= !ends_selector;
+        if (!is_default || !is_login_rule(word)) append_quoted_argument(out, word);
     }
     buf_put_u8(out, '\n');
     buf_free(&rules);
@@ -293,7 +258,8 @@ static void convert_default_user_line(struct user_conversion *u, const struct re
         add_password_setting(c, line, user->enabled ? password : BYTES_OF(""));
     if (!user->unrestricted || !user->enabled)
         convert_warn(c, line, "`default` has all permissions until you run the ACL commands");
-    append_setuser_command(u, user, !c->needs_no_password);
+    if (!user->unrestricted || !user->enabled || u->deny_rules.len > 0)
+        append_setuser_command(u, user);
     acl_user_free(user);
 }
 
@@ -357,7 +323,8 @@ void convert_users(struct config_conversion *c)
         struct acl_user *user = build_user(&u, l);
         if (user->enabled && user->nopass) c->nopass_user = l;
         if (user->n_passwords > 0) c->has_password_hashes = true;
-        append_setuser_command(&u, user, false);
+        warn_about_administration(c, l, user);
+        append_setuser_command(&u, user);
         acl_user_free(user);
     }
     /* The command for the user `default` comes last, because it can remove the permission to run

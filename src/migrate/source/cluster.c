@@ -123,7 +123,7 @@ static bool fail_moved_slots(struct import_source *s, const char *what)
     return source_set_error(s, what, BYTES_OF("; " ADVICE_MOVED_SLOTS));
 }
 
-bool redis_cluster_check_no_migration(struct import_source *s)
+static bool check_no_migration(struct import_source *s)
 {
     const struct resp_value *reply = SOURCE_CALL(s, "CLUSTER", "NODES");
 
@@ -134,14 +134,16 @@ bool redis_cluster_check_no_migration(struct import_source *s)
            fail_moved_slots(s, "a hash slot is being moved");
 }
 
-bool redis_cluster_check_slots(struct import_source *s, const struct source_master *expected)
+bool redis_cluster_check_slots(struct import_source *s, const struct source_master *expected,
+                               bool must_be_owner)
 {
     struct source_master owner;
 
-    if (!redis_cluster_check_no_migration(s) || !read_slot_owner(s, expected, &owner, NULL))
-        return false;
-    return memcmp(owner.slots, expected->slots, sizeof owner.slots) == 0 ||
-           fail_moved_slots(s, "hash slots have been moved");
+    if (!check_no_migration(s) || !read_slot_owner(s, expected, &owner, NULL)) return false;
+    if (memcmp(owner.slots, expected->slots, sizeof owner.slots) != 0)
+        return fail_moved_slots(s, "hash slots have been moved");
+    return owner.is_source || !must_be_owner ||
+           source_set_error(s, "", BYTES_OF("the node is no longer a master"));
 }
 
 /* ---- failovers ---- */

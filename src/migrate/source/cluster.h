@@ -12,11 +12,10 @@
  * number of masters. Adds the masters and their replicas to `nodes`, unless `nodes` is NULL. */
 MUST_USE bool redis_cluster_read_masters(struct import_source *s, struct source_master *masters,
                                          uint32_t *n, struct address_list *nodes);
-/* Fails if the node is sending or receiving a hash slot. */
-MUST_USE bool redis_cluster_check_no_migration(struct import_source *s);
-/* Fails unless a master still has exactly the hash slots of `expected`, and no slot is moving. */
+/* Fails unless a master still has exactly the hash slots of `expected`, and the node is moving no
+ * slot. If `must_be_owner` is set, also fails unless the node is that master. */
 MUST_USE bool redis_cluster_check_slots(struct import_source *s,
-                                        const struct source_master *expected);
+                                        const struct source_master *expected, bool must_be_owner);
 /* Asks `nodes` for the master that serves the first hash slot of *master, and updates
  * master->address and `nodes`. Leaves *s closed. */
 MUST_USE bool redis_cluster_find_master(struct import_source *s,

@@ -69,7 +69,8 @@ static bool open_server(struct source_locator *l, struct import_source *s,
     const struct cli_target target = {state->master.address, l->options->source.credentials, NULL};
 
     if (!source_open_kind(s, &target, kind)) return false;
-    if (!state->has_slots || redis_cluster_check_slots(s, &state->master)) return true;
+    if (!state->has_slots || redis_cluster_check_slots(s, &state->master, l->options->all_masters))
+        return true;
     pthread_mutex_lock(&l->lock);
     if (s->has_moved_slots) memcpy(l->moved_error, s->error, sizeof l->moved_error);
     pthread_mutex_unlock(&l->lock);

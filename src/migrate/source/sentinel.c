@@ -3,6 +3,7 @@
 #include "migrate/source/sentinel.h"
 
 #include "libclient/report.h"
+#include "migrate/source/locator.h"
 #include "migrate/source/reply_text.h"
 
 enum {
@@ -171,26 +172,64 @@ static bool restore_quorum(struct import_source *s, const char *name, const void
     return source_set_error(s, "", BYTES_OF("the Sentinel still reports its master as down"));
 }
 
-bool sentinel_suspend_failovers(const struct import_options *options, const struct endpoint *master)
+/* ---- the switch and the rollback ---- */
+
+/* The second check finds a failover that has begun before the last quorum was raised. */
+static bool suspend_failovers(const struct import_options *options, const struct endpoint *master)
 {
-    if (options->sentinel_master == NULL) return true;
-    /* The first check changes nothing if a Sentinel is unreachable. The second check finds a
-     * failover that has begun before the last quorum was raised. */
-    if (visit_sentinels(options, check_no_failover, master) &&
-        visit_sentinels(options, raise_quorum, NULL) &&
-        visit_sentinels(options, check_no_failover, master))
-        return true;
-    print_problem("cannot suspend the failovers of every Sentinel, so nothing was switched; if a "
-                  "Sentinel no longer exists, omit it from --from and run SENTINEL RESET on the "
-                  "others");
+    return visit_sentinels(options, raise_quorum, NULL) &&
+           visit_sentinels(options, check_no_failover, master);
+}
+
+/* Resumes failovers, unless the master is or may be read-only. Returns whether they are resumed. */
+static bool resume_failovers(const struct import_options *options, const struct cli_target *master)
+{
+    struct import_source s;
+    struct source_info info;
+    const bool is_master = source_open(&s, master) && source_read_info(&s, &info) &&
+                           !info.is_replica;
+
+    source_close(&s);
+    if (is_master && visit_sentinels(options, restore_quorum, NULL)) return true;
+    print_problem("Sentinel's failovers may still be suspended; --rollback resumes them; if the "
+                  "master is lost and sennit is read-only, subtract %d from each Sentinel's quorum "
+                  "with SENTINEL SET",
+                  SENTINEL_QUORUM_SUSPENDED);
     return false;
 }
 
-bool sentinel_resume_failovers(const struct import_options *options)
+static int run_switch(const struct import_options *options, const struct cli_target *master,
+                      int (*action)(const struct import_options *options))
 {
-    if (options->sentinel_master == NULL || visit_sentinels(options, restore_quorum, NULL))
-        return true;
-    print_problem("the failovers of these Sentinels may still be suspended; run --rollback when "
-                  "they and the master are reachable");
-    return false;
+    /* This check changes nothing if a Sentinel is unreachable. */
+    if (!visit_sentinels(options, check_no_failover, &master->server))
+        return print_problem(
+            "nothing was switched, because the switch must suspend the failovers of "
+            "every Sentinel; if a Sentinel no longer exists, omit it from --from "
+            "and run SENTINEL RESET on the others");
+    const bool is_suspended = suspend_failovers(options, &master->server);
+    if (!is_suspended) print_problem("nothing was switched");
+    if (!is_suspended || action(options) != 0) {
+        resume_failovers(options, master);
+        return 1;
+    }
+    /* Suspend again, because an earlier switch that this switch has stopped resumes failovers. */
+    if (!suspend_failovers(options, &master->server))
+        return print_problem("the switch is complete, but a Sentinel may promote a replica; run "
+                             "--switch again, or stop the Sentinels");
+    if (!options->json) puts("Sentinel's failovers are suspended. Stop the Sentinels with Redis.");
+    return 0;
+}
+
+int sentinel_run_switch(const struct import_options *options,
+                        int (*action)(const struct import_options *options))
+{
+    struct import_source s;
+    const bool is_reachable = source_connect(&s, options) || source_print_error(&s);
+
+    source_close(&s);
+    if (!is_reachable) return 1;
+    if (options->action == IMPORT_SWITCH) return run_switch(options, &s.target, action);
+    const int exit_code = action(options);
+    return resume_failovers(options, &s.target) ? exit_code : 1;
 }

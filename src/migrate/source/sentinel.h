@@ -19,12 +19,8 @@ enum { SENTINEL_QUORUM_SUSPENDED = 1000000 };
 MUST_USE bool sentinel_find_master(struct import_source *s, const struct import_options *options,
                                    struct endpoint *master);
 
-/* The next two functions act on every Sentinel that monitors the master, including those that
- * --from does not list. Both do nothing without --from-sentinel, can be repeated, and return false
- * after printing an error. */
-
-/* Suspends failovers, and checks that none has begun and that `master` is still the master. */
-MUST_USE bool sentinel_suspend_failovers(const struct import_options *options,
-                                         const struct endpoint *master);
-/* Waits until the Sentinels know that their master accepts writes, and restores their quorum. */
-MUST_USE bool sentinel_resume_failovers(const struct import_options *options);
+/* Runs --switch or --rollback with the function `action`, and returns the exit code. Suspends
+ * failovers before a switch, and resumes them if the master accepts writes afterwards. Acts on
+ * every Sentinel that monitors the master, including those that --from does not list. */
+int sentinel_run_switch(const struct import_options *options,
+                        int (*action)(const struct import_options *options));

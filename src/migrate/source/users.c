@@ -1,0 +1,279 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the migration of ACL users. See users.h. */
+#include "migrate/source/users.h"
+
+#include "acl/check.h"
+#include "backup/load.h"
+#include "backup/metadata.h"
+#include "libclient/report.h"
+#include "meta/users.h"
+#include "migrate/convert/user_rules.h"
+#include "migrate/source/reply_text.h"
+
+enum { NAMES_SHOWN_MAX = 50 };
+
+struct user_migration {
+    const struct import_options *options;
+    struct mem *mem;
+    struct cluster_link link;
+    struct buf existing; /* The lines of sennit's ACL LIST. */
+    bool is_open;        /* sennit accepts clients without a password. */
+    struct buf record;   /* The payload for ACL RESTORE (meta/users.h). */
+    struct buf added;    /* The lines of the source's ACL LIST whose users are in `record`. */
+    struct buf names;    /* The names of those users, one per line. */
+};
+
+/* ---- lists of lines ---- */
+
+static void add_line(struct buf *lines, struct bytes line)
+{
+    buf_put(lines, line.at, line.len);
+    buf_put_u8(lines, '\n');
+}
+
+static bool has_line(const struct buf *lines, struct bytes line)
+{
+    for (struct bytes rest = buf_bytes(lines); rest.len > 0;)
+        if (bytes_equal(next_token(&rest, '\n'), line)) return true;
+    return false;
+}
+
+/* Splits "user NAME RULE..." and returns the name. */
+static struct bytes split_user_line(struct bytes line, struct bytes *rules)
+{
+    *rules = line;
+    next_token(rules, ' ');
+    return next_token(rules, ' ');
+}
+
+/* Finds the rules of the user `name` in the lines of ACL LIST. */
+static bool find_user_rules(const struct buf *lines, struct bytes name, struct bytes *rules)
+{
+    for (struct bytes rest = buf_bytes(lines); rest.len > 0;)
+        if (bytes_equal(split_user_line(next_token(&rest, '\n'), rules), name)) return true;
+    return false;
+}
+
+/* Prints `before`, the names of all users but `default`, and `after`, unless there is no name. */
+static void print_names(const char *before, const struct buf *names, const char *after)
+{
+    char text[LOAD_KEY_TEXT_MAX];
+    unsigned n = 0;
+
+    for (struct bytes rest = buf_bytes(names); rest.len > 0;) {
+        const struct bytes name = next_token(&rest, '\n');
+        if (bytes_equal(name, META_USER_DEFAULT) || ++n > NAMES_SHOWN_MAX) continue;
+        if (n == 1) fprintf(stderr, "sennit: %s: ", before);
+        fprintf(stderr, "%s%s", n == 1 ? "" : ", ", load_format_key(name, text));
+    }
+    if (n > NAMES_SHOWN_MAX) fprintf(stderr, " and %u more", n - NAMES_SHOWN_MAX);
+    if (n > 0) fprintf(stderr, "%s\n", after);
+}
+
+bool source_users_read(struct source_users *u, struct import_source *s,
+                       const struct import_options *options)
+{
+    const struct resp_value *reply = SOURCE_CALL(s, "ACL", options->users ? "LIST" : "USERS");
+
+    if (reply != NULL && (reply->kind != VALUE_ARRAY || reply->n > META_USERS_MAX)) {
+        source_set_error(s, "",
+                         BYTES_OF("the list of users is malformed, or has more than 4096 users"));
+        reply = NULL;
+    }
+    if (reply == NULL && options->users) return source_print_error(s);
+    if (reply == NULL) memcpy(u->error, s->error, sizeof u->error);
+    for (uint32_t i = 0; reply != NULL && i < reply->n; i++) {
+        const struct bytes line = value_text(reply + 1 + i);
+        if (!has_line(&u->lines, line)) add_line(&u->lines, line);
+    }
+    return true;
+}
+
+/* ---- one user ---- */
+
+static void warn_about_user(struct bytes name, const char *what, struct bytes detail)
+{
+    char text[LOAD_KEY_TEXT_MAX];
+
+    fprintf(stderr, "sennit: warning: user '%s' %s", load_format_key(name, text), what);
+    for (size_t i = 0; i < detail.len; i++)
+        fputc(detail.at[i] < ' ' || detail.at[i] > '~' ? '?' : detail.at[i], stderr);
+    fputc('\n', stderr);
+}
+
+static struct acl_user *parse_user(struct mem *mem, struct bytes name, struct bytes text,
+                                   uint32_t *n_dropped, struct buf *why)
+{
+    struct buf words = buf_new(mem);
+    struct redis_user source = {.name = name};
+
+    for (; text.len > 0; source.n_rules++) {
+        const struct bytes word = next_token(&text, ' ');
+        buf_put(&words, &word, sizeof word);
+    }
+    source.rules = (const void *)words.at;
+    struct acl_user *user = user_rules_translate(mem, &source, n_dropped, why);
+    buf_free(&words);
+    return user;
+}
+
+/* Returns whether the rules of ACL LIST let clients log in without a password. */
+static bool needs_no_password(struct bytes rules)
+{
+    bool is_on = false, is_nopass = false;
+
+    while (rules.len > 0) {
+        const struct bytes word = next_token(&rules, ' ');
+        is_on |= text_equals(word, "on");
+        is_nopass |= text_equals(word, "nopass");
+    }
+    return is_on && is_nopass;
+}
+
+/* Appends the rules for sennit, which grant no more than the source's rules meant to grant. Appends
+ * a line to `notes` for each restriction. */
+static void write_restricted_rules(const struct user_migration *m, struct acl_user *user,
+                                   struct buf *rules, struct buf *notes)
+{
+    struct buf denials = buf_new(m->mem);
+
+    if (user->enabled && user->nopass && !m->is_open) {
+        user->enabled = false;
+        buf_putf(notes, "has no password, and is therefore disabled; ACL SETUSER with the rule "
+                        "`on` enables the user\n");
+    }
+    user_rules_deny_administration(user, &denials);
+    if (acl_user_may_run(user, command_by_id(COMMAND_ACL_SETUSER)))
+        buf_putf(notes, "may run ACL SETUSER, and can therefore obtain all of sennit's "
+                        "administrative commands\n");
+    else if (denials.len > 0)
+        buf_putf(notes, "may not run sennit's own administrative commands; ACL SETUSER with the "
+                        "rule +@admin allows them\n");
+    user_rules_write(user, buf_bytes(&denials), rules);
+    buf_free(&denials);
+}
+
+/* Adds a user to m->record. On failure, appends the reason to `why`. */
+static bool add_to_record(struct user_migration *m, struct bytes name, struct bytes text,
+                          struct buf *why)
+{
+    struct buf words = buf_new(m->mem), error = buf_new(m->mem);
+
+    while (text.len > 0) {
+        const struct bytes word = next_token(&text, ' ');
+        buf_put(&words, &word, sizeof word);
+    }
+    const bool ok = meta_users_set_user(&m->record, name, (const void *)words.at,
+                                        (uint32_t)(words.len / sizeof(struct bytes)), &error);
+    if (!ok) buf_put(why, error.at + strlen("-"), error.len - strlen("-\r\n"));
+    buf_free(&words);
+    buf_free(&error);
+    return ok;
+}
+
+static void add_user(struct user_migration *m, struct bytes name, struct bytes source_rules)
+{
+    struct buf rules = buf_new(m->mem), why = buf_new(m->mem), notes = buf_new(m->mem);
+    struct bytes unused;
+    uint32_t n_dropped;
+    struct acl_user *user = parse_user(m->mem, name, source_rules, &n_dropped, &why);
+
+    if (user != NULL) write_restricted_rules(m, user, &rules, &notes);
+    if (n_dropped > 0)
+        buf_putf(&notes,
+                 "lacks the rules for commands or categories that sennit does not have: %u\n",
+                 n_dropped);
+    if (user == NULL || !add_to_record(m, name, buf_bytes(&rules), &why)) {
+        warn_about_user(name,
+                        "is not migrated, because a rule cannot be translated: ", buf_bytes(&why));
+    } else if (!find_user_rules(&m->existing, name, &unused)) {
+        add_line(&m->names, name);
+        for (struct bytes rest = buf_bytes(&notes); rest.len > 0;)
+            warn_about_user(name, "", next_token(&rest, '\n'));
+    }
+    acl_user_free(user);
+    buf_free(&rules);
+    buf_free(&why);
+    buf_free(&notes);
+}
+
+static void explain_default_user(const struct user_migration *m, struct bytes rules)
+{
+    warn_about_user(META_USER_DEFAULT, "is never migrated; ",
+                    m->is_open == needs_no_password(rules)
+                        ? BYTES_OF("its password and rules in sennit stay as they are")
+                    : m->is_open ? BYTES_OF("unlike the source, sennit accepts clients without a "
+                                            "password; set password-file, or disable this user")
+                                 : BYTES_OF("unlike the source, sennit requires a login"));
+}
+
+/* ---- all users ---- */
+
+static bool read_existing_users(struct user_migration *m)
+{
+    const char *const args[] = {"ACL", "LIST"};
+    const struct resp_value *reply = link_call_checked(&m->link, 2, args);
+    struct bytes rules;
+
+    for (uint32_t i = 0; reply != NULL && i < reply->n; i++)
+        add_line(&m->existing, value_text(reply + 1 + i));
+    m->is_open = find_user_rules(&m->existing, META_USER_DEFAULT, &rules) &&
+                 needs_no_password(rules);
+    return reply != NULL;
+}
+
+static void translate_users(struct user_migration *m, const struct buf *lines)
+{
+    for (struct bytes rest = buf_bytes(lines), rules, unused; rest.len > 0;) {
+        const struct bytes line = next_token(&rest, '\n'), name = split_user_line(line, &rules);
+        const bool is_repeated = find_user_rules(&m->added, name, &unused);
+        add_line(&m->added, line);
+        if (is_repeated)
+            warn_about_user(name, "differs between the masters; ",
+                            BYTES_OF("the first master's definition counts"));
+        else if (bytes_equal(name, META_USER_DEFAULT))
+            explain_default_user(m, rules);
+        else
+            add_user(m, name, rules);
+    }
+}
+
+static bool create_users(struct user_migration *m)
+{
+    if (m->record.len > 0 && !m->options->dry_run) {
+        const struct resp_value *kept = metadata_add_users(&m->link, &m->record, false);
+        if (kept == NULL) return false;
+        for (uint32_t i = 1; i <= kept->n; i++)
+            warn_about_user(kept[i].text, "is not migrated, because ",
+                            BYTES_OF("sennit has a different user of that name"));
+    }
+    print_names(m->options->dry_run ? "would create the users" : "created the users", &m->names,
+                "");
+    return true;
+}
+
+bool source_users_migrate(const struct source_users *u, const struct import_options *options)
+{
+    struct mem *mem = u->lines.mem;
+
+    if (!options->users) {
+        if (u->error[0] != 0)
+            fprintf(stderr, "sennit: ACL users are not migrated, and cannot be listed: %s\n",
+                    u->error);
+        print_names("the source has ACL users, which are not migrated", &u->lines,
+                    "; add --users to create them");
+        return true;
+    }
+    struct user_migration m = {.options = options, .mem = mem};
+    m.existing = m.record = m.added = m.names = buf_new(mem);
+    bool ok = link_open(&m.link, &options->target, CALL_TIMEOUT_MS) && read_existing_users(&m);
+    if (ok) translate_users(&m, &u->lines);
+    ok = ok && create_users(&m);
+    if (!ok) print_problem("cannot create the users: %s", m.link.error);
+    link_close(&m.link);
+    buf_free(&m.existing);
+    buf_free(&m.record);
+    buf_free(&m.added);
+    buf_free(&m.names);
+    return ok;
+}

@@ -13,7 +13,7 @@ from wire import Error, table
 
 
 def address(server):
-    return f"127.0.0.1:{server.port}"
+    return server if isinstance(server, str) else f"127.0.0.1:{server.port}"
 
 
 def info(redis, section="replication"):
@@ -42,7 +42,7 @@ def wait_imported(redis, sennit, name="import redis"):
 
 
 class Import:
-    """One process of `sennit import --from`. `source` and `target` need a port."""
+    """One process of `sennit import --from`. `source` and `target` are addresses or have a port."""
 
     def __init__(self, source, target, *flags, **options):
         self.command = [SENNIT, "import", "--from", address(source), "--server", address(target),

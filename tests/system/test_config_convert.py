@@ -281,6 +281,24 @@ def test_users_have_the_same_permissions_as_in_redis():
     assert 10 < sum(expected) < len(expected) - 10
 
 
+@pytest.mark.parametrize("rules", ["on nopass ~* &* +@all", "on nopass ~a* +get", "on >a ~* +@all"])
+def test_the_commands_never_enable_the_user_default(one, rules):
+    lines = convert(f"user default {rules}", "--commands").stdout.splitlines()
+    with one[0].conn() as c:
+        assert c("ACL", "SETUSER", "admin", "on", ">a", "~*", "&*", "+@all") == "OK"
+        assert c("AUTH", "admin", "a") == "OK" and c("ACL", "SETUSER", "default", "reset") == "OK"
+        assert all(c(*line.split()) == "OK" for line in lines if line.startswith("ACL"))
+        user = table(c("ACL", "GETUSER", "default"))
+        assert b"off" in user["flags"] and b"nopass" not in user["flags"] and not user["passwords"]
+        assert c("ACL", "SETUSER", "default", "on", "nopass", "~*", "&*", "+@all") == "OK"
+
+
+def test_a_selector_may_end_with_an_unknown_command():
+    done = convert("user app on >a +@all (~v +get +vsim)")
+    assert "dropped 1 rules" in done.stderr and "administrative commands" in done.stderr
+    assert commands(done)[-1].endswith("(~v resetchannels -@all +get)")
+
+
 @pytest.mark.parametrize("release", ["redis-6.2", "redis-8.8", "valkey-9.1"])
 def test_an_acl_file_that_a_real_server_has_saved(release):
     write("users.acl", "")

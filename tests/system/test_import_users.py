@@ -1,0 +1,93 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`sennit import --from` names the ACL users of the source, and creates them with --users."""
+import pytest
+
+from live_migration import Import, run_import
+from redis_servers import DEBIAN, Redis
+from wire import Error, table
+
+
+@pytest.fixture
+def sennit(make_cluster):
+    return make_cluster(1)[0]
+
+
+def set_users(server, *definitions):
+    with server.conn() as c:
+        for definition in definitions:
+            assert c("ACL", "SETUSER", *definition.split()) == "OK"
+
+
+def verdicts(server):
+    """Returns whether each login and each command after a login succeeds."""
+    found = []
+    for login in (("app", "one"), ("app", "two"), ("app", "wrong"), ("ops", "o"), ("off", "x")):
+        with server.conn() as c:
+            found.append(c("AUTH", *login) == "OK")
+            found += [not isinstance(c(*command), Error) for command in (
+                ("GET", "app:1"), ("SET", "app:1", 1), ("GET", "other"), ("SET", "log:1", 1),
+                ("GET", "log:1"), ("KEYS", "*"), ("PUBLISH", "news", 1), ("PUBLISH", "other", 1),
+                ("CONFIG", "GET", "maxmemory")) if found[-1]]
+    return found
+
+
+@pytest.mark.parametrize("release", ["redis-8.8", *(
+    pytest.param(r, marks=pytest.mark.long) for r in ("redis-6.2", DEBIAN, "valkey-9.1"))])
+def test_users_have_the_same_permissions_as_in_redis(sennit, release):
+    with Redis(release) as redis:
+        set_users(redis, "app on >one >two ~app:* resetchannels &news +@read +@write +publish -keys",
+                  "ops on >o ~* &* +@all -debug -acl", "off off >x ~* +@all")
+        if release != "redis-6.2":
+            set_users(redis, "app (%W~log:* +@all)")
+        if release == "redis-8.8":
+            set_users(redis, "app +vadd (~vectors +vsim)")
+        text = run_import(redis, sennit)
+        assert "not migrated: app, off, ops; add --users" in text
+        assert "would create the users: app" in run_import(redis, sennit, "--users", "--dry-run")
+        assert sennit.ask("ACL", "USERS") == [b"default"]
+
+        text = run_import(redis, sennit, "--users")
+        assert "created the users: app, off, ops" in text
+        assert "'ops' may not run sennit's own administrative commands" in text
+        assert ("'app' lacks the rules" in text) == (release == "redis-8.8")
+        expected = verdicts(redis)
+        assert verdicts(sennit) == expected and 5 < sum(expected) < len(expected) - 5
+        for user in ("app", "ops"):
+            for command in ("KEYSPACE DROP log", "KEYSPACE FLUSH log", "SERVER LIST", "ACL DUMP"):
+                assert b"no permissions" in sennit.ask("ACL", "DRYRUN", user, *command.split())
+
+        again = run_import(redis, sennit, "--users")
+        assert "created" not in again and "different user" not in again
+
+
+def test_existing_users_and_the_user_default_never_change(sennit, tmp_path):
+    (tmp_path / "password").write_text("own\n")
+    login = ("--user", "admin", "--password-file", tmp_path / "password")
+    with Redis("valkey-9.1") as redis, sennit.conn() as c:
+        set_users(redis, "admin on >theirs +get", "guest on nopass ~* +get", "root on >r ~* +@all",
+                  "tenant on >t ~* +@all db=1")
+        assert c("ACL", "SETUSER", "admin", "on", ">own", "~*", "&*", "+@all") == "OK"
+        assert c("AUTH", "admin", "own") == "OK" and c("ACL", "SETUSER", "default", "reset") == "OK"
+        before = c("ACL", "LIST")
+        with Import(redis, sennit, "--follow", "--users", "--overwrite", *login) as follower:
+            follower.wait_for("following")
+            for text in ("'admin' is not migrated, because sennit has a different user",
+                         "'default' is never migrated; unlike the source, sennit requires a login",
+                         "'guest' has no password, and is therefore disabled",
+                         "'root' may run ACL SETUSER", "'tenant' is not migrated, because a rule",
+                         "created the users: guest, root\n"):
+                assert text in follower.text
+            assert set(before) < set(c("ACL", "LIST")) and c("ACL", "GETUSER", "tenant") is None
+            assert b"off" in table(c("ACL", "GETUSER", "guest"))["flags"]
+
+            set_users(redis, "late on >l ~* +get")
+            assert "users: late" in run_import(redis, sennit, "--switch", "--users", *login)
+
+
+def test_a_source_may_refuse_to_list_its_users(sennit):
+    with Redis(DEBIAN) as redis:
+        redis.ask("SET", "k", 1)
+        set_users(redis, "default -acl")
+        assert "NOPERM" in run_import(redis, sennit, "--users", code=1)
+        assert sennit.ask("DBSIZE") == 0
+        assert "cannot be listed" in run_import(redis, sennit) and sennit.ask("DBSIZE") == 1

@@ -272,8 +272,8 @@ bool source_check_no_sentinel(struct import_source *s)
             return source_set_error(
                 s, "",
                 BYTES_OF("Sentinel monitors this server, and would promote an old "
-                         "replica after the switch; before --switch, run SENTINEL REMOVE "
-                         "for this master on every Sentinel"));
+                         "replica after the switch; use --from-sentinel, or before --switch, run "
+                         "SENTINEL REMOVE for this master on every Sentinel"));
     }
     return true;
 }

@@ -301,7 +301,7 @@ static bool finish_promoted_switch(struct switch_session *s)
 static bool run_switch(struct switch_session *s, uint64_t *paused_ms)
 {
     if (s->masters->position.phase == APPLY_PHASE_PROMOTED) return finish_promoted_switch(s);
-    if (!source_check_no_sentinel(&s->masters->source))
+    if (s->options->sentinel_master == NULL && !source_check_no_sentinel(&s->masters->source))
         return source_print_error(&s->masters->source);
     if (!switch_check_nodes(s)) return false;
     catch_signals();

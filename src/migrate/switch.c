@@ -167,6 +167,7 @@ static bool wait_for_low_lag(struct switch_session *s)
     const uint64_t deadline_ms = clock_ms() + CATCH_UP_MAX_MS;
     enum wait_result result;
 
+    if (!switch_check_slots(s)) return false;
     do
         result = wait_for_offsets(s, PRE_PAUSE_LAG_MAX_MS);
     while (result == WAIT_TIMED_OUT && clock_ms() < deadline_ms);
@@ -181,7 +182,7 @@ static bool pause_writers(struct switch_session *s)
                                                             : WAIT_FAILED;
 
     if (result == WAIT_TIMED_OUT) report_lag(s);
-    return result == WAIT_REACHED;
+    return result == WAIT_REACHED && switch_check_slots(s);
 }
 
 /* Checks that sennit reaches the final offset of the frozen source, and that the source is

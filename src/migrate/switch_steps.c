@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "libclient/report.h"
+#include "migrate/source/cluster.h"
 #include "migrate/source/locator.h"
 #include "migrate/source/reply_text.h"
 
@@ -26,6 +27,7 @@ static bool open_master(struct switch_session *s, const struct source_master *fo
     const struct cli_target target = {found->address, s->options->source.credentials, NULL};
     struct switch_master *m = &s->masters[s->n_masters++];
 
+    m->listed = *found;
     if (!source_open(&m->source, &target) ||
         !source_fence_old_connections(&m->source, CONNECTION_NAME))
         return source_print_error(&m->source);
@@ -112,6 +114,14 @@ bool switch_read_master_info(struct switch_session *s)
 {
     for (struct switch_master *m = s->masters; m < s->masters + s->n_masters; m++)
         if (!source_read_info(&m->source, &m->info)) return source_print_error(&m->source);
+    return true;
+}
+
+bool switch_check_slots(struct switch_session *s)
+{
+    for (struct switch_master *m = s->masters; s->is_cluster && m < s->masters + s->n_masters; m++)
+        if (!redis_cluster_check_slots(&m->source, &m->listed, true))
+            return source_print_error(&m->source);
     return true;
 }
 

@@ -14,6 +14,7 @@
 #include "migrate/source.h"
 
 struct switch_master {
+    struct source_master listed; /* The master's hash slots, as of switch_open(). */
     struct import_source source;
     struct source_info info; /* As of the last switch_read_master_info(). */
     struct applier *applier;
@@ -38,6 +39,8 @@ void switch_close(struct switch_session *s);
 
 /* Reads each master's role and offset. */
 MUST_USE bool switch_read_master_info(struct switch_session *s);
+/* Checks that no master of a Redis Cluster has moved a hash slot, or is moving one. */
+MUST_USE bool switch_check_slots(struct switch_session *s);
 /* Reads each master's position from sennit. */
 MUST_USE bool switch_read_positions(struct switch_session *s);
 /* Returns the first master whose offset is not committed in sennit, or NULL. */

@@ -112,10 +112,11 @@ def tls_options(port, leaf):
     ("*.0.0.1", (), None, "not valid for 127.0.0.1"),
     ("cache", ("other",), "cache", "not valid for cache, but for other"),
 ])
-def test_a_common_name_counts_only_without_alternative_names(one, tmp_path, name, hosts, sni, error):
+def test_a_common_name_counts_only_if_it_is_the_only_name(one, tmp_path, name, hosts, sni, error):
     authority, port = Authority(tmp_path), free_port()
     leaf = authority.issue("redis", hosts=hosts, common_name=name)
-    command = [f"rediss://127.0.0.1:{port}", one[0], "--dry-run", *(["--from-sni", sni] if sni else [])]
+    command = [f"rediss://127.0.0.1:{port}", one[0], "--dry-run",
+               *(["--from-sni", sni] if sni else [])]
     with Redis(DEBIAN, *tls_options(port, leaf)):
         text = run_import(*command, "--from-cacert", authority.cert, code=1 if error else 0)
         assert (error or "would import") in text
@@ -164,7 +165,8 @@ class Sentinel:
         listen = (["--port", 0, "--tls-replication", "yes", *tls_options(self.port, leaf)] if leaf
                   else ["--port", self.port])
         self.process = subprocess.Popen(
-            [program_of(DEBIAN), config, "--sentinel", *map(str, listen)], stdout=subprocess.DEVNULL)
+            [program_of(DEBIAN), config, "--sentinel", *map(str, listen)],
+            stdout=subprocess.DEVNULL)
 
     def ask(self, *words):
         context = self.leaf.root.ssl_context() if self.leaf else None
@@ -283,8 +285,9 @@ def test_sentinel_and_its_master_have_separate_passwords_and_tls(sennit, tmp_pat
     leaf = authority.issue("redis")
     (tmp_path / "password").write_text("other\n")
     flags = (*NAME, "--from-cacert", authority.cert, "--from-password-file", tmp_path / "password")
+    lines = "sentinel auth-pass main other\n"
     with Redis(DEBIAN, "--requirepass", "other", *tls_options(port, leaf)) as redis, \
-            Sentinel(tmp_path, port, lines="sentinel auth-pass main other\n", leaf=leaf) as sentinel:
+            Sentinel(tmp_path, port, lines=lines, leaf=leaf) as sentinel:
         with redis.conn(password="other") as c:
             c("SET", "k", 1)
         wait_until(lambda: sentinel.master("quorum"))
@@ -304,9 +307,8 @@ def redis_cluster(n, release=DEBIAN):
     """Yields n nodes. The first two share the hash slots."""
     with contextlib.ExitStack() as stack:
         buses = [free_port() for _ in range(n)]
-        nodes = [stack.enter_context(Redis(release, "--cluster-enabled", "yes", "--cluster-port", bus,
-                                           "--cluster-require-full-coverage", "no", *EVENTS))
-                 for bus in buses]
+        options = ("--cluster-enabled", "yes", "--cluster-require-full-coverage", "no", *EVENTS)
+        nodes = [stack.enter_context(Redis(release, "--cluster-port", b, *options)) for b in buses]
         nodes[0].ask("CLUSTER", "ADDSLOTSRANGE", 0, 8191)
         nodes[1].ask("CLUSTER", "ADDSLOTSRANGE", 8192, 16383)
         for i, node in enumerate(nodes):

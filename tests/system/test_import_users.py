@@ -35,7 +35,8 @@ def verdicts(server):
     pytest.param(r, marks=pytest.mark.long) for r in ("redis-6.2", DEBIAN, "valkey-9.1"))])
 def test_users_have_the_same_permissions_as_in_redis(sennit, release):
     with Redis(release) as redis:
-        set_users(redis, "app on >one >two ~app:* resetchannels &news +@read +@write +publish -keys",
+        set_users(redis,
+                  "app on >one >two ~app:* resetchannels &news +@read +@write +publish -keys",
                   "ops on >o ~* &* +@all -debug -acl", "off off >x ~* +@all")
         if release != "redis-6.2":
             set_users(redis, "app (%W~log:* +@all)")

@@ -13,6 +13,7 @@
 #include "host/members_file.h"
 #include "mem_test_alloc.h"
 #include "memory_file.h"
+#include "migrate/source/address.h"
 #include "mirror/feed/parse.h"
 #include "mirror/feed/streams.h"
 #include "mirror/legacy/legacy.h"
@@ -48,6 +49,12 @@ void transport_close(struct transport *c)
 void transport_use_tls(struct transport *c, SSL_CTX *context, const char *name)
 {
     (void)c, (void)context, (void)name;
+    abort();
+}
+
+void transport_accept_common_name(struct transport *c)
+{
+    (void)c;
     abort();
 }
 
@@ -361,12 +368,29 @@ static void fuzz_timestamp(struct mem *mem, struct bytes in)
     free(text);
 }
 
+/* Hiding the login must not change the server that a valid address names. */
+static void fuzz_source_address(struct mem *mem, struct bytes in)
+{
+    char *text = feed_copy_text(in);
+    struct source_address original, hidden;
+
+    (void)mem;
+    const bool is_valid = source_address_parse(bytes_of_str(text), 6379, &original) == NULL;
+    source_address_hide_login(text);
+    if (is_valid && source_address_parse(bytes_of_str(text), 6379, &hidden) == NULL) {
+        check(strcmp(hidden.server.host, original.server.host) == 0 && hidden.user[0] == 0);
+        for (size_t i = 0; i < hidden.password.len; i++)
+            check(hidden.password.at[i] == '*');
+    }
+    free(text);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
     static void (*const parsers[])(struct mem *, struct bytes) = {
-        fuzz_replies,        fuzz_cursor_file,   fuzz_successors,         fuzz_members_file,
-        fuzz_timestamp,      fuzz_mirror_cursor, fuzz_mirror_cursor_name, fuzz_standby_record,
-        fuzz_standby_journal};
+        fuzz_replies,         fuzz_cursor_file,   fuzz_successors,         fuzz_members_file,
+        fuzz_timestamp,       fuzz_mirror_cursor, fuzz_mirror_cursor_name, fuzz_standby_record,
+        fuzz_standby_journal, fuzz_source_address};
     struct mem mem = mem_for_test();
 
     if (size == 0 || data[0] >= sizeof parsers / sizeof *parsers) return 0;

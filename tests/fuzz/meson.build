@@ -61,7 +61,7 @@ foreach name : [
     'migrate/convert/convert_network', 'migrate/convert/convert_read',
     'migrate/convert/convert_settings', 'migrate/convert/convert_state',
     'migrate/convert/convert_users', 'migrate/convert/user_rules',
-    'migrate/psync_decoder', 'mirror/feed/parse',
+    'migrate/psync_decoder', 'migrate/source/address', 'mirror/feed/parse',
     'mirror/feed/streams', 'mirror/legacy/cursor', 'mirror/standby/plan', 'mirror/standby/record',
 ]
     fuzz_host_sources += '../../src/' + name + '.c'

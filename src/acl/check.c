@@ -37,35 +37,10 @@ static bool has_option_word(const struct checked_command *call, uint32_t from, c
     return false;
 }
 
-static bool bitfield_only_reads(const struct checked_command *call)
-{
-    uint32_t at = 2;
-
-    while (at < call->n_args) {
-        if (bytes_equal_nocase(call->args[at], "get"))
-            at += 3;
-        else if (bytes_equal_nocase(call->args[at], "overflow"))
-            at += 2;
-        else
-            return false;
-    }
-    return at == call->n_args;
-}
-
 /* Returns the access that the command needs to its first key, or to one of the others. */
 static uint32_t required_key_access(const struct checked_command *call, bool first)
 {
-    const struct command *c = call->c;
-
-    switch ((int)c->id) {
-    case COMMAND_SET: return has_option_word(call, 3, "get") ? ACL_READ | ACL_WRITE : ACL_WRITE;
-    case COMMAND_BITFIELD: return bitfield_only_reads(call) ? ACL_READ : ACL_READ | ACL_WRITE;
-    }
-    if (c->flags & CF_KEY_TARGET) {
-        const uint64_t of_target = CF_KEY_UPDATE | CF_KEY_INSERT;
-        return first ? access_from_key_flags(c->flags & ~of_target) : ACL_WRITE;
-    }
-    return !first && (c->flags & CF_KEY_SOURCES) ? ACL_READ : access_from_key_flags(c->flags);
+    return access_from_key_flags(command_key_flags(call->c, call->args, call->n_args, first));
 }
 
 uint8_t selector_grant_flags(const struct command *c)

@@ -44,6 +44,17 @@ uint64_t hash64_pair(struct bytes a, struct bytes b, uint64_t seed)
     return XXH3_64bits_digest(&state);
 }
 
+uint64_t hash64_parts(struct bytes (*next)(void *ctx), void *ctx)
+{
+    XXH3_state_t state;
+
+    XXH3_INITSTATE(&state);
+    check(XXH3_64bits_reset(&state) == XXH_OK);
+    for (struct bytes part; (part = next(ctx)).len > 0;)
+        check(XXH3_64bits_update(&state, part.at, part.len) == XXH_OK);
+    return XXH3_64bits_digest(&state);
+}
+
 struct hash128 hash128(struct bytes b)
 {
     const XXH128_hash_t h = XXH3_128bits(b.at, b.len);

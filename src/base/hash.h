@@ -14,6 +14,9 @@ uint64_t hash64_seed(struct bytes b, uint64_t seed);
 /* Returns hash64_seed() of the concatenation of `a` and `b`, such as a header and a
  * body. */
 uint64_t hash64_pair(struct bytes a, struct bytes b, uint64_t seed);
+/* Returns hash64() of the concatenation of the parts that next() returns. An empty part is the
+ * end. */
+uint64_t hash64_parts(struct bytes (*next)(void *ctx), void *ctx);
 
 struct hash128 {
     uint64_t lo, hi;

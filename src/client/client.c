@@ -606,7 +606,7 @@ static inline bool delay_command_if_needed(struct server *s, struct client *c,
     else if (UNLIKELY(s->serve_keys_at.ns != 0) && must_await_key_service(s, command))
         c->awaits_key_service = true;
     else if (UNLIKELY(s->client->pause != PAUSE_NONE) &&
-             client_pause_delays_command(s, c, command, n_args))
+             client_pause_delays_command(s, c, command, args, n_args))
         c->awaits_unpause = true;
     else if (UNLIKELY(s->route->throttle.any_server_holds_writes || c->throttled_at.ns != 0) &&
              cross_shard_write_must_wait(s, c, command, args, n_args))

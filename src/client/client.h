@@ -98,8 +98,8 @@ struct client {
     uint32_t n_queued;
     uint32_t n_unrouted; /* Number of queued commands that need no shard, such as INFO. */
     bool queue_writes;
-    bool queue_grows;      /* A queued command may add data. */
-    bool queue_has_effect; /* A queued command writes or publishes. */
+    bool queue_grows;           /* A queued command may add data. */
+    bool queue_counts_as_write; /* CLIENT PAUSE WRITE postpones one of the queued commands. */
     /* A queued command needs the user's permissions during its evaluation. */
     bool queue_needs_permissions;
     /* The MULTI queue has commands that are not on keys, such as INFO, so EXEC runs it in
@@ -273,7 +273,12 @@ void client_pause_command(struct server *s, struct client *c, const struct bytes
 void client_pause_end(struct server *s);
 /* Returns whether the current pause postpones this command. */
 bool client_pause_delays_command(const struct server *s, const struct client *c,
-                                 const struct command *command, uint32_t n_args);
+                                 const struct command *command, const struct bytes *args,
+                                 uint32_t n_args);
+/* Returns whether CLIENT PAUSE WRITE postpones the command. The caller must have checked the
+ * arity. */
+bool client_pause_counts_as_write(const struct server *s, const struct command *command,
+                                  const struct bytes *args);
 /* Ends the current pause if its time is over, or schedules a wake-up for that time. */
 void client_pause_on_iteration(struct server *s);
 

@@ -27,7 +27,8 @@ void multi_unwatch(struct client *c)
 void multi_reset(struct client *c)
 {
     c->in_multi = c->client_ctx.command_failed = false;
-    c->queue_writes = c->queue_has_effect = c->queue_has_keys = c->queue_is_cross_shard = false;
+    c->queue_writes = c->queue_counts_as_write = c->queue_has_keys = c->queue_is_cross_shard =
+        false;
     c->queue_has_steps = c->queue_grows = c->queue_needs_permissions = false;
     c->n_queued = c->n_unrouted = 0;
     c->client_ctx.request_id_len = 0;
@@ -139,7 +140,7 @@ enum error_code multi_append_to_queue(struct server *s, struct client *c,
     if (command->id == COMMAND_SELECT) apply_queued_select(c, args[1]);
     c->queue_writes |= (command->flags & CF_WRITE) != 0;
     c->queue_grows |= command_may_add_data(command, args, n_args);
-    c->queue_has_effect |= command_has_effect(command);
+    c->queue_counts_as_write |= client_pause_counts_as_write(s, command, args);
     c->queue_needs_permissions |= command_needs_caller_permissions(command);
     c->queue_has_steps |= (command->flags & (CF_SHARD | CF_KEYLESS)) == 0;
     return ERROR_NONE;

@@ -11,6 +11,8 @@
  * commands that had already started. */
 #include "base/text.h"
 #include "client/client.h"
+#include "client/permission.h"
+#include "script/cache.h"
 
 /* The longest pause, 139 years. This limit keeps the time in nanoseconds within 64
  * bits. */
@@ -18,19 +20,50 @@
 
 /* ---- which commands wait ---- */
 
-static bool is_paused_as_write(const struct client *c, const struct command *command)
+/* Returns the flags that the script or function of a call declares. A script that is unknown or
+ * invalid declares none. */
+static uint8_t declared_script_flags(const struct server *s, const struct command *command,
+                                     struct bytes script)
 {
-    if (command->id == COMMAND_EXEC) return c->queue_has_effect;
-    return command_has_effect(command) || command->id == COMMAND_KEYSPACE_DROP;
+    struct library_function function;
+    uint8_t flags;
+
+    if (command_is_fcall(command))
+        return library_set_find_function(&s->scripts->functions, script, &function)
+                   ? function.flags
+                   : SCRIPT_NO_SHEBANG;
+    if (command->id == COMMAND_EVALSHA || command->id == COMMAND_EVALSHA_RO) {
+        const struct script *cached = script_cache_find(s->scripts, script);
+        return cached != NULL ? cached->flags : SCRIPT_NO_SHEBANG;
+    }
+    struct buf why = buf_new(s->mem);
+    if (!shebang_parse_script_flags(script, &flags, &why)) flags = SCRIPT_NO_SHEBANG;
+    buf_free(&why);
+    return flags;
+}
+
+bool client_pause_counts_as_write(const struct server *s, const struct command *command,
+                                  const struct bytes *args)
+{
+    if (UNLIKELY(command_is_script(command))) {
+        const uint8_t flags = declared_script_flags(s, command, args[1]);
+        if (!(flags & SCRIPT_NO_SHEBANG)) return !(flags & SCRIPT_NO_WRITES);
+    }
+    /* Redis postpones PFCOUNT, because its PFCOUNT stores the count in the key. */
+    return command_has_effect(command) || command->id == COMMAND_KEYSPACE_DROP ||
+           command->id == COMMAND_PFCOUNT;
 }
 
 bool client_pause_delays_command(const struct server *s, const struct client *c,
-                                 const struct command *command, uint32_t n_args)
+                                 const struct command *command, const struct bytes *args,
+                                 uint32_t n_args)
 {
     if (command == NULL || !command_arity_ok(command, n_args)) return false;
     if (!c->client_ctx.authenticated && (command->flags & CF_NOAUTH) == 0) return false;
-    if (s->client->pause == PAUSE_WRITE) return is_paused_as_write(c, command);
-    return (command->flags & CF_NOPAUSE) == 0;
+    if (permission_is_denied(s, c, command, args, n_args)) return false;
+    if (s->client->pause != PAUSE_WRITE) return (command->flags & CF_NOPAUSE) == 0;
+    if (command->id == COMMAND_EXEC) return c->queue_counts_as_write;
+    return client_pause_counts_as_write(s, command, args);
 }
 
 void client_pause_end(struct server *s)

@@ -222,6 +222,17 @@ static inline bool command_uses_undeclared_keys(const struct command *c)
  * whose commands are checked separately. */
 bool command_may_add_data(const struct command *c, const struct bytes *args, uint32_t n_args);
 
+/* Returns whether the command, or one of its options, is unknown to servers below the feature level
+ * META_FEATURE_REDIS_8. The caller must have checked the arity. */
+bool command_needs_redis_8(const struct command *c, const struct bytes *args, uint32_t n_args);
+/* Returns whether `word` is IFEQ, IFNE, IFDEQ or IFDNE, the options of SET that compare the
+ * value. */
+bool set_option_is_comparison(struct bytes word);
+/* Returns the CF_KEY_ flags, from CF_KEY_RO to CF_KEY_DELETE, that say how the command uses its
+ * first key or each of its other keys. The caller must have checked the arity. */
+uint64_t command_key_flags(const struct command *c, const struct bytes *args, uint32_t n_args,
+                           bool is_first);
+
 /* Returns the index of the next key argument after args[after], or 0 if there is none.
  * The caller must have checked the arity. To visit all keys, start at 0:
  *
@@ -237,8 +248,8 @@ static inline uint32_t command_next_key(const struct command *c, uint32_t after,
     return at <= last && at < n_args ? (uint32_t)at : 0;
 }
 
-/* Replies to COMMAND and to COMMAND COUNT, LIST, INFO, DOCS and GETKEYS. The replies
- * depend only on the command table. */
+/* Replies to COMMAND and to COMMAND COUNT, LIST, INFO, DOCS, GETKEYS and GETKEYSANDFLAGS. The
+ * replies depend only on the command table. */
 void command_table_reply(struct reply *r, const struct command *which, const struct bytes *args,
                          uint32_t n_args);
 

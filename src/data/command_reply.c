@@ -327,27 +327,44 @@ static void reply_command_list(struct reply *r, const struct bytes *args, uint32
     glob_free(&glob);
 }
 
-static void reply_command_getkeys(struct reply *r, const struct bytes *args, uint32_t n_args)
+static void reply_keys(struct reply *r, const struct command *c, const struct bytes *call,
+                       uint32_t n_call, bool with_flags)
+{
+    uint32_t n = 0, at = 0;
+
+    while ((at = command_next_key(c, at, call, n_call)) != 0)
+        n++;
+    if (n == 0 && with_flags && !command_is_script(c)) {
+        reply_error(r, "ERR Invalid arguments specified for command");
+        return;
+    }
+    reply_array(r, n);
+    for (uint32_t i = 0; (at = command_next_key(c, at, call, n_call)) != 0; i++) {
+        if (with_flags) reply_array(r, 2);
+        reply_bulk(r, call[at]);
+        if (!with_flags) continue;
+        const struct name_list flags = key_flag_names(command_key_flags(c, call, n_call, i == 0),
+                                                      true);
+        reply_name_set(r, &flags);
+    }
+}
+
+static void reply_command_getkeys(struct reply *r, const struct bytes *args, uint32_t n_args,
+                                  bool with_flags)
 {
     const struct bytes *call = args + 2;
     const uint32_t n_call = n_args - 2;
     const struct command *container;
     const struct command *c = command_find(call, n_call, &container);
 
-    if (c == NULL) {
+    if (c == NULL)
         reply_error(r, "ERR Invalid command specified");
-    } else if (c->first_key == 0 && c->next_key == NULL) {
+    else if (c->first_key == 0 && c->next_key == NULL)
         reply_error(r, "ERR The command has no key arguments");
-    } else if (!command_arity_ok(c, n_call)) {
+    else if (!command_arity_ok(c, n_call))
         reply_error(r, "ERR Invalid number of arguments specified for command");
-    } else {
-        uint32_t n = 0, at = 0;
-        while ((at = command_next_key(c, at, call, n_call)) != 0)
-            n++;
-        reply_array(r, n);
-        while ((at = command_next_key(c, at, call, n_call)) != 0)
-            reply_bulk(r, call[at]);
-    }
+    else
+        reply_keys(r, c, call, n_call, with_flags);
 }
 
 /* ---- HELP ---- */
@@ -407,8 +424,8 @@ void command_table_reply(struct reply *r, const struct command *which, const str
         reply_command_info(r, args, n_args);
     else if (which->id == COMMAND_COMMAND_DOCS)
         reply_command_docs(r, args, n_args);
-    else if (which->id == COMMAND_COMMAND_GETKEYS)
-        reply_command_getkeys(r, args, n_args);
+    else if (which->id == COMMAND_COMMAND_GETKEYS || which->id == COMMAND_COMMAND_GETKEYSANDFLAGS)
+        reply_command_getkeys(r, args, n_args, which->id == COMMAND_COMMAND_GETKEYSANDFLAGS);
     else
         reply_info_all(r);
 }

@@ -166,6 +166,8 @@ static inline struct buf eval_scratch_buf(const struct command_call *call)
 /* The following functions implement command_next_key() for commands whose key positions vary. This
  * one is for EVAL, FCALL and their variants. */
 uint32_t next_key_of_script(uint32_t after, const struct bytes *args, uint32_t n_args);
+/* Implements command_next_key() for MSETEX. */
+uint32_t next_key_of_msetex(uint32_t after, const struct bytes *args, uint32_t n_args);
 /* These three functions implement command_next_key() for SORT, GEORADIUS and
  * GEORADIUSBYMEMBER. They return the argument index of the source key, and then that of
  * the STORE key. */

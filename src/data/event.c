@@ -8,6 +8,7 @@
 #include "data/collection/elements.h"
 #include "data/collection/hash_ex.h"
 #include "data/stream/stream_tree.h"
+#include "data/string/msetex.h"
 
 /* A summary of a command's consecutive effects (logged state changes) on one key. The
  * key's keyspace events are derived from this summary. */
@@ -22,8 +23,9 @@ struct key_change {
     /* `is_trimmed`: stream entries were trimmed. `has_new_consumer`: a stream consumer was
      * created. */
     bool is_trimmed, has_new_consumer;
-    bool is_source; /* The key is the command's first argument. */
-    /* MSET or MSETNX has set the key. If the command sets the same key again, that write
+    bool has_deleted_entry; /* A single stream entry was deleted. */
+    bool is_source;         /* The key is the command's first argument. */
+    /* MSET, MSETNX or MSETEX has set the key. If the command sets the same key again, that write
      * gets its own struct key_change and so its own event. */
     bool is_final;
 };
@@ -175,7 +177,10 @@ void event_record_effect(struct event_collector *collector, const struct effect 
     c->is_trimmed |= e->kind == EFFECT_REMOVE_RANGE;
     if (id == COMMAND_XREADGROUP || id == COMMAND_XCLAIM || id == COMMAND_XAUTOCLAIM)
         c->has_new_consumer |= creates_stream_consumer(collector->call, e);
-    c->is_final = e->kind == EFFECT_PUT && (id == COMMAND_MSET || id == COMMAND_MSETNX);
+    if (id == COMMAND_XDELEX || id == COMMAND_XACKDEL)
+        c->has_deleted_entry |= e->field.len > 0 && e->field.at[0] == PART_ENTRIES;
+    c->is_final = e->kind == EFFECT_PUT &&
+                  (id == COMMAND_MSET || id == COMMAND_MSETNX || id == COMMAND_MSETEX);
     if (e->kind == EFFECT_RENAME) find_or_add_change(collector, e->value, true)->is_deleted = false;
 }
 
@@ -275,10 +280,23 @@ static void events_for_set(struct event_collector *collector, const struct event
     const struct command_call *call = collector->call;
     bool expires = c->has_expiry;
 
-    for (uint32_t i = 3; call->command->id == COMMAND_SET && i < call->n_args; i++)
+    for (uint32_t i = 3; call->command->id == COMMAND_SET && i < call->n_args; i++) {
         if (bytes_equal_nocase(call->args[i], "keepttl")) expires = false;
+        if (set_option_is_comparison(call->args[i])) i++;
+    }
     events_for_store(collector, row, c);
     if (expires) append_event(collector, EVENT_GENERIC, "expire", changed_key_name(collector, c));
+}
+
+static void events_for_msetex(struct event_collector *collector, const struct event_spec *row,
+                              const struct key_change *c)
+{
+    const struct command_call *call = collector->call;
+    struct msetex_args a;
+
+    events_for_store(collector, row, c);
+    if (msetex_parse(call->args, call->n_args, call->now, &a) == ERROR_NONE && a.expires_at_ms != 0)
+        append_event(collector, EVENT_GENERIC, "expire", changed_key_name(collector, c));
 }
 
 static void events_for_rename(struct event_collector *collector, const struct event_spec *row,
@@ -371,6 +389,13 @@ static void events_for_xadd(struct event_collector *collector, const struct even
 {
     events_for_edit(collector, row, c);
     if (c->is_trimmed) append_event(collector, row->class, "xtrim", changed_key_name(collector, c));
+}
+
+/* XDELEX and XACKDEL have no event if they only remove pending entries. */
+static void events_for_xdelex(struct event_collector *collector, const struct event_spec *row,
+                              const struct key_change *c)
+{
+    if (c->has_deleted_entry) events_for_edit(collector, row, c);
 }
 
 static void events_for_stream_delivery(struct event_collector *collector,

@@ -85,6 +85,7 @@ core_sources += files(
     'stream/stream_info.c',
     'stream/stream_pending.c',
     'stream/stream_read.c',
+    'stream/stream_references.c',
     'stream/stream_split.c',
     'stream/stream_text.c',
     'stream/stream_tree.c',

@@ -262,6 +262,17 @@ void reply_bool(struct reply *r, bool v)
         put_str(r, v ? "#t\r\n" : "#f\r\n");
 }
 
+void reply_big_number(struct reply *r, struct bytes digits)
+{
+    if (r->version < 3) reply_bulk_begin(r, digits.len);
+    const size_t at = r->out->len;
+
+    put_line(r, '(', (const char *)digits.at, digits.len);
+    if (r->version >= 3) return;
+    memmove(r->out->at + at, r->out->at + at + 1, digits.len + 2); /* Drop the type byte. */
+    r->out->len--;
+}
+
 void reply_verbatim(struct reply *r, const char format[3], struct bytes text)
 {
     if (r->version < 3) {

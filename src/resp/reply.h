@@ -62,6 +62,8 @@ void reply_push(struct reply *r, uint64_t n);
 void reply_double(struct reply *r, double v);
 /* Appends a boolean. */
 void reply_bool(struct reply *r, bool v);
+/* Writes a big number, which is a bulk string in RESP2. Line breaks become spaces. */
+void reply_big_number(struct reply *r, struct bytes digits);
 /* Appends a verbatim string with a three-letter format such as "txt". */
 void reply_verbatim(struct reply *r, const char format[3], struct bytes text);
 

@@ -124,8 +124,11 @@ static uint32_t fetch_sources(struct txn_plan *p, const struct command *c, struc
 {
     struct bytes members = BYTES_OF("");
     bool filters = false;
+    /* The sizes of the sources determine the order in which more than two scores are added. An
+     * import must round the sum as Redis did, so its copies keep their sizes. */
+    const bool needs_sizes = p->imports && c->id == COMMAND_ZINTERSTORE && s->n > 2;
 
-    if (!p->supports_reservations || command_base_rule(c) == BASE_NONE) {
+    if (!p->supports_reservations || command_base_rule(c) == BASE_NONE || needs_sizes) {
         for (uint32_t i = 0; i < s->n; i++)
             s->at[i].dump = txn_plan_add_dump(p, s->at[i].key, p->limits->fetched_elements_max,
                                               needs_reply);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Translates cross-shard RENAME, RENAMENX, COPY, MOVE and MSETNX into single-shard
+/* Translates cross-shard RENAME, RENAMENX, COPY, MOVE, MSETNX and MSETEX into single-shard
  * commands. */
 #include "txn/move.h"
 
@@ -7,6 +7,7 @@
 #include "base/text.h"
 #include "data/keys/database.h"
 #include "data/rdb/decoder.h"
+#include "data/string/msetex.h"
 
 bool move_handles_command(const struct command *c)
 {
@@ -33,6 +34,51 @@ static void plan_msetnx(struct txn_plan *p, const struct bytes *args, uint32_t n
     for (uint32_t i = 1; !any_exists && i < n_args; i += 2)
         txn_plan_add_command(p, PLAN_ARGS(BYTES_OF("MSET"), args[i], args[i + 1]));
     reply_int(client_reply, !any_exists);
+}
+
+/* Returns whether the plan expects every key of MSETEX to exist, or every key to be absent. The
+ * first attempt guesses that the condition holds. */
+static bool plan_msetex_condition(struct txn_plan *p, const struct bytes *args,
+                                  const struct msetex_args *a)
+{
+    const char *wanted = a->if_present ? ":1\r\n" : ":0\r\n";
+    bool holds = true;
+
+    for (uint32_t i = MSETEX_FIRST_KEY; i < a->pairs_end; i += 2)
+        holds &= bytes_equal(txn_plan_add_read(p, wanted, PLAN_ARGS(BYTES_OF("EXISTS"), args[i])),
+                             bytes_of_str(wanted));
+    return holds;
+}
+
+/* Splits MSETEX into one MSETEX for each key. The TTL option is passed on unchanged, so that every
+ * attempt of the transaction sends the same commands. */
+static void plan_msetex(struct txn_plan *p, const struct plan_client_command *call,
+                        struct reply *client_reply)
+{
+    enum { VALUE_AT = MSETEX_FIRST_KEY + 1 };
+    const struct bytes *args = call->args;
+    struct bytes one[VALUE_AT + 3] = {args[0], BYTES_OF("1")};
+    struct msetex_args a;
+    uint32_t n = VALUE_AT + 1;
+    const enum error_code error = msetex_parse(args, call->n_args, p->server->wall, &a);
+
+    if (error != ERROR_NONE) {
+        reply_errorf(client_reply, error_by_code(error)->text, call->command->name);
+        return;
+    }
+    txn_plan_claim_all_keys(p, call);
+    if (a.keeps_ttl) one[n++] = BYTES_OF("KEEPTTL");
+    if (a.expires_at_ms != 0) {
+        one[n++] = a.ttl_option;
+        one[n++] = a.ttl_value;
+    }
+    const bool holds = (!a.if_absent && !a.if_present) || plan_msetex_condition(p, args, &a);
+    for (uint32_t i = MSETEX_FIRST_KEY; holds && i < a.pairs_end; i += 2) {
+        one[MSETEX_FIRST_KEY] = args[i];
+        one[VALUE_AT] = args[i + 1];
+        txn_plan_add_command(p, one, n);
+    }
+    reply_int(client_reply, holds);
 }
 
 static void update_first_expiry(struct txn_plan *p, int64_t ms)
@@ -138,6 +184,8 @@ void move_plan(struct txn_plan *p, const struct plan_client_command *call,
         error = copy_target_parse(call->command, call->args, call->n_args, p->database, &to);
     if (error != ERROR_NONE)
         reply_error(client_reply, error_by_code(error)->text);
+    else if (id == COMMAND_MSETEX)
+        plan_msetex(p, call, client_reply);
     else if (id == COMMAND_MSETNX)
         plan_msetnx(p, call->args, call->n_args, client_reply);
     else

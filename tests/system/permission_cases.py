@@ -7,7 +7,8 @@ tests notice a key that the command table does not declare.
 
 # Arguments -> the commands that take them.
 WITH_KEYS = {
-    "K": "get getdel getex strlen incr decr bitcount bitfield bitfield_ro type ttl pttl "
+    "K": "delex digest "
+         "get getdel getex strlen incr decr bitcount bitfield bitfield_ro type ttl pttl "
          "expiretime pexpiretime persist dump txsize vget hgetall hkeys hvals hlen hrandfield "
          "lpop rpop llen scard smembers spop srandmember zcard zpopmin zpopmax zrandmember xlen "
          "pfadd geopos geohash sort_ro memory|usage object|encoding object|freq object|idletime "
@@ -16,7 +17,7 @@ WITH_KEYS = {
            "expireat pexpireat txfilter vdel hget hmget hexists hstrlen hdel hscan lpush "
            "rpush lpushx rpushx lindex sadd srem sismember smismember sscan zrem zscore zmscore "
            "zrank zrevrank zscan xdel xpending xgroup|destroy xinfo|consumers xsetid "
-           "lock|acquire lock|release fence",
+           "lock|acquire lock|release fence delifeq",
     "K 1 1": "setex psetex getrange substr setrange setbit txdump restore vset hset hmset hsetnx "
              "hincrby hincrbyfloat lrange lset ltrim lrem lpos zadd zincrby zcount zlexcount "
              "zrange zrevrange zrangebyscore zrevrangebyscore zrangebylex zrevrangebylex "
@@ -27,6 +28,9 @@ WITH_KEYS = {
            "pfcount pfmerge watch",
     "K K K": "sinterstore sunionstore sdiffstore",
     "K 1 K 1": "mset msetnx",
+    "2 K 1 K 1": "msetex",
+    "K IDS 1 1": "xdelex",
+    "K g IDS 1 1": "xackdel",
     "K 0": "move",
     "K K 1": "smove",
     "K K 0 1": "zrangestore",
@@ -101,7 +105,7 @@ WITHOUT_KEYS = {
     "none 0": "client|tunnel",
     "nobody": "backup|unregister",
     "none none": "acl|dryrun acl|setuser client|setinfo command|getkeys config|set publish "
-                 "spublish",
+                 "spublish command|getkeysandflags",
     "other": "keyspace|check keyspace|digest keyspace|feed keyspace|info "
              "sentinel|get-master-addr-by-name "
              "sentinel|master sentinel|replicas sentinel|sentinels sentinel|slaves "

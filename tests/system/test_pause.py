@@ -5,7 +5,9 @@ import time
 
 import pytest
 
+import permission_cases
 from cluster import wait_until
+from redis_servers import Redis
 from wire import Conn
 
 LONG_MS = 600000
@@ -60,6 +62,66 @@ def test_a_write_pause_postpones_writes_and_serves_reads(leader):
         assert conns[0].read() == b"1" and multi.read() == [1]
     for conn in conns:
         conn.close()
+
+
+def postponed_calls(server, blocked_clients, calls):
+    """Returns those of the calls that a write pause postpones. A call is a list of commands, of
+    which only the last is sent during the pause."""
+    conns = [server.conn() for _ in calls]
+    for conn, call in zip(conns, calls):
+        conn.pipeline(call[:-1])
+    assert server.ask("CLIENT", "PAUSE", LONG_MS, "WRITE") == "OK"
+    for conn, call in zip(conns, calls):
+        conn.send(*call[-1])
+
+    def waiting():
+        return [call for conn, call in zip(conns, calls) if not has_reply(conn)]
+
+    # A blocking command that was not postponed would time out after a millisecond.
+    wait_until(lambda: len(waiting()) == blocked_clients())
+    found = waiting()
+    for conn in conns:
+        conn.close()
+    assert server.ask("CLIENT", "UNPAUSE") == "OK"
+    return found
+
+
+def test_a_write_pause_postpones_the_commands_that_redis_postpones(make_cluster):
+    sennit = make_cluster(1)[0]
+    library = ("#!lua name=lib\nlocal function f() return 1 end redis.register_function('rw', f)\n"
+               "redis.register_function{function_name='ro', callback=f, flags={'no-writes'}}")
+    scripts = [head + "return 1" for head in
+               ("", "#!lua\n", "#!lua flags=no-writes\n", "#!lua flags=allow-oom\n", "#!js\n")]
+    rows = {**permission_cases.calls(permission_cases.WITH_KEYS),
+            **permission_cases.calls(permission_cases.ON_ALL_KEYS),
+            **permission_cases.calls(permission_cases.WITHOUT_KEYS)}
+    for name in "shutdown", "failover", "client|unpause", "monitor", "quit", "script|flush":
+        del rows[name]
+    with Redis("redis-8.8") as redis:
+        for server in redis, sennit:
+            assert server.ask("FUNCTION", "LOAD", library) == b"lib"
+            shas = [server.ask("SCRIPT", "LOAD", script) for script in scripts[:-1]]
+        runs = [[name + suffix, script, 0] for suffix in ("", "_ro") for name, choices in
+                [("eval", scripts), ("evalsha", shas), ("fcall", ["rw", "ro"])] for script in choices]
+        known = {name.decode() for name in redis.ask("COMMAND", "LIST")}
+        calls = [[call] for name, call in rows.items() if name in known] + [[run] for run in runs]
+        calls += [[["multi"], call, ["exec"]] for call in
+                  runs + [["get", "k"], ["del", "k"], ["publish", "c", "m"], ["pfcount", "k"]]]
+        calls += [[["multi"], ["get", "k"]], [["multi"], ["del", "k"]]]
+        wanted = postponed_calls(redis, lambda: int(
+            redis.ask("INFO", "clients").split(b"blocked_clients:")[1].split()[0]), calls)
+
+    def postponed_here(calls):
+        return postponed_calls(sennit, lambda: int(sennit.info()["blocked_clients"]), calls)
+
+    assert postponed_here(calls) == wanted
+    own = [[call] for name, call in rows.items() if name not in known and
+           name.split("|")[0] in "vget vset vdel lock fence delifeq mirror conflicts".split()]
+    own += [[rows[f"keyspace|{name}"]] for name in ("flush", "drop", "list", "info")]
+    assert {"|".join(call[0][:2]).removesuffix("|K") for call in postponed_here(own)} == set(
+        "vset vdel delifeq lock|acquire lock|release lock|renew keyspace|flush keyspace|drop "
+        "mirror|advance mirror|apply mirror|write mirror|store mirror|fence mirror|swapdb "
+        "mirror|reset".split())
 
 
 def test_a_full_pause_ends_by_timeout_or_unpause(leader):

@@ -482,6 +482,12 @@ void eval_zremrange(const struct command_call *call)
     struct zset_selection s;
 
     if (!selection_open(&s, call, 1, by, false)) return;
+    if (UNLIKELY(call->is_import) && by == BY_LEX &&
+        zset_lex_range_is_undefined(&s.set, call->args[2], call->args[3])) {
+        eval_reply_error(call, ERROR_AMBIGUOUS);
+        selection_close(&s);
+        return;
+    }
     const struct rank_spans spans = spans_from_buffer(&s.spans);
     const uint64_t n = count_members(spans);
     uint64_t bytes = 0;

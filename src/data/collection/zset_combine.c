@@ -22,6 +22,7 @@ struct zset_combiner {
         struct elements e;
         double weight;
     } * inputs;
+    struct sort_item *order; /* The inputs, in the order in which their scores are combined. */
 };
 
 /* ---- Result buffers ---- */
@@ -161,36 +162,42 @@ static bool add_to_union(struct zset_combiner *j, struct bytes member, double sc
     return false;
 }
 
+static struct weighted_input *input_at(const struct zset_combiner *j, uint32_t i)
+{
+    return j->inputs + ((const struct weighted_input *)j->order[i].at - j->inputs);
+}
+
 /* Handles one member of the input set with index `source`. Adds the member to `out` if the
  * member belongs to the union, intersection or difference being computed. Returns whether
  * the result gained a new member. */
 static bool combine_member(struct zset_combiner *j, uint32_t source, struct bytes member,
                            double score, struct result_set *out)
 {
-    double v = weighted_score(&j->inputs[source], score), other;
+    double v = weighted_score(input_at(j, source), score), other;
     uint8_t scratch[SCORE_BYTES + 1];
 
     if (j->op == ZSET_OP_UNION && j->n > 1) return add_to_union(j, member, v, out);
     for (uint32_t i = 0; i < j->n; i++) {
         if (i == source) continue;
-        if (find_input_score(&j->inputs[i], member, &other) != (j->op == ZSET_OP_INTER))
+        if (find_input_score(input_at(j, i), member, &other) != (j->op == ZSET_OP_INTER))
             return false;
-        if (j->op == ZSET_OP_INTER)
-            v = aggregate_scores(j, v, weighted_score(&j->inputs[i], other));
+        /* As in Redis, 0 times infinity does not count as 0 here. */
+        if (j->op == ZSET_OP_INTER) v = aggregate_scores(j, v, input_at(j, i)->weight * other);
     }
     return out == NULL ||
            result_set_add(out, member_tree_key(j, member), encode_result_score(j, scratch, v));
 }
 
-/* Returns the index of the smallest input. An intersection only needs to iterate over
- * that input. */
-static uint32_t smallest_input(const struct zset_combiner *j)
+/* Orders the inputs of a union or an intersection by their size, as Redis does. The order
+ * determines how a sum of scores is rounded. An intersection only iterates over the first input. */
+static void order_inputs(struct zset_combiner *j)
 {
-    uint32_t best = 0;
+    struct mem *mem = eval_scratch_allocator(j->call);
 
-    for (uint32_t i = 1; i < j->n; i++)
-        if (elements_count(&j->inputs[i].e) < elements_count(&j->inputs[best].e)) best = i;
-    return best;
+    j->order = mem_alloc(mem, j->n * sizeof *j->order);
+    for (uint32_t i = 0; i < j->n; i++)
+        j->order[i] = (struct sort_item){elements_count(&j->inputs[i].e), &j->inputs[i]};
+    if (j->op != ZSET_OP_DIFF) sort_items(j->order, j->n, NULL, mem);
 }
 
 static double element_score(const struct elements *e, const struct tree_element *element)
@@ -204,14 +211,14 @@ static double element_score(const struct elements *e, const struct tree_element 
  * look-ups in the other inputs go through their pages in order. */
 static uint64_t combine_zsets(struct zset_combiner *j, uint64_t max_members, struct result_set *out)
 {
-    const uint32_t first = j->op == ZSET_OP_INTER ? smallest_input(j) : 0;
-    const uint32_t end = j->op == ZSET_OP_UNION ? j->n : first + 1;
+    const uint32_t end = j->op == ZSET_OP_UNION ? j->n : 1;
     uint64_t n = 0;
 
+    order_inputs(j);
     j->union_index = hmap_new(eval_scratch_allocator(j->call));
     j->key = eval_scratch_buf(j->call);
-    for (uint32_t i = first; i < end; i++) {
-        struct elements *e = &j->inputs[i].e;
+    for (uint32_t i = 0; i < end; i++) {
+        struct elements *e = &input_at(j, i)->e;
         uint64_t left = elements_count(e);
         struct tree_iter w;
         struct tree_element element;
@@ -224,6 +231,7 @@ static uint64_t combine_zsets(struct zset_combiner *j, uint64_t max_members, str
         }
         tree_iter_close(&w);
     }
+    mem_free(eval_scratch_allocator(j->call), j->order, j->n * sizeof *j->order);
     hmap_free(&j->union_index);
     buf_free(&j->key);
     return n;

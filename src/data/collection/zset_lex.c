@@ -138,6 +138,14 @@ void zset_find_lex_spans(const struct elements *set, struct bytes low, struct by
     buf_free(&s.key);
 }
 
+bool zset_lex_range_is_undefined(const struct elements *set, struct bytes low, struct bytes high)
+{
+    const uint64_t count = elements_count(set);
+
+    if (count == 0 || (low.at[0] == '-' && high.at[0] == '+')) return false;
+    return score_bits_at_rank(set, 0) != score_bits_at_rank(set, count - 1);
+}
+
 bool zset_lex_range_contains(struct bytes low, struct bytes high, struct bytes member)
 {
     const struct lex_bound from = parse_lex_bound(low, false), to = parse_lex_bound(high, true);

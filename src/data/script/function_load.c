@@ -182,9 +182,16 @@ static void push_strict_table(lua_State *L)
 
 static void push_load_globals(lua_State *L)
 {
-    static const char *const shared[] = {
-        "log",         "LOG_DEBUG",     "LOG_VERBOSE",      "LOG_NOTICE",
-        "LOG_WARNING", "REDIS_VERSION", "REDIS_VERSION_NUM"};
+    static const char *const shared[] = {"log",
+                                         "LOG_DEBUG",
+                                         "LOG_VERBOSE",
+                                         "LOG_NOTICE",
+                                         "LOG_WARNING",
+                                         "REDIS_VERSION",
+                                         "REDIS_VERSION_NUM",
+                                         "SERVER_NAME",
+                                         "VALKEY_VERSION",
+                                         "VALKEY_VERSION_NUM"};
 
     push_strict_table(L);
     lua_pushliteral(L, "redis");
@@ -199,6 +206,9 @@ static void push_load_globals(lua_State *L)
     lua_pushliteral(L, "register_function");
     lua_pushcfunction(L, redis_register_function);
     lua_rawset(L, -3);
+    lua_pushliteral(L, "server");
+    lua_pushvalue(L, -2);
+    lua_rawset(L, -5);
     lua_rawset(L, -3);
 }
 

@@ -173,18 +173,23 @@ static bool parse_script_keys_and_args(const struct command_call *call, struct s
     return true;
 }
 
-/* Applies the flags that a script declares, such as no-writes. A script that may write is
- * refused if the call is read-only, and this function then replies and returns false. If
- * the server is out of memory or disk space, such a script is undone when it tries to add
- * data, so that it does not fail halfway. */
+/* Applies the flags that a function or a script with a shebang declares. Returns false after
+ * replying with an error. As in Redis, code that may write is refused if the call is read-only, and
+ * does not start while memory is full unless it has the flag allow-oom. On a full disk, such code
+ * may read and delete, and is undone when it tries to add data. */
 static bool apply_script_flags(struct script_run *r, uint8_t flags)
 {
+    const struct command_call *call = r->call;
+
     r->is_read_only |= (flags & SCRIPT_NO_WRITES) != 0;
     if (flags & (SCRIPT_NO_WRITES | SCRIPT_NO_SHEBANG)) return true;
+    if (r->is_read_only) return eval_fail(call, ERROR_LUA_MAY_WRITE);
     r->stops_if_full = (flags & SCRIPT_ALLOW_OOM) == 0;
-    if (!r->is_read_only) return true;
-    eval_reply_error(r->call, ERROR_LUA_MAY_WRITE);
-    return false;
+    if (LIKELY(call->full_error == ERROR_NONE) || call->full_error == ERROR_FULL_DISK ||
+        !r->stops_if_full)
+        return true;
+    (void)eval_retry_when_memory_frees(call, true);
+    return eval_fail(call, call->full_error);
 }
 
 void eval_script(const struct command_call *call)

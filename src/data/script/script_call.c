@@ -519,6 +519,7 @@ static const struct {
     {"REPL_REPLICA", 2},
     {"REPL_ALL", REPLICATE_ALL},
     {"REDIS_VERSION_NUM", REDIS_VERSION_NUMBER},
+    {"VALKEY_VERSION_NUM", REDIS_VERSION_NUMBER},
 };
 static const luaL_Reg random_functions[] = {
     {"random", math_random},
@@ -548,6 +549,12 @@ int script_install_globals(lua_State *L)
     }
     lua_pushliteral(L, REDIS_VERSION);
     lua_setfield(L, 1, "REDIS_VERSION");
+    lua_pushliteral(L, REDIS_VERSION);
+    lua_setfield(L, 1, "VALKEY_VERSION");
+    lua_pushliteral(L, "sennit");
+    lua_setfield(L, 1, "SERVER_NAME");
+    lua_pushvalue(L, 1);
+    lua_setglobal(L, "server"); /* Valkey's name for the same table. */
     lua_setglobal(L, "redis");
     lua_getglobal(L, "math");
     luaL_register(L, NULL, random_functions);

@@ -169,8 +169,33 @@ static bool push_field_if_type(lua_State *L, const char *name, int type)
     return false;
 }
 
-/* If the table on top of the stack has an `err`, `ok` or `double` field, replies with
- * that single value and returns true. */
+/* If the table on top of the stack has the field verbatim_string = {format = ..., string = ...},
+ * replies with that string, pushes it and returns true. */
+static bool try_reply_verbatim_string(struct reply *reply, lua_State *L)
+{
+    const int top = lua_gettop(L);
+    char format[] = "   ";
+    size_t len;
+
+    if (push_field_if_type(L, "verbatim_string", LUA_TTABLE) &&
+        push_field_if_type(L, "format", LUA_TSTRING)) {
+        const char *given = lua_tostring(L, -1);
+        for (size_t i = 0; i < sizeof format - 1 && given[i] != 0; i++)
+            format[i] = given[i];
+        lua_pop(L, 1);
+        if (push_field_if_type(L, "string", LUA_TSTRING)) {
+            const char *text = lua_tolstring(L, -1, &len);
+            reply_verbatim(reply, format, (struct bytes){(const uint8_t *)text, len});
+            lua_remove(L, -2);
+            return true;
+        }
+    }
+    lua_settop(L, top);
+    return false;
+}
+
+/* If the table on top of the stack has an `err`, `ok`, `double`, `big_number` or `verbatim_string`
+ * field, replies with that single value and returns true. */
 static bool try_reply_tagged_table(struct reply *reply, lua_State *L)
 {
     if (push_field_if_type(L, "err", LUA_TSTRING)) {
@@ -180,7 +205,10 @@ static bool try_reply_tagged_table(struct reply *reply, lua_State *L)
         reply_simple(reply, lua_tostring(L, -1));
     } else if (push_field_if_type(L, "double", LUA_TNUMBER)) {
         reply_double(reply, lua_tonumber(L, -1));
-    } else {
+    } else if (push_field_if_type(L, "big_number", LUA_TSTRING)) {
+        const char *digits = lua_tostring(L, -1);
+        reply_big_number(reply, (struct bytes){(const uint8_t *)digits, lua_objlen(L, -1)});
+    } else if (!try_reply_verbatim_string(reply, L)) {
         return false;
     }
     if (lua_type(L, -1) == LUA_TSTRING)

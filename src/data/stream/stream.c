@@ -135,7 +135,8 @@ struct trim_options {
     enum { TRIM_NONE = 0, TRIM_MAXLEN, TRIM_MINID } by;
     int64_t length;
     struct stream_id id;
-    bool approximate, has_limit;
+    bool approximate, has_equals_sign, has_limit;
+    enum reference_policy policy;
     int64_t limit; /* The LIMIT option; 0 means unlimited. */
 };
 
@@ -147,7 +148,8 @@ static bool parse_trim_threshold(const struct command_call *call, uint32_t *at,
     if (t->by != TRIM_NONE) return stream_reply_error(call, ERROR_X_TRIM_BOTH);
     t->by = bytes_equal_nocase(call->args[(*at)++], "maxlen") ? TRIM_MAXLEN : TRIM_MINID;
     t->approximate = stream_is_option(call, *at, "~");
-    *at += t->approximate || stream_is_option(call, *at, "=");
+    t->has_equals_sign = stream_is_option(call, *at, "=");
+    *at += t->approximate || t->has_equals_sign;
     if (t->by == TRIM_MINID) return stream_parse_id_arg(call, *at, &t->id);
     return eval_parse_int_arg(call, *at, &t->length) &&
            (t->length >= 0 || stream_reply_error(call, ERROR_X_MAXLEN));
@@ -164,7 +166,9 @@ static bool parse_trim_options(const struct command_call *call, uint32_t *at,
             if (!eval_parse_int_arg(call, ++*at, &t->limit)) return false;
             if (t->limit < 0) return stream_reply_error(call, ERROR_X_LIMIT);
             t->has_limit = true;
-        } else {
+        } else if (*at == call->n_args || t->policy != REFERENCES_UNSPECIFIED ||
+                   (t->policy = stream_parse_reference_policy(call->args[*at])) ==
+                       REFERENCES_UNSPECIFIED) {
             return true;
         }
     }
@@ -212,8 +216,36 @@ static uint64_t count_entries_to_trim(struct stream *s, const struct trim_option
                           : count_excess_entries(s, t);
 }
 
+static struct reference_trim describe_reference_trim(struct stream *s, const struct trim_options *t)
+{
+    const bool is_by_length = t->by == TRIM_MAXLEN;
+
+    return (struct reference_trim){
+        .policy = t->policy,
+        .max_removed = count_entries_to_trim(s, t),
+        .max_examined = is_by_length ? UINT64_MAX : count_excess_entries(s, t),
+        .is_by_length = is_by_length,
+        .exact_min_id = t->has_equals_sign ? t->id : STREAM_ID_MIN,
+    };
+}
+
+/* Returns whether the stream can be trimmed after `n_added` more entries. If not, replies with an
+ * error. */
+static bool check_trim(struct stream *s, const struct trim_options *t, uint64_t n_added)
+{
+    if (LIKELY(!stream_policy_examines_groups(t->policy)) || t->by == TRIM_NONE) return true;
+    struct reference_trim trim = describe_reference_trim(s, t);
+    if (trim.is_by_length && !t->approximate && s->head.length >= (uint64_t)t->length)
+        trim.max_removed += n_added;
+    return stream_check_reference_trim(s, &trim);
+}
+
 static uint64_t trim_stream(struct stream *s, const struct trim_options *t)
 {
+    if (UNLIKELY(stream_policy_examines_groups(t->policy))) {
+        const struct reference_trim trim = describe_reference_trim(s, t);
+        return trim.max_removed == 0 ? 0 : stream_trim_by_references(s, &trim);
+    }
     const uint64_t first = s->tree->count - s->head.length;
     const uint64_t n = count_entries_to_trim(s, t);
 
@@ -234,7 +266,7 @@ void eval_xtrim(const struct command_call *call)
         return;
     }
     if (!check_trim_options(call, &t) || !stream_open(&s, call, call->args[1])) return;
-    reply_int(call->reply, (int64_t)trim_stream(&s, &t));
+    if (check_trim(&s, &t, 0)) reply_int(call->reply, (int64_t)trim_stream(&s, &t));
     stream_close(&s);
 }
 
@@ -327,7 +359,7 @@ void eval_xadd(const struct command_call *call)
     if (!parse_xadd_args(call, &a) || !stream_open(&s, call, call->args[1])) return;
     if (a.must_exist && !stream_exists(&s)) {
         reply_null(call->reply);
-    } else if (choose_entry_id(&s, &a)) {
+    } else if (choose_entry_id(&s, &a) && check_trim(&s, &a.trim, 1)) {
         s.e.is_last_change = a.trim.by == TRIM_NONE;
         stream_put_element(&s, &(struct stream_key){.part = PART_ENTRIES, .id = a.id},
                            encode_field_args(&s, a.fields_at));

@@ -54,6 +54,36 @@ void stream_put_head(struct stream *s);
  * or a consumer group's pending entries. */
 void stream_remove_id_args(struct stream *s, struct stream_key scope, uint32_t at);
 
+/* ---- References of consumer groups (stream_references.c) ---- */
+/* What happens if a command removes an entry that a group has not read or not acknowledged. */
+enum reference_policy {
+    REFERENCES_UNSPECIFIED = 0, /* The same as REFERENCES_KEEP. */
+    REFERENCES_KEEP,            /* KEEPREF: the groups keep their pending entries. */
+    REFERENCES_DELETE,          /* DELREF: the pending entries are removed too. */
+    REFERENCES_PROTECT,         /* ACKED: the entry is not removed. */
+};
+/* Returns the policy that `word` names, or REFERENCES_UNSPECIFIED. */
+enum reference_policy stream_parse_reference_policy(struct bytes word);
+/* Returns whether the policy is DELREF or ACKED. */
+static inline bool stream_policy_examines_groups(enum reference_policy policy)
+{
+    return policy == REFERENCES_DELETE || policy == REFERENCES_PROTECT;
+}
+
+/* A trim with DELREF or ACKED. */
+struct reference_trim {
+    enum reference_policy policy;
+    uint64_t max_removed;
+    uint64_t max_examined; /* Only this many of the oldest entries are candidates. */
+    bool is_by_length;
+    struct stream_id exact_min_id; /* The ID of "MINID = id". Otherwise 0-0. */
+};
+/* Returns whether the trim is within the size limits of a write, and whether an import can rely on
+ * its result. If not, replies with an error. */
+bool stream_check_reference_trim(struct stream *s, const struct reference_trim *t);
+/* Trims the stream, and returns the number of removed entries. */
+uint64_t stream_trim_by_references(struct stream *s, const struct reference_trim *t);
+
 /* ---- Blocking reads ---- */
 /* Implements blocking_parse() for XREAD and XREADGROUP. */
 bool stream_parse_blocking(const struct command_call *call, struct blocking_call *b);

@@ -142,20 +142,48 @@ void eval_bitpos(const struct command_call *call)
 
 /* ---- BITOP ---- */
 
-enum bitop_kind { OP_AND = 0, OP_OR, OP_XOR, OP_NOT, OP_END };
+/* With X as the first source and Y as the OR of the other sources, DIFF is X and not Y, DIFF1 is Y
+ * and not X, and ANDOR is X and Y. ONE selects the bits that exactly one source has. */
+enum bitop_kind { OP_AND = 0, OP_OR, OP_XOR, OP_NOT, OP_DIFF, OP_DIFF1, OP_ANDOR, OP_ONE, OP_END };
 enum { FIRST_SOURCE = 3 };
 
-static void apply_bitop(enum bitop_kind op, uint8_t *restrict target,
-                        const uint8_t *restrict source, size_t len)
+static bool distinguishes_first_source(enum bitop_kind op)
 {
-    for (size_t i = 0; i < len; i++)
-        target[i] = op == OP_AND  ? target[i] & source[i]
-                    : op == OP_OR ? target[i] | source[i]
-                                  : target[i] ^ source[i];
+    return op == OP_DIFF || op == OP_DIFF1 || op == OP_ANDOR;
 }
 
-static void apply_bitop_from_key(const struct command_call *call, enum bitop_kind op,
-                                 struct bytes key, uint8_t *target)
+/* The result of BITOP while it is computed. */
+struct bitop_result {
+    uint8_t *bits;
+    uint8_t *repeated; /* For ONE, the bits that more than one source has. */
+};
+
+/* Combines `len` bytes of a source with the result at the offset `at`. For DIFF, DIFF1 and ANDOR,
+ * the source is X and the result holds Y. */
+static void apply_bitop(enum bitop_kind op, struct bitop_result result, uint64_t at,
+                        const uint8_t *restrict source, size_t len)
+{
+    uint8_t *restrict target = result.bits + at;
+
+    if (op == OP_ONE) {
+        for (size_t i = 0; i < len; i++) {
+            result.repeated[at + i] |= target[i] & source[i];
+            target[i] = (uint8_t)((target[i] | source[i]) & ~result.repeated[at + i]);
+        }
+    } else if (op == OP_DIFF || op == OP_DIFF1) {
+        for (size_t i = 0; i < len; i++)
+            target[i] = (uint8_t)(op == OP_DIFF ? source[i] & ~target[i] : target[i] & ~source[i]);
+    } else {
+        for (size_t i = 0; i < len; i++)
+            target[i] = op == OP_AND || op == OP_ANDOR ? target[i] & source[i]
+                        : op == OP_OR                  ? target[i] | source[i]
+                                                       : target[i] ^ source[i];
+    }
+}
+
+/* Combines the string at `key` with the result, and returns the string's length. */
+static uint64_t apply_bitop_from_key(const struct command_call *call, enum bitop_kind op,
+                                     struct bytes key, struct bitop_result result)
 {
     struct buf window = eval_scratch_buf(call);
     struct item item;
@@ -166,17 +194,19 @@ static void apply_bitop_from_key(const struct command_call *call, enum bitop_kin
         window.len = 0;
         eval_read_string_range(call, key, &item, at,
                                len - at < WINDOW_BYTES ? len - at : WINDOW_BYTES, &window);
-        apply_bitop(op, target + at, window.at, window.len);
+        apply_bitop(op, result, at, window.at, window.len);
     }
     eval_charge_script_work(call, len / READS_PER_WRITE);
     buf_free(&window);
+    return len;
 }
 
 struct source_lengths {
     uint64_t min, max, sum;
 };
 
-static bool measure_source_keys(const struct command_call *call, struct source_lengths *out)
+static bool measure_source_keys(const struct command_call *call, enum bitop_kind op,
+                                struct source_lengths *out)
 {
     *out = (struct source_lengths){.min = VALUE_MAX};
     for (uint32_t i = FIRST_SOURCE; i < call->n_args; i++) {
@@ -190,38 +220,66 @@ static bool measure_source_keys(const struct command_call *call, struct source_l
         out->sum += len;
     }
     if (out->sum > VALUE_MAX) return eval_fail(call, ERROR_BITOP_LONG);
-    return eval_require_memory(call, out->max);
+    return eval_require_memory(call, op == OP_ONE ? 2 * out->max : out->max);
+}
+
+/* Computes the result of BITOP, which has len->max bytes. */
+static void combine_sources(const struct command_call *call, enum bitop_kind op,
+                            const struct source_lengths *len, uint8_t *target)
+{
+    /* Initialize the first `ones` bytes of the result to 0xff and the rest to zero. NOT
+     * is then an XOR of the source into the result. AND needs ones only up to the length
+     * of the shortest source, because its result is zero after that. */
+    const uint64_t ones = op == OP_AND || op == OP_NOT ? len->min : 0;
+    const bool has_x = distinguishes_first_source(op);
+    struct buf repeated = eval_scratch_buf(call);
+    const struct bitop_result result = {
+        target, op == OP_ONE ? memset(buf_extend(&repeated, len->max), 0, len->max) : NULL};
+
+    memset(target, 0xff, ones);
+    memset(target + ones, 0, len->max - ones);
+    for (uint32_t i = FIRST_SOURCE + (uint32_t)has_x; i < call->n_args; i++)
+        apply_bitop_from_key(call, has_x ? OP_OR : op, call->args[i], result);
+    if (has_x) {
+        const uint64_t x_len = apply_bitop_from_key(call, op, call->args[FIRST_SOURCE], result);
+        if (op != OP_DIFF1) memset(target + x_len, 0, len->max - x_len);
+    }
+    buf_free(&repeated);
+}
+
+static bool parse_bitop_kind(const struct command_call *call, enum bitop_kind *op)
+{
+    static const char *const names[OP_END] = {"and",  "or",    "xor",   "not",
+                                              "diff", "diff1", "andor", "one"};
+    const bool has_one_source = call->n_args == FIRST_SOURCE + 1;
+
+    *op = (enum bitop_kind)eval_match_keyword(call->args[1], names, OP_END);
+    if (*op == OP_END) return eval_fail(call, ERROR_SYNTAX);
+    if (*op == OP_NOT && !has_one_source) return eval_fail(call, ERROR_BITOP_NOT);
+    if (!distinguishes_first_source(*op) || !has_one_source) return true;
+    reply_errorf(call->reply, error_by_code(ERROR_BITOP_SOURCES)->text,
+                 *op == OP_DIFF    ? "DIFF"
+                 : *op == OP_DIFF1 ? "DIFF1"
+                                   : "ANDOR");
+    return false;
 }
 
 void eval_bitop(const struct command_call *call)
 {
-    static const char *const names[OP_END] = {"and", "or", "xor", "not"};
-    const enum bitop_kind op = (enum bitop_kind)eval_match_keyword(call->args[1], names, OP_END);
     const struct bytes key = call->args[2];
+    enum bitop_kind op;
     struct source_lengths len;
     struct item old;
     size_t begin;
 
-    if (op == OP_END || (op == OP_NOT && call->n_args > FIRST_SOURCE + 1)) {
-        eval_reply_error(call, op == OP_END ? ERROR_SYNTAX : ERROR_BITOP_NOT);
-        return;
-    }
-    if (!measure_source_keys(call, &len)) return;
+    if (!parse_bitop_kind(call, &op) || !measure_source_keys(call, op, &len)) return;
     reply_int(call->reply, (int64_t)len.max);
     if (len.max == 0) {
         if (eval_lookup_key(call, key, &old)) eval_delete_key(call, key, old.type);
         return;
     }
-    /* Initialize the first `ones` bytes of the result to 0xff and the rest to zero. NOT
-     * is then an XOR of the source into the result. AND needs ones only up to the length
-     * of the shortest source, because its result is zero after that. */
-    const uint64_t ones = op == OP_AND || op == OP_NOT ? len.min : 0;
     struct buf value = eval_new_value_buffer(call, key, len.max, &begin);
-    uint8_t *target = buf_extend(&value, len.max);
-    memset(target, 0xff, ones);
-    memset(target + ones, 0, len.max - ones);
-    for (uint32_t i = FIRST_SOURCE; i < call->n_args; i++)
-        apply_bitop_from_key(call, op, call->args[i], target);
+    combine_sources(call, op, &len, buf_extend(&value, len.max));
     eval_lookup_key(call, key, &old);
     eval_set_string_owned(call, key, &old, &value, begin, 0);
 }

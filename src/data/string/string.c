@@ -1,20 +1,33 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the string commands: GET, SET and their variants, APPEND, GETRANGE, SETRANGE
  * and the counters. */
+#include <inttypes.h>
 #include <math.h>
+#include <stdio.h>
 
 #include "base/check.h"
+#include "base/hash.h"
 #include "base/text.h"
 #include "data/feed/change.h"
 #include "data/multi/merged.h"
 #include "data/number.h"
 #include "data/string/chunks.h"
 #include "data/string/edit.h"
+#include "data/string/msetex.h"
 #include "data/type.h"
 
-/* ---- Options of SET and GETEX ---- */
+/* ---- Options of SET, GETEX, MSETEX and DELEX ---- */
 
-enum set_condition { ALWAYS, IF_ABSENT, IF_PRESENT, IF_EQUAL };
+enum set_condition {
+    ALWAYS,
+    IF_ABSENT,
+    IF_PRESENT,
+    /* The remaining conditions compare the value, or its digest. */
+    IF_EQUAL,
+    IF_NOT_EQUAL,
+    IF_DIGEST_EQUAL,
+    IF_DIGEST_NOT_EQUAL,
+};
 enum expiry_option {
     EXPIRY_NONE,
     EXPIRY_EX,
@@ -29,11 +42,11 @@ struct set_options {
     enum set_condition condition;
     enum expiry_option expiry;
     bool get;
-    struct bytes compare; /* The value that IFEQ compares with. */
+    struct bytes compare; /* The argument of IFEQ, IFNE, IFDEQ or IFDNE. */
     struct bytes time;    /* The argument of EX, PX, EXAT or PXAT. */
 };
 
-enum { FOR_SET = 1, FOR_GETEX = 2 };
+enum { FOR_SET = 1, FOR_GETEX = 2, FOR_MSETEX = 4, FOR_DELEX = 8 };
 
 struct option_word {
     const char *word;
@@ -44,16 +57,19 @@ struct option_word {
 };
 
 static const struct option_word option_words[] = {
-    {"nx", FOR_SET, false, false, IF_ABSENT, EXPIRY_NONE},
-    {"xx", FOR_SET, false, false, IF_PRESENT, EXPIRY_NONE},
-    {"ifeq", FOR_SET, true, false, IF_EQUAL, EXPIRY_NONE},
+    {"nx", FOR_SET | FOR_MSETEX, false, false, IF_ABSENT, EXPIRY_NONE},
+    {"xx", FOR_SET | FOR_MSETEX, false, false, IF_PRESENT, EXPIRY_NONE},
+    {"ifeq", FOR_SET | FOR_DELEX, true, false, IF_EQUAL, EXPIRY_NONE},
     {"get", FOR_SET, false, true, ALWAYS, EXPIRY_NONE},
-    {"ex", FOR_SET | FOR_GETEX, true, false, ALWAYS, EXPIRY_EX},
-    {"px", FOR_SET | FOR_GETEX, true, false, ALWAYS, EXPIRY_PX},
-    {"exat", FOR_SET | FOR_GETEX, true, false, ALWAYS, EXPIRY_EXAT},
-    {"pxat", FOR_SET | FOR_GETEX, true, false, ALWAYS, EXPIRY_PXAT},
-    {"keepttl", FOR_SET, false, false, ALWAYS, EXPIRY_KEEP},
+    {"ex", FOR_SET | FOR_MSETEX | FOR_GETEX, true, false, ALWAYS, EXPIRY_EX},
+    {"px", FOR_SET | FOR_MSETEX | FOR_GETEX, true, false, ALWAYS, EXPIRY_PX},
+    {"exat", FOR_SET | FOR_MSETEX | FOR_GETEX, true, false, ALWAYS, EXPIRY_EXAT},
+    {"pxat", FOR_SET | FOR_MSETEX | FOR_GETEX, true, false, ALWAYS, EXPIRY_PXAT},
+    {"keepttl", FOR_SET | FOR_MSETEX, false, false, ALWAYS, EXPIRY_KEEP},
     {"persist", FOR_GETEX, false, false, ALWAYS, EXPIRY_PERSIST},
+    {"ifne", FOR_SET | FOR_DELEX, true, false, IF_NOT_EQUAL, EXPIRY_NONE},
+    {"ifdeq", FOR_SET | FOR_DELEX, true, false, IF_DIGEST_EQUAL, EXPIRY_NONE},
+    {"ifdne", FOR_SET | FOR_DELEX, true, false, IF_DIGEST_NOT_EQUAL, EXPIRY_NONE},
 };
 
 static const struct option_word *find_option_word(struct bytes word, uint8_t command)
@@ -68,24 +84,24 @@ static const struct option_word *find_option_word(struct bytes word, uint8_t com
 /* Parses the options and returns false on a syntax error. If an option is repeated, the
  * last one applies. Two different conditions, or two different TTL options, are an
  * error. */
-static bool parse_set_options(const struct command_call *call, uint32_t from, uint8_t command,
-                              struct set_options *o)
+static bool parse_set_options(const struct bytes *args, uint32_t n_args, uint32_t from,
+                              uint8_t command, struct set_options *o)
 {
     *o = (struct set_options){0};
-    for (uint32_t i = from; i < call->n_args; i++) {
-        const struct option_word *w = find_option_word(call->args[i], command);
+    for (uint32_t i = from; i < n_args; i++) {
+        const struct option_word *w = find_option_word(args[i], command);
 
-        if (w == NULL || (w->takes_value && i + 1 == call->n_args)) return false;
+        if (w == NULL || (w->takes_value && i + 1 == n_args)) return false;
         o->get |= w->get;
         if (w->condition != ALWAYS) {
             if (o->condition != ALWAYS && o->condition != w->condition) return false;
             o->condition = w->condition;
-            if (w->takes_value) o->compare = call->args[++i];
+            if (w->takes_value) o->compare = args[++i];
         }
         if (w->expiry != EXPIRY_NONE) {
             if (o->expiry != EXPIRY_NONE && o->expiry != w->expiry) return false;
             o->expiry = w->expiry;
-            if (w->takes_value) o->time = call->args[++i];
+            if (w->takes_value) o->time = args[++i];
         }
     }
     return true;
@@ -96,28 +112,31 @@ static bool has_expiry_time(enum expiry_option e)
     return e >= EXPIRY_EX && e <= EXPIRY_PXAT;
 }
 
-/* Converts the TTL option to a Unix time in ms. Returns false after replying with an
- * error if the time is invalid. */
-static bool parse_expiry_time(const struct command_call *call, const struct set_options *o,
-                              int64_t *expires_at_ms)
+/* Converts the TTL option to a Unix time in ms. Returns an error code without replying. */
+static enum error_code compute_expiry_time(const struct set_options *o, struct wall_time now,
+                                           int64_t *expires_at_ms)
 {
     const bool seconds = o->expiry == EXPIRY_EX || o->expiry == EXPIRY_EXAT;
     const bool from_now = o->expiry == EXPIRY_EX || o->expiry == EXPIRY_PX;
     int64_t v;
 
-    if (!parse_i64(o->time, &v)) {
-        eval_reply_error(call, ERROR_NOT_INT);
-        return false;
-    }
+    if (!parse_i64(o->time, &v)) return ERROR_NOT_INT;
     bool is_valid = v > 0 && (!seconds || v <= INT64_MAX / 1000);
     if (is_valid && seconds) v *= 1000;
-    if (is_valid && from_now) is_valid = !__builtin_add_overflow(v, call->now.ms, &v) && v > 0;
-    if (!is_valid) {
-        eval_reply_error_with_command(call, ERROR_EXPIRE_TIME);
-        return false;
-    }
+    if (is_valid && from_now) is_valid = !__builtin_add_overflow(v, now.ms, &v) && v > 0;
+    if (!is_valid) return ERROR_EXPIRE_TIME;
     *expires_at_ms = v;
-    return true;
+    return ERROR_NONE;
+}
+
+/* Works like compute_expiry_time(), but returns false after replying with the error. */
+static bool parse_expiry_time(const struct command_call *call, const struct set_options *o,
+                              int64_t *expires_at_ms)
+{
+    const enum error_code error = compute_expiry_time(o, call->now, expires_at_ms);
+
+    if (error != ERROR_NONE) eval_reply_error_with_command(call, error);
+    return error == ERROR_NONE;
 }
 
 /* ---- Whole values ---- */
@@ -152,14 +171,85 @@ static bool string_value_equals(const struct command_call *call, const struct it
     return is_equal;
 }
 
+enum { DIGEST_LEN = 16, DIGEST_WINDOW_BYTES = 64 * 1024 };
+
+struct string_reader {
+    const struct command_call *call;
+    const struct item *item;
+    uint64_t at, len;
+    struct buf window;
+};
+
+static struct bytes read_next_window(void *ctx)
+{
+    struct string_reader *r = ctx;
+    const uint64_t rest = r->len - r->at;
+
+    r->window.len = 0;
+    if (rest > 0)
+        eval_read_string_range(r->call, r->call->args[1], r->item, r->at,
+                               rest < DIGEST_WINDOW_BYTES ? rest : DIGEST_WINDOW_BYTES, &r->window);
+    r->at += r->window.len;
+    return buf_bytes(&r->window);
+}
+
+/* Writes the XXH3 hash of the string at args[1] as hexadecimal digits. */
+static void format_digest(const struct command_call *call, const struct item *item,
+                          char out[DIGEST_LEN + 1])
+{
+    enum { HASHED_BYTES_PER_COPIED = 8 };
+    struct string_reader r = {call, item, 0, eval_string_len(call, item), eval_scratch_buf(call)};
+
+    snprintf(out, DIGEST_LEN + 1, "%016" PRIx64, hash64_parts(read_next_window, &r));
+    eval_charge_script_work(call, r.len / HASHED_BYTES_PER_COPIED);
+    buf_free(&r.window);
+}
+
+void eval_digest(const struct command_call *call)
+{
+    char digest[DIGEST_LEN + 1];
+    struct item item;
+
+    if (!eval_lookup_key(call, call->args[1], &item)) {
+        reply_null(call->reply);
+    } else if (eval_require_string(call, &item)) {
+        format_digest(call, &item, digest);
+        reply_bulk_str(call->reply, digest);
+    }
+}
+
+/* Returns whether the condition can be tested on `old`. If not, replies with an error. */
+static bool check_comparison(const struct command_call *call, const struct set_options *o,
+                             const struct item *old)
+{
+    if (old->type == ITEM_NONE) return true;
+    if (!eval_require_string(call, old)) return false;
+    return o->condition < IF_DIGEST_EQUAL || o->compare.len == DIGEST_LEN ||
+           eval_fail(call, ERROR_DIGEST_LENGTH);
+}
+
+static bool digest_equals(const struct command_call *call, const struct item *old,
+                          struct bytes other)
+{
+    char digest[DIGEST_LEN + 1];
+
+    format_digest(call, old, digest);
+    return bytes_equal_nocase(other, digest);
+}
+
 static bool set_condition_holds(const struct command_call *call, const struct set_options *o,
                                 const struct item *old)
 {
+    const bool exists = old->type != ITEM_NONE;
+
     switch (o->condition) {
     case ALWAYS: return true;
-    case IF_ABSENT: return old->type == ITEM_NONE;
-    case IF_PRESENT: return old->type != ITEM_NONE;
-    case IF_EQUAL: return item_is_string(old->type) && string_value_equals(call, old, o->compare);
+    case IF_ABSENT: return !exists;
+    case IF_PRESENT: return exists;
+    case IF_EQUAL: return exists && string_value_equals(call, old, o->compare);
+    case IF_NOT_EQUAL: return !exists || !string_value_equals(call, old, o->compare);
+    case IF_DIGEST_EQUAL: return exists && digest_equals(call, old, o->compare);
+    case IF_DIGEST_NOT_EQUAL: return !exists || !digest_equals(call, old, o->compare);
     }
     return false;
 }
@@ -175,8 +265,8 @@ static void set_with_options(const struct command_call *call, const struct set_o
     if (o->condition == IF_ABSENT && !eval_check_set_if_absent(call)) return;
 
     eval_lookup_key(call, key, &old);
-    if ((o->get || o->condition == IF_EQUAL) && !eval_require_string(call, &old)) return;
-    if (o->get && !reply_string_or_null(call, &old)) return;
+    if (UNLIKELY(o->condition >= IF_EQUAL) && !check_comparison(call, o, &old)) return;
+    if (o->get && (!eval_require_string(call, &old) || !reply_string_or_null(call, &old))) return;
     if (!set_condition_holds(call, o, &old)) {
         if (!o->get) reply_null(call->reply);
         return;
@@ -190,7 +280,7 @@ void eval_set(const struct command_call *call)
 {
     struct set_options o;
 
-    if (!parse_set_options(call, 3, FOR_SET, &o)) {
+    if (!parse_set_options(call->args, call->n_args, 3, FOR_SET, &o)) {
         eval_reply_error(call, ERROR_SYNTAX);
         return;
     }
@@ -233,6 +323,44 @@ void eval_getdel(const struct command_call *call)
     if (found) eval_delete_key(call, call->args[1], old.type);
 }
 
+/* Deletes the key `old` if it exists and the condition holds, and replies with 1 or 0. */
+static void delete_if(const struct command_call *call, const struct set_options *o,
+                      const struct item *old)
+{
+    if (o->condition != ALWAYS && !check_comparison(call, o, old)) return;
+    const bool deletes = old->type != ITEM_NONE && set_condition_holds(call, o, old);
+
+    if (deletes) eval_delete_key(call, call->args[1], old->type);
+    reply_int(call->reply, deletes);
+}
+
+void eval_delex(const struct command_call *call)
+{
+    struct set_options o = {0};
+    struct item old;
+
+    if (call->n_args != 2 && call->n_args != 4) {
+        eval_reply_error_with_command(call, ERROR_ARITY);
+        return;
+    }
+    /* As in Redis, the condition is parsed only if the key exists. */
+    const bool compares = eval_lookup_key(call, call->args[1], &old) && call->n_args == 4;
+    if (compares && !item_is_string(old.type))
+        eval_reply_error(call, ERROR_DELEX_TYPE);
+    else if (compares && !parse_set_options(call->args, call->n_args, 2, FOR_DELEX, &o))
+        eval_reply_error(call, ERROR_DELEX_OPTION);
+    else
+        delete_if(call, &o, &old);
+}
+
+void eval_delifeq(const struct command_call *call)
+{
+    struct item old;
+
+    eval_lookup_key(call, call->args[1], &old);
+    delete_if(call, &(struct set_options){.condition = IF_EQUAL, .compare = call->args[2]}, &old);
+}
+
 void eval_getex(const struct command_call *call)
 {
     const struct bytes key = call->args[1];
@@ -240,7 +368,7 @@ void eval_getex(const struct command_call *call)
     struct set_options o;
     struct item old;
 
-    if (!parse_set_options(call, 2, FOR_GETEX, &o)) {
+    if (!parse_set_options(call->args, call->n_args, 2, FOR_GETEX, &o)) {
         eval_reply_error(call, ERROR_SYNTAX);
         return;
     }
@@ -327,6 +455,68 @@ void eval_msetnx(const struct command_call *call)
     }
     set_key_value_pairs(call);
     reply_int(call->reply, 1);
+}
+
+/* Sets *end to the index of the first argument of MSETEX after the keys and values. */
+static enum error_code find_msetex_pairs(const struct bytes *args, uint32_t n_args, uint32_t *end)
+{
+    int64_t n;
+
+    if (!parse_i64(args[1], &n) || n < 1 || n > INT32_MAX) return ERROR_MSETEX_COUNT;
+    if (n > (n_args - MSETEX_FIRST_KEY) / 2) return ERROR_MSETEX_PAIRS;
+    *end = MSETEX_FIRST_KEY + 2 * (uint32_t)n;
+    return ERROR_NONE;
+}
+
+uint32_t next_key_of_msetex(uint32_t after, const struct bytes *args, uint32_t n_args)
+{
+    uint32_t end = 0;
+
+    return find_msetex_pairs(args, n_args, &end) == ERROR_NONE && after + 2 < end ? after + 2 : 0;
+}
+
+enum error_code msetex_parse(const struct bytes *args, uint32_t n_args, struct wall_time now,
+                             struct msetex_args *out)
+{
+    struct set_options o;
+    uint32_t end = 0;
+    const enum error_code error = find_msetex_pairs(args, n_args, &end);
+
+    if (error != ERROR_NONE) return error;
+    if (!parse_set_options(args, n_args, end, FOR_MSETEX, &o)) return ERROR_SYNTAX;
+    *out = (struct msetex_args){.pairs_end = end,
+                                .if_absent = o.condition == IF_ABSENT,
+                                .if_present = o.condition == IF_PRESENT,
+                                .keeps_ttl = o.expiry == EXPIRY_KEEP,
+                                .ttl_value = o.time};
+    if (!has_expiry_time(o.expiry)) return ERROR_NONE;
+    for (size_t i = 0; i < sizeof option_words / sizeof *option_words; i++)
+        if (option_words[i].expiry == o.expiry)
+            out->ttl_option = bytes_of_str(option_words[i].word);
+    return compute_expiry_time(&o, now, &out->expires_at_ms);
+}
+
+void eval_msetex(const struct command_call *call)
+{
+    struct msetex_args a = {0};
+    struct item old;
+    const enum error_code error = msetex_parse(call->args, call->n_args, call->now, &a);
+    bool holds = true;
+
+    if (error != ERROR_NONE) {
+        eval_reply_error_with_command(call, error);
+        return;
+    }
+    if (a.if_absent && !eval_check_set_if_absent(call)) return;
+    if (a.if_absent || a.if_present)
+        for (uint32_t i = MSETEX_FIRST_KEY; holds && i < a.pairs_end; i += 2)
+            holds = eval_lookup_key(call, call->args[i], &old) == a.if_present;
+    for (uint32_t i = MSETEX_FIRST_KEY; holds && i < a.pairs_end; i += 2) {
+        eval_lookup_key(call, call->args[i], &old);
+        eval_set_string(call, call->args[i], &old, call->args[i + 1],
+                        a.keeps_ttl ? old.expires_at_ms : a.expires_at_ms);
+    }
+    reply_int(call->reply, holds);
 }
 
 /* ---- Parts of values ---- */

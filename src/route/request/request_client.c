@@ -18,6 +18,9 @@ bool request_find_shard(struct server *s, uint8_t database, const struct command
     uint32_t at = 0;
     *gs = NULL;
     *error = ERROR_NONE;
+    if (UNLIKELY(s->meta.cluster.feature_level < META_FEATURE_REDIS_8) && s->meta.has_cluster &&
+        command_needs_redis_8(command, args, n_args))
+        *error = ERROR_NEWER_COMMAND;
     while (*error == ERROR_NONE && (at = command_next_key(command, at, args, n_args)) != 0) {
         const struct bytes key = args[at];
         const struct meta_shard *key_shard = meta_shard_for_key(&s->meta, database, key);

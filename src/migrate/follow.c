@@ -258,9 +258,11 @@ static enum follow_outcome handle_idle(struct live_import *f)
 {
     struct import_position state;
 
-    if (f->must_flush) {
+    if (f->must_flush || (f->applier != NULL && apply_has_stale_keys(f->applier))) {
+        const bool had_commands = f->must_flush;
+        const enum apply_result result = apply_flush(f->applier);
         f->must_flush = false;
-        return handle_apply_result(f->applier, apply_flush(f->applier));
+        if (had_commands || result != APPLY_OK) return handle_apply_result(f->applier, result);
     }
     if (f->applier == NULL || clock_ms() - f->phase_checked_ms < PHASE_CHECK_MS)
         return OUTCOME_CONTINUE;
@@ -326,6 +328,11 @@ static enum follow_outcome follow_source(struct live_import *f)
                                                      : OUTCOME_CONTINUE;
 
     if (outcome != OUTCOME_CONTINUE) return outcome;
+    if (state.needs_snapshot)
+        follow_log("an earlier import has ended before it had copied some keys; loading a new "
+                   "snapshot");
+    f->ignores_position |= state.needs_snapshot;
+    state.offset = state.applied_offset;
     restart_parser(f, state.offset);
     const bool resumes = state.phase == APPLY_PHASE_FOLLOWING && !f->ignores_position;
     if (resumes && f->reporter == NULL) f->reporter = job_reporter_start(f->options);

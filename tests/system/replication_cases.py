@@ -94,14 +94,14 @@ xcfgset s@ idmp-duration 50
 {STREAM} ; xidmprecord s@ p 1 1-1 ; xreadgroup group g e claim 0 streams s@ >
 multi ; incr a@ ; select 3 ; lpush b@ 1 ; select 0 ; incr a@ ; exec
 eval redis.call('incr',KEYS[1]);redis.call('set',KEYS[2],math.random(99),'ex',900) 2 a@ b@
+{ZSETS} ; zunionstore c@ 2 a@ b@ aggregate count ; zinterstore d@ 2 a@ b@ aggregate count
+{GEO} ; geosearchstore a@ g@ bypolygon 4 12 37 14 37 14 39 12 39
 publish news hello ; spublish news hello
 """.strip().splitlines()
 
 # The last command of each case has no equivalent in sennit.
 REFUSED = [
-    f"{ZSETS} ; zunionstore c@ 2 a@ b@ aggregate count",
     f"{STREAM} ; xnack s@ g fail ids 1 1-1",
-    f"{GEO} ; geosearchstore a@ g@ bypolygon 4 12 37 14 37 14 39 12 39",
     "arset a@ 0 x",
     "vadd a@ values 2 1 1 x",
 ]

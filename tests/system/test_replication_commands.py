@@ -207,8 +207,7 @@ def test_redis_6_may_replicate_scripts_instead_of_their_effects():
 @pytest.mark.parametrize("which", range(len(REFUSED)))
 def test_an_untranslatable_command_stops_the_import_and_keeps_the_position(which):
     case = REFUSED[which]
-    release = "valkey-9.1" if "bypolygon" in case else "redis-8.8"
-    with migration(release) as (redis, sennit, process), redis.conn() as c:
+    with migration("redis-8.8") as (redis, sennit, process), redis.conn() as c:
         *preparation, last = case.split(" ; ")
         process.process.send_signal(signal.SIGSTOP)  # The commands arrive as one batch.
         c.pipeline([("INCR", "n")] * 100)

@@ -56,6 +56,7 @@ struct applier *apply_open(const struct import_options *options, const char *sou
     a->modules = module_commands_new(options, &a->mem);
     /* A switch that waits for sennit may be holding the source's writers. */
     a->patience_ms = options->action == IMPORT_SWITCH ? CALL_TIMEOUT_MS : APPLY_PATIENCE_MS;
+    stale_keys_open(a);
     a->has_slots = slots != NULL;
     if (slots != NULL) memcpy(a->slots, slots, sizeof a->slots);
     if (import_target_open(&a->target, options, &a->mem)) {
@@ -72,6 +73,7 @@ struct applier *apply_open(const struct import_options *options, const char *sou
 
 void apply_close(struct applier *a)
 {
+    stale_keys_clear(a);
     import_target_close(&a->target);
     module_commands_free(a->modules);
     buf_free(&a->queue);
@@ -120,12 +122,14 @@ static enum apply_result advance_position(struct applier *a, const char *id, uin
     char next[POSITION_TEXT_MAX];
 
     apply_format_position(next, id, offset, database);
+    if (a->stale.oldest != NULL) apply_mark_position_stale(a, next, a->stale.oldest->since_offset);
     return apply_commit_position(a, next, a->position_database, BYTES_OF(""));
 }
 
 enum apply_result apply_end_snapshot(struct applier *a, const char *id, uint64_t offset,
                                      uint32_t database)
 {
+    stale_keys_clear(a);
     const enum apply_result result = advance_position(a, id, offset, database);
 
     a->loader_id[0] = 0;
@@ -141,6 +145,7 @@ enum apply_result apply_set_replication_id(struct applier *a, const char *id)
     char next[POSITION_TEXT_MAX];
 
     if (result != APPLY_OK) return result;
+    stale_keys_discard_copies(a);
     snprintf(next, sizeof next, "%s%s", id, a->position_text + strlen(a->committed.replication_id));
     return apply_commit_position(a, next, a->position_database, BYTES_OF(""));
 }
@@ -193,6 +198,7 @@ static enum apply_result swap_databases(struct applier *a, const struct bytes *a
             return apply_fail(a, "only databases below 16 that --db does not affect can "
                                  "be swapped");
     if (databases[0] == databases[1]) return APPLY_OK;
+    stale_keys_swap_databases(a, (uint32_t)databases[0], (uint32_t)databases[1]);
     if (!import_target_refresh(&a->target)) return apply_fail(a, "%s", a->target.link.error);
     const enum apply_result result = parse_swap_intent(a, from, name)
                                          ? APPLY_OK
@@ -263,7 +269,7 @@ static enum apply_result fail_command(struct applier *a, struct bytes name, cons
     char text[LOAD_KEY_TEXT_MAX];
 
     return apply_fail(a, "can't apply the command '%s' at offset %" PRIu64 ": %s",
-                      load_format_key(name, text), a->committed.offset, why);
+                      load_format_key(name, text), a->committed.applied_offset, why);
 }
 
 /* Returns whether a master of a Redis Cluster has written a key outside the import's hash slots,
@@ -288,7 +294,8 @@ static const char *interpret_command(struct applier *a, const struct command *c,
     int64_t database;
 
     t->n_commands = 0;
-    t->is_cross_shard = false;
+    t->is_cross_shard = t->needs_copy = false;
+    t->copy_database = a->source_database;
     a->translation_start = a->commands.len;
     if (id == COMMAND_MULTI || id == COMMAND_EXEC) {
         a->in_multi = id == COMMAND_MULTI;
@@ -308,12 +315,13 @@ static const char *interpret_command(struct applier *a, const struct command *c,
     const char *error = is_translated ? NULL : translate_command(t, c, args, n_args);
     if (error != NULL && c == NULL)
         error = module_commands_check(a->modules, a->source_database, args, n_args);
+    if (error == NULL) error = stale_keys_check_command(a, c);
     if (error != NULL || is_mapped || t->n_commands == 0) return error;
     return "sennit has only 16 databases; give its database a keyspace with --db";
 }
 
-enum apply_result apply_add_command(struct applier *a, const struct bytes *args, uint32_t n_args,
-                                    uint64_t offset)
+static enum apply_result add_command(struct applier *a, const struct bytes *args, uint32_t n_args,
+                                     uint64_t offset)
 {
     const struct command *container, *c = command_find(args, n_args, &container);
     enum apply_result result;
@@ -333,7 +341,27 @@ enum apply_result apply_add_command(struct applier *a, const struct bytes *args,
     return result == APPLY_OK ? fail_command(a, args[0], error) : result;
 }
 
+enum apply_result apply_add_command(struct applier *a, const struct bytes *args, uint32_t n_args,
+                                    uint64_t offset)
+{
+    enum apply_result result = add_command(a, args, n_args, offset);
+    const struct stale_key *key = a->stale.oldest;
+
+    if (result != APPLY_OK || key == NULL || key->copy_offset == 0 || key->copy_offset > offset)
+        return result;
+    result = apply_queue_commit(a, false);
+    return result == APPLY_OK ? stale_keys_store_copies(a) : result;
+}
+
 enum apply_result apply_flush(struct applier *a)
 {
-    return apply_queue_commit(a, false);
+    enum apply_result result = apply_queue_commit(a, false);
+
+    if (result == APPLY_OK) result = stale_keys_read_copies(a);
+    return result == APPLY_OK ? stale_keys_store_copies(a) : result;
+}
+
+bool apply_has_stale_keys(const struct applier *a)
+{
+    return a->stale.oldest != NULL;
 }

@@ -56,7 +56,11 @@ enum apply_phase {
 struct import_position {
     enum apply_phase phase;
     char replication_id[REPLICATION_ID_TEXT_MAX];
-    uint64_t offset;   /* The replication offset, which is the same for all shards. */
+    /* sennit has all writes up to the replication offset `offset`. The stream has been applied up to
+     * `applied_offset`, which is greater while keys are stale (stale_keys.h). */
+    uint64_t offset, applied_offset;
+    /* Another process has left stale keys, so the stream cannot continue without a snapshot. */
+    bool needs_snapshot;
     uint32_t database; /* The source's database that the stream has selected. */
 };
 
@@ -95,8 +99,11 @@ MUST_USE enum apply_result apply_set_replication_id(struct applier *a, const cha
  * and REPLCONF. The arguments are copied. A full batch is sent. */
 MUST_USE enum apply_result apply_add_command(struct applier *a, const struct bytes *args,
                                              uint32_t n_args, uint64_t offset);
-/* Commits all added commands, except those of a MULTI whose EXEC has not arrived. */
+/* Commits all added commands, except those of a MULTI whose EXEC has not arrived. Then copies some
+ * of the stale keys. */
 MUST_USE enum apply_result apply_flush(struct applier *a);
+/* Returns whether apply_flush() must be called again even if no further command arrives. */
+bool apply_has_stale_keys(const struct applier *a);
 
 /* Sets *is_lost if a forced failover since apply_begin_snapshot() may have lost imported writes.
  * Only a new snapshot repairs that. */

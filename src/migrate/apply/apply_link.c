@@ -207,8 +207,18 @@ enum batch_outcome apply_txn_receive(struct applier *a)
     return outcome;
 }
 
+static uint32_t count_commands(struct bytes commands)
+{
+    struct bytes command;
+    uint32_t n = 0;
+
+    for (struct cursor in = cursor_of(commands); reply_read_any(&in, &command);)
+        n++;
+    return n;
+}
+
 enum apply_result apply_commit_position(struct applier *a, const char *next, unsigned database,
-                                        struct bytes command)
+                                        struct bytes commands)
 {
     char stored[POSITION_TEXT_MAX];
     enum batch_outcome outcome;
@@ -217,8 +227,8 @@ enum apply_result apply_commit_position(struct applier *a, const char *next, uns
     do {
         apply_txn_begin(a, next);
         if (database != a->position_database) apply_txn_select_database(a, database);
-        buf_put(&a->request, command.at, command.len);
-        a->n_replies += command.len > 0;
+        buf_put(&a->request, commands.at, commands.len);
+        a->n_replies += count_commands(commands);
         apply_txn_send(a);
         outcome = apply_txn_receive(a);
         if (outcome == BATCH_POSITION_MOVED) {
@@ -245,6 +255,17 @@ void apply_format_position(char text[POSITION_TEXT_MAX], const char *id, uint64_
     snprintf(text, POSITION_TEXT_MAX, "%s %" PRIu64 " %" PRIu32, id, offset, database);
 }
 
+void apply_mark_position_stale(const struct applier *a, char text[POSITION_TEXT_MAX],
+                               uint64_t since_offset)
+{
+    char *offset = text + REPLICATION_ID_TEXT_MAX, *rest;
+    const uint64_t applied_offset = strtoull(offset, &rest, 10);
+
+    snprintf(offset, POSITION_TEXT_MAX - REPLICATION_ID_TEXT_MAX,
+             "%" PRIu64 " %lu+%" PRIx64 ":%" PRIu64, since_offset, strtoul(rest, NULL, 10),
+             a->stale.token, applied_offset);
+}
+
 void apply_cache_position(struct applier *a, const char *text)
 {
     const char *space = strchr(text, ' ');
@@ -256,8 +277,12 @@ void apply_cache_position(struct applier *a, const char *text)
     if (space != NULL && space - text == REPLICATION_ID_TEXT_MAX - 1) {
         state->phase = APPLY_PHASE_FOLLOWING;
         memcpy(state->replication_id, text, REPLICATION_ID_TEXT_MAX - 1);
-        state->offset = strtoull(space, &rest, 10);
-        state->database = (uint32_t)strtoul(rest, NULL, 10);
+        state->offset = state->applied_offset = strtoull(space, &rest, 10);
+        state->database = (uint32_t)strtoul(rest, &rest, 10);
+        if (*rest == '+') {
+            state->needs_snapshot = strtoull(rest + 1, &rest, 16) != a->stale.token;
+            if (*rest == ':') state->applied_offset = strtoull(rest + 1, NULL, 10);
+        }
     }
     memmove(a->position_text, text, strlen(text) + 1);
 }

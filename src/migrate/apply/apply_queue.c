@@ -38,6 +38,7 @@ void apply_queue_clear(struct applier *a)
     a->batch_max = BATCH_COMMANDS_MAX;
     a->source_database = a->committed.database;
     a->in_multi = false;
+    stale_keys_discard_copies(a);
 }
 
 /* Returns the number of commands for the next batch, which is 0 if they all belong to an
@@ -67,6 +68,20 @@ static void format_position_after(const struct applier *a, uint32_t n, char text
 
     apply_format_position(text, a->committed.replication_id, last->end_offset,
                           last->source_database);
+    if (a->stale.oldest != NULL) apply_mark_position_stale(a, text, a->stale.oldest->since_offset);
+}
+
+/* Removes from the first n commands those whose keys are copied instead (stale_keys.h). */
+static void skip_commands_on_stale_keys(struct applier *a, uint32_t n)
+{
+    size_t at = 0;
+
+    for (uint32_t i = 0; i < n; at += queued_command_at(a, i++)->translated_bytes) {
+        struct queued_command *q = queued_command_at(a, i);
+        if (q->n_commands > 0 &&
+            stale_keys_skip_command(a, q, (struct bytes){a->commands.at + at, q->translated_bytes}))
+            q->n_commands = 0;
+    }
 }
 
 static void send_batch(struct applier *a, uint32_t n)
@@ -74,17 +89,19 @@ static void send_batch(struct applier *a, uint32_t n)
     char next[POSITION_TEXT_MAX];
     uint32_t database = a->position_database;
 
+    skip_commands_on_stale_keys(a, n);
     format_position_after(a, n, next);
     apply_txn_begin(a, next);
     a->n_in_flight = n;
     a->in_flight_bytes = 0;
     for (uint32_t i = 0; i < n; i++) {
         const struct queued_command *q = queued_command_at(a, i);
+        const size_t at = a->in_flight_bytes;
+        a->in_flight_bytes += q->translated_bytes;
         if (q->n_commands == 0) continue;
         if (q->target_database != database) apply_txn_select_database(a, q->target_database);
         database = q->target_database;
-        buf_put(&a->request, a->commands.at + a->in_flight_bytes, q->translated_bytes);
-        a->in_flight_bytes += q->translated_bytes;
+        buf_put(&a->request, a->commands.at + at, q->translated_bytes);
         a->n_replies += q->n_commands;
     }
     apply_txn_send(a);
@@ -139,7 +156,13 @@ static enum apply_result fail_first_command(struct applier *a)
     if (result != APPLY_OK) return result;
     return apply_fail(a, "sennit refused the command '%s' at offset %" PRIu64 ": %s",
                       load_format_key((struct bytes){q->label, q->label_len}, label),
-                      a->committed.offset, cause);
+                      a->committed.applied_offset, cause);
+}
+
+/* Returns whether sennit has refused the first queued command with ERROR_AMBIGUOUS. */
+static bool is_ambiguous(const struct applier *a)
+{
+    return strcmp(a->error, error_by_code(ERROR_AMBIGUOUS)->text) == 0;
 }
 
 /* Waits for the batch that is in flight, if there is one. */
@@ -158,6 +181,10 @@ static enum apply_result receive_batch_result(struct applier *a)
         return apply_wait_to_retry(a) ? APPLY_OK : APPLY_FAILED;
     case BATCH_NOT_MIRROR:
     case BATCH_REFUSED: break;
+    }
+    if (n == 1 && is_ambiguous(a)) {
+        queued_command_at(a, 0)->needs_copy = true;
+        return APPLY_OK;
     }
     if (n == 1) return fail_first_command(a);
     a->batch_max = n / 2 < BATCH_COMMANDS_MAX ? n / 2 : BATCH_COMMANDS_MAX / 2;
@@ -200,7 +227,9 @@ enum apply_result apply_queue_add(struct applier *a, const struct bytes *args, u
                                  .source_database = a->source_database,
                                  .end_offset = offset,
                                  .in_multi = a->in_multi,
-                                 .is_cross_shard = a->translation.is_cross_shard};
+                                 .is_cross_shard = a->translation.is_cross_shard,
+                                 .needs_copy = a->translation.needs_copy,
+                                 .copy_database = a->translation.copy_database};
     append_to_label(q, args[0]);
     if (n_args > 1) {
         append_to_label(q, BYTES_OF(" "));

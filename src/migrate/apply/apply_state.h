@@ -11,11 +11,15 @@
  *   loading NUMBER                  NUMBER identifies the process that loads
  *   ID OFFSET DATABASE
  *   ID OFFSET DATABASE N KEYSPACE   the next command is a SWAPDB that may have been
- *                                   executed; before it, KEYSPACE was database N */
+ *                                   executed; before it, KEYSPACE was database N
+ *
+ * While keys are stale (stale_keys.h), "+TOKEN:APPLIED" directly follows DATABASE. TOKEN identifies
+ * the process, and APPLIED is the offset from which that process continues. */
 #pragma once
 
 #include "migrate/apply/apply.h"
 #include "migrate/apply/module_commands.h"
+#include "migrate/apply/stale_keys.h"
 #include "migrate/apply/translate.h"
 
 enum { POSITION_TEXT_MAX = 256, APPLY_LABEL_MAX = 48 };
@@ -28,7 +32,9 @@ struct queued_command {
     uint32_t source_database; /* The source's selected database after the command. */
     uint64_t end_offset;      /* The replication offset after the command. */
     bool in_multi;            /* More commands of the same MULTI follow this command. */
-    bool is_cross_shard;      /* See struct translation. */
+    /* See struct translation. */
+    bool is_cross_shard, needs_copy;
+    uint32_t copy_database;
     /* The beginning of the command's name and first argument, for an error. */
     uint8_t label_len;
     uint8_t label[APPLY_LABEL_MAX];
@@ -74,6 +80,7 @@ struct applier {
     size_t in_flight_bytes;   /* The total size of those commands after translation. */
     /* The most commands per batch. Halved after a failure, to find the failing command. */
     uint32_t batch_max;
+    struct stale_keys stale;
 
     struct buf request;
     uint32_t n_replies; /* The number of replies that `request` gets. */
@@ -124,14 +131,17 @@ void apply_txn_select_database(struct applier *a, unsigned database);
 void apply_txn_send(struct applier *a);
 /* Waits for the transaction's result. Sets the error unless it is BATCH_COMMITTED. */
 enum batch_outcome apply_txn_receive(struct applier *a);
-/* Executes `command` in a database and changes the position to `next`, in one transaction.
- * `command` is encoded as RESP, and may be empty. */
+/* Executes `commands` in a database and changes the position to `next`, in one transaction.
+ * `commands` is encoded as RESP, and may be empty. */
 MUST_USE enum apply_result apply_commit_position(struct applier *a, const char *next,
-                                                 unsigned database, struct bytes command);
+                                                 unsigned database, struct bytes commands);
 
 /* Formats a position in the phase APPLY_PHASE_FOLLOWING. */
 void apply_format_position(char text[POSITION_TEXT_MAX], const char *id, uint64_t offset,
                            uint32_t database);
+/* Changes a position from apply_format_position() to say that keys are stale since an offset. */
+void apply_mark_position_stale(const struct applier *a, char text[POSITION_TEXT_MAX],
+                               uint64_t since_offset);
 /* Parses `text` and sets a->position_text and a->committed. Does not contact sennit. */
 void apply_cache_position(struct applier *a, const char *text);
 /* Reads the stored position into `text`. Sets *is_mirror to the MIRROR option of the position

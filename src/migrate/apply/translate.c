@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Translates the commands of the replication stream, except those on streams. See
- * translate.h. */
+/* Translates the commands of the replication stream. See translate.h. */
 #include "migrate/apply/translate.h"
 
 #include "base/hash.h"
@@ -37,11 +36,15 @@ static bool is_sort_pattern(const struct command *c, const struct bytes *args, u
            (bytes_equal_nocase(args[i - 1], "by") || bytes_equal_nocase(args[i - 1], "get"));
 }
 
+bool translate_keys_are_independent(const struct command *c)
+{
+    return c->id == COMMAND_MSET || c->id == COMMAND_DEL || c->id == COMMAND_UNLINK;
+}
+
 static void emit_command(struct translation *t, const struct command *c, const struct bytes *args,
                          uint32_t n_args)
 {
-    const bool keys_are_independent = c->id == COMMAND_MSET || c->id == COMMAND_DEL ||
-                                      c->id == COMMAND_UNLINK;
+    const bool keys_are_independent = translate_keys_are_independent(c) || c->id == COMMAND_MSETEX;
     const uint32_t first = command_next_key(c, 0, args, n_args);
     struct reply r = {t->out, 2};
 
@@ -67,12 +70,15 @@ void translate_emit_command(struct translation *t, const struct bytes *args, uin
     emit_command(t, command_find(args, n_args, &container), args, n_args);
 }
 
-void translate_add_args(struct translation *t, const struct bytes *args, uint32_t n)
+/* Adds `n` arguments to the command that is being built in t->args. */
+static void add_args(struct translation *t, const struct bytes *args, uint32_t n)
 {
     buf_put(&t->args, args, n * sizeof *args);
 }
 
-const char *translate_finish_command(struct translation *t)
+/* Emits the command in t->args, and empties t->args. Returns NULL, or an error if the command has
+ * too few arguments. */
+static const char *finish_command(struct translation *t)
 {
     const struct bytes *args = (const void *)t->args.at;
     const uint32_t n_args = (uint32_t)(t->args.len / sizeof *args);
@@ -86,102 +92,57 @@ const char *translate_finish_command(struct translation *t)
 
 /* ---- strings ---- */
 
-/* Adds the options of SET or MSETEX, without the conditions. */
-static void add_set_options(struct translation *t, const struct bytes *args, uint32_t n)
-{
-    for (uint32_t i = 0; i < n; i++) {
-        if (args[i].len > 2 && bytes_equal_nocase((struct bytes){args[i].at, 2}, "if"))
-            i++;
-        else if (!bytes_equal_nocase(args[i], "nx") && !bytes_equal_nocase(args[i], "xx"))
-            translate_add_args(t, &args[i], 1);
-    }
-}
-
+/* Leaves out the condition of SET. A master propagates SET only if the condition held, and sennit
+ * may encode a HyperLogLog with other bytes than those that IFEQ has compared. */
 static const char *translate_set(struct translation *t, const struct bytes *args, uint32_t n_args)
 {
-    translate_add_args(t, args, 3);
-    add_set_options(t, args + 3, n_args - 3);
-    return translate_finish_command(t);
-}
-
-static const char *translate_msetex(struct translation *t, const struct bytes *args,
-                                    uint32_t n_args)
-{
-    int64_t n;
-
-    if (!parse_i64(args[1], &n) || n < 1 || n > (n_args - 2) / 2) return TRANSLATE_SYNTAX_ERROR;
-    const uint32_t options = 2 + 2 * (uint32_t)n;
-    for (uint32_t i = 2; i < options; i += 2) {
-        TRANSLATE_ADD_ARGS(t, BYTES_OF("SET"), args[i], args[i + 1]);
-        add_set_options(t, args + options, n_args - options);
-        (void)translate_finish_command(t);
+    add_args(t, args, 3);
+    for (uint32_t i = 3; i < n_args; i++) {
+        if (set_option_is_comparison(args[i]))
+            i++;
+        else
+            add_args(t, &args[i], 1);
     }
-    return NULL;
+    return finish_command(t);
 }
 
-static const char *translate_delex(struct translation *t, const struct bytes *args, uint32_t n_args)
+/* ---- streams ---- */
+
+static bool is_trim_strategy(struct bytes word)
 {
-    (void)n_args;
-    TRANSLATE_EMIT_COMMAND(t, BYTES_OF("DEL"), args[1]);
-    return NULL;
+    return bytes_equal_nocase(word, "maxlen") || bytes_equal_nocase(word, "minid");
 }
 
-/* ---- BITOP ---- */
-
-static void emit_bitop(struct translation *t, const char *operation, struct bytes to,
-                       struct bytes a, struct bytes b)
+/* Translates XADD and XTRIM. A master replaces approximate trimming with the exact result, and its
+ * replicas ignore LIMIT. IDMP and IDMPAUTO of Redis 8.6 only decide whether the entry is added. */
+static const char *translate_xadd_or_xtrim(struct translation *t, const struct bytes *args,
+                                           uint32_t n_args)
 {
-    TRANSLATE_EMIT_COMMAND(t, BYTES_OF("BITOP"), bytes_of_str(operation), to, a, b);
-}
+    uint32_t at = 2;
 
-/* Emulates the BITOP operators of Redis 8.2 with AND, OR and XOR and three temporary keys. NOT
- * cannot be used, because it does not pad a shorter string. */
-static void emit_extended_bitop(struct translation *t, const struct bytes *args, uint32_t n_args,
-                                const struct bytes temporary[3])
-{
-    const struct bytes any = temporary[0], both = temporary[1], twice = temporary[2];
-    const struct bytes to = args[2], first = args[3];
+    add_args(t, args, 2);
+    while (at < n_args && args[at].len > 0 && args[at].at[0] > '9') {
+        const struct bytes word = args[at];
+        const bool is_trim = is_trim_strategy(word) && at + 1 < n_args;
+        const bool has_sign = is_trim && (bytes_equal(args[at + 1], BYTES_OF("=")) ||
+                                          bytes_equal(args[at + 1], BYTES_OF("~")));
+        const uint32_t n_dropped = bytes_equal_nocase(word, "idmp")       ? 3
+                                   : bytes_equal_nocase(word, "idmpauto") ? 2
+                                   : bytes_equal_nocase(word, "limit")    ? 2
+                                                                          : 0;
+        const uint32_t n = n_dropped > 0 ? n_dropped : 1u + is_trim + has_sign;
 
-    if (bytes_equal_nocase(args[1], "one")) {
-        for (uint32_t i = 3; i < n_args; i++) {
-            emit_bitop(t, "AND", both, any, args[i]);
-            emit_bitop(t, "OR", twice, twice, both);
-            emit_bitop(t, "OR", any, any, args[i]);
-        }
-        emit_bitop(t, "XOR", to, any, twice);
-    } else {
-        for (uint32_t i = 4; i < n_args; i++)
-            emit_bitop(t, "OR", any, any, args[i]);
-        const bool is_andor = bytes_equal_nocase(args[1], "andor");
-        emit_bitop(t, "AND", is_andor ? to : both, first, any);
-        if (!is_andor)
-            emit_bitop(t, "XOR", to, bytes_equal_nocase(args[1], "diff") ? first : any, both);
+        if (n > n_args - at) return TRANSLATE_SYNTAX_ERROR;
+        if (has_sign)
+            add_args(t, (const struct bytes[]){word, BYTES_OF("="), args[at + 2]}, 3);
+        else if (n_dropped == 0)
+            add_args(t, args + at, n);
+        at += n;
     }
-    TRANSLATE_EMIT_COMMAND(t, BYTES_OF("DEL"), any, both, twice);
-}
-
-static bool is_extended_bitop(struct bytes operation)
-{
-    return bytes_equal_nocase(operation, "diff") || bytes_equal_nocase(operation, "diff1") ||
-           bytes_equal_nocase(operation, "andor") || bytes_equal_nocase(operation, "one");
-}
-
-/* Translates BITOP DIFF, DIFF1, ANDOR and ONE. The temporary keys start with the destination key,
- * so they are in the same keyspace. They exist only inside the transaction. */
-static void translate_extended_bitop(struct translation *t, const struct bytes *args,
-                                     uint32_t n_args)
-{
-    struct buf names = buf_new(t->out->mem);
-    struct bytes temporary[3];
-
-    for (int i = 0; i < 3; i++) {
-        buf_put(&names, args[2].at, args[2].len);
-        buf_putf(&names, "\xff{sennit import}%d", i);
-    }
-    for (size_t i = 0; i < 3; i++)
-        temporary[i] = (struct bytes){names.at + i * (names.len / 3), names.len / 3};
-    emit_extended_bitop(t, args, n_args, temporary);
-    buf_free(&names);
+    /* A master replaces `*` with the new id, unless the entry was a duplicate. */
+    if (at < n_args && bytes_equal(args[at], BYTES_OF("*"))) return NULL;
+    add_args(t, args + at, n_args - at);
+    return finish_command(t);
 }
 
 /* ---- hashes ---- */
@@ -200,10 +161,10 @@ static const char *translate_hash_field_command(struct translation *t, const str
         n > (n_args - first - 2) / args_per_field)
         return TRANSLATE_SYNTAX_ERROR;
     const uint32_t end = first + 2 + (uint32_t)n * args_per_field;
-    translate_add_args(t, args, first);
-    translate_add_args(t, args + end, n_args - end);
-    translate_add_args(t, args + first, end - first);
-    return translate_finish_command(t);
+    add_args(t, args, first);
+    add_args(t, args + end, n_args - end);
+    add_args(t, args + first, end - first);
+    return finish_command(t);
 }
 
 /* ---- keys ---- */
@@ -215,13 +176,14 @@ static const char *translate_copy_or_move(struct translation *t, const struct by
     struct import_destination to = t->destination;
     struct reply r = {t->out, 2};
     uint32_t at = is_move ? 2 : 0;
-    int64_t database;
+    int64_t database = 0;
 
     for (uint32_t i = 3; i + 1 < n_args; i++)
         if (bytes_equal_nocase(args[i], "db")) at = i + 1;
     if (at != 0 && (!parse_i64(args[at], &database) ||
                     !import_target_map_database(t->target, (uint64_t)database, &to)))
         return "sennit has only 16 databases; give the destination a keyspace with --db";
+    if (at != 0) t->copy_database = (uint32_t)database;
     reply_array(&r, 6);
     reply_bulk_str(&r, "COPY");
     emit_prefixed_key(t, t->destination.prefix, args[1]);
@@ -238,9 +200,40 @@ static const char *translate_copy_or_move(struct translation *t, const struct by
 static const char *translate_restore_asking(struct translation *t, const struct bytes *args,
                                             uint32_t n_args)
 {
-    TRANSLATE_ADD_ARGS(t, BYTES_OF("RESTORE"));
-    translate_add_args(t, args + 1, n_args - 1);
-    return translate_finish_command(t);
+    add_args(t, (const struct bytes[]){BYTES_OF("RESTORE")}, 1);
+    add_args(t, args + 1, n_args - 1);
+    return finish_command(t);
+}
+
+/* ---- results that sennit cannot repeat ---- */
+
+static bool has_option(const struct bytes *args, uint32_t n_args, uint32_t from, const char *word)
+{
+    for (uint32_t i = from; i < n_args; i++)
+        if (bytes_equal_nocase(args[i], word)) return true;
+    return false;
+}
+
+/* Returns whether the command may store other data in sennit than in Redis. A wrong `true` only
+ * costs a copy. The server detects the cases that depend on the data (ERROR_AMBIGUOUS). */
+static bool needs_copy(const struct command *c, const struct bytes *args, uint32_t n_args)
+{
+    switch ((int)c->id) {
+    /* COUNT depends on the order of the search, and distances depend on the C library. */
+    case COMMAND_GEORADIUS:
+    case COMMAND_GEORADIUSBYMEMBER:
+    case COMMAND_GEOSEARCHSTORE: return true;
+    /* The result is undefined if the scores differ. */
+    case COMMAND_ZRANGESTORE: return has_option(args, n_args, 5, "bylex");
+    /* sennit lacks AGGREGATE COUNT. */
+    case COMMAND_ZINTERSTORE:
+    case COMMAND_ZUNIONSTORE: return has_option(args, n_args, 5, "count");
+    /* Equal ALPHA weights have no defined order, and a pattern may name a key in another shard. */
+    case COMMAND_SORT:
+        for (uint32_t i = 3; i < n_args; i++)
+            if (is_sort_pattern(c, args, i)) return true;
+    }
+    return false;
 }
 
 /* ---- dispatch ---- */
@@ -256,12 +249,7 @@ static const struct foreign_command {
     {"pfdebug", 1, NULL},
     {"xcfgset", 1, NULL},
     {"xidmprecord", 1, NULL},
-    {"msetex", 4, translate_msetex},
-    {"delex", 2, translate_delex},
-    {"delifeq", 2, translate_delex},
     {"restore-asking", 4, translate_restore_asking},
-    {"xdelex", 5, translate_xdelex_or_xackdel},
-    {"xackdel", 6, translate_xdelex_or_xackdel},
 };
 
 static const char *translate_foreign_command(struct translation *t, const struct bytes *args,
@@ -289,10 +277,6 @@ const char *translate_command(struct translation *t, const struct command *c,
     case COMMAND_SET:
         if (n_args == 3) break;
         return translate_set(t, args, n_args);
-    case COMMAND_BITOP:
-        if (!is_extended_bitop(args[1])) break;
-        translate_extended_bitop(t, args, n_args);
-        return NULL;
     case COMMAND_HPEXPIREAT: return translate_hash_field_command(t, args, n_args, 1);
     case COMMAND_HSETEX: return translate_hash_field_command(t, args, n_args, 2);
     case COMMAND_COPY:
@@ -310,6 +294,7 @@ const char *translate_command(struct translation *t, const struct command *c,
     default:
         if ((c->flags & (CF_WRITE | CF_SHARD | CF_LOCK | CF_ADMIN)) != (CF_WRITE | CF_SHARD))
             return "it is not a write command";
+        t->needs_copy = needs_copy(c, args, n_args);
     }
     emit_command(t, c, args, n_args);
     return NULL;

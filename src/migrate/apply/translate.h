@@ -3,8 +3,8 @@
  * data. Most commands only get the key prefix of their database (--db). apply.c handles the
  * commands that are not about keys, such as SELECT, FLUSHALL and FUNCTION.
  *
- * A master propagates a conditional command only if its condition held, so conditions that
- * sennit does not know are left out. */
+ * Some commands may give other data in sennit than they gave in Redis. The import copies their keys
+ * from the source instead (stale_keys.h). */
 #pragma once
 
 #include "data/command.h"
@@ -20,6 +20,8 @@ struct translation {
     /* Set if a command probably moves data between shards, which can cost the transaction
      * another attempt. */
     bool is_cross_shard;
+    bool needs_copy;        /* Set if the keys that the command writes must be copied. */
+    uint32_t copy_database; /* For COPY and MOVE, the source's database of the destination key. */
 };
 
 /* Appends the translation of one command, which may be empty. `c` is the result of
@@ -27,7 +29,8 @@ struct translation {
 const char *translate_command(struct translation *t, const struct command *c,
                               const struct bytes *args, uint32_t n_args);
 
-/* ---- for the files that translate groups of commands ---- */
+/* Returns whether the command only overwrites or deletes each of its keys, as MSET does. */
+bool translate_keys_are_independent(const struct command *c);
 
 #define TRANSLATE_SYNTAX_ERROR "its arguments are not understood"
 
@@ -36,17 +39,3 @@ void translate_emit_command(struct translation *t, const struct bytes *args, uin
 #define TRANSLATE_EMIT_COMMAND(t, ...)                                                             \
     translate_emit_command(t, (const struct bytes[]){__VA_ARGS__},                                 \
                            sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
-/* Adds `n` arguments to the command that is being built in t->args. */
-void translate_add_args(struct translation *t, const struct bytes *args, uint32_t n);
-#define TRANSLATE_ADD_ARGS(t, ...)                                                                 \
-    translate_add_args(t, (const struct bytes[]){__VA_ARGS__},                                     \
-                       sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
-/* Passes the command in t->args to translate_emit_command(), and empties t->args. Returns NULL, or
- * an error if the command has too few arguments. */
-const char *translate_finish_command(struct translation *t);
-
-/* These functions work like translate_command(), for commands on streams (translate_stream.c). */
-const char *translate_xadd_or_xtrim(struct translation *t, const struct bytes *args,
-                                    uint32_t n_args);
-const char *translate_xdelex_or_xackdel(struct translation *t, const struct bytes *args,
-                                        uint32_t n_args);

@@ -182,6 +182,7 @@ executable('sennit-sim',
 # Prints the tables from which tools/reference.sh generates docs/reference/.
 executable('reference-tables',
     'tools/reference/tables.c', 'src/host/config/config.c', 'src/host/config/config_help.c',
+    'src/host/config/extra_ports.c',
     'src/host/config/config_problems.c', 'src/host/config/redis_directive.c',
     'src/host/config/text_file.c', id_headers,
     include_directories: src_inc,

@@ -5,6 +5,7 @@
 
 #include <stdio.h>
 
+#include "admin/sentinel_events.h"
 #include "admin/status/registration_status.h"
 #include "base/hash.h"
 #include "base/text.h"
@@ -110,7 +111,8 @@ uint32_t admin_list_reachable_members(const struct server *s, const struct meta_
 
 /* ---- ROLE ---- */
 
-uint32_t admin_list_replicas(const struct server *s, struct admin_replica **out, uint64_t *position)
+uint32_t admin_list_replicas(const struct server *s, enum client_port via,
+                             struct admin_replica **out, uint64_t *position)
 {
     const struct meta *m = &s->meta;
     /* Allocate one element per server, plus a scratch element. The scratch element
@@ -133,9 +135,10 @@ uint32_t admin_list_replicas(const struct server *s, struct admin_replica **out,
     for (uint32_t i = 0; i < m->n_servers; i++) {
         const struct server_id id = m->servers[i]->id;
         if (id.v == s->identity.server.v || !admin_is_server_up(s, id)) continue;
+        if (via != PORT_MAIN && !address_is_listed(s, id, PORT_REPLICA)) continue;
         all[n] = all[i];
         all[n].last_contact_s = (s->now.ns - peer_last_contact(s, id).ns) / NS_PER_SEC;
-        admin_client_address(s, id, &all[n++].address);
+        address_as_replica(s, id, via, &all[n++].address);
     }
     *out = all;
     return n;
@@ -146,17 +149,17 @@ void admin_replicas_free(const struct server *s, struct admin_replica *all)
     mem_free(s->mem, all, (s->meta.n_servers + 1) * sizeof *all);
 }
 
-static void reply_role_replica(const struct server *s, struct server_id master, uint64_t position,
-                               struct reply *r)
+static void reply_role_replica(const struct server *s, const struct presented_role *role,
+                               uint64_t position, struct reply *r)
 {
     struct host_port at;
 
-    admin_client_address(s, master, &at);
+    address_as_master(s, role->master, role->port, &at);
     reply_array(r, 5);
     reply_bulk_str(r, "slave");
     reply_bulk_str(r, at.host);
     reply_int(r, at.port);
-    reply_bulk_str(r, admin_is_server_up(s, master) ? "connected" : "connect");
+    reply_bulk_str(r, admin_is_server_up(s, role->master) ? "connected" : "connect");
     reply_int(r, (int64_t)position);
 }
 
@@ -165,10 +168,14 @@ static void reply_role(const struct server *s, const struct client_ctx *c, struc
     const struct presented_role role = presentation_role_for_client(s, c);
     struct admin_replica *all;
     uint64_t position;
-    const uint32_t n = admin_list_replicas(s, &all, &position);
 
+    if (role.port == PORT_SENTINEL) {
+        admin_sentinel_role(s, r);
+        return;
+    }
+    const uint32_t n = admin_list_replicas(s, role.port, &all, &position);
     if (role.is_replica) {
-        reply_role_replica(s, role.master, position, r);
+        reply_role_replica(s, &role, position, r);
         admin_replicas_free(s, all);
         return;
     }
@@ -236,5 +243,6 @@ void admin_init(struct server *s, client_connection_stats_fn *get_client_stats)
 
 void admin_free(struct server *s)
 {
+    sentinel_events_free(s);
     mem_free(s->mem, s->admin, sizeof *s->admin);
 }

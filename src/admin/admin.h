@@ -32,9 +32,11 @@ typedef void client_connection_stats_fn(const struct server *s,
 
 struct admin {
     struct client_ctx *current_client; /* The client whose command is being executed. */
-    /* Hash of the last assignment of hash slots to servers (slot_map.h) that CLUSTER reported, and
-     * the Redis Cluster config epoch that was reported with it. */
-    uint64_t slot_map_hash, slot_map_epoch;
+    /* For each port, the hash of the last assignment of hash slots to servers (slot_map.h) that
+     * CLUSTER reported, and the Redis Cluster config epoch that was reported with it. */
+    uint64_t slot_map_hash[N_CLIENT_PORTS], slot_map_epoch[N_CLIENT_PORTS];
+    /* For each port, the state behind its Sentinel events (sentinel_events.h), or NULL. */
+    struct sentinel_watch *sentinel_watches[N_CLIENT_PORTS];
     struct backup *backups;
     struct backup_time backup_time;
     client_connection_stats_fn *get_client_stats;
@@ -85,6 +87,21 @@ uint32_t admin_list_reachable_members(const struct server *s, const struct meta_
  * CLUSTER commands describe the hash slots of that keyspace. */
 const struct meta_shard *admin_default_shard(const struct server *s, uint32_t i);
 
+/* ---- addresses.c ---- */
+/* Returns the advertised "host:port" address of one port of server `id`. The address is empty if
+ * the server has no such port, or has not announced it yet. */
+struct bytes address_of_port(const struct server *s, struct server_id id, enum client_port port);
+/* Returns whether a client of port `via` is shown server `id` as a cluster node or a Sentinel. */
+bool address_is_listed(const struct server *s, struct server_id id, enum client_port via);
+/* These set *out to the address that a client of port `via` gets for server `id` as a master, as a
+ * replica, and as a server of the same kind as the client's. */
+void address_as_master(const struct server *s, struct server_id id, enum client_port via,
+                       struct host_port *out);
+void address_as_replica(const struct server *s, struct server_id id, enum client_port via,
+                        struct host_port *out);
+void address_as_node(const struct server *s, struct server_id id, enum client_port via,
+                     struct host_port *out);
+
 /* ---- steer.c ---- */
 /* Returns whether clients of keyspace `k` should use another server, because this server
  * cannot reach a quorum for the keyspace. Returns false if `k` is NULL. */
@@ -106,6 +123,7 @@ struct server_id steer_guess_master(const struct server *s, const struct meta_sh
 /* ---- presentation.c ---- */
 /* The role of this server that ROLE, INFO and HELLO report to one connection. */
 struct presented_role {
+    enum client_port port; /* The port whose addresses and behavior the connection sees. */
     const char *redis_mode;
     bool cluster_enabled;
     /* The hash slots are divided among all servers, and each server appears as a master (--present
@@ -116,6 +134,11 @@ struct presented_role {
     bool is_replica;
     struct server_id master;
 };
+/* Returns the port whose addresses and behavior client `c` sees. This is the port of its connection,
+ * except that sennit's own tools see the main port on every port that serves data. */
+enum client_port presentation_port(const struct client_ctx *c);
+/* Returns whether the command is a subcommand of `container`, which is in lower case. */
+bool command_is_subcommand_of(const struct command *command, const char *container);
 /* Returns the Redis version that HELLO and INFO report. */
 const char *presentation_redis_version(const struct server *s);
 /* Returns the role in which this server appears to client `c`. */
@@ -136,12 +159,12 @@ struct admin_replica {
     uint64_t lag_entries;
     uint64_t last_contact_s; /* Seconds since the last message from the server. */
 };
-/* Allocates in *out a list of the other reachable servers, and returns their number. Sets
+/* Allocates in *out a list of the other reachable servers that a client of port `via` sees as replicas, and returns their number. Sets
  * *position to the sum of the applied log indexes of all local shards. The caller must
  * call admin_replicas_free() before the cluster membership changes, because that function
  * computes the list's size from the number of servers. */
-uint32_t admin_list_replicas(const struct server *s, struct admin_replica **out,
-                             uint64_t *position);
+uint32_t admin_list_replicas(const struct server *s, enum client_port via,
+                             struct admin_replica **out, uint64_t *position);
 /* Frees the list that admin_list_replicas() allocated. */
 void admin_replicas_free(const struct server *s, struct admin_replica *all);
 /* These execute CONFIG GET, CONFIG SET and CONFIG RESETSTAT (config.c). */
@@ -179,6 +202,15 @@ void admin_sentinel_master(struct server *s, struct bytes name, struct reply *r)
 void admin_sentinel_master_address(struct server *s, struct bytes name, struct reply *r);
 void admin_sentinel_replicas(struct server *s, struct bytes name, struct reply *r);
 void admin_sentinel_sentinels(struct server *s, struct bytes name, struct reply *r);
+/* Executes ROLE on the Sentinel port. */
+void admin_sentinel_role(const struct server *s, struct reply *r);
+/* Appends the Sentinel section of INFO on the Sentinel port. */
+void admin_sentinel_append_info(const struct server *s, struct buf *out);
+/* Writes the master names of keyspace `k` to `out`, and returns their number, which is 0 for a
+ * keyspace without shards. */
+enum { MASTER_NAMES_MAX = 2 };
+uint32_t admin_sentinel_master_names(const struct server *s, const struct meta_keyspace *k,
+                                     struct bytes out[MASTER_NAMES_MAX]);
 /* These execute the LATENCY subcommands (latency.c). `words` selects events or commands by name. */
 void admin_latency_latest(const struct latency *all, struct reply *r);
 void admin_latency_history(const struct latency *all, struct bytes name, struct reply *r);

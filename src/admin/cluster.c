@@ -38,13 +38,12 @@ static uint32_t list_range_servers(const struct slot_map_range *p,
 static uint64_t divided_slots_epoch(const struct slot_map *map)
 {
     struct server *s = map->s;
-    const uint64_t seen = map->hash, now = (uint64_t)s->wall.ms / 1000;
+    const uint64_t now = (uint64_t)s->wall.ms / 1000;
+    uint64_t *epoch = &s->admin->slot_map_epoch[map->port];
 
-    if (seen != s->admin->slot_map_hash)
-        s->admin->slot_map_epoch = now > s->admin->slot_map_epoch ? now
-                                                                  : s->admin->slot_map_epoch + 1;
-    s->admin->slot_map_hash = seen;
-    return s->admin->slot_map_epoch;
+    if (map->hash != s->admin->slot_map_hash[map->port]) *epoch = now > *epoch ? now : *epoch + 1;
+    s->admin->slot_map_hash[map->port] = map->hash;
+    return *epoch;
 }
 
 /* Returns the config epoch that the Redis Cluster commands report. Except under --present
@@ -110,7 +109,7 @@ static void append_cluster_node_line(const struct slot_map *map, const struct me
 
     append_node_slot_ranges(map, server->id, &slots);
     const bool replica = !map->is_divided && slots.len == 0 && server->id.v != master.v;
-    admin_client_address(s, server->id, &client);
+    address_as_node(s, server->id, map->port, &client);
     admin_parse_address(meta_text_bytes(&server->peer_address), &peer);
     admin_format_node_id(s, server->id, id);
     if (replica) admin_format_node_id(s, master, master_id);
@@ -135,7 +134,8 @@ void admin_cluster_nodes(const struct slot_map *map, struct reply *r)
     struct buf text = buf_new(s->mem);
 
     for (uint32_t i = 0; i < s->meta.n_servers; i++)
-        append_cluster_node_line(map, s->meta.servers[i], master, with_names, &text);
+        if (address_is_listed(s, s->meta.servers[i]->id, map->port))
+            append_cluster_node_line(map, s->meta.servers[i], master, with_names, &text);
     reply_verbatim(r, "txt", buf_bytes(&text));
     buf_free(&text);
 }
@@ -161,8 +161,10 @@ void admin_cluster_info(const struct slot_map *map, struct reply *r)
     struct server *s = map->s;
     struct buf text = buf_new(s->mem);
     const struct meta_shard *shard;
-    uint32_t slots = 0, n_slots_ok = 0;
+    uint32_t slots = 0, n_slots_ok = 0, n_nodes = 0;
 
+    for (uint32_t i = 0; i < s->meta.n_servers; i++)
+        n_nodes += address_is_listed(s, s->meta.servers[i]->id, map->port);
     for (uint32_t i = 0; (shard = admin_default_shard(s, i)) != NULL; i++) {
         const uint32_t n = (uint32_t)shard->slot_last - shard->slot_first + 1;
         slots += n;
@@ -174,7 +176,7 @@ void admin_cluster_info(const struct slot_map *map, struct reply *r)
              "cluster_known_nodes:%u\r\ncluster_size:%u\r\ncluster_current_epoch:%llu\r\n"
              "cluster_my_epoch:%llu\r\ncluster_feature_level:%u\r\n",
              n_slots_ok == slots && slots > 0 ? "ok" : "fail", slots, n_slots_ok,
-             slots - n_slots_ok, s->meta.n_servers,
+             slots - n_slots_ok, n_nodes,
              map->is_divided ? slot_map_count_masters(map) : n_slots_ok > 0,
              (unsigned long long)cluster_config_epoch(map),
              (unsigned long long)cluster_config_epoch(map), s->meta.cluster.feature_level);
@@ -184,13 +186,13 @@ void admin_cluster_info(const struct slot_map *map, struct reply *r)
 
 /* ---- SLOTS ---- */
 
-static void reply_slots_node(const struct server *s, struct server_id id, struct reply *r)
+static void reply_slots_node(const struct slot_map *map, struct server_id id, struct reply *r)
 {
     struct host_port at;
     char text[ADMIN_NODE_ID_MAX];
 
-    admin_client_address(s, id, &at);
-    admin_format_node_id(s, id, text);
+    address_as_node(map->s, id, map->port, &at);
+    admin_format_node_id(map->s, id, text);
     reply_array(r, 4);
     reply_bulk_str(r, at.host);
     reply_int(r, at.port);
@@ -217,9 +219,9 @@ void admin_cluster_slots(const struct slot_map *map, struct reply *r)
         reply_array(r, 3u + others);
         reply_int(r, range.slots.first);
         reply_int(r, range.slots.end - 1);
-        reply_slots_node(map->s, range.master, r);
+        reply_slots_node(map, range.master, r);
         for (uint32_t j = 0; j < others; j++)
-            reply_slots_node(map->s, all[j], r);
+            reply_slots_node(map, all[j], r);
     }
 }
 
@@ -251,7 +253,7 @@ static void reply_shards_node(const struct slot_map *map, const struct slot_map_
     struct host_port at;
     char text[ADMIN_NODE_ID_MAX];
 
-    admin_client_address(s, id, &at);
+    address_as_node(s, id, map->port, &at);
     admin_format_node_id(s, id, text);
     reply_map(r, 7);
     reply_bulk_str(r, "id");

@@ -161,9 +161,9 @@ static void collect_client_stats(struct info_values *i)
 static void collect_replication_stats(struct info_values *i)
 {
     collect_shard_totals(i);
-    i->n_reachable = admin_list_replicas(i->s, &i->replicas, &i->position);
+    i->n_reachable = admin_list_replicas(i->s, i->role.port, &i->replicas, &i->position);
     i->n_slaves = i->role.is_replica || i->role.divides_slots ? 0 : i->n_reachable;
-    admin_client_address(i->s, i->role.master, &i->master);
+    address_as_master(i->s, i->role.master, i->role.port, &i->master);
 }
 
 static void add_site_stats(struct info_values *i, const struct causal_peer_status *other)
@@ -531,6 +531,15 @@ static void put_info_line(const struct info_row *line, const char *name,
         buf_put(out, "\r\n", 2);
 }
 
+/* The Sentinel port has this section, and none that describes data. */
+static const struct info_row sentinel_section = {.title = "Sentinel"};
+
+static bool is_sentinel_port_section(const struct info_row *section)
+{
+    return strcmp(section->title, "Server") == 0 || strcmp(section->title, "Clients") == 0 ||
+           strcmp(section->title, "CPU") == 0;
+}
+
 void admin_info_command(struct server *s, const struct bytes *args, uint32_t n_args,
                         struct reply *r)
 {
@@ -539,6 +548,7 @@ void admin_info_command(struct server *s, const struct bytes *args, uint32_t n_a
     struct info_values i;
 
     init_info_values(&i, s, FORMAT_INFO);
+    const bool is_sentinel = i.role.port == PORT_SENTINEL;
     for (const struct info_row *row = info_rows; row < info_rows + INFO_ROW_COUNT; row++) {
         if (row->title == NULL) {
             if (heading == NULL || row->metric != NULL) continue;
@@ -547,9 +557,14 @@ void admin_info_command(struct server *s, const struct bytes *args, uint32_t n_a
             continue;
         }
         heading = section_heading(row, args + 1, n_args - 1);
+        if (is_sentinel && !is_sentinel_port_section(row)) heading = NULL;
         if (heading == NULL) continue;
         buf_putf(&text, "%s# %s\r\n", text.len > 0 ? "\r\n" : "", heading);
         if (row->collect != NULL) row->collect(&i);
+    }
+    if (is_sentinel && is_section_requested(&sentinel_section, args + 1, n_args - 1)) {
+        buf_putf(&text, "%s# %s\r\n", text.len > 0 ? "\r\n" : "", sentinel_section.title);
+        admin_sentinel_append_info(s, &text);
     }
     free_info_values(&i);
     reply_verbatim(r, "txt", buf_bytes(&text));

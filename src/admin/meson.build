@@ -1,4 +1,5 @@
 core_sources += files(
+    'addresses.c',
     'admin.c',
     'health/availability.c',
     'backup.c',
@@ -30,6 +31,7 @@ core_sources += files(
     'status/reshard_status.c',
     'scrub.c',
     'sentinel.c',
+    'sentinel_events.c',
     'servers.c',
     'status/status.c',
     'status/status_document.c',

@@ -7,6 +7,7 @@
  *  - Under --present cluster, the slots are divided. If `default` has several shards, each
  *    shard's slots belong to its planned leader, so that requests need no forwarding. If
  *    `default` has one shard, each reachable server gets an equal range.
+ *  - The Cluster port divides the slots in the same way among the servers that have such a port.
  *
  * A divided assignment depends only on the cluster metadata and on which servers are
  * reachable, and not on elections. The servers therefore agree on it, and their replies
@@ -14,11 +15,13 @@
 #pragma once
 
 #include "admin/admin.h"
+#include "pubsub/pubsub.h"
 #include "route/slot_set.h"
 
 struct slot_map {
     struct server *s;
-    bool has_no_quorum; /* This server has no quorum and sends clients to other servers. */
+    enum client_port port; /* The port whose addresses the client gets. */
+    bool has_no_quorum;    /* This server has no quorum and sends clients to other servers. */
     bool is_divided;
     bool follows_shards; /* Range i consists of the slots of shard i of `default`. */
     uint32_t n_ranges;
@@ -45,3 +48,7 @@ uint32_t slot_map_count_masters(const struct slot_map *map);
  * because the client combines the replies of all masters. If so, `out` has this server's
  * slots. */
 bool slot_map_own_slots(struct server *s, const struct client_ctx *c, struct slot_set *out);
+/* Returns whether PUBSUB must report only some subscribers to client `c`, because the client adds
+ * up the replies of all masters. If so, `out` has those of this server. The master of slot 0 also
+ * reports the subscribers of the servers without slots, which the client may not know. */
+bool slot_map_pubsub_scope(struct server *s, const struct client_ctx *c, struct pubsub_scope *out);

@@ -245,7 +245,8 @@ void auth_hello_command(struct server *s, struct client *c, const struct bytes *
 
     const struct presented_role as = presentation_role_for_client(s, &c->client_ctx);
     struct reply r = immediate_reply_begin(&c->client_ctx);
-    reply_map(&r, 7);
+    const bool has_role = c->client_ctx.port != PORT_SENTINEL;
+    reply_map(&r, 6u + has_role);
     reply_map_field_str(&r, "server", s->config.limits.redis_compatibility ? "redis" : "sennit");
     reply_map_field_str(&r, "version", presentation_redis_version(s));
     reply_bulk_str(&r, "proto");
@@ -253,7 +254,7 @@ void auth_hello_command(struct server *s, struct client *c, const struct bytes *
     reply_bulk_str(&r, "id");
     reply_int(&r, (int64_t)c->client_ctx.id);
     reply_map_field_str(&r, "mode", as.redis_mode);
-    reply_map_field_str(&r, "role", as.is_replica ? "replica" : "master");
+    if (has_role) reply_map_field_str(&r, "role", as.is_replica ? "replica" : "master");
     reply_bulk_str(&r, "modules");
     reply_array(&r, 0);
     immediate_reply_end(s, &c->client_ctx);

@@ -400,6 +400,13 @@ void server_on_client_open(struct server *s, struct conn_id conn, struct bytes a
         mark_over_maxclients(s, c);
 }
 
+void server_on_client_port(struct server *s, struct conn_id conn, enum client_port port)
+{
+    struct client *c = hmap_find(&s->client->by_conn, conn.v);
+
+    if (c != NULL) c->client_ctx.port = (uint8_t)port;
+}
+
 void server_on_client_closed(struct server *s, struct conn_id conn)
 {
     struct client *c = hmap_find(&s->client->by_conn, conn.v);

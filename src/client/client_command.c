@@ -77,7 +77,7 @@ static void append_client_line(const struct server *s, const struct client *c,
 {
     const unsigned long long age = (s->now.ns - c->created_at.ns) / NS_PER_SEC;
     const unsigned long long idle = (s->now.ns - c->last_active_at.ns) / NS_PER_SEC;
-    const struct bytes laddr = s->config.advertise_client;
+    const struct bytes laddr = address_of_port(s, s->identity.server, c->client_ctx.port);
     char flags[4] = "N";
 
     if (c->client_ctx.subscriptions != NULL)
@@ -264,7 +264,8 @@ static bool matches_kill_filter(const struct server *s, const struct kill_filter
     if (k->by_address && !bytes_equal(k->address, bytes_of_str(c->client_ctx.address)))
         return false;
     if (k->by_user && !bytes_equal(k->user, c->client_ctx.user->name)) return false;
-    if (k->by_local_address && !bytes_equal(k->local_address, s->config.advertise_client))
+    if (k->by_local_address &&
+        !bytes_equal(k->local_address, address_of_port(s, s->identity.server, c->client_ctx.port)))
         return false;
     if (k->by_age && (int64_t)((s->now.ns - c->created_at.ns) / NS_PER_SEC) < k->age_s)
         return false;

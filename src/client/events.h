@@ -4,6 +4,7 @@
 #pragma once
 
 #include "base/bytes.h"
+#include "base/client_port.h"
 #include "base/ids.h"
 
 struct server;
@@ -12,6 +13,8 @@ struct server;
  * on the admin socket (`is_local_socket`) needs no password and ignores maxclients. */
 void server_on_client_open(struct server *s, struct conn_id conn, struct bytes address,
                            bool is_local_socket);
+/* Reports that an extra port accepted the connection. Call this before any of its input. */
+void server_on_client_port(struct server *s, struct conn_id conn, enum client_port port);
 /* Reports that the connection uses TLS. Call this directly after server_on_client_open(). If
  * `certificate_user` is not empty, a verified client certificate names that user. */
 void server_on_client_tls(struct server *s, struct conn_id conn, struct bytes certificate_user);

@@ -18,6 +18,7 @@ core_sources += files(
     'pause.c',
     'permission.c',
     'send.c',
+    'sentinel_port.c',
     'session.c',
     'client_command.c',
     'tracking_command.c',

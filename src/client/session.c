@@ -10,12 +10,14 @@
 #include "admin/backup.h"
 #include "admin/eviction.h"
 #include "admin/health/keyspace_check.h"
+#include "admin/sentinel_events.h"
 #include "admin/slot_map.h"
 #include "client/acl_command.h"
 #include "client/auth.h"
 #include "client/feed_access.h"
 #include "client/multi.h"
 #include "client/permission.h"
+#include "client/sentinel_port.h"
 #include "controller/reshard/control.h"
 #include "controller/retention/registrations.h"
 #include "route/publish.h"
@@ -83,6 +85,24 @@ static void keyspace_info_command(struct server *s, struct client *c, const stru
 {
     if (!keyspace_info_start_with_usage(s, &c->client_ctx, args[2]))
         keyspace_list_or_info_command(s, c, args, n_args);
+}
+
+/* ---- SUBSCRIBE, PUBSUB ---- */
+
+static void subscribe_command(struct server *s, struct client_ctx *c, enum subscription_kind kind,
+                              const struct bytes *args, uint32_t n_args)
+{
+    sentinel_events_on_subscribe(s, c, args + 1, n_args - 1);
+    pubsub_subscribe(s, c, kind, args, n_args);
+}
+
+/* Executes a PUBSUB subcommand for the subscribers that this server reports to the client. */
+static void pubsub_command(struct server *s, struct client_ctx *c, pubsub_query_fn *query,
+                           enum subscription_kind kind, const struct bytes *args, uint32_t n_args)
+{
+    struct pubsub_scope scope;
+
+    query(s, c, kind, slot_map_pubsub_scope(s, c, &scope) ? &scope : NULL, args, n_args);
 }
 
 /* ---- dispatch ---- */
@@ -295,6 +315,11 @@ static inline void set_current_command(struct server *s, struct client *c,
 void session_dispatch_command(struct server *s, struct client *c, const struct command *command,
                               const struct bytes *args, uint32_t n_args)
 {
+    if (UNLIKELY(c->client_ctx.port == PORT_SENTINEL) && !sentinel_port_executes(command)) {
+        set_current_command(s, c, NULL);
+        sentinel_port_reply(s, c, command);
+        return;
+    }
     const enum feed_access feed = feed_access_of_command(s, c, command, args, n_args);
     if (UNLIKELY(feed == FEED_ACCESS_LOOKING_UP)) return;
     /* This check comes early, because database_lookup_if_needed() may create a keyspace. */

@@ -6,6 +6,7 @@
  * server_limits_default() has the default values. */
 #pragma once
 
+#include "base/client_port.h"
 #include "base/ids.h"
 #include "base/mem.h"
 #include "context/mutant.h"
@@ -146,6 +147,12 @@ enum server_present {
     PRESENT_SENTINEL,
 };
 
+/* Returns whether the main client port acts as a Sentinel. */
+static inline bool present_includes_sentinel(enum server_present present)
+{
+    return present == PRESENT_AUTO || present == PRESENT_SENTINEL;
+}
+
 struct shard;
 struct site_feed_entry;
 
@@ -156,6 +163,11 @@ struct server_config {
     struct bytes name;
     /* The "host:port" addresses that clients and other servers connect to. */
     struct bytes advertise_client, advertise_peer;
+    /* For each extra client port, the advertised "host:port" address and the port number on which
+     * the server listens. They are empty and 0 for a port that the server does not have. */
+    struct bytes advertise_extra[N_CLIENT_PORTS];
+    uint16_t extra_ports[N_CLIENT_PORTS];
+    struct bytes sentinel_master_name; /* Another master name for `default`, or empty. */
     /* The "host:port" address of the HTTP endpoint, or empty if there is none. */
     struct bytes advertise_http;
     struct bytes zone, region;
@@ -171,7 +183,7 @@ struct server_config {
      * cluster, and every server enforces them until it has a record from the cluster. */
     struct bytes initial_users;
     const char *version; /* sennit's version, such as "0.1.0". */
-    /* The client port is reachable from other machines, and --insecure is not set. Only
+    /* A client port is reachable from other machines, and --insecure is not set. Only
      * local clients may then log in without a password. */
     bool is_exposed;
     /* Highest feature level that this server supports; 0 means META_FEATURE_LEVEL_MAX. Tests set

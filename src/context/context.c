@@ -200,11 +200,15 @@ static void copy_config_strings(struct server *s)
                            &c->password,       &c->secret,
                            &c->config_file,    &c->password_second,
                            &c->secret_second,  &c->region,
-                           &c->initial_users};
+                           &c->initial_users,  &c->sentinel_master_name};
     size_t total = 1;
     for (size_t i = 0; i < sizeof all / sizeof *all; i++)
         total += all[i]->len;
+    for (enum client_port port = PORT_FIRST_EXTRA; port < N_CLIENT_PORTS; port++)
+        total += c->advertise_extra[port].len;
     buf_reserve(&s->config_strings, total);
+    for (enum client_port port = PORT_FIRST_EXTRA; port < N_CLIENT_PORTS; port++)
+        c->advertise_extra[port] = copy_config_string(s, c->advertise_extra[port]);
     for (size_t i = 0; i < sizeof all / sizeof *all; i++)
         *all[i] = copy_config_string(s, *all[i]);
 }

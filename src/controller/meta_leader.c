@@ -189,6 +189,9 @@ void meta_leader_evaluate_request(struct server *s, struct server_id from, const
         (void)meta_update_server_addresses(&s->meta, command.server, command.client, command.peer,
                                            command.zone, change);
         break;
+    case META_COMMAND_PORTS:
+        (void)meta_update_server_ports(&s->meta, command.server, command.ports, change);
+        break;
     case META_COMMAND_REGION:
         (void)meta_update_server_region(&s->meta, command.server, command.region, change);
         break;

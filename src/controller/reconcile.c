@@ -561,26 +561,33 @@ bool reconcile_send_meta_command(struct server *s, const struct meta_command *co
     return true;
 }
 
-/* Reports this server's addresses, zone and region to the meta leader if they differ from
- * the metadata. */
+/* Reports this server's addresses, zone, region and extra ports to the meta leader if they differ
+ * from the metadata. */
 static void report_changed_addresses(struct server *s)
 {
+    const struct server_config *c = &s->config;
+    const struct server_id self = s->identity.server;
     struct buf effects = buf_new(s->mem);
     struct meta_change change = {&effects};
-    const bool moved = meta_update_server_addresses(
-        &s->meta, s->identity.server, s->config.advertise_client, s->config.advertise_peer,
-        s->config.zone, &change);
-    const bool region_differs = meta_update_server_region(&s->meta, s->identity.server,
-                                                          s->config.region, &change);
-    buf_free(&effects);
-    if (!moved && !region_differs) return;
+    enum meta_command_kind kind = META_COMMAND_NONE;
 
-    const struct meta_command command = {.kind = moved ? META_COMMAND_MOVED : META_COMMAND_REGION,
-                                         .server = s->identity.server,
-                                         .client = s->config.advertise_client,
-                                         .peer = s->config.advertise_peer,
-                                         .zone = s->config.zone,
-                                         .region = s->config.region};
+    if (meta_update_server_addresses(&s->meta, self, c->advertise_client, c->advertise_peer,
+                                     c->zone, &change))
+        kind = META_COMMAND_MOVED;
+    else if (meta_update_server_region(&s->meta, self, c->region, &change))
+        kind = META_COMMAND_REGION;
+    else if (meta_update_server_ports(&s->meta, self, c->advertise_extra, &change))
+        kind = META_COMMAND_PORTS;
+    buf_free(&effects);
+    if (kind == META_COMMAND_NONE) return;
+
+    struct meta_command command = {.kind = kind,
+                                   .server = self,
+                                   .client = c->advertise_client,
+                                   .peer = c->advertise_peer,
+                                   .zone = c->zone,
+                                   .region = c->region};
+    memcpy(command.ports, c->advertise_extra, sizeof command.ports);
     (void)reconcile_send_meta_command(s, &command);
 }
 

@@ -379,10 +379,24 @@ static const char *choose_join_addresses(const struct host *h)
     return addresses;
 }
 
+/* Describes the extra ports to the core. `texts` receives the advertised addresses. */
+static void describe_extra_ports(const struct config *c, struct server_config *out,
+                                 char texts[N_CLIENT_PORTS][CONFIG_ENDPOINT_TEXT_MAX])
+{
+    for (enum client_port port = PORT_FIRST_EXTRA; port < N_CLIENT_PORTS; port++) {
+        if (c->extra_client[port].port == 0) continue;
+        endpoint_format(&c->advertise_extra_client[port], texts[port]);
+        out->advertise_extra[port] = bytes_of_str(texts[port]);
+        out->extra_ports[port] = c->extra_client[port].port;
+    }
+    out->sentinel_master_name = bytes_of_str(c->sentinel_master_name);
+}
+
 static int run_server(struct host *h, const char *version)
 {
     const struct config *c = h->config;
     char client[CONFIG_ENDPOINT_TEXT_MAX], peer[CONFIG_ENDPOINT_TEXT_MAX];
+    char extra[N_CLIENT_PORTS][CONFIG_ENDPOINT_TEXT_MAX];
 
     endpoint_format(&c->advertise_client, client);
     endpoint_format(&c->advertise_peer, peer);
@@ -405,7 +419,7 @@ static int run_server(struct host *h, const char *version)
         .process_id = (uint32_t)getpid(),
         .client_port = c->client.port,
         .present = c->present,
-        .is_exposed = !c->insecure && !endpoint_is_loopback(&c->client),
+        .is_exposed = !c->insecure && config_has_remote_client_port(c),
         .seed = entropy_u64(),
         .boot_id = read_boot_id_or_warn(h),
         .new_cluster_wait_ns = NEW_CLUSTER_WAIT_MS * NS_PER_MS,
@@ -426,6 +440,7 @@ static int run_server(struct host *h, const char *version)
         .run_time_ns = clock_script_time_ns,
         .host_ctx = h,
     };
+    describe_extra_ports(c, &sc, extra);
     config_copy_limits(c, &sc.limits);
     sc.limits.clients_max = h->clients_max;
     return serve_until_exit(h, server_new(&sc, loop_now(h->loop), clock_wall()));

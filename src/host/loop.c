@@ -36,7 +36,11 @@ struct instant loop_now(const struct loop *loop)
 
 uint32_t loop_fds_reserved(const struct config *config)
 {
-    return FDS_RESERVED + FDS_PER_IO_THREAD * ((uint32_t)config->io_threads - 1);
+    uint32_t n = FDS_RESERVED + FDS_PER_IO_THREAD * ((uint32_t)config->io_threads - 1);
+
+    for (enum client_port port = PORT_FIRST_EXTRA; port < N_CLIENT_PORTS; port++)
+        if (config->extra_client[port].port != 0) n += LISTENERS_MAX;
+    return n;
 }
 
 bool loop_get_thread_info_field(const struct loop *loop, const char *name, char *out,
@@ -180,7 +184,8 @@ static void begin_exit(struct loop *loop, const struct server_action *a)
         }
     }
     if (loop->io != NULL) io_proxy_close_all(loop->io);
-    listeners_close(&loop->client_listeners);
+    for (enum client_port port = PORT_MAIN; port < N_CLIENT_PORTS; port++)
+        listeners_close(&loop->client_listeners[port]);
     listeners_close(&loop->peer_listeners);
     http_listener_close(loop);
     admin_socket_close(loop);
@@ -189,12 +194,24 @@ static void begin_exit(struct loop *loop, const struct server_action *a)
     uv_timer_stop(&loop->rollback_retry_timer);
 }
 
+static bool listen_on_extra_ports(struct loop *loop, char text[LOOP_ERROR_MAX])
+{
+    for (enum client_port port = PORT_FIRST_EXTRA; port < N_CLIENT_PORTS; port++) {
+        struct listeners *l = &loop->client_listeners[port];
+        if (l->n == 0) continue;
+        if (!listeners_listen(l, accept_client, text)) return false;
+        log_linef(loop->log, LOG_INFO, "listening on %s for %s", text, l->flag);
+    }
+    return true;
+}
+
 static void listen_for_clients(struct loop *loop, const char *waiting)
 {
     char text[LOOP_ERROR_MAX];
 
     admin_socket_open(loop);
-    if (!listeners_listen(&loop->client_listeners, accept_client, text))
+    if (!listen_on_extra_ports(loop, text) ||
+        !listeners_listen(&loop->client_listeners[PORT_MAIN], accept_client, text))
         begin_exit(loop, &(struct server_action){.code = 1, .text = text});
     else if (waiting != NULL)
         log_linef(loop->log, LOG_INFO, "listening on %s while %s", text, waiting);
@@ -651,11 +668,16 @@ static bool start_threads(struct loop *loop, const struct loop_config *config,
     return false;
 }
 
-/* Opens the peer port and the HTTP port. The client port is only bound, until the core
+/* Opens the peer port and the HTTP port. The client ports are only bound, until the core
  * issues SERVER_READY. */
 static bool open_ports(struct loop *loop, const struct config *c, char why[LOOP_ERROR_MAX])
 {
-    return listeners_bind(&loop->client_listeners, loop, &c->client, "--client", why) &&
+    for (enum client_port port = PORT_FIRST_EXTRA; port < N_CLIENT_PORTS; port++)
+        if (c->extra_client[port].port != 0 &&
+            !listeners_bind(&loop->client_listeners[port], loop, &c->extra_client[port],
+                            config_client_port_flag(port), why))
+            return false;
+    return listeners_bind(&loop->client_listeners[PORT_MAIN], loop, &c->client, "--client", why) &&
            listeners_bind(&loop->peer_listeners, loop, &c->peer, "--peer", why) &&
            listeners_listen(&loop->peer_listeners, accept_peer, why) &&
            http_listener_open(loop, c, why);

@@ -68,7 +68,7 @@ struct tls_counts {
 
 struct loop {
     uv_loop_t uv;
-    struct listeners client_listeners, peer_listeners;
+    struct listeners client_listeners[N_CLIENT_PORTS], peer_listeners;
     struct http_listener http;
     struct admin_socket admin;
     uv_timer_t wake_timer, rollback_retry_timer;

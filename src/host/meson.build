@@ -7,6 +7,7 @@ host_sources = files(
     'config/config.c',
     'config/config_edit.c',
     'config/config_files.c',
+    'config/extra_ports.c',
     'config/config_help.c',
     'config/config_hint.c',
     'config/config_load.c',

@@ -309,6 +309,7 @@ static void retire_replaced_server(const struct meta *m, const struct meta_serve
     snprintf(name, sizeof name, "lost-%u", old->id.v);
     meta_text_set(&retired.name, bytes_of_str(name));
     retired.client_address = retired.peer_address = (struct meta_text){0};
+    memset(retired.extra_addresses, 0, sizeof retired.extra_addresses);
     retired.state = SERVER_LEAVING;
     retired.successor = next;
     record_put_server(out->effects, &retired, false);
@@ -376,6 +377,26 @@ bool meta_update_server_addresses(const struct meta *m, struct server_id self, s
     meta_text_set(&server.zone, zone);
     record_put_server(out->effects, &server, false);
     return true;
+}
+
+bool meta_update_server_ports(const struct meta *m, struct server_id self,
+                              const struct bytes addresses[N_CLIENT_PORTS], struct meta_change *out)
+{
+    const struct meta_server *old = meta_server(m, self);
+    bool differs = false;
+
+    if (old == NULL || m->cluster.feature_level < META_FEATURE_EXTRA_PORTS) return false;
+    /* Another server has replaced this one and taken over its addresses. */
+    if (old->peer_address.len == 0 && old->state == SERVER_LEAVING) return false;
+
+    struct meta_server server = *old;
+    for (enum client_port port = PORT_FIRST_EXTRA; port < N_CLIENT_PORTS; port++) {
+        if (addresses[port].len > META_ADDRESS_MAX) return false;
+        differs |= !bytes_equal(meta_text_bytes(&old->extra_addresses[port]), addresses[port]);
+        meta_text_set(&server.extra_addresses[port], addresses[port]);
+    }
+    if (differs) record_put_server(out->effects, &server, false);
+    return differs;
 }
 
 bool meta_update_server_region(const struct meta *m, struct server_id self, struct bytes region,

@@ -33,6 +33,7 @@
  * A site is one server's replica of a MODE multi or MODE paxos shard. */
 #pragma once
 
+#include "base/client_port.h"
 #include "base/hmap.h"
 #include "base/ids.h"
 #include "data/item.h"
@@ -154,6 +155,7 @@ enum {
     META_FEATURE_WARNINGS = 5,
     /* MESSAGE_DEPARTURE, MESSAGE_PAUSED, and the pub/sub messages SYNC and SYNCED. */
     META_FEATURE_DEPARTURE = 5,
+    META_FEATURE_EXTRA_PORTS = 5,  /* Server records have the addresses of extra ports. */
     META_FEATURE_ADMIN_TUNNEL = 5, /* MESSAGE_ADMIN_TUNNEL. */
     /* Feature level for TXN_VOTE_BACKUP_HOLD, the transaction vote of a shard that is held for a
      * backup. */
@@ -211,6 +213,8 @@ struct meta_server {
     enum meta_server_state state;
     struct meta_text name, client_address, peer_address, zone;
     struct meta_text region; /* Empty if the server has no --region. */
+    /* The addresses of the extra client ports. Empty for a port that the server does not have. */
+    struct meta_text extra_addresses[N_CLIENT_PORTS];
     /* Identifies the run of the server process (incarnation) that sent the join request,
      * so that a repeated request is recognized. */
     struct incarnation join_incarnation;
@@ -614,6 +618,11 @@ bool meta_update_server_addresses(const struct meta *m, struct server_id self, s
  * Returns true if an update was appended to `out`. */
 bool meta_update_server_region(const struct meta *m, struct server_id self, struct bytes region,
                                struct meta_change *out);
+/* Updates the addresses of the extra client ports in the record of server `self`, once the feature
+ * level allows that. Returns true if an update was appended to `out`. */
+bool meta_update_server_ports(const struct meta *m, struct server_id self,
+                              const struct bytes addresses[N_CLIENT_PORTS],
+                              struct meta_change *out);
 /* The planner's position, kept between calls of meta_plan_placement(). A round makes each of the
  * planner's passes once over all shards. Zero this struct before the first call. */
 struct meta_planner {

@@ -137,6 +137,13 @@ void record_put_commit_time(struct buf *effects, int64_t time_ms, bool is_new)
     record_put_encoded(effects, BYTES_OF("t"), &v, is_new);
 }
 
+static bool has_extra_ports(const struct meta_server *s)
+{
+    for (enum client_port port = PORT_FIRST_EXTRA; port < N_CLIENT_PORTS; port++)
+        if (s->extra_addresses[port].len > 0) return true;
+    return false;
+}
+
 void record_put_server(struct buf *effects, const struct meta_server *s, bool is_new)
 {
     struct buf v = record_value_new(effects);
@@ -151,7 +158,10 @@ void record_put_server(struct buf *effects, const struct meta_server *s, bool is
     buf_put_u64(&v, s->join_incarnation.v);
     buf_put_u8(&v, s->allow_shrink);
     buf_put_u32(&v, s->successor.v);
-    if (s->region.len > 0) buf_put_blob(&v, meta_text_bytes(&s->region));
+    if (s->region.len > 0 || has_extra_ports(s)) buf_put_blob(&v, meta_text_bytes(&s->region));
+    if (has_extra_ports(s))
+        for (enum client_port port = PORT_FIRST_EXTRA; port < N_CLIENT_PORTS; port++)
+            buf_put_blob(&v, meta_text_bytes(&s->extra_addresses[port]));
     record_put_encoded(effects, record_key_for_id(key, 's', s->id.v), &v, is_new);
 }
 
@@ -350,6 +360,17 @@ bool record_cluster_decode(struct bytes in, struct meta_cluster *out)
     return true;
 }
 
+/* Decodes the optional end of a server's record. The region is empty only if ports follow. */
+static bool decode_region_and_ports(struct cursor *in, struct meta_server *s)
+{
+    if (!decode_meta_text(in, &s->region)) return false;
+    if (s->region.len > 0 && !meta_name_is_valid(meta_text_bytes(&s->region))) return false;
+    if (cursor_remaining(in) == 0) return s->region.len > 0;
+    for (enum client_port port = PORT_FIRST_EXTRA; port < N_CLIENT_PORTS; port++)
+        if (!decode_meta_text(in, &s->extra_addresses[port])) return false;
+    return has_extra_ports(s);
+}
+
 bool record_server_decode(struct bytes in, struct meta_server *out)
 {
     struct cursor c = cursor_of(in);
@@ -363,9 +384,7 @@ bool record_server_decode(struct bytes in, struct meta_server *out)
     if (!decode_meta_text(&c, &v.peer_address) || !decode_meta_text(&c, &v.zone)) return false;
     if (!get_u64(&c, &v.join_incarnation.v) || !decode_bool(&c, &v.allow_shrink)) return false;
     if (!get_u32(&c, &v.successor.v)) return false;
-    if (cursor_remaining(&c) > 0 &&
-        !(decode_meta_text(&c, &v.region) && meta_name_is_valid(meta_text_bytes(&v.region))))
-        return false;
+    if (cursor_remaining(&c) > 0 && !decode_region_and_ports(&c, &v)) return false;
     if (cursor_remaining(&c) != 0) return false;
     v.state = (enum meta_server_state)state;
     *out = v;

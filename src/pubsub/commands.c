@@ -46,6 +46,7 @@ static bool are_all_acknowledged(struct server *s, const struct subscribe_task *
 {
     for (uint32_t i = 0; i < t->n; i++)
         if (!t->subscriptions[i]->is_confirmed &&
+            t->subscriptions[i]->client_ctx->port != PORT_SENTINEL &&
             !pubsub_is_change_acked(s, t->subscriptions[i]->channel->first_change, stop_waiting))
             return false;
     return true;
@@ -97,25 +98,9 @@ static const struct task_kind subscribe_kind = {.size = sizeof(struct subscribe_
                                                 .on_timeout = subscribe_on_timeout,
                                                 .cleanup = subscribe_end};
 
-/* Returns whether the client subscribes to Sentinel's failover channel. sennit publishes
- * nothing there, so the client would wait forever. After an error, such clients poll for
- * the master instead. */
-static bool has_sentinel_channel(const struct bytes *args, uint32_t n_args)
-{
-    for (uint32_t i = 1; i < n_args; i++)
-        if (bytes_equal(args[i], BYTES_OF("+switch-master"))) return true;
-    return false;
-}
-
 void pubsub_subscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
                       const struct bytes *args, uint32_t n_args)
 {
-    if (has_sentinel_channel(args, n_args)) {
-        client_reply_error(s, c,
-                           "ERR Sentinel events are not published; use SENTINEL "
-                           "GET-MASTER-ADDR-BY-NAME");
-        return;
-    }
     struct subscribe_task *t = task_new(s, c, &subscribe_kind);
 
     t->task.reply->is_muted = false; /* CLIENT REPLY does not suppress push messages. */
@@ -166,8 +151,8 @@ void pubsub_reply_after_peer_acks(struct server *s, struct client_ctx *c)
 
 /* ---- UNSUBSCRIBE ---- */
 
-static void unsubscribe_reply(struct reply *r, const struct client_ctx *c,
-                              enum subscription_kind kind, struct bytes name)
+/* Writes a reply up to its last element, the number of remaining subscriptions. */
+static void begin_unsubscribe_reply(struct reply *r, enum subscription_kind kind, struct bytes name)
 {
     reply_push(r, 3);
     reply_bulk_str(r, unsubscribe_reply_names[kind]);
@@ -175,19 +160,23 @@ static void unsubscribe_reply(struct reply *r, const struct client_ctx *c,
         reply_null(r);
     else
         reply_bulk(r, name);
+}
+
+static void unsubscribe_reply(struct reply *r, const struct client_ctx *c,
+                              enum subscription_kind kind, struct bytes name)
+{
+    begin_unsubscribe_reply(r, kind, name);
     reply_int(r, count_client_subscriptions(c, kind));
 }
 
 static void unsubscribe_and_reply(struct server *s, struct reply *r, struct subscription *l)
 {
     const struct client_ctx *c = l->client_ctx;
-    /* The channel's name is still valid for the reply after subscription_free(). A channel
-     * without subscribers is freed only after the other servers have been informed (CH3
-     * in pubsub.h). */
-    const struct pubsub_channel *channel = l->channel;
+    const enum subscription_kind kind = l->channel->kind;
 
+    begin_unsubscribe_reply(r, kind, channel_name(l->channel));
     subscription_free(s, l);
-    unsubscribe_reply(r, c, channel->kind, channel_name(channel));
+    reply_int(r, count_client_subscriptions(c, kind));
 }
 
 static void unsubscribe_all(struct server *s, struct reply *r, struct client_ctx *c,
@@ -224,39 +213,53 @@ void pubsub_unsubscribe(struct server *s, struct client_ctx *c, enum subscriptio
 
 /* ---- PUBSUB ---- */
 
+bool pubsub_scope_includes(const struct pubsub_scope *scope, struct server_id server,
+                           const struct pubsub_channel *channel)
+{
+    if (scope == NULL) return true;
+    if (channel->kind == CHANNEL_SHARD)
+        return slot_set_contains(&scope->slots, key_slot(channel_name(channel)));
+    for (uint32_t i = 0; i < scope->n_servers; i++)
+        if (scope->servers[i].v == server.v) return true;
+    return false;
+}
+
 static uint64_t count_cluster_subscribers(const struct server *s, enum subscription_kind kind,
-                                          struct bytes name)
+                                          const struct pubsub_scope *scope, struct bytes name)
 {
     const struct pubsub_channel *c = channel_table_find(&s->channel->local_channels, kind, name);
-    uint64_t at = 0, key, n = c != NULL ? c->n_subscribers : 0;
+    uint64_t at = 0, key, n = 0;
     void *value;
 
+    if (c != NULL && pubsub_scope_includes(scope, s->identity.server, c)) n = c->n_subscribers;
     while (hmap_next(&s->channel->peers, &at, &key, &value)) {
         const struct pubsub_peer *o = value;
         c = channel_table_find(&o->subscriptions, kind, name);
-        if (c != NULL && peer_send_conn_id(s, o->id).v != 0) n += c->n_subscribers;
+        if (c != NULL && peer_send_conn_id(s, o->id).v != 0 &&
+            pubsub_scope_includes(scope, o->id, c))
+            n += c->n_subscribers;
     }
     return n;
 }
 
 void pubsub_numsub(struct server *s, struct client_ctx *c, enum subscription_kind kind,
-                   const struct bytes *args, uint32_t n_args)
+                   const struct pubsub_scope *scope, const struct bytes *args, uint32_t n_args)
 {
     struct reply r = immediate_reply_begin(c);
 
     reply_array(&r, 2 * (uint64_t)(n_args - 2));
     for (uint32_t i = 2; i < n_args; i++) {
         reply_bulk(&r, args[i]);
-        reply_int(&r, (int64_t)count_cluster_subscribers(s, kind, args[i]));
+        reply_int(&r, (int64_t)count_cluster_subscribers(s, kind, scope, args[i]));
     }
     immediate_reply_end(s, c);
 }
 
 void pubsub_channels(struct server *s, struct client_ctx *c, enum subscription_kind kind,
-                     const struct bytes *args, uint32_t n_args)
+                     const struct pubsub_scope *scope, const struct bytes *args, uint32_t n_args)
 {
     if (n_args <= 3) {
-        pubsub_list_channels(s, c, kind, n_args == 3 ? args[2] : BYTES_OF("*"));
+        pubsub_list_channels(s, c, kind, scope, n_args == 3 ? args[2] : BYTES_OF("*"));
         return;
     }
     struct reply error = immediate_reply_begin(c);

@@ -192,6 +192,24 @@ void pubsub_free_held_messages(struct server *s, struct subscription *l)
 
 /* ---- delivering ---- */
 
+/* Returns whether Sentinel clients connect to the address in a message on this channel. */
+static bool is_redirecting_channel(struct bytes name)
+{
+    return name.len > 0 && name.at[0] == '+' &&
+           (bytes_equal(name, BYTES_OF("+switch-master")) ||
+            bytes_equal(name, BYTES_OF("+sentinel")) || bytes_equal(name, BYTES_OF("+reboot")));
+}
+
+/* Returns the ports whose subscribers get the message, as one bit for each enum client_port. If the
+ * main port acts as a Sentinel, a published message must not pass for a Sentinel event there. */
+static uint32_t receiving_ports(const struct server *s, const struct pubsub_delivery *d)
+{
+    if (d->is_sentinel_event) return 1u << PORT_MAIN | 1u << PORT_SENTINEL;
+    if (UNLIKELY(is_redirecting_channel(d->name)) && present_includes_sentinel(s->config.present))
+        return ~(1u << PORT_MAIN);
+    return UINT32_MAX;
+}
+
 void pubsub_deliver_to_channel(struct server *s, const struct pubsub_channel *channel,
                                struct pubsub_delivery *d)
 {
@@ -202,6 +220,7 @@ void pubsub_deliver_to_channel(struct server *s, const struct pubsub_channel *ch
     const enum command_id via = channel->kind == CHANNEL_PATTERN ? COMMAND_PSUBSCRIBE
                                 : channel->kind == CHANNEL_SHARD ? COMMAND_SSUBSCRIBE
                                                                  : COMMAND_SUBSCRIBE;
+    const uint32_t ports = receiving_ports(s, d);
     struct external_section frames[2] = {{0}, {0}};
     uint64_t at = 0, key;
     void *value;
@@ -209,6 +228,7 @@ void pubsub_deliver_to_channel(struct server *s, const struct pubsub_channel *ch
     while (hmap_next(&channel->local_subscriptions, &at, &key, &value)) {
         struct subscription *l = value;
         struct client_ctx *c = l->client_ctx;
+        if (UNLIKELY((ports >> c->port & 1) == 0)) continue;
         if (UNLIKELY(c->is_restricted) && !notify_is_visible(c, via, d->name, &d->payload))
             continue;
         if (UNLIKELY(!l->is_confirmed) && !hold_messages(s, l, d)) continue;
@@ -227,9 +247,9 @@ void pubsub_deliver_to_channel(struct server *s, const struct pubsub_channel *ch
     }
 }
 
-void pubsub_deliver_locally(struct server *s, enum subscription_kind kind, struct pubsub_delivery d)
+static void deliver_to_table(struct server *s, const struct channel_table *own,
+                             enum subscription_kind kind, struct pubsub_delivery d)
 {
-    const struct channel_table *own = &s->channel->local_channels;
     const struct pubsub_channel *c = channel_table_find(own, kind, d.name);
 
     if (c != NULL) pubsub_deliver_to_channel(s, c, &d);
@@ -238,4 +258,20 @@ void pubsub_deliver_locally(struct server *s, enum subscription_kind kind, struc
             channel_pattern_matches(c, d.name, &s->channel->match_queue.spent_steps))
             pubsub_deliver_to_channel(s, c, &d);
     block_unref(d.payload_block);
+}
+
+void pubsub_deliver_locally(struct server *s, enum subscription_kind kind, struct pubsub_delivery d)
+{
+    deliver_to_table(s, &s->channel->local_channels, kind, d);
+}
+
+void pubsub_deliver_sentinel_event(struct server *s, enum client_port port, struct bytes name,
+                                   struct bytes payload)
+{
+    const struct pubsub_delivery d = {
+        .name = name, .payload = payload, .known_change = UINT64_MAX, .is_sentinel_event = true};
+
+    deliver_to_table(
+        s, port == PORT_SENTINEL ? &s->channel->sentinel_channels : &s->channel->local_channels,
+        CHANNEL_NAME, d);
 }

@@ -41,28 +41,40 @@ static void add_channel(struct channel_listing *l, struct bytes name)
     l->n_found++;
 }
 
-static bool any_table_has_subscribers(const struct channel_table *const *sets, uint32_t n,
+/* The subscriptions of one server. */
+struct server_table {
+    struct server_id server;
+    const struct channel_table *table;
+};
+
+static bool any_table_has_subscribers(const struct server_table *sets, uint32_t n,
+                                      const struct pubsub_scope *scope,
                                       const struct pubsub_channel *c)
 {
     for (uint32_t i = 0; i < n; i++) {
-        const struct pubsub_channel *same = channel_table_find(sets[i], c->kind, channel_name(c));
-        if (same != NULL && same->n_subscribers > 0) return true;
+        const struct pubsub_channel *same = channel_table_find(sets[i].table, c->kind,
+                                                               channel_name(c));
+        if (same != NULL && same->n_subscribers > 0 &&
+            pubsub_scope_includes(scope, sets[i].server, same))
+            return true;
     }
     return false;
 }
 
 /* Visits each channel in sets[i] that is not also in sets[0] to sets[i - 1]. */
-static void list_table_channels(struct channel_listing *l, const struct channel_table *const *sets,
-                                uint32_t i, uint64_t budget)
+static void list_table_channels(struct channel_listing *l, const struct server_table *sets,
+                                uint32_t i, const struct pubsub_scope *scope, uint64_t budget)
 {
     struct pubsub_channel *c = NULL;
     uint64_t at = 0;
 
-    while (channel_table_next(sets[i], &at, &c)) {
-        if (c->n_subscribers == 0 || c->kind != l->kind) continue;
+    while (channel_table_next(sets[i].table, &at, &c)) {
+        if (c->n_subscribers == 0 || c->kind != l->kind ||
+            !pubsub_scope_includes(scope, sets[i].server, c))
+            continue;
         glob_search_begin(&l->match, &l->glob, channel_name(c));
         const enum glob_result result = glob_search_continue(&l->match, &l->spent, budget);
-        if (result == GLOB_MISMATCH || any_table_has_subscribers(sets, i, c)) continue;
+        if (result == GLOB_MISMATCH || any_table_has_subscribers(sets, i, scope, c)) continue;
         if (result == GLOB_MATCH)
             add_channel(l, channel_name(c));
         else
@@ -70,21 +82,23 @@ static void list_table_channels(struct channel_listing *l, const struct channel_
     }
 }
 
-static void list_all_tables(const struct server *s, struct channel_listing *l)
+static void list_all_tables(const struct server *s, struct channel_listing *l,
+                            const struct pubsub_scope *scope)
 {
     const uint64_t n_max = s->channel->peers.count + 1;
-    const struct channel_table **sets = mem_alloc(s->mem, n_max * sizeof *sets);
+    struct server_table *sets = mem_alloc(s->mem, n_max * sizeof *sets);
     uint64_t at = 0, key;
     uint32_t n = 0;
     void *value;
 
-    sets[n++] = &s->channel->local_channels;
+    sets[n++] = (struct server_table){s->identity.server, &s->channel->local_channels};
     while (hmap_next(&s->channel->peers, &at, &key, &value)) {
         const struct pubsub_peer *o = value;
-        if (peer_send_conn_id(s, o->id).v != 0) sets[n++] = &o->subscriptions;
+        if (peer_send_conn_id(s, o->id).v != 0)
+            sets[n++] = (struct server_table){o->id, &o->subscriptions};
     }
     for (uint32_t i = 0; i < n; i++)
-        list_table_channels(l, sets, i, s->channel->match_queue.budget_steps);
+        list_table_channels(l, sets, i, scope, s->channel->match_queue.budget_steps);
     mem_free(s->mem, sets, n_max * sizeof *sets);
 }
 
@@ -139,7 +153,7 @@ static void listing_end(struct server *s, struct task *task)
 }
 
 void pubsub_list_channels(struct server *s, struct client_ctx *c, enum subscription_kind kind,
-                          struct bytes pattern)
+                          const struct pubsub_scope *scope, struct bytes pattern)
 {
     static const struct task_kind listing_kind = {
         .size = sizeof(struct channel_listing), .step = listing_step, .cleanup = listing_end};
@@ -149,6 +163,6 @@ void pubsub_list_channels(struct server *s, struct client_ctx *c, enum subscript
     l->pattern = l->found = l->postponed = buf_new(s->mem);
     buf_put(&l->pattern, pattern.at, pattern.len);
     l->glob = glob_compile(s->mem, buf_bytes(&l->pattern));
-    list_all_tables(s, l);
+    list_all_tables(s, l, scope);
     task_start(s, &l->task);
 }

@@ -69,7 +69,8 @@ static struct queued_message *enqueue(struct server *s, enum subscription_kind k
                                  .delivery = {{m->bytes, name.len},
                                               {m->bytes + name.len, payload.len},
                                               NULL,
-                                              known_change(from)},
+                                              known_change(from),
+                                              false},
                                  .servers = buf_new(s->mem)};
     if (name.len > 0) memcpy(m->bytes, name.at, name.len);
     if (payload.len > 0) memcpy(m->bytes + name.len, payload.at, payload.len);
@@ -197,8 +198,8 @@ void match_queue_publish(struct server *s, enum subscription_kind kind, struct b
         match_within_budget(s);
         return;
     }
-    pubsub_deliver_locally(s, kind,
-                           (struct pubsub_delivery){name, message, NULL, known_change(from)});
+    pubsub_deliver_locally(
+        s, kind, (struct pubsub_delivery){name, message, NULL, known_change(from), false});
     if (is_origin) pubsub_publish_to_peers(s, kind, name, message);
 }
 

@@ -7,11 +7,15 @@
 
 /* ---- subscriptions ---- */
 
+static struct channel_table *table_of_client(const struct server *s, const struct client_ctx *c)
+{
+    return c->port == PORT_SENTINEL ? &s->channel->sentinel_channels : &s->channel->local_channels;
+}
+
 struct subscription *subscription_find(const struct server *s, const struct client_ctx *c,
                                        enum subscription_kind kind, struct bytes name)
 {
-    const struct pubsub_channel *channel = channel_table_find(&s->channel->local_channels, kind,
-                                                              name);
+    const struct pubsub_channel *channel = channel_table_find(table_of_client(s, c), kind, name);
 
     return channel != NULL ? hmap_find(&channel->local_subscriptions, c->conn.v) : NULL;
 }
@@ -19,7 +23,7 @@ struct subscription *subscription_find(const struct server *s, const struct clie
 struct subscription *subscription_new(struct server *s, struct client_ctx *c,
                                       enum subscription_kind kind, struct bytes name)
 {
-    struct channel_table *own = &s->channel->local_channels;
+    struct channel_table *own = table_of_client(s, c);
     struct pubsub_channel *channel = channel_table_find(own, kind, name);
     struct subscription *l = mem_alloc_zeroed(s->mem, sizeof *l);
 
@@ -32,6 +36,7 @@ struct subscription *subscription_new(struct server *s, struct client_ctx *c,
     c->subscriptions = l;
     check(hmap_put(&channel->local_subscriptions, c->conn.v, l) == NULL);
     channel->n_subscribers++;
+    if (c->port == PORT_SENTINEL) return l;
     pubsub_on_channel_changed(s, channel);
     if (channel->n_subscribers == 1) channel->first_change = channel->last_change;
     return l;
@@ -40,6 +45,7 @@ struct subscription *subscription_new(struct server *s, struct client_ctx *c,
 void subscription_free(struct server *s, struct subscription *l)
 {
     struct pubsub_channel *channel = l->channel;
+    const bool is_sentinel = l->client_ctx->port == PORT_SENTINEL;
 
     pubsub_free_held_messages(s, l);
     *l->prev = l->next;
@@ -48,7 +54,10 @@ void subscription_free(struct server *s, struct subscription *l)
     hmap_remove(&channel->local_subscriptions, l->client_ctx->conn.v);
     mem_free(s->mem, l, sizeof *l);
     channel->n_subscribers--;
-    pubsub_on_channel_changed(s, channel);
+    if (!is_sentinel)
+        pubsub_on_channel_changed(s, channel);
+    else if (channel->n_subscribers == 0)
+        channel_table_remove(&s->channel->sentinel_channels, channel);
 }
 
 void pubsub_remove_client(struct server *s, struct client_ctx *c)
@@ -90,6 +99,7 @@ void pubsub_init(struct server *s)
 {
     s->channel = mem_alloc_zeroed(s->mem, sizeof *s->channel);
     s->channel->local_channels = channel_table_new(s->mem);
+    s->channel->sentinel_channels = channel_table_new(s->mem);
     s->channel->discarded_channels = channel_table_new(s->mem);
     s->channel->match_queue.budget_steps = GLOB_BATCH_STEPS;
     s->channel->peers = hmap_new(s->mem);
@@ -115,6 +125,7 @@ void pubsub_free(struct server *s)
 
     match_queue_free(s);
     (void)channel_table_clear(&pubsub->local_channels, UINT32_MAX);
+    (void)channel_table_clear(&pubsub->sentinel_channels, UINT32_MAX);
     (void)channel_table_clear(&pubsub->discarded_channels, UINT32_MAX);
     while (hmap_next(&pubsub->peers, &at, &key, &value)) {
         struct pubsub_peer *o = value;

@@ -23,6 +23,7 @@
 #include "pubsub/channel_table.h"
 #include "pubsub/match_queue.h"
 #include "pubsub/tracking.h"
+#include "route/slot_set.h"
 
 /* One subscription of one client. */
 struct subscription {
@@ -96,6 +97,9 @@ struct pubsub_peer {
 /* The pub/sub state of this server. */
 struct pubsub {
     struct channel_table local_channels;
+    /* The subscriptions on the Sentinel port. They receive only Sentinel events, are not counted,
+     * and are not sent to other servers. */
+    struct channel_table sentinel_channels;
     uint64_t last_change;
     /* The value of `last_change` when channels without subscribers were last freed. */
     uint64_t cleaned_change;
@@ -139,10 +143,22 @@ void pubsub_subscribe(struct server *s, struct client_ctx *c, enum subscription_
                       const struct bytes *args, uint32_t n_args);
 void pubsub_unsubscribe(struct server *s, struct client_ctx *c, enum subscription_kind kind,
                         const struct bytes *args, uint32_t n_args);
-void pubsub_numsub(struct server *s, struct client_ctx *c, enum subscription_kind kind,
-                   const struct bytes *args, uint32_t n_args);
-void pubsub_channels(struct server *s, struct client_ctx *c, enum subscription_kind kind,
-                     const struct bytes *args, uint32_t n_args);
+/* The subscribers that PUBSUB reports to a client that adds up the replies of all servers. */
+struct pubsub_scope {
+    /* The subscribers of these servers count for channels and patterns. */
+    uint32_t n_servers;
+    struct server_id servers[META_SERVERS_MAX];
+    /* The subscribers of all servers count for the shard channels in these hash slots. */
+    struct slot_set slots;
+};
+/* A PUBSUB subcommand. `scope` is NULL to report all subscribers of the cluster. */
+typedef void pubsub_query_fn(struct server *s, struct client_ctx *c, enum subscription_kind kind,
+                             const struct pubsub_scope *scope, const struct bytes *args,
+                             uint32_t n_args);
+pubsub_query_fn pubsub_numsub, pubsub_channels;
+/* Returns whether `scope` includes the subscribers of `channel` on the given server. */
+bool pubsub_scope_includes(const struct pubsub_scope *scope, struct server_id server,
+                           const struct pubsub_channel *channel);
 /* Replies OK to the client once the other servers know which notifications (keyspace
  * events, changed keys, script commands) this server now requests. */
 void pubsub_reply_after_peer_acks(struct server *s, struct client_ctx *c);
@@ -150,7 +166,7 @@ void pubsub_reply_after_peer_acks(struct server *s, struct client_ctx *c);
 /* ---- list.c ---- */
 /* Executes PUBSUB CHANNELS, SHARDCHANNELS or, for CHANNEL_PATTERN, NUMPAT. */
 void pubsub_list_channels(struct server *s, struct client_ctx *c, enum subscription_kind kind,
-                          struct bytes pattern);
+                          const struct pubsub_scope *scope, struct bytes pattern);
 
 /* ---- notify.c ---- */
 /* Configures this server's shards to produce the notifications that any server has
@@ -223,6 +239,7 @@ struct pubsub_delivery {
     struct block *payload_block; /* The copy of a large payload, or NULL if none was made yet. */
     /* The last subscription change of this server that the publisher's server knew. */
     uint64_t known_change;
+    bool is_sentinel_event;
 };
 /* Delivers a message to this server's subscribers of one channel or pattern. */
 void pubsub_deliver_to_channel(struct server *s, const struct pubsub_channel *channel,
@@ -234,6 +251,9 @@ struct pending_reply *pubsub_begin_push(struct server *s, struct client_ctx *c, 
 /* Delivers a message to the subscribers on this server. */
 void pubsub_deliver_locally(struct server *s, enum subscription_kind kind,
                             struct pubsub_delivery d);
+/* Delivers a Sentinel event to this server's subscribers on one port. */
+void pubsub_deliver_sentinel_event(struct server *s, enum client_port port, struct bytes name,
+                                   struct bytes payload);
 /* Frees the subscription's held messages, if any, so that later messages are sent immediately. */
 void pubsub_free_held_messages(struct server *s, struct subscription *l);
 

@@ -150,6 +150,7 @@ struct client_ctx {
     uint64_t id; /* The CLIENT ID. */
     uint8_t resp;
     uint8_t database; /* The database chosen with SELECT. */
+    uint8_t port;     /* The enum client_port that accepted the connection. */
     bool authenticated;
     bool is_restricted; /* The user lacks some permission, so commands must be checked. */
     /* Parsing is paused until the current command (such as WATCH, WAIT or SCAN)

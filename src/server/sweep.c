@@ -2,6 +2,7 @@
 /* Runs the sweep, which is the periodic check for timeouts and expired keys, every SWEEP_MS. Also
  * removes expired keys between two sweeps if the sweeps fall behind. */
 #include "admin/scrub.h"
+#include "admin/sentinel_events.h"
 #include "base/dlist.h"
 #include "context/out_of_space.h"
 #include "controller/controller.h"
@@ -129,6 +130,7 @@ void sweep_run_if_due(struct server *s)
     blocked_run_periodic(s);
     feed_sweep(s);
     pubsub_sweep(s);
+    sentinel_events_on_sweep(s);
     outage_on_iteration(s);
     if (s->wal_errno) wal_allow_retry(s->wal);
     engine_maintenance_on_sweep(s, &s->lifecycle->engine_maintenance);

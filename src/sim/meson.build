@@ -183,6 +183,7 @@ sim_tool_sources = files(
 )
 sim_host_sources = files(
     '../host/config/config.c',
+    '../host/config/extra_ports.c',
     '../host/config/config_hint.c',
     '../host/config/config_parse.c',
     '../host/config/config_problems.c',

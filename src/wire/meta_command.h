@@ -9,6 +9,7 @@
 #pragma once
 
 #include "base/buf.h"
+#include "base/client_port.h"
 #include "base/ids.h"
 
 enum meta_command_kind {
@@ -36,7 +37,8 @@ struct meta_command_row {
 struct meta_command {
     enum meta_command_kind kind;
     struct bytes name, client, peer, zone, region;
-    struct bytes reports; /* Encoded by controller/reshard/report.c. */
+    struct bytes ports[N_CLIENT_PORTS]; /* The addresses of the extra client ports. */
+    struct bytes reports;               /* Encoded by controller/reshard/report.c. */
     struct incarnation incarnation;
     struct server_id server;
     struct group_id group;

@@ -239,13 +239,6 @@ def test_servers_that_go_and_come(make_cluster):
         conn.close()
 
 
-def test_sentinels_have_no_events(one):
-    """Libraries then ask now and then who the master is."""
-    with one[0].conn() as c:
-        for how in ("SUBSCRIBE", "PSUBSCRIBE"):
-            assert isinstance(c(how, "+switch-master"), Error)
-
-
 def test_with_a_library(three):
     """redis-py, from a thread of its own."""
     got = []

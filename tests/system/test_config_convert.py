@@ -146,7 +146,7 @@ def test_syntax_units_and_repeated_directives():
         "client": "127.0.0.1:6379", "advertise-client": "192.0.2.1:6379", "memory": "1000000000",
         "maxclients": "77", "proto-max-bulk-len": "2mb", "client-query-buffer-limit": "2000000",
         "maxmemory-clients": "10%", "busy-reply-threshold": "1500ms", "log-level": "warn",
-        "slowlog-max-len": "10000", "slowlog-log-slower-than": "-1",
+        "slowlog-max-len": "10000", "slowlog-log-slower-than": "-1", "present": "single",
         "data": "sennit-data", "notify-keyspace-events": "KEA", "disconnect-on-outage": "yes",
         "client-output-buffer-limit":
             '"normal 1000 1024 3 slave 268435456 67108864 60 pubsub 2000000000 0 0"'}

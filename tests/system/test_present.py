@@ -173,10 +173,10 @@ FIRST_COMMANDS = {
         "sentinel: no"),
     "Jedis, JedisSentinelPool": (
         "SENTINEL GET-MASTER-ADDR-BY-NAME default, SUBSCRIBE +switch-master",
-        "auto: yes, no",
-        "single: no, no",
-        "cluster: no, no",
-        "sentinel: yes, no"),
+        "auto: yes, yes",
+        "single: no, yes",
+        "cluster: no, yes",
+        "sentinel: yes, yes"),
     "go-redis, ClusterClient": (
         "HELLO 3, CLUSTER SLOTS, COMMAND",
         "auto: standalone master, yes, yes",

@@ -227,6 +227,7 @@ endforeach
 # Tests of code outside the core library. Each entry gives the name, the test's files, the files
 # under test (relative to src/host), and the libraries to link.
 config_parser = ['config/config.c', 'config/config_hint.c', 'config/config_parse.c',
+    'config/extra_ports.c',
     'config/config_problems.c', 'config/redis_directive.c', 'config/text_file.c']
 engine = ['engine/directory.c', 'engine/fetch_results.c', 'engine/identity_file.c', 'engine/key_filter.c',
     'engine/kv_rocksdb.c', 'engine/rocksdb_maintenance.c', 'engine/rocksdb_read.c', 'engine/rocksdb_write.c',

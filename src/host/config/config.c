@@ -174,6 +174,12 @@ bool endpoint_is_wildcard(const struct endpoint *e)
     return e->host[0] != 0 && strspn(e->host, "0.:") == strlen(e->host);
 }
 
+bool endpoints_overlap(const struct endpoint *a, const struct endpoint *b)
+{
+    return a->port == b->port &&
+           (strcmp(a->host, b->host) == 0 || endpoint_is_wildcard(a) || endpoint_is_wildcard(b));
+}
+
 /* ---- values ---- */
 
 static bool parse_name_setting(const struct located_setting *p, struct bytes v, char *out,
@@ -509,12 +515,10 @@ static void check_network_exposure(const struct config *c, struct config_problem
 
 static void check_setting_conflicts(const struct config *c, struct config_problems *problems)
 {
-    const bool same_host = strcmp(c->client.host, c->peer.host) == 0 ||
-                           endpoint_is_wildcard(&c->client) || endpoint_is_wildcard(&c->peer);
     char location[CONFIG_LOCATION_MAX];
 
     format_peer_location(c, location);
-    if (same_host && c->client.port == c->peer.port)
+    if (endpoints_overlap(&c->client, &c->peer))
         config_add_error(problems,
                          "%s: clients and peers cannot share port %u; change --client or --peer",
                          location, (unsigned)c->client.port);
@@ -609,5 +613,6 @@ void config_derive_and_validate(struct config *c, struct config_problems *proble
     check_setting_conflicts(c, problems);
     derive_advertised_address(c, SETTING_CLIENT, SETTING_ADVERTISE_CLIENT, problems);
     derive_advertised_address(c, SETTING_PEER, SETTING_ADVERTISE_PEER, problems);
+    config_derive_extra_ports(c, problems);
     warn_about_missing_units(c, problems);
 }

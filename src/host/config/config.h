@@ -66,6 +66,9 @@ struct config {
     char members_file[CONFIG_PATH_MAX + 1];
     uint64_t audit_events, auth_timeout_ns;
     struct endpoint client, peer, http, advertise_client, advertise_peer;
+    /* The addresses of the extra ports. The host is empty for a port that is not configured. */
+    struct endpoint extra_client[N_CLIENT_PORTS], advertise_extra_client[N_CLIENT_PORTS];
+    char sentinel_master_name[CONFIG_NAME_MAX + 1];
     /* The addresses of --join, each formatted by endpoint_format(), separated by commas. */
     char join[CONFIG_PATH_MAX + 1];
     bool replace_lost;
@@ -176,3 +179,15 @@ void config_format_value_with_unit(const struct config *c, enum setting_id id, c
 
 /* Copies the settings that have a field in struct server_limits from `c` to *out. */
 void config_copy_limits(const struct config *c, struct server_limits *out);
+
+/* Returns whether two listening addresses cannot both be bound. */
+bool endpoints_overlap(const struct endpoint *a, const struct endpoint *b);
+
+/* ---- extra_ports.c ---- */
+/* Returns the flag that sets the address of a client port, such as "--cluster-client". */
+const char *config_client_port_flag(enum client_port port);
+/* Returns whether other machines can reach any of the client ports. */
+bool config_has_remote_client_port(const struct config *c);
+/* Validates the extra ports and derives their advertised addresses. The advertised address of the
+ * main port must be known. */
+void config_derive_extra_ports(struct config *c, struct config_problems *problems);

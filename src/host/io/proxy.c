@@ -27,6 +27,7 @@ struct io_thread {
 /* A client is freed once the core and the worker have both finished with it. */
 struct proxy_client {
     struct conn_id id;
+    enum client_port port;
     struct io_thread *thread;
     uint32_t unconfirmed_output;
     uint32_t credit; /* Input bytes consumed but not yet reported to the worker. */
@@ -84,10 +85,12 @@ static void open_client_in_core(struct io_proxy *p, struct proxy_client *c, bool
     tls_count_open_conn(loop, CONN_CLIENT, uses_tls, true);
     if (!loop_begin_event(loop, "client open", c->id.v, 0)) return;
     server_on_client_open(loop->server, c->id, bytes_of_str(c->address), false);
+    if (c->port != PORT_MAIN) server_on_client_port(loop->server, c->id, c->port);
     if (uses_tls) server_on_client_tls(loop->server, c->id, user);
 }
 
-void io_proxy_add_client(struct io_proxy *p, struct conn_id id, int fd, const char *address)
+void io_proxy_add_client(struct io_proxy *p, struct conn_id id, int fd, const char *address,
+                         enum client_port port)
 {
     struct proxy_client *c = calloc(1, sizeof *c);
     struct io_thread *t = p->threads;
@@ -96,7 +99,7 @@ void io_proxy_add_client(struct io_proxy *p, struct conn_id id, int fd, const ch
     for (uint32_t i = 1; i < p->n_threads; i++)
         if (p->threads[i].n_sockets < t->n_sockets) t = &p->threads[i];
     *c = (struct proxy_client){
-        .id = id, .thread = t, .has_socket = true, .held_input = buf_new(&p->mem)};
+        .id = id, .port = port, .thread = t, .has_socket = true, .held_input = buf_new(&p->mem)};
     snprintf(c->address, sizeof c->address, "%s", address);
     check(hmap_put(&p->clients, id.v, c) == NULL);
     t->n_sockets++;

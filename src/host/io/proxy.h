@@ -29,7 +29,8 @@ void io_proxy_free(struct io_proxy *p);
 void io_proxy_set_credentials(struct io_proxy *p, struct tls_credentials *credentials);
 
 /* Gives the socket of a new client to the thread with the fewest clients. */
-void io_proxy_add_client(struct io_proxy *p, struct conn_id id, int fd, const char *address);
+void io_proxy_add_client(struct io_proxy *p, struct conn_id id, int fd, const char *address,
+                         enum client_port port);
 /* Ends the oldest handshake of the thread that has the most unfinished handshakes. */
 void io_proxy_abort_oldest_handshake(struct io_proxy *p);
 

@@ -103,9 +103,19 @@ static bool pass_client_to_io_thread(struct loop *loop, struct host_conn *c)
     fd = fcntl(fd, F_DUPFD_CLOEXEC, 0);
     if (fd < 0) return false;
     conn_remote_address(c, address);
-    io_proxy_add_client(loop->io, c->id, fd, address);
+    io_proxy_add_client(loop->io, c->id, fd, address, c->port);
     conn_close(c);
     return true;
+}
+
+static enum client_port port_of_listener(const struct loop *loop, const uv_stream_t *listener)
+{
+    for (enum client_port port = PORT_FIRST_EXTRA; port < N_CLIENT_PORTS; port++) {
+        const struct listeners *l = &loop->client_listeners[port];
+        for (uint32_t i = 0; i < l->n; i++)
+            if ((const uv_stream_t *)&l->sockets[i] == listener) return port;
+    }
+    return PORT_MAIN;
 }
 
 void accept_client(uv_stream_t *listener, int status)
@@ -113,7 +123,9 @@ void accept_client(uv_stream_t *listener, int status)
     struct loop *loop = listener->data;
     struct host_conn *c = conn_accept(listener, status, CONN_CLIENT);
 
-    if (c != NULL && (loop->io == NULL || !pass_client_to_io_thread(loop, c))) conn_on_connected(c);
+    if (c == NULL) return;
+    c->port = port_of_listener(loop, listener);
+    if (loop->io == NULL || !pass_client_to_io_thread(loop, c)) conn_on_connected(c);
 }
 
 void accept_peer(uv_stream_t *listener, int status)

@@ -60,6 +60,7 @@ static void open_conn_in_core(struct loop *loop, struct host_conn *c)
                             loop->http.trusts_network || address_is_loopback(c->address));
     else
         server_peer_open(loop->server, c->id, address, dialed);
+    if (c->port != PORT_MAIN) server_on_client_port(loop->server, c->id, c->port);
     if (c->tls != NULL) report_tls_to_core(loop->server, c);
 }
 

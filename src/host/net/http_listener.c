@@ -100,18 +100,16 @@ static void offer_default_port(struct loop *loop, uint16_t port)
     check(uv_poll_start(&h->offer, UV_READABLE, on_port_requested) == 0);
 }
 
-static bool endpoints_overlap(const struct endpoint *a, const struct endpoint *b)
-{
-    return a->port == b->port &&
-           (strcmp(a->host, b->host) == 0 || endpoint_is_wildcard(a) || endpoint_is_wildcard(b));
-}
-
 /* Returns the flag of this server that already uses the address, or NULL. */
 static const char *find_conflicting_flag(const struct config *c, const struct endpoint *address,
                                          bool is_default)
 {
     if (endpoints_overlap(address, &c->client)) return "--client";
     if (endpoints_overlap(address, &c->peer)) return "--peer";
+    for (enum client_port port = PORT_FIRST_EXTRA; port < N_CLIENT_PORTS; port++)
+        if (endpoints_overlap(address, &c->extra_client[port]) ||
+            (is_default && address->port == c->advertise_extra_client[port].port))
+            return config_client_port_flag(port);
     /* A proxy on this machine may listen on an advertised port, and may start later. */
     if (is_default && address->port == c->advertise_client.port) return "--advertise-client";
     if (is_default && address->port == c->advertise_peer.port) return "--advertise-peer";

@@ -11,6 +11,7 @@
 
 #include <uv.h>
 
+#include "base/client_port.h"
 #include "base/hmap.h"
 #include "host/net/busy_thread.h"
 #include "host/net/socket_batch.h"
@@ -53,6 +54,7 @@ struct host_conn {
     struct conn_id id;
     enum conn_state state;
     enum conn_kind kind;
+    enum client_port port; /* The port that accepted a CONN_CLIENT. */
     bool is_reading, has_failed;
     struct tls_session *tls; /* NULL without TLS. */
 

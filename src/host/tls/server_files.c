@@ -143,10 +143,10 @@ static void check_certificate_for_peers(struct files_load *l, const struct tls_f
                          set->cert_file, host, certificate_alternative_names(certificate).at);
 }
 
-static void check_certificate_for_clients(struct files_load *l, const struct tls_file_set *set)
+static void check_client_host(struct files_load *l, const struct tls_file_set *set,
+                              const char *host)
 {
     X509 *certificate = set->identity.certificate;
-    const char *host = l->c->advertise_client.host;
 
     if (host[0] != 0 && !certificate_matches_host(certificate, host))
         config_add_warning(l->problems,
@@ -154,6 +154,17 @@ static void check_certificate_for_clients(struct files_load *l, const struct tls
                            "advertises, so clients that use this address will refuse it; it "
                            "covers %s",
                            set->cert_file, host, certificate_alternative_names(certificate).at);
+}
+
+static void check_certificate_for_clients(struct files_load *l, const struct tls_file_set *set)
+{
+    const char *main_host = l->c->advertise_client.host;
+
+    check_client_host(l, set, main_host);
+    for (enum client_port port = PORT_FIRST_EXTRA; port < N_CLIENT_PORTS; port++) {
+        const char *host = l->c->advertise_extra_client[port].host;
+        if (strcmp(host, main_host) != 0) check_client_host(l, set, host);
+    }
 }
 
 /* ---- warnings ---- */

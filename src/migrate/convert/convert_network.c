@@ -118,6 +118,18 @@ static void convert_announced_address(struct config_conversion *c, const struct 
                                        port != 0 ? port : client->port));
 }
 
+/* Makes the server look like the same kind of Redis. Some programs choose their key names or their
+ * database by what the server reports, and would miss their migrated data. */
+static void convert_presentation(struct config_conversion *c)
+{
+    const bool in_cluster = convert_get_bool(c, "cluster-enabled", false);
+
+    if (!in_cluster)
+        buf_putf(&c->settings, "# For Sentinel clients, also set sentinel-client and "
+                               "sentinel-master-name.\n");
+    convert_add_setting(c, "cluster-enabled", "present", in_cluster ? "cluster" : "single");
+}
+
 static void convert_tls_protocols(struct config_conversion *c)
 {
     const struct redis_conf_line *line = convert_find_line(c, "tls-protocols");
@@ -195,5 +207,6 @@ void convert_network(struct config_conversion *c)
     if (!endpoint_is_loopback(&client) || port + CONFIG_PEER_PORT_OFFSET > UINT16_MAX)
         add_peer_and_http_settings(c, client.port);
     convert_announced_address(c, &client);
+    convert_presentation(c);
     if (c->has_tls) convert_tls_options(c, plain_port);
 }

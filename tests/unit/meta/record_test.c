@@ -101,6 +101,23 @@ static void server_record_round_trips(void **state)
     ASSERT_REJECTS_MALFORMED(e.value, record_server_decode, struct meta_server);
 }
 
+static void server_record_keeps_extra_ports_without_a_region(void **state)
+{
+    (void)state;
+    struct meta_server sent = {.id = {12}, .state = SERVER_ACTIVE}, got;
+
+    meta_text_set(&sent.name, BYTES_OF("n12"));
+    meta_text_set(&sent.extra_addresses[PORT_CLUSTER], BYTES_OF("db:7000"));
+    record_put_server(&effects, &sent, false);
+    struct bytes value = expect_single_put("s/12", false).value;
+    assert_true(record_server_decode(value, &got));
+    assert_int_equal(got.region.len, 0);
+    assert_int_equal(got.extra_addresses[PORT_SENTINEL].len, 0);
+    assert_string_equal(got.extra_addresses[PORT_CLUSTER].at, "db:7000");
+    value.len--;
+    assert_false(record_server_decode(value, &got));
+}
+
 static void keyspace_record_round_trips(void **state)
 {
     (void)state;
@@ -238,6 +255,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(cluster_record_round_trips),
         cmocka_unit_test(server_record_round_trips),
+        cmocka_unit_test(server_record_keeps_extra_ports_without_a_region),
         cmocka_unit_test(keyspace_record_round_trips),
         cmocka_unit_test(shard_record_round_trips_only_if_valid),
         cmocka_unit_test(record_keys_decode_only_in_canonical_form),

@@ -85,6 +85,8 @@ static const struct encoding_case {
      TEXT("\2\11CLOSED_AT\30\3\0\0\0\5\0\0\0\6\0\0\0\0\0\0\0\7\0\0\0\0\0\0\0")},
     {{.kind = META_COMMAND_RESHARD_REPORT_AT, .reports = TEXT("abc"), .time_ms = 7},
      TEXT("\3\21RESHARD_REPORT_AT\3abc\10\7\0\0\0\0\0\0\0")},
+    {{.kind = META_COMMAND_PORTS, .server = {3}, .ports = {[PORT_CLUSTER] = TEXT("c:1")}},
+     TEXT("\6\5PORTS\4\3\0\0\0\0\0\3c:1\0")},
 };
 enum { N_CASES = sizeof cases / sizeof cases[0], ARGS_MAX = 2 + META_COMMAND_ROWS_MAX + 1 };
 

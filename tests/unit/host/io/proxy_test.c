@@ -165,6 +165,12 @@ void server_on_client_open(struct server *s, struct conn_id conn, struct bytes a
     s->conns[conn.v / 2].id = conn;
 }
 
+void server_on_client_port(struct server *s, struct conn_id conn, enum client_port port)
+{
+    (void)s, (void)conn, (void)port;
+    fail();
+}
+
 void server_on_client_tls(struct server *s, struct conn_id conn, struct bytes certificate_user)
 {
     (void)s, (void)conn, (void)certificate_user;
@@ -327,7 +333,7 @@ static void client_connect(struct server *s, struct test_conn *c)
     c->output = random_stream(s);
     c->read_per_thousand = (uint32_t)random_size(s, 1000);
     io_proxy_add_client(s->loop.io, (struct conn_id){(uint64_t)(c - s->conns) * 2 + 1}, pair[1],
-                        "client");
+                        "client", PORT_MAIN);
 }
 
 static bool client_write(struct server *s, struct test_conn *c)

@@ -22,7 +22,7 @@ test_packages=(
     python3 python3-pytest python3-pytest-xdist python3-redis python3-django-redis
     python3-celery python3-rq python3-cryptography openssl
     flake8 mypy python3-typeshed # typeshed has the type stubs for python3-redis.
-    nodejs npm
+    nodejs npm php-cli php-redis php-predis ruby ruby-redis
     iproute2 iptables procps btrfs-progs
     systemd docker-compose python3-kubernetes python3-yaml shellcheck yamllint
     prometheus curl # The prometheus package includes promtool.

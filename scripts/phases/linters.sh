@@ -22,6 +22,10 @@ check_shell() {
         debian/sennit.{postinst,postrm,prerm}
 }
 
+check_php_and_ruby() {
+    php -l tests/apps/writers/php.php && ruby -wc tests/apps/writers/ruby.rb
+}
+
 install_node_packages() {
     npm ci --prefix "tests/$1" --no-audit --no-fund --silent
 }
@@ -50,6 +54,7 @@ phase_rules() {
     expect "flake8 finds nothing in any Python" /usr/bin/python3 -m flake8
     expect "mypy accepts the tools and the models" check_types
     expect "shellcheck finds nothing in any shell script" check_shell
+    expect "the PHP and Ruby programs pass their syntax checks" check_php_and_ruby
     expect "yamllint finds nothing in any YAML" yamllint --strict packaging
     expect "the dashboard passes its linters and its type check" check_dashboard
 }

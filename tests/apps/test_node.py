@@ -10,9 +10,9 @@ from outage import SERVER_FLAGS
 HERE = os.path.dirname(os.path.abspath(__file__))
 
 
-def run(cluster, program, *args):
+def run(cluster, program, *args, port_of=lambda s: s.port):
     leader = cluster.wait_leader()
-    ports = " ".join(str(s.port) for s in [leader, *cluster.others(leader)])
+    ports = " ".join(str(port_of(s)) for s in [leader, *cluster.others(leader)])
     with subprocess.Popen(["node", os.path.join(HERE, program), *args], text=True,
                           env={**os.environ, "PORTS": ports},
                           stdin=subprocess.PIPE, stdout=subprocess.PIPE) as app:

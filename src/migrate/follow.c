@@ -17,6 +17,7 @@
 #include "migrate/job_reporter.h"
 #include "migrate/loader.h"
 #include "migrate/psync_decoder.h"
+#include "migrate/source/cluster.h"
 #include "migrate/source/locator.h"
 
 enum { EVENT_WAIT_MS = 100, PHASE_CHECK_MS = 500, LOSS_CHECK_MS = 2000 };
@@ -381,8 +382,11 @@ static bool open_appliers(struct live_import *f, struct import_source *s,
     if (info->is_cluster) source_locator_set_slots(f->options->locator, own, NULL);
     f->applier = apply_open(f->options, own->position_name, info->is_cluster ? own->slots : NULL);
     if (f->applier != NULL) f->observer = apply_open(f->options, own->position_name, NULL);
+    const uint64_t layout = redis_cluster_hash_layout(masters, n);
     free(masters);
     if (f->observer == NULL || !check_stored_position(f)) return false;
+    if (info->is_cluster && apply_use_slot_layout(f->applier, layout) != APPLY_OK)
+        return !print_problem("%s", apply_error(f->applier));
     /* Only warn, because the operator may keep Sentinel running until just before `sennit import
      * --switch`. */
     if (f->options->sentinel_master == NULL && !source_check_no_sentinel(s))

@@ -300,6 +300,7 @@ def test_sentinel_and_its_master_have_separate_passwords_and_tls(sennit, tmp_pat
 # Keys in the slots 3300 (the first master) and 15495 (the second master).
 LOW, HIGH = "b", "a"
 ALL = "--all-masters"
+LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return 1 end)"
 
 
 @contextlib.contextmanager
@@ -328,6 +329,8 @@ def redis_cluster(n, release=DEBIAN):
 def test_one_command_covers_all_masters(sennit):
     with redis_cluster(2) as (low, high), Redis(DEBIAN) as standalone:
         assert "omit --all-masters" in run_import(standalone, sennit, ALL, code=1)
+        for node in (low, high):
+            assert node.ask("FUNCTION", "LOAD", LIBRARY) == b"lib"
         high.ask("ACL", "SETUSER", "shop", "on", ">s", "~*", "+get")
         lines = run_import(f"{standalone.address},{high.address}", sennit, ALL, "--json",
                            "--users").splitlines()
@@ -427,3 +430,20 @@ def test_a_slot_that_has_moved_and_returned_stops_a_resumed_import(sennit):
             for node in (target, source):
                 assert node.ask("CLUSTER", "SETSLOT", 3300, "NODE", target.id) == "OK"
         assert "a hash slot was moved" in run_import(high, sennit, "--follow", code=1)
+
+
+@pytest.mark.long
+def test_the_positions_of_an_earlier_slot_layout_are_not_used_again(sennit):
+    """The moved slot is empty, so neither replication stream shows the move."""
+    with redis_cluster(2) as (low, high):
+        for owner in (high, low):
+            with Import(low, sennit, ALL, "--follow", "--overwrite") as follower:
+                follower.wait_for(FOLLOWING, 2)
+                wait_value(sennit, LOW, low.ask("INCR", LOW))
+                other = low if owner is high else high
+                assert owner.ask("CLUSTER", "SETSLOT", 1, "IMPORTING", other.id) == "OK"
+                for node in (owner, other):
+                    assert node.ask("CLUSTER", "SETSLOT", 1, "NODE", owner.id) == "OK"
+                assert follower.wait() == 1 and "cannot follow a resharding" in follower.text
+        assert "since the last snapshot" in run_import(low, sennit, ALL, "--follow", code=1)
+        assert sennit.ask("GET", LOW) == b"3"

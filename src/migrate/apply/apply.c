@@ -41,6 +41,7 @@ static void choose_position_keyspace(struct applier *a, const char *source)
     }
     snprintf(a->position_name, sizeof a->position_name, "%simport %s", prefix, source);
     snprintf(a->switch_name, sizeof a->switch_name, "%simport switch", prefix);
+    snprintf(a->slot_layout_name, sizeof a->slot_layout_name, "%simport slots", prefix);
 }
 
 struct applier *apply_open(const struct import_options *options, const char *source,

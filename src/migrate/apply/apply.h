@@ -105,6 +105,10 @@ MUST_USE enum apply_result apply_flush(struct applier *a);
 /* Returns whether apply_flush() must be called again even if no further command arrives. */
 bool apply_has_stale_keys(const struct applier *a);
 
+/* Fails if the last snapshot of a Redis Cluster began with another `layout` of hash slots, unless
+ * options->overwrite is set. The position of an earlier layout must not be used again, because
+ * snapshots under other positions have replaced its keys. apply_begin_snapshot() stores `layout`. */
+MUST_USE enum apply_result apply_use_slot_layout(struct applier *a, uint64_t layout);
 /* Sets *is_lost if a forced failover since apply_begin_snapshot() may have lost imported writes.
  * Only a new snapshot repairs that. */
 MUST_USE enum apply_result apply_check_lost_writes(struct applier *a, bool *is_lost);

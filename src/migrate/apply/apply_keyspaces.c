@@ -376,6 +376,7 @@ enum apply_result apply_begin_snapshot(struct applier *a)
                           a->position_keyspace);
     if (result == APPLY_OK) result = apply_record_switch(a, false);
     if (result == APPLY_OK) result = apply_record_epochs(a);
+    if (result == APPLY_OK) result = apply_record_slot_layout(a);
     if (result == APPLY_OK) result = apply_delete_source_keys(a, NULL);
     if (result == APPLY_OK) result = apply_visit_targets(a, reset_written_flag, &(bool){false});
     return result;

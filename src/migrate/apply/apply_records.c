@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Finds out whether a switch has happened, and whether a forced failover may have lost imported
- * writes. The position cannot show either, so two kinds of records are stored like positions:
+ * writes. The position cannot show either, so these records are stored like positions:
  *
  *   import switch            "begun" from just before the promotion until a rollback or a snapshot
+ *   import slots             identifies the hash slots of all masters when a snapshot last began
  *   import SOURCE epoch N    the epoch of shard N when the source's snapshot began; absent if 0 */
 #include <inttypes.h>
 #include <stdio.h>
@@ -10,6 +11,7 @@
 
 #include "base/hash.h"
 #include "migrate/apply/apply_state.h"
+#include "migrate/source.h"
 
 enum { RECORD_NAME_MAX = POSITION_TEXT_MAX + 32, RECORD_VALUE_MAX = 24, WRITE_ATTEMPTS_MAX = 3 };
 
@@ -88,6 +90,27 @@ enum apply_result apply_confirm_switch(struct applier *a)
         (void)apply_fail(a, "the switch is incomplete; run --switch again, or --rollback");
     } while (apply_wait_to_retry(a) && census.writable[0] != 0);
     return census.writable[0] == 0 ? APPLY_POSITION_MOVED : APPLY_FAILED;
+}
+
+/* ---- the hash slots of a Redis Cluster ---- */
+
+enum apply_result apply_use_slot_layout(struct applier *a, uint64_t layout)
+{
+    char stored[RECORD_VALUE_MAX];
+
+    snprintf(a->slot_layout, sizeof a->slot_layout, "%016" PRIx64, layout);
+    if (!locate_records(a, &(bool){false}) || !read_record(a, a->slot_layout_name, stored))
+        return APPLY_FAILED;
+    if (a->target.options->overwrite || stored[0] == 0 || strcmp(stored, a->slot_layout) == 0)
+        return APPLY_OK;
+    return apply_fail(a, "hash slots have been moved since the last snapshot; " ADVICE_MOVED_SLOTS);
+}
+
+enum apply_result apply_record_slot_layout(struct applier *a)
+{
+    return a->slot_layout[0] == 0 || write_record(a, a->slot_layout_name, a->slot_layout)
+               ? APPLY_OK
+               : APPLY_FAILED;
 }
 
 /* ---- forced failovers ---- */

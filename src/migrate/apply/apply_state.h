@@ -58,6 +58,8 @@ struct applier {
     const char *position_keyspace;
     unsigned position_database;
     char position_name[POSITION_TEXT_MAX];
+    /* The name and the value of the record for apply_use_slot_layout(). The value may be empty. */
+    char slot_layout_name[POSITION_TEXT_MAX], slot_layout[17];
     char switch_name[POSITION_TEXT_MAX]; /* See apply_records.c. */
     bool has_slots;
     uint8_t slots[APPLY_SLOT_BITMAP_BYTES];
@@ -186,3 +188,5 @@ bool apply_set_client_name(struct cluster_link *l);
 
 /* Stores the shards' current epochs, for apply_check_lost_writes(). */
 MUST_USE enum apply_result apply_record_epochs(struct applier *a);
+/* Stores the layout that apply_use_slot_layout() was given, if any. */
+MUST_USE enum apply_result apply_record_slot_layout(struct applier *a);

@@ -96,6 +96,15 @@ uint32_t redis_cluster_first_slot(const struct source_master *master)
     return slot;
 }
 
+uint64_t redis_cluster_hash_layout(const struct source_master *masters, uint32_t n)
+{
+    uint64_t sum = 0;
+
+    for (uint32_t i = 0; i < n; i++)
+        sum += hash64(bytes_of_str(masters[i].position_name));
+    return sum;
+}
+
 /* Sets *owner to the master that serves the first hash slot of `wanted`, according to *s. */
 static bool read_slot_owner(struct import_source *s, const struct source_master *wanted,
                             struct source_master *owner, struct address_list *nodes)

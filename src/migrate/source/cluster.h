@@ -23,3 +23,5 @@ MUST_USE bool redis_cluster_find_master(struct import_source *s,
                                         struct address_list *nodes, struct source_master *master);
 /* Returns the master's lowest hash slot. */
 uint32_t redis_cluster_first_slot(const struct source_master *master);
+/* Returns a hash of how the slots are divided among the masters. A failover does not change it. */
+uint64_t redis_cluster_hash_layout(const struct source_master *masters, uint32_t n);

@@ -26,6 +26,7 @@ bool compute_handles_command(const struct command *c)
 struct sources { /* The keys that a command reads, in the order of its arguments. */
     struct mem *mem;
     uint32_t n, cap;
+    bool lacks_sizes; /* A size class has not been fetched yet. */
     struct source {
         struct bytes key;
         int64_t size_class; /* From TXSIZE. */
@@ -78,13 +79,16 @@ static enum base_rule command_base_rule(const struct command *c)
 static uint32_t choose_base_source(struct txn_plan *p, struct sources *s, enum base_rule how,
                                    bool *filters)
 {
+    /* After a wrong guess, TXDUMP replies with an error, which would end an import's transaction. */
+    const char *guess = p->imports ? "" : ":0\r\n";
     uint32_t base = 0;
 
     p->uses_selective_fetch = true;
     for (uint32_t i = 0; i < s->n; i++) {
         struct source *source = &s->at[i];
-        const struct bytes reply = txn_plan_add_read(p, ":0\r\n",
+        const struct bytes reply = txn_plan_add_read(p, guess,
                                                      PLAN_ARGS(BYTES_OF("TXSIZE"), source->key));
+        s->lacks_sizes |= reply.len == 0;
         if (!reply_read_int(reply, &source->size_class)) source->size_class = 0;
         if (how == BASE_SMALLEST && source->size_class < s->at[base].size_class) base = i;
     }
@@ -116,25 +120,35 @@ static void fetch_entire_source(struct txn_plan *p, struct source *source, bool 
             source->size_class == 0 ? TXSIZE_SMALL : p->limits->fetched_elements_max, needs_reply);
 }
 
+/* Returns whether the copies must be as large as their sources. ZINTERSTORE combines scores in the
+ * order of those sizes, which matters for more than two scores and for weights. An import must get
+ * exactly the result of Redis. */
+static bool needs_source_sizes(const struct txn_plan *p, const struct plan_client_command *call,
+                               const struct sources *s)
+{
+    return p->imports && call->command->id == COMMAND_ZINTERSTORE &&
+           (s->n > 2 || call->n_args > 3 + s->n);
+}
+
 /* Adds to the plan one command per source key, which fetches its value. If `needs_reply`, the plan
  * depends on the replies, which are stored in `s`. The base source (compute.h) is fetched first,
  * and the others follow in order. Returns the index of the base. */
-static uint32_t fetch_sources(struct txn_plan *p, const struct command *c, struct sources *s,
-                              bool needs_reply)
+static uint32_t fetch_sources(struct txn_plan *p, const struct plan_client_command *call,
+                              struct sources *s, bool needs_reply)
 {
+    const struct command *c = call->command;
     struct bytes members = BYTES_OF("");
     bool filters = false;
-    /* The sizes of the sources determine the order in which more than two scores are added. An
-     * import must round the sum as Redis did, so its copies keep their sizes. */
-    const bool needs_sizes = p->imports && c->id == COMMAND_ZINTERSTORE && s->n > 2;
 
-    if (!p->supports_reservations || command_base_rule(c) == BASE_NONE || needs_sizes) {
+    if (!p->supports_reservations || command_base_rule(c) == BASE_NONE ||
+        needs_source_sizes(p, call, s)) {
         for (uint32_t i = 0; i < s->n; i++)
             s->at[i].dump = txn_plan_add_dump(p, s->at[i].key, p->limits->fetched_elements_max,
                                               needs_reply);
         return 0;
     }
     const uint32_t base = choose_base_source(p, s, command_base_rule(c), &filters);
+    if (s->lacks_sizes) return base;
     fetch_entire_source(p, &s->at[base], needs_reply || filters);
     if (filters && s->at[base].dump.len == 0) return base;
     struct cursor in = cursor_of(s->at[base].dump);
@@ -231,7 +245,7 @@ void compute_plan_read(struct txn_plan *p, const struct plan_client_command *cal
 {
     struct sources s = collect_sources(p, call);
 
-    buf_put_u32(client_reply->out, fetch_sources(p, call->command, &s, false));
+    buf_put_u32(client_reply->out, fetch_sources(p, call, &s, false));
     sources_free(&s);
 }
 
@@ -276,7 +290,7 @@ static void store_from_copies(struct txn_plan *p, const struct plan_client_comma
     struct buf dump = buf_new(p->server->mem);
     struct bytes expiry_reply = BYTES_OF(":-1\r\n");
 
-    (void)fetch_sources(p, call->command, s, true);
+    (void)fetch_sources(p, call, s, true);
     if (merges_into_destination(call->command))
         expiry_reply = txn_plan_add_read(p, "", PLAN_ARGS(BYTES_OF("PEXPIRETIME"), to));
     if (p->has_unknown_reply || p->failure != ERROR_NONE) return;

@@ -142,10 +142,10 @@ def test_approximate_trimming_removes_only_acknowledged_entries(sennit):
         c("XGROUP", "CREATE", "capped", "g", 0)
         c("XREADGROUP", "GROUP", "g", "c", "STREAMS", "capped", ">")
         c("XACK", "capped", "g", *range(2, 351, 2))
-        assert c("XTRIM", "capped", "MAXLEN", "~", 200, "ACKED") == 100
+        assert c("XTRIM", "capped", "MAXLEN", "~", 200, "LIMIT", 100, "ACKED") == 100
         kept = [int(entry[0][:-2]) for entry in c("XRANGE", "capped", "-", "+")]
         assert kept == [i for i in range(1, 351) if i % 2 or i > 200]
-        assert c("XTRIM", "capped", "MAXLEN", "~", 100, "DELREF") == 100
+        assert c("XTRIM", "capped", "MAXLEN", "~", 150, "DELREF") == 100
         assert c("XPENDING", "capped", "g")[0] == 75
 
 

@@ -135,7 +135,7 @@ struct trim_options {
     enum { TRIM_NONE = 0, TRIM_MAXLEN, TRIM_MINID } by;
     int64_t length;
     struct stream_id id;
-    bool approximate, has_equals_sign, has_limit;
+    bool approximate, has_limit;
     enum reference_policy policy;
     int64_t limit; /* The LIMIT option; 0 means unlimited. */
 };
@@ -148,8 +148,7 @@ static bool parse_trim_threshold(const struct command_call *call, uint32_t *at,
     if (t->by != TRIM_NONE) return stream_reply_error(call, ERROR_X_TRIM_BOTH);
     t->by = bytes_equal_nocase(call->args[(*at)++], "maxlen") ? TRIM_MAXLEN : TRIM_MINID;
     t->approximate = stream_is_option(call, *at, "~");
-    t->has_equals_sign = stream_is_option(call, *at, "=");
-    *at += t->approximate || t->has_equals_sign;
+    *at += t->approximate || stream_is_option(call, *at, "=");
     if (t->by == TRIM_MINID) return stream_parse_id_arg(call, *at, &t->id);
     return eval_parse_int_arg(call, *at, &t->length) &&
            (t->length >= 0 || stream_reply_error(call, ERROR_X_MAXLEN));
@@ -202,7 +201,8 @@ static uint64_t round_down_to_nodes(const struct stream *s, const struct trim_op
     struct stream_walk w;
 
     if (limit > 0 && n > limit) n = limit;
-    if (n == 0 || n == s->head.length) return n;
+    /* As in Redis, DELREF and ACKED examine single entries, so rounding would save nothing. */
+    if (n == 0 || n == s->head.length || stream_policy_examines_groups(t->policy)) return n;
     stream_seek(&w, s->tree, &STREAM_ENTRIES);
     if (stream_walk_next(&w) && w.element.value.len > STREAM_NODE_BYTES / STREAM_NODE_ENTRIES)
         node = STREAM_NODE_BYTES / w.element.value.len;
@@ -225,7 +225,6 @@ static struct reference_trim describe_reference_trim(struct stream *s, const str
         .max_removed = count_entries_to_trim(s, t),
         .max_examined = is_by_length ? UINT64_MAX : count_excess_entries(s, t),
         .is_by_length = is_by_length,
-        .exact_min_id = t->has_equals_sign ? t->id : STREAM_ID_MIN,
     };
 }
 
@@ -235,8 +234,7 @@ static bool check_trim(struct stream *s, const struct trim_options *t, uint64_t 
 {
     if (LIKELY(!stream_policy_examines_groups(t->policy)) || t->by == TRIM_NONE) return true;
     struct reference_trim trim = describe_reference_trim(s, t);
-    if (trim.is_by_length && !t->approximate && s->head.length >= (uint64_t)t->length)
-        trim.max_removed += n_added;
+    if (trim.is_by_length && s->head.length >= (uint64_t)t->length) trim.max_removed += n_added;
     return stream_check_reference_trim(s, &trim);
 }
 

@@ -76,7 +76,6 @@ struct reference_trim {
     uint64_t max_removed;
     uint64_t max_examined; /* Only this many of the oldest entries are candidates. */
     bool is_by_length;
-    struct stream_id exact_min_id; /* The ID of "MINID = id". Otherwise 0-0. */
 };
 /* Returns whether the trim is within the size limits of a write, and whether an import can rely on
  * its result. If not, replies with an error. */

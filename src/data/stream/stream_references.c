@@ -269,24 +269,10 @@ static void free_trim_plan(struct trim_plan *p)
     buf_free(&p->pending);
 }
 
-/* Redis replicates "MINID ~ id" as "MINID = first", where `first` is the oldest entry that remains.
- * If ACKED has protected that entry, the command does not show which later entries are gone. */
-static bool may_hide_removals(const struct stream *s, const struct reference_trim *t,
-                              const struct group_list *groups)
-{
-    const struct stream_key first = {.part = PART_ENTRIES, .id = t->exact_min_id};
-    struct tree_element element;
-
-    return t->policy == REFERENCES_PROTECT && stream_find_element(s->tree, &first, &element) &&
-           stream_id_less(first.id, groups->delivered_to_all) && is_referenced(s, groups, first.id);
-}
-
 bool stream_check_reference_trim(struct stream *s, const struct reference_trim *t)
 {
     struct trim_plan p = plan_trim(s, t);
-    const bool is_ambiguous = s->call->is_import &&
-                              (p.depends_on_nodes || may_hide_removals(s, t, &p.groups));
-    const bool ok = is_ambiguous
+    const bool ok = s->call->is_import && p.depends_on_nodes
                         ? eval_fail(s->call, ERROR_AMBIGUOUS)
                         : check_removal_size(s, count_runs(&p) + p.n_pending, p.pending.len);
 

@@ -108,39 +108,49 @@ static const char *translate_set(struct translation *t, const struct bytes *args
 
 /* ---- streams ---- */
 
-static bool is_trim_strategy(struct bytes word)
+/* Returns the number of arguments of the option of XADD or XTRIM at args[0], or 0 for an ID. */
+static uint32_t count_stream_option_args(const struct bytes *args, uint32_t n_args)
 {
-    return bytes_equal_nocase(word, "maxlen") || bytes_equal_nocase(word, "minid");
+    const struct bytes word = args[0];
+
+    if (word.len == 0 || word.at[0] <= '9') return 0;
+    if (bytes_equal_nocase(word, "maxlen") || bytes_equal_nocase(word, "minid"))
+        return n_args > 1 &&
+                       (bytes_equal(args[1], BYTES_OF("=")) || bytes_equal(args[1], BYTES_OF("~")))
+                   ? 3
+                   : 2;
+    if (bytes_equal_nocase(word, "idmp")) return 3;
+    return bytes_equal_nocase(word, "idmpauto") || bytes_equal_nocase(word, "limit") ? 2 : 1;
 }
 
-/* Translates XADD and XTRIM. A master replaces approximate trimming with the exact result, and its
- * replicas ignore LIMIT. IDMP and IDMPAUTO of Redis 8.6 only decide whether the entry is added. */
+/* Translates XADD and XTRIM. A master replaces "~ threshold" with "= result", and its replicas
+ * ignore LIMIT. IDMP and IDMPAUTO of Redis 8.6 only decide whether the entry is added.
+ *
+ * For MINID, that result is the first ID of Redis' oldest remaining node. With DELREF or ACKED,
+ * Redis may also have removed later entries, which the command does not show. */
 static const char *translate_xadd_or_xtrim(struct translation *t, const struct bytes *args,
                                            uint32_t n_args)
 {
+    bool has_replaced_id = false, examines_groups = false;
     uint32_t at = 2;
 
     add_args(t, args, 2);
-    while (at < n_args && args[at].len > 0 && args[at].at[0] > '9') {
+    for (uint32_t n; at < n_args && (n = count_stream_option_args(args + at, n_args - at)) > 0;
+         at += n) {
         const struct bytes word = args[at];
-        const bool is_trim = is_trim_strategy(word) && at + 1 < n_args;
-        const bool has_sign = is_trim && (bytes_equal(args[at + 1], BYTES_OF("=")) ||
-                                          bytes_equal(args[at + 1], BYTES_OF("~")));
-        const uint32_t n_dropped = bytes_equal_nocase(word, "idmp")       ? 3
-                                   : bytes_equal_nocase(word, "idmpauto") ? 2
-                                   : bytes_equal_nocase(word, "limit")    ? 2
-                                                                          : 0;
-        const uint32_t n = n_dropped > 0 ? n_dropped : 1u + is_trim + has_sign;
+        const bool is_minid = bytes_equal_nocase(word, "minid");
 
         if (n > n_args - at) return TRANSLATE_SYNTAX_ERROR;
-        if (has_sign)
-            add_args(t, (const struct bytes[]){word, BYTES_OF("="), args[at + 2]}, 3);
-        else if (n_dropped == 0)
-            add_args(t, args + at, n);
-        at += n;
+        has_replaced_id |= is_minid && n == 3;
+        examines_groups |= bytes_equal_nocase(word, "delref") || bytes_equal_nocase(word, "acked");
+        if (n == 1)
+            add_args(t, &word, 1);
+        else if (is_minid || bytes_equal_nocase(word, "maxlen"))
+            add_args(t, (const struct bytes[]){word, args[at + n - 1]}, 2);
     }
     /* A master replaces `*` with the new id, unless the entry was a duplicate. */
     if (at < n_args && bytes_equal(args[at], BYTES_OF("*"))) return NULL;
+    t->needs_copy = has_replaced_id && examines_groups;
     add_args(t, args + at, n_args - at);
     return finish_command(t);
 }

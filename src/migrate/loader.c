@@ -243,6 +243,7 @@ bool import_load_rdb(struct import_target *t, const struct import_request *reque
                                     .keep_expired = request->keep_expired,
                                     .before_send = can_send_batch,
                                     .context = &r}};
+    r.load.never_gives_up = t->options->action == IMPORT_FOLLOW;
     r.load.waits_for_space = should_wait_for_space(t, request);
     const bool ok = run_import_steps(&r, out);
 

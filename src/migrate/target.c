@@ -134,15 +134,17 @@ static void free_keyspaces(struct import_target *t)
 
 bool import_target_refresh(struct import_target *t)
 {
-    const struct retry retry = retry_begin(REFRESH_TIMEOUT_MS, RETRY_PAUSE_MS);
+    struct retry retry = retry_begin(REFRESH_TIMEOUT_MS, RETRY_PAUSE_MS);
 
     free_keyspaces(t);
     while ((!t->link.is_open && !link_reconnect(&t->link)) ||
            !link_fetch_layout(&t->link, t->mem, &t->layout)) {
-        if (t->link.is_denied || !retry_wait(&retry)) {
-            print_problem("%s", t->link.error);
+        if (!t->link.is_denied && retry_wait(&retry)) continue;
+        print_problem("%s", t->link.error);
+        /* A live import waits for as long as the cluster is unreachable. */
+        if (t->link.is_denied || t->link.is_open || t->options->action != IMPORT_FOLLOW)
             return false;
-        }
+        retry = retry_begin(REFRESH_TIMEOUT_MS, RETRY_PAUSE_MS);
     }
     if (!build_keyspace_array(t)) return false;
     for (int i = 0; i < t->options->n_rules; i++)

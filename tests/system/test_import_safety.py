@@ -282,6 +282,20 @@ def test_the_switch_is_refused_without_enough_replicas(make_cluster, redis):
 
 
 @pytest.mark.long
+def test_the_switch_is_refused_during_a_resharding(make_cluster, redis):
+    target = make_cluster(1, args=["--transfer-rate", "1kb"])[0]
+    populate(redis, 2000, 1000)
+    with following(redis, target), target.conn() as c:
+        c.send("KEYSPACE", "ALTER", "default", "SHARDS", 3)
+        wait_until(lambda: b"reshard_phase" in target.ask("KEYSPACE", "INFO", "default"))
+        assert_switch_is_refused(redis, target, "being resharded")
+        assert target.ask("CONFIG", "SET", "transfer-rate", 0) == "OK"
+        wait_until(lambda: b"reshard_phase" not in target.ask("KEYSPACE", "INFO", "default"), 60)
+        run_import(redis, target, "--switch")
+    assert target.ask("DBSIZE") == 2001
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("is_running", [True, False])
 def test_a_forced_failover_causes_a_new_snapshot(make_cluster, redis, is_running):
     cluster = make_cluster(3)

@@ -212,7 +212,8 @@ bool load_wait_before_retry(struct key_loader *l)
         if (!retry_wait(&l->retry)) {
             progress_hide(l->progress);
             print_problem("no progress for %d s: %s", LOAD_STALL_TIMEOUT_MS / 1000, l->link->error);
-            return false;
+            if (!l->never_gives_up || l->link->is_denied) return false;
+            l->retry = retry_begin(LOAD_STALL_TIMEOUT_MS, PAUSE_MS);
         }
     } while (!l->link->is_open && !reconnect_loader(l));
     return true;

@@ -74,6 +74,7 @@ struct key_loader {
     /* Writes nothing, and counts the keys that are missing or incomplete as `written`. */
     bool compare_only;
     bool waits_for_space;  /* FULL and OOM are retried like temporary errors. */
+    bool never_gives_up;   /* A lack of progress is only reported. */
     bool keep_expired;     /* No key counts as expired. */
     bool same_server_only; /* Reconnects only to the same server. */
     /* If not NULL, is called before data is sent. Returns false, after printing an error,

@@ -2,7 +2,8 @@
 /* Checks that the mirrors would accept the writes of clients after a switch.
  *
  * A write that changes nothing finds a missing quorum, and a lack of memory or disk space. It
- * cannot find the two rules from which a mirror is exempt: the size limit and the option ACK. */
+ * cannot find the two rules from which a mirror is exempt: the size limit and the option ACK.
+ * The promotion itself needs the leader of the meta shard, and no running resharding. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -10,6 +11,8 @@
 #include "libclient/output/units.h"
 #include "libclient/report.h"
 #include "migrate/apply/apply_state.h"
+
+enum { META_POLL_MS = 100 };
 
 /* Sends a write that adds nothing to each shard of the keyspace. */
 static bool probe_shards(struct applier *a, const char *keyspace)
@@ -87,11 +90,39 @@ static bool check_size_limit(struct applier *a, const char *keyspace)
     return true;
 }
 
+static bool check_not_resharding(struct applier *a, const char *keyspace)
+{
+    const struct resp_value *info = APPLY_CALL(a, 0, "KEYSPACE", "INFO", keyspace);
+
+    if (info == NULL) return false;
+    if (row_get_text(info, "reshard_phase").len == 0) return true;
+    (void)apply_fail(a, "it is being resharded; wait for the end, or send KEYSPACE CANCEL");
+    return false;
+}
+
+static bool check_meta_leader(struct applier *a)
+{
+    const uint64_t deadline_ms = clock_ms() + a->patience_ms;
+    const struct resp_value *rows;
+
+    for (; (rows = APPLY_CALL(a, 0, "SHARD", "LIST")) != NULL; sleep_ms(META_POLL_MS)) {
+        for (const struct resp_value *row = rows + 1; row < rows + rows->span; row += row->span)
+            if (bytes_equal(row_get_text(row, "keyspace"), BYTES_OF("(meta)")) &&
+                shard_row_is_authoritative(row))
+                return true;
+        if (clock_ms() < deadline_ms) continue;
+        (void)apply_fail(a, "the cluster metadata has no leader; see `sennit status`");
+        break;
+    }
+    return false;
+}
+
 static bool check_keyspace(struct applier *a, const char *name, bool is_mirror, bool *unused)
 {
     (void)unused;
-    if (!is_mirror ||
-        (probe_shards(a, name) && check_followers(a, name) && check_size_limit(a, name)))
+    if (check_not_resharding(a, name) &&
+        (!is_mirror ||
+         (probe_shards(a, name) && check_followers(a, name) && check_size_limit(a, name))))
         return true;
     (void)apply_fail(a, "keyspace '%s' could not accept writes: %s", name, a->error);
     return false;
@@ -100,5 +131,5 @@ static bool check_keyspace(struct applier *a, const char *name, bool is_mirror, 
 enum apply_result apply_check_ready(struct applier *a)
 {
     a->shared_usage = (struct size_usage){0};
-    return apply_visit_targets(a, check_keyspace, NULL);
+    return check_meta_leader(a) ? apply_visit_targets(a, check_keyspace, NULL) : APPLY_FAILED;
 }

@@ -73,7 +73,7 @@ def test_waitaof_does_not_count_the_import(sennit, release):
         assert c.pipeline([("INCR", "n"), ("WAITAOF", 0, 1, 500)])[1][1] == 0
 
 
-@releases(DEBIAN)
+@releases(None)
 def test_a_failover_without_a_real_replica_is_aborted(sennit, release):
     """The source's offset is still 0, which Redis also assumes for a new replica."""
     with Redis(release) as source, following(source, sennit) as follower:
@@ -137,7 +137,7 @@ def test_sentinel_does_not_promote_the_import(sennit, redis, tmp_path):
 # ---- another history ----
 
 @releases(DEBIAN)
-@pytest.mark.parametrize("data", ["empty", "old"])
+@pytest.mark.parametrize("data", ["empty", pytest.param("old", marks=pytest.mark.long)])
 def test_a_restart_with_other_data_keeps_the_copy(sennit, release, data):
     with Redis(release, "--repl-diskless-sync", "yes") as source, \
             following(source, sennit) as follower:
@@ -155,6 +155,7 @@ def test_a_restart_with_other_data_keeps_the_copy(sennit, release, data):
             assert sennit.ask("DBSIZE") == source.ask("DBSIZE")
 
 
+@pytest.mark.long
 def test_a_replica_of_a_restarted_master_keeps_the_copy(sennit, redis):
     populate(redis, 100)
     with replica_of(redis, DEBIAN) as replica, following(replica, sennit) as follower:
@@ -189,7 +190,8 @@ def test_a_promoted_replica_may_lack_imported_writes(sennit, redis):
 
 # ---- no false switch ----
 
-@pytest.mark.parametrize("write", [("FLUSHDB",), ("SET", "billing:2", 1)], ids=["flush", "set"])
+@pytest.mark.parametrize("write", [
+    ("FLUSHDB",), pytest.param(("SET", "billing:2", 1), marks=pytest.mark.long)])
 def test_a_new_writable_keyspace_is_no_switch(sennit, redis, write):
     with following(redis, sennit) as follower:
         assert sennit.ask("KEYSPACE", "CREATE", "billing", "MODE", "raft") == "OK"
@@ -199,6 +201,7 @@ def test_a_new_writable_keyspace_is_no_switch(sennit, redis, write):
     assert sennit.ask("GET", "billing:1") == b"paid"
 
 
+@pytest.mark.long
 def test_mirror_no_is_no_switch_even_after_a_rollback(sennit, redis):
     with following(redis, sennit):
         run_import(redis, sennit, "--switch")

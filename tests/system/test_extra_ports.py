@@ -125,14 +125,13 @@ def test_the_sentinel_port_delivers_no_messages_and_no_key_names(ported):
     server = ported[0]
     with connect(server, "sentinel", resp=3) as c, connect(server, "standalone") as app:
         assert c("CLIENT", "TRACKING", "ON", "BCAST") == "OK"
-        assert c("PSUBSCRIBE", "*")[2] == 1 and c("SUBSCRIBE", "private")[2] == 2
+        assert c("SUBSCRIBE", "private")[2] == 1 and c("PSUBSCRIBE", "*")[2] == 2
         assert app("PUBSUB", "NUMSUB", "private") == [b"private", 0]
         assert app("PUBLISH", "private", "secret") == 0
         assert app("SET", "secret", 1) == "OK"
-        c.send("PING")
-        while (reply := c.read()) != "PONG":
+        c.send("UNSUBSCRIBE")
+        while (reply := c.read()) != [b"unsubscribe", b"private", 1]:
             assert reply[0] == b"pmessage" and reply[2][:1] in b"+-", reply
-        assert c("UNSUBSCRIBE")[1:] == [b"private", 1]
 
 
 def test_a_published_message_cannot_pass_for_a_sentinel_event(ported):

@@ -47,7 +47,6 @@ class Lettuce:
             _, _, channel, message = map(text, c.read())
             if (channel == "+switch-master" and message.startswith(f"{NAME} ") or
                     channel in ("+slave", "+sdown", "-sdown") and f"@ {NAME} " in message):
-                time.sleep(1)  # Lettuce delays the refresh too, by 5 seconds.
                 self.refresh()
 
     def refresh(self):
@@ -78,10 +77,11 @@ class Rueidis:
         while True:
             _, channel, message = map(text, self.events.read())
             words = message.split()
-            if channel == "+switch-master" and words[0] == NAME:
-                self.master = self.checked(int(words[4]), b"master")
-            elif words[0] == "slave" and words[5] == NAME:
-                self.refresh()
+            with contextlib.suppress(OSError):  # Another event follows if the server is down.
+                if channel == "+switch-master" and words[0] == NAME:
+                    self.master = self.checked(int(words[4]), b"master")
+                elif words[0] == "slave" and words[5] == NAME:
+                    self.refresh()
 
     @staticmethod
     def checked(port, role):

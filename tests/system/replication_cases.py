@@ -89,6 +89,7 @@ xgroup create t@ g $ mkstream
 {STREAM} ; xadd s@ delref maxlen 4 5-1 a 5 ; xtrim s@ minid 3 delref
 {STREAM} ; xack s@ g 1-1 3-1 ; xack s@ h 1-1 ; xtrim s@ maxlen 1 acked ; \
 xadd s@ acked maxlen 1 6-1 a 1
+{STREAM} ; xack s@ g 2-1 ; xack s@ h 2-1 ; xtrim s@ minid 4 acked ; xadd s@ 5-1 a 5
 xadd s@ idmp p 1 * a 1 ; xadd s@ idmp p 1 * a 1 ; xadd s@ idmpauto p * a 2 ; \
 xcfgset s@ idmp-duration 50
 {STREAM} ; xidmprecord s@ p 1 1-1 ; xreadgroup group g e claim 0 streams s@ >

@@ -107,7 +107,8 @@ def test_string_commands_in_every_mode(sennit, others, release, keyspace):
 @pytest.mark.parametrize("keyspace", ["raft", "primary"])
 def test_stream_commands(sennit, others, keyspace):
     r, keys, counter = random.Random(keyspace), keys_in(keyspace, "s"), itertools.count(4)
-    commands = [c for _ in range(2000) for c in wrapped(r, stream_command(r, keys, counter), keys, 1)]
+    commands = [c for _ in range(2000)
+                for c in wrapped(r, stream_command(r, keys, counter), keys, True)]
     assert_same_replies(others[REDIS], sennit, commands)
     for key in keys[:2]:
         a, b = (table(server.ask("XINFO", "STREAM", key)) for server in (others[REDIS], sennit))
@@ -132,7 +133,8 @@ def test_digest_and_bitop_read_long_values(sennit, others):
     commands = [["SET", f"long{i}", r.randbytes(n)] for i, n in enumerate([70000, 200000, 3])]
     commands += [["SETRANGE", "long1", 300000, "in chunks"], ["DIGEST", "long0"]]
     for operator, sources in itertools.product(["DIFF", "DIFF1", "ANDOR", "ONE"], ["012", "120"]):
-        commands += [["BITOP", operator, "long", *("long" + i for i in sources)], ["DIGEST", "long"]]
+        commands += [["BITOP", operator, "long", *("long" + i for i in sources)],
+                     ["DIGEST", "long"]]
     assert_same_replies(others[REDIS], sennit, commands)
 
 
@@ -204,6 +206,7 @@ def test_a_script_that_declares_writes_does_not_start_while_memory_is_full(make_
     assert results[0] == results[1] and results[0].count("OOM") == 3
 
 
+@pytest.mark.long
 def test_the_commands_wait_for_the_end_of_a_rolling_upgrade(make_cluster):
     cluster = make_cluster(3, binary=level_4())
     commands = [c.split() for c in [

@@ -102,7 +102,8 @@ def test_a_write_pause_postpones_the_commands_that_redis_postpones(make_cluster)
             assert server.ask("FUNCTION", "LOAD", library) == b"lib"
             shas = [server.ask("SCRIPT", "LOAD", script) for script in scripts[:-1]]
         runs = [[name + suffix, script, 0] for suffix in ("", "_ro") for name, choices in
-                [("eval", scripts), ("evalsha", shas), ("fcall", ["rw", "ro"])] for script in choices]
+                [("eval", scripts), ("evalsha", shas), ("fcall", ["rw", "ro"])]
+                for script in choices]
         known = {name.decode() for name in redis.ask("COMMAND", "LIST")}
         calls = [[call] for name, call in rows.items() if name in known] + [[run] for run in runs]
         calls += [[["multi"], call, ["exec"]] for call in

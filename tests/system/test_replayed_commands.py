@@ -21,14 +21,14 @@ def sources(r):
     commands = [("GEOADD", "wide:geo", 13 + r.randrange(9) / 9, 52 + r.randrange(9) / 9, f"m{i}")
                 for i in range(300)]
     for name, size in enumerate([20, 20, 90, 200, 1500, 1200]):
-        scores = [r.choice([r.random() * 10 ** r.randrange(-3, 17), 0.1, "inf", "-inf"][:2 + name % 3])
-                  for _ in range(size)]
+        special = [0.1, "inf", "-inf"][:1 + name % 3]
+        scores = [r.choice([r.random() * 10 ** r.randrange(-3, 17), *special]) for _ in range(size)]
         commands.append(("ZADD", f"wide:z{name}",
                          *(x for i, score in enumerate(scores) for x in (score, f"m{i}"))))
     commands += [("SADD", "wide:many", *(f"m{i}" for i in range(100, 1300))),
                  ("SADD", "wide:set", *(f"m{i}" for i in range(150))),
-                 ("RPUSH", "wide:list", *(r.choice(["m1", "M1", "é", "m22", "_"]) for _ in range(30))),
-                 ("RPUSH", "wide:numbers", *(r.choice([1, "1.0", "01", "1e0", 2]) for _ in range(30)))]
+                 ("RPUSH", "wide:list", *r.choices(["m1", "M1", "é", "m22", "_"], k=30)),
+                 ("RPUSH", "wide:numbers", *r.choices([1, "1.0", "01", "1e0", 2], k=30))]
     commands += [("SET", f"wide:weight:m{i}", r.randrange(3)) for i in range(100)]
     return commands + [("PFADD", f"wide:hll{i}", *range(i, 9 ** i, 3)) for i in range(1, 5)]
 
@@ -87,7 +87,7 @@ def random_commands(r, n):
     return commands
 
 
-@pytest.mark.long_except("redis-8.8-4", "valkey-9.1-1")
+@pytest.mark.long_except("redis-8.8-4")
 @pytest.mark.parametrize("shards", [1, 4])
 @pytest.mark.parametrize("release", ALL)
 def test_random_commands_with_open_results(release, shards):
@@ -141,6 +141,7 @@ def test_keys_are_copied_while_redis_keeps_changing_them():
         assert_equal(redis, sennit, process)
 
 
+@pytest.mark.long
 def test_an_import_that_dies_before_the_copy_is_behind_and_loads_a_new_snapshot():
     with migration(DEBIAN) as (redis, sennit, first), redis.conn() as c, Link(redis) as link:
         first.kill()

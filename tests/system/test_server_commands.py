@@ -169,7 +169,7 @@ def test_command(at):
     assert at("COMMAND", "GETKEYS", "GET", "a") == [b"a"]
     assert isinstance(at("COMMAND", "GETKEYS", "PING", "x"), Error)
     assert {text(n) for n in at("COMMAND", "LIST", "FILTERBY", "PATTERN", "mset*")} == \
-        {"mset", "msetnx"}
+        {"mset", "msetex", "msetnx"}
 
 
 def test_config(at):

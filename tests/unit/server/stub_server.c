@@ -374,11 +374,13 @@ void backup_end(struct server *s, struct client_ctx *c)
 
 /* These tests never pause clients and never run an EXEC in steps. */
 bool client_pause_delays_command(const struct server *s, const struct client *c,
-                                 const struct command *command, uint32_t n_args)
+                                 const struct command *command, const struct bytes *args,
+                                 uint32_t n_args)
 {
     (void)s;
     (void)c;
     (void)command;
+    (void)args;
     (void)n_args;
     abort();
 }

@@ -117,8 +117,8 @@ static bool check_regions_have_servers(const struct meta *m, const struct policy
 
 /* Applies the options in `args` to `p`. On failure, writes an error reply and returns
  * false. */
-static bool apply_keyspace_options(const struct meta *m, struct policy *p, bool create,
-                                   const struct bytes *args, uint32_t n_args, struct reply *reply)
+static bool apply_policy_options(const struct meta *m, struct policy *p, bool create,
+                                 const struct bytes *args, uint32_t n_args, struct reply *reply)
 {
     struct policy next = *p;
     struct buf error_text = buf_new(m->mem);
@@ -156,24 +156,89 @@ static bool check_new_keyspace_name(const struct meta *m, struct bytes name, str
     return true;
 }
 
-/* Copies the `n` name-value arguments `options` to `rest`, without the first ADOPT that is
- * in the place of a name. Returns the number of arguments in `rest`. */
-static uint32_t strip_adopt_option(const struct bytes *options, uint32_t n, struct bytes *rest)
+/* Copies the options of a CREATE or ALTER to `rest`, without those that only describe a resharding:
+ * the first ADOPT of a CREATE, and the first SIBLINGS with its value. Returns the number of
+ * arguments in `rest`. */
+static uint32_t strip_reshard_options(const struct bytes *args, uint32_t n_args, bool create,
+                                      struct bytes *rest)
 {
+    bool takes_adopt = create, takes_siblings = true;
     uint32_t n_rest = 0;
 
-    for (uint32_t i = 0; i < n; i++)
-        if (n_rest < i || i % 2 == 1 || !bytes_equal_nocase(options[i], "adopt"))
-            rest[n_rest++] = options[i];
+    for (uint32_t i = 3; i < n_args; i++) {
+        const bool is_name = n_rest % 2 == 0;
+        if (is_name && takes_adopt && bytes_equal_nocase(args[i], "adopt")) {
+            takes_adopt = false;
+        } else if (is_name && takes_siblings && bytes_equal_nocase(args[i], "siblings")) {
+            takes_siblings = false;
+            i++;
+        } else {
+            rest[n_rest++] = args[i];
+        }
+    }
     return n_rest;
+}
+
+/* Returns the index of the option `name` in the command, or n_args. */
+static uint32_t find_option(const struct bytes *args, uint32_t n_args, const char *name)
+{
+    /* Each option except ADOPT is followed by a value. */
+    for (uint32_t i = 3; i < n_args; i += bytes_equal_nocase(args[i], "adopt") ? 1 : 2)
+        if (bytes_equal_nocase(args[i], name)) return i;
+    return n_args;
 }
 
 bool keyspace_command_has_option(const struct bytes *args, uint32_t n_args, const char *name)
 {
-    /* Each option except ADOPT is followed by a value. */
-    for (uint32_t i = 3; i < n_args; i += bytes_equal_nocase(args[i], "adopt") ? 1 : 2)
-        if (bytes_equal_nocase(args[i], name)) return true;
+    return find_option(args, n_args, name) < n_args;
+}
+
+enum reshard_siblings keyspace_command_siblings(const struct bytes *args, uint32_t n_args)
+{
+    const uint32_t value = find_option(args, n_args, "siblings") + 1;
+
+    if (value > n_args) return RESHARD_SIBLINGS_REFUSE;
+    if (value < n_args && bytes_equal_nocase(args[value], "latest")) return RESHARD_SIBLINGS_LATEST;
+    if (value < n_args && bytes_equal_nocase(args[value], "merge")) return RESHARD_SIBLINGS_MERGE;
+    return RESHARD_SIBLINGS_END;
+}
+
+/* Returns whether `siblings` is valid for keys that get the options `to`, and writes an error reply
+ * if not. `from` has the keys' present options, or is NULL if no keys move. */
+static bool check_siblings_option(enum reshard_siblings siblings, const struct policy *from,
+                                  const struct policy *to, struct reply *reply)
+{
+    if (siblings == RESHARD_SIBLINGS_REFUSE) return true;
+    if (siblings == RESHARD_SIBLINGS_END)
+        reply_error(reply, "BADPOLICY SIBLINGS must be latest or merge");
+    else if (from == NULL || !policy_has_capability(from, CAPABILITY_MERGES_WRITES) ||
+             reshard_keeps_siblings(from, to))
+        reply_error(reply, "BADPOLICY SIBLINGS applies only to keys that leave MODE multi");
+    else if (siblings == RESHARD_SIBLINGS_MERGE && from->conflict != CONFLICT_MERGE)
+        reply_error(reply,
+                    "BADPOLICY SIBLINGS merge needs the keyspace's merge function; first set "
+                    "CONFLICT merge with a SCRIPT, or use SIBLINGS latest");
+    else
+        return true;
     return false;
+}
+
+/* Applies the options of the CREATE or ALTER `args` to `p`. On failure, writes an error reply and
+ * returns false. */
+static bool apply_command_options(const struct meta *m, struct policy *p, bool create,
+                                  const struct bytes *args, uint32_t n_args, struct reply *reply)
+{
+    const struct meta_keyspace *fallback = meta_keyspace(m, KEYSPACE_DEFAULT);
+    const bool adopts = fallback != NULL && keyspace_command_has_option(args, n_args, "adopt");
+    const struct policy before = *p;
+    const struct policy *from = !create ? &before : adopts ? &fallback->policy : NULL;
+    struct bytes *options = mem_alloc(m->mem, n_args * sizeof *options);
+    const uint32_t n_options = strip_reshard_options(args, n_args, create, options);
+    const bool is_valid = apply_policy_options(m, p, create, options, n_options, reply);
+
+    mem_free(m->mem, options, n_args * sizeof *options);
+    return is_valid &&
+           check_siblings_option(keyspace_command_siblings(args, n_args), from, p, reply);
 }
 
 /* Gives `p` the REGIONS and SURVIVE of keyspace `default`, so that ADOPT copies no key to
@@ -203,13 +268,8 @@ static bool inherit_default_regions(const struct meta *m, struct policy *p, stru
 static bool parse_create_options(const struct meta *m, const struct bytes *args, uint32_t n_args,
                                  struct policy *p, struct reply *reply)
 {
-    struct bytes *options = mem_alloc(m->mem, n_args * sizeof *options);
-    const uint32_t n_options = strip_adopt_option(args + 3, n_args - 3, options);
-
     *p = policy_default(MODE_RAFT);
-    const bool is_valid = apply_keyspace_options(m, p, true, options, n_options, reply);
-    mem_free(m->mem, options, n_args * sizeof *options);
-    if (!is_valid) return false;
+    if (!apply_command_options(m, p, true, args, n_args, reply)) return false;
     return !keyspace_command_has_option(args, n_args, "adopt") ||
            keyspace_command_has_option(args, n_args, "regions") ||
            inherit_default_regions(m, p, reply);
@@ -227,7 +287,7 @@ bool keyspace_command_parse_policy(const struct meta *m, const struct bytes *arg
         is_valid = parse_create_options(m, args, n_args, out, &reply);
     } else if (k != NULL) {
         *out = k->policy;
-        is_valid = apply_keyspace_options(m, out, false, args + 3, n_args - 3, &reply);
+        is_valid = apply_command_options(m, out, false, args, n_args, &reply);
     }
     buf_free(&error);
     return is_valid;
@@ -302,7 +362,8 @@ static void handle_keyspace_create(const struct meta *m, const struct meta_obser
     if (!keyspace_command_has_option(args, n_args, "adopt"))
         begin_keyspace_creation(m, observer, &k, out, reply);
     else if (check_cluster_limits(m, 1, k.policy.shards, reply))
-        meta_reshard_begin(m, observer, RESHARD_ADOPT, &k, out, reply);
+        meta_reshard_begin(m, observer, RESHARD_ADOPT, &k, keyspace_command_siblings(args, n_args),
+                           out, reply);
 }
 
 /* Returns the keyspace with this name. If there is none, writes an error reply and
@@ -340,10 +401,11 @@ static void handle_keyspace_alter(const struct meta *m, const struct meta_observ
         return;
     }
     struct meta_keyspace k = *old;
-    if (!apply_keyspace_options(m, &k.policy, false, args + 3, n_args - 3, reply)) return;
-    if (k.policy.shards != old->policy.shards) {
+    if (!apply_command_options(m, &k.policy, false, args, n_args, reply)) return;
+    if (reshard_is_needed(&old->policy, &k.policy)) {
         if (check_cluster_limits(m, 0, k.policy.shards, reply))
-            meta_reshard_begin(m, observer, RESHARD_SHARDS, &k, out, reply);
+            meta_reshard_begin(m, observer, RESHARD_SHARDS, &k,
+                               keyspace_command_siblings(args, n_args), out, reply);
         return;
     }
     if (keyspace_shards_need_reconfig(&old->policy, &k.policy) &&
@@ -592,8 +654,8 @@ void meta_create_database(const struct meta *m, const struct meta_observer *obse
  * number. */
 static bool check_database_swappable(const struct meta *m, uint32_t database, struct reply *reply)
 {
-    for (uint32_t i = 0; i < m->n_keyspaces; i++) {
-        const struct meta_keyspace *k = m->keyspaces[i];
+    for (uint32_t i = 0; i < m->n_keyspaces + meta_reshard_is_copying(m); i++) {
+        const struct meta_keyspace *k = i < m->n_keyspaces ? m->keyspaces[i] : &m->planned;
         if (!policy_has_capability(&k->policy, CAPABILITY_MERGES_WRITES) ||
             meta_keyspace_database(m, k) != database)
             continue;

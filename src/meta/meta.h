@@ -164,6 +164,8 @@ enum {
     META_FEATURE_FULL_FEED = 5,
     /* Clients may use the commands and options that command_needs_redis_8() lists. */
     META_FEATURE_REDIS_8 = 5,
+    /* Reshardings from or to MODE multi or paxos, including changes of MODE. */
+    META_FEATURE_LOGICAL_RESHARD = 5,
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,

@@ -36,13 +36,6 @@ enum policy_read policy_leader_read_level(const struct policy *p)
 
 /* ---- parsing ---- */
 
-/* Returns whether each replica in this mode has its own independent log. A keyspace
- * cannot be altered to or from such a mode. */
-static bool is_leaderless_mode(enum policy_mode mode)
-{
-    return mode == MODE_PAXOS || mode == MODE_MULTI;
-}
-
 static bool parse_mode_option(struct policy *p, bool create, struct bytes value,
                               struct buf *error_text)
 {
@@ -52,13 +45,6 @@ static bool parse_mode_option(struct policy *p, bool create, struct bytes value,
 
     const enum policy_mode mode = parsed.mode;
     if (!create && mode == p->mode) return true;
-    if (!create && (is_leaderless_mode(mode) || is_leaderless_mode(p->mode))) {
-        buf_putf(error_text,
-                 "BADPOLICY MODE can't be altered from %s to %s; create another "
-                 "keyspace and copy the keys",
-                 policy_mode_name(p->mode), policy_mode_name(mode));
-        return false;
-    }
 
     /* KEYSPACE ALTER keeps the options that the old and the new mode share. The other
      * options take the new mode's defaults. */
@@ -157,6 +143,13 @@ bool policy_is_consistent(const struct policy *p, struct buf *error_text)
                  "BADPOLICY %s requires MODE primary or raft; in MODE %s, limit the data "
                  "with TTLs",
                  p->evict != EVICT_NONE ? "EVICT" : "MAXMEMORY", policy_mode_name(p->mode));
+        return false;
+    }
+    if (!policy_has_capability(p, CAPABILITY_LEADER) && p->n_regions == 0 && p->learners > 0) {
+        buf_putf(
+            error_text,
+            "BADPOLICY the keyspace has LEARNERS %u, but MODE %s has no learners; add LEARNERS 0",
+            p->learners, policy_mode_name(p->mode));
         return false;
     }
     if (p->mode == MODE_PRIMARY && p->read == READ_LINEARIZABLE) {
@@ -272,7 +265,12 @@ bool policy_parse(struct policy *p, bool create, const struct bytes *args, uint3
     }
     if (provided & 1u << OPTION_MODE)
         if (!parse_mode_option(&next, create, values[OPTION_MODE], error_text)) return false;
-    if (!check_options_allowed(&next, create, provided, error_text)) return false;
+    /* LEARNERS 0 removes the learners of a keyspace whose new mode has none. */
+    const bool removes_learners = !create && p->learners > 0 &&
+                                  bytes_equal(values[OPTION_LEARNERS], BYTES_OF("0"));
+    if (!check_options_allowed(
+            &next, create, provided & ~((uint32_t)removes_learners << OPTION_LEARNERS), error_text))
+        return false;
     for (enum policy_option_id o = OPTION_MODE + 1; o < OPTION_END; o++)
         if (provided & 1u << o && !policy_option_parse(&next, o, values[o], error_text))
             return false;
@@ -281,7 +279,9 @@ bool policy_parse(struct policy *p, bool create, const struct bytes *args, uint3
     if (!check_options_against_regions(&next, provided, values[OPTION_SURVIVE], error_text))
         return false;
     if (!policy_is_consistent(&next, error_text)) return false;
-    if (!create && !check_conflict_change(p->conflict, next.conflict, error_text)) return false;
+    if (!create && p->mode == next.mode &&
+        !check_conflict_change(p->conflict, next.conflict, error_text))
+        return false;
     if (provided & 1u << OPTION_SCRIPT && !check_merge_script(next.script, error_text))
         return false;
 

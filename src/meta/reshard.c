@@ -46,6 +46,34 @@ static struct group_list sources_of_destination(struct group_id group,
     return (struct group_list){sources.at + part.first.v, part.n};
 }
 
+bool reshard_keeps_siblings(const struct policy *from, const struct policy *to)
+{
+    return policy_has_capability(from, CAPABILITY_MERGES_WRITES) &&
+           policy_has_capability(to, CAPABILITY_MERGES_WRITES) &&
+           (from->conflict == to->conflict ||
+            (from->conflict >= CONFLICT_SIBLINGS && to->conflict != CONFLICT_LWW));
+}
+
+struct server_id meta_reshard_sending_replica(const struct meta *m, struct group_id source)
+{
+    const struct meta_reshard *r = &m->reshard;
+    const struct meta_shard *shard = meta_shard(m, source);
+
+    if (r->phase == RESHARD_IDLE || !r->is_logical || shard == NULL) return (struct server_id){0};
+    const uint32_t i = meta_shard_index_for_slot(shard->slot_first, r->sources.n);
+    return r->sources.at[i].v == source.v ? r->senders[i] : (struct server_id){0};
+}
+
+struct server_id meta_reshard_receiving_replica(const struct meta *m, struct group_id destination)
+{
+    const struct meta_shard *shard = meta_shard(m, destination);
+
+    if (shard == NULL || meta_reshard_role(m, destination) != RESHARD_ROLE_DESTINATION ||
+        !meta_shard_is_leaderless(m, shard))
+        return (struct server_id){0};
+    return shard->founder;
+}
+
 enum reshard_role meta_reshard_role(const struct meta *m, struct group_id group)
 {
     if (!meta_reshard_is_copying(m)) return RESHARD_ROLE_NONE;
@@ -157,13 +185,14 @@ bool meta_reshard_find_origin(const struct meta *m, struct group_id group,
 
     if (meta_reshard_role(m, group) == RESHARD_ROLE_DESTINATION) {
         *out = (struct reshard_origin){
-            r->kind, sources_of_destination(group, r->destinations, r->sources), 0};
+            r->kind, sources_of_destination(group, r->destinations, r->sources), 0, r->source_mode};
         return true;
     }
     const struct meta_cutover *c = cutover_of_destination(m, group);
     if (c == NULL) return false;
-    *out = (struct reshard_origin){
-        c->kind, sources_of_destination(group, c->destinations, c->sources), c->round};
+    *out = (struct reshard_origin){c->kind,
+                                   sources_of_destination(group, c->destinations, c->sources),
+                                   c->round, c->source_mode};
     return true;
 }
 
@@ -236,6 +265,12 @@ const char *reshard_failure_text(enum reshard_failure failure)
         [RESHARD_FAILURE_NO_PROGRESS] = "the copy did not catch up with the writes",
         [RESHARD_FAILURE_RECOVER] = "sennit recover rebuilt the cluster",
         [RESHARD_FAILURE_CANCELLED] = "KEYSPACE CANCEL was used",
+        [RESHARD_FAILURE_SENDER_LOST] = "a server that was sending the keys failed",
+        [RESHARD_FAILURE_RECEIVER_LOST] = "a server that was receiving the keys failed",
+        [RESHARD_FAILURE_MEMBERS_CHANGED] = "the servers of a new shard changed",
+        [RESHARD_FAILURE_UNSUITABLE_DATA] = "a client wrote a key that the new mode cannot store",
+        [RESHARD_FAILURE_SIBLINGS] = "a key got siblings and the option SIBLINGS was not given",
+        [RESHARD_FAILURE_LOCK_HELD] = "a client acquired a lock and the new mode has no locks",
     };
 
     return texts[failure];

@@ -32,6 +32,28 @@ static inline bool meta_reshard_is_copying(const struct meta *m)
     return m->reshard.phase == RESHARD_COPYING || m->reshard.phase == RESHARD_SEALING;
 }
 
+/* Returns whether keys need a logical resharding to move between keyspaces with these options. */
+static inline bool reshard_is_logical(const struct policy *from, const struct policy *to)
+{
+    return !policy_has_capability(from, CAPABILITY_LEADER) ||
+           !policy_has_capability(to, CAPABILITY_LEADER);
+}
+/* Returns whether KEYSPACE ALTER needs a resharding to change these options. */
+static inline bool reshard_is_needed(const struct policy *from, const struct policy *to)
+{
+    return from->shards != to->shards || policy_column(from) != policy_column(to);
+}
+/* Returns whether keys keep their siblings and contexts when they move between keyspaces with these
+ * options. Both must be MODE multi, and the new CONFLICT must be able to read the stored data. */
+bool reshard_keeps_siblings(const struct policy *from, const struct policy *to);
+
+/* Returns the server with the sending replica of a source, from the start of the attempt until the
+ * end of the cleanup. Returns 0 if the shard has a leader or is not a source. */
+struct server_id meta_reshard_sending_replica(const struct meta *m, struct group_id source);
+/* Returns the server with the receiving replica of a destination, before the cutover. Returns 0 if
+ * the shard has a leader or does not have RESHARD_ROLE_DESTINATION. */
+struct server_id meta_reshard_receiving_replica(const struct meta *m, struct group_id destination);
+
 /* Returns which of the `n` shards of a keyspace holds the hash slot, counting from 0. */
 uint32_t meta_shard_index_for_slot(uint32_t slot, uint32_t n);
 /* Returns the shard's role in the current attempt of the running resharding. From the cutover on,
@@ -66,7 +88,8 @@ struct reshard_origin {
     /* The source shards whose hash slots overlap those of the destination. Each sends END after its
      * last data. */
     struct group_list sources;
-    uint64_t round; /* The round of the cutover, or 0 before the cutover. */
+    uint64_t round;               /* The round of the cutover, or 0 before the cutover. */
+    enum policy_mode source_mode; /* 0 unless the resharding is logical. */
 };
 /* Fills `out` and returns true if the shard is or was a destination. The metadata keeps
  * this information for as long as the shard exists. */

@@ -31,20 +31,74 @@ bool meta_reject_if_resharding(const struct meta *m, uint32_t keyspace, struct r
     return true;
 }
 
+static bool is_alive(const struct meta_observer *observer, struct server_id id)
+{
+    return observer == NULL || observer->health(observer->ctx, id) == HEALTH_ALIVE;
+}
+
+struct server_id meta_reshard_find_awaited_replica(const struct meta *m,
+                                                   const struct meta_observer *observer,
+                                                   const struct meta_shard *source)
+{
+    struct server_id awaited = {0};
+    uint32_t n_alive = 0;
+
+    if (!meta_shard_is_leaderless(m, source)) return awaited;
+    for (uint32_t i = 0; i < source->n_voters; i++)
+        if (is_alive(observer, source->voters[i]))
+            n_alive++;
+        else
+            awaited = source->voters[i];
+    if (meta_shard_is_paxos(m, source) && n_alive > source->n_voters / 2u) awaited.v = 0;
+    return awaited;
+}
+
+/* Returns whether a logical resharding from the keyspace `source` into `planned` may start, and
+ * writes an error reply if not. */
+static bool check_logical_can_begin(const struct meta *m, const struct meta_observer *observer,
+                                    const struct meta_keyspace *source,
+                                    const struct meta_keyspace *planned, struct reply *reply)
+{
+    const struct meta_shard *shard;
+
+    if (source->policy.mirror || planned->policy.mirror) {
+        reply_errorf(reply,
+                     "BADPOLICY keyspace '%s' has MIRROR yes, so its keys can't move from or to "
+                     "shards of MODE multi or paxos; finish the import or promote the mirror first",
+                     source->policy.mirror ? source->name.at : planned->name.at);
+        return false;
+    }
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, source->id, i)) != NULL; i++) {
+        const struct server_id awaited = meta_reshard_find_awaited_replica(m, observer, shard);
+        if (awaited.v == 0) continue;
+        reply_errorf(reply,
+                     "ERR server '%s' is unreachable, and may have writes of keyspace '%s' that "
+                     "no other server has; start that server, or use SERVER REMOVE; nothing was "
+                     "changed",
+                     meta_server_name(m, awaited), source->name.at);
+        return false;
+    }
+    return true;
+}
+
 /* Returns whether a resharding from the keyspace `source` into `planned` may start, and
  * writes an error reply if not. */
-static bool check_reshard_can_begin(const struct meta *m, const struct meta_keyspace *source,
+static bool check_reshard_can_begin(const struct meta *m, const struct meta_observer *observer,
+                                    const struct meta_keyspace *source,
                                     const struct meta_keyspace *planned, struct reply *reply)
 {
     const struct policy *p = &planned->policy;
     const bool adopts = source->id != planned->id;
-    const char *option = adopts ? "ADOPT" : "changing SHARDS";
+    const bool is_logical = reshard_is_logical(&source->policy, p);
+    const char *option = adopts                                         ? "ADOPT"
+                         : source->policy.mode != p->mode && is_logical ? "changing MODE"
+                                                                        : "changing SHARDS";
 
-    if (p->mode != MODE_RAFT && p->mode != MODE_PRIMARY)
+    if (is_logical && m->cluster.feature_level < META_FEATURE_LOGICAL_RESHARD)
         reply_errorf(reply,
-                     "BADPOLICY %s requires MODE raft or primary, but the keyspace is MODE "
-                     "%s; move the keys with sennit backup and sennit restore",
-                     option, policy_mode_name(p->mode));
+                     "BADPOLICY %s requires MODE raft or primary until all servers run a version "
+                     "that supports it in MODE multi and paxos",
+                     option);
     else if (m->cluster.feature_level < META_FEATURE_RESHARD)
         reply_errorf(reply,
                      "BADPOLICY %s is not available until all servers run a version that "
@@ -66,8 +120,21 @@ static bool check_reshard_can_begin(const struct meta *m, const struct meta_keys
                      "shards; start one, or change REGIONS",
                      p->regions[0].name);
     else
-        return true;
+        return !is_logical || check_logical_can_begin(m, observer, source, planned, reply);
     return false;
+}
+
+/* Returns the sending replica for a source: the first live voter, counting from voter `first`. The
+ * caller varies `first`, to spread the work and to try another server after a failure. */
+static struct server_id choose_sender(const struct meta *m, const struct meta_observer *observer,
+                                      const struct meta_shard *source, uint32_t first)
+{
+    if (!meta_shard_is_leaderless(m, source)) return (struct server_id){0};
+    for (uint32_t i = 0; i < source->n_voters; i++) {
+        const struct server_id id = source->voters[(first + i) % source->n_voters];
+        if (is_alive(observer, id)) return id;
+    }
+    return source->voters[first % source->n_voters];
 }
 
 /* Stores `record` with a new staging keyspace and new destinations. `next_keyspace` is the
@@ -78,7 +145,11 @@ static void begin_reshard_attempt(const struct meta *m, const struct meta_observ
 {
     struct meta_reshard *r = &record->reshard;
     struct meta_cluster cluster = m->cluster;
+    struct server_id senders[POLICY_SHARDS_MAX];
 
+    for (uint32_t i = 0; r->is_logical && i < r->sources.n; i++)
+        senders[i] = choose_sender(m, observer, meta_shard(m, r->sources.at[i]), i + r->attempt);
+    r->senders = senders;
     r->phase = RESHARD_COPYING;
     r->attempt++;
     r->staging = next_keyspace;
@@ -90,11 +161,13 @@ static void begin_reshard_attempt(const struct meta *m, const struct meta_observ
     reshard_record_put(out->effects, m, record);
     const struct meta_keyspace staging = reshard_staging_keyspace(record);
     keyspace_shards_create(m, observer, &staging, out);
+    r->senders = NULL;
 }
 
 void meta_reshard_begin(const struct meta *m, const struct meta_observer *observer,
                         enum reshard_kind kind, const struct meta_keyspace *planned,
-                        struct meta_change *out, struct reply *reply)
+                        enum reshard_siblings siblings, struct meta_change *out,
+                        struct reply *reply)
 {
     struct reshard_record record = {.planned = *planned};
     struct group_id sources[POLICY_SHARDS_MAX];
@@ -107,17 +180,38 @@ void meta_reshard_begin(const struct meta *m, const struct meta_observer *observ
         record.planned.id = next_keyspace++;
         record.planned.state = KEYSPACE_CREATING;
     }
-    if (!check_reshard_can_begin(m, source, &record.planned, reply)) return;
+    if (!check_reshard_can_begin(m, observer, source, &record.planned, reply)) return;
     while (n < POLICY_SHARDS_MAX && (shard = meta_keyspace_shard_at(m, source->id, n)) != NULL)
         sources[n++] = shard->group;
     record.reshard = (struct meta_reshard){
         .id = next_keyspace, .kind = kind, .round = m->reshard.round, .sources = {sources, n}};
+    if (reshard_is_logical(&source->policy, &planned->policy)) {
+        record.reshard.is_logical = true;
+        record.reshard.source_mode = source->policy.mode;
+        record.reshard.siblings = siblings;
+    }
     begin_reshard_attempt(m, observer, next_keyspace, &record, out);
     reply_int(reply,
               (int64_t)((uint64_t)record.reshard.id << RESHARD_REPLY_SHIFT | record.planned.id));
 }
 
 /* ---- rounds, restarts and cancellation ---- */
+
+/* The version of a shard's record never falls, so the sum changes whenever one version does. */
+static uint64_t sum_leaderless_source_versions(const struct meta *m)
+{
+    const struct meta_shard *source;
+    uint64_t sum = 0;
+
+    for (uint32_t i = 0; (source = meta_keyspace_shard_at(m, m->reshard.source, i)) != NULL; i++)
+        if (meta_shard_is_leaderless(m, source)) sum += source->version;
+    return sum;
+}
+
+bool meta_reshard_have_sources_changed(const struct meta *m)
+{
+    return m->reshard.source_versions != sum_leaderless_source_versions(m);
+}
 
 void meta_reshard_begin_seal_round(const struct meta *m, struct meta_change *out)
 {
@@ -126,6 +220,7 @@ void meta_reshard_begin_seal_round(const struct meta *m, struct meta_change *out
     check(m->reshard.phase == RESHARD_COPYING);
     record.reshard.phase = RESHARD_SEALING;
     record.reshard.round++;
+    record.reshard.source_versions = sum_leaderless_source_versions(m);
     reshard_record_put(out->effects, m, &record);
 }
 
@@ -168,7 +263,7 @@ void meta_reshard_restart(const struct meta *m, const struct meta_observer *obse
     struct reshard_record record = reshard_record_from_meta(m);
 
     check(meta_reshard_is_copying(m));
-    if (m->reshard.attempt >= RESHARD_ATTEMPTS_MAX ||
+    if (m->reshard.attempt >= RESHARD_ATTEMPTS_MAX || reshard_failure_is_permanent(cause) ||
         !placement_has_home_server(m, &m->planned.policy)) {
         meta_reshard_cancel(m, cause, out);
         return;
@@ -221,14 +316,22 @@ static uint32_t max_source_epoch(const struct meta *m)
 static void add_cutover_to_history(const struct meta *m, struct meta_change *out)
 {
     const struct meta_reshard *r = &m->reshard;
+    const struct meta_cutover cutover = {
+        .kind = r->kind,
+        .keyspace = r->keyspace,
+        .sources = r->sources,
+        .destinations = r->destinations,
+        .round = r->round,
+        .epoch = max_source_epoch(m),
+        .source_mode = r->source_mode,
+        .destination_mode = r->is_logical ? m->planned.policy.mode : 0,
+    };
     uint32_t n_unused = 0;
 
     for (uint32_t i = m->n_cutovers; i > 0; i--)
         if (!is_cutover_in_use(m, &m->cutovers[i - 1]) && ++n_unused > RESHARD_HISTORY_MAX)
             reshard_append_cutover_delete(out->effects, &m->cutovers[i - 1]);
-    reshard_append_cutover_put(out->effects, &(struct meta_cutover){r->kind, r->keyspace,
-                                                                    r->sources, r->destinations,
-                                                                    r->round, max_source_epoch(m)});
+    reshard_append_cutover_put(out->effects, &cutover);
 }
 
 /* Moves the sources into the staging keyspace. */
@@ -276,8 +379,9 @@ void meta_reshard_finish(const struct meta *m, struct meta_change *out)
          m->staging.id != 0 && (source = meta_keyspace_shard_at(m, m->staging.id, i)) != NULL;
          i++) {
         /* A shard that `sennit recover` created in place of a lost source is not in the resharding
-         * history, so delete its record. */
-        if (meta_reshard_successor_keyspace(m, source->group) == 0)
+         * history, so delete its record. A former shard needs a leader. */
+        if (meta_reshard_successor_keyspace(m, source->group) == 0 ||
+            meta_shard_is_leaderless(m, source))
             record_delete_shard(out->effects, source);
         else
             meta_add_former_shard(source, out);

@@ -29,12 +29,21 @@ bool meta_reject_if_resharding(const struct meta *m, uint32_t keyspace, struct r
  * keyspaces and shards. */
 void meta_reshard_begin(const struct meta *m, const struct meta_observer *observer,
                         enum reshard_kind kind, const struct meta_keyspace *planned,
-                        struct meta_change *out, struct reply *reply);
+                        enum reshard_siblings siblings, struct meta_change *out,
+                        struct reply *reply);
 
 /* ---- before the cutover ---- */
+/* Returns an unreachable server without which the source cannot be sealed, or 0. MODE multi needs
+ * every replica, and MODE paxos needs a majority. */
+struct server_id meta_reshard_find_awaited_replica(const struct meta *m,
+                                                   const struct meta_observer *observer,
+                                                   const struct meta_shard *source);
 /* Starts the next sealing round, in which the source shards hold requests for the moving keys and
  * send the rest of their logs. */
 void meta_reshard_begin_seal_round(const struct meta *m, struct meta_change *out);
+/* Returns whether the members of a source without a leader have changed during the running round.
+ * The round's END then does not cover the writes of all replicas. */
+bool meta_reshard_have_sources_changed(const struct meta *m);
 /* Ends the running sealing round without a cutover, so that the source shards serve the moving keys
  * again. */
 void meta_reshard_abandon_round(const struct meta *m, struct meta_change *out);

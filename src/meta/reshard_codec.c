@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "meta/record.h"
+#include "meta/reshard.h"
 
 enum {
     CUTOVER_KEY_MAX = 16,
@@ -21,11 +22,16 @@ static bool are_sources_staged(const struct meta_reshard *r)
 }
 
 /* Returns the options of the destinations before the cutover. The destinations are placed
- * as `planned` says, but commit like MODE raft and have no limit on their data. */
+ * as `planned` says, but sync every write and have no limit on their data. Destinations with a
+ * leader commit like MODE raft. */
 static struct policy destination_policy(const struct policy *planned)
 {
-    struct policy p = policy_default(MODE_RAFT);
+    const bool has_leader = policy_has_capability(planned, CAPABILITY_LEADER);
+    struct policy p = policy_default(has_leader ? MODE_RAFT : planned->mode);
 
+    p.conflict = planned->conflict;
+    p.strict = planned->strict;
+    p.script = planned->script;
     p.replicas = planned->replicas;
     p.learners = planned->learners;
     p.n_regions = planned->n_regions;
@@ -80,6 +86,15 @@ static void encode_keyspace_blob(struct buf *out, const struct meta_keyspace *k)
     buf_free(&value);
 }
 
+static void encode_logical_fields(struct buf *out, const struct meta_reshard *r)
+{
+    buf_put_u8(out, (uint8_t)r->source_mode);
+    buf_put_u8(out, (uint8_t)r->siblings);
+    buf_put_u64(out, r->source_versions);
+    for (uint32_t i = 0; i < r->sources.n; i++)
+        buf_put_u32(out, r->senders[i].v);
+}
+
 void reshard_record_put(struct buf *effects, const struct meta *m,
                         const struct reshard_record *record)
 {
@@ -103,6 +118,7 @@ void reshard_record_put(struct buf *effects, const struct meta *m,
         former.policy = record->source_policy;
         encode_keyspace_blob(&v, &former);
     }
+    if (r->is_logical) encode_logical_fields(&v, r);
     record_put_encoded(effects, BYTES_OF("r"), &v, m->reshard.id == 0 && m->reshard.round == 0);
 }
 
@@ -121,7 +137,11 @@ void reshard_append_cutover_put(struct buf *effects, const struct meta_cutover *
     buf_put_u32(&v, cutover->keyspace);
     buf_put_u64(&v, cutover->round);
     encode_shard_lists(&v, cutover->sources, cutover->destinations);
-    if (cutover->epoch > 0) buf_put_u32(&v, cutover->epoch);
+    if (cutover->epoch > 0 || cutover->source_mode != 0) buf_put_u32(&v, cutover->epoch);
+    if (cutover->source_mode != 0) {
+        buf_put_u8(&v, (uint8_t)cutover->source_mode);
+        buf_put_u8(&v, (uint8_t)cutover->destination_mode);
+    }
     record_put_encoded(effects, cutover_key(key, cutover), &v, true);
 }
 
@@ -173,13 +193,63 @@ static bool decode_keyspace_blob(struct cursor *in, struct meta_keyspace *out)
 {
     struct bytes value;
 
-    if (!get_blob(in, &value) || !record_keyspace_decode(value, out)) return false;
-    /* Clear the merge script, which would point into `value`. Only MODE multi has a script. */
-    out->policy.script = (struct bytes){NULL, 0};
-    return out->policy.mode == MODE_RAFT || out->policy.mode == MODE_PRIMARY;
+    return get_blob(in, &value) && record_keyspace_decode(value, out);
 }
 
-/* Reads the fields after the round. The caller must free out->reshard.sources. */
+static bool decode_mode(struct cursor *in, enum policy_mode *out)
+{
+    uint8_t mode;
+
+    if (!decode_enum_byte(in, MODE_PRIMARY, MODE_END, &mode)) return false;
+    *out = (enum policy_mode)mode;
+    return true;
+}
+
+/* Reads the output of encode_logical_fields(). On success, the caller must free r->senders. */
+static bool decode_logical_fields(struct meta *m, struct cursor *in, struct meta_reshard *r)
+{
+    uint8_t siblings;
+
+    if (!decode_mode(in, &r->source_mode) ||
+        !decode_enum_byte(in, 0, RESHARD_SIBLINGS_END, &siblings) ||
+        !get_u64(in, &r->source_versions) || cursor_remaining(in) < r->sources.n * sizeof(uint32_t))
+        return false;
+    struct server_id *senders = mem_alloc(m->mem, r->sources.n * sizeof *senders);
+    for (uint32_t i = 0; i < r->sources.n; i++)
+        check(get_u32(in, &senders[i].v));
+    r->senders = senders;
+    r->siblings = (enum reshard_siblings)siblings;
+    r->is_logical = true;
+    return true;
+}
+
+static void free_shard_lists(struct meta *m, const struct meta_reshard *r)
+{
+    if (r->is_logical)
+        mem_free(m->mem, (void *)(uintptr_t)r->senders, r->sources.n * sizeof *r->senders);
+    free_group_list(m, r->sources);
+}
+
+/* Replaces the merge script of `p`, which points into a stored value, with a copy. */
+static void copy_script(struct meta *m, struct policy *p)
+{
+    uint8_t *copy = p->script.len == 0 ? NULL : mem_alloc(m->mem, p->script.len);
+
+    if (copy != NULL) memcpy(copy, p->script.at, p->script.len);
+    p->script.at = copy;
+}
+
+/* Frees what the record "r" uses in `m`. Destinations share the script of m->planned. */
+static void free_applied_record(struct meta *m)
+{
+    const struct bytes planned = m->planned.policy.script, staged = m->staging.policy.script;
+
+    if (are_sources_staged(&m->reshard)) mem_free(m->mem, (void *)(uintptr_t)staged.at, staged.len);
+    mem_free(m->mem, (void *)(uintptr_t)planned.at, planned.len);
+    free_shard_lists(m, &m->reshard);
+}
+
+/* Reads the fields after the round. The caller must call free_shard_lists(). */
 static bool decode_reshard_fields(struct meta *m, struct cursor *in, struct reshard_record *out)
 {
     struct meta_reshard *r = &out->reshard;
@@ -201,10 +271,13 @@ static bool decode_reshard_fields(struct meta *m, struct cursor *in, struct resh
     r->cancelled = cancelled == 1;
     r->keyspace = out->planned.id;
     r->source = r->kind == RESHARD_ADOPT ? KEYSPACE_DEFAULT : r->keyspace;
-    if (!are_sources_staged(r)) return true;
-    if (!decode_keyspace_blob(in, &former)) return false;
-    out->source_policy = former.policy;
-    return true;
+    former = out->planned;
+    if (are_sources_staged(r)) {
+        if (!decode_keyspace_blob(in, &former)) return false;
+        out->source_policy = former.policy;
+    }
+    if (cursor_remaining(in) > 0) return decode_logical_fields(m, in, r);
+    return !reshard_is_logical(&former.policy, &out->planned.policy);
 }
 
 bool reshard_record_apply(struct meta *m, struct bytes value)
@@ -215,10 +288,12 @@ bool reshard_record_apply(struct meta *m, struct bytes value)
     if (!record_check_version(&in) || !get_u64(&in, &record.reshard.round)) return false;
     if ((cursor_remaining(&in) > 0 && !decode_reshard_fields(m, &in, &record)) ||
         cursor_remaining(&in) > 0) {
-        free_group_list(m, record.reshard.sources);
+        free_shard_lists(m, &record.reshard);
         return false;
     }
-    free_group_list(m, m->reshard.sources);
+    copy_script(m, &record.planned.policy);
+    copy_script(m, &record.source_policy);
+    free_applied_record(m);
     m->reshard = record.reshard;
     m->planned = record.planned;
     m->staging = reshard_staging_keyspace(&record);
@@ -254,6 +329,15 @@ void reshard_cutover_remove(struct meta *m, uint32_t first_destination)
     resize_history(m, m->n_cutovers - 1);
 }
 
+/* Reads the optional end of a cutover's record. */
+static bool decode_cutover_extension(struct cursor *in, struct meta_cutover *c)
+{
+    if (cursor_remaining(in) == 0) return true;
+    if (!get_u32(in, &c->epoch)) return false;
+    if (cursor_remaining(in) == 0) return c->epoch > 0;
+    return decode_mode(in, &c->source_mode) && decode_mode(in, &c->destination_mode);
+}
+
 bool reshard_cutover_apply(struct meta *m, uint32_t first_destination, struct bytes value)
 {
     struct cursor in = cursor_of(value);
@@ -264,9 +348,7 @@ bool reshard_cutover_apply(struct meta *m, uint32_t first_destination, struct by
         !get_u32(&in, &c.keyspace) || !get_u64(&in, &c.round) ||
         !decode_shard_lists(m, &in, &c.sources, &c.destinations))
         return false;
-    const bool has_valid_epoch = cursor_remaining(&in) == 0 ||
-                                 (get_u32(&in, &c.epoch) && c.epoch > 0);
-    if (!has_valid_epoch || cursor_remaining(&in) > 0 ||
+    if (!decode_cutover_extension(&in, &c) || cursor_remaining(&in) > 0 ||
         c.destinations.first.v != first_destination) {
         free_group_list(m, c.sources);
         return false;
@@ -286,5 +368,5 @@ void reshard_records_free(struct meta *m)
     for (uint32_t i = 0; i < m->n_cutovers; i++)
         free_group_list(m, m->cutovers[i].sources);
     resize_history(m, 0);
-    free_group_list(m, m->reshard.sources);
+    free_applied_record(m);
 }

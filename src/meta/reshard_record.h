@@ -3,7 +3,12 @@
  *
  * A resharding copies keys from existing shards (the sources) into new shards (the
  * destinations), and then routes the keys to the destinations. KEYSPACE ALTER ... SHARDS
- * and KEYSPACE CREATE ... ADOPT start one. At most one resharding runs in a cluster.
+ * and KEYSPACE CREATE ... ADOPT start one, and so does a change of MODE from or to multi or paxos.
+ * At most one resharding runs in a cluster.
+ *
+ * A resharding is "logical" if its sources or its destinations are MODE multi or paxos. Such shards
+ * have no leader. Throughout an attempt, one fixed "sending replica" of each such source and one
+ * fixed "receiving replica" of each such destination do the work of a leader.
  *
  *                 all sources have caught up          all sources have sent END
  *      COPYING ──────────────────────────► SEALING ────────────────────────► CLEANING
@@ -17,6 +22,7 @@
 #pragma once
 
 #include "base/ids.h"
+#include "meta/policy.h"
 
 /* Shards with consecutive group ids, in the order of their hash slots. */
 struct group_range {
@@ -38,7 +44,7 @@ static inline bool group_range_has(struct group_range range, struct group_id gro
 }
 
 enum reshard_kind {
-    RESHARD_SHARDS = 1, /* All keys of a keyspace move to a different number of shards. */
+    RESHARD_SHARDS = 1, /* All keys of a keyspace move, because SHARDS or MODE changes. */
     RESHARD_ADOPT,      /* A new keyspace takes the keys with its prefix from `default`. */
     RESHARD_KIND_END,
 };
@@ -67,7 +73,29 @@ enum reshard_failure {
     RESHARD_FAILURE_NO_PROGRESS,
     RESHARD_FAILURE_RECOVER,
     RESHARD_FAILURE_CANCELLED,
+    /* The remaining causes occur only in a logical resharding. */
+    RESHARD_FAILURE_SENDER_LOST,   /* A sending replica has failed, restarted or left its shard. */
+    RESHARD_FAILURE_RECEIVER_LOST, /* A receiving replica has failed or restarted. */
+    RESHARD_FAILURE_MEMBERS_CHANGED,
+    /* A new attempt would fail in the same way, so these causes cancel the resharding. */
+    RESHARD_FAILURE_UNSUITABLE_DATA, /* The destinations' mode cannot store a key. */
+    RESHARD_FAILURE_SIBLINGS,        /* A key has siblings, and the command has no SIBLINGS. */
+    RESHARD_FAILURE_LOCK_HELD,       /* A lock is held, and the destinations' mode has no locks. */
     RESHARD_FAILURE_END,
+};
+
+static inline bool reshard_failure_is_permanent(enum reshard_failure failure)
+{
+    return failure >= RESHARD_FAILURE_UNSUITABLE_DATA;
+}
+
+/* The option SIBLINGS: which value a key with concurrent values gets when the key leaves MODE
+ * multi. The numbers are stored. */
+enum reshard_siblings {
+    RESHARD_SIBLINGS_REFUSE = 0,
+    RESHARD_SIBLINGS_LATEST, /* The value with the latest timestamp. */
+    RESHARD_SIBLINGS_MERGE,  /* The result of the source's merge function (CONFLICT merge). */
+    RESHARD_SIBLINGS_END,
 };
 
 /* In RESHARD_IDLE, the other fields describe the last resharding. */
@@ -90,6 +118,15 @@ struct meta_reshard {
     bool cancelled;
     /* Identifies the resharding. The value is the id of the first attempt's staging keyspace. */
     uint32_t id;
+    bool is_logical;
+    /* The remaining fields are set only if `is_logical` is. */
+    enum policy_mode source_mode;
+    enum reshard_siblings siblings;
+    /* The sending replica of each of the `sources`, or 0 for a source with a leader. The array is
+     * valid as long as that of `sources`. */
+    const struct server_id *senders;
+    /* The sum of the versions of the sources' records at the start of the newest round. */
+    uint64_t source_versions;
 };
 
 /* One finished cutover, which is stored under the key "h/<first destination>". */
@@ -102,4 +139,7 @@ struct meta_cutover {
     /* The highest epoch of the source shards. A replica that comes back after its shard was dropped
      * uses this value to detect that it has missed a forced failover. */
     uint32_t epoch;
+    /* The modes of the sources and of the destinations at the cutover. Both are 0 unless the
+     * resharding was logical. */
+    enum policy_mode source_mode, destination_mode;
 };

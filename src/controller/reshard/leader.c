@@ -10,7 +10,9 @@
  *      report stays true for as long as the round runs, because a source reopens only after
  *      the metadata shows that the round was abandoned. Every step is an entry of the meta
  *      shard's log, so a round is either abandoned or cut over, never both.
- *  L2  Timers only abandon, restart or cancel. A wrong clock cannot cause a cutover. */
+ *  L2  Timers only abandon, restart or cancel. A wrong clock cannot cause a cutover.
+ *  L3  The members of a source without a leader are the same throughout a round that cuts over. A
+ *      replica that joined after the seal could otherwise accept writes that END does not cover. */
 #include "base/mutation.h"
 #include "controller/reshard/control.h"
 #include "meta/former_shard.h"
@@ -168,6 +170,7 @@ static void sum_progress(const struct server *s, struct reshard_leader *l)
         l->min_lag_bytes = sum.lag_bytes;
         l->advanced_at = s->now;
     }
+    sum.awaited = l->progress.awaited;
     l->progress = sum;
 }
 
@@ -210,6 +213,59 @@ static bool are_destinations_usable(const struct server *s)
     return true;
 }
 
+/* Returns why the sending or receiving replicas cannot continue the attempt, if they cannot. */
+static enum reshard_failure find_replica_failure(const struct server *s)
+{
+    const struct meta *m = &s->meta;
+    const struct meta_shard *shard;
+
+    if (!m->reshard.is_logical) return RESHARD_FAILURE_NONE;
+    for (uint32_t i = 0; (shard = source_shard_at(m, i)) != NULL; i++) {
+        const struct server_id sender = meta_reshard_sending_replica(m, shard->group);
+        if (sender.v == 0) break;
+        /* Without a live voter, no other attempt could do better. */
+        if (!server_ids_contain(shard->voters, shard->n_voters, sender) ||
+            (!reconcile_is_server_alive(s, sender) &&
+             count_alive(s, shard->voters, shard->n_voters) > 0))
+            return RESHARD_FAILURE_SENDER_LOST;
+    }
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, m->staging.id, i)) != NULL; i++) {
+        const struct server_id receiver = meta_reshard_receiving_replica(m, shard->group);
+        if (receiver.v == 0) break;
+        if (!reconcile_is_server_alive(s, receiver)) return RESHARD_FAILURE_RECEIVER_LOST;
+        if (shard->version > 0) return RESHARD_FAILURE_MEMBERS_CHANGED;
+    }
+    return RESHARD_FAILURE_NONE;
+}
+
+/* Returns a server that must be reachable before a round can succeed, or 0. */
+static struct server_id find_awaited_server(struct server *s, const struct reshard_leader *l)
+{
+    const struct meta_observer callbacks = reconcile_meta_callbacks(s);
+    struct server_id awaited = {0};
+
+    for (uint32_t i = 0; s->meta.reshard.is_logical && i < l->n_sources && awaited.v == 0; i++) {
+        awaited = meta_reshard_find_awaited_replica(&s->meta, &callbacks,
+                                                    source_shard_at(&s->meta, i));
+        if (awaited.v == 0) awaited = l->sources[i].report.awaited;
+    }
+    return awaited;
+}
+
+/* Updates the awaited server. The resharding waits for that server without a time limit. */
+static void update_awaited_server(struct server *s, struct reshard_leader *l)
+{
+    const struct server_id awaited = find_awaited_server(s, l);
+
+    if (awaited.v != 0 && awaited.v != l->progress.awaited.v)
+        server_log(s, LOG_WARNING,
+                   "resharding of keyspace '%s' is waiting for server '%s', which may have writes "
+                   "that no other server has",
+                   s->meta.planned.name.at, meta_server_name(&s->meta, awaited));
+    if (awaited.v != 0) l->advanced_at = s->now;
+    l->progress.awaited = awaited;
+}
+
 /* ---- the steps ---- */
 
 /* Restarts or cancels the attempt if it has failed. Returns true if the attempt must not
@@ -220,15 +276,18 @@ static bool handle_failed_attempt(struct server *s, struct reshard_leader *l,
     const struct meta_observer callbacks = reconcile_meta_callbacks(s);
     const struct reshard_report *restart = find_restart_report(l);
     const uint64_t pause_ns = (uint64_t)s->meta.reshard.attempt * RESTART_PAUSE_MS * NS_PER_MS;
+    const enum reshard_failure lost = find_replica_failure(s);
 
     if (are_destinations_usable(s)) l->destinations_usable_at = s->now;
     if (l->has_full_disk)
         meta_reshard_cancel(&s->meta, RESHARD_FAILURE_NO_SPACE, change);
-    else if (restart != NULL && l->phase == RESHARD_COPYING &&
+    else if ((restart != NULL || lost != RESHARD_FAILURE_NONE) && l->phase == RESHARD_COPYING &&
              !has_elapsed(s, l->began_at, pause_ns))
         return true;
     else if (restart != NULL)
         meta_reshard_restart(&s->meta, &callbacks, restart->failure, change);
+    else if (lost != RESHARD_FAILURE_NONE)
+        meta_reshard_restart(&s->meta, &callbacks, lost, change);
     else if (has_elapsed(s, l->destinations_usable_at,
                          server_timeout_ns(s, SERVER_LOST_AFTER_MS, 32)))
         meta_reshard_restart(&s->meta, &callbacks, RESHARD_FAILURE_SERVER_LOST, change);
@@ -250,11 +309,16 @@ static void advance_copying_phase(struct server *s, const struct reshard_leader 
     const uint64_t report_age_max_ns = server_timeout_ns(s, REPORT_AGE_MAX_MS, 4);
     const struct meta_shard *d;
 
+    if (l->progress.awaited.v != 0) return;
     if (l->n_abandoned > 0 &&
         !has_elapsed(s, l->phase_at, (BACKOFF_MS * NS_PER_MS) << (backoff_steps(l) - 1)))
         return;
     for (uint32_t i = 0; i < l->n_sources; i++) {
         const struct source_state *source = &l->sources[i];
+        const struct meta_shard *record = source_shard_at(&s->meta, i);
+        if (meta_shard_is_leaderless(&s->meta, record) &&
+            (!record->settled || record->n_withdrawn > 0))
+            return;
         if (has_elapsed(s, source->received_at, report_age_max_ns) ||
             (source->report.state != RESHARD_STATE_CAUGHT_UP &&
              source->report.state != RESHARD_STATE_ENDED))
@@ -299,10 +363,11 @@ static void advance_sealing_phase(struct server *s, struct reshard_leader *l,
     const uint64_t limit_ns = server_timeout_ns(s, ROUND_MS, ROUND_TRIPS) * (2 + backoff_steps(l)) /
                               2;
     const uint32_t unended = first_unfinished_source(s, l);
+    const bool have_sources_changed = meta_reshard_have_sources_changed(&s->meta);
 
-    if (unended == l->n_sources) {
+    if (unended == l->n_sources && !have_sources_changed) {
         meta_reshard_cut_over(&s->meta, &callbacks, change);
-    } else if (has_new_source_leader(l)) {
+    } else if (have_sources_changed || has_new_source_leader(l) || l->progress.awaited.v != 0) {
         meta_reshard_abandon_round(&s->meta, change);
     } else if (has_elapsed(s, l->phase_at, limit_ns)) {
         server_log(s, LOG_WARNING,
@@ -339,6 +404,7 @@ bool reshard_leader_plan_next_step(struct server *s, struct meta_change *change)
     const size_t before = change->effects->len;
 
     if (l == NULL) return false;
+    if (l->phase != RESHARD_CLEANING) update_awaited_server(s, l);
     const bool has_failed = l->phase != RESHARD_CLEANING && handle_failed_attempt(s, l, change);
     if (l->phase == RESHARD_CLEANING) advance_cleaning_phase(s, l, change);
     if (l->phase == RESHARD_COPYING && !has_failed) advance_copying_phase(s, l, change);

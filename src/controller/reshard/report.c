@@ -15,6 +15,7 @@ enum {
      * waiting for earlier replies, because one lost reply would otherwise make the cutover round
      * fail. */
     IN_FLIGHT_MAX = 4,
+    STATE_HAS_AWAITED = 0x80, /* Set in the state's byte if the report ends with `awaited`. */
 };
 
 struct reshard_reporter {
@@ -33,13 +34,14 @@ static void encode_reshard_report(struct buf *out, const struct reshard_report *
     buf_put_u32(out, r->group.v);
     buf_put_u32(out, r->staging);
     buf_put_u64(out, r->term.v);
-    buf_put_u8(out, (uint8_t)r->state);
+    buf_put_u8(out, (uint8_t)(r->state | (r->awaited.v != 0 ? STATE_HAS_AWAITED : 0)));
     buf_put_u8(out, (uint8_t)r->failure);
     buf_put_u64(out, r->round);
     buf_put_u64(out, r->keys_sent);
     buf_put_u64(out, r->keys_total);
     buf_put_u64(out, r->bytes_sent);
     buf_put_u64(out, r->lag_bytes);
+    if (r->awaited.v != 0) buf_put_u32(out, r->awaited.v);
 }
 
 bool reshard_report_decode(struct cursor *in, struct reshard_report *out)
@@ -49,12 +51,16 @@ bool reshard_report_decode(struct cursor *in, struct reshard_report *out)
     if (!get_u32(in, &out->group.v) || !get_u32(in, &out->staging) || !get_u64(in, &out->term.v) ||
         !get_u8(in, &state) || !get_u8(in, &failure))
         return false;
+    const bool has_awaited = (state & STATE_HAS_AWAITED) != 0;
+    state &= (uint8_t)~STATE_HAS_AWAITED;
+    out->awaited.v = 0;
     if (state == 0 || state >= RESHARD_STATE_END || failure >= RESHARD_FAILURE_END) return false;
     out->state = (enum reshard_state)state;
     out->failure = (enum reshard_failure)failure;
     return get_u64(in, &out->round) && get_u64(in, &out->keys_sent) &&
            get_u64(in, &out->keys_total) && get_u64(in, &out->bytes_sent) &&
-           get_u64(in, &out->lag_bytes);
+           get_u64(in, &out->lag_bytes) &&
+           (!has_awaited || (get_u32(in, &out->awaited.v) && out->awaited.v != 0));
 }
 
 void reshard_write_progress_reply(struct reply *reply, uint32_t staging,
@@ -68,6 +74,7 @@ void reshard_write_progress_reply(struct reply *reply, uint32_t staging,
     buf_put_u64(&out, progress->keys_total);
     buf_put_u64(&out, progress->bytes_sent);
     buf_put_u64(&out, progress->lag_bytes);
+    if (progress->awaited.v != 0) buf_put_u32(&out, progress->awaited.v);
     reply_bulk(reply, buf_bytes(&out));
     buf_free(&out);
 }
@@ -80,9 +87,11 @@ static bool decode_reshard_progress(struct bytes reply, uint32_t *staging,
 
     if (!reply_read_bulk(&in, &bulk)) return false;
     in = cursor_of(bulk);
+    out->awaited.v = 0;
     return get_u32(&in, staging) && get_u32(&in, &out->percent) && get_u64(&in, &out->keys_sent) &&
            get_u64(&in, &out->keys_total) && get_u64(&in, &out->bytes_sent) &&
-           get_u64(&in, &out->lag_bytes);
+           get_u64(&in, &out->lag_bytes) &&
+           (cursor_remaining(&in) == 0 || get_u32(&in, &out->awaited.v));
 }
 
 /* ---- the stored reports ---- */
@@ -139,7 +148,7 @@ struct reshard_progress reshard_get_progress(const struct server *s)
         progress = reporter->progress;
     if (s->meta.reshard.phase == RESHARD_SEALING || s->meta.reshard.phase == RESHARD_CLEANING)
         progress.percent = 100;
-    if (s->meta.reshard.phase == RESHARD_CLEANING) progress.lag_bytes = 0;
+    if (s->meta.reshard.phase == RESHARD_CLEANING) progress.lag_bytes = progress.awaited.v = 0;
     return progress;
 }
 

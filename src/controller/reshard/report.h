@@ -41,9 +41,12 @@ struct reshard_report {
     uint64_t bytes_sent; /* All bytes of this attempt that destinations have confirmed. */
     /* Size of the source's committed log that destinations have not confirmed. */
     uint64_t lag_bytes;
+    /* In a logical resharding: a server without which the source cannot finish a round, or 0. No
+     * round starts while a source names one. */
+    struct server_id awaited;
 };
 
-/* Stores the newest report of a source that this server leads. The server sends a report
+/* Stores the newest report of a source that this server leads or has the sending replica of. The server sends a report
  * with a new state or round in the same event loop iteration, and repeats all reports
  * every 200 ms. Repeating stops when the attempt ends or `term` is over. Calling this
  * function in every iteration is cheap. */
@@ -53,6 +56,7 @@ void reshard_report_send(struct server *s, const struct reshard_report *report);
 struct reshard_progress {
     uint32_t percent; /* The share of the checkpoints that has been copied. */
     uint64_t keys_sent, keys_total, bytes_sent, lag_bytes;
+    struct server_id awaited; /* A server that the cutover is waiting for, or 0. */
 };
 
 /* Returns the progress of the running resharding, which s->meta.reshard describes. Every

@@ -183,19 +183,8 @@ static void incompatible_mode_or_conflict_change_is_refused(void **state)
     const struct {
         const char *from, *line, *why;
     } cases[] = {
-        {"MODE raft", "MODE multi",
-         "BADPOLICY MODE can't be altered from raft to multi; create another keyspace "
-         "and "
-         "copy the keys"},
-        {"MODE multi", "MODE primary",
-         "BADPOLICY MODE can't be altered from multi to primary; create another keyspace "
-         "and copy the keys"},
-        {"MODE raft", "MODE paxos",
-         "BADPOLICY MODE can't be altered from raft to paxos; create another keyspace "
-         "and copy the keys"},
-        {"MODE paxos", "MODE raft",
-         "BADPOLICY MODE can't be altered from paxos to raft; create another keyspace "
-         "and copy the keys"},
+        {"MODE raft LEARNERS 2", "MODE paxos",
+         "BADPOLICY the keyspace has LEARNERS 2, but MODE paxos has no learners; add LEARNERS 0"},
         {"MODE multi CONFLICT lww", "CONFLICT siblings",
          "BADPOLICY CONFLICT can't be altered from lww to siblings: lww keeps one value "
          "per key, while the other settings keep all concurrent values; create another "

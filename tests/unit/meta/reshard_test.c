@@ -109,9 +109,13 @@ static void invalid_reshard_commands_change_nothing(void **state)
     static const char *const cases[][2] = {
         {"KEYSPACE ALTER default SHARDS 0", "BADPOLICY SHARDS"},
         {"KEYSPACE ALTER default SHARDS 1025", "BADPOLICY SHARDS"},
-        {"KEYSPACE ALTER multi SHARDS 2", "requires MODE raft or primary"},
-        {"KEYSPACE ALTER paxos SHARDS 2", "requires MODE raft or primary"},
-        {"KEYSPACE CREATE a MODE multi ADOPT", "requires MODE raft or primary"},
+        {"KEYSPACE ALTER multi SHARDS 2 SIBLINGS latest", "only to keys that leave MODE multi"},
+        {"KEYSPACE ALTER paxos MODE raft SIBLINGS latest", "only to keys that leave MODE multi"},
+        {"KEYSPACE ALTER multi MODE raft SIBLINGS merge", "needs the keyspace's merge function"},
+        {"KEYSPACE ALTER multi MODE raft SIBLINGS first", "must be latest or merge"},
+        {"KEYSPACE ALTER multi MODE raft SIBLINGS", "must be latest or merge"},
+        {"KEYSPACE ALTER multi MODE raft MIRROR yes", "has MIRROR yes"},
+        {"KEYSPACE ALTER default MODE paxos EVICT lru", "BADPOLICY EVICT requires"},
         {"KEYSPACE CREATE a MODE raft DATABASE 3 ADOPT", "can't be used with DATABASE"},
         {"KEYSPACE CREATE a MODE raft ADOPT ADOPT", "BADPOLICY"},
         {"KEYSPACE CREATE multi MODE raft ADOPT", "already exists"},
@@ -127,6 +131,9 @@ static void invalid_reshard_commands_change_nothing(void **state)
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++)
         assert_refused(&w, cases[i][0], cases[i][1]);
     assert_accepted(&w, "KEYSPACE ALTER default SHARDS 1");
+    meta_world_set_feature_level(&w, META_FEATURE_LOGICAL_RESHARD - 1);
+    assert_refused(&w, "KEYSPACE ALTER default MODE multi", "until all servers run");
+    assert_refused(&w, "KEYSPACE ALTER paxos SHARDS 2", "until all servers run");
     meta_world_set_feature_level(&w, META_FEATURE_RESHARD - 1);
     assert_refused(&w, "KEYSPACE ALTER default SHARDS 2", "until all servers run");
     assert_refused(&w, "KEYSPACE CREATE a MODE raft ADOPT", "until all servers run");

@@ -537,6 +537,37 @@ bool resp_client_receive(struct resp_client *c, const struct resp_value **reply)
     return validate_reply(c, result, reply);
 }
 
+bool resp_client_receive_in_pieces(struct resp_client *c, resp_piece_fn *on_piece, void *context,
+                                   const struct resp_value **reply)
+{
+    const uint8_t *end;
+    int64_t total;
+
+    while (c->len == c->consumed ||
+           (end = memchr(c->input + c->consumed, '\n', c->len - c->consumed)) == NULL)
+        if (!receive_more(c)) return false;
+    const uint8_t *line = c->input + c->consumed;
+    if (end - line < 3 || line[0] != '$' || end[-1] != '\r' ||
+        !parse_i64((struct bytes){line + 1, (size_t)(end - line) - 2}, &total) || total < 0)
+        return resp_client_receive(c, reply);
+
+    c->consumed += (size_t)(end - line) + 1;
+    for (uint64_t left = (uint64_t)total; left > 0;) {
+        if (c->len == c->consumed && !receive_more(c)) return false;
+        const size_t n = c->len - c->consumed < left ? c->len - c->consumed : left;
+        on_piece(context, (struct bytes){c->input + c->consumed, n}, (uint64_t)total);
+        c->consumed += n;
+        left -= n;
+    }
+    while (c->len - c->consumed < 2)
+        if (!receive_more(c)) return false;
+    const bool is_terminated = memcmp(c->input + c->consumed, "\r\n", 2) == 0;
+    c->consumed += 2;
+    c->n_values = 0;
+    *add_value(c) = (struct resp_value){.kind = VALUE_BULK, .text = BYTES_OF(""), .span = 1};
+    return validate_reply(c, is_terminated ? PARSE_COMPLETE : PARSE_INVALID, reply);
+}
+
 void resp_client_set_blocking(struct resp_client *c, bool is_blocking)
 {
     const int flags = fcntl(c->transport.fd, F_GETFL);

@@ -120,6 +120,12 @@ MUST_USE bool resp_client_send_command(struct resp_client *c, int n, const char 
 bool resp_client_set_receive_error(struct resp_client *c, ssize_t result);
 /* Waits for the next reply of a pipeline. Returns false on failure. */
 MUST_USE bool resp_client_receive(struct resp_client *c, const struct resp_value **reply);
+/* Receives the next bytes, at least one, of a bulk string of `total` bytes. */
+typedef void resp_piece_fn(void *context, struct bytes piece, uint64_t total);
+/* Works like resp_client_receive(), but passes a bulk string of any size to `on_piece` instead of
+ * buffering it. The text of such a reply is empty. */
+MUST_USE bool resp_client_receive_in_pieces(struct resp_client *c, resp_piece_fn *on_piece,
+                                            void *context, const struct resp_value **reply);
 /* Makes the socket non-blocking, for a caller that waits with poll(), or blocking again. */
 void resp_client_set_blocking(struct resp_client *c, bool is_blocking);
 /* Works like resp_client_receive() on a non-blocking socket: sets *reply to NULL if the next

@@ -8,6 +8,8 @@
  * was read. A key differs if Redis returns the same fingerprint in STABLE_ROUNDS rounds in a
  * row, and sennit never matches. A key that neither matches nor stays the same in Redis is
  * counted as changing. */
+#include "migrate/compare.h"
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -19,6 +21,7 @@
 #include "libclient/report.h"
 #include "migrate/fingerprint.h"
 #include "migrate/import.h"
+#include "migrate/scan/position.h"
 #include "migrate/source.h"
 #include "migrate/source/locator.h"
 #include "migrate/target.h"
@@ -29,6 +32,7 @@ enum {
     STABLE_ROUNDS = 3,
     ROUNDS_MAX = 8,
     ROUND_PAUSE_MS = 30,
+    DIFFERENCES_SHOWN_MAX = 10, /* For compare_run(). */
     CATCH_UP_TIMEOUT_MS = 5000, /* How long a round waits for the import. */
     /* Redis 6.2 replicates relative TTLs, which therefore end later by the import's lag. */
     ESTIMATED_TTL_TOLERANCE_MS = 10000,
@@ -42,6 +46,7 @@ struct suspect_key {
 
 struct comparison {
     const struct import_options *options;
+    const struct compare_request *request; /* NULL for --compare. */
     struct mem mem;
     struct import_source source;
     struct source_master master;
@@ -56,7 +61,7 @@ struct comparison {
     struct suspect_key suspects[SUSPECTS_MAX];
     uint32_t n_suspects;
     struct buf suspect_keys;
-    uint64_t n_keys, n_different, n_changing;
+    struct compare_counts counts;
 };
 
 /* ---- differences ---- */
@@ -93,9 +98,13 @@ static void print_difference(struct comparison *c, struct bytes key, struct key_
 {
     char text[LOAD_KEY_TEXT_MAX];
 
-    if (c->options->json) {
+    if (c->request != NULL) {
+        if (c->counts.different < DIFFERENCES_SHOWN_MAX)
+            fprintf(stderr, "sennit: database %u, key '%s': %s\n", c->redis.database,
+                    load_format_key(key, text), d.text);
+    } else if (c->options->json) {
         struct buf doc = json_begin();
-        if (c->n_different > 0) putchar(',');
+        if (c->counts.different > 0) putchar(',');
         json_open(&doc, NULL, '{');
         json_add_uint(&doc, "database", c->redis.database);
         json_add_str(&doc, "difference", d.name);
@@ -106,7 +115,7 @@ static void print_difference(struct comparison *c, struct bytes key, struct key_
         printf("database %u, key '%s': %s\n", c->redis.database, load_format_key(key, text),
                d.text);
     }
-    c->n_different++;
+    c->counts.different++;
 }
 
 /* ---- suspects ---- */
@@ -123,7 +132,22 @@ static bool report_read_error(struct comparison *c, const struct resp_client *cl
 static bool read_fingerprints(struct comparison *c, const struct fingerprint_reader *r,
                               const struct bytes *keys, uint32_t n, struct key_fingerprint *out)
 {
+    if (c->request != NULL && c->request->must_stop != NULL && c->request->must_stop())
+        return false;
     return fingerprint_read_keys(r, keys, n, out) || report_read_error(c, r->client);
+}
+
+/* Waits for an import without PSYNC, whose position is not an offset of Redis. */
+static bool wait_for_scan_import(struct comparison *c)
+{
+    const enum round_wait result = position_wait_for_round(c->applier, NULL);
+
+    if (result == ROUND_FAILED) return !print_problem("%s", apply_error(c->applier));
+    if (result == ROUND_COMPLETE) return true;
+    print_problem("the import is not running; recent writes count as differences");
+    apply_close(c->applier);
+    c->applier = NULL;
+    return true;
 }
 
 /* Waits until the import has applied what Redis has now. */
@@ -138,6 +162,8 @@ static bool wait_for_import(struct comparison *c)
     while (c->applier != NULL) {
         if (apply_read_position(c->applier, &state) != APPLY_OK)
             return !print_problem("%s", apply_error(c->applier));
+        if (state.phase == APPLY_PHASE_FOLLOWING && position_is_scan(&state))
+            return wait_for_scan_import(c);
         if (state.phase != APPLY_PHASE_FOLLOWING || state.offset >= info.offset) break;
         if (retry_wait(&retry)) continue;
         print_problem("the import is not running, or is more than %d seconds behind; recent "
@@ -192,7 +218,7 @@ static bool recheck_suspects(struct comparison *c)
 {
     for (uint32_t round = 0; round < ROUNDS_MAX && c->n_suspects > 0; round++)
         if (!wait_for_import(c) || !run_recheck_round(c)) return false;
-    c->n_changing += c->n_suspects;
+    c->counts.changing += c->n_suspects;
     c->suspect_keys.len = c->n_suspects = 0;
     return true;
 }
@@ -211,9 +237,10 @@ static bool compare_keys(struct comparison *c, const struct bytes *keys, uint32_
         return false;
     for (uint32_t i = 0; i < n; i++) {
         const bool is_suspect = from_sennit
-                                    ? strcmp(redis[i].type, "none") == 0
+                                    ? strcmp(redis[i].type, "none") == 0 && !redis[i].is_skipped
                                     : compare_fingerprints(c, &redis[i], &sennit[i]).name != NULL;
-        c->n_keys += is_suspect || !from_sennit;
+        c->counts.module_keys += !from_sennit && redis[i].is_skipped;
+        c->counts.keys += is_suspect || (!from_sennit && !redis[i].is_skipped);
         if (!is_suspect) continue;
         c->suspects[c->n_suspects++] = (struct suspect_key){c->suspect_keys.len, keys[i].len,
                                                             redis[i], 0};
@@ -233,6 +260,9 @@ static bool to_source_key(const struct comparison *c, struct bytes *key)
     const char *prefix = import_target_key_prefix(&c->target, c->destination.database, *key);
 
     if (strcmp(prefix, c->destination.prefix) != 0) return false;
+    if (c->request != NULL && c->request->is_imported != NULL &&
+        !c->request->is_imported(c->request->context, c->destination.database, *key))
+        return false;
     *key = (struct bytes){key->at + strlen(prefix), key->len - strlen(prefix)};
     return !c->is_cluster || apply_slots_contain_key(c->master.slots, *key);
 }
@@ -325,13 +355,6 @@ static bool compare_databases(struct comparison *c)
 
 /* ---- the command ---- */
 
-static bool source_has_command(struct comparison *c, const char *name)
-{
-    const struct resp_value *reply = SOURCE_CALL(&c->source, "COMMAND", "INFO", name);
-
-    return reply != NULL && reply->n == 1 && value_array_at(reply, 0)->kind == VALUE_ARRAY;
-}
-
 static bool open_source(struct comparison *c)
 {
     struct source_master *masters = NULL;
@@ -349,18 +372,53 @@ static bool open_source(struct comparison *c)
         .client = &c->source.client,
         .mem = &c->mem,
         .prefix = "",
-        .has_pexpiretime = source_has_command(c, "pexpiretime"),
-        .has_hpexpiretime = source_has_command(c, "hpexpiretime"),
+        .skips_module_keys = c->options->skip_module_keys,
     };
-    return c->source.is_open || source_print_error(&c->source);
+    return (inspect_has_command(&c->source, "PEXPIRETIME", &c->redis.has_pexpiretime) &&
+            inspect_has_command(&c->source, "HPEXPIRETIME", &c->redis.has_hpexpiretime)) ||
+           source_print_error(&c->source);
 }
 
-static bool run_comparison(struct comparison *c)
+static bool open_both_sides(struct comparison *c)
 {
     if (!import_target_open(&c->target, c->options, &c->mem) || !open_source(c)) return false;
-    if ((c->applier = apply_open(c->options, c->master.position_name, NULL)) == NULL) return false;
     c->sennit = c->redis;
     c->sennit.client = &c->target.link.client;
+    return true;
+}
+
+bool compare_is_equal(const struct compare_counts *counts)
+{
+    return counts->different == 0 && counts->changing == 0;
+}
+
+void compare_print_counts(const struct compare_counts *counts)
+{
+    printf("keys compared: %" PRIu64 "; different: %" PRIu64 "\n", counts->keys, counts->different);
+    if (counts->changing > 0)
+        printf("keys that changed too often to be compared: %" PRIu64 "\n", counts->changing);
+    if (counts->module_keys > 0)
+        printf("keys of modules that were skipped: %" PRIu64 "\n", counts->module_keys);
+}
+
+static void add_counts(struct buf *doc, const struct compare_counts *counts)
+{
+    json_add_uint(doc, "keys", counts->keys);
+    json_add_uint(doc, "different", counts->different);
+    json_add_uint(doc, "changing", counts->changing);
+    if (counts->module_keys > 0) json_add_uint(doc, "module_keys", counts->module_keys);
+}
+
+void compare_add_json(struct buf *doc, const struct compare_counts *counts)
+{
+    json_open(doc, "comparison", '{');
+    add_counts(doc, counts);
+    json_close(doc, '}');
+}
+
+static bool compare_and_print(struct comparison *c)
+{
+    if ((c->applier = apply_open(c->options, c->master.position_name, NULL)) == NULL) return false;
     struct buf doc = json_begin();
     if (c->options->json) {
         /* The document is printed in parts, because every key may differ. */
@@ -372,32 +430,44 @@ static bool run_comparison(struct comparison *c)
     if (c->options->json) {
         json_close(&doc, ']');
         json_add_bool(&doc, "complete", ok);
-        json_add_uint(&doc, "keys", c->n_keys);
-        json_add_uint(&doc, "different", c->n_different);
-        json_add_uint(&doc, "changing", c->n_changing);
+        add_counts(&doc, &c->counts);
         json_close(&doc, '}');
         json_print_line(stdout, &doc);
     } else if (ok) {
-        printf("keys compared: %" PRIu64 "; different: %" PRIu64 "\n", c->n_keys, c->n_different);
+        compare_print_counts(&c->counts);
     }
-    if (ok && !c->options->json && c->n_changing > 0)
-        printf("keys that changed too often to be compared: %" PRIu64 "\n", c->n_changing);
     return ok;
 }
 
-int import_compare_main(const struct import_options *options)
+static bool run_comparison(const struct import_options *options,
+                           const struct compare_request *request, struct compare_counts *out)
 {
     struct comparison *c = calloc(1, sizeof *c);
 
     check(c != NULL);
     c->options = options;
+    c->request = request;
     c->mem = memory_malloc_allocator();
     c->suspect_keys = buf_new(&c->mem);
-    const int code = run_comparison(c) && c->n_different == 0 ? 0 : 1;
+    const bool ok = open_both_sides(c) &&
+                    (request != NULL ? compare_databases(c) : compare_and_print(c));
+    *out = c->counts;
     if (c->applier != NULL) apply_close(c->applier);
     import_target_close(&c->target);
     source_close(&c->source);
     buf_free(&c->suspect_keys);
     free(c);
-    return code;
+    return ok;
+}
+
+bool compare_run(const struct import_options *options, struct compare_request *request)
+{
+    return run_comparison(options, request, &request->counts);
+}
+
+int import_compare_main(const struct import_options *options)
+{
+    struct compare_counts counts;
+
+    return run_comparison(options, NULL, &counts) && counts.different == 0 ? 0 : 1;
 }

@@ -11,6 +11,7 @@
 #include "backup/load.h"
 #include "base/hash.h"
 #include "data/string/hll.h"
+#include "migrate/apply/module_commands.h"
 #include "resp/reply.h"
 
 #define PAGE_ELEMENTS_TEXT "256"
@@ -299,6 +300,8 @@ static void on_type_reply(struct key_probe *p, const struct resp_value *reply)
 {
     snprintf(p->out->type, sizeof p->out->type, "%.*s", (int)reply->text.len,
              (const char *)reply->text.at);
+    p->out->is_skipped = p->reader->skips_module_keys && is_module_type_name(reply->text);
+    if (p->out->is_skipped) strcpy(p->out->type, "none");
     if (p->reader->only_type || strcmp(p->out->type, "none") == 0) return;
     begin_key_command(p, on_expiry_reply, p->reader->has_pexpiretime ? "PEXPIRETIME" : "PTTL", NULL,
                       0);

@@ -19,6 +19,7 @@ struct key_fingerprint {
     uint64_t field_ttls_hash; /* A hash of the expiry times of hash fields. */
     int64_t expiry_ms;        /* Negative if the key has no TTL. */
     bool has_changed;         /* The key was deleted or replaced while it was read. */
+    bool is_skipped;          /* The key belongs to a module, and `type` is "none". */
 };
 
 /* The connection, the database and the options for reading fingerprints. */
@@ -27,7 +28,7 @@ struct fingerprint_reader {
     struct mem *mem;
     unsigned database;
     const char *prefix; /* Put before every key. */
-    bool only_type;
+    bool only_type, skips_module_keys;
     /* The commands that the source has. Without PEXPIRETIME, the expiry time is estimated
      * from PTTL and this machine's monotonic clock. */
     bool has_pexpiretime, has_hpexpiretime;

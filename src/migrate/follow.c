@@ -17,6 +17,8 @@
 #include "migrate/job_reporter.h"
 #include "migrate/loader.h"
 #include "migrate/psync_decoder.h"
+#include "migrate/scan/position.h"
+#include "migrate/scan/scan.h"
 #include "migrate/source/cluster.h"
 #include "migrate/source/locator.h"
 
@@ -26,7 +28,8 @@ enum follow_outcome {
     OUTCOME_CONTINUE = 1,
     OUTCOME_RESTART, /* Start again from the stored position. */
     OUTCOME_DONE,
-    OUTCOME_FAILED, /* The error has been printed. */
+    OUTCOME_USE_SCAN, /* Continue without PSYNC (scan/scan.h). */
+    OUTCOME_FAILED,   /* The error has been printed. */
 };
 
 struct live_import {
@@ -48,6 +51,7 @@ struct live_import {
     uint64_t offset; /* The offset at which `unparsed` starts. */
     uint64_t n_commands, phase_checked_ms, loss_checked_ms;
     bool must_flush;
+    bool has_used_psync; /* The source has accepted PSYNC, so a later refusal is an error. */
     struct follow_report report;
     struct job_reporter *reporter; /* NULL until the import begins to write. */
 };
@@ -211,6 +215,7 @@ static enum follow_outcome load_snapshot(struct live_import *f,
     }
     follow_report_hide();
     restart_parser(f, snapshot->offset);
+    f->has_used_psync = true;
     f->load_outcome = OUTCOME_FAILED;
     const bool is_loaded = import_target_open(&load.target, &options, &f->mem) &&
                            import_load_rdb(&load.target, &request, &result);
@@ -287,7 +292,11 @@ static enum follow_outcome handle_next_receiver_event(struct live_import *f)
         return outcome;
     case RECEIVER_FAILED: break;
     }
-    return OUTCOME_FAILED;
+    if (f->options->method != IMPORT_METHOD_AUTO || f->has_used_psync ||
+        !receiver_status(f->receiver).is_psync_refused)
+        return OUTCOME_FAILED;
+    follow_log("the source does not allow PSYNC; importing with SCAN and DUMP instead");
+    return OUTCOME_USE_SCAN;
 }
 
 static void show_progress(struct live_import *f)
@@ -299,6 +308,7 @@ static void show_progress(struct live_import *f)
     const uint64_t committed = follows ? state->offset : 0;
     const struct receiver_status status = receiver_status(f->receiver);
 
+    f->has_used_psync |= status.is_connected;
     /* Without --follow, --json prints only the result. */
     if (status.has_new_snapshot ? state != NULL || !f->options->json : follows)
         follow_report_update(&f->report, f->options->json, &status, committed, f->n_commands);
@@ -389,7 +399,7 @@ static bool open_appliers(struct live_import *f, struct import_source *s,
         return !print_problem("%s", apply_error(f->applier));
     /* Only warn, because the operator may keep Sentinel running until just before `sennit import
      * --switch`. */
-    if (f->options->sentinel_master == NULL && !source_check_no_sentinel(s))
+    if (f->options->sentinel_master == NULL && !source_check_no_sentinel(s) && !s->is_permanent)
         follow_log("warning: %s", s->error);
     return true;
 }
@@ -418,19 +428,34 @@ static bool check_source_and_target(struct live_import *f)
     return ok;
 }
 
+/* Returns whether an earlier import without PSYNC must be continued, or has left a setting of the
+ * source to restore. */
+static bool continues_scan(const struct live_import *f)
+{
+    const struct import_position *stored = f->applier != NULL ? apply_last_position(f->applier)
+                                                              : NULL;
+
+    return f->options->method == IMPORT_METHOD_AUTO && stored != NULL && position_is_scan(stored) &&
+           (!f->options->overwrite ||
+            (stored->phase == APPLY_PHASE_FOLLOWING && position_parse(stored).has_changed_setting));
+}
+
 int import_follow_main(const struct import_options *options)
 {
+    if (options->method == IMPORT_METHOD_SCAN) return scan_import_main(options);
     struct live_import f = {.options = options, .mem = memory_new_allocator(0)};
 
     f.unparsed = buf_new(&f.mem);
     resp_parser_init(&f.parser, &f.mem);
     enum follow_outcome outcome = check_source_and_target(&f) ? OUTCOME_RESTART : OUTCOME_FAILED;
+    if (outcome == OUTCOME_RESTART && continues_scan(&f)) outcome = OUTCOME_USE_SCAN;
     while (outcome == OUTCOME_RESTART)
         outcome = follow_source(&f);
-    job_reporter_finish(f.reporter, outcome == OUTCOME_DONE);
+    job_reporter_finish(f.reporter, outcome != OUTCOME_FAILED);
     if (f.applier != NULL) apply_close(f.applier);
     if (f.observer != NULL) apply_close(f.observer);
     resp_parser_free(&f.parser);
     buf_free(&f.unparsed);
+    if (outcome == OUTCOME_USE_SCAN) return scan_import_main(options);
     return outcome == OUTCOME_DONE ? 0 : 1;
 }

@@ -46,6 +46,9 @@ struct import_result {
     double seconds;
     struct database_key_counts databases[IMPORT_DATABASES_MAX];
     uint32_t n_databases;
+    /* The keys were read with SCAN. `comparison` is NULL unless they were compared afterwards. */
+    bool is_scanned;
+    const struct compare_counts *comparison;
 };
 
 /* Validates and loads the file. Shows progress on a terminal. On failure, prints the error

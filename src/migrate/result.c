@@ -5,6 +5,7 @@
 #include "data/type.h"
 #include "libclient/output/json_print.h"
 #include "libclient/output/text_table.h"
+#include "migrate/compare.h"
 #include "migrate/loader.h"
 
 static void print_result_json(const struct import_options *options, const struct import_result *r)
@@ -20,6 +21,8 @@ static void print_result_json(const struct import_options *options, const struct
     json_add_uint(&doc, "libraries", r->libraries);
     json_add_uint(&doc, "bytes", r->file_bytes);
     json_add_fixed(&doc, "seconds", 3, r->seconds);
+    if (r->is_scanned) json_add_str(&doc, "method", "scan");
+    if (r->comparison != NULL) compare_add_json(&doc, r->comparison);
     json_open(&doc, "databases", '[');
     for (uint32_t i = 0; i < r->n_databases; i++) {
         json_open(&doc, NULL, '{');
@@ -71,4 +74,5 @@ void import_print_result(const struct import_options *options, const struct impo
     if (result->skipped_module_keys > 0)
         printf("keys of modules that were skipped: %llu\n",
                (unsigned long long)result->skipped_module_keys);
+    if (result->comparison != NULL) compare_print_counts(result->comparison);
 }

@@ -21,6 +21,7 @@
 #include "libclient/output/json_print.h"
 #include "libclient/report.h"
 #include "migrate/import.h"
+#include "migrate/scan/scan.h"
 #include "migrate/switch_steps.h"
 
 enum {
@@ -66,7 +67,7 @@ static bool refuse_rollback(const struct switch_session *s)
     return false;
 }
 
-static bool roll_back_switch(struct switch_session *s)
+bool switch_roll_back(struct switch_session *s)
 {
     bool written;
 
@@ -109,7 +110,7 @@ static bool check_masters(const struct switch_session *s)
 int import_rollback_main(const struct import_options *options)
 {
     struct switch_session s;
-    const bool ok = switch_open(&s, options) && check_masters(&s) && roll_back_switch(&s);
+    const bool ok = switch_open(&s, options) && check_masters(&s) && switch_roll_back(&s);
 
     if (ok && options->json) {
         struct buf doc = json_begin();
@@ -204,7 +205,7 @@ static enum wait_result verify_frozen_source(struct switch_session *s)
 static bool undo_switch_attempt(struct switch_session *s, bool has_begun)
 {
     if (has_begun) {
-        if (!roll_back_switch(s)) return false;
+        if (!switch_roll_back(s)) return false;
     } else if (!switch_unfreeze_masters(s)) {
         print_problem(
             "the switch is incomplete, and both sides may be read-only; " ADVICE_RUN_AGAIN);
@@ -323,16 +324,17 @@ int import_switch_main(const struct import_options *options)
 {
     struct switch_session s;
     uint64_t paused_ms = 0;
-    const bool ok = switch_open(&s, options) && check_masters(&s) && run_switch(&s, &paused_ms);
+    const bool ok = switch_open(&s, options) && check_masters(&s) &&
+                    (s.is_scanned ? scan_switch(&s) : run_switch(&s, &paused_ms));
 
-    if (ok && options->json) {
+    if (ok && !s.is_scanned && options->json) {
         struct buf doc = json_begin();
         json_open(&doc, NULL, '{');
         json_add_str(&doc, "state", "switched");
         json_add_uint(&doc, "paused_ms", paused_ms);
         json_close(&doc, '}');
         json_print_line(stdout, &doc);
-    } else if (ok) {
+    } else if (ok && !s.is_scanned) {
         printf("switched: sennit accepts writes; writers were paused for %llu ms\n"
                "%s\n"
                "Move the clients to sennit, then stop Redis: after a restart, Redis would "

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "libclient/report.h"
+#include "migrate/scan/position.h"
 #include "migrate/source/cluster.h"
 #include "migrate/source/locator.h"
 #include "migrate/source/reply_text.h"
@@ -28,11 +29,15 @@ static bool open_master(struct switch_session *s, const struct source_master *fo
     struct switch_master *m = &s->masters[s->n_masters++];
 
     m->listed = *found;
-    if (!source_open(&m->source, &target) ||
-        !source_fence_old_connections(&m->source, CONNECTION_NAME))
-        return source_print_error(&m->source);
+    if (!source_open(&m->source, &target)) return source_print_error(&m->source);
     m->applier = apply_open(s->options, found->position_name, NULL);
-    return m->applier != NULL;
+    if (m->applier == NULL || !check_apply_result(m, apply_read_position(m->applier, &m->position)))
+        return false;
+    s->is_scanned |= position_is_scan(&m->position);
+    s->is_fenced = source_fence_old_connections(&m->source, CONNECTION_NAME);
+    const bool needs_fence = !s->is_scanned && m->position.phase >= APPLY_PHASE_FOLLOWING;
+    return s->is_fenced || (m->source.is_permanent && !needs_fence) ||
+           source_print_error(&m->source);
 }
 
 /* Parses a line of CLUSTER NODES: "ID HOST:PORT@BUS-PORT FLAGS MASTER PING PONG EPOCH LINK SLOTS".
@@ -92,8 +97,8 @@ bool switch_open(struct switch_session *s, const struct import_options *options)
     for (uint32_t i = 0; ok && i < n; i++)
         ok = open_master(s, &found[i]);
     free(found);
-    return ok && (!s->is_cluster || open_other_nodes(s)) && switch_read_master_info(s) &&
-           switch_read_positions(s);
+    return ok && (!s->is_cluster || s->is_scanned || open_other_nodes(s)) &&
+           switch_read_master_info(s) && switch_read_positions(s);
 }
 
 void switch_close(struct switch_session *s)
@@ -260,28 +265,31 @@ static bool unfreeze_cluster(struct switch_session *s)
     return switch_unpause_writers(s);
 }
 
-bool switch_freeze_masters(struct switch_session *s)
+bool switch_send_replicaof(struct switch_session *s)
 {
     const struct endpoint address = choose_replicaof_address(s);
-    struct import_source *source = &s->masters->source;
     char port[8];
 
-    if (s->is_cluster) return freeze_cluster(s);
     snprintf(port, sizeof port, "%u", (unsigned)address.port);
-    return SOURCE_CALL(source, "REPLICAOF", address.host, port) != NULL ||
-           source_print_error(source);
+    return SOURCE_CALL(&s->masters->source, "REPLICAOF", address.host, port) != NULL;
+}
+
+bool switch_freeze_masters(struct switch_session *s)
+{
+    if (s->is_cluster) return freeze_cluster(s);
+    return switch_send_replicaof(s) || source_print_error(&s->masters->source);
 }
 
 bool switch_unfreeze_masters(struct switch_session *s)
 {
     struct switch_master *m = s->masters;
 
-    if (s->is_cluster) return unfreeze_cluster(s);
+    if (s->is_cluster) return s->is_scanned || unfreeze_cluster(s);
     const bool ok = m->source.is_open && switch_read_master_info(s) &&
                     (!m->info.is_replica ||
                      SOURCE_CALL(&m->source, "REPLICAOF", "NO", "ONE") != NULL ||
                      source_print_error(&m->source));
-    return switch_unpause_writers(s) && ok;
+    return (s->is_scanned || switch_unpause_writers(s)) && ok;
 }
 
 /* ---- changing sennit; all masters share the same keyspaces ---- */

@@ -25,6 +25,9 @@ struct switch_session {
     const struct import_options *options;
     struct cluster_link link; /* Knows the addresses of the sennit servers. */
     bool is_cluster;
+    /* An import without PSYNC follows the source, which may forbid CLIENT (scan/scan_switch.c).
+     * `is_fenced` says whether the connections of earlier switches could be closed. */
+    bool is_scanned, is_fenced;
     struct switch_master *masters;
     uint32_t n_masters;
     /* The other nodes of a Redis Cluster. The connection to an unreachable node is closed. */
@@ -65,6 +68,8 @@ bool switch_unpause_writers(struct switch_session *s);
 /* Makes the masters refuse writes until further notice (freezes them). After a failure, each master
  * may or may not be frozen. */
 MUST_USE bool switch_freeze_masters(struct switch_session *s);
+/* Makes a standalone master a replica of sennit. Sets the master's error instead of printing it. */
+MUST_USE bool switch_send_replicaof(struct switch_session *s);
 /* Makes the masters writable. The caller must know that sennit is read-only. Never reconnects,
  * because a newer --switch may have closed the connection in order to stop this process. */
 MUST_USE bool switch_unfreeze_masters(struct switch_session *s);
@@ -77,3 +82,6 @@ MUST_USE bool switch_demote_sennit(struct switch_session *s);
 MUST_USE bool switch_forget(struct switch_session *s);
 /* Sets *written if sennit has accepted a write from a client. */
 MUST_USE bool switch_check_client_writes(struct switch_session *s, bool *written);
+
+/* Runs all steps of the rollback (switch.c). */
+MUST_USE bool switch_roll_back(struct switch_session *s);

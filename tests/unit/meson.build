@@ -44,6 +44,8 @@ unit_tests = [
     ['libclient/output/text_table', ['../../src/libclient/output/text_table.c', 'libclient/output/text_table_test.c']],
     ['libclient/manifest', ['../../src/libclient/manifest.c', 'libclient/manifest_test.c']],
     ['libclient/output/units', ['../../src/libclient/output/units.c', 'libclient/output/units_test.c']],
+    ['migrate/digest_table', ['../../src/migrate/spool.c', '../../src/migrate/scan/digest_table.c',
+                           'migrate/digest_table_test.c']],
     ['mirror/cut_queue', ['../../src/mirror/feed/parse.c', '../../src/mirror/standby/cut_queue.c',
                           'mirror/cut_queue_test.c']],
     ['crdt/cell', ['crdt/history.c', 'crdt/cell_model.c', 'crdt/cell_test.c']],

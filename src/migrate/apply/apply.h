@@ -95,6 +95,18 @@ MUST_USE enum apply_result apply_end_snapshot(struct applier *a, const char *id,
 /* Stores the new replication id from the source's +CONTINUE reply. The offset is not reset. */
 MUST_USE enum apply_result apply_set_replication_id(struct applier *a, const char *id);
 
+struct apply_sweep {
+    /* Returns whether to keep a key, which is named as in sennit. */
+    bool (*keeps)(void *context, unsigned database, struct bytes key);
+    /* Is called after each page of keys, and may add commands if it also commits them. Returns
+     * false to skip the remaining pages. */
+    bool (*after_page)(void *context);
+    void *context;
+};
+/* Deletes the source's keys that `sweep` does not keep. All added commands must be committed. */
+MUST_USE enum apply_result apply_delete_stale_keys(struct applier *a,
+                                                   const struct apply_sweep *sweep);
+
 /* Adds a command of the stream, which ends at `offset`. Pass every command, including PING
  * and REPLCONF. The arguments are copied. A full batch is sent. */
 MUST_USE enum apply_result apply_add_command(struct applier *a, const struct bytes *args,

@@ -189,6 +189,7 @@ struct key_filter {
     const char *prefix;
     /* If true, matching keys are deleted. If false, the first matching key causes an error. */
     bool should_delete;
+    const struct apply_sweep *sweep; /* Selects only the keys that it does not keep. May be NULL. */
 };
 
 static bool has_prefix(struct bytes key, const char *prefix)
@@ -213,7 +214,8 @@ static bool key_matches_filter(const struct applier *a, const struct key_filter 
     return (k->mode == TARGET_RAFT || k->mode == TARGET_PRIMARY) &&
            is_target_keyspace(a, k->name, k->has_prefix ? -1 : (int64_t)k->database) &&
            (f->prefix == NULL || strcmp(f->prefix, prefix) == 0) &&
-           (!a->has_slots || apply_slots_contain_key(a->slots, original));
+           (!a->has_slots || apply_slots_contain_key(a->slots, original)) &&
+           (f->sweep == NULL || !f->sweep->keeps(f->sweep->context, f->database, key));
 }
 
 /* Deletes or reports the selected keys in one reply to SCAN. */
@@ -259,29 +261,37 @@ static enum apply_result scan_database(struct applier *a, const struct key_filte
         const struct bytes next = value_text(value_array_at(reply, 0));
         snprintf(cursor, sizeof cursor, "%.*s", (int)next.len, (const char *)next.at);
         result = handle_scanned_keys(a, f, value_array_at(reply, 1));
+        if (result == APPLY_OK && f->sweep != NULL && !f->sweep->after_page(f->sweep->context))
+            break;
     } while (result == APPLY_OK && strcmp(cursor, "0") != 0);
     return result;
 }
 
-static enum apply_result scan_all_databases(struct applier *a, bool should_delete)
+static enum apply_result scan_all_databases(struct applier *a, bool should_delete,
+                                            const struct apply_sweep *sweep)
 {
     enum apply_result result = APPLY_OK;
 
     if (!import_target_refresh(&a->target)) return apply_fail(a, "%s", a->target.link.error);
     for (unsigned database = 0; result == APPLY_OK && database < N_TARGET_DATABASES; database++)
-        result = scan_database(a, &(struct key_filter){database, NULL, should_delete});
+        result = scan_database(a, &(struct key_filter){database, NULL, should_delete, sweep});
     return result;
+}
+
+enum apply_result apply_delete_stale_keys(struct applier *a, const struct apply_sweep *sweep)
+{
+    return scan_all_databases(a, true, sweep);
 }
 
 enum apply_result apply_delete_source_keys(struct applier *a, const uint32_t *only_database)
 {
     struct import_destination to;
 
-    if (only_database == NULL) return scan_all_databases(a, true);
+    if (only_database == NULL) return scan_all_databases(a, true, NULL);
     if (!import_target_map_database(&a->target, *only_database, &to)) return APPLY_OK;
     if (import_target_merges_database(&a->target, *only_database))
         return apply_fail(a, "--db has merged database %u with another database", *only_database);
-    return scan_database(a, &(struct key_filter){to.database, to.prefix, true});
+    return scan_database(a, &(struct key_filter){to.database, to.prefix, true, NULL});
 }
 
 /* ---- beginning a snapshot ---- */
@@ -351,7 +361,7 @@ static enum apply_result check_no_client_keys(struct applier *a, enum apply_phas
 
     if (a->target.options->overwrite) return APPLY_OK;
     if (!written && apply_check_client_writes(a, &written) != APPLY_OK) return APPLY_FAILED;
-    return written ? scan_all_databases(a, false) : APPLY_OK;
+    return written ? scan_all_databases(a, false, NULL) : APPLY_OK;
 }
 
 enum apply_result apply_begin_snapshot(struct applier *a)

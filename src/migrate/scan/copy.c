@@ -1,0 +1,177 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements copy.h. */
+#include "migrate/scan/copy.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <unistd.h>
+
+#include "backup/key_loader/load.h"
+#include "base/hash.h"
+#include "base/text.h"
+#include "data/rdb/key.h"
+#include "migrate/scan/position.h"
+
+static bool add_command(struct copier *c, const struct bytes *args, uint32_t n)
+{
+    if (c->result == APPLY_OK) c->result = apply_add_command(c->applier, args, n, ++c->offset);
+    return c->result == APPLY_OK;
+}
+#define ADD_COMMAND(c, ...)                                                                        \
+    add_command(c, (const struct bytes[]){__VA_ARGS__},                                            \
+                sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
+
+static struct bytes number_text(char text[I64_TEXT_MAX], int64_t number)
+{
+    return (struct bytes){(const uint8_t *)text, format_i64(text, number)};
+}
+
+static void begin_key(struct copier *c, uint32_t database)
+{
+    char text[I64_TEXT_MAX];
+
+    if (c->database != database) ADD_COMMAND(c, BYTES_OF("SELECT"), number_text(text, database));
+    c->database = database;
+    c->n_keys++;
+}
+
+bool copy_deletion(struct copier *c, uint32_t database, struct bytes key)
+{
+    begin_key(c, database);
+    return ADD_COMMAND(c, BYTES_OF("UNLINK"), key);
+}
+
+/* ---- keys ---- */
+
+struct key_copy {
+    struct copier *copier;
+    struct bytes name, expiry;
+};
+
+static bool append_piece(void *value, struct bytes piece)
+{
+    buf_put(value, piece.at, piece.len);
+    return true;
+}
+
+static bool restore_part(void *context, struct bytes payload, uint64_t n_before)
+{
+    const struct key_copy *k = context;
+    char text[I64_TEXT_MAX];
+    const struct bytes args[] = {BYTES_OF("RESTORE"),
+                                 k->name,
+                                 k->expiry,
+                                 payload,
+                                 BYTES_OF("ABSTTL"),
+                                 n_before == 0 ? BYTES_OF("REPLACE") : BYTES_OF("AT"),
+                                 number_text(text, (int64_t)n_before)};
+
+    return add_command(k->copier, args, n_before == 0 ? 6 : 7);
+}
+
+static void copy_key(struct copier *c, struct rdb_file *file, const struct rdb_record *record,
+                     struct buf *value)
+{
+    char text[I64_TEXT_MAX];
+    struct key_copy k = {c, record->key, number_text(text, record->expiry_ms)};
+
+    begin_key(c, (uint32_t)record->database);
+    value->len = 0;
+    if (record->type == ITEM_STRING) {
+        buf_reserve(value, record->decoded_bytes + 1);
+        rdb_key_read_string(file, record, append_piece, value);
+        const struct bytes args[] = {BYTES_OF("SET"), k.name, buf_bytes(value), BYTES_OF("PXAT"),
+                                     k.expiry};
+        add_command(c, args, record->expiry_ms != 0 ? 5 : 3);
+    } else if (rdb_key_is_small(record)) {
+        rdb_key_append_payload(record, value);
+        restore_part(&k, buf_bytes(value), 0);
+    } else {
+        rdb_key_split_into_parts(file, record, restore_part, &k);
+    }
+}
+
+static void fail_record(struct copier *c, const struct rdb_record *record, const char *cause)
+{
+    char text[LOAD_KEY_TEXT_MAX];
+
+    snprintf(c->error, sizeof c->error, "cannot copy key '%s' in database %" PRIu64 ": %s",
+             load_format_key(record->key, text), record->database, cause);
+    c->result = APPLY_FAILED;
+}
+
+bool copy_records(struct copier *c, struct bytes contents)
+{
+    struct buf value = buf_new(c->mem);
+    struct rdb_record record = {0};
+    struct rdb_file file;
+
+    rdb_file_open(&file, contents, c->mem);
+    while (c->result == APPLY_OK && record.kind != RDB_END) {
+        if (!rdb_file_next(&file, &record))
+            fail_record(c, &record, file.error.text);
+        else if (record.kind == RDB_KEY)
+            copy_key(c, &file, &record, &value);
+        else if (record.kind == RDB_MODULE_KEY && c->options->skip_module_keys)
+            copy_deletion(c, (uint32_t)record.database, record.key);
+        else if (record.kind == RDB_MODULE_KEY)
+            fail_record(c, &record,
+                        "the value belongs to a module; delete the key, or add --skip-module-keys");
+    }
+    rdb_file_close(&file);
+    buf_free(&value);
+    return c->result == APPLY_OK;
+}
+
+/* ---- function libraries ---- */
+
+static bool next_library(struct bytes *list, struct bytes *name, struct bytes *code)
+{
+    if (list->len == 0) return false;
+    struct cursor at = cursor_of(*list);
+    const bool found = get_blob(&at, name) && get_blob(&at, code);
+
+    *list = (struct bytes){at.at, cursor_remaining(&at)};
+    return found;
+}
+
+/* Returns the code of a library in `list`, which is empty if the list lacks that library. */
+static struct bytes find_library(struct bytes list, struct bytes wanted)
+{
+    struct bytes name, code;
+
+    while (next_library(&list, &name, &code))
+        if (bytes_equal(name, wanted)) return code;
+    return BYTES_OF("");
+}
+
+/* Deletes changed libraries first, because a function may have moved to another library. */
+bool copy_libraries(struct copier *c, struct bytes before, struct bytes after)
+{
+    struct bytes name, code;
+
+    for (struct bytes list = before; next_library(&list, &name, &code);)
+        if (!bytes_equal(find_library(after, name), code))
+            ADD_COMMAND(c, BYTES_OF("FUNCTION"), BYTES_OF("DELETE"), name);
+    for (struct bytes list = after; next_library(&list, &name, &code);)
+        if (!bytes_equal(find_library(before, name), code))
+            ADD_COMMAND(c, BYTES_OF("FUNCTION"), BYTES_OF("LOAD"), BYTES_OF("REPLACE"), code);
+    return c->result == APPLY_OK;
+}
+
+bool copy_take_over(struct copier *c, const struct import_position *stored)
+{
+    const uint64_t seed = (uint64_t)getpid() << 40 ^ clock_ms();
+
+    c->first_offset = (uint32_t)(hash64_seed(BYTES_OF(""), seed) >> 33);
+    c->offset = stored->offset >> ROUND_SHIFT << ROUND_SHIFT | c->first_offset;
+    c->database = -1;
+    return copy_commit(c, false);
+}
+
+bool copy_commit(struct copier *c, bool ends_round)
+{
+    if (ends_round) c->offset = ((c->offset >> ROUND_SHIFT) + 1) << ROUND_SHIFT | c->first_offset;
+    if (ADD_COMMAND(c, BYTES_OF("PING"))) c->result = apply_flush(c->applier);
+    return c->result == APPLY_OK;
+}

@@ -73,6 +73,16 @@ static bool format_setting_value(const struct server *s, const struct setting *s
     return true;
 }
 
+/* Works like format_setting_value(), for one of the setting's names. As in Redis, `dir` is an
+ * absolute path, because backup scripts copy a file from there. */
+static bool format_value_for_name(const struct server *s, const struct setting *setting,
+                                  struct bytes name, char out[VALUE_TEXT_MAX])
+{
+    return (bytes_equal_nocase(name, "dir") && s->config.config_get != NULL &&
+            s->config.config_get(s->config.host_ctx, "data_directory", out, VALUE_TEXT_MAX)) ||
+           format_setting_value(s, setting, out);
+}
+
 bool admin_config_append_shared(const struct server *s, struct buf *out)
 {
     const size_t start = out->len;
@@ -128,7 +138,7 @@ void admin_config_get(struct server *s, const struct bytes *patterns, uint32_t n
         for (uint32_t k = 0; k < sizeof names / sizeof *names; k++) {
             char value[VALUE_TEXT_MAX];
             if (!matches_any_pattern(names[k], patterns, n_patterns)) continue;
-            if (!format_setting_value(s, &settings[i], value)) continue;
+            if (!format_value_for_name(s, &settings[i], bytes_of_str(names[k]), value)) continue;
             reply_bulk_str(&found, names[k]);
             reply_bulk_str(&found, value);
             n++;
@@ -164,7 +174,8 @@ static bool validate_setting(const struct server *s, const struct setting *setti
 
     /* Setting the current value always succeeds, even for a read-only setting, because
      * tools set the values that they expect. */
-    if (format_setting_value(s, setting, current) && bytes_equal(value, bytes_of_str(current)))
+    if (format_value_for_name(s, setting, name, current) &&
+        bytes_equal(value, bytes_of_str(current)))
         return true;
     if (!setting->may_set || (setting->reloads != RELOAD_NONE && s->config.config_reload == NULL)) {
         reply_config_set_error(r, name,

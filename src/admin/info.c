@@ -274,6 +274,15 @@ bool info_append_host_value(const struct server *s, struct buf *out, const char 
            s->config.config_get(s->config.host_ctx, name, v, sizeof v) && put_text(out, v);
 }
 
+static bool has_save_failed(const struct server *s)
+{
+    char error[8];
+
+    return s->store_priority_until.ns != 0 ||
+           (s->config.config_get != NULL &&
+            s->config.config_get(s->config.host_ctx, "rdb_last_bgsave_error", error, sizeof error));
+}
+
 static bool put_fingerprint(const struct server *s, struct bytes secret, struct buf *out)
 {
     char digits[FINGERPRINT_TEXT_MAX];

@@ -48,6 +48,8 @@ int command_mirror(int n, const char *const *args);
 int command_import(int n, const char *const *args);
 /* Runs `sennit export`, which writes an RDB file. */
 int command_export(int n, const char *const *args);
+/* Runs `sennit job ... rdb`, an export for BGSAVE or SYNC. */
+int command_export_job(int n, const char *const *args);
 /* Runs `sennit feed`, which prints the change feed of a keyspace. */
 int command_feed(int n, const char *const *args);
 /* Runs `sennit bench`, the load generator. */

@@ -3,8 +3,9 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "base/text.h"
 #include "cli/cli.h"
-#include "migrate/export/export.h"
+#include "migrate/export/export_job.h"
 
 static const char help[] =
     "usage: sennit export [options] FILE\n"
@@ -16,7 +17,8 @@ static const char help[] =
     "\n"
     "  --format FORMAT          redis-7.0, redis-7.4 or valkey-9: the oldest server\n"
     "                           that loads the file (default redis-7.0, which Valkey\n"
-    "                           also loads, but which has no hash field TTLs)\n"
+    "                           also loads, but which has no hash field TTLs);\n"
+    "                           auto chooses the oldest Redis that loses nothing\n"
     "  --db N=KEYSPACE          undo this option of `sennit import`: put the keyspace\n"
     "                           into database N, without its prefix; may be repeated\n"
     "  --drop-field-ttls        for redis-7.0, make hash fields with a TTL permanent\n"
@@ -32,9 +34,9 @@ static const char help[] =
 
 static int parse_export_format(const char *name, enum export_format *out)
 {
-    for (*out = 0; *out <= EXPORT_VALKEY_9; ++*out)
+    for (*out = 0; *out < EXPORT_FORMATS; ++*out)
         if (strcmp(name, export_format_names[*out]) == 0) return 0;
-    return usage_error("export: --format must be redis-7.0, redis-7.4 or valkey-9");
+    return usage_error("export: --format must be redis-7.0, redis-7.4 or valkey-9, or auto");
 }
 
 static int parse_export_options(struct export_options *o, int n, const char *const *args)
@@ -86,4 +88,18 @@ int command_export(int n, const char *const *args)
     const int exit_code = parse_export_options(&options, n, args);
     if (exit_code != 0) return exit_code;
     return export_to_file(&options);
+}
+
+int command_export_job(int n, const char *const *args)
+{
+    struct export_options options = {.target = cli_target_default()};
+    struct export_job_request request;
+
+    if (n < 2 || !parse_i64(bytes_of_str(args[1]), &request.last_save_s))
+        return usage_error("job: invalid arguments");
+    request.action = strcmp(args[0], "save") == 0   ? EXPORT_JOB_SAVE
+                     : strcmp(args[0], "send") == 0 ? EXPORT_JOB_SEND
+                                                    : EXPORT_JOB_SEND_FUNCTIONS;
+    const int exit_code = parse_export_options(&options, n - 2, args + 2);
+    return exit_code != 0 ? exit_code : export_job_run(&options, &request);
 }

@@ -49,6 +49,12 @@ struct client_login {
     struct buf certificate_user; /* The user that the client certificate names. */
 };
 
+/* What a connection has declared with REPLCONF or PSYNC (rdb_commands.h). */
+struct client_replconf {
+    bool is_replica;
+    enum { SYNC_FILTER_NONE = 0, SYNC_FILTER_FUNCTIONS, SYNC_FILTER_UNKNOWN } filter;
+};
+
 struct client {
     /* This must be the first member, because client_of_ctx() casts a pointer to it. */
     struct client_ctx client_ctx;
@@ -133,6 +139,7 @@ struct client {
     struct client_pacing pacing;
     struct client_wide_reads wide_reads;
     struct client_login login;
+    struct client_replconf replconf;
     struct client *next, *prev; /* The list of all clients, oldest first. */
 };
 

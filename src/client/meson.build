@@ -17,6 +17,7 @@ core_sources += files(
     'observe.c',
     'pause.c',
     'permission.c',
+    'rdb_commands.c',
     'send.c',
     'sentinel_port.c',
     'session.c',

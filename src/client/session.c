@@ -17,6 +17,7 @@
 #include "client/feed_access.h"
 #include "client/multi.h"
 #include "client/permission.h"
+#include "client/rdb_commands.h"
 #include "client/sentinel_port.h"
 #include "controller/reshard/control.h"
 #include "controller/retention/registrations.h"

@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "client/client.h"
+#include "client/rdb_commands.h"
 #include "context/redact.h"
 
 enum { UNKNOWN_TEXT_MAX = 128 };
@@ -107,24 +108,6 @@ static void reply_unknown_command(struct server *s, struct client *c, const stru
     buf_put_u8(&text, 0);
     client_reply_error(s, &c->client_ctx, (const char *)text.at);
     buf_free(&text);
-}
-
-/* Replies to the handshake of a Redis replica, and returns whether `args` is part of it.
- * After a live migration, the old Redis server is configured as a replica of sennit, which
- * makes it read-only. After NOMASTERLINK, Redis keeps its data and retries once a second.
- * After any other error, Redis retries immediately. */
-static bool reply_if_replica_handshake(struct server *s, struct client *c, const struct bytes *args,
-                                       uint32_t n_args)
-{
-    if (n_args > 1 && bytes_equal_nocase(args[0], "replconf"))
-        client_reply_simple(s, &c->client_ctx, "OK");
-    else if (bytes_equal_nocase(args[0], "psync"))
-        client_reply_error(s, &c->client_ctx,
-                           "NOMASTERLINK PSYNC is not supported: a Redis server can't "
-                           "replicate from sennit; copy the data with `sennit export`");
-    else
-        return false;
-    return true;
 }
 
 void reply_to_unknown_command(struct server *s, struct client *c, const struct bytes *args,

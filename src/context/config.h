@@ -258,5 +258,6 @@ struct server_config {
     /* Reads the clock that limits the run time of scripts. If this callback is NULL, the
      * core estimates the run time from the number of Lua instructions. */
     uint64_t (*run_time_ns)(void);
+    const struct rdb_host *rdb; /* Makes RDB files (rdb_host.h). May be NULL. */
     void *host_ctx;
 };

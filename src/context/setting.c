@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "base/text.h"
+#include "context/rdb_host.h"
 #include "data/event.h"
 #include "meta/policy.h"
 
@@ -22,6 +23,13 @@ static const struct setting_word present_modes[] = {
     {"single", PRESENT_SINGLE},
     {"cluster", PRESENT_CLUSTER},
     {"sentinel", PRESENT_SENTINEL},
+    {NULL, 0},
+};
+static const struct setting_word rdb_formats[] = {
+    {"auto", RDB_FORMAT_AUTO},
+    {"redis-7.0", RDB_FORMAT_REDIS_7_0},
+    {"redis-7.4", RDB_FORMAT_REDIS_7_4},
+    {"valkey-9", RDB_FORMAT_VALKEY_9},
     {NULL, 0},
 };
 static const struct setting_word compress_modes[] = {

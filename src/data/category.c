@@ -60,6 +60,7 @@ static const struct {
     [COMMAND_COMMAND_DOCS] = {.added = IN(CONNECTION)},
     [COMMAND_COMMAND_GETKEYS] = {.added = IN(CONNECTION)},
     [COMMAND_COMMAND_GETKEYSANDFLAGS] = {.added = IN(CONNECTION)},
+    [COMMAND_LASTSAVE] = {.added = IN(ADMIN)},
 
     /* These are sennit's own commands. Applications need none of those that are put in @admin here.
      * They do not use the flag CF_ADMIN, because that flag also hides a command from MONITOR. */

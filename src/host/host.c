@@ -18,6 +18,7 @@
 #include "host/disk/data_dir.h"
 #include "host/disk/rollback.h"
 #include "host/engine/store_dir.h"
+#include "host/jobs/rdb_jobs.h"
 #include "host/jobs/supervisor.h"
 #include "host/loop.h"
 #include "host/os/clock.h"
@@ -52,6 +53,7 @@ struct host {
     const struct config_secrets *secrets;
     struct tls_credentials *tls; /* NULL without TLS. */
     struct config_rewrite *rewrite;
+    struct rdb_jobs *rdb;
     struct mem mem;
     struct kv_rocksdb *engine;
     struct loop *loop;
@@ -219,6 +221,7 @@ static bool on_config_get(void *ctx, const char *name, char *out, size_t out_byt
         return reload_get_info_field(loop_get_reload_state(h->loop), name, out, out_bytes) ||
                (h->audit != NULL && audit_file_get_info_field(h->audit, name, out, out_bytes)) ||
                supervisor_get_info_field(h->supervisor, name, out, out_bytes) ||
+               rdb_jobs_get_info_field(h->rdb, name, out, out_bytes) ||
                loop_get_thread_info_field(h->loop, name, out, out_bytes) ||
                loop_get_tls_info_field(h->loop, name, out, out_bytes) ||
                tls_credentials_get_info_field(h->tls, name, out, out_bytes) ||
@@ -294,6 +297,30 @@ static const char *on_config_reload_all(void *ctx, uint64_t *request)
     return has_failed ? h->reload_error : "OK";
 }
 
+static const char *on_save(void *host, uint64_t *request)
+{
+    return rdb_jobs_save(((struct host *)host)->rdb, request);
+}
+
+static int64_t on_last_save(void *host)
+{
+    return rdb_jobs_last_save_s(((struct host *)host)->rdb);
+}
+
+static const char *on_read_transfer(void *host, uint64_t *request, bool only_functions,
+                                    struct buf *out)
+{
+    return rdb_jobs_read_transfer(((struct host *)host)->rdb, request, only_functions, out);
+}
+
+static void on_end_transfer(void *host)
+{
+    rdb_jobs_end_transfer(((struct host *)host)->rdb);
+}
+
+static const struct rdb_host rdb_callbacks = {on_save, on_last_save, on_read_transfer,
+                                              on_end_transfer};
+
 static void write_audit_record(void *ctx, const char *server_name, struct bytes fields)
 {
     const struct host *h = ctx;
@@ -347,7 +374,9 @@ static int serve_until_exit(struct host *h, struct server *server)
     struct tls_reload *tls = h->tls != NULL ? tls_reload_new(h->loop, h->tls) : NULL;
 
     h->supervisor = supervisor_new(h->loop);
+    h->rdb = rdb_jobs_new(h->loop, h->config);
     const int code = loop_run(h->loop, server);
+    rdb_jobs_stop(h->rdb);
     supervisor_kill_all(h->supervisor);
     if (code != 0 && h->audit != NULL) audit_file_close(h->audit);
     /* After an error, exit without joining the threads, because one may be stuck on the
@@ -358,6 +387,7 @@ static int serve_until_exit(struct host *h, struct server *server)
     loop_free(h->loop);
     server_free(server);
     supervisor_free(h->supervisor);
+    rdb_jobs_free(h->rdb);
     secret_files_free(files);
     tls_reload_free(tls);
     return 0;
@@ -438,6 +468,7 @@ static int run_server(struct host *h, const char *version)
         .audit = h->audit != NULL ? write_audit_record : NULL,
         .clock = read_loop_clock,
         .run_time_ns = clock_script_time_ns,
+        .rdb = &rdb_callbacks,
         .host_ctx = h,
     };
     describe_extra_ports(c, &sc, extra);

@@ -41,6 +41,7 @@ host_sources = files(
     'io/worker.c',
     'jobs/child.c',
     'jobs/command_line.c',
+    'jobs/rdb_jobs.c',
     'jobs/supervisor.c',
     'net/accept.c',
     'net/admin_socket.c',

@@ -21,6 +21,7 @@ migrate_sources = files(
     'export/export.c',
     'export/export_file.c',
     'export/export_input.c',
+    'export/export_job.c',
     'export/export_keys.c',
     'export/export_stream.c',
     'fingerprint.c',

@@ -4,10 +4,10 @@ from clients import Clients
 from feed_observer import Feed
 from mirror_observer import Mirror
 from push_observers import Events, Tracking
-from restore_observers import Backup, Export, PointInTime
+from restore_observers import Backup, Export, PointInTime, Save
 from security_observers import Audit, RestrictedUser
 from status_observer import Status
 
 # The restricted user comes first, so that the mirror and the continuous backup start with it.
 OBSERVERS = [RestrictedUser, Audit, Events, Tracking, Feed, Mirror, Backup, PointInTime, Export,
-             Status, Clients]
+             Save, Status, Clients]

@@ -146,12 +146,27 @@ class Export(Observer):
 
     name = "export"
 
-    def check(self):
+    def write_file(self):
         path = self.testbed.new_path("export")
         self.testbed.cli_output("export", path)
+        return path
+
+    def check(self):
+        path = self.write_file()
         with self.testbed.conn() as c:
             expected = {"keys": state.dump(c), "functions": state.read_functions(c)}
         with Redis(DEBIAN, load=path) as redis, redis.conn() as c:
             found = {"keys": state.dump(c, range(16)), "functions": state.read_functions(c)}
         state.assert_same(expected, found)
         os.remove(path)
+
+
+class Save(Export):
+    """Redis loads the file that SAVE writes on any server, and has the same keys and functions."""
+
+    name = "save"
+
+    def write_file(self):
+        server = self.testbed.rng.choice(self.testbed.running_members())
+        self.testbed.execute("SAVE", server=server)
+        return os.path.join(server.data, "dump.rdb")

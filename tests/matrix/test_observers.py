@@ -81,6 +81,11 @@ def plant_backup(testbed, _, monkeypatch):
 plant_export = plant_backup
 
 
+def plant_save(testbed, observer, monkeypatch):
+    change_after(monkeypatch, observer, "write_file", testbed)
+    return "public-planted"
+
+
 def plant_point_in_time(testbed, observer, monkeypatch):
     change_after(monkeypatch, observer, "wait_restorable", testbed)
     return "public-planted"

@@ -70,7 +70,7 @@ ON_ALL_KEYS = {
     "mine 1 1 1": "mirror|apply",
     "mine 1": "mirror|write mirror|store",
     "other 1": "mirror|write mirror|store",
-    "": "flushall flushdb backup|next",
+    "": "flushall flushdb backup|next sync",
     "other:{0}": "mirror|load mirror|fence",
     "0 1": "swapdb",
     "0 1 other": "mirror|swapdb",
@@ -94,13 +94,13 @@ WITHOUT_KEYS = {
         "pubsub|shardchannels pubsub|shardnumsub punsubscribe quit randomkey readonly readwrite "
         "reset role script|flush script|kill sentinel|masters sentinel|myid server|init "
         "server|list session|token shard|list slowlog|len slowlog|reset sunsubscribe time "
-        "unsubscribe unwatch backup|list config|reload",
+        "unsubscribe unwatch backup|list config|reload save lastsave",
     "none": "acl|deluser acl|getuser acl|restore auth backup|hold client|caching client|no-evict "
             "client|no-touch client|pause client|reply client|request client|setname "
             "client|unblock cluster|keyslot echo failover function|delete function|load "
             "function|restore latency|history psubscribe script|debug script|exists script|load "
             "server|activate server|drain server|remove server|replace session|resume shutdown "
-            "ssubscribe subscribe client|import",
+            "ssubscribe subscribe client|import bgsave",
     "none neither 0": "backup|report",
     "none 0": "client|tunnel",
     "nobody": "backup|unregister",

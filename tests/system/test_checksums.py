@@ -184,7 +184,7 @@ def test_a_restart_replays_the_log_over_corrupt_records(single):
     assert number(server, "corrupt_records") == 4
     wait_until(lambda: "scrub_last_completed_timestamp_seconds" in server.info())
     assert number(server, "scrub_passes") == 0
-    wait_until(lambda: number(server, "rdb_bgsave_in_progress") == 0)
+    wait_until(lambda: number(server, "checkpoint_in_progress") == 0)
 
     # The keys have missed a write, so they stay unreadable even if the bytes return.
     assert server.terminate() == 0

@@ -24,7 +24,6 @@ def test_the_setting_is_off_by_default(one):
 
 
 @pytest.mark.parametrize("command, replacement", [
-    ("SAVE", "sennit backup"), ("bgsave SCHEDULE", "sennit backup"),
     ("BGREWRITEAOF", "sennit backup"), ("REPLICAOF NO ONE", "FAILOVER"),
     ("SlaveOf 127.0.0.1 6379", "--join"), ("cluster failover", "FAILOVER keyspace"),
     ("MIGRATE", "DUMP and RESTORE")])
@@ -38,7 +37,7 @@ def test_an_absent_command_names_its_replacement(one, command, replacement):
 def test_every_redis_command_exists_or_names_a_replacement(one, redis_port):
     with Conn(redis_port) as redis, one[0].conn() as c:
         missing = set(redis("COMMAND", "LIST")) - set(c("COMMAND", "LIST"))
-        assert b"save" in missing
+        assert b"bgrewriteaof" in missing
         for name in map(text, missing):
             assert " is not supported: " in c(*name.split("|")), name
         for name in ("SAV", "SAVED", "SAVE, BGSAVE", "MEET", ""):

@@ -9,6 +9,7 @@
 #pragma once
 
 #include "base/buf.h"
+#include "context/rdb_host.h"
 #include "context/setting.h"
 #include "host/config/config_problems.h"
 #include "host/os/memory_size.h"
@@ -93,6 +94,7 @@ struct config {
     uint64_t log_bytes_checkpoint;
     enum server_log_level log_level;
     enum server_present present;
+    enum rdb_format rdb_format;
     enum server_compress compress;
     enum evict_policy evict_policy;
     char tls_cert_file[CONFIG_PATH_MAX + 1];

@@ -50,7 +50,7 @@ static void init_attributes(posix_spawnattr_t *attributes)
 }
 
 /* Returns 0 or an errno. Unlike fork(), posix_spawn() does not copy the server's page tables. */
-static int spawn(pid_t *pid, const char *const *args, int stdout_fd, int stderr_fd)
+static int spawn(pid_t *pid, const char *const *args, int stdout_fd, int stderr_fd, int result_fd)
 {
     char parent[16];
     const char *argv[CHILD_ARGS_MAX + 4] = {"sennit", "job", parent};
@@ -65,9 +65,13 @@ static int spawn(pid_t *pid, const char *const *args, int stdout_fd, int stderr_
     check(posix_spawn_file_actions_init(&files) == 0);
     int error = posix_spawn_file_actions_adddup2(&files, stdout_fd, STDOUT_FILENO);
     if (error == 0) error = posix_spawn_file_actions_adddup2(&files, stderr_fd, STDERR_FILENO);
+    if (error == 0 && result_fd >= 0)
+        error = posix_spawn_file_actions_adddup2(&files, result_fd, CHILD_RESULT_FD);
     /* main() replaces a closed stdin. */
     if (error == 0) error = posix_spawn_file_actions_addclose(&files, STDIN_FILENO);
-    if (error == 0) error = posix_spawn_file_actions_addclosefrom_np(&files, STDERR_FILENO + 1);
+    if (error == 0)
+        error = posix_spawn_file_actions_addclosefrom_np(&files,
+                                                         CHILD_RESULT_FD + (result_fd >= 0));
     if (error == 0)
         error = posix_spawn(pid, "/proc/self/exe", &files, &attributes, (char **)(uintptr_t)argv,
                             environment);
@@ -79,11 +83,16 @@ static int spawn(pid_t *pid, const char *const *args, int stdout_fd, int stderr_
 
 bool child_start(struct child *c, const char *const *args)
 {
+    return child_start_with_result_fd(c, args, -1);
+}
+
+bool child_start_with_result_fd(struct child *c, const char *const *args, int fd)
+{
     int pipes[2][2] = {{-1, -1}, {-1, -1}};
 
     signal(SIGCHLD, SIG_DFL); /* An inherited SIG_IGN would discard the exit code. */
     const int error = pipe2(pipes[0], O_CLOEXEC) == 0 && pipe2(pipes[1], O_CLOEXEC) == 0
-                          ? spawn(&c->pid, args, pipes[0][1], pipes[1][1])
+                          ? spawn(&c->pid, args, pipes[0][1], pipes[1][1], fd)
                           : errno;
     for (size_t i = 0; i < 2 && pipes[i][0] >= 0; i++) {
         c->outputs[i] = (struct child_output){.fd = pipes[i][0]};

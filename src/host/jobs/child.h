@@ -10,7 +10,7 @@
 
 #include "host/os/log.h"
 
-enum { CHILD_ARGS_MAX = 24, CHILD_LINE_MAX = 1024 };
+enum { CHILD_ARGS_MAX = 24, CHILD_LINE_MAX = 1024, CHILD_RESULT_FD = 3 };
 
 struct child_output {
     int fd;
@@ -30,6 +30,8 @@ struct child {
 /* Starts the process with the arguments in `args`, which ends with NULL. Returns false and sets
  * `error` on failure. */
 MUST_USE bool child_start(struct child *c, const char *const *args);
+/* Works like child_start(), and passes `fd` to the process as CHILD_RESULT_FD. */
+MUST_USE bool child_start_with_result_fd(struct child *c, const char *const *args, int fd);
 /* Logs a limited amount of output. If the process has ended, returns true and sets *exit_code,
  * which is -1 after a signal. */
 bool child_poll(struct child *c, int *exit_code);

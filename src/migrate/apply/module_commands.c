@@ -10,7 +10,7 @@
 #include "base/text.h"
 #include "data/rdb/module.h"
 #include "migrate/follow_report.h"
-#include "migrate/source.h"
+#include "migrate/source/locator.h"
 
 enum { NAMES_MAX = 512, SOURCE_TIMEOUT_MS = 60000, SOURCE_PAUSE_MS = 200 };
 
@@ -65,7 +65,7 @@ static const struct resp_value *try_request(struct module_commands *m, uint32_t 
     char number[16];
 
     snprintf(number, sizeof number, "%u", database);
-    if (!s->is_open && !source_open(s, &m->options->source)) return NULL;
+    if (!s->is_open && !source_connect(s, m->options)) return NULL;
     if (SOURCE_CALL(s, "SELECT", number) == NULL) return NULL;
     if (!resp_client_send(&s->client, buf_bytes(&m->request)) ||
         !resp_client_receive(&s->client, &reply)) {

@@ -16,7 +16,17 @@
 
 const char *const export_format_names[] = {[EXPORT_REDIS_7_0] = "redis-7.0",
                                            [EXPORT_REDIS_7_4] = "redis-7.4",
-                                           [EXPORT_VALKEY_9] = "valkey-9"};
+                                           [EXPORT_VALKEY_9] = "valkey-9",
+                                           [EXPORT_AUTO] = "auto"};
+
+/* Returns the name of the oldest server that loads the file. */
+static const char *oldest_server_name(const struct export_job *job)
+{
+    static const char *const by_version[] = {"redis-5.0", "redis-7.0", "redis-7.2", "redis-7.4"};
+
+    return job->options->format == EXPORT_AUTO ? by_version[job->version - EXPORT_VERSION_MIN]
+                                               : export_format_names[job->options->format];
+}
 
 /* ---- the result ---- */
 
@@ -64,13 +74,13 @@ static void print_result(const struct export_job *job)
     if (!o->json) {
         printf("exported: %llu keys in %s for %s or later, in %.1f s; %llu skipped as "
                "expired\n",
-               (unsigned long long)n->keys, format_human_size(bytes, size),
-               export_format_names[o->format], seconds, (unsigned long long)n->expired);
+               (unsigned long long)n->keys, format_human_size(bytes, size), oldest_server_name(job),
+               seconds, (unsigned long long)n->expired);
         return;
     }
     struct buf doc = json_begin();
     json_open(&doc, NULL, '{');
-    json_add_str(&doc, "format", export_format_names[o->format]);
+    json_add_str(&doc, "format", oldest_server_name(job));
     json_add_uint(&doc, "keys", n->keys);
     json_add_uint(&doc, "expired", n->expired);
     json_add_uint(&doc, "bytes", bytes);
@@ -84,7 +94,8 @@ static void print_result(const struct export_job *job)
 
 /* ---- the export ---- */
 
-static bool write_rdb_file(struct export_job *job, struct export_dir *dir)
+/* Returns the descriptor of the complete file, or -1. */
+static int write_rdb_file(struct export_job *job, struct export_dir *dir, bool publishes)
 {
     struct export_file out = {.fd = -1, .buffer = buf_new(job->dir->mem)}, scratch = out;
 
@@ -95,17 +106,17 @@ static bool write_rdb_file(struct export_job *job, struct export_dir *dir)
         job->progress->total_bytes += job->manifest->shards[i].file_bytes;
     const bool ok = export_dir_create_files(dir, &out.fd, &scratch.fd) && export_write_rdb(job) &&
                     (out.error == 0 || export_dir_report_error(dir, out.error)) &&
-                    export_dir_publish(dir, out.fd, job->options->overwrite);
+                    (!publishes || export_dir_publish(dir, out.fd, job->options->overwrite));
     if (ok) print_result(job);
-    if (out.fd >= 0) close(out.fd);
+    if (!ok && out.fd >= 0) close(out.fd);
     if (scratch.fd >= 0) close(scratch.fd);
     buf_free(&out.buffer);
     buf_free(&scratch.buffer);
     job->out = job->scratch = NULL;
-    return ok;
+    return ok ? out.fd : -1;
 }
 
-static bool run_export(const struct export_options *o, struct export_dir *dir)
+static int run_export(const struct export_options *o, struct export_dir *dir, bool publishes)
 {
     struct mem mem = memory_new_allocator(0);
     struct progress_line progress;
@@ -113,15 +124,21 @@ static bool run_export(const struct export_options *o, struct export_dir *dir)
     struct manifest manifest = manifest_new(&mem);
     struct export_job job = {o, &backup, &manifest, .progress = &progress, .start_ms = clock_ms()};
 
-    if (o->backup_path == NULL && !backup_create(&o->target, dir->path)) return false;
-    bool ok = backup_dir_init(&backup, &mem, o->backup_path != NULL ? o->backup_path : dir->path,
-                              o->key_file) &&
-              backup_dir_read_manifest(&backup, &manifest);
+    if (o->backup_path == NULL && !backup_create(&o->target, dir->path)) return -1;
+    const bool ok = backup_dir_init(&backup, &mem,
+                                    o->backup_path != NULL ? o->backup_path : dir->path,
+                                    o->key_file) &&
+                    backup_dir_read_manifest(&backup, &manifest);
     if (!ok) print_problem("%s", backup.error);
-    ok = ok && write_rdb_file(&job, dir);
+    const int fd = ok ? write_rdb_file(&job, dir, publishes) : -1;
     backup_dir_close(&backup);
     manifest_free(&manifest);
-    return ok;
+    return fd;
+}
+
+int export_to_dir(const struct export_options *options, struct export_dir *dir)
+{
+    return run_export(options, dir, false);
 }
 
 int export_to_file(const struct export_options *options)
@@ -129,7 +146,8 @@ int export_to_file(const struct export_options *options)
     struct export_dir dir;
 
     if (!export_dir_open(&dir, options->file, options->overwrite)) return 1;
-    const bool ok = run_export(options, &dir);
+    const int fd = run_export(options, &dir, true);
+    if (fd >= 0) close(fd);
     export_dir_remove(&dir);
-    return ok ? 0 : print_problem("%s was not written", options->file);
+    return fd >= 0 ? 0 : print_problem("%s was not written", options->file);
 }

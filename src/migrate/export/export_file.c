@@ -78,6 +78,12 @@ void export_file_patch_count(struct export_file *f, const struct reserved_count 
         write_at(f, (struct bytes){encoded, sizeof encoded}, count->offset);
 }
 
+void export_file_overwrite_start(struct export_file *f, struct bytes bytes)
+{
+    export_file_flush(f);
+    write_at(f, bytes, 0);
+}
+
 void export_file_truncate(struct export_file *f, uint64_t offset)
 {
     if (offset < f->flushed_bytes) {

@@ -31,6 +31,8 @@ void export_file_flush_if_full(struct export_file *f);
 struct reserved_count export_file_reserve_count(struct export_file *f);
 /* Writes count->n into the reserved space. */
 void export_file_patch_count(struct export_file *f, const struct reserved_count *count);
+/* Replaces the first bytes of the file. */
+void export_file_overwrite_start(struct export_file *f, struct bytes bytes);
 /* Discards everything from `offset` on. */
 void export_file_truncate(struct export_file *f, uint64_t offset);
 /* Appends the contents of `from` to `to`, and empties `from`. */

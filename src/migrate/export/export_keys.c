@@ -140,6 +140,23 @@ static bool has_expired(const struct export_writer *w, int64_t expiry_ms)
     return expiry_ms != 0 && expiry_ms <= w->in.reader.shard->time_ms;
 }
 
+/* Returns the format whose types are written. */
+static enum export_format type_format(const struct export_job *job)
+{
+    return job->options->format == EXPORT_AUTO ? EXPORT_REDIS_7_4 : job->options->format;
+}
+
+static void require_version_of(struct export_job *job, uint8_t kind)
+{
+    const uint32_t version = kind == KIND_HASH_TTL             ? 12
+                             : kind == KIND_STREAM_ACTIVE_TIME ? 11
+                             : kind == KIND_STREAM_COUNTERS || kind == OPCODE_FUNCTION
+                                 ? 10
+                                 : EXPORT_VERSION_MIN;
+
+    if (version > job->version) job->version = version;
+}
+
 /* Returns the RDB type in which a value of the DUMP kind `kind` is written. */
 static uint8_t output_rdb_type(enum export_format format, uint8_t kind)
 {
@@ -151,7 +168,7 @@ static uint8_t output_rdb_type(enum export_format format, uint8_t kind)
 
 static void write_fields_with_ttls(struct export_writer *w, bool is_first)
 {
-    const enum export_format format = w->job->options->format;
+    const enum export_format format = type_format(w->job);
     struct export_file *out = w->job->out;
     uint64_t earliest_ms;
 
@@ -202,13 +219,14 @@ static void end_key(struct export_writer *w)
 static void begin_key(struct export_writer *w, int64_t expiry_ms)
 {
     struct export_file *out = w->job->out;
-    const uint8_t kind = output_rdb_type(w->job->options->format, w->kind);
+    const uint8_t kind = output_rdb_type(type_format(w->job), w->kind);
 
     w->state = WRITER_SKIPPING;
     if (has_expired(w, expiry_ms)) return;
     const struct bytes name = select_database_for_key(w, buf_bytes(&w->key));
     w->key_offset = export_file_size(out);
     w->lost_ttl = false;
+    require_version_of(w->job, kind);
     rdb_put_key_header(&out->buffer, kind, name, expiry_ms);
     switch (w->kind) {
     case KIND_STRING:
@@ -318,7 +336,7 @@ static void write_shard_keys(struct export_writer *w, const struct manifest_shar
     shard_reader_close(&w->in.reader);
 }
 
-static void write_rdb_header(const struct export_job *job)
+static void write_rdb_header(struct export_job *job)
 {
     const struct buf *functions = &job->manifest->functions;
     struct buf *out = &job->out->buffer;
@@ -331,9 +349,19 @@ static void write_rdb_header(const struct export_job *job)
     rdb_put_aux(out, BYTES_OF("ctime"),
                 (struct bytes){(const uint8_t *)seconds,
                                format_i64(seconds, job->manifest->time_ms / 1000)});
+    require_version_of(job, functions->len > DUMP_FOOTER_BYTES ? OPCODE_FUNCTION : KIND_STRING);
     /* The payload of FUNCTION DUMP consists of RDB records. */
     if (functions->len > DUMP_FOOTER_BYTES)
         buf_put(out, functions->at, functions->len - DUMP_FOOTER_BYTES);
+}
+
+static void patch_version(struct export_job *job)
+{
+    struct buf header = buf_new(job->dir->mem);
+
+    rdb_put_header(&header, job->version);
+    export_file_overwrite_start(job->out, buf_bytes(&header));
+    buf_free(&header);
 }
 
 bool export_write_rdb(struct export_job *job)
@@ -349,6 +377,7 @@ bool export_write_rdb(struct export_job *job)
     progress_hide(job->progress);
     if (w.in.failed) print_problem("%s", job->dir->error);
     if (w.has_failed || w.in.failed) return false;
+    if (job->options->format == EXPORT_AUTO) patch_version(job);
     const uint64_t crc = export_file_crc(job->out);
     rdb_put_end(&job->out->buffer, crc);
     export_file_flush(job->out);

@@ -8,7 +8,16 @@
 #include "migrate/options.h"
 
 /* The oldest server that must load the file. */
-enum export_format { EXPORT_REDIS_7_0 = 0, EXPORT_REDIS_7_4, EXPORT_VALKEY_9 };
+enum export_format {
+    EXPORT_REDIS_7_0 = 0,
+    EXPORT_REDIS_7_4,
+    EXPORT_VALKEY_9,
+    /* The types of Redis 7.4, under the oldest RDB version that has all the types in the file. */
+    EXPORT_AUTO,
+    EXPORT_FORMATS,
+};
+
+enum { EXPORT_VERSION_MIN = 9 };
 
 struct export_options {
     struct cli_target target;
@@ -37,6 +46,7 @@ struct export_job {
     struct progress_line *progress;
     uint64_t start_ms; /* When the export began, before the backup. */
     struct export_counts counts;
+    uint32_t version; /* The oldest RDB version that has the types written so far. */
 };
 
 /* Writes the whole RDB file to job->out. Prints the error and returns false if the backup

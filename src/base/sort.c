@@ -84,9 +84,13 @@ uint64_t sort_key_of_text(struct bytes text)
 
 size_t bytes_common_prefix_len(struct bytes a, struct bytes b)
 {
+    enum { BLOCK = 512 };
+    const size_t max_len = a.len < b.len ? a.len : b.len;
     size_t len = 0;
 
-    while (len < a.len && len < b.len && a.at[len] == b.at[len])
+    while (max_len - len >= BLOCK && memcmp(a.at + len, b.at + len, BLOCK) == 0)
+        len += BLOCK;
+    while (len < max_len && a.at[len] == b.at[len])
         len++;
     return len;
 }

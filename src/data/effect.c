@@ -57,7 +57,7 @@ bool effect_is_valid(const struct effect *e)
     const bool typed = e->kind == EFFECT_PUT || e->kind == EFFECT_ADD;
 
     if (!are_flags_valid(e->kind, e->flags)) return false;
-    if (e->key.len > KEY_MAX || e->field.len > KEY_MAX) return false;
+    if (e->key.len > KEY_MAX || e->field.len > VALUE_MAX) return false;
     if (e->value.len > VALUE_MAX || e->meta.len > ITEM_META_MAX) return false;
     if (e->expires_at_ms < 0 || !is_valid_system_effect(e)) return false;
     if (typed && (e->type <= ITEM_NONE || e->type >= ITEM_TYPE_END)) return false;

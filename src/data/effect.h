@@ -37,8 +37,9 @@
  * metadata and the flags WAS_TOMBSTONE, META, TOMBSTONED and WAS_COLLECTION, so they appear only in
  * data that 0.1.0 never reads.
  *
- * Keys and fields have at most KEY_MAX bytes, values VALUE_MAX, and metadata ITEM_META_MAX. A
- * decoded effect points into the payload. A large value can be kept alive through `block`. */
+ * Keys have at most KEY_MAX bytes, fields and values VALUE_MAX, and metadata ITEM_META_MAX. Below
+ * feature level 5, fields have at most KEY_MAX. A decoded effect points into the payload. A large
+ * value can be kept alive through `block`. */
 #pragma once
 
 #include "base/block.h"

@@ -89,7 +89,7 @@ static bool check_zset_batch(struct effect_validator *k, const struct effect *ba
             !is_in_tree_part(element_effect.field, PART_FIELDS))
             return false;
         if (bytes_compare(previous, element_effect.field) >= 0 ||
-            tree_key_member(element_effect.field).len > ELEMENT_NAME_MAX ||
+            tree_key_member(element_effect.field).len > ELEMENT_VALUE_MAX ||
             !score_is_valid(zset_element_score(element_effect.field, element_effect.value)) ||
             tree_find(&k->c.tree, element_effect.field, &old))
             return false;
@@ -195,6 +195,7 @@ static enum error_code emit_element_effect(struct effect_validator *k, const str
     struct item item;
 
     if (e->kind == EFFECT_ADD) return ERROR_EFFECTS_INVALID;
+    if (k->view->limits_names && collection_effect_has_long_name(e)) return ERROR_NAME_LONG;
     if (k->view->find(k->view->ctx, e->key, &item) == creates) return ERROR_EFFECTS_CONFLICT;
     if (creates) item = (struct item){.type = e->type};
     if (!item_is_tree_type(item.type) || (e->kind == EFFECT_PUT && e->type != item.type))

@@ -5,7 +5,9 @@
 #include <stdarg.h>
 #include <stdio.h>
 
+#include "base/minmax.h"
 #include "base/text.h"
+#include "data/collection/elements.h"
 #include "data/multi/crdt_collection.h"
 #include "data/rdb/key.h"
 #include "libclient/report.h"
@@ -15,6 +17,7 @@ enum {
     REFUSALS_SHOWN_MAX = 10,
     /* Older servers cannot decode all payloads, nor store collections in every mode. */
     FEATURE_LEVEL_NEEDED = 4,
+    FEATURE_LEVEL_LONG_NAMES = 5,
 };
 
 /* Whether a keyspace of the target receives keys from the file, and from which database. */
@@ -28,6 +31,7 @@ struct record_checker {
     struct keyspace_use *usages; /* One for each keyspace of the target. */
     struct buf name, cause;
     uint64_t value_max; /* The cluster's proto-max-bulk-len. */
+    bool limits_names;  /* Some server is below FEATURE_LEVEL_LONG_NAMES. */
     uint64_t n_refused, n_with_module_data;
     /* The last database that was reported as impossible to import, so that it is not reported for
      * each key. */
@@ -82,7 +86,11 @@ static uint64_t max_argument_size(const struct rdb_record *r)
 {
     if (r->type == ITEM_STRING) return r->decoded_bytes;
     if (rdb_key_is_small(r)) return r->value.len + RDB_PAYLOAD_OVERHEAD_BYTES;
-    return r->longest_element_bytes + (uint64_t)RDB_PART_BYTES * 2;
+    /* A field's name and value are in the same part. */
+    const uint64_t pair = r->longest_element_bytes +
+                          (r->type == ITEM_HASH ? r->longest_name_bytes : 0);
+    return min_u64(pair, min_u64(r->decoded_bytes, HASH_ELEMENT_MAX)) +
+           (uint64_t)RDB_PART_BYTES * 2;
 }
 
 static void check_key_limits(struct record_checker *c, const struct rdb_record *r,
@@ -93,6 +101,12 @@ static void check_key_limits(struct record_checker *c, const struct rdb_record *
     if (key->name.len > KEY_MAX)
         refuse_record(c, r, "key too long: %zu bytes with its prefix, at most %d", key->name.len,
                       KEY_MAX);
+    else if (c->limits_names && r->longest_name_bytes > SHORT_NAME_MAX)
+        refuse_record(c, r,
+                      "field or member too long: %llu bytes, at most %d below feature level %d; "
+                      "upgrade all servers first",
+                      (unsigned long long)r->longest_name_bytes, SHORT_NAME_MAX,
+                      FEATURE_LEVEL_LONG_NAMES);
     else if (unsupported != NULL)
         refuse_record(c, r,
                       "keyspace %s is MODE %s, where %s; import the key into a MODE raft or "
@@ -233,7 +247,8 @@ static uint64_t read_proto_max_bulk_len(struct cluster_link *link)
     return reply != NULL && parse_size(row_get_text(reply, args[2]), &size) ? size : VALUE_MAX;
 }
 
-static bool check_server_feature_levels(struct cluster_link *link)
+/* Returns false if a server is too old for any import. Also sets *limits_names. */
+static bool check_server_feature_levels(struct cluster_link *link, bool *limits_names)
 {
     static const char *const args[] = {"SERVER", "LIST"};
     const struct resp_value *rows = link->is_open ? link_call(link, 2, args) : NULL;
@@ -242,8 +257,9 @@ static bool check_server_feature_levels(struct cluster_link *link)
         const struct resp_value *row = value_array_at(rows, i),
                                 *level = value_map_get(row, "level");
         const struct bytes name = row_get_text(row, "name");
-        if (level == NULL || level->integer <= 0 || level->integer >= FEATURE_LEVEL_NEEDED)
-            continue;
+        if (level == NULL || level->integer <= 0) continue;
+        *limits_names |= level->integer < FEATURE_LEVEL_LONG_NAMES;
+        if (level->integer >= FEATURE_LEVEL_NEEDED) continue;
         print_problem("server %.*s has feature level %lld, but an import needs level %d; "
                       "upgrade all servers first",
                       (int)name.len, (const char *)name.at, (long long)level->integer,
@@ -279,7 +295,7 @@ bool validate_rdb_file(struct rdb_validation *v)
         .cause = buf_new(t->mem),
         .value_max = read_proto_max_bulk_len(&t->link),
         .refused_database = UINT64_MAX};
-    const bool is_complete = check_server_feature_levels(&t->link) &&
+    const bool is_complete = check_server_feature_levels(&t->link, &c.limits_names) &&
                              rdb_scan_visit_records(v->scan, "validated", check_record, &c);
     bool ok = is_complete && check_no_module_data(&c) && c.n_refused == 0;
 

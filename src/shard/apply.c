@@ -67,7 +67,8 @@ static uint64_t effect_work_units(const struct effect *e)
 {
     if (e->kind == EFFECT_FREE_PAGES) return SWEEP_UNITS;
     /* Values of BLOCK_BYTES_MIN or more are not copied, so their size costs no work. */
-    return 1 + (e->value.len < BLOCK_BYTES_MIN ? e->value.len / VALUE_BYTES_PER_UNIT : 0);
+    return 1 + (e->field.len + (e->value.len < BLOCK_BYTES_MIN ? e->value.len : 0)) /
+                   VALUE_BYTES_PER_UNIT;
 }
 
 static uint64_t count_elements(struct shard *s, struct bytes key)

@@ -20,6 +20,7 @@
 #include "data/collection/collection.h"
 #include "store/multi/cell_decoder.h"
 #include "store/quarantine.h"
+#include "tree/key_tail.h"
 
 /* The stored item that the job is currently adding to the digest. */
 struct hashed_item {
@@ -53,6 +54,8 @@ static uint64_t hash_page_elements(const struct page *p, struct tree_id id)
     uint8_t len[sizeof(uint64_t)];
 
     while (p->level == 0 && page_get_entry(p, e.next_position, &e)) {
+        /* The segments of a long key's tail are hashed like large values. */
+        const uint64_t tail_len = page_entry_is_long(p, &e) ? key_tail_take(&e).len : 0;
         struct bytes value = e.value;
         uint64_t number, length = 0;
         struct cursor in = cursor_of(e.value);
@@ -62,7 +65,7 @@ static uint64_t hash_page_elements(const struct page *p, struct tree_id id)
             store_u64le(len, length);
             value = (struct bytes){len, sizeof len};
         }
-        sum += hash64_seed(value, hash64_pair(p->prefix, e.suffix, seed));
+        sum += hash64_seed(value, hash64_pair(p->prefix, e.suffix, seed + tail_len));
     }
     return sum;
 }

@@ -2,6 +2,7 @@
 /* Validates, searches and edits single B+tree pages. page.h describes the format. */
 #include "tree/page.h"
 
+#include "base/sort.h"
 #include "tree/page_edit.h"
 
 enum { ENTRY_USUAL_BYTES = 48 };
@@ -31,9 +32,14 @@ static bool is_valid_entry(const struct page *p, uint32_t at, struct bytes *suff
     struct cursor c = {p->body + start, p->body + end};
     if (!get_varint(&c, &head) || head / 2 > cursor_remaining(&c)) return false;
     if (!get_bytes(&c, (size_t)(head / 2), suffix)) return false;
+    const size_t key_len = p->prefix.len + suffix->len;
+    if (key_len > PAGE_LONG_KEY_BYTES) return false;
     if (p->level > 0)
         return head % 2 == 0 && get_varint(&c, &number) &&
                cursor_remaining(&c) == count_field_width(p);
+    if (key_len == PAGE_LONG_KEY_BYTES &&
+        (!get_varint(&c, &number) || !get_varint(&c, &length) || length > UINT32_MAX))
+        return false;
     return head % 2 == 0 || (get_varint(&c, &number) && get_varint(&c, &length));
 }
 
@@ -58,7 +64,8 @@ bool page_is_valid(struct bytes in)
     for (uint32_t i = 0; i < p.n; i++) {
         const struct bytes before = suffix;
         if (!is_valid_entry(&p, i, &suffix)) return false;
-        if (i > 0 && bytes_compare(before, suffix) >= 0) return false;
+        const bool may_repeat = p.prefix.len + suffix.len == PAGE_LONG_KEY_BYTES;
+        if (i > 0 && bytes_compare(before, suffix) >= (int)may_repeat) return false;
     }
     return p.body + entry_start_offset(&p, p.n) == p.end_offsets && (p.level == 0 || p.n > 0);
 }
@@ -108,9 +115,11 @@ uint32_t page_split_position(const struct page *p)
 
 static inline size_t shared_prefix_len(struct bytes a, struct bytes b)
 {
+    enum { BYTEWISE_MAX = 256 };
     const size_t max_len = a.len < b.len ? a.len : b.len;
     size_t len = 0;
 
+    if (UNLIKELY(max_len > BYTEWISE_MAX)) return bytes_common_prefix_len(a, b);
     while (len < max_len && a.at[len] == b.at[len])
         len++;
     return len;

@@ -13,6 +13,10 @@
  * child's subtree (u16 on level 1, u64 above). The entry's key is a lower bound for the keys in the
  * child, except that the first child holds all keys before the second entry's key.
  *
+ * A page holds at most the first PAGE_LONG_KEY_BYTES of a key. A key of that length in a page is
+ * "long", and several entries may have the same long key. In a leaf, the value of such an entry
+ * begins with a reference to the rest of the key (key_tail.h): varint page number, varint length.
+ *
  * Only page_edit_apply() can change a page in place; the other editing functions build a new page.
  * Results point into the page's bytes. Untrusted bytes must pass page_is_valid(); all other
  * functions assume a valid page. */
@@ -21,6 +25,8 @@
 #include "base/buf.h"
 
 enum { PAGE_ENTRIES_MAX = 1024, PAGE_NO_GUESS = UINT16_MAX };
+/* Part of the stored format. All keys that were stored below feature level 5 are shorter. */
+enum { PAGE_LONG_KEY_BYTES = (64 << 10) + 64 };
 
 struct page {
     uint8_t level;
@@ -65,6 +71,12 @@ static inline struct bytes page_bytes(const struct page *p)
     const uint8_t *end = p->end_offsets + p->n * page_offset_width(p->size) + sizeof(uint16_t);
 
     return (struct bytes){end - p->size, p->size};
+}
+
+/* Returns true if the page holds only the start of the entry's key. */
+static inline bool page_entry_is_long(const struct page *p, const struct page_entry *e)
+{
+    return p->prefix.len + e->suffix.len == PAGE_LONG_KEY_BYTES;
 }
 
 /* Gets the entry at position `at`. Returns false at the end of the page. */

@@ -4,6 +4,7 @@
 #include "tree/tree.h"
 
 #include "base/sort.h"
+#include "tree/key_tail.h"
 
 /* ---- the stored form ---- */
 
@@ -20,6 +21,7 @@ void tree_open(struct tree *t, struct bytes stored, const struct tree_pages *pag
     t->pages = pages;
     t->root_copy = buf_new(mem);
     t->work = NULL;
+    t->has_long_keys = false;
 }
 
 bool tree_is_valid(struct bytes stored)
@@ -94,6 +96,13 @@ static void drop_external_value(struct tree *t, const struct page_entry *e)
     if (e->is_external) t->pages->drop(t->pages->ctx, decode_external_ref(e, &len));
 }
 
+/* Drops everything that an entry stores outside its leaf. */
+static void drop_entry_pages(struct tree *t, const struct page *leaf, struct page_entry e)
+{
+    if (UNLIKELY(page_entry_is_long(leaf, &e))) key_tail_drop(t, key_tail_take(&e));
+    drop_external_value(t, &e);
+}
+
 static struct tree_element element_from_entry(const struct tree *t, const struct page_entry *e)
 {
     struct tree_element out = {.value = e->value};
@@ -155,9 +164,9 @@ uint32_t tree_predict_search(struct tree_search_cache *f, const struct page *pag
     return at;
 }
 
-/* Positions `w` at `key`, or where the key would be inserted. Returns the leaf. */
-static const struct page *descend_to_key(struct tree_iter *w, const struct tree *t,
-                                         struct bytes key)
+/* Works like descend_to_key(), but compares `key` only with the bytes that the pages hold. */
+static const struct page *descend_in_pages(struct tree_iter *w, const struct tree *t,
+                                           struct bytes key)
 {
     struct tree_search_cache *f = t->pages->search_cache;
     struct tree_cached_path none = {0}, *cached = f != NULL ? &f->last : &none;
@@ -181,6 +190,118 @@ static bool get_entry_with_key(const struct page *p, struct bytes key, uint32_t 
                                struct page_entry *out)
 {
     return page_get_entry(p, at, out) && page_entry_has_key(p, out, key);
+}
+
+/* Returns the number of elements before the iterator's position. */
+static uint64_t iterator_rank(const struct tree *t, const struct tree_iter *w)
+{
+    uint64_t rank = w->at, count = t->count;
+
+    /* Sum the counts from the nearer end of each page. */
+    for (const struct tree_path_level *s = w->path; s < w->path + w->depth; s++) {
+        const struct page *p = &s->page;
+        rank += s->child <= p->n / 2 ? page_count_elements(p, 0, s->child)
+                                     : count - page_count_elements(p, s->child, p->n);
+        count = page_child_element_count(p, s->child);
+    }
+    return rank;
+}
+
+/* ---- finding long keys ---- */
+
+static inline bool is_long_key(struct bytes key)
+{
+    return UNLIKELY(key.len >= PAGE_LONG_KEY_BYTES);
+}
+
+/* Returns the part of a long key that pages hold. */
+static struct bytes long_key_start(struct bytes key)
+{
+    return (struct bytes){key.at, PAGE_LONG_KEY_BYTES};
+}
+
+/* Positions `w` before all entries whose key is `start`. They can span several leaves. */
+static void descend_before_equal(struct tree_iter *w, const struct tree *t, struct bytes start)
+{
+    struct tree_path_level *s = start_at_root(w, t);
+
+    for (; s->page.level > 0; s++) {
+        s->child = page_seek(&s->page, start, PAGE_NO_GUESS);
+        s->child -= s->child != 0;
+        descend_to_child(t, s);
+    }
+    w->at = page_seek(&s->page, start, PAGE_NO_GUESS);
+}
+
+/* Positions `w` after all entries whose key is `start`, in a leaf that may hold that key. */
+static void descend_after_equal(struct tree_iter *w, const struct tree *t, struct bytes start)
+{
+    const struct page *leaf = descend_in_pages(w, t, start);
+    struct page_entry e;
+
+    while (get_entry_with_key(leaf, start, w->at, &e))
+        w->at++;
+}
+
+/* Positions `w` at the long key `key`, or where the key would be inserted. Returns true if the key
+ * exists. Bytes that the key shares with the tails on both sides of the remaining range are not
+ * read again, because all tails in that range share them too. The search therefore tries the first
+ * and the last tail before it bisects, which also suits queues. */
+static NOT_INLINED bool descend_to_long_key(struct tree_iter *w, const struct tree *t,
+                                            struct bytes key)
+{
+    size_t n_equal_below = 0, n_equal_above = 0;
+    struct page_entry e;
+
+    descend_before_equal(w, t, long_key_start(key));
+    uint64_t low = iterator_rank(t, w);
+    descend_after_equal(w, t, long_key_start(key));
+    const uint64_t end = iterator_rank(t, w);
+    if (low == end) return false;
+    for (uint64_t first = low, high = end; low < high;) {
+        const uint64_t middle = low == first ? low : high == end ? end - 1 : low + (high - low) / 2;
+        size_t n_equal = n_equal_below < n_equal_above ? n_equal_below : n_equal_above;
+
+        tree_seek_rank(w, t, middle);
+        check(page_get_entry(&w->path[w->depth].page, w->at, &e));
+        const int order = key_tail_compare(t, key_tail_take(&e), key, &n_equal);
+        if (order == 0) return true;
+        if (order < 0) {
+            low = middle + 1;
+            n_equal_below = n_equal;
+        } else {
+            high = middle;
+            n_equal_above = n_equal;
+        }
+    }
+    /* Choose a leaf that has a key with the same start. Another leaf's range may exclude `key`. */
+    tree_seek_rank(w, t, low - (low == end));
+    w->at += low == end;
+    return false;
+}
+
+static NOT_INLINED bool find_long_key(const struct tree *t, struct bytes key,
+                                      struct tree_element *out)
+{
+    struct tree_iter w;
+    struct page_entry e;
+
+    if (!descend_to_long_key(&w, t, key)) return false;
+    check(page_get_entry(&w.path[w.depth].page, w.at, &e));
+    (void)key_tail_take(&e);
+    *out = element_from_entry(t, &e);
+    return true;
+}
+
+/* ---- finding any key ---- */
+
+/* Positions `w` at `key`, or where the key would be inserted. Returns the leaf. */
+static inline const struct page *descend_to_key(struct tree_iter *w, const struct tree *t,
+                                                struct bytes key)
+{
+    if (!is_long_key(key)) return descend_in_pages(w, t, key);
+    (void)descend_to_long_key(w, t, key);
+    return &w->path[w->depth].page;
 }
 
 static void count_work(const struct tree *t)
@@ -216,25 +337,11 @@ bool tree_find(const struct tree *t, struct bytes key, struct tree_element *out)
     const struct page *leaf = &w.path->page;
 
     count_work(t);
-    if (!try_predicted_leaf(t, key, w.path, &w.at)) leaf = descend_to_key(&w, t, key);
+    if (is_long_key(key)) return find_long_key(t, key, out);
+    if (!try_predicted_leaf(t, key, w.path, &w.at)) leaf = descend_in_pages(&w, t, key);
     if (!get_entry_with_key(leaf, key, w.at, &e)) return false;
     *out = element_from_entry(t, &e);
     return true;
-}
-
-/* Returns the number of elements before the iterator's position. */
-static uint64_t iterator_rank(const struct tree *t, const struct tree_iter *w)
-{
-    uint64_t rank = w->at, count = t->count;
-
-    /* Sum the counts from the nearer end of each page. */
-    for (const struct tree_path_level *s = w->path; s < w->path + w->depth; s++) {
-        const struct page *p = &s->page;
-        rank += s->child <= p->n / 2 ? page_count_elements(p, 0, s->child)
-                                     : count - page_count_elements(p, s->child, p->n);
-        count = page_child_element_count(p, s->child);
-    }
-    return rank;
 }
 
 uint64_t tree_rank(const struct tree *t, struct bytes key)
@@ -315,17 +422,15 @@ static bool needs_split(const struct page *p, size_t max_bytes)
 
 /* Appends the separator key for a split at position `at`. For a leaf, this is the
  * shortest key that is greater than the previous entry's key and not greater than the key
- * at `at`. */
+ * at `at`. Two equal long keys are separated by that key. */
 static void append_separator_key(const struct page *p, uint32_t at, struct buf *out)
 {
     struct page_entry before, e;
-    size_t len = 0;
 
     check(page_get_entry_before(p, at, &before) && page_get_entry(p, at, &e));
-    while (len < before.suffix.len && before.suffix.at[len] == e.suffix.at[len])
-        len++;
+    const size_t len = bytes_common_prefix_len(before.suffix, e.suffix);
     buf_put(out, p->prefix.at, p->prefix.len);
-    buf_put(out, e.suffix.at, p->level == 0 ? len + 1 : e.suffix.len);
+    buf_put(out, e.suffix.at, p->level == 0 && len < e.suffix.len ? len + 1 : e.suffix.len);
 }
 
 /* Sets c->page to the parent `parent` with the child at position `child` replaced by two
@@ -529,6 +634,18 @@ static const struct page *begin_change(struct tree_change *c, struct tree *t, st
     return leaf;
 }
 
+/* Works like begin_change() for a long key. Returns true if the key exists, and then sets *e to
+ * its entry. */
+static bool begin_long_key_change(struct tree_change *c, struct tree *t, struct bytes key,
+                                  struct page_entry *e)
+{
+    c->t = t;
+    c->page = c->next = c->scratch = buf_new(t->root_copy.mem);
+    const bool found = descend_to_long_key(&c->path, t, key);
+    c->at = c->path.at;
+    return found && page_get_entry(&c->path.path[c->path.depth].page, c->at, e);
+}
+
 static void free_change(struct tree_change *c)
 {
     buf_free(&c->page);
@@ -646,8 +763,36 @@ static bool overwrite_in_predicted_leaf(struct tree *t, struct bytes key, struct
     return t->pages->edit(t->pages->ctx, leaf.number, page, &edit);
 }
 
+/* Implements tree_put_ranked() for a long key. An existing key keeps its stored tail. */
+static NOT_INLINED bool put_long_key(struct tree *t, struct bytes key, struct bytes value,
+                                     uint64_t *rank)
+{
+    const bool is_external = value.len >= TREE_EXTERNAL_BYTES_MIN;
+    struct buf stored = buf_new(t->root_copy.mem);
+    uint8_t scratch[EXTERNAL_REF_BYTES_MAX];
+    struct tree_change c;
+    struct page_entry e;
+    const bool found = begin_long_key_change(&c, t, key, &e);
+
+    key_tail_encode(found ? key_tail_take(&e) : key_tail_store(t, key), &stored);
+    if (found) drop_external_value(t, &e);
+    if (!found && rank != NULL) *rank = iterator_rank(t, &c.path);
+    if (is_external) value = put_external_value(t, value, scratch);
+    buf_put(&stored, value.at, value.len);
+    t->has_long_keys = true;
+    c.count_delta = !found;
+    e = (struct page_entry){.value = buf_bytes(&stored),
+                            .is_external = is_external,
+                            .position = c.at,
+                            .next_position = c.at + found};
+    finish_insert(&c, long_key_start(key), &e);
+    buf_free(&stored);
+    return found;
+}
+
 bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value, uint64_t *rank)
 {
+    if (is_long_key(key)) return put_long_key(t, key, value, rank);
     if (value.len > 0 && overwrite_in_predicted_leaf(t, key, value)) return true;
 
     struct tree_change c;
@@ -762,7 +907,7 @@ void tree_put_all(struct tree *t, struct bytes elements)
         struct cursor after = in;
 
         check(get_blob(&after, &key) && get_blob(&after, &value));
-        if (append_leaf(t, key, &in)) continue;
+        if (!is_long_key(key) && append_leaf(t, key, &in)) continue;
         tree_put(t, key, value);
         in = after;
     }
@@ -779,7 +924,7 @@ static uint64_t remove_range_in_leaf(struct tree_change *c, const struct page *l
 
     while (n < n_max && e.next_position < end) {
         check(page_get_entry(leaf, e.next_position, &e));
-        drop_external_value(c->t, &e);
+        drop_entry_pages(c->t, leaf, e);
         n++;
     }
     *has_more = e.next_position < leaf->n;
@@ -792,8 +937,22 @@ static uint64_t remove_range_in_leaf(struct tree_change *c, const struct page *l
     return n;
 }
 
+static NOT_INLINED bool remove_long_key(struct tree *t, struct bytes key)
+{
+    struct tree_change c;
+    struct page_entry e;
+
+    if (!begin_long_key_change(&c, t, key, &e)) return false;
+    drop_entry_pages(t, &c.path.path[c.path.depth].page, e);
+    c.count_delta = -1;
+    finish_removal(&c, e.next_position);
+    return true;
+}
+
 bool tree_remove(struct tree *t, struct bytes key)
 {
+    if (is_long_key(key)) return remove_long_key(t, key);
+
     struct tree_change c;
     const struct page *leaf = begin_change(&c, t, key);
     struct page_entry e;
@@ -826,12 +985,19 @@ uint64_t tree_remove_range(struct tree *t, struct bytes from, struct bytes to, u
     uint64_t n_removed = 0;
     bool has_more = false;
 
+    /* A leaf alone cannot place a long key, so count the elements of the range instead. */
+    if (is_long_key(to)) {
+        if (bytes_compare(from, to) >= 0) return 0;
+        const uint64_t n = tree_rank(t, to) - tree_rank(t, from);
+        if (n < n_max) n_max = n;
+        to.len = 0;
+    }
     buf_put(&first, from.at, from.len);
     while (n_removed < n_max && !has_more) {
         struct tree_change c;
         const struct page *leaf = begin_change(&c, t, buf_bytes(&first));
         n_removed += remove_range_in_leaf(&c, leaf, to, n_max - n_removed, &has_more);
-        if (!has_more && !advance_to_existing_key(t, &first)) break;
+        if (!has_more && n_removed < n_max && !advance_to_existing_key(t, &first)) break;
     }
     buf_free(&first);
     return n_removed;
@@ -856,7 +1022,7 @@ static void remove_marked_in_leaf(struct tree *t, uint64_t rank, struct bytes ma
         is_removed[at] = (marks.at[*bit / 8] >> *bit % 8 & 1) != 0;
         if (!is_removed[at]) continue;
         check(page_get_entry(leaf, at, &e));
-        drop_external_value(t, &e);
+        drop_entry_pages(t, leaf, e);
         c.count_delta--;
     }
     page_build_without_marked(&c.page, leaf, is_removed);
@@ -919,11 +1085,12 @@ static bool move_to_adjacent_leaf(struct tree_iter *w, bool is_forward)
     return true;
 }
 
-static void emit_element(struct tree_iter *w, const struct page_entry *e, struct tree_element *out)
+static void emit_element(struct tree_iter *w, struct page_entry *e, struct tree_element *out)
 {
     count_work(w->tree);
     w->key.len = 0;
     page_append_full_key(&w->path[w->depth].page, e, &w->key);
+    if (is_long_key(buf_bytes(&w->key))) key_tail_read(w->tree, key_tail_take(e), &w->key);
     *out = element_from_entry(w->tree, e);
     out->key = buf_bytes(&w->key);
 }

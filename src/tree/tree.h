@@ -15,6 +15,10 @@
  * thousands of elements costs the same, apart from the pages that are dropped. A large value is
  * "external": it is stored outside the leaf, under its own page number.
  *
+ * Keys may have any length. Pages hold only the start of a long key, and its tail is stored outside
+ * the leaf (key_tail.h). Long keys with the same start are adjacent, and are in the order of their
+ * tails. The pages do not show that order, so a search among these keys is a binary search by rank.
+ *
  * The pages depend only on the sequence of changes, so all replicas have identical pages.
  *
  *   stored form   varint element count, varint last page number, root page (page.h)
@@ -63,7 +67,7 @@ struct tree_search_cache {
 
 struct tree_pages {
     /* Returns a page, or a large value that is stored under its own page number. For a
-     * large value, the result may have only a length, with `at` NULL; the caller must
+     * value above 1 MB, the result may have only a length, with `at` NULL; the caller must
      * then read the value from the tree's owner by that number. */
     struct bytes (*find)(void *ctx, uint64_t number);
     /* Stores a page, or a large value if `is_external` is true. */
@@ -84,11 +88,15 @@ struct tree {
     const struct tree_pages *pages;
     uint64_t count;            /* Number of elements. */
     uint64_t last_page_number; /* The highest number assigned so far, or 0. */
+    /* The tree has stored a long key. tree_encode() omits this flag, so an owner that needs it
+     * stores it and sets it after tree_open(). The tree's own functions do not read it. */
+    bool has_long_keys;
     struct bytes root;
     /* The root page is copied here at the first change. */
     struct buf root_copy;
     /* Optional cost counter, which the tree's user may set after tree_open(). The counter
-     * grows by TREE_WORK_PER_ELEMENT for each element that is looked up or iterated over. */
+     * grows by TREE_WORK_PER_ELEMENT for each element that is looked up or iterated over, and by
+     * the bytes that are read from the tails of long keys. */
     uint64_t *work;
 };
 

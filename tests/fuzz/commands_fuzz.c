@@ -15,24 +15,28 @@
 #include "data/mirror_effects.h"
 #include "mem_test_alloc.h"
 #include "store/scratch_store.h"
+#include "tree/page.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 enum { WORDS_MAX = 128, COMMANDS_MAX = 24, N_KEY_WORDS = 8, MEMORY_BYTES = 4 << 20 };
 
 /* Arguments that often cause errors, preceded by the key names. A tilde stands for a long
- * value. Three long values make a collection large enough to need pages. */
+ * value. Three long values make a collection large enough to need pages. Carets stand for a long
+ * key of the tree, which has one more byte for each caret. */
 static const char common_words[] =
     "text hash set zset list stream hll none a b c ~ ~~ 0 1 2 3 -1 -2 7 100 -100 1.5 "
     "1e308 inf -inf nan "
     "9223372036854775807 -9223372036854775808 4611686018427387904 4294967296 (1 [a (b - "
     "+ * $ > # "
-    "1-1 2-* 18446744073709551615-18446744073709551615 i8 u63 i64 #3 km";
+    "1-1 2-* 18446744073709551615-18446744073709551615 i8 u63 i64 #3 km ^ ^^";
 static const char *const setup_commands[] = {
     "SET text 12",
     "HSET hash a 1 b ~ c ~ 1 ~ 2 ~~",
     "SADD set a b 1 ~ ~~",
     "ZADD zset 1 a 2 b inf c 3 ~ 3 ~~",
+    "SADD set ^",
+    "ZADD zset 3 ^ 3 ^^",
     "RPUSH list a ~ 1 ~ b ~ ~~",
     "XADD stream 1-1 a ~",
     "XADD stream 2 a ~ b ~~",
@@ -75,7 +79,7 @@ static const char *const followup_commands[] = {
 
 static uint32_t split_words(const char *text, const char *separators, struct bytes out[WORDS_MAX])
 {
-    static const uint8_t filler[1800];
+    static const uint8_t filler[1800], long_name[PAGE_LONG_KEY_BYTES + 2];
     uint32_t n = 0;
 
     for (; *(text += strspn(text, separators)) != 0 && n < WORDS_MAX; n++) {
@@ -83,6 +87,8 @@ static uint32_t split_words(const char *text, const char *separators, struct byt
         out[n] = (struct bytes){(const uint8_t *)text, len};
         if (*text == '~' && separators[1] == 0)
             out[n] = (struct bytes){filler, len * sizeof filler / 2};
+        if (*text == '^' && separators[1] == 0)
+            out[n] = (struct bytes){long_name, PAGE_LONG_KEY_BYTES + len};
         text += len;
     }
     return n;

@@ -14,6 +14,7 @@ from wire import Error, table
 
 TYPES = ("string", "counter", "hash", "set", "zset", "list", "stream")
 ELEMENTS = 40  # The largest size of a collection.
+LONG_PREFIX = b"m" * 66000  # Two members differ only after the bytes that a tree's page holds.
 HISTORY_S = 900
 # After these errors, nothing was applied.
 REFUSALS = ("NOLEADER", "NOQUORUM", "STALE", "TXNABORT", "LOADING", "TRYAGAIN", "FULL", "FENCED",
@@ -34,6 +35,8 @@ def random_write(rng, data_type, key, number):
     """Returns a write command. `number` is unique and increases with each call."""
     unique = b"v%d" % number
     member = b"m%d" % rng.randrange(ELEMENTS)
+    if member in (b"m0", b"m1"):
+        member = LONG_PREFIX + member
     if data_type != "stream" and rng.random() < 0.02:
         return ("DEL", key)
     return rng.choice({

@@ -5,6 +5,8 @@ from releases import level_4
 from test_upgrade import is_refused, level_of
 from test_upgrade_level_3 import POLICIES, Collections, replace_under_load, wait_until_safe
 
+LONG_MEMBER = "m" * 65521
+
 
 def reshard(cluster, shards):
     with cluster[0].conn(timeout=90) as c:
@@ -24,11 +26,13 @@ def test_a_rolling_upgrade_under_load_keeps_all_data(make_cluster):
 
     replace_under_load(collections, cluster[0], SENNIT)
     reshard(cluster, 6)  # Both versions lead sources and destinations.
+    assert "finish the upgrade" in cluster[0].ask("SADD", "multi:long", LONG_MEMBER)
     replace_under_load(collections, cluster[0], old)
     for server in cluster:
         assert {level_of(cluster, s) for s in cluster} == {4}
         replace_under_load(collections, server, SENNIT)
     wait_until(lambda: all(level_of(cluster, s) == 5 for s in cluster))
+    wait_until(lambda: cluster[0].ask("SADD", "multi:long", LONG_MEMBER) == 1)
     reshard(cluster, 2)
     collections.add_at_every_server()
     is_refused(cluster, cluster[1], old)

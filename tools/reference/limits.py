@@ -23,11 +23,9 @@ This page lists maximum sizes and counts. KB, MB and GB are powers of 1024. Wher
 DATA = "## Keys and values\n\n" + limits(
     ("Length of a key", size("data/effect.h", "KEY_MAX")),
     ("Length of a string value (`proto-max-bulk-len`)", size(DEFAULTS, "value_bytes_max")),
-    ("Length of a hash field name, or of a member of a set or sorted set",
-     size(ELEMENTS, "ELEMENT_NAME_MAX")),
-    ("Length of a hash value, list element or stream entry",
+    ("Length of a member, list element, stream entry, or hash field with its value",
      size(ELEMENTS, "ELEMENT_VALUE_MAX")),
-    ("Length of a hash value or list element in MODE multi",
+    ("Length of a member, list element, hash field or hash value in MODE multi",
      size("data/multi/crdt_collection.h", "CRDT_COLLECTION_ELEMENT_MAX")),
     ("Elements of a collection in MODE paxos", count("data/item.h", "PAXOS_ELEMENTS_MAX")),
     ("Size of a collection in MODE paxos, with the key counted once per element",

@@ -44,7 +44,7 @@ bool batch_walk_next(struct batch_walk *w, struct effect *out)
 
 static bool is_valid_batch_element(const struct effect *e)
 {
-    if (e->field.len == 0 || e->field.len > KEY_MAX) return false;
+    if (e->field.len == 0) return false;
     if (e->field.at[0] != PART_SCORES) return collection_element_effect_is_valid(e);
     return e->type == ITEM_ZSET && e->field.len > SCORE_BYTES && e->value.len == 0;
 }
@@ -77,7 +77,7 @@ static bool is_valid_tree_key_list(struct bytes names)
     struct bytes key;
 
     do {
-        if (!get_blob(&in, &key) || key.len == 0 || key.len > KEY_MAX) return false;
+        if (!get_blob(&in, &key) || key.len == 0) return false;
         if (!is_score_key(key) && key.at[0] != PART_LIST &&
             (key.at[0] != PART_FIELDS || key.len < PART_NAME_OFFSET))
             return false;

@@ -100,7 +100,7 @@ static uint64_t append_marked_keys(const struct elements *e, const struct rank_b
     tree_seek_rank(&w, &e->c.tree, m->first_rank + at - removed);
     for (; out->len < bytes_per_effect(e) && rank_bitmap_next(m, offset) && *offset < end;
          ++*offset, n++) {
-        if (*offset - at > STEPS_PER_SEEK) {
+        if (*offset - at > STEPS_PER_SEEK || e->c.tree.has_long_keys) {
             tree_iter_close(&w);
             at = *offset;
             tree_seek_rank(&w, &e->c.tree, m->first_rank + at - removed);
@@ -218,8 +218,23 @@ void bulk_remove_members(struct elements *e, const struct rank_bitmap *m,
 
 /* ---- Ranges ---- */
 
-/* Appends the tree key of the element at index `rank`. If `rank` is just past the last
- * element, appends a tree key that sorts after all elements. */
+/* Shortens the key in SCORES that ends `out` and starts at `at`, but keeps it after the previous
+ * element. The key has this rank. The log then rarely holds much of a long member. */
+static void shorten_range_bound(const struct tree *t, uint64_t rank, struct buf *out, size_t at)
+{
+    const struct bytes key = {out->at + at, out->len - at};
+    struct tree_element previous;
+    struct tree_iter w;
+    size_t len = 0;
+
+    tree_seek_rank(&w, t, rank);
+    if (tree_prev(&w, &previous)) len = bytes_common_prefix_len(previous.key, key) + 1;
+    tree_iter_close(&w);
+    out->len = at + (len > SCORE_BYTES ? len : 1 + SCORE_BYTES);
+}
+
+/* Appends a tree key that sorts after the elements before index `rank`, and not after the element
+ * at that index. `rank` may be just past the last element. */
 static void append_key_at_rank(const struct elements *e, uint64_t rank, struct buf *out)
 {
     struct tree_iter w;
@@ -233,6 +248,8 @@ static void append_key_at_rank(const struct elements *e, uint64_t rank, struct b
         buf_put_u8(out, PART_SCORES + 1);
     } else {
         buf_put(out, element.key.at, element.key.len);
+        if (element.key.len > KEY_MAX && element.key.at[0] == PART_SCORES)
+            shorten_range_bound(&e->c.tree, rank, out, out->len - element.key.len);
     }
     tree_iter_close(&w);
 }

@@ -12,6 +12,7 @@
 #include "data/type.h"
 
 enum { FORM_NAME_INDEX = 1, FORM_HEAD = 2, FORM_TTLS = 3, FORM_HEAD_AND_TTLS = 4 };
+enum { FORM_FLAG_LONG_KEYS = 128 };
 
 static inline bool form_has_head(uint8_t form)
 {
@@ -21,11 +22,13 @@ static inline bool form_has_head(uint8_t form)
 /* Decodes the fields that precede the tree in a collection's stored value, and returns
  * where the tree begins. Unlike decode_record_header(), this function skips validation for speed,
  * because each command opens a collection at least twice. */
-static inline const uint8_t *decode_header_unchecked(const uint8_t *at, struct collection *c)
+static inline const uint8_t *decode_header_unchecked(const uint8_t *at, struct collection *c,
+                                                     bool *has_long_keys)
 {
     c->id.entry = load_varint(&at);
     c->id.nth = (uint32_t)load_varint(&at);
-    const uint8_t form = *at++;
+    *has_long_keys = (*at & FORM_FLAG_LONG_KEYS) != 0;
+    const uint8_t form = *at++ % FORM_FLAG_LONG_KEYS;
     c->has_name_index = form == FORM_NAME_INDEX;
     c->head = (struct bytes){NULL, 0};
     c->ttls = (struct field_ttl_summary){0};
@@ -46,12 +49,22 @@ void collection_open(struct collection *c, struct bytes value, const struct tree
                      struct mem *mem)
 {
     static const uint8_t no_head[] = {0, 0, 0};
+    bool has_long_keys;
 
     if (value.len == 0) value = (struct bytes){no_head, sizeof no_head};
-    const uint8_t *at = decode_header_unchecked(value.at, c), *end = value.at + value.len;
+    const uint8_t *at = decode_header_unchecked(value.at, c, &has_long_keys);
+    const uint8_t *end = value.at + value.len;
     check(at <= end);
     c->head_storage = buf_new(mem);
     tree_open(&c->tree, (struct bytes){at, (size_t)(end - at)}, pages, mem);
+    c->tree.has_long_keys = has_long_keys;
+}
+
+static bool get_form(struct cursor *in, uint8_t *form)
+{
+    if (!get_u8(in, form)) return false;
+    *form %= FORM_FLAG_LONG_KEYS;
+    return true;
 }
 
 static bool decode_ttl_summary(struct cursor *in, struct field_ttl_summary *t)
@@ -68,7 +81,8 @@ static bool decode_record_header(struct cursor *in, struct collection *c)
     uint64_t nth;
     uint8_t form;
 
-    if (!get_varint(in, &c->id.entry) || !get_varint(in, &nth) || !get_u8(in, &form)) return false;
+    if (!get_varint(in, &c->id.entry) || !get_varint(in, &nth) || !get_form(in, &form))
+        return false;
     c->id.nth = (uint32_t)nth;
     if (form_has_head(form) && !get_blob(in, &c->head)) return false;
     if (form >= FORM_TTLS && !decode_ttl_summary(in, &c->ttls)) return false;
@@ -95,7 +109,7 @@ bool collection_read_ttl_summary(struct bytes value, struct field_ttl_summary *o
     uint64_t entry, nth;
     uint8_t form;
 
-    return get_varint(&in, &entry) && get_varint(&in, &nth) && get_u8(&in, &form) &&
+    return get_varint(&in, &entry) && get_varint(&in, &nth) && get_form(&in, &form) &&
            form >= FORM_TTLS && (!form_has_head(form) || get_blob(&in, &head)) &&
            decode_ttl_summary(&in, out);
 }
@@ -113,14 +127,15 @@ bool collection_is_valid(struct bytes value)
 static void encode_record_header(const struct collection *c, struct buf *out)
 {
     enum { NUMBERS_MAX = 8 };
+    const uint8_t flag = c->tree.has_long_keys ? FORM_FLAG_LONG_KEYS : 0;
 
     buf_reserve(out, NUMBERS_MAX * VARINT_MAX + c->head.len);
     buf_put_varint(out, c->id.entry);
     buf_put_varint(out, c->id.nth);
     if (c->ttls.count > 0)
-        buf_put_u8(out, c->head.len > 0 ? FORM_HEAD_AND_TTLS : FORM_TTLS);
+        buf_put_u8(out, flag | (c->head.len > 0 ? FORM_HEAD_AND_TTLS : FORM_TTLS));
     else
-        buf_put_u8(out, c->head.len > 0 ? FORM_HEAD : c->has_name_index);
+        buf_put_u8(out, flag | (c->head.len > 0 ? FORM_HEAD : c->has_name_index));
     if (c->head.len > 0) buf_put_blob(out, c->head);
     if (c->ttls.count > 0) {
         buf_put_varint(out, c->ttls.count);
@@ -162,6 +177,14 @@ bool collection_is_queue_page(struct bytes page)
 }
 
 /* ---- Tree keys ---- */
+
+bool tree_key_resume_position(struct bytes key, struct bytes start, struct bytes *out)
+{
+    enum { CUT_KEY_BYTES = 64 };
+
+    *out = (struct bytes){key.at, key.len <= KEY_MAX ? key.len : CUT_KEY_BYTES};
+    return key.len <= KEY_MAX || bytes_compare(*out, start) > 0;
+}
 
 struct bytes tree_key_field_prefix(uint8_t *out, size_t len, struct bytes name)
 {
@@ -286,6 +309,33 @@ bool collection_plain_effect_is_valid(const struct effect *e)
            data_type_of(owner)->tree.is_valid_effect(e);
 }
 
+static bool has_long_name(struct bytes key)
+{
+    const size_t name_at = key.at[0] == PART_SCORES ? 1 + SCORE_BYTES : PART_NAME_OFFSET;
+
+    return key.len > name_at + SHORT_NAME_MAX;
+}
+
+bool collection_effect_has_long_name(const struct effect *e)
+{
+    struct batch_walk w;
+    struct effect element = {0};
+    struct bytes name;
+
+    if (e->field.len == 0) return false;
+    if (e->kind == EFFECT_PUT && effect_is_batch(e)) {
+        for (struct cursor in = cursor_of(e->value); batch_next_put(e, &in, &element);)
+            if (has_long_name(element.field)) return true;
+        return false;
+    }
+    if (e->field.at[0] == PART_EXPIRY)
+        for (struct cursor in = field_ttl_removed_names(e); get_blob(&in, &name);)
+            if (name.len > SHORT_NAME_MAX) return true;
+    for (batch_walk_begin(&w, e); batch_walk_next(&w, &element);)
+        if (has_long_name(element.field)) return true;
+    return false;
+}
+
 /* ---- Sorted sets ---- */
 
 /* Looks up a sorted set member by `field`, its tree key in the index by name (FIELDS).
@@ -379,19 +429,26 @@ static void put_zset_member(struct collection *c, struct bytes field, struct byt
 }
 
 /* Removes a range from a sorted set's index by score (SCORES), and removes the same
- * members from the index by name (FIELDS). */
-static void remove_zset_range(struct collection *c, struct bytes from, struct bytes to)
+ * members from the index by name (FIELDS). The members are copied in between, so the removal stops
+ * after a few MB of long members. Returns false if it has stopped early. */
+static bool remove_start_of_zset_range(struct collection *c, struct bytes from, struct bytes to)
 {
+    enum { COPIED_BYTES = 4 << 20 };
     struct buf all = buf_new(c->tree.root_copy.mem), field = buf_new(c->tree.root_copy.mem);
     struct tree_iter w;
     struct tree_element e;
     struct bytes member;
+    bool is_complete = true;
+    uint64_t n = 0;
 
     tree_seek(&w, &c->tree, from);
-    while (c->has_name_index && tree_next(&w, &e) && bytes_compare(e.key, to) < 0)
+    while (is_complete && c->has_name_index && tree_next(&w, &e) && bytes_compare(e.key, to) < 0) {
         buf_put_blob(&all, tree_key_member(e.key));
+        n++;
+        is_complete = !c->tree.has_long_keys || all.len < COPIED_BYTES;
+    }
     tree_iter_close(&w);
-    tree_remove_range(&c->tree, from, to, UINT64_MAX);
+    tree_remove_range(&c->tree, from, to, is_complete ? UINT64_MAX : n);
     for (struct cursor in = cursor_of(buf_bytes(&all)); get_blob(&in, &member);) {
         field.len = 0;
         tree_key_append_field(&field, member);
@@ -399,6 +456,13 @@ static void remove_zset_range(struct collection *c, struct bytes from, struct by
     }
     buf_free(&all);
     buf_free(&field);
+    return is_complete;
+}
+
+static void remove_zset_range(struct collection *c, struct bytes from, struct bytes to)
+{
+    while (!remove_start_of_zset_range(c, from, to))
+        continue;
 }
 
 void collection_apply(struct collection *c, enum item_type type, const struct effect *e)

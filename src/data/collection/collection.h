@@ -30,6 +30,7 @@
  *    form 2  blob head
  *    form 3  struct field_ttl_summary, as varints
  *    form 4  blob head, then struct field_ttl_summary
+ *    128 is added to the form once the tree has stored a long key (feature level 5).
  *
  * Elements change through PUT, REMOVE and REMOVE_RANGE effects (effect.h) whose field is a tree
  * key. For a sorted set, PUT and REMOVE use the key in FIELDS. A batch effect (batch.h) changes
@@ -45,6 +46,9 @@
 #include "tree/tree.h"
 
 enum { PART_HASH_BYTES = 4, PART_NAME_OFFSET = 1 + PART_HASH_BYTES, SCORE_BYTES = 8 };
+
+/* Maximum length of a field name or member below feature level 5. */
+enum { SHORT_NAME_MAX = KEY_MAX - 16 };
 
 /* The position number of the first element added to a list. Starting in the middle of the
  * range leaves numbers for pushes at both ends. */
@@ -120,7 +124,15 @@ MUST_USE bool collection_element_effect_is_valid(const struct effect *e);
  * validates a removal that carries no type. */
 MUST_USE bool collection_plain_effect_is_valid(const struct effect *e);
 
+/* Returns whether a valid effect has a field name or member that needs feature level 5. */
+bool collection_effect_has_long_name(const struct effect *e);
+
 /* ---- Tree keys ---- */
+/* Sets *out to a short position from which a paused walk can continue at the tree key `key`.
+ * `start` is the position at which the walk last continued. A key above KEY_MAX is cut off, so the
+ * walk may visit elements again. Returns false if the walk would not advance, and so must not pause
+ * here. That is rare for keys that begin with the hash of a name. */
+bool tree_key_resume_position(struct bytes key, struct bytes start, struct bytes *out);
 /* Appends the tree key under which a hash field or set member is found by name:
  * PART_FIELDS, the hash of the name, and the name. */
 void tree_key_append_field(struct buf *out, struct bytes name);

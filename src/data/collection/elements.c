@@ -81,10 +81,39 @@ static NOT_INLINED enum error_code check_write_size(const struct command_call *c
     return bulk_check_limits(call, call->args[1], size);
 }
 
-/* Checks the argument count and sizes of a write command, and returns an error code.
- * Field and member names are limited because they are part of the keys in the
- * collection's tree. Values are limited because each element must fit in a DUMP
- * payload. */
+/* Implements elements_check_lengths() if some argument is longer than SHORT_NAME_MAX. */
+static NOT_INLINED enum error_code check_long_arguments(const struct command_call *call,
+                                                        enum item_type type, uint32_t first,
+                                                        uint32_t end)
+{
+    struct bulk_size size = {.n_effects = end - first};
+    bool has_long_name = false;
+
+    for (uint32_t i = first; i < end; i++) {
+        const size_t len = call->args[i].len;
+        const bool is_name = type != ITEM_LIST && (type != ITEM_HASH || (i - first) % 2 == 0);
+
+        has_long_name |= is_name && len > SHORT_NAME_MAX;
+        if (has_long_name && call->view->limits_names) return ERROR_NAME_LONG;
+        if (len > ELEMENT_VALUE_MAX) return ERROR_STRING_LONG;
+        if (type == ITEM_HASH && !is_name && call->args[i - 1].len + len > HASH_ELEMENT_MAX)
+            return ERROR_FIELD_LONG;
+        /* HSETEX logs a name again with the field's TTL. */
+        size.bytes += is_name && call->command->id == COMMAND_HSETEX ? 2 * len : len;
+    }
+    return has_long_name ? bulk_check_limits(call, call->args[1], size) : ERROR_NONE;
+}
+
+enum error_code elements_check_lengths(const struct command_call *call, enum item_type type,
+                                       uint32_t first, uint32_t end)
+{
+    for (uint32_t i = first; i < end; i++)
+        if (UNLIKELY(call->args[i].len > SHORT_NAME_MAX))
+            return check_long_arguments(call, type, first, end);
+    return ERROR_NONE;
+}
+
+/* Checks the argument count and sizes of a write command, and returns an error code. */
 static enum error_code check_argument_limits(const struct command_call *call, struct bytes key,
                                              enum item_type type)
 {
@@ -100,18 +129,9 @@ static enum error_code check_argument_limits(const struct command_call *call, st
     }
     /* The argument of RESTORE is a payload, whose elements dump_decode_payload() has checked. */
     if ((call->command->flags & writes) != writes || type_has_flag(type, TYPE_HAS_OWN_LAYOUT) ||
-        call->command->id == COMMAND_RESTORE)
+        call->command->id == COMMAND_RESTORE || call->command->id == COMMAND_HSETEX)
         return ERROR_NONE;
-    for (uint32_t i = 2; i < call->n_args; i++) {
-        const bool is_name = type != ITEM_LIST && (type != ITEM_HASH || i % 2 == 0);
-        /* Hash field names are recognized here by their even argument index. The options
-         * of HSETEX shift those indexes, so HSETEX checks the length of its field names
-         * itself. */
-        if (is_name && call->args[i].len > ELEMENT_NAME_MAX && call->command->id != COMMAND_HSETEX)
-            return ERROR_NAME_LONG;
-        if (call->args[i].len > ELEMENT_VALUE_MAX) return ERROR_STRING_LONG;
-    }
-    return ERROR_NONE;
+    return elements_check_lengths(call, type, 2, call->n_args);
 }
 
 bool elements_open(struct elements *e, const struct command_call *call, struct bytes key,
@@ -404,7 +424,8 @@ bool elements_check_reply_space(const struct elements *e, size_t start, uint64_t
 
 /* ---- Scans ---- */
 
-enum { SCAN_COUNT_DEFAULT = 10 };
+/* A batch of a collection with long names ends early once it has visited SCAN_NAME_BYTES. */
+enum { SCAN_COUNT_DEFAULT = 10, SCAN_NAME_BYTES = 4 << 20 };
 
 struct scan_options {
     uint64_t count;
@@ -468,7 +489,7 @@ static void reply_scan_batch(struct elements *e, int64_t cursor, element_reply_f
     const struct command_call *call = e->call;
     struct buf found_buf = eval_scratch_buf(call);
     struct reply found = {&found_buf, call->reply->version};
-    uint64_t n_scanned = 0, n_found = 0, next = 0;
+    uint64_t n_scanned = 0, n_found = 0, next = 0, name_bytes = 0;
     struct scan_options o = {.count = SCAN_COUNT_DEFAULT};
     struct ordered_walk w;
     struct tree_element element;
@@ -479,9 +500,11 @@ static void reply_scan_batch(struct elements *e, int64_t cursor, element_reply_f
     bool more;
     while ((more = ordered_walk_next(&w, &element) && !tree_part_is_field_ttl(element.key.at[0]))) {
         const uint64_t after = load_u32be(element.key.at + 1) + UINT64_C(1);
-        const bool is_enough = n_scanned >= o.count || glob.steps >= GLOB_BATCH_STEPS;
+        const bool is_enough = n_scanned >= o.count || glob.steps >= GLOB_BATCH_STEPS ||
+                               (e->c.tree.has_long_keys && name_bytes >= SCAN_NAME_BYTES);
         if (!returns_all && is_enough && after != next) break;
         n_scanned++;
+        name_bytes += element.key.len;
         next = after;
         if (o.has_pattern && !glob_matches_text(&glob, tree_key_member(element.key))) continue;
         if (elements_is_expired(e, element.key)) continue;

@@ -19,13 +19,15 @@
 #include "data/collection/ordered_walk.h"
 #include "data/eval.h"
 
-enum { ELEMENT_NAME_MAX = KEY_MAX - 16 }; /* Maximum length of a field name or member. */
+/* Maximum length of a field name, member or value. Each element must fit into a DUMP payload. */
 #define ELEMENT_VALUE_MAX (VALUE_MAX - (1 << 20))
+/* Maximum length of a hash field's name and value together. */
+#define HASH_ELEMENT_MAX (ELEMENT_VALUE_MAX + SHORT_NAME_MAX)
 
 /* Returns whether `key` is a tree key in PART_FIELDS whose name is within the limit. */
 static inline bool tree_key_is_name(struct bytes key)
 {
-    return key.at[0] == PART_FIELDS && key.len <= PART_NAME_OFFSET + ELEMENT_NAME_MAX;
+    return key.at[0] == PART_FIELDS && key.len <= PART_NAME_OFFSET + ELEMENT_VALUE_MAX;
 }
 
 /* A collection that a command has opened. */
@@ -53,6 +55,11 @@ struct elements {
  * exceed a limit. */
 bool elements_open(struct elements *e, const struct command_call *call, struct bytes key,
                    enum item_type type);
+/* Returns the reason why the arguments from `first` on cannot be stored as elements of this type,
+ * or ERROR_NONE. For a hash, names and values alternate. elements_open() calls this function,
+ * except for HSETEX, whose options precede the fields. */
+MUST_USE enum error_code elements_check_lengths(const struct command_call *call,
+                                                enum item_type type, uint32_t first, uint32_t end);
 /* Frees the memory of an open collection. */
 void elements_close(struct elements *e);
 /* Returns the number of elements, not counting expired hash fields. */

@@ -105,24 +105,54 @@ static struct bytes find_page(void *ctx, uint64_t number)
     return source->view->get_page(source->view->ctx, source->c.id, number);
 }
 
+/* Visits the fields that one range removal deletes, in the index by expiry time. */
+struct expired_walk {
+    struct tree_iter iter;
+    struct bytes to; /* The end of the range. */
+    uint64_t n, name_bytes;
+};
+
+enum { EXPIRY_NAME_OFFSET = FIELD_TTL_BYTES + PART_NAME_OFFSET };
+
+static void expired_walk_begin(struct expired_walk *w, const struct collection *c, struct bytes to)
+{
+    w->to = to;
+    w->n = w->name_bytes = 0;
+    tree_seek(&w->iter, &c->tree, EXPIRY_INDEX_BEGIN);
+}
+
+/* Gets the tree key of the next field. Returns false, and frees the walk, if there is none. */
+static bool expired_walk_next(struct expired_walk *w, struct bytes *key)
+{
+    struct tree_element e;
+
+    if (w->n < FIELD_TTL_CUT_MAX && tree_next(&w->iter, &e) && bytes_compare(e.key, w->to) < 0) {
+        *key = e.key;
+        w->name_bytes += e.key.len - EXPIRY_NAME_OFFSET;
+        if (w->n == 0 || w->name_bytes <= FIELD_TTL_CUT_BYTES_MAX) {
+            w->n++;
+            return true;
+        }
+    }
+    tree_iter_close(&w->iter);
+    return false;
+}
+
 /* Appends the names of the fields that delete_expired_fields() will delete for the bound `to`. */
 static void append_expired_names(const struct view *view, struct bytes key, struct bytes to,
                                  struct buf *out)
 {
-    enum { NAME_OFFSET = FIELD_TTL_BYTES + PART_NAME_OFFSET };
     struct page_source source = {.view = view};
     const struct tree_pages pages = {.find = find_page, .ctx = &source};
-    struct tree_iter w;
-    struct tree_element e;
+    struct expired_walk w;
+    struct bytes found;
     struct item hash;
 
     if (!view->find(view->ctx, key, &hash)) return;
     collection_open(&source.c, hash.value, &pages, out->mem);
-    tree_seek(&w, &source.c.tree, EXPIRY_INDEX_BEGIN);
-    for (uint32_t n = 0; n < FIELD_TTL_CUT_MAX && tree_next(&w, &e) && bytes_compare(e.key, to) < 0;
-         n++)
-        buf_put_blob(out, (struct bytes){e.key.at + NAME_OFFSET, e.key.len - NAME_OFFSET});
-    tree_iter_close(&w);
+    for (expired_walk_begin(&w, &source.c, to); expired_walk_next(&w, &found);)
+        buf_put_blob(out,
+                     (struct bytes){found.at + EXPIRY_NAME_OFFSET, found.len - EXPIRY_NAME_OFFSET});
     collection_close(&source.c);
 }
 
@@ -158,7 +188,7 @@ static bool is_valid_expiry_cut(const struct effect *e)
     if (!bytes_equal(e->field, EXPIRY_INDEX_BEGIN) || e->value.len < FIELD_TTL_PREFIX_BYTES)
         return false;
     for (struct cursor in = field_ttl_removed_names(e); cursor_remaining(&in) > 0;)
-        if (!get_blob(&in, &name) || name.len > KEY_MAX) return false;
+        if (!get_blob(&in, &name)) return false;
     return true;
 }
 
@@ -200,16 +230,12 @@ static void set_field_expiry(struct collection *c, struct bytes field, int64_t m
 static void delete_expired_fields(struct collection *c, struct bytes to)
 {
     struct buf all = buf_new(c->tree.root_copy.mem), key = buf_new(c->tree.root_copy.mem);
-    struct tree_iter w;
-    struct tree_element e;
+    struct expired_walk w;
     struct bytes expiry_key;
-    uint32_t n = 0;
 
-    tree_seek(&w, &c->tree, EXPIRY_INDEX_BEGIN);
-    for (; n < FIELD_TTL_CUT_MAX && tree_next(&w, &e) && bytes_compare(e.key, to) < 0; n++)
-        buf_put_blob(&all, e.key);
-    tree_iter_close(&w);
-    if (n > 0) c->ttls.count -= tree_remove_range(&c->tree, EXPIRY_INDEX_BEGIN, to, n);
+    for (expired_walk_begin(&w, c, to); expired_walk_next(&w, &expiry_key);)
+        buf_put_blob(&all, expiry_key);
+    if (w.n > 0) c->ttls.count -= tree_remove_range(&c->tree, EXPIRY_INDEX_BEGIN, to, w.n);
     for (struct cursor in = cursor_of(buf_bytes(&all)); get_blob(&in, &expiry_key); key.len = 0) {
         field_ttl_append_key(&key, (struct bytes){expiry_key.at + FIELD_TTL_BYTES,
                                                   expiry_key.len - FIELD_TTL_BYTES});

@@ -15,7 +15,9 @@
  *
  *    PUT, REMOVE in TTLS     Set or remove the TTL of an existing field.
  *    PUT, REMOVE in FIELDS   Set or remove a field, and also remove the field's TTL.
- *    REMOVE_RANGE in EXPIRY  Delete the first FIELD_TTL_CUT_MAX fields in the range.
+ *    REMOVE_RANGE in EXPIRY  Delete the first FIELD_TTL_CUT_MAX fields in the range. Stop early,
+ *                            but not before the first field, if the names exceed
+ *                            FIELD_TTL_CUT_BYTES_MAX.
  *
  * The value of that REMOVE_RANGE is the end of the range: PART_EXPIRY and a time. From feature
  * level 4, the names of the deleted fields follow as blobs. Only the change feed reads the names.
@@ -30,6 +32,8 @@
  * removal (EFFECT_REMOVE_RANGE) deletes. All replicas must delete the same fields, so the number
  * must never change. */
 enum { FIELD_TTL_BYTES = 8, FIELD_TTL_CUT_MAX = 128 };
+/* This limit must never change either. Only names that need feature level 5 can reach it. */
+enum { FIELD_TTL_CUT_BYTES_MAX = FIELD_TTL_CUT_MAX * KEY_MAX };
 /* Size of the start of a tree key in the index by expiry time: the byte PART_EXPIRY and a time. */
 enum { FIELD_TTL_PREFIX_BYTES = 1 + FIELD_TTL_BYTES };
 /* The latest allowed expiry time, as in Redis. */

@@ -203,9 +203,9 @@ void eval_hsetex(const struct command_call *call)
     struct hash_ex_options o;
 
     if (!parse_and_check_options(call, &o)) return;
-    for (uint32_t i = o.first; i < o.end; i += 2) {
-        if (call->args[i].len <= ELEMENT_NAME_MAX) continue;
-        eval_reply_error(call, ERROR_NAME_LONG);
+    const enum error_code error = elements_check_lengths(call, ITEM_HASH, o.first, o.end);
+    if (error != ERROR_NONE) {
+        eval_reply_error(call, error);
         return;
     }
     if (!elements_open(&e, call, call->args[1], ITEM_HASH)) return;

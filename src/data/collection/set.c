@@ -155,7 +155,7 @@ static void pop_members_in_bulk(struct elements *e, size_t start, uint64_t n)
         if (!rank_bitmap_add(&m, prng_below(e->call->prng, last + 1))) rank_bitmap_add(&m, last);
     tree_seek_rank(&w, &e->c.tree, 0);
     for (uint64_t rank = 0, at = 0; fits && rank_bitmap_next(&m, &rank); rank++) {
-        if (rank - at > STEPS_PER_SEEK) {
+        if (rank - at > STEPS_PER_SEEK || e->c.tree.has_long_keys) {
             tree_iter_close(&w);
             tree_seek_rank(&w, &e->c.tree, at = rank);
         }
@@ -217,9 +217,9 @@ void eval_spop(const struct command_call *call)
         reply_set(call->reply, (uint64_t)n);
     else if (count == 0)
         reply_null(call->reply);
-    if (n > 1 && (uint64_t)n == count)
-        pop_all_members(&e, start);
-    else if (n > ONE_BY_ONE_MAX)
+    if (n > 1 && (uint64_t)n == count) pop_all_members(&e, start);
+    /* Only the bulk path checks the size of the reply and of the log entry before it removes. */
+    else if (n > ONE_BY_ONE_MAX || (e.c.tree.has_long_keys && n > 0 && (uint64_t)n < count))
         pop_members_in_bulk(&e, start, (uint64_t)n);
     else
         pop_random_members(&e, (uint64_t)n);

@@ -59,7 +59,7 @@ struct feed_change {
 /* Appends the whole change to `out`. */
 void feed_change_write(struct buf *out, const struct feed_change *c);
 
-/* Appends a JSON member with the value `text`, which has at most KEY_MAX bytes. `name` must lack
+/* Appends a JSON member with the value `text`, in one step. `name` must lack
  * its closing quote, because "_base64" is appended to the name if `text` is not UTF-8. */
 void feed_put_string_member(struct buf *out, const char *name, struct bytes text);
 /* Appends `prefix`, and then `v` in decimal. */

@@ -188,9 +188,34 @@ static void update_survivor(struct survivor_scan *scan, struct cell_name name, s
     add_cell_to_spans(&scan->survivors, c);
 }
 
-static uint64_t cell_work_cost(const struct encoded_cell *bytes)
+/* Steps are replayed from the log, so names that existed below feature level 5 must stay free. */
+static uint64_t cell_work_cost(struct cell_name name, const struct encoded_cell *bytes)
 {
-    return 1 + bytes->value.len / CELL_COST_BYTES;
+    return 1 +
+           (bytes->value.len + (name.field.len > KEY_MAX ? name.field.len : 0)) / CELL_COST_BYTES;
+}
+
+static void set_cursor(struct buf *cursor, struct bytes position)
+{
+    cursor->len = 0;
+    buf_put(cursor, position.at, position.len);
+}
+
+/* Sets the scan's cursor so that the scan continues at the tree key `key` of the collection `c`.
+ * Returns false if the scan cannot pause there. The cursor is part of the key's record and must be
+ * short. Long members with equal scores can have any common prefix, so the scan of such a sorted
+ * set begins again in the index by name. */
+static bool try_pause_scan(struct survivor_scan *scan, const struct collection *c, struct bytes key)
+{
+    static const uint8_t by_name[] = {PART_FIELDS};
+    struct bytes position = {by_name, sizeof by_name};
+
+    if (key.len > KEY_MAX && key.at[0] == PART_SCORES
+            ? !c->has_name_index
+            : !tree_key_resume_position(key, buf_bytes(&scan->cursor), &position))
+        return false;
+    set_cursor(&scan->cursor, position);
+    return true;
 }
 
 /* Checks whether the next visible elements survive the bulk write. In a sorted set, the index by
@@ -198,17 +223,19 @@ static uint64_t cell_work_cost(const struct encoded_cell *bytes)
 static void advance_survivor_scan(struct crdt_collection *b, struct survivor_scan *scan,
                                   uint64_t n_cells, struct cell_format format)
 {
-    const bool by_score = scan->type == ITEM_ZSET;
+    const struct collection *visible = &crdt_collection_visible_tree(b, scan->type)->c;
+    const bool by_score = scan->type == ITEM_ZSET &&
+                          (scan->cursor.len == 0 || scan->cursor.at[0] == PART_SCORES);
     struct buf scratch = buf_new(b->mem), field = buf_new(b->mem);
     struct cell c = cell_new(b->mem, format.lww);
     struct encoded_cell bytes;
     struct tree_iter w;
     struct tree_element e;
 
-    tree_seek(&w, &crdt_collection_visible_tree(b, scan->type)->c.tree, buf_bytes(&scan->cursor));
-    for (uint64_t spent = 0;; spent += cell_work_cost(&bytes)) {
+    tree_seek(&w, &visible->tree, buf_bytes(&scan->cursor));
+    for (uint64_t spent = 0;;) {
         scan->is_done = !tree_next(&w, &e) || (by_score && e.key.at[0] != PART_SCORES);
-        if (scan->is_done || spent >= n_cells) break;
+        if (scan->is_done || (spent >= n_cells && try_pause_scan(scan, visible, e.key))) break;
         field.len = 0;
         if (by_score) tree_key_append_field(&field, tree_key_member(e.key));
         const struct cell_name name = {scan->type, by_score ? buf_bytes(&field) : e.key};
@@ -216,9 +243,9 @@ static void advance_survivor_scan(struct crdt_collection *b, struct survivor_sca
         check(cell_decode(bytes.meta, bytes.value, format.writers, &c));
         (void)crdt_bulk_apply_pending(b, name, &bytes, &c);
         update_survivor(scan, name, &c);
+        spent += cell_work_cost(name, &bytes);
     }
-    scan->cursor.len = 0;
-    if (!scan->is_done) buf_put(&scan->cursor, e.key.at, e.key.len);
+    if (scan->is_done) scan->cursor.len = 0;
     tree_iter_close(&w);
     cell_free(&c);
     buf_free(&scratch);
@@ -340,16 +367,17 @@ void crdt_bulk_continue_pass(struct crdt_collection *b, uint64_t n_cells, int64_
 {
     if (b->bulk.n_pending == 0) return;
 
-    struct buf *cursor = &b->bulk.pass_cursor, scratch = buf_new(b->mem);
+    struct buf *cursor = &b->bulk.pass_cursor, scratch = buf_new(b->mem), next = buf_new(b->mem);
     struct empty_cell_run run = {.from = buf_new(b->mem)};
     struct cell c = cell_new(b->mem, format.lww);
     struct encoded_cell bytes;
     struct cell_name name;
+    struct bytes position;
+    bool is_paused = n_cells == 0;
     uint64_t spent = 0, rank = tree_rank(&b->cells.c.tree, buf_bytes(cursor));
 
     if (cursor->len == 0) b->bulk.pass_upto = b->bulk.last_write_number;
-    for (; spent < n_cells && crdt_collection_cell_at_rank(b, rank, &scratch, &name, &bytes);
-         spent += cell_work_cost(&bytes)) {
+    while (!is_paused && crdt_collection_cell_at_rank(b, rank, &scratch, &name, &bytes)) {
         const bool is_behind = name.field.len > 0 && bytes.n_missing_writes > 0;
 
         check(!is_behind || cell_decode(bytes.meta, bytes.value, format.writers, &c));
@@ -364,11 +392,16 @@ void crdt_bulk_continue_pass(struct crdt_collection *b, uint64_t n_cells, int64_
             if (changed && cell_is_empty(&c)) rank--;
         }
         rank++;
-        encode_cell_key(cursor, name);
-        buf_put_u8(cursor, 0); /* This gives the next possible name in sort order. */
+        spent += cell_work_cost(name, &bytes);
+        if (spent < n_cells) continue;
+        encode_cell_key(&next, name);
+        buf_put_u8(&next, 0); /* This gives the next possible name in sort order. */
+        is_paused = tree_key_resume_position(buf_bytes(&next), buf_bytes(cursor), &position);
+        if (is_paused) set_cursor(cursor, position);
     }
     (void)remove_empty_cells(b, &run);
-    if (spent < n_cells) finish_cell_pass(b);
+    if (!is_paused) finish_cell_pass(b);
+    buf_free(&next);
     cell_free(&c);
     buf_free(&scratch);
     buf_free(&run.from);

@@ -10,7 +10,8 @@
 
 enum { RESET_PART = 253 };
 enum { HIDDEN_PART = 254, HIDDEN_FIELD_AT = 1 + 1 + 8 };
-enum { CLEANUP_PART = 255, CLEANUP_NAME_AT = 1 + 8, FIELD_MAX = KEY_MAX - CLEANUP_NAME_AT - 1 };
+enum { CLEANUP_PART = 255, CLEANUP_NAME_AT = 1 + 8 };
+enum { FIELD_MAX = PART_NAME_OFFSET + CRDT_COLLECTION_ELEMENT_MAX };
 /* In a stored cell, these bytes precede the number of the last bulk write. */
 #define BULK_NUMBER_MARK BYTES_OF("\x80\0")
 
@@ -166,6 +167,13 @@ bool crdt_collection_to_visible_item(struct item *item, int64_t now_ms)
 uint64_t crdt_collection_count(const struct crdt_collection *b, enum item_type type)
 {
     return collection_count(&crdt_collection_visible_tree(b, type)->c, type);
+}
+
+uint64_t crdt_collection_work_units(const struct crdt_collection *b, uint64_t count)
+{
+    enum { LONG_NAME_UNITS = 128 };
+
+    return b->cells.c.tree.has_long_keys ? count * LONG_NAME_UNITS : count;
 }
 
 bool crdt_collection_counts_as_key(const struct crdt_collection *b)

@@ -61,7 +61,7 @@
 #include "crdt/bulk_write.h"
 #include "data/collection/collection.h"
 
-/* Maximum size of an element in bytes. Every replica may write the element concurrently,
+/* Maximum size of an element's name or value in bytes. Every replica may write the element concurrently,
  * and all those versions must fit in one stored value (a cell). */
 enum { CRDT_COLLECTION_ELEMENT_MAX = 8 << 20 };
 
@@ -237,6 +237,8 @@ bool crdt_collection_is_decodable(struct bytes value);
 bool crdt_collection_counts_as_key(const struct crdt_collection *b);
 /* Returns the number of elements in the collection of this type. */
 uint64_t crdt_collection_count(const struct crdt_collection *b, enum item_type type);
+/* Returns the work of changing `count` elements, which is 1 for each unless names may be long. */
+uint64_t crdt_collection_work_units(const struct crdt_collection *b, uint64_t count);
 /* Returns the ordinary collection of this type, which holds the elements' current values
  * for commands to read. */
 static inline const struct crdt_collection_tree *crdt_collection_visible_tree(

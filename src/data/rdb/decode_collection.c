@@ -25,9 +25,11 @@ struct collection_decoder {
 static bool emit_element(struct collection_decoder *w, const struct rdb_element *e)
 {
     w->has_name = false;
-    return rdb_check_size(w->r, "a field name or member", e->name.len, ELEMENT_NAME_MAX,
-                          ERROR_NAME_LONG) &&
+    return rdb_check_size(w->r, "a field name or member", e->name.len, ELEMENT_VALUE_MAX,
+                          ERROR_STRING_LONG) &&
            rdb_check_size(w->r, "an element", e->value.len, ELEMENT_VALUE_MAX, ERROR_STRING_LONG) &&
+           rdb_check_size(w->r, "a field with its value", e->name.len + e->value.len,
+                          HASH_ELEMENT_MAX, ERROR_FIELD_LONG) &&
            w->r->sink->on_element(w->r, e);
 }
 
@@ -70,7 +72,7 @@ static bool handle_string(struct collection_decoder *w, struct bytes s)
     if (type == ITEM_SET) return emit_element(w, &(struct rdb_element){.name = s});
     if (w->has_name) return type == ITEM_ZSET ? handle_score_text(w, s) : emit_hash_field(w, s, 0);
     /* Do not copy a name that is too long. Pass it to emit_element(), which reports the error. */
-    if (s.len > ELEMENT_NAME_MAX) return emit_element(w, &(struct rdb_element){.name = s});
+    if (s.len > ELEMENT_VALUE_MAX) return emit_element(w, &(struct rdb_element){.name = s});
     w->name.len = 0;
     buf_put(&w->name, s.at, s.len);
     w->has_name = true;

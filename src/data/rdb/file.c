@@ -92,6 +92,7 @@ static void add_to_key_size(struct rdb_decoder *r, uint64_t elements, size_t nam
 
     key->n_elements += elements;
     key->decoded_bytes += name + value;
+    if (name > key->longest_name_bytes) key->longest_name_bytes = name;
     if (name > key->longest_element_bytes) key->longest_element_bytes = name;
     if (value > key->longest_element_bytes) key->longest_element_bytes = value;
     rdb_file_report_progress(s->f, r->in.at);

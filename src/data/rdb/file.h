@@ -74,6 +74,7 @@ struct rdb_record {
     uint64_t n_elements;
     uint64_t decoded_bytes;         /* The size of the string, or of all elements. */
     uint64_t longest_element_bytes; /* The size of the longest name or value in a collection. */
+    uint64_t longest_name_bytes;    /* The size of the longest field name or member. */
     /* For key.h: the RDB type, and the counters of a stream. */
     enum rdb_kind encoding;
     struct stream_head head;

@@ -231,12 +231,14 @@ static void restore_part(const struct command_call *call, const struct decoded_p
     elements_close(&e);
 }
 
-static bool fits_crdt_collection(const struct decoded_payload *u)
+/* Returns whether all names and values of a decoded collection are within these lengths. */
+static bool elements_fit(const struct decoded_payload *u, size_t name_max, size_t value_max)
 {
-    struct bytes blob;
+    struct cursor in = cursor_of(buf_bytes(&u->value));
+    struct bytes key, value;
 
-    for (struct cursor in = cursor_of(buf_bytes(&u->value)); get_blob(&in, &blob);)
-        if (blob.len > CRDT_COLLECTION_ELEMENT_MAX) return false;
+    while (get_blob(&in, &key) && get_blob(&in, &value))
+        if (key.len > PART_NAME_OFFSET + name_max || value.len > value_max) return false;
     return true;
 }
 
@@ -254,7 +256,11 @@ static enum error_code decode_restore_payload(const struct command_call *call,
     const enum error_code mode_error = data_type_of(u->type)->leaderless_error;
     if (call->is_multi_master && mode_error != ERROR_NONE) return mode_error;
     if (call->is_multi_master && u->has_field_ttls) return ERROR_MANY_FIELD_TTL;
-    if (call->is_multi_master && !fits_crdt_collection(u)) return ERROR_MANY_VALUE;
+    if (call->view->limits_names && !elements_fit(u, SHORT_NAME_MAX, VALUE_MAX))
+        return ERROR_NAME_LONG;
+    if (call->is_multi_master &&
+        !elements_fit(u, CRDT_COLLECTION_ELEMENT_MAX, CRDT_COLLECTION_ELEMENT_MAX))
+        return ERROR_MANY_VALUE;
     return ERROR_NONE;
 }
 

@@ -100,7 +100,6 @@ static void append_member_if_present(struct elements *e, struct bytes member, st
     struct tree_element element;
     double score;
 
-    if (member.len > ELEMENT_NAME_MAX) return;
     if (e->type == ITEM_SET && elements_find(e, member, &element)) buf_put_blob(all, member);
     if (e->type == ITEM_ZSET && elements_find_score(e, member, &score))
         zset_append_txresult_member(all, member, score);

@@ -354,6 +354,9 @@ MUST_USE bool site_bulk_decode(const struct effect *e, struct bulk_write *out);
 /* Returns whether the bulk write `e` from another replica is well formed. */
 MUST_USE bool site_bulk_is_valid(struct shard *s, const struct effect *e,
                                  const struct stamp *stamp);
+/* Returns whether a background step that has handled `n` of at most `n_max` elements may log
+ * another one. Long names end a step early. */
+bool site_may_log_element(const struct shard *s, uint64_t n, uint64_t n_max);
 /* Returns whether `count` elements of `b` are too many to remove one by one. */
 bool site_needs_bulk_write(struct shard *s, const struct crdt_collection *b, uint64_t count);
 struct site_bulk_options {
@@ -383,7 +386,7 @@ bool site_bulk_run_background_step(struct shard *s, struct stable_point settled)
 
 /* Makes at most `elements_max` elements of an expired collection visible again, if another
  * replica concurrently extended the collection's TTL. Returns the number of restored
- * elements. */
+ * elements, or `elements_max` if long names have ended the step early. */
 uint32_t site_restore_hidden(struct shard *s, struct store_crdt_collection *sb,
                              uint32_t elements_max);
 /* Queues the key for site_run_queued_restores() if it has hidden elements of this type. Those

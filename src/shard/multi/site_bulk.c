@@ -97,12 +97,20 @@ void site_bulk_apply(struct shard *s, struct store_crdt_collection *sb, const st
 
 /* ---- local bulk writes ---- */
 
+bool site_may_log_element(const struct shard *s, uint64_t n, uint64_t n_max)
+{
+    enum { STEP_BYTES = 4 << 20 };
+
+    return n < n_max && (n == 0 || s->view.entry_bytes(s->view.ctx) < STEP_BYTES);
+}
+
 bool site_needs_bulk_write(struct shard *s, const struct crdt_collection *b, uint64_t count)
 {
     const uint64_t threshold = site_budget_step_units(s);
+    const uint64_t units = crdt_collection_work_units(b, count);
 
-    return count > threshold / SMALL_COLLECTION_DIVISOR && site_supports_merge_rules(s) &&
-           count + s->site->n_removed > threshold * (1 + b->bulk.n_pending / PENDING_PER_RAISE);
+    return units > threshold / SMALL_COLLECTION_DIVISOR && site_supports_merge_rules(s) &&
+           units + s->site->n_removed > threshold * (1 + b->bulk.n_pending / PENDING_PER_RAISE);
 }
 
 bool site_bulk_write(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
@@ -225,14 +233,15 @@ static bool needs_scan(struct shard *s, const struct effect *e, uint64_t *budget
     check(site_bulk_decode(e, &w));
     store_crdt_collection_open_item(&sb, s->store, &item);
     if (!crdt_bulk_covers_all_elements(&sb.crdt, bulk_effect_type(e), &w)) {
-        const uint64_t count = crdt_collection_count(&sb.crdt, bulk_effect_type(e));
+        const uint64_t units = crdt_collection_work_units(
+            &sb.crdt, crdt_collection_count(&sb.crdt, bulk_effect_type(e)));
 
         if (is_scanning_for_entry(&sb.crdt, w.dot))
             needs = !sb.crdt.bulk.scan->is_done;
-        else if (count > *budget)
+        else if (units > *budget)
             needs = true;
         else
-            *budget -= count;
+            *budget -= units;
     }
     crdt_collection_close(&sb.crdt);
     bulk_write_free(&w);
@@ -299,8 +308,9 @@ static void replicate_counter_resets(struct shard *s, struct bytes key)
     evaluation_begin_entry(s, s->wall);
     site_stamp_entry(s);
     site_collection_open(s, &sb, key, s->next_entry.index);
-    for (uint64_t n = cells_per_step(s);
-         n > 0 && crdt_collection_pop_reset(&sb.crdt, &scratch, &name); n--) {
+    for (uint64_t n = 0; site_may_log_element(s, n, cells_per_step(s)) &&
+                         crdt_collection_pop_reset(&sb.crdt, &scratch, &name);
+         n++) {
         const struct cell_write w = {.kind = WRITE_REMOVE, .dot = site->stamp.dot};
         const struct cell *c = site_collection_load_cell(site, &sb.crdt, name);
 

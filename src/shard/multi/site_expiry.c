@@ -87,10 +87,12 @@ uint32_t site_restore_hidden(struct shard *s, struct store_crdt_collection *sb,
     uint32_t n = 0;
 
     for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
-        for (; n < elements_max && find_restorable_element(s, &sb->crdt, type, &scratch, &x); n++)
+        for (; site_may_log_element(s, n, elements_max) &&
+               find_restorable_element(s, &sb->crdt, type, &scratch, &x);
+             n++)
             restore_element(s, sb, &x);
     buf_free(&scratch);
-    return n;
+    return site_may_log_element(s, n, elements_max) ? n : elements_max;
 }
 
 /* Returns whether this version of the collection's TTL record (head) extends the life of an element

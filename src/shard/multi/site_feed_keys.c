@@ -337,13 +337,15 @@ static bool report_elements(struct site_feed_builder *b, struct bytes from)
                                                     : PART_FIELDS;
     struct tree_iter walk;
     struct tree_element e;
+    struct bytes position;
     bool is_complete = true;
 
     if (is_by_score || from.len == 0 || from.at[0] != part) from = (struct bytes){&part, 1};
     tree_seek(&walk, &c->tree, from);
     for (bool is_first = true; tree_next(&walk, &e) && e.key.at[0] == part; is_first = false) {
-        if (!is_first && !is_by_score && !site_feed_has_budget(b)) {
-            pause_large_key(b, e.key);
+        if (!is_first && !is_by_score && !site_feed_has_budget(b) &&
+            tree_key_resume_position(e.key, from, &position)) {
+            pause_large_key(b, position);
             is_complete = false;
             break;
         }

@@ -255,6 +255,7 @@ static enum error_code apply_effect(struct mirror_write *w, const struct effect 
         return ERROR_EFFECTS_INVALID;
     if (m != NULL && !meta_group_owns_key(m, w->shard->config.group, e->key))
         return ERROR_EFFECTS_FOREIGN;
+    if (w->view->limits_names && collection_effect_has_long_name(e)) return ERROR_NAME_LONG;
     if (e->kind == EFFECT_PUT || e->kind == EFFECT_DELETE) cancel_pending_siblings(w, e->key);
     switch ((int)e->kind) {
     case EFFECT_PUT: return is_string ? put_string(w, e) : put_element(w, e);

@@ -66,7 +66,8 @@ static bool resolve_stable_hidden(struct shard *s, struct store_crdt_collection 
     struct crdt_cleanup_entry due;
     uint32_t n = 0;
 
-    while (n < CLEANUP_CELLS_PER_ENTRY && next_stable_cleanup(&sb->crdt, settled, scratch, &due) &&
+    while (site_may_log_element(s, n, CLEANUP_CELLS_PER_ENTRY) &&
+           next_stable_cleanup(&sb->crdt, settled, scratch, &due) &&
            site_resolve_hidden(s, sb, due.name))
         n++;
     return n > 0;
@@ -84,7 +85,7 @@ static void remove_stable_tombstones(struct shard *s, struct store_crdt_collecti
     struct crdt_cleanup_entry due;
 
     store_u64le(meta + 1, (uint64_t)settled.time_ms);
-    for (uint32_t n = 0; n < CLEANUP_CELLS_PER_ENTRY; n++) {
+    for (uint32_t n = 0; site_may_log_element(s, n, CLEANUP_CELLS_PER_ENTRY); n++) {
         if (!next_stable_cleanup(&sb->crdt, settled, scratch, &due) || cell_name_is_head(due.name))
             return;
         if (due.name.type == ITEM_TOMBSTONE && n > 0) return;
@@ -130,7 +131,7 @@ static bool remove_elements_older_than_del(struct shard *s, struct store_crdt_co
     struct cell_name name;
     uint32_t n = 0;
 
-    for (; n < CLEANUP_CELLS_PER_ENTRY &&
+    for (; site_may_log_element(s, n, CLEANUP_CELLS_PER_ENTRY) &&
            crdt_collection_cell_at_rank(b, from + n, scratch, &name, &bytes);
          n++) {
         const struct value_version *v = reg_visible_version(

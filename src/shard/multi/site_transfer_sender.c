@@ -69,7 +69,8 @@ static void fill_part(struct shard *s, struct site_sender *g)
             g->is_filling_part = false;
             break;
         }
-        site_budget_spend(s, TRANSFER_SEND_UNITS + cell.bytes.value.len / SITE_UNIT_BYTES);
+        site_budget_spend(s, TRANSFER_SEND_UNITS +
+                                 (cell.name.field.len + cell.bytes.value.len) / SITE_UNIT_BYTES);
         g->n_elements += cell.name.type != ITEM_STRING;
         g->n_sent++;
         g->is_filling_part = g->part.len < PART_BYTES && g->n_elements < PART_ELEMENTS;

@@ -52,9 +52,19 @@ static void put_test_string(struct reply *r, uint32_t number, size_t padding)
     reply_bulk_end(r);
 }
 
-static void put_element_name(struct reply *r, uint32_t name)
+/* With MODEL_LONG_NAMES, some runs of consecutive names are long. The names of a run start with the
+ * run's first number, and differ only after the bytes that the tree's pages hold. */
+static void put_element_name(struct reply *r, enum model_kind kind, uint32_t name)
 {
-    put_test_string(r, name, name % 5 == 0 ? 300 : name % 20);
+    enum { RUN_DISTANCE = 50, RUN_START = 10, RUN_NAMES = 3 };
+    const uint32_t nth = name % RUN_DISTANCE - RUN_START;
+
+    if (kind == MODEL_LONG_NAMES && nth < RUN_NAMES) {
+        put_test_string(r, name - nth, PAGE_LONG_KEY_BYTES + 100);
+        r->out->at[r->out->len - strlen("x\r\n")] = (uint8_t)('0' + nth);
+    } else {
+        put_test_string(r, name, name % 5 == 0 ? 300 : name % 20);
+    }
 }
 
 static void put_element_value(struct reply *r, uint32_t value)
@@ -100,6 +110,7 @@ struct model_call {
     struct model_key *key, *target;
     const struct model_step *step;
     struct reply *reply;
+    enum model_kind kind;
 };
 
 static void reply_with_error(const struct model_call *r, enum error_code code)
@@ -156,7 +167,7 @@ static void run_hgetall(const struct model_call *r)
 {
     reply_array(r->reply, 2 * (uint64_t)r->key->count);
     for (uint32_t i = 0; i < r->key->count; i++) {
-        put_element_name(r->reply, r->key->insertion_order[i]);
+        put_element_name(r->reply, r->kind, r->key->insertion_order[i]);
         put_element_value(r->reply, r->key->values[r->key->insertion_order[i]]);
     }
 }
@@ -190,7 +201,7 @@ static void run_zrange(const struct model_call *r)
     sort_by_score(r->key, names);
     reply_array(r->reply, count_in_range(r));
     for (uint32_t i = 0; i < count_in_range(r); i++)
-        put_element_name(r->reply, names[r->step->from + i]);
+        put_element_name(r->reply, r->kind, names[r->step->from + i]);
 }
 
 static void run_zremrangebyrank(const struct model_call *r)
@@ -290,7 +301,7 @@ static void run_xrange(const struct model_call *r)
         reply_array(r->reply, 2);
         put_stream_id(r->reply, r->key->next_stream_seq - r->key->count + i);
         reply_array(r->reply, 2);
-        put_element_name(r->reply, 0);
+        put_element_name(r->reply, r->kind, 0);
         put_element_value(r->reply, r->key->values[i]);
     }
 }
@@ -501,12 +512,12 @@ static const struct command_template {
 };
 enum { N_TEMPLATES = sizeof templates / sizeof templates[0], WEIGHT_MAX = 16 };
 
-void model_apply_step(struct collection_model *model, const struct model_step *step,
-                      struct reply *reply)
+void model_apply_step(enum model_kind kind, struct collection_model *model,
+                      const struct model_step *step, struct reply *reply)
 {
     const struct command_template *command = &templates[step->command];
     const struct model_call r = {&model->keys[step->key], &model->keys[step->target_key], step,
-                                 reply};
+                                 reply, kind};
 
     if (step->key == MODEL_SHORT_TTL_KEY) return;
     if (r.key->type == ITEM_NONE) r.key->type = command->type;
@@ -529,7 +540,7 @@ static uint32_t expand_placeholder(struct reply *r, enum model_kind kind, char l
     case 'j': reply_bulk_int(r, step->from + step->n - 1); return 1;
     case 'n': reply_bulk_int(r, step->n); return 1;
     case 'e': reply_bulk_int(r, STREAM_LEN_MAX); return 1;
-    case 'f': put_element_name(r, 0); return 1;
+    case 'f': put_element_name(r, kind, 0); return 1;
     case 't': reply_bulk_int(r, UNREACHED_EXPIRY_MS + step->value); return 1;
     case 's': reply_bulk_int(r, 1 + step->value % SHORT_TTL_MAX_MS); return 1;
     case 'v': put_element_value(r, step->value); return 1;
@@ -545,7 +556,7 @@ static uint32_t expand_placeholder(struct reply *r, enum model_kind kind, char l
     }
     for (uint32_t i = 0; i < step->n; i++) {
         if (letter == 'z') reply_bulk_int(r, (step->value + i) % N_SCORES);
-        if (letter != 'w') put_element_name(r, step->from + i);
+        if (letter != 'w') put_element_name(r, kind, step->from + i);
         if (letter == 'w' || letter == 'p') put_element_value(r, step->value + i);
     }
     return letter == 'p' || letter == 'z' ? 2 * step->n : step->n;

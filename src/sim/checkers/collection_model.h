@@ -5,7 +5,7 @@
  *
  *   n = model_draw_steps(&prng, MODEL_COLLECTIONS, true, steps);
  *   model_encode_step(kind, &steps[0], &words);    the command to send to a server
- *   model_apply_step(&model, &steps[0], &reply);    the reply that the server must give
+ *   model_apply_step(kind, &model, &steps[0], &reply);    the expected reply
  *
  * Element names and values are numbers, each of which stands for a text. Some texts are
  * long, so that a hundred elements form a tree of several levels with values in separate
@@ -26,8 +26,15 @@ enum {
 
 /* Selects the set of commands from which a test draws at random: commands on collections,
  * commands on parts of long strings, or commands on small hashes. MODEL_PAXOS is like
- * MODEL_COLLECTIONS, but has no streams and keeps all keys in one hash slot. */
-enum model_kind { MODEL_COLLECTIONS = 0, MODEL_STRINGS, MODEL_SMALL_HASHES, MODEL_PAXOS };
+ * MODEL_COLLECTIONS, but has no streams and keeps all keys in one hash slot. MODEL_LONG_NAMES is
+ * like MODEL_COLLECTIONS, but some fields and members have more than 64 KB. */
+enum model_kind {
+    MODEL_COLLECTIONS = 0,
+    MODEL_STRINGS,
+    MODEL_SMALL_HASHES,
+    MODEL_PAXOS,
+    MODEL_LONG_NAMES
+};
 
 /* A range of bytes that was written to a long string. */
 struct model_byte_range {
@@ -82,5 +89,5 @@ const char *model_key_name(enum model_kind kind, uint32_t key);
 uint32_t model_encode_step(enum model_kind kind, const struct model_step *step, struct buf *out);
 /* Applies the command `step` to the model, and writes the reply that a server must return. Writes
  * no reply for MODEL_SHORT_TTL_KEY, which the model does not track. */
-void model_apply_step(struct collection_model *model, const struct model_step *step,
-                      struct reply *reply);
+void model_apply_step(enum model_kind kind, struct collection_model *model,
+                      const struct model_step *step, struct reply *reply);

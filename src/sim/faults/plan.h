@@ -399,6 +399,7 @@ struct plan {
     /* The clients of collections.h use only small hashes, and check the order of the
      * fields. */
     bool small_hashes;
+    bool long_names; /* The collection clients use some fields and members of more than 64 KB. */
     /* The clients of collections.h never flush the keyspace, which has other users. */
     bool shares_keyspace;
     /* The time that a server takes to produce or apply one effect (sim/world/work.h). If

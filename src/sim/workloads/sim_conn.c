@@ -8,9 +8,9 @@ void sim_conn_send(struct sim_conn *c, const char *text)
 {
     const size_t sent = net_send(&c->world->net, c->stream, 0, bytes_of_str(text));
 
-    /* net_send() must accept the whole request, because requests are smaller than the
-     * simulated TCP send window. */
-    check(sent == strlen(text));
+    /* Only requests with long names are larger than the simulated TCP send window. */
+    check(sent == strlen(text) || c->world->plan->long_names);
+    if (text[sent] != 0) net_send_all(&c->world->net, c->stream, bytes_of_str(text + sent));
     c->sent_ns = c->world->time.now_ns;
 }
 

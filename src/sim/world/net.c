@@ -412,6 +412,12 @@ size_t net_send(struct net *n, struct net_stream *s, int side, struct bytes byte
     return len;
 }
 
+void net_send_all(struct net *n, struct net_stream *s, struct bytes bytes)
+{
+    check(!s->is_peer);
+    if (!s->pipes[0].is_sender_closed) send_raw(n, s, 0, bytes);
+}
+
 void net_consume_received(struct net *n, struct net_stream *s, int side, size_t len)
 {
     struct buf *readable = net_receive_buffer(s, side);

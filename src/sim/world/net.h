@@ -139,6 +139,8 @@ uint64_t net_send_space(const struct net_stream *s, int side);
 /* Sends as many bytes from end `side` of the connection as fit in the simulated TCP
  * window and socket buffer. Returns the number of bytes sent. */
 size_t net_send(struct net *n, struct net_stream *s, int side, struct bytes bytes);
+/* Sends a client's request, even if the request is larger than the TCP window. */
+void net_send_all(struct net *n, struct net_stream *s, struct bytes bytes);
 /* Removes the first `len` bytes from the receive buffer at end `side` of the
  * connection. */
 void net_consume_received(struct net *n, struct net_stream *s, int side, size_t len);

@@ -129,7 +129,7 @@ static void encode_next(struct dump_encoder *d)
 
 void dump_encoder_read(struct dump_encoder *d, uint64_t len, struct buf *out)
 {
-    while (d->output.len < len) {
+    while (d->output.len - d->output_offset < len) {
         const size_t before = d->output.len;
         encode_next(d);
         if (d->is_part_complete)
@@ -137,6 +137,10 @@ void dump_encoder_read(struct dump_encoder *d, uint64_t len, struct buf *out)
         else
             d->crc = crc64(d->crc, (struct bytes){d->output.at + before, d->output.len - before});
     }
-    buf_put(out, d->output.at, (size_t)len);
-    buf_remove_prefix(&d->output, (size_t)len);
+    if (len > 0) buf_put(out, d->output.at + d->output_offset, (size_t)len);
+    d->output_offset += (size_t)len;
+    /* A long name takes many calls, which must not each move the rest of it. */
+    if (d->output_offset < d->output.len / 2) return;
+    buf_remove_prefix(&d->output, d->output_offset);
+    d->output_offset = 0;
 }

@@ -29,7 +29,9 @@ struct dump_encoder {
     uint64_t n_done;
     /* Number of elements of the current DUMP payload (part) that are not yet encoded. */
     uint64_t n_left;
-    struct buf output; /* Encoded bytes that dump_encoder_read() has not yet returned. */
+    /* Encoded bytes. dump_encoder_read() has returned the first `output_offset` of them. */
+    struct buf output;
+    size_t output_offset;
     uint64_t crc;
     bool is_part_complete;
     /* The bytes that are being copied to `output`: either `header` or an element's value.

@@ -102,13 +102,14 @@ static void sscan_returns_each_stable_element_once(void **state)
     assert_true(calls > 10);
 }
 
-static void member_length_is_limited(void **state)
+static void long_member_needs_feature_level(void **state)
 {
     struct test_db *db = *state;
     char *name = malloc(KEY_MAX);
     memset(name, 'n', KEY_MAX);
     struct bytes args[] = {BYTES_OF("SADD"), BYTES_OF("s"), {(uint8_t *)name, 65521}};
 
+    db->view.limits_names = true;
     test_db_run_args(db, args, 3);
     assert_string_equal(db->effects, "");
     assert_non_null(strstr(db->reply, "at most 65520 bytes"));
@@ -116,6 +117,11 @@ static void member_length_is_limited(void **state)
     test_db_run_args(db, args, 3);
     assert_string_equal(db->reply, ":1");
     args[0] = BYTES_OF("SISMEMBER");
+    test_db_run_args(db, args, 3);
+    assert_string_equal(db->reply, ":1");
+    db->view.limits_names = false;
+    args[0] = BYTES_OF("SADD");
+    args[2].len++;
     test_db_run_args(db, args, 3);
     assert_string_equal(db->reply, ":1");
     free(name);
@@ -370,7 +376,7 @@ int main(void)
         TEST(command_of_other_type_replies_wrongtype),
         TEST(renaming_moves_no_element),
         TEST(sscan_returns_each_stable_element_once),
-        TEST(member_length_is_limited),
+        TEST(long_member_needs_feature_level),
         TEST(repeated_linsert_renumbers_few_elements),
         TEST(renumbered_list_keeps_its_ttl),
         TEST(inserted_element_may_become_list_head),

@@ -9,7 +9,7 @@
 #include "base/check.h"
 #include "base/prng.h"
 #include "mem_test_alloc.h"
-#include "tree/tree.h"
+#include "tree/key_tail.h"
 
 /* ---- page storage, which frees a dropped or replaced page only after the call ---- */
 
@@ -48,6 +48,7 @@ static void storage_put_page(void *ctx, uint64_t number, struct bytes content, b
     struct page_storage *s = ctx;
 
     assert_true(is_external || page_is_valid(content));
+    assert_in_range(content.len, 1, 1 << 20); /* The store would return only the length. */
 
     assert_true(number > 0 && number < PAGES_MAX);
     if (s->page[number].at != NULL) storage_drop_page(ctx, number);
@@ -101,6 +102,7 @@ enum { MODEL_MAX = 20000, KEY_BYTES_MAX = 900 };
 
 struct pair {
     uint8_t key[KEY_BYTES_MAX];
+    const uint8_t *long_key; /* Replaces `key`, unless NULL. */
     uint32_t key_len, value_len;
     uint8_t fill; /* Every byte of the value is this byte. */
 };
@@ -112,7 +114,7 @@ struct model {
 
 static struct bytes key_of(const struct pair *p)
 {
-    return (struct bytes){p->key, p->key_len};
+    return (struct bytes){p->long_key != NULL ? p->long_key : p->key, p->key_len};
 }
 
 static uint32_t model_lower_bound(const struct model *m, struct bytes key)
@@ -306,6 +308,29 @@ static void remove_range(struct fixture *p, struct bytes from, struct bytes to, 
 
 /* ---- random keys, shaped like those of collections or unusual ---- */
 
+enum { KIND_LONG = 4, LONG_KEYS = 200 };
+
+/* Keys that are around the length of a long key, or that end around the end of a segment. A key
+ * consists of the letter 'm', except for its first byte and one other. */
+static struct buf long_keys[LONG_KEYS];
+
+static void make_long_keys(struct mem *mem, uint64_t seed)
+{
+    enum { START = PAGE_LONG_KEY_BYTES, SEGMENT_END = START + KEY_TAIL_SEGMENT_BYTES };
+    static const uint32_t bounds[] = {8,     START,      START,       START,
+                                      START, START + 50, SEGMENT_END, SEGMENT_END + 5000};
+    struct prng prng = prng_seed(seed);
+
+    for (struct buf *key = long_keys; key < long_keys + LONG_KEYS; key++) {
+        const size_t len = bounds[prng_below(&prng, 8)] - 2 + prng_below(&prng, 6);
+
+        *key = buf_new(mem);
+        memset(buf_extend(key, len), 'm', len);
+        key->at[len - 1 - prng_below(&prng, 3)] = (uint8_t)('k' + prng_below(&prng, 5));
+        key->at[0] = (uint8_t) "lmmmmn"[prng_below(&prng, 6)];
+    }
+}
+
 static struct pair random_pair(struct fixture *p, uint32_t kind, uint64_t range)
 {
     const uint64_t n = prng_below(&p->prng, range);
@@ -324,6 +349,10 @@ static struct pair random_pair(struct fixture *p, uint32_t kind, uint64_t range)
     case 2: /* Short keys that are prefixes of each other. */
         while (pair.key_len < KEY_BYTES_MAX && prng_below(&p->prng, 5) > 0)
             pair.key[pair.key_len++] = (uint8_t)("\0a\xff"[prng_below(&p->prng, 3)]);
+        break;
+    case KIND_LONG:
+        pair.long_key = long_keys[n].at;
+        pair.key_len = (uint32_t)long_keys[n].len;
         break;
     default: /* Keys with long common prefixes. */
         pair.key_len = n % 7 == 0 ? KEY_BYTES_MAX : 40;
@@ -531,6 +560,58 @@ static void long_ascending_keys_keep_tree_shallow(void **state)
     fixture_free(p);
 }
 
+static void long_keys_match_sorted_array(void **state)
+{
+    struct mem mem = mem_for_test();
+
+    (void)state;
+    for (uint64_t seed = 0; seed < (unit_is_quick() ? 1 : 3); seed++) {
+        struct fixture *p = fixture_new(seed);
+
+        make_long_keys(&mem, seed);
+        run_random_changes(seed, KIND_LONG, 1000, LONG_KEYS);
+        for (uint32_t i = 0; i < LONG_KEYS; i++) {
+            const struct pair pair = random_pair(p, KIND_LONG, LONG_KEYS);
+            model_put(p->model, &pair);
+        }
+        put_batches(p);
+        remove_marked(p, 50);
+        assert_matches_model(p);
+        fixture_free(p);
+        for (uint32_t i = 0; i < LONG_KEYS; i++)
+            buf_free(&long_keys[i]);
+    }
+}
+
+/* The keys differ only in their last bytes. A search must still read about one key, and a new value
+ * must not store the key again. */
+static void shared_prefix_is_read_about_once(void **state)
+{
+    enum { LEN = 2 << 20, KEYS = 32 };
+    static uint8_t key_bytes[LEN];
+    const struct bytes key = {key_bytes, LEN};
+    struct fixture *p = fixture_new(1);
+    struct tree t = open_tree(p);
+    uint64_t work = 0;
+
+    (void)state;
+    for (uint32_t i = 0; i < KEYS; i++) {
+        key_bytes[LEN - 1] = (uint8_t)(i * 7 % KEYS);
+        assert_false(tree_put(&t, key, BYTES_OF("")));
+    }
+    t.work = &work;
+    for (uint32_t i = 0; i < KEYS; i++) {
+        key_bytes[LEN - 1] = (uint8_t)i;
+        assert_int_equal(tree_rank(&t, key), i);
+    }
+    assert_in_range(work, 0, (uint64_t)KEYS * 3 * LEN);
+    p->storage->written_bytes = 0;
+    assert_true(tree_put(&t, key, BYTES_OF("new")));
+    assert_in_range(p->storage->written_bytes, 0, 2 * PAGE_LONG_KEY_BYTES);
+    save_and_close_tree(p, &t);
+    fixture_free(p);
+}
+
 static void truncated_tree_is_invalid(void **state)
 {
     (void)state;
@@ -562,6 +643,8 @@ int main(void)
         cmocka_unit_test(sorted_batch_is_written_per_page_not_per_element),
         cmocka_unit_test(queue_workload_fills_and_frees_pages),
         cmocka_unit_test(long_ascending_keys_keep_tree_shallow),
+        cmocka_unit_test(long_keys_match_sorted_array),
+        cmocka_unit_test(shared_prefix_is_read_about_once),
         cmocka_unit_test(truncated_tree_is_invalid),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -23,6 +23,22 @@ static const struct plan plans[] = {
         .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
     },
     {
+        .name = "trees-long",
+        .about = "fields and members of more than 64 KB: kills, power cuts, cut links and "
+                 "snapshots",
+        .machines = 3, .shards = 1, .faults_ms = 6000, .collection_clients = true,
+        .long_names = true,
+        .traits = PLAN_SHORT_LOGS | PLAN_ANY_POLICY,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 2000, 0, 0}, {FAULT_POWER_LOSS, 0, 2, 50, 2000, 0, 0},
+            {FAULT_PARTITION, 1, 2, 500, 2000, 0, 0},
+        },
+        .marks = {MARK_collection_txns, MARK_pages_dead, MARK_snapshots},
+        .n_marks = 3,
+        .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
+    },
+    {
         .name = "trees-halves",
         .about = "collections and scripts: kills and power cuts while a checkpoint is "
                  "half written",

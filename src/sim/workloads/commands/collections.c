@@ -278,7 +278,7 @@ static struct bytes apply_to_model(struct collection_client *c, const struct mod
     struct reply r = {&c->all->text, 2};
 
     r.out->len = 0;
-    model_apply_step(&c->model, step, &r);
+    model_apply_step(c->all->kind, &c->model, step, &r);
     return buf_bytes(r.out);
 }
 
@@ -473,6 +473,7 @@ struct collection_clients *collection_clients_new(struct world *w)
     all->world = w;
     all->kind = w->plan->long_strings   ? MODEL_STRINGS
                 : w->plan->small_hashes ? MODEL_SMALL_HASHES
+                : w->plan->long_names   ? MODEL_LONG_NAMES
                                         : MODEL_COLLECTIONS;
     const char *policy = w->plan->policies[0];
     if (policy != NULL && strstr(policy, "MODE paxos") != NULL) all->kind = MODEL_PAXOS;

@@ -234,11 +234,6 @@ static void values_that_restore_would_reject_are_rejected(void **state)
     EXPECT_REFUSAL("VALKEY080\x16\1k\1\1f\1v\0\0\0\0\0\x40\0\0", 17, "at most 70368744177663");
     EXPECT_REFUSAL(HEADER "\x13\1k\0\0\0\0\0\0\0\0\0\2\1g\0\0\0\0\0\1g\0\0\0\0\0", 12, "twice");
 
-    buf_putf(&file, HEADER "\2\1k\1");
-    dump_put_length(&file, 65521);
-    memset(buf_extend(&file, 65521), 'm', 65521);
-    expect_refusal(buf_bytes(&file), 13, "has 65521 bytes, and sennit allows at most 65520");
-    file.len = 0;
     rdb_put_header(&file, 10);
     for (uint32_t i = 0; i <= 128; i++)
         rdb_put_function(&file, BYTES_OF("f"));

@@ -6,8 +6,9 @@ import threading
 
 import pytest
 
+from cluster import Cluster, wait_until
 from live_migration import Fault, Import, Link, info, run_import
-from redis_servers import ALL, DEBIAN
+from redis_servers import ALL, DEBIAN, Redis
 from test_replication_commands import assert_equal, catch_up, contents, migration, position
 from wire import Error
 
@@ -170,3 +171,18 @@ def test_the_import_stops_if_it_may_not_copy_the_key():
         assert process.wait() == 1
         assert "can't copy a key" in process.text and "NOPERM" in process.text
         assert sennit.ask("EXISTS", "near") == 0
+
+
+@pytest.mark.long
+def test_a_key_is_copied_from_a_redis_cluster():
+    with Cluster(1) as cluster, Redis(DEBIAN, "--cluster-enabled", "yes") as redis:
+        assert redis.ask("CLUSTER", "ADDSLOTSRANGE", 0, 16383) == "OK"
+        wait_until(lambda: redis.ask("SET", "ready", 1) == "OK")
+        with Import(redis, cluster[0], "--follow"), redis.conn() as c:
+            wait_until(lambda: cluster[0].ask("GET", "ready") == b"1", 60)
+            c.pipeline(PLACES)
+            assert c("GEOSEARCHSTORE", "{places}near", *SEARCH[2:]) == 5
+            assert c("EXPIRE", "{places}near", 9000) == 1
+            wanted = c("ZRANGE", "{places}near", 0, -1), c("PEXPIRETIME", "{places}near")
+            wait_until(lambda: wanted == (cluster[0].ask("ZRANGE", "{places}near", 0, -1),
+                                          cluster[0].ask("PEXPIRETIME", "{places}near")))

@@ -126,8 +126,8 @@ FREES = [row.split(" | ") for row in (
     "ZADD K 1 a | ZREMRANGEBYSCORE K 0 5", "ZADD K 1 a | BZPOPMIN K 1",
     "GEOADD K 1 1 a | GEORADIUS K 1 1 5 km", "XADD K 1 f v | XTRIM K MAXLEN 0",
     "XADD K 1 f v | XDEL K 1", "XGROUP CREATE K g 0 MKSTREAM | XGROUP DESTROY K g")]
-LIBRARY = ("#!lua name=any\nredis.register_function('any', "
-           "function(keys, args) return redis.pcall(unpack(args)) end)")
+LIBRARY = ("#!lua name=any\nredis.register_function{function_name='any', flags={'allow-oom'}, "
+           "callback=function(keys, args) return redis.pcall(unpack(args)) end}")
 PATHS = {
     "plain": lambda key, words: [words],
     "multi": lambda key, words: [("MULTI",), words, ("EXEC",)],

@@ -50,6 +50,11 @@ static void free_value(void *value)
 {
 }
 
+static void *copy_value(void)
+{
+    return &type;
+}
+
 static int finish(void *context)
 {
     API(int, ReplicateVerbatim, void *)(context);
@@ -94,7 +99,15 @@ int RedisModule_OnLoad(void **context)
         uint64_t version;
         void *load, *save, *rewrite, *memory, *digest, *free, *load_aux, *save_aux;
         int when;
-    } methods = {2, load, save, .free = free_value, NULL, save_aux, BEFORE_AND_AFTER_KEYS};
+        void *free_effort, *unlink, *copy, *defragment;
+    } methods = {3,
+                 load,
+                 save,
+                 .free = free_value,
+                 NULL,
+                 save_aux,
+                 BEFORE_AND_AFTER_KEYS,
+                 .copy = copy_value};
 
     get_api = context[0];
     API(void, SetModuleAttribs, void *, const char *, int, int)(context, "example", 1, 1);

@@ -86,9 +86,25 @@ def test_a_live_import_skips_the_commands_and_keys_of_modules(sennit, redis):
         assert sennit.ask("TTL", "to") > 0
         assert follower.text.count("skipping the module command 'EXSET'") == 1
 
-        # Skipping a module's write to an ordinary key would lose data.
-        assert c("EX.STRING", "end", "new") == "OK"
-        assert follower.wait() == 1 and "uses the key 'end'" in follower.text
+        # A module can write an ordinary key, and a module's key can replace one.
+        run_all(c, [["EX.STRING", "end", "new"], ["APPEND", "end", "er"], ["EX.STRING", "s", 1],
+                    ["SET", "copy1", 1], ["SET", "copy2", 1], ["COPY", "x", "copy1", "REPLACE"],
+                    ["SELECT", 1], ["COPY", "n", "copy2", "DB", 0, "REPLACE"], ["SELECT", 0],
+                    ["EX.STRING", "x", 1], ["EXSET", "x"]])
+        wait_until(lambda: keys(sennit) == ["end", "s", "to"])
+        wait_until(lambda: sennit.ask("GET", "end") == b"newer")
+        assert "different: 0" in run_import(redis, sennit, "--compare", SKIP)
+        assert "'renamed': missing in sennit" in run_import(redis, sennit, "--compare", code=1)
+
+
+@pytest.mark.long
+def test_a_scan_treats_module_keys_as_a_snapshot_does(sennit, redis):
+    with redis.conn() as c:
+        run_all(c, [["SET", "a", 1], ["EXSET", "m1"], ["EXSET", "m2"]])
+    text = run_import(redis, sennit, "--method", "scan", code=1)
+    assert "'m1'" in text and "'m2'" in text and SKIP in text and keys(sennit) == []
+    run_import(redis, sennit, "--method", "scan", SKIP)
+    assert keys(sennit) == ["a"]
 
 
 def zipmap_file(fields):

@@ -315,7 +315,7 @@ static const char *interpret_command(struct applier *a, const struct command *c,
                                translate_for_skipped_keys(t, c, args, n_args);
     const char *error = is_translated ? NULL : translate_command(t, c, args, n_args);
     if (error != NULL && c == NULL)
-        error = module_commands_check(a->modules, a->source_database, args, n_args);
+        error = translate_module_command(a->modules, t, a->source_database, args, n_args);
     if (error == NULL) error = stale_keys_check_command(a, c);
     if (error != NULL || is_mapped || t->n_commands == 0) return error;
     return "sennit has only 16 databases; give its database a keyspace with --db";

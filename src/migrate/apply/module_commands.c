@@ -14,9 +14,12 @@
 
 enum { NAMES_MAX = 512, SOURCE_TIMEOUT_MS = 60000, SOURCE_PAUSE_MS = 200 };
 
+/* What a module's command has been seen with. */
+enum command_keys { KEYS_UNKNOWN = 0, KEYS_OF_MODULE_OR_NONE, KEYS_ORDINARY };
+
 struct known_command {
     uint64_t name_hash;
-    bool is_safe_to_skip;
+    enum command_keys keys;
 };
 
 struct module_commands {
@@ -25,7 +28,7 @@ struct module_commands {
     struct known_command known[NAMES_MAX];
     uint32_t n_known;
     struct buf request;
-    char reason[SOURCE_ERROR_MAX + LOAD_KEY_TEXT_MAX];
+    char reason[SOURCE_ERROR_MAX + 64];
 };
 
 bool is_module_type_name(struct bytes type)
@@ -120,44 +123,47 @@ static bool describes_module_command(const struct resp_value *reply)
     return false;
 }
 
-/* Fails if `key` has an ordinary type. Sets *is_module_key if the key has a module's type. */
-static bool check_key_type(struct module_commands *m, uint32_t database, struct bytes key,
-                           bool *is_module_key)
+/* Makes the import copy `key` from the source, unless the key has a module's type. */
+static bool copy_unless_module_key(struct module_commands *m, struct translation *t,
+                                   uint32_t database, struct bytes key, enum command_keys *seen)
 {
-    const struct resp_value *type = ASK_SOURCE(m, database, &key, 1, "TYPE");
-    char text[LOAD_KEY_TEXT_MAX];
-
-    if (type == NULL) return false;
-    /* The key has been deleted, or has moved to another node of a Redis Cluster. */
-    if (type->kind == VALUE_ERROR || bytes_equal(type->text, BYTES_OF("none"))) return true;
-    if (is_module_type_name(type->text)) return *is_module_key = true;
-    snprintf(m->reason, sizeof m->reason,
-             "this command of a module uses the key '%s', which has an ordinary type, so skipping "
-             "the command could lose a write; import with --method scan",
-             load_format_key(key, text));
-    return false;
+    if (*seen != KEYS_ORDINARY) {
+        const struct resp_value *type = ASK_SOURCE(m, database, &key, 1, "TYPE");
+        if (type == NULL) return false;
+        const bool exists = type->kind != VALUE_ERROR && !bytes_equal(type->text, BYTES_OF("none"));
+        if (exists && is_module_type_name(type->text)) {
+            *seen = KEYS_OF_MODULE_OR_NONE;
+            return true;
+        }
+        if (exists) *seen = KEYS_ORDINARY;
+    }
+    /* This command is never executed. It only names the key to copy. */
+    TRANSLATE_EMIT_COMMAND(t, BYTES_OF("DEL"), key);
+    t->needs_copy = true;
+    return true;
 }
 
-/* Fails if the command has an ordinary key. */
-static bool check_command_keys(struct module_commands *m, uint32_t database,
-                               const struct bytes *args, uint32_t n_args, bool *is_safe_to_skip)
+static bool copy_ordinary_keys(struct module_commands *m, struct translation *t, uint32_t database,
+                               const struct bytes *args, uint32_t n_args, enum command_keys *seen)
 {
     const struct resp_value *reply = ASK_SOURCE(m, database, args, n_args, "COMMAND", "GETKEYS");
     struct owned_reply keys;
     bool ok = true;
 
     if (reply == NULL) return false;
-    *is_safe_to_skip = reply->kind != VALUE_ARRAY || reply->n == 0;
-    if (*is_safe_to_skip) return true;
+    if (reply->kind != VALUE_ARRAY || reply->n == 0) {
+        if (*seen == KEYS_UNKNOWN) *seen = KEYS_OF_MODULE_OR_NONE;
+        return true;
+    }
     resp_client_take_reply(&m->source.client, &keys);
     for (uint32_t i = 0; ok && i < keys.reply->n; i++)
-        ok = check_key_type(m, database, value_text(keys.reply + 1 + i), is_safe_to_skip);
+        ok = copy_unless_module_key(m, t, database, value_text(keys.reply + 1 + i), seen);
     owned_reply_free(&keys);
     return ok;
 }
 
-const char *module_commands_check(struct module_commands *m, uint32_t database,
-                                  const struct bytes *args, uint32_t n_args)
+const char *translate_module_command(struct module_commands *m, struct translation *t,
+                                     uint32_t database, const struct bytes *args, uint32_t n_args)
 {
     const uint64_t hash = hash64(args[0]);
     struct known_command *known = m->known;
@@ -177,10 +183,8 @@ const char *module_commands_check(struct module_commands *m, uint32_t database,
         known = &m->known[m->n_known++];
         *known = (struct known_command){.name_hash = hash};
     }
-    bool is_safe = known->is_safe_to_skip;
-    if (!is_safe && !check_command_keys(m, database, args, n_args, &is_safe)) return m->reason;
-    known->is_safe_to_skip = is_safe;
-    return NULL;
+    if (known->keys == KEYS_OF_MODULE_OR_NONE) return NULL;
+    return copy_ordinary_keys(m, t, database, args, n_args, &known->keys) ? NULL : m->reason;
 }
 
 /* ---- ordinary commands on skipped keys ---- */
@@ -204,7 +208,9 @@ bool translate_for_skipped_keys(struct translation *t, const struct command *c,
         TRANSLATE_EMIT_COMMAND(t, BYTES_OF("DEL"), args[1]);
         return true;
     }
+    if (c->id != COMMAND_COPY) return false;
     /* A skipped key that replaces an ordinary key must still delete that key. */
-    if (c->id == COMMAND_COPY && n_args == 4) TRANSLATE_EMIT_COMMAND(t, BYTES_OF("DEL"), args[2]);
+    if (n_args == 4) TRANSLATE_EMIT_COMMAND(t, BYTES_OF("DEL"), args[2]);
+    t->needs_copy = n_args > 5; /* The command has both DB and REPLACE. */
     return false;
 }

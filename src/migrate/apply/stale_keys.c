@@ -4,6 +4,7 @@
 
 #include "base/hash.h"
 #include "base/text.h"
+#include "data/rdb/module.h"
 #include "migrate/apply/apply_state.h"
 
 enum { STALE_BYTES_MAX = 1 << 30, STORE_BATCH_BYTES = 1 << 20 };
@@ -162,13 +163,15 @@ bool stale_keys_skip_command(struct applier *a, const struct queued_command *q,
 static void encode_copy(struct applier *a, const struct stale_key *key, struct buf *out)
 {
     struct translation t = {.target = &a->target, .out = out};
-    char database[I64_TEXT_MAX], expiry[I64_TEXT_MAX];
+    char database[I64_TEXT_MAX], expiry[I64_TEXT_MAX], type[RDB_MODULE_NAME_SIZE];
+    const bool is_skipped = a->target.options->skip_module_keys &&
+                            rdb_payload_module_type(buf_bytes(&key->payload), type);
 
     check(import_target_map_database(&a->target, key->database, &t.destination));
     TRANSLATE_EMIT_COMMAND(
         &t, BYTES_OF("SELECT"),
         {(const uint8_t *)database, format_i64(database, t.destination.database)});
-    if (key->payload.len == 0)
+    if (key->payload.len == 0 || is_skipped)
         TRANSLATE_EMIT_COMMAND(&t, BYTES_OF("DEL"), stale_key_name(key));
     else
         TRANSLATE_EMIT_COMMAND(&t, BYTES_OF("RESTORE"), stale_key_name(key),

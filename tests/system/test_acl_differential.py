@@ -78,7 +78,7 @@ zinter 2 a1 a2 WITHSCORES; zdiff 2 a1 a2; zintercard 2 a1 a2; sintercard 2 a1 a2
 lmpop 2 a1 a2 LEFT; zmpop 2 a1 a2 MIN; blmpop 0 2 a1 a2 LEFT; bzmpop 0 2 a1 a2 MIN
 """
 # sennit requires access to all keys, or to the keys of a keyspace, for these commands.
-STRICTER = {"flushall", "flushdb", "swapdb", "failover"}
+STRICTER = {"flushall", "flushdb", "swapdb", "failover", "sync"}
 
 
 def test_every_command_needs_the_same_access_to_each_key_and_channel(pair):

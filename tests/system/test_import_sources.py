@@ -235,6 +235,19 @@ def test_the_import_follows_a_failover_of_sentinel(sennit, tmp_path, method, fau
 
 
 @pytest.mark.long
+def test_an_import_that_starts_during_a_failure_waits_for_the_failover(sennit, tmp_path):
+    with replicated() as (master, replica), Sentinel(tmp_path, master.port) as sentinel:
+        master.ask("SET", "k", 1)
+        wait_replicated(master, replica)
+        wait_until(lambda: sentinel.master("num-slaves") == "1")
+        master.kill()
+        with Import(sentinel.url, sennit, *NAME) as process:
+            process.wait_for("waiting for a failover")
+            sentinel.ask("SET", "main", "down-after-milliseconds", 3000)
+            assert process.wait() == 0 and sennit.ask("GET", "k") == b"1"
+
+
+@pytest.mark.long
 def test_writes_that_a_failover_loses_are_removed_from_sennit(sennit, tmp_path):
     with replicated() as (master, replica), Sentinel(tmp_path, master.port) as sentinel:
         wait_until(lambda: sentinel.master("num-slaves") == "1")

@@ -223,8 +223,6 @@ def test_the_import_follows_a_failover_of_sentinel(sennit, tmp_path, method, fau
 
             env = {**os.environ, "SENNIT_FROM_SENTINEL_PASSWORD": PASSWORD}
             assert "different: 0" in run_import(plain, sennit, "--compare", *flags, env=env)
-            if method == "scan":
-                return
             assert "suspended" in run_import(sentinel.url, sennit, "--switch", *flags)
             assert follower.wait() == 0
         assert not is_mirror(sennit) and sentinel.master("quorum") == "1000001"
@@ -393,8 +391,6 @@ def test_the_import_follows_a_failover_in_a_redis_cluster(sennit, release, metho
             assert high.ask("INCR", HIGH) == 2
             wait_until(lambda: sennit.ask("MGET", LOW, HIGH) == [b"3", b"2"], 30)
             assert run_import(high, sennit, "--compare", *flags).count("different: 0") == 2
-            if method == "scan":
-                return
             assert "full resynchronization" not in follower.text
             if fault:
                 for node in (high, replica):

@@ -84,15 +84,15 @@ static bool read_states(struct scan_switch *w)
     return true;
 }
 
-/* Sentinel would replace a master that has become a replica, and a Redis Cluster forbids
- * REPLICAOF. A refusal is no error, because step 3 detects writes. */
+/* Sentinel would replace a master that has become a replica, unless --from-sentinel has suspended
+ * failovers. A Redis Cluster forbids REPLICAOF. A refusal is no error, because step 3 detects writes. */
 static bool try_to_freeze(struct scan_switch *w)
 {
     struct switch_session *s = w->session;
     struct switch_master *m = s->masters;
 
     if (!s->is_cluster && s->is_fenced && !m->info.is_replica &&
-        s->options->sentinel_master == NULL && source_check_no_sentinel(&m->source) &&
+        (s->options->sentinel_master != NULL || source_check_no_sentinel(&m->source)) &&
         !switch_send_replicaof(s) && !m->source.is_permanent)
         return source_print_error(&m->source);
     if (!switch_read_master_info(s)) return false;

@@ -382,6 +382,8 @@ static bool open_source(struct comparison *c)
 static bool open_both_sides(struct comparison *c)
 {
     if (!import_target_open(&c->target, c->options, &c->mem) || !open_source(c)) return false;
+    /* A page of a collection has a limited number of elements, but an element may be huge. */
+    c->source.client.reply_max = c->target.link.client.reply_max = UINT32_MAX;
     c->sennit = c->redis;
     c->sennit.client = &c->target.link.client;
     return true;

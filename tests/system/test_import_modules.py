@@ -137,3 +137,19 @@ def test_redis_reads_a_zipmap_as_sennit_does(one, tmp_path):
     assert run("import", "--server", address(one[0]), path).returncode == 0
     with Redis(DEBIAN, load=path) as redis:
         assert sorted(one[0].ask("HGETALL", "h")) == sorted(redis.ask("HGETALL", "h"))
+
+
+@pytest.mark.long
+def test_an_import_without_psync_skips_module_keys_only_on_request(sennit, redis):
+    scan = ["--method", "scan"]
+    with redis.conn() as c:
+        run_all(c, [["MSET", "a", 1, "b", 1], ["EXSET", "m"]])
+        assert SKIP in run_import(redis, sennit, *scan, code=1) and keys(sennit) == []
+        assert "different: 0" in run_import(redis, sennit, *scan, SKIP)
+        assert "different: 1" in run_import(redis, sennit, "--compare", code=1)
+        with Import(redis, sennit, "--follow", "--overwrite", *scan, SKIP) as follower:
+            follower.wait_for("following: lag")
+            assert c("RENAME", "m", "b") == "OK"
+            wait_until(lambda: keys(sennit) == ["a"])
+            run_import(redis, sennit, "--compare", SKIP)
+    assert SKIP in run_import(redis, sennit, "--follow", code=1)

@@ -8,9 +8,11 @@ import resource
 import signal
 import threading
 import time
+import types
 
 import pytest
 
+from certs import Authority
 from cluster import free_port, uses_address_sanitizer, wait_until
 from live_migration import Fault, Import, Link, Writer, info, is_mirror, run_import
 from redis_data import FAR, LIBRARY, differences, fill, load_library, run_all
@@ -197,7 +199,7 @@ def test_a_broken_link_restarts_the_pass(sennit, redis):
 
 @pytest.mark.long
 def test_keys_that_scan_repeats_are_imported_once(sennit, redis):
-    """A table that shrinks during a scan makes Redis return keys again."""
+    """A table that shrinks during a scan can make Redis return keys again."""
     def shrink(data, is_request):
         if is_request and b"SCAN" in data and b"$1\r\n0\r\n" not in data and redis.ask("GET", "x0"):
             redis.ask("EVAL", "for i = 0, 59999 do redis.call('DEL', 'x' .. i) end", 0)
@@ -221,6 +223,12 @@ def test_large_values_need_little_memory_on_both_sides(sennit):
                             ["SET", i, os.urandom(2 << 20)]])
         assert "again" not in run_import(redis, sennit, preexec_fn=limit_memory)
     assert sennit.ask("LLEN", "list") == 130 * 64
+
+
+@pytest.mark.long
+def test_a_list_of_huge_elements_is_compared(sennit, redis):
+    redis.ask("RPUSH", "list", *[b"x" * (1 << 20)] * 70)
+    assert "different: 0" in run_import(redis, sennit)
 
 
 # ---- following ----
@@ -264,7 +272,7 @@ def test_changes_without_a_keyspace_event_arrive(sennit, redis):
         wait_until(lambda: sennit.ask("FUNCTION", "LIST") != [])
         c("FUNCTION", "FLUSH")
         wait_until(lambda: sennit.ask("FUNCTION", "LIST") == [])
-        assert calls(redis, "dump") < 20 and EVENTS in follower.text
+        assert calls(redis, "scan") == 0 and EVENTS in follower.text
         change(["SWAPDB", 0, 1])
         change(["SET", "d", 1], ["SELECT", 1], ["FLUSHDB"])
         change(["FLUSHALL"])
@@ -313,7 +321,9 @@ def test_a_restarted_source_does_not_replace_the_copy(sennit, redis, saves):
 
 @pytest.mark.long
 def test_a_second_import_takes_over_and_restores_the_setting(sennit, redis):
+    sennit.ask("FUNCTION", "LOAD", LIBRARY)
     with following(redis, sennit) as first, following(redis, sennit) as second:
+        assert "library 'filled', which the source lacks" in second.text
         assert first.wait() == 1 and "taken over" in first.text and setting(redis) == {"E", "A"}
         second.process.send_signal(signal.SIGINT)
         assert second.wait() == 0 and setting(redis) == set()
@@ -345,6 +355,27 @@ def test_too_many_events_and_a_lost_leader_end_in_the_right_data(make_cluster, r
         wait_equal(redis, cluster.any_running())
         run_import(redis, cluster.any_running(), "--switch")
         assert follower.wait() == 0
+
+
+@pytest.mark.long
+def test_a_user_with_the_documented_permissions_migrates_over_tls(sennit, tmp_path):
+    authority = Authority(str(tmp_path))
+    own, secure = authority.issue("redis"), types.SimpleNamespace(port=free_port())
+    (tmp_path / "password").write_text("secret")
+    login = ["--from-cacert", authority.root.cert, "--from-user", "mover", "--from-password-file",
+             tmp_path / "password"]
+    with Redis(DEBIAN, "--tls-port", secure.port, "--tls-cert-file", own.cert, "--tls-key-file",
+               own.key, "--tls-auth-clients", "no") as redis, redis.conn() as c:
+        c("ACL", "SETUSER", "mover", "on", ">secret", "+@read", "+@connection", "+info", "~*")
+        c("SET", "large", os.urandom(3 << 20))
+        assert "libraries are not imported" in run_import(secure, sennit, *login)
+        c("ACL", "SETUSER", "mover", "+psubscribe", "allchannels", "+config|get", "+config|set",
+          "+pubsub")
+        with following(secure, sennit, "--overwrite", *login) as follower:
+            run_all(c, (["SET", i, i] for i in range(5000)))
+            run_import(secure, sennit, "--switch", *login)
+            assert follower.wait() == 0 and EVENTS in follower.text and setting(redis) == set()
+    assert sennit.ask("DBSIZE") == 5001
 
 
 # ---- the switch ----
@@ -381,6 +412,16 @@ def test_a_difference_undoes_the_switch(sennit, redis):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("release", ["redis-8.8", "valkey-9.1"])
+def test_expiry_does_not_count_as_a_write(sennit, release):
+    with Redis(release, *NO_REPLICAS) as redis, following(redis, sennit), redis.conn() as c:
+        for i in range(1, 500):
+            run_all(c, [["SET", i, i, "PX", 20 * i],
+                        ["HSETEX", "h", "PX", 20 * i, "FIELDS", 1, i, i]])
+        run_import(redis, sennit, "--switch")
+
+
+@pytest.mark.long
 def test_a_write_during_the_promotion_undoes_the_switch(sennit):
     def write_late(data, is_request):
         if is_request and b"MIRROR\r\n$2\r\nno" in data:
@@ -394,7 +435,7 @@ def test_a_write_during_the_promotion_undoes_the_switch(sennit):
 @pytest.mark.long
 def test_a_redis_cluster_is_followed_and_switched_as_a_whole(sennit):
     buses = free_port(), free_port()
-    options = [*MANAGED, "--cluster-enabled", "yes", "--cluster-port"]
+    options = [*NO_REPLICAS, "--cluster-enabled", "yes", "--cluster-port"]
     with Redis(DEBIAN, *options, buses[0]) as low, Redis(DEBIAN, *options, buses[1]) as high:
         low.ask("CLUSTER", "ADDSLOTSRANGE", 0, 8191)
         high.ask("CLUSTER", "ADDSLOTSRANGE", 8192, 16383)
@@ -404,6 +445,10 @@ def test_a_redis_cluster_is_followed_and_switched_as_a_whole(sennit):
         run_import(low, sennit, "--all-masters")
         assert sennit.ask("MGET", "a", "b") == [b"1", b"1"]
         with Import(low, sennit, "--all-masters", "--follow", "--overwrite") as follower:
+            follower.wait_for(FOLLOWING, 2)
+            follower.process.terminate()
+            assert follower.wait() == 0 and setting(low) == setting(high) == set()
+        with Import(low, sennit, "--all-masters", "--follow") as follower:
             follower.wait_for(FOLLOWING, 2)
             assert (low.ask("FLUSHALL"), high.ask("INCR", "a")) == ("OK", 2)
             run_import(low, sennit, "--switch")

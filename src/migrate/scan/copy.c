@@ -135,8 +135,7 @@ static bool next_library(struct bytes *list, struct bytes *name, struct bytes *c
     return found;
 }
 
-/* Returns the code of a library in `list`, which is empty if the list lacks that library. */
-static struct bytes find_library(struct bytes list, struct bytes wanted)
+struct bytes copy_find_library(struct bytes list, struct bytes wanted)
 {
     struct bytes name, code;
 
@@ -151,10 +150,10 @@ bool copy_libraries(struct copier *c, struct bytes before, struct bytes after)
     struct bytes name, code;
 
     for (struct bytes list = before; next_library(&list, &name, &code);)
-        if (!bytes_equal(find_library(after, name), code))
+        if (!bytes_equal(copy_find_library(after, name), code))
             ADD_COMMAND(c, BYTES_OF("FUNCTION"), BYTES_OF("DELETE"), name);
     for (struct bytes list = after; next_library(&list, &name, &code);)
-        if (!bytes_equal(find_library(before, name), code))
+        if (!bytes_equal(copy_find_library(before, name), code))
             ADD_COMMAND(c, BYTES_OF("FUNCTION"), BYTES_OF("LOAD"), BYTES_OF("REPLACE"), code);
     return c->result == APPLY_OK;
 }

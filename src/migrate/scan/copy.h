@@ -31,5 +31,7 @@ bool copy_records(struct copier *c, struct bytes contents);
 bool copy_deletion(struct copier *c, uint32_t database, struct bytes key);
 /* Changes the function libraries from `before` to `after`, which come from fetch_libraries(). */
 bool copy_libraries(struct copier *c, struct bytes before, struct bytes after);
+/* Returns the code of a library in such a list, which is empty if the list lacks that library. */
+struct bytes copy_find_library(struct bytes list, struct bytes wanted);
 /* Commits the commands, and advances the position. Counts a round if `ends_round` is set. */
 bool copy_commit(struct copier *c, bool ends_round);

@@ -7,7 +7,9 @@
 #include <inttypes.h>
 #include <signal.h>
 #include <stdio.h>
+#include <unistd.h>
 
+#include "backup/key_loader/load.h"
 #include "libclient/output/json_print.h"
 #include "libclient/output/units.h"
 #include "libclient/report.h"
@@ -39,18 +41,26 @@ struct live_scan {
     char logged_error[SOURCE_ERROR_MAX];
 };
 
-static volatile sig_atomic_t n_signals;
+/* With --all-masters, the parent forwards each signal, which may also have reached this process
+ * directly. So the two kinds are counted separately, and the larger count applies. */
+static volatile sig_atomic_t n_signals, n_signals_by_sender[2];
 
-static void count_signal(int number)
+static void count_signal(int number, siginfo_t *info, void *unused)
 {
+    const int n = ++n_signals_by_sender[info->si_pid == getppid()];
+
     (void)number;
-    n_signals++;
+    (void)unused;
+    if (n > n_signals) n_signals = n;
 }
 
-static void handle_signals(void (*handler)(int))
+static void catch_signals(bool catches)
 {
-    const struct sigaction action = {.sa_handler = handler, .sa_flags = SA_RESTART};
+    struct sigaction action = {.sa_handler = SIG_DFL};
 
+    if (catches)
+        action = (struct sigaction){.sa_sigaction = count_signal,
+                                    .sa_flags = SA_RESTART | SA_SIGINFO};
     sigaction(SIGINT, &action, NULL);
     sigaction(SIGTERM, &action, NULL);
 }
@@ -168,7 +178,7 @@ static enum follow_step load_first_copy(struct scan_follower *f,
 
     /* The new position will not contain the original setting. */
     restore_setting(f);
-    handle_signals(SIG_DFL);
+    catch_signals(false);
     source_close(&s->fetcher.source);
     if (!scan_load_snapshot(s, required, &server, &result)) return STEP_FAILED;
     import_print_result(s->options, &result);
@@ -192,6 +202,8 @@ static enum follow_step start_following(struct scan_follower *f)
                       "add --overwrite to delete sennit's keys and start again");
         return STEP_FAILED;
     }
+    if (s->fetcher.info.is_cluster && apply_use_slot_layout(s->applier, s->slot_layout) != APPLY_OK)
+        return fail_with_applier_error(f);
     follow_log("weaker than with PSYNC: sennit receives the current value of each changed key, and "
                "not each write; until the writers stop, sennit can show writes out of order or a "
                "part of a transaction; published messages are not forwarded; the writers must stop "
@@ -252,6 +264,24 @@ static enum follow_step handle_source_failure(struct live_scan *l)
     return STEP_CONTINUE;
 }
 
+/* A library that the source lacks may be sennit's own, or may have been deleted in the source while
+ * no import was running. Only the operator can decide. */
+static void warn_of_extra_libraries(struct scan_import *s)
+{
+    struct cluster_link *link = &s->target.link;
+    char text[LOAD_KEY_TEXT_MAX];
+
+    if (s->fetcher.are_libraries_refused || !link_reconnect(link)) return;
+    const struct resp_value *list = link_call(link, 2, (const char *const[]){"FUNCTION", "LIST"});
+    for (uint32_t i = 0; list != NULL && i < list->n; i++) {
+        const struct bytes name = row_get_text(value_array_at(list, i), "library_name");
+        if (copy_find_library(buf_bytes(&s->libraries), name).len == 0)
+            follow_log("warning: sennit has the function library '%s', which the source lacks; "
+                       "FUNCTION DELETE removes it",
+                       load_format_key(name, text));
+    }
+}
+
 static enum follow_step run_one_round(struct live_scan *l)
 {
     struct scan_follower *f = &l->follower;
@@ -264,6 +294,7 @@ static enum follow_step run_one_round(struct live_scan *l)
         if (step != STEP_CONTINUE) return step;
     }
     if (round_run(f)) {
+        if (l->copied_until_ms == 0) warn_of_extra_libraries(f->import);
         l->copied_until_ms = start_ms;
         l->logged_error[0] = 0;
         show_progress(l);
@@ -281,7 +312,7 @@ static enum follow_step follow_until_end(struct live_scan *l)
     if (step == STEP_CONTINUE && f->import->reporter == NULL)
         f->import->reporter = job_reporter_start(f->import->options);
     while (step == STEP_CONTINUE) {
-        handle_signals(count_signal);
+        catch_signals(true);
         while (step == STEP_CONTINUE)
             step = run_one_round(l);
         if (step != STEP_RELOAD) break;
@@ -330,7 +361,7 @@ bool scan_follow(struct scan_import *s)
         print_problem("another import of this source has taken over; this import ends");
     else
         restore_setting(&l.follower);
-    handle_signals(SIG_DFL);
+    catch_signals(false);
     events_close(&l.follower.events);
     key_set_clear(&l.follower.streams);
     if (step == STEP_SWITCHED) follow_log("import ended: sennit now accepts the writes of clients");

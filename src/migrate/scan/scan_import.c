@@ -9,6 +9,7 @@
 #include "migrate/follow_report.h"
 #include "migrate/scan/scan.h"
 #include "migrate/scan/scan_state.h"
+#include "migrate/source/cluster.h"
 #include "migrate/source/locator.h"
 
 static bool is_imported_key(void *context, unsigned database, struct bytes key)
@@ -49,6 +50,7 @@ static bool open_source(struct scan_import *s)
         return source_print_error(&f->source);
     for (uint32_t i = 0; i < n; i++)
         if (masters[i].is_source) s->master = masters[i];
+    s->slot_layout = redis_cluster_hash_layout(masters, n);
     free(masters);
     if (f->info.is_cluster) source_locator_set_slots(s->options->locator, &s->master, NULL);
     return true;

@@ -15,6 +15,7 @@ struct scan_import {
     struct mem mem;
     struct fetcher fetcher;
     struct source_master master;
+    uint64_t slot_layout; /* In a Redis Cluster, a hash of all masters' slots. */
     struct import_target target;
     struct digest_table table;
     uint32_t pass;        /* The number of the current pass, from 1. */

@@ -14,7 +14,7 @@
 
 #include "libclient/report.h"
 
-enum { LINE_BYTES = 8192 };
+enum { LINE_BYTES = 8192, SIGNAL_CHECK_MS = 200 };
 
 /* The pipe from a child's stdout or stderr. */
 struct child_output {
@@ -80,9 +80,26 @@ static void forward_output(const struct child *c, struct child_output *o, bool j
 
 /* ---- processes ---- */
 
+static volatile sig_atomic_t n_signals;
+
+static void count_signal(int number)
+{
+    (void)number;
+    n_signals++;
+}
+
+static void handle_signals(void (*handler)(int))
+{
+    const struct sigaction action = {.sa_handler = handler, .sa_flags = SA_RESTART};
+
+    sigaction(SIGINT, &action, NULL);
+    sigaction(SIGTERM, &action, NULL);
+}
+
 static _Noreturn void run_child(const struct worker *w, pid_t parent, int out, int err)
 {
     prctl(PR_SET_PDEATHSIG, SIGKILL);
+    handle_signals(SIG_DFL);
     if (getppid() != parent || dup2(out, STDOUT_FILENO) < 0 || dup2(err, STDERR_FILENO) < 0)
         _exit(1);
     const int exit_code = w->run(w->context, w->index);
@@ -132,7 +149,7 @@ static bool poll_children(struct child *children, uint32_t n, struct pollfd *fds
         fds[2 * i + 1] = (struct pollfd){.fd = children[i].err.fd, .events = POLLIN};
         has_pipe |= children[i].out.fd >= 0 || children[i].err.fd >= 0;
     }
-    if (!has_pipe || poll(fds, 2 * (nfds_t)n, -1) < 0) return has_pipe;
+    if (!has_pipe || poll(fds, 2 * (nfds_t)n, SIGNAL_CHECK_MS) < 0) return has_pipe;
     for (size_t i = 0; i < n; i++) {
         if (fds[2 * i].revents != 0) forward_output(&children[i], &children[i].out, json);
         if (fds[2 * i + 1].revents != 0) forward_output(&children[i], &children[i].err, json);
@@ -145,6 +162,7 @@ bool workers_run(const struct worker *workers, uint32_t n, bool json)
     struct child *children = calloc(n, sizeof *children);
     struct pollfd *fds = calloc(2 * (size_t)n, sizeof *fds);
     bool ok = true, is_terminating = false;
+    int n_sent = 0;
 
     check(children != NULL && fds != NULL);
     signal(SIGCHLD, SIG_DFL); /* An inherited SIG_IGN would discard the exit codes. */
@@ -153,13 +171,19 @@ bool workers_run(const struct worker *workers, uint32_t n, bool json)
         children[i].out.fd = children[i].err.fd = -1;
         ok = ok && start_child(&children[i]);
     }
+    handle_signals(count_signal);
     do {
+        is_terminating |= n_signals > 0;
         for (struct child *c = children; c < children + n; c++)
             if (c->pid != 0 && c->out.fd < 0 && c->err.fd < 0) ok &= reap_child(c, is_terminating);
-        for (struct child *c = children; !ok && !is_terminating && c < children + n; c++)
-            if (c->pid != 0) kill(c->pid, SIGKILL);
-        is_terminating = !ok;
+        /* SIGTERM lets an import without PSYNC restore its source's setting. */
+        const int n_due = n_signals > 0 ? n_signals : !ok;
+        for (struct child *c = children; n_sent < n_due && c < children + n; c++)
+            if (c->pid != 0) kill(c->pid, SIGTERM);
+        n_sent = n_due;
+        is_terminating |= !ok;
     } while (poll_children(children, n, fds, json));
+    handle_signals(SIG_DFL);
     free(children);
     free(fds);
     return ok;

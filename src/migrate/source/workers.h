@@ -13,5 +13,6 @@ struct worker {
 };
 
 /* Runs the workers concurrently, and returns whether all have exited with 0. Terminates the other
- * workers when one fails. This process must have no other thread. */
+ * workers when one fails, and all workers at SIGINT or SIGTERM. This process must have no other
+ * thread. */
 MUST_USE bool workers_run(const struct worker *workers, uint32_t n, bool json);

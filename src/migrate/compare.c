@@ -445,9 +445,13 @@ static bool run_comparison(const struct import_options *options,
                            const struct compare_request *request, struct compare_counts *out)
 {
     struct comparison *c = calloc(1, sizeof *c);
+    struct import_options own = *options;
 
     check(c != NULL);
-    c->options = options;
+    /* The admin socket has the port 0, and also leads to the other servers. */
+    if (request != NULL && request->server != NULL && own.target.server.port != 0)
+        own.target.server = *request->server;
+    c->options = &own;
     c->request = request;
     c->mem = memory_malloc_allocator();
     c->suspect_keys = buf_new(&c->mem);

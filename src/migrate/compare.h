@@ -18,6 +18,8 @@ struct compare_request {
     /* Returns whether to end the comparison as a failure, without a message. May be NULL. */
     bool (*must_stop)(void);
     void *context;
+    /* A running server of sennit, in case the server of --server has failed. May be NULL. */
+    const struct endpoint *server;
     struct compare_counts counts; /* The result. */
 };
 

@@ -378,6 +378,25 @@ def test_a_user_with_the_documented_permissions_migrates_over_tls(sennit, tmp_pa
     assert sennit.ask("DBSIZE") == 5001
 
 
+@pytest.mark.long
+def test_a_forced_failover_causes_a_new_copy(make_cluster, redis):
+    cluster = make_cluster(3)
+    assert cluster[0].ask("KEYSPACE", "CREATE", "p", "MODE", "primary", "FAILOVER", "manual",
+                          "ACK", "async") == "OK"
+    primary = cluster.wait_leader("p")
+    other = cluster.others(primary)[0]
+    redis.ask("SET", "p:k", 1)
+    with following(redis, primary) as follower:
+        primary.kill9()
+        wait_until(lambda: other.ask("FAILOVER", "p", "FORCE").startswith("OK"), 60)
+        follower.wait_for("imported:", 2)
+        follower.wait_for("enabled all keyspace events", 2)
+        redis.ask("SET", "p:k", 2)
+        follower.process.terminate()
+        assert follower.wait() == 0 and setting(redis) == set()
+    assert other.ask("GET", "p:k") == b"2"
+
+
 # ---- the switch ----
 
 def test_the_switch_makes_the_source_read_only_if_it_can(sennit, redis):

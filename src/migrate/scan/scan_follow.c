@@ -324,9 +324,11 @@ static enum follow_step follow_until_end(struct live_scan *l)
     return step;
 }
 
-static bool compare_after_stop(const struct import_options *options)
+static bool compare_after_stop(const struct scan_import *s)
 {
-    struct compare_request comparison = {0};
+    const struct import_options *options = s->options;
+    const struct endpoint server = apply_current_server(s->applier);
+    struct compare_request comparison = {.server = &server};
 
     follow_log("import stopped: sennit stays read-only; comparing all keys");
     if (!compare_run(options, &comparison)) return false;
@@ -365,5 +367,5 @@ bool scan_follow(struct scan_import *s)
     events_close(&l.follower.events);
     key_set_clear(&l.follower.streams);
     if (step == STEP_SWITCHED) follow_log("import ended: sennit now accepts the writes of clients");
-    return step == STEP_SWITCHED || (step == STEP_STOPPED && compare_after_stop(s->options));
+    return step == STEP_SWITCHED || (step == STEP_STOPPED && compare_after_stop(s));
 }

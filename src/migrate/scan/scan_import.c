@@ -29,6 +29,7 @@ static bool import_once(struct scan_import *s)
     follow_log("weaker than with PSYNC: the keys are read one after another, so the copy is not a "
                "point-in-time snapshot; a final comparison checks the copy");
     if (!scan_load_snapshot(s, NULL, &server, &result)) return false;
+    comparison.server = &s->target.link.servers[s->target.link.current];
     const bool is_compared = !s->options->dry_run && compare_run(s->options, &comparison);
     if (is_compared) result.comparison = &comparison.counts;
     import_print_result(s->options, &result);

@@ -44,8 +44,6 @@ unit_tests = [
     ['libclient/output/text_table', ['../../src/libclient/output/text_table.c', 'libclient/output/text_table_test.c']],
     ['libclient/manifest', ['../../src/libclient/manifest.c', 'libclient/manifest_test.c']],
     ['libclient/output/units', ['../../src/libclient/output/units.c', 'libclient/output/units_test.c']],
-    ['migrate/digest_table', ['../../src/migrate/spool.c', '../../src/migrate/scan/digest_table.c',
-                           'migrate/digest_table_test.c']],
     ['mirror/cut_queue', ['../../src/mirror/feed/parse.c', '../../src/mirror/standby/cut_queue.c',
                           'mirror/cut_queue_test.c']],
     ['crdt/cell', ['crdt/history.c', 'crdt/cell_model.c', 'crdt/cell_test.c']],
@@ -278,6 +276,7 @@ host_unit_tests = [
     ['host/os/stopwatch', ['host/os/stopwatch_test.c'], ['os/stopwatch.c'], []],
     ['host/disk/wal_thread', ['host/disk/wal_thread_test.c'],
         ['os/clock.c', 'os/priority.c', 'disk/wal_file.c', 'disk/wal_thread.c'], [threads]],
+    ['migrate/digest_table', ['migrate/digest_table_test.c'], ['../migrate/spool.c', '../migrate/scan/digest_table.c'], []],
 ]
 
 foreach t : host_unit_tests

@@ -85,7 +85,8 @@ static bool read_states(struct scan_switch *w)
 }
 
 /* Sentinel would replace a master that has become a replica, unless --from-sentinel has suspended
- * failovers. A Redis Cluster forbids REPLICAOF. A refusal is no error, because step 3 detects writes. */
+ * failovers. A Redis Cluster forbids REPLICAOF. A refusal is no error, because step 3 detects
+ * writes. */
 static bool try_to_freeze(struct scan_switch *w)
 {
     struct switch_session *s = w->session;

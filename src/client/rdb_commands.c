@@ -2,8 +2,8 @@
 /* Implements SAVE, BGSAVE, LASTSAVE, SYNC and the handshake of a replica. See rdb_commands.h. */
 #include "client/rdb_commands.h"
 
-#include "client/permission.h"
 #include "context/rdb_host.h"
+#include "route/authorize.h"
 #include "route/task.h"
 
 enum {
@@ -109,7 +109,7 @@ static void send_raw_bytes(struct server *s, struct sync_task *sync, struct byte
 }
 
 /* Ends the task with an error. Once the file has begun, the client would take an error reply for
- * a part of the file, so the connection is closed instead. The error still reaches the audit log. */
+ * a part of the file, so the connection is closed instead. The audit log gets the error. */
 static bool fail_sync(struct server *s, struct sync_task *sync, const char *error, const char *why)
 {
     struct task *t = &sync->task;
@@ -144,7 +144,8 @@ static bool sync_step(struct server *s, struct task *t)
     struct client *c = client_of_ctx(t->reply->client_ctx);
 
     if (!c->client_ctx.authenticated ||
-        permission_is_denied(s, c, command_by_id(COMMAND_SYNC), &BYTES_OF("SYNC"), 1))
+        !authorize_command(s, &c->client_ctx, ACL_LOG_TOPLEVEL, command_by_id(COMMAND_SYNC),
+                           &BYTES_OF("SYNC"), 1, NULL))
         return fail_sync(s, sync, "NOPERM this user may no longer run SYNC",
                          "its user may no longer run SYNC");
     if (c->client_ctx.pending_reply_bytes >= UNSENT_BYTES_MAX) {

@@ -23,8 +23,8 @@ struct rdb_host {
     const char *(*save)(void *ctx, uint64_t *request);
     /* Returns the Unix time of the last successful save, or 0. */
     int64_t (*last_save_s)(void *ctx);
-    /* Appends the next bytes of the reply to SYNC to the empty `out`, if there are any. *request stays 0
-     * while another transfer is running. */
+    /* Appends the next bytes of the reply to SYNC to the empty `out`, if there are any.
+     * *request stays 0 while another transfer is running. */
     const char *(*read_transfer)(void *ctx, uint64_t *request, bool only_functions,
                                  struct buf *out);
     /* Ends a transfer that has begun, whether it is complete or not. */

@@ -166,7 +166,7 @@ static int copy_to_temp_file(struct input_reader *r, const char *dir)
     return -1;
 }
 
-/* Returns `fd` if it is an uncompressed regular file, or else a temporary file with its contents. */
+/* Returns `fd` if it is an uncompressed regular file, or else a file with its contents. */
 static int open_contents(int fd, bool is_regular, const char *name, const char *spool_dir)
 {
     static struct input_reader r;

@@ -109,7 +109,7 @@ static const struct resp_value *ask_source(struct module_commands *m, uint32_t d
     ask_source(m, database, (const char *const[]){__VA_ARGS__, NULL}, args, n_args)
 
 /* Returns whether a reply to COMMAND INFO describes a module's command. Redis hides the internal
- * commands of modules. Redis 6.2 has no flag for modules, and no write command that sennit lacks. */
+ * commands of modules. Redis 6.2 has no flag for modules, but no write that sennit lacks. */
 static bool describes_module_command(const struct resp_value *reply)
 {
     enum { FLAGS = 2, FIELDS_OF_REDIS_6 = 7 };

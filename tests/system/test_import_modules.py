@@ -86,9 +86,25 @@ def test_a_live_import_skips_the_commands_and_keys_of_modules(sennit, redis):
         assert sennit.ask("TTL", "to") > 0
         assert follower.text.count("skipping the module command 'EXSET'") == 1
 
-        # Skipping a module's write to an ordinary key would lose data.
-        assert c("EX.STRING", "end", "new") == "OK"
-        assert follower.wait() == 1 and "uses the key 'end'" in follower.text
+        # A module can write an ordinary key, and a module's key can replace one.
+        run_all(c, [["EX.STRING", "end", "new"], ["APPEND", "end", "er"], ["EX.STRING", "s", 1],
+                    ["SET", "copy1", 1], ["SET", "copy2", 1], ["COPY", "x", "copy1", "REPLACE"],
+                    ["SELECT", 1], ["COPY", "n", "copy2", "DB", 0, "REPLACE"], ["SELECT", 0],
+                    ["EX.STRING", "x", 1], ["EXSET", "x"]])
+        wait_until(lambda: keys(sennit) == ["end", "s", "to"])
+        wait_until(lambda: sennit.ask("GET", "end") == b"newer")
+        assert "different: 0" in run_import(redis, sennit, "--compare", SKIP)
+        assert "'renamed': missing in sennit" in run_import(redis, sennit, "--compare", code=1)
+
+
+@pytest.mark.long
+def test_a_scan_treats_module_keys_as_a_snapshot_does(sennit, redis):
+    with redis.conn() as c:
+        run_all(c, [["SET", "a", 1], ["EXSET", "m1"], ["EXSET", "m2"]])
+    text = run_import(redis, sennit, "--method", "scan", code=1)
+    assert "'m1'" in text and "'m2'" in text and SKIP in text and keys(sennit) == []
+    run_import(redis, sennit, "--method", "scan", SKIP)
+    assert keys(sennit) == ["a"]
 
 
 def zipmap_file(fields):
@@ -121,3 +137,19 @@ def test_redis_reads_a_zipmap_as_sennit_does(one, tmp_path):
     assert run("import", "--server", address(one[0]), path).returncode == 0
     with Redis(DEBIAN, load=path) as redis:
         assert sorted(one[0].ask("HGETALL", "h")) == sorted(redis.ask("HGETALL", "h"))
+
+
+@pytest.mark.long
+def test_an_import_without_psync_skips_module_keys_only_on_request(sennit, redis):
+    scan = ["--method", "scan"]
+    with redis.conn() as c:
+        run_all(c, [["MSET", "a", 1, "b", 1], ["EXSET", "m"]])
+        assert SKIP in run_import(redis, sennit, *scan, code=1) and keys(sennit) == []
+        assert "different: 0" in run_import(redis, sennit, *scan, SKIP)
+        assert "different: 1" in run_import(redis, sennit, "--compare", code=1)
+        with Import(redis, sennit, "--follow", "--overwrite", *scan, SKIP) as follower:
+            follower.wait_for("following: lag")
+            assert c("RENAME", "m", "b") == "OK"
+            wait_until(lambda: keys(sennit) == ["a"])
+            run_import(redis, sennit, "--compare", SKIP)
+    assert SKIP in run_import(redis, sennit, "--follow", code=1)

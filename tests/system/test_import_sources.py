@@ -223,8 +223,6 @@ def test_the_import_follows_a_failover_of_sentinel(sennit, tmp_path, method, fau
 
             env = {**os.environ, "SENNIT_FROM_SENTINEL_PASSWORD": PASSWORD}
             assert "different: 0" in run_import(plain, sennit, "--compare", *flags, env=env)
-            if method == "scan":
-                return
             assert "suspended" in run_import(sentinel.url, sennit, "--switch", *flags)
             assert follower.wait() == 0
         assert not is_mirror(sennit) and sentinel.master("quorum") == "1000001"
@@ -232,6 +230,19 @@ def test_the_import_follows_a_failover_of_sentinel(sennit, tmp_path, method, fau
         run_import(sentinel.url, sennit, "--rollback", *flags)
         assert is_mirror(sennit) and sentinel.master("quorum") == "1"
         assert replica.ask("INCR", "n") == 3
+
+
+@pytest.mark.long
+def test_an_import_that_starts_during_a_failure_waits_for_the_failover(sennit, tmp_path):
+    with replicated() as (master, replica), Sentinel(tmp_path, master.port) as sentinel:
+        master.ask("SET", "k", 1)
+        wait_replicated(master, replica)
+        wait_until(lambda: sentinel.master("num-slaves") == "1")
+        master.kill()
+        with Import(sentinel.url, sennit, *NAME) as process:
+            process.wait_for("waiting for a failover")
+            sentinel.ask("SET", "main", "down-after-milliseconds", 3000)
+            assert process.wait() == 0 and sennit.ask("GET", "k") == b"1"
 
 
 @pytest.mark.long
@@ -380,8 +391,6 @@ def test_the_import_follows_a_failover_in_a_redis_cluster(sennit, release, metho
             assert high.ask("INCR", HIGH) == 2
             wait_until(lambda: sennit.ask("MGET", LOW, HIGH) == [b"3", b"2"], 30)
             assert run_import(high, sennit, "--compare", *flags).count("different: 0") == 2
-            if method == "scan":
-                return
             assert "full resynchronization" not in follower.text
             if fault:
                 for node in (high, replica):

@@ -123,6 +123,22 @@ static bool matches_any_pattern(const char *name, const struct bytes *patterns, 
     return false;
 }
 
+/* Formats maxmemory or maxmemory-policy as it applies to the client's database. Returns false for
+ * other names, including `memory`, which is always the limit of the server. */
+static bool format_connection_limit(const struct server *s, const struct setting *setting,
+                                    const char *name, char out[VALUE_TEXT_MAX])
+{
+    const struct connection_limit limit = admin_connection_limit(s, s->admin->current_client);
+
+    if (setting == &settings[SETTING_MAXMEMORY_POLICY])
+        setting_format(setting, limit.policy, out);
+    else if (setting == &settings[SETTING_MEMORY] && name == setting->redis_name)
+        setting_format(setting, limit.bytes, out);
+    else
+        return false;
+    return true;
+}
+
 /* Executes CONFIG GET. A setting is returned under each of its names that matches a
  * pattern, because a program looks for the name that it asked for. */
 void admin_config_get(struct server *s, const struct bytes *patterns, uint32_t n_patterns,
@@ -138,7 +154,9 @@ void admin_config_get(struct server *s, const struct bytes *patterns, uint32_t n
         for (uint32_t k = 0; k < sizeof names / sizeof *names; k++) {
             char value[VALUE_TEXT_MAX];
             if (!matches_any_pattern(names[k], patterns, n_patterns)) continue;
-            if (!format_value_for_name(s, &settings[i], bytes_of_str(names[k]), value)) continue;
+            if (!format_connection_limit(s, &settings[i], names[k], value) &&
+                !format_value_for_name(s, &settings[i], bytes_of_str(names[k]), value))
+                continue;
             reply_bulk_str(&found, names[k]);
             reply_bulk_str(&found, value);
             n++;

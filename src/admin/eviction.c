@@ -93,3 +93,14 @@ enum evict_policy admin_maxmemory_policy(const struct server *s)
 
     return k != NULL ? k->policy.evict : s->config.limits.evict_policy;
 }
+
+struct connection_limit admin_connection_limit(const struct server *s, const struct client_ctx *c)
+{
+    const struct meta_keyspace *k = c != NULL ? s->meta.databases[c->database] : NULL;
+
+    /* A database without a keyspace gets the options of `default` at its first write. */
+    if (k == NULL) k = meta_keyspace(&s->meta, KEYSPACE_DEFAULT);
+    if (k == NULL) return (struct connection_limit){s->mem->limit, admin_maxmemory_policy(s)};
+    return (struct connection_limit){
+        k->policy.maxmemory_bytes > 0 ? k->policy.maxmemory_bytes : s->mem->limit, k->policy.evict};
+}

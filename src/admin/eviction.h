@@ -19,3 +19,11 @@ struct keyspace_usage keyspace_usage_from_reports(const struct server *s, const 
 bool keyspace_info_start_with_usage(struct server *s, struct client_ctx *c, struct bytes name);
 /* Returns the current value of maxmemory-policy. */
 enum evict_policy admin_maxmemory_policy(const struct server *s);
+
+struct connection_limit {
+    uint64_t bytes; /* The MAXMEMORY option, or else --memory. */
+    enum evict_policy policy;
+};
+/* Returns what INFO and CONFIG GET report to client `c` as maxmemory and maxmemory-policy: the
+ * values of the database that the client has selected. `c` may be NULL. */
+struct connection_limit admin_connection_limit(const struct server *s, const struct client_ctx *c);

@@ -50,6 +50,7 @@ struct info_values {
     struct shard_counts counts;
     struct presented_role role;
     size_t used_bytes, peak_bytes;
+    struct connection_limit limit;
     struct call_rates rates;
     bool has_rates;
     struct client_connection_stats clients;
@@ -474,6 +475,7 @@ static void init_info_values(struct info_values *i, struct server *s, enum info_
         .counts = keyspace_stats_shard_total(s),
         .role = presentation_role_for_client(s, format == FORMAT_INFO ? s->admin->current_client
                                                                       : &new_client),
+        .limit = admin_connection_limit(s, format == FORMAT_INFO ? s->admin->current_client : NULL),
         .used_bytes = used,
         .peak_bytes = peak > used ? peak : used,
     };

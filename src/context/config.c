@@ -16,6 +16,7 @@ struct server_limits server_limits_default(void)
         .client_output_limits.by_class = {[CLIENT_CLASS_REPLICA] = {256 << 20, 64 << 20, 60},
                                           [CLIENT_CLASS_PUBSUB] = {.hard_bytes = 32 << 20}},
         .client_memory = SERVER_PERCENT | CLIENT_MEMORY_PERCENT,
+        .evict_percent = 75,
         .client_input_bytes_max = UINT64_C(1) << 30,
         .value_bytes_max = VALUE_MAX,
         .memtable_bytes_max = 64 << 20,

@@ -52,6 +52,7 @@ struct server_limits {
     /* The limit on the buffers of all clients together: a size, or SERVER_PERCENT plus a
      * percentage. 0 means unlimited. */
     uint64_t client_memory;
+    uint64_t evict_percent; /* The limit of server/evict_memory.h, in percent of the memory. */
     uint64_t client_input_bytes_max; /* Maximum size of a client's query buffer. */
     uint64_t value_bytes_max;        /* Maximum size of one argument or value. */
     /* A shard writes its memtable to the storage engine (a checkpoint) when the memtable

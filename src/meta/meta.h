@@ -164,7 +164,8 @@ enum {
     META_FEATURE_FULL_FEED = 5,
     /* Clients may use the commands and options that command_needs_redis_8() lists. */
     META_FEATURE_REDIS_8 = 5,
-    META_FEATURE_LONG_NAMES = 5, /* Hash fields and members of more than 65,520 bytes. */
+    META_FEATURE_LONG_NAMES = 5,  /* Hash fields and members of more than 65,520 bytes. */
+    META_FEATURE_EVICT_POOLS = 5, /* MESSAGE_EVICT. */
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,

@@ -77,6 +77,7 @@ static bool on_message(struct server *s, struct peer_conn *c, const struct messa
     case MESSAGE_COPIES:
     case MESSAGE_THROTTLE:
     case MESSAGE_ACCESSES:
+    case MESSAGE_EVICT:
     case MESSAGE_INTEGRITY:
     case MESSAGE_CHANNEL:
     case MESSAGE_RESHARD:

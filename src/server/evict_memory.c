@@ -6,6 +6,7 @@
 #include "shard/evict/access.h"
 #include "shard/evict/history.h"
 #include "shard/evict/limit.h"
+#include "shard/evict/score.h"
 
 enum {
     /* The limits are computed at this interval even if nothing was written, because a
@@ -21,7 +22,7 @@ struct evicting_replica {
     bool in_pool;
     /* The number of local replicas of the same keyspace, including this replica. */
     uint32_t n_local_replicas;
-    uint64_t data_bytes;
+    uint64_t data_bytes, keyspace_bytes; /* The size of this replica, and of all those replicas. */
 };
 
 struct evicting_list {
@@ -36,52 +37,70 @@ static void collect_evicting_replicas(struct server *s, const struct meta_keyspa
     const bool in_pool = k->policy.maxmemory_bytes == 0 && !k->policy.mirror;
     const size_t first = out->len / sizeof(struct evicting_replica);
     const struct meta_shard *shard;
+    uint64_t bytes = 0;
     uint32_t n = 0;
 
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, k->id, i)) != NULL; i++) {
         struct group_state *gs = server_group_state_find(s, shard->group);
         if (group_state_replica(gs) == NULL) continue;
-        const struct evicting_replica e = {gs, in_pool, 0,
-                                           in_pool ? shard_data_size(gs->shard).bytes : 0};
+        const struct evicting_replica e = {.gs = gs,
+                                           .in_pool = in_pool,
+                                           .data_bytes = in_pool ? shard_data_size(gs->shard).bytes
+                                                                 : 0};
         buf_put(out, &e, sizeof e);
+        shard_update_score_clock(gs->shard, s->now);
+        bytes += e.data_bytes;
         n++;
     }
-    for (uint32_t i = 0; i < n; i++)
-        ((struct evicting_replica *)(void *)out->at)[first + i].n_local_replicas = n;
+    for (uint32_t i = 0; i < n; i++) {
+        struct evicting_replica *e = (struct evicting_replica *)(void *)out->at + first + i;
+        e->n_local_replicas = n;
+        e->keyspace_bytes = bytes;
+    }
 }
 
-static uint64_t compute_common_limit(struct server *s, struct evicting_list all,
-                                     uint64_t pool_bytes)
+uint64_t evict_memory_data_limit(const struct server *s)
 {
-    struct buf sizes = buf_new(s->mem);
+    const uint64_t percent = s->config.limits.evict_percent;
 
-    for (size_t i = 0; i < all.n; i++)
-        if (all.at[i].in_pool) buf_put(&sizes, &all.at[i].data_bytes, sizeof(uint64_t));
-    const uint64_t limit = evict_common_limit((const uint64_t *)(void *)sizes.at,
-                                              sizes.len / sizeof(uint64_t), pool_bytes);
-    buf_free(&sizes);
-    return limit == 0 && pool_bytes > 0 ? 1 : limit; /* Round up, since 0 is unlimited. */
+    return s->mem->limit / 100 * percent + (s->mem->limit % 100 * percent + 99) / 100;
+}
+
+/* Returns the limit to report for a keyspace of size `own` in a pool of size `total`: the size that
+ * the keyspace can reach without any eviction, but at least an equal share of the pool. */
+static uint64_t compute_reported_limit(uint64_t limit, uint64_t total, uint64_t own,
+                                       uint64_t n_keyspaces)
+{
+    const uint64_t equal_share = (limit + n_keyspaces - 1) / n_keyspaces;
+    const uint64_t reachable = total <= limit
+                                   ? own + (limit - total)
+                                   : (uint64_t)((double)own / (double)total * (double)limit);
+
+    return reachable > equal_share ? reachable : equal_share;
 }
 
 static void set_data_limits(struct server *s, struct evicting_list all)
 {
-    const uint64_t pool_bytes = s->mem->limit - s->mem->limit / 4;
-    const uint64_t limit = compute_common_limit(s, all, pool_bytes);
+    const uint64_t limit = evict_memory_data_limit(s);
+    uint64_t total = 0, n_keyspaces = 0;
 
-    for (size_t i = 0; i < all.n; i++) {
-        const struct evicting_replica *e = &all.at[i];
+    for (size_t i = 0; i < all.n; i += all.at[i].n_local_replicas) {
+        total += all.at[i].keyspace_bytes;
+        n_keyspaces += all.at[i].in_pool;
+    }
+    for (const struct evicting_replica *e = all.at; e < all.at + all.n; e++) {
         if (!e->in_pool) {
             /* A mirror reports the limit that will apply after its promotion. */
-            shard_set_evict_share(e->gs->shard, 0, pool_bytes / e->n_local_replicas);
+            shard_set_evict_share(e->gs->shard, 0, limit / e->n_local_replicas);
             continue;
         }
         const uint64_t old = shard_data_limit(e->gs->shard);
-        const uint64_t equal_share = pool_bytes / e->n_local_replicas;
-        shard_set_evict_share(e->gs->shard, limit, limit < equal_share ? limit : equal_share);
+        const uint64_t reported = compute_reported_limit(limit, total, e->keyspace_bytes,
+                                                         n_keyspaces);
+        shard_set_evict_share(e->gs->shard, limit,
+                              (reported + e->n_local_replicas - 1) / e->n_local_replicas);
         /* Start eviction, or retry the writes that wait for it. */
-        if (limit != old && group_state_is_leader(e->gs) &&
-            (e->data_bytes > limit || e->data_bytes > old))
-            group_state_schedule_retry(s, e->gs);
+        if (limit != old && group_state_is_leader(e->gs)) group_state_schedule_retry(s, e->gs);
     }
 }
 
@@ -127,7 +146,7 @@ static void warn_if_policy_ignored(struct server *s, struct evict_memory *m)
 
 void evict_memory_on_sweep(struct server *s, struct evict_memory *m)
 {
-    const uint64_t inputs = s->work.applied + s->meta.version + s->mem->limit;
+    const uint64_t inputs = s->work.applied + s->meta.version + evict_memory_data_limit(s);
     struct buf found = buf_new(s->mem);
 
     if (!m->has_compared_policy) warn_if_policy_ignored(s, m);

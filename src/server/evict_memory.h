@@ -1,11 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Divides --memory among the replicas that evict.
+/* Derives from --memory the limits of the replicas that evict.
  *
- * The "pool" is three quarters of --memory. It limits the data of all local replicas whose
- * keyspace has an eviction policy but no MAXMEMORY. These replicas get one common limit: the
- * highest at which their total fits into the pool. So nothing is evicted while the pool has
- * free space, and then only the largest shards evict. No shard's limit is below an equal
- * share.
+ * The setting maxmemory-data-percent limits the data of all local replicas whose keyspace has an
+ * eviction policy but no MAXMEMORY. These replicas form a pool (evict_balance.h).
  *
  * The access histories of all local replicas may use a quarter of --memory. */
 #pragma once
@@ -20,5 +17,7 @@ struct evict_memory {
     bool has_compared_policy; /* The check for an ignored --maxmemory-policy has run. */
 };
 
+/* Returns the limit of the pool, or 0 if there is none. */
+uint64_t evict_memory_data_limit(const struct server *s);
 /* Recomputes the replicas' eviction limits. Call this every 100 ms. */
 void evict_memory_on_sweep(struct server *s, struct evict_memory *m);

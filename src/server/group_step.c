@@ -195,6 +195,7 @@ static void group_state_step(struct server *s, struct group_state *gs)
     send_raft_messages(s, &out, gs);
     send_leaderless_messages(s, &out, gs);
     access_reports_send(s, gs, false);
+    if (out.needs_evict_budget) evict_balance_request_round(s, gs->group);
     if (out.discards_entries) rollback_save_replaced(s, gs, out.with_snapshot);
     if (out.job != NULL) gs->deferred_job = out.job;
     submit_deferred_job(s, gs);

@@ -3,6 +3,8 @@ core_sources += files(
     'engine_maintenance.c',
     'evict_balance.c',
     'evict_memory.c',
+    'evict_plan.c',
+    'evict_pool.c',
     'group_step.c',
     'lost_disk.c',
     'multi_budget.c',

@@ -136,6 +136,7 @@ struct server *server_new(const struct server_config *config, struct instant now
     peers_init(s, &peers_events);
     peers_register_handler(s, MESSAGE_CAUSAL, on_leaderless_message);
     peers_register_handler(s, MESSAGE_ACCESSES, access_reports_receive);
+    peers_register_handler(s, MESSAGE_EVICT, evict_balance_receive);
     route_init(s, meta_leader_evaluate_request, txn_coordinate_rerouted);
     feed_init(s);
     pubsub_init(s);
@@ -490,6 +491,7 @@ static struct instant next_wakeup_time(struct server *s, bool has_more_work)
     node = heap_min(&s->group_state_timers);
     if (node != NULL) update_earliest_wakeup(&wake, (struct instant){node->key});
     update_earliest_wakeup(&wake, s->lifecycle->wal_wake_at);
+    update_earliest_wakeup(&wake, s->lifecycle->evict_balance.wake_at);
     update_earliest_wakeup(&wake, peers_wake_at(s));
     update_earliest_wakeup(&wake, http_next_wakeup(s));
     const bool is_joining = s->phase == PHASE_JOINING && s->identity.server.v == 0;
@@ -525,6 +527,7 @@ static void run_due_work(struct server *s)
     retry_requests_after_backoff(s);
     sweep_work_off_expiry_backlog(s);
     reconcile_on_iteration(s);
+    evict_balance_on_iteration(s, &s->lifecycle->evict_balance);
     /* Run the blocked commands (such as BLPOP) that now have data, and the commands
      * pipelined after them. Running them now lets them share one log write with the
      * commands (such as LPUSH) that supplied the data in this iteration. */

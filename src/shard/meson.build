@@ -41,6 +41,8 @@ core_sources += files(
     'evict/evict.c',
     'evict/history.c',
     'evict/limit.c',
+    'evict/orders.c',
+    'evict/score.c',
     'evict/size.c',
     'evict/victims.c',
     'multi/conflict_log.c',

@@ -8,6 +8,7 @@
 #include "shard/evict/access.h"
 #include "shard/evict/evict.h"
 #include "shard/evict/limit.h"
+#include "shard/evict/score.h"
 #include "shard/fetch.h"
 #include "shard/mirror/mirror.h"
 #include "shard/repair.h"
@@ -95,6 +96,7 @@ void shard_free(struct shard *s)
     txn_free_state(s);
     lock_free_state(s);
     evict_free_state(s);
+    score_free_timeline(s);
     absent_keys_clear(s);
     access_free(s);
     buf_free(&s->wal.scratch);

@@ -898,6 +898,7 @@ struct shard_out {
     struct shard_catch_up_report catch_up_report;
     /* Replies that wait on this shard may now be ready, or have failed. */
     bool progressed;
+    bool needs_evict_budget; /* The shard has used half of its allowance (evict/limit.h). */
     /* The WAL may drop this shard's entries up to this index; 0 if that index has not
      * advanced since it was last reported. */
     struct log_index released_index;

@@ -354,6 +354,7 @@ struct shard_evict {
     struct eviction *state;
     struct access_history *access_history; /* The keys' access history, or NULL. */
     struct shard_access *access;           /* The state of evict/access.c, or NULL. */
+    struct score_timeline *timeline;       /* The state of evict/score.c, or NULL. */
 };
 
 /* Leadership confirmation for reads (shard.c, follower_read.c). */

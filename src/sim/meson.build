@@ -108,6 +108,7 @@ sim_sources = files(
     'workloads/commands/databases.c',
     'workloads/admin/event_logs.c',
     'workloads/commands/eviction.c',
+    'workloads/commands/shared_eviction.c',
     'workloads/commands/expiry.c',
     'workloads/fast_writers.c',
     'workloads/commands/functions.c',

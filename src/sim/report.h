@@ -50,6 +50,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(sole_replica_writes, "writes that only a withdrawn replica received")                     \
     MARK(halted_members, "replicas halted while their shard had two members")                      \
     MARK(evictions, "keys evicted")                                                                \
+    MARK(evict_comparisons, "runs that checked the choice of victims among shards")                \
     MARK(evict_waits, "writes that waited for eviction")                                           \
     MARK(evict_refusals, "writes refused with OOM")                                                \
     MARK(size_recounts, "data sizes compared with a recount")                                      \

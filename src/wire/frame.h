@@ -176,6 +176,9 @@ enum message_kind {
     /* A connection of another server's admin socket (src/client/admin_tunnel.h). Since feature
      * level 5. */
     MESSAGE_ADMIN_TUNNEL,
+    /* Shards that share a limit compare their candidates for eviction (src/wire/evict_message.h).
+     * Since feature level 5. */
+    MESSAGE_EVICT,
     MESSAGE_KIND_END,
 };
 

@@ -7,6 +7,7 @@
 
 #include "base/json.h"
 #include "base/utf8.h"
+#include "wire/evict_message.h"
 #include "wire/feed_message.h"
 #include "wire/frame.h"
 #include "wire/meta_command.h"
@@ -131,6 +132,21 @@ static void check_feed_message(struct bytes in, struct buf *again)
     check(bytes_equal(second.outcome.bytes, m.outcome.bytes));
 }
 
+static void check_evict_message(struct bytes in, struct buf *again)
+{
+    struct evict_message m;
+    struct evict_summary summary;
+    struct evict_order order;
+
+    if (!evict_message_decode(in, &m)) return;
+    evict_message_put_header(again, &m);
+    while (m.kind == EVICT_SUMMARIES && evict_message_next_summary(&m.rows, &summary))
+        evict_message_put_summary(again, &summary);
+    while (m.kind == EVICT_ORDERS && evict_message_next_order(&m.rows, &order))
+        evict_message_put_order(again, &order);
+    check(bytes_equal(buf_bytes(again), in));
+}
+
 static void check_messages(struct bytes in, struct mem *mem)
 {
     struct cursor c = cursor_of(in);
@@ -143,6 +159,7 @@ static void check_messages(struct bytes in, struct mem *mem)
         case MESSAGE_FORWARD: check_forward(m.body, &again); break;
         case MESSAGE_FORWARD_REPLY: check_forward_reply(m.body, &again); break;
         case MESSAGE_FEED: check_feed_message(m.body, &again); break;
+        case MESSAGE_EVICT: check_evict_message(m.body, &again); break;
         case MESSAGE_STATUS: break;
         case MESSAGE_REPORT: check_report(m.body, &again); break;
         case MESSAGE_IDLE: break;    /* The body is one number. */

@@ -7,7 +7,7 @@ import subprocess
 import pytest
 
 from certs import Authority
-from cluster import SENNIT, free_port, run
+from cluster import SENNIT, free_port, run, wait_until
 from redis_servers import ALL, DEBIAN, Redis, program_of
 from wire import Conn, table
 
@@ -161,7 +161,45 @@ def test_a_cache_evicts_only_with_a_limit():
     with Converted(convert("maxmemory-policy allkeys-lfu\nmaxmemory 10mb")) as server:
         with Conn(server.port) as c:
             info = table(c("KEYSPACE", "INFO", "default"))
-            assert (info["evict"], int(info["maxmemory"])) == (b"lfu", 10 << 20)
+            assert (info["evict"], int(info["maxmemory"])) == (b"lfu", 0)
+            wait_until(lambda: 70 << 20 <= table(c("KEYSPACE", "INFO", "default"))["data_limit"]
+                       < 71 << 20)
+
+
+CACHE_CONTENTS = {
+    "small strings": lambda n: ("SET", n, 1),
+    "large strings": lambda n: ("SET", n, "x" * 3900),
+    "small hashes": lambda n: ("HSET", n, "a", 1),
+    "hashes": lambda n: ("HSET", n, *range(240)),
+    "integer sets": lambda n: ("SADD", n, *range(-32768, -32768 + 508)),
+    "sorted sets": lambda n: ("ZADD", n, *range(240)),
+    "large sorted sets": lambda n: ("ZADD", n, *[x for i in range(500) for x in (i, f"{i:060}")]),
+    "lists": lambda n: ("RPUSH", n, *list(range(100)) * 20),
+}
+
+
+@pytest.mark.long_except("integer sets")
+@pytest.mark.parametrize("contents", CACHE_CONTENTS)
+def test_a_full_cache_fits_with_the_converted_settings(contents):
+    """Redis' own overhead would hide a lack of space in so small a cache, so it is not counted."""
+    size, command = 400_000, CACHE_CONTENTS[contents]
+    done = convert(f"maxmemory-policy allkeys-lru\nmaxmemory {size}")
+    with Redis("redis-8.8") as redis, redis.conn() as source, Converted(done) as server:
+        def used():
+            return int(source("INFO", "memory").split(b"used_memory:")[1].split()[0])
+
+        source.pipeline([command(0), ("INFO",), ("FLUSHALL",)])
+        empty, n = used(), 0
+        while used() - empty < size:
+            step = max(n // 20, 1)
+            source.pipeline([("SELECT", n % 2)] + [command(i) for i in range(n, n + step)])
+            n += step
+        imported = run("import", "--server", f"127.0.0.1:{server.port}", "--from", redis.address)
+        assert imported.returncode == 0, imported
+        with Conn(server.port) as c:
+            usage = [table(c("KEYSPACE", "INFO", name)) for name in ("default", "db1")]
+    assert sum(u["data_size"] for u in usage) <= 7 * size
+    assert sum(u["evicted_keys"] for u in usage) == 0
 
 
 @pytest.mark.parametrize("save", [

@@ -273,7 +273,7 @@ def wait_about(cache, count):
     assert len(cache.keys()) >= count * 0.95
 
 
-def test_the_largest_shards_of_a_full_keyspace_evict(one, make_cache):
+def test_a_large_shard_gives_its_space_to_newer_keys(one, make_cache):
     cache = make_cache(one, 800, f"{FAST} SHARDS 4 EVICT lru")
     tagged = write_tagged(cache, 1000)
     cache.wait_count(800)

@@ -132,7 +132,7 @@ def test_the_two_settings_of_redis_make_a_cache(make_cluster, servers, memory_mb
     assert 0 < int(cluster[0].info()["mem_access_history"]) <= memory_mb * MB // 4
 
 
-def test_databases_share_the_memory_and_only_the_largest_evict(make_cluster):
+def test_databases_share_the_memory(make_cluster):
     server = make_cluster(1)[0]
     assert server.ask("CONFIG", "SET", "maxmemory", "16mb") == "OK"
     pool = 12 * MB
@@ -145,9 +145,8 @@ def test_databases_share_the_memory_and_only_the_largest_evict(make_cluster):
     assert server.ask("CONFIG", "SET", "maxmemory-policy", "allkeys-lfu") == "OK"
     write(server, "small", 500, 4000, database=1)
     wait_until(lambda: 0.9 * pool < sum(sizes()) <= pool and server.ask("DBSIZE") < 3000)
-    assert info(server, "db1")["evicted_keys"] == 0
     write(server, "large", 3000, 4000, database=1)
-    wait_until(lambda: all(0.45 * pool < size < 0.55 * pool for size in sizes()))
+    wait_until(lambda: 0.9 * pool < sum(sizes()) <= pool)
     assert server.ask("CONFIG", "SET", "maxmemory", 0) == "OK"
     wait_until(lambda: info(server, "db1")["data_limit"] == 0)
 

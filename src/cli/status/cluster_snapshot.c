@@ -373,7 +373,10 @@ static void add_client_buffer_problem(struct cluster_snapshot *snap,
                                  "input (qbuf, multi-mem); fix those programs, or use CLIENT KILL";
     const unsigned long long used = server_info_number(s, "mem_clients_normal"),
                              limit = server_info_number(s, "maxmemory_clients"),
-                             memory = server_info_number(s, "maxmemory");
+                             memory_limit = server_info_number(s, "memory_limit");
+    /* Before version 0.4.0, that field is called maxmemory. */
+    const unsigned long long memory = memory_limit > 0 ? memory_limit
+                                                       : server_info_number(s, "maxmemory");
     const bool is_at_limit = limit > 0 && used > limit / 2;
     const bool fills_memory = memory > 0 && used > memory / 2;
 

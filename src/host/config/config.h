@@ -80,7 +80,7 @@ struct config {
     bool insecure, cross_shard, hang_up, redis_compatibility;
     uint64_t memory_bytes; /* Memory limit. 0 means unlimited. */
     uint64_t clients_max, io_threads;
-    uint64_t client_memory;
+    uint64_t client_memory, evict_percent;
     struct output_limits client_output_limits;
     uint64_t request_timeout_ns, busy_timeout_ns;
     uint64_t wal_keep_bytes, wal_keep_max_bytes, transfer_bytes_per_s;

@@ -8,7 +8,12 @@
 #include "data/event.h"
 #include "migrate/convert/convert_state.h"
 
-enum { ACK_MAX = 4 };
+enum {
+    ACK_MAX = 4,
+    /* The highest data size (shard/evict/limit.h) in percent of the memory that Redis needs for the
+     * same data. The worst case is a set of 16-bit integers, which take 2 bytes each in Redis. */
+    DATA_PERCENT_OF_REDIS = 700,
+};
 
 /* Parses a size as Redis does: 1k is 1000 bytes, and 1kb is 1024. */
 static bool parse_redis_size(struct bytes text, uint64_t *out)
@@ -179,25 +184,30 @@ static void convert_output_limits(struct config_conversion *c)
     convert_add_setting(c, name, name, text);
 }
 
-/* Translates `maxmemory` and `maxmemory-policy`. If Redis evicts keys at a limit below the minimum
- * of the `memory` setting, returns that limit, for the MAXMEMORY option of keyspace `default`.
- * Otherwise returns 0. */
-static uint64_t convert_maxmemory(struct config_conversion *c)
+/* Translates `maxmemory` and `maxmemory-policy`, so that whatever fits into Redis fits here. */
+static void convert_maxmemory(struct config_conversion *c)
 {
     const struct redis_conf_line *limit = convert_find_line(c, "maxmemory");
     const struct redis_conf_line *policy = convert_find_line(c, "maxmemory-policy");
     const uint64_t bytes = limit != NULL ? parse_size_arg(c, limit, limit->args[0]) : 0;
     const char *name = policy != NULL ? conf_line_arg(policy, 0) : "noeviction";
+    const uint64_t memory = bytes < CONFIG_MEMORY_MIN ? CONFIG_MEMORY_MIN : bytes;
 
     /* Without maxmemory, Redis never evicts. Leave the eviction policy out, because sennit would
      * evict at the default of `memory`. */
-    if (bytes == 0) return 0;
+    if (bytes == 0) return;
     if (bytes < CONFIG_MEMORY_MIN)
         convert_warn(c, limit, "a server needs at least 64mb, so `memory` is 64mb");
-    add_clamped_setting(c, limit, "memory", bytes < CONFIG_MEMORY_MIN ? CONFIG_MEMORY_MIN : bytes);
-    if (strcasecmp(name, "noeviction") == 0) return 0;
+    add_clamped_setting(c, limit, "memory", memory);
+    if (strcasecmp(name, "noeviction") == 0) return;
     convert_add_setting(c, "maxmemory-policy", "maxmemory-policy", name);
-    return bytes < CONFIG_MEMORY_MIN ? bytes : 0;
+    buf_putf(&c->settings,
+             "# The cache may grow to %d times Redis' maxmemory, partly on disk, because Redis\n"
+             "# stores small integers more compactly. Large strings need the same space in both.\n",
+             DATA_PERCENT_OF_REDIS / 100);
+    add_clamped_setting(c, limit, "maxmemory-data-percent",
+                        bytes == memory ? DATA_PERCENT_OF_REDIS
+                                        : (bytes * DATA_PERCENT_OF_REDIS + memory - 1) / memory);
 }
 
 static bool syncs_every_write(struct config_conversion *c)
@@ -211,7 +221,7 @@ static bool syncs_every_write(struct config_conversion *c)
     return convert_get_bool(c, "appendonly", false) && strcasecmp(when, "always") == 0;
 }
 
-static void append_keyspace_command(struct config_conversion *c, uint64_t max_bytes)
+static void append_keyspace_command(struct config_conversion *c)
 {
     static const char *const directives[] = {"appendonly", "appendfsync", "min-replicas-to-write",
                                              "min-replicas-max-lag"};
@@ -230,8 +240,6 @@ static void append_keyspace_command(struct config_conversion *c, uint64_t max_by
                      "run the KEYSPACE command",
                      (int)acks, (int)acks + 1);
     }
-    if (max_bytes > 0)
-        buf_putf(&c->keyspace_command, " MAXMEMORY %llu", (unsigned long long)max_bytes);
     buf_put_u8(&c->keyspace_command, '\n');
     for (size_t i = 0; i < sizeof directives / sizeof *directives; i++)
         convert_mark_translated(c, directives[i]);
@@ -240,7 +248,8 @@ static void append_keyspace_command(struct config_conversion *c, uint64_t max_by
 void convert_settings(struct config_conversion *c)
 {
     convert_data_dir(c);
-    append_keyspace_command(c, convert_maxmemory(c));
+    convert_maxmemory(c);
+    append_keyspace_command(c);
     convert_log_level(c);
     convert_keyspace_events(c);
     convert_output_limits(c);

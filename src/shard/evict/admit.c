@@ -6,16 +6,16 @@
 #include "shard/evict/evict.h"
 #include "shard/evict/limit.h"
 
-/* Returns whether the shard has used up its share of the keyspace's MAXMEMORY. Until the server
- * first sets the shard's budget, that share is proportional to the shard's number of hash slots. */
+/* Returns whether the shard has used up its part of a shared limit. Until the server first sets the
+ * shard's budget, its part of MAXMEMORY is proportional to its number of hash slots. */
 static bool exceeds_allowance(const struct shard *s)
 {
     const struct eviction *ev = s->evict.state;
     const uint64_t part = s->evict.options.part_bytes;
 
-    if (part == s->evict.options.maxmemory_bytes) return false;
-    if (ev->budget.limit_bytes > 0) return shard_needs_evict_budget(s);
-    return ev->size.bytes > part + part / EVICT_MARGIN_DIVISOR;
+    if (ev->has_budget) return ev->budget.is_shared && ev->size.bytes >= ev->budget.allowance_bytes;
+    return part != s->evict.options.maxmemory_bytes &&
+           ev->size.bytes > part + part / EVICT_MARGIN_DIVISOR;
 }
 
 enum shard_refusal admit_check_growth(const struct shard *s)
@@ -25,11 +25,13 @@ enum shard_refusal admit_check_growth(const struct shard *s)
     if (ev == NULL || ev->size.counted_upto != DATA_SIZE_COMPLETE) return SHARD_ACCEPTED;
     const uint64_t limit = shard_data_limit(s);
     if (limit == 0) return SHARD_ACCEPTED;
-    if (!exceeds_allowance(s) &&
-        (ev->size.bytes <= limit || ev->size.bytes - limit <= limit / EVICT_MARGIN_DIVISOR))
-        return SHARD_ACCEPTED;
-    if (ev->budget.is_full && s->evict.options.policy == EVICT_NONE) return SHARD_OVER_LIMIT;
-    if (ev->exhausted_index.v == raft_last_index(s->raft).v && !s->next_entry.is_open)
+    if (ev->size.bytes <= limit || ev->size.bytes - limit <= limit / EVICT_MARGIN_DIVISOR) {
+        if (!exceeds_allowance(s)) return SHARD_ACCEPTED;
+    } else if (ev->exhausted_index.v == raft_last_index(s->raft).v && !s->next_entry.is_open) {
+        return SHARD_OVER_LIMIT;
+    }
+    if (ev->budget.is_full && exceeds_allowance(s) &&
+        (s->evict.options.policy == EVICT_NONE || ev->budget_index.v == raft_last_index(s->raft).v))
         return SHARD_OVER_LIMIT;
     return MUTATED(s->config.evict_bugs.never_waits) ? SHARD_ACCEPTED : SHARD_EVICTING;
 }

@@ -4,7 +4,10 @@
  * Eviction starts above the limit, and writes that may add data are refused above 105 % of
  * the limit. The margin lets eviction work in batches without delaying any write. A refused
  * write waits (SHARD_EVICTING) unless waiting cannot help (SHARD_OVER_LIMIT). The caller
- * retries a waiting write whenever shard_out.progressed is set, and limits the wait. */
+ * retries a waiting write whenever shard_out.progressed is set, and limits the wait.
+ *
+ * A shard that shares its limit also refuses writes beyond its allowance (limit.h). They wait as
+ * long as any of the shards may have a key to evict. */
 #pragma once
 
 #include "shard/shard.h"

@@ -6,6 +6,7 @@
 #include "base/mutation.h"
 #include "shard/evict/admit.h"
 #include "shard/evict/limit.h"
+#include "shard/evict/score.h"
 #include "shard/evict/size.h"
 #include "shard/shard_internal.h"
 
@@ -17,11 +18,20 @@ enum {
     RETRY_MS = 10,
 };
 
+void evict_reset_sharing(struct shard *s)
+{
+    s->evict.state->has_budget = false;
+    s->evict.state->budget = (struct shard_evict_budget){0};
+    s->evict.state->renew_bytes = 0;
+    orders_reset(s);
+}
+
 static void create_eviction_state(struct shard *s, struct data_size size)
 {
     s->evict.state = mem_alloc_zeroed(s->config.mem, sizeof *s->evict.state);
     s->evict.state->size = size;
     victims_init(&s->evict.state->victims, s->config.mem);
+    evict_reset_sharing(s);
 }
 
 void evict_on_become_leader(struct shard *s)
@@ -43,7 +53,7 @@ void evict_free_state(struct shard *s)
 /* ---- evicting ---- */
 
 /* Returns by how many bytes the data size exceeds the limit, or 0. */
-static uint64_t excess_bytes(const struct shard *s)
+static uint64_t bytes_over_limit(const struct shard *s)
 {
     const struct eviction *ev = s->evict.state;
     const uint64_t limit = shard_data_limit(s);
@@ -53,7 +63,15 @@ static uint64_t excess_bytes(const struct shard *s)
     return limit > 0 && bytes > limit ? bytes - limit : 0;
 }
 
-static bool has_dead_pages(struct shard *s)
+/* Returns how many bytes the shard has to evict, because of its own size or because of orders. */
+static uint64_t excess_bytes(const struct shard *s)
+{
+    const uint64_t own = bytes_over_limit(s), ordered = orders_pending_bytes(s);
+
+    return own > ordered || shard_data_limit(s) == 0 ? own : ordered;
+}
+
+bool evict_has_dead_pages(struct shard *s)
 {
     struct bytes key;
 
@@ -100,18 +118,22 @@ static enum victim_search log_eviction_entry(struct shard *s)
 {
     enum victim_search search = VICTIM_FOUND;
     struct shard_reply_condition condition;
+    struct eviction *ev = s->evict.state;
     struct victim v;
 
     evaluation_begin_entry(s, s->wall);
-    uint64_t excess = excess_bytes(s);
-    for (uint32_t n = 0; n < KEYS_PER_ENTRY && excess > 0 && !has_dead_pages(s); n++) {
-        search = victims_next(s, &s->evict.state->victims, &v);
+    const uint64_t bytes_before = ev->size.bytes, over_limit = bytes_over_limit(s);
+    const int64_t score_min = over_limit > 0 ? EVICT_SCORE_MIN : ev->orders.score_min;
+    uint64_t excess = over_limit > 0 ? over_limit : excess_bytes(s);
+    for (uint32_t n = 0; n < KEYS_PER_ENTRY && excess > 0 && !evict_has_dead_pages(s); n++) {
+        search = victims_next(s, &ev->victims, score_min, &v);
         if (search != VICTIM_FOUND) break;
         evict_key(s, &v);
         excess -= v.bytes < excess ? v.bytes : excess;
     }
-    if (has_dead_pages(s)) expiry_sweep_dead_pages(s, store_staged_count(s->store) + 1);
+    if (evict_has_dead_pages(s)) expiry_sweep_dead_pages(s, store_staged_count(s->store) + 1);
     evaluation_end_entry(s, READ_ANY, &condition);
+    if (ev->size.bytes < bytes_before) orders_record_progress(s, bytes_before - ev->size.bytes);
     return search;
 }
 
@@ -156,6 +178,7 @@ static struct instant evict_keys(struct shard *s, const struct wal *wal)
     enum victim_search search = VICTIM_FOUND;
 
     if (excess_bytes(s) > 0 && s->now.ns < ev->retry_at.ns) return ev->retry_at;
+    shard_update_score_clock(s, s->now);
     for (uint64_t staged = before; search == VICTIM_FOUND && excess_bytes(s) > 0;) {
         if (staged >= staged_max || !can_log_evictions(s, wal)) break;
         search = log_eviction_entry(s);
@@ -164,8 +187,10 @@ static struct instant evict_keys(struct shard *s, const struct wal *wal)
             search = VICTIM_RETRY_LATER;
         staged = store_staged_count(s->store);
     }
+    if (search != VICTIM_FOUND) orders_record_failure(s);
     record_search_result(s, store_staged_count(s->store) > before ? VICTIM_FOUND : search);
-    if (excess_bytes(s) == 0 || ev->exhausted_index.v != 0) return (struct instant){0};
+    if (excess_bytes(s) == 0) return (struct instant){0};
+    if (ev->exhausted_index.v != 0 && orders_pending_bytes(s) == 0) return (struct instant){0};
     return ev->failed_index.v == 0 ? s->now : (struct instant){s->now.ns + NS_PER_MS};
 }
 
@@ -212,6 +237,14 @@ static bool is_size_ready(const struct shard *s)
            s->evict.state->size.counted_upto == DATA_SIZE_COMPLETE;
 }
 
+/* Returns true, once for each budget, when the shard needs a new budget. */
+static bool take_budget_request(struct shard *s)
+{
+    if (!is_size_ready(s) || s->evict.state->size.bytes < s->evict.state->renew_bytes) return false;
+    s->evict.state->renew_bytes = UINT64_MAX;
+    return true;
+}
+
 void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out)
 {
     if (MUTATED(s->config.evict_bugs.on_follower) && s->leader_term.v == 0) evict_on_follower(s);
@@ -231,5 +264,6 @@ void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out)
         update_size_item(s);
         out->wake = s->now;
     }
+    out->needs_evict_budget = take_budget_request(s);
     out->progressed = admit_on_iteration(s) || writes_wait;
 }

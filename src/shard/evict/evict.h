@@ -7,7 +7,7 @@
  *
  *  E1  The size item (size.h) equals the size of the data at the same log index.
  *  E2  A key is evicted only while the size, including uncommitted changes, is above the
- *      limit, and no pages of deleted collections remain.
+ *      limit or the floor of an order (orders.h), and no pages of deleted collections remain.
  *  E3  Only eligible keys are evicted (victims.h).
  *  E4  No write that may add data is accepted while the size is above 105 % of the limit
  *      (admit.h).
@@ -16,6 +16,7 @@
 #pragma once
 
 #include "shard/evict/limit.h"
+#include "shard/evict/orders.h"
 #include "shard/evict/victims.h"
 #include "shard/shard_state.h"
 #include "store/data_size.h"
@@ -23,7 +24,11 @@
 /* The leader's state. It exists exactly while the leader's store has the size item. */
 struct eviction {
     struct data_size size; /* The value of the size item, including uncommitted changes. */
+    bool has_budget;
     struct shard_evict_budget budget;
+    struct log_index budget_index; /* The last log index when the budget was set. */
+    uint64_t renew_bytes;          /* The size at which the shard asks for a new budget. */
+    struct evict_orders orders;
     struct victims victims;
     /* If the last search for a victim found none: the last log index at the first such
      * search, and the time of the next search. Otherwise both are 0. */
@@ -43,6 +48,10 @@ struct eviction {
  * leader. */
 void evict_on_become_leader(struct shard *s);
 void evict_free_state(struct shard *s);
+/* Discards the budget and the orders. Requires s->evict.state. */
+void evict_reset_sharing(struct shard *s);
+/* Returns whether pages of deleted collections remain to be swept. */
+bool evict_has_dead_pages(struct shard *s);
 
 /* Does a limited amount of counting and eviction. Sets out->wake, and out->progressed if
  * waiting writes should be retried. Call this before raft_end_iteration(). */

@@ -52,6 +52,9 @@ struct access_history {
     /* lfu: the accesses per tick of the clock, and the accesses since the last tick. */
     uint64_t tick_accesses, accesses;
     uint64_t keys_max;
+    uint64_t n_inserted; /* The number of entries that were ever added. */
+    /* The store has had keys that were never recorded, as after a restart or a snapshot. */
+    bool has_unrecorded;
     uint32_t n_queued, queued[QUEUE_MAX];
 };
 
@@ -253,6 +256,7 @@ static NOT_INLINED uint32_t *insert_entry(struct access_history *h, uint32_t has
 
     b->hashes[index] = stored_hash(hash);
     b->stamps[index] = 0;
+    h->n_inserted++;
     return &b->stamps[index];
 }
 
@@ -301,6 +305,7 @@ bool history_advance(struct access_history *h, uint64_t keys, struct instant now
     h->tick_accesses = (keys > HALVING_KEYS_MIN ? keys : HALVING_KEYS_MIN) /
                        (HALVING_TICKS / HALVING_ACCESSES);
     drain_queue(h);
+    h->has_unrecorded |= keys > h->n_inserted + h->n_inserted / 8 + QUEUE_MAX;
     /* A clock that went back would make the newest stamps look like the oldest. */
     if (now.ns > h->now.ns) h->now = now;
     if (h->kind == HISTORY_LRU) h->clock = (uint32_t)(h->now.ns / LRU_TICK_NS);
@@ -325,6 +330,44 @@ uint32_t history_coldness(const struct access_history *h, uint32_t hash)
     const uint32_t index = find_in_bucket(b, stored_hash(hash));
 
     return index < BUCKET_ENTRIES ? coldness_at(h, b, index) : UINT32_MAX;
+}
+
+uint32_t history_estimate_coldness(const struct access_history *h, uint32_t hash)
+{
+    const struct bucket *b = bucket_of(h, hash);
+    const uint32_t index = find_in_bucket(b, stored_hash(hash));
+    uint32_t n_used = 0, coldest = 0;
+
+    if (index < BUCKET_ENTRIES) return coldness_at(h, b, index);
+    for (uint32_t i = 0; i < BUCKET_ENTRIES; i++) {
+        if (b->hashes[i] == 0) continue;
+        n_used++;
+        if (coldness_at(h, b, i) > coldest) coldest = coldness_at(h, b, i);
+    }
+    /* The key was probably dropped as the coldest of its bucket. */
+    if (n_used == BUCKET_ENTRIES || (n_used > 0 && !h->has_unrecorded)) return coldest;
+    return h->kind == HISTORY_LRU ? h->clock - h->created : UINT32_MAX;
+}
+
+uint64_t history_idle_ms_of(uint32_t coldness)
+{
+    return (uint64_t)coldness * (LRU_TICK_NS / NS_PER_MS);
+}
+
+uint64_t history_progress(const struct access_history *h)
+{
+    return (uint64_t)h->clock << 32 | (uint32_t)h->accesses;
+}
+
+struct history_use history_use_of(const struct access_history *h, uint32_t coldness)
+{
+    const uint32_t age = coldness & CLOCK_MASK;
+
+    return (struct history_use){.count = HISTORY_FREQUENCY_MAX - (coldness >> CLOCK_BITS),
+                                .progress = age == 0 ? history_progress(h)
+                                            : age > h->clock
+                                                ? 0
+                                                : (uint64_t)(h->clock - age + 1) << 32};
 }
 
 uint64_t history_get_idle_or_freq(const struct access_history *h, uint32_t hash)

@@ -63,6 +63,19 @@ void history_set_idle_or_freq(struct access_history *h, uint32_t hash, uint64_t 
 /* Returns the rank of a key for eviction. The key with the highest rank goes first. A key
  * that the history does not know has the rank UINT32_MAX. */
 uint32_t history_coldness(const struct access_history *h, uint32_t hash);
+/* Works like history_coldness(), but estimates the last use of an unknown key, which is cold only
+ * in comparison with the other keys of this history. */
+uint32_t history_estimate_coldness(const struct access_history *h, uint32_t hash);
+/* Returns the idle time of a key with this coldness (lru). */
+uint64_t history_idle_ms_of(uint32_t coldness);
+/* Returns a number that grows with each access (lfu). */
+uint64_t history_progress(const struct access_history *h);
+struct history_use {
+    uint32_t count;
+    uint64_t progress; /* An upper bound for history_progress() at the last access. */
+};
+/* Returns the use of a key with this coldness (lfu). */
+struct history_use history_use_of(const struct access_history *h, uint32_t coldness);
 /* Returns a key's idle time in seconds (lru) or its frequency (lfu). For an unknown key,
  * the idle time is a lower bound and the frequency is 0. */
 uint64_t history_get_idle_or_freq(const struct access_history *h, uint32_t hash);

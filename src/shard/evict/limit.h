@@ -23,22 +23,19 @@ void shard_load_evict_options(struct shard *s);
  * shard_end_iteration() afterwards. */
 void shard_set_evict_share(struct shard *s, uint64_t bytes, uint64_t reported_bytes);
 
-/* A shard's part of a MAXMEMORY that several shards share. See server/evict_balance.h. */
+/* A shard's part of a limit that several shards share. See server/evict_balance.h. */
 struct shard_evict_budget {
-    uint64_t limit_bytes;     /* Keys are evicted above this size. 0 in an unset budget. */
+    bool is_shared;           /* If false, the other fields do not apply. */
+    bool is_full;             /* The shards exceed the limit, and cannot evict any key. */
     uint64_t allowance_bytes; /* Writes that add data are accepted below this size. */
-    bool is_full;             /* The keyspace exceeds MAXMEMORY. */
 };
-/* Sets the budget of a leader, and does nothing on other replicas. Returns whether the shard
- * must now evict, or retry its waiting writes. */
+/* Sets the budget of the replica that evicts, and does nothing on other replicas. Returns whether
+ * the shard must now retry its waiting writes. */
 bool shard_set_evict_budget(struct shard *s, struct shard_evict_budget budget);
-/* Returns whether the leader has no budget, or has used up its allowance. */
-bool shard_needs_evict_budget(const struct shard *s);
-/* Returns the highest limit with which `n` shards of these `sizes` fit into `total_bytes`. If
- * they fit already, that is the size at which the largest shard would take all free space. */
-uint64_t evict_common_limit(const uint64_t *sizes, size_t n, uint64_t total_bytes);
 
-/* Returns the limit that the leader enforces, or 0 if there is none. */
+/* Returns whether the keyspace has a limit or a policy, and is neither a mirror nor importing. */
+bool limit_is_enforced(const struct shard *s);
+/* Returns the whole limit, which the shard may share with others, or 0 if there is none. */
 uint64_t shard_data_limit(const struct shard *s);
 /* Returns the shard's part of the keyspace's limit, for reports that sum these parts. */
 uint64_t shard_reported_limit(const struct shard *s);

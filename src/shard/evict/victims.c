@@ -5,7 +5,9 @@
 #include <string.h>
 
 #include "base/mutation.h"
+#include "shard/evict/evict.h"
 #include "shard/evict/history.h"
+#include "shard/evict/score.h"
 #include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
 #include "store/data_size.h"
@@ -34,7 +36,8 @@ void victims_init(struct victims *v, struct mem *mem)
 {
     *v = (struct victims){.candidates = buf_new(mem)};
     for (uint64_t i = 0; i < VICTIMS_CURSORS; i++)
-        v->cursors[i].v = (UINT64_C(1) << KEY_POSITION_BITS) / VICTIMS_CURSORS * i;
+        v->cursors[i].v = v->score_cursors[i].v = (UINT64_C(1) << KEY_POSITION_BITS) /
+                                                  VICTIMS_CURSORS * i;
 }
 
 void victims_free(struct victims *v)
@@ -70,18 +73,31 @@ static uint64_t rank_of_item(const struct shard *s, const struct item *item)
     return policy == EVICT_VOLATILE_TTL ? ~(uint64_t)item->expires_at_ms : 0;
 }
 
-/* Sets *out and returns true if the key is eligible and has at least the rank `rank_min`. */
+static bool has_score_min(const struct shard *s, uint32_t hash, uint64_t rank)
+{
+    const int64_t score_min = s->evict.state->victims.score_min;
+
+    return score_min == EVICT_SCORE_MIN || score_of_key(s, hash, rank) >= score_min;
+}
+
+/* Sets *out and returns true if the key is eligible, has at least the rank `rank_min`, and has the
+ * score that the search requires. */
 static bool try_select_victim(struct shard *s, struct bytes key, uint64_t rank_min,
                               struct victim *out)
 {
     struct item item;
 
-    if (uses_history(s) && history_coldness(s->evict.access_history, history_hash(key)) < rank_min)
-        return false;
+    if (uses_history(s)) {
+        const uint32_t hash = history_hash(key),
+                       rank = history_coldness(s->evict.access_history, hash);
+        if (rank < rank_min || !has_score_min(s, hash, rank)) return false;
+    }
     if (is_locked(s, key) || closed_prefix_refuses_key(s, key, true)) return false;
     if (reshard_is_key_frozen(s, key) || !store_find(s->store, key, &item)) return false;
     if (needs_ttl(s) && item.expires_at_ms == 0) return false;
-    if (!uses_history(s) && rank_of_item(s, &item) < rank_min) return false;
+    if (!uses_history(s) &&
+        (rank_of_item(s, &item) < rank_min || !has_score_min(s, 0, rank_of_item(s, &item))))
+        return false;
     *out = (struct victim){key, item.type, data_size_of_key(key.len, item.value.len)};
     return true;
 }
@@ -131,7 +147,8 @@ static void count_deleted_keys(struct shard *s, struct victims *v, uint64_t dele
     shard_request_checkpoint(s);
 }
 
-static void sample_keys(struct shard *s, struct victims *v, struct sample *x)
+static void sample_keys(struct shard *s, struct victims *v, struct key_position *cursors,
+                        struct sample *x)
 {
     struct store_scan scan = {
         .omits_staged = store_staged_count(s->store) * STAGED_DIVISOR < store_key_count(s->store),
@@ -146,13 +163,13 @@ static void sample_keys(struct shard *s, struct victims *v, struct sample *x)
     memset(x->ranks, 0, sizeof x->ranks);
     for (uint32_t i = 0; i < VICTIMS_CURSORS; i++) {
         x->keys.n_max = x->keys.n + CURSOR_KEYS_MIN + CURSOR_KEYS_STEP * i;
-        scan.from = v->cursors[i];
+        scan.from = cursors[i];
         scan.steps = CURSOR_STEPS;
         if (!fill_sample(x, &scan)) {
             scan.from.v = 0;
             if (x->keys.n < x->keys.n_max && !fill_sample(x, &scan)) scan.from.v = 0;
         }
-        v->cursors[i] = scan.from;
+        cursors[i] = scan.from;
     }
     count_deleted_keys(s, v, scan.n_deleted * (x->reads_items ? READ_COST_FACTOR : 1));
 }
@@ -184,8 +201,11 @@ static void find_candidates(struct shard *s, struct victims *v)
     uint32_t best[CANDIDATES_MAX] = {0};
     struct sample x;
 
-    sample_keys(s, v, &x);
+    sample_keys(s, v, v->cursors, &x);
     if (uses_history(s)) rank_by_history(s, &x);
+    /* A key with a lower rank in the history can have a higher score. */
+    for (uint32_t i = 0; uses_history(s) && v->score_min != EVICT_SCORE_MIN && i < x.keys.n; i++)
+        if (!has_score_min(s, history_hash_at(x.refs[i].position), x.ranks[i])) x.ranks[i] = 0;
     const uint32_t n = (x.keys.n + CANDIDATE_DIVISOR - 1) / CANDIDATE_DIVISOR;
     select_highest_ranks(&x, best, n);
     for (uint32_t i = 0; i < n; i++)
@@ -233,8 +253,10 @@ static enum victim_search next_from_expiry_index(struct shard *s, struct victim 
     return store_ttl_totals(s->store).keys == 0 ? VICTIM_NONE : VICTIM_RETRY_LATER;
 }
 
-enum victim_search victims_next(struct shard *s, struct victims *v, struct victim *out)
+enum victim_search victims_next(struct shard *s, struct victims *v, int64_t score_min,
+                                struct victim *out)
 {
+    v->score_min = score_min;
     if (s->evict.options.policy == EVICT_NONE || store_key_count(s->store) == 0) return VICTIM_NONE;
     if (needs_ttl(s) &&
         (s->evict.options.policy == EVICT_VOLATILE_TTL || v->n_from_expiry_index > 0)) {
@@ -248,7 +270,76 @@ enum victim_search victims_next(struct shard *s, struct victims *v, struct victi
     if (next_candidate(s, v, out)) return VICTIM_FOUND;
     find_candidates(s, v);
     if (next_candidate(s, v, out)) return VICTIM_FOUND;
-    if (!needs_ttl(s)) return VICTIM_RETRY_LATER;
+    if (!needs_ttl(s) || (score_min != EVICT_SCORE_MIN && v->candidates.len > 0))
+        return VICTIM_RETRY_LATER;
     v->n_from_expiry_index = CANDIDATES_MAX;
     return next_from_expiry_index(s, out);
+}
+
+/* ---- scores ---- */
+
+bool victims_are_exhausted(struct shard *s)
+{
+    struct victim first;
+
+    if (s->evict.options.policy == EVICT_NONE || store_key_count(s->store) == 0) return true;
+    s->evict.state->victims.score_min = EVICT_SCORE_MIN;
+    return needs_ttl(s) && next_from_expiry_index(s, &first) == VICTIM_NONE;
+}
+
+/* Sets *out to the score and size of the key that expires first, if that key is eligible. */
+static bool find_first_to_expire(struct shard *s, struct evict_point *out)
+{
+    struct victim first;
+    struct item item;
+
+    s->evict.state->victims.score_min = EVICT_SCORE_MIN;
+    if (next_from_expiry_index(s, &first) != VICTIM_FOUND) return false;
+    if (!store_find(s->store, first.key, &item)) return false;
+    const uint64_t rank = uses_history(s)
+                              ? history_coldness(s->evict.access_history, history_hash(first.key))
+                              : rank_of_item(s, &item);
+    *out = (struct evict_point){score_of_key(s, history_hash(first.key), rank), first.bytes};
+    return true;
+}
+
+/* Returns the part of `bytes` that belongs to eligible keys, if all keys have the same size. The
+ * store's count of keys with a TTL may still be too low, so the `n_sampled` keys count too. */
+static uint64_t estimate_eligible_bytes(const struct shard *s, uint64_t bytes, uint32_t n_sampled)
+{
+    const uint64_t keys = store_key_count(s->store), counted = store_ttl_totals(s->store).keys;
+    const uint64_t eligible = counted > 0 ? counted : n_sampled;
+
+    if (!needs_ttl(s) || eligible >= keys) return bytes;
+    return (uint64_t)((double)bytes * (double)eligible / (double)keys);
+}
+
+uint8_t victims_sample_scores(struct shard *s, struct victims *v, uint64_t bytes,
+                              struct evict_point points[EVICT_POINTS_MAX])
+{
+    /* The points are at these places of a full sample. The highest scores matter most. */
+    static const uint32_t places[EVICT_POINTS_MAX - 1] = {1, 2, 4, 8, 16, 32, 48, 64, 96, 160, 256};
+    uint32_t order[SAMPLE_KEYS] = {0};
+    uint8_t n = 0;
+    struct sample x;
+
+    sample_keys(s, v, v->score_cursors, &x);
+    if (uses_history(s)) rank_by_history(s, &x);
+    buf_free(&x.keys.copies);
+    for (uint32_t i = 0; i < x.keys.n; i++)
+        x.ranks[i] = (uint64_t)(score_of_key(s, history_hash_at(x.refs[i].position), x.ranks[i]) -
+                                EVICT_SCORE_MIN);
+    select_highest_ranks(&x, order, x.keys.n);
+    /* A sample can miss the keys with a TTL, or those among them that expire first. */
+    if (needs_ttl(s) && (x.keys.n == 0 || s->evict.options.policy == EVICT_VOLATILE_TTL))
+        n = find_first_to_expire(s, &points[0]);
+    const uint64_t eligible = estimate_eligible_bytes(s, bytes, x.keys.n);
+    for (uint32_t i = 0; x.keys.n > 0 && i < EVICT_POINTS_MAX - 1; i++) {
+        const uint32_t keys = (places[i] * x.keys.n + SAMPLE_KEYS - 1) / SAMPLE_KEYS;
+        const struct evict_point p = {(int64_t)x.ranks[order[keys - 1]] + EVICT_SCORE_MIN,
+                                      eligible * keys / x.keys.n};
+        if (n == 0 || (p.bytes > points[n - 1].bytes && p.score <= points[n - 1].score))
+            points[n++] = p;
+    }
+    return n;
 }

@@ -15,11 +15,14 @@
 #pragma once
 
 #include "shard/shard.h"
+#include "wire/evict_message.h"
 
 enum { VICTIMS_CURSORS = 4 };
 
 struct victims {
-    struct key_position cursors[VICTIMS_CURSORS];
+    /* The cursors of the samples for candidates, and of those for victims_sample_scores(). */
+    struct key_position cursors[VICTIMS_CURSORS], score_cursors[VICTIMS_CURSORS];
+    int64_t score_min; /* The argument of the current search. */
     /* The candidates, coldest first, each as a u64 rank and a blob, the key. Those before
      * offset `next` have been used. */
     struct buf candidates;
@@ -43,5 +46,13 @@ enum victim_search {
 
 void victims_init(struct victims *v, struct mem *mem);
 void victims_free(struct victims *v);
-/* Searches for the next key to evict, with a limited amount of work. */
-enum victim_search victims_next(struct shard *s, struct victims *v, struct victim *out);
+/* Searches for the next key to evict, with a limited amount of work. The key has at least the score
+ * `score_min` (score.h). */
+enum victim_search victims_next(struct shard *s, struct victims *v, int64_t score_min,
+                                struct victim *out);
+/* Returns whether the policy may evict none of the committed keys. */
+bool victims_are_exhausted(struct shard *s);
+/* Estimates from a sample how the eligible keys are distributed over the scores, if the shard has
+ * the data size `bytes`. Returns the number of points. */
+uint8_t victims_sample_scores(struct shard *s, struct victims *v, uint64_t bytes,
+                              struct evict_point points[EVICT_POINTS_MAX]);

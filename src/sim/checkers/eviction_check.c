@@ -7,6 +7,7 @@
 #include "context/context.h"
 #include "meta/former_shard.h"
 #include "shard/evict/limit.h"
+#include "shard/evict/orders.h"
 #include "shard/keyspace_error.h"
 #include "shard/reshard/reshard.h"
 #include "shard/txn/txn.h"
@@ -24,7 +25,7 @@ enum {
 
 /* The keyspace options of a replica, which KEYSPACE ALTER changes during the run. */
 struct eviction_options {
-    uint64_t limit_bytes;
+    uint64_t limit_bytes, floor_bytes;
     enum evict_policy policy;
 };
 
@@ -186,7 +187,7 @@ static void check_eviction(struct eviction_check *c, struct shard_model *model,
     if (options != NULL && (options->policy == EVICT_NONE ||
                             (evict_is_volatile(options->policy) && item.expires_at_ms == 0)))
         fail_eviction_rule(w, model, "EV3", "is evicted, but the policy does not allow that", key);
-    if (options != NULL && (options->limit_bytes == 0 || model->size.bytes <= options->limit_bytes))
+    if (options != NULL && (options->limit_bytes == 0 || model->size.bytes <= options->floor_bytes))
         fail_eviction_rule(w, model, "EV4", "is evicted, but the size is within the limit", key);
     if (store_find_deleted_tree(model->store, &dead))
         fail_eviction_rule(w, model, "EV4", "is evicted before all deleted pages are swept", key);
@@ -296,7 +297,8 @@ static void apply_committed_entries(struct eviction_check *c, struct shard_model
 static void record_leader_options(struct shard_model *model, const struct machine *m,
                                   const struct shard *s, const struct raft_info *info)
 {
-    const struct eviction_options now = {shard_data_limit(s), shard_evict_policy(s)};
+    const struct eviction_options now = {shard_data_limit(s), shard_evict_floor(s),
+                                         shard_evict_policy(s)};
     const struct eviction_options before = model->replicas[m->index].options;
     const bool is_certain = now.limit_bytes == before.limit_bytes && now.policy == before.policy;
 

@@ -7,8 +7,8 @@
  *    EV2  The logged data size equals a recount of the model.
  *    EV3  Only eligible keys are evicted: none that a prepared transaction has locked, none
  *         without a TTL under a volatile policy, and none under the policy `NO_INDEX`.
- *    EV4  A key is evicted only while the size is above the limit, and no pages of deleted
- *         collections remain.
+ *    EV4  A key is evicted only while the size is above the limit or the floor of an order
+ *         (shard/evict/orders.h), and no pages of deleted collections remain.
  *    EV5  No entry creates a key if the size was above 105 % of the limit both before and
  *         after the previous entry. That entry may still have been open when the request
  *         was admitted. The commit of a transaction is exempt, because it was admitted earlier.

@@ -185,6 +185,7 @@ static void draw_machine_settings(struct world *w, struct machine *m)
         l->apply_work_max = 200000 / w->plan->work_us;
         if (w->plan->endless_commands) l->busy_timeout_ns = 8 * NS_PER_SEC;
     }
+    if (w->plan->evict_percent > 0) l->evict_percent = w->plan->evict_percent;
     if (w->plan->client_memory_bytes > 0) l->client_memory = w->plan->client_memory_bytes;
     if ((w->plan->traits & PLAN_SINGLE_ENTRIES) != 0) l->append_entries_max = 1;
     if ((w->plan->traits & PLAN_SESSIONS) != 0) {

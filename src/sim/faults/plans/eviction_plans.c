@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The plans that test eviction (workloads/commands/eviction.c). plan.h describes the fields. */
+/* The plans that test eviction (workloads/commands/eviction.c and shared_eviction.c). plan.h
+ * describes the fields. */
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 
 #define CACHE " SHARDS 2 MAXMEMORY 24000"
+#define SHARED " SHARDS 4 MAXMEMORY 40000"
 
 /* clang-format off */
 static const struct plan plans[] = {
@@ -24,7 +26,8 @@ static const struct plan plans[] = {
         .n_marks = 7,
         .policies = {"MODE raft EVICT lru" CACHE, "MODE raft READ any EVICT volatile-lfu" CACHE,
                      "MODE primary ACK 1 READ lease EVICT random" CACHE,
-                     "MODE primary READ any EVICT lfu" CACHE},
+                     "MODE primary READ any EVICT lfu" CACHE,
+                     "MODE raft EVICT lru SHARDS 1 MAXMEMORY 24000"},
     },
     {
         .name = "evict-spread",
@@ -39,6 +42,39 @@ static const struct plan plans[] = {
         .marks = {MARK_evictions, MARK_evict_waits},
         .n_marks = 2,
         .policies = {"MODE raft EVICT lru" CACHE, "MODE primary READ any EVICT lfu" CACHE},
+    },
+    {
+        .name = "evict-shared",
+        .about = "uneven shards on different servers evict the best keys of the whole keyspace",
+        .machines = 5, .shards = 1, .faults_ms = 3000, .workload = &workload_shared_eviction,
+        .traits = PLAN_ANY_POLICY, .log_cache_bytes = 1 << 20,
+        .net_min_us = 100, .net_max_us = 6000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 2, 50, 2000, 0, 0}, {FAULT_FAILOVER, 1, 3, 0, 0, 0, 0},
+            {FAULT_PARTITION, 0, 1, 200, 2500, 0, 0}, {FAULT_DISCONNECT, 0, 1, 0, 0, 0, 0},
+        },
+        .marks = {MARK_evictions, MARK_evict_waits, MARK_evict_comparisons},
+        .n_marks = 3,
+        .policies = {"MODE raft EVICT lru" SHARED, "MODE raft EVICT lfu" SHARED,
+                     "MODE raft EVICT volatile-ttl" SHARED, "MODE primary EVICT lrm" SHARED,
+                     "MODE primary EVICT volatile-lru" SHARED, "MODE raft EVICT random" SHARED},
+    },
+    {
+        .name = "evict-memory",
+        .about = "shards without MAXMEMORY share a part of each server's memory",
+        .machines = 3, .shards = 1, .faults_ms = 3000, .workload = &workload_shared_eviction,
+        .traits = PLAN_ANY_POLICY, .log_cache_bytes = 1 << 20,
+        .memory_bytes = 16 << 20, .evict_percent = 1,
+        .net_min_us = 100, .net_max_us = 6000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 2, 50, 2000, 0, 0}, {FAULT_FAILOVER, 1, 3, 0, 0, 0, 0},
+            {FAULT_PARTITION, 0, 1, 200, 2500, 0, 0}, {FAULT_DISCONNECT, 0, 1, 0, 0, 0, 0},
+        },
+        .marks = {MARK_evictions, MARK_evict_waits, MARK_evict_comparisons},
+        .n_marks = 3,
+        .policies = {"MODE raft EVICT lru SHARDS 4", "MODE raft EVICT volatile-lfu SHARDS 4",
+                     "MODE raft EVICT volatile-random SHARDS 4",
+                     "MODE primary EVICT volatile-ttl SHARDS 4"},
     },
 };
 /* clang-format on */

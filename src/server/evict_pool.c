@@ -1,0 +1,85 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Lists and summarizes the shards of a pool. See evict_pool.h. */
+#include "server/evict_pool.h"
+
+#include "shard/evict/limit.h"
+#include "shard/evict/orders.h"
+
+enum { SAMPLES_PER_CALL = 32 };
+
+bool evict_pool_of_keyspace(const struct meta_keyspace *k, uint32_t *pool)
+{
+    *pool = k->policy.maxmemory_bytes > 0 ? k->id : EVICT_POOL_SERVER;
+    return policy_has_memory_options(&k->policy) && !k->policy.mirror;
+}
+
+static struct shard *find_replica(struct server *s, struct group_id group)
+{
+    return group_state_replica(server_group_state_find(s, group));
+}
+
+static void list_keyspace(struct server *s, uint32_t keyspace, uint32_t pool,
+                          struct pool_contents *c)
+{
+    const struct meta_shard *shard;
+
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, keyspace, i)) != NULL; i++) {
+        struct shard *replica = find_replica(s, shard->group);
+        struct pool_shard entry = {.summary.group = shard->group};
+        if (replica == NULL && pool == EVICT_POOL_SERVER) continue;
+        if (replica == NULL) {
+            c->lacks_replica = true;
+        } else if (shard_summarize_size(replica, s->now, &entry.summary)) {
+            c->has_evictor = entry.has_summary = true;
+            entry.evictor = s->identity.server;
+        } else {
+            entry.summary.bytes = shard_data_size(replica).bytes;
+        }
+        c->bytes += entry.summary.bytes;
+        buf_put(&c->shards, &entry, sizeof entry);
+    }
+}
+
+struct pool_contents evict_pool_list(struct server *s, uint32_t pool)
+{
+    struct pool_contents c = {.shards = buf_new(s->mem)};
+    uint32_t id;
+
+    for (uint32_t i = 0; i < s->meta.n_keyspaces; i++)
+        if (evict_pool_of_keyspace(s->meta.keyspaces[i], &id) && id == pool)
+            list_keyspace(s, s->meta.keyspaces[i]->id, pool, &c);
+    return c;
+}
+
+void evict_pool_add_scores(struct server *s, struct pool_contents *c, uint32_t turn)
+{
+    const size_t n = pool_shard_count(c);
+    uint32_t samples_left = SAMPLES_PER_CALL;
+
+    for (size_t i = 0; i < n; i++) {
+        struct pool_shard *at = &pool_shards(c)[((size_t)turn * SAMPLES_PER_CALL + i) % n];
+        if (at->has_summary)
+            shard_summarize_scores(find_replica(s, at->summary.group), &samples_left, &at->summary);
+    }
+}
+
+struct pool_shard *evict_pool_find(const struct pool_contents *c, struct group_id group,
+                                   size_t *hint)
+{
+    const size_t n = pool_shard_count(c);
+
+    for (size_t i = 0; i < n; i++) {
+        struct pool_shard *at = &pool_shards(c)[(*hint + i) % n];
+        if (at->summary.group.v != group.v) continue;
+        *hint = (*hint + i + 1) % n;
+        return at;
+    }
+    return NULL;
+}
+
+struct server_id evict_pool_expected_evictor(struct server *s, struct group_id group)
+{
+    const struct shard *replica = find_replica(s, group);
+
+    return replica != NULL ? shard_leader(replica) : (struct server_id){0};
+}

@@ -269,7 +269,7 @@ static void send_order(struct server *s, const struct evict_pool *p, const struc
 
     if (shard->evictor.v == s->identity.server.v) {
         accept_order(s, &order);
-    } else if (!MUTATED(s->config.mutant == MUTANT_evict_orders_unsent)) {
+    } else {
         evict_message_put_order(&row, &order);
         (void)send_message(s, shard->evictor, &header, buf_bytes(&row));
     }
@@ -286,10 +286,11 @@ static bool apply_plan(struct server *s, const struct evict_pool *p, const struc
         if (at->evict_bytes > 0) send_order(s, p, at, plan->score_min);
         if (at->evictor.v != s->identity.server.v) continue;
         /* A shard that is alone in its pool enforces the limit by itself. */
-        const struct shard_evict_budget budget = {.is_shared = plan->n_shards > 1 &&
-                                                               plan->limit_bytes > 0,
-                                                  .is_full = plan->is_full,
-                                                  .allowance_bytes = at->allowance_bytes};
+        const struct shard_evict_budget budget = {
+            .is_shared = plan->n_shards > 1 && plan->limit_bytes > 0,
+            .is_full = plan->is_full || MUTATED(s->config.mutant == MUTANT_evict_full_alone &&
+                                                at->summary.is_exhausted),
+            .allowance_bytes = at->allowance_bytes};
         struct group_state *gs = server_group_state_find(s, at->summary.group);
         if (shard_set_evict_budget(gs->shard, budget)) group_state_schedule_retry(s, gs);
         must_wait |= budget.is_shared && at->summary.bytes >= at->allowance_bytes;

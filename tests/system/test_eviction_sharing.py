@@ -6,8 +6,9 @@ import random
 
 import pytest
 
-from cluster import wait_until
+from cluster import SENNIT, wait_until
 from redis_servers import DEBIAN, Redis
+from releases import level_4
 from wire import Error, table
 
 MEMORY = 200 << 20
@@ -170,6 +171,18 @@ def test_a_database_without_ttls_grows_until_nothing_is_left(make_cluster, conne
     wait_until(lambda: cache.c("SET", "k", "v") == "OK")
 
 
+@pytest.mark.long
+def test_a_server_with_free_space_evicts_for_a_full_server(make_cluster, connect):
+    cluster = make_cache(make_cluster, "volatile-lru", 2)
+    assert cluster[1].ask("CONFIG", "SET", "maxmemory-data-percent", 50) == "OK"
+    jobs, cache = connect(cluster[0], 0), connect(cluster[1], 1)
+    cache.write(range(CAPACITY * 8 // 10), "EX", 7200)
+    lead(cluster, "default", cluster[0])
+    lead(cluster, "db1", cluster[1])
+    jobs.write(range(CAPACITY * 8 // 10))
+    wait_within_limit(cluster[0], "default", "db1")
+
+
 def test_uneven_shards_on_different_servers_evict_the_oldest_keys(make_cluster, connect):
     cluster = make_cluster(3)
     assert cluster[0].ask("KEYSPACE", "CREATE", "c", "MODE", "raft", "REPLICAS", 1, "SHARDS", 4,
@@ -181,6 +194,23 @@ def test_uneven_shards_on_different_servers_evict_the_oldest_keys(make_cluster, 
     hot.write(keys)
     wait_within_limit(cluster[0], "c")
     assert hot.present(keys) == len(keys)
+
+
+@pytest.mark.long
+def test_shards_share_their_limit_during_an_upgrade(make_cluster, connect):
+    cluster = make_cluster(2, binary=level_4())
+    assert cluster[0].ask("KEYSPACE", "CREATE", "c", "MODE", "raft", "REPLICAS", 1, "SHARDS", 4,
+                          "MAXMEMORY", LIMIT, "EVICT", "lru") == "OK"
+    for server in cluster:
+        assert server.terminate() == 0
+        server.binary = SENNIT
+        server.start()
+        shards = [connect(server, 0, f"c:{{{tag}}}{server.name}") for tag in "abcd"]
+        for shard in shards:
+            cluster.wait_writes(server, shard.key(0))
+        for shard in shards:
+            shard.write(range(CAPACITY // 2))
+        wait_within_limit(server, "c")
 
 
 # ---- Redis ----

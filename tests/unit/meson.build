@@ -116,6 +116,7 @@ unit_tests = [
     ['shard/paxos/acceptor', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/paxos/acceptor_test.c']],
     ['shard/catch_up/snapshot', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/catch_up/snapshot_test.c']],
     ['shard/catch_up/session', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/catch_up/session_test.c']],
+    ['server/evict_plan', ['server/evict_plan_test.c']],
     ['shard/evict/history', ['shard/evict/history_test.c']],
     ['shard/closed_prefix', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/closed_prefix_test.c']],
     ['shard/evict/size', ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/evict/size_test.c']],

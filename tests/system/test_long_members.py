@@ -282,3 +282,18 @@ def test_multi_merges_a_delete_with_concurrent_writes(make_cluster, by_transfer)
     meet(cluster, ["m"])
     for server in cluster:
         assert brief(server.ask("ZRANGE", "m:z", 0, -1)) == brief(jobs[18:])
+
+
+@pytest.mark.long
+def test_a_member_of_100_mb_and_a_long_stream_field(make_cluster, tmp_path):
+    source, target = make_cluster(1)[0], make_cluster(1)[0]
+    with source.conn(timeout=120) as c:
+        run_all(c, [("SADD", "s", HUGE * 80, "short"),
+                    *(("XADD", "x", i, HUGE, i, PREFIX, HUGE) for i in (1, 2))])
+        assert "together" in c("HSET", "h", b"f" * (2 << 20), b"v" * (510 << 20))
+        reader = Reader(c, "default")
+        reader.catch_up()
+    for command, at in (("backup", source), ("restore", target)):
+        done = run(command, "--server", address(at), tmp_path / "backup", timeout=120)
+        assert done.returncode == 0, done.stderr
+    assert contents(target) == contents(source) == brief(reader.model.contents())

@@ -2,10 +2,11 @@
 """A cluster at feature level 4 is upgraded one server at a time, with data of all modes."""
 from cluster import SENNIT, wait_until
 from releases import level_4
+from test_dump import length, sealed
 from test_upgrade import is_refused, level_of
 from test_upgrade_level_3 import POLICIES, Collections, replace_under_load, wait_until_safe
 
-LONG_MEMBER = "m" * 65521
+LONG_MEMBER = b"m" * 65521
 
 
 def reshard(cluster, shards):
@@ -26,7 +27,9 @@ def test_a_rolling_upgrade_under_load_keeps_all_data(make_cluster):
 
     replace_under_load(collections, cluster[0], SENNIT)
     reshard(cluster, 6)  # Both versions lead sources and destinations.
-    assert "finish the upgrade" in cluster[0].ask("SADD", "multi:long", LONG_MEMBER)
+    payload = sealed(b"\2\1" + length(len(LONG_MEMBER)) + LONG_MEMBER)
+    for command in (("SADD", "multi:long", LONG_MEMBER), ("RESTORE", "multi:long", 0, payload)):
+        assert "finish the upgrade" in cluster[0].ask(*command)
     replace_under_load(collections, cluster[0], old)
     for server in cluster:
         assert {level_of(cluster, s) for s in cluster} == {4}

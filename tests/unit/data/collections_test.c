@@ -102,6 +102,36 @@ static void sscan_returns_each_stable_element_once(void **state)
     assert_true(calls > 10);
 }
 
+/* Mirrors use this check to keep long names away from a cluster below feature level 5. */
+static void long_names_are_found_in_effects(void **state)
+{
+    static const uint8_t batch[] = {PART_BATCH}, list[] = {PART_KEY_LIST};
+    struct test_db *db = *state;
+
+    for (size_t len = SHORT_NAME_MAX; len <= SHORT_NAME_MAX + 1; len++) {
+        struct buf key = buf_new(&db->mem), blobs = buf_new(&db->mem);
+
+        tree_key_append_score(&key, 1);
+        memset(buf_extend(&key, len), 'n', len);
+        buf_put_blob(&blobs, buf_bytes(&key));
+        buf_put_blob(&blobs, BYTES_OF(""));
+        const struct effect effects[] = {
+            {.kind = EFFECT_REMOVE_RANGE, .field = buf_bytes(&key), .value = BYTES_OF("\2")},
+            {.kind = EFFECT_REMOVE_RANGE, .field = {list, 1}, .value = {blobs.at, blobs.len - 1}},
+            {.kind = EFFECT_PUT,
+             .type = ITEM_ZSET,
+             .field = {batch, 1},
+             .value = buf_bytes(&blobs)},
+        };
+        for (size_t i = 0; i < sizeof effects / sizeof *effects; i++) {
+            assert_true(effect_is_valid(&effects[i]));
+            assert_int_equal(collection_effect_has_long_name(&effects[i]), len > SHORT_NAME_MAX);
+        }
+        buf_free(&key);
+        buf_free(&blobs);
+    }
+}
+
 static void long_member_needs_feature_level(void **state)
 {
     struct test_db *db = *state;
@@ -377,6 +407,7 @@ int main(void)
         TEST(renaming_moves_no_element),
         TEST(sscan_returns_each_stable_element_once),
         TEST(long_member_needs_feature_level),
+        TEST(long_names_are_found_in_effects),
         TEST(repeated_linsert_renumbers_few_elements),
         TEST(renumbered_list_keeps_its_ttl),
         TEST(inserted_element_may_become_list_head),

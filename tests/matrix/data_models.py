@@ -41,7 +41,8 @@ def random_write(rng, data_type, key, number):
         return ("DEL", key)
     return rng.choice({
         "string": [("SET", key, unique), ("SET", key, unique, "EX", 86400), ("APPEND", key, unique),
-                   ("SET", key, unique * rng.choice((2, 2, 20, 1000)))],
+                   ("SET", key, unique * rng.choice((2, 2, 20, 1000))),
+                   ("DELEX", key, "IFNE", unique)],
         "counter": [("INCRBY", key, rng.randint(1, 9))],
         "hash": [("HSET", key, member, unique)] * 2 + [("HDEL", key, member)],
         "set": [("SADD", key, member)] * 2 + [("SREM", key, member)],
@@ -54,7 +55,7 @@ def random_write(rng, data_type, key, number):
 def execute(value, command):
     """Returns a key's value after a write, and the reply. None is a missing key."""
     name, _, *args = command
-    if name == "DEL":
+    if name in ("DEL", "DELEX"):  # The value after IFNE is new, so DELEX always deletes.
         return None, int(value is not None)
     if name == "SET":
         return args[0], "OK"

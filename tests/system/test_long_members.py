@@ -18,7 +18,7 @@ FAR_MS = 4102444800000
 PAGE_KEY = 65600  # PAGE_LONG_KEY_BYTES
 PREFIX = b'{"class":"Mailer","args":["' + b"x" * 66000
 # Names around each length at which the stored form changes. Many differ only near their end.
-NAMES = [b"", b"short", PREFIX[:65520], PREFIX[:65521], b"\xff" * 70000,
+NAMES = [b"", b"short", PREFIX[:65520], PREFIX[:65521], b"~" * 200 + b"\xff" * 70000,
          *(PREFIX[:PAGE_KEY - head + i] for head in (5, 9, 13) for i in (-1, 0, 1)),
          *(PREFIX + end for end in (b"", b"\1", b"a", b"ab", b"b", b"\xff")),
          *(PREFIX + b"y" * 270000 + end for end in (b"", b"1", b"2"))]

@@ -2,7 +2,6 @@
 /* Validates, searches and edits single B+tree pages. page.h describes the format. */
 #include "tree/page.h"
 
-#include "base/sort.h"
 #include "tree/page_edit.h"
 
 enum { ENTRY_USUAL_BYTES = 48 };
@@ -115,11 +114,9 @@ uint32_t page_split_position(const struct page *p)
 
 static inline size_t shared_prefix_len(struct bytes a, struct bytes b)
 {
-    enum { BYTEWISE_MAX = 256 };
     const size_t max_len = a.len < b.len ? a.len : b.len;
     size_t len = 0;
 
-    if (UNLIKELY(max_len > BYTEWISE_MAX)) return bytes_common_prefix_len(a, b);
     while (len < max_len && a.at[len] == b.at[len])
         len++;
     return len;
@@ -224,10 +221,27 @@ static inline const uint8_t *entry_address(const struct page *p, size_t position
            (position > 0 ? load_u16le(p->end_offsets + (position - 1) * sizeof(uint16_t)) : 0);
 }
 
-static NOT_INLINED uint32_t search_linear(const struct page *p, struct bytes key, bool counts_equal)
+/* Works like search_linear(), but compares with memcmp(). */
+static NOT_INLINED uint32_t search_linear_large_key(const struct page *p, struct bytes key,
+                                                    bool counts_equal)
 {
+    const struct bytes start = {key.at, key.len < p->prefix.len ? key.len : p->prefix.len};
+    const int order = bytes_compare(start, p->prefix);
     uint32_t at = 0;
 
+    if (order != 0) return order < 0 ? 0 : p->n;
+    const struct bytes rest = skip_prefix(key, p->prefix.len);
+    while (at < p->n && bytes_compare(decode_entry(p, at).suffix, rest) < (int)counts_equal)
+        at++;
+    return at;
+}
+
+static NOT_INLINED uint32_t search_linear(const struct page *p, struct bytes key, bool counts_equal)
+{
+    enum { BYTEWISE_MAX = 256 };
+    uint32_t at = 0;
+
+    if (UNLIKELY(key.len > BYTEWISE_MAX)) return search_linear_large_key(p, key, counts_equal);
     if (!has_prefix(p, key)) return compare_suffixes(key, p->prefix) < 0 ? 0 : p->n;
     const struct bytes rest = skip_prefix(key, p->prefix.len);
     while (at < p->n && compare_suffixes(decode_entry(p, at).suffix, rest) < (int)counts_equal)

@@ -18,7 +18,7 @@ FAR_MS = 4102444800000
 PAGE_KEY = 65600  # PAGE_LONG_KEY_BYTES
 PREFIX = b'{"class":"Mailer","args":["' + b"x" * 66000
 # Names around each length at which the stored form changes. Many differ only near their end.
-NAMES = [b"", b"short", PREFIX[:65520], PREFIX[:65521], b"\xff" * 70000,
+NAMES = [b"", b"short", PREFIX[:65520], PREFIX[:65521], b"~" * 200 + b"\xff" * 70000,
          *(PREFIX[:PAGE_KEY - head + i] for head in (5, 9, 13) for i in (-1, 0, 1)),
          *(PREFIX + end for end in (b"", b"\1", b"a", b"ab", b"b", b"\xff")),
          *(PREFIX + b"y" * 270000 + end for end in (b"", b"1", b"2"))]
@@ -282,3 +282,18 @@ def test_multi_merges_a_delete_with_concurrent_writes(make_cluster, by_transfer)
     meet(cluster, ["m"])
     for server in cluster:
         assert brief(server.ask("ZRANGE", "m:z", 0, -1)) == brief(jobs[18:])
+
+
+@pytest.mark.long
+def test_a_member_of_100_mb_and_a_long_stream_field(make_cluster, tmp_path):
+    source, target = make_cluster(1)[0], make_cluster(1)[0]
+    with source.conn(timeout=120) as c:
+        run_all(c, [("SADD", "s", HUGE * 80, "short"),
+                    *(("XADD", "x", i, HUGE, i, PREFIX, HUGE) for i in (1, 2))])
+        assert "together" in c("HSET", "h", b"f" * (2 << 20), b"v" * (510 << 20))
+        reader = Reader(c, "default")
+        reader.catch_up()
+    for command, at in (("backup", source), ("restore", target)):
+        done = run(command, "--server", address(at), tmp_path / "backup", timeout=120)
+        assert done.returncode == 0, done.stderr
+    assert contents(target) == contents(source) == brief(reader.model.contents())

@@ -12,6 +12,8 @@ phase_model() {
     expect "random MODE multi histories pass" /usr/bin/python3 $model/search.py "${model_search[@]}"
     expect "a concurrent TTL extension restores a collection" /usr/bin/python3 $model/expiry.py
     expect "one write removes or hides a collection" /usr/bin/python3 $model/mass.py
+    expect "the longer TTL of a hash field wins" /usr/bin/python3 $model/field_ttl.py
+    expect "concurrent list inserts are all kept" /usr/bin/python3 $model/positions.py
     expect "a distant write reaches each region once" /usr/bin/python3 $model/relay.py
     expect "a MODE multi feed cursor has no silent gap" /usr/bin/python3 $model/feed.py
     model=tests/model/txn

@@ -45,6 +45,7 @@ class Expire(NamedTuple):
     of: Dot
     at: int
     replaces: frozenset[Dot] = frozenset()
+    is_field_ttl: bool = False
 
 
 Effect = Put | Remove | Add | Take | Expire
@@ -142,7 +143,8 @@ def expire(item: Item, effect: Expire, entry: Entry, policy: str,
     """
     others = frozenset(d for d in item.deadlines if d.of != effect.of)
     same = frozenset(d for d in item.deadlines - others if d.dot not in effect.replaces)
-    same = kept_deadlines(same | {Deadline(entry.dot, entry.time, effect.of, effect.at)}, policy)
+    new = Deadline(entry.dot, entry.time, effect.of, effect.at, effect.is_field_ttl)
+    same = kept_deadlines(same | {new}, policy)
     if "all deadlines" not in rules:
         same = frozenset([max(same, key=lambda d: d.at)])
     return others | same

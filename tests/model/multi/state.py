@@ -84,6 +84,7 @@ class Deadline(NamedTuple):
     time: int
     of: Dot
     at: int
+    is_field_ttl: bool = False  # the longest wins even under `lww`
 
 
 class Item(NamedTuple):
@@ -168,7 +169,7 @@ def kept(versions: frozenset[Version], policy: str) -> frozenset[Version]:
 
 def kept_deadlines(some: frozenset[Deadline], policy: str) -> frozenset[Deadline]:
     """Of the deadlines that nobody replaced `lww` keeps the latest of each part."""
-    if policy != "lww":
+    if policy != "lww" or any(d.is_field_ttl for d in some):
         return some
     return frozenset(latest(frozenset(d for d in some if d.of == one.of)) for one in some)
 

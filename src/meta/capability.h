@@ -36,8 +36,6 @@ enum capability {
     CAPABILITY_LOCK_TIMERS = IN_MODES(1, 0, 1),
     /* The keyspace can be the target of a mirror or an import (mirror.h). */
     CAPABILITY_MIRROR = IN_MODES(1, 0, 0),
-    /* Commands such as BLPOP can wait for a key. */
-    CAPABILITY_BLOCKING = IN_MODES(1, 0, 1),
     /* The keyspace has a change feed at feature level 4, and that feed also has a raw form. */
     CAPABILITY_EARLY_FEED = IN_MODES(1, 1, 0),
     CAPABILITY_RAW_FEED = IN_MODES(1, 0, 0),

@@ -831,6 +831,17 @@ const struct view *shard_uncommitted_view(struct shard *s, struct wall_time now)
     return &s->view;
 }
 
+bool shard_has_uncommitted_view(const struct shard *s)
+{
+    return s->site == NULL || s->mode->hooks.check_can_serve(s) == SHARD_ACCEPTED;
+}
+
+enum error_code shard_blocking_refusal(struct shard *s, const struct shard_request *q)
+{
+    if (s->site != NULL && site_refuses_blocking_pop(s, q->commands[0])) return ERROR_STRICT_POP;
+    return shard_mirror_refusal(s, q);
+}
+
 void shard_set_staged_callback(struct shard *s, shard_staged_fn *staged, void *ctx)
 {
     s->notify.on_staged = staged;

@@ -511,10 +511,16 @@ MUST_USE enum shard_refusal shard_check_can_run(struct shard *s,
 /* Returns a read-only view of the leader's data, valid until the next call on the shard.
  * The view may contain uncommitted data, which must not be sent to a client. */
 const struct view *shard_uncommitted_view(struct shard *s, struct wall_time now);
+/* Returns false while shard_uncommitted_view() must not be called, because a MODE multi replica has
+ * applied only a part of an entry or is replacing its store. */
+bool shard_has_uncommitted_view(const struct shard *s);
+/* Returns the reason why the blocking command `q` may not wait in this keyspace, or ERROR_NONE. */
+enum error_code shard_blocking_refusal(struct shard *s, const struct shard_request *q);
 typedef void shard_staged_fn(void *ctx, const struct effect *e);
 /* Calls `staged` for each change that the leader logs from now on, before the change is
  * committed. Blocking commands such as BLPOP use this to notice new data. Writes of
- * string values are not reported. Pass NULL to stop. */
+ * string values need not be reported. EFFECT_FLUSH means that any key may have changed. Pass NULL
+ * to stop. */
 void shard_set_staged_callback(struct shard *s, shard_staged_fn *staged, void *ctx);
 /* Returns whether the shard has already executed a request with this CLIENT REQUEST id. Returns
  * false for an empty id. */

@@ -24,12 +24,6 @@ def cross_shard(keyspace):
             "{hash tag} for all keys")
 
 
-def no_leader(keyspace):
-    return (f"MODE blocking commands require MODE raft, paxos or primary; keyspace '{keyspace}' is "
-            f"MODE {KEYSPACES[keyspace]}, which has no leader to give each element to exactly one "
-            "waiting client")
-
-
 # These commands are also allowed inside MULTI and in scripts. The second word is the key.
 ANYWHERE = {
     "VGET bank:a": "MODE VGET requires MODE multi; keyspace 'bank' is MODE raft",
@@ -41,6 +35,9 @@ ANYWHERE = {
     "HSETEX cart:h EX 9 FIELDS 1 f v":
         "MODE TTLs on hash fields require MODE raft, paxos or primary; keyspace 'cart' is "
         "MODE multi",
+    "BLPOP strict:q 0":
+        "MODE keyspace 'strict' is STRICT and refuses blocking pops such as BLPOP, because in MODE "
+        "multi two servers can pop the same element; use MODE raft",
     "SETNX strict:a 1":
         "MODE keyspace 'strict' is STRICT and refuses set-if-absent writes such as SET NX, because "
         "in MODE multi another server may set the key concurrently; use MODE raft",
@@ -52,7 +49,6 @@ ALONE = {
     "LOCK LIST cache": "MODE LOCK requires MODE raft; keyspace 'cache' is MODE primary",
     "CONFLICTS bank": "MODE CONFLICTS requires MODE multi; keyspace 'bank' is MODE raft",
     "FAILOVER cart": "MODE FAILOVER requires MODE raft or primary; keyspace 'cart' is MODE multi",
-    "BLPOP cart:q 0": no_leader("cart"),
     "XREAD BLOCK 0 STREAMS config:x $": NO_STREAMS,
     "MSET config:a 1 config:b 2": ONE_SLOT,
     "MSET bank:a 1 cart:a 2": cross_shard("cart"),

@@ -173,7 +173,7 @@ def test_what_cannot_be_merged_is_refused_and_changes_nothing(site):
         ("MODE", "RESTORE", "crdt:h", 0, site("DUMP", "stream"), "REPLACE"),
         ("MODE", "HEXPIRE", "crdt:h", 100, "FIELDS", 1, "f"),
         ("MODE", "RESTORE", "crdt:h", 0, site("DUMP", "timed"), "REPLACE"),
-        ("MODE", "BLPOP", "crdt:l", 1),
+        ("MODE", "BLPOP", "strict:l", 1),
         ("MODE", "HSETNX", "strict:h", "f", 1),
         ("WRONGTYPE", "VGET", "crdt:h"),
         ("WRONGTYPE", "VSET", "crdt:h", "", "v"),

@@ -271,11 +271,6 @@ def test_a_waiter_stays_with_the_number_of_its_database(cluster, block):
     assert waiter.read() == [b"d", b"x"] and ids_of(reader) == [b"1-1"]
 
 
-def test_mode_multi_refuses(cluster):
-    assert cluster[0].ask("KEYSPACE", "CREATE", "multi", "MODE", "multi") == "OK"
-    assert "require MODE raft, paxos or primary" in cluster[0].ask("BLPOP", "multi:q", 0)
-
-
 # ---- clients that go, servers that die ----
 
 def test_nothing_is_taken_for_a_client_that_has_gone(cluster, block):

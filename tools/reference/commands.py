@@ -76,13 +76,12 @@ In [MODE multi](../modes/multi.md), each replica accepts writes without contacti
 MODE raft or primary if one of these restrictions matters:
 
 - Streams, LINSERT and hash field TTLs are not available, because replicas cannot merge them.
-- Blocking commands are not available, because no leader can give an element to exactly one client.
 - MOVE is not available. SWAPDB is not available either, because a partitioned replica would keep
   writing under the old database number.
-- Two replicas can pop the same element, for example with LPOP, LMOVE, SPOP or ZPOPMIN.
+- Two replicas can pop the same element, for example with LPOP, BLPOP, LMOVE, SPOP or ZPOPMIN.
 - SET NX, SETNX, MSETNX, HSETNX, HSETEX FNX and RENAMENX can succeed on two replicas concurrently.
   A write with CLIENT REQUEST can execute twice during a partition. With the option STRICT yes, a
-  keyspace refuses these conditional writes and writes with CLIENT REQUEST.
+  keyspace refuses these conditional writes, blocking pops and writes with CLIENT REQUEST.
 
 ## MODE paxos
 

@@ -765,8 +765,7 @@ struct instant blocked_next_wakeup(const struct server *s)
 {
     const struct heap_node *end = heap_min(&s->route->blocked.timeouts);
 
-    if (s->route->blocked.runnable.first != NULL || s->route->waiters.changed_keys.first != NULL)
-        return s->now;
+    if (s->route->blocked.runnable.first != NULL || waiters_have_keys_to_check(s)) return s->now;
     return (struct instant){end == NULL || end->key == NEVER ? 0 : end->key};
 }
 

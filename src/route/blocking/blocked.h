@@ -25,7 +25,8 @@
  * in their original order.
  *
  * In MODE paxos, every replica acts as a leader with its own queues. The commands that wait at
- * different replicas compete for an element like any other writes.
+ * different replicas compete for an element like any other writes. The same holds in MODE multi,
+ * where two replicas can therefore pop the same element.
  *
  *   B1  A command has at most one try in flight. The command ends only when the result
  *       of that try is known, or with UNCERTAIN.

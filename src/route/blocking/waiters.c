@@ -24,7 +24,7 @@ enum {
 /* The leader's queues of blocked commands, such as BLPOP, for one shard during one Raft
  * term. */
 struct shard_waiters {
-    struct dlist_link link;
+    struct dlist_link link, postponed_link;
     struct server *server;
     struct group_state *gs;
     struct term term;
@@ -94,16 +94,22 @@ static void mark_key_changed(struct awaited_key *key)
     dlist_append(&key->owner->server->route->waiters.changed_keys, &key->changed_link);
 }
 
-static void on_effect_staged(void *ctx, const struct effect *e)
+static void mark_all_keys_changed(const struct shard_waiters *owner)
 {
-    const struct shard_waiters *owner = ctx;
     uint64_t at = 0, hash;
     void *key;
 
-    if (owner->keys.count == 0) return;
-    while (e->kind == EFFECT_FLUSH && hmap_next(&owner->keys, &at, &hash, &key))
+    while (hmap_next(&owner->keys, &at, &hash, &key))
         mark_key_changed(key);
-    key = hmap_find(&owner->keys, hash64_seed(e->key, owner->seed));
+}
+
+static void on_effect_staged(void *ctx, const struct effect *e)
+{
+    const struct shard_waiters *owner = ctx;
+
+    if (owner->keys.count == 0) return;
+    if (e->kind == EFFECT_FLUSH) mark_all_keys_changed(owner);
+    struct awaited_key *key = hmap_find(&owner->keys, hash64_seed(e->key, owner->seed));
     if (key != NULL) mark_key_changed(key);
     if (e->kind != EFFECT_RENAME) return;
     key = hmap_find(&owner->keys, hash64_seed(e->value, owner->seed));
@@ -260,6 +266,7 @@ static void shard_waiters_free(struct server *s, struct shard_waiters *owner)
     hmap_free(&owner->keys);
     hmap_free(&owner->by_demand);
     dlist_remove(&s->route->waiters.shards, &owner->link);
+    dlist_remove(&s->route->waiters.postponed_shards, &owner->postponed_link);
     mem_free(s->mem, owner, sizeof *owner);
 }
 
@@ -388,20 +395,51 @@ static struct blocking_context make_blocking_context(const struct server *s,
                                      waited};
 }
 
+/* Returns a shard whose changed keys were postponed and can be checked now, or NULL. */
+static struct shard_waiters *find_resumable_shard(const struct server *s)
+{
+    for (struct dlist_link *at = s->route->waiters.postponed_shards.first; at != NULL;
+         at = at->next) {
+        struct shard_waiters *owner = CONTAINER_OF(at, struct shard_waiters, postponed_link);
+        if (!still_leads_in_term(owner) || shard_has_uncommitted_view(owner->gs->shard))
+            return owner;
+    }
+    return NULL;
+}
+
+bool waiters_have_keys_to_check(const struct server *s)
+{
+    return s->route->waiters.changed_keys.first != NULL || find_resumable_shard(s) != NULL;
+}
+
+static bool resume_postponed_shard(struct server *s)
+{
+    struct shard_waiters *owner = find_resumable_shard(s);
+
+    if (owner == NULL) return false;
+    dlist_remove(&s->route->waiters.postponed_shards, &owner->postponed_link);
+    mark_all_keys_changed(owner);
+    return true;
+}
+
 bool waiters_notify_next_key(struct server *s)
 {
     struct dlist *changed = &s->route->waiters.changed_keys;
 
-    if (changed->first == NULL) return false;
+    if (changed->first == NULL) return resume_postponed_shard(s);
     struct awaited_key *key = CONTAINER_OF(changed->first, struct awaited_key, changed_link);
     struct group_state *gs = key->owner->gs;
     if (!still_leads_in_term(key->owner)) {
         shard_waiters_free(s, key->owner);
         return true;
     }
+    dlist_remove(changed, &key->changed_link);
+    if (!shard_has_uncommitted_view(gs->shard)) {
+        dlist_append(&s->route->waiters.postponed_shards, &key->owner->postponed_link);
+        return true;
+    }
     const struct blocking_context context = make_blocking_context(s, gs, true);
     struct buf to_retry = buf_new(s->mem);
-    dlist_remove(changed, &key->changed_link);
     for (struct dlist_link *at = key->queues.first; at != NULL; at = at->next) {
         const struct waiter_queue *q = CONTAINER_OF(at, struct waiter_queue, link);
         const uint64_t n_available = blocking_count_servable(&context, &q->demand);
@@ -584,7 +622,7 @@ static enum shard_refusal evaluate_try(struct server *s, struct try_context *t)
     if (refusal != SHARD_ACCEPTED) return refusal;
     const enum error_code error = in_paxos
                                       ? shard_check_can_block(shard, &t->request, t->parsed.type)
-                                      : shard_mirror_refusal(shard, &t->request);
+                                      : shard_blocking_refusal(shard, &t->request);
     if (error != ERROR_NONE) {
         shard_reply_error(shard, &t->reply, error, NULL);
         return SHARD_ACCEPTED;
@@ -639,8 +677,6 @@ enum shard_refusal evaluate_blocking_request(struct server *s, struct group_stat
 
     if (!request_decode(s, f, &d) || !parse_try(s, &d, &t)) {
         reply_error(&t.reply, error_by_code(ERROR_SYNTAX)->text);
-    } else if (!shard_has_capability(gs->shard, CAPABILITY_BLOCKING)) {
-        shard_reply_error(gs->shard, &t.reply, ERROR_WAIT_MODE, NULL);
     } else if (d.n_commands == 0) {
         t.lease = lease_renew(s, gs, r);
         handle_lease_renewal(s, &t, r, d.watches->change.v);

@@ -16,7 +16,8 @@
  *
  *   W1  A try pops from a key only if no other waiter is ahead of it in the key's queue.
  *   W2  A waiter sleeps only while its keys have no element for it, or are in the list
- *       of changed keys that are still to be checked (waiters.changed_keys).
+ *       of changed keys that are still to be checked (waiters.changed_keys), or their
+ *       shard is in waiters.postponed_shards.
  *
  * Wire formats:
  *
@@ -59,6 +60,9 @@ struct waiters {
     /* Keys (struct awaited_key) that have been written to, and whose blocked commands must
      * therefore be checked for available elements. */
     struct dlist changed_keys;
+    /* The shards (struct shard_waiters) that could not be read when a changed key was due to be
+     * checked. All their keys are checked once they can be read again. */
+    struct dlist postponed_shards;
     /* Blocked commands whose server was notified of an element and has not sent the
      * command again yet, oldest notification first. */
     struct dlist notified;
@@ -87,6 +91,8 @@ peer_message_fn waiters_on_message;
 /* Takes one key from the list of changed keys, and notifies the blocked commands for
  * which that key now has elements. Returns false if the list is empty. */
 bool waiters_notify_next_key(struct server *s);
+/* Returns whether waiters_notify_next_key() has work. */
+bool waiters_have_keys_to_check(const struct server *s);
 /* Drops the blocked commands of servers whose lease has expired or that did not respond
  * to a notification. Also frees the queues of shards that this server no longer leads. */
 void waiters_expire_leases(struct server *s);

@@ -499,8 +499,12 @@ void site_collection_replay_cleanup(struct shard *s, struct log_index index,
 /* Returns the error for a write command that MODE multi does not accept, or
  * ERROR_NONE. */
 enum error_code site_admit_command(void *ctx, const struct command_call *call);
+/* Returns whether the command is a blocking pop, such as BLPOP, in a keyspace with STRICT yes. */
+bool site_refuses_blocking_pop(const struct shard *s, const struct command *command);
 
 /* ---- site_write.c ---- */
+/* Reports a change of the collection at e->key to client-side caches and to blocked commands. */
+void site_report_collection_change(struct shard *s, const struct effect *e);
 /* Returns the CRDT write that the effect `e` represents. `stamp` is the header of the
  * effect's log entry. For a collection, the caller must complete the write with
  * site_effect_cell_name(). */

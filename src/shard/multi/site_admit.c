@@ -31,6 +31,8 @@ static const uint8_t key_use_by_command[COMMAND_END] = {
     ELEMENTS(LPUSH), ELEMENTS(RPUSH), ELEMENTS(LPUSHX), ELEMENTS(RPUSHX), ELEMENTS(LPOP),
     ELEMENTS(RPOP), ELEMENTS(LMPOP), ELEMENTS(LMOVE), ELEMENTS(RPOPLPUSH), ELEMENTS(LSET),
     ELEMENTS(LREM), ELEMENTS(LTRIM),
+    ELEMENTS(BLPOP), ELEMENTS(BRPOP), ELEMENTS(BLMPOP), ELEMENTS(BLMOVE), ELEMENTS(BRPOPLPUSH),
+    ELEMENTS(BZPOPMIN), ELEMENTS(BZPOPMAX), ELEMENTS(BZMPOP),
     ELEMENTS(EXPIRE), ELEMENTS(PEXPIRE), ELEMENTS(EXPIREAT), ELEMENTS(PEXPIREAT),
     ELEMENTS(PERSIST),
     ENTIRE_KEY(SET), ENTIRE_KEY(DEL), ENTIRE_KEY(UNLINK), ENTIRE_KEY(COPY), ENTIRE_KEY(RENAME), ENTIRE_KEY(RENAMENX),
@@ -84,12 +86,24 @@ static bool is_restore_continuation(const struct command_call *call)
     return false;
 }
 
+static bool is_blocking_pop(enum command_id id)
+{
+    return id == COMMAND_BLPOP || id == COMMAND_BRPOP || id == COMMAND_BLMPOP ||
+           id == COMMAND_BLMOVE || id == COMMAND_BRPOPLPUSH || id == COMMAND_BZPOPMIN ||
+           id == COMMAND_BZPOPMAX || id == COMMAND_BZMPOP;
+}
+
+bool site_refuses_blocking_pop(const struct shard *s, const struct command *command)
+{
+    return s->site->strict && is_blocking_pop(command->id);
+}
+
 static bool is_pop_command(enum command_id id)
 {
     return id == COMMAND_LPOP || id == COMMAND_RPOP || id == COMMAND_LMPOP || id == COMMAND_LMOVE ||
            id == COMMAND_RPOPLPUSH || id == COMMAND_SPOP || id == COMMAND_SMOVE ||
            id == COMMAND_ZPOPMIN || id == COMMAND_ZPOPMAX || id == COMMAND_ZMPOP ||
-           id == COMMAND_GETDEL;
+           id == COMMAND_GETDEL || is_blocking_pop(id);
 }
 
 static void begin_intent(struct site_intent *intent, enum command_id id, enum key_use use)
@@ -111,6 +125,7 @@ enum error_code site_admit_command(void *ctx, const struct command_call *call)
     if (use == USE_REFUSED)
         return strcmp(call->command->group, "hash") == 0 ? ERROR_MANY_FIELD_TTL
                                                          : ERROR_MANY_REFUSED;
+    if (site_refuses_blocking_pop(s, call->command)) return ERROR_STRICT_POP;
     begin_intent(&s->site->intent, call->command->id, use);
     for (uint32_t i = 2; use == USE_ELEMENTS && i < call->n_args; i++)
         if (call->args[i].len > CRDT_COLLECTION_ELEMENT_MAX) return ERROR_MANY_VALUE;

@@ -75,8 +75,7 @@ static void restore_element(struct shard *s, struct store_crdt_collection *sb,
                         part.expires_at_ms == x->expires_at_ms;
 
     site_collection_write_hidden(s, sb, x, exists ? EFFECT_EXPIRY : EFFECT_REMOVE);
-    if (notifications_is_tracking(s))
-        notifications_record_change(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb->key});
+    site_report_collection_change(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb->key});
 }
 
 uint32_t site_restore_hidden(struct shard *s, struct store_crdt_collection *sb,

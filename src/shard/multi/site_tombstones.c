@@ -200,8 +200,9 @@ bool site_collection_clean_up(struct shard *s, struct bytes key, struct stable_p
     else if (any && !searched)
         remove_stable_tombstones(s, &sb, settled, &scratch);
     const bool swept = searched && s->site->is_stamped;
-    if (swept && notifications_is_tracking(s))
-        notifications_record_change(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb.key});
+    /* Removing one collection can also make a collection of another type visible. */
+    if (s->site->is_stamped)
+        site_report_collection_change(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb.key});
     if (swept || (any && !searched))
         store_crdt_collection_stage(&sb);
     else

@@ -521,7 +521,7 @@ static void switch_to_merged_store(struct shard *s, struct site_receiver *t)
     s->site->is_switching_store = false;
     if (s->config.counts != NULL) s->config.counts->snapshots_installed++;
     if (t->session != NULL) catch_up_report_result(t->session, true);
-    if (notifications_is_tracking(s)) s->config.notifications->all_changed = true;
+    site_report_collection_change(s, &(struct effect){.kind = EFFECT_FLUSH});
     causal_finish_recovery(s->site->causal, s->now);
     shard_set_sites(s, s->site->ids_version, s->site->ids, s->site->n_ids);
     for (uint32_t i = 0; causal_get_peer_status(causal, i, s->now, &other); i++)

@@ -6,6 +6,12 @@
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
 
+void site_report_collection_change(struct shard *s, const struct effect *e)
+{
+    if (notifications_is_tracking(s)) notifications_record_change(s, e);
+    if (s->notify.on_staged != NULL) s->notify.on_staged(s->notify.on_staged_ctx, e);
+}
+
 /* ---- local writes ---- */
 
 void site_begin_entry(struct shard *s, struct wall_time now)
@@ -144,7 +150,7 @@ static void emit_local_write(struct shard *s, struct effect *e)
     bool was_key = site_load_cell(s, e->key, &item);
 
     if (UNLIKELY(e->field.len > 0 || meta_is_crdt_collection(item.meta))) {
-        if (notifications_is_tracking(s)) notifications_record_change(s, e);
+        site_report_collection_change(s, e);
         if (site_collection_emit(s, e, &item)) return;
         was_key = site_load_cell(s, e->key, &item);
     }
@@ -299,7 +305,7 @@ static void merge_effect(const struct merge_context *j, struct log_index index, 
     }
     if (UNLIKELY(site_is_collection_effect(e) || meta_is_crdt_collection(item.meta))) {
         site_collection_merge_effect(s, index, e, w.write, !j->has_key_deltas);
-        if (notifications_is_tracking(s)) notifications_record_change(s, e);
+        site_report_collection_change(s, e);
         if (was_expired && !site_find_key(s, e->key, &item)) site_record_expired_event(s, e->key);
         return;
     }

@@ -142,7 +142,7 @@ static void put_other_command(struct planned_client *c, struct buf *out)
 
 static void put_role_request(struct planned_client *c, struct buf *out)
 {
-    /* MODE multi has no blocking commands. */
+    /* In MODE multi, two clients could receive the same element. */
     const char *queue = keyspaces[c->machine == ROLE_MULTI ? 0 : c->machine % ROLE_TRANSACTIONS];
 
     switch (c->role) {

@@ -9,6 +9,8 @@
  *   u64 XXH3-64 of all earlier bytes
  *   position: varint group, varint index, varint term, u8 settled
  *
+ * A position with the group CUTOVER_GROUP has the round of a cutover as its index.
+ *
  * The checksum rejects a corrupt token, and the cluster id rejects a token from another
  * cluster. A token is not authenticated, because a client that forges a token can only
  * make itself wait.
@@ -30,8 +32,10 @@ enum {
     TOKEN_FORMAT = 1,
     TOKEN_SHARDS_MAX = 256,
     POSITION_BYTES_MAX = 5 + 10 + 10 + 1,
-    TOKEN_BYTES_MAX = 1 + 8 + 2 + TOKEN_SHARDS_MAX * POSITION_BYTES_MAX + 8,
+    TOKEN_BYTES_MAX = 1 + 8 + 2 + (TOKEN_SHARDS_MAX + 1) * POSITION_BYTES_MAX + 8,
 };
+
+#define CUTOVER_GROUP UINT32_MAX
 
 /* ---- SESSION TOKEN ---- */
 
@@ -74,9 +78,20 @@ static uint32_t count_token_positions(const struct client *c)
     return n;
 }
 
+static void encode_token_position(struct buf *out, const struct client_position *p)
+{
+    buf_put_varint(out, p->group.v);
+    buf_put_varint(out, p->seen.index.v);
+    buf_put_varint(out, p->seen.term.v);
+    buf_put_u8(out, p->seen.is_committed);
+}
+
 void session_token_command(struct server *s, struct client *c)
 {
     const uint32_t n_seen = count_token_positions(c);
+    const struct client_position cutover = {
+        .group = {CUTOVER_GROUP},
+        .seen = {.index = {source_positions_token_round(&c->client_ctx)}, .term = {1}}};
 
     if (n_seen > TOKEN_SHARDS_MAX) {
         client_reply_error(
@@ -88,15 +103,13 @@ void session_token_command(struct server *s, struct client *c)
     struct buf token = buf_new(s->mem), text = buf_new(s->mem);
     buf_put_u8(&token, TOKEN_FORMAT);
     buf_put_u64(&token, s->identity.cluster.v);
-    buf_put_varint(&token, n_seen);
+    buf_put_varint(&token, n_seen + (cutover.seen.index.v != 0));
+    if (cutover.seen.index.v != 0) encode_token_position(&token, &cutover);
     for (uint32_t i = 0; i < c->client_ctx.n_positions; i++) {
         struct client_position *p = &c->client_ctx.positions[i];
         if (!is_in_token(c, p)) continue;
         refresh_token_position(s, p);
-        buf_put_varint(&token, p->group.v);
-        buf_put_varint(&token, p->seen.index.v);
-        buf_put_varint(&token, p->seen.term.v);
-        buf_put_u8(&token, p->seen.is_committed);
+        encode_token_position(&token, p);
     }
     buf_put_u64(&token, hash64(buf_bytes(&token)));
     hex_encode(&text, buf_bytes(&token));
@@ -142,10 +155,13 @@ static enum token_result decode_token(struct bytes token, struct cluster_id clus
     if (!get_u8(&in, &format) || format != TOKEN_FORMAT) return TOKEN_MALFORMED;
     if (!get_u64(&in, &token_cluster) || !get_varint(&in, &n)) return TOKEN_MALFORMED;
     if (token_cluster != cluster.v) return TOKEN_OTHER_CLUSTER;
-    if (n > TOKEN_SHARDS_MAX) return TOKEN_MALFORMED;
+    if (n > TOKEN_SHARDS_MAX + 1) return TOKEN_MALFORMED;
     for (uint64_t i = 0; i < n; i++) {
         if (!decode_token_position(&in, &p)) return TOKEN_MALFORMED;
-        if (c != NULL) client_record_position(&c->client_ctx, p.group, &p.seen, false);
+        if (c != NULL && p.group.v == CUTOVER_GROUP)
+            c->client_ctx.session_round = p.seen.index.v;
+        else if (c != NULL)
+            client_record_position(&c->client_ctx, p.group, &p.seen, false);
     }
     return cursor_remaining(&in) == 0 ? TOKEN_VALID : TOKEN_MALFORMED;
 }

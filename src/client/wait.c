@@ -129,14 +129,18 @@ static bool request_successor_position(struct server *s, struct wait_task *w,
     return false;
 }
 
-/* Records the position that a new shard has returned as the client's last write there. */
+/* Records the position that a new shard has returned as the client's last write there. A shard of
+ * MODE paxos returns none, but serves only once a majority of its replicas has synced the keys. */
 static void record_successor_position(struct server *s, struct wait_task *w)
 {
     const struct task_result *last = &w->task.last_result;
     const struct meta_shard *shard = meta_shard(&s->meta, last->group);
 
     client_record_position(w->task.reply->client_ctx, last->group, &last->seen, true);
-    if (shard != NULL) w->next_slot = shard->slot_last + 1u;
+    if (shard == NULL) return;
+    w->next_slot = shard->slot_last + 1u;
+    if (meta_shard_is_paxos(&s->meta, shard) && shard->n_voters / 2 < w->n_replicas_min)
+        w->n_replicas_min = shard->n_voters / 2;
 }
 
 /* Records that the client's write is committed, if the leader's reply shows that. A later leader

@@ -96,6 +96,11 @@ void client_record_lost_in_source(struct client_ctx *c, struct group_id group)
     find_or_add_position(c, group)->lost_in_source = true;
 }
 
+void client_record_source_confirmed(struct client_ctx *c, struct group_id group)
+{
+    find_or_add_position(c, group)->is_source_confirmed = true;
+}
+
 void client_record_uncertain_write(struct client_ctx *c)
 {
     if (!MUTATED(c->server->config.mutant == MUTANT_doubt_forgotten))
@@ -107,6 +112,7 @@ void client_clear_read_positions(struct client_ctx *c)
     uint32_t n_retained = 0;
 
     source_positions_cancel_check(c);
+    c->session_round = 0;
     for (uint32_t i = 0; i < c->n_positions; i++) {
         const struct client_position p = c->positions[i];
         if (p.last_write.index.v == 0) continue;

@@ -123,6 +123,8 @@ struct client_position {
     /* This shard received keys in a resharding, and has reported that data which the client saw in
      * one of the old shards was lost (source_positions.h). */
     bool lost_in_source;
+    /* This shard has confirmed that it has that data, but has no position for the confirmation. */
+    bool is_source_confirmed;
     /* Newest log position that the client has written or read. The index is 0 if there is
      * none. */
     struct shard_position seen;
@@ -213,6 +215,7 @@ struct client_ctx {
     bool has_rerouted_transaction;
     /* SESSION RESUME may have named shards that this server does not know yet. */
     bool has_unknown_shards;
+    uint64_t session_round; /* The cutover that the resumed token names (P3), or 0. */
     /* The pending request that checks the client's log positions after a resharding
      * (source_positions.h), or NULL. */
     struct request *position_check_request;
@@ -376,6 +379,8 @@ void client_record_position(struct client_ctx *c, struct group_id group,
 /* Records that `group`, which received keys in a resharding, has reported the loss of data that the
  * client saw in one of the old shards (client_position.lost_in_source). */
 void client_record_lost_in_source(struct client_ctx *c, struct group_id group);
+/* Records that the shard `group` has all data that the client saw before a resharding. */
+void client_record_source_confirmed(struct client_ctx *c, struct group_id group);
 /* Records that a write ended UNCERTAIN. WAIT replies 0 until a later write is
  * acknowledged. */
 void client_record_uncertain_write(struct client_ctx *c);

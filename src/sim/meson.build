@@ -149,6 +149,7 @@ sim_sources = files(
     'workloads/feed/mirror_feed.c',
     'workloads/repairs.c',
     'workloads/reply.c',
+    'workloads/admin/mode_change.c',
     'workloads/admin/reshard_operator.c',
     'workloads/admin/reshard_scans.c',
     'workloads/admin/reshard_writer.c',

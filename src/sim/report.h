@@ -111,6 +111,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(keyspaces_refused, "keyspaces rejected because a key had their prefix")                   \
     MARK(keyspaces_dropped, "keyspaces dropped")                                                   \
     MARK(cutovers, "reshardings that reached their cutover")                                       \
+    MARK(mode_cycles, "runs with all twelve changes of mode")                                      \
     MARK(splits, "cutovers to more shards")                                                        \
     MARK(merges, "cutovers to fewer shards")                                                       \
     MARK(adoptions, "cutovers of ADOPT")                                                           \

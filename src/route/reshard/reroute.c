@@ -96,6 +96,7 @@ static void retarget_request(struct server *s, struct request *r, struct group_i
     r->wait.keys_are_moving = r->replica_read.is_stale = r->wait.hit_key_lock = false;
     r->replica_read.nearby_state = NEARBY_UNUSED;
     r->destination.server.v = 0;
+    memset(&r->paxos, 0, sizeof r->paxos);
     r->wait.resource = r->wait.lock_until.ns = r->timeout.outage_deadline.ns = 0;
     if (r->deadline.ns < end_ns) r->deadline.ns = end_ns;
     if (r->wait.has_lock_wait) request_restart_lock_wait(s, r);

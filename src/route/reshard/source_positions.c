@@ -19,6 +19,24 @@ static bool is_reshard_source(const struct reshard_origin *origin, struct group_
     return false;
 }
 
+static bool is_leaderless_mode(enum policy_mode mode)
+{
+    return !policy_has_capability(&(struct policy){.mode = mode}, CAPABILITY_LEADER);
+}
+
+/* Returns whether the destination must confirm positions in `group` as one of its sources (P4). */
+static bool is_source_with_log(const struct reshard_origin *origin, struct group_id group)
+{
+    return !is_leaderless_mode(origin->source_mode) && is_reshard_source(origin, group);
+}
+
+static bool is_replaced_leaderless_shard(const struct meta *m, struct group_id group)
+{
+    const struct meta_cutover *cutover = meta_reshard_cutover_of_source(m, group);
+
+    return cutover != NULL && is_leaderless_mode(cutover->source_mode);
+}
+
 /* Returns whether `p` is an uncommitted log position in an ancestor of `destination` (a shard that
  * had its keys before an earlier resharding), and no shard has confirmed `p` yet. A committed
  * position in an ancestor needs no confirmation. */
@@ -55,7 +73,7 @@ struct request *source_positions_new_request(struct server *s, const struct clie
 
     for (uint32_t i = 0; has_origin && i < c->n_positions; i++) {
         const struct client_position *p = &c->positions[i];
-        const bool in_source = is_reshard_source(&origin, p->group);
+        const bool in_source = is_source_with_log(&origin, p->group);
         if (c->has_session && (in_source || is_unconfirmed_ancestor(&s->meta, c, p, destination)))
             f.n_watches += encode_source_position(&watches, p->group, p->seen);
         if (writes && in_source)
@@ -67,6 +85,19 @@ struct request *source_positions_new_request(struct server *s, const struct clie
     r->reads_only = true;
     r->read = READ_LINEARIZABLE;
     return r;
+}
+
+/* Makes the reply carry a position that covers all data of a replica without a leader. MODE paxos
+ * has no such position. */
+static enum shard_refusal cover_leaderless_replica(struct shard *replica,
+                                                   struct shard_reply_condition *condition)
+{
+    if (!shard_has_capability(replica, CAPABILITY_MERGES_WRITES)) return SHARD_ACCEPTED;
+    if (shard_session_position(replica).index.v == 0) return SHARD_BUSY;
+    const struct log_index last = shard_raft_status(replica).last;
+    *condition = (struct shard_reply_condition){
+        .term = shard_term(replica), .index = last, .reply_index = last};
+    return SHARD_ACCEPTED;
 }
 
 enum shard_refusal evaluate_source_positions(struct server *s, struct group_state *gs,
@@ -87,19 +118,38 @@ enum shard_refusal evaluate_source_positions(struct server *s, struct group_stat
         if (shard_reshard_check_position(gs->shard, source, &p) == POSITION_LOST)
             return SHARD_POSITION_LOST;
     }
+    if (shard_is_leaderless(gs->shard)) return cover_leaderless_replica(gs->shard, condition);
     return shard_watch(gs->shard, &q, NULL, condition);
 }
 
 /* ---- the state of a session ---- */
 
+static bool has_confirmed_sources(const struct client_ctx *c, struct group_id destination)
+{
+    for (const struct client_position *p = c->positions;
+         p != NULL && p < c->positions + c->n_positions; p++)
+        if (p->group.v == destination.v) return p->seen.index.v != 0 || p->is_source_confirmed;
+    return false;
+}
+
 bool source_position_is_covered(const struct client_ctx *c, struct group_id group)
 {
     const struct group_range successors = meta_reshard_successor_shards(&c->server->meta, group);
 
+    if (is_replaced_leaderless_shard(&c->server->meta, group)) return true;
     for (uint32_t i = 0; i < successors.n; i++)
-        if (client_seen_position(c, (struct group_id){successors.first.v + i}).index.v == 0)
-            return false;
+        if (!has_confirmed_sources(c, (struct group_id){successors.first.v + i})) return false;
     return successors.n > 0;
+}
+
+uint64_t source_positions_token_round(const struct client_ctx *c)
+{
+    const struct meta *m = &c->server->meta;
+
+    if (MUTATED(c->server->config.mutant == MUTANT_mode_change_unnamed)) return 0;
+    for (uint32_t i = m->n_cutovers; i > 0 && m->cutovers[i - 1].round > c->session_round; i--)
+        if (m->cutovers[i - 1].source_mode != 0) return m->cutovers[i - 1].round;
+    return c->session_round;
 }
 
 /* Returns whether the client has a log position in a shard that is not serving according to this
@@ -110,6 +160,8 @@ static bool awaits_newer_metadata(const struct server *s, struct client_ctx *c)
 
     if (!c->has_unknown_shards || MUTATED(s->config.mutant == MUTANT_reshard_ignores_position))
         return false;
+    if (c->session_round > (m->n_cutovers > 0 ? m->cutovers[m->n_cutovers - 1].round : 0))
+        return true;
     for (uint32_t i = 0; i < c->n_positions; i++) {
         const struct group_id group = c->positions[i].group;
         if (group.v >= m->cluster.next_group_id ||
@@ -129,14 +181,13 @@ static enum shard_position_state confirmation_state(const struct server *s,
     enum shard_position_state state = POSITION_REACHED;
     struct reshard_origin origin;
 
-    if (client_seen_position(c, group).index.v != 0 ||
-        !meta_reshard_find_origin(&s->meta, group, &origin))
+    if (has_confirmed_sources(c, group) || !meta_reshard_find_origin(&s->meta, group, &origin))
         return POSITION_REACHED;
     for (uint32_t i = 0; i < c->n_positions; i++) {
         const struct client_position *p = &c->positions[i];
         if (p->group.v == group.v && p->lost_in_source) return POSITION_LOST;
         if (p->seen.index.v == 0) continue;
-        if (is_reshard_source(&origin, p->group)) {
+        if (is_source_with_log(&origin, p->group)) {
             state = POSITION_NOT_REACHED;
         } else if (is_unconfirmed_ancestor(&s->meta, c, p, group)) {
             /* Report the data as lost, because a leader of an older version would confirm any
@@ -157,9 +208,10 @@ static void on_positions_confirmed(struct server *s, struct request *r,
     if (error == ERROR_LOST ||
         (error == ERROR_NONE && error_matches_reply(ERROR_LOST, reply->bytes))) {
         client_record_lost_in_source(c, r->group);
-    } else if (error == ERROR_NONE && reply->bytes.len == 0 && reply->position.index.v != 0) {
+    } else if (error == ERROR_NONE && reply->bytes.len == 0) {
         const struct shard_position seen = position_from_wire(&reply->position);
         client_record_position(c, r->group, &seen, false);
+        client_record_source_confirmed(c, r->group);
     } else {
         return; /* The waiting request is retried periodically, which repeats this check. */
     }

@@ -12,7 +12,11 @@
  *      "ancestors", the shards that had its keys before the sources.
  *  P2  A session with a position in a shard that this server's metadata does not show as
  *      serving waits for newer metadata. The session could otherwise read older data from a
- *      lagging replica of a source. */
+ *      lagging replica of a source.
+ *  P3  A read in MODE multi or paxos may leave no position. Each token therefore names the newest
+ *      logical cutover that its server knows, and the session waits for that metadata as in P2.
+ *  P4  END covers the writes of all replicas of a source without a leader, so positions in such a
+ *      source need no confirmation. */
 #pragma once
 
 #include "route/route.h"
@@ -36,6 +40,8 @@ void source_positions_cancel_check(struct client_ctx *c);
 /* Returns whether the client's log position in `group` is redundant, because the client's positions
  * in all shards that replaced `group` imply it. A session token can omit such a position. */
 bool source_position_is_covered(const struct client_ctx *c, struct group_id group);
+/* Returns the round of the cutover that the client's token must name (P3), or 0. */
+uint64_t source_positions_token_round(const struct client_ctx *c);
 /* Returns a request that asks the shard `destination` to confirm the client's log positions in the
  * shards that `destination` replaced. With `writes`, the positions of the client's last writes are
  * included. */

@@ -34,6 +34,7 @@ struct replica_observation {
 /* A shard that is or was a source or destination. */
 struct shard_check {
     bool is_importing; /* The shard is a destination that has not reached a cutover. */
+    bool is_logical;   /* The shard is or was the destination of a logical resharding. */
     /* For a destination after its cutover: the index of the last END, else 0. */
     struct log_index last_end_index;
     bool is_audited; /* The destination's pages were checked after its cutover. */
@@ -146,8 +147,9 @@ static void handle_cutover(struct reshard_check *c)
 {
     uint64_t *marks = c->world->report.marks;
 
-    check_cutover(c);
-    for (uint32_t i = 0; i < c->sources.n; i++) {
+    if (!c->record.is_logical) check_cutover(c);
+    /* A minority of MODE paxos replicas may lack the seal, and fails only when it proposes. */
+    for (uint32_t i = 0; i < c->sources.n && c->record.source_mode != MODE_PAXOS; i++) {
         struct shard_check *source = c->sources.at[i];
         const struct key_move d = {.prefix = c->prefix,
                                    .keyspace = c->record.keyspace,
@@ -184,6 +186,7 @@ static void collect_keyspace_shards(struct reshard_check *c, const struct meta *
         }
         shard->observation = (struct replica_observation){.content = shard->observation.content};
         shard->is_importing = list == &c->destinations;
+        shard->is_logical |= shard->is_importing && meta->reshard.is_logical;
         check(list->n < SHARDS_MAX);
         list->at[list->n++] = shard;
     }
@@ -350,6 +353,7 @@ static void check_replica(struct reshard_check *c, const struct machine *m, stru
     }
     for (size_t i = 0; shard_is_ready_leader(s) && (d = key_move_at(shard, i)) != NULL; i++)
         check_moved_keys(m, s, d);
+    if (c->record.is_logical && (shard_is_leaderless(s) || shard->is_importing)) return;
     if (c->record.phase == RESHARD_SEALING &&
         (shard_list_contains(&c->sources, shard) || shard_list_contains(&c->destinations, shard)))
         observe_replica(c, m, s, &shard->observation);
@@ -516,7 +520,7 @@ bool reshard_is_importing(const struct world *w, const struct shard *s)
     /* Compare log indexes only in epoch 0, because a forced failover after the cutover may have
      * discarded the END marker. */
     return shard != NULL &&
-           (shard->is_importing ||
+           (shard->is_importing || (shard->is_logical && shard_reshard_is_importing(s)) ||
             (shard_visible_index(s).v < shard->last_end_index.v && term_epoch(shard_term(s)) == 0));
 }
 

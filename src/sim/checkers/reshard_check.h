@@ -22,6 +22,7 @@
  *    RS8  In the quiet period, a resharding finishes. No staging keyspace, no replica of an
  *         old shard and no copy of a moved key remains.
  *
+ * In a logical resharding, workloads/admin/mode_change.c checks the data instead of RS2 and RS5.
  * workloads/admin/reshard_scans.c has the rule RS9, for KEYS and SCAN.
  *
  * Unless stated otherwise, the functions do nothing in a plan without resharding. */

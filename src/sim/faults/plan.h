@@ -327,6 +327,8 @@ struct plan_reshard {
     uint32_t transfer_bytes_per_s;
     /* The operator may flush the keyspace `default`, because no checker depends on its data. */
     bool may_flush_default;
+    /* The operator also changes MODE, and continues until it has made all twelve changes. */
+    bool changes_mode;
 };
 
 struct drill;

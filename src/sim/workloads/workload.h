@@ -133,6 +133,8 @@ extern const struct workload workload_ledger;
 extern const struct workload workload_retention;
 /* Tests KEYS and SCAN during reshardings. See reshard_scans.c. */
 extern const struct workload workload_reshard_scans;
+/* Tests counters and sessions during changes of mode. See mode_change.c. */
+extern const struct workload workload_mode_change;
 /* Creates the shards of a scale plan and writes to them. See scale/writers.h. */
 extern const struct workload workload_scale;
 /* Tests numbered databases. See databases.c. */

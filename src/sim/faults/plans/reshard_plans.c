@@ -11,6 +11,8 @@
 #define ACTIONS(action, min, max) {FAULT_RESHARD, min, max, 100, 2000, action, action}
 #define ROUND_STEPS (1u << STEP_CAUGHT_UP | 1u << STEP_SEALED | 1u << STEP_END_LOGGED |            \
                      1u << STEP_CUTOVER_LOGGED)
+#define MODE_CHANGES .workload = &workload_mode_change, .policies = {"MODE raft"},                  \
+                     .initial_level = META_FEATURE_LEVEL_MAX
 
 static const struct plan plans[] = {
     {
@@ -39,6 +41,36 @@ static const struct plan plans[] = {
         .reshard = {.keyspaces = {"default", "own"}},
         .marks = {MARK_splits, MARK_merges, MARK_adoptions, MARK_serializable_histories},
         .n_marks = 4,
+    },
+    {
+        .name = "mode-change",
+        .about = "a keyspace goes through all twelve changes of mode, with a fault at each step",
+        .machines = 4, .shards = 1, .faults_ms = 15000, LAN, MODE_CHANGES,
+        .reshard = {.keyspaces = {"own"}, .changes_mode = true},
+        .faults = {
+            OUTAGES(4, 8), ACTIONS(ACTION_CANCEL, 0, 2),
+            {FAULT_KILL, 0, 1, 50, 1000, 0, 0}, {FAULT_PARTITION, 0, 2, 500, 4000, 0, 0},
+        },
+        .marks = {MARK_mode_cycles, MARK_rounds_abandoned, MARK_attempts_restarted,
+                  MARK_cancellations},
+        .n_marks = 4,
+    },
+    {
+        .name = "mode-change-calm",
+        .about = "pipelines, sessions and WAIT get no error during changes of mode without faults",
+        .machines = 4, .shards = 1, .faults_ms = 3000, LAN, MODE_CHANGES,
+        .reshard = {.keyspaces = {"own"}, .changes_mode = true},
+        .marks = {MARK_mode_cycles, MARK_sessions_resumed},
+        .n_marks = 2,
+    },
+    {
+        .name = "mode-change-stale",
+        .about = "sessions move to servers that have missed a change of mode",
+        .machines = 4, .shards = 1, .faults_ms = 20000, LAN, MODE_CHANGES, .is_long = true,
+        .reshard = {.keyspaces = {"own"}, .changes_mode = true, .step_mask = 1u << STEP_CAUGHT_UP},
+        .faults = {{FAULT_RESHARD, 8, 12, 1000, 2000, ACTION_ISOLATE, ACTION_ISOLATE}},
+        .marks = {MARK_mode_cycles, MARK_sessions_resumed},
+        .n_marks = 2,
     },
     {
         .name = "reshard-resume",

@@ -14,6 +14,7 @@ enum {
     SHARDS_MAX = 4,
     GROUPS_MAX = 160, /* The checkers follow a limited number of Raft groups. */
     TEXT_MAX = 160,
+    N_MODES = MODE_END - MODE_PRIMARY,
 };
 
 /* A connection that sends one command at a time. */
@@ -35,6 +36,9 @@ struct reshard_operator {
     uint64_t cutovers_before;
     bool is_last_resharding; /* `cutovers_before` is valid. */
     bool has_stopped;
+    /* In a plan that changes the mode: the keyspace's mode, and the changes that it has made. */
+    enum policy_mode mode;
+    bool has_changed[MODE_END][MODE_END];
 };
 
 static void send_command(struct operator_conn *c, const char *format, ...) PRINTF_LIKE(2, 3);
@@ -73,6 +77,52 @@ static void on_disconnect(void *ctx)
 
 /* ---- commands ---- */
 
+/* Returns a mode to which the keyspace has not yet changed from the mode `from`, or 0. The search
+ * begins at the mode with the index `first`. */
+static enum policy_mode find_missing_change(const struct reshard_operator *o, enum policy_mode from,
+                                            uint32_t first)
+{
+    for (uint32_t i = 0; i < N_MODES; i++) {
+        const enum policy_mode to = MODE_PRIMARY + (first + i) % N_MODES;
+        if (to != from && !o->has_changed[from][to]) return to;
+    }
+    return 0;
+}
+
+/* Returns a mode from which a change is still missing, or 0. */
+static enum policy_mode find_unfinished_mode(const struct reshard_operator *o)
+{
+    for (enum policy_mode from = MODE_PRIMARY; from < MODE_END; from++)
+        if (find_missing_change(o, from, 0) != 0) return from;
+    return 0;
+}
+
+static void record_mode(struct world *w, const struct meta *meta)
+{
+    struct reshard_operator *o = w->reshard_operator;
+    const struct meta_keyspace *k = meta_keyspace_by_name(meta, BYTES_OF("own"));
+
+    if (k == NULL) return;
+    o->has_changed[o->mode][k->policy.mode] = true;
+    o->mode = k->policy.mode;
+    w->report.marks[MARK_mode_cycles] = find_unfinished_mode(o) == 0;
+}
+
+static void start_mode_change(struct world *w)
+{
+    struct reshard_operator *o = w->reshard_operator;
+    const uint32_t first = (uint32_t)prng_below(&o->prng, N_MODES);
+    enum policy_mode to = find_missing_change(o, o->mode, first);
+
+    if (to == 0) to = find_unfinished_mode(o);
+    if (to == 0) to = MODE_PRIMARY + first;
+    if (prng_chance(&o->prng, 150)) to = o->mode;
+    /* Under ACK async, a failover could lose acknowledged writes. */
+    send_command(&o->main_conn, "KEYSPACE ALTER own MODE %s%s SHARDS %u", policy_mode_name(to),
+                 to == MODE_PRIMARY ? " ACK 1" : "",
+                 (uint32_t)prng_range(&o->prng, 1, SHARDS_MAX - 1));
+}
+
 static void start_resharding(struct world *w, const struct meta *meta)
 {
     struct reshard_operator *o = w->reshard_operator;
@@ -81,7 +131,9 @@ static void start_resharding(struct world *w, const struct meta *meta)
     const struct meta_keyspace *k = meta_keyspace_by_name(meta, bytes_of_str(name));
     uint32_t shards = (uint32_t)prng_range(&o->prng, 1, SHARDS_MAX);
 
-    if (k == NULL) {
+    if (plan->changes_mode) {
+        start_mode_change(w);
+    } else if (k == NULL) {
         send_command(&o->main_conn, "KEYSPACE CREATE %s %s SHARDS %u ADOPT", name,
                      plan->adopt_options != NULL ? plan->adopt_options : "MODE raft", shards);
     } else if (strcmp(name, "fill") == 0 && prng_chance(&o->prng, 600)) {
@@ -117,6 +169,7 @@ static bool should_start_resharding(struct world *w, const struct meta *meta)
 
     if (w->faults_began_ns == 0 || w->time.now_ns < o->next_ns) return false;
     if (!w->is_quiet_period) return meta->cluster.next_group_id < GROUPS_MAX;
+    if (w->plan->reshard.changes_mode && find_unfinished_mode(o) != 0) return true;
     if (!o->is_last_resharding) o->cutovers_before = w->report.marks[MARK_cutovers];
     o->is_last_resharding = true;
     o->has_stopped = w->report.marks[MARK_cutovers] > o->cutovers_before;
@@ -132,13 +185,14 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused;
     (void)unused_too;
     if (o->has_stopped) return;
+    if (w->plan->reshard.changes_mode && meta != NULL) record_mode(w, meta);
     (void)sim_conn_ensure_connected(&o->second_conn.conn, o->second_conn.is_waiting);
     if (!sim_conn_ensure_connected(&o->main_conn.conn, o->main_conn.is_waiting) ||
         o->main_conn.is_waiting || meta == NULL || meta->reshard.phase != RESHARD_IDLE)
         o->next_ns = w->time.now_ns + prng_below(&o->prng, 500 * NS_PER_MS);
     else if (should_start_resharding(w, meta))
         start_resharding(w, meta);
-    reshard_writer_tick(o->writer);
+    if (!w->plan->reshard.changes_mode) reshard_writer_tick(o->writer);
     timeline_schedule(&w->time, w->time.now_ns + prng_range(&o->prng, NS_PER_MS, 40 * NS_PER_MS),
                       on_tick, w, 0, 0);
 }

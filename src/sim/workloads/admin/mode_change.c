@@ -1,0 +1,214 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A workload (workload.h) for the keyspace "own" while the operator (reshard_operator.h) takes it
+ * through all twelve changes of mode. Each client has one "counter" of each data type, which a
+ * write increases by 1. All clients also increment one shared counter. A client sends pipelines,
+ * and moves between the servers with a session token.
+ *
+ *    MC1  Counters are exact. A counter includes every acknowledged write once, and no write that
+ *         failed. Each write with an unknown outcome counts at most once.
+ *    MC2  In a session, a read includes the session's writes and never goes back in time.
+ *    MC3  Without faults, no client receives an error, and WAIT reaches another replica. */
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "resp/reply.h"
+#include "sim/checkers/reshard_check.h"
+#include "sim/workloads/workload.h"
+
+enum { WRITES_MAX = 4, PIPELINE_MAX = WRITES_MAX + 4, TOKEN_MAX = 1600 };
+enum counter_type { STRING, HASH, SORTED_SET, LIST, SET, SHARED, COUNTER_TYPES };
+
+/* The commands of each counter. The arguments that follow the key of a write may be a prefix, to
+ * which the workload appends a unique number. */
+static const struct {
+    const char *write, *write_args, *read, *read_args;
+    bool needs_number;
+} commands[COUNTER_TYPES] = {
+    [STRING] = {"INCR", "", "GET", "", false},
+    [HASH] = {"HINCRBY", " field 1", "HGET", " field", false},
+    [SORTED_SET] = {"ZINCRBY", " 1 member", "ZSCORE", " member", false},
+    [LIST] = {"RPUSH", " e", "LLEN", "", true},
+    [SET] = {"SADD", " e", "SCARD", "", true},
+    [SHARED] = {"INCR", "", "GET", "", false},
+};
+
+struct counter {
+    int64_t n_acknowledged;
+    int64_t n_possible; /* The writes that were sent and have not failed. */
+    /* The lowest value that the session may read now, and after it resumes from its token. */
+    int64_t session_min, token_min;
+};
+
+struct sent_command {
+    enum { SENT_WRITE, SENT_READ, SENT_FINAL_READ, SENT_WAIT, SENT_RESUME, SENT_TOKEN } kind;
+    enum counter_type type;
+};
+
+struct session {
+    struct counter counters[SHARED];
+    struct sent_command pipeline[PIPELINE_MAX];
+    uint32_t n_sent, n_replies;
+    char token[TOKEN_MAX];
+    uint32_t n_verified; /* The counters that have passed their final read. */
+};
+
+struct mode_change {
+    struct session sessions[WORKLOAD_CLIENTS];
+    struct counter shared;
+    uint32_t next_number;
+};
+
+static struct session *session_of(const struct workload_client *client)
+{
+    return &((struct mode_change *)client->run->state)->sessions[client->index];
+}
+
+static struct counter *counter_of(const struct workload_client *client, enum counter_type type)
+{
+    struct mode_change *all = client->run->state;
+
+    return type == SHARED ? &all->shared : &session_of(client)->counters[type];
+}
+
+/* ---- sending ---- */
+
+static void add_to_pipeline(struct workload_client *client, struct sent_command sent)
+{
+    struct session *session = session_of(client);
+
+    check(session->n_sent < PIPELINE_MAX);
+    session->pipeline[session->n_sent++] = sent;
+}
+
+static void send_counter_command(struct workload_client *client, struct sent_command sent)
+{
+    struct mode_change *all = client->run->state;
+    const bool writes = sent.kind == SENT_WRITE;
+    char number[16] = "";
+
+    if (writes && commands[sent.type].needs_number)
+        snprintf(number, sizeof number, "%u", all->next_number++);
+    counter_of(client, sent.type)->n_possible += writes;
+    add_to_pipeline(client, sent);
+    workload_send(client, "%s own:counter%u.%u%s%s",
+                  writes ? commands[sent.type].write : commands[sent.type].read, sent.type,
+                  sent.type == SHARED ? 0 : client->index,
+                  writes ? commands[sent.type].write_args : commands[sent.type].read_args, number);
+}
+
+static void send_pipeline(struct workload_client *client)
+{
+    struct session *session = session_of(client);
+    struct prng *prng = &client->prng;
+
+    if (session->token[0] != 0) {
+        add_to_pipeline(client, (struct sent_command){.kind = SENT_RESUME});
+        workload_send(client, "SESSION RESUME %s", session->token);
+    }
+    for (enum counter_type type = 0; type < SHARED; type++)
+        session->counters[type].session_min = session->counters[type].token_min;
+    const uint64_t n_writes = prng_below(prng, WRITES_MAX + 1);
+    for (uint64_t i = 0; i < n_writes; i++)
+        send_counter_command(client, (struct sent_command){SENT_WRITE, prng_below(prng, SHARED)});
+    send_counter_command(client, (struct sent_command){SENT_READ, prng_below(prng, SHARED)});
+    if (n_writes > 0 && prng_chance(prng, 200)) {
+        add_to_pipeline(client, (struct sent_command){.kind = SENT_WAIT});
+        workload_send(client, "WAIT 1 %" PRIu64,
+                      1000 + 8 * workload_round_trip_ns(client->run->world) / NS_PER_MS);
+    }
+    add_to_pipeline(client, (struct sent_command){.kind = SENT_TOKEN});
+    workload_send(client, "SESSION TOKEN");
+}
+
+static bool are_all_verified(const struct mode_change *all)
+{
+    for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++)
+        if (all->sessions[i].n_verified < COUNTER_TYPES) return false;
+    return true;
+}
+
+static void send_next_request(struct workload_client *client)
+{
+    struct session *session = session_of(client);
+
+    session->n_sent = session->n_replies = 0;
+    if (client->run->is_finishing && session->n_verified < COUNTER_TYPES)
+        send_counter_command(client, (struct sent_command){SENT_FINAL_READ, session->n_verified});
+    else if (client->run->is_finishing)
+        client->run->is_done = are_all_verified(client->run->state);
+    else if (prng_chance(&client->prng, 200))
+        send_counter_command(client, (struct sent_command){SENT_WRITE, SHARED});
+    else
+        send_pipeline(client);
+}
+
+/* ---- checking ---- */
+
+static void check_read(struct workload_client *client, struct sent_command sent, int64_t value)
+{
+    struct counter *counter = counter_of(client, sent.type);
+    const int64_t min = sent.kind == SENT_READ ? counter->session_min : 0;
+
+    if (value < min || value > counter->n_possible)
+        world_fail(client->run->world,
+                   "client %u at s%u reads %" PRId64 " from counter %u, but expects %" PRId64
+                   " to %" PRId64 " (%s)",
+                   client->index, client->conn.target + 1, value, sent.type, min,
+                   counter->n_possible, value < min ? "MC2" : "MC1");
+    counter->session_min = value;
+    /* In MODE multi, a replica may still lack writes, so a final read is repeated until then. */
+    if (sent.kind == SENT_FINAL_READ && value >= counter->n_acknowledged)
+        session_of(client)->n_verified++;
+}
+
+static void save_token(struct workload_client *client, struct bytes reply)
+{
+    struct session *session = session_of(client);
+    struct cursor in = cursor_of(reply);
+    struct bytes token;
+
+    check(reply_read_bulk(&in, &token) && token.len < TOKEN_MAX);
+    snprintf(session->token, sizeof session->token, "%.*s", (int)token.len, (const char *)token.at);
+    for (enum counter_type type = 0; type < SHARED; type++)
+        session->counters[type].token_min = session->counters[type].session_min;
+    if (!prng_chance(&client->prng, 300)) return;
+    sim_conn_select_next_server(&client->conn);
+    sim_conn_disconnect(&client->conn);
+    client->run->world->report.marks[MARK_sessions_resumed]++;
+}
+
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
+{
+    struct session *session = session_of(client);
+    struct world *w = client->run->world;
+
+    if (reply.len == 0) return;
+    const struct sent_command sent = session->pipeline[session->n_replies++];
+    struct counter *counter = counter_of(client, sent.type);
+    client->is_waiting = session->n_replies < session->n_sent;
+    if (outcome != OUTCOME_OK) reshard_check_client_error(w, reply);
+    if (outcome == OUTCOME_FAILED && sent.kind == SENT_WRITE) counter->n_possible--;
+    if (outcome != OUTCOME_OK) return;
+    switch (sent.kind) {
+    case SENT_WRITE:
+        counter->n_acknowledged++;
+        counter->session_min++;
+        break;
+    case SENT_READ:
+    case SENT_FINAL_READ: check_read(client, sent, workload_parse_counter(reply)); break;
+    case SENT_WAIT:
+        if (workload_parse_counter(reply) < 1) reshard_check_client_error(w, BYTES_OF("WAIT is 0"));
+        break;
+    case SENT_RESUME: break;
+    case SENT_TOKEN: save_token(client, reply); break;
+    }
+}
+
+const struct workload workload_mode_change = {
+    .state_bytes = sizeof(struct mode_change),
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 60,
+    .owns_keyspace = true,
+    .timeout_message = "in the quiet period, a counter lacks an acknowledged write (MC1)",
+};

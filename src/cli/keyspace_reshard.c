@@ -28,7 +28,8 @@ struct reshard_watcher {
     struct cluster_link link;
     struct progress_line progress;
     const char *name;
-    int64_t target_shards; /* The value of SHARDS in an ALTER, or 0 for ADOPT. */
+    int64_t target_shards;   /* The value of SHARDS in an ALTER, or 0 if there is none. */
+    const char *target_mode; /* The value of MODE, or NULL. */
     char failure[STATUS_TEXT_MAX];
 };
 
@@ -48,7 +49,8 @@ static int option_index(const struct arg_list *words, const char *option)
 bool is_reshard_command(const struct arg_list *words)
 {
     if (strcmp(words->items[0], "create") == 0) return option_index(words, "adopt") > 0;
-    return strcmp(words->items[0], "alter") == 0 && option_index(words, "shards") > 0;
+    return strcmp(words->items[0], "alter") == 0 &&
+           (option_index(words, "shards") > 0 || option_index(words, "mode") > 0);
 }
 
 /* Returns the value of SHARDS in an ALTER, or 0 if there is no valid value. */
@@ -57,8 +59,22 @@ static int64_t requested_shard_count(const struct arg_list *words)
     const int at = option_index(words, "shards");
     int64_t n;
 
-    if (strcmp(words->items[0], "alter") != 0 || at + 1 >= words->n) return 0;
+    if (strcmp(words->items[0], "alter") != 0 || at == 0 || at + 1 >= words->n) return 0;
     return parse_i64(bytes_of_str(words->items[at + 1]), &n) ? n : 0;
+}
+
+static const char *requested_mode(const struct arg_list *words)
+{
+    const int at = option_index(words, "mode");
+
+    return at > 0 && at + 1 < words->n ? words->items[at + 1] : NULL;
+}
+
+static bool has_requested_options(const struct reshard_watcher *w, const struct resp_value *info)
+{
+    return (w->target_shards == 0 || row_get_integer(info, "shards") == w->target_shards) &&
+           (w->target_mode == NULL ||
+            bytes_equal_nocase(row_get_text(info, "mode"), w->target_mode));
 }
 
 /* Queries any server for the state of the resharding, and updates the progress line. */
@@ -76,9 +92,7 @@ static enum reshard_poll_state poll_reshard_state(struct reshard_watcher *w)
         return STATE_RUNNING;
     }
     if (info->kind != VALUE_ARRAY) info = NULL;
-    if (info != NULL &&
-        (w->target_shards == 0 || row_get_integer(info, "shards") == w->target_shards))
-        return STATE_ENDED;
+    if (info != NULL && has_requested_options(w, info)) return STATE_ENDED;
     const struct bytes cause = row_get_text(info, "reshard_last_failure");
     snprintf(w->failure, sizeof w->failure, "%s%.*s", cause.len > 0 ? ", because " : "",
              (int)cause.len, (const char *)cause.at);
@@ -147,6 +161,7 @@ int run_reshard_command(const struct cli_target *target, const struct arg_list *
 {
     struct reshard_watcher w = {.progress = progress_begin("", 0, 0),
                                 .name = words->items[1],
+                                .target_mode = requested_mode(words),
                                 .target_shards = requested_shard_count(words)};
     struct resp_client client;
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* `sennit keyspace alter ... SHARDS` and `sennit keyspace create ... ADOPT`. These commands
- * start a resharding, show its progress, and wait until it has ended. */
+/* `sennit keyspace alter ... SHARDS` or `MODE`, and `sennit keyspace create ... ADOPT`. These
+ * commands start a resharding, show its progress, and wait until it has ended. */
 #pragma once
 
 #include "cli/cli.h"

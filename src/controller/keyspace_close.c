@@ -424,14 +424,17 @@ bool controller_shard_can_commit(const struct server *s, const struct policy *po
 /* Returns whether every replica (site) of a leaderless shard has reported that it no longer accepts
  * the keys of the keyspace that is being created or dropped. Unreachable replicas count only if
  * `waits_for_unreachable` is set. A server that was skipped removes its replica when it learns that
- * the keyspace was dropped. */
+ * the keyspace was dropped. Sets `keys` to the highest count of any replica. */
 static bool are_all_sites_closed(const struct server *s, struct close_tracker *t,
-                                 const struct meta_shard *shard, bool waits_for_unreachable)
+                                 const struct meta_shard *shard, bool waits_for_unreachable,
+                                 uint64_t *keys)
 {
     for (uint32_t i = 0; i < s->meta.n_servers; i++) {
         const struct server_id id = s->meta.servers[i]->id;
         if (!meta_shard_may_have_replica(shard, id)) continue;
-        if (find_close_report(t, shard->group, id) != NULL) continue;
+        const struct close_report *report = find_close_report(t, shard->group, id);
+        if (report != NULL && report->n_keys > *keys) *keys = report->n_keys;
+        if (report != NULL) continue;
         if (waits_for_unreachable || reconcile_is_server_alive(s, id)) return false;
     }
     return true;
@@ -440,7 +443,7 @@ static bool are_all_sites_closed(const struct server *s, struct close_tracker *t
 /* Returns whether `shard` has stopped accepting the keys of keyspace `k` (see
  * meta_shard_closed_fn). A shard that cannot commit writes would never report that, so a DROP
  * skips the shard after SKIP_SHARD_AFTER_MS. Such a shard accepts no writes, except from clients
- * on its side of a partition. */
+ * on its side of a partition. A CREATE skips nothing, because it would hide such writes. */
 static bool is_shard_closed(void *ctx, const struct meta_keyspace *k,
                             const struct meta_shard *shard, uint64_t *keys)
 {
@@ -450,7 +453,8 @@ static bool is_shard_closed(void *ctx, const struct meta_keyspace *k,
                                        t->since.ns + server_timeout_ns(s, SKIP_SHARD_AFTER_MS, 32);
 
     if (meta_shard_has_capability(&s->meta, shard, CAPABILITY_WRITES_AT_ANY_REPLICA))
-        return are_all_sites_closed(s, t, shard, waits_for_unreachable);
+        return are_all_sites_closed(s, t, shard,
+                                    waits_for_unreachable || k->state == KEYSPACE_CREATING, keys);
     const struct close_report *r = find_close_report(t, shard->group, (struct server_id){0});
     if (r != NULL) *keys = r->n_keys;
     if (r != NULL) return true;

@@ -32,6 +32,13 @@ static inline bool meta_reshard_is_copying(const struct meta *m)
     return m->reshard.phase == RESHARD_COPYING || m->reshard.phase == RESHARD_SEALING;
 }
 
+/* Returns whether the running or last resharding is a change of MODE that copies the keys. */
+static inline bool meta_reshard_changes_mode(const struct meta *m)
+{
+    return m->reshard.is_logical && m->reshard.kind == RESHARD_SHARDS &&
+           m->reshard.source_mode != m->planned.policy.mode;
+}
+
 /* Returns whether keys need a logical resharding to move between keyspaces with these options. */
 static inline bool reshard_is_logical(const struct policy *from, const struct policy *to)
 {

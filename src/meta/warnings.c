@@ -3,6 +3,7 @@
 #include "meta/warnings.h"
 
 #include "meta/keyspace_command.h"
+#include "meta/option/option.h"
 #include "meta/placement.h"
 #include "meta/record.h"
 #include "meta/region_option.h"
@@ -103,9 +104,14 @@ static void warn_about_weaker_defaults(const struct keyspace_transition *t,
                  "keyspace %s gets ACK async by default, so a failover can lose "
                  "acknowledged writes; add ACK to choose\n",
                  name);
-    if (after->read == READ_ANY && !has_option(line, "read") &&
-        (before->read != READ_ANY ||
-         (before->maxlag_ms > 0 && after->maxlag_ms == 0 && !has_option(line, "maxlag"))))
+    if (after->mode == MODE_MULTI && before->mode != MODE_MULTI)
+        buf_putf(out,
+                 "in MODE multi, keyspace %s acknowledges a write on one server, so reads can be "
+                 "stale and concurrent writes are merged by CONFLICT %s\n",
+                 name, policy_conflict_name(after->conflict));
+    else if (after->mode != MODE_MULTI && after->read == READ_ANY && !has_option(line, "read") &&
+             (before->read != READ_ANY ||
+              (before->maxlag_ms > 0 && after->maxlag_ms == 0 && !has_option(line, "maxlag"))))
         buf_putf(out,
                  "keyspace %s gets READ any by default, so reads can be stale; add READ "
                  "to choose\n",
@@ -129,6 +135,31 @@ static void warn_about_weaker_defaults(const struct keyspace_transition *t,
                  "keyspace %s does not get the MAXMEMORY and EVICT of keyspace default, so "
                  "its size is unlimited; add these options to choose\n",
                  name);
+}
+
+/* Names the options that a change from or to MODE multi or paxos resets, if they had a value other
+ * than the old mode's default. */
+static void warn_about_dropped_options(const struct keyspace_transition *t,
+                                       struct command_line line, struct buf *out)
+{
+    const struct policy defaults = policy_default(t->before.mode);
+
+    if (t->kind != TRANSITION_ALTER || policy_column(&t->before) == policy_column(&t->after))
+        return;
+    for (enum policy_option_id o = OPTION_MODE + 1; o < OPTION_END; o++) {
+        const struct policy_option *option = &policy_options[o];
+        const bool is_allowed = (option->modes & 1u << t->after.mode) != 0;
+        const uint64_t value = policy_option_get(&t->before, o);
+        if (option->flags & OPTION_KEPT_ACROSS_MODES || has_option(line, option->name) ||
+            value == policy_option_get(&defaults, o) ||
+            (is_allowed && value == policy_option_get(&t->after, o)))
+            continue;
+        buf_putf(out, "keyspace %s loses its setting of %s, ", t->name.at, option->name);
+        if (is_allowed)
+            buf_putf(out, "which a change of MODE resets; add %s to keep it\n", option->name);
+        else
+            buf_putf(out, "because MODE %s has no such option\n", policy_mode_name(t->after.mode));
+    }
 }
 
 /* ---- the followers that ACK needs ---- */
@@ -325,6 +356,7 @@ bool warnings_for_command(const struct meta *m, const struct bytes *args, uint32
     if (!parse_keyspace_transition(m, line, t)) return false;
     warn_about_regions(m, t, line, out);
     if (affects_existing_keys(t)) warn_about_weaker_defaults(t, line, out);
+    warn_about_dropped_options(t, line, out);
     if (affects_existing_keys(t) && has_too_few_followers(m, &t->after, none) &&
         !has_too_few_followers(m, &t->before, none))
         warn_about_unwritable(t->name.at, &t->after, out);

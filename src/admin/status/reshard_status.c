@@ -20,6 +20,11 @@ void reshard_status_write_json(const struct server *s, struct buf *out)
     json_add_str(out, "keyspace", s->meta.planned.name.at);
     json_add_str(out, "source", source->name.at);
     json_add_uint(out, "shards", r->destinations.n);
+    json_add_str(out, "mode",
+                 meta_reshard_changes_mode(&s->meta) ? policy_mode_name(s->meta.planned.policy.mode)
+                                                     : NULL);
+    json_add_str(out, "waiting_for",
+                 progress.awaited.v != 0 ? meta_server_name(&s->meta, progress.awaited) : NULL);
     json_add_str(out, "phase", reshard_phase_name(r->phase));
     json_add_uint(out, "progress", progress.percent);
     json_add_uint(out, "sent_bytes", progress.bytes_sent);

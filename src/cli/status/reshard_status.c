@@ -8,6 +8,7 @@ bool reshard_format_progress(const struct resp_value *info, char text[RESHARD_TE
 {
     const struct bytes phase = row_get_text(info, "reshard_phase");
     const long long percent = row_get_integer(info, "reshard_progress");
+    const struct bytes awaited = row_get_text(info, "reshard_waiting_for");
     char lag[UNIT_TEXT_MAX];
 
     if (phase.len == 0) return false;
@@ -15,6 +16,9 @@ bool reshard_format_progress(const struct resp_value *info, char text[RESHARD_TE
         snprintf(text, RESHARD_TEXT_MAX, "deleting the old copies of the keys");
     else if (bytes_equal(phase, BYTES_OF("sealing")))
         snprintf(text, RESHARD_TEXT_MAX, "cutting over");
+    else if (awaited.len > 0)
+        snprintf(text, RESHARD_TEXT_MAX, "%lld %% copied, waiting for server %.*s", percent,
+                 (int)awaited.len, (const char *)awaited.at);
     else
         snprintf(text, RESHARD_TEXT_MAX, "%lld %% copied, %s of new writes pending", percent,
                  format_human_size((uint64_t)row_get_integer(info, "reshard_lag_bytes"), lag));
@@ -24,13 +28,18 @@ bool reshard_format_progress(const struct resp_value *info, char text[RESHARD_TE
 static void print_resharding(FILE *out, const struct resp_value *info, const char *progress)
 {
     const struct bytes name = row_get_text(info, "reshard_keyspace"),
-                       failure = row_get_text(info, "reshard_last_failure");
+                       failure = row_get_text(info, "reshard_last_failure"),
+                       mode = row_get_text(info, "reshard_mode");
     const long long shards = row_get_integer(info, "reshard_shards");
     char text[STATUS_TEXT_MAX];
 
     fputc('\n', out);
-    snprintf(text, sizeof text, "resharding %.*s into %lld new shard%s: %s", (int)name.len,
-             (const char *)name.at, shards, shards == 1 ? "" : "s", progress);
+    if (mode.len > 0)
+        snprintf(text, sizeof text, "changing %.*s to MODE %.*s: %s", (int)name.len,
+                 (const char *)name.at, (int)mode.len, (const char *)mode.at, progress);
+    else
+        snprintf(text, sizeof text, "resharding %.*s into %lld new shard%s: %s", (int)name.len,
+                 (const char *)name.at, shards, shards == 1 ? "" : "s", progress);
     print_wrapped(out, terminal_width(), 2, text);
     fputc('\n', out);
     if (failure.len == 0) return;

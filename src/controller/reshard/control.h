@@ -39,6 +39,8 @@ void reshard_cleanups_free(struct server *s);
 /* ---- info.c: on every server ---- */
 /* Logs the step and adds an event, after the metadata has changed from `before`. */
 void reshard_log_phase_change(struct server *s, const struct meta_reshard *before);
+/* Logs and adds the event that the cutover has begun to wait for a server. */
+void reshard_log_awaited_server(struct server *s, struct server_id awaited);
 /* Writes the reply to KEYSPACE INFO. The map has space for `more_pairs` pairs, which the
  * caller must append. If the keyspace is unknown, the reply is an error. */
 void keyspace_info_reply(struct server *s, struct bytes name, uint32_t more_pairs,

@@ -25,6 +25,9 @@ static bool describe_reshard_step(const struct meta *m, const struct meta_reshar
                  reshard_failure_text(r->failure));
     else if (r->phase == RESHARD_IDLE)
         snprintf(text, STEP_TEXT_MAX, "has finished");
+    else if (r->phase == RESHARD_CLEANING && meta_reshard_changes_mode(m))
+        snprintf(text, STEP_TEXT_MAX, "has cut over to MODE %s",
+                 policy_mode_name(m->planned.policy.mode));
     else if (r->phase == RESHARD_CLEANING)
         snprintf(text, STEP_TEXT_MAX, "has cut over to %u new shard%s", n, n == 1 ? "" : "s");
     else if (r->staging == before->staging)
@@ -34,6 +37,9 @@ static bool describe_reshard_step(const struct meta *m, const struct meta_reshar
                  reshard_failure_text(r->failure));
     else if (r->kind == RESHARD_ADOPT)
         snprintf(text, STEP_TEXT_MAX, "has started: it adopts keys from 'default'");
+    else if (meta_reshard_changes_mode(m))
+        snprintf(text, STEP_TEXT_MAX, "has started: from MODE %s to MODE %s",
+                 policy_mode_name(r->source_mode), policy_mode_name(m->planned.policy.mode));
     else
         snprintf(text, STEP_TEXT_MAX, "has started: from %u to %u shard%s", r->sources.n, n,
                  n == 1 ? "" : "s");
@@ -61,6 +67,18 @@ void reshard_log_phase_change(struct server *s, const struct meta_reshard *befor
                   "The resharding of keyspace %s %s", name->at, text);
 }
 
+void reshard_log_awaited_server(struct server *s, struct server_id awaited)
+{
+    const char *name = s->meta.planned.name.at, *server = meta_server_name(&s->meta, awaited);
+
+    server_log(s, LOG_WARNING,
+               "resharding of keyspace '%s' is waiting for server '%s', which may have writes "
+               "that no other server has",
+               name, server);
+    event_log_add(s, CLUSTER_EVENT_RESHARD, bytes_of_str(server), bytes_of_str(name),
+                  "The resharding of keyspace %s is waiting for server %s", name, server);
+}
+
 /* ---- KEYSPACE INFO ---- */
 
 /* Appends the fields about the resharding of the keyspace with this name, and returns their
@@ -84,8 +102,15 @@ static uint32_t append_reshard_fields(struct server *s, struct bytes name, struc
         reply_map_field_uint(reply, "reshard_lag_bytes", progress.lag_bytes);
         reply_map_field_uint(reply, "reshard_attempt", r->attempt);
     }
+    const bool shows_mode = !r->cancelled && meta_reshard_changes_mode(&s->meta);
+    const bool is_waiting = !r->cancelled && progress.awaited.v != 0;
+    if (shows_mode)
+        reply_map_field_str(reply, "reshard_mode", policy_mode_name(s->meta.planned.policy.mode));
+    if (is_waiting)
+        reply_map_field_str(reply, "reshard_waiting_for",
+                            meta_server_name(&s->meta, progress.awaited));
     reply_map_field_str(reply, "reshard_last_failure", reshard_failure_text(r->failure));
-    return r->cancelled ? 2 : 7;
+    return (r->cancelled ? 2u : 7u) + shows_mode + is_waiting;
 }
 
 void keyspace_info_reply(struct server *s, struct bytes name, uint32_t more_pairs,

@@ -258,10 +258,7 @@ static void update_awaited_server(struct server *s, struct reshard_leader *l)
     const struct server_id awaited = find_awaited_server(s, l);
 
     if (awaited.v != 0 && awaited.v != l->progress.awaited.v)
-        server_log(s, LOG_WARNING,
-                   "resharding of keyspace '%s' is waiting for server '%s', which may have writes "
-                   "that no other server has",
-                   s->meta.planned.name.at, meta_server_name(&s->meta, awaited));
+        reshard_log_awaited_server(s, awaited);
     if (awaited.v != 0) l->advanced_at = s->now;
     l->progress.awaited = awaited;
 }

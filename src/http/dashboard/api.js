@@ -108,6 +108,8 @@
  * @property {string} keyspace
  * @property {string} source The keyspace that the keys come from. This is `default` for ADOPT.
  * @property {number} shards
+ * @property {string | null} mode The new mode, if the keyspace is changing its mode.
+ * @property {string | null} waiting_for A server without which the cutover cannot begin.
  * @property {'copying' | 'sealing' | 'cleaning'} phase
  * @property {number} progress A percentage.
  * @property {number} lag_bytes

@@ -129,7 +129,10 @@ function row({ history, status }, keyspace) {
 }
 
 /** @param {import('./api.js').Resharding} resharding */
-function reshardingProgress({ keyspace, source, shards, phase, progress, lag_bytes: lag, attempt, last_failure: failure }) {
+function reshardingProgress(resharding) {
+  const { keyspace, source, shards, mode, phase, progress, lag_bytes: lag, attempt } = resharding;
+  const { waiting_for: awaited, last_failure: failure } = resharding;
+  const verb = mode ? 'Changing ' : 'Resharding ';
   const state = {
     copying: `${progress}% copied, ${bytes(lag)} of new writes pending`,
     sealing: 'cutting over',
@@ -137,9 +140,10 @@ function reshardingProgress({ keyspace, source, shards, phase, progress, lag_byt
   }[phase];
   return h('div.resharding', {},
     h('p', {},
-      h('strong', {}, keyspace === source ? 'Resharding ' : ['Moving keys from ', name(source), ' to '], name(keyspace)),
-      ` into ${plural(shards, 'new shard')}: ${state}`),
+      h('strong', {}, keyspace === source ? verb : ['Moving keys from ', name(source), ' to '], name(keyspace)),
+      mode ? ` to MODE ${mode}: ${state}` : ` into ${plural(shards, 'new shard')}: ${state}`),
     bar(progress / 100),
+    awaited && h('small.warning', {}, `The cutover is waiting for server ${awaited}, which may have writes that no other server has.`),
     failure && h('small.warning', {}, `This is attempt ${attempt}. The previous attempt ended because ${failure}.`));
 }
 

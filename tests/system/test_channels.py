@@ -5,7 +5,7 @@ import random
 import pytest
 
 from cluster import wait_until
-from wire import Conn, Error, Marked
+from wire import Conn, Marked
 
 
 def listen(server, *names, how="SUBSCRIBE", resp=2):

@@ -285,12 +285,13 @@ static bool apply_plan(struct server *s, const struct evict_pool *p, const struc
     for (const struct pool_shard *at = plan->shards; at < plan->shards + plan->n_shards; at++) {
         if (at->evict_bytes > 0) send_order(s, p, at, plan->score_min);
         if (at->evictor.v != s->identity.server.v) continue;
+        const bool bug_full = MUTATED(s->config.mutant == MUTANT_evict_full_alone &&
+                                      p->has_scores && at->summary.n_points == 0);
         /* A shard that is alone in its pool enforces the limit by itself. */
         const struct shard_evict_budget budget = {
             .is_shared = plan->n_shards > 1 && plan->limit_bytes > 0,
-            .is_full = plan->is_full || MUTATED(s->config.mutant == MUTANT_evict_full_alone &&
-                                                at->summary.is_exhausted),
-            .allowance_bytes = at->allowance_bytes};
+            .is_full = plan->is_full || bug_full,
+            .allowance_bytes = bug_full ? 0 : at->allowance_bytes};
         struct group_state *gs = server_group_state_find(s, at->summary.group);
         if (shard_set_evict_budget(gs->shard, budget)) group_state_schedule_retry(s, gs);
         must_wait |= budget.is_shared && at->summary.bytes >= at->allowance_bytes;

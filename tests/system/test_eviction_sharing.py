@@ -173,8 +173,9 @@ def test_a_database_without_ttls_grows_until_nothing_is_left(make_cluster, conne
 
 @pytest.mark.long
 def test_a_server_with_free_space_evicts_for_a_full_server(make_cluster, connect):
-    cluster = make_cache(make_cluster, "volatile-lru", 2)
-    assert cluster[1].ask("CONFIG", "SET", "maxmemory-data-percent", 50) == "OK"
+    cluster = make_cache(make_cluster, "volatile-lru", 3)
+    for server in cluster.others(cluster[0]):
+        assert server.ask("CONFIG", "SET", "maxmemory-data-percent", 50) == "OK"
     jobs, cache = connect(cluster[0], 0), connect(cluster[1], 1)
     cache.write(range(CAPACITY * 8 // 10), "EX", 7200)
     lead(cluster, "default", cluster[0])
@@ -198,13 +199,14 @@ def test_uneven_shards_on_different_servers_evict_the_oldest_keys(make_cluster, 
 
 @pytest.mark.long
 def test_shards_share_their_limit_during_an_upgrade(make_cluster, connect):
-    cluster = make_cluster(2, binary=level_4())
+    cluster = make_cluster(3, binary=level_4())
     assert cluster[0].ask("KEYSPACE", "CREATE", "c", "MODE", "raft", "REPLICAS", 1, "SHARDS", 4,
                           "MAXMEMORY", LIMIT, "EVICT", "lru") == "OK"
     for server in cluster:
         assert server.terminate() == 0
         server.binary = SENNIT
         server.start()
+        cluster.wait_writes(server, "k")
         shards = [connect(server, 0, f"c:{{{tag}}}{server.name}") for tag in "abcd"]
         for shard in shards:
             cluster.wait_writes(server, shard.key(0))

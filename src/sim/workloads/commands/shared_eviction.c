@@ -10,6 +10,8 @@
  *
  * A shard without a leader cannot evict for the others. The rules therefore apply only if no
  * shard's term has changed since the keyspace was emptied. */
+#include <stdio.h>
+
 #include "context/context.h"
 #include "server/evict_memory.h"
 #include "shard/evict/admit.h"
@@ -20,6 +22,7 @@ enum {
     SHARDS = 4,
     KEYS_PER_LIMIT = 100,
     KEYS_PER_SET = 70,
+    BURST_KEYS = 10,
     KEYS_KEPT_MIN = 85,
     KEY_OVERHEAD_BYTES = 64 + sizeof "own:{a}cold00" - 1,
     PAUSE_MS = 4000, /* Between two phases. */
@@ -37,6 +40,7 @@ struct shared_eviction_run {
     enum phase phase;
     uint64_t phase_ns;  /* The phase begins at this time. */
     uint32_t n_written; /* In this phase. */
+    uint32_t n_burst_replies, n_burst_written;
     uint32_t n_evicted; /* Of the cold and hot keys. */
 };
 
@@ -85,10 +89,26 @@ static void check_final_size(struct workload_run *run, struct shared_eviction_ru
     run->is_done = true;
 }
 
-static void send_final_request(struct workload_client *client, struct shared_eviction_run *r)
+/* Pipelines more hot keys than the shard's allowance admits. Scripts get separate log entries, so
+ * each write is admitted by itself. */
+static void send_hot_burst(struct workload_client *client, struct shared_eviction_run *r)
 {
     const bool has_ttl = !evict_is_volatile(r->policy) || r->policy == EVICT_VOLATILE_TTL;
+    char text[BURST_KEYS * 128];
+    size_t len = 0;
 
+    for (uint32_t i = 0; i < BURST_KEYS; i++)
+        len += (size_t)snprintf(text + len, sizeof text - len,
+                                "%sEVAL \"return redis.call('SET',KEYS[1],string.rep('v',%d)%s)\" "
+                                "1 own:{b}hot%03u",
+                                i > 0 ? "\r\n" : "", value_len(r), has_ttl ? ",'EX',9000" : "",
+                                r->n_written + i);
+    r->n_burst_replies = r->n_burst_written = 0;
+    workload_send(client, "%s", text);
+}
+
+static void send_final_request(struct workload_client *client, struct shared_eviction_run *r)
+{
     if (r->phase == PHASE_FAULTS && !workload_has_pending_requests(client->run))
         begin_phase(r, PHASE_FLUSH);
     if (r->world->time.now_ns < r->phase_ns) return;
@@ -97,8 +117,7 @@ static void send_final_request(struct workload_client *client, struct shared_evi
     else if (r->phase == PHASE_COLD)
         workload_send(client, "SET own:{a}cold%02u %0*u EX 1000", r->n_written, value_len(r), 0u);
     else if (r->phase == PHASE_HOT)
-        workload_send(client, "SET own:{b}hot%03u %0*u%s", r->n_written, value_len(r), 0u,
-                      has_ttl ? " EX 9000" : "");
+        send_hot_burst(client, r);
     else if (r->phase == PHASE_CHECK)
         check_final_size(client->run, r);
 }
@@ -120,8 +139,14 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
 
     if (r->phase >= PHASE_COLD && !r->has_new_term && bytes_start_with(reply, "-OOM"))
         world_fail(r->world, "a write fails with OOM, but another shard can evict (EV10)");
-    if (r->phase == PHASE_FAULTS || outcome != OUTCOME_OK) return;
-    if (r->phase == PHASE_FLUSH || ++r->n_written == KEYS_PER_SET) begin_phase(r, r->phase + 1);
+    if (r->phase == PHASE_HOT) {
+        /* An empty reply means that the connection has ended. */
+        client->is_waiting = reply.len > 0 && ++r->n_burst_replies < BURST_KEYS;
+        if (outcome == OUTCOME_OK && ++r->n_burst_written == BURST_KEYS) r->n_written += BURST_KEYS;
+    } else if (r->phase != PHASE_FAULTS && outcome == OUTCOME_OK) {
+        r->n_written += r->phase == PHASE_FLUSH ? KEYS_PER_SET : 1;
+    }
+    if (r->n_written == KEYS_PER_SET) begin_phase(r, r->phase + 1);
 }
 
 static void inspect_server(struct workload_run *run, const struct machine *m)

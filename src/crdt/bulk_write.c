@@ -70,13 +70,15 @@ static bool remove_covered_parts(const struct bulk_write *w, struct cell *c)
 static struct part_expiry replace_seen_expiries(const struct bulk_write *w, struct expiry_set *d,
                                                 struct dot part)
 {
+    const struct part_expiry expiry = {part, w->dot, w->time, w->expires_at_ms};
     uint32_t n_retained = 0;
 
     for (uint32_t i = 0; i < d->n; i++)
-        if (!dot_equal(d->at[i].part, part) || !version_vector_includes(&w->upto, d->at[i].dot))
+        if (!expiries_share_register(&d->at[i], &expiry) ||
+            !version_vector_includes(&w->upto, d->at[i].dot))
             d->at[n_retained++] = d->at[i];
     d->n = n_retained;
-    return (struct part_expiry){part, w->dot, w->time, w->expires_at_ms};
+    return expiry;
 }
 
 /* Set the expiry time even on a counter row (one writer's sum of increments) that was reset

@@ -319,9 +319,12 @@ static void list_part_with_expiries(struct buf *seen, const struct cell_write *w
                                     enum seen_kind kind, struct dot part,
                                     const struct expiry_set *d)
 {
+    const struct part_expiry written = {.part = part, .expires_at_ms = w->expires_at_ms};
+
     encode_seen_dot(seen, w, kind, part);
     for (uint32_t i = 0; i < d->n; i++)
-        if (dot_equal(d->at[i].part, part)) encode_seen_dot(seen, w, SEEN_EXPIRY, d->at[i].dot);
+        if (expiries_share_register(&d->at[i], &written))
+            encode_seen_dot(seen, w, SEEN_EXPIRY, d->at[i].dot);
 }
 
 static void list_unexpired_parts(struct buf *seen, const struct cell *c, const struct cell_write *w,
@@ -639,6 +642,23 @@ int64_t cell_part_expires_at_ms(const struct cell *c, struct dot part)
 
     return row != NULL && !counter_row_is_fully_reset(row) ? row_expires_at_ms(c, row)
                                                            : part_own_expires_at_ms(c, part);
+}
+
+int64_t cell_field_expiry_ms(const struct cell *c)
+{
+    int64_t last = 0;
+
+    if (LIKELY(c->reg.expiries.n + c->row_expiries.n == 0)) return 0;
+    for (uint32_t i = 0; i < c->reg.n; i++) {
+        const int64_t ms = expiry_set_latest_field_ttl_ms(&c->reg.expiries, c->reg.at[i].dot);
+        if (version_expires_at_ms(c, &c->reg.at[i]) == INT64_MAX && ms > last) last = ms;
+    }
+    for (uint32_t i = 0; i < c->counter.n; i++) {
+        const struct counter_row *row = &c->counter.at[i];
+        const int64_t ms = expiry_set_latest_field_ttl_ms(&c->row_expiries, counter_row_dot(row));
+        if (row_expires_at_ms(c, row) == INT64_MAX && ms > last) last = ms;
+    }
+    return last < INT64_MAX ? last : 0;
 }
 
 bool cell_counts_as_key(const struct cell *c)

@@ -84,7 +84,8 @@ struct cell_write {
      * empty. */
     struct bytes value;
     /* The last millisecond in which the value is visible, or 0 for no TTL. For WRITE_ADD,
-     * this applies only if the increment begins a new per-writer sum (counter row). */
+     * this applies only if the increment begins a new per-writer sum (counter row). A
+     * WRITE_EXPIRY may have the result of expiry_from_field_ttl() instead. */
     int64_t expires_at_ms;
     /* The value versions and counter increments that the writing replica had seen, as
      * encoded by cell_prepare_write(). */
@@ -231,6 +232,9 @@ bool cell_visible_state(const struct cell *c, int64_t now_ms, struct visible_sta
  * INT64_MIN if the cell has no such version or row. A row has the id of its first
  * write. */
 int64_t cell_part_expires_at_ms(const struct cell *c, struct dot part);
+/* Returns the expiry time of a hash field, or 0 for no TTL. That is the longest field TTL
+ * (expiry_set.h) among the live parts that have no other expiry time. */
+int64_t cell_field_expiry_ms(const struct cell *c);
 /* Appends the `value` field for a floating-point increment (WRITE_ADD): a hash of the
  * cell `c` after the increment, followed by `result`, the value returned to the client.
  * Floating-point sums depend on the order of additions, so adding up the per-writer sums

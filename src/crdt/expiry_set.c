@@ -18,8 +18,16 @@ void expiry_set_free(struct expiry_set *d)
 static int compare_expiries(const struct part_expiry *a, const struct part_expiry *b)
 {
     const int by_part = dot_compare(a->part, b->part);
+    const int by_kind = expiry_is_field_ttl(a->expires_at_ms) -
+                        expiry_is_field_ttl(b->expires_at_ms);
 
-    return by_part != 0 ? by_part : dot_compare(a->dot, b->dot);
+    return by_part != 0 ? by_part : by_kind != 0 ? by_kind : dot_compare(a->dot, b->dot);
+}
+
+bool expiries_share_register(const struct part_expiry *a, const struct part_expiry *b)
+{
+    return dot_equal(a->part, b->part) &&
+           expiry_is_field_ttl(a->expires_at_ms) == expiry_is_field_ttl(b->expires_at_ms);
 }
 
 static void insert_expiry(struct expiry_set *d, const struct part_expiry *expiry)
@@ -41,7 +49,7 @@ void expiry_set_put(struct expiry_set *d, const struct part_expiry *expiry,
         const struct part_expiry *old = &d->at[i];
         const bool is_replaced = dot_equal(old->dot, expiry->dot) ||
                                  dot_is_in_array(old->dot, replaced, n_replaced);
-        if (!is_replaced || !dot_equal(old->part, expiry->part)) d->at[n_retained++] = *old;
+        if (!is_replaced || !expiries_share_register(old, expiry)) d->at[n_retained++] = *old;
     }
     d->n = n_retained;
     insert_expiry(d, expiry);
@@ -62,11 +70,22 @@ int64_t expiry_set_latest_ms(const struct expiry_set *d, struct dot part)
     bool found = false;
 
     for (uint32_t i = 0; i < d->n; i++) {
-        if (!dot_equal(d->at[i].part, part)) continue;
+        if (!dot_equal(d->at[i].part, part) || expiry_is_field_ttl(d->at[i].expires_at_ms))
+            continue;
         if (d->at[i].expires_at_ms > longest) longest = d->at[i].expires_at_ms;
         found = true;
     }
     return found ? longest : INT64_MAX;
+}
+
+int64_t expiry_set_latest_field_ttl_ms(const struct expiry_set *d, struct dot part)
+{
+    int64_t lowest = 0;
+
+    for (uint32_t i = 0; i < d->n; i++)
+        if (dot_equal(d->at[i].part, part) && d->at[i].expires_at_ms < lowest)
+            lowest = d->at[i].expires_at_ms;
+    return lowest != 0 ? -lowest : INT64_MAX;
 }
 
 /* ---- merging ---- */

@@ -10,6 +10,10 @@
  * writing replica had seen, and the longest of the concurrent ones applies. The shorter ones must
  * be kept too, because a later write may have seen, and may replace, only the longest.
  *
+ * The set also holds the TTLs of hash fields (feature level 5), as negative times. They form a
+ * second, independent register for each part, which is multi-value under every conflict rule. A
+ * field TTL therefore survives when its hash expires and is restored (multi/crdt_collection.h).
+ *
  *     expiry_set_put(&d, &expiry, replaced, n_replaced);
  *     if (now_ms > expiry_set_latest_ms(&d, part))    the part has expired
  *     expiry_set_remove_part(&d, part);               after the part is removed */
@@ -30,10 +34,22 @@ struct part_expiry {
     int64_t expires_at_ms;
 };
 
+/* Returns the stored form of a hash field's expiry time, or of HPERSIST if `ms` is 0. */
+static inline int64_t expiry_from_field_ttl(int64_t ms)
+{
+    return ms != 0 ? -ms : -INT64_MAX;
+}
+
+/* Returns whether the stored time is the TTL of a hash field. */
+static inline bool expiry_is_field_ttl(int64_t stored_ms)
+{
+    return stored_ms < 0;
+}
+
 struct expiry_set {
     struct mem *mem;
     /* The expiry times, sorted by the id of the data that expires (`part`), and then by the
-     * id of the write that set the expiry time (`dot`). */
+     * id of the write that set the expiry time (`dot`). Field TTLs follow the part's other times. */
     struct part_expiry *at;
     uint32_t n, cap;
 };
@@ -54,6 +70,11 @@ void expiry_set_remove_part(struct expiry_set *d, struct dot part);
  * is a written value or one writer's sum of increments. Returns INT64_MAX if that data
  * has no expiry time. */
 int64_t expiry_set_latest_ms(const struct expiry_set *d, struct dot part);
+/* Like expiry_set_latest_ms(), but for the field TTLs, which that function ignores. */
+int64_t expiry_set_latest_field_ttl_ms(const struct expiry_set *d, struct dot part);
+/* Returns whether two expiry times compete: they have the same part, and both or neither are field
+ * TTLs. */
+bool expiries_share_register(const struct part_expiry *a, const struct part_expiry *b);
 /* Merges the sets `a` and `b` from two replicas, whose version vectors are `seen_a` and
  * `seen_b`. An expiry time survives if both sets have it, or if the replica that lacks it
  * has not seen the write that set it. The result replaces the contents of `out`, which

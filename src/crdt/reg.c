@@ -142,12 +142,17 @@ void reg_set_expiry(struct reg *r, const struct part_expiry *d, const struct dot
     const struct value_version *version = reg_find_version(r, d->part);
 
     if (version == NULL || version->is_tombstone) return;
-    for (uint32_t i = 0; r->lww && i < r->expiries.n; i++)
-        if (dot_equal(r->expiries.at[i].part, d->part) &&
-            is_later_expiry_write(&r->expiries.at[i], d))
-            return;
-    if (r->lww) expiry_set_remove_part(&r->expiries, d->part);
-    expiry_set_put(&r->expiries, d, replaced, n_replaced);
+    if (!r->lww || expiry_is_field_ttl(d->expires_at_ms)) {
+        expiry_set_put(&r->expiries, d, replaced, n_replaced);
+        return;
+    }
+    struct dot older = d->dot;
+    for (uint32_t i = 0; i < r->expiries.n; i++) {
+        if (!expiries_share_register(&r->expiries.at[i], d)) continue;
+        if (is_later_expiry_write(&r->expiries.at[i], d)) return;
+        older = r->expiries.at[i].dot;
+    }
+    expiry_set_put(&r->expiries, d, &older, 1);
 }
 
 /* ---- merging ---- */
@@ -178,7 +183,7 @@ static void add_surviving_versions(struct reg *out, const struct reg *source,
 
 /* Removes the expiry times of versions that were replaced or deleted. In a
  * last-writer-wins register, also reduces each version's expiry times to the most
- * recently written one. */
+ * recently written one, except for field TTLs. */
 static void remove_obsolete_expiries(struct reg *r)
 {
     struct expiry_set *d = &r->expiries;
@@ -194,7 +199,8 @@ static void remove_obsolete_expiries(struct reg *r)
     if (!r->lww || d->n == 0) return;
     uint32_t last = 0;
     for (uint32_t i = 1; i < d->n; i++) {
-        if (!dot_equal(d->at[i].part, d->at[last].part))
+        if (!dot_equal(d->at[i].part, d->at[last].part) ||
+            expiry_is_field_ttl(d->at[i].expires_at_ms))
             d->at[++last] = d->at[i];
         else if (is_later_expiry_write(&d->at[i], &d->at[last]))
             d->at[last] = d->at[i];
@@ -321,7 +327,8 @@ static bool decode_version(struct bytes head, struct bytes value, const struct w
                                                                 value, rule};
     while (cursor_remaining(&in) > 0)
         if (!expiry_set_decode_one(&in, dot, w, &out->expiries)) return false;
-    return !out->lww || out->expiries.n <= n_expiries + 1;
+    return !out->lww || out->expiries.n <= n_expiries + 1 ||
+           expiry_is_field_ttl(out->expiries.at[n_expiries + 1].expires_at_ms);
 }
 
 /* Returns true if a last-writer-wins register with several versions is valid. Only values

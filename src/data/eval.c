@@ -436,6 +436,13 @@ bool eval_check_set_if_absent(const struct command_call *call)
     return !call->strict;
 }
 
+bool eval_allows_field_ttls(const struct command_call *call)
+{
+    const struct view *view = call->view;
+
+    return view->multi_master == NULL || view->multi_master->has_field_ttls(view->ctx);
+}
+
 bool eval_require_memory(const struct command_call *call, uint64_t bytes)
 {
     const struct mem *mem = call->reply->out->mem;

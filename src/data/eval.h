@@ -98,6 +98,8 @@ static inline enum error_code eval_check_collection_allowed(const struct command
  * In a STRICT keyspace of MODE multi, replies with an error and returns false, because
  * another replica may be creating the key concurrently. */
 bool eval_check_set_if_absent(const struct command_call *call);
+/* Returns false in MODE multi while some servers do not support TTLs on hash fields. */
+bool eval_allows_field_ttls(const struct command_call *call);
 /* Returns the index of `word` in `names`, ignoring case, or `n` if there is no match. */
 uint32_t eval_match_keyword(struct bytes word, const char *const *names, uint32_t n);
 /* Parses argument `at` as an integer. Returns false after replying with an error. */

@@ -186,6 +186,10 @@ struct multi_master_view {
     /* Returns whether all servers can remove a whole collection with one effect
      * (crdt/bulk_write.h). MULTI_MASTER_REMOVED_MAX then does not apply. */
     bool (*has_bulk_writes)(void *ctx);
+    /* Returns whether all servers support TTLs on hash fields in this mode. */
+    bool (*has_field_ttls)(void *ctx);
+    /* Emits an effect that changes nothing on this replica, and so causes no keyspace event. */
+    void (*emit_without_event)(void *ctx, const struct effect *e);
 };
 
 /* Deliberate bugs that the simulator enables to test its checkers (context/mutant.def).

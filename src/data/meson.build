@@ -53,6 +53,7 @@ core_sources += files(
     'keys/scan.c',
     'multi/crdt_collection.c',
     'multi/crdt_bulk.c',
+    'multi/list_position.c',
     'multi/merged.c',
     'multi/siblings.c',
     'multi/versions.c',

@@ -166,8 +166,9 @@ enum {
     META_FEATURE_REDIS_8 = 5,
     /* Reshardings from or to MODE multi or paxos, including changes of MODE. */
     META_FEATURE_LOGICAL_RESHARD = 5,
-    META_FEATURE_LONG_NAMES = 5,  /* Hash fields and members of more than 65,520 bytes. */
-    META_FEATURE_EVICT_POOLS = 5, /* MESSAGE_EVICT. */
+    META_FEATURE_MULTI_ELEMENTS = 5, /* LINSERT and TTLs on hash fields in MODE multi. */
+    META_FEATURE_LONG_NAMES = 5,     /* Hash fields and members of more than 65,520 bytes. */
+    META_FEATURE_EVICT_POOLS = 5,    /* MESSAGE_EVICT. */
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,

@@ -87,7 +87,11 @@ struct site_bugs {
     bool finishes_partial_entry;
     /* Bug: a cursor of the change feed advances past an entry that was not reported. */
     bool feed_skips;
-    bool feed_omits_siblings; /* Bug: the full feed reports only the value that GET returns. */
+    bool shares_positions; /* Bug: a new list position does not include the id of its write. */
+    bool increment_drops_field_ttl; /* Bug: HINCRBY can remove the TTL of its field. */
+    bool expires_fields_early; /* Bug: a command removes expired fields that it does not write. */
+    bool never_wakes;          /* Bug: another replica's write does not wake blocked commands. */
+    bool feed_omits_siblings;  /* Bug: the full feed reports only the value that GET returns. */
 };
 
 /* Deliberate bugs in cross-shard transactions that the simulator enables to test its

@@ -98,14 +98,31 @@ static bool view_guard(void *ctx, void (*run)(const void *arg), const void *arg)
     return store_try_read(((struct shard *)ctx)->store, run, arg);
 }
 
+/* Arranges to invalidate cached copies of the key when it, or one of its hash fields, expires. The
+ * hash's record has only the earliest time. While that time has passed and the field is still
+ * stored, the copies are invalidated after a short time. */
+static void track_expiry(struct shard *s, struct bytes key, const struct item *item)
+{
+    enum { RECHECK_MS = 100 };
+    int64_t expiry_ms = item->expires_at_ms;
+
+    if (item->type == ITEM_HASH && s->eval.request != NULL) {
+        const struct wall_time now = s->eval.request->now;
+
+        expiry_ms = hash_first_expiry_ms(item->value, expiry_ms);
+        if (item_has_expired_data(item, now) && !item_is_fully_expired(item, now))
+            expiry_ms = now.ms + RECHECK_MS;
+    }
+    if (expiry_ms != 0) notifications_track_expiry(s, key, expiry_ms);
+}
+
 static bool view_find(void *ctx, struct bytes key, struct item *out)
 {
     struct shard *s = ctx;
     const bool found = find_key(s, key, out);
     evaluation_record_read(s, found, out);
     count_hit_or_miss(s, found, out);
-    if (found && out->expires_at_ms != 0 && notifications_is_tracking(s))
-        notifications_track_expiry(s, key, out->expires_at_ms);
+    if (found && notifications_is_tracking(s)) track_expiry(s, key, out);
     if (HAS_HOOK(s, record_lookup)) s->mode->hooks.record_lookup(s, key, found, out);
     return found;
 }
@@ -253,7 +270,8 @@ static void view_emit(void *ctx, const struct effect *e)
     /* In MODE multi the `expired` event is sent when the key is removed, not each time
      * that the expired key is read. */
     if (UNLIKELY(s->notify.events != NULL) &&
-        (mode_has(s, CAPABILITY_LOGS_EXPIRY) || (e->flags & EFFECT_EXPIRED) == 0))
+        (mode_has(s, CAPABILITY_LOGS_EXPIRY) ||
+         ((e->flags & EFFECT_EXPIRED) == 0 && !e->is_field_expiry)))
         event_record_effect(s->notify.events, e);
     shard_emit_effect(s, e);
 }

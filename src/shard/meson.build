@@ -56,6 +56,7 @@ core_sources += files(
     'multi/site_feed.c',
     'multi/site_feed_cursor.c',
     'multi/site_feed_keys.c',
+    'multi/site_field_ttl.c',
     'multi/site_holdings.c',
     'multi/site_info.c',
     'multi/site_intent.c',

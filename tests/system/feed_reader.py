@@ -103,9 +103,18 @@ class Model:
             getattr(self, "_" + change["op"])(change, member(change, "key"))
 
     def contents(self, now_ms=None):
-        """Returns all keys, without those that have expired by `now_ms`."""
-        return {name: (key.kind, key.expire_at_ms, key.value()) for name, key in self.keys.items()
-                if now_ms is None or not 0 < key.expire_at_ms < now_ms}
+        """Returns all keys, without the keys and hash fields that have expired by `now_ms`."""
+        def is_live(expire_at_ms):
+            return now_ms is None or not 0 < expire_at_ms < now_ms
+
+        result = {}
+        for name, key in self.keys.items():
+            value = key.value()
+            if key.kind == "hash":
+                value = {field: state for field, state in value.items() if is_live(state[1])}
+            if is_live(key.expire_at_ms) and (value or not key.field_expiry):
+                result[name] = (key.kind, key.expire_at_ms, value)
+        return result
 
     def _expect(self, condition, change):
         if self.strict and not condition:
@@ -188,7 +197,7 @@ def _read_value(c, key, kind):
     if kind == "hash":
         fields = dict(_pairs(c("HGETALL", key)))
         times = c("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)
-        if isinstance(times, Error):  # MODE multi has no field TTLs.
+        if isinstance(times, Error):  # The key has changed meanwhile.
             times = [0] * len(fields)
         return {f: (v, max(ms, 0)) for (f, v), ms in zip(fields.items(), times)}
     if kind == "zset":

@@ -216,7 +216,7 @@ def test_every_write_command(keyspace):
 @in_keyspaces("raft", *as_long("primary", "multi"))
 def test_every_type_and_encoding(keyspace):
     has_all_types = keyspace.name != "multi"
-    fill(keyspace.c, streams=has_all_types, field_ttls=has_all_types, many=600)
+    fill(keyspace.c, streams=has_all_types, field_ttls=True, many=600)
     keyspace.compare()
     keyspace.add_reader()
 

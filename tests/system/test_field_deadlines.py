@@ -198,12 +198,3 @@ def test_a_backup_is_restored_after_some_of_its_fields_have_expired(make_cluster
             assert c("HPEXPIRETIME", "parts", *fields(range(4600))) == [FAR] * 4500 + [-2] * 100
             assert c("HPEXPIRETIME", "small", *fields("abc")) == [FAR, FAR, -2]
             assert c("DBSIZE") == 2
-
-
-def test_mode_multi_has_none(one):
-    with one[0].conn(timeout=60) as c:
-        assert c("KEYSPACE", "CREATE", "many", "MODE", "multi") == "OK"
-        wait_until(lambda: c("HSET", "many:h", "a", 1) == 1)
-        assert str(c("HEXPIRE", "many:h", 5, *fields("a"))).startswith("MODE ")
-        assert c("HTTL", "many:h", *fields("a")) == [-1]
-        assert str(c("RESTORE", "many:other", 0, DUMPS[0])).startswith("MODE ")

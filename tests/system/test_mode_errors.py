@@ -7,7 +7,7 @@ from cluster import Cluster, is_retryable, wait_until
 LONG = "k" * 64
 # Each keyspace has one replica, so the other server must forward the command.
 KEYSPACES = {"bank": "raft", "cache": "primary", "cart": "multi", "config": "paxos",
-             "strict": "multi STRICT yes", "db": "paxos DATABASE 3", LONG: "multi"}
+             "strict": "multi STRICT yes", "db": "paxos DATABASE 3", LONG: "raft"}
 NO_STREAMS = "MODE streams require MODE raft or primary; keyspace 'config' is MODE paxos"
 ONE_SLOT = ("MODE keyspace 'config' is MODE paxos, where all keys of a command or MULTI must be in "
             "one hash slot; nothing was applied; use the same {hash tag} for all keys")
@@ -31,10 +31,7 @@ ANYWHERE = {
     "VDEL cache:a x": "MODE VDEL requires MODE multi; keyspace 'cache' is MODE primary",
     "XADD config:x * f v": NO_STREAMS,
     "XADD cart:x * f v": cannot_merge("XADD"),
-    f"LINSERT {LONG}:l BEFORE a b": cannot_merge("LINSERT", LONG),
-    "HSETEX cart:h EX 9 FIELDS 1 f v":
-        "MODE TTLs on hash fields require MODE raft, paxos or primary; keyspace 'cart' is "
-        "MODE multi",
+    f"VSET {LONG}:a x y": f"MODE VSET requires MODE multi; keyspace '{LONG}' is MODE raft",
     "BLPOP strict:q 0":
         "MODE keyspace 'strict' is STRICT and refuses blocking pops such as BLPOP, because in MODE "
         "multi two servers can pop the same element; use MODE raft",

@@ -148,8 +148,7 @@ def test_one_writer_is_answered_as_by_redis(site, redis_port, kind, keyspace, na
     commands = [["FLUSHALL"]]
     while len(commands) < 1500:
         command = (others if draw.r.random() < 0.08 else kind)(draw, draw.r.choice(KEYS))
-        if command[0] != "LINSERT":
-            commands.append([f"{keyspace}:{w}" if w in KEYS else w for w in command])
+        commands.append([f"{keyspace}:{w}" if w in KEYS else w for w in command])
     with Conn(redis_port) as redis:
         # A wrong number of keys makes keys of options, and those are of another keyspace.
         taken = [(command, reply) for command, reply in zip(commands, site.pipeline(commands))
@@ -163,16 +162,11 @@ def test_one_writer_is_answered_as_by_redis(site, redis_port, kind, keyspace, na
 
 def test_what_cannot_be_merged_is_refused_and_changes_nothing(site):
     assert site.pipeline([("RPUSH", "crdt:l", "a"), ("HSET", "crdt:h", "f", 1)]) == [1, 1]
-    site.pipeline([("XADD", "stream", "*", "f", 1), ("HSET", "timed", "f", 1),
-                   ("HEXPIRE", "timed", 1000, "FIELDS", 1, "f")])
+    site("XADD", "stream", "*", "f", 1)
     for code, *command in [
-        ("MODE", "LINSERT", "crdt:l", "BEFORE", "a", "b"),
-        ("MODE", "EVAL", "return redis.pcall('LINSERT', KEYS[1], 'AFTER', 'a', 'b')", 1, "crdt:l"),
         ("MODE", "HSET", "crdt:h", "g", 1, "f", "x" * (8 * 2**20 + 1)),
         ("MODE", "XADD", "crdt:x", "*", "f", 1),
         ("MODE", "RESTORE", "crdt:h", 0, site("DUMP", "stream"), "REPLACE"),
-        ("MODE", "HEXPIRE", "crdt:h", 100, "FIELDS", 1, "f"),
-        ("MODE", "RESTORE", "crdt:h", 0, site("DUMP", "timed"), "REPLACE"),
         ("MODE", "BLPOP", "strict:l", 1),
         ("MODE", "HSETNX", "strict:h", "f", 1),
         ("WRONGTYPE", "VGET", "crdt:h"),

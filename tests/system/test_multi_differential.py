@@ -4,13 +4,19 @@ import random
 
 import pytest
 
+import permission_cases
 import test_bits
+import test_field_deadlines
 import test_scripts
 import test_type_input
+import test_waiting
 from cluster import Cluster
+from redis_servers import Redis
 from sites import create
 from test_differential import compare, script
-from wire import Conn, Marked
+from test_events import events_of
+from test_newer_differential import FAR_MS, REDIS, assert_same_replies, wrapped
+from wire import Conn, Error, Marked
 
 KEYSPACES = {"crdt": ("crdt",), "lww": ("lww",), "siblings": ("siblings",),
              "merge": ("merge", "SCRIPT", "return values[1]")}
@@ -81,7 +87,7 @@ def test_commands_with_wrong_arguments(both, group):
              if not (old and t.is_new_in_7_2(cmd) or t.is_undefined(cmd))]
     wrong = [f"{cmd}: redis {a}, sennit {b}"
              for cmd, a, b in zip(cases, *(t.outcomes(c, cases, old) for c in both))
-             if a != b and not str(b[0]).startswith("MODE ")]
+             if a != b]
     assert not wrong, f"{len(wrong)} of {len(cases)}\n" + "\n".join(wrong[:8])
 
 
@@ -109,3 +115,65 @@ def test_increments_round_as_in_redis(server, redis_port, keyspace):
             commands.append(["ZINCRBY" if r.random() < 0.9 else "ZADD", zset, n, "m"])
         commands += [["GET", string], ["HGET", hash_, "f"], ["ZSCORE", zset, "m"]]
     run_both(server, redis_port, commands, 3)
+
+
+@pytest.mark.parametrize("resp", [2, 3])
+def test_blocking_commands(server, redis_port, resp):
+    ours, theirs = (test_waiting.transcript(port, resp, DB, streams=False)
+                    for port in (server.port, redis_port))
+    assert ours == theirs
+
+
+def test_field_ttl_commands_with_wrong_arguments(both):
+    for line, expected in test_field_deadlines.REPLIES:
+        reply = both[1](*line.split())
+        assert (str(reply) if isinstance(reply, Error) else reply) == expected, line
+
+
+@pytest.fixture(scope="module")
+def redis_8():
+    with Redis(REDIS) as redis:
+        yield redis
+
+
+def field_ttl_command(r, keys):
+    k, names = r.choice(keys), r.sample("abcd", r.randint(1, 3))
+    fields = ["FIELDS", len(names), *names]
+    values = ["FIELDS", len(names), *(x for name in names for x in (name, r.randrange(9)))]
+    at = r.choice([FAR_MS + r.randrange(5)] * 9 + [1])
+    return r.choice([
+        ["HSET", k, names[0], 1], ["HSETNX", k, names[0], 2], ["HDEL", k, names[0]],
+        ["HINCRBY", k, names[0], 2], ["HINCRBY", k, names[0], 3], ["HLEN", k],
+        ["HPEXPIREAT", k, at, *r.choice([[], [], ["NX"], ["XX"], ["GT"], ["LT"]]), *fields],
+        ["HPERSIST", k, *fields], ["HGETDEL", k, "FIELDS", 1, names[0]],
+        ["HGETEX", k, *r.choice([[], ["PERSIST"], ["PXAT", at]]), *fields],
+        ["HSETEX", k, *r.choice([[], ["KEEPTTL"], ["PXAT", FAR_MS], ["PXAT", FAR_MS]]), *values],
+        r.choice([["COPY", k, keys[0], "REPLACE"], ["RENAME", k, keys[1]], ["DEL", k]])])
+
+
+@pytest.mark.parametrize("keyspace", KEYSPACES)
+def test_random_field_ttl_commands(server, redis_8, keyspace):
+    r, keys = random.Random(keyspace), [f"{keyspace}:{{f}}{i}" for i in range(3)]
+    reads = [[name, key, *rest, *"abcd"] for key in keys
+             for name, *rest in (["HMGET"], ["HPEXPIRETIME", "FIELDS", 4])]
+    commands = [["DEL", *keys]]
+    for _ in range(400):
+        commands += wrapped(r, field_ttl_command(r, keys), keys, True) + r.sample(reads, 2)
+    assert_same_replies(redis_8, server, commands)
+
+
+def test_events_of_field_ttl_commands(server, redis_8):
+    r, keys = random.Random(1), [f"crdt:{{e}}{i}" for i in range(3)]
+    commands = [field_ttl_command(r, keys) for _ in range(300)]
+    wanted, found = ([event for _, events in events_of(s.port, commands, "EA") for event in events]
+                     for s in (redis_8, server))
+    assert sorted(found) == sorted(wanted)
+
+
+def test_no_other_redis_command_is_refused(both, redis_8):
+    """MOVE changes two keyspaces in one atomic step, which needs two-phase commit."""
+    known = {name.decode().lower() for name in redis_8.ask("COMMAND", "LIST")}
+    calls = {name: call for name, call in permission_cases.calls(permission_cases.WITH_KEYS).items()
+             if name in known and not name.startswith("x")}
+    replies = (both[1].transaction(call) for call in calls.values())
+    assert [name for name, reply in zip(calls, replies) if "MODE " in str(reply)] == ["move"]

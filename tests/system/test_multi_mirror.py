@@ -157,7 +157,10 @@ def random_command(rng):
         ("HINCRBY", key, "n", n), ("HDEL", key, word, "n"), ("SADD", key, word, n),
         ("SREM", key, word), ("SPOP", key), ("ZADD", key, n, word), ("ZINCRBY", key, 0.5, word),
         ("ZADD", key, "GT", n, word), ("ZPOPMIN", key), ("LPUSH", key, word, n),
-        ("RPUSH", key, word), ("LPOP", key), ("LSET", key, 0, word), ("LREM", key, 0, word)])
+        ("RPUSH", key, word), ("LPOP", key), ("LSET", key, 0, word), ("LREM", key, 0, word),
+        ("LINSERT", key, "BEFORE", word, n), ("HPERSIST", key, "FIELDS", 1, word),
+        ("HPEXPIREAT", key, FAR_MS + n, "FIELDS", 2, word, "n"),
+        ("HSETEX", key, "PXAT", FAR_MS, "FIELDS", 1, word, n)])
 
 
 def write_concurrently(database, commands_of):
@@ -229,6 +232,19 @@ def test_a_promoted_mirror_keeps_siblings_and_list_order(copier):
     assert b("VGET", "cart")[1] == [b"all"]
     b.pipeline([("RPUSH", "list", "d"), ("LPUSH", "list", "0")])
     assert b("LRANGE", "list", 0, -1) == [b"0", b"a", b"b", b"c", b"d"]
+
+
+def test_list_positions_of_mode_raft_are_stored_as_they_are(copier):
+    positions = [b"\x03\x80" + bytes(7) + rest for rest in (b"", b"\0\0\0\0\1", b"\x80", b"\xc0")]
+    effects = [put(b"list", b"%d" % i, kind=6, field=p) for i, p in enumerate(positions)]
+    effects.append(b"\x03\x00" + blob(b"list") + blob(positions[3]))
+    assert copier.imports[0]("MIRROR", "WRITE", "k", b"".join(effects)) == "OK"
+    assert copier.mirror.set_mirror("no") == "OK"
+    c = copier.mirror.conns[0]
+    c.pipeline([("LSET", "list", 0, "first"), ("LINSERT", "list", "BEFORE", 1, "x"),
+                ("RPUSH", "list", "y")])
+    assert c("LPOP", "list") == b"first"
+    assert c("LRANGE", "list", 0, -1) == [b"x", b"1", b"2", b"y"]
 
 
 def test_request_ids_come_with_the_log_and_with_a_snapshot(copier):

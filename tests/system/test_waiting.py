@@ -103,10 +103,14 @@ def replies(c, commands):
     return [(line, raw(c, *line.split())) for line in lines]
 
 
-def transcript(port, resp):
+def transcript(port, resp, database=0, streams=True):
+    def lines(text):
+        return [line for line in text.strip().splitlines() if streams or "STREAMS" not in line]
+
     with Conn(port, resp) as c, Conn(port, resp) as waiter, Conn(port) as looks:
-        told = replies(c, "FLUSHALL;" + AT_ONCE.strip())
-        for story in WOKEN.strip().splitlines():
+        assert c("SELECT", database) == waiter("SELECT", database) == "OK"
+        told = replies(c, ";".join(["FLUSHALL", *lines(AT_ONCE)]))
+        for story in lines(WOKEN):
             before, waits, meanwhile = story.split("|")
             replies(c, "FLUSHALL;" + before)
             waiter.send(*waits.split())

@@ -75,7 +75,7 @@ those shards one after another.
 In [MODE multi](../modes/multi.md), each replica accepts writes without contacting the others. Use
 MODE raft or primary if one of these restrictions matters:
 
-- Streams, LINSERT and hash field TTLs are not available, because replicas cannot merge them.
+- Streams are not available, because replicas cannot merge them.
 - MOVE is not available. SWAPDB is not available either, because a partitioned replica would keep
   writing under the old database number.
 - Two replicas can pop the same element, for example with LPOP, BLPOP, LMOVE, SPOP or ZPOPMIN.

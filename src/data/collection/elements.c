@@ -159,7 +159,8 @@ bool elements_open(struct elements *e, const struct command_call *call, struct b
         e->pages.search_cache = call->view->search_cache(call->view->ctx);
     e->field = eval_scratch_buf(call);
     open_stored_value(e);
-    if (UNLIKELY(e->n_expired > 0) && call->may_write) remove_expired_fields(e);
+    if (UNLIKELY(e->n_expired > 0) && call->may_write && !call->is_multi_master)
+        remove_expired_fields(e);
     return true;
 }
 
@@ -282,6 +283,22 @@ void elements_set_field_expiry(struct elements *e, struct bytes name, int64_t ex
     else
         elements_remove_tree_key(e, buf_bytes(&key));
     buf_free(&key);
+}
+
+void elements_persist_field(struct elements *e, struct bytes name)
+{
+    const struct view *view = e->call->view;
+
+    if (elements_field_expiry_ms(e, name) != 0) {
+        elements_set_field_expiry(e, name, 0);
+    } else if (view->multi_master != NULL) {
+        const struct bytes field = field_tree_key(e, name);
+
+        e->field.at[0] = PART_TTLS;
+        view->multi_master->emit_without_event(
+            view->ctx, &(struct effect){.kind = EFFECT_REMOVE, .key = e->key, .field = field});
+        reload_collection(e);
+    }
 }
 
 bool elements_check_fields_args(const struct command_call *call, uint32_t at,

@@ -94,6 +94,9 @@ bool elements_remove(struct elements *e, struct bytes name);
 int64_t elements_field_expiry_ms(struct elements *e, struct bytes name);
 /* Sets the expiry time of an existing hash field, or removes its TTL if the time is 0. */
 void elements_set_field_expiry(struct elements *e, struct bytes name, int64_t expires_at_ms);
+/* Removes the TTL of an existing field. MODE multi logs this even for a field without a TTL,
+ * because it overrides a TTL that another replica sets concurrently. */
+void elements_persist_field(struct elements *e, struct bytes name);
 /* Checks that the arguments from `at` on are "FIELDS numfields field [field ...]".
  * Returns false after replying with an error, which is `too_few` if numfields is not a
  * positive integer. */

@@ -111,8 +111,8 @@ static bool parse_and_check_options(const struct command_call *call, struct hash
         eval_reply_error_with_command(call, error);
         return false;
     }
-    if (call->is_multi_master && (o->ttl == FIELD_TTL_SET || o->ttl == FIELD_TTL_PERSIST))
-        return eval_fail(call, ERROR_MANY_FIELD_TTL);
+    if ((o->ttl == FIELD_TTL_SET || o->ttl == FIELD_TTL_PERSIST) && !eval_allows_field_ttls(call))
+        return eval_fail(call, ERROR_MANY_UPGRADE);
     return !o->only_new || eval_check_set_if_absent(call);
 }
 
@@ -126,8 +126,8 @@ static void apply_ttl_option(struct elements *e, struct bytes name, const struct
         elements_remove(e, name);
     else if (o->ttl == FIELD_TTL_SET)
         elements_set_field_expiry(e, name, o->expiry_ms);
-    else if (o->ttl == FIELD_TTL_PERSIST && elements_field_expiry_ms(e, name) != 0)
-        elements_set_field_expiry(e, name, 0);
+    else if (o->ttl == FIELD_TTL_PERSIST)
+        elements_persist_field(e, name);
 }
 
 /* Replies with the value of each field, then applies the TTL option to that field. The

@@ -96,7 +96,7 @@ void eval_hpersist(const struct command_call *call)
     const bool ok = begin_fields_reply(call, 2, ERROR_FIELDS_NONE);
     for (uint32_t i = 4; ok && i < call->n_args; i++) {
         const int64_t ms = field_expiry_or_code(&e, call->args[i]);
-        if (ms > 0) elements_set_field_expiry(&e, call->args[i], 0);
+        if (ms != NO_FIELD) elements_persist_field(&e, call->args[i]);
         reply_int(call->reply, ms > 0 ? CHANGED : ms);
     }
     elements_close(&e);

@@ -4,7 +4,7 @@
  * The elements of a list are ordered by their tree keys, called sort keys here. A push uses an
  * 8-byte number that is one less than the first element's or one more than the last element's.
  * LINSERT uses a sort key between two neighbours, which always exists because a sort key can be
- * longer than 8 bytes. */
+ * longer than 8 bytes. MODE multi chooses that sort key differently (multi/list_position.h). */
 #include "data/collection/list.h"
 
 #include "base/check.h"
@@ -12,7 +12,7 @@
 #include "base/text.h"
 #include "data/collection/bulk.h"
 #include "data/feed/change.h"
-#include "data/multi/crdt_collection.h"
+#include "data/multi/list_position.h"
 #include "data/type.h"
 
 enum {
@@ -26,6 +26,10 @@ enum {
     /* When an insert makes the sort keys of list elements too long, at least this many
      * elements on each side of the insert get new sort keys. */
     RENUMBER_SIDE_MIN = 16,
+    /* MODE multi cannot renumber elements, so its sort keys may get much longer. They keep their
+     * length when a mirror or a change of mode copies the list. */
+    MULTI_SORT_KEY_MAX = 60 << 10,
+    STORED_SORT_KEY_MAX = 64 << 10,
 };
 
 /* ---- Sort keys ---- */
@@ -72,10 +76,6 @@ static void make_sort_key_between(struct bytes low, struct bytes high, struct bu
         buf_put_u8(out, (uint8_t)from);
         if (to != from) bounded = false;
     }
-    /* Pad the sort key to a full 8-byte number. If this element becomes the first or
-     * last, a push computes the next sort key from that number. */
-    while (out->len < 1 + NUMBER_BYTES)
-        buf_put_u8(out, 0x80);
 }
 
 /* ---- Single elements ---- */
@@ -459,9 +459,16 @@ static void make_sort_key_for_gap(const struct elements *e, uint64_t from, uint6
     buf_put(&low, element.key.at, element.key.len);
     tree_iter_close(&w);
     read_element_at_rank(e, to, &w, &element);
-    make_sort_key_between(buf_bytes(&low), element.key, out);
+    if (e->call->is_multi_master)
+        list_position_between(buf_bytes(&low), element.key, out);
+    else
+        make_sort_key_between(buf_bytes(&low), element.key, out);
     tree_iter_close(&w);
     buf_free(&low);
+    /* Pad the sort key to a full 8-byte number. If this element becomes the first or
+     * last, a push computes the next sort key from that number. */
+    while (out->len < 1 + NUMBER_BYTES)
+        buf_put_u8(out, 0x80);
 }
 
 /* Renumbers the list elements at indexes [from, to): removes them and inserts them again
@@ -515,17 +522,20 @@ static void shorten_sort_keys(struct elements *e, uint64_t rank, struct buf *sor
     }
 }
 
-static void insert_at_rank(struct elements *e, uint64_t rank, struct bytes value)
+/* Inserts an element at index `rank`. Returns false after replying with an error. */
+static bool insert_at_rank(struct elements *e, uint64_t rank, struct bytes value)
 {
     struct buf sort_key = eval_scratch_buf(e->call);
 
     make_sort_key_for_gap(e, rank, rank, &sort_key);
-    if (sort_key.len > SORT_KEY_MAX) {
+    if (sort_key.len > SORT_KEY_MAX && !e->call->is_multi_master) {
         shorten_sort_keys(e, rank, &sort_key);
         make_sort_key_for_gap(e, rank, rank, &sort_key);
     }
-    elements_put_tree_key(e, buf_bytes(&sort_key), value);
+    const bool fits = sort_key.len <= MULTI_SORT_KEY_MAX;
+    if (fits) elements_put_tree_key(e, buf_bytes(&sort_key), value);
     buf_free(&sort_key);
+    return fits || eval_fail(e->call, ERROR_MANY_POSITION);
 }
 
 void eval_linsert(const struct command_call *call)
@@ -546,8 +556,10 @@ void eval_linsert(const struct command_call *call)
     while (!found && read_next_counted(&w, false, &n_scanned, &element))
         found = element_equals(&e, &element, call->args[3]);
     tree_iter_close(&w);
-    if (found) insert_at_rank(&e, n_scanned - !is_after, call->args[4]);
-    reply_int(call->reply, e.item.type == ITEM_NONE ? 0 : found ? (int64_t)elements_count(&e) : -1);
+    if (!found)
+        reply_int(call->reply, e.item.type == ITEM_NONE ? 0 : -1);
+    else if (insert_at_rank(&e, n_scanned - !is_after, call->args[4]))
+        reply_int(call->reply, (int64_t)elements_count(&e));
     elements_close(&e);
 }
 
@@ -664,13 +676,15 @@ void eval_lmpop(const struct command_call *call)
 
 /* ---- The data type ---- */
 
+static bool is_valid_sort_key(struct bytes key)
+{
+    return key.at[0] == PART_LIST && key.len >= 1 + NUMBER_BYTES && key.len <= STORED_SORT_KEY_MAX;
+}
+
 static bool accepts_effect(const struct collection *c, const struct effect *e)
 {
-    /* LINSERT renumbers the elements long before a tree key has FIELD_MAX bytes. */
-    enum { FIELD_MIN = 1 + NUMBER_BYTES, FIELD_MAX = 1024 };
-
     (void)c;
-    return e->field.at[0] == PART_LIST && e->field.len >= FIELD_MIN && e->field.len <= FIELD_MAX;
+    return is_valid_sort_key(e->field);
 }
 
 static bool translate_for_feed(const struct effect *e, struct feed_change *c)
@@ -688,11 +702,6 @@ static bool put_feed_tree_key(struct buf *out, struct bytes key)
     hex_encode(out, (struct bytes){key.at + 1, key.len - 1});
     buf_put_u8(out, '"');
     return true;
-}
-
-static bool is_valid_crdt_field(struct bytes field)
-{
-    return field.at[0] == PART_LIST && field.len == CRDT_LIST_KEY_BYTES;
 }
 
 const struct data_type list_type = {
@@ -724,9 +733,9 @@ const struct data_type list_type = {
         NULL,               /* put_members */
     },
     {
-        is_valid_crdt_field, /* is_valid_field */
-        NULL,                /* is_valid_value */
-        NULL,                /* merge_versions */
-        NULL,                /* add_increments */
+        is_valid_sort_key, /* is_valid_field */
+        NULL,              /* is_valid_value */
+        NULL,              /* merge_versions */
+        NULL,              /* add_increments */
     },
 };

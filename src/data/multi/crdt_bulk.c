@@ -4,6 +4,7 @@
 
 #include "base/check.h"
 #include "crdt/array_insert.h"
+#include "data/collection/field_ttl.h"
 
 /* In the work budget of a step, a cell counts as 1, plus 1 for every this many bytes. */
 enum { CELL_COST_BYTES = 1024 };
@@ -234,7 +235,8 @@ static void advance_survivor_scan(struct crdt_collection *b, struct survivor_sca
 
     tree_seek(&w, &visible->tree, buf_bytes(&scan->cursor));
     for (uint64_t spent = 0;;) {
-        scan->is_done = !tree_next(&w, &e) || (by_score && e.key.at[0] != PART_SCORES);
+        scan->is_done = !tree_next(&w, &e) || (by_score && e.key.at[0] != PART_SCORES) ||
+                        tree_part_is_field_ttl(e.key.at[0]);
         if (scan->is_done || (spent >= n_cells && try_pause_scan(scan, visible, e.key))) break;
         field.len = 0;
         if (by_score) tree_key_append_field(&field, tree_key_member(e.key));

@@ -4,6 +4,7 @@
 #include "data/multi/crdt_collection.h"
 
 #include "base/check.h"
+#include "data/collection/field_ttl.h"
 #include "data/multi/crdt_bulk.h"
 #include "data/multi/merged.h"
 #include "data/type.h"
@@ -147,14 +148,22 @@ void crdt_collection_close(struct crdt_collection *b)
 
 /* ---- Reading ---- */
 
+/* Returns whether the collection has elements that have not expired. */
+static bool has_live_elements(const struct stored_tree *t, enum item_type type, int64_t now_ms)
+{
+    const struct item item = {
+        .type = type, .value = t->value, .expires_at_ms = (int64_t)t->expires_at_ms};
+
+    return t->value.len > 0 && !item_is_fully_expired(&item, (struct wall_time){now_ms});
+}
+
 bool crdt_collection_to_visible_item(struct item *item, int64_t now_ms)
 {
     const struct stored_collection s = decode_trusted_collection(item->value);
     const struct stored_tree *visible = NULL;
 
     for (const struct stored_tree *t = s.types; t < s.types + CRDT_COLLECTION_TYPES; t++) {
-        if (t->value.len == 0 || (t->expires_at_ms != 0 && now_ms > (int64_t)t->expires_at_ms))
-            continue;
+        if (!has_live_elements(t, (enum item_type)(ITEM_HASH + (t - s.types)), now_ms)) continue;
         if (visible == NULL || t->created_us > visible->created_us) visible = t;
     }
     if (visible == NULL) return false;
@@ -539,6 +548,22 @@ void crdt_collection_reschedule_cleanup(struct crdt_collection *b, enum item_typ
     buf_free(&scratch);
 }
 
+/* Gives a field of the ordinary hash `t` the TTL that results from its cell, if there is one. */
+static void copy_field_ttl(struct crdt_collection_tree *t, struct bytes field, const struct cell *c)
+{
+    const int64_t expiry_ms = cell_field_expiry_ms(c);
+    struct buf key = buf_new(t->mem);
+    uint8_t value[FIELD_TTL_BYTES];
+
+    if (LIKELY(expiry_ms == 0)) return;
+    field_ttl_append_key(&key, field);
+    store_u64be(value, (uint64_t)expiry_ms);
+    field_ttl_apply(&t->c, &(struct effect){.kind = EFFECT_PUT,
+                                            .field = buf_bytes(&key),
+                                            .value = {value, sizeof value}});
+    buf_free(&key);
+}
+
 void crdt_tree_update_element(struct crdt_collection_tree *t, struct cell_name name,
                               const struct cell *c)
 {
@@ -551,6 +576,7 @@ void crdt_tree_update_element(struct crdt_collection_tree *t, struct cell_name n
         e.value = merged_cell_value(c, &visible, name.type, CRDT_COLLECTION_NOW_MS, &scratch);
     }
     if (e.kind == EFFECT_PUT || t->c.tree.count > 0) collection_apply(&t->c, name.type, &e);
+    if (name.type == ITEM_HASH) copy_field_ttl(t, name.field, c);
     buf_free(&scratch);
 }
 
@@ -589,6 +615,10 @@ void crdt_collection_put_cell(struct crdt_collection *b, struct cell_name name,
         update_times_from_head(&b->types[name.type - ITEM_HASH], &c->reg);
         cleanup_ms = head_cleanup_ms(crdt_collection_visible_tree(b, name.type));
     } else if (name.type != ITEM_TOMBSTONE) {
+        const int64_t field_expiry_ms = cell_field_expiry_ms(c);
+
+        if (field_expiry_ms != 0 && (cleanup_ms == 0 || field_expiry_ms < cleanup_ms))
+            cleanup_ms = field_expiry_ms;
         update_visible_element(b, name, c);
         update_hidden_index(b, name, c, true);
         crdt_bulk_on_cell_stored(b, name, c);
@@ -641,11 +671,25 @@ static bool allows_increments(struct cell_name name)
     return name.field.len > 0 && data_type_of(name.type)->merge.add_increments != NULL;
 }
 
+static bool is_valid_expiry(struct cell_name name, int64_t stored_ms)
+{
+    if (name.field.len == 0) return false;
+    return !expiry_is_field_ttl(stored_ms) ||
+           (name.type == ITEM_HASH && (stored_ms >= expiry_from_field_ttl(FIELD_TTL_MS_MAX) ||
+                                       stored_ms == expiry_from_field_ttl(0)));
+}
+
+static bool are_valid_expiries(struct cell_name name, const struct expiry_set *d)
+{
+    for (uint32_t i = 0; i < d->n; i++)
+        if (!is_valid_expiry(name, d->at[i].expires_at_ms)) return false;
+    return true;
+}
+
 bool crdt_collection_is_valid_write(struct cell_name name, const struct cell_write *w, bool lww)
 {
     if (!is_valid_cell_name(name)) return false;
-    if (w->kind == WRITE_EXPIRY ? name.field.len == 0 || w->expires_at_ms < 0
-                                : w->expires_at_ms != 0)
+    if (w->kind == WRITE_EXPIRY ? !is_valid_expiry(name, w->expires_at_ms) : w->expires_at_ms != 0)
         return false;
     if (w->kind == WRITE_PUT && !is_valid_cell_value(name, w->value)) return false;
     if (w->kind == WRITE_ADD && !allows_increments(name)) return false;
@@ -655,7 +699,8 @@ bool crdt_collection_is_valid_write(struct cell_name name, const struct cell_wri
 bool crdt_collection_is_valid_cell(struct cell_name name, const struct cell *c)
 {
     if (!is_valid_cell_name(name)) return false;
-    if (name.field.len == 0 && c->reg.expiries.n + c->row_expiries.n > 0) return false;
+    if (!are_valid_expiries(name, &c->reg.expiries) || !are_valid_expiries(name, &c->row_expiries))
+        return false;
     for (uint32_t i = 0; i < c->reg.n; i++)
         if (!c->reg.at[i].is_tombstone && !is_valid_cell_value(name, c->reg.at[i].value))
             return false;

@@ -28,12 +28,13 @@
  *
  *    B1  The ordinary collection has exactly the elements whose cells have a value
  *        without an expiry time, each with the value that results from its cell. Whether
- *        an expiry time has passed does not matter, so no clock is needed.
+ *        an expiry time has passed does not matter, so no clock is needed. A hash also has
+ *        the field TTLs that result from the cells, which do not count as expiry times here.
  *    B2  Clients see one type: the most recently created collection that is neither
  *        empty nor expired, or else the string.
  *    B3  A cell that needs cleanup, such as tombstone removal, has exactly one entry in
  *        an index by cleanup time. So does the head of a collection that has a TTL or no
- *        elements.
+ *        elements, and a hash field that has a TTL.
  *    B4  A hidden element has one entry in an index of hidden elements for each expiry
  *        time in its cell (feature level 4).
  *    B5  An element whose counter reset must still be replicated (crdt/bulk_write.h) has an
@@ -82,10 +83,6 @@ static inline bool meta_is_crdt_collection(struct bytes meta)
 #define CRDT_COLLECTION_NOW_MS INT64_MAX
 
 enum { CRDT_COLLECTION_TYPES = ITEM_LIST - ITEM_HASH + 1 };
-/* Size of the key by which a list element is sorted in MODE multi. The key consists of
- * the byte PART_LIST, the element's 8-byte position number, and the id (writer and
- * sequence number) of the write that added the element. */
-enum { CRDT_LIST_KEY_BYTES = 1 + 8 + 16 };
 
 /* Returns whether a CRDT collection can hold this type. */
 static inline bool crdt_collection_has_type(enum item_type type)

@@ -255,7 +255,7 @@ static enum error_code decode_restore_payload(const struct command_call *call,
     if (store_error != ERROR_NONE) return store_error;
     const enum error_code mode_error = data_type_of(u->type)->leaderless_error;
     if (call->is_multi_master && mode_error != ERROR_NONE) return mode_error;
-    if (call->is_multi_master && u->has_field_ttls) return ERROR_MANY_FIELD_TTL;
+    if (u->has_field_ttls && !eval_allows_field_ttls(call)) return ERROR_MANY_UPGRADE;
     if (call->view->limits_names && !elements_fit(u, SHORT_NAME_MAX, VALUE_MAX))
         return ERROR_NAME_LONG;
     if (call->is_multi_master &&

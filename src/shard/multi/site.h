@@ -101,6 +101,13 @@ struct site_conflicts {
     struct minute_counter last_minute;
 };
 
+/* What the list positions in a command's effects mean (data/multi/list_position.h). */
+enum site_positions {
+    POSITIONS_NUMBERED = 0, /* A position that is only a number is new, as with RPUSH. */
+    POSITIONS_INSERTED,     /* Every position is new. */
+    POSITIONS_COMPLETE,     /* Every position is stored as it is. */
+};
+
 /* Properties of the running command that MODE multi needs for merging, but that cannot be
  * derived from the logged changes. */
 struct site_intent {
@@ -109,6 +116,7 @@ struct site_intent {
     bool overwrites;
     bool returns_removed; /* The client receives the elements that the command removes. */
     bool pushes_left;
+    enum site_positions positions;
     /* For the merge rule MERGE_BITS, the bits that the command has changed, as an array
      * of struct bit_range. */
     struct buf bit_ranges;
@@ -330,6 +338,9 @@ void site_collection_open(struct shard *s, struct store_crdt_collection *sb, str
  * in site->element. */
 struct cell *site_collection_load_cell(struct site *site, struct crdt_collection *b,
                                        struct cell_name name);
+/* Logs and applies a local write to one part (`name`) of a collection, such as an element. */
+void site_collection_write_cell(struct shard *s, struct store_crdt_collection *sb,
+                                struct cell_name name, struct effect e);
 /* Removes one element as background cleanup, not for a client. */
 void site_collection_clean_element(struct shard *s, struct store_crdt_collection *sb,
                                    struct cell_name name);
@@ -343,6 +354,17 @@ void site_collection_remove_expired(struct shard *s, struct store_crdt_collectio
  * another replica has extended the TTL (site_expiry.c). */
 void site_collection_write_hidden(struct shard *s, struct store_crdt_collection *sb,
                                   const struct crdt_hidden_element *x, enum effect_kind kind);
+
+/* ---- site_field_ttl.c: the TTLs of hash fields ---- */
+
+/* Applies a command's PUT, ADD or REMOVE of a hash field or of its TTL. */
+void site_write_hash_field(struct shard *s, struct store_crdt_collection *sb,
+                           const struct effect *e);
+/* Returns whether `name` is a hash field whose TTL ended before `before_ms`. */
+bool site_is_expired_field(const struct crdt_collection *b, struct cell_name name,
+                           int64_t before_ms);
+/* Records the keyspace events for the removal of expired fields from the open key. */
+void site_record_field_expiry_event(struct shard *s, const struct store_crdt_collection *sb);
 
 /* ---- site_bulk.c: removing or hiding all elements with one effect ---- */
 
@@ -499,6 +521,8 @@ void site_collection_replay_cleanup(struct shard *s, struct log_index index,
 /* Returns the error for a write command that MODE multi does not accept, or
  * ERROR_NONE. */
 enum error_code site_admit_command(void *ctx, const struct command_call *call);
+/* Returns whether all servers support LINSERT and field TTLs. `ctx` is the shard. */
+bool site_supports_inserts_and_field_ttls(void *ctx);
 /* Returns whether the command is a blocking pop, such as BLPOP, in a keyspace with STRICT yes. */
 bool site_refuses_blocking_pop(const struct shard *s, const struct command *command);
 

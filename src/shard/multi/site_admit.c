@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Decides which write commands MODE multi accepts. A command that is not listed here is
  * refused, because replicas might be unable to merge its effects. */
+#include "meta/meta.h"
 #include "shard/multi/site.h"
 #include "store/multi/crdt_collections.h"
 
@@ -20,6 +21,8 @@ enum key_use {
 static const uint8_t key_use_by_command[COMMAND_END] = {
     ELEMENTS(HSET), ELEMENTS(HMSET), ELEMENTS(HSETNX), ELEMENTS(HDEL), ELEMENTS(HINCRBY),
     ELEMENTS(HINCRBYFLOAT), ELEMENTS(HGETDEL), ELEMENTS(HGETEX), ELEMENTS(HSETEX),
+    ELEMENTS(HEXPIRE), ELEMENTS(HPEXPIRE), ELEMENTS(HEXPIREAT), ELEMENTS(HPEXPIREAT),
+    ELEMENTS(HPERSIST),
     ELEMENTS(SADD), ELEMENTS(SREM), ELEMENTS(SPOP), ELEMENTS(SMOVE),
     ENTIRE_KEY(SDIFFSTORE), ENTIRE_KEY(SINTERSTORE), ENTIRE_KEY(SUNIONSTORE),
     ELEMENTS(ZADD), ELEMENTS(ZINCRBY), ELEMENTS(ZREM), ELEMENTS(ZPOPMIN), ELEMENTS(ZPOPMAX),
@@ -30,7 +33,7 @@ static const uint8_t key_use_by_command[COMMAND_END] = {
     ENTIRE_KEY(SORT),
     ELEMENTS(LPUSH), ELEMENTS(RPUSH), ELEMENTS(LPUSHX), ELEMENTS(RPUSHX), ELEMENTS(LPOP),
     ELEMENTS(RPOP), ELEMENTS(LMPOP), ELEMENTS(LMOVE), ELEMENTS(RPOPLPUSH), ELEMENTS(LSET),
-    ELEMENTS(LREM), ELEMENTS(LTRIM),
+    ELEMENTS(LREM), ELEMENTS(LTRIM), ELEMENTS(LINSERT),
     ELEMENTS(BLPOP), ELEMENTS(BRPOP), ELEMENTS(BLMPOP), ELEMENTS(BLMOVE), ELEMENTS(BRPOPLPUSH),
     ELEMENTS(BZPOPMIN), ELEMENTS(BZPOPMAX), ELEMENTS(BZMPOP),
     ELEMENTS(EXPIRE), ELEMENTS(PEXPIRE), ELEMENTS(EXPIREAT), ELEMENTS(PEXPIREAT),
@@ -113,6 +116,22 @@ static void begin_intent(struct site_intent *intent, enum command_id id, enum ke
     intent->overwrites = use == USE_ENTIRE_KEY;
     intent->returns_removed = is_pop_command(id);
     intent->pushes_left = id == COMMAND_LPUSH;
+    intent->positions = id == COMMAND_LINSERT ? POSITIONS_INSERTED
+                        : id == COMMAND_LSET  ? POSITIONS_COMPLETE
+                                              : POSITIONS_NUMBERED;
+}
+
+bool site_supports_inserts_and_field_ttls(void *ctx)
+{
+    const struct meta *m = ((const struct shard *)ctx)->config.meta;
+
+    return m == NULL || m->cluster.feature_level >= META_FEATURE_MULTI_ELEMENTS;
+}
+
+static bool is_insert_or_field_ttl_command(enum command_id id)
+{
+    return id == COMMAND_LINSERT || id == COMMAND_HEXPIRE || id == COMMAND_HPEXPIRE ||
+           id == COMMAND_HEXPIREAT || id == COMMAND_HPEXPIREAT || id == COMMAND_HPERSIST;
 }
 
 enum error_code site_admit_command(void *ctx, const struct command_call *call)
@@ -121,10 +140,10 @@ enum error_code site_admit_command(void *ctx, const struct command_call *call)
     enum key_use use = command_key_use(call->command);
     uint32_t at = 0;
 
-    /* The only hash commands that are refused are those that change field TTLs. */
-    if (use == USE_REFUSED)
-        return strcmp(call->command->group, "hash") == 0 ? ERROR_MANY_FIELD_TTL
-                                                         : ERROR_MANY_REFUSED;
+    if (use == USE_REFUSED) return ERROR_MANY_REFUSED;
+    if (is_insert_or_field_ttl_command(call->command->id) &&
+        !site_supports_inserts_and_field_ttls(s))
+        return ERROR_MANY_UPGRADE;
     if (site_refuses_blocking_pop(s, call->command)) return ERROR_STRICT_POP;
     begin_intent(&s->site->intent, call->command->id, use);
     for (uint32_t i = 2; use == USE_ELEMENTS && i < call->n_args; i++)

@@ -5,6 +5,7 @@
  *
  *    element            PUT, ADD or REMOVE with the element's field
  *    element's expiry   REMOVE with the field and SITE_META_EXPIRY (site_expiry.c)
+ *    hash field's TTL   the same, with a negative time (site_field_ttl.c)
  *    collection head    PUT of ITEM_TOMBSTONE, or REMOVE, without a field
  *    DEL tombstone      REMOVE without a field
  *    all elements       REMOVE without a field, with SITE_META_BULK (site_bulk.c)
@@ -115,6 +116,8 @@ void site_collection_merge_effect(struct shard *s, struct log_index index, const
     }
     struct cell *c = site_collection_load_cell(s->site, &sb.crdt, name);
     const uint32_t resets = cell_count_partial_resets(c);
+    const bool expires_field = w.removes_only_seen && records_conflicts &&
+                               site_is_expired_field(&sb.crdt, name, w.time / 1000);
     if (MUTATED(s->config.site_bugs.removes_unseen) && e->kind == EFFECT_REMOVE) c->reg.n = 0;
     if (MUTATED(s->config.site_bugs.sweeps_by_time)) w.removes_only_seen = false;
     /* The write cannot fail, because site_collection_effect_is_valid() validated it on arrival. */
@@ -132,6 +135,7 @@ void site_collection_merge_effect(struct shard *s, struct log_index index, const
     if (records_conflicts && w.kind == WRITE_PUT && name.field.len == 0)
         site_check_type_conflict(s, &sb);
     if (cell_name_is_head(name)) site_queue_restore(s, &sb, name.type);
+    if (UNLIKELY(expires_field)) site_record_field_expiry_event(s, &sb);
     store_crdt_collection_stage(&sb);
 }
 
@@ -155,7 +159,10 @@ static void write_cell_versions(struct shard *s, struct store_crdt_collection *s
         buf_put_u8(&site->seen, (uint8_t)name.type | (expiry ? SITE_META_EXPIRY : only_seen));
     if (expiry) buf_put_u64(&site->seen, (uint64_t)e.expires_at_ms);
     struct cell_write w = site_prepare_local_write(s, c, &e, only_ms);
-    if (expiry) e.kind = EFFECT_REMOVE;
+    if (expiry) {
+        e.kind = EFFECT_REMOVE;
+        e.expires_at_ms = 0;
+    }
     (void)site_effect_cell_name(&e, &w);
     check(cell_apply_write(c, &w, NULL));
     site_remember_delete(s, &(struct site_named_cell){sb->key, name, c}, &w,
@@ -170,6 +177,12 @@ static void write_cell(struct shard *s, struct store_crdt_collection *sb, struct
                        struct effect e)
 {
     write_cell_versions(s, sb, name, e, 0);
+}
+
+void site_collection_write_cell(struct shard *s, struct store_crdt_collection *sb,
+                                struct cell_name name, struct effect e)
+{
+    write_cell(s, sb, name, e);
 }
 
 void site_collection_write_hidden(struct shard *s, struct store_crdt_collection *sb,
@@ -285,26 +298,53 @@ static void skip_hidden_positions(struct shard *s, struct crdt_collection *b, ui
     buf_free(&scratch);
 }
 
-/* Writes one element. Two replicas may concurrently choose the same list position, so a
- * new position gets the unique id of the log entry (its dot) as a suffix. */
+static bool is_new_list_position(const struct site_intent *intent, const struct effect *e)
+{
+    if (e->kind != EFFECT_PUT || intent->positions == POSITIONS_COMPLETE) return false;
+    return intent->positions == POSITIONS_INSERTED || e->field.len == 1 + sizeof(uint64_t);
+}
+
+/* Adds an element to a list. Two replicas may concurrently choose the same position, so the
+ * position gets the unique id of the log entry (its dot) as a suffix. */
+static void add_list_element(struct shard *s, struct store_crdt_collection *sb,
+                             const struct effect *e)
+{
+    struct buf position = buf_new(mem_temporary(s->config.mem));
+
+    site_stamp_entry(s);
+    buf_put(&position, e->field.at, e->field.len);
+    if (crdt_collection_count(&sb->crdt, ITEM_LIST) == 0)
+        skip_hidden_positions(s, &sb->crdt, position.at + 1);
+    if (!MUTATED(s->config.site_bugs.shares_positions)) {
+        store_u64be(buf_extend(&position, sizeof(uint64_t)), s->site->stamp.dot.writer);
+        store_u64be(buf_extend(&position, sizeof(uint64_t)), s->site->stamp.dot.n);
+    }
+    write_cell(s, sb, (struct cell_name){ITEM_LIST, buf_bytes(&position)}, *e);
+    buf_free(&position);
+}
+
 static void write_element(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
                           const struct effect *e)
 {
-    enum { DOT_AT = CRDT_LIST_KEY_BYTES - sizeof(struct dot) };
-    struct cell_name name = {type, e->field};
-    uint8_t position[CRDT_LIST_KEY_BYTES];
+    if (type == ITEM_HASH)
+        site_write_hash_field(s, sb, e);
+    else if (type == ITEM_LIST && is_new_list_position(&s->site->intent, e))
+        add_list_element(s, sb, e);
+    else
+        write_cell(s, sb, (struct cell_name){type, e->field}, *e);
+}
 
-    if (type == ITEM_LIST && e->field.len != sizeof position) {
-        check(e->field.len == DOT_AT);
-        site_stamp_entry(s);
-        memcpy(position, e->field.at, DOT_AT);
-        if (crdt_collection_count(&sb->crdt, type) == 0)
-            skip_hidden_positions(s, &sb->crdt, position + 1);
-        store_u64be(position + DOT_AT, s->site->stamp.dot.writer);
-        store_u64be(position + DOT_AT + sizeof(uint64_t), s->site->stamp.dot.n);
-        name.field = (struct bytes){position, sizeof position};
-    }
-    write_cell(s, sb, name, *e);
+/* Returns whether a write that creates a collection of this type leaves the old elements in place.
+ * That is the case for a hash that is absent only because the TTLs of all its fields have ended.
+ * Another replica may have extended those TTLs. */
+static bool keeps_expired_fields(const struct shard *s, const struct crdt_collection *b,
+                                 enum item_type type)
+{
+    const struct crdt_collection_tree *t = crdt_collection_visible_tree(b, ITEM_HASH);
+
+    if (MUTATED(s->config.site_bugs.expires_fields_early)) return false;
+    return type == ITEM_HASH && t->c.ttls.count > 0 && !s->site->intent.overwrites &&
+           (t->expires_at_ms == 0 || t->expires_at_ms >= site_collection_now_ms(s));
 }
 
 enum item_type site_visible_type(const struct shard *s, struct item item)
@@ -337,7 +377,8 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
         (void)site_restore_hidden(s, &sb, (uint32_t)site_budget_step_units(s));
     if (clears ? !e->emptied : overwrites && (is_new || type == ITEM_STRING))
         site_discard_hidden(s, &sb);
-    remove_other_types(s, &sb, clears || is_new ? ITEM_NONE : type,
+    const bool starts_empty = clears || (is_new && !keeps_expired_fields(s, &sb.crdt, type));
+    remove_other_types(s, &sb, starts_empty ? ITEM_NONE : type,
                        (struct removal_options){
                            clears && e->delta > 0 ? (uint64_t)e->delta : UINT64_MAX, is_by_client,
                            is_new && !overwrites && site_supports_merge_rules(s)});

@@ -4,6 +4,7 @@
 #include "shard/multi/site_feed_keys.h"
 
 #include "base/mutation.h"
+#include "data/collection/field_ttl.h"
 #include "data/type.h"
 
 enum {
@@ -280,6 +281,29 @@ static void put_element_effect(struct site_feed_builder *b, const struct tree_el
     put_effect(b, put);
 }
 
+/* Reports the TTL of a hash field, if it has one. The preceding put has removed any older TTL. */
+static void report_field_ttl(struct site_feed_builder *b, struct bytes field)
+{
+    const int64_t expiry_ms = field_ttl_expiry_ms(current_collection(b), field);
+    uint8_t value[FIELD_TTL_BYTES];
+
+    if (LIKELY(expiry_ms == 0)) return;
+    if (!b->is_full) {
+        struct feed_change change = element_change(b, FEED_EXPIRE, field);
+
+        change.expire_at_ms = expiry_ms;
+        put_change(b, change);
+        return;
+    }
+    b->scratch.len = 0;
+    field_ttl_append_key(&b->scratch, field);
+    store_u64be(value, (uint64_t)expiry_ms);
+    put_effect(b, (struct effect){.kind = EFFECT_PUT,
+                                  .type = ITEM_HASH,
+                                  .field = buf_bytes(&b->scratch),
+                                  .value = {value, sizeof value}});
+}
+
 static void report_stored_element(struct site_feed_builder *b, const struct tree_element *e)
 {
     struct feed_change change = element_change(b, FEED_PUT, e->key);
@@ -297,6 +321,7 @@ static void report_stored_element(struct site_feed_builder *b, const struct tree
         put_element_effect(b, e, change.value);
     else
         put_change(b, change);
+    if (b->key.type == ITEM_HASH) report_field_ttl(b, e->key);
     b->key.needs_expire_change |= b->key.expire_at_ms != 0;
 }
 

@@ -9,6 +9,7 @@
 #include "base/mutation.h"
 #include "base/prng.h"
 #include "data/collection/bulk.h"
+#include "data/collection/field_ttl.h"
 #include "data/multi/siblings.h"
 #include "data/type.h"
 #include "meta/mirror_claim.h"
@@ -203,6 +204,16 @@ static bool fits_type(const struct effect *e, enum item_type type)
            t->tree.accepts_effect(NULL, e);
 }
 
+/* Sets or removes the TTL of a hash field. Does nothing if the field does not exist. */
+static enum error_code write_field_ttl(struct mirror_write *w, const struct effect *e)
+{
+    struct item item;
+
+    if (!field_ttl_effect_is_valid(e)) return ERROR_EFFECTS_INVALID;
+    if (find_collection(w, e->key, &item) == ITEM_HASH) emit(w, *e);
+    return ERROR_NONE;
+}
+
 static enum error_code put_element(struct mirror_write *w, const struct effect *e)
 {
     const struct cell_write write = {.kind = WRITE_PUT, .value = e->value};
@@ -257,6 +268,9 @@ static enum error_code apply_effect(struct mirror_write *w, const struct effect 
         return ERROR_EFFECTS_FOREIGN;
     if (w->view->limits_names && collection_effect_has_long_name(e)) return ERROR_NAME_LONG;
     if (e->kind == EFFECT_PUT || e->kind == EFFECT_DELETE) cancel_pending_siblings(w, e->key);
+    if ((e->kind == EFFECT_PUT || e->kind == EFFECT_REMOVE) && e->field.len > 0 &&
+        e->field.at[0] == PART_TTLS)
+        return write_field_ttl(w, e);
     switch ((int)e->kind) {
     case EFFECT_PUT: return is_string ? put_string(w, e) : put_element(w, e);
     case EFFECT_REMOVE:
@@ -322,6 +336,7 @@ enum error_code site_mirror_write(struct shard *s, const struct command_call *ca
     struct effect e;
 
     s->site->intent.overwrites = true;
+    s->site->intent.positions = POSITIONS_COMPLETE;
     for (struct cursor in = cursor_of(effects); error == ERROR_NONE && cursor_remaining(&in) > 0;)
         error = effect_decode(&in, &e) == EFFECT_OK ? apply_effect(&w, &e) : ERROR_EFFECTS_INVALID;
     while (error == ERROR_NONE && w.pending.len > 0 && !corruption_was_encountered(s))

@@ -6,6 +6,7 @@
  *  - Tombstones of elements are removed locally. The entry has no stamp, and each REMOVE effect has
  *    the meta u8 type, i64 stable time.
  *  - An expired collection is removed by replicated writes, or by one bulk write.
+ *  - Expired hash fields are removed by replicated writes (site_field_ttl.c).
  *  - Hidden elements are restored or removed by replicated writes (site_expiry.c).
  *  - A last-writer-wins DEL leaves a tombstone for the whole key. Once that is stable, all older
  *    elements have arrived. Those that the DEL had not seen are removed by replicated writes, and
@@ -73,6 +74,25 @@ static bool resolve_stable_hidden(struct shard *s, struct store_crdt_collection 
     return n > 0;
 }
 
+/* Removes the hash fields whose TTL no replica can extend any more. Returns false if the first
+ * element that is ready for cleanup is not such a field. */
+static bool remove_expired_fields(struct shard *s, struct store_crdt_collection *sb,
+                                  struct stable_point settled, struct buf *scratch)
+{
+    struct crdt_cleanup_entry due;
+    uint32_t n = 0;
+
+    if (mirror_keeps_expired_keys(s)) return false;
+    for (; n < CLEANUP_CELLS_PER_ENTRY && next_stable_cleanup(&sb->crdt, settled, scratch, &due) &&
+           site_is_expired_field(&sb->crdt, due.name, settled.time_ms);
+         n++)
+        site_collection_clean_element(s, sb, due.name);
+    if (n == 0) return false;
+    site_record_field_expiry_event(s, sb);
+    site_report_collection_change(s, &(struct effect){.kind = EFFECT_REMOVE, .key = sb->key});
+    return true;
+}
+
 /* Removes the collection's tombstones that every replica has received. The tombstone of a
  * last-writer-wins DEL must stay until remove_elements_older_than_del() has removed the elements
  * older than the DEL. The caller runs that search only for the first item that is ready for
@@ -90,6 +110,7 @@ static void remove_stable_tombstones(struct shard *s, struct store_crdt_collecti
             return;
         if (due.name.type == ITEM_TOMBSTONE && n > 0) return;
         if (is_hidden(s, &sb->crdt, due.name)) return;
+        if (site_is_expired_field(&sb->crdt, due.name, settled.time_ms)) return;
         meta[0] = (uint8_t)due.name.type;
         e.field = due.name.field;
         remove_cell_tombstones(s->site, &sb->crdt, &e);
@@ -163,13 +184,14 @@ static void remove_expired_collection(struct shard *s, struct store_crdt_collect
     if (s->config.counts != NULL) s->config.counts->expired++;
 }
 
-/* Returns whether `name` is the head of an expired collection that only the mirror's source may
- * remove (site_mirror.h). */
+/* Returns whether `name` is an expired hash field, or the head of an expired collection, that only
+ * the mirror's source may remove (site_mirror.h). */
 static bool is_kept_by_mirror(const struct shard *s, const struct crdt_collection *b,
-                              struct cell_name name)
+                              struct cell_name name, struct stable_point settled)
 {
-    return mirror_keeps_expired_keys(s) && cell_name_is_head(name) &&
-           crdt_collection_count(b, name.type) > 0;
+    if (!mirror_keeps_expired_keys(s)) return false;
+    return cell_name_is_head(name) ? crdt_collection_count(b, name.type) > 0
+                                   : site_is_expired_field(b, name, settled.time_ms);
 }
 
 bool site_collection_clean_up(struct shard *s, struct bytes key, struct stable_point settled)
@@ -185,13 +207,14 @@ bool site_collection_clean_up(struct shard *s, struct bytes key, struct stable_p
         return false;
     }
     if (site_restore_hidden(s, &sb, CLEANUP_CELLS_PER_ENTRY) > 0 ||
-        resolve_stable_hidden(s, &sb, settled, &scratch)) {
+        resolve_stable_hidden(s, &sb, settled, &scratch) ||
+        remove_expired_fields(s, &sb, settled, &scratch)) {
         store_crdt_collection_stage(&sb);
         buf_free(&scratch);
         return true;
     }
     const bool any = next_stable_cleanup(&sb.crdt, settled, &scratch, &due) &&
-                     !is_kept_by_mirror(s, &sb.crdt, due.name);
+                     !is_kept_by_mirror(s, &sb.crdt, due.name, settled);
     const bool searched = any && due.name.type == ITEM_TOMBSTONE &&
                           !MUTATED(s->config.site_bugs.del_keeps_unseen) &&
                           remove_elements_older_than_del(s, &sb, &scratch);

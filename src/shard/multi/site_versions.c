@@ -415,6 +415,21 @@ static bool supports_bulk_writes(void *ctx)
     return site_supports_merge_rules(ctx);
 }
 
-const struct multi_master_view site_view_callbacks = {reply_versions,      check_versioned_write,
-                                                      reply_conflicts,     site_admit_command,
-                                                      site_set_merge_rule, supports_bulk_writes};
+static void emit_without_event(void *ctx, const struct effect *e)
+{
+    struct shard *s = ctx;
+    struct event_collector *const events = s->notify.events;
+
+    s->notify.events = NULL;
+    s->view.emit(s, e);
+    s->notify.events = events;
+}
+
+const struct multi_master_view site_view_callbacks = {reply_versions,
+                                                      check_versioned_write,
+                                                      reply_conflicts,
+                                                      site_admit_command,
+                                                      site_set_merge_rule,
+                                                      supports_bulk_writes,
+                                                      site_supports_inserts_and_field_ttls,
+                                                      emit_without_event};

@@ -9,6 +9,7 @@
 void site_report_collection_change(struct shard *s, const struct effect *e)
 {
     if (notifications_is_tracking(s)) notifications_record_change(s, e);
+    if (MUTATED(s->config.site_bugs.never_wakes) && s->eval.request == NULL) return;
     if (s->notify.on_staged != NULL) s->notify.on_staged(s->notify.on_staged_ctx, e);
 }
 
@@ -175,9 +176,9 @@ void site_emit_effect(struct shard *s, const struct effect *e)
     } else if ((e->flags & EFFECT_SYSTEM) != 0) {
         site_stamp_entry(s);
         shard_append_and_stage(s, e, e);
-        /* The removal of an expired key is not logged or replicated here, because each
-         * replica treats the key as absent once its expiry time has passed. */
-    } else if ((e->flags & EFFECT_EXPIRED) == 0) {
+        /* The removal of an expired key or hash field is not logged or replicated here, because
+         * each replica treats it as absent once its expiry time has passed. */
+    } else if ((e->flags & EFFECT_EXPIRED) == 0 && !e->is_field_expiry) {
         emit_local_write(s, &own);
     }
 }
@@ -258,6 +259,16 @@ static void drop_merge_rule(struct cell_write *w)
     w->seen.at = rule.at + rule.len;
 }
 
+/* Returns whether the key that site_find_key() has just found as expired is a hash that has no
+ * expired TTL of its own. The removal of such a hash causes other events than `expired`. */
+static bool has_only_expired_fields(const struct shard *s)
+{
+    struct item item = s->site->found;
+
+    return meta_is_crdt_collection(item.meta) && crdt_collection_to_visible_item(&item, 0) &&
+           (item.expires_at_ms == 0 || item.expires_at_ms >= s->wall.ms);
+}
+
 /* Merges one effect of a replicated log entry into the key's CRDT state. `flags` points
  * to the effect's flags byte inside the entry, where this function records how a newly
  * arrived effect changed the number of keys. */
@@ -292,7 +303,7 @@ static void merge_effect(const struct merge_context *j, struct log_index index, 
      * The `expired` keyspace event must then be created below. */
     const bool was_expired = UNLIKELY(s->notify.events != NULL) && !j->is_replay &&
                              site_find_key(s, e->key, &item) && item.expires_at_ms != 0 &&
-                             item.expires_at_ms < s->wall.ms;
+                             item.expires_at_ms < s->wall.ms && !has_only_expired_fields(s);
     const bool was_key = site_load_cell(s, e->key, &item);
     /* The key stays corrupt, because a merge with empty state would lose versions. */
     if (UNLIKELY(store_read_failure_count(s->store) != failures)) {

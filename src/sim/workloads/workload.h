@@ -145,6 +145,8 @@ extern const struct workload workload_heavy_commands;
 extern const struct workload workload_open_loop;
 /* Tests MODE multi counters on servers without a replica. See multi_counters.c. */
 extern const struct workload workload_multi_counters;
+/* Tests field TTLs, LINSERT and blocking pops in MODE multi. See multi_elements.c. */
+extern const struct workload workload_multi_elements;
 /* Tests the budget and flow control of MODE multi replication. See multi_backlog.c. */
 extern const struct workload workload_multi_backlog;
 /* Tests relaying between the regions of a MODE multi keyspace. See multi_relay.c. */

@@ -10,7 +10,11 @@
  * all with the combined value.
  *
  * An encoded rule is one byte, an enum merge_rule. MERGE_BITS is followed by a history of
- * the recently changed bit ranges (crdt/edits.h). */
+ * the recently changed bit ranges (crdt/edits.h).
+ *
+ * From feature level 5, a version that a resharding has copied stores its "origin" in place of a
+ * rule: u8 MERGE_NONE, u8 0, u64. The copy has a new dot, and the origin identifies the version in
+ * the contexts that VGET returned before (shard/multi/site_versions.c). */
 #pragma once
 
 #include "base/bytes.h"
@@ -39,6 +43,28 @@ struct bit_range {
 static inline enum merge_rule merge_rule_kind(struct bytes rule)
 {
     return rule.len > 0 ? (enum merge_rule)rule.at[0] : MERGE_NONE;
+}
+
+enum { ORIGIN_RULE_BYTES = 2 + 8 };
+
+static inline bool rule_is_origin(struct bytes rule)
+{
+    return rule.len == ORIGIN_RULE_BYTES && rule.at[0] == MERGE_NONE && rule.at[1] == 0;
+}
+
+/* Writes the rule that stores `origin` to `out`, and returns that rule. */
+static inline struct bytes origin_rule_encode(uint8_t out[ORIGIN_RULE_BYTES], uint64_t origin)
+{
+    out[0] = MERGE_NONE;
+    out[1] = 0;
+    store_u64le(out + 2, origin);
+    return (struct bytes){out, ORIGIN_RULE_BYTES};
+}
+
+/* Returns the origin in a rule for which rule_is_origin() is true. */
+static inline uint64_t origin_rule_decode(struct bytes rule)
+{
+    return load_u64le(rule.at + 2);
 }
 
 /* Returns true if `rule` is a well-formed encoding of a merge rule. */

@@ -180,11 +180,7 @@ bool shard_request_has_expired_key(struct shard *s, const struct shard_request *
     return false;
 }
 
-/* Undoes all changes of the request, and removes its replies from offset `start` to
- * offset `at` of `out`. If a script was stopped, its error at `at` remains as the reply.
- * If the request has to wait and be retried, no reply remains. */
-static void rollback_request(struct shard *s, const struct shard_request *q, struct buf *out,
-                             size_t start, size_t at)
+void evaluation_discard_entry(struct shard *s, struct wall_time now)
 {
     if (MUTATED(s->config.evict_bugs.rollback_counted) && s->evict.state != NULL)
         (void)size_item_add_entry_changes(s);
@@ -195,7 +191,16 @@ static void rollback_request(struct shard *s, const struct shard_request *q, str
         block_unref(s->next_entry.block);
         s->next_entry.block = NULL;
     }
-    if (HAS_HOOK(s, on_rollback)) s->mode->hooks.on_rollback(s, q->now);
+    if (HAS_HOOK(s, on_rollback)) s->mode->hooks.on_rollback(s, now);
+}
+
+/* Undoes all changes of the request, and removes its replies from offset `start` to
+ * offset `at` of `out`. If a script was stopped, its error at `at` remains as the reply.
+ * If the request has to wait and be retried, no reply remains. */
+static void rollback_request(struct shard *s, const struct shard_request *q, struct buf *out,
+                             size_t start, size_t at)
+{
+    evaluation_discard_entry(s, q->now);
     lock_on_rollback(s, q);
     notifications_begin(s);
     /* The reply may depend on data that the undone commands had read, so make the reply

@@ -221,6 +221,8 @@ bool evaluation_run_commands(struct shard *s, const struct shard_request *q, str
 /* Begins a new log entry. Add effects with shard_emit_effect(), then call
  * evaluation_end_entry(). */
 void evaluation_begin_entry(struct shard *s, struct wall_time now);
+/* Undoes the effects of the current entry, which must not be shared. */
+void evaluation_discard_entry(struct shard *s, struct wall_time now);
 /* Proposes the current log entry if it contains changes. Sets `condition` to what must
  * happen before the reply is sent, such as the commit of that entry. */
 void evaluation_end_entry(struct shard *s, enum policy_read read,
@@ -414,6 +416,11 @@ void site_resolve_value(struct shard *s, struct bytes key, struct item *item);
  * writes the original reply, or an error if that reply is unavailable or the id belongs
  * to other commands. */
 bool dedup_repeat_reply(struct shard *s, const struct shard_request *q, struct reply *reply);
+/* Returns the hash slot in which a MODE paxos shard stores an id that it has inherited from a shard
+ * of another mode. Such an id does not show which keys its request has used. */
+uint32_t dedup_inherited_slot(const struct shard *s, struct bytes id);
+/* Returns whether a MODE paxos replica must catch up before it can find all inherited ids. */
+bool dedup_awaits_inherited_ids(struct shard *s);
 /* Returns whether the shard can store another request id. */
 bool dedup_has_space(const struct shard *s);
 /* Adds the request's id and reply to the current entry. */

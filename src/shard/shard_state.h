@@ -205,6 +205,9 @@ struct shard_reshard {
     uint64_t delete_round;
     struct buf hidden_prefix;      /* The prefix of the keys that view.is_moved_out() reports. */
     struct reshard_source *source; /* The leader's streams (reshard/source.h), or NULL. */
+    /* The logical batches that this replica has received (reshard/logical/destination.h), or
+     * NULL. */
+    struct logical_destination *destination;
 };
 
 enum shard_job_kind {

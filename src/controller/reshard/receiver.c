@@ -80,12 +80,13 @@ void reshard_receive_batch(struct server *s, struct server_id from, struct group
     const struct reshard_batch *batch = &message->batch;
     struct group_state *gs = server_group_state_find(s, destination);
     struct shard *replica = group_state_replica(gs);
+    const struct server_id receiver = meta_reshard_receiving_replica(&s->meta, destination);
     struct pending_batch_reply c = {from, destination,
                                     .reply = {.pass = message->reply.pass,
                                               .source = batch->record.source,
                                               .id = batch->record.id}};
 
-    if (!group_state_is_leader(gs) ||
+    if (!group_state_is_leader(gs) || (receiver.v != 0 && receiver.v != s->identity.server.v) ||
         meta_reshard_role(&s->meta, destination) != RESHARD_ROLE_DESTINATION) {
         send_not_leader(s, &c, replica);
         return;
@@ -96,6 +97,7 @@ void reshard_receive_batch(struct server *s, struct server_id from, struct group
     c.reply.sequence = c.import.sequence;
     c.reply.has_position = c.import.has_position;
     c.reply.position = c.import.position;
+    c.reply.key = c.import.key;
     if (c.reply.status == BATCH_REFUSED && s->wal_errno != 0) c.reply.status = BATCH_NO_SPACE;
     if (c.reply.status != BATCH_COMMITTED) {
         send_batch_reply(s, &c);

@@ -3,6 +3,7 @@
  * iteration among them, sends their batches and reports their progress. See sender.h. */
 #include "controller/reshard/sender.h"
 
+#include "base/utf8.h"
 #include "context/out_of_space.h"
 #include "controller/controller.h"
 #include "controller/reshard/report.h"
@@ -103,7 +104,12 @@ static void choose_destination_leader(struct server *s, struct reshard_stream *s
     const struct shard *replica = group_state_replica(
         server_group_state_find(s, stream->destination));
     const struct meta_shard *record = meta_shard(&s->meta, stream->destination);
+    const struct server_id receiver = meta_reshard_receiving_replica(&s->meta, stream->destination);
 
+    if (receiver.v != 0) {
+        stream->leader = receiver;
+        return;
+    }
     if (replica != NULL && shard_leader(replica).v != stream->local_leader.v) {
         stream->local_leader = shard_leader(replica);
         if (stream->local_leader.v != 0 && stream->local_leader.v != stream->leader.v)
@@ -194,6 +200,7 @@ static void report_source_status(struct server *s, const struct group_state *gs,
                .keys_total = status->keys_total,
                .bytes_sent = status->bytes_sent,
                .lag_bytes = status->lag_bytes,
+               .awaited = status->awaited,
            });
 }
 
@@ -229,6 +236,18 @@ static void release_copy_permit(struct server *s, struct group_id source)
     schedule_wakeup(s, s->now);
 }
 
+/* Logs the key that makes the resharding fail. The source reports the key only once. */
+static void log_failed_key(struct server *s, const struct group_state *gs,
+                           const struct source_status *status)
+{
+    struct bytes key = {status->failed_key.at, status->failed_key.len};
+    char text[UTF8_ESCAPE_BYTES * sizeof status->failed_key.at + 1];
+    const size_t len = utf8_escape(&key, text, sizeof text);
+
+    server_log(s, LOG_WARNING, "resharding stopped by key '%.*s' of shard %u: %s", (int)len, text,
+               gs->group.v, reshard_failure_text(status->failure));
+}
+
 static void run_source(struct server *s, struct group_state *gs, uint32_t n_led,
                        struct source_step_limits *iteration)
 {
@@ -241,6 +260,7 @@ static void run_source(struct server *s, struct group_state *gs, uint32_t n_led,
     shard_source_step(gs->shard, iteration, &status);
     if (may_copy && status.has_checkpoint) senders->copying_source = gs->group;
     if (!status.has_checkpoint) release_copy_permit(s, gs->group);
+    if (status.failed_key.len > 0) log_failed_key(s, gs, &status);
     if (status.must_step) group_state_schedule_retry(s, gs);
     if (status.load_from.v != 0)
         wal_read(s->wal, RESHARD_READ_TAG | gs->group.v, gs->group, status.load_from,
@@ -279,7 +299,8 @@ void reshard_senders_on_iteration(struct server *s)
     for (uint32_t i = 0; i < sources.n; i++) {
         const uint32_t at = (first + i) % sources.n;
         struct group_state *gs = server_group_state_find(s, sources.at[at]);
-        if (!group_state_is_leader(gs)) {
+        const struct server_id sender = meta_reshard_sending_replica(&s->meta, sources.at[at]);
+        if (!group_state_is_leader(gs) || (sender.v != 0 && sender.v != s->identity.server.v)) {
             release_copy_permit(s, sources.at[at]);
             continue;
         }

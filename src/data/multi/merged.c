@@ -98,7 +98,7 @@ bool merged_value_is_lossless(const struct reg *r, int64_t now_ms)
 {
     const struct value_version *latest = reg_visible_version(r, now_ms);
 
-    if (latest == NULL || latest->rule.len == 0) return false;
+    if (latest == NULL || merge_rule_kind(latest->rule) == MERGE_NONE) return false;
     const enum merge_rule rule = merge_rule_kind(latest->rule);
     const struct bitmap_versions unexpired = collect_unexpired_versions(r, now_ms);
     bool exact = rule != MERGE_BITS || edits_merge_is_lossless(unexpired);

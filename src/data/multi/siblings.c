@@ -47,7 +47,8 @@ static void load_versions(struct sibling_list *l, const struct reg *r, int64_t n
 void sibling_list_load_cell(struct sibling_list *l, const struct cell *c,
                             const struct visible_state *shown, int64_t now_ms)
 {
-    const bool is_computed = shown->has_increments || shown->value->rule.len > 0;
+    const bool is_computed = shown->has_increments ||
+                             merge_rule_kind(shown->value->rule) != MERGE_NONE;
 
     if (shown->has_increments || (is_computed && merged_value_is_lossless(&c->reg, now_ms)))
         set_length(l, 1);

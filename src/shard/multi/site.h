@@ -120,6 +120,7 @@ struct site_intent {
     /* For the merge rule MERGE_BITS, the bits that the command has changed, as an array
      * of struct bit_range. */
     struct buf bit_ranges;
+    struct bytes origin; /* For a resharding's copy of a sibling: its rule (crdt/rule.h). */
     int64_t extended_ms; /* When the TTL extension being applied was written. */
     /* Buffer for extra data that is replicated with the current write: its encoded rule
      * for merging with concurrent writes, or the exact result of an increment. */
@@ -662,6 +663,10 @@ struct site_context {
     struct dot dots[SITE_CONTEXT_MAX];
     uint32_t n;
 };
+/* Returns the number that identifies a version of the shard `group` across reshardings. */
+uint64_t site_version_origin(struct group_id group, const struct value_version *v);
+/* Replaces each origin in a parsed context with the dot of the version in `r` that has it. */
+void site_context_resolve(struct site_context *c, const struct reg *r);
 /* Parses a context, the list of versions that VGET returned to a client. Returns false if
  * `text` is not a valid context for this key. */
 bool site_context_parse(const struct shard *s, struct bytes key, struct bytes text,

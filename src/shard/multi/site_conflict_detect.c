@@ -180,7 +180,9 @@ static void check_lost_ttl_extension(struct shard *s, const struct site_named_ce
     /* If another replica wrote the value and it has a merge rule, as a HyperLogLog or
      * bitmap does, that replica applies the TTL extension to the value itself
      * (site_ttl_extension.c). So nothing is lost. */
-    if (shown.value->rule.len > 0 && shown.value->dot.writer >> 32 != s->config.self.v) return;
+    if (merge_rule_kind(shown.value->rule) != MERGE_NONE &&
+        shown.value->dot.writer >> 32 != s->config.self.v)
+        return;
     /* Record no conflict if the visible value expires no earlier than the extended TTL.
      * The exception is a value without a TTL that was written after the extension: a
      * client may have written that value only because it found the old value expired. */

@@ -377,6 +377,8 @@ static enum site_feed_result build_entry(struct site_feed_builder *b, struct sit
         end_json(out);
     site_feed_cursor_format(&out->id, c, s->config.group);
     out->sync_point = (struct site_feed_sync_point){.index = raft_last_index(s->raft)};
+    out->next_index = c->hints[0].index;
+    out->has_scanned_all = !c->scan.is_active || c->scan.place.v == SITE_FEED_SCAN_END;
     return SITE_FEED_ENTRY;
 }
 
@@ -387,6 +389,8 @@ enum site_feed_result site_feed_read(struct shard *s, const struct site_feed_req
     struct site_feed_builder b = {.shard = s,
                                   .filter = request->filter,
                                   .is_full = request->is_full,
+                                  .for_leader = request->for_leader,
+                                  .siblings_form = request->siblings,
                                   .cursor = site_feed_cursor_new(mem),
                                   .changes = &out->changes,
                                   .reported = hmap_new(mem),

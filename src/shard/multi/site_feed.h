@@ -23,10 +23,20 @@
 #include "data/feed/encoder.h"
 #include "shard/shard.h"
 
+/* How the full form reports a string. */
+enum site_feed_siblings {
+    SITE_FEED_SIBLINGS_LISTED = 0, /* One PUT has all siblings (data/multi/siblings.h). */
+    SITE_FEED_SIBLINGS_RESOLVED,   /* The PUT has the value that GET returns. */
+    /* Each sibling is a PUT with its own expiry time and its origin (shard/reshard/batch.h). */
+    SITE_FEED_SIBLINGS_WITH_ORIGINS,
+};
+
 struct site_feed_request {
     struct bytes id; /* "0", "$", "1-0" for the start of the log, or the id of an earlier entry. */
     bool is_full;    /* The entry has the full form instead of JSON. */
     bool reports_idle; /* The result is an empty entry instead of SITE_FEED_IDLE. */
+    enum site_feed_siblings siblings;
+    bool for_leader; /* The reader is a resharding into another mode. */
     struct feed_filter filter;
     uint32_t first_slot, last_slot; /* The shard's hash slots, for the change `flush`. */
     struct wall_time now;
@@ -47,6 +57,8 @@ struct site_feed_entry {
      * reader's ids, even if the reader moves to a site with a slower clock. Otherwise 0. */
     int64_t time_ms;
     struct site_feed_sync_point sync_point;
+    struct log_index next_index; /* The reader needs this site's log from this entry on. */
+    bool has_scanned_all;        /* A snapshot has only changes of its keys left to report. */
     uint32_t n_omitted_siblings; /* In the full form: those that do not fit into VALUE_MAX. */
 };
 

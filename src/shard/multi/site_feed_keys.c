@@ -6,6 +6,7 @@
 #include "base/mutation.h"
 #include "data/collection/field_ttl.h"
 #include "data/type.h"
+#include "shard/reshard/batch.h"
 
 enum {
     /* An entry ends once its changes have this size. A longer string is reported in pieces
@@ -194,8 +195,58 @@ static bool has_memory_for_value(const struct mem *mem, uint64_t len)
     return len <= ENTRY_BYTES || mem_has_space(mem, 0) || mem->used - mem->limit <= 2 * len;
 }
 
-/* Reports the string that find_string() has found in the full form. The value is not divided,
- * because a MODE multi mirror would have to write the whole value again for each piece. */
+/* Appends the PUT of a string. The value is not divided, because a MODE multi mirror would have to
+ * write the whole value again for each piece. */
+static void append_string_effect(struct site_feed_builder *b, const struct effect *e)
+{
+    if (!has_memory_for_value(b->shard->config.mem, e->value.len)) {
+        b->is_out_of_memory = true;
+        return;
+    }
+    buf_reserve(b->changes, effect_size_max(e));
+    effect_encode_header(b->changes, e);
+    if (e->value.at == NULL && e->value.len > 0)
+        store_read_value(b->shard->store, e->key, 0, e->value.len, b->changes);
+    else
+        buf_put(b->changes, e->value.at, e->value.len);
+}
+
+/* Reports each sibling of the string in `e` with its origin. A value that is merged from several
+ * versions gets the origin of the latest one. A counter has no origin, because VSET refuses it. */
+static void put_siblings_with_origins(struct site_feed_builder *b, struct effect e)
+{
+    struct shard *s = b->shard;
+    struct site *site = s->site;
+    const struct reg *r = &site->cell.reg;
+    uint8_t meta[SIBLING_ORIGIN_BYTES];
+    struct visible_state shown;
+    struct item item;
+
+    (void)site_load_cell(s, e.key, &item);
+    check(cell_visible_state(&site->cell, site->now.ms, &shown));
+    sibling_list_load_cell(&b->siblings, &site->cell, &shown, site->now.ms);
+    if (shown.has_increments) {
+        e.value = b->siblings.at[0];
+        append_string_effect(b, &e);
+        return;
+    }
+    b->scratch.len = 0;
+    const struct value_version **versions = (void *)buf_extend(&b->scratch,
+                                                               r->n * sizeof *versions);
+    const uint32_t n = reg_unexpired_versions(r, site->now.ms, versions);
+    for (uint32_t i = 0; i < b->siblings.n; i++) {
+        const struct value_version *v = versions[n - b->siblings.n + i];
+        const int64_t expires_at_ms = reg_expires_at_ms(r, v->dot);
+
+        if (n == b->siblings.n) e.expires_at_ms = expires_at_ms == INT64_MAX ? 0 : expires_at_ms;
+        e.value = b->siblings.at[i];
+        e.meta = sibling_origin_encode(
+            meta, (struct sibling_origin){i == 0, site_version_origin(s->config.group, v)});
+        append_string_effect(b, &e);
+    }
+}
+
+/* Reports the string that find_string() has found in the full form. */
 static void put_string_effect(struct site_feed_builder *b, const struct item *item)
 {
     struct effect e = {.kind = EFFECT_PUT,
@@ -204,17 +255,14 @@ static void put_string_effect(struct site_feed_builder *b, const struct item *it
                        .expires_at_ms = item->expires_at_ms,
                        .value = item->value};
 
-    if (!MUTATED(b->shard->config.site_bugs.feed_omits_siblings)) add_siblings(b, &e);
-    if (!has_memory_for_value(b->shard->config.mem, e.value.len)) {
-        b->is_out_of_memory = true;
+    if (b->siblings_form == SITE_FEED_SIBLINGS_WITH_ORIGINS) {
+        put_siblings_with_origins(b, e);
         return;
     }
-    buf_reserve(b->changes, effect_size_max(&e));
-    effect_encode_header(b->changes, &e);
-    if (e.value.at == NULL && e.value.len > 0)
-        store_read_value(b->shard->store, e.key, 0, e.value.len, b->changes);
-    else
-        buf_put(b->changes, e.value.at, e.value.len);
+    if (b->siblings_form == SITE_FEED_SIBLINGS_LISTED &&
+        !MUTATED(b->shard->config.site_bugs.feed_omits_siblings))
+        add_siblings(b, &e);
+    append_string_effect(b, &e);
 }
 
 /* Reports the piece of the string at `offset`. Returns whether that piece is the last. */

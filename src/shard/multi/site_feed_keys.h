@@ -21,7 +21,8 @@
 struct site_feed_builder {
     struct shard *shard;
     struct feed_filter filter;
-    bool is_full;
+    bool is_full, for_leader;
+    enum site_feed_siblings siblings_form;
     struct site_feed_cursor cursor;
     struct buf *changes;
     /* The work that the entry may still do, in effects, keys and elements. */

@@ -75,6 +75,8 @@ void site_set_write_options(struct shard *s, const struct cell *c, enum item_typ
 {
     const bool merges = w->kind == WRITE_PUT && s->site->intent.rule != MERGE_NONE;
 
+    if (UNLIKELY(s->site->intent.origin.len > 0) && type == ITEM_STRING && w->kind == WRITE_PUT)
+        w->rule = s->site->intent.origin;
     if (LIKELY(!merges && w->kind != WRITE_ADD) || !site_supports_merge_rules(s)) return;
     if (merges) w->rule = encode_merge_rule(s, c, w, type);
     w->ttl_extended_at_ms = s->site->intent.extended_ms;

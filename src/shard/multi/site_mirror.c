@@ -264,7 +264,8 @@ static enum error_code apply_effect(struct mirror_write *w, const struct effect 
     if (e->flags == EFFECT_SYSTEM) return put_request_id(w->shard, *e);
     if (e->flags != 0 || e->kind == EFFECT_FLUSH || (e->meta.len > 0 && !is_string))
         return ERROR_EFFECTS_INVALID;
-    if (m != NULL && !meta_group_owns_key(m, w->shard->config.group, e->key))
+    if (m != NULL && !w->shard->reshard.importing &&
+        !meta_group_owns_key(m, w->shard->config.group, e->key))
         return ERROR_EFFECTS_FOREIGN;
     if (w->view->limits_names && collection_effect_has_long_name(e)) return ERROR_NAME_LONG;
     if (e->kind == EFFECT_PUT || e->kind == EFFECT_DELETE) cancel_pending_siblings(w, e->key);

@@ -3,6 +3,7 @@
 #include "shard/multi/site_records.h"
 
 #include "base/check.h"
+#include "shard/reshard/batch.h"
 
 struct site_record_reader site_records_new(struct mem *mem, struct store *store,
                                            struct cell_format format)
@@ -56,6 +57,28 @@ bool site_records_append_next(struct site_record_reader *r, struct buf *out,
     return true;
 }
 
+/* Appends the next stream record or term history that the shard has from a resharding. */
+static bool append_inherited_item(struct site_record_reader *r)
+{
+    const struct key_position first = system_kind_start(SYSTEM_RESHARD);
+    struct key_position at;
+    struct bytes key;
+    struct item item;
+
+    if (r->item_position.v == 0) r->item_position = first;
+    do {
+        if (!store_next_key(r->store, r->item_position, r->item_skip, &at, &key, &item) ||
+            key.at[0] > SYSTEM_FORMER_LOG)
+            return false;
+        r->item_skip = at.v == r->item_position.v ? r->item_skip + 1 : 1;
+        r->item_position = at;
+    } while (!reshard_is_inherited_item(key));
+    buf_put_u8(&r->record, ITEM_NONE);
+    buf_put_blob(&r->record, key);
+    buf_put_blob(&r->record, item.value);
+    return true;
+}
+
 static bool next_record(void *ctx, uint64_t *place, struct bytes *record)
 {
     struct site_record_reader *r = ctx;
@@ -66,8 +89,12 @@ static bool next_record(void *ctx, uint64_t *place, struct bytes *record)
     r->first.len = 0;
     if (record->len > 0) return true;
     r->record.len = 0;
-    if (!site_records_append_next(r, &r->record, &cell)) return false;
-    *place = r->walk.position.v;
+    if (!r->has_ended && site_records_append_next(r, &r->record, &cell))
+        *place = r->walk.position.v;
+    else if (append_inherited_item(r))
+        *place = r->item_position.v;
+    else
+        return false;
     *record = buf_bytes(&r->record);
     return true;
 }

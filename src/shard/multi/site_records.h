@@ -5,6 +5,10 @@
  *      u8 type, blob key, blob field (omitted for a string; see
  *      data/multi/crdt_collection.h), blob meta, blob value
  *
+ * From feature level 5, the items that describe a resharding's sources follow (reshard/batch.h):
+ *
+ *      u8 0, blob key, blob value
+ *
  * A cell refers to writers by their index in a table, and each site has its own table. A
  * differential transfer needs equal bytes for equal cells. So the sender encodes its
  * cells with the receiver's table, extended by the writers that only the sender knows. */
@@ -23,6 +27,9 @@ struct site_record_reader {
     struct cell_iter walk;
     uint64_t count; /* The number of cells that were read. */
     bool has_ended;
+    /* Where the scan of the system items continues, after the last cell. */
+    struct key_position item_position;
+    uint32_t item_skip;
     struct cell cell;
     struct buf record, value_buf, meta, value_encoded;
 };

@@ -6,6 +6,7 @@
 #include "base/mutation.h"
 #include "base/rtt.h"
 #include "shard/corruption.h"
+#include "shard/reshard/hooks.h"
 #include "shard/rtt.h"
 #include "store/corruption.h"
 
@@ -120,6 +121,7 @@ struct log_index site_log_truncation_limit(const struct shard *s, struct log_ind
 {
     const struct site_receiver *t = s->site->receiver;
 
+    base = source_log_truncation_limit(s, base);
     if (t == NULL || t->phase < TRANSFER_RECEIVE) return base;
     const struct log_index of = store_checkpoint_base(t->phase < TRANSFER_REPLAY_LOG
                                                           ? t->local_checkpoint

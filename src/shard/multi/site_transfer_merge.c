@@ -4,6 +4,7 @@
 #include "base/hash.h"
 #include "base/mutation.h"
 #include "shard/multi/site_transfer.h"
+#include "shard/reshard/batch.h"
 
 /* Merging a cell searches two stores and writes to one, and so costs this many units of
  * work (site_budget.h). */
@@ -107,6 +108,32 @@ static void apply_pending_bulk_writes(struct shard *s, struct site_receiver *t,
         (struct cell_format){causal_writers(t->local_core), s->site->is_lww}, &t->value_buf);
 }
 
+/* Stores the sender's stream record or term history, unless this replica's own is as new. Without
+ * the stream records, the replica would wait for a resharding's END forever. */
+static bool merge_inherited_item(struct shard *s, struct site_receiver *t, struct bytes key,
+                                 struct cursor *in)
+{
+    struct effect e = {.kind = EFFECT_PUT,
+                       .flags = EFFECT_SYSTEM | EFFECT_CREATED,
+                       .type = ITEM_STRING,
+                       .key = key};
+    struct stream_record theirs, ours;
+    struct item item;
+
+    if (!reshard_is_inherited_item(key) || !get_blob(in, &e.value) ||
+        e.value.len > SYSTEM_VALUE_MAX || store_find_system_item(t->merged_store, key, &item))
+        return false;
+    const bool is_record = key.at[0] == SYSTEM_RESHARD;
+    if (is_record && !stream_record_decode(key, e.value, &theirs)) return false;
+    /* The mark of an ADOPT (reshard/seal.c) describes only the sender. */
+    if (is_record && theirs.source.v == s->config.group.v) return true;
+    if (!store_find_system_item(t->local_checkpoint, key, &item) ||
+        (is_record && stream_record_decode(key, item.value, &ours) &&
+         ours.sequence < theirs.sequence))
+        store_apply(t->merged_store, t->applied, &e);
+    return true;
+}
+
 bool site_merge_record(struct shard *s, struct site_receiver *t, struct cursor *in)
 {
     struct stored_cell our = {0};
@@ -114,6 +141,7 @@ bool site_merge_record(struct shard *s, struct site_receiver *t, struct cursor *
     uint8_t type;
 
     if (!get_u8(in, &type) || !get_blob(in, &our.key)) return false;
+    if (type == ITEM_NONE) return merge_inherited_item(s, t, our.key, in);
     our.name.type = type;
     if (type != ITEM_STRING && type != ITEM_TOMBSTONE && !crdt_collection_has_type(type))
         return false;
@@ -156,7 +184,7 @@ void site_merge_system_items(struct shard *s, struct site_receiver *t)
 {
     struct key_position place;
     struct bytes key;
-    struct item item;
+    struct item item, newer;
 
     for (const uint64_t end = site_budget_step_end(s); site_step_has_budget(s, end);) {
         if (!store_next_key_or_tombstone(t->local_checkpoint, t->system_from, t->system_skip,
@@ -173,7 +201,9 @@ void site_merge_system_items(struct shard *s, struct site_receiver *t)
         };
         /* Skip the records of deleted B+trees. The new store has none of their pages, and may reuse
          * their ids. */
-        if (key.at[0] != SYSTEM_DELETED_TREE)
+        if (key.at[0] != SYSTEM_DELETED_TREE &&
+            !(reshard_is_inherited_item(key) &&
+              store_find_system_item(t->merged_store, key, &newer)))
             store_apply(t->merged_store, store_checkpoint_base(t->local_checkpoint).index, &e);
         site_budget_spend(s, 1 + item.value.len / SITE_UNIT_BYTES);
         t->system_skip = place.v == t->system_from.v ? t->system_skip + 1 : 1;

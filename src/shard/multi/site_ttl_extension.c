@@ -51,7 +51,8 @@ static const struct value_version *find_missed_version(const struct shard *s, co
         const struct value_version *v = &c->reg.at[i];
         const bool is_own = v->dot.writer >> 32 == s->config.self.v;
 
-        if (v->rule.len == 0 || !(is_own || dot_equal(v->dot, x->missed))) continue;
+        if (merge_rule_kind(v->rule) == MERGE_NONE || !(is_own || dot_equal(v->dot, x->missed)))
+            continue;
         const int64_t until = cell_part_expires_at_ms(c, v->dot);
         if (x->written_ms <= until && until < x->until_ms &&
             (w == NULL || !write_has_seen(w, v->dot)))

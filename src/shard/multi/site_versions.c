@@ -9,13 +9,19 @@
  *    u8 format 1; for each dot u64 writer, varint n; u64 XXH3-64 of the preceding bytes
  *
  * The hash is seeded with the shard and the key, so the context of another key is
- * rejected. */
+ * rejected.
+ *
+ * A resharding gives each version a new dot, and stores its origin (crdt/rule.h): a hash of the
+ * shard and the dot that the version had first. A context lists such a version as a dot whose
+ * writer is the origin and whose n is ORIGIN_MARK. The dots in a context of an earlier shard are
+ * turned into origins. A context thus names the same versions after any number of reshardings. */
 #include "base/hash.h"
 #include "base/hex.h"
 #include "data/caller.h"
 #include "data/eval.h"
 #include "data/multi/merged.h"
 #include "data/multi/siblings.h"
+#include "meta/reshard.h"
 #include "shard/multi/site.h"
 
 enum {
@@ -28,9 +34,38 @@ enum {
 
 /* ---- contexts ---- */
 
-static uint64_t context_hash_seed(const struct shard *s, struct bytes key)
+#define ORIGIN_MARK (UINT64_C(1) << 62)
+
+static uint64_t context_hash_seed(struct group_id group, struct bytes key)
 {
-    return hash64_seed(key, s->config.group.v);
+    return hash64_seed(key, group.v);
+}
+
+static uint64_t origin_of_dot(struct group_id group, struct dot dot)
+{
+    uint8_t bytes[2 * sizeof(uint64_t)];
+
+    store_u64le(bytes, dot.writer);
+    store_u64le(bytes + sizeof(uint64_t), dot.n);
+    return hash64_seed((struct bytes){bytes, sizeof bytes}, group.v);
+}
+
+uint64_t site_version_origin(struct group_id group, const struct value_version *v)
+{
+    return rule_is_origin(v->rule) ? origin_rule_decode(v->rule) : origin_of_dot(group, v->dot);
+}
+
+static struct dot context_dot(const struct value_version *v)
+{
+    return rule_is_origin(v->rule) ? (struct dot){origin_rule_decode(v->rule), ORIGIN_MARK}
+                                   : v->dot;
+}
+
+void site_context_resolve(struct site_context *c, const struct reg *r)
+{
+    for (uint32_t i = 0; i < c->n; i++)
+        for (uint32_t k = 0; k < r->n && c->dots[i].n == ORIGIN_MARK; k++)
+            if (dot_equal(c->dots[i], context_dot(&r->at[k]))) c->dots[i] = r->at[k].dot;
 }
 
 void site_context_format(const struct shard *s, struct bytes key, const struct site_context *c,
@@ -43,7 +78,7 @@ void site_context_format(const struct shard *s, struct bytes key, const struct s
         buf_put_u64(&bytes, c->dots[i].writer);
         buf_put_varint(&bytes, c->dots[i].n);
     }
-    buf_put_u64(&bytes, hash64_seed(buf_bytes(&bytes), context_hash_seed(s, key)));
+    buf_put_u64(&bytes, hash64_seed(buf_bytes(&bytes), context_hash_seed(s->config.group, key)));
     hex_encode(text, buf_bytes(&bytes));
     buf_free(&bytes);
 }
@@ -59,7 +94,7 @@ static void reply_context(const struct shard *s, struct bytes key, struct reply 
     /* Versions beyond SITE_CONTEXT_MAX are left out of the list that VGET returns (the
      * context), so a VSET with that list will not replace them. */
     for (; c.n < r->n && c.n < SITE_CONTEXT_MAX; c.n++)
-        c.dots[c.n] = r->at[c.n].dot;
+        c.dots[c.n] = context_dot(&r->at[c.n]);
     site_context_format(s, key, &c, &text);
     reply_bulk(reply, buf_bytes(&text));
     buf_free(&text);
@@ -77,22 +112,52 @@ static bool decode_dots(struct cursor in, struct site_context *out)
     return true;
 }
 
+/* Returns the shard that has returned a context for `key`: this one, or a MODE multi shard from
+ * which a resharding has moved the key. Returns 0 if the context's hash fits none of them. */
+static struct group_id find_context_shard(const struct shard *s, struct bytes key,
+                                          struct bytes body, uint64_t hash)
+{
+    const struct meta *m = s->config.meta;
+
+    if (hash == hash64_seed(body, context_hash_seed(s->config.group, key))) return s->config.group;
+    for (uint32_t i = 0; m != NULL && i < m->n_cutovers; i++) {
+        const struct group_list sources = m->cutovers[i].sources;
+        const struct group_id group =
+            sources.at[meta_shard_index_for_slot(key_slot(key), sources.n)];
+
+        if (m->cutovers[i].source_mode == MODE_MULTI &&
+            hash == hash64_seed(body, context_hash_seed(group, key)))
+            return group;
+    }
+    return (struct group_id){0};
+}
+
+/* `bytes` must be longer than the hash at its end. */
+static bool decode_context(const struct shard *s, struct bytes key, struct bytes bytes,
+                           struct site_context *out)
+{
+    const struct bytes body = {bytes.at, bytes.len - sizeof(uint64_t)};
+    const struct group_id group = find_context_shard(s, key, body, load_u64le(bytes.at + body.len));
+
+    if (group.v == 0 || body.at[0] != CONTEXT_FORMAT ||
+        !decode_dots((struct cursor){body.at + 1, body.at + body.len}, out))
+        return false;
+    for (struct dot *d = out->dots; d < out->dots + out->n && group.v != s->config.group.v; d++)
+        if (d->n != ORIGIN_MARK) *d = (struct dot){origin_of_dot(group, *d), ORIGIN_MARK};
+    return true;
+}
+
 bool site_context_parse(const struct shard *s, struct bytes key, struct bytes text,
                         struct site_context *out)
 {
     struct buf bytes = buf_new(s->config.mem);
-    bool ok = false;
 
     out->n = 0;
     /* An empty context (list of versions from VGET) is valid, and means that the client
      * has not read the key. */
     if (text.len == 0) return true;
-    if (text.len <= 2 * SITE_CONTEXT_BYTES && hex_decode(text, &bytes) && bytes.len > 8) {
-        const struct bytes body = {bytes.at, bytes.len - sizeof(uint64_t)};
-        ok = load_u64le(bytes.at + body.len) == hash64_seed(body, context_hash_seed(s, key)) &&
-             body.at[0] == CONTEXT_FORMAT &&
-             decode_dots((struct cursor){body.at + 1, body.at + body.len}, out);
-    }
+    const bool ok = text.len <= 2 * SITE_CONTEXT_BYTES && hex_decode(text, &bytes) &&
+                    bytes.len > sizeof(uint64_t) && decode_context(s, key, buf_bytes(&bytes), out);
     buf_free(&bytes);
     return ok;
 }
@@ -117,7 +182,8 @@ bool site_is_missing_context_version(const struct shard *s, const struct shard_r
         if (!is_vset_or_vdel(q->commands[i])) continue;
         if (!site_context_parse(s, q->args[i][1], q->args[i][2], &context)) continue;
         for (uint32_t d = 0; d < context.n; d++)
-            if (!version_vector_includes(causal_logged_vector(s->site->causal), context.dots[d]))
+            if (context.dots[d].n != ORIGIN_MARK &&
+                !version_vector_includes(causal_logged_vector(s->site->causal), context.dots[d]))
                 return true;
     }
     return false;
@@ -259,6 +325,7 @@ static bool check_versioned_write(void *ctx, const struct effect *e, struct repl
         return false;
     }
     const struct reg *r = &s->site->cell.reg;
+    site_context_resolve(&context, r);
     for (uint32_t i = 0; i < r->n; i++) {
         if (dot_is_in_array(r->at[i].dot, context.dots, context.n)) continue;
         n_retained++;

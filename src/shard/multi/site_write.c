@@ -124,6 +124,7 @@ struct cell_write site_prepare_local_write(struct shard *s, const struct cell *c
     const bool by_context = site_context_parse(s, e->key, e->context, &named);
     /* check_versioned_write() in site_versions.c has validated the context of a VSET or VDEL. */
     check(by_context);
+    if (UNLIKELY(named.n > 0)) site_context_resolve(&named, &c->reg);
     const struct version_context context = {named.dots, named.n};
     const size_t from = site->seen.len;
     cell_prepare_write(&site->seen, c, &w, increment, e->has_context ? &context : NULL, now_ms);

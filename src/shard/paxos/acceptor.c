@@ -237,6 +237,7 @@ static enum shard_refusal run_write(struct shard *s, const struct shard_request 
     const enum shard_refusal refusal = shard_check_can_write(s, q);
 
     if (refusal != SHARD_ACCEPTED) return refusal;
+    if (q->request_id.len > 0 && dedup_awaits_inherited_ids(s)) return SHARD_BUSY;
     if (!paxos_try_acquire(a->core, a->slot, s->now)) return SHARD_BUSY;
     acceptor_begin_proposal(s, q->now, a->slot);
     if (is_flushall(q))
@@ -538,7 +539,9 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     if (paxos_log_id(a->core) == 0) set_log_id(s);
     paxos_begin_iteration(a->core, &network, s->now);
     paxos_on_durable(a->core, s->applied);
+    const struct instant caught_up_to = a->catch_up.done;
     acceptor_catch_up_on_iteration(s);
+    out->progressed |= a->catch_up.done.ns != caught_up_to.ns;
     acceptor_sweep_on_iteration(s);
     a->is_refusing = !a->had_space && paxos_has_backlog(a->core);
     paxos_end_iteration(a->core, s->now, &p);

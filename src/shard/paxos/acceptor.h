@@ -103,6 +103,7 @@ struct acceptor {
 
     struct acceptor_sweep sweep;
     struct acceptor_catch_up catch_up;
+    struct instant first_request_id_at; /* See dedup_awaits_inherited_ids(). */
     bool is_changing_members;
     struct buf scratch;
     struct causal_msg *out_msgs;

@@ -11,6 +11,7 @@
 #include "shard/corruption.h"
 #include "shard/paxos/acceptor.h"
 #include "shard/repair.h"
+#include "shard/reshard/batch.h"
 #include "store/orphan_pages.h"
 
 enum { PLACE_SLOT_SHIFT = KEY_POSITION_BITS - 14 };
@@ -49,12 +50,14 @@ void acceptor_stamp_entry(struct shard *s, const struct paxos_stamp *stamp, bool
     entry_encode_meta(&s->next_entry.buf, buf_bytes(&a->scratch));
 }
 
-/* Returns whether the effect records a mirror's progress (mirror_record_progress()). That item is
- * not part of a hash slot's state, so a replica that has missed the write keeps the old item. */
-static bool is_mirror_progress(const struct effect *e)
+/* Returns whether the effect records the progress of a mirror (mirror_record_progress()) or of a
+ * resharding (reshard/batch.h). Such an item is not part of a hash slot's state, so a replica that
+ * has missed the write keeps the old item. */
+static bool is_progress_item(const struct effect *e)
 {
     return e->kind == EFFECT_PUT && (e->flags & EFFECT_SYSTEM) != 0 && e->type == ITEM_STRING &&
-           e->meta.len == 0 && e->key.len > 1 && e->key.at[0] == SYSTEM_MIRROR;
+           e->meta.len == 0 && e->key.len > 1 &&
+           (e->key.at[0] == SYSTEM_MIRROR || reshard_is_inherited_item(e->key));
 }
 
 /* Returns the effect in the form in which it is stored: with the ballot of the current
@@ -64,7 +67,7 @@ static struct effect effect_with_ballot(struct shard *s, const struct effect *e)
     struct acceptor *a = s->acceptor;
     struct effect stored = *e;
 
-    if (!a->has_stamp || UNLIKELY(is_mirror_progress(e))) return stored;
+    if (!a->has_stamp || UNLIKELY(is_progress_item(e))) return stored;
     if (e->kind == EFFECT_DELETE && (e->flags & EFFECT_SYSTEM) == 0) a->has_deletes = true;
     if (e->kind == EFFECT_RENAME) a->has_deletes = true;
     if (e->kind != EFFECT_DELETE && e->meta.len == 0) stored.meta = buf_bytes(&a->encoded_ballot);
@@ -204,7 +207,7 @@ bool acceptor_is_valid_effect(const struct effect *e, uint32_t slot)
     return is_in_slot(e->key, (e->flags & EFFECT_SYSTEM) != 0, slot);
 }
 
-/* Corrects the flags of a mirror's progress, also in the local copy of the entry at `encoded`. */
+/* Corrects the flags of a progress item, also in the local copy of the entry at `encoded`. */
 static void correct_progress_flags(struct shard *s, struct effect *e, const uint8_t *encoded)
 {
     struct item item;
@@ -224,8 +227,8 @@ static bool is_valid_remote_entry(struct bytes payload, uint32_t slot)
     struct effect e;
 
     while ((got = effect_decode(&in, &e)) == EFFECT_OK)
-        if (is_mirror_progress(&e) ? payload.len >= BLOCK_BYTES_MIN
-                                   : !acceptor_is_valid_effect(&e, slot))
+        if (is_progress_item(&e) ? payload.len >= BLOCK_BYTES_MIN
+                                 : !acceptor_is_valid_effect(&e, slot))
             return false;
     return got == EFFECT_END;
 }
@@ -251,7 +254,7 @@ static enum paxos_log_result log_remote_write(void *ctx, const struct paxos_stam
     }
     struct cursor in = entry_effects_cursor(payload, NULL);
     for (const uint8_t *at = in.at; effect_decode(&in, &e) == EFFECT_OK; at = in.at) {
-        if (UNLIKELY(is_mirror_progress(&e))) correct_progress_flags(s, &e, at);
+        if (UNLIKELY(is_progress_item(&e))) correct_progress_flags(s, &e, at);
         e.block = block;
         const struct effect staged = effect_with_ballot(s, &e);
         store_stage(s->store, s->next_entry.index, &staged);

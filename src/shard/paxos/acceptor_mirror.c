@@ -20,7 +20,7 @@ static enum error_code check_effects(const struct shard *s, struct bytes effects
         const bool is_system = (e.flags & EFFECT_SYSTEM) != 0;
         if (e.kind == EFFECT_FLUSH || e.kind == EFFECT_RENAME) return ERROR_EFFECTS_INVALID;
         if (!is_system && (!acceptor_is_in_request_slot(s, e.key) ||
-                           (s->config.meta != NULL &&
+                           (s->config.meta != NULL && !s->reshard.importing &&
                             !meta_group_owns_key(s->config.meta, s->config.group, e.key))))
             return ERROR_EFFECTS_FOREIGN;
         if (!acceptor_is_valid_effect(&e, s->acceptor->slot) ||

@@ -76,7 +76,8 @@ enum paxos_feed_result paxos_feed_begin(struct paxos_feed_entry *e, struct shard
                                    .keys = feed_keys_new(s->config.mem),
                                    .begins_snapshot = bytes_equal(id, BYTES_OF("0")) ||
                                                       bytes_equal(id, BYTES_OF("0-0")),
-                                   .wants_request_ids = request->wants_request_ids};
+                                   .wants_request_ids = request->wants_request_ids,
+                                   .is_local = request->is_local};
     e->is_new = e->begins_snapshot || bytes_equal(id, BYTES_OF("$"));
     e->cursor.is_in_snapshot = e->begins_snapshot;
     if (bytes_equal(id, BYTES_OF("1-0")))
@@ -99,7 +100,8 @@ bool paxos_feed_has_local_changes(const struct paxos_feed_entry *e, const struct
 
 void paxos_feed_end(struct paxos_feed_entry *e, struct shard *s)
 {
-    if (s != NULL && s->acceptor != NULL) paxos_comparison_free(s->acceptor->core, e->comparison);
+    if (s != NULL && s->acceptor != NULL && !e->is_local)
+        paxos_comparison_free(s->acceptor->core, e->comparison);
     log_reader_free(&e->log);
     feed_keys_free(&e->keys);
 }
@@ -113,6 +115,11 @@ static bool is_reported(const struct paxos_feed_entry *e, struct feed_key k)
             acceptor_slot_of_system_key(k.key) < PAXOS_SLOTS);
 }
 
+static void compare_slot(const struct paxos_feed_entry *e, struct shard *s, uint32_t slot)
+{
+    if (!e->is_local) paxos_comparison_add_slot(s->acceptor->core, e->comparison, slot);
+}
+
 /* Reports a key that the log entry `index` names, unless a later log entry names it too. */
 static void report_logged_key(struct paxos_feed_entry *e, struct shard *s, struct feed_key k,
                               struct log_index index)
@@ -121,7 +128,7 @@ static void report_logged_key(struct paxos_feed_entry *e, struct shard *s, struc
 
     if (!is_reported(e, k)) return;
     e->work += KEY_WORK;
-    paxos_comparison_add_slot(s->acceptor->core, e->comparison, feed_key_slot(k));
+    compare_slot(e, s, feed_key_slot(k));
     if (k.is_system || !store_find(s->store, k.key, &item) || item.changed_at_index.v <= index.v)
         feed_keys_add(&e->keys, s, k);
 }
@@ -183,7 +190,7 @@ static bool report_log_entry(struct paxos_feed_entry *e, struct shard *s, struct
     if (e->next.offset > payload.len) return false;
     if (e->next.offset > 0) in.at = payload.at + e->next.offset;
     if (meta.len > 0 && paxos_stamp_decode(meta, &stamp) && stamp.kind != PAXOS_PROMISE)
-        paxos_comparison_add_slot(s->acceptor->core, e->comparison, stamp.slot);
+        compare_slot(e, s, stamp.slot);
     if (!report_effects(e, s, &in, e->log.next, report_logged_key)) return false;
     e->next.offset = cursor_remaining(&in) > 0 ? (uint64_t)(in.at - payload.at) : 0;
     if (e->next.offset > 0) return true;
@@ -255,7 +262,7 @@ static void report_scanned_keys(struct paxos_feed_entry *e, struct shard *s)
         *at = found;
         if (skip++ == 0 && (work >= work_max(s) || e->keys.bytes >= bytes_max)) return;
         if (!is_reported(e, k)) continue;
-        paxos_comparison_add_slot(s->acceptor->core, e->comparison, feed_key_slot(k));
+        compare_slot(e, s, feed_key_slot(k));
         feed_keys_add(&e->keys, s, k);
     }
 }
@@ -296,7 +303,7 @@ static enum paxos_feed_result read_keys(struct paxos_feed_entry *e, struct shard
     (void)store_try_read(s->store, read_keys_unguarded, &(struct read_call){e, s, &result});
     if (store_clear_failures_since(s->store, failures)) return PAXOS_FEED_CORRUPT;
     if (e->keys.is_out_of_memory) return PAXOS_FEED_NO_MEMORY;
-    if (result != PAXOS_FEED_ENTRY) return result;
+    if (result != PAXOS_FEED_ENTRY || e->is_local) return result;
     paxos_comparison_confirm(s->acceptor->core, e->comparison, e->is_complete, now);
     return PAXOS_FEED_PENDING;
 }
@@ -314,9 +321,9 @@ static bool has_same_positions(const struct paxos_witnesses *a, const struct pax
 static void finish_entry(struct paxos_feed_entry *e, struct shard *s)
 {
     struct paxos_feed_cursor *next = &e->next;
-    struct paxos_witnesses others;
+    struct paxos_witnesses others = {.n = 0};
 
-    paxos_comparison_get_witnesses(s->acceptor->core, e->comparison, &others);
+    if (!e->is_local) paxos_comparison_get_witnesses(s->acceptor->core, e->comparison, &others);
     for (uint32_t i = 0; i < others.n; i++)
         next->witnesses.at[next->witnesses.n++] = others.at[i];
     e->is_current = e->is_complete && !e->begins_snapshot &&
@@ -346,6 +353,11 @@ enum paxos_feed_result paxos_feed_step(struct paxos_feed_entry *e, struct shard 
                                        struct instant now, struct wall_time wall)
 {
     e->work = 0;
+    if (e->is_local) {
+        const enum paxos_feed_result result = read_keys(e, s, now);
+        if (result == PAXOS_FEED_ENTRY) finish_entry(e, s);
+        return result;
+    }
     if (e->comparison == 0) return start_comparison(e, s, now, wall);
     switch (paxos_comparison_state(s->acceptor->core, e->comparison)) {
     case COMPARISON_PENDING: return PAXOS_FEED_PENDING;

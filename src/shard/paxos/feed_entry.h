@@ -22,6 +22,9 @@
 struct paxos_feed_request {
     struct bytes id; /* "0", "$", "1-0" for the start of the log, or the id of an earlier entry. */
     bool wants_request_ids;
+    /* The entry has this replica's state without a comparison, so that state may not be chosen. A
+     * resharding reads in this way, and confirms only the final state (leaderless_seal.h). */
+    bool is_local;
 };
 
 struct paxos_feed_entry {
@@ -39,7 +42,7 @@ struct paxos_feed_entry {
     bool has_progress; /* The entry has more than a later time. */
 
     /* The remaining fields are private. */
-    bool wants_request_ids;
+    bool wants_request_ids, is_local;
     bool is_new; /* The reader starts at the end of the log. */
     uint64_t comparison;
     struct paxos_feed_cursor next; /* Its only witness is this replica. */

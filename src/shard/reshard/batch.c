@@ -143,6 +143,47 @@ static bool is_valid_key_effect(const struct effect *e)
     return e->kind != EFFECT_IMPORT || is_valid_import(e);
 }
 
+enum { ORIGIN_FIRST = 1, ORIGIN_FURTHER };
+
+struct bytes sibling_origin_encode(uint8_t out[SIBLING_ORIGIN_BYTES], struct sibling_origin origin)
+{
+    out[0] = origin.is_first ? ORIGIN_FIRST : ORIGIN_FURTHER;
+    store_u64le(out + 1, origin.id);
+    return (struct bytes){out, SIBLING_ORIGIN_BYTES};
+}
+
+bool sibling_origin_decode(struct bytes meta, struct sibling_origin *out)
+{
+    if (meta.len != SIBLING_ORIGIN_BYTES) return false;
+    *out = (struct sibling_origin){meta.at[0] == ORIGIN_FIRST, load_u64le(meta.at + 1)};
+    return meta.at[0] == ORIGIN_FIRST || meta.at[0] == ORIGIN_FURTHER;
+}
+
+/* The destination also compares each effect with the stored key (data/mirror_effects.h). */
+static bool is_valid_logical_key_effect(const struct effect *e)
+{
+    struct sibling_origin origin;
+
+    if (e->type == ITEM_TOMBSTONE || e->type == ITEM_CHUNKED_STRING) return false;
+    if (e->meta.len > 0)
+        return e->kind == EFFECT_PUT && e->type == ITEM_STRING && e->field.len == 0 &&
+               sibling_origin_decode(e->meta, &origin);
+    return e->kind == EFFECT_PUT || e->kind == EFFECT_EXPIRY || e->kind == EFFECT_DELETE ||
+           ((e->kind == EFFECT_REMOVE || e->kind == EFFECT_REMOVE_RANGE) && e->field.len > 0);
+}
+
+static bool is_valid_logical_system_effect(const struct effect *e)
+{
+    const size_t id_at = e->key.at[0] == SYSTEM_PAXOS_DEDUP ? 3 : 1;
+    struct dedup_value record;
+
+    if (e->kind != EFFECT_PUT || e->type != ITEM_STRING || e->meta.len > 0 || e->key.len <= id_at)
+        return false;
+    if (e->key.at[0] == SYSTEM_FORMER_LOG) return reshard_is_inherited_item(e->key);
+    return (e->key.at[0] == SYSTEM_DEDUP || e->key.at[0] == SYSTEM_PAXOS_DEDUP) &&
+           e->key.len - id_at <= SHARD_REQUEST_ID_MAX && dedup_value_decode(e->value, &record);
+}
+
 bool batch_allows_system_effect(const struct effect *e)
 {
     const uint8_t kind = e->key.at[0];
@@ -165,6 +206,15 @@ static bool is_valid_system_effect(const struct effect *e)
            (e->kind != EFFECT_PUT || e->key.at[0] != SYSTEM_LOCK || lock_decode(e->value, &lock));
 }
 
+static bool is_valid_effect(const struct stream_record *record, const struct effect *e)
+{
+    const bool is_system = (e->flags & EFFECT_SYSTEM) != 0;
+
+    if ((record->flags & STREAM_IS_LOGICAL) != 0)
+        return is_system ? is_valid_logical_system_effect(e) : is_valid_logical_key_effect(e);
+    return is_system ? is_valid_system_effect(e) : is_valid_key_effect(e);
+}
+
 bool reshard_batch_decode(struct bytes encoded, struct reshard_batch *out)
 {
     struct cursor in = cursor_of(encoded);
@@ -176,8 +226,7 @@ bool reshard_batch_decode(struct bytes encoded, struct reshard_batch *out)
     const uint8_t *logged_end = in.at;
     while ((result = effect_decode(&in, &e)) == EFFECT_OK) {
         const bool is_system = (e.flags & EFFECT_SYSTEM) != 0;
-        if (is_system ? !is_valid_system_effect(&e) : in_section_3 || !is_valid_key_effect(&e))
-            return false;
+        if ((in_section_3 && !is_system) || !is_valid_effect(&out->record, &e)) return false;
         in_section_3 = is_system;
         if (!is_system) logged_end = in.at;
     }
@@ -187,6 +236,14 @@ bool reshard_batch_decode(struct bytes encoded, struct reshard_batch *out)
 }
 
 /* ---- messages ---- */
+
+struct failed_key failed_key_of(struct bytes key)
+{
+    struct failed_key k = {.len = (uint8_t)(key.len < sizeof k.at ? key.len : sizeof k.at)};
+
+    if (k.len > 0) memcpy(k.at, key.at, k.len);
+    return k;
+}
 
 void reshard_message_begin_batch(struct buf *out, uint32_t pass)
 {
@@ -204,6 +261,7 @@ void reshard_message_encode_reply(struct buf *out, const struct batch_reply *rep
     buf_put_u64(out, reply->sequence);
     buf_put_u32(out, reply->leader.v);
     if (reply->has_position) encode_position(buf_extend(out, POSITION_BYTES), &reply->position);
+    if (reply->status == BATCH_UNSUITABLE) buf_put(out, reply->key.at, reply->key.len);
 }
 
 static bool decode_reply(struct cursor *in, struct batch_reply *out)
@@ -215,6 +273,10 @@ static bool decode_reply(struct cursor *in, struct batch_reply *out)
     if (status < BATCH_COMMITTED || status >= BATCH_STATUS_END) return false;
     out->status = (enum batch_status)status;
     if (!get_u64(in, &out->sequence) || !get_u32(in, &out->leader.v)) return false;
+    if (out->status == BATCH_UNSUITABLE) {
+        out->key = failed_key_of((struct bytes){in->at, cursor_remaining(in)});
+        return out->key.len == cursor_remaining(in);
+    }
     out->has_position = cursor_remaining(in) > 0;
     return (!out->has_position || decode_position(in, &out->position)) && cursor_remaining(in) == 0;
 }

@@ -9,6 +9,11 @@
  *  3. Effects on request ids, locks, import positions and term histories. Several sources
  *     may send the same system item, so the destination merges these effects with its state.
  *
+ * In a "logical" batch (logical/source.h), the destination translates sections 2 and 3 into writes
+ * of its own mode. Section 2 then has no pages, and section 3 only request ids and term histories.
+ * The PUT of a string may have an "origin" as its metadata: u8 1 for a key's first sibling or 2 for
+ * a further one, and the u64 that identifies the sibling in contexts (crdt/rule.h).
+ *
  *    stream record  key    u8 SYSTEM_RESHARD, u32 source
  *                   value  u8 format, then the fields of struct stream_record from `id`
  *                          on: seven u64 and u8 flags. Format 2 adds a stream position.
@@ -18,7 +23,8 @@
  *
  *    u8 1, u32 pass, a batch
  *    u8 2, u32 pass, u32 source, u64 stream id, u8 status, u64 sequence, u32 leader, and
- *          a stream position if the reply confirms a first batch of format 2
+ *          a stream position if the reply confirms a first batch of format 2, or the
+ *          start of the key if the status is BATCH_UNSUITABLE
  *
  * A "pass" counts how often the sender has gone back to resend batches. A reply repeats the
  * pass, so that the sender reacts only once to the refusals of one pass. */
@@ -33,7 +39,8 @@ enum stream_flag {
     STREAM_CLIENT_WROTE = 4,     /* MIRROR WRITTEN would return 1 in the source. */
     /* This is the first batch of a stream that has replaced an earlier stream. */
     STREAM_IS_TAKEOVER = 8,
-    STREAM_FLAGS_ALL = 15,
+    STREAM_IS_LOGICAL = 16, /* From feature level 5. */
+    STREAM_FLAGS_ALL = 31,
 };
 
 /* The value of stream_position.next_place after the copy. */
@@ -80,6 +87,13 @@ static inline struct tree_id imported_tree_id(struct group_id source, uint64_t n
 
 /* Writes the key of the stream record for `source` to `out`, and returns that key. */
 struct bytes stream_record_key(uint8_t out[STREAM_KEY_BYTES], struct group_id source);
+/* Returns whether a system item describes a destination's source: a stream record or a term history
+ * (former_log.h). */
+static inline bool reshard_is_inherited_item(struct bytes key)
+{
+    return key.len == STREAM_KEY_BYTES &&
+           (key.at[0] == SYSTEM_RESHARD || key.at[0] == SYSTEM_FORMER_LOG);
+}
 /* Decodes a stream record. Returns false if the key or the value is malformed. */
 MUST_USE bool stream_record_decode(struct bytes key, struct bytes value, struct stream_record *out);
 /* Appends the effect that stores `record`. */
@@ -99,6 +113,23 @@ MUST_USE bool reshard_batch_decode(struct bytes in, struct reshard_batch *out);
 /* Returns whether a batch may contain `e`, an effect on a system item. */
 bool batch_allows_system_effect(const struct effect *e);
 
+struct sibling_origin {
+    bool is_first; /* The sibling replaces the key's earlier value. */
+    uint64_t id;
+};
+enum { SIBLING_ORIGIN_BYTES = 1 + 8 };
+/* Writes the metadata of a string's PUT in a logical batch to `out`, and returns those bytes. */
+struct bytes sibling_origin_encode(uint8_t out[SIBLING_ORIGIN_BYTES], struct sibling_origin origin);
+/* Returns false if `meta` is not an origin. */
+MUST_USE bool sibling_origin_decode(struct bytes meta, struct sibling_origin *out);
+
+/* The start of a key that has made an attempt fail, for messages. */
+struct failed_key {
+    uint8_t len;
+    uint8_t at[127];
+};
+struct failed_key failed_key_of(struct bytes key);
+
 enum batch_status {
     BATCH_COMMITTED = 1, /* The batches up to `sequence` are committed and synced. */
     /* The destination's leader has logged the batches up to `sequence`. It has refused a later
@@ -107,6 +138,7 @@ enum batch_status {
     BATCH_NOT_LEADER, /* `leader` is the destination's leader, or 0 if unknown. */
     BATCH_CONFLICT,   /* The destination has another stream that cannot be continued. */
     BATCH_NO_SPACE,   /* The disk is full. */
+    BATCH_UNSUITABLE, /* The destination's mode cannot store `key`. */
     BATCH_STATUS_END,
 };
 
@@ -119,6 +151,7 @@ struct batch_reply {
     struct server_id leader;
     bool has_position;
     struct stream_position position;
+    struct failed_key key;
 };
 
 struct reshard_message {

@@ -149,9 +149,10 @@ static enum item_read copy_value_piece(struct source_copy *copy)
     return ITEM_READ_OK;
 }
 
-/* Returns whether the rate limit covers the bytes that were copied so far. */
-static bool charge_rate_limit(struct shard *s, struct source_copy *copy)
+bool source_charge_rate_limit(struct shard *s)
 {
+    struct source_copy *copy = &s->reshard.source->copy;
+
     while (copy->unmetered_bytes >= RATE_CHUNK_BYTES) {
         if (!transfer_consume_rate(s, RATE_CHUNK_BYTES)) return false;
         copy->unmetered_bytes -= RATE_CHUNK_BYTES;
@@ -166,7 +167,7 @@ enum source_pause source_copy_items(struct shard *s, int64_t *budget_bytes)
 
     while (*budget_bytes > 0) {
         const bool is_large = copy->large_effect.kind != 0;
-        if (!charge_rate_limit(s, copy)) return PAUSE_TIMER;
+        if (!source_charge_rate_limit(s)) return PAUSE_TIMER;
         if (!is_large || copy->stream->missing_bytes == 0) {
             if (source_is_window_full(src)) return PAUSE_EVENT;
             if (is_large &&

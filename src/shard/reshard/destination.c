@@ -8,6 +8,7 @@
 #include "shard/mirror/mirror.h"
 #include "shard/reshard/former_log.h"
 #include "shard/reshard/hooks.h"
+#include "shard/reshard/logical/destination.h"
 #include "shard/txn/lock_move.h"
 
 /* ---- stream records ---- */
@@ -74,6 +75,8 @@ static bool has_all_end_batches(struct shard *s, const struct reshard_origin *or
     /* Stop waiting after a forced failover or a recovery. Either may have lost a source's last
      * batch (END), which is never resent after the cutover. */
     if (term_epoch(s->applied_term) > 0 || MUTATED(bugs->serves_early)) return true;
+    /* A majority had all data before the cutover, and every request asks a majority. */
+    if (mode_has(s, CAPABILITY_QUORUM_READS)) return true;
     for (uint32_t i = 0; i < origin->sources.n; i++) {
         if (!destination_find_stream(s, origin->sources.at[i], &record, &change)) return false;
         if (change.v > s->applied.v || record.round == 0) return false;
@@ -148,6 +151,18 @@ static bool is_source_of(const struct shard *s, struct group_id source)
     return false;
 }
 
+/* Returns whether a MODE paxos replica has missed the write of the source's END or term history,
+ * which no later write repeats. The replica then cannot detect a lost position. */
+static bool has_missed_source_items(struct shard *s, struct group_id source)
+{
+    struct reshard_origin origin;
+
+    return mode_has(s, CAPABILITY_QUORUM_READS) &&
+           meta_reshard_find_origin(s->config.meta, s->config.group, &origin) &&
+           (!former_log_exists(s, source) ||
+            (is_source_of(s, source) && shard_reshard_last_end_round(s, source) != origin.round));
+}
+
 /* The source's leader that sent the last batch (END) had every entry of its own term, and every
  * committed entry of its epoch. A later leader's log contains the seal, and thus every entry that
  * END covers. Any other client position must be checked against the source's term history. */
@@ -159,6 +174,7 @@ enum shard_position_state shard_reshard_check_position(struct shard *s, struct g
 
     if (p->index.v == 0) return POSITION_REACHED;
     if (s->reshard.importing) return POSITION_NOT_REACHED;
+    if (has_missed_source_items(s, source)) return POSITION_REACHED;
     if (!is_source_of(s, source))
         return meta_reshard_is_ancestor(s->config.meta, source, s->config.group) &&
                        !former_log_has_position(s, source, p)
@@ -283,6 +299,10 @@ struct shard_import_result shard_import_batch(struct shard *s, const struct resh
 
     if (!s->is_ready) return (struct shard_import_result){.status = BATCH_NOT_LEADER};
     if (!s->reshard.importing) destination_update_importing(s);
+    if (((next->flags & STREAM_IS_LOGICAL) != 0) != s->config.meta->reshard.is_logical)
+        return (struct shard_import_result){.status = BATCH_CONFLICT};
+    if (s->config.meta->reshard.is_logical)
+        return logical_receive_batch(s, batch, block, has_space);
     (void)destination_find_stream(s, next->source, &last, &change);
     const bool takes_over = last.id != next->id;
     if (takes_over) {
@@ -310,9 +330,7 @@ struct shard_import_result shard_import_batch(struct shard *s, const struct resh
                                         .position = last.position};
 }
 
-/* Returns whether enough followers have the entry for the ACK option that applies after the
- * cutover. That can be more than a majority of the voters. */
-static bool has_enough_copies(const struct shard *s, struct log_index index)
+bool destination_has_enough_copies(const struct shard *s, struct log_index index)
 {
     const uint16_t n_voters = shard_raft_status(s).config.n_voters;
     const struct raft_rules rules = meta_raft_rules(&s->config.meta->planned.policy, n_voters);
@@ -332,7 +350,8 @@ enum shard_condition_state shard_import_state(const struct shard *s,
                                               const struct shard_import_result *import)
 {
     if (s->leader_term.v != import->term.v) return CONDITION_LOST;
+    if (import->logical_source.v != 0) return logical_batch_state(s, import);
     if (s->applied.v < import->index.v) return CONDITION_PENDING;
-    return !import->is_end || has_enough_copies(s, import->index) ? CONDITION_MET
-                                                                  : CONDITION_PENDING;
+    return !import->is_end || destination_has_enough_copies(s, import->index) ? CONDITION_MET
+                                                                              : CONDITION_PENDING;
 }

@@ -18,6 +18,9 @@ struct shard_import_result {
     /* After a first batch of format 2: the position at which the source must resume. */
     bool has_position;
     struct stream_position position;
+    /* For a logical batch, whose `index` is 0: its source. */
+    struct group_id logical_source;
+    struct failed_key key; /* With BATCH_UNSUITABLE. */
 };
 
 /* Logs the batch as one entry if the batch is the next one of its stream and `has_space` is

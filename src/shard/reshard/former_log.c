@@ -34,12 +34,37 @@ void former_log_send_history(struct shard *s)
     buf_free(&history);
 }
 
+void former_log_send_inherited(struct shard *s)
+{
+    struct reshard_source *src = s->reshard.source;
+    struct key_position from = system_kind_start(SYSTEM_FORMER_LOG), at;
+    struct effect e = {.kind = EFFECT_PUT, .flags = EFFECT_SYSTEM, .type = ITEM_STRING};
+    struct item item;
+
+    for (uint32_t skip = 0; store_next_key(s->store, from, skip, &at, &e.key, &item) &&
+                            e.key.at[0] == SYSTEM_FORMER_LOG;
+         from = at) {
+        skip = at.v == from.v ? skip + 1 : 1;
+        e.value = item.value;
+        for (uint32_t i = 0; i < src->n_streams && former_log_is_needed(s, e.key); i++)
+            reshard_stream_add_effect(&src->streams[i], &e, src->streams[i].record.position);
+    }
+}
+
 bool former_log_is_needed(const struct shard *s, struct bytes key)
 {
     const struct meta *m = s->config.meta;
 
     return key.len == FORMER_LOG_KEY_BYTES && m->reshard.kind == RESHARD_SHARDS &&
            meta_reshard_is_ancestor(m, (struct group_id){load_u32le(key.at + 1)}, s->config.group);
+}
+
+bool former_log_exists(struct shard *s, struct group_id former)
+{
+    uint8_t key[FORMER_LOG_KEY_BYTES];
+    struct item item;
+
+    return store_find_system_item(s->store, former_log_key(key, former), &item);
 }
 
 bool former_log_has_position(struct shard *s, struct group_id former,

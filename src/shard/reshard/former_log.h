@@ -17,8 +17,12 @@ enum { FORMER_LOG_KEY_BYTES = 1 + 4 };
 
 /* Adds the term history of the source `s` to each of its streams. */
 void former_log_send_history(struct shard *s);
+/* Adds the histories that this source has inherited to its streams, for a logical resharding. */
+void former_log_send_inherited(struct shard *s);
 /* Returns whether the source `s` must pass its item with this key on to its destinations. */
 bool former_log_is_needed(const struct shard *s, struct bytes key);
 /* Returns whether `s` has a history of the shard `former` that includes the position. */
 bool former_log_has_position(struct shard *s, struct group_id former,
                              const struct shard_position *p);
+/* Returns whether the shard has the term history of the shard `former`. */
+bool former_log_exists(struct shard *s, struct group_id former);

@@ -72,5 +72,8 @@ bool source_will_separate_keys(void *ctx, struct bytes a, struct bytes b);
 /* Gets the stream record of `source` and the index of the entry that wrote the record. */
 bool destination_find_stream(struct shard *s, struct group_id source, struct stream_record *out,
                              struct log_index *change);
+/* Returns whether enough followers have the entry for the ACK option that applies after the
+ * cutover. That can be more than a majority of the voters. */
+bool destination_has_enough_copies(const struct shard *s, struct log_index index);
 /* Decides whether this destination still lacks data and cannot serve (R5 in reshard.h). */
 void destination_update_importing(struct shard *s);

@@ -5,6 +5,7 @@
 #include "shard/corruption.h"
 #include "shard/mode.h"
 #include "shard/reshard/hooks.h"
+#include "shard/reshard/logical/destination.h"
 
 enum { UNSEAL_RETRY_MS = 10, IMPORTED_PAGES_BYTES = 4 << 20 };
 
@@ -22,12 +23,14 @@ void reshard_rebuild(struct shard *s)
 void reshard_free(struct shard *s)
 {
     source_end_streams(s);
+    logical_destination_free(s);
     if (s->reshard.hidden_prefix.cap > 0) buf_free(&s->reshard.hidden_prefix);
 }
 
 void reshard_on_step_down(struct shard *s)
 {
     source_end_streams(s);
+    logical_destination_free(s);
     s->reshard.is_complete = false;
 }
 
@@ -74,6 +77,7 @@ void reshard_before_output(struct shard *s, struct shard_out *out)
     struct shard_seal seal;
 
     if (s->reshard.source != NULL) source_end_if_attempt_over(s);
+    if (s->reshard.destination != NULL) logical_apply_batches(s, out);
     if (!s->is_ready || s->config.meta == NULL || !shard_reshard_find_seal(s, &seal)) return;
     if (meta_reshard_round_state(s->config.meta, s->config.group, seal.round, seal.prefix) !=
         RESHARD_ROUND_ABANDONED)

@@ -11,7 +11,7 @@ enum { GAPS_MAX = 256 << 10 }; /* With more keys to recopy, the resharding resta
 
 bool resume_is_enabled(const struct shard *s)
 {
-    return s->config.meta != NULL &&
+    return s->config.meta != NULL && !s->config.meta->reshard.is_logical &&
            s->config.meta->cluster.feature_level >= META_FEATURE_RESHARD_RESUME;
 }
 

@@ -2,6 +2,7 @@
 /* Decides which of a source's streams receive a key or a system item. */
 #include "base/mutation.h"
 #include "meta/reshard.h"
+#include "shard/mode.h"
 #include "shard/reshard/former_log.h"
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/source_state.h"
@@ -22,8 +23,11 @@ bool source_will_separate_keys(void *ctx, struct bytes a, struct bytes b)
 {
     const struct shard *s = ctx;
 
-    return s->reshard.source != NULL && !MUTATED(s->config.reshard_bugs.plain_rename) &&
-           source_stream_for_key(s, a) != source_stream_for_key(s, b);
+    if (s->reshard.source == NULL || MUTATED(s->config.reshard_bugs.plain_rename)) return false;
+    const struct reshard_stream *from = source_stream_for_key(s, a);
+    /* A logical batch has no RENAME, which MODE multi and paxos could not apply in one step. */
+    return from != source_stream_for_key(s, b) ||
+           (from != NULL && s->reshard.source->logical != NULL && mode_has(s, CAPABILITY_LEADER));
 }
 
 /* A request id or a term history names no key, so every destination receives it. Destinations

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Takes the leader of a source through the steps that source.h lists. */
+#include "shard/reshard/logical/source.h"
 #include "base/mutation.h"
 #include "meta/reshard.h"
 #include "shard/corruption.h"
@@ -28,7 +29,9 @@ static struct log_index flush_and_get_last_index(struct shard *s)
 static void begin_streams(struct shard *s, bool has_positions)
 {
     const struct group_range to = meta_reshard_source_destinations(s->config.meta, s->config.group);
+    const bool is_logical = s->config.meta->reshard.is_logical;
     const struct stream_record record = {.source = s->config.group,
+                                         .flags = is_logical ? STREAM_IS_LOGICAL : 0,
                                          .id = prng_next(&s->prng) ^ s->leader_term.v,
                                          .term = {has_positions ? s->leader_term.v : 0},
                                          .has_position = has_positions};
@@ -42,6 +45,14 @@ static void begin_streams(struct shard *s, bool has_positions)
     for (uint32_t i = 0; i < to.n; i++)
         reshard_stream_begin(&src->streams[i], mem, (struct group_id){to.first.v + i}, &record,
                              &src->totals);
+    if (is_logical) former_log_send_inherited(s);
+}
+
+/* Returns the failure of a source whose earlier streams are lost. */
+static enum reshard_failure lost_state_failure(const struct shard *s)
+{
+    return mode_has(s, CAPABILITY_LEADER) ? RESHARD_FAILURE_LEADER_CHANGE
+                                          : RESHARD_FAILURE_SENDER_LOST;
 }
 
 static void create_source(struct shard *s)
@@ -57,10 +68,11 @@ static void create_source(struct shard *s)
     src->gaps = hmap_new(mem);
     src->log = log_reader_new(mem, (struct log_index){0});
     if (resume_is_enabled(s)) return;
+    if (m->reshard.is_logical) src->logical = logical_source_new(mem);
     /* If sealing has begun, an earlier leader has already sent the data. This leader cannot resume
      * that work, so the attempt fails. */
     if (m->reshard.phase == RESHARD_SEALING)
-        src->failure = RESHARD_FAILURE_LEADER_CHANGE;
+        src->failure = lost_state_failure(s);
     else
         begin_streams(s, false);
 }
@@ -74,6 +86,7 @@ static void free_source_streams(struct shard *s, struct reshard_source *src)
     src->streams = NULL;
     src->n_streams = 0;
     source_copy_end(&src->copy);
+    logical_source_free(s);
     hmap_free(&src->gaps);
     log_reader_free(&src->log);
     src->log = log_reader_new(s->config.mem, (struct log_index){0});
@@ -150,6 +163,7 @@ static enum source_pause open_checkpoint(struct shard *s, struct source_status *
         status->must_step = true;
         return PAUSE_EVENT;
     }
+    if (src->logical != NULL) return logical_open_checkpoint(s);
     src->copy.reader = item_reader_open(s->store);
     if (src->copy.reader == NULL) return PAUSE_TIMER;
     src->copy.keys_total = item_reader_key_count(src->copy.reader);
@@ -172,10 +186,11 @@ static enum source_pause replay_log(struct shard *s, int64_t *budget_bytes)
 static enum source_pause copy_checkpoint(struct shard *s, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
+
+    if (src->logical != NULL) return logical_copy_checkpoint(s, budget_bytes);
     const enum source_pause pause = resume_were_all_items_copied(src)
                                         ? PAUSE_DONE
                                         : source_copy_items(s, budget_bytes);
-
     if (pause != PAUSE_DONE) return pause;
     source_copy_end(&src->copy);
     resume_end_copy(s);
@@ -221,7 +236,7 @@ static bool advance_sealing_round(struct shard *s, struct source_status *status)
     return true;
 }
 
-static void send_end_batch(struct shard *s)
+void source_send_end_batch(struct shard *s)
 {
     struct reshard_source *src = s->reshard.source;
     struct stream_record end = {
@@ -234,15 +249,21 @@ static void send_end_batch(struct shard *s)
 
     if (mirror_has_write_record(s)) end.flags |= STREAM_HAS_WRITE_RECORD;
     if (mirror_was_written(s)) end.flags |= STREAM_CLIENT_WROTE;
-    former_log_send_history(s);
+    if (mode_has(s, CAPABILITY_LEADER)) former_log_send_history(s);
     for (uint32_t i = 0; i < src->n_streams; i++)
         reshard_stream_close_end_batch(&src->streams[i], &end);
     src->has_sent_end = true;
 }
 
+int64_t source_tail_budget(const struct shard *s, int64_t left_bytes)
+{
+    const uint64_t n_entries = s->applied.v - s->reshard.source->applied_before.v;
+
+    return (left_bytes > 0 ? left_bytes : 0) + (int64_t)(2 * n_entries * s->apply.entry_bytes_mean);
+}
+
 /* Forwards new log entries to the destinations. Nothing is sent after a round's last batch (END)
- * while that round lasts. The budget grows by twice the size of the new entries, so forwarding
- * keeps up with any rate of writes. */
+ * while that round lasts. */
 static enum source_pause tail_log(struct shard *s, int64_t *budget_bytes)
 {
     struct reshard_source *src = s->reshard.source;
@@ -253,12 +274,10 @@ static enum source_pause tail_log(struct shard *s, int64_t *budget_bytes)
 
     if (is_in_sealing_round(s) && src->has_sent_end) return PAUSE_DONE;
     if (ends && upto.v > src->end_after.v) upto = src->end_after;
-    int64_t own_bytes = (*budget_bytes > 0 ? *budget_bytes : 0) +
-                        (int64_t)(2 * (s->applied.v - src->applied_before.v) *
-                                  s->apply.entry_bytes_mean);
+    int64_t own_bytes = source_tail_budget(s, *budget_bytes);
     const enum source_pause pause = source_tail_log(s, upto, &own_bytes);
     if (own_bytes < *budget_bytes) *budget_bytes = own_bytes;
-    if (pause == PAUSE_DONE && ends && src->log.next.v > src->end_after.v) send_end_batch(s);
+    if (pause == PAUSE_DONE && ends && src->log.next.v > src->end_after.v) source_send_end_batch(s);
     return pause;
 }
 
@@ -270,6 +289,7 @@ static enum source_pause run_source_steps(struct shard *s, struct source_step_li
     struct reshard_source *src = s->reshard.source;
     enum source_pause pause = PAUSE_DONE;
 
+    if (!mode_has(s, CAPABILITY_LEADER)) return logical_run_feed(s, limits, status);
     src->window_bytes = limits->tail_window_bytes;
     if (src->step < STEP_REPLAYING) pause = open_checkpoint(s, status);
     if (src->step == STEP_REPLAYING) pause = replay_log(s, &limits->budget_bytes);
@@ -296,7 +316,8 @@ static uint64_t lag_bytes(const struct shard *s)
  * again, and a waiting LOCK ACQUIRE could time out during back-to-back reshardings. */
 static bool awaits_first_token(struct shard *s)
 {
-    return s->config.meta->planned.policy.mode == MODE_RAFT && lock_must_wait_for_token(s);
+    return s->reshard.source->logical == NULL && s->config.meta->planned.policy.mode == MODE_RAFT &&
+           lock_must_wait_for_token(s);
 }
 
 static enum source_progress update_progress(struct shard *s, enum source_pause pause)
@@ -309,7 +330,8 @@ static enum source_progress update_progress(struct shard *s, enum source_pause p
     if (src->step != STEP_TAILING) return SOURCE_COPYING;
     if (is_in_sealing_round(s))
         return src->has_sent_end && src->totals.queued_bytes == 0 ? SOURCE_ENDED : SOURCE_CAUGHT_UP;
-    if (awaits_first_token(s)) return SOURCE_TAILING;
+    if (mode_has(s, CAPABILITY_LEADER) ? awaits_first_token(s) : !src->can_seal)
+        return SOURCE_TAILING;
     for (uint32_t i = 0; i < src->n_streams; i++)
         is_stalled |= src->streams[i].is_stalled;
     src->is_caught_up = !is_stalled &&
@@ -344,7 +366,10 @@ void shard_source_step(struct shard *s, struct source_step_limits *limits,
     if (pause == PAUSE_TIMER) status->wake.ns = s->now.ns + POLL_MS * NS_PER_MS;
     status->progress = update_progress(s, pause);
     status->failure = src->failure;
-    status->has_checkpoint = src->copy.reader != NULL;
+    status->failed_key = src->failed_key;
+    src->failed_key.len = 0;
+    status->has_checkpoint = src->step >= STEP_REPLAYING && src->step < STEP_TAILING &&
+                             src->failure == RESHARD_FAILURE_NONE;
     status->round = src->round;
     status->keys_sent = src->copy.keys_read;
     status->keys_total = src->step < STEP_REPLAYING ? store_key_count(s->store)
@@ -368,11 +393,16 @@ void shard_source_on_reply(struct shard *s, struct group_id destination,
 {
     struct reshard_source *src = s->reshard.source;
 
-    if (src == NULL || src->n_streams == 0) return;
+    if (src == NULL || src->n_streams == 0 || src->failure != RESHARD_FAILURE_NONE) return;
     const uint32_t i = destination.v - src->streams[0].destination.v;
     if (i >= src->n_streams || reply->id != src->streams[i].record.id) return;
+    src->failed_key = reply->key;
     if (reply->status == BATCH_CONFLICT)
-        src->failure = RESHARD_FAILURE_LEADER_CHANGE;
+        src->failure = src->logical != NULL && src->streams[i].window.acked > 0
+                           ? RESHARD_FAILURE_RECEIVER_LOST
+                           : lost_state_failure(s);
+    else if (reply->status == BATCH_UNSUITABLE)
+        src->failure = RESHARD_FAILURE_UNSUITABLE_DATA;
     else if (reply->status == BATCH_NO_SPACE)
         src->failure = RESHARD_FAILURE_NO_SPACE;
     else
@@ -381,5 +411,10 @@ void shard_source_on_reply(struct shard *s, struct group_id destination,
 
 void shard_source_on_entries_loaded(struct shard *s, const struct wal_read_result *done)
 {
-    if (s->reshard.source != NULL) log_reader_on_loaded(&s->reshard.source->log, done);
+    struct reshard_source *src = s->reshard.source;
+
+    if (src == NULL) return;
+    log_reader_on_loaded(&src->log, done);
+    if (src->logical != NULL && src->logical->paxos != NULL)
+        log_reader_on_loaded(&src->logical->paxos->log, done);
 }

@@ -17,7 +17,9 @@
  *     tails the rest of the log and sends END.
  *
  * The state exists only in the leader's memory. A new leader continues from what the
- * destinations have (resume.h). Below feature level 5, the attempt restarts instead. */
+ * destinations have (resume.h). Below feature level 5, the attempt restarts instead.
+ *
+ * logical/source.h describes the differences in a logical resharding. */
 #pragma once
 
 #include "meta/reshard_record.h"
@@ -45,6 +47,8 @@ enum source_progress {
 struct source_status {
     enum source_progress progress;
     enum reshard_failure failure;
+    struct failed_key failed_key; /* The key that has caused a permanent failure. */
+    struct server_id awaited;     /* A replica without which no round can end, or 0. */
     uint64_t round;
     uint64_t keys_sent, keys_total, bytes_sent, lag_bytes;
     bool has_checkpoint; /* The source has opened its checkpoint and not read all of it. */
@@ -56,7 +60,7 @@ struct source_status {
 };
 
 /* Starts or continues the work of a source in the attempt that the metadata shows. The
- * replica must be a ready leader with RESHARD_ROLE_SOURCE. */
+ * replica must be a ready leader or the sending replica, with RESHARD_ROLE_SOURCE. */
 void shard_source_step(struct shard *s, struct source_step_limits *limits,
                        struct source_status *status);
 /* Returns the source's streams and sets `n` to their number, which is 0 if the source has

@@ -38,7 +38,10 @@ struct reshard_source {
     } step;
     struct log_index awaited_index; /* The index that the current step waits for. */
     enum reshard_failure failure;
+    struct failed_key failed_key;   /* The key that has caused a permanent failure. */
+    struct logical_source *logical; /* NULL unless the copy is logical (logical/source.h). */
     bool is_caught_up;
+    bool can_seal; /* Without a leader: the other replicas are ready for a sealing round. */
 
     struct reshard_stream *streams; /* One for each destination, in the order of ids. */
     uint32_t n_streams;
@@ -85,13 +88,26 @@ static inline bool source_is_window_full(const struct reshard_source *src)
     return src->totals.queued_bytes >= src->window_bytes;
 }
 
+/* ---- source.c ---- */
+/* Returns the budget for the tail, given that `left_bytes` remain of the iteration's budget. The
+ * result grows by twice the size of the new log entries, so the tail keeps up with any writes. */
+int64_t source_tail_budget(const struct shard *s, int64_t left_bytes);
+/* Closes the last batch (END) of the sealing round in each stream. */
+void source_send_end_batch(struct shard *s);
+
 /* ---- copy.c ---- */
+/* Returns whether the rate limit covers the bytes that were copied so far. */
+bool source_charge_rate_limit(struct shard *s);
 /* Adds the next items of the checkpoint to the streams. */
 enum source_pause source_copy_items(struct shard *s, int64_t *budget_bytes);
 /* Closes the checkpoint and frees the buffers of the copy. */
 void source_copy_end(struct source_copy *copy);
 
 /* ---- tail.c ---- */
+/* Adds the next pieces of the effect's large value to the stream. Returns PAUSE_DONE after the last
+ * piece. Until then, the caller must repeat the call with the same effect. */
+enum source_pause source_route_large_effect(struct shard *s, struct reshard_stream *to,
+                                            const struct effect *e, int64_t *budget_bytes);
 /* Adds the next effects of the entries up to `upto` to the streams, for the tail or for the
  * replay. */
 enum source_pause source_tail_log(struct shard *s, struct log_index upto, int64_t *budget_bytes);

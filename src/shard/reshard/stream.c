@@ -129,7 +129,7 @@ void reshard_stream_close_end_batch(struct reshard_stream *x, const struct strea
     x->record.sequence = before.sequence;
     x->record.has_position = before.has_position;
     x->record.position = before.position;
-    x->record.flags |= STREAM_IS_END;
+    x->record.flags |= STREAM_IS_END | (before.flags & STREAM_IS_LOGICAL);
     close_batch(x);
     x->record.flags &= (uint8_t)~STREAM_IS_END;
 }

@@ -3,6 +3,7 @@
  * one entry may end up in several batches, which is harmless because no client sees a
  * destination before END. */
 #include "base/mutation.h"
+#include "shard/reshard/logical/source.h"
 #include "shard/reshard/resume.h"
 #include "shard/shard_state.h"
 
@@ -23,9 +24,7 @@ static enum reshard_failure effect_failure(struct shard *s, const struct effect 
     return RESHARD_FAILURE_NONE;
 }
 
-/* Adds the next piece of the effect's large value to the stream. Returns PAUSE_DONE after
- * the last piece. */
-static enum source_pause route_large_effect(struct shard *s, struct reshard_stream *to,
+enum source_pause source_route_large_effect(struct shard *s, struct reshard_stream *to,
                                             const struct effect *e, int64_t *budget_bytes)
 {
     if (to->missing_bytes == 0) {
@@ -69,9 +68,10 @@ static enum source_pause route_effect(struct shard *s, const struct effect *e,
 
     if (src->failure == RESHARD_FAILURE_NONE) src->failure = effect_failure(s, e);
     if (src->failure != RESHARD_FAILURE_NONE) return PAUSE_EVENT;
+    if (src->logical != NULL) return logical_route_log_effect(s, e, src->log.next, budget_bytes);
     if (e->kind == EFFECT_PUT && e->value.len > STORE_PIECE_BYTES) {
         struct reshard_stream *to = source_stream_for_key(s, e->key);
-        if (stream_needs_effect(s, to, e)) return route_large_effect(s, to, e, budget_bytes);
+        if (stream_needs_effect(s, to, e)) return source_route_large_effect(s, to, e, budget_bytes);
     }
     if (source_is_window_full(src)) return PAUSE_EVENT;
 

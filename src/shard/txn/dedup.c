@@ -11,7 +11,7 @@
  *    key     u8 SYSTEM_DEDUP, id
  *            in MODE paxos: u8 SYSTEM_PAXOS_DEDUP, u16 hash slot (big-endian), id
  *    value   u8 format 1, u8 reply kept, u64 fingerprint of the commands, reply
- *            from feature level 5, an id that a mirror has received has format 2
+ *            from feature level 5, format 2 marks an id from a mirror's source or another mode
  *
  * A request is remembered even if it changed nothing. A request that got an error is not
  * remembered, so a retry executes it again. The exception is a script that failed after
@@ -23,6 +23,7 @@
  * deletes. A leader that started recently keeps ids longer, which is safe. */
 #include "base/hash.h"
 #include "base/mutation.h"
+#include "meta/reshard.h"
 #include "shard/mirror/mirror_portable.h"
 #include "shard/paxos/acceptor.h"
 #include "shard/txn/record_codec.h"
@@ -64,6 +65,45 @@ static struct dedup_key dedup_item_key(const struct shard *s, struct bytes id)
     return key;
 }
 
+uint32_t dedup_inherited_slot(const struct shard *s, struct bytes id)
+{
+    const struct meta_shard *record = meta_shard(s->config.meta, s->config.group);
+
+    return record->slot_first +
+           (uint32_t)(hash64(id) % (uint32_t)(record->slot_last - record->slot_first + 1));
+}
+
+static bool may_have_inherited_ids(const struct shard *s)
+{
+    struct reshard_origin origin;
+
+    return mode_has(s, CAPABILITY_SLOT_OWNERS) && s->config.meta != NULL &&
+           meta_shard(s->config.meta, s->config.group) != NULL &&
+           meta_reshard_find_origin(s->config.meta, s->config.group, &origin);
+}
+
+/* All inherited ids were written before the cutover, so catching up once is enough. */
+bool dedup_awaits_inherited_ids(struct shard *s)
+{
+    if (!may_have_inherited_ids(s)) return false;
+    if (s->acceptor->first_request_id_at.ns == 0) s->acceptor->first_request_id_at = s->now;
+    return !shard_has_caught_up(s, s->acceptor->first_request_id_at);
+}
+
+static bool find_request_id(const struct shard *s, struct bytes id, struct item *out)
+{
+    struct dedup_key key = dedup_item_key(s, id);
+    struct dedup_value record;
+
+    if (store_find_system_item(s->store, (struct bytes){key.at, key.len}, out)) return true;
+    if (!may_have_inherited_ids(s)) return false;
+    const uint32_t slot = dedup_inherited_slot(s, id);
+    key.at[1] = (uint8_t)(slot >> 8);
+    key.at[2] = (uint8_t)slot;
+    return store_find_system_item(s->store, (struct bytes){key.at, key.len}, out) &&
+           dedup_value_decode(out->value, &record) && record.is_mirrored;
+}
+
 /* Returns a hash of the commands and the reply format, which detects the reuse of a
  * request id for other commands. Watched keys are excluded, because a retry runs WATCH
  * again and gets other log indexes. */
@@ -82,11 +122,10 @@ static uint64_t request_fingerprint(const struct shard_request *q, uint8_t resp_
 
 bool dedup_repeat_reply(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
-    const struct dedup_key key = dedup_item_key(s, q->request_id);
     struct dedup_value first;
     struct item item;
 
-    if (!store_find_system_item(s->store, (struct bytes){key.at, key.len}, &item)) return false;
+    if (!find_request_id(s, q->request_id, &item)) return false;
     if (item.changed_at_index.v > s->eval.read_dependency.v)
         s->eval.read_dependency = item.changed_at_index;
     /* A retry after a resharding or a promotion may be split differently than the first attempt.

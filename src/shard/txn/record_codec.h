@@ -30,7 +30,7 @@ struct dedup_value {
     bool has_reply; /* False if the reply was too long to keep. */
     uint64_t fingerprint;
     struct bytes reply;
-    bool is_mirrored; /* The request was executed in another cluster. */
+    bool is_mirrored; /* The request was executed in another cluster or another mode. */
 };
 
 /* Appends the value that is stored under a request id for deduplication. */

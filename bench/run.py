@@ -140,7 +140,8 @@ def parse_args() -> argparse.Namespace:
                    choices=[*(part.name for part in PARTS), *GROUPS],
                    help="this part; may be repeated; security means tls, acl and handshakes, "
                         "regions means the three parts regions-*, scaling means io-threads, "
-                        "reshard and slots, and headline means " + ", ".join(HEADLINE))
+                        "reshard, mode-change and slots, and headline means "
+                        + ", ".join(HEADLINE))
     p.add_argument("--rounds", type=int, choices=range(1, 100), metavar="N",
                    help="the number of rounds of each load (5, or 3 with --quick)")
     p.add_argument("--json", metavar="FILE", help="also all numbers, for programs")

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The parts `io-threads`, `reshard` and `slots`, which measure how sennit grows with the load."""
+"""The parts `io-threads`, `reshard`, `mode-change` and `slots`, which measure how a cluster grows
+and changes under load."""
 import json
 import os
 import signal
@@ -93,10 +94,10 @@ def count_commands(server: Server) -> int:
         return int(c.info("stats")["total_commands_processed"])
 
 
-def reshard_under_load(cluster: Cluster, shards: int, keys: int, rate: int) -> Figures:
+def alter_under_load(cluster: Cluster, option: tuple[str, str], keys: int, rate: int) -> Figures:
     """The probe's writes are a part of `rate`. The pause includes the removal of the old shards.
     The throughput does not, because the load catches up on its delayed requests by then."""
-    leader = cluster.wait_leader()
+    leader = cluster.wait_leader() if option[0] == "SHARDS" else cluster.servers[0]
     words = sennit_bench_words([leader], MIXED, keys, 10**10)
     words += ["--rate", str(max(rate - PROBE_RATE, 1))]
     probe = Probe(leader)
@@ -104,7 +105,7 @@ def reshard_under_load(cluster: Cluster, shards: int, keys: int, rate: int) -> F
         try:
             probe.start()
             before = count_commands(leader)
-            seconds = reshard(cluster, shards)
+            seconds = run_cli(cluster, "keyspace", "alter", "default", *option)
             reached = (count_commands(leader) - before) / seconds
             time.sleep(REMOVAL_S)
         finally:
@@ -134,13 +135,32 @@ def measure_reshard(run: Run) -> None:
     offline_s = backup_and_restore(cluster)
     for title, shards in (("1 to 8 shards", 8), ("8 to 3 shards", 3)):
         rate = int(benchmark(cluster, MIXED, run.keys, 100_000)["ops"] / 2)
-        found = reshard_under_load(cluster, shards, run.keys, rate)
+        found = alter_under_load(cluster, ("SHARDS", str(shards)), run.keys, rate)
         title += f", {rate:,} op/s"
         add_target(run, title, "s", LESS, found["seconds"], offline_s)
         add_target(run, title, "pause ms", LESS, found["pause"], PAUSE_TARGET_MS)
         add_target(run, title, "% of rate", MORE, found["rate"], THROUGHPUT_TARGET_PERCENT)
         add_target(run, title, "errors", LESS, found["errors"], 0)
     add_target(run, "3 to 8 shards, idle", "s", LESS, reshard(cluster, 8), offline_s)
+
+
+# ---- changes of mode ----
+
+# The keyspace starts in MODE raft. MODE primary copies keys in the same way as that mode.
+MODE_SEQUENCE = ("multi", "paxos", "raft", "paxos", "multi", "raft")
+MODE_PAUSE_TARGET_MS = 250
+MODE_CHANGE_RATE = 4000  # Every mode sustains this number of requests per second.
+
+
+def measure_mode_change(run: Run) -> None:
+    cluster, old = run.systems["sennit"], "raft"
+    for mode in MODE_SEQUENCE:
+        found = alter_under_load(cluster, ("MODE", mode), run.keys, MODE_CHANGE_RATE)
+        title = f"{old} to {mode}, {MODE_CHANGE_RATE:,} op/s"
+        run.add(title, "s", LESS, {"sennit": [found["seconds"]]}, drawn=False)
+        add_target(run, title, "pause ms", LESS, found["pause"], MODE_PAUSE_TARGET_MS)
+        add_target(run, title, "errors", LESS, found["errors"], 0)
+        old = mode
 
 
 # ---- cluster clients ----
@@ -198,6 +218,9 @@ PARTS = (
          "large hash; the target in seconds is a backup plus a restore",
          {"sennit": lambda d: Sennit(d, 3, "MODE raft")},
          keys=(100_000, 1_000_000), measures=(measure_reshard,)),
+    Part("mode-change", "raft", "changes of mode on three servers under load",
+         {"sennit": lambda d: Sennit(d, 3, "MODE raft")},
+         keys=(100_000, 1_000_000), measures=(measure_mode_change,)),
     Part("slots", "raft", f"a cluster client, {SLOT_SHARDS} shards on three servers; one shard",
          {"sennit": lambda d: Sennit(d, 3, "MODE raft", ("--present", "cluster")),
           "one shard": lambda d: Sennit(d, 3, "MODE raft")},

@@ -6,11 +6,14 @@ destroys data uses a *scratch keyspace*, so that the models of the clients stay 
 has prepared that keyspace, the operation calls catch_up_observers().
 """
 import collections
+import functools
 import json
 
 import state
 import store_damage
 from corrupt import flip_stored_byte
+from data_models import WrongData
+from mode_changes import CounterLoad, cycle_from
 from state import fields
 from testbed import MODE_OPTIONS, MODES, SECRET, add_server, eventually, sample_writes
 
@@ -32,10 +35,6 @@ def operation(is_planned=True, why_not={}, not_yet={}):
         OPERATIONS.append(Operation(run.__name__, run, is_planned, modes, why_not, not_yet))
         return run
     return register
-
-
-def leaderless(error):
-    return {"multi": error, "paxos": error}
 
 
 def drop_scratch(testbed):
@@ -134,7 +133,7 @@ def drop(testbed, keyspace):
     wait_keys(testbed, f"{name}:", [f"{name}:public-after"])
 
 
-@operation(not_yet=leaderless("ADOPT requires MODE raft or primary"))
+@operation()
 def adopt(testbed, keyspace):
     drop_scratch(testbed)
     name = new_scratch_name(testbed, keyspace)
@@ -146,7 +145,7 @@ def adopt(testbed, keyspace):
     assert testbed.keyspace_info(name)["mode"] == keyspace.mode
 
 
-@operation(not_yet=leaderless("changing SHARDS requires MODE raft or primary"))
+@operation()
 def reshard(testbed, keyspace):
     before = testbed.keyspace_info(keyspace.name)["shards"]
     shards = testbed.rng.choice([n for n in (1, 2, 3, 5) if n != before])
@@ -154,7 +153,7 @@ def reshard(testbed, keyspace):
     assert len({row["shard"] for row in replicas(testbed, keyspace.name)}) == shards
 
 
-@operation(not_yet=leaderless("MODE can't be altered"))
+@operation()
 def change_mode(testbed, keyspace):
     """The clients' keyspace returns to its mode, and the scratch keyspace keeps the new mode."""
     other = "primary" if keyspace.mode == "raft" else "raft"
@@ -163,6 +162,30 @@ def change_mode(testbed, keyspace):
         testbed.administer("keyspace", "alter", name, "MODE", mode, *MODE_OPTIONS[mode])
         assert testbed.keyspace_info(name)["mode"] == mode
     testbed.execute("SET", f"{scratch}:public-after", 1)
+
+
+@operation()
+def cycle_modes(testbed, keyspace):
+    """Takes a scratch keyspace through all twelve changes of mode, while clients count."""
+    drop_scratch(testbed)
+    name = new_scratch_name(testbed, keyspace)
+    testbed.create_keyspace(name, keyspace.mode, "SHARDS", 2)
+    testbed.execute_all(sample_writes(f"{name}:", "paxos"))
+    testbed.catch_up_observers()
+    connectors = [functools.partial(testbed.conn, server) for server in testbed.members]
+    with CounterLoad(f"{name}:", connectors, pause_s=0.05) as load:
+        for mode in cycle_from(keyspace.mode):
+            testbed.administer("keyspace", "alter", name, "MODE", mode, *MODE_OPTIONS[mode],
+                               "SHARDS", testbed.rng.randint(1, 3))
+    assert testbed.faults or not load.errors, load.errors
+
+    def check():
+        with testbed.conn() as c:
+            assert not load.find_wrong_counters(c), load.find_wrong_counters(c)
+    try:
+        eventually(check)
+    except AssertionError as error:
+        raise WrongData(f"wrong counters after the changes of mode: {error}") from error
 
 
 @operation(why_not={"multi": "SWAPDB refuses MODE multi, whose replicas accept writes without "

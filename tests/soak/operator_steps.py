@@ -28,14 +28,15 @@ RESTART = Operation("restart", restart, True, MODES, {}, {})
 # replicas tolerate.
 RUN_ALONE = ("restart", "force_failover", "repair", "damage_store")
 # These operations move data or leadership under the clients, so they are chosen more often.
-FREQUENT = ("restart", "reshard", "failover", "drain", "replace", "alter")
+FREQUENT = ("restart", "reshard", "cycle_modes", "failover", "drain", "replace", "alter")
 
 
-def choose(testbed, rng, may_be_unplanned, has_fault):
+def choose(testbed, rng, may_be_unplanned, has_fault, preferred=()):
     """Returns an operation and a keyspace in which the operation applies."""
     choices = [operation for operation in (*OPERATIONS, RESTART)
                if (operation.is_planned or may_be_unplanned)
                and not (has_fault and operation.name in RUN_ALONE)]
+    choices = [operation for operation in choices if operation.name in preferred] or choices
     operation, = rng.choices(choices, [3 if o.name in FREQUENT else 1 for o in choices])
     return operation, testbed.keyspaces[rng.choice(operation.modes)]
 

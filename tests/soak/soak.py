@@ -24,7 +24,7 @@ import operator_steps  # noqa: E402
 from clients import Clients  # noqa: E402
 from cluster import SENNIT  # noqa: E402
 from configuration import PERMANENT_OBSERVERS, Configuration, SoakCluster, SoakTestbed  # noqa: E402
-from data_models import REFUSALS  # noqa: E402
+from data_models import REFUSALS, WrongData  # noqa: E402
 from excused_faults import KNOWN_FAULTS  # noqa: E402
 from faults import FAULTS  # noqa: E402
 from observers import OBSERVERS  # noqa: E402
@@ -43,8 +43,9 @@ class Run:
     """One run. Each *step* is an operation, a fault or both. After each *round* of steps, the
     clients pause, and the cluster and all observers are compared. The run ends with a disaster."""
 
-    def __init__(self, seed, directory, exposed=()):
+    def __init__(self, seed, directory, exposed=(), operations=()):
         self.seed, self.directory, self.exposed = seed, directory, set(exposed)
+        self.operations = operations
         self.rng = random.Random(seed)  # Only the plan draws from it, so a seed keeps its steps.
         self.configuration = Configuration.choose(self.rng)
         self.counts = collections.Counter()
@@ -99,7 +100,8 @@ class Run:
 
     def step(self, rng, has_faults):
         kind = rng.choice(("operation", "fault", "both")) if has_faults else "operation"
-        operation, keyspace = operator_steps.choose(self.testbed, rng, has_faults, kind == "both")
+        operation, keyspace = operator_steps.choose(self.testbed, rng, has_faults, kind == "both",
+                                                    self.operations)
         if kind == "operation":
             self.operate(operation, keyspace)
         elif kind == "fault":
@@ -145,7 +147,7 @@ class Run:
             error = running.exception()
         if error is None:
             return self.recover(allows_errors=True)
-        if not isinstance(error, operator_steps.INTERRUPTIONS):
+        if isinstance(error, WrongData) or not isinstance(error, operator_steps.INTERRUPTIONS):
             raise error
         self.log(f"the fault has interrupted the operation: {error!r:.300}")
         self.counts["interrupted operations"] += 1
@@ -213,9 +215,9 @@ class Run:
                 file.write(self.testbed.cli("status", "--json").stdout)
 
 
-def soak(seed, minutes, exposed=()):
+def soak(seed, minutes, exposed=(), operations=()):
     """Returns whether the run has passed. A failed run keeps its directory."""
-    run = Run(seed, tempfile.mkdtemp(prefix=f"sennit-soak-{seed}-"), exposed)
+    run = Run(seed, tempfile.mkdtemp(prefix=f"sennit-soak-{seed}-"), exposed, operations)
     with contextlib.ExitStack() as stack:
         try:
             run.start(stack)
@@ -234,11 +236,14 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=random.randrange(1_000_000))
     parser.add_argument("--minutes", type=float, default=10, help="no step starts after this time")
+    parser.add_argument("--operation", action="append", default=[], metavar="NAME",
+                        choices=[operation.name for operation in operator_steps.OPERATIONS],
+                        help="prefer this operation to all others")
     parser.add_argument("--expose", action="append", default=[], choices=KNOWN_FAULTS,
                         help="stop avoiding a known fault")
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # Stops the servers, as Ctrl-C does.
-    return 0 if soak(args.seed, args.minutes, args.expose) else 1
+    return 0 if soak(args.seed, args.minutes, args.expose, args.operation) else 1
 
 
 if __name__ == "__main__":

@@ -68,6 +68,8 @@ static uint64_t count_paged_elements(const struct item *item)
     struct tree_id id;
     bool has_pages;
 
+    /* The records of MODE multi have another format, so each collection counts as one element. */
+    if (item->meta.len > 0) return item_is_tree_type(item->type);
     if (!item_is_tree_type(item->type) || item->value.at == NULL ||
         !collection_read_id(item->value, &id, &has_pages) || !has_pages)
         return 0;

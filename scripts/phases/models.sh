@@ -24,6 +24,8 @@ phase_model() {
     expect "each rule of resharding is needed" /usr/bin/python3 $model/cases.py
     expect "all short reshardings pass" /usr/bin/python3 $model/exhaustive.py
     expect "a new leader continues a resharding" /usr/bin/python3 $model/resume.py
+    expect "a MODE multi source is sealed" /usr/bin/python3 $model/seal_multi.py
+    expect "a MODE paxos source is sealed" /usr/bin/python3 $model/seal_paxos.py
     model=tests/model/paxos
     expect "each rule of Paxos keyspaces is needed" /usr/bin/python3 $model/cases.py
     expect "random MODE paxos histories pass" /usr/bin/python3 $model/search.py "${model_search[@]}"

@@ -53,6 +53,8 @@ struct controller_group { /* The controller's state for one Raft group. */
     /* While the replica is being removed: the shard's newest known epoch, and which entries
      * the members have. */
     uint32_t retire_epoch;
+    /* An index of the meta shard's log at which the shard was dropped, or 0 (retire.c). */
+    struct log_index dropped_at_index;
     struct log_comparison retire_comparison;
     /* Number of rollback files that are still being written (rollback.c). */
     uint32_t n_rollback_writes;

@@ -15,11 +15,6 @@
 
 enum { PAUSE_MS_MAX = 1000, PAUSE_ROUND_TRIPS = 6, REPEAT_MS = 100 };
 
-static uint64_t member_list_epoch(const struct meta_shard *record)
-{
-    return record->version * 2 + record->settled + 1;
-}
-
 static uint32_t count_old_voters(const struct meta_shard *record)
 {
     return record->settled ? 0 : record->n_old;
@@ -70,8 +65,8 @@ static void install_member_list(struct server *s, struct group_state *gs,
     gs->controller->paxos_change = (struct paxos_change){0};
     /* The new epoch must not be used with the old value of MIRROR. */
     shard_load_evict_options(gs->shard);
-    shard_set_paxos_members(gs->shard, member_list_epoch(record), record->voters, record->n_voters,
-                            record->old, count_old_voters(record));
+    shard_set_paxos_members(gs->shard, meta_shard_member_list_version(record), record->voters,
+                            record->n_voters, record->old, count_old_voters(record));
     peers_report_connected_to_shard(s, gs->shard);
     group_state_schedule_retry(s, gs);
 }
@@ -83,13 +78,14 @@ void paxos_change_apply_members(struct server *s, struct group_state *gs,
 
     if (s->meta.cluster.feature_level < META_FEATURE_DEPARTURE ||
         MUTATED(s->config.mutant == MUTANT_paxos_change_unpaused) ||
-        !shard_pause_writes(gs->shard, member_list_epoch(record), count_old_voters(record) > 0)) {
+        !shard_pause_writes(gs->shard, meta_shard_member_list_version(record),
+                            count_old_voters(record) > 0)) {
         install_member_list(s, gs, record);
         return;
     }
-    if (change->epoch != member_list_epoch(record))
+    if (change->epoch != meta_shard_member_list_version(record))
         *change = (struct paxos_change){
-            .epoch = member_list_epoch(record),
+            .epoch = meta_shard_member_list_version(record),
             .deadline = {s->now.ns + server_timeout_ns(s, PAUSE_MS_MAX, PAUSE_ROUND_TRIPS)}};
     if (s->now.ns >= change->deadline.ns ||
         (!shard_has_pending_writes(gs->shard) && have_members_paused(s, gs, record)))
@@ -117,7 +113,7 @@ bool paxos_change_handle_paused(struct server *s, const struct peer_message *mes
     uint8_t wants_reply;
 
     if (!get_u64(&in, &epoch) || !get_u8(&in, &wants_reply)) return false;
-    if (record == NULL || member_list_epoch(record) < epoch) return true;
+    if (record == NULL || meta_shard_member_list_version(record) < epoch) return true;
     if (gs != NULL && gs->shard != NULL && shard_is_acceptor(gs->shard)) {
         struct paxos_change *change = &gs->controller->paxos_change;
         if (gs->controller->retire_phase == RETIRE_NONE) paxos_change_apply_members(s, gs, record);

@@ -593,6 +593,23 @@ static bool has_meta_caught_up_after_restart(const struct server *s)
     return meta != NULL && meta->shard != NULL && shard_has_reapplied_log(meta->shard);
 }
 
+/* Returns whether the replica is a replaced source without a leader, and must keep its seal for
+ * now. A restart with older metadata would create the replica again, without the seal. */
+static bool must_keep_seal(struct server *s, struct group_state *gs)
+{
+    struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
+    struct log_index *dropped_at = &gs->controller->dropped_at_index;
+
+    if (!shard_is_leaderless(gs->shard) || meta == NULL || meta->shard == NULL ||
+        meta_reshard_cutover_of_source(&s->meta, gs->group) == NULL)
+        return false;
+    if (dropped_at->v == 0) *dropped_at = shard_applied_index(meta->shard);
+    if (store_checkpoint_base(shard_store(meta->shard)).index.v >= dropped_at->v) return false;
+    shard_request_checkpoint(meta->shard);
+    group_state_mark_dirty(s, meta);
+    return true;
+}
+
 bool retire_is_unlisted_site(const struct server *s, const struct group_state *gs)
 {
     const struct meta_shard *target = meta_shard(&s->meta, gs->group);
@@ -618,7 +635,8 @@ void retire_on_iteration(struct server *s)
         if (target != NULL && meta_shard_has_member(target, s->identity.server)) continue;
         all_placed = false;
         if (target == NULL) {
-            if (gs->group.v < s->meta.cluster.next_group_id) retire_replica(s, gs);
+            if (gs->group.v < s->meta.cluster.next_group_id && !must_keep_seal(s, gs))
+                retire_replica(s, gs);
         } else if (!meta_shard_is_leaderless(&s->meta, target)) {
             send_membership_query(s, gs, target);
         } else if (retire_is_unlisted_site(s, gs) && !former_replica_must_stay(s, gs)) {

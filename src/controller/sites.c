@@ -202,7 +202,7 @@ static void apply_multi_members(struct server *s, struct group_state *gs,
         ids[n++] = record->voters[i];
     for (uint8_t i = 0; i < record->n_old; i++)
         ids[n++] = record->old[i];
-    shard_set_sites(gs->shard, record->version * 2 + record->settled, ids, n);
+    shard_set_sites(gs->shard, meta_shard_member_list_version(record) - 1, ids, n);
 }
 
 /* How a mode without a leader changes its members. */

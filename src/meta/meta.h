@@ -442,6 +442,12 @@ const struct meta_shard *meta_keyspace_shard_at(const struct meta *m, uint32_t k
                                                 uint32_t i);
 /* Returns whether the shard's record lists server `id` as a desired voter or learner. */
 bool meta_shard_has_member(const struct meta_shard *s, struct server_id id);
+/* Returns the version of the member list of a shard without a leader, counted from 1. MODE paxos
+ * calls this number the epoch. */
+static inline uint64_t meta_shard_member_list_version(const struct meta_shard *s)
+{
+    return s->version * 2 + s->settled + 1;
+}
 /* Returns whether server `id` may hold a replica of the shard: as a desired voter or
  * learner, or as a former member in the `old` list. */
 bool meta_shard_may_have_replica(const struct meta_shard *s, struct server_id id);

@@ -346,6 +346,19 @@ static void move_sources_to_staging(const struct meta *m, struct meta_change *ou
     }
 }
 
+/* Starts a new epoch in the MODE paxos sources of an ADOPT, which ends their fences
+ * (shard/paxos/acceptor_seal.c). */
+static void start_new_epochs(const struct meta *m, struct meta_change *out)
+{
+    const struct meta_shard *shard;
+
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, m->reshard.source, i)) != NULL; i++) {
+        struct meta_shard next = *shard;
+        next.version++;
+        record_put_shard(out->effects, &next, false);
+    }
+}
+
 void meta_reshard_cut_over(const struct meta *m, const struct meta_observer *observer,
                            struct meta_change *out)
 {
@@ -361,6 +374,8 @@ void meta_reshard_cut_over(const struct meta *m, const struct meta_observer *obs
         /* SWAPDB may have changed the keyspace's database number since the resharding began. */
         record.planned.policy.database = source->policy.database;
         move_sources_to_staging(m, out);
+    } else if (policy_column(&source->policy) == COLUMN_PAXOS) {
+        start_new_epochs(m, out);
     }
     add_cutover_to_history(m, out);
     keyspace_shards_reassign(m, observer, &m->staging, &record.planned, out);

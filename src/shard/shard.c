@@ -13,6 +13,7 @@
 #include "shard/mirror/mirror.h"
 #include "shard/repair.h"
 #include "shard/reshard/hooks.h"
+#include "shard/reshard/seal_exchange.h"
 #include "shard/term_history.h"
 #include "shard/time/commit_clock.h"
 #include "store/disk/verification.h"
@@ -849,6 +850,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
             (struct instant){now.ns + (is_role_stable ? APPLIED_DELAY_MS * NS_PER_MS : 0)});
     out->wake = earlier_wake(out->wake, earlier_wake(lock_wake_time(s), lock_handoff_wake_time(s)));
     if (HAS_HOOK(s, on_iteration)) s->mode->hooks.on_iteration(s, wal, out);
+    if (!mode_has(s, CAPABILITY_LEADER)) seal_exchange_on_iteration(s, out);
     store_release_records(s->store);
 }
 
@@ -875,6 +877,8 @@ bool shard_receive_leaderless(struct shard *s, struct server_id from, struct byt
                               struct wall_time wall)
 {
     s->now = now;
+    if (UNLIKELY(seal_is_exchange_message(body)) && !mode_has(s, CAPABILITY_LEADER))
+        return seal_exchange_receive(s, from, body);
     return s->mode->receive(s, from, body, block, has_space, wall);
 }
 

@@ -208,6 +208,7 @@ struct shard_reshard {
     /* The logical batches that this replica has received (reshard/logical/destination.h), or
      * NULL. */
     struct logical_destination *destination;
+    struct seal_exchanges *exchanges; /* See reshard/leaderless_seal.h. NULL except in a source. */
 };
 
 enum shard_job_kind {

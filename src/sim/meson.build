@@ -29,6 +29,7 @@ sim_sources = files(
     'checkers/regions.c',
     'checkers/reshard_check.c',
     'checkers/reshard_content.c',
+    'checkers/seal_check.c',
     'checkers/raft/rollback_check.c',
     'checkers/serializability.c',
     'checkers/multi/sites.c',

@@ -121,6 +121,8 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(cancellations, "reshardings cancelled")                                                   \
     MARK(prefixes_reopened, "adopted prefixes that returned to default")                           \
     MARK(late_destinations, "iterations of a replica without END after the cutover")               \
+    MARK(leaderless_seals, "finished seals of sources without a leader")                           \
+    MARK(majority_seals, "finished seals of MODE paxos that a replica has missed")                 \
     MARK(faults_at_begin, "faults when a resharding began")                                        \
     MARK(faults_at_copy, "faults while a resharding copied")                                       \
     MARK(faults_at_caught_up, "faults when a sealing round began")                                 \

@@ -9,6 +9,9 @@
  * KEYSPACE CREATE, deletes its copies of the keys, and then removes the seal. The seal hides
  * the copies, so it must go last.
  *
+ * In a source without a leader, every replica takes these steps in its own log, but only one replica
+ * deletes the adopted keys.
+ *
  * The former shard of a dropped keyspace deletes its data in the same way as a source.
  *
  * Every step can be repeated, so a new leader starts from the beginning. */
@@ -124,7 +127,8 @@ static bool advance_shard_cleanup(struct server *s, struct group_id group)
         if (has_advanced) group_state_mark_dirty(s, gs);
         if (!is_done) return false;
     }
-    if (is_in_cleanup_phase(&s->meta, kind))
+    if (is_in_cleanup_phase(&s->meta, kind) &&
+        (kind == RESHARD_SHARDS || shard_reshard_leads_cleanup(gs->shard)))
         reshard_report_send(s, &(struct reshard_report){.group = group,
                                                         .staging = s->meta.reshard.staging,
                                                         .term = shard_term(gs->shard),

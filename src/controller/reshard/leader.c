@@ -126,7 +126,10 @@ static void store_source_report(struct server *s, struct reshard_leader *l,
     l->has_full_disk |= report->state == RESHARD_STATE_NO_SPACE;
     const uint32_t i = meta_shard_index_for_slot(shard->slot_first, l->n_sources);
     struct source_state *source = &l->sources[i];
-    if (source_shard_at(&s->meta, i) != shard || report->term.v < source->report.term.v ||
+    /* Without a leader, each replica has terms of its own. */
+    const bool is_outdated = report->term.v < source->report.term.v &&
+                             !meta_shard_is_leaderless(&s->meta, shard);
+    if (source_shard_at(&s->meta, i) != shard || is_outdated ||
         source->report.state == RESHARD_STATE_CLEANED)
         return;
     if (report->state == RESHARD_STATE_CLEANED) {

@@ -268,8 +268,18 @@ static bool is_reply(enum paxos_msg_kind kind)
            kind == PAXOS_MSG_HOLDER || kind == PAXOS_MSG_QUEUED || kind == PAXOS_MSG_RIVALS;
 }
 
+static bool is_stopped_by_fence(const struct paxos *p, const struct paxos_message *m)
+{
+    if (p->fence.epoch == 0 || m->epoch > p->fence.epoch || m->kind >= PAXOS_MSG_LIST_CHANGES)
+        return false;
+    if (is_reply(m->kind) || m->kind == PAXOS_MSG_BALLOTS)
+        return (p->fenced_members & member_bit(m->from)) == 0;
+    return p->members[m->from].id.v != p->fence.proposer.v;
+}
+
 bool paxos_dispatch(struct paxos *p, const struct paxos_message *m)
 {
+    if (UNLIKELY(is_stopped_by_fence(p, m))) return true;
     if (m->kind == PAXOS_MSG_SURVEY) return paxos_on_survey(p, m);
     if (m->kind == PAXOS_MSG_BALLOTS) return paxos_on_ballots(p, m);
     if (m->kind == PAXOS_MSG_LIST_CHANGES) return paxos_on_list_changes(p, m);

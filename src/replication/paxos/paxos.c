@@ -231,6 +231,37 @@ bool paxos_has_pending_writes(const struct paxos *p)
     return false;
 }
 
+void paxos_abandon_writes(struct paxos *p)
+{
+    relinquish_all_slots(p);
+    paxos_in_doubt_free_all(p);
+}
+
+void paxos_set_fence(struct paxos *p, struct paxos_fence fence)
+{
+    p->fence = fence;
+    p->fenced_members = 0;
+}
+
+void paxos_confirm_fence(struct paxos *p, struct server_id member)
+{
+    const uint32_t i = paxos_member_index(p, member);
+
+    if (i < p->n_members) p->fenced_members |= member_bit(i);
+}
+
+bool paxos_is_fenced(const struct paxos *p)
+{
+    return p->fence.epoch != 0 && p->epoch_known <= p->fence.epoch;
+}
+
+bool paxos_is_peer_connected(const struct paxos *p, struct server_id peer)
+{
+    const uint32_t i = paxos_member_index(p, peer);
+
+    return i < p->n_members && p->members[i].is_connected;
+}
+
 static void check_pending_reads(struct paxos *p)
 {
     for (struct paxos_ticket *t = p->reads, *later; t != NULL; t = later) {

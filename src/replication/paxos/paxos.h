@@ -223,6 +223,25 @@ void paxos_set_members(struct paxos *p, uint64_t epoch, const struct server_id *
 bool paxos_pause_writes(struct paxos *p, uint64_t epoch, bool has_old);
 /* Returns whether a write of this server has no outcome yet. */
 bool paxos_has_pending_writes(const struct paxos *p);
+/* Gives up all hash slots, and ends this server's pending writes as PAXOS_LOST. */
+void paxos_abandon_writes(struct paxos *p);
+
+/* A fence reserves all hash slots for one proposer, in the epochs up to `epoch`. An acceptor with a
+ * fence ignores the requests of the other members. Those members also ignore all replies, because
+ * their own acceptor would count toward a majority. The proposer counts only the replies of members
+ * that have the fence. The messages of the change feed are exempt. */
+struct paxos_fence {
+    uint64_t epoch; /* 0 for no fence. */
+    struct server_id proposer;
+};
+/* Sets or removes the fence. The caller must store the fence, and set it again after a restart. */
+void paxos_set_fence(struct paxos *p, struct paxos_fence fence);
+/* Reports to the fence's proposer that `member` has the fence on disk. */
+void paxos_confirm_fence(struct paxos *p, struct server_id member);
+/* Returns whether the fence applies to this server's member list. */
+bool paxos_is_fenced(const struct paxos *p);
+
+bool paxos_is_peer_connected(const struct paxos *p, struct server_id peer);
 /* Reports that a member is connected. The core resends what that member may have
  * missed. */
 void paxos_on_peer_connected(struct paxos *p, struct server_id peer);

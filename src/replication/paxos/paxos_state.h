@@ -303,6 +303,8 @@ struct paxos {
      * list. During a membership change, a quorum also needs a majority of member_sets[1], the old
      * list; otherwise member_sets[1] is 0. */
     uint32_t member_sets[2];
+    struct paxos_fence fence;
+    uint32_t fenced_members; /* On the fence's proposer: the members that have the fence. */
 
     struct hmap slots;
     struct heap timers;

@@ -243,6 +243,8 @@ void shard_set_sites(struct shard *s, uint64_t version, const struct server_id *
     struct site *site = s->site;
 
     s->config.budget->n_links -= count_peers(s);
+    /* A new replica may lack the seal of an ADOPT. */
+    s->reshard.may_be_sealed = true;
     site->ids_version = version;
     site->n_ids = n;
     check(n <= CAUSAL_SITES_MAX);

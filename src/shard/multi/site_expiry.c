@@ -239,6 +239,7 @@ bool site_run_queued_restores(struct shard *s)
         const size_t len = queue->len;
 
         if (!site->ready || !site_can_append(s)) return false;
+        site->n_follow_ups++;
         left -= restore_hidden_of_key(s, pop_key(queue), left);
         /* This call's limit on restored elements is reached. Keep the key queued, because
          * it may have more elements to restore. */

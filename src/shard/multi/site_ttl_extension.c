@@ -153,6 +153,7 @@ void site_apply_ttl_extensions(struct shard *s)
     struct site_ttl_extension *all = queued_extensions(s->site, &n);
 
     for (uint32_t i = 0; i < PER_CALL && n > 0 && site_can_append(s); i++) {
+        s->site->n_follow_ups++;
         apply_extension(s, &all[--n]);
         buf_free(&all[n].key);
         s->site->ttl_extensions.len -= sizeof *all;

@@ -5,6 +5,7 @@
 #include "base/mutation.h"
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
+#include "shard/reshard/hooks.h"
 
 void site_report_collection_change(struct shard *s, const struct effect *e)
 {
@@ -229,6 +230,7 @@ static void apply_to_store(const struct merge_context *j, struct log_index index
         store_stage(j->s->store, index, e);
     }
     closed_prefix_on_effect(j->s, e);
+    if (UNLIKELY((e->flags & EFFECT_SYSTEM) != 0)) seal_on_effect(j->s, e);
     if (notifications_is_tracking(j->s)) notifications_record_change(j->s, e);
 }
 

@@ -11,6 +11,7 @@
 #include "replication/paxos/witness.h"
 #include "shard/corruption.h"
 #include "shard/mirror/mirror.h"
+#include "shard/reshard/seal_exchange.h"
 #include "shard/rtt.h"
 
 enum {
@@ -109,6 +110,7 @@ void shard_set_paxos_members(struct shard *s, uint64_t epoch, const struct serve
 {
     struct acceptor *a = s->acceptor;
 
+    acceptor_check_for_adoption(s);
     paxos_set_members(a->core, epoch, ids, n, old, n_old);
     /* A membership change ends as soon as a majority has all data. The other replicas, usually the
      * new one, must fetch the missing writes themselves, because no hash slot has an owner now. */
@@ -496,6 +498,7 @@ bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
     /* Drop the message if this replica has not finished starting. The sender will
      * retransmit. */
     if (!s->is_ready) return true;
+    if (UNLIKELY(!a->seal.has_loaded_fence)) acceptor_load_fence(s);
     a->had_space = has_space;
     a->is_refusing = !has_space;
     const bool ok = paxos_receive(a->core, from, body, block, s->now);

@@ -55,6 +55,18 @@ struct acceptor_catch_up {
     uint64_t ticket, sweep;
 };
 
+/* The state of acceptor_seal.c. */
+struct acceptor_seal {
+    bool has_loaded_fence;
+    uint64_t adoption_round; /* The round of the newest ADOPT that this replica knows of. */
+    /* The ticket of the survey that ends a sealing round, or 0, and that round. */
+    uint64_t survey, survey_round;
+    struct instant fenced_at;
+    /* The sweep before the current pass of an ADOPT's cleanup, or 0, and that ADOPT's round. */
+    uint64_t sweep, sweep_round;
+    bool has_deleted; /* The current pass has found a key. */
+};
+
 struct acceptor {
     struct paxos *core;
     bool is_refusing; /* Refuse other servers' entries because there is no free space. */
@@ -104,6 +116,7 @@ struct acceptor {
     struct acceptor_sweep sweep;
     struct acceptor_catch_up catch_up;
     struct instant first_request_id_at; /* See dedup_awaits_inherited_ids(). */
+    struct acceptor_seal seal;
     bool is_changing_members;
     struct buf scratch;
     struct causal_msg *out_msgs;

@@ -12,6 +12,7 @@
 #include "shard/paxos/acceptor.h"
 #include "shard/repair.h"
 #include "shard/reshard/batch.h"
+#include "shard/reshard/hooks.h"
 #include "store/orphan_pages.h"
 
 enum { PLACE_SLOT_SHIFT = KEY_POSITION_BITS - 14 };
@@ -151,6 +152,7 @@ void acceptor_replay_entry(struct shard *s, const struct raft_entry *entry)
         if (e.kind == EFFECT_DELETE && store_read_failure_count(s->store) != failures)
             store_flag_orphan_pages(s->store);
         closed_prefix_on_effect(s, &e);
+        if ((e.flags & EFFECT_SYSTEM) != 0) seal_on_effect(s, &e);
     }
     store_commit(s->store, entry->index);
     if (!a->has_stamp) return;

@@ -10,6 +10,7 @@
  * with a PUT and a DELETE of the system item "u8 SYSTEM_RESHARD, u8 1". */
 #include "meta/reshard.h"
 #include "shard/reshard/hooks.h"
+#include "shard/reshard/seal_exchange.h"
 #include "shard/shard_internal.h"
 #include "shard/txn/lock_move.h"
 #include "store/scan.h"
@@ -19,11 +20,10 @@ enum {
     /* The deletion waits while this many bytes of the log are uncommitted. */
     UNCOMMITTED_BYTES_MAX = 256 << 10,
 };
-#define PASS_DONE UINT64_MAX
 
 struct delete_pass {
     struct bytes prefix;
-    struct buf deletions; /* Encoded effects. */
+    struct buf *deletions; /* Encoded effects. */
 };
 
 static const uint8_t cleanup_key[] = {SYSTEM_RESHARD, 1};
@@ -39,8 +39,7 @@ bool reshard_entry_is_cleanup(struct bytes payload)
            bytes_equal(e.key, (struct bytes){cleanup_key, sizeof cleanup_key});
 }
 
-/* Call this before adding a deletion to the current entry. */
-static void mark_cleanup_entry(struct shard *s, struct bytes prefix)
+void adopted_mark_entry(struct shard *s, struct bytes prefix)
 {
     const struct bytes key = {cleanup_key, sizeof cleanup_key};
 
@@ -71,28 +70,37 @@ static bool collect_key_deletion(void *ctx, struct key_position place, struct by
                              .key = key};
 
     (void)place;
-    if (has_prefix(key, p->prefix)) effect_encode(&p->deletions, &e);
+    if (has_prefix(key, p->prefix)) effect_encode(p->deletions, &e);
     return true;
+}
+
+bool adopted_collect_deletions(struct shard *s, struct key_position *from, struct bytes prefix,
+                               struct buf *deletions)
+{
+    struct delete_pass p = {prefix, deletions};
+    struct store_scan scan = {
+        .from = *from, .steps = SCAN_STEPS, .visit = collect_key_deletion, .ctx = &p};
+
+    if (s->config.work != NULL && s->config.work->apply_max < SCAN_STEPS)
+        scan.steps = 1 + (int64_t)s->config.work->apply_max;
+    const bool has_more = store_scan(s->store, &scan);
+    *from = scan.from;
+    return has_more;
 }
 
 /* Adds the deletion of some keys to the current entry. Returns where to continue. */
 static struct key_position delete_moved_keys(struct shard *s, struct key_position from,
                                              struct bytes prefix)
 {
-    struct delete_pass p = {prefix, buf_new(s->config.mem)};
-    struct store_scan scan = {
-        .from = from, .steps = SCAN_STEPS, .visit = collect_key_deletion, .ctx = &p};
+    struct buf deletions = buf_new(s->config.mem);
+    const bool has_more = adopted_collect_deletions(s, &from, prefix, &deletions);
     struct effect e;
 
-    if (s->config.work != NULL && s->config.work->apply_max < SCAN_STEPS)
-        scan.steps = 1 + (int64_t)s->config.work->apply_max;
-    const bool has_more = store_scan(s->store, &scan);
-    if (p.deletions.len > 0) mark_cleanup_entry(s, prefix);
-    for (struct cursor in = cursor_of(buf_bytes(&p.deletions));
-         effect_decode(&in, &e) == EFFECT_OK;)
+    if (deletions.len > 0) adopted_mark_entry(s, prefix);
+    for (struct cursor in = cursor_of(buf_bytes(&deletions)); effect_decode(&in, &e) == EFFECT_OK;)
         shard_emit_effect(s, &e);
-    buf_free(&p.deletions);
-    return has_more ? scan.from : system_kind_start(SYSTEM_LOCK);
+    buf_free(&deletions);
+    return has_more ? from : system_kind_start(SYSTEM_LOCK);
 }
 
 /* Adds the deletion of some locks to the current entry. Returns where to continue. */
@@ -112,13 +120,40 @@ static struct key_position delete_moved_locks(struct shard *s, struct key_positi
         from = at;
         const struct bytes name = {memcpy(copy, key.at + 1, key.len - 1), key.len - 1};
         if (has_prefix(name, prefix)) {
-            mark_cleanup_entry(s, prefix);
+            adopted_mark_entry(s, prefix);
             lock_remove(s, name);
         } else {
             skip++;
         }
     }
-    return (struct key_position){PASS_DONE};
+    return (struct key_position){ADOPTED_PASS_DONE};
+}
+
+bool shard_reshard_leads_cleanup(const struct shard *s)
+{
+    const struct meta_shard *record = meta_shard(s->config.meta, s->config.group);
+    const struct server_id sender = meta_reshard_sending_replica(s->config.meta, s->config.group);
+
+    if (mode_has(s, CAPABILITY_LEADER)) return true;
+    if (s->config.meta->reshard.phase != RESHARD_CLEANING || sender.v == 0) return false;
+    const bool is_voter = server_ids_contain(record->voters, record->n_voters, sender);
+    return (is_voter ? sender : record->voters[0]).v == s->config.self.v;
+}
+
+/* Returns whether a replica without a leader has nothing to delete. Such a replica keeps its seal
+ * until another replica has finished the cleanup. Without a seal it never deletes, because its
+ * metadata may be old, and `default` may have new keys with the prefix by now. */
+static bool skips_deletion(struct shard *s, bool *is_done)
+{
+    const struct meta_reshard *r = &s->config.meta->reshard;
+    struct shard_seal seal;
+
+    if (mode_has(s, CAPABILITY_LEADER)) return false;
+    const bool is_sealed = shard_reshard_find_seal(s, &seal);
+    *is_done = is_sealed
+                   ? r->phase != RESHARD_CLEANING || r->round != seal.round || seal.prefix.len == 0
+                   : !seal_is_missing(s);
+    return *is_done || !is_sealed || !shard_reshard_leads_cleanup(s);
 }
 
 bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced)
@@ -131,7 +166,9 @@ bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced)
     uint8_t name[META_NAME_MAX];
     struct shard_reshard *r = &s->reshard;
     struct shard_reply_condition condition;
+    bool is_done;
 
+    if (skips_deletion(s, &is_done)) return is_done;
     (void)shard_reshard_find_seal(s, &seal);
     if (!s->is_ready || (seal.prefix.len == 0 && shard_reshard_final_index(s).v == 0)) return false;
     check(seal.prefix.len <= sizeof name);
@@ -142,15 +179,17 @@ bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced)
         r->delete_round = seal.round;
         r->delete_at.v = 0;
     }
-    if (r->delete_at.v == PASS_DONE) return true;
+    if (r->delete_at.v == ADOPTED_PASS_DONE && mode_has(s, CAPABILITY_LEADER)) return true;
     if (shard_check_can_write(s, &none) != SHARD_ACCEPTED ||
         raft_uncommitted_bytes(s->raft) > UNCOMMITTED_BYTES_MAX)
         return false;
+    if (!mode_has(s, CAPABILITY_LEADER))
+        return seal_mode_of(s)->delete_adopted(s, prefix, has_advanced);
     evaluation_begin_entry(s, s->wall);
     r->delete_at = key_position_is_system(r->delete_at)
                        ? delete_moved_locks(s, r->delete_at, prefix)
                        : delete_moved_keys(s, r->delete_at, prefix);
     evaluation_end_entry(s, READ_ANY, &condition);
     *has_advanced = true;
-    return r->delete_at.v == PASS_DONE;
+    return r->delete_at.v == ADOPTED_PASS_DONE;
 }

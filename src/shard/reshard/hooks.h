@@ -42,6 +42,11 @@ bool seal_awaits_cleanup(struct shard *s);
 /* Returns whether this server's metadata is too old to show the outcome of the shard's last ADOPT.
  * The shard may already have deleted the moved keys, although it is no longer sealed. */
 bool seal_awaits_metadata(struct shard *s);
+/* Returns whether a replica without a leader has not logged the seal of a finished ADOPT. The
+ * replica was unreachable during the round, or was added later. */
+bool seal_is_missing(struct shard *s);
+/* Returns whether a seal stops all background cleanup, as any seal does in a leaderless shard. */
+bool seal_stops_cleanup(struct shard *s);
 /* Returns whether the request must wait because its keys are about to move (R1 in reshard.h). */
 bool seal_blocks_request(struct shard *s, const struct shard_request *q);
 /* Returns whether the key or lock must not expire or be evicted, because the replica is importing,

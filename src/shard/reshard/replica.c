@@ -6,6 +6,7 @@
 #include "shard/mode.h"
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/logical/destination.h"
+#include "shard/reshard/seal_exchange.h"
 
 enum { UNSEAL_RETRY_MS = 10, IMPORTED_PAGES_BYTES = 4 << 20 };
 
@@ -24,6 +25,7 @@ void reshard_free(struct shard *s)
 {
     source_end_streams(s);
     logical_destination_free(s);
+    seal_exchange_free(s);
     if (s->reshard.hidden_prefix.cap > 0) buf_free(&s->reshard.hidden_prefix);
 }
 
@@ -69,7 +71,8 @@ void reshard_after_apply(struct shard *s, struct shard_out *out)
     /* Update `may_be_sealed` only once any removal of the seal is applied, because an uncommitted
      * removal may still be undone. */
     if (r->may_be_sealed && r->unseal_index.v <= s->applied.v && !shard_has_partial_entry(s))
-        r->may_be_sealed = shard_reshard_find_seal(s, &seal) || seal_awaits_metadata(s);
+        r->may_be_sealed = shard_reshard_find_seal(s, &seal) || seal_awaits_metadata(s) ||
+                           seal_is_missing(s);
 }
 
 void reshard_before_output(struct shard *s, struct shard_out *out)
@@ -78,9 +81,13 @@ void reshard_before_output(struct shard *s, struct shard_out *out)
 
     if (s->reshard.source != NULL) source_end_if_attempt_over(s);
     if (s->reshard.destination != NULL) logical_apply_batches(s, out);
+    if (s->reshard.may_be_sealed && seal_is_missing(s))
+        out->progressed |= shard_reshard_restore_seal(s);
     if (!s->is_ready || s->config.meta == NULL || !shard_reshard_find_seal(s, &seal)) return;
-    if (meta_reshard_round_state(s->config.meta, s->config.group, seal.round, seal.prefix) !=
-        RESHARD_ROUND_ABANDONED)
+    const bool forgets = MUTATED(s->config.reshard_bugs.forgets_seal) &&
+                         seal.round > s->config.meta->reshard.round;
+    if (!forgets && meta_reshard_round_state(s->config.meta, s->config.group, seal.round,
+                                             seal.prefix) != RESHARD_ROUND_ABANDONED)
         return;
     (void)shard_reshard_unseal(s);
     if (shard_reshard_find_seal(s, &seal))
@@ -113,9 +120,7 @@ bool reshard_needs_sync(const struct shard *s, struct log_index from, struct log
 {
     struct raft_entry entry;
 
-    if (from.v == 0 || !mode_has(s, CAPABILITY_LEADER) ||
-        MUTATED(s->config.reshard_bugs.seal_unsynced))
-        return false;
+    if (from.v == 0 || MUTATED(s->config.reshard_bugs.seal_unsynced)) return false;
     for (; from.v <= upto.v; from.v++)
         if (raft_entry_at(s->raft, from, &entry) && entry_needs_sync(&entry)) return true;
     return false;

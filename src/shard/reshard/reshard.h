@@ -57,6 +57,10 @@ bool shard_reshard_log_final(struct shard *s);
  * loop iteration after the cutover. Sets `*has_advanced` unless the deletion had to wait. The
  * caller must then call shard_end_iteration(). */
 bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced);
+/* Returns whether this replica deletes the keys after an ADOPT, and reports the end of the cleanup.
+ * In a shard without a leader, that is the sending replica, or the first voter if the sending
+ * replica has left. Otherwise the result is true. */
+bool shard_reshard_leads_cleanup(const struct shard *s);
 /* Returns whether a log entry only deletes keys and locks that an ADOPT has moved away. Such
  * entries are marked from feature level 5. */
 bool reshard_entry_is_cleanup(struct bytes payload);

@@ -10,14 +10,17 @@
  * stream record (batch.h) that names the shard itself as the source. The mark has the seal's
  * round, and stays after the seal is removed.
  *
- * The final entry (R7) is a FLUSH that follows a PUT of another system item:
+ * The final entry (R7) is a PUT of another system item. A FLUSH follows, except in a shard without
+ * a leader, whose change feed reads the keys:
  *
  *    key    u8 SYSTEM_RESHARD, u8 0
  *    value  u8 format 1 */
 #include "base/mutation.h"
 #include "meta/former_shard.h"
 #include "meta/reshard.h"
+#include "shard/paxos/acceptor.h"
 #include "shard/reshard/hooks.h"
+#include "shard/reshard/seal_exchange.h"
 #include "shard/shard_internal.h"
 #include "store/disk/export.h"
 
@@ -132,11 +135,40 @@ bool shard_reshard_restore_seal(struct shard *s)
 {
     struct shard_seal seal;
 
-    if (!s->is_ready || shard_reshard_find_seal(s, &seal)) return false;
-    const struct meta_cutover *c = find_missed_adoption(s);
+    const struct meta_cutover *c = s->is_ready ? find_missed_adoption(s) : NULL;
     if (c == NULL) return false;
-    const struct meta_keyspace *k = meta_keyspace(s->config.meta, c->keyspace);
-    return log_seal(s, c->round, bytes_of_str(k->name.at)).v != 0;
+    const struct bytes prefix = bytes_of_str(meta_keyspace(s->config.meta, c->keyspace)->name.at);
+    /* A replica without a leader may still have the seal of an earlier round of this ADOPT. */
+    if (shard_reshard_find_seal(s, &seal) &&
+        (mode_has(s, CAPABILITY_LEADER) || !bytes_equal(seal.prefix, prefix)))
+        return false;
+    return log_seal(s, c->round, prefix).v != 0;
+}
+
+bool seal_is_missing(struct shard *s)
+{
+    return !mode_has(s, CAPABILITY_LEADER) && s->config.meta != NULL &&
+           find_missed_adoption(s) != NULL;
+}
+
+/* Logs the removal of a MODE paxos seal. The fence of a cutover stays, because a replica that has
+ * missed the round may use the old epoch for any length of time. */
+static struct log_index log_acceptor_unseal(struct shard *s, const struct effect *e,
+                                            const struct shard_seal *seal)
+{
+    static const struct shard_request none = {.n_commands = 0};
+    struct shard_reply_condition condition;
+
+    if (shard_check_can_write(s, &none) != SHARD_ACCEPTED) return (struct log_index){0};
+    struct buf effects = buf_new(s->config.mem);
+    effect_encode(&effects, e);
+    if (meta_reshard_round_state(s->config.meta, s->config.group, seal->round, seal->prefix) !=
+        RESHARD_ROUND_CUT_OVER)
+        acceptor_remove_fence(s, seal->round, &effects);
+    const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects), &condition);
+    check(refusal == SHARD_ACCEPTED);
+    buf_free(&effects);
+    return condition.index;
 }
 
 bool shard_reshard_unseal(struct shard *s)
@@ -145,7 +177,8 @@ bool shard_reshard_unseal(struct shard *s)
     struct shard_seal seal;
 
     if (!shard_reshard_find_seal(s, &seal)) return s->reshard.unseal_index.v <= s->applied.v;
-    const struct log_index index = log_seal_effect(s, &e, 0);
+    const struct log_index index = s->acceptor != NULL ? log_acceptor_unseal(s, &e, &seal)
+                                                       : log_seal_effect(s, &e, 0);
     if (index.v != 0) s->reshard.unseal_index = index;
     return false;
 }
@@ -191,7 +224,8 @@ bool shard_reshard_log_final(struct shard *s)
                                              .type = ITEM_STRING,
                                              .key = final_key(),
                                              .value = {&format, 1}});
-    effect_encode(&effects, &(struct effect){.kind = EFFECT_FLUSH});
+    if (mode_has(s, CAPABILITY_LEADER))
+        effect_encode(&effects, &(struct effect){.kind = EFFECT_FLUSH});
     const enum shard_refusal refusal = shard_propose_effects(s, buf_bytes(&effects), &condition);
     buf_free(&effects);
     return refusal == SHARD_ACCEPTED;
@@ -271,13 +305,25 @@ bool seal_blocks_request(struct shard *s, const struct shard_request *q)
 {
     struct shard_seal seal;
 
+    if (s->reshard.may_be_sealed && seal_is_missing(s)) return true;
     if (!shard_reshard_find_seal(s, &seal))
         return s->reshard.may_be_sealed && visits_any_key(q) && seal_awaits_metadata(s);
+    /* A fence stops all writes, so requests for other keys must not start either. */
+    if (s->acceptor != NULL && (!is_adopted(s, &seal) || paxos_is_fenced(s->acceptor->core)))
+        return true;
     if (MUTATED(s->config.reshard_bugs.flush_after_end) && q->n_commands == 1 &&
         (q->commands[0]->flags & CF_FANOUT) != 0 && (q->commands[0]->flags & CF_WRITE) != 0)
         return false;
     return seal.prefix.len == 0 || (visits_any_key(q) && !is_adopted(s, &seal)) ||
            names_covered_key(&seal, q);
+}
+
+bool seal_stops_cleanup(struct shard *s)
+{
+    struct shard_seal seal;
+
+    return !mode_has(s, CAPABILITY_LEADER) && s->reshard.may_be_sealed &&
+           (shard_reshard_find_seal(s, &seal) || seal_is_missing(s));
 }
 
 bool reshard_is_key_frozen(struct shard *s, struct bytes key)

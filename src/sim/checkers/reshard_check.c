@@ -13,6 +13,7 @@
 #include "shard/reshard/reshard.h"
 #include "shard/txn/txn.h"
 #include "sim/checkers/reshard_content.h"
+#include "sim/checkers/seal_check.h"
 #include "sim/checkers/trees_audit.h"
 #include "sim/faults/reshard_faults.h"
 
@@ -39,7 +40,8 @@ struct shard_check {
     struct log_index last_end_index;
     bool is_audited; /* The destination's pages were checked after its cutover. */
     struct replica_observation observation;
-    struct buf moves; /* A struct key_move for each cutover of this source. */
+    uint64_t checked_round; /* See seal_check_replica(). */
+    struct buf moves;       /* A struct key_move for each cutover of this source. */
 };
 
 /* Records which keys a resharding has moved out of a source shard at one cutover. */
@@ -353,6 +355,7 @@ static void check_replica(struct reshard_check *c, const struct machine *m, stru
     }
     for (size_t i = 0; shard_is_ready_leader(s) && (d = key_move_at(shard, i)) != NULL; i++)
         check_moved_keys(m, s, d);
+    seal_check_replica(c->world, &c->record, s, &shard->checked_round);
     if (c->record.is_logical && (shard_is_leaderless(s) || shard->is_importing)) return;
     if (c->record.phase == RESHARD_SEALING &&
         (shard_list_contains(&c->sources, shard) || shard_list_contains(&c->destinations, shard)))

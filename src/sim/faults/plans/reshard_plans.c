@@ -13,6 +13,12 @@
                      1u << STEP_CUTOVER_LOGGED)
 #define MODE_CHANGES .workload = &workload_mode_change, .policies = {"MODE raft"},                  \
                      .initial_level = META_FEATURE_LEVEL_MAX
+#define SEALS(policy) .workload = &workload_mode_change, .policies = {policy},                      \
+                      .initial_level = META_FEATURE_LEVEL_MAX,                                     \
+                      .reshard = {.keyspaces = {"own"}, .step_mask = ROUND_STEPS | 1u << STEP_CUTOVER}
+#define SEAL_FAULTS OUTAGES(3, 6), ACTIONS(ACTION_CUT_LINK, 1, 3), ACTIONS(ACTION_ISOLATE, 1, 2),  \
+                    ACTIONS(ACTION_POWER_LOSS, 1, 3), ACTIONS(ACTION_CANCEL, 0, 1),                \
+                    {FAULT_PARTITION_ONEWAY, 0, 2, 200, 2000, 0, 0}
 
 static const struct plan plans[] = {
     {
@@ -71,6 +77,29 @@ static const struct plan plans[] = {
         .faults = {{FAULT_RESHARD, 8, 12, 1000, 2000, ACTION_ISOLATE, ACTION_ISOLATE}},
         .marks = {MARK_mode_cycles, MARK_sessions_resumed},
         .n_marks = 2,
+    },
+    {
+        .name = "seal-multi",
+        .about = "the sealing rounds of a MODE multi keyspace meet partitions and crashes",
+        .machines = 4, .shards = 1, .faults_ms = 8000, LAN, SEALS("MODE multi"),
+        .faults = {SEAL_FAULTS},
+        .marks = {MARK_leaderless_seals, MARK_cutovers, MARK_rounds_abandoned},
+        .n_marks = 3,
+    },
+    {
+        .name = "seal-paxos",
+        .about = "the sealing rounds of a MODE paxos keyspace meet partitions and crashes",
+        .machines = 4, .shards = 1, .faults_ms = 8000, LAN, SEALS("MODE paxos"),
+        .faults = {SEAL_FAULTS},
+        .marks = {MARK_majority_seals, MARK_cutovers, MARK_rounds_abandoned},
+        .n_marks = 3,
+    },
+    {
+        .name = "seal-paxos-calm",
+        .about = "pending writes of MODE paxos get no error during sealing rounds without faults",
+        .machines = 3, .shards = 1, .faults_ms = 4000, LAN, SEALS("MODE paxos"),
+        .marks = {MARK_leaderless_seals},
+        .n_marks = 1,
     },
     {
         .name = "reshard-resume",

@@ -1,0 +1,89 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements the rules of seal_check.h. */
+#include "sim/checkers/seal_check.h"
+
+#include "meta/reshard.h"
+#include "shard/multi/site.h"
+#include "shard/paxos/acceptor.h"
+#include "shard/reshard/leaderless_seal.h"
+#include "shard/reshard/reshard.h"
+
+/* The voters of a source. A replica that is down or starting is unknown, and breaks no rule. */
+struct source_replicas {
+    struct shard *known[PLAN_MACHINES_MAX];
+    uint32_t n_known, n_voters;
+};
+
+static struct source_replicas find_replicas(struct world *w, const struct meta_shard *record)
+{
+    struct source_replicas all = {.n_voters = record->n_voters};
+
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        struct shard *s = machine_find_replica(&w->machines[i], record->group);
+        if (s != NULL && shard_is_ready_leader(s) &&
+            server_ids_contain(record->voters, record->n_voters, s->config.self))
+            all.known[all.n_known++] = s;
+    }
+    return all;
+}
+
+static void check_sites(struct world *w, const struct source_replicas *all, struct shard *sender)
+{
+    const struct version_vector *sent = causal_logged_vector(sender->site->causal);
+    struct shard_seal seal;
+
+    for (uint32_t i = 0; i < all->n_known; i++) {
+        struct shard *s = all->known[i];
+        if (s->site->is_switching_store || site_has_partial_entry(s)) continue;
+        if (!shard_reshard_find_seal(s, &seal))
+            world_fail(w, "group %u may send END, but server %u has no seal (SL1)",
+                       shard_group(s).v, s->config.self.v);
+        if (seal.prefix.len == 0 &&
+            !version_vector_covers(sent, causal_logged_vector(s->site->causal)))
+            world_fail(w, "group %u may send END, but lacks a write of server %u (SL1)",
+                       shard_group(s).v, s->config.self.v);
+    }
+}
+
+static void check_acceptors(struct world *w, const struct source_replicas *all,
+                            const struct shard *sender, const struct meta_shard *record)
+{
+    uint32_t n_unfenced = 0;
+
+    for (uint32_t i = 0; i < all->n_known; i++) {
+        const struct acceptor *a = all->known[i]->acceptor;
+        n_unfenced += a->seal.has_loaded_fence && !paxos_is_fenced(a->core);
+    }
+    if (2 * n_unfenced >= all->n_voters)
+        world_fail(w, "group %u may send END, but %u of %u acceptors have no fence (SL2)",
+                   record->group.v, n_unfenced, all->n_voters);
+    w->report.marks[MARK_majority_seals] += n_unfenced > 0 || all->n_known < all->n_voters;
+    for (uint32_t slot = record->slot_first; slot <= record->slot_last; slot++) {
+        const struct ballot sent = paxos_accepted_ballot(sender->acceptor->core, slot);
+        uint32_t n_ahead = 0;
+        for (uint32_t i = 0; i < all->n_known; i++)
+            n_ahead += ballot_compare(paxos_durable_ballot(all->known[i]->acceptor->core, slot),
+                                      sent) > 0;
+        if (2 * n_ahead > all->n_voters)
+            world_fail(w, "group %u may send END, but lacks a write in hash slot %u (SL2)",
+                       record->group.v, slot);
+    }
+}
+
+void seal_check_replica(struct world *w, const struct meta_reshard *newest, struct shard *s,
+                        uint64_t *checked_round)
+{
+    const struct leaderless_seal_status status = leaderless_seal_status(s);
+
+    if (status.end_after.v == 0 || newest->phase != RESHARD_SEALING ||
+        newest->round != status.round || *checked_round == status.round)
+        return;
+    *checked_round = status.round;
+    const struct meta_shard *record = meta_shard(s->config.meta, shard_group(s));
+    const struct source_replicas all = find_replicas(w, record);
+    w->report.marks[MARK_leaderless_seals]++;
+    if (s->site != NULL)
+        check_sites(w, &all, s);
+    else
+        check_acceptors(w, &all, s, record);
+}

@@ -9,10 +9,10 @@ import redis
 
 from cluster import Cluster, run, wait_until
 from mode_changes import CounterLoad, cycle_from
-from test_reshard import SLOW, address, fill, info, remove_rate_limit, start
+from test_reshard import SLOW, address, fill, remove_rate_limit, start
 from test_reshard_clients import (MINUTE, change, counters, create, read_in_session, running,
                                   write_uncommitted)
-from wire import Error
+from wire import Error, table
 
 LEADERLESS = ["multi", "paxos"]
 # Each row is the old and the new mode of a change that copies the keys.
@@ -23,6 +23,11 @@ CHANGES = ["raft-multi", "multi-paxos", "paxos-raft", "raft-paxos", "paxos-multi
 def three():
     with Cluster(3) as cluster:
         yield cluster
+
+
+def info(server, name):
+    fields = table(server.ask("KEYSPACE", "INFO", name))
+    return {k: v.decode() if isinstance(v, bytes) else v for k, v in fields.items()}
 
 
 def set_mode(cluster, name, mode, *options):

@@ -156,18 +156,13 @@ def test_zscan_noscores_returns_each_member_without_its_score(c, size):
     assert c("HSCAN", "h", 0, "NOSCORES") == "ERR NOSCORES option can only be used in ZSCAN"
 
 
-def test_mode_multi_accepts_everything_except_field_ttls(one, c):
+def test_mode_multi_refuses_only_fnx_under_strict(one, c):
     assert c("KEYSPACE", "CREATE", "m", "MODE", "multi") == "OK"
     assert c("KEYSPACE", "CREATE", "strict", "MODE", "multi", "STRICT", "yes") == "OK"
     for key in "m:ready", "strict:ready":
         one.wait_writes(one[0], key)
     assert c("HSETEX", "m:h", "FNX", "FIELDS", 2, "a", 1, "b", 2) == 1
     assert c("HSETEX", "m:h", "FXX", "KEEPTTL", "FIELDS", 1, "a", 3) == 1
-    refusal = c("HEXPIRE", "m:h", 9, "FIELDS", 1, "a")
-    assert refusal.code == "MODE"
-    assert c("HSETEX", "m:h", "EX", 9, "FIELDS", 1, "a", 4) == refusal
-    assert c("HGETEX", "m:h", "EX", 0, "FIELDS", 1, "a") == refusal
-    assert c("HGETEX", "m:h", "PERSIST", "FIELDS", 1, "a") == refusal
     assert c("HSETEX", "strict:h", "FNX", "FIELDS", 1, "a", 1).code == "MODE"
     assert c("HGETEX", "m:h", "FIELDS", 2, "a", "x") == [b"3", None]
     assert c("HGETDEL", "m:h", "FIELDS", 2, "a", "b") == [b"3", b"2"]

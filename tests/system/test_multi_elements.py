@@ -9,6 +9,7 @@ from feed_reader import read_keys
 from sites import ARGS, alone, create, let_time_pass, meet, outlive_logs
 from test_feed_multi import Follower
 from test_field_deadlines import FAR, fields, put
+from test_mode_change import set_mode
 from test_tracking import Cache
 from wire import Error
 
@@ -175,3 +176,22 @@ def test_repeated_inserts_keep_positions_short(pair, pattern):
                      if change.get("key") == key and change["op"] == "put"]
         assert max(map(len, positions)) <= digits_max
         assert c("DEL", key) == 1
+
+
+@pytest.mark.long
+def test_inserts_and_field_ttls_go_through_changes_of_mode(make_cluster):
+    cluster, expected = make_cluster(1), [0, 1]
+    assert cluster[0].ask("KEYSPACE", "CREATE", "k", "MODE", "raft") == "OK"
+    cluster.wait_writes(cluster[0], "k:ready")
+    with cluster[0].conn(timeout=60) as c:
+        c.pipeline([("RPUSH", "k:l", *expected), ("HSET", "k:h", "plain", 1)])
+        for n, mode in enumerate(["multi", "raft", "multi", "paxos"]):
+            for i in range(len(expected), len(expected) + 300):
+                side = "BEFORE" if i % 2 == 0 else "AFTER"
+                expected.insert(expected.index(i - 1) + (side == "AFTER"), i)
+                assert c("LINSERT", "k:l", side, i - 1, i) == i + 1
+            put(c, "k:h", [f"f{n}"], "HPEXPIREAT", FAR + n)
+            before = read_keys(c, "k:*")
+            set_mode(cluster, "k", mode)
+            assert read_keys(c, "k:*") == before
+            assert list(map(int, c("LRANGE", "k:l", 0, -1))) == expected

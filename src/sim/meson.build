@@ -152,6 +152,7 @@ sim_sources = files(
     'workloads/repairs.c',
     'workloads/reply.c',
     'workloads/admin/mode_change.c',
+    'workloads/admin/sibling_contexts.c',
     'workloads/admin/reshard_operator.c',
     'workloads/admin/reshard_scans.c',
     'workloads/admin/reshard_writer.c',

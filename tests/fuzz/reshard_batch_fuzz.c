@@ -18,8 +18,23 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
+/* Checks what logical/apply.c relies on. */
+static void check_logical_effect(const struct effect *e)
+{
+    struct sibling_origin origin;
+    struct dedup_value record;
+
+    check(e->kind != EFFECT_IMPORT && e->kind != EFFECT_RENAME && e->kind != EFFECT_ADD);
+    check(e->meta.len == 0 || (sibling_origin_decode(e->meta, &origin) && e->field.len == 0));
+    check(e->kind != EFFECT_REMOVE_RANGE || e->field.len > 0);
+    if ((e->flags & EFFECT_SYSTEM) == 0 || reshard_is_inherited_item(e->key)) return;
+    check(e->kind == EFFECT_PUT && dedup_value_decode(e->value, &record));
+    check(e->key.len > (e->key.at[0] == SYSTEM_DEDUP ? 1 : 3));
+}
+
 static void check_batch(const struct reshard_batch *batch, struct buf *encoded)
 {
+    const bool is_logical = (batch->record.flags & STREAM_IS_LOGICAL) != 0;
     struct cursor in = cursor_of(batch->logged);
     struct reshard_batch again;
     struct lock_record lock;
@@ -27,11 +42,14 @@ static void check_batch(const struct reshard_batch *batch, struct buf *encoded)
 
     check(reshard_entry_is_batch(batch->logged));
     check(effect_decode(&in, &e) == EFFECT_OK);
-    while (effect_decode(&in, &e) == EFFECT_OK)
+    while (effect_decode(&in, &e) == EFFECT_OK) {
         check((e.flags & EFFECT_SYSTEM) == 0 && e.kind != EFFECT_FLUSH);
+        if (is_logical) check_logical_effect(&e);
+    }
     check(cursor_remaining(&in) == 0);
     for (in = cursor_of(batch->merged); effect_decode(&in, &e) == EFFECT_OK;) {
-        check((e.flags & EFFECT_SYSTEM) != 0 && batch_allows_system_effect(&e));
+        check((e.flags & EFFECT_SYSTEM) != 0 && (is_logical || batch_allows_system_effect(&e)));
+        if (is_logical) check_logical_effect(&e);
         if (e.kind == EFFECT_PUT && e.key.at[0] == SYSTEM_LOCK) check(lock_decode(e.value, &lock));
     }
     check(cursor_remaining(&in) == 0);

@@ -135,6 +135,8 @@ extern const struct workload workload_retention;
 extern const struct workload workload_reshard_scans;
 /* Tests counters and sessions during changes of mode. See mode_change.c. */
 extern const struct workload workload_mode_change;
+/* Tests the contexts of VGET during reshardings. See sibling_contexts.c. */
+extern const struct workload workload_sibling_contexts;
 /* Creates the shards of a scale plan and writes to them. See scale/writers.h. */
 extern const struct workload workload_scale;
 /* Tests numbered databases. See databases.c. */

@@ -12,7 +12,6 @@
  * restarts if this leader is replaced. */
 #include "base/hash.h"
 #include "base/minmax.h"
-#include "base/mutation.h"
 #include "data/collection/batch.h"
 #include "data/collection/field_ttl.h"
 #include "data/string/edit.h"
@@ -143,8 +142,6 @@ static enum source_pause route_by_stored_key(struct shard *s, struct reshard_str
 
     if (to->missing_bytes > 0) return append_string_pieces(s, to, budget_bytes);
     if (!read_key(s, &r, budget_bytes)) return PAUSE_EVENT;
-    if (r.is_string && e->kind == EFFECT_EXPIRY && MUTATED(s->config.reshard_bugs.skips_string_ttl))
-        return PAUSE_DONE;
     if (r.is_string) return route_string(s, to, r, budget_bytes);
     return e->kind == EFFECT_EXPIRY ? logical_route_effect(s, e, budget_bytes) : PAUSE_DONE;
 }

@@ -102,6 +102,17 @@ static const struct plan plans[] = {
         .n_marks = 1,
     },
     {
+        .name = "reshard-siblings",
+        .about = "contexts replace exactly their siblings while MODE multi gets other shards",
+        .machines = 3, .shards = 1, .faults_ms = 8000, LAN,
+        .workload = &workload_sibling_contexts, .initial_level = META_FEATURE_LEVEL_MAX,
+        .reshard = {.keyspaces = {"own"}},
+        .faults = {OUTAGES(1, 3), {FAULT_PARTITION, 0, 1, 500, 2000, 0, 0}},
+        .marks = {MARK_splits, MARK_merges},
+        .n_marks = 2,
+        .policies = {"MODE multi CONFLICT siblings", "MODE multi CONFLICT crdt SHARDS 2"},
+    },
+    {
         .name = "reshard-resume",
         .about = "the leaders of the sources change, stop and crash during a slow copy",
         .machines = 3, .shards = 1, .faults_ms = 10000, LAN,

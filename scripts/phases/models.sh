@@ -14,6 +14,7 @@ phase_model() {
     expect "one write removes or hides a collection" /usr/bin/python3 $model/mass.py
     expect "the longer TTL of a hash field wins" /usr/bin/python3 $model/field_ttl.py
     expect "concurrent list inserts are all kept" /usr/bin/python3 $model/positions.py
+    expect "a consumer group delivers every entry" /usr/bin/python3 $model/streams.py
     expect "a distant write reaches each region once" /usr/bin/python3 $model/relay.py
     expect "a MODE multi feed cursor has no silent gap" /usr/bin/python3 $model/feed.py
     model=tests/model/txn

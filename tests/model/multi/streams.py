@@ -1,0 +1,217 @@
+# SPDX-License-Identifier: Apache-2.0
+"""streams.py [--length N] - a stream with one consumer group at two replicas.
+
+Each entry, the group and the stream's last ID is a multi-value register. The group's value is a
+position (src/data/stream/stream_position.h), with one cursor for each writer.
+
+This runs all scenarios of N events. Then the replicas exchange their writes, and one replica reads
+the group to its end. The replicas must be equal, generated IDs must be unique, and the group must
+have delivered every remaining entry that its winning XGROUP command has not skipped. The same must
+hold for a copy that has only one last delivered ID, as a backup has. Each rule is then switched
+off, and some scenario must fail.
+"""
+import argparse
+import sys
+from itertools import product
+from typing import Any, NamedTuple
+
+RULES = {
+    "writer in ID": "Two replicas generate the same ID in the same millisecond.",
+    "cursor per writer": "The group skips an entry that arrives late with an older ID.",
+    "cursor has dot": "After DEL, a concurrent read's cursor covers a new entry with a low ID.",
+    "rank": "Of two concurrent XGROUP CREATE, the later one skips entries.",
+    "lowered ID": "A copy of the group skips a late entry.",
+}
+EVENTS = [f"{site} {what}" for site in "AB"
+          for what in ("XADD", "READ", "CREATE", "REWIND", "TRIM", "DEL", "receives", "merges")]
+NOW_MS = 1
+Id = tuple[int, int]
+Dot = tuple[str, int]
+NO_ID: Id = (0, 0)
+
+
+class Position(NamedTuple):
+    last: Id
+    rank: int
+    cursors: frozenset[tuple[str, int, Id]]
+    skipped: frozenset[Dot]  # Only for the check: the entries that XGROUP meant to skip.
+
+
+class Write(NamedTuple):
+    dot: Dot
+    name: Any  # An entry's ID, "group" or "head".
+    replaces: frozenset[Dot]
+    value: Any  # None removes.
+
+
+class Site:
+    def __init__(self, name: str, off: str) -> None:
+        self.name, self.off = name, off
+        self.cells: dict[Any, dict[Dot, Any]] = {}
+        self.log: list[Write] = []
+        self.seen: set[Dot] = set()
+
+    def apply(self, w: Write) -> None:
+        cell = {d: v for d, v in self.cells.pop(w.name, {}).items() if d not in w.replaces}
+        if w.value is not None:
+            cell[w.dot] = w.value
+        if cell:
+            self.cells[w.name] = cell
+        self.log.append(w)
+        self.seen.add(w.dot)
+
+    def write(self, name: Any, value: Any) -> Dot:
+        dot = (self.name, 1 + sum(writer == self.name for writer, _ in self.seen))
+        self.apply(Write(dot, name, frozenset(self.cells.get(name, {})), value))
+        return dot
+
+    def receive(self, other: "Site") -> None:
+        for w in other.log:
+            if w.dot not in self.seen:
+                self.apply(w)
+
+    def merge(self, other: "Site") -> None:
+        """Merges the other replica's state, as a state transfer does."""
+        for name in {*self.cells, *other.cells}:
+            ours, theirs = self.cells.pop(name, {}), other.cells.get(name, {})
+            cell = {d: v for d, v in {**ours, **theirs}.items()
+                    if (d in ours or d not in self.seen) and (d in theirs or d not in other.seen)}
+            if cell:
+                self.cells[name] = cell
+        self.log += [w for w in other.log if w.dot not in self.seen]
+        self.seen |= other.seen
+
+    def entries(self) -> list[tuple[Id, Dot]]:
+        return sorted((name, max(cell)) for name, cell in self.cells.items()
+                      if isinstance(name, tuple))
+
+    def last_id(self) -> Id:
+        return max([NO_ID, *self.cells.get("head", {}).values(), *(i for i, _ in self.entries())])
+
+    def position(self) -> Position | None:
+        versions = list(self.cells.get("group", {}).values())
+        if not versions:
+            return None
+        best = max(versions, key=lambda p: (p.rank, sorted(p.skipped)))
+        joined = [p for p in versions if p.rank == best.rank or self.off == "rank"]
+        cursors = {c[0]: c for c in sorted(c for p in joined for c in p.cursors)}
+        return best._replace(last=max(p.last for p in joined), cursors=frozenset(cursors.values()))
+
+    def covers(self, p: Position, entry_id: Id, dot: Dot) -> bool:
+        if self.off == "cursor per writer":
+            return entry_id <= p.last
+        return any(writer == dot[0] and entry_id <= upto and
+                   (dot[1] <= n or self.off == "cursor has dot") for writer, n, upto in p.cursors)
+
+    def undelivered(self) -> list[tuple[Id, Dot]]:
+        p = self.position()
+        return [e for e in self.entries() if not self.covers(p, *e)] if p else []
+
+    def copied_id(self, p: Position) -> Id:
+        """Returns the last delivered ID that XINFO, DUMP and the feed report."""
+        late = [i for i, _ in self.undelivered() if i <= p.last and self.off != "lowered ID"]
+        return (late[0][0], late[0][1] - 1) if late else p.last
+
+    def add(self) -> tuple[Id, Dot]:
+        own = 1 if self.off == "writer in ID" else 1 + "AB".index(self.name)
+        last = self.last_id()
+        ms = max(NOW_MS, last[0])
+        entry_id = next((ms, seq) for seq in range(own, 1000, 10) if (ms, seq) > last)
+        return entry_id, self.write(entry_id, "fields")
+
+    def read(self) -> list[Dot]:
+        p, due = self.position(), self.undelivered()
+        if not p or not due:
+            return []
+        entry_id, (writer, n) = due[0]
+        n = max([n] + [c[1] for c in p.cursors if c[0] == writer])
+        first = self.entries()[0][0]
+        cursors = {c for c in p.cursors if c[0] != writer and c[2] >= first}
+        self.write("group", p._replace(last=max(p.last, entry_id),
+                                       cursors=frozenset(cursors | {(writer, n, entry_id)})))
+        return [due[0][1]]
+
+    def create_at_end(self, time: int) -> None:
+        last, skipped = self.last_id(), frozenset(dot for _, dot in self.entries())
+        cursors = frozenset((w, n, last) for w, n in dict(sorted(skipped)).items())
+        if not self.position():
+            self.write("group", Position(last, -time if skipped else 0, cursors, skipped))
+
+    def run(self, what: str, time: int) -> None:
+        if what == "CREATE":
+            self.create_at_end(time)
+        elif what == "REWIND" and self.position():
+            self.write("group", Position(NO_ID, time, frozenset(), frozenset()))
+        elif what == "TRIM" and self.entries():
+            self.write("head", self.last_id())
+            self.write(self.entries()[0][0], None)
+        elif what == "DEL":
+            for name in list(self.cells):
+                self.write(name, None)
+
+
+def final_failure(a: Site, b: Site, delivered: set[Dot]) -> str:
+    a.receive(b)
+    b.receive(a)
+    if a.cells != b.cells:
+        return "the replicas differ"
+    if any(len({w for w, _ in cell}) > 1 for name, cell in a.cells.items()
+           if isinstance(name, tuple)):
+        return "two entries have the same ID"
+    p = a.position()
+    if not p:
+        return ""
+    owed = [(i, dot) for i, dot in a.entries() if dot not in delivered | p.skipped]
+    if any(i <= a.copied_id(p) for i, _ in owed):
+        return "a copy of the group skips an entry"
+    for _ in range(2 * len(a.entries())):
+        delivered.update(a.read())
+    if a.undelivered():
+        return "the group does not reach its end"
+    return "an entry is not delivered" if any(dot not in delivered for _, dot in owed) else ""
+
+
+def failure(events: tuple[str, ...], off: str) -> str:
+    sites = {name: Site(name, off) for name in "AB"}
+    delivered: set[Dot] = set()
+    for time, event in enumerate(events, 1):
+        name, what = event.split()
+        site, other = sites[name], sites["B" if name == "A" else "A"]
+        if what == "XADD":
+            site.add()
+        elif what == "READ":
+            delivered.update(site.read())
+        elif what == "receives":
+            site.receive(other)
+        elif what == "merges":
+            site.merge(other)
+        else:
+            site.run(what, time)
+    return final_failure(sites["A"], sites["B"], delivered)
+
+
+def first_failure(length: int, off: str) -> str:
+    """Tries each scenario on an empty key, and on a shared group with one entry."""
+    for start in (), ("A CREATE", "A XADD", "B receives"):
+        for events in product(EVENTS, repeat=length):
+            wrong = failure(start + events, off)
+            if wrong:
+                return f"{'; '.join(start + events)}: {wrong}"
+    return ""
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--length", type=int, default=3)
+    length = parser.parse_args().length
+    wrong = first_failure(length, "")
+    print(f"FAILED with all rules: {wrong}" if wrong else f"ok     all {length}-event scenarios")
+    for rule in RULES:
+        events = first_failure(length, rule)
+        print(f"ok     without '{rule}': {events}" if events else f"FAILED '{rule}' is not needed")
+        wrong = wrong or ("" if events else rule)
+    return bool(wrong)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

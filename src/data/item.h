@@ -190,6 +190,10 @@ struct multi_master_view {
     bool (*has_field_ttls)(void *ctx);
     /* Emits an effect that changes nothing on this replica, and so causes no keyspace event. */
     void (*emit_without_event)(void *ctx, const struct effect *e);
+    /* Returns whether all servers support streams in this mode. */
+    bool (*has_streams)(void *ctx);
+    /* Returns the writer (crdt/dot.h) under which this replica logs the current command. */
+    uint64_t (*next_writer)(void *ctx);
 };
 
 /* Deliberate bugs that the simulator enables to test its checkers (context/mutant.def).

@@ -113,7 +113,7 @@ struct data_type {
     const char *length_command; /* The command that returns the length of a key. */
     uint8_t flags;              /* A set of enum type_flag. */
     enum rdb_kind dump_kind;    /* The RDB type of the plain encoding. */
-    /* The reason why MODE multi and MODE paxos refuse the type, or ERROR_NONE. */
+    /* The reason why MODE paxos refuses the type, or ERROR_NONE. */
     enum error_code leaderless_error;
     struct tree_type tree; /* All zero unless item_is_tree_type(). */
     struct feed_type feed;

@@ -162,6 +162,7 @@ enum {
     META_FEATURE_VOTE_HELD = 5,
     /* The change feed's full form and catalog stream (docs/internals/recovery.md). */
     META_FEATURE_FULL_FEED = 5,
+    META_FEATURE_MULTI_STREAMS = 5, /* Streams in MODE multi. */
     /* Clients may use the commands and options that command_needs_redis_8() lists. */
     META_FEATURE_REDIS_8 = 5,
     /* Reshardings from or to MODE multi or paxos, including changes of MODE. */

@@ -69,7 +69,7 @@ static const char *unsupported_by_mode_reason(const struct rdb_record *r,
     const enum target_mode mode = key->keyspace->mode;
 
     if (r->type == ITEM_STRING || mode == TARGET_RAFT || mode == TARGET_PRIMARY) return NULL;
-    if (r->type == ITEM_STREAM) return "streams are not supported";
+    if (r->type == ITEM_STREAM && mode != TARGET_MULTI) return "streams are not supported";
     if (mode == TARGET_PAXOS)
         return r->n_elements > PAXOS_ELEMENTS_MAX ||
                        paxos_collection_size(r, key->name) > PAXOS_COLLECTION_BYTES_MAX

@@ -83,6 +83,8 @@ struct site_bugs {
     /* Bug: when the removal of a large collection resets a counter in it, the amount of that reset
      * is never replicated. */
     bool bulk_unreset;
+    bool stream_ids_collide; /* Bug: a generated stream ID does not contain its writer. */
+    bool stream_skips_late;  /* Bug: a consumer group has one cursor for all writers. */
     /* Bug: a request completes a partly applied entry instead of waiting for it. */
     bool finishes_partial_entry;
     /* Bug: a cursor of the change feed advances past an entry that was not reported. */

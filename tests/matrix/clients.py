@@ -148,7 +148,7 @@ class KeyWriter(Client):
         self.prefix = owner if keyspace.mode in LEADER_MODES else f"{{{owner}}}"
         self.models = []
         self.current = [self.new_key(data_type) for data_type in TYPES
-                        if data_type != "stream" or keyspace.mode in LEADER_MODES]
+                        if data_type != "stream" or keyspace.mode != "paxos"]
 
     def new_key(self, data_type):
         key = f"{self.keyspace.name}:{self.prefix}:{data_type}:{len(self.models)}"

@@ -53,7 +53,7 @@ def sample_writes(prefix, mode):
                      ("SADD", f"{name}-set", "a", "b", name),
                      ("ZADD", f"{name}-zset", 1.5, "a", -2, name),
                      ("RPUSH", f"{name}-list", "a", name, "a")]
-        if mode in ("raft", "primary"):
+        if mode != "paxos":
             commands.append(("XADD", f"{name}-stream", "1-1", "field", name))
     return commands
 

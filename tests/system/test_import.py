@@ -125,7 +125,7 @@ def test_every_mode(request, server, servers, mode):
         server = request.getfixturevalue("make_cluster")(3)[1]
     create(server, "to", *MODES[mode])
     with Redis("redis-7.4" if servers == 3 else DEBIAN) as redis, redis.conn() as source:
-        keys = redis_data.fill(source, streams=mode == "primary", many=4200,
+        keys = redis_data.fill(source, streams=mode in ("primary", "multi"), many=4200,
                                field_ttls=mode in ("primary", "paxos"))
         assert counts(imported(server, "--db", "0=to", redis.save())) == (len(keys), 0, 0)
         assert counts(imported(server, "--db", "0=to", redis.rdb)) == (0, len(keys), 0)
@@ -138,13 +138,13 @@ def test_every_mode(request, server, servers, mode):
 def test_what_a_mode_cannot_store_is_listed_and_nothing_is_written(server, redis):
     create(server, "m", "MODE", "multi")
     create(server, "p", "MODE", "paxos")
-    path = saved(redis, ["SET", "fine", 1], ["XADD", "m:s\x1b[2J", "*", "f", "v"],
+    path = saved(redis, ["SET", "fine", 1], ["XADD", "p:s\x1b[2J", "*", "f", "v"],
                  ["XADD", "{p:s}", "*", "f", "v"], *big_list("p:long", 10001),
                  *big_list("p:fits", 10000), ["RPUSH", "m:wide", "x" * (8 << 20) + "x"],
                  ["HSET", "p:heavy", "a", "x" * (4 << 20), "b", "x" * (4 << 20)],
                  ["FUNCTION", "LOAD", redis_data.LIBRARY])
     errors = refused(server, [path], "5 keys or libraries cannot be stored", "nothing was imported")
-    for key, cause in ((r"m:s\\x1b\[2J", "multi, where streams"), ("{p:s}", "paxos, where streams"),
+    for key, cause in ((r"p:s\\x1b\[2J", "paxos, where streams"), ("{p:s}", "paxos, where streams"),
                        ("p:long", "10000 elements"), ("p:heavy", "8 MB"), ("m:wide", "8 MB")):
         assert re.search(rf"offset \d+: key '{key}' in database 0: .*{cause}", errors), errors
     assert is_empty(server)

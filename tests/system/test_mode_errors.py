@@ -8,14 +8,9 @@ LONG = "k" * 64
 # Each keyspace has one replica, so the other server must forward the command.
 KEYSPACES = {"bank": "raft", "cache": "primary", "cart": "multi", "config": "paxos",
              "strict": "multi STRICT yes", "db": "paxos DATABASE 3", LONG: "raft"}
-NO_STREAMS = "MODE streams require MODE raft or primary; keyspace 'config' is MODE paxos"
+NO_STREAMS = "MODE streams require MODE raft, primary or multi; keyspace 'config' is MODE paxos"
 ONE_SLOT = ("MODE keyspace 'config' is MODE paxos, where all keys of a command or MULTI must be in "
             "one hash slot; nothing was applied; use the same {hash tag} for all keys")
-
-
-def cannot_merge(command, keyspace="cart"):
-    return (f"MODE {command} requires MODE raft or primary; keyspace '{keyspace}' is MODE multi, "
-            "which cannot merge concurrent executions of this command")
 
 
 def cross_shard(keyspace):
@@ -30,7 +25,6 @@ ANYWHERE = {
     "VSET config:a x y": "MODE VSET requires MODE multi; keyspace 'config' is MODE paxos",
     "VDEL cache:a x": "MODE VDEL requires MODE multi; keyspace 'cache' is MODE primary",
     "XADD config:x * f v": NO_STREAMS,
-    "XADD cart:x * f v": cannot_merge("XADD"),
     f"VSET {LONG}:a x y": f"MODE VSET requires MODE multi; keyspace '{LONG}' is MODE raft",
     "BLPOP strict:q 0":
         "MODE keyspace 'strict' is STRICT and refuses blocking pops such as BLPOP, because in MODE "
@@ -116,8 +110,6 @@ def test_restore_of_unsupported_values(c):
     assert c("XADD", "bank:x", "*", "f", "v")
     dump = c("DUMP", "bank:x")
     assert c("RESTORE", "config:x", 0, dump) == NO_STREAMS
-    assert c("RESTORE", "cart:x", 0, dump) == (
-        "MODE streams require MODE raft or primary; keyspace 'cart' is MODE multi")
 
 
 def test_large_element_in_multi(c):

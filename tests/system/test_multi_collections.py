@@ -162,11 +162,8 @@ def test_one_writer_is_answered_as_by_redis(site, redis_port, kind, keyspace, na
 
 def test_what_cannot_be_merged_is_refused_and_changes_nothing(site):
     assert site.pipeline([("RPUSH", "crdt:l", "a"), ("HSET", "crdt:h", "f", 1)]) == [1, 1]
-    site("XADD", "stream", "*", "f", 1)
     for code, *command in [
         ("MODE", "HSET", "crdt:h", "g", 1, "f", "x" * (8 * 2**20 + 1)),
-        ("MODE", "XADD", "crdt:x", "*", "f", 1),
-        ("MODE", "RESTORE", "crdt:h", 0, site("DUMP", "stream"), "REPLACE"),
         ("MODE", "BLPOP", "strict:l", 1),
         ("MODE", "HSETNX", "strict:h", "f", 1),
         ("WRONGTYPE", "VGET", "crdt:h"),

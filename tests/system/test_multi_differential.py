@@ -8,6 +8,7 @@ import permission_cases
 import test_bits
 import test_field_deadlines
 import test_scripts
+import test_streams
 import test_type_input
 import test_waiting
 from cluster import Cluster
@@ -70,6 +71,14 @@ def test_long_bitmaps_lcs_and_sort(server, redis_port, kind):
     test_bits.compare(server, redis_port, kind, 2, database=DB)
 
 
+@pytest.mark.parametrize("span", [8, pytest.param(200, marks=pytest.mark.long)])
+def test_random_stream_commands(server, redis_port, span):
+    draw = test_streams.Draw(span, span)
+    commands = [["SELECT", DB], ["SET", "{s}text", "v"], *(draw.command() for _ in range(2000)),
+                *map(test_streams.full, test_streams.KEYS)]
+    test_streams.compare(server, redis_port, commands)
+
+
 @pytest.fixture
 def both(server, redis_port):
     with Conn(redis_port, 3, timeout=60, exact=True) as theirs, \
@@ -93,8 +102,6 @@ def test_commands_with_wrong_arguments(both, group):
 
 def test_lua_scripts(both):
     for source in test_scripts.SCRIPTS:
-        if "{s}x" in source:  # a stream, which this mode refuses
-            continue
         theirs, ours = (c("EVAL", source, 2, "{s}a", "{s}b", 1, "two") for c in both)
         assert theirs == ours, source
 

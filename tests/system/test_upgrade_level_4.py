@@ -31,7 +31,7 @@ def test_a_rolling_upgrade_under_load_keeps_all_data(make_cluster):
     for command in (("SADD", "multi:long", LONG_MEMBER), ("RESTORE", "multi:long", 0, payload)):
         assert "finish the upgrade" in cluster[0].ask(*command)
     for line in ("LINSERT multi:l AFTER a b", "HEXPIRE multi:h 9 FIELDS 1 f",
-                 "HSETEX multi:h EX 9 FIELDS 1 f v"):
+                 "HSETEX multi:h EX 9 FIELDS 1 f v", "XADD multi:x * f v"):
         assert "finish the upgrade" in cluster[0].ask(*line.split())
     replace_under_load(collections, cluster[0], old)
     for server in cluster:

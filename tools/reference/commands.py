@@ -75,13 +75,14 @@ those shards one after another.
 In [MODE multi](../modes/multi.md), each replica accepts writes without contacting the others. Use
 MODE raft or primary if one of these restrictions matters:
 
-- Streams are not available, because replicas cannot merge them.
+- XREAD can skip a stream entry that arrives late. A consumer group delivers it at least once.
 - MOVE is not available. SWAPDB is not available either, because a partitioned replica would keep
   writing under the old database number.
 - Two replicas can pop the same element, for example with LPOP, BLPOP, LMOVE, SPOP or ZPOPMIN.
 - SET NX, SETNX, MSETNX, HSETNX, HSETEX FNX and RENAMENX can succeed on two replicas concurrently.
   A write with CLIENT REQUEST can execute twice during a partition. With the option STRICT yes, a
-  keyspace refuses these conditional writes, blocking pops and writes with CLIENT REQUEST.
+  keyspace refuses these conditional writes, blocking pops, XADD with an explicit ID, and writes
+  with CLIENT REQUEST.
 
 ## MODE paxos
 

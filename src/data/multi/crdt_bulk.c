@@ -228,7 +228,7 @@ static void advance_survivor_scan(struct crdt_collection *b, struct survivor_sca
     const bool by_score = scan->type == ITEM_ZSET &&
                           (scan->cursor.len == 0 || scan->cursor.at[0] == PART_SCORES);
     struct buf scratch = buf_new(b->mem), field = buf_new(b->mem);
-    struct cell c = cell_new(b->mem, format.lww);
+    struct cell c = cell_new(b->mem, format.lww && scan->type != ITEM_STREAM);
     struct encoded_cell bytes;
     struct tree_iter w;
     struct tree_element e;
@@ -238,6 +238,10 @@ static void advance_survivor_scan(struct crdt_collection *b, struct survivor_sca
         scan->is_done = !tree_next(&w, &e) || (by_score && e.key.at[0] != PART_SCORES) ||
                         tree_part_is_field_ttl(e.key.at[0]);
         if (scan->is_done || (spent >= n_cells && try_pause_scan(scan, visible, e.key))) break;
+        if (e.key.at[0] == PART_OWNED) { /* A stream's index has no cells. */
+            spent++;
+            continue;
+        }
         field.len = 0;
         if (by_score) tree_key_append_field(&field, tree_key_member(e.key));
         const struct cell_name name = {scan->type, by_score ? buf_bytes(&field) : e.key};
@@ -382,6 +386,7 @@ void crdt_bulk_continue_pass(struct crdt_collection *b, uint64_t n_cells, int64_
     while (!is_paused && crdt_collection_cell_at_rank(b, rank, &scratch, &name, &bytes)) {
         const bool is_behind = name.field.len > 0 && bytes.n_missing_writes > 0;
 
+        c.reg.lww = cell_name_is_lww(name, format.lww);
         check(!is_behind || cell_decode(bytes.meta, bytes.value, format.writers, &c));
         const bool changed = is_behind && crdt_bulk_apply_pending(b, name, &bytes, &c);
         if (changed && stable_ms != 0 && !cell_counts_as_key(&c))
@@ -528,21 +533,22 @@ static void decode_survivor_scan(struct cursor *in, struct crdt_collection *b)
 void crdt_bulk_encode(const struct crdt_collection *b, struct buf *out)
 {
     const struct crdt_bulk_state *bulk = &b->bulk;
+    const bool has_stream = has_elements(crdt_collection_visible_tree(b, ITEM_STREAM));
     bool has_state = bulk->last_write_number > 0 || bulk->scan != NULL || bulk->has_resets;
 
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
         has_state = has_state || bulk->hidden[i].n > 0;
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
-        if (has_state || bulk->is_allowed) encode_spans(out, &b->types[i]);
+        if (has_state || bulk->is_allowed || has_stream) encode_spans(out, &b->types[i]);
     if (LIKELY(!has_state)) return;
     buf_put_u8(out, bulk->has_resets);
-    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
+    for (uint32_t i = 0; i < crdt_collection_count_stored_types(b); i++)
         version_vector_encode(out, &bulk->hidden[i]);
     encode_pending_writes(out, bulk);
     encode_survivor_scan(out, bulk->scan);
 }
 
-void crdt_bulk_open(struct crdt_collection *b, struct cursor in)
+void crdt_bulk_open(struct crdt_collection *b, struct cursor in, uint32_t n_types)
 {
     struct crdt_bulk_state *bulk = &b->bulk;
 
@@ -554,7 +560,7 @@ void crdt_bulk_open(struct crdt_collection *b, struct cursor in)
     }
     if (LIKELY(cursor_remaining(&in) == 0)) return;
     bulk->has_resets = read_varint(&in) != 0;
-    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
+    for (uint32_t i = 0; i < n_types; i++)
         check(version_vector_decode(&in, &bulk->hidden[i]));
     decode_pending_writes(&in, b);
     decode_survivor_scan(&in, b);

@@ -76,7 +76,9 @@ enum crdt_work crdt_bulk_next_work(const struct crdt_collection *b);
 /* ---- shared between crdt_bulk.c and crdt_collection.c ---- */
 
 /* Initializes b->bulk and the spans from the bytes after the trees in a key's record. */
-void crdt_bulk_open(struct crdt_collection *b, struct cursor in);
+void crdt_bulk_open(struct crdt_collection *b, struct cursor in, uint32_t n_types);
+/* Returns the number of types that the key's record must list. */
+uint32_t crdt_collection_count_stored_types(const struct crdt_collection *b);
 /* Appends the bytes that crdt_bulk_open() reads. */
 void crdt_bulk_encode(const struct crdt_collection *b, struct buf *out);
 /* Frees the memory of b->bulk. */

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "data/collection/field_ttl.h"
 #include "data/multi/crdt_bulk.h"
+#include "data/multi/crdt_stream.h"
 #include "data/multi/merged.h"
 #include "data/type.h"
 
@@ -13,6 +14,7 @@ enum { RESET_PART = 253 };
 enum { HIDDEN_PART = 254, HIDDEN_FIELD_AT = 1 + 1 + 8 };
 enum { CLEANUP_PART = 255, CLEANUP_NAME_AT = 1 + 8 };
 enum { FIELD_MAX = PART_NAME_OFFSET + CRDT_COLLECTION_ELEMENT_MAX };
+enum { RECORD_HAS_STREAM = 0x80 }; /* A flag in the first byte of a record. */
 /* In a stored cell, these bytes precede the number of the last bulk write. */
 #define BULK_NUMBER_MARK BYTES_OF("\x80\0")
 
@@ -50,6 +52,7 @@ struct stored_tree {
 
 struct stored_collection {
     uint8_t string;
+    uint32_t n_types;
     struct stored_tree cells, types[CRDT_COLLECTION_TYPES];
     struct cursor bulk;
 };
@@ -60,7 +63,9 @@ static bool decode_stored_collection(struct bytes value, struct stored_collectio
     if (value.len == 0) return true;
     struct cursor in = cursor_of(value);
     if (!get_u8(&in, &s->string) || !get_blob(&in, &s->cells.value)) return false;
-    for (struct stored_tree *t = s->types; t < s->types + CRDT_COLLECTION_TYPES; t++)
+    s->n_types = CRDT_COLLECTION_TYPES - ((s->string & RECORD_HAS_STREAM) == 0);
+    s->string &= (uint8_t)~RECORD_HAS_STREAM;
+    for (struct stored_tree *t = s->types; t < s->types + s->n_types; t++)
         if (!get_varint(&in, &t->created_us) || !get_varint(&in, &t->expires_at_ms) ||
             !get_blob(&in, &t->value))
             return false;
@@ -106,7 +111,7 @@ void crdt_collection_open(struct crdt_collection *b, struct bytes value,
         b->types[i].created_us = (int64_t)s.types[i].created_us;
         b->types[i].expires_at_ms = (int64_t)s.types[i].expires_at_ms;
     }
-    crdt_bulk_open(b, s.bulk);
+    crdt_bulk_open(b, s.bulk, s.n_types);
 }
 
 void crdt_tree_encode(const struct crdt_collection_tree *t, struct buf *out)
@@ -118,12 +123,24 @@ void crdt_tree_encode(const struct crdt_collection_tree *t, struct buf *out)
     buf_free(&scratch);
 }
 
+uint32_t crdt_collection_count_stored_types(const struct crdt_collection *b)
+{
+    const struct crdt_collection_tree *t = crdt_collection_visible_tree(b, ITEM_STREAM);
+
+    if (t->c.tree.count > 0 || t->expires_at_ms != 0 ||
+        b->bulk.hidden[ITEM_STREAM - ITEM_HASH].n > 0)
+        return CRDT_COLLECTION_TYPES;
+    return CRDT_COLLECTION_TYPES - 1;
+}
+
 void crdt_collection_encode(const struct crdt_collection *b, struct buf *out)
 {
     if (b->cells.c.tree.count == 0) return;
-    buf_put_u8(out, (uint8_t)b->string);
+    const uint32_t n_types = crdt_collection_count_stored_types(b);
+    buf_put_u8(out,
+               (uint8_t)(b->string | (n_types == CRDT_COLLECTION_TYPES ? RECORD_HAS_STREAM : 0)));
     crdt_tree_encode(&b->cells, out);
-    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++) {
+    for (uint32_t i = 0; i < n_types; i++) {
         buf_put_varint(out, (uint64_t)b->types[i].created_us);
         buf_put_varint(out, (uint64_t)b->types[i].expires_at_ms);
         crdt_tree_encode(&b->types[i], out);
@@ -571,6 +588,10 @@ void crdt_tree_update_element(struct crdt_collection_tree *t, struct cell_name n
     struct buf scratch = buf_new(t->mem);
     struct visible_state visible;
 
+    if (name.type == ITEM_STREAM) {
+        crdt_stream_update_element(t, name.field, c);
+        return;
+    }
     if (cell_visible_state(c, CRDT_COLLECTION_NOW_MS, &visible)) {
         e.kind = EFFECT_PUT;
         e.value = merged_cell_value(c, &visible, name.type, CRDT_COLLECTION_NOW_MS, &scratch);
@@ -662,6 +683,7 @@ static bool is_valid_cell_value(struct cell_name name, struct bytes value)
         return (value.len == sizeof(int64_t) || value.len == 2 * sizeof(int64_t)) &&
                load_u64le(value.at) <= INT64_MAX &&
                load_u64le(value.at + value.len - sizeof(int64_t)) <= INT64_MAX;
+    if (name.type == ITEM_STREAM) return crdt_stream_is_valid_value(name.field, value);
     const struct merge_type *merge = &data_type_of(name.type)->merge;
     return merge->is_valid_value == NULL || merge->is_valid_value(value);
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Stores a CRDT collection, which is the state of a key in MODE multi once hash, set, sorted set or
- * list elements have been written to it.
+/* Stores a CRDT collection, which is the state of a key in MODE multi once hash, set, sorted set,
+ * list or stream elements have been written to it. crdt_stream.h adds the rules for streams.
  *
  * A cell (crdt/cell.h) is the CRDT state of one string or element: its concurrently written
  * versions and its counter increments. Replicas merge a collection cell by cell, so collections
@@ -46,6 +46,7 @@
  * The key's stored item has the metadata CRDT_COLLECTION_META. The item's value is u8 enum
  * crdt_string_state, the tree of cells as a blob, and for each type a varint creation time, a
  * varint expiry time and the ordinary collection as a blob. The state of bulk writes may follow.
+ * The type stream is left out everywhere, unless the first byte has the flag 128 (feature level 5).
  * The tree of cells also contains the indexes:
  *
  *    cell  u8 type, field -> varint cleanup time, blob meta, value (cell_encode())
@@ -82,12 +83,12 @@ static inline bool meta_is_crdt_collection(struct bytes meta)
  * header of this file). */
 #define CRDT_COLLECTION_NOW_MS INT64_MAX
 
-enum { CRDT_COLLECTION_TYPES = ITEM_LIST - ITEM_HASH + 1 };
+enum { CRDT_COLLECTION_TYPES = ITEM_STREAM - ITEM_HASH + 1 };
 
 /* Returns whether a CRDT collection can hold this type. */
 static inline bool crdt_collection_has_type(enum item_type type)
 {
-    return type >= ITEM_HASH && type <= ITEM_LIST;
+    return type >= ITEM_HASH && type <= ITEM_STREAM;
 }
 
 struct cell_name {
@@ -106,10 +107,11 @@ static inline bool cell_name_is_head(struct cell_name name)
 
 /* Returns whether concurrent writes to the named CRDT state (cell) are resolved by
  * last-writer-wins. `lww` is true in a keyspace with CONFLICT lww. Even then, the cell
- * for a collection's TTL keeps all concurrent versions, so that the longest TTL wins. */
+ * for a collection's TTL keeps all concurrent versions, so that the longest TTL wins. So do
+ * all cells of a stream. */
 static inline bool cell_name_is_lww(struct cell_name name, bool lww)
 {
-    return lww && !cell_name_is_head(name);
+    return lww && !cell_name_is_head(name) && name.type != ITEM_STREAM;
 }
 
 /* The encoded CRDT state (cell) of one string or element, as input for cell_decode(). */

@@ -7,6 +7,7 @@
 #include "data/collection/list.h"
 #include "data/multi/crdt_collection.h"
 #include "data/rdb/dump.h"
+#include "data/stream/stream_tree.h"
 #include "data/type.h"
 
 bool dump_elements_payload(struct elements *e, uint64_t max_bytes, struct buf *out,
@@ -184,6 +185,16 @@ bool restore_has_element(struct elements *e, uint64_t rank, struct bytes field, 
     return bytes_equal(buf_bytes(&e->field), value);
 }
 
+/* Returns the number of elements that RESTORE has added to `e`. A stream in MODE multi has one
+ * more element (S2 in multi/crdt_stream.h). */
+static uint64_t count_restored_elements(const struct elements *e)
+{
+    struct tree_element head;
+
+    return elements_count(e) -
+           (e->type == ITEM_STREAM && tree_find(&e->c.tree, STREAM_HEAD_FIELD, &head));
+}
+
 /* A large collection is restored in several parts. Returns whether `part` is the next
  * part for the collection `e`. `at` is the number of elements in the earlier parts, so
  * `e` must normally have exactly that many. A hash with field TTLs may have fewer,
@@ -195,7 +206,7 @@ static bool is_next_part(const struct elements *e, const struct decoded_payload 
     struct tree_element element;
     struct bytes first;
 
-    if (!part->has_field_ttls) return elements_count(e) == at;
+    if (!part->has_field_ttls) return count_restored_elements(e) == at;
     return elements_count(e) <= at && get_blob(&in, &first) &&
            !tree_find(&e->c.tree, first, &element);
 }
@@ -225,7 +236,7 @@ static void restore_part(const struct command_call *call, const struct decoded_p
     if (is_next)
         reply_ok(call->reply);
     else if (same)
-        reply_int(call->reply, (int64_t)elements_count(&e));
+        reply_int(call->reply, (int64_t)count_restored_elements(&e));
     else
         eval_reply_error(call, ERROR_BUSYKEY);
     elements_close(&e);
@@ -253,8 +264,9 @@ static enum error_code decode_restore_payload(const struct command_call *call,
     const enum error_code store_error = eval_check_collection_allowed(call, u->type,
                                                                       u->n_elements / 2);
     if (store_error != ERROR_NONE) return store_error;
-    const enum error_code mode_error = data_type_of(u->type)->leaderless_error;
-    if (call->is_multi_master && mode_error != ERROR_NONE) return mode_error;
+    if (call->is_multi_master && u->type == ITEM_STREAM &&
+        !call->view->multi_master->has_streams(call->view->ctx))
+        return ERROR_STREAM_VERSION;
     if (u->has_field_ttls && !eval_allows_field_ttls(call)) return ERROR_MANY_UPGRADE;
     if (call->view->limits_names && !elements_fit(u, SHORT_NAME_MAX, VALUE_MAX))
         return ERROR_NAME_LONG;

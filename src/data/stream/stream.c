@@ -4,6 +4,7 @@
 #include "data/stream/stream.h"
 
 #include "data/collection/bulk.h"
+#include "data/multi/crdt_collection.h"
 
 bool stream_open(struct stream *s, const struct command_call *call, struct bytes key)
 {
@@ -70,20 +71,15 @@ void stream_remove_id_args(struct stream *s, struct stream_key scope, uint32_t a
     reply_int(call->reply, n_removed);
 }
 
-/* Converts a stored stream element to the value of the PUT effect that would create it. A
- * stored entry may refer to a shared list of field names, whereas an effect must include
- * the names. */
+/* Converts a stored stream element to the value of the PUT effect that would create it. */
 static struct bytes element_to_effect_value(struct elements *e, enum tree_part part,
                                             const struct tree_element *element, struct buf *scratch)
 {
     struct buf *stored = &e->field;
-    struct stream_fields f;
 
     stored->len = 0;
     elements_read_value(e, element, stored);
-    if (part != PART_ENTRIES) return buf_bytes(stored);
-    stream_fields_open(&f, stream_head_decode(e->c.head).shapes, buf_bytes(stored));
-    return stream_fields_encode(scratch, &f);
+    return stream_element_effect_value(&e->c, part, buf_bytes(stored), scratch);
 }
 
 bool stream_has_element(struct elements *e, uint64_t rank, struct bytes field, struct bytes value)
@@ -118,7 +114,7 @@ bool stream_copy_to_result(struct result_set *g, struct bytes key, enum item_typ
     tree_seek_rank(&w, s.tree, 0);
     while (g->error == ERROR_NONE && tree_next(&w, &element)) {
         const enum tree_part part = element.key.at[0];
-        if (part != PART_OWNED)
+        if (part != PART_OWNED && part != PART_HEAD)
             result_set_add(g, element.key, element_to_effect_value(&s.e, part, &element, &s.value));
     }
     tree_iter_close(&w);
@@ -204,8 +200,8 @@ static uint64_t round_down_to_nodes(const struct stream *s, const struct trim_op
     /* As in Redis, DELREF and ACKED examine single entries, so rounding would save nothing. */
     if (n == 0 || n == s->head.length || stream_policy_examines_groups(t->policy)) return n;
     stream_seek(&w, s->tree, &STREAM_ENTRIES);
-    if (stream_walk_next(&w) && w.element.value.len > STREAM_NODE_BYTES / STREAM_NODE_ENTRIES)
-        node = STREAM_NODE_BYTES / w.element.value.len;
+    const size_t len = stream_walk_next(&w) ? stream_entry_without_dot(w.element.value).len : 0;
+    if (len > STREAM_NODE_BYTES / STREAM_NODE_ENTRIES) node = STREAM_NODE_BYTES / len;
     stream_walk_end(&w);
     return node > 0 ? n - n % node : n;
 }
@@ -232,7 +228,10 @@ static struct reference_trim describe_reference_trim(struct stream *s, const str
  * error. */
 static bool check_trim(struct stream *s, const struct trim_options *t, uint64_t n_added)
 {
-    if (LIKELY(!stream_policy_examines_groups(t->policy)) || t->by == TRIM_NONE) return true;
+    if (t->by == TRIM_NONE) return true;
+    if (s->call->is_multi_master && !elements_check_pop(&s->e, count_entries_to_trim(s, t)))
+        return false;
+    if (LIKELY(!stream_policy_examines_groups(t->policy))) return true;
     struct reference_trim trim = describe_reference_trim(s, t);
     if (trim.is_by_length && s->head.length >= (uint64_t)t->length) trim.max_removed += n_added;
     return stream_check_reference_trim(s, &trim);
@@ -316,7 +315,29 @@ static bool parse_xadd_args(const struct command_call *call, struct xadd_options
         return stream_reply_error(call, ERROR_X_ID_ZERO);
     for (; at < call->n_args; at++)
         bytes += call->args[at].len + FRAME_BYTES;
+    if (call->is_multi_master && bytes > CRDT_COLLECTION_ELEMENT_MAX)
+        return stream_reply_error(call, ERROR_MANY_VALUE);
+    if (call->strict && !call->is_import && a->id_form != ID_AUTO)
+        return stream_reply_error(call, ERROR_STRICT_ID);
     return bytes <= ELEMENT_VALUE_MAX || stream_reply_error(call, ERROR_X_ENTRY_LONG);
+}
+
+/* Raises `id` to the next ID that no other writer of a MODE multi shard generates. The low bits of
+ * the sequence number are the writer's random part and 13 bits of its server ID. The high bits
+ * count within a millisecond. The number fits a signed 64-bit integer, and for the first 256
+ * entries of a millisecond also a double. Returns false if there is no such ID. */
+static bool raise_to_own_id(const struct view *view, struct stream_id *id)
+{
+    const uint64_t step = UINT64_C(1) << 45;
+    const uint64_t own = view->multi_master->next_writer(view->ctx) % step;
+    const uint64_t count = id->seq / step + (id->seq % step > own);
+
+    if (count <= INT64_MAX / step) {
+        id->seq = count * step + own;
+        return true;
+    }
+    id->seq = own;
+    return id->ms++ < UINT64_MAX;
 }
 
 /* Chooses or validates the ID of a new entry. The stream's last ID is replicated, so IDs
@@ -328,11 +349,13 @@ static bool choose_entry_id(const struct stream *s, struct xadd_options *a)
 
     if (!stream_id_increment(&min_id)) return stream_reply_error(s->call, ERROR_X_EXHAUSTED);
     if (a->id_form == ID_AUTO && s->call->now.ms > 0) a->id.ms = (uint64_t)s->call->now.ms;
-    if (!stream_id_less(a->id, min_id)) return true;
-    if (a->id_form == ID_EXPLICIT || (a->id_form == ID_AUTO_SEQ && a->id.ms != min_id.ms))
-        return stream_reply_error(s->call, ERROR_X_ID_BACK);
-    a->id = min_id;
-    return true;
+    if (stream_id_less(a->id, min_id)) {
+        if (a->id_form == ID_EXPLICIT || (a->id_form == ID_AUTO_SEQ && a->id.ms != min_id.ms))
+            return stream_reply_error(s->call, ERROR_X_ID_BACK);
+        a->id = min_id;
+    }
+    if (!s->call->is_multi_master || a->id_form != ID_AUTO) return true;
+    return raise_to_own_id(s->call->view, &a->id) || stream_reply_error(s->call, ERROR_X_EXHAUSTED);
 }
 
 static struct bytes encode_field_args(struct stream *s, uint32_t at)

@@ -16,13 +16,11 @@
 
 #include "data/collection/blocking.h"
 #include "data/collection/elements.h"
-#include "data/stream/stream_tree.h"
+#include "data/stream/stream_position.h"
 
 /* Maximum number of entries that one command delivers or claims per stream. Each delivery
  * writes a pending entry, and the event loop is blocked until all are done. */
 enum { STREAM_DELIVERIES_MAX = 10000 };
-
-#define STREAM_ENTRIES ((struct stream_key){.part = PART_ENTRIES})
 
 struct stream {
     struct elements e;
@@ -108,10 +106,6 @@ bool stream_parse_range_arg(const struct command_call *call, uint32_t at, bool i
 bool stream_check_name_arg(const struct command_call *call, uint32_t at);
 /* Returns whether argument `at` is `word` and is followed by another argument. */
 bool stream_is_option(const struct command_call *call, uint32_t at, const char *word);
-/* Increments the ID. Returns false and leaves it unchanged if it is the maximum. */
-bool stream_id_increment(struct stream_id *id);
-/* Decrements the ID.  Returns false and leaves it unchanged if it is 0-0. */
-bool stream_id_decrement(struct stream_id *id);
 
 /* ---- Replies ---- */
 struct stream_range {
@@ -146,6 +140,11 @@ bool stream_select_group(struct stream *s, struct bytes name);
 /* Works like stream_select_group(), but replies with the NOGROUP error `error` if the group
  * does not exist. */
 bool stream_require_group(struct stream *s, struct bytes name, enum error_code error);
+/* Returns whether `group` has delivered or skipped the stored entry `id`. In MODE multi that may be
+ * true of an entry after the last delivered ID. The stream must not have changed since `group` was
+ * decoded, unless group->position points to a copy. */
+bool stream_group_has_passed(const struct stream *s, const struct stream_group *group,
+                             struct stream_id id, const struct tree_element *entry);
 /* Emits the effect that stores s->group. */
 void stream_put_group(struct stream *s);
 /* Returns the key in the stream's tree of the current consumer group's pending entry

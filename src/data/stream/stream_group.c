@@ -3,6 +3,8 @@
  * consumers. */
 #include "data/stream/stream.h"
 
+#include "data/collection/bulk.h"
+
 /* A consumer that polls and gets nothing has its seen time updated at most this often.
  * Otherwise every poll would be a replicated write. */
 enum { SEEN_UPDATE_INTERVAL_MS = 1000 };
@@ -37,6 +39,24 @@ bool stream_require_group(struct stream *s, struct bytes name, enum error_code e
     reply_errorf(s->call->reply, error_by_code(error)->text, (int)first.len, (const char *)first.at,
                  (int)second.len, (const char *)second.at);
     return false;
+}
+
+bool stream_group_has_passed(const struct stream *s, const struct stream_group *group,
+                             struct stream_id id, const struct tree_element *entry)
+{
+    struct stream_position p;
+
+    if (!stream_id_less(group->last_delivered_id, id)) return true;
+    if (LIKELY(!s->call->is_multi_master) || !stream_position_decode(group->position, &p) ||
+        stream_id_less(p.group.last_delivered_id, id))
+        return false;
+    if (entry->value.at != NULL)
+        return stream_position_covers(&p, id, stream_entry_dot(entry->value));
+    struct buf large = eval_scratch_buf(s->call);
+    elements_read_value(&s->e, entry, &large);
+    const bool covers = stream_position_covers(&p, id, stream_entry_dot(buf_bytes(&large)));
+    buf_free(&large);
+    return covers;
 }
 
 void stream_put_group(struct stream *s)
@@ -124,11 +144,29 @@ static void xgroup_create(struct stream *s, const struct xgroup_options *o)
     reply_ok(s->call->reply);
 }
 
+/* MODE multi logs the removal of each pending entry and consumer. Returns whether the elements in
+ * `scope` fit into one log entry. If not, replies with an error. */
+static bool check_scope_removal(const struct stream *s, const struct stream_key *scope,
+                                uint64_t n_others)
+{
+    enum { ID_BYTES_MAX = 20 };
+
+    if (!s->call->is_multi_master) return true;
+    const uint64_t n = stream_count_in_scope(s->tree, scope) + n_others;
+    const struct bulk_size size = {
+        n, n * (scope->group.len + ID_BYTES_MAX) + n_others * STREAM_NAME_MAX, true};
+    const enum error_code error = bulk_check_limits(s->call, s->e.key, size);
+    return error == ERROR_NONE || eval_fail(s->call, error);
+}
+
 static void xgroup_destroy(struct stream *s)
 {
     const struct stream_key key = {.part = PART_GROUPS, .group = s->call->args[3]};
+    const struct stream_key pending = {.part = PART_PENDING, .group = key.group};
+    const struct stream_key consumers = {.part = PART_CONSUMERS, .group = key.group};
 
-    reply_int(s->call->reply, stream_remove_element(s, &key));
+    if (check_scope_removal(s, &pending, stream_count_in_scope(s->tree, &consumers)))
+        reply_int(s->call->reply, stream_remove_element(s, &key));
 }
 
 static void xgroup_set_id(struct stream *s, const struct xgroup_options *o)
@@ -155,6 +193,7 @@ static void xgroup_delete_consumer(struct stream *s)
     const struct stream_key key = consumer_key(s, s->call->args[4]);
     const struct stream_key owned = stream_consumer_pending_key(s, key.consumer, STREAM_ID_MIN);
 
+    if (!check_scope_removal(s, &owned, 0)) return;
     reply_int(s->call->reply, (int64_t)stream_count_in_scope(s->tree, &owned));
     stream_remove_element(s, &key);
 }

@@ -87,12 +87,48 @@ static void reply_consumer_info(struct xinfo_state *i, const struct stream_walk 
                                                       : stream_idle_ms(&i->s, c.active_ms));
 }
 
+/* Returns the number of entries that the group `g` has yet to deliver. `p` is its position. */
+static uint64_t count_new_entries(const struct stream *s, const struct stream_group *g,
+                                  const struct stream_position *p)
+{
+    struct stream_key key = {.part = PART_ENTRIES, .id = g->last_delivered_id};
+    struct buf field = eval_scratch_buf(s->call);
+    struct stream_walk w;
+    uint64_t n = 0;
+
+    stream_seek_after(&w, s->tree, &key);
+    while (stream_walk_next(&w) && !stream_id_less(p->group.last_delivered_id, w.key.id))
+        n += !stream_group_has_passed(s, g, w.key.id, &w.element);
+    stream_walk_end(&w);
+    key.id = p->group.last_delivered_id;
+    if (stream_id_increment(&key.id))
+        n += s->tree->count - tree_rank(s->tree, stream_key_encode(&field, &key));
+    buf_free(&field);
+    return n;
+}
+
+/* In MODE multi, concurrent readers and late entries make the group's counter inexact. Replies with
+ * numbers from the stored entries in that case, and returns whether it has replied. */
+static bool reply_counted_progress(const struct xinfo_state *i, const struct stream_group *g)
+{
+    struct stream_position p;
+
+    if (!i->s.call->is_multi_master || !stream_position_decode(g->position, &p)) return false;
+    if (!p.has_merged && stream_id_equal(g->last_delivered_id, p.group.last_delivered_id))
+        return false;
+    const uint64_t lag = count_new_entries(&i->s, g, &p);
+    reply_map_field_uint(i->r, "entries-read", i->s.head.entries_added - lag);
+    reply_map_field_uint(i->r, "lag", lag);
+    return true;
+}
+
 static void reply_group_progress(const struct xinfo_state *i, struct stream_group g)
 {
     const struct stream_head *head = &i->s.head;
     const bool gap = stream_has_gap(head, i->first_id, g.last_delivered_id);
 
     reply_id_pair(i->r, "last-delivered-id", g.last_delivered_id);
+    if (reply_counted_progress(i, &g)) return;
     reply_pair_if_known(i->r, "entries-read", g.entries_read != STREAM_UNKNOWN, g.entries_read);
     if (head->length == 0 || (stream_id_less(g.last_delivered_id, i->first_id) && !gap))
         g.entries_read = (int64_t)(head->entries_added - head->length);

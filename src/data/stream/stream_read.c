@@ -174,21 +174,45 @@ static bool next_in_scope(const struct stream *s, struct stream_key *key, struct
     return found;
 }
 
+/* Advances `key` to the next entry that `group` has not passed. Returns false if there is none. */
+static bool next_new_entry(const struct stream *s, const struct stream_group *group,
+                           struct stream_key *key, struct tree_element *out)
+{
+    struct stream_walk w;
+    bool found;
+
+    stream_seek_after(&w, s->tree, key);
+    do {
+        found = stream_walk_next(&w);
+    } while (found && stream_group_has_passed(s, group, w.key.id, &w.element));
+    if (found) {
+        key->id = w.key.id;
+        *out = w.element;
+    }
+    stream_walk_end(&w);
+    return found;
+}
+
 static uint64_t deliver_new_entries(const struct xread_state *r, struct stream *s,
                                     struct bytes consumer)
 {
     const struct stream_pending pending = {r->call->now.ms, 1, consumer};
     const struct stream_id first = stream_first_id(s->tree, STREAM_ENTRIES);
     struct stream_key key = {.part = PART_ENTRIES, .id = s->group.last_delivered_id};
+    struct buf position = eval_scratch_buf(r->call);
+    struct stream_group before = s->group;
     struct tree_element entry;
     uint64_t n = 0;
 
-    for (; n < r->max_entries && next_in_scope(s, &key, &entry) &&
+    buf_put(&position, before.position.at, before.position.len);
+    before.position = buf_bytes(&position);
+    for (; n < r->max_entries && next_new_entry(s, &before, &key, &entry) &&
            stream_reply_entry(s, key.id, &entry);
          n++) {
         advance_group(s, first, key.id);
         if (!r->no_ack) stream_put_pending(s, key.id, &pending);
     }
+    buf_free(&position);
     if (n > 0) stream_put_group(s);
     return n;
 }

@@ -20,23 +20,51 @@ struct group_list {
     struct buf names; /* A blob for each group. */
     uint64_t n;
     struct stream_id delivered_to_all; /* Every group has received the entries up to this ID. */
+    /* Some group has received no entry after this ID. Only late entries in MODE multi make this ID
+     * differ from `delivered_to_all`. */
+    struct stream_id reached_by_all;
 };
 
 /* Copies the names of the groups, because any change of the stream invalidates a walk. */
 static struct group_list list_groups(const struct stream *s)
 {
-    struct group_list groups = {eval_scratch_buf(s->call), 0, STREAM_ID_MAX};
+    struct group_list groups = {eval_scratch_buf(s->call), 0, STREAM_ID_MAX, STREAM_ID_MAX};
+    struct stream_position p;
     struct stream_walk w;
 
     stream_seek(&w, s->tree, &(struct stream_key){.part = PART_GROUPS});
     for (; stream_walk_next(&w); groups.n++) {
-        const struct stream_id last = stream_group_decode(w.element.value).last_delivered_id;
+        const struct stream_group g = stream_group_decode(w.element.value);
+        struct stream_id last = g.last_delivered_id;
         if (stream_id_less(last, groups.delivered_to_all)) groups.delivered_to_all = last;
+        if (s->call->is_multi_master && stream_position_decode(g.position, &p))
+            last = p.group.last_delivered_id;
+        if (stream_id_less(last, groups.reached_by_all)) groups.reached_by_all = last;
         buf_put_blob(&groups.names, w.key.group);
     }
     stream_walk_end(&w);
     eval_charge_script_work(s->call, groups.n * EVAL_ELEMENT_BYTES);
     return groups;
+}
+
+static bool is_delivered_to_all(const struct stream *s, const struct group_list *groups,
+                                struct stream_id id)
+{
+    const struct stream_key key = {.part = PART_ENTRIES, .id = id};
+    struct tree_element entry;
+    struct stream_walk w;
+    bool is_delivered = true;
+
+    if (!stream_id_less(groups->delivered_to_all, id)) return true;
+    if (stream_id_less(groups->reached_by_all, id)) return false;
+    if (!stream_find_element(s->tree, &key, &entry)) return true;
+    stream_seek(&w, s->tree, &(struct stream_key){.part = PART_GROUPS});
+    while (is_delivered && stream_walk_next(&w)) {
+        const struct stream_group g = stream_group_decode(w.element.value);
+        is_delivered = stream_group_has_passed(s, &g, id, &entry);
+    }
+    stream_walk_end(&w);
+    return is_delivered;
 }
 
 static bool is_referenced(const struct stream *s, const struct group_list *groups,
@@ -45,7 +73,7 @@ static bool is_referenced(const struct stream *s, const struct group_list *group
     struct stream_key key = {.part = PART_PENDING, .id = id};
     struct tree_element element;
 
-    if (stream_id_less(groups->delivered_to_all, id)) return true;
+    if (!is_delivered_to_all(s, groups, id)) return true;
     eval_charge_script_work(s->call, groups->n * EVAL_ELEMENT_BYTES);
     for (struct cursor in = cursor_of(buf_bytes(&groups->names)); get_blob(&in, &key.group);)
         if (stream_find_element(s->tree, &key, &element)) return true;
@@ -214,7 +242,7 @@ static void select_unreferenced(const struct stream *s, const struct reference_t
     stream_seek(&w, s->tree, &STREAM_ENTRIES);
     for (uint64_t i = 0;
          p->n_entries < t->max_removed && i < t->max_examined && stream_walk_next(&w) &&
-         !stream_id_less(p->groups.delivered_to_all, w.key.id);
+         !stream_id_less(p->groups.reached_by_all, w.key.id);
          i++) {
         if (is_referenced(s, &p->groups, w.key.id)) continue;
         p->depends_on_nodes |= t->is_by_length && i - p->n_entries > t->max_removed - p->n_entries;

@@ -50,20 +50,6 @@ bool stream_id_parse(struct bytes text, struct stream_id *id)
     return parse_id_with_default_seq(text, 0, id);
 }
 
-bool stream_id_increment(struct stream_id *id)
-{
-    if (stream_id_equal(*id, STREAM_ID_MAX)) return false;
-    if (++id->seq == 0) id->ms++;
-    return true;
-}
-
-bool stream_id_decrement(struct stream_id *id)
-{
-    if (stream_id_equal(*id, STREAM_ID_MIN)) return false;
-    if (id->seq-- == 0) id->ms--;
-    return true;
-}
-
 bool stream_parse_id_arg(const struct command_call *call, uint32_t at, struct stream_id *id)
 {
     return stream_id_parse(call->args[at], id) || stream_reply_error(call, ERROR_X_ID);

@@ -10,6 +10,8 @@ enum {
     SHAPES_BYTES_MAX = 512,
     FIELDS_BARE = 1,
 };
+/* In a stored entry, these bytes precede the dot. */
+#define DOT_MARK BYTES_OF("\x80\0")
 
 static struct bytes remaining_bytes(const struct cursor *in)
 {
@@ -21,6 +23,20 @@ static uint64_t varint_or_zero(struct cursor *in)
     uint64_t v;
 
     return get_varint(in, &v) ? v : 0;
+}
+
+bool stream_id_increment(struct stream_id *id)
+{
+    if (stream_id_equal(*id, STREAM_ID_MAX)) return false;
+    if (++id->seq == 0) id->ms++;
+    return true;
+}
+
+bool stream_id_decrement(struct stream_id *id)
+{
+    if (stream_id_equal(*id, STREAM_ID_MIN)) return false;
+    if (id->seq-- == 0) id->ms--;
+    return true;
 }
 
 /* ---- Tree keys ---- */
@@ -173,6 +189,7 @@ struct stream_group stream_group_decode(struct bytes value)
 
     if (get_stream_id(&in, &group.last_delivered_id))
         group.entries_read = (int64_t)(varint_or_zero(&in) - 1);
+    group.position = remaining_bytes(&in);
     return group;
 }
 
@@ -236,12 +253,42 @@ void stream_fields_append_value(struct buf *out, struct bytes value, bool is_las
     buf_put(out, value.at, value.len);
 }
 
+/* Advances `in` past the dot of a stored entry, if the entry has one. */
+static struct dot get_entry_dot(struct cursor *in)
+{
+    const struct bytes mark = DOT_MARK;
+    struct dot dot = {0};
+
+    if (LIKELY(cursor_remaining(in) < mark.len || memcmp(in->at, mark.at, mark.len) != 0))
+        return dot;
+    in->at += mark.len;
+    if (get_u64(in, &dot.writer)) dot.n = varint_or_zero(in);
+    return dot;
+}
+
+struct dot stream_entry_dot(struct bytes value)
+{
+    struct cursor in = cursor_of(value);
+
+    return get_entry_dot(&in);
+}
+
+struct bytes stream_entry_without_dot(struct bytes value)
+{
+    if (value.at == NULL) return value;
+    struct cursor in = cursor_of(value);
+
+    (void)get_entry_dot(&in);
+    return remaining_bytes(&in);
+}
+
 void stream_fields_open(struct stream_fields *f, struct bytes shapes, struct bytes value)
 {
     struct cursor listed = cursor_of(shapes);
     struct bytes name;
 
     *f = (struct stream_fields){.values = cursor_of(value)};
+    (void)get_entry_dot(&f->values);
     const uint64_t form = varint_or_zero(&f->values);
     if (form / 2 == 0 && !get_blob(&f->values, &f->shape)) return;
     for (uint64_t i = 0; i < form / 2; i++)
@@ -274,6 +321,19 @@ struct bytes stream_fields_encode(struct buf *out, const struct stream_fields *f
     out->at[0] = f->bare;
     buf_put(out, f->values.at, cursor_remaining(&f->values));
     return buf_bytes(out);
+}
+
+/* A stored entry may refer to a shared list of field names, whereas an effect must include the
+ * names. */
+struct bytes stream_element_effect_value(const struct collection *c, enum tree_part part,
+                                         struct bytes value, struct buf *scratch)
+{
+    struct stream_fields f;
+
+    if (part == PART_GROUPS) value.len -= stream_group_decode(value).position.len;
+    if (part != PART_ENTRIES) return value;
+    stream_fields_open(&f, stream_head_decode(c->head).shapes, value);
+    return stream_fields_encode(scratch, &f);
 }
 
 /* ---- Reading ---- */
@@ -388,13 +448,16 @@ int64_t stream_entries_added_until(const struct stream_head *head, struct stream
 
 static bool decode_valid_effect_key(const struct effect *e, struct stream_key *key)
 {
+    /* An effect with metadata writes a cell in MODE multi (multi/crdt_stream.h). */
+    const bool is_cell = e->meta.len > 0;
+
     if (!stream_key_decode(e->field, key) || key->part == PART_OWNED) return false;
     if (e->kind == EFFECT_REMOVE_RANGE)
         return key->part == PART_ENTRIES && bytes_compare(e->field, e->value) < 0;
-    if (e->kind == EFFECT_REMOVE) return key->part != PART_HEAD;
+    if (e->kind == EFFECT_REMOVE) return key->part != PART_HEAD || is_cell;
     if (e->kind != EFFECT_PUT || e->type != ITEM_STREAM) return false;
     if (key->part == PART_ENTRIES) return e->value.len > 0 && e->value.at[0] <= FIELDS_BARE;
-    return e->value.len < TREE_EXTERNAL_BYTES_MIN;
+    return e->value.len < TREE_EXTERNAL_BYTES_MIN || (is_cell && key->part == PART_GROUPS);
 }
 
 bool stream_effect_is_valid(const struct effect *e)
@@ -408,6 +471,7 @@ struct stream_change {
     struct tree *tree;
     struct stream_head head;
     struct bytes new_shape;
+    struct dot dot;
     struct buf scratch;
 };
 
@@ -434,9 +498,17 @@ static void apply_entry_put(struct stream_change *c, struct stream_id id, const 
 
     stream_fields_open(&f, BYTES_OF(""), value);
     const uint64_t shape = value.len < BLOCK_BYTES_MIN ? find_or_add_shape(c, f.shape) : 0;
+    if (c->dot.n != 0) {
+        buf_put(&c->scratch, DOT_MARK.at, DOT_MARK.len);
+        buf_put_u64(&c->scratch, c->dot.writer);
+        buf_put_varint(&c->scratch, c->dot.n);
+    }
     if (shape > 0) {
         buf_put_varint(&c->scratch, 2 * shape + f.bare);
-        buf_put(&c->scratch, f.values.at, cursor_remaining(&f.values));
+        value = remaining_bytes(&f.values);
+    }
+    if (c->scratch.len > 0) {
+        buf_put(&c->scratch, value.at, value.len);
         value = buf_bytes(&c->scratch);
     }
     if (tree_put(c->tree, e->field, value)) return;
@@ -536,7 +608,13 @@ static void on_element_removed(struct stream_change *c, const struct stream_key 
 
 void stream_apply(struct collection *c, const struct effect *e)
 {
+    stream_apply_with_dot(c, e, (struct dot){0});
+}
+
+void stream_apply_with_dot(struct collection *c, const struct effect *e, struct dot dot)
+{
     struct stream_change change = {.tree = &c->tree,
+                                   .dot = dot,
                                    .head = stream_head_decode(c->head),
                                    .scratch = buf_new(c->tree.root_copy.mem)};
     struct stream_key key;

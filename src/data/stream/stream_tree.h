@@ -37,12 +37,16 @@
  *   PUT of the field PART_HEAD     the head, except length and shapes; this can also
  *                                  create an empty stream
  *
+ * In MODE multi, a stored entry starts with the bytes 128 and 0, which are not a valid varint, and
+ * its dot as u64 writer and varint n. data/multi/crdt_stream.h lists the other differences.
+ *
  * Stored values may come from another server, so the decoders tolerate truncation:
  * missing data reads as zeros or empty strings. Decoded names point into the encoded
  * bytes. */
 #pragma once
 
 #include "base/text.h"
+#include "crdt/dot.h"
 #include "data/collection/collection.h"
 
 enum {
@@ -74,7 +78,21 @@ static inline bool stream_id_equal(struct stream_id a, struct stream_id b)
     return a.ms == b.ms && a.seq == b.seq;
 }
 
+/* Returns the greater of two IDs. */
+static inline struct stream_id stream_id_max(struct stream_id a, struct stream_id b)
+{
+    return stream_id_less(a, b) ? b : a;
+}
+
+/* Increments the ID. Returns false and leaves it unchanged if it is the maximum. */
+bool stream_id_increment(struct stream_id *id);
+/* Decrements the ID. Returns false and leaves it unchanged if it is 0-0. */
+bool stream_id_decrement(struct stream_id *id);
+
 /* ---- Keys and values ---- */
+
+#define STREAM_ENTRIES ((struct stream_key){.part = PART_ENTRIES})
+#define STREAM_HEAD_FIELD ((struct bytes){(const uint8_t[]){PART_HEAD}, 1})
 
 /* Returns whether tree keys that start with the byte `part` belong to a stream. */
 static inline bool tree_part_is_stream(uint8_t part)
@@ -99,6 +117,8 @@ struct stream_group {
     /* How many entries were ever added to the stream up to `last_delivered_id`. STREAM_UNKNOWN if
      * that cannot be determined. */
     int64_t entries_read;
+    /* Decoded in MODE multi, and never encoded: the group's position (stream_position.h). */
+    struct bytes position;
 };
 
 struct stream_consumer {
@@ -154,6 +174,15 @@ bool stream_fields_next(struct stream_fields *f, struct bytes *name, struct byte
  * bytes. No field may have been read from `f` yet. */
 struct bytes stream_fields_encode(struct buf *out, const struct stream_fields *f);
 
+/* Returns the dot of a stored entry in MODE multi, and zeros in other modes. */
+struct dot stream_entry_dot(struct bytes value);
+/* Returns a stored entry without its dot. */
+struct bytes stream_entry_without_dot(struct bytes value);
+/* Converts the stored `value` of an element of `c` to the value of the PUT effect that creates the
+ * element. The result may point into `scratch`. */
+struct bytes stream_element_effect_value(const struct collection *c, enum tree_part part,
+                                         struct bytes value, struct buf *scratch);
+
 /* ---- Reading ---- */
 
 /* An iterator over one scope. The scope of a key is the set of keys that differ only in
@@ -206,3 +235,5 @@ bool stream_has_gap(const struct stream_head *head, struct stream_id first, stru
 MUST_USE bool stream_effect_is_valid(const struct effect *e);
 /* Applies an effect to a stream. Used by collection_apply(). */
 void stream_apply(struct collection *c, const struct effect *e);
+/* Works like stream_apply(), but stores an entry together with `dot`, unless dot.n is 0. */
+void stream_apply_with_dot(struct collection *c, const struct effect *e, struct dot dot);

@@ -2,6 +2,7 @@
 /* Defines the operations of the stream type (type.h). */
 #include "data/backup_format.h"
 #include "data/feed/change.h"
+#include "data/multi/crdt_stream.h"
 #include "data/rdb/decoder.h"
 #include "data/rdb/part_dump.h"
 #include "data/stream/stream.h"
@@ -140,5 +141,10 @@ const struct data_type stream_type = {
         put_feed_tree_key,  /* put_tree_key */
         put_feed_members,   /* put_members */
     },
-    {0}, /* merge */
+    {
+        crdt_stream_is_valid_field, /* is_valid_field */
+        NULL,                       /* is_valid_value; see crdt_stream_is_valid_value() */
+        NULL,                       /* merge_versions */
+        NULL,                       /* add_increments */
+    },
 };

@@ -117,6 +117,7 @@ struct site_intent {
     bool returns_removed; /* The client receives the elements that the command removes. */
     bool pushes_left;
     enum site_positions positions;
+    bool advances_group; /* The command delivers or claims the entries of a consumer group. */
     /* For the merge rule MERGE_BITS, the bits that the command has changed, as an array
      * of struct bit_range. */
     struct buf bit_ranges;
@@ -368,6 +369,16 @@ bool site_is_expired_field(const struct crdt_collection *b, struct cell_name nam
                            int64_t before_ms);
 /* Records the keyspace events for the removal of expired fields from the open key. */
 void site_record_field_expiry_event(struct shard *s, const struct store_crdt_collection *sb);
+
+/* ---- site_stream.c: streams and consumer groups ---- */
+
+/* These functions implement `has_streams` and `next_writer` of struct multi_master_view. */
+bool site_supports_streams(void *ctx);
+uint64_t site_next_writer(void *ctx);
+/* Writes the other cells that the effect `e` on a stream's elements changes. Returns whether the
+ * caller must still write the cells that `e` names. */
+MUST_USE bool site_stream_prepare_effect(struct shard *s, struct store_crdt_collection *sb,
+                                         const struct effect *e);
 
 /* ---- site_bulk.c: removing or hiding all elements with one effect ---- */
 

@@ -13,10 +13,12 @@ enum key_use {
     USE_ELEMENTS,
     /* The command may replace, remove or copy a whole key, as SET or DEL does. */
     USE_ENTIRE_KEY,
+    USE_STREAM, /* The command changes a stream. */
 };
 
 #define ELEMENTS(id) [COMMAND_##id] = USE_ELEMENTS
 #define ENTIRE_KEY(id) [COMMAND_##id] = USE_ENTIRE_KEY
+#define STREAM(id) [COMMAND_##id] = USE_STREAM
 /* clang-format off */
 static const uint8_t key_use_by_command[COMMAND_END] = {
     ELEMENTS(HSET), ELEMENTS(HMSET), ELEMENTS(HSETNX), ELEMENTS(HDEL), ELEMENTS(HINCRBY),
@@ -40,6 +42,10 @@ static const uint8_t key_use_by_command[COMMAND_END] = {
     ELEMENTS(PERSIST),
     ENTIRE_KEY(SET), ENTIRE_KEY(DEL), ENTIRE_KEY(UNLINK), ENTIRE_KEY(COPY), ENTIRE_KEY(RENAME), ENTIRE_KEY(RENAMENX),
     ENTIRE_KEY(RESTORE),
+    STREAM(XADD), STREAM(XTRIM), STREAM(XDEL), STREAM(XDELEX), STREAM(XSETID), STREAM(XREADGROUP),
+    STREAM(XACK), STREAM(XACKDEL), STREAM(XCLAIM), STREAM(XAUTOCLAIM), STREAM(XGROUP_CREATE),
+    STREAM(XGROUP_SETID), STREAM(XGROUP_DESTROY), STREAM(XGROUP_CREATECONSUMER),
+    STREAM(XGROUP_DELCONSUMER),
 };
 /* clang-format on */
 
@@ -116,6 +122,7 @@ static void begin_intent(struct site_intent *intent, enum command_id id, enum ke
     intent->overwrites = use == USE_ENTIRE_KEY;
     intent->returns_removed = is_pop_command(id);
     intent->pushes_left = id == COMMAND_LPUSH;
+    intent->advances_group = id == COMMAND_XREADGROUP || id == COMMAND_XCLAIM;
     intent->positions = id == COMMAND_LINSERT ? POSITIONS_INSERTED
                         : id == COMMAND_LSET  ? POSITIONS_COMPLETE
                                               : POSITIONS_NUMBERED;
@@ -146,6 +153,7 @@ enum error_code site_admit_command(void *ctx, const struct command_call *call)
         return ERROR_MANY_UPGRADE;
     if (site_refuses_blocking_pop(s, call->command)) return ERROR_STRICT_POP;
     begin_intent(&s->site->intent, call->command->id, use);
+    if (use == USE_STREAM) return site_supports_streams(s) ? ERROR_NONE : ERROR_STREAM_VERSION;
     for (uint32_t i = 2; use == USE_ELEMENTS && i < call->n_args; i++)
         if (call->args[i].len > CRDT_COLLECTION_ELEMENT_MAX) return ERROR_MANY_VALUE;
     if (use == USE_NO_KEY || LIKELY(site_supports_merge_rules(s))) return ERROR_NONE;

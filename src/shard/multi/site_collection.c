@@ -85,7 +85,7 @@ void site_check_type_conflict(struct shard *s, struct store_crdt_collection *sb)
     struct crdt_collection *b = &sb->crdt;
     struct reg types = reg_new(mem_temporary(s->config.mem), false);
 
-    for (enum item_type type = ITEM_STRING; type <= ITEM_LIST; type++) {
+    for (enum item_type type = ITEM_STRING; type <= ITEM_STREAM; type++) {
         const bool has = crdt_collection_has_type(type) && crdt_collection_count(b, type) > 0;
         if (!has && (type != ITEM_STRING || b->string != STRING_VALUE)) continue;
         const struct reg *r =
@@ -347,6 +347,16 @@ static bool keeps_expired_fields(const struct shard *s, const struct crdt_collec
            (t->expires_at_ms == 0 || t->expires_at_ms >= site_collection_now_ms(s));
 }
 
+static void change_elements(struct shard *s, struct store_crdt_collection *sb, enum item_type type,
+                            const struct effect *e)
+{
+    if (type == ITEM_STREAM && !site_stream_prepare_effect(s, sb, e)) return;
+    if (e->kind == EFFECT_REMOVE_RANGE)
+        remove_range(s, sb, type, e, (struct removal_options){UINT64_MAX, true, false});
+    else
+        write_element(s, sb, type, e);
+}
+
 enum item_type site_visible_type(const struct shard *s, struct item item)
 {
     return meta_is_crdt_collection(item.meta) &&
@@ -398,10 +408,8 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
         write_cell(s, &sb, CELL_STRING, *e);
     else if (e->kind == EFFECT_EXPIRY)
         write_head(s, &sb, type, e->expires_at_ms, false);
-    else if (e->kind == EFFECT_REMOVE_RANGE)
-        remove_range(s, &sb, type, e, (struct removal_options){UINT64_MAX, true, false});
     else
-        write_element(s, &sb, type, e);
+        change_elements(s, &sb, type, e);
     if (is_new) write_head(s, &sb, type, 0, true);
     store_crdt_collection_stage(&sb);
     return true;

@@ -50,9 +50,11 @@ static uint64_t hash_cell_name(const struct site_named_cell *at)
 }
 
 /* Returns whether `name` is a string value or an element, as opposed to a collection's
- * TTL record (head) or the tombstone of a DEL. */
+ * TTL record (head) or the tombstone of a DEL. Of a stream, only the entries count, because
+ * concurrent writes to its groups and counters lose nothing. */
 static bool is_value_cell(struct cell_name name)
 {
+    if (name.type == ITEM_STREAM) return name.field.len > 0 && name.field.at[0] == PART_ENTRIES;
     return name.type == ITEM_STRING || name.field.len > 0;
 }
 

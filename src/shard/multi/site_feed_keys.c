@@ -69,6 +69,7 @@ void site_feed_close_key(struct site_feed_builder *b)
 {
     struct site_feed_key *k = &b->key;
 
+    if (k->is_collection && k->type == ITEM_STREAM) site_feed_finish_stream(b);
     if (k->needs_expire_change && b->is_full)
         put_effect(b, (struct effect){.kind = EFFECT_EXPIRY, .expires_at_ms = k->expire_at_ms});
     else if (k->needs_expire_change)
@@ -429,6 +430,18 @@ static bool report_elements(struct site_feed_builder *b, struct bytes from)
     return is_complete;
 }
 
+/* Works like report_elements(), for a collection of any type. */
+static bool report_collection(struct site_feed_builder *b, struct bytes from)
+{
+    if (b->key.type != ITEM_STREAM) return report_elements(b, from);
+    struct buf resume_at = buf_new(b->scratch.mem);
+    const bool is_complete = site_feed_report_stream(b, from, &resume_at);
+
+    if (!is_complete) pause_large_key(b, buf_bytes(&resume_at));
+    buf_free(&resume_at);
+    return is_complete;
+}
+
 /* ---- whole keys ---- */
 
 /* Reports the whole open key. `replaces` means that the reader may hold an older value. */
@@ -447,7 +460,7 @@ static void report_entire_key(struct site_feed_builder *b, bool replaces)
     else if (replaces)
         put_change(b,
                    (struct feed_change){.op = FEED_DELETE, .expired = b->key.type == ITEM_STRING});
-    if (b->key.is_collection) (void)report_elements(b, none);
+    if (b->key.is_collection) (void)report_collection(b, none);
 }
 
 void site_feed_report_scanned_key(struct site_feed_builder *b, struct bytes key)
@@ -469,7 +482,7 @@ void site_feed_continue_large_key(struct site_feed_builder *b)
     open_key(b, buf_bytes(&large->key));
     if (b->key.type == large->type && reader_may_see_key(b, b->key.name)) {
         if (b->key.is_collection)
-            is_complete = report_elements(b, buf_bytes(&large->position));
+            is_complete = report_collection(b, buf_bytes(&large->position));
         else if (find_string(b, &item) && load_u64le(large->position.at) < item.value.len)
             is_complete = report_string_piece(b, &item, load_u64le(large->position.at));
     }
@@ -556,6 +569,9 @@ void site_feed_report_effect(struct site_feed_builder *b, const struct effect *e
         b->key.needs_expire_change = true;
     } else if (!was_reported(b, name_hash(e->key, e->field))) {
         mark_reported(b, name_hash(e->key, e->field));
-        report_element(b, e->field);
+        if (b->key.type == ITEM_STREAM)
+            site_feed_report_stream_element(b, e->field);
+        else
+            report_element(b, e->field);
     }
 }

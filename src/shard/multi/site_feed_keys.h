@@ -13,6 +13,7 @@
 #pragma once
 
 #include "data/multi/siblings.h"
+#include "data/stream/stream_tree.h"
 #include "shard/multi/site.h"
 #include "shard/multi/site_feed.h"
 #include "shard/multi/site_feed_cursor.h"
@@ -45,6 +46,10 @@ struct site_feed_builder {
         int64_t expire_at_ms;
         /* The key's expiry time must be reported after the changes of its elements. */
         bool needs_expire_change;
+        /* For site_feed_finish_stream(): whether the counters must be reported, and the lowest ID
+         * of the changed entries, if there are any. */
+        bool needs_stream_head, has_stream_entries;
+        struct stream_id lowest_entry_id;
     } key;
 };
 
@@ -64,3 +69,13 @@ void site_feed_report_scanned_key(struct site_feed_builder *b, struct bytes key)
 void site_feed_report_request_id(struct site_feed_builder *b, struct bytes key, struct bytes value);
 /* Reports the next part of the large key that is reported in part. */
 void site_feed_continue_large_key(struct site_feed_builder *b);
+
+/* ---- site_feed_stream.c: the open key is a stream ---- */
+
+/* Reports the element whose cell has this field. */
+void site_feed_report_stream_element(struct site_feed_builder *b, struct bytes field);
+/* Reports the elements from the tree key `from` on, and returns whether the last one was reached.
+ * If not, appends the next tree key to `resume_at`. */
+bool site_feed_report_stream(struct site_feed_builder *b, struct bytes from, struct buf *resume_at);
+/* Reports the groups and counters that depend on the reported elements. */
+void site_feed_finish_stream(struct site_feed_builder *b);

@@ -11,6 +11,7 @@
 #include "data/collection/bulk.h"
 #include "data/collection/field_ttl.h"
 #include "data/multi/siblings.h"
+#include "data/stream/stream_tree.h"
 #include "data/type.h"
 #include "meta/mirror_claim.h"
 #include "shard/corruption.h"
@@ -240,6 +241,26 @@ static void remove_element(struct mirror_write *w, const struct effect *e)
         emit(w, (struct effect){.kind = EFFECT_DELETE, .key = e->key, .emptied = true});
 }
 
+/* Applies an effect on a stream's elements, which has the same form as in MODE raft. */
+static enum error_code change_stream(struct mirror_write *w, const struct effect *e)
+{
+    const struct data_type *t = data_type_of(ITEM_STREAM);
+    const bool is_range = e->kind == EFFECT_REMOVE_RANGE;
+    struct item item;
+
+    if (!site_supports_streams(w->shard)) return ERROR_STREAM_VERSION;
+    if (!t->tree.is_valid_effect(e) || (!is_range && !fits_type(e, ITEM_STREAM)))
+        return ERROR_EFFECTS_INVALID;
+    if (e->value.len > CRDT_COLLECTION_ELEMENT_MAX) return ERROR_MANY_VALUE;
+    if (e->kind == EFFECT_PUT || find_collection(w, e->key, &item) == ITEM_STREAM)
+        emit(w, (struct effect){.kind = e->kind,
+                                .type = e->type,
+                                .key = e->key,
+                                .field = e->field,
+                                .value = e->value});
+    return ERROR_NONE;
+}
+
 /* Stores a request id, which this replica later removes by its own timer. */
 static enum error_code put_request_id(struct shard *s, struct effect e)
 {
@@ -272,6 +293,7 @@ static enum error_code apply_effect(struct mirror_write *w, const struct effect 
     if ((e->kind == EFFECT_PUT || e->kind == EFFECT_REMOVE) && e->field.len > 0 &&
         e->field.at[0] == PART_TTLS)
         return write_field_ttl(w, e);
+    if (e->field.len > 0 && tree_part_is_stream(e->field.at[0])) return change_stream(w, e);
     switch ((int)e->kind) {
     case EFFECT_PUT: return is_string ? put_string(w, e) : put_element(w, e);
     case EFFECT_REMOVE:
@@ -338,6 +360,7 @@ enum error_code site_mirror_write(struct shard *s, const struct command_call *ca
 
     s->site->intent.overwrites = true;
     s->site->intent.positions = POSITIONS_COMPLETE;
+    s->site->intent.advances_group = false;
     for (struct cursor in = cursor_of(effects); error == ERROR_NONE && cursor_remaining(&in) > 0;)
         error = effect_decode(&in, &e) == EFFECT_OK ? apply_effect(&w, &e) : ERROR_EFFECTS_INVALID;
     while (error == ERROR_NONE && w.pending.len > 0 && !corruption_was_encountered(s))

@@ -21,6 +21,7 @@
 #include "data/eval.h"
 #include "data/multi/merged.h"
 #include "data/multi/siblings.h"
+#include "data/stream/stream_tree.h"
 #include "meta/reshard.h"
 #include "shard/multi/site.h"
 
@@ -355,6 +356,24 @@ static void format_member(struct buf *out, struct cell_name name, struct bytes v
     buf_put(out, member.at, member.len);
 }
 
+/* Appends the text that a conflict record shows for a stream entry: its ID, fields and values. */
+static void format_stream_entry(struct buf *out, struct bytes field, struct bytes entry)
+{
+    struct stream_fields fields;
+    struct stream_key key;
+    struct bytes words[2];
+
+    check(stream_key_decode(field, &key));
+    buf_putf(out, "%llu-%llu", (unsigned long long)key.id.ms, (unsigned long long)key.id.seq);
+    stream_fields_open(&fields, BYTES_OF(""), entry);
+    while (out->len < CONFLICT_VALUE_MAX && stream_fields_next(&fields, &words[0], &words[1])) {
+        for (const struct bytes *w = words; w < words + 2; w++) {
+            buf_put_u8(out, ' ');
+            buf_put(out, w->at, w->len < CONFLICT_VALUE_MAX ? w->len : CONFLICT_VALUE_MAX);
+        }
+    }
+}
+
 /* Appends one version to a conflict record. A large value is read from the store, which
  * the conflicting write has not changed yet. */
 static void encode_conflict_version(const struct shard *s, struct bytes key, struct cell_name name,
@@ -365,6 +384,9 @@ static void encode_conflict_version(const struct shard *s, struct bytes key, str
 
     if (!v->is_tombstone && (name.type == ITEM_SET || name.type == ITEM_ZSET)) {
         format_member(&text, name, value);
+        value = buf_bytes(&text);
+    } else if (!v->is_tombstone && name.type == ITEM_STREAM) {
+        format_stream_entry(&text, name.field, value);
         value = buf_bytes(&text);
     }
     const size_t len = value.len < CONFLICT_VALUE_MAX ? value.len : CONFLICT_VALUE_MAX;
@@ -499,4 +521,6 @@ const struct multi_master_view site_view_callbacks = {reply_versions,
                                                       site_set_merge_rule,
                                                       supports_bulk_writes,
                                                       site_supports_inserts_and_field_ttls,
-                                                      emit_without_event};
+                                                      emit_without_event,
+                                                      site_supports_streams,
+                                                      site_next_writer};

@@ -181,7 +181,8 @@ void store_cell_apply_bulk_writes(struct store *s, struct stored_cell *cell,
     struct item item;
 
     if (LIKELY(cell->bytes.n_missing_writes == 0) || cell->name.field.len == 0) return;
-    struct cell c = cell_new(mem_temporary(s->config.mem), format.lww);
+    struct cell c = cell_new(mem_temporary(s->config.mem),
+                             cell_name_is_lww(cell->name, format.lww));
     struct buf meta = buf_new(s->config.mem), packed = buf_new(s->config.mem);
     check(store_find(s, cell->key, &item));
     check(cell_decode(cell->bytes.meta, cell->bytes.value, format.writers, &c));

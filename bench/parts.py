@@ -538,6 +538,15 @@ PARTS = (
                      for test, keyspace in (("set", "key"), ("incr", "count"))
                      for at_once in (1, 16)),
          measures=(measure_sites,)),
+    Part("multi-streams", "multi", "XADD and SET in multi on three servers; the same in raft",
+         {"sennit": lambda d: Sennit(d, 3, "MODE multi", keyspaces=("key",)),
+          "raft": lambda d: Sennit(d, 3, "MODE raft", keyspaces=("key",))},
+         keys=(100000, 300000),
+         loads=tuple(Load(f"{name}, pipeline {at_once}", command, 50, at_once, keyspace="key")
+                     for at_once in (1, 16)
+                     for name, command in (("SET", "SET __key__ 0123456789abcdef"),
+                                           ("XADD", "XADD key:jobs * f 0123456789abcdef"))),
+         measures=(measure_loads,)),
     Part("paxos", "paxos", "paxos on three servers; raft on three",
          {"sennit": lambda d: Sennit(d, 3, "MODE paxos", keyspaces=("key",)),
           "raft": lambda d: Sennit(d, 3, "MODE raft", keyspaces=("key",))},

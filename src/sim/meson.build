@@ -162,6 +162,7 @@ sim_sources = files(
     'workloads/slow_link.c',
     'workloads/slow_readers.c',
     'workloads/commands/streams.c',
+    'workloads/leaderless/multi_streams.c',
     'workloads/leaderless/multi_waitaof.c',
     'workloads/workload.c',
     'world/disk.c',

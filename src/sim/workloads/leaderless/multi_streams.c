@@ -1,0 +1,145 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A workload (workload.h) for a job queue in a MODE multi stream. Every client adds jobs, reads or
+ * claims them through one consumer group, acknowledges them, and trims acknowledged jobs.
+ *
+ *    SG1  No two jobs get the same ID.
+ *    SG2  Once all faults have ended, the group has delivered every job that XADD acknowledged.
+ *    SG3  All clients then read the same entries.
+ *
+ * In half of the runs the stream's first ID is in the future, so that all replicas generate IDs
+ * with the same millisecond. */
+#include "base/hash.h"
+#include "base/text.h"
+#include "sim/workloads/reply.h"
+#include "sim/workloads/workload.h"
+
+enum { JOBS_MAX = 4096, ID_TEXT_MAX = 48 };
+
+/* Each of these scripts returns the ID and the number of one job, or nothing. */
+#define CREATE_GROUP "redis.pcall('XGROUP', 'CREATE', KEYS[1], 'g', '0', 'MKSTREAM') "
+#define RETURN_JOB "return e and {e[1], e[2][2]} or {}"
+#define READ_JOB                                                                                   \
+    CREATE_GROUP "local r = redis.call('XREADGROUP', 'GROUP', 'g', ARGV[1], 'COUNT', 1, "          \
+                 "'STREAMS', KEYS[1], '>') local e = r and r[1][2][1] " RETURN_JOB
+#define CLAIM_JOB                                                                                  \
+    CREATE_GROUP "local e = redis.call('XAUTOCLAIM', KEYS[1], 'g', ARGV[1], 0, '-', "              \
+                 "'COUNT', 1)[2][1] " RETURN_JOB
+#define HASH_ENTRIES "return redis.sha1hex(cjson.encode(redis.call('XRANGE', KEYS[1], '-', '+')))"
+
+enum request_kind { REQUEST_OTHER = 0, REQUEST_ADD, REQUEST_JOB, REQUEST_HASH };
+
+struct queue_client {
+    enum request_kind request;
+    uint32_t job;                     /* The job that the pending XADD adds. */
+    char unacknowledged[ID_TEXT_MAX]; /* The ID of the last delivered job, or empty. */
+    uint64_t entries_hash;
+};
+
+struct job {
+    uint64_t id_hash; /* 0 unless XADD has replied with an ID. */
+    bool is_delivered;
+};
+
+struct job_queue {
+    struct queue_client clients[WORKLOAD_CLIENTS];
+    struct job jobs[JOBS_MAX];
+    uint32_t n_jobs, n_setup_steps;
+};
+
+static void send_setup_step(struct workload_client *client, uint32_t step)
+{
+    const bool is_heads = prng_below(&client->prng, 2) == 0;
+
+    if (step == 0)
+        workload_send(client, "KEYSPACE CREATE q MODE multi CONFLICT %s REPLICAS 3",
+                      is_heads ? "crdt" : "lww");
+    else
+        workload_send(client, "EVAL \"redis.pcall('XADD', KEYS[1], ARGV[1], 'job', -1)\" 1 q:s %s",
+                      is_heads ? "9000000000000" : "1");
+}
+
+static void send_next_request(struct workload_client *client)
+{
+    struct job_queue *q = client->run->state;
+    struct queue_client *c = &q->clients[client->index];
+    const uint64_t roll = prng_below(&client->prng, 20);
+
+    c->request = REQUEST_OTHER;
+    if (q->n_setup_steps < 2) {
+        if (client->index == 0) send_setup_step(client, q->n_setup_steps);
+    } else if (c->unacknowledged[0] != 0 && roll > 0) {
+        workload_send(client, "XACK q:s g %s", c->unacknowledged);
+        c->unacknowledged[0] = 0;
+    } else if (roll < 7 && client->run->is_finishing) {
+        c->request = REQUEST_HASH;
+        workload_send(client, "EVAL \"%s\" 1 q:s", HASH_ENTRIES);
+    } else if (roll < 7 && q->n_jobs < JOBS_MAX) {
+        c->request = REQUEST_ADD;
+        c->job = q->n_jobs++;
+        workload_send(client, "XADD q:s * job %u", c->job);
+    } else if (roll == 7 && !client->run->is_finishing) {
+        workload_send(client, "EVAL \"%s\" 1 q:s",
+                      CREATE_GROUP "redis.call('XTRIM', KEYS[1], 'MAXLEN', 9, 'ACKED')");
+    } else {
+        c->request = REQUEST_JOB;
+        workload_send(client, "EVAL \"%s\" 1 q:s c%u", roll < 10 ? CLAIM_JOB : READ_JOB,
+                      client->index);
+    }
+}
+
+static void on_job_added(struct workload_run *run, uint32_t job, struct bytes reply)
+{
+    struct job_queue *q = run->state;
+    const uint64_t id_hash = hash64(reply) | 1;
+
+    for (uint32_t i = 0; i < q->n_jobs; i++)
+        if (q->jobs[i].id_hash == id_hash)
+            world_fail(run->world, "the jobs %u and %u have the same ID (SG1)", i, job);
+    q->jobs[job].id_hash = id_hash;
+}
+
+static void on_job_delivered(struct job_queue *q, struct queue_client *c, struct bytes reply)
+{
+    struct parsed_reply r;
+    int64_t job;
+
+    check(parse_reply(reply, &r) == PARSED_COMPLETE);
+    if (r.n_parts != 3) return;
+    const struct bytes id = r.parts[1].text;
+    check(id.len < ID_TEXT_MAX && parse_i64(r.parts[2].text, &job) && job < q->n_jobs);
+    memcpy(c->unacknowledged, id.at, id.len);
+    c->unacknowledged[id.len] = 0;
+    if (job >= 0) q->jobs[job].is_delivered = true;
+}
+
+static bool is_complete(const struct job_queue *q)
+{
+    for (uint32_t i = 0; i < q->n_jobs; i++)
+        if (q->jobs[i].id_hash != 0 && !q->jobs[i].is_delivered) return false;
+    for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++)
+        if (q->clients[i].entries_hash != q->clients[0].entries_hash) return false;
+    return true;
+}
+
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
+{
+    struct job_queue *q = client->run->state;
+    struct queue_client *c = &q->clients[client->index];
+
+    if (outcome != OUTCOME_OK) return;
+    if (q->n_setup_steps < 2) q->n_setup_steps++;
+    if (c->request == REQUEST_ADD) on_job_added(client->run, c->job, reply);
+    if (c->request == REQUEST_JOB) on_job_delivered(q, c, reply);
+    if (c->request != REQUEST_HASH) return;
+    c->entries_hash = hash64(reply);
+    client->run->is_done |= is_complete(q);
+}
+
+const struct workload workload_multi_streams = {
+    .state_bytes = sizeof(struct job_queue),
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 100,
+    .timeout_message = "a consumer group has not delivered every job (SG2), or the replicas of its "
+                       "stream differ (SG3), although all faults have ended",
+};

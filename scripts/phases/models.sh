@@ -13,6 +13,7 @@ phase_model() {
     expect "a concurrent TTL extension restores a collection" /usr/bin/python3 $model/expiry.py
     expect "one write removes or hides a collection" /usr/bin/python3 $model/mass.py
     expect "the longer TTL of a hash field wins" /usr/bin/python3 $model/field_ttl.py
+    expect "an eviction loses against concurrent writes" /usr/bin/python3 $model/eviction.py
     expect "concurrent list inserts are all kept" /usr/bin/python3 $model/positions.py
     expect "a consumer group delivers every entry" /usr/bin/python3 $model/streams.py
     expect "a distant write reaches each region once" /usr/bin/python3 $model/relay.py

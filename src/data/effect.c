@@ -17,6 +17,7 @@ static bool are_flags_valid(enum effect_kind kind, uint8_t flags)
     case EFFECT_ADD: return (flags & ~EFFECT_CREATED) == 0;
     case EFFECT_DELETE:
         if ((flags & ~EFFECT_WAS_COLLECTION) == EFFECT_EVICTED) return true;
+        if (flags == (EFFECT_EVICTED | EFFECT_WAS_TOMBSTONE)) return true;
         if ((flags & EFFECT_EXPIRED) != 0 && (flags & EFFECT_WAS_TOMBSTONE) != 0) return false;
         return (flags & ~(EFFECT_EXPIRED | EFFECT_SYSTEM | EFFECT_WAS_TOMBSTONE |
                           EFFECT_WAS_COLLECTION)) == 0;

@@ -100,7 +100,8 @@ enum effect_flag {
     EFFECT_WAS_COLLECTION = 64, /* On DELETE: the key was a collection. */
     /* On a PUT that creates a hash: store the insertion order (hash_order.h). */
     EFFECT_ORDERED = 128,
-    EFFECT_EVICTED = 128, /* On DELETE: the leader has evicted the key. */
+    /* On DELETE: the key was evicted. In MODE multi, only the listed versions are deleted. */
+    EFFECT_EVICTED = 128,
 };
 
 enum item_type {
@@ -182,6 +183,12 @@ struct effect {
      * that precede the value in that block with the effect's header. */
     struct block *block;
 };
+
+/* Returns whether the effect evicts a key. */
+static inline bool effect_is_eviction(const struct effect *e)
+{
+    return e->kind == EFFECT_DELETE && (e->flags & EFFECT_EVICTED) != 0;
+}
 
 /* Returns whether values of this type are stored as a tree of elements, as collections
  * and long, chunked strings are. */

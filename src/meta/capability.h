@@ -51,7 +51,7 @@ enum capability {
     /* The shard can take part in cross-shard transactions. */
     CAPABILITY_TRANSACTIONS = IN_MODES(1, 0, 0),
     /* The keyspace can have a memory limit, and evict keys. */
-    CAPABILITY_EVICTION = IN_MODES(1, 0, 0),
+    CAPABILITY_EVICTION = IN_MODES(1, 1, 0),
     /* The replicas can compare digests of their data at one log index. */
     CAPABILITY_DIGEST_COMPARISON = IN_MODES(1, 0, 0),
     /* A corrupt replica is repaired by leaving the shard and joining it again (withdrawal.h). */

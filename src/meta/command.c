@@ -85,6 +85,9 @@ static const char *missing_feature_error(const struct meta *m, const struct poli
         return BY_MODE(mode, NULL, MODE_UNAVAILABLE("multi"), MODE_UNAVAILABLE("paxos"));
     if (p->mirror && mode != COLUMN_LOG && m->cluster.feature_level < META_FEATURE_FULL_FEED)
         return policy_options[OPTION_MIRROR].feature_error;
+    if (policy_has_memory_options(p) && mode != COLUMN_LOG &&
+        m->cluster.feature_level < META_FEATURE_MULTI_EVICT)
+        return policy_options[OPTION_EVICT].feature_error;
     /* If several options are unavailable, report the one with the lowest level. */
     const struct policy_option *missing = NULL;
     for (enum policy_option_id id = 0; id < OPTION_END; id++) {

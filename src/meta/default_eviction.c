@@ -16,18 +16,25 @@ static bool is_implicit_database_name(const struct meta_text *name)
     return at > 2 && at == name->len && memcmp(name->at, "db", 2) == 0;
 }
 
-static bool needs_eviction_update(const struct meta_keyspace *k, enum evict_policy evict)
+static bool may_evict(const struct meta *m, const struct meta_keyspace *k)
+{
+    return policy_has_capability(&k->policy, CAPABILITY_EVICTION) &&
+           (policy_has_capability(&k->policy, CAPABILITY_LEADER) ||
+            m->cluster.feature_level >= META_FEATURE_MULTI_EVICT);
+}
+
+static bool needs_eviction_update(const struct meta *m, const struct meta_keyspace *k,
+                                  enum evict_policy evict)
 {
     if (k->policy.evict == evict) return false;
     return k->id == KEYSPACE_DEFAULT || (k->policy.is_numbered_db && k->state == KEYSPACE_ACTIVE &&
-                                         policy_has_capability(&k->policy, CAPABILITY_EVICTION) &&
-                                         is_implicit_database_name(&k->name));
+                                         may_evict(m, k) && is_implicit_database_name(&k->name));
 }
 
 bool meta_default_eviction_differs(const struct meta *m, enum evict_policy evict)
 {
     for (uint32_t i = 0; i < m->n_keyspaces; i++)
-        if (needs_eviction_update(m->keyspaces[i], evict)) return true;
+        if (needs_eviction_update(m, m->keyspaces[i], evict)) return true;
     return false;
 }
 
@@ -39,18 +46,17 @@ void meta_set_default_eviction(const struct meta *m, uint32_t evict, struct meta
                            "servers run a version that supports it");
         return;
     }
-    if (evict != EVICT_NONE &&
-        !policy_has_capability(&meta_keyspace(m, KEYSPACE_DEFAULT)->policy, CAPABILITY_EVICTION)) {
-        reply_error(reply, "BADPOLICY maxmemory-policy requires MODE primary or raft for "
+    if (evict != EVICT_NONE && !may_evict(m, meta_keyspace(m, KEYSPACE_DEFAULT))) {
+        reply_error(reply, "BADPOLICY maxmemory-policy requires MODE primary, raft or multi for "
                            "keyspace 'default'");
         return;
     }
     for (uint32_t i = 0; i < m->n_keyspaces; i++)
-        if (needs_eviction_update(m->keyspaces[i], (enum evict_policy)evict) &&
+        if (needs_eviction_update(m, m->keyspaces[i], (enum evict_policy)evict) &&
             meta_reject_if_resharding(m, m->keyspaces[i]->id, reply))
             return;
     for (uint32_t i = 0; i < m->n_keyspaces; i++) {
-        if (!needs_eviction_update(m->keyspaces[i], (enum evict_policy)evict)) continue;
+        if (!needs_eviction_update(m, m->keyspaces[i], (enum evict_policy)evict)) continue;
         struct meta_keyspace k = *m->keyspaces[i];
         k.policy.evict = (enum evict_policy)evict;
         record_put_keyspace(out->effects, &k, false);

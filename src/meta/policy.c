@@ -140,7 +140,7 @@ bool policy_is_consistent(const struct policy *p, struct buf *error_text)
     if (!policy_has_capability(p, CAPABILITY_EVICTION) &&
         (p->maxmemory_bytes > 0 || p->evict != EVICT_NONE)) {
         buf_putf(error_text,
-                 "BADPOLICY %s requires MODE primary or raft; in MODE %s, limit the data "
+                 "BADPOLICY %s requires MODE primary, raft or multi; in MODE %s, limit the data "
                  "with TTLs",
                  p->evict != EVICT_NONE ? "EVICT" : "MAXMEMORY", policy_mode_name(p->mode));
         return false;

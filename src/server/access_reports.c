@@ -3,6 +3,7 @@
 #include "server/access_reports.h"
 
 #include "shard/evict/access.h"
+#include "shard/evict/evictor.h"
 
 /* A follower sends its report of read keys as soon as the report has this size, without waiting for
  * the periodic sweep. A busy cache may replace many of its keys within those 100 ms. */
@@ -19,14 +20,15 @@ void access_reports_send(struct server *s, struct group_state *gs, bool is_sweep
         group_state_mark_active(s, gs);
         return;
     }
-    const struct server_id leader = shard_leader(gs->shard);
-    const bool may_send = s->meta.cluster.feature_level >= META_FEATURE_EVICT && leader.v != 0 &&
-                          leader.v != s->identity.server.v;
-    struct buf *body = may_send ? peer_message_begin(s, leader, gs->group, MESSAGE_ACCESSES, &start)
-                                : NULL;
+    const struct server_id evictor = shard_expected_evictor(gs->shard);
+    const bool may_send = s->meta.cluster.feature_level >= META_FEATURE_EVICT && evictor.v != 0 &&
+                          evictor.v != s->identity.server.v;
+    struct buf *body = may_send
+                           ? peer_message_begin(s, evictor, gs->group, MESSAGE_ACCESSES, &start)
+                           : NULL;
     if (body != NULL) {
         buf_put(body, report.at, report.len);
-        peer_message_end(s, leader, start);
+        peer_message_end(s, evictor, start);
     }
     shard_access_report_clear(gs->shard);
 }

@@ -176,7 +176,7 @@ static void begin_round(struct server *s, struct evict_pool *p)
     p->inputs_sum = sum_inputs(s);
     p->n_shards = pool_shard_count(&c);
     p->is_settled = true;
-    if (c.has_evictor) {
+    if (c.accepts_writes) {
         p->timeout_at.ns = s->now.ns + REPLY_TIMEOUT_MS * NS_PER_MS + 2 * peers_rtt_max_ns(s);
         p->has_scores = limit > 0 && p->n_shards > 1 && pool_may_evict(s, p->id) &&
                         (c.bytes > limit || (c.lacks_replica && p->total_bytes > limit));
@@ -233,8 +233,10 @@ static void add_replies(const struct evict_pool *p, struct pool_contents *c)
     while (get_u32(&in, &from.v) && get_blob(&in, &blob)) {
         for (struct cursor rows = cursor_of(blob); evict_message_next_summary(&rows, &summary);) {
             struct pool_shard *at = evict_pool_find(c, summary.group, &hint);
-            if (at != NULL && !at->has_summary && summary.policy < EVICT_END)
-                *at = (struct pool_shard){.summary = summary, .has_summary = true, .evictor = from};
+            if (at == NULL || at->has_summary || summary.policy >= EVICT_END) continue;
+            at->summary = summary;
+            at->has_summary = true;
+            at->evictor = from;
         }
     }
     for (size_t i = 0; p->gather != NULL && i < pool_shard_count(c); i++) {
@@ -284,7 +286,7 @@ static bool apply_plan(struct server *s, const struct evict_pool *p, const struc
 
     for (const struct pool_shard *at = plan->shards; at < plan->shards + plan->n_shards; at++) {
         if (at->evict_bytes > 0) send_order(s, p, at, plan->score_min);
-        if (at->evictor.v != s->identity.server.v) continue;
+        if (!at->accepts_writes) continue;
         const bool bug_full = MUTATED(s->config.mutant == MUTANT_evict_full_alone &&
                                       p->has_scores && at->summary.n_points == 0);
         /* A shard that is alone in its pool enforces the limit by itself. */
@@ -294,7 +296,7 @@ static bool apply_plan(struct server *s, const struct evict_pool *p, const struc
             .allowance_bytes = bug_full ? 0 : at->allowance_bytes};
         struct group_state *gs = server_group_state_find(s, at->summary.group);
         if (shard_set_evict_budget(gs->shard, budget)) group_state_schedule_retry(s, gs);
-        must_wait |= budget.is_shared && at->summary.bytes >= at->allowance_bytes;
+        must_wait |= budget.is_shared && shard_data_size(gs->shard).bytes >= at->allowance_bytes;
     }
     return must_wait && !plan->is_full;
 }

@@ -3,8 +3,8 @@
  *
  * A "pool" is a set of shards with one limit: either the shards of a keyspace with MAXMEMORY, or
  * this server's replicas of the keyspaces that have a policy but no MAXMEMORY (evict_memory.h). A
- * shard's "evictor" is the server whose replica evicts. Each server that is the evictor of a
- * shard in a pool runs "rounds" for that pool:
+ * shard's "evictor" is the server whose replica evicts. Each server whose replica accepts the
+ * writes of a shard in a pool runs "rounds" for that pool:
  *
  *  1. The server collects a summary of each shard from its evictor: the data size and, if the pool
  *     is full, the scores of the candidates (wire/evict_message.h). The server needs no messages

@@ -167,7 +167,8 @@ void evict_plan_compute(struct evict_plan *plan)
     plan->total_bytes = 0;
     for (struct pool_shard *at = plan->shards; at < plan->shards + plan->n_shards; at++) {
         plan->total_bytes += at->summary.bytes;
-        counted += at->has_summary || at->summary.bytes < share ? at->summary.bytes : share;
+        const bool is_capped = !at->has_summary && !at->accepts_writes && at->summary.bytes > share;
+        counted += is_capped ? share : at->summary.bytes;
         pending += at->summary.pending_bytes;
         is_exhausted &= at->summary.is_exhausted;
         at->evict_bytes = 0;

@@ -17,6 +17,8 @@ struct pool_shard {
     struct evict_summary summary;
     bool has_summary;
     struct server_id evictor; /* The server that sent the summary. */
+    /* The local replica needs an allowance. It is the evictor, or any replica of MODE multi. */
+    bool accepts_writes;
     /* The results: the bytes to evict, and the data size up to which writes are accepted. */
     uint64_t evict_bytes, allowance_bytes;
 };

@@ -2,6 +2,7 @@
 /* Lists and summarizes the shards of a pool. See evict_pool.h. */
 #include "server/evict_pool.h"
 
+#include "shard/evict/evictor.h"
 #include "shard/evict/limit.h"
 #include "shard/evict/orders.h"
 
@@ -30,11 +31,15 @@ static void list_keyspace(struct server *s, uint32_t keyspace, uint32_t pool,
         if (replica == NULL) {
             c->lacks_replica = true;
         } else if (shard_summarize_size(replica, s->now, &entry.summary)) {
-            c->has_evictor = entry.has_summary = true;
+            entry.accepts_writes = entry.has_summary = true;
             entry.evictor = s->identity.server;
         } else {
-            entry.summary.bytes = shard_data_size(replica).bytes;
+            const struct shard_size size = shard_data_size(replica);
+            entry.summary.bytes = size.bytes;
+            entry.accepts_writes = size.is_complete &&
+                                   shard_has_capability(replica, CAPABILITY_MERGES_WRITES);
         }
+        c->accepts_writes |= entry.accepts_writes;
         c->bytes += entry.summary.bytes;
         buf_put(&c->shards, &entry, sizeof entry);
     }
@@ -81,5 +86,5 @@ struct server_id evict_pool_expected_evictor(struct server *s, struct group_id g
 {
     const struct shard *replica = find_replica(s, group);
 
-    return replica != NULL ? shard_leader(replica) : (struct server_id){0};
+    return replica != NULL ? shard_expected_evictor(replica) : (struct server_id){0};
 }

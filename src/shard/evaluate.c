@@ -9,6 +9,7 @@
 #include "shard/corruption.h"
 #include "shard/evict/access.h"
 #include "shard/evict/admit.h"
+#include "shard/evict/evict.h"
 #include "shard/evict/size.h"
 #include "shard/fetch.h"
 #include "shard/mirror/mirror.h"
@@ -403,7 +404,8 @@ static void reset_entry(struct shard *s)
 
 static void propose_entry(struct shard *s)
 {
-    if (UNLIKELY(s->evict.state != NULL) && size_item_add_entry_changes(s)) size_item_log(s, false);
+    if (UNLIKELY(s->evict.state != NULL) && s->site == NULL && size_item_add_entry_changes(s))
+        size_item_log(s, false);
     /* Move a large entry into a reference-counted block, which the Raft log and the WAL can use
      * without copying it. */
     if (UNLIKELY(s->next_entry.buf.len > ENTRY_RETAINED_BYTES_MAX) && s->next_entry.block == NULL)
@@ -417,6 +419,7 @@ static void propose_entry(struct shard *s)
     check(at.v == s->next_entry.index.v);
     if (HAS_HOOK(s, on_entry_logged)) s->mode->hooks.on_entry_logged(s, at, payload);
     reset_entry(s);
+    if (UNLIKELY(s->evict.state != NULL) && s->site != NULL) evict_load_replica_size(s);
 }
 
 void evaluation_flush_shared_entry(struct shard *s)

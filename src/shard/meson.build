@@ -39,6 +39,7 @@ core_sources += files(
     'evict/access.c',
     'evict/admit.c',
     'evict/evict.c',
+    'evict/evictor.c',
     'evict/history.c',
     'evict/limit.c',
     'evict/orders.c',

@@ -55,10 +55,11 @@ static uint64_t size_of_node(const struct node *n)
     return n->kind == NODE_RECORD ? item_data_size(n->position, n->key_len, n->value_len) : 0;
 }
 
-/* Subtracts the version in the storage engine that `n` replaces. Unlike
- * store_find_record_in_engine(), this function does not put a corrupt record into quarantine, since
- * the record is being replaced. */
-static void subtract_stored_version(struct store *s, struct size_change *c, const struct node *n)
+/* Finds the version in the storage engine that `n` replaces. Unlike store_find_record_in_engine(),
+ * this function does not put a corrupt record into quarantine, since the record is being
+ * replaced. */
+static bool find_stored_version(struct store *s, const struct node *n, struct item *out,
+                                bool *is_corrupt)
 {
     uint8_t buffer[KEY_SUFFIX_MAX];
     const struct data_key item = {n->position, engine_key_suffix(node_key(n), buffer)};
@@ -66,27 +67,44 @@ static void subtract_stored_version(struct store *s, struct size_change *c, cons
     struct bytes value;
     struct item_record r;
 
-    if (s->root.gen == 0) return;
+    if (s->root.gen == 0) return false;
     engine_key_for_item(&at, s->root.gen, item.position, item.suffix);
     const bool is_stored = s->config.kv.ops->get(s->reader, engine_key_bytes(&at), &value);
     if ((s->quarantine != NULL && quarantine_has_record(s, &item)) ||
-        (is_stored && !record_decode(value, &r)))
-        c->is_unknown = true;
-    else if (is_stored)
-        c->removed += item_data_size(n->position, n->key_len, r.length);
+        (is_stored && !record_decode(value, &r))) {
+        *is_corrupt = true;
+        return false;
+    }
+    if (is_stored)
+        *out = (struct item){.type = r.type,
+                             .meta = r.meta,
+                             .value = {r.value.len > 0 ? r.value.at : NULL, r.length}};
+    return is_stored;
+}
+
+bool data_size_find_committed(struct store *s, const struct node *n, struct item *out,
+                              bool *is_corrupt)
+{
+    bool is_definitive;
+    const struct node *old = store_find_committed_node(s, n->position, node_key(n), &is_definitive);
+
+    if (old != NULL) {
+        if (old->kind == NODE_RECORD) node_to_item(old, out);
+        return old->kind == NODE_RECORD;
+    }
+    /* A collection's page may be only on disk even when all keys are in memory. */
+    return (!is_definitive ||
+            key_position_kind((struct key_position){n->position}) == POSITION_PAGE) &&
+           find_stored_version(s, n, out, is_corrupt);
 }
 
 /* Subtracts the committed version that `n` replaces, if there is one. */
 static void subtract_committed_version(struct store *s, struct size_change *c, const struct node *n)
 {
-    bool is_definitive;
-    const struct node *old = store_find_committed_node(s, n->position, node_key(n), &is_definitive);
+    struct item old;
 
-    if (old != NULL) c->removed += size_of_node(old);
-    /* A collection's page may be only on disk even when all keys are in memory. */
-    else if (!is_definitive ||
-             key_position_kind((struct key_position){n->position}) == POSITION_PAGE)
-        subtract_stored_version(s, c, n);
+    if (data_size_find_committed(s, n, &old, &c->is_unknown))
+        c->removed += item_data_size(n->position, n->key_len, old.value.len);
 }
 
 /* Returns the first uncommitted change (node) of the newest log entry. If that entry has a wipe

@@ -30,3 +30,9 @@ void data_size_continue_count(struct store *s, struct data_size *size, uint32_t 
  * replaced record is corrupt. `bug_no_pages` is a deliberate bug for the simulator. */
 void data_size_add_entry(struct store *s, struct log_index index, struct data_size *size,
                          bool bug_no_pages);
+
+struct node;
+/* Finds the type, metadata and value of the committed version that the change `n` replaces. Sets
+ * *is_corrupt, and returns false, if that version cannot be read. */
+bool data_size_find_committed(struct store *s, const struct node *n, struct item *out,
+                              bool *is_corrupt);

@@ -293,7 +293,7 @@ static bool scan_item(struct store *s, struct store_scan *scan, const struct lay
     struct bytes key;
     struct item item;
 
-    if (!get_current_item(s, l, false, &key, &item)) {
+    if (!get_current_item(s, l, scan->includes_tombstones, &key, &item)) {
         scan->n_deleted++;
         return --scan->steps > 0;
     }

@@ -45,4 +45,5 @@ core_sources += files(
     'memory/free_lists.c',
     'multi/cell_decoder.c',
     'multi/crdt_collections.c',
+    'multi/replica_size.c',
 )

@@ -16,6 +16,7 @@ struct store_scan {
     int64_t steps;
     /* Ignore uncommitted changes, which saves sorting the overlay. */
     bool omits_staged;
+    bool includes_tombstones;
     uint64_t n_deleted; /* Increased by the number of deleted items that were passed. */
     /* Returns false to end the scan. The arguments are valid only during the call, which
      * must not use the store. */

@@ -13,6 +13,7 @@
 #include "store/lost_ranges.h"
 #include "store/memory/page_probe.h"
 #include "store/memory/page_undo.h"
+#include "store/multi/replica_size.h"
 #include "store/quarantine.h"
 
 /* Limits for the pools of free chunks. Some freed memory is kept for reuse, because new memory
@@ -136,6 +137,7 @@ void store_free(struct store *s)
     store_finish_value_loads(s);
     ttl_scan_free(s);
     store_scrub_free(s);
+    replica_size_free(s);
     quarantine_free(s);
     collection_cache_free(s);
     page_undo_free(s);
@@ -536,6 +538,7 @@ static void commit_node(struct store *s, const struct node *n)
 {
     const bool is_cached = collection_cache_at(&s->collection_cache, n->position) == n;
 
+    if (UNLIKELY(s->replica_size != NULL)) replica_size_on_commit(s, n);
     s->n_committed++;
     collection_cache_invalidate(&s->collection_cache, n->position);
     item_counts_apply_node(&s->count, n);
@@ -932,6 +935,7 @@ void store_reset_to_checkpoint(struct store *s, const struct root_record *root)
     read_cache_discard_all(s);
     read_cache_free_discarded(s);
     quarantine_free(s);
+    replica_size_free(s);
     s->recount = (struct recount){0};
     s->node_memory.has_all_keys = root->gen == 0;
     s->deleted_trees_max = DELETED_TREES_UNKNOWN;

@@ -264,6 +264,7 @@ struct store {
     /* The unfinished count of the keys with a TTL in the storage engine, or NULL. */
     struct ttl_scan *ttl_scan;
     struct recount recount;
+    struct replica_size *replica_size; /* NULL unless a MODE multi store is measured. */
     struct entry_undo entry_undo;
     /* The uncommitted edits of committed pages. NULL if there were none recently. */
     struct page_undo *page_undo;

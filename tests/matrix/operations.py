@@ -221,8 +221,7 @@ def flush(testbed, keyspace):
     wait_keys(testbed, f"{name}:", [f"{name}:public-after"])
 
 
-@operation(why_not={"paxos": "MODE paxos has no size limit"},
-           not_yet={"multi": "requires MODE primary or raft"})
+@operation(why_not={"paxos": "MODE paxos has no size limit"})
 def evict(testbed, keyspace):
     name = prepare_scratch(testbed, keyspace, "MAXMEMORY", "64kb", "EVICT", "lru")
     for i in range(60):

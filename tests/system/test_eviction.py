@@ -88,11 +88,10 @@ def test_options_are_checked_and_reported(one):
         info = table(c("KEYSPACE", "INFO", "o"))
         assert (info["maxmemory"], info["evict"]) == (1 << 20, b"lfu")
         assert c("KEYSPACE", "ALTER", "o", "EVICT", "oldest").code == "BADPOLICY"
-        for mode in ("multi", "paxos"):
-            create = ("KEYSPACE", "CREATE", mode, "MODE", mode)
-            assert c(*create, "MAXMEMORY", "1mb").startswith("BADPOLICY MAXMEMORY requires MODE")
-            assert c(*create, "EVICT", "lru").startswith("BADPOLICY EVICT requires MODE")
-            assert c(*create, "MAXMEMORY", 0, "EVICT", "none") == "OK"
+        create = ("KEYSPACE", "CREATE", "paxos", "MODE", "paxos")
+        assert c(*create, "MAXMEMORY", "1mb").startswith("BADPOLICY MAXMEMORY requires MODE")
+        assert c(*create, "EVICT", "lru").startswith("BADPOLICY EVICT requires MODE")
+        assert c(*create, "MAXMEMORY", 0, "EVICT", "none") == "OK"
 
 
 def test_a_cluster_with_an_older_server_refuses_the_options(make_cluster):

@@ -2,6 +2,7 @@
 /* Connects commands, applied effects and followers' reports to the access history. */
 #include "shard/evict/access.h"
 
+#include "shard/evict/evict.h"
 #include "shard/evict/history.h"
 #include "shard/shard_state.h"
 #include "store/last_lookup.h"
@@ -36,6 +37,13 @@ static struct instant request_time(const struct shard *s)
                : s->now;
 }
 
+/* The evictor of a MODE multi shard receives the writes anyway, so only reads are reported. */
+static bool must_report_access(const struct shard *s)
+{
+    if (s->site == NULL) return s->leader_term.v == 0;
+    return s->evict.state != NULL && s->evict.state->evictor.defers && s->eval.read_time.ms != 0;
+}
+
 static void view_record_access(void *ctx, struct bytes key, bool despite_no_touch)
 {
     struct shard *s = ctx;
@@ -49,7 +57,7 @@ static void view_record_access(void *ctx, struct bytes key, bool despite_no_touc
      * each change. */
     if (hash == s->evict.access->last_found) return;
     s->evict.access->last_found = hash;
-    if (s->leader_term.v == 0 && report->len < ACCESS_REPORT_BYTES_MAX) buf_put_u32(report, hash);
+    if (must_report_access(s) && report->len < ACCESS_REPORT_BYTES_MAX) buf_put_u32(report, hash);
     record_access(s, hash, request_time(s));
 }
 

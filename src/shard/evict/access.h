@@ -5,7 +5,8 @@
  * A replica records the commands that it evaluates, and a follower also records the writes
  * that it applies. So a new leader already knows the writes and its own reads. The leader
  * learns of the followers' reads from reports. A report is a series of u32 key hashes
- * (history_hash()), one per read. Losing a report only makes eviction less accurate. */
+ * (history_hash()), one per read. Losing a report only makes eviction less accurate. In MODE
+ * multi, the evictor (evictor.h) takes the leader's place. */
 #pragma once
 
 #include "shard/shard.h"

@@ -4,11 +4,14 @@
 #include "shard/evict/evict.h"
 
 #include "base/mutation.h"
+#include "shard/corruption.h"
 #include "shard/evict/admit.h"
 #include "shard/evict/limit.h"
 #include "shard/evict/score.h"
 #include "shard/evict/size.h"
-#include "shard/shard_internal.h"
+#include "shard/multi/site.h"
+#include "shard/reshard/hooks.h"
+#include "store/multi/replica_size.h"
 
 enum {
     /* The number of items that one iteration removes, in addition to the number of items
@@ -16,6 +19,9 @@ enum {
     ITEMS_PER_ITERATION = 256,
     KEYS_PER_ENTRY = 128,
     RETRY_MS = 10,
+    /* MODE multi: the items that one iteration counts, and the items that it removes. */
+    REPLICA_COUNT_STEPS = 2048,
+    REPLICA_ITEMS_PER_ITERATION = 1024,
 };
 
 void evict_reset_sharing(struct shard *s)
@@ -48,6 +54,11 @@ void evict_free_state(struct shard *s)
     victims_free(&s->evict.state->victims);
     mem_free(s->config.mem, s->evict.state, sizeof *s->evict.state);
     s->evict.state = NULL;
+}
+
+void evict_load_replica_size(struct shard *s)
+{
+    s->evict.state->size = replica_size_get(s->store);
 }
 
 /* ---- evicting ---- */
@@ -90,11 +101,12 @@ static struct effect make_eviction_effect(const struct victim *v)
 /* Adds the eviction of one key to the current log entry. */
 static void evict_key(struct shard *s, const struct victim *v)
 {
-    const struct effect e = make_eviction_effect(v);
+    struct effect e = make_eviction_effect(v);
     const struct evict_bugs *bugs = &s->config.evict_bugs;
     struct eviction *ev = s->evict.state;
     const bool bug_untracked = MUTATED(bugs->untracked) && notifications_is_tracking(s);
 
+    if (MUTATED(bugs->like_del)) e.flags = 0;
     if (bug_untracked) s->config.notifications->is_tracking = false;
     if (MUTATED(bugs->unlogged)) {
         store_stage(s->store, s->next_entry.index, &e);
@@ -109,6 +121,12 @@ static void evict_key(struct shard *s, const struct victim *v)
         ev->hidden_index = s->next_entry.index;
     }
     if (s->config.counts != NULL) s->config.counts->evicted++;
+}
+
+static void sweep_dead_pages(struct shard *s)
+{
+    if (s->site != NULL) site_mark_entry_local(s);
+    expiry_sweep_dead_pages(s, store_staged_count(s->store) + 1);
 }
 
 /* Logs one entry that reduces the data size. A collection with pages ends the entry,
@@ -130,8 +148,11 @@ static enum victim_search log_eviction_entry(struct shard *s)
         if (search != VICTIM_FOUND) break;
         evict_key(s, &v);
         excess -= v.bytes < excess ? v.bytes : excess;
+        if (v.is_crdt_collection) break;
     }
-    if (evict_has_dead_pages(s)) expiry_sweep_dead_pages(s, store_staged_count(s->store) + 1);
+    /* In MODE multi, each replica sweeps its own pages, in an entry that is not replicated. */
+    const bool may_sweep = s->site == NULL || !s->site->is_stamped;
+    if (may_sweep && evict_has_dead_pages(s)) sweep_dead_pages(s);
     evaluation_end_entry(s, READ_ANY, &condition);
     if (ev->size.bytes < bytes_before) orders_record_progress(s, bytes_before - ev->size.bytes);
     return search;
@@ -160,12 +181,28 @@ static void record_search_result(struct shard *s, enum victim_search search)
 
 /* Returns whether the leader can log deletes now. Deleted keys occupy memory until a
  * checkpoint has written them, so a server that lacks memory waits for the checkpoint. */
-static bool can_log_evictions(const struct shard *s, const struct wal *wal)
+static bool can_log_evictions(struct shard *s, const struct wal *wal)
 {
     static const struct shard_request none = {.n_commands = 0};
 
+    /* The size of a MODE multi replica does not include uncommitted changes. */
+    if (s->site != NULL && (!s->site->ready || !site_can_append(s) || s->site->memtable_is_paused ||
+                            store_has_staged(s->store) || reshard_is_key_frozen(s, BYTES_OF(""))))
+        return false;
     return shard_check_can_write(s, &none) == SHARD_ACCEPTED && wal_has_space(wal) &&
            (!store_has_frozen_memtable(s->store) || mem_has_space(s->config.mem, 0));
+}
+
+/* Records the result of the searches of one iteration, and returns when to continue, or 0. */
+static struct instant end_evictions(struct shard *s, enum victim_search search, bool has_evicted)
+{
+    const struct eviction *ev = s->evict.state;
+
+    if (search != VICTIM_FOUND) orders_record_failure(s);
+    record_search_result(s, has_evicted ? VICTIM_FOUND : search);
+    if (excess_bytes(s) == 0) return (struct instant){0};
+    if (ev->exhausted_index.v != 0 && orders_pending_bytes(s) == 0) return (struct instant){0};
+    return ev->failed_index.v == 0 ? s->now : (struct instant){s->now.ns + NS_PER_MS};
 }
 
 /* Evicts as much as one iteration allows. Returns when to continue, or 0. */
@@ -187,11 +224,46 @@ static struct instant evict_keys(struct shard *s, const struct wal *wal)
             search = VICTIM_RETRY_LATER;
         staged = store_staged_count(s->store);
     }
-    if (search != VICTIM_FOUND) orders_record_failure(s);
-    record_search_result(s, store_staged_count(s->store) > before ? VICTIM_FOUND : search);
-    if (excess_bytes(s) == 0) return (struct instant){0};
-    if (ev->exhausted_index.v != 0 && orders_pending_bytes(s) == 0) return (struct instant){0};
-    return ev->failed_index.v == 0 ? s->now : (struct instant){s->now.ns + NS_PER_MS};
+    return end_evictions(s, search, store_staged_count(s->store) > before);
+}
+
+struct replica_eviction {
+    struct shard *shard;
+    enum victim_search *search;
+};
+
+/* Logs one entry of a MODE multi replica. A replica that does not evict only sweeps its pages. */
+static void log_replica_entry(const void *arg)
+{
+    const struct replica_eviction *x = arg;
+
+    if (!x->shard->evict.state->evictor.defers || evict_has_dead_pages(x->shard))
+        *x->search = log_eviction_entry(x->shard);
+    else
+        *x->search = victims_are_exhausted(x->shard) ? VICTIM_NONE : VICTIM_RETRY_LATER;
+}
+
+/* Works like evict_keys(), for a MODE multi replica, which commits each entry immediately. */
+static struct instant evict_replica_keys(struct shard *s, const struct wal *wal)
+{
+    enum { ENTRY_ITEMS = 8 };
+    const struct log_index first = raft_last_index(s->raft);
+    const struct eviction *ev = s->evict.state;
+    enum victim_search search = VICTIM_FOUND;
+
+    if (s->now.ns < ev->retry_at.ns) return ev->retry_at;
+    shard_update_score_clock(s, s->now);
+    for (uint64_t items = 0; search == VICTIM_FOUND && excess_bytes(s) > 0;) {
+        if (items >= REPLICA_ITEMS_PER_ITERATION || !can_log_evictions(s, wal)) break;
+        const struct log_index last = raft_last_index(s->raft);
+        if (!corruption_site_try(s, log_replica_entry, &(struct replica_eviction){s, &search}) ||
+            (search == VICTIM_FOUND && raft_last_index(s->raft).v == last.v))
+            search = VICTIM_RETRY_LATER;
+        items += ENTRY_ITEMS + (s->site->is_stamped ? s->site->n_changes : KEYS_PER_ENTRY);
+    }
+    const struct instant wake = end_evictions(s, search, raft_last_index(s->raft).v > first.v);
+    /* The evictor's entries wake a replica that defers. */
+    return ev->evictor.defers && search == VICTIM_RETRY_LATER ? (struct instant){0} : wake;
 }
 
 /* Implements the deliberate bug evict_bugs.on_follower. */
@@ -231,6 +303,23 @@ static void update_size_item(struct shard *s)
     evaluation_end_entry(s, READ_ANY, &condition);
 }
 
+/* Continues to measure a MODE multi replica, or stops, and decides whether the replica evicts.
+ * Returns when to do that again, or 0. */
+static struct instant update_replica(struct shard *s)
+{
+    if (!evict_is_configured(s)) {
+        replica_size_free(s->store);
+        evict_free_state(s);
+        return (struct instant){0};
+    }
+    if (s->evict.state == NULL) create_eviction_state(s, (struct data_size){0});
+    const bool may_count = !s->site->is_switching_store;
+    if (may_count) replica_size_continue_count(s->store, REPLICA_COUNT_STEPS);
+    evict_load_replica_size(s);
+    const struct instant wake = evictor_update(s);
+    return may_count && s->evict.state->size.counted_upto != DATA_SIZE_COMPLETE ? s->now : wake;
+}
+
 static bool is_size_ready(const struct shard *s)
 {
     return s->evict.state != NULL && evict_is_configured(s) &&
@@ -251,6 +340,7 @@ void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out)
     if (!s->is_ready) return;
     evaluation_flush_shared_entry(s);
     const bool writes_wait = admit_check_growth(s) == SHARD_EVICTING;
+    const struct instant replica_wake = s->site != NULL ? update_replica(s) : (struct instant){0};
     if (is_size_ready(s) && excess_bytes(s) == 0) {
         record_search_result(s, VICTIM_FOUND);
     } else if (!can_log_evictions(s, wal)) {
@@ -259,11 +349,13 @@ void evict_step(struct shard *s, const struct wal *wal, struct shard_out *out)
          * they do not fail with OOM. */
         if (s->evict.state != NULL) s->evict.state->writes_wait_since.ns = 0;
     } else if (is_size_ready(s)) {
-        out->wake = evict_keys(s, wal);
-    } else {
+        out->wake = s->site != NULL ? evict_replica_keys(s, wal) : evict_keys(s, wal);
+    } else if (s->site == NULL) {
         update_size_item(s);
         out->wake = s->now;
     }
+    if (replica_wake.ns != 0 && (out->wake.ns == 0 || replica_wake.ns < out->wake.ns))
+        out->wake = replica_wake;
     out->needs_evict_budget = take_budget_request(s);
     out->progressed = admit_on_iteration(s) || writes_wait;
 }

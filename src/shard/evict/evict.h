@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Eviction keeps the data size of a shard (limit.h) within its limit by deleting keys.
  *
- * Only the leader evicts. It does so at the end of an event loop iteration, in log entries
+ * Only the leader evicts; evictor.h has the rules of MODE multi. The leader evicts at the end of an event loop iteration, in log entries
  * of their own, so followers see ordinary deletes and no request sees an eviction while it
  * runs. These rules hold:
  *
@@ -12,16 +12,19 @@
  *  E4  No write that may add data is accepted while the size is above 105 % of the limit
  *      (admit.h).
  *
- * The limit is not enforced until the existing data has been counted. */
+ * The limit is not enforced until the existing data has been counted. A MODE multi replica has
+ * no size item, and measures its own store (store/multi/replica_size.h). */
 #pragma once
 
+#include "shard/evict/evictor.h"
 #include "shard/evict/limit.h"
 #include "shard/evict/orders.h"
 #include "shard/evict/victims.h"
 #include "shard/shard_state.h"
 #include "store/data_size.h"
 
-/* The leader's state. It exists exactly while the leader's store has the size item. */
+/* The leader's state. It exists exactly while the leader's store has the size item. In MODE
+ * multi, it exists on every replica whose keyspace has MAXMEMORY or EVICT. */
 struct eviction {
     struct data_size size; /* The value of the size item, including uncommitted changes. */
     bool has_budget;
@@ -30,6 +33,7 @@ struct eviction {
     uint64_t renew_bytes;          /* The size at which the shard asks for a new budget. */
     struct evict_orders orders;
     struct victims victims;
+    struct evictor evictor;
     /* If the last search for a victim found none: the last log index at the first such
      * search, and the time of the next search. Otherwise both are 0. */
     struct log_index failed_index;
@@ -48,6 +52,8 @@ struct eviction {
  * leader. */
 void evict_on_become_leader(struct shard *s);
 void evict_free_state(struct shard *s);
+/* Copies the size of a MODE multi replica's store into s->evict.state. */
+void evict_load_replica_size(struct shard *s);
 /* Discards the budget and the orders. Requires s->evict.state. */
 void evict_reset_sharing(struct shard *s);
 /* Returns whether pages of deleted collections remain to be swept. */

@@ -79,7 +79,8 @@ bool shard_summarize_size(struct shard *s, struct instant now, struct evict_summ
 {
     struct eviction *ev = s->evict.state;
 
-    if (ev == NULL || ev->size.counted_upto != DATA_SIZE_COMPLETE || !limit_is_enforced(s))
+    if (ev == NULL || ev->size.counted_upto != DATA_SIZE_COMPLETE || !limit_is_enforced(s) ||
+        ev->evictor.defers)
         return false;
     if (ev->orders.since.ns == 0) ev->orders.since = now;
     settle_orders(s, now);

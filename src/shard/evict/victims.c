@@ -8,6 +8,7 @@
 #include "shard/evict/evict.h"
 #include "shard/evict/history.h"
 #include "shard/evict/score.h"
+#include "shard/multi/site.h"
 #include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
 #include "store/data_size.h"
@@ -52,6 +53,14 @@ static bool needs_ttl(const struct shard *s)
     return evict_is_volatile(s->evict.options.policy) && !MUTATED(s->config.evict_bugs.without_ttl);
 }
 
+/* In MODE multi, the stored time is that of the key's next cleanup, which need not be a TTL. */
+static bool has_ttl(struct shard *s, struct bytes key, struct item item)
+{
+    if (item.expires_at_ms == 0 || s->site == NULL) return item.expires_at_ms != 0;
+    site_resolve_value(s, key, &item);
+    return item.expires_at_ms != 0;
+}
+
 static bool is_locked(const struct shard *s, struct bytes key)
 {
     return txn_is_key_locked(s, key) && !MUTATED(s->config.evict_bugs.claimed);
@@ -94,11 +103,12 @@ static bool try_select_victim(struct shard *s, struct bytes key, uint64_t rank_m
     }
     if (is_locked(s, key) || closed_prefix_refuses_key(s, key, true)) return false;
     if (reshard_is_key_frozen(s, key) || !store_find(s->store, key, &item)) return false;
-    if (needs_ttl(s) && item.expires_at_ms == 0) return false;
+    if (item.type == ITEM_TOMBSTONE || (needs_ttl(s) && !has_ttl(s, key, item))) return false;
     if (!uses_history(s) &&
         (rank_of_item(s, &item) < rank_min || !has_score_min(s, 0, rank_of_item(s, &item))))
         return false;
-    *out = (struct victim){key, item.type, data_size_of_key(key.len, item.value.len)};
+    *out = (struct victim){key, item.type, data_size_of_key(key.len, item.value.len),
+                           s->site != NULL && meta_is_crdt_collection(item.meta)};
     return true;
 }
 
@@ -159,7 +169,9 @@ static void sample_keys(struct shard *s, struct victims *v, struct key_position 
     x->s = s;
     x->keys = (struct key_sample){.refs = x->refs, .copies = buf_new(s->config.mem)};
     x->needs_ttl = needs_ttl(s);
-    x->reads_items = x->needs_ttl || s->evict.options.policy == EVICT_LRM || !scan.omits_staged;
+    /* In MODE multi, only the item shows whether a key is a tombstone. */
+    x->reads_items = x->needs_ttl || s->evict.options.policy == EVICT_LRM || !scan.omits_staged ||
+                     s->site != NULL;
     memset(x->ranks, 0, sizeof x->ranks);
     for (uint32_t i = 0; i < VICTIMS_CURSORS; i++) {
         x->keys.n_max = x->keys.n + CURSOR_KEYS_MIN + CURSOR_KEYS_STEP * i;

@@ -36,6 +36,7 @@ struct victim {
     struct bytes key; /* Valid until the next call of victims_next(). */
     enum item_type type;
     uint64_t bytes; /* The key's data size, without the pages of a collection. */
+    bool is_crdt_collection;
 };
 
 enum victim_search {

@@ -150,7 +150,7 @@ static void write_cell_versions(struct shard *s, struct store_crdt_collection *s
     struct cell *c = site_collection_load_cell(site, &sb->crdt, name);
     const uint8_t only_seen = (e.flags & EFFECT_EXPIRED) != 0 ? SITE_META_ONLY_SEEN : 0;
 
-    e.flags = 0;
+    if (!effect_is_eviction(&e)) e.flags = 0;
     e.key = sb->key;
     e.field = name.field;
     site->seen.len = 0;
@@ -374,11 +374,17 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
     const enum item_type type = e->type != ITEM_NONE ? e->type : visible_type;
     const bool clears = e->kind == EFFECT_DELETE && !e->has_context;
     const bool is_new = type != visible_type && type != ITEM_STRING;
-    const bool is_by_client = visible_type != ITEM_STRING && (clears || type == ITEM_STRING);
+    const bool is_by_client = visible_type != ITEM_STRING && (clears || type == ITEM_STRING) &&
+                              !effect_is_eviction(e);
     const bool overwrites = s->site->intent.overwrites;
     struct store_crdt_collection sb;
 
     site_collection_open(s, &sb, e->key, s->next_entry.index);
+    /* This write also marks the eviction for the other replicas (evict/evictor.h). */
+    if (effect_is_eviction(e))
+        write_cell(
+            s, &sb, CELL_STRING,
+            (struct effect){.kind = e->kind, .flags = EFFECT_EVICTED | EFFECT_WAS_TOMBSTONE});
     /* Before setting a TTL, restore the elements that became invisible when the
      * collection expired but whose TTL another replica has extended (site_expiry.c). The
      * new TTL replaces all earlier ones, including that extension. site_collection_creation_time()

@@ -4,6 +4,7 @@
  * site.h defines the terms. */
 #include "base/mutation.h"
 #include "shard/corruption.h"
+#include "shard/evict/evictor.h"
 #include "shard/multi/site.h"
 #include "shard/reshard/hooks.h"
 
@@ -103,6 +104,7 @@ struct cell_write site_effect_to_write(const struct effect *e, const struct stam
         .value = e->value,
         .expires_at_ms = e->expires_at_ms,
         .seen = e->meta,
+        .removes_only_seen = effect_is_eviction(e),
     };
 }
 
@@ -144,6 +146,15 @@ struct cell_write site_prepare_local_write(struct shard *s, const struct cell *c
     return w;
 }
 
+static void set_key_delta_flags(uint8_t *flags, enum effect_kind kind, int8_t key_delta)
+{
+    if (kind == EFFECT_DELETE)
+        *flags = (uint8_t)((*flags & (EFFECT_META | EFFECT_EVICTED)) |
+                           (key_delta == 0 ? EFFECT_WAS_TOMBSTONE : 0));
+    else
+        *flags = (uint8_t)((*flags & EFFECT_META) | (key_delta > 0 ? EFFECT_CREATED : 0));
+}
+
 /* Logs a command's effect together with the versions that it supersedes. Then merges the
  * effect into the key's CRDT state and stages the result. */
 static void emit_local_write(struct shard *s, struct effect *e)
@@ -164,8 +175,7 @@ static void emit_local_write(struct shard *s, struct effect *e)
     int8_t key_delta;
     const bool ok = site_merge_string_write(s, &w, was_key, &staged, &key_delta);
     check(ok);
-    e->flags = e->kind == EFFECT_DELETE ? (key_delta == 0 ? EFFECT_WAS_TOMBSTONE : 0)
-                                        : (key_delta > 0 ? EFFECT_CREATED : 0);
+    set_key_delta_flags(&e->flags, e->kind, key_delta);
     if (staged.kind != 0) shard_append_and_stage(s, e, &staged);
 }
 
@@ -210,14 +220,6 @@ static int8_t logged_key_delta(const struct effect *e)
 {
     if (e->kind == EFFECT_DELETE) return (e->flags & EFFECT_WAS_TOMBSTONE) != 0 ? 0 : -1;
     return (e->flags & EFFECT_CREATED) != 0;
-}
-
-static void set_key_delta_flags(uint8_t *flags, enum effect_kind kind, int8_t key_delta)
-{
-    const uint8_t delta_flags = kind == EFFECT_DELETE ? (key_delta == 0 ? EFFECT_WAS_TOMBSTONE : 0)
-                                                      : (key_delta > 0 ? EFFECT_CREATED : 0);
-
-    *flags = (uint8_t)((*flags & EFFECT_META) | delta_flags);
 }
 
 static void apply_to_store(const struct merge_context *j, struct log_index index,
@@ -290,6 +292,8 @@ static void merge_effect(const struct merge_context *j, struct log_index index, 
         merge_system_effect(j, index, e, flags);
         return;
     }
+    if (UNLIKELY(s->evict.state != NULL) && !j->is_replay)
+        evictor_on_remote_effect(s, (struct server_id){(uint32_t)(j->stamp->dot.writer >> 32)}, e);
     struct site_string_write w = {
         .write = site_effect_to_write(e, j->stamp),
         .key = e->key,

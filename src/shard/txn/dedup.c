@@ -158,7 +158,7 @@ uint64_t shard_count_dedup_items(const struct shard *s)
 {
     const uint64_t n_slot_records = s->acceptor == NULL ? 0 : s->acceptor->n_slot_records;
     const uint64_t others = n_slot_records + shard_count_locks(s) + s->locks.has_last_token +
-                            (s->evict.state != NULL) + s->reshard.n_streams;
+                            (s->evict.state != NULL && s->site == NULL) + s->reshard.n_streams;
     const uint64_t all = store_system_item_count(s->store);
 
     return all > others ? all - others : 0;

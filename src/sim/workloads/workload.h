@@ -117,6 +117,8 @@ extern const struct workload workload_flipped_bytes;
 extern const struct workload workload_eviction;
 /* Tests shards that share a limit. See shared_eviction.c. */
 extern const struct workload workload_shared_eviction;
+/* Tests eviction in MODE multi. See multi_eviction.c. */
+extern const struct workload workload_multi_eviction;
 /* Test a live migration into MODE raft, and into MODE primary. See mirror_import.c. */
 extern const struct workload workload_mirror, workload_async_mirror;
 /* Tests MIRROR APPLY with the raw change feed. See mirror_feed.c. */

@@ -251,7 +251,7 @@ static void invalid_options_report_the_reason(void **state)
                                "linearizable; use READ any or MAXLAG 0"},
         {"MODE raft MAXMEMORY much",
          "BADPOLICY MAXMEMORY 'much' is not a size such as 0, 64mb or 2gb"},
-        {"MODE paxos EVICT lru", "BADPOLICY EVICT requires MODE primary or raft; in MODE "
+        {"MODE paxos EVICT lru", "BADPOLICY EVICT requires MODE primary, raft or multi; in MODE "
                                  "paxos, limit the data with TTLs"},
         {"MODE primary READ linearizable", "BADPOLICY READ linearizable requires MODE raft"},
         {"MODE primary ACK 2 REPLICAS 2", "BADPOLICY ACK 2 needs REPLICAS 3, and REPLICAS is 2"},

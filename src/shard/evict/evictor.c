@@ -1,0 +1,102 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Chooses the evictor of a MODE multi shard. See evictor.h. */
+#include "shard/evict/evictor.h"
+
+#include "base/mutation.h"
+#include "shard/evict/access.h"
+#include "shard/evict/admit.h"
+#include "shard/evict/evict.h"
+#include "shard/multi/site.h"
+#include "shard/rtt.h"
+
+enum {
+    PATIENCE_MS = 600, /* In addition to PATIENCE_ROUND_TRIPS. */
+    PATIENCE_ROUND_TRIPS = 2,
+    RANK_MAX = 3, /* A longer wait would make writes fail with OOM before the takeover. */
+};
+
+static uint64_t patience_ns(const struct shard *s)
+{
+    return PATIENCE_MS * NS_PER_MS + PATIENCE_ROUND_TRIPS * shard_rtt_ns(s);
+}
+
+static bool is_working_peer(const struct causal_peer_status *peer)
+{
+    return peer->is_connected && peer->has_same_members;
+}
+
+/* Returns the number of connected replicas with lower ids, and sets *lowest to the first. */
+static uint32_t count_lower_peers(const struct shard *s, struct server_id *lowest)
+{
+    struct causal_peer_status peer;
+    uint32_t n = 0;
+
+    *lowest = s->config.self;
+    for (uint32_t i = 0; causal_get_peer_status(s->site->causal, i, s->now, &peer); i++) {
+        if (peer.id.v > s->config.self.v) continue;
+        if (!is_working_peer(&peer) && !MUTATED(s->config.evict_bugs.never_alone)) continue;
+        if (peer.id.v < lowest->v) *lowest = peer.id;
+        n++;
+    }
+    return MUTATED(s->config.evict_bugs.everywhere) ? 0 : n;
+}
+
+static bool is_connected_to(const struct shard *s, struct server_id id)
+{
+    struct causal_peer_status peer;
+
+    for (uint32_t i = 0; causal_get_peer_status(s->site->causal, i, s->now, &peer); i++)
+        if (peer.id.v == id.v) return is_working_peer(&peer);
+    return false;
+}
+
+struct instant evictor_update(struct shard *s)
+{
+    struct evictor *v = &s->evict.state->evictor;
+    const struct instant recent_until = {v->last_at.ns + patience_ns(s)};
+    const bool is_recent = v->last_from.v != 0 && s->now.ns < recent_until.ns;
+    const bool defers_indirectly = is_recent && v->was_indirect;
+    const uint32_t rank = count_lower_peers(s, &v->expected) + defers_indirectly;
+
+    if (is_recent && is_connected_to(s, v->last_from)) v->expected = v->last_from;
+    if (rank == 0 || admit_check_growth(s) != SHARD_EVICTING)
+        v->waiting_since.ns = 0;
+    else if (v->waiting_since.ns == 0)
+        v->waiting_since = s->now;
+    const struct instant takeover_at = {v->waiting_since.ns +
+                                        (rank < RANK_MAX ? rank : RANK_MAX) * patience_ns(s)};
+    if (v->waiting_since.ns != 0 && s->now.ns >= takeover_at.ns)
+        v->has_taken_over = !MUTATED(s->config.evict_bugs.never_alone);
+    if (rank == 0) v->has_taken_over = false;
+
+    const bool defers = rank > 0 && !v->has_taken_over;
+    if (defers && !v->defers) orders_reset(s);
+    v->defers = defers;
+    if (!defers) return (struct instant){0};
+    if (defers_indirectly) return recent_until;
+    return v->waiting_since.ns != 0 && s->now.ns < takeover_at.ns ? takeover_at
+                                                                  : (struct instant){0};
+}
+
+void evictor_on_remote_effect(struct shard *s, struct server_id from, const struct effect *e)
+{
+    if (s->evict.access_history != NULL && e->kind != EFFECT_REMOVE) access_record_effect(s, e);
+    if (!effect_is_eviction(e) || from.v >= s->config.self.v) return;
+    struct evictor *v = &s->evict.state->evictor;
+
+    if (v->last_from.v != from.v || v->last_at.ns != s->now.ns)
+        v->was_indirect = !is_connected_to(s, from);
+    v->last_from = from;
+    v->last_at = s->now;
+    v->waiting_since.ns = 0;
+    v->has_taken_over = false;
+}
+
+struct server_id shard_expected_evictor(const struct shard *s)
+{
+    const struct eviction *ev = s->evict.state;
+
+    if (s->site == NULL) return shard_leader(s);
+    if (ev == NULL) return (struct server_id){0};
+    return ev->evictor.defers ? ev->evictor.expected : s->config.self;
+}

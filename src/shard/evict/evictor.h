@@ -1,0 +1,39 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Decides which replica of a MODE multi shard evicts. That replica is the shard's "evictor".
+ *
+ * Every replica sees the same excess, and would choose other victims. If all of them evicted, each
+ * would delete the excess once more. So the replicas follow these rules, which need no messages:
+ *
+ *  V1  A replica defers to the connected replicas with lower server ids. It also defers while it
+ *      receives the evictions of such a replica through a third one. A replica that defers to none
+ *      is an evictor, so each side of a partition has one.
+ *  V2  A replica whose writes have waited for eviction for too long takes over, because the evictor
+ *      may be unable to write. The wait grows with the number of replicas that it defers to.
+ *  V3  An eviction by a replica with a lower id ends that wait, and ends a takeover.
+ *
+ * The rules only avoid needless evictions. Several evictors do no other harm, because an eviction
+ * deletes only the versions that its replica has seen. tests/model/multi/eviction.py is the model. */
+#pragma once
+
+#include "shard/shard.h"
+
+struct evictor {
+    bool defers;                  /* Another replica evicts. Always false for a leader. */
+    bool has_taken_over;          /* V2 above. */
+    struct server_id expected;    /* The server that probably evicts, if `defers` is set. */
+    struct instant waiting_since; /* Since when writes have waited in vain, or 0. */
+    /* The last eviction by a replica with a lower id. */
+    struct server_id last_from;
+    struct instant last_at;
+    bool was_indirect; /* That replica was not connected to this one. */
+};
+
+/* Returns the server that probably evicts in a shard of any mode, or 0 if that is unknown. */
+struct server_id shard_expected_evictor(const struct shard *s);
+
+/* ---- for use within src/shard ---- */
+
+/* Applies the rules. Returns when to call this function again, or 0. Requires s->evict.state. */
+struct instant evictor_update(struct shard *s);
+/* Records an effect that the replica on server `from` has written, as an access or an eviction. */
+void evictor_on_remote_effect(struct shard *s, struct server_id from, const struct effect *e);

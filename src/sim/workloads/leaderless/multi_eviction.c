@@ -1,0 +1,244 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* A workload (workload.h) for eviction in MODE multi. Clients at all replicas create strings and
+ * hashes with a TTL, under a volatile policy. They "pin" some keys with a write that removes the
+ * TTL, while another replica may be evicting the key.
+ *
+ *   ME1  A replica's data size agrees with a recount.
+ *   ME2  No write fails with OOM, not even at a partitioned replica.
+ *   ME3  All replicas finally have every acknowledged pin.
+ *   ME4  Without faults, only one server evicts, and the replicas end close below the limit. */
+#include "context/context.h"
+#include "shard/evict/limit.h"
+#include "shard/keyspace_error.h"
+#include "shard/shard_state.h"
+#include "sim/workloads/workload.h"
+#include "store/data_size.h"
+#include "store/scan.h"
+
+enum {
+    LIMIT_BYTES = 60000,
+    VALUE_BYTES = 400,
+    HASH_FIELDS = 24,
+    RECENT_KEYS = 100,
+    PINS_MAX = 60,
+    FINAL_KEYS = 300, /* The keys that are written after the faults. */
+    RECOUNT_INTERVAL_ITERATIONS = 32,
+    SETTLE_MS = 4000,
+};
+
+enum phase { PHASE_FAULTS, PHASE_SETTLE, PHASE_WRITE, PHASE_CHECK };
+
+struct cache_client {
+    bool is_pinning;
+    uint32_t key;
+    uint32_t n_checked; /* The pins that the client has found after the faults. */
+    bool is_finished;
+};
+
+struct cache_run {
+    struct cache_client clients[WORKLOAD_CLIENTS];
+    bool is_keyspace_created;
+    enum phase phase;
+    uint64_t phase_ns; /* No request is sent before this time. */
+    uint32_t n_keys, final_keys_end, n_finished;
+    uint32_t pins[PINS_MAX + WORKLOAD_CLIENTS], n_pins;
+    struct cache_server {
+        uint32_t n_iterations;
+        uint64_t bytes, evicted, evicted_before;
+    } servers[PLAN_MACHINES_MAX];
+};
+
+static bool is_hash(uint32_t key)
+{
+    return key % 16 == 0;
+}
+
+/* ---- the replicas ---- */
+
+struct recount_totals {
+    uint64_t key_bytes, page_bytes;
+    bool has_deleted_collection;
+};
+
+static bool recount_item(void *ctx, struct key_position position, struct bytes key,
+                         const struct item *item)
+{
+    struct recount_totals *t = ctx;
+
+    if (key_position_kind(position) == POSITION_PAGE)
+        t->page_bytes += item->value.len;
+    else if (item->type != ITEM_TOMBSTONE)
+        t->key_bytes += data_size_of_key(key.len, item->value.len);
+    else
+        t->has_deleted_collection |= item->meta.len == 1;
+    return true;
+}
+
+static void check_size(struct world *w, const struct machine *m, struct shard *s)
+{
+    const struct shard_size size = shard_data_size(s);
+    struct recount_totals t = {0};
+    struct store_scan scan = {
+        .steps = INT64_MAX, .includes_tombstones = true, .visit = recount_item, .ctx = &t};
+
+    if (!size.is_complete || !s->is_ready || store_has_staged(shard_store(s))) return;
+    (void)store_scan(shard_store(s), &scan);
+    scan.from.v = (uint64_t)POSITION_PAGE << KEY_POSITION_BITS;
+    (void)store_scan(shard_store(s), &scan);
+    w->report.marks[MARK_size_recounts]++;
+    if (size.bytes > t.key_bytes + t.page_bytes ||
+        size.bytes < t.key_bytes + (t.has_deleted_collection ? 0 : t.page_bytes))
+        world_fail(w, "%s has the size %u, but %u bytes of keys and %u of pages (ME1)", m->name,
+                   (unsigned)size.bytes, (unsigned)t.key_bytes, (unsigned)t.page_bytes);
+}
+
+static void inspect_server(struct workload_run *run, const struct machine *m)
+{
+    struct cache_server *server = &((struct cache_run *)run->state)->servers[m->index];
+    const struct meta *meta = &m->process->server->meta;
+    const struct meta_keyspace *k = meta_keyspace_by_name(meta, BYTES_OF("m"));
+    const bool recounts = ++server->n_iterations % RECOUNT_INTERVAL_ITERATIONS == 0;
+    struct shard *s;
+
+    server->bytes = 0;
+    for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;) {
+        if (k == NULL || keyspace_of_group(meta, shard_group(s)) != k) continue;
+        if (recounts) check_size(run->world, m, s);
+        server->bytes += shard_data_size(s).bytes;
+        server->evicted = s->config.counts->evicted;
+    }
+}
+
+static void check_final_state(struct world *w, const struct cache_run *r)
+{
+    uint32_t n_evictors = 0;
+
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct cache_server *server = &r->servers[i];
+        n_evictors += server->evicted > server->evicted_before;
+        w->report.marks[MARK_evictions] += server->evicted;
+        if (server->bytes > LIMIT_BYTES || server->bytes < LIMIT_BYTES / 4 * 3)
+            world_fail(w, "s%u ends with %u bytes (ME4)", i + 1, (unsigned)server->bytes);
+    }
+    if (n_evictors != 1) world_fail(w, "%u servers have evicted without faults (ME4)", n_evictors);
+}
+
+/* ---- the clients ---- */
+
+static void send_new_key(struct workload_client *client, uint32_t key)
+{
+    if (is_hash(key))
+        workload_send(client,
+                      "EVAL \"for i=1,%d do redis.call('HSET',KEYS[1],i,string.rep('v',50)) end "
+                      "return redis.call('EXPIRE',KEYS[1],9000)\" 1 m:%u",
+                      HASH_FIELDS, key);
+    else
+        workload_send(client, "SET m:%u %0*u EX 9000", key, VALUE_BYTES, key);
+}
+
+/* Pins a key that this replica has. The script returns 1 if it did. */
+static void send_pin(struct workload_client *client, uint32_t key)
+{
+    workload_send(
+        client, "EVAL \"if redis.call('TTL',KEYS[1]) < 0 then return 0 end %s return 1\" 1 m:%u",
+        is_hash(key) ? "redis.call('HSET',KEYS[1],'p','pin') redis.call('PERSIST',KEYS[1])"
+                     : "redis.call('SET',KEYS[1],'pin')",
+        key);
+}
+
+static void send_random_request(struct workload_client *client, struct cache_run *r)
+{
+    struct cache_client *c = &r->clients[client->index];
+    const uint64_t roll = prng_below(&client->prng, 100);
+
+    if (r->n_keys < RECENT_KEYS || roll < 70) {
+        send_new_key(client, r->n_keys++);
+        return;
+    }
+    c->key = r->n_keys - 1 - (uint32_t)prng_below(&client->prng, RECENT_KEYS);
+    /* Few hashes are pinned, because the pinned keys must fit into the limit. */
+    c->is_pinning = roll < 76 && r->n_pins < PINS_MAX && (!is_hash(c->key) || r->n_pins % 16 == 0);
+    if (c->is_pinning)
+        send_pin(client, c->key);
+    else
+        workload_send(client, is_hash(c->key) ? "HLEN m:%u" : "STRLEN m:%u", c->key);
+}
+
+static void advance_phase(struct workload_run *run, struct cache_run *r)
+{
+    if (r->phase == PHASE_SETTLE) {
+        for (uint32_t i = 0; i < PLAN_MACHINES_MAX; i++)
+            r->servers[i].evicted_before = r->servers[i].evicted;
+        r->final_keys_end = r->n_keys + FINAL_KEYS;
+    } else {
+        r->phase_ns = run->world->time.now_ns + SETTLE_MS * NS_PER_MS;
+    }
+    r->phase++;
+}
+
+static void send_final_request(struct workload_client *client, struct cache_run *r)
+{
+    struct cache_client *c = &r->clients[client->index];
+
+    if (client->run->world->time.now_ns < r->phase_ns || c->is_finished) return;
+    if (r->phase == PHASE_WRITE && r->n_keys < r->final_keys_end) {
+        send_new_key(client, r->n_keys++);
+    } else if (r->phase != PHASE_CHECK) {
+        if (!workload_has_pending_requests(client->run)) advance_phase(client->run, r);
+    } else if (c->n_checked < r->n_pins) {
+        c->key = r->pins[c->n_checked];
+        workload_send(client, is_hash(c->key) ? "HGET m:%u p" : "GET m:%u", c->key);
+    } else {
+        c->is_finished = true;
+        client->run->is_done = ++r->n_finished == WORKLOAD_CLIENTS;
+        if (client->run->is_done) check_final_state(client->run->world, r);
+    }
+}
+
+static void send_next_request(struct workload_client *client)
+{
+    static const char *const conflicts[] = {"lww", "crdt", "lww", "siblings"};
+    static const char *const policies[] = {"lru", "lfu", "random", "ttl", "lrm"};
+    struct cache_run *r = client->run->state;
+    const uint64_t seed = client->run->world->seed;
+
+    r->clients[client->index].is_pinning = false;
+    if (r->is_keyspace_created)
+        (client->run->is_finishing ? send_final_request : send_random_request)(client, r);
+    else if (client->index == 0)
+        workload_send(client,
+                      "KEYSPACE CREATE m MODE multi CONFLICT %s EVICT volatile-%s SHARDS %d "
+                      "MAXMEMORY %d",
+                      conflicts[seed % 4], policies[seed % 5], 1 + (int)(seed % 3), LIMIT_BYTES);
+}
+
+static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
+{
+    struct cache_run *r = client->run->state;
+    struct cache_client *c = &r->clients[client->index];
+    struct world *w = client->run->world;
+
+    if (!r->is_keyspace_created) {
+        r->is_keyspace_created = outcome == OUTCOME_OK;
+        return;
+    }
+    if (bytes_start_with(reply, "-OOM"))
+        world_fail(w, "s%u has refused a write with OOM (ME2)", client->conn.target + 1);
+    if (outcome != OUTCOME_OK) return;
+    if (c->is_pinning && bytes_start_with(reply, ":1")) r->pins[r->n_pins++] = c->key;
+    if (r->phase != PHASE_CHECK) return;
+    if (!bytes_start_with(reply, "$3\r\npin"))
+        world_fail(w, "at s%u, an eviction has won against the pin of m:%u (ME3)",
+                   client->conn.target + 1, c->key);
+    c->n_checked++;
+    client->next_ns = 0;
+}
+
+const struct workload workload_multi_eviction = {
+    .state_bytes = sizeof(struct cache_run),
+    .send_request = send_next_request,
+    .on_reply = on_reply,
+    .after_iteration = inspect_server,
+    .pause_ms_max = 60,
+    .timeout_message = "a MODE multi cache accepts no writes although all faults have ended",
+};

@@ -1,0 +1,112 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Eviction in MODE multi: one replica evicts, and each side of a partition has its own."""
+import pytest
+
+from cluster import Cluster, wait_until
+from sites import ARGS, alone, create, let_time_pass, meet
+
+LIMIT = 200_000
+VALUE = "v" * 930  # With its key, about 1000 bytes.
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with Cluster(3, args=(*ARGS[:2], "--request-timeout", "20s"), partitions=True) as c:
+        yield c
+
+
+def info(server, keyspace):
+    reply = server.ask("KEYSPACE", "INFO", keyspace)
+    return {name.decode(): value for name, value in zip(reply[::2], reply[1::2])}
+
+
+def fill(server, prefix, n, *options):
+    with server.conn(timeout=60) as c:
+        for start in range(0, n, 10):
+            writes = [("SET", f"{prefix}{i}", VALUE, *options) for i in range(start, start + 10)]
+            assert c.pipeline(writes) == ["OK"] * 10
+
+
+def settle(cluster, keyspace):
+    meet(cluster, [keyspace])
+    wait_until(lambda: 0 < info(cluster[0], keyspace)["data_size"] <= LIMIT)
+    return info(cluster[0], keyspace)
+
+
+@pytest.mark.parametrize("shards", [1, 4])
+def test_the_replicas_evict_as_much_as_one_would(cluster, shards):
+    name = f"once{shards}"
+    create(cluster, name, "MAXMEMORY", LIMIT, "EVICT", "random", "SHARDS", shards)
+    for server in cluster:
+        fill(server, f"{name}:{server.name}-", 200)
+    settle(cluster, name)
+    wait_until(lambda: all(170 <= len(server.ask("KEYS", f"{name}:*-*")) <= 205
+                           for server in cluster))
+
+
+def test_keys_that_are_read_at_any_replica_stay(cluster):
+    create(cluster, "hot", "MAXMEMORY", LIMIT, "EVICT", "lfu")
+    for server in cluster:
+        fill(server, f"hot:{server.name}-", 10)
+    reads = [[("GET", f"hot:{server.name}-{i}") for i in range(10)] for server in cluster]
+    for n in range(12):
+        for server, gets in zip(cluster, reads):
+            with server.conn() as c:
+                # So many reads are reported without delay, before the next write.
+                assert None not in c.pipeline(gets * 110)
+        meet(cluster, ["hot"])
+        fill(cluster[0], f"hot:cold{n}.", 40)
+    assert settle(cluster, "hot")["evicted_keys"] > 250
+
+
+@pytest.mark.parametrize("conflict", ["lww", "crdt"])
+def test_an_eviction_loses_against_a_concurrent_write(cluster, conflict):
+    name = f"cut{conflict}"
+    create(cluster, name, "MAXMEMORY", LIMIT, "EVICT", "volatile-lru", "CONFLICT", conflict)
+    keys = [f"{name}:string", f"{name}:hash", f"{name}:large"]
+    assert cluster[0].ask("SET", keys[0], "old") == "OK"
+    assert cluster[0].ask("HSET", keys[1], "old", 1) == 1
+    assert cluster[0].ask("SADD", keys[2], *range(500)) == 500
+    for key in keys:
+        assert cluster[0].ask("EXPIRE", key, 9000) == 1
+    meet(cluster, [name])
+    alone(cluster)
+    try:
+        assert cluster[0].ask("SET", keys[0], "new") == "OK"
+        assert cluster[0].ask("HSET", keys[1], "new", 1) == 1
+        assert cluster[0].ask("PERSIST", keys[1]) == 1
+        let_time_pass(cluster)
+        fill(cluster[2], f"{name}:fill-", 600, "EX", 9000)
+        assert cluster[2].ask("EXISTS", *keys) == 0
+        wait_until(lambda: 170 <= len(cluster[2].ask("KEYS", f"{name}:fill-*")) <= 205)
+    finally:
+        cluster.heal()
+    settle(cluster, name)
+    for server in cluster:
+        assert server.ask("GET", keys[0]) == b"new"
+        assert server.ask("HKEYS", keys[1]) == [b"new"]
+        assert server.ask("EXISTS", keys[2]) == 0
+
+
+def test_without_a_policy_every_replica_refuses_writes(cluster):
+    create(cluster, "full", "MAXMEMORY", LIMIT)
+    assert cluster[1].ask("MSET", "full:{a}1", "v" * 110_000, "full:{a}2", "v" * 110_000) == "OK"
+    for server in cluster:
+        wait_until(lambda server=server: "OOM" in str(server.ask("SET", "full:more", 1)))
+    assert cluster[2].ask("DEL", "full:{a}1") == 1
+    for server in cluster:
+        wait_until(lambda server=server: server.ask("SET", "full:more", 1) == "OK")
+
+
+def test_a_restarted_replica_measures_its_data_again(cluster):
+    create(cluster, "again", "MAXMEMORY", LIMIT, "EVICT", "lru", "CONFLICT", "lww")
+    with cluster[1].conn(timeout=60) as c:
+        for i in range(30):
+            assert c("HSET", f"again:{i}", *(x for n in range(100) for x in (n, "v" * 50))) == 100
+    settle(cluster, "again")
+    kept = len(cluster[0].ask("KEYS", "again:[0-9]*"))
+    assert 5 < kept < 20
+    cluster[0].kill()
+    cluster[0].start()
+    fill(cluster[0], "again:s", 300)
+    assert settle(cluster, "again")["data_size"] > LIMIT * 0.8

@@ -150,7 +150,7 @@ static bool validate_and_compare(struct import_run *r, struct import_result *out
     if (!validate_rdb_file(&v) ||
         !import_libraries_check(&r->libraries, &r->target->link, overwrite))
         return false;
-    /* MODE multi would keep the elements of a list twice if two servers received it. */
+    /* Older servers keep a MODE multi list twice if two of them receive it. */
     r->load.same_server_only = v.has_multi_lists;
     out->libraries = r->libraries.n_libraries;
     out->imported = r->scan.progress.keys - out->expired;

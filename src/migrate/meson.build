@@ -6,6 +6,8 @@ migrate_sources = files(
     'apply/apply_ready.c',
     'apply/apply_records.c',
     'apply/module_commands.c',
+    'apply/multi_targets.c',
+    'apply/shard_parts.c',
     'apply/stale_keys.c',
     'apply/stale_read.c',
     'apply/translate.c',

@@ -208,6 +208,13 @@ bool import_target_map_key(const struct import_target *t, uint64_t source, struc
     return true;
 }
 
+bool import_target_has_mode(const struct import_target *t, enum target_mode mode)
+{
+    for (uint32_t i = 0; i < t->n_keyspaces; i++)
+        if (t->keyspaces[i].mode == mode) return true;
+    return false;
+}
+
 uint32_t import_target_newest_shard(const struct import_target *t)
 {
     uint32_t newest = 0;

@@ -77,6 +77,8 @@ struct mapped_key {
 MUST_USE bool import_target_map_key(const struct import_target *t, uint64_t source,
                                     struct bytes key, struct buf *scratch, struct mapped_key *out);
 
+/* Returns whether any keyspace has this mode. */
+bool import_target_has_mode(const struct import_target *t, enum target_mode mode);
 /* Returns the highest shard number in the layout. */
 uint32_t import_target_newest_shard(const struct import_target *t);
 /* Returns a hash for detecting leader changes of MODE primary shards between two refreshes. The

@@ -171,7 +171,8 @@ static void check_key(struct record_checker *c, const struct rdb_record *r)
     capacity_add_key(v->capacity, r, &key);
     count_key(v->result, r);
     v->may_have_conflicts |= !key.keyspace->is_empty;
-    v->has_multi_lists |= r->type == ITEM_LIST && key.keyspace->mode == TARGET_MULTI;
+    v->has_multi_lists |= r->type == ITEM_LIST && key.keyspace->mode == TARGET_MULTI &&
+                          c->limits_names;
 }
 
 /* ---- modules ---- */

@@ -21,7 +21,7 @@ struct rdb_validation {
     struct import_result *result; /* Receives the numbers of keys by database and type. */
 
     bool may_have_conflicts; /* A keyspace that receives keys is not empty. */
-    bool has_multi_lists;    /* A list goes to a MODE multi keyspace. */
+    bool has_multi_lists;    /* A list goes to MODE multi below feature level 5. */
 };
 
 /* Returns whether the file can be imported. Otherwise prints the first few causes. */

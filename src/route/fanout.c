@@ -703,6 +703,13 @@ static bool prepare_flush(struct server *s, struct fanout *f)
     return false;
 }
 
+static bool is_leaderless_mirror_command(const struct fanout *f, const struct meta_keyspace *k)
+{
+    return f->command == COMMAND_MIRROR_WRITTEN ||
+           (f->command == COMMAND_MIRROR_RESET &&
+            policy_has_capability(&k->policy, CAPABILITY_MERGES_WRITES));
+}
+
 /* Prepares MIRROR WRITTEN, MIRROR RESET or MIRROR STATUS. */
 static bool prepare_mirror_command(struct server *s, struct fanout *f)
 {
@@ -713,7 +720,7 @@ static bool prepare_mirror_command(struct server *s, struct fanout *f)
     if (only == NULL || only->state != KEYSPACE_ACTIVE)
         return task_fail(&f->task, ERROR_NOKEYSPACE);
     if (!policy_has_capability(&only->policy, CAPABILITY_LEADER) &&
-        (f->command != COMMAND_MIRROR_WRITTEN ||
+        (!is_leaderless_mirror_command(f, only) ||
          s->meta.cluster.feature_level < META_FEATURE_STANDBY))
         return task_fail(&f->task, ERROR_NOT_MIRROR);
     list_shards_to_visit(s, f, 0, only);

@@ -305,7 +305,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
             .may_write = may_write_now,
             .is_import = q->is_import,
             .scan_keys_max = 4096,
-            .strict = s->site != NULL && s->site->strict,
+            .strict = s->site != NULL && s->site->strict && !q->is_import,
             .is_multi_master = s->site != NULL,
             .scripts = s->config.scripts,
             .outbox = q->outbox,

@@ -12,15 +12,16 @@
 #include "base/text.h"
 #include "host/os/memory.h"
 #include "libclient/report.h"
-#include "migrate/apply/apply_state.h"
+#include "migrate/apply/shard_parts.h"
 #include "migrate/source.h"
 
 /* ---- opening and closing ---- */
 
 static bool prepare_connection(struct cluster_link *l)
 {
-    const struct applier *a = l->context;
+    struct applier *a = l->context;
 
+    a->n_connections++;
     return link_enable_import(l) && (a->loader_id[0] == 0 || apply_set_client_name(l));
 }
 
@@ -51,7 +52,8 @@ struct applier *apply_open(const struct import_options *options, const char *sou
 
     check(a != NULL);
     a->mem = memory_malloc_allocator();
-    a->queue = a->commands = a->request = buf_new(&a->mem);
+    a->queue = a->commands = a->request = a->parts.list = a->parts.rest = buf_new(&a->mem);
+    a->target_names = buf_new(&a->mem);
     a->translation = (struct translation){
         .target = &a->target, .out = &a->commands, .args = buf_new(&a->mem)};
     a->modules = module_commands_new(options, &a->mem);
@@ -75,8 +77,10 @@ struct applier *apply_open(const struct import_options *options, const char *sou
 void apply_close(struct applier *a)
 {
     stale_keys_clear(a);
+    shard_parts_clear(a);
     import_target_close(&a->target);
     module_commands_free(a->modules);
+    buf_free(&a->target_names);
     buf_free(&a->queue);
     buf_free(&a->commands);
     buf_free(&a->request);
@@ -131,8 +135,10 @@ enum apply_result apply_end_snapshot(struct applier *a, const char *id, uint64_t
                                      uint32_t database)
 {
     stale_keys_clear(a);
-    const enum apply_result result = advance_position(a, id, offset, database);
+    /* The snapshot may have created the keyspaces of further databases. */
+    enum apply_result result = shard_parts_reset(a);
 
+    if (result == APPLY_OK) result = advance_position(a, id, offset, database);
     a->loader_id[0] = 0;
     /* Reconnect, to drop the client name that marks this import as loading a snapshot. */
     link_close(&a->target.link);
@@ -142,9 +148,10 @@ enum apply_result apply_end_snapshot(struct applier *a, const char *id, uint64_t
 
 enum apply_result apply_set_replication_id(struct applier *a, const char *id)
 {
-    const enum apply_result result = apply_queue_commit(a, false);
+    enum apply_result result = apply_queue_commit(a, false);
     char next[POSITION_TEXT_MAX];
 
+    if (result == APPLY_OK) result = shard_parts_check_id(a, id);
     if (result != APPLY_OK) return result;
     stale_keys_discard_copies(a);
     snprintf(next, sizeof next, "%s%s", id, a->position_text + strlen(a->committed.replication_id));
@@ -208,6 +215,7 @@ static enum apply_result swap_databases(struct applier *a, const struct bytes *a
     const struct bytes to = args[bytes_equal(args[1], bytes_of_str(from)) ? 2 : 1];
     const struct bytes swap[] = {BYTES_OF("MIRROR"), BYTES_OF("SWAPDB"), bytes_of_str(from), to,
                                  bytes_of_str(name)};
+    shard_parts_clear(a);
     if (apply_call(a, 0, swap, 5) == NULL || !apply_fetch_position(a, stored, &is_mirror))
         return APPLY_FAILED;
     return import_target_refresh(&a->target) ? APPLY_OK : apply_fail(a, "%s", a->target.link.error);

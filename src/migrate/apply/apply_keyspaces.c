@@ -11,15 +11,15 @@
 
 #include "backup/load.h"
 #include "base/hash.h"
-#include "migrate/apply/apply_state.h"
+#include "migrate/apply/shard_parts.h"
 
 enum { KEYSPACE_NAME_TEXT_MAX = MANIFEST_NAME_MAX + 1 };
 
 /* ---- the targets ---- */
 
-/* Returns whether the keyspace `name` is a target. `database` is the number of a keyspace that is
+/* Returns whether --db names the keyspace `name`. `database` is the number of a keyspace that is
  * selected by its number, or else -1. */
-static bool is_target_keyspace(const struct applier *a, const char *name, int64_t database)
+static bool is_named_by_rule(const struct applier *a, const char *name, int64_t database)
 {
     const struct import_options *options = a->target.options;
     char number[24];
@@ -29,7 +29,13 @@ static bool is_target_keyspace(const struct applier *a, const char *name, int64_
         if (strcmp(options->rules[i].destination, name) == 0 ||
             strcmp(options->rules[i].destination, number) == 0)
             return true;
-    return strcmp(a->position_keyspace, "default") == 0;
+    return false;
+}
+
+/* Returns whether the keyspace is a target if its mode allows that. */
+static bool is_target_keyspace(const struct applier *a, const char *name, int64_t database)
+{
+    return is_named_by_rule(a, name, database) || strcmp(a->position_keyspace, "default") == 0;
 }
 
 bool apply_visit_if_target(struct applier *a, const char *name, target_visitor *visit, bool *result)
@@ -38,11 +44,17 @@ bool apply_visit_if_target(struct applier *a, const char *name, target_visitor *
 
     if (info == NULL) return false;
     const struct bytes mode = row_get_text(info, "mode");
-    const struct resp_value *database = value_map_get(info, "database");
-    if (!is_target_keyspace(a, name, database != NULL ? database->integer : -1) ||
-        !(bytes_equal(mode, BYTES_OF("raft")) || bytes_equal(mode, BYTES_OF("primary"))))
-        return true;
-    return visit(a, name, value_map_get(info, "mirror") != NULL, result);
+    const struct resp_value *number = value_map_get(info, "database");
+    const int64_t database = number != NULL ? number->integer : -1;
+    const bool is_mirror = value_map_get(info, "mirror") != NULL;
+    if (!is_target_keyspace(a, name, database) || bytes_equal(mode, BYTES_OF("paxos"))) return true;
+    bool is_target = !bytes_equal(mode, BYTES_OF("multi")) || is_mirror ||
+                     is_named_by_rule(a, name, database) || strcmp(name, a->position_keyspace) == 0;
+    if (!is_target && !multi_target_is_marked(
+                          a, name, database < 0,
+                          database < 0 ? a->position_database : (unsigned)database, &is_target))
+        return false;
+    return !is_target || visit(a, name, is_mirror, result);
 }
 
 /* The keyspace that stores the position is visited before the others are listed, because a database
@@ -149,6 +161,13 @@ static bool finish_promotion(struct applier *a, const char *name, bool is_mirror
     return (*is_complete && !is_mirror) || set_mirror_option(a, name, is_mirror, &(bool){false});
 }
 
+enum apply_result apply_await_multi_replicas(struct applier *a)
+{
+    if (!import_target_has_mode(&a->target, TARGET_MULTI)) return APPLY_OK;
+    if (!import_target_refresh(&a->target)) return apply_fail(a, "%s", a->target.link.error);
+    return apply_visit_targets(a, multi_target_await_replicas, NULL);
+}
+
 /* A change of MIRROR takes about 200 ms, during which the source's writers are paused. So
  * the keyspaces are changed concurrently. The second pass repeats the changes after a
  * failure, and finds the databases that were created meanwhile. */
@@ -157,7 +176,8 @@ enum apply_result apply_promote_keyspaces(struct applier *a)
     bool is_complete = true;
 
     a->patience_ms = APPLY_PATIENCE_MS;
-    if (apply_record_switch(a, true) != APPLY_OK) return APPLY_FAILED;
+    if (apply_await_multi_replicas(a) != APPLY_OK || apply_record_switch(a, true) != APPLY_OK)
+        return APPLY_FAILED;
     const enum apply_result result = apply_visit_targets(a, begin_promotion, &is_complete);
     const struct resp_value *reply;
 
@@ -204,6 +224,32 @@ bool apply_slots_contain_key(const uint8_t *slots, struct bytes key)
     return (slots[slot / 8] >> slot % 8 & 1) != 0;
 }
 
+static bool record_target_name(struct applier *a, const char *name, bool is_mirror, bool *unused)
+{
+    (void)is_mirror;
+    (void)unused;
+    buf_put_blob(&a->target_names, bytes_of_str(name));
+    return true;
+}
+
+/* Reads the layout again, and finds the targets for is_multi_target(). */
+static enum apply_result prepare_scan(struct applier *a)
+{
+    if (!import_target_refresh(&a->target)) return apply_fail(a, "%s", a->target.link.error);
+    a->target_names.len = 0;
+    if (!import_target_has_mode(&a->target, TARGET_MULTI)) return APPLY_OK;
+    return apply_visit_targets(a, record_target_name, NULL);
+}
+
+static bool is_multi_target(const struct applier *a, const char *keyspace)
+{
+    struct bytes name;
+
+    for (struct cursor in = cursor_of(buf_bytes(&a->target_names)); get_blob(&in, &name);)
+        if (bytes_equal(name, bytes_of_str(keyspace))) return true;
+    return false;
+}
+
 static bool key_matches_filter(const struct applier *a, const struct key_filter *f,
                                struct bytes key)
 {
@@ -211,7 +257,7 @@ static bool key_matches_filter(const struct applier *a, const struct key_filter 
     const char *prefix = import_target_key_prefix(&a->target, f->database, key);
     const struct bytes original = {key.at + strlen(prefix), key.len - strlen(prefix)};
 
-    return (k->mode == TARGET_RAFT || k->mode == TARGET_PRIMARY) &&
+    return (k->mode == TARGET_MULTI ? is_multi_target(a, k->name) : k->mode != TARGET_PAXOS) &&
            is_target_keyspace(a, k->name, k->has_prefix ? -1 : (int64_t)k->database) &&
            (f->prefix == NULL || strcmp(f->prefix, prefix) == 0) &&
            (!a->has_slots || apply_slots_contain_key(a->slots, original)) &&
@@ -241,14 +287,14 @@ static enum apply_result handle_scanned_keys(struct applier *a, const struct key
     if (n > 0) {
         buf_putf(&command, "*%u\r\n$6\r\nUNLINK\r\n", n + 1);
         buf_put(&command, names.at, names.len);
-        result = apply_commit_position(a, a->position_text, f->database, buf_bytes(&command));
+        result = apply_commit_writes(a, a->position_text, f->database, buf_bytes(&command));
     }
     buf_free(&names);
     buf_free(&command);
     return result;
 }
 
-static enum apply_result scan_database(struct applier *a, const struct key_filter *f)
+static enum apply_result scan_pages(struct applier *a, const struct key_filter *f)
 {
     char cursor[32] = "0", pattern[KEYSPACE_NAME_TEXT_MAX + 2];
     enum apply_result result;
@@ -267,12 +313,27 @@ static enum apply_result scan_database(struct applier *a, const struct key_filte
     return result;
 }
 
+/* A MODE multi replica may lack imported keys, except for a connection that has written since. So
+ * the scan starts again if the connection has been replaced. */
+static enum apply_result scan_database(struct applier *a, const struct key_filter *f)
+{
+    enum apply_result result = f->should_delete ? shard_parts_load(a) : APPLY_OK;
+    uint64_t n_connections;
+
+    if (result != APPLY_OK) return result;
+    if (!f->should_delete || !shard_parts_are_used(a)) return scan_pages(a, f);
+    do {
+        n_connections = a->n_connections;
+        result = multi_targets_catch_up(a, f->database) ? scan_pages(a, f) : APPLY_FAILED;
+    } while (result == APPLY_OK && a->n_connections != n_connections);
+    return result;
+}
+
 static enum apply_result scan_all_databases(struct applier *a, bool should_delete,
                                             const struct apply_sweep *sweep)
 {
-    enum apply_result result = APPLY_OK;
+    enum apply_result result = prepare_scan(a);
 
-    if (!import_target_refresh(&a->target)) return apply_fail(a, "%s", a->target.link.error);
     for (unsigned database = 0; result == APPLY_OK && database < N_TARGET_DATABASES; database++)
         result = scan_database(a, &(struct key_filter){database, NULL, should_delete, sweep});
     return result;
@@ -291,6 +352,7 @@ enum apply_result apply_delete_source_keys(struct applier *a, const uint32_t *on
     if (!import_target_map_database(&a->target, *only_database, &to)) return APPLY_OK;
     if (import_target_merges_database(&a->target, *only_database))
         return apply_fail(a, "--db has merged database %u with another database", *only_database);
+    if (prepare_scan(a) != APPLY_OK) return APPLY_FAILED;
     return scan_database(a, &(struct key_filter){to.database, to.prefix, true, NULL});
 }
 
@@ -382,8 +444,9 @@ enum apply_result apply_begin_snapshot(struct applier *a)
     if (result == APPLY_PROMOTED)
         return apply_fail(a,
                           "keyspace '%s' can't be a mirror: a live import requires MODE "
-                          "raft or primary",
+                          "raft, primary or multi",
                           a->position_keyspace);
+    if (result == APPLY_OK) result = shard_parts_reset(a);
     if (result == APPLY_OK) result = apply_record_switch(a, false);
     if (result == APPLY_OK) result = apply_record_epochs(a);
     if (result == APPLY_OK) result = apply_record_slot_layout(a);

@@ -6,12 +6,13 @@
 #include <stdlib.h>
 
 #include "backup/load.h"
-#include "migrate/apply/apply_state.h"
+#include "migrate/apply/shard_parts.h"
 #include "migrate/follow_report.h"
 
 enum {
     RETRY_PAUSE_MS = 20,
     FIRST_LOG_MS = 3000,
+    CLAIM_INTERVAL_MS = 10000, /* A replica that restarts faster keeps its data. */
     LOG_INTERVAL_MS = 60000,
     CALL_ARGS_MAX = 8,
     ERROR_SHOWN_BYTES_MAX = 400
@@ -60,7 +61,13 @@ bool apply_wait_to_retry(struct applier *a)
     const uint64_t now = clock_ms();
 
     if (a->target.link.is_denied) return false;
-    if (a->retry.deadline_ms == 0) a->log_wait_ms = now + FIRST_LOG_MS;
+    if (a->retry.deadline_ms == 0) {
+        a->log_wait_ms = now + FIRST_LOG_MS;
+        a->parts.claim_ms = now + CLAIM_INTERVAL_MS;
+    } else if (now >= a->parts.claim_ms) {
+        a->parts.claim_ms = now + CLAIM_INTERVAL_MS;
+        multi_targets_claim(a);
+    }
     if (a->retry.deadline_ms == 0 || runs_until_stopped(a))
         a->retry = retry_begin(a->patience_ms, RETRY_PAUSE_MS);
     if (runs_until_stopped(a) && now >= a->log_wait_ms) {
@@ -149,21 +156,34 @@ static const struct resp_value *receive_replies(struct applier *a, enum batch_ou
     return l->is_open ? reply : NULL;
 }
 
-const struct resp_value *apply_call(struct applier *a, unsigned database, const struct bytes *args,
-                                    uint32_t n_args)
+static const struct resp_value *run_request(struct applier *a)
 {
     const uint64_t retry_end_ms = a->retry.deadline_ms;
     const struct resp_value *reply;
     enum batch_outcome outcome;
 
-    begin_request(a, database);
-    append_command(a, args, n_args);
     do {
         send_request(a);
         reply = receive_replies(a, &outcome);
     } while (should_retry(a, outcome));
     a->retry.deadline_ms = retry_end_ms;
     return outcome == BATCH_COMMITTED ? reply : NULL;
+}
+
+const struct resp_value *apply_call(struct applier *a, unsigned database, const struct bytes *args,
+                                    uint32_t n_args)
+{
+    begin_request(a, database);
+    append_command(a, args, n_args);
+    return run_request(a);
+}
+
+const struct resp_value *apply_call_pipeline(struct applier *a, unsigned database,
+                                             struct bytes commands)
+{
+    begin_request(a, database);
+    apply_txn_add(a, commands);
+    return run_request(a);
 }
 
 const struct resp_value *apply_call_strings(struct applier *a, unsigned database,
@@ -181,15 +201,21 @@ const struct resp_value *apply_call_strings(struct applier *a, unsigned database
 
 /* ---- transactions ---- */
 
-void apply_txn_begin(struct applier *a, const char *next)
+void apply_txn_begin_at(struct applier *a, unsigned database, const char *name, const char *old,
+                        const char *next)
 {
-    begin_request(a, a->position_database);
+    begin_request(a, database);
     append_command(a, (const struct bytes[]){BYTES_OF("MULTI")}, 1);
     append_command(a,
                    (const struct bytes[]){BYTES_OF("MIRROR"), BYTES_OF("ADVANCE"),
-                                          bytes_of_str(a->position_name),
-                                          bytes_of_str(a->position_text), bytes_of_str(next)},
+                                          bytes_of_str(name), bytes_of_str(old),
+                                          bytes_of_str(next)},
                    5);
+}
+
+void apply_txn_begin(struct applier *a, const char *next)
+{
+    apply_txn_begin_at(a, a->position_database, a->position_name, a->position_text, next);
 }
 
 void apply_txn_send(struct applier *a)
@@ -207,14 +233,13 @@ enum batch_outcome apply_txn_receive(struct applier *a)
     return outcome;
 }
 
-static uint32_t count_commands(struct bytes commands)
+void apply_txn_add(struct applier *a, struct bytes commands)
 {
     struct bytes command;
-    uint32_t n = 0;
 
+    buf_put(&a->request, commands.at, commands.len);
     for (struct cursor in = cursor_of(commands); reply_read_any(&in, &command);)
-        n++;
-    return n;
+        a->n_replies++;
 }
 
 enum apply_result apply_commit_position(struct applier *a, const char *next, unsigned database,
@@ -227,8 +252,7 @@ enum apply_result apply_commit_position(struct applier *a, const char *next, uns
     do {
         apply_txn_begin(a, next);
         if (database != a->position_database) apply_txn_select_database(a, database);
-        buf_put(&a->request, commands.at, commands.len);
-        a->n_replies += count_commands(commands);
+        apply_txn_add(a, commands);
         apply_txn_send(a);
         outcome = apply_txn_receive(a);
         if (outcome == BATCH_POSITION_MOVED) {

@@ -7,7 +7,7 @@
 #include <inttypes.h>
 
 #include "backup/load.h"
-#include "migrate/apply/apply_state.h"
+#include "migrate/apply/shard_parts.h"
 
 enum {
     /* A batch of this size takes a leader a few milliseconds. */
@@ -39,6 +39,7 @@ void apply_queue_clear(struct applier *a)
     a->source_database = a->committed.database;
     a->in_multi = false;
     stale_keys_discard_copies(a);
+    shard_parts_clear(a);
 }
 
 /* Returns the number of commands for the next batch, which is 0 if they all belong to an
@@ -84,26 +85,37 @@ static void skip_commands_on_stale_keys(struct applier *a, uint32_t n)
     }
 }
 
-static void send_batch(struct applier *a, uint32_t n)
+/* Adds the first n commands to the transaction. */
+static void add_commands(struct applier *a, uint32_t n)
 {
-    char next[POSITION_TEXT_MAX];
     uint32_t database = a->position_database;
+    size_t at = 0;
 
-    skip_commands_on_stale_keys(a, n);
-    format_position_after(a, n, next);
-    apply_txn_begin(a, next);
-    a->n_in_flight = n;
-    a->in_flight_bytes = 0;
-    for (uint32_t i = 0; i < n; i++) {
+    for (uint32_t i = 0; i < n; at += queued_command_at(a, i++)->translated_bytes) {
         const struct queued_command *q = queued_command_at(a, i);
-        const size_t at = a->in_flight_bytes;
-        a->in_flight_bytes += q->translated_bytes;
         if (q->n_commands == 0) continue;
         if (q->target_database != database) apply_txn_select_database(a, q->target_database);
         database = q->target_database;
         buf_put(&a->request, a->commands.at + at, q->translated_bytes);
         a->n_replies += q->n_commands;
     }
+}
+
+/* Sends the transaction that advances the source's position past the first n commands. */
+static void send_transaction(struct applier *a, uint32_t n)
+{
+    char next[POSITION_TEXT_MAX];
+
+    format_position_after(a, n, next);
+    apply_txn_begin(a, next);
+    a->n_in_flight = n;
+    a->in_flight_bytes = 0;
+    for (uint32_t i = 0; i < n; i++)
+        a->in_flight_bytes += queued_command_at(a, i)->translated_bytes;
+    if (shard_parts_are_used(a))
+        apply_txn_add(a, buf_bytes(&a->parts.rest));
+    else
+        add_commands(a, n);
     apply_txn_send(a);
     if (a->request.cap > BUFFER_RETAINED_BYTES_MAX) buf_free(&a->request);
 }
@@ -165,14 +177,10 @@ static bool is_ambiguous(const struct applier *a)
     return strcmp(a->error, error_by_code(ERROR_AMBIGUOUS)->text) == 0;
 }
 
-/* Waits for the batch that is in flight, if there is one. */
-static enum apply_result receive_batch_result(struct applier *a)
+/* Acts on the outcome of the batch of the first n commands. */
+static enum apply_result handle_outcome(struct applier *a, uint32_t n, enum batch_outcome outcome)
 {
-    const uint32_t n = a->n_in_flight;
-
-    if (n == 0) return APPLY_OK;
-    a->in_flight_bytes = a->n_in_flight = 0;
-    switch (apply_txn_receive(a)) {
+    switch (outcome) {
     case BATCH_COMMITTED: remove_committed_commands(a, n); return APPLY_OK;
     case BATCH_UNKNOWN: return apply_wait_to_retry(a) ? APPLY_OK : APPLY_FAILED;
     case BATCH_POSITION_MOVED: return resume_from_stored_position(a);
@@ -191,13 +199,87 @@ static enum apply_result receive_batch_result(struct applier *a)
     return APPLY_OK;
 }
 
+/* Waits for the batch that is in flight, if there is one. */
+static enum apply_result receive_batch_result(struct applier *a)
+{
+    const uint32_t n = a->n_in_flight;
+
+    if (n == 0) return APPLY_OK;
+    a->in_flight_bytes = a->n_in_flight = 0;
+    return handle_outcome(a, n, apply_txn_receive(a));
+}
+
+/* Decides which of the first n commands use the keys of several parts (shard_parts.h). */
+static enum apply_result find_crossing_commands(struct applier *a, uint32_t n)
+{
+    enum apply_result result = APPLY_OK;
+    size_t at = 0;
+
+    for (uint32_t i = 0; i < n; at += queued_command_at(a, i++)->translated_bytes) {
+        struct queued_command *q = queued_command_at(a, i);
+        struct import_destination copy;
+        if (q->n_commands == 0) continue;
+        result = shard_parts_create_database(a, q->target_database);
+        if (result == APPLY_OK && import_target_map_database(&a->target, q->copy_database, &copy))
+            result = shard_parts_create_database(a, copy.database);
+        if (result != APPLY_OK) break;
+        q->needs_copy |= shard_parts_are_crossed(
+            a, q->target_database, (struct bytes){a->commands.at + at, q->translated_bytes});
+    }
+    return result;
+}
+
+/* Stores that keys are stale before any shard passes the commands that are skipped for them. */
+static enum apply_result store_stale_mark(struct applier *a)
+{
+    const struct import_position *p = &a->committed;
+    char next[POSITION_TEXT_MAX];
+
+    if (a->stale.oldest == NULL || strchr(a->position_text, '+') != NULL) return APPLY_OK;
+    apply_format_position(next, p->replication_id, p->applied_offset, p->database);
+    apply_mark_position_stale(a, next, a->stale.oldest->since_offset);
+    return apply_commit_position(a, next, a->position_database, BYTES_OF(""));
+}
+
+static enum batch_outcome commit_parts(struct applier *a, uint32_t n)
+{
+    size_t at = 0;
+
+    shard_parts_begin(a);
+    for (uint32_t i = 0; i < n; at += queued_command_at(a, i++)->translated_bytes) {
+        const struct queued_command *q = queued_command_at(a, i);
+        if (q->n_commands > 0)
+            shard_parts_add(a, q->target_database,
+                            (struct bytes){a->commands.at + at, q->translated_bytes},
+                            q->end_offset);
+    }
+    return shard_parts_commit(a);
+}
+
+/* Sends the first n commands. If a part is refused, no batch is in flight afterwards. */
+static enum apply_result send_batch(struct applier *a, uint32_t n)
+{
+    enum apply_result result = shard_parts_load(a);
+
+    if (result == APPLY_OK && shard_parts_are_used(a)) result = find_crossing_commands(a, n);
+    if (result != APPLY_OK) return result;
+    skip_commands_on_stale_keys(a, n);
+    if (shard_parts_are_used(a)) {
+        if ((result = store_stale_mark(a)) != APPLY_OK) return result;
+        const enum batch_outcome outcome = commit_parts(a, n);
+        if (outcome == BATCH_POSITION_MOVED) return APPLY_POSITION_MOVED;
+        if (outcome != BATCH_COMMITTED) return handle_outcome(a, n, outcome);
+    }
+    send_transaction(a, n);
+    return APPLY_OK;
+}
+
 enum apply_result apply_queue_commit(struct applier *a, bool includes_open_multi)
 {
     for (;;) {
-        const enum apply_result result = receive_batch_result(a);
+        enum apply_result result = receive_batch_result(a);
         const uint32_t n = result == APPLY_OK ? next_batch_size(a, includes_open_multi) : 0;
-        if (n == 0) return result;
-        send_batch(a, n);
+        if (n == 0 || (result = send_batch(a, n)) != APPLY_OK) return result;
     }
 }
 
@@ -241,10 +323,9 @@ enum apply_result apply_queue_add(struct applier *a, const struct bytes *args, u
         q->translated_bytes < BATCH_BYTES_MAX)
         return APPLY_OK;
     while (has_full_batch(a)) {
-        const enum apply_result result = receive_batch_result(a);
+        enum apply_result result = receive_batch_result(a);
         const uint32_t n = result == APPLY_OK ? next_batch_size(a, false) : 0;
-        if (n == 0) return result;
-        send_batch(a, n);
+        if (n == 0 || (result = send_batch(a, n)) != APPLY_OK) return result;
     }
     return APPLY_OK;
 }

@@ -57,6 +57,16 @@ static bool check_followers(struct applier *a, const char *keyspace)
     return true;
 }
 
+/* apply_await_multi_replicas() checks the shards of MODE multi. */
+static bool check_shards(struct applier *a, const char *keyspace)
+{
+    const struct resp_value *info = APPLY_CALL(a, 0, "KEYSPACE", "INFO", keyspace);
+
+    if (info == NULL) return false;
+    return bytes_equal(row_get_text(info, "mode"), BYTES_OF("multi")) ||
+           (probe_shards(a, keyspace) && check_followers(a, keyspace));
+}
+
 /* Checks the keyspace's size against its limit. Keyspaces without MAXMEMORY share one limit, so
  * their sizes are added up in a->shared_usage. A policy for all keys always frees enough space. */
 static bool check_size_limit(struct applier *a, const char *keyspace)
@@ -121,8 +131,7 @@ static bool check_keyspace(struct applier *a, const char *name, bool is_mirror, 
 {
     (void)unused;
     if (check_not_resharding(a, name) &&
-        (!is_mirror ||
-         (probe_shards(a, name) && check_followers(a, name) && check_size_limit(a, name))))
+        (!is_mirror || (check_shards(a, name) && check_size_limit(a, name))))
         return true;
     (void)apply_fail(a, "keyspace '%s' could not accept writes: %s", name, a->error);
     return false;
@@ -131,5 +140,6 @@ static bool check_keyspace(struct applier *a, const char *name, bool is_mirror, 
 enum apply_result apply_check_ready(struct applier *a)
 {
     a->shared_usage = (struct size_usage){0};
-    return check_meta_leader(a) ? apply_visit_targets(a, check_keyspace, NULL) : APPLY_FAILED;
+    if (!check_meta_leader(a) || apply_await_multi_replicas(a) != APPLY_OK) return APPLY_FAILED;
+    return apply_visit_targets(a, check_keyspace, NULL);
 }

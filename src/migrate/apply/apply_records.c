@@ -77,7 +77,7 @@ enum apply_result apply_confirm_switch(struct applier *a)
         if (!has_begun && census.writable[0] == 0)
             return apply_fail(a, "the source wrote to a keyspace that is not a mirror, and nobody "
                                  "has switched; give each database of the source a keyspace of "
-                                 "MODE raft or primary with --db, and start again with "
+                                 "MODE raft, primary or multi with --db, and start again with "
                                  "--overwrite");
         if (!has_begun)
             return apply_fail(a,

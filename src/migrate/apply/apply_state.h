@@ -4,7 +4,8 @@
  * The "position keyspace" stores the position. It is `default`, or the keyspace that --db names for
  * database 0. The "targets" are the keyspaces that become mirrors. If the position keyspace is
  * `default`, those are all keyspaces of MODE raft and primary, because a key's prefix can select
- * any of them. Otherwise they are the keyspaces that --db names.
+ * any of them. Otherwise they are the keyspaces that --db names. multi_targets.c says which
+ * keyspaces of MODE multi are targets.
  *
  * The stored position is one of these texts:
  *
@@ -52,6 +53,15 @@ struct size_usage {
     uint64_t bytes, kept_bytes;
 };
 
+/* The state of shard_parts.h. */
+struct shard_parts {
+    bool is_loaded;
+    struct buf list; /* An array of struct shard_part. */
+    struct buf rest; /* The batch's commands that belong to no part. */
+    unsigned rest_database;
+    uint64_t claim_ms; /* When a waiting import next calls multi_targets_claim(). */
+};
+
 struct applier {
     struct mem mem;
     struct import_target target;
@@ -83,7 +93,9 @@ struct applier {
     /* The most commands per batch. Halved after a failure, to find the failing command. */
     uint32_t batch_max;
     struct stale_keys stale;
+    struct shard_parts parts;
 
+    uint64_t n_connections; /* The connections to sennit so far. */
     struct buf request;
     uint32_t n_replies; /* The number of replies that `request` gets. */
     /* The state of the retries. retry.deadline_ms is 0 if the last attempt succeeded. */
@@ -97,6 +109,7 @@ struct applier {
 
     /* The results of walks over the targets. */
     struct mirror_census census;
+    struct buf target_names; /* A blob for each target. */
     struct size_usage shared_usage;
     uint64_t harmless_epochs; /* The hash of the epochs that were last found to be unchanged. */
 };
@@ -109,6 +122,9 @@ PRINTF_LIKE(2, 3) enum apply_result apply_fail(struct applier *a, const char *fo
  * command fails permanently. */
 const struct resp_value *apply_call(struct applier *a, unsigned database, const struct bytes *args,
                                     uint32_t n_args);
+/* Works like apply_call(), for commands that are encoded as RESP. Returns the last reply. */
+const struct resp_value *apply_call_pipeline(struct applier *a, unsigned database,
+                                             struct bytes commands);
 /* Works like apply_call(), for a list of strings that ends with NULL. */
 const struct resp_value *apply_call_strings(struct applier *a, unsigned database,
                                             const char *const *words);
@@ -127,6 +143,11 @@ enum batch_outcome {
 };
 /* Begins a transaction in a->request that sets the stored replication position to `next`. */
 void apply_txn_begin(struct applier *a, const char *next);
+/* Works like apply_txn_begin(), for the position `name` in a database. */
+void apply_txn_begin_at(struct applier *a, unsigned database, const char *name, const char *old,
+                        const char *next);
+/* Adds commands that are encoded as RESP to the transaction. */
+void apply_txn_add(struct applier *a, struct bytes commands);
 /* Adds a SELECT to the transaction. */
 void apply_txn_select_database(struct applier *a, unsigned database);
 /* Ends the transaction and sends it. apply_txn_receive() reports any failure. */
@@ -178,6 +199,8 @@ bool apply_detect_mirror(struct applier *a, const char *name, bool is_mirror, bo
 MUST_USE bool apply_count_mirrors(struct applier *a, struct mirror_census *out);
 /* Sets *any if at least one target is a mirror. */
 MUST_USE bool apply_check_any_mirror(struct applier *a, bool *any);
+/* Fails unless every replica of the MODE multi mirrors soon has all imported writes. */
+MUST_USE enum apply_result apply_await_multi_replicas(struct applier *a);
 /* Deletes the source's keys in one of its databases, or in all if `only_database` is NULL. */
 MUST_USE enum apply_result apply_delete_source_keys(struct applier *a,
                                                     const uint32_t *only_database);

@@ -5,7 +5,7 @@
 #include "base/hash.h"
 #include "base/text.h"
 #include "data/rdb/module.h"
-#include "migrate/apply/apply_state.h"
+#include "migrate/apply/shard_parts.h"
 
 enum { STALE_BYTES_MAX = 1 << 30, STORE_BATCH_BYTES = 1 << 20 };
 
@@ -101,22 +101,6 @@ const char *stale_keys_check_command(const struct applier *a, const struct comma
 
 /* ---- skipping commands ---- */
 
-/* Decodes the next translated command into `args`, an array of struct bytes. Returns NULL at the
- * end. */
-static const struct command *decode_command(struct cursor *in, struct buf *args)
-{
-    const struct command *container;
-    int64_t n;
-
-    if (cursor_remaining(in) == 0) return NULL;
-    check(reply_read_header(in, '*', &n));
-    args->len = 0;
-    struct bytes *at = (void *)buf_extend(args, (size_t)n * sizeof *at);
-    for (int64_t i = 0; i < n; i++)
-        check(reply_read_bulk(in, &at[i]));
-    return command_find(at, (uint32_t)n, &container);
-}
-
 /* Returns whether the translation uses a stale key in a way that requires its value. If `marks`,
  * also makes the keys that the translation writes stale. */
 static bool visit_keys(struct applier *a, const struct queued_command *q, struct bytes translation,
@@ -126,7 +110,7 @@ static bool visit_keys(struct applier *a, const struct queued_command *q, struct
     struct cursor in = cursor_of(translation);
     bool uses_stale_key = false;
 
-    for (const struct command *c; (c = decode_command(&in, &decoded)) != NULL;) {
+    for (const struct command *c; (c = translate_decode_command(&in, &decoded)) != NULL;) {
         const struct bytes *args = (const void *)decoded.at;
         const uint32_t n = (uint32_t)(decoded.len / sizeof *args);
         const bool only_overwrites = translate_keys_are_independent(c);
@@ -196,8 +180,8 @@ static enum apply_result store_batch(struct applier *a)
         encode_copy(a, rest, &commands);
     apply_format_position(next, p->replication_id, p->applied_offset, p->database);
     if (rest != NULL) apply_mark_position_stale(a, next, rest->since_offset);
-    const enum apply_result result = apply_commit_position(a, next, a->position_database,
-                                                           buf_bytes(&commands));
+    const enum apply_result result = apply_commit_writes(a, next, a->position_database,
+                                                         buf_bytes(&commands));
     buf_free(&commands);
     while (result == APPLY_OK && a->stale.oldest != rest)
         remove_oldest_key(a);

@@ -309,3 +309,17 @@ const char *translate_command(struct translation *t, const struct command *c,
     emit_command(t, c, args, n_args);
     return NULL;
 }
+
+const struct command *translate_decode_command(struct cursor *in, struct buf *args)
+{
+    const struct command *container;
+    int64_t n;
+
+    if (cursor_remaining(in) == 0) return NULL;
+    check(reply_read_header(in, '*', &n));
+    args->len = 0;
+    struct bytes *at = (void *)buf_extend(args, (size_t)n * sizeof *at);
+    for (int64_t i = 0; i < n; i++)
+        check(reply_read_bulk(in, &at[i]));
+    return command_find(at, (uint32_t)n, &container);
+}

@@ -29,6 +29,9 @@ struct translation {
 const char *translate_command(struct translation *t, const struct command *c,
                               const struct bytes *args, uint32_t n_args);
 
+/* Decodes the next translated command into `args`, an array of struct bytes. Returns NULL at the
+ * end. */
+const struct command *translate_decode_command(struct cursor *in, struct buf *args);
 /* Returns whether the command only overwrites or deletes each of its keys, as MSET does. */
 bool translate_keys_are_independent(const struct command *c);
 

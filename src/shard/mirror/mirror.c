@@ -21,19 +21,44 @@ static struct effect make_put_effect(struct bytes key, struct bytes value, bool 
                            .value = value};
 }
 
+/* Returns the size of the version number with which the shard's values begin (mirror.h). */
+static size_t version_bytes(const struct shard *s)
+{
+    return mode_has(s, CAPABILITY_MERGES_WRITES) ? sizeof(uint64_t) : 0;
+}
+
+/* Finds a position or the write record. item->value omits the version number. */
+static bool find_item(struct shard *s, struct bytes key, struct item *item)
+{
+    const size_t skip = version_bytes(s);
+
+    if (!store_find_system_item(s->store, key, item)) return false;
+    if (item->value.len >= skip)
+        item->value = (struct bytes){item->value.at + skip, item->value.len - skip};
+    return true;
+}
+
+/* Adds an effect to the current entry that stores a position or the write record. */
+static void emit_item(struct shard *s, struct bytes key, struct bytes value)
+{
+    const size_t skip = version_bytes(s);
+    uint8_t stored[sizeof(uint64_t) + SYSTEM_KEY_MAX];
+    struct item old;
+    const bool exists = store_find_system_item(s->store, key, &old);
+
+    store_u64be(stored,
+                exists && old.value.len >= sizeof(uint64_t) ? load_u64be(old.value.at) + 1 : 0);
+    if (value.len > 0) memcpy(stored + skip, value.at, value.len);
+    const struct effect e = make_put_effect(key, (struct bytes){stored, skip + value.len}, exists);
+    shard_emit_effect(s, &e);
+}
+
 /* ---- the write record ---- */
 
 static enum write_record find_write_record(struct shard *s, struct item *item)
 {
-    if (!store_find_system_item(s->store, (struct bytes){record_key, 1}, item))
-        return RECORD_ABSENT;
+    if (!find_item(s, (struct bytes){record_key, 1}, item)) return RECORD_ABSENT;
     return bytes_equal(item->value, BYTES_OF("\1")) ? RECORD_WRITTEN : RECORD_UNWRITTEN;
-}
-
-static struct effect make_write_record_effect(bool written, bool exists)
-{
-    return make_put_effect((struct bytes){record_key, 1}, written ? BYTES_OF("\1") : BYTES_OF("\0"),
-                           exists);
 }
 
 /* Creates the write record, which says whether a client has written to the shard, in a log entry of
@@ -41,7 +66,7 @@ static struct effect make_write_record_effect(bool written, bool exists)
  * both create it. */
 static enum shard_refusal create_write_record(struct shard *s)
 {
-    const struct effect e = make_write_record_effect(false, false);
+    const struct effect e = make_put_effect((struct bytes){record_key, 1}, BYTES_OF("\0"), false);
     struct buf effects = buf_new(s->config.mem);
     struct shard_reply_condition condition;
 
@@ -65,7 +90,7 @@ bool mirror_tracks_writes(struct shard *s)
 {
     struct item item;
 
-    if (!s->is_ready || !mode_has(s, CAPABILITY_MIRROR)) return false;
+    if (!s->is_ready || mode_has(s, CAPABILITY_SLOT_OWNERS)) return false;
     const enum write_record record = find_write_record(s, &item);
     if (is_write_record_final(s, record, &item)) s->untracked_term = s->leader_term;
     return record == RECORD_UNWRITTEN;
@@ -101,8 +126,7 @@ static bool has_write_command(const struct shard_request *q, bool counts_scripts
 void mirror_record_client_write(struct shard *s, const struct shard_request *q)
 {
     if (q->is_import || !has_write_command(q, true) || !mirror_tracks_writes(s)) return;
-    const struct effect e = make_write_record_effect(true, true);
-    if (!MUTATED(s->config.mirror_bugs.untracked)) shard_emit_effect(s, &e);
+    if (!MUTATED(s->config.mirror_bugs.untracked)) mirror_set_write_record(s, true);
 }
 
 bool mirror_has_write_record(struct shard *s)
@@ -110,6 +134,13 @@ bool mirror_has_write_record(struct shard *s)
     struct item item;
 
     return find_write_record(s, &item) != RECORD_ABSENT;
+}
+
+bool mirror_is_import_target(struct shard *s)
+{
+    struct item item;
+
+    return s->evict.options.is_mirror && find_write_record(s, &item) == RECORD_UNWRITTEN;
 }
 
 /* An import's first write creates the write record (mirror.h). So in a shard without that record,
@@ -124,9 +155,7 @@ bool mirror_was_written(struct shard *s)
 
 void mirror_set_write_record(struct shard *s, bool is_written)
 {
-    const struct effect e = make_write_record_effect(is_written, mirror_has_write_record(s));
-
-    shard_emit_effect(s, &e);
+    emit_item(s, (struct bytes){record_key, 1}, is_written ? BYTES_OF("\1") : BYTES_OF("\0"));
     s->untracked_term.v = 0;
 }
 
@@ -180,7 +209,7 @@ static void run_position_command(struct shard *s, const struct command_call *cal
     }
     memcpy(scratch + 1, name.at, name.len);
     const struct bytes key = {scratch, 1 + name.len};
-    const bool found = store_find_system_item(s->store, key, &item);
+    const bool found = find_item(s, key, &item);
     const struct bytes stored = found ? item.value : BYTES_OF("");
 
     evaluation_record_read(s, found, &item);
@@ -189,8 +218,9 @@ static void run_position_command(struct shard *s, const struct command_call *cal
     } else if (!bytes_equal(stored, call->args[3]) && !MUTATED(s->config.mirror_bugs.unchecked)) {
         shard_reply_error(s, call->reply, ERROR_POSITION_MOVED, NULL);
     } else {
-        const struct effect e = make_put_effect(key, call->args[4], found);
-        shard_emit_effect(s, &e);
+        if (mode_has(s, CAPABILITY_MERGES_WRITES) && !mirror_has_write_record(s))
+            mirror_set_write_record(s, false);
+        emit_item(s, key, call->args[4]);
         reply_ok(call->reply);
     }
 }

@@ -29,7 +29,9 @@
  *    key u8 SYSTEM_MIRROR, the position's name    value: the position, any text
  *    key u8 SYSTEM_MIRROR                         value: u8 1 if a client has written, else 0
  *
- * The second item is the "write record". An import's first write creates it. */
+ * The second item is the "write record". An import's first write creates it. In MODE multi, the
+ * first MIRROR ADVANCE does. Both values then begin with a u64be version number, and a state
+ * transfer keeps the greater value. */
 #pragma once
 
 #include "base/mutation.h"
@@ -50,6 +52,8 @@ enum shard_refusal mirror_check_request(struct shard *s, const struct shard_requ
 void mirror_record_client_write(struct shard *s, const struct shard_request *q);
 /* Returns whether the shard has a write record, which says whether a client has written to it. */
 bool mirror_has_write_record(struct shard *s);
+/* Returns whether the shard is a mirror in which an import has stored a position. */
+bool mirror_is_import_target(struct shard *s);
 /* Returns this shard's part of the reply to MIRROR WRITTEN. */
 bool mirror_was_written(struct shard *s);
 /* Adds an effect to the current entry that creates or replaces the write record. */

@@ -7,6 +7,7 @@
 #include "base/hash.h"
 #include "meta/meta.h"
 #include "shard/corruption.h"
+#include "shard/mirror/mirror.h"
 #include "shard/multi/site_holdings.h"
 #include "shard/multi/site_recovery.h"
 #include "shard/repair.h"
@@ -493,6 +494,7 @@ static bool clean_next_string_key(struct shard *s, int64_t before_ms, struct log
     if (item.changed_at_index.v > seen.v) return false;
     const bool has_expired_part = crdt_cell_next_hidden_expiry(&s->site->cell, 0, &first) &&
                                   first.expires_at_ms < before_ms;
+    if (has_expired_part && mirror_is_import_target(s)) return false;
     cell_remove_garbage(&s->site->cell, before_ms);
     site_cell_to_effect(s, key, was_key, &out);
     if (out.kind == EFFECT_PUT && out.expires_at_ms == item.expires_at_ms) return false;

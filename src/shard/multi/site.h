@@ -115,7 +115,7 @@ struct site_intent {
     /* The command replaces a whole key. */
     bool overwrites;
     bool returns_removed; /* The client receives the elements that the command removes. */
-    bool pushes_left;
+    bool pushes_left, restores;
     enum site_positions positions;
     bool advances_group; /* The command delivers or claims the entries of a consumer group. */
     /* For the merge rule MERGE_BITS, the bits that the command has changed, as an array
@@ -298,8 +298,8 @@ bool site_is_collection_effect(const struct effect *e);
 /* Returns the type of the collection that clients see in a stored item, or ITEM_STRING if
  * they see none. */
 enum item_type site_visible_type(const struct shard *s, struct item item);
-/* Returns the time at which the running request sees the TTLs of collections. For an import, no
- * collection has expired (site_mirror.h). */
+/* Returns the time at which the running request sees the TTLs of keys. For an import, no
+ * key has expired (site_mirror.h). */
 static inline int64_t site_collection_now_ms(const struct shard *s)
 {
     return s->eval.request != NULL && s->eval.request->is_import ? 0 : s->site->now.ms;

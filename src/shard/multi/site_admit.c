@@ -123,6 +123,7 @@ static void begin_intent(struct site_intent *intent, enum command_id id, enum ke
     intent->returns_removed = is_pop_command(id);
     intent->pushes_left = id == COMMAND_LPUSH;
     intent->advances_group = id == COMMAND_XREADGROUP || id == COMMAND_XCLAIM;
+    intent->restores = id == COMMAND_RESTORE;
     intent->positions = id == COMMAND_LINSERT ? POSITIONS_INSERTED
                         : id == COMMAND_LSET  ? POSITIONS_COMPLETE
                                               : POSITIONS_NUMBERED;

@@ -109,7 +109,7 @@ static void resolve_visible_value(struct shard *s, struct bytes key, struct item
         crdt_collection_to_visible_item(item, site_collection_now_ms(s)))
         return;
     decode_string_cell(s, key, item);
-    if (!cell_visible_state(&site->cell, site->now.ms, &shown)) {
+    if (!cell_visible_state(&site->cell, site_collection_now_ms(s), &shown)) {
         /* All versions of the key are deleted or expired, so present the key as long
          * expired. */
         item->expires_at_ms = 1;
@@ -121,7 +121,7 @@ static void resolve_visible_value(struct shard *s, struct bytes key, struct item
     const bool by_script = site->merge_source.len > 0 && !shown.has_increments &&
                            !merged_value_is_lossless(&site->cell.reg, site->now.ms);
     if (!by_script || !run_merge_script(s, key, &item->value))
-        item->value = merged_cell_value(&site->cell, &shown, ITEM_STRING, site->now.ms,
+        item->value = merged_cell_value(&site->cell, &shown, ITEM_STRING, site_collection_now_ms(s),
                                         &site->merged_value);
 }
 

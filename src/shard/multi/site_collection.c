@@ -17,6 +17,7 @@
  * report conflicts. A large collection gets one bulk write instead. An expired collection is
  * removed in the same ways. Under last-writer-wins, DEL also leaves a timestamped tombstone, which
  * later removes the older elements that the DEL had not seen (site_tombstones.c). */
+#include "base/hash.h"
 #include "base/mutation.h"
 #include "data/eval.h"
 #include "data/type.h"
@@ -305,7 +306,8 @@ static bool is_new_list_position(const struct site_intent *intent, const struct 
 }
 
 /* Adds an element to a list. Two replicas may concurrently choose the same position, so the
- * position gets the unique id of the log entry (its dot) as a suffix. */
+ * position gets the unique id of the log entry (its dot) as a suffix. RESTORE uses a hash of the
+ * element instead, so that a list which two replicas restore concurrently is not doubled. */
 static void add_list_element(struct shard *s, struct store_crdt_collection *sb,
                              const struct effect *e)
 {
@@ -316,8 +318,10 @@ static void add_list_element(struct shard *s, struct store_crdt_collection *sb,
     if (crdt_collection_count(&sb->crdt, ITEM_LIST) == 0)
         skip_hidden_positions(s, &sb->crdt, position.at + 1);
     if (!MUTATED(s->config.site_bugs.shares_positions)) {
-        store_u64be(buf_extend(&position, sizeof(uint64_t)), s->site->stamp.dot.writer);
-        store_u64be(buf_extend(&position, sizeof(uint64_t)), s->site->stamp.dot.n);
+        const struct dot id = s->site->intent.restores ? (struct dot){hash64(e->value), 1}
+                                                       : s->site->stamp.dot;
+        store_u64be(buf_extend(&position, sizeof(uint64_t)), id.writer);
+        store_u64be(buf_extend(&position, sizeof(uint64_t)), id.n);
     }
     write_cell(s, sb, (struct cell_name){ITEM_LIST, buf_bytes(&position)}, *e);
     buf_free(&position);

@@ -61,7 +61,7 @@ bool site_mirror_delays_request(const struct shard *s, const struct shard_reques
 void site_mirror_extend_condition(const struct shard *s, const struct shard_request *q,
                                   struct shard_reply_condition *condition)
 {
-    if (s->site == NULL || q->n_commands == 0 || q->commands[0]->id != COMMAND_MIRROR_WRITE) return;
+    if (s->site == NULL || !has_write_command(q)) return;
     /* A repetition may change nothing, and then depends on an earlier entry. */
     condition->index = raft_last_index(s->raft);
     condition->awaits_second_replica = !MUTATED(s->config.mirror_bugs.acks_alone);

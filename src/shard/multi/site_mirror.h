@@ -8,13 +8,14 @@
  *
  *  I1  Only the "import replica", which the shard's record names, executes the writes of imports.
  *      The other servers forward them. The writes wait while the record names no replica.
- *  I2  The reply to MIRROR WRITE waits until a second voter has the write. MIRROR CLAIM can
+ *  I2  The reply to an import waits until a second voter has the write. MIRROR CLAIM can
  *      therefore exclude an unreachable import replica (meta/mirror_claim.h).
  *  I3  The record names a new import replica only when all replicas have applied the change and
  *      have the same writes. This rule also replaces M4: after KEYSPACE ALTER ... MIRROR yes, every
  *      replica refuses clients and has all their writes.
  *  I4  An expired collection stays stored, and imports see it (M2). The source may still extend
- *      its TTL, and would not send the elements again. Strings are always sent whole.
+ *      its TTL, and would not send the elements again. `sennit mirror` sends strings whole, so
+ *      expired strings stay only for `sennit import`, which sends commands.
  *  I5  A restart may take the cluster metadata back to an earlier version. So a replica logs the
  *      version of the shard's record before it executes an import's write or counts for I3. Writes
  *      wait while the log has a newer version than the metadata. */
@@ -29,7 +30,7 @@ struct meta_shard;
 struct server_id site_mirror_import_replica(const struct meta *m, struct group_id group);
 /* Returns whether the request has a write that must wait under I1 or I5 above. */
 bool site_mirror_delays_request(const struct shard *s, const struct shard_request *q);
-/* Adds I2 above to the reply condition, if the request is a MIRROR WRITE in MODE multi. */
+/* Adds I2 above to the reply condition, if the request is an import's write in MODE multi. */
 void site_mirror_extend_condition(const struct shard *s, const struct shard_request *q,
                                   struct shard_reply_condition *condition);
 /* Returns whether another voter has all of this replica's durable writes, or there is no other

@@ -57,10 +57,15 @@ bool site_records_append_next(struct site_record_reader *r, struct buf *out,
     return true;
 }
 
-/* Appends the next stream record or term history that the shard has from a resharding. */
+bool site_is_transferred_item(struct bytes key)
+{
+    return reshard_is_inherited_item(key) || (key.len > 0 && key.at[0] == SYSTEM_MIRROR);
+}
+
+/* Appends the next system item that a state transfer includes. */
 static bool append_inherited_item(struct site_record_reader *r)
 {
-    const struct key_position first = system_kind_start(SYSTEM_RESHARD);
+    const struct key_position first = system_kind_start(SYSTEM_MIRROR);
     struct key_position at;
     struct bytes key;
     struct item item;
@@ -72,7 +77,7 @@ static bool append_inherited_item(struct site_record_reader *r)
             return false;
         r->item_skip = at.v == r->item_position.v ? r->item_skip + 1 : 1;
         r->item_position = at;
-    } while (!reshard_is_inherited_item(key));
+    } while (!site_is_transferred_item(key));
     buf_put_u8(&r->record, ITEM_NONE);
     buf_put_blob(&r->record, key);
     buf_put_blob(&r->record, item.value);

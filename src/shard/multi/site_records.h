@@ -44,5 +44,8 @@ bool site_records_append_next(struct site_record_reader *r, struct buf *out,
                               struct stored_cell *cell);
 /* Returns a source of the reader's records. */
 struct record_source site_records_source(struct site_record_reader *r);
+/* Returns whether a state transfer includes this system item: a stream record or term history from
+ * a resharding, or a record of an import (mirror.h). */
+bool site_is_transferred_item(struct bytes key);
 /* Adds to `to` the writers of `from` that it lacks, in their order. */
 void site_records_add_writers(struct writer_table *to, const struct writer_table *from);

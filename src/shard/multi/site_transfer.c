@@ -521,6 +521,7 @@ static void switch_to_merged_store(struct shard *s, struct site_receiver *t)
     t->merged_store = store;
     t->merged_core = causal;
     s->site->is_switching_store = false;
+    s->untracked_term.v = 0; /* The new store may have a write record (mirror.h). */
     if (s->config.counts != NULL) s->config.counts->snapshots_installed++;
     if (t->session != NULL) catch_up_report_result(t->session, true);
     site_report_collection_change(s, &(struct effect){.kind = EFFECT_FLUSH});

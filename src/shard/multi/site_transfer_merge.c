@@ -108,7 +108,7 @@ static void apply_pending_bulk_writes(struct shard *s, struct site_receiver *t,
         (struct cell_format){causal_writers(t->local_core), s->site->is_lww}, &t->value_buf);
 }
 
-/* Stores the sender's stream record or term history, unless this replica's own is as new. Without
+/* Stores the sender's system item, unless this replica's own is as new. Without
  * the stream records, the replica would wait for a resharding's END forever. */
 static bool merge_inherited_item(struct shard *s, struct site_receiver *t, struct bytes key,
                                  struct cursor *in)
@@ -120,7 +120,7 @@ static bool merge_inherited_item(struct shard *s, struct site_receiver *t, struc
     struct stream_record theirs, ours;
     struct item item;
 
-    if (!reshard_is_inherited_item(key) || !get_blob(in, &e.value) ||
+    if (!site_is_transferred_item(key) || !get_blob(in, &e.value) ||
         e.value.len > SYSTEM_VALUE_MAX || store_find_system_item(t->merged_store, key, &item))
         return false;
     const bool is_record = key.at[0] == SYSTEM_RESHARD;
@@ -128,6 +128,7 @@ static bool merge_inherited_item(struct shard *s, struct site_receiver *t, struc
     /* The mark of an ADOPT (reshard/seal.c) describes only the sender. */
     if (is_record && theirs.source.v == s->config.group.v) return true;
     if (!store_find_system_item(t->local_checkpoint, key, &item) ||
+        (key.at[0] == SYSTEM_MIRROR && bytes_compare(e.value, item.value) > 0) ||
         (is_record && stream_record_decode(key, item.value, &ours) &&
          ours.sequence < theirs.sequence))
         store_apply(t->merged_store, t->applied, &e);
@@ -202,7 +203,7 @@ void site_merge_system_items(struct shard *s, struct site_receiver *t)
         /* Skip the records of deleted B+trees. The new store has none of their pages, and may reuse
          * their ids. */
         if (key.at[0] != SYSTEM_DELETED_TREE &&
-            !(reshard_is_inherited_item(key) &&
+            !(site_is_transferred_item(key) &&
               store_find_system_item(t->merged_store, key, &newer)))
             store_apply(t->merged_store, store_checkpoint_base(t->local_checkpoint).index, &e);
         site_budget_spend(s, 1 + item.value.len / SITE_UNIT_BYTES);

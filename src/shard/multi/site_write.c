@@ -114,7 +114,7 @@ struct cell_write site_prepare_local_write(struct shard *s, const struct cell *c
     struct site *site = s->site;
     const int64_t now_ms = only_ms != 0       ? only_ms
                            : e->field.len > 0 ? CRDT_COLLECTION_NOW_MS
-                                              : site->now.ms;
+                                              : site_collection_now_ms(s);
     struct site_context named;
 
     site_stamp_entry(s);
@@ -250,6 +250,7 @@ static void merge_system_effect(const struct merge_context *j, struct log_index 
         e->flags = EFFECT_SYSTEM | (e->kind == EFFECT_PUT && !exists ? EFFECT_CREATED : 0);
         if (!j->is_replay) *flags = e->flags;
     }
+    if (e->key.at[0] == SYSTEM_MIRROR) j->s->untracked_term.v = 0;
     apply_to_store(j, index, e);
 }
 

@@ -13,7 +13,7 @@
  *
  * An unreachable site that stays does not block a change. An unreachable site that is
  * leaving does, because its last writes may exist nowhere else, unless an operator has
- * removed its server. */
+ * removed its server or the shard is a mirror. */
 #include "base/mutation.h"
 #include "controller/integrity.h"
 #include "controller/retention/former_replica.h"
@@ -153,6 +153,15 @@ static bool is_mirror_in_sync(struct server *s, struct group_state *gs,
            MUTATED(s->config.mutant == MUTANT_mirror_change_unsynced);
 }
 
+/* Returns whether a leaving replica need not send its writes. A mirror's import replica has all
+ * writes, so another replica that is unreachable holds nothing of its own. */
+static bool may_leave_without_reply(const struct server *s, const struct meta_shard *record,
+                                    struct server_id id)
+{
+    return is_leaving_and_unreachable(s, id) ||
+           (record->import_replica.v != 0 && !outage_has_recent_contact(s, id));
+}
+
 static bool is_multi_change_complete(struct server *s, struct group_state *gs,
                                      const struct meta_shard *record)
 {
@@ -165,7 +174,7 @@ static bool is_multi_change_complete(struct server *s, struct group_state *gs,
         return false;
     for (uint8_t i = 0; i < record->n_old; i++)
         if (!shard_has_all_writes_of(gs->shard, record->old[i]) &&
-            !is_leaving_and_unreachable(s, record->old[i]))
+            !may_leave_without_reply(s, record, record->old[i]))
             return false;
     for (uint8_t i = 0; i < record->n_voters; i++)
         if (outage_has_recent_contact(s, record->voters[i])) reachable[n++] = record->voters[i];

@@ -505,6 +505,15 @@ bool placement_is_complete(const struct placement *p, const struct placement_opt
            are_all_members_staying(p, s->learners, s->n_learners);
 }
 
+/* Returns whether one live replica is known to have all writes of a MODE multi shard. That holds only
+ * in a mirror (shard/multi/site_mirror.h). Elsewhere, a lost replica may be accepting writes. */
+static bool has_live_import_replica(struct placement *p, const struct meta_shard *s)
+{
+    const struct placement_server *server = find_placement_server(p, s->import_replica);
+
+    return server != NULL && server->alive && server->active;
+}
+
 bool placement_choose_members(struct placement *p, const struct placement_options *options,
                               struct meta_shard *s)
 {
@@ -514,7 +523,7 @@ bool placement_choose_members(struct placement *p, const struct placement_option
     uint32_t voters = 0;
 
     p->is_new_shard = s->founder.v == 0;
-    p->keep_lost = options->is_multi;
+    p->keep_lost = options->is_multi && !has_live_import_replica(p, s);
     choose_roles(p, options);
     if (should_keep_lost_voters(p)) {
         p->keep_lost = true;

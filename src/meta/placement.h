@@ -109,7 +109,7 @@ struct placement {
      * placed. */
     uint32_t old_voter_zones, new_voter_zones;
     /* True if the shard that is being placed keeps its replicas on lost (long
-     * unreachable) servers. That applies to MODE multi, and when a replacement would
+     * unreachable) servers. That applies to MODE multi, except in a mirror, and when a replacement would
      * reduce the zones with voters or could not be committed. */
     bool keep_lost;
     bool is_new_shard;

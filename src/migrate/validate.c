@@ -64,7 +64,7 @@ static uint64_t paxos_collection_size(const struct rdb_record *r, struct bytes n
 
 /* Returns what the keyspace's mode does not support about this key, or NULL. */
 static const char *unsupported_by_mode_reason(const struct rdb_record *r,
-                                              const struct mapped_key *key)
+                                              const struct mapped_key *key, bool has_old_servers)
 {
     const enum target_mode mode = key->keyspace->mode;
 
@@ -75,7 +75,8 @@ static const char *unsupported_by_mode_reason(const struct rdb_record *r,
                        paxos_collection_size(r, key->name) > PAXOS_COLLECTION_BYTES_MAX
                    ? "a collection can have at most 10000 elements and 8 MB"
                    : NULL;
-    if (r->has_field_ttls) return "TTLs on hash fields are not supported";
+    if (r->has_field_ttls && has_old_servers)
+        return "TTLs on hash fields need an upgrade of all servers";
     return r->longest_element_bytes > CRDT_COLLECTION_ELEMENT_MAX
                ? "an element can have at most 8 MB"
                : NULL;
@@ -96,7 +97,7 @@ static uint64_t max_argument_size(const struct rdb_record *r)
 static void check_key_limits(struct record_checker *c, const struct rdb_record *r,
                              const struct mapped_key *key)
 {
-    const char *unsupported = unsupported_by_mode_reason(r, key);
+    const char *unsupported = unsupported_by_mode_reason(r, key, c->limits_names);
 
     if (key->name.len > KEY_MAX)
         refuse_record(c, r, "key too long: %zu bytes with its prefix, at most %d", key->name.len,

@@ -150,11 +150,12 @@ def test_what_a_mode_cannot_store_is_listed_and_nothing_is_written(server, redis
     assert is_empty(server)
 
 
-def test_field_ttls_are_refused_in_mode_multi(server):
+def test_field_ttls_are_imported_into_mode_multi(server):
     create(server, "m", "MODE", "multi")
     with Redis("redis-7.4") as redis:
         path = saved(redis, ["HSET", "m:h", "f", 1], ["HPEXPIREAT", "m:h", FAR, "FIELDS", 1, "f"])
-        refused(server, [path], "'m:h'", "TTLs on hash fields")
+        imported(server, path)
+    assert server.ask("HPEXPIRETIME", "m:h", "FIELDS", 1, "f") == [FAR]
 
 
 def test_the_limits_of_the_cluster_are_checked(server, redis):

@@ -106,7 +106,7 @@ def test_a_restarted_replica_measures_its_data_again(cluster):
     settle(cluster, "again")
     kept = len(cluster[0].ask("KEYS", "again:[0-9]*"))
     assert 5 < kept < 20
-    cluster[0].kill()
-    cluster[0].start()
+    cluster[0].kill9()
+    cluster.restart(cluster[0])
     fill(cluster[0], "again:s", 300)
     assert settle(cluster, "again")["data_size"] > LIMIT * 0.8

@@ -7,7 +7,7 @@ import pytest
 from cluster import run, wait_until
 from live_migration import Import, Link, address, run_import, wait_imported
 from redis_servers import DEBIAN, Redis
-from sites import ARGS, alone, create, meet
+from sites import ARGS, alone, meet
 
 DB = ("--db", "0=m")
 POSITION = "m:import redis"
@@ -18,6 +18,11 @@ KEYS = range(12)
 def redis():
     with Redis(DEBIAN) as server:
         yield server
+
+
+def create(cluster, name, *options):
+    assert cluster[0].ask("KEYSPACE", "CREATE", name, "MODE", "multi", *options) == "OK"
+    cluster.wait_ready()
 
 
 @contextlib.contextmanager

@@ -59,7 +59,7 @@ def test_keys_that_are_read_at_any_replica_stay(cluster):
     assert settle(cluster, "hot")["evicted_keys"] > 250
 
 
-@pytest.mark.parametrize("conflict", ["lww", "crdt"])
+@pytest.mark.parametrize("conflict", ["lww", pytest.param("crdt", marks=pytest.mark.long)])
 def test_an_eviction_loses_against_a_concurrent_write(cluster, conflict):
     name = f"cut{conflict}"
     create(cluster, name, "MAXMEMORY", LIMIT, "EVICT", "volatile-lru", "CONFLICT", conflict)
@@ -98,6 +98,7 @@ def test_without_a_policy_every_replica_refuses_writes(cluster):
         wait_until(lambda server=server: server.ask("SET", "full:more", 1) == "OK")
 
 
+@pytest.mark.long
 def test_a_restarted_replica_measures_its_data_again(cluster):
     create(cluster, "again", "MAXMEMORY", LIMIT, "EVICT", "lru", "CONFLICT", "lww")
     with cluster[1].conn(timeout=60) as c:

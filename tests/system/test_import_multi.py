@@ -74,7 +74,7 @@ def test_follow_compare_switch_and_roll_back(make_cluster, redis, method):
     assert "sennit export" in run_import(redis, cluster[0], "--rollback", *flags, code=1)
 
 
-@pytest.mark.parametrize("database", [0, 1])
+@pytest.mark.parametrize("database", [0, pytest.param(1, marks=pytest.mark.long)])
 def test_an_import_that_is_killed_between_shards_repeats_nothing(make_cluster, redis, database):
     """The keyspace of database 0 stores the position, and is MODE multi or MODE raft."""
     cluster = make_cluster(1)

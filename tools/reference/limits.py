@@ -173,7 +173,7 @@ ACL_RULES = "## ACL rules\n\n" + limits(
 UNSUPPORTED = """
 ## Unsupported features
 
-- MODE multi and MODE paxos have no MAXMEMORY or EVICT. Limit their data with TTLs.
+- MODE paxos has no MAXMEMORY or EVICT. Limit its data with TTLs.
 - MODE multi and MODE paxos support neither ADOPT nor a change of SHARDS. Instead, move the keys to
   a new keyspace with a backup and a restore.
 - TLS has no renegotiation, no session resumption and no certificate revocation lists. To revoke a

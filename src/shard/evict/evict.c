@@ -187,7 +187,8 @@ static bool can_log_evictions(struct shard *s, const struct wal *wal)
 
     /* The size of a MODE multi replica does not include uncommitted changes. */
     if (s->site != NULL && (!s->site->ready || !site_can_append(s) || s->site->memtable_is_paused ||
-                            store_has_staged(s->store) || reshard_is_key_frozen(s, BYTES_OF(""))))
+                            store_has_staged(s->store) || reshard_is_key_frozen(s, BYTES_OF("")) ||
+                            seal_stops_cleanup(s)))
         return false;
     return shard_check_can_write(s, &none) == SHARD_ACCEPTED && wal_has_space(wal) &&
            (!store_has_frozen_memtable(s->store) || mem_has_space(s->config.mem, 0));

@@ -505,8 +505,8 @@ bool placement_is_complete(const struct placement *p, const struct placement_opt
            are_all_members_staying(p, s->learners, s->n_learners);
 }
 
-/* Returns whether one live replica is known to have all writes of a MODE multi shard. That holds only
- * in a mirror (shard/multi/site_mirror.h). Elsewhere, a lost replica may be accepting writes. */
+/* Returns whether one live replica is known to have all writes of a MODE multi shard. That holds
+ * only in a mirror (shard/multi/site_mirror.h). Elsewhere, a lost replica may accept writes. */
 static bool has_live_import_replica(struct placement *p, const struct meta_shard *s)
 {
     const struct placement_server *server = find_placement_server(p, s->import_replica);

@@ -109,8 +109,8 @@ struct placement {
      * placed. */
     uint32_t old_voter_zones, new_voter_zones;
     /* True if the shard that is being placed keeps its replicas on lost (long
-     * unreachable) servers. That applies to MODE multi, except in a mirror, and when a replacement would
-     * reduce the zones with voters or could not be committed. */
+     * unreachable) servers. That applies to MODE multi, except in a mirror, and when a replacement
+     * would reduce the zones with voters or could not be committed. */
     bool keep_lost;
     bool is_new_shard;
     /* The fewest replicas that a live, active server had when the planning began. */

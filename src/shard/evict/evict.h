@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Eviction keeps the data size of a shard (limit.h) within its limit by deleting keys.
  *
- * Only the leader evicts; evictor.h has the rules of MODE multi. The leader evicts at the end of an event loop iteration, in log entries
- * of their own, so followers see ordinary deletes and no request sees an eviction while it
- * runs. These rules hold:
+ * Only the leader evicts; evictor.h has the rules of MODE multi. The leader evicts at the end of
+ * an event loop iteration, in log entries of their own, so followers see ordinary deletes and no
+ * request sees an eviction while it runs. These rules hold:
  *
  *  E1  The size item (size.h) equals the size of the data at the same log index.
  *  E2  A key is evicted only while the size, including uncommitted changes, is above the

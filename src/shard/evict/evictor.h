@@ -12,7 +12,8 @@
  *  V3  An eviction by a replica with a lower id ends that wait, and ends a takeover.
  *
  * The rules only avoid needless evictions. Several evictors do no other harm, because an eviction
- * deletes only the versions that its replica has seen. tests/model/multi/eviction.py is the model. */
+ * deletes only the versions that its replica has seen. The model is in
+ * tests/model/multi/eviction.py. */
 #pragma once
 
 #include "shard/shard.h"

@@ -66,7 +66,8 @@ static const struct plan plans[] = {
         .traits = PLAN_SHORT_LOGS,
         .net_min_us = 100, .net_max_us = 6000, .sync_min_us = 100, .sync_max_us = 5000,
         .faults = {
-            {FAULT_PARTITION, 2, 3, 1000, 4000, 0, 0}, {FAULT_PARTITION_ONEWAY, 0, 2, 200, 3000, 0, 0},
+            {FAULT_PARTITION, 2, 3, 1000, 4000, 0, 0},
+            {FAULT_PARTITION_ONEWAY, 0, 2, 200, 3000, 0, 0},
             {FAULT_KILL, 0, 2, 50, 2000, 0, 0}, {FAULT_POWER_LOSS, 0, 1, 50, 1000, 0, 0},
         },
         .marks = {MARK_evictions, MARK_size_recounts, MARK_links_cut},

@@ -8,7 +8,7 @@ from cluster import wait_until
 from test_events import events_of
 from test_field_deadlines import COUNT, FAR, WORD, WRONGTYPE
 from test_waiting import wait_queued
-from wire import Conn, Error
+from wire import Conn
 
 INVALID = "ERR invalid number of fields"
 MISSING = "ERR wrong number of arguments"
@@ -123,13 +123,12 @@ def test_relative_ttls_count_from_now_and_expire(c):
     wait_until(lambda: c("HLEN", "h") == 2)
 
 
-def test_hsetex_limits_names_but_not_values_at_any_position(c):
+def test_hsetex_accepts_long_names_and_values_at_any_position(c):
     long = "x" * 70_000
     for options in [], ["KEEPTTL"]:
-        assert isinstance(c("HSETEX", "h", *options, "FIELDS", 2, "a", 1, long, 1), Error)
+        assert c("HSETEX", "h", *options, "FIELDS", 2, "f", long, long, 1) == 1
+        assert c("HGETDEL", "h", "FIELDS", 2, "f", long) == [long.encode(), b"1"]
         assert c("EXISTS", "h") == 0
-        assert c("HSETEX", "h", *options, "FIELDS", 1, "f", long) == 1
-        assert c("HGETDEL", "h", "FIELDS", 2, "f", long) == [long.encode(), None]
 
 
 def test_xread_of_the_last_entry_waits_while_the_stream_is_empty(three):

@@ -97,6 +97,7 @@ def test_a_write_pause_postpones_the_commands_that_redis_postpones(make_cluster)
             **permission_cases.calls(permission_cases.WITHOUT_KEYS)}
     for name in "shutdown", "failover", "client|unpause", "monitor", "quit", "script|flush":
         del rows[name]
+    del rows["save"], rows["sync"]  # They wait for an export, with or without a pause.
     with Redis("redis-8.8") as redis:
         for server in redis, sennit:
             assert server.ask("FUNCTION", "LOAD", library) == b"lib"

@@ -103,6 +103,14 @@ def test_a_script_polls_lastsave_and_copies_the_file(server):
             assert differences(c, r) == [] and r("FCALL", "filled", 0) == b"here"
 
 
+def test_bgsave_in_a_transaction_saves_its_writes(server):
+    with server.conn() as c:
+        assert c.transaction(("SET", "k", "in-the-file"), ("BGSAVE",)) == ["OK", STARTED]
+    assert wait_for_save(server)["rdb_last_bgsave_status"] == "ok"
+    with open(saved_file(server), "rb") as file:
+        assert b"in-the-file" in file.read()
+
+
 def test_lastsave_changes_only_with_the_file(make_cluster):
     cluster = make_cluster(1)
     server, times = cluster[0], []

@@ -17,7 +17,8 @@ struct members_check {
         struct ballot majority_ballot;
     } slots[SLOTS_MAX];
     uint32_t n_slots;
-    uint64_t epoch; /* The version of the newest member list that was checked. */
+    struct group_id group; /* A resharding replaces the shard, which starts its ballots again. */
+    uint64_t epoch;        /* The version of the newest member list that was checked. */
 };
 
 /* Returns the machine's MODE paxos replica of the shard that has `key`, or NULL. */
@@ -30,17 +31,31 @@ static struct shard *acceptor_of_key(const struct machine *m, struct bytes key)
     return s != NULL && shard_is_acceptor(s) ? s : NULL;
 }
 
-/* Returns the machine's replica of the keyspace "own", which has one shard, or NULL. */
-static struct shard *own_keyspace_acceptor(const struct machine *m)
+/* Returns the machine's replica of the watched shard, or NULL. */
+static struct shard *watched_acceptor(const struct members_check *c, const struct machine *m)
 {
-    return acceptor_of_key(m, BYTES_OF("own:"));
+    struct shard *s = acceptor_of_key(m, BYTES_OF("own:"));
+
+    return s != NULL && shard_group(s).v == c->group.v ? s : NULL;
+}
+
+/* Watches the newest shard that has the key "own:". */
+static void follow_resharding(struct members_check *c)
+{
+    for (uint32_t i = 0; i < c->world->plan->machines; i++) {
+        const struct shard *s = acceptor_of_key(&c->world->machines[i], BYTES_OF("own:"));
+        if (s != NULL && shard_group(s).v > c->group.v)
+            *c = (struct members_check){.world = c->world, .group = shard_group(s)};
+    }
 }
 
 /* Returns the replica of server `id`, or NULL if the replica cannot be inspected now. */
-static const struct paxos *find_member_core(const struct world *w, struct server_id id)
+static const struct paxos *find_member_core(const struct members_check *c, struct server_id id)
 {
+    const struct world *w = c->world;
+
     for (const struct machine *m = w->machines; m < w->machines + w->plan->machines; m++) {
-        const struct shard *s = own_keyspace_acceptor(m);
+        const struct shard *s = watched_acceptor(c, m);
         if (s != NULL && s->is_ready && server_get_id(m->process->server).v == id.v)
             return s->acceptor->core;
     }
@@ -105,8 +120,9 @@ static void on_check_timer(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused_too;
     timeline_schedule(&w->time, w->time.now_ns + CHECK_INTERVAL_MS * NS_PER_MS, on_check_timer, c,
                       0, 0);
+    follow_resharding(c);
     for (uint32_t i = 0; i < w->plan->machines; i++) {
-        struct shard *s = own_keyspace_acceptor(&w->machines[i]);
+        struct shard *s = watched_acceptor(c, &w->machines[i]);
         if (s != NULL && (newest == NULL ||
                           paxos_epoch(s->acceptor->core) > paxos_epoch(newest->acceptor->core)))
             newest = s;
@@ -117,7 +133,7 @@ static void on_check_timer(void *ctx, uint64_t unused, uint64_t unused_too)
     c->epoch = paxos_epoch(newest->acceptor->core);
     watch_new_slots(c, newest);
     for (uint32_t i = 0; i < n; i++)
-        members[i] = find_member_core(w, ids[i]);
+        members[i] = find_member_core(c, ids[i]);
     for (uint32_t i = 0; i < c->n_slots; i++)
         check_majority_has_ballot(w, &c->slots[i], members, n);
 }

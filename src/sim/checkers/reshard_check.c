@@ -353,7 +353,11 @@ static void check_replica(struct reshard_check *c, const struct machine *m, stru
         shard->is_audited = true;
         trees_audit_replica(m, s);
     }
-    for (size_t i = 0; shard_is_ready_leader(s) && (d = key_move_at(shard, i)) != NULL; i++)
+    /* A replica that has left a shard without a leader gets no seal, and no requests either. */
+    const bool serves = shard_is_leaderless(s) ? group_state_is_leader(server_group_state_find(
+                                                     m->process->server, shard_group(s)))
+                                               : shard_is_ready_leader(s);
+    for (size_t i = 0; serves && (d = key_move_at(shard, i)) != NULL; i++)
         check_moved_keys(m, s, d);
     seal_check_replica(c->world, &c->record, s, &shard->checked_round);
     if (c->record.is_logical && (shard_is_leaderless(s) || shard->is_importing)) return;

@@ -9,14 +9,13 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "base/decimal.h"
 #include "base/text.h"
 
 enum {
     /* Size of a header line: a type byte, a number, CR LF. */
     HEADER_MAX = 1 + I64_TEXT_MAX + 2,
     ERROR_TEXT_MAX = 1024,
-    DIGITS_MIN = 15, /* A double preserves any decimal number with this many digits. */
-    DIGITS_MAX = 17, /* This many digits identify any double exactly. */
 };
 /* Redis prints a whole-numbered double as an integer up to this magnitude. */
 #define PRINT_AS_INTEGER_MAX 4611686018427387903.0
@@ -184,36 +183,11 @@ void reply_push(struct reply *r, uint64_t n)
     put_header(r->out, r->version >= 3 ? '>' : '*', (int64_t)n);
 }
 
-/* Stores the fewest decimal digits that parse back to `v`, and returns their count.
- * `*point` receives the position of the decimal point, counted from the first digit. */
-static int shortest_digits(double v, char digits[DIGITS_MAX + 1], int *point)
-{
-    char text[DOUBLE_TEXT_MAX];
-    /* Start the search at DIGITS_MIN digits. Subnormal numbers have less precision and
-     * may need fewer digits, so for them start at 1. */
-    int n = isnormal(v) ? DIGITS_MIN : 1;
-
-    for (;; n++) {
-        snprintf(text, sizeof text, "%#.*e", n - 1, v);
-        if (n == DIGITS_MAX || strtod(text, NULL) == v) break;
-    }
-    digits[0] = text[0];
-    memcpy(digits + 1, text + 2, (size_t)n - 1);
-    int exponent = 0;
-    for (const char *at = text + n + 3; *at != 0; at++)
-        exponent = exponent * 10 + (*at - '0');
-    *point = (text[n + 2] == '-' ? -exponent : exponent) + 1;
-    while (n > 1 && digits[n - 1] == '0')
-        n--;
-    digits[n] = 0;
-    return n;
-}
-
 /* As in Redis 7.2, uses plain decimal notation unless that would be much longer than the
  * significant digits, and otherwise uses an exponent. */
 void double_format(char text[DOUBLE_TEXT_MAX], double v)
 {
-    char digits[DIGITS_MAX + 1];
+    char digits[DECIMAL_DIGITS_MAX + 1];
     const char *sign = signbit(v) ? "-" : "";
     int point;
 
@@ -228,7 +202,7 @@ void double_format(char text[DOUBLE_TEXT_MAX], double v)
         snprintf(text, DOUBLE_TEXT_MAX, "%lld", (long long)v);
         return;
     }
-    const int n = shortest_digits(fabs(v), digits, &point);
+    const int n = decimal_shortest_digits(fabs(v), digits, &point);
     /* Number of zeros between the digits and the decimal point. Negative if `v` has a
      * fractional part. */
     const int zeros = point - n;

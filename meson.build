@@ -63,6 +63,7 @@ libm = cc.find_library('m')
 libcrypto = dependency('libcrypto')
 libssl = dependency('libssl', version: '>= 3.0')
 zstd = dependency('libzstd')
+pcre2 = dependency('libpcre2-8')
 zlib = dependency('zlib')
 # libcurl is loaded at run time: src/backup/objects/s3/curl_library.h.
 curl = dependency('libcurl', version: '>= 7.88').partial_dependency(compile_args: true, includes: true)

@@ -33,7 +33,7 @@ http_parser = cc.find_library('http_parser', has_headers: 'http_parser.h')
 
 core = {
     'include_directories': src_inc,
-    'dependencies': [xxhash, lua, libcrypto, libm, http_parser, zstd],
+    'dependencies': [xxhash, lua, libcrypto, libm, http_parser, zstd, pcre2],
     'pic': false,
 }
 # The release build's server does not link this library. Line numbers are enough for the tests and the

@@ -35,7 +35,9 @@
 #include "controller/controller.h"
 #include "data/collection/batch.h"
 #include "data/collection/field_ttl.h"
+#include "data/feed/change.h"
 #include "data/string/chunks.h"
+#include "data/type.h"
 #include "meta/reshard.h"
 #include "shard/multi/site_holdings.h"
 #include "shard/multi/site_recovery.h"
@@ -114,16 +116,40 @@ static void append_element_fields(struct buf *out, const struct effect *e)
         append_json_string_field(out, "value", e->value);
 }
 
+/* Sets `*out` to the change of the feed, if `e` is an edit that names a path. */
+static bool find_edit(const struct effect *e, struct feed_change *out)
+{
+    const struct feed_type *feed = &data_type_of(e->type)->feed;
+
+    return e->field.len > 0 && feed->edits != NULL && feed->translate(e, out);
+}
+
+static void append_edit_fields(struct buf *out, const struct effect *e, const struct feed_change *c)
+{
+    append_json_string_field(out, "path", c->field);
+    if (c->op == FEED_REMOVE)
+        buf_putf(out, ",\"count\":%llu", (unsigned long long)c->count);
+    else
+        append_json_string_field(out, "value", e->value);
+}
+
 static void append_effect_line(struct buf *out, uint32_t shard, const struct rollback_entry *entry,
                                const struct effect *e)
 {
     const struct term t = entry->term;
+    struct feed_change edit = {.op = FEED_PUT};
+    const bool is_edit = find_edit(e, &edit);
+    const char *change = edit.op == FEED_INSERT   ? "insert"
+                         : edit.op == FEED_REMOVE ? "remove"
+                                                  : effect_change_name(e);
 
     buf_putf(out, "{\"shard\":%u,\"epoch\":%u,\"term\":%llu,\"index\":%llu,\"change\":\"%s\"",
              shard, term_epoch(t), (unsigned long long)term_number(t),
-             (unsigned long long)entry->index.v, effect_change_name(e));
+             (unsigned long long)entry->index.v, change);
     append_json_string_field(out, "key", e->key);
-    if (e->field.len > 0)
+    if (is_edit)
+        append_edit_fields(out, e, &edit);
+    else if (e->field.len > 0)
         append_element_fields(out, e);
     else if (e->kind == EFFECT_PUT || e->kind == EFFECT_ADD)
         append_json_string_field(out, "value", e->value);

@@ -30,6 +30,7 @@ static const struct {
     [CATEGORY_CONNECTION] = {"@connection", "connection"},
     [CATEGORY_TRANSACTION] = {"@transaction", "transactions"},
     [CATEGORY_SCRIPTING] = {"@scripting", "scripting"},
+    [CATEGORY_JSON] = {"@json", "json"},
 };
 
 /* The commands whose categories differ from what their flags and group say. */

@@ -109,7 +109,7 @@ enum item_type {
     ITEM_STRING = 1,
     /* A tombstone, which keeps the replication metadata of a deleted key. */
     ITEM_TOMBSTONE = 2,
-    /* The types from ITEM_HASH to ITEM_CHUNKED_STRING are stored as a tree of elements
+    /* The types from ITEM_HASH to ITEM_JSON are stored as a tree of elements
      * (collection.h). An effect names one element in its `field`. */
     ITEM_HASH = 3,
     ITEM_SET = 4,
@@ -118,6 +118,7 @@ enum item_type {
     ITEM_STREAM = 7,
     /* A long string stored in chunks (chunks.h). Clients see a string. */
     ITEM_CHUNKED_STRING = 8,
+    ITEM_JSON = 9, /* A JSON document (json/stored/layout.h). Since feature level 5. */
     ITEM_TYPE_END,
     /* Only in storage and in EFFECT_IMPORT: one node (page) of the tree that holds a
      * collection's elements. */
@@ -141,6 +142,8 @@ enum tree_part {
     PART_TTLS = 16,
     PART_EXPIRY,
     PART_CHUNKS = 32,
+    PART_JSON = 40,
+    PART_JSON_EDIT, /* Only in effects (json/stored/edit_effect.h). */
     /* Not parts of a tree: these bytes start the field of a batch effect (batch.h). */
     PART_BATCH = 48,
     PART_BITMAP,

@@ -109,10 +109,13 @@ uint32_t command_delete_if_expired(const struct view *view, struct bytes key, st
     return (uint32_t)(before - count_fields_with_ttl(&item));
 }
 
-enum error_code eval_check_paxos_collection(enum item_type type, uint64_t n)
+enum error_code eval_check_restricted_collection(const struct view *view, enum item_type type,
+                                                 uint64_t n)
 {
     const enum error_code error = data_type_of(type)->leaderless_error;
 
+    if (view->below_level_5 && type_has_flag(type, TYPE_NEEDS_LEVEL_5)) return ERROR_NEWER_COMMAND;
+    if (!view->in_paxos) return ERROR_NONE;
     return error == ERROR_NONE && n > PAXOS_ELEMENTS_MAX ? ERROR_PAXOS_LARGE : error;
 }
 

@@ -84,15 +84,18 @@ static inline bool eval_fail(const struct command_call *call, enum error_code er
 }
 /* Replies with the error `error`, replacing %s in its text with the command's name. */
 void eval_reply_error_with_command(const struct command_call *call, enum error_code error);
-/* Implements eval_check_collection_allowed() for MODE paxos. */
-enum error_code eval_check_paxos_collection(enum item_type type, uint64_t n);
+/* Implements eval_check_collection_allowed() for MODE paxos and for old feature levels. */
+enum error_code eval_check_restricted_collection(const struct view *view, enum item_type type,
+                                                 uint64_t n);
 /* Returns ERROR_NONE if the shard can store a collection of this type with `n` elements,
  * and otherwise the reason for refusing the command. */
 static inline enum error_code eval_check_collection_allowed(const struct command_call *call,
                                                             enum item_type type, uint64_t n)
 {
     if (UNLIKELY(call->view->get_page == NULL)) return ERROR_TYPES_VERSION;
-    return LIKELY(!call->view->in_paxos) ? ERROR_NONE : eval_check_paxos_collection(type, n);
+    return LIKELY(!call->view->in_paxos && !call->view->below_level_5)
+               ? ERROR_NONE
+               : eval_check_restricted_collection(call->view, type, n);
 }
 /* Checks whether a command that writes only if a key is absent (such as SETNX) may run.
  * In a STRICT keyspace of MODE multi, replies with an error and returns false, because

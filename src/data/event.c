@@ -404,6 +404,16 @@ static void events_for_stream_delivery(struct event_collector *collector,
     if (c->has_new_consumer) events_for_edit(collector, row, c);
 }
 
+/* A JSON command has no "del" event, even if it deletes the key. */
+static void events_for_document(struct event_collector *collector, const struct event_spec *row,
+                                const struct key_change *c)
+{
+    struct key_change as_kept = *c;
+
+    as_kept.is_deleted = false;
+    events_for_edit(collector, row, &as_kept);
+}
+
 /* ---- Running a command ---- */
 
 static const struct event_spec event_specs[COMMAND_END] = {

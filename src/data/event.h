@@ -26,7 +26,7 @@ enum event_flag {
     EVENT_EXPIRED = 1 << 6,
     EVENT_EVICTED = 1 << 7,
     EVENT_STREAM = 1 << 8,
-    /* Bit 9 stands for the letter d (module), which is accepted but has no effect. */
+    EVENT_MODULE = 1 << 9, /* The JSON commands, which belong to a module in Redis. */
     EVENT_NEW = 1 << 10,
     EVENT_KEYSPACE_CHANNEL = 1 << 11, /* Publish on __keyspace@N__:key. */
     EVENT_KEYEVENT_CHANNEL = 1 << 12, /* Publish on __keyevent@N__:name. */

@@ -294,6 +294,7 @@ struct view {
     bool orders_hashes;  /* New hashes store the order of their fields (hash_order.h). */
     bool allows_batches; /* Commands may emit batch effects (collection/batch.h). */
     bool limits_names;   /* Field names and members may have at most SHORT_NAME_MAX bytes. */
+    bool below_level_5;  /* Types with TYPE_NEEDS_LEVEL_5 (type.h) are not available. */
     struct mem *scratch; /* A temporary allocator. Required if `allows_batches` is set. */
     struct data_mutants mutants;
 };

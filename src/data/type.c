@@ -3,10 +3,10 @@
 #include "data/type.h"
 
 extern const struct data_type string_type, chunked_string_type, hash_type, set_type, zset_type,
-    list_type, stream_type;
+    list_type, stream_type, json_type;
 
-const enum item_type user_types[] = {ITEM_STRING, ITEM_HASH, ITEM_LIST,
-                                     ITEM_SET,    ITEM_ZSET, ITEM_STREAM};
+const enum item_type user_types[] = {ITEM_STRING, ITEM_HASH,   ITEM_LIST, ITEM_SET,
+                                     ITEM_ZSET,   ITEM_STREAM, ITEM_JSON};
 static_assert(sizeof user_types / sizeof *user_types == USER_TYPES,
               "list each type that TYPE reports");
 
@@ -22,6 +22,7 @@ const struct data_type *data_type_of(enum item_type type)
     case ITEM_ZSET: return &zset_type;
     case ITEM_LIST: return &list_type;
     case ITEM_STREAM: return &stream_type;
+    case ITEM_JSON: return &json_type;
     case ITEM_NONE:
     case ITEM_TOMBSTONE:
     case ITEM_TYPE_END:

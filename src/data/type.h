@@ -12,6 +12,7 @@
 struct backup_type;
 struct bitmap_versions;
 struct cell;
+struct edit_reader;
 struct elements;
 struct feed_change;
 struct rdb_decoder;
@@ -30,6 +31,7 @@ enum type_flag {
     /* The tree has a layout of its own. A batch effect may mix tree parts, every element goes
      * through tree_type.apply, and the type's commands check the sizes of their arguments. */
     TYPE_HAS_OWN_LAYOUT = 64,
+    TYPE_NEEDS_LEVEL_5 = 128, /* Servers below feature level 5 do not know the type. */
 };
 
 #define PART_BIT(part) (UINT64_C(1) << (part))
@@ -72,6 +74,23 @@ enum feed_value {
     FEED_VALUE_FIELDS, /* Names and values, encoded as in stream_tree.h and written as an array. */
 };
 
+/* Appends the value of an element that is too large for the tree to load. */
+typedef void element_load_fn(void *ctx, const struct tree_element *element, struct buf *out);
+
+/* The operations of a type whose commands log edits. An edit is a PUT that may change many tree
+ * elements. Readers of the change feed understand the edits of such a type, but not its elements. */
+struct feed_edits {
+    uint8_t part; /* The first byte of the `field` of an edit. */
+    /* Starts to read a stored value as the edits that create it. The pages that the reader has
+     * read must stay valid until it is closed. */
+    struct edit_reader *(*open)(const struct collection *c, element_load_fn *load_value, void *ctx,
+                                struct mem *mem);
+    /* Sets the field and the value of `*out` to those of the next edit. They are valid until the
+     * next call. Returns false at the end. */
+    bool (*next)(struct edit_reader *r, struct effect *out);
+    void (*close)(struct edit_reader *r);
+};
+
 /* The operations of a type in the change feed (feed/change.h). */
 struct feed_type {
     /* Completes `c` for a PUT, ADD or REMOVE of an element in one of the type's parts. Returns
@@ -86,6 +105,7 @@ struct feed_type {
     /* Appends the JSON members that the type adds to a `put`, and returns the form of the value
      * that follows. NULL if the type adds none; TYPE_HAS_VALUES then decides the form. */
     enum feed_value (*put_members)(struct buf *out, const struct feed_change *c);
+    const struct feed_edits *edits; /* NULL if each effect names its elements. */
 };
 
 /* The operations of a type in MODE multi. A cell (multi/crdt_collection.h) is the CRDT state of a
@@ -111,7 +131,7 @@ struct data_type {
     const char *heading;        /* The heading of a table column that counts keys of the type. */
     const char *encoding;       /* The reply to OBJECT ENCODING for a large value. */
     const char *length_command; /* The command that returns the length of a key. */
-    uint8_t flags;              /* A set of enum type_flag. */
+    uint32_t flags;             /* A set of enum type_flag. */
     enum rdb_kind dump_kind;    /* The RDB type of the plain encoding. */
     /* The reason why MODE paxos refuses the type, or ERROR_NONE. */
     enum error_code leaderless_error;

@@ -156,6 +156,7 @@ static enum feed_step encode_entry(struct server *s, struct feed_job *job)
 static enum paxos_feed_result begin_entry(struct server *s, struct feed_job *job)
 {
     const struct paxos_feed_request request = {.id = is_info(job) ? BYTES_OF("$") : job->query.id,
+                                               .wants_edits = feed_job_form(job) == FEED_JSON,
                                                .wants_request_ids = feed_job_form(job) ==
                                                                     FEED_FULL};
 

@@ -209,6 +209,7 @@ static void snapshot_new(struct server *s, struct feed_job *job, struct store_ex
     if (feed_job_form(job) == FEED_FULL)
         store_export_use_full_form(source, job->meta_shard->slot_first, job->meta_shard->slot_last,
                                    last_foreign_id_index(s, job));
+    if (feed_job_form(job) == FEED_JSON) store_export_use_edits(source);
     limit_snapshots(s);
     struct feed_snapshot *p = mem_alloc(s->mem, sizeof *p);
     *p = (struct feed_snapshot){.next = s->feed->snapshots,

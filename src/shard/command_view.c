@@ -512,6 +512,8 @@ void evaluation_refresh_view(struct shard *s)
     s->view.allows_batches = supports_batch_effects(s);
     s->view.limits_names = s->config.meta != NULL &&
                            s->config.meta->cluster.feature_level < META_FEATURE_LONG_NAMES;
+    s->view.below_level_5 = s->config.meta != NULL &&
+                            s->config.meta->cluster.feature_level < META_FEATURE_JSON;
     s->view.scratch = mem_temporary(s->config.mem);
     s->view.is_moved_out = NULL;
     if (UNLIKELY(s->reshard.may_be_sealed)) seal_refresh_view(s);

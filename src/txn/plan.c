@@ -18,9 +18,10 @@
 struct expected_reply {            /* A reply that the plan expects from a shard. */
     uint32_t client_command_index; /* The index of the client command that depends on the reply. */
     uint32_t part_command_index;   /* The index of the command in the shard's part. */
-    uint32_t next;    /* 1 + the index of the next expected reply from the same shard, or 0. */
-    uint64_t hash;    /* Hash of the encoded command. */
-    bool required;    /* The command must reply OK (txn_plan_add_required()). */
+    uint32_t next; /* 1 + the index of the next expected reply from the same shard, or 0. */
+    uint64_t hash; /* Hash of the encoded command. */
+    /* If the command must reply OK (txn_plan_add_required()), the error that fails the plan. */
+    enum error_code required;
     struct buf reply; /* Empty if the reply has not been fetched yet. */
 };
 
@@ -295,7 +296,10 @@ void txn_plan_add_command(struct txn_plan *p, const struct bytes *args, uint32_t
 void txn_plan_add_required(struct txn_plan *p, const struct bytes *args, uint32_t n_args)
 {
     struct plan_part *part = route_and_add_command(p, args, n_args);
-    struct expected_reply e = {.required = true, .reply = buf_new(p->server->mem)};
+    struct expected_reply e = {.required = p->current_command->id == COMMAND_JSON_MSET
+                                               ? ERROR_JSON_MSET
+                                               : ERROR_TXN_TARGET,
+                               .reply = buf_new(p->server->mem)};
 
     if (part == NULL) return;
     reply_ok(&(struct reply){&e.reply, 2});
@@ -311,7 +315,7 @@ static struct expected_reply *next_learned_reply(struct txn_plan *p)
     while ((e = expected_at(&p->learned, p->next_learned)) != NULL &&
            e->client_command_index <= p->command_index) {
         p->next_learned++;
-        if (e->client_command_index == p->command_index && !e->required) return e;
+        if (e->client_command_index == p->command_index && e->required == ERROR_NONE) return e;
     }
     return NULL;
 }
@@ -402,7 +406,9 @@ static void plan_arity_error(struct txn_plan *p, const struct plan_client_comman
 static enum join_method per_key_join_method(const struct command *c)
 {
     switch ((int)c->id) {
+    case COMMAND_JSON_MGET:
     case COMMAND_MGET: return JOIN_LIST;
+    case COMMAND_JSON_MSET:
     case COMMAND_MSET: return JOIN_OK;
     case COMMAND_DEL:
     case COMMAND_UNLINK:
@@ -422,11 +428,20 @@ static void split_by_key(struct txn_plan *p, const struct command *c, const stru
                          uint32_t n_args)
 {
     const uint32_t step = (uint8_t)c->key_step;
+    /* An argument after the last key, such as the path of JSON.MGET, belongs to every key. */
+    const uint32_t n_shared = c->last_key == -2;
 
-    record_join_method(p, per_key_join_method(c), (n_args - 1) / step);
-    for (uint32_t at = 1; at + step <= n_args; at += step) {
-        struct bytes one[3] = {args[0], args[at], args[at + step - 1]};
-        add_command_to_part(p, get_or_add_part(p, args[at]), c, one, 1 + step);
+    record_join_method(p, per_key_join_method(c), (n_args - 1 - n_shared) / step);
+    for (uint32_t at = 1; at + step + n_shared <= n_args; at += step) {
+        struct bytes one[4] = {args[0]};
+
+        memcpy(one + 1, args + at, step * sizeof *args);
+        if (n_shared > 0) one[1 + step] = args[n_args - 1];
+        /* Unlike MSET, JSON.MSET can fail for one key, and must then write none. */
+        if (c->id == COMMAND_JSON_MSET)
+            txn_plan_add_required(p, one, 1 + step);
+        else
+            add_command_to_part(p, get_or_add_part(p, args[at]), c, one, 1 + step + n_shared);
     }
 }
 
@@ -446,7 +461,7 @@ static void plan_command(struct txn_plan *p, const struct plan_client_command *c
         txn_plan_add_command(p, call->args, call->n_args);
     } else if (o != ERROR_CROSSSLOT || !txn_plan_can_split(c)) {
         p->failure = o;
-    } else if (c->key_step == 2 && call->n_args % 2 == 0) {
+    } else if (c->key_step > 1 && call->n_args % (uint8_t)c->key_step != 1) {
         run_planner(p, JOIN_PLANNER_REPLY, plan_arity_error, call);
     } else if (per_key_join_method(c) != JOIN_NONE) {
         split_by_key(p, c, call->args, call->n_args);
@@ -580,7 +595,7 @@ bool txn_plan_learn_replies(struct txn_plan *p, uint32_t part, struct bytes repl
         while (next <= e->part_command_index && reply_read_any(&in, &found))
             next++;
         if (next != e->part_command_index + 1 || bytes_equal(found, buf_bytes(&e->reply))) continue;
-        if (e->required && found.at[0] == '-') p->failure = ERROR_TXN_TARGET;
+        if (e->required != ERROR_NONE && found.at[0] == '-') p->failure = e->required;
         has_changed = p->is_stale = true;
         e->reply.len = 0;
         buf_put(&e->reply, found.at, found.len);

@@ -731,6 +731,7 @@ const struct data_type list_type = {
         1,                  /* range_key_bytes_min */
         put_feed_tree_key,  /* put_tree_key */
         NULL,               /* put_members */
+        NULL,               /* edits */
     },
     {
         is_valid_sort_key, /* is_valid_field */

@@ -441,6 +441,7 @@ const struct data_type set_type = {
         0,                            /* range_key_bytes_min */
         NULL,                         /* put_tree_key */
         NULL,                         /* put_members */
+        NULL,                         /* edits */
     },
     {
         crdt_is_valid_named_field, /* is_valid_field */

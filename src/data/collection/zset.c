@@ -825,6 +825,7 @@ const struct data_type zset_type = {
         1 + SCORE_BYTES,              /* range_key_bytes_min */
         put_feed_tree_key,            /* put_tree_key */
         put_feed_members,             /* put_members */
+        NULL,                         /* edits */
     },
     {
         crdt_is_valid_named_field, /* is_valid_field */

@@ -149,6 +149,10 @@ static void put_field_member(struct buf *out, const struct feed_change *c)
 {
     if (c->field_kind == FEED_FIELD_NAME) {
         feed_put_string_member(out, ",\"field", c->field);
+    } else if (c->field_kind == FEED_FIELD_PATH) {
+        feed_put_string_member(out, ",\"path", c->field);
+        if (c->op == FEED_REMOVE && c->count > 1)
+            feed_put_integer(out, ",\"count\":", (int64_t)c->count);
     } else if (c->field_kind == FEED_FIELD_TREE_KEY) {
         put_literal(out, ",\"field\":");
         put_tree_key(out, item_type_of_part(c->field.at[0]), c->field);
@@ -170,7 +174,7 @@ static enum feed_value put_members_before_value(struct buf *out, const struct fe
 {
     if (c->op != FEED_FLUSH && c->op != FEED_SNAPSHOT_END)
         feed_put_string_member(out, ",\"key", c->key);
-    if (c->op == FEED_PUT || c->op == FEED_REMOVE_RANGE) {
+    if (c->op == FEED_PUT || c->op == FEED_INSERT || c->op == FEED_REMOVE_RANGE) {
         put_literal(out, ",\"type\":\"");
         put_literal(out, data_type_of(c->type)->name);
         buf_put_u8(out, '"');
@@ -180,6 +184,7 @@ static enum feed_value put_members_before_value(struct buf *out, const struct fe
     if (c->expired) put_literal(out, ",\"expired\":true");
     if (c->evicted) put_literal(out, ",\"evicted\":true");
     switch (c->op) {
+    case FEED_INSERT:
     case FEED_PUT: return put_write_members(out, c);
     case FEED_REMOVE_RANGE:
         put_literal(out, ",\"from\":");
@@ -265,9 +270,15 @@ void feed_change_begin(struct feed_change_writer *w, struct buf *out, const stru
         [FEED_FLUSH] = "{\"op\":\"flush\"",
         [FEED_SNAPSHOT_END] = "{\"op\":\"snapshot_end\"",
     };
+    /* A reader that does not know paths must not mistake these changes for a `put` or `remove`. */
+    static const char *const path_openings[] = {
+        [FEED_PUT] = "{\"op\":\"json_set\"",
+        [FEED_INSERT] = "{\"op\":\"json_insert\"",
+        [FEED_REMOVE] = "{\"op\":\"json_remove\"",
+    };
 
     if (out->len > 0 && out->at[out->len - 1] != '[') buf_put_u8(out, ',');
-    put_literal(out, openings[c->op]);
+    put_literal(out, (c->field_kind == FEED_FIELD_PATH ? path_openings : openings)[c->op]);
     const enum feed_value form = put_members_before_value(out, c);
     if (form == FEED_VALUE_NONE) {
         buf_put_u8(out, '}');

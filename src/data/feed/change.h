@@ -20,6 +20,7 @@ enum feed_op {
     FEED_RENAME,
     FEED_FLUSH,
     FEED_SNAPSHOT_END,
+    FEED_INSERT,
 };
 
 /* The meaning of `field` in struct feed_change. */
@@ -27,6 +28,7 @@ enum feed_field {
     FEED_FIELD_NONE = 0,
     FEED_FIELD_NAME,     /* The name of a hash field, or a member of a (sorted) set. */
     FEED_FIELD_TREE_KEY, /* A tree key, which feed_type.put_tree_key (type.h) writes. */
+    FEED_FIELD_PATH,     /* A path in a JSON document. */
 };
 
 struct feed_change {
@@ -43,6 +45,7 @@ struct feed_change {
     struct bytes value;
     double score;
     uint64_t offset;
+    uint64_t count; /* For a REMOVE with a path: the number of adjacent array elements, or 1. */
     /* For PUT and EXPIRE: the expiry time of the field if there is one, otherwise of the
      * key. 0 means no TTL. */
     int64_t expire_at_ms;

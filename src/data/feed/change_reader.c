@@ -23,6 +23,19 @@ static enum item_type range_collection_type(struct bytes from)
                                                                                       : ITEM_NONE;
 }
 
+/* Returns whether `e` changes a tree element of a type whose readers understand only edits. */
+static bool bypasses_edits(const struct effect *e)
+{
+    struct batch_walk walk;
+    struct effect first;
+
+    if (e->field.len == 0) return false;
+    batch_walk_begin(&walk, e);
+    if (!batch_walk_next(&walk, &first)) return false;
+    const struct feed_edits *edits = data_type_of(item_type_of_part(first.field.at[0]))->feed.edits;
+    return edits != NULL && first.field.at[0] != edits->part;
+}
+
 bool feed_changes_open(struct feed_change_reader *r, const struct effect *e)
 {
     *r = (struct feed_change_reader){0};
@@ -35,6 +48,7 @@ bool feed_changes_open(struct feed_change_reader *r, const struct effect *e)
     if (e->kind == EFFECT_REMOVE_RANGE && !effect_is_batch(e) &&
         range_collection_type(e->field) == ITEM_NONE)
         return false;
+    if (bypasses_edits(e)) return false;
     batch_walk_begin(&r->walk, e);
     return true;
 }

@@ -31,8 +31,9 @@ enum feed_result {
     FEED_DONE = 1, /* All effects that were added are encoded. */
     FEED_MORE,     /* The budget is used up. */
     /* An effect cannot be expressed as changes. Either a collection that the filter excludes was
-     * renamed to an included key, or hash fields expired below feature level 4. The reader needs a
-     * snapshot that includes this log entry. */
+     * renamed to an included key, or hash fields expired below feature level 4, or a mirror wrote
+     * the tree elements of a JSON document. The reader needs a snapshot that includes this log
+     * entry. */
     FEED_GAP,
     FEED_MALFORMED,
 };

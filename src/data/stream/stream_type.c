@@ -140,6 +140,7 @@ const struct data_type stream_type = {
         1,                  /* range_key_bytes_min */
         put_feed_tree_key,  /* put_tree_key */
         put_feed_members,   /* put_members */
+        NULL,               /* edits */
     },
     {
         crdt_stream_is_valid_field, /* is_valid_field */

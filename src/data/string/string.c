@@ -770,6 +770,7 @@ const struct data_type chunked_string_type = {
         0,                        /* range_key_bytes_min */
         NULL,                     /* put_tree_key */
         put_chunk_feed_members,   /* put_members */
+        NULL,                     /* edits */
     },
     {0}, /* merge */
 };

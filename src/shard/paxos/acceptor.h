@@ -142,9 +142,9 @@ bool acceptor_collection_is_valid(const struct effect *collection);
 /* Adds the effects that create a received collection to the current log entry. The key
  * must be absent. */
 void acceptor_install_collection(struct shard *s, const struct effect *collection);
-/* Appends the effects that create the collection `item` under the absent `key`. */
+/* Appends the effects that create the collection `item` under the absent `key`. With `as_edits`, a type with struct feed_edits gets edits. */
 void acceptor_put_collection_effects(struct shard *s, struct bytes key, const struct item *item,
-                                     struct buf *out);
+                                     bool as_edits, struct buf *out);
 /* Records an effect of a local request for acceptor_exceeds_limits(). */
 void acceptor_track_growth(struct acceptor *a, const struct effect *e);
 /* Discards the remembered size of a collection that another server has changed. */

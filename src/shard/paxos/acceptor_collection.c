@@ -18,6 +18,7 @@
 #include "base/hash.h"
 #include "data/collection/hash_order.h"
 #include "data/collection/ordered_walk.h"
+#include "data/type.h"
 #include "shard/paxos/acceptor.h"
 
 /* The map of upper bounds is emptied when it has this many keys. */
@@ -147,11 +148,33 @@ void acceptor_install_collection(struct shard *s, const struct effect *collectio
     acceptor_invalidate_size(s->acceptor, collection->key);
 }
 
-void acceptor_put_collection_effects(struct shard *s, struct bytes key, const struct item *item,
-                                     struct buf *out)
+static void load_value(void *ctx, const struct tree_element *element, struct buf *out)
 {
-    const struct effect expiry = {
-        .kind = EFFECT_EXPIRY, .key = key, .expires_at_ms = item->expires_at_ms};
+    const struct stored_collection *from = ctx;
+
+    store_read_page(from->store, from->c.id, element->external_page, out);
+}
+
+static void put_edit_effects(struct shard *s, struct bytes key, const struct item *item,
+                             struct buf *out)
+{
+    const struct feed_edits *edits = data_type_of(item->type)->feed.edits;
+    struct effect put = {
+        .kind = EFFECT_PUT, .flags = EFFECT_CREATED, .type = item->type, .key = key};
+    struct stored_collection from;
+
+    open_stored_collection(&from, s, item);
+    s->acceptor->work += from.c.tree.count;
+    struct edit_reader *r = edits->open(&from.c, load_value, &from, mem_temporary(s->config.mem));
+    for (; edits->next(r, &put); put.flags = 0)
+        effect_encode(out, &put);
+    edits->close(r);
+    collection_close(&from.c);
+}
+
+static void put_element_effects(struct shard *s, struct bytes key, const struct item *item,
+                                struct buf *out)
+{
     struct effect collection = {.type = item->type, .key = key}, put;
     struct buf encoded = buf_new(mem_temporary(s->config.mem));
 
@@ -161,8 +184,20 @@ void acceptor_put_collection_effects(struct shard *s, struct bytes key, const st
     check(begin_reading_elements(&collection, &in, &put));
     for (; read_next_element(&in, &put); put.flags = 0)
         effect_encode(out, &put);
-    if (expiry.expires_at_ms != 0) effect_encode(out, &expiry);
     buf_free(&encoded);
+}
+
+void acceptor_put_collection_effects(struct shard *s, struct bytes key, const struct item *item,
+                                     bool as_edits, struct buf *out)
+{
+    const struct effect expiry = {
+        .kind = EFFECT_EXPIRY, .key = key, .expires_at_ms = item->expires_at_ms};
+
+    if (as_edits && data_type_of(item->type)->feed.edits != NULL)
+        put_edit_effects(s, key, item, out);
+    else
+        put_element_effects(s, key, item, out);
+    if (expiry.expires_at_ms != 0) effect_encode(out, &expiry);
 }
 
 /* ---- size limits ---- */
@@ -196,10 +231,12 @@ void acceptor_track_growth(struct acceptor *a, const struct effect *e)
 
     if (!renames && !item_is_tree_type(e->type)) return;
     const uint64_t bound = renames ? 0 : get_size_bound(a, key);
+    /* Each byte of an edit can become an element. */
+    const uint64_t factor = data_type_of(e->type)->feed.edits != NULL ? key.len + 64 : 1;
     if (bound == 0)
         acceptor_invalidate_size(a, key);
     else
-        set_size_bound(a, key, bound + key.len + e->field.len + e->value.len);
+        set_size_bound(a, key, bound + key.len + factor * (e->field.len + e->value.len));
     if (a->grown_keys.len > 0) {
         struct cursor in = {a->grown_keys.at + a->last_grown_offset,
                             a->grown_keys.at + a->grown_keys.len};

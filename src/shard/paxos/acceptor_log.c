@@ -8,6 +8,7 @@
  * confirms no read of the key, and neither sends nor accepts a copy of the key's hash slot. */
 #include "base/hash.h"
 #include "base/mutation.h"
+#include "data/type.h"
 #include "shard/corruption.h"
 #include "shard/paxos/acceptor.h"
 #include "shard/repair.h"
@@ -197,7 +198,8 @@ static bool is_in_slot(struct bytes key, bool system, uint32_t slot)
 
 static bool is_collection(enum item_type type)
 {
-    return type >= ITEM_HASH && type <= ITEM_LIST;
+    return item_is_tree_type(type) && !item_is_string(type) &&
+           data_type_of(type)->leaderless_error == ERROR_NONE;
 }
 
 bool acceptor_is_valid_effect(const struct effect *e, uint32_t slot)

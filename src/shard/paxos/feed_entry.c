@@ -78,6 +78,7 @@ enum paxos_feed_result paxos_feed_begin(struct paxos_feed_entry *e, struct shard
                                                       bytes_equal(id, BYTES_OF("0-0")),
                                    .wants_request_ids = request->wants_request_ids,
                                    .is_local = request->is_local};
+    e->keys.wants_edits = request->wants_edits;
     e->is_new = e->begins_snapshot || bytes_equal(id, BYTES_OF("$"));
     e->cursor.is_in_snapshot = e->begins_snapshot;
     if (bytes_equal(id, BYTES_OF("1-0")))

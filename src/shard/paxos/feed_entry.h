@@ -22,6 +22,7 @@
 struct paxos_feed_request {
     struct bytes id; /* "0", "$", "1-0" for the start of the log, or the id of an earlier entry. */
     bool wants_request_ids;
+    bool wants_edits; /* See `wants_edits` in struct feed_keys. */
     /* The entry has this replica's state without a comparison, so that state may not be chosen. A
      * resharding reads in this way, and confirms only the final state (leaderless_seal.h). */
     bool is_local;

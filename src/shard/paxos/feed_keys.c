@@ -64,7 +64,7 @@ static void read_key(struct feed_keys *keys, struct shard *s, struct feed_key k,
 
     if (!found || item_is_tree_type(item.type)) effect_encode(out, &e);
     if (found && item_is_tree_type(item.type)) {
-        acceptor_put_collection_effects(s, k.key, &item, out);
+        acceptor_put_collection_effects(s, k.key, &item, keys->wants_edits, out);
     } else if (found) {
         e.kind = EFFECT_PUT;
         e.type = ITEM_STRING;

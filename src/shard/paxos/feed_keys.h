@@ -16,6 +16,7 @@ struct feed_keys {
     struct hmap slots;     /* Maps a hash slot to its keys and effects. */
     struct hmap seen;      /* Maps one half of each key's 128-bit hash to the other half. */
     size_t bytes;          /* The size of all effects. */
+    bool wants_edits;      /* Types with struct feed_edits are read as edits, not as elements. */
     bool is_out_of_memory; /* A value did not fit into memory, so the effects are incomplete. */
 };
 

@@ -35,7 +35,7 @@ struct store_export {
     struct key_effects *effects;
     uint64_t keys_read;
     /* For store_export_use_full_form(). */
-    bool is_full_form;
+    bool is_full_form, uses_edits;
     uint16_t first_slot, last_slot;
     struct log_index inherited_upto;
     uint8_t portable_kind; /* The kind of system items being read, or 0 while keys are read. */
@@ -432,6 +432,11 @@ void store_export_use_full_form(struct store_export *x, uint16_t first_slot, uin
     x->last_slot = last_slot;
 }
 
+void store_export_use_edits(struct store_export *x)
+{
+    x->uses_edits = true;
+}
+
 /* Moves to the next key, and starts reading it as effects unless it is omitted. */
 static void open_next_key(struct store_export *x)
 {
@@ -447,7 +452,7 @@ static void open_next_key(struct store_export *x)
     x->keys_read++;
     if (x->is_full_form && is_omitted(x, current_key(x, &r))) return;
     const struct data_key at = checkpoint_iter_data_key(&x->from.iter);
-    key_effects_open(x->effects, &at, &r);
+    key_effects_open(x->effects, &at, &r, x->uses_edits);
 }
 
 /* Moves to the next system item of the kind x->portable_kind. Returns false after the last one. */

@@ -45,6 +45,8 @@ MUST_USE bool store_export_read(struct store_export *x, size_t bytes_max, struct
  * that were stored up to the log index `inherited_upto` get an empty value. */
 void store_export_use_full_form(struct store_export *x, uint16_t first_slot, uint16_t last_slot,
                                 struct log_index inherited_upto);
+/* Makes store_export_read_effects() read the types that have struct feed_edits as edits. */
+void store_export_use_edits(struct store_export *x);
 
 enum export_effects_result {
     EXPORT_EFFECTS_MORE = 1, /* The budget is used up, and the chunk is incomplete. */

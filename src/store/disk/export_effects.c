@@ -7,6 +7,7 @@
 #include "data/collection/ordered_walk.h"
 #include "data/stream/stream_tree.h"
 #include "data/string/chunks.h"
+#include "data/type.h"
 
 /* Adjacent chunks of a long string are joined into effects of about this size. */
 enum { JOINED_BYTES = 64 << 10 };
@@ -16,13 +17,14 @@ static_assert((int)BLOCK_BYTES_MIN <= (int)STORE_PIECE_BYTES,
 
 struct key_effects {
     struct checkpoint_reader *from;
-    enum { NEXT_NOTHING = 0, NEXT_STRING, NEXT_ELEMENT, NEXT_TTL } next;
+    enum { NEXT_NOTHING = 0, NEXT_STRING, NEXT_ELEMENT, NEXT_EDIT, NEXT_TTL } next;
     struct data_key at;
     struct item_record record;
     struct effect put; /* The key, type and flags of the next PUT. */
     struct tree_pages pages;
     struct collection c;
     struct ordered_walk iter;
+    struct edit_reader *edits;
     struct buf field, value;
     /* A value that the storage engine holds in pieces. `page` is 0 for a string. */
     struct {
@@ -48,7 +50,19 @@ struct key_effects *key_effects_new(struct checkpoint_reader *from, struct mem *
     return k;
 }
 
-void key_effects_open(struct key_effects *k, const struct data_key *at, const struct item_record *r)
+static void load_value(void *ctx, const struct tree_element *element, struct buf *out)
+{
+    const struct key_effects *k = ctx;
+
+    for (uint32_t i = 0; i < value_piece_count(element->value.len); i++) {
+        const struct bytes piece = checkpoint_read_page_piece(
+            k->from, k->c.id, element->external_page, element->value.len, i);
+        buf_put(out, piece.at, piece.len);
+    }
+}
+
+void key_effects_open(struct key_effects *k, const struct data_key *at, const struct item_record *r,
+                      bool as_edits)
 {
     k->at = *at;
     k->record = *r;
@@ -61,6 +75,11 @@ void key_effects_open(struct key_effects *k, const struct data_key *at, const st
     k->next = item_is_tree_type(r->type) ? NEXT_ELEMENT : NEXT_STRING;
     if (k->next == NEXT_STRING) return;
     collection_open(&k->c, r->value, &k->pages, k->field.mem);
+    if (as_edits && data_type_of(r->type)->feed.edits != NULL) {
+        k->edits = data_type_of(r->type)->feed.edits->open(&k->c, load_value, k, k->field.mem);
+        k->next = NEXT_EDIT;
+        return;
+    }
     if (r->type == ITEM_HASH && hash_is_ordered(&k->c)) k->put.flags |= EFFECT_ORDERED;
     ordered_walk_begin(&k->iter, &k->c, r->type == ITEM_HASH ? ITEM_HASH : ITEM_NONE, 0);
 }
@@ -69,6 +88,7 @@ void key_effects_release_records(struct key_effects *k)
 {
     struct pinned_records pinned = {{k->record.value.at, k->record.key.at}, 2};
 
+    if (k->next == NEXT_EDIT) return; /* The reader points into the pages that it has read. */
     if (k->next == NEXT_ELEMENT) {
         /* Release nothing while iterating in insertion order, because that iterator points into all
          * of the collection's pages. */
@@ -195,6 +215,20 @@ static void put_element(struct key_effects *k, struct buf *out)
     k->next = k->record.expires_at_ms != 0 ? NEXT_TTL : NEXT_NOTHING;
 }
 
+static void put_edit(struct key_effects *k, struct buf *out)
+{
+    const struct feed_edits *edits = data_type_of(k->put.type)->feed.edits;
+
+    if (edits->next(k->edits, &k->put)) {
+        effect_encode(out, &k->put);
+        k->put.flags = 0;
+        return;
+    }
+    edits->close(k->edits);
+    collection_close(&k->c);
+    k->next = k->record.expires_at_ms != 0 ? NEXT_TTL : NEXT_NOTHING;
+}
+
 bool key_effects_next(struct key_effects *k, struct buf *out)
 {
     const struct item_record *r = &k->record;
@@ -207,6 +241,7 @@ bool key_effects_next(struct key_effects *k, struct buf *out)
     switch (k->next) {
     case NEXT_NOTHING: return false;
     case NEXT_ELEMENT: put_element(k, out); return true;
+    case NEXT_EDIT: put_edit(k, out); return true;
     case NEXT_STRING:
         k->put.expires_at_ms = r->expires_at_ms;
         append_put_effect(

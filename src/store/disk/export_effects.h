@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reads one key of a checkpoint as the effects that create the key in another shard.
  *
- *      key_effects_open(k, &at, &record);
+ *      key_effects_open(k, &at, &record, false);
  *      while (key_effects_next(k, &out)) ...
  *
  * The effects reproduce everything that later effects depend on: the stored type of a string,
@@ -18,9 +18,9 @@ struct key_effects;
  * that allocator frees the reader. */
 struct key_effects *key_effects_new(struct checkpoint_reader *from, struct mem *temporary);
 /* Starts reading the key with the record `r`. The bytes of both arguments must stay valid
- * until key_effects_next() returns false. */
-void key_effects_open(struct key_effects *k, const struct data_key *at,
-                      const struct item_record *r);
+ * until key_effects_next() returns false. With `as_edits`, a type with struct feed_edits (type.h) is read as edits. */
+void key_effects_open(struct key_effects *k, const struct data_key *at, const struct item_record *r,
+                      bool as_edits);
 /* Frees the records that the storage engine's reader still holds but the current key no longer
  * needs. */
 void key_effects_release_records(struct key_effects *k);

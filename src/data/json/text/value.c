@@ -188,6 +188,7 @@ static size_t finish_object(struct entry *members, size_t count, struct buf *sor
 static const char OUT_OF_MEMORY[] = "not enough memory to parse the JSON text";
 
 struct parser {
+    bool limits_memory;
     struct json_value *value;
     struct cursor in;
     struct entry current; /* The value that is being read. */
@@ -203,15 +204,15 @@ static struct entry *innermost_container(const struct parser *p)
 
 /* Returns whether `bytes` can be appended without exceeding the memory limit. Small texts always
  * fit, so that a server at its limit can still read and delete. */
-static bool has_space(const struct buf *b, size_t bytes)
+static bool has_space(const struct parser *p, const struct buf *b, size_t bytes)
 {
-    return b->cap - b->len >= bytes || b->len + bytes <= 64 << 10 ||
+    return b->cap - b->len >= bytes || b->len + bytes <= 64 << 10 || !p->limits_memory ||
            mem_has_space(b->mem, b->len + bytes);
 }
 
 static const char *push_current(struct parser *p)
 {
-    if (!has_space(&p->stack, sizeof p->current)) return OUT_OF_MEMORY;
+    if (!has_space(p, &p->stack, sizeof p->current)) return OUT_OF_MEMORY;
     memcpy(buf_extend(&p->stack, sizeof p->current), &p->current, sizeof p->current);
     return NULL;
 }
@@ -223,7 +224,7 @@ static const char *close_container(struct parser *p)
     struct entry *container = innermost_container(p), *children = container + 1;
     size_t count = (size_t)((struct entry *)(p->stack.at + p->stack.len) - children);
 
-    if (!has_space(&value->entries, count * sizeof *children)) return OUT_OF_MEMORY;
+    if (!has_space(p, &value->entries, count * sizeof *children)) return OUT_OF_MEMORY;
     p->current = *container;
     p->current.children.first = (uint32_t)(value->entries.len / sizeof *children);
     p->current.children.first_sorted = (uint32_t)(value->sorted.len / sizeof(uint32_t));
@@ -348,8 +349,8 @@ static void describe_problem(const struct parser *p, const char *problem, struct
     snprintf(error->text, sizeof error->text, "%s at line %zu column %zu", problem, line, column);
 }
 
-bool json_parse(struct json_value *value, struct bytes text, struct mem *mem,
-                struct json_error *error)
+static bool parse(struct json_value *value, struct bytes text, struct mem *mem, bool limits_memory,
+                  struct json_error *error)
 {
     struct parser p; /* Clearing `open` would double the time for a scalar. */
 
@@ -358,6 +359,7 @@ bool json_parse(struct json_value *value, struct bytes text, struct mem *mem,
                                  .entries = buf_new(mem),
                                  .sorted = buf_new(mem),
                                  .unescaped = buf_new(mem)};
+    p.limits_memory = limits_memory;
     p.value = value;
     p.in = cursor_of(text);
     p.current = (struct entry){0};
@@ -372,6 +374,18 @@ bool json_parse(struct json_value *value, struct bytes text, struct mem *mem,
     describe_problem(&p, problem, error);
     json_value_free(value);
     return false;
+}
+
+bool json_parse(struct json_value *value, struct bytes text, struct mem *mem,
+                struct json_error *error)
+{
+    return parse(value, text, mem, true, error);
+}
+
+bool json_parse_unlimited(struct json_value *value, struct bytes text, struct mem *mem,
+                          struct json_error *error)
+{
+    return parse(value, text, mem, false, error);
 }
 
 void json_value_free(struct json_value *value)

@@ -32,4 +32,7 @@ struct json_value {
  * and `*value` holds no memory. */
 MUST_USE bool json_parse(struct json_value *value, struct bytes text, struct mem *mem,
                          struct json_error *error);
+/* Works like json_parse(), but ignores the limit of the allocator. */
+MUST_USE bool json_parse_unlimited(struct json_value *value, struct bytes text, struct mem *mem,
+                                   struct json_error *error);
 void json_value_free(struct json_value *value);

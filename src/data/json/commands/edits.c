@@ -1,0 +1,144 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Collects, checks and emits the edits of one command. See edits.h. */
+#include "data/json/commands/edits.h"
+
+#include <stdlib.h>
+
+#include "data/collection/bulk.h"
+
+/* Limits are checked while edits are planned once they have this size. */
+enum { UNCHECKED_BYTES = 64 << 10 };
+
+struct planned_edit {
+    size_t at, field_len, text_len; /* The field and then the text are at this offset in `bytes`. */
+    int64_t delta;
+    double float_delta;
+    uint32_t depth;
+    bool removes;
+    struct bytes tree_key; /* Set only while the edits are sorted. */
+};
+
+struct json_edits json_edits_new(const struct command_call *call, struct bytes key)
+{
+    const struct buf empty = eval_scratch_buf(call);
+
+    return (struct json_edits){.call = call, .key = key, .planned = empty, .bytes = empty};
+}
+
+void json_edits_free(struct json_edits *edits)
+{
+    buf_free(&edits->bytes);
+    buf_free(&edits->planned);
+}
+
+static size_t count_edits(const struct json_edits *edits)
+{
+    return edits->planned.len / sizeof(struct planned_edit);
+}
+
+/* Returns the reason why `n_edits` edits of this total size cannot be written, or ERROR_NONE. */
+static enum error_code check_size(const struct command_call *call, struct bytes key,
+                                  struct json_size size, uint64_t n_edits)
+{
+    /* MODE multi logs each tree element separately. */
+    const struct bulk_size bulk = {
+        .n_effects = n_edits + (call->is_multi_master ? size.n_elements : 0),
+        .bytes = size.bytes,
+        .only_removes = size.n_elements == 0,
+    };
+
+    return size.has_long_name ? ERROR_JSON_NAME_LONG : bulk_check_limits(call, key, bulk);
+}
+
+enum error_code json_edits_check(const struct json_edits *edits)
+{
+    return edits->error != ERROR_NONE
+               ? edits->error
+               : check_size(edits->call, edits->key, edits->size, count_edits(edits));
+}
+
+void json_edits_add(struct json_edits *edits, const struct json_edit *edit, struct json_size size)
+{
+    struct planned_edit p = {.at = edits->bytes.len,
+                             .text_len = edit->text.len,
+                             .delta = edit->delta,
+                             .float_delta = edit->float_delta,
+                             .depth = json_key_depth(edit->tree_key),
+                             .removes = edit->kind == JSON_EDIT_REMOVE};
+    const size_t len = edit->tree_key.len + edit->path.len + edit->text.len + 4 * VARINT_MAX;
+
+    edits->size.n_elements += size.n_elements;
+    edits->size.bytes += size.bytes + len;
+    edits->size.has_long_name |= size.has_long_name;
+    if (edit->text.len > ELEMENT_VALUE_MAX) edits->error = ERROR_STRING_LONG;
+    if (edits->size.bytes > UNCHECKED_BYTES) edits->error = json_edits_check(edits);
+    if (edits->error != ERROR_NONE) return;
+    buf_reserve(&edits->bytes, len);
+    json_edit_encode_field(&edits->bytes, edit);
+    p.field_len = edits->bytes.len - p.at;
+    if (edit->text.len > 0) buf_put(&edits->bytes, edit->text.at, edit->text.len);
+    buf_put(&edits->planned, &p, sizeof p);
+}
+
+static struct effect planned_effect(const struct json_edits *edits, const struct planned_edit *p)
+{
+    const uint8_t *at = edits->bytes.at + p->at;
+
+    return (struct effect){.kind = EFFECT_PUT,
+                           .type = ITEM_JSON,
+                           .key = edits->key,
+                           .field = {at, p->field_len},
+                           .value = {at + p->field_len, p->text_len},
+                           .delta = p->delta,
+                           .float_delta = p->float_delta};
+}
+
+static int compare_edits(const void *a_, const void *b_)
+{
+    const struct planned_edit *a = a_, *b = b_;
+
+    if (a->depth != b->depth) return a->depth > b->depth ? -1 : 1;
+    if (a->removes != b->removes) return a->removes ? -1 : 1;
+    return a->removes ? bytes_compare(b->tree_key, a->tree_key) : a->at < b->at ? -1 : 1;
+}
+
+static void sort_edits(struct json_edits *edits)
+{
+    struct planned_edit *planned = (void *)edits->planned.at;
+    struct json_edit edit;
+
+    for (size_t i = 0; i < count_edits(edits); i++) {
+        const struct effect e = planned_effect(edits, &planned[i]);
+        check(json_edit_decode(&e, &edit));
+        planned[i].tree_key = edit.tree_key;
+    }
+    qsort(planned, count_edits(edits), sizeof *planned, compare_edits);
+}
+
+void json_edits_emit(struct json_edits *edits, bool creates)
+{
+    const struct planned_edit *planned = (void *)edits->planned.at;
+
+    if (count_edits(edits) > 1) sort_edits(edits);
+    eval_charge_script_work(edits->call, edits->size.n_elements * EVAL_ELEMENT_BYTES);
+    for (size_t i = 0; i < count_edits(edits); i++) {
+        struct effect e = planned_effect(edits, &planned[i]);
+
+        e.flags = creates ? EFFECT_CREATED : 0;
+        elements_emit_unopened(edits->call, &e);
+    }
+}
+
+void json_result_set_add_document(struct result_set *g, struct bytes text, struct json_size size)
+{
+    const struct json_edit edit = {
+        .kind = JSON_EDIT_SET, .tree_key = JSON_ROOT_KEY, .count = 1, .path = BYTES_OF("$")};
+    struct buf field = eval_scratch_buf(g->call);
+
+    size.bytes += text.len;
+    g->error = text.len > ELEMENT_VALUE_MAX ? ERROR_WRITE_LARGE
+                                            : check_size(g->call, BYTES_OF(""), size, 1);
+    json_edit_encode_field(&field, &edit);
+    (void)result_set_add(g, buf_bytes(&field), text);
+    buf_free(&field);
+}

@@ -1,0 +1,63 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Defines the operations of the JSON type (type.h). */
+#include "data/collection/bulk.h"
+#include "data/json/commands/request.h"
+#include "data/json/json_feed.h"
+
+/* Copies the document as its text, so that the change feed can report the copy. */
+static bool copy_document(struct result_set *g, struct bytes key, enum item_type type)
+{
+    struct buf text = eval_scratch_buf(g->call);
+    struct json_writer w = {.out = &text, .max_bytes = ELEMENT_VALUE_MAX};
+    struct json_request q;
+
+    (void)type;
+    if (!json_request_open(&q, g->call, key)) return false;
+    q.document.omits_keys = true;
+    json_write_node(&w, q.source, &q.document.root);
+    if (w.is_full || q.document.is_out_of_memory)
+        g->error = text.len > ELEMENT_VALUE_MAX ? ERROR_WRITE_LARGE : ERROR_WRITE_MEMORY;
+    else
+        json_result_set_add_document(g, buf_bytes(&text),
+                                     json_measure(q.source, &q.document.root, q.mem));
+    json_request_close(&q);
+    buf_free(&text);
+    return true;
+}
+
+const struct data_type json_type = {
+    "ReJSON-RL",                                                /* name */
+    "JSON",                                                     /* heading */
+    "raw",                                                      /* encoding */
+    "EXISTS",                                                   /* length_command */
+    TYPE_HAS_VALUES | TYPE_HAS_OWN_LAYOUT | TYPE_NEEDS_LEVEL_5, /* flags */
+    KIND_STRING,                                                /* dump_kind */
+    ERROR_NONE,                                                 /* leaderless_error */
+    {
+        PART_BIT(PART_JSON) | PART_BIT(PART_JSON_EDIT), /* parts */
+        0,                                              /* range_part */
+        collection_is_valid,                            /* is_valid_record */
+        json_effect_is_valid,                           /* is_valid_effect */
+        json_accepts_effect,                            /* accepts_effect */
+        json_apply_effect,                              /* apply */
+        copy_document,                                  /* copy */
+        NULL,                                           /* dump */
+        NULL,                                           /* decode */
+        NULL,                                           /* has_element */
+        NULL,                                           /* split */
+        NULL,                                           /* backup */
+    },
+    {
+        json_feed_translate, /* translate */
+        0,                   /* range_key_bytes_min */
+        NULL,                /* put_tree_key */
+        NULL,                /* put_members */
+        &json_feed_edits,    /* edits */
+    },
+    {
+        NULL, /* is_valid_field */
+        NULL, /* is_valid_value */
+        NULL, /* merge_versions */
+        NULL, /* add_increments */
+    },
+};

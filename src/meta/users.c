@@ -287,6 +287,26 @@ static bool check_users_limits(const struct users_change *c)
     return false;
 }
 
+static bool names_json_category(struct bytes record)
+{
+    const struct bytes name = BYTES_OF("@json");
+
+    for (size_t at = 1; at + name.len <= record.len; at++)
+        if ((record.at[at - 1] == '+' || record.at[at - 1] == '-') &&
+            memcmp(record.at + at, name.at, name.len) == 0)
+            return true;
+    return false;
+}
+
+/* Refuses a category that an older server does not know. That server would exit. */
+static bool check_users_feature_level(const struct meta *m, struct users_change *c)
+{
+    if (!m->has_cluster || m->cluster.feature_level >= META_FEATURE_JSON ||
+        !names_json_category(buf_bytes(&c->new_record)) || names_json_category(c->record))
+        return true;
+    return fail_users_change(c, error_by_code(ERROR_NEWER_COMMAND)->text);
+}
+
 void meta_users_put_record(struct meta_change *out, struct bytes record, bool is_first)
 {
     effect_encode(out->effects, &(struct effect){.kind = EFFECT_PUT,
@@ -338,7 +358,8 @@ void meta_eval_acl_command(const struct meta *m, struct bytes record, bool has_p
     buf_put_u64(&c.new_record, meta_users_revision(record) + 1);
     if (error != NULL) {
         reply_error(reply, error);
-    } else if (eval_acl_subcommand(&c, args, n_args) && check_users_limits(&c)) {
+    } else if (eval_acl_subcommand(&c, args, n_args) && check_users_limits(&c) &&
+               check_users_feature_level(m, &c)) {
         if (!bytes_equal(users_record_body(buf_bytes(&c.new_record)), users_record_body(record)))
             meta_users_put_record(out, buf_bytes(&c.new_record), record.len == 0);
         if (bytes_equal_nocase(args[1], "restore")) reply_array(reply, c.n_retained);

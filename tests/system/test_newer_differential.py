@@ -212,7 +212,7 @@ def test_the_commands_wait_for_the_end_of_a_rolling_upgrade(make_cluster):
     commands = [c.split() for c in [
         "MSETEX 2 a 1 b 2", "DELEX c", "DELIFEQ c 1", "DIGEST a", "SET a 1 IFNE 2", "BITOP ONE d a",
         "XADD s ACKED MAXLEN 1 * f v", "XTRIM s MAXLEN = 1 DELREF", "XDELEX s IDS 1 1",
-        "XACKDEL s g IDS 1 1"]]
+        "XACKDEL s g IDS 1 1", "JSON.SET j $ 1", "JSON.MGET j a $", "ACL SETUSER u +@JSON"]]
     for server in cluster:
         server.terminate()
         server.binary = SENNIT

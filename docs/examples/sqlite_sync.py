@@ -12,6 +12,7 @@ import base64
 import binascii
 import json
 import random
+import re
 import signal
 import sqlite3
 import sys
@@ -24,7 +25,7 @@ import redis
 SCHEMA = """
 PRAGMA journal_mode = WAL;
 PRAGMA foreign_keys = ON;
--- One row for each key. Only a string has a value.
+-- One row for each key. Only a string or a JSON document has a value.
 CREATE TABLE IF NOT EXISTS keys (
     key PRIMARY KEY, slot INTEGER, type TEXT, value, expire_at_ms INTEGER);
 -- One row for each element of a collection. In a sorted set, the value is the score.
@@ -36,6 +37,7 @@ CREATE TABLE IF NOT EXISTS cursors (stream TEXT PRIMARY KEY, id TEXT, sources TE
 """
 TEMPORARY_ERRORS = ("NOLEADER", "NOQUORUM", "STALE", "TRYAGAIN", "CLUSTERDOWN", "FULL")
 GAP_ERRORS = ("GONE", "LOST")
+PATH_STEP = re.compile(r'\.(\w+)|\[(\d+|"(?:[^"\\]|\\.)*")\]')
 
 Change = dict[str, Any]
 Entries = list[tuple[str, dict[str, str]]]
@@ -116,10 +118,31 @@ def remove_range(db: sqlite3.Connection, change: Change) -> None:
     db.execute(sql, args)
 
 
+def edit_document(db: sqlite3.Connection, change: Change) -> None:
+    key, kind = decode(change, "key"), "ReJSON-RL"
+    db.execute("DELETE FROM keys WHERE key = ? AND type != ?", (key, kind))
+    db.execute("INSERT OR IGNORE INTO keys VALUES (?, ?, ?, '0', 0)", (key, hash_slot(key), kind))
+    text, = db.execute("SELECT value FROM keys WHERE key = ?", (key,)).fetchone()
+    parent = root = [json.loads(text)]
+    *steps, last = [0] + [name or json.loads(s) for name, s in PATH_STEP.findall(change["path"])]
+    for step in steps:
+        parent = parent[step]
+    if change["op"] == "json_set":
+        parent[last] = json.loads(change["value"])
+    elif change["op"] == "json_insert":
+        parent[last:last] = json.loads(change["value"])
+    else:
+        for _ in range(change.get("count", 1)):
+            del parent[last]
+    db.execute("UPDATE keys SET value = ? WHERE key = ?", (json.dumps(root[0]), key))
+
+
 def apply(db: sqlite3.Connection, change: Change) -> None:
     op, key, field = change["op"], decode(change, "key"), decode(change, "field")
     if op == "put":
         put(db, change)
+    elif op.startswith("json_"):
+        edit_document(db, change)
     elif op == "remove":
         remove(db, key, field)
     elif op == "remove_range":

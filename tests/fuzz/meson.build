@@ -17,6 +17,7 @@ fuzz_targets = [
     ['gzip', ['gzip_fuzz.c', '../../src/migrate/gzip.c']],
     ['http', ['http_fuzz.c', '../unit/http/fixture.c']],
     ['json', 'json_fuzz.c'],
+    ['json_document', 'json_document_fuzz.c'],
     ['json_path', 'json_path_fuzz.c'],
     ['json_text', 'json_text_fuzz.c'],
     ['manifest', 'manifest_fuzz.c'],

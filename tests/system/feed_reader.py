@@ -10,6 +10,7 @@ Both sides of that comparison map each key to (type, expiry time or 0, value). T
     string   bytes                            list     [element, ...]
     hash     {field: (value, expiry time)}    stream   ([(id, [name, value, ...]), ...], last id)
     set      {member, ...}                    zset     {member: score}
+    ReJSON-RL  the parsed document
 
 Model follows docs/reference/feed.md.
 """
@@ -17,8 +18,11 @@ import base64
 import binascii
 import json
 
+from json_model import apply_change
 from retries import WrongData
 from wire import Error, table, text
+
+JSON = "ReJSON-RL"
 
 
 class FeedError(Exception):
@@ -62,6 +66,7 @@ class Key:
         self.elements = {}
         self.field_expiry = {}
         self.last_id = (0, 0)
+        self.document = [None]
 
     def field_of(self, change):
         return parse_id(change["field"]) if self.kind == "stream" else member(change, "field")
@@ -78,6 +83,8 @@ class Key:
     def value(self):
         if self.kind == "string":
             return bytes(self.string)
+        if self.kind == JSON:
+            return self.document[0]
         if self.kind == "hash":
             return {f: (v, self.field_expiry.get(f, 0)) for f, v in self.elements.items()}
         if self.kind == "list":
@@ -143,6 +150,17 @@ class Model:
             if kind == "stream":
                 key.last_id = max(key.last_id, field)
 
+    def _json_set(self, change, name):
+        key = self.keys.get(name)
+        if key is None or not self._expect(key.kind == JSON, change):
+            key = self.keys[name] = Key(JSON)
+        try:
+            apply_change(key.document, change)
+        except (LookupError, TypeError):
+            self._expect(False, change)
+
+    _json_insert = _json_remove = _json_set
+
     def _remove_fields(self, change, name, fields):
         key = self.keys[name]
         for field in fields:
@@ -194,6 +212,8 @@ def _pairs(reply):
 
 
 def _read_value(c, key, kind):
+    if kind == JSON:
+        return json.loads(checked(c("JSON.GET", key)) or "null")
     if kind == "hash":
         fields = dict(_pairs(c("HGETALL", key)))
         times = c("HPEXPIRETIME", key, "FIELDS", len(fields), *fields)

@@ -24,6 +24,13 @@ WITH_KEYS = {
              "zremrangebyrank zremrangebyscore zremrangebylex xrange xrevrange xack geodist "
              "xgroup|create xgroup|setid xgroup|createconsumer xgroup|delconsumer lock|renew "
              "mirror|advance",
+    "K $": "json.get json.del json.forget json.clear json.type json.toggle json.strlen "
+           "json.arrlen json.arrpop json.objkeys json.objlen json.resp json.debug|memory",
+    "K $ 1": "json.set json.merge json.numincrby json.nummultby json.strappend json.arrappend "
+             "json.arrindex",
+    "K $ 1 1": "json.arrinsert json.arrtrim",
+    "K K $": "json.mget",
+    "K $ 1 K $ 1": "json.mset",
     "K K": "del unlink exists touch mget rename renamenx copy lcs rpoplpush sinter sunion sdiff "
            "pfcount pfmerge watch",
     "K K K": "sinterstore sunionstore sdiffstore",

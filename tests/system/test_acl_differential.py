@@ -57,7 +57,7 @@ def test_every_command_has_the_categories_that_it_has_in_redis(pair):
     names = pair.shared_commands()
     assert len(names) > 280
     pair.assert_same([("COMMAND", "INFO", name) for name in names], lambda reply: reply[0][6])
-    pair.assert_same([("ACL", "CAT")])
+    pair.assert_same([("ACL", "CAT")], lambda reply: [name for name in reply if name != b"json"])
     shared = {name.encode() for name in names}
     pair.assert_same([("ACL", "CAT", category) for category in pair.redis("ACL", "CAT")],
                      lambda reply: sorted(set(reply) & shared))

@@ -64,6 +64,7 @@ unit_tests = [
     ['data/effect', ['data/effect_test.c']],
     ['data/feed/encoder', ['data/feed/encoder_test.c']],
     ['data/feed/hasher', ['data/feed/hasher_test.c']],
+    ['data/json/document', ['data/test_db.c', 'data/json/document_test.c']],
     ['data/json/value', ['data/json/value_test.c']],
     ['data/json/path', ['data/json/path_test.c']],
     ['data/keys/generic', ['data/test_db.c', 'data/keys/generic_test.c']],

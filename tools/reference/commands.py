@@ -11,6 +11,7 @@ GROUPS = {
     "set": "Sets",
     "sorted-set": "Sorted sets",
     "stream": "Streams",
+    "json": "JSON",
     "bitmap": "Bitmaps",
     "hyperloglog": "HyperLogLog",
     "geo": "Geospatial indexes",

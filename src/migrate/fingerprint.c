@@ -10,6 +10,10 @@
 
 #include "backup/load.h"
 #include "base/hash.h"
+#include "data/json/text/value.h"
+#include "data/json/text/writer.h"
+#include "data/json/walk.h"
+#include "data/rdb/module.h"
 #include "data/string/hll.h"
 #include "migrate/apply/module_commands.h"
 #include "resp/reply.h"
@@ -279,6 +283,51 @@ static void request_stream_entries(struct key_probe *p)
     add_text_arg(p, PAGE_ELEMENTS_TEXT);
 }
 
+/* ---- JSON documents ---- */
+
+/* Hashes the kind of a node and its scalar value. Servers disagree on whether the result of an
+ * increment is 3 or 3.0, so whole numbers count as integers. */
+static uint64_t hash_json_node(struct json_node node, uint64_t path_hash)
+{
+    char text[JSON_NUMBER_TEXT_MAX];
+    struct bytes value = node.kind == JSON_STRING ? node.string : BYTES_OF("");
+
+    if (node.kind == JSON_DOUBLE && node.real > -0x1p63 && node.real < 0x1p63 &&
+        node.real == (double)(int64_t)node.real)
+        node = (struct json_node){.kind = JSON_INTEGER, .integer = (int64_t)node.real};
+    if (json_is_number(&node))
+        value = (struct bytes){(const uint8_t *)text, json_format_number(text, &node)};
+    return hash64_seed(value, path_hash + node.kind);
+}
+
+/* Adds up the hashes of all nodes with their paths, because servers order members differently after
+ * a removal. */
+static void on_json_text(struct key_probe *p, const struct resp_value *reply)
+{
+    uint64_t path_hashes[JSON_DEPTH_MAX + 1] = {0};
+    struct json_value value;
+    struct json_error error;
+    struct json_walk walk;
+    struct json_visit at;
+
+    p->out->has_changed = reply->kind == VALUE_NULL;
+    if (!json_parse(&value, value_text(reply), p->reader->mem, &error)) {
+        hash_reply(p, reply);
+        return;
+    }
+    json_walk_start(&walk, &value.source, &value.root, p->reader->mem);
+    while (json_walk_next(&walk, &at)) {
+        const struct bytes index = {(const uint8_t *)&at.index, sizeof at.index};
+        if (at.is_end) continue;
+        if (at.depth > 0)
+            path_hashes[at.depth] = hash64_seed(at.is_member ? at.node.name : index,
+                                                path_hashes[at.depth - 1]);
+        p->out->value_hash += hash_json_node(at.node, path_hashes[at.depth]);
+    }
+    json_walk_free(&walk);
+    json_value_free(&value);
+}
+
 /* ---- any key ---- */
 
 static void on_expiry_reply(struct key_probe *p, const struct resp_value *reply)
@@ -294,6 +343,8 @@ static void on_expiry_reply(struct key_probe *p, const struct resp_value *reply)
     if (strcmp(type, "list") == 0 || strcmp(type, "zset") == 0) request_range_page(p);
     if (strcmp(type, "hash") == 0 || strcmp(type, "set") == 0) request_scan_page(p);
     if (strcmp(type, "stream") == 0) request_stream_entries(p);
+    if (strcmp(type, RDB_JSON_TYPE_NAME) == 0)
+        begin_key_command(p, on_json_text, "JSON.GET", NULL, 0);
 }
 
 static void on_type_reply(struct key_probe *p, const struct resp_value *reply)
@@ -326,7 +377,8 @@ static bool receive_probe_reply(struct key_probe *p)
     if (reply->kind != VALUE_ERROR)
         on_reply(p, reply);
     else if (has_error_code(reply, "WRONGTYPE") || has_error_code(reply, "NOGROUP") ||
-             bytes_equal(reply->text, BYTES_OF("ERR no such key")))
+             bytes_equal(reply->text, BYTES_OF("ERR no such key")) ||
+             bytes_start_with(reply->text, "Existing key has wrong Redis type"))
         p->out->has_changed = true;
     else
         return fail_with_error_reply(p->reader->client, reply);

@@ -2,8 +2,8 @@
 /* Reads the fingerprints of keys from Redis or sennit, with ordinary read commands. A
  * fingerprint does not depend on how a server encodes or orders a value.
  *
- * Values are read in pages, so memory does not grow with their size. The next pages of all
- * keys are requested in one pipeline. */
+ * Values are read in pages, so memory does not grow with their size. Only a JSON document is
+ * read whole. The next pages of all keys are requested in one pipeline. */
 #pragma once
 
 #include "base/buf.h"

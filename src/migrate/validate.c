@@ -10,6 +10,7 @@
 #include "data/collection/elements.h"
 #include "data/multi/crdt_collection.h"
 #include "data/rdb/key.h"
+#include "data/type.h"
 #include "libclient/report.h"
 #include "migrate/input.h"
 
@@ -102,6 +103,9 @@ static void check_key_limits(struct record_checker *c, const struct rdb_record *
     if (key->name.len > KEY_MAX)
         refuse_record(c, r, "key too long: %zu bytes with its prefix, at most %d", key->name.len,
                       KEY_MAX);
+    else if (c->limits_names && type_has_flag(r->type, TYPE_NEEDS_LEVEL_5))
+        refuse_record(c, r, "the type %s needs feature level 5; upgrade all servers first",
+                      data_type_of(r->type)->name);
     else if (c->limits_names && r->longest_name_bytes > SHORT_NAME_MAX)
         refuse_record(c, r,
                       "field or member too long: %llu bytes, at most %d below feature level %d; "
@@ -200,7 +204,7 @@ static void report_module_data(struct record_checker *c, const struct rdb_record
 static bool check_no_module_data(const struct record_checker *c)
 {
     if (c->n_with_module_data == 0 || c->v->target->options->skip_module_keys) return true;
-    print_problem("sennit has no modules, but %llu %s data of a module; delete that data, or "
+    print_problem("%llu %s data of a module other than JSON; delete that data, or "
                   "leave it out with --skip-module-keys",
                   (unsigned long long)c->n_with_module_data,
                   c->n_with_module_data == 1 ? "key has" : "keys have");

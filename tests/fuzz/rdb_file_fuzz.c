@@ -34,6 +34,7 @@ static uint64_t restored_size(const struct part_totals *s, struct bytes payload)
         if (part != PART_HEAD && part != PART_TTLS) n += part == PART_PENDING ? 2 : 1;
     }
     if (decoded.type == ITEM_STRING) n = decoded.value.len;
+    if (decoded.expanded_elements > 0) n = decoded.expanded_elements;
     buf_free(&decoded.value);
     return n;
 }

@@ -3,6 +3,7 @@
 #include "data/collection/bulk.h"
 #include "data/json/commands/request.h"
 #include "data/json/json_feed.h"
+#include "data/json/rdb/rdb.h"
 
 /* Copies the document as its text, so that the change feed can report the copy. */
 static bool copy_document(struct result_set *g, struct bytes key, enum item_type type)
@@ -31,7 +32,7 @@ const struct data_type json_type = {
     "raw",                                                      /* encoding */
     "EXISTS",                                                   /* length_command */
     TYPE_HAS_VALUES | TYPE_HAS_OWN_LAYOUT | TYPE_NEEDS_LEVEL_5, /* flags */
-    KIND_STRING,                                                /* dump_kind */
+    KIND_MODULE,                                                /* dump_kind */
     ERROR_NONE,                                                 /* leaderless_error */
     {
         PART_BIT(PART_JSON) | PART_BIT(PART_JSON_EDIT), /* parts */
@@ -41,11 +42,11 @@ const struct data_type json_type = {
         json_accepts_effect,                            /* accepts_effect */
         json_apply_effect,                              /* apply */
         copy_document,                                  /* copy */
-        NULL,                                           /* dump */
-        NULL,                                           /* decode */
-        NULL,                                           /* has_element */
-        NULL,                                           /* split */
-        NULL,                                           /* backup */
+        json_rdb_dump,                                  /* dump */
+        json_rdb_decode,                                /* decode */
+        json_rdb_has_element,                           /* has_element */
+        json_rdb_split,                                 /* split */
+        &json_backup,                                   /* backup */
     },
     {
         json_feed_translate, /* translate */

@@ -57,6 +57,7 @@ enum item_type rdb_kind_to_item_type(enum rdb_kind kind)
     case KIND_STREAM_ACTIVE_TIME:
     case KIND_STREAM_IDMP:
     case KIND_STREAM_NACK: return ITEM_STREAM;
+    case KIND_MODULE: return ITEM_JSON;
     default: return rdb_kind_has_field_ttls(kind) ? ITEM_HASH : ITEM_NONE;
     }
 }

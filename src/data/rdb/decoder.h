@@ -32,6 +32,12 @@ struct rdb_sink {
                               struct bytes value);
     /* Optional. Receives a stream node as it is in the input, after its entries. */
     bool (*on_stream_node)(struct rdb_decoder *r, struct bytes node);
+    /* Receives an element of a JSON document's tree. */
+    bool (*on_tree_element)(struct rdb_decoder *r, struct bytes key, struct bytes value);
+    /* Optional. Receives a whole JSON document instead of its tree elements, as the field and the
+     * value of one effect. `n_elements` and `bytes` are the size of those elements. */
+    bool (*on_whole_value)(struct rdb_decoder *r, struct bytes field, struct bytes value,
+                           uint64_t n_elements, uint64_t bytes);
     /* Optional. Is called before a string is decompressed to `len` bytes. */
     bool (*may_decompress)(struct rdb_decoder *r, uint64_t len);
 };
@@ -113,7 +119,8 @@ MUST_USE bool rdb_decode_string_in_pieces(struct rdb_decoder *r, const struct rd
 bool rdb_is_version_supported(uint32_t version);
 /* Returns the meaning of the type byte `byte` in this RDB version. */
 enum rdb_kind rdb_kind_of_byte(uint8_t byte, uint32_t version);
-/* Returns the type of a value of this kind, or ITEM_NONE if sennit cannot store it. */
+/* Returns the type of a value of this kind, or ITEM_NONE if sennit cannot store it. For
+ * KIND_MODULE the result is ITEM_JSON, whose decoder refuses the values of other modules. */
 enum item_type rdb_kind_to_item_type(enum rdb_kind kind);
 /* Records why sennit cannot store the data of this kind that starts at r->in, and returns
  * false. */

@@ -113,6 +113,7 @@ void dump_put_element(struct buf *out, const struct collection *c, enum item_typ
 {
     if (c->ttls.count > 0) dump_put_length(out, relative_field_expiry(c, element));
     if (type_has_flag(type, TYPE_HAS_NAMES)) dump_put_string(out, tree_key_member(element->key));
+    if (type_has_flag(type, TYPE_HAS_OWN_LAYOUT)) dump_put_string(out, element->key);
     if (type_has_flag(type, TYPE_HAS_SCORES)) dump_put_score(out, tree_key_score(element->key));
     if (type_has_flag(type, TYPE_HAS_VALUES)) dump_put_length(out, element->value.len);
 }
@@ -128,5 +129,7 @@ uint64_t dump_element_bytes(const struct collection *c, enum item_type type,
         const uint64_t name = tree_key_member(element->key).len;
         len += encoded_length_bytes(name) + name;
     }
+    if (type_has_flag(type, TYPE_HAS_OWN_LAYOUT))
+        len += encoded_length_bytes(element->key.len) + element->key.len;
     return type_has_flag(type, TYPE_HAS_SCORES) ? len + sizeof(double) : len;
 }

@@ -10,7 +10,7 @@
  * sennit writes only the plain kinds, which Redis 4.0 and later can read: 0 string, 1
  * list, 2 set, 4 hash and 5 sorted set. A collection starts with its number of elements.
  * sennit also reads the compact kinds that Redis 2.6 and later use for small collections.
- * stream_dump.h describes streams.
+ * stream_dump.h describes streams, and data/json/rdb/rdb.h describes JSON documents.
  *
  * A hash with field TTLs is written as kind 24 of Redis 7.4: u64 earliest expiry time,
  * the number of fields, then the fields. Each field is preceded by a length that is 0 for
@@ -145,6 +145,9 @@ struct decoded_payload {
     bool has_field_ttls;
     enum item_type type;
     uint64_t n_elements;
+    /* A whole JSON document is decoded into one element, which expands to this many tree elements
+     * and bytes when it is stored. Both are 0 for other values. */
+    uint64_t expanded_elements, expanded_bytes;
     /* The decoded value. For a string, the string itself. For a collection, each
      * element's key in the collection's tree and then its value, both length-prefixed.
      * The caller creates and frees this buffer. */

@@ -137,7 +137,14 @@ static bool validate_stream_node(struct rdb_decoder *r, struct bytes node)
                           ERROR_STRING_LONG);
 }
 
+static bool validate_tree_element(struct rdb_decoder *r, struct bytes key, struct bytes value)
+{
+    add_to_key_size(r, 1, key.len, value.len);
+    return true;
+}
+
 static const struct rdb_sink validating_sink = {.on_element = validate_element,
+                                                .on_tree_element = validate_tree_element,
                                                 .on_stream_element = validate_stream_element,
                                                 .on_stream_node = validate_stream_node};
 
@@ -220,8 +227,14 @@ static bool skip_module_fields(struct rdb_decoder *r, struct rdb_file *f)
 
 static bool read_module_key(struct rdb_decoder *r, struct rdb_file *f, struct rdb_record *key)
 {
+    const struct cursor start = r->in;
+
     key->database = f->database;
     if (!read_limited_string(r, "a key", KEY_MAX, &f->key, &key->key)) return false;
+    if (rdb_module_value_is_json(r->in)) {
+        r->in = start;
+        return read_key_record(r, f, key, KIND_MODULE);
+    }
     key->kind = RDB_KEY; /* An error names the key. */
     if (!rdb_read_module_name(r, key->module_type) || !skip_module_fields(r, f)) return false;
     key->kind = RDB_MODULE_KEY;

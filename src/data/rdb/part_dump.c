@@ -7,7 +7,7 @@
 #include "data/collection/hash_order.h"
 #include "data/type.h"
 
-/* A backup splits a large collection into several DUMP payloads (parts). select_part_elements()
+/* A backup splits a large collection into several DUMP payloads (parts). dump_measure_part()
  * measures a part by visiting elements in B+tree order, but a small hash is written in
  * insertion order. The two orders select the same elements only because such a hash
  * always fits into a single part. */
@@ -15,9 +15,7 @@ static_assert((int)HASH_ORDER_FIELDS_MAX <= (int)BACKUP_PART_ELEMENTS &&
                   HASH_ORDER_FIELDS_MAX * 3 * HASH_ORDER_BYTES_MAX < BACKUP_PIECE_BYTES,
               "an ordered hash fits into one part");
 
-/* Chooses and measures the elements of the next part, and writes the part's header. This extra pass
- * is needed because a backup stores the length before the data. */
-static struct dump_part select_part_elements(struct part_dump *d, uint64_t n_done, struct buf *out)
+struct dump_part dump_measure_part(const struct part_dump *d, uint64_t n_done)
 {
     const uint64_t n_total = collection_count(d->c, d->type);
     struct dump_part part = {.n_done = n_done};
@@ -33,6 +31,13 @@ static struct dump_part select_part_elements(struct part_dump *d, uint64_t n_don
         part.n_elements++;
     }
     tree_iter_close(&ahead);
+    return part;
+}
+
+static struct dump_part select_part_elements(struct part_dump *d, uint64_t n_done, struct buf *out)
+{
+    struct dump_part part = dump_measure_part(d, n_done);
+
     dump_put_collection_header(out, d->c, d->type, part.n_elements);
     part.footer_kind = out->at[0];
     return part;

@@ -10,6 +10,10 @@ struct part_dump {
     enum item_type type;
     union { /* The state that a type keeps between two parts. */
         struct stream_dump stream;
+        struct {
+            stream_dump_load_fn *load_value;
+            void *ctx;
+        } json;
     } as;
 };
 
@@ -20,6 +24,10 @@ struct dump_part {
     uint64_t n_elements, element_bytes;
     enum rdb_kind footer_kind; /* The argument of dump_put_footer(). */
 };
+
+/* Chooses and measures the elements of the part that follows `n_done` elements. This extra pass is
+ * needed because a backup stores the length before the data. Leaves `footer_kind` unset. */
+struct dump_part dump_measure_part(const struct part_dump *d, uint64_t n_done);
 
 /* Keeps the pages on the path of `iter`, and the record that contains `value`, in memory. */
 typedef void dump_pin_fn(void *ctx, const struct tree_iter *iter, const void *value);

@@ -120,7 +120,28 @@ static bool on_stream_element(struct rdb_decoder *r, const struct stream_key *ke
     return append_decoded_element(r, value);
 }
 
+static bool on_tree_element(struct rdb_decoder *r, struct bytes key, struct bytes value)
+{
+    struct payload_builder *b = r->ctx;
+
+    b->key.len = 0;
+    buf_put(&b->key, key.at, key.len);
+    return append_decoded_element(r, value);
+}
+
+static bool on_whole_value(struct rdb_decoder *r, struct bytes field, struct bytes value,
+                           uint64_t n_elements, uint64_t bytes)
+{
+    struct payload_builder *b = r->ctx;
+
+    b->result->expanded_elements = n_elements;
+    b->result->expanded_bytes = bytes;
+    return on_tree_element(r, field, value);
+}
+
 static const struct rdb_sink payload_sink = {.on_element = on_collection_element,
+                                             .on_tree_element = on_tree_element,
+                                             .on_whole_value = on_whole_value,
                                              .on_stream_element = on_stream_element,
                                              .may_decompress = check_decompression};
 
@@ -171,7 +192,7 @@ enum error_code dump_decode_payload(struct bytes payload, struct decoded_payload
 
     out->type = rdb_kind_to_item_type(kind);
     out->has_field_ttls = rdb_kind_has_field_ttls(kind);
-    out->n_elements = 0;
+    out->n_elements = out->expanded_elements = out->expanded_bytes = 0;
     if (out->type == ITEM_NONE)
         ok = rdb_fail_unsupported_kind(&r, kind, payload_version(payload));
     else if (out->type == ITEM_STRING)

@@ -253,6 +253,16 @@ static bool elements_fit(const struct decoded_payload *u, size_t name_max, size_
     return true;
 }
 
+/* Checks the limits for the tree elements that a whole JSON document expands to. MODE multi logs
+ * each of them separately. */
+static enum error_code check_expansion(const struct command_call *call,
+                                       const struct decoded_payload *u)
+{
+    return bulk_check_limits(call, call->args[1],
+                             (struct bulk_size){call->is_multi_master ? u->expanded_elements : 1,
+                                                u->expanded_bytes + u->value.len, false});
+}
+
 static enum error_code decode_restore_payload(const struct command_call *call,
                                               struct decoded_payload *u)
 {
@@ -264,6 +274,7 @@ static enum error_code decode_restore_payload(const struct command_call *call,
     const enum error_code store_error = eval_check_collection_allowed(call, u->type,
                                                                       u->n_elements / 2);
     if (store_error != ERROR_NONE) return store_error;
+    if (u->expanded_elements > 0) return check_expansion(call, u);
     if (call->is_multi_master && u->type == ITEM_STREAM &&
         !call->view->multi_master->has_streams(call->view->ctx))
         return ERROR_STREAM_VERSION;
@@ -303,6 +314,7 @@ static enum error_code execute_restore(const struct command_call *call, struct d
     if (error != ERROR_NONE) return error;
 
     if (options.is_part && u->type == ITEM_STRING) return ERROR_DUMP_DATA;
+    if (options.at > 0 && u->expanded_elements > 0) return ERROR_DUMP_DATA;
     if (options.is_part && (found || (options.at > 0 && !u->has_field_ttls))) {
         if (old.type != u->type || old.expires_at_ms != expires_at_ms) return ERROR_BUSYKEY;
         error = bulk_check_limits(call, call->args[1],

@@ -7,6 +7,7 @@
 #include <inttypes.h>
 
 #include "backup/load.h"
+#include "migrate/apply/json_commands.h"
 #include "migrate/apply/shard_parts.h"
 
 enum {
@@ -171,9 +172,14 @@ static enum apply_result fail_first_command(struct applier *a)
                       a->committed.applied_offset, cause);
 }
 
-/* Returns whether sennit has refused the first queued command with ERROR_AMBIGUOUS. */
-static bool is_ambiguous(const struct applier *a)
+/* Returns whether the keys of the first queued command, which sennit has refused, can be copied
+ * instead. Besides ERROR_AMBIGUOUS, that holds for a JSON command, because the source's module may
+ * allow more than sennit does. */
+static bool can_copy_instead(const struct applier *a)
 {
+    const struct queued_command *q = queued_command_at(a, 0);
+
+    if (is_json_command_name((struct bytes){q->label, q->label_len})) return !q->needs_copy;
     return strcmp(a->error, error_by_code(ERROR_AMBIGUOUS)->text) == 0;
 }
 
@@ -190,7 +196,7 @@ static enum apply_result handle_outcome(struct applier *a, uint32_t n, enum batc
     case BATCH_NOT_MIRROR:
     case BATCH_REFUSED: break;
     }
-    if (n == 1 && is_ambiguous(a)) {
+    if (n == 1 && can_copy_instead(a)) {
         queued_command_at(a, 0)->needs_copy = true;
         return APPLY_OK;
     }

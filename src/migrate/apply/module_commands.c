@@ -33,8 +33,8 @@ struct module_commands {
 
 bool is_module_type_name(struct bytes type)
 {
-    static const char *const built_in[] = {"none", "string", "list",   "set",
-                                           "zset", "hash",   "stream", "array"};
+    static const char *const built_in[] = {
+        "none", "string", "list", "set", "zset", "hash", "stream", "array", RDB_JSON_TYPE_NAME};
 
     for (size_t i = 0; i < sizeof built_in / sizeof *built_in; i++)
         if (bytes_equal(type, bytes_of_str(built_in[i]))) return false;

@@ -4,6 +4,7 @@
 
 #include "base/hash.h"
 #include "base/text.h"
+#include "migrate/apply/json_commands.h"
 
 /* ---- writing commands ---- */
 
@@ -246,6 +247,16 @@ static bool needs_copy(const struct command *c, const struct bytes *args, uint32
     return false;
 }
 
+/* Makes the import copy the key args[1]. The emitted command is never executed. */
+static const char *translate_as_copy(struct translation *t, const struct bytes *args,
+                                     uint32_t n_args)
+{
+    (void)n_args;
+    TRANSLATE_EMIT_COMMAND(t, BYTES_OF("DEL"), args[1]);
+    t->needs_copy = true;
+    return NULL;
+}
+
 /* ---- dispatch ---- */
 
 /* The commands of Redis and Valkey that sennit does not have. */
@@ -259,6 +270,7 @@ static const struct foreign_command {
     {"pfdebug", 1, NULL},
     {"xcfgset", 1, NULL},
     {"xidmprecord", 1, NULL},
+    {"json.numpowby", 4, translate_as_copy},
     {"restore-asking", 4, translate_restore_asking},
 };
 
@@ -304,7 +316,9 @@ const char *translate_command(struct translation *t, const struct command *c,
     default:
         if ((c->flags & (CF_WRITE | CF_SHARD | CF_LOCK | CF_ADMIN)) != (CF_WRITE | CF_SHARD))
             return "it is not a write command";
-        t->needs_copy = needs_copy(c, args, n_args);
+        t->needs_copy = is_json_command_name(args[0])
+                            ? json_command_needs_copy(c, args, n_args, t->args.mem)
+                            : needs_copy(c, args, n_args);
     }
     emit_command(t, c, args, n_args);
     return NULL;

@@ -14,6 +14,7 @@
 #include "data/rdb/dump.h"
 #include "data/rdb/file_writer.h"
 #include "libclient/report.h"
+#include "migrate/export/export_json.h"
 #include "migrate/export/export_stream.h"
 
 /* Valkey 9's type for a hash with field TTLs: a count, then each field's name, value and
@@ -43,7 +44,8 @@ struct export_writer {
         WRITER_SKIPPING,
         WRITER_COPYING,
         WRITER_HASH_WITH_TTLS,
-        WRITER_STREAM
+        WRITER_STREAM,
+        WRITER_JSON,
     } state;
     struct buf key;
     uint8_t kind;
@@ -51,6 +53,7 @@ struct export_writer {
     struct reserved_count field_count;
     bool lost_ttl;
     struct export_stream stream;
+    struct export_json json;
 };
 
 /* ---- databases ---- */
@@ -201,6 +204,8 @@ static void end_key(struct export_writer *w)
         export_stream_end(&w->stream);
         job->counts.without_active_times += w->stream.reads_active_time &&
                                             !w->stream.writes_active_time;
+    } else if (w->state == WRITER_JSON) {
+        export_json_end(&w->json);
     } else if (w->state == WRITER_HASH_WITH_TTLS && w->field_count.n == 0) {
         export_file_truncate(job->out, w->key_offset);
         w->state = WRITER_SKIPPING;
@@ -244,6 +249,10 @@ static void begin_key(struct export_writer *w, int64_t expiry_ms)
                                            .writes_active_time = kind == KIND_STREAM_ACTIVE_TIME};
         export_stream_begin(&w->stream);
         break;
+    case KIND_MODULE:
+        w->state = WRITER_JSON;
+        export_json_begin(&w->json, out, w->key.mem);
+        break;
     default: export_input_fail_invalid(&w->in);
     }
 }
@@ -283,6 +292,8 @@ static void write_key_value(struct export_writer *w, const struct backup_record 
         write_fields_with_ttls(w, is_first);
     } else if (w->state == WRITER_STREAM) {
         export_stream_add_part(&w->stream, in);
+    } else if (w->state == WRITER_JSON) {
+        export_json_add_payload(&w->json, in);
     } else if (w->state == WRITER_COPYING) {
         const uint64_t n = is_string ? r->length : export_input_read_length(in);
         if (is_first) dump_put_length(&out->buffer, part.n_total > 0 ? part.n_total : n);

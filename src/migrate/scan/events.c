@@ -140,7 +140,7 @@ static bool has_flags(struct event_flags flags, const char *wanted)
 static bool is_complete(struct event_flags flags)
 {
     return (has_flags(flags, "K") || has_flags(flags, "E")) &&
-           (has_flags(flags, "A") || has_flags(flags, "g$lshzxet"));
+           (has_flags(flags, "A") || has_flags(flags, "g$lshzxetd"));
 }
 
 static struct event_flags completed(struct event_flags flags)

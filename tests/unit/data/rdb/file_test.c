@@ -162,7 +162,7 @@ static void rdb_version_determines_meaning_of_type_byte(void **state)
     EXPECT_REFUSAL("*2\r\n$6\r\nSELECT\r\n", 0, "not an RDB file");
 }
 
-#define JSON_ID "\x81\x45\xe2\x52\x38\xdf\x91\x2c\3"
+#define MODULE_ID "\x81\x45\xe2\x52\x38\xdf\x91\x30\3"
 /* Two integers, a float, a double, and a string in each of its three encodings. */
 #define MODULE_FIELDS                                                                              \
     "\1\7\2\x40\xff\3"                                                                             \
@@ -171,8 +171,8 @@ static void rdb_version_determines_meaning_of_type_byte(void **state)
 
 static void the_data_of_modules_is_named_and_skipped(void **state)
 {
-    const struct bytes file = BYTES_OF("REDIS0013\xf7" JSON_ID MODULE_FIELDS
-                                       "\xfe\3\7\1j" JSON_ID MODULE_FIELDS
+    const struct bytes file = BYTES_OF("REDIS0013\xf7" MODULE_ID MODULE_FIELDS
+                                       "\xfe\3\7\1j" MODULE_ID MODULE_FIELDS
                                        "\xf3\1name" MODULE_FIELDS "\0\1k\1v\0\1l\1v" NO_CHECKSUM);
     struct mem mem = mem_for_test();
     struct rdb_record r;
@@ -181,7 +181,7 @@ static void the_data_of_modules_is_named_and_skipped(void **state)
     (void)state;
     rdb_file_open(&f, file, &mem);
     assert_true(rdb_file_next(&f, &r) && r.kind == RDB_MODULE_AUX);
-    assert_string_equal(r.module_type, "ReJSON-RL");
+    assert_string_equal(r.module_type, "ReJSON-RM");
     assert_true(rdb_file_next(&f, &r) && r.kind == RDB_MODULE_KEY && r.database == 3);
     assert_true(bytes_equal(r.key, BYTES_OF("j")));
     assert_true(rdb_file_next(&f, &r) && r.kind == RDB_KEY && r.has_module_metadata);
@@ -190,8 +190,8 @@ static void the_data_of_modules_is_named_and_skipped(void **state)
     rdb_file_close(&f);
     for (size_t len = 0; len < file.len; len++)
         assert_false(read_file((struct bytes){file.at, len}, &(struct read_result){0}));
-    EXPECT_REFUSAL(HEADER "\7\1j" JSON_ID "\6", 21, "unknown field");
-    EXPECT_REFUSAL(HEADER "\6\1j" JSON_ID, 9, "type 'ReJSON-RL'");
+    EXPECT_REFUSAL(HEADER "\7\1j" MODULE_ID "\6", 21, "unknown field");
+    EXPECT_REFUSAL(HEADER "\6\1j" MODULE_ID, 9, "type 'ReJSON-RM'");
 }
 
 static void zipmaps_are_decoded(void **state)

@@ -1,0 +1,259 @@
+# SPDX-License-Identifier: Apache-2.0
+"""JSON documents in DUMP payloads, RDB files, live imports and backups.
+
+Redis and Valkey run with json_module.c, which has RedisJSON's type but none of its logic."""
+import json
+import os
+import struct
+import subprocess
+
+import pytest
+
+from cluster import run, wait_until
+from live_migration import Import, address, run_import, wait_imported
+from redis_servers import DEBIAN, Redis
+from wire import Error
+
+MODES = ["raft", "primary", "multi", "paxos"]
+SMALL = '{"z":[1,-2.5,"é\\n",null,true,{}],"":18446744073709551615,"a":{"y":1,"x":[]}}'
+
+
+def text_of(value):
+    return json.dumps(value, separators=(",", ":"), ensure_ascii=False)
+
+
+# Both have several parts. Names are not sorted, and one string is longer than a part.
+LARGE = text_of({"items": [{"n": i, "id": f"item {i}"} for i in range(1500)], "end": "x" * 300000})
+WIDE = text_of({f"m{-i}": i for i in range(5000)})
+DOCUMENTS = {"small": SMALL, "scalar": "7", "empty": "[]", "large": LARGE, "wide": WIDE,
+             "escapes": text_of(["\x01" * 60000])}
+
+
+@pytest.fixture(scope="module")
+def module(tmp_path_factory):
+    path = tmp_path_factory.mktemp("module") / "json.so"
+    source = os.path.join(os.path.dirname(__file__), "json_module.c")
+    subprocess.run(["cc", "-w", "-shared", "-fPIC", "-o", path, source], check=True)
+    return path
+
+
+@pytest.fixture
+def sennit(make_cluster):
+    return make_cluster(1)[0]
+
+
+@pytest.fixture(params=[DEBIAN, *(pytest.param(release, marks=pytest.mark.long)
+                                  for release in ("redis-8.8", "valkey-9.1"))])
+def redis(request, module):
+    with Redis(request.param, "--loadmodule", module) as server:
+        yield server
+
+
+def put(redis, key, text):
+    assert redis.ask("PRETEND", key, text, "JSON.SET", key, "$", text) == "OK"
+
+
+def get(server, key):
+    text = server.ask("JSON.GET", key)
+    return text.decode() if isinstance(text, bytes) else text
+
+
+def create_keyspaces(server):
+    for mode in MODES:
+        assert server.ask("KEYSPACE", "CREATE", mode, "MODE", mode, "REPLICAS", 1) == "OK"
+        wait_until(lambda: server.ask("DEL", f"{mode}:ready") == 0)
+
+
+def in_all_modes():
+    return {f"{mode}:{name}": text for mode in MODES for name, text in DOCUMENTS.items()}
+
+
+def assert_has(server, documents):
+    assert [key for key, text in documents.items() if get(server, key) != text] == []
+
+
+def sennit_tool(*args):
+    done = run(*args, timeout=120)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+# ---- payloads ----
+
+def length(n):
+    return bytes([n]) if n < 64 else b"\x81" + struct.pack(">Q", n)
+
+
+def number(n):
+    return b"\x02" + length(n % 2**64)
+
+
+def string(data):
+    return b"\x05" + length(len(data)) + data
+
+
+def payload(version, fields, module_id=0x45e25238df912c00):
+    data = b"\x07" + length(module_id + version) + fields + b"\x00" + b"\x09\x00"
+    crc = 0
+    for byte in data:
+        crc ^= byte
+        for _ in range(8):
+            crc = crc >> 1 ^ (0x95ac9329ac4bc9b5 if crc & 1 else 0)
+    return data + struct.pack("<Q", crc)
+
+
+NODES = b"".join([number(0x20), number(2), number(0x80), string(b"b"), number(0x40), number(5),
+                  number(1), number(0x10), string(b"1"), number(8), number(-3),
+                  number(4), b"\x04" + struct.pack("<d", 2), number(2), string(b'"'),
+                  number(0x80), string(b"a"), number(0x20), number(0)])
+CBOR = bytes.fromhex("a2 6162 88 f6 f5 f4 3863 1bffffffffffffffff f93e00 fa47c35000"
+                     "fb3ff199999999999a 6161 a0")
+CBOR_TEXT = '{"b":[null,true,false,-100,18446744073709551615,1.5,100000.0,1.1],"a":{}}'
+TYPED_ARRAYS = bytes.fromhex("86 d840 42 01ff d84d 44 0100ffff d854 44 00c40002 d855 44 0000c03f"
+                             "da00010000 42 c03f d856 40")
+
+
+@pytest.mark.parametrize("version,fields,expected", [
+    (0, NODES, '{"b":[null,true,-3,2.0,"\\""],"a":{}}'),
+    (2, string(b"[1]") + number(0), "[1]"),
+    (2, string(b"[1]") + number(1) + string(b"key") + string(b"index"), "[1]"),
+    (3, string(b'{"n": 1.50, "e": 1E2}'), '{"n":1.5,"e":100.0}'),
+    (3, b"\x05\xc0\x07", "7"),
+    (4, string(CBOR), CBOR_TEXT),
+    (4, string(TYPED_ARRAYS), "[[1,255],[1,-1],[-4.0,0.000030517578125],[1.5],[1.5],[]]"),
+    (5, string(b"\x00" + CBOR), CBOR_TEXT)], ids=range(8))
+def test_restore_reads_each_encoding(one, version, fields, expected):
+    assert one[0].ask("RESTORE", "k", 0, payload(version, fields), "REPLACE") == "OK"
+    assert get(one[0], "k") == expected
+
+
+@pytest.mark.parametrize("data,error", [
+    (payload(3, string(b"[1,")), "EOF while parsing"),
+    (payload(3, string(b'"\xff"')), "invalid UTF-8"),
+    (payload(3, string(b"[" * 129 + b"]" * 129)), "at most 128"),
+    (payload(3, string(b"1") + number(0)), "Bad data format"),
+    (payload(0, (number(0x40) + number(1)) * 129 + number(1)), "at most 128"),
+    (payload(0, number(0x40) + number(2**60)), "Bad data format"),
+    (payload(4, string(CBOR[:-1])), "Bad data format"),
+    (payload(4, string(b"\xf9\x7e\x00")), "Bad data format"),
+    (payload(5, string(b"\x03" + CBOR)), "json-rdb-dictionary-max-bytes"),
+    (payload(9, string(b"1")), "unknown encoding 9"),
+    (payload(0, b"", module_id=0x31b6e5a2899fbe00 & ~1023), "the module type")], ids=range(11))
+def test_a_bad_payload_changes_nothing(one, data, error):
+    assert one[0].ask("JSON.SET", "kept", "$", SMALL) == "OK"
+    reply = one[0].ask("RESTORE", "kept", 0, data, "REPLACE")
+    assert isinstance(reply, Error) and error in reply
+    assert get(one[0], "kept") == SMALL
+
+
+def test_payloads_go_to_redis_and_back(one, redis):
+    for text in DOCUMENTS.values():
+        assert one[0].ask("JSON.SET", "k", "$", text) == "OK"
+        assert redis.ask("RESTORE", "k", 0, one[0].ask("DUMP", "k"), "REPLACE") == "OK"
+        assert get(redis, "k") == text
+        assert one[0].ask("RESTORE", "back", 99000, redis.ask("DUMP", "k"), "REPLACE") == "OK"
+        assert get(one[0], "back") == text and one[0].ask("TTL", "back") > 0
+
+
+def test_copy_and_rename_cross_shards_and_modes(sennit):
+    create_keyspaces(sennit)
+    for text in (SMALL, WIDE):
+        assert sennit.ask("JSON.SET", "a", "$", text) == "OK"
+        assert sennit.ask("COPY", "a", "raft:a", "REPLACE") == 1
+        assert sennit.ask("RENAME", "raft:a", "b") == "OK"
+        assert_has(sennit, {"a": text, "b": text, "raft:a": None})
+        for mode in MODES:
+            first, second = f"{mode}:{{k}}1", f"{mode}:{{k}}2"
+            assert sennit.ask("RESTORE", first, 0, sennit.ask("DUMP", "a"), "REPLACE") == "OK"
+            assert sennit.ask("COPY", first, second, "REPLACE") == 1
+            assert_has(sennit, {first: text, second: text})
+
+
+# ---- files and backups ----
+
+def test_a_file_is_imported_into_every_mode_and_exported_again(sennit, redis, module, tmp_path):
+    create_keyspaces(sennit)
+    for key, text in in_all_modes().items():
+        put(redis, key, text)
+    assert redis.ask("EXPIRE", "raft:large", 9999) == 1
+    command = ["import", "--server", address(sennit), redis.save(), "--json"]
+    assert json.loads(sennit_tool(*command))["imported"] == len(in_all_modes())
+    assert_has(sennit, in_all_modes())
+    assert json.loads(sennit_tool(*command))["imported"] == 0
+    assert "different: 0" in run_import(redis, sennit, "--compare")
+
+    sennit_tool("export", "--server", address(sennit), tmp_path / "out.rdb")
+    with Redis(DEBIAN, "--loadmodule", module, load=tmp_path / "out.rdb") as loaded:
+        assert_has(loaded, in_all_modes())
+        assert loaded.ask("TTL", "raft:large") > 0
+
+
+def test_a_backup_restores_edited_documents(sennit, make_cluster, tmp_path):
+    create_keyspaces(sennit)
+    for key, text in in_all_modes().items():
+        assert sennit.ask("JSON.SET", key, "$", text) == "OK"
+    for mode in MODES:
+        assert sennit.ask("JSON.ARRINSERT", f"{mode}:large", "$.items", 7, "[1]") == [1501]
+        assert sennit.ask("JSON.DEL", f"{mode}:wide", "$.m-3") == 1
+    expected = {key: get(sennit, key) for key in in_all_modes()}
+    sennit_tool("backup", "--server", address(sennit), tmp_path / "backup")
+    target = make_cluster(1)[0]
+    for flags in ([], ["--continue"]):  # The second run finds the same keys, and no conflict.
+        sennit_tool("restore", "--server", address(target), tmp_path / "backup", *flags)
+        assert_has(target, expected)
+    for mode in MODES:
+        assert target.ask("JSON.SET", f"{mode}:wide", "$.a", 1) == "OK"
+        assert get(target, f"{mode}:wide").endswith(',"m-4999":4999,"a":1}')
+
+
+# ---- live imports ----
+
+def test_a_live_import_executes_plain_commands(sennit, redis):
+    put(redis, "d", '{"n":1,"a":[],"s":"x","o":{"p":1}}')
+    with Import(redis, sennit, "--follow") as follower:
+        follower.wait_for("following: lag")
+        # The source's document becomes 0, so a copy instead of the command would be noticed.
+        for command in (["JSON.NUMINCRBY", "d", "$.n", 2], ["JSON.ARRAPPEND", "d", ".a", 1, "[]"],
+                        ["JSON.STRAPPEND", "d", "$['s']", '"y"'], ["JSON.DEL", "d", "$.o.p"],
+                        ["JSON.MERGE", "d", "$", '{"m":true}'],
+                        ["JSON.MSET", "d", "$.a[0]", 5, "e", "$", "{}"]):
+            assert redis.ask("PRETEND", "d", 0, *command) == "OK"
+        wait_imported(redis, sennit)
+    assert_has(sennit, {"d": '{"n":3,"a":[5,[]],"s":"xy","o":{},"m":true}', "e": "{}"})
+
+
+def test_a_live_import_copies_a_document_if_the_source_may_differ(sennit, redis):
+    # sennit would refuse each command, or give another result than the source.
+    cases = [("[1,2]", ["JSON.SET", "$[-9]", 0], "[0,2]"),
+             ('{"n":1}', ["JSON.NUMINCRBY", "$.n[?(@==1)]", 1], '{"n":2}'),
+             ('{"n":1}', ["JSON.DEL", "$.n"], ""),
+             ("3", ["JSON.NUMPOWBY", "$", 2], "9"),
+             ("1", ["JSON.SET", "$", "[0.1]", "FPHA", "FP16"], "[0.0999755859375]"),
+             ("{}", ["JSON.SET", "$.a", "[" * 128 + "]" * 128], "{}")]
+    with Import(redis, sennit, "--follow") as follower:
+        follower.wait_for("following: lag")
+        for i, (before, (name, *args), after) in enumerate(cases):
+            put(redis, i, before)
+            assert redis.ask("PRETEND", i, after, name, i, *args) == "OK"
+        wait_imported(redis, sennit)
+    assert_has(sennit, {i: after or None for i, (_, _, after) in enumerate(cases)})
+
+
+def test_an_import_without_psync_follows_documents(sennit, redis):
+    put(redis, "large", LARGE)
+    put(redis, "changed", SMALL)
+    with Import(redis, sennit, "--follow", "--method", "scan") as follower:
+        follower.wait_for("following")
+        put(redis, "changed", WIDE)
+        put(redis, "new", SMALL)
+        wait_until(lambda: get(sennit, "changed") == WIDE and get(sennit, "new") == SMALL, 60)
+    assert get(sennit, "large") == LARGE
+
+
+def test_a_comparison_ignores_only_the_order_of_members_and_the_form_of_numbers(sennit, redis):
+    assert sennit.ask("JSON.SET", "d", "$", '{"a":[1,2],"b":{"c":3.0}}') == "OK"
+    put(redis, "d", '{"b":{"c":3},"a":[1,2]}')
+    assert "different: 0" in run_import(redis, sennit, "--compare")
+    for other in ('{"a":[2,1],"b":{"c":3}}', '{"a":[1,2],"b":{},"c":3}', '{"a":[1,2],"b":[3]}'):
+        put(redis, "d", other)
+        assert "different: 1" in run_import(redis, sennit, "--compare", code=1)

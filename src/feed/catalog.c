@@ -5,6 +5,7 @@
 #include "context/users.h"
 #include "feed/reshard.h"
 #include "meta/record.h"
+#include "meta/reshard.h"
 #include "meta/users.h"
 #include "script/cache.h"
 
@@ -119,6 +120,16 @@ static bool next_stored_record(struct cursor *in, enum meta_record_kind kind, st
     return false;
 }
 
+/* Returns whether a logical resharding has filled the shard. */
+static bool needs_snapshot(const struct catalog_writer *w, const struct meta_keyspace *k,
+                           const struct meta_shard *shard)
+{
+    struct reshard_origin origin;
+
+    return !policy_has_capability(&k->policy, CAPABILITY_LEADER) ||
+           (meta_reshard_find_origin(w->meta, shard->group, &origin) && origin.source_mode != 0);
+}
+
 /* Announces the streams of `k` if the log entry `entry` gives that keyspace its first shards.
  * Either the entry creates those shards, or it creates the keyspace in the cutover of an ADOPT. */
 static void announce_streams(const struct catalog_writer *w, struct cursor entry,
@@ -133,7 +144,7 @@ static void announce_streams(const struct catalog_writer *w, struct cursor entry
     while (next_stored_record(&entry, RECORD_SHARD, &e))
         if ((adopts || (e.flags & EFFECT_CREATED) != 0) && record_shard_decode(e.value, &shard) &&
             shard.keyspace == k->id)
-            put_stream(w, k, &shard, FEED_START_ID);
+            put_stream(w, k, &shard, adopts && needs_snapshot(w, k, &shard) ? "0" : FEED_START_ID);
 }
 
 /* Returns whether the log entry refuses the creation of a keyspace, which therefore has no key. */

@@ -125,7 +125,7 @@ enum error_code feed_resolve_stream(const struct server *s, const struct client_
     if (!feed_name_is_supported(&s->meta, name)) return ERROR_FEED_VERSION;
     if (feed_name_is_foreign(&s->meta, name)) return ERROR_FEED_FOREIGN;
     *shard = feed_name_find_shard(&s->meta, name);
-    if (*shard == NULL)
+    if (*shard == NULL && !feed_name_is_logically_resharded(&s->meta, name))
         return feed_name_is_resharded(&s->meta, name) ? ERROR_FEED_RESHARDED : ERROR_FEED_UNKNOWN;
     if (feed_name_is_catalog(name)) return check_catalog_access(c, name->form);
     if (meta_shard_is_dropped(*shard))
@@ -134,7 +134,8 @@ enum error_code feed_resolve_stream(const struct server *s, const struct client_
                    : ERROR_FEED_RAW_DENIED;
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, name->keyspace);
     if (!has_feed(&s->meta, k)) return ERROR_FEED_MODE;
-    if (name->form == FEED_RAW && !policy_has_capability(&k->policy, CAPABILITY_RAW_FEED))
+    if (name->form == FEED_RAW && *shard != NULL &&
+        !meta_shard_has_capability(&s->meta, *shard, CAPABILITY_RAW_FEED))
         return ERROR_FEED_RAW_MODE;
     return name->form != FEED_JSON &&
                    !may_read_keyspace(c, command, name->keyspace, k->policy.is_numbered_db)

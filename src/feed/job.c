@@ -8,6 +8,7 @@
 #include "feed/multi.h"
 #include "feed/paxos.h"
 #include "feed/read.h"
+#include "feed/reshard.h"
 #include "meta/former_shard.h"
 #include "meta/withdrawal.h"
 #include "route/authorize.h"
@@ -262,7 +263,15 @@ bool feed_delays_drop(const struct server *s, struct instant since)
  * leadership. Otherwise a client could mistake an outage for an idle shard. */
 static enum feed_step step_job(struct server *s, struct feed_job *job)
 {
-    if (!bind_job_to_replica(s, job)) return feed_job_defer_to_other_replica(job, FEED_REFUSED);
+    const bool is_bound = bind_job_to_replica(s, job);
+
+    if (feed_reshard_is_superseded(&s->meta, job->group, job->query.id))
+        return feed_reshard_end_superseded(s, job);
+    if (!is_bound) return feed_job_defer_to_other_replica(job, FEED_REFUSED);
+    if (feed_reshard_awaits_cutover(job))
+        return s->now.ns < wait_end_ns(job) + server_request_timeout_ns(s)
+                   ? FEED_STEP_WAIT
+                   : feed_job_fail(job, ERROR_NOLEADER);
     const struct instant deadline = {job->barrier_at.ns + server_request_timeout_ns(s)};
     if (is_barrier_pending(job) &&
         server_request_timed_out(s, deadline, job->gs->timeouts_postponed_until))

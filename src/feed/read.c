@@ -5,6 +5,7 @@
 #include "acl/check.h"
 #include "feed/id.h"
 #include "feed/job.h"
+#include "feed/reshard.h"
 #include "meta/former_shard.h"
 #include "route/authorize.h"
 #include "route/nearby.h"
@@ -498,6 +499,16 @@ static bool query_next_replica(struct server *s, struct feed_read *r)
                                                   current_stream(r).name, &name, &shard);
 
     if (o != ERROR_NONE) return fail_read(r, o);
+    const bool is_superseded = feed_reshard_is_superseded(&s->meta, name.group,
+                                                          current_stream(r).id);
+    if (is_superseded ? r->is_hashing : shard == NULL) return fail_read(r, ERROR_FEED_RESHARDED);
+    if (is_superseded) {
+        r->target = s->identity.server;
+        r->targets_former_replica = r->resumes_snapshot = false;
+        check(send_query(s, r, &name));
+        task_sleep(s, &r->task);
+        return false;
+    }
     if (s->now.ns >= r->retry_at.ns) {
         if (!choose_target(s, r, shard) ||
             (r->retry_until.ns != 0 && s->now.ns >= r->retry_until.ns))

@@ -33,7 +33,7 @@ void feed_reads_sweep(struct server *s);
 /* Returns the flags FEED_QUERY_OMITS_* for the catalog keys that the client may not read. */
 uint8_t feed_denied_catalog_parts(const struct client_ctx *c);
 /* Returns the error for the client's access to the stream `text`, or ERROR_NONE after setting
- * `name` and `shard`. */
+ * `name` and `shard`. `shard` is NULL if a logical resharding has replaced and deleted it. */
 enum error_code feed_resolve_stream(const struct server *s, const struct client_ctx *c,
                                     const struct command *command, struct bytes text,
                                     struct feed_name *name, const struct meta_shard **shard);

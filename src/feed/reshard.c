@@ -114,21 +114,32 @@ void feed_put_stream_object(struct buf *out, const struct feed_name *name, const
 
 /* Appends the JSON object that describes the stream `name`, whose shard was created by the
  * resharding `c`. */
-static void put_destination(struct buf *out, const struct meta *m, const struct meta_cutover *c,
+static void put_destination(struct buf *out, const struct server *s, const struct meta_cutover *c,
                             const struct feed_name *name)
 {
     const uint32_t i = name->group.v - c->destinations.first.v, n = c->destinations.n;
+    const char *id = c->destination_mode != 0 ? "0" : FEED_START_ID;
     struct reshard_origin origin;
 
-    check(meta_reshard_find_origin(m, name->group, &origin));
-    feed_put_stream_object(out, name, FEED_START_ID, i * SLOTS / n, (i + 1) * SLOTS / n - 1,
-                           origin.sources);
+    if (c->destination_mode != 0 && MUTATED(s->config.mutant == MUTANT_feed_omits_snapshot))
+        id = "$";
+    check(meta_reshard_find_origin(&s->meta, name->group, &origin));
+    feed_put_stream_object(out, name, id, i * SLOTS / n, (i + 1) * SLOTS / n - 1, origin.sources);
+    if (c->destination_mode == 0) return;
+    out->len--;
+    buf_putf(out, ",\"mode\":\"%s\"}", policy_mode_name(c->destination_mode));
+}
+
+static bool mode_has(enum policy_mode mode, enum capability capability)
+{
+    return policy_has_capability(&(struct policy){.mode = mode}, capability);
 }
 
 /* Appends the field `next`. Returns false if this server's metadata does not show yet why the
  * stream has ended. */
-static bool put_successors(struct buf *out, const struct meta *m, const struct feed_job *job)
+static bool put_successors(struct buf *out, const struct server *s, const struct feed_job *job)
 {
+    const struct meta *m = &s->meta;
     const struct meta_cutover *c = meta_reshard_cutover_of_source(m, job->group);
     const struct meta_keyspace *k = c != NULL ? meta_keyspace(m, c->keyspace) : NULL;
     const struct group_range successors = meta_reshard_successor_shards(m, job->group);
@@ -137,10 +148,13 @@ static bool put_successors(struct buf *out, const struct meta *m, const struct f
     struct feed_name name = feed_name_for_shard(
         m, bytes_of_str(k != NULL ? k->name.at : job->meta_shard->dropped.name), successors.first);
     name.form = feed_job_form(job);
+    if (name.form == FEED_RAW && c != NULL && c->destination_mode != 0 &&
+        !mode_has(c->destination_mode, CAPABILITY_RAW_FEED))
+        name.form = FEED_FULL;
     buf_put_u8(out, '[');
     for (uint32_t i = 0; i < successors.n; i++, name.group.v++) {
         if (i > 0) buf_put_u8(out, ',');
-        put_destination(out, m, c, &name);
+        put_destination(out, s, c, &name);
     }
     buf_put_u8(out, ']');
     return true;
@@ -153,11 +167,61 @@ enum feed_step feed_reshard_put_next_streams(struct server *s, struct feed_job *
     struct buf next = buf_new(s->mem);
     char text[FEED_ID_MAX];
 
-    if (!put_successors(&next, &s->meta, job))
-        return feed_job_defer_to_other_replica(job, FEED_REFUSED);
+    if (!put_successors(&next, s, job)) return feed_job_defer_to_other_replica(job, FEED_REFUSED);
     feed_fields_add(&fields, "next", buf_bytes(&next));
     if (job->n_entries == 0 || job->out.len + job->external.len + next.len < FEED_REPLY_BYTES)
         feed_job_put_empty(job, feed_id_format(id, text), &fields);
     buf_free(&next);
     return FEED_STEP_DONE;
+}
+
+/* ---- logical reshardings ---- */
+
+bool feed_reshard_is_superseded(const struct meta *m, struct group_id group, struct bytes id)
+{
+    const struct meta_cutover *c = meta_reshard_cutover_of_source(m, group);
+
+    if (c == NULL || c->source_mode == 0 || meta_keyspace(m, c->keyspace) == NULL) return false;
+    /* A source with a leader reports each change, except to a reader within a snapshot. */
+    return !mode_has(c->source_mode, CAPABILITY_LEADER) || bytes_equal(id, BYTES_OF("0")) ||
+           bytes_start_with(id, "0-");
+}
+
+static bool has_form_of_id(struct bytes id)
+{
+    size_t n_dashes = 0;
+
+    for (size_t i = 0; i < id.len; i++)
+        if (id.at[i] == '-' && i > 0 && i + 1 < id.len)
+            n_dashes++;
+        else if (id.at[i] < '0' || id.at[i] > '9')
+            return false;
+    return n_dashes == 1;
+}
+
+/* The entry has no commit time, because the reader lacks the source's last state. */
+enum feed_step feed_reshard_end_superseded(struct server *s, struct feed_job *job)
+{
+    const struct bytes id = bytes_equal(job->query.id, BYTES_OF("0")) ? BYTES_OF("0-0")
+                                                                      : job->query.id;
+    struct feed_entry_fields fields = {.n = 0};
+    struct buf next = buf_new(s->mem);
+
+    if ((job->query.flags & FEED_QUERY_INFO) != 0 || bytes_equal(id, BYTES_OF("$")))
+        return feed_job_fail(job, ERROR_FEED_RESHARDED);
+    if (!has_form_of_id(id)) return feed_job_fail(job, ERROR_FEED_ID);
+    if (job->n_entries > 0) return FEED_STEP_DONE;
+    check(put_successors(&next, s, job));
+    feed_fields_add(&fields, "next", buf_bytes(&next));
+    feed_job_put_empty(job, id, &fields);
+    buf_free(&next);
+    return FEED_STEP_DONE;
+}
+
+bool feed_reshard_awaits_cutover(const struct feed_job *job)
+{
+    struct shard_seal seal;
+
+    return shard_is_leaderless(job->shard) && shard_reshard_find_seal(job->shard, &seal) &&
+           seal.prefix.len == 0;
 }

@@ -5,7 +5,11 @@
  * field `next`. The stream of a destination starts after the destination's last END, so the
  * copied data is not reported. `next` names that start with the id 1-0, which no log entry
  * has. The source thus needs to know nothing about the logs of its destinations. In any other
- * shard, that id stands for the beginning of the log. */
+ * shard, that id stands for the beginning of the log.
+ *
+ * After a logical resharding, `next` has the id 0 instead, so the reader continues with snapshots.
+ * Those replace whatever the reader still lacks of a source without a leader. The stream of such a
+ * source is therefore "superseded": any server ends it from the metadata alone. */
 #pragma once
 
 #include "feed/id.h"
@@ -26,6 +30,13 @@ struct log_index feed_reshard_last_index(const struct feed_job *job);
  * need not be read. */
 MUST_USE bool feed_reshard_check_cursor(struct server *s, struct feed_job *job,
                                         struct feed_id *cursor, enum feed_step *step);
+/* Returns whether the snapshots of the shard's successors replace all entries after `id`. */
+bool feed_reshard_is_superseded(const struct meta *m, struct group_id group, struct bytes id);
+/* Ends the job of a superseded stream with an entry that has only the field `next`. */
+enum feed_step feed_reshard_end_superseded(struct server *s, struct feed_job *job);
+/* Returns whether the job's replica has no leader, and is sealed for a resharding of all its keys.
+ * The replica must not call its state current then, because the new shards may accept writes. */
+bool feed_reshard_awaits_cutover(const struct feed_job *job);
 /* Appends the JSON object that announces a stream in the fields `next` and `streams`. The reader
  * starts the stream at `id`, once the streams of the shards `after` have ended. */
 void feed_put_stream_object(struct buf *out, const struct feed_name *name, const char *id,

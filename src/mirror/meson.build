@@ -31,6 +31,7 @@ mirror_sources = files(
     'standby/promote.c',
     'standby/record.c',
     'standby/rename.c',
+    'standby/replacement.c',
     'standby/reshard.c',
     'standby/resync.c',
     'standby/session.c',

@@ -66,7 +66,7 @@ static void apply_keyspace_effect(struct cluster_recorder *r, struct bytes name,
         struct recorded_stream *s = stream_at(r, i)->context;
         if (!is_in_keyspace(stream_at(r, i), name) || s->dropped_ms != 0) continue;
         if (e->kind == EFFECT_DELETE && s->created_ms != 0) s->dropped_ms = commit_ms;
-        if (e->kind == EFFECT_PUT && catalog_policy_is_leaderless(e->value))
+        if (e->kind == EFFECT_PUT && s->created_ms == 0 && catalog_policy_is_leaderless(e->value))
             s->flags |= STREAM_IS_LEADERLESS;
     }
     if (e->kind == EFFECT_DELETE) generation_state_close_gaps(&r->writer.state, name, commit_ms);
@@ -164,7 +164,10 @@ static void accept_successors(struct cluster_recorder *r, const struct recorded_
 {
     for (uint32_t i = 0; i < r->feed.reader.n_streams; i++) {
         struct recorded_stream *s = stream_at(r, i)->context;
-        if (s->created_ms == 0 && stream_at(r, i) != r->catalog) *s = *source;
+        if (s->created_ms != 0 || stream_at(r, i) == r->catalog) continue;
+        *s = *source;
+        s->flags &= ~(uint32_t)STREAM_IS_LEADERLESS;
+        if (stream_at(r, i)->is_leaderless_successor) s->flags |= STREAM_IS_LEADERLESS;
     }
 }
 
@@ -197,7 +200,8 @@ static void record_shard_entry(struct cluster_recorder *r, struct cluster_stream
             &r->writer,
             &(struct segment_record){SEGMENT_ENTRY,
                                      (e->begins_snapshot ? ENTRY_BEGINS_SNAPSHOT : 0U) |
-                                         (e->ends_snapshot ? ENTRY_ENDS_SNAPSHOT : 0U),
+                                         (e->ends_snapshot ? ENTRY_ENDS_SNAPSHOT : 0U) |
+                                         (s->flags & STREAM_IS_LEADERLESS ? ENTRY_IS_STATE : 0U),
                                      .commit_ms = e->commit_ms, .effects = e->effects,
                                      .keyspace = bytes_of_str(stream->feed->keyspace),
                                      .shard = stream->feed->shard, .created_ms = s->created_ms,

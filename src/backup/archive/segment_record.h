@@ -33,6 +33,7 @@ enum segment_flag {
 
     ENTRY_BEGINS_SNAPSHOT = 1,
     ENTRY_ENDS_SNAPSHOT = 2,
+    ENTRY_IS_STATE = 4, /* The entry's stream is MODE multi or paxos. */
 
     CATALOG_MOVES_KEYS = 1, /* The adopted keys must be taken from the entries of `default`. */
     CATALOG_OMITS_FUNCTIONS = 2,

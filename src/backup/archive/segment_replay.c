@@ -16,7 +16,7 @@
 
 struct replayed_stream {
     uint32_t store; /* REPLAY_NO_STORE if the stream is not needed. */
-    bool is_leaderless, is_default;
+    bool is_default;
     /* Entries without a commit time that may or may not be before the restored time, each in a
      * blob. They were read within STATE_INTERVAL_MS_MAX. */
     struct buf undecided;
@@ -45,17 +45,15 @@ struct segment_replay {
 
 /* Returns the index of a wanted keyspace, or REPLAY_NO_STORE. `created_ms` may be 0 for any. */
 static uint32_t find_store(const struct restore_plan *plan, struct bytes keyspace,
-                           int64_t created_ms, bool *is_leaderless)
+                           int64_t created_ms)
 {
     const struct catalog_item *item;
     struct bytes name;
     size_t at = 0;
 
     for (uint32_t i = 0; (item = restore_plan_next_keyspace(plan, &at, &name)) != NULL; i++) {
-        if (!bytes_equal(name, keyspace) || (created_ms != 0 && created_ms != item->created_ms))
-            continue;
-        *is_leaderless = catalog_policy_is_leaderless(buf_bytes(&item->value));
-        return i;
+        if (bytes_equal(name, keyspace) && (created_ms == 0 || created_ms == item->created_ms))
+            return i;
     }
     return REPLAY_NO_STORE;
 }
@@ -68,8 +66,7 @@ static struct replayed_stream *get_stream(struct segment_replay *x, const struct
     s = mem_alloc(x->streams.mem, sizeof *s);
     *s = (struct replayed_stream){.is_default = bytes_equal(r->keyspace, BYTES_OF("default")),
                                   .undecided = buf_new(x->streams.mem)};
-    s->store = s->is_default ? x->default_store
-                             : find_store(x->plan, r->keyspace, r->created_ms, &s->is_leaderless);
+    s->store = s->is_default ? x->default_store : find_store(x->plan, r->keyspace, r->created_ms);
     (void)hmap_put(&x->streams, r->shard, s);
     return s;
 }
@@ -140,18 +137,17 @@ static bool protect_adopted_keys(struct segment_replay *x, const struct segment_
 static void prepare_adoptions(struct segment_replay *x)
 {
     const struct planned_adoption *planned = (const void *)x->plan->adoptions.at;
-    bool is_leaderless;
 
-    x->default_store = find_store(x->plan, BYTES_OF("default"), 0, &is_leaderless);
+    x->default_store = find_store(x->plan, BYTES_OF("default"), 0);
     x->is_default_wanted = x->default_store != REPLAY_NO_STORE;
     x->n_adoptions = x->plan->adoptions.len / sizeof *planned;
     x->adoptions = mem_alloc_zeroed(x->streams.mem, x->n_adoptions * sizeof *x->adoptions);
     for (size_t i = 0; i < x->n_adoptions; i++) {
         struct replayed_adoption *a = &x->adoptions[i];
         a->plan = &planned[i];
-        a->store = a->plan->moves_keys ? find_store(x->plan, bytes_of_str(a->plan->keyspace),
-                                                    a->plan->time_ms, &is_leaderless)
-                                       : REPLAY_NO_STORE;
+        a->store = a->plan->moves_keys
+                       ? find_store(x->plan, bytes_of_str(a->plan->keyspace), a->plan->time_ms)
+                       : REPLAY_NO_STORE;
         if (a->store != REPLAY_NO_STORE && !x->is_default_wanted)
             x->default_store = x->replay->n_stores - 1;
     }
@@ -170,10 +166,10 @@ static bool apply_effects(struct segment_replay *x, const struct replayed_stream
     if (!direct_keys_write(x->direct, s->store, &effects))
         return replay_report_error(x->replay, x->replay->dir->error);
     return effects.len == 0 ||
-           replay_apply_entry(x->replay, s->store,
-                              &(struct replay_entry){effects, r->position.first_slot,
-                                                     r->position.last_slot, r->keyspace,
-                                                     r->commit_ms, s->is_leaderless});
+           replay_apply_entry(
+               x->replay, s->store,
+               &(struct replay_entry){effects, r->position.first_slot, r->position.last_slot,
+                                      r->keyspace, r->commit_ms, (r->flags & ENTRY_IS_STATE) != 0});
 }
 
 /* Handles an entry that takes effect together with its stream's next entry with a commit time. */

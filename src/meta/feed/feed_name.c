@@ -114,9 +114,16 @@ bool feed_name_is_resharded(const struct meta *m, const struct feed_name *name)
     return k != NULL && meta_reshard_successor_keyspace(m, name->group) == k->id;
 }
 
+bool feed_name_is_logically_resharded(const struct meta *m, const struct feed_name *name)
+{
+    return !feed_name_is_foreign(m, name) && feed_name_is_resharded(m, name) &&
+           meta_reshard_cutover_of_source(m, name->group)->source_mode != 0;
+}
+
 bool feed_name_is_live(const struct meta *m, struct bytes text)
 {
     struct feed_name name;
 
-    return feed_name_parse_text(text, &name) && feed_name_find_shard(m, &name) != NULL;
+    return feed_name_parse_text(text, &name) &&
+           (feed_name_find_shard(m, &name) != NULL || feed_name_is_logically_resharded(m, &name));
 }

@@ -50,5 +50,8 @@ const struct meta_shard *feed_name_find_shard(const struct meta *m, const struct
 /* Returns whether a resharding has replaced the named shard. The name remains valid for as long as
  * that shard keeps its log (former_shard.h). */
 bool feed_name_is_resharded(const struct meta *m, const struct feed_name *name);
+/* Returns whether a logical resharding has replaced the named shard. The name remains valid for as
+ * long as the metadata has that cutover, even without the shard. */
+bool feed_name_is_logically_resharded(const struct meta *m, const struct feed_name *name);
 /* Returns whether `text` is the name of the feed stream of a shard of this cluster. */
 bool feed_name_is_live(const struct meta *m, struct bytes text);

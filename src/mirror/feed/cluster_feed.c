@@ -106,8 +106,18 @@ static void attach_successors(struct cluster_feed *f, struct bytes next)
         struct feed_stream *feed = feed_reader_find_stream(&f->reader, item.stream);
         const struct stream_position p = {.first_slot = item.first_slot,
                                           .last_slot = item.last_slot};
-        if (feed != NULL && feed->context == NULL) (void)attach_stream(f, feed, &p);
+        if (feed != NULL && feed->context == NULL)
+            attach_stream(f, feed, &p)->is_leaderless_successor =
+                bytes_equal(item.mode, BYTES_OF("multi")) ||
+                bytes_equal(item.mode, BYTES_OF("paxos"));
     }
+}
+
+static bool announces_snapshots(struct bytes next)
+{
+    struct feed_successor item;
+
+    return feed_parse_next_successor(&next, &item) && bytes_equal(item.id, BYTES_OF("0"));
 }
 
 /* ---- the catalog stream ---- */
@@ -206,6 +216,7 @@ static struct cluster_entry accept_entry(struct cluster_feed *f, struct cluster_
                                   .begins_snapshot = bytes_equal(e->snapshot, BYTES_OF("begin")),
                                   .is_txn_part = row_get_text(e->fields, "txn").len > 0,
                                   .ends_stream = e->next.len > 0,
+                                  .precedes_snapshots = announces_snapshots(e->next),
                                   .adopted = row_get_text(e->fields, "adopted"),
                                   .omitted = row_get_text(e->fields, "omitted")};
 
@@ -435,9 +446,11 @@ void cluster_feed_set_hurry(struct cluster_feed *f, bool hurries)
 
 int64_t cluster_feed_closed_time(const struct cluster_feed *f, const struct cluster_stream *s)
 {
+    /* A source that a snapshot continues may have ended without its last changes. */
+    if (s->snapshot_ms == INT64_MAX) return 0;
     /* The sources' closed times also hold for the stream that will continue them. */
     if (s->feed->pending_sources[0] != 0) return INT64_MAX;
-    return s->snapshot_ms == INT64_MAX ? 0 : cut_tracker_closed_time(&f->tracker, s->feed->shard);
+    return cut_tracker_closed_time(&f->tracker, s->feed->shard);
 }
 
 bool cluster_feed_has_stall(const struct cluster_feed *f)

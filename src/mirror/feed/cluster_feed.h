@@ -42,6 +42,8 @@ struct cluster_stream {
     /* The stream can be part of a cut only if the cut time is after this time. The value is the
      * commit time of the last snapshot, 0 without one, and INT64_MAX during a snapshot. */
     int64_t snapshot_ms;
+    /* A resharding has announced the stream as MODE multi or paxos. Is not set in on_add(). */
+    bool is_leaderless_successor;
     void *context; /* For the sink. */
 
     /* The remaining fields are private. */
@@ -62,7 +64,8 @@ struct cluster_entry {
     /* A snapshot may begin again, for example after a failover. Its first effect is a flush. */
     bool begins_snapshot, ends_snapshot;
     bool is_txn_part;
-    bool ends_stream; /* A resharding or a DROP has ended the stream. */
+    bool ends_stream;        /* A resharding or a DROP has ended the stream. */
+    bool precedes_snapshots; /* The streams that continue this one start with snapshots. */
     /* In the catalog stream: the keyspace that has adopted its keys from `default`, or empty. */
     struct bytes adopted;
     /* In the catalog stream: "functions", "users" or "functions,users" if the user may not read

@@ -131,6 +131,7 @@ bool feed_parse_next_successor(struct bytes *rest, struct feed_successor *out)
         if (bytes_equal(name, BYTES_OF("stream"))) out->stream = value;
         if (bytes_equal(name, BYTES_OF("id"))) out->id = value;
         if (bytes_equal(name, BYTES_OF("after"))) out->sources = value;
+        if (bytes_equal(name, BYTES_OF("mode"))) out->mode = value;
         if (bytes_equal(name, BYTES_OF("first_slot"))) out->first_slot = parse_slot(value);
         if (bytes_equal(name, BYTES_OF("last_slot"))) out->last_slot = parse_slot(value);
     } while (skip_prefix(rest, ","));

@@ -23,6 +23,7 @@ int feed_id_compare(struct bytes a, struct bytes b);
 struct feed_successor {
     struct bytes stream, id;
     struct bytes sources; /* A JSON array of stream names, for feed_parse_next_source(). */
+    struct bytes mode;    /* The stream's mode after a logical resharding, or else empty. */
     uint32_t first_slot, last_slot;
 };
 

@@ -145,9 +145,18 @@ enum mirror_result admit_keyspace(struct session *s, struct target_keyspace *k, 
                                                       : MIRROR_OK;
 
     if (result != MIRROR_OK || is_compatible || *out == START_RESUME) return result;
-    /* The whole cluster is being replaced, so the keyspace is dropped and created again. */
-    if (k->is_mirror && standby_follows_all(s->standby) && *out != START_CURSORS) return MIRROR_OK;
     const struct bytes mode = manifest_policy_option(policy, "MODE");
+    if (strcmp(k->name, "default") == 0)
+        return session_fail(s, k->name, MIRROR_FAILED,
+                            "the source is MODE %.*s, but a standby needs keyspace default in MODE "
+                            "raft or primary; the target is unchanged; change the source's mode "
+                            "back, or name the other keyspaces",
+                            (int)mode.len, (const char *)mode.at);
+    /* The source has changed its mode, or the whole cluster is being replaced. The keyspace is then
+     * dropped and created again. */
+    if (k->is_mirror && *out != START_CURSORS &&
+        (standby_follows_all(s->standby) || (s->standby->needs_snapshots && c.has_state)))
+        return MIRROR_OK;
     return session_fail(s, k->name, MIRROR_FAILED,
                         "the source is MODE %.*s, but the target has another mode; drop the "
                         "keyspace on the target",

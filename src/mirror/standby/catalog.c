@@ -101,10 +101,20 @@ static void plan_create(struct session *s, const struct catalog_item *item,
 
     k->is_adopted = bytes_equal(e->adopted, item->name);
     if (k->is_adopted) check_default_precedes(s, k->name, e->commit_ms);
-    plan_add(&s->journal.plan, &(struct operation){.kind = OP_CREATE,
-                                                   .flags = k->is_adopted ? OP_ADOPTS : 0,
-                                                   .keyspace = item->name,
-                                                   .payload = item->value});
+    struct operation create = {.kind = OP_CREATE,
+                               .flags = k->is_adopted ? OP_ADOPTS : 0,
+                               .keyspace = item->name,
+                               .payload = item->value};
+    /* A mirror cannot adopt keys in MODE multi or paxos. A temporary keyspace takes them out of
+     * `default`, and the new streams' snapshots bring them again. */
+    if (k->is_adopted && !options_have_leader((const char *)k->policy.at)) {
+        plan_add(&s->journal.plan, &(struct operation){OP_CREATE, OP_ADOPTS, item->name,
+                                                       .payload = BYTES_OF("MODE raft")});
+        plan_add(&s->journal.plan,
+                 &(struct operation){OP_DROP, OP_REPLACES, .keyspace = item->name});
+        create.flags = OP_REPLACES;
+    }
+    plan_add(&s->journal.plan, &create);
     carried_set(&s->carried, CATALOG_KEYSPACE, item->name, true);
     k->is_dirty = session_find_keyspace(s, BYTES_OF("default"))->is_dirty = true;
 }
@@ -124,7 +134,10 @@ static void plan_keyspace_change(struct session *s, const struct catalog_item *i
         struct buf old = k->policy;
         k->policy = buf_new(&s->mem);
         followed_keyspace_set_policy(k, item->value);
-        catalog_plan_alter(s, k, (const char *)old.at);
+        if (options_are_compatible((const char *)old.at, (const char *)k->policy.at))
+            catalog_plan_alter(s, k, (const char *)old.at);
+        else
+            session_restart_with_snapshots(s, k->name);
         buf_free(&old);
     }
 }

@@ -151,3 +151,20 @@ enum mirror_result operation_create(struct target *t, const struct operation *op
  * the old key to the plan `last_step`, which must be applied together with the head. */
 enum mirror_result rename_by_copying(struct journal *j, const struct operation *op,
                                      struct buf *last_step);
+
+/* ---- replacement.c ---- */
+
+/* What the target stores about the last time that a journal replaced a keyspace. */
+struct replacement {
+    char keyspace[KEYSPACE_NAME_SIZE], journal[MIRROR_RECORD_NAME_MAX];
+    struct bytes regions; /* The value of REGIONS in the replaced keyspace, or empty. */
+};
+
+/* Records that the journal is about to drop `k` and to create it again. */
+enum mirror_result replacement_store(struct journal *j, const struct target_keyspace *k);
+/* Replaces the contents of `list` with all stored replacements. */
+enum mirror_result replacements_load(struct target *t, struct buf *list);
+/* Reads the next replacement from such a list. Returns false at the end. */
+bool replacement_next(struct cursor *in, struct replacement *out);
+/* Finds the replacement of a keyspace in such a list. */
+bool replacement_find(struct bytes list, const char *keyspace, struct replacement *out);

@@ -55,7 +55,7 @@ static struct buf copy_policy(struct target *t, struct bytes policy)
 }
 
 static enum mirror_result send_create(struct target *t, const char *name, const char *policy,
-                                      bool adopts)
+                                      bool adopts, struct bytes own_regions)
 {
     const struct bytes regions = manifest_policy_option(policy, "REGIONS");
     struct buf args = begin_keyspace_command(t, "CREATE", name);
@@ -63,15 +63,43 @@ static enum mirror_result send_create(struct target *t, const char *name, const 
     options_put_create_args(&args, policy);
     buf_put_blob(&args, BYTES_OF("MIRROR"));
     buf_put_blob(&args, BYTES_OF("yes"));
+    if (own_regions.len > 0) {
+        buf_put_blob(&args, BYTES_OF("REGIONS"));
+        buf_put_blob(&args, own_regions);
+    }
     if (adopts) buf_put_blob(&args, BYTES_OF("ADOPT"));
     const enum mirror_result result = target_call_blobs(t, buf_bytes(&args));
     buf_free(&args);
     if (result == MIRROR_OK) mirror_print(name, "created the target keyspace");
-    if (result == MIRROR_OK && regions.len > 0)
+    if (result == MIRROR_OK && regions.len > 0 && own_regions.len == 0)
         print_warning("the source of keyspace %s has REGIONS %.*s, but the target can "
                       "store its keys in any region; set REGIONS there with `sennit keyspace "
                       "alter`",
                       name, (int)regions.len, (const char *)regions.at);
+    return result;
+}
+
+/* Creates a keyspace in the regions of the one that it replaces. The new mode may allow fewer
+ * replicas, and a committed journal must not fail for that reason. */
+static enum mirror_result create_replacement(struct target *t, const char *name, const char *policy)
+{
+    struct buf list = buf_new(&t->mem), fewer = buf_new(&t->mem);
+    struct replacement old = {.regions.len = 0};
+    enum mirror_result result = replacements_load(t, &list);
+
+    if (!replacement_find(buf_bytes(&list), name, &old)) old.regions.len = 0;
+    if (result == MIRROR_OK) result = send_create(t, name, policy, false, old.regions);
+    if (result == MIRROR_FAILED && old.regions.len > 0 &&
+        has_error_code(&t->refusal, "BADPOLICY")) {
+        options_put_fewer_replicas(&fewer, old.regions);
+        print_warning("keyspace %s gets REGIONS %.*s on the target, which has refused REGIONS "
+                      "%.*s: %s",
+                      name, (int)fewer.len, (const char *)fewer.at, (int)old.regions.len,
+                      (const char *)old.regions.at, t->refusal_text);
+        result = send_create(t, name, policy, false, buf_bytes(&fewer));
+    }
+    buf_free(&list);
+    buf_free(&fewer);
     return result;
 }
 
@@ -92,7 +120,9 @@ enum mirror_result operation_create(struct target *t, const struct operation *op
                                 k->name);
     if (k->exists) return MIRROR_OK;
     struct buf policy = copy_policy(t, op->payload);
-    result = send_create(t, k->name, (const char *)policy.at, adopts);
+    result = (op->flags & OP_REPLACES) != 0
+                 ? create_replacement(t, k->name, (const char *)policy.at)
+                 : send_create(t, k->name, (const char *)policy.at, adopts, BYTES_OF(""));
     buf_free(&policy);
     if (result == MIRROR_RETRY) return result;
     /* An earlier attempt or another process may have created the keyspace. */
@@ -343,7 +373,8 @@ enum mirror_result operation_execute(struct journal *j, const struct operation *
     result = target_get(t, op->keyspace, &k);
     if (result == MIRROR_OK) result = target_refresh(t, k, &has_moved);
     if (result != MIRROR_OK || !k->is_mirror) return result;
-    if (op->kind == OP_DROP) return drop_keyspace(t, k);
+    if (op->kind == OP_DROP && (op->flags & OP_REPLACES) != 0) result = replacement_store(j, k);
+    if (op->kind == OP_DROP) return result == MIRROR_OK ? drop_keyspace(t, k) : result;
     if (op->kind == OP_ALTER) return alter_keyspace(t, k, op);
     if (op->kind == OP_FLUSH) return flush_slots(j, k, op);
     return operation_apply_alone(j, k, op, j->head.offset);

@@ -89,6 +89,14 @@ bool options_stay_in_regions(const char *inner, const char *outer)
     return used.len > 0;
 }
 
+void options_put_fewer_replicas(struct buf *out, struct bytes regions)
+{
+    struct bytes name;
+
+    if (next_region(&(struct cursor){regions.at, regions.at + regions.len}, &name))
+        buf_putf(out, "%.*s:3", (int)name.len, (const char *)name.at);
+}
+
 bool options_differ(const char *a, const char *b)
 {
     for (enum policy_option_id id = 0; id < OPTION_END; id++)

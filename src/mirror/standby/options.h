@@ -28,3 +28,6 @@ void options_put_create_args(struct buf *args, const char *policy);
  * except for DATABASE and SHARDS. An option for which the target has another value than `old` is
  * left out, because the operator has chosen that value. */
 void options_put_alter_args(struct buf *args, const char *old, const char *new, const char *target);
+/* Appends a value of REGIONS that every mode accepts: three replicas in the home region of the
+ * value `regions`. */
+void options_put_fewer_replicas(struct buf *out, struct bytes regions);

@@ -37,7 +37,7 @@ static bool can_host(const struct journal *j, const struct target_keyspace *host
            options_stay_in_regions((const char *)host->policy.at, (const char *)k->policy.at);
 }
 
-/* Finds a host for a keyspace of MODE multi or paxos, which cannot store records. */
+/* Finds a host for a keyspace that is being replaced, or whose mode cannot store records. */
 static enum mirror_result find_other_host(struct journal *j, struct target_keyspace *k,
                                           struct target_keyspace **out)
 {
@@ -63,13 +63,18 @@ static enum mirror_result choose_host(struct journal *j, const struct operation 
 
     *out = NULL;
     if (op->kind == OP_DROP) carried_set(&j->dropped, "", op->keyspace, true);
+    if (op->kind == OP_DROP)
+        carried_set(&j->dropped, "replaced/", op->keyspace, (op->flags & OP_REPLACES) != 0);
     if (op->kind != OP_EFFECTS && op->kind != OP_RENAME) return MIRROR_OK;
     enum mirror_result result = target_get(j->target, op->keyspace, &k);
     if (result == MIRROR_OK) result = target_refresh_options(j->target, j->home);
     if (result == MIRROR_OK) result = target_refresh_options(j->target, k);
-    if (result != MIRROR_OK || !k->exists || is_dropped(j, k) || can_host(j, j->home, k))
+    /* A keyspace that replaces another one gets its REGIONS. */
+    const bool is_replaced = carried_contains(buf_bytes(&j->dropped), "replaced/", op->keyspace);
+    if (result != MIRROR_OK || !k->exists || (is_dropped(j, k) && !is_replaced) ||
+        can_host(j, j->home, k))
         return result;
-    if (k->has_leader) {
+    if (k->has_leader && !is_replaced) {
         *out = k;
         return MIRROR_OK;
     }

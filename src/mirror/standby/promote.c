@@ -46,54 +46,20 @@ static uint32_t count_mirrors(const struct promotion *p)
     return n;
 }
 
-static enum mirror_result reload_keyspaces(struct promotion *p)
-{
-    struct target *t = p->t;
-    struct target_keyspace *k;
-    bool has_changed = false;
-    enum mirror_result result = MIRROR_OK;
-
-    t->deadline_ms = clock_ms() + COMMAND_TIMEOUT_MS;
-    for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(t, &at)) != NULL;)
-        result = target_refresh(t, k, &has_changed);
-    if (result == MIRROR_OK && p->names->n == 0) result = target_get_all(t);
-    for (int i = 0; result == MIRROR_OK && i < p->names->n; i++) {
-        result = target_get(t, bytes_of_str(p->names->items[i]), &k);
-        if (result == MIRROR_OK && !k->exists)
-            return target_set_error(t, MIRROR_FAILED, "%s: target: %s", k->name,
-                                    error_by_code(ERROR_NOKEYSPACE)->text);
-    }
-    for (uint64_t at = 0; result == MIRROR_OK && (k = next_mirror(p, &at)) != NULL;)
-        result = target_reload_record(t, k, &has_changed);
-    return result;
-}
-
-/* The options of a keyspace cannot change while it is being resharded. */
-static enum mirror_result cancel_reshardings(struct promotion *p)
-{
-    struct target_keyspace *k;
-
-    for (uint64_t at = 0; (k = next_mirror(p, &at)) != NULL;)
-        if (k->is_resharding && target_call(p->t, -1,
-                                            WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("CANCEL"),
-                                                  bytes_of_str(k->name))) == MIRROR_RETRY)
-            return MIRROR_RETRY;
-    return MIRROR_OK;
-}
-
 /* ---- journals ---- */
 
-/* Finishes the journal that has marked `k`, unless its process is still advancing it. The cached
+/* Finishes the journal that is changing `k`, unless its process is still advancing it. The cached
  * cursors are then outdated, so this uses a new connection. */
 static enum mirror_result finish_abandoned_journal(struct promotion *p,
-                                                   const struct target_keyspace *k)
+                                                   const struct target_keyspace *k,
+                                                   struct bytes name)
 {
     struct target t;
     struct journal j = {0};
     enum mirror_result result = target_open(&t, &p->t->link.target);
     const uint32_t session = p->session++;
 
-    if (result == MIRROR_OK) result = journal_open_by_name(&j, &t, k->record.journal, session);
+    if (result == MIRROR_OK) result = journal_open_by_name(&j, &t, name, session);
     if (result == MIRROR_OK && j.head.stamp != p->journal_stamp) {
         p->journal_stamp = j.head.stamp;
         p->journal_since_ms = clock_ms();
@@ -115,6 +81,83 @@ static enum mirror_result finish_abandoned_journal(struct promotion *p,
     return result == MIRROR_RETRY ? MIRROR_OK : result;
 }
 
+/* Waits while a committed journal has dropped the keyspace and has not filled its replacement. The
+ * new keyspace has no record that could stop a promotion. */
+static enum mirror_result wait_for_replacement(struct promotion *p, const struct replacement *r)
+{
+    struct target_keyspace *k;
+    struct journal j = {0};
+    bool has_changed = false;
+    enum mirror_result result = target_get(p->t, bytes_of_str(r->keyspace), &k);
+
+    while (result == MIRROR_OK && k->record.state == RECORD_NONE) {
+        p->t->deadline_ms = clock_ms() + COMMAND_TIMEOUT_MS;
+        result = journal_open_by_name(&j, p->t, bytes_of_str(r->journal), p->session);
+        journal_close(&j);
+        const bool is_committed = result == MIRROR_OK && j.head.state == RECORD_IN_JOURNAL;
+        if (is_committed) result = finish_abandoned_journal(p, k, bytes_of_str(r->journal));
+        if (result == MIRROR_OK) result = target_refresh(p->t, k, &has_changed);
+        if (result == MIRROR_OK && k->exists) result = target_reload_record(p->t, k, &has_changed);
+        if (!is_committed) break;
+        sleep_ms(FENCE_PAUSE_MS);
+    }
+    return result;
+}
+
+static enum mirror_result wait_for_replacements(struct promotion *p)
+{
+    struct buf list = buf_new(&p->t->mem);
+    struct replacement r;
+    enum mirror_result result = replacements_load(p->t, &list);
+
+    for (struct cursor in = cursor_of(buf_bytes(&list));
+         result == MIRROR_OK && replacement_next(&in, &r);)
+        if (p->names->n == 0 || arg_list_contains(p->names, r.keyspace))
+            result = wait_for_replacement(p, &r);
+    buf_free(&list);
+    return result;
+}
+
+/* ---- the keyspaces ---- */
+
+static enum mirror_result reload_keyspaces(struct promotion *p)
+{
+    struct target *t = p->t;
+    struct target_keyspace *k;
+    bool has_changed = false;
+    enum mirror_result result = MIRROR_OK;
+
+    t->deadline_ms = clock_ms() + COMMAND_TIMEOUT_MS;
+    for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(t, &at)) != NULL;)
+        result = target_refresh(t, k, &has_changed);
+    if (result == MIRROR_OK && p->names->n == 0) result = target_get_all(t);
+    for (int i = 0; result == MIRROR_OK && i < p->names->n; i++)
+        result = target_get(t, bytes_of_str(p->names->items[i]), &k);
+    for (uint64_t at = 0; result == MIRROR_OK && (k = next_mirror(p, &at)) != NULL;)
+        result = target_reload_record(t, k, &has_changed);
+    if (result == MIRROR_OK) result = wait_for_replacements(p);
+    for (int i = 0; result == MIRROR_OK && i < p->names->n; i++) {
+        result = target_get(t, bytes_of_str(p->names->items[i]), &k);
+        if (result == MIRROR_OK && !k->exists)
+            return target_set_error(t, MIRROR_FAILED, "%s: target: %s", k->name,
+                                    error_by_code(ERROR_NOKEYSPACE)->text);
+    }
+    return result;
+}
+
+/* The options of a keyspace cannot change while it is being resharded. */
+static enum mirror_result cancel_reshardings(struct promotion *p)
+{
+    struct target_keyspace *k;
+
+    for (uint64_t at = 0; (k = next_mirror(p, &at)) != NULL;)
+        if (k->is_resharding && target_call(p->t, -1,
+                                            WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("CANCEL"),
+                                                  bytes_of_str(k->name))) == MIRROR_RETRY)
+            return MIRROR_RETRY;
+    return MIRROR_OK;
+}
+
 static enum mirror_result wait_for_journals(struct promotion *p)
 {
     enum mirror_result result = reload_keyspaces(p);
@@ -122,7 +165,8 @@ static enum mirror_result wait_for_journals(struct promotion *p)
 
     if (result == MIRROR_OK) result = cancel_reshardings(p);
     for (uint64_t at = 0; result == MIRROR_OK && (k = next_mirror(p, &at)) != NULL;)
-        if (k->record.state == RECORD_IN_JOURNAL) return finish_abandoned_journal(p, k);
+        if (k->record.state == RECORD_IN_JOURNAL)
+            return finish_abandoned_journal(p, k, k->record.journal);
     return result;
 }
 

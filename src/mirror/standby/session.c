@@ -73,6 +73,14 @@ void session_remove_keyspace(struct session *s, struct followed_keyspace *k)
     mem_free(&s->mem, k, sizeof *k);
 }
 
+void session_restart_with_snapshots(struct session *s, const char *keyspace)
+{
+    if (s->result != MIRROR_OK) return;
+    mirror_print(keyspace, "starting a new snapshot, because the source has a new mode or shards");
+    s->standby->needs_snapshots = true;
+    (void)session_retry_quietly(s);
+}
+
 bool standby_has_stopped(const struct standby *p, struct bytes name)
 {
     for (uint32_t i = 0; i < p->n_stopped; i++)

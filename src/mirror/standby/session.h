@@ -106,6 +106,9 @@ static inline enum mirror_result session_retry_quietly(struct session *s)
 {
     return session_fail(s, NULL, MIRROR_RETRY, "%s", "");
 }
+/* Ends the session after a logical resharding of the source's keyspace, whose new streams start
+ * with snapshots. The next session transfers the difference, or replaces the target keyspace. */
+void session_restart_with_snapshots(struct session *s, const char *keyspace);
 /* Returns a followed keyspace, or NULL. */
 struct followed_keyspace *session_find_keyspace(const struct session *s, struct bytes name);
 /* Iterates over the followed keyspaces. Start with *at set to 0. */

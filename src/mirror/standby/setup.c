@@ -142,11 +142,44 @@ static enum mirror_result list_members(struct setup *u)
     return result;
 }
 
-/* The journal is in `default` if that is a member, because only then can members be dropped. */
+/* Returns whether the source's MODE multi or paxos keyspace has a new number of shards, which the
+ * target must follow because the operator has not chosen another number. */
+static bool has_new_leaderless_shards(const struct member *m)
+{
+    struct keyspace_state state;
+
+    if (m->copy->has_leader || !get_saved_state(m->copy, &state)) return false;
+    char *old = feed_copy_text(state.policy);
+    const uint32_t n = options_shards(old);
+    free(old);
+    return n == m->copy->n_shards && n != options_shards(m->policy);
+}
+
+/* Returns whether the target keyspace must be replaced by one with the source's mode and shards. */
+static bool must_replace(const struct setup *u, const struct member *m)
+{
+    return m->copy->exists && m->policy[0] != 0 &&
+           (!options_are_compatible(m->policy, (const char *)m->copy->policy.at) ||
+            (u->p->needs_snapshots && has_new_leaderless_shards(m)));
+}
+
+static bool must_recreate(const struct setup *u, const struct member *m)
+{
+    const struct bytes name = bytes_of_str(m->copy->name);
+    const char *own = (const char *)m->copy->policy.at;
+
+    return m->copy->exists &&
+           (m->policy[0] == 0 || must_replace(u, m) ||
+            (m->copy->record.state != RECORD_NONE &&
+             options_have_prefix(name, m->policy) != options_have_prefix(name, own)));
+}
+
+/* The journal is in `default` if it may drop members: if `default` is a member, or a member must be
+ * replaced. */
 static enum mirror_result open_journal(struct setup *u)
 {
     const struct member *owner = u->with_default;
-    bool has_leader = owner != NULL;
+    bool has_leader = owner != NULL, replaces = false;
 
     FOR_MEMBERS(u, m)
     {
@@ -154,10 +187,11 @@ static enum mirror_result open_journal(struct setup *u)
             m->copy->exists ? (const char *)m->copy->policy.at : m->policy);
         if (owner == NULL || (can_be_home && !has_leader)) owner = m;
         has_leader |= can_be_home;
+        replaces |= u->p->needs_snapshots && must_replace(u, m);
     }
     const struct bytes name = bytes_of_str(owner->copy->name);
-    return journal_open(&u->s->journal, &u->s->target, has_leader ? name : BYTES_OF("default"),
-                        name, u->s->id);
+    return journal_open(&u->s->journal, &u->s->target,
+                        has_leader && !replaces ? name : BYTES_OF("default"), name, u->s->id);
 }
 
 /* ---- other processes ---- */
@@ -212,11 +246,11 @@ static enum mirror_result stand_by(struct setup *u)
 }
 
 /* Finishes the journal that has marked a member. With --replace, gives up one that fails. */
-static enum mirror_result finish_journal(struct setup *u, const struct target_keyspace *k)
+static enum mirror_result finish_journal(struct setup *u, struct bytes name)
 {
     struct session *s = u->s;
     struct journal j;
-    enum mirror_result result = journal_open_by_name(&j, &s->target, k->record.journal, s->id);
+    enum mirror_result result = journal_open_by_name(&j, &s->target, name, s->id);
     const bool is_committed = result == MIRROR_OK && j.head.state == RECORD_IN_JOURNAL;
 
     if (is_committed) {
@@ -231,11 +265,20 @@ static enum mirror_result finish_journal(struct setup *u, const struct target_ke
 
 static enum mirror_result finish_journals(struct setup *u)
 {
+    struct buf replacements = buf_new(&u->s->mem);
     enum mirror_result result = MIRROR_OK;
+    struct replacement r;
 
     FOR_MEMBERS(u, m)
-    if (result == MIRROR_OK && m->copy->record.state == RECORD_IN_JOURNAL)
-        result = finish_journal(u, m->copy);
+    {
+        if (result == MIRROR_OK && m->copy->record.state == RECORD_IN_JOURNAL)
+            result = finish_journal(u, m->copy->record.journal);
+        if (result != MIRROR_OK || m->copy->record.state != RECORD_NONE) continue;
+        result = replacements_load(&u->s->target, &replacements);
+        if (replacement_find(buf_bytes(&replacements), m->copy->name, &r))
+            result = finish_journal(u, bytes_of_str(r.journal));
+    }
+    buf_free(&replacements);
     return result == MIRROR_OK ? journal_finish(&u->s->journal) : result;
 }
 
@@ -462,17 +505,6 @@ static enum mirror_result start_streams(struct setup *u)
 
 /* ---- preparing snapshots ---- */
 
-static bool must_recreate(const struct member *m)
-{
-    const struct bytes name = bytes_of_str(m->copy->name);
-    const char *own = (const char *)m->copy->policy.at;
-
-    return m->copy->exists &&
-           (m->policy[0] == 0 || !options_are_compatible(m->policy, own) ||
-            (m->copy->record.state != RECORD_NONE &&
-             options_have_prefix(name, m->policy) != options_have_prefix(name, own)));
-}
-
 static enum mirror_result find_difference(struct setup *u, struct member *m)
 {
     const struct difference *d = &m->difference;
@@ -522,7 +554,7 @@ static enum mirror_result find_differences(struct setup *u)
     FOR_MEMBERS(u, m)
     if (result == MIRROR_OK &&
         (m->start == START_CURSORS ||
-         (m->start == START_REPLACE && m->copy->has_keys && !must_recreate(m))))
+         (m->start == START_REPLACE && m->copy->has_keys && !must_recreate(u, m))))
         result = find_difference(u, m);
     if (result == MIRROR_OK) u->p->n_failed_comparisons = 0;
     return result;
@@ -581,7 +613,8 @@ static void plan_preparation(struct setup *u, enum keyspace_start start)
         {
             struct operation op = {.keyspace = bytes_of_str(m->copy->name), .last_slot = SLOTS - 1};
             struct followed_keyspace *k = session_find_keyspace(u->s, op.keyspace);
-            const bool can_drop = u->with_default != NULL && must_recreate(m);
+            const bool can_drop = u->with_default != NULL ? must_recreate(u, m)
+                                                          : must_replace(u, m);
             if (m->start != start) continue;
             if (step == FILL && m->difference.is_complete)
                 buf_put(plan, m->difference.effects.at, m->difference.effects.len);
@@ -591,6 +624,7 @@ static void plan_preparation(struct setup *u, enum keyspace_start start)
                 op.kind = can_drop ? OP_DROP : OP_FLUSH;
             if (step == ALTER && m->copy->exists && !can_drop) plan_options(u, m, k);
             if (step == CREATE && k != NULL && (can_drop || !m->copy->exists)) op.kind = OP_CREATE;
+            if (op.kind != OP_FLUSH && must_replace(u, m)) op.flags = OP_REPLACES;
             if (op.kind == OP_CREATE) op.payload = bytes_of_str(m->policy);
             if (op.kind != 0) plan_add(plan, &op);
             if (k == NULL) carried_set(&u->s->carried, CATALOG_KEYSPACE, op.keyspace, false);

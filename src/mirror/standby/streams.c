@@ -123,6 +123,7 @@ static void on_entry(void *context, struct cluster_stream *source, const struct 
 
     enqueue_new_streams(s, stream, e->id);
     if (stream == NULL) return;
+    if (e->precedes_snapshots) session_restart_with_snapshots(s, stream->keyspace_name);
     if (e->omitted.len > 0 && standby_follows_all(s->standby)) (void)session_retry_quietly(s);
     cut_queue_push(&s->queue, &stream->cut, e);
 }

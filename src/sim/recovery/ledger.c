@@ -69,6 +69,9 @@ static void send_write(struct workload_client *client, struct ledger *l)
 
     for (uint64_t i = 0; i < n_accounts; i++)
         x->accounts |= (uint8_t)(1u << prng_below(&client->prng, ACCOUNTS));
+    /* MODE multi and paxos have no cross-shard transactions. */
+    if (l->changes_modes && x->accounts >> LOCK_ACCOUNTS != 0)
+        x->accounts = (uint8_t)(1u << prng_range(&client->prng, LOCK_ACCOUNTS, ACCOUNTS - 1));
     x->has_request_id = n_accounts == 1;
     x->sent_ms = world_true_wall_time(l->world).ms;
     l->replies_left[client->index] = ledger_format_write(l, write, &text);
@@ -163,6 +166,17 @@ static void send_admin_command(struct workload_client *client)
                                    : prng_below(&client->prng, n_common)]);
 }
 
+/* MODE multi has one replica, so that the accounts' lists have one order. */
+static void send_mode_change(struct workload_client *client)
+{
+    static const char *const modes[] = {"raft REPLICAS 3", "primary ACK 1 READ lease REPLICAS 3",
+                                        "paxos REPLICAS 3", "multi REPLICAS 1"};
+
+    workload_send(client, "KEYSPACE ALTER z MODE %s SHARDS %u",
+                  modes[prng_below(&client->prng, sizeof modes / sizeof *modes)],
+                  (uint32_t)prng_range(&client->prng, 1, 2));
+}
+
 /* ---- the workload ---- */
 
 static void send_request(struct workload_client *client)
@@ -172,7 +186,9 @@ static void send_request(struct workload_client *client)
     if (l->activity == LEDGER_PAUSED ||
         (l->activity != LEDGER_ALL && client->index == OPERATOR_CLIENT))
         return;
-    if (client->index == OPERATOR_CLIENT)
+    if (client->index == OPERATOR_CLIENT && l->changes_modes && prng_chance(&client->prng, 60))
+        send_mode_change(client);
+    else if (client->index == OPERATOR_CLIENT)
         send_admin_command(client);
     else if (client->index == LOCK_CLIENT)
         send_lock_request(client, l);
@@ -203,4 +219,20 @@ const struct workload workload_ledger = {
     .pause_ms_max = 200,
     .owns_keyspace = true,
     .expected_error = "-ERR", /* The operator does not know which keyspaces exist. */
+};
+
+static void init_with_modes(struct workload_run *run)
+{
+    init(run);
+    ((struct ledger *)run->state)->changes_modes = true;
+}
+
+const struct workload workload_ledger_with_modes = {
+    .state_bytes = sizeof(struct ledger),
+    .init = init_with_modes,
+    .send_request = send_request,
+    .on_reply = on_reply,
+    .pause_ms_max = 200,
+    .owns_keyspace = true,
+    .expected_error = "-ERR",
 };

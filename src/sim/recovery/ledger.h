@@ -17,7 +17,8 @@
  *  DR6  A new fencing token is above the source's tokens.
  *  DR7  A write that is sent again with its request id is not executed again.
  *
- * Meanwhile an operator adopts accounts from `default`, reshards, flushes and drops keyspaces. */
+ * Meanwhile an operator adopts accounts from `default`, reshards, flushes and drops keyspaces. In
+ * workload_ledger_with_modes, the operator also takes the keyspace `z` through all modes. */
 #pragma once
 
 #include "sim/recovery/console.h"

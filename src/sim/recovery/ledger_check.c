@@ -2,6 +2,7 @@
 /* Compares a copy with the source's history. ledger.h defines the rules DR1 to DR7. */
 #include <inttypes.h>
 
+#include "backup/archive/segment_record.h"
 #include "base/minmax.h"
 #include "base/text.h"
 #include "resp/reply.h"
@@ -100,17 +101,35 @@ static void check_account(struct ledger *l, struct console *copy, uint32_t accou
     check_cells(l, console_call(copy, "HMGET %shash 0 1 2 3 4 5", p), p, cells.fields);
 }
 
+static bool is_z_leaderless(struct console *copy)
+{
+    struct cursor in = cursor_of(console_call(copy, "KEYSPACE INFO z"));
+    struct bytes field;
+    int64_t n;
+
+    if (!reply_read_header(&in, '*', &n)) return false;
+    while (reply_read_any(&in, &field))
+        if (bytes_equal(field, BYTES_OF("$4\r\nmode\r\n")) && reply_read_bulk(&in, &field))
+            return bytes_equal(field, BYTES_OF("multi")) || bytes_equal(field, BYTES_OF("paxos"));
+    return false;
+}
+
 void ledger_check_keys(struct ledger *l, struct console *copy, int64_t time_ms)
 {
+    /* A copy in MODE multi or paxos has the last state that the tool had read before its time. */
+    const int64_t z_age_ms = l->changes_modes && is_z_leaderless(copy) ? STATE_INTERVAL_MS_MAX : 0;
+
     for (uint32_t i = 1; i < l->next_write; i++)
         l->writes[i].in_copy = 0;
     for (uint32_t account = 0; account < ACCOUNTS; account++)
         check_account(l, copy, account);
     for (uint32_t i = 1; i < l->next_write; i++) {
         const struct ledger_write *x = &l->writes[i];
+        const int64_t due_ms = x->replied_ms + CLOCK_ERROR_MS +
+                               (x->accounts >> LOCK_ACCOUNTS != 0 ? z_age_ms : 0);
         if (x->in_copy != 0 && x->in_copy != x->accounts)
             world_fail(l->world, "the copy has only a part of write %u (DR1)", i);
-        if (x->in_copy == 0 && x->outcome == OUTCOME_OK && x->replied_ms + CLOCK_ERROR_MS < time_ms)
+        if (x->in_copy == 0 && x->outcome == OUTCOME_OK && due_ms < time_ms)
             world_fail(l->world, "the copy lacks write %u, from %" PRId64 " ms earlier (DR4)", i,
                        time_ms - x->replied_ms);
         if (x->in_copy != 0 && time_ms != 0 && x->sent_ms - CLOCK_ERROR_MS > time_ms)

@@ -31,6 +31,7 @@ struct ledger_lock {
 struct ledger {
     struct world *world;
     enum ledger_activity activity;
+    bool changes_modes; /* The operator changes the mode of the accounts without locks. */
     /* Writes are numbered from 1, so that 0 can mean an absent value. */
     struct ledger_write writes[LEDGER_WRITES_MAX];
     struct ledger_lock locks[LEDGER_LOCKS_MAX];

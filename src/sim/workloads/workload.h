@@ -131,6 +131,7 @@ extern const struct workload workload_point_in_time;
 extern const struct workload workload_cuts;
 /* Writes the history against which a drill checks its copies. See recovery/ledger.h. */
 extern const struct workload workload_ledger;
+extern const struct workload workload_ledger_with_modes;
 /* Tests the retention of the log for a registered backup. See retention.c. */
 extern const struct workload workload_retention;
 /* Tests KEYS and SCAN during reshardings. See reshard_scans.c. */

@@ -4,9 +4,9 @@
 #include "sim/workloads/workload.h"
 
 #define DRILL_FIELDS                                                                               \
-    .machines = 3, .shards = 1, .workload = &workload_ledger, .timestamps_entries = true,          \
-    .part_keys_min = 16, .reshard = {.keyspaces = {"own"}}, .net_min_us = 100, .net_max_us = 4000, \
-    .sync_min_us = 100, .sync_max_us = 4000, .policies = {"MODE raft SHARDS 3"},                   \
+    .machines = 3, .shards = 1, .timestamps_entries = true, .part_keys_min = 16,                   \
+    .reshard = {.keyspaces = {"own"}}, .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100,  \
+    .sync_max_us = 4000, .policies = {"MODE raft SHARDS 3"},                                       \
     .no_feed_reader = "the tools read the feed"
 
 /* clang-format off */
@@ -15,7 +15,7 @@ static const struct plan plans[] = {
         .name = "standby",
         .about = "sennit mirror with a rival, promotions at random moments, and --compare",
         DRILL_FIELDS, .drill = standby_drill, .faults_ms = 12000,
-        .traits = PLAN_SHORT_LOGS,
+        .workload = &workload_ledger, .traits = PLAN_SHORT_LOGS,
         .faults = {
             {FAULT_KILL, 0, 2, 50, 1000, 1, 1}, {FAULT_DISCONNECT, 0, 4, 0, 0, 0, 0},
             {FAULT_PARTITION, 0, 1, 200, 1500, 0, 0}, {FAULT_FAILOVER, 0, 3, 0, 0, 0, 0},
@@ -28,12 +28,34 @@ static const struct plan plans[] = {
         .name = "archive",
         .about = "sennit backup --follow as a job that moves, and restores to many times",
         DRILL_FIELDS, .drill = archive_drill, .faults_ms = 10000,
-        .traits = PLAN_SHORT_LOGS,
+        .workload = &workload_ledger, .traits = PLAN_SHORT_LOGS,
         .faults = {
             {FAULT_KILL, 1, 3, 50, 1500, 1, 1}, {FAULT_DISCONNECT, 0, 4, 0, 0, 0, 0},
             {FAULT_PARTITION, 0, 2, 500, 2500, 0, 0}, {FAULT_FAILOVER, 0, 2, 0, 0, 0, 0},
         },
         .marks = {MARK_checked_copies, MARK_replaced_jobs}, .n_marks = 2,
+    },
+    {
+        .name = "standby-modes",
+        .about = "sennit mirror and promotions while a keyspace changes its mode",
+        DRILL_FIELDS, .drill = standby_drill, .faults_ms = 12000,
+        .workload = &workload_ledger_with_modes, .traits = PLAN_SHORT_LOGS,
+        .faults = {
+            {FAULT_KILL, 0, 2, 50, 1000, 1, 1}, {FAULT_DISCONNECT, 0, 4, 0, 0, 0, 0},
+            {FAULT_PARTITION, 0, 1, 200, 1500, 0, 0},
+        },
+        .marks = {MARK_checked_copies}, .n_marks = 1,
+    },
+    {
+        .name = "archive-modes",
+        .about = "sennit backup --follow and restores while a keyspace changes its mode",
+        DRILL_FIELDS, .drill = archive_drill, .faults_ms = 10000,
+        .workload = &workload_ledger_with_modes, .traits = PLAN_SHORT_LOGS,
+        .faults = {
+            {FAULT_KILL, 0, 2, 50, 1500, 1, 1}, {FAULT_DISCONNECT, 0, 4, 0, 0, 0, 0},
+            {FAULT_PARTITION, 0, 2, 500, 2500, 0, 0},
+        },
+        .marks = {MARK_checked_copies}, .n_marks = 1,
     },
 };
 /* clang-format on */

@@ -5,6 +5,7 @@
 #include "admin/status/mirror_status.h"
 #include "controller/reshard/control.h"
 #include "meta/record.h"
+#include "route/authorize.h"
 #include "route/task.h"
 
 /* Returns the report of the shard's leader with the highest term, or else of any replica. Skips
@@ -55,7 +56,8 @@ struct keyspace_usage keyspace_usage_from_reports(const struct server *s, const 
     return u;
 }
 
-static void reply_keyspace_info(struct server *s, const struct gather *g, struct reply *r)
+static void reply_keyspace_info(struct server *s, const struct gather *g, bool shows_keys,
+                                struct reply *r)
 {
     enum { USAGE_PAIRS = 3 };
     const struct meta_keyspace *k = meta_keyspace(&s->meta, g->keyspace);
@@ -69,7 +71,8 @@ static void reply_keyspace_info(struct server *s, const struct gather *g, struct
     const bool has_usage = policy_has_memory_options(&k->policy);
     const bool has_mirror = mirror.worst.state != MIRROR_NONE;
     keyspace_info_reply(s, meta_text_bytes(&k->name),
-                        (has_usage ? USAGE_PAIRS : 0u) + (has_mirror ? MIRROR_INFO_PAIRS : 0u), r);
+                        (has_usage ? USAGE_PAIRS : 0u) + (has_mirror ? MIRROR_INFO_PAIRS : 0u),
+                        shows_keys, r);
     if (has_mirror) mirror_summary_reply(&mirror, r);
     if (!has_usage) return;
     reply_map_field_int(r, "data_size", u.is_known ? (int64_t)u.data_bytes : -1);
@@ -78,12 +81,24 @@ static void reply_keyspace_info(struct server *s, const struct gather *g, struct
     reply_map_field_uint(r, "evicted_keys", u.evicted_keys);
 }
 
+static void reply_info_with_keys(struct server *s, const struct gather *g, struct reply *r)
+{
+    reply_keyspace_info(s, g, true, r);
+}
+
+static void reply_info_without_keys(struct server *s, const struct gather *g, struct reply *r)
+{
+    reply_keyspace_info(s, g, false, r);
+}
+
 bool keyspace_info_start_with_usage(struct server *s, struct client_ctx *c, struct bytes name)
 {
     const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, name);
 
     if (k == NULL || (!policy_has_memory_options(&k->policy) && !k->policy.mirror)) return false;
-    gather_start_for_client(s, c, REPORT_GET_REPLICAS, k->id, reply_keyspace_info);
+    gather_start_for_client(s, c, REPORT_GET_REPLICAS, k->id,
+                            client_may_see_all_keys(c, COMMAND_NONE) ? reply_info_with_keys
+                                                                     : reply_info_without_keys);
     return true;
 }
 

@@ -7,6 +7,7 @@
 
 #include "cli/cli.h"
 #include "cli/keyspace_check.h"
+#include "cli/keyspace_preview.h"
 #include "cli/keyspace_reshard.h"
 #include "cli/status/multi_status.h"
 #include "cli/status/paxos_status.h"
@@ -41,7 +42,7 @@ static const struct subcommand subcommands[] = {
      "  sennit keyspace create bank MODE raft SHARDS 4\n"
      "  sennit keyspace create cache MODE primary ACK async DURABILITY memory\n"
      "  redis-cli SET bank:alice 100\n"},
-    {"alter", 3, CLI_ARGS_MAX, "alter NAME OPTION VALUE... [--yes]",
+    {"alter", 3, CLI_ARGS_MAX, "alter NAME OPTION VALUE... [--yes] [--dry-run]",
      "change the options of a keyspace while it is in use",
      "  Returns when all shards use the new options. Until then, the stricter of the\n"
      "  old and the new options applies.\n"
@@ -52,6 +53,10 @@ static const struct subcommand subcommands[] = {
      "\n"
      "  Prints a warning for each side effect, such as evicted keys or lost locks. On a\n"
      "  terminal, the command then asks for confirmation.\n"
+     "\n"
+     "  --dry-run changes nothing. It shows the keys that prevent the change, the\n"
+     "  commands in use that would fail or could succeed twice, the new guarantees,\n"
+     "  and the write latency from each region. Exits with 1 if ALTER would fail.\n"
      "\n"
      "examples: sync each write to two disks before the reply; spread a keyspace\n"
      "  sennit keyspace alter cache ACK 1 DURABILITY fsync\n"
@@ -116,7 +121,7 @@ static const struct subcommand_table subcommand_table = {
 
 struct options {
     struct arg_list args; /* The subcommand's name and its arguments. */
-    bool json, yes, coloured;
+    bool json, yes, dry_run, coloured;
 };
 
 /* ---- info, conflicts ---- */
@@ -429,8 +434,9 @@ int command_keyspace(int n, const char *const *args)
     const struct cli_option options[] = {
         {"--json", .flag = &o.json},
         {"--yes", .flag = &o.yes},
+        {"--dry-run", .flag = &o.dry_run},
         {"--color", .value = &color, .value_hint = "auto, always or never"}};
-    const struct command_syntax syntax = {"keyspace", options, 3, &target};
+    const struct command_syntax syntax = {"keyspace", options, 4, &target};
     struct resp_client client;
 
     if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
@@ -443,6 +449,9 @@ int command_keyspace(int n, const char *const *args)
                            "the warnings by itself, and asks on a terminal",
                            o.args.items[0]);
 
+    if (o.dry_run && strcmp(o.args.items[0], "alter") != 0)
+        return usage_error("keyspace %s: only alter has --dry-run", o.args.items[0]);
+    if (o.dry_run) return run_keyspace_preview(&target, &o.args, o.json);
     if (is_reshard_command(&o.args)) return run_reshard_command(&target, &o.args, o.yes, o.json);
     if (!cli_target_connect(&target, &client)) return 1;
     const int code = run_subcommand(&client, &o);

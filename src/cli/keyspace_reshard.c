@@ -93,9 +93,7 @@ static enum reshard_poll_state poll_reshard_state(struct reshard_watcher *w)
     }
     if (info->kind != VALUE_ARRAY) info = NULL;
     if (info != NULL && has_requested_options(w, info)) return STATE_ENDED;
-    const struct bytes cause = row_get_text(info, "reshard_last_failure");
-    snprintf(w->failure, sizeof w->failure, "%s%.*s", cause.len > 0 ? ", because " : "",
-             (int)cause.len, (const char *)cause.at);
+    reshard_format_cancellation(info, w->failure);
     return STATE_FAILED;
 }
 

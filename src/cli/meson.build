@@ -20,6 +20,7 @@ cli_sources = files(
     'job_command.c',
     'keyspace_check.c',
     'keyspace_command.c',
+    'keyspace_preview.c',
     'keyspace_reshard.c',
     'lock_command.c',
     'mirror_command.c',

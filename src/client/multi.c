@@ -239,6 +239,28 @@ static void submit_single_shard_exec(struct server *s, struct client *c)
     request_submit(s, r);
 }
 
+/* Records a cross-shard request once in each of its keyspaces, for KEYSPACE PREVIEW. */
+static void record_cross_shard_usage(struct server *s, const struct txn_plan *p)
+{
+    uint32_t last = 0;
+    bool spans_keyspaces = false;
+
+    if (p->imports || p->n_parts < 2) return;
+    const uint32_t first = meta_shard(&s->meta, p->parts[0].group)->keyspace;
+    for (uint32_t i = 1; i < p->n_parts; i++)
+        spans_keyspaces |= meta_shard(&s->meta, p->parts[i].group)->keyspace != first;
+    for (uint32_t i = 0; i < p->n_parts; i++) {
+        const struct usage_scope scope = {.table = &s->keyspace_stats.usage,
+                                          .group = p->parts[i].group};
+        const uint32_t keyspace = meta_shard(&s->meta, scope.group)->keyspace;
+
+        if (keyspace != last)
+            usage_record(&scope, p->is_exec ? COMMAND_EXEC : p->current_command->id,
+                         spans_keyspaces ? USAGE_OTHER_KEYSPACE : USAGE_SEVERAL_SHARDS);
+        last = keyspace;
+    }
+}
+
 static void submit_cross_shard_exec(struct server *s, struct client *c)
 {
     struct txn_plan *p = txn_plan_new(s, &c->client_ctx, true);
@@ -255,6 +277,7 @@ static void submit_cross_shard_exec(struct server *s, struct client *c)
                                                         : ERROR_CROSSSLOT;
     multi_reset(c);
     if (error == ERROR_NONE) {
+        record_cross_shard_usage(s, p);
         txn_coordinate(s, &c->client_ctx, p);
         return;
     }
@@ -275,6 +298,7 @@ void multi_run_cross_shard_command(struct server *s, struct client *c, const str
     p->n_commands = 1;
     const enum error_code error = txn_plan_build(p, &c->client_ctx);
     if (error == ERROR_NONE) {
+        record_cross_shard_usage(s, p);
         txn_coordinate(s, &c->client_ctx, p);
         return;
     }

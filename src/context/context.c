@@ -242,7 +242,7 @@ void context_init(struct server *s, const struct server_config *config, struct i
     s->groups = hmap_new(s->mem);
     s->jobs = hmap_new(s->mem);
     s->rtts = rtt_table_new(s->mem);
-    s->keyspace_stats.by_id = hmap_new(s->mem);
+    keyspace_stats_init(s);
     s->group_state_timers = heap_new(s->mem);
     s->expiry_heap = heap_new(s->mem);
     s->scripts = command_new_script_cache(s->mem);

@@ -115,6 +115,7 @@ static void free_dropped_keyspaces(struct server *s)
         if (meta_keyspace(&s->meta, (uint32_t)id) != NULL) continue;
         counters_add(&t->unattributed.shards, &k->shards, sizeof k->shards, 1);
         hmap_remove(&t->by_id, id);
+        usage_table_remove(&t->usage, (uint32_t)id);
         mem_free(s->mem, k, sizeof *k);
         at = 0; /* The removal may have moved other entries. */
     }
@@ -136,6 +137,25 @@ void keyspace_stats_on_meta_change(struct server *s)
     }
 }
 
+/* Creating the keyspace's counters ensures that free_dropped_keyspaces() removes its usage. */
+static uint32_t keyspace_for_usage(void *ctx, struct group_id group)
+{
+    struct server *s = ctx;
+    const struct meta_shard *shard = meta_shard(&s->meta, group);
+
+    return shard != NULL &&
+                   keyspace_stats_for_update(s, shard->keyspace) != &s->keyspace_stats.unattributed
+               ? shard->keyspace
+               : 0;
+}
+
+void keyspace_stats_init(struct server *s)
+{
+    s->keyspace_stats.by_id = hmap_new(s->mem);
+    s->keyspace_stats.usage = (struct usage_table){
+        .entries = hmap_new(s->mem), .keyspace_of = keyspace_for_usage, .ctx = s};
+}
+
 void keyspace_stats_free(struct server *s)
 {
     uint64_t at = 0, id;
@@ -144,4 +164,5 @@ void keyspace_stats_free(struct server *s)
     while (hmap_next(&s->keyspace_stats.by_id, &at, &id, &k))
         mem_free(s->mem, k, sizeof(struct keyspace_stats));
     hmap_free(&s->keyspace_stats.by_id);
+    usage_table_remove(&s->keyspace_stats.usage, 0);
 }

@@ -15,6 +15,7 @@
 
 #include "base/histogram.h"
 #include "base/hmap.h"
+#include "data/usage/usage.h"
 #include "shard/shard.h"
 
 struct server;
@@ -60,6 +61,7 @@ struct keyspace_stats_table {
     uint32_t n_shards;
     /* The prefixes of keys in keyspace `default` that route/stats/cross_slot.h has noted. */
     struct prefix_filter cross_slot_prefixes, mixed_prefixes;
+    struct usage_table usage; /* controller/preview/commands.c selects its commands. */
 };
 
 /* Returns the counters of a keyspace, or of the meta shard if `keyspace` is 0. The
@@ -90,5 +92,7 @@ static inline bool keyspace_has_other_label(const struct keyspace_stats_table *t
 /* Points each local replica to the counters of its keyspace, and frees the counters of
  * dropped keyspaces. Call this after the cluster metadata has changed. */
 void keyspace_stats_on_meta_change(struct server *s);
+/* Initializes the counters of a new server. */
+void keyspace_stats_init(struct server *s);
 /* Frees all counters. */
 void keyspace_stats_free(struct server *s);

@@ -4,6 +4,7 @@
 
 #include "controller/bootstrap.h"
 #include "controller/integrity.h"
+#include "controller/preview/preview.h"
 #include "controller/reshard/control.h"
 #include "controller/reshard/sender.h"
 #include "controller/retention/retention.h"
@@ -18,6 +19,7 @@ void controller_init(struct server *s)
     s->controller->absence_report = buf_new(s->mem);
     reshard_senders_init(s);
     retention_init(s);
+    preview_init(s);
     s->controller->changed_shards = buf_new(s->mem);
     s->controller->settled_reports = hmap_new(s->mem);
 }

@@ -161,6 +161,7 @@ struct controller {
     struct reshard_leader *reshard_leader;
     struct reshard_cleanup *reshard_cleanups;
     struct space_check *space_checks;
+    struct data_check *data_checks;
     /* The cluster metadata version at the last check for shards that must close because a
      * keyspace is being created or dropped. */
     uint64_t close_checked_version;

@@ -12,17 +12,20 @@
  * only for an instant, so the latest refusals are remembered in case the meta leader's
  * reply arrives later.
  *
- * A command that starts a resharding first checks the disk space (reshard/space.h). It
- * replies when the resharding has ended, so that the client can start the next one. */
+ * A command that starts a resharding first checks the keys (reshard/data_check.h) and the disk
+ * space (reshard/space.h). It replies when the resharding has ended, so that the client can start the next one. */
 #include "controller/controller.h"
 #include "controller/promotion.h"
 #include "controller/propagation.h"
+#include "controller/reshard/control.h"
+#include "controller/reshard/data_check.h"
 #include "controller/reshard/space.h"
 #include "controller/warnings.h"
 #include "meta/mirror_claim.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
 #include "meta/survival.h"
+#include "route/authorize.h"
 
 enum {
     /* A KEYSPACE command waits for its change to complete for this many times the request
@@ -47,6 +50,7 @@ struct keyspace_change_task {
     /* The disk space check that precedes a resharding. NULL if there is none, or once the command
      * has been sent. */
     struct space_check *space;
+    struct data_check *data; /* The check of the keys, which comes first, or NULL. */
     struct promotion_check promotion;
     struct warning_check warnings;
     bool is_accepted; /* The meta leader has accepted the command. */
@@ -146,6 +150,9 @@ static bool reply_if_resharding_failed(const struct server *s,
                                        struct reply *reply)
 {
     const struct meta_reshard *r = &s->meta.reshard;
+    const struct client_ctx *c = change->task.reply->client_ctx;
+    const bool shows_key = c != NULL && client_may_see_all_keys(c, COMMAND_NONE);
+    char cause[RESHARD_CAUSE_TEXT_MAX];
 
     if (r->id != change->reshard_id)
         reply_error(reply, "UNCERTAIN the resharding has ended and another one has begun; "
@@ -153,13 +160,26 @@ static bool reply_if_resharding_failed(const struct server *s,
     else if (r->cancelled)
         reply_errorf(reply, "%s the resharding was cancelled, because %s; no keys were moved",
                      r->failure == RESHARD_FAILURE_NO_SPACE ? "FULL" : "ERR",
-                     reshard_failure_text(r->failure));
+                     reshard_format_cause(r, shows_key, cause));
     else
         return false;
     return true;
 }
 
 /* ---- the task ---- */
+
+/* Advances the check of the keys. Returns true if the command has been refused. */
+static bool is_refused_by_data_check(struct server *s, struct keyspace_change_task *change,
+                                     struct reply *reply)
+{
+    if (data_check_step(s, change->data, change->task.reply->client_ctx) == DATA_CHECK_PENDING)
+        return false;
+    if (data_check_reply_if_refused(change->data, reply)) return true;
+    data_check_free(s, change->data);
+    change->data = NULL;
+    task_schedule_wakeup(s, s->now);
+    return false;
+}
 
 /* Sends the command to the meta leader once the disks are known to have enough space.
  * Returns true if the command has been refused instead. */
@@ -185,6 +205,7 @@ static bool keyspace_change_step(struct server *s, struct task *t)
     struct reply reply = {&t->reply->bytes, 2};
     int64_t id;
 
+    if (change->data != NULL) return is_refused_by_data_check(s, change, &reply);
     if (change->space != NULL) return submit_after_space_check(s, change, &reply);
     if (change->promotion.command != NULL) return promotion_check_step(s, &change->promotion, t);
     if (change->keyspace == 0) {
@@ -241,6 +262,7 @@ static void finish_keyspace_change(struct server *s, struct task *t)
 {
     struct keyspace_change_task *change = (struct keyspace_change_task *)(void *)t;
 
+    if (change->data != NULL) data_check_free(s, change->data);
     if (change->space != NULL) space_check_free(s, change->space);
     promotion_check_free(s, &change->promotion);
     if (change->is_accepted) warning_check_log(s, &change->warnings);
@@ -295,6 +317,7 @@ void keyspace_run_change_command(struct server *s, struct client_ctx *c,
         change->has_regions |= bytes_equal_nocase(args[i], "regions");
     if (command->id == COMMAND_KEYSPACE_CREATE || command->id == COMMAND_KEYSPACE_ALTER)
         change->space = space_check_begin(s, args, n_args);
+    if (change->space != NULL) change->data = data_check_begin(s, args, n_args);
     const bool promotes = command->id == COMMAND_KEYSPACE_ALTER &&
                           promotion_check_begin(s, &change->promotion, c->resp, args, n_args);
     if (change->space == NULL && !promotes)

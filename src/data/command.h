@@ -137,6 +137,7 @@ struct caller_permissions;
 struct command_call;
 struct event_collector;
 struct script_cache;
+struct usage_scope;
 
 /* The kinds of pub/sub subscription: SUBSCRIBE, PSUBSCRIBE and SSUBSCRIBE. */
 enum subscription_kind { CHANNEL_NAME = 0, CHANNEL_PATTERN, CHANNEL_SHARD, N_CHANNEL_KINDS };
@@ -310,6 +311,8 @@ struct command_call {
     const struct pubsub_outbox *outbox;
     /* Receives keyspace events (event.h). NULL if no events are wanted. */
     struct event_collector *events;
+    /* Where the use of the command is recorded (usage/usage.h). May be NULL. */
+    const struct usage_scope *usage;
     /* If memory or the disk is full, the FULL error that a script gets when it calls a
      * command that needs space (CF_DENYOOM). Otherwise ERROR_NONE. */
     enum error_code full_error;

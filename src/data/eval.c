@@ -10,6 +10,7 @@
 #include "data/event.h"
 #include "data/string/edit.h"
 #include "data/type.h"
+#include "data/usage/usage.h"
 
 static uint8_t delete_effect_flags(enum item_type type)
 {
@@ -432,6 +433,7 @@ uint32_t next_key_after_dest_numkeys(uint32_t after, const struct bytes *args, u
 
 bool eval_check_set_if_absent(const struct command_call *call)
 {
+    usage_record(call->usage, call->command->id, USAGE_SET_IF_ABSENT);
     if (call->strict) eval_reply_error(call, ERROR_STRICT);
     return !call->strict;
 }
@@ -493,6 +495,7 @@ static void run_command(const void *arg)
         eval_reply_error(call, ERROR_KEY_LONG);
         return;
     }
+    usage_record_call(call);
     if (UNLIKELY(call->is_multi_master) && !admit_multi_master_write(call)) return;
     if (UNLIKELY(call->events != NULL))
         event_run_command(call);

@@ -101,6 +101,7 @@ core_sources += files(
     'string/hyperloglog.c',
     'string/lcs.c',
     'string/string.c',
+    'usage/usage.c',
 )
 
 core_sources += custom_target('command_index',

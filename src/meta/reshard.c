@@ -251,6 +251,14 @@ const char *reshard_phase_name(enum reshard_phase phase)
     return names[phase];
 }
 
+struct failed_key failed_key_of(struct bytes key)
+{
+    struct failed_key k = {.len = (uint8_t)(key.len < sizeof k.at ? key.len : sizeof k.at)};
+
+    if (k.len > 0) memcpy(k.at, key.at, k.len);
+    return k;
+}
+
 const char *reshard_failure_text(enum reshard_failure failure)
 {
     static const char *const texts[RESHARD_FAILURE_END] = {

@@ -257,13 +257,37 @@ void meta_reshard_cancel(const struct meta *m, enum reshard_failure cause, struc
     reshard_record_put(out->effects, m, &record);
 }
 
+static bool may_store_on_all_servers(const struct meta *m, const struct policy *p)
+{
+    for (uint32_t i = 0; p->n_regions > 0 && i < m->n_servers; i++) {
+        const struct bytes region = meta_text_bytes(&m->servers[i]->region);
+        bool is_listed = false;
+
+        for (uint32_t k = 0; k < p->n_regions; k++)
+            is_listed |= bytes_equal(region, bytes_of_str(p->regions[k].name));
+        if (!is_listed) return false;
+    }
+    return true;
+}
+
+void meta_reshard_cancel_for_key(const struct meta *m, enum reshard_failure cause,
+                                 const struct failed_key *key, struct meta_change *out)
+{
+    struct reshard_record record = cancelled_record(m, cause);
+
+    if (may_store_on_all_servers(m, &meta_keyspace(m, m->reshard.source)->policy))
+        record.reshard.failed_key = *key;
+    drop_staged_shards(m, out);
+    reshard_record_put(out->effects, m, &record);
+}
+
 void meta_reshard_restart(const struct meta *m, const struct meta_observer *observer,
                           enum reshard_failure cause, struct meta_change *out)
 {
     struct reshard_record record = reshard_record_from_meta(m);
 
     check(meta_reshard_is_copying(m));
-    if (m->reshard.attempt >= RESHARD_ATTEMPTS_MAX || reshard_failure_is_permanent(cause) ||
+    if (m->reshard.attempt >= RESHARD_ATTEMPTS_MAX ||
         !placement_has_home_server(m, &m->planned.policy)) {
         meta_reshard_cancel(m, cause, out);
         return;

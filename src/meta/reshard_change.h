@@ -53,6 +53,10 @@ void meta_reshard_restart(const struct meta *m, const struct meta_observer *obse
                           enum reshard_failure cause, struct meta_change *out);
 /* Drops the destinations and ends the resharding. */
 void meta_reshard_cancel(const struct meta *m, enum reshard_failure cause, struct meta_change *out);
+/* Works like meta_reshard_cancel(), and stores the name of the key that is the cause. The name is
+ * omitted if a server is outside the keys' REGIONS, because every server stores the metadata. */
+void meta_reshard_cancel_for_key(const struct meta *m, enum reshard_failure cause,
+                                 const struct failed_key *key, struct meta_change *out);
 /* Performs the cutover: the destination shards become the keyspace's shards. Every source shard
  * must have reported sending END in the running round, and every destination must have started
  * (meta_shard_is_unstarted()). */

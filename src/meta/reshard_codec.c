@@ -93,6 +93,7 @@ static void encode_logical_fields(struct buf *out, const struct meta_reshard *r)
     buf_put_u64(out, r->source_versions);
     for (uint32_t i = 0; i < r->sources.n; i++)
         buf_put_u32(out, r->senders[i].v);
+    if (r->failed_key.len > 0) buf_put_blob(out, failed_key_bytes(&r->failed_key));
 }
 
 void reshard_record_put(struct buf *effects, const struct meta *m,
@@ -205,10 +206,11 @@ static bool decode_mode(struct cursor *in, enum policy_mode *out)
     return true;
 }
 
-/* Reads the output of encode_logical_fields(). On success, the caller must free r->senders. */
+/* Reads the output of encode_logical_fields(). The caller must call free_shard_lists(). */
 static bool decode_logical_fields(struct meta *m, struct cursor *in, struct meta_reshard *r)
 {
     uint8_t siblings;
+    struct bytes key;
 
     if (!decode_mode(in, &r->source_mode) ||
         !decode_enum_byte(in, 0, RESHARD_SIBLINGS_END, &siblings) ||
@@ -220,7 +222,10 @@ static bool decode_logical_fields(struct meta *m, struct cursor *in, struct meta
     r->senders = senders;
     r->siblings = (enum reshard_siblings)siblings;
     r->is_logical = true;
-    return true;
+    if (cursor_remaining(in) == 0) return true;
+    if (!r->cancelled || !get_blob(in, &key)) return false;
+    r->failed_key = failed_key_of(key);
+    return key.len > 0 && key.len == r->failed_key.len;
 }
 
 static void free_shard_lists(struct meta *m, const struct meta_reshard *r)

@@ -89,6 +89,18 @@ static inline bool reshard_failure_is_permanent(enum reshard_failure failure)
     return failure >= RESHARD_FAILURE_UNSUITABLE_DATA;
 }
 
+/* The start of the key or lock name that has caused a permanent failure, for messages. */
+struct failed_key {
+    uint8_t len;
+    uint8_t at[127];
+};
+struct failed_key failed_key_of(struct bytes key);
+
+static inline struct bytes failed_key_bytes(const struct failed_key *key)
+{
+    return (struct bytes){key->at, key->len};
+}
+
 /* The option SIBLINGS: which value a key with concurrent values gets when the key leaves MODE
  * multi. The numbers are stored. */
 enum reshard_siblings {
@@ -127,6 +139,7 @@ struct meta_reshard {
     const struct server_id *senders;
     /* The sum of the versions of the sources' records at the start of the newest round. */
     uint64_t source_versions;
+    struct failed_key failed_key; /* Is empty unless a key has cancelled the resharding. */
 };
 
 /* One finished cutover, which is stored under the key "h/<first destination>". */

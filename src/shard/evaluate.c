@@ -2,8 +2,10 @@
 /* Evaluates requests on the leader. This file decides whether a request may run, runs the
  * commands on the newest state, proposes their effects as a log entry, and sets the reply
  * condition. shard.h defines these terms. */
+#include "base/hash.h"
 #include "base/mutation.h"
 #include "data/collection/field_ttl.h"
+#include "data/usage/usage.h"
 #include "script/cache.h"
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
@@ -279,13 +281,38 @@ static bool has_script_run_out_of_space(const struct command_call *call, size_t 
            memcmp(out->at + at + 1, text.at, text.len) == 0;
 }
 
+/* Records the uses that concern a whole request: an id, WATCH, and the hash slots of an EXEC. */
+static void record_request_usage(const struct usage_scope *usage, const struct shard_request *q)
+{
+    int32_t slot = -1;
+    bool writes = false, leaves_slot = false;
+
+    for (uint32_t i = 0; i < q->n_watches; i++) {
+        leaves_slot |= slot >= 0 && slot != key_slot(q->watches[i].key);
+        slot = key_slot(q->watches[i].key);
+    }
+    for (uint32_t i = 0; i < q->n_commands; i++) {
+        writes |= (q->commands[i]->flags & CF_WRITE) != 0;
+        leaves_slot = leaves_slot || (q->is_exec && usage_leaves_slot(q->commands[i], q->args[i],
+                                                                      q->n_args[i], &slot));
+    }
+    /* A cross-shard read may repeat its parts as an EXEC that only watches and reads. */
+    const bool may_be_part = q->is_cross_shard || (q->n_watches > 0 && !writes);
+    if (leaves_slot && !may_be_part) usage_record(usage, COMMAND_EXEC, USAGE_SEVERAL_SLOTS);
+    if (writes && q->n_watches > 0) usage_record(usage, COMMAND_EXEC, USAGE_COMPARISON);
+    if (writes && q->request_id.len > 0)
+        usage_record(usage, COMMAND_CLIENT_REQUEST, USAGE_REQUEST_ID);
+}
+
 static bool run_commands(struct shard *s, const struct shard_request *q, struct reply *reply,
                          bool may_write_now)
 {
     const uint64_t from = command_reply_bytes(reply, q->external);
     s->eval.request = q;
     const size_t start = reply->out->len, entry_len = s->next_entry.buf.len;
+    const struct usage_scope usage = {.table = q->usage, .group = s->config.group};
     bool stopped = false;
+    if (UNLIKELY(q->is_exec || q->request_id.len > 0)) record_request_usage(&usage, q);
     if (may_write_now && UNLIKELY(shard_is_corrupt(s))) corruption_replace_keys(s, q);
     if (UNLIKELY(s->notify.events != NULL)) s->notify.events->origins = cursor_of(q->origins);
     if (q->is_exec) reply_array(reply, q->n_commands);
@@ -311,6 +338,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
             .outbox = q->outbox,
             .caller = q->caller,
             .events = s->notify.events,
+            .usage = &usage,
             .full_error = out_of_space_error(s, q),
             .aborted = &stopped,
         };

@@ -107,6 +107,7 @@ core_sources += files(
     'reshard/seal.c',
     'reshard/source.c',
     'reshard/stream.c',
+    'reshard/suitability.c',
     'reshard/tail.c',
     'txn/backup_hold.c',
     'txn/dedup.c',

@@ -399,6 +399,7 @@ struct shard_request {
     /* The permissions of the client's user (data/caller.h). NULL for an unrestricted
      * user. */
     const struct caller_permissions *caller;
+    struct usage_table *usage; /* Records the commands (data/usage/usage.h). May be NULL. */
     struct notifications_writer writer;
     /* Reply like EXEC: with an array of replies, or with null if a watched key has
      * changed. */

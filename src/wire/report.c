@@ -20,7 +20,8 @@ static bool has_rows(enum report_kind kind)
 static bool has_records(enum report_kind kind)
 {
     return kind == REPORT_STATUS || kind == REPORT_EVENTS || kind == REPORT_HISTORY ||
-           kind == REPORT_GET_SPACE || kind == REPORT_SPACE || kind == REPORT_GET_ACTIVITY;
+           kind == REPORT_GET_SPACE || kind == REPORT_SPACE || kind == REPORT_GET_ACTIVITY ||
+           kind == REPORT_CHECK_DATA || kind == REPORT_DATA_CHECKED;
 }
 
 static bool has_mode_stats(enum report_role role)

@@ -47,6 +47,8 @@
  *    GET_HISTORY       no further fields
  *    GET_SPACE, SPACE  blob records
  *    GET_ACTIVITY      u32 keyspace id, blob records (from feature level 5)
+ *    CHECK_DATA, DATA_CHECKED
+ *                      blob records (from feature level 5)
  *
  * Rows are in strictly ascending order of group. The requesting server picks the id at random, and
  * the reply echoes the id. The requester can thus recognize replies to earlier requests, including
@@ -81,6 +83,9 @@ enum report_kind {
     REPORT_GET_SPACE,
     REPORT_SPACE,
     REPORT_GET_ACTIVITY, /* See controller/warnings.h. The reply is REPORT_STATUS. */
+    /* controller/reshard/data_check.h explains the next two kinds. */
+    REPORT_CHECK_DATA,
+    REPORT_DATA_CHECKED,
     REPORT_KIND_END,
 };
 

@@ -21,6 +21,13 @@ static const struct record_layout {
     [STATUS_RECORD_EVENT] = {LAYOUT(status_event, server), 2, true},
     [STATUS_RECORD_SPACE] = {LAYOUT(status_space, prefix), 0, true},
     [STATUS_RECORD_ACTIVITY] = {LAYOUT(status_activity, prefix), 0, false},
+    [STATUS_RECORD_DATA_CHECK] = {LAYOUT(status_data_check, prefix), 0, true},
+    [STATUS_RECORD_OBSTACLE] = {LAYOUT(status_obstacle, example), 0, false},
+    [STATUS_RECORD_OBSERVER] = {sizeof(struct status_observer), sizeof(struct status_observer), 0,
+                                false},
+    [STATUS_RECORD_USAGE] = {LAYOUT(status_usage, command), 0, false},
+    [STATUS_RECORD_ROUND_TRIP] = {sizeof(struct status_round_trip),
+                                  sizeof(struct status_round_trip), 0, false},
 #undef LAYOUT
 };
 

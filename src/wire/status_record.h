@@ -4,7 +4,7 @@
  *
  * A record is a u8 kind, the numbers of that kind as varints, and then its texts as blobs. The
  * structs below list the numbers and the texts in the order of the encoding. Every number is below
- * 2^63, except for status_event.origin and status_space.cursor. Times are Unix milliseconds below
+ * 2^63, except for the last number of an event, a space or a data check. Times are Unix milliseconds below
  * 2^50. Texts may contain any bytes, so the receiver must escape them. Decoded texts point into the
  * input. */
 #pragma once
@@ -26,7 +26,12 @@ enum status_record_kind {
     STATUS_RECORD_PROFILE,
     STATUS_RECORD_EVENT,
     STATUS_RECORD_SPACE,
-    STATUS_RECORD_ACTIVITY, /* From feature level 5. */
+    STATUS_RECORD_ACTIVITY, /* This kind and the later ones exist from feature level 5. */
+    STATUS_RECORD_DATA_CHECK,
+    STATUS_RECORD_OBSTACLE,
+    STATUS_RECORD_OBSERVER,
+    STATUS_RECORD_USAGE,
+    STATUS_RECORD_ROUND_TRIP,
     STATUS_RECORD_END,
 };
 
@@ -89,6 +94,35 @@ struct status_activity {
     struct bytes prefix; /* In a request: the key prefix of a new keyspace, or empty. */
 };
 
+/* One step of a struct suitability_search (shard/reshard/suitability.h). */
+struct status_data_check {
+    uint64_t group, wanted;
+    uint64_t is_done; /* In a reply: 1 if the replica has done the step. */
+    uint64_t rank, position;
+    struct bytes prefix;
+};
+
+/* Keys that such a step has found. */
+struct status_obstacle {
+    uint64_t kind, count;
+    struct bytes example; /* One such key, or empty. */
+};
+
+/* Requests the next two kinds of record, or precedes them in a reply. */
+struct status_observer {
+    uint64_t uptime_ms, is_incomplete;
+};
+
+/* A struct usage_entry (data/usage/usage.h). */
+struct status_usage {
+    uint64_t kind, count;
+    struct bytes command, script;
+};
+
+struct status_round_trip {
+    uint64_t server, us;
+};
+
 struct status_record {
     enum status_record_kind kind;
     union {
@@ -100,6 +134,11 @@ struct status_record {
         struct status_event event;
         struct status_space space;
         struct status_activity activity;
+        struct status_data_check data_check;
+        struct status_obstacle obstacle;
+        struct status_observer observer;
+        struct status_usage usage;
+        struct status_round_trip round_trip;
     } as;
 };
 

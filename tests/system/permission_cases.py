@@ -77,7 +77,7 @@ ON_ALL_KEYS = {
     "1": "backup|begin",
     "other 1 1 1": "mirror|apply",
     "other": "keyspace|cancel keyspace|drop keyspace|flush mirror|claim mirror|reset",
-    "other READ any": "keyspace|alter",
+    "other READ any": "keyspace|alter keyspace|preview",
     "another MODE raft": "keyspace|create",
 }
 

@@ -20,7 +20,7 @@ OWN_SHOWN = set("""
     conflicts failover keyspace|alter keyspace|cancel
     keyspace|check keyspace|create keyspace|digest keyspace|drop keyspace|feed keyspace|flush
     keyspace|health keyspace|info lock|list mirror|reset mirror|status mirror|swapdb mirror|written
-    mirror|claim
+    mirror|claim keyspace|preview
     server|activate server|drain server|remove server|replace shard|list
     backup|unregister""".split())
 OWN_HIDDEN = set("""

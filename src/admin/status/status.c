@@ -5,6 +5,8 @@
 #include "admin/admin.h"
 #include "admin/status/status_state.h"
 #include "context/peer_scan_interval.h"
+#include "controller/preview/preview.h"
+#include "controller/reshard/data_check.h"
 #include "controller/reshard/space.h"
 #include "controller/warnings.h"
 
@@ -132,8 +134,13 @@ static bool handle_report_message(struct server *s, const struct peer_message *m
         space_check_handle_message(s, message->from, &r);
         return true;
     }
+    if (r.kind == REPORT_CHECK_DATA || r.kind == REPORT_DATA_CHECKED) {
+        data_check_handle_message(s, message->from, &r);
+        return true;
+    }
     if (r.kind == REPORT_GET_STATUS) status_encode_server_stats(s, &records);
     if (r.kind == REPORT_GET_ACTIVITY) warnings_encode_activity(s, &r, &records);
+    if (r.kind == REPORT_GET_ACTIVITY) preview_encode_observations(s, &r, &records);
     report_on_message(s, message->from, &r, buf_bytes(&records));
     buf_free(&records);
     return true;

@@ -2,6 +2,7 @@
 /* Describes the running resharding for `sennit status` and `sennit keyspace`. */
 #include "cli/status/reshard_status.h"
 
+#include "base/utf8.h"
 #include "libclient/output/units.h"
 
 bool reshard_format_progress(const struct resp_value *info, char text[RESHARD_TEXT_MAX])
@@ -50,13 +51,44 @@ static void print_resharding(FILE *out, const struct resp_value *info, const cha
     fputc('\n', out);
 }
 
+void reshard_format_cancellation(const struct resp_value *info, char text[STATUS_TEXT_MAX])
+{
+    const struct bytes cause = row_get_text(info, "reshard_last_failure");
+    struct bytes rest = row_get_text(info, "reshard_failed_key");
+    char key[96];
+    const int len = (int)utf8_escape(&rest, key, sizeof key);
+
+    snprintf(text, STATUS_TEXT_MAX, "%s%.*s%s%.*s%s%s", cause.len > 0 ? ", because " : "",
+             (int)cause.len, (const char *)cause.at, len > 0 ? " ('" : "", len, key,
+             rest.len > 0 ? "..." : "", len > 0 ? "')" : "");
+}
+
+static void print_cancellation(FILE *out, const struct resp_value *info)
+{
+    const struct bytes name = row_get_text(info, "reshard_keyspace");
+    char cause[STATUS_TEXT_MAX], text[2 * STATUS_TEXT_MAX];
+
+    reshard_format_cancellation(info, cause);
+    snprintf(text, sizeof text, "the last resharding of %.*s was cancelled%s", (int)name.len,
+             (const char *)name.at, cause);
+    fputc('\n', out);
+    print_wrapped(out, terminal_width(), 2, text);
+    fputc('\n', out);
+}
+
 void reshard_status_print(FILE *out, const struct cluster_snapshot *snap)
 {
     char progress[RESHARD_TEXT_MAX];
 
-    for (uint32_t i = 0; i < snap->n_keyspaces; i++)
-        if (reshard_format_progress(snap->keyspace_infos[i].reply, progress)) {
-            print_resharding(out, snap->keyspace_infos[i].reply, progress);
-            return;
-        }
+    for (uint32_t i = 0; i < snap->n_keyspaces; i++) {
+        const struct resp_value *info = snap->keyspace_infos[i].reply;
+
+        if (reshard_format_progress(info, progress))
+            print_resharding(out, info, progress);
+        else if (row_get_text(info, "reshard_failed_key").len > 0)
+            print_cancellation(out, info);
+        else
+            continue;
+        return;
+    }
 }

@@ -281,6 +281,8 @@ static bool handle_failed_attempt(struct server *s, struct reshard_leader *l,
     if (are_destinations_usable(s)) l->destinations_usable_at = s->now;
     if (l->has_full_disk)
         meta_reshard_cancel(&s->meta, RESHARD_FAILURE_NO_SPACE, change);
+    else if (restart != NULL && reshard_failure_is_permanent(restart->failure))
+        meta_reshard_cancel_for_key(&s->meta, restart->failure, &restart->failed_key, change);
     else if ((restart != NULL || lost != RESHARD_FAILURE_NONE) && l->phase == RESHARD_COPYING &&
              !has_elapsed(s, l->began_at, pause_ns))
         return true;

@@ -42,6 +42,17 @@ static void encode_reshard_report(struct buf *out, const struct reshard_report *
     buf_put_u64(out, r->bytes_sent);
     buf_put_u64(out, r->lag_bytes);
     if (r->awaited.v != 0) buf_put_u32(out, r->awaited.v);
+    if (reshard_failure_is_permanent(r->failure))
+        buf_put_blob(out, failed_key_bytes(&r->failed_key));
+}
+
+static bool decode_failed_key(struct cursor *in, struct reshard_report *out)
+{
+    struct bytes key = BYTES_OF("");
+
+    if (reshard_failure_is_permanent(out->failure) && !get_blob(in, &key)) return false;
+    out->failed_key = failed_key_of(key);
+    return true;
 }
 
 bool reshard_report_decode(struct cursor *in, struct reshard_report *out)
@@ -60,7 +71,8 @@ bool reshard_report_decode(struct cursor *in, struct reshard_report *out)
     return get_u64(in, &out->round) && get_u64(in, &out->keys_sent) &&
            get_u64(in, &out->keys_total) && get_u64(in, &out->bytes_sent) &&
            get_u64(in, &out->lag_bytes) &&
-           (!has_awaited || (get_u32(in, &out->awaited.v) && out->awaited.v != 0));
+           (!has_awaited || (get_u32(in, &out->awaited.v) && out->awaited.v != 0)) &&
+           decode_failed_key(in, out);
 }
 
 void reshard_write_progress_reply(struct reply *reply, uint32_t staging,

@@ -34,6 +34,7 @@ struct reshard_report {
     struct term term;      /* The Raft term of the source shard's leader that sent the report. */
     enum reshard_state state;
     enum reshard_failure failure; /* Only for RESHARD_STATE_RESTART. */
+    struct failed_key failed_key; /* Only for a permanent failure. */
     uint64_t round;               /* In RESHARD_STATE_ENDED: the number of the cutover attempt. */
     /* Number of keys in the source shard's checkpoint that have been processed so far, and in
      * total. */

@@ -195,6 +195,7 @@ static void report_source_status(struct server *s, const struct group_state *gs,
                .term = shard_term(gs->shard),
                .state = state,
                .failure = state == RESHARD_STATE_RESTART ? status->failure : RESHARD_FAILURE_NONE,
+               .failed_key = status->failed_key,
                .round = state == RESHARD_STATE_ENDED ? status->round : 0,
                .keys_sent = status->keys_sent,
                .keys_total = status->keys_total,
@@ -236,11 +237,11 @@ static void release_copy_permit(struct server *s, struct group_id source)
     schedule_wakeup(s, s->now);
 }
 
-/* Logs the key that makes the resharding fail. The source reports the key only once. */
+/* Logs the key that makes the resharding fail. */
 static void log_failed_key(struct server *s, const struct group_state *gs,
                            const struct source_status *status)
 {
-    struct bytes key = {status->failed_key.at, status->failed_key.len};
+    struct bytes key = failed_key_bytes(&status->failed_key);
     char text[UTF8_ESCAPE_BYTES * sizeof status->failed_key.at + 1];
     const size_t len = utf8_escape(&key, text, sizeof text);
 
@@ -260,7 +261,7 @@ static void run_source(struct server *s, struct group_state *gs, uint32_t n_led,
     shard_source_step(gs->shard, iteration, &status);
     if (may_copy && status.has_checkpoint) senders->copying_source = gs->group;
     if (!status.has_checkpoint) release_copy_permit(s, gs->group);
-    if (status.failed_key.len > 0) log_failed_key(s, gs, &status);
+    if (status.has_just_failed && status.failed_key.len > 0) log_failed_key(s, gs, &status);
     if (status.must_step) group_state_schedule_retry(s, gs);
     if (status.load_from.v != 0)
         wal_read(s->wal, RESHARD_READ_TAG | gs->group.v, gs->group, status.load_from,

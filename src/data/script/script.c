@@ -97,6 +97,7 @@ static void run_script(struct script_run *r, struct sandbox *sandbox)
     r->matched_keys = eval_scratch_buf(call);
     r->error = eval_scratch_buf(call);
     r->output_before = script_output_bytes(call);
+    script_begin_usage(r);
     const bool ok = run_within_time_limit(r, sandbox, &why);
     if (!ok) call->reply->out->len = before;
     if (!ok && sandbox_was_aborted(sandbox)) {

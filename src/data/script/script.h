@@ -16,6 +16,7 @@
 #pragma once
 
 #include "data/eval.h"
+#include "data/usage/usage.h"
 #include "script/cache.h"
 
 enum {
@@ -49,6 +50,12 @@ struct script_run {
     /* The error code if sennit stopped the script or cannot return its result. Otherwise
      * ERROR_NONE. */
     enum error_code abort_error;
+    /* What has been recorded of this run (data/usage/usage.h). */
+    struct {
+        struct usage_scope scope;
+        bool has_left_slot, has_written;
+        int32_t slot;
+    } usage;
 };
 
 /* Installs the `redis` API and the other libraries in a Lua state. Passed to script_cache_new(). */
@@ -57,6 +64,9 @@ int script_install_globals(lua_State *L);
 struct script_run *script_current_run(lua_State *L);
 /* Attaches `r`, the state of the script that is about to run, to the Lua state. */
 void script_set_current_run(lua_State *L, struct script_run *r);
+
+/* Starts to record the script's uses of commands, with its declared keys. */
+void script_begin_usage(struct script_run *r);
 
 /* Returns the size of the writes and pub/sub messages that the request has produced so
  * far. */

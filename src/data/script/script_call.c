@@ -6,8 +6,10 @@
 #include <lua-bitop.h>
 #include <math.h>
 
+#include "base/hash.h"
 #include "data/caller.h"
 #include "data/script/script.h"
+#include "data/usage/usage.h"
 #include "script/json.h"
 #include "script/library.h"
 #include "script/msgpack.h"
@@ -156,6 +158,35 @@ static void check_undeclared_keys(lua_State *L, struct script_run *r, const stru
     }
 }
 
+void script_begin_usage(struct script_run *r)
+{
+    const struct command_call *script = r->call;
+
+    if (script->usage == NULL) return;
+    r->usage.scope = *script->usage;
+    r->usage.scope.script = r->name;
+    r->usage.slot = r->n_keys > 0 ? -1 : SLOTS;
+    r->usage.has_left_slot = usage_leaves_slot(script->command, script->args, script->n_args,
+                                               &r->usage.slot);
+    if (r->usage.has_left_slot)
+        usage_record(&r->usage.scope, script->command->id, USAGE_SEVERAL_SLOTS);
+}
+
+/* Records, once for each run, that the script writes and that it uses several hash slots. */
+static void record_script_usage(struct script_run *r, const struct command_call *call)
+{
+    const struct command_call *script = r->call;
+
+    if (!r->usage.has_left_slot &&
+        usage_leaves_slot(call->command, call->args, call->n_args, &r->usage.slot)) {
+        r->usage.has_left_slot = true;
+        usage_record(call->usage, script->command->id, USAGE_SEVERAL_SLOTS);
+    }
+    if (r->usage.has_written || (call->command->flags & CF_WRITE) == 0) return;
+    r->usage.has_written = true;
+    usage_record(call->usage, script->command->id, USAGE_SCRIPT_WRITES);
+}
+
 /* Evaluates a command for the script. Returns the command's cost, including its writes,
  * as the number of Lua instructions (steps) to charge to the script's limit. */
 static size_t run_command_for_script(lua_State *L, struct script_run *r, const struct command *c,
@@ -173,6 +204,8 @@ static size_t run_command_for_script(lua_State *L, struct script_run *r, const s
     if (call.outbox != NULL && call.outbox->messages == NULL) call.outbox = NULL;
     call.work_bytes = &work_bytes;
     call.n_removed = &removed;
+    call.usage = &r->usage.scope;
+    record_script_usage(r, &call);
     /* Lower the reply limit from REPLY_BYTES_MAX to SCRIPT_BYTES_MAX, because the script
      * could not hold a longer reply. The reply's size is measured from `reply_start`, so a
      * negative (wrapped) start uses up the difference. */

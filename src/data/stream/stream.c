@@ -2,6 +2,7 @@
 /* Implements the commands on a stream's entries: XADD, XTRIM, XDEL, XLEN, XRANGE,
  * XREVRANGE and XSETID. */
 #include "data/stream/stream.h"
+#include "data/usage/usage.h"
 
 #include "data/collection/bulk.h"
 #include "data/multi/crdt_collection.h"
@@ -317,6 +318,7 @@ static bool parse_xadd_args(const struct command_call *call, struct xadd_options
         bytes += call->args[at].len + FRAME_BYTES;
     if (call->is_multi_master && bytes > CRDT_COLLECTION_ELEMENT_MAX)
         return stream_reply_error(call, ERROR_MANY_VALUE);
+    if (a->id_form != ID_AUTO) usage_record(call->usage, call->command->id, USAGE_EXPLICIT_ID);
     if (call->strict && !call->is_import && a->id_form != ID_AUTO)
         return stream_reply_error(call, ERROR_STRICT_ID);
     return bytes <= ELEMENT_VALUE_MAX || stream_reply_error(call, ERROR_X_ENTRY_LONG);

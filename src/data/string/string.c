@@ -15,6 +15,7 @@
 #include "data/string/edit.h"
 #include "data/string/msetex.h"
 #include "data/type.h"
+#include "data/usage/usage.h"
 
 /* ---- Options of SET, GETEX, MSETEX and DELEX ---- */
 
@@ -222,6 +223,7 @@ void eval_digest(const struct command_call *call)
 static bool check_comparison(const struct command_call *call, const struct set_options *o,
                              const struct item *old)
 {
+    usage_record(call->usage, call->command->id, USAGE_COMPARISON);
     if (old->type == ITEM_NONE) return true;
     if (!eval_require_string(call, old)) return false;
     return o->condition < IF_DIGEST_EQUAL || o->compare.len == DIGEST_LEN ||

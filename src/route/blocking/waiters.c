@@ -6,6 +6,7 @@
 #include "base/hash.h"
 #include "base/mutation.h"
 #include "data/collection/blocking.h"
+#include "data/usage/usage.h"
 #include "route/request/request_eval.h"
 
 enum {
@@ -536,6 +537,7 @@ static enum shard_refusal execute_without_blocking(struct server *s, struct try_
 
     q.args = &args;
     q.n_args = &n_args;
+    if (t->parsed.type != ITEM_STREAM) q.usage = NULL; /* See record_pop_usage(). */
     const enum shard_refusal refusal = shard_run_request(t->gs->shard, &q, &t->reply, t->condition);
     if (refusal == SHARD_ACCEPTED) waiter_free(s, t->waiter);
     return refusal;
@@ -612,6 +614,20 @@ static enum shard_refusal enqueue_with_quorum_check(struct server *s, struct try
     return refusal;
 }
 
+/* Records a blocking pop or move for KEYSPACE PREVIEW. The execution would not do, because it may have only
+ * one of the keys, and does not happen after a timeout. */
+static void record_pop_usage(const struct try_context *t)
+{
+    const struct usage_scope usage = {.table = t->request.usage, .group = t->gs->group};
+
+    usage_record_call(&(struct command_call){.command = t->parsed.command,
+                                             .args = t->parsed.args,
+                                             .n_args = t->parsed.n_args,
+                                             .usage = &usage});
+    if (t->request.request_id.len > 0)
+        usage_record(&usage, COMMAND_CLIENT_REQUEST, USAGE_REQUEST_ID);
+}
+
 static enum shard_refusal evaluate_try(struct server *s, struct try_context *t)
 {
     struct shard *shard = t->gs->shard;
@@ -628,6 +644,7 @@ static enum shard_refusal evaluate_try(struct server *s, struct try_context *t)
         return SHARD_ACCEPTED;
     }
     t->waiter = hmap_find(&t->lease->by_ticket, t->ticket);
+    if (t->waiter == NULL && t->parsed.type != ITEM_STREAM) record_pop_usage(t);
     const enum pop_order order = check_pop_order(s, t, &nth);
     if (order == POP_NOW && !(t->flags & TRY_PEEK_ONLY)) return execute_without_blocking(s, t, nth);
     if (order == POP_NO_ELEMENT && t->parsed.type == ITEM_STREAM && !(t->flags & TRY_WAS_QUEUED) &&

@@ -137,6 +137,7 @@ static inline enum shard_refusal run_command_locally(struct server *s,
         .caller = UNLIKELY(c->is_restricted) && command_uses_undeclared_keys(call->command)
                       ? caller_of_client(s, c)
                       : NULL,
+        .usage = c->is_importing ? NULL : &s->keyspace_stats.usage,
         .is_import = c->is_importing,
         .no_touch = c->no_touch,
         .writer.client = request_client_id(c),

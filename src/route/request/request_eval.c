@@ -196,6 +196,7 @@ struct shard_request request_to_shard_request(struct server *s, const struct dec
         .is_exec = r->kind == FORWARD_EXEC,
         .outbox = route_reset_outbox(s),
         .caller = caller_of_request(s, d, r),
+        .usage = d->is_import ? NULL : &s->keyspace_stats.usage,
         .is_import = d->is_import,
         .no_touch = d->no_touch,
         .writer = writer_of_request(r),

@@ -196,6 +196,7 @@ enum shard_refusal evaluate_txn_read(struct server *s, struct group_state *gs, s
         struct reply reply = {&a->bytes, r->resp};
         q.position = position;
         q.is_exec = true;
+        q.usage = NULL; /* The client's server has recorded the whole request. */
         q.fetch_tag = fetch_wait_tag_ptr(s, r);
         refusal = request_keys_belong_to_group(s, r->group, &d)
                       ? write_key_versions(gs, &q, &a->bytes, condition)

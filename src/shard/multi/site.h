@@ -539,6 +539,10 @@ enum error_code site_admit_command(void *ctx, const struct command_call *call);
 bool site_supports_inserts_and_field_ttls(void *ctx);
 /* Returns whether the command is a blocking pop, such as BLPOP, in a keyspace with STRICT yes. */
 bool site_refuses_blocking_pop(const struct shard *s, const struct command *command);
+/* Returns whether MODE multi accepts the write command. */
+bool site_can_merge_command(const struct command *c);
+/* Returns whether the command returns the elements or the value that it removes. */
+bool site_is_pop_command(enum command_id id);
 
 /* ---- site_write.c ---- */
 /* Reports a change of the collection at e->key to client-side caches and to blocked commands. */

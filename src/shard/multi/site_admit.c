@@ -65,6 +65,11 @@ static enum key_use command_key_use(const struct command *c)
     return USE_REFUSED;
 }
 
+bool site_can_merge_command(const struct command *c)
+{
+    return command_key_use(c) != USE_REFUSED;
+}
+
 /* Returns whether the command could remove more than MULTI_MASTER_REMOVED_MAX elements of `key`,
  * which is refused below feature level 4.
  * Concurrent writes may give a key collections of several types, of which clients see
@@ -107,7 +112,7 @@ bool site_refuses_blocking_pop(const struct shard *s, const struct command *comm
     return s->site->strict && is_blocking_pop(command->id);
 }
 
-static bool is_pop_command(enum command_id id)
+bool site_is_pop_command(enum command_id id)
 {
     return id == COMMAND_LPOP || id == COMMAND_RPOP || id == COMMAND_LMPOP || id == COMMAND_LMOVE ||
            id == COMMAND_RPOPLPUSH || id == COMMAND_SPOP || id == COMMAND_SMOVE ||
@@ -120,7 +125,7 @@ static void begin_intent(struct site_intent *intent, enum command_id id, enum ke
     intent->rule = MERGE_NONE;
     intent->bit_ranges.len = 0;
     intent->overwrites = use == USE_ENTIRE_KEY;
-    intent->returns_removed = is_pop_command(id);
+    intent->returns_removed = site_is_pop_command(id);
     intent->pushes_left = id == COMMAND_LPUSH;
     intent->advances_group = id == COMMAND_XREADGROUP || id == COMMAND_XCLAIM;
     intent->restores = id == COMMAND_RESTORE;

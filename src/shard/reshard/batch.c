@@ -237,14 +237,6 @@ bool reshard_batch_decode(struct bytes encoded, struct reshard_batch *out)
 
 /* ---- messages ---- */
 
-struct failed_key failed_key_of(struct bytes key)
-{
-    struct failed_key k = {.len = (uint8_t)(key.len < sizeof k.at ? key.len : sizeof k.at)};
-
-    if (k.len > 0) memcpy(k.at, key.at, k.len);
-    return k;
-}
-
 void reshard_message_begin_batch(struct buf *out, uint32_t pass)
 {
     buf_put_u8(out, KIND_BATCH);

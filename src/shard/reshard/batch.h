@@ -32,6 +32,7 @@
 
 #include "base/ids.h"
 #include "data/item.h"
+#include "meta/reshard_record.h"
 
 enum stream_flag {
     STREAM_IS_END = 1,           /* This batch is the END of `round`. */
@@ -122,13 +123,6 @@ enum { SIBLING_ORIGIN_BYTES = 1 + 8 };
 struct bytes sibling_origin_encode(uint8_t out[SIBLING_ORIGIN_BYTES], struct sibling_origin origin);
 /* Returns false if `meta` is not an origin. */
 MUST_USE bool sibling_origin_decode(struct bytes meta, struct sibling_origin *out);
-
-/* The start of a key that has made an attempt fail, for messages. */
-struct failed_key {
-    uint8_t len;
-    uint8_t at[127];
-};
-struct failed_key failed_key_of(struct bytes key);
 
 enum batch_status {
     BATCH_COMMITTED = 1, /* The batches up to `sequence` are committed and synced. */

@@ -367,7 +367,8 @@ void shard_source_step(struct shard *s, struct source_step_limits *limits,
     status->progress = update_progress(s, pause);
     status->failure = src->failure;
     status->failed_key = src->failed_key;
-    src->failed_key.len = 0;
+    status->has_just_failed = src->failure != RESHARD_FAILURE_NONE && !src->has_reported_failure;
+    src->has_reported_failure = src->failure != RESHARD_FAILURE_NONE;
     status->has_checkpoint = src->step >= STEP_REPLAYING && src->step < STEP_TAILING &&
                              src->failure == RESHARD_FAILURE_NONE;
     status->round = src->round;

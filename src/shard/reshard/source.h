@@ -48,6 +48,7 @@ struct source_status {
     enum source_progress progress;
     enum reshard_failure failure;
     struct failed_key failed_key; /* The key that has caused a permanent failure. */
+    bool has_just_failed;         /* No earlier status had `failure`. */
     struct server_id awaited;     /* A replica without which no round can end, or 0. */
     uint64_t round;
     uint64_t keys_sent, keys_total, bytes_sent, lag_bytes;

@@ -38,7 +38,8 @@ struct reshard_source {
     } step;
     struct log_index awaited_index; /* The index that the current step waits for. */
     enum reshard_failure failure;
-    struct failed_key failed_key;   /* The key that has caused a permanent failure. */
+    struct failed_key failed_key; /* The key that has caused a permanent failure. */
+    bool has_reported_failure;
     struct logical_source *logical; /* NULL unless the copy is logical (logical/source.h). */
     bool is_caught_up;
     bool can_seal; /* Without a leader: the other replicas are ready for a sealing round. */

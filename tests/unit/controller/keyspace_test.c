@@ -2,6 +2,7 @@
 /* Tests when controller/keyspace.c replies to a client that waits for a KEYSPACE ALTER to
  * take effect. */
 #include "controller/promotion.h"
+#include "controller/reshard/data_check.h"
 #include "controller/reshard/space.h"
 #include "controller/warnings.h"
 #include "mem_test_alloc.h"
@@ -173,6 +174,34 @@ struct request *space_check_new_request(struct server *s, const struct space_che
 }
 
 void space_check_free(struct server *s, struct space_check *c)
+{
+    (void)s, (void)c;
+    fail();
+}
+
+struct data_check *data_check_begin(struct server *s, const struct bytes *args, uint32_t n_args)
+{
+    (void)s, (void)args, (void)n_args;
+    fail();
+    return NULL;
+}
+
+enum data_check_result data_check_step(struct server *s, struct data_check *c,
+                                       const struct client_ctx *client)
+{
+    (void)s, (void)c, (void)client;
+    fail();
+    return DATA_CHECK_UNAVAILABLE;
+}
+
+bool data_check_reply_if_refused(const struct data_check *c, struct reply *reply)
+{
+    (void)c, (void)reply;
+    fail();
+    return true;
+}
+
+void data_check_free(struct server *s, struct data_check *c)
 {
     (void)s, (void)c;
     fail();

@@ -1,0 +1,212 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements `sennit keyspace alter ... --dry-run`. */
+#include "cli/keyspace_preview.h"
+
+#include <ctype.h>
+#include <stdarg.h>
+#include <stdio.h>
+
+#include "libclient/output/json_print.h"
+#include "libclient/output/text_table.h"
+#include "libclient/output/units.h"
+
+enum { LINE_MAX_BYTES = 2048 };
+
+/* Expands to the arguments of the format "%.*s" for a field of a map. */
+#define FIELD(map, name) (int)row_get_text(map, name).len, (const char *)row_get_text(map, name).at
+
+/* ---- text ---- */
+
+PRINTF_LIKE(2, 3)
+static void print_line(uint32_t indent, const char *format, ...)
+{
+    char text[LINE_MAX_BYTES];
+    va_list args;
+
+    va_start(args, format);
+    vsnprintf(text, sizeof text, format, args);
+    va_end(args);
+    print_wrapped(stdout, terminal_width(), indent, text);
+    putchar('\n');
+}
+
+static void print_comparison(const struct resp_value *preview, const char *title, const char *field)
+{
+    printf("\n%s\n", title);
+    print_line(9, "  now    %.*s", FIELD(value_map_get(preview, "before"), field));
+    print_line(9, "  after  %.*s", FIELD(value_map_get(preview, "after"), field));
+}
+
+static void print_obstacles(const struct resp_value *rows)
+{
+    printf("\nKeys and locks that prevent the change\n%s", rows->n == 0 ? "  none\n" : "");
+    for (uint32_t i = 0; i < rows->n; i++) {
+        const struct resp_value *row = value_array_at(rows, i);
+        const struct resp_value *examples = value_map_get(row, "examples");
+
+        print_line(4, "  %.*s %.*s; %.*s", FIELD(row, "count"), FIELD(row, "description"),
+                   FIELD(row, "remedy"));
+        for (uint32_t k = 0; examples != NULL && k < examples->n; k++) {
+            printf("    ");
+            print_escaped(stdout, value_text(value_array_at(examples, k)));
+            putchar('\n');
+        }
+    }
+}
+
+static void print_command(const struct resp_value *row)
+{
+    const struct bytes script = row_get_text(row, "script");
+    const int64_t calls = row_get_integer(row, "calls");
+    char name[64];
+
+    snprintf(name, sizeof name, "%.*s", FIELD(row, "command"));
+    for (char *c = name; *c != '\0'; c++)
+        *c = *c == '|' ? ' ' : (char)toupper((unsigned char)*c);
+    print_line(4, "  %s%s%.*s (%lld call%s) %.*s: %.*s", name, script.len > 0 ? " in script " : "",
+               FIELD(row, "script"), (long long)calls, calls == 1 ? "" : "s", FIELD(row, "result"),
+               FIELD(row, "reason"));
+}
+
+static void print_commands(const struct resp_value *preview)
+{
+    const struct resp_value *rows = value_map_get(preview, "commands");
+    const struct resp_value *unreachable = value_map_get(preview, "unreachable");
+    char time[UNIT_TEXT_MAX];
+
+    printf("\nAffected commands, of those served in at least the last %s\n%s",
+           format_human_duration((uint64_t)row_get_integer(preview, "observed_ms"), time),
+           rows->n == 0 ? "  none\n" : "");
+    for (uint32_t i = 0; i < rows->n; i++)
+        print_command(value_array_at(rows, i));
+    if (row_get_integer(preview, "truncated") != 0)
+        print_line(2, "  The list is incomplete, because there are too many different scripts.");
+    for (uint32_t i = 0; i < unreachable->n; i++) {
+        const struct bytes name = value_text(value_array_at(unreachable, i));
+        print_line(2, "  The list lacks the commands of server %.*s, which did not reply.",
+                   (int)name.len, (const char *)name.at);
+    }
+}
+
+static const char *format_latency(int64_t us, char text[UNIT_TEXT_MAX])
+{
+    snprintf(text, UNIT_TEXT_MAX, "%.1f ms", (double)us / 1000);
+    return us < 0 ? "unknown" : text;
+}
+
+static void print_latency(const struct resp_value *preview)
+{
+    const struct resp_value *rows = value_map_get(preview, "latency");
+    char before[UNIT_TEXT_MAX], after[UNIT_TEXT_MAX];
+
+    printf("\nWrite latency from measured round trips, without the disk sync\n");
+    for (uint32_t i = 0; i < rows->n; i++) {
+        const struct resp_value *row = value_array_at(rows, i);
+        print_line(4, "  from %s%.*s: %s now, %s after",
+                   row_get_text(row, "region").len > 0 ? "region " : "servers without a region",
+                   FIELD(row, "region"), format_latency(row_get_integer(row, "before_us"), before),
+                   format_latency(row_get_integer(row, "after_us"), after));
+    }
+    if (bytes_equal(row_get_text(value_map_get(preview, "after"), "mode"), BYTES_OF("paxos")))
+        print_line(2, "  A write takes two or three times as long if another server wrote last to "
+                      "its hash slot.");
+}
+
+static void print_preview(const struct resp_value *preview)
+{
+    print_line(0, "Dry run for keyspace %.*s; nothing was changed. The change %s the keys.",
+               FIELD(preview, "keyspace"),
+               row_get_integer(preview, "copies_keys") != 0 ? "would copy" : "need not copy");
+    print_comparison(preview, "Options", "options");
+    print_obstacles(value_map_get(preview, "obstacles"));
+    print_commands(preview);
+    print_comparison(preview, "Writes", "writes");
+    print_comparison(preview, "Reads", "reads");
+    print_latency(preview);
+}
+
+/* ---- JSON ---- */
+
+static void print_json(const struct resp_value *preview, const struct resp_value *warnings)
+{
+    struct buf doc = json_begin();
+
+    json_open(&doc, NULL, '{');
+    json_add_text(&doc, "keyspace", row_get_text(preview, "keyspace"));
+    json_add_bool(&doc, "ok", row_get_text(preview, "error").len == 0);
+    json_add_text_or_null(&doc, "error", row_get_text(preview, "error"));
+    json_add_bool(&doc, "copies_keys", row_get_integer(preview, "copies_keys") != 0);
+    json_add_map(&doc, "before", value_map_get(preview, "before"));
+    json_add_map(&doc, "after", value_map_get(preview, "after"));
+    json_add_value(&doc, "obstacles", value_map_get(preview, "obstacles"));
+    json_add_rows(&doc, "commands", value_map_get(preview, "commands"));
+    json_add_int(&doc, "observed_ms", row_get_integer(preview, "observed_ms"));
+    json_add_bool(&doc, "truncated", row_get_integer(preview, "truncated") != 0);
+    json_add_value(&doc, "unreachable", value_map_get(preview, "unreachable"));
+    json_add_rows(&doc, "latency", value_map_get(preview, "latency"));
+    json_add_value(&doc, "warnings", warnings);
+    json_close(&doc, '}');
+    json_print_line(stdout, &doc);
+}
+
+/* ---- the command ---- */
+
+static bool is_well_formed(const struct resp_value *preview)
+{
+    static const char *const lists[] = {"before",   "after",   "obstacles",
+                                        "commands", "latency", "unreachable"};
+
+    for (size_t i = 0; i < sizeof lists / sizeof *lists; i++) {
+        const struct resp_value *list = value_map_get(preview, lists[i]);
+        if (list == NULL || list->kind != VALUE_ARRAY) return false;
+    }
+    return true;
+}
+
+/* Requests the warnings of ALTER, prints the result, and returns the exit code. */
+static int print_result(struct resp_client *c, const struct resp_value *preview, int n,
+                        const char **args, bool json)
+{
+    const struct resp_value none = {.kind = VALUE_ARRAY, .span = 1}, *warnings;
+
+    args[1] = "ALTER";
+    args[n] = "DRYRUN";
+    if (!resp_client_call(c, n + 1, args, &warnings)) return print_problem("%s", c->error);
+    if (warnings->kind != VALUE_ARRAY) warnings = &none;
+    if (json)
+        print_json(preview, warnings);
+    else
+        print_preview(preview);
+    for (uint32_t i = 0; !json && i < warnings->n; i++) {
+        const struct bytes text = value_text(value_array_at(warnings, i));
+        if (i == 0) printf("\nWarnings\n");
+        print_line(4, "  %.*s", (int)text.len, (const char *)text.at);
+    }
+    fflush(stdout);
+    if (row_get_text(preview, "error").len == 0) return 0;
+    return print_problem("the change would be refused: %.*s", FIELD(preview, "error"));
+}
+
+int run_keyspace_preview(const struct cli_target *target, const struct arg_list *words, bool json)
+{
+    const char *args[CLI_ARGS_MAX + 2] = {"KEYSPACE", "PREVIEW"};
+    const struct resp_value *reply;
+    struct resp_client client;
+    struct owned_reply preview;
+    int code;
+
+    for (int i = 1; i < words->n; i++)
+        args[1 + i] = words->items[i];
+    if (!cli_target_connect(target, &client)) return 1;
+    if (!resp_client_call(&client, words->n + 1, args, &reply)) {
+        code = print_problem("%s", client.error);
+    } else if (reply->kind != VALUE_ARRAY || !is_well_formed(reply)) {
+        code = print_error_reply(reply);
+    } else {
+        resp_client_take_reply(&client, &preview);
+        code = print_result(&client, preview.reply, words->n + 1, args, json);
+        owned_reply_free(&preview);
+    }
+    resp_client_close(&client);
+    return code;
+}

@@ -1,0 +1,248 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Finds the keys and locks that would stop a logical resharding. See suitability.h. */
+#include "shard/reshard/suitability.h"
+
+#include "data/multi/siblings.h"
+#include "meta/record.h"
+#include "meta/reshard.h"
+#include "shard/multi/site.h"
+#include "store/corruption.h"
+#include "store/scan.h"
+
+enum {
+    STEP_UNITS = 4096,   /* A unit of work is one item or element. */
+    CANDIDATE_UNITS = 4, /* The work of looking up a key again. */
+    LOCK_UNITS = 8,      /* The work of one seek. */
+};
+
+struct search_step {
+    struct shard *shard;
+    struct suitability_search *search;
+    struct store_scan scan;
+    struct buf candidates; /* The keys that need a lookup, as blobs. A scan cannot do lookups. */
+    struct tree_id tree;   /* The collection that is being read. */
+};
+
+static uint32_t bit_of(enum obstacle obstacle)
+{
+    return UINT32_C(1) << obstacle;
+}
+
+uint32_t suitability_possible_obstacles(const struct policy *from, const struct policy *to,
+                                        bool resolves_siblings)
+{
+    const bool has_siblings = from->mode == MODE_MULTI && (from->conflict == CONFLICT_SIBLINGS ||
+                                                           from->conflict == CONFLICT_MERGE);
+    uint32_t bits = 0;
+
+    if (!reshard_is_logical(from, to)) return 0;
+    if (to->mode == MODE_PAXOS && from->mode != MODE_PAXOS)
+        bits |= bit_of(OBSTACLE_STREAM) | bit_of(OBSTACLE_LARGE_COLLECTION);
+    if (policy_has_capability(from, CAPABILITY_LEADER))
+        bits |= bit_of(OBSTACLE_LOCK) |
+                (to->mode == MODE_MULTI ? bit_of(OBSTACLE_LARGE_ELEMENT) : 0);
+    if (has_siblings && !resolves_siblings && !reshard_keeps_siblings(from, to))
+        bits |= bit_of(OBSTACLE_SIBLINGS);
+    return bits;
+}
+
+static bool wants(const struct search_step *x, enum obstacle obstacle)
+{
+    return (x->search->wanted & bit_of(obstacle)) != 0;
+}
+
+static void report(const struct search_step *x, enum obstacle obstacle, struct bytes key)
+{
+    if (wants(x, obstacle)) x->search->found(x->search->ctx, obstacle, key);
+}
+
+static bool is_moving(const struct search_step *x, struct bytes key)
+{
+    struct bytes prefix;
+
+    return x->search->prefix.len == 0 ||
+           (meta_key_prefix(key, &prefix) && bytes_equal(prefix, x->search->prefix));
+}
+
+/* ---- collections ---- */
+
+static struct bytes find_page(void *ctx, uint64_t number)
+{
+    const struct search_step *x = ctx;
+
+    return store_get_page(x->shard->store, x->tree, number);
+}
+
+/* Measures the collection as acceptor_collection.c does. */
+static bool exceeds_paxos_limits(const struct collection *c, enum item_type type, struct bytes key)
+{
+    uint64_t n = collection_count(c, type), bytes = n * key.len;
+    struct tree_iter walk;
+    struct tree_element e;
+
+    if (n > PAXOS_ELEMENTS_MAX) return true;
+    for (tree_seek_rank(&walk, &c->tree, 0); n > 0 && tree_next(&walk, &e); n--)
+        bytes += e.key.len + e.value.len;
+    tree_iter_close(&walk);
+    return bytes > PAXOS_COLLECTION_BYTES_MAX;
+}
+
+/* Examines elements from `rank` on. If some remain, the search continues with this key. */
+static bool has_large_element(struct search_step *x, const struct collection *c, struct bytes key,
+                              uint64_t rank)
+{
+    const uint64_t end = rank + STEP_UNITS;
+    struct tree_iter walk;
+    struct tree_element e;
+    bool is_large = false;
+
+    if (rank >= c->tree.count) return false;
+    for (tree_seek_rank(&walk, &c->tree, rank); !is_large && rank < end && tree_next(&walk, &e);
+         rank++)
+        is_large = e.value.len > CRDT_COLLECTION_ELEMENT_MAX ||
+                   e.key.len > CRDT_COLLECTION_ELEMENT_MAX + 1 + SCORE_BYTES;
+    tree_iter_close(&walk);
+    if (!is_large && rank < c->tree.count) {
+        x->search->position = key_position_of(key).v;
+        x->search->rank = rank;
+    }
+    return is_large;
+}
+
+static void examine_collection(struct search_step *x, struct bytes key, const struct item *item,
+                               uint64_t rank)
+{
+    const struct tree_pages pages = {.find = find_page, .ctx = x};
+    struct collection c;
+
+    collection_open(&c, item->value, &pages, mem_temporary(x->shard->config.mem));
+    x->tree = c.id;
+    if (wants(x, OBSTACLE_LARGE_COLLECTION) && exceeds_paxos_limits(&c, item->type, key))
+        report(x, OBSTACLE_LARGE_COLLECTION, key);
+    if (wants(x, OBSTACLE_LARGE_ELEMENT) && has_large_element(x, &c, key, rank))
+        report(x, OBSTACLE_LARGE_ELEMENT, key);
+    collection_close(&c);
+}
+
+/* ---- keys ---- */
+
+/* Returns whether the string that site_find_key() has found has different values. */
+static bool has_unresolved_siblings(const struct shard *s)
+{
+    const struct site *site = s->site;
+    struct sibling_list l = sibling_list_new(mem_temporary(s->config.mem));
+    struct visible_state shown;
+    bool differ = false;
+
+    if (cell_visible_state(&site->cell, site->now.ms, &shown))
+        sibling_list_load_cell(&l, &site->cell, &shown, site->now.ms);
+    for (uint32_t i = 1; i < l.n && !differ; i++)
+        differ = !bytes_equal(l.at[0], l.at[i]);
+    sibling_list_free(&l);
+    return differ;
+}
+
+static void examine_key(struct search_step *x, struct bytes key, uint64_t rank)
+{
+    struct shard *s = x->shard;
+    struct item item;
+
+    if (!(s->site != NULL ? site_find_key(s, key, &item) : store_find(s->store, key, &item)) ||
+        (item.expires_at_ms != 0 && item.expires_at_ms < x->search->now.ms))
+        return;
+    if (item.type == ITEM_STREAM) report(x, OBSTACLE_STREAM, key);
+    if (item.type == ITEM_STREAM && wants(x, OBSTACLE_STREAM)) return;
+    if (!item_is_string(item.type))
+        examine_collection(x, key, &item, rank);
+    else if (s->site != NULL && wants(x, OBSTACLE_SIBLINGS) &&
+             (s->site->found.meta.len == 0 || meta_is_crdt_collection(s->site->found.meta)) &&
+             has_unresolved_siblings(s))
+        report(x, OBSTACLE_SIBLINGS, key);
+}
+
+/* Notes a key that may be an obstacle, and charges the work of examining it. */
+static bool note_candidate(void *ctx, struct key_position position, struct bytes key,
+                           const struct item *stored)
+{
+    struct search_step *x = ctx;
+    struct item item = *stored;
+    struct collection c;
+
+    (void)position;
+    const bool is_plain = x->shard->site != NULL ? item.meta.len > 1 : item_is_string(item.type);
+    if (is_plain || !is_moving(x, key)) return true;
+    buf_put_blob(&x->candidates, key);
+    x->scan.steps -= CANDIDATE_UNITS + (int64_t)(item.value.len / SCAN_BYTES_PER_STEP);
+    if (item.value.at == NULL) return true;
+    if (meta_is_crdt_collection(item.meta)) (void)crdt_collection_to_visible_item(&item, 0);
+    if (item_is_string(item.type)) return true;
+    collection_open(&c, item.value, NULL, NULL);
+    x->scan.steps -= (int64_t)c.tree.count;
+    collection_close(&c);
+    return true;
+}
+
+static void search_keys(struct search_step *x)
+{
+    struct suitability_search *search = x->search;
+    const uint64_t first = search->position, rank = search->rank;
+    struct bytes key;
+
+    x->scan = (struct store_scan){
+        .from = {first}, .steps = STEP_UNITS, .visit = note_candidate, .ctx = x};
+    const bool has_more = (search->wanted & ~bit_of(OBSTACLE_LOCK)) != 0 &&
+                          store_scan(x->shard->store, &x->scan);
+    search->position = has_more ? x->scan.from.v : system_kind_start(SYSTEM_LOCK).v;
+    search->rank = 0;
+    for (struct cursor in = cursor_of(buf_bytes(&x->candidates)); get_blob(&in, &key);)
+        examine_key(x, key, key_position_of(key).v == first ? rank : 0);
+}
+
+/* ---- locks ---- */
+
+/* Here, `rank` counts the examined locks at `position`. */
+static void search_locks(struct search_step *x)
+{
+    struct suitability_search *search = x->search;
+    struct key_position found;
+    struct bytes key;
+    struct item item;
+
+    for (uint32_t units = 0; units < STEP_UNITS; units += LOCK_UNITS) {
+        if (!wants(x, OBSTACLE_LOCK) ||
+            !store_next_key(x->shard->store, (struct key_position){search->position},
+                            (uint32_t)search->rank, &found, &key, &item) ||
+            key.at[0] != SYSTEM_LOCK) {
+            search->position = SUITABILITY_COMPLETE;
+            return;
+        }
+        const struct bytes name = {key.at + 1, key.len - 1};
+        search->rank = found.v == search->position ? search->rank + 1 : 1;
+        search->position = found.v;
+        if (is_moving(x, name)) report(x, OBSTACLE_LOCK, name);
+    }
+}
+
+static void run_step(const void *arg)
+{
+    struct search_step *x = (struct search_step *)(uintptr_t)arg;
+
+    if (key_position_kind((struct key_position){x->search->position}) == POSITION_KEY)
+        search_keys(x);
+    if (key_position_is_system((struct key_position){x->search->position}))
+        search_locks(x);
+    else if (key_position_kind((struct key_position){x->search->position}) != POSITION_KEY)
+        x->search->position = SUITABILITY_COMPLETE;
+}
+
+bool suitability_search_step(struct shard *s, struct suitability_search *search)
+{
+    struct search_step x = {.shard = s, .search = search, .candidates = buf_new(s->config.mem)};
+    const uint64_t failures = store_read_failure_count(s->store);
+
+    if (s->site != NULL) s->site->now = search->now;
+    (void)store_try_read(s->store, run_step, &x);
+    if (s->site != NULL) s->site->has_found = false;
+    buf_free(&x.candidates);
+    return !store_clear_failures_since(s->store, failures);
+}

@@ -158,6 +158,7 @@ static enum token_result decode_token(struct bytes token, struct cluster_id clus
     if (n > TOKEN_SHARDS_MAX + 1) return TOKEN_MALFORMED;
     for (uint64_t i = 0; i < n; i++) {
         if (!decode_token_position(&in, &p)) return TOKEN_MALFORMED;
+        if (n > TOKEN_SHARDS_MAX && i == 0 && p.group.v != CUTOVER_GROUP) return TOKEN_MALFORMED;
         if (c != NULL && p.group.v == CUTOVER_GROUP)
             c->client_ctx.session_round = p.seen.index.v;
         else if (c != NULL)

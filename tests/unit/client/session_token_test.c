@@ -25,6 +25,11 @@ bool source_position_is_covered(const struct client_ctx *c, struct group_id grou
     return false;
 }
 
+uint64_t source_positions_token_round(const struct client_ctx *c)
+{
+    return c->session_round;
+}
+
 /* If not 0, this server has a MODE multi replica (site) of shard 7, with entries up to
  * this index. If 0, the server has no replicas. */
 static uint64_t site_last_index;
@@ -186,7 +191,7 @@ static void token_is_limited_to_256_shards(void **state)
     (void)state;
 
     for (uint32_t g = 0; g < SHARDS_MAX; g++)
-        record_position(a, UINT32_MAX - g, UINT64_MAX - g, UINT64_MAX, false);
+        record_position(a, UINT32_MAX - 1 - g, UINT64_MAX - g, UINT64_MAX, false);
     session_token_command(&h->s, a);
     const struct bytes token = copy_token(flush_reply(h), scratch);
     assert_true(try_resume(h, b, token));

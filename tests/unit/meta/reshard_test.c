@@ -544,6 +544,65 @@ static void former_shards_are_pruned_after_server_loss(void **state)
 
 /* ---- records ---- */
 
+static void change_of_mode_keeps_the_merge_scripts_of_both_modes(void **state)
+{
+    (void)state;
+    struct meta_world w;
+
+    create_three_server_cluster(&w);
+    assert_accepted(&w,
+                    "KEYSPACE ALTER default MODE multi CONFLICT merge SCRIPT function\tmerge()end");
+    const struct group_id destination = w.meta.reshard.destinations.first;
+    assert_true(meta_reshard_changes_mode(&w.meta));
+    assert_int_equal(keyspace_named(&w, "default")->policy.mode, MODE_RAFT);
+    assert_int_equal(w.meta.staging.policy.conflict, CONFLICT_MERGE);
+    assert_int_not_equal(meta_reshard_receiving_replica(&w.meta, destination).v, 0);
+    assert_int_equal(meta_reshard_sending_replica(&w.meta, w.meta.reshard.sources.at[0]).v, 0);
+    cut_over(&w);
+    commit_reshard_step(&w, meta_reshard_finish);
+    assert_true(bytes_start_with(keyspace_named(&w, "default")->policy.script, "function"));
+
+    assert_accepted(&w, "KEYSPACE ALTER default MODE paxos SIBLINGS merge");
+    assert_int_equal(w.meta.reshard.siblings, RESHARD_SIBLINGS_MERGE);
+    cut_over(&w);
+    assert_true(bytes_start_with(w.meta.staging.policy.script, "function"));
+    assert_int_equal(keyspace_named(&w, "default")->policy.script.len, 0);
+    assert_int_equal(meta_reshard_cutover_of_source(&w.meta, destination)->source_mode, MODE_MULTI);
+    meta_world_free(&w);
+}
+
+static void logical_resharding_depends_on_the_replicas_of_its_sources(void **state)
+{
+    (void)state;
+    struct meta_world w;
+
+    create_three_server_cluster(&w);
+    assert_accepted(&w, "KEYSPACE CREATE m MODE multi");
+    meta_world_settle_shards(&w);
+    w.unreachable = 1u << 3;
+    assert_refused(&w, "KEYSPACE ALTER m MODE raft", "is unreachable");
+    w.unreachable = 0;
+    assert_accepted(&w, "KEYSPACE ALTER m MODE raft");
+
+    struct meta_shard source = *routed_shard(&w, "m:a");
+    const struct server_id first = meta_reshard_sending_replica(&w.meta, source.group);
+    restart_resharding(&w);
+    assert_int_not_equal(meta_reshard_sending_replica(&w.meta, source.group).v, first.v);
+
+    commit_reshard_step(&w, meta_reshard_begin_seal_round);
+    assert_false(meta_reshard_have_sources_changed(&w.meta));
+    source.version++;
+    record_put_shard(&w.effects, &source, false);
+    meta_world_commit(&w);
+    assert_true(meta_reshard_have_sources_changed(&w.meta));
+
+    meta_reshard_restart(&w.meta, NULL, RESHARD_FAILURE_SIBLINGS, CHANGE(&w));
+    meta_world_commit(&w);
+    assert_true(w.meta.reshard.cancelled);
+    assert_int_equal(routed_shard(&w, "m:a")->group.v, source.group.v);
+    meta_world_free(&w);
+}
+
 /* Applies each record of resharding in the log with every shorter length, and with each
  * byte changed. A truncated record must be refused, and no record may crash or leak. */
 static void malformed_reshard_records_are_refused(void **state)
@@ -602,6 +661,8 @@ int main(void)
         cmocka_unit_test(only_the_newest_dropped_keyspaces_keep_former_shards),
         cmocka_unit_test(dropped_shards_stay_only_while_a_job_is_registered),
         cmocka_unit_test(former_shards_are_pruned_after_server_loss),
+        cmocka_unit_test(change_of_mode_keeps_the_merge_scripts_of_both_modes),
+        cmocka_unit_test(logical_resharding_depends_on_the_replicas_of_its_sources),
         cmocka_unit_test(malformed_reshard_records_are_refused),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -20,6 +20,7 @@ enum {
     POLL_MS = 200,
     /* The command gives up if no server has reported a state for this long. */
     UNKNOWN_MAX_MS = 60000,
+    CONFIRM_MS = 3000, /* Longer than an election of the meta leader. */
 };
 
 enum reshard_poll_state { STATE_UNKNOWN, STATE_RUNNING, STATE_ENDED, STATE_FAILED };
@@ -97,6 +98,21 @@ static enum reshard_poll_state poll_reshard_state(struct reshard_watcher *w)
     return STATE_FAILED;
 }
 
+/* Asks the servers in turn whether the resharding has really failed. A server that has just
+ * restarted or was partitioned may have metadata from before the start of the resharding. */
+static enum reshard_poll_state confirm_failure(struct reshard_watcher *w)
+{
+    uint32_t server = w->link.current;
+
+    for (const uint64_t until = clock_ms() + CONFIRM_MS; clock_ms() < until; sleep_ms(POLL_MS)) {
+        server = (server + 1) % w->link.n_servers;
+        if (!link_connect_by_index(&w->link, server)) continue;
+        const enum reshard_poll_state state = poll_reshard_state(w);
+        if (state == STATE_RUNNING || state == STATE_ENDED) return state;
+    }
+    return STATE_FAILED;
+}
+
 /* Waits for the reply to the KEYSPACE command. Returns NULL if the connection fails. */
 static const struct resp_value *wait_for_reply(struct reshard_watcher *w, struct resp_client *c)
 {
@@ -119,6 +135,7 @@ static int wait_for_reshard_end(struct reshard_watcher *w)
     while (state == STATE_RUNNING || (state == STATE_UNKNOWN && !retry_has_expired(&retry))) {
         sleep_ms(retry.pause_ms);
         state = poll_reshard_state(w);
+        if (state == STATE_FAILED) state = confirm_failure(w);
         if (state != STATE_UNKNOWN) retry = retry_begin(UNKNOWN_MAX_MS, POLL_MS);
     }
     progress_hide(&w->progress);

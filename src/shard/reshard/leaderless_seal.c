@@ -22,6 +22,8 @@ enum {
     TIMEOUT_MS = 1000, /* After this time, a probe fails and a request expires. */
     POLL_MS = 1,       /* How often a sealing round checks for events that cause no iteration. */
     ROUND_TRIPS = 4,
+    /* Before it replies to SEAL, a replica must get the metadata and finish its pending writes. */
+    SEAL_ROUND_TRIPS = 8,
 };
 static_assert(META_REPLICAS_MAX <= 32, "a set of replicas must fit a uint32_t");
 
@@ -303,10 +305,11 @@ static bool has_enough_replies(const struct shard *s, const struct exchange *x)
 {
     const uint32_t expected = connected_members(s, x) &
                               (x->request.kind == EXCHANGE_PROBE ? UINT32_MAX : x->responsive);
+    const uint32_t round_trips = x->request.kind == EXCHANGE_SEAL ? SEAL_ROUND_TRIPS : ROUND_TRIPS;
+    const uint64_t slow_ns = rtt_timeout_ns(SLOW_MS * NS_PER_MS, round_trips, shard_rtt_ns(s));
 
     return find_missing(s, x, x->replied).v == 0 &&
-           ((expected & ~x->replied) == 0 ||
-            s->now.ns >= after_timeout(s, x->began_at, SLOW_MS).ns);
+           ((expected & ~x->replied) == 0 || s->now.ns >= x->began_at.ns + slow_ns);
 }
 
 static void advance_probe(struct shard *s, struct exchange *x)
@@ -350,7 +353,9 @@ static void send_requests(struct shard *s, struct exchange *x, struct shard_out 
 
     if (x->status.end_after.v != 0) return;
     if (!x->has_ended && s->now.ns >= x->repeat_at.ns) {
-        x->repeat_at = after_timeout(s, s->now, REPEAT_MS);
+        /* A replica drops requests until its metadata shows the resharding. This interval does not
+         * grow with the round-trip time, or a distant replica would then count as slow. */
+        x->repeat_at.ns = s->now.ns + REPEAT_MS * NS_PER_MS;
         encode_message(&all->request_bytes, &x->request);
         for (uint32_t i = 0; i < x->n_members; i++) {
             if ((x->replied & 1u << i) != 0) continue;

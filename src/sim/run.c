@@ -189,6 +189,18 @@ static void wait_for_repairs(struct world *w)
                        "after the time for repairs, a changed record is not replaced (RP5)");
 }
 
+/* The operator may still have twelve changes of mode to make, so a cutover restarts the timeout. */
+static void wait_for_reshardings(struct world *w)
+{
+    for (uint64_t before = UINT64_MAX; before != w->report.marks[MARK_cutovers];) {
+        before = w->report.marks[MARK_cutovers];
+        if (world_run_until(w, w->time.now_ns + repair_timeout_ns, reshard_operator_finished))
+            return;
+    }
+    wait_until_or_fail(w, reshard_operator_finished, NS_PER_SEC,
+                       "in the quiet period, a resharding does not finish (RS8)");
+}
+
 static void run_quiet_period(struct world *w)
 {
     wait_until_or_fail(w, lost_disk_all_rejoined, quiet_period_timeout_ns,
@@ -201,8 +213,7 @@ static void run_quiet_period(struct world *w)
     multi_clients_finish(w);
     wait_until_or_fail(w, basic_clients_are_idle, quiet_period_timeout_ns,
                        "in the quiet period, a client gets no reply");
-    wait_until_or_fail(w, reshard_operator_finished, repair_timeout_ns,
-                       "in the quiet period, a resharding does not finish (RS8)");
+    wait_for_reshardings(w);
     wait_until_or_fail(w, multi_clients_finished, quiet_period_timeout_ns,
                        "in the quiet period, a client gets no reply");
     queue_clients_finish(w);

@@ -27,11 +27,35 @@ static struct source_replicas find_replicas(struct world *w, const struct meta_s
     return all;
 }
 
+/* Adds the empty entries after the replica's seal to `sent`, if they continue that vector. SESSION
+ * TOKEN logs such entries also in a sealed replica. */
+static void add_empty_entries(struct world *w, struct shard *s, struct version_vector *sent)
+{
+    struct version_vector deps = version_vector_new(&w->mem);
+    struct shard_seal seal;
+    struct raft_entry e;
+    struct stamp stamp;
+    struct bytes meta;
+
+    if (s->site->is_switching_store || !shard_reshard_find_seal(s, &seal)) return;
+    for (struct log_index i = seal.index; i.v <= raft_last_index(s->raft).v; i.v++) {
+        if (!raft_entry_at(s->raft, i, &e) || e.kind != RAFT_COMMAND) continue;
+        const struct cursor effects = entry_effects_cursor(e.payload, &meta);
+        if (cursor_remaining(&effects) == 0 && stamp_decode(meta, &deps, &stamp) &&
+            version_vector_is_next(sent, stamp.dot))
+            version_vector_advance(sent, stamp.dot);
+    }
+    version_vector_free(&deps);
+}
+
 static void check_sites(struct world *w, const struct source_replicas *all, struct shard *sender)
 {
-    const struct version_vector *sent = causal_logged_vector(sender->site->causal);
+    struct version_vector sent = version_vector_copy(&w->mem,
+                                                     causal_logged_vector(sender->site->causal));
     struct shard_seal seal;
 
+    for (uint32_t i = 0; i < all->n_known; i++)
+        add_empty_entries(w, all->known[i], &sent);
     for (uint32_t i = 0; i < all->n_known; i++) {
         struct shard *s = all->known[i];
         if (s->site->is_switching_store || site_has_partial_entry(s)) continue;
@@ -39,10 +63,11 @@ static void check_sites(struct world *w, const struct source_replicas *all, stru
             world_fail(w, "group %u may send END, but server %u has no seal (SL1)",
                        shard_group(s).v, s->config.self.v);
         if (seal.prefix.len == 0 &&
-            !version_vector_covers(sent, causal_logged_vector(s->site->causal)))
+            !version_vector_covers(&sent, causal_logged_vector(s->site->causal)))
             world_fail(w, "group %u may send END, but lacks a write of server %u (SL1)",
                        shard_group(s).v, s->config.self.v);
     }
+    version_vector_free(&sent);
 }
 
 static void check_acceptors(struct world *w, const struct source_replicas *all,

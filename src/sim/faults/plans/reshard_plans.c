@@ -70,6 +70,15 @@ static const struct plan plans[] = {
         .n_marks = 2,
     },
     {
+        .name = "mode-change-moves",
+        .about = "changes of mode on five servers that are drained and activated",
+        .machines = 5, .shards = 1, .faults_ms = 15000, LAN, MODE_CHANGES, .is_long = true,
+        .reshard = {.keyspaces = {"own"}, .changes_mode = true},
+        .faults = {{FAULT_MEMBERSHIP, 6, 12, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE}, OUTAGES(0, 3)},
+        .marks = {MARK_mode_cycles, MARK_server_commands},
+        .n_marks = 2,
+    },
+    {
         .name = "mode-change-stale",
         .about = "sessions move to servers that have missed a change of mode",
         .machines = 4, .shards = 1, .faults_ms = 20000, LAN, MODE_CHANGES, .is_long = true,

@@ -7,7 +7,8 @@
  *    MC1  Counters are exact. A counter includes every acknowledged write once, and no write that
  *         failed. Each write with an unknown outcome counts at most once.
  *    MC2  In a session, a read includes the session's writes and never goes back in time.
- *    MC3  Without faults, no client receives an error, and WAIT reaches another replica. */
+ *    MC3  Without faults, no client receives an error, and WAIT reaches another replica.
+ *    MC4  Without faults, a client waits at most PAUSE_MS_MAX for its next reply. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -16,6 +17,7 @@
 #include "sim/workloads/workload.h"
 
 enum { WRITES_MAX = 4, PIPELINE_MAX = WRITES_MAX + 4, TOKEN_MAX = 1600 };
+enum { PAUSE_MS_MAX = 250, PAUSE_ROUND_TRIPS = 32 };
 enum counter_type { STRING, HASH, SORTED_SET, LIST, SET, SHARED, COUNTER_TYPES };
 
 /* The commands of each counter. The arguments that follow the key of a write may be a prefix, to
@@ -48,6 +50,7 @@ struct session {
     struct counter counters[SHARED];
     struct sent_command pipeline[PIPELINE_MAX];
     uint32_t n_sent, n_replies;
+    uint64_t waiting_since_ns;
     char token[TOKEN_MAX];
     uint32_t n_verified; /* The counters that have passed their final read. */
 };
@@ -114,7 +117,7 @@ static void send_pipeline(struct workload_client *client)
     if (n_writes > 0 && prng_chance(prng, 200)) {
         add_to_pipeline(client, (struct sent_command){.kind = SENT_WAIT});
         workload_send(client, "WAIT 1 %" PRIu64,
-                      1000 + 8 * workload_round_trip_ns(client->run->world) / NS_PER_MS);
+                      1000 + PAUSE_ROUND_TRIPS * distance_rtt_ns(client->run->world) / NS_PER_MS);
     }
     add_to_pipeline(client, (struct sent_command){.kind = SENT_TOKEN});
     workload_send(client, "SESSION TOKEN");
@@ -132,6 +135,7 @@ static void send_next_request(struct workload_client *client)
     struct session *session = session_of(client);
 
     session->n_sent = session->n_replies = 0;
+    session->waiting_since_ns = client->run->world->time.now_ns;
     if (client->run->is_finishing && session->n_verified < COUNTER_TYPES)
         send_counter_command(client, (struct sent_command){SENT_FINAL_READ, session->n_verified});
     else if (client->run->is_finishing)
@@ -161,6 +165,18 @@ static void check_read(struct workload_client *client, struct sent_command sent,
         session_of(client)->n_verified++;
 }
 
+static void check_pause(struct workload_client *client)
+{
+    struct world *w = client->run->world;
+    const uint64_t pause_ns = w->time.now_ns - session_of(client)->waiting_since_ns;
+
+    session_of(client)->waiting_since_ns = w->time.now_ns;
+    if (w->schedule.n == 0 && w->faults_began_ns != 0 &&
+        pause_ns > PAUSE_MS_MAX * NS_PER_MS + PAUSE_ROUND_TRIPS * distance_rtt_ns(w))
+        world_fail(w, "client %u at s%u has waited %" PRIu64 " ms for a reply (MC4)", client->index,
+                   client->conn.target + 1, pause_ns / NS_PER_MS);
+}
+
 static void save_token(struct workload_client *client, struct bytes reply)
 {
     struct session *session = session_of(client);
@@ -183,6 +199,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     struct world *w = client->run->world;
 
     if (reply.len == 0) return;
+    check_pause(client);
     const struct sent_command sent = session->pipeline[session->n_replies++];
     struct counter *counter = counter_of(client, sent.type);
     client->is_waiting = session->n_replies < session->n_sent;

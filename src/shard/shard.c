@@ -849,8 +849,9 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
             out->wake,
             (struct instant){now.ns + (is_role_stable ? APPLIED_DELAY_MS * NS_PER_MS : 0)});
     out->wake = earlier_wake(out->wake, earlier_wake(lock_wake_time(s), lock_handoff_wake_time(s)));
-    if (HAS_HOOK(s, on_iteration)) s->mode->hooks.on_iteration(s, wal, out);
     if (!mode_has(s, CAPABILITY_LEADER)) seal_exchange_on_iteration(s, out);
+    if (HAS_HOOK(s, on_iteration)) s->mode->hooks.on_iteration(s, wal, out);
+    if (!mode_has(s, CAPABILITY_LEADER)) seal_exchange_add_messages(s, out);
     store_release_records(s->store);
 }
 

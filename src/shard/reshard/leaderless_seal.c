@@ -46,7 +46,8 @@ struct seal_exchanges {
     struct seal_message pending; /* The request to reply to. The kind is 0 if there is none. */
     struct instant pending_since;
     struct buf request_bytes, reply_bytes;
-    struct buf messages; /* An array of struct causal_msg, for shard_out. */
+    /* Arrays of struct causal_msg: this iteration's own messages, and all those in shard_out. */
+    struct buf queued, messages;
 };
 
 const struct seal_mode *seal_mode_of(const struct shard *s)
@@ -63,7 +64,7 @@ static struct seal_exchanges *get_exchanges(struct shard *s)
     all = s->reshard.exchanges = mem_alloc_zeroed(mem, sizeof *all);
     all->current.request.writes = all->current.reported = version_vector_new(mem);
     all->pending.writes = version_vector_new(mem);
-    all->request_bytes = all->reply_bytes = all->messages = buf_new(mem);
+    all->request_bytes = all->reply_bytes = all->queued = all->messages = buf_new(mem);
     /* A reply to an exchange before a restart must not match a new exchange. */
     all->current.request.id = (s->config.causal.incarnation << 32) + s->now.ns;
     return all;
@@ -79,6 +80,7 @@ void seal_exchange_free(struct shard *s)
     version_vector_free(&all->pending.writes);
     buf_free(&all->request_bytes);
     buf_free(&all->reply_bytes);
+    buf_free(&all->queued);
     buf_free(&all->messages);
     mem_free(s->config.mem, all, sizeof *all);
     s->reshard.exchanges = NULL;
@@ -139,18 +141,27 @@ static bool decode_message(struct bytes body, struct seal_message *m)
            version_vector_decode(&in, &m->writes) && cursor_remaining(&in) == 0;
 }
 
-/* Adds a message after those of the mode. `body` must not change in this iteration. */
-static void send_message(struct shard *s, struct server_id to, const struct buf *body,
-                         struct shard_out *out)
+/* Queues a message. `body` must not change in this iteration. */
+static void send_message(struct shard *s, struct server_id to, const struct buf *body)
 {
-    struct buf *messages = &s->reshard.exchanges->messages;
     const struct causal_msg message = {.to = to, .body = buf_bytes(body)};
 
-    if (messages->len == 0 && out->n_leaderless_msgs > 0)
-        buf_put(messages, out->leaderless_msgs, out->n_leaderless_msgs * sizeof message);
-    buf_put(messages, &message, sizeof message);
-    out->leaderless_msgs = (const struct causal_msg *)(const void *)messages->at;
-    out->n_leaderless_msgs++;
+    buf_put(&s->reshard.exchanges->queued, &message, sizeof message);
+}
+
+void seal_exchange_add_messages(struct shard *s, struct shard_out *out)
+{
+    struct seal_exchanges *all = s->reshard.exchanges;
+
+    if (all == NULL || all->queued.len == 0) return;
+    all->messages.len = 0;
+    if (out->n_leaderless_msgs > 0)
+        buf_put(&all->messages, out->leaderless_msgs,
+                out->n_leaderless_msgs * sizeof(struct causal_msg));
+    buf_put(&all->messages, all->queued.at, all->queued.len);
+    all->queued.len = 0;
+    out->leaderless_msgs = (const struct causal_msg *)(const void *)all->messages.at;
+    out->n_leaderless_msgs = (uint32_t)(all->messages.len / sizeof(struct causal_msg));
 }
 
 static void store_request(struct shard *s, const struct seal_message *request)
@@ -235,7 +246,7 @@ static void reply_to_request(struct shard *s, struct shard_out *out)
         if (sender.v == s->config.self.v)
             record_reply(&all->current, sender, &reply);
         else
-            send_message(s, sender, &all->reply_bytes, out);
+            send_message(s, sender, &all->reply_bytes);
     } else if (request->kind != EXCHANGE_PROBE) {
         wake_at(out, (struct instant){s->now.ns + POLL_MS * NS_PER_MS});
     }
@@ -362,7 +373,7 @@ static void send_requests(struct shard *s, struct exchange *x, struct shard_out 
             if (x->members[i].v == s->config.self.v)
                 store_request(s, &x->request);
             else
-                send_message(s, x->members[i], &all->request_bytes, out);
+                send_message(s, x->members[i], &all->request_bytes);
         }
     }
     wake_at(out, x->request.kind == EXCHANGE_PROBE
@@ -405,7 +416,6 @@ void seal_exchange_on_iteration(struct shard *s, struct shard_out *out)
         return;
     }
     struct seal_exchanges *all = get_exchanges(s);
-    all->messages.len = 0;
     reply_to_request(s, out);
     if (sender.v == s->config.self.v)
         lead_exchanges(s, out);

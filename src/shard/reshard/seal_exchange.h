@@ -56,8 +56,11 @@ static inline bool seal_is_exchange_message(struct bytes body)
 }
 /* Handles a message of an exchange. Returns false if the message is malformed. */
 MUST_USE bool seal_exchange_receive(struct shard *s, struct server_id from, struct bytes body);
-/* Advances the exchanges, and adds their messages to those of the mode in `out`. */
+/* Advances the exchanges. Call this before the mode collects its messages, because an exchange can
+ * make the mode send messages, which would overwrite the collected ones. */
 void seal_exchange_on_iteration(struct shard *s, struct shard_out *out);
+/* Adds the messages of the exchanges to those of the mode in `out`. */
+void seal_exchange_add_messages(struct shard *s, struct shard_out *out);
 void seal_exchange_free(struct shard *s);
 
 /* ---- adopted.c ---- */

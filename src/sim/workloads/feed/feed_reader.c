@@ -111,6 +111,18 @@ static void drop_streams(struct sim_feed_reader *r)
     r->requested = NULL;
 }
 
+/* Returns whether the checker may lack the log of a listed stream, because of a change of mode. */
+static bool may_lack_log(const struct sim_feed_reader *r, struct bytes name)
+{
+    const struct meta *meta = reshard_newest_meta(r->all->world);
+
+    if (!r->all->world->plan->reshard.changes_mode) return false;
+    if (meta == NULL) return true;
+    const struct meta_shard *shard = meta_shard(meta,
+                                                (struct group_id){feed_stream_group_id(name)});
+    return shard == NULL || meta_shard_is_leaderless(meta, shard);
+}
+
 /* Handles the reply to KEYSPACE FEED. If the stream whose cursor was rejected still exists,
  * only that stream starts again. */
 static void handle_stream_list(struct sim_feed_reader *r, struct bytes reply)
@@ -127,8 +139,10 @@ static void handle_stream_list(struct sim_feed_reader *r, struct bytes reply)
         return;
     }
     drop_streams(r);
-    while (reply_read_bulk(&in, &name))
+    while (reply_read_bulk(&in, &name)) {
+        r->must_list_streams |= may_lack_log(r, name);
         (void)add_stream(r, name);
+    }
 }
 
 /* Looks up a stream by its quoted name from the JSON list "after". Returns the stream if it has
@@ -170,8 +184,14 @@ static void end_stream(struct sim_feed_reader *r, struct followed_stream *s, str
     struct bytes successor;
 
     buf_put(&s->successors, next.at, next.len);
-    for (struct cursor in = json_children(next); json_next(&in, NULL, &successor);)
-        start_successor(r, successor, &text);
+    for (struct cursor in = json_children(next); json_next(&in, NULL, &successor);) {
+        /* After a change of mode, the new streams start with snapshots. */
+        if (json_get(successor, "mode").len > 0)
+            r->must_list_streams = true;
+        else
+            start_successor(r, successor, &text);
+    }
+    if (r->must_list_streams) r->requested = NULL;
     buf_free(&text);
 }
 
@@ -200,9 +220,10 @@ static void handle_xread_reply(struct sim_feed_reader *r, struct followed_stream
         check(s->successors.len == 0);
         /* Do not check the same entry twice. After a resharding, the server repeats the old
          * stream's last entry, which has the field `next`, to a reader whose cursor is already at
-         * that entry. */
-        if (e.next.len == 0 || s->position.kind != FEED_IN_LOG ||
-            !bytes_equal(e.id, bytes_of_str(s->position.id)))
+         * that entry. A change of mode ends an unfinished snapshot with the same kind of entry. */
+        if (e.next.len == 0 ||
+            !(bytes_start_with(e.id, "0-") ||
+              (s->position.kind == FEED_IN_LOG && bytes_equal(e.id, bytes_of_str(s->position.id)))))
             feed_check_entry(r->all->world, s->group, &s->position, &e);
         if (e.next.len > 0) end_stream(r, s, e.next);
     }

@@ -137,7 +137,10 @@ static void on_reply(void *ctx, struct bytes reply)
         return;
     }
     for (struct feed_reply entries = feed_reply_open(reply); feed_reply_next_entry(&entries, &e);)
-        apply_feed_entry(r, &e);
+        if (e.next.len == 0)
+            apply_feed_entry(r, &e);
+        else
+            check(reshard_has_replaced_shard(w, r->group));
 }
 
 static void on_disconnect(void *ctx)
@@ -215,10 +218,11 @@ static void advance_reader(struct multi_feed_reader *r, const struct meta *meta)
     const struct meta_shard *shard = meta_shard(meta, r->group);
     const struct meta_keyspace *k = shard == NULL ? NULL : meta_keyspace(meta, shard->keyspace);
 
-    if (r->all->is_catching_up &&
-        (k == NULL ||
-         (r->position.is_current &&
-          multi_feed_check_final(w, r->group, &r->position.copy, buf_bytes(&r->position.id))))) {
+    if (reshard_has_replaced_shard(w, r->group) ||
+        (r->all->is_catching_up &&
+         (k == NULL ||
+          (r->position.is_current &&
+           multi_feed_check_final(w, r->group, &r->position.copy, buf_bytes(&r->position.id)))))) {
         r->has_ended = true;
         sim_conn_disconnect(&r->conn);
         return;

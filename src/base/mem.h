@@ -20,6 +20,9 @@ enum { MEM_HUGE_PAGE_BYTES = 2 << 20 };
  * other sizes, malloc() would immediately return free memory at the end of its heap to
  * the kernel, which takes milliseconds. */
 enum { MEM_SLAB_BYTES = (64 << 10) - 64 };
+/* The host's allocator puts inaccessible pages before an allocation of exactly this size, so that
+ * the overflow of a stack ends the process. Only the pages that are touched use memory. */
+enum { MEM_STACK_BYTES = (8 << 20) - (64 << 10) };
 
 struct mem {
     /* Allocates, resizes or (if `size_new` is 0) frees memory. */
@@ -32,6 +35,8 @@ struct mem {
     size_t reclaimable;
     struct mem *temporary; /* See mem_temporary(). May be NULL. */
     struct mem *parent;    /* Set only in a temporary allocator, which has no own limit. */
+    /* Set only in the temporary allocator of a running coroutine (coroutine.h). */
+    struct coroutine *coroutine;
 };
 
 /* Returns the allocator for buffers that are freed within the event loop iteration. Such buffers do

@@ -3,6 +3,7 @@ core_sources += files(
     'block.c',
     'buf.c',
     'bytes.c',
+    'coroutine.c',
     'file_error.c',
     'glob/glob.c',
     'glob/glob_set.c',

@@ -5,7 +5,13 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum { INSERTION_SORT_MAX = 32 };
+#include "base/coroutine.h"
+
+enum {
+    INSERTION_SORT_MAX = 32,
+    QSORT_MAX = 4096, /* More items are merged, because qsort() cannot report its work. */
+    COMPARE_WORK = 2, /* The work of one comparison (coroutine.h). */
+};
 
 /* Copies the items to `to`, ordered by the byte of their sort keys at bit `shift`. Items with the
  * same byte keep their order. */
@@ -52,10 +58,45 @@ static void radix_sort(struct sort_item *items, size_t n, struct mem *mem)
     for (uint32_t shift = 0; shift < 64; shift += 8) {
         struct sort_item *to = from == items ? scratch : items;
         if ((differing_bits >> shift & 255) == 0) continue;
+        coroutine_charge(mem, n);
         radix_sort_pass(from, to, n, shift);
         from = to;
     }
     if (from != items) memcpy(items, from, n * sizeof *items);
+    mem_free(mem, scratch, n * sizeof *scratch);
+}
+
+typedef int item_compare_fn(const void *a, const void *b);
+
+/* Merges the sorted runs [0, middle) and [middle, n) of `items` in place. `scratch` has space for
+ * the first run. */
+static void merge_runs(struct sort_item *items, size_t middle, size_t n, struct sort_item *scratch,
+                       item_compare_fn *compare, struct mem *mem)
+{
+    memcpy(scratch, items, middle * sizeof *items);
+    for (size_t left = 0, right = middle, to = 0; left < middle; to++) {
+        coroutine_charge(mem, COMPARE_WORK);
+        const bool takes_right = right < n && compare(&items[right], &scratch[left]) < 0;
+        items[to] = takes_right ? items[right++] : scratch[left++];
+    }
+}
+
+static void sort_by_comparison(struct sort_item *items, size_t n, item_compare_fn *compare,
+                               struct mem *mem)
+{
+    enum { COMPARISONS_PER_ITEM = 12 };
+
+    for (size_t first = 0; first < n; first += QSORT_MAX) {
+        const size_t count = n - first < QSORT_MAX ? n - first : QSORT_MAX;
+        coroutine_charge(mem, count * COMPARISONS_PER_ITEM * COMPARE_WORK);
+        qsort(items + first, count, sizeof *items, compare);
+    }
+    if (n <= QSORT_MAX) return;
+    struct sort_item *scratch = mem_alloc(mem, n * sizeof *scratch);
+    for (size_t run = QSORT_MAX; run < n; run *= 2)
+        for (size_t first = 0; first + run < n; first += 2 * run)
+            merge_runs(items + first, run, n - first < 2 * run ? n - first : 2 * run, scratch,
+                       compare, mem);
     mem_free(mem, scratch, n * sizeof *scratch);
 }
 
@@ -69,7 +110,7 @@ void sort_items(struct sort_item *items, size_t n, int (*compare)(const void *a,
     for (size_t first = 0, end = 0; compare != NULL && first < n; first = end) {
         while (end < n && items[end].sort_key == items[first].sort_key)
             end++;
-        if (end - first > 1) qsort(items + first, end - first, sizeof *items, compare);
+        if (end - first > 1) sort_by_comparison(items + first, end - first, compare, mem);
     }
 }
 

@@ -12,6 +12,7 @@ unit_tests = [
     ['base/block', ['base/block_test.c']],
     ['base/buf', ['base/buf_test.c']],
     ['base/bytes', ['base/bytes_test.c']],
+    ['base/coroutine', ['base/coroutine_test.c']],
     ['base/glob', ['base/glob_test.c']],
     ['base/hash', ['base/hash_test.c']],
     ['base/heap', ['base/heap_test.c']],

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The memory allocator of the server process. Three sizes of allocation get special handling: a 2
+/* The memory allocator of the server process. Four sizes of allocation get special handling: a 2
  * MB huge page (MEM_HUGE_PAGE_BYTES); a slab, which is a block of about 64 KB (MEM_SLAB_BYTES) cut
- * from a huge page; and small blocks, which are reused through free lists. All other sizes go
- * directly to malloc(). */
+ * from a huge page; a stack (MEM_STACK_BYTES); and small blocks, which are reused through free
+ * lists. All other sizes go directly to malloc(). */
 #include "host/os/memory.h"
 
 #include <malloc.h>
@@ -194,6 +194,26 @@ static void slab_free(uint8_t *slab)
     if (should_release && !huge_page_try_cache(page)) free(page);
 }
 
+/* ---- stacks ---- */
+
+/* This is a multiple of the page size of every system, and larger than any function's frame. */
+enum { STACK_GUARD_BYTES = 64 << 10 };
+
+static void *stack_alloc(void)
+{
+    uint8_t *guard = mmap(NULL, STACK_GUARD_BYTES + MEM_STACK_BYTES, PROT_READ | PROT_WRITE,
+                          MAP_PRIVATE | MAP_ANONYMOUS | MAP_STACK, -1, 0);
+
+    if (guard == MAP_FAILED || mprotect(guard, STACK_GUARD_BYTES, PROT_NONE) != 0) return NULL;
+    madvise(guard + STACK_GUARD_BYTES, MEM_STACK_BYTES, MADV_NOHUGEPAGE);
+    return guard + STACK_GUARD_BYTES;
+}
+
+static void stack_free(uint8_t *stack)
+{
+    check(munmap(stack - STACK_GUARD_BYTES, STACK_GUARD_BYTES + MEM_STACK_BYTES) == 0);
+}
+
 /* ---- small blocks ----
  *
  * Each command allocates and frees several buffers, which would take a tenth of its time
@@ -259,6 +279,8 @@ static void free_block(void *old, size_t size)
         small_block_free(old, size);
     else if (size == MEM_SLAB_BYTES)
         slab_free(old);
+    else if (size == MEM_STACK_BYTES)
+        stack_free(old);
     else if (size != MEM_HUGE_PAGE_BYTES || !huge_page_try_cache(old))
         free(old);
 }
@@ -267,11 +289,17 @@ static void *allocate_block(size_t size)
 {
     if (size <= SMALL_BYTES_MAX) return small_block_alloc(size);
     if (size == MEM_SLAB_BYTES) return slab_alloc();
+    if (size == MEM_STACK_BYTES) return stack_alloc();
     return size == MEM_HUGE_PAGE_BYTES ? huge_page_alloc() : malloc(size);
 }
 
+static bool is_slab_or_stack(size_t size)
+{
+    return size == MEM_SLAB_BYTES || size == MEM_STACK_BYTES;
+}
+
 /* Resizes a block by allocating a new block and copying. Used instead of realloc() if the old or
- * new block is a slab, or if the new block is small enough for the free lists. */
+ * new block is a slab or a stack, or if the new block is small enough for the free lists. */
 static void *resize_by_copying(void *old, size_t size_old, size_t size_new)
 {
     void *resized = allocate_block(size_new);
@@ -292,7 +320,7 @@ static NOT_INLINED void *resize_slow_path(void *old, size_t size_old, size_t siz
     }
     if (old == NULL)
         resized = allocate_block(size_new);
-    else if (size_old == MEM_SLAB_BYTES || size_new == MEM_SLAB_BYTES ||
+    else if (is_slab_or_stack(size_old) || is_slab_or_stack(size_new) ||
              size_new <= SMALL_BYTES_MAX)
         resized = resize_by_copying(old, size_old, size_new);
     else

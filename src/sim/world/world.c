@@ -83,7 +83,9 @@ static void *salted_realloc(void *ctx, void *old, size_t size_old, size_t size_n
     }
     uint8_t *resized = realloc(old, size_new + (salt & 0x38u) * 2);
     if (resized == NULL) abort();
-    if (size_new > size_old) memset(resized + size_old, salt, size_new - size_old);
+    /* Filling the stack of a coroutine would take milliseconds. */
+    if (size_new > size_old && size_new != MEM_STACK_BYTES)
+        memset(resized + size_old, salt, size_new - size_old);
     return resized;
 }
 

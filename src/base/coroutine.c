@@ -1,0 +1,161 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Implements coroutine.h with the ucontext functions of the C library.
+ *
+ * A coroutine's stack is as large as that of the main thread, because a Lua merge function can nest
+ * library calls that need about 2 MB. Other functions touch only a few pages. The stack therefore
+ * does not count against the memory limit. */
+#include "base/coroutine.h"
+
+#include <ucontext.h>
+
+#include "base/temporary.h"
+
+#ifndef __has_feature
+#define __has_feature(feature) 0
+#endif
+#if defined(__SANITIZE_ADDRESS__) || __has_feature(address_sanitizer)
+#include <sanitizer/asan_interface.h>
+#define WITH_ASAN(call) call
+#else
+#define WITH_ASAN(call) (void)0
+#endif
+#if defined(__SANITIZE_THREAD__) || __has_feature(thread_sanitizer)
+#include <sanitizer/tsan_interface.h>
+#define WITH_TSAN(call) call
+#else
+#define WITH_TSAN(call) (void)0
+#endif
+
+/* A position at which execution can continue. The sanitizers need all fields but the first. */
+struct context {
+    ucontext_t registers;
+    const void *stack;
+    size_t stack_bytes;
+    void *asan_fake_stack, *tsan_fiber;
+};
+
+struct coroutine {
+    struct mem *mem, *temporary;
+    void *stack;
+    struct context own, caller;
+    void (*run)(void *arg); /* NULL once the function has returned. */
+    void *arg;
+    uint64_t work_left;
+};
+
+struct coroutine *coroutine_new(struct mem *mem)
+{
+    struct coroutine *c = mem_alloc_zeroed(mem, sizeof *c);
+
+    c->mem = mem;
+    c->temporary = temporary_mem_new(mem);
+    c->own.stack = c->stack = mem->resize(mem->ctx, NULL, 0, MEM_STACK_BYTES);
+    c->own.stack_bytes = MEM_STACK_BYTES;
+    check(c->stack != NULL);
+    return c;
+}
+
+void coroutine_reset(struct coroutine *c)
+{
+    if (c->own.tsan_fiber != NULL) WITH_TSAN(__tsan_destroy_fiber(c->own.tsan_fiber));
+    c->own.tsan_fiber = NULL;
+    /* The frames that never returned have left their red zones on the stack. */
+    WITH_ASAN(__asan_unpoison_memory_region(c->stack, MEM_STACK_BYTES));
+    c->run = NULL;
+    temporary_mark_abandoned(c->temporary);
+    temporary_free_abandoned(c->temporary);
+}
+
+void coroutine_free(struct coroutine *c)
+{
+    if (c == NULL) return;
+    coroutine_reset(c);
+    temporary_mem_free(c->temporary);
+    c->mem->resize(c->mem->ctx, c->stack, MEM_STACK_BYTES, 0);
+    mem_free(c->mem, c, sizeof *c);
+}
+
+/* Saves the current position in `from`, and continues at `to`. swapcontext() does the same, but
+ * AddressSanitizer intercepts that function and prints a warning. */
+static NOT_INLINED void switch_context(struct context *volatile from, struct context *volatile to)
+{
+    volatile bool has_left = false;
+
+    check(getcontext(&from->registers) == 0);
+    if (!has_left) {
+        has_left = true;
+        WITH_ASAN(
+            __sanitizer_start_switch_fiber(&from->asan_fake_stack, to->stack, to->stack_bytes));
+        WITH_TSAN(from->tsan_fiber = __tsan_get_current_fiber());
+        WITH_TSAN(__tsan_switch_to_fiber(to->tsan_fiber, 0));
+        setcontext(&to->registers);
+        check(false);
+    }
+    WITH_ASAN(__sanitizer_finish_switch_fiber(from->asan_fake_stack, &to->stack, &to->stack_bytes));
+}
+
+/* The first function on the coroutine's stack, which never returns. makecontext() passes only
+ * 32-bit arguments, so the coroutine's address arrives in two halves. */
+static void run_on_own_stack(uint32_t high, uint32_t low)
+{
+    struct coroutine *c = (struct coroutine *)(uintptr_t)((uint64_t)high << 32 | low);
+
+    /* AddressSanitizer's fake stack of the previous function is reused. */
+    WITH_ASAN(__sanitizer_finish_switch_fiber(c->own.asan_fake_stack, &c->caller.stack,
+                                              &c->caller.stack_bytes));
+    c->run(c->arg);
+    c->run = NULL;
+    coroutine_yield(c);
+    check(false);
+}
+
+/* This is a separate function because compilers assume that getcontext() returns twice. */
+static NOT_INLINED void init_registers(ucontext_t *registers)
+{
+    check(getcontext(registers) == 0);
+}
+
+void coroutine_start(struct coroutine *c, void (*run)(void *arg), void *arg)
+{
+    ucontext_t *registers = &c->own.registers;
+
+    check(c->run == NULL && c->own.tsan_fiber == NULL);
+    c->run = run;
+    c->arg = arg;
+    init_registers(registers);
+    registers->uc_stack = (stack_t){.ss_sp = c->stack, .ss_size = MEM_STACK_BYTES};
+    registers->uc_link = NULL;
+    makecontext(registers, (void (*)(void))run_on_own_stack, 2,
+                (uint32_t)((uint64_t)(uintptr_t)c >> 32), (uint32_t)(uintptr_t)c);
+    WITH_TSAN(c->own.tsan_fiber = __tsan_create_fiber(0));
+}
+
+bool coroutine_resume(struct coroutine *c, uint64_t work_max)
+{
+    struct mem *const shared_temporary = c->mem->temporary;
+
+    check(c->run != NULL && mem_temporary(c->mem)->coroutine == NULL);
+    c->work_left = work_max;
+    c->mem->temporary = c->temporary;
+    c->temporary->coroutine = c;
+    switch_context(&c->caller, &c->own);
+    c->temporary->coroutine = NULL;
+    c->mem->temporary = shared_temporary;
+    return c->run == NULL;
+}
+
+void coroutine_yield(struct coroutine *c)
+{
+    switch_context(&c->own, &c->caller);
+}
+
+void coroutine_lift_limit(struct coroutine *c)
+{
+    c->work_left = UINT64_MAX;
+}
+
+void coroutine_add_work(struct coroutine *c, uint64_t work)
+{
+    if (c->work_left == 0) coroutine_yield(c);
+    c->work_left -= work < c->work_left ? work : c->work_left;
+}

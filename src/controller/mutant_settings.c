@@ -100,6 +100,7 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(site_mass_unreset, site_bugs.bulk_unreset),
     SETS(site_stream_ids_collide, site_bugs.stream_ids_collide),
     SETS(site_stream_skips_late, site_bugs.stream_skips_late),
+    SETS(site_cancel_keeps_changes, site_bugs.keeps_cancelled_changes),
     SETS(site_unwaited, site_bugs.finishes_partial_entry),
     SETS(site_feed_skips, site_bugs.feed_skips),
     SETS(site_feed_omits_siblings, site_bugs.feed_omits_siblings),

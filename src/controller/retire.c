@@ -319,6 +319,7 @@ static void stop_replica(struct server *s, struct group_state *gs)
 {
     struct shard_out out = {0};
 
+    shard_cancel_evaluation(gs->shard);
     gs->controller->retire_phase = RETIRE_WAIT_FOR_IO;
     gs->withheld = true;
     gs->is_site_learner = false;

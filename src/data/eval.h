@@ -8,6 +8,7 @@
  * it emits an effect. */
 #pragma once
 
+#include "base/coroutine.h"
 #include "data/command.h"
 
 /* Calls run(arg) through view->run_guarded, if there is one. Returns false if a corrupt record has
@@ -155,6 +156,15 @@ static inline void eval_set_merge_rule(const struct command_call *call, enum mer
 static inline struct mem *eval_scratch_allocator(const struct command_call *call)
 {
     return mem_temporary(call->reply->out->mem);
+}
+
+/* Reports that the command has handled one element in memory. MODE multi may suspend a large
+ * command here. Loops that read pages or emit effects need no such call. */
+static inline void eval_count_element(const struct command_call *call)
+{
+    enum { ELEMENT_WORK = 4 };
+
+    if (UNLIKELY(call->is_multi_master)) coroutine_charge(call->reply->out->mem, ELEMENT_WORK);
 }
 
 /* Returns an empty buffer that the command must free before it returns. Data that a command

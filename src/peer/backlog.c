@@ -9,6 +9,8 @@
  *
  * Replication to a server that no reply waits for, such as a learner, is not a backlog.
  *
+ * A MODE multi replica also reports a backlog while its requests wait for a large entry.
+ *
  *    BACKLOG body: u32 group, repeated */
 #include "base/mutation.h"
 #include "peer/peer_state.h"
@@ -106,6 +108,7 @@ void backlog_on_iteration(struct server *s)
      * always active. */
     for (const struct peer_conn *c = s->peer->active_first; c != NULL; c = c->active_next)
         collect_backlogged_groups(s, c, &groups);
+    site_budget_list_blocked(&s->site_budget, GROUPS_MAX, &groups);
     if (groups.len > 0) {
         postpone_timeouts(s, buf_bytes(&groups));
         if (s->config.feature_level >= META_FEATURE_SLOW_LINK)

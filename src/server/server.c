@@ -7,6 +7,7 @@
 
 #include "admin/scrub.h"
 #include "admin/status/status.h"
+#include "base/coroutine.h"
 #include "base/dlist.h"
 #include "base/file_error.h"
 #include "base/mutation.h"
@@ -173,6 +174,7 @@ void server_free(struct server *s)
     heap_free(&s->group_state_timers);
     heap_free(&s->expiry_heap);
     free_all_groups(s);
+    coroutine_free(s->site_budget.spare_coroutine);
     hmap_free(&s->stores.fetching);
     buf_free(&s->stores.new_fetches);
     scrub_free(s);

@@ -87,6 +87,8 @@ struct site_bugs {
     bool stream_skips_late;  /* Bug: a consumer group has one cursor for all writers. */
     /* Bug: a request completes a partly applied entry instead of waiting for it. */
     bool finishes_partial_entry;
+    /* Bug: a request whose evaluation in steps is cancelled keeps its changes in the store. */
+    bool keeps_cancelled_changes;
     /* Bug: a cursor of the change feed advances past an entry that was not reported. */
     bool feed_skips;
     bool shares_positions; /* Bug: a new list position does not include the id of its write. */

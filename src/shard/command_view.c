@@ -2,6 +2,7 @@
 /* Implements struct view, the interface through which commands read and write a shard.
  * Reads record which log entries the reply depends on. Writes append effects to the
  * current log entry and stage them in the store's overlay. */
+#include "base/coroutine.h"
 #include "base/mutation.h"
 #include "data/collection/field_ttl.h"
 #include "meta/feed/feed_name.h"
@@ -80,6 +81,7 @@ static bool find_key(struct shard *s, struct bytes key, struct item *out)
     bool found = false;
 
     if (s->site == NULL) return store_find(s->store, key, out);
+    coroutine_charge(s->config.mem, SITE_WORK_KEY);
     if (s->eval.request != NULL) return site_find_key(s, key, out);
     return store_try_read(s->store, run_site_find, &(struct site_lookup){s, key, out, &found}) &&
            found;
@@ -304,13 +306,17 @@ static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, 
 static struct bytes view_page(void *ctx, struct tree_id id, uint64_t number)
 {
     const struct shard *s = ctx;
+    if (UNLIKELY(s->eval.is_in_steps)) coroutine_charge(s->config.mem, SITE_WORK_PAGE);
     return store_get_page(s->store, id, number);
 }
 
 static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
 {
     const struct shard *s = ctx;
+    const size_t before = out->len;
+
     store_read_page(s->store, id, number, out);
+    coroutine_charge(s->config.mem, (out->len - before) / SITE_UNIT_BYTES * SITE_WORK_PER_UNIT);
 }
 
 static struct bytes view_peek_page(void *ctx, struct tree_id id, uint64_t number)

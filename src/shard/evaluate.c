@@ -212,8 +212,16 @@ static void rollback_request(struct shard *s, const struct shard_request *q, str
     if (q->external != NULL) external_section_release(q->external);
     if (q->outbox != NULL && q->outbox->messages != NULL) q->outbox->messages->len = 0;
     if (s->eval.refusal != SHARD_ACCEPTED) at = out->len;
-    memmove(out->at + start, out->at + at, out->len - at);
+    if (at < out->len) memmove(out->at + start, out->at + at, out->len - at);
     out->len -= at - start;
+}
+
+void evaluation_undo_suspended(struct shard *s, const struct shard_request *q, struct buf *out)
+{
+    store_allow_page_fetch(s->store, false);
+    s->eval.read_time.ms = 0;
+    rollback_request(s, q, out, 0, out->len);
+    if (s->next_entry.buf.cap > ENTRY_RETAINED_BYTES_MAX) buf_free(&s->next_entry.buf);
 }
 
 static enum error_code out_of_space_error(const struct shard *s, const struct shard_request *q)
@@ -354,6 +362,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
         else if (UNLIKELY(stopped))
             rollback_request(s, q, reply->out, start, at);
     }
+    if (UNLIKELY(s->eval.is_in_steps)) site_large_await_retry(s);
     const bool awaits_page = fetch_end_pages(s, q);
     if (HAS_HOOK(s, check_limits) && !stopped && !corruption_was_encountered(s))
         stopped = refuse_if_over_limit(s, q, reply, start);
@@ -579,7 +588,8 @@ static bool is_simple_command(const struct shard_request *q)
  * by entry index. A script cannot share, because it may have to be undone alone. */
 static bool can_share_entry(struct shard *s, const struct shard_request *q)
 {
-    if (q->borrowed_block != NULL || q->n_watches > 0 || UNLIKELY(shard_is_corrupt(s)))
+    if (q->borrowed_block != NULL || q->n_watches > 0 || s->eval.is_in_steps ||
+        UNLIKELY(shard_is_corrupt(s)))
         return false;
     return HAS_HOOK(s, can_share_entry) ? s->mode->hooks.can_share_entry(s, q)
                                         : is_simple_command(q);
@@ -791,33 +801,17 @@ static enum shard_refusal check_can_run(struct shard *s, const struct shard_requ
     return refusal == SHARD_KEYS_LOCKED && ignores_locks ? SHARD_ACCEPTED : refusal;
 }
 
-static enum shard_refusal run_request(struct shard *s, const struct shard_request *q,
-                                      struct reply *reply, struct shard_reply_condition *condition)
+enum shard_refusal evaluation_run_admitted(struct shard *s, const struct shard_request *q,
+                                           struct reply *reply,
+                                           struct shard_reply_condition *condition,
+                                           bool may_write_now)
 {
-    /* After a process pause, requests arrive before the shard's next tick. Advance the
-     * time here, or a lease that expired during the pause would still look valid. */
-    if (q->monotonic_now.ns > s->now.ns) s->now = q->monotonic_now;
-    enum shard_refusal refusal = check_can_run(s, q);
-    if (refusal != SHARD_ACCEPTED) return refusal;
-    if (evaluation_must_yield(s, q)) return SHARD_BUSY;
-    if (HAS_HOOK(s, run_request)) return s->mode->hooks.run_request(s, q, reply, condition);
-    if (HAS_HOOK(s, is_behind_request) && s->mode->hooks.is_behind_request(s, q))
-        return SHARD_BEHIND;
-    bool may_write_now = true;
-    refusal = check_can_write(s, q);
-    if (refusal != SHARD_ACCEPTED) {
-        if (has_write_command(q) || shard_request_has_expired_key(s, q)) return refusal;
-        if (is_too_late_to_read(s, q->read)) return SHARD_BUSY;
-        may_write_now = false; /* A read can proceed even though writes are refused. */
-    }
-    if (HAS_HOOK(s, remove_corrupt_keys) && may_write_now && UNLIKELY(shard_is_corrupt(s)))
-        s->mode->hooks.remove_corrupt_keys(s, q);
     if (q->request_id.len > 0 && has_write_command(q))
         return run_deduplicated(s, q, reply, condition);
     if (lock_acquire_must_wait(s, q)) return SHARD_AWAITS_LOCK;
     if (can_share_entry(s, q)) {
         run_in_shared_entry(s, q, reply, condition, may_write_now);
-        refusal = s->eval.refusal;
+        const enum shard_refusal refusal = s->eval.refusal;
         s->eval.refusal = SHARD_ACCEPTED;
         return refusal;
     }
@@ -836,6 +830,34 @@ static enum shard_refusal run_request(struct shard *s, const struct shard_reques
     if (!has_run) set_watch_condition(s, q, condition);
     if (UNLIKELY(q->is_import) && has_run) site_mirror_extend_condition(s, q, condition);
     return SHARD_ACCEPTED;
+}
+
+static enum shard_refusal run_request(struct shard *s, const struct shard_request *q,
+                                      struct reply *reply, struct shard_reply_condition *condition)
+{
+    /* After a process pause, requests arrive before the shard's next tick. Advance the
+     * time here, or a lease that expired during the pause would still look valid. */
+    if (q->monotonic_now.ns > s->now.ns) s->now = q->monotonic_now;
+    enum shard_refusal refusal = check_can_run(s, q);
+    if (refusal == SHARD_BUSY && s->site != NULL)
+        return site_large_complete(s, q, reply, condition);
+    if (refusal != SHARD_ACCEPTED) return refusal;
+    if (evaluation_must_yield(s, q)) return SHARD_BUSY;
+    if (HAS_HOOK(s, run_request)) return s->mode->hooks.run_request(s, q, reply, condition);
+    if (HAS_HOOK(s, is_behind_request) && s->mode->hooks.is_behind_request(s, q))
+        return SHARD_BEHIND;
+    bool may_write_now = true;
+    refusal = check_can_write(s, q);
+    if (refusal != SHARD_ACCEPTED) {
+        if (has_write_command(q) || shard_request_has_expired_key(s, q)) return refusal;
+        if (is_too_late_to_read(s, q->read)) return SHARD_BUSY;
+        may_write_now = false; /* A read can proceed even though writes are refused. */
+    }
+    if (HAS_HOOK(s, remove_corrupt_keys) && may_write_now && UNLIKELY(shard_is_corrupt(s)))
+        s->mode->hooks.remove_corrupt_keys(s, q);
+    if (s->site != NULL && site_large_is_needed(s, q))
+        return site_large_start(s, q, reply, condition, may_write_now);
+    return evaluation_run_admitted(s, q, reply, condition, may_write_now);
 }
 
 enum shard_refusal shard_run_request(struct shard *s, const struct shard_request *q,

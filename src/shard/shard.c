@@ -11,6 +11,7 @@
 #include "shard/evict/score.h"
 #include "shard/fetch.h"
 #include "shard/mirror/mirror.h"
+#include "shard/multi/site.h"
 #include "shard/repair.h"
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/seal_exchange.h"
@@ -742,12 +743,21 @@ static void handle_raft_output(struct shard *s, const struct raft_out *r, struct
     report_discarded_entries(r, out);
 }
 
+/* Returns whether applying the next entries would move pages that a suspended command has open (L2
+ * in multi/site_large.h). Entries that are already in the memtable move nothing. */
+static bool awaits_unpinning(const struct shard *s)
+{
+    return UNLIKELY(store_is_pinned(s->store)) &&
+           s->site->memtable_index.v < raft_last_index(s->raft).v;
+}
+
 static void apply_and_acknowledge(struct shard *s, const struct raft_out *r, struct instant now)
 {
     dedup_sample_applied(s, now);
     const struct log_index applicable = repair_apply_limit(s, r->commit);
     transfer_abort_if_log_suffices(s, applicable);
-    if (!s->snapshot.install.active) apply_committed(s, fetch_apply_limit(s, applicable));
+    if (!s->snapshot.install.active && !awaits_unpinning(s))
+        apply_committed(s, fetch_apply_limit(s, applicable));
     const uint64_t acked_before = s->acked.v;
     /* A reply that requires a commit also waits until the entry is applied, so that later
      * reads see the write. */
@@ -825,7 +835,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
                            r.confirmed_round > s->read_index.confirmed_round;
     if (confirmed) s->read_index.confirmed_round = r.confirmed_round;
     apply_and_acknowledge(s, &r, now);
-    advance_transfers_and_jobs(s, &r, wal, out);
+    if (LIKELY(!store_is_pinned(s->store))) advance_transfers_and_jobs(s, &r, wal, out);
     release_durable_messages(s, out);
     const bool is_memory_freed = !r.is_idle || free_idle_memory(s, out);
 

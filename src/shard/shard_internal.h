@@ -223,6 +223,14 @@ bool evaluation_run_commands(struct shard *s, const struct shard_request *q, str
 void evaluation_begin_entry(struct shard *s, struct wall_time now);
 /* Undoes the effects of the current entry, which must not be shared. */
 void evaluation_discard_entry(struct shard *s, struct wall_time now);
+/* Implements shard_run_request() for a request that has passed the shard's checks. `may_write_now`
+ * is false for a read that runs while writes are refused. */
+enum shard_refusal evaluation_run_admitted(struct shard *s, const struct shard_request *q,
+                                           struct reply *reply,
+                                           struct shard_reply_condition *condition,
+                                           bool may_write_now);
+/* Undoes a request whose evaluation is suspended and will not be resumed. `out` has its replies. */
+void evaluation_undo_suspended(struct shard *s, const struct shard_request *q, struct buf *out);
 /* Proposes the current log entry if it contains changes. Sets `condition` to what must
  * happen before the reply is sent, such as the commit of that entry. */
 void evaluation_end_entry(struct shard *s, enum policy_read read,
@@ -339,8 +347,8 @@ void site_save(struct shard *s, struct buf *out);
 /* Prepares a MODE multi replica to build a new log entry at time `now`. Clears the flags
  * of the previous entry, such as whether that entry was local. */
 void site_begin_entry(struct shard *s, struct wall_time now);
-/* Returns whether another replica's entry is only partly applied (multi/site_remote.c).
- * Requests must wait until that entry is complete. */
+/* Returns whether another replica's entry is only partly applied (multi/site_remote.c), or a
+ * request is only partly evaluated (multi/site_large.h). Requests must wait meanwhile. */
 bool site_has_partial_entry(const struct shard *s);
 /* Completes a partly applied entry immediately, regardless of the budget. */
 void site_finish_entry(struct shard *s);

@@ -316,6 +316,7 @@ struct shard_evaluation {
     /* The current reply depends on who holds a lock, so a majority must confirm this
      * server's leadership before the reply is sent. */
     bool must_confirm_leader;
+    bool is_in_steps; /* The request runs in a coroutine (multi/site_large.h). */
 };
 
 /* Lets EXEC notice that a watched key was created and deleted again (absent_keys.c). */

@@ -133,6 +133,7 @@ sim_sources = files(
     'workloads/leaderless/multi_collections.c',
     'workloads/feed/multi_feed_reader.c',
     'workloads/leaderless/multi_elements.c',
+    'workloads/leaderless/multi_requests.c',
     'workloads/leaderless/multi_eviction.c',
     'workloads/leaderless/multi_master.c',
     'workloads/leaderless/multi_relay.c',

@@ -216,6 +216,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(feed_lost, "feed cursors rejected with LOST")                                             \
     MARK(feed_successors, "feed streams continued after a resharding")                             \
     MARK(multi_backlogs, "times a server had buffered more than one window of entries")            \
+    MARK(multi_step_requests, "checks that found a request evaluated in several steps")            \
     MARK(multi_step_applies, "checks that found an entry applied in several steps")                \
     MARK(stale_rejections, "reads rejected with STALE")                                            \
     MARK(uncommitted_reads, "iterations in which a follower showed uncommitted writes")            \

@@ -114,6 +114,14 @@ bool store_try_read(struct store *s, void (*run)(const void *arg), const void *a
     return unwind_try(&owning_store(s)->unwind, run, arg);
 }
 
+void store_swap_unwind(struct store *s, struct unwind *other)
+{
+    const struct unwind own = s->unwind;
+
+    s->unwind = *other;
+    *other = own;
+}
+
 void store_unwind(struct store *s)
 {
     temporary_mark_abandoned(mem_temporary(s->config.mem));

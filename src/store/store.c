@@ -223,13 +223,24 @@ void store_free_buffers(struct store *s)
     store_trim_chunk_pools(s);
 }
 
+void store_set_pinned(struct store *s, bool is_pinned)
+{
+    s->is_pinned = is_pinned;
+}
+
+bool store_is_pinned(const struct store *s)
+{
+    return s->is_pinned;
+}
+
 void store_release_records(struct store *s)
 {
-    s->config.kv.ops->release(s->reader, NULL, 0);
+    if (LIKELY(!s->is_pinned)) s->config.kv.ops->release(s->reader, NULL, 0);
 }
 
 void store_renew_reader(struct store *s)
 {
+    if (s->is_pinned) return;
     store_release_records(s);
     store_trim_chunk_pools(s);
     if (s->first_staged == NULL) {

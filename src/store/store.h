@@ -134,6 +134,15 @@ void store_release_records(struct store *s);
  * reclaim the space of older commits. Call this about once per second. store_job_done() and
  * store_sweep_job() call this function too. */
 void store_renew_reader(struct store *s);
+/* While a store is pinned, the results of its lookups stay valid: the store releases no records,
+ * and does not move or evict cached data. The caller must not commit changes or end a job. */
+void store_set_pinned(struct store *s, bool is_pinned);
+/* Returns whether the store is pinned. */
+bool store_is_pinned(const struct store *s);
+struct unwind;
+/* Exchanges the store's active store_try_read() calls with those in `other`. Call this when
+ * switching to or from a coroutine. */
+void store_swap_unwind(struct store *s, struct unwind *other);
 /* Frees some unused memory, and evicts some of the read cache if the cache is over its
  * limit. Each write does a little of this too. Returns true if more work remains. */
 bool store_trim_memory(struct store *s);

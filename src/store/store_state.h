@@ -384,6 +384,7 @@ struct store {
     bool is_halted;
     struct store *owner; /* For a temporary store: the shard's main store. */
     struct unwind unwind;
+    bool is_pinned;            /* See store_set_pinned(). */
     struct store_scrub *scrub; /* The scrub that store_scrub_start() began, or NULL. */
 
     /* Background reads (fetch.h). `coldness` is above 0 if recent lookups read from disk. */

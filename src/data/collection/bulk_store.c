@@ -70,6 +70,7 @@ bool result_set_begin_element(struct result_set *g, struct bytes key, uint64_t v
 {
     const uint64_t bytes = g->encoded.len + key.len + value_len + 2 * VARINT_MAX;
 
+    eval_count_element(g->call);
     if (UNLIKELY(bytes > g->encoded.cap) && g->error == ERROR_NONE)
         g->error = check_result_growth(g, bytes);
     if (g->error != ERROR_NONE) return false;
@@ -156,6 +157,7 @@ struct sort_item *result_set_sort(const struct result_set *g, bool by_score)
 
     for (uint64_t i = 0; i < g->n; i++, at = value.at + value.len) {
         const struct bytes key = result_set_decode_element(at, &value);
+        eval_count_element(g->call);
         items[i].at = at;
         items[i].sort_key = by_score ? load_u64be(value.at) : sort_key_of_text(key) >> UNUSED_BITS;
     }

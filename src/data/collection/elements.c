@@ -433,6 +433,7 @@ bool elements_check_reply_space(const struct elements *e, size_t start, uint64_t
 {
     const enum error_code error = eval_check_reply_capacity(e->call, bytes);
 
+    eval_count_element(e->call);
     if (LIKELY(error == ERROR_NONE)) return true;
     e->call->reply->out->len = start;
     eval_reply_error(e->call, error);

@@ -323,8 +323,10 @@ static void reply_members(const struct result_set *g)
             reply_bulk_int(call->reply, sorted[i]);
         return;
     }
-    while (get_blob(&in, &key) && get_blob(&in, &value))
+    while (get_blob(&in, &key) && get_blob(&in, &value)) {
+        eval_count_element(call);
         reply_bulk(call->reply, tree_key_member(key));
+    }
 }
 
 /* Implements SMEMBERS, SINTER, SUNION and SDIFF. */

@@ -343,6 +343,7 @@ static bool sort_rows(struct sort_state *s)
     for (uint64_t i = 0; i < s->n; i++) {
         const struct bytes weight = sort_string_bytes(s, s->rows[i].weight);
 
+        eval_count_element(s->call);
         if (s->alpha)
             store_u64be(head,
                         sort_key_of_text((struct bytes){weight.at + skip, weight.len - skip}));
@@ -377,6 +378,7 @@ static bool load_sort_results(struct sort_state *s)
         uint32_t at;
 
         do {
+            eval_count_element(s->call);
             if (get_u32(&in, &at) && !look_up_pattern_value(s, at, row->element, &result))
                 return false;
             if (s->store_arg != 0 && result.len > ELEMENT_VALUE_MAX)
@@ -393,6 +395,7 @@ static void reply_sort_results(const struct sort_state *s, const struct sort_str
 {
     reply_array(s->call->reply, n);
     for (size_t i = 0; i < n; i++) {
+        eval_count_element(s->call);
         if (results[i].found)
             reply_bulk(s->call->reply, sort_string_bytes(s, results[i]));
         else

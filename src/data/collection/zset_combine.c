@@ -81,6 +81,7 @@ static void reply_sorted_result(const struct zset_combiner *j, const struct resu
     reply_array(call->reply, j->with_scores && !pairs ? 2 * g->n : g->n);
     for (uint64_t i = 0; i < g->n; i++) {
         if (i + PREFETCH_DISTANCE < g->n) mem_prefetch(items[i + PREFETCH_DISTANCE].at);
+        eval_count_element(call);
         if (pairs) reply_array(call->reply, 2);
         reply_bulk(call->reply, tree_key_member(result_set_decode_element(items[i].at, &value)));
         if (j->with_scores) reply_double(call->reply, decode_result_score(j, value.at));

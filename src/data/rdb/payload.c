@@ -7,6 +7,8 @@
 #include "data/rdb/decoder.h"
 #include "data/type.h"
 
+enum { ELEMENT_WORK = 4 }; /* The work of decoding one element (base/coroutine.h). */
+
 struct payload_builder {
     struct decoded_payload *result;
     struct buf key;
@@ -61,8 +63,10 @@ static bool has_distinct_keys(struct rdb_decoder *r)
     if (b->n_unordered < 2) return true;
     if (!check_free_memory(r, b->n_unordered * SORT_ITEM_BYTES)) return false;
     struct sort_item *items = mem_alloc(r->mem, b->n_unordered * sizeof *items);
-    for (const uint8_t *at = in.at; get_blob(&in, &key) && get_blob(&in, &value); at = in.at)
+    for (const uint8_t *at = in.at; get_blob(&in, &key) && get_blob(&in, &value); at = in.at) {
+        coroutine_charge(r->mem, 1);
         if (can_be_duplicate(key)) items[n++] = (struct sort_item){hash64(key) >> 32, at};
+    }
     sort_items(items, n, result_set_compare_keys, r->mem);
     for (size_t i = 1; i < n && distinct; i++)
         distinct = items[i - 1].sort_key != items[i].sort_key ||
@@ -77,6 +81,7 @@ static bool append_decoded_element(struct rdb_decoder *r, struct bytes value)
     struct payload_builder *b = r->ctx;
     struct buf *out = &b->result->value;
 
+    coroutine_charge(r->mem, ELEMENT_WORK);
     if (!check_output_growth(r, out->len, b->key.len + value.len)) return false;
     b->result->n_elements++;
     b->n_unordered += can_be_duplicate(buf_bytes(&b->key));

@@ -257,6 +257,11 @@ void causal_next_stamp(struct causal *c, struct wall_time wall, struct stamp *ou
     };
 }
 
+void causal_restore_stamp(struct causal *c, const struct stamp *s)
+{
+    c->stamped = s->dot;
+}
+
 /* ---- the log ---- */
 
 void causal_on_logged(struct causal *c, struct log_index index, const struct stamp *s)

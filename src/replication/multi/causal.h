@@ -199,6 +199,9 @@ void causal_set_members(struct causal *c, uint64_t version, const struct server_
  * The id counts as used only once the header is passed to causal_on_logged(). `out` is valid
  * until the next call to the core. */
 void causal_next_stamp(struct causal *c, struct wall_time wall, struct stamp *out);
+/* Makes an earlier result of causal_next_stamp() valid again after messages were received. Nothing
+ * may have been logged since, and causal_end_iteration() must not have been given a later time. */
+void causal_restore_stamp(struct causal *c, const struct stamp *s);
 /* Sets causal_config.needs_new_writer. Call this before the first local write. */
 void causal_require_new_writer(struct causal *c);
 /* Reports that the entry with header `s` was appended to the log at `index`, or was

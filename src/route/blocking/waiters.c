@@ -543,6 +543,15 @@ static enum shard_refusal execute_without_blocking(struct server *s, struct try_
     return refusal;
 }
 
+/* Executes a blocking command that has found elements. MODE multi may do so in steps, and then
+ * ignores `nth` in the call that completes the command. */
+static enum shard_refusal serve_try(struct server *s, struct try_context *t, uint32_t nth)
+{
+    t->waiter = hmap_find(&t->lease->by_ticket, t->ticket);
+    t->request.may_run_in_steps = true;
+    return execute_without_blocking(s, t, nth);
+}
+
 static void write_try_result(const struct server *s, const struct try_context *t,
                              enum try_result result)
 {
@@ -635,6 +644,8 @@ static enum shard_refusal evaluate_try(struct server *s, struct try_context *t)
     const bool in_paxos = shard_has_capability(shard, CAPABILITY_SLOT_OWNERS);
     uint32_t nth;
 
+    if (refusal == SHARD_BUSY && shard_awaits_retry(shard, t->request.ticket))
+        return serve_try(s, t, 0);
     if (refusal != SHARD_ACCEPTED) return refusal;
     const enum error_code error = in_paxos
                                       ? shard_check_can_block(shard, &t->request, t->parsed.type)
@@ -646,7 +657,7 @@ static enum shard_refusal evaluate_try(struct server *s, struct try_context *t)
     t->waiter = hmap_find(&t->lease->by_ticket, t->ticket);
     if (t->waiter == NULL && t->parsed.type != ITEM_STREAM) record_pop_usage(t);
     const enum pop_order order = check_pop_order(s, t, &nth);
-    if (order == POP_NOW && !(t->flags & TRY_PEEK_ONLY)) return execute_without_blocking(s, t, nth);
+    if (order == POP_NOW && !(t->flags & TRY_PEEK_ONLY)) return serve_try(s, t, nth);
     if (order == POP_NO_ELEMENT && t->parsed.type == ITEM_STREAM && !(t->flags & TRY_WAS_QUEUED) &&
         (t->waiter == NULL || !(t->parsed.command->flags & CF_WRITE)))
         return enqueue_stream_reader(s, t);

@@ -958,6 +958,7 @@ bool request_try_dispatch(struct server *s, struct group_state *gs, struct reque
     }
     if (value_wait_is_pending(r) && value_wait_continue(s, gs, r)) return false;
     if (r->fetch.tag != 0 && fetch_wait_is_pending(s, r)) return false;
+    if (gs->shard != NULL && shard_is_evaluating(gs->shard, r->serial)) return false;
     if (reply_flow_must_wait(s, r)) return false;
     switch (check_session_positions(s, r)) {
     case POSITION_REACHED: return evaluate_or_forward(s, gs, r);

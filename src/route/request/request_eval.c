@@ -232,6 +232,7 @@ enum shard_refusal evaluate_commands(struct server *s, struct group_state *gs, s
         q.fetch_tag = fetch_wait_tag_ptr(s, r);
         q.request_id = f.dedup_id;
         q.position = position;
+        q.may_run_in_steps = true;
         refusal = request_keys_belong_to_group(s, r->group, &d)
                       ? shard_run_request(gs->shard, &q, &reply, condition)
                       : SHARD_PREFIX_CLOSED;

@@ -314,7 +314,7 @@ static struct instant update_replica(struct shard *s)
         return (struct instant){0};
     }
     if (s->evict.state == NULL) create_eviction_state(s, (struct data_size){0});
-    const bool may_count = !s->site->is_switching_store;
+    const bool may_count = !s->site->is_switching_store && !store_is_pinned(s->store);
     if (may_count) replica_size_continue_count(s->store, REPLICA_COUNT_STEPS);
     evict_load_replica_size(s);
     const struct instant wake = evictor_update(s);

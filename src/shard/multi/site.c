@@ -104,6 +104,7 @@ void site_free(struct shard *s)
 {
     struct site *site = s->site;
 
+    site_large_free(s);
     site_budget_dequeue(s);
     s->config.budget->n_links -= count_peers(s);
     s->config.budget->buffered_bytes -= site->remote.buffered_bytes;
@@ -403,6 +404,20 @@ struct shard_position site_durable_position(const struct shard *s, struct log_in
     return (struct shard_position){{version_vector_get(durable, writer)}, {writer}, true};
 }
 
+static struct shard_position dot_to_position(struct dot dot)
+{
+    return (struct shard_position){{dot.n}, {dot.writer}, true};
+}
+
+/* Returns whether this replica's last write follows all writes that the replica has received. */
+static bool has_current_position(struct shard *s)
+{
+    struct stamp next;
+
+    causal_next_stamp(s->site->causal, s->wall, &next);
+    return next.n_deps == 0 && causal_last_own_dot(s->site->causal).n > 0;
+}
+
 /* If this replica has received other replicas' writes since its own last write, this
  * function logs an empty entry that depends on them. The id of that entry then covers all
  * the data. The entry may not be durable yet. */
@@ -410,6 +425,8 @@ struct shard_position shard_session_position(struct shard *s)
 {
     struct shard_reply_condition condition;
 
+    if (s->site != NULL && s->site->large.is_suspended && has_current_position(s))
+        return dot_to_position(causal_last_own_dot(s->site->causal));
     if (s->site != NULL) site_finish_entry(s);
     if (s->site == NULL || !site_can_append(s)) return (struct shard_position){0};
     evaluation_begin_entry(s, s->wall);
@@ -420,7 +437,7 @@ struct shard_position shard_session_position(struct shard *s)
         dot = s->site->stamp.dot;
         evaluation_end_entry(s, READ_ANY, &condition);
     }
-    return (struct shard_position){{dot.n}, {dot.writer}, true};
+    return dot_to_position(dot);
 }
 
 static struct dot position_to_dot(const struct shard_position *p)
@@ -679,6 +696,7 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
         return;
     }
     site_remote_on_iteration(s, out);
+    site_large_on_iteration(s, out);
     site_feed_on_iteration(s, out);
     if (!shard_is_halted(s)) {
         site_transfer_on_iteration(s, out);
@@ -688,7 +706,9 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
                       s->config.budget->announces_windows);
     causal_set_rtt(site->causal, shard_rtt_ns(s));
     const bool has_cleanup_due = store_next_expiry_time(s->store, &due) && due.ms <= s->wall.ms;
-    causal_end_iteration(site->causal, s->now, s->wall, has_cleanup_due, &c);
+    /* A suspended request will log its entry with its own time (L3 in site_large.h). */
+    const struct wall_time wall = site->large.is_suspended ? site->now : s->wall;
+    causal_end_iteration(site->causal, s->now, wall, has_cleanup_due, &c);
     emit_messages(s, &c, out);
     update_flow_stats(s, &c);
     out->progressed = out->progressed || c.progressed;

@@ -36,6 +36,7 @@
 #include "replication/multi/causal.h"
 #include "script/merge.h"
 #include "shard/multi/site_budget.h"
+#include "shard/multi/site_large.h"
 #include "shard/shard_internal.h"
 #include "store/multi/cell_decoder.h"
 #include "store/multi/crdt_collections.h"
@@ -197,6 +198,7 @@ struct site {
     } replicated;
     struct site_holdings *holdings; /* NULL unless this replica is being removed. */
     struct site_remote remote;
+    struct site_large large;
     struct site_queue_link queue_link;
     /* The memtable contains the log entries up to this index, even if they are not yet
      * durable. That is safe because this replica is the only writer of its local log and
@@ -567,6 +569,9 @@ void site_stamp_entry(struct shard *s);
  * waiting, or the store has uncommitted changes. The caller must then put the effect into
  * the store's overlay of uncommitted changes. */
 bool site_try_apply_to_memtable(struct shard *s, const struct effect *e);
+/* Returns whether new entries must stay in the overlay until they are applied, because a checkpoint
+ * waits for the log or because the overlay holds a large entry. */
+bool site_keeps_entries_staged(const struct shard *s);
 /* Returns whether the memtable contains entries that are not yet durable. */
 bool site_memtable_is_ahead_of_wal(const struct shard *s);
 /* Returns whether the memtable may be frozen for a checkpoint, which requires that all
@@ -590,6 +595,8 @@ uint64_t site_replay_for_transfer(struct shard *s, const struct raft_entry *entr
 /* Starts to apply the next entry from another replica. Returns false if the entry is malformed or
  * must wait. This implements causal_config.deliver. */
 bool site_accept_remote_entry(void *ctx, const struct causal_entry *e);
+/* Returns whether another replica's entry is partly applied. */
+bool site_is_applying_entry(const struct shard *s);
 /* Does the work that received entries have queued. Call this after the replication core
  * has delivered entries. */
 void site_remote_after_delivery(struct shard *s);

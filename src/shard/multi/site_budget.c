@@ -71,7 +71,7 @@ void site_budget_enqueue(struct shard *s)
 {
     struct site_budget *b = s->config.budget;
     struct site_queue_link *q = &s->site->queue_link;
-    const bool is_urgent = site_has_partial_entry(s);
+    const bool is_urgent = site_is_applying_entry(s);
 
     if (is_urgent) site_budget_dequeue(s);
     if (q->is_queued) return;
@@ -84,6 +84,7 @@ void site_budget_enqueue(struct shard *s)
 
 static bool site_has_runnable_work(const struct shard *s)
 {
+    if (site_large_can_work(s)) return true;
     return !shard_is_halted(s) && (site_remote_can_work(s) || site_transfer_can_work(s));
 }
 
@@ -93,9 +94,10 @@ static void run_queued_site(struct site_budget *b, struct shard *s)
 {
     b->running = s;
     evaluation_flush_shared_entry(s);
-    while (site_transfer_can_work(s) && site_budget_allows_step(s))
+    while (!shard_is_halted(s) && site_transfer_can_work(s) && site_budget_allows_step(s))
         if (!corruption_site_state_step(s)) break;
     if (!shard_is_halted(s)) site_remote_apply_entries(s);
+    site_large_step(s);
     b->running = NULL;
     b->on_worked(b->ctx, s);
 }
@@ -125,4 +127,11 @@ bool site_budget_end_iteration(struct site_budget *b)
 bool site_budget_blocks_requests(const struct shard *s)
 {
     return site_has_partial_entry(s);
+}
+
+void site_budget_list_blocked(const struct site_budget *b, uint32_t n_max, struct buf *groups)
+{
+    for (const struct shard *s = b->first; s != NULL; s = s->site->queue_link.next)
+        if (site_budget_blocks_requests(s) && groups->len / sizeof(uint32_t) < n_max)
+            buf_put_u32(groups, s->config.group.v);
 }

@@ -18,8 +18,8 @@
  * (server/multi_budget.c). */
 #pragma once
 
+#include "base/buf.h"
 #include "base/ids.h"
-#include "base/mem.h"
 
 struct shard;
 
@@ -39,6 +39,8 @@ struct site_budget {
     struct shard *running; /* The site that was taken from the queue and is working. */
     uint32_t n_links;
     uint64_t window_bytes;
+    /* Kept for the next large request (site_large.h), or NULL. */
+    struct coroutine *spare_coroutine;
 
     /* ---- statistics ---- */
     uint64_t buffered_bytes; /* Bytes of received entries that are not applied yet. */
@@ -48,6 +50,8 @@ struct site_budget {
     /* Received entries that were dropped because the buffer was full, and duplicate entries. */
     uint64_t n_dropped, n_duplicates;
     uint64_t n_split; /* Received entries that were applied in several steps. */
+    /* Requests whose evaluation took several steps, and those of them that were cancelled. */
+    uint64_t n_large, n_large_cancelled;
 };
 
 /* Recomputes the window from the memory limit and the number of links. Returns true if
@@ -59,6 +63,9 @@ void site_budget_run_queue(struct site_budget *b);
 /* Starts the budget of the next iteration. Returns true if a queued site can work, in
  * which case that iteration must start immediately. */
 bool site_budget_end_iteration(struct site_budget *b);
-/* Returns whether the replica has run out of budget in the middle of applying an entry. Its
+/* Returns whether the replica has run out of budget in the middle of an entry. Its
  * requests wait until the rest of that entry is applied. */
 bool site_budget_blocks_requests(const struct shard *s);
+/* Appends the u32 group of each replica whose requests wait in this way, until `groups` holds
+ * `n_max` groups. */
+void site_budget_list_blocked(const struct site_budget *b, uint32_t n_max, struct buf *groups);

@@ -17,6 +17,7 @@
  * report conflicts. A large collection gets one bulk write instead. An expired collection is
  * removed in the same ways. Under last-writer-wins, DEL also leaves a timestamped tombstone, which
  * later removes the older elements that the DEL had not seen (site_tombstones.c). */
+#include "base/coroutine.h"
 #include "base/hash.h"
 #include "base/mutation.h"
 #include "data/eval.h"
@@ -242,8 +243,11 @@ static void remove_range(struct shard *s, struct store_crdt_collection *sb, enum
 
     if (until_ms != 0) e = (struct effect){.kind = EFFECT_EXPIRY, .expires_at_ms = until_ms};
     while (options.elements_max-- > 0 &&
-           crdt_collection_first_in_range(&sb->crdt, type, cut->field, cut->value, &field))
+           crdt_collection_first_in_range(&sb->crdt, type, cut->field, cut->value, &field)) {
         write_cell(s, sb, (struct cell_name){type, buf_bytes(&field)}, e);
+        coroutine_charge(s->config.mem,
+                         SITE_WORK_ELEMENT * crdt_collection_work_units(&sb->crdt, 1));
+    }
     buf_free(&field);
 }
 

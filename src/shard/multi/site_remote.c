@@ -88,9 +88,14 @@ static enum validation_result validate_entry(struct shard *s, const struct causa
 
 /* ---- applying one entry ---- */
 
-bool site_has_partial_entry(const struct shard *s)
+bool site_is_applying_entry(const struct shard *s)
 {
     return s->site->remote.unmerged.at != NULL;
+}
+
+bool site_has_partial_entry(const struct shard *s)
+{
+    return site_is_applying_entry(s) || s->site->large.is_suspended;
 }
 
 /* Merges the next changes of the entry, and logs the entry after its last change. */
@@ -134,7 +139,7 @@ static void begin_remote_entry(struct shard *s, const struct causal_entry *e)
     }
     site_budget_spend(s, ENTRY_UNITS);
     apply_entry_step(s, &e->stamp, site_budget_step_units(s));
-    if (!site_has_partial_entry(s)) return;
+    if (!site_is_applying_entry(s)) return;
     causal_on_logged(site->causal, s->next_entry.index, &e->stamp);
     site->is_stamped = false;
     s->config.budget->n_split++;
@@ -152,25 +157,27 @@ static void continue_remote_entry(struct shard *s, uint64_t units)
     check(ok);
     notifications_begin(s);
     apply_entry_step(s, &stamp, units);
-    site->remote.has_finished_split_entry = !site_has_partial_entry(s);
+    site->remote.has_finished_split_entry = !site_is_applying_entry(s);
 }
 
 void site_finish_entry(struct shard *s)
 {
-    if (site_has_partial_entry(s)) continue_remote_entry(s, UINT64_MAX);
+    site_large_cancel(s);
+    if (site_is_applying_entry(s)) continue_remote_entry(s, UINT64_MAX);
 }
 
 /* ---- the stream of entries ---- */
 
 /* Returns whether the replica could start to apply a received entry, ignoring its time budget. It
- * cannot while a checkpoint waits for the log, because the entry would then be staged and later
- * committed in one piece. */
+ * cannot while a checkpoint or a large entry waits for the log, because the entry would then be
+ * staged and later committed in one piece. */
 static bool can_accept_entry(const struct shard *s)
 {
     const struct site *site = s->site;
 
     return site_can_append(s) && site_budget_has_space(s) &&
            !site->remote.has_finished_split_entry && !fetch_delays_entries(s) &&
+           site->large.staged_index.v <= s->applied.v &&
            !(site->memtable_is_paused && site_memtable_is_ahead_of_wal(s));
 }
 
@@ -228,7 +235,7 @@ void site_remote_after_delivery(struct shard *s)
 
 bool site_remote_can_work(const struct shard *s)
 {
-    return site_has_partial_entry(s) || (s->site->remote.has_declined_entry && can_accept_entry(s));
+    return site_is_applying_entry(s) || (s->site->remote.has_declined_entry && can_accept_entry(s));
 }
 
 void site_remote_apply_entries(struct shard *s)
@@ -236,7 +243,7 @@ void site_remote_apply_entries(struct shard *s)
     struct site_remote *r = &s->site->remote;
 
     while (site_remote_can_work(s) && site_budget_allows_step(s)) {
-        if (site_has_partial_entry(s)) {
+        if (site_is_applying_entry(s)) {
             continue_remote_entry(s, site_budget_step_units(s));
         } else {
             r->has_declined_entry = r->was_redelivered = false;
@@ -260,7 +267,7 @@ void site_remote_free(struct shard *s)
 {
     end_validation(&s->site->remote);
     buf_free(&s->site->remote.bulk_writes);
-    if (!site_has_partial_entry(s)) return;
+    if (!site_is_applying_entry(s)) return;
     block_unref(s->next_entry.block);
     s->next_entry.block = NULL;
 }

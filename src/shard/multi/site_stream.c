@@ -10,6 +10,7 @@
  *  - Writing a pending entry or a consumer also writes its consumer and group. If the write
  *    survives a concurrent removal of those, they therefore survive too.
  *  - A group's last delivered ID becomes a position (data/stream/stream_position.h). */
+#include "base/coroutine.h"
 #include "base/minmax.h"
 #include "base/mutation.h"
 #include "data/multi/crdt_stream.h"
@@ -98,6 +99,7 @@ static void remove_scope(struct stream_write *w, struct stream_key scope)
         stream_walk_end(&walk);
         if (key.part == PART_OWNED) key.part = PART_PENDING;
         if (found) remove_cell(w, key);
+        coroutine_charge(w->shard->config.mem, 2 * SITE_WORK_ELEMENT);
     }
     buf_free(&consumer);
 }
@@ -197,6 +199,7 @@ static void cover_delivered_entries(struct stream_write *w, struct group_change 
     while (stream_walk_next(&walk) && !stream_id_less(to, walk.key.id)) {
         struct dot dot = crdt_stream_entry_dot(w->visible, &walk.element);
 
+        coroutine_charge(w->shard->config.mem, SITE_WORK_KEY);
         if (stream_position_covers(old, walk.key.id, dot)) continue;
         dot.n = max_u64(dot.n, stream_position_find_cursor(old, dot.writer).upto.n);
         stream_position_raise_cursor(&g->position, &g->cursors, (struct stream_cursor){dot, to});

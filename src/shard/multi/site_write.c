@@ -2,6 +2,7 @@
 /* Builds and applies the log entries of a site (one server's replica of a MODE multi
  * shard). This file handles local writes, entries from other sites, and log replay.
  * site.h defines the terms. */
+#include "base/coroutine.h"
 #include "base/mutation.h"
 #include "shard/corruption.h"
 #include "shard/evict/evictor.h"
@@ -72,9 +73,14 @@ void site_on_entry_logged(struct shard *s, struct log_index at, struct bytes pay
 
     (void)payload;
     if (site->is_stamped) causal_on_logged(site->causal, at, &site->stamp);
-    if (site->memtable_is_paused) return;
+    if (site_keeps_entries_staged(s)) return;
     store_commit(s->store, at);
     site->memtable_index = at;
+}
+
+bool site_keeps_entries_staged(const struct shard *s)
+{
+    return s->site->memtable_is_paused || s->site->large.staged_index.v > s->applied.v;
 }
 
 bool site_memtable_is_ahead_of_wal(const struct shard *s)
@@ -192,6 +198,11 @@ void site_emit_effect(struct shard *s, const struct effect *e)
          * each replica treats it as absent once its expiry time has passed. */
     } else if ((e->flags & EFFECT_EXPIRED) == 0 && !e->is_field_expiry) {
         emit_local_write(s, &own);
+    }
+    /* The charge comes last, because the effect may point to data that other reads overwrite. */
+    if (UNLIKELY(s->eval.is_in_steps)) {
+        const uint64_t units = (e->field.len + e->value.len) / SITE_UNIT_BYTES;
+        coroutine_charge(s->config.mem, SITE_WORK_ELEMENT + units * SITE_WORK_PER_UNIT);
     }
 }
 

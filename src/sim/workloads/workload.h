@@ -152,6 +152,8 @@ extern const struct workload workload_open_loop;
 extern const struct workload workload_multi_counters;
 /* Tests field TTLs, LINSERT and blocking pops in MODE multi. See multi_elements.c. */
 extern const struct workload workload_multi_elements;
+/* Tests MODE multi requests that are evaluated in steps. See multi_requests.c. */
+extern const struct workload workload_multi_requests;
 /* Tests a job queue in a MODE multi stream. See multi_streams.c. */
 extern const struct workload workload_multi_streams;
 /* Tests the budget and flow control of MODE multi replication. See multi_backlog.c. */

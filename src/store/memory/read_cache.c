@@ -297,7 +297,7 @@ static void compact_nodes(struct store *s, uint32_t steps)
 {
     struct node_memory *k = &s->node_memory;
 
-    if (must_postpone_compaction(s)) return;
+    if (s->is_pinned || must_postpone_compaction(s)) return;
     while (steps > 0 && k->nodes.head != NULL && (should_evict(s) || should_compact(s))) {
         const struct bytes chunk = arena_oldest_chunk(&k->nodes);
 
@@ -341,6 +341,7 @@ uint64_t store_evict_first_bytes(const struct store *s)
 
 bool store_trim_idle(struct store *s)
 {
+    if (s->is_pinned) return false;
     s->node_memory.is_idle = true;
     collection_cache_free(s);
     update_cache_size(s);
@@ -354,6 +355,7 @@ bool store_trim_idle(struct store *s)
 
 bool store_trim_memory(struct store *s)
 {
+    if (s->is_pinned) return false;
     update_cache_size(s);
     const uint64_t bytes_before = s->node_memory.cached_bytes;
     compact_nodes(s, STEPS_PER_CALL);

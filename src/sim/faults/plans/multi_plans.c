@@ -240,9 +240,24 @@ static const struct plan plans[] = {
             {FAULT_KILL_IN_CHECKPOINT, 0, 2, 50, 1000, 0, 1},
         },
         .marks = {MARK_bulk_removals, MARK_bulk_expiries, MARK_bulk_scan_reads,
-                  MARK_counter_reset_waits, MARK_state_transfers},
-        .n_marks = 5,
+                  MARK_counter_reset_waits, MARK_state_transfers, MARK_multi_step_requests},
+        .n_marks = 6,
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
+    },
+    {
+        .name = "multi-requests",
+        .about = "MODE multi where commands on a few elements are evaluated in steps, during "
+                 "partitions, kills and state transfers",
+        .machines = 3, .shards = 1, .faults_ms = 10000, .workload = &workload_multi_requests,
+        .traits = PLAN_SHORT_LOGS | PLAN_CHECKPOINTS, .multi_work_max = 4, .work_us = 500,
+        .net_min_us = 100, .net_max_us = 8000, .sync_min_us = 100, .sync_max_us = 3000,
+        .faults = {
+            {FAULT_PARTITION, 2, 4, 1000, 5000, 0, 0}, {FAULT_KILL, 1, 3, 100, 3000, 0, 0},
+            {FAULT_POWER_LOSS, 0, 2, 50, 2000, 0, 0}, {FAULT_DISK_STALL, 0, 2, 200, 3000, 0, 0},
+            {FAULT_KILL_IN_CHECKPOINT, 0, 2, 50, 1000, 0, 1},
+        },
+        .marks = {MARK_multi_step_requests, MARK_links_cut, MARK_kills},
+        .n_marks = 3,
     },
     {
         .name = "feed-multi",

@@ -1,0 +1,411 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Evaluates a large request in steps. See site_large.h. */
+#include "shard/multi/site_large.h"
+
+#include "base/coroutine.h"
+#include "base/mutation.h"
+#include "base/unwind.h"
+#include "shard/corruption.h"
+#include "shard/multi/site.h"
+#include "shard/reshard/hooks.h"
+#include "store/fetch.h"
+
+enum {
+    /* An evaluation is cancelled if its request is not retried within this many iterations. */
+    RETRY_ITERATIONS_MAX = 64,
+    /* After this many cancellations a request is evaluated in one piece, so that it ends. */
+    CANCELLATIONS_MAX = 3,
+};
+
+struct large_request {
+    struct shard *shard;
+    struct coroutine *coroutine;
+    struct shard_request q; /* The copy of the request, which refers to `arrays` and `strings`. */
+    struct buf arrays, strings;
+    bool may_write_now, was_mirror;
+    bool has_steps;        /* The evaluation did not end in its first step. */
+    bool awaits_retry;     /* All commands have run. */
+    uint32_t n_iterations; /* The iterations that have passed since `awaits_retry` was set. */
+    bool has_deferred_job; /* The shard's storage job has ended, with `job_error`. */
+    int job_error;
+
+    /* ---- the results ---- */
+    struct buf reply_bytes, messages;
+    struct reply reply;
+    struct pubsub_outbox outbox;
+    uint64_t fetch_tag;
+    struct shard_reply_condition condition;
+    enum shard_refusal refusal;
+
+    /* ---- state that other code uses between the steps, and that each step swaps in ---- */
+    struct event_collector events;
+    struct unwind unwind;
+    const struct shard_request *evaluated;
+};
+
+/* ---- which requests are evaluated in steps ---- */
+
+/* Returns whether the command needs state that the server shares among all requests: the Lua state,
+ * or the permissions of a restricted user, against which SORT checks the keys of its patterns. */
+static bool needs_shared_state(const struct shard_request *q, uint32_t i)
+{
+    const struct command *c = q->commands[i];
+
+    if (command_is_script(c)) return true;
+    if (q->caller == NULL) return false;
+    for (uint32_t k = 2; (c->flags & CF_KEY_PATTERNS) != 0 && k < q->n_args[i]; k++)
+        if (q->args[i][k].len > 0 && memchr(q->args[i][k].at, '*', q->args[i][k].len) != NULL)
+            return true;
+    return (c->flags & CF_FANOUT) != 0;
+}
+
+static bool was_cancelled(const struct site_large *l, const struct shard_request *q)
+{
+    return l->n_cancellations > 0 && l->cancelled_ticket == q->ticket;
+}
+
+bool site_large_is_needed(struct shard *s, const struct shard_request *q)
+{
+    const struct site_large *l = &s->site->large;
+
+    if (LIKELY(!site_request_may_exceed(s, q, site_budget_step_units(s))) || !q->may_run_in_steps ||
+        q->is_import || shard_is_corrupt(s))
+        return false;
+    for (uint32_t i = 0; i < q->n_commands; i++)
+        if (needs_shared_state(q, i)) return false;
+    return !was_cancelled(l, q) || l->n_cancellations < CANCELLATIONS_MAX;
+}
+
+/* ---- the copy of the request ---- */
+
+/* Appends to a buffer that has enough space reserved, and returns the copy. */
+static void *append_copy(struct buf *b, const void *from, size_t len)
+{
+    if (len == 0) return b->at;
+    check(b->len + len <= b->cap);
+    return memcpy(buf_extend(b, len), from, len);
+}
+
+static void copy_string(struct large_request *r, struct bytes *string)
+{
+    string->at = append_copy(&r->strings, string->at, string->len);
+}
+
+/* Makes r->q independent of the caller's memory, which is valid only during one call. */
+static void copy_request(struct large_request *r)
+{
+    struct shard_request *q = &r->q;
+    size_t n_args = 0, n_bytes = q->request_id.len + 1;
+
+    for (uint32_t i = 0; i < q->n_watches; i++)
+        n_bytes += q->watches[i].key.len;
+    for (uint32_t i = 0; i < q->n_commands; n_args += q->n_args[i++])
+        for (uint32_t k = 0; k < q->n_args[i]; k++)
+            n_bytes += q->args[i][k].len;
+    buf_reserve(&r->strings, n_bytes);
+    buf_reserve(&r->arrays, q->n_watches * sizeof *q->watches + n_args * sizeof(struct bytes) +
+                                q->n_commands * (2 * sizeof(void *) + sizeof *q->n_args));
+
+    struct shard_watch *watches = append_copy(&r->arrays, q->watches,
+                                              q->n_watches * sizeof *watches);
+    const struct bytes **args = append_copy(&r->arrays, q->args, q->n_commands * sizeof *args);
+    for (uint32_t i = 0; i < q->n_watches; i++)
+        copy_string(r, &watches[i].key);
+    for (uint32_t i = 0; i < q->n_commands; i++) {
+        struct bytes *copy = append_copy(&r->arrays, args[i], q->n_args[i] * sizeof *copy);
+        for (uint32_t k = 0; k < q->n_args[i]; k++)
+            copy_string(r, &copy[k]);
+        args[i] = copy;
+    }
+    q->watches = watches;
+    q->args = args;
+    q->commands = append_copy(&r->arrays, q->commands, q->n_commands * sizeof(void *));
+    q->n_args = append_copy(&r->arrays, q->n_args, q->n_commands * sizeof *q->n_args);
+    copy_string(r, &q->request_id);
+}
+
+static struct large_request *large_request_new(struct shard *s, const struct shard_request *q,
+                                               const struct reply *reply)
+{
+    struct mem *mem = s->config.mem;
+    struct site_budget *b = s->config.budget;
+    struct large_request *r = mem_alloc_zeroed(mem, sizeof *r);
+
+    r->shard = s;
+    r->coroutine = b->spare_coroutine != NULL ? b->spare_coroutine : coroutine_new(mem);
+    b->spare_coroutine = NULL;
+    r->arrays = r->strings = r->reply_bytes = r->messages = buf_new(mem);
+    r->reply = (struct reply){&r->reply_bytes, reply->version};
+    r->events = event_collector_new(mem);
+    if (s->config.notifications != NULL) r->events.flags = s->config.notifications->events.flags;
+    r->was_mirror = s->evict.options.is_mirror;
+    r->q = *q;
+    r->q.borrowed_block = NULL;
+    r->q.external = NULL;
+    r->q.verification = NULL;
+    r->q.caller = NULL;
+    r->q.lock_queues = NULL;
+    if (q->fetch_tag != NULL) r->q.fetch_tag = &r->fetch_tag;
+    if (q->outbox != NULL) {
+        r->outbox = (struct pubsub_outbox){&r->messages, q->outbox->count_subscribers,
+                                           q->outbox->ctx};
+        r->q.outbox = &r->outbox;
+    }
+    copy_request(r);
+    return r;
+}
+
+static void large_request_free(struct shard *s)
+{
+    struct large_request *r = s->site->large.request;
+    struct site_budget *b = s->config.budget;
+
+    coroutine_reset(r->coroutine);
+    coroutine_free(b->spare_coroutine);
+    b->spare_coroutine = r->coroutine;
+    s->view.scratch = mem_temporary(s->config.mem);
+    event_collector_free(&r->events);
+    buf_free(&r->arrays);
+    buf_free(&r->strings);
+    buf_free(&r->reply_bytes);
+    buf_free(&r->messages);
+    mem_free(s->config.mem, r, sizeof *r);
+    s->site->large.request = NULL;
+}
+
+/* ---- steps ---- */
+
+static void evaluate_request(void *arg)
+{
+    struct large_request *r = arg;
+
+    r->refusal = evaluation_run_admitted(r->shard, &r->q, &r->reply, &r->condition,
+                                         r->may_write_now);
+}
+
+static void swap_shared_state(struct shard *s, struct large_request *r)
+{
+    struct notifications *n = s->config.notifications;
+    const struct shard_request *evaluated = s->eval.request;
+
+    s->eval.request = r->evaluated;
+    r->evaluated = evaluated;
+    store_swap_unwind(s->store, &r->unwind);
+    if (n == NULL) return;
+    const struct event_collector events = n->events;
+    n->events = r->events;
+    r->events = events;
+}
+
+static void set_suspended(struct shard *s, bool is_suspended)
+{
+    s->site->large.is_suspended = is_suspended;
+    store_set_pinned(s->store, is_suspended);
+}
+
+/* Runs the evaluation for one step. Returns true if the evaluation has ended. */
+static bool run_step(struct shard *s, struct large_request *r)
+{
+    set_suspended(s, false);
+    swap_shared_state(s, r);
+    s->eval.is_in_steps = true;
+    const bool has_ended = coroutine_resume(r->coroutine,
+                                            site_budget_step_units(s) * SITE_WORK_PER_UNIT);
+    s->eval.is_in_steps = false;
+    swap_shared_state(s, r);
+    set_suspended(s, !has_ended);
+    return has_ended;
+}
+
+/* Frees the evaluation that has ended or was undone, and lets the work continue that has waited. */
+static void end_evaluation(struct shard *s)
+{
+    struct site_large *l = &s->site->large;
+    const bool has_steps = l->request->has_steps, has_job = l->request->has_deferred_job;
+    const int error = l->request->job_error;
+
+    large_request_free(s);
+    if (!has_steps) return;
+    /* The request may have been undone after its retry, because it met a corrupt record. */
+    if (l->staged_index.v > raft_last_index(s->raft).v) l->staged_index.v = 0;
+    l->is_resting = l->wakes_requests = true;
+    site_budget_enqueue(s);
+    if (has_job) shard_on_job_done(s, s->storage.job, error, s->now);
+}
+
+/* Passes the results of the ended evaluation to the caller. */
+static enum shard_refusal deliver_results(struct shard *s, const struct shard_request *q,
+                                          struct reply *reply,
+                                          struct shard_reply_condition *condition)
+{
+    struct large_request *r = s->site->large.request;
+    const enum shard_refusal refusal = r->refusal;
+
+    if (reply->out->len == 0 && reply->out->mem == r->reply_bytes.mem) {
+        const struct buf empty = *reply->out;
+        *reply->out = r->reply_bytes;
+        r->reply_bytes = empty;
+    } else {
+        buf_put(reply->out, r->reply_bytes.at, r->reply_bytes.len);
+    }
+    if (q->outbox != NULL) buf_put(q->outbox->messages, r->messages.at, r->messages.len);
+    if (q->fetch_tag != NULL) *q->fetch_tag = r->fetch_tag;
+    *condition = r->condition;
+    end_evaluation(s);
+    return refusal;
+}
+
+static void undo_evaluation(struct shard *s)
+{
+    struct large_request *r = s->site->large.request;
+
+    set_suspended(s, false);
+    if (!MUTATED(s->config.site_bugs.keeps_cancelled_changes))
+        evaluation_undo_suspended(s, &r->q, &r->reply_bytes);
+    end_evaluation(s);
+}
+
+enum shard_refusal site_large_start(struct shard *s, const struct shard_request *q,
+                                    struct reply *reply, struct shard_reply_condition *condition,
+                                    bool may_write_now)
+{
+    struct site_large *l = &s->site->large;
+
+    if (l->is_resting || l->staged_index.v > s->applied.v) return SHARD_BUSY;
+    /* So many arguments take several steps, for which the request needs a ticket. */
+    if (q->ticket == 0 && q->n_args[0] / 2 > site_budget_step_units(s)) return SHARD_BUSY;
+    /* SESSION does not cancel the evaluation again if the replica already has a position. */
+    if (was_cancelled(l, q) && may_write_now) (void)shard_session_position(s);
+    evaluation_flush_shared_entry(s);
+    struct large_request *r = l->request = large_request_new(s, q, reply);
+    r->may_write_now = may_write_now;
+    coroutine_start(r->coroutine, evaluate_request, r);
+    if (run_step(s, r)) return deliver_results(s, q, reply, condition);
+    r->has_steps = true;
+    /* A request gets its ticket only when it has to wait, so it must start again. */
+    if (q->ticket == 0) {
+        undo_evaluation(s);
+        return SHARD_BUSY;
+    }
+    /* Waiting for a page that is on disk would undo all steps so far. */
+    store_allow_page_fetch(s->store, false);
+    s->config.budget->n_large++;
+    site_budget_enqueue(s);
+    return SHARD_BUSY;
+}
+
+void site_large_await_retry(struct shard *s)
+{
+    struct site *site = s->site;
+    struct large_request *r = site->large.request;
+
+    if (r->has_steps) {
+        r->awaits_retry = site->large.wakes_requests = true;
+        coroutine_yield(r->coroutine);
+        if (site->is_stamped) causal_restore_stamp(site->causal, &site->stamp);
+        if (s->next_entry.buf.len > 0 || s->next_entry.block != NULL)
+            site->large.staged_index = s->next_entry.index;
+    }
+    coroutine_lift_limit(r->coroutine);
+}
+
+/* Returns whether nothing has happened since the first step that would have refused the request. */
+static bool may_complete(struct shard *s, const struct large_request *r)
+{
+    return s->is_ready && !s->is_withheld && s->evict.options.is_mirror == r->was_mirror &&
+           reshard_refusal(s, &r->q) == SHARD_ACCEPTED &&
+           (!r->may_write_now || raft_may_propose(s->raft) == RAFT_PROPOSED);
+}
+
+enum shard_refusal site_large_complete(struct shard *s, const struct shard_request *q,
+                                       struct reply *reply, struct shard_reply_condition *condition)
+{
+    struct large_request *r = s->site->large.request;
+
+    if (!q->may_run_in_steps || !shard_awaits_retry(s, q->ticket)) return SHARD_BUSY;
+    if (!may_complete(s, r)) {
+        site_large_cancel(s);
+        return SHARD_BUSY;
+    }
+    const bool has_ended = run_step(s, r);
+    check(has_ended);
+    return deliver_results(s, q, reply, condition);
+}
+
+bool shard_is_evaluating(const struct shard *s, uint64_t ticket)
+{
+    const struct large_request *r = s->site != NULL ? s->site->large.request : NULL;
+
+    return r != NULL && r->q.ticket == ticket && !r->awaits_retry;
+}
+
+bool shard_awaits_retry(const struct shard *s, uint64_t ticket)
+{
+    const struct large_request *r = s->site != NULL ? s->site->large.request : NULL;
+
+    return r != NULL && r->q.ticket == ticket && r->awaits_retry;
+}
+
+bool site_large_can_work(const struct shard *s)
+{
+    return s->site->large.is_suspended || s->site->large.is_resting;
+}
+
+void site_large_step(struct shard *s)
+{
+    struct site_large *l = &s->site->large;
+    struct large_request *r = l->request;
+
+    if (l->is_resting) {
+        l->is_resting = false;
+        l->wakes_requests = true;
+    } else if (r != NULL && !r->awaits_retry) {
+        site_budget_spend(s, site_budget_step_units(s));
+        const bool has_ended = run_step(s, r);
+        check(!has_ended);
+    } else if (r != NULL && ++r->n_iterations > RETRY_ITERATIONS_MAX) {
+        site_large_cancel(s);
+    }
+}
+
+void site_large_cancel(struct shard *s)
+{
+    struct site_large *l = &s->site->large;
+
+    if (LIKELY(!l->is_suspended)) return;
+    l->n_cancellations = was_cancelled(l, &l->request->q) ? l->n_cancellations + 1 : 1;
+    l->cancelled_ticket = l->request->q.ticket;
+    s->config.budget->n_large_cancelled++;
+    undo_evaluation(s);
+}
+
+void shard_cancel_evaluation(struct shard *s)
+{
+    if (s->site != NULL) site_large_cancel(s);
+}
+
+bool site_large_defers_job(struct shard *s, int error)
+{
+    struct large_request *r = s->site->large.request;
+
+    if (r == NULL) return false;
+    r->has_deferred_job = true;
+    r->job_error = error;
+    return true;
+}
+
+void site_large_on_iteration(struct shard *s, struct shard_out *out)
+{
+    struct site_large *l = &s->site->large;
+
+    if (!s->is_ready) site_large_cancel(s);
+    out->progressed |= l->wakes_requests;
+    l->wakes_requests = false;
+}
+
+void site_large_free(struct shard *s)
+{
+    if (s->site->large.request == NULL) return;
+    s->site->large.request->has_steps = false;
+    undo_evaluation(s);
+}

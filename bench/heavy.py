@@ -31,7 +31,6 @@ class Operation:
     title: str
     fill: str  # The command that fills SOURCE, or "" for none.
     commands: Callable[[Server, int], list[Command]]  # Gets the leader and the number of elements.
-    in_multi: bool = True  # The operation is measured in MODE multi too.
 
 
 def command(line: str) -> Callable[[Server, int], list[Command]]:
@@ -40,6 +39,10 @@ def command(line: str) -> Callable[[Server, int], list[Command]]:
 
 def transaction(_: Server, n: int) -> list[Command]:
     return [("MULTI",), *(("SET", f"{KEYSPACE}:{i}", "1") for i in range(n)), ("EXEC",)]
+
+
+def many_arguments(_: Server, n: int) -> list[Command]:
+    return [("SADD", TARGET, *map(str, range(n)))]
 
 
 def restore(leader: Server, _: int) -> list[Command]:
@@ -53,17 +56,29 @@ OPERATIONS = (
     Operation("RENAME", "SADD", command("RENAME {s} {t}")),
     Operation("COPY", "SADD", command("COPY {s} {t}")),
     Operation("SPOP", "SADD", command("SPOP {s} {n}")),
-    Operation("SUNIONSTORE", "SADD", command("SUNIONSTORE {t} {s}"), in_multi=False),
+    Operation("SUNIONSTORE", "SADD", command("SUNIONSTORE {t} {s}")),
     Operation("ZREMRANGEBYRANK", "ZADD", command("ZREMRANGEBYRANK {s} 1 -1")),
-    Operation("ZUNIONSTORE", "ZADD", command("ZUNIONSTORE {t} 1 {s}"), in_multi=False),
+    Operation("ZUNIONSTORE", "ZADD", command("ZUNIONSTORE {t} 1 {s}")),
     Operation("LTRIM", "RPUSH", command("LTRIM {s} 0 0")),
-    Operation("SORT STORE", "RPUSH", command("SORT {s} DESC STORE {t}"), in_multi=False),
-    Operation("RESTORE", "SADD", restore, in_multi=False),
-    Operation("EXEC of SETs", "", transaction, in_multi=False),
+    Operation("LPOP", "RPUSH", command("LPOP {s} {n}")),
+    Operation("SORT STORE", "RPUSH", command("SORT {s} DESC STORE {t}")),
+    Operation("RESTORE", "SADD", restore),
+    Operation("DUMP", "SADD", command("DUMP {s}")),
+    Operation("XTRIM", "XADD", command("XTRIM {s} MAXLEN 1")),
+    Operation("XGROUP DESTROY", "XREADGROUP", command("XGROUP DESTROY {s} group")),
+    Operation("XGROUP DELCONSUMER", "XREADGROUP", command("XGROUP DELCONSUMER {s} group reader")),
+    Operation("SADD", "", many_arguments),
+    Operation("EXEC of SETs", "", transaction),
 )
 
 
 def fill_commands(name: str, n: int) -> list[Command]:
+    if name == "XADD":
+        return [(name, SOURCE, "*", "field", str(i)) for i in range(n)]
+    if name == "XREADGROUP":
+        read = (name, "GROUP", "group", "reader", "COUNT", str(FILL_STEP), "STREAMS", SOURCE, ">")
+        return [*fill_commands("XADD", n), ("XGROUP", "CREATE", SOURCE, "group", "0"),
+                *[read] * (n // FILL_STEP)]
     repeats = 2 if name == "ZADD" else 1
     return [(name, SOURCE, *(str(i) for i in range(first, first + FILL_STEP)
                              for _ in range(repeats)))

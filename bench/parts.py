@@ -433,8 +433,6 @@ def measure_heavy(run: Run) -> None:
     figures = (("reply", "ms, reply"), ("wait", "ms, wait"), ("errors", "errors"),
                ("elections", "elections"), ("memory", "MB, peak"))
     for operation in heavy.OPERATIONS:
-        if run.part.strategy == "multi" and not operation.in_multi:
-            continue
         for n in run.times([100000], [100000, 1000000]):
             found = run.each(1, lambda cluster: heavy.measure(cluster, operation, n))
             for figure, unit in figures:

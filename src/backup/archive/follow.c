@@ -233,6 +233,9 @@ static bool switch_to_next_if_restorable(struct continuous_backup *f)
     if (span.to_ms == 0 ||
         (has_previous && previous_ms < span.from_ms && span.to_ms - span.from_ms < RETRY_DELAY_MS))
         return true;
+    /* A later writer deletes a generation that is incomplete after its claim (start_writing()). */
+    if (!archive_list(&f->archive)) return f->should_retry;
+    if (!writer_claim_is_current(&f->claim, &f->archive)) return false;
     printf("full backup %u: complete\n", f->next->writer.name.generation);
     stop_format1(f);
     if (!close_recorder(f, &f->current)) return false;
@@ -397,6 +400,19 @@ static bool resume_generations(struct continuous_backup *f, struct stored_genera
     return true;
 }
 
+/* Loads the generations again if the newest was incomplete, because the previous writer may have
+ * completed that generation before the claim. */
+static bool reload_if_incomplete(struct continuous_backup *f, struct stored_generation g[2])
+{
+    if (g[0].objects.epoch == 0 || span_list_last_complete(&g[0].state.spans).to_ms != 0)
+        return true;
+    for (size_t i = 0; i < 2; i++) {
+        stored_generation_free(&g[i]);
+        g[i] = (struct stored_generation){.state = generation_state_new(&f->mem)};
+    }
+    return load_newest_generations(f, g);
+}
+
 /* Claims the archive, and continues its newest generations. */
 static bool start_writing(struct continuous_backup *f)
 {
@@ -405,7 +421,7 @@ static bool start_writing(struct continuous_backup *f)
     const bool ok = load_newest_generations(f, g) && check_format_is_supported(f) &&
                     writer_claim_take(&f->claim, &f->archive, &f->options, f->source.cluster,
                                       max_u64(g[0].objects.epoch, g[1].objects.epoch)) &&
-                    resume_generations(f, g);
+                    reload_if_incomplete(f, g) && resume_generations(f, g);
 
     stored_generation_free(&g[0]);
     stored_generation_free(&g[1]);

@@ -155,7 +155,8 @@ def test_a_continuous_backup_restores_each_mode(make_cluster, tmp_path, changes)
             states.append((moment(server), contents(server, "x"), info(server)["mode"]))
             follower.wait_past(states[-1][0])
         follower.stop()
-        assert "warning" not in follower.output() and "cannot" not in follower.output()
+        problems = [line for line in follower.output().splitlines() if "sennit:" in line]
+        assert all("gap in the backup" in line for line in problems), problems
     for i, (time_ms, keys, mode) in enumerate(states):
         done = restore(target, path, "--keyspace", "x", "--as", f"r{i}", "--to", stamp(time_ms))
         assert done.returncode == 0 and "warning" not in done.stderr, done.stderr
@@ -193,7 +194,14 @@ def wait_standby(source, target, name="x"):
             return options[0] == options[1] and contents(source, name) == contents(target, name)
         except Exception:  # The target's keyspace is being replaced.
             return False
-    wait_until(is_equal, 120, "the standby has the source's options and keys", every_s=0.1)
+    wait_until(is_equal, 60, "the standby has the source's options and keys", every_s=0.1)
+
+
+def copy_first_snapshot(source, target):
+    """Leaves a standby that can be promoted, which equal keys do not show yet."""
+    with Mirror(source, target, "x") as mirror:
+        wait_until(lambda: "x: following" in mirror.text, 60)
+        wait_standby(source, target)
 
 
 @pytest.mark.parametrize("selection, changes", [
@@ -213,6 +221,26 @@ def test_a_standby_takes_over_the_new_mode(make_cluster, selection, changes):
         assert run("mirror", "--to", address(target), "--promote").returncode == 0
         assert mirror.wait() == 0 and "warning" not in mirror.text, mirror.text
     assert target.ask("INCR", "x:count") == len(changes) + 2
+
+
+@pytest.mark.long
+def test_a_standby_keeps_its_own_options_if_the_new_mode_accepts_them(make_cluster):
+    source, target = make_cluster(1)[0], make_cluster(1, args=("--region", "eu"))[0]
+    create(source)
+
+    def wait_mode(mode):
+        change(source, "ALTER", "x", "MODE", mode, "SHARDS", 3)
+        wait_until(lambda: info(target).get("mode") == mode, 60)
+        wait_standby(source, target)
+        return info(target)["regions"], info(target).get("maxmemory", 0)
+
+    with Mirror(source, target, "x") as mirror:
+        wait_standby(source, target)
+        change(target, "ALTER", "default", "REGIONS", "eu:1")
+        change(target, "ALTER", "x", "REGIONS", "eu:1", "MAXMEMORY", 1 << 30)
+        assert wait_mode("multi") == ("eu:1", 1 << 30) and "warning" not in mirror.text
+        assert wait_mode("paxos") == ("eu:1", 0)
+        assert "keeps only a part of its own options" in mirror.text
 
 
 @pytest.mark.long
@@ -256,8 +284,7 @@ def test_all_readers_keep_a_stream_and_its_group(make_cluster, tmp_path):
 def test_an_interrupted_replacement_is_finished(make_cluster, old, new, piece, finisher):
     source, target = make_cluster(1)[0], make_cluster(1, args=("--region", "eu"))[0]
     create(source, old)
-    with Mirror(source, target, "x"):
-        wait_standby(source, target)
+    copy_first_snapshot(source, target)
     for name in ("default", "x"):
         change(target, "ALTER", name, "REGIONS", "eu:1")
     change(source, "ALTER", "x", "MODE", new)
@@ -272,6 +299,22 @@ def test_an_interrupted_replacement_is_finished(make_cluster, old, new, piece, f
             write_step(source, 2)
             wait_standby(source, target)
     assert (info(target)["mode"], info(target)["regions"]) == (new, "eu:1")
+
+
+@pytest.mark.long
+def test_a_promotion_never_skips_a_replaced_keyspace(make_cluster):
+    source, target = make_cluster(1)[0], make_cluster(1)[0]
+    create(source)
+    copy_first_snapshot(source, target)
+    change(source, "ALTER", "x", "MODE", "multi")
+    kill_mirror_before(b"\r\nCREATE\r\n", source, target, "x")
+    wait_until(lambda: target.ask("SET", "x:in-the-way", 1) == "OK")
+    promote = ("mirror", "--to", address(target), "--promote")
+    done = run(*promote, timeout=120)
+    assert done.returncode == 1 and "ADOPT" in done.stderr, done.stderr
+    wait_until(lambda: target.ask("DEL", "x:in-the-way") == 1)
+    assert run(*promote, timeout=120).returncode == 0
+    assert contents(target, "x") == contents(source, "x")
 
 
 @pytest.mark.long

@@ -157,11 +157,13 @@ enum mirror_result rename_by_copying(struct journal *j, const struct operation *
 /* What the target stores about the last time that a journal replaced a keyspace. */
 struct replacement {
     char keyspace[KEYSPACE_NAME_SIZE], journal[MIRROR_RECORD_NAME_MAX];
-    struct bytes regions; /* The value of REGIONS in the replaced keyspace, or empty. */
+    struct bytes own_options; /* The output of options_put_own() for the replaced keyspace. */
 };
 
-/* Records that the journal is about to drop `k` and to create it again. */
-enum mirror_result replacement_store(struct journal *j, const struct target_keyspace *k);
+/* Records that the journal is about to drop `k` and to create it again. `source` has the
+ * source's options that `k` has followed, or is empty. */
+enum mirror_result replacement_store(struct journal *j, const struct target_keyspace *k,
+                                     struct bytes source);
 /* Replaces the contents of `list` with all stored replacements. */
 enum mirror_result replacements_load(struct target *t, struct buf *list);
 /* Reads the next replacement from such a list. Returns false at the end. */

@@ -55,23 +55,19 @@ static struct buf copy_policy(struct target *t, struct bytes policy)
 }
 
 static enum mirror_result send_create(struct target *t, const char *name, const char *policy,
-                                      bool adopts, struct bytes own_regions)
+                                      bool adopts, const char *own)
 {
     const struct bytes regions = manifest_policy_option(policy, "REGIONS");
     struct buf args = begin_keyspace_command(t, "CREATE", name);
 
-    options_put_create_args(&args, policy);
+    options_put_create_args(&args, policy, own);
     buf_put_blob(&args, BYTES_OF("MIRROR"));
     buf_put_blob(&args, BYTES_OF("yes"));
-    if (own_regions.len > 0) {
-        buf_put_blob(&args, BYTES_OF("REGIONS"));
-        buf_put_blob(&args, own_regions);
-    }
     if (adopts) buf_put_blob(&args, BYTES_OF("ADOPT"));
     const enum mirror_result result = target_call_blobs(t, buf_bytes(&args));
     buf_free(&args);
     if (result == MIRROR_OK) mirror_print(name, "created the target keyspace");
-    if (result == MIRROR_OK && regions.len > 0 && own_regions.len == 0)
+    if (result == MIRROR_OK && regions.len > 0 && manifest_policy_option(own, "REGIONS").len == 0)
         print_warning("the source of keyspace %s has REGIONS %.*s, but the target can "
                       "store its keys in any region; set REGIONS there with `sennit keyspace "
                       "alter`",
@@ -79,27 +75,27 @@ static enum mirror_result send_create(struct target *t, const char *name, const 
     return result;
 }
 
-/* Creates a keyspace in the regions of the one that it replaces. The new mode may allow fewer
- * replicas, and a committed journal must not fail for that reason. */
+/* Creates a keyspace with the options that the operator chose for the one that it replaces. The new
+ * mode may refuse some, and a committed journal must not fail for that reason. */
 static enum mirror_result create_replacement(struct target *t, const char *name, const char *policy)
 {
-    struct buf list = buf_new(&t->mem), fewer = buf_new(&t->mem);
-    struct replacement old = {.regions.len = 0};
+    struct buf list = buf_new(&t->mem);
+    struct replacement old;
     enum mirror_result result = replacements_load(t, &list);
+    struct buf own = copy_policy(t, replacement_find(buf_bytes(&list), name, &old) ? old.own_options
+                                                                                   : BYTES_OF(""));
 
-    if (!replacement_find(buf_bytes(&list), name, &old)) old.regions.len = 0;
-    if (result == MIRROR_OK) result = send_create(t, name, policy, false, old.regions);
-    if (result == MIRROR_FAILED && old.regions.len > 0 &&
-        has_error_code(&t->refusal, "BADPOLICY")) {
-        options_put_fewer_replicas(&fewer, old.regions);
-        print_warning("keyspace %s gets REGIONS %.*s on the target, which has refused REGIONS "
-                      "%.*s: %s",
-                      name, (int)fewer.len, (const char *)fewer.at, (int)old.regions.len,
-                      (const char *)old.regions.at, t->refusal_text);
-        result = send_create(t, name, policy, false, buf_bytes(&fewer));
+    if (result == MIRROR_OK) result = send_create(t, name, policy, false, (const char *)own.at);
+    while (result == MIRROR_FAILED && has_error_code(&t->refusal, "BADPOLICY") &&
+           options_reduce_own(&own)) {
+        print_warning("keyspace %s keeps %s of its own options on the target (%.*s), because the "
+                      "new mode refuses them: %s",
+                      name, own.len > 1 ? "only a part" : "none", (int)old.own_options.len,
+                      (const char *)old.own_options.at, t->refusal_text);
+        result = send_create(t, name, policy, false, (const char *)own.at);
     }
     buf_free(&list);
-    buf_free(&fewer);
+    buf_free(&own);
     return result;
 }
 
@@ -122,7 +118,7 @@ enum mirror_result operation_create(struct target *t, const struct operation *op
     struct buf policy = copy_policy(t, op->payload);
     result = (op->flags & OP_REPLACES) != 0
                  ? create_replacement(t, k->name, (const char *)policy.at)
-                 : send_create(t, k->name, (const char *)policy.at, adopts, BYTES_OF(""));
+                 : send_create(t, k->name, (const char *)policy.at, adopts, "");
     buf_free(&policy);
     if (result == MIRROR_RETRY) return result;
     /* An earlier attempt or another process may have created the keyspace. */
@@ -134,12 +130,14 @@ enum mirror_result operation_create(struct target *t, const struct operation *op
 }
 
 /* A mirror waits for the operator, but a promotion must not. The later operations on a keyspace
- * that is missing are skipped, and adopted keys stay in `default`. */
+ * that is missing are skipped, and adopted keys stay in `default`. A replacement is never skipped,
+ * because the journal has the only copy of its keys. */
 static enum mirror_result create_in_journal(struct journal *j, const struct operation *op)
 {
     const enum mirror_result result = operation_create(j->target, op);
 
-    if (result != MIRROR_FAILED || !j->is_for_promotion) return result;
+    if (result != MIRROR_FAILED || !j->is_for_promotion || (op->flags & OP_REPLACES) != 0)
+        return result;
     print_problem("warning: promoting without keyspace %.*s of the source: %s",
                   (int)op->keyspace.len, (const char *)op->keyspace.at, j->target->error);
     return MIRROR_OK;
@@ -373,7 +371,8 @@ enum mirror_result operation_execute(struct journal *j, const struct operation *
     result = target_get(t, op->keyspace, &k);
     if (result == MIRROR_OK) result = target_refresh(t, k, &has_moved);
     if (result != MIRROR_OK || !k->is_mirror) return result;
-    if (op->kind == OP_DROP && (op->flags & OP_REPLACES) != 0) result = replacement_store(j, k);
+    if (op->kind == OP_DROP && (op->flags & OP_REPLACES) != 0)
+        result = replacement_store(j, k, op->payload);
     if (op->kind == OP_DROP) return result == MIRROR_OK ? drop_keyspace(t, k) : result;
     if (op->kind == OP_ALTER) return alter_keyspace(t, k, op);
     if (op->kind == OP_FLUSH) return flush_slots(j, k, op);

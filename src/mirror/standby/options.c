@@ -89,12 +89,41 @@ bool options_stay_in_regions(const char *inner, const char *outer)
     return used.len > 0;
 }
 
-void options_put_fewer_replicas(struct buf *out, struct bytes regions)
+void options_put_own(struct buf *out, const char *source, const char *target)
 {
-    struct bytes name;
+    for (enum policy_option_id id = 0; id < OPTION_END; id++) {
+        const bool is_kept = (policy_options[id].flags & OPTION_KEPT_ACROSS_MODES) != 0 &&
+                             id != OPTION_MIRROR && id != OPTION_DATABASE;
+        struct bytes value = get_option(target, id);
+        const bool is_own = is_mirrored(id) ? source[0] != 0 && !is_same(source, target, id)
+                                            : value.len > 0 && !bytes_equal(value, BYTES_OF("0"));
 
-    if (next_region(&(struct cursor){regions.at, regions.at + regions.len}, &name))
-        buf_putf(out, "%.*s:3", (int)name.len, (const char *)name.at);
+        if (value.len == 0 && id == OPTION_EVICT) value = BYTES_OF("none");
+        if (value.len == 0 && id == OPTION_MAXMEMORY) value = BYTES_OF("0");
+        if (is_kept && is_own && value.len > 0)
+            buf_putf(out, "%s%s %.*s", out->len > 0 ? " " : "", policy_options[id].name,
+                     (int)value.len, (const char *)value.at);
+    }
+}
+
+bool options_reduce_own(struct buf *own)
+{
+    const struct bytes regions = get_option((const char *)own->at, OPTION_REGIONS);
+    struct buf less = buf_new(own->mem);
+    struct bytes home;
+
+    if (next_region(&(struct cursor){regions.at, regions.at + regions.len}, &home)) {
+        buf_putf(&less, "REGIONS %.*s", (int)regions.len, (const char *)regions.at);
+        if (less.len + 1 == own->len) {
+            less.len = 0;
+            buf_putf(&less, "REGIONS %.*s:3", (int)home.len, (const char *)home.at);
+        }
+    }
+    buf_put_u8(&less, 0);
+    const bool is_reduced = !bytes_equal(buf_bytes(&less), buf_bytes(own));
+    buf_free(own);
+    *own = less;
+    return is_reduced;
 }
 
 bool options_differ(const char *a, const char *b)
@@ -128,11 +157,17 @@ static void put_option(struct buf *args, enum policy_option_id id, struct bytes 
     buf_free(&script);
 }
 
-void options_put_create_args(struct buf *args, const char *policy)
+void options_put_create_args(struct buf *args, const char *policy, const char *own)
 {
-    for (enum policy_option_id id = 0; id < OPTION_END; id++)
-        if (is_mirrored(id) && get_option(policy, id).len > 0)
+    const bool has_regions = get_option(own, OPTION_REGIONS).len > 0;
+
+    for (enum policy_option_id id = 0; id < OPTION_END; id++) {
+        if (has_regions && (policy_options[id].flags & OPTION_IMPLIED_BY_REGIONS) != 0) continue;
+        if (get_option(own, id).len > 0)
+            put_option(args, id, get_option(own, id));
+        else if (is_mirrored(id) && get_option(policy, id).len > 0)
             put_option(args, id, get_option(policy, id));
+    }
 }
 
 void options_put_alter_args(struct buf *args, const char *old, const char *new, const char *target)

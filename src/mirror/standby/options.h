@@ -22,12 +22,16 @@ bool options_differ(const char *a, const char *b);
 /* Returns the name of an option whose different values give clients different results, or NULL. */
 const char *options_find_visible_difference(const char *a, const char *b);
 
-/* Appends the options of a KEYSPACE CREATE for a copy of `policy`, as one blob per argument. */
-void options_put_create_args(struct buf *args, const char *policy);
+/* Appends the options of a KEYSPACE CREATE for a copy of `policy`, as one blob per argument.
+ * The values in `own`, from options_put_own(), take precedence. */
+void options_put_create_args(struct buf *args, const char *policy, const char *own);
 /* Appends the options of a KEYSPACE ALTER that repeats the source's change from `old` to `new`,
  * except for DATABASE and SHARDS. An option for which the target has another value than `old` is
  * left out, because the operator has chosen that value. */
 void options_put_alter_args(struct buf *args, const char *old, const char *new, const char *target);
-/* Appends a value of REGIONS that every mode accepts: three replicas in the home region of the
- * value `regions`. */
-void options_put_fewer_replicas(struct buf *out, struct bytes regions);
+/* Appends the options of a target keyspace that its operator has chosen, and that a change of mode
+ * keeps. `source` has the source's options that the target has followed, or is empty. */
+void options_put_own(struct buf *out, const char *source, const char *target);
+/* Reduces such options, which end with a zero byte, after a new mode has refused them: first to
+ * REGIONS alone, and then to three replicas in the home region. Returns false if nothing changed. */
+bool options_reduce_own(struct buf *own);

@@ -29,7 +29,9 @@ enum operation_flag {
     OP_IS_LEADERLESS = 2, /* The keyspace is MODE multi or paxos. */
     OP_ADOPTS = 4,        /* On OP_CREATE. */
     OP_IS_HEARTBEAT = 8,  /* On OP_RECORD: also records the contact in every shard. */
-    OP_REPLACES = 16, /* On an OP_DROP and a later OP_CREATE that replace the target keyspace. */
+    /* On an OP_DROP and a later OP_CREATE that replace the target keyspace. The payload of that
+     * OP_DROP has the source's options that the keyspace has followed, or is empty. */
+    OP_REPLACES = 16,
 };
 
 struct operation {

@@ -2,10 +2,12 @@
 /* Tests when controller/keyspace.c replies to a client that waits for a KEYSPACE ALTER to
  * take effect. */
 #include "controller/promotion.h"
+#include "controller/reshard/control.h"
 #include "controller/reshard/data_check.h"
 #include "controller/reshard/space.h"
 #include "controller/warnings.h"
 #include "mem_test_alloc.h"
+#include "route/authorize.h"
 #include "route/reshard/reroute.h"
 #include "route/stats/report.h"
 #include "server/module_states.h"
@@ -205,6 +207,20 @@ void data_check_free(struct server *s, struct data_check *c)
 {
     (void)s, (void)c;
     fail();
+}
+
+bool client_may_see_all_keys(const struct client_ctx *c, enum command_id via)
+{
+    (void)c, (void)via;
+    return true;
+}
+
+const char *reshard_format_cause(const struct meta_reshard *r, bool shows_key,
+                                 char text[RESHARD_CAUSE_TEXT_MAX])
+{
+    (void)r, (void)shows_key, (void)text;
+    fail();
+    return "";
 }
 
 /* No command of these tests has side effects. */

@@ -596,9 +596,11 @@ static void logical_resharding_depends_on_the_replicas_of_its_sources(void **sta
     meta_world_commit(&w);
     assert_true(meta_reshard_have_sources_changed(&w.meta));
 
-    meta_reshard_restart(&w.meta, NULL, RESHARD_FAILURE_SIBLINGS, CHANGE(&w));
+    const struct failed_key key = failed_key_of(BYTES_OF("m:a"));
+    meta_reshard_cancel_for_key(&w.meta, RESHARD_FAILURE_SIBLINGS, &key, CHANGE(&w));
     meta_world_commit(&w);
     assert_true(w.meta.reshard.cancelled);
+    assert_true(bytes_equal(failed_key_bytes(&w.meta.reshard.failed_key), BYTES_OF("m:a")));
     assert_int_equal(routed_shard(&w, "m:a")->group.v, source.group.v);
     meta_world_free(&w);
 }

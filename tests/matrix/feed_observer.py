@@ -15,10 +15,11 @@ class FeedCopy:
     """One process of `sennit feed`, and the keys that result from its lines."""
 
     def __init__(self, testbed, name, options):
+        self.testbed, self.name = testbed, name
         self.model = Model(strict=options["mode"] not in ("multi", "paxos"))
         self.hides_expired_keys = options["mode"] == "multi"
         self.first_snapshots = options["shards"]
-        self.snapshots = 0
+        self.snapshots = self.gaps = 0
         self.line = b""
         self.path = testbed.new_path(f"feed-{name}")
         with open(self.path, "wb") as lines, open(self.path + ".log", "wb") as log:
@@ -29,6 +30,7 @@ class FeedCopy:
 
     def read(self):
         """Applies the new lines. A change that does not fit the keys ends the process."""
+        self.model.strict &= self.name not in self.testbed.logical_copies
         for part in iter(self.lines.readline, b""):
             self.line += part
             if part.endswith(b"\n"):
@@ -92,9 +94,11 @@ class Feed(Observer):
             if copy.has_ended:
                 raise Mismatch({"process": f"the feed of {name} has ended: {copy.log_text()}"})
         self.eventually(self.compare)
-        had_fault = self.take_fault()
+        had_fault, copied = self.take_fault(), self.take_logical_copies()
         for name, copy in self.copies.items():
-            assert had_fault or copy.snapshots == copy.first_snapshots, \
+            gaps, copy.gaps = copy.gaps, copy.log_text().count("after a gap")
+            is_continuous = name in copied or copy.snapshots == copy.first_snapshots
+            assert had_fault or is_continuous and gaps == copy.gaps, \
                 f"the feed of {name} had a gap: {copy.log_text()}"
             copy.first_snapshots = copy.snapshots
 

@@ -46,7 +46,8 @@ class Mirror(Observer):
         if self.process.has_ended:
             raise Mismatch({"process": f"the mirror has ended: {self.process.text}"})
         snapshots, self.snapshots = self.snapshots, self.process.text.count("copying a snapshot")
-        assert self.take_fault() or self.snapshots == snapshots, self.process.text
+        had_fault, copied = self.take_fault(), self.take_logical_copies()
+        assert had_fault or copied or self.snapshots == snapshots, self.process.text
 
     def detach(self):
         if self.process is not None:

@@ -23,6 +23,7 @@ class Observer:
     def __init__(self, testbed, is_strict=False):
         self.testbed, self.is_strict = testbed, is_strict
         self.faults = testbed.faults
+        self.n_logical_copies = len(testbed.logical_copies)
         try:
             self.attach()
             self.catch_up()
@@ -55,6 +56,12 @@ class Observer:
         """Returns whether there was a fault since the previous call."""
         before, self.faults = self.faults, self.testbed.faults
         return before != self.faults
+
+    def take_logical_copies(self):
+        """Returns the keyspaces that had a logical copy since the previous call."""
+        names = self.testbed.logical_copies[self.n_logical_copies:]
+        self.n_logical_copies += len(names)
+        return names
 
     def covers(self, options):
         return self.is_strict or options["mode"] in self.modes

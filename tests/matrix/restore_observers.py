@@ -131,7 +131,8 @@ class PointInTime(Observer):
             found = state.keys_in(self.restore(self.earlier_ms), self.scratch)
             if wrong := state.differences(self.earlier, found):
                 details["earlier keys"] = wrong["keys"]
-        if self.spans()[-1][0] > self.earlier_ms and not self.take_fault():
+        had_fault, copied = self.take_fault(), self.take_logical_copies()
+        if self.spans()[-1][0] > self.earlier_ms and not had_fault and not copied:
             details["times"] = f"the backup has a gap: {self.process.text}"
         if details:
             raise Mismatch(details)

@@ -69,6 +69,7 @@ class Testbed:
         observers   the observers that catch_up_observers() calls
         executed    the writes and administrative commands of the operations, as Executed
         faults      the number of calls of note_fault()
+        logical_copies  the keyspace names in the calls of note_logical_copy()
         damaged     the servers in whose store a file was corrupted
         bulk_changes  prefixes of qualified keys that changed without keyspace events
     """
@@ -80,6 +81,7 @@ class Testbed:
         self.keyspaces = {mode: Keyspace(mode, mode) for mode in modes}
         self.scratch, self.observers, self.executed = [], [], []
         self.faults = 0
+        self.logical_copies = []
         self.damaged, self.bulk_changes = set(), set()
         self.numbers = itertools.count(1)
         self.directory = os.path.join(cluster.directory, "testbed")
@@ -164,6 +166,11 @@ class Testbed:
         """Call this before and after a fault. Observers then allow what a fault may cause: lost
         keyspace events and audit lines, a failed backup, and a new snapshot in the feed."""
         self.faults += 1
+
+    def note_logical_copy(self, name):
+        """Call this before keys move from or to shards of MODE multi or paxos. The feed then sends
+        new snapshots, and a continuous backup cannot restore the time that they take."""
+        self.logical_copies.append(name)
 
     def catch_up_observers(self):
         """Lets the observers follow the keyspaces and keys that an operation has prepared."""

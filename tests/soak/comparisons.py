@@ -62,7 +62,8 @@ def choose_time_ms(run, rng):
     earliest_ms = int(max(run.started, time.time() - age_s) * 1000)
     spans = [(max(first, earliest_ms), last) for first, last in run.archive.spans()
              if last > earliest_ms]
-    assert len(spans) == 1 or run.testbed.faults, f"the backup has gaps without a fault: {spans}"
+    assert len(spans) == 1 or run.testbed.faults or run.testbed.logical_copies, \
+        f"the backup has gaps without a fault: {spans}"
     span, = rng.choices(spans, [last - first + 1 for first, last in spans])
     return rng.randint(*span)
 

@@ -115,6 +115,26 @@ def test_a_resharding_shows_its_progress_until_it_ends(browser, look, make_clust
     browser.wait_text("#keyspaces", "2,000 keys, 3 shards")
 
 
+@pytest.mark.long
+def test_a_change_of_mode_shows_its_progress_and_the_awaited_server(browser, look, make_cluster):
+    cluster = make_cluster(3, http=True, args=("--transfer-rate", "10kb"))
+    server, _, absent = cluster.servers
+    with server.conn() as c, server.conn() as operator:
+        assert c("KEYSPACE", "CREATE", "carts", "MODE", "multi") == "OK"
+        c.pipeline([("SET", f"carts:{i}", "v" * 1000) for i in range(500)])
+        operator.send("KEYSPACE", "ALTER", "carts", "MODE", "raft")
+        browser.open(server.http_url)
+        browser.wait_text(".resharding", "Changing carts to MODE raft")
+        assert re.search(r"\d+% copied", browser.text(".resharding"))
+        absent.kill9()
+        for running in cluster.others(absent):
+            assert running.ask("CONFIG", "SET", "transfer-rate", 0) == "OK"
+        browser.wait_text(".resharding", f"waiting for server {absent.name}")
+        look("mode-change")
+        assert c("KEYSPACE", "CANCEL", "carts") == "OK"
+        browser.wait("!document.querySelector('.resharding')")
+
+
 def test_the_page_shows_every_section_and_key_names_stay_text(browser, make_cluster):
     server = make_cluster(1, http=True, args=LOG_EVERY_COMMAND)[0]
     for key in (MARKUP, b"bad\xff\xfe", "a\x1b[31m\n", "gpj.\u202eexe"):

@@ -74,6 +74,12 @@ def wait_keys(testbed, prefix, expected):
     eventually(check)
 
 
+def note_if_logical(testbed, name, mode):
+    """Call this before a resharding between `mode` and itself or a mode with a leader."""
+    if mode in NO_LEADER:
+        testbed.note_logical_copy(name)
+
+
 def replicas(testbed, name):
     return [fields(row) for row in testbed.ask("SHARD", "LIST", name)]
 
@@ -140,6 +146,7 @@ def adopt(testbed, keyspace):
     testbed.execute_all(sample_writes(f"{name}:", keyspace.mode))
     before = read_prefix(testbed, f"{name}:")
     testbed.catch_up_observers()
+    note_if_logical(testbed, name, keyspace.mode)
     testbed.create_keyspace(name, keyspace.mode, "SHARDS", 2, "ADOPT")
     assert read_prefix(testbed, f"{name}:") == before
     assert testbed.keyspace_info(name)["mode"] == keyspace.mode
@@ -149,6 +156,7 @@ def adopt(testbed, keyspace):
 def reshard(testbed, keyspace):
     before = testbed.keyspace_info(keyspace.name)["shards"]
     shards = testbed.rng.choice([n for n in (1, 2, 3, 5) if n != before])
+    note_if_logical(testbed, *keyspace)
     testbed.administer("keyspace", "alter", keyspace.name, "SHARDS", shards)
     assert len({row["shard"] for row in replicas(testbed, keyspace.name)}) == shards
 
@@ -159,33 +167,57 @@ def change_mode(testbed, keyspace):
     other = "primary" if keyspace.mode == "raft" else "raft"
     scratch = prepare_scratch(testbed, keyspace)
     for name, mode in (keyspace.name, other), (scratch, other), keyspace:
+        note_if_logical(testbed, name, keyspace.mode)
         testbed.administer("keyspace", "alter", name, "MODE", mode, *MODE_OPTIONS[mode])
         assert testbed.keyspace_info(name)["mode"] == mode
     testbed.execute("SET", f"{scratch}:public-after", 1)
 
 
+def change_mode_despite_faults(testbed, name, mode, faults_before):
+    """Repeats a change that fails after a fault, so that the keyspace omits no change."""
+    def change():
+        testbed.administer("keyspace", "alter", name, "MODE", mode, *MODE_OPTIONS[mode],
+                           "SHARDS", testbed.rng.randint(1, 3))
+    try:
+        change()
+    except AssertionError as error:
+        if testbed.faults == faults_before:
+            raise
+        testbed.log(f"repeating the change to MODE {mode}: {str(error)[-200:].strip()}")
+        eventually(change)
+    eventually(lambda: require_mode(testbed, name, mode))
+    testbed.log(f"{name} is in MODE {mode}")
+
+
+def require_mode(testbed, name, mode):
+    assert testbed.keyspace_info(name)["mode"] == mode
+
+
 @operation()
 def cycle_modes(testbed, keyspace):
     """Takes a scratch keyspace through all twelve changes of mode, while clients count."""
+    faults_before = testbed.faults
     drop_scratch(testbed)
     name = new_scratch_name(testbed, keyspace)
     testbed.create_keyspace(name, keyspace.mode, "SHARDS", 2)
     testbed.execute_all(sample_writes(f"{name}:", "paxos"))
     testbed.catch_up_observers()
+    testbed.note_logical_copy(name)
     connectors = [functools.partial(testbed.conn, server) for server in testbed.members]
     with CounterLoad(f"{name}:", connectors, pause_s=0.05) as load:
         for mode in cycle_from(keyspace.mode):
-            testbed.administer("keyspace", "alter", name, "MODE", mode, *MODE_OPTIONS[mode],
-                               "SHARDS", testbed.rng.randint(1, 3))
+            change_mode_despite_faults(testbed, name, mode, faults_before)
     assert testbed.faults or not load.errors, load.errors
 
     def check():
-        with testbed.conn() as c:
-            assert not load.find_wrong_counters(c), load.find_wrong_counters(c)
+        for server in testbed.members:
+            with testbed.conn(server) as c:
+                assert not (wrong := load.find_wrong_counters(c)), (server.name, wrong)
     try:
         eventually(check)
     except AssertionError as error:
         raise WrongData(f"wrong counters after the changes of mode: {error}") from error
+    testbed.log(f"the counters are exact after twelve changes of mode: {load.summary}")
 
 
 @operation(why_not={"multi": "SWAPDB refuses MODE multi, whose replicas accept writes without "

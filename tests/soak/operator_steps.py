@@ -29,6 +29,8 @@ RESTART = Operation("restart", restart, True, MODES, {}, {})
 RUN_ALONE = ("restart", "force_failover", "repair", "damage_store")
 # These operations move data or leadership under the clients, so they are chosen more often.
 FREQUENT = ("restart", "reshard", "cycle_modes", "failover", "drain", "replace", "alter")
+# These operations have many steps, so they get one fault after another until they end.
+MANY_FAULTS = ("cycle_modes",)
 
 
 def choose(testbed, rng, may_be_unplanned, has_fault, preferred=()):

@@ -34,6 +34,7 @@ CLIENT_INTERVAL_S = 0.25
 BACKUP_INTERVAL_S = 15
 STEPS_PER_ROUND = 10
 FAULT_DURATIONS_S = (0.3, 1, 2, 4, 8)
+PAUSE_S = (1, 6)  # The range of the time between two faults during one operation.
 # A client may get these errors during a fault.
 FAULT_ERRORS = set(REFUSALS) - {"FENCED", "LOST"} | {"UNCERTAIN", "READONLY"}
 LOG_TAIL_LINES = 25
@@ -99,7 +100,8 @@ class Run:
         self.counts["client requests"] = self.clients.acknowledged
 
     def step(self, rng, has_faults):
-        kind = rng.choice(("operation", "fault", "both")) if has_faults else "operation"
+        kinds = ("both",) if self.operations else ("operation", "fault", "both")
+        kind = rng.choice(kinds) if has_faults else "operation"
         operation, keyspace = operator_steps.choose(self.testbed, rng, has_faults, kind == "both",
                                                     self.operations)
         if kind == "operation":
@@ -136,14 +138,22 @@ class Run:
 
     def operate_during_fault(self, operation, keyspace, rng):
         """The operation may fail. It must then succeed when the operator repeats it."""
-        fault = self.choose_fault(rng, [fault for fault in FAULTS if fault.can_overlap])
+        faults = [fault for fault in FAULTS if fault.can_overlap]
+        fault = self.choose_fault(rng, faults)
         victim = operator_steps.choose_victim(self.testbed, operation, rng)
         self.log(f"operation {operation.name} in {keyspace.name}, with a fault")
         self.counts["operations with a fault"] += 1
+        has_many = operation.name in operator_steps.MANY_FAULTS
         with concurrent.futures.ThreadPoolExecutor(1) as executor:
+            n_copies = len(self.testbed.logical_copies)
             running = executor.submit(operation.run, self.testbed, keyspace)
+            while has_many and len(self.testbed.logical_copies) == n_copies and not running.done():
+                time.sleep(0.1)  # A fault would interrupt the preparation.
             time.sleep(rng.choice((0.1, 0.5, 3)) * rng.random())
             self.inject(fault, victim, rng)
+            while has_many and not concurrent.futures.wait([running], rng.uniform(*PAUSE_S)).done:
+                self.inject(self.choose_fault(rng, faults),
+                            operator_steps.choose_victim(self.testbed, operation, rng), rng)
             error = running.exception()
         if error is None:
             return self.recover(allows_errors=True)
@@ -238,7 +248,7 @@ def main():
     parser.add_argument("--minutes", type=float, default=10, help="no step starts after this time")
     parser.add_argument("--operation", action="append", default=[], metavar="NAME",
                         choices=[operation.name for operation in operator_steps.OPERATIONS],
-                        help="prefer this operation to all others")
+                        help="prefer this operation to all others, and give it the faults")
     parser.add_argument("--expose", action="append", default=[], choices=KNOWN_FAULTS,
                         help="stop avoiding a known fault")
     args = parser.parse_args()

@@ -17,12 +17,14 @@ def cycle_from(mode):
 
 class CounterLoad:
     """Runs one client for each function in `connectors`, which returns a new connection. Each
-    client increments a string and a hash field of its own. Use the object as a context."""
+    client increments a string and a hash field of its own, and a string that all clients share.
+    Use the object as a context."""
 
     def __init__(self, prefix, connectors, pause_s=0.005):
         self.prefix, self.pause_s = prefix, pause_s
         self.acknowledged, self.unknown = collections.Counter(), collections.Counter()
         self.errors = []
+        self.lock = threading.Lock()
         self.must_stop = threading.Event()
         self.threads = [threading.Thread(target=self.run, args=pair)
                         for pair in enumerate(connectors)]
@@ -39,7 +41,8 @@ class CounterLoad:
 
     def run(self, client, connect):
         string, fields = (f"{self.prefix}public-{name}{client}" for name in ("string", "hash"))
-        writes = [(("INCR", string), ("GET", string)),
+        shared = f"{self.prefix}public-shared"
+        writes = [(("INCR", string), ("GET", string)), (("INCR", shared), ("GET", shared)),
                   (("HINCRBY", fields, "n", 1), ("HGET", fields, "n"))]
         while not self.must_stop.wait(self.pause_s):
             try:
@@ -51,14 +54,21 @@ class CounterLoad:
                 self.errors.append(error)
 
     def increment(self, c, write, read):
-        self.unknown[read] += 1
+        with self.lock:
+            self.unknown[read] += 1
         reply = c(*write)
-        if isinstance(reply, Error):
-            self.errors.append(reply)
-            self.unknown[read] -= reply.code != "UNCERTAIN"
-        else:
-            self.acknowledged[read] += 1
-            self.unknown[read] -= 1
+        with self.lock:
+            if isinstance(reply, Error):
+                self.errors.append(reply)
+                self.unknown[read] -= reply.code != "UNCERTAIN"
+            else:
+                self.acknowledged[read] += 1
+                self.unknown[read] -= 1
+
+    @property
+    def summary(self):
+        return (f"{sum(self.acknowledged.values())} writes were acknowledged, and "
+                f"{sum(self.unknown.values())} have an unknown outcome")
 
     def find_wrong_counters(self, c):
         """Returns the counters that lack an acknowledged write or have too many writes."""

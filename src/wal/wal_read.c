@@ -11,6 +11,12 @@
 
 enum { WINDOW_MIN = 4096 };
 
+static void release_block(struct wal_fetch *fetch)
+{
+    block_unref(fetch->block);
+    fetch->block = NULL;
+}
+
 void wal_reads_free(struct wal *wal)
 {
     struct wal_fetch *fetch = &wal->fetch;
@@ -19,6 +25,7 @@ void wal_reads_free(struct wal *wal)
     mem_free(wal->mem, fetch->window, fetch->cap_window);
     mem_free(wal->mem, fetch->records, fetch->cap_records * sizeof *fetch->records);
     buf_free(&fetch->bodies);
+    release_block(fetch);
 }
 
 void wal_trim_read_buffers(struct wal *wal)
@@ -26,6 +33,7 @@ void wal_trim_read_buffers(struct wal *wal)
     struct wal_fetch *fetch = &wal->fetch;
 
     if (fetch->active) return;
+    release_block(fetch);
     if (fetch->cap_window > wal->config.read_bytes_max) {
         mem_free(wal->mem, fetch->window, fetch->cap_window);
         fetch->window = NULL;
@@ -76,6 +84,7 @@ static void begin_fetch(struct wal *wal)
     fetch->request = wal->requests[0];
     wal->n_requests--;
     memmove(wal->requests, wal->requests + 1, wal->n_requests * sizeof *wal->requests);
+    release_block(fetch);
     fetch->active = true;
     fetch->next_index = fetch->request.from;
     /* continue_fetch() resets the read position whenever this value differs from the group's
@@ -236,6 +245,21 @@ static void add_fetched_record(struct wal_fetch *fetch, struct wal *wal,
     copy->body.at = (const uint8_t *)(uintptr_t)at;
 }
 
+/* Makes a large record the only result of the current wal_read() request. The record stays in the
+ * window, which becomes a block, because a copy would delay the event loop. */
+static void share_fetched_record(struct wal_fetch *fetch, struct wal *wal,
+                                 const struct wal_record *record)
+{
+    struct buf window = {
+        .at = fetch->window, .len = fetch->cap_window, .cap = fetch->cap_window, .mem = wal->mem};
+    struct wal_record *shared = WAL_PUSH(wal, fetch->records, fetch->n_records, fetch->cap_records);
+
+    *shared = *record;
+    shared->block = fetch->block = block_from_buf(&window);
+    fetch->window = NULL;
+    fetch->cap_window = 0;
+}
+
 /* Returns the lowest LSN that the group's entry with index `next` can have. An earlier
  * record with that index is obsolete, because Raft truncated the log and replaced that
  * entry. */
@@ -280,6 +304,9 @@ static bool collect_window_entries(struct wal *wal, const struct wal_segment *se
         const bool wanted = decoded.record.kind == WAL_ENTRY && lsn >= min_lsn &&
                             decoded.record.group.v == group->id.v &&
                             decoded.record.index.v == fetch->next_index;
+        const bool is_large = decoded.size >= BLOCK_BYTES_MIN &&
+                              decoded.size > wal->config.read_bytes_max / 2;
+        if (wanted && is_large && fetch->n_records > 0) return false;
         if (wanted && status == WAL_RECORD_INCOMPLETE) {
             fetch->needed_bytes = decoded.size;
             return true;
@@ -288,7 +315,10 @@ static bool collect_window_entries(struct wal *wal, const struct wal_segment *se
         if (wanted && status == WAL_RECORD_BAD_BODY) return false;
         fetch->pos += decoded.size;
         if (!wanted) continue;
-
+        if (is_large) {
+            share_fetched_record(fetch, wal, &decoded.record);
+            return false;
+        }
         add_fetched_record(fetch, wal, &decoded.record);
         fetch->next_index++;
         if (fetch->next_index > fetch->request.upto || is_fetch_full(wal)) return false;

@@ -262,6 +262,9 @@ struct wal_fetch {
     uint8_t *window;
     size_t cap_window;
     struct buf bodies;
+    /* The former window that holds the only record of the last result, or NULL. The receiver of
+     * that result may keep a reference. */
+    struct block *block;
     /* The entries read so far. Until the request ends, each body pointer holds an offset
      * into the buffer `bodies`, which may still move. */
     struct wal_record *records;

@@ -84,6 +84,8 @@ static void free_wal_cache(struct site *site, struct mem *mem)
 {
     struct site_wal_cache *b = &site->wal_cache;
 
+    for (uint32_t i = 0; i < b->n; i++)
+        block_unref(b->entries[i].block);
     mem_free(mem, b->entries, b->cap * sizeof *b->entries);
     buf_free(&b->bytes);
     b->entries = NULL;
@@ -318,7 +320,7 @@ void site_on_entries_loaded(struct shard *s, const struct wal_read_result *done)
 
     free_wal_cache(s->site, s->config.mem);
     for (uint32_t i = 0; i < n; i++)
-        bytes += done->records[i].body.len;
+        if (done->records[i].block == NULL) bytes += done->records[i].body.len;
     buf_reserve(&b->bytes, bytes);
     b->entries = mem_alloc(s->config.mem, n * sizeof *b->entries);
     b->cap = n;
@@ -327,9 +329,12 @@ void site_on_entries_loaded(struct shard *s, const struct wal_read_result *done)
         struct raft_entry e;
         if (!shard_decode_wal_entry(&done->records[i], &e)) break;
         if (i == 0) b->first_index = e.index;
-        uint8_t *const at = b->bytes.at + b->bytes.len;
-        buf_put(&b->bytes, e.payload.at, e.payload.len);
-        e.payload.at = at;
+        e.block = block_ref(done->records[i].block);
+        if (e.block == NULL) {
+            uint8_t *const at = b->bytes.at + b->bytes.len;
+            buf_put(&b->bytes, e.payload.at, e.payload.len);
+            e.payload.at = at;
+        }
         b->entries[b->n++] = e;
     }
     s->site->is_reading_wal = false;

@@ -1253,6 +1253,23 @@ static void reads_return_requested_range_or_fail_outside_log(void **state)
     world_free(w);
 }
 
+static void a_large_entry_is_read_alone_and_without_a_copy(void **state)
+{
+    (void)state;
+    struct world *w = world_new(28, 1 << 20);
+    world_start(w);
+    for (uint64_t i = 1; i <= 3; i++)
+        world_append_entry(w, 1, i, i, i == 2 ? BLOCK_BYTES_MIN : 100);
+    world_run(w);
+    for (uint64_t i = 1; i <= 3; i++) {
+        world_read(w, 1, i, 3, UINT32_MAX);
+        assert_int_equal(w->read.n, 1);
+        assert_int_equal(record_copy_serial(&w->read.at[0]), i);
+        assert_int_equal(w->read.at[0].record.block != NULL, i == 2);
+    }
+    world_free(w);
+}
+
 static void released_entries_stay_readable_within_retention(void **state)
 {
     (void)state;
@@ -1395,6 +1412,7 @@ int main(void)
         cmocka_unit_test(oversized_record_gets_own_segment),
         cmocka_unit_test(partly_created_file_is_not_reported_as_corrupt),
         cmocka_unit_test(reads_return_requested_range_or_fail_outside_log),
+        cmocka_unit_test(a_large_entry_is_read_alone_and_without_a_copy),
         cmocka_unit_test(released_entries_stay_readable_within_retention),
         cmocka_unit_test(recycled_files_expose_no_stale_records_on_restart),
         cmocka_unit_test(large_body_is_synced_in_parts_without_copying),

@@ -758,6 +758,7 @@ static void apply_and_acknowledge(struct shard *s, const struct raft_out *r, str
     transfer_abort_if_log_suffices(s, applicable);
     if (!s->snapshot.install.active && !awaits_unpinning(s))
         apply_committed(s, fetch_apply_limit(s, applicable));
+    if (UNLIKELY(s->evict.state != NULL) && s->site != NULL) evict_load_replica_size(s);
     const uint64_t acked_before = s->acked.v;
     /* A reply that requires a commit also waits until the entry is applied, so that later
      * reads see the write. */

@@ -74,6 +74,20 @@ static const struct plan plans[] = {
         .n_marks = 3,
     },
     {
+        .name = "evict-multi-steps",
+        .about = "the same while requests are evaluated in steps",
+        .machines = 3, .shards = 1, .faults_ms = 8000, .workload = &workload_multi_eviction,
+        .traits = PLAN_SHORT_LOGS, .multi_work_max = 2,
+        .net_min_us = 100, .net_max_us = 6000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_PARTITION, 2, 3, 1000, 4000, 0, 0},
+            {FAULT_PARTITION_ONEWAY, 0, 2, 200, 3000, 0, 0},
+            {FAULT_KILL, 0, 2, 50, 2000, 0, 0}, {FAULT_POWER_LOSS, 0, 1, 50, 1000, 0, 0},
+        },
+        .marks = {MARK_evictions, MARK_size_recounts, MARK_links_cut},
+        .n_marks = 3,
+    },
+    {
         .name = "evict-memory",
         .about = "shards without MAXMEMORY share a part of each server's memory",
         .machines = 3, .shards = 1, .faults_ms = 3000, .workload = &workload_shared_eviction,

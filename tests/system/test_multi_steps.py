@@ -220,3 +220,21 @@ def test_a_large_command_starts_an_eviction(make_cluster):
             assert c("RPUSH", f"m:{i}", *["x" * 50] * SIZE) == SIZE
         wait_until(lambda: counter(one[0], "evicted_keys") > 0)
         assert set(c.pipeline([("LLEN", f"m:{i}") for i in range(8)])) <= {0, SIZE}
+
+
+@pytest.mark.long
+def test_waiting_requests_do_not_time_out(make_cluster):
+    """The server without a replica forwards both the large command and a read that waits for it."""
+    n, two = 40 * SIZE, make_cluster(2, args=("--request-timeout", "1s"))
+    create(two, "m", "SHARDS", 1, "REPLICAS", 1)
+    for i, sender in enumerate(two):
+        with sender.conn(timeout=300) as c, ThreadPoolExecutor() as pool:
+            def read(server):
+                with server.conn(timeout=300) as reader:
+                    return reader("SCARD", f"m:{i}")
+
+            c.send("SADD", f"m:{i}", *range(n))
+            wait_until(lambda: sum(counter(server, "multi_requests_split") for server in two) > i)
+            assert list(pool.map(read, two)) == [n, n]
+            assert c.read() == n
+    assert sum(counter(server, "multi_requests_cancelled") for server in two) == 0

@@ -5,6 +5,7 @@ The bystander sends one SET at a time to each server, and its longest wait shows
 loop was held. A measurement lasts until the servers are idle again, so it includes the work of the
 replicas and the background work.
 """
+import re
 import socket
 import threading
 import time
@@ -22,6 +23,7 @@ TIMEOUT_S = 300
 BYSTANDER_PAUSE_S = 0.005
 # Leader balancing ends within this time after a restart. Its transfers would count as elections.
 BALANCING_S = 7
+ERROR = re.compile(rb"\r\n-[A-Z]{3}")  # The binary reply of DUMP contains shorter patterns.
 
 Command = tuple[str | bytes, ...]
 
@@ -92,7 +94,7 @@ def encode(commands: list[Command]) -> bytes:
 
 def execute(server: Server, request: bytes) -> None:
     """Sends the request and reads all replies. Fails the benchmark if one is an error."""
-    end, window = b"$3\r\nend\r\n", b"\n"
+    end, window = b"$3\r\nend\r\n", b"\r\n"
     with socket.create_connection(("127.0.0.1", server.port), timeout=TIMEOUT_S) as s:
         sender = threading.Thread(target=s.sendall, args=(request + resp(b"ECHO", b"end"),),
                                   daemon=True)
@@ -100,7 +102,7 @@ def execute(server: Server, request: bytes) -> None:
         while not window.endswith(end):
             received = s.recv(1 << 20)
             window = window[-len(end):] + received
-            if not received or b"\n-" in window:
+            if not received or ERROR.search(window):
                 fail(f"a heavy operation failed: {window[window.find(b'-'):][:200]!r}")
         sender.join()
 

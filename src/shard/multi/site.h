@@ -171,7 +171,7 @@ struct site {
     /* Queue of TTL extensions from other replicas that must still be applied to a
      * HyperLogLog or bitmap that this replica changed concurrently (site_ttl_extension.c). */
     struct buf ttl_extensions;
-    uint32_t n_follow_ups;       /* Counts the keys that were taken from those three queues. */
+    uint32_t n_follow_ups;       /* Changes with each follow-up write (site_seal.c). */
     struct dot last_cleanup_dot; /* The last entry of the cleanup after an ADOPT (site_seal.c). */
     /* Decodes stored CRDT values for the running job that hashes the checkpoint
      * (site_create_digest_job()); NULL if no such job runs. */

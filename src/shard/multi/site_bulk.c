@@ -305,6 +305,7 @@ static void replicate_counter_resets(struct shard *s, struct bytes key)
     struct site *site = s->site;
     struct cell_name name;
 
+    site->n_follow_ups++;
     evaluation_begin_entry(s, s->wall);
     site_stamp_entry(s);
     site_collection_open(s, &sb, key, s->next_entry.index);

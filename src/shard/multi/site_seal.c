@@ -5,7 +5,8 @@
  * Each reply has the replica's version vector, and FINISH has the union of these vectors.
  *
  * A sealed replica still makes "follow-up writes". They apply another replica's TTL extension to
- * data that the extension's writer had not seen (site_expiry.c, site_ttl_extension.c). A replica
+ * data that the extension's writer had not seen (site_expiry.c, site_ttl_extension.c), or correct a
+ * counter that was incremented while a large collection was deleted (site_bulk.c). A replica
  * replies to FINISH once it has the writes that FINISH names, and has made their follow-up writes.
  * The sending replica repeats FINISH until no replica has made a new follow-up write. All replicas
  * then have all writes of the moving keys. */
@@ -13,6 +14,8 @@
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/reshard/seal_exchange.h"
+
+enum { RESET_SEARCH_STEPS = 512 };
 
 static uint64_t member_list_version(const struct shard *s)
 {
@@ -34,6 +37,29 @@ static bool has_queued_follow_ups(const struct site *site)
            site->to_restore_after_transfer.len > 0;
 }
 
+static bool has_unreplicated_resets(struct shard *s)
+{
+    uint32_t steps = RESET_SEARCH_STEPS;
+    struct bytes key;
+
+    return store_next_expired_key(s->store, (struct wall_time){CRDT_WORK_RESETS}, &steps, &key) ||
+           steps == 0;
+}
+
+static void replicate_resets(const void *arg)
+{
+    (void)site_bulk_run_background_step(*(struct shard *const *)arg, (struct stable_point){0});
+}
+
+/* Makes some follow-up writes, and returns whether none was left. */
+static bool finish_follow_ups(struct shard *s)
+{
+    site_remote_after_delivery(s);
+    if (!has_unreplicated_resets(s)) return !has_queued_follow_ups(s->site);
+    (void)corruption_site_try(s, replicate_resets, &s);
+    return false;
+}
+
 static bool prepare_reply(struct shard *s, const struct seal_message *request,
                           struct seal_message *reply)
 {
@@ -41,10 +67,7 @@ static bool prepare_reply(struct shard *s, const struct seal_message *request,
 
     if (!site->ready || site->receiver != NULL || site->recovery != NULL || !site_can_append(s))
         return false;
-    if (request->kind == EXCHANGE_FINISH) {
-        site_remote_after_delivery(s);
-        if (has_queued_follow_ups(site)) return false;
-    }
+    if (request->kind == EXCHANGE_FINISH && !finish_follow_ups(s)) return false;
     if (!version_vector_covers(causal_logged_vector(site->causal), &request->writes) &&
         !MUTATED(s->config.reshard_bugs.ends_without_writes))
         return false;

@@ -38,6 +38,7 @@
 #include "shard/multi/site_holdings.h"
 #include "shard/multi/site_recovery.h"
 #include "shard/multi/site_replicated.h"
+#include "shard/reshard/reshard.h"
 
 enum { STATUS_QUERY_MEMBERSHIP = 1, STATUS_NOT_MEMBER };
 enum {
@@ -360,6 +361,16 @@ static bool is_shard_dropped(const struct server *s, const struct group_state *g
            (!s->removed || gs->group.v < s->meta.cluster.next_group_id);
 }
 
+/* Returns whether a replica without a leader has taken part in the cutover's round. The new shards
+ * then have all its writes, even if no replica of the old shard has acknowledged them. */
+static bool has_seal_of_cutover(struct group_state *gs, const struct meta_cutover *cutover)
+{
+    struct shard_seal seal;
+
+    return shard_is_leaderless(gs->shard) && shard_reshard_find_seal(gs->shard, &seal) &&
+           seal.round == cutover->round;
+}
+
 static void start_replica_removal(struct server *s, struct group_state *gs, bool may_query)
 {
     if (gs->shard == NULL || gs->controller->retire_phase != RETIRE_NONE) return;
@@ -368,7 +379,8 @@ static void start_replica_removal(struct server *s, struct group_state *gs, bool
 
     if (!is_shard_dropped(s, gs))
         stop_replica_and_save_writes(s, gs, target != NULL ? target->epoch : 0, may_query);
-    else if (cutover != NULL && meta_keyspace(&s->meta, cutover->keyspace) != NULL)
+    else if (cutover != NULL && meta_keyspace(&s->meta, cutover->keyspace) != NULL &&
+             !has_seal_of_cutover(gs, cutover))
         /* A resharding has replaced the shard, and the keyspace may lack these writes. */
         stop_replica_and_save_writes(s, gs, cutover->epoch, false);
     else

@@ -65,6 +65,9 @@ struct acceptor_seal {
     /* The sweep before the current pass of an ADOPT's cleanup, or 0, and that ADOPT's round. */
     uint64_t sweep, sweep_round;
     bool has_deleted; /* The current pass has found a key. */
+    /* The round of the last ADOPT whose cleanup has ended, and when this replica noticed that. */
+    uint64_t cleaned_round;
+    struct instant cleaned_at;
 };
 
 struct acceptor {

@@ -256,6 +256,15 @@ static bool delete_adopted(struct shard *s, struct bytes prefix, bool *has_advan
     return !seal->has_deleted;
 }
 
+bool acceptor_has_adoption_deletes(struct shard *s, uint64_t round)
+{
+    struct acceptor_seal *seal = &s->acceptor->seal;
+
+    if (seal->cleaned_round != round) seal->cleaned_at.ns = s->now.ns + 1;
+    seal->cleaned_round = round;
+    return shard_has_caught_up(s, seal->cleaned_at);
+}
+
 const struct seal_mode acceptor_seal_mode = {
     .member_list_version = member_list_version,
     .is_connected = is_connected,

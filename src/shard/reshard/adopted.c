@@ -153,7 +153,10 @@ static bool skips_deletion(struct shard *s, bool *is_done)
     *is_done = is_sealed
                    ? r->phase != RESHARD_CLEANING || r->round != seal.round || seal.prefix.len == 0
                    : !seal_is_missing(s);
-    return *is_done || !is_sealed || !shard_reshard_leads_cleanup(s);
+    const bool skips = *is_done || !is_sealed || !shard_reshard_leads_cleanup(s);
+    if (*is_done && is_sealed && seal.prefix.len > 0 && s->acceptor != NULL)
+        *is_done = acceptor_has_adoption_deletes(s, seal.round);
+    return skips;
 }
 
 bool shard_reshard_delete_moved(struct shard *s, bool *has_advanced)

@@ -77,6 +77,9 @@ void adopted_mark_entry(struct shard *s, struct bytes prefix);
 void acceptor_load_fence(struct shard *s);
 /* Ends the fence of an abandoned round, and appends the effect that deletes the stored fence. */
 void acceptor_remove_fence(struct shard *s, uint64_t round, struct buf *effects);
+/* Fetches the deletes that this replica has missed in the finished cleanup of an ADOPT, and returns
+ * whether it has them all. No request touches those keys again, so they would otherwise stay. */
+bool acceptor_has_adoption_deletes(struct shard *s, uint64_t round);
 /* Gives up the pending writes if the metadata shows a new ADOPT. Call this before the Paxos core
  * gets a new member list. */
 void acceptor_check_for_adoption(struct shard *s);

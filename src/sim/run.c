@@ -17,6 +17,7 @@
 #include "sim/checkers/raft/checks.h"
 #include "sim/checkers/raft/rollback_check.h"
 #include "sim/checkers/reshard_check.h"
+#include "sim/checkers/seal_check.h"
 #include "sim/faults/bootstrap.h"
 #include "sim/faults/disaster.h"
 #include "sim/faults/flipped_byte.h"
@@ -276,6 +277,7 @@ static void run_phases(struct world *w, const struct run_options *options)
     run_quiet_period(w);
     checks_compare_store_digests(w);
     reshard_check_pages(w);
+    seal_check_rollbacks(w);
     expiry_client_check(w);
     basic_clients_check_histories(w);
     rollback_check_none_committed(w);

@@ -40,8 +40,8 @@ struct shard_check {
     struct log_index last_end_index;
     bool is_audited; /* The destination's pages were checked after its cutover. */
     struct replica_observation observation;
-    uint64_t checked_round; /* See seal_check_replica(). */
-    struct buf moves;       /* A struct key_move for each cutover of this source. */
+    struct checked_rounds checked_rounds;
+    struct buf moves; /* A struct key_move for each cutover of this source. */
 };
 
 /* Records which keys a resharding has moved out of a source shard at one cutover. */
@@ -359,7 +359,7 @@ static void check_replica(struct reshard_check *c, const struct machine *m, stru
                                                : shard_is_ready_leader(s);
     for (size_t i = 0; serves && (d = key_move_at(shard, i)) != NULL; i++)
         check_moved_keys(m, s, d);
-    seal_check_replica(c->world, &c->record, s, &shard->checked_round);
+    seal_check_replica(c->world, &c->record, s, &shard->checked_rounds);
     if (c->record.is_logical && (shard_is_leaderless(s) || shard->is_importing)) return;
     if (c->record.phase == RESHARD_SEALING &&
         (shard_list_contains(&c->sources, shard) || shard_list_contains(&c->destinations, shard)))

@@ -7,16 +7,17 @@
 #include "shard/paxos/acceptor.h"
 #include "shard/reshard/leaderless_seal.h"
 #include "shard/reshard/reshard.h"
+#include "shard/reshard/source_state.h"
 
-/* The voters of a source. A replica that is down or starting is unknown, and breaks no rule. */
-struct source_replicas {
+/* The voters of a shard. A replica that is down or starting is unknown, and breaks no rule. */
+struct voter_replicas {
     struct shard *known[PLAN_MACHINES_MAX];
     uint32_t n_known, n_voters;
 };
 
-static struct source_replicas find_replicas(struct world *w, const struct meta_shard *record)
+static struct voter_replicas find_replicas(struct world *w, const struct meta_shard *record)
 {
-    struct source_replicas all = {.n_voters = record->n_voters};
+    struct voter_replicas all = {.n_voters = record->n_voters};
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         struct shard *s = machine_find_replica(&w->machines[i], record->group);
@@ -48,7 +49,7 @@ static void add_empty_entries(struct world *w, struct shard *s, struct version_v
     version_vector_free(&deps);
 }
 
-static void check_sites(struct world *w, const struct source_replicas *all, struct shard *sender)
+static void check_sites(struct world *w, const struct voter_replicas *all, struct shard *sender)
 {
     struct version_vector sent = version_vector_copy(&w->mem,
                                                      causal_logged_vector(sender->site->causal));
@@ -70,7 +71,7 @@ static void check_sites(struct world *w, const struct source_replicas *all, stru
     version_vector_free(&sent);
 }
 
-static void check_acceptors(struct world *w, const struct source_replicas *all,
+static void check_acceptors(struct world *w, const struct voter_replicas *all,
                             const struct shard *sender, const struct meta_shard *record)
 {
     uint32_t n_unfenced = 0;
@@ -95,20 +96,87 @@ static void check_acceptors(struct world *w, const struct source_replicas *all,
     }
 }
 
-void seal_check_replica(struct world *w, const struct meta_reshard *newest, struct shard *s,
-                        uint64_t *checked_round)
+static void check_seal(struct world *w, uint64_t round, struct shard *s, uint64_t *checked_round)
 {
     const struct leaderless_seal_status status = leaderless_seal_status(s);
 
-    if (status.end_after.v == 0 || newest->phase != RESHARD_SEALING ||
-        newest->round != status.round || *checked_round == status.round)
-        return;
+    if (status.end_after.v == 0 || round != status.round || *checked_round == round) return;
     *checked_round = status.round;
     const struct meta_shard *record = meta_shard(s->config.meta, shard_group(s));
-    const struct source_replicas all = find_replicas(w, record);
+    const struct voter_replicas all = find_replicas(w, record);
     w->report.marks[MARK_leaderless_seals]++;
     if (s->site != NULL)
         check_sites(w, &all, s);
     else
         check_acceptors(w, &all, s, record);
+}
+
+/* ---- the destinations ---- */
+
+static void check_end_at_sites(struct world *w, const struct voter_replicas *all,
+                               const struct stream_record *end)
+{
+    uint32_t n_lacking = 0;
+
+    for (uint32_t i = 0; i < all->n_known; i++)
+        n_lacking += shard_reshard_last_end_round(all->known[i], end->source) < end->round;
+    if (n_lacking > 0 && all->n_voters - n_lacking < 2)
+        world_fail(w, "group %u has confirmed END, but %u of %u replicas lack it (SL3)",
+                   shard_group(all->known[0]).v, n_lacking, all->n_voters);
+}
+
+/* Checks the hash slots of `source`, because other sources may still be writing to the rest. That
+ * excludes the destination's first slot, which has the stream records of all sources. */
+static void check_copy_at_acceptors(struct world *w, const struct voter_replicas *all,
+                                    const struct meta_shard *source,
+                                    const struct meta_shard *destination)
+{
+    for (uint32_t slot = source->slot_first; slot <= source->slot_last; slot++) {
+        if (slot == destination->slot_first) continue;
+        struct ballot newest = {0};
+        uint32_t n_behind = 0;
+        for (uint32_t i = 0; i < all->n_known; i++) {
+            const struct ballot b = paxos_accepted_ballot(all->known[i]->acceptor->core, slot);
+            if (ballot_compare(b, newest) > 0) newest = b;
+        }
+        for (uint32_t i = 0; i < all->n_known; i++)
+            n_behind += ballot_compare(paxos_durable_ballot(all->known[i]->acceptor->core, slot),
+                                       newest) < 0;
+        if (2 * n_behind >= all->n_voters)
+            world_fail(w, "group %u has confirmed END, but no majority has hash slot %u (SL3)",
+                       shard_group(all->known[0]).v, slot);
+    }
+}
+
+static void check_end(struct world *w, uint64_t round, struct shard *s, uint64_t *checked_round)
+{
+    const struct reshard_source *src = s->reshard.source;
+    const struct meta *meta = s->config.meta;
+
+    if (src == NULL || src->n_streams == 0 || src->streams[0].record.round != round ||
+        !src->has_sent_end || src->totals.queued_bytes > 0 || *checked_round == round)
+        return;
+    *checked_round = round;
+    for (const struct reshard_stream *x = src->streams; x < src->streams + src->n_streams; x++) {
+        const struct meta_shard *record = meta_shard(meta, x->destination);
+        if (record == NULL) continue;
+        const struct voter_replicas all = find_replicas(w, record);
+        if (all.n_known > 0 && all.known[0]->site != NULL) check_end_at_sites(w, &all, &x->record);
+        if (all.n_known > 0 && all.known[0]->acceptor != NULL)
+            check_copy_at_acceptors(w, &all, meta_shard(meta, shard_group(s)), record);
+    }
+}
+
+void seal_check_replica(struct world *w, const struct meta_reshard *newest, struct shard *s,
+                        struct checked_rounds *checked)
+{
+    if (newest->phase != RESHARD_SEALING) return;
+    check_seal(w, newest->round, s, &checked->seal);
+    check_end(w, newest->round, s, &checked->end);
+}
+
+void seal_check_rollbacks(struct world *w)
+{
+    if (w->plan->reshard.forbids_rollbacks && w->rollback_lines.len > 0)
+        world_fail(w, "a server has saved writes in rollback/ that are not lost (SL4)");
 }

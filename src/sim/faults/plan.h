@@ -322,6 +322,8 @@ struct plan_reshard {
     const char *keyspaces[PLAN_RESHARD_KEYSPACES_MAX];
     /* The options of KEYSPACE CREATE ... ADOPT, or NULL for MODE raft. */
     const char *adopt_options;
+    bool forbids_rollbacks;   /* Enables rule SL4 of checkers/seal_check.h. */
+    const char *default_mode; /* If not NULL, the operator first gives `default` this mode. */
     uint32_t step_mask; /* The steps at which FAULT_RESHARD may trigger, or 0 for all steps. */
     /* The servers' transfer-rate, or 0 for a random one. A low rate prolongs the copy. */
     uint32_t transfer_bytes_per_s;

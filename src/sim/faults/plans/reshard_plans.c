@@ -15,7 +15,9 @@
                      .initial_level = META_FEATURE_LEVEL_MAX
 #define SEALS(policy) .workload = &workload_mode_change, .policies = {policy},                      \
                       .initial_level = META_FEATURE_LEVEL_MAX,                                     \
-                      .reshard = {.keyspaces = {"own"}, .step_mask = ROUND_STEPS | 1u << STEP_CUTOVER}
+                      .reshard = {.keyspaces = {"own"}, .forbids_rollbacks = true,                 \
+                                  .step_mask = ROUND_STEPS | 1u << STEP_CUTOVER}
+#define ADOPTS_FROM(mode) MODE_CHANGES, .reshard = {.keyspaces = {"fill"}, .default_mode = mode}
 #define SEAL_FAULTS OUTAGES(3, 6), ACTIONS(ACTION_CUT_LINK, 1, 3), ACTIONS(ACTION_ISOLATE, 1, 2),  \
                     ACTIONS(ACTION_POWER_LOSS, 1, 3), ACTIONS(ACTION_CANCEL, 0, 1),                \
                     {FAULT_PARTITION_ONEWAY, 0, 2, 200, 2000, 0, 0}
@@ -120,6 +122,63 @@ static const struct plan plans[] = {
         .marks = {MARK_splits, MARK_merges},
         .n_marks = 2,
         .policies = {"MODE multi CONFLICT siblings", "MODE multi CONFLICT crdt SHARDS 2"},
+    },
+    {
+        .name = "seal-memory",
+        .about = "sealed MODE multi replicas that acknowledge writes before a sync lose power",
+        .machines = 3, .shards = 1, .faults_ms = 6000, LAN, .traits = PLAN_LOSSY,
+        SEALS("MODE multi DURABILITY memory"),
+        .faults = {ACTIONS(ACTION_POWER_LOSS, 4, 8)},
+        .marks = {MARK_leaderless_seals, MARK_cutovers},
+        .n_marks = 2,
+    },
+    {
+        .name = "seal-multi-moves",
+        .about = "the replicas of a MODE multi keyspace move to other servers during reshardings",
+        .machines = 5, .shards = 1, .faults_ms = 10000, LAN, SEALS("MODE multi"), .is_long = true,
+        .faults = {{FAULT_MEMBERSHIP, 4, 8, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE}, OUTAGES(1, 4)},
+        .marks = {MARK_leaderless_seals, MARK_cutovers, MARK_server_commands},
+        .n_marks = 3,
+    },
+    {
+        .name = "seal-paxos-moves",
+        .about = "the replicas of a MODE paxos keyspace move to other servers during reshardings",
+        .machines = 5, .shards = 1, .faults_ms = 10000, LAN, SEALS("MODE paxos"), .is_long = true,
+        .faults = {{FAULT_MEMBERSHIP, 4, 8, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE}, OUTAGES(1, 4)},
+        .marks = {MARK_leaderless_seals, MARK_cutovers, MARK_server_commands},
+        .n_marks = 3,
+    },
+    {
+        .name = "adopt-multi-moves",
+        .about = "the replicas of a `default` of MODE multi move to other servers during ADOPT",
+        .machines = 5, .shards = 1, .faults_ms = 10000, LAN, ADOPTS_FROM("multi"), .is_long = true,
+        .faults = {{FAULT_MEMBERSHIP, 4, 8, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE}, OUTAGES(1, 4)},
+        .marks = {MARK_leaderless_seals, MARK_adoptions, MARK_server_commands},
+        .n_marks = 3,
+    },
+    {
+        .name = "adopt-paxos-moves",
+        .about = "the replicas of a `default` of MODE paxos move to other servers during ADOPT",
+        .machines = 5, .shards = 1, .faults_ms = 10000, LAN, ADOPTS_FROM("paxos"), .is_long = true,
+        .faults = {{FAULT_MEMBERSHIP, 4, 8, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE}, OUTAGES(1, 4)},
+        .marks = {MARK_leaderless_seals, MARK_adoptions, MARK_server_commands},
+        .n_marks = 3,
+    },
+    {
+        .name = "adopt-multi",
+        .about = "keyspaces adopt keys from a `default` of MODE multi, with a fault at each step",
+        .machines = 4, .shards = 1, .faults_ms = 8000, LAN, ADOPTS_FROM("multi"),
+        .faults = {SEAL_FAULTS},
+        .marks = {MARK_adoptions, MARK_leaderless_seals, MARK_prefixes_reopened},
+        .n_marks = 3,
+    },
+    {
+        .name = "adopt-paxos",
+        .about = "keyspaces adopt keys from a `default` of MODE paxos, with a fault at each step",
+        .machines = 4, .shards = 1, .faults_ms = 8000, LAN, ADOPTS_FROM("paxos"),
+        .faults = {SEAL_FAULTS},
+        .marks = {MARK_adoptions, MARK_majority_seals},
+        .n_marks = 2,
     },
     {
         .name = "reshard-resume",

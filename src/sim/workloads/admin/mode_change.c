@@ -8,7 +8,9 @@
  *         failed. Each write with an unknown outcome counts at most once.
  *    MC2  In a session, a read includes the session's writes and never goes back in time.
  *    MC3  Without faults, no client receives an error, and WAIT reaches another replica.
- *    MC4  Without faults, a client waits at most PAUSE_MS_MAX for its next reply. */
+ *    MC4  Without faults, a client waits at most PAUSE_MS_MAX for its next reply.
+ *
+ * With PLAN_LOSSY, acknowledged writes may be lost, so only the upper limits apply. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -151,7 +153,8 @@ static void send_next_request(struct workload_client *client)
 static void check_read(struct workload_client *client, struct sent_command sent, int64_t value)
 {
     struct counter *counter = counter_of(client, sent.type);
-    const int64_t min = sent.kind == SENT_READ ? counter->session_min : 0;
+    const bool may_lose = (client->run->world->plan->traits & PLAN_LOSSY) != 0;
+    const int64_t min = sent.kind == SENT_READ && !may_lose ? counter->session_min : 0;
 
     if (value < min || value > counter->n_possible)
         world_fail(client->run->world,
@@ -161,7 +164,7 @@ static void check_read(struct workload_client *client, struct sent_command sent,
                    counter->n_possible, value < min ? "MC2" : "MC1");
     counter->session_min = value;
     /* In MODE multi, a replica may still lack writes, so a final read is repeated until then. */
-    if (sent.kind == SENT_FINAL_READ && value >= counter->n_acknowledged)
+    if (sent.kind == SENT_FINAL_READ && (may_lose || value >= counter->n_acknowledged))
         session_of(client)->n_verified++;
 }
 

@@ -133,6 +133,11 @@ static void start_resharding(struct world *w, const struct meta *meta)
 
     if (plan->changes_mode) {
         start_mode_change(w);
+    } else if (plan->default_mode != NULL &&
+               strcmp(
+                   policy_mode_name(meta_keyspace_by_name(meta, BYTES_OF("default"))->policy.mode),
+                   plan->default_mode) != 0) {
+        send_command(&o->main_conn, "KEYSPACE ALTER default MODE %s", plan->default_mode);
     } else if (k == NULL) {
         send_command(&o->main_conn, "KEYSPACE CREATE %s %s SHARDS %u ADOPT", name,
                      plan->adopt_options != NULL ? plan->adopt_options : "MODE raft", shards);

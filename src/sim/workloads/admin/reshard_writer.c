@@ -96,7 +96,10 @@ static void put_random_command(struct reshard_writer *writer)
     const struct world *w = writer->conn.world;
     const char *keyspace = reshard_draw_keyspace(w, &writer->prng);
     const uint32_t row = random_below(writer, sizeof commands / sizeof *commands);
-    const char *text = commands[row].text;
+    /* A stream or a lock would prevent a change to a mode that cannot store it. */
+    const bool is_unsuitable = w->plan->reshard.default_mode != NULL && commands[row].type != 0 &&
+                               strchr("xk", commands[row].type) != NULL;
+    const char *text = is_unsuitable ? commands[0].text : commands[row].text;
 
     snprintf(writer->prefix, sizeof writer->prefix, "%s:", keyspace);
     if (strcmp(keyspace, "default") == 0) writer->prefix[0] = 0;
@@ -134,7 +137,9 @@ static void on_reply(void *ctx, struct bytes reply)
     struct reshard_writer *writer = ctx;
     /* Random commands cause these errors, whether or not a resharding is running. */
     const bool is_ordinary = bytes_start_with(reply, "-ERR no such key") ||
-                             bytes_start_with(reply, "-ERR source and destination");
+                             bytes_start_with(reply, "-ERR source and destination") ||
+                             (writer->conn.world->plan->workload == &workload_mode_change &&
+                              bytes_start_with(reply, "-MODE"));
 
     writer->replies_left--;
     if (!bytes_start_with(reply, "-") || is_ordinary) return;

@@ -7,6 +7,7 @@
 #include "base/hash.h"
 #include "replication/paxos/paxos_state.h"
 #include "shard/paxos/acceptor.h"
+#include "shard/reshard/seal_exchange.h"
 #include "shard/shard_world.h"
 
 static struct shard_world *three_acceptors(void)
@@ -319,6 +320,52 @@ static void write_with_key_of_another_slot_is_refused_entirely(void **state)
     shards_free(w);
 }
 
+/* ---- the seal of a resharding ---- */
+
+/* Asserts that the request is refused or gets no majority. */
+static void expect_no_majority(struct shard_world *w, uint32_t id, const char *line)
+{
+    if (shards_submit(w, id, line) != SHARD_ACCEPTED) return;
+    const struct shard_reply_condition ours = w->condition;
+    shards_run(w, 500);
+    assert_int_not_equal(shard_check_reply_condition(w->replicas[id].shard, &ours), CONDITION_MET);
+    shard_release_reply_condition(w->replicas[id].shard, &ours);
+}
+
+static void fenced_majority_serves_only_its_proposer(void **state)
+{
+    struct shard_world *w = three_acceptors();
+    struct paxos *proposer = w->replicas[1].shard->acceptor->core;
+    const struct paxos_fence fence = {paxos_epoch(proposer), {1}};
+    (void)state;
+
+    expect_reply_with_retries(w, 3, "SET a old", "+OK\r\n");
+    expect_reply_with_retries(w, 2, "SET b old", "+OK\r\n");
+    paxos_set_fence(proposer, fence);
+    paxos_set_fence(w->replicas[2].shard->acceptor->core, fence);
+    expect_no_majority(w, 3, "GET a");
+    expect_no_majority(w, 3, "SET a new");
+    expect_no_majority(w, 2, "SET b new");
+    expect_no_majority(w, 1, "GET a");
+    paxos_confirm_fence(proposer, (struct server_id){2});
+    expect_reply_with_retries(w, 1, "GET a", "$3\r\nold\r\n");
+    shards_free(w);
+}
+
+static void truncated_seal_message_is_refused(void **state)
+{
+    static const uint8_t probe[29] = {SEAL_MESSAGE_TAG, EXCHANGE_PROBE};
+    struct shard_world *w = three_acceptors();
+    (void)state;
+
+    for (size_t len = 1; len <= sizeof probe; len++)
+        assert_int_equal(shard_receive_leaderless(w->replicas[1].shard, (struct server_id){2},
+                                                  (struct bytes){probe, len}, NULL, true, w->now,
+                                                  w->wall),
+                         len == sizeof probe - 1);
+    shards_free(w);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -331,6 +378,8 @@ int main(void)
         cmocka_unit_test(second_large_slot_fill_waits_for_next_iteration),
         cmocka_unit_test(occupied_slot_query_counts_only_members_in_new_epoch),
         cmocka_unit_test(write_with_key_of_another_slot_is_refused_entirely),
+        cmocka_unit_test(fenced_majority_serves_only_its_proposer),
+        cmocka_unit_test(truncated_seal_message_is_refused),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

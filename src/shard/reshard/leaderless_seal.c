@@ -314,6 +314,8 @@ static struct server_id find_missing(const struct shard *s, const struct exchang
  * majority, because the pending writes of the other replicas end with an unknown outcome. */
 static bool has_enough_replies(const struct shard *s, const struct exchange *x)
 {
+    if (MUTATED(s->config.reshard_bugs.seals_minority) && x->request.kind == EXCHANGE_FINISH)
+        return find_missing(s, x, x->replied).v == 0;
     const uint32_t expected = connected_members(s, x) &
                               (x->request.kind == EXCHANGE_PROBE ? UINT32_MAX : x->responsive);
     const uint32_t round_trips = x->request.kind == EXCHANGE_SEAL ? SEAL_ROUND_TRIPS : ROUND_TRIPS;
@@ -352,7 +354,8 @@ static void advance_round(struct shard *s, struct exchange *x)
         return;
     }
     for (uint32_t i = 0; i < x->n_members; i++)
-        if ((x->replied & 1u << i) != 0) finished[n++] = x->members[i];
+        if ((x->replied & 1u << i) != 0 || MUTATED(s->config.reshard_bugs.seals_minority))
+            finished[n++] = x->members[i];
     if (!seal_mode_of(s)->has_final_state(s, finished, n)) return;
     evaluation_flush_shared_entry(s);
     x->status.end_after = raft_last_index(s->raft);

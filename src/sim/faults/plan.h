@@ -322,6 +322,7 @@ struct plan_reshard {
     const char *keyspaces[PLAN_RESHARD_KEYSPACES_MAX];
     /* The options of KEYSPACE CREATE ... ADOPT, or NULL for MODE raft. */
     const char *adopt_options;
+    bool has_large_writes;    /* Some writes are so large that later messages overtake them. */
     bool forbids_rollbacks;   /* Enables rule SL4 of checkers/seal_check.h. */
     const char *default_mode; /* If not NULL, the operator first gives `default` this mode. */
     uint32_t step_mask; /* The steps at which FAULT_RESHARD may trigger, or 0 for all steps. */

@@ -124,6 +124,18 @@ static const struct plan plans[] = {
         .policies = {"MODE multi CONFLICT siblings", "MODE multi CONFLICT crdt SHARDS 2"},
     },
     {
+        .name = "seal-lag",
+        .about = "the messages of a MODE multi seal overtake large writes on slow links",
+        .machines = 3, .shards = 1, .faults_ms = 6000, LAN, .regions = "abc",
+        .link = {.rtt_ms = 5, .mbit = 30}, .workload = &workload_mode_change,
+        .policies = {"MODE multi"}, .initial_level = META_FEATURE_LEVEL_MAX,
+        .reshard = {.keyspaces = {"own"}, .has_large_writes = true, .step_mask = ROUND_STEPS,
+                    .transfer_bytes_per_s = 8 << 20},
+        .faults = {ACTIONS(ACTION_DISCONNECT, 1, 2)},
+        .marks = {MARK_leaderless_seals, MARK_cutovers},
+        .n_marks = 2,
+    },
+    {
         .name = "seal-memory",
         .about = "sealed MODE multi replicas that acknowledge writes before a sync lose power",
         .machines = 3, .shards = 1, .faults_ms = 6000, LAN, .traits = PLAN_LOSSY,

@@ -5,6 +5,7 @@ The bystander sends one SET at a time to each server, and its longest wait shows
 loop was held. A measurement lasts until the servers are idle again, so it includes the work of the
 replicas and the background work.
 """
+import re
 import socket
 import threading
 import time
@@ -22,6 +23,7 @@ TIMEOUT_S = 300
 BYSTANDER_PAUSE_S = 0.005
 # Leader balancing ends within this time after a restart. Its transfers would count as elections.
 BALANCING_S = 7
+ERROR = re.compile(rb"\r\n-[A-Z]{3}")  # The binary reply of DUMP contains shorter patterns.
 
 Command = tuple[str | bytes, ...]
 
@@ -31,7 +33,6 @@ class Operation:
     title: str
     fill: str  # The command that fills SOURCE, or "" for none.
     commands: Callable[[Server, int], list[Command]]  # Gets the leader and the number of elements.
-    in_multi: bool = True  # The operation is measured in MODE multi too.
 
 
 def command(line: str) -> Callable[[Server, int], list[Command]]:
@@ -40,6 +41,10 @@ def command(line: str) -> Callable[[Server, int], list[Command]]:
 
 def transaction(_: Server, n: int) -> list[Command]:
     return [("MULTI",), *(("SET", f"{KEYSPACE}:{i}", "1") for i in range(n)), ("EXEC",)]
+
+
+def many_arguments(_: Server, n: int) -> list[Command]:
+    return [("SADD", TARGET, *map(str, range(n)))]
 
 
 def restore(leader: Server, _: int) -> list[Command]:
@@ -53,17 +58,29 @@ OPERATIONS = (
     Operation("RENAME", "SADD", command("RENAME {s} {t}")),
     Operation("COPY", "SADD", command("COPY {s} {t}")),
     Operation("SPOP", "SADD", command("SPOP {s} {n}")),
-    Operation("SUNIONSTORE", "SADD", command("SUNIONSTORE {t} {s}"), in_multi=False),
+    Operation("SUNIONSTORE", "SADD", command("SUNIONSTORE {t} {s}")),
     Operation("ZREMRANGEBYRANK", "ZADD", command("ZREMRANGEBYRANK {s} 1 -1")),
-    Operation("ZUNIONSTORE", "ZADD", command("ZUNIONSTORE {t} 1 {s}"), in_multi=False),
+    Operation("ZUNIONSTORE", "ZADD", command("ZUNIONSTORE {t} 1 {s}")),
     Operation("LTRIM", "RPUSH", command("LTRIM {s} 0 0")),
-    Operation("SORT STORE", "RPUSH", command("SORT {s} DESC STORE {t}"), in_multi=False),
-    Operation("RESTORE", "SADD", restore, in_multi=False),
-    Operation("EXEC of SETs", "", transaction, in_multi=False),
+    Operation("LPOP", "RPUSH", command("LPOP {s} {n}")),
+    Operation("SORT STORE", "RPUSH", command("SORT {s} DESC STORE {t}")),
+    Operation("RESTORE", "SADD", restore),
+    Operation("DUMP", "SADD", command("DUMP {s}")),
+    Operation("XTRIM", "XADD", command("XTRIM {s} MAXLEN 1")),
+    Operation("XGROUP DESTROY", "XREADGROUP", command("XGROUP DESTROY {s} group")),
+    Operation("XGROUP DELCONSUMER", "XREADGROUP", command("XGROUP DELCONSUMER {s} group reader")),
+    Operation("SADD", "", many_arguments),
+    Operation("EXEC of SETs", "", transaction),
 )
 
 
 def fill_commands(name: str, n: int) -> list[Command]:
+    if name == "XADD":
+        return [(name, SOURCE, "*", "field", str(i)) for i in range(n)]
+    if name == "XREADGROUP":
+        read = (name, "GROUP", "group", "reader", "COUNT", str(FILL_STEP), "STREAMS", SOURCE, ">")
+        return [*fill_commands("XADD", n), ("XGROUP", "CREATE", SOURCE, "group", "0"),
+                *[read] * (n // FILL_STEP)]
     repeats = 2 if name == "ZADD" else 1
     return [(name, SOURCE, *(str(i) for i in range(first, first + FILL_STEP)
                              for _ in range(repeats)))
@@ -77,7 +94,7 @@ def encode(commands: list[Command]) -> bytes:
 
 def execute(server: Server, request: bytes) -> None:
     """Sends the request and reads all replies. Fails the benchmark if one is an error."""
-    end, window = b"$3\r\nend\r\n", b"\n"
+    end, window = b"$3\r\nend\r\n", b"\r\n"
     with socket.create_connection(("127.0.0.1", server.port), timeout=TIMEOUT_S) as s:
         sender = threading.Thread(target=s.sendall, args=(request + resp(b"ECHO", b"end"),),
                                   daemon=True)
@@ -85,7 +102,7 @@ def execute(server: Server, request: bytes) -> None:
         while not window.endswith(end):
             received = s.recv(1 << 20)
             window = window[-len(end):] + received
-            if not received or b"\n-" in window:
+            if not received or ERROR.search(window):
                 fail(f"a heavy operation failed: {window[window.find(b'-'):][:200]!r}")
         sender.join()
 

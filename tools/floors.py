@@ -24,6 +24,7 @@ PURE_SYSTEM = {
     "xxhash.h", "openssl/sha.h", "lua.h", "lauxlib.h", "lualib.h", "lua-bitop.h",
     "http_parser.h", "openssl/evp.h", "zstd.h", "zstd_errors.h", "setjmp.h", "emmintrin.h",
     "pcre2.h",
+    "ucontext.h", "sanitizer/asan_interface.h", "sanitizer/tsan_interface.h",
 }
 
 

@@ -2,8 +2,10 @@
 /* Evaluates requests on the leader. This file decides whether a request may run, runs the
  * commands on the newest state, proposes their effects as a log entry, and sets the reply
  * condition. shard.h defines these terms. */
+#include "base/hash.h"
 #include "base/mutation.h"
 #include "data/collection/field_ttl.h"
+#include "data/usage/usage.h"
 #include "script/cache.h"
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
@@ -210,8 +212,16 @@ static void rollback_request(struct shard *s, const struct shard_request *q, str
     if (q->external != NULL) external_section_release(q->external);
     if (q->outbox != NULL && q->outbox->messages != NULL) q->outbox->messages->len = 0;
     if (s->eval.refusal != SHARD_ACCEPTED) at = out->len;
-    memmove(out->at + start, out->at + at, out->len - at);
+    if (at < out->len) memmove(out->at + start, out->at + at, out->len - at);
     out->len -= at - start;
+}
+
+void evaluation_undo_suspended(struct shard *s, const struct shard_request *q, struct buf *out)
+{
+    store_allow_page_fetch(s->store, false);
+    s->eval.read_time.ms = 0;
+    rollback_request(s, q, out, 0, out->len);
+    if (s->next_entry.buf.cap > ENTRY_RETAINED_BYTES_MAX) buf_free(&s->next_entry.buf);
 }
 
 static enum error_code out_of_space_error(const struct shard *s, const struct shard_request *q)
@@ -279,13 +289,38 @@ static bool has_script_run_out_of_space(const struct command_call *call, size_t 
            memcmp(out->at + at + 1, text.at, text.len) == 0;
 }
 
+/* Records the uses that concern a whole request: an id, WATCH, and the hash slots of an EXEC. */
+static void record_request_usage(const struct usage_scope *usage, const struct shard_request *q)
+{
+    int32_t slot = -1;
+    bool writes = false, leaves_slot = false;
+
+    for (uint32_t i = 0; i < q->n_watches; i++) {
+        leaves_slot |= slot >= 0 && slot != key_slot(q->watches[i].key);
+        slot = key_slot(q->watches[i].key);
+    }
+    for (uint32_t i = 0; i < q->n_commands; i++) {
+        writes |= (q->commands[i]->flags & CF_WRITE) != 0;
+        leaves_slot = leaves_slot || (q->is_exec && usage_leaves_slot(q->commands[i], q->args[i],
+                                                                      q->n_args[i], &slot));
+    }
+    /* A cross-shard read may repeat its parts as an EXEC that only watches and reads. */
+    const bool may_be_part = q->is_cross_shard || (q->n_watches > 0 && !writes);
+    if (leaves_slot && !may_be_part) usage_record(usage, COMMAND_EXEC, USAGE_SEVERAL_SLOTS);
+    if (writes && q->n_watches > 0) usage_record(usage, COMMAND_EXEC, USAGE_COMPARISON);
+    if (writes && q->request_id.len > 0)
+        usage_record(usage, COMMAND_CLIENT_REQUEST, USAGE_REQUEST_ID);
+}
+
 static bool run_commands(struct shard *s, const struct shard_request *q, struct reply *reply,
                          bool may_write_now)
 {
     const uint64_t from = command_reply_bytes(reply, q->external);
     s->eval.request = q;
     const size_t start = reply->out->len, entry_len = s->next_entry.buf.len;
+    const struct usage_scope usage = {.table = q->usage, .group = s->config.group};
     bool stopped = false;
+    if (UNLIKELY(q->is_exec || q->request_id.len > 0)) record_request_usage(&usage, q);
     if (may_write_now && UNLIKELY(shard_is_corrupt(s))) corruption_replace_keys(s, q);
     if (UNLIKELY(s->notify.events != NULL)) s->notify.events->origins = cursor_of(q->origins);
     if (q->is_exec) reply_array(reply, q->n_commands);
@@ -311,6 +346,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
             .outbox = q->outbox,
             .caller = q->caller,
             .events = s->notify.events,
+            .usage = &usage,
             .full_error = out_of_space_error(s, q),
             .aborted = &stopped,
         };
@@ -326,6 +362,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
         else if (UNLIKELY(stopped))
             rollback_request(s, q, reply->out, start, at);
     }
+    if (UNLIKELY(s->eval.is_in_steps)) site_large_await_retry(s);
     const bool awaits_page = fetch_end_pages(s, q);
     if (HAS_HOOK(s, check_limits) && !stopped && !corruption_was_encountered(s))
         stopped = refuse_if_over_limit(s, q, reply, start);
@@ -551,7 +588,8 @@ static bool is_simple_command(const struct shard_request *q)
  * by entry index. A script cannot share, because it may have to be undone alone. */
 static bool can_share_entry(struct shard *s, const struct shard_request *q)
 {
-    if (q->borrowed_block != NULL || q->n_watches > 0 || UNLIKELY(shard_is_corrupt(s)))
+    if (q->borrowed_block != NULL || q->n_watches > 0 || s->eval.is_in_steps ||
+        UNLIKELY(shard_is_corrupt(s)))
         return false;
     return HAS_HOOK(s, can_share_entry) ? s->mode->hooks.can_share_entry(s, q)
                                         : is_simple_command(q);
@@ -763,33 +801,17 @@ static enum shard_refusal check_can_run(struct shard *s, const struct shard_requ
     return refusal == SHARD_KEYS_LOCKED && ignores_locks ? SHARD_ACCEPTED : refusal;
 }
 
-static enum shard_refusal run_request(struct shard *s, const struct shard_request *q,
-                                      struct reply *reply, struct shard_reply_condition *condition)
+enum shard_refusal evaluation_run_admitted(struct shard *s, const struct shard_request *q,
+                                           struct reply *reply,
+                                           struct shard_reply_condition *condition,
+                                           bool may_write_now)
 {
-    /* After a process pause, requests arrive before the shard's next tick. Advance the
-     * time here, or a lease that expired during the pause would still look valid. */
-    if (q->monotonic_now.ns > s->now.ns) s->now = q->monotonic_now;
-    enum shard_refusal refusal = check_can_run(s, q);
-    if (refusal != SHARD_ACCEPTED) return refusal;
-    if (evaluation_must_yield(s, q)) return SHARD_BUSY;
-    if (HAS_HOOK(s, run_request)) return s->mode->hooks.run_request(s, q, reply, condition);
-    if (HAS_HOOK(s, is_behind_request) && s->mode->hooks.is_behind_request(s, q))
-        return SHARD_BEHIND;
-    bool may_write_now = true;
-    refusal = check_can_write(s, q);
-    if (refusal != SHARD_ACCEPTED) {
-        if (has_write_command(q) || shard_request_has_expired_key(s, q)) return refusal;
-        if (is_too_late_to_read(s, q->read)) return SHARD_BUSY;
-        may_write_now = false; /* A read can proceed even though writes are refused. */
-    }
-    if (HAS_HOOK(s, remove_corrupt_keys) && may_write_now && UNLIKELY(shard_is_corrupt(s)))
-        s->mode->hooks.remove_corrupt_keys(s, q);
     if (q->request_id.len > 0 && has_write_command(q))
         return run_deduplicated(s, q, reply, condition);
     if (lock_acquire_must_wait(s, q)) return SHARD_AWAITS_LOCK;
     if (can_share_entry(s, q)) {
         run_in_shared_entry(s, q, reply, condition, may_write_now);
-        refusal = s->eval.refusal;
+        const enum shard_refusal refusal = s->eval.refusal;
         s->eval.refusal = SHARD_ACCEPTED;
         return refusal;
     }
@@ -808,6 +830,34 @@ static enum shard_refusal run_request(struct shard *s, const struct shard_reques
     if (!has_run) set_watch_condition(s, q, condition);
     if (UNLIKELY(q->is_import) && has_run) site_mirror_extend_condition(s, q, condition);
     return SHARD_ACCEPTED;
+}
+
+static enum shard_refusal run_request(struct shard *s, const struct shard_request *q,
+                                      struct reply *reply, struct shard_reply_condition *condition)
+{
+    /* After a process pause, requests arrive before the shard's next tick. Advance the
+     * time here, or a lease that expired during the pause would still look valid. */
+    if (q->monotonic_now.ns > s->now.ns) s->now = q->monotonic_now;
+    enum shard_refusal refusal = check_can_run(s, q);
+    if (refusal == SHARD_BUSY && s->site != NULL)
+        return site_large_complete(s, q, reply, condition);
+    if (refusal != SHARD_ACCEPTED) return refusal;
+    if (evaluation_must_yield(s, q)) return SHARD_BUSY;
+    if (HAS_HOOK(s, run_request)) return s->mode->hooks.run_request(s, q, reply, condition);
+    if (HAS_HOOK(s, is_behind_request) && s->mode->hooks.is_behind_request(s, q))
+        return SHARD_BEHIND;
+    bool may_write_now = true;
+    refusal = check_can_write(s, q);
+    if (refusal != SHARD_ACCEPTED) {
+        if (has_write_command(q) || shard_request_has_expired_key(s, q)) return refusal;
+        if (is_too_late_to_read(s, q->read)) return SHARD_BUSY;
+        may_write_now = false; /* A read can proceed even though writes are refused. */
+    }
+    if (HAS_HOOK(s, remove_corrupt_keys) && may_write_now && UNLIKELY(shard_is_corrupt(s)))
+        s->mode->hooks.remove_corrupt_keys(s, q);
+    if (s->site != NULL && site_large_is_needed(s, q))
+        return site_large_start(s, q, reply, condition, may_write_now);
+    return evaluation_run_admitted(s, q, reply, condition, may_write_now);
 }
 
 enum shard_refusal shard_run_request(struct shard *s, const struct shard_request *q,

@@ -6,6 +6,7 @@
 #include "base/hash.h"
 #include "base/mutation.h"
 #include "data/collection/blocking.h"
+#include "data/usage/usage.h"
 #include "route/request/request_eval.h"
 
 enum {
@@ -536,9 +537,19 @@ static enum shard_refusal execute_without_blocking(struct server *s, struct try_
 
     q.args = &args;
     q.n_args = &n_args;
+    if (t->parsed.type != ITEM_STREAM) q.usage = NULL; /* See record_pop_usage(). */
     const enum shard_refusal refusal = shard_run_request(t->gs->shard, &q, &t->reply, t->condition);
     if (refusal == SHARD_ACCEPTED) waiter_free(s, t->waiter);
     return refusal;
+}
+
+/* Executes a blocking command that has found elements. MODE multi may do so in steps, and then
+ * ignores `nth` in the call that completes the command. */
+static enum shard_refusal serve_try(struct server *s, struct try_context *t, uint32_t nth)
+{
+    t->waiter = hmap_find(&t->lease->by_ticket, t->ticket);
+    t->request.may_run_in_steps = true;
+    return execute_without_blocking(s, t, nth);
 }
 
 static void write_try_result(const struct server *s, const struct try_context *t,
@@ -612,6 +623,20 @@ static enum shard_refusal enqueue_with_quorum_check(struct server *s, struct try
     return refusal;
 }
 
+/* Records a blocking pop or move for KEYSPACE PREVIEW. The execution would not do, because it may have only
+ * one of the keys, and does not happen after a timeout. */
+static void record_pop_usage(const struct try_context *t)
+{
+    const struct usage_scope usage = {.table = t->request.usage, .group = t->gs->group};
+
+    usage_record_call(&(struct command_call){.command = t->parsed.command,
+                                             .args = t->parsed.args,
+                                             .n_args = t->parsed.n_args,
+                                             .usage = &usage});
+    if (t->request.request_id.len > 0)
+        usage_record(&usage, COMMAND_CLIENT_REQUEST, USAGE_REQUEST_ID);
+}
+
 static enum shard_refusal evaluate_try(struct server *s, struct try_context *t)
 {
     struct shard *shard = t->gs->shard;
@@ -619,6 +644,8 @@ static enum shard_refusal evaluate_try(struct server *s, struct try_context *t)
     const bool in_paxos = shard_has_capability(shard, CAPABILITY_SLOT_OWNERS);
     uint32_t nth;
 
+    if (refusal == SHARD_BUSY && shard_awaits_retry(shard, t->request.ticket))
+        return serve_try(s, t, 0);
     if (refusal != SHARD_ACCEPTED) return refusal;
     const enum error_code error = in_paxos
                                       ? shard_check_can_block(shard, &t->request, t->parsed.type)
@@ -628,8 +655,9 @@ static enum shard_refusal evaluate_try(struct server *s, struct try_context *t)
         return SHARD_ACCEPTED;
     }
     t->waiter = hmap_find(&t->lease->by_ticket, t->ticket);
+    if (t->waiter == NULL && t->parsed.type != ITEM_STREAM) record_pop_usage(t);
     const enum pop_order order = check_pop_order(s, t, &nth);
-    if (order == POP_NOW && !(t->flags & TRY_PEEK_ONLY)) return execute_without_blocking(s, t, nth);
+    if (order == POP_NOW && !(t->flags & TRY_PEEK_ONLY)) return serve_try(s, t, nth);
     if (order == POP_NO_ELEMENT && t->parsed.type == ITEM_STREAM && !(t->flags & TRY_WAS_QUEUED) &&
         (t->waiter == NULL || !(t->parsed.command->flags & CF_WRITE)))
         return enqueue_stream_reader(s, t);

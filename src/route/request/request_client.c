@@ -137,11 +137,13 @@ static inline enum shard_refusal run_command_locally(struct server *s,
         .caller = UNLIKELY(c->is_restricted) && command_uses_undeclared_keys(call->command)
                       ? caller_of_client(s, c)
                       : NULL,
+        .usage = c->is_importing ? NULL : &s->keyspace_stats.usage,
         .is_import = c->is_importing,
         .no_touch = c->no_touch,
         .writer.client = request_client_id(c),
         .borrowed_block = s->route->borrowed_block,
         .borrowed_offset = s->route->borrowed_offset,
+        .may_run_in_steps = call->withheld_bytes != NULL,
         .fetch_tag = call->withheld_bytes != NULL ? &fetch : NULL,
         .external = a->external.block == NULL ? &a->external : NULL,
         .pressure = request_memory_pressure(s, gs),

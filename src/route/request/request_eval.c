@@ -196,6 +196,7 @@ struct shard_request request_to_shard_request(struct server *s, const struct dec
         .is_exec = r->kind == FORWARD_EXEC,
         .outbox = route_reset_outbox(s),
         .caller = caller_of_request(s, d, r),
+        .usage = d->is_import ? NULL : &s->keyspace_stats.usage,
         .is_import = d->is_import,
         .no_touch = d->no_touch,
         .writer = writer_of_request(r),
@@ -231,6 +232,7 @@ enum shard_refusal evaluate_commands(struct server *s, struct group_state *gs, s
         q.fetch_tag = fetch_wait_tag_ptr(s, r);
         q.request_id = f.dedup_id;
         q.position = position;
+        q.may_run_in_steps = true;
         refusal = request_keys_belong_to_group(s, r->group, &d)
                       ? shard_run_request(gs->shard, &q, &reply, condition)
                       : SHARD_PREFIX_CLOSED;

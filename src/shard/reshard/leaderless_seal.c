@@ -22,6 +22,8 @@ enum {
     TIMEOUT_MS = 1000, /* After this time, a probe fails and a request expires. */
     POLL_MS = 1,       /* How often a sealing round checks for events that cause no iteration. */
     ROUND_TRIPS = 4,
+    /* Before it replies to SEAL, a replica must get the metadata and finish its pending writes. */
+    SEAL_ROUND_TRIPS = 8,
 };
 static_assert(META_REPLICAS_MAX <= 32, "a set of replicas must fit a uint32_t");
 
@@ -44,7 +46,8 @@ struct seal_exchanges {
     struct seal_message pending; /* The request to reply to. The kind is 0 if there is none. */
     struct instant pending_since;
     struct buf request_bytes, reply_bytes;
-    struct buf messages; /* An array of struct causal_msg, for shard_out. */
+    /* Arrays of struct causal_msg: this iteration's own messages, and all those in shard_out. */
+    struct buf queued, messages;
 };
 
 const struct seal_mode *seal_mode_of(const struct shard *s)
@@ -61,7 +64,7 @@ static struct seal_exchanges *get_exchanges(struct shard *s)
     all = s->reshard.exchanges = mem_alloc_zeroed(mem, sizeof *all);
     all->current.request.writes = all->current.reported = version_vector_new(mem);
     all->pending.writes = version_vector_new(mem);
-    all->request_bytes = all->reply_bytes = all->messages = buf_new(mem);
+    all->request_bytes = all->reply_bytes = all->queued = all->messages = buf_new(mem);
     /* A reply to an exchange before a restart must not match a new exchange. */
     all->current.request.id = (s->config.causal.incarnation << 32) + s->now.ns;
     return all;
@@ -77,6 +80,7 @@ void seal_exchange_free(struct shard *s)
     version_vector_free(&all->pending.writes);
     buf_free(&all->request_bytes);
     buf_free(&all->reply_bytes);
+    buf_free(&all->queued);
     buf_free(&all->messages);
     mem_free(s->config.mem, all, sizeof *all);
     s->reshard.exchanges = NULL;
@@ -137,18 +141,27 @@ static bool decode_message(struct bytes body, struct seal_message *m)
            version_vector_decode(&in, &m->writes) && cursor_remaining(&in) == 0;
 }
 
-/* Adds a message after those of the mode. `body` must not change in this iteration. */
-static void send_message(struct shard *s, struct server_id to, const struct buf *body,
-                         struct shard_out *out)
+/* Queues a message. `body` must not change in this iteration. */
+static void send_message(struct shard *s, struct server_id to, const struct buf *body)
 {
-    struct buf *messages = &s->reshard.exchanges->messages;
     const struct causal_msg message = {.to = to, .body = buf_bytes(body)};
 
-    if (messages->len == 0 && out->n_leaderless_msgs > 0)
-        buf_put(messages, out->leaderless_msgs, out->n_leaderless_msgs * sizeof message);
-    buf_put(messages, &message, sizeof message);
-    out->leaderless_msgs = (const struct causal_msg *)(const void *)messages->at;
-    out->n_leaderless_msgs++;
+    buf_put(&s->reshard.exchanges->queued, &message, sizeof message);
+}
+
+void seal_exchange_add_messages(struct shard *s, struct shard_out *out)
+{
+    struct seal_exchanges *all = s->reshard.exchanges;
+
+    if (all == NULL || all->queued.len == 0) return;
+    all->messages.len = 0;
+    if (out->n_leaderless_msgs > 0)
+        buf_put(&all->messages, out->leaderless_msgs,
+                out->n_leaderless_msgs * sizeof(struct causal_msg));
+    buf_put(&all->messages, all->queued.at, all->queued.len);
+    all->queued.len = 0;
+    out->leaderless_msgs = (const struct causal_msg *)(const void *)all->messages.at;
+    out->n_leaderless_msgs = (uint32_t)(all->messages.len / sizeof(struct causal_msg));
 }
 
 static void store_request(struct shard *s, const struct seal_message *request)
@@ -233,7 +246,7 @@ static void reply_to_request(struct shard *s, struct shard_out *out)
         if (sender.v == s->config.self.v)
             record_reply(&all->current, sender, &reply);
         else
-            send_message(s, sender, &all->reply_bytes, out);
+            send_message(s, sender, &all->reply_bytes);
     } else if (request->kind != EXCHANGE_PROBE) {
         wake_at(out, (struct instant){s->now.ns + POLL_MS * NS_PER_MS});
     }
@@ -301,12 +314,15 @@ static struct server_id find_missing(const struct shard *s, const struct exchang
  * majority, because the pending writes of the other replicas end with an unknown outcome. */
 static bool has_enough_replies(const struct shard *s, const struct exchange *x)
 {
+    if (MUTATED(s->config.reshard_bugs.seals_minority) && x->request.kind == EXCHANGE_FINISH)
+        return find_missing(s, x, x->replied).v == 0;
     const uint32_t expected = connected_members(s, x) &
                               (x->request.kind == EXCHANGE_PROBE ? UINT32_MAX : x->responsive);
+    const uint32_t round_trips = x->request.kind == EXCHANGE_SEAL ? SEAL_ROUND_TRIPS : ROUND_TRIPS;
+    const uint64_t slow_ns = rtt_timeout_ns(SLOW_MS * NS_PER_MS, round_trips, shard_rtt_ns(s));
 
     return find_missing(s, x, x->replied).v == 0 &&
-           ((expected & ~x->replied) == 0 ||
-            s->now.ns >= after_timeout(s, x->began_at, SLOW_MS).ns);
+           ((expected & ~x->replied) == 0 || s->now.ns >= x->began_at.ns + slow_ns);
 }
 
 static void advance_probe(struct shard *s, struct exchange *x)
@@ -338,7 +354,8 @@ static void advance_round(struct shard *s, struct exchange *x)
         return;
     }
     for (uint32_t i = 0; i < x->n_members; i++)
-        if ((x->replied & 1u << i) != 0) finished[n++] = x->members[i];
+        if ((x->replied & 1u << i) != 0 || MUTATED(s->config.reshard_bugs.seals_minority))
+            finished[n++] = x->members[i];
     if (!seal_mode_of(s)->has_final_state(s, finished, n)) return;
     evaluation_flush_shared_entry(s);
     x->status.end_after = raft_last_index(s->raft);
@@ -350,14 +367,16 @@ static void send_requests(struct shard *s, struct exchange *x, struct shard_out 
 
     if (x->status.end_after.v != 0) return;
     if (!x->has_ended && s->now.ns >= x->repeat_at.ns) {
-        x->repeat_at = after_timeout(s, s->now, REPEAT_MS);
+        /* A replica drops requests until its metadata shows the resharding. This interval does not
+         * grow with the round-trip time, or a distant replica would then count as slow. */
+        x->repeat_at.ns = s->now.ns + REPEAT_MS * NS_PER_MS;
         encode_message(&all->request_bytes, &x->request);
         for (uint32_t i = 0; i < x->n_members; i++) {
             if ((x->replied & 1u << i) != 0) continue;
             if (x->members[i].v == s->config.self.v)
                 store_request(s, &x->request);
             else
-                send_message(s, x->members[i], &all->request_bytes, out);
+                send_message(s, x->members[i], &all->request_bytes);
         }
     }
     wake_at(out, x->request.kind == EXCHANGE_PROBE
@@ -400,7 +419,6 @@ void seal_exchange_on_iteration(struct shard *s, struct shard_out *out)
         return;
     }
     struct seal_exchanges *all = get_exchanges(s);
-    all->messages.len = 0;
     reply_to_request(s, out);
     if (sender.v == s->config.self.v)
         lead_exchanges(s, out);

@@ -56,8 +56,11 @@ static inline bool seal_is_exchange_message(struct bytes body)
 }
 /* Handles a message of an exchange. Returns false if the message is malformed. */
 MUST_USE bool seal_exchange_receive(struct shard *s, struct server_id from, struct bytes body);
-/* Advances the exchanges, and adds their messages to those of the mode in `out`. */
+/* Advances the exchanges. Call this before the mode collects its messages, because an exchange can
+ * make the mode send messages, which would overwrite the collected ones. */
 void seal_exchange_on_iteration(struct shard *s, struct shard_out *out);
+/* Adds the messages of the exchanges to those of the mode in `out`. */
+void seal_exchange_add_messages(struct shard *s, struct shard_out *out);
 void seal_exchange_free(struct shard *s);
 
 /* ---- adopted.c ---- */
@@ -74,6 +77,9 @@ void adopted_mark_entry(struct shard *s, struct bytes prefix);
 void acceptor_load_fence(struct shard *s);
 /* Ends the fence of an abandoned round, and appends the effect that deletes the stored fence. */
 void acceptor_remove_fence(struct shard *s, uint64_t round, struct buf *effects);
+/* Fetches the deletes that this replica has missed in the finished cleanup of an ADOPT, and returns
+ * whether it has them all. No request touches those keys again, so they would otherwise stay. */
+bool acceptor_has_adoption_deletes(struct shard *s, uint64_t round);
 /* Gives up the pending writes if the metadata shows a new ADOPT. Call this before the Paxos core
  * gets a new member list. */
 void acceptor_check_for_adoption(struct shard *s);

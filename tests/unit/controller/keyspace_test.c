@@ -2,9 +2,12 @@
 /* Tests when controller/keyspace.c replies to a client that waits for a KEYSPACE ALTER to
  * take effect. */
 #include "controller/promotion.h"
+#include "controller/reshard/control.h"
+#include "controller/reshard/data_check.h"
 #include "controller/reshard/space.h"
 #include "controller/warnings.h"
 #include "mem_test_alloc.h"
+#include "route/authorize.h"
 #include "route/reshard/reroute.h"
 #include "route/stats/report.h"
 #include "server/module_states.h"
@@ -176,6 +179,48 @@ void space_check_free(struct server *s, struct space_check *c)
 {
     (void)s, (void)c;
     fail();
+}
+
+struct data_check *data_check_begin(struct server *s, const struct bytes *args, uint32_t n_args)
+{
+    (void)s, (void)args, (void)n_args;
+    fail();
+    return NULL;
+}
+
+enum data_check_result data_check_step(struct server *s, struct data_check *c,
+                                       const struct client_ctx *client)
+{
+    (void)s, (void)c, (void)client;
+    fail();
+    return DATA_CHECK_UNAVAILABLE;
+}
+
+bool data_check_reply_if_refused(const struct data_check *c, struct reply *reply)
+{
+    (void)c, (void)reply;
+    fail();
+    return true;
+}
+
+void data_check_free(struct server *s, struct data_check *c)
+{
+    (void)s, (void)c;
+    fail();
+}
+
+bool client_may_see_all_keys(const struct client_ctx *c, enum command_id via)
+{
+    (void)c, (void)via;
+    return true;
+}
+
+const char *reshard_format_cause(const struct meta_reshard *r, bool shows_key,
+                                 char text[RESHARD_CAUSE_TEXT_MAX])
+{
+    (void)r, (void)shows_key, (void)text;
+    fail();
+    return "";
 }
 
 /* No command of these tests has side effects. */

@@ -96,7 +96,10 @@ static void put_random_command(struct reshard_writer *writer)
     const struct world *w = writer->conn.world;
     const char *keyspace = reshard_draw_keyspace(w, &writer->prng);
     const uint32_t row = random_below(writer, sizeof commands / sizeof *commands);
-    const char *text = commands[row].text;
+    /* A stream or a lock would prevent a change to a mode that cannot store it. */
+    const bool is_unsuitable = w->plan->reshard.default_mode != NULL && commands[row].type != 0 &&
+                               strchr("xk", commands[row].type) != NULL;
+    const char *text = is_unsuitable ? commands[0].text : commands[row].text;
 
     snprintf(writer->prefix, sizeof writer->prefix, "%s:", keyspace);
     if (strcmp(keyspace, "default") == 0) writer->prefix[0] = 0;
@@ -123,6 +126,11 @@ void reshard_writer_tick(struct reshard_writer *writer)
     writer->out.len = 0;
     for (uint32_t n = 1 + random_below(writer, PIPELINE_MAX); n > 0; n--)
         put_random_command(writer);
+    if (writer->conn.world->plan->reshard.has_large_writes && random_below(writer, 3) == 0) {
+        buf_putf(&writer->out, "SETRANGE %s{l}a 200000 x\r\nRENAME %s{l}a %s{l}b\r\n",
+                 writer->prefix, writer->prefix, writer->prefix);
+        writer->replies_left += 2;
+    }
     buf_put_u8(&writer->out, 0);
     world_log(writer->conn.world, "     the resharding's writer sends to s%u: %s",
               writer->conn.target + 1, (const char *)writer->out.at);
@@ -134,7 +142,9 @@ static void on_reply(void *ctx, struct bytes reply)
     struct reshard_writer *writer = ctx;
     /* Random commands cause these errors, whether or not a resharding is running. */
     const bool is_ordinary = bytes_start_with(reply, "-ERR no such key") ||
-                             bytes_start_with(reply, "-ERR source and destination");
+                             bytes_start_with(reply, "-ERR source and destination") ||
+                             (writer->conn.world->plan->workload == &workload_mode_change &&
+                              bytes_start_with(reply, "-MODE"));
 
     writer->replies_left--;
     if (!bytes_start_with(reply, "-") || is_ordinary) return;

@@ -5,32 +5,12 @@
 #define IN(name) (UINT32_C(1) << CATEGORY_##name)
 
 static const struct {
-    const char *name;
-    /* The command group, such as "string", whose commands are all in this ACL category, or NULL. */
-    const char *group;
+    const char *name, *group;
+    uint32_t feature_level;
 } categories[CATEGORY_END] = {
-    [CATEGORY_KEYSPACE] = {"@keyspace", "generic"},
-    [CATEGORY_READ] = {"@read", NULL},
-    [CATEGORY_WRITE] = {"@write", NULL},
-    [CATEGORY_SET] = {"@set", "set"},
-    [CATEGORY_SORTEDSET] = {"@sortedset", "sorted-set"},
-    [CATEGORY_LIST] = {"@list", "list"},
-    [CATEGORY_HASH] = {"@hash", "hash"},
-    [CATEGORY_STRING] = {"@string", "string"},
-    [CATEGORY_BITMAP] = {"@bitmap", "bitmap"},
-    [CATEGORY_HYPERLOGLOG] = {"@hyperloglog", "hyperloglog"},
-    [CATEGORY_GEO] = {"@geo", "geo"},
-    [CATEGORY_STREAM] = {"@stream", "stream"},
-    [CATEGORY_PUBSUB] = {"@pubsub", "pubsub"},
-    [CATEGORY_ADMIN] = {"@admin", NULL},
-    [CATEGORY_FAST] = {"@fast", NULL},
-    [CATEGORY_SLOW] = {"@slow", NULL},
-    [CATEGORY_BLOCKING] = {"@blocking", NULL},
-    [CATEGORY_DANGEROUS] = {"@dangerous", NULL},
-    [CATEGORY_CONNECTION] = {"@connection", "connection"},
-    [CATEGORY_TRANSACTION] = {"@transaction", "transactions"},
-    [CATEGORY_SCRIPTING] = {"@scripting", "scripting"},
-    [CATEGORY_JSON] = {"@json", "json"},
+#define CATEGORY(id, name, group, feature_level) {name, group, feature_level},
+#include "data/category.def"
+#undef CATEGORY
 };
 
 /* The commands whose categories differ from what their flags and group say. */
@@ -87,6 +67,20 @@ const char *category_name(enum acl_category category)
 {
     check(category < CATEGORY_END);
     return categories[category].name;
+}
+
+uint32_t category_feature_level(enum acl_category category)
+{
+    check(category < CATEGORY_END);
+    return categories[category].feature_level;
+}
+
+uint32_t command_group_feature_level(const struct command *c)
+{
+    for (uint32_t i = 0; i < CATEGORY_END; i++)
+        if (categories[i].feature_level != 0 && strcmp(categories[i].group, c->group) == 0)
+            return categories[i].feature_level;
+    return 0;
 }
 
 enum acl_category category_find(struct bytes name)

@@ -6,35 +6,19 @@
 
 #include "data/command.h"
 
-/* The order is that of ACL CAT. */
 enum acl_category {
-    CATEGORY_KEYSPACE,
-    CATEGORY_READ,
-    CATEGORY_WRITE,
-    CATEGORY_SET,
-    CATEGORY_SORTEDSET,
-    CATEGORY_LIST,
-    CATEGORY_HASH,
-    CATEGORY_STRING,
-    CATEGORY_BITMAP,
-    CATEGORY_HYPERLOGLOG,
-    CATEGORY_GEO,
-    CATEGORY_STREAM,
-    CATEGORY_PUBSUB,
-    CATEGORY_ADMIN,
-    CATEGORY_FAST,
-    CATEGORY_SLOW,
-    CATEGORY_BLOCKING,
-    CATEGORY_DANGEROUS,
-    CATEGORY_CONNECTION,
-    CATEGORY_TRANSACTION,
-    CATEGORY_SCRIPTING,
-    CATEGORY_JSON,
+#define CATEGORY(id, name, group, feature_level) CATEGORY_##id,
+#include "data/category.def"
+#undef CATEGORY
     CATEGORY_END,
 };
 
 /* Returns the name of a category with its "@", such as "@read". */
 const char *category_name(enum acl_category category);
+/* Returns the cluster feature level that an ACL rule with this category needs, or 0. */
+uint32_t category_feature_level(enum acl_category category);
+/* Returns the cluster feature level that all commands of the command's group need, or 0. */
+uint32_t command_group_feature_level(const struct command *c);
 /* Returns the category with this name, which has no "@" and may be in any case. Returns
  * CATEGORY_END if there is none. */
 enum acl_category category_find(struct bytes name);

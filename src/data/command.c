@@ -198,7 +198,7 @@ bool command_needs_redis_8(const struct command *c, const struct bytes *args, ui
         return set_has_option(args, n_args, "ifne") || set_has_option(args, n_args, "ifdeq") ||
                set_has_option(args, n_args, "ifdne");
     }
-    return strcmp(c->group, "json") == 0;
+    return false;
 }
 
 static uint64_t set_key_flags(const struct bytes *args, uint32_t n_args)

@@ -115,7 +115,7 @@ enum error_code eval_check_restricted_collection(const struct view *view, enum i
 {
     const enum error_code error = data_type_of(type)->leaderless_error;
 
-    if (view->below_level_5 && type_has_flag(type, TYPE_NEEDS_LEVEL_5)) return ERROR_NEWER_COMMAND;
+    if (type_is_too_new(view, type)) return ERROR_NEWER_COMMAND;
     if (!view->in_paxos) return ERROR_NONE;
     return error == ERROR_NONE && n > PAXOS_ELEMENTS_MAX ? ERROR_PAXOS_LARGE : error;
 }

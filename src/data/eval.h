@@ -94,7 +94,7 @@ static inline enum error_code eval_check_collection_allowed(const struct command
                                                             enum item_type type, uint64_t n)
 {
     if (UNLIKELY(call->view->get_page == NULL)) return ERROR_TYPES_VERSION;
-    return LIKELY(!call->view->in_paxos && !call->view->below_level_5)
+    return LIKELY(!call->view->in_paxos && call->view->old_feature_level == 0)
                ? ERROR_NONE
                : eval_check_restricted_collection(call->view, type, n);
 }

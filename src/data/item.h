@@ -294,7 +294,8 @@ struct view {
     bool orders_hashes;  /* New hashes store the order of their fields (hash_order.h). */
     bool allows_batches; /* Commands may emit batch effects (collection/batch.h). */
     bool limits_names;   /* Field names and members may have at most SHORT_NAME_MAX bytes. */
-    bool below_level_5;  /* Types with TYPE_NEEDS_LEVEL_5 (type.h) are not available. */
+    /* The cluster's feature level if that is below this version's highest, otherwise 0. */
+    uint32_t old_feature_level;
     struct mem *scratch; /* A temporary allocator. Required if `allows_batches` is set. */
     struct data_mutants mutants;
 };

@@ -196,8 +196,7 @@ static enum error_code emit_element_effect(struct effect_validator *k, const str
 
     if (e->kind == EFFECT_ADD) return ERROR_EFFECTS_INVALID;
     if (k->view->limits_names && collection_effect_has_long_name(e)) return ERROR_NAME_LONG;
-    if (k->view->below_level_5 && type_has_flag(e->type, TYPE_NEEDS_LEVEL_5))
-        return ERROR_NEWER_COMMAND;
+    if (type_is_too_new(k->view, e->type)) return ERROR_NEWER_COMMAND;
     if (k->view->find(k->view->ctx, e->key, &item) == creates) return ERROR_EFFECTS_CONFLICT;
     if (creates) item = (struct item){.type = e->type};
     if (!item_is_tree_type(item.type) || (e->kind == EFFECT_PUT && e->type != item.type))

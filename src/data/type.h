@@ -31,7 +31,6 @@ enum type_flag {
     /* The tree has a layout of its own. A batch effect may mix tree parts, every element goes
      * through tree_type.apply, and the type's commands check the sizes of their arguments. */
     TYPE_HAS_OWN_LAYOUT = 64,
-    TYPE_NEEDS_LEVEL_5 = 128, /* Servers below feature level 5 do not know the type. */
 };
 
 #define PART_BIT(part) (UINT64_C(1) << (part))
@@ -81,6 +80,8 @@ typedef void element_load_fn(void *ctx, const struct tree_element *element, stru
  * elements. Readers of the change feed understand the edits of such a type, but not its elements. */
 struct feed_edits {
     uint8_t part; /* The first byte of the `field` of an edit. */
+    /* Returns the tree key at which a valid effect of the type starts its changes. */
+    struct bytes (*tree_key)(const struct effect *e);
     /* Starts to read a stored value as the edits that create it. The pages that the reader has
      * read must stay valid until it is closed. */
     struct edit_reader *(*open)(const struct collection *c, element_load_fn *load_value, void *ctx,
@@ -135,6 +136,8 @@ struct data_type {
     enum rdb_kind dump_kind;    /* The RDB type of the plain encoding. */
     /* The reason why MODE paxos refuses the type, or ERROR_NONE. */
     enum error_code leaderless_error;
+    /* The cluster feature level from which the type may be stored, or 0 if it needs none above 3. */
+    uint32_t feature_level;
     struct tree_type tree; /* All zero unless item_is_tree_type(). */
     struct feed_type feed;
     struct merge_type merge; /* All zero if MODE multi does not store the type. */
@@ -152,6 +155,13 @@ const struct data_type *data_type_of(enum item_type type);
 /* Returns the first type whose tree can have this part, or ITEM_NONE. A removal carries no type, so
  * types that share a part must validate and translate that part in the same way. */
 enum item_type item_type_of_part(uint8_t part);
+
+/* Returns whether some server of the view's cluster does not know the type. */
+static inline bool type_is_too_new(const struct view *view, enum item_type type)
+{
+    return view->old_feature_level != 0 &&
+           view->old_feature_level < data_type_of(type)->feature_level;
+}
 
 static inline bool type_has_flag(enum item_type type, enum type_flag flag)
 {

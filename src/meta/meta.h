@@ -170,7 +170,6 @@ enum {
     META_FEATURE_MULTI_ELEMENTS = 5, /* LINSERT and TTLs on hash fields in MODE multi. */
     META_FEATURE_LONG_NAMES = 5,     /* Hash fields and members of more than 65,520 bytes. */
     META_FEATURE_EVICT_POOLS = 5,    /* MESSAGE_EVICT. */
-    META_FEATURE_JSON = 5,           /* The data types with TYPE_NEEDS_LEVEL_5, which is JSON. */
     META_FEATURE_MULTI_EVICT = 5,    /* MAXMEMORY and EVICT in MODE multi. */
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */

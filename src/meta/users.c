@@ -3,6 +3,7 @@
 #include "meta/users.h"
 
 #include "base/hex.h"
+#include "data/category.h"
 #include "data/error_code.h"
 #include "meta/record.h"
 
@@ -287,9 +288,9 @@ static bool check_users_limits(const struct users_change *c)
     return false;
 }
 
-static bool names_json_category(struct bytes record)
+static bool names_category(struct bytes record, enum acl_category category)
 {
-    const struct bytes name = BYTES_OF("@json");
+    const struct bytes name = bytes_of_str(category_name(category));
 
     for (size_t at = 1; at + name.len <= record.len; at++)
         if ((record.at[at - 1] == '+' || record.at[at - 1] == '-') &&
@@ -301,10 +302,11 @@ static bool names_json_category(struct bytes record)
 /* Refuses a category that an older server does not know. That server would exit. */
 static bool check_users_feature_level(const struct meta *m, struct users_change *c)
 {
-    if (!m->has_cluster || m->cluster.feature_level >= META_FEATURE_JSON ||
-        !names_json_category(buf_bytes(&c->new_record)) || names_json_category(c->record))
-        return true;
-    return fail_users_change(c, error_by_code(ERROR_NEWER_COMMAND)->text);
+    for (enum acl_category i = 0; m->has_cluster && i < CATEGORY_END; i++)
+        if (m->cluster.feature_level < category_feature_level(i) &&
+            names_category(buf_bytes(&c->new_record), i) && !names_category(c->record, i))
+            return fail_users_change(c, error_by_code(ERROR_NEWER_COMMAND)->text);
+    return true;
 }
 
 void meta_users_put_record(struct meta_change *out, struct bytes record, bool is_first)

@@ -103,7 +103,7 @@ static void check_key_limits(struct record_checker *c, const struct rdb_record *
     if (key->name.len > KEY_MAX)
         refuse_record(c, r, "key too long: %zu bytes with its prefix, at most %d", key->name.len,
                       KEY_MAX);
-    else if (c->limits_names && type_has_flag(r->type, TYPE_NEEDS_LEVEL_5))
+    else if (c->limits_names && data_type_of(r->type)->feature_level >= FEATURE_LEVEL_LONG_NAMES)
         refuse_record(c, r, "the type %s needs feature level 5; upgrade all servers first",
                       data_type_of(r->type)->name);
     else if (c->limits_names && r->longest_name_bytes > SHORT_NAME_MAX)

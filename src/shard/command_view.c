@@ -518,8 +518,8 @@ void evaluation_refresh_view(struct shard *s)
     s->view.allows_batches = supports_batch_effects(s);
     s->view.limits_names = s->config.meta != NULL &&
                            s->config.meta->cluster.feature_level < META_FEATURE_LONG_NAMES;
-    s->view.below_level_5 = s->config.meta != NULL &&
-                            s->config.meta->cluster.feature_level < META_FEATURE_JSON;
+    const uint32_t level = s->config.meta != NULL ? s->config.meta->cluster.feature_level : 0;
+    s->view.old_feature_level = level < META_FEATURE_LEVEL_MAX ? level : 0;
     s->view.scratch = mem_temporary(s->config.mem);
     s->view.is_moved_out = NULL;
     if (UNLIKELY(s->reshard.may_be_sealed)) seal_refresh_view(s);

@@ -5,6 +5,7 @@
 #include "base/hash.h"
 #include "data/collection/collection.h"
 #include "data/multi/crdt_collection.h"
+#include "data/type.h"
 #include "store/quarantine.h"
 
 enum { RUNNING_FETCHES_MAX = 1 << 16 };
@@ -101,7 +102,8 @@ static void search_element(const void *arg)
         return;
     collection_open(&c, item.value, &pages, mem_temporary(search.s->config.mem));
     search.id = c.id;
-    (void)tree_find(&c.tree, search.e->field, &element);
+    const struct feed_edits *edits = data_type_of(search.e->type)->feed.edits;
+    (void)tree_find(&c.tree, edits != NULL ? edits->tree_key(search.e) : search.e->field, &element);
     collection_close(&c);
 }
 

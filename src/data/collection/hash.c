@@ -263,6 +263,7 @@ const struct data_type hash_type = {
     TYPE_HAS_NAMES | TYPE_HAS_VALUES | TYPE_HAS_LISTPACK, /* flags */
     KIND_HASH,                                            /* dump_kind */
     ERROR_NONE,                                           /* leaderless_error */
+    0,                                                    /* feature_level */
     {
         PART_BIT(PART_FIELDS) | PART_BIT(PART_TTLS) | PART_BIT(PART_EXPIRY), /* parts */
         PART_EXPIRY,                                                         /* range_part */

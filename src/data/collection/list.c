@@ -712,6 +712,7 @@ const struct data_type list_type = {
     TYPE_HAS_VALUES | TYPE_REMOVES_BATCHES | TYPE_HAS_LISTPACK, /* flags */
     KIND_LIST,                                                  /* dump_kind */
     ERROR_NONE,                                                 /* leaderless_error */
+    0,                                                          /* feature_level */
     {
         PART_BIT(PART_LIST),              /* parts */
         PART_LIST,                        /* range_part */

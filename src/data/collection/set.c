@@ -424,6 +424,7 @@ const struct data_type set_type = {
     TYPE_HAS_NAMES | TYPE_REMOVES_BATCHES | TYPE_HAS_LISTPACK, /* flags */
     KIND_SET,                                                  /* dump_kind */
     ERROR_NONE,                                                /* leaderless_error */
+    0,                                                         /* feature_level */
     {
         PART_BIT(PART_FIELDS),            /* parts */
         PART_FIELDS,                      /* range_part */

@@ -806,6 +806,7 @@ const struct data_type zset_type = {
     TYPE_HAS_NAMES | TYPE_HAS_SCORES | TYPE_REMOVES_BATCHES | TYPE_HAS_LISTPACK, /* flags */
     KIND_ZSET,                                                                   /* dump_kind */
     ERROR_NONE, /* leaderless_error */
+    0,          /* feature_level */
     {
         PART_BIT(PART_SCORES) | PART_BIT(PART_FIELDS), /* parts */
         PART_SCORES,                                   /* range_part */

@@ -28,6 +28,13 @@ bool json_feed_translate(const struct effect *e, struct feed_change *c)
     return true;
 }
 
+static struct bytes edited_tree_key(const struct effect *e)
+{
+    struct json_edit edit;
+
+    return json_edit_decode(e, &edit) ? edit.tree_key : e->field;
+}
+
 /* ---- Snapshots ---- */
 
 struct edit_reader {
@@ -115,4 +122,5 @@ static bool next_edit(struct edit_reader *r, struct effect *out)
     return true;
 }
 
-const struct feed_edits json_feed_edits = {PART_JSON_EDIT, open_reader, next_edit, close_reader};
+const struct feed_edits json_feed_edits = {PART_JSON_EDIT, edited_tree_key, open_reader, next_edit,
+                                           close_reader};

@@ -27,13 +27,14 @@ static bool copy_document(struct result_set *g, struct bytes key, enum item_type
 }
 
 const struct data_type json_type = {
-    "ReJSON-RL",                                                /* name */
-    "JSON",                                                     /* heading */
-    "raw",                                                      /* encoding */
-    "EXISTS",                                                   /* length_command */
-    TYPE_HAS_VALUES | TYPE_HAS_OWN_LAYOUT | TYPE_NEEDS_LEVEL_5, /* flags */
-    KIND_MODULE,                                                /* dump_kind */
-    ERROR_NONE,                                                 /* leaderless_error */
+    "ReJSON-RL",                           /* name */
+    "JSON",                                /* heading */
+    "raw",                                 /* encoding */
+    "EXISTS",                              /* length_command */
+    TYPE_HAS_VALUES | TYPE_HAS_OWN_LAYOUT, /* flags */
+    KIND_MODULE,                           /* dump_kind */
+    ERROR_NONE,                            /* leaderless_error */
+    5,                                     /* feature_level */
     {
         PART_BIT(PART_JSON) | PART_BIT(PART_JSON_EDIT), /* parts */
         0,                                              /* range_part */

@@ -121,6 +121,7 @@ const struct data_type stream_type = {
     TYPE_HAS_VALUES | TYPE_MAY_BE_EMPTY | TYPE_HAS_OWN_LAYOUT, /* flags */
     KIND_STREAM,                                               /* dump_kind */
     ERROR_MANY_STREAM,                                         /* leaderless_error */
+    0,                                                         /* feature_level */
     {
         STREAM_PARTS,           /* parts */
         PART_ENTRIES,           /* range_part */

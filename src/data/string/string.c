@@ -708,6 +708,7 @@ const struct data_type string_type = {
     TYPE_HAS_VALUES | TYPE_MAY_BE_EMPTY, /* flags */
     KIND_STRING,                         /* dump_kind */
     ERROR_NONE,                          /* leaderless_error */
+    0,                                   /* feature_level */
     {0},                                 /* tree */
     {0},                                 /* feed */
     {
@@ -753,6 +754,7 @@ const struct data_type chunked_string_type = {
     TYPE_HAS_VALUES, /* flags */
     KIND_STRING,     /* dump_kind */
     ERROR_NONE,      /* leaderless_error */
+    0,               /* feature_level */
     {
         PART_BIT(PART_CHUNKS),  /* parts */
         0,                      /* range_part */

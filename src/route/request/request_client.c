@@ -2,6 +2,7 @@
 /* The entry point for a client's data commands. A command is evaluated immediately if
  * this server leads its shard and no earlier request must go first. Otherwise the command
  * becomes a request (request.h). */
+#include "data/category.h"
 #include "data/keys/database.h"
 #include "route/authorize.h"
 #include "route/blocking/waiters.h"
@@ -9,6 +10,14 @@
 #include "route/request/request_internal.h"
 #include "route/reshard/source_positions.h"
 #include "route/stats/cross_slot.h"
+
+/* Returns whether a server with this feature level may not know the command or its options. */
+static bool is_too_new(uint32_t level, const struct command *command, const struct bytes *args,
+                       uint32_t n_args)
+{
+    return level < command_group_feature_level(command) ||
+           (level < META_FEATURE_REDIS_8 && command_needs_redis_8(command, args, n_args));
+}
 
 bool request_find_shard(struct server *s, uint8_t database, const struct command *command,
                         const struct bytes *args, uint32_t n_args, struct group_state **gs,
@@ -18,8 +27,8 @@ bool request_find_shard(struct server *s, uint8_t database, const struct command
     uint32_t at = 0;
     *gs = NULL;
     *error = ERROR_NONE;
-    if (UNLIKELY(s->meta.cluster.feature_level < META_FEATURE_REDIS_8) && s->meta.has_cluster &&
-        command_needs_redis_8(command, args, n_args))
+    if (UNLIKELY(s->meta.cluster.feature_level < META_FEATURE_LEVEL_MAX) && s->meta.has_cluster &&
+        is_too_new(s->meta.cluster.feature_level, command, args, n_args))
         *error = ERROR_NEWER_COMMAND;
     while (*error == ERROR_NONE && (at = command_next_key(command, at, args, n_args)) != 0) {
         const struct bytes key = args[at];

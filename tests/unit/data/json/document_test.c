@@ -136,7 +136,7 @@ static void documents_need_feature_level_5(void **state)
 {
     struct test_db *db = *state;
 
-    db->view.below_level_5 = true;
+    db->view.old_feature_level = 4;
     test_db_run(db, "JSON.SET k $ 1");
     assert_non_null(strstr(db->reply, "until all servers"));
     assert_int_equal(db->n_entries, 0);

@@ -78,6 +78,8 @@ class Sync:
             elif kind == "stream":
                 value = [[b"%d-%d" % tuple(map(int, f.split("-"))),
                           [text.encode() for text in json.loads(v)]] for f, v in elements]
+            elif kind == "ReJSON-RL":
+                value = json.loads(value)
             elif kind != "string":
                 value = {to_bytes(f): to_bytes(v) for f, v in elements}
             found[to_bytes(key)] = (kind, to_bytes(value), expiry)
@@ -105,6 +107,7 @@ def read_keyspace(server, keyspace):
                      "list": lambda: c("LRANGE", key, 0, -1),
                      "set": lambda: dict.fromkeys(c("SMEMBERS", key)),
                      "zset": lambda: dict(c("ZRANGE", key, 0, -1, "WITHSCORES")),
+                     "ReJSON-RL": lambda: json.loads(c("JSON.GET", key) or "null"),
                      "stream": lambda: c("XRANGE", key, "-", "+")}[kind]()
             found[key] = (kind, value, max(expiry, 0))
     return found
@@ -124,6 +127,8 @@ def random_command(rng, keyspace):
         ("ZREMRANGEBYSCORE", key(), 1, n), ("ZREM", key(), text),
         ("XADD", key(), "MAXLEN", 3, "*", "n", n), ("DEL", key()), ("RENAME", key(), key()),
         ("EXPIRE", key(), 10000 + n), ("PERSIST", key()), ("SUNIONSTORE", key(), key(), key()),
+        ("JSON.SET", key(), "$", '{"a b":[1,2,3]}'), ("JSON.ARRINSERT", key(), "$.*", 1, n, "{}"),
+        ("JSON.ARRTRIM", key(), "$.*", 2, 4), ("JSON.SET", key(), "$.n", n),
         ("MSET", key(), text, key(), n), ("SET", keyspace.encode() + b":\xfe", text)])
 
 

@@ -2,6 +2,7 @@
 """The JSON commands in the modes with a single history, and the features around them. The replies
 are written out from RedisJSON's documentation, because the Redis servers here lack the module."""
 import json
+import pathlib
 import random
 
 import pytest
@@ -10,6 +11,7 @@ from cluster import Cluster, wait_until
 from feed_reader import Reader
 from json_model import Document, dumps
 from test_events import events_of
+from test_primary import wait_whole, with_primary
 from wire import Error
 
 MODES = ("raft", "primary", "paxos")
@@ -204,6 +206,31 @@ def test_a_large_document_survives_a_restart_and_a_snapshot_of_the_feed(make_clu
         assert c("JSON.STRAPPEND", "k", "z", '"y"') == 1_100_001
         assert c("JSON.GET", "k") == dumps({**value, "z": value["z"] + "y"})
         assert c("MEMORY", "USAGE", "k", "SAMPLES", 0) > 50_000
+
+
+@pytest.mark.long
+def test_a_rollback_file_has_the_path_of_each_lost_edit(make_cluster):
+    cluster = with_primary(make_cluster(3, partitions=True))
+    primary = cluster.wait_leader("p")
+    other = cluster.others(primary)[0]
+    assert primary.ask("JSON.SET", "p:k", "$", DOC) == "OK"
+    cluster.wait_equal_digests("p")
+    cluster.isolate(primary)
+    with primary.conn() as c:
+        assert c.pipeline([("JSON.SET", "p:k", "o.n", 1), ("JSON.ARRAPPEND", "p:k", "a", 4),
+                           ("JSON.ARRTRIM", "p:k", "a", 2, 3)]) == ["OK", 4, 2]
+    cluster.wait_leader("p", other, other_than=primary)
+    cluster.wait_writes(other, "p:after")
+    cluster.heal()
+    wait_whole(cluster)
+
+    def lines():
+        return [json.loads(line) for file in pathlib.Path(primary.data, "rollback").glob("*.jsonl")
+                for line in file.read_text().splitlines()]
+    assert [(line["change"], line["path"], line.get("value", line.get("count")))
+            for line in wait_until(lines)] == \
+        [("put", "$.o.n", "1"), ("insert", "$.a[3]", "[4]"), ("remove", "$.a[0]", 2)]
+    assert primary.ask("JSON.GET", "p:k") == DOC.encode()
 
 
 def test_bad_input_gets_an_error_and_changes_nothing(c):

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Writes JSON, and validates flat objects. See json.h. */
+/* Writes JSON. See json.h. */
 #include "base/json.h"
 
 #include <string.h>
@@ -109,76 +109,4 @@ void json_add_int_or_null(struct buf *out, const char *name, bool known, int64_t
         json_add_int(out, name, v);
     else
         json_add_null(out, name);
-}
-
-/* ---- validating ---- */
-
-/* Skips the next byte if it is one of `allowed`, and returns whether it was. */
-static bool skip_byte_in_set(struct cursor *in, const char *allowed)
-{
-    if (in->at == in->end || *in->at == 0 || strchr(allowed, *in->at) == NULL) return false;
-    in->at++;
-    return true;
-}
-
-static bool skip_word(struct cursor *in, const char *word)
-{
-    const size_t len = strlen(word);
-
-    if (cursor_remaining(in) < len || memcmp(in->at, word, len) != 0) return false;
-    in->at += len;
-    return true;
-}
-
-static bool skip_digits(struct cursor *in)
-{
-    const uint8_t *start = in->at;
-
-    while (skip_byte_in_set(in, "0123456789"))
-        continue;
-    return in->at > start;
-}
-
-static bool skip_escape(struct cursor *in)
-{
-    if (!skip_byte_in_set(in, "u")) return skip_byte_in_set(in, "\"\\/bfnrt");
-    /* Reject surrogates, because strict parsers refuse an unpaired one. */
-    struct cursor surrogate = *in;
-    if (skip_byte_in_set(&surrogate, "dD") && !skip_byte_in_set(&surrogate, "01234567"))
-        return false;
-    for (int i = 0; i < 4; i++)
-        if (!skip_byte_in_set(in, "0123456789abcdefABCDEF")) return false;
-    return true;
-}
-
-static bool skip_string(struct cursor *in)
-{
-    if (!skip_byte_in_set(in, "\"")) return false;
-    for (uint8_t c; get_u8(in, &c);) {
-        if (c == '"') return true;
-        if (c == '\\' && !skip_escape(in)) return false;
-    }
-    return false;
-}
-
-static bool skip_scalar(struct cursor *in)
-{
-    if (in->at < in->end && *in->at == '"') return skip_string(in);
-    if (skip_word(in, "null") || skip_word(in, "true") || skip_word(in, "false")) return true;
-    (void)skip_byte_in_set(in, "-");
-    if (!skip_byte_in_set(in, "0") && !skip_digits(in)) return false;
-    return !skip_byte_in_set(in, ".") || skip_digits(in);
-}
-
-bool json_is_flat_object(struct bytes text)
-{
-    if (text.len == 0 || !utf8_is_printable(text)) return false;
-    struct cursor in = cursor_of(text);
-
-    if (!skip_byte_in_set(&in, "{")) return false;
-    if (skip_byte_in_set(&in, "}")) return cursor_remaining(&in) == 0;
-    do {
-        if (!skip_string(&in) || !skip_byte_in_set(&in, ":") || !skip_scalar(&in)) return false;
-    } while (skip_byte_in_set(&in, ","));
-    return skip_byte_in_set(&in, "}") && cursor_remaining(&in) == 0;
 }

@@ -40,8 +40,3 @@ void json_add_str(struct buf *out, const char *name, const char *text);
 void json_add_text_or_null(struct buf *out, const char *name, struct bytes text);
 /* Appends a number, or null if the number is not `known`. */
 void json_add_int_or_null(struct buf *out, const char *name, bool known, int64_t v);
-
-/* Returns whether `text` is exactly one JSON object that may be copied into a document.
- * The values must be strings, numbers without an exponent, booleans or null. The object
- * must be printable UTF-8 without white space between its tokens. */
-MUST_USE bool json_is_flat_object(struct bytes text);

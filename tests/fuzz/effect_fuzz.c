@@ -8,6 +8,7 @@
 #include "base/json.h"
 #include "controller/rollback.h"
 #include "data/feed/encoder.h"
+#include "data/json/text/value.h"
 #include "mem_test_alloc.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
@@ -49,18 +50,6 @@ static void compare_budgets(struct mem *mem, struct bytes payload)
     buf_free(&in_steps);
 }
 
-/* Replaces the exponent of a score with digits, because json_is_flat_object() allows none. */
-static void remove_exponent(char *line)
-{
-    char *at = strstr(line, "\"score\":");
-
-    if (at == NULL) return;
-    at += strlen("\"score\":");
-    const size_t len = strspn(at, "-.0123456789");
-    if (len > 0 && at[len] == 'e' && (at[len + 1] == '+' || at[len + 1] == '-'))
-        at[len] = at[len + 1] = '0';
-}
-
 static void check_rollback_lines(struct mem *mem, struct bytes payload)
 {
     struct buf entry = buf_new(mem), lines = buf_new(mem);
@@ -75,9 +64,7 @@ static void check_rollback_lines(struct mem *mem, struct bytes payload)
     for (size_t at = 0; at < lines.len;) {
         char *line = (char *)lines.at + at, *end = memchr(line, '\n', lines.len - at);
         check(end != NULL);
-        *end = 0;
-        remove_exponent(line);
-        check(json_is_flat_object((struct bytes){lines.at + at, (size_t)(end - line)}));
+        check(json_is_printable_object((struct bytes){lines.at + at, (size_t)(end - line)}, mem));
         at += (size_t)(end - line) + 1;
     }
     buf_free(&entry);

@@ -7,6 +7,7 @@
 
 #include "base/json.h"
 #include "base/utf8.h"
+#include "data/json/text/value.h"
 #include "wire/evict_message.h"
 #include "wire/feed_message.h"
 #include "wire/frame.h"
@@ -80,11 +81,10 @@ static void check_json(struct bytes text, struct mem *mem)
 {
     struct buf object = buf_new(mem);
 
-    if (json_is_flat_object(text)) check(utf8_is_printable(text));
     json_open(&object, NULL, '{');
     json_add_text(&object, "text", text);
     json_close(&object, '}');
-    check(json_is_flat_object(buf_bytes(&object)));
+    check(json_is_printable_object(buf_bytes(&object), mem));
     buf_free(&object);
 }
 

@@ -71,11 +71,12 @@ static void check_round_trip(struct mem *mem, const struct frame_key *key, struc
 
 static void parse_s3_texts(struct bytes input)
 {
+    struct mem mem = mem_for_test();
     char text[32];
 
     check(s3_xml_text(input, "Key", text, sizeof text) || text[0] == 0);
     check(strlen(text) < sizeof text);
-    check(s3_json_text(input, "Key", text, sizeof text) || text[0] == 0);
+    check(s3_json_text(input, "Key", text, sizeof text, &mem) || text[0] == 0);
     check(strlen(text) < sizeof text && strpbrk(text, "\r\n") == NULL);
     check(s3_profile_value(input, "default", "key").len <= input.len);
 }

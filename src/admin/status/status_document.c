@@ -4,7 +4,7 @@
  *
  * Every text from another server is escaped, and shortened if it has no small limit of
  * its own. The only bytes that are copied as they are come from the "info" object, after
- * json_is_flat_object() has accepted them. */
+ * json_is_printable_object() has accepted them. */
 #include <stdio.h>
 #include <string.h>
 
@@ -17,6 +17,7 @@
 #include "base/json.h"
 #include "context/shell_command.h"
 #include "context/users.h"
+#include "data/json/text/value.h"
 #include "meta/record.h"
 #include "peer/links.h"
 #include "peer/probe.h"
@@ -71,7 +72,7 @@ static void put_server_stats(struct bytes records, struct buf *out)
     json_add_text(out, "version", truncate_shown_text(r.as.server.version));
     status_write_histogram_json(out, "wal_sync", r.as.server.wal_sync);
     json_put_name(out, "info");
-    if (json_is_flat_object(r.as.server.info))
+    if (json_is_printable_object(r.as.server.info, out->mem))
         buf_put(out, r.as.server.info.at, r.as.server.info.len);
     else
         json_add_null(out, NULL);

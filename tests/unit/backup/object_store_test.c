@@ -275,9 +275,10 @@ static void replies_are_unescaped(void **state)
     assert_string_equal(text, "<\"A&");
     assert_false(s3_xml_text(BYTES_OF("<Key>12345678</Key>"), "Key", text, sizeof text));
     assert_false(s3_xml_text(BYTES_OF("<Key>cut"), "Key", text, sizeof text));
-    assert_true(s3_json_text(BYTES_OF("{\"Key\"\n: \"a\\/\\u002B\"}"), "Key", text, sizeof text));
+    assert_true(
+        s3_json_text(BYTES_OF("{\"Key\"\n: \"a\\/\\u002B\"}"), "Key", text, sizeof text, &mem));
     assert_string_equal(text, "a/+");
-    assert_false(s3_json_text(BYTES_OF("{\"Key\": \"a\\u000a\"}"), "Key", text, sizeof text));
+    assert_false(s3_json_text(BYTES_OF("{\"Key\": \"a\\u000a\"}"), "Key", text, sizeof text, &mem));
 }
 
 int main(void)

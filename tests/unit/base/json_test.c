@@ -51,28 +51,11 @@ static void escaping_never_splits_a_character(void **state)
     assert_int_equal(in.len, 1);
 }
 
-static void only_flat_objects_may_be_embedded(void **state)
-{
-    static const char *const good[] = {
-        "{}", "{\"a\":0,\"b\":-1.50,\"c\":\"é\\\"\\u001b\",\"d\":null,\"e\":true}"};
-    static const char *const bad[] = {
-        "",           "{",           "{}{}",         "{},\"x\":1",        "{\"a\":1,}",
-        "{\"a\":01}", "{\"a\":1.}",  "{\"a\":nan}",  "{\"a\":{}}",        "{\"a\":\"\n\"}",
-        "{a:1}",      "{\"a\":\"\\", "{\"\xff\":1}", "{\"a\":\"\\x41\"}", "{\"\\ud800\":1}"};
-
-    (void)state;
-    for (size_t i = 0; i < sizeof good / sizeof *good; i++)
-        assert_true(json_is_flat_object(bytes_of_str(good[i])));
-    for (size_t i = 0; i < sizeof bad / sizeof *bad; i++)
-        assert_false(json_is_flat_object(bytes_of_str(bad[i])));
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(arbitrary_bytes_escape_to_valid_text),
         cmocka_unit_test(escaping_never_splits_a_character),
-        cmocka_unit_test(only_flat_objects_may_be_embedded),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -83,9 +83,9 @@ const char *credential_process_run(struct bytes command, struct s3_credentials *
     const struct bytes json = buf_bytes(&output);
 
     *out = (struct s3_credentials){0};
-    s3_json_text(json, "AccessKeyId", out->id, sizeof out->id);
-    s3_json_text(json, "SecretAccessKey", out->secret, sizeof out->secret);
-    s3_json_text(json, "SessionToken", out->token, sizeof out->token);
+    s3_json_text(json, "AccessKeyId", out->id, sizeof out->id, &mem);
+    s3_json_text(json, "SecretAccessKey", out->secret, sizeof out->secret, &mem);
+    s3_json_text(json, "SessionToken", out->token, sizeof out->token, &mem);
     if (problem == NULL && (out->id[0] == 0 || out->secret[0] == 0))
         problem = "has not printed JSON with AccessKeyId and SecretAccessKey";
     secret_free(&text);

@@ -6,6 +6,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "data/json/text/value.h"
 #include "host/config/text_file.h"
 
 enum { PATTERN_MAX = 64 };
@@ -94,45 +95,22 @@ bool s3_xml_text(struct bytes xml, const char *tag, char *out, size_t size)
 
 /* ---- JSON ---- */
 
-/* Removes one character or escape sequence from *text, and returns the character. Returns 0 if the
- * sequence is malformed or the character is not printable ASCII. */
-static char take_json_character(struct bytes *text)
+bool s3_json_text(struct bytes json, const char *name, char *out, size_t size, struct mem *mem)
 {
-    char digits[5] = "", *end = digits;
-    unsigned long code = text->at[0];
-    size_t len = 1;
+    struct json_value value;
+    struct json_error error;
+    struct json_node member;
 
-    if (code == '\\' && text->len >= 6 && text->at[1] == 'u') {
-        memcpy(digits, text->at + 2, 4);
-        code = strtoul(digits, &end, 16);
-        len = 6;
-    } else if (code == '\\') {
-        if (text->len < 2 || strchr("\"\\/", text->at[1]) == NULL) return 0;
-        code = text->at[1];
-        len = 2;
-    }
-    *text = skip(*text, len);
-    return *end == 0 && code >= ' ' && code < 0x7f ? (char)code : 0;
-}
-
-static bool skip_punctuation(struct bytes *json, const char *mark)
-{
-    while (json->len > 0 && isspace(json->at[0]))
-        *json = skip(*json, 1);
-    return bytes_start_with(*json, mark) && skip_past(json, mark);
-}
-
-bool s3_json_text(struct bytes json, const char *name, char *out, size_t size)
-{
-    char pattern[PATTERN_MAX];
-    size_t len = 0;
-
-    snprintf(pattern, sizeof pattern, "\"%s\"", name);
-    bool ok = skip_past(&json, pattern) && skip_punctuation(&json, ":") &&
-              skip_punctuation(&json, "\"");
-    while (ok && !bytes_start_with(json, "\""))
-        ok = json.len > 0 && len + 1 < size && (out[len++] = take_json_character(&json)) != 0;
-    out[ok ? len : 0] = 0;
+    out[0] = 0;
+    if (!json_parse(&value, json, mem, &error)) return false;
+    bool ok = value.root.kind == JSON_OBJECT &&
+              value.source.ops->member(&value.source, &value.root, bytes_of_str(name), &member) &&
+              member.kind == JSON_STRING && member.string.len < size;
+    for (size_t i = 0; ok && i < member.string.len; i++)
+        ok = member.string.at[i] >= ' ' && member.string.at[i] < 0x7f;
+    if (ok) snprintf(out, size, "%.*s", (int)member.string.len, (const char *)member.string.at);
+    if (value.unescaped.len > 0) explicit_bzero(value.unescaped.at, value.unescaped.len);
+    json_value_free(&value);
     return ok;
 }
 

@@ -13,6 +13,6 @@ MUST_USE bool s3_xml_next(struct bytes *xml, const char *tag, struct bytes *cont
  * Returns false, and leaves `out` empty, if there is no such element or the text does not fit. */
 bool s3_xml_text(struct bytes xml, const char *tag, char *out, size_t size);
 /* Like s3_xml_text(), for the string member `name` of a JSON object. The string must be ASCII. */
-bool s3_json_text(struct bytes json, const char *name, char *out, size_t size);
+bool s3_json_text(struct bytes json, const char *name, char *out, size_t size, struct mem *mem);
 /* Returns the value of `name` in the section [`section`] of a profile file, or an empty text. */
 struct bytes s3_profile_value(struct bytes file, const char *section, const char *name);

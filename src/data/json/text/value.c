@@ -8,6 +8,7 @@
 #include <stdio.h>
 
 #include "base/sort.h"
+#include "base/utf8.h"
 #include "data/json/text/token.h"
 
 /* A larger object gets a sorted index, so that neither lookups nor the search for repeated names
@@ -386,6 +387,18 @@ bool json_parse_unlimited(struct json_value *value, struct bytes text, struct me
                           struct json_error *error)
 {
     return parse(value, text, mem, false, error);
+}
+
+bool json_is_printable_object(struct bytes text, struct mem *mem)
+{
+    struct json_value value;
+    struct json_error error;
+
+    if (!bytes_start_with(text, "{") || text.at[text.len - 1] != '}' || !utf8_is_printable(text) ||
+        !json_parse(&value, text, mem, &error))
+        return false;
+    json_value_free(&value);
+    return true;
 }
 
 void json_value_free(struct json_value *value)

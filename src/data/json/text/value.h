@@ -35,4 +35,7 @@ MUST_USE bool json_parse(struct json_value *value, struct bytes text, struct mem
 /* Works like json_parse(), but ignores the limit of the allocator. */
 MUST_USE bool json_parse_unlimited(struct json_value *value, struct bytes text, struct mem *mem,
                                    struct json_error *error);
+/* Returns whether `text` is one JSON object that may be copied into a document of base/json.h: the
+ * text is printable, and has no white space around the object. */
+MUST_USE bool json_is_printable_object(struct bytes text, struct mem *mem);
 void json_value_free(struct json_value *value);

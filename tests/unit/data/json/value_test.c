@@ -210,6 +210,27 @@ static void test_equality(void **state)
     assert_true(are_equal(JSON_SAME_VALUE, "9223372036854775808", "9223372036854775808.0"));
 }
 
+static void test_only_printable_objects_may_be_embedded(void **state)
+{
+    static const char *const bad[] = {"",
+                                      "{",
+                                      "{}{}",
+                                      "{} ",
+                                      "[{}]",
+                                      "{\n}",
+                                      "{\"a\":nan}",
+                                      "{\"\xff\":1}",
+                                      "{\"\\ud800\":1}",
+                                      "{\"\xe2\x80\xa8\":1}"};
+    struct mem mem = mem_for_test();
+
+    (void)state;
+    assert_true(json_is_printable_object(BYTES_OF("{\"b\":-1.50,\"c\":\"é\\u001b\"}"), &mem));
+    for (size_t i = 0; i < sizeof bad / sizeof *bad; i++)
+        assert_false(json_is_printable_object(bytes_of_str(bad[i]), &mem));
+    assert_int_equal(mem.used, 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -221,6 +242,7 @@ int main(void)
         cmocka_unit_test(test_large_objects_with_repeated_names),
         cmocka_unit_test(test_memory_and_length_limits),
         cmocka_unit_test(test_equality),
+        cmocka_unit_test(test_only_printable_objects_may_be_embedded),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

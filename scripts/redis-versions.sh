@@ -1,17 +1,19 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
 # Installs the releases of Redis and Valkey that Debian 12 lacks, for the migration tests and the
-# benchmarks. The packages come from conda-forge and need micromamba. Tests that cannot find a
+# benchmarks, and Kvrocks as a second implementation of the JSON commands.
+# The packages come from conda-forge and need micromamba. Tests that cannot find a
 # release report themselves as skipped, so a failed installation is only a warning.
 #
 # Each release gets its own directory under SENNIT_REDIS_VERSIONS (default: ~/.cache/sennit).
 set -uo pipefail
 
 root=${SENNIT_REDIS_VERSIONS:-$HOME/.cache/sennit}
-releases=(redis-6.2 redis-7.2 redis-7.4 redis-8.8 valkey-9.1)
+releases=(redis-6.2 redis-7.2 redis-7.4 redis-8.8 valkey-9.1 kvrocks-2.14)
 
 for release in "${releases[@]}"; do
-    program=${release%-*}-server
+    program=${release%-*}
+    [ "$program" = kvrocks ] || program+=-server
     [ ! -x "$root/$release/bin/$program" ] || continue
     if ! command -v micromamba >/dev/null; then
         echo "redis-versions.sh: micromamba is not installed, so $release is skipped" >&2

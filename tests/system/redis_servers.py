@@ -16,12 +16,12 @@ CURRENT = [DEBIAN, "redis-8.8", "valkey-9.1"]
 ALL = ["redis-6.2", DEBIAN, "redis-7.2", "redis-7.4", "redis-8.8", "valkey-9.1"]
 
 
-def program_of(release):
+def program_of(release, name=None):
     """Returns the server program of a release, or skips the test if it is not installed."""
     if release == DEBIAN:
         return "redis-server"
     root = os.environ.get("SENNIT_REDIS_VERSIONS", os.path.expanduser("~/.cache/sennit"))
-    path = os.path.join(root, release, "bin", release.split("-")[0] + "-server")
+    path = os.path.join(root, release, "bin", name or release.split("-")[0] + "-server")
     if not os.path.exists(path):
         pytest.skip(f"{release} is not installed; run scripts/redis-versions.sh")
     return path

@@ -227,6 +227,7 @@ def test_a_live_import_copies_a_document_if_the_source_may_differ(sennit, redis)
     cases = [("[1,2]", ["JSON.SET", "$[-9]", 0], "[0,2]"),
              ('{"n":1}', ["JSON.NUMINCRBY", "$.n[?(@==1)]", 1], '{"n":2}'),
              ('{"n":1}', ["JSON.DEL", "$.n"], ""),
+             ('{"n":1}', ["JSON.MERGE", "$.n", "null"], '{"n":null}'),
              ("3", ["JSON.NUMPOWBY", "$", 2], "9"),
              ("1", ["JSON.SET", "$", "[0.1]", "FPHA", "FP16"], "[0.0999755859375]"),
              ("{}", ["JSON.SET", "$.a", "[" * 128 + "]" * 128], "{}")]

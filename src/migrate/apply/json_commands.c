@@ -35,6 +35,8 @@ bool json_command_needs_copy(const struct command *c, const struct bytes *args, 
     if (c->id == COMMAND_JSON_STRAPPEND && n_args == 3) return false; /* It has no path. */
     /* An option other than NX and XX, such as FPHA, can change the stored value. */
     if (c->id == COMMAND_JSON_SET && n_args > 5) return true;
+    /* A patch of null either removes the matched value or sets it to null. */
+    if (c->id == COMMAND_JSON_MERGE && memchr(args[3].at, '{', args[3].len) == NULL) return true;
     for (uint32_t i = 2; i < n_args; i += step)
         if (!is_plain_path(c, args[i], mem)) return true;
     return false;

@@ -23,7 +23,7 @@ static const char help[] =
     "                           database with this number; may be repeated\n"
     "                           (default: database N goes to database N)\n"
     "  --overwrite              replace existing keys and function libraries\n" HELP_YES
-    "  --skip-module-keys       leave out the keys and commands of Redis modules\n"
+    "  --skip-module-keys       leave out the data of Redis modules except JSON\n"
     "  --dry-run                only check whether the import would succeed\n"
     "  --spool-dir DIR          directory for a temporary copy of a snapshot or\n"
     "                           a pipe (default: TMPDIR, or else /var/tmp)\n"

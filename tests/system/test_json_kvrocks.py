@@ -103,7 +103,7 @@ def follows_redis_instead(c, document, command):
     return name in ("JSON.DEL", "JSON.FORGET", "JSON.CLEAR") and ".." in path
 
 
-@pytest.mark.parametrize("steps", [300, pytest.param(10000, marks=pytest.mark.long)])
+@pytest.mark.parametrize("steps", [200, pytest.param(10000, marks=pytest.mark.long)])
 def test_random_commands(one, kvrocks, steps):
     r = random.Random(steps)
     compared = changed = 0

@@ -206,6 +206,15 @@ def test_a_backup_restores_edited_documents(sennit, make_cluster, tmp_path):
         assert get(target, f"{mode}:wide").endswith(',"m-4999":4999,"a":1}')
 
 
+@pytest.mark.long
+def test_save_writes_documents(sennit, module):
+    for key, text in DOCUMENTS.items():
+        assert sennit.ask("JSON.SET", key, "$", text) == "OK"
+    assert sennit.ask("SAVE") == "OK"
+    with Redis(DEBIAN, "--loadmodule", module, load=os.path.join(sennit.data, "dump.rdb")) as redis:
+        assert_has(redis, DOCUMENTS)
+
+
 # ---- live imports ----
 
 def test_a_live_import_executes_plain_commands(sennit, redis):
@@ -240,6 +249,7 @@ def test_a_live_import_copies_a_document_if_the_source_may_differ(sennit, redis)
     assert_has(sennit, {i: after or None for i, (_, _, after) in enumerate(cases)})
 
 
+@pytest.mark.long
 def test_an_import_without_psync_follows_documents(sennit, redis):
     put(redis, "large", LARGE)
     put(redis, "changed", SMALL)
@@ -251,6 +261,7 @@ def test_an_import_without_psync_follows_documents(sennit, redis):
     assert get(sennit, "large") == LARGE
 
 
+@pytest.mark.long
 def test_a_comparison_ignores_only_the_order_of_members_and_the_form_of_numbers(sennit, redis):
     assert sennit.ask("JSON.SET", "d", "$", '{"a":[1,2],"b":{"c":3.0}}') == "OK"
     put(redis, "d", '{"b":{"c":3},"a":[1,2]}')

@@ -81,6 +81,7 @@ collections() {
         load "$1" --commands "${commands//@/cache:}"
     done <<'END'
 HSET @hash __key__ __key__; HGET @hash __key__
+JSON.SET @j__key__ $ {} NX; JSON.SET @j__key__ $.n __number__; JSON.GET @j__key__ $.n
 HSET @h__key__ a __key__ b __number__; HINCRBY @h__key__ n 1; HGETALL @h__key__
 SADD @set __key__; SISMEMBER @set __key__
 SREM @set __key__; SADD @set __key__

@@ -55,6 +55,18 @@ static const char *read_escape(struct cursor *in, char quote, struct buf *out)
     return NULL;
 }
 
+#define EACH_BYTE(byte) (UINT64_C(0x0101010101010101) * (byte))
+
+/* Returns whether eight bytes are all ASCII, and none is a control, a quote or a backslash. */
+static bool is_plain_word(uint64_t word, uint8_t quote)
+{
+    const uint64_t special = word | (word - EACH_BYTE(' ')) |
+                             ((word ^ EACH_BYTE(quote)) - EACH_BYTE(1)) |
+                             ((word ^ EACH_BYTE('\\')) - EACH_BYTE(1));
+
+    return (special & EACH_BYTE(0x80)) == 0;
+}
+
 /* Advances to the next quote or backslash. */
 static const char *skip_plain_text(struct cursor *in, char quote, bool allows_controls)
 {
@@ -62,6 +74,8 @@ static const char *skip_plain_text(struct cursor *in, char quote, bool allows_co
     const char *problem = NULL;
     uint32_t code;
 
+    while (in->end - at >= 8 && is_plain_word(load_u64le(at), (uint8_t)quote))
+        at += 8;
     while (problem == NULL && at < in->end && *at != (uint8_t)quote && *at != '\\') {
         if (LIKELY(*at >= ' ' && *at < 0x80)) {
             at++;

@@ -6,15 +6,23 @@ have been applied, or may be applied later, so the model allows both results fro
 model also keeps its recent history, to judge a restore of an earlier time.
 """
 import collections
+import json
 import threading
 import time
 
 from retries import WrongData
 from wire import Error, table
 
-TYPES = ("string", "counter", "hash", "set", "zset", "list", "stream")
+TYPES = ("string", "counter", "hash", "set", "zset", "list", "stream", "json")
 ELEMENTS = 40  # The largest size of a collection.
 LONG_PREFIX = b"m" * 66000  # Two members differ only after the bytes that a tree's page holds.
+# These edits fail without a document, so a script creates what they need.
+JSON_SCRIPT = f"""redis.call('JSON.SET', KEYS[1], '$', '{{"o":{{}}}}', 'NX')
+redis.call('JSON.SET', KEYS[1], '$.n', '0', 'NX')
+redis.call('JSON.SET', KEYS[1], '$.a', '[]', 'NX')
+redis.call('JSON.ARRINSERT', KEYS[1], '$.a', 0, ARGV[1])
+redis.call('JSON.ARRTRIM', KEYS[1], '$.a', 0, {ELEMENTS - 1})
+return redis.call('JSON.NUMINCRBY', KEYS[1], '$.n', 1)"""
 HISTORY_S = 900
 # After these errors, nothing was applied.
 REFUSALS = ("NOLEADER", "NOQUORUM", "STALE", "TXNABORT", "LOADING", "TRYAGAIN", "FULL", "FENCED",
@@ -40,6 +48,10 @@ def random_write(rng, data_type, key, number):
     if data_type != "stream" and rng.random() < 0.02:
         return ("DEL", key)
     return rng.choice({
+        "json": [("JSON.SET", key, "$", '{"n":0,"a":[],"o":{}}', "NX")] * 2 + [
+            ("JSON.MERGE", key, "$", json.dumps({"o": {f"m{number % ELEMENTS}": [number]}})),
+            ("JSON.DEL", key, f"$.o.m{rng.randrange(ELEMENTS)}"),
+            ("EVAL", JSON_SCRIPT, 1, key, number)],
         "string": [("SET", key, unique), ("SET", key, unique, "EX", 86400), ("APPEND", key, unique),
                    ("SET", key, unique * rng.choice((2, 2, 20, 1000))),
                    ("DELEX", key, "IFNE", unique)],
@@ -65,9 +77,25 @@ def execute(value, command):
     if name == "INCRBY":
         value = (value or 0) + args[0]
         return value, value
+    if name == "EVAL" or name.startswith("JSON."):
+        return execute_on_document(value, name, args)
     if name in ("RPUSH", "LPOP", "LTRIM", "XADD"):
         return execute_on_sequence(value or (), name, args)
     return execute_on_map(dict(value or {}), name, args)
+
+
+def execute_on_document(document, name, args):
+    if name == "JSON.SET":
+        return document or json.loads(args[1]), None if document else "OK"
+    members = dict((document or {}).get("o", {}))
+    if name == "JSON.DEL":
+        found = members.pop(args[0].removeprefix("$.o."), None)
+        return document and {**document, "o": members}, int(found is not None)
+    if name == "JSON.MERGE":
+        return {**(document or {}), "o": members | json.loads(args[1])["o"]}, "OK"
+    old = {"n": 0, "a": [], "o": {}} | (document or {})
+    n = old["n"] + 1
+    return {**old, "n": n, "a": [args[-1], *old["a"]][:ELEMENTS]}, b"[%d]" % n
 
 
 def execute_on_sequence(items, name, args):
@@ -98,13 +126,16 @@ def execute_on_map(members, name, args):
 def read_command(data_type, key):
     return {"string": ("GET", key), "counter": ("GET", key), "hash": ("HGETALL", key),
             "set": ("SMEMBERS", key), "zset": ("ZRANGE", key, 0, -1, "WITHSCORES"),
-            "list": ("LRANGE", key, 0, -1), "stream": ("XRANGE", key, "-", "+")}[data_type]
+            "list": ("LRANGE", key, 0, -1), "stream": ("XRANGE", key, "-", "+"),
+            "json": ("JSON.GET", key)}[data_type]
 
 
 def parse(data_type, reply):
     """Converts the reply to read_command() into the form that execute() uses."""
     if not reply or isinstance(reply, Error):
         return reply or None
+    if data_type == "json":
+        return json.loads(reply)
     if data_type == "counter":
         return int(reply)
     if data_type == "hash":

@@ -10,7 +10,7 @@ import time
 import state
 from cluster import run
 from observer import Background, Observer, address_of
-from redis_servers import DEBIAN, Redis
+from redis_servers import DEBIAN, Redis, compile_json_module
 from state import Mismatch
 from testbed import PATIENCE_S
 
@@ -156,7 +156,8 @@ class Export(Observer):
         path = self.write_file()
         with self.testbed.conn() as c:
             expected = {"keys": state.dump(c), "functions": state.read_functions(c)}
-        with Redis(DEBIAN, load=path) as redis, redis.conn() as c:
+        module = compile_json_module(self.testbed.new_path("json-module"))
+        with Redis(DEBIAN, "--loadmodule", module, load=path) as redis, redis.conn() as c:
             found = {"keys": state.dump(c, range(16)), "functions": state.read_functions(c)}
         state.assert_same(expected, found)
         os.remove(path)

@@ -9,7 +9,9 @@ A *state* maps each *aspect* to a dict:
     users       name -> rules, without the user `default`
     locks       name -> token
 """
-from feed_reader import parse_id
+import json
+
+from feed_reader import JSON, parse_id
 from retries import WrongData
 from wire import Error, table, text
 
@@ -68,10 +70,13 @@ def pairs(reply):
 def value_commands(key, kind):
     return {"string": [("GET", key)], "list": [("LRANGE", key, 0, -1)], "set": [("SMEMBERS", key)],
             "hash": [("HGETALL", key)], "zset": [("ZRANGE", key, 0, -1, "WITHSCORES")],
+            JSON: [("JSON.GET", key)],
             "stream": [("XRANGE", key, "-", "+"), ("XINFO", "STREAM", key)]}[kind]
 
 
 def parse_value(kind, reply, stream_info=None):
+    if kind == JSON:
+        return json.loads(reply or "null")
     if kind == "hash":
         return {field: (value, 0) for field, value in pairs(reply)}
     if kind == "zset":

@@ -52,7 +52,8 @@ def sample_writes(prefix, mode):
                      ("HSET", f"{name}-hash", "a", SECRET, "b", b"\0\xff"),
                      ("SADD", f"{name}-set", "a", "b", name),
                      ("ZADD", f"{name}-zset", 1.5, "a", -2, name),
-                     ("RPUSH", f"{name}-list", "a", name, "a")]
+                     ("RPUSH", f"{name}-list", "a", name, "a"),
+                     ("JSON.SET", f"{name}-json", "$", f'{{"z":"{SECRET}","a":[1,{{"b":2.5}}]}}')]
         if mode != "paxos":
             commands.append(("XADD", f"{name}-stream", "1-1", "field", name))
     return commands

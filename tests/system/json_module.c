@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A Redis module for test_json_rdb.py, because no package that the tests may use has RedisJSON. It
+/* A Redis module for the tests, because no package that they may use has RedisJSON. It
  * registers RedisJSON's type, and keeps each document as a text that it does not parse. Redis itself
  * then writes, reads and replicates the values. */
 #include <stddef.h>

@@ -27,6 +27,13 @@ def program_of(release, name=None):
     return path
 
 
+def compile_json_module(path):
+    """Builds json_module.c, with which Redis can load documents and return their text."""
+    source = os.path.join(os.path.dirname(__file__), "json_module.c")
+    subprocess.run(["cc", "-w", "-shared", "-fPIC", "-o", path, source], check=True)
+    return path
+
+
 class Redis:
     """One server on a free port of 127.0.0.1. It starts with the RDB file `load`, if given."""
 

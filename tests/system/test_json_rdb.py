@@ -5,13 +5,12 @@ Redis and Valkey run with json_module.c, which has RedisJSON's type but none of 
 import json
 import os
 import struct
-import subprocess
 
 import pytest
 
 from cluster import run, wait_until
 from live_migration import Import, address, run_import, wait_imported
-from redis_servers import DEBIAN, Redis
+from redis_servers import DEBIAN, Redis, compile_json_module
 from wire import Error
 
 MODES = ["raft", "primary", "multi", "paxos"]
@@ -31,10 +30,7 @@ DOCUMENTS = {"small": SMALL, "scalar": "7", "empty": "[]", "large": LARGE, "wide
 
 @pytest.fixture(scope="module")
 def module(tmp_path_factory):
-    path = tmp_path_factory.mktemp("module") / "json.so"
-    source = os.path.join(os.path.dirname(__file__), "json_module.c")
-    subprocess.run(["cc", "-w", "-shared", "-fPIC", "-o", path, source], check=True)
-    return path
+    return compile_json_module(tmp_path_factory.mktemp("module") / "json.so")
 
 
 @pytest.fixture

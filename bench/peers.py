@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The current releases of Redis and Valkey, which scripts/redis-versions.sh installs."""
+"""The current releases of Redis, Valkey and Kvrocks, which scripts/redis-versions.sh installs."""
 import functools
 import os
 import re
 import subprocess
 from collections.abc import Callable, Sequence
 
-from systems import Cluster, Redis, say
+from systems import Cluster, Redis, Server, say
 
 ROOT = os.environ.get("SENNIT_REDIS_VERSIONS", os.path.expanduser("~/.cache/sennit"))
 PROGRAMS = {f"{product} {release}": f"{ROOT}/{product}-{release}/bin/{product}-server"
@@ -35,3 +35,40 @@ def report_missing() -> None:
         say(f"{name} is not installed and is skipped; scripts/redis-versions.sh installs it.")
     if not INSTALLED:
         say("All parts compare with Debian's Redis instead.")
+
+
+class KvrocksServer(Server):
+    """Half of the memory is for the block cache, and half is for four write buffers."""
+
+    def __init__(self, directory: str, program: str, memory_mb: int):
+        super().__init__("kvrocks", directory)
+        self.program, self.memory_mb = program, memory_mb
+
+    def command(self) -> list[str]:
+        settings = {"bind": "127.0.0.1", "port": self.port, "dir": self.data, "log-dir": "stdout",
+                    "workers": min(8, os.cpu_count() or 1),
+                    "rocksdb.block_cache_size": self.memory_mb // 2,
+                    "rocksdb.write_buffer_size": self.memory_mb // 8,
+                    "rocksdb.max_write_buffer_number": 4,
+                    "rocksdb.write_options.sync": "no",
+                    "rocksdb.compression": "lz4",
+                    # By default, Kvrocks keeps three hours of its log for replicas.
+                    "rocksdb.wal_ttl_seconds": 0, "rocksdb.wal_size_limit_mb": 0}
+        config = os.path.join(self.data, "kvrocks.conf")
+        with open(config, "w") as f:
+            f.writelines(f"{name} {value}\n" for name, value in settings.items())
+        return [self.program, "-c", config]
+
+    def files(self) -> str:
+        return os.path.join(self.data, "db")
+
+
+class Kvrocks(Cluster):
+    def __init__(self, directory: str, program: str, memory_mb: int):
+        super().__init__(directory)
+        self.servers.append(KvrocksServer(directory, program, memory_mb))
+        self.servers[0].start()
+        self.servers[0].wait_ready()
+
+    def leader(self) -> Server | None:
+        return self.servers[0]

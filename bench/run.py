@@ -22,6 +22,7 @@ import time
 from typing import Any
 
 import chart
+import documents
 import eviction
 import feed
 import migration
@@ -38,7 +39,7 @@ from systems import Cluster, Etcd, Redis, Sennit, Server, fail, say, start_with
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 PARTS = (parts.PARTS + security.PARTS + regions.PARTS + migration.PARTS + eviction.PARTS
-         + scaling.PARTS + feed.PARTS + mirror.PARTS)
+         + scaling.PARTS + feed.PARTS + mirror.PARTS + documents.PARTS)
 HEADLINE = ("raft", "alone", "primary", "primary-many", "followers", "types")
 AGAINST = ("alone", "primary", "primary-few", "primary-many", "types", "types-followers")
 GROUPS = {"security": security.PARTS, "regions": regions.PARTS, "scaling": scaling.PARTS,

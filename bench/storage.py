@@ -23,6 +23,7 @@ from elements import connect, expect
 from loads import Load, benchmark, percentile, resp, sennit_bench_words
 from migration import peak_mb
 from parts import ASYNC, Part, Run, add_rates
+from peers import Kvrocks
 from report import LESS, MORE, tell
 from run import ROOT, check_disk, machine
 from systems import Cluster, Sennit, Server, fail, redis_client, say, start_with
@@ -37,45 +38,6 @@ COLD_READ_PART = 100  # A cold round reads 1 key in 100, so most of its reads re
 KEPT_PART = 10  # The delete keeps 1 key in 10.
 SIZE_TARGET = 1.3
 QUIET_BYTES = 256 << 10
-
-
-# ---- Kvrocks ----
-
-class KvrocksServer(Server):
-    """Half of the memory is for the block cache, and half is for four write buffers."""
-
-    def __init__(self, directory: str, program: str, memory_mb: int):
-        super().__init__("kvrocks", directory)
-        self.program, self.memory_mb = program, memory_mb
-
-    def command(self) -> list[str]:
-        settings = {"bind": "127.0.0.1", "port": self.port, "dir": self.data, "log-dir": "stdout",
-                    "workers": min(8, os.cpu_count() or 1),
-                    "rocksdb.block_cache_size": self.memory_mb // 2,
-                    "rocksdb.write_buffer_size": self.memory_mb // 8,
-                    "rocksdb.max_write_buffer_number": 4,
-                    "rocksdb.write_options.sync": "no",
-                    "rocksdb.compression": "lz4",
-                    # By default, Kvrocks keeps three hours of its log for replicas.
-                    "rocksdb.wal_ttl_seconds": 0, "rocksdb.wal_size_limit_mb": 0}
-        config = os.path.join(self.data, "kvrocks.conf")
-        with open(config, "w") as f:
-            f.writelines(f"{name} {value}\n" for name, value in settings.items())
-        return [self.program, "-c", config]
-
-    def files(self) -> str:
-        return os.path.join(self.data, "db")
-
-
-class Kvrocks(Cluster):
-    def __init__(self, directory: str, program: str, memory_mb: int):
-        super().__init__(directory)
-        self.servers.append(KvrocksServer(directory, program, memory_mb))
-        self.servers[0].start()
-        self.servers[0].wait_ready()
-
-    def leader(self) -> Server | None:
-        return self.servers[0]
 
 
 # ---- files and memory of a server ----

@@ -16,6 +16,7 @@ phase_model() {
     expect "an eviction loses against concurrent writes" /usr/bin/python3 $model/eviction.py
     expect "concurrent list inserts are all kept" /usr/bin/python3 $model/positions.py
     expect "a consumer group delivers every entry" /usr/bin/python3 $model/streams.py
+    expect "concurrent edits of a JSON document merge" /usr/bin/python3 $model/documents.py
     expect "a distant write reaches each region once" /usr/bin/python3 $model/relay.py
     expect "a MODE multi feed cursor has no silent gap" /usr/bin/python3 $model/feed.py
     model=tests/model/txn

@@ -1,0 +1,350 @@
+# SPDX-License-Identifier: Apache-2.0
+"""documents.py [--length N] - a JSON document at two replicas.
+
+Each node of the document is a cell: a multi-value register with increments. The name of the cell is
+the id of the node's container and a step, which is a member's name or an array position. Each
+container also has a header cell, from which the container's path is computed. An orphan is a cell
+that no path reaches (src/data/multi/crdt_json.h).
+
+This runs all scenarios of N events, under last-writer-wins and under CONFLICT crdt. Then the
+replicas exchange their writes and remove the orphans. The replicas must be equal, and must hold no
+unreachable cell. Every value must be visible, replaced by a command that saw it, or reported with
+its path. No object may lack the member that it was created with. Each rule is then switched off,
+and some scenario must fail.
+"""
+import argparse
+import sys
+from itertools import product
+from typing import Any, Iterator, NamedTuple
+
+RULES = {
+    "id from key": "Two replicas create the same object, and the contents of one are lost.",
+    "kind in id": "An array shows the members of a concurrently created object.",
+    "writer in position": "Two concurrent appends write the same cell.",
+    "one prefix": "The elements of two concurrent appends interleave.",
+    "diff": "A JSON.SET of the whole document overwrites an edit of another member.",
+    "edit leaves parents": "An edit brings back a deleted object with only one member.",
+    "remove orphans": "The edit of a deleted object stays stored and is not reported.",
+    "clear on create": "A new object shows an old edit that had already lost.",
+    "header outlives": "A lost edit is reported without its path.",
+    "increment needs value": "An increment brings back a deleted member.",
+}
+COMMANDS = ("OBJECT", "ARRAY", "SCALAR", "EDIT", "REWRITE", "APPEND", "INCR", "DELETE", "DEL")
+EVENTS = [f"{site} {what}" for site in "AB" for what in (*COMMANDS, "receives", "merges", "cleans")]
+Dot = tuple[int, str]  # The time and the writer.
+Name = tuple[Any, Any]  # A container id and a step.
+ROOT: Name = (None, "$")
+HEADER = ()
+
+
+class Write(NamedTuple):
+    dot: Dot
+    name: Name
+    replaces: frozenset[Dot]
+    value: Any  # None removes. An increment is a version with the value "+".
+    is_cleanup: bool = False
+
+
+def kind_of(value: Any) -> Any:
+    return type(value) if isinstance(value, (dict, list)) else value
+
+
+def leaves(value: Any) -> Iterator[Any]:
+    if not isinstance(value, (dict, list)):
+        yield value
+        return
+    for child in value.values() if isinstance(value, dict) else value:
+        yield from leaves(child)
+
+
+class Site:
+    def __init__(self, name: str, lww: bool, off: str) -> None:
+        self.name, self.lww, self.off = name, lww, off
+        self.cells: dict[Name, dict[Dot, Any]] = {}
+        self.log: list[tuple[Dot, list[Write]]] = []
+        self.reports: dict[Any, str] = {}  # The path of each lost value.
+        self.replaced: set[Any] = set()  # The values that this replica's commands saw and replaced.
+        self.dot: Dot = (0, name)
+
+    # ---- cells ----
+
+    def seen(self) -> set[Dot]:
+        return {dot for dot, _ in self.log}
+
+    def store(self, name: Name, cell: dict[Dot, Any]) -> None:
+        versions = sorted(d for d in cell if cell[d] != "+")
+        for dot in versions[:-1]:
+            if cell[dot] != cell[versions[-1]]:
+                self.reports[cell[dot]] = self.path(name)
+            if self.lww:
+                del cell[dot]
+        self.cells.pop(name, None)
+        if cell:
+            self.cells[name] = cell
+
+    def apply(self, w: Write) -> None:
+        old = self.cells.get(w.name, {})
+        cell = {d: v for d, v in old.items() if d not in w.replaces}
+        if w.is_cleanup:
+            self.reports.update({v: self.path(w.name) for d, v in old.items() if d in w.replaces})
+        if w.value is not None or (self.lww and not w.is_cleanup):
+            cell[w.dot] = w.value
+        self.store(w.name, cell)
+
+    def write(self, name: Name, value: Any, is_cleanup: bool = False) -> None:
+        replaces = frozenset(() if value == "+" else self.cells.get(name, ()))
+        self.log[-1][1].append(Write(self.dot, name, replaces, value, is_cleanup))
+        self.apply(self.log[-1][1][-1])
+
+    def begin(self, time: int) -> None:
+        self.dot = (time, self.name)
+        self.log.append((self.dot, []))
+
+    def receive(self, other: "Site") -> None:
+        seen = self.seen()
+        for entry in other.log:
+            if entry[0] not in seen:
+                self.log.append(entry)
+                for w in entry[1]:
+                    self.apply(w)
+
+    def merge(self, other: "Site") -> None:
+        """Merges the other replica's state, as a state transfer does."""
+        our_dots, their_dots = self.seen(), other.seen()
+        for name in sorted({*self.cells, *other.cells}, key=lambda n: n[1] != HEADER):
+            ours, theirs = self.cells.get(name, {}), other.cells.get(name, {})
+            self.store(name, {
+                d: v for d, v in {**ours, **theirs}.items()
+                if (d in ours or d not in our_dots) and (d in theirs or d not in their_dots)})
+        self.log += [entry for entry in other.log if entry[0] not in our_dots]
+
+    # ---- reading ----
+
+    def value(self, name: Name) -> Any:
+        cell = self.cells.get(name, {})
+        versions = [d for d in cell if cell[d] != "+"]
+        if not versions:
+            return "+" if cell and self.off == "increment needs value" else None
+        return cell[max(versions)]
+
+    def container_id(self, name: Name) -> Any:
+        kind = self.value(name)
+        if kind not in (dict, list):
+            return None
+        if self.off == "id from key":
+            return name, max(self.cells[name])
+        return name, None if self.off == "kind in id" else kind
+
+    def children(self, container: Any) -> list[Name]:
+        names = [n for n in self.cells if n[0] == container and n[1] != HEADER]
+        return sorted((n for n in names if self.value(n) is not None), key=lambda n: repr(n[1]))
+
+    def read(self, name: Name = ROOT) -> Any:
+        kind = self.value(name)
+        if kind not in (dict, list):
+            return kind
+        children = self.children(self.container_id(name))
+        if any(isinstance(step, str) != (kind is dict) for _, step in children):
+            raise ValueError("the document is not valid JSON")
+        values = [self.read(child) for child in children]
+        return values if kind is list else dict(zip((step for _, step in children), values))
+
+    def path(self, name: Name) -> str:
+        if name == ROOT:
+            return "$"
+        parent = self.value((name[0], HEADER))
+        return f"{self.path(parent) if parent else '?'}/{name[1]}"
+
+    def orphans(self) -> list[Name]:
+        reached, pending = set(), [ROOT] if self.value(ROOT) is not None else []
+        while pending:
+            name = pending.pop()
+            container = self.container_id(name)
+            reached |= {name, (container, HEADER)}
+            pending += self.children(container) if container else []
+        return [name for name, cell in self.cells.items()
+                if name not in reached and any(v is not None for v in cell.values())]
+
+    # ---- editing ----
+
+    def remove_contents(self, container: Any, is_cleanup: bool) -> None:
+        for child in self.children(container) if container else []:
+            self.remove(child, is_cleanup)
+
+    def remove(self, name: Name, is_cleanup: bool = False) -> None:
+        container = self.container_id(name)
+        if not is_cleanup:
+            self.replaced.add(self.value(name))
+        self.write(name, None, is_cleanup)
+        self.remove_contents(container, is_cleanup)
+        if container and self.off == "header outlives":
+            self.write((container, HEADER), None)
+
+    def append(self, name: Name, values: list[Any]) -> None:
+        container = self.container_id(name)
+        number = 1 + max((step[0] for _, step in self.children(container)), default=0)
+        unique = None if self.off == "writer in position" else self.dot
+        for i, value in enumerate(values):
+            step = (number + i, unique) if self.off == "one prefix" else (number, unique, i)
+            self.set((container, step), value)
+
+    def set(self, name: Name, value: Any) -> None:
+        is_new = kind_of(value) != self.value(name) or self.off == "diff"
+        if is_new:
+            self.remove_contents(self.container_id(name), False)
+            self.replaced.add(self.value(name))
+            self.write(name, kind_of(value))
+            if self.container_id(name):
+                self.write((self.container_id(name), HEADER), name)
+                if self.off != "clear on create":
+                    self.remove_contents(self.container_id(name), True)
+        container = self.container_id(name)
+        old = self.children(container) if container and not is_new else []
+        if isinstance(value, dict):
+            for child in old:
+                if child[1] not in value:
+                    self.remove(child)
+            for step in value:
+                self.set((container, step), value[step])
+        elif isinstance(value, list):
+            for child in old[len(value):]:
+                self.remove(child)
+            for child, element in zip(old, value):
+                self.set(child, element)
+            self.append(name, value[len(old):])
+
+    def clean(self, other: "Site") -> None:
+        """Removes the orphans, headers last, if no concurrent write can still arrive."""
+        if self.off == "remove orphans" or self.seen() - {self.dot} != other.seen():
+            return
+        for name in sorted(self.orphans(), key=lambda n: n[1] == HEADER):
+            self.write(name, None, True)
+
+    def run(self, what: str) -> tuple[list[int], str]:
+        """Runs a command on the member `a`. Returns the values written, and any failure."""
+        first, document = 10 * self.dot[0], self.read()
+        if document is None:
+            return [], ""
+        name = (self.container_id(ROOT), "a")
+        member = document.get("a")
+        values: dict[str, Any] = {"OBJECT": {"id": first, self.name: first + 1},
+                                  "ARRAY": [first], "SCALAR": first}
+        if what in values and (what == "SCALAR" or kind_of(member) != kind_of(values[what])):
+            self.set(name, values[what])
+            return list(leaves(values[what])), "" if self.read()["a"] == values[what] else \
+                "a replica does not show the value that it has just written"
+        if what == "EDIT" and isinstance(member, dict):
+            if self.off == "edit leaves parents":
+                self.write(name, dict)
+            self.set((self.container_id(name), "edit"), first)
+            return [first], ""
+        if what == "REWRITE":
+            self.set(ROOT, {**document, self.name: first})
+            return [first], ""
+        if what == "APPEND" and isinstance(member, list):
+            self.append(name, [first + 5, first + 6])
+            return [first + 5, first + 6], ""
+        if what == "INCR" and isinstance(member, int) and not self.lww:
+            self.write(name, "+")
+        elif what == "DELETE" and member is not None:
+            self.remove(name)
+        elif what == "DEL":
+            self.remove(ROOT)
+        return [], ""
+
+
+def lossless_failure(events: tuple[str, ...], a: Site, b: Site, lost: set[int]) -> str:
+    """Checks the rows of the table in which both edits are kept."""
+    commands = {event.split()[1] for event in events} - {"receives", "merges", "cleans"}
+    if commands <= {"APPEND", "REWRITE"} and lost:
+        return "an edit of another member or element is lost"
+    if commands == {"OBJECT"} and any(value % 10 == 1 for value in lost):
+        return "two objects are not merged"
+    if commands == {"REWRITE", "SCALAR"} and len(lost) >= sum("SCALAR" in e for e in events):
+        return "a replacement has overwritten a member that it did not change"
+    shown = list(leaves(a.read()))
+    if "+" in shown:
+        return "a deleted member is back"
+    if any(v % 10 == 5 and shown[i + 1:i + 2] != [v + 1] and v + 1 in shown
+           for i, v in enumerate(shown) if v):
+        return "the elements of one command are apart"
+    return ""
+
+
+def final_failure(events: tuple[str, ...], a: Site, b: Site, written: set[int]) -> str:
+    a.receive(b)
+    b.receive(a)
+    document = a.read()
+    a.begin(99)
+    a.clean(b)
+    b.receive(a)
+    if a.read() != document or b.read() != document:
+        return "the replicas differ"
+    if a.orphans() or b.orphans():
+        return "an orphan stays"
+    member = (document or {}).get("a")
+    if isinstance(member, dict) and "id" not in member:
+        return "an object is half empty"
+    lost = written - set(leaves(document)) - a.replaced - b.replaced
+    for value in lost:
+        if not any(site.reports.get(value, "?")[0] == "$" for site in (a, b)):
+            return f"the value {value} is lost, and is not reported with its path"
+    return lossless_failure(events, a, b, lost)
+
+
+def failure(start: str, events: tuple[str, ...], lww: bool, off: str) -> str:
+    a, b = Site("A", lww, off), Site("B", lww, off)
+    a.begin(1)
+    a.set(ROOT, {})
+    a.begin(2)
+    written = set(a.run(start)[0])
+    b.receive(a)
+    for time, event in enumerate(events, 3):
+        name, what = event.split()
+        site, other = (a, b) if name == "A" else (b, a)
+        if what == "receives":
+            site.receive(other)
+        elif what == "merges":
+            site.merge(other)
+        elif what == "cleans":
+            site.begin(time)
+            site.clean(other)
+        else:
+            site.begin(time)
+            values, wrong = site.run(what)
+            if wrong:
+                return wrong
+            written.update(values)
+    return final_failure(events, a, b, written)
+
+
+def first_failure(length: int, off: str, events_used: list[str]) -> str:
+    """Tries each scenario with each kind of value in the member `a`."""
+    for events in product(events_used, repeat=length):
+        for start, lww in product(("nothing", "OBJECT", "ARRAY", "SCALAR"), (False, True)):
+            try:
+                wrong = failure(start, events, lww, off)
+            except ValueError as error:
+                wrong = str(error)
+            if wrong:
+                return f"{start}{' under lww' * lww}; {'; '.join(events)}: {wrong}"
+    return ""
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--length", type=int, default=2)
+    length = parser.parse_args().length
+    recreation = ["A DELETE", "B EDIT", "A receives", "A OBJECT"]
+    wrong = first_failure(length, "", EVENTS) or first_failure(4, "", recreation)
+    print(f"FAILED with all rules: {wrong}" if wrong else f"ok     all {length}-event scenarios")
+    for rule in RULES:
+        events = first_failure(4, rule, recreation) if rule == "clear on create" else \
+            first_failure(2, rule, EVENTS)
+        print(f"ok     without '{rule}': {events}" if events else f"FAILED '{rule}' is not needed")
+        wrong = wrong or ("" if events else rule)
+    return bool(wrong)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

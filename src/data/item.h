@@ -168,8 +168,9 @@ enum { PAXOS_ELEMENTS_MAX = 10000, PAXOS_COLLECTION_BYTES_MAX = 8 << 20 };
 /* The additional view operations of a MODE multi shard (src/shard/multi/site.h). */
 struct multi_master_view {
     /* Writes the reply to VGET: all concurrently written values (siblings) of the key,
-     * and a context that identifies them in a later VSET or VDEL. */
-    void (*reply_siblings)(void *ctx, const struct command_call *call);
+     * and a context that identifies them in a later VSET or VDEL. `tree_key` is empty for a string,
+     * and otherwise names a scalar in a JSON document. */
+    void (*reply_siblings)(void *ctx, const struct command_call *call, struct bytes tree_key);
     /* Returns whether the effect `e` of a VSET or VDEL is valid and has anything to write. If the
      * result is false, the callback has already written the reply. */
     bool (*may_replace)(void *ctx, const struct effect *e, struct reply *reply);

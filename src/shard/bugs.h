@@ -85,6 +85,16 @@ struct site_bugs {
     bool bulk_unreset;
     bool stream_ids_collide; /* Bug: a generated stream ID does not contain its writer. */
     bool stream_skips_late;  /* Bug: a consumer group has one cursor for all writers. */
+    /* Bug: an edit inside a deleted JSON value is neither removed nor reported. */
+    bool json_keeps_orphans;
+    /* Bug: a lost edit of a JSON document is reported without its path. */
+    bool json_removes_headers;
+    /* Bug: JSON.SET in MODE multi also writes the values that did not change. */
+    bool json_rewrites_all;
+    /* Bug: concurrent appends to a JSON array get the same position. */
+    bool json_shares_positions;
+    /* Bug: an edit brings back a concurrently deleted JSON object. */
+    bool json_revives_parent;
     /* Bug: a request completes a partly applied entry instead of waiting for it. */
     bool finishes_partial_entry;
     /* Bug: a request whose evaluation in steps is cancelled keeps its changes in the store. */

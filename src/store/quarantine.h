@@ -29,7 +29,7 @@ void quarantine_clear_missing_records(struct store *s);
 bool quarantine_has_record(const struct store *s, const struct data_key *at);
 /* Returns true if the user key `key` holds a collection that is in quarantine. */
 bool quarantine_has_collection(struct store *s, struct bytes key, const struct item *item);
-enum { ITEM_TREES_MAX = 6 };
+enum { ITEM_TREES_MAX = 7 };
 /* Writes the ids of the item's trees that have separate pages to `ids`, and returns their
  * number. A CRDT collection has several trees. */
 uint32_t item_tree_ids(struct store *s, const struct item *item,

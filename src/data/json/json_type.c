@@ -4,6 +4,7 @@
 #include "data/json/commands/request.h"
 #include "data/json/json_feed.h"
 #include "data/json/rdb/rdb.h"
+#include "data/multi/crdt_json.h"
 
 /* Copies the document as its text, so that the change feed can report the copy. */
 static bool copy_document(struct result_set *g, struct bytes key, enum item_type type)
@@ -57,9 +58,9 @@ const struct data_type json_type = {
         &json_feed_edits,    /* edits */
     },
     {
-        NULL, /* is_valid_field */
-        NULL, /* is_valid_value */
-        NULL, /* merge_versions */
-        NULL, /* add_increments */
+        json_key_is_valid,        /* is_valid_field */
+        NULL,                     /* is_valid_value */
+        NULL,                     /* merge_versions */
+        crdt_json_add_increments, /* add_increments */
     },
 };

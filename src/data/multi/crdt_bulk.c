@@ -84,7 +84,7 @@ static void extend_hidden_range(struct version_vector *hidden, const struct expi
  * such element has been removed. */
 static void clear_unused_hidden_range(struct crdt_collection *b, enum item_type type)
 {
-    struct version_vector *hidden = &b->bulk.hidden[type - ITEM_HASH];
+    struct version_vector *hidden = &b->bulk.hidden[crdt_type_index(type)];
 
     if (hidden->n > 0 && b->bulk.n_pending == 0 && crdt_collection_count_hidden(b, type) == 0)
         hidden->n = 0;
@@ -99,7 +99,7 @@ bool crdt_bulk_find_pending_hide(const struct crdt_collection *b, enum item_type
         if (p->type != type || p->write.expires_at_ms == 0 || nth-- > 0) continue;
         out->expires_at_ms = p->write.expires_at_ms;
         out->hidden_at_ms = p->write.time / 1000;
-        return b->bulk.hidden[type - ITEM_HASH].n > 0;
+        return b->bulk.hidden[crdt_type_index(type)].n > 0;
     }
     return false;
 }
@@ -228,7 +228,7 @@ static void advance_survivor_scan(struct crdt_collection *b, struct survivor_sca
     const bool by_score = scan->type == ITEM_ZSET &&
                           (scan->cursor.len == 0 || scan->cursor.at[0] == PART_SCORES);
     struct buf scratch = buf_new(b->mem), field = buf_new(b->mem);
-    struct cell c = cell_new(b->mem, format.lww && scan->type != ITEM_STREAM);
+    struct cell c = cell_new(b->mem, format.lww && crdt_type_follows_lww(scan->type));
     struct encoded_cell bytes;
     struct tree_iter w;
     struct tree_element e;
@@ -267,10 +267,10 @@ void crdt_bulk_continue_scan(struct crdt_collection *b, uint64_t n_cells, struct
 void crdt_bulk_on_cell_stored(struct crdt_collection *b, struct cell_name name,
                               const struct cell *c)
 {
-    struct version_vector *hidden = &b->bulk.hidden[name.type - ITEM_HASH];
+    struct version_vector *hidden = &b->bulk.hidden[crdt_type_index(name.type)];
     struct survivor_scan *scan = b->bulk.scan;
 
-    add_cell_to_spans(&b->types[name.type - ITEM_HASH], c);
+    add_cell_to_spans(&b->types[crdt_type_index(name.type)], c);
     extend_hidden_range(hidden, &c->reg.expiries);
     extend_hidden_range(hidden, &c->row_expiries);
     clear_unused_hidden_range(b, name.type);
@@ -289,7 +289,7 @@ void crdt_bulk_on_cell_stored(struct crdt_collection *b, struct cell_name name,
  * scan gets the old collection in exchange. */
 static void install_survivors(struct crdt_collection *b, struct survivor_scan *scan)
 {
-    struct crdt_collection_tree *t = &b->types[scan->type - ITEM_HASH];
+    struct crdt_collection_tree *t = &b->types[crdt_type_index(scan->type)];
     struct crdt_collection_tree *other = &scan->survivors;
     const struct crdt_collection_tree old = *t;
 
@@ -306,7 +306,7 @@ void crdt_bulk_apply(struct crdt_collection *b, enum item_type type, const struc
                      bool is_local, struct cell_format format)
 {
     struct crdt_bulk_state *bulk = &b->bulk;
-    struct version_vector *hidden = &bulk->hidden[type - ITEM_HASH];
+    struct version_vector *hidden = &bulk->hidden[crdt_type_index(type)];
     struct survivor_scan *scan = bulk->scan;
 
     if (scan != NULL && scan->type == type && bulk_write_equal(&scan->write, w)) {
@@ -364,7 +364,7 @@ static void finish_cell_pass(struct crdt_collection *b)
     drop_pending_writes(bulk,
                         bulk->n_pending - (uint32_t)(bulk->last_write_number - bulk->pass_upto));
     bulk->pass_cursor.len = 0;
-    for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
+    for (enum item_type type = ITEM_HASH; type != ITEM_NONE; type = crdt_next_type(type))
         clear_unused_hidden_range(b, type);
 }
 
@@ -395,7 +395,9 @@ void crdt_bulk_continue_pass(struct crdt_collection *b, uint64_t n_cells, int64_
             if (run.n++ == 0) encode_cell_key(&run.from, name);
         } else {
             rank -= remove_empty_cells(b, &run);
-            if (changed) crdt_collection_put_cell(b, name, &c, format.writers);
+            /* A surviving JSON element may have become an orphan (D3 in crdt_json.h). */
+            if (changed || (is_behind && name.type == ITEM_JSON))
+                crdt_collection_put_cell(b, name, &c, format.writers);
             if (changed && cell_is_empty(&c)) rank--;
         }
         rank++;
@@ -533,13 +535,14 @@ static void decode_survivor_scan(struct cursor *in, struct crdt_collection *b)
 void crdt_bulk_encode(const struct crdt_collection *b, struct buf *out)
 {
     const struct crdt_bulk_state *bulk = &b->bulk;
-    const bool has_stream = has_elements(crdt_collection_visible_tree(b, ITEM_STREAM));
+    const bool is_level_5 = has_elements(crdt_collection_visible_tree(b, ITEM_STREAM)) ||
+                            has_elements(crdt_collection_visible_tree(b, ITEM_JSON));
     bool has_state = bulk->last_write_number > 0 || bulk->scan != NULL || bulk->has_resets;
 
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
         has_state = has_state || bulk->hidden[i].n > 0;
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
-        if (has_state || bulk->is_allowed || has_stream) encode_spans(out, &b->types[i]);
+        if (has_state || bulk->is_allowed || is_level_5) encode_spans(out, &b->types[i]);
     if (LIKELY(!has_state)) return;
     buf_put_u8(out, bulk->has_resets);
     for (uint32_t i = 0; i < crdt_collection_count_stored_types(b); i++)

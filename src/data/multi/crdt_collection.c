@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "data/collection/field_ttl.h"
 #include "data/multi/crdt_bulk.h"
+#include "data/multi/crdt_json.h"
 #include "data/multi/crdt_stream.h"
 #include "data/multi/merged.h"
 #include "data/type.h"
@@ -14,7 +15,8 @@ enum { RESET_PART = 253 };
 enum { HIDDEN_PART = 254, HIDDEN_FIELD_AT = 1 + 1 + 8 };
 enum { CLEANUP_PART = 255, CLEANUP_NAME_AT = 1 + 8 };
 enum { FIELD_MAX = PART_NAME_OFFSET + CRDT_COLLECTION_ELEMENT_MAX };
-enum { RECORD_HAS_STREAM = 0x80 }; /* A flag in the first byte of a record. */
+/* Flags in the first byte of a record. */
+enum { RECORD_HAS_STREAM = 0x80, RECORD_HAS_JSON = 0x40, RECORD_HAS_JSON_ROOT = 0x20 };
 /* In a stored cell, these bytes precede the number of the last bulk write. */
 #define BULK_NUMBER_MARK BYTES_OF("\x80\0")
 
@@ -52,6 +54,7 @@ struct stored_tree {
 
 struct stored_collection {
     uint8_t string;
+    bool has_json_root;
     uint32_t n_types;
     struct stored_tree cells, types[CRDT_COLLECTION_TYPES];
     struct cursor bulk;
@@ -63,8 +66,11 @@ static bool decode_stored_collection(struct bytes value, struct stored_collectio
     if (value.len == 0) return true;
     struct cursor in = cursor_of(value);
     if (!get_u8(&in, &s->string) || !get_blob(&in, &s->cells.value)) return false;
-    s->n_types = CRDT_COLLECTION_TYPES - ((s->string & RECORD_HAS_STREAM) == 0);
-    s->string &= (uint8_t)~RECORD_HAS_STREAM;
+    s->n_types = 1 + crdt_type_index((s->string & RECORD_HAS_JSON) != 0     ? ITEM_JSON
+                                     : (s->string & RECORD_HAS_STREAM) != 0 ? ITEM_STREAM
+                                                                            : ITEM_LIST);
+    s->has_json_root = (s->string & RECORD_HAS_JSON_ROOT) != 0;
+    s->string &= RECORD_HAS_JSON_ROOT - 1;
     for (struct stored_tree *t = s->types; t < s->types + s->n_types; t++)
         if (!get_varint(&in, &t->created_us) || !get_varint(&in, &t->expires_at_ms) ||
             !get_blob(&in, &t->value))
@@ -123,22 +129,39 @@ void crdt_tree_encode(const struct crdt_collection_tree *t, struct buf *out)
     buf_free(&scratch);
 }
 
+static bool has_state_of_type(const struct crdt_collection *b, enum item_type type)
+{
+    const struct crdt_collection_tree *t = crdt_collection_visible_tree(b, type);
+
+    return t->c.tree.count > 0 || t->expires_at_ms != 0 ||
+           b->bulk.hidden[crdt_type_index(type)].n > 0;
+}
+
+static enum item_type last_stored_type(const struct crdt_collection *b)
+{
+    return has_state_of_type(b, ITEM_JSON)     ? ITEM_JSON
+           : has_state_of_type(b, ITEM_STREAM) ? ITEM_STREAM
+                                               : ITEM_LIST;
+}
+
 uint32_t crdt_collection_count_stored_types(const struct crdt_collection *b)
 {
-    const struct crdt_collection_tree *t = crdt_collection_visible_tree(b, ITEM_STREAM);
+    return 1 + crdt_type_index(last_stored_type(b));
+}
 
-    if (t->c.tree.count > 0 || t->expires_at_ms != 0 ||
-        b->bulk.hidden[ITEM_STREAM - ITEM_HASH].n > 0)
-        return CRDT_COLLECTION_TYPES;
-    return CRDT_COLLECTION_TYPES - 1;
+static uint8_t record_flags(const struct crdt_collection *b, enum item_type last_type)
+{
+    if (last_type != ITEM_JSON) return last_type == ITEM_STREAM ? RECORD_HAS_STREAM : 0;
+    return RECORD_HAS_JSON |
+           (crdt_collection_has_elements(b, ITEM_JSON) ? RECORD_HAS_JSON_ROOT : 0);
 }
 
 void crdt_collection_encode(const struct crdt_collection *b, struct buf *out)
 {
     if (b->cells.c.tree.count == 0) return;
-    const uint32_t n_types = crdt_collection_count_stored_types(b);
-    buf_put_u8(out,
-               (uint8_t)(b->string | (n_types == CRDT_COLLECTION_TYPES ? RECORD_HAS_STREAM : 0)));
+    const enum item_type last_type = last_stored_type(b);
+    const uint32_t n_types = 1 + crdt_type_index(last_type);
+    buf_put_u8(out, (uint8_t)(b->string | record_flags(b, last_type)));
     crdt_tree_encode(&b->cells, out);
     for (uint32_t i = 0; i < n_types; i++) {
         buf_put_varint(out, (uint64_t)b->types[i].created_us);
@@ -179,12 +202,16 @@ bool crdt_collection_to_visible_item(struct item *item, int64_t now_ms)
     const struct stored_collection s = decode_trusted_collection(item->value);
     const struct stored_tree *visible = NULL;
 
-    for (const struct stored_tree *t = s.types; t < s.types + CRDT_COLLECTION_TYPES; t++) {
-        if (!has_live_elements(t, (enum item_type)(ITEM_HASH + (t - s.types)), now_ms)) continue;
-        if (visible == NULL || t->created_us > visible->created_us) visible = t;
+    for (enum item_type type = ITEM_HASH; type != ITEM_NONE; type = crdt_next_type(type)) {
+        const struct stored_tree *t = &s.types[crdt_type_index(type)];
+
+        if (!has_live_elements(t, type, now_ms) || (type == ITEM_JSON && !s.has_json_root) ||
+            (visible != NULL && t->created_us <= visible->created_us))
+            continue;
+        visible = t;
+        item->type = type;
     }
     if (visible == NULL) return false;
-    item->type = (enum item_type)(ITEM_HASH + (visible - s.types));
     item->value = visible->value;
     item->expires_at_ms = visible->expires_at_ms == INT64_MAX ? 0 : (int64_t)visible->expires_at_ms;
     return true;
@@ -193,6 +220,14 @@ bool crdt_collection_to_visible_item(struct item *item, int64_t now_ms)
 uint64_t crdt_collection_count(const struct crdt_collection *b, enum item_type type)
 {
     return collection_count(&crdt_collection_visible_tree(b, type)->c, type);
+}
+
+bool crdt_collection_has_elements(const struct crdt_collection *b, enum item_type type)
+{
+    const struct tree *t = &crdt_collection_visible_tree(b, type)->c.tree;
+    struct tree_element root;
+
+    return t->count > 0 && (type != ITEM_JSON || tree_find(t, JSON_ROOT_KEY, &root));
 }
 
 uint64_t crdt_collection_work_units(const struct crdt_collection *b, uint64_t count)
@@ -204,8 +239,8 @@ uint64_t crdt_collection_work_units(const struct crdt_collection *b, uint64_t co
 
 bool crdt_collection_counts_as_key(const struct crdt_collection *b)
 {
-    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
-        if (b->types[i].c.tree.count > 0) return true;
+    for (enum item_type type = ITEM_HASH; type != ITEM_NONE; type = crdt_next_type(type))
+        if (crdt_collection_has_elements(b, type)) return true;
     return b->string == STRING_VALUE;
 }
 
@@ -230,10 +265,32 @@ static struct cell_name decode_cell_name(const uint8_t *at, size_t len)
     return (struct cell_name){at[0], {at + 1, len - 1}};
 }
 
+/* Returns whether a stored cell omits its value, because the ordinary collection has the same bytes.
+ * That holds for a JSON element with one version and no increments, whose `meta` is not empty. */
+static bool omits_value(struct cell_name name, struct bytes meta)
+{
+    return name.type == ITEM_JSON && name.field.len > 0 && meta.len > 0;
+}
+
+/* Appends the value that the stored cell `field` omits. The ordinary collection lacks that value only
+ * if a pending bulk write removes the cell's version. */
+static void append_omitted_value(const struct crdt_collection *b, struct bytes field,
+                                 struct buf *out)
+{
+    const struct collection *c = &crdt_collection_visible_tree(b, ITEM_JSON)->c;
+    struct tree_element visible;
+
+    if (!tree_find(&c->tree, field, &visible)) return;
+    if (visible.value.at != NULL)
+        buf_put(out, visible.value.at, visible.value.len);
+    else
+        b->pages.read(b->pages.ctx, c->id, visible.external_page, out);
+}
+
 /* Copies a stored cell (the CRDT state of one element) into the buffer `scratch`, and points
  * *out at the copy. */
 static void read_cell(const struct crdt_collection *b, const struct tree_element *e,
-                      struct buf *scratch, struct encoded_cell *out)
+                      struct cell_name name, struct buf *scratch, struct encoded_cell *out)
 {
     const struct bytes mark = BULK_NUMBER_MARK;
     uint64_t cleanup_ms, last_bulk_write = 0;
@@ -250,7 +307,12 @@ static void read_cell(const struct crdt_collection *b, const struct tree_element
         check(get_varint(&in, &last_bulk_write));
     }
     check(get_varint(&in, &cleanup_ms) && get_blob(&in, &out->meta));
-    out->value = (struct bytes){in.at, cursor_remaining(&in)};
+    const size_t value_at = (size_t)(in.at - scratch->at);
+    if (omits_value(name, out->meta)) {
+        append_omitted_value(b, name.field, scratch);
+        out->meta.at = scratch->at + value_at - out->meta.len;
+    }
+    out->value = (struct bytes){scratch->at + value_at, scratch->len - value_at};
     out->cleanup_ms = (int64_t)cleanup_ms;
     const uint64_t behind = b->bulk.last_write_number - last_bulk_write;
     out->n_missing_writes = behind < b->bulk.n_pending ? (uint32_t)behind : b->bulk.n_pending;
@@ -264,7 +326,7 @@ bool crdt_collection_get_cell(struct crdt_collection *b, struct cell_name name, 
     *out = (struct encoded_cell){0};
     if (name.type == ITEM_STRING && b->string == STRING_NONE) return false;
     if (!tree_find(&b->cells.c.tree, cell_tree_key(b, name, 0), &e)) return false;
-    read_cell(b, &e, scratch, out);
+    read_cell(b, &e, name, scratch, out);
     return true;
 }
 
@@ -279,7 +341,7 @@ bool crdt_collection_cell_at_rank(const struct crdt_collection *b, uint64_t rank
     tree_seek_rank(&w, &b->cells.c.tree, rank);
     const bool found = tree_next(&w, &e) && e.key.at[0] < RESET_PART;
     if (found) {
-        read_cell(b, &e, scratch, out);
+        read_cell(b, &e, decode_cell_name(e.key.at, e.key.len), scratch, out);
         *name = decode_cell_name(scratch->at, e.key.len);
     }
     tree_iter_close(&w);
@@ -357,7 +419,7 @@ bool crdt_collection_first_hidden(const struct crdt_collection *b, enum item_typ
 
     /* The index of hidden elements may still have entries, but a pending bulk write has removed all
      * those elements. */
-    if (b->bulk.n_pending > 0 && b->bulk.hidden[type - ITEM_HASH].n == 0) return false;
+    if (b->bulk.n_pending > 0 && b->bulk.hidden[crdt_type_index(type)].n == 0) return false;
     encode_hidden_index_key(scratch, (struct cell_name){.type = type}, from_ms);
     tree_seek(&w, &b->cells.c.tree, buf_bytes(scratch));
     const bool found = tree_next(&w, &e) && e.key.at[0] == HIDDEN_PART && e.key.at[1] == type;
@@ -488,7 +550,7 @@ static bool remove_from_cleanup_index(struct crdt_collection *b, struct cell_nam
     struct tree_element e = {0};
 
     if (!tree_find(&b->cells.c.tree, cell_tree_key(b, name, 0), &e)) return false;
-    read_cell(b, &e, scratch, old);
+    read_cell(b, &e, name, scratch, old);
     if (old->cleanup_ms != 0)
         tree_remove(&b->cells.c.tree, cell_tree_key(b, name, old->cleanup_ms));
     return old->cleanup_ms != 0;
@@ -515,7 +577,7 @@ static void store_encoded_cell(struct crdt_collection *b, struct cell_name name,
     }
     buf_put_varint(&scratch, (uint64_t)cleanup_ms);
     buf_put_blob(&scratch, cell.meta);
-    buf_put(&scratch, cell.value.at, cell.value.len);
+    if (!omits_value(name, cell.meta)) buf_put(&scratch, cell.value.at, cell.value.len);
     if (cell.meta.len + cell.value.len > 0)
         tree_put(cells, cell_tree_key(b, name, 0), buf_bytes(&scratch));
     else
@@ -592,7 +654,9 @@ void crdt_tree_update_element(struct crdt_collection_tree *t, struct cell_name n
         crdt_stream_update_element(t, name.field, c);
         return;
     }
-    if (cell_visible_state(c, CRDT_COLLECTION_NOW_MS, &visible)) {
+    if (name.type == ITEM_JSON) {
+        if (crdt_json_cell_value(name.field, c, &scratch, &e.value)) e.kind = EFFECT_PUT;
+    } else if (cell_visible_state(c, CRDT_COLLECTION_NOW_MS, &visible)) {
         e.kind = EFFECT_PUT;
         e.value = merged_cell_value(c, &visible, name.type, CRDT_COLLECTION_NOW_MS, &scratch);
     }
@@ -601,15 +665,57 @@ void crdt_tree_update_element(struct crdt_collection_tree *t, struct cell_name n
     buf_free(&scratch);
 }
 
+/* Returns the cleanup time of a JSON orphan, which is even (D4 in crdt_json.h). */
+static int64_t orphan_cleanup_ms(const struct crdt_collection *b)
+{
+    return (b->now.ms + 2) / 2 * 2;
+}
+
+/* Changes only the cleanup time of a cell. A cell that lacks pending bulk writes is left to the
+ * pass that applies them. */
+static void set_cleanup_time(struct crdt_collection *b, struct cell_name name, int64_t cleanup_ms)
+{
+    struct buf scratch = buf_new(b->mem);
+    struct encoded_cell bytes;
+
+    if (crdt_collection_get_cell(b, name, &scratch, &bytes) && bytes.n_missing_writes == 0) {
+        (void)remove_from_cleanup_index(b, name, &scratch, &bytes);
+        store_encoded_cell(b, name, bytes, cleanup_ms);
+    }
+    buf_free(&scratch);
+}
+
+void crdt_collection_postpone_header(struct crdt_collection *b, struct cell_name name,
+                                     const struct cell *c)
+{
+    if (name.type == ITEM_JSON && name.field.len > 0 && crdt_json_needs_cleanup(b, name.field, c))
+        set_cleanup_time(b, name, orphan_cleanup_ms(b) + 1);
+}
+
+/* Schedules the cleanup of the container `old`, if the node `key` is no longer that container. */
+static void schedule_detached_header(struct crdt_collection *b, struct bytes key,
+                                     const struct json_prefix *old)
+{
+    struct json_prefix current;
+
+    if (!crdt_json_find_container(b, key, &current) || current.at[1] != old->at[1])
+        set_cleanup_time(b, (struct cell_name){ITEM_JSON, json_header_key(old)},
+                         orphan_cleanup_ms(b));
+}
+
 /* Copies an element's current value from its CRDT state `c` to the ordinary collection
  * that commands read (B1 in crdt_collection.h). */
 static void update_visible_element(struct crdt_collection *b, struct cell_name name,
                                    const struct cell *c)
 {
-    struct crdt_collection_tree *t = &b->types[name.type - ITEM_HASH];
+    struct crdt_collection_tree *t = &b->types[crdt_type_index(name.type)];
     const bool had_elements = t->c.tree.count > 0;
+    struct json_prefix old;
+    const bool was_container = name.type == ITEM_JSON && !json_key_is_header(name.field) &&
+                               crdt_json_find_container(b, name.field, &old);
 
     crdt_tree_update_element(t, name, c);
+    if (was_container) schedule_detached_header(b, name.field, &old);
     crdt_collection_reschedule_cleanup(b, name.type, had_elements);
 }
 
@@ -633,7 +739,7 @@ void crdt_collection_put_cell(struct crdt_collection *b, struct cell_name name,
                     : cell_is_empty(c)    ? STRING_NONE
                                           : STRING_TOMBSTONE;
     } else if (cell_name_is_head(name)) {
-        update_times_from_head(&b->types[name.type - ITEM_HASH], &c->reg);
+        update_times_from_head(&b->types[crdt_type_index(name.type)], &c->reg);
         cleanup_ms = head_cleanup_ms(crdt_collection_visible_tree(b, name.type));
     } else if (name.type != ITEM_TOMBSTONE) {
         const int64_t field_expiry_ms = cell_field_expiry_ms(c);
@@ -641,6 +747,8 @@ void crdt_collection_put_cell(struct crdt_collection *b, struct cell_name name,
         if (field_expiry_ms != 0 && (cleanup_ms == 0 || field_expiry_ms < cleanup_ms))
             cleanup_ms = field_expiry_ms;
         update_visible_element(b, name, c);
+        if (name.type == ITEM_JSON && crdt_json_needs_cleanup(b, name.field, c))
+            cleanup_ms = orphan_cleanup_ms(b);
         update_hidden_index(b, name, c, true);
         crdt_bulk_on_cell_stored(b, name, c);
         if (UNLIKELY(b->bulk.has_resets) && cell_count_partial_resets(c) == 0)
@@ -684,6 +792,7 @@ static bool is_valid_cell_value(struct cell_name name, struct bytes value)
                load_u64le(value.at) <= INT64_MAX &&
                load_u64le(value.at + value.len - sizeof(int64_t)) <= INT64_MAX;
     if (name.type == ITEM_STREAM) return crdt_stream_is_valid_value(name.field, value);
+    if (name.type == ITEM_JSON) return json_element_is_valid(name.field, value);
     const struct merge_type *merge = &data_type_of(name.type)->merge;
     return merge->is_valid_value == NULL || merge->is_valid_value(value);
 }
@@ -695,7 +804,7 @@ static bool allows_increments(struct cell_name name)
 
 static bool is_valid_expiry(struct cell_name name, int64_t stored_ms)
 {
-    if (name.field.len == 0) return false;
+    if (name.field.len == 0 || name.type == ITEM_JSON) return false;
     return !expiry_is_field_ttl(stored_ms) ||
            (name.type == ITEM_HASH && (stored_ms >= expiry_from_field_ttl(FIELD_TTL_MS_MAX) ||
                                        stored_ms == expiry_from_field_ttl(0)));

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Stores a CRDT collection, which is the state of a key in MODE multi once hash, set, sorted set,
- * list or stream elements have been written to it. crdt_stream.h adds the rules for streams.
+ * list, stream or JSON elements have been written to it. crdt_stream.h and crdt_json.h add the
+ * rules for the last two.
  *
  * A cell (crdt/cell.h) is the CRDT state of one string or element: its concurrently written
  * versions and its counter increments. Replicas merge a collection cell by cell, so collections
@@ -46,7 +47,8 @@
  * The key's stored item has the metadata CRDT_COLLECTION_META. The item's value is u8 enum
  * crdt_string_state, the tree of cells as a blob, and for each type a varint creation time, a
  * varint expiry time and the ordinary collection as a blob. The state of bulk writes may follow.
- * The type stream is left out everywhere, unless the first byte has the flag 128 (feature level 5).
+ * Stream and JSON are left out everywhere, unless the first byte has a flag (feature level 5): 128
+ * adds the stream, and 64 adds both. The flag 32 means that the JSON document has a root.
  * The tree of cells also contains the indexes:
  *
  *    cell  u8 type, field -> varint cleanup time, blob meta, value (cell_encode())
@@ -83,12 +85,32 @@ static inline bool meta_is_crdt_collection(struct bytes meta)
  * header of this file). */
 #define CRDT_COLLECTION_NOW_MS INT64_MAX
 
-enum { CRDT_COLLECTION_TYPES = ITEM_STREAM - ITEM_HASH + 1 };
+/* The types from ITEM_HASH to ITEM_STREAM, and then ITEM_JSON. */
+enum { CRDT_COLLECTION_TYPES = ITEM_STREAM - ITEM_HASH + 2 };
 
 /* Returns whether a CRDT collection can hold this type. */
 static inline bool crdt_collection_has_type(enum item_type type)
 {
-    return type >= ITEM_HASH && type <= ITEM_STREAM;
+    return (type >= ITEM_HASH && type <= ITEM_STREAM) || type == ITEM_JSON;
+}
+
+/* Returns the index of a collection type in arrays of CRDT_COLLECTION_TYPES elements. */
+static inline uint32_t crdt_type_index(enum item_type type)
+{
+    return type == ITEM_JSON ? CRDT_COLLECTION_TYPES - 1 : type - ITEM_HASH;
+}
+
+/* Returns the collection type after `type`, or ITEM_NONE after the last. The first is ITEM_HASH. */
+static inline enum item_type crdt_next_type(enum item_type type)
+{
+    return type == ITEM_STREAM ? ITEM_JSON : type == ITEM_JSON ? ITEM_NONE : type + 1;
+}
+
+/* Returns whether the elements of this type follow CONFLICT lww. Streams and JSON documents keep
+ * concurrent versions under every conflict rule. */
+static inline bool crdt_type_follows_lww(enum item_type type)
+{
+    return type != ITEM_STREAM && type != ITEM_JSON;
 }
 
 struct cell_name {
@@ -107,11 +129,10 @@ static inline bool cell_name_is_head(struct cell_name name)
 
 /* Returns whether concurrent writes to the named CRDT state (cell) are resolved by
  * last-writer-wins. `lww` is true in a keyspace with CONFLICT lww. Even then, the cell
- * for a collection's TTL keeps all concurrent versions, so that the longest TTL wins. So do
- * all cells of a stream. */
+ * for a collection's TTL keeps all concurrent versions, so that the longest TTL wins. */
 static inline bool cell_name_is_lww(struct cell_name name, bool lww)
 {
-    return lww && !cell_name_is_head(name) && name.type != ITEM_STREAM;
+    return lww && !cell_name_is_head(name) && crdt_type_follows_lww(name.type);
 }
 
 /* The encoded CRDT state (cell) of one string or element, as input for cell_decode(). */
@@ -236,6 +257,9 @@ bool crdt_collection_is_decodable(struct bytes value);
 bool crdt_collection_counts_as_key(const struct crdt_collection *b);
 /* Returns the number of elements in the collection of this type. */
 uint64_t crdt_collection_count(const struct crdt_collection *b, enum item_type type);
+/* Returns whether the collection of this type exists, apart from its TTL. A JSON document without a
+ * root does not, even if its tree has elements. */
+bool crdt_collection_has_elements(const struct crdt_collection *b, enum item_type type);
 /* Returns the work of changing `count` elements, which is 1 for each unless names may be long. */
 uint64_t crdt_collection_work_units(const struct crdt_collection *b, uint64_t count);
 /* Returns the ordinary collection of this type, which holds the elements' current values
@@ -243,7 +267,7 @@ uint64_t crdt_collection_work_units(const struct crdt_collection *b, uint64_t co
 static inline const struct crdt_collection_tree *crdt_collection_visible_tree(
     const struct crdt_collection *b, enum item_type type)
 {
-    return &b->types[type - ITEM_HASH];
+    return &b->types[crdt_type_index(type)];
 }
 
 /* Reads the cell (the CRDT state of one element or string) with this name into the buffer
@@ -317,6 +341,10 @@ bool crdt_cell_next_hidden_expiry(const struct cell *c, int64_t from_ms,
  * `b`. */
 void crdt_collection_put_cell(struct crdt_collection *b, struct cell_name name,
                               const struct cell *c, struct writer_table *w);
+/* Gives a detached JSON header its second cleanup time (D4 in crdt_json.h). Does nothing for any
+ * other cell. `c` is the stored state of the cell. */
+void crdt_collection_postpone_header(struct crdt_collection *b, struct cell_name name,
+                                     const struct cell *c);
 /* Records that the counter reset of a stored element must still be replicated (the index B5 in the
  * header of this file). */
 void crdt_collection_queue_reset(struct crdt_collection *b, struct cell_name name);

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements VGET, VSET, VDEL and CONFLICTS, which expose concurrently written values
  * (siblings) in MODE multi. The shard does most of the work through struct multi_master_view. */
-#include "data/eval.h"
+#include "data/json/commands/request.h"
 
 static const struct multi_master_view *require_multi_master(const struct command_call *call)
 {
@@ -9,14 +9,87 @@ static const struct multi_master_view *require_multi_master(const struct command
     return call->view->multi_master;
 }
 
+/* Appends the tree key of the scalar that the path args[at] matches to `tree_key`, and sets *order
+ * to its order number. Returns false after replying with an error. */
+static bool find_json_scalar(const struct command_call *call, uint32_t at, struct buf *tree_key,
+                             uint64_t *order)
+{
+    struct json_request q;
+
+    if (call->n_args > at + 1) {
+        eval_reply_error_with_command(call, ERROR_ARITY);
+        return false;
+    }
+    if (!json_request_open(&q, call, call->args[1])) return false;
+    q.document.omits_keys = false;
+    bool ok = json_request_find(&q, call->args[at]);
+    if (ok && (q.matches.count != 1 || json_is_container(json_request_node(&q, 0))))
+        ok = json_fail(&q, ERROR_JSON_NOT_SCALAR);
+    if (ok) {
+        const struct bytes key = json_node_key(json_request_node(&q, 0));
+
+        buf_put(tree_key, key.at, key.len);
+        *order = json_document_order(&q.document, key);
+    }
+    json_request_close(&q);
+    return ok;
+}
+
+/* Implements "VGET key [path]". */
 void eval_vget(const struct command_call *call)
 {
     const struct multi_master_view *multi_master = require_multi_master(call);
+    struct buf tree_key = eval_scratch_buf(call);
+    uint64_t order;
 
-    if (multi_master != NULL) multi_master->reply_siblings(call->view->ctx, call);
+    if (multi_master != NULL && (call->n_args == 2 || find_json_scalar(call, 2, &tree_key, &order)))
+        multi_master->reply_siblings(call->view->ctx, call, buf_bytes(&tree_key));
+    buf_free(&tree_key);
 }
 
-/* Implements "VSET key context value" and "VDEL key context". */
+/* Appends the stored form of the scalar in `text`. Returns false after replying with an error. */
+static bool encode_json_scalar(const struct command_call *call, struct bytes text, uint64_t order,
+                               struct buf *out)
+{
+    struct json_value value;
+    struct json_error error;
+    enum error_code refusal = ERROR_JSON_NOT_SCALAR;
+
+    if (json_parse(&value, text, out->mem, &error)) {
+        if (!json_is_container(&value.root))
+            refusal = json_measure(NULL, &value.root, out->mem).has_long_string ? ERROR_MANY_VALUE
+                                                                                : ERROR_NONE;
+        if (refusal == ERROR_NONE) json_node_encode(out, &value.root, order);
+        json_value_free(&value);
+    }
+    if (refusal != ERROR_NONE) eval_reply_error(call, refusal);
+    return refusal == ERROR_NONE;
+}
+
+static void replace_versions(const struct command_call *call, const struct effect *e)
+{
+    if (!call->view->multi_master->may_replace(call->view->ctx, e, call->reply)) return;
+    call->view->emit(call->view->ctx, e);
+    reply_ok(call->reply);
+}
+
+static void replace_json_versions(const struct command_call *call, struct effect e)
+{
+    struct buf tree_key = eval_scratch_buf(call), value = eval_scratch_buf(call);
+    uint64_t order;
+
+    if (find_json_scalar(call, 4, &tree_key, &order) &&
+        encode_json_scalar(call, e.value, order, &value)) {
+        e.type = ITEM_JSON;
+        e.field = buf_bytes(&tree_key);
+        e.value = buf_bytes(&value);
+        replace_versions(call, &e);
+    }
+    buf_free(&tree_key);
+    buf_free(&value);
+}
+
+/* Implements "VSET key context value [path]" and "VDEL key context". */
 void eval_vset(const struct command_call *call)
 {
     const struct multi_master_view *multi_master = require_multi_master(call);
@@ -31,9 +104,10 @@ void eval_vset(const struct command_call *call)
     };
 
     if (multi_master == NULL) return;
-    if (!multi_master->may_replace(call->view->ctx, &e, call->reply)) return;
-    call->view->emit(call->view->ctx, &e);
-    reply_ok(call->reply);
+    if (call->n_args > 4)
+        replace_json_versions(call, e);
+    else
+        replace_versions(call, &e);
 }
 
 /* Implements one shard's part of CONFLICTS, which lists recent conflicts between

@@ -10,6 +10,7 @@
 #include "route/authorize.h"
 #include "route/route.h"
 #include "shard/keyspace_error.h"
+#include "shard/multi/conflict_log.h"
 
 enum { COUNT_DEFAULT = 10, COUNT_MAX = 1000 };
 
@@ -96,7 +97,11 @@ static void reply_conflict_value(const struct server *s, struct reply *r, struct
         return;
     }
     reply_array(r, 2);
-    reply_server_name(s, r, id);
+    /* The server that deleted a part of a JSON document is not known. */
+    if (id == 0 && is_null)
+        reply_null(r);
+    else
+        reply_server_name(s, r, id);
     if (is_null)
         reply_null(r);
     else
@@ -134,8 +139,9 @@ static void reply_conflict(const struct server *s, const struct conflicts_task *
 
     const bool ok = get_u8(&in, &policy) && policy > 0 && policy < CONFLICT_END &&
                     get_blob(&in, &key);
+    const struct bytes path = conflict_take_path(&in);
     const uint32_t n = ok ? count_encoded_values(in) : 0;
-    reply_map(r, 7);
+    reply_map(r, path.len > 0 ? 8 : 7);
     reply_map_field_int(r, "time-ms", record->time_ms);
     reply_bulk_str(r, "key");
     reply_bulk(r, key);
@@ -152,6 +158,9 @@ static void reply_conflict(const struct server *s, const struct conflicts_task *
     /* The reply has the same values under two names: the standard name "other-values",
      * and the older name "aside" above. */
     reply_conflict_values(s, r, "other-values", in, n_others);
+    if (path.len == 0) return;
+    reply_bulk_str(r, "path");
+    reply_bulk(r, path);
 }
 
 static void reply_conflicts(const struct server *s, struct conflicts_task *c)

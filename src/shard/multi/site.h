@@ -89,7 +89,8 @@ enum { SITE_CONFLICTS_MAX = 128 };
 struct site_conflict {
     struct wall_time time;
     /* The encoded conflict: u8 policy, blob key, then the winning value and each losing
-     * value. A value is u32 server, u8 (1 for a delete) and a possibly truncated blob. */
+     * value. A value is u32 server, u8 (1 for a delete) and a possibly truncated blob. In a
+     * JSON document, the path follows in the same form, with the u8 CONFLICT_ENTRY_PATH. */
     struct buf encoded;
     /* Error text of the keyspace's merge script (option `CONFLICT merge`), if the script
      * failed on this key. */
@@ -118,7 +119,8 @@ struct site_intent {
     bool returns_removed; /* The client receives the elements that the command removes. */
     bool pushes_left, restores;
     enum site_positions positions;
-    bool advances_group; /* The command delivers or claims the entries of a consumer group. */
+    bool removes_lost_edit; /* The current write gets the flag SITE_META_LOST_EDIT. */
+    bool advances_group;    /* The command delivers or claims the entries of a consumer group. */
     /* For the merge rule MERGE_BITS, the bits that the command has changed, as an array
      * of struct bit_range. */
     struct buf bit_ranges;
@@ -322,6 +324,9 @@ enum { SITE_META_ONLY_SEEN = 0x80 };
 enum { SITE_META_EXPIRY = 0x40 };
 /* Flag in the same byte that marks the effects of site_bulk.c (feature level 4). */
 enum { SITE_META_BULK = 0x20 };
+/* Flag in the same byte that marks the removal of a JSON orphan, which each replica reports as a
+ * conflict (json/site_json_orphans.c). */
+enum { SITE_META_LOST_EDIT = 0x10, SITE_META_TYPE_MASK = 0x0f };
 /* Returns which part of a key the effect `e` writes: an element, the record with the
  * collection's TTL (head), or the string value. Fills in the fields of `w` that are
  * encoded in e->meta. */
@@ -477,7 +482,8 @@ struct bytes site_exact_increment_result(struct shard *s, const struct cell *c,
 struct site_named_cell {
     struct bytes key;
     struct cell_name name;
-    const struct cell *cell; /* The CRDT state after the write or merge. */
+    const struct cell *cell;                  /* The CRDT state after the write or merge. */
+    const struct crdt_collection *collection; /* Set for the elements of a JSON document. */
 };
 /* One replica's CRDT state of a key or element, and its version vector, when the states
  * of two replicas are merged. */
@@ -707,6 +713,12 @@ bool site_is_missing_context_version(const struct shard *s, const struct shard_r
  * is the version that was discarded; lost->dot.n is 0 if there is none. */
 void site_record_conflict(struct shard *s, struct bytes key, struct cell_name name,
                           const struct reg *r, const struct value_version *lost);
+/* Starts a conflict record, and returns the buffer for the next two functions. */
+struct buf *site_conflict_begin(struct shard *s, struct bytes key);
+/* Adds the visible value to a record, or afterwards another value. `text` is the value of `v`. */
+void site_conflict_add_value(struct buf *record, const struct value_version *v, struct bytes text);
+/* Ends a record with the path of the conflict in a JSON document. */
+void site_conflict_add_path(struct buf *record, struct bytes path);
 /* Records that the keyspace's merge script failed on this key. */
 void site_record_merge_error(struct shard *s, struct bytes key, struct bytes why);
 void site_conflicts_free(struct shard *s);

@@ -13,7 +13,8 @@ enum key_use {
     USE_ELEMENTS,
     /* The command may replace, remove or copy a whole key, as SET or DEL does. */
     USE_ENTIRE_KEY,
-    USE_STREAM, /* The command changes a stream. */
+    USE_DOCUMENT, /* The command edits a JSON document, and checks the sizes of its values. */
+    USE_STREAM,   /* The command changes a stream. */
 };
 
 #define ELEMENTS(id) [COMMAND_##id] = USE_ELEMENTS
@@ -57,7 +58,7 @@ static enum key_use command_key_use(const struct command *c)
     } groups[] = {
         {"string", USE_ENTIRE_KEY}, {"bitmap", USE_ENTIRE_KEY}, {"hyperloglog", USE_ENTIRE_KEY},
         {"scripting", USE_NO_KEY},  {"lock", USE_NO_KEY},       {"server", USE_NO_KEY},
-        {"cluster", USE_NO_KEY}};
+        {"cluster", USE_NO_KEY},    {"json", USE_DOCUMENT}};
 
     if (LIKELY(key_use_by_command[c->id] != USE_REFUSED)) return key_use_by_command[c->id];
     for (size_t i = 0; i < sizeof groups / sizeof *groups; i++)
@@ -84,7 +85,7 @@ static bool removes_too_many_elements(struct shard *s, struct bytes key, enum ke
     if (!store_find(s->store, key, &item) || !meta_is_crdt_collection(item.meta)) return false;
     const enum item_type visible_type = site_visible_type(s, item);
     store_crdt_collection_open_item(&sb, s->store, &item);
-    for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
+    for (enum item_type type = ITEM_HASH; type != ITEM_NONE; type = crdt_next_type(type))
         if (visible_type == ITEM_STRING || (type == visible_type && use == USE_ENTIRE_KEY))
             n += crdt_collection_count(&sb.crdt, type);
     crdt_collection_close(&sb.crdt);
@@ -124,8 +125,8 @@ static void begin_intent(struct site_intent *intent, enum command_id id, enum ke
 {
     intent->rule = MERGE_NONE;
     intent->bit_ranges.len = 0;
-    intent->overwrites = use == USE_ENTIRE_KEY;
     intent->returns_removed = site_is_pop_command(id);
+    intent->overwrites = use == USE_ENTIRE_KEY || use == USE_DOCUMENT;
     intent->pushes_left = id == COMMAND_LPUSH;
     intent->advances_group = id == COMMAND_XREADGROUP || id == COMMAND_XCLAIM;
     intent->restores = id == COMMAND_RESTORE;

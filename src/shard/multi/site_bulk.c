@@ -79,7 +79,8 @@ bool site_bulk_is_valid(struct shard *s, const struct effect *e, const struct st
 {
     struct bulk_write w = bulk_write_new(mem_temporary(s->config.mem));
     const bool ok = site_bulk_decode(e, &w) && e->meta.len <= META_BYTES_MAX &&
-                    dot_equal(w.dot, stamp->dot) && w.time == stamp->time;
+                    dot_equal(w.dot, stamp->dot) && w.time == stamp->time &&
+                    (w.expires_at_ms == 0 || bulk_effect_type(e) != ITEM_JSON);
 
     bulk_write_free(&w);
     return ok;
@@ -124,7 +125,8 @@ bool site_bulk_write(struct shard *s, struct store_crdt_collection *sb, enum ite
     w.dot = site->stamp.dot;
     w.time = site->stamp.time;
     w.expires_at_ms = options.until_ms;
-    if (!options.includes_hidden) version_vector_merge(&w.after, &b->bulk.hidden[type - ITEM_HASH]);
+    if (!options.includes_hidden)
+        version_vector_merge(&w.after, &b->bulk.hidden[crdt_type_index(type)]);
     version_vector_merge(&w.upto, causal_logged_vector(site->causal));
     /* A removal also covers the elements that were written earlier in the same log entry. Hiding an
      * expired collection does not: it has no such elements, and the entry's new elements must stay
@@ -346,7 +348,7 @@ static void advance_bulk_pass(struct shard *s, struct bytes key, struct stable_p
                   make_step_effect(s, key, ITEM_NONE, (struct bytes){stable_ms, sizeof stable_ms}));
 
     site_collection_open(s, &sb, key, s->next_entry.index);
-    for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
+    for (enum item_type type = ITEM_HASH; type != ITEM_NONE; type = crdt_next_type(type))
         site_queue_restore(s, &sb, type);
     crdt_collection_close(&sb.crdt);
 }

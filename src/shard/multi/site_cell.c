@@ -227,7 +227,7 @@ bool site_merge_string_write(struct shard *s, const struct site_string_write *w,
                              struct effect *out, int8_t *key_delta)
 {
     struct site *site = s->site;
-    const struct site_named_cell at = {w->key, CELL_STRING, &site->cell};
+    const struct site_named_cell at = {w->key, CELL_STRING, &site->cell, NULL};
     const bool is_own = w->write.dot.writer >> 32 == s->config.self.v;
     struct write_conflict clash = {0};
 

@@ -22,7 +22,7 @@
 #include "base/mutation.h"
 #include "data/eval.h"
 #include "data/type.h"
-#include "shard/multi/site.h"
+#include "shard/multi/json/site_json.h"
 
 /* ---- one write ---- */
 
@@ -47,8 +47,7 @@ struct cell_name site_effect_cell_name(const struct effect *e, struct cell_write
         w->kind = WRITE_EXPIRY;
         w->expires_at_ms = (int64_t)load_u64le(e->meta.at + 1);
     }
-    return (struct cell_name){type & ~(SITE_META_ONLY_SEEN | SITE_META_EXPIRY | SITE_META_BULK),
-                              e->field};
+    return (struct cell_name){type & SITE_META_TYPE_MASK, e->field};
 }
 
 bool site_collection_effect_is_valid(const struct effect *e, struct cell_write w, bool lww)
@@ -56,6 +55,9 @@ bool site_collection_effect_is_valid(const struct effect *e, struct cell_write w
     if (e->meta.len == 0 || e->meta.len < meta_header_bytes(e->meta.at[0])) return false;
     if ((e->meta.at[0] & SITE_META_EXPIRY) != 0 && e->kind != EFFECT_REMOVE) return false;
     const struct cell_name name = site_effect_cell_name(e, &w);
+    if ((e->meta.at[0] & SITE_META_LOST_EDIT) != 0 &&
+        (name.type != ITEM_JSON || name.field.len == 0 || json_key_is_header(name.field)))
+        return false;
     return crdt_collection_is_valid_write(name, &w, lww);
 }
 
@@ -87,8 +89,8 @@ void site_check_type_conflict(struct shard *s, struct store_crdt_collection *sb)
     struct crdt_collection *b = &sb->crdt;
     struct reg types = reg_new(mem_temporary(s->config.mem), false);
 
-    for (enum item_type type = ITEM_STRING; type <= ITEM_STREAM; type++) {
-        const bool has = crdt_collection_has_type(type) && crdt_collection_count(b, type) > 0;
+    for (enum item_type type = ITEM_STRING; type != ITEM_NONE; type = crdt_next_type(type)) {
+        const bool has = crdt_collection_has_type(type) && crdt_collection_has_elements(b, type);
         if (!has && (type != ITEM_STRING || b->string != STRING_VALUE)) continue;
         const struct reg *r =
             &site_collection_load_cell(s->site, b, (struct cell_name){.type = type})->reg;
@@ -122,9 +124,11 @@ void site_collection_merge_effect(struct shard *s, struct log_index index, const
                                site_is_expired_field(&sb.crdt, name, w.time / 1000);
     if (MUTATED(s->config.site_bugs.removes_unseen) && e->kind == EFFECT_REMOVE) c->reg.n = 0;
     if (MUTATED(s->config.site_bugs.sweeps_by_time)) w.removes_only_seen = false;
+    const struct site_named_cell at = {e->key, name, c, &sb.crdt};
+    if (name.type == ITEM_JSON && (e->meta.at[0] & SITE_META_LOST_EDIT) != 0 && records_conflicts)
+        site_json_record_lost_edit(s, &at);
     /* The write cannot fail, because site_collection_effect_is_valid() validated it on arrival. */
     check(cell_apply_write(c, &w, &clash));
-    const struct site_named_cell at = {e->key, name, c};
     if (records_conflicts) site_check_write_conflict(s, &at, &w, &clash);
     site_remember_delete(s, &at, &w, false);
     crdt_collection_put_cell(&sb.crdt, name, c, causal_writers(s->site->causal));
@@ -150,7 +154,8 @@ static void write_cell_versions(struct shard *s, struct store_crdt_collection *s
 {
     struct site *site = s->site;
     struct cell *c = site_collection_load_cell(site, &sb->crdt, name);
-    const uint8_t only_seen = (e.flags & EFFECT_EXPIRED) != 0 ? SITE_META_ONLY_SEEN : 0;
+    const uint8_t removal_flags = ((e.flags & EFFECT_EXPIRED) != 0 ? SITE_META_ONLY_SEEN : 0) |
+                                  (site->intent.removes_lost_edit ? SITE_META_LOST_EDIT : 0);
 
     if (!effect_is_eviction(&e)) e.flags = 0;
     e.key = sb->key;
@@ -158,7 +163,7 @@ static void write_cell_versions(struct shard *s, struct store_crdt_collection *s
     site->seen.len = 0;
     const bool expiry = e.kind == EFFECT_EXPIRY && name.type != ITEM_STRING;
     if (name.type != ITEM_STRING)
-        buf_put_u8(&site->seen, (uint8_t)name.type | (expiry ? SITE_META_EXPIRY : only_seen));
+        buf_put_u8(&site->seen, (uint8_t)name.type | (expiry ? SITE_META_EXPIRY : removal_flags));
     if (expiry) buf_put_u64(&site->seen, (uint64_t)e.expires_at_ms);
     struct cell_write w = site_prepare_local_write(s, c, &e, only_ms);
     if (expiry) {
@@ -167,7 +172,7 @@ static void write_cell_versions(struct shard *s, struct store_crdt_collection *s
     }
     (void)site_effect_cell_name(&e, &w);
     check(cell_apply_write(c, &w, NULL));
-    site_remember_delete(s, &(struct site_named_cell){sb->key, name, c}, &w,
+    site_remember_delete(s, &(struct site_named_cell){sb->key, name, c, NULL}, &w,
                          site->intent.returns_removed);
     if (MUTATED(s->config.site_bugs.drops_tombstones_early) && name.field.len > 0)
         cell_remove_garbage(c, 0);
@@ -230,7 +235,8 @@ static int64_t hide_until_ms(const struct shard *s, const struct crdt_collection
 {
     const int64_t until_ms = crdt_collection_visible_tree(b, type)->expires_at_ms;
 
-    return options.hides && until_ms < s->site->now.ms ? until_ms : 0;
+    /* A JSON document is created as a whole, so an expired one is never restored into it. */
+    return options.hides && type != ITEM_JSON && until_ms < s->site->now.ms ? until_ms : 0;
 }
 
 /* Removes the elements in the range that an EFFECT_REMOVE_RANGE describes. */
@@ -261,11 +267,15 @@ static void remove_collection_of_type(struct shard *s, struct store_crdt_collect
     const uint64_t count = crdt_collection_count(b, type);
     const struct site_bulk_options bulk = {.until_ms = hide_until_ms(s, b, type, options)};
 
-    if (count > 0 && !(site_needs_bulk_write(s, b, count) && site_bulk_write(s, sb, type, bulk))) {
-        remove_range(s, sb, type, &(struct effect){0}, options);
+    if (count > 0 && !(crdt_collection_has_elements(b, type) &&
+                       site_needs_bulk_write(s, b, count) && site_bulk_write(s, sb, type, bulk))) {
+        /* A part of a document would look like a lost edit, so all of it is removed at once. */
+        if (type == ITEM_JSON) options.elements_max = UINT64_MAX;
+        if (type != ITEM_JSON || !site_json_remove_document(s, sb, options.is_by_client))
+            remove_range(s, sb, type, &(struct effect){0}, options);
         s->site->n_removed += count - crdt_collection_count(b, type);
     }
-    if (crdt_collection_count(b, type) == 0 &&
+    if (!crdt_collection_has_elements(b, type) &&
         crdt_collection_visible_tree(b, type)->expires_at_ms != 0)
         write_cell(s, sb, (struct cell_name){.type = type}, (struct effect){.kind = EFFECT_REMOVE});
 }
@@ -277,7 +287,7 @@ static void remove_other_types(struct shard *s, struct store_crdt_collection *sb
 {
     if (retained != ITEM_STRING && sb->crdt.string == STRING_VALUE)
         write_cell(s, sb, CELL_STRING, (struct effect){.kind = EFFECT_DELETE});
-    for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
+    for (enum item_type type = ITEM_HASH; type != ITEM_NONE; type = crdt_next_type(type))
         if (type != retained) remove_collection_of_type(s, sb, type, options);
 }
 
@@ -336,6 +346,8 @@ static void write_element(struct shard *s, struct store_crdt_collection *sb, enu
 {
     if (type == ITEM_HASH)
         site_write_hash_field(s, sb, e);
+    else if (type == ITEM_JSON)
+        site_json_write(s, sb, e);
     else if (type == ITEM_LIST && is_new_list_position(&s->site->intent, e))
         add_list_element(s, sb, e);
     else

@@ -16,7 +16,7 @@
 #include "base/mutation.h"
 #include "data/multi/merged.h"
 #include "data/number.h"
-#include "shard/multi/site.h"
+#include "shard/multi/json/site_json.h"
 
 /* Size of the table of recent deletes. A newer delete replaces an older one in the same
  * table slot. */
@@ -54,6 +54,7 @@ static uint64_t hash_cell_name(const struct site_named_cell *at)
  * concurrent writes to its groups and counters lose nothing. */
 static bool is_value_cell(struct cell_name name)
 {
+    if (name.type == ITEM_JSON) return name.field.len > 0 && !json_key_is_header(name.field);
     if (name.type == ITEM_STREAM) return name.field.len > 0 && name.field.at[0] == PART_ENTRIES;
     return name.type == ITEM_STRING || name.field.len > 0;
 }
@@ -97,7 +98,10 @@ static struct site_delete *find_delete(const struct shard *s, const struct site_
 static void record_conflict(struct shard *s, const struct site_named_cell *at,
                             struct value_version lost)
 {
-    if (!(lost.is_tombstone && MUTATED(s->config.site_bugs.hides_deletes)))
+    if (lost.is_tombstone && MUTATED(s->config.site_bugs.hides_deletes)) return;
+    if (at->name.type == ITEM_JSON)
+        site_json_record_conflict(s, at, &lost);
+    else
         site_record_conflict(s, at->key, at->name, &at->cell->reg, &lost);
 }
 
@@ -154,6 +158,10 @@ static void check_hidden_increments(struct shard *s, const struct site_named_cel
     uint32_t i = 0;
 
     if (c->counter.n == 0 || c->reg.n == 0 || at->name.type == ITEM_ZSET) return;
+    if (at->name.type == ITEM_JSON) {
+        site_json_check_hidden_increments(s, at);
+        return;
+    }
     if (!cell_visible_state(c, visibility_time_ms(s, at), &shown) || !shown.has_increments ||
         shown.value == NULL)
         return;

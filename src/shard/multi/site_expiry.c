@@ -85,7 +85,7 @@ uint32_t site_restore_hidden(struct shard *s, struct store_crdt_collection *sb,
     struct crdt_hidden_element x;
     uint32_t n = 0;
 
-    for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
+    for (enum item_type type = ITEM_HASH; type != ITEM_NONE; type = crdt_next_type(type))
         for (; site_may_log_element(s, n, elements_max) &&
                find_restorable_element(s, &sb->crdt, type, &scratch, &x);
              n++)
@@ -116,7 +116,7 @@ int64_t site_collection_creation_time(struct shard *s, struct crdt_collection *b
 {
     int64_t begun = crdt_collection_visible_tree(b, type)->created_us;
 
-    if (LIKELY(b->bulk.hidden[type - ITEM_HASH].n == 0)) return begun;
+    if (LIKELY(b->bulk.hidden[crdt_type_index(type)].n == 0)) return begun;
     const struct reg *head = load_head(s, b, type);
     for (uint32_t i = 0; i < head->n; i++) {
         const int64_t other = crdt_collection_decode_head(&head->at[i]).created_us;
@@ -133,7 +133,7 @@ static void discard_hidden_of_type(struct shard *s, struct store_crdt_collection
     struct buf scratch = buf_new(mem_temporary(s->config.mem));
     struct crdt_hidden_element x;
 
-    if (LIKELY(b->bulk.hidden[type - ITEM_HASH].n == 0)) return;
+    if (LIKELY(b->bulk.hidden[crdt_type_index(type)].n == 0)) return;
     /* The index lacks the elements that a pending bulk write hides. */
     if ((b->bulk.n_pending > 0 ||
          site_needs_bulk_write(s, b, crdt_collection_count_hidden(b, type))) &&
@@ -146,7 +146,7 @@ static void discard_hidden_of_type(struct shard *s, struct store_crdt_collection
 
 void site_discard_hidden(struct shard *s, struct store_crdt_collection *sb)
 {
-    for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
+    for (enum item_type type = ITEM_HASH; type != ITEM_NONE; type = crdt_next_type(type))
         discard_hidden_of_type(s, sb, type);
 }
 

@@ -145,7 +145,8 @@ static bool decode_large_key(struct cursor *in, const struct version_vector *sho
     uint8_t type;
 
     if (!get_blob(in, &key) || !get_u8(in, &type) || !get_blob(in, &position)) return false;
-    if (key.len > KEY_MAX || position.len > KEY_MAX || type > ITEM_STREAM) return false;
+    if (key.len > KEY_MAX || position.len > KEY_MAX || (type > ITEM_STREAM && type != ITEM_JSON))
+        return false;
     if (type == ITEM_STRING && position.len != sizeof(uint64_t)) return false;
     large->is_set = true;
     large->type = type;

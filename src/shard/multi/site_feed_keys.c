@@ -5,6 +5,7 @@
 
 #include "base/mutation.h"
 #include "data/collection/field_ttl.h"
+#include "data/json/stored/layout.h"
 #include "data/type.h"
 #include "shard/reshard/batch.h"
 
@@ -100,8 +101,8 @@ static void open_key(struct site_feed_builder *b, struct bytes name)
     k->type = shown.type;
     k->expire_at_ms = shown.expires_at_ms;
     k->has_other_types = k->stored.crdt.string == STRING_VALUE;
-    for (enum item_type type = ITEM_HASH; crdt_collection_has_type(type); type++)
-        if (type != k->type && crdt_collection_count(&k->stored.crdt, type) > 0)
+    for (enum item_type type = ITEM_HASH; type != ITEM_NONE; type = crdt_next_type(type))
+        if (type != k->type && crdt_collection_has_elements(&k->stored.crdt, type))
             k->has_other_types = true;
 }
 
@@ -408,6 +409,7 @@ static bool report_elements(struct site_feed_builder *b, struct bytes from)
     const bool is_by_score = b->key.type == ITEM_ZSET && !c->has_name_index;
     const uint8_t part = is_by_score                ? PART_SCORES
                          : b->key.type == ITEM_LIST ? PART_LIST
+                         : b->key.type == ITEM_JSON ? PART_JSON
                                                     : PART_FIELDS;
     struct tree_iter walk;
     struct tree_element e;
@@ -433,6 +435,10 @@ static bool report_elements(struct site_feed_builder *b, struct bytes from)
 /* Works like report_elements(), for a collection of any type. */
 static bool report_collection(struct site_feed_builder *b, struct bytes from)
 {
+    if (b->key.type == ITEM_JSON && !b->is_full) {
+        site_feed_report_json_node(b, JSON_ROOT_KEY);
+        return true;
+    }
     if (b->key.type != ITEM_STREAM) return report_elements(b, from);
     struct buf resume_at = buf_new(b->scratch.mem);
     const bool is_complete = site_feed_report_stream(b, from, &resume_at);
@@ -513,7 +519,15 @@ static bool is_element_or_ttl_change(const struct site_feed_key *k, const struct
     struct cell_write unused = {0};
 
     return k->is_collection && !k->has_other_types && !site_is_bulk_effect(e) &&
+           !bytes_equal(e->field, JSON_ROOT_KEY) &&
            site_effect_cell_name(e, &unused).type == k->type;
+}
+
+/* Returns whether `e` writes below the root of a JSON document that clients do not see. The whole
+ * key is reported when its root is written. */
+static bool is_in_invisible_document(const struct site_feed_key *k, const struct effect *e)
+{
+    return e->field.len > 1 && e->field.at[0] == PART_JSON && k->type != ITEM_JSON;
 }
 
 /* Reports the strings at `place`, the key position in a SYSTEM_REREAD item. */
@@ -563,6 +577,7 @@ void site_feed_report_effect(struct site_feed_builder *b, const struct effect *e
     }
     if (can_omit_key(b, e->key, dot)) return;
     open_key(b, e->key);
+    if (is_in_invisible_document(&b->key, e)) return;
     if (!is_element_or_ttl_change(&b->key, e)) {
         report_entire_key(b, true);
     } else if (e->field.len == 0) {
@@ -571,6 +586,8 @@ void site_feed_report_effect(struct site_feed_builder *b, const struct effect *e
         mark_reported(b, name_hash(e->key, e->field));
         if (b->key.type == ITEM_STREAM)
             site_feed_report_stream_element(b, e->field);
+        else if (b->key.type == ITEM_JSON && !b->is_full)
+            site_feed_report_json_element(b, e->field);
         else
             report_element(b, e->field);
     }

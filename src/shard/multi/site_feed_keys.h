@@ -70,6 +70,13 @@ void site_feed_report_request_id(struct site_feed_builder *b, struct bytes key, 
 /* Reports the next part of the large key that is reported in part. */
 void site_feed_continue_large_key(struct site_feed_builder *b);
 
+/* ---- json/site_feed_json.c: the open key is a JSON document, and the form is not full ---- */
+
+/* Reports the path and the value of the node with this tree key, or its removal. */
+void site_feed_report_json_node(struct site_feed_builder *b, struct bytes key);
+/* Reports what the write of the cell with this tree key has changed, if anything. */
+void site_feed_report_json_element(struct site_feed_builder *b, struct bytes key);
+
 /* ---- site_feed_stream.c: the open key is a stream ---- */
 
 /* Reports the element whose cell has this field. */

@@ -10,6 +10,7 @@
 #include "base/prng.h"
 #include "data/collection/bulk.h"
 #include "data/collection/field_ttl.h"
+#include "data/json/stored/edit_effect.h"
 #include "data/multi/siblings.h"
 #include "data/stream/stream_tree.h"
 #include "data/type.h"
@@ -141,6 +142,7 @@ struct pending_siblings {
 
 struct mirror_write {
     struct shard *shard;
+    const struct command_call *call;
     const struct view *view;
     struct buf pending;        /* An array of struct pending_siblings. */
     struct hmap pending_index; /* Maps a key's hash to its offset in `pending`, plus 1. */
@@ -261,6 +263,35 @@ static enum error_code change_stream(struct mirror_write *w, const struct effect
     return ERROR_NONE;
 }
 
+/* Applies an edit of a JSON document, which comes from a source in MODE raft or primary. */
+static enum error_code edit_document(struct mirror_write *w, const struct effect *e)
+{
+    struct mem *mem = mem_temporary(w->shard->config.mem);
+    struct json_value value;
+    struct json_edit edit;
+    struct item item;
+
+    if (e->type != ITEM_JSON || !json_edit_decode(e, &edit) || !json_key_is_valid(edit.tree_key))
+        return ERROR_EFFECTS_INVALID;
+    if (edit.kind != JSON_EDIT_REMOVE) {
+        if (!json_edit_parse(&edit, &value, mem)) return ERROR_EFFECTS_INVALID;
+        const struct json_size size = json_measure(&value.source, &value.root, mem);
+        json_value_free(&value);
+        if (size.has_long_name) return ERROR_EFFECTS_INVALID;
+        if (size.has_long_string) return ERROR_MANY_VALUE;
+        const enum error_code error = bulk_check_limits(
+            w->call, e->key, (struct bulk_size){.n_effects = size.n_elements, .bytes = size.bytes});
+        if (error != ERROR_NONE) return error;
+    }
+    if (json_key_depth(edit.tree_key) == 0 || find_collection(w, e->key, &item) == ITEM_JSON)
+        emit(w, (struct effect){.kind = EFFECT_PUT,
+                                .type = ITEM_JSON,
+                                .key = e->key,
+                                .field = e->field,
+                                .value = e->value});
+    return ERROR_NONE;
+}
+
 /* Stores a request id, which this replica later removes by its own timer. */
 static enum error_code put_request_id(struct shard *s, struct effect e)
 {
@@ -294,6 +325,8 @@ static enum error_code apply_effect(struct mirror_write *w, const struct effect 
         e->field.at[0] == PART_TTLS)
         return write_field_ttl(w, e);
     if (e->field.len > 0 && tree_part_is_stream(e->field.at[0])) return change_stream(w, e);
+    if (type_is_too_new(w->view, e->type)) return ERROR_NEWER_COMMAND;
+    if (effect_is_json_edit(e)) return edit_document(w, e);
     switch ((int)e->kind) {
     case EFFECT_PUT: return is_string ? put_string(w, e) : put_element(w, e);
     case EFFECT_REMOVE:
@@ -354,7 +387,8 @@ enum error_code site_mirror_write(struct shard *s, const struct command_call *ca
                                   struct bytes effects)
 {
     struct mem *mem = mem_temporary(s->config.mem);
-    struct mirror_write w = {s, call->view, buf_new(mem), hmap_new(mem), prng_next(call->prng)};
+    struct mirror_write w = {
+        s, call, call->view, buf_new(mem), hmap_new(mem), prng_next(call->prng)};
     enum error_code error = bulk_check_limits(call, call->args[2], size_without_strings(effects));
     struct effect e;
 

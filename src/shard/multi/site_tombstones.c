@@ -7,6 +7,7 @@
  *    the meta u8 type, i64 stable time.
  *  - An expired collection is removed by replicated writes, or by one bulk write.
  *  - Expired hash fields are removed by replicated writes (site_field_ttl.c).
+ *  - The orphans of a JSON document are removed by replicated writes (json/site_json_orphans.c).
  *  - Hidden elements are restored or removed by replicated writes (site_expiry.c).
  *  - A last-writer-wins DEL leaves a tombstone for the whole key. Once that is stable, all older
  *    elements have arrived. Those that the DEL had not seen are removed by replicated writes, and
@@ -16,7 +17,7 @@
  * one event loop iteration. */
 #include "base/mutation.h"
 #include "shard/mirror/mirror.h"
-#include "shard/multi/site.h"
+#include "shard/multi/json/site_json.h"
 
 enum { CLEANUP_CELLS_PER_ENTRY = 16 };
 
@@ -30,6 +31,7 @@ static void remove_cell_tombstones(struct site *site, struct crdt_collection *b,
 
     cell_remove_garbage(c, (int64_t)load_u64le(e->meta.at + 1));
     crdt_collection_put_cell(b, name, c, causal_writers(site->causal));
+    crdt_collection_postpone_header(b, name, c);
 }
 
 void site_collection_replay_cleanup(struct shard *s, struct log_index index, const struct effect *e)
@@ -93,6 +95,21 @@ static bool remove_expired_fields(struct shard *s, struct store_crdt_collection 
     return true;
 }
 
+/* Returns false if the first cell that is ready for cleanup has no JSON orphans to remove. */
+static bool remove_stable_orphans(struct shard *s, struct store_crdt_collection *sb,
+                                  struct stable_point settled, struct buf *scratch)
+{
+    struct crdt_cleanup_entry due;
+    uint32_t n = 0;
+
+    for (; site_may_log_element(s, n, CLEANUP_CELLS_PER_ENTRY) &&
+           next_stable_cleanup(&sb->crdt, settled, scratch, &due) &&
+           site_json_has_orphans(s, &sb->crdt, &due);
+         n++)
+        site_json_remove_orphans(s, sb, &due);
+    return n > 0;
+}
+
 /* Removes the collection's tombstones that every replica has received. The tombstone of a
  * last-writer-wins DEL must stay until remove_elements_older_than_del() has removed the elements
  * older than the DEL. The caller runs that search only for the first item that is ready for
@@ -109,7 +126,7 @@ static void remove_stable_tombstones(struct shard *s, struct store_crdt_collecti
         if (!next_stable_cleanup(&sb->crdt, settled, scratch, &due) || cell_name_is_head(due.name))
             return;
         if (due.name.type == ITEM_TOMBSTONE && n > 0) return;
-        if (is_hidden(s, &sb->crdt, due.name)) return;
+        if (is_hidden(s, &sb->crdt, due.name) || site_json_has_orphans(s, &sb->crdt, &due)) return;
         if (site_is_expired_field(&sb->crdt, due.name, settled.time_ms)) return;
         meta[0] = (uint8_t)due.name.type;
         e.field = due.name.field;
@@ -158,7 +175,7 @@ static bool remove_elements_older_than_del(struct shard *s, struct store_crdt_co
         const struct value_version *v = reg_visible_version(
             &site_collection_load_cell(s->site, b, name)->reg, 0);
 
-        if (name.field.len > 0 && name.type != ITEM_STREAM && v != NULL &&
+        if (name.field.len > 0 && crdt_type_follows_lww(name.type) && v != NULL &&
             version_is_later(&del, v)) {
             struct value_version winner = del;
             site_record_conflict(s, sb->key, name, &(struct reg){.n = 1, .at = &winner}, v);
@@ -191,7 +208,7 @@ static bool is_kept_by_mirror(const struct shard *s, const struct crdt_collectio
                               struct cell_name name, struct stable_point settled)
 {
     if (!mirror_keeps_expired_keys(s)) return false;
-    return cell_name_is_head(name) ? crdt_collection_count(b, name.type) > 0
+    return cell_name_is_head(name) ? crdt_collection_has_elements(b, name.type)
                                    : site_is_expired_field(b, name, settled.time_ms);
 }
 
@@ -209,7 +226,8 @@ bool site_collection_clean_up(struct shard *s, struct bytes key, struct stable_p
     }
     if (site_restore_hidden(s, &sb, CLEANUP_CELLS_PER_ENTRY) > 0 ||
         resolve_stable_hidden(s, &sb, settled, &scratch) ||
-        remove_expired_fields(s, &sb, settled, &scratch)) {
+        remove_expired_fields(s, &sb, settled, &scratch) ||
+        remove_stable_orphans(s, &sb, settled, &scratch)) {
         store_crdt_collection_stage(&sb);
         buf_free(&scratch);
         return true;

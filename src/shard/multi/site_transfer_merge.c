@@ -67,6 +67,27 @@ static void store_merged_collection_cell(struct shard *s, struct site_receiver *
     store_commit(t->merged_store, t->applied);
 }
 
+/* Calls site_check_merge_conflict() for the cells that have been merged into `at`. The paths of a
+ * JSON document come from this replica's checkpoint, because the new store is incomplete. */
+static bool check_merge_conflict(struct shard *s, struct site_receiver *t,
+                                 struct site_named_cell at)
+{
+    struct store_crdt_collection sb;
+    struct item item;
+
+    if (at.name.type == ITEM_JSON) {
+        if (!store_find(t->local_checkpoint, at.key, &item) || !meta_is_crdt_collection(item.meta))
+            item = (struct item){0};
+        store_crdt_collection_open_item(&sb, t->local_checkpoint, &item);
+        at.collection = &sb.crdt;
+    }
+    const bool is_new = site_check_merge_conflict(
+        s, &at, &(struct site_merge_side){&t->local_cell, causal_logged_vector(t->local_core)},
+        &(struct site_merge_side){&t->sender_cell, causal_logged_vector(t->sender_core)});
+    if (at.name.type == ITEM_JSON) crdt_collection_close(&sb.crdt);
+    return is_new;
+}
+
 /* Merges this replica's CRDT state of one key or element (`our`) with the sender's
  * (`their`), and writes the result to the new store. Returns false if the sender's state
  * is malformed. */
@@ -86,16 +107,13 @@ static bool merge_cell(struct shard *s, struct site_receiver *t, const struct st
     cell_merge(merged, &t->local_cell, causal_logged_vector(t->local_core), &t->sender_cell,
                causal_logged_vector(t->sender_core));
     if (cell_is_empty(merged)) return true;
-    const bool is_new = site_check_merge_conflict(
-        s, &(struct site_named_cell){our->key, our->name, merged},
-        &(struct site_merge_side){&t->local_cell, causal_logged_vector(t->local_core)},
-        &(struct site_merge_side){&t->sender_cell, causal_logged_vector(t->sender_core)});
-    if (is_new) t->diverged_key_hash = hash64(our->key);
+    const struct site_named_cell at = {our->key, our->name, merged, NULL};
+    if (check_merge_conflict(s, t, at)) t->diverged_key_hash = hash64(our->key);
     if (is_string && !store_find(t->merged_store, our->key, &item)) {
         store_merged_string(s, t, our->key);
         return true;
     }
-    store_merged_collection_cell(s, t, &(struct site_named_cell){our->key, our->name, merged});
+    store_merged_collection_cell(s, t, &at);
     return true;
 }
 

@@ -19,10 +19,12 @@
 #include "base/hex.h"
 #include "data/caller.h"
 #include "data/eval.h"
+#include "data/multi/crdt_json.h"
 #include "data/multi/merged.h"
 #include "data/multi/siblings.h"
 #include "data/stream/stream_tree.h"
 #include "meta/reshard.h"
+#include "shard/multi/conflict_log.h"
 #include "shard/multi/site.h"
 
 enum {
@@ -31,6 +33,7 @@ enum {
      * Writes from other replicas may exceed this. */
     SIBLINGS_MAX = 100,
     CONFLICT_VALUE_MAX = 256, /* Maximum bytes of a value in a conflict record. */
+    CONFLICT_PATH_MAX = 4096,
 };
 
 /* ---- contexts ---- */
@@ -84,11 +87,10 @@ void site_context_format(const struct shard *s, struct bytes key, const struct s
     buf_free(&bytes);
 }
 
-/* Replies with the context for VSET and VDEL: the encoded ids of the key's versions in
- * site->cell. */
-static void reply_context(const struct shard *s, struct bytes key, struct reply *reply)
+/* Replies with the context for VSET and VDEL: the encoded ids of the versions in `r`. */
+static void reply_context(const struct shard *s, struct bytes key, const struct reg *r,
+                          struct reply *reply)
 {
-    const struct reg *r = &s->site->cell.reg;
     struct buf text = buf_new(s->config.mem);
     struct site_context c = {.n = 0};
 
@@ -192,14 +194,15 @@ bool site_is_missing_context_version(const struct shard *s, const struct shard_r
 
 /* ---- VGET, VSET, VDEL ---- */
 
-static uint32_t drop_duplicate_values(const struct value_version **at, uint32_t n)
+static uint32_t drop_duplicate_values(const struct value_version **at, uint32_t n,
+                                      bool (*is_equal)(struct bytes, struct bytes))
 {
     uint32_t n_unique = 0;
 
     for (uint32_t i = 0; i < n; i++) {
         bool is_duplicate = false;
         for (uint32_t k = 0; k < n_unique && !is_duplicate; k++)
-            is_duplicate = bytes_equal(at[k]->value, at[i]->value);
+            is_duplicate = is_equal(at[k]->value, at[i]->value);
         if (!is_duplicate) at[n_unique++] = at[i];
     }
     return n_unique;
@@ -247,14 +250,15 @@ static void reply_distinct_values(struct shard *s, const struct command_call *ca
     const struct reg *r = &s->site->cell.reg;
     const uint32_t cap = r->n;
     const struct value_version **at = mem_alloc(s->config.mem, cap * sizeof *at);
-    const uint32_t n = drop_duplicate_values(at, reg_unexpired_versions(r, s->site->now.ms, at));
+    const uint32_t n = drop_duplicate_values(at, reg_unexpired_versions(r, s->site->now.ms, at),
+                                             bytes_equal);
     uint64_t bytes = 0;
 
     for (uint32_t i = 0; i < n; i++)
         bytes += sibling_size(at[i]->value.len);
     if (has_reply_space(call, bytes)) {
         reply_array(call->reply, 2);
-        reply_context(s, call->args[1], call->reply);
+        reply_context(s, call->args[1], r, call->reply);
         reply_array(call->reply, n);
         for (uint32_t i = 0; i < n; i++) {
             struct bytes value = at[i]->value;
@@ -265,18 +269,73 @@ static void reply_distinct_values(struct shard *s, const struct command_call *ca
     mem_free(s->config.mem, at, cap * sizeof *at);
 }
 
-static void reply_versions(void *ctx, const struct command_call *call)
+/* Returns the CRDT state of the node `tree_key` in the JSON document `key`. */
+static const struct cell *load_json_node(struct shard *s, struct bytes key, struct bytes tree_key)
+{
+    struct store_crdt_collection sb;
+
+    site_collection_open(s, &sb, key, s->next_entry.index);
+    const struct cell *c = site_collection_load_cell(s->site, &sb.crdt,
+                                                     (struct cell_name){ITEM_JSON, tree_key});
+    crdt_collection_close(&sb.crdt);
+    return c;
+}
+
+static void reply_json_value(struct mem *mem, struct bytes value, struct reply *reply)
+{
+    struct buf text = buf_new(mem);
+
+    crdt_json_put_text(&text, value, SIZE_MAX);
+    reply_bulk(reply, buf_bytes(&text));
+    buf_free(&text);
+}
+
+/* Replies to VGET with the context and the distinct values of a scalar in a JSON document. Under
+ * last-writer-wins and after an increment, there is only the visible value. */
+static void reply_json_versions(struct shard *s, const struct command_call *call,
+                                struct bytes tree_key)
+{
+    const struct cell *c = load_json_node(s, call->args[1], tree_key);
+    const struct value_version **at = mem_alloc(s->config.mem, c->reg.n * sizeof *at);
+    struct value_version visible = {0};
+    struct visible_state shown;
+    uint32_t n = 1;
+    uint64_t bytes = 0;
+
+    check(cell_visible_state(c, CRDT_COLLECTION_NOW_MS, &shown) &&
+          crdt_json_cell_value(tree_key, c, &s->site->merged_value, &visible.value));
+    at[0] = &visible;
+    if (!s->site->is_lww && !shown.has_increments)
+        n = drop_duplicate_values(at, reg_unexpired_versions(&c->reg, CRDT_COLLECTION_NOW_MS, at),
+                                  crdt_json_is_same_value);
+    for (uint32_t i = 0; i < n; i++)
+        bytes += sibling_size(at[i]->value.len);
+    if (has_reply_space(call, bytes)) {
+        reply_array(call->reply, 2);
+        reply_context(s, call->args[1], &c->reg, call->reply);
+        reply_array(call->reply, n);
+        for (uint32_t i = 0; i < n; i++)
+            reply_json_value(s->config.mem, at[i]->value, call->reply);
+    }
+    mem_free(s->config.mem, at, c->reg.n * sizeof *at);
+}
+
+static void reply_versions(void *ctx, const struct command_call *call, struct bytes tree_key)
 {
     struct shard *s = ctx;
     struct site *site = s->site;
     const struct reg *r = &site->cell.reg;
     struct visible_state shown;
 
+    if (tree_key.len > 0) {
+        reply_json_versions(s, call, tree_key);
+        return;
+    }
     if (!load_string(s, call->args[1], call->reply)) return;
     if (cell_visible_state(&site->cell, site->now.ms, &shown) &&
         (shown.has_increments || (r->n > 1 && merged_value_is_lossless(r, site->now.ms)))) {
         reply_array(call->reply, 2);
-        reply_context(s, call->args[1], call->reply);
+        reply_context(s, call->args[1], r, call->reply);
         reply_merged_value(site, &shown, call->reply);
     } else {
         reply_distinct_values(s, call);
@@ -319,13 +378,14 @@ static bool check_versioned_write(void *ctx, const struct effect *e, struct repl
         reply_error(reply, "ERR invalid context; use a context that VGET returned for this key");
         return false;
     }
-    if (!load_string(s, e->key, reply)) return false;
-    if (cell_visible_state(&s->site->cell, s->site->now.ms, &shown) && shown.has_increments) {
+    if (e->field.len == 0 && !load_string(s, e->key, reply)) return false;
+    const struct cell *c = e->field.len > 0 ? load_json_node(s, e->key, e->field) : &s->site->cell;
+    if (cell_visible_state(c, s->site->now.ms, &shown) && shown.has_increments) {
         reply_error(reply, "MODE VSET and VDEL cannot change a counter; use SET or DEL, which "
                            "keep concurrent increments");
         return false;
     }
-    const struct reg *r = &s->site->cell.reg;
+    const struct reg *r = &c->reg;
     site_context_resolve(&context, r);
     for (uint32_t i = 0; i < r->n; i++) {
         if (dot_is_in_array(r->at[i].dot, context.dots, context.n)) continue;
@@ -401,29 +461,52 @@ static void encode_conflict_version(const struct shard *s, struct bytes key, str
     buf_free(&text);
 }
 
-void site_record_conflict(struct shard *s, struct bytes key, struct cell_name name,
-                          const struct reg *r, const struct value_version *lost)
+struct buf *site_conflict_begin(struct shard *s, struct bytes key)
 {
     struct site_conflicts *c = &s->site->conflicts;
     if (c->ring == NULL)
         c->ring = mem_alloc_zeroed(s->config.mem, SITE_CONFLICTS_MAX * sizeof *c->ring);
     struct site_conflict *conflict = &c->ring[c->n++ % SITE_CONFLICTS_MAX];
-    const struct value_version **at = mem_alloc(s->config.mem, (r->n + 1) * sizeof *at);
-    const uint32_t n = reg_unexpired_versions(r, INT64_MIN, at);
 
     minute_counter_add(&c->last_minute, s->wall.ms);
+    if (s->config.counts != NULL) s->config.counts->conflicts[s->site->conflict_policy]++;
     conflict->time = s->wall;
     conflict->encoded.mem = conflict->script_error.mem = s->config.mem;
     conflict->encoded.len = conflict->script_error.len = 0;
     buf_put_u8(&conflict->encoded, (uint8_t)s->site->conflict_policy);
     buf_put_blob(&conflict->encoded, key);
+    return &conflict->encoded;
+}
+
+void site_conflict_add_value(struct buf *record, const struct value_version *v, struct bytes text)
+{
+    if (text.len > CONFLICT_VALUE_MAX) text.len = CONFLICT_VALUE_MAX;
+    buf_put_u32(record, (uint32_t)(v->dot.writer >> 32));
+    buf_put_u8(record, v->is_tombstone);
+    buf_put_blob(record, text);
+}
+
+void site_conflict_add_path(struct buf *record, struct bytes path)
+{
+    if (path.len > CONFLICT_PATH_MAX) path.len = CONFLICT_PATH_MAX;
+    buf_put_u32(record, 0);
+    buf_put_u8(record, CONFLICT_ENTRY_PATH);
+    buf_put_blob(record, path);
+}
+
+void site_record_conflict(struct shard *s, struct bytes key, struct cell_name name,
+                          const struct reg *r, const struct value_version *lost)
+{
+    struct buf *record = site_conflict_begin(s, key);
+    const struct value_version **at = mem_alloc(s->config.mem, (r->n + 1) * sizeof *at);
+    const uint32_t n = reg_unexpired_versions(r, INT64_MIN, at);
+
     if (n > 0) /* List the latest version first, because that is the visible one. */
         for (uint32_t i = n; i-- > 0;)
-            encode_conflict_version(s, key, name, at[i], &conflict->encoded);
+            encode_conflict_version(s, key, name, at[i], record);
     else if (r->n > 0)
-        encode_conflict_version(s, key, name, &r->at[0], &conflict->encoded);
-    if (lost->dot.n != 0) encode_conflict_version(s, key, name, lost, &conflict->encoded);
-    if (s->config.counts != NULL) s->config.counts->conflicts[s->site->conflict_policy]++;
+        encode_conflict_version(s, key, name, &r->at[0], record);
+    if (lost->dot.n != 0) encode_conflict_version(s, key, name, lost, record);
     mem_free(s->config.mem, at, (r->n + 1) * sizeof *at);
 }
 

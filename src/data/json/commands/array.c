@@ -3,6 +3,7 @@
 #include "base/minmax.h"
 #include "base/sort.h"
 #include "data/json/commands/request.h"
+#include "data/multi/json_plan.h"
 #include "data/multi/list_position.h"
 
 enum {
@@ -153,7 +154,8 @@ static bool insert(struct json_request *q, const struct json_location *match, bo
     /* A rewrite would undo other edits inside the array, of this command or of other replicas. */
     const bool may_rewrite = q->matches.count == 1 && !q->call->is_multi_master;
     if (choose_position(low, high, in->count, &position) &&
-        position.len <= (may_rewrite ? SHORT_POSITION_MAX : JSON_POSITION_MAX))
+        position.len <=
+            (may_rewrite ? SHORT_POSITION_MAX : JSON_POSITION_MAX - JSON_POSITION_SUFFIX_MAX))
         plan_insert(q, match, index, buf_bytes(&position), in);
     else if (may_rewrite)
         plan_rewrite(q, match, index, in);
@@ -175,6 +177,7 @@ static bool parse_elements(struct json_request *q, uint32_t first, struct insert
         in->size.n_elements += element.size.n_elements;
         in->size.bytes += element.size.bytes;
         in->size.has_long_name |= element.size.has_long_name;
+        in->size.has_long_string |= element.size.has_long_string;
         buf_put_u8(&in->text, i == first ? '[' : ',');
         buf_put(&in->text, element.text.at, element.text.len);
     }

@@ -47,14 +47,15 @@ static enum error_code check_size(const struct command_call *call, struct bytes 
         .only_removes = size.n_elements == 0,
     };
 
+    if (size.has_long_string && call->is_multi_master) return ERROR_MANY_VALUE;
     return size.has_long_name ? ERROR_JSON_NAME_LONG : bulk_check_limits(call, key, bulk);
 }
 
 enum error_code json_edits_check(const struct json_edits *edits)
 {
-    return edits->error != ERROR_NONE
-               ? edits->error
-               : check_size(edits->call, edits->key, edits->size, count_edits(edits));
+    return edits->error != ERROR_NONE ? edits->error
+                                      : check_size(edits->call, edits->key, edits->size,
+                                                   count_edits(edits) + edits->n_removed);
 }
 
 void json_edits_add(struct json_edits *edits, const struct json_edit *edit, struct json_size size)
@@ -70,6 +71,7 @@ void json_edits_add(struct json_edits *edits, const struct json_edit *edit, stru
     edits->size.n_elements += size.n_elements;
     edits->size.bytes += size.bytes + len;
     edits->size.has_long_name |= size.has_long_name;
+    edits->size.has_long_string |= size.has_long_string;
     if (edit->text.len > ELEMENT_VALUE_MAX) edits->error = ERROR_STRING_LONG;
     if (edits->size.bytes > UNCHECKED_BYTES) edits->error = json_edits_check(edits);
     if (edits->error != ERROR_NONE) return;

@@ -15,6 +15,7 @@ struct json_edits {
     struct buf planned; /* An array of struct planned_edit. */
     struct buf bytes;   /* The fields and texts of the edits. */
     struct json_size size;
+    uint64_t n_removed;    /* In MODE multi, the tree elements that the edits may remove. */
     enum error_code error; /* The first limit that an edit exceeded. Later edits are ignored. */
 };
 

@@ -216,6 +216,21 @@ void json_start_edit_path(struct json_request *q, const struct json_location *lo
     json_put_location(&q->edit_path, &q->matches, location);
 }
 
+/* Counts the tree elements of `count` adjacent nodes, because MODE multi logs each removal. */
+static void count_removed(struct json_request *q, const struct json_node *first, uint64_t count)
+{
+    struct tree_element e;
+    struct tree_iter w;
+    struct json_node node;
+
+    if (!q->call->is_multi_master || (count == 1 && !json_is_container(first))) return;
+    tree_seek(&w, q->document.tree, json_node_key(first));
+    for (; count > 0 && tree_next(&w, &e); count--)
+        if (json_document_find(&q->document, e.key, &node))
+            q->edits.n_removed += json_measure(q->source, &node, q->mem).n_elements;
+    tree_iter_close(&w);
+}
+
 void json_plan_replace(struct json_request *q, const struct json_node *old, struct json_edit edit,
                        struct json_size size)
 {
@@ -225,6 +240,7 @@ void json_plan_replace(struct json_request *q, const struct json_node *old, stru
     edit.path = buf_bytes(&q->edit_path);
     if (old->kind == JSON_STRING && old->string.len + VARINT_MAX + 1 >= TREE_EXTERNAL_BYTES_MIN)
         edit.order = json_document_order(&q->document, edit.tree_key);
+    count_removed(q, old, 1);
     json_edits_add(&q->edits, &edit, size);
 }
 
@@ -247,6 +263,7 @@ void json_plan_remove(struct json_request *q, const struct json_node *first, uin
                                    .count = count,
                                    .path = buf_bytes(&q->edit_path)};
 
+    count_removed(q, first, count);
     json_edits_add(&q->edits, &edit, (struct json_size){0});
 }
 

@@ -5,6 +5,7 @@
 #include "base/sort.h"
 #include "data/collection/bulk.h"
 #include "data/json/walk.h"
+#include "data/multi/crdt_collection.h"
 
 /* ---- Encoding ---- */
 
@@ -63,6 +64,8 @@ struct json_size json_measure(struct json_source *source, const struct json_node
         size.bytes += NODE_BYTES + v.node.name.len;
         if (v.node.kind == JSON_STRING) size.bytes += v.node.string.len;
         size.has_long_name |= v.node.name.len > JSON_NAME_MAX;
+        size.has_long_string |= v.node.kind == JSON_STRING &&
+                                v.node.string.len > CRDT_COLLECTION_ELEMENT_MAX - NODE_BYTES;
     }
     json_walk_free(&walk);
     return size;
@@ -75,7 +78,8 @@ bool json_effect_is_valid(const struct effect *e)
 
     if (e->kind == EFFECT_PUT && e->type != ITEM_JSON) return false;
     if (effect_is_json_edit(e)) return json_edit_decode(e, &edit);
-    return (e->kind == EFFECT_PUT || e->kind == EFFECT_REMOVE) && json_key_decode(e->field, &key);
+    /* MODE multi logs JSON.NUMINCRBY as an ADD. */
+    return e->kind != EFFECT_REMOVE_RANGE && json_key_decode(e->field, &key);
 }
 
 bool json_edit_parse(const struct json_edit *edit, struct json_value *value, struct mem *mem)

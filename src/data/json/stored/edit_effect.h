@@ -56,7 +56,8 @@ MUST_USE bool json_edit_parse(const struct json_edit *edit, struct json_value *v
 /* The total size of the tree elements that store a value. */
 struct json_size {
     uint64_t n_elements, bytes;
-    bool has_long_name; /* A name exceeds JSON_NAME_MAX. */
+    bool has_long_name;   /* A name exceeds JSON_NAME_MAX. */
+    bool has_long_string; /* A string exceeds the size of an element in MODE multi. */
 };
 
 /* Returns an upper limit for the stored size of a node and its descendants. */

@@ -74,6 +74,11 @@ static inline uint32_t json_key_depth(struct bytes key)
 {
     return key.len == 1 ? 0 : key.at[1] / 2u + 1;
 }
+/* Returns whether a valid tree key is that of a header. */
+static inline bool json_key_is_header(struct bytes key)
+{
+    return key.len > 1 && key.len == (json_key_depth(key) == 1 ? 2 : JSON_PREFIX_MAX);
+}
 /* Appends the tree key of a container's child. */
 void json_key_append_child(struct buf *out, const struct json_prefix *container, struct bytes step);
 /* Appends the tree key that element `index` has in a newly written array. */

@@ -1,0 +1,175 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Reads the structure and the merged values of a JSON document in MODE multi. See crdt_json.h. */
+#include "data/multi/crdt_json.h"
+
+#include <float.h>
+#include <math.h>
+
+#include "base/check.h"
+#include "data/json/text/writer.h"
+
+/* ---- Structure ---- */
+
+static void load_value(void *ctx, const struct tree_element *element, struct buf *out)
+{
+    const struct crdt_collection *b = ctx;
+
+    b->pages.read(b->pages.ctx, crdt_collection_visible_tree(b, ITEM_JSON)->c.id,
+                  element->external_page, out);
+}
+
+void crdt_json_open(struct json_document *d, const struct crdt_collection *b)
+{
+    json_document_open(d, crdt_json_tree(b), load_value, (void *)(uintptr_t)b, b->mem);
+    d->ignores_memory_limit = true;
+}
+
+bool crdt_json_is_container(struct bytes key, struct bytes value, struct json_prefix *prefix)
+{
+    /* Only a string is too large to be loaded. */
+    if (value.at == NULL || (value.at[0] != JSON_ARRAY && value.at[0] != JSON_OBJECT)) return false;
+    *prefix = json_prefix_of(key, (enum json_kind)value.at[0]);
+    return true;
+}
+
+bool crdt_json_find_container(const struct crdt_collection *b, struct bytes key,
+                              struct json_prefix *prefix)
+{
+    struct tree_element e;
+
+    return tree_find(crdt_json_tree(b), key, &e) && crdt_json_is_container(key, e.value, prefix);
+}
+
+bool crdt_json_find_header(const struct crdt_collection *b, struct bytes key,
+                           struct json_header *out)
+{
+    struct tree_element e;
+
+    return tree_find(crdt_json_tree(b), key, &e) && json_header_decode(e.value, out);
+}
+
+bool crdt_json_is_attached(const struct crdt_collection *b, struct bytes header_key,
+                           struct bytes *container_key)
+{
+    struct json_header header;
+    struct tree_element node;
+
+    if (!crdt_json_find_header(b, header_key, &header)) return false;
+    *container_key = header.container_key;
+    return tree_find(crdt_json_tree(b), header.container_key, &node) && node.value.at != NULL &&
+           node.value.at[0] == (header_key.at[1] % 2 == 1 ? JSON_ARRAY : JSON_OBJECT);
+}
+
+bool crdt_json_is_reachable(const struct crdt_collection *b, struct bytes key)
+{
+    struct json_key k;
+
+    while (json_key_decode(key, &k) && k.kind != JSON_KEY_ROOT)
+        if (!crdt_json_is_attached(b, k.header, &key)) return false;
+    return true;
+}
+
+bool crdt_json_needs_cleanup(const struct crdt_collection *b, struct bytes key,
+                             const struct cell *c)
+{
+    struct tree_element header;
+    struct bytes container_key;
+    struct json_key k;
+
+    if (c->reg.n == 0) return cell_counts_as_key(c);
+    check(json_key_decode(key, &k));
+    if (k.kind == JSON_KEY_HEADER) return !crdt_json_is_attached(b, key, &container_key);
+    return k.kind != JSON_KEY_ROOT && !tree_find(crdt_json_tree(b), k.header, &header);
+}
+
+/* ---- Values ---- */
+
+/* Concurrent versions of a header differ only in the next order number, and the highest is used. */
+static struct bytes merge_headers(const struct reg *r)
+{
+    struct json_header header;
+    struct bytes value = {0};
+    uint64_t highest = 0;
+
+    for (uint32_t i = 0; i < r->n; i++) {
+        check(json_header_decode(r->at[i].value, &header));
+        if (header.next_order < highest) continue;
+        highest = header.next_order;
+        value = r->at[i].value;
+    }
+    return value;
+}
+
+bool crdt_json_cell_value(struct bytes key, const struct cell *c, struct buf *scratch,
+                          struct bytes *value)
+{
+    struct visible_state visible;
+
+    if (!cell_visible_state(c, CRDT_COLLECTION_NOW_MS, &visible) || visible.value == NULL)
+        return false;
+    *value = visible.value->value;
+    if (json_key_is_header(key))
+        *value = merge_headers(&c->reg);
+    else if (visible.has_increments)
+        *value = crdt_json_add_increments(c, &visible, *value, CRDT_COLLECTION_NOW_MS, scratch);
+    return true;
+}
+
+/* Concurrent increments cannot fail, so an integer that exceeds 64 bits becomes a double, and a
+ * double stays finite. */
+static struct json_node add_amount(const struct json_node *base, struct amount sum)
+{
+    const counter_int_t integer = base->kind == JSON_INTEGER ? (counter_int_t)base->integer
+                                                             : base->unsigned_integer;
+    const counter_int_t total = amount_add(sum, (struct amount){.integer = integer}).integer;
+
+    if (base->kind == JSON_DOUBLE || sum.floating != 0 || total < INT64_MIN || total > UINT64_MAX) {
+        const double real = json_number_as_double(base) + (double)sum.integer + sum.floating;
+        return (struct json_node){.kind = JSON_DOUBLE,
+                                  .real = isfinite(real) ? real : copysign(DBL_MAX, real)};
+    }
+    if (total > INT64_MAX)
+        return (struct json_node){.kind = JSON_UNSIGNED, .unsigned_integer = (uint64_t)total};
+    return (struct json_node){.kind = JSON_INTEGER, .integer = (int64_t)total};
+}
+
+struct bytes crdt_json_add_increments(const struct cell *c, const struct visible_state *visible,
+                                      struct bytes base, int64_t now_ms, struct buf *scratch)
+{
+    struct json_node node, exact;
+    uint64_t order, unused;
+
+    if (!json_node_decode(base, &node, &order) || !json_is_number(&node)) return base;
+    if (!json_node_decode(cell_float_result(c, now_ms), &exact, &unused) || !json_is_number(&exact))
+        exact = add_amount(&node, visible->sum);
+    scratch->len = 0;
+    json_node_encode(scratch, &exact, order);
+    return buf_bytes(scratch);
+}
+
+static struct bytes payload_of(struct bytes value)
+{
+    struct cursor in = {value.at + 1, value.at + value.len};
+    uint64_t order;
+
+    check(get_varint(&in, &order));
+    return (struct bytes){in.at, cursor_remaining(&in)};
+}
+
+bool crdt_json_is_same_value(struct bytes a, struct bytes b)
+{
+    return a.at[0] == b.at[0] && bytes_equal(payload_of(a), payload_of(b));
+}
+
+void crdt_json_put_text(struct buf *out, struct bytes value, size_t max_bytes)
+{
+    struct json_node node;
+    uint64_t order;
+
+    check(json_node_decode(value, &node, &order));
+    if (node.kind == JSON_STRING && node.string.len > max_bytes) node.string.len = max_bytes;
+    if (json_is_container(&node))
+        buf_put(out, node.kind == JSON_ARRAY ? "[]" : "{}", 2);
+    else
+        json_put_node(out, NULL, &node);
+}

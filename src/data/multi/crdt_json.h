@@ -1,0 +1,65 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Derives the JSON document that commands read from the cells of a CRDT collection
+ * (crdt_collection.h). tests/model/multi/documents.py is the model.
+ *
+ * Each tree element of json/stored/layout.h has a cell with the same tree key. Under every conflict
+ * rule, the cell keeps concurrent versions, and a removal affects only the versions that its
+ * replica has seen. The latest version of a node is visible. All replicas give a container the same
+ * prefix, so the contents of two containers that are created concurrently at one place merge.
+ *
+ * An edit never writes the containers around it. So an edit inside a concurrently deleted container
+ * leaves an "orphan": an element that no path reaches. A container is "detached" if its header
+ * exists but its node does not, or has another kind. A delete leaves the headers in place, because
+ * the path of an orphan is computed from them. shard/multi/json/site_json_orphans.c reports and
+ * removes the orphans and the detached headers.
+ *
+ *  D1  The document exists only if its root has a version.
+ *  D2  Increments count only while their node has a version, and that version is a number.
+ *  D3  These cells are in the index by cleanup time: a detached header, a node whose container has
+ *      no header, and a cell that has only increments. Every orphan is one of them or lies below.
+ *  D4  A detached header gets an even cleanup time. If it has no children at that time, it gets an
+ *      odd one, and is removed then. By then the orphans further below it have been reported.
+ *  D5  An entry that writes or removes an element of an array also writes the array's header. The
+ *      change feed can then tell whether its reader has the current indexes. */
+#pragma once
+
+#include "data/json/stored/document.h"
+#include "data/multi/crdt_collection.h"
+
+/* Returns the ordinary tree of the document, which includes the orphans. */
+static inline const struct tree *crdt_json_tree(const struct crdt_collection *b)
+{
+    return &crdt_collection_visible_tree(b, ITEM_JSON)->c.tree;
+}
+
+/* Opens the document for reading, without a memory limit. */
+void crdt_json_open(struct json_document *d, const struct crdt_collection *b);
+/* Returns whether the stored value of an element is a container's node. If so, sets *prefix. */
+bool crdt_json_is_container(struct bytes key, struct bytes value, struct json_prefix *prefix);
+/* Works like crdt_json_is_container(), for the current value of the node `key`. */
+bool crdt_json_find_container(const struct crdt_collection *b, struct bytes key,
+                              struct json_prefix *prefix);
+/* Reads the header with the tree key `key`. Returns false if there is none. */
+bool crdt_json_find_header(const struct crdt_collection *b, struct bytes key,
+                           struct json_header *out);
+/* Returns whether the container with this header key exists. If so, sets *container_key. */
+bool crdt_json_is_attached(const struct crdt_collection *b, struct bytes header_key,
+                           struct bytes *container_key);
+/* Returns whether all containers around the node `key` exist. */
+bool crdt_json_is_reachable(const struct crdt_collection *b, struct bytes key);
+/* Returns whether `c`, the stored cell with the tree key `key`, is one of those in D3. */
+bool crdt_json_needs_cleanup(const struct crdt_collection *b, struct bytes key,
+                             const struct cell *c);
+
+/* Sets *value to the tree element that results from a cell. Returns false if there is none. The
+ * result may point into `scratch`. */
+bool crdt_json_cell_value(struct bytes key, const struct cell *c, struct buf *scratch,
+                          struct bytes *value);
+/* Implements merge_type.add_increments (type.h). */
+struct bytes crdt_json_add_increments(const struct cell *c, const struct visible_state *visible,
+                                      struct bytes base, int64_t now_ms, struct buf *scratch);
+/* Returns whether two stored nodes differ at most in their order numbers. */
+bool crdt_json_is_same_value(struct bytes a, struct bytes b);
+/* Appends the JSON text of a stored node. A container is written as empty. A string is cut off
+ * after about `max_bytes`. */
+void crdt_json_put_text(struct buf *out, struct bytes value, size_t max_bytes);

@@ -1,0 +1,45 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Converts an edit of a JSON document (json/stored/edit_effect.h) into writes of single cells
+ * (crdt_json.h). All writes are planned first, because a write invalidates the nodes that were read.
+ *
+ * A replacement writes only the nodes that differ from the stored value, so that it does not
+ * conflict with concurrent edits of the other nodes. Existing members keep their order numbers for
+ * the same reason. json_align.h matches the elements of arrays.
+ *
+ * The position of a new array element has three parts: a prefix between its neighbours
+ * (list_position.h), an id that is unique to the edit, and the element's index in the edit. A
+ * concurrent insert has another id, so its elements sort before or after all of these. */
+#pragma once
+
+#include "data/json/stored/edit_effect.h"
+#include "data/multi/crdt_json.h"
+
+/* A position is at most this much longer than its prefix. */
+enum { JSON_POSITION_SUFFIX_MAX = 16 };
+
+enum json_write_kind {
+    JSON_WRITE_NODE = 1,   /* Writes a node, and removes the descendants of the old node. */
+    JSON_WRITE_REMOVE,     /* Removes a node and its descendants. */
+    JSON_WRITE_NEW_HEADER, /* Writes the header of a new container, which must become empty. */
+    JSON_WRITE_HEADER,
+};
+
+struct json_write {
+    enum json_write_kind kind;
+    struct bytes key, value;
+};
+
+struct json_plan_options {
+    uint64_t seed; /* The ids in positions are derived from this number. */
+    /* Write the tree keys that MODE raft would write, because later edits of a mirror's source name
+     * those keys. */
+    bool is_literal;
+    bool writes_unchanged; /* A bug for the simulator. */
+};
+
+/* Appends the writes for `edit` to `out`. The edit must be valid. An edit of a missing node has no
+ * writes, unless it adds a member or an element. */
+void json_plan_edit(const struct crdt_collection *b, const struct json_edit *edit,
+                    struct json_plan_options options, struct buf *out);
+/* Reads the next write of a plan. Returns false at the end. */
+bool json_plan_next(struct cursor *in, struct json_write *out);

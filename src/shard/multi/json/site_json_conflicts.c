@@ -1,0 +1,122 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Records the conflicts of a JSON document for CONFLICTS. A record has the node's path, and its
+ * values are JSON texts. */
+#include "data/json/path/path.h"
+#include "data/number.h"
+#include "shard/multi/json/site_json.h"
+
+/* A record shows at most about this many bytes of a string. */
+enum { TEXT_BYTES_MAX = 256 };
+
+/* Appends the path of a node. If a bulk write has removed the headers above the node, the path
+ * matches the node's name at any depth. */
+static void put_path(const struct site_named_cell *at, struct buf *out)
+{
+    struct json_document d;
+    struct json_key k;
+
+    crdt_json_open(&d, at->collection);
+    if (!json_document_put_path(&d, at->name.field, out)) {
+        check(json_key_decode(at->name.field, &k));
+        buf_put(out, "$..", 3);
+        const size_t step_at = out->len;
+        if (k.kind == JSON_KEY_MEMBER)
+            json_put_step(out, &(struct json_step){.is_name = true, .name = k.step});
+        else
+            buf_put(out, "[*]", 3);
+        if (out->at[step_at] == '.')
+            memmove(out->at + step_at, out->at + step_at + 1, --out->len - step_at);
+    }
+    json_document_close(&d);
+}
+
+static void add_version(struct shard *s, struct buf *record, const struct value_version *v)
+{
+    struct buf text = buf_new(s->config.mem);
+
+    if (!v->is_tombstone) crdt_json_put_text(&text, v->value, TEXT_BYTES_MAX);
+    site_conflict_add_value(record, v, buf_bytes(&text));
+    buf_free(&text);
+}
+
+/* Adds the versions of the node, the latest first. */
+static void add_versions(struct shard *s, struct buf *record, const struct reg *r)
+{
+    const struct value_version **at = mem_alloc(s->config.mem, r->n * sizeof *at);
+
+    for (uint32_t i = reg_unexpired_versions(r, INT64_MIN, at); i-- > 0;)
+        add_version(s, record, at[i]);
+    mem_free(s->config.mem, at, r->n * sizeof *at);
+}
+
+static void add_increments(struct shard *s, struct buf *record, const struct cell *c)
+{
+    struct buf text = buf_new(s->config.mem);
+
+    for (uint32_t i = 0; i < c->counter.n; i++) {
+        const struct counter_row *row = &c->counter.at[i];
+
+        if (counter_row_is_fully_reset(row)) continue;
+        text.len = 0;
+        buf_putf(&text, "NUMINCRBY ");
+        check(number_format_counter(&text, (struct bytes){NULL, 0}, counter_row_sum(row)));
+        site_conflict_add_value(record, &(struct value_version){.dot = counter_row_dot(row)},
+                                buf_bytes(&text));
+    }
+    buf_free(&text);
+}
+
+static void end_record(struct shard *s, struct buf *record, const struct site_named_cell *at)
+{
+    struct buf path = buf_new(s->config.mem);
+
+    put_path(at, &path);
+    site_conflict_add_path(record, buf_bytes(&path));
+    buf_free(&path);
+}
+
+void site_json_record_conflict(struct shard *s, const struct site_named_cell *at,
+                               const struct value_version *lost)
+{
+    const struct reg *r = &at->cell->reg;
+    /* A write wins over a delete only if the containers around it still exist. */
+    const bool beats_delete = lost->dot.n != 0 &&
+                              crdt_json_is_reachable(at->collection, at->name.field);
+    bool values_differ = false;
+
+    for (uint32_t i = 1; i < r->n; i++)
+        values_differ |= !crdt_json_is_same_value(r->at[0].value, r->at[i].value);
+    if (r->n == 0 || (!values_differ && !beats_delete)) return;
+    struct buf *record = site_conflict_begin(s, at->key);
+    add_versions(s, record, r);
+    if (beats_delete) add_version(s, record, lost);
+    end_record(s, record, at);
+}
+
+void site_json_check_hidden_increments(struct shard *s, const struct site_named_cell *at)
+{
+    struct visible_state shown;
+    struct json_node node;
+    uint64_t order;
+
+    if (!cell_visible_state(at->cell, CRDT_COLLECTION_NOW_MS, &shown) || !shown.has_increments ||
+        shown.value == NULL || !json_node_decode(shown.value->value, &node, &order) ||
+        json_is_number(&node))
+        return;
+    struct buf *record = site_conflict_begin(s, at->key);
+    add_version(s, record, shown.value);
+    add_increments(s, record, at->cell);
+    end_record(s, record, at);
+}
+
+void site_json_record_lost_edit(struct shard *s, const struct site_named_cell *at)
+{
+    if (!cell_counts_as_key(at->cell)) return;
+    struct buf *record = site_conflict_begin(s, at->key);
+
+    /* The delete has left no record of its replica. */
+    add_version(s, record, &(struct value_version){.is_tombstone = true});
+    add_versions(s, record, &at->cell->reg);
+    add_increments(s, record, at->cell);
+    end_record(s, record, at);
+}

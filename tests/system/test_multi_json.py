@@ -1,0 +1,319 @@
+# SPDX-License-Identifier: Apache-2.0
+"""JSON documents that every server edits (MODE multi)."""
+import json
+import random
+
+import pytest
+
+from cluster import ROOT, Cluster, run, wait_until
+from sites import ARGS, alone, create, let_time_pass, meet, outlive_logs
+from test_feed_multi import Follower
+from test_mode_change import set_mode
+from test_multi_mirror import Copier
+from wire import Error, table, text
+
+CONFLICTS = {"crdt": (), "lww": (), "siblings": (), "merge": ("SCRIPT", "return values[1]")}
+SERVER_ARGS = (*ARGS[:2], "--request-timeout", "30s")
+CART = '[{"sku":"a","n":1},{"sku":"b","n":1}]'
+
+# The columns of the guide's table: the document, the commands of A and B, the possible results,
+# and the path in CONFLICTS. Commands are separated by "; ". Those in lower case are not of JSON.
+MORE_ROWS = [
+    ('{"a":{"b":{"c":1}}}', "del", "SET $.a.b.d 2", ["null"], "$.a.b.d"),
+    ('{"a":[{"b":[1]}]}', "DEL $.a", "ARRAPPEND $.a[0].b 2", ["{}"], "$.a[0].b[0]"),
+    ('{"a":{"x":1}}', "CLEAR $", 'SET $.a["y.z"] {"n":[]}', ["{}"], '$.a["y.z"].n'),
+    ('{"a":{"x":1}}', "SET $.a 5", "SET $.a.x 2", ['{"a":5}'], "$.a.x"),
+    ("null", "del; SET $ [1]", 'del; SET $ {"a":1}', ['{"a":1}'], "$[0]"),
+    ('{"a":1}', 'SET $.a "x"', "NUMINCRBY $.a 1", ['{"a":"x"}'], "$.a"),
+    ('{"a":1}', "NUMINCRBY $.a 0.5", "NUMINCRBY $.a 2", ['{"a":3.5}'], ""),
+    ('{"a":1}', "SET $.a 2", "SET $.a 2", ['{"a":2}'], ""),
+    ('{"a":1,"b":1}', 'MERGE $ {"a":null}', 'MERGE $ {"c":2}', ['{"b":1,"c":2}'], ""),
+    (CART, 'SET $ [{"sku":"b","n":2}]', "SET $[1].gift true",
+     ['[{"sku":"b","n":2,"gift":true}]'], ""),
+    (CART, 'SET $ [{"sku":"c","n":5},{"sku":"a","n":2},{"sku":"b","n":1}]',
+     'SET $ [{"sku":"a","n":1},{"sku":"b","n":3},7]',
+     ['[{"sku":"c","n":5},{"sku":"a","n":2},{"sku":"b","n":3},7]'], ""),
+    ('{"a":1}', "expire 5000", "SET $.b 2", ['{"a":1,"b":2}'], ""),
+    ('{"a":1}', "del", "expire 5000", ["null"], ""),
+    ("null", "del; hset f v", "del; SET $ [1]", ["[1]"], "$"),
+]
+
+
+def rows_of_guide():
+    with open(f"{ROOT}/docs/guides/json.md") as page:
+        lines = page.read().split("| Concurrent edits |")[1].split("\n\n")[0].splitlines()[2:]
+    cells = [[cell.strip(" `") for cell in line.split("|")[2:-1]] for line in lines]
+    assert len(cells) >= 12
+    return [(start, a, b, result.split("` or `"), path) for start, a, b, result, path in cells]
+
+
+def edit(c, key, commands):
+    for name, *args in map(str.split, commands.split("; ")):
+        reply = c(name if name.islower() else f"JSON.{name}", key, *args)
+        assert not isinstance(reply, Error), (key, commands, reply)
+
+
+def document(c, key):
+    reply = c("JSON.GET", key)
+    assert not isinstance(reply, Error), (key, reply)
+    return text(reply or b"null")
+
+
+def conflicts(server, keyspace):
+    return [table(entry) for entry in server.ask("CONFLICTS", keyspace, "COUNT", 128)]
+
+
+def conflict_paths(servers, key):
+    return {text(entry["path"]) for server in servers
+            for entry in conflicts(server, key.split(":")[0])
+            if text(entry["key"]) == key and "path" in entry}
+
+
+@pytest.fixture(scope="module")
+def three():
+    with Cluster(3, args=SERVER_ARGS, partitions=True) as cluster:
+        for name, script in CONFLICTS.items():
+            create(cluster, name, "CONFLICT", name, *script)
+        create(cluster, "strict", "STRICT", "yes")
+        yield cluster
+
+
+def edit_apart(cluster, keyspaces):
+    """Runs each row in each keyspace while the servers are partitioned."""
+    rows = {f"{keyspace}:{i}": row for keyspace in keyspaces
+            for i, row in enumerate(rows_of_guide() + MORE_ROWS)
+            if keyspace in ("crdt", "strict") or "NUMINCRBY" not in row[2]}
+    with cluster[0].conn() as a, cluster[1].conn() as b:
+        for key, row in rows.items():
+            edit(a, key, f"SET $ {row[0]}")
+        meet(cluster, keyspaces)
+        alone(cluster)
+        for column, c in (1, a), (2, b):
+            for key, row in rows.items():
+                edit(c, key, row[column])
+            let_time_pass(cluster)
+    return rows
+
+
+@pytest.mark.parametrize("by", ["logs", pytest.param("states", marks=pytest.mark.long)])
+def test_the_table_of_concurrent_edits(three, make_cluster, tmp_path, by):
+    cluster, keyspaces = three, [*CONFLICTS, "strict"]
+    if by == "states":
+        cluster, keyspaces = make_cluster(3, args=SERVER_ARGS, partitions=True), ["crdt", "lww"]
+        for name in keyspaces:
+            create(cluster, name, "CONFLICT", name)
+    rows = edit_apart(cluster, keyspaces)
+    cluster[1].kill9()
+    cluster.restart(cluster[1])
+    if by == "states":
+        outlive_logs(cluster, keyspaces)
+    cluster.heal()
+    meet(cluster, keyspaces, 90)
+    assert by == "logs" or int(cluster[2].info()["snapshots_installed"]) > 0
+    conns = [server.conn() for server in cluster]
+    merged = {key: document(conns[0], key) for key in rows}
+    for key, (*_, results, path) in rows.items():
+        assert merged[key] in results, (key, rows[key])
+        assert [document(c, key) for c in conns] == [merged[key]] * 3, key
+        assert conns[2]("EXISTS", key) == (results != ["null"]), key
+    for key, (*_, path) in rows.items():
+        if path:
+            wait_until(lambda: path in conflict_paths(cluster, key), what=f"{key} {path}")
+    for key, (*_, path) in rows.items():
+        assert path or not conflict_paths(cluster, key), key
+        assert document(conns[1], key) == merged[key], key
+    cluster.wait_equal_digests("lww")
+    wait_until(lambda: all(int(server.info()["tombstones"]) == 0 for server in cluster))
+
+    copy = make_cluster(1)[0]
+    for verb, server in ("backup", cluster[0]), ("restore", copy):
+        done = run(verb, tmp_path / "backup", "--server", f"127.0.0.1:{server.port}")
+        assert done.returncode == 0, done.stderr
+    assert {key: document(copy.ask, key) for key in rows} == merged
+
+
+def test_concurrent_values_stay_available(three):
+    a, b, c = (server.conn() for server in three)
+    for keyspace in CONFLICTS:
+        edit(a, f"{keyspace}:v", 'SET $ {"a":{"n":0},"b":0}')
+    meet(three, list(CONFLICTS))
+    alone(three)
+    for conn, value in (a, "1"), (b, '"two"'), (c, "3"):
+        for keyspace in CONFLICTS:
+            edit(conn, f"{keyspace}:v", f"SET $.a.n {value}")
+        let_time_pass(three)
+    three.heal()
+    three.wait_ready()
+    meet(three, list(CONFLICTS))
+    lost = next(entry for entry in conflicts(three[0], "lww") if entry["key"] == b"lww:v")
+    assert (lost["path"], lost["kept"][1]) == (b"$.a.n", b"3")
+    assert [value for _, value in lost["other-values"]] == [b'"two"', b"1"]
+    assert a("VGET", "lww:v", "$.a.n")[1] == [b"3"]
+    for key in "siblings:v", "merge:v":
+        edit(a, key, 'SET $ {"a":{"n":3},"b":1}')
+        context, values = a("VGET", key, "$.a.n")
+        assert values == [b"1", b'"two"', b"3"]
+        assert a("VSET", key, "", 4, "$.a.n") == "OK" == b("VSET", key, context, 5, "$.a.n")
+        wait_until(lambda: sorted(c("VGET", key, "$.a.n")[1]) == [b"4", b"5"])
+        edit(c, key, f"SET $.a.n {json.loads(document(c, key))['a']['n']}")
+        assert len(c("VGET", key, "$.a.n")[1]) == 1
+        for refused in (("VGET", key, "$.a"), ("VGET", key, "$..*"), ("VGET", key, "$.none"),
+                        ("VGET", key), ("VSET", key, "", "[]", "$.b"), ("VGET", key, "$["),
+                        ("VSET", key, "", "x", "$.b"), ("VSET", key, "00", 1, "$.b")):
+            assert isinstance(a(*refused), Error), refused
+
+
+def test_refusals(three):
+    with three[0].conn(timeout=60) as c:
+        assert c("JSON.SET", "strict:nx", "$", "{}", "NX").code == "MODE"
+        edit(c, "crdt:huge", "SET $ []")
+        assert c("JSON.ARRAPPEND", "crdt:huge", "$", 1, json.dumps("x" * (8 << 20))).code == "MODE"
+        assert document(c, "crdt:huge") == "[]"
+
+
+def random_value(r, depth=2):
+    if depth == 0 or r.random() < 0.3:
+        return r.choice([r.randrange(5), 1.5, "s" * r.choice([0, 3, 1500]), None, True])
+    values = [random_value(r, depth - 1) for _ in range(r.randrange(5))]
+    return values if r.random() < 0.5 else dict(zip(r.sample(["a", "b", "c", ""], 4), values))
+
+
+def random_command(r, keys):
+    key, other = r.sample(keys, 2)
+    path = "$" + "".join(r.choices([".a", ".b", "[0]", "[-1]", "[*]"], k=r.randrange(3)))
+    value, second = (json.dumps(random_value(r)) for _ in range(2))
+    if r.random() < 0.05:
+        return r.choice([["DEL", key], ["RENAME", key, other], ["COPY", key, other, "REPLACE"],
+                         ["EXPIREAT", key, 2**32], ["PERSIST", key]])
+    name, *args = r.choice(
+        [["SET", value]] * 4 + [["MERGE", value], ["DEL"], ["CLEAR"], ["TOGGLE"], ["ARRPOP"],
+                                ["NUMINCRBY", r.choice([1, 0, 0.25, "0.0"])], ["NUMMULTBY", 2],
+                                ["STRAPPEND", '"t"'], ["ARRAPPEND", value, second],
+                                ["ARRINSERT", r.randrange(2), value], ["ARRTRIM", 1, 2]])
+    return [f"JSON.{name}", key, path, *args]
+
+
+def sorted_document(reply):
+    return json.dumps(json.loads(reply or "null"), sort_keys=True)
+
+
+@pytest.mark.parametrize("conflict,count", [("crdt", 1000), ("lww", 500)] + [
+    pytest.param(name, 10_000, marks=pytest.mark.long) for name in CONFLICTS])
+def test_one_writer_gets_the_documents_of_mode_raft(three, conflict, count):
+    with three[0].conn(timeout=60) as c:
+        results = []
+        for prefix in f"{{raft{conflict}{count}}}", f"{conflict}:{{{count}}}":
+            r = random.Random(count)
+            commands = [random_command(r, [prefix + "x", prefix + "y"]) for _ in range(count)]
+            lines = [line for command in commands for line in (command, ("JSON.GET", command[1]))]
+            results.append([sorted_document(reply) for at in range(0, len(lines), 200)
+                            for reply in c.pipeline(lines[at:at + 200])[1::2]])
+    for command, raft, multi in zip(commands, *results):
+        assert multi == raft, command
+
+
+def edit_randomly_apart(cluster, conns, keys, r):
+    alone(cluster)
+    for c in conns:
+        c.pipeline([random_command(r, keys) for _ in range(80)])
+    cluster.heal()
+    cluster.wait_ready()
+
+
+@pytest.mark.parametrize("rounds", [2, pytest.param(20, marks=pytest.mark.long)])
+def test_a_mirror_and_the_feed_follow_concurrent_edits(three, rounds):
+    copier, r, keys = Copier(three, 1, "crdt"), random.Random(rounds), ["x", "y", "z"]
+    source, mirror = copier.source.conns, copier.mirror.conns
+    create(three, f"fed{rounds}")
+    follower, conns = Follower(three[0], f"fed{rounds}"), [server.conn() for server in three]
+    try:
+        for n in range(rounds):
+            edit_randomly_apart(three, source, keys, r)
+
+            def is_equal():
+                copier.copy(n % 3)
+                return all(document(c, key) == document(source[n % 3], key)
+                           for c in source + mirror for key in keys)
+            wait_until(is_equal)
+            edit_randomly_apart(three, conns, [f"fed{rounds}:{key}" for key in keys], r)
+            follower.catch_up(three[n % 3])
+            meet(three, [f"fed{rounds}"])
+            follower.check(three[n % 3])
+        Follower(three[2], f"fed{rounds}").check(three[2])
+    finally:
+        three.heal()
+        three.wait_ready()
+        copier.close()
+
+
+def test_the_feed_reports_a_path_and_a_value(three):
+    create(three, "paths")
+    edit(three[0].ask, "paths:k", f'SET $ {{"items":{CART}}}')
+    follower = Follower(three[0], "paths")
+    follower.check(three[0])
+    for command, path, value in (("NUMINCRBY $.items[1].n 2", "$.items[1].n", "3"),
+                                 ("SET $.a [1]", "$.a", "[1]"), ("DEL $.a", "$.a", None)):
+        edit(three[0].ask, "paths:k", command)
+        assert [(c["path"], c.get("value")) for c in follower.changes(three[0])] == [(path, value)]
+
+
+def large_document(n):
+    return {"rows": [{"id": i, "tags": [str(i)], "text": "x" * (i % 40)} for i in range(n)]}
+
+
+@pytest.mark.long
+def test_a_large_document_is_deleted_while_another_server_edits_it(three):
+    key, (a, b, c) = "crdt:large", (server.conn(timeout=120) for server in three)
+    assert a("JSON.SET", key, "$", json.dumps(large_document(2000))) == "OK"
+    meet(three, ["crdt"])
+    assert json.loads(document(c, key)) == large_document(2000)
+    alone(three)
+    edit(b, key, "SET $.rows[7].id 99")
+    edit(a, key, "del")
+    three.heal()
+    meet(three, ["crdt"])
+    assert [conn("EXISTS", key) for conn in (a, b, c)] == [0, 0, 0]
+    wait_until(lambda: conflict_paths(three, key) == {"$..id"})
+    wait_until(lambda: all(int(server.info()["tombstones"]) == 0 for server in three))
+
+
+@pytest.mark.long
+def test_reshardings_and_changes_of_mode(three):
+    create(three, "moved")
+    keys = [*edit_apart(three, ["moved"]), "moved:large"]
+    three.heal()
+    three.wait_ready()
+    with three[0].conn(timeout=120) as c:
+        assert c("JSON.SET", "moved:large", "$", json.dumps(large_document(3000))) == "OK"
+    meet(three, ["moved"])
+    before = {key: document(three[0].ask, key) for key in keys}
+    for mode, shards in ("multi", 2), ("raft", 1), ("multi", 1):
+        set_mode(three, "moved", mode, "SHARDS", shards)
+        assert {key: document(three[1].ask, key) for key in keys} == before, mode
+        edit(three[1].ask, "moved:large", "ARRINSERT $.rows 1 7; ARRAPPEND $.rows 8")
+        rows = json.loads(before["moved:large"])["rows"]
+        before["moved:large"] = document(three[1].ask, "moved:large")
+        assert json.loads(before["moved:large"])["rows"] == [rows[0], 7, *rows[1:], 8]
+
+
+def data_size(server, keyspace):
+    return table(server.ask("KEYSPACE", "INFO", keyspace))["data_size"]
+
+
+def test_metadata_is_removed_and_documents_expire_and_are_evicted(three):
+    create(three, "small", "MAXMEMORY", 60_000, "EVICT", "random")
+    with three[0].conn(timeout=60) as c:
+        edit(c, "small:k", f'SET $ {{"items":{CART}}}')
+        before = wait_until(lambda: data_size(three[0], "small"))
+        for _ in range(30):
+            edit(c, "small:k", 'ARRAPPEND $.items {"sku":"c","n":1}; NUMINCRBY $.items[0].n 1; '
+                               "ARRPOP $.items 0")
+        edit(c, "small:brief", "SET $ [[1],[2]]; pexpire 1")
+        wait_until(lambda: all(data_size(server, "small") < 1.3 * before for server in three))
+        assert c("EXISTS", "small:brief") == 0 and conflicts(three[0], "small") == []
+        whole = json.dumps(large_document(10), separators=(",", ":"))
+        for i in range(60):
+            assert c("JSON.SET", f"small:{i}", "$", whole) == "OK"
+    wait_until(lambda: data_size(three[0], "small") <= 60_000)
+    meet(three, ["small"])
+    assert {document(three[2].ask, f"small:{i}") for i in range(60)} == {whole, "null"}

@@ -132,6 +132,7 @@ sim_sources = files(
     'workloads/leaderless/multi_backlog.c',
     'workloads/leaderless/multi_collections.c',
     'workloads/feed/multi_feed_reader.c',
+    'workloads/leaderless/multi_documents.c',
     'workloads/leaderless/multi_elements.c',
     'workloads/leaderless/multi_requests.c',
     'workloads/leaderless/multi_eviction.c',

@@ -309,6 +309,21 @@ static const struct plan plans[] = {
         .n_marks = 2,
     },
     {
+        .name = "multi-documents",
+        .about = "edits of a JSON document in MODE multi, during partitions, kills and state "
+                 "transfers",
+        .machines = 3, .shards = 1, .faults_ms = 12000, .workload = &workload_multi_documents,
+        .traits = PLAN_SHORT_LOGS | PLAN_CHECKPOINTS,
+        .net_min_us = 100, .net_max_us = 8000, .sync_min_us = 100, .sync_max_us = 3000,
+        .faults = {
+            {FAULT_PARTITION, 3, 6, 1000, 6000, 0, 0}, {FAULT_KILL, 1, 2, 100, 4000, 0, 0},
+            {FAULT_POWER_LOSS, 0, 2, 50, 2000, 0, 0},
+            {FAULT_KILL_IN_CHECKPOINT, 0, 2, 50, 1000, 0, 1},
+        },
+        .marks = {MARK_links_cut, MARK_kills},
+        .n_marks = 2,
+    },
+    {
         .name = "multi-members",
         .about = "MODE multi on five servers that are drained, removed and replaced "
                  "under load and faults",

@@ -168,7 +168,9 @@ def test_refusals(three):
         assert c("JSON.SET", "strict:nx", "$", "{}", "NX").code == "MODE"
         edit(c, "crdt:huge", "SET $ []")
         assert c("JSON.ARRAPPEND", "crdt:huge", "$", 1, json.dumps("x" * (8 << 20))).code == "MODE"
-        assert document(c, "crdt:huge") == "[]"
+        assert c("JSON.SET", "huge", "$", json.dumps(["x" * (8 << 20)])) == "OK"
+        assert c("RESTORE", "crdt:huge", 0, c("DUMP", "huge"), "REPLACE").code == "MODE"
+        assert document(c, "crdt:huge") == "[]" and c("DEL", "huge") == 1
 
 
 def random_value(r, depth=2):

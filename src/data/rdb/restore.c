@@ -5,6 +5,7 @@
 #include "base/text.h"
 #include "data/collection/bulk.h"
 #include "data/collection/list.h"
+#include "data/json/stored/edit_effect.h"
 #include "data/multi/crdt_collection.h"
 #include "data/rdb/dump.h"
 #include "data/stream/stream_tree.h"
@@ -253,11 +254,28 @@ static bool elements_fit(const struct decoded_payload *u, size_t name_max, size_
     return true;
 }
 
+/* Returns whether a whole JSON document has a string that is too long for MODE multi. */
+static bool has_long_string(const struct decoded_payload *u)
+{
+    struct cursor in = cursor_of(buf_bytes(&u->value));
+    struct bytes field, text;
+    struct json_value value;
+    struct json_error error;
+
+    if (u->value.len < CRDT_COLLECTION_ELEMENT_MAX / 2 || !get_blob(&in, &field) ||
+        !get_blob(&in, &text) || !json_parse_unlimited(&value, text, u->value.mem, &error))
+        return false;
+    const bool is_long = json_measure(&value.source, &value.root, u->value.mem).has_long_string;
+    json_value_free(&value);
+    return is_long;
+}
+
 /* Checks the limits for the tree elements that a whole JSON document expands to. MODE multi logs
  * each of them separately. */
 static enum error_code check_expansion(const struct command_call *call,
                                        const struct decoded_payload *u)
 {
+    if (call->is_multi_master && has_long_string(u)) return ERROR_MANY_VALUE;
     return bulk_check_limits(call, call->args[1],
                              (struct bulk_size){call->is_multi_master ? u->expanded_elements : 1,
                                                 u->expanded_bytes + u->value.len, false});

@@ -9,7 +9,8 @@
 #include "shard/multi/site.h"
 
 enum {
-    PAYLOAD_BYTES_PER_ELEMENT = 4, /* A low estimate for the payload of RESTORE. */
+    PAYLOAD_BYTES_PER_ELEMENT =
+        4,                    /* A low estimate for the payload of RESTORE, and for JSON text. */
     AUTOCLAIM_ATTEMPTS = 10,  /* XAUTOCLAIM examines this many entries for each one in COUNT. */
     LONG_NAME_ELEMENTS = 128, /* An element with a long name counts as this many. */
 };
@@ -128,6 +129,35 @@ static uint64_t count_trimmed_entries(const struct sized_command *c, uint64_t li
     return i > 2 && bytes_equal_nocase(c->args[i - 1], "limit") ? count_all_elements(c, limit) : 0;
 }
 
+/* Handles a JSON command. A path can reach the whole document. Only the commands in the switch
+ * leave the descendants of their matches alone, and a path without "*", ".." or a filter has few
+ * matches. */
+static uint64_t count_json_nodes(const struct sized_command *c, uint64_t limit)
+{
+    const struct bytes path = c->n_args > 2 ? c->args[2] : BYTES_OF("");
+    uint64_t bytes = 0;
+    bool has_few_matches = true;
+
+    for (uint32_t i = 2; i < c->n_args; i++)
+        bytes += c->args[i].len;
+    for (size_t i = 0; i < path.len && has_few_matches; i++)
+        has_few_matches = strchr("*?:", path.at[i]) == NULL &&
+                          (i == 0 || path.at[i] != '.' || path.at[i - 1] != '.');
+    switch (has_few_matches ? (int)c->command->id : 0) {
+    case COMMAND_JSON_ARRAPPEND:
+    case COMMAND_JSON_ARRINSERT:
+    case COMMAND_JSON_ARRLEN:
+    case COMMAND_JSON_NUMINCRBY:
+    case COMMAND_JSON_NUMMULTBY:
+    case COMMAND_JSON_OBJLEN:
+    case COMMAND_JSON_STRAPPEND:
+    case COMMAND_JSON_STRLEN:
+    case COMMAND_JSON_TOGGLE:
+    case COMMAND_JSON_TYPE: return bytes / PAYLOAD_BYTES_PER_ELEMENT;
+    }
+    return bytes / PAYLOAD_BYTES_PER_ELEMENT + count_all_elements(c, limit);
+}
+
 /* Returns about how many elements the command visits besides those that its arguments name. */
 static uint64_t count_visited_elements(const struct sized_command *c, uint64_t limit)
 {
@@ -176,6 +206,8 @@ static uint64_t count_visited_elements(const struct sized_command *c, uint64_t l
     case COMMAND_ZREVRANGE:
     case COMMAND_ZREMRANGEBYRANK: return count_range(c, false);
     }
+    if (c->command->id >= COMMAND_JSON_SET && c->command->id <= COMMAND_JSON_RESP)
+        return count_json_nodes(c, limit);
     return (c->command->flags & CF_FAST) != 0 ? 0 : count_all_elements(c, limit);
 }
 

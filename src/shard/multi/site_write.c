@@ -22,6 +22,7 @@ void site_begin_entry(struct shard *s, struct wall_time now)
 {
     s->site->now = now;
     s->site->is_stamped = s->site->is_local_entry = s->site->has_found = false;
+    s->site->intent.removes_lost_edit = false;
     s->site->n_changes = 0;
     s->site->n_removed = 0;
 }

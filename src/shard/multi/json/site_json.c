@@ -166,6 +166,7 @@ static void apply_edit(const struct document_writer *w, const struct json_edit *
 void site_json_write(struct shard *s, struct store_crdt_collection *sb, const struct effect *e)
 {
     const struct document_writer w = {s, sb, 0};
+    struct tree_element old;
     struct json_edit edit;
 
     site_stamp_entry(s);
@@ -173,6 +174,10 @@ void site_json_write(struct shard *s, struct store_crdt_collection *sb, const st
         check(json_edit_decode(e, &edit));
         apply_edit(&w, &edit);
     } else {
+        /* RESTORE in parts creates a document element by element, starting with the root. */
+        if (!crdt_collection_has_elements(&sb->crdt, ITEM_JSON)) site_json_clear_document(s, sb);
+        if (e->kind == EFFECT_PUT && !tree_find(crdt_json_tree(&sb->crdt), e->field, &old))
+            site_json_clear_increments(s, sb, e->field);
         site_collection_write_cell(s, sb, (struct cell_name){ITEM_JSON, e->field}, *e);
         mark_array_changed(&w, e->field);
     }

@@ -26,6 +26,8 @@ void site_json_remove_orphans(struct shard *s, struct store_crdt_collection *sb,
 /* Removes the orphans that would become visible in a new container with this header. */
 void site_json_clear_container(struct shard *s, struct store_crdt_collection *sb,
                                struct bytes header_key);
+/* Removes all orphans and headers of a document that has no root. */
+void site_json_clear_document(struct shard *s, struct store_crdt_collection *sb);
 /* Removes the increments of a missing node, which would otherwise count for a new value. */
 void site_json_clear_increments(struct shard *s, struct store_crdt_collection *sb,
                                 struct bytes key);

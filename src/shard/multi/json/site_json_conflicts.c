@@ -66,9 +66,9 @@ static void add_increments(struct shard *s, struct buf *record, const struct cel
     buf_free(&text);
 }
 
-static void end_record(struct shard *s, struct buf *record, const struct site_named_cell *at)
+static void end_record(struct buf *record, const struct site_named_cell *at)
 {
-    struct buf path = buf_new(s->config.mem);
+    struct buf path = buf_new(at->collection->mem);
 
     put_path(at, &path);
     site_conflict_add_path(record, buf_bytes(&path));
@@ -90,7 +90,7 @@ void site_json_record_conflict(struct shard *s, const struct site_named_cell *at
     struct buf *record = site_conflict_begin(s, at->key);
     add_versions(s, record, r);
     if (beats_delete) add_version(s, record, lost);
-    end_record(s, record, at);
+    end_record(record, at);
 }
 
 void site_json_check_hidden_increments(struct shard *s, const struct site_named_cell *at)
@@ -106,7 +106,7 @@ void site_json_check_hidden_increments(struct shard *s, const struct site_named_
     struct buf *record = site_conflict_begin(s, at->key);
     add_version(s, record, shown.value);
     add_increments(s, record, at->cell);
-    end_record(s, record, at);
+    end_record(record, at);
 }
 
 void site_json_record_lost_edit(struct shard *s, const struct site_named_cell *at)
@@ -118,5 +118,5 @@ void site_json_record_lost_edit(struct shard *s, const struct site_named_cell *a
     add_version(s, record, &(struct value_version){.is_tombstone = true});
     add_versions(s, record, &at->cell->reg);
     add_increments(s, record, at->cell);
-    end_record(s, record, at);
+    end_record(record, at);
 }

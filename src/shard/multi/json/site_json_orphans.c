@@ -90,6 +90,28 @@ void site_json_clear_container(struct shard *s, struct store_crdt_collection *sb
     (void)remove_children(s, sb, header_key, UINT64_MAX);
 }
 
+void site_json_clear_document(struct shard *s, struct store_crdt_collection *sb)
+{
+    const struct tree *t = crdt_json_tree(&sb->crdt);
+    struct buf key = buf_new(sb->crdt.mem);
+    struct tree_element e;
+    struct tree_iter w;
+
+    /* The deepest elements come last, so each path is reported before its headers are removed. */
+    while (t->count > 0) {
+        tree_seek_rank(&w, t, t->count - 1);
+        check(tree_next(&w, &e));
+        key.len = 0;
+        buf_put(&key, e.key.at, e.key.len);
+        tree_iter_close(&w);
+        if (json_key_is_header(buf_bytes(&key)))
+            site_collection_clean_element(s, sb, (struct cell_name){ITEM_JSON, buf_bytes(&key)});
+        else
+            remove_lost_edit(s, sb, buf_bytes(&key));
+    }
+    buf_free(&key);
+}
+
 void site_json_clear_increments(struct shard *s, struct store_crdt_collection *sb, struct bytes key)
 {
     if (s->site->conflict_policy == CONFLICT_CRDT &&

@@ -29,7 +29,7 @@ def run(cluster, program, *args, port_of=lambda s: s.port):
                                  "cache.js", "redlock.js redlock", "redlock.js redlock5",
                                  "documents.js redis 2", "documents.js redis 3",
                                  "documents.js redis6 2", "documents.js redis6 3"])
-@pytest.mark.long_except("bullmq.js mail", "redlock.js redlock", "documents.js redis 2")
+@pytest.mark.long_except("bullmq.js mail", "redlock.js redlock")
 def test_the_application_outlives_the_leader(make_cluster, app):
     cluster = make_cluster(3, args=SERVER_FLAGS)
     run(cluster, *app.split())

@@ -5,7 +5,7 @@
  *
  *    JD1  Every read returns valid JSON.
  *    JD2  Every object has the member "id", which is written when the object is created.
- *    JD3  The two elements that one command adds to an array are never apart.
+ *    JD3  The two elements that one command adds to an array are never apart, and never conflict.
  *    JD4  Once all faults have ended, all clients read the same document.
  *    JD5  Each written number is then in the document, was removed by a command that saw it, or is
  *         listed with its path as a losing value by CONFLICTS.
@@ -154,6 +154,8 @@ static void read_conflicts(struct workload_run *run, const struct machine *m)
 
         for (uint32_t i = 0; i < (n >= n_read ? n - n_read : n); i++) {
             if (!shard_conflict_at(s, i, &conflict)) break;
+            if (bytes_start_with(conflict.path, "$.pairs[") && conflict.winner.v != 0)
+                world_fail(run->world, "two inserts have written the same array element (JD3)");
             if (conflict.path.len == 0 ||
                 (bytes_start_with(conflict.path, "$..") && !d->deletes_key))
                 continue;

@@ -10,6 +10,11 @@
 #include "base/hash.h"
 #include "base/hex.h"
 #include "data/collection/field_ttl.h"
+#include "data/json/path/path.h"
+#include "data/json/stored/document.h"
+#include "data/json/text/value.h"
+#include "data/json/text/writer.h"
+#include "data/json/walk.h"
 #include "data/stream/stream_tree.h"
 #include "data/string/chunks.h"
 #include "sim/workloads/feed/feed_reply.h"
@@ -19,7 +24,8 @@ enum { SHOWN_BYTES = 60 };
 
 static const char *const type_names[] = {
     [ITEM_STRING] = "string", [ITEM_HASH] = "hash", [ITEM_SET] = "set",
-    [ITEM_ZSET] = "zset",     [ITEM_LIST] = "list", [ITEM_STREAM] = "stream"};
+    [ITEM_ZSET] = "zset",     [ITEM_LIST] = "list", [ITEM_STREAM] = "stream",
+    [ITEM_JSON] = "ReJSON-RL"};
 
 /* ---- keys and elements ---- */
 
@@ -333,10 +339,124 @@ static const char *edit_key(struct feed_key *k, struct bytes change, struct buf 
     return NULL;
 }
 
+/* ---- JSON documents ---- */
+
+static void put_element(struct feed_key *k, struct bytes field, struct bytes value)
+{
+    struct feed_element *e = element_new(k->name.mem);
+
+    buf_put(&e->field, field.at, field.len);
+    buf_put(&e->value, value.at, value.len);
+    insert_element(k, e);
+}
+
+/* Adds an element for `node` and for each of its descendants. A container's value is its opening
+ * bracket. */
+static void put_nodes(struct feed_key *k, struct bytes start, struct json_source *source,
+                      const struct json_node *node)
+{
+    struct buf path = buf_new(k->name.mem), text = buf_new(k->name.mem);
+    size_t path_len[JSON_DEPTH_MAX + 1];
+    struct json_walk walk;
+    struct json_visit v;
+
+    buf_put(&path, start.at, start.len);
+    for (json_walk_start(&walk, source, node, path.mem); json_walk_next(&walk, &v);) {
+        struct json_step step = {.is_name = v.is_member, .name = v.node.name};
+
+        if (v.is_end) continue;
+        if (!v.is_member) step.index = (int64_t)v.index;
+        if (v.depth > 0) {
+            path.len = path_len[v.depth - 1];
+            json_put_step(&path, &step);
+        }
+        path_len[v.depth] = path.len;
+        text.len = 0;
+        if (json_is_container(&v.node))
+            buf_put_u8(&text, v.node.kind == JSON_ARRAY ? '[' : '{');
+        else
+            json_put_node(&text, NULL, &v.node);
+        put_element(k, buf_bytes(&path), buf_bytes(&text));
+    }
+    json_walk_free(&walk);
+    buf_free(&path);
+    buf_free(&text);
+}
+
+static void remove_nodes(struct feed_key *k, struct bytes path)
+{
+    struct hmap old = k->elements;
+    struct feed_element *e;
+
+    k->elements = hmap_new(old.mem);
+    k->content_hash = 0;
+    for (uint64_t at = 0; (e = next_hmap_value(&old, &at)) != NULL;) {
+        if (e->field.len >= path.len && memcmp(e->field.at, path.at, path.len) == 0 &&
+            (e->field.len == path.len || strchr(".[", e->field.at[path.len]) != NULL))
+            element_free(e);
+        else
+            insert_element(k, e);
+    }
+    hmap_free(&old);
+}
+
+/* Returns whether `path` exists, or names a member of an existing object. The workloads use only
+ * names that need no quotes. */
+static bool can_set_path(const struct feed_key *k, struct bytes path)
+{
+    if (path.len == 1 || hmap_find(&k->elements, hash64(path)) != NULL) return true;
+    while (strchr(".[", path.at[--path.len]) == NULL) {
+    }
+    const struct feed_element *parent = hmap_find(&k->elements, hash64(path));
+    return path.at[path.len] == '.' && parent != NULL && parent->value.at[0] == '{';
+}
+
+/* Applies a json_set, or the json_remove of a member, as MODE multi reports them. */
+static void edit_document(struct feed_map *map, struct bytes name, struct bytes change)
+{
+    struct feed_key *k = detach_key(map, name);
+    struct buf path = buf_new(map->keys.mem), text = buf_new(map->keys.mem);
+    struct json_value value;
+    struct json_error error;
+
+    if (k == NULL) k = key_new(map->keys.mem, name, ITEM_JSON);
+    check(json_get_bytes(change, "path", &path));
+    if (k->type == ITEM_JSON && can_set_path(k, buf_bytes(&path))) {
+        remove_nodes(k, buf_bytes(&path));
+        if (json_get_bytes(change, "value", &text)) {
+            check(json_parse(&value, buf_bytes(&text), text.mem, &error));
+            put_nodes(k, buf_bytes(&path), &value.source, &value.root);
+            json_value_free(&value);
+        }
+    }
+    insert_key(map, k);
+    buf_free(&path);
+    buf_free(&text);
+}
+
+void feed_map_apply_json_element(struct feed_map *map, const struct effect *e)
+{
+    struct feed_key *k = detach_key(map, e->key);
+
+    if (k == NULL) k = key_new(map->keys.mem, e->key, ITEM_JSON);
+    if (e->kind == EFFECT_PUT)
+        put_element(k, e->field, e->value);
+    else
+        element_free(detach_element(k, e->field));
+    insert_key(map, k);
+}
+
+/* ---- changes of any type ---- */
+
 static const char *apply_to_key(struct feed_map *map, struct bytes change, struct buf *scratch)
 {
     if (!json_get_bytes(change, "key", scratch)) return "the change has no key";
     if (json_member_equals(change, "op", "put")) return apply_put(map, buf_bytes(scratch), change);
+    if (json_member_equals(change, "op", "json_set") ||
+        json_member_equals(change, "op", "json_remove")) {
+        edit_document(map, buf_bytes(scratch), change);
+        return NULL;
+    }
 
     struct feed_key *k = detach_key(map, buf_bytes(scratch));
     if (json_member_equals(change, "op", "delete")) {
@@ -445,7 +565,37 @@ static void load_elements(struct feed_key *k, const struct stored_collection *s)
     tree_iter_close(&walk);
 }
 
-static void load_tree(struct feed_key *k, struct store *store, const struct item *item)
+static void load_tree_elements(struct feed_key *k, const struct stored_collection *s)
+{
+    struct tree_iter walk;
+    struct tree_element at;
+
+    for (tree_seek_rank(&walk, &s->collection.tree, 0); tree_next(&walk, &at);) {
+        struct feed_element *e = load_value(s, &at, k->name.mem);
+        buf_put(&e->field, at.key.at, at.key.len);
+        insert_element(k, e);
+    }
+    tree_iter_close(&walk);
+}
+
+static void read_large_value(void *ctx, const struct tree_element *element, struct buf *out)
+{
+    const struct stored_collection *s = ctx;
+
+    store_read_page(s->store, s->collection.id, element->external_page, out);
+}
+
+static void load_document(struct feed_key *k, struct stored_collection *s)
+{
+    struct json_document d;
+
+    json_document_open(&d, &s->collection.tree, read_large_value, s, k->name.mem);
+    put_nodes(k, BYTES_OF("$"), &d.source, &d.root);
+    json_document_close(&d);
+}
+
+static void load_tree(const struct feed_map *map, struct feed_key *k, struct store *store,
+                      const struct item *item)
 {
     struct stored_collection s = {.store = store};
     const struct tree_pages pages = {.find = find_page, .ctx = &s};
@@ -453,6 +603,10 @@ static void load_tree(struct feed_key *k, struct store *store, const struct item
     collection_open(&s.collection, item->value, &pages, k->name.mem);
     if (item->type == ITEM_CHUNKED_STRING)
         chunks_read(&s.collection.tree, 0, chunks_string_len(&s.collection.tree), &k->value);
+    else if (item->type == ITEM_JSON && map->loads_tree_keys)
+        load_tree_elements(k, &s);
+    else if (item->type == ITEM_JSON)
+        load_document(k, &s);
     else
         (item->type == ITEM_STREAM ? load_stream : load_elements)(k, &s);
     collection_close(&s.collection);
@@ -466,7 +620,7 @@ void feed_map_load_item(struct feed_map *map, struct store *store, struct bytes 
 
     k->expire_at_ms = item->expires_at_ms;
     if (item_is_tree_type(item->type))
-        load_tree(k, store, item);
+        load_tree(map, k, store, item);
     else if (item->value.at == NULL && item->value.len > 0)
         store_read_value(store, name, 0, item->value.len, &k->value);
     else

@@ -10,7 +10,7 @@
 
 struct feed_element {
     /* The name, the list position in hexadecimal, or the stream id with 20 digits in each
-     * half. */
+     * half. In a JSON document, the node's path or the tree key (see struct feed_map). */
     struct buf field;
     struct buf value; /* For a stream entry, its names and values as blobs. */
     double score;
@@ -27,8 +27,9 @@ struct feed_key {
 };
 
 struct feed_map {
-    struct hmap keys; /* Maps hash64() of a name to its struct feed_key. */
-    uint64_t hash;    /* Equal maps have equal hashes. */
+    struct hmap keys;     /* Maps hash64() of a name to its struct feed_key. */
+    uint64_t hash;        /* Equal maps have equal hashes. */
+    bool loads_tree_keys; /* A JSON document is loaded as tree elements, as the full form has it. */
 };
 
 struct feed_map feed_map_new(struct mem *mem);
@@ -37,6 +38,8 @@ void feed_map_clear(struct feed_map *map);
 /* Applies one change, a JSON object. Returns NULL, or the reason why the change does not fit
  * the map. Removing something that is absent is allowed. */
 MUST_USE const char *feed_map_apply_change(struct feed_map *map, struct bytes change);
+/* Applies a PUT or REMOVE of one tree element of a JSON document. */
+void feed_map_apply_json_element(struct feed_map *map, const struct effect *e);
 /* Copies the keys of `from` that are in the given hash slots. */
 void feed_map_copy_slots(struct feed_map *map, const struct feed_map *from, uint16_t slot_first,
                          uint16_t slot_last);

@@ -83,7 +83,7 @@ void multi_feed_copy_apply(struct multi_feed_copy *copy, struct bytes changes)
     buf_free(&key);
 }
 
-void multi_feed_copy_apply_effects(struct multi_feed_copy *copy, struct bytes effects)
+static void apply_encoded_effects(struct multi_feed_copy *copy, struct bytes effects)
 {
     struct buf changes = buf_new(copy->rereads.mem);
     struct feed_encoder encoder;
@@ -95,6 +95,22 @@ void multi_feed_copy_apply_effects(struct multi_feed_copy *copy, struct bytes ef
     feed_encoder_end(&encoder, &changes);
     multi_feed_copy_apply(copy, buf_bytes(&changes));
     buf_free(&changes);
+}
+
+/* The tree elements of a JSON document have no form as changes, so they are applied directly. */
+void multi_feed_copy_apply_effects(struct multi_feed_copy *copy, struct bytes effects)
+{
+    struct cursor in = cursor_of(effects);
+    const uint8_t *from = in.at;
+    struct effect e;
+
+    for (const uint8_t *start = in.at; effect_decode(&in, &e) == EFFECT_OK; start = in.at) {
+        if (e.field.len == 0 || e.field.at[0] != PART_JSON) continue;
+        if (start > from) apply_encoded_effects(copy, (struct bytes){from, (size_t)(start - from)});
+        feed_map_apply_json_element(&copy->map, &e);
+        from = in.at;
+    }
+    apply_encoded_effects(copy, (struct bytes){from, (size_t)(in.end - from)});
 }
 
 /* ---- the state of a site ---- */
@@ -137,6 +153,7 @@ static void load_site_state(struct site_state *state, struct shard *s)
     struct item item;
 
     feed_map_clear(&state->map);
+    state->map.loads_tree_keys = state->is_full;
     evaluation_flush_shared_entry(s);
     site_begin_entry(s, state->at);
     for (uint32_t skip = 0; store_next_key(s->store, from, skip, &position, &key, &item);) {

@@ -65,7 +65,7 @@ def measure(cluster: Sennit, name: str, start: object,
     wait_until(settled_text, 60, "the document on every server")
     while done < n_edits:
         for c in clients:
-            pipeline = c.pipeline(transaction=False)
+            pipeline: Any = c.pipeline(transaction=False)
             for command in (command for _ in range(BATCH) for command in edit(r)):
                 pipeline.execute_command(*command)
             done += len(pipeline.execute())

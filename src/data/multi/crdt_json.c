@@ -124,9 +124,12 @@ static struct json_node add_amount(const struct json_node *base, struct amount s
     const counter_int_t total = amount_add(sum, (struct amount){.integer = integer}).integer;
 
     if (base->kind == JSON_DOUBLE || sum.floating != 0 || total < INT64_MIN || total > UINT64_MAX) {
-        const double real = json_number_as_double(base) + (double)sum.integer + sum.floating;
+        const double real = json_number_as_double(base) + (double)(long double)sum.integer +
+                            sum.floating;
         return (struct json_node){.kind = JSON_DOUBLE,
-                                  .real = isfinite(real) ? real : copysign(DBL_MAX, real)};
+                                  .real = isfinite(real) ? real
+                                          : real > 0     ? DBL_MAX
+                                                         : -DBL_MAX};
     }
     if (total > INT64_MAX)
         return (struct json_node){.kind = JSON_UNSIGNED, .unsigned_integer = (uint64_t)total};

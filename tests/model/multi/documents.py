@@ -111,7 +111,7 @@ class Site:
     def merge(self, other: "Site") -> None:
         """Merges the other replica's state, as a state transfer does."""
         our_dots, their_dots = self.seen(), other.seen()
-        for name in sorted({*self.cells, *other.cells}, key=lambda n: n[1] != HEADER):
+        for name in sorted({*self.cells, *other.cells}, key=lambda n: bool(n[1] != HEADER)):
             ours, theirs = self.cells.get(name, {}), other.cells.get(name, {})
             self.store(name, {
                 d: v for d, v in {**ours, **theirs}.items()
@@ -217,7 +217,7 @@ class Site:
         """Removes the orphans, headers last, if no concurrent write can still arrive."""
         if self.off == "remove orphans" or self.seen() - {self.dot} != other.seen():
             return
-        for name in sorted(self.orphans(), key=lambda n: n[1] == HEADER):
+        for name in sorted(self.orphans(), key=lambda n: bool(n[1] == HEADER)):
             self.write(name, None, True)
 
     def run(self, what: str) -> tuple[list[int], str]:

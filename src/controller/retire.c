@@ -30,11 +30,13 @@
  *
  * A removed replica leaves a tombstone (context/replica_tombstone.h). */
 #include "base/mutation.h"
+#include "context/out_of_space.h"
 #include "context/replica_tombstone.h"
 #include "controller/holdings.h"
 #include "controller/retention/former_replica.h"
 #include "meta/reshard.h"
 #include "peer/idle_heartbeat.h"
+#include "shard/corruption.h"
 #include "shard/multi/site_holdings.h"
 #include "shard/multi/site_recovery.h"
 #include "shard/multi/site_replicated.h"
@@ -606,6 +608,14 @@ static bool has_meta_caught_up_after_restart(const struct server *s)
     return meta != NULL && meta->shard != NULL && shard_has_reapplied_log(meta->shard);
 }
 
+/* Returns whether a restarted replica will still apply entries, which may include a seal. */
+static bool is_replaying_log(const struct server *s, struct shard *replica)
+{
+    return !shard_has_reapplied_log(replica) && !shard_is_halted(replica) &&
+           !shard_is_corrupt(replica) && !shard_is_recovering(replica) &&
+           !out_of_space_is_active(s);
+}
+
 /* Returns whether the replica is a replaced source without a leader, and must keep its seal for
  * now. A restart with older metadata would create the replica again, without the seal. */
 static bool must_keep_seal(struct server *s, struct group_state *gs)
@@ -616,6 +626,7 @@ static bool must_keep_seal(struct server *s, struct group_state *gs)
     if (!shard_is_leaderless(gs->shard) || meta == NULL || meta->shard == NULL ||
         meta_reshard_cutover_of_source(&s->meta, gs->group) == NULL)
         return false;
+    if (is_replaying_log(s, gs->shard)) return true;
     if (dropped_at->v == 0) *dropped_at = shard_applied_index(meta->shard);
     if (store_checkpoint_base(shard_store(meta->shard)).index.v >= dropped_at->v) return false;
     shard_request_checkpoint(meta->shard);

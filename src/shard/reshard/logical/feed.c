@@ -78,6 +78,19 @@ static enum source_pause route_feed_effect(struct shard *s, const struct effect 
     return logical_route_effect(s, &sent, budget_bytes);
 }
 
+/* Asks for an iteration of the replica, which starts the read. Asking in every iteration would keep
+ * the event loop busy until the disk has finished. */
+static enum source_pause request_wal_read(struct shard *s, struct source_status *status)
+{
+    struct instant *next = &s->reshard.source->logical->next_read_request_at;
+
+    if (s->now.ns >= next->ns) {
+        status->must_step = true;
+        next->ns = s->now.ns + NS_PER_MS;
+    }
+    return PAUSE_TIMER;
+}
+
 static enum source_pause read_site_entry(struct shard *s, struct source_status *status)
 {
     struct reshard_source *src = s->reshard.source;
@@ -96,6 +109,7 @@ static enum source_pause read_site_entry(struct shard *s, struct source_status *
         l->cursor.len = 0;
         buf_put(&l->cursor, entry.id.at, entry.id.len);
         l->has_scanned_all = entry.has_scanned_all;
+        l->next_read_request_at.ns = 0;
         on_entry_read(s, entry.next_index, entry.is_current);
     } else {
         l->effects.len = 0;
@@ -106,7 +120,7 @@ static enum source_pause read_site_entry(struct shard *s, struct source_status *
     case SITE_FEED_IDLE:
         on_entry_read(s, (struct log_index){raft_last_index(s->raft).v + 1}, true);
         return PAUSE_DONE;
-    case SITE_FEED_NEEDS_WAL_READ: status->must_step = true; return PAUSE_TIMER;
+    case SITE_FEED_NEEDS_WAL_READ: return request_wal_read(s, status);
     case SITE_FEED_BUSY:
     case SITE_FEED_BEHIND:
     case SITE_FEED_NO_MEMORY: return PAUSE_TIMER;

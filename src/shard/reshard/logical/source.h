@@ -40,9 +40,10 @@ struct logical_source {
     uint64_t string_len;
 
     /* ---- feed.c ---- */
-    struct buf cursor;              /* The id of the last entry, or empty before the first. */
-    struct paxos_feed_entry *paxos; /* The entry that waits for the WAL, or NULL. */
-    bool has_scanned_all;           /* The feed's snapshot has passed the last key. */
+    struct buf cursor;                   /* The id of the last entry, or empty before the first. */
+    struct paxos_feed_entry *paxos;      /* The entry that waits for the WAL, or NULL. */
+    bool has_scanned_all;                /* The feed's snapshot has passed the last key. */
+    struct instant next_read_request_at; /* Limits how often a pending WAL read is requested. */
     /* The entries so far have the replica's state as of this log index, or 0 if they have no
      * complete state. */
     struct log_index current_index;

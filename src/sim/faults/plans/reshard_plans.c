@@ -109,6 +109,7 @@ static const struct plan plans[] = {
         .name = "seal-paxos-calm",
         .about = "pending writes of MODE paxos get no error during sealing rounds without faults",
         .machines = 3, .shards = 1, .faults_ms = 4000, LAN, SEALS("MODE paxos"),
+        .log_bytes_checkpoint = 1 << 20, /* A tiny limit would make the servers pause writes. */
         .marks = {MARK_leaderless_seals},
         .n_marks = 1,
     },

@@ -115,8 +115,9 @@ static void drop_streams(struct sim_feed_reader *r)
 static bool may_lack_log(const struct sim_feed_reader *r, struct bytes name)
 {
     const struct meta *meta = reshard_newest_meta(r->all->world);
+    const struct plan_reshard *plan = &r->all->world->plan->reshard;
 
-    if (!r->all->world->plan->reshard.changes_mode) return false;
+    if (!plan->changes_mode && plan->default_mode == NULL) return false;
     if (meta == NULL) return true;
     const struct meta_shard *shard = meta_shard(meta,
                                                 (struct group_id){feed_stream_group_id(name)});

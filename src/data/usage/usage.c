@@ -10,7 +10,9 @@
 static uint64_t entry_id(uint32_t keyspace, enum command_id command, enum usage_kind kind,
                          struct bytes script)
 {
-    return hash64_seed(script, (uint64_t)keyspace << 32 | (uint64_t)command << 8 | kind);
+    const uint64_t id = (uint64_t)keyspace << 32 | (uint64_t)command << 8 | kind;
+
+    return script.len == 0 ? id : hash64_seed(script, id);
 }
 
 void usage_record(const struct usage_scope *scope, enum command_id command, enum usage_kind kind)

@@ -205,7 +205,7 @@ def copy_first_snapshot(source, target):
 
 
 @pytest.mark.parametrize("selection, changes", [
-    ("x", FEW_CHANGES),
+    ("x", FEW_CHANGES[:1]),
     pytest.param("x", ALL_CHANGES, marks=pytest.mark.long),
     pytest.param("--all", ALL_CHANGES, marks=pytest.mark.long)], ids=["few", "named", "all"])
 def test_a_standby_takes_over_the_new_mode(make_cluster, selection, changes):
@@ -337,6 +337,28 @@ def test_backups_and_standbys_follow_an_adoption(make_cluster, tmp_path, mode):
     for name in ("x", "left"):
         assert contents(empty, name) == contents(source, name)
     assert info(empty)["mode"] == mode
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("old, new", [("multi", "raft"), ("paxos", "multi"), ("multi", "multi")])
+def test_a_backup_follows_an_adoption_from_default_without_a_leader(make_cluster, tmp_path, old,
+                                                                    new):
+    source, empty = make_cluster(1)[0], make_cluster(1)[0]
+    change(source, "ALTER", "default", "MODE", old)
+    write_step(source, 0)
+    write_step(source, 0, "left")
+    with Follower(source, tmp_path / "backup") as follower:
+        follower.wait_past(moment(source))
+        with Writer(source):
+            change(source, "CREATE", "x", "MODE", new, "SHARDS", 2, "ADOPT")
+            write_step(source, 1)
+            write_step(source, 1, "left")
+        follower.wait_past(moment(source) + 1000)
+    done = restore(empty, tmp_path / "backup")
+    assert done.returncode == 0, done.stderr
+    for name in ("x", "left"):
+        assert contents(empty, name) == contents(source, name)
+    assert (info(empty)["mode"], empty.ask("DBSIZE")) == (new, source.ask("DBSIZE"))
 
 
 @pytest.mark.long

@@ -622,11 +622,16 @@ static bool must_keep_seal(struct server *s, struct group_state *gs)
 {
     struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
     struct log_index *dropped_at = &gs->controller->dropped_at_index;
+    struct shard_seal seal;
 
     if (!shard_is_leaderless(gs->shard) || meta == NULL || meta->shard == NULL ||
         meta_reshard_cutover_of_source(&s->meta, gs->group) == NULL)
         return false;
-    if (is_replaying_log(s, gs->shard)) return true;
+    const bool is_replaying = is_replaying_log(s, gs->shard);
+    /* A replica that left the shard before the cutover has no seal. After a restart, no shard
+     * record withholds that replica, so it would accept forwarded writes. */
+    if (is_replaying || !shard_reshard_find_seal(gs->shard, &seal)) gs->withheld = true;
+    if (is_replaying) return true;
     if (dropped_at->v == 0) *dropped_at = shard_applied_index(meta->shard);
     if (store_checkpoint_base(shard_store(meta->shard)).index.v >= dropped_at->v) return false;
     shard_request_checkpoint(meta->shard);

@@ -9,7 +9,8 @@
  *    SL3  When a source of any mode learns that a destination without a leader has END, the copy
  *         survives the loss of one server. In MODE multi, two replicas have END. In MODE paxos, a
  *         majority has synced each copied write.
- *    SL4  While no server is removed, replacing a MODE multi shard saves nothing in rollback/.
+ *    SL4  If no replica moves, replacing a MODE multi shard saves nothing in rollback/. A replica
+ *         that has left before the cutover has no seal, and may save writes as a precaution.
  *
  * Rule RS1 of reshard_check.h checks that the seal then stays. */
 #pragma once

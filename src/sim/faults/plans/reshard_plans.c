@@ -11,11 +11,11 @@
 #define ACTIONS(action, min, max) {FAULT_RESHARD, min, max, 100, 2000, action, action}
 #define ROUND_STEPS (1u << STEP_CAUGHT_UP | 1u << STEP_SEALED | 1u << STEP_END_LOGGED |            \
                      1u << STEP_CUTOVER_LOGGED)
-#define MODE_CHANGES .workload = &workload_mode_change, .policies = {"MODE raft"},                  \
+#define MODE_CHANGES .workload = &workload_mode_change, .policies = {"MODE raft"},                 \
                      .initial_level = META_FEATURE_LEVEL_MAX
-#define SEALS(policy) .workload = &workload_mode_change, .policies = {policy},                      \
+#define SEALS(policy) .workload = &workload_mode_change, .policies = {policy},                     \
                       .initial_level = META_FEATURE_LEVEL_MAX,                                     \
-                      .reshard = {.keyspaces = {"own"}, .forbids_rollbacks = true,                 \
+                      .reshard = {.keyspaces = {"own"},                                            \
                                   .step_mask = ROUND_STEPS | 1u << STEP_CUTOVER}
 #define ADOPTS_FROM(mode) MODE_CHANGES, .reshard = {.keyspaces = {"fill"}, .default_mode = mode}
 #define SEAL_FAULTS OUTAGES(3, 6), ACTIONS(ACTION_CUT_LINK, 1, 3), ACTIONS(ACTION_ISOLATE, 1, 2),  \
@@ -131,7 +131,7 @@ static const struct plan plans[] = {
         .link = {.rtt_ms = 5, .mbit = 30}, .workload = &workload_mode_change,
         .policies = {"MODE multi"}, .initial_level = META_FEATURE_LEVEL_MAX,
         .reshard = {.keyspaces = {"own"}, .has_large_writes = true, .step_mask = ROUND_STEPS,
-                    .transfer_bytes_per_s = 8 << 20},
+                    .transfer_bytes_per_s = 8 << 20, .forbids_rollbacks = true},
         .faults = {ACTIONS(ACTION_DISCONNECT, 1, 2)},
         .marks = {MARK_leaderless_seals, MARK_cutovers},
         .n_marks = 2,
@@ -140,7 +140,10 @@ static const struct plan plans[] = {
         .name = "seal-memory",
         .about = "sealed MODE multi replicas that acknowledge writes before a sync lose power",
         .machines = 3, .shards = 1, .faults_ms = 6000, LAN, .traits = PLAN_LOSSY,
-        SEALS("MODE multi DURABILITY memory"),
+        .workload = &workload_mode_change, .policies = {"MODE multi DURABILITY memory"},
+        .initial_level = META_FEATURE_LEVEL_MAX,
+        .reshard = {.keyspaces = {"own"}, .forbids_rollbacks = true,
+                    .step_mask = ROUND_STEPS | 1u << STEP_CUTOVER},
         .faults = {ACTIONS(ACTION_POWER_LOSS, 4, 8)},
         .marks = {MARK_leaderless_seals, MARK_cutovers},
         .n_marks = 2,

@@ -83,7 +83,10 @@ static const struct plan plans[] = {
     {
         .name = "mode-change-stale",
         .about = "sessions move to servers that have missed a change of mode",
-        .machines = 4, .shards = 1, .faults_ms = 20000, LAN, MODE_CHANGES, .is_long = true,
+        .machines = 4, .shards = 1, .faults_ms = 20000, LAN, .is_long = true,
+        .workload = &workload_mode_change, .initial_level = META_FEATURE_LEVEL_MAX,
+        /* A stale follower serves reads, and a read in MODE paxos leaves no position. */
+        .policies = {"MODE primary ACK 1 READ any", "MODE paxos"},
         .reshard = {.keyspaces = {"own"}, .changes_mode = true, .step_mask = 1u << STEP_CAUGHT_UP},
         .faults = {{FAULT_RESHARD, 8, 12, 1000, 2000, ACTION_ISOLATE, ACTION_ISOLATE}},
         .marks = {MARK_mode_cycles, MARK_sessions_resumed},

@@ -108,6 +108,7 @@ static void record_mode(struct world *w, const struct meta *meta)
     w->report.marks[MARK_mode_cycles] = find_unfinished_mode(o) == 0;
 }
 
+/* If the plan has two policies, the keyspace alternates between them until the quiet period. */
 static void start_mode_change(struct world *w)
 {
     struct reshard_operator *o = w->reshard_operator;
@@ -117,6 +118,11 @@ static void start_mode_change(struct world *w)
     if (to == 0) to = find_unfinished_mode(o);
     if (to == 0) to = MODE_PRIMARY + first;
     if (prng_chance(&o->prng, 150)) to = o->mode;
+    if (w->plan->policies[1] != NULL && !w->is_quiet_period) {
+        const bool is_first = strstr(w->plan->policies[0], policy_mode_name(o->mode)) != NULL;
+        send_command(&o->main_conn, "KEYSPACE ALTER own %s", w->plan->policies[is_first]);
+        return;
+    }
     /* Under ACK async, a failover could lose acknowledged writes. */
     send_command(&o->main_conn, "KEYSPACE ALTER own MODE %s%s SHARDS %u", policy_mode_name(to),
                  to == MODE_PRIMARY ? " ACK 1" : "",

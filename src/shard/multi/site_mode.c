@@ -62,7 +62,8 @@ static void prepare_export(struct shard *s, struct store_export *x)
 static enum shard_refusal check_can_serve(const struct shard *s)
 {
     if (s->site->is_switching_store) return SHARD_NOT_READY;
-    if (site_has_partial_entry(s) && !MUTATED(s->config.site_bugs.finishes_partial_entry))
+    if (s->site->large.is_suspended) return SHARD_BUSY;
+    if (site_is_applying_entry(s) && !MUTATED(s->config.site_bugs.finishes_partial_entry))
         return SHARD_BUSY;
     return SHARD_ACCEPTED;
 }

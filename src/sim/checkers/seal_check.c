@@ -3,6 +3,7 @@
 #include "sim/checkers/seal_check.h"
 
 #include "meta/reshard.h"
+#include "meta/reshard_change.h"
 #include "shard/multi/site.h"
 #include "shard/paxos/acceptor.h"
 #include "shard/reshard/leaderless_seal.h"
@@ -101,6 +102,8 @@ static void check_seal(struct world *w, uint64_t round, struct shard *s, uint64_
     const struct leaderless_seal_status status = leaderless_seal_status(s);
 
     if (status.end_after.v == 0 || round != status.round || *checked_round == round) return;
+    /* The meta leader abandons such a round. Rule RS1 would notice a cutover. */
+    if (meta_reshard_have_sources_changed(s->config.meta)) return;
     *checked_round = status.round;
     const struct meta_shard *record = meta_shard(s->config.meta, shard_group(s));
     const struct voter_replicas all = find_replicas(w, record);

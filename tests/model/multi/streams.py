@@ -82,14 +82,15 @@ class Site:
         self.seen |= other.seen
 
     def entries(self) -> list[tuple[Id, Dot]]:
-        return sorted((name, max(cell)) for name, cell in self.cells.items()
+        return sorted(((name[0], name[1]), max(cell)) for name, cell in self.cells.items()
                       if isinstance(name, tuple))
 
     def last_id(self) -> Id:
-        return max([NO_ID, *self.cells.get("head", {}).values(), *(i for i, _ in self.entries())])
+        heads: list[Id] = list(self.cells.get("head", {}).values())
+        return max([NO_ID, *heads, *(i for i, _ in self.entries())])
 
     def position(self) -> Position | None:
-        versions = list(self.cells.get("group", {}).values())
+        versions: list[Position] = list(self.cells.get("group", {}).values())
         if not versions:
             return None
         best = max(versions, key=lambda p: (p.rank, sorted(p.skipped)))

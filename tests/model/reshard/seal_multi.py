@@ -8,7 +8,7 @@ replica answers a TTL extension with a "follow-up write", and replica 0 answers 
 """
 import sys
 from collections.abc import Iterator
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from seal_search import check
 
@@ -57,12 +57,12 @@ class World(NamedTuple):
     def is_cut_over(self) -> bool:
         return self.meta[-1][0] == CUT_OVER
 
-    def change(self, i: int, **fields: object) -> "World":
+    def change(self, i: int, **fields: Any) -> "World":
         changed = self.replicas[i]._replace(**fields)
         return self._replace(replicas=(*self.replicas[:i], changed, *self.replicas[i + 1:]))
 
 
-def plan(replicas: int, writes: list[str], **budget: int) -> World:
+def plan(replicas: int, writes: list[str], **budget: Any) -> World:
     return World((Replica(),) * replicas, frozenset(writes), meta=((COPYING, 0, replicas),),
                  **budget)
 
@@ -109,9 +109,9 @@ def replica_events(w: World, i: int, off: str) -> Event:
         for write in w.unwritten:
             yield f"{i} accepts {write}", w.change(i, writes=r.writes | {write})._replace(
                 unwritten=w.unwritten - {write})
-    if write := due_follow_up(w, i):
-        yield f"{i} writes {write}", w.change(i, writes=r.writes | {write},
-                                              follow_ups=r.follow_ups + 1)
+    if follow_up := due_follow_up(w, i):
+        yield f"{i} writes {follow_up}", w.change(i, writes=r.writes | {follow_up},
+                                                  follow_ups=r.follow_ups + 1)
     for j, other in enumerate(w.replicas):
         if other.writes - r.writes:
             yield f"{i} receives the writes of {j}", w.change(i, writes=r.writes | other.writes)

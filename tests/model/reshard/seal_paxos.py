@@ -9,7 +9,7 @@ step here, which tests/model/paxos justifies. After an ADOPT, the source continu
 import sys
 from collections.abc import Iterator
 from itertools import combinations
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from seal_search import check
 
@@ -49,7 +49,7 @@ class World(NamedTuple):
     def is_cut_over(self) -> bool:
         return self.has_cut_over
 
-    def change(self, ids: tuple[int, ...], **fields: object) -> "World":
+    def change(self, ids: tuple[int, ...], **fields: Any) -> "World":
         return self._replace(acceptors=tuple(a._replace(**fields) if i in ids else a
                                              for i, a in enumerate(self.acceptors)))
 

@@ -10,7 +10,7 @@ Violation = Callable[[Any], str | None]
 
 def search(first: Any, events: Events, violation: Violation, off: str) -> tuple[int, list[str]]:
     """Returns the number of worlds after a cutover, and the shortest failing scenario, if any."""
-    origins = {first: None}
+    origins: dict[Any, Any] = {first: None}
     queue = deque([first])
     cutovers = 0
     while queue:

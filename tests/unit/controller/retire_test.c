@@ -400,6 +400,11 @@ void shard_restore_hard_state(struct shard *s, struct bytes hard_state)
     (void)hard_state;
 }
 
+void shard_cancel_evaluation(struct shard *s)
+{
+    (void)s;
+}
+
 void shard_free(struct shard *s)
 {
     (void)s;

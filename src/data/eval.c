@@ -315,6 +315,22 @@ void eval_delete_key(const struct command_call *call, struct bytes key, enum ite
     call->view->emit(call->view->ctx, &e);
 }
 
+void eval_emit_repetition(const struct command_call *call, const struct effect *e)
+{
+    const struct view *view = call->view;
+
+    (view->multi_master != NULL ? view->multi_master->emit_without_event : view->emit)(view->ctx,
+                                                                                       e);
+}
+
+void eval_persist_key(const struct command_call *call, struct bytes key, const struct item *item)
+{
+    if (item->expires_at_ms != 0)
+        eval_set_expiry(call, key, 0);
+    else if (call->is_multi_master)
+        eval_emit_repetition(call, &(struct effect){.kind = EFFECT_EXPIRY, .key = key});
+}
+
 void eval_set_expiry(const struct command_call *call, struct bytes key, int64_t expires_at_ms)
 {
     const struct effect e = {.kind = EFFECT_EXPIRY, .key = key, .expires_at_ms = expires_at_ms};

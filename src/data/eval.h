@@ -68,6 +68,12 @@ void eval_set_string_owned(const struct command_call *call, struct bytes key,
 void eval_delete_key(const struct command_call *call, struct bytes key, enum item_type type);
 /* Emits the effect that sets a key's expiry time, or removes its TTL if the time is 0. */
 void eval_set_expiry(const struct command_call *call, struct bytes key, int64_t expires_at_ms);
+/* Removes the TTL of the existing key `item`. MODE multi logs this even for a key without a TTL,
+ * because it overrides a TTL that another replica sets concurrently. */
+void eval_persist_key(const struct command_call *call, struct bytes key, const struct item *item);
+/* Emits an effect that repeats the current state, and so causes no keyspace event. MODE multi logs
+ * such effects, because they win over concurrent writes. */
+void eval_emit_repetition(const struct command_call *call, const struct effect *e);
 /* Returns the flag for the EXPIRE option NX, XX, GT or LT, or 0 for any other word. */
 unsigned eval_parse_expire_condition(struct bytes word);
 /* Returns whether the conditions in `flags` allow changing an expiry time from `old_ms` (0 for no

@@ -6,6 +6,8 @@ import pytest
 
 import permission_cases
 import test_bits
+import test_collections
+import test_events
 import test_field_deadlines
 import test_scripts
 import test_streams
@@ -15,7 +17,6 @@ from cluster import Cluster
 from redis_servers import Redis
 from sites import create
 from test_differential import compare, script
-from test_events import events_of
 from test_newer_differential import FAR_MS, REDIS, assert_same_replies, wrapped
 from wire import Conn, Error, Marked
 
@@ -172,9 +173,19 @@ def test_random_field_ttl_commands(server, redis_8, keyspace):
 def test_events_of_field_ttl_commands(server, redis_8):
     r, keys = random.Random(1), [f"crdt:{{e}}{i}" for i in range(3)]
     commands = [field_ttl_command(r, keys) for _ in range(300)]
-    wanted, found = ([event for _, events in events_of(s.port, commands, "EA") for event in events]
-                     for s in (redis_8, server))
+    wanted, found = ([event for _, events in test_events.events_of(s.port, commands, "EA")
+                      for event in events] for s in (redis_8, server))
     assert sorted(found) == sorted(wanted)
+
+
+@pytest.mark.parametrize("kind", test_events.KINDS)
+def test_events_of_random_commands(server, redis_port, kind):
+    keys = test_collections.KEYS
+    d = test_collections.Draw(kind.__name__, 2)
+    commands = [(test_collections.others if d.r.random() < 0.15 else kind)(d, d.r.choice(keys))
+                for _ in range(300)]
+    commands = [c for c in commands if "DB" not in c]
+    test_events.compare(redis_port, server, [["SELECT", DB], *commands])
 
 
 def test_no_other_redis_command_is_refused(both, redis_8):

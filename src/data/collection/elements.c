@@ -140,7 +140,7 @@ bool elements_open(struct elements *e, const struct command_call *call, struct b
     e->call = call;
     e->key = key;
     e->type = type;
-    e->is_last_change = false;
+    e->is_last_change = e->is_repetition = false;
     /* A command that adds elements has at most four arguments for each of them. */
     enum error_code error = eval_check_collection_allowed(
         call, type, (call->command->flags & CF_DENYOOM) != 0 ? call->n_args / 4 : 0);
@@ -193,7 +193,13 @@ void elements_emit_unopened(const struct command_call *call, const struct effect
 
 void elements_emit(struct elements *e, const struct effect *effect)
 {
-    elements_emit_unopened(e->call, effect);
+    if (UNLIKELY(e->is_repetition)) {
+        eval_charge_script_work(e->call, CHANGE_COST + effect->key.len + effect->field.len);
+        eval_emit_repetition(e->call, effect);
+    } else {
+        elements_emit_unopened(e->call, effect);
+    }
+    e->is_repetition = false;
     if (!e->is_last_change) reload_collection(e);
 }
 
@@ -287,18 +293,11 @@ void elements_set_field_expiry(struct elements *e, struct bytes name, int64_t ex
 
 void elements_persist_field(struct elements *e, struct bytes name)
 {
-    const struct view *view = e->call->view;
+    const bool has_ttl = elements_field_expiry_ms(e, name) != 0;
 
-    if (elements_field_expiry_ms(e, name) != 0) {
-        elements_set_field_expiry(e, name, 0);
-    } else if (view->multi_master != NULL) {
-        const struct bytes field = field_tree_key(e, name);
-
-        e->field.at[0] = PART_TTLS;
-        view->multi_master->emit_without_event(
-            view->ctx, &(struct effect){.kind = EFFECT_REMOVE, .key = e->key, .field = field});
-        reload_collection(e);
-    }
+    if (!has_ttl && !e->call->is_multi_master) return;
+    e->is_repetition = !has_ttl;
+    elements_set_field_expiry(e, name, 0);
 }
 
 bool elements_check_fields_args(const struct command_call *call, uint32_t at,

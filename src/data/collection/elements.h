@@ -46,6 +46,9 @@ struct elements {
      * later reads see the change. A command sets this flag before its last change to skip
      * that reload. */
     bool is_last_change;
+    /* The next change repeats the current state, which only MODE multi logs. Such a change causes
+     * no keyspace event. */
+    bool is_repetition;
     struct tree_pages pages;
     struct buf field; /* Buffer for the tree key of the current element. */
 };

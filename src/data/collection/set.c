@@ -7,6 +7,15 @@
 
 static const struct bytes no_value = {NULL, 0};
 
+/* Adds a member unless it `exists`. MODE multi writes even an existing member, so that the command
+ * wins over a concurrent SREM on another replica. */
+static void add_member(struct elements *e, struct bytes member, bool exists)
+{
+    if (exists && !e->call->is_multi_master) return;
+    e->is_repetition = exists;
+    elements_put(e, member, no_value);
+}
+
 void eval_sadd(const struct command_call *call)
 {
     struct elements e;
@@ -17,9 +26,7 @@ void eval_sadd(const struct command_call *call)
     for (uint32_t i = 2; i < call->n_args; i++) {
         const bool found = elements_find(&e, call->args[i], &old);
         e.is_last_change = i + 1 == call->n_args;
-        /* MODE multi writes even an existing member, so that this SADD wins over a
-         * concurrent SREM on another replica. */
-        if (!found || call->is_multi_master) elements_put(&e, call->args[i], no_value);
+        add_member(&e, call->args[i], found);
         added += !found;
     }
     elements_close(&e);
@@ -85,9 +92,10 @@ void eval_smove(const struct command_call *call)
     }
     const bool moves = elements_find(&source, member, &found);
     if (moves && !same) {
+        const bool is_in_target = elements_find(&target, member, &found);
+
         elements_remove(&source, member);
-        if (call->is_multi_master || !elements_find(&target, member, &found))
-            elements_put(&target, member, no_value);
+        add_member(&target, member, is_in_target);
     }
     elements_close(&source);
     elements_close(&target);

@@ -131,6 +131,7 @@ static void zadd_members(const struct command_call *call, unsigned flags, uint32
         added += !found;
         changed += found && score != old;
         if (found && score == old && !call->is_multi_master) continue;
+        e.is_repetition = found && score == old;
         e.is_last_change = i + 2 == call->n_args && (flags & ADD_INCR) == 0;
         if ((flags & ADD_INCR) != 0)
             put_incremented_score(&e, call->args[i + 1], score, by);

@@ -179,8 +179,7 @@ void eval_persist(const struct command_call *call)
     struct item item;
     const bool found = eval_lookup_key(call, call->args[1], &item);
 
-    if (item.expires_at_ms != 0 || (found && call->is_multi_master))
-        eval_set_expiry(call, call->args[1], 0);
+    if (found) eval_persist_key(call, call->args[1], &item);
     reply_int(call->reply, item.expires_at_ms != 0);
 }
 

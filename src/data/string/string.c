@@ -386,8 +386,8 @@ void eval_getex(const struct command_call *call)
         eval_delete_key(call, key, old.type);
     else if (has_expiry_time(o.expiry))
         eval_set_expiry(call, key, expires_at_ms);
-    else if (o.expiry == EXPIRY_PERSIST && (old.expires_at_ms != 0 || call->is_multi_master))
-        eval_set_expiry(call, key, 0);
+    else if (o.expiry == EXPIRY_PERSIST)
+        eval_persist_key(call, key, &old);
 }
 
 /* Discards a partly written reply from offset `from`, so that an error can replace it. */

@@ -149,7 +149,8 @@ static const struct plan plans[] = {
     },
     {
         .name = "multi-elements",
-        .about = "MODE multi: field TTLs, LINSERT and BLPOP during partitions and kills",
+        .about = "MODE multi: field TTLs, LINSERT and BLPOP during partitions, kills and state "
+                 "transfers",
         .machines = 3, .shards = 1, .faults_ms = 12000, .workload = &workload_multi_elements,
         .traits = PLAN_SHORT_LOGS | PLAN_CHECKPOINTS, .multi_work_max = 4,
         .net_min_us = 100, .net_max_us = 8000, .sync_min_us = 100, .sync_max_us = 3000,
@@ -158,8 +159,8 @@ static const struct plan plans[] = {
             {FAULT_PARTITION_ONEWAY, 1, 3, 200, 3000, 0, 0}, {FAULT_KILL, 0, 2, 50, 4000, 0, 0},
             {FAULT_POWER_LOSS, 0, 2, 50, 2000, 0, 0},
         },
-        .marks = {MARK_ttls_extended, MARK_links_cut, MARK_kills},
-        .n_marks = 3,
+        .marks = {MARK_ttls_extended, MARK_links_cut, MARK_kills, MARK_state_transfers},
+        .n_marks = 4,
     },
     {
         .name = "multi-upgrade",

@@ -10,7 +10,9 @@
  *        These elements have the same order at all replicas.
  *   ME4  A client that waits in BLPOP receives the element that any replica has accepted. */
 #include "base/text.h"
+#include "context/context.h"
 #include "resp/reply.h"
+#include "shard/multi/site.h"
 #include "sim/workloads/workload.h"
 
 enum {
@@ -19,6 +21,7 @@ enum {
     TTL_MS = 1500,
     ROUND_MS = 300,
     RECENT_ROUNDS = 8, /* Clients use the newest rounds, in some of which the field has expired. */
+    FILLER_BYTES = 16 << 10, /* Each round writes so much that the replicas trim their logs. */
     CONVERGE_MS = 20000,
     CONSUMER = 0,
     FINAL_POPS = 4, /* The consumer must receive this many elements after the faults. */
@@ -81,8 +84,9 @@ static void start_round(struct workload_client *client, struct element_clients *
     all->rounds[n] = (struct element_round){.extension_outcome = OUTCOME_FAILED, .n_items = 2};
     workload_send(client,
                   "EVAL \"redis.call('HSETEX',KEYS[1],'PX',%d,'FIELDS',1,'f',0) "
-                  "return redis.call('RPUSH',KEYS[2],0,1)\" 2 el:h%u el:l%u",
-                  TTL_MS, n, n);
+                  "redis.call('SET',KEYS[3],string.rep('x',%d)) "
+                  "return redis.call('RPUSH',KEYS[2],0,1)\" 3 el:h%u el:l%u el:filler",
+                  TTL_MS, FILLER_BYTES, n, n);
 }
 
 static void send_insert(struct workload_client *client, struct element_client *c,
@@ -284,10 +288,23 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     }
 }
 
+static void count_state_transfers(struct workload_run *run, const struct machine *m)
+{
+    const struct server *s = m->process->server;
+    const struct meta_shard *record = meta_shard_for_key(&s->meta, 0, BYTES_OF("el:filler"));
+    const struct group_state *gs = record != NULL ? server_group_state_find(s, record->group)
+                                                  : NULL;
+    const struct site *site = gs != NULL && gs->shard != NULL ? gs->shard->site : NULL;
+
+    run->world->report.marks[MARK_state_transfers] += site != NULL && site->ready &&
+                                                      site->is_switching_store;
+}
+
 const struct workload workload_multi_elements = {
     .state_bytes = sizeof(struct element_clients),
     .send_request = send_next_request,
     .on_reply = on_reply,
+    .after_iteration = count_state_transfers,
     .pause_ms_max = 100,
     .timeout_message = "a client in BLPOP is not woken (ME4), or a key cannot be read",
 };

@@ -277,13 +277,30 @@ def test_one_element_is_sent_alone_and_bad_effects_change_nothing(copier):
     assert copier.copy() == 0
 
     for bad in (b"\x01", FLUSH, put(b"s", b"v", meta=b"B"), put(b"s", blob(b"one"), b"\x80\0"),
-                put(b"l", b"v", kind=6, field=b"\x03" + bytes(8)),
+                put(b"l", b"v", kind=6, field=b"\x03" + bytes(7)),
                 put(b"h", b"v", kind=3, field=b"\x02hashname"), b"\x08\x00\x01z\x01y"):
         reply = importer("MIRROR", "WRITE", "k", delete(b"z") + bad)
         assert reply.startswith("ERR the effects are malformed"), bad
     assert importer("MIRROR", "APPLY", "k", "", "1", delete(b"z")).code == "MODE"
     assert copier.mirror.conns[0]("MIRROR", "WRITE", "k", delete(b"z")).code == "READONLY"
     copier.check()
+
+
+def test_list_positions_of_other_modes_are_kept(copier):
+    """A change of mode copies the positions of MODE raft, which have no suffix."""
+    keyspace = Database(copier.source.cluster, 15, "MIRROR", "yes")
+    importer = copier.imports[0]
+    assert importer("SELECT", keyspace.number) == "OK"
+    effects = b"".join(put(b"l", b"%d" % n, kind=6, field=b"\x03" + struct.pack(">Q", 2**63 + n))
+                       for n in (0, 1))
+    assert importer("MIRROR", "WRITE", "k", effects) == "OK"
+    wait_until(lambda: keyspace.set_mirror("no") == "OK")
+    c = keyspace.conns[0]
+    assert c.pipeline([("LINSERT", "l", "AFTER", 0, "a"), ("LPUSH", "l", "b"), ("RPUSH", "l", "c"),
+                       ("LSET", "l", 1, "d")]) == [3, 4, 5, "OK"]
+    keyspace.converge()
+    assert c("LRANGE", "l", 0, -1) == [b"b", b"d", b"a", b"1", b"c"]
+    keyspace.drop()
 
 
 @pytest.mark.long

@@ -304,6 +304,8 @@ static void flush_key_batch(const struct command_call *call, struct key_position
         n++;
     }
     buf_free(&copy);
+    /* This effect is not logged. It only invalidates the clients' caches, as Redis does. */
+    if (n > 0) eval_emit_repetition(call, &(struct effect){.kind = EFFECT_FLUSH});
     if (n < KEYS_MAX)
         reply_ok(call->reply);
     else

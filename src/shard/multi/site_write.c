@@ -191,6 +191,9 @@ void site_emit_effect(struct shard *s, const struct effect *e)
 
     if (s->site->is_local_entry) {
         shard_append_and_stage(s, e, e);
+    } else if (UNLIKELY(e->kind == EFFECT_FLUSH)) {
+        /* The flush has already deleted its keys one by one. */
+        if (notifications_is_tracking(s)) notifications_record_change(s, e);
     } else if ((e->flags & EFFECT_SYSTEM) != 0) {
         site_stamp_entry(s);
         shard_append_and_stage(s, e, e);

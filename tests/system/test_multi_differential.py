@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-import permission_cases
+import command_examples as examples
 import test_bits
 import test_collections
 import test_events
@@ -17,12 +17,13 @@ from cluster import Cluster
 from redis_servers import Redis
 from sites import create
 from test_differential import compare, script
-from test_newer_differential import FAR_MS, REDIS, assert_same_replies, wrapped
-from wire import Conn, Error, Marked
+from test_newer_differential import FAR_MS, REDIS, VALKEY, assert_same_replies, wrapped
+from wire import Conn, Error, Marked, table
 
 KEYSPACES = {"crdt": ("crdt",), "lww": ("lww",), "siblings": ("siblings",),
              "merge": ("merge", "SCRIPT", "return values[1]")}
 DB = 1  # a database in MODE multi, for tests whose keys have no prefix
+DATABASES = {rule: DB + i for i, rule in enumerate(KEYSPACES)}
 NUMBERS = ["0", "-0", "1", "-1", "3", "0.1", "0.2", "-0.3", "1.1", "1e-5", "1e-20", "5.0e3",
            "9007199254740993", "1e17", "-1e17", "1e300", "-1e300", "1e400", "-1e400", "inf"]
 
@@ -32,7 +33,8 @@ def server():
     with Cluster(1, args=("--request-timeout", "60s", "--busy-reply-threshold", "60s")) as cluster:
         for name, options in KEYSPACES.items():
             create(cluster, name, "CONFLICT", *options)
-        assert cluster[0].ask("KEYSPACE", "CREATE", "db", "MODE", "multi", "DATABASE", DB) == "OK"
+            assert cluster[0].ask("KEYSPACE", "CREATE", f"db-{name}", "MODE", "multi", "DATABASE",
+                                  DATABASES[name], "CONFLICT", *options) == "OK"
         cluster.wait_ready()
         yield cluster[0]
 
@@ -188,10 +190,93 @@ def test_events_of_random_commands(server, redis_port, kind):
     test_events.compare(redis_port, server, [["SELECT", DB], *commands])
 
 
-def test_no_other_redis_command_is_refused(both, redis_8):
-    """MOVE changes two keyspaces in one atomic step, which needs two-phase commit."""
-    known = {name.decode().lower() for name in redis_8.ask("COMMAND", "LIST")}
-    calls = {name: call for name, call in permission_cases.calls(permission_cases.WITH_KEYS).items()
-             if name in known and not name.startswith("x")}
-    replies = (both[1].transaction(call) for call in calls.values())
-    assert [name for name, reply in zip(calls, replies) if "MODE " in str(reply)] == ["move"]
+def test_a_flush_invalidates_all_cached_keys(both):
+    for c in both:
+        assert c.pipeline([("SET", "k", 1), ("CLIENT", "TRACKING", "ON"), ("GET", "k")])[2] == b"1"
+        c.send("FLUSHDB")
+        push = next(reply for reply in (c.read(), c.read()) if reply != "OK")
+        assert push == Marked(b">", [b"invalidate", Marked(b"_", b"")])
+
+
+# ---- every data command ----
+
+GROUPS_WITHOUT_DATA = {"cluster", "connection", "lock", "pubsub", "server", "transactions"}
+# These commands need agreement between two keyspaces, which MODE multi never waits for.
+REFUSED = ["MOVE @t 0", "COPY @t @none DB 0", "SWAPDB 0 DATABASE"]
+READS = examples.commands_in("""TYPE; TTL; GET; HGETALL; HTTL FIELDS 3 a b c; SMEMBERS; LRANGE 0 -1;
+    ZRANGE 0 -1 WITHSCORES""")
+
+
+@pytest.fixture(scope="module")
+def valkey():
+    with Redis(VALKEY) as redis:
+        yield redis
+
+
+def command_names(server):
+    return {name.decode().lower() for name in server.ask("COMMAND", "LIST")}
+
+
+def test_every_data_command_has_an_example(server, redis_8, valkey):
+    known = command_names(redis_8) | command_names(valkey)
+    names = {name for name in command_names(server) & known
+             if not name.startswith(("script", "function")) and not name.endswith("|help") and
+             not any(other.startswith(name + "|") for other in known)}
+    wanted = {name for name in names if table(server.ask("COMMAND", "DOCS", name)[1])["group"]
+              .decode() not in GROUPS_WITHOUT_DATA}
+    calls = examples.commands_in(";".join([examples.EXAMPLES, *REFUSED]))
+    assert len(wanted) > 190 and wanted - set(map(examples.name_of, calls)) == set()
+
+
+def outcomes(server, database, calls):
+    """Returns for each call its reply, and the contents of its keys afterwards."""
+    with server.conn(timeout=60) as c:
+        c.pipeline([("SELECT", database), ("FLUSHDB",), ("SCRIPT", "LOAD", examples.SCRIPT),
+                    ("FUNCTION", "LOAD", "REPLACE", examples.LIBRARY), ("RPUSH", "@l", "a", "b")])
+        values = {"PAYLOAD": c("DUMP", "@l"), "DATABASE": database}
+        for words in calls:
+            keys = [key for key in examples.KEYS if key in words] or ["@t"]
+            setup = [["DEL", *examples.KEYS]] + [
+                line for key in keys for line in examples.commands_in(examples.KEYS[key])]
+            observed = [words] + [line for key in keys for line in (
+                test_streams.full(key), *([name, key, *rest] for name, *rest in READS))]
+            replies = c.pipeline(setup + [[values.get(w, w) for w in line] for line in observed])
+            yield list(map(examples.comparable, observed, replies[len(setup):]))
+
+
+def assert_same_outcomes(server, database, redis_8, valkey, calls):
+    wrong = []
+    for other in redis_8, valkey:
+        part = [words for words in calls if (words[0] == "DELIFEQ") == (other is valkey)]
+        wrong += [f"{words}: redis {a}, sennit {b}" for words, *results in zip(
+            part, outcomes(other, database, part), outcomes(server, database, part))
+            for a, b in zip(*results) if a != b]
+    assert not wrong, f"{len(wrong)} differences\n" + "\n".join(wrong[:20])
+
+
+def test_every_command_has_an_example_that_succeeds(redis_8):
+    calls = examples.commands_in(examples.EXAMPLES)
+    succeeded = {examples.name_of(words) for words, (reply, *_) in zip(
+        calls, outcomes(redis_8, DB, calls)) if not isinstance(reply, Error)}
+    assert set(map(examples.name_of, calls)) - succeeded == {"delifeq"}  # Only Valkey has it.
+
+
+@pytest.mark.parametrize("rule", KEYSPACES)
+@pytest.mark.long_except("crdt")
+def test_every_data_command(server, redis_8, valkey, rule):
+    assert_same_outcomes(server, DATABASES[rule], redis_8, valkey,
+                         examples.commands_in(examples.EXAMPLES))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("rule", ["crdt", "lww"])
+def test_every_data_command_on_every_type(server, redis_8, valkey, rule):
+    calls = [words for example in examples.commands_in(examples.EXAMPLES)
+             for words in examples.with_other_keys(example)]
+    assert_same_outcomes(server, DATABASES[rule], redis_8, valkey, calls)
+
+
+def test_commands_between_databases_are_refused_and_change_nothing(server):
+    for words in examples.commands_in(";".join(REFUSED)):
+        (reply, *after), (_, *unchanged) = outcomes(server, DB, [words, ["EXISTS", *words[1:]]])
+        assert "MODE multi" in reply and after == unchanged, words

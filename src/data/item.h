@@ -151,6 +151,7 @@ static inline bool key_position_is_system(struct key_position position)
 enum { N_DATABASES = 16 }; /* Number of databases that SELECT can choose from. */
 
 struct reply;
+struct stream_id;
 struct tree_search_cache;
 struct command_call;
 
@@ -194,6 +195,9 @@ struct multi_master_view {
     bool (*has_streams)(void *ctx);
     /* Returns the writer (crdt/dot.h) under which this replica logs the current command. */
     uint64_t (*next_writer)(void *ctx);
+    /* Raises *id to the ID of the last entry that XADD has logged for `key`. The stream that XADD
+     * reads may lack the newest entries (shard/multi/site_append.c). */
+    void (*raise_to_last_id)(void *ctx, struct bytes key, struct stream_id *id);
 };
 
 /* Deliberate bugs that the simulator enables to test its checkers (context/mutant.def).

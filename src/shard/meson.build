@@ -49,6 +49,7 @@ core_sources += files(
     'multi/conflict_log.c',
     'multi/site.c',
     'multi/site_admit.c',
+    'multi/site_append.c',
     'multi/site_budget.c',
     'multi/site_cell.c',
     'multi/site_collection.c',

@@ -222,6 +222,30 @@ static bool edit_committed_page(const struct page_writer *writer, struct node *n
     return true;
 }
 
+/* Applies an edit to the version of a page that this log entry has staged. `n` is the newest
+ * version in memory, or NULL. */
+static inline void edit_staged_page(const struct page_writer *writer, struct node *n,
+                                    uint64_t number, struct bytes page,
+                                    const struct page_edit *edit)
+{
+    const size_t len = page_edit_result_size(edit, page.len);
+
+    if (!is_staged_by_this_entry(writer, n) || !node_value_fits(n, len))
+        n = stage_page(writer, number, ITEM_PAGE, page, len > page.len ? len - page.len : 0);
+    node_edit_page(n, edit);
+}
+
+void store_stage_page_edit(struct store *s, struct log_index index, struct tree_id id,
+                           uint64_t number, struct bytes page, const struct page_edit *edit)
+{
+    static const struct effect no_effect;
+    const struct page_writer writer = {.s = s, .index = index, .id = id, .e = &no_effect};
+    struct node *n = find_cached_page(s, id, number);
+
+    edit_staged_page(&writer, n != NULL ? n : find_page_in_memory(s, id, number), number, page,
+                     edit);
+}
+
 static bool on_edit_page(void *ctx, uint64_t number, struct bytes page,
                          const struct page_edit *edit)
 {
@@ -233,11 +257,7 @@ static bool on_edit_page(void *ctx, uint64_t number, struct bytes page,
     if (n != NULL && !collection_cache_is_staged(&writer->s->collection_cache, n->position) &&
         edit_committed_page(writer, n, edit))
         return true;
-
-    const size_t len = page_edit_result_size(edit, page.len);
-    if (!is_staged_by_this_entry(writer, n) || !node_value_fits(n, len))
-        n = stage_page(writer, number, ITEM_PAGE, page, len > page.len ? len - page.len : 0);
-    node_edit_page(n, edit);
+    edit_staged_page(writer, n, number, page, edit);
     return true;
 }
 

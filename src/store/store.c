@@ -401,7 +401,8 @@ bool store_find_at_position(struct store *s, uint64_t position, struct bytes key
     if (!is_definitive) return store_find_item_in_engine(s, position, key, out);
     if (n == NULL || n->kind != NODE_RECORD) return false;
     node_to_item(n, out);
-    if (item_is_tree_type(out->type)) s->collection_cache.last_record_position = position;
+    if (item_is_tree_type(out->type) || meta_is_crdt_collection(out->meta))
+        s->collection_cache.last_record_position = position;
     return true;
 }
 

@@ -224,6 +224,8 @@ struct collection_cache_data {
     struct node *nodes[1 << COLLECTION_CACHE_BITS];
     bool is_staged[1 << COLLECTION_CACHE_BITS];
     struct tree_search_cache search_cache;
+    /* The last search paths in the two trees that a write to a CRDT collection changes. */
+    struct tree_cached_path cells_path, elements_path;
     struct page_probes *probes; /* The queue of memory/page_probe.h, or NULL. */
     struct buf encoded;         /* A buffer for encoding the record of a collection. */
 };
@@ -482,6 +484,10 @@ struct node *store_stage_node(struct store *s, const struct node_content *conten
 /* ---- collections: pages.c ---- */
 /* Returns the sort position of page `number` of the collection `id`. */
 uint64_t store_page_position(struct store *s, struct tree_id id, uint64_t number);
+/* Applies an edit to `page`, which is page `number` of the tree `id`. The result is a staged
+ * version of log entry `index`, which further edits of that entry change in place. */
+void store_stage_page_edit(struct store *s, struct log_index index, struct tree_id id,
+                           uint64_t number, struct bytes page, const struct page_edit *edit);
 /* Returns the id for a new collection that log entry `index` creates. */
 struct tree_id store_new_tree_id(struct store *s, struct log_index index);
 /* Applies the effect `e` to one element of a collection, and stages the changed pages and the

@@ -140,6 +140,14 @@ static inline uint16_t *cached_position(struct tree_cached_path *cached, uint32_
     return &cached->positions[level % (sizeof cached->positions / sizeof *cached->positions)];
 }
 
+/* Returns the positions at which the latest search ended, or `none` if there is no cache. */
+static inline struct tree_cached_path *last_path(const struct tree *t,
+                                                 struct tree_cached_path *none)
+{
+    if (t->pages->own_path != NULL) return t->pages->own_path;
+    return t->pages->search_cache != NULL ? &t->pages->search_cache->last : none;
+}
+
 static inline uint64_t key_head(struct bytes key)
 {
     return key.len >= sizeof(uint64_t) ? load_u64le(key.at) : 0;
@@ -169,7 +177,7 @@ static const struct page *descend_in_pages(struct tree_iter *w, const struct tre
                                            struct bytes key)
 {
     struct tree_search_cache *f = t->pages->search_cache;
-    struct tree_cached_path none = {0}, *cached = f != NULL ? &f->last : &none;
+    struct tree_cached_path none = {0}, *cached = last_path(t, &none);
     struct tree_path_level *s = start_at_root(w, t);
     const uint64_t head = key_head(key);
 
@@ -811,10 +819,9 @@ bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value, uint6
     if (!found && rank != NULL) *rank = iterator_rank(t, &c.path);
     if (is_external) value = put_external_value(t, value, scratch);
     c.count_delta = !found;
-    if (!found && t->pages->search_cache != NULL)
-        /* Advance the cached search position, because if keys are inserted in ascending
-         * order, the next key goes one position further. */
-        t->pages->search_cache->last.positions[0]++;
+    /* If keys are inserted in ascending order, the next key goes one position further. */
+    struct tree_cached_path *cached = last_path(t, NULL);
+    if (!found && cached != NULL) cached->positions[0]++;
     e = (struct page_entry){.value = value,
                             .is_external = is_external,
                             .position = c.at,
@@ -1048,8 +1055,7 @@ void tree_seek(struct tree_iter *w, const struct tree *t, struct bytes key)
 
 void tree_seek_rank(struct tree_iter *w, const struct tree *t, uint64_t rank)
 {
-    struct tree_cached_path none,
-        *cached = t->pages->search_cache != NULL ? &t->pages->search_cache->last : &none;
+    struct tree_cached_path none, *cached = last_path(t, &none);
     struct tree_path_level *s = start_at_root(w, t);
     uint64_t count = t->count;
 

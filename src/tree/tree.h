@@ -82,6 +82,9 @@ struct tree_pages {
     /* Like find(), but `number` need not exist in this tree. Returns empty bytes if there
      * is no page with that number in memory. This callback may be NULL. */
     struct bytes (*peek)(void *ctx, uint64_t number);
+    /* If not NULL, this replaces search_cache->last. An owner that changes two trees in turn needs
+     * a path for each. */
+    struct tree_cached_path *own_path;
 };
 
 struct tree {

@@ -320,3 +320,63 @@ def test_reshardings_and_changes_of_mode_skip_no_late_entry(three):
         assert {key: copied_state(three[1].ask, key) for key in keys} == before, mode
     for key, (*_, new) in keys.items():
         assert set(map(ms_of, deliver(three[2].ask, key))) >= set(new.split()), key
+
+
+def random_appends(r, keys, n):
+    """Returns mostly runs of XADD, which a replica stores together, with other commands between."""
+    commands = []
+    while len(commands) < n:
+        key = r.choice(keys)
+        commands += [["XADD", key, "*", r.choice(["f", "f", f"f{r.randrange(200)}"]),
+                      "v" * r.choice([1] * 30 + [900, 1100]) + str(len(commands) + i)]
+                     for i in range(r.choice([1, 2, 3, 40]))]
+        commands.append(r.choice([["XLEN", key], ["XREVRANGE", key, "+", "-", "COUNT", 1],
+                                  ["XADD", key, "MAXLEN", 900, "*", "g", 1], ["SET", "runs:s", 1]]))
+    return commands
+
+
+def test_pipelined_appends_reach_reads_groups_replicas_and_the_log(make_cluster):
+    cluster = make_cluster(3, args=("--request-timeout", "20s"))
+    create(cluster, "runs")
+    r, streams = random.Random(1), {"runs:a": [], "runs:b": []}
+    with cluster[0].conn(timeout=60) as c:
+        for key in streams:
+            assert c("XGROUP", "CREATE", key, "g", "$", "MKSTREAM") == "OK"
+        for _ in range(4):
+            commands = random_appends(r, list(streams), 700)
+            for (name, key, *rest), reply in zip(commands, c.pipeline(commands)):
+                if name == "XADD":
+                    streams[key].append([reply, [str(word).encode() for word in rest[-2:]]])
+                    streams[key] = streams[key][-900 if "MAXLEN" in rest else 0:]
+                elif name != "SET":
+                    assert reply == (len(streams[key]) if name == "XLEN" else streams[key][-1:])
+    meet(cluster, ["runs"])
+    for server in cluster[0], cluster[1]:
+        server.kill9()
+        cluster.restart(server)
+    cluster.wait_ready()
+    for key, entries in streams.items():
+        assert [s.ask("XRANGE", key, "-", "+") for s in cluster] == [entries] * 3
+        with cluster[2].conn() as c:
+            assert deliver(c, key) == [entry_id for entry_id, _ in entries]
+            assert c("XDEL", key, *(entry_id for entry_id, _ in entries[::2])) == len(entries[::2])
+        wait_until(lambda k=key, left=entries[1::2]: cluster[0].ask("XRANGE", k, "-", "+") == left)
+    cluster.wait_equal_digests("runs")
+
+
+def test_late_pipelined_appends_are_delivered(make_cluster):
+    """The group has passed the IDs, but has not seen the entries."""
+    cluster = make_cluster(3, args=ARGS, partitions=True)
+    create(cluster, "runs")
+    adds = [("XADD", "runs:a", "*", "f", "v" * 50)] * 100
+    with cluster[0].conn() as a, cluster[1].conn() as b:
+        a.pipeline([*adds, ("XGROUP", "CREATE", "runs:a", "g", "$")])
+        meet(cluster, ["runs"])
+        alone(cluster)
+        late = b.pipeline(adds)
+        let_time_pass(cluster)
+        assert a.pipeline(adds) == deliver(a, "runs:a")
+        cluster.heal()
+        meet(cluster, ["runs"])
+        assert deliver(b, "runs:a") == late
+    cluster.wait_equal_digests("runs")

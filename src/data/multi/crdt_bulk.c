@@ -574,6 +574,6 @@ void crdt_bulk_close(struct crdt_collection *b)
     mem_free(b->mem, bulk->pending, bulk->pending_cap * sizeof *bulk->pending);
     buf_free(&bulk->pass_cursor);
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
-        version_vector_free(&bulk->hidden[i]);
+        if (bulk->hidden[i].cap > 0) version_vector_free(&bulk->hidden[i]);
     if (bulk->scan != NULL) survivor_scan_free(b->mem, bulk->scan);
 }

@@ -38,6 +38,13 @@ static void put_page(void *ctx, uint64_t number, struct bytes content, bool is_e
                       is_external ? ITEM_EXTERNAL_VALUE : ITEM_PAGE, content);
 }
 
+static bool edit_page(void *ctx, uint64_t number, struct bytes page, const struct page_edit *edit)
+{
+    const struct crdt_collection_tree *t = ctx;
+
+    return t->callbacks->edit(t->callbacks->ctx, t->c.id, number, page, edit);
+}
+
 static void drop_page(void *ctx, uint64_t number)
 {
     const struct crdt_collection_tree *t = ctx;
@@ -73,14 +80,40 @@ static bool decode_stored_collection(struct bytes value, struct stored_collectio
     return true;
 }
 
-static struct stored_collection decode_trusted_collection(struct bytes value)
+static inline struct bytes load_blob(struct cursor *in)
 {
-    struct stored_collection s;
+    const size_t len = (size_t)load_varint(&in->at);
 
-    /* Decoding cannot fail, because this server encoded the value itself. Servers never
-     * send a whole encoded CRDT collection to each other. */
-    check(decode_stored_collection(value, &s));
-    return s;
+    check(in->at <= in->end && len <= cursor_remaining(in));
+    in->at += len;
+    return (struct bytes){in->at - len, len};
+}
+
+/* Works like decode_stored_collection(), but is faster. Decoding cannot fail, because this server
+ * encoded the value itself. Servers never send a whole encoded CRDT collection to each other. */
+static void decode_trusted_collection(struct bytes value, struct stored_collection *s)
+{
+    if (value.len == 0) {
+        *s = (struct stored_collection){0};
+        return;
+    }
+    struct cursor in = {value.at + 1, value.at + value.len};
+
+    s->string = value.at[0] & (uint8_t)~RECORD_HAS_STREAM;
+    s->n_types = CRDT_COLLECTION_TYPES - ((value.at[0] & RECORD_HAS_STREAM) == 0);
+    s->cells.value = load_blob(&in);
+    s->types[CRDT_COLLECTION_TYPES - 1] = (struct stored_tree){0};
+    for (struct stored_tree *t = s->types; t < s->types + s->n_types; t++) {
+        t->created_us = load_varint(&in.at);
+        t->expires_at_ms = load_varint(&in.at);
+        t->value = load_blob(&in);
+    }
+    s->bulk = in;
+}
+
+bool crdt_collection_has_string_cell(struct bytes value)
+{
+    return value.len > 0 && (value.at[0] & ~RECORD_HAS_STREAM) != STRING_NONE;
 }
 
 bool crdt_collection_is_decodable(struct bytes value)
@@ -93,18 +126,36 @@ bool crdt_collection_is_decodable(struct bytes value)
 void crdt_tree_open(struct crdt_collection *b, struct crdt_collection_tree *t, struct bytes value)
 {
     t->mem = b->mem;
+    t->created_us = t->expires_at_ms = 0;
+    t->spans = NULL;
+    t->n_spans = t->spans_cap = 0;
+    t->has_missing_spans = false;
     t->callbacks = &b->pages;
-    t->pages = (struct tree_pages){.find = find_page, .put = put_page, .drop = drop_page, .ctx = t};
+    t->pages = (struct tree_pages){.find = find_page,
+                                   .put = put_page,
+                                   .drop = drop_page,
+                                   .ctx = t,
+                                   .edit = edit_page,
+                                   .own_path = t == &b->cells ? b->pages.cells_path
+                                                              : b->pages.elements_path};
     collection_open(&t->c, value, &t->pages, b->mem);
 }
 
 void crdt_collection_open(struct crdt_collection *b, struct bytes value,
                           const struct crdt_collection_pages *pages, struct mem *mem)
 {
-    const struct stored_collection s = decode_trusted_collection(value);
+    struct stored_collection s;
 
-    *b = (struct crdt_collection){
-        .mem = mem, .pages = *pages, .string = s.string, .key_buf = buf_new(mem)};
+    /* The fields are set one by one, because clearing the large struct would take longer. */
+    decode_trusted_collection(value, &s);
+    b->mem = mem;
+    b->pages = *pages;
+    b->string = s.string;
+    b->bulk = (struct crdt_bulk_state){0};
+    b->key_buf = b->cell_buf = buf_new(mem);
+    b->may_need_cleanup = true;
+    b->now.ms = 0;
+    b->index.v = 0;
     crdt_tree_open(b, &b->cells, s.cells.value);
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++) {
         crdt_tree_open(b, &b->types[i], s.types[i].value);
@@ -116,11 +167,21 @@ void crdt_collection_open(struct crdt_collection *b, struct bytes value,
 
 void crdt_tree_encode(const struct crdt_collection_tree *t, struct buf *out)
 {
-    struct buf scratch = buf_new(t->mem);
+    const size_t start = out->len;
+    const struct bytes root = t->c.tree.root;
+    uint8_t length[VARINT_MAX];
 
-    if (t->c.tree.count > 0) collection_encode(&t->c, &scratch);
-    buf_put_blob(out, buf_bytes(&scratch));
-    buf_free(&scratch);
+    if (t->c.tree.count == 0) {
+        buf_put_varint(out, 0);
+        return;
+    }
+    /* The blob's length is known only after the header, which is short, has been encoded. */
+    collection_encode_header(&t->c, out);
+    const size_t header_len = out->len - start, n = store_varint(length, header_len + root.len);
+    (void)buf_extend(out, n);
+    memmove(out->at + start + n, out->at + start, header_len);
+    memcpy(out->at + start, length, n);
+    buf_put(out, root.at, root.len);
 }
 
 uint32_t crdt_collection_count_stored_types(const struct crdt_collection *b)
@@ -161,6 +222,7 @@ void crdt_collection_close(struct crdt_collection *b)
         crdt_tree_close(&b->types[i]);
     crdt_bulk_close(b);
     buf_free(&b->key_buf);
+    buf_free(&b->cell_buf);
 }
 
 /* ---- Reading ---- */
@@ -168,17 +230,19 @@ void crdt_collection_close(struct crdt_collection *b)
 /* Returns whether the collection has elements that have not expired. */
 static bool has_live_elements(const struct stored_tree *t, enum item_type type, int64_t now_ms)
 {
+    if (t->value.len == 0) return false;
     const struct item item = {
         .type = type, .value = t->value, .expires_at_ms = (int64_t)t->expires_at_ms};
 
-    return t->value.len > 0 && !item_is_fully_expired(&item, (struct wall_time){now_ms});
+    return !item_is_fully_expired(&item, (struct wall_time){now_ms});
 }
 
 bool crdt_collection_to_visible_item(struct item *item, int64_t now_ms)
 {
-    const struct stored_collection s = decode_trusted_collection(item->value);
     const struct stored_tree *visible = NULL;
+    struct stored_collection s;
 
+    decode_trusted_collection(item->value, &s);
     for (const struct stored_tree *t = s.types; t < s.types + CRDT_COLLECTION_TYPES; t++) {
         if (!has_live_elements(t, (enum item_type)(ITEM_HASH + (t - s.types)), now_ms)) continue;
         if (visible == NULL || t->created_us > visible->created_us) visible = t;
@@ -315,6 +379,7 @@ bool crdt_collection_next_cleanup(const struct crdt_collection *b, struct buf *s
     struct tree_iter w;
     struct tree_element e;
 
+    if (!b->may_need_cleanup) return false;
     tree_seek(&w, &b->cells.c.tree, (struct bytes){&part, 1});
     const bool found = tree_next(&w, &e);
     if (found) {
@@ -506,26 +571,27 @@ static void store_encoded_cell(struct crdt_collection *b, struct cell_name name,
                                struct encoded_cell cell, int64_t cleanup_ms)
 {
     struct tree *cells = &b->cells.c.tree;
-    struct buf scratch = buf_new(b->mem);
+    struct buf *out = &b->cell_buf;
 
+    out->len = 0;
     if (cleanup_ms != 0 && cleanup_ms < b->now.ms) cleanup_ms = b->now.ms;
     if (UNLIKELY(b->bulk.n_pending > 0)) {
-        buf_put(&scratch, BULK_NUMBER_MARK.at, BULK_NUMBER_MARK.len);
-        buf_put_varint(&scratch, b->bulk.last_write_number);
+        buf_put(out, BULK_NUMBER_MARK.at, BULK_NUMBER_MARK.len);
+        buf_put_varint(out, b->bulk.last_write_number);
     }
-    buf_put_varint(&scratch, (uint64_t)cleanup_ms);
-    buf_put_blob(&scratch, cell.meta);
-    buf_put(&scratch, cell.value.at, cell.value.len);
+    buf_put_varint(out, (uint64_t)cleanup_ms);
+    buf_put_blob(out, cell.meta);
+    buf_put(out, cell.value.at, cell.value.len);
     if (cell.meta.len + cell.value.len > 0)
-        tree_put(cells, cell_tree_key(b, name, 0), buf_bytes(&scratch));
+        tree_put(cells, cell_tree_key(b, name, 0), buf_bytes(out));
     else
         tree_remove(cells, cell_tree_key(b, name, 0));
     if (cleanup_ms != 0) {
-        scratch.len = 0;
-        buf_put_u64(&scratch, b->index.v);
-        tree_put(cells, cell_tree_key(b, name, cleanup_ms), buf_bytes(&scratch));
+        b->may_need_cleanup = true;
+        out->len = 0;
+        buf_put_u64(out, b->index.v);
+        tree_put(cells, cell_tree_key(b, name, cleanup_ms), buf_bytes(out));
     }
-    buf_free(&scratch);
 }
 
 static void update_times_from_head(struct crdt_collection_tree *t, const struct reg *r)
@@ -616,6 +682,13 @@ static void update_visible_element(struct crdt_collection *b, struct cell_name n
 void crdt_collection_put_cell(struct crdt_collection *b, struct cell_name name,
                               const struct cell *c, struct writer_table *w)
 {
+    crdt_collection_replace_cell(b, name, INT64_MAX, c, w);
+}
+
+void crdt_collection_replace_cell(struct crdt_collection *b, struct cell_name name,
+                                  int64_t old_cleanup_ms, const struct cell *c,
+                                  struct writer_table *w)
+{
     struct buf meta = buf_new(b->mem), scratch = buf_new(b->mem);
     struct encoded_cell old;
 
@@ -623,7 +696,8 @@ void crdt_collection_put_cell(struct crdt_collection *b, struct cell_name name,
      * expired but restorable elements (B3 and B4 in crdt_collection.h). Every element in
      * the second index is also in the first, so the second is searched only if the first
      * had the element. */
-    if (remove_from_cleanup_index(b, name, &scratch, &old) && name.field.len > 0)
+    if (old_cleanup_ms != 0 && remove_from_cleanup_index(b, name, &scratch, &old) &&
+        name.field.len > 0)
         remove_from_hidden_index(b, name, old, c->reg.lww, w);
     const struct bytes value = cell_encode(&meta, &scratch, c, w);
     int64_t cleanup_ms = cell_next_cleanup_ms(c, 1);
@@ -650,6 +724,30 @@ void crdt_collection_put_cell(struct crdt_collection *b, struct cell_name name,
                        cleanup_ms);
     buf_free(&meta);
     buf_free(&scratch);
+}
+
+void crdt_collection_add_cells(struct crdt_collection *b, enum item_type type,
+                               struct bytes elements, const struct cell *model,
+                               struct writer_table *w)
+{
+    struct buf *header = &b->key_buf, *cells = &b->cell_buf, meta = buf_new(b->mem);
+    struct bytes field, value;
+
+    check(b->bulk.n_pending == 0 && model->reg.n == 1);
+    (void)cell_encode(&meta, cells, model, w);
+    header->len = cells->len = 0;
+    buf_put_varint(header, 0); /* The cleanup time. */
+    buf_put_blob(header, buf_bytes(&meta));
+    buf_free(&meta);
+    for (struct cursor in = cursor_of(elements); get_blob(&in, &field) && get_blob(&in, &value);) {
+        buf_put_varint(cells, 1 + field.len);
+        buf_put_u8(cells, (uint8_t)type);
+        buf_put(cells, field.at, field.len);
+        buf_put_varint(cells, header->len + value.len);
+        buf_put(cells, header->at, header->len);
+        buf_put(cells, value.at, value.len);
+    }
+    tree_put_all(&b->cells.c.tree, buf_bytes(cells));
 }
 
 void crdt_collection_import_string(struct crdt_collection *b, const struct item *item)

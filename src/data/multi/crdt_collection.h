@@ -132,9 +132,14 @@ struct crdt_collection_pages {
     /* Stores a page, or deletes the page if `type` is ITEM_NONE. */
     void (*put)(void *ctx, struct tree_id id, uint64_t number, enum item_type type,
                 struct bytes content);
+    /* Works like tree_pages.edit. */
+    bool (*edit)(void *ctx, struct tree_id id, uint64_t number, struct bytes page,
+                 const struct page_edit *edit);
     struct tree_id (*new_id)(void *ctx);
     /* Schedules the removal of all pages of a tree. */
     void (*free_tree_later)(void *ctx, struct tree_id id);
+    /* The cached search paths for the tree of cells and for all other trees. Both may be NULL. */
+    struct tree_cached_path *cells_path, *elements_path;
     void *ctx;
 };
 
@@ -204,7 +209,10 @@ struct crdt_collection {
     enum crdt_string_state string;
     struct crdt_collection_tree cells, types[CRDT_COLLECTION_TYPES];
     struct crdt_bulk_state bulk;
-    struct buf key_buf;
+    struct buf key_buf, cell_buf;
+    /* The index by cleanup time (B3) may have entries. A caller that knows better may clear this
+     * flag after opening the collection. */
+    bool may_need_cleanup;
     /* The time and log index of the write being applied. Both are needed to schedule
      * later cleanup, such as tombstone removal (the index B3 in the header of this file).
      * The caller sets both before writing. */
@@ -230,6 +238,8 @@ void crdt_collection_close(struct crdt_collection *b);
 bool crdt_collection_to_visible_item(struct item *item, int64_t now_ms);
 /* Returns whether crdt_collection_to_visible_item() can decode a value of unknown origin. */
 bool crdt_collection_is_decodable(struct bytes value);
+/* Returns whether the CRDT collection in an item's value has a cell for a string. */
+bool crdt_collection_has_string_cell(struct bytes value);
 /* Returns whether the key has any element or a string value, and so counts in the shard's
  * number of keys. The key's TTL is ignored, so the result does not depend on the clock.
  * cell_counts_as_key() is the same test for a plain string. */
@@ -317,6 +327,17 @@ bool crdt_cell_next_hidden_expiry(const struct cell *c, int64_t from_ms,
  * `b`. */
 void crdt_collection_put_cell(struct crdt_collection *b, struct cell_name name,
                               const struct cell *c, struct writer_table *w);
+/* Works like crdt_collection_put_cell(), but saves a search. `old_cleanup_ms` must be the
+ * `cleanup_ms` that crdt_collection_get_cell() returns for the cell. */
+void crdt_collection_replace_cell(struct crdt_collection *b, struct cell_name name,
+                                  int64_t old_cleanup_ms, const struct cell *c,
+                                  struct writer_table *w);
+/* Stores cells that do not exist yet and need no cleanup, and leaves the ordinary collection to the
+ * caller. `elements` is a sequence of blob field and blob value. `model` has one version, and each
+ * cell is `model` with the element's value. No bulk write may be pending. */
+void crdt_collection_add_cells(struct crdt_collection *b, enum item_type type,
+                               struct bytes elements, const struct cell *model,
+                               struct writer_table *w);
 /* Records that the counter reset of a stored element must still be replicated (the index B5 in the
  * header of this file). */
 void crdt_collection_queue_reset(struct crdt_collection *b, struct cell_name name);

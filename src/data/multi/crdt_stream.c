@@ -251,11 +251,11 @@ static void update_entry(struct crdt_collection_tree *t, const struct effect *e,
 {
     struct stream_key key;
 
-    check(stream_key_decode(e->field, &key));
     stream_apply_with_dot(&t->c, e, dot);
     if (e->kind == EFFECT_REMOVE) update_counters(t);
-    if (t->c.tree.count > stream_head_decode(t->c.head).length)
-        update_groups_after_entry(t, key.id, e->kind == EFFECT_PUT ? &dot : NULL);
+    if (t->c.tree.count == stream_head_decode(t->c.head).length) return;
+    check(stream_key_decode(e->field, &key));
+    update_groups_after_entry(t, key.id, e->kind == EFFECT_PUT ? &dot : NULL);
 }
 
 void crdt_stream_update_element(struct crdt_collection_tree *t, struct bytes field,

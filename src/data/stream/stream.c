@@ -347,8 +347,11 @@ static bool raise_to_own_id(const struct view *view, struct stream_id *id)
  * error. */
 static bool choose_entry_id(const struct stream *s, struct xadd_options *a)
 {
+    const struct view *view = s->call->view;
+    const bool needs_own_id = s->call->is_multi_master && a->id_form == ID_AUTO;
     struct stream_id min_id = s->head.last_id;
 
+    if (needs_own_id) view->multi_master->raise_to_last_id(view->ctx, s->e.key, &min_id);
     if (!stream_id_increment(&min_id)) return stream_reply_error(s->call, ERROR_X_EXHAUSTED);
     if (a->id_form == ID_AUTO && s->call->now.ms > 0) a->id.ms = (uint64_t)s->call->now.ms;
     if (stream_id_less(a->id, min_id)) {
@@ -356,8 +359,8 @@ static bool choose_entry_id(const struct stream *s, struct xadd_options *a)
             return stream_reply_error(s->call, ERROR_X_ID_BACK);
         a->id = min_id;
     }
-    if (!s->call->is_multi_master || a->id_form != ID_AUTO) return true;
-    return raise_to_own_id(s->call->view, &a->id) || stream_reply_error(s->call, ERROR_X_EXHAUSTED);
+    return !needs_own_id || raise_to_own_id(view, &a->id) ||
+           stream_reply_error(s->call, ERROR_X_EXHAUSTED);
 }
 
 static struct bytes encode_field_args(struct stream *s, uint32_t at)

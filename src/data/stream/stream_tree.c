@@ -43,31 +43,40 @@ bool stream_id_decrement(struct stream_id *id)
 
 static void put_sortable_number(struct buf *out, uint64_t v)
 {
-    uint8_t bytes[sizeof v];
-
     if (v <= NUMBER_SHORT_MAX) {
         buf_put_u8(out, (uint8_t)v);
         return;
     }
     const size_t zeros = (size_t)__builtin_clzll(v) / 8;
-    store_u64be(bytes, v);
-    buf_put_u8(out, (uint8_t)(NUMBER_SHORT_MAX + sizeof v - zeros));
-    buf_put(out, bytes + zeros, sizeof v - zeros);
+    uint8_t *at = buf_extend(out, 1 + sizeof v);
+    at[0] = (uint8_t)(NUMBER_SHORT_MAX + sizeof v - zeros);
+    store_u64be(at + 1, v << 8 * zeros);
+    out->len -= zeros;
 }
 
-static bool get_sortable_number(struct cursor *in, uint64_t *v)
+/* Loads a big-endian number of 1 to 8 bytes. Bytes that two loads share get the same place. */
+static inline uint64_t load_big_endian(const uint8_t *at, size_t len)
 {
-    struct bytes b;
-    uint8_t first;
+    if (len >= sizeof(uint32_t))
+        return (uint64_t)load_u32be(at) << 8 * (len - sizeof(uint32_t)) |
+               load_u32be(at + len - sizeof(uint32_t));
+    return (uint64_t)at[0] << 8 * (len - 1) | (uint64_t)at[len / 2] << 8 * (len - 1 - len / 2) |
+           at[len - 1];
+}
 
-    if (!get_u8(in, &first)) return false;
-    *v = first;
-    if (first <= NUMBER_SHORT_MAX) return true;
+static inline bool get_sortable_number(struct cursor *in, uint64_t *v)
+{
+    if (in->at == in->end) return false;
+    *v = *in->at++;
+    if (*v <= NUMBER_SHORT_MAX) return true;
+    const size_t len = (size_t)*v - NUMBER_SHORT_MAX;
+    const uint8_t *const at = in->at;
+
     *v = 0;
-    if (!get_bytes(in, (size_t)first - NUMBER_SHORT_MAX, &b)) return false;
-    for (size_t i = 0; i < b.len; i++)
-        *v = *v << 8 | b.at[i];
-    return b.at[0] != 0 && *v > NUMBER_SHORT_MAX;
+    if (len > cursor_remaining(in)) return false;
+    in->at += len;
+    *v = load_big_endian(at, len);
+    return at[0] != 0 && *v > NUMBER_SHORT_MAX;
 }
 
 static void put_stream_id(struct buf *out, struct stream_id id)
@@ -491,11 +500,12 @@ static uint64_t find_or_add_shape(struct stream_change *c, struct bytes shape)
     return number;
 }
 
-static void apply_entry_put(struct stream_change *c, struct stream_id id, const struct effect *e)
+/* Converts an entry's value in an effect to its stored value, which may point into c->scratch. */
+static inline struct bytes encode_stored_entry(struct stream_change *c, struct bytes value)
 {
-    struct bytes value = e->value;
     struct stream_fields f;
 
+    c->scratch.len = 0;
     stream_fields_open(&f, BYTES_OF(""), value);
     const uint64_t shape = value.len < BLOCK_BYTES_MIN ? find_or_add_shape(c, f.shape) : 0;
     if (c->dot.n != 0) {
@@ -507,11 +517,14 @@ static void apply_entry_put(struct stream_change *c, struct stream_id id, const 
         buf_put_varint(&c->scratch, 2 * shape + f.bare);
         value = remaining_bytes(&f.values);
     }
-    if (c->scratch.len > 0) {
-        buf_put(&c->scratch, value.at, value.len);
-        value = buf_bytes(&c->scratch);
-    }
-    if (tree_put(c->tree, e->field, value)) return;
+    if (c->scratch.len == 0) return value;
+    buf_put(&c->scratch, value.at, value.len);
+    return buf_bytes(&c->scratch);
+}
+
+static void apply_entry_put(struct stream_change *c, struct stream_id id, const struct effect *e)
+{
+    if (tree_put(c->tree, e->field, encode_stored_entry(c, e->value))) return;
     c->head.length++;
     c->head.entries_added++;
     if (stream_id_less(c->head.last_id, id)) c->head.last_id = id;
@@ -606,6 +619,41 @@ static void on_element_removed(struct stream_change *c, const struct stream_key 
     }
 }
 
+/* Stores the changed head in the collection, which takes over change->scratch. */
+static void store_head(struct collection *c, struct stream_change *change)
+{
+    stream_head_encode(&change->scratch, &change->head);
+    if (change->new_shape.len > 0) buf_put_blob(&change->scratch, change->new_shape);
+    buf_free(&c->head_storage);
+    c->head_storage = change->scratch;
+    c->head = buf_bytes(&c->head_storage);
+}
+
+void stream_append_entries(struct collection *c, struct bytes entries, struct stream_id last_id,
+                           struct dot dot)
+{
+    struct mem *mem = c->tree.root_copy.mem;
+    struct stream_change change = {
+        .dot = dot, .head = stream_head_decode(c->head), .scratch = buf_new(mem)};
+    struct buf stored = buf_new(mem);
+    struct bytes key, value;
+
+    for (struct cursor in = cursor_of(entries); get_blob(&in, &key) && get_blob(&in, &value);) {
+        buf_put_blob(&stored, key);
+        buf_put_blob(&stored, encode_stored_entry(&change, value));
+        change.head.length++;
+        change.head.entries_added++;
+        if (LIKELY(change.new_shape.len == 0)) continue;
+        store_head(c, &change);
+        change = (struct stream_change){
+            .dot = dot, .head = stream_head_decode(c->head), .scratch = buf_new(mem)};
+    }
+    change.head.last_id = last_id;
+    store_head(c, &change);
+    tree_put_all(&c->tree, buf_bytes(&stored));
+    buf_free(&stored);
+}
+
 void stream_apply(struct collection *c, const struct effect *e)
 {
     stream_apply_with_dot(c, e, (struct dot){0});
@@ -631,10 +679,5 @@ void stream_apply_with_dot(struct collection *c, const struct effect *e, struct 
         change.head.length -= tree_remove_range(&c->tree, e->field, e->value, UINT64_MAX);
     else if (tree_remove(&c->tree, e->field))
         on_element_removed(&change, &key);
-
-    stream_head_encode(&change.scratch, &change.head);
-    if (change.new_shape.len > 0) buf_put_blob(&change.scratch, change.new_shape);
-    buf_free(&c->head_storage);
-    c->head_storage = change.scratch;
-    c->head = buf_bytes(&c->head_storage);
+    store_head(c, &change);
 }

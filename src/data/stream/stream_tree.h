@@ -235,5 +235,9 @@ bool stream_has_gap(const struct stream_head *head, struct stream_id first, stru
 MUST_USE bool stream_effect_is_valid(const struct effect *e);
 /* Applies an effect to a stream. Used by collection_apply(). */
 void stream_apply(struct collection *c, const struct effect *e);
+/* Adds entries like stream_apply_with_dot(). `entries` is a sequence of blob tree key and blob
+ * value. Their IDs must ascend from above the stream's last ID to `last_id`. */
+void stream_append_entries(struct collection *c, struct bytes entries, struct stream_id last_id,
+                           struct dot dot);
 /* Works like stream_apply(), but stores an entry together with `dot`, unless dot.n is 0. */
 void stream_apply_with_dot(struct collection *c, const struct effect *e, struct dot dot);

@@ -66,7 +66,7 @@ static struct site *site_new(struct shard *s, bool lww, struct bytes saved, stru
     site->element = cell_new(mem, false);
     site->stamp_deltas = site->replicated.vector = version_vector_new(mem);
     site->value_buf = buf_new(mem);
-    site->found_key = buf_new(mem);
+    site->found_key = site->appends.key = site->appends.batch.entries = buf_new(mem);
     site->meta = buf_new(mem);
     site->value_encoded = buf_new(mem);
     site->seen = buf_new(mem);
@@ -130,6 +130,8 @@ void site_free(struct shard *s)
     version_vector_free(&site->replicated.vector);
     buf_free(&site->value_buf);
     buf_free(&site->found_key);
+    buf_free(&site->appends.key);
+    buf_free(&site->appends.batch.entries);
     buf_free(&site->meta);
     buf_free(&site->value_encoded);
     buf_free(&site->seen);

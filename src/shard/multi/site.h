@@ -33,6 +33,7 @@
 
 #include "base/minute_counter.h"
 #include "crdt/cell.h"
+#include "data/multi/stream_batch.h"
 #include "replication/multi/causal.h"
 #include "script/merge.h"
 #include "shard/multi/site_budget.h"
@@ -214,6 +215,12 @@ struct site {
     /* `has_found`: `found` is valid. `has_cell`: `cell` holds the decoded CRDT state of
      * that key. */
     bool has_found, has_cell;
+    /* The stream entries that are in the current log entry but not yet in the store. */
+    struct site_appends {
+        bool is_open; /* The last write was a plain XADD to `key`, so the next may be deferred. */
+        struct buf key;
+        struct stream_batch batch;
+    } appends;
 
     /* Progress of the search for collection elements that a last-writer-wins DEL must
      * still remove. Those elements are older than the DEL, but the replica that executed
@@ -329,11 +336,11 @@ struct cell_name site_effect_cell_name(const struct effect *e, struct cell_write
 /* Returns whether a collection effect from another replica is well formed. */
 MUST_USE bool site_collection_effect_is_valid(const struct effect *e, struct cell_write w,
                                               bool lww);
-/* Merges one effect of a replicated log entry into its collection, and puts the result into the
- * store's overlay of uncommitted changes. Records conflicts for the CONFLICTS command if
- * `records_conflicts` is true. */
-void site_collection_merge_effect(struct shard *s, struct log_index index, const struct effect *e,
-                                  struct cell_write w, bool records_conflicts);
+/* Merges one effect of a replicated log entry into its open collection. Records conflicts for the
+ * CONFLICTS command if `records_conflicts` is true. */
+void site_collection_merge_effect(struct shard *s, struct store_crdt_collection *sb,
+                                  const struct effect *e, struct cell_write w,
+                                  bool records_conflicts);
 /* Records a conflict if concurrent writes have given the key several data types. */
 void site_check_type_conflict(struct shard *s, struct store_crdt_collection *sb);
 /* Opens `key` as a CRDT collection, to be changed by log entry `index`. */
@@ -371,6 +378,21 @@ bool site_is_expired_field(const struct crdt_collection *b, struct cell_name nam
                            int64_t before_ms);
 /* Records the keyspace events for the removal of expired fields from the open key. */
 void site_record_field_expiry_event(struct shard *s, const struct store_crdt_collection *sb);
+
+/* ---- site_append.c: consecutive XADDs ---- */
+
+/* Lets later XADDs be deferred if the running request is a plain XADD that has just written
+ * `sb`. */
+void site_open_appends(struct shard *s, const struct store_crdt_collection *sb);
+/* Logs the local write `e` and returns true if it is an XADD that can be stored later. Otherwise
+ * stores the deferred entries and returns false. */
+MUST_USE bool site_defer_append(struct shard *s, const struct effect *e);
+/* Stores the deferred entries, and defers no more until site_open_appends() is called again. */
+void site_close_appends(struct shard *s);
+/* Stores the deferred entries if the running request could miss them when it reads `key`. */
+void site_close_appends_for_read(struct shard *s, struct bytes key);
+/* Implements the operation raise_to_last_id of a command's view. */
+void site_raise_to_last_id(void *ctx, struct bytes key, struct stream_id *id);
 
 /* ---- site_stream.c: streams and consumer groups ---- */
 

@@ -29,8 +29,11 @@ static void decode_string_cell(struct shard *s, struct bytes key, struct item *i
     site->has_found = false;
     if (item->meta.len == 0) site_read_large_value(s, key, &item->value);
     struct encoded_cell bytes = {.meta = item->meta, .value = item->value};
-    if (UNLIKELY(meta_is_crdt_collection(item->meta)))
-        (void)store_read_cell(s->store, key, CELL_STRING, &site->value_buf, &bytes);
+    if (UNLIKELY(meta_is_crdt_collection(item->meta))) {
+        bytes = (struct encoded_cell){0};
+        if (crdt_collection_has_string_cell(item->value))
+            (void)store_read_cell(s->store, key, CELL_STRING, &site->value_buf, &bytes);
+    }
     check(cell_decode(bytes.meta, bytes.value, causal_writers(site->causal), &site->cell));
 }
 
@@ -136,6 +139,7 @@ bool site_find_key(struct shard *s, struct bytes key, struct item *item)
 {
     struct site *site = s->site;
 
+    if (UNLIKELY(site->appends.is_open)) site_close_appends_for_read(s, key);
     site->has_found = false;
     if (!store_find(s->store, key, item) || item->type == ITEM_TOMBSTONE) return false;
     site->found = *item;

@@ -66,8 +66,9 @@ void site_collection_open(struct shard *s, struct store_crdt_collection *sb, str
     sb->crdt.bulk.is_allowed |= site_supports_merge_rules(s);
 }
 
-struct cell *site_collection_load_cell(struct site *site, struct crdt_collection *b,
-                                       struct cell_name name)
+/* Works like site_collection_load_cell(), and also returns the stored cell's cleanup time. */
+static struct cell *load_cell(struct site *site, struct crdt_collection *b, struct cell_name name,
+                              int64_t *cleanup_ms)
 {
     struct cell *c = name.type == ITEM_STRING ? &site->cell : &site->element;
     struct encoded_cell bytes;
@@ -77,7 +78,16 @@ struct cell *site_collection_load_cell(struct site *site, struct crdt_collection
     (void)crdt_collection_get_cell(b, name, &site->value_encoded, &bytes);
     check(cell_decode(bytes.meta, bytes.value, causal_writers(site->causal), c));
     if (UNLIKELY(bytes.n_missing_writes > 0)) (void)crdt_bulk_apply_pending(b, name, &bytes, c);
+    *cleanup_ms = bytes.cleanup_ms;
     return c;
+}
+
+struct cell *site_collection_load_cell(struct site *site, struct crdt_collection *b,
+                                       struct cell_name name)
+{
+    int64_t cleanup_ms;
+
+    return load_cell(site, b, name, &cleanup_ms);
 }
 
 /* A conflict record normally lists the conflicting values. For a conflict between data
@@ -103,23 +113,22 @@ void site_check_type_conflict(struct shard *s, struct store_crdt_collection *sb)
     reg_free(&types);
 }
 
-void site_collection_merge_effect(struct shard *s, struct log_index index, const struct effect *e,
-                                  struct cell_write w, bool records_conflicts)
+void site_collection_merge_effect(struct shard *s, struct store_crdt_collection *sb,
+                                  const struct effect *e, struct cell_write w,
+                                  bool records_conflicts)
 {
     const struct cell_name name = site_effect_cell_name(e, &w);
-    struct store_crdt_collection sb;
     struct write_conflict clash;
+    int64_t cleanup_ms;
 
-    site_collection_open(s, &sb, e->key, index);
     if (UNLIKELY(site_is_bulk_effect(e))) {
-        site_bulk_apply(s, &sb, e);
-        store_crdt_collection_stage(&sb);
+        site_bulk_apply(s, sb, e);
         return;
     }
-    struct cell *c = site_collection_load_cell(s->site, &sb.crdt, name);
+    struct cell *c = load_cell(s->site, &sb->crdt, name, &cleanup_ms);
     const uint32_t resets = cell_count_partial_resets(c);
     const bool expires_field = w.removes_only_seen && records_conflicts &&
-                               site_is_expired_field(&sb.crdt, name, w.time / 1000);
+                               site_is_expired_field(&sb->crdt, name, w.time / 1000);
     if (MUTATED(s->config.site_bugs.removes_unseen) && e->kind == EFFECT_REMOVE) c->reg.n = 0;
     if (MUTATED(s->config.site_bugs.sweeps_by_time)) w.removes_only_seen = false;
     /* The write cannot fail, because site_collection_effect_is_valid() validated it on arrival. */
@@ -127,18 +136,17 @@ void site_collection_merge_effect(struct shard *s, struct log_index index, const
     const struct site_named_cell at = {e->key, name, c};
     if (records_conflicts) site_check_write_conflict(s, &at, &w, &clash);
     site_remember_delete(s, &at, &w, false);
-    crdt_collection_put_cell(&sb.crdt, name, c, causal_writers(s->site->causal));
+    crdt_collection_replace_cell(&sb->crdt, name, cleanup_ms, c, causal_writers(s->site->causal));
     /* The increment adds to a per-writer count that this replica has reset. The writer may have
      * seen that reset only as a bulk write, which carries no amount (crdt/bulk_write.h). So queue
      * the amount for replication. */
     if (w.kind == WRITE_ADD && name.field.len > 0 && cell_count_partial_resets(c) > resets &&
-        sb.crdt.bulk.is_allowed)
-        crdt_collection_queue_reset(&sb.crdt, name);
+        sb->crdt.bulk.is_allowed)
+        crdt_collection_queue_reset(&sb->crdt, name);
     if (records_conflicts && w.kind == WRITE_PUT && name.field.len == 0)
-        site_check_type_conflict(s, &sb);
-    if (cell_name_is_head(name)) site_queue_restore(s, &sb, name.type);
-    if (UNLIKELY(expires_field)) site_record_field_expiry_event(s, &sb);
-    store_crdt_collection_stage(&sb);
+        site_check_type_conflict(s, sb);
+    if (cell_name_is_head(name)) site_queue_restore(s, sb, name.type);
+    if (UNLIKELY(expires_field)) site_record_field_expiry_event(s, sb);
 }
 
 /* Logs and applies a local write to one part (`name`) of a collection, such as an
@@ -149,7 +157,8 @@ static void write_cell_versions(struct shard *s, struct store_crdt_collection *s
                                 struct cell_name name, struct effect e, int64_t only_ms)
 {
     struct site *site = s->site;
-    struct cell *c = site_collection_load_cell(site, &sb->crdt, name);
+    int64_t cleanup_ms;
+    struct cell *c = load_cell(site, &sb->crdt, name, &cleanup_ms);
     const uint8_t only_seen = (e.flags & EFFECT_EXPIRED) != 0 ? SITE_META_ONLY_SEEN : 0;
 
     if (!effect_is_eviction(&e)) e.flags = 0;
@@ -171,7 +180,7 @@ static void write_cell_versions(struct shard *s, struct store_crdt_collection *s
                          site->intent.returns_removed);
     if (MUTATED(s->config.site_bugs.drops_tombstones_early) && name.field.len > 0)
         cell_remove_garbage(c, 0);
-    crdt_collection_put_cell(&sb->crdt, name, c, causal_writers(site->causal));
+    crdt_collection_replace_cell(&sb->crdt, name, cleanup_ms, c, causal_writers(site->causal));
     shard_append_effect(s, &e);
 }
 
@@ -425,6 +434,7 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
     else
         change_elements(s, &sb, type, e);
     if (is_new) write_head(s, &sb, type, 0, true);
+    if (type == ITEM_STREAM) site_open_appends(s, &sb);
     store_crdt_collection_stage(&sb);
     return true;
 }

@@ -523,4 +523,5 @@ const struct multi_master_view site_view_callbacks = {reply_versions,
                                                       site_supports_inserts_and_field_ttls,
                                                       emit_without_event,
                                                       site_supports_streams,
-                                                      site_next_writer};
+                                                      site_next_writer,
+                                                      site_raise_to_last_id};

@@ -22,6 +22,8 @@ void site_begin_entry(struct shard *s, struct wall_time now)
 {
     s->site->now = now;
     s->site->is_stamped = s->site->is_local_entry = s->site->has_found = false;
+    s->site->appends.is_open = false;
+    s->site->appends.batch.entries.len = 0;
     s->site->n_changes = 0;
     s->site->n_removed = 0;
 }
@@ -48,6 +50,7 @@ void site_set_entry_effect_count(struct shard *s, struct bytes payload)
     struct site *site = s->site;
     struct bytes meta;
 
+    if (UNLIKELY(site->appends.is_open)) site_close_appends(s);
     if (!site->is_stamped || site->n_changes <= 1) return;
     site->stamp.n_changes = (uint16_t)(site->n_changes < UINT16_MAX ? site->n_changes : UINT16_MAX);
     (void)entry_effects_cursor(payload, &meta);
@@ -189,6 +192,7 @@ void site_emit_effect(struct shard *s, const struct effect *e)
 {
     struct effect own = *e;
 
+    if (UNLIKELY(s->site->appends.is_open) && site_defer_append(s, e)) return;
     if (s->site->is_local_entry) {
         shard_append_and_stage(s, e, e);
     } else if (UNLIKELY(e->kind == EFFECT_FLUSH)) {
@@ -229,6 +233,25 @@ struct merge_context {
     /* The store is the new one of a state transfer, where a bulk write may need steps. */
     bool is_for_transfer;
 };
+
+/* The effects of an entry that are not merged yet, and the work that a step may do. */
+struct effect_reader {
+    struct cursor *in;
+    const uint8_t *start;
+    uint64_t effect_units, units_max;
+};
+
+enum { ELEMENT_UNITS = 4 }; /* An element is stored in two B+trees. */
+
+static uint64_t units_spent(const struct effect_reader *r)
+{
+    return r->effect_units + (uint64_t)(r->in->at - r->start) / SITE_UNIT_BYTES;
+}
+
+static bool has_next_effect(const struct effect_reader *r)
+{
+    return cursor_remaining(r->in) > 0 && (r->effect_units == 0 || units_spent(r) < r->units_max);
+}
 
 static int8_t logged_key_delta(const struct effect *e)
 {
@@ -289,11 +312,83 @@ static bool has_only_expired_fields(const struct shard *s)
            (item.expires_at_ms == 0 || item.expires_at_ms >= s->wall.ms);
 }
 
+static void report_to_evictor(const struct merge_context *j, const struct effect *e)
+{
+    if (UNLIKELY(j->s->evict.state != NULL) && !j->is_replay)
+        evictor_on_remote_effect(j->s, (struct server_id){(uint32_t)(j->stamp->dot.writer >> 32)},
+                                 e);
+}
+
+static struct cell_write received_write(const struct merge_context *j, const struct effect *e)
+{
+    struct cell_write w = site_effect_to_write(e, j->stamp);
+
+    if (MUTATED(j->s->config.site_bugs.last_arrival_wins)) w.time = INT64_MAX;
+    return w;
+}
+
+static bool puts_element(const struct effect *e)
+{
+    return e->kind == EFFECT_PUT && e->field.len > 0 && (e->flags & EFFECT_SYSTEM) == 0;
+}
+
+/* Takes the next effect from the reader if that effect writes an element of the key. */
+static bool take_next_element(struct effect_reader *r, struct bytes key, struct effect *out)
+{
+    struct cursor ahead = *r->in;
+
+    if (!has_next_effect(r)) return false;
+    check(effect_decode(&ahead, out) == EFFECT_OK);
+    if (!puts_element(out) || !bytes_equal(out->key, key)) return false;
+    *r->in = ahead;
+    r->effect_units += ELEMENT_UNITS;
+    return true;
+}
+
+/* Adds `e` to the batch, and returns true, if `e` is a stream entry that replaces no version. */
+static bool add_to_batch(struct stream_batch *batch, const struct crdt_collection *b,
+                         const struct effect *e)
+{
+    return e->meta.len == 1 && e->meta.at[0] == ITEM_STREAM &&
+           (batch->entries.len > 0 || stream_batch_begin(batch, b)) && stream_batch_add(batch, e);
+}
+
+/* Merges an effect into its collection. If the effect writes an element, also merges the elements
+ * of that key which follow, so that the collection is opened and encoded only once.
+ *
+ * Opening a collection again resets its empty trees. The replica that made the writes does that
+ * after each effect, and a replay must give the same tree ids. A run therefore has no removals, and
+ * does not include a scan for survivors, whose tree any write can empty. */
+static void merge_collection_effects(const struct merge_context *j, struct log_index index,
+                                     const struct effect *e, struct effect_reader *rest)
+{
+    struct writer_table *writers = causal_writers(j->s->site->causal);
+    struct stream_batch batch = {.entries = buf_new(mem_temporary(j->s->config.mem))};
+    const struct cell_write first = received_write(j, e);
+    const struct value_version version = {.dot = first.dot, .time = first.time};
+    struct store_crdt_collection sb;
+    struct effect next;
+
+    site_collection_open(j->s, &sb, e->key, index);
+    site_collection_merge_effect(j->s, &sb, e, first, !j->has_key_deltas);
+    while (puts_element(e) && sb.crdt.bulk.scan == NULL && take_next_element(rest, e->key, &next)) {
+        report_to_evictor(j, &next);
+        if (add_to_batch(&batch, &sb.crdt, &next)) continue;
+        stream_batch_apply(&batch, &sb.crdt, version, writers);
+        site_collection_merge_effect(j->s, &sb, &next, received_write(j, &next),
+                                     !j->has_key_deltas);
+    }
+    stream_batch_apply(&batch, &sb.crdt, version, writers);
+    buf_free(&batch.entries);
+    store_crdt_collection_stage(&sb);
+    site_report_collection_change(j->s, e);
+}
+
 /* Merges one effect of a replicated log entry into the key's CRDT state. `flags` points
  * to the effect's flags byte inside the entry, where this function records how a newly
- * arrived effect changed the number of keys. */
+ * arrived effect changed the number of keys. May also merge further effects from `rest`. */
 static void merge_effect(const struct merge_context *j, struct log_index index, struct effect *e,
-                         uint8_t *flags)
+                         uint8_t *flags, struct effect_reader *rest)
 {
     struct shard *s = j->s;
     const int8_t logged_delta = logged_key_delta(e);
@@ -307,17 +402,15 @@ static void merge_effect(const struct merge_context *j, struct log_index index, 
         merge_system_effect(j, index, e, flags);
         return;
     }
-    if (UNLIKELY(s->evict.state != NULL) && !j->is_replay)
-        evictor_on_remote_effect(s, (struct server_id){(uint32_t)(j->stamp->dot.writer >> 32)}, e);
+    report_to_evictor(j, e);
     struct site_string_write w = {
-        .write = site_effect_to_write(e, j->stamp),
+        .write = received_write(j, e),
         .key = e->key,
         .block = e->block,
         .logged_key_delta = j->has_key_deltas && !MUTATED(s->config.site_bugs.recounts_on_replay)
                                 ? &logged_delta
                                 : NULL,
     };
-    if (MUTATED(s->config.site_bugs.last_arrival_wins)) w.write.time = INT64_MAX;
     if (MUTATED(s->config.site_bugs.ignores_rules) && !site_is_collection_effect(e))
         drop_merge_rule(&w.write);
     /* Note whether the key has already expired here. If it is a collection, this effect
@@ -337,8 +430,7 @@ static void merge_effect(const struct merge_context *j, struct log_index index, 
         return;
     }
     if (UNLIKELY(site_is_collection_effect(e) || meta_is_crdt_collection(item.meta))) {
-        site_collection_merge_effect(s, index, e, w.write, !j->has_key_deltas);
-        site_report_collection_change(s, e);
+        merge_collection_effects(j, index, e, rest);
         if (was_expired && !site_find_key(s, e->key, &item)) site_record_expired_event(s, e->key);
         return;
     }
@@ -354,13 +446,14 @@ struct effect_args {
     struct log_index index;
     struct effect *e;
     uint8_t *flags;
+    struct effect_reader *rest;
 };
 
 static void run_merge_effect(const void *arg)
 {
     const struct effect_args *c = arg;
 
-    merge_effect(c->j, c->index, c->e, c->flags);
+    merge_effect(c->j, c->index, c->e, c->flags, c->rest);
 }
 
 /* Replays one effect of an entry that is local to this replica. */
@@ -385,12 +478,11 @@ static void replay_local_effect(const void *arg)
 static uint64_t merge_effects_within_budget(const struct merge_context *j, struct log_index index,
                                             struct cursor *in, uint64_t units)
 {
-    enum { ELEMENT_UNITS = 4 }; /* An element is stored in two B+trees. */
-    const uint8_t *const from = in->at;
-    uint64_t n = 0, spent = 0;
+    struct effect_reader reader = {in, in->at, 0, units};
+    uint64_t spent = 0;
     struct effect e;
 
-    while (cursor_remaining(in) > 0 && (n == 0 || spent < units)) {
+    while (has_next_effect(&reader)) {
         const uint8_t *const start = in->at;
         uint8_t *flags = (uint8_t *)(uintptr_t)start + 1;
         const enum effect_result got = effect_decode(in, &e);
@@ -403,10 +495,10 @@ static uint64_t merge_effects_within_budget(const struct merge_context *j, struc
                 return spent + step;
             }
         }
+        reader.effect_units += e.field.len > 0 ? ELEMENT_UNITS : 1;
         (void)store_try_read(j->s->store, run_merge_effect,
-                             &(struct effect_args){j, index, &e, flags});
-        n += e.field.len > 0 ? ELEMENT_UNITS : 1;
-        spent = n + (uint64_t)(in->at - from) / SITE_UNIT_BYTES;
+                             &(struct effect_args){j, index, &e, flags, &reader});
+        spent = units_spent(&reader);
         if (MUTATED(j->s->config.site_bugs.applies_first_effect_only) && !j->is_replay)
             in->at = in->end;
     }
@@ -441,7 +533,7 @@ void site_replay_entry(struct shard *s, const struct raft_entry *entry)
         const struct merge_context local = {.s = s, .writes_to_memtable = true};
         while (effect_decode(&in, &e) == EFFECT_OK)
             (void)store_try_read(s->store, replay_local_effect,
-                                 &(struct effect_args){&local, entry->index, &e, NULL});
+                                 &(struct effect_args){&local, entry->index, &e, NULL, NULL});
         /* If a corrupt page interrupted an effect, its changes are still uncommitted. Commit
          * them. */
         if (shard_is_corrupt(s)) store_commit(s->store, entry->index);

@@ -8,6 +8,7 @@
 #include "base/check.h"
 #include "data/collection/collection.h"
 #include "data/collection/field_ttl.h"
+#include "data/multi/crdt_collection.h"
 
 static size_t varint_len(uint64_t v)
 {
@@ -90,7 +91,7 @@ bool node_is_collection_data(const struct node *n)
 {
     const enum item_type type = node_type(n);
 
-    return type == ITEM_PAGE || item_is_tree_type(type);
+    return type == ITEM_PAGE || item_is_tree_type(type) || meta_is_crdt_collection(node_meta(n));
 }
 
 size_t node_size(const struct node *n)

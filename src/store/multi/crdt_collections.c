@@ -2,6 +2,7 @@
 /* Connects the CRDT collections of MODE multi to the store. See crdt_collections.h. */
 #include "store/multi/crdt_collections.h"
 
+#include "store/last_lookup.h"
 #include "store/store_state.h"
 
 /* ---- pages ---- */
@@ -30,12 +31,29 @@ static void put_page(void *ctx, struct tree_id id, uint64_t number, enum item_ty
     page_key_encode(name, id, number);
     store_stage_node(sb->store, &(struct node_content){
                                     .kind = type != ITEM_NONE ? NODE_RECORD : NODE_DELETED,
-                                    .position = page_position_of(key).v,
+                                    .position = store_page_position(sb->store, id, number),
                                     .key = key,
                                     .value = content,
                                     .type = type,
                                     .changed_at_index = sb->crdt.index,
                                 });
+}
+
+/* In a root, which is part of the record, only the counts of its children are changed in place.
+ * Elements in the record must stay valid for the running command. */
+static bool edit_page(void *ctx, struct tree_id id, uint64_t number, struct bytes page,
+                      const struct page_edit *edit)
+{
+    const struct store_crdt_collection *sb = ctx;
+
+    if (number != 0) {
+        store_stage_page_edit(sb->store, sb->crdt.index, id, number, page, edit);
+        return true;
+    }
+    if (!sb->is_record_writable || !page_edit_is_overwrite(edit) || page_open(page).level == 0)
+        return false;
+    page_edit_apply((uint8_t *)(uintptr_t)page.at, page, edit);
+    return true;
 }
 
 static struct tree_id new_tree_id(void *ctx)
@@ -57,10 +75,19 @@ static void delete_tree(void *ctx, struct tree_id id)
 void store_crdt_collection_open_item(struct store_crdt_collection *sb, struct store *s,
                                      const struct item *item)
 {
-    const struct crdt_collection_pages pages = {find_page,   read_page,   put_page,
-                                                new_tree_id, delete_tree, sb};
+    struct collection_cache_data *cache = collection_cache_get_or_create(s);
+    const struct crdt_collection_pages pages = {.find = find_page,
+                                                .read = read_page,
+                                                .put = put_page,
+                                                .edit = edit_page,
+                                                .new_id = new_tree_id,
+                                                .free_tree_later = delete_tree,
+                                                .cells_path = &cache->cells_path,
+                                                .elements_path = &cache->elements_path,
+                                                .ctx = sb};
 
     sb->store = s;
+    sb->is_record_writable = false;
     crdt_collection_open(&sb->crdt, item->value, &pages, mem_temporary(s->config.mem));
 }
 
@@ -81,11 +108,18 @@ void store_crdt_collection_open(struct store_crdt_collection *sb, struct store *
 
     store_crdt_collection_open_item(sb, s, is_string ? &(struct item){0} : &item);
     sb->key = key;
+    sb->position = store_last_lookup_position(s);
     sb->was_visible = item.type == ITEM_STRING;
     sb->crdt.index = index;
     sb->crdt.now = now;
-    if (!is_string) return;
+    if (!is_string) {
+        const struct node *n = collection_cache_find_last_key(&s->collection_cache, key);
 
+        sb->is_record_writable = n != NULL && !n->in_block && item.changed_at_index.v == index.v &&
+                                 collection_cache_is_staged(&s->collection_cache, n->position);
+        sb->crdt.may_need_cleanup = item.expires_at_ms != 0;
+        return;
+    }
     struct buf scratch = buf_new(mem_temporary(s->config.mem));
     item.value = read_full_value(s, key, &item, &scratch);
     crdt_collection_import_string(&sb->crdt, &item);
@@ -95,7 +129,7 @@ void store_crdt_collection_open(struct store_crdt_collection *sb, struct store *
 void store_crdt_collection_stage(struct store_crdt_collection *sb)
 {
     struct crdt_collection *b = &sb->crdt;
-    struct buf value = buf_new(b->mem);
+    struct buf *value = &collection_cache_get_or_create(sb->store)->encoded;
     const bool is_visible = crdt_collection_counts_as_key(b);
     const enum crdt_work work = crdt_bulk_next_work(b);
     struct crdt_cleanup_entry first;
@@ -103,26 +137,25 @@ void store_crdt_collection_stage(struct store_crdt_collection *sb)
         .kind = NODE_DELETED,
         .key_delta = (int8_t)(is_visible - sb->was_visible),
         .needs_last_part = true,
-        .position = key_position_of(sb->key).v,
+        .position = sb->position.v,
         .key = sb->key,
         .changed_at_index = b->index,
     };
 
     if (UNLIKELY(work != CRDT_WORK_NONE))
         node.expires_at_ms = work;
-    else if (crdt_collection_next_cleanup(b, &value, &first))
+    else if (crdt_collection_next_cleanup(b, &b->key_buf, &first))
         node.expires_at_ms = first.cleanup_ms > CRDT_WORK_NONE ? first.cleanup_ms : CRDT_WORK_NONE;
-    value.len = 0;
-    crdt_collection_encode(b, &value);
+    value->len = 0;
+    crdt_collection_encode(b, value);
     crdt_collection_close(b);
-    if (value.len > 0) {
+    if (value->len > 0) {
         node.kind = NODE_RECORD;
         node.type = is_visible ? ITEM_STRING : ITEM_TOMBSTONE;
         node.meta = CRDT_COLLECTION_META;
-        node.value = buf_bytes(&value);
+        node.value = buf_bytes(value);
     }
     store_stage_node(sb->store, &node);
-    buf_free(&value);
 }
 
 /* ---- cells of any key ---- */

@@ -22,7 +22,10 @@ struct store_crdt_collection {
     struct crdt_collection crdt;
     struct store *store;
     struct bytes key;
+    struct key_position position;
     bool was_visible;
+    /* The open record is a staged version of the current log entry, and may be changed in place. */
+    bool is_record_writable;
 };
 
 /* Opens `key` as a CRDT collection, to be changed by log entry `index`. If the key is

@@ -163,6 +163,7 @@ struct fixture {
     struct page_storage *storage;
     struct tree_pages pages;
     struct tree_search_cache search_cache;
+    struct tree_cached_path own_path;
     struct model *model;
     struct buf stored; /* The encoded tree, between changes. */
     struct prng prng;
@@ -182,7 +183,8 @@ static struct fixture *fixture_new(uint64_t seed)
                                    p->storage,
                                    seed % 2 == 0 ? storage_edit_page : NULL,
                                    seed % 3 != 0 ? &p->search_cache : NULL,
-                                   storage_peek_page};
+                                   storage_peek_page,
+                                   seed % 5 == 0 ? &p->own_path : NULL};
     p->stored = buf_new(&p->mem);
     p->prng = prng_seed(seed);
     return p;

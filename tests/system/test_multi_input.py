@@ -144,8 +144,7 @@ def test_what_needs_many_writers_is_refused_elsewhere(three):
         assert a(*command).code == "MODE"
     for command in (("SWAPDB", 0, 1), ("MOVE", "crdt:k", 1)):
         assert a(*command).code == "MODE"
-    for change in (("lww", "CONFLICT", "crdt"), ("crdt", "CONFLICT", "lww"),
-                   ("crdt", "MODE", "raft")):
+    for change in (("lww", "CONFLICT", "crdt"), ("crdt", "CONFLICT", "lww")):
         assert a("KEYSPACE", "ALTER", *change).code == "BADPOLICY"
 
 

@@ -9,15 +9,18 @@
 
 #include <stdlib.h>
 
+#include "context/out_of_space.h"
 #include "controller/holdings.h"
 #include "controller/retention/former_replica.h"
 #include "controller/rollback.h"
 #include "mem_test_alloc.h"
 #include "meta/reshard.h"
 #include "server/module_states.h"
+#include "shard/corruption.h"
 #include "shard/multi/site_holdings.h"
 #include "shard/multi/site_recovery.h"
 #include "shard/multi/site_replicated.h"
+#include "shard/reshard/reshard.h"
 #include "shard/term_history.h"
 #include "unit.h"
 
@@ -398,6 +401,37 @@ void shard_restore_hard_state(struct shard *s, struct bytes hard_state)
 {
     (void)s;
     (void)hard_state;
+}
+
+bool shard_reshard_find_seal(struct shard *s, struct shard_seal *out)
+{
+    (void)s;
+    (void)out;
+    return false;
+}
+
+bool shard_is_corrupt(const struct shard *s)
+{
+    (void)s;
+    return false;
+}
+
+bool shard_is_halted(const struct shard *s)
+{
+    (void)s;
+    return false;
+}
+
+bool out_of_space_is_active(const struct server *s)
+{
+    (void)s;
+    return false;
+}
+
+struct store_base store_checkpoint_base(const struct store *s)
+{
+    (void)s;
+    return (struct store_base){0};
 }
 
 void shard_cancel_evaluation(struct shard *s)

@@ -53,6 +53,7 @@ core_sources += files(
     'multi/json/site_json_orphans.c',
     'multi/site.c',
     'multi/site_admit.c',
+    'multi/site_append.c',
     'multi/site_budget.c',
     'multi/site_cell.c',
     'multi/site_collection.c',

@@ -179,8 +179,7 @@ void eval_persist(const struct command_call *call)
     struct item item;
     const bool found = eval_lookup_key(call, call->args[1], &item);
 
-    if (item.expires_at_ms != 0 || (found && call->is_multi_master))
-        eval_set_expiry(call, call->args[1], 0);
+    if (found) eval_persist_key(call, call->args[1], &item);
     reply_int(call->reply, item.expires_at_ms != 0);
 }
 
@@ -305,6 +304,8 @@ static void flush_key_batch(const struct command_call *call, struct key_position
         n++;
     }
     buf_free(&copy);
+    /* This effect is not logged. It only invalidates the clients' caches, as Redis does. */
+    if (n > 0) eval_emit_repetition(call, &(struct effect){.kind = EFFECT_FLUSH});
     if (n < KEYS_MAX)
         reply_ok(call->reply);
     else

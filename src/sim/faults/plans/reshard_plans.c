@@ -11,11 +11,11 @@
 #define ACTIONS(action, min, max) {FAULT_RESHARD, min, max, 100, 2000, action, action}
 #define ROUND_STEPS (1u << STEP_CAUGHT_UP | 1u << STEP_SEALED | 1u << STEP_END_LOGGED |            \
                      1u << STEP_CUTOVER_LOGGED)
-#define MODE_CHANGES .workload = &workload_mode_change, .policies = {"MODE raft"},                  \
+#define MODE_CHANGES .workload = &workload_mode_change, .policies = {"MODE raft"},                 \
                      .initial_level = META_FEATURE_LEVEL_MAX
-#define SEALS(policy) .workload = &workload_mode_change, .policies = {policy},                      \
+#define SEALS(policy) .workload = &workload_mode_change, .policies = {policy},                     \
                       .initial_level = META_FEATURE_LEVEL_MAX,                                     \
-                      .reshard = {.keyspaces = {"own"}, .forbids_rollbacks = true,                 \
+                      .reshard = {.keyspaces = {"own"},                                            \
                                   .step_mask = ROUND_STEPS | 1u << STEP_CUTOVER}
 #define ADOPTS_FROM(mode) MODE_CHANGES, .reshard = {.keyspaces = {"fill"}, .default_mode = mode}
 #define SEAL_FAULTS OUTAGES(3, 6), ACTIONS(ACTION_CUT_LINK, 1, 3), ACTIONS(ACTION_ISOLATE, 1, 2),  \
@@ -83,7 +83,10 @@ static const struct plan plans[] = {
     {
         .name = "mode-change-stale",
         .about = "sessions move to servers that have missed a change of mode",
-        .machines = 4, .shards = 1, .faults_ms = 20000, LAN, MODE_CHANGES, .is_long = true,
+        .machines = 4, .shards = 1, .faults_ms = 20000, LAN, .is_long = true,
+        .workload = &workload_mode_change, .initial_level = META_FEATURE_LEVEL_MAX,
+        /* A stale follower serves reads, and a read in MODE paxos leaves no position. */
+        .policies = {"MODE primary ACK 1 READ any", "MODE paxos"},
         .reshard = {.keyspaces = {"own"}, .changes_mode = true, .step_mask = 1u << STEP_CAUGHT_UP},
         .faults = {{FAULT_RESHARD, 8, 12, 1000, 2000, ACTION_ISOLATE, ACTION_ISOLATE}},
         .marks = {MARK_mode_cycles, MARK_sessions_resumed},
@@ -109,6 +112,7 @@ static const struct plan plans[] = {
         .name = "seal-paxos-calm",
         .about = "pending writes of MODE paxos get no error during sealing rounds without faults",
         .machines = 3, .shards = 1, .faults_ms = 4000, LAN, SEALS("MODE paxos"),
+        .log_bytes_checkpoint = 1 << 20, /* A tiny limit would make the servers pause writes. */
         .marks = {MARK_leaderless_seals},
         .n_marks = 1,
     },
@@ -130,7 +134,7 @@ static const struct plan plans[] = {
         .link = {.rtt_ms = 5, .mbit = 30}, .workload = &workload_mode_change,
         .policies = {"MODE multi"}, .initial_level = META_FEATURE_LEVEL_MAX,
         .reshard = {.keyspaces = {"own"}, .has_large_writes = true, .step_mask = ROUND_STEPS,
-                    .transfer_bytes_per_s = 8 << 20},
+                    .transfer_bytes_per_s = 8 << 20, .forbids_rollbacks = true},
         .faults = {ACTIONS(ACTION_DISCONNECT, 1, 2)},
         .marks = {MARK_leaderless_seals, MARK_cutovers},
         .n_marks = 2,
@@ -139,7 +143,10 @@ static const struct plan plans[] = {
         .name = "seal-memory",
         .about = "sealed MODE multi replicas that acknowledge writes before a sync lose power",
         .machines = 3, .shards = 1, .faults_ms = 6000, LAN, .traits = PLAN_LOSSY,
-        SEALS("MODE multi DURABILITY memory"),
+        .workload = &workload_mode_change, .policies = {"MODE multi DURABILITY memory"},
+        .initial_level = META_FEATURE_LEVEL_MAX,
+        .reshard = {.keyspaces = {"own"}, .forbids_rollbacks = true,
+                    .step_mask = ROUND_STEPS | 1u << STEP_CUTOVER},
         .faults = {ACTIONS(ACTION_POWER_LOSS, 4, 8)},
         .marks = {MARK_leaderless_seals, MARK_cutovers},
         .n_marks = 2,

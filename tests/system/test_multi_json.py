@@ -2,6 +2,7 @@
 """JSON documents that every server edits (MODE multi)."""
 import json
 import random
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
@@ -33,10 +34,12 @@ MORE_ROWS = [
     (CART, 'SET $ [{"sku":"c","n":5},{"sku":"a","n":2},{"sku":"b","n":1}]',
      'SET $ [{"sku":"a","n":1},{"sku":"b","n":3},7]',
      ['[{"sku":"c","n":5},{"sku":"a","n":2},{"sku":"b","n":3},7]'], ""),
+    ("[1,2]", "ARRINSERT $ 1 7 8", "SET $[1] 9", ["[1,7,8,9]"], ""),
     ('{"a":1}', "expire 5000", "SET $.b 2", ['{"a":1,"b":2}'], ""),
     ('{"a":1}', "del", "expire 5000", ["null"], ""),
     ("null", "del; hset f v", "del; SET $ [1]", ["[1]"], "$"),
 ]
+INCREMENTS_WITHOUT_CRDT = ('{"a":0}', "NUMINCRBY $.a 1", "NUMINCRBY $.a 2", ['{"a":2}'], "$.a")
 
 
 def rows_of_guide():
@@ -83,6 +86,8 @@ def edit_apart(cluster, keyspaces):
     rows = {f"{keyspace}:{i}": row for keyspace in keyspaces
             for i, row in enumerate(rows_of_guide() + MORE_ROWS)
             if keyspace in ("crdt", "strict") or "NUMINCRBY" not in row[2]}
+    rows.update({f"{keyspace}:sum": INCREMENTS_WITHOUT_CRDT for keyspace in keyspaces
+                 if keyspace in ("lww", "siblings", "merge")})
     with cluster[0].conn() as a, cluster[1].conn() as b:
         for key, row in rows.items():
             edit(a, key, f"SET $ {row[0]}")
@@ -296,6 +301,27 @@ def test_reshardings_and_changes_of_mode(three):
         rows = json.loads(before["moved:large"])["rows"]
         before["moved:large"] = document(three[1].ask, "moved:large")
         assert json.loads(before["moved:large"])["rows"] == [rows[0], 7, *rows[1:], 8]
+
+
+@pytest.mark.long
+def test_edits_during_changes_of_mode(three):
+    """The destination gets edits from MODE raft, and tree elements from MODE multi."""
+    r = random.Random(1)
+    assert three[0].ask("KEYSPACE", "CREATE", "busy", "MODE", "raft") == "OK"
+    with three[0].conn(timeout=60) as c, ThreadPoolExecutor(1) as pool:
+        assert c("JSON.SET", "busy:ballast", "$", json.dumps(large_document(3000))) == "OK"
+        for mode in "multi", "raft":
+            change, keys = pool.submit(set_mode, three, "busy", mode), [str(i) for i in range(8)]
+            while not change.done():
+                name, key, *args = random_command(r, keys)
+                if name.startswith("JSON."):
+                    reply = c(name, f"busy:{key}", *args)
+                    expected = c(name, f"control{key}", *args)
+                    assert isinstance(reply, Error) == isinstance(expected, Error), reply
+            change.result()
+            for key in keys:
+                assert sorted_document(document(c, f"busy:{key}")) == \
+                    sorted_document(document(c, f"control{key}")), (mode, key)
 
 
 def data_size(server, keyspace):

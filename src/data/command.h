@@ -104,6 +104,10 @@ enum command_flag {
 #define CF_AUDIT_READ (UINT64_C(1) << 41)
 /* Across shards, txn/move.c plans the command. */
 #define CF_TXN_MOVE (UINT64_C(1) << 42)
+/* Is never undone after its first effect, and so may share a log entry as CF_FAST commands do. */
+#define CF_SHARES_ENTRY (UINT64_C(1) << 43)
+/* May set `aborted` after it has emitted effects, although it is not a script. */
+#define CF_MAY_ROLL_BACK (UINT64_C(1) << 44)
 
 /* The ACL permission that a command needs in addition to the access to its key arguments.
  * src/acl/check.c enforces it. */

@@ -578,7 +578,9 @@ static bool is_simple_command(const struct shard_request *q)
     case COMMAND_BRPOP:
     case COMMAND_BLMOVE:
     case COMMAND_BRPOPLPUSH: return true;
-    default: return (c->flags & (CF_FAST | CF_LOCK | CF_FANOUT)) == CF_FAST;
+    default:
+        return (c->flags & (CF_FAST | CF_SHARES_ENTRY)) != 0 &&
+               (c->flags & (CF_LOCK | CF_FANOUT)) == 0;
     }
 }
 

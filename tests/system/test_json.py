@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The JSON commands in the modes with a single history, and the features around them. The replies
-are written out from RedisJSON's documentation, because the Redis servers here lack the module."""
+"""The JSON commands with a single writer, and the features around them. The replies are
+written out from RedisJSON's documentation, because the Redis servers here lack the module."""
 import json
 import pathlib
 import random
@@ -15,6 +15,7 @@ from test_primary import wait_whole, with_primary
 from wire import Error
 
 MODES = ("raft", "primary", "paxos")
+ALL_MODES = (*MODES, "multi")
 WRONGTYPE = "WRONGTYPE Operation against a key holding the wrong kind of value"
 NO_KEY = "ERR could not perform this operation on a key that doesn't exist"
 DOC = '{"n":1,"s":"é","b":true,"a":[1,2.0,"x"],"o":{"n":2.5,"a":[],"z":null}}'
@@ -119,10 +120,10 @@ CASES = {
 @pytest.fixture(scope="module")
 def cluster():
     with Cluster(3) as servers:
-        for mode in MODES:
+        for mode in ALL_MODES:
             assert servers[0].ask("KEYSPACE", "CREATE", mode, "MODE", mode) == "OK"
         servers.wait_metadata()
-        for mode in MODES:
+        for mode in ALL_MODES:
             servers.wait_writes(key=f"{mode}:ready")
         yield servers
 
@@ -134,7 +135,7 @@ def c(one):
         yield conn
 
 
-@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize("mode", ALL_MODES)
 @pytest.mark.parametrize("case", CASES)
 def test_replies_are_those_of_redisjson(cluster, mode, case):
     keys = {word: f"{mode}:{{{case}}}{word}" for word in ("K", "none", "string")}

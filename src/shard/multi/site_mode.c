@@ -104,6 +104,8 @@ static bool may_return_unloaded_value(struct shard *s, const struct shard_reques
 static bool can_share_entry(struct shard *s, const struct shard_request *q)
 {
     if (UNLIKELY(q->is_import)) return false; /* A failed import is undone. */
+    for (uint32_t i = 0; i < q->n_commands; i++)
+        if (UNLIKELY((q->commands[i]->flags & CF_MAY_ROLL_BACK) != 0)) return false;
     /* An EXEC may be undone to await memory, or the verification of a value. */
     if (q->is_exec && (q->pressure != 0 || may_return_unloaded_value(s, q))) return false;
     return !evaluation_may_use_undeclared_keys(q) && lock_check_fences(s, q) == ERROR_NONE &&

@@ -10,6 +10,7 @@ docs/guides/change-feed.md explains the program.
 """
 import base64
 import binascii
+import contextlib
 import json
 import random
 import re
@@ -120,20 +121,25 @@ def remove_range(db: sqlite3.Connection, change: Change) -> None:
 
 def edit_document(db: sqlite3.Connection, change: Change) -> None:
     key, kind = decode(change, "key"), "ReJSON-RL"
-    db.execute("DELETE FROM keys WHERE key = ? AND type != ?", (key, kind))
-    db.execute("INSERT OR IGNORE INTO keys VALUES (?, ?, ?, '0', 0)", (key, hash_slot(key), kind))
-    text, = db.execute("SELECT value FROM keys WHERE key = ?", (key,)).fetchone()
-    parent = root = [json.loads(text)]
+    if change["path"] == "$":
+        db.execute("DELETE FROM keys WHERE key = ? AND type != ?", (key, kind))
+        db.execute("INSERT OR IGNORE INTO keys VALUES (?, ?, ?, '0', 0)",
+                   (key, hash_slot(key), kind))
+    row = db.execute("SELECT value FROM keys WHERE key = ? AND type = ?", (key, kind)).fetchone()
+    if row is None:
+        return
+    parent = root = [json.loads(row[0])]
     *steps, last = [0] + [name or json.loads(s) for name, s in PATH_STEP.findall(change["path"])]
-    for step in steps:
-        parent = parent[step]
-    if change["op"] == "json_set":
-        parent[last] = json.loads(change["value"])
-    elif change["op"] == "json_insert":
-        parent[last:last] = json.loads(change["value"])
-    else:
-        for _ in range(change.get("count", 1)):
-            del parent[last]
+    with contextlib.suppress(LookupError, TypeError):  # In MODE multi, the parent may be missing.
+        for step in steps:
+            parent = parent[step]
+        if change["op"] == "json_set":
+            parent[last] = json.loads(change["value"])
+        elif change["op"] == "json_insert":
+            parent[last:last] = json.loads(change["value"])
+        else:
+            for _ in range(change.get("count", 1)):
+                del parent[last]
     db.execute("UPDATE keys SET value = ? WHERE key = ?", (json.dumps(root[0]), key))
 
 

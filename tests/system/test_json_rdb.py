@@ -9,6 +9,7 @@ import struct
 import pytest
 
 from cluster import run, wait_until
+from feed_reader import Reader
 from live_migration import Import, address, run_import, wait_imported
 from redis_servers import DEBIAN, Redis, compile_json_module
 from wire import Error
@@ -21,8 +22,9 @@ def text_of(value):
     return json.dumps(value, separators=(",", ":"), ensure_ascii=False)
 
 
-# Both have several parts. Names are not sorted, and one string is longer than a part.
-LARGE = text_of({"items": [{"n": i, "id": f"item {i}"} for i in range(1500)], "end": "x" * 300000})
+# Both have several parts in a backup, and LARGE also in an import.
+# Names are not sorted, and one string is longer than a part.
+LARGE = text_of({"items": [{"n": i, "id": f"item {i}"} for i in range(1500)], "end": "x" * 4200000})
 WIDE = text_of({f"m{-i}": i for i in range(5000)})
 DOCUMENTS = {"small": SMALL, "scalar": "7", "empty": "[]", "large": LARGE, "wide": WIDE,
              "escapes": text_of(["\x01" * 60000])}
@@ -89,7 +91,11 @@ def string(data):
 
 
 def payload(version, fields, module_id=0x45e25238df912c00):
-    data = b"\x07" + length(module_id + version) + fields + b"\x00" + b"\x09\x00"
+    return checksummed(b"\x07" + length(module_id + version) + fields + b"\x00")
+
+
+def checksummed(value):
+    data = value + b"\x09\x00"
     crc = 0
     for byte in data:
         crc ^= byte
@@ -182,6 +188,16 @@ def test_a_file_is_imported_into_every_mode_and_exported_again(sennit, redis, mo
     with Redis(DEBIAN, "--loadmodule", module, load=tmp_path / "out.rdb") as loaded:
         assert_has(loaded, in_all_modes())
         assert loaded.ask("TTL", "raft:large") > 0
+
+
+def test_the_feed_reports_an_imported_document(sennit, redis):
+    put(redis, "wide", WIDE)
+    with sennit.conn() as c:
+        reader = Reader(c, "default")
+        reader.catch_up()
+        sennit_tool("import", "--server", address(sennit), redis.save())
+        assert [(change["op"], change["value"]) for change in reader.catch_up()] == [
+            ("json_set", WIDE)]
 
 
 def test_a_backup_restores_edited_documents(sennit, make_cluster, tmp_path):

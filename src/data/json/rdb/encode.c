@@ -109,11 +109,27 @@ static void write_import_part(struct rdb_splitter *s, struct buf *out)
     s->items.encoded.len = 0;
 }
 
+/* Passes the document as its only part, so that the change feed of the target can report it. */
+static bool pass_whole_document(const struct rdb_splitter *s)
+{
+    struct buf payload = buf_new(s->f->mem);
+
+    rdb_key_append_payload(s->key, &payload);
+    const bool ok = s->on_part(s->ctx, buf_bytes(&payload), 0);
+    buf_free(&payload);
+    return ok;
+}
+
 bool json_rdb_split(const struct rdb_splitter *base)
 {
+    /* The target executes one part without a pause. */
+    enum { WHOLE_ELEMENTS_MAX = 65536, WHOLE_BYTES_MAX = 4 << 20 };
     static const struct rdb_sink sink = {.on_tree_element = add_element_to_part};
     struct rdb_splitter s = *base;
 
+    if (s.key->n_elements <= WHOLE_ELEMENTS_MAX && s.key->decoded_bytes <= WHOLE_BYTES_MAX &&
+        s.key->value.len <= WHOLE_BYTES_MAX)
+        return pass_whole_document(&s);
     return rdb_splitter_run(&s, &sink, write_import_part);
 }
 

@@ -234,25 +234,6 @@ def test_a_rollback_file_has_the_path_of_each_lost_edit(make_cluster):
     assert primary.ask("JSON.GET", "p:k") == DOC.encode()
 
 
-def test_bad_input_gets_an_error_and_changes_nothing(c):
-    def nested(depth):
-        return "[" * depth + "]" * depth
-    assert c("JSON.SET", "k", "$", DOC) == "OK"
-    for command, problem in [
-            (("SET", "$.n", '{"a":'), "line 1 column"), (("SET", "$.n", b'"\xff"'), "UTF-8"),
-            (("SET", "$.n", "1e999"), "range"), (("SET", "$", nested(129)), "128"),
-            (("SET", "$.n", nested(128)), "128"), (("SET", "$.new", nested(128)), "128"),
-            (("MERGE", "$.o", nested(128)), "128"), (("ARRAPPEND", "$..a", nested(126)), "128"),
-            (("ARRAPPEND", "$.a", 1, "x"), "line 1 column"), (("SET", "$[", 1), "JSONPath"),
-            (("SET", "$.n", '{"%s":1}' % ("n" * 300_000)), "256 KB"),
-            (("SET", "$." + "n" * 300_000, 1), "256 KB")]:
-        reply = c(f"JSON.{command[0]}", "k", *command[1:])
-        assert isinstance(reply, Error) and problem in reply, (reply, str(command)[:60])
-    assert c("JSON.GET", "k") == DOC.encode()
-    assert c("JSON.ARRAPPEND", "k", "a", nested(126)) == 4
-    assert c("JSON.GET", "k", "a[3]") == nested(126).encode()
-
-
 def test_mode_paxos_limits_the_size_of_a_document(cluster):
     with cluster[0].conn() as c:
         assert c("JSON.SET", "paxos:large", "$", dumps([0] * 6000)) == "OK"

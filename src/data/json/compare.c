@@ -2,9 +2,10 @@
 /* Compares values by walking one of them and looking up each node in the other. */
 #include "data/json/compare.h"
 
+#include "base/minmax.h"
 #include "data/json/walk.h"
 
-enum { STRING_BYTES_PER_WORK = 256 };
+enum { STRING_BYTES_PER_WORK = 256, NAME_BYTES_PER_WORK = 64 };
 
 /* Compares an integer of either kind with a double, without rounding the integer. */
 static int compare_integer_with_double(const struct json_node *integer, double real)
@@ -60,6 +61,17 @@ static bool find_counterpart(struct json_source *source, const struct json_node 
     return true;
 }
 
+/* Returns the work of reading the names of the last `n` members that the walk has loaded. */
+static uint64_t names_work(const struct json_walk *walk, uint64_t n)
+{
+    const struct json_node *end = (const struct json_node *)(walk->nodes.at + walk->nodes.len);
+    uint64_t work = 0;
+
+    for (const struct json_node *member = end - n; member < end; member++)
+        work += member->name.len / NAME_BYTES_PER_WORK;
+    return work;
+}
+
 bool json_equal(struct json_comparison *comparison, struct json_source *source_a,
                 const struct json_node *a, struct json_source *source_b, const struct json_node *b)
 {
@@ -69,6 +81,7 @@ bool json_equal(struct json_comparison *comparison, struct json_source *source_a
     struct json_node other = *b;
     struct json_walk walk;
     struct json_visit visit;
+    uint64_t length = 0; /* Of the container that was visited last. */
     bool is_equal = true;
 
     json_walk_start(&walk, source_a, a, comparison->mem);
@@ -77,14 +90,17 @@ bool json_equal(struct json_comparison *comparison, struct json_source *source_a
             parents.len -= sizeof other;
             continue;
         }
+        if (visit.is_member && visit.index == 0) comparison->work += names_work(&walk, length);
         if (visit.depth > 0)
             is_equal = find_counterpart(
                 source_b, (const struct json_node *)parents.at + visit.depth - 1, &visit, &other);
         is_equal = is_equal && nodes_equal(comparison, source_a, &visit.node, source_b, &other);
         if (!is_equal || !json_is_container(&other)) continue;
         buf_put(&parents, &other, sizeof other);
-        /* The walk reads all members of an object, even if the first one differs. */
-        if (other.kind == JSON_OBJECT) comparison->work += source_b->ops->length(source_b, &other);
+        /* The walk reads all members, or a batch of elements, even if the first one differs. */
+        length = source_b->ops->length(source_b, &other);
+        comparison->work += other.kind == JSON_OBJECT ? length
+                                                      : min_u64(length, JSON_WALK_BATCH_ELEMENTS);
     }
     json_walk_free(&walk);
     buf_free(&parents);

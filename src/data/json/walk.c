@@ -4,9 +4,6 @@
 
 #include "base/minmax.h"
 
-/* Arrays are read in batches, so that a walk needs little memory for a long array. */
-enum { BATCH_ELEMENTS = 128 };
-
 struct open_container {
     struct json_visit visit;
     uint64_t length, next;
@@ -37,7 +34,7 @@ static void enter_container(struct json_walk *walk)
 
 static void read_next_batch(struct json_walk *walk, struct open_container *c)
 {
-    const size_t count = min_u64(c->length - c->next, BATCH_ELEMENTS);
+    const size_t count = min_u64(c->length - c->next, JSON_WALK_BATCH_ELEMENTS);
 
     walk->nodes.len = c->next_at = c->batch_at;
     void *batch = buf_extend(&walk->nodes, count * sizeof(struct json_node));

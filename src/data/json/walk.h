@@ -15,6 +15,9 @@
 
 #include "data/json/source.h"
 
+/* Arrays are read in batches, so that a walk needs little memory for a long array. */
+enum { JSON_WALK_BATCH_ELEMENTS = 128 };
+
 struct json_visit {
     struct json_node node;
     bool is_end;    /* This is the second visit of a container. */

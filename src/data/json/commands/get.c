@@ -9,11 +9,13 @@ static bool write_matches(struct json_request *q, struct json_writer *w, bool is
 {
     if (is_legacy) {
         if (q->matches.count == 0) return json_fail_no_match(q, NULL);
+        if (!json_request_may_read_match(q)) return false;
         json_write_node(w, q->source, json_request_node(q, 0));
         return true;
     }
     json_write_open(w, JSON_ARRAY);
     for (size_t i = 0; i < q->matches.count && !w->is_full; i++) {
+        if (!json_request_may_read_match(q)) return false;
         json_write_element(w);
         json_write_node(w, q->source, json_request_node(q, i));
     }

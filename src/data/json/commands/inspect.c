@@ -59,7 +59,8 @@ static void inspect_matches(struct json_request *q, const struct inspection *how
 
         if ((how->kinds & JSON_KIND_BIT(node->kind)) == 0)
             reply_fallback(q, how, is_legacy ? how->legacy_other_kind : REPLY_NULL);
-        else if (!how->reply(q, node, ctx) || !json_reply_reserve(q, 0))
+        else if (!json_request_may_read_match(q) || !how->reply(q, node, ctx) ||
+                 !json_reply_reserve(q, 0))
             return;
     }
 }

@@ -118,6 +118,13 @@ bool json_request_find(struct json_request *q, struct bytes path)
     return !q->document.is_out_of_memory || json_fail(q, ERROR_FULL_MEMORY);
 }
 
+bool json_request_may_read_match(struct json_request *q)
+{
+    /* The paths have read about `work` nodes, and one pass over the document is always allowed. */
+    return q->document.n_reads <= q->work + q->document.tree->count + JSON_PATH_WORK_MAX ||
+           json_fail(q, ERROR_JSON_WORK);
+}
+
 bool json_request_begin(struct json_request *q, const struct command_call *call, uint32_t at)
 {
     if (!json_request_open(q, call, call->args[1])) return false;

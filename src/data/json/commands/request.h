@@ -56,6 +56,9 @@ MUST_USE bool json_request_begin(struct json_request *q, const struct command_ca
 void json_request_close(struct json_request *q);
 /* Parses a path and finds its matches, which replace those of the previous path. */
 MUST_USE bool json_request_find(struct json_request *q, struct bytes path);
+/* Replies with an error and returns false if the command has read its matches too often. Matches
+ * can overlap, so a reply could otherwise repeat the document many times. */
+MUST_USE bool json_request_may_read_match(struct json_request *q);
 /* Emits the planned edits, unless they exceed a limit. The document must not be read afterwards. */
 bool json_request_commit(struct json_request *q);
 /* Checks what json_request_commit() checks, and emits nothing. */

@@ -11,7 +11,7 @@
 #include "data/json/path/operators.h"
 #include "data/json/walk.h"
 
-enum { BATCH_ELEMENTS = 64 };
+enum { BATCH_ELEMENTS = 64, NAME_BYTES_PER_WORK = 64 };
 
 struct operand {
     size_t start; /* The list ends where the next operand starts. */
@@ -175,7 +175,8 @@ static void append_containers(struct machine *m, uint32_t start)
 
     json_walk_start(&walk, m->source, &location_at(m, start)->node, m->lists->mem);
     while (is_running(m) && json_walk_next(&walk, &visit)) {
-        m->context.comparison.work += !visit.is_end;
+        if (!visit.is_end)
+            m->context.comparison.work += 1 + visit.node.name.len / NAME_BYTES_PER_WORK;
         if (!json_is_container(&visit.node)) continue;
         if (visit.is_end) {
             parent = location_at(m, parent)->parent;
@@ -225,7 +226,7 @@ static void select_step(struct machine *m, const struct json_step *step)
 {
     struct json_location child = {.parent = innermost_loop(m)->parent};
 
-    if (step->is_name) m->context.comparison.work += step->name.len / 64;
+    if (step->is_name) m->context.comparison.work += step->name.len / NAME_BYTES_PER_WORK;
     if (json_follow_step(m->source, location_at(m, child.parent), step, &child))
         append(m, add_location(m, &child));
 }
@@ -272,6 +273,9 @@ static struct loop start_children(struct machine *m)
     if (node->kind == JSON_OBJECT) {
         m->source->ops->members(m->source, node, &m->children);
         loop.end = (m->children.len - loop.batch_at) / sizeof *node;
+        for (size_t at = loop.batch_at; at < m->children.len; at += sizeof *node)
+            m->context.comparison.work +=
+                ((const struct json_node *)(m->children.at + at))->name.len / NAME_BYTES_PER_WORK;
     }
     return loop;
 }

@@ -87,6 +87,7 @@ static uint64_t decode_node(struct json_document *d, struct bytes key,
 {
     uint64_t order = 0;
 
+    d->n_reads++;
     if (UNLIKELY(!json_node_decode(value_of(d, element), out, &order))) out->kind = JSON_NULL;
     if (!json_is_container(out)) return order;
     if (UNLIKELY(json_key_depth(key) == JSON_DEPTH_MAX)) {
@@ -237,6 +238,7 @@ void json_document_open(struct json_document *d, const struct tree *tree, json_l
     d->source.ops = &ops;
     d->tree = tree;
     d->omits_keys = d->is_out_of_memory = d->ignores_memory_limit = false;
+    d->n_reads = 0;
     d->load_value = load_value;
     d->ctx = ctx;
     d->mem = mem;

@@ -26,6 +26,7 @@ struct json_document {
      * discard what it has read. */
     bool is_out_of_memory;
     bool ignores_memory_limit; /* Set this after opening to prevent that failure. */
+    uint64_t n_reads;          /* The number of nodes that were read, including repetitions. */
 
     /* The remaining fields are private. */
     json_load_fn *load_value;

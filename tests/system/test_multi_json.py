@@ -16,6 +16,7 @@ from wire import Error, table, text
 CONFLICTS = {"crdt": (), "lww": (), "siblings": (), "merge": ("SCRIPT", "return values[1]")}
 SERVER_ARGS = (*ARGS[:2], "--request-timeout", "30s")
 CART = '[{"sku":"a","n":1},{"sku":"b","n":1}]'
+DEEP, DEEPEST = '{"a":' * 127 + "0" + "}" * 127, "$" + ".a" * 127
 
 # The columns of the guide's table: the document, the commands of A and B, the possible results,
 # and the path in CONFLICTS. Commands are separated by "; ". Those in lower case are not of JSON.
@@ -37,6 +38,7 @@ MORE_ROWS = [
     ("[1,2]", "ARRINSERT $ 1 7 8", "SET $[1] 9", ["[1,7,8,9]"], ""),
     ('{"a":1}', "expire 5000", "SET $.b 2", ['{"a":1,"b":2}'], ""),
     ('{"a":1}', "del", "expire 5000", ["null"], ""),
+    (DEEP, f"SET {DEEPEST} []", f"SET {DEEPEST} [2]", [DEEP.replace("0", "[2]")], ""),
     ("null", "del; hset f v", "del; SET $ [1]", ["[1]"], "$"),
 ]
 INCREMENTS_WITHOUT_CRDT = ('{"a":0}', "NUMINCRBY $.a 1", "NUMINCRBY $.a 2", ['{"a":2}'], "$.a")
@@ -269,19 +271,25 @@ def large_document(n):
 
 
 @pytest.mark.long
-def test_a_large_document_is_deleted_while_another_server_edits_it(three):
-    key, (a, b, c) = "crdt:large", (server.conn(timeout=120) for server in three)
+@pytest.mark.parametrize("how", ["del", "unlink", "DEL $", "script"])
+def test_a_large_document_is_deleted_while_another_server_edits_it(three, how):
+    key, (a, b, c) = f"crdt:large {how}", (server.conn(timeout=120) for server in three)
     assert a("JSON.SET", key, "$", json.dumps(large_document(2000))) == "OK"
     meet(three, ["crdt"])
     assert json.loads(document(c, key)) == large_document(2000)
     alone(three)
     edit(b, key, "SET $.rows[7].id 99")
-    edit(a, key, "del")
+    if how == "script":  # A script runs without a pause, so it cannot remove each node.
+        assert a("EVAL", "return redis.call('DEL', KEYS[1])", 1, key) == 1
+    else:
+        edit(a, key, how)
     three.heal()
     meet(three, ["crdt"])
     assert [conn("EXISTS", key) for conn in (a, b, c)] == [0, 0, 0]
-    wait_until(lambda: conflict_paths(three, key) == {"$..id"})
-    wait_until(lambda: all(int(server.info()["tombstones"]) == 0 for server in three))
+    path = "$..id" if how == "script" else "$.rows[0].id"
+    wait_until(lambda: conflict_paths(three, key), 60)
+    assert conflict_paths(three, key) == {path}
+    wait_until(lambda: all(int(server.info()["tombstones"]) == 0 for server in three), 60)
 
 
 @pytest.mark.long

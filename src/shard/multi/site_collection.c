@@ -275,8 +275,10 @@ static void remove_collection_of_type(struct shard *s, struct store_crdt_collect
     const struct crdt_collection *b = &sb->crdt;
     const uint64_t count = crdt_collection_count(b, type);
     const struct site_bulk_options bulk = {.until_ms = hide_until_ms(s, b, type, options)};
+    const bool keeps_paths = type == ITEM_JSON && options.is_by_client &&
+                             site_json_can_remove_each_node(s, sb);
 
-    if (count > 0 && !(crdt_collection_has_elements(b, type) &&
+    if (count > 0 && !(crdt_collection_has_elements(b, type) && !keeps_paths &&
                        site_needs_bulk_write(s, b, count) && site_bulk_write(s, sb, type, bulk))) {
         /* A part of a document would look like a lost edit, so all of it is removed at once. */
         if (type == ITEM_JSON) options.elements_max = UINT64_MAX;

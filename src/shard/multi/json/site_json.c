@@ -2,6 +2,7 @@
 /* Applies a command's edits of a JSON document as writes of single cells. See site_json.h. */
 #include "shard/multi/json/site_json.h"
 
+#include "base/coroutine.h"
 #include "base/hash.h"
 #include "base/mutation.h"
 #include "data/multi/json_plan.h"
@@ -17,6 +18,13 @@ static bool keeps_headers(const struct shard *s)
 {
     return !s->evict.options.is_mirror && s->reshard.is_complete &&
            !MUTATED(s->config.site_bugs.json_removes_headers);
+}
+
+/* Reports the work of one written or removed node. A large request may be suspended here. */
+static void charge_node(const struct document_writer *w)
+{
+    coroutine_charge(w->shard->config.mem,
+                     SITE_WORK_ELEMENT * crdt_collection_work_units(&w->sb->crdt, 1));
 }
 
 static void put_element(const struct document_writer *w, struct bytes key, struct bytes value)
@@ -82,6 +90,7 @@ static void remove_descendants(const struct document_writer *w, struct json_pref
             if (crdt_json_find_container(b, buf_bytes(&key), &child))
                 buf_put(&stack, &child, sizeof child);
             remove_element(w, buf_bytes(&key));
+            charge_node(w);
         }
         if (!keeps_headers(w->shard)) remove_element(w, json_header_key(&container));
     }
@@ -159,6 +168,7 @@ static void apply_edit(const struct document_writer *w, const struct json_edit *
             add_to_number(w, edit, &write);
         else
             apply_write(w, &write);
+        charge_node(w);
     }
     buf_free(&plan);
 }
@@ -181,6 +191,17 @@ void site_json_write(struct shard *s, struct store_crdt_collection *sb, const st
         site_collection_write_cell(s, sb, (struct cell_name){ITEM_JSON, e->field}, *e);
         mark_array_changed(&w, e->field);
     }
+}
+
+bool site_json_can_remove_each_node(const struct shard *s, const struct store_crdt_collection *sb)
+{
+    /* Each removal logs the document's key and a tree key, and the entry must fit into memory. */
+    enum { REMOVALS_MAX = 100000, KEY_BYTES_PER_REMOVAL = 128 };
+    const uint64_t removals = crdt_collection_count(&sb->crdt, ITEM_JSON) *
+                              (1 + sb->key.len / KEY_BYTES_PER_REMOVAL);
+
+    return s->eval.is_in_steps && keeps_headers(s) && !sb->crdt.cells.c.tree.has_long_keys &&
+           s->site->n_removed + removals <= REMOVALS_MAX;
 }
 
 bool site_json_remove_document(struct shard *s, struct store_crdt_collection *sb, bool is_by_client)

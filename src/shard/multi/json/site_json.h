@@ -10,6 +10,9 @@
 
 /* Applies a command's edit, or its PUT or REMOVE of one tree element. */
 void site_json_write(struct shard *s, struct store_crdt_collection *sb, const struct effect *e);
+/* Returns whether a large document can be removed node by node instead of by a bulk write. A bulk
+ * write also removes the headers, which CONFLICTS needs for the paths of lost edits. */
+bool site_json_can_remove_each_node(const struct shard *s, const struct store_crdt_collection *sb);
 /* Removes all nodes of the document that a path reaches. Returns false, with nothing changed, if
  * the caller must remove every element instead, because no conflict needs to be reported. */
 MUST_USE bool site_json_remove_document(struct shard *s, struct store_crdt_collection *sb,

@@ -92,6 +92,33 @@ def test_siblings_refuse_the_change_unless_the_command_has_a_rule(three):
     assert obstacles(dry_run(three[0], name, "SHARDS", 2)) == {}
 
 
+def test_documents_are_checked(three):
+    name = create(three, "MODE", "raft")
+    write(three[0], ("JSON.SET", f"{name}:fits", "$", json.dumps([0] * 9998)),
+          ("JSON.SET", f"{name}:many", "$", json.dumps([0] * 9999)),
+          ("JSON.SET", f"{name}:long", "$", json.dumps({"a": ["x" * (8 << 20)]})),
+          ("JSON.SET", f"{name}:new", "$", "{}", "NX"), ("JSON.ARRPOP", f"{name}:fits"),
+          ("JSON.ARRAPPEND", f"{name}:fits", "$", 0))
+    assert obstacles(dry_run(three[1], name, "MODE", "paxos", code=1)) == {
+        "large-collection": (2, [f"{name}:long", f"{name}:many"])}
+    multi = dry_run(three[1], name, "MODE", "multi", code=1)
+    assert obstacles(multi) == {"large-element": (1, [f"{name}:long"])}
+    assert commands(multi) == {("json.set", "", TWICE), ("json.arrpop", "", TWICE)}
+
+
+def test_concurrent_values_in_a_document_are_siblings(three):
+    name = create(three, "MODE", "multi", "CONFLICT", "siblings", "SHARDS", 1)
+    write(three[0], ("JSON.SET", f"{name}:cart", "$", json.dumps([0] * 5000)),
+          ("JSON.SET", f"{name}:same", "$", "[0]"), ("VSET", f"{name}:same", "", 0, "$[0]"),
+          ("VSET", f"{name}:cart", "", 1, "$[-1]"))
+    for mode in "raft", "paxos":
+        assert obstacles(dry_run(three[0], name, "MODE", mode, code=1)) == {
+            "siblings": (1, [f"{name}:cart"])}
+    assert obstacles(dry_run(three[0], name, "MODE", "raft", "SIBLINGS", "latest")) == {}
+    write(three[0], ("JSON.SET", f"{name}:cart", "$[-1]", 1))
+    assert obstacles(dry_run(three[0], name, "MODE", "raft")) == {}
+
+
 def test_the_dry_run_lists_the_commands_of_all_servers(three):
     name, other = create(three, "MODE", "raft", "SHARDS", 3), create(three, "MODE", "raft")
     script = "redis.call('SET', KEYS[1], 1, 'NX') return redis.call('GET', KEYS[1])"

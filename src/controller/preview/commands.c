@@ -35,7 +35,8 @@ static bool delivers_element(const struct command *c)
 {
     return site_is_pop_command(c->id) ||
            ((c->flags & CF_BLOCKING) != 0 && (c->flags & CF_WRITE) != 0) ||
-           c->id == COMMAND_HGETDEL || c->id == COMMAND_XCLAIM || c->id == COMMAND_XAUTOCLAIM;
+           c->id == COMMAND_HGETDEL || c->id == COMMAND_XCLAIM || c->id == COMMAND_XAUTOCLAIM ||
+           c->id == COMMAND_JSON_ARRPOP;
 }
 
 static struct verdict judge_call(const struct command *c, const struct policy *p)

@@ -2,6 +2,7 @@
 /* Finds the keys and locks that would stop a logical resharding. See suitability.h. */
 #include "shard/reshard/suitability.h"
 
+#include "data/multi/crdt_json.h"
 #include "data/multi/siblings.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
@@ -109,6 +110,47 @@ static bool has_large_element(struct search_step *x, const struct collection *c,
     return is_large;
 }
 
+/* Returns whether the tree element `e` is a scalar of the document for which VGET would return
+ * different values. */
+static bool is_unresolved_scalar(struct shard *s, struct crdt_collection *b,
+                                 const struct tree_element *e)
+{
+    struct json_prefix prefix;
+    bool differ = false;
+
+    if (json_key_is_header(e->key) || crdt_json_is_container(e->key, e->value, &prefix))
+        return false;
+    const struct reg *r =
+        &site_collection_load_cell(s->site, b, (struct cell_name){ITEM_JSON, e->key})->reg;
+    for (uint32_t i = 1; i < r->n && !differ; i++)
+        differ = !crdt_json_is_same_value(r->at[0].value, r->at[i].value);
+    return differ && crdt_json_is_reachable(b, e->key);
+}
+
+/* Examines a document's elements from `rank` on. If some remain, the search continues with it. */
+static bool document_has_siblings(struct search_step *x, struct bytes key, uint64_t rank)
+{
+    const uint64_t end = rank + STEP_UNITS;
+    struct store_crdt_collection sb;
+    struct tree_iter walk;
+    struct tree_element e;
+    bool found = false;
+
+    site_collection_open(x->shard, &sb, key, x->shard->next_entry.index);
+    const struct tree *t = crdt_json_tree(&sb.crdt);
+    if (rank < t->count) {
+        for (tree_seek_rank(&walk, t, rank); !found && rank < end && tree_next(&walk, &e); rank++)
+            found = is_unresolved_scalar(x->shard, &sb.crdt, &e);
+        tree_iter_close(&walk);
+    }
+    if (!found && rank < t->count) {
+        x->search->position = key_position_of(key).v;
+        x->search->rank = rank;
+    }
+    crdt_collection_close(&sb.crdt);
+    return found;
+}
+
 static void examine_collection(struct search_step *x, struct bytes key, const struct item *item,
                                uint64_t rank)
 {
@@ -117,11 +159,15 @@ static void examine_collection(struct search_step *x, struct bytes key, const st
 
     collection_open(&c, item->value, &pages, mem_temporary(x->shard->config.mem));
     x->tree = c.id;
-    if (wants(x, OBSTACLE_LARGE_COLLECTION) && exceeds_paxos_limits(&c, item->type, key))
+    if (rank == 0 && wants(x, OBSTACLE_LARGE_COLLECTION) &&
+        exceeds_paxos_limits(&c, item->type, key))
         report(x, OBSTACLE_LARGE_COLLECTION, key);
     if (wants(x, OBSTACLE_LARGE_ELEMENT) && has_large_element(x, &c, key, rank))
         report(x, OBSTACLE_LARGE_ELEMENT, key);
     collection_close(&c);
+    if (item->type == ITEM_JSON && wants(x, OBSTACLE_SIBLINGS) &&
+        document_has_siblings(x, key, rank))
+        report(x, OBSTACLE_SIBLINGS, key);
 }
 
 /* ---- keys ---- */

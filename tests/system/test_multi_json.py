@@ -293,6 +293,23 @@ def test_a_large_document_is_deleted_while_another_server_edits_it(three, how):
 
 
 @pytest.mark.long
+def test_the_delete_of_a_large_document_reports_earlier_lost_edits(three):
+    key, (a, b) = "crdt:earlier", (server.conn(timeout=120) for server in three.servers[:2])
+    assert a("JSON.SET", key, "$", json.dumps({**large_document(1000), "o": {"n": 1}})) == "OK"
+    meet(three, ["crdt"])
+    alone(three)
+    edit(a, key, "DEL $.o")
+    edit(b, key, "SET $.o.n 2; SET $.arrived 1")
+    three.heal()
+    three.isolate(three[2])  # The lost edit stays until this server has the first delete.
+    wait_until(lambda: a("JSON.GET", key, "$.arrived") == b"[1]")
+    edit(a, key, "del")
+    three.heal()
+    meet(three, ["crdt"])
+    wait_until(lambda: conflict_paths(three, key) == {"$.o.n"}, 60)
+
+
+@pytest.mark.long
 def test_reshardings_and_changes_of_mode(three):
     create(three, "moved")
     keys = [*edit_apart(three, ["moved"]), "moved:large"]

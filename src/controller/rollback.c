@@ -36,6 +36,7 @@
 #include "data/collection/batch.h"
 #include "data/collection/field_ttl.h"
 #include "data/feed/change.h"
+#include "data/multi/crdt_json.h"
 #include "data/string/chunks.h"
 #include "data/type.h"
 #include "meta/reshard.h"
@@ -133,6 +134,28 @@ static void append_edit_fields(struct buf *out, const struct effect *e, const st
         append_json_string_field(out, "value", e->value);
 }
 
+/* Returns whether `e` writes or removes one node of a JSON document, as MODE multi does. */
+static bool is_json_node_change(const struct effect *e)
+{
+    return json_key_is_valid(e->field) && !json_key_is_header(e->field) &&
+           (e->kind == EFFECT_REMOVE || json_element_is_valid(e->field, e->value));
+}
+
+static void append_json_node_fields(struct buf *out, const struct effect *e)
+{
+    struct buf text = buf_new(out->mem);
+
+    append_json_string_field(out, "field", e->field);
+    crdt_json_put_short_path(&text, e->field);
+    append_json_string_field(out, "path", buf_bytes(&text));
+    if (e->kind != EFFECT_REMOVE) {
+        text.len = 0;
+        crdt_json_put_text(&text, e->value, SIZE_MAX);
+        append_json_string_field(out, "value", buf_bytes(&text));
+    }
+    buf_free(&text);
+}
+
 static void append_effect_line(struct buf *out, uint32_t shard, const struct rollback_entry *entry,
                                const struct effect *e)
 {
@@ -149,6 +172,8 @@ static void append_effect_line(struct buf *out, uint32_t shard, const struct rol
     append_json_string_field(out, "key", e->key);
     if (is_edit)
         append_edit_fields(out, e, &edit);
+    else if (is_json_node_change(e))
+        append_json_node_fields(out, e);
     else if (e->field.len > 0)
         append_element_fields(out, e);
     else if (e->kind == EFFECT_PUT || e->kind == EFFECT_ADD)

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """A MODE multi or paxos replica with a corrupt write-ahead log is repaired without an operator."""
+import json
+import pathlib
+
 import pytest
 
 import sites
@@ -170,6 +173,31 @@ def test_only_the_lost_writes_after_the_corrupt_record_are_listed(make_cluster):
     assert rolled_back(cluster) == {"m:lost": {"2"}}
     wait_until(lambda: victim.info()["rollback_entries"] == "1")
     cluster.wait_equal_digests("m")
+
+
+@pytest.mark.long
+def test_lost_edits_of_a_document_are_listed_with_names_and_texts(make_cluster):
+    cluster = make_cluster(3)
+    sites.create(cluster, "m")
+    group, victim = group_of(cluster, "m"), cluster[1]
+    count_up(victim, ["m"])
+    with victim.conn() as c:
+        assert c("JSON.SET", "m:k", "$", '{"a":1,"o":{"n":1},"l":[]}') == "OK"
+        assert c("WAIT", 2, 20000) == 2
+        for server in cluster.others(victim):
+            server.kill9()
+        assert c.pipeline([("JSON.DEL", "m:k", "a"), ("JSON.SET", "m:k", "o.n", '"x"'),
+                           ("JSON.ARRAPPEND", "m:k", "l", 2.5)]) == [1, "OK", 1]
+    kill_when_durable(victim)
+    corrupt(victim, group, "entry body")
+    for server in cluster:
+        server.start()
+    lines = wait_until(lambda: [json.loads(line)
+                                for file in pathlib.Path(victim.data, "rollback").glob("*.jsonl")
+                                for line in file.read_text().splitlines()], 60)
+    assert [(line["change"], line["path"], line.get("value")) for line in lines
+            if "path" in line] == [("remove", "$.a", None), ("put", "$..n", '"x"'),
+                                   ("put", "$..[*]", "2.5")]
 
 
 @pytest.mark.long

@@ -6,6 +6,7 @@
 #include <math.h>
 
 #include "base/check.h"
+#include "data/json/path/path.h"
 #include "data/json/text/writer.h"
 
 /* ---- Structure ---- */
@@ -175,4 +176,23 @@ void crdt_json_put_text(struct buf *out, struct bytes value, size_t max_bytes)
         buf_put(out, node.kind == JSON_ARRAY ? "[]" : "{}", 2);
     else
         json_put_node(out, NULL, &node);
+}
+
+void crdt_json_put_short_path(struct buf *out, struct bytes key)
+{
+    struct json_key k;
+
+    check(json_key_decode(key, &k));
+    buf_put_u8(out, '$');
+    if (k.kind == JSON_KEY_ROOT) return;
+    if (k.depth > 1) buf_put(out, "..", 2);
+    const size_t step_at = out->len;
+    if (k.kind == JSON_KEY_MEMBER)
+        json_put_step(out, &(struct json_step){.is_name = true, .name = k.step});
+    else
+        buf_put(out, "[*]", 3);
+    if (k.depth > 1 && out->at[step_at] == '.') {
+        out->len--;
+        memmove(out->at + step_at, out->at + step_at + 1, out->len - step_at);
+    }
 }

@@ -63,3 +63,6 @@ bool crdt_json_is_same_value(struct bytes a, struct bytes b);
 /* Appends the JSON text of a stored node. A container is written as empty. A string is cut off
  * after about `max_bytes`. */
 void crdt_json_put_text(struct buf *out, struct bytes value, size_t max_bytes);
+/* Appends the path that follows from a node's valid tree key alone. Below the root's children, that
+ * path matches the node's name at any depth. An array index is unknown, and is written as "*". */
+void crdt_json_put_short_path(struct buf *out, struct bytes key);

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Records the conflicts of a JSON document for CONFLICTS. A record has the node's path, and its
  * values are JSON texts. */
-#include "data/json/path/path.h"
 #include "data/number.h"
 #include "shard/multi/json/site_json.h"
 
@@ -13,20 +12,10 @@ enum { TEXT_BYTES_MAX = 256 };
 static void put_path(const struct site_named_cell *at, struct buf *out)
 {
     struct json_document d;
-    struct json_key k;
 
     crdt_json_open(&d, at->collection);
-    if (!json_document_put_path(&d, at->name.field, out)) {
-        check(json_key_decode(at->name.field, &k));
-        buf_put(out, "$..", 3);
-        const size_t step_at = out->len;
-        if (k.kind == JSON_KEY_MEMBER)
-            json_put_step(out, &(struct json_step){.is_name = true, .name = k.step});
-        else
-            buf_put(out, "[*]", 3);
-        if (out->at[step_at] == '.')
-            memmove(out->at + step_at, out->at + step_at + 1, --out->len - step_at);
-    }
+    if (!json_document_put_path(&d, at->name.field, out))
+        crdt_json_put_short_path(out, at->name.field);
     json_document_close(&d);
 }
 

@@ -22,10 +22,15 @@ DEEP, DEEPEST = '{"a":' * 127 + "0" + "}" * 127, "$" + ".a" * 127
 # and the path in CONFLICTS. Commands are separated by "; ". Those in lower case are not of JSON.
 MORE_ROWS = [
     ('{"a":{"b":{"c":1}}}', "del", "SET $.a.b.d 2", ["null"], "$.a.b.d"),
-    ('{"a":[{"b":[1]}]}', "DEL $.a", "ARRAPPEND $.a[0].b 2", ["{}"], "$.a[0].b[0]"),
+    ('{"a":[{"b":[1]}]}', "DEL $.a", "ARRAPPEND $.a[0].b 2", ["{}"], "$.a[*].b[*]"),
+    ('{"a":[{"n":0},{"n":1}]}', "DEL $.a", "SET $.a[1].n 2", ["{}"], "$.a[*].n"),
+    ('[{"n":0},{"n":1},{}]', "ARRTRIM $ 2 2", "SET $[1].n 2", ["[{}]"], "$[*].n"),
+    ("[0,1,2]", "ARRTRIM $ 2 2", "NUMINCRBY $[1] 5", ["[2]"], "$[*]"),
+    ('[0,{"a":[0,1]}]', "DEL $[1].a", "SET $[1].a[1] 2", ["[0,{}]"], "$[1].a[*]"),
+    ("[0,1]", "DEL $[1]", "SET $[1] 2", ["[0,2]"], "$[1]"),
     ('{"a":{"x":1}}', "CLEAR $", 'SET $.a["y.z"] {"n":[]}', ["{}"], '$.a["y.z"].n'),
     ('{"a":{"x":1}}', "SET $.a 5", "SET $.a.x 2", ['{"a":5}'], "$.a.x"),
-    ("null", "del; SET $ [1]", 'del; SET $ {"a":1}', ['{"a":1}'], "$[0]"),
+    ("null", "del; SET $ [1]", 'del; SET $ {"a":1}', ['{"a":1}'], "$[*]"),
     ('{"a":1}', 'SET $.a "x"', "NUMINCRBY $.a 1", ['{"a":"x"}'], "$.a"),
     ('{"a":1}', "NUMINCRBY $.a 0.5", "NUMINCRBY $.a 2", ['{"a":3.5}'], ""),
     ('{"a":1}', "SET $.a 2", "SET $.a 2", ['{"a":2}'], ""),
@@ -286,7 +291,7 @@ def test_a_large_document_is_deleted_while_another_server_edits_it(three, how):
     three.heal()
     meet(three, ["crdt"])
     assert [conn("EXISTS", key) for conn in (a, b, c)] == [0, 0, 0]
-    path = "$..id" if how == "script" else "$.rows[0].id"
+    path = "$..id" if how == "script" else "$.rows[*].id"
     wait_until(lambda: conflict_paths(three, key), 60)
     assert conflict_paths(three, key) == {path}
     wait_until(lambda: all(int(server.info()["tombstones"]) == 0 for server in three), 60)

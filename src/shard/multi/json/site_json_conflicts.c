@@ -1,22 +1,76 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Records the conflicts of a JSON document for CONFLICTS. A record has the node's path, and its
  * values are JSON texts. */
+#include "data/json/path/path.h"
 #include "data/number.h"
 #include "shard/multi/json/site_json.h"
 
 /* A record shows at most about this many bytes of a string. */
 enum { TEXT_BYTES_MAX = 256 };
 
-/* Appends the path of a node. If a bulk write has removed the headers above the node, the path
- * matches the node's name at any depth. */
+/* One step of a node's path, from a container to its child. */
+struct path_step {
+    struct bytes key; /* The tree key of the child. */
+    struct json_key parts;
+};
+
+/* Collects the steps from the node `key` up to the root. Returns false if a header is missing. */
+static bool collect_steps(const struct crdt_collection *b, struct bytes key,
+                          struct path_step steps[JSON_DEPTH_MAX], uint32_t *n)
+{
+    struct json_header header;
+
+    for (*n = 0; key.len > 1; key = header.container_key) {
+        struct path_step *step = &steps[(*n)++];
+
+        step->key = key;
+        if (!json_key_decode(key, &step->parts)) return false;
+        if (step->parts.depth == 1) break;
+        if (!crdt_json_find_header(b, step->parts.header, &header) ||
+            json_key_depth(header.container_key) != step->parts.depth - 1)
+            return false;
+    }
+    return true;
+}
+
+static int64_t index_of(const struct tree *t, const struct path_step *element)
+{
+    const struct bytes children_start = {element->key.at, element->parts.header.len + 1};
+
+    return (int64_t)(tree_rank(t, element->key) - tree_rank(t, children_start));
+}
+
+/* Appends the path of a node. An array element that is no longer in the document has no index, and
+ * is written as "[*]", because any number would name another element. If a bulk write has removed
+ * the headers above the node, the path matches the node's name at any depth. */
 static void put_path(const struct site_named_cell *at, struct buf *out)
 {
-    struct json_document d;
+    const struct tree *t = crdt_json_tree(at->collection);
+    struct path_step steps[JSON_DEPTH_MAX];
+    struct tree_element element;
+    struct bytes container_key;
+    bool is_reachable = true;
+    uint32_t n;
 
-    crdt_json_open(&d, at->collection);
-    if (!json_document_put_path(&d, at->name.field, out))
+    if (!collect_steps(at->collection, at->name.field, steps, &n)) {
         crdt_json_put_short_path(out, at->name.field);
-    json_document_close(&d);
+        return;
+    }
+    buf_put_u8(out, '$');
+    while (n-- > 0) {
+        const struct path_step *step = &steps[n];
+
+        /* The tree does not have the node's latest write yet, so the node's cell decides. */
+        is_reachable = is_reachable &&
+                       crdt_json_is_attached(at->collection, step->parts.header, &container_key) &&
+                       (n == 0 ? at->cell->reg.n > 0 : tree_find(t, step->key, &element));
+        if (step->parts.kind == JSON_KEY_MEMBER)
+            json_put_step(out, &(struct json_step){.is_name = true, .name = step->parts.step});
+        else if (is_reachable)
+            json_put_step(out, &(struct json_step){.index = index_of(t, step)});
+        else
+            buf_put(out, "[*]", 3);
+    }
 }
 
 static void add_version(struct shard *s, struct buf *record, const struct value_version *v)

@@ -334,6 +334,28 @@ def test_reshardings_and_changes_of_mode(three):
 
 
 @pytest.mark.long
+def test_the_feed_follows_a_restore_in_parts(make_cluster, tmp_path):
+    source, target = make_cluster(1), make_cluster(1)
+    for cluster in source, target:
+        create(cluster, "app")
+    assert source[0].ask("JSON.SET", "app:k", "$", json.dumps(large_document(3000))) == "OK"
+    done = run("backup", tmp_path / "backup", "--server", f"127.0.0.1:{source[0].port}")
+    assert done.returncode == 0, done.stderr
+    live, late = Follower(target[0], "app"), Follower(target[0], "app")
+    for follower in live, late:
+        follower.check(target[0])
+    with ThreadPoolExecutor(1) as pool:
+        restore = pool.submit(run, "restore", tmp_path / "backup", "--overwrite",
+                              "--server", f"127.0.0.1:{target[0].port}")
+        while not restore.done():
+            live.read(target[0], block=10)
+    assert restore.result().returncode == 0, restore.result().stderr
+    assert json.loads(document(target[0].ask, "app:k")) == large_document(3000)
+    for follower in live, late:
+        follower.check(target[0])
+
+
+@pytest.mark.long
 def test_edits_during_changes_of_mode(three):
     """The destination gets edits from MODE raft, and tree elements from MODE multi."""
     r = random.Random(1)

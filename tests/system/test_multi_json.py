@@ -9,6 +9,7 @@ import pytest
 from cluster import ROOT, Cluster, run, wait_until
 from sites import ARGS, alone, create, let_time_pass, meet, outlive_logs
 from test_feed_multi import Follower
+from test_logical_copy import change, during_the_copy, fill
 from test_mode_change import set_mode
 from test_multi_mirror import Copier
 from wire import Error, table, text
@@ -175,6 +176,62 @@ def test_concurrent_values_stay_available(three):
             assert isinstance(a(*refused), Error), refused
 
 
+def add_values(server, key, path, *values):
+    assert [server.ask("VSET", key, "", value, path) for value in values] == ["OK"] * len(values)
+
+
+def values_at(server, key, path):
+    return [json.loads(value) for value in server.ask("VGET", key, path)[1]]
+
+
+@pytest.mark.parametrize("conflict,servers", [("siblings", 1)] + [
+    pytest.param(name, 3, marks=pytest.mark.long) for name in ("siblings", "merge", "crdt")])
+def test_a_resharding_keeps_concurrent_values(make_cluster, conflict, servers):
+    cluster, large = make_cluster(servers), "x" * (2 << 20)
+    server = cluster[0]
+    create(cluster, "app", "CONFLICT", conflict, *CONFLICTS[conflict], "SHARDS", 1)
+    fill(server)
+    keys = [f"app:{i}" for i in range(8)]
+    for key in keys:
+        edit(server.ask, key, 'SET $ {"a":[0,1],"late":0,"resolved":0}; expire 5000')
+        add_values(server, key, "$.a[1]", '"two"', 3)
+        add_values(server, key, "$.resolved", 1)
+    edit(server.ask, "app:root", "SET $ 1")
+    add_values(server, "app:root", "$", 2)
+    with during_the_copy(cluster, "SHARDS", 3) as result:
+        for key in keys:
+            add_values(server, key, "$.late", 1)
+            edit(server.ask, key, "SET $.resolved 1")
+        add_values(server, "app:root", "$", json.dumps(large), "null")
+    assert result == ["OK"]
+    change(cluster, "SHARDS", 2)
+    for server in cluster:
+        assert values_at(server, "app:root", "$") == [1, 2, large, None]
+        for key in keys:
+            assert document(server.ask, key) == '{"a":[0,3],"late":1,"resolved":1}'
+            assert [values_at(server, key, path) for path in ("$.a[1]", "$.late", "$.resolved")] \
+                == [[1, "two", 3], [0, 1], [1]]
+            assert server.ask("TTL", key) > 0
+    context, _ = server.ask("VGET", "app:0", "$.a[1]")
+    assert server.ask("VSET", "app:0", context, 4, "$.a[1]") == "OK"
+    assert values_at(server, "app:0", "$.a[1]") == [4]
+
+
+@pytest.mark.parametrize("mode", ["raft", pytest.param("paxos", marks=pytest.mark.long)])
+def test_concurrent_values_cancel_a_copy_that_would_drop_them(make_cluster, mode):
+    cluster = make_cluster(1)
+    server = cluster[0]
+    create(cluster, "app", "CONFLICT", "siblings", "SHARDS", 1)
+    fill(server)
+    edit(server.ask, "app:cart", 'SET $ {"n":1}')
+    with during_the_copy(cluster, "MODE", mode) as result:
+        add_values(server, "app:cart", "$.n", 2)
+    assert "SIBLINGS" in result[0] and "key 'app:cart'" in server.log_text()
+    assert values_at(server, "app:cart", "$.n") == [1, 2]
+    change(cluster, "MODE", mode, "SIBLINGS", "latest")
+    assert document(server.ask, "app:cart") == '{"n":2}'
+
+
 def test_refusals(three):
     with three[0].conn(timeout=60) as c:
         assert c("JSON.SET", "strict:nx", "$", "{}", "NX").code == "MODE"
@@ -276,6 +333,28 @@ def large_document(n):
 
 
 @pytest.mark.long
+def test_the_feed_follows_a_restore_in_parts(make_cluster, tmp_path):
+    source, target = make_cluster(1), make_cluster(1)
+    for cluster in source, target:
+        create(cluster, "app")
+    assert source[0].ask("JSON.SET", "app:k", "$", json.dumps(large_document(3000))) == "OK"
+    done = run("backup", tmp_path / "backup", "--server", f"127.0.0.1:{source[0].port}")
+    assert done.returncode == 0, done.stderr
+    live, late = Follower(target[0], "app"), Follower(target[0], "app")
+    for follower in live, late:
+        follower.check(target[0])
+    with ThreadPoolExecutor(1) as pool:
+        restore = pool.submit(run, "restore", tmp_path / "backup", "--overwrite",
+                              "--server", f"127.0.0.1:{target[0].port}")
+        while not restore.done():
+            live.read(target[0], block=10)
+    assert restore.result().returncode == 0, restore.result().stderr
+    assert json.loads(document(target[0].ask, "app:k")) == large_document(3000)
+    for follower in live, late:
+        follower.check(target[0])
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["del", "unlink", "DEL $", "script"])
 def test_a_large_document_is_deleted_while_another_server_edits_it(three, how):
     key, (a, b, c) = f"crdt:large {how}", (server.conn(timeout=120) for server in three)
@@ -334,28 +413,6 @@ def test_reshardings_and_changes_of_mode(three):
 
 
 @pytest.mark.long
-def test_the_feed_follows_a_restore_in_parts(make_cluster, tmp_path):
-    source, target = make_cluster(1), make_cluster(1)
-    for cluster in source, target:
-        create(cluster, "app")
-    assert source[0].ask("JSON.SET", "app:k", "$", json.dumps(large_document(3000))) == "OK"
-    done = run("backup", tmp_path / "backup", "--server", f"127.0.0.1:{source[0].port}")
-    assert done.returncode == 0, done.stderr
-    live, late = Follower(target[0], "app"), Follower(target[0], "app")
-    for follower in live, late:
-        follower.check(target[0])
-    with ThreadPoolExecutor(1) as pool:
-        restore = pool.submit(run, "restore", tmp_path / "backup", "--overwrite",
-                              "--server", f"127.0.0.1:{target[0].port}")
-        while not restore.done():
-            live.read(target[0], block=10)
-    assert restore.result().returncode == 0, restore.result().stderr
-    assert json.loads(document(target[0].ask, "app:k")) == large_document(3000)
-    for follower in live, late:
-        follower.check(target[0])
-
-
-@pytest.mark.long
 def test_edits_during_changes_of_mode(three):
     """The destination gets edits from MODE raft, and tree elements from MODE multi."""
     r = random.Random(1)
@@ -363,14 +420,14 @@ def test_edits_during_changes_of_mode(three):
     with three[0].conn(timeout=60) as c, ThreadPoolExecutor(1) as pool:
         assert c("JSON.SET", "busy:ballast", "$", json.dumps(large_document(3000))) == "OK"
         for mode in "multi", "raft":
-            change, keys = pool.submit(set_mode, three, "busy", mode), [str(i) for i in range(8)]
-            while not change.done():
+            changing, keys = pool.submit(set_mode, three, "busy", mode), [str(i) for i in range(8)]
+            while not changing.done():
                 name, key, *args = random_command(r, keys)
                 if name.startswith("JSON."):
                     reply = c(name, f"busy:{key}", *args)
                     expected = c(name, f"control{key}", *args)
                     assert isinstance(reply, Error) == isinstance(expected, Error), reply
-            change.result()
+            changing.result()
             for key in keys:
                 assert sorted_document(document(c, f"busy:{key}")) == \
                     sorted_document(document(c, f"control{key}")), (mode, key)

@@ -390,6 +390,7 @@ enum site_feed_result site_feed_read(struct shard *s, const struct site_feed_req
                                   .filter = request->filter,
                                   .is_full = request->is_full,
                                   .for_leader = request->for_leader,
+                                  .reports_json_siblings = request->reports_json_siblings,
                                   .siblings_form = request->siblings,
                                   .cursor = site_feed_cursor_new(mem),
                                   .changes = &out->changes,

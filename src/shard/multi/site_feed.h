@@ -36,6 +36,9 @@ struct site_feed_request {
     bool is_full;    /* The entry has the full form instead of JSON. */
     bool reports_idle; /* The result is an empty entry instead of SITE_FEED_IDLE. */
     enum site_feed_siblings siblings;
+    /* A JSON scalar with different concurrent values is one PUT for each value, the latest last.
+     * All but the first have the metadata of a further sibling (shard/reshard/batch.h). */
+    bool reports_json_siblings;
     bool for_leader; /* The reader is a resharding into another mode. */
     struct feed_filter filter;
     uint32_t first_slot, last_slot; /* The shard's hash slots, for the change `flush`. */

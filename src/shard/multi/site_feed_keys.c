@@ -5,7 +5,7 @@
 
 #include "base/mutation.h"
 #include "data/collection/field_ttl.h"
-#include "data/json/stored/layout.h"
+#include "data/multi/crdt_json.h"
 #include "data/type.h"
 #include "shard/reshard/batch.h"
 
@@ -331,6 +331,43 @@ static void put_element_effect(struct site_feed_builder *b, const struct tree_el
     put_effect(b, put);
 }
 
+/* Reports each concurrent value of the JSON element `e`. Returns false, and reports nothing, unless
+ * the element is a scalar for which VGET returns different values. */
+static bool put_json_siblings(struct site_feed_builder *b, const struct tree_element *e)
+{
+    struct crdt_collection *document = &b->key.stored.crdt;
+    struct effect put = {
+        .kind = EFFECT_PUT, .type = ITEM_JSON, .key = b->key.name, .field = e->key};
+    uint8_t meta[SIBLING_ORIGIN_BYTES];
+    struct json_prefix prefix;
+    struct visible_state shown;
+    bool differ = false;
+
+    if (b->shard->site->is_lww || json_key_is_header(e->key) ||
+        crdt_json_is_container(e->key, e->value, &prefix))
+        return false;
+    const struct cell *c = site_collection_load_cell(b->shard->site, document,
+                                                     (struct cell_name){ITEM_JSON, e->key});
+    for (uint32_t i = 1; i < c->reg.n && !differ; i++)
+        differ = !crdt_json_is_same_value(c->reg.at[0].value, c->reg.at[i].value);
+    if (!differ || !cell_visible_state(c, CRDT_COLLECTION_NOW_MS, &shown) || shown.has_increments)
+        return false;
+    /* The values of an orphan must not cancel a resharding, because no client can resolve them. */
+    if (b->siblings_form != SITE_FEED_SIBLINGS_WITH_ORIGINS &&
+        !crdt_json_is_reachable(document, e->key))
+        return false;
+    b->scratch.len = 0;
+    const struct value_version **versions = (void *)buf_extend(&b->scratch,
+                                                               c->reg.n * sizeof *versions);
+    const uint32_t n = reg_unexpired_versions(&c->reg, CRDT_COLLECTION_NOW_MS, versions);
+    for (uint32_t i = 0; i < n; i++) {
+        put.value = versions[i]->value;
+        if (i > 0) put.meta = sibling_origin_encode(meta, (struct sibling_origin){0});
+        append_string_effect(b, &put);
+    }
+    return n > 0;
+}
+
 /* Reports the TTL of a hash field, if it has one. The preceding put has removed any older TTL. */
 static void report_field_ttl(struct site_feed_builder *b, struct bytes field)
 {
@@ -358,6 +395,8 @@ static void report_stored_element(struct site_feed_builder *b, const struct tree
 {
     struct feed_change change = element_change(b, FEED_PUT, e->key);
 
+    b->key.needs_expire_change |= b->key.expire_at_ms != 0;
+    if (b->key.type == ITEM_JSON && b->reports_json_siblings && put_json_siblings(b, e)) return;
     change.value = e->value;
     if (b->key.type == ITEM_ZSET) {
         change.score = e->key.at[0] == PART_SCORES ? tree_key_score(e->key)
@@ -372,7 +411,6 @@ static void report_stored_element(struct site_feed_builder *b, const struct tree
     else
         put_change(b, change);
     if (b->key.type == ITEM_HASH) report_field_ttl(b, e->key);
-    b->key.needs_expire_change |= b->key.expire_at_ms != 0;
 }
 
 /* Reports the element of the open collection whose cell has this field. */

@@ -22,7 +22,7 @@
 struct site_feed_builder {
     struct shard *shard;
     struct feed_filter filter;
-    bool is_full, for_leader;
+    bool is_full, for_leader, reports_json_siblings;
     enum site_feed_siblings siblings_form;
     struct site_feed_cursor cursor;
     struct buf *changes;

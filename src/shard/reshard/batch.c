@@ -3,6 +3,7 @@
 #include "shard/reshard/batch.h"
 
 #include "base/check.h"
+#include "data/json/stored/edit_effect.h"
 #include "data/type.h"
 #include "shard/reshard/reshard.h"
 #include "shard/txn/record_codec.h"
@@ -159,12 +160,21 @@ bool sibling_origin_decode(struct bytes meta, struct sibling_origin *out)
     return meta.at[0] == ORIGIN_FIRST || meta.at[0] == ORIGIN_FURTHER;
 }
 
+/* Returns whether `e` writes a valid node of a JSON document. */
+static bool is_json_node_put(const struct effect *e)
+{
+    return e->kind == EFFECT_PUT && e->type == ITEM_JSON && e->field.len > 0 &&
+           !effect_is_json_edit(e) && json_accepts_effect(NULL, e) && !json_key_is_header(e->field);
+}
+
 /* The destination also compares each effect with the stored key (data/mirror_effects.h). */
 static bool is_valid_logical_key_effect(const struct effect *e)
 {
     struct sibling_origin origin;
 
     if (e->type == ITEM_TOMBSTONE || e->type == ITEM_CHUNKED_STRING) return false;
+    if (e->meta.len > 0 && is_json_node_put(e))
+        return sibling_origin_decode(e->meta, &origin) && !origin.is_first;
     if (e->meta.len > 0)
         return e->kind == EFFECT_PUT && e->type == ITEM_STRING && e->field.len == 0 &&
                sibling_origin_decode(e->meta, &origin);

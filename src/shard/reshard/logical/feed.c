@@ -50,6 +50,13 @@ static enum site_feed_siblings siblings_form(const struct shard *s)
                : SITE_FEED_SIBLINGS_RESOLVED;
 }
 
+/* Returns whether different concurrent values of a moving key cancel the resharding. */
+static bool refuses_siblings(const struct shard *s)
+{
+    return s->config.meta->reshard.siblings == RESHARD_SIBLINGS_REFUSE &&
+           siblings_form(s) == SITE_FEED_SIBLINGS_LISTED;
+}
+
 /* Replaces a list of siblings with the latest one. Returns whether all siblings were equal. */
 static bool keep_latest_sibling(struct effect *e)
 {
@@ -71,9 +78,9 @@ static enum source_pause route_feed_effect(struct shard *s, const struct effect 
 
     /* Only a snapshot begins with a flush, and the destinations are empty then. */
     if (e->kind == EFFECT_FLUSH) return PAUSE_DONE;
-    if (meta_is_siblings(e->meta) && !keep_latest_sibling(&sent) &&
-        s->config.meta->reshard.siblings == RESHARD_SIBLINGS_REFUSE &&
-        source_stream_for_key(s, e->key) != NULL)
+    const bool has_siblings = meta_is_siblings(e->meta) ? !keep_latest_sibling(&sent)
+                                                        : e->type == ITEM_JSON && e->meta.len > 0;
+    if (has_siblings && refuses_siblings(s) && source_stream_for_key(s, e->key) != NULL)
         return logical_fail(s, RESHARD_FAILURE_SIBLINGS, e->key);
     return logical_route_effect(s, &sent, budget_bytes);
 }
@@ -95,12 +102,14 @@ static enum source_pause read_site_entry(struct shard *s, struct source_status *
 {
     struct reshard_source *src = s->reshard.source;
     struct logical_source *l = src->logical;
-    const struct site_feed_request request = {.id = cursor_id(l),
-                                              .is_full = true,
-                                              .siblings = siblings_form(s),
-                                              .for_leader = s->config.meta->planned.policy.mode !=
-                                                            MODE_MULTI,
-                                              .now = s->wall};
+    const struct site_feed_request request = {
+        .id = cursor_id(l),
+        .is_full = true,
+        .siblings = siblings_form(s),
+        .reports_json_siblings = siblings_form(s) == SITE_FEED_SIBLINGS_WITH_ORIGINS ||
+                                 refuses_siblings(s),
+        .for_leader = s->config.meta->planned.policy.mode != MODE_MULTI,
+        .now = s->wall};
     struct site_feed_entry entry = {.id = buf_new(s->config.mem), .changes = l->effects};
     const enum site_feed_result result = site_feed_read(s, &request, &entry);
 

@@ -358,7 +358,12 @@ bool store_trim_memory(struct store *s)
     if (s->is_pinned) return false;
     update_cache_size(s);
     const uint64_t bytes_before = s->node_memory.cached_bytes;
+    const uint64_t pool_bytes_before = s->chunk_pool.bytes;
     compact_nodes(s, STEPS_PER_CALL);
+    /* Do not add to a pool that is too large. If a shard reads an evicted record in every event
+     * loop iteration, the compaction can add chunks as fast as the next call frees them. */
+    while (s->unused_bytes > 0 && s->chunk_pool.bytes > pool_bytes_before)
+        chunk_pool_shrink(&s->chunk_pool, 1);
     store_trim_chunk_pools(s);
     /* A page with uncommitted edits is in no memtable, so it counts as cached, but cannot be
      * evicted. More calls would not help until the edits are committed, or until the checkpoint

@@ -154,7 +154,10 @@ static enum feed_step multi_read_step(struct server *s, struct feed_job *job)
     switch (result) {
     case SITE_FEED_ENTRY: return on_entry_built(s, job);
     case SITE_FEED_IDLE: feed_multi_free_state(s, job); return FEED_STEP_IDLE;
-    case SITE_FEED_NEEDS_WAL_READ: group_state_mark_dirty(s, job->gs); break;
+    case SITE_FEED_NEEDS_WAL_READ:
+        /* An iteration of the replica may run this job again, so ask only to start a read. */
+        if (site_feed_can_start_wal_read(job->shard)) group_state_mark_dirty(s, job->gs);
+        break;
     case SITE_FEED_BUSY:
     case SITE_FEED_BEHIND: break;
     case SITE_FEED_MALFORMED: return feed_job_fail(job, ERROR_FEED_ID);

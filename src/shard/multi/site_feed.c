@@ -162,13 +162,18 @@ static enum site_feed_result report_log(struct site_feed_builder *b)
 
 /* ---- reading the log from disk ---- */
 
+bool site_feed_can_start_wal_read(const struct shard *s)
+{
+    return s->site->feed_load.wanted.v != 0 && !s->site->is_reading_wal;
+}
+
 void site_feed_on_iteration(struct shard *s, struct shard_out *out)
 {
     struct site_feed_load *load = &s->site->feed_load;
 
     out->progressed = out->progressed || load->has_ended;
     load->has_ended = false;
-    if (LIKELY(load->wanted.v == 0) || s->site->is_reading_wal) return;
+    if (LIKELY(!site_feed_can_start_wal_read(s))) return;
     site_request_wal_read(s, load->wanted, out);
     load->running = load->wanted;
     load->wanted.v = 0;

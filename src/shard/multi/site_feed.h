@@ -87,6 +87,9 @@ enum site_feed_result {
 MUST_USE enum site_feed_result site_feed_read(struct shard *s,
                                               const struct site_feed_request *request,
                                               struct site_feed_entry *out);
+/* Returns whether the replica's next iteration would start the read that SITE_FEED_NEEDS_WAL_READ
+ * has asked for. Returns false while a read is running. */
+bool site_feed_can_start_wal_read(const struct shard *s);
 /* Returns whether an entry with this sync point may be sent, because its data is on the site's
  * disk. The write-ahead log is synced up to `synced`. */
 bool site_feed_is_durable(const struct shard *s, struct site_feed_sync_point *sync_point,

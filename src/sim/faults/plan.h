@@ -161,6 +161,10 @@ enum reshard_action {
     ACTION_DISASTER,
     ACTION_CANCEL,
     ACTION_FLUSH,
+    /* SERVER REMOVE and SERVER REPLACE of a running server, and the removal of an isolated one. */
+    ACTION_REMOVE,
+    ACTION_REPLACE,
+    ACTION_ISOLATE_AND_REMOVE,
     ACTION_COUNT,
 };
 

@@ -110,11 +110,18 @@ static struct fault fault_for_action(struct world *w, enum reshard_action action
         [ACTION_FAILOVER] = FAULT_FAILOVER,
         [ACTION_DISK_FULL] = FAULT_DISK_FULL,
         [ACTION_FORCE_FAILOVER] = FAULT_FORCE_FAILOVER,
-        [ACTION_DISASTER] = FAULT_DISASTER};
+        [ACTION_DISASTER] = FAULT_DISASTER,
+        [ACTION_REMOVE] = FAULT_MEMBERSHIP,
+        [ACTION_REPLACE] = FAULT_MEMBERSHIP,
+        [ACTION_ISOLATE_AND_REMOVE] = FAULT_ISOLATE_AND_REMOVE};
     struct fault f = {.kind = kinds[action], .a = pick_victim_machine(w)};
 
     if (action == ACTION_FORCE_FAILOVER)
         f.param = (int64_t)prng_below(&w->fault_prng, OUTAGE_ISOLATE_TWO + 1);
+    if (f.kind == FAULT_MEMBERSHIP) {
+        f.param = action == ACTION_REMOVE ? MEMBER_REMOVE : MEMBER_REPLACE;
+        f.b = (uint32_t)prng_below(&w->fault_prng, w->plan->machines);
+    }
     return f.kind != 0 ? f : partition_for_action(w, action, f.a);
 }
 

@@ -18,6 +18,7 @@
                       .reshard = {.keyspaces = {"own"},                                            \
                                   .step_mask = ROUND_STEPS | 1u << STEP_CUTOVER}
 #define ADOPTS_FROM(mode) MODE_CHANGES, .reshard = {.keyspaces = {"fill"}, .default_mode = mode}
+#define REMOVALS(min, max) {FAULT_RESHARD, min, max, 0, 0, ACTION_REMOVE, ACTION_REPLACE}
 #define SEAL_FAULTS OUTAGES(3, 6), ACTIONS(ACTION_CUT_LINK, 1, 3), ACTIONS(ACTION_ISOLATE, 1, 2),  \
                     ACTIONS(ACTION_POWER_LOSS, 1, 3), ACTIONS(ACTION_CANCEL, 0, 1),                \
                     {FAULT_PARTITION_ONEWAY, 0, 2, 200, 2000, 0, 0}
@@ -78,6 +79,15 @@ static const struct plan plans[] = {
         .reshard = {.keyspaces = {"own"}, .changes_mode = true},
         .faults = {{FAULT_MEMBERSHIP, 6, 12, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE}, OUTAGES(0, 3)},
         .marks = {MARK_mode_cycles, MARK_server_commands},
+        .n_marks = 2,
+    },
+    {
+        .name = "mode-change-removals",
+        .about = "servers are removed and replaced at each step of a change of mode",
+        .machines = 5, .shards = 1, .faults_ms = 10000, LAN, MODE_CHANGES, .is_long = true,
+        .reshard = {.keyspaces = {"own"}, .changes_mode = true},
+        .faults = {REMOVALS(1, 2), OUTAGES(0, 3)},
+        .marks = {MARK_cutovers, MARK_removed_server_exits},
         .n_marks = 2,
     },
     {
@@ -168,10 +178,36 @@ static const struct plan plans[] = {
         .n_marks = 3,
     },
     {
+        .name = "seal-removals",
+        .about = "servers are removed and replaced during the sealing rounds without a leader",
+        .machines = 5, .shards = 1, .faults_ms = 8000, LAN, .is_long = true,
+        .workload = &workload_mode_change, .policies = {"MODE multi", "MODE paxos"},
+        .initial_level = META_FEATURE_LEVEL_MAX,
+        .reshard = {.keyspaces = {"own"}, .step_mask = ROUND_STEPS | 1u << STEP_COPY},
+        .faults = {REMOVALS(1, 2), OUTAGES(0, 3)},
+        .marks = {MARK_leaderless_seals, MARK_cutovers, MARK_removed_server_exits},
+        .n_marks = 3,
+    },
+    {
+        .name = "seal-unreachable",
+        .about = "a resharding without a leader continues after an unreachable server is removed",
+        .machines = 5, .shards = 1, .faults_ms = 10000, LAN, .is_long = true, .traits = PLAN_LOSSY,
+        .workload = &workload_mode_change, .policies = {"MODE multi", "MODE paxos"},
+        .initial_level = META_FEATURE_LEVEL_MAX,
+        .reshard = {.keyspaces = {"own"}, .step_mask = ROUND_STEPS | 1u << STEP_COPY},
+        .faults = {{FAULT_RESHARD, 1, 1, 3000, 12000, ACTION_ISOLATE_AND_REMOVE,
+                    ACTION_ISOLATE_AND_REMOVE}},
+        .marks = {MARK_leaderless_seals, MARK_cutovers, MARK_removed_server_exits},
+        .n_marks = 3,
+    },
+    {
         .name = "adopt-multi-moves",
         .about = "the replicas of a `default` of MODE multi move to other servers during ADOPT",
         .machines = 5, .shards = 1, .faults_ms = 10000, LAN, ADOPTS_FROM("multi"), .is_long = true,
-        .faults = {{FAULT_MEMBERSHIP, 4, 8, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE}, OUTAGES(1, 4)},
+        .faults = {
+            {FAULT_MEMBERSHIP, 4, 8, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE}, OUTAGES(1, 4),
+            REMOVALS(0, 1),
+        },
         .marks = {MARK_leaderless_seals, MARK_adoptions, MARK_server_commands},
         .n_marks = 3,
     },
@@ -179,7 +215,10 @@ static const struct plan plans[] = {
         .name = "adopt-paxos-moves",
         .about = "the replicas of a `default` of MODE paxos move to other servers during ADOPT",
         .machines = 5, .shards = 1, .faults_ms = 10000, LAN, ADOPTS_FROM("paxos"), .is_long = true,
-        .faults = {{FAULT_MEMBERSHIP, 4, 8, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE}, OUTAGES(1, 4)},
+        .faults = {
+            {FAULT_MEMBERSHIP, 4, 8, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE}, OUTAGES(1, 4),
+            REMOVALS(0, 1),
+        },
         .marks = {MARK_leaderless_seals, MARK_adoptions, MARK_server_commands},
         .n_marks = 3,
     },

@@ -266,6 +266,22 @@ static bool accepts_command(const struct machine *m, struct shard *s, const char
     return has_read;
 }
 
+/* Returns whether an operator has removed the server of a replica without a leader, and the server
+ * has not learned that. SERVER REMOVE loses the writes of such a replica even without a cutover. */
+static bool is_removed_while_unreachable(const struct machine *m, const struct shard *s)
+{
+    if (!m->is_removal_requested || !shard_is_leaderless(s) ||
+        (m->world->plan->traits & PLAN_LOSSY) == 0)
+        return false;
+    const struct server *server = m->process->server;
+    const struct meta_server *own = meta_server(&server->meta, server->identity.server);
+    const struct meta_server *newest = meta_server(reshard_newest_meta(m->world),
+                                                   server->identity.server);
+
+    return own != NULL && own->state != SERVER_LEAVING &&
+           (newest == NULL || newest->state == SERVER_LEAVING);
+}
+
 /* Checks the leader of a source shard after the cutover. The leader must refuse writes to moved
  * keys, and old keys must not reappear when it serves their prefix again (rules RS1 and RS7). */
 static void check_moved_keys(const struct machine *m, struct shard *s, struct key_move *d)
@@ -357,7 +373,8 @@ static void check_replica(struct reshard_check *c, const struct machine *m, stru
     const bool serves = shard_is_leaderless(s) ? group_state_is_leader(server_group_state_find(
                                                      m->process->server, shard_group(s)))
                                                : shard_is_ready_leader(s);
-    for (size_t i = 0; serves && (d = key_move_at(shard, i)) != NULL; i++)
+    const bool has_missed_removal = is_removed_while_unreachable(m, s);
+    for (size_t i = 0; serves && !has_missed_removal && (d = key_move_at(shard, i)) != NULL; i++)
         check_moved_keys(m, s, d);
     seal_check_replica(c->world, &c->record, s, &shard->checked_rounds);
     if (c->record.is_logical && (shard_is_leaderless(s) || shard->is_importing)) return;

@@ -78,8 +78,13 @@ struct controller_group { /* The controller's state for one Raft group. */
         uint32_t paused_members; /* A bit for each member that has paused too. */
         struct instant resend_at, deadline;
     } paxos_change;
-    /* The replica of a MODE multi mirror has yet to log the version of the shard's record. */
+    /* A MODE multi replica has yet to log the version of the shard's record, because the shard is a
+     * mirror or the replica is leaving. */
     bool must_log_version;
+    /* The version of the record in which the replica is leaving, and an index of the meta shard's
+     * log that includes that version (sites.c). */
+    uint64_t leaving_version;
+    struct log_index leaving_index;
     /* On the meta leader, during FAILOVER ... FORCE: the reports in which the replicas
      * state where their logs end. NULL if no report has arrived. */
     struct force_reports *force_reports;

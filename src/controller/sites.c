@@ -9,7 +9,8 @@
  *       no requests until it has that data.
  *     - A leaving site is in the record's `old` list and serves no requests. The site
  *       stays listed until the other sites have all its writes. Then the site is removed
- *       from the record, and its server deletes the replica (retire.c).
+ *       from the record, and its server deletes the replica (retire.c). A MODE multi site
+ *       reports that it is leaving only once that metadata would survive a restart.
  *
  * An unreachable site that stays does not block a change. An unreachable site that is
  * leaving does, because its last writes may exist nowhere else, unless an operator has
@@ -20,6 +21,7 @@
 #include "replication/multi/causal.h"
 #include "route/outage.h"
 #include "route/route.h"
+#include "shard/durable_commit.h"
 #include "shard/multi/site_mirror.h"
 #include "shard/repair.h"
 
@@ -196,6 +198,33 @@ static bool must_delay_mirror_list(struct server *s, struct group_state *gs,
     return record->import_replica.v == 0 && site_mirror_may_keep_list(gs->shard);
 }
 
+/* Returns whether a leaving replica must keep its old member list, because a restart could still
+ * bring back metadata in which the replica serves. The new list lets the other replicas drop this
+ * replica, so writes after such a restart would be lost. A server with a failed disk cannot wait,
+ * or it could never leave. */
+static bool must_delay_leaving(struct server *s, struct group_state *gs,
+                               const struct meta_shard *record)
+{
+    struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
+    struct controller_group *c = gs->controller;
+    bool must_step = false;
+
+    if (meta_shard_has_member(record, s->identity.server) || s->route->disks.own >= DISK_FULL ||
+        meta == NULL || meta->shard == NULL)
+        return false;
+    if (c->leaving_version != record->version) {
+        c->leaving_version = record->version;
+        c->leaving_index = shard_applied_index(meta->shard);
+    }
+    if (store_checkpoint_base(shard_store(meta->shard)).index.v >= c->leaving_index.v ||
+        shard_commit_is_logged(meta->shard, c->leaving_index, s->durable, &must_step))
+        return false;
+    if (must_step) group_state_mark_dirty(s, meta);
+    c->must_log_version = true;
+    group_state_mark_active(s, gs);
+    return true;
+}
+
 /* Passes the list of sites to the local MODE multi replica, but only if the list includes this
  * server. Otherwise the replica would forget which of its writes the other replicas have. */
 static void apply_multi_members(struct server *s, struct group_state *gs,
@@ -207,6 +236,7 @@ static void apply_multi_members(struct server *s, struct group_state *gs,
     gs->controller->must_log_version = false;
     if (!meta_shard_may_have_replica(record, s->identity.server)) return;
     if (reconcile_shard_policy(s, record)->mirror && must_delay_mirror_list(s, gs, record)) return;
+    if (must_delay_leaving(s, gs, record)) return;
     for (uint8_t i = 0; i < record->n_voters; i++)
         ids[n++] = record->voters[i];
     for (uint8_t i = 0; i < record->n_old; i++)

@@ -459,6 +459,32 @@ static bool would_strand_joining_server(const struct world *w, const struct faul
     return w->n_disks_lost > 0 || (w->plan->traits & PLAN_START_ALONE) != 0;
 }
 
+static void on_drained_restart_timer(void *ctx, uint64_t fault_index, uint64_t machine)
+{
+    struct world *w = ctx;
+    struct fault *f = &w->schedule.faults[fault_index];
+
+    if (w->is_quiet_period || w->machines[machine].process == NULL) return;
+    world_kill_server(w, (uint32_t)machine, false);
+    world_start_server(w, (uint32_t)machine);
+    *f = (struct fault){.kind = FAULT_PARTITION,
+                        .start_ns = w->time.now_ns - w->faults_began_ns,
+                        .duration_ns = f->duration_ns,
+                        .a = 1u << machine,
+                        .b = plan_all_machines_mask(w->plan)};
+    faults_begin_now(w, fault_index);
+}
+
+static void drain_and_schedule_restart(struct world *w, uint64_t fault_index, struct machine *m)
+{
+    const uint64_t restart_ns = w->time.now_ns +
+                                (uint64_t)w->schedule.faults[fault_index].param * NS_PER_MS;
+
+    m->engine_stalled_until_ns = restart_ns + 1;
+    operator_queue_server_command(w, MEMBER_DRAIN, m->index, 0);
+    timeline_schedule(&w->time, restart_ns, on_drained_restart_timer, w, fault_index, m->index);
+}
+
 /* Begins a fault. Returns true if the caller must schedule the end of the fault. */
 static bool begin_fault(struct world *w, uint64_t fault_index, struct machine *m)
 {
@@ -529,6 +555,7 @@ static bool begin_fault(struct world *w, uint64_t fault_index, struct machine *m
     case FAULT_LOST_DISK: lost_disk_begin(w, fault_index); return false;
     case FAULT_RESTORED_DISK: disk_image_save(m); return true;
     case FAULT_ISOLATE_AND_REMOVE: isolate_and_remove_server(w, m, false); return true;
+    case FAULT_DRAIN_AND_RESTART: drain_and_schedule_restart(w, fault_index, m); return false;
     case FAULT_EMPTY_DISK: return empty_disk_fault_begin(w, f, m);
     case FAULT_FIRST_START:
         if (!m->was_started && !m->is_removed && m->has_power) world_start_server(w, m->index);
@@ -595,6 +622,7 @@ static void end_fault(struct world *w, uint64_t fault_index, struct machine *m)
     case FAULT_ALTER_KEYSPACE:
     case FAULT_LOST_DISK:
     case FAULT_RESHARD:
+    case FAULT_DRAIN_AND_RESTART:
     case FAULT_FIRST_START: break;
     case FAULT_RESTORED_DISK: disk_image_restore(m); break;
     case FAULT_ISOLATE_AND_REMOVE: isolate_and_remove_server(w, m, true); break;

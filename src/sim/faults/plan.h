@@ -119,6 +119,9 @@ enum fault_kind {
     /* Waits until a resharding reaches the step `b` (enum reshard_step), and then performs the
      * action `param` (enum reshard_action). See reshard_faults.h. */
     FAULT_RESHARD,
+    /* Drains a server whose checkpoints stall, restarts it `param` ms later, and then isolates it.
+     * The server may restart with metadata from before the drain. */
+    FAULT_DRAIN_AND_RESTART,
     FAULT_KIND_END,
 };
 

@@ -7,6 +7,7 @@
 #include "controller/retention/former_replica.h"
 #include "route/outage.h"
 #include "server/module_states.h"
+#include "shard/durable_commit.h"
 #include "shard/multi/site_mirror.h"
 #include "shard/repair.h"
 #include "unit.h"
@@ -21,6 +22,7 @@ static struct {
     struct policy policy;
     uint32_t reachable, ready, writes_replicated, out_of_sync;
     bool is_version_pending;
+    uint64_t meta_applied, meta_logged, meta_checkpoint; /* Indexes of the meta shard's log. */
     uint64_t version; /* Version of the last list passed to shard_set_sites(). */
     uint32_t n_listed, listed, retries;
     enum notice_kind notice_kind; /* Kind of the last logged event. */
@@ -216,6 +218,40 @@ bool shard_are_sites_ready(const struct shard *s, const struct server_id *ids, u
     return true;
 }
 
+struct log_index shard_applied_index(const struct shard *s)
+{
+    (void)s;
+    return (struct log_index){world.meta_applied};
+}
+
+struct store *shard_store(struct shard *s)
+{
+    (void)s;
+    return NULL;
+}
+
+struct store_base store_checkpoint_base(const struct store *s)
+{
+    (void)s;
+    return (struct store_base){.index = {world.meta_checkpoint}};
+}
+
+bool shard_commit_is_logged(struct shard *s, struct log_index index, struct lsn durable,
+                            bool *must_step)
+{
+    (void)s;
+    (void)durable;
+    *must_step = world.meta_logged < index.v;
+    return !*must_step;
+}
+
+struct group_state *server_group_state_find(const struct server *s, struct group_id group)
+{
+    (void)s;
+    (void)group;
+    return &world.gs;
+}
+
 /* ---- tests ---- */
 
 /* A shard that is moving: servers 1 and 2 will hold the replicas, and server 3 is
@@ -277,6 +313,28 @@ static void leaving_site_gets_site_list_but_serves_no_requests(void **state)
     /* Even if the shard moves back to this server, the retiring replica must not serve. A
      * new replica will replace it. */
     assert_null(group_state_replica(gs));
+}
+
+static void leaving_site_gets_site_list_once_metadata_survives_a_restart(void **state)
+{
+    (void)state;
+    for (int cause = 0; cause < 3; cause++) {
+        struct group_state *gs = open_world();
+
+        world.s.identity.server.v = 3;
+        world.meta_applied = 7;
+        world.meta_logged = world.meta_checkpoint = 6;
+        sites_apply_shard_record(&world.s, gs, &moving);
+        assert_null(group_state_replica(gs));
+        assert_int_equal(world.n_listed, 0);
+
+        world.meta_applied = 9; /* Later entries do not extend the wait. */
+        if (cause == 0) world.meta_logged = 7;
+        if (cause == 1) world.meta_checkpoint = 7;
+        if (cause == 2) world.s.route->disks.own = DISK_FULL;
+        sites_apply_shard_record(&world.s, gs, &moving);
+        assert_int_equal(world.n_listed, 3);
+    }
 }
 
 static void move_completes_when_reachable_sites_have_all_writes(void **state)
@@ -369,6 +427,7 @@ int main(void)
         cmocka_unit_test(site_list_includes_leaving_site_until_settled),
         cmocka_unit_test(site_serves_requests_only_when_ready),
         cmocka_unit_test(leaving_site_gets_site_list_but_serves_no_requests),
+        cmocka_unit_test(leaving_site_gets_site_list_once_metadata_survives_a_restart),
         cmocka_unit_test(move_completes_when_reachable_sites_have_all_writes),
         cmocka_unit_test(move_waits_for_unreachable_leaving_site_unless_removed),
         cmocka_unit_test(change_of_a_mirror_waits_for_unreachable_voters),

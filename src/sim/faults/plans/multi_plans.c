@@ -328,6 +328,19 @@ static const struct plan plans[] = {
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
     },
     {
+        .name = "multi-drain-restarts",
+        .about = "a drained MODE multi replica restarts, and cannot reach the meta leader",
+        .machines = 4, .shards = 1, .faults_ms = 8000, .traits = PLAN_MULTI,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000,
+        .faults = {
+            {FAULT_DRAIN_AND_RESTART, 1, 3, 1000, 2500, 300, 1500},
+            {FAULT_MEMBERSHIP, 2, 6, 0, 0, MEMBER_ACTIVATE, MEMBER_ACTIVATE},
+        },
+        .marks = {MARK_ops_completed, MARK_server_commands},
+        .n_marks = 2,
+        .policies = {"MODE multi CONFLICT crdt"},
+    },
+    {
         .name = "multi-drain-kills",
         .about = "MODE multi on four servers that are often killed while they are drained",
         .machines = 4, .shards = 1, .faults_ms = 15000, .traits = PLAN_MULTI,

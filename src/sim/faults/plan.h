@@ -119,6 +119,9 @@ enum fault_kind {
     /* Waits until a resharding reaches the step `b` (enum reshard_step), and then performs the
      * action `param` (enum reshard_action). See reshard_faults.h. */
     FAULT_RESHARD,
+    /* Drains a server whose checkpoints stall, restarts it `param` ms later, and then isolates it.
+     * The server may restart with metadata from before the drain. */
+    FAULT_DRAIN_AND_RESTART,
     FAULT_KIND_END,
 };
 
@@ -161,6 +164,10 @@ enum reshard_action {
     ACTION_DISASTER,
     ACTION_CANCEL,
     ACTION_FLUSH,
+    /* SERVER REMOVE and SERVER REPLACE of a running server, and the removal of an isolated one. */
+    ACTION_REMOVE,
+    ACTION_REPLACE,
+    ACTION_ISOLATE_AND_REMOVE,
     ACTION_COUNT,
 };
 

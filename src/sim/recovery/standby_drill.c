@@ -7,9 +7,11 @@
  *  SB1  A mirror process stops only after a promotion. In particular, the source keeps its log.
  *  SB2  A promotion fails only before the first snapshot is complete.
  *  SB3  The standby catches up, and --compare then reports no difference despite further writes.
- *  SB4  --compare reports a changed value. */
+ *  SB4  --compare reports a changed value.
+ *  SB5  A standby that has caught up reports its cut to the source. */
 #include <stdio.h>
 
+#include "controller/retention/registrations.h"
 #include "data/mirror_cursor.h"
 #include "mirror/mirror.h"
 #include "sim/recovery/drill.h"
@@ -99,6 +101,28 @@ static void start_following(struct standby_drill *s, bool may_replace)
             world_fail(d->target, "the standby does not catch up (SB3): %s", tool_output(*t));
     } while (!is_following(*t));
     d->source->report.marks[MARK_difference_snapshots] += has_printed(*t, "keys that differ");
+}
+
+static bool has_received_cut(const struct world *source)
+{
+    for (uint32_t i = 0; i < source->plan->machines; i++) {
+        const struct process *p = source->machines[i].process;
+        if (p == NULL || p->server == NULL) continue;
+        const struct registration *r = registration_find_oldest(registrations_latest(p->server));
+        if (r != NULL && r->time_ms != 0) return true;
+    }
+    return false;
+}
+
+static void check_cut_is_reported(struct drill *d)
+{
+    const uint64_t deadline_ns = d->target->time.now_ns + CATCH_UP_TIMEOUT_S * NS_PER_SEC;
+
+    while (!has_received_cut(d->source)) {
+        if (d->target->time.now_ns > deadline_ns)
+            world_fail(d->target, "the standby does not report its cut (SB5)");
+        console_wait(d->console, 50);
+    }
 }
 
 static void disturb_mirrors(struct standby_drill *s)
@@ -241,7 +265,10 @@ static void run_round(struct standby_drill *s, int round)
     if (round > 0) console_call_for_keyspaces(d->console, "KEYSPACE ALTER", "MIRROR yes");
     ledger_set_activity(d->ledger, LEDGER_ALL);
     if (!may_be_incomplete) start_following(s, round > 0);
-    if (!may_be_incomplete && prng_chance(&d->prng, 250)) check_no_difference(d);
+    if (!may_be_incomplete && prng_chance(&d->prng, 250)) {
+        check_no_difference(d);
+        check_cut_is_reported(d);
+    }
     for (uint64_t n = prng_below(&d->prng, 4) + may_be_incomplete; n > 0; n--) {
         drill_wait_randomly(d, 800);
         disturb_mirrors(s);

@@ -125,7 +125,8 @@ def assert_refused(server, cause):
 @pytest.mark.parametrize("fresh", [True, False], ids=["new", "existing"])
 @pytest.mark.parametrize("option, limits, cause", [
     ("--nofile", range(4, 21), "open files"),
-    ("--as", [mb << 20 for mb in range(32, 136, 8)], "memory|address space"),
+    # With less address space, the libraries fail to initialize before sennit's code runs.
+    ("--as", [mb << 20 for mb in range(40, 136, 8)], "memory|address space"),
     ("--fsize", [1000, 5000, 50000], "large|full")], ids=["files", "memory", "file size"])
 def test_a_resource_limit_is_reported_as_such(server, fresh, option, limits, cause):
     skip_if_sanitized("the sanitizer's runtime needs descriptors and address space")
@@ -133,7 +134,9 @@ def test_a_resource_limit_is_reported_as_such(server, fresh, option, limits, cau
         create_data(server)
     refusals = 0
     for limit in limits:
-        if try_start(server, "prlimit", f"{option}={limit}"):
+        has_started = try_start(server, "prlimit", f"{option}={limit}")
+        server.process.is_exit_expected = True  # A ready server may reach the limit a moment later.
+        if has_started:
             server.end()
             break
         assert_refused(server, cause)

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // A rate limiter (rate-limiter-flexible) and a Redis Streams worker (redis-streams-broker) run in
 // each region of a MODE multi keyspace. Every accepted request counts one point and adds one job.
-// PORTS has one server of each region. test_regions.py partitions the regions on request.
+// PORTS has one server of each region. test_three_regions.py partitions the regions on request.
 'use strict';
 const assert = require('assert');
 const readline = require('readline');

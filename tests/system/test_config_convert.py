@@ -332,7 +332,7 @@ def test_the_commands_never_enable_the_user_default(one, rules):
 
 
 def test_a_selector_may_end_with_an_unknown_command():
-    done = convert("user app on >a +@all (~v +get +vsim)")
+    done = convert("user app on >a +@all (~v +get +bf.exists)")
     assert "dropped 1 rules" in done.stderr and "administrative commands" in done.stderr
     assert commands(done)[-1].endswith("(~v resetchannels -@all +get)")
 

@@ -177,8 +177,9 @@ def test_a_small_payload_cannot_make_much(make_cluster):
         assert c("LLEN", "k") == 133
         assert c("KEYSPACE", "CREATE", "m", "MODE", "multi") == "OK"
         assert "8 MB" in c("RESTORE", "m:k", 0, sealed(b"\1\1" + ones(32000)))
-        assert c("RESTORE", "m:k", 0, sealed(stream())).code == "MODE"
-        assert c("XADD", "m:k", "*", "f", "v").code == "MODE"
+        assert c("KEYSPACE", "CREATE", "p", "MODE", "paxos") == "OK"
+        assert c("RESTORE", "p:k", 0, sealed(stream())).code == "MODE"
+        assert c("XADD", "p:k", "*", "f", "v").code == "MODE"
 
 
 # ---- backups ----

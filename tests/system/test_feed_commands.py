@@ -25,6 +25,7 @@ KEYSPACES = {  # Name -> database and options.
 MIRROR_DATABASE = 8
 LIBRARY = ("#!lua name=feed\n"
            "redis.register_function('push', function(k) return redis.call('rpush', k[1], 1) end)")
+JSON = 'json.set j@ $ {"a":[1,2,3],"o":{"b":true},"n":1,"s":"x"}'
 
 # The cases of the migration, and these. The syntax is that of replication_cases.py.
 ALL_CASES = [case for case in CASES if "select" not in case] + f"""
@@ -38,6 +39,11 @@ setrange a@ 70000 x ; copy a@ b@ ; set a@ short ; getex b@ ex 900 ; bitfield b@ 
 {HASH} ; hpexpire h@ 10 fields 2 a b ; sleep ; hset h@ e 5 ; hpexpire h@ 10 fields 3 c d e ; sleep
 {STREAM} ; copy s@ t@ ; xtrim s@ maxlen 0 ; xadd t@ 5-1 a 007 a -1 b 18446744073709551615
 {HASH} ; move h@ 9 ; select 9 ; move h@ DB ; select DB ; copy h@ i@ db DB
+{JSON} ; json.arrappend j@ $.a 4 5 ; json.arrinsert j@ $.a 1 [6] ; json.arrpop j@ $.a 0
+{JSON} ; json.arrtrim j@ $.a 1 1 ; json.clear j@ $.o ; json.del j@ $.n ; json.forget j@ $.a[0]
+{JSON} ; json.numincrby j@ $.n 2 ; json.nummultby j@ $.n 3 ; json.strappend j@ $.s "y"
+{JSON} ; json.toggle j@ $.o.b ; json.merge j@ $ {{"o":null,"p":1}} ; json.mset j@ $.q 1 k@ $ []
+{JSON} ; expire j@ 900 ; copy j@ k@ ; rename j@ l@ ; json.del k@
 multi ; incr a@ ; lpush b@ 1 ; sadd c@ 1 ; del a@ ; hset a@ f 1 ; exec
 evalsha SHA 1 a@ ; fcall push 1 b@
 set a@ 1 ; vset a@ CONTEXT:a@ 2 ; vdel a@ CONTEXT:a@

@@ -105,7 +105,8 @@ def test_every_type_and_encoding(server, release):
         result = imported(server, redis.save())
         assert counts(result) == (len(keys), 0, 0) and result["libraries"] == has_library
         kinds = source.pipeline([("TYPE", key) for key in keys])
-        assert result["databases"] == [{"database": 0, **{k: kinds.count(k) for k in kinds}}]
+        by_type = {k: kinds.count(k) for k in [*kinds, "ReJSON-RL"]}
+        assert result["databases"] == [{"database": 0, **by_type}]
         assert counts(imported(server, redis.rdb)) == (0, len(keys), 0)
         assert differences(source, target) == []
         assert not has_library or target("FCALL", "filled", 0) == b"here"

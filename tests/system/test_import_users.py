@@ -41,7 +41,7 @@ def test_users_have_the_same_permissions_as_in_redis(sennit, release):
         if release != "redis-6.2":
             set_users(redis, "app (%W~log:* +@all)")
         if release == "redis-8.8":
-            set_users(redis, "app +vadd (~vectors +vsim)")
+            set_users(redis, "app +arset (~arrays +arget)")
         text = run_import(redis, sennit)
         assert "not migrated: app, off, ops; add --users" in text
         assert "would create the users: app" in run_import(redis, sennit, "--users", "--dry-run")

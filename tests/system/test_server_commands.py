@@ -367,7 +367,7 @@ def test_a_keyspace_made_again_is_empty(at):
     (("CREATE", "default", "MODE", "raft"), "ERR"),
     (("DROP", "default"), "ERR"),
     (("ALTER", "default", "SHARDS", "0"), "BADPOLICY"),
-    (("ALTER", "default", "MODE", "multi"), "BADPOLICY"),
+    (("ALTER", "default", "MODE", "multi", "ACK", "1"), "BADPOLICY"),
     (("ALTER", "nosuch", "READ", "any"), "NOKEYSPACE"),
     (("CREATE", "x"), "ERR"),
     (("NOSUCH",), "ERR"),

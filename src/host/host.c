@@ -576,6 +576,7 @@ int host_run(const struct config *config, const struct config_secrets *secrets,
         log_line(&h.log, LOG_WARNING, warnings->listed[i].text);
     log_memory_limit(&h);
     raise_open_file_limit(&h);
+    loop_prepare_process();
     if (!data_dir_open(&h.dir, config->data, &why)) return log_data_dir_error(&h, &why);
     if (h.dir.is_new)
         log_linef(&h.log, LOG_WARNING,

@@ -588,27 +588,25 @@ static bool add_to_epoll(struct loop *loop, int fd, void *what)
     return fd >= 0 && epoll_ctl(loop->epoll_fd, EPOLL_CTL_ADD, fd, &event) == 0;
 }
 
-/* Returns 0 if the process can open the descriptors of uv_loop_init(), or else an errno.
- * libuv aborts the process if it cannot create its first pipe. */
-static int check_free_descriptors(void)
+void loop_prepare_process(void)
 {
     int pair[2];
+    uv_loop_t first;
 
-    if (pipe2(pair, O_CLOEXEC) != 0) return errno;
-    const int third = dup(pair[0]), error = third < 0 ? errno : 0;
+    if (pipe2(pair, O_CLOEXEC) != 0) return;
+    const int third = dup(pair[0]);
     if (third >= 0) close(third);
     close(pair[0]);
     close(pair[1]);
-    return error;
+    if (third >= 0 && uv_loop_init(&first) == 0) check(uv_loop_close(&first) == 0);
 }
 
 /* Creates the descriptors that the loop sleeps on. Returns 0 or an errno. After an error
  * the process exits, so nothing is closed. */
 static int open_loop_descriptors(struct loop *loop)
 {
-    int error = check_free_descriptors();
+    const int error = -uv_loop_init(&loop->uv);
 
-    if (error == 0) error = -uv_loop_init(&loop->uv);
     if (error != 0) return error;
     loop->epoll_fd = epoll_create1(EPOLL_CLOEXEC);
     if (loop->epoll_fd < 0) return errno;

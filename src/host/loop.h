@@ -76,6 +76,10 @@ struct loop;
 
 /* Returns the number of descriptors that ordinary clients may not use. */
 uint32_t loop_fds_reserved(const struct config *config);
+/* Lets libuv create its process-wide pipe. libuv aborts the process if that fails, so call this
+ * function before other threads can take the last descriptors. Does nothing if fewer than three
+ * descriptors are free, because the store then fails to open. */
+void loop_prepare_process(void);
 /* Creates a loop, binds the ports and starts the threads. On failure, returns NULL and
  * writes an error message to `why`. */
 struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX]);

@@ -114,8 +114,10 @@ static void send_pipeline(struct workload_client *client)
         session->counters[type].session_min = session->counters[type].token_min;
     const uint64_t n_writes = prng_below(prng, WRITES_MAX + 1);
     for (uint64_t i = 0; i < n_writes; i++)
-        send_counter_command(client, (struct sent_command){SENT_WRITE, prng_below(prng, SHARED)});
-    send_counter_command(client, (struct sent_command){SENT_READ, prng_below(prng, SHARED)});
+        send_counter_command(
+            client, (struct sent_command){SENT_WRITE, (enum counter_type)prng_below(prng, SHARED)});
+    send_counter_command(
+        client, (struct sent_command){SENT_READ, (enum counter_type)prng_below(prng, SHARED)});
     if (n_writes > 0 && prng_chance(prng, 200)) {
         add_to_pipeline(client, (struct sent_command){.kind = SENT_WAIT});
         workload_send(client, "WAIT 1 %" PRIu64,

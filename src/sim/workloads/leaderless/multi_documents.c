@@ -43,11 +43,11 @@ enum { FIRST_NUMBER = 100000, NUMBER_DIGITS = 6, NUMBERS_MAX = 16384, N_MEMBERS 
 /* Returns the document, the numbers that must be in CONFLICTS, and whether JD6 holds. */
 #define READ_RESULT                                                                                \
     READ_NUMBERS                                                                                   \
-        "local shown, d = read() local lost = {} "                                                 \
-        "for _, n in ipairs(redis.call('SDIFF', KEYS[2], KEYS[3])) do "                            \
-        "if not shown[n] then lost[#lost + 1] = n end end "                                        \
-        "local sum = d and cjson.decode(d).n == tonumber(redis.call('GET', KEYS[4]) or 0)"         \
-        " return {d or 'null', table.concat(lost, ' '), sum and 1 or 0}"
+    "local shown, d = read() local lost = {} "                                                     \
+    "for _, n in ipairs(redis.call('SDIFF', KEYS[2], KEYS[3])) do "                                \
+    "if not shown[n] then lost[#lost + 1] = n end end "                                            \
+    "local sum = d and cjson.decode(d).n == tonumber(redis.call('GET', KEYS[4]) or 0)"             \
+    " return {d or 'null', table.concat(lost, ' '), sum and 1 or 0}"
 #define SCRIPT_CALL "EVAL \"%s\" 4 d:doc d:written d:removed d:increments "
 
 struct documents {

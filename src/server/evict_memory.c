@@ -88,7 +88,8 @@ static void set_data_limits(struct server *s, struct evicting_list all)
         total += all.at[i].keyspace_bytes;
         n_keyspaces += all.at[i].in_pool;
     }
-    for (const struct evicting_replica *e = all.at; e < all.at + all.n; e++) {
+    for (size_t i = 0; i < all.n; i++) {
+        const struct evicting_replica *e = &all.at[i];
         if (!e->in_pool) {
             /* A mirror reports the limit that will apply after its promotion. */
             shard_set_evict_share(e->gs->shard, 0, limit / e->n_local_replicas);

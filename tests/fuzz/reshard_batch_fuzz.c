@@ -78,12 +78,12 @@ static void fuzz_message(struct mem *mem, struct bytes input)
 
 static void fuzz_reports(struct bytes input)
 {
-    enum { REPORT_BYTES = 4 + 4 + 8 + 1 + 1 + 5 * 8 };
+    enum { REPORT_BYTES_MIN = 4 + 4 + 8 + 1 + 1 + 5 * 8 };
     struct cursor in = cursor_of(input);
     struct reshard_report report;
 
     for (size_t n = 1; reshard_report_decode(&in, &report); n++) {
-        check(cursor_remaining(&in) + n * REPORT_BYTES == input.len);
+        check(cursor_remaining(&in) + n * REPORT_BYTES_MIN <= input.len);
         check(report.state >= RESHARD_STATE_COPYING && report.state < RESHARD_STATE_END);
         check(reshard_failure_text(report.failure) != NULL);
     }

@@ -92,4 +92,4 @@ def test_a_state_transfer_wakes_the_client(make_cluster):
         outlive_logs([pair[1]], ["m"])
         pair.heal()
         assert c.read() == [b"m:q", b"a"]
-    assert int(pair[0].info()["snapshots_installed"]) > 0
+    wait_until(lambda: int(pair[0].info()["snapshots_installed"]) > 0, what="the state transfer")

@@ -14,14 +14,14 @@ enum {
     ARG_OVERHEAD_MAX = TRAFFIC_PREFIX_MAX + 64,
 };
 
+static const char set_command[] = "SET __key__ __data__";
 static const struct operation {
     const char *name, *command, *key_prefix;
-    bool has_value;
 } operations[N_MIX_OPERATIONS] = {
-    {"get", "GET", "key:", false},
-    {"set", "SET", "key:", true},
-    {"incr", "INCR", "num:", false},
-    {"del", "DEL", "key:", false},
+    {"get", "GET __key__", "key:"},
+    {"set", set_command, "key:"},
+    {"incr", "INCR __key__", "num:"},
+    {"del", "DEL __key__", "key:"},
 };
 const char mix_operation_names[] = "get, set, incr, del";
 
@@ -109,11 +109,12 @@ uint32_t count_request_commands(const char *commands)
     }
 }
 
-static size_t commands_encoded_bytes_max(const struct bench_traffic *t)
+size_t traffic_request_bytes_max(const struct bench_traffic *t)
 {
+    const char *longest = t->commands != NULL ? t->commands : set_command;
     size_t max = 0;
 
-    for (const char *at = t->commands; *at != 0; at += *at == ';') {
+    for (const char *at = longest; *at != 0; at += *at == ';') {
         const struct bytes word = next_command_word(&at);
         max += ARG_OVERHEAD_MAX + word.len;
         if (bytes_equal(word, data_placeholder)) max += t->value_max;
@@ -121,19 +122,117 @@ static size_t commands_encoded_bytes_max(const struct bench_traffic *t)
     return max;
 }
 
-/* ---- encoding requests ---- */
-
 const char *traffic_describe(const struct bench_traffic *t, char text[MIX_TEXT_MAX])
 {
     return t->commands != NULL ? t->commands : mix_format(&t->mix, text);
 }
 
-size_t traffic_request_bytes_max(const struct bench_traffic *t)
+/* ---- encoding RESP ---- */
+
+static uint8_t *encode_crlf(uint8_t *out)
 {
-    if (t->commands != NULL) return commands_encoded_bytes_max(t);
-    return sizeof((struct request_generator *)0)->encoded_prefixes[0].text + KEY_DIGITS +
-           I64_TEXT_MAX + 8 + t->value_max;
+    out[0] = '\r';
+    out[1] = '\n';
+    return out + 2;
 }
+
+static uint8_t *encode_length_header(uint8_t *out, char kind, uint64_t len)
+{
+    *out++ = (uint8_t)kind;
+    return encode_crlf(out + format_i64((char *)out, (int64_t)len));
+}
+
+static uint8_t *encode_raw_bytes(uint8_t *out, struct bytes b)
+{
+    memcpy(out, b.at, b.len);
+    return out + b.len;
+}
+
+static uint8_t *encode_bulk_string(uint8_t *out, struct bytes b)
+{
+    return encode_crlf(encode_raw_bytes(encode_length_header(out, '$', b.len), b));
+}
+
+/* ---- compiling templates ---- */
+
+enum placeholder {
+    PLACEHOLDER_NONE, /* Ends a template. */
+    PLACEHOLDER_KEY_NUMBER,
+    PLACEHOLDER_DATA,
+    PLACEHOLDER_NUMBER,
+    PLACEHOLDER_NUMBER_PLUS_9,
+};
+
+struct template_part {
+    size_t text_end; /* The placeholder's offset in the template's text. */
+    enum placeholder placeholder;
+};
+
+struct template_writer {
+    const uint8_t *text;
+    uint8_t *end;
+    struct template_part *next_part;
+    struct bytes keyspace_prefix, key_prefix;
+};
+
+static void add_placeholder(struct template_writer *w, enum placeholder placeholder)
+{
+    *w->next_part++ = (struct template_part){(size_t)(w->end - w->text), placeholder};
+}
+
+/* Compiles a word that contains __key__ at `placeholder`. */
+static void compile_key_word(struct template_writer *w, struct bytes word,
+                             const uint8_t *placeholder)
+{
+    const struct bytes before = {word.at, (size_t)(placeholder - word.at)};
+    const size_t used = before.len + strlen(key_placeholder);
+    const struct bytes after = {word.at + used, word.len - used};
+    const size_t len = w->keyspace_prefix.len + before.len + w->key_prefix.len + KEY_DIGITS +
+                       after.len;
+
+    w->end = encode_raw_bytes(encode_length_header(w->end, '$', len), w->keyspace_prefix);
+    w->end = encode_raw_bytes(encode_raw_bytes(w->end, before), w->key_prefix);
+    add_placeholder(w, PLACEHOLDER_KEY_NUMBER);
+    w->end = encode_crlf(encode_raw_bytes(w->end, after));
+}
+
+static void compile_word(struct template_writer *w, struct bytes word)
+{
+    const uint8_t *key = (const uint8_t *)strstr((const char *)word.at, key_placeholder);
+
+    if (bytes_equal(word, data_placeholder))
+        add_placeholder(w, PLACEHOLDER_DATA);
+    else if (bytes_equal(word, BYTES_OF("__number__")))
+        add_placeholder(w, PLACEHOLDER_NUMBER);
+    else if (bytes_equal(word, BYTES_OF("__number_plus_9__")) ||
+             bytes_equal(word, BYTES_OF("__ninth__")))
+        add_placeholder(w, PLACEHOLDER_NUMBER_PLUS_9);
+    else if (key != NULL && key < word.at + word.len)
+        compile_key_word(w, word, key);
+    else
+        w->end = encode_bulk_string(w->end, word);
+}
+
+static struct request_template compile_template(const char *commands, const char *keyspace_prefix,
+                                                const char *key_prefix)
+{
+    const size_t len = strlen(commands), words_max = len / 2 + 1;
+    const struct request_template t = {.text = malloc(len + words_max * ARG_OVERHEAD_MAX),
+                                       .parts = calloc(words_max + 1, sizeof *t.parts)};
+    struct template_writer w = {t.text, t.text, t.parts, bytes_of_str(keyspace_prefix),
+                                bytes_of_str(key_prefix)};
+
+    check(t.text != NULL && t.parts != NULL);
+    for (const char *at = commands; *at != 0; at += *at == ';') {
+        w.end = encode_length_header(w.end, '*', count_words(at));
+        for (struct bytes word; (word = next_command_word(&at)).len > 0;)
+            compile_word(&w, word);
+    }
+    add_placeholder(&w, PLACEHOLDER_NONE);
+    return t;
+}
+
+/* ---- generating requests ---- */
 
 /* Allocates a value of random letters. Repeated bytes would compress unrealistically well
  * in a server or file system. */
@@ -156,23 +255,21 @@ void request_generator_init(struct request_generator *r, const struct bench_traf
         .prng = prng_seed(seed),
         .keys = key_generator_new(t->distribution, t->keys, first)};
     r->value = make_random_value(t->value_max, &r->prng);
-    for (uint32_t i = 0; i < N_MIX_OPERATIONS; i++) {
-        const struct operation *o = &operations[i];
-        const int len = snprintf(
-            (char *)r->encoded_prefixes[i].text, sizeof r->encoded_prefixes[i].text,
-            "*%d\r\n$%zu\r\n%s\r\n$%zu\r\n%s%s", o->has_value ? 3 : 2, strlen(o->command),
-            o->command, strlen(t->prefix) + strlen(o->key_prefix) + KEY_DIGITS, t->prefix,
-            o->key_prefix);
-        check(len > 0 && (size_t)len < sizeof r->encoded_prefixes[i].text);
-        r->encoded_prefixes[i].len = (size_t)len;
+    if (t->commands != NULL) {
+        r->templates[0] = compile_template(t->commands, t->prefix, "key:");
+        return;
     }
+    for (uint32_t i = 0; i < N_MIX_OPERATIONS; i++)
+        r->templates[i] = compile_template(operations[i].command, t->prefix,
+                                           operations[i].key_prefix);
 }
 
-static uint32_t choose_operation(struct request_generator *r)
+static uint32_t choose_template(struct request_generator *r)
 {
     const struct operation_mix *m = &r->traffic->mix;
     uint32_t i = 0;
 
+    if (r->traffic->commands != NULL) return 0;
     while (m->weights[i] == 0)
         i++;
     /* A mix of one operation needs no random number. */
@@ -180,25 +277,6 @@ static uint32_t choose_operation(struct request_generator *r)
     for (uint64_t at = prng_below(&r->prng, m->sum); at >= m->weights[i]; i++)
         at -= m->weights[i];
     return i;
-}
-
-static uint8_t *encode_crlf(uint8_t *out)
-{
-    out[0] = '\r';
-    out[1] = '\n';
-    return out + 2;
-}
-
-static uint8_t *encode_length_header(uint8_t *out, char kind, uint64_t len)
-{
-    *out++ = (uint8_t)kind;
-    return encode_crlf(out + format_i64((char *)out, (int64_t)len));
-}
-
-static uint8_t *encode_raw_bytes(uint8_t *out, struct bytes b)
-{
-    memcpy(out, b.at, b.len);
-    return out + b.len;
 }
 
 static uint8_t *encode_next_key_number(struct request_generator *r, uint8_t *out)
@@ -217,71 +295,46 @@ static uint8_t *encode_value(struct request_generator *r, uint8_t *out)
                              ? t->value_min
                              : prng_range(&r->prng, t->value_min, t->value_max);
 
-    out = encode_length_header(out, '$', len);
-    return encode_crlf(encode_raw_bytes(out, (struct bytes){r->value, len}));
+    return encode_bulk_string(out, (struct bytes){r->value, len});
 }
 
-/* Writes `number` as a bulk string, and returns the end of the output. */
 static uint8_t *encode_integer_argument(int64_t number, uint8_t *out)
 {
     char text[I64_TEXT_MAX];
     const size_t len = format_i64(text, number);
 
-    out = encode_length_header(out, '$', len);
-    return encode_crlf(encode_raw_bytes(out, (struct bytes){(const uint8_t *)text, len}));
-}
-
-static uint8_t *encode_command_word(struct request_generator *r, uint8_t *out, struct bytes word)
-{
-    const struct bytes prefix = bytes_of_str(r->traffic->prefix), key = BYTES_OF("key:");
-    const uint8_t *end = word.at + word.len,
-                  *at = (const uint8_t *)strstr((const char *)word.at, key_placeholder);
-
-    if (bytes_equal(word, data_placeholder)) return encode_value(r, out);
-    if (bytes_equal(word, BYTES_OF("__number__"))) {
-        r->last_random_number = (int64_t)prng_below(&r->prng, r->traffic->keys);
-        return encode_integer_argument(r->last_random_number, out);
-    }
-    if (bytes_equal(word, BYTES_OF("__number_plus_9__")) ||
-        bytes_equal(word, BYTES_OF("__ninth__")))
-        return encode_integer_argument(r->last_random_number + 9, out);
-    if (at == NULL || at >= end)
-        return encode_crlf(encode_raw_bytes(encode_length_header(out, '$', word.len), word));
-
-    const struct bytes before = {word.at, (size_t)(at - word.at)};
-    const uint8_t *suffix_start = at + strlen(key_placeholder);
-    const struct bytes after = {suffix_start, (size_t)(end - suffix_start)};
-    out = encode_length_header(out, '$',
-                               prefix.len + before.len + key.len + KEY_DIGITS + after.len);
-    out = encode_raw_bytes(encode_raw_bytes(encode_raw_bytes(out, prefix), before), key);
-    return encode_crlf(encode_raw_bytes(encode_next_key_number(r, out), after));
-}
-
-static uint8_t *encode_custom_commands(struct request_generator *r, uint8_t *out)
-{
-    const char *at = r->traffic->commands;
-
-    for (uint32_t i = 0; i < r->replies_per_request; i++, at++) {
-        out = encode_length_header(out, '*', count_words(at));
-        for (struct bytes word; (word = next_command_word(&at)).len > 0;)
-            out = encode_command_word(r, out, word);
-    }
-    return out;
+    return encode_bulk_string(out, (struct bytes){(const uint8_t *)text, len});
 }
 
 uint8_t *request_generator_encode_next(struct request_generator *r, uint8_t *out)
 {
-    if (r->traffic->commands != NULL) return encode_custom_commands(r, out);
+    const struct request_template *t = &r->templates[choose_template(r)];
+    size_t copied = 0;
 
-    const uint32_t i = choose_operation(r);
-    out = encode_raw_bytes(out,
-                           (struct bytes){r->encoded_prefixes[i].text, r->encoded_prefixes[i].len});
-    out = encode_crlf(encode_next_key_number(r, out));
-    return operations[i].has_value ? encode_value(r, out) : out;
+    for (const struct template_part *part = t->parts;; part++) {
+        out = encode_raw_bytes(out, (struct bytes){t->text + copied, part->text_end - copied});
+        copied = part->text_end;
+        switch (part->placeholder) {
+        case PLACEHOLDER_NONE: return out;
+        case PLACEHOLDER_KEY_NUMBER: out = encode_next_key_number(r, out); break;
+        case PLACEHOLDER_DATA: out = encode_value(r, out); break;
+        case PLACEHOLDER_NUMBER:
+            r->last_random_number = (int64_t)prng_below(&r->prng, r->traffic->keys);
+            out = encode_integer_argument(r->last_random_number, out);
+            break;
+        case PLACEHOLDER_NUMBER_PLUS_9:
+            out = encode_integer_argument(r->last_random_number + 9, out);
+            break;
+        }
+    }
 }
 
 void request_generator_free(struct request_generator *r)
 {
+    for (uint32_t i = 0; i < N_MIX_OPERATIONS; i++) {
+        free(r->templates[i].text);
+        free(r->templates[i].parts);
+    }
     free(r->value);
-    r->value = NULL;
+    *r = (struct request_generator){.traffic = NULL};
 }

@@ -50,6 +50,12 @@ const char *traffic_describe(const struct bench_traffic *t, char text[MIX_TEXT_M
 /* Returns an upper limit on the size of one request in bytes. */
 size_t traffic_request_bytes_max(const struct bench_traffic *t);
 
+/* A request whose constant bytes are encoded once, so that the load generator uses little CPU. */
+struct request_template {
+    uint8_t *text;
+    struct template_part *parts; /* The placeholders in `text`. Defined in requests.c. */
+};
+
 struct request_generator {
     const struct bench_traffic *traffic;
     /* Equals the number of commands in the request. */
@@ -62,12 +68,8 @@ struct request_generator {
     /* A buffer of traffic->value_max random letters, from which the value of every
      * request is taken. */
     uint8_t *value;
-    struct {
-        /* The RESP encoding of this operation's request, up to where the key's number is
-         * inserted. Computed once to save time. */
-        uint8_t text[TRAFFIC_PREFIX_MAX + 48];
-        size_t len;
-    } encoded_prefixes[N_MIX_OPERATIONS];
+    /* One template for each operation of the mix, or only the first for --commands. */
+    struct request_template templates[N_MIX_OPERATIONS];
 };
 
 /* Initializes a generator. `seed` seeds the random choices, and `first` is the first key
@@ -77,5 +79,5 @@ void request_generator_init(struct request_generator *r, const struct bench_traf
 /* Writes the next request to `out`, which needs traffic_request_bytes_max() bytes. Returns the
  * end of the request. */
 uint8_t *request_generator_encode_next(struct request_generator *r, uint8_t *out);
-/* Frees the generator's value buffer. */
+/* Frees the generator's buffers. */
 void request_generator_free(struct request_generator *r);

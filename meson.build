@@ -190,4 +190,7 @@ executable('reference-tables',
     link_with: sennit_core,
 )
 
+# The upper limit in the benchmarks: see bench/README.md.
+executable('null-server', 'bench/null_server.c', c_args: '-D_GNU_SOURCE', include_directories: src_inc)
+
 subdir('tests')

@@ -32,7 +32,7 @@ def text(x: int, y: int, words: str, kind: str, anchor: str = "start") -> str:
 
 def bars(row: Row, y: int) -> Iterator[str]:
     """The bars with their names and values, the title left of them."""
-    values = {name: row.median(name) for name in row.runs}
+    values = {name: row.median(name) for name in row.systems()}
     longest = max(values.values()) or 1
     hint = f"{row.unit}, less is better" if row.better == LESS else row.unit
     yield text(20, y + BAR - 2, row.title, "text")
@@ -56,7 +56,7 @@ def draw(strategy: str, origin: str, sections: list[tuple[str, list[Row]]]) -> s
         parts.append(text(20, y - 12, heading, "text head"))
         for row in rows:
             parts += bars(row, y)
-            y += len(row.runs) * BAR + GAP
+            y += len(row.systems()) * BAR + GAP
     y += 10
     return (f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {y}" width="{WIDTH}" '
             f'height="{y}">\n<style>{STYLE}</style>\n'

@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable
 
 from loads import Load, benchmark
-from parts import ASYNC, CACHE, Part, Run, add_rates
+from parts import ASYNC, CACHE, Part, Run, add_rates, measure_null_server
 from peers import ROOT, Kvrocks
 from report import LESS
 from scaling import add_target
@@ -43,6 +43,7 @@ def measure_fields(run: Run) -> None:
     for depth, (name, command, hash_command) in itertools.product((1, 16), COMMANDS):
         title = f"{name} in 1 KB, pipeline {depth}"
         beside_peer[title] = run.each(run.rounds, lambda c: run_load(run, c, command, depth))
+        beside_peer[title] |= measure_null_server(run, Load("", command, 50, depth))
         beside_hash[title] = {"sennit": beside_peer[title]["sennit"], "HSET, HGET": [
             run_load(run, run.systems["sennit"], hash_command, depth) for _ in range(run.rounds)]}
     for title, found in beside_peer.items():

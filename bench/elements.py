@@ -31,6 +31,19 @@ LOADS = tuple(
         ("EVALSHA", f"EVALSHA {hashlib.sha1(LIMITER.encode()).hexdigest()} 1 rate__key__ 600000"))
     for at_once in (1, 16))
 
+SMALL_NAMES = [f"element-{i:08}" for i in range(8)]  # The elements of each small collection.
+SMALL_FILLS = ("HSET h__key__ " + " ".join(f"{name} 0123456789abcdef" for name in SMALL_NAMES),
+               "SADD s__key__ " + " ".join(SMALL_NAMES),
+               "ZADD z__key__ " + " ".join(f"__number__ {name}" for name in SMALL_NAMES),
+               "LPUSH l__key__ " + " ".join(SMALL_NAMES))
+SMALL_LOADS = tuple(
+    Load(f"{title}, pipeline 16", commands.format(SMALL_NAMES[3]), 50, 16, drawn_keys=True)
+    for title, commands in (
+        ("HSET", "HSET h__key__ {0} __key__"), ("HGET", "HGET h__key__ {0}"),
+        ("SADD and SREM", "SADD s__key__ {0}; SREM s__key__ {0}"),
+        ("ZADD", "ZADD z__key__ __number__ {0}"),
+        ("LPUSH and RPOP", "LPUSH l__key__ {0}; RPOP l__key__")))
+
 
 def load_script(cluster: Cluster) -> None:
     with redis_client(cluster.wait_leader()) as c:
@@ -40,6 +53,12 @@ def load_script(cluster: Cluster) -> None:
 def fill_collections(cluster: Cluster, n: int) -> None:
     """Creates one collection of n elements for each type."""
     for commands in FILLS.values():
+        sennit_bench(cluster, [cluster.wait_leader()], Load("", commands, 4, 64), n, n)
+
+
+def fill_small_collections(cluster: Cluster, n: int) -> None:
+    """Creates n small collections of each type."""
+    for commands in SMALL_FILLS:
         sennit_bench(cluster, [cluster.wait_leader()], Load("", commands, 4, 64), n, n)
 
 
@@ -73,11 +92,13 @@ def repeat(cluster: Cluster, step: Callable[[], None], each: int,
            seconds: float) -> dict[str, float]:
     """A step is `each` operations."""
     before, began, n = cluster.cpu_s(), time.monotonic(), 0
+    client_before = time.process_time()
     while (took := time.monotonic() - began) < seconds:
         step()
         n += each
+    client_cpu = (time.process_time() - client_before) * 1e6 / n
     cluster.wait_idle()
-    return {"ops": n / took, "cpu": (cluster.cpu_s() - before) * 1e6 / n}
+    return {"ops": n / took, "cpu": (cluster.cpu_s() - before) * 1e6 / n, "client_cpu": client_cpu}
 
 
 def hand_over(cluster: Cluster, at_once: int, seconds: float) -> dict[str, float]:

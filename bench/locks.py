@@ -87,7 +87,7 @@ def take_locks(cluster: Cluster, names: list[str], seconds: float) -> dict[str, 
     """A client for each name; pairs a second, and the servers' processor time for a pair."""
     server, under_way, requests = cluster.wait_leader(), {}, len(names)
     talks = talks_of(cluster, server, [name.encode() for name in names], seconds)
-    before, began = cluster.cpu_s(), time.monotonic()
+    before, client_before, began = cluster.cpu_s(), time.process_time(), time.monotonic()
     with select.epoll() as poll:
         for talk in talks:
             s = socket.create_connection(("127.0.0.1", server.port))
@@ -110,4 +110,5 @@ def take_locks(cluster: Cluster, names: list[str], seconds: float) -> dict[str, 
                     requests += 1
     pairs = requests / 2
     return {"ops": pairs / (time.monotonic() - began),
-            "cpu": (cluster.cpu_s() - before) * 1e6 / pairs}
+            "cpu": (cluster.cpu_s() - before) * 1e6 / pairs,
+            "client_cpu": (time.process_time() - client_before) * 1e6 / pairs}

@@ -4,7 +4,9 @@
 Each part has both systems started, and filled with the same keys, before its functions are called.
 """
 import binascii
+import os
 import signal
+import statistics
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -15,8 +17,8 @@ import failover
 import heavy
 from loads import VALUE, Load, Pace, benchmark, fill, open_loop, percentile, resp
 from locks import take_locks
-from peers import current_peers
-from report import LESS, MORE, Row
+from peers import NullCluster, NullServer, current_peers
+from report import LESS, MORE, NULL, Row
 from systems import Cluster, Etcd, Redis, Sennit, Sentinels, fail, redis_client, wait_until
 
 CACHE = "primary ACK async DURABILITY memory"
@@ -25,6 +27,7 @@ WRITES_A_SECOND = 20000
 WRITTEN = ("key", "count")  # keyspaces for SET and INCR
 
 READ_TURN_S = 2  # reads bring no checkpoints, which longer turns are for
+NULL_TURN_S = 0.5
 
 T = TypeVar("T")
 
@@ -53,9 +56,10 @@ class Run:
     rows: list[Row] = field(default_factory=list)
 
     def add(self, title: str, unit: str, better: str, runs: Mapping[str, Sequence[float]],
-            drawn: bool = True) -> None:
-        """A row of the report."""
+            drawn: bool = True) -> Row:
+        """Adds a row to the report."""
         self.rows.append(Row(title, unit, better, runs, drawn))
+        return self.rows[-1]
 
     def times(self, quick: T, full: T) -> T:
         return quick if self.quick else full
@@ -77,8 +81,35 @@ class Run:
 
 # ---- loads ----
 
-def measure_loads(run: Run) -> dict[Load, dict[str, list[dict[str, float]]]]:
-    """The first, short run of each says how many requests a turn takes."""
+Rounds = dict[str, list[dict[str, float]]]  # system -> the figures of each round
+
+
+def measure_null_server(run: Run, load: Load) -> Rounds:
+    """Returns the null server's figures for a load, or nothing if that server is not built."""
+    if not os.path.exists(NullServer.PROGRAM):
+        return {}
+    null = NullCluster(run.systems["sennit"].directory)
+    rounds = [benchmark(null, load, run.keys, 200 * load.clients * load.at_once)]
+    for _ in range(run.rounds):
+        rounds.append(benchmark(null, load, run.keys, int(rounds[-1]["ops"] * NULL_TURN_S)))
+    null.stop()
+    return {NULL: rounds[1:]}
+
+
+def add_load_rows(run: Run, load: Load, found: Rounds) -> None:
+    figures = [("ops", "op/s", MORE), ("p50", "p50 ms", LESS), ("p99", "p99 ms", LESS),
+               ("cpu", "CPU us/op", LESS)]
+    if any(len(cluster.running()) > 1 for cluster in run.systems.values()):
+        figures.append(("busiest", "busiest us", LESS))
+    for what, unit, better in figures:
+        row = run.add(load.title, unit, better,
+                      {name: [r[what] for r in rounds] for name, rounds in found.items()},
+                      drawn=what == ("ops" if load.clients > 1 else "p50"))
+        row.generator_limited = what == "ops" and row.is_near_null_server()
+
+
+def measure_loads(run: Run) -> dict[Load, Rounds]:
+    """Measures the part's loads. A short first run determines the number of requests in a round."""
     found = {load: {name: [benchmark(cluster, load, run.keys, 20 * load.clients * load.at_once)]
                     for name, cluster in run.systems.items()} for load in run.part.loads}
     last: dict[str, tuple[dict[str, float], int, float]] = {}
@@ -93,22 +124,24 @@ def measure_loads(run: Run) -> dict[Load, dict[str, list[dict[str, float]]]]:
                 runs[name].append(benchmark(cluster, load, run.keys, n))
                 last[name] = runs[name][-1], n, cluster.cpu_s()
     for load, runs in found.items():
-        for what, unit, better in (("ops", "op/s", MORE), ("p50", "p50 ms", LESS),
-                                   ("p99", "p99 ms", LESS), ("cpu", "CPU us/op", LESS),
-                                   ("busiest", "busiest us", LESS)):
-            if what == "busiest" and all(len(c.running()) == 1 for c in run.systems.values()):
-                continue
-            run.add(load.title, unit, better,
-                    {name: [r[what] for r in turns[1:]] for name, turns in runs.items()},
-                    drawn=what == ("ops" if load.clients > 1 else "p50"))
+        found[load] = {name: rounds[1:] for name, rounds in runs.items()}
+        add_load_rows(run, load, found[load] | measure_null_server(run, load))
     return found
 
 
 def add_rates(run: Run, title: str, found: Mapping[str, Sequence[Mapping[str, float]]]) -> None:
-    for what, unit, better in (("ops", "op/s", MORE), ("cpu", "CPU us/op", LESS)):
-        run.add(title, unit, better,
-                {name: [r[what] for r in turns] for name, turns in found.items()},
-                drawn=what == "ops")
+    """Adds the rate and the CPU time.
+
+    A Python client reports its own CPU time as `client_cpu`. The client counts as the limit if it
+    needs more CPU time than sennit.
+    """
+    def values(what: str) -> dict[str, list[float]]:
+        return {name: [r.get(what, 0) for r in rounds] for name, rounds in found.items()}
+    rates = run.add(title, "op/s", MORE, values("ops"))
+    cpu = run.add(title, "CPU us/op", LESS, values("cpu"), drawn=False)
+    rates.generator_limited = (rates.is_near_null_server() or
+                               statistics.median(values("client_cpu")["sennit"])
+                               > cpu.median("sennit"))
 
 
 def measure_idle(run: Run) -> None:
@@ -211,7 +244,7 @@ def add_percentiles(run: Run, title: str, found: dict[str, list[list[float]]]) -
 def measure_visible(run: Run) -> None:
     """At half of what the slower one reached with the first load."""
     loads = measure_loads(run)
-    reached = [r["ops"] for runs in next(iter(loads.values())).values() for r in runs[1:]]
+    reached = [r["ops"] for runs in next(iter(loads.values())).values() for r in runs]
     half, seconds = int(min(reached) / 2), run.times(1, run.part.turn_s)
 
     def beside_writes(cluster: Cluster) -> list[float]:
@@ -363,6 +396,23 @@ def measure_sites(run: Run) -> None:
                 {name: [r[unit] for r in turns] for name, turns in found.items()})
 
 
+def measure_hash_writes(run: Run) -> None:
+    """Compares HSET with SET on the same servers."""
+    def measure(commands: str) -> dict[str, float]:
+        load = Load("", commands, 50, 16, keyspace="key", drawn_keys=True)
+        return benchmark(run.systems["sennit"], load, run.keys, run.keys * run.times(1, 4))
+    benchmark(run.systems["sennit"], Load("", elements.SMALL_FILLS[0], 4, 64, keyspace="key"),
+              run.keys, run.keys)
+    for title, hset in (("small hashes", f"HSET h__key__ {elements.SMALL_NAMES[3]} __number__"),
+                        ("one large hash", "HSET key:hash __key__ 0123456789abcdef")):
+        commands = {"sennit": hset, "SET": "SET __key__ 0123456789abcdef"}
+        # The first round creates the keys and is not counted.
+        rounds = [{name: measure(text) for name, text in commands.items()}
+                  for _ in range(1 + run.rounds)][1:]
+        add_rates(run, f"HSET, {title}, pipeline 16",
+                  {name: [r[name] for r in rounds] for name in commands})
+
+
 # ---- collections ----
 
 def measure_element_memory(run: Run) -> None:
@@ -381,6 +431,15 @@ def measure_elements(run: Run) -> None:
     run.each(1, lambda cluster: elements.fill_collections(cluster, run.keys))
     run.each(1, elements.load_script)
     measure_loads(run)
+
+
+def measure_small_collections(run: Run) -> None:
+    """Each type has as many collections as there are keys."""
+    run.each(1, lambda cluster: elements.fill_small_collections(cluster, run.keys))
+    measure_loads(run)
+
+
+def measure_messages(run: Run) -> None:
     for title, load in (("BLPOP hand-over", elements.hand_over),
                         (f"PUBLISH to {elements.SUBSCRIBERS}", elements.publish)):
         for at_once in (1, 16):
@@ -508,15 +567,19 @@ PARTS = (
          measures=(measure_followers,), turn_s=2),
     Part("types", "primary", f"collections: {CACHE} on one server; redis, appendfsync everysec",
          {"sennit": lambda d: Sennit(d, 1, ASYNC), **current_peers(1, "everysec")},
-         keys=(1000000, 1000000), loads=elements.LOADS, measures=(measure_elements,), turn_s=1,
-         counts_pauses=True),
+         keys=(1000000, 1000000), loads=elements.LOADS, turn_s=1, counts_pauses=True,
+         measures=(measure_elements, measure_messages)),
+    Part("types-small", "primary", "small collections: the same servers",
+         {"sennit": lambda d: Sennit(d, 1, ASYNC), **current_peers(1, "everysec")},
+         keys=(100000, 100000), loads=elements.SMALL_LOADS, turn_s=1, counts_pauses=True,
+         measures=(measure_small_collections,)),
     Part("types-memory", "primary", "collections: the memory of the same servers",
          {"sennit": lambda d: Sennit(d, 1, ASYNC), **current_peers(1, "everysec")},
          keys=(1000000, 1000000), measures=(measure_element_memory,)),
     Part("types-followers", "primary", "collections: the same with two followers, two replicas",
          {"sennit": lambda d: Sennit(d, 3, ASYNC), **current_peers(3, "everysec")},
-         keys=(1000000, 1000000), loads=elements.LOADS, measures=(measure_elements,), turn_s=1,
-         counts_pauses=True),
+         keys=(1000000, 1000000), loads=elements.LOADS, turn_s=1, counts_pauses=True,
+         measures=(measure_elements, measure_messages)),
     Part("lost-primary", "primary", "primary ACK 1 on three servers, the primary lost; redis with "
          "two replicas and three sentinels",
          {"sennit": lambda d: Sennit(d, 3, "MODE primary ACK 1"),
@@ -536,6 +599,9 @@ PARTS = (
                      for test, keyspace in (("set", "key"), ("incr", "count"))
                      for at_once in (1, 16)),
          measures=(measure_sites,)),
+    Part("multi-hash", "multi", "HSET in multi on three servers; SET on the same servers",
+         {"sennit": lambda d: Sennit(d, 3, "MODE multi DURABILITY memory", keyspaces=("key",))},
+         keys=(100000, 100000), measures=(measure_hash_writes,)),
     Part("multi-streams", "multi", "XADD and SET in multi on three servers; the same in raft",
          {"sennit": lambda d: Sennit(d, 3, "MODE multi", keyspaces=("key",)),
           "raft": lambda d: Sennit(d, 3, "MODE raft", keyspaces=("key",))},

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The current releases of Redis, Valkey and Kvrocks, which scripts/redis-versions.sh installs."""
+"""The null server, and the current releases of Redis, Valkey and Kvrocks.
+
+scripts/redis-versions.sh installs those releases.
+"""
 import functools
 import os
 import re
@@ -31,10 +34,38 @@ def versions() -> list[str]:
 
 
 def report_missing() -> None:
+    if not os.path.exists(NullServer.PROGRAM):
+        say("The null server is not built and is skipped; bench/run.sh builds it.")
     for name in PROGRAMS.keys() - INSTALLED.keys():
         say(f"{name} is not installed and is skipped; scripts/redis-versions.sh installs it.")
     if not INSTALLED:
         say("All parts compare with Debian's Redis instead.")
+
+
+class NullServer(Server):
+    """Runs null_server.c."""
+
+    PROGRAM = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))),
+                           "build", "null-server")
+
+    def command(self) -> list[str]:
+        return [self.PROGRAM, str(self.port)]
+
+
+class NullCluster(Cluster):
+    """One null server, which also takes the loads that are meant for a follower."""
+
+    def __init__(self, directory: str):
+        super().__init__(directory)
+        self.servers.append(NullServer("null", directory))
+        self.servers[0].start()
+        self.servers[0].wait_ready()
+
+    def leader(self) -> Server | None:
+        return self.servers[0]
+
+    def follower(self) -> Server:
+        return self.servers[0]
 
 
 class KvrocksServer(Server):

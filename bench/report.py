@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from systems import say
 
 LESS, MORE = "less", "more"  # which is better
+NULL = "null server"  # Its figures are shown beside those of the systems, but are in no ratio.
+GENERATOR_LIMIT = 0.85  # The load generator limits a system that reaches this share of NULL's rate.
 
 
 @dataclass
@@ -17,6 +19,15 @@ class Row:
     better: str
     runs: Mapping[str, Sequence[float]]  # system -> its values, one for each turn
     drawn: bool
+    generator_limited: bool = False  # The load generator, and not a server, set the best rate.
+
+    def systems(self) -> list[str]:
+        return [name for name in self.runs if name != NULL]
+
+    def is_near_null_server(self) -> bool:
+        """Returns whether any system in this row of rates is nearly as fast as the null server."""
+        return NULL in self.runs and any(self.median(name) >= GENERATOR_LIMIT * self.median(NULL)
+                                         for name in self.systems())
 
     def median(self, name: str) -> float:
         return statistics.median(self.runs[name])
@@ -24,11 +35,11 @@ class Row:
     def other(self) -> str:
         """Returns the best of the systems that sennit is compared with."""
         best = max if self.better == MORE else min
-        return best((name for name in self.runs if name != "sennit"), key=self.median)
+        return best((name for name in self.systems() if name != "sennit"), key=self.median)
 
     def ratio(self) -> float | None:
         """How many times better sennit is, whichever way is better."""
-        if "sennit" not in self.runs or len(self.runs) == 1:
+        if "sennit" not in self.runs or len(self.systems()) == 1:
             return None
         ours, theirs = self.median("sennit"), self.median(self.other())
         over, under = (ours, theirs) if self.better == MORE else (theirs, ours)
@@ -36,7 +47,7 @@ class Row:
 
     def as_json(self) -> dict[str, object]:
         return {"title": self.title, "unit": self.unit, "better": self.better,
-                "ratio": self.ratio(),
+                "ratio": self.ratio(), "generator_limited": self.generator_limited,
                 "systems": {name: {"median": self.median(name), "least": min(runs),
                                    "most": max(runs), "runs": runs}
                             for name, runs in self.runs.items()}}
@@ -69,4 +80,4 @@ def tell(heading: str, rows: list[Row]) -> None:
         last = row.title
         ratio = row.ratio()
         say(f"  {title:<35}{row.unit:>10} " + "".join(f"{cell(row, name):>17}" for name in names)
-            + (f"{number(ratio):>7}" if ratio else ""))
+            + (f"{number(ratio):>7}" if ratio else "") + " *" * row.generator_limited)

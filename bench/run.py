@@ -40,8 +40,9 @@ from systems import Cluster, Etcd, Redis, Sennit, Server, fail, say, start_with
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 PARTS = (parts.PARTS + security.PARTS + regions.PARTS + migration.PARTS + eviction.PARTS
          + scaling.PARTS + feed.PARTS + mirror.PARTS + documents.PARTS)
-HEADLINE = ("raft", "alone", "primary", "primary-many", "followers", "types")
-AGAINST = ("alone", "primary", "primary-few", "primary-many", "types", "types-followers")
+HEADLINE = ("raft", "alone", "primary", "primary-many", "followers", "types", "types-small")
+AGAINST = ("alone", "primary", "primary-few", "primary-many", "types", "types-small",
+           "types-followers")
 GROUPS = {"security": security.PARTS, "regions": regions.PARTS, "scaling": scaling.PARTS,
           "headline": tuple(part for part in PARTS if part.name in HEADLINE)}
 
@@ -206,7 +207,8 @@ def measure_all(args: argparse.Namespace, directory: str) -> tuple[dict[str, Any
     peers.report_missing()
     result["floor"] = measure_floor(directory)
     say("\nMedians, and how far the rounds are from them.  A ratio above 1: sennit is better by "
-        "that factor.\nWith several other systems, the ratio refers to the best one in each row.")
+        "that factor.\nWith several other systems, the ratio refers to the best one in each row."
+        "\nA * marks a rate that the load generator limits; compare the CPU times there.")
     measured = [measure(part, args.quick, result["rounds"], directory)
                 for part in chosen_parts(args)]
     result["parts"] = [{"name": run.part.name, "strategy": run.part.strategy,

@@ -10,7 +10,8 @@ root=$(cd "$(dirname "$0")/.." && pwd)
 "$root/scripts/redis-versions.sh"
 "$root/scripts/s3-servers.sh"
 case " $* " in
-*" --sennit"* | *" --help"* | *" -h "*) ;;
-*) "$root/scripts/build.sh" release sennit >&2 ;;
+*" --help"* | *" -h "*) ;;
+*" --sennit"*) "$root/scripts/build.sh" quick null-server >&2 ;;
+*) "$root/scripts/build.sh" release sennit null-server >&2 ;;
 esac
 exec /usr/bin/python3 "$root/bench/run.py" "$@"

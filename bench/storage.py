@@ -226,7 +226,7 @@ class Rows:
                 return (time.perf_counter() - began) * 1e3
             for _ in range(10):
                 read_hot_key()
-            read_before = io_bytes(server, "read_bytes")
+            read_before, cpu_before = io_bytes(server, "read_bytes"), server.cpu_s()
             with subprocess.Popen(words, stdout=subprocess.PIPE) as readers:
                 took_ms = [read_hot_key()]
                 while readers.poll() is None:
@@ -236,12 +236,14 @@ class Rows:
             fail(f"the cold reads of {server.data} failed: {output[-500:]!r}")
         took_ms.sort()
         return {"ops": json.loads(output)[0]["rate"],
+                "cpu": (server.cpu_s() - cpu_before) * 1e6 / n,
                 "read": (io_bytes(server, "read_bytes") - read_before) / 1024 / n,
                 "p50": percentile(took_ms, 50), "p99": percentile(took_ms, 99)}
 
     def measure_cold(self) -> None:
         found = self.run.each(self.run.rounds, self.cold_get)
-        self.add("GET, cold page cache", found, (("ops", "op/s", MORE), ("read", "KB/op", LESS)))
+        add_rates(self.run, "GET, cold page cache", found)
+        self.add("GET, cold page cache", found, [("read", "KB/op", LESS)])
         self.add("one hot key beside those reads", found,
                  (("p50", "p50 ms", LESS), ("p99", "p99 ms", LESS)))
 
@@ -272,6 +274,7 @@ class Rows:
 
         def size() -> float:
             return disk_bytes(server.files()) / (len(kept) * RECORD_BYTES)
+        cpu_before = server.cpu_s()
         found = {"ops": send_all(cluster, (resp(b"DEL", KEY % n) for n in doomed), b":1\r\n"),
                  "first": size()}
         began = time.monotonic()
@@ -279,12 +282,13 @@ class Rows:
             time.sleep(0.2)
         found.update(s=time.monotonic() - began, last=last)
         wait_for_compactions(server, self.quiet_s)
+        found["cpu"] = (server.cpu_s() - cpu_before) * 1e6 / (self.run.keys - len(kept))
         self.verify(server, kept)
         return {**found, "settled": size()}
 
     def measure_delete(self) -> None:
         found = self.run.each(1, self.delete)
-        self.add(f"DEL of {KEPT_PART - 1} keys in {KEPT_PART}", found, [("ops", "op/s", MORE)])
+        add_rates(self.run, f"DEL of {KEPT_PART - 1} keys in {KEPT_PART}", found)
         self.add("store after the last DEL", found, [("first", "x data", LESS)])
         self.add(f"wait for {SIZE_TARGET} x data, at most {self.wait_s:g} s", found,
                  [("s", "s", LESS)])

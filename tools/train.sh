@@ -2,10 +2,11 @@
 # SPDX-License-Identifier: Apache-2.0
 # Usage: train.sh PROGRAM STAMP
 #
-# Runs a typical workload on servers of the instrumented binary PROGRAM, to collect the profile for
-# profile-guided optimization. The build runs this script in the build directory. PROGRAM writes
-# its counters to profile/, and the script writes the header file STAMP at the end. Code that the
-# workload does not execute is compiled as it would be without a profile.
+# Runs two workloads on servers of the instrumented binary PROGRAM, to collect the profile for
+# profile-guided optimization: train_apps.py imitates applications, and `sennit bench` adds many
+# concurrent clients and large collections. The build runs this script in the build directory.
+# PROGRAM writes its counters to profile/, and the script writes the header file STAMP at the end.
+# Code that the workloads do not execute is compiled as it would be without a profile.
 #
 # If the training fails, the script prints a notice, removes the partial profile and still
 # succeeds, so that the build continues without a profile. TRAIN_TIMEOUT limits each step, in
@@ -44,6 +45,12 @@ start() {
     servers=$(seq -s , -f '127.0.0.1:%g' $port $((port + $1 - 1)))
     timeout --foreground "$timeout_s" \
         "$sennit" keyspace alter cache DURABILITY memory --server "${servers%%,*}"
+}
+
+applications() {
+    local ports=${servers//127.0.0.1:/}
+    # shellcheck disable=SC2086
+    timeout --foreground "$timeout_s" "$(dirname "$0")/train_apps.py" "$1" ${ports//,/ }
 }
 
 ask() {
@@ -107,9 +114,10 @@ train() (
     rm -rf profile "$work"
     for nodes in 1 3; do
         start $nodes
-        strings $((keys / nodes / nodes))
-        restricted $((keys / nodes / nodes))
-        collections $((keys / nodes))
+        applications $((2 * keys / nodes / nodes))
+        strings $((keys / nodes / nodes / 2))
+        restricted $((keys / nodes / nodes / 2))
+        collections $((keys / nodes / 2))
         waiting $((keys / nodes))
         stop
     done

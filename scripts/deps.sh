@@ -17,7 +17,7 @@ server_packages=(
 )
 build_packages=("${server_packages[@]}" libcmocka-dev redis-tools)
 test_packages=(
-    clang clang-tidy clang-format libclang-rt-14-dev lld
+    clang clang-tidy clang-format libclang-rt-14-dev lld valgrind
     redis-server
     python3 python3-pytest python3-pytest-xdist python3-redis python3-django-redis
     python3-celery python3-rq python3-cryptography openssl

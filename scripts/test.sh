@@ -16,8 +16,8 @@
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
-default_phases=(deps start_background quick rules unit simulator model system finish_background
-    sanitized sanitized_simulator fuzz)
+default_phases=(deps start_background quick rules unit instructions simulator model system
+    finish_background sanitized sanitized_simulator fuzz)
 # These phases use the processor time that the others leave unused.
 background_phases=(clang format tidy)
 

@@ -1,4 +1,5 @@
 subdir('unit')
+subdir('instructions')
 if get_option('fuzzers')
     subdir('fuzz')
 endif

@@ -61,7 +61,7 @@ phase_rules() {
 
 # tidy_sources K/N prints part K of the files.
 tidy_sources() {
-    find src tools tests/unit tests/fuzz -name '*.c' | sort | split -n "r/$1"
+    find src bench tools tests/{unit,fuzz,instructions} -name '*.c' | sort | split -n "r/$1"
 }
 
 # tidy_files FILE... runs clang-tidy, and creates NAME.ok or NAME.bad in $work for each file.

@@ -1,6 +1,7 @@
 # shellcheck shell=bash
 # SPDX-License-Identifier: Apache-2.0
-# The phases that run test programs written in C: the unit tests, the simulator and the fuzz targets.
+# The phases that run test programs written in C: the unit tests, the counted workloads, the simulator
+# and the fuzz targets.
 
 run_unit() {
     if [ ! -e "$1/build.ninja" ]; then
@@ -29,6 +30,12 @@ phase_sanitized() {
     else # The phase "unit" has already run all seeds and the mutants.
         UNIT_QUICK=1 RAFT_SEEDS=20 CAUSAL_SEEDS=30 run_unit build-clang
     fi
+}
+
+phase_instructions() {
+    tests/instructions/check.py build 2>&1 | tee "$log"
+    local status=$?
+    count_summary "$(tail -n 1 "$log")" $status
 }
 
 # simulate BUILD OPTION... runs a batch of the simulator.

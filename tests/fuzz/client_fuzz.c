@@ -10,7 +10,7 @@
 #include "base/hash.h"
 #include "base/hex.h"
 #include "base/text.h"
-#include "memory_cluster.h"
+#include "fuzz_cluster.h"
 
 enum { N_CONNECTIONS = CLUSTER_SERVERS + 1, PAUSES_MAX = 20, PAUSE_MS = 100 };
 
@@ -67,7 +67,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct memory_socket *clients[N_CONNECTIONS];
     uint32_t current = 0, pauses = 0;
 
-    memory_cluster_begin();
+    fuzz_cluster_begin();
     for (uint32_t i = 0; i < N_CONNECTIONS; i++)
         clients[i] = memory_cluster_connect(i % CLUSTER_SERVERS, false);
     for (struct cursor in = cursor_of((struct bytes){data, size}); cursor_remaining(&in) > 0;) {

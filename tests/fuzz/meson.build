@@ -43,7 +43,7 @@ fuzz_targets = [
 # This is a static library so that a target can define its own check_failed() without a link error.
 fuzz_support = static_library('fuzz_support',
     '../unit/check_abort.c', '../unit/mem_test_alloc.c', 'heap_snapshot.c', 'host_stubs.c',
-    'memory_cluster.c', id_headers,
+    '../unit/memory_cluster.c', 'fuzz_cluster.c', id_headers,
     include_directories: [src_inc, include_directories('../unit')],
     c_args: '-D_GNU_SOURCE',
 )

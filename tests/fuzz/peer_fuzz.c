@@ -8,7 +8,7 @@
  *
  * Replication trusts the members, so a well-formed false message can break its invariants.
  * raft_msg_fuzz.c, causal_fuzz.c and paxos_fuzz.c cover those messages instead. */
-#include "memory_cluster.h"
+#include "fuzz_cluster.h"
 #include "wire/frame.h"
 
 enum step {
@@ -86,7 +86,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     struct memory_socket *clients[CLUSTER_SERVERS], *new_conns[CLUSTER_SERVERS];
     struct bytes header, body;
 
-    memory_cluster_begin();
+    fuzz_cluster_begin();
     for (uint32_t i = 0; i < CLUSTER_SERVERS; i++) {
         clients[i] = memory_cluster_connect(i, false);
         new_conns[i] = memory_cluster_connect(i, true);

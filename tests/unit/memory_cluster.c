@@ -6,7 +6,6 @@
 #include <stdio.h>
 
 #include "base/hash.h"
-#include "heap_snapshot.h"
 #include "server/server.h"
 #include "store/disk/kv_memory.h"
 #include "wire/frame.h"
@@ -14,11 +13,8 @@
 enum {
     SOCKETS_MAX = 128,
     FILES_MAX = 64,
-    ROUNDS_MAX = 500, /* For each input, which could keep the servers busy forever. */
     ROUND_NS = 10000,
 };
-
-int LLVMFuzzerInitialize(int *argc, char ***argv);
 
 static const char *const server_names[] = {"s0", "s1", "s2"};
 static const char *const client_addresses[] = {"s0:6379", "s1:6379", "s2:6379"};
@@ -97,7 +93,7 @@ void memory_socket_send(struct memory_socket *from, struct bytes bytes)
     wake_owner(from->other_end);
 }
 
-/* An unknown address never replies. Half of the sockets are left for the fuzz target. */
+/* An unknown address never replies. Half of the sockets are left for the caller. */
 static void dial(uint32_t from, const struct server_action *a)
 {
     for (uint32_t to = 0; to < CLUSTER_SERVERS; to++)
@@ -294,22 +290,22 @@ static void test_hmac(struct bytes secret, struct bytes message, uint8_t out[32]
         store_u64le(out + i * 8, hash64_pair(secret, message, i + 1));
 }
 
-static struct server_limits small_limits(void)
+static struct server_limits small_limits(uint32_t wal_segment_bytes)
 {
     struct server_limits limits = server_limits_default();
 
     limits.value_bytes_max = 1 << 20;
-    limits.wal_segment_bytes = 64 << 10;
+    limits.wal_segment_bytes = wal_segment_bytes;
     limits.script_limit_ns = 10 * NS_PER_MS;
-    limits.compress = COMPRESS_NO; /* The heap snapshot would miss the state of zstd. */
+    limits.compress = COMPRESS_NO; /* A heap snapshot would miss the state of zstd. */
     return limits;
 }
 
-static void start_server(uint32_t i)
+static void start_server(uint32_t i, struct mem mem, uint32_t wal_segment_bytes)
 {
     struct machine *m = &cluster.machines[i];
 
-    m->mem = heap_snapshot_mem();
+    m->mem = mem;
     m->mem.limit = 128 << 20;
     m->engine = kv_memory_new(&cluster.mem);
     m->pending = buf_new(&cluster.mem);
@@ -324,7 +320,7 @@ static void start_server(uint32_t i)
         .client_port = 6379,
         .seed = i + 1,
         .boot_id = 1,
-        .limits = small_limits(),
+        .limits = small_limits(wal_segment_bytes),
         .kv = kv_memory_as_kv(m->engine),
         .mem = &m->mem,
         .hmac = test_hmac,
@@ -339,8 +335,7 @@ static void run_seconds(uint32_t seconds)
         memory_cluster_run(100);
 }
 
-/* Sends a command, which must return OK. */
-static void execute_setup_command(struct memory_socket *client, const char *command)
+void memory_cluster_execute(struct memory_socket *client, const char *command)
 {
     memory_socket_send(client, bytes_of_str(command));
     for (uint32_t i = 0; i < 100 && client->unread.len == 0; i++)
@@ -351,7 +346,7 @@ static void execute_setup_command(struct memory_socket *client, const char *comm
     client->unread.len = 0;
 }
 
-static void start_cluster(void)
+void memory_cluster_start(struct mem mem, uint32_t wal_segment_bytes)
 {
     static const char *const commands[] = {
         "KEYSPACE CREATE r MODE raft SHARDS 2\n",
@@ -364,34 +359,26 @@ static void start_cluster(void)
         "MSET r:a 1 r:b 2 a 3\n",
     };
 
-    cluster = (struct cluster){
-        .mem = heap_snapshot_mem(), .now = {NS_PER_SEC}, .rounds_left = UINT32_MAX};
+    cluster = (struct cluster){.mem = mem, .now = {NS_PER_SEC}, .rounds_left = UINT32_MAX};
     for (uint32_t i = 0; i < CLUSTER_SERVERS; i++) {
-        start_server(i);
+        start_server(i, mem, wal_segment_bytes);
         run_seconds(1);
     }
     struct memory_socket *client = memory_cluster_connect(0, false);
     for (size_t i = 0; i < sizeof commands / sizeof *commands; i++)
-        execute_setup_command(client, commands[i]);
+        memory_cluster_execute(client, commands[i]);
     run_seconds(3);
 }
 
-/* libFuzzer calls this function before the first input, and without a time limit. */
-int LLVMFuzzerInitialize(int *argc, char ***argv)
+void memory_cluster_save(void)
 {
-    (void)argc, (void)argv;
-    start_cluster();
-    cluster.rounds_left = ROUNDS_MAX;
-    heap_snapshot_save();
     saved_cluster = cluster;
-    memory_cluster_end();
-    return 0;
 }
 
-void memory_cluster_begin(void)
+void memory_cluster_restore(uint32_t rounds_max)
 {
-    heap_snapshot_restore();
     cluster = saved_cluster;
+    cluster.rounds_left = rounds_max;
 }
 
 struct cluster_id memory_cluster_id(void)

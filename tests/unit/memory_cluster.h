@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Runs a cluster of three real servers in memory, on virtual time and without faults.
  *
- * Every input finds the cluster in the same state. Besides `default`, there are these
+ * Besides `default`, there are these
  * keyspaces: `r` (MODE raft, two shards), `p` (primary), `m` (multi), `x` (paxos) and `i`
  * (a mirror). */
 #pragma once
@@ -17,7 +17,7 @@ struct memory_socket {
     struct memory_socket *other_end;
 
     /* The remaining fields are private. */
-    uint32_t owner; /* A server's index, or CLUSTER_SERVERS for the fuzz target. */
+    uint32_t owner; /* A server's index, or CLUSTER_SERVERS for the caller. */
     struct conn_id conn;
     bool is_peer, is_open, is_reported, is_paused;
     size_t sent_bytes; /* Not yet reported with server_on_sent(). */
@@ -26,8 +26,12 @@ struct memory_socket {
     struct incarnation incarnation;
 };
 
-/* Restores the cluster's first state. */
-void memory_cluster_begin(void);
+/* Starts the servers and creates the keyspaces. The cluster allocates from copies of `mem`. */
+void memory_cluster_start(struct mem mem, uint32_t wal_segment_bytes);
+/* Saves the part of the cluster's state that is not allocated. The caller saves the heap. */
+void memory_cluster_save(void);
+/* Restores that state. The servers then run at most `rounds_max` more iterations each. */
+void memory_cluster_restore(uint32_t rounds_max);
 /* Frees the cluster. Checks the servers' invariants, and that no memory has leaked. */
 void memory_cluster_end(void);
 
@@ -37,6 +41,8 @@ struct memory_socket *memory_cluster_connect(uint32_t server, bool is_peer);
 struct memory_socket *memory_cluster_find_link(uint32_t from, uint32_t to);
 /* Sends bytes to the other end. */
 void memory_socket_send(struct memory_socket *from, struct bytes bytes);
+/* Sends an inline command, and runs the cluster until the reply arrives, which must be OK. */
+void memory_cluster_execute(struct memory_socket *client, const char *command);
 /* Returns the id of the cluster. */
 struct cluster_id memory_cluster_id(void);
 

@@ -1,6 +1,12 @@
 core_sources += files(
+    'change.c',
+    'external_value.c',
+    'iterate.c',
     'key_tail.c',
     'page.c',
     'page_edit.c',
+    'path.c',
+    'put.c',
+    'remove.c',
     'tree.c',
 )

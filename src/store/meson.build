@@ -34,6 +34,7 @@ core_sources += files(
     'disk/snapshot.c',
     'memory/arena.c',
     'memory/hash_index.c',
+    'memory/leaf_directory.c',
     'memory/memtable.c',
     'memory/node.c',
     'memory/overlay.c',

@@ -97,15 +97,10 @@ void collection_cache_free(struct store *s)
 
 static void collection_cache_put(struct store *s, struct node *n, bool staged)
 {
-    const uint32_t at = collection_cache_index(n->position);
-    const uint64_t bit = UINT64_C(1) << at % 64;
-
-    s->collection_cache.valid_bits[at / 64] &= ~bit;
+    collection_cache_invalidate(&s->collection_cache, n->position);
     if (!node_is_collection_data(n)) return;
-    struct collection_cache_data *cache = collection_cache_get_or_create(s);
-    s->collection_cache.valid_bits[at / 64] |= bit;
-    cache->is_staged[at] = staged;
-    cache->nodes[at] = n;
+    (void)collection_cache_get_or_create(s);
+    collection_cache_set(&s->collection_cache, n, staged);
 }
 
 /* ---- closing, sizes and maintenance ---- */
@@ -738,7 +733,9 @@ static void stage_effect(struct store *s, struct log_index index, const struct e
     const struct stage_args a = {s, index, e, is_final};
 
     s->allows_page_fetch = false;
-    store_trim_chunk_pools(s);
+    /* Staging does not add to the pools, so it only continues to trim pools that are too large. */
+    if (UNLIKELY(s->unused_bytes > 0 || s->small_chunk_pool.bytes > SMALL_POOL_BYTES_MAX))
+        store_trim_chunk_pools(s);
     /* A corrupt page aborts only this effect, unless the caller is already inside
      * store_try_read(). */
     if (s->unwind.innermost == NULL && effect_reads_data(e))
@@ -766,6 +763,8 @@ static const struct node *prefetch_for_commit(const struct store *s, const struc
     if (node_links(n)->index_entry == NULL) hash_index_prefetch_bucket(&s->index, n->position);
     mem_prefetch(node_links(n)->index_entry);
     node_prefetch(node_links(n)->committed);
+    if (node_links(n)->committed != NULL)
+        node_prefetch_rest(node_links(n)->committed, NODE_PREFETCH_BYTES, node_prefetch_size(n));
     return node_links(n)->next_staged;
 }
 

@@ -221,7 +221,11 @@ struct entry_undo {
  * move in memory or be freed. */
 enum { COLLECTION_CACHE_BITS = 9 };
 struct collection_cache_data {
-    struct node *nodes[1 << COLLECTION_CACHE_BITS];
+    /* The position is repeated here, so that a miss does not read another key's node. */
+    struct cached_node {
+        uint64_t position;
+        struct node *node;
+    } nodes[1 << COLLECTION_CACHE_BITS];
     bool is_staged[1 << COLLECTION_CACHE_BITS];
     struct tree_search_cache search_cache;
     /* The last search paths in the two trees that a write to a CRDT collection changes. */
@@ -413,8 +417,8 @@ static inline struct node *collection_cache_at(const struct collection_cache *h,
 {
     const uint32_t at = collection_cache_index(position);
 
-    return (h->valid_bits[at / 64] >> at % 64 & 1) != 0 && h->data->nodes[at]->position == position
-               ? h->data->nodes[at]
+    return (h->valid_bits[at / 64] >> at % 64 & 1) != 0 && h->data->nodes[at].position == position
+               ? h->data->nodes[at].node
                : NULL;
 }
 
@@ -423,6 +427,16 @@ static inline struct node *collection_cache_at(const struct collection_cache *h,
 static inline bool collection_cache_is_staged(const struct collection_cache *h, uint64_t position)
 {
     return h->data->is_staged[collection_cache_index(position)];
+}
+
+/* Caches `n`, the newest version of a collection record or page. h->data must exist. */
+static inline void collection_cache_set(struct collection_cache *h, struct node *n, bool is_staged)
+{
+    const uint32_t at = collection_cache_index(n->position);
+
+    h->valid_bits[at / 64] |= UINT64_C(1) << at % 64;
+    h->data->is_staged[at] = is_staged;
+    h->data->nodes[at] = (struct cached_node){n->position, n};
 }
 
 /* Invalidates all entries of the collection cache. */

@@ -252,25 +252,10 @@ static void update_ancestor_counts(struct tree_change *c, uint32_t depth)
     while (c->count_delta != 0 && depth-- > 0) {
         const struct tree_path_level *s = &c->path.path[depth];
         store_u64le(count, page_child_element_count(&s->page, s->child) + (uint64_t)c->count_delta);
-        change_overwrite_bytes(c, depth, page_child_count_field(&s->page, s->child), count);
+        const struct page_edit edit = page_edit_for_overwrite(
+            page_bytes(&s->page), page_child_count_field(&s->page, s->child), count);
+        edit_page(c, depth, &edit);
     }
-}
-
-const struct page *change_begin(struct tree_change *c, struct tree *t, struct bytes key)
-{
-    change_init(c, t);
-    const struct page *leaf = path_descend_to_key(&c->path, t, key);
-    c->at = c->path.at;
-    return leaf;
-}
-
-bool change_begin_at_long_key(struct tree_change *c, struct tree *t, struct bytes key,
-                              struct page_entry *e)
-{
-    change_init(c, t);
-    const bool found = path_descend_to_long_key(&c->path, t, key);
-    c->at = c->path.at;
-    return found && page_get_entry(&c->path.path[c->path.depth].page, c->at, e);
 }
 
 void change_finish(struct tree_change *c)
@@ -291,20 +276,31 @@ void change_finish(struct tree_change *c)
     change_free(c);
 }
 
+static struct page size_after_edit(const struct page *leaf, const struct page_edit *edit,
+                                   int64_t count_delta)
+{
+    return (struct page){.n = leaf->n + (uint32_t)count_delta,
+                         .size = (uint32_t)page_edit_result_size(edit, leaf->size)};
+}
+
+bool change_keeps_leaf(const struct page *leaf, const struct page_edit *edit, int64_t count_delta)
+{
+    const struct page after = size_after_edit(leaf, edit, count_delta);
+
+    return count_delta < 0 ? after.n > 0 && after.size >= SMALL_PAGE_BYTES
+                           : !needs_split(&after, page_size_limit(&after));
+}
+
 /* Returns true if change_finish() might split, merge or drop a page because of this edit of
  * the leaf. */
 static bool may_restructure(const struct tree_change *c, const struct page_edit *edit)
 {
-    const struct tree_iter *path = &c->path;
-    const struct page *leaf = &path->path[path->depth].page;
-    const struct page after = {.n = leaf->n + (uint32_t)c->count_delta,
-                               .size = (uint32_t)page_edit_result_size(edit, leaf->size)};
+    const struct page *root = &c->path.path->page;
 
-    if (after.n == 0) return true;
-    if (path->depth == 0) return needs_split(&after, TREE_PAGE_MAX);
-    return path->path->page.n == 1 ||
-           (c->count_delta < 0 ? after.size < SMALL_PAGE_BYTES
-                               : needs_split(&after, page_size_limit(&after)));
+    if (c->path.depth > 0)
+        return root->n == 1 || !change_keeps_leaf(path_leaf(&c->path), edit, c->count_delta);
+    const struct page after = size_after_edit(root, edit, c->count_delta);
+    return after.n == 0 || needs_split(&after, TREE_PAGE_MAX);
 }
 
 void change_finish_with_edit(struct tree_change *c, const struct page_edit *edit)

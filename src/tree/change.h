@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Changes one leaf and updates the pages above it. Private to src/tree.
  *
- *      const struct page *leaf = change_begin(&c, t, key);
+ *      const bool found = change_begin(&c, t, key);
  *      c.count_delta = 1;
  *      change_finish_with_edit(&c, &edit);     or build c.page and call change_finish() */
 #pragma once
@@ -38,12 +38,18 @@ static inline void change_free(struct tree_change *c)
     buf_free(&c->scratch);
 }
 
-/* Starts a change at `key`, or where the key would be inserted. Returns the leaf. */
-const struct page *change_begin(struct tree_change *c, struct tree *t, struct bytes key);
-/* Works like change_begin() for a long key. Returns true if the key exists, and then sets *e to
- * its entry. */
-bool change_begin_at_long_key(struct tree_change *c, struct tree *t, struct bytes key,
-                              struct page_entry *e);
+/* Starts a change at `key`, or where the key would be inserted. Returns true if the key exists. */
+static inline bool change_begin(struct tree_change *c, struct tree *t, struct bytes key)
+{
+    change_init(c, t);
+    const bool found = path_descend_to_key(&c->path, t, key);
+    c->at = c->path.at;
+    return found;
+}
+
+/* Returns true if this edit of a leaf that is not the root keeps the leaf, and its size within the
+ * limits. `count_delta` is the change in the number of elements. */
+bool change_keeps_leaf(const struct page *leaf, const struct page_edit *edit, int64_t count_delta);
 /* Stores `content` as page `number`. */
 void change_put_page(struct tree_change *c, uint64_t number, const struct buf *content);
 /* Sets c->page to the parent `parent` with the child at position `child` replaced by two

@@ -31,7 +31,7 @@ void external_value_drop(struct tree *t, const struct page_entry *e)
 {
     uint64_t len;
 
-    if (e->is_external) t->pages->drop(t->pages->ctx, decode_external_ref(e, &len));
+    t->pages->drop(t->pages->ctx, decode_external_ref(e, &len));
 }
 
 struct tree_element external_value_load(const struct tree *t, const struct page_entry *e)

@@ -11,7 +11,7 @@ enum { EXTERNAL_REF_BYTES_MAX = 2 * VARINT_MAX };
 /* Stores `value` under a new page number. Returns the reference, which is stored in `scratch`. */
 struct bytes external_value_put(struct tree *t, struct bytes value,
                                 uint8_t scratch[EXTERNAL_REF_BYTES_MAX]);
-/* Drops the value of the leaf entry `e`, if that value is external. */
+/* Drops the external value of the leaf entry `e`. */
 void external_value_drop(struct tree *t, const struct page_entry *e);
 /* Returns an element with the external value of the leaf entry `e`. */
 struct tree_element external_value_load(const struct tree *t, const struct page_entry *e);

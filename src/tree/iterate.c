@@ -7,7 +7,7 @@
 void tree_seek(struct tree_iter *w, const struct tree *t, struct bytes key)
 {
     w->tree = t;
-    w->key = buf_new(t->root_copy.mem);
+    w->key.large = buf_new(t->root_copy.mem);
     path_descend_to_key(w, t, key);
 }
 
@@ -18,11 +18,11 @@ void tree_seek_rank(struct tree_iter *w, const struct tree *t, uint64_t rank)
     uint64_t count = t->count;
 
     w->tree = t;
-    w->key = buf_new(t->root_copy.mem);
+    w->key.large = buf_new(t->root_copy.mem);
     if (rank > count) rank = count;
     for (uint32_t level = w->depth; level > 0; level--, s++) {
         s->child = page_find_child_by_rank(&s->page, count, &rank);
-        *cached_position(cached, level) = (uint16_t)s->child;
+        *tree_cached_position(cached, level) = (uint16_t)s->child;
         count = page_child_element_count(&s->page, s->child);
         descend_to_child(t, s);
     }
@@ -51,12 +51,20 @@ static bool move_to_adjacent_leaf(struct tree_iter *w, bool is_forward)
 
 static void emit_element(struct tree_iter *w, struct page_entry *e, struct tree_element *out)
 {
+    const struct page *leaf = path_leaf(w);
+    struct bytes key = {.len = leaf->prefix.len + e->suffix.len};
+    uint8_t *storage = tree_key_buffer_reserve(&w->key, key.len);
+
     count_work(w->tree);
-    w->key.len = 0;
-    page_append_full_key(&w->path[w->depth].page, e, &w->key);
-    if (is_long_key(buf_bytes(&w->key))) key_tail_read(w->tree, key_tail_take(e), &w->key);
+    memcpy(storage, leaf->prefix.at, leaf->prefix.len);
+    memcpy(storage + leaf->prefix.len, e->suffix.at, e->suffix.len);
+    key.at = storage;
+    if (is_long_key(key)) {
+        key_tail_read(w->tree, key_tail_take(e), &w->key.large);
+        key = buf_bytes(&w->key.large);
+    }
     *out = element_from_entry(w->tree, e);
-    out->key = buf_bytes(&w->key);
+    out->key = key;
 }
 
 bool tree_next(struct tree_iter *w, struct tree_element *out)
@@ -83,5 +91,5 @@ bool tree_prev(struct tree_iter *w, struct tree_element *out)
 
 void tree_iter_close(struct tree_iter *w)
 {
-    buf_free(&w->key);
+    buf_free(&w->key.large);
 }

@@ -5,6 +5,7 @@ core_sources += files(
     'key_tail.c',
     'page.c',
     'page_edit.c',
+    'page_search.c',
     'path.c',
     'put.c',
     'remove.c',

@@ -1,30 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Validates, searches and edits single B+tree pages. page.h describes the format. */
+/* Validates, counts and builds single B+tree pages. page.h describes the format. */
 #include "tree/page.h"
 
 #include "tree/page_edit.h"
 
 enum { ENTRY_USUAL_BYTES = 48 };
 
-static size_t count_field_width(const struct page *p)
-{
-    return p->level == 1 ? sizeof(uint16_t) : sizeof(uint64_t);
-}
-
-static inline uint32_t entry_end_offset(const struct page *p, size_t at)
-{
-    return LIKELY(p->size <= UINT16_MAX) ? load_u16le(p->end_offsets + at * sizeof(uint16_t))
-                                         : load_u32le(p->end_offsets + at * sizeof(uint32_t));
-}
-
-static inline uint32_t entry_start_offset(const struct page *p, uint32_t at)
-{
-    return at > 0 ? entry_end_offset(p, at - 1) : 0;
-}
-
 static bool is_valid_entry(const struct page *p, uint32_t at, struct bytes *suffix)
 {
-    const uint32_t start = entry_start_offset(p, at), end = entry_end_offset(p, at);
+    const uint32_t start = page_entry_start(p, at), end = page_entry_end(p, at);
     uint64_t head, number, length;
 
     if (end <= start || end > (size_t)(p->end_offsets - p->body)) return false;
@@ -35,7 +19,7 @@ static bool is_valid_entry(const struct page *p, uint32_t at, struct bytes *suff
     if (key_len > PAGE_LONG_KEY_BYTES) return false;
     if (p->level > 0)
         return head % 2 == 0 && get_varint(&c, &number) &&
-               cursor_remaining(&c) == count_field_width(p);
+               cursor_remaining(&c) == page_count_width(p);
     if (key_len == PAGE_LONG_KEY_BYTES &&
         (!get_varint(&c, &number) || !get_varint(&c, &length) || length > UINT32_MAX))
         return false;
@@ -66,33 +50,7 @@ bool page_is_valid(struct bytes in)
         const bool may_repeat = p.prefix.len + suffix.len == PAGE_LONG_KEY_BYTES;
         if (i > 0 && bytes_compare(before, suffix) >= (int)may_repeat) return false;
     }
-    return p.body + entry_start_offset(&p, p.n) == p.end_offsets && (p.level == 0 || p.n > 0);
-}
-
-static inline struct page_entry decode_entry(const struct page *p, uint32_t position)
-{
-    const uint8_t *at = p->body + entry_start_offset(p, position);
-    const uint64_t head = load_varint(&at);
-    const uint8_t *value = at + head / 2;
-
-    return (struct page_entry){
-        .suffix = {at, (size_t)(head / 2)},
-        .value = {value, (size_t)(p->body + entry_end_offset(p, position) - value)},
-        .is_external = head % 2 != 0,
-        .position = position,
-        .next_position = position + 1};
-}
-
-bool page_get_entry(const struct page *p, uint32_t at, struct page_entry *out)
-{
-    if (at >= p->n) return false;
-    *out = decode_entry(p, at);
-    return true;
-}
-
-bool page_get_entry_before(const struct page *p, uint32_t end, struct page_entry *out)
-{
-    return end > 0 && page_get_entry(p, end - 1, out);
+    return p.body + page_entry_start(&p, p.n) == p.end_offsets && (p.level == 0 || p.n > 0);
 }
 
 void page_append_full_key(const struct page *p, const struct page_entry *e, struct buf *out)
@@ -101,16 +59,71 @@ void page_append_full_key(const struct page *p, const struct page_entry *e, stru
     buf_put(out, e->suffix.at, e->suffix.len);
 }
 
+void page_copy_key_start(const struct page *p, const struct page_entry *e, uint8_t *out, size_t len)
+{
+    const size_t from_prefix = len < p->prefix.len ? len : p->prefix.len;
+
+    check(len - from_prefix <= e->suffix.len);
+    memcpy(out, p->prefix.at, from_prefix);
+    memcpy(out + from_prefix, e->suffix.at, len - from_prefix);
+}
+
 uint32_t page_split_position(const struct page *p)
 {
     uint32_t at = 1;
 
-    while (at + 1 < p->n && entry_start_offset(p, at) < entry_start_offset(p, p->n) / 2)
+    while (at + 1 < p->n && page_entry_start(p, at) < page_entry_start(p, p->n) / 2)
         at++;
     return at;
 }
 
-/* ---- finding ---- */
+/* ---- counting ---- */
+
+struct bytes page_encode_child(const struct page *p, struct page_child child,
+                               uint8_t scratch[PAGE_CHILD_BYTES_MAX])
+{
+    const size_t len = store_varint(scratch, child.number);
+
+    store_u64le(scratch + len, child.count);
+    return (struct bytes){scratch, len + page_count_width(p)};
+}
+
+uint64_t page_count_elements(const struct page *p, uint32_t from, uint32_t to)
+{
+    uint64_t count = 0;
+
+    if (p->level == 0) return to - from;
+    /* The width of the element counts depends on the level. Separate loops avoid testing the level
+     * for every entry. */
+    if (p->level == 1)
+        for (size_t i = from; i < to; i++)
+            count += load_u16le(p->body + page_entry_end(p, i) - sizeof(uint16_t));
+    else
+        for (size_t i = from; i < to; i++)
+            count += load_u64le(p->body + page_entry_end(p, i) - sizeof(uint64_t));
+    return count;
+}
+
+/* Sum the children's counts from the nearer end of the page, because lists that serve as
+ * queues access only their first and last elements. */
+uint32_t page_find_child_by_rank(const struct page *p, uint64_t count, uint64_t *rank)
+{
+    uint64_t before = 0;
+    uint32_t at = 0;
+
+    if (*rank < count / 2) {
+        for (; at + 1 < p->n && before + page_child_element_count(p, at) <= *rank; at++)
+            before += page_child_element_count(p, at);
+    } else {
+        at = p->n - 1;
+        for (before = count - page_child_element_count(p, at); at > 0 && before > *rank;)
+            before -= page_child_element_count(p, --at);
+    }
+    *rank -= before;
+    return at;
+}
+
+/* ---- editing ---- */
 
 static inline size_t shared_prefix_len(struct bytes a, struct bytes b)
 {
@@ -126,249 +139,6 @@ static struct bytes skip_prefix(struct bytes b, size_t len)
 {
     return (struct bytes){len > 0 ? b.at + len : b.at, b.len - len};
 }
-
-/* Compares two byte strings. The keys in a page are stored without their common prefix
- * and usually differ within a few bytes, so this loop is faster than a call to
- * memcmp(). */
-static inline int compare_suffixes(struct bytes a, struct bytes b)
-{
-    const size_t len = shared_prefix_len(a, b);
-
-    return (len < a.len ? a.at[len] : -1) - (len < b.len ? b.at[len] : -1);
-}
-
-/* Loads 8 bytes and keeps the first `len` as a big-endian number, so that numbers compare
- * as the bytes do. */
-static inline uint64_t load_key_head(const uint8_t *at, size_t len)
-{
-    static const uint64_t masks[] = {0,
-                                     ~(~0ULL >> 8),
-                                     ~(~0ULL >> 16),
-                                     ~(~0ULL >> 24),
-                                     ~(~0ULL >> 32),
-                                     ~(~0ULL >> 40),
-                                     ~(~0ULL >> 48),
-                                     ~(~0ULL >> 56),
-                                     ~0ULL};
-
-    return load_u64be(at) & masks[len < sizeof(uint64_t) ? len : sizeof(uint64_t)];
-}
-
-/* Returns true if this page can be searched by comparing 8 key bytes at a time. That
- * search needs a page whose table of entry offsets uses u16. It also loads 8 bytes even
- * from a shorter key (load_key_head()), which must not read past the page. With at least three
- * entries, the offset table and the entry count provide 8 readable bytes after the last
- * entry. */
-static inline bool can_compare_key_heads(const struct page *p)
-{
-    return p->n >= 3 && p->size <= UINT16_MAX;
-}
-
-static inline bool has_prefix(const struct page *p, struct bytes key)
-{
-    const size_t len = p->prefix.len;
-
-    if (LIKELY(can_compare_key_heads(p) && len <= sizeof(uint64_t) && key.len >= sizeof(uint64_t)))
-        return load_key_head(p->prefix.at, len) == load_key_head(key.at, len);
-    return shared_prefix_len(p->prefix, key) == len;
-}
-
-struct search_key {
-    /* The search key without the prefix that all keys in the page share. */
-    struct bytes suffix;
-    uint64_t head;     /* The first 8 bytes of `suffix`, padded with zeros. */
-    bool counts_equal; /* Count an entry that equals the search key as being before that key. */
-};
-
-static inline struct search_key make_search_key(struct bytes key, size_t prefix_len,
-                                                bool counts_equal)
-{
-    struct search_key s = {.suffix = skip_prefix(key, prefix_len), .counts_equal = counts_equal};
-
-    if (s.suffix.len >= sizeof s.head)
-        s.head = load_u64be(s.suffix.at);
-    else if (key.len >= sizeof s.head && s.suffix.len > 0)
-        s.head = load_u64be(key.at + key.len - sizeof s.head) << (64 - 8 * s.suffix.len);
-    else
-        for (size_t i = 0; i < s.suffix.len; i++)
-            s.head |= (uint64_t)s.suffix.at[i] << (56 - 8 * i);
-    return s;
-}
-
-static NOT_INLINED uint32_t is_before_by_full_suffix(struct bytes suffix, struct bytes rest,
-                                                     bool counts_equal)
-{
-    if (suffix.len <= sizeof(uint64_t) || rest.len <= sizeof(uint64_t))
-        return suffix.len < rest.len + counts_equal;
-    return bytes_compare(suffix, rest) < (int)counts_equal;
-}
-
-/* Returns 1 if the entry at `at` is before the search key, else 0. The first 8 bytes
- * usually decide, and comparing them needs no unpredictable branch. */
-static inline uint32_t is_entry_before_key(const uint8_t *at, const struct search_key *s)
-{
-    const size_t len = (size_t)load_varint(&at) / 2;
-    const uint64_t head = load_key_head(at, len);
-
-    if (UNLIKELY(head == s->head))
-        return is_before_by_full_suffix((struct bytes){at, len}, s->suffix, s->counts_equal);
-    return head < s->head;
-}
-
-static inline const uint8_t *entry_address(const struct page *p, size_t position)
-{
-    return p->body +
-           (position > 0 ? load_u16le(p->end_offsets + (position - 1) * sizeof(uint16_t)) : 0);
-}
-
-/* Works like search_linear(), but compares with memcmp(). */
-static NOT_INLINED uint32_t search_linear_large_key(const struct page *p, struct bytes key,
-                                                    bool counts_equal)
-{
-    const struct bytes start = {key.at, key.len < p->prefix.len ? key.len : p->prefix.len};
-    const int order = bytes_compare(start, p->prefix);
-    uint32_t at = 0;
-
-    if (order != 0) return order < 0 ? 0 : p->n;
-    const struct bytes rest = skip_prefix(key, p->prefix.len);
-    while (at < p->n && bytes_compare(decode_entry(p, at).suffix, rest) < (int)counts_equal)
-        at++;
-    return at;
-}
-
-static NOT_INLINED uint32_t search_linear(const struct page *p, struct bytes key, bool counts_equal)
-{
-    enum { BYTEWISE_MAX = 256 };
-    uint32_t at = 0;
-
-    if (UNLIKELY(key.len > BYTEWISE_MAX)) return search_linear_large_key(p, key, counts_equal);
-    if (!has_prefix(p, key)) return compare_suffixes(key, p->prefix) < 0 ? 0 : p->n;
-    const struct bytes rest = skip_prefix(key, p->prefix.len);
-    while (at < p->n && compare_suffixes(decode_entry(p, at).suffix, rest) < (int)counts_equal)
-        at++;
-    return at;
-}
-
-/* Returns the number of entries before `key`. If `counts_equal` is true, an entry equal to the key
- * is counted as well, and the result may be 1 instead of 0, because both select the first
- * child of an interior page. */
-static inline uint32_t count_entries_before(const struct page *p, struct bytes key,
-                                            bool counts_equal, uint32_t guess)
-{
-    uint32_t low = 0, n = p->n;
-
-    if (UNLIKELY(!can_compare_key_heads(p) || !has_prefix(p, key)))
-        return search_linear(p, key, counts_equal);
-    const struct search_key s = make_search_key(key, p->prefix.len, counts_equal);
-    if (guess != PAGE_NO_GUESS) {
-        const uint32_t at = guess < n ? guess : n;
-        const uint32_t here = at < n && is_entry_before_key(entry_address(p, at), &s);
-        const uint32_t before = at <= (uint32_t)counts_equal ||
-                                is_entry_before_key(entry_address(p, at - 1), &s);
-        if (before > here) return at;
-    }
-    for (; n > 1; n -= n / 2)
-        low += n / 2 & -is_entry_before_key(entry_address(p, low + n / 2), &s);
-    return low > 0 ? low + 1 : is_entry_before_key(p->body, &s);
-}
-
-uint32_t page_seek(const struct page *p, struct bytes key, uint32_t guess)
-{
-    return count_entries_before(p, key, false, guess);
-}
-
-uint32_t page_find_child(const struct page *p, struct bytes key, uint32_t guess)
-{
-    const uint32_t end = count_entries_before(p, key, true, guess + (guess != PAGE_NO_GUESS));
-
-    return end > 0 ? end - 1 : 0;
-}
-
-bool page_has_prefix(const struct page *p, struct bytes key)
-{
-    return has_prefix(p, key);
-}
-
-bool page_entry_has_key(const struct page *p, const struct page_entry *e, struct bytes key)
-{
-    return key.len == p->prefix.len + e->suffix.len && has_prefix(p, key) &&
-           bytes_equal(e->suffix, skip_prefix(key, p->prefix.len));
-}
-
-/* ---- counting ---- */
-
-static inline uint64_t child_element_count(const struct page *p, uint32_t at)
-{
-    const uint8_t *count = p->body + entry_end_offset(p, at) - count_field_width(p);
-
-    return p->level == 1 ? load_u16le(count) : load_u64le(count);
-}
-
-uint64_t page_child_number(const struct page *p, uint32_t at)
-{
-    const uint8_t *value = p->body + entry_start_offset(p, at);
-    const size_t suffix_len = (size_t)load_varint(&value) / 2;
-
-    value += suffix_len;
-    return load_varint(&value);
-}
-
-uint64_t page_child_element_count(const struct page *p, uint32_t at)
-{
-    return child_element_count(p, at);
-}
-
-struct bytes page_encode_child(const struct page *p, struct page_child child,
-                               uint8_t scratch[PAGE_CHILD_BYTES_MAX])
-{
-    const size_t len = store_varint(scratch, child.number);
-
-    store_u64le(scratch + len, child.count);
-    return (struct bytes){scratch, len + count_field_width(p)};
-}
-
-struct bytes page_child_count_field(const struct page *p, uint32_t at)
-{
-    return (struct bytes){p->body + entry_end_offset(p, at) - count_field_width(p),
-                          count_field_width(p)};
-}
-
-uint64_t page_count_elements(const struct page *p, uint32_t from, uint32_t to)
-{
-    uint64_t count = 0;
-
-    if (p->level == 0) return to - from;
-    /* The width of the element counts depends on the level. Separate loops avoid testing the level
-     * for every entry. */
-    if (p->level == 1)
-        for (size_t i = from; i < to; i++)
-            count += load_u16le(p->body + entry_end_offset(p, i) - sizeof(uint16_t));
-    else
-        for (size_t i = from; i < to; i++)
-            count += load_u64le(p->body + entry_end_offset(p, i) - sizeof(uint64_t));
-    return count;
-}
-
-/* Sum the children's counts from the nearer end of the page, because lists that serve as
- * queues access only their first and last elements. */
-uint32_t page_find_child_by_rank(const struct page *p, uint64_t count, uint64_t *rank)
-{
-    uint64_t before = 0;
-    uint32_t at = 0;
-
-    if (*rank < count / 2) {
-        for (; at + 1 < p->n && before + child_element_count(p, at) <= *rank; at++)
-            before += child_element_count(p, at);
-    } else {
-        at = p->n - 1;
-        for (before = count - child_element_count(p, at); at > 0 && before > *rank;)
-            before -= child_element_count(p, --at);
-    }
-    *rank -= before;
-    return at;
-}
-
-/* ---- editing ---- */
 
 struct page_builder {
     struct buf *out;
@@ -417,20 +187,20 @@ static void copy_entries(struct page_builder *w, const struct page *source, uint
     const struct page page = *source, *p = &page;
 
     if (w->prefix_len == p->prefix.len) {
-        const uint32_t start = entry_start_offset(p, from);
+        const uint32_t start = page_entry_start(p, from);
         const uint32_t shift = (uint32_t)(w->out->len - w->body) - start;
         uint32_t *ends = w->ends + w->n;
 
         w->n += to - from;
         check(w->n <= PAGE_ENTRIES_MAX);
-        buf_put(w->out, p->body + start, entry_start_offset(p, to) - start);
+        buf_put(w->out, p->body + start, page_entry_start(p, to) - start);
         for (size_t i = from; i < to; i++)
-            *ends++ = entry_end_offset(p, i) + shift;
+            *ends++ = page_entry_end(p, i) + shift;
         return;
     }
     const size_t both = w->prefix_len < p->prefix.len ? w->prefix_len : p->prefix.len;
     for (uint32_t i = from; i < to; i++) {
-        const struct page_entry e = decode_entry(p, i);
+        const struct page_entry e = page_entry_at(p, i);
         put_entry(w, skip_prefix(p->prefix, both), skip_prefix(e.suffix, w->prefix_len - both),
                   e.value, e.is_external);
     }
@@ -475,7 +245,7 @@ void page_build_with_entry(struct buf *out, const struct page *p, uint32_t at, u
                            struct bytes key, struct bytes value, bool is_external)
 {
     const bool is_only_entry = at == 0 && end == p->n,
-               keeps_prefix = !is_only_entry && has_prefix(p, key);
+               keeps_prefix = !is_only_entry && page_has_prefix(p, key);
     const size_t len = is_only_entry  ? key.len
                        : keeps_prefix ? p->prefix.len
                                       : shared_prefix_len(p->prefix, key);
@@ -493,7 +263,7 @@ void page_build_with_entry(struct buf *out, const struct page *p, uint32_t at, u
 void page_build_with_value(struct buf *out, const struct page *p, uint32_t at, uint32_t end,
                            struct bytes value, bool is_external)
 {
-    const struct page_entry e = {decode_entry(p, at).suffix, value, is_external, at, end};
+    const struct page_entry e = {page_entry_at(p, at).suffix, value, is_external, at, end};
     struct page_builder w;
 
     if (try_copy_with_edit(out, p, &e)) return;
@@ -548,8 +318,8 @@ void page_build_leaf(struct buf *out, struct bytes prefix, struct bytes elements
  * all. */
 void page_build_from_range(struct buf *out, const struct page *p, uint32_t from, uint32_t to)
 {
-    const struct bytes first = decode_entry(p, from).suffix;
-    const size_t more = shared_prefix_len(first, decode_entry(p, to - 1).suffix);
+    const struct bytes first = page_entry_at(p, from).suffix;
+    const size_t more = shared_prefix_len(first, page_entry_at(p, to - 1).suffix);
     struct page_builder w;
 
     begin_page(&w, out, p, p->prefix, (struct bytes){first.at, more});
@@ -560,7 +330,7 @@ void page_build_from_range(struct buf *out, const struct page *p, uint32_t from,
 void page_build_merged(struct buf *out, const struct page *a, const struct page *b,
                        struct bytes first)
 {
-    const struct page_entry e = decode_entry(b, 0);
+    const struct page_entry e = page_entry_at(b, 0);
     struct bytes prefix = {a->prefix.at, shared_prefix_len(a->prefix, b->prefix)};
     struct page_builder w;
 

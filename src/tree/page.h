@@ -79,25 +79,79 @@ static inline bool page_entry_is_long(const struct page *p, const struct page_en
     return p->prefix.len + e->suffix.len == PAGE_LONG_KEY_BYTES;
 }
 
+/* Returns the offset from p->body at which the entry at position `at` ends. */
+static inline uint32_t page_entry_end(const struct page *p, size_t at)
+{
+    return LIKELY(p->size <= UINT16_MAX) ? load_u16le(p->end_offsets + at * sizeof(uint16_t))
+                                         : load_u32le(p->end_offsets + at * sizeof(uint32_t));
+}
+
+/* Returns the offset from p->body at which the entry at position `at` starts. */
+static inline uint32_t page_entry_start(const struct page *p, uint32_t at)
+{
+    return at > 0 ? page_entry_end(p, at - 1) : 0;
+}
+
+/* Returns the entry at `position`, which must exist. */
+static inline struct page_entry page_entry_at(const struct page *p, uint32_t position)
+{
+    const uint8_t *at = p->body + page_entry_start(p, position);
+    const uint64_t head = load_varint(&at);
+    const uint8_t *value = at + head / 2;
+
+    return (struct page_entry){
+        .suffix = {at, (size_t)(head / 2)},
+        .value = {value, (size_t)(p->body + page_entry_end(p, position) - value)},
+        .is_external = head % 2 != 0,
+        .position = position,
+        .next_position = position + 1};
+}
+
 /* Gets the entry at position `at`. Returns false at the end of the page. */
-bool page_get_entry(const struct page *p, uint32_t at, struct page_entry *out);
+static inline bool page_get_entry(const struct page *p, uint32_t at, struct page_entry *out)
+{
+    if (at >= p->n) return false;
+    *out = page_entry_at(p, at);
+    return true;
+}
+
 /* Gets the entry before position `end`. Returns false at the start of the page. */
-bool page_get_entry_before(const struct page *p, uint32_t end, struct page_entry *out);
-/* Returns the position of the first entry whose key is >= `key`. The position `guess` is
- * tried first; a wrong guess does not affect the result. */
-uint32_t page_seek(const struct page *p, struct bytes key, uint32_t guess);
+static inline bool page_get_entry_before(const struct page *p, uint32_t end, struct page_entry *out)
+{
+    return end > 0 && page_get_entry(p, end - 1, out);
+}
+
 /* Returns the position that splits the page's bytes in half. The page must have at least
  * two entries. */
 uint32_t page_split_position(const struct page *p);
-/* Returns true if the entry's full key equals `key`. */
-bool page_entry_has_key(const struct page *p, const struct page_entry *e, struct bytes key);
-/* Returns true if `key` starts with the common prefix of the page's keys. */
-bool page_has_prefix(const struct page *p, struct bytes key);
 /* Appends the entry's full key (prefix and suffix) to `out`. */
 void page_append_full_key(const struct page *p, const struct page_entry *e, struct buf *out);
+/* Copies the first `len` bytes of the entry's full key to `out`. The key must be that long. */
+void page_copy_key_start(const struct page *p, const struct page_entry *e, uint8_t *out,
+                         size_t len);
 /* Returns the number of tree elements under the entries [from, to). In a leaf,
  * each entry is one element; in an interior page, each entry is a whole subtree. */
 uint64_t page_count_elements(const struct page *p, uint32_t from, uint32_t to);
+
+/* ---- searching (page_search.c) ----
+ * The position `guess` is tried first. A wrong guess does not affect the result. */
+struct page_match {
+    uint32_t position; /* The position of the first entry whose key is >= the search key. */
+    bool is_equal;     /* That entry has the search key. */
+};
+struct page_match page_search(const struct page *p, struct bytes key, uint32_t guess);
+/* Returns the position of the first entry whose key is >= `key`. */
+static inline uint32_t page_seek(const struct page *p, struct bytes key, uint32_t guess)
+{
+    return page_search(p, key, guess).position;
+}
+/* Returns the position of the child whose key range contains `key`, in an interior page. */
+uint32_t page_find_child(const struct page *p, struct bytes key, uint32_t guess);
+/* Returns the position of the first entry whose key consists of any `start_len` bytes followed by
+ * `end`. Returns p->n if there is none. */
+uint32_t page_find_by_key_end(const struct page *p, size_t start_len, struct bytes end);
+/* Returns true if `key` starts with the common prefix of the page's keys. */
+bool page_has_prefix(const struct page *p, struct bytes key);
 
 /* ---- interior pages ---- */
 /* A child page: its page number and the number of elements in its subtree. */
@@ -105,19 +159,42 @@ struct page_child {
     uint64_t number, count;
 };
 enum { PAGE_CHILD_BYTES_MAX = VARINT_MAX + 8 };
+
 /* Returns the page number of the child at position `at`. */
-uint64_t page_child_number(const struct page *p, uint32_t at);
+static inline uint64_t page_child_number(const struct page *p, uint32_t at)
+{
+    const uint8_t *value = p->body + page_entry_start(p, at);
+    const size_t suffix_len = (size_t)load_varint(&value) / 2;
+
+    value += suffix_len;
+    return load_varint(&value);
+}
+
+/* Returns the size in bytes of a child's element count. */
+static inline size_t page_count_width(const struct page *p)
+{
+    return p->level == 1 ? sizeof(uint16_t) : sizeof(uint64_t);
+}
+
+/* Returns the bytes that store the element count of the child at position `at`. */
+static inline struct bytes page_child_count_field(const struct page *p, uint32_t at)
+{
+    return (struct bytes){p->body + page_entry_end(p, at) - page_count_width(p),
+                          page_count_width(p)};
+}
+
 /* Returns the number of elements in the subtree of the child at position `at`. */
-uint64_t page_child_element_count(const struct page *p, uint32_t at);
+static inline uint64_t page_child_element_count(const struct page *p, uint32_t at)
+{
+    const uint8_t *count = page_child_count_field(p, at).at;
+
+    return p->level == 1 ? load_u16le(count) : load_u64le(count);
+}
+
 /* Encodes a child's page number and element count as an entry value for the interior page
  * `p`. Returns that value, which is stored in the buffer `scratch`. */
 struct bytes page_encode_child(const struct page *p, struct page_child child,
                                uint8_t scratch[PAGE_CHILD_BYTES_MAX]);
-/* Returns the bytes that store the element count of the child at position `at`. */
-struct bytes page_child_count_field(const struct page *p, uint32_t at);
-/* Returns the position of the child whose key range contains `key`. `guess` is tried
- * first. */
-uint32_t page_find_child(const struct page *p, struct bytes key, uint32_t guess);
 /* Returns the position of the child that contains the element of rank *rank, and makes
  * *rank relative to that child. `count` is the number of elements in the page's
  * subtree. */

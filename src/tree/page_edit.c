@@ -70,13 +70,12 @@ static void move_entries_for_edit(uint8_t *to, struct bytes page, const struct p
     store_u16le(to_last + later * OFFSET_BYTES, (uint16_t)(e->position + added + later));
 }
 
-void page_edit_apply(uint8_t *to, struct bytes page, const struct page_edit *e)
+void page_edit_move_bytes(uint8_t *to, struct bytes page, const struct page_edit *e)
 {
     const bool overwrites = page_edit_is_overwrite(e);
 
     if (to != page.at) memcpy(to, page.at, overwrites ? page.len : e->offset);
     if (!overwrites) move_entries_for_edit(to, page, e);
-    if (e->new_entry.len > 0) memmove(to + e->offset, e->new_entry.at, e->new_entry.len);
 }
 
 void page_edit_apply_to_copy(struct buf *out, struct bytes page, const struct page_edit *e)

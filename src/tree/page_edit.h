@@ -59,8 +59,28 @@ bool page_edit_for_remove(struct page_edit *out, const struct page *p, uint32_t 
  * encoded into `buffer`. Returns false if the entry or the page is too large. */
 bool page_edit_for_put(struct page_edit *out, const struct page *p, const struct page_entry *e,
                        uint8_t buffer[PAGE_EDIT_BYTES_MAX]);
+/* Copies `from` to `to`, which may overlap. Most edits change an element count, whose 2 or 8 bytes
+ * are copied without a call. */
+static inline void page_edit_copy_bytes(uint8_t *to, struct bytes from)
+{
+    if (from.len == sizeof(uint16_t))
+        store_u16le(to, load_u16le(from.at));
+    else if (from.len == sizeof(uint64_t))
+        store_u64le(to, load_u64le(from.at));
+    else if (from.len > 0)
+        memmove(to, from.at, from.len);
+}
+
+/* Writes all of the edited `page` to `to`, except for the new entry. */
+void page_edit_move_bytes(uint8_t *to, struct bytes page, const struct page_edit *e);
+
 /* Writes the edited `page` to `to`, which needs page_edit_result_size() bytes. `to` may be the
  * page itself if the edit removes at most one entry. */
-void page_edit_apply(uint8_t *to, struct bytes page, const struct page_edit *e);
+static inline void page_edit_apply(uint8_t *to, struct bytes page, const struct page_edit *e)
+{
+    if (to != page.at || !page_edit_is_overwrite(e)) page_edit_move_bytes(to, page, e);
+    page_edit_copy_bytes(to + e->offset, e->new_entry);
+}
+
 /* Replaces the content of `out` with the edited `page`. */
 void page_edit_apply_to_copy(struct buf *out, struct bytes page, const struct page_edit *e);

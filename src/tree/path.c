@@ -15,56 +15,51 @@ static inline struct tree_cached_path *predicted_path(struct tree_search_cache *
                          (sizeof f->predicted / sizeof *f->predicted)];
 }
 
-uint32_t tree_predict_search(struct tree_search_cache *f, const struct page *page, uint64_t number,
-                             struct bytes key)
+void tree_add_prediction(struct tree_search_cache *f, struct bytes key,
+                         const struct tree_cached_path *path)
 {
     struct tree_cached_path *cached = predicted_path(f, key_head(key));
-    const uint32_t at = page->level > 0 ? page_find_child(page, key, PAGE_NO_GUESS)
-                                        : page_seek(page, key, PAGE_NO_GUESS);
 
+    *cached = *path;
     cached->key_head = key_head(key);
-    cached->leaf_number = page->level > 0 ? 0 : number;
-    *cached_position(cached, page->level) = (uint16_t)at;
-    return at;
 }
 
-const struct page *path_descend_in_pages(struct tree_iter *w, const struct tree *t,
-                                         struct bytes key)
+bool path_descend_in_pages(struct tree_iter *w, const struct tree *t, struct bytes key)
 {
     struct tree_search_cache *f = t->pages->search_cache;
     struct tree_cached_path none = {0}, *cached = last_path(t, &none);
     struct tree_path_level *s = start_at_root(w, t);
     const uint64_t head = key_head(key);
 
-    if (f != NULL && cached->key_head != head && predicted_path(f, head)->key_head == head)
+    if (w->depth > 0 && f != NULL && cached->key_head != head &&
+        predicted_path(f, head)->key_head == head)
         *cached = *predicted_path(f, head);
     cached->key_head = head;
     for (uint32_t level = w->depth; level > 0; level--, s++) {
-        s->child = page_find_child(&s->page, key, *cached_position(cached, level));
-        *cached_position(cached, level) = (uint16_t)s->child;
+        s->child = page_find_child(&s->page, key, *tree_cached_position(cached, level));
+        *tree_cached_position(cached, level) = (uint16_t)s->child;
         descend_to_child(t, s);
     }
-    w->at = page_seek(&s->page, key, cached->positions[0]);
-    cached->positions[0] = (uint16_t)w->at;
-    return &s->page;
+    const struct page_match match = page_search(&s->page, key, cached->positions[0]);
+    w->at = match.position;
+    cached->positions[0] = (uint16_t)match.position;
+    return match.is_equal;
 }
 
-bool path_try_predicted_leaf(const struct tree *t, struct bytes key, struct tree_path_level *step,
-                             uint32_t *at)
+bool path_try_predicted_leaf(const struct tree *t, struct bytes key, struct tree_path_level *leaf,
+                             struct page_match *match)
 {
-    struct page *leaf = &step->page;
-
     if (t->pages->search_cache == NULL || t->pages->peek == NULL) return false;
     struct tree_cached_path *cached = predicted_path(t->pages->search_cache, key_head(key));
     if (cached->key_head != key_head(key) || cached->leaf_number == 0) return false;
     const struct bytes content = t->pages->peek(t->pages->ctx, cached->leaf_number);
     if (content.len == 0) return false;
-    *leaf = page_open(content);
-    step->number = cached->leaf_number;
-    if (leaf->level > 0) return false;
-    *at = page_seek(leaf, key, cached->positions[0]);
-    cached->positions[0] = (uint16_t)*at;
-    return *at > 0 && *at < leaf->n;
+    leaf->page = page_open(content);
+    leaf->number = cached->leaf_number;
+    if (leaf->page.level > 0) return false;
+    *match = page_search(&leaf->page, key, cached->positions[0]);
+    cached->positions[0] = (uint16_t)match->position;
+    return match->is_equal || (match->position > 0 && match->position < leaf->page.n);
 }
 
 uint64_t path_rank(const struct tree *t, const struct tree_iter *w)
@@ -99,11 +94,12 @@ static void descend_before_equal(struct tree_iter *w, const struct tree *t, stru
 /* Positions `w` after all entries whose key is `start`, in a leaf that may hold that key. */
 static void descend_after_equal(struct tree_iter *w, const struct tree *t, struct bytes start)
 {
-    const struct page *leaf = path_descend_in_pages(w, t, start);
-    struct page_entry e;
+    if (!path_descend_in_pages(w, t, start)) return;
+    const struct page *leaf = path_leaf(w);
+    const struct bytes suffix = page_entry_at(leaf, w->at).suffix;
 
-    while (get_entry_with_key(leaf, start, w->at, &e))
-        w->at++;
+    while (++w->at < leaf->n && bytes_equal(page_entry_at(leaf, w->at).suffix, suffix))
+        continue;
 }
 
 /* Bytes that the key shares with the tails on both sides of the remaining range are not read again,

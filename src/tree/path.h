@@ -28,17 +28,17 @@ static inline struct tree_path_level *start_at_root(struct tree_iter *w, const s
     return w->path;
 }
 
-static inline uint16_t *cached_position(struct tree_cached_path *cached, uint32_t level)
-{
-    return &cached->positions[level % (sizeof cached->positions / sizeof *cached->positions)];
-}
-
 /* Returns the positions at which the latest search ended, or `none` if there is no cache. */
 static inline struct tree_cached_path *last_path(const struct tree *t,
                                                  struct tree_cached_path *none)
 {
     if (t->pages->own_path != NULL) return t->pages->own_path;
     return t->pages->search_cache != NULL ? &t->pages->search_cache->last : none;
+}
+
+static inline bool path_root_is_leaf(const struct tree *t)
+{
+    return t->root.at[0] == 0; /* A page starts with its level. */
 }
 
 static inline bool is_long_key(struct bytes key)
@@ -52,36 +52,32 @@ static inline struct bytes long_key_start(struct bytes key)
     return (struct bytes){key.at, PAGE_LONG_KEY_BYTES};
 }
 
-static inline bool get_entry_with_key(const struct page *p, struct bytes key, uint32_t at,
-                                      struct page_entry *out)
-{
-    return page_get_entry(p, at, out) && page_entry_has_key(p, out, key);
-}
-
 static inline void count_work(const struct tree *t)
 {
     if (UNLIKELY(t->work != NULL)) *t->work += TREE_WORK_PER_ELEMENT;
 }
 
 /* Works like path_descend_to_key(), but compares `key` only with the bytes that the pages hold. */
-const struct page *path_descend_in_pages(struct tree_iter *w, const struct tree *t,
-                                         struct bytes key);
+bool path_descend_in_pages(struct tree_iter *w, const struct tree *t, struct bytes key);
 /* Positions `w` at the long key `key`, or where the key would be inserted. Returns true if the key
  * exists. */
 bool path_descend_to_long_key(struct tree_iter *w, const struct tree *t, struct bytes key);
-/* Tries the leaf that tree_predict_search() predicted for `key`. Returns true only if the key's
- * position is strictly inside that leaf. A leaf holds all keys between its first and last
- * key, so an outdated prediction cannot give a wrong result. */
-bool path_try_predicted_leaf(const struct tree *t, struct bytes key, struct tree_path_level *step,
-                             uint32_t *at);
+/* Searches the leaf that was predicted for `key`, and sets *leaf and *match. Returns true only if
+ * the leaf has the key, or has smaller and larger keys. A leaf holds all keys between its first and
+ * last key, so an outdated prediction cannot give a wrong result. */
+bool path_try_predicted_leaf(const struct tree *t, struct bytes key, struct tree_path_level *leaf,
+                             struct page_match *match);
 /* Returns the number of elements before the iterator's position. */
 uint64_t path_rank(const struct tree *t, const struct tree_iter *w);
 
-/* Positions `w` at `key`, or where the key would be inserted. Returns the leaf. */
-static inline const struct page *path_descend_to_key(struct tree_iter *w, const struct tree *t,
-                                                     struct bytes key)
+/* Positions `w` at `key`, or where the key would be inserted. Returns true if the key exists. */
+static inline bool path_descend_to_key(struct tree_iter *w, const struct tree *t, struct bytes key)
 {
-    if (!is_long_key(key)) return path_descend_in_pages(w, t, key);
-    (void)path_descend_to_long_key(w, t, key);
+    return is_long_key(key) ? path_descend_to_long_key(w, t, key)
+                            : path_descend_in_pages(w, t, key);
+}
+
+static inline const struct page *path_leaf(const struct tree_iter *w)
+{
     return &w->path[w->depth].page;
 }

@@ -36,19 +36,29 @@ static bool can_overwrite(const struct page_entry *e, struct bytes value)
     return value.len == e->value.len && value.len < TREE_EXTERNAL_BYTES_MIN && !e->is_external;
 }
 
-/* Overwrites the value of `key` if the predicted leaf has that key with a value of the same
- * length. No count changes then, so the interior pages are not needed. Returns false, with
- * nothing changed, in all other cases. */
-static bool overwrite_in_predicted_leaf(struct tree *t, struct bytes key, struct bytes value)
+/* Replaces the value of `key` if the predicted leaf has that key and needs no split. No count
+ * changes then, so the interior pages are not needed. The resulting pages must be the same as
+ * without a prediction. Returns false, with nothing changed, in all other cases. */
+static bool replace_in_predicted_leaf(struct tree *t, struct bytes key, struct bytes value)
 {
+    uint8_t buffer[PAGE_EDIT_BYTES_MAX];
     struct tree_path_level leaf;
-    struct page_entry e;
-    uint32_t at;
+    struct page_match match;
+    struct page_edit edit;
 
-    if (t->pages->edit == NULL || !path_try_predicted_leaf(t, key, &leaf, &at)) return false;
-    if (!get_entry_with_key(&leaf.page, key, at, &e) || !can_overwrite(&e, value)) return false;
+    if (t->pages->edit == NULL || !path_try_predicted_leaf(t, key, &leaf, &match)) return false;
+    if (!match.is_equal) return false;
+    struct page_entry e = page_entry_at(&leaf.page, match.position);
     const struct bytes page = page_bytes(&leaf.page);
-    const struct page_edit edit = page_edit_for_overwrite(page, e.value, value.at);
+    if (can_overwrite(&e, value)) {
+        edit = page_edit_for_overwrite(page, e.value, value.at);
+    } else {
+        e.value = value;
+        if (e.is_external || value.len >= TREE_EXTERNAL_BYTES_MIN || page_open(t->root).n == 1 ||
+            !page_edit_for_put(&edit, &leaf.page, &e, buffer) ||
+            !change_keeps_leaf(&leaf.page, &edit, 0))
+            return false;
+    }
     return t->pages->edit(t->pages->ctx, leaf.number, page, &edit);
 }
 
@@ -61,10 +71,10 @@ static NOT_INLINED bool put_long_key(struct tree *t, struct bytes key, struct by
     uint8_t scratch[EXTERNAL_REF_BYTES_MAX];
     struct tree_change c;
     struct page_entry e;
-    const bool found = change_begin_at_long_key(&c, t, key, &e);
+    const bool found = change_begin(&c, t, key) && page_get_entry(path_leaf(&c.path), c.at, &e);
 
     key_tail_encode(found ? key_tail_take(&e) : key_tail_store(t, key), &stored);
-    if (found) external_value_drop(t, &e);
+    if (found && e.is_external) external_value_drop(t, &e);
     if (!found && rank != NULL) *rank = path_rank(t, &c.path);
     if (is_external) value = external_value_put(t, value, scratch);
     buf_put(&stored, value.at, value.len);
@@ -82,21 +92,21 @@ static NOT_INLINED bool put_long_key(struct tree *t, struct bytes key, struct by
 bool tree_put_ranked(struct tree *t, struct bytes key, struct bytes value, uint64_t *rank)
 {
     if (is_long_key(key)) return put_long_key(t, key, value, rank);
-    if (value.len > 0 && overwrite_in_predicted_leaf(t, key, value)) return true;
+    if (value.len > 0 && !path_root_is_leaf(t) && replace_in_predicted_leaf(t, key, value))
+        return true;
 
     struct tree_change c;
-    const struct page *leaf = change_begin(&c, t, key);
     const bool is_external = value.len >= TREE_EXTERNAL_BYTES_MIN;
     uint8_t scratch[EXTERNAL_REF_BYTES_MAX];
     struct page_entry e;
-    const bool found = get_entry_with_key(leaf, key, c.at, &e);
+    const bool found = change_begin(&c, t, key) && page_get_entry(path_leaf(&c.path), c.at, &e);
 
     if (found && can_overwrite(&e, value)) {
         change_overwrite_bytes(&c, c.path.depth, e.value, value.at);
         change_free(&c);
         return true;
     }
-    if (found) external_value_drop(t, &e);
+    if (found && e.is_external) external_value_drop(t, &e);
     if (!found && rank != NULL) *rank = path_rank(t, &c.path);
     if (is_external) value = external_value_put(t, value, scratch);
     c.count_delta = !found;
@@ -163,10 +173,10 @@ static bool ends_in_filled_leaf(const struct tree_iter *path)
 static bool append_leaf(struct tree *t, struct bytes first, struct cursor *in)
 {
     struct tree_change c;
-    const struct page *leaf = change_begin(&c, t, first);
     struct page_entry last;
 
-    if (!ends_in_filled_leaf(&c.path)) return false;
+    if (change_begin(&c, t, first) || !ends_in_filled_leaf(&c.path)) return false;
+    const struct page *leaf = path_leaf(&c.path);
     const struct leaf_elements run = read_leaf_elements(*in);
     if (run.n < 2) return false;
 

@@ -5,10 +5,10 @@
 #include "tree/key_tail.h"
 
 /* Drops everything that an entry stores outside its leaf. */
-static void drop_entry_pages(struct tree *t, const struct page *leaf, struct page_entry e)
+static inline void drop_entry_pages(struct tree *t, const struct page *leaf, struct page_entry e)
 {
     if (UNLIKELY(page_entry_is_long(leaf, &e))) key_tail_drop(t, key_tail_take(&e));
-    external_value_drop(t, &e);
+    if (e.is_external) external_value_drop(t, &e);
 }
 
 /* Ends a change that removes the entries [c->at, end) from the leaf. */
@@ -49,30 +49,14 @@ static uint64_t remove_range_in_leaf(struct tree_change *c, const struct page *l
     return n;
 }
 
-static NOT_INLINED bool remove_long_key(struct tree *t, struct bytes key)
-{
-    struct tree_change c;
-    struct page_entry e;
-
-    if (!change_begin_at_long_key(&c, t, key, &e)) return false;
-    drop_entry_pages(t, &c.path.path[c.path.depth].page, e);
-    c.count_delta = -1;
-    finish_removal(&c, e.next_position);
-    return true;
-}
-
 bool tree_remove(struct tree *t, struct bytes key)
 {
-    if (is_long_key(key)) return remove_long_key(t, key);
-
     struct tree_change c;
-    const struct page *leaf = change_begin(&c, t, key);
-    struct page_entry e;
 
-    if (!get_entry_with_key(leaf, key, c.at, &e)) return false;
-    external_value_drop(t, &e);
+    if (!change_begin(&c, t, key)) return false;
+    drop_entry_pages(t, path_leaf(&c.path), page_entry_at(path_leaf(&c.path), c.at));
     c.count_delta = -1;
-    finish_removal(&c, e.next_position);
+    finish_removal(&c, c.at + 1);
     return true;
 }
 
@@ -107,8 +91,8 @@ uint64_t tree_remove_range(struct tree *t, struct bytes from, struct bytes to, u
     buf_put(&first, from.at, from.len);
     while (n_removed < n_max && !has_more) {
         struct tree_change c;
-        const struct page *leaf = change_begin(&c, t, buf_bytes(&first));
-        n_removed += remove_range_in_leaf(&c, leaf, to, n_max - n_removed, &has_more);
+        (void)change_begin(&c, t, buf_bytes(&first));
+        n_removed += remove_range_in_leaf(&c, path_leaf(&c.path), to, n_max - n_removed, &has_more);
         if (!has_more && n_removed < n_max && !advance_to_existing_key(t, &first)) break;
     }
     buf_free(&first);

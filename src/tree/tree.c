@@ -35,8 +35,12 @@ bool tree_is_valid(struct bytes stored)
 
 void tree_encode_counts(const struct tree *t, struct buf *out)
 {
-    buf_put_varint(out, t->count);
-    buf_put_varint(out, t->last_page_number);
+    buf_reserve(out, 2 * (size_t)VARINT_MAX);
+    uint8_t *at = out->at + out->len;
+
+    at += store_varint(at, t->count);
+    at += store_varint(at, t->last_page_number);
+    out->len = (size_t)(at - out->at);
 }
 
 void tree_encode(const struct tree *t, struct buf *out)
@@ -52,35 +56,73 @@ void tree_close(struct tree *t)
 
 bool tree_is_single_page(const struct tree *t)
 {
-    return page_open(t->root).level == 0;
+    return path_root_is_leaf(t);
 }
 
 /* ---- lookups ---- */
 
-static NOT_INLINED bool find_long_key(const struct tree *t, struct bytes key,
-                                      struct tree_element *out)
+/* Finds the leaf entry of `key`, and returns true if the key exists. The entry's value does not
+ * include the reference to the tail of a long key. */
+static inline bool find_entry(const struct tree *t, struct bytes key, struct page_entry *out)
 {
     struct tree_iter w;
-    struct page_entry e;
+    struct page_match match;
 
-    if (!path_descend_to_long_key(&w, t, key)) return false;
-    check(page_get_entry(&w.path[w.depth].page, w.at, &e));
-    (void)key_tail_take(&e);
-    *out = element_from_entry(t, &e);
+    count_work(t);
+    if (!path_root_is_leaf(t) && !is_long_key(key) &&
+        path_try_predicted_leaf(t, key, w.path, &match)) {
+        if (match.is_equal) *out = page_entry_at(&w.path->page, match.position);
+        return match.is_equal;
+    }
+    if (!path_descend_to_key(&w, t, key)) return false;
+    *out = page_entry_at(path_leaf(&w), w.at);
+    if (is_long_key(key)) (void)key_tail_take(out);
     return true;
 }
 
 bool tree_find(const struct tree *t, struct bytes key, struct tree_element *out)
 {
-    struct tree_iter w;
     struct page_entry e;
-    const struct page *leaf = &w.path->page;
 
-    count_work(t);
-    if (is_long_key(key)) return find_long_key(t, key, out);
-    if (!path_try_predicted_leaf(t, key, w.path, &w.at)) leaf = path_descend_in_pages(&w, t, key);
-    if (!get_entry_with_key(leaf, key, w.at, &e)) return false;
+    if (!find_entry(t, key, &e)) return false;
     *out = element_from_entry(t, &e);
+    return true;
+}
+
+bool tree_contains(const struct tree *t, struct bytes key)
+{
+    struct page_entry e;
+
+    return find_entry(t, key, &e);
+}
+
+static NOT_INLINED bool iterate_to_key_end(const struct tree *t, uint8_t *start, size_t start_len,
+                                           struct bytes end)
+{
+    struct tree_iter w;
+    struct tree_element e;
+    bool found = false;
+
+    tree_seek_rank(&w, t, 0);
+    while (!found && tree_next(&w, &e))
+        found = e.key.len == start_len + end.len &&
+                bytes_equal((struct bytes){e.key.at + start_len, end.len}, end);
+    if (found) memcpy(start, e.key.at, start_len);
+    tree_iter_close(&w);
+    return found;
+}
+
+bool tree_find_by_key_end(const struct tree *t, uint8_t *start, size_t start_len, struct bytes end)
+{
+    if (!path_root_is_leaf(t) || start_len + end.len >= PAGE_LONG_KEY_BYTES)
+        return iterate_to_key_end(t, start, start_len, end);
+    const struct page root = page_open(t->root);
+    const uint32_t at = page_find_by_key_end(&root, start_len, end);
+    struct page_entry e;
+
+    if (t->work != NULL) *t->work += (uint64_t)TREE_WORK_PER_ELEMENT * (at + (at < root.n));
+    if (!page_get_entry(&root, at, &e)) return false;
+    page_copy_key_start(&root, &e, start, start_len);
     return true;
 }
 

@@ -52,18 +52,24 @@ enum {
 /* A cache of search positions, which several trees can share. `last` has the position on
  * each level at which the latest search ended, and the next search tries those positions
  * first. This pays off because a command finds an element and then changes it, and queues
- * keep accessing their ends. `predicted` has the paths found by tree_predict_search(). Each
+ * keep accessing their ends. `predicted` has the paths given to tree_add_prediction(). Each
  * search verifies a cached position, so the cache never affects results. */
 struct tree_search_cache {
     struct tree_cached_path {
         /* The first 8 bytes of the key whose search path is cached here. */
         uint64_t key_head;
-        /* Set only by tree_predict_search(). Several trees share this cache, so the number may be
-         * left over from another tree. */
+        /* Set only in a prediction. Several trees share this cache, so the number may be left over
+         * from another tree. */
         uint64_t leaf_number;
         uint16_t positions[8];
     } last, predicted[256];
 };
+
+/* Returns the address of the cached position for the page on `level`. */
+static inline uint16_t *tree_cached_position(struct tree_cached_path *path, uint32_t level)
+{
+    return &path->positions[level % (sizeof path->positions / sizeof *path->positions)];
+}
 
 struct tree_pages {
     /* Returns a page, or a large value that is stored under its own page number. For a
@@ -127,11 +133,15 @@ MUST_USE bool tree_is_valid(struct bytes stored);
 
 /* Looks up `key` and returns true if it exists. Leaves out->key empty. */
 bool tree_find(const struct tree *t, struct bytes key, struct tree_element *out);
-/* Searches `page`, which has the given page number, for `key` and caches the position for a
- * later search. Returns the position of the child or, in a leaf, of the key. Call this for
- * each page from the root down. The start of the key suffices, if it has at least 8 bytes. */
-uint32_t tree_predict_search(struct tree_search_cache *f, const struct page *page, uint64_t number,
-                             struct bytes key);
+/* Returns true if `key` exists. Unlike tree_find(), this does not load a large value. */
+bool tree_contains(const struct tree *t, struct bytes key);
+/* Searches all keys for one that consists of any `start_len` bytes followed by `end`, and copies
+ * those first bytes to `start`. Returns false if there is no such key. */
+bool tree_find_by_key_end(const struct tree *t, uint8_t *start, size_t start_len, struct bytes end);
+/* Caches `path` as the expected result of a later search for `key`. The start of the key suffices,
+ * if it has at least 8 bytes. Unknown positions should be PAGE_NO_GUESS. */
+void tree_add_prediction(struct tree_search_cache *f, struct bytes key,
+                         const struct tree_cached_path *path);
 /* Returns the number of elements whose keys are less than `key`. */
 uint64_t tree_rank(const struct tree *t, struct bytes key);
 
@@ -165,10 +175,24 @@ static inline bool bitmap_next_set_bit(struct bytes marks, uint64_t *bit)
     return false;
 }
 
+/* Storage for one key. Most keys fit into `small`, and need no allocation. */
+struct tree_key_buffer {
+    struct buf large;
+    uint8_t small[80];
+};
+
+/* Returns storage for a key of `len` bytes. The previous key becomes invalid. */
+static inline uint8_t *tree_key_buffer_reserve(struct tree_key_buffer *b, size_t len)
+{
+    if (LIKELY(len <= sizeof b->small)) return b->small;
+    b->large.len = 0;
+    return buf_extend(&b->large, len);
+}
+
 /* ---- iteration ---- */
 
 /* A bidirectional iterator, positioned between two elements. Any change to the tree
- * invalidates it. */
+ * invalidates it. The key of a returned element points into the iterator. */
 struct tree_iter {
     const struct tree *tree;
     struct tree_path_level {
@@ -179,8 +203,8 @@ struct tree_iter {
     } path[TREE_LEVELS_MAX];
     /* The index of the current leaf in `path`, which starts at the root. */
     uint32_t depth;
-    uint32_t at;    /* Position within the leaf. */
-    struct buf key; /* Key of the element that was returned last. */
+    uint32_t at;                /* Position within the leaf. */
+    struct tree_key_buffer key; /* Key of the element that was returned last. */
 };
 
 /* Starts an iteration before the first element whose key is >= `key`. */

@@ -161,6 +161,7 @@ unit_tests = [
     ['sim/checkers/oracle', ['../../src/sim/checkers/multi/oracle.c', 'sim/checkers/oracle_test.c']],
     ['store/memory/arena', ['store/memory/arena_test.c']],
     ['store/memory/hash_index', ['store/memory/hash_index_test.c']],
+    ['store/memory/leaf_directory', ['store/memory/leaf_directory_test.c']],
     ['store/disk/engine_copy', ['store/disk/sample_records.c', 'store/disk/engine_copy_test.c']],
     ['store/disk/export_effects', ['store/disk/export_effects_test.c']],
     ['store/disk/held_records', ['store/disk/held_records_test.c']],

@@ -332,55 +332,49 @@ void hash_index_prefetch_bucket(const struct hash_index *x, uint64_t position)
     if (x->n_buckets > 0) mem_prefetch(bucket_for_hash(x, hash_position(position)));
 }
 
-/* Prefetches the node whose entry in `bucket` has the hash bits `tag`, and returns NULL. If no
- * entry matches, prefetches and returns the overflow bucket, if there is one. */
-static const uint64_t *prefetch_matching_node(const uint64_t *bucket, uint64_t tag)
+/* Returns the first node in `bucket` whose entry has the hash bits `tag`, or NULL. */
+static inline struct node *guess_node(const uint64_t *bucket, uint64_t tag)
 {
     const uint32_t matches = match_tag(bucket, tag);
 
-    if (matches != 0) {
-        /* Only 16 bits of the hash were compared, so the entry may point to another key's
-         * data. That only wastes the prefetch. */
-        node_prefetch(entry_pointer(bucket[__builtin_ctz(matches)]));
-        return NULL;
-    }
-    const uint64_t *overflow = overflow_bucket(bucket);
-    if (overflow == NULL) return NULL;
-    mem_prefetch(overflow);
-    /* An overflow bucket is not aligned, so it may span two cache lines. */
-    mem_prefetch(overflow + BUCKET_ENTRIES - 1);
-    return overflow;
-}
-
-void hash_index_prefetch_page(const struct hash_index *x, uint64_t position)
-{
-    if (x->n_buckets == 0) return;
-    for (const uint64_t *bucket = bucket_for_hash(x, hash_position(position)); bucket != NULL;
-         bucket = overflow_bucket(bucket)) {
-        const uint32_t matches = match_tag(bucket, tag_of_hash(hash_position(position)));
-        if (matches == 0) continue;
-        if (bucket[__builtin_ctz(matches)] != 0)
-            node_prefetch_page(entry_pointer(bucket[__builtin_ctz(matches)]));
-        return;
-    }
+    if (matches == 0) return NULL;
+    const uint64_t entry = bucket[__builtin_ctz(matches)];
+    return (entry & OVERFLOW_FLAG) == 0 ? entry_pointer(entry) : NULL;
 }
 
 /* A prefetch holds up later instructions until its address is translated. The CPU translates
  * several addresses concurrently only if their prefetches follow each other closely, so each
  * step has its own short loop. */
-void hash_index_prefetch_nodes(const struct hash_index *x, const uint64_t *positions, uint32_t n)
+void hash_index_guess_nodes(const struct hash_index *x, const uint64_t *positions, uint32_t n,
+                            struct node **out)
 {
     const uint64_t *buckets[HASH_INDEX_PREFETCH_MAX];
+    uint8_t overflowed[HASH_INDEX_PREFETCH_MAX];
+    uint32_t n_overflowed = 0;
 
     check(n <= HASH_INDEX_PREFETCH_MAX);
-    if (x->n_buckets == 0) return;
+    if (x->n_buckets == 0) {
+        for (uint32_t i = 0; i < n; i++)
+            out[i] = NULL;
+        return;
+    }
     for (uint32_t i = 0; i < n; i++)
         buckets[i] = bucket_for_hash(x, hash_position(positions[i]));
     for (uint32_t i = 0; i < n; i++)
         mem_prefetch(buckets[i]);
-    for (uint32_t i = 0; i < n; i++)
-        buckets[i] = prefetch_matching_node(buckets[i], tag_of_hash(hash_position(positions[i])));
-    for (uint32_t i = 0; i < n; i++)
-        if (buckets[i] != NULL)
-            (void)prefetch_matching_node(buckets[i], tag_of_hash(hash_position(positions[i])));
+    for (uint32_t i = 0; i < n; i++) {
+        out[i] = guess_node(buckets[i], tag_of_hash(hash_position(positions[i])));
+        if (out[i] != NULL) {
+            mem_prefetch(out[i]);
+        } else if ((buckets[i] = overflow_bucket(buckets[i])) != NULL) {
+            /* An overflow bucket is not aligned, so it may span two cache lines. */
+            mem_prefetch(buckets[i]);
+            mem_prefetch(buckets[i] + BUCKET_ENTRIES - 1);
+            overflowed[n_overflowed++] = (uint8_t)i;
+        }
+    }
+    for (const uint8_t *i = overflowed; i < overflowed + n_overflowed; i++) {
+        out[*i] = guess_node(buckets[*i], tag_of_hash(hash_position(positions[*i])));
+        if (out[*i] != NULL) mem_prefetch(out[*i]);
+    }
 }

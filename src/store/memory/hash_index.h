@@ -44,9 +44,9 @@ void hash_index_remove(struct hash_index *x, uint64_t *entry);
 /* Prefetches the hash bucket of the key with the sort position `position`. The bucket is the
  * first cache line that a lookup reads. */
 void hash_index_prefetch_bucket(const struct hash_index *x, uint64_t position);
-/* Prefetches the whole collection page with the sort position `position`. Call
- * hash_index_prefetch_bucket() for that position first. */
-void hash_index_prefetch_page(const struct hash_index *x, uint64_t position);
-enum { HASH_INDEX_PREFETCH_MAX = 16 }; /* Maximum `n` for hash_index_prefetch_nodes(). */
-/* Prefetches the data of the `n` keys whose sort positions are in `positions`. */
-void hash_index_prefetch_nodes(const struct hash_index *x, const uint64_t *positions, uint32_t n);
+enum { HASH_INDEX_PREFETCH_MAX = 32 }; /* Maximum `n` for hash_index_guess_nodes(). */
+/* Looks up `n` sort positions so that their cache misses overlap, and prefetches the first cache
+ * line of each result. Compares no keys, so out[i] is NULL or a node that is probably the right
+ * one. */
+void hash_index_guess_nodes(const struct hash_index *x, const uint64_t *positions, uint32_t n,
+                            struct node **out);

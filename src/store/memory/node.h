@@ -165,6 +165,24 @@ static inline void node_prefetch(const void *n)
     mem_prefetch((const uint8_t *)n + 2 * CACHE_LINE);
     mem_prefetch((const uint8_t *)n + 3 * CACHE_LINE);
 }
+enum { NODE_PREFETCH_BYTES = 256 }; /* The bytes that node_prefetch() covers. */
+/* Returns how many bytes of `n` are worth prefetching. */
+static inline size_t node_prefetch_size(const struct node *n)
+{
+    enum { BYTES_MAX = 2048 };
+    const size_t size = offsetof(struct node, data) + n->key_len + RECORD_HEADER_BYTES +
+                        n->meta_len + n->value_len;
+
+    return size < BYTES_MAX ? size : BYTES_MAX;
+}
+/* Prefetches the bytes [from, to) of a node. `from` is a multiple of the size of a cache line. */
+static inline void node_prefetch_rest(const void *n, size_t from, size_t to)
+{
+    enum { CACHE_LINE = 64 };
+
+    for (size_t at = from; at < to + (uintptr_t)n % CACHE_LINE; at += CACHE_LINE)
+        mem_prefetch((const uint8_t *)n + at);
+}
 /* Prefetches the header of a node, and the header of its record if the key is short. */
 static inline void node_prefetch_header(const struct node *n)
 {

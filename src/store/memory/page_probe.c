@@ -2,32 +2,69 @@
 /* Runs the searches that prefetch the pages of large collections. See page_probe.h. */
 #include "store/memory/page_probe.h"
 
-#include "data/collection/collection.h"
+#include "store/memory/leaf_directory.h"
 
 enum {
-    /* A prefetch search (probe) uses at most this many leading bytes of a tree key. */
-    PROBE_KEY_BYTES = 40,
-    PROBES_MAX = 2 * STORE_PREFETCH_BATCH,
+    /* A collection with fewer elements than this stays in the CPU cache, and gets no probes. */
+    ELEMENTS_MIN = 20000,
+    /* A probe uses at most this many leading bytes of a tree key. */
+    PROBE_KEY_BYTES = 48,
+    PROBES_MAX = HASH_INDEX_PREFETCH_MAX,
     /* The number of pages being prefetched for later probes while one probe searches its page. */
-    PAGES_AHEAD = 2,
+    PAGES_AHEAD = 3,
     /* The highest B+tree level whose pages are prefetched. Higher levels have few pages, which stay
      * in the CPU cache. */
     COLD_LEVEL_MAX = 1,
+    CACHE_LINE = 64,
+};
+
+struct probed_tree {
+    struct tree_id id;
+    struct bytes root;
+    uint64_t first_page_position;
+    struct leaf_directory *directory; /* May be NULL. */
+};
+
+enum probe_step {
+    STEP_DIRECTORY,    /* The probe has to look up its leaf in the directory. */
+    STEP_GUESSED_LEAF, /* The probe waits for the leaf that the directory has named. */
+    STEP_DESCENT,      /* The probe searches from the root to the leaf. */
+    STEP_INTERIOR,     /* The probe has found its leaf, and searches only the pages above. */
 };
 
 struct page_probe {
     struct probed_tree tree;
-    uint64_t number, position; /* The page that is being prefetched. */
-    struct bytes name;         /* The field or member to search for. */
+    struct tree_cached_path path;
+    uint64_t number;   /* The page that the probe waits for. */
+    struct bytes name; /* The field or member to search for. */
+    enum probe_step step;
+    enum probe_purpose purpose;
     bool then_score;
     uint8_t key_len, key[PROBE_KEY_BYTES];
 };
 
-/* A ring buffer. The counters only grow, and first <= prefetched <= end. */
 struct page_probes {
+    /* The selected tree and its record. `record` is NULL between batches. */
+    const struct node *record;
+    struct probed_tree tree;
+    struct leaf_directories directories;
+    uint32_t n;
     struct page_probe at[PROBES_MAX];
-    uint64_t first, prefetched, end;
 };
+
+/* ---- one probe ---- */
+
+static struct bytes probe_key(const struct page_probe *p)
+{
+    return (struct bytes){p->key, p->key_len};
+}
+
+static void clear_path(struct page_probe *p)
+{
+    static_assert(PAGE_NO_GUESS == 0xffff, "memset() writes the positions");
+    p->path.leaf_number = 0;
+    memset(p->path.positions, 0xff, sizeof p->path.positions);
+}
 
 static void set_score_key(struct page_probe *p, const uint8_t *score, struct bytes member)
 {
@@ -39,104 +76,238 @@ static void set_score_key(struct page_probe *p, const uint8_t *score, struct byt
     if (len > 0) memcpy(p->key + MEMBER_AT, member.at, len);
     p->key_len = (uint8_t)(MEMBER_AT + len);
     p->then_score = false;
+    p->step = STEP_DESCENT;
+    clear_path(p);
 }
 
-/* Turns a probe that has reached position `at` of a leaf into a search for the member's
- * score. Returns false if the member does not exist. */
-static bool switch_to_score_search(struct page_probe *p, const struct page *leaf, uint32_t at)
+static void publish_path(struct store *s, const struct page_probe *p)
 {
-    const struct bytes key = {p->key, p->key_len};
-    struct page_entry e;
-
-    if (!page_get_entry(leaf, at, &e) || e.value.len != SCORE_BYTES) return false;
-    if (key.len < PROBE_KEY_BYTES && !page_entry_has_key(leaf, &e, key)) return false;
-    set_score_key(p, e.value.at, p->name);
-    return true;
+    tree_add_prediction(&s->collection_cache.data->search_cache, probe_key(p), &p->path);
 }
 
-/* Continues the search in the page `content`. Returns true if the probe has to wait for
- * another page, and false if the probe has ended. */
-static bool advance_probe(struct store *s, struct page_probe *p, struct bytes content)
+/* Searches the interior page `content` and the pages below it that need no prefetch. Returns true
+ * if the probe has to wait for page p->number, and false if the probe has ended. */
+static bool descend(struct store *s, struct page_probe *p, struct bytes content)
 {
     while (content.len > 0) {
         const struct page page = page_open(content);
-        const uint32_t at = tree_predict_search(&s->collection_cache.data->search_cache, &page,
-                                                p->number, (struct bytes){p->key, p->key_len});
-        if (page.level == 0) {
-            if (!p->then_score || !switch_to_score_search(p, &page, at)) return false;
-            p->number = 0;
-            content = p->tree.root;
-            continue;
-        }
+        if (page.level == 0) break;
+        const uint32_t at = page_find_child(&page, probe_key(p), PAGE_NO_GUESS);
+
+        *tree_cached_position(&p->path, page.level) = (uint16_t)at;
+        if (page.level == 1 && p->step == STEP_INTERIOR) break;
         p->number = page_child_number(&page, at);
-        if (page.level <= COLD_LEVEL_MAX + 1) {
-            p->position = store_page_position(s, p->tree.id, p->number);
-            hash_index_prefetch_bucket(&s->index, p->position);
-            return true;
-        }
+        if (page.level <= COLD_LEVEL_MAX + 1) return true;
         content = store_peek_page(s, p->tree.id, p->number);
     }
+    publish_path(s, p);
     return false;
 }
 
-/* Returns the unused probe at the end of the queue, initialized for `tree`. The probe is not queued
- * until start_probe() is called. */
-static struct page_probe *probe_new(struct store *s, const struct probed_tree *tree)
+static bool descend_from_root(struct store *s, struct page_probe *p, enum probe_step step)
+{
+    p->step = step;
+    return descend(s, p, p->tree.root);
+}
+
+/* Returns true if the entry that `match` found has the probe's key, or starts with a key that the
+ * probe has cut off. */
+static bool has_found_key(const struct page_probe *p, const struct page *leaf,
+                          struct page_match match)
+{
+    uint8_t start[PROBE_KEY_BYTES];
+    struct page_entry e;
+
+    if (LIKELY(p->key_len < PROBE_KEY_BYTES)) return match.is_equal;
+    if (!page_get_entry(leaf, match.position, &e) || leaf->prefix.len + e.suffix.len < sizeof start)
+        return false;
+    page_copy_key_start(leaf, &e, start, sizeof start);
+    return memcmp(start, p->key, sizeof start) == 0;
+}
+
+/* Searches the probe's leaf, and starts the probe's next search if there is one. Returns as
+ * descend() does. */
+static bool search_leaf(struct store *s, struct page_probe *p, const struct page *leaf)
+{
+    const struct page_match match = page_search(leaf, probe_key(p), PAGE_NO_GUESS);
+    const bool found = has_found_key(p, leaf, match);
+
+    if (p->step == STEP_GUESSED_LEAF && !found &&
+        (match.position == 0 || match.position == leaf->n))
+        return descend_from_root(s, p, STEP_DESCENT);
+    p->path.leaf_number = p->number;
+    p->path.positions[0] = (uint16_t)match.position;
+    if (p->step == STEP_GUESSED_LEAF && p->purpose == (found ? PROBE_REMOVES : PROBE_PUTS))
+        return descend_from_root(s, p, STEP_INTERIOR);
+    if (p->step == STEP_DESCENT && p->tree.directory != NULL)
+        leaf_directory_add(p->tree.directory, leaf, p->number);
+    publish_path(s, p);
+    if (!found || !p->then_score) return false;
+
+    const struct bytes score = page_entry_at(leaf, match.position).value;
+    if (score.len != SCORE_BYTES) return false;
+    set_score_key(p, score.at, p->name);
+    p->tree.directory = NULL;
+    return descend(s, p, p->tree.root);
+}
+
+/* Continues the probe in `content`, the page that the probe has waited for. `content` is empty if
+ * that page is not in memory. Returns as descend() does. */
+static bool continue_probe(struct store *s, struct page_probe *p, struct bytes content)
+{
+    if (content.len > 0) {
+        const struct page page = page_open(content);
+        if (page.level == 0) return search_leaf(s, p, &page);
+    }
+    return p->step == STEP_GUESSED_LEAF ? descend_from_root(s, p, STEP_DESCENT)
+                                        : descend(s, p, content);
+}
+
+/* ---- rounds ---- */
+
+/* Works like store_peek_page() for the page that the probe waits for. `guess` is the result of
+ * hash_index_guess_nodes(), and usually saves a second lookup. */
+static struct bytes peek_awaited_page(struct store *s, const struct page_probe *p,
+                                      uint64_t position, struct node *guess)
+{
+    if (guess == NULL || guess->position != position || guess->key_len != PAGE_KEY_BYTES ||
+        !page_key_matches(guess->data, p->tree.id, p->number) || node_type(guess) != ITEM_PAGE ||
+        s->n_staged_wipes > 0 || overlay_find(&s->overlay, position, node_key(guess)) != NULL)
+        return store_peek_page(s, p->tree.id, p->number);
+    if (!guess->is_recently_used) guess->is_recently_used = true;
+    collection_cache_set(&s->collection_cache, guess, false);
+    return node_page(guess);
+}
+
+static void prefetch_page(const struct node *n)
+{
+    if (n != NULL) node_prefetch_rest(n, CACHE_LINE, node_prefetch_size(n));
+}
+
+/* Continues each of the `n` probes in `waiting` by one page. Keeps the probes that have not ended
+ * in `waiting`, and returns their number. */
+static uint32_t run_round(struct store *s, struct page_probe **waiting, uint32_t n)
+{
+    uint64_t positions[PROBES_MAX];
+    struct node *guesses[PROBES_MAX];
+    uint32_t n_left = 0;
+
+    for (uint32_t i = 0; i < n; i++)
+        positions[i] = page_position_at(waiting[i]->tree.first_page_position, waiting[i]->number);
+    hash_index_guess_nodes(&s->index, positions, n, guesses);
+    for (uint32_t i = 0; i < n && i < PAGES_AHEAD; i++)
+        prefetch_page(guesses[i]);
+    for (uint32_t i = 0; i < n; i++) {
+        struct page_probe *p = waiting[i];
+
+        if (i + PAGES_AHEAD < n) prefetch_page(guesses[i + PAGES_AHEAD]);
+        waiting[n_left] = p;
+        n_left += continue_probe(s, p, peek_awaited_page(s, p, positions[i], guesses[i]));
+    }
+    return n_left;
+}
+
+static uint32_t name_hash(const struct page_probe *p)
+{
+    return load_u32be(p->key + 1);
+}
+
+/* Finds the first page that the probe has to wait for. Returns as descend() does. */
+static bool start_probe(struct store *s, struct page_probe *p)
+{
+    if (p->step == STEP_DIRECTORY) {
+        p->number = leaf_directory_find(p->tree.directory, name_hash(p));
+        p->step = STEP_GUESSED_LEAF;
+        if (p->number != 0) return true;
+    }
+    return descend_from_root(s, p, STEP_DESCENT);
+}
+
+static void run_probes(struct store *s, struct page_probes *q)
+{
+    struct page_probe *waiting[PROBES_MAX];
+    uint32_t n = 0;
+
+    for (const struct page_probe *p = q->at; p < q->at + q->n; p++)
+        if (p->step == STEP_DIRECTORY) leaf_directory_prefetch(p->tree.directory, name_hash(p));
+    for (struct page_probe *p = q->at; p < q->at + q->n; p++)
+        if (start_probe(s, p)) waiting[n++] = p;
+    while (n > 0)
+        n = run_round(s, waiting, n);
+    q->n = 0;
+}
+
+/* ---- the interface ---- */
+
+bool page_probe_select_tree(struct store *s, const struct node *record)
 {
     struct collection_cache_data *cache = collection_cache_get_or_create(s);
+    struct collection c;
 
-    if (UNLIKELY(cache->probes == NULL))
+    if (cache->probes != NULL && cache->probes->record == record) return true;
+    const enum item_type type = node_type(record);
+    if (type != ITEM_HASH && type != ITEM_SET && type != ITEM_ZSET) return false;
+    if (record->meta_len > 0 || UNLIKELY(s->quarantine != NULL)) return false;
+    collection_open(&c, node_value(record), NULL, NULL);
+    if (c.tree.count < ELEMENTS_MIN) return false;
+    if (cache->probes == NULL)
         cache->probes = mem_alloc_zeroed(s->config.mem, sizeof *cache->probes);
-    if (cache->probes->end - cache->probes->first == PROBES_MAX) page_probes_finish(s);
-    struct page_probe *p = &cache->probes->at[cache->probes->end % PROBES_MAX];
-    p->tree = *tree;
-    p->number = 0;
-    return p;
+    cache->probes->record = record;
+    cache->probes->tree = (struct probed_tree){c.id, c.tree.root, store_page_position(s, c.id, 0),
+                                               leaf_directory_open(&cache->probes->directories,
+                                                                   s->config.mem, c.id,
+                                                                   collection_count(&c, type))};
+    return true;
 }
 
-static void start_probe(struct store *s, struct page_probe *p)
+/* Returns a new probe in the selected tree. */
+static struct page_probe *add_probe(struct store *s)
 {
-    if (advance_probe(s, p, p->tree.root)) s->collection_cache.data->probes->end++;
+    struct page_probes *q = s->collection_cache.data->probes;
+
+    if (q->n == PROBES_MAX) run_probes(s, q);
+    q->at[q->n].tree = q->tree;
+    return &q->at[q->n++];
 }
 
-void page_probe_by_name(struct store *s, const struct probed_tree *tree, struct bytes name,
+void page_probe_by_name(struct store *s, struct bytes name, enum probe_purpose purpose,
                         bool then_score)
 {
-    struct page_probe *p = probe_new(s, tree);
+    struct page_probe *p = add_probe(s);
 
     p->key_len = (uint8_t)tree_key_field_prefix(p->key, sizeof p->key, name).len;
     p->name = name;
+    p->purpose = purpose;
     p->then_score = then_score;
-    start_probe(s, p);
+    if (purpose == PROBE_RESIZES) p->tree.directory = NULL;
+    p->step = p->tree.directory != NULL ? STEP_DIRECTORY : STEP_DESCENT;
+    clear_path(p);
 }
 
-void page_probe_by_score(struct store *s, const struct probed_tree *tree, double score,
-                         struct bytes member)
+void page_probe_by_score(struct store *s, double score, struct bytes member)
 {
-    struct page_probe *p = probe_new(s, tree);
+    struct page_probe *p = add_probe(s);
     uint8_t encoded[SCORE_BYTES];
 
     score_encode(encoded, score);
     set_score_key(p, encoded, member);
-    start_probe(s, p);
+    p->tree.directory = NULL;
 }
 
 void page_probes_finish(struct store *s)
 {
     struct page_probes *q = s->collection_cache.data->probes;
 
-    while (q != NULL && q->first < q->end) {
-        while (q->prefetched < q->end && q->prefetched <= q->first + PAGES_AHEAD)
-            hash_index_prefetch_page(&s->index, q->at[q->prefetched++ % PROBES_MAX].position);
-        struct page_probe *p = &q->at[q->first++ % PROBES_MAX];
-        if (advance_probe(s, p, store_peek_page(s, p->tree.id, p->number)))
-            q->at[q->end++ % PROBES_MAX] = *p;
-    }
+    if (q == NULL) return;
+    run_probes(s, q);
+    q->record = NULL;
 }
 
 void page_probes_free(struct store *s)
 {
     struct page_probes *q = s->collection_cache.data->probes;
 
-    if (q != NULL) mem_free(s->config.mem, q, sizeof *q);
+    if (q == NULL) return;
+    leaf_directories_free(&q->directories, s->config.mem);
+    mem_free(s->config.mem, q, sizeof *q);
 }

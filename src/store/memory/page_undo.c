@@ -92,7 +92,9 @@ static void append_inverse(struct page_undo *u, const struct node *n, struct log
     i->n_removed = back.n_removed;
     i->new_entry_len = (uint16_t)back.new_entry.len;
     i->previous_size = offset > 0 ? (uint16_t)(offset - u->last) : 0;
-    memcpy(i->new_entry, back.new_entry.at, back.new_entry.len);
+    page_edit_copy_bytes(i->new_entry, back.new_entry);
+    if (offset == 0 || i->previous_index.v < u->oldest_previous_index)
+        u->oldest_previous_index = i->previous_index.v;
     u->last = offset;
 }
 
@@ -118,6 +120,9 @@ void page_undo_commit(struct store *s, struct log_index upto)
     const uint64_t frozen = (s->frozen != NULL ? s->frozen_root : s->root).index.v;
     struct page_undo *u = s->page_undo;
 
+    /* Usually all edits are committed and no memtable was frozen since. */
+    if (newest_inverse(s)->index.v <= upto.v && u->oldest_previous_index > frozen)
+        u->first = u->log.len;
     while (u->first < u->log.len && inverse_at(u, u->first)->index.v <= upto.v) {
         const struct inverse_edit *i = inverse_at(u, u->first);
         if (UNLIKELY(i->previous_index.v <= frozen))

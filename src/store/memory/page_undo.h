@@ -20,6 +20,8 @@
 struct page_undo {
     struct buf log;     /* A sequence of struct inverse_edit (page_undo.c). */
     size_t first, last; /* The offsets in `log` of the oldest and the newest undo record. */
+    /* No page in `log` had an earlier log index than this before its edits. */
+    uint64_t oldest_previous_index;
 };
 
 /* Returns true if no committed page has an uncommitted edit. */

@@ -270,6 +270,7 @@ static void assert_lookup_matches_model(struct fixture *p, struct bytes key)
 
     assert_int_equal(tree_rank(&t, key), at);
     assert_int_equal(tree_find(&t, key, &e), model_has(m, key));
+    assert_int_equal(tree_contains(&t, key), model_has(m, key));
     if (model_has(m, key)) assert_element(&e, &m->pairs[at]);
     tree_seek_rank(&w, &t, at);
     assert_int_equal(tree_next(&w, &e), at < m->count);
@@ -374,13 +375,16 @@ static struct pair random_pair(struct fixture *p, uint32_t kind, uint64_t range)
 static void prefetch_path(const struct fixture *p, const struct tree *t, struct bytes key)
 {
     struct page page = page_open(t->root);
+    struct tree_cached_path path = {0};
 
-    for (uint64_t number = 0;;) {
-        const uint32_t at = tree_predict_search(p->pages.search_cache, &page, number, key);
-        if (page.level == 0) return;
-        number = page_child_number(&page, at);
-        page = page_open(storage_find_page(p->pages.ctx, number));
+    while (page.level > 0) {
+        const uint32_t at = page_find_child(&page, key, PAGE_NO_GUESS);
+        *tree_cached_position(&path, page.level) = (uint16_t)at;
+        path.leaf_number = page_child_number(&page, at);
+        page = page_open(storage_find_page(p->pages.ctx, path.leaf_number));
     }
+    path.positions[0] = (uint16_t)page_seek(&page, key, PAGE_NO_GUESS);
+    tree_add_prediction(p->pages.search_cache, key, &path);
 }
 
 /* Looks up the key `prefetched` and prefetches `next` in its place. A key is prefetched several
@@ -434,6 +438,105 @@ static void random_changes_match_sorted_array(void **state)
     for (uint32_t kind = 0; kind < 4; kind++) {
         run_random_changes(kind, kind, 3000, 50);
         run_random_changes(10 + kind, kind, unit_is_quick() ? 4000 : 12000, 10000);
+    }
+}
+
+static void assert_same_pages(const struct fixture *a, const struct fixture *b, uint64_t last)
+{
+    assert_true(bytes_equal(buf_bytes(&a->stored), buf_bytes(&b->stored)));
+    for (uint64_t i = 1; i <= last; i++)
+        assert_true(bytes_equal(buf_bytes(&a->storage->page[i]), buf_bytes(&b->storage->page[i])));
+}
+
+/* Replicas have different predictions, and must still store the same bytes. */
+static void predictions_do_not_change_pages(void **state)
+{
+    enum { AHEAD = 8, STEPS = 3000 };
+
+    (void)state;
+    for (uint32_t kind = 0; kind < 4; kind++) {
+        struct fixture *p = fixture_new(2), *plain = fixture_new(3);
+        struct pair ahead[AHEAD] = {0};
+
+        for (uint32_t i = 0; i < STEPS; i++) {
+            struct pair *pair = &ahead[i % AHEAD];
+
+            put_pair(p, pair);
+            put_pair(plain, pair);
+            if (i % 200 == 199) {
+                remove_range(p, key_of(pair), BYTES_OF(""), 150);
+                remove_range(plain, key_of(pair), BYTES_OF(""), 150);
+            }
+            struct tree t = open_tree(p);
+            *pair = random_pair(p, kind, 400);
+            prefetch_path(p, &t, key_of(pair));
+            assert_same_pages(p, plain, t.last_page_number);
+            tree_close(&t);
+        }
+        assert_matches_model(p);
+        fixture_free(p);
+        fixture_free(plain);
+    }
+}
+
+/* Searches for the end of `pair`'s key, and compares the result with a search of the model. */
+static void assert_key_end_matches_model(struct fixture *p, const struct pair *pair, size_t skip)
+{
+    const struct bytes end = {pair->key + skip, pair->key_len - skip};
+    const struct pair *first = p->model->pairs, *const after = first + p->model->count;
+    struct tree t = open_tree(p);
+    uint8_t start[KEY_BYTES_MAX];
+
+    while (first < after &&
+           (first->key_len != pair->key_len || memcmp(first->key + skip, end.at, end.len) != 0))
+        first++;
+    assert_int_equal(tree_find_by_key_end(&t, start, skip, end), first < after);
+    assert_true(first == after || memcmp(start, first->key, skip) == 0);
+    tree_close(&t);
+}
+
+static void search_by_key_end_finds_first_match(void **state)
+{
+    (void)state;
+    for (uint32_t seed = 0; seed < 40; seed++) {
+        struct fixture *p = fixture_new(seed);
+
+        for (uint32_t i = 0; i < 100; i++) {
+            const struct pair pair = random_pair(p, seed % 4, 5 + 4 * seed);
+
+            assert_key_end_matches_model(p, &pair, prng_below(&p->prng, pair.key_len + 1));
+            put_pair(p, &pair);
+            assert_key_end_matches_model(p, &pair, prng_below(&p->prng, pair.key_len + 1));
+        }
+        fixture_free(p);
+    }
+}
+
+/* A guess may be any position, including one of another page. */
+static void page_search_ignores_wrong_guesses(void **state)
+{
+    (void)state;
+    for (uint32_t kind = 0; kind < 4; kind++) {
+        struct fixture *p = fixture_new(kind);
+
+        for (uint32_t i = 0; i < 600; i++) {
+            const struct pair pair = random_pair(p, kind, 300);
+            const struct bytes key = key_of(&pair);
+            struct tree t = open_tree(p);
+            const struct page root = page_open(t.root);
+            const struct page_match match = page_search(&root, key, PAGE_NO_GUESS);
+
+            for (uint32_t guess = 0; guess < root.n + 2; guess++) {
+                assert_int_equal(page_search(&root, key, guess).position, match.position);
+                assert_int_equal(page_search(&root, key, guess).is_equal, match.is_equal);
+                if (root.level == 0) continue;
+                assert_int_equal(page_find_child(&root, key, guess),
+                                 match.position - (!match.is_equal && match.position > 0));
+            }
+            tree_close(&t);
+            put_pair(p, &pair);
+        }
+        fixture_free(p);
     }
 }
 
@@ -641,6 +744,9 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(random_changes_match_sorted_array),
+        cmocka_unit_test(predictions_do_not_change_pages),
+        cmocka_unit_test(search_by_key_end_finds_first_match),
+        cmocka_unit_test(page_search_ignores_wrong_guesses),
         cmocka_unit_test(batch_puts_and_removals_match_sorted_array),
         cmocka_unit_test(sorted_batch_is_written_per_page_not_per_element),
         cmocka_unit_test(queue_workload_fills_and_frees_pages),

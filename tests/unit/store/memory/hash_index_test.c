@@ -46,15 +46,20 @@ static void hash_index_finds_every_key_during_growth_and_removal(void **state)
     struct hash_index index = {.mem = &index_mem};
     struct prng rng = prng_seed(3);
     struct node **newest = calloc(KEYS, sizeof *newest);
-    uint64_t n_live = 0;
+    uint64_t n_live = 0, n_wrong_guesses = 0;
 
     for (uint32_t i = 0; i < STEPS; i++) {
         const uint32_t key = (uint32_t)prng_below(&rng, i < KEYS ? i + 1 : KEYS);
         const struct node *probe = version_new(&probes, key, i);
+        struct node *guess;
 
         assert_ptr_equal(find(&index, probe), newest[key]);
         hash_index_prefetch_bucket(&index, probe->position);
-        hash_index_prefetch_nodes(&index, &probe->position, 1);
+        hash_index_guess_nodes(&index, &probe->position, 1, &guess);
+        /* A guess may be wrong, but must be a node of this index. */
+        assert_true(guess == NULL || hash_index_find_node(&index, guess) != NULL);
+        n_wrong_guesses += newest[key] != NULL &&
+                           (guess == NULL || guess->position != probe->position);
         if (newest[key] == NULL) {
             newest[key] = version_new(&arena, key, i);
             hash_index_add(&index, newest[key]);
@@ -71,6 +76,7 @@ static void hash_index_finds_every_key_during_growth_and_removal(void **state)
         }
         arena_reset(&probes);
     }
+    assert_in_range(n_wrong_guesses, 0, STEPS / 50);
     assert_int_equal(index.n_entries, n_live);
     assert_true(index_mem.used < n_live * 16);
     for (uint32_t key = 0; key < KEYS; key++) {

@@ -130,18 +130,24 @@ static void encode_record_header(const struct collection *c, struct buf *out)
     const uint8_t flag = c->tree.has_long_keys ? FORM_FLAG_LONG_KEYS : 0;
 
     buf_reserve(out, NUMBERS_MAX * VARINT_MAX + c->head.len);
-    buf_put_varint(out, c->id.entry);
-    buf_put_varint(out, c->id.nth);
+    uint8_t *at = out->at + out->len;
+    at += store_varint(at, c->id.entry);
+    at += store_varint(at, c->id.nth);
     if (c->ttls.count > 0)
-        buf_put_u8(out, flag | (c->head.len > 0 ? FORM_HEAD_AND_TTLS : FORM_TTLS));
+        *at++ = flag | (c->head.len > 0 ? FORM_HEAD_AND_TTLS : FORM_TTLS);
     else
-        buf_put_u8(out, flag | (c->head.len > 0 ? FORM_HEAD : c->has_name_index));
-    if (c->head.len > 0) buf_put_blob(out, c->head);
-    if (c->ttls.count > 0) {
-        buf_put_varint(out, c->ttls.count);
-        buf_put_varint(out, (uint64_t)c->ttls.first_expiry_ms);
-        buf_put_varint(out, (uint64_t)c->ttls.last_expiry_ms);
+        *at++ = flag | (c->head.len > 0 ? FORM_HEAD : c->has_name_index);
+    if (c->head.len > 0) {
+        at += store_varint(at, c->head.len);
+        memcpy(at, c->head.at, c->head.len);
+        at += c->head.len;
     }
+    if (c->ttls.count > 0) {
+        at += store_varint(at, c->ttls.count);
+        at += store_varint(at, (uint64_t)c->ttls.first_expiry_ms);
+        at += store_varint(at, (uint64_t)c->ttls.last_expiry_ms);
+    }
+    out->len = (size_t)(at - out->at);
 }
 
 void collection_encode_header(const struct collection *c, struct buf *out)
@@ -249,13 +255,16 @@ void tree_key_append_score(struct buf *out, double score)
     buf_put(out, bytes, sizeof bytes);
 }
 
+struct bytes tree_key_for_list_position(uint8_t out[LIST_KEY_BYTES], uint64_t number)
+{
+    out[0] = PART_LIST;
+    store_u64be(out + 1, number);
+    return (struct bytes){out, LIST_KEY_BYTES};
+}
+
 void tree_key_append_list_position(struct buf *out, uint64_t number)
 {
-    uint8_t bytes[sizeof number];
-
-    store_u64be(bytes, number);
-    buf_put_u8(out, PART_LIST);
-    buf_put(out, bytes, sizeof bytes);
+    (void)tree_key_for_list_position(buf_extend(out, LIST_KEY_BYTES), number);
 }
 
 double tree_key_score(struct bytes key)
@@ -338,40 +347,45 @@ bool collection_effect_has_long_name(const struct effect *e)
 
 /* ---- Sorted sets ---- */
 
-/* Looks up a sorted set member by `field`, its tree key in the index by name (FIELDS).
- * Appends the member's tree key in the index by score (SCORES) to `key`. Returns false if
- * the member is not in the set. */
-static bool find_score_key(const struct collection *c, struct bytes field, struct buf *key)
+/* Looks up a sorted set member by `field`, its tree key in the index by name (FIELDS), and copies
+ * the encoded score to `score`. Returns false if the member is not in the set. */
+static bool find_encoded_score(const struct collection *c, struct bytes field,
+                               uint8_t score[SCORE_BYTES])
 {
-    const struct bytes member = tree_key_member(field);
+    uint8_t start[1 + SCORE_BYTES];
     struct tree_element e;
 
     if (c->has_name_index) {
         if (!tree_find(&c->tree, field, &e)) return false;
         check(e.value.len == SCORE_BYTES);
-        buf_put_u8(key, PART_SCORES);
-        buf_put(key, e.value.at, SCORE_BYTES);
-        buf_put(key, member.at, member.len);
+        memcpy(score, e.value.at, SCORE_BYTES);
         return true;
     }
-    struct tree_iter w;
-    bool found = false;
-    tree_seek(&w, &c->tree, (struct bytes){NULL, 0});
-    while (!found && tree_next(&w, &e))
-        found = bytes_equal(tree_key_member(e.key), member);
-    if (found) buf_put(key, e.key.at, e.key.len);
-    tree_iter_close(&w);
-    return found;
+    if (!tree_find_by_key_end(&c->tree, start, sizeof start, tree_key_member(field))) return false;
+    memcpy(score, start + 1, SCORE_BYTES);
+    return true;
 }
 
 bool collection_find_score(const struct collection *c, struct bytes field, double *score)
 {
-    struct buf key = buf_new(c->tree.root_copy.mem);
-    const bool found = find_score_key(c, field, &key);
+    uint8_t encoded[SCORE_BYTES];
 
-    if (found) *score = tree_key_score(buf_bytes(&key));
-    buf_free(&key);
-    return found;
+    if (!find_encoded_score(c, field, encoded)) return false;
+    *score = score_decode(encoded);
+    return true;
+}
+
+/* Returns a member's tree key in the index by score (SCORES), which is stored in `buffer`. */
+static struct bytes make_score_key(struct tree_key_buffer *buffer, const uint8_t *score,
+                                   struct bytes member)
+{
+    const size_t len = 1 + SCORE_BYTES + member.len;
+    uint8_t *key = tree_key_buffer_reserve(buffer, len);
+
+    key[0] = PART_SCORES;
+    memcpy(key + 1, score, SCORE_BYTES);
+    memcpy(key + 1 + SCORE_BYTES, member.at, member.len);
+    return (struct bytes){key, len};
 }
 
 /* Builds a sorted set's index by name (FIELDS) when the set outgrows a single page. From
@@ -399,33 +413,33 @@ static void build_name_index(struct collection *c)
 
 static void remove_zset_member(struct collection *c, struct bytes field)
 {
-    struct buf key = buf_new(c->tree.root_copy.mem);
+    struct tree_key_buffer key;
+    uint8_t score[SCORE_BYTES];
 
-    if (find_score_key(c, field, &key)) {
-        if (c->has_name_index) tree_remove(&c->tree, field);
-        tree_remove(&c->tree, buf_bytes(&key));
-    }
-    buf_free(&key);
+    if (!find_encoded_score(c, field, score)) return;
+    key.large = buf_new(c->tree.root_copy.mem);
+    if (c->has_name_index) tree_remove(&c->tree, field);
+    tree_remove(&c->tree, make_score_key(&key, score, tree_key_member(field)));
+    buf_free(&key.large);
 }
 
 static void put_zset_member(struct collection *c, struct bytes field, struct bytes score)
 {
     const struct bytes member = tree_key_member(field);
-    struct buf key = buf_new(c->tree.root_copy.mem);
+    struct tree_key_buffer key;
+    uint8_t old[SCORE_BYTES];
 
-    const bool found = find_score_key(c, field, &key);
+    check(score.len == SCORE_BYTES);
+    key.large = buf_new(c->tree.root_copy.mem);
+    const bool found = find_encoded_score(c, field, old);
     /* Update the sorted set's index by name (FIELDS) before its index by score.
-     * find_score_key() has just searched the index by name, so the tree can reuse the cached
+     * find_encoded_score() has just searched the index by name, so the tree can reuse the cached
      * position of that search. */
     if (c->has_name_index) tree_put(&c->tree, field, score);
-    if (found) tree_remove(&c->tree, buf_bytes(&key));
-    key.len = 0;
-    buf_put_u8(&key, PART_SCORES);
-    buf_put(&key, score.at, score.len);
-    buf_put(&key, member.at, member.len);
-    tree_put(&c->tree, buf_bytes(&key), (struct bytes){NULL, 0});
+    if (found) tree_remove(&c->tree, make_score_key(&key, old, member));
+    tree_put(&c->tree, make_score_key(&key, score.at, member), (struct bytes){NULL, 0});
     if (!c->has_name_index && !tree_is_single_page(&c->tree)) build_name_index(c);
-    buf_free(&key);
+    buf_free(&key.large);
 }
 
 /* Removes a range from a sorted set's index by score (SCORES), and removes the same

@@ -144,6 +144,9 @@ struct bytes tree_key_field_prefix(uint8_t *out, size_t len, struct bytes name);
 void tree_key_append_score(struct buf *out, double score);
 /* Appends the tree key for a list position. A new list starts at LIST_POSITION_INITIAL. */
 void tree_key_append_list_position(struct buf *out, uint64_t number);
+enum { LIST_KEY_BYTES = 1 + 8 };
+/* Writes the same tree key to `out`, and returns that key. */
+struct bytes tree_key_for_list_position(uint8_t out[LIST_KEY_BYTES], uint64_t number);
 /* Returns the score encoded in `key`, a tree key of a sorted set's index by score. */
 double tree_key_score(struct bytes key);
 /* Returns the member or field name in `key`, a tree key of the index by score (SCORES) or

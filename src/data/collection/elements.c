@@ -205,6 +205,8 @@ void elements_emit(struct elements *e, const struct effect *effect)
 
 static struct bytes field_tree_key(struct elements *e, struct bytes name)
 {
+    if (LIKELY(PART_NAME_OFFSET + name.len <= sizeof e->short_field))
+        return tree_key_field_prefix(e->short_field, sizeof e->short_field, name);
     e->field.len = 0;
     tree_key_append_field(&e->field, name);
     return buf_bytes(&e->field);
@@ -215,6 +217,16 @@ bool elements_find(struct elements *e, struct bytes name, struct tree_element *o
     const struct bytes key = field_tree_key(e, name);
 
     return !elements_is_expired(e, key) && tree_find(&e->c.tree, key, out);
+}
+
+static bool contains_tree_key(const struct elements *e, struct bytes key)
+{
+    return !elements_is_expired(e, key) && tree_contains(&e->c.tree, key);
+}
+
+bool elements_contains(struct elements *e, struct bytes name)
+{
+    return contains_tree_key(e, field_tree_key(e, name));
 }
 
 bool elements_find_score(struct elements *e, struct bytes name, double *score)
@@ -245,6 +257,15 @@ void elements_put_tree_key(struct elements *e, struct bytes key, struct bytes va
 void elements_put(struct elements *e, struct bytes name, struct bytes value)
 {
     elements_put_tree_key(e, field_tree_key(e, name), value);
+}
+
+bool elements_put_field(struct elements *e, struct bytes name, struct bytes value)
+{
+    const struct bytes key = field_tree_key(e, name);
+    const bool is_new = !contains_tree_key(e, key);
+
+    elements_put_tree_key(e, key, value);
+    return is_new;
 }
 
 void elements_put_increment(struct elements *e, struct bytes name, struct bytes sum, int64_t delta,
@@ -320,17 +341,16 @@ static void delete_emptied_key(struct elements *e)
 
 bool elements_remove(struct elements *e, struct bytes name)
 {
-    struct tree_element element;
+    const struct bytes key = field_tree_key(e, name);
     double score;
 
-    if (e->type == ITEM_ZSET ? !elements_find_score(e, name, &score)
-                             : !elements_find(e, name, &element))
+    if (e->type == ITEM_ZSET ? !collection_find_score(&e->c, key, &score)
+                             : !contains_tree_key(e, key))
         return false;
     if (elements_count(e) == 1)
         delete_emptied_key(e);
     else
-        elements_emit(e, &(struct effect){
-                             .kind = EFFECT_REMOVE, .key = e->key, .field = buf_bytes(&e->field)});
+        elements_remove_tree_key(e, key);
     return true;
 }
 

@@ -50,7 +50,9 @@ struct elements {
      * no keyspace event. */
     bool is_repetition;
     struct tree_pages pages;
-    struct buf field; /* Buffer for the tree key of the current element. */
+    /* The tree key of the current element is in `short_field` if it fits, and else in `field`. */
+    struct buf field;
+    uint8_t short_field[80];
 };
 
 /* Opens the collection at `key`. Returns false after replying with an error if the key
@@ -79,10 +81,14 @@ uint8_t elements_creation_flags(const struct command_call *call, enum item_type 
 /* ---- Access by name, for hashes, sets and sorted sets ---- */
 /* Finds a hash field or set member, and returns whether it exists. */
 bool elements_find(struct elements *e, struct bytes name, struct tree_element *out);
+/* Returns whether a hash field or set member exists, without loading its value. */
+bool elements_contains(struct elements *e, struct bytes name);
 /* Finds the score of a sorted set member, and returns whether the member exists. */
 bool elements_find_score(struct elements *e, struct bytes name, double *score);
 /* Sets a field or member, and creates the key if needed. Removes the field's TTL. */
 void elements_put(struct elements *e, struct bytes name, struct bytes value);
+/* Works like elements_put() for a hash field, and returns whether the field is new. */
+bool elements_put_field(struct elements *e, struct bytes name, struct bytes value);
 /* Sets a hash field or a score to `sum`, the result of an increment, and keeps the
  * field's TTL. The caller also passes the amount added, because MODE multi replicates
  * that amount: in `delta` for an integer, or in `float_delta` for a floating-point number or

@@ -26,9 +26,13 @@ void eval_hset(const struct command_call *call)
     }
     if (!open_hash(&e, call)) return;
     const uint64_t before = elements_count(&e);
-    for (uint32_t i = 2; i < call->n_args; i += 2)
+    const uint32_t last = call->n_args - 2;
+    for (uint32_t i = 2; i < last; i += 2)
         elements_put(&e, call->args[i], call->args[i + 1]);
-    const int64_t created = (int64_t)(elements_count(&e) - before);
+    /* Looking up the last field costs less than opening the hash again to count its fields. */
+    int64_t created = (int64_t)(elements_count(&e) - before);
+    e.is_last_change = true;
+    created += elements_put_field(&e, call->args[last], call->args[last + 1]);
     elements_close(&e);
     if (call->command->id == COMMAND_HMSET)
         reply_ok(call->reply);
@@ -39,10 +43,10 @@ void eval_hset(const struct command_call *call)
 void eval_hsetnx(const struct command_call *call)
 {
     struct elements e;
-    struct tree_element old;
 
     if (!eval_check_set_if_absent(call) || !open_hash(&e, call)) return;
-    const bool found = elements_find(&e, call->args[2], &old);
+    const bool found = elements_contains(&e, call->args[2]);
+    e.is_last_change = true;
     if (!found) elements_put(&e, call->args[2], call->args[3]);
     elements_close(&e);
     reply_int(call->reply, !found);
@@ -154,6 +158,7 @@ void eval_hincrby(const struct command_call *call)
     } else if (__builtin_add_overflow(v, delta, &v)) {
         eval_reply_error(call, ERROR_OVERFLOW);
     } else {
+        e.is_last_change = e.c.ttls.count == 0;
         elements_put_increment(&e, call->args[2],
                                (struct bytes){(const uint8_t *)text, format_i64(text, v)}, delta,
                                0);

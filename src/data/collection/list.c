@@ -40,9 +40,9 @@ static uint64_t sort_key_number(struct bytes key)
     return load_u64be(key.at + 1);
 }
 
-/* Appends the sort key for a new element before the first element (if `left`) or after the last
+/* Returns the number for a new element before the first element (if `left`) or after the last
  * element. */
-static void append_end_sort_key(const struct elements *e, bool left, struct buf *out)
+static uint64_t number_for_push(const struct elements *e, bool left)
 {
     struct tree_iter w;
     struct tree_element element;
@@ -52,7 +52,7 @@ static void append_end_sort_key(const struct elements *e, bool left, struct buf 
     if (left ? tree_next(&w, &element) : tree_prev(&w, &element))
         number = left ? sort_key_number(element.key) - 1 : sort_key_number(element.key) + 1;
     tree_iter_close(&w);
-    tree_key_append_list_position(out, number);
+    return number;
 }
 
 /* Writes a sort key that lies between the sort keys `low` and `high`. The result is their common
@@ -101,11 +101,9 @@ static void read_element_at_rank(const struct elements *e, uint64_t rank, struct
 
 void list_push(struct elements *e, bool left, struct bytes value)
 {
-    struct buf sort_key = eval_scratch_buf(e->call);
+    uint8_t key[LIST_KEY_BYTES];
 
-    append_end_sort_key(e, left, &sort_key);
-    elements_put_tree_key(e, buf_bytes(&sort_key), value);
-    buf_free(&sort_key);
+    elements_put_tree_key(e, tree_key_for_list_position(key, number_for_push(e, left)), value);
 }
 
 bool list_open(struct elements *e, const struct command_call *call, uint32_t at)
@@ -271,25 +269,40 @@ bool list_pop_and_reply(struct elements *e, bool left, uint64_t n)
     return true;
 }
 
+/* Removes `element`, which is at an end of the list. */
+static void remove_end_element(struct elements *e, const struct tree_element *element)
+{
+    if (elements_count(e) > 1)
+        /* Removing one element by its key is cheaper than elements_remove_range(), which has to
+         * look up both ends of a range. */
+        elements_remove_tree_key(e, element->key);
+    else
+        elements_remove_range(e, 0, 1);
+}
+
 /* The value is copied, because removing the element invalidates its bytes. */
 bool list_pop_one(struct elements *e, bool left, struct buf *value)
 {
-    const uint64_t count = elements_count(e);
     struct tree_iter w;
     struct tree_element element;
 
-    if (count == 0) return false;
-    const uint64_t rank = left ? 0 : count - 1;
-    read_element_at_rank(e, rank, &w, &element);
+    if (elements_count(e) == 0) return false;
+    read_element_at_rank(e, left ? 0 : elements_count(e) - 1, &w, &element);
     elements_read_value(e, &element, value);
-    if (count > 1)
-        /* Removing one element by its key is cheaper than elements_remove_range(), which has to
-         * look up both ends of a range. */
-        elements_remove_tree_key(e, element.key);
-    else
-        elements_remove_range(e, 0, 1);
+    remove_end_element(e, &element);
     tree_iter_close(&w);
     return true;
+}
+
+static void pop_one_and_reply(struct elements *e, bool left)
+{
+    struct tree_iter w;
+    struct tree_element element;
+
+    read_element_at_rank(e, left ? 0 : elements_count(e) - 1, &w, &element);
+    elements_reply_value(e, e->call->reply, &element);
+    remove_end_element(e, &element);
+    tree_iter_close(&w);
 }
 
 /* Implements LPOP and RPOP. */
@@ -316,11 +329,8 @@ void eval_pop(const struct command_call *call)
     } else if (has_count) {
         list_pop_and_reply(&e, left, (uint64_t)n);
     } else {
-        struct buf value = eval_scratch_buf(call);
         e.is_last_change = true;
-        list_pop_one(&e, left, &value);
-        reply_bulk(call->reply, buf_bytes(&value));
-        buf_free(&value);
+        pop_one_and_reply(&e, left);
     }
     elements_close(&e);
 }
@@ -452,7 +462,7 @@ static void make_sort_key_for_gap(const struct elements *e, uint64_t from, uint6
 
     if (from == 0 || to == elements_count(e)) {
         out->len = 0;
-        append_end_sort_key(e, from == 0, out);
+        tree_key_append_list_position(out, number_for_push(e, from == 0));
         return;
     }
     read_element_at_rank(e, from - 1, &w, &element);

@@ -51,7 +51,8 @@ static uint32_t parse_zadd_options(const struct command_call *call, unsigned *fl
     uint32_t at = 2, i = 0;
 
     *flags = 0;
-    while (at < call->n_args) {
+    /* Options start with a letter, and most scores with a digit. */
+    while (at < call->n_args && call->args[at].len > 0 && call->args[at].at[0] > '9') {
         for (i = 0; i < 6 && !bytes_equal_nocase(call->args[at], options[i].name);)
             i++;
         if (i == 6) break;
@@ -61,8 +62,9 @@ static uint32_t parse_zadd_options(const struct command_call *call, unsigned *fl
     return at;
 }
 
+/* Validates the arguments from `first` on, and sets *first_score. */
 static enum error_code check_zadd_args(const struct command_call *call, unsigned flags,
-                                       uint32_t first)
+                                       uint32_t first, double *first_score)
 {
     const uint32_t rest = call->n_args - first;
     const bool gt = (flags & ADD_GT) != 0, lt = (flags & ADD_LT) != 0, nx = (flags & ADD_NX) != 0;
@@ -73,7 +75,8 @@ static enum error_code check_zadd_args(const struct command_call *call, unsigned
     if ((flags & ADD_INCR) != 0 && rest > 2) return ERROR_INCR_ONE;
     for (uint32_t i = first; i < call->n_args; i += 2) {
         double score;
-        if (!zset_parse_score(call->args[i], &score)) return ERROR_NOT_FLOAT;
+        if (!zset_parse_score(call->args[i], i == first ? first_score : &score))
+            return ERROR_NOT_FLOAT;
     }
     return ERROR_NONE;
 }
@@ -111,6 +114,11 @@ static void zadd_members(const struct command_call *call, unsigned flags, uint32
     double score = 0;
     bool done = false;
 
+    const enum error_code error = check_zadd_args(call, flags, first, &score);
+    if (error != ERROR_NONE) {
+        eval_reply_error(call, error);
+        return;
+    }
     if (!zset_open(&e, call)) return;
     if ((flags & (ADD_GT | ADD_LT)) != 0 && (flags & ADD_INCR) == 0)
         eval_set_merge_rule(call, (flags & ADD_GT) != 0 ? MERGE_MAX : MERGE_MIN, NULL);
@@ -118,7 +126,7 @@ static void zadd_members(const struct command_call *call, unsigned flags, uint32
         double old = 0;
         const bool found = elements_find_score(&e, call->args[i + 1], &old);
 
-        check(zset_parse_score(call->args[i], &score));
+        if (i > first) check(zset_parse_score(call->args[i], &score));
         const double by = score;
         if ((flags & (ADD_INCR | ADD_NX)) == ADD_INCR && found) score += old;
         if (isnan(score)) {
@@ -132,7 +140,7 @@ static void zadd_members(const struct command_call *call, unsigned flags, uint32
         changed += found && score != old;
         if (found && score == old && !call->is_multi_master) continue;
         e.is_repetition = found && score == old;
-        e.is_last_change = i + 2 == call->n_args && (flags & ADD_INCR) == 0;
+        e.is_last_change = i + 2 == call->n_args;
         if ((flags & ADD_INCR) != 0)
             put_incremented_score(&e, call->args[i + 1], score, by);
         else
@@ -151,22 +159,13 @@ void eval_zadd(const struct command_call *call)
 {
     unsigned flags;
     const uint32_t first = parse_zadd_options(call, &flags);
-    const enum error_code error = check_zadd_args(call, flags, first);
 
-    if (error != ERROR_NONE)
-        eval_reply_error(call, error);
-    else
-        zadd_members(call, flags, first);
+    zadd_members(call, flags, first);
 }
 
 void eval_zincrby(const struct command_call *call)
 {
-    const enum error_code error = check_zadd_args(call, ADD_INCR, 2);
-
-    if (error != ERROR_NONE)
-        eval_reply_error(call, error);
-    else
-        zadd_members(call, ADD_INCR, 2);
+    zadd_members(call, ADD_INCR, 2);
 }
 
 /* ---- Single members ---- */

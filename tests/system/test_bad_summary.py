@@ -75,8 +75,9 @@ class SummaryBreaker(Network):
                 body = await reader.readexactly(struct.unpack_from("<I", head)[0] - 40)
                 if head[7] == REFUSED:
                     self.refusals.append(body[1:].decode())
-                if head[7] == BATCH and self.faults and not is_broken \
-                        and (changed := self.broken_batch(body)):
+                if is_broken:  # Unread input would make the close a reset, which loses the refusal.
+                    continue
+                if head[7] == BATCH and self.faults and (changed := self.broken_batch(body)):
                     is_broken, body = True, changed
                     start, rest = struct.pack("<I", 40 + len(body)) + head[4:8], head[16:] + body
                     checksum = xxh3(rest, len(rest), int.from_bytes(start, "little"))

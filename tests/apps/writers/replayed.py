@@ -11,9 +11,10 @@ import time
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "system"))
 
-from wire import Conn, Error, table, text  # noqa: E402
+from wire import Closed, Conn, Error, table, text  # noqa: E402
 
 NAME = "mymaster"
+BROKEN = (OSError, Closed)
 
 
 def call(port, *command):
@@ -26,7 +27,7 @@ def call(port, *command):
 
 def in_background(function, *args):
     def run():
-        with contextlib.suppress(OSError):
+        with contextlib.suppress(*BROKEN):
             function(*args)
     threading.Thread(target=run, daemon=True).start()
 
@@ -51,7 +52,7 @@ class Lettuce:
 
     def refresh(self):
         for port in self.sentinels:
-            with self.lock, contextlib.suppress(OSError):
+            with self.lock, contextlib.suppress(*BROKEN):
                 self.master = int(table(call(port, "SENTINEL", "MASTER", NAME))["port"])
                 replicas = map(table, call(port, "SENTINEL", "REPLICAS", NAME))
                 self.replica = next((int(r["port"]) for r in replicas
@@ -77,7 +78,7 @@ class Rueidis:
         while True:
             _, channel, message = map(text, self.events.read())
             words = message.split()
-            with contextlib.suppress(OSError):  # Another event follows if the server is down.
+            with contextlib.suppress(*BROKEN):  # Another event follows if the server is down.
                 if channel == "+switch-master" and words[0] == NAME:
                     self.master = self.checked(int(words[4]), b"master")
                 elif words[0] == "slave" and words[5] == NAME:
@@ -103,7 +104,7 @@ def main():
     client = (Lettuce if mode.startswith("lettuce") else Rueidis)(list(map(int, ports)))
     for key in map(str.strip, sys.stdin):
         while True:
-            with contextlib.suppress(OSError):
+            with contextlib.suppress(*BROKEN):
                 call(client.master, "SET", key, key)
                 if text(call(client.replica, "GET", key)) == key:
                     break

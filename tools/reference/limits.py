@@ -179,8 +179,6 @@ UNSUPPORTED = """
 ## Unsupported features
 
 - MODE paxos has no MAXMEMORY or EVICT. Limit its data with TTLs.
-- MODE multi and MODE paxos support neither ADOPT nor a change of SHARDS. Instead, move the keys to
-  a new keyspace with a backup and a restore.
 - TLS has no renegotiation, no session resumption and no certificate revocation lists. To revoke a
   certificate, [replace the authority](../operations/security.md).
 

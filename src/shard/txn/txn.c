@@ -768,7 +768,12 @@ enum shard_refusal shard_txn_query_state(struct shard *s, const struct txn_id *i
         hmap_put(&s->txns->blocked_ids, txn_id_hash(id), s->txns);
     }
     evaluation_begin_entry(s, s->wall);
-    evaluation_record_read(s, found, &item);
+    /* Unlike a read of a key, the reply must wait even for an entry that commits a transaction.
+     * The asking shard removes its record after DONE, and could then not repeat the outcome. */
+    if (found)
+        s->eval.read_dependency = o->change;
+    else
+        evaluation_record_read(s, false, NULL);
     evaluation_end_entry(
         s, MUTATED(s->config.txn_bugs.skips_leader_check) ? READ_ANY : READ_LINEARIZABLE,
         condition);

@@ -186,6 +186,33 @@ static void txn_reported_unknown_cannot_prepare_in_same_term(void **state)
     shards_free(w);
 }
 
+/* The followers confirm the leader without their disks, so that confirmation does not prove that
+ * the DONE record will survive. */
+static void done_is_reported_only_after_its_entry_is_committed(void **state)
+{
+    struct shard_world *w = shards_new(3, 3);
+    const uint32_t id = shards_await_leader(w);
+    const char *const lines[] = {"SET a 2"};
+    enum txn_state reported;
+    (void)state;
+
+    expect_prepared(w, id, &first_txn, lines, 1, "+OK\r\n");
+    for (uint32_t i = 1; i <= 3; i++)
+        w->replicas[i].disk_stalled = true;
+    resolve_test_txn(w, id, &first_txn, TXN_COMMIT);
+    assert_int_equal(shard_txn_query_state(w->replicas[id].shard, &first_txn.id, false, &reported,
+                                           &w->condition),
+                     SHARD_ACCEPTED);
+    assert_int_equal(reported, TXN_DONE);
+    shards_run(w, 100);
+    assert_int_equal(shards_condition(w, id), CONDITION_PENDING);
+    for (uint32_t i = 1; i <= 3; i++)
+        w->replicas[i].disk_stalled = false;
+    shards_run(w, 100);
+    assert_int_equal(shards_condition(w, id), CONDITION_MET);
+    shards_free(w);
+}
+
 static void prepare_is_refused_if_reply_differs_from_expected(void **state)
 {
     struct shard_world *w = shards_new(1, 1);
@@ -600,6 +627,7 @@ int main(void)
         cmocka_unit_test(prepared_txn_survives_leader_change),
         cmocka_unit_test(uncommitted_prepare_of_deposed_leader_is_discarded),
         cmocka_unit_test(txn_reported_unknown_cannot_prepare_in_same_term),
+        cmocka_unit_test(done_is_reported_only_after_its_entry_is_committed),
         cmocka_unit_test(prepare_is_refused_if_reply_differs_from_expected),
         cmocka_unit_test(key_unchanged_time_is_never_overestimated),
         cmocka_unit_test(key_locked_by_txn_does_not_expire),

@@ -27,14 +27,15 @@ void feed_transaction_begin(struct feed_transaction *t, struct bytes payload)
  * PREPARED record, which is not needed. */
 static void collect_record_part(struct feed_transaction *t, struct bytes value, uint32_t part)
 {
-    struct bytes groups;
+    struct txn_record record;
 
     if ((uint64_t)part * SYSTEM_VALUE_MAX > TXN_DONE_BYTES_MAX) return;
     buf_extend(&t->record, value.len);
     memmove(t->record.at + value.len, t->record.at, t->record.len - value.len);
     memcpy(t->record.at, value.at, value.len);
     if (part > 0) return;
-    t->is_found = txn_parse_done_record(buf_bytes(&t->record), &groups);
+    t->is_found = txn_parse_record(&t->key, buf_bytes(&t->record), &record) &&
+                  record.state == TXN_DONE;
     if (!t->is_found) t->record.len = 0;
 }
 
@@ -46,7 +47,7 @@ bool feed_transaction_step(struct feed_transaction *t, size_t *budget)
     while (*budget > 0 && !t->is_found && effect_decode(&t->effects, &e) == EFFECT_OK) {
         *budget -= *budget < EFFECT_COST_BYTES ? *budget : EFFECT_COST_BYTES;
         if (UNLIKELY(e.flags & EFFECT_SYSTEM) && e.kind == EFFECT_PUT && e.value.len > 0 &&
-            txn_parse_item_key(e.key, &t->id, &part))
+            txn_parse_item_key(e.key, &t->key, &part))
             collect_record_part(t, e.value, part);
     }
     return *budget > 0;
@@ -72,14 +73,15 @@ static void put_shards(struct buf *out, struct bytes groups, struct group_id sel
 void feed_transaction_add_fields(struct feed_transaction *t, struct group_id self,
                                  struct feed_entry_fields *fields)
 {
-    struct bytes groups;
+    struct txn_record record;
 
-    if (!t->is_found || !txn_parse_done_record(buf_bytes(&t->record), &groups)) return;
+    if (!t->is_found || !txn_parse_record(&t->key, buf_bytes(&t->record), &record)) return;
+    const struct txn_id id = record.txn.id;
     t->texts.len = 0;
-    buf_putf(&t->texts, "%u-%016llx-%llu", t->id.server.v, (unsigned long long)t->id.incarnation.v,
-             (unsigned long long)t->id.number);
+    buf_putf(&t->texts, "%u-%016llx-%llu", id.server.v, (unsigned long long)id.incarnation.v,
+             (unsigned long long)id.number);
     const size_t id_len = t->texts.len;
-    put_shards(&t->texts, groups, self);
+    put_shards(&t->texts, record.txn.groups, self);
     feed_fields_add(fields, "txn", (struct bytes){t->texts.at, id_len});
     feed_fields_add(fields, "shards", (struct bytes){t->texts.at + id_len, t->texts.len - id_len});
 }

@@ -8,7 +8,7 @@
 
 struct feed_transaction {
     struct cursor effects; /* The effects that are not searched yet. */
-    struct txn_id id;
+    struct txn_record_key key;
     struct buf record; /* The parts of the DONE record that were found. */
     bool is_found;
     struct buf texts; /* The text of the fields `txn` and `shards`. */

@@ -122,6 +122,7 @@ core_sources += files(
     'txn/lock_handoff.c',
     'txn/record.c',
     'txn/record_codec.c',
+    'txn/record_numbers.c',
     'txn/reservation.c',
     'txn/txn.c',
 )

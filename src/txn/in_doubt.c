@@ -5,7 +5,8 @@
  *
  *    PREPARED here   Commit if any shard is DONE or all are PREPARED. Abort if any shard
  *                    has no record, because that shard will never prepare.
- *    DONE here       Remove the record once no shard is PREPARED any more.
+ *    DONE here       The record is finished once no shard is PREPARED any more. Remove it
+ *                    unless a new transaction overwrites it soon.
  *
  * If the transaction has a hub (shard/txn/txn.h), the other shards ask only the hub, and
  * keep waiting while the hub is PREPARED. The commit time is the latest reported time.
@@ -33,9 +34,12 @@ enum {
     /* Delay before asking the other shards again for the state of the same
      * transaction. */
     QUERY_RETRY_MS = 500,
-    /* Minimum age of a committed transaction's record (TXN_DONE) before the leader asks
-     * the other shards whether the record can be removed. */
-    DONE_RECORD_MIN_AGE_MS = 1000,
+    /* Minimum age of a committed transaction's record (TXN_DONE) before the leader asks the other
+     * shards about it. They have normally received the decision by then. */
+    DONE_QUERY_AGE_MS = 50,
+    /* Minimum age of a finished record before it is removed. Overwriting a record is cheaper than
+     * removing it and creating another. */
+    DONE_REMOVAL_AGE_MS = 1000,
     /* A prepared transaction without a decision counts as in doubt this long after the
      * request timeout has passed. */
     IN_DOUBT_AFTER_MS = 1000,
@@ -68,12 +72,24 @@ static bool is_abandoned(const void *ctx, const struct txn_id *id, struct instan
     return s->now.ns >= since.ns + late_ns || is_coordinator_lost(s, id);
 }
 
+static bool have_all_reported(const struct open_txn *o)
+{
+    return o->n_reported == txn_n_groups(&o->txn);
+}
+
+static bool is_finished(const struct open_txn *o)
+{
+    return o->state == TXN_DONE && have_all_reported(o);
+}
+
 static bool needs_status_query(const struct server *s, const struct open_txn *o)
 {
+    if (is_finished(o)) return false;
     if (o->queried_at.ns != 0 &&
         s->now.ns < o->queried_at.ns + server_timeout_ns(s, QUERY_RETRY_MS, 4))
         return false;
-    if (o->state == TXN_DONE) return s->now.ns >= o->since.ns + DONE_RECORD_MIN_AGE_MS * NS_PER_MS;
+    if (o->state == TXN_DONE)
+        return s->now.ns >= o->since.ns + server_timeout_ns(s, DONE_QUERY_AGE_MS, 2);
     return o->is_in_doubt || is_abandoned(s, &o->txn.id, o->since);
 }
 
@@ -90,11 +106,6 @@ static uint32_t participant_index(const struct txn *txn, struct group_id group)
     while (from < to && txn_group(txn, from).v != group.v)
         from++;
     return from < to ? from : txn_n_groups(txn);
-}
-
-static bool have_all_reported(const struct open_txn *o)
-{
-    return o->n_reported == txn_n_groups(&o->txn);
 }
 
 /* ---- handling replies ---- */
@@ -135,7 +146,11 @@ static void on_participant_state(struct server *s, struct group_state *gs, const
     if (i == n || waits_for_hub) return;
     o->n_reported += !o->has_reported[i];
     o->has_reported[i] = true;
-    if (o->state == TXN_PREPARED && have_all_reported(o)) decide_locally(s, gs, o, TXN_COMMIT);
+    if (is_finished(o) ||
+        (o->state == TXN_DONE && MUTATED(s->config.mutant == MUTANT_txn_overwrites_done)))
+        shard_txn_mark_finished(gs->shard, o);
+    else if (have_all_reported(o))
+        decide_locally(s, gs, o, TXN_COMMIT);
 }
 
 static void remove_finished_records(struct server *s, struct group_state *gs)
@@ -146,7 +161,8 @@ static void remove_finished_records(struct server *s, struct group_state *gs)
     uint32_t n = 0;
 
     while (n < QUERY_TXNS_MAX && (o = shard_txn_next(gs->shard, &at)) != NULL)
-        if (o->state == TXN_DONE && have_all_reported(o)) ids[n++] = o->txn.id;
+        if (is_finished(o) && s->now.ns >= o->since.ns + DONE_REMOVAL_AGE_MS * NS_PER_MS)
+            ids[n++] = o->txn.id;
     if (n > 0 && shard_txn_remove_done(gs->shard, ids, n) == SHARD_ACCEPTED)
         group_state_mark_dirty(s, gs);
     mem_free(s->mem, ids, QUERY_TXNS_MAX * sizeof *ids);
@@ -190,7 +206,6 @@ static void on_status_reply(struct server *s, struct request *r, const struct fo
              i++)
             on_participant_state(s, gs, &query->ids[i], query->to,
                                  (enum txn_state)reply->bytes.at[i], time_ms);
-        remove_finished_records(s, gs);
     }
     mem_free(s->mem, query, sizeof *query + query->n * sizeof *query->ids);
 }
@@ -318,6 +333,7 @@ void txn_resolve_in_doubt(struct server *s, struct group_state *gs)
         group_state_mark_active(s, gs);
     }
     if (shard_txn_count(gs->shard, &prepared) == 0) return;
+    group_state_mark_active(s, gs);
     const struct log_index committed = shard_raft_status(gs->shard).commit;
     struct txn_id *ids = mem_alloc(s->mem, QUERY_TXNS_MAX * sizeof *ids);
     while (n < QUERY_TXNS_MAX && (o = shard_txn_next(gs->shard, &at)) != NULL)
@@ -325,7 +341,7 @@ void txn_resolve_in_doubt(struct server *s, struct group_state *gs)
     for (uint32_t i = 0; i < n; i++)
         apply_known_states(s, gs, &ids[i]);
     query_participants(s, gs, ids, n);
-    if (n > 0) remove_finished_records(s, gs);
+    remove_finished_records(s, gs);
     mem_free(s->mem, ids, QUERY_TXNS_MAX * sizeof *ids);
 }
 

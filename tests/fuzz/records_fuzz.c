@@ -227,17 +227,20 @@ static void fuzz_request_id(struct mem *mem, struct bytes input)
 static void fuzz_transaction(struct mem *mem, struct bytes input)
 {
     struct cursor in = cursor_of(input);
-    struct bytes key, groups;
-    struct txn_id id;
+    struct bytes item_key;
+    struct txn_record_key key;
+    struct txn_record record;
     uint32_t part;
 
     (void)mem;
-    if (!get_blob(&in, &key) || !txn_parse_item_key(key, &id, &part)) return;
-    check(part != 0 || txn_id_hash(&id) == hash64(key));
-    if (!txn_parse_done_record((struct bytes){in.at, cursor_remaining(&in)}, &groups)) return;
-    const size_t len = (size_t)(groups.at - in.at) + groups.len;
-    check(len <= cursor_remaining(&in) && groups.len % sizeof(uint32_t) == 0);
-    check(!txn_parse_done_record((struct bytes){in.at, len - 1}, &groups));
+    if (!get_blob(&in, &item_key) || !txn_parse_item_key(item_key, &key, &part)) return;
+    check(key.number <= TXN_OPEN_MAX);
+    check(part != 0 || key.number != 0 || txn_id_hash(&key.id) == hash64(item_key));
+    if (!txn_parse_record(&key, (struct bytes){in.at, cursor_remaining(&in)}, &record)) return;
+    const size_t len = (size_t)(record.rest.at - in.at);
+    check(len + record.rest.len == cursor_remaining(&in) &&
+          record.txn.groups.len % sizeof(uint32_t) == 0);
+    check(!txn_parse_record(&key, (struct bytes){in.at, len - 1}, &record));
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)

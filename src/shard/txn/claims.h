@@ -2,7 +2,7 @@
 /* The in-memory transaction state of one shard, which txn.c and reservation.c share. */
 #pragma once
 
-#include "shard/txn/txn.h"
+#include "shard/txn/record_numbers.h"
 
 enum { COMMIT_INDEXES_MAX = 1024 };
 
@@ -10,6 +10,7 @@ enum { COMMIT_INDEXES_MAX = 1024 };
 struct shard_txns {
     struct hmap open_txns;    /* Maps the hash of a transaction id to its struct open_txn. */
     struct hmap reservations; /* Maps the hash of an id to its struct reservation. */
+    struct record_numbers numbers;
     /* Maps claim_table_key() to CLAIM_WRITER or the reader count. */
     struct hmap locked_keys;
     /* Hashes of the transaction ids that must not be prepared in this term, because this

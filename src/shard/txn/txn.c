@@ -44,6 +44,7 @@ enum { CLAIM_WRITER = 1, CLAIM_READER = 2 };
 /* A pseudo-key for commands such as SCAN and FLUSHALL that access all keys. A
  * transaction's lock on any key also counts as a lock on this pseudo-key. */
 enum { CLAIM_ALL_KEYS = 0 };
+enum { META_FEATURE_NUMBERED_RECORDS = 5 };
 
 /* ---- claims ---- */
 
@@ -226,11 +227,14 @@ static size_t open_txn_size(const struct open_txn *o)
            txn_n_groups(&o->txn) * sizeof *o->has_reported;
 }
 
-static void remove_open_txn(struct shard *s, const struct txn_id *id)
+static void remove_open_txn(struct shard *s, struct txn_record_key key, bool is_overwritten)
 {
-    struct open_txn *o = hmap_remove(&s->txns->open_txns, txn_id_hash(id));
+    struct open_txn *o = key.number != 0 ? record_numbers_find(&s->txns->numbers, key.number)
+                                         : shard_txn_find(s, &key.id);
 
     if (o == NULL) return;
+    hmap_remove(&s->txns->open_txns, txn_id_hash(&o->txn.id));
+    if (key.number != 0) record_numbers_remove(&s->txns->numbers, o, is_overwritten);
     if (o->state == TXN_PREPARED) {
         claims_unlock_keys(s->txns, o->claims);
         heap_remove(&s->txns->prepared, &o->by_time);
@@ -239,11 +243,11 @@ static void remove_open_txn(struct shard *s, const struct txn_id *id)
     mem_free(s->config.mem, o, open_txn_size(o));
 }
 
-static void add_open_txn(struct shard *s, const struct txn_id *id, struct log_index change,
-                         bool inherited)
+static void add_open_txn(struct shard *s, struct txn_record_key key, struct bytes first_part,
+                         struct log_index change, bool inherited)
 {
     struct txn_record_reader r;
-    const struct txn_record_head h = txn_record_open(&r, s, id);
+    const struct txn_record_head h = txn_record_open(&r, s, key, first_part);
     const struct entry_time times = txn_record_read_times(&r, h.state);
     const int64_t time_ms = times.is_level_5 ? times.commit_ms : 0;
 
@@ -255,7 +259,7 @@ static void add_open_txn(struct shard *s, const struct txn_id *id, struct log_in
     struct open_txn *o = mem_alloc_zeroed(s->config.mem, open_txn_size(&sizes));
     uint8_t *claims = o->storage + h.groups_len;
 
-    *o = (struct open_txn){.txn = {*id, {o->storage, h.groups_len}},
+    *o = (struct open_txn){.txn = {h.id, {o->storage, h.groups_len}},
                            .state = h.state,
                            .change = change,
                            .time_ms = time_ms,
@@ -263,6 +267,7 @@ static void add_open_txn(struct shard *s, const struct txn_id *id, struct log_in
                            .since = s->now,
                            .has_reported = (bool *)(claims + h.claims_len),
                            .is_in_doubt = inherited,
+                           .record_number = key.number,
                            .n_parts = r.n_parts,
                            .claims = {claims, h.claims_len}};
     memcpy(o->storage, r.bytes.at + h.groups_at, h.groups_len);
@@ -272,7 +277,8 @@ static void add_open_txn(struct shard *s, const struct txn_id *id, struct log_in
         claims_lock_keys(s->txns, o->claims);
         heap_set(&s->txns->prepared, &o->by_time, (uint64_t)times.commit_ms);
     }
-    const void *old = hmap_put(&s->txns->open_txns, txn_id_hash(id), o);
+    if (key.number != 0) record_numbers_add(&s->txns->numbers, s->config.mem, o);
+    const void *old = hmap_put(&s->txns->open_txns, txn_id_hash(&h.id), o);
     check(old == NULL);
 }
 
@@ -313,6 +319,7 @@ void txn_free_state(struct shard *s)
     reservations_free(s);
     free_all_waiters(s);
     hmap_free(&s->txns->open_txns);
+    record_numbers_free(&s->txns->numbers, s->config.mem);
     hmap_free(&s->txns->locked_keys);
     hmap_free(&s->txns->blocked_ids);
     mem_free(s->config.mem, s->txns, sizeof *s->txns);
@@ -324,14 +331,14 @@ void txn_free_state(struct shard *s)
  * final state. */
 void txn_on_effect(struct shard *s, struct log_index index, const struct effect *e, bool inherited)
 {
-    struct txn_id id;
+    struct txn_record_key key;
     uint32_t part;
 
-    if ((e->flags & EFFECT_SYSTEM) == 0 || !txn_parse_item_key(e->key, &id, &part) || part != 0)
+    if ((e->flags & EFFECT_SYSTEM) == 0 || !txn_parse_item_key(e->key, &key, &part) || part != 0)
         return;
     claims_init(s);
-    remove_open_txn(s, &id);
-    if (e->kind == EFFECT_PUT) add_open_txn(s, &id, index, inherited);
+    remove_open_txn(s, key, e->kind == EFFECT_PUT);
+    if (e->kind == EFFECT_PUT) add_open_txn(s, key, e->value, index, inherited);
 }
 
 void txn_rebuild_state(struct shard *s)
@@ -345,13 +352,13 @@ void txn_rebuild_state(struct shard *s)
     txn_free_state(s);
     while (store_next_key(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
         const struct log_index change = item.changed_at_index;
-        struct txn_id id;
+        struct txn_record_key record_key;
         uint32_t part;
         skip = at.v == from.v ? skip + 1 : 1;
         from = at;
-        if (!txn_parse_item_key(key, &id, &part) || part != 0) continue;
+        if (!txn_parse_item_key(key, &record_key, &part) || part != 0) continue;
         claims_init(s);
-        add_open_txn(s, &id, change, true);
+        add_open_txn(s, record_key, BYTES_OF(""), change, true);
     }
 }
 
@@ -543,6 +550,23 @@ static size_t txn_bytes_max(const struct shard *s)
                : TXN_LEVEL_3_BYTES;
 }
 
+/* Returns the key for a new record, and sets `old_parts` to the number of items of the finished
+ * record that it overwrites. */
+static struct txn_record_key choose_record_key(struct shard *s, const struct txn_id *id,
+                                               uint32_t *old_parts)
+{
+    const struct meta *m = s->config.meta;
+
+    *old_parts = 0;
+    if (m != NULL && m->cluster.feature_level < META_FEATURE_NUMBERED_RECORDS)
+        return (struct txn_record_key){.id = *id};
+    claims_init(s);
+    const uint32_t number = record_numbers_choose(&s->txns->numbers);
+    const struct open_txn *old = record_numbers_find(&s->txns->numbers, number);
+    if (old != NULL) *old_parts = old->n_parts;
+    return (struct txn_record_key){number, *id};
+}
+
 static void emit_prepared_record(struct shard *s, const struct txn *txn, struct bytes claims,
                                  struct bytes effects, struct wall_time now)
 {
@@ -552,10 +576,12 @@ static void emit_prepared_record(struct shard *s, const struct txn *txn, struct 
                                s->notify.events->out.len <= txn_bytes_max(s);
     const struct bytes events = stores_events ? buf_bytes(&s->notify.events->out) : BYTES_OF("");
     struct buf record = buf_new(s->config.mem);
+    uint32_t old_parts;
+    const struct txn_record_key key = choose_record_key(s, &txn->id, &old_parts);
 
-    txn_record_encode_header(&record, txn, TXN_PREPARED);
     buf_reserve(&record,
-                2 * sizeof(uint32_t) + claims.len + events.len + TXN_TIMES_BYTES_MAX + effects.len);
+                TXN_FIXED_BYTES_MAX + txn->groups.len + claims.len + events.len + effects.len);
+    txn_record_encode_header(&record, txn, TXN_PREPARED, key.number != 0);
     buf_put_u32(&record, (uint32_t)(claims.len / sizeof(uint64_t)));
     buf_put(&record, claims.at, claims.len);
     buf_put_u32(&record, (uint32_t)events.len);
@@ -563,7 +589,7 @@ static void emit_prepared_record(struct shard *s, const struct txn *txn, struct 
     entry_time_encode(s, &record, NULL);
     buf_put(&record, effects.at, effects.len);
     evaluation_begin_entry(s, now);
-    txn_record_emit(s, &txn->id, &record, 0);
+    txn_record_emit(s, key, &record, old_parts);
     buf_free(&record);
 }
 
@@ -646,7 +672,7 @@ int64_t txn_prepared_ms(struct shard *s, const struct txn_id *id)
 {
     struct txn_record_reader r;
 
-    (void)txn_record_open(&r, s, id);
+    (void)txn_record_open(&r, s, txn_record_key_of(shard_txn_find(s, id)), BYTES_OF(""));
     const int64_t time_ms = txn_record_read_times(&r, TXN_PREPARED).time_ms;
     buf_free(&r.bytes);
     return time_ms;
@@ -662,9 +688,9 @@ int64_t txn_oldest_prepare_ms(const struct shard *s)
 /* Opens a PREPARED record and loads all its items. Returns false if an item is corrupt.
  * Otherwise the caller must free r->bytes. */
 static bool open_complete_record(struct txn_record_reader *r, struct shard *s,
-                                 const struct txn_id *id)
+                                 struct txn_record_key key)
 {
-    (void)txn_record_open(r, s, id);
+    (void)txn_record_open(r, s, key, BYTES_OF(""));
     buf_reserve(&r->bytes, (size_t)(r->n_parts - r->n_loaded) * SYSTEM_VALUE_MAX);
     txn_record_load(r, SIZE_MAX);
     if (r->is_corrupt) buf_free(&r->bytes);
@@ -674,7 +700,7 @@ static bool open_complete_record(struct txn_record_reader *r, struct shard *s,
 /* Starts the log entry that commits a transaction, by adding the effects stored in its PREPARED
  * record `r`. */
 static void emit_prepared_effects(struct shard *s, const struct txn_record_reader *r,
-                                  int64_t commit_ms)
+                                  struct log_index prepared_index, int64_t commit_ms)
 {
     struct bytes events;
     struct effect e;
@@ -690,7 +716,7 @@ static void emit_prepared_effects(struct shard *s, const struct txn_record_reade
     entry_time_encode(s, &s->next_entry.buf,
                       &(struct entry_time){.commit_ms = max_i64(commit_ms, prepare.commit_ms),
                                            .prepared_ms = prepare.time_ms,
-                                           .prepared_index = shard_txn_find(s, r->id)->change});
+                                           .prepared_index = prepared_index});
     in = entry_effects_cursor(effects, NULL);
     while ((result = effect_decode(&in, &e)) == EFFECT_OK)
         (effect_is_portable(&e) ? mirror_store_portable : shard_emit_effect)(s, &e);
@@ -711,22 +737,23 @@ enum shard_refusal shard_txn_resolve(struct shard *s, const struct txn_id *id,
 
     const bool commit = decision == TXN_COMMIT;
     const uint32_t parts = o->n_parts;
+    const struct txn_record_key key = txn_record_key_of(o);
     struct txn_record_reader prepared;
-    if (commit && !open_complete_record(&prepared, s, id)) return check_can_log(s);
+    if (commit && !open_complete_record(&prepared, s, key)) return check_can_log(s);
 
     struct buf done = buf_new(s->config.mem);
-    txn_record_encode_header(&done, &o->txn, TXN_DONE);
+    txn_record_encode_header(&done, &o->txn, TXN_DONE, key.number != 0);
     if (commit_ms != 0) buf_put_u64(&done, (uint64_t)commit_ms);
     evaluation_begin_entry(s, s->wall);
     if (commit) {
         if (!MUTATED(s->config.time_bugs.ignores_resolved)) commit_clock_observe(s, commit_ms);
-        emit_prepared_effects(s, &prepared, commit_ms);
+        emit_prepared_effects(s, &prepared, o->change, commit_ms);
         buf_free(&prepared.bytes);
     }
     if (commit && !MUTATED(s->config.txn_bugs.omits_done_record))
-        txn_record_emit(s, id, &done, parts);
+        txn_record_emit(s, key, &done, parts);
     else
-        txn_record_clear_parts(s, id, 0, parts);
+        txn_record_clear_parts(s, key, 0, parts);
     evaluation_end_entry(s, READ_ANY, condition);
     if (commit)
         s->txns->commit_indexes[condition->index.v % COMMIT_INDEXES_MAX] = condition->index.v;
@@ -751,11 +778,13 @@ enum shard_refusal shard_txn_query_state(struct shard *s, const struct txn_id *i
     if (refusal != SHARD_ACCEPTED) return refusal;
     if (!raft_may_confirm_reads(s->raft)) return SHARD_BUSY;
 
-    struct item item;
-    const bool found = txn_record_find_item(s, id, 0, &item);
-    if (shard_is_halted(s)) return check_can_log(s);
     const struct open_txn *o = shard_txn_find(s, id);
-    check(found == (o != NULL));
+    struct item item;
+    /* A replica whose PREPARED record is corrupt could not commit, and halts at this lookup. */
+    if (o != NULL && o->state == TXN_PREPARED &&
+        !txn_record_find_item(s, txn_record_key_of(o), 0, &item))
+        check(shard_is_halted(s));
+    if (shard_is_halted(s)) return check_can_log(s);
     *state = o != NULL ? o->state : TXN_NO_RECORD;
     /* With ACK async, this reply does not wait for the Raft commit, so report PREPARED until the
      * last state change is applied. Otherwise the asking shard could see DONE and remove its
@@ -770,7 +799,7 @@ enum shard_refusal shard_txn_query_state(struct shard *s, const struct txn_id *i
     evaluation_begin_entry(s, s->wall);
     /* Unlike a read of a key, the reply must wait even for an entry that commits a transaction.
      * The asking shard removes its record after DONE, and could then not repeat the outcome. */
-    if (found)
+    if (o != NULL)
         s->eval.read_dependency = o->change;
     else
         evaluation_record_read(s, false, NULL);
@@ -789,10 +818,17 @@ enum shard_refusal shard_txn_remove_done(struct shard *s, const struct txn_id *i
     evaluation_begin_entry(s, s->wall);
     for (uint32_t i = 0; i < n; i++) {
         const struct open_txn *o = shard_txn_find(s, &ids[i]);
-        if (o != NULL && o->state == TXN_DONE) txn_record_clear_parts(s, &ids[i], 0, o->n_parts);
+        if (o != NULL && o->state == TXN_DONE)
+            txn_record_clear_parts(s, txn_record_key_of(o), 0, o->n_parts);
     }
     evaluation_end_entry(s, READ_ANY, &condition);
     return SHARD_ACCEPTED;
+}
+
+void shard_txn_mark_finished(struct shard *s, struct open_txn *o)
+{
+    check(o->state == TXN_DONE);
+    if (o->record_number != 0) dlist_append(&s->txns->numbers.finished, &o->finished_link);
 }
 
 void txn_on_step_down(struct shard *s)

@@ -6,7 +6,7 @@
  *                               are claimed.
  *      shard_txn_resolve()      On commit, DONE: the effects are applied and the claims released.
  *                               On abort, the record and its claims are removed.
- *      shard_txn_remove_done()  The DONE record is removed.
+ *      shard_txn_remove_done()  The DONE record is removed, unless a PREPARE has overwritten it.
  *
  * A transaction is committed exactly when all of its shards have committed a PREPARED
  * record. No separate decision is logged. A shard that receives no decision therefore
@@ -39,6 +39,11 @@
  *
  * Format 2 is for more than TXN_LEVEL_3_GROUPS groups. There the first n is a u32.
  *
+ * From feature level 5, records are "numbered": the key is u8 SYSTEM_TXN, u32 record number, u32
+ * part. Their format 3 is format 2 with the transaction's id after `parts`. A DONE record is
+ * "finished" once no other shard can ask about it, and the next PREPARE then overwrites it. A busy
+ * shard thus reuses a few keys, instead of creating and deleting one for each transaction.
+ *
  * A claim is encoded as the key's hash, with the lowest bit set for a write. Keys with
  * equal hashes wait for each other, which is harmless.
  *
@@ -46,6 +51,7 @@
  * multi and MODE paxos shards cannot take part. */
 #pragma once
 
+#include "base/dlist.h"
 #include "base/hash.h"
 #include "base/heap.h"
 #include "shard/shard.h"
@@ -175,13 +181,17 @@ struct open_txn {
     /* The coordinator may never send a decision, because it gave up or the shard's leader
      * changed. */
     bool is_in_doubt;
-    uint32_t n_parts;    /* Number of system items that store the record. */
-    struct bytes claims; /* The transaction's key locks, each a u64. */
-    uint8_t storage[];   /* Holds txn.groups, `claims` and `has_reported`. */
+    uint32_t record_number; /* From 1 to TXN_OPEN_MAX, or 0 if the record is not numbered. */
+    struct dlist_link finished_link; /* In record_numbers.finished. */
+    uint32_t n_parts;                /* Number of system items that store the record. */
+    struct bytes claims;             /* The transaction's key locks, each a u64. */
+    uint8_t storage[];               /* Holds txn.groups, `claims` and `has_reported`. */
 };
 /* Returns this shard's record of the transaction `id`, which is prepared (TXN_PREPARED)
  * or committed (TXN_DONE). Returns NULL if there is no record. */
 struct open_txn *shard_txn_find(const struct shard *s, const struct txn_id *id);
+/* Lets a later PREPARE overwrite the DONE record `o`, about which no other shard can ask. */
+void shard_txn_mark_finished(struct shard *s, struct open_txn *o);
 /* Returns the `time_ms` of the transaction's record, or 0 if there is no record. */
 int64_t shard_txn_time_ms(const struct shard *s, const struct txn_id *id);
 /* Iterates over this shard's transaction records and returns NULL at the end. Start with
@@ -199,10 +209,23 @@ static inline bool txn_id_equal(const struct txn_id *a, const struct txn_id *b)
     return a->number == b->number && a->incarnation.v == b->incarnation.v &&
            a->server.v == b->server.v;
 }
+
+/* ---- the stored form ---- */
+struct txn_record_key {
+    uint32_t number;  /* 0 if the record is not numbered. */
+    struct txn_id id; /* The key of a numbered record has no id. */
+};
+struct txn_record {
+    struct txn txn;
+    enum txn_state state;
+    struct bytes rest; /* The bytes after the list of groups. */
+};
 /* Returns whether a system item's key names a part of a transaction's record, and which. */
-MUST_USE bool txn_parse_item_key(struct bytes key, struct txn_id *id, uint32_t *part);
-/* Returns whether `record` is a complete DONE record, and sets `groups` as in struct txn. */
-MUST_USE bool txn_parse_done_record(struct bytes record, struct bytes *groups);
+MUST_USE bool txn_parse_item_key(struct bytes key, struct txn_record_key *out, uint32_t *part);
+/* Decodes the start of the record `in`, which is stored under `key`. Returns false unless `in`
+ * includes the whole list of groups. */
+MUST_USE bool txn_parse_record(const struct txn_record_key *key, struct bytes in,
+                               struct txn_record *out);
 /* Returns the effects of the small transaction that a log entry prepares, or else `payload`.
  * Only the mutant feed_shows_prepared calls this function. */
 struct bytes txn_bug_prepared_effects(struct bytes payload);

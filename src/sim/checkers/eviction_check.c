@@ -140,19 +140,18 @@ static void check_logged_size(struct world *w, const struct shard_model *model)
 }
 
 /* Returns whether a transaction's record (shard/txn/txn.h) locks the key. The records of
- * this workload have one part and the narrow format. */
-static bool txn_record_locks_key(struct bytes record, struct bytes key)
+ * this workload have one part. */
+static bool txn_record_locks_key(struct bytes item_key, struct bytes value, struct bytes key)
 {
-    struct cursor in = cursor_of(record);
-    uint8_t format, state, n_groups;
-    uint32_t parts, group, n_claims;
+    struct txn_record_key record_key;
+    struct txn_record record;
+    uint32_t part, n_claims;
     uint64_t claim;
 
-    check(get_u8(&in, &format) && get_u8(&in, &state) && get_u32(&in, &parts) &&
-          get_u8(&in, &n_groups) && format == 1 && parts == 1);
-    if (state != TXN_PREPARED) return false;
-    for (uint8_t i = 0; i < n_groups; i++)
-        check(get_u32(&in, &group));
+    check(txn_parse_item_key(item_key, &record_key, &part) && part == 0 &&
+          txn_parse_record(&record_key, value, &record));
+    if (record.state != TXN_PREPARED) return false;
+    struct cursor in = cursor_of(record.rest);
     check(get_u32(&in, &n_claims));
     for (uint32_t i = 0; i < n_claims && get_u64(&in, &claim); i++)
         if (claim == txn_claim_for_key(key, true) || claim == txn_claim_for_key(key, false))
@@ -165,7 +164,7 @@ static bool is_key_locked(const struct shard_model *model, struct bytes key)
     struct item_iter x = {.at = system_kind_start(SYSTEM_TXN)};
 
     while (item_iter_next(model->store, &x) && x.key.at[0] == SYSTEM_TXN)
-        if (txn_record_locks_key(x.item.value, key)) return true;
+        if (txn_record_locks_key(x.key, x.item.value, key)) return true;
     return false;
 }
 

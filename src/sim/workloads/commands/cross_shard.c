@@ -590,21 +590,28 @@ static void record_expiry(struct cross_shard_workload *x, uint32_t number, uint6
  * TRIGGER_TXN_PREPARED, before the coordinator learns the shard's vote. Also triggers
  * TRIGGER_TXN_RETRY_PREPARED if the coordinator is retrying an aborted transaction. Such a retry
  * prepares one shard at a time. */
-static void on_txn_record_change(struct world *w, const struct effect *e)
+static void on_txn_record_change(struct world *w, struct group_id group, const struct effect *e)
 {
-    const uint32_t server = load_u32le(e->key.at + 1);
-    const uint64_t number = load_u64le(e->key.at + 13);
+    const uint64_t record_hash = hash64_seed(e->key, group.v);
+    struct txn_record_key key;
+    struct txn_record record;
+    uint32_t part;
+    const bool is_prepared = txn_parse_item_key(e->key, &key, &part) && part == 0 &&
+                             txn_parse_record(&key, e->value, &record) &&
+                             record.state == TXN_PREPARED;
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *process = w->machines[i].process;
         struct coordinator_attempts *t = &w->cross_shard->attempts[i];
-        if (process == NULL || server_get_id(process->server).v != server) continue;
+        if (process == NULL) continue;
         if (e->kind == EFFECT_DELETE) {
-            t->is_retry_next |= number == t->newest_prepared;
-        } else if (e->value.at[1] == TXN_PREPARED && number > t->newest_prepared) {
+            t->is_retry_next |= record_hash == t->record_hash;
+        } else if (is_prepared && server_get_id(process->server).v == record.txn.id.server.v &&
+                   record.txn.id.number > t->newest_prepared) {
             faults_fire_trigger(w, TRIGGER_TXN_PREPARED, i);
             if (t->is_retry_next) faults_fire_trigger(w, TRIGGER_TXN_RETRY_PREPARED, i);
-            *t = (struct coordinator_attempts){.newest_prepared = number};
+            *t = (struct coordinator_attempts){.newest_prepared = record.txn.id.number,
+                                               .record_hash = record_hash};
         }
     }
 }
@@ -657,6 +664,6 @@ void cross_shard_on_commit(struct world *w, struct group_id group, uint64_t inde
         const bool is_system = (effect.flags & EFFECT_SYSTEM) != 0;
         if (!is_system && !reshard_holds_copy(w, group, effect.key))
             record_effect(w->cross_shard, order, &effect);
-        if (is_system && effect.key.at[0] == SYSTEM_TXN) on_txn_record_change(w, &effect);
+        if (is_system && effect.key.at[0] == SYSTEM_TXN) on_txn_record_change(w, group, &effect);
     }
 }

@@ -135,6 +135,7 @@ struct txn_client {
 struct coordinator_attempts {
     /* Number of the newest two-phase commit attempt that any shard has prepared. */
     uint64_t newest_prepared;
+    uint64_t record_hash; /* A hash of the shard and key of that attempt's first record. */
     /* The attempt `newest_prepared` was aborted, so the coordinator's next attempt is a retry. */
     bool is_retry_next;
 };

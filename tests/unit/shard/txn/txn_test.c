@@ -213,6 +213,42 @@ static void done_is_reported_only_after_its_entry_is_committed(void **state)
     shards_free(w);
 }
 
+/* The first record has several items, and the record that overwrites it has one. */
+static void prepare_overwrites_only_a_finished_record(void **state)
+{
+    struct shard_world *w = shards_new(3, 3);
+    const uint32_t old = shards_await_leader(w);
+    struct shard *leader = w->replicas[old].shard;
+    static uint8_t many_groups[2 * SYSTEM_VALUE_MAX];
+    const struct txn wide = {{{7}, {77}, 3}, {many_groups, sizeof many_groups}};
+    const char *const lines[] = {"SET a 1", "SET b 2", "SET c 3"};
+    const uint64_t n_items = store_system_item_count(shard_store(leader));
+    (void)state;
+
+    expect_prepared(w, old, &wide, lines, 1, "+OK\r\n");
+    resolve_test_txn(w, old, &wide, TXN_COMMIT);
+    expect_prepared(w, old, &first_txn, lines + 1, 1, "+OK\r\n");
+    shard_txn_mark_finished(leader, shard_txn_find(leader, &wide.id));
+    expect_prepared(w, old, &second_txn, lines + 2, 1, "+OK\r\n");
+    shard_request_checkpoint(leader);
+    shards_assert_equal(w);
+    shards_crash(w, old);
+    shards_start(w, old, false);
+    const uint32_t next = shards_await_leader(w);
+    shards_assert_equal(w);
+    for (uint32_t i = 1; i <= 3; i++) {
+        struct shard *s = w->replicas[i].shard;
+        assert_null(shard_txn_find(s, &wide.id));
+        assert_int_equal(shard_txn_find(s, &second_txn.id)->record_number, 1);
+        assert_int_equal(shard_txn_find(s, &first_txn.id)->record_number, 2);
+        assert_int_equal(store_system_item_count(shard_store(s)), n_items + 2);
+    }
+    resolve_test_txn(w, next, &first_txn, TXN_ABORT);
+    resolve_test_txn(w, next, &second_txn, TXN_COMMIT);
+    shards_expect(w, next, "MGET a b c", "*3\r\n$1\r\n1\r\n$-1\r\n$1\r\n3\r\n");
+    shards_free(w);
+}
+
 static void prepare_is_refused_if_reply_differs_from_expected(void **state)
 {
     struct shard_world *w = shards_new(1, 1);
@@ -628,6 +664,7 @@ int main(void)
         cmocka_unit_test(uncommitted_prepare_of_deposed_leader_is_discarded),
         cmocka_unit_test(txn_reported_unknown_cannot_prepare_in_same_term),
         cmocka_unit_test(done_is_reported_only_after_its_entry_is_committed),
+        cmocka_unit_test(prepare_overwrites_only_a_finished_record),
         cmocka_unit_test(prepare_is_refused_if_reply_differs_from_expected),
         cmocka_unit_test(key_unchanged_time_is_never_overestimated),
         cmocka_unit_test(key_locked_by_txn_does_not_expire),

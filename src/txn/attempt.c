@@ -12,6 +12,8 @@ enum { OUT_OF_ORDER_WAIT_MS = 30 };
 /* A transaction is treated as conflicting if its plan still lacks replies after this many attempts
  * to fetch them. */
 enum { FETCHES_MAX = 3 };
+/* The bytes before the commands of a PREPARE without watched keys or expected replies. */
+enum { USUAL_HEADER_BYTES = 160 };
 
 /* Returns how long a PREPARE may wait for locked keys in this shard. Transactions avoid
  * deadlocks by locking shards in group id order. If a shard with a higher id was prepared
@@ -124,6 +126,7 @@ void attempt_send_request(struct server *s, struct txn_coordinator *x, uint32_t 
     };
 
     check(!x->plan->is_stale);
+    buf_reserve(&r->body, USUAL_HEADER_BYTES + part->commands.len);
     forward_encode(&r->body, &f);
     encode_watches(r, x, i);
     if (prepares) encode_prepare_header(s, r, x, i);
@@ -138,7 +141,7 @@ void attempt_send_request(struct server *s, struct txn_coordinator *x, uint32_t 
         r->required_term = c->participants[i].term;
     r->writes = prepares;
     r->reads_only = !prepares;
-    r->may_use_script_sha = true;
+    r->may_use_script_sha = x->plan->has_script;
     r->read = READ_LINEARIZABLE;
     /* The second read of a read-only transaction compares log indexes from the first
      * read. They are valid only if no failover has discarded those entries, so pass the

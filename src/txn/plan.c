@@ -114,8 +114,8 @@ static void reset_plan(struct txn_plan *p)
     expected_free(&p->expected);
     hmap_free(&p->by_group);
     p->n_parts = 0;
-    p->is_stale = p->uses_selective_fetch = p->writes = p->has_lock_command = p->has_unknown_reply =
-        false;
+    p->is_stale = p->uses_selective_fetch = p->writes = p->has_lock_command = p->has_script =
+        p->has_unknown_reply = false;
 }
 
 void txn_plan_free(struct txn_plan *p)
@@ -235,6 +235,7 @@ static void add_command_to_part(struct txn_plan *p, struct plan_part *part, cons
      * make the whole transaction fail, and only the reply to a PREPARE can report
      * that. */
     p->writes |= c->id == COMMAND_FENCE;
+    p->has_script |= command_is_script(c);
     p->has_lock_command |= (c->flags & CF_LOCK) != 0 && c->id != COMMAND_FENCE;
     while (!p->writes && (at = command_next_key(c, at, args, n_args)) != 0) {
         const struct forward_watch key = {.key = args[at]};

@@ -112,6 +112,7 @@ struct txn_plan {
     /* The transaction has a LOCK command. That is refused, because an aborted attempt
      * cannot undo changes to the leader's lock timers. */
     bool has_lock_command;
+    bool has_script;
     /* The plan needs a reply that has not been fetched yet, so some entry of `parts` has
      * `has_unknown_reply` set. The next attempt only fetches the replies of those shards and
      * prepares nothing. */

@@ -235,7 +235,6 @@ static void fuzz_transaction(struct mem *mem, struct bytes input)
     (void)mem;
     if (!get_blob(&in, &item_key) || !txn_parse_item_key(item_key, &key, &part)) return;
     check(key.number <= TXN_OPEN_MAX);
-    check(part != 0 || key.number != 0 || txn_id_hash(&key.id) == hash64(item_key));
     if (!txn_parse_record(&key, (struct bytes){in.at, cursor_remaining(&in)}, &record)) return;
     const size_t len = (size_t)(record.rest.at - in.at);
     check(len + record.rest.len == cursor_remaining(&in) &&

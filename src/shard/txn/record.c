@@ -88,11 +88,16 @@ struct bytes txn_bug_prepared_effects(struct bytes payload)
     return payload;
 }
 
+static uint64_t mix_bits(uint64_t x)
+{
+    x = (x ^ x >> 32) * UINT64_C(0x9e3779b97f4a7c15);
+    return (x ^ x >> 32) * UINT64_C(0x9e3779b97f4a7c15);
+}
+
+/* The ids of one incarnation never collide. struct hmap mixes the bits of the result again. */
 uint64_t txn_id_hash(const struct txn_id *id)
 {
-    uint8_t scratch[KEY_BYTES];
-
-    return hash64(txn_item_key(scratch, (struct txn_record_key){.id = *id}, 0));
+    return mix_bits(mix_bits(id->incarnation.v) + id->server.v) + id->number;
 }
 
 bool txn_record_find_item(struct shard *s, struct txn_record_key key, uint32_t part,

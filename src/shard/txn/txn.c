@@ -227,19 +227,48 @@ static size_t open_txn_size(const struct open_txn *o)
            txn_n_groups(&o->txn) * sizeof *o->has_reported;
 }
 
-static void remove_open_txn(struct shard *s, struct txn_record_key key, bool is_overwritten)
+static struct open_txn *find_by_record_key(struct shard *s, const struct txn_record_key *key)
 {
-    struct open_txn *o = key.number != 0 ? record_numbers_find(&s->txns->numbers, key.number)
-                                         : shard_txn_find(s, &key.id);
+    return key->number != 0 ? record_numbers_find(&s->txns->numbers, key->number)
+                            : shard_txn_find(s, &key->id);
+}
 
-    if (o == NULL) return;
+static void release_prepared_claims(struct shard *s, struct open_txn *o)
+{
+    claims_unlock_keys(s->txns, o->claims);
+    heap_remove(&s->txns->prepared, &o->by_time);
+    claims_wake_waiters(s, o->claims);
+}
+
+/* Changes the PREPARED transaction `o` to DONE, if `value` is its whole DONE record. This is cheaper
+ * than replacing `o`. */
+static bool try_mark_done(struct shard *s, struct open_txn *o, struct bytes value,
+                          struct log_index change)
+{
+    const struct txn_record_key key = txn_record_key_of(o);
+    struct txn_record record;
+
+    if (o->state != TXN_PREPARED || value.len == SYSTEM_VALUE_MAX ||
+        !txn_parse_record(&key, value, &record) || record.state != TXN_DONE)
+        return false;
+    release_prepared_claims(s, o);
+    o->state = TXN_DONE;
+    o->change = change;
+    o->time_ms = o->latest_ms = record.rest.len >= sizeof(uint64_t)
+                                    ? (int64_t)load_u64le(record.rest.at)
+                                    : 0;
+    o->since = s->now;
+    o->queried_at.ns = o->n_reported = 0;
+    memset(o->has_reported, 0, txn_n_groups(&o->txn) * sizeof *o->has_reported);
+    o->n_parts = 1;
+    return true;
+}
+
+static void remove_open_txn(struct shard *s, struct open_txn *o, bool is_overwritten)
+{
     hmap_remove(&s->txns->open_txns, txn_id_hash(&o->txn.id));
-    if (key.number != 0) record_numbers_remove(&s->txns->numbers, o, is_overwritten);
-    if (o->state == TXN_PREPARED) {
-        claims_unlock_keys(s->txns, o->claims);
-        heap_remove(&s->txns->prepared, &o->by_time);
-        claims_wake_waiters(s, o->claims);
-    }
+    if (o->record_number != 0) record_numbers_remove(&s->txns->numbers, o, is_overwritten);
+    if (o->state == TXN_PREPARED) release_prepared_claims(s, o);
     mem_free(s->config.mem, o, open_txn_size(o));
 }
 
@@ -337,7 +366,9 @@ void txn_on_effect(struct shard *s, struct log_index index, const struct effect 
     if ((e->flags & EFFECT_SYSTEM) == 0 || !txn_parse_item_key(e->key, &key, &part) || part != 0)
         return;
     claims_init(s);
-    remove_open_txn(s, key, e->kind == EFFECT_PUT);
+    struct open_txn *old = find_by_record_key(s, &key);
+    if (old != NULL && try_mark_done(s, old, e->value, index)) return;
+    if (old != NULL) remove_open_txn(s, old, e->kind == EFFECT_PUT);
     if (e->kind == EFFECT_PUT) add_open_txn(s, key, e->value, index, inherited);
 }
 

@@ -25,6 +25,7 @@ struct reshard_reporter {
     uint32_t n_in_flight;
     struct instant sent_at;
     struct reshard_progress progress;
+    enum reshard_phase phase; /* The phase in the previous iteration. */
 };
 
 /* ---- encoding ---- */
@@ -266,6 +267,19 @@ void reshard_report_expired_shard(struct server *s, struct group_id group)
     buf_free(&encoded);
 }
 
+/* Makes the meta leader send a new phase to the other voters immediately, because clients wait
+ * during a round. Raft would delay the commit index by a tenth of the heartbeat interval, but the
+ * heartbeats of a read round carry that index. */
+static void announce_new_phase(struct server *s, struct reshard_reporter *reporter)
+{
+    if (reporter->phase == s->meta.reshard.phase) return;
+    reporter->phase = s->meta.reshard.phase;
+    struct group_state *gs = server_group_state_find(s, (struct group_id){META_GROUP});
+    if (!group_state_is_leader(gs)) return;
+    (void)shard_request_read_index(gs->shard, s->now);
+    group_state_mark_dirty(s, gs);
+}
+
 void reshard_reports_on_iteration(struct server *s)
 {
     if (s->meta.reshard.phase == RESHARD_IDLE || s->phase != PHASE_RUNNING) return;
@@ -276,4 +290,5 @@ void reshard_reports_on_iteration(struct server *s)
                         s->now.ns >= reporter->sent_at.ns + pause_ms * NS_PER_MS;
     if (is_due || (reporter->is_urgent && reporter->n_in_flight < IN_FLIGHT_MAX))
         send_reports(s, reporter);
+    announce_new_phase(s, reporter);
 }

@@ -74,6 +74,21 @@ class Probe(threading.Thread):
                 self.longest_ms = max(self.longest_ms, (replied - before) * 1e3)
 
 
+class IdleThread(threading.Thread):
+    """Only sleeps, and records its longest delay as "stall ms". That is a stall of the whole
+    machine, which the probe counts as a pause too."""
+
+    def __init__(self, stopping: threading.Event):
+        super().__init__(daemon=True)
+        self.stopping, self.longest_ms = stopping, 0.0
+
+    def run(self) -> None:
+        woke = time.monotonic()
+        while not self.stopping.wait(PROBE_REST_S):
+            before, woke = woke, time.monotonic()
+            self.longest_ms = max(self.longest_ms, (woke - before - PROBE_REST_S) * 1e3)
+
+
 def run_cli(cluster: Cluster, *words: str) -> float:
     """Runs a subcommand of sennit, and returns the seconds that it took."""
     began = time.monotonic()
@@ -101,9 +116,11 @@ def alter_under_load(cluster: Cluster, option: tuple[str, str], keys: int, rate:
     words = sennit_bench_words([leader], MIXED, keys, 10**10)
     words += ["--rate", str(max(rate - PROBE_RATE, 1))]
     probe = Probe(leader)
+    idle = IdleThread(probe.stopping)
     with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as load:
         try:
             probe.start()
+            idle.start()
             before = count_commands(leader)
             seconds = run_cli(cluster, "keyspace", "alter", "default", *option)
             reached = (count_commands(leader) - before) / seconds
@@ -115,7 +132,7 @@ def alter_under_load(cluster: Cluster, option: tuple[str, str], keys: int, rate:
     probe.join()
     cluster.wait_idle()
     return {"seconds": seconds, "pause": probe.longest_ms, "rate": 100 * reached / rate,
-            "errors": result["errors"] + probe.errors}
+            "errors": result["errors"] + probe.errors, "stall": idle.longest_ms}
 
 
 def backup_and_restore(cluster: Cluster) -> float:
@@ -139,6 +156,7 @@ def measure_reshard(run: Run) -> None:
         title += f", {rate:,} op/s"
         add_target(run, title, "s", LESS, found["seconds"], offline_s)
         add_target(run, title, "pause ms", LESS, found["pause"], PAUSE_TARGET_MS)
+        run.add(title, "stall ms", LESS, {"sennit": [found["stall"]]}, drawn=False)
         add_target(run, title, "% of rate", MORE, found["rate"], THROUGHPUT_TARGET_PERCENT)
         add_target(run, title, "errors", LESS, found["errors"], 0)
     add_target(run, "3 to 8 shards, idle", "s", LESS, reshard(cluster, 8), offline_s)

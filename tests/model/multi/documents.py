@@ -12,10 +12,11 @@ unreachable cell. Every value must be visible, replaced by a command that saw it
 its path. No object may lack the member that it was created with. Each rule is then switched off,
 and some scenario must fail.
 """
-import argparse
 import sys
 from itertools import product
 from typing import Any, Iterator, NamedTuple
+
+from check_rules import check_rules
 
 RULES = {
     "id from key": "Two replicas create the same object, and the contents of one are lost.",
@@ -318,7 +319,7 @@ def failure(start: str, events: tuple[str, ...], lww: bool, off: str) -> str:
     return final_failure(events, a, b, written)
 
 
-def first_failure(length: int, off: str, events_used: list[str]) -> str:
+def first_failure_among(length: int, off: str, events_used: list[str]) -> str:
     """Tries each scenario with each kind of value in the member `a`."""
     for events in product(events_used, repeat=length):
         for start, lww in product(("nothing", "OBJECT", "ARRAY", "SCALAR"), (False, True)):
@@ -331,20 +332,14 @@ def first_failure(length: int, off: str, events_used: list[str]) -> str:
     return ""
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--length", type=int, default=2)
-    length = parser.parse_args().length
+def first_failure(length: int, off: str) -> str:
     recreation = ["A DELETE", "B EDIT", "A receives", "A OBJECT"]
-    wrong = first_failure(length, "", EVENTS) or first_failure(4, "", recreation)
-    print(f"FAILED with all rules: {wrong}" if wrong else f"ok     all {length}-event scenarios")
-    for rule in RULES:
-        events = first_failure(4, rule, recreation) if rule == "clear on create" else \
-            first_failure(2, rule, EVENTS)
-        print(f"ok     without '{rule}': {events}" if events else f"FAILED '{rule}' is not needed")
-        wrong = wrong or ("" if events else rule)
-    return bool(wrong)
+    if off == "clear on create":
+        return first_failure_among(4, off, recreation)
+    if off:
+        return first_failure_among(2, off, EVENTS)
+    return first_failure_among(length, "", EVENTS) or first_failure_among(4, "", recreation)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(not check_rules(__doc__, 2, RULES, first_failure))

@@ -9,9 +9,10 @@ This runs all stories of N lines.  After each story the sites exchange their wri
 catches up.  Whenever the reader has reached the end of a site's log, it must hold that site's data,
 unless it has received an error.  Each rule is then switched off, and some story must fail.
 """
-import argparse
 import sys
 from itertools import product
+
+from check_rules import check_rules
 
 RULES = {
     "shown": "The reader keeps the value of a lost write that its cursor did not include.",
@@ -103,18 +104,5 @@ def first_failure(length: int, off: str) -> str:
     return ""
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--length", type=int, default=4)
-    length = parser.parse_args().length
-    wrong = first_failure(length, "")
-    print(f"FAILED with all rules: {wrong}" if wrong else f"ok     all stories of {length} lines")
-    for rule in RULES:
-        story = first_failure(length, rule)
-        print(f"ok     without '{rule}': {story}" if story else f"FAILED '{rule}' is not needed")
-        wrong = wrong or ("" if story else rule)
-    return bool(wrong)
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(not check_rules(__doc__, 4, RULES, first_failure))

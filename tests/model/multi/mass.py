@@ -8,11 +8,11 @@ This runs all stories of N lines twice: with mass writes, and with one write for
 sites must converge, and both runs must end with the same values and expiry times.  Each rule is
 then switched off, and some story must fail.
 """
-import argparse
 import sys
 from itertools import product
 from typing import NamedTuple
 
+from check_rules import check_rules
 from entry import Add, Effect, Entry, Expire, Put, Remove, Take, apply
 from rules import Rules
 from state import FOREVER, Data, Dot, Item, Row, Vector, Writer, join, shown
@@ -208,18 +208,5 @@ def first_failure(length: int, off: str) -> str:
     return ""
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--length", type=int, default=3)
-    length = parser.parse_args().length
-    wrong = first_failure(length, "")
-    print(f"FAILED with all rules: {wrong}" if wrong else f"ok     all stories of {length} lines")
-    for rule in RULES:
-        story = first_failure(length, rule)
-        print(f"ok     without '{rule}': {story}" if story else f"FAILED '{rule}' is not needed")
-        wrong = wrong or ("" if story else rule)
-    return bool(wrong)
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(not check_rules(__doc__, 3, RULES, first_failure))

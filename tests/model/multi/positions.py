@@ -9,11 +9,12 @@ This runs all stories of N lines. It checks that every insert lands next to its 
 element is lost or duplicated, and that two elements never change their order. Each rule is then
 switched off, and some story must fail. Finally it measures the positions after many inserts.
 """
-import argparse
 import sys
 from collections.abc import Callable
 from itertools import combinations, product
 from os.path import commonprefix
+
+from check_rules import check_rules
 
 RULES = {
     "write id": "Two concurrent inserts get the same position, and one is lost.",
@@ -135,22 +136,14 @@ def longest_position(n: int, goes_up: Callable[[int], bool]) -> int:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--length", type=int, default=4)
-    length = parser.parse_args().length
-    wrong = first_failure(length, "")
-    print(f"FAILED with all rules: {wrong}" if wrong else f"ok     all stories of {length} lines")
-    for rule in RULES:
-        story = first_failure(length, rule)
-        print(f"ok     without '{rule}': {story}" if story else f"FAILED '{rule}' is not needed")
-        wrong = wrong or ("" if story else rule)
+    has_passed = check_rules(__doc__, 4, RULES, first_failure)
     for name, n, goes_up, limit in (("before one element", 100_000, lambda i: True, 32),
                                     ("after one element", 100_000, lambda i: False, 48),
                                     ("between the last two", 2000, lambda i: i % 2 == 0, 350)):
         longest = longest_position(n, goes_up)
         print(f"{'ok    ' if longest <= limit else 'FAILED'} {n} inserts {name}: {longest} bytes")
-        wrong = wrong or ("" if longest <= limit else name)
-    return bool(wrong)
+        has_passed = has_passed and longest <= limit
+    return not has_passed
 
 
 if __name__ == "__main__":

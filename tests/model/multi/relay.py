@@ -12,9 +12,10 @@ site must get all writes, and the last write must cross the link once.  No site 
 from X that another site of the region can provide.  Each rule is then switched off, and some story
 must fail.
 """
-import argparse
 import sys
 from itertools import product
+
+from check_rules import check_rules
 
 RULES = {
     "lower id": "Two sites choose each other as the relay, and neither receives from the writer.",
@@ -143,18 +144,5 @@ def first_failure(length: int, off: str) -> str:
     return ""
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--length", type=int, default=3)
-    length = parser.parse_args().length
-    wrong = first_failure(length, "")
-    print(f"FAILED with all rules: {wrong}" if wrong else f"ok     all stories of {length} lines")
-    for rule in RULES:
-        story = first_failure(length, rule)
-        print(f"ok     without '{rule}': {story}" if story else f"FAILED '{rule}' is not needed")
-        wrong = wrong or ("" if story else rule)
-    return bool(wrong)
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(not check_rules(__doc__, 3, RULES, first_failure))

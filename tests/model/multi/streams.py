@@ -10,10 +10,11 @@ have delivered every remaining entry that its winning XGROUP command has not ski
 hold for a copy that has only one last delivered ID, as a backup has. Each rule is then switched
 off, and some scenario must fail.
 """
-import argparse
 import sys
 from itertools import product
 from typing import Any, NamedTuple
+
+from check_rules import check_rules
 
 RULES = {
     "writer in ID": "Two replicas generate the same ID in the same millisecond.",
@@ -201,18 +202,5 @@ def first_failure(length: int, off: str) -> str:
     return ""
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--length", type=int, default=3)
-    length = parser.parse_args().length
-    wrong = first_failure(length, "")
-    print(f"FAILED with all rules: {wrong}" if wrong else f"ok     all {length}-event scenarios")
-    for rule in RULES:
-        events = first_failure(length, rule)
-        print(f"ok     without '{rule}': {events}" if events else f"FAILED '{rule}' is not needed")
-        wrong = wrong or ("" if events else rule)
-    return bool(wrong)
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(not check_rules(__doc__, 3, RULES, first_failure))

@@ -24,7 +24,7 @@ enum {
     SMALL_POOL_BYTES_MAX = 8 << 20,
     SMALL_POOL_MEMORY_DIVISOR = 64
 };
-enum { COMMIT_PREFETCH_DISTANCE = 8 };
+enum { COMMIT_PREFETCH_DISTANCE = 8, COMMIT_PREFETCH_BATCH = 16 };
 
 static void load_root_record(struct store *s)
 {
@@ -278,7 +278,8 @@ struct node *store_find_committed_node(struct store *s, uint64_t position, struc
 
     struct node *n = entry != NULL ? hash_index_entry_node(entry) : NULL;
 
-    s->last_found = (struct last_found){position, entry, n};
+    s->last_found = (struct last_found){position, entry, n, n != NULL ? n->number : 0,
+                                        n != NULL ? n->value_len : 0};
     *is_definitive = n != NULL || (is_engine_irrelevant && is_removed_by_wipe(position));
     return n;
 }
@@ -388,28 +389,44 @@ bool store_find_item_in_engine(struct store *s, uint64_t position, struct bytes 
     return true;
 }
 
+/* Sets *out to the item in `n`. Returns false if `n` is a deletion marker. */
+static bool read_found_node(struct store *s, const struct node *n, struct item *out)
+{
+    if (n->kind != NODE_RECORD) return false;
+    node_to_item(n, out);
+    if (item_is_tree_type(out->type) || meta_is_crdt_collection(out->meta))
+        s->collection_cache.last_record_position = n->position;
+    return true;
+}
+
 bool store_find_at_position(struct store *s, uint64_t position, struct bytes key, struct item *out)
 {
     bool is_definitive;
     struct node *n = store_find_newest_node(s, position, key, &is_definitive);
 
     if (!is_definitive) return store_find_item_in_engine(s, position, key, out);
-    if (n == NULL || n->kind != NODE_RECORD) return false;
-    node_to_item(n, out);
-    if (item_is_tree_type(out->type) || meta_is_crdt_collection(out->meta))
-        s->collection_cache.last_record_position = position;
-    return true;
+    return n != NULL && read_found_node(s, n, out);
+}
+
+/* Returns the newest version of `key` if that can be found without hashing the key, else NULL. */
+static const struct node *find_without_hashing(struct store *s, struct bytes key)
+{
+    const uint64_t guess = store_guess_position(s, key);
+    bool is_definitive;
+
+    if (guess == 0) return collection_cache_find_last_key(&s->collection_cache, key);
+    const struct node *n = store_find_newest_node(s, guess, key, &is_definitive);
+    if (n == NULL) s->prefetched.next++;
+    return n;
 }
 
 bool store_find(struct store *s, struct bytes key, struct item *out)
 {
-    const struct node *n = collection_cache_find_last_key(&s->collection_cache, key);
+    const struct node *n = find_without_hashing(s, key);
 
-    s->last_lookup_position = n != NULL ? s->collection_cache.last_record_position
-                                        : key_position_of(key).v;
-    if (n != NULL)
-        node_to_item(n, out);
-    else if (!store_find_at_position(s, s->last_lookup_position, key, out))
+    s->last_lookup_position = n != NULL ? n->position : key_position_of(key).v;
+    if (n != NULL ? !read_found_node(s, n, out)
+                  : !store_find_at_position(s, s->last_lookup_position, key, out))
         return false;
     return LIKELY(s->quarantine == NULL) || !quarantine_has_collection(s, key, out);
 }
@@ -601,6 +618,8 @@ static void enqueue_staged_node(struct store *s, struct node *n)
     if (s->last_found.position == n->position) {
         node_links(n)->index_entry = s->last_found.entry;
         node_links(n)->committed = s->last_found.node;
+        node_links(n)->committed_number = s->last_found.number;
+        node_links(n)->committed_value_len = s->last_found.value_len;
     }
     item_counts_apply_node(&s->count_with_staged, n);
     if (s->last_staged != NULL)
@@ -768,6 +787,25 @@ static const struct node *prefetch_for_commit(const struct store *s, const struc
     return node_links(n)->next_staged;
 }
 
+/* Prefetches one cache line of each place that the commit will access for a batch of changes
+ * from `n` on. The CPU translates these addresses concurrently, because the prefetches follow each
+ * other closely. */
+static void prefetch_commit_batch(const struct store *s, const struct node *n)
+{
+    for (uint32_t i = 0; i < COMMIT_PREFETCH_BATCH && n != NULL; i++) {
+        const struct node_links *links = node_links(n);
+
+        hash_index_prefetch_bucket(&s->index, n->position);
+        if (links->committed != NULL) {
+            mem_prefetch(links->committed);
+            /* A version of another size usually gets new memory. */
+            if (links->committed_value_len != n->value_len)
+                memtable_prefetch_pointer(s->memtable, links->committed_number);
+        }
+        n = links->next_staged;
+    }
+}
+
 static bool has_staged_upto(const struct store *s, struct log_index upto)
 {
     return s->first_staged != NULL && node_changed_at(s->first_staged).v <= upto.v;
@@ -786,9 +824,10 @@ bool store_commit_limited(struct store *s, struct log_index upto, uint64_t n_max
     if (!page_undo_is_empty(s)) page_undo_commit(s, upto);
     for (uint32_t i = 0; i < COMMIT_PREFETCH_DISTANCE; i++)
         ahead = prefetch_for_commit(s, ahead);
-    for (; n_max > 0 && has_staged_upto(s, upto); n_max--) {
+    for (uint64_t i = 0; i < n_max && has_staged_upto(s, upto); i++) {
         struct node *n = s->first_staged;
 
+        if (i % COMMIT_PREFETCH_BATCH == COMMIT_PREFETCH_DISTANCE) prefetch_commit_batch(s, ahead);
         ahead = prefetch_for_commit(s, ahead);
         s->first_staged = node_links(n)->next_staged;
         if (s->first_staged == NULL) s->last_staged = NULL;

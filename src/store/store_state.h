@@ -313,10 +313,17 @@ struct store {
     struct last_found {
         uint64_t position;
         const void *entry, *node;
+        uint32_t number, value_len; /* Copied from the node. */
     } last_found;
     /* The sort positions of the keys that are being prefetched into the CPU cache. */
     uint64_t prefetch_queue[STORE_PREFETCH_BATCH];
     uint32_t n_prefetch_queued;
+    /* The keys of the last batch that no lookup has passed yet are [next, end). `addresses` has the
+     * address of each key's bytes, or 0 if the key is not in memory. See store_guess_position(). */
+    struct prefetched_keys {
+        uint32_t next, end;
+        uintptr_t addresses[STORE_PREFETCH_BATCH];
+    } prefetched;
     struct node_memory {
         /* The memory of all committed nodes, including those in the read cache. */
         struct arena nodes;
@@ -494,6 +501,21 @@ void store_read_at_position(struct store *s, uint64_t position, struct bytes key
  * returns that version. If the same log entry has already created a version of this
  * collection record or page, that version is overwritten if possible. */
 struct node *store_stage_node(struct store *s, const struct node_content *content);
+
+/* Returns the sort position of the prefetched key whose bytes were at the address of `key`, or 0.
+ * This saves hashing the key again. The bytes may have changed since, so the result is right only
+ * if a node with that position has the key. The keys of a batch are looked up in the order of their
+ * addresses. */
+static inline uint64_t store_guess_position(struct store *s, struct bytes key)
+{
+    struct prefetched_keys *k = &s->prefetched;
+
+    while (k->next < k->end && k->addresses[k->next] < (uintptr_t)key.at)
+        k->next++;
+    return k->next < k->end && k->addresses[k->next] == (uintptr_t)key.at
+               ? s->prefetch_queue[k->next]
+               : 0;
+}
 
 /* ---- collections: pages.c ---- */
 /* Returns the sort position of page `number` of the collection `id`. */

@@ -12,7 +12,7 @@ static struct node_free_list *list_for_size(struct node_free_lists *s, size_t si
     return &s->lists[size / arena_aligned_size(1) % FREE_LIST_COUNT];
 }
 
-void free_lists_add(struct node_free_lists *s, struct node *dead)
+void free_lists_add(struct node_free_lists *s, struct node *dead, bool allows_reuse)
 {
     if (s->lists == NULL) s->lists = mem_alloc_zeroed(s->mem, FREE_LIST_COUNT * sizeof *s->lists);
 
@@ -25,6 +25,7 @@ void free_lists_add(struct node_free_lists *s, struct node *dead)
         list->cap = cap;
     }
     list->at[list->n++] = dead;
+    if (allows_reuse) list->n_reusable = list->n;
 }
 
 void free_lists_allow_reuse(struct node_free_lists *s)

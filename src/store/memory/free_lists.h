@@ -3,7 +3,7 @@
  * replaced. Its memory is reused for a new node of the same size. Keys that are overwritten
  * repeatedly then need neither more memory nor compaction.
  *
- *     free_lists_add(&lists, dead);           a checkpoint may still read the node
+ *     free_lists_add(&lists, dead, false);    a checkpoint may still read the node
  *     free_lists_allow_reuse(&lists);         no checkpoint reads any listed node
  *     node = free_lists_pop(&lists, size);
  *
@@ -29,8 +29,8 @@ struct node_free_lists {
 };
 
 /* Adds a replaced key version to a free list. Its memory cannot be reused before the next
- * free_lists_allow_reuse(). */
-void free_lists_add(struct node_free_lists *s, struct node *dead);
+ * free_lists_allow_reuse(), unless `allows_reuse` says that no checkpoint is in progress. */
+void free_lists_add(struct node_free_lists *s, struct node *dead, bool allows_reuse);
 /* Makes everything in the free lists available to free_lists_pop(). Call this when no
  * checkpoint can still read the listed key versions. */
 void free_lists_allow_reuse(struct node_free_lists *s);

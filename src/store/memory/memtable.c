@@ -104,6 +104,11 @@ static void add_node_bytes(struct memtable *t, const struct node *n)
     if (n->kind == NODE_DELETED) t->deletion_bytes += node_size(n);
 }
 
+void memtable_prefetch_pointer(const struct memtable *t, uint32_t number)
+{
+    if (number < t->n) mem_prefetch(node_pointer_address(t, number));
+}
+
 void memtable_replace(struct memtable *t, const struct node *old, struct node *n)
 {
     n->number = old->number;

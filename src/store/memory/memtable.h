@@ -78,6 +78,9 @@ bool memtable_is_deleted(const struct memtable *t, uint32_t number);
 /* Replaces the key version `old` with `n`, which is a newer version of the same key or a
  * copy of `old`. */
 void memtable_replace(struct memtable *t, const struct node *old, struct node *n);
+/* Prefetches the pointer that memtable_replace() changes for the node with this insertion number,
+ * if there is such a node. */
+void memtable_prefetch_pointer(const struct memtable *t, uint32_t number);
 /* Returns the memory used by the memtable's key versions and by its own structures. */
 uint64_t memtable_bytes(const struct memtable *t);
 

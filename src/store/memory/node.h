@@ -131,6 +131,8 @@ struct node_links {
      * was created, if known. The commit uses these possibly stale pointers only for
      * prefetching. */
     const void *index_entry, *committed;
+    /* Copies of `number` and `value_len` of that committed version. */
+    uint32_t committed_number, committed_value_len;
 };
 /* Returns the struct node_links that precedes the uncommitted (staged) key version `n` in
  * memory. */

@@ -22,8 +22,12 @@ static void prefetch_queued_keys(struct store *s)
 
     s->n_prefetch_queued = 0;
     hash_index_guess_nodes(&s->index, s->prefetch_queue, n, nodes);
-    for (uint32_t i = 0; i < n; i++)
+    s->prefetched.next = 0;
+    s->prefetched.end = n;
+    for (uint32_t i = 0; i < n; i++) {
         node_prefetch(nodes[i]);
+        if (nodes[i] == NULL) s->prefetched.addresses[i] = 0;
+    }
     for (uint32_t i = 0; i < n && s->collection_cache.data != NULL; i++)
         if (nodes[i] != NULL)
             node_prefetch_rest(nodes[i], NODE_PREFETCH_BYTES, node_prefetch_size(nodes[i]));
@@ -44,6 +48,7 @@ static const struct node *prefetch_key(struct store *s, struct bytes key)
             : collection_cache_find(&s->collection_cache, position, key);
     if (n != NULL) return n;
     if (s->n_prefetch_queued == STORE_PREFETCH_BATCH) prefetch_queued_keys(s);
+    s->prefetched.addresses[s->n_prefetch_queued] = (uintptr_t)key.at;
     s->prefetch_queue[s->n_prefetch_queued++] = position;
     return NULL;
 }

@@ -160,8 +160,7 @@ void read_cache_mark_dead(struct store *s, struct node *n)
     mark_node_dead(s, n);
     if (n->in_block) return;
     if (store_is_node_frozen(s, n)) s->node_memory.pinned_bytes += node_size(n);
-    free_lists_add(&s->node_memory.free_lists, n);
-    if (s->frozen == NULL) free_lists_allow_reuse(&s->node_memory.free_lists);
+    free_lists_add(&s->node_memory.free_lists, n, s->frozen == NULL);
 }
 
 void read_cache_discard_all(struct store *s)

@@ -15,6 +15,7 @@
 #include "resp/parse.h"
 #include "store/data_size.h"
 #include "store/disk/kv_memory.h"
+#include "store/last_lookup.h"
 #include "store/memory/page_undo.h"
 
 enum { KEYS = 12, ENTRIES_MAX = 1 << 16 };
@@ -696,6 +697,41 @@ static void prefetching_changes_no_result(void **state)
     pages_fixture_free(reference);
 }
 
+static void put_string(struct pages_fixture *w, const char *key, const char *value)
+{
+    store_stage(w->store, (struct log_index){++w->index},
+                &(struct effect){.kind = EFFECT_PUT,
+                                 .flags = EFFECT_CREATED,
+                                 .type = ITEM_STRING,
+                                 .key = bytes_of_str(key),
+                                 .value = bytes_of_str(value)});
+    store_commit(w->store, (struct log_index){w->index});
+}
+
+/* A lookup recognizes a prefetched key by its address, where other bytes may be by then. */
+static void lookup_is_right_after_prefetched_bytes_change(void **state)
+{
+    static const char *const values[] = {"1", "2", NULL};
+    struct pages_fixture *w = pages_fixture_new(1);
+    uint8_t letter;
+    const struct bytes key = {&letter, 1};
+    struct item item;
+    (void)state;
+
+    put_string(w, "a", values[0]);
+    put_string(w, "b", values[1]);
+    for (uint8_t i = 0; i < 9; i++) {
+        letter = (uint8_t)('a' + i / 3);
+        store_prefetch_effect(w->store, &(struct effect){.key = key});
+        store_finish_prefetch(w->store);
+        letter = (uint8_t)('a' + i % 3);
+        assert_int_equal(store_find(w->store, key, &item), values[i % 3] != NULL);
+        assert_true(values[i % 3] == NULL || bytes_equal(item.value, bytes_of_str(values[i % 3])));
+        assert_int_equal(store_last_lookup_position(w->store).v, key_position_of(key).v);
+    }
+    pages_fixture_free(w);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -704,6 +740,7 @@ int main(void)
         cmocka_unit_test(checkpoints_omit_uncommitted_edits),
         cmocka_unit_test(staged_entry_memory_is_proportional_to_elements),
         cmocka_unit_test(prefetching_changes_no_result),
+        cmocka_unit_test(lookup_is_right_after_prefetched_bytes_change),
         cmocka_unit_test(discarded_page_sweep_is_scheduled_again),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -27,12 +27,12 @@ static void freed_node_is_reused_once_and_only_after_allow_reuse(void **state)
     struct node_free_lists free_lists = {.mem = &mem};
 
     for (uint32_t i = 0; i < NODES; i++)
-        free_lists_add(&free_lists, node_of(&arena, 100));
+        free_lists_add(&free_lists, node_of(&arena, 100), false);
     const size_t size = node_size(node_of(&arena, 100));
     assert_null(free_lists_pop(&free_lists, size));
     free_lists_allow_reuse(&free_lists);
     struct node *late = node_of(&arena, 100);
-    free_lists_add(&free_lists, late);
+    free_lists_add(&free_lists, late, false);
 
     for (uint32_t i = 0; i < NODES; i++) {
         struct node *n = free_lists_pop(&free_lists, size);
@@ -43,6 +43,8 @@ static void freed_node_is_reused_once_and_only_after_allow_reuse(void **state)
     }
     assert_null(free_lists_pop(&free_lists, size));
     free_lists_allow_reuse(&free_lists);
+    assert_ptr_equal(free_lists_pop(&free_lists, size), late);
+    free_lists_add(&free_lists, late, true);
     assert_ptr_equal(free_lists_pop(&free_lists, size), late);
 
     free_lists_clear(&free_lists);
@@ -61,8 +63,9 @@ static void freed_node_of_different_size_is_not_reused(void **state)
     const size_t size = node_size(node_of(&arena, 100));
 
     /* The first node has a different size but belongs to the same free list. */
-    free_lists_add(&free_lists, node_of(&arena, 100 + FREE_LIST_COUNT * arena_aligned_size(1)));
-    free_lists_add(&free_lists, node_of(&arena, 300));
+    free_lists_add(&free_lists, node_of(&arena, 100 + FREE_LIST_COUNT * arena_aligned_size(1)),
+                   false);
+    free_lists_add(&free_lists, node_of(&arena, 300), false);
     free_lists_allow_reuse(&free_lists);
     assert_null(free_lists_pop(&free_lists, size));
 

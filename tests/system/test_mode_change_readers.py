@@ -223,6 +223,19 @@ def test_a_standby_takes_over_the_new_mode(make_cluster, selection, changes):
     assert target.ask("INCR", "x:count") == len(changes) + 2
 
 
+def test_an_unfinished_resharding_of_a_standby_is_not_the_choice_of_its_operator(make_cluster):
+    source, target = make_cluster(1)[0], make_cluster(1)[0]
+    create(source)
+    copy_first_snapshot(source, target)
+    change(source, "ALTER", "x", "SHARDS", 1)
+    kill_mirror_before(b"\r\nSHARDS\r\n", source, target, "x")
+    assert info(target)["shards"] == 2
+    change(source, "ALTER", "x", "MODE", "multi", "SHARDS", 3)
+    with Mirror(source, target, "x"):
+        wait_until(lambda: info(target).get("mode") == "multi", 60)
+        assert info(target)["shards"] == 3
+
+
 @pytest.mark.long
 def test_a_standby_keeps_its_own_options_if_the_new_mode_accepts_them(make_cluster):
     source, target = make_cluster(1)[0], make_cluster(1, args=("--region", "eu"))[0]

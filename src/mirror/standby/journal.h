@@ -160,10 +160,10 @@ struct replacement {
     struct bytes own_options; /* The output of options_put_own() for the replaced keyspace. */
 };
 
-/* Records that the journal is about to drop `k` and to create it again. `source` has the
- * source's options that `k` has followed, or is empty. */
+/* Records that the journal is about to drop `k` and to create it again. `drop` is the OP_DROP
+ * with OP_REPLACES. */
 enum mirror_result replacement_store(struct journal *j, const struct target_keyspace *k,
-                                     struct bytes source);
+                                     const struct operation *drop);
 /* Replaces the contents of `list` with all stored replacements. */
 enum mirror_result replacements_load(struct target *t, struct buf *list);
 /* Reads the next replacement from such a list. Returns false at the end. */

@@ -371,8 +371,7 @@ enum mirror_result operation_execute(struct journal *j, const struct operation *
     result = target_get(t, op->keyspace, &k);
     if (result == MIRROR_OK) result = target_refresh(t, k, &has_moved);
     if (result != MIRROR_OK || !k->is_mirror) return result;
-    if (op->kind == OP_DROP && (op->flags & OP_REPLACES) != 0)
-        result = replacement_store(j, k, op->payload);
+    if (op->kind == OP_DROP && (op->flags & OP_REPLACES) != 0) result = replacement_store(j, k, op);
     if (op->kind == OP_DROP) return result == MIRROR_OK ? drop_keyspace(t, k) : result;
     if (op->kind == OP_ALTER) return alter_keyspace(t, k, op);
     if (op->kind == OP_FLUSH) return flush_slots(j, k, op);

@@ -89,11 +89,12 @@ bool options_stay_in_regions(const char *inner, const char *outer)
     return used.len > 0;
 }
 
-void options_put_own(struct buf *out, const char *source, const char *target)
+void options_put_own(struct buf *out, const char *source, const char *target, bool follows_shards)
 {
     for (enum policy_option_id id = 0; id < OPTION_END; id++) {
         const bool is_kept = (policy_options[id].flags & OPTION_KEPT_ACROSS_MODES) != 0 &&
-                             id != OPTION_MIRROR && id != OPTION_DATABASE;
+                             id != OPTION_MIRROR && id != OPTION_DATABASE &&
+                             !(id == OPTION_SHARDS && follows_shards);
         struct bytes value = get_option(target, id);
         const bool is_own = is_mirrored(id) ? source[0] != 0 && !is_same(source, target, id)
                                             : value.len > 0 && !bytes_equal(value, BYTES_OF("0"));

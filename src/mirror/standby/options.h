@@ -30,8 +30,9 @@ void options_put_create_args(struct buf *args, const char *policy, const char *o
  * left out, because the operator has chosen that value. */
 void options_put_alter_args(struct buf *args, const char *old, const char *new, const char *target);
 /* Appends the options of a target keyspace that its operator has chosen, and that a change of mode
- * keeps. `source` has the source's options that the target has followed, or is empty. */
-void options_put_own(struct buf *out, const char *source, const char *target);
+ * keeps. `source` has the source's options that the target has followed, or is empty. SHARDS is
+ * left out if `follows_shards` is true. */
+void options_put_own(struct buf *out, const char *source, const char *target, bool follows_shards);
 /* Reduces such options, which end with a zero byte, after a new mode has refused them: first to
  * REGIONS alone, and then to three replicas in the home region. Returns false if nothing changed. */
 bool options_reduce_own(struct buf *own);

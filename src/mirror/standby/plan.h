@@ -32,6 +32,9 @@ enum operation_flag {
     /* On an OP_DROP and a later OP_CREATE that replace the target keyspace. The payload of that
      * OP_DROP has the source's options that the keyspace has followed, or is empty. */
     OP_REPLACES = 16,
+    /* On such an OP_DROP: the mirror had not finished giving the keyspace the source's number of
+     * shards. A different number is then not the operator's choice. */
+    OP_FOLLOWS_SHARDS = 32,
 };
 
 struct operation {

@@ -50,7 +50,7 @@ static void put_replacement(struct buf *list, const char *keyspace, const char *
 }
 
 enum mirror_result replacement_store(struct journal *j, const struct target_keyspace *k,
-                                     struct bytes source)
+                                     const struct operation *drop)
 {
     enum { COMPARED_BYTES_MAX = 4096 }; /* MIRROR STORE compares only the start of a record. */
     struct target *t = j->target;
@@ -58,9 +58,10 @@ enum mirror_result replacement_store(struct journal *j, const struct target_keys
     struct replacement other;
     enum mirror_result result = replacements_load(t, &old);
 
-    buf_put(&followed, source.at, source.len);
+    buf_put(&followed, drop->payload.at, drop->payload.len);
     buf_put_u8(&followed, 0);
-    options_put_own(&own, (const char *)followed.at, (const char *)k->policy.at);
+    options_put_own(&own, (const char *)followed.at, (const char *)k->policy.at,
+                    (drop->flags & OP_FOLLOWS_SHARDS) != 0);
     put_replacement(&list, k->name, j->name, buf_bytes(&own));
     for (struct cursor in = cursor_of(buf_bytes(&old)); replacement_next(&in, &other);)
         if (strcmp(other.keyspace, k->name) != 0)

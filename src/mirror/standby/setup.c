@@ -600,13 +600,16 @@ static void plan_options(struct setup *u, const struct member *m, struct followe
     free(old);
 }
 
-/* Returns the source's options that the target has followed so far, or an empty text if the new
- * source's options replace them all. */
-static struct bytes followed_options(const struct setup *u, const struct member *m)
+/* Adds to the DROP of a replaced keyspace the source's options that the target has followed so far.
+ * Adds nothing if the new source's options replace them all. */
+static void add_followed_options(const struct setup *u, const struct member *m,
+                                 struct operation *drop)
 {
     struct keyspace_state state;
 
-    return !u->p->is_replacing && get_saved_state(m->copy, &state) ? state.policy : BYTES_OF("");
+    if (u->p->is_replacing || !get_saved_state(m->copy, &state)) return;
+    drop->payload = state.policy;
+    if (state.wanted_shards != 0) drop->flags |= OP_FOLLOWS_SHARDS;
 }
 
 /* Plans the steps before the snapshots of the members that start as `start` says. A keyspace can
@@ -634,7 +637,7 @@ static void plan_preparation(struct setup *u, enum keyspace_start start)
             if (step == ALTER && m->copy->exists && !can_drop) plan_options(u, m, k);
             if (step == CREATE && k != NULL && (can_drop || !m->copy->exists)) op.kind = OP_CREATE;
             if (op.kind != OP_FLUSH && must_replace(u, m)) op.flags = OP_REPLACES;
-            if (op.kind == OP_DROP && op.flags == OP_REPLACES) op.payload = followed_options(u, m);
+            if (op.kind == OP_DROP && op.flags == OP_REPLACES) add_followed_options(u, m, &op);
             if (op.kind == OP_CREATE) op.payload = bytes_of_str(m->policy);
             if (op.kind != 0) plan_add(plan, &op);
             if (k == NULL) carried_set(&u->s->carried, CATALOG_KEYSPACE, op.keyspace, false);

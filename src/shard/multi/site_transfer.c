@@ -7,6 +7,7 @@
 #include "base/rtt.h"
 #include "shard/corruption.h"
 #include "shard/reshard/hooks.h"
+#include "shard/reshard/logical/source.h"
 #include "shard/rtt.h"
 #include "store/corruption.h"
 
@@ -510,6 +511,16 @@ static void start_transfer_io(struct shard *s, struct site_receiver *t, struct s
 
 /* Ends a state transfer by switching the shard's in-memory state to the new, merged
  * store. On disk, the storage engine has already replaced the old store. */
+/* Makes a resharding that this replica sends read the feed again. The resharding otherwise judges
+ * by the log index, which a transfer does not advance, and would end without the transferred
+ * writes. The feed reports that these writes are not in the log, and the resharding restarts. */
+static void outdate_resharding_copy(struct shard *s)
+{
+    const struct reshard_source *source = s->reshard.source;
+
+    if (source != NULL && source->logical != NULL) source->logical->current_index.v = 0;
+}
+
 static void switch_to_merged_store(struct shard *s, struct site_receiver *t)
 {
     struct store *const store = s->store;
@@ -525,6 +536,7 @@ static void switch_to_merged_store(struct shard *s, struct site_receiver *t)
     if (s->config.counts != NULL) s->config.counts->snapshots_installed++;
     if (t->session != NULL) catch_up_report_result(t->session, true);
     site_report_collection_change(s, &(struct effect){.kind = EFFECT_FLUSH});
+    outdate_resharding_copy(s);
     causal_finish_recovery(s->site->causal, s->now);
     shard_set_sites(s, s->site->ids_version, s->site->ids, s->site->n_ids);
     for (uint32_t i = 0; causal_get_peer_status(causal, i, s->now, &other); i++)

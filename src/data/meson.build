@@ -81,6 +81,7 @@ core_sources += files(
     'multi/crdt_collection.c',
     'multi/crdt_bulk.c',
     'multi/crdt_json.c',
+    'multi/crdt_record.c',
     'multi/crdt_stream.c',
     'multi/json_align.c',
     'multi/json_plan.c',

@@ -290,7 +290,9 @@ uint32_t item_tree_ids(struct store *s, const struct item *item, struct tree_id 
     crdt_collection_open(&b, item->value, &(struct crdt_collection_pages){0}, s->config.mem);
     if (b.cells.c.tree.last_page_number > 0) ids[n++] = b.cells.c.id;
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
-        if (b.types[i].c.tree.last_page_number > 0) ids[n++] = b.types[i].c.id;
+        if (crdt_collection_is_type_open(&b, crdt_type_at_index(i)) &&
+            b.types[i].c.tree.last_page_number > 0)
+            ids[n++] = b.types[i].c.id;
     crdt_collection_close(&b);
     return n;
 }

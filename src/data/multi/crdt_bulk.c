@@ -16,19 +16,35 @@ static bool has_elements(const struct crdt_collection_tree *t)
 
 /* ---- spans ---- */
 
+static inline void add_span(struct crdt_collection_tree *t, struct writer_span span)
+{
+    enum { FEW = sizeof t->few_spans / sizeof *t->few_spans };
+
+    if (LIKELY(t->many_spans == NULL && t->n_spans < FEW)) {
+        t->few_spans[t->n_spans++] = span;
+        return;
+    }
+    if (t->many_spans == NULL) {
+        t->many_spans = memcpy(mem_alloc(t->mem, sizeof t->few_spans), t->few_spans,
+                               sizeof t->few_spans);
+        t->many_spans_cap = FEW;
+    }
+    t->many_spans = array_insert_gap(t->mem, t->many_spans, &t->n_spans, &t->many_spans_cap,
+                                     t->n_spans, sizeof span);
+    t->many_spans[t->n_spans - 1] = span;
+}
+
 static void extend_writer_span(struct crdt_collection_tree *t, struct dot first, uint64_t last)
 {
-    uint32_t i = 0;
+    struct writer_span *span = t->many_spans != NULL ? t->many_spans : t->few_spans;
 
-    while (i < t->n_spans && t->spans[i].first.writer != first.writer)
-        i++;
-    if (i == t->n_spans) {
-        t->spans = array_insert_gap(t->mem, t->spans, &t->n_spans, &t->spans_cap, i,
-                                    sizeof *t->spans);
-        t->spans[i] = (struct writer_span){first, last};
+    for (uint32_t i = 0; i < t->n_spans; i++, span++) {
+        if (span->first.writer != first.writer) continue;
+        if (first.n < span->first.n) span->first = first;
+        if (last > span->last) span->last = last;
+        return;
     }
-    if (first.n < t->spans[i].first.n) t->spans[i].first = first;
-    if (last > t->spans[i].last) t->spans[i].last = last;
+    add_span(t, (struct writer_span){first, last});
 }
 
 /* Adds a visible value or counter sum (`part`) to the per-writer ranges of sequence numbers
@@ -67,7 +83,8 @@ bool crdt_bulk_covers_all_elements(const struct crdt_collection *b, enum item_ty
     const struct crdt_collection_tree *t = crdt_collection_visible_tree(b, type);
 
     for (uint32_t i = 0; i < t->n_spans; i++)
-        if (!bulk_write_covers(w, t->spans[i].first, t->spans[i].last)) return false;
+        if (!bulk_write_covers(w, crdt_tree_spans(t)[i].first, crdt_tree_spans(t)[i].last))
+            return false;
     return !t->has_missing_spans;
 }
 
@@ -270,7 +287,7 @@ void crdt_bulk_on_cell_stored(struct crdt_collection *b, struct cell_name name,
     struct version_vector *hidden = &b->bulk.hidden[crdt_type_index(name.type)];
     struct survivor_scan *scan = b->bulk.scan;
 
-    add_cell_to_spans(&b->types[crdt_type_index(name.type)], c);
+    add_cell_to_spans(crdt_collection_tree(b, name.type), c);
     extend_hidden_range(hidden, &c->reg.expiries);
     extend_hidden_range(hidden, &c->row_expiries);
     clear_unused_hidden_range(b, name.type);
@@ -289,7 +306,7 @@ void crdt_bulk_on_cell_stored(struct crdt_collection *b, struct cell_name name,
  * scan gets the old collection in exchange. */
 static void install_survivors(struct crdt_collection *b, struct survivor_scan *scan)
 {
-    struct crdt_collection_tree *t = &b->types[crdt_type_index(scan->type)];
+    struct crdt_collection_tree *t = crdt_collection_tree(b, scan->type);
     struct crdt_collection_tree *other = &scan->survivors;
     const struct crdt_collection_tree old = *t;
 
@@ -425,7 +442,7 @@ enum crdt_work crdt_bulk_next_work(const struct crdt_collection *b)
 /* ---- encoding ---- */
 
 /* This server encoded the record itself, so the next three functions cannot fail. */
-static uint64_t read_varint(struct cursor *in)
+static inline uint64_t read_varint(struct cursor *in)
 {
     uint64_t v;
 
@@ -454,9 +471,9 @@ static void encode_spans(struct buf *out, const struct crdt_collection_tree *t)
     buf_put_u8(out, t->has_missing_spans);
     buf_put_varint(out, t->n_spans);
     for (uint32_t i = 0; i < t->n_spans; i++) {
-        buf_put_u64(out, t->spans[i].first.writer);
-        buf_put_varint(out, t->spans[i].first.n);
-        buf_put_varint(out, t->spans[i].last - t->spans[i].first.n);
+        buf_put_u64(out, crdt_tree_spans(t)[i].first.writer);
+        buf_put_varint(out, crdt_tree_spans(t)[i].first.n);
+        buf_put_varint(out, crdt_tree_spans(t)[i].last - crdt_tree_spans(t)[i].first.n);
     }
 }
 
@@ -469,7 +486,7 @@ static void decode_spans(struct cursor *in, struct crdt_collection_tree *t)
     for (uint64_t n = cursor_remaining(in) > 0 ? read_varint(in) : 0; n > 0; n--) {
         check(get_u64(in, &first.writer));
         first.n = read_varint(in);
-        extend_writer_span(t, first, first.n + read_varint(in));
+        add_span(t, (struct writer_span){first, first.n + read_varint(in)});
     }
 }
 
@@ -535,14 +552,14 @@ static void decode_survivor_scan(struct cursor *in, struct crdt_collection *b)
 void crdt_bulk_encode(const struct crdt_collection *b, struct buf *out)
 {
     const struct crdt_bulk_state *bulk = &b->bulk;
-    const bool is_level_5 = has_elements(crdt_collection_visible_tree(b, ITEM_STREAM)) ||
-                            has_elements(crdt_collection_visible_tree(b, ITEM_JSON));
     bool has_state = bulk->last_write_number > 0 || bulk->scan != NULL || bulk->has_resets;
 
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
         has_state = has_state || bulk->hidden[i].n > 0;
-    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
-        if (has_state || bulk->is_allowed || is_level_5) encode_spans(out, &b->types[i]);
+    if (bulk->is_allowed || has_state || crdt_collection_count(b, ITEM_STREAM) > 0 ||
+        crdt_collection_count(b, ITEM_JSON) > 0)
+        for (uint32_t rest = b->open_types; rest != 0; rest &= rest - 1)
+            encode_spans(out, &b->types[__builtin_ctz(rest)]);
     if (LIKELY(!has_state)) return;
     buf_put_u8(out, bulk->has_resets);
     for (uint32_t i = 0; i < crdt_collection_count_stored_types(b); i++)
@@ -556,11 +573,18 @@ void crdt_bulk_open(struct crdt_collection *b, struct cursor in, uint32_t n_type
     struct crdt_bulk_state *bulk = &b->bulk;
 
     bulk->is_allowed = cursor_remaining(&in) > 0;
+    /* The fields are set one by one, because clearing the struct would take longer. */
+    bulk->has_resets = false;
+    bulk->last_write_number = bulk->pass_upto = bulk->index.v = 0;
+    bulk->applied_at.ms = 0;
+    bulk->pending = NULL;
+    bulk->n_pending = bulk->pending_cap = 0;
     bulk->pass_cursor = buf_new(b->mem);
-    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++) {
-        bulk->hidden[i] = version_vector_new(b->mem);
-        decode_spans(&in, &b->types[i]);
-    }
+    bulk->scan = NULL;
+    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
+        bulk->hidden[i] = (struct version_vector){.mem = b->mem};
+    for (uint32_t rest = b->open_types; rest != 0; rest &= rest - 1)
+        decode_spans(&in, &b->types[__builtin_ctz(rest)]);
     if (LIKELY(cursor_remaining(&in) == 0)) return;
     bulk->has_resets = read_varint(&in) != 0;
     for (uint32_t i = 0; i < n_types; i++)
@@ -573,8 +597,10 @@ void crdt_bulk_close(struct crdt_collection *b)
 {
     struct crdt_bulk_state *bulk = &b->bulk;
 
-    drop_pending_writes(bulk, bulk->n_pending);
-    mem_free(b->mem, bulk->pending, bulk->pending_cap * sizeof *bulk->pending);
+    if (bulk->pending != NULL) {
+        drop_pending_writes(bulk, bulk->n_pending);
+        mem_free(b->mem, bulk->pending, bulk->pending_cap * sizeof *bulk->pending);
+    }
     buf_free(&bulk->pass_cursor);
     for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
         if (bulk->hidden[i].cap > 0) version_vector_free(&bulk->hidden[i]);

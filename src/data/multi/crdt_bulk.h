@@ -73,7 +73,7 @@ enum crdt_work { CRDT_WORK_RESETS = 1, CRDT_WORK_PASS, CRDT_WORK_NONE };
 /* Returns the background work that the key needs next. */
 enum crdt_work crdt_bulk_next_work(const struct crdt_collection *b);
 
-/* ---- shared between crdt_bulk.c and crdt_collection.c ---- */
+/* ---- shared between crdt_bulk.c, crdt_collection.c and crdt_record.c ---- */
 
 /* Initializes b->bulk and the spans from the bytes after the trees in a key's record. */
 void crdt_bulk_open(struct crdt_collection *b, struct cursor in, uint32_t n_types);
@@ -90,6 +90,8 @@ void crdt_bulk_on_cell_stored(struct crdt_collection *b, struct cell_name name,
 
 /* Opens the stored collection `value` as one of the trees of `b`. */
 void crdt_tree_open(struct crdt_collection *b, struct crdt_collection_tree *t, struct bytes value);
+/* Lets the following changes of the tree edit its root without allocating memory. */
+void crdt_tree_begin_change(struct crdt_collection_tree *t);
 /* Appends the tree as a blob. */
 void crdt_tree_encode(const struct crdt_collection_tree *t, struct buf *out);
 /* Frees the memory of an open tree. */

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements CRDT collections, the stored form of hashes, sets, sorted sets and lists in
- * MODE multi. crdt_collection.h defines the terms and the invariants B1 to B4. */
+ * MODE multi. crdt_collection.h defines the terms and the invariants B1 to B5, and
+ * crdt_record.c opens and encodes the record. */
 #include "data/multi/crdt_collection.h"
 
 #include "base/check.h"
@@ -15,289 +16,25 @@ enum { RESET_PART = 253 };
 enum { HIDDEN_PART = 254, HIDDEN_FIELD_AT = 1 + 1 + 8 };
 enum { CLEANUP_PART = 255, CLEANUP_NAME_AT = 1 + 8 };
 enum { FIELD_MAX = PART_NAME_OFFSET + CRDT_COLLECTION_ELEMENT_MAX };
-/* Flags in the first byte of a record. */
-enum { RECORD_HAS_STREAM = 0x80, RECORD_HAS_JSON = 0x40, RECORD_HAS_JSON_ROOT = 0x20 };
-enum { RECORD_STRING_MASK = 0x1f }; /* The other bits hold an enum crdt_string_state. */
 /* In a stored cell, these bytes precede the number of the last bulk write. */
 #define BULK_NUMBER_MARK BYTES_OF("\x80\0")
 
-/* ---- Encoding and decoding the item ---- */
-
-static struct bytes find_page(void *ctx, uint64_t number)
-{
-    const struct crdt_collection_tree *t = ctx;
-
-    return t->callbacks->find(t->callbacks->ctx, t->c.id, number);
-}
-
-/* Stores a node (page) of one of the CRDT collection's trees. A tree is assigned an ID
- * only when its first page is stored. */
-static void put_page(void *ctx, uint64_t number, struct bytes content, bool is_external)
-{
-    struct crdt_collection_tree *t = ctx;
-
-    if (t->c.id.entry == 0) t->c.id = t->callbacks->new_id(t->callbacks->ctx);
-    t->callbacks->put(t->callbacks->ctx, t->c.id, number,
-                      is_external ? ITEM_EXTERNAL_VALUE : ITEM_PAGE, content);
-}
-
-static bool edit_page(void *ctx, uint64_t number, struct bytes page, const struct page_edit *edit)
-{
-    const struct crdt_collection_tree *t = ctx;
-
-    return t->callbacks->edit(t->callbacks->ctx, t->c.id, number, page, edit);
-}
-
-static void drop_page(void *ctx, uint64_t number)
-{
-    const struct crdt_collection_tree *t = ctx;
-
-    t->callbacks->put(t->callbacks->ctx, t->c.id, number, ITEM_NONE, (struct bytes){NULL, 0});
-}
-
-struct stored_tree {
-    uint64_t created_us, expires_at_ms;
-    struct bytes value;
-};
-
-struct stored_collection {
-    uint8_t string;
-    bool has_json_root;
-    uint32_t n_types;
-    struct stored_tree cells, types[CRDT_COLLECTION_TYPES];
-    struct cursor bulk;
-};
-
-static inline void decode_first_byte(uint8_t byte, struct stored_collection *s)
-{
-    s->n_types = 1 + crdt_type_index((byte & RECORD_HAS_JSON) != 0     ? ITEM_JSON
-                                     : (byte & RECORD_HAS_STREAM) != 0 ? ITEM_STREAM
-                                                                       : ITEM_LIST);
-    s->has_json_root = (byte & RECORD_HAS_JSON_ROOT) != 0;
-    s->string = byte & RECORD_STRING_MASK;
-}
-
-static bool decode_stored_collection(struct bytes value, struct stored_collection *s)
-{
-    *s = (struct stored_collection){0};
-    if (value.len == 0) return true;
-    struct cursor in = cursor_of(value);
-    if (!get_u8(&in, &s->string) || !get_blob(&in, &s->cells.value)) return false;
-    decode_first_byte(s->string, s);
-    for (struct stored_tree *t = s->types; t < s->types + s->n_types; t++)
-        if (!get_varint(&in, &t->created_us) || !get_varint(&in, &t->expires_at_ms) ||
-            !get_blob(&in, &t->value))
-            return false;
-    s->bulk = in;
-    return true;
-}
-
-static inline struct bytes load_blob(struct cursor *in)
-{
-    const size_t len = (size_t)load_varint(&in->at);
-
-    check(in->at <= in->end && len <= cursor_remaining(in));
-    in->at += len;
-    return (struct bytes){in->at - len, len};
-}
-
-/* Works like decode_stored_collection(), but is faster. Decoding cannot fail, because this server
- * encoded the value itself. Servers never send a whole encoded CRDT collection to each other. */
-static void decode_trusted_collection(struct bytes value, struct stored_collection *s)
-{
-    if (value.len == 0) {
-        *s = (struct stored_collection){0};
-        return;
-    }
-    struct cursor in = {value.at + 1, value.at + value.len};
-
-    decode_first_byte(value.at[0], s);
-    s->cells.value = load_blob(&in);
-    s->types[crdt_type_index(ITEM_STREAM)] = (struct stored_tree){0};
-    s->types[crdt_type_index(ITEM_JSON)] = (struct stored_tree){0};
-    for (struct stored_tree *t = s->types; t < s->types + s->n_types; t++) {
-        t->created_us = load_varint(&in.at);
-        t->expires_at_ms = load_varint(&in.at);
-        t->value = load_blob(&in);
-    }
-    s->bulk = in;
-}
-
-bool crdt_collection_has_string_cell(struct bytes value)
-{
-    return value.len > 0 && (value.at[0] & RECORD_STRING_MASK) != STRING_NONE;
-}
-
-bool crdt_collection_is_decodable(struct bytes value)
-{
-    struct stored_collection s;
-
-    return decode_stored_collection(value, &s);
-}
-
-void crdt_tree_open(struct crdt_collection *b, struct crdt_collection_tree *t, struct bytes value)
-{
-    t->mem = b->mem;
-    t->created_us = t->expires_at_ms = 0;
-    t->spans = NULL;
-    t->n_spans = t->spans_cap = 0;
-    t->has_missing_spans = false;
-    t->callbacks = &b->pages;
-    t->pages = (struct tree_pages){.find = find_page,
-                                   .put = put_page,
-                                   .drop = drop_page,
-                                   .ctx = t,
-                                   .edit = edit_page,
-                                   .own_path = t == &b->cells ? b->pages.cells_path
-                                                              : b->pages.elements_path};
-    collection_open(&t->c, value, &t->pages, b->mem);
-}
-
-void crdt_collection_open(struct crdt_collection *b, struct bytes value,
-                          const struct crdt_collection_pages *pages, struct mem *mem)
-{
-    struct stored_collection s;
-
-    /* The fields are set one by one, because clearing the large struct would take longer. */
-    decode_trusted_collection(value, &s);
-    b->mem = mem;
-    b->pages = *pages;
-    b->string = s.string;
-    b->bulk = (struct crdt_bulk_state){0};
-    b->key_buf = b->cell_buf = buf_new(mem);
-    b->may_need_cleanup = true;
-    b->now.ms = 0;
-    b->index.v = 0;
-    crdt_tree_open(b, &b->cells, s.cells.value);
-    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++) {
-        crdt_tree_open(b, &b->types[i], s.types[i].value);
-        b->types[i].created_us = (int64_t)s.types[i].created_us;
-        b->types[i].expires_at_ms = (int64_t)s.types[i].expires_at_ms;
-    }
-    crdt_bulk_open(b, s.bulk, s.n_types);
-}
-
-void crdt_tree_encode(const struct crdt_collection_tree *t, struct buf *out)
-{
-    const size_t start = out->len;
-    const struct bytes root = t->c.tree.root;
-    uint8_t length[VARINT_MAX];
-
-    if (t->c.tree.count == 0) {
-        buf_put_varint(out, 0);
-        return;
-    }
-    /* The blob's length is known only after the header, which is short, has been encoded. */
-    collection_encode_header(&t->c, out);
-    const size_t header_len = out->len - start, n = store_varint(length, header_len + root.len);
-    (void)buf_extend(out, n);
-    memmove(out->at + start + n, out->at + start, header_len);
-    memcpy(out->at + start, length, n);
-    buf_put(out, root.at, root.len);
-}
-
-static bool has_state_of_type(const struct crdt_collection *b, enum item_type type)
-{
-    const struct crdt_collection_tree *t = crdt_collection_visible_tree(b, type);
-
-    return t->c.tree.count > 0 || t->expires_at_ms != 0 ||
-           b->bulk.hidden[crdt_type_index(type)].n > 0;
-}
-
-static enum item_type last_stored_type(const struct crdt_collection *b)
-{
-    return has_state_of_type(b, ITEM_JSON)     ? ITEM_JSON
-           : has_state_of_type(b, ITEM_STREAM) ? ITEM_STREAM
-                                               : ITEM_LIST;
-}
-
-uint32_t crdt_collection_count_stored_types(const struct crdt_collection *b)
-{
-    return 1 + crdt_type_index(last_stored_type(b));
-}
-
-static uint8_t record_flags(const struct crdt_collection *b, enum item_type last_type)
-{
-    if (last_type != ITEM_JSON) return last_type == ITEM_STREAM ? RECORD_HAS_STREAM : 0;
-    return RECORD_HAS_JSON |
-           (crdt_collection_has_elements(b, ITEM_JSON) ? RECORD_HAS_JSON_ROOT : 0);
-}
-
-void crdt_collection_encode(const struct crdt_collection *b, struct buf *out)
-{
-    if (b->cells.c.tree.count == 0) return;
-    const enum item_type last_type = last_stored_type(b);
-    const uint32_t n_types = 1 + crdt_type_index(last_type);
-    buf_put_u8(out, (uint8_t)(b->string | record_flags(b, last_type)));
-    crdt_tree_encode(&b->cells, out);
-    for (uint32_t i = 0; i < n_types; i++) {
-        buf_put_varint(out, (uint64_t)b->types[i].created_us);
-        buf_put_varint(out, (uint64_t)b->types[i].expires_at_ms);
-        crdt_tree_encode(&b->types[i], out);
-    }
-    crdt_bulk_encode(b, out);
-}
-
-void crdt_tree_close(struct crdt_collection_tree *t)
-{
-    collection_close(&t->c);
-    if (t->spans != NULL) mem_free(t->mem, t->spans, t->spans_cap * sizeof *t->spans);
-}
-
-void crdt_collection_close(struct crdt_collection *b)
-{
-    crdt_tree_close(&b->cells);
-    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
-        crdt_tree_close(&b->types[i]);
-    crdt_bulk_close(b);
-    buf_free(&b->key_buf);
-    buf_free(&b->cell_buf);
-}
-
 /* ---- Reading ---- */
-
-/* Returns whether the collection has elements that have not expired. */
-static bool has_live_elements(const struct stored_tree *t, enum item_type type, int64_t now_ms)
-{
-    if (t->value.len == 0) return false;
-    const struct item item = {
-        .type = type, .value = t->value, .expires_at_ms = (int64_t)t->expires_at_ms};
-
-    return !item_is_fully_expired(&item, (struct wall_time){now_ms});
-}
-
-bool crdt_collection_to_visible_item(struct item *item, int64_t now_ms)
-{
-    const struct stored_tree *visible = NULL;
-    struct stored_collection s;
-
-    decode_trusted_collection(item->value, &s);
-    for (enum item_type type = ITEM_HASH; type != ITEM_NONE; type = crdt_next_type(type)) {
-        const struct stored_tree *t = &s.types[crdt_type_index(type)];
-
-        if (!has_live_elements(t, type, now_ms) || (type == ITEM_JSON && !s.has_json_root) ||
-            (visible != NULL && t->created_us <= visible->created_us))
-            continue;
-        visible = t;
-        item->type = type;
-    }
-    if (visible == NULL) return false;
-    item->value = visible->value;
-    item->expires_at_ms = visible->expires_at_ms == INT64_MAX ? 0 : (int64_t)visible->expires_at_ms;
-    return true;
-}
 
 uint64_t crdt_collection_count(const struct crdt_collection *b, enum item_type type)
 {
-    return collection_count(&crdt_collection_visible_tree(b, type)->c, type);
+    return crdt_collection_is_type_open(b, type)
+               ? collection_count(&b->types[crdt_type_index(type)].c, type)
+               : 0;
 }
 
 bool crdt_collection_has_elements(const struct crdt_collection *b, enum item_type type)
 {
-    const struct tree *t = &crdt_collection_visible_tree(b, type)->c.tree;
+    const struct tree *t = &b->types[crdt_type_index(type)].c.tree;
     struct tree_element root;
 
-    return t->count > 0 && (type != ITEM_JSON || tree_find(t, JSON_ROOT_KEY, &root));
+    return crdt_collection_is_type_open(b, type) && t->count > 0 &&
+           (type != ITEM_JSON || tree_find(t, JSON_ROOT_KEY, &root));
 }
 
 uint64_t crdt_collection_work_units(const struct crdt_collection *b, uint64_t count)
@@ -309,8 +46,9 @@ uint64_t crdt_collection_work_units(const struct crdt_collection *b, uint64_t co
 
 bool crdt_collection_counts_as_key(const struct crdt_collection *b)
 {
-    for (enum item_type type = ITEM_HASH; type != ITEM_NONE; type = crdt_next_type(type))
-        if (crdt_collection_has_elements(b, type)) return true;
+    for (uint32_t rest = b->open_types; rest != 0; rest &= rest - 1)
+        if (crdt_collection_has_elements(b, crdt_type_at_index((uint32_t)__builtin_ctz(rest))))
+            return true;
     return b->string == STRING_VALUE;
 }
 
@@ -320,14 +58,16 @@ bool crdt_collection_counts_as_key(const struct crdt_collection *b)
 static struct bytes cell_tree_key(struct crdt_collection *b, struct cell_name name,
                                   int64_t cleanup_ms)
 {
-    b->key_buf.len = 0;
+    struct buf *key = &b->buffers->key;
+
+    key->len = 0;
     if (cleanup_ms != 0) {
-        buf_put_u8(&b->key_buf, CLEANUP_PART);
-        store_u64be(buf_extend(&b->key_buf, sizeof cleanup_ms), (uint64_t)cleanup_ms);
+        buf_put_u8(key, CLEANUP_PART);
+        store_u64be(buf_extend(key, sizeof cleanup_ms), (uint64_t)cleanup_ms);
     }
-    buf_put_u8(&b->key_buf, (uint8_t)name.type);
-    buf_put(&b->key_buf, name.field.at, name.field.len);
-    return buf_bytes(&b->key_buf);
+    buf_put_u8(key, (uint8_t)name.type);
+    buf_put(key, name.field.at, name.field.len);
+    return buf_bytes(key);
 }
 
 static struct cell_name decode_cell_name(const uint8_t *at, size_t len)
@@ -447,7 +187,6 @@ bool crdt_collection_next_cleanup(const struct crdt_collection *b, struct buf *s
     struct tree_iter w;
     struct tree_element e;
 
-    if (!b->may_need_cleanup) return false;
     tree_seek(&w, &b->cells.c.tree, (struct bytes){&part, 1});
     const bool found = tree_next(&w, &e);
     if (found) {
@@ -541,16 +280,17 @@ bool crdt_cell_next_hidden_expiry(const struct cell *c, int64_t from_ms,
 static void update_hidden_index(struct crdt_collection *b, struct cell_name name,
                                 const struct cell *c, bool adds)
 {
+    struct buf *key = &b->buffers->key;
     struct crdt_hidden_element x;
     uint8_t value[sizeof x.hidden_at_ms];
 
     for (int64_t ms = 0; crdt_cell_next_hidden_expiry(c, ms, &x); ms = x.expires_at_ms + 1) {
-        encode_hidden_index_key(&b->key_buf, name, x.expires_at_ms);
+        encode_hidden_index_key(key, name, x.expires_at_ms);
         store_u64le(value, (uint64_t)x.hidden_at_ms);
         if (adds)
-            tree_put(&b->cells.c.tree, buf_bytes(&b->key_buf), (struct bytes){value, sizeof value});
+            tree_put(&b->cells.c.tree, buf_bytes(key), (struct bytes){value, sizeof value});
         else
-            tree_remove(&b->cells.c.tree, buf_bytes(&b->key_buf));
+            tree_remove(&b->cells.c.tree, buf_bytes(key));
     }
 }
 
@@ -569,11 +309,13 @@ static void remove_from_hidden_index(struct crdt_collection *b, struct cell_name
 
 static struct bytes reset_index_key(struct crdt_collection *b, struct cell_name name)
 {
-    b->key_buf.len = 0;
-    buf_put_u8(&b->key_buf, RESET_PART);
-    buf_put_u8(&b->key_buf, (uint8_t)name.type);
-    buf_put(&b->key_buf, name.field.at, name.field.len);
-    return buf_bytes(&b->key_buf);
+    struct buf *key = &b->buffers->key;
+
+    key->len = 0;
+    buf_put_u8(key, RESET_PART);
+    buf_put_u8(key, (uint8_t)name.type);
+    buf_put(key, name.field.at, name.field.len);
+    return buf_bytes(key);
 }
 
 void crdt_collection_queue_reset(struct crdt_collection *b, struct cell_name name)
@@ -622,9 +364,11 @@ static bool remove_from_cleanup_index(struct crdt_collection *b, struct cell_nam
 
     if (!tree_find(&b->cells.c.tree, cell_tree_key(b, name, 0), &e)) return false;
     read_cell(b, &e, name, scratch, old);
-    if (old->cleanup_ms != 0)
-        tree_remove(&b->cells.c.tree, cell_tree_key(b, name, old->cleanup_ms));
-    return old->cleanup_ms != 0;
+    if (old->cleanup_ms == 0) return false;
+    crdt_tree_begin_change(&b->cells);
+    tree_remove(&b->cells.c.tree, cell_tree_key(b, name, old->cleanup_ms));
+    b->has_changed_cleanups = true;
+    return true;
 }
 
 /* Stores the CRDT state (cell) of one element. Unless `cleanup_ms` is 0, also schedules the
@@ -639,8 +383,9 @@ static void store_encoded_cell(struct crdt_collection *b, struct cell_name name,
                                struct encoded_cell cell, int64_t cleanup_ms)
 {
     struct tree *cells = &b->cells.c.tree;
-    struct buf *out = &b->cell_buf;
+    struct buf *out = &b->buffers->cell;
 
+    crdt_tree_begin_change(&b->cells);
     out->len = 0;
     if (cleanup_ms != 0 && cleanup_ms < b->now.ms) cleanup_ms = b->now.ms;
     if (UNLIKELY(b->bulk.n_pending > 0)) {
@@ -655,7 +400,7 @@ static void store_encoded_cell(struct crdt_collection *b, struct cell_name name,
     else
         tree_remove(cells, cell_tree_key(b, name, 0));
     if (cleanup_ms != 0) {
-        b->may_need_cleanup = true;
+        b->has_changed_cleanups = true;
         out->len = 0;
         buf_put_u64(out, b->index.v);
         tree_put(cells, cell_tree_key(b, name, cleanup_ms), buf_bytes(out));
@@ -780,12 +525,13 @@ static void schedule_detached_header(struct crdt_collection *b, struct bytes key
 static void update_visible_element(struct crdt_collection *b, struct cell_name name,
                                    const struct cell *c)
 {
-    struct crdt_collection_tree *t = &b->types[crdt_type_index(name.type)];
+    struct crdt_collection_tree *t = crdt_collection_tree(b, name.type);
     const bool had_elements = t->c.tree.count > 0;
     struct json_prefix old;
     const bool was_container = name.type == ITEM_JSON && !json_key_is_header(name.field) &&
                                crdt_json_find_container(b, name.field, &old);
 
+    crdt_tree_begin_change(t);
     crdt_tree_update_element(t, name, c);
     if (was_container) schedule_detached_header(b, name.field, &old);
     crdt_collection_reschedule_cleanup(b, name.type, had_elements);
@@ -801,7 +547,7 @@ void crdt_collection_replace_cell(struct crdt_collection *b, struct cell_name na
                                   int64_t old_cleanup_ms, const struct cell *c,
                                   struct writer_table *w)
 {
-    struct buf meta = buf_new(b->mem), scratch = buf_new(b->mem);
+    struct buf *meta = &b->buffers->meta, scratch = buf_new(b->mem);
     struct encoded_cell old;
 
     /* Remove the element's old state from the index by cleanup time and from the index of
@@ -811,7 +557,8 @@ void crdt_collection_replace_cell(struct crdt_collection *b, struct cell_name na
     if (old_cleanup_ms != 0 && remove_from_cleanup_index(b, name, &scratch, &old) &&
         name.field.len > 0)
         remove_from_hidden_index(b, name, old, c->reg.lww, w);
-    const struct bytes value = cell_encode(&meta, &scratch, c, w);
+    meta->len = 0;
+    const struct bytes value = cell_encode(meta, &scratch, c, w);
     int64_t cleanup_ms = cell_next_cleanup_ms(c, 1);
 
     if (name.type == ITEM_STRING) {
@@ -819,7 +566,7 @@ void crdt_collection_replace_cell(struct crdt_collection *b, struct cell_name na
                     : cell_is_empty(c)    ? STRING_NONE
                                           : STRING_TOMBSTONE;
     } else if (cell_name_is_head(name)) {
-        update_times_from_head(&b->types[crdt_type_index(name.type)], &c->reg);
+        update_times_from_head(crdt_collection_tree(b, name.type), &c->reg);
         cleanup_ms = head_cleanup_ms(crdt_collection_visible_tree(b, name.type));
     } else if (name.type != ITEM_TOMBSTONE) {
         const int64_t field_expiry_ms = cell_field_expiry_ms(c);
@@ -829,14 +576,13 @@ void crdt_collection_replace_cell(struct crdt_collection *b, struct cell_name na
         update_visible_element(b, name, c);
         if (name.type == ITEM_JSON && crdt_json_needs_cleanup(b, name.field, c))
             cleanup_ms = orphan_cleanup_ms(b);
-        update_hidden_index(b, name, c, true);
+        if (cleanup_ms != 0) update_hidden_index(b, name, c, true);
         crdt_bulk_on_cell_stored(b, name, c);
         if (UNLIKELY(b->bulk.has_resets) && cell_count_partial_resets(c) == 0)
             remove_from_reset_index(b, name);
     }
-    store_encoded_cell(b, name, (struct encoded_cell){.meta = buf_bytes(&meta), .value = value},
+    store_encoded_cell(b, name, (struct encoded_cell){.meta = buf_bytes(meta), .value = value},
                        cleanup_ms);
-    buf_free(&meta);
     buf_free(&scratch);
 }
 
@@ -844,15 +590,16 @@ void crdt_collection_add_cells(struct crdt_collection *b, enum item_type type,
                                struct bytes elements, const struct cell *model,
                                struct writer_table *w)
 {
-    struct buf *header = &b->key_buf, *cells = &b->cell_buf, meta = buf_new(b->mem);
+    struct buf *header = &b->buffers->key, *cells = &b->buffers->cell;
+    struct buf *meta = &b->buffers->meta;
     struct bytes field, value;
 
     check(b->bulk.n_pending == 0 && model->reg.n == 1);
-    (void)cell_encode(&meta, cells, model, w);
+    meta->len = 0;
+    (void)cell_encode(meta, cells, model, w);
     header->len = cells->len = 0;
     buf_put_varint(header, 0); /* The cleanup time. */
-    buf_put_blob(header, buf_bytes(&meta));
-    buf_free(&meta);
+    buf_put_blob(header, buf_bytes(meta));
     for (struct cursor in = cursor_of(elements); get_blob(&in, &field) && get_blob(&in, &value);) {
         buf_put_varint(cells, 1 + field.len);
         buf_put_u8(cells, (uint8_t)type);

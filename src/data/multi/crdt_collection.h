@@ -100,6 +100,12 @@ static inline uint32_t crdt_type_index(enum item_type type)
     return type == ITEM_JSON ? CRDT_COLLECTION_TYPES - 1 : type - ITEM_HASH;
 }
 
+/* Returns the collection type that has this result of crdt_type_index(). */
+static inline enum item_type crdt_type_at_index(uint32_t index)
+{
+    return index == CRDT_COLLECTION_TYPES - 1 ? ITEM_JSON : ITEM_HASH + index;
+}
+
 /* Returns the collection type after `type`, or ITEM_NONE after the last. The first is ITEM_HASH. */
 static inline enum item_type crdt_next_type(enum item_type type)
 {
@@ -144,6 +150,13 @@ struct encoded_cell {
     int64_t cleanup_ms; /* The time at which the cell needs cleanup, or 0 for never. */
 };
 
+/* Buffers that the functions of a CRDT collection use only until they return. */
+struct crdt_buffers {
+    struct buf key, meta, cell;
+};
+struct crdt_buffers crdt_buffers_new(struct mem *mem);
+void crdt_buffers_free(struct crdt_buffers *buffers);
+
 /* Callbacks that load and store the nodes (pages) of the trees in a CRDT collection.
  * Unlike in struct tree_pages, each call names its tree by `id`. Code that only reads
  * needs only `find` and `read`. */
@@ -153,8 +166,8 @@ struct crdt_collection_pages {
     /* Stores a page, or deletes the page if `type` is ITEM_NONE. */
     void (*put)(void *ctx, struct tree_id id, uint64_t number, enum item_type type,
                 struct bytes content);
-    /* Works like tree_pages.edit. */
-    bool (*edit)(void *ctx, struct tree_id id, uint64_t number, struct bytes page,
+    /* Applies an edit to `page`, which is not a root. */
+    void (*edit)(void *ctx, struct tree_id id, uint64_t number, struct bytes page,
                  const struct page_edit *edit);
     struct tree_id (*new_id)(void *ctx);
     /* Schedules the removal of all pages of a tree. */
@@ -174,18 +187,24 @@ struct crdt_collection_tree {
     struct mem *mem;
     struct collection c;
     struct tree_pages pages;
-    const struct crdt_collection_pages *callbacks;
+    struct crdt_collection *owner;
     int64_t created_us; /* Creation time, in microseconds like the timestamps of versions. */
     /* Expiry time of the collection, or INT64_MAX for no TTL. The value is 0 if no CRDT
      * state for the TTL (the head cell) exists; the collection then has no TTL either. */
     int64_t expires_at_ms;
     /* For each writer, a range of sequence numbers that includes its writes to all visible
-     * elements. */
-    struct writer_span *spans;
-    uint32_t n_spans, spans_cap;
-    /* `spans` is incomplete, because some elements were stored below feature level 4. */
+     * elements. The ranges move from `few_spans` to `many_spans` if they do not fit. */
+    struct writer_span few_spans[5], *many_spans;
+    uint32_t n_spans, many_spans_cap;
+    /* The ranges are incomplete, because some elements were stored below feature level 4. */
     bool has_missing_spans;
 };
+
+/* Returns the `n_spans` ranges of sequence numbers of a tree. */
+static inline const struct writer_span *crdt_tree_spans(const struct crdt_collection_tree *t)
+{
+    return t->many_spans != NULL ? t->many_spans : t->few_spans;
+}
 
 /* Collects the elements that stay visible after a bulk write (crdt_bulk.h). */
 struct survivor_scan {
@@ -228,22 +247,29 @@ struct crdt_collection {
     struct mem *mem;
     struct crdt_collection_pages pages;
     enum crdt_string_state string;
+    /* Bit i is set if types[i] is initialized. The other types have no elements and no TTL. */
+    uint32_t open_types;
     struct crdt_collection_tree cells, types[CRDT_COLLECTION_TYPES];
     struct crdt_bulk_state bulk;
-    struct buf key_buf, cell_buf;
-    /* The index by cleanup time (B3) may have entries. A caller that knows better may clear this
-     * flag after opening the collection. */
-    bool may_need_cleanup;
+    bool has_changed_cleanups; /* The index by cleanup time (B3) was changed since the opening. */
     /* The time and log index of the write being applied. Both are needed to schedule
      * later cleanup, such as tombstone removal (the index B3 in the header of this file).
      * The caller sets both before writing. */
     struct wall_time now;
     struct log_index index;
+    struct crdt_buffers *buffers, own_buffers; /* See crdt_collection_use_buffers(). */
+    /* Writable copies of the roots of the tree of cells and of the first other tree that changes.
+     * The record itself never changes, because the running command may point into it. */
+    bool is_root_space_used[2];
+    uint8_t root_space[2][TREE_PAGE_MAX];
 };
 
 /* Opens the CRDT collection in an item's value. An empty value opens a new collection. */
 void crdt_collection_open(struct crdt_collection *b, struct bytes value,
                           const struct crdt_collection_pages *pages, struct mem *mem);
+/* Makes `b` use buffers that outlive it instead of its own, which saves allocations. Several open
+ * collections may use the same buffers. */
+void crdt_collection_use_buffers(struct crdt_collection *b, struct crdt_buffers *buffers);
 /* Appends the encoded CRDT collection to `out`. Appends nothing if no CRDT state (no
  * cell) is left, not even a tombstone. */
 void crdt_collection_encode(const struct crdt_collection *b, struct buf *out);
@@ -272,12 +298,30 @@ uint64_t crdt_collection_count(const struct crdt_collection *b, enum item_type t
 bool crdt_collection_has_elements(const struct crdt_collection *b, enum item_type type);
 /* Returns the work of changing `count` elements, which is 1 for each unless names may be long. */
 uint64_t crdt_collection_work_units(const struct crdt_collection *b, uint64_t count);
+/* Returns false only if the key has neither elements nor a TTL of this type. */
+static inline bool crdt_collection_is_type_open(const struct crdt_collection *b,
+                                                enum item_type type)
+{
+    return (b->open_types >> crdt_type_index(type) & 1) != 0;
+}
+
+/* Opens an empty collection for a type that is not open. */
+void crdt_collection_open_unused_type(struct crdt_collection *b, enum item_type type);
+
 /* Returns the ordinary collection of this type, which holds the elements' current values
  * for commands to read. */
+static inline struct crdt_collection_tree *crdt_collection_tree(struct crdt_collection *b,
+                                                                enum item_type type)
+{
+    if (UNLIKELY(!crdt_collection_is_type_open(b, type))) crdt_collection_open_unused_type(b, type);
+    return &b->types[crdt_type_index(type)];
+}
+
+/* Works like crdt_collection_tree(), for reading. Opening an unused type changes no contents. */
 static inline const struct crdt_collection_tree *crdt_collection_visible_tree(
     const struct crdt_collection *b, enum item_type type)
 {
-    return &b->types[crdt_type_index(type)];
+    return crdt_collection_tree((struct crdt_collection *)(uintptr_t)b, type);
 }
 
 /* Reads the cell (the CRDT state of one element or string) with this name into the buffer

@@ -35,7 +35,7 @@ struct dot crdt_stream_entry_dot(const struct crdt_collection_tree *t,
     if (LIKELY(entry->value.at != NULL)) return stream_entry_dot(entry->value);
     struct buf large = buf_new(t->mem);
 
-    t->callbacks->read(t->callbacks->ctx, t->c.id, entry->external_page, &large);
+    t->owner->pages.read(t->owner->pages.ctx, t->c.id, entry->external_page, &large);
     const struct dot dot = stream_entry_dot(buf_bytes(&large));
     buf_free(&large);
     return dot;
@@ -75,9 +75,9 @@ static bool covers_all_writers(const struct crdt_collection_tree *t,
                                const struct stream_position *p)
 {
     for (uint32_t i = 0; i < t->n_spans; i++)
-        if (!stream_position_covers(&(struct stream_position){.cursors = p->cursors},
-                                    p->group.last_delivered_id,
-                                    (struct dot){t->spans[i].first.writer, t->spans[i].last}))
+        if (!stream_position_covers(
+                &(struct stream_position){.cursors = p->cursors}, p->group.last_delivered_id,
+                (struct dot){crdt_tree_spans(t)[i].first.writer, crdt_tree_spans(t)[i].last}))
             return false;
     return !t->has_missing_spans;
 }

@@ -61,13 +61,14 @@ static bool can_append_pages(const struct crdt_collection *b, const struct crdt_
 void stream_batch_apply(struct stream_batch *batch, struct crdt_collection *b,
                         struct value_version version, struct writer_table *writers)
 {
-    struct crdt_collection_tree *t = &b->types[ITEM_STREAM - ITEM_HASH];
+    if (batch->entries.len == 0) return;
+
+    struct crdt_collection_tree *t = crdt_collection_tree(b, ITEM_STREAM);
     const struct bytes entries = buf_bytes(&batch->entries);
     const struct cell model = {.reg = {.mem = b->mem, .n = 1, .cap = 1, .at = &version}};
     struct cell_name name = {.type = ITEM_STREAM};
     struct cursor in = cursor_of(entries);
 
-    if (entries.len == 0) return;
     batch->entries.len = 0;
     if (can_append_pages(b, t)) {
         crdt_collection_add_cells(b, ITEM_STREAM, entries, &model, writers);

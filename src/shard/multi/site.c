@@ -72,6 +72,7 @@ static struct site *site_new(struct shard *s, bool lww, struct bytes saved, stru
     site->seen = buf_new(mem);
     site->del_search.key = site->del_search.field = buf_new(mem);
     site->merged_value = buf_new(mem);
+    site->crdt_buffers = crdt_buffers_new(mem);
     site->intent.bit_ranges = site->intent.encoded = buf_new(mem);
     site->to_restore = site->to_restore_after_transfer = site->ttl_extensions = buf_new(mem);
     site->message_bodies = site->remote.bulk_writes = buf_new(mem);
@@ -138,6 +139,7 @@ void site_free(struct shard *s)
     buf_free(&site->del_search.key);
     buf_free(&site->del_search.field);
     buf_free(&site->merged_value);
+    crdt_buffers_free(&site->crdt_buffers);
     buf_free(&site->intent.bit_ranges);
     buf_free(&site->intent.encoded);
     buf_free(&site->to_restore);

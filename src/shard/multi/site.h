@@ -266,6 +266,7 @@ struct site {
     struct buf seen;
     /* The value that the last lookup computed by merging a key's concurrent versions. */
     struct buf merged_value;
+    struct crdt_buffers crdt_buffers;
 };
 
 /* ---- site_cell.c: reading and writing the cell of a string key ---- */

@@ -65,6 +65,7 @@ void site_collection_open(struct shard *s, struct store_crdt_collection *sb, str
                           struct log_index index)
 {
     store_crdt_collection_open(sb, s->store, key, index, s->site->now);
+    crdt_collection_use_buffers(&sb->crdt, &s->site->crdt_buffers);
     sb->crdt.bulk.is_allowed |= site_supports_merge_rules(s);
 }
 
@@ -299,7 +300,8 @@ static void remove_other_types(struct shard *s, struct store_crdt_collection *sb
     if (retained != ITEM_STRING && sb->crdt.string == STRING_VALUE)
         write_cell(s, sb, CELL_STRING, (struct effect){.kind = EFFECT_DELETE});
     for (enum item_type type = ITEM_HASH; type != ITEM_NONE; type = crdt_next_type(type))
-        if (type != retained) remove_collection_of_type(s, sb, type, options);
+        if (type != retained && crdt_collection_is_type_open(&sb->crdt, type))
+            remove_collection_of_type(s, sb, type, options);
 }
 
 /* Adjusts `number`, the list position of the first element of a new list. The key may
@@ -396,9 +398,18 @@ enum item_type site_visible_type(const struct shard *s, struct item item)
                : ITEM_STRING;
 }
 
-/* The result always goes to the overlay of uncommitted changes, never directly to the
- * memtable. Writing to the memtable now would move pages of collections that the command
- * still has open. */
+/* Lets a local write change its collection in the memtable, if possible. A request that shares its
+ * entry is never undone. But the request may stop at a corrupt page before it has logged anything,
+ * so an earlier request must have ensured that the entry is logged. */
+static void allow_memtable_changes(struct shard *s, struct store_crdt_collection *sb)
+{
+    if (!s->next_entry.is_shared || !s->next_entry.is_open || site_keeps_entries_staged(s)) return;
+    sb->may_change_memtable = true;
+    s->site->memtable_index = s->next_entry.index;
+}
+
+/* Changes that need new memory go to the overlay of uncommitted changes. Committing them now would
+ * move pages of collections that the command still has open. */
 bool site_collection_emit(struct shard *s, const struct effect *e, const struct item *item)
 {
     const enum item_type visible_type = site_visible_type(s, *item);
@@ -411,6 +422,7 @@ bool site_collection_emit(struct shard *s, const struct effect *e, const struct 
     struct store_crdt_collection sb;
 
     site_collection_open(s, &sb, e->key, s->next_entry.index);
+    allow_memtable_changes(s, &sb);
     /* This write also marks the eviction for the other replicas (evict/evictor.h). */
     if (effect_is_eviction(e))
         write_cell(

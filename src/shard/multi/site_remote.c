@@ -50,7 +50,7 @@ static void end_validation(struct site_remote *r)
 
 /* Checks that every effect of the entry is well formed. This is done first, because the entry must
  * be applied completely or not at all (W3 in site.h). An entry in a block is checked in steps. For
- * any other entry, also prefetches the keys into the CPU cache. The check stays unfinished until
+ * any other entry, also prefetches the string keys into the CPU cache. The check stays unfinished until
  * the entry's bulk writes are prepared. */
 static enum validation_result validate_entry(struct shard *s, const struct causal_entry *entry)
 {
@@ -69,7 +69,8 @@ static enum validation_result validate_entry(struct shard *s, const struct causa
         r->bulk_writes.len = 0;
     for (; n < effects_max && (got = effect_decode(&in, &e)) == EFFECT_OK; n++) {
         if (!is_valid_effect(s, &e, &entry->stamp)) break;
-        if (!is_large && (e.flags & EFFECT_SYSTEM) == 0) store_prefetch_effect(s->store, &e);
+        if (!is_large && e.field.len == 0 && (e.flags & EFFECT_SYSTEM) == 0)
+            store_prefetch_effect(s->store, &e);
     }
     store_finish_prefetch(s->store);
     end_validation(r);

@@ -157,7 +157,7 @@ static void cover_seen_entries(struct stream_write *w, struct group_change *g, s
     const bool is_import = s->eval.request != NULL && s->eval.request->is_import;
 
     for (uint32_t i = 0; i < w->visible->n_spans; i++) {
-        const struct writer_span span = w->visible->spans[i];
+        const struct writer_span span = crdt_tree_spans(w->visible)[i];
         const uint64_t n = stream_position_find_cursor(&g->position, span.first.writer).upto.n;
 
         stream_position_raise_cursor(

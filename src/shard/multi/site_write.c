@@ -235,11 +235,17 @@ struct merge_context {
     bool is_for_transfer;
 };
 
-/* The effects of an entry that are not merged yet, and the work that a step may do. */
+/* The effects of an entry that are not merged yet, and the work that a step may do. Effects are
+ * decoded in batches, so that the cache misses for their collections overlap. */
 struct effect_reader {
     struct cursor *in;
     const uint8_t *start;
     uint64_t effect_units, units_max;
+    uint32_t next, n_decoded; /* decoded[next] is the effect at `in`. */
+    struct decoded_effect {
+        struct effect effect;
+        const uint8_t *end;
+    } decoded[STORE_PREFETCH_BATCH];
 };
 
 enum { ELEMENT_UNITS = 4 }; /* An element is stored in two B+trees. */
@@ -252,6 +258,40 @@ static uint64_t units_spent(const struct effect_reader *r)
 static bool has_next_effect(const struct effect_reader *r)
 {
     return cursor_remaining(r->in) > 0 && (r->effect_units == 0 || units_spent(r) < r->units_max);
+}
+
+static void decode_batch(struct store *store, struct effect_reader *r)
+{
+    struct cursor ahead = *r->in;
+    bool has_elements = false;
+
+    r->next = r->n_decoded = 0;
+    while (r->n_decoded < STORE_PREFETCH_BATCH && cursor_remaining(&ahead) > 0) {
+        struct decoded_effect *d = &r->decoded[r->n_decoded++];
+
+        check(effect_decode(&ahead, &d->effect) == EFFECT_OK);
+        d->end = ahead.at;
+        /* The validation of the entry has prefetched the other keys (site_remote.c). */
+        if (d->effect.field.len == 0) continue;
+        store_prefetch_effect(store, &d->effect);
+        has_elements = true;
+    }
+    if (has_elements) store_finish_prefetch(store);
+}
+
+/* Returns the next effect, which must exist. The result is valid until the next batch is decoded. */
+static inline struct effect *peek_effect(struct store *store, struct effect_reader *r)
+{
+    if (r->next == r->n_decoded) decode_batch(store, r);
+    return &r->decoded[r->next].effect;
+}
+
+static inline void consume_effect(struct effect_reader *r)
+{
+    const struct decoded_effect *d = &r->decoded[r->next++];
+
+    r->in->at = d->end;
+    r->effect_units += d->effect.field.len > 0 ? ELEMENT_UNITS : 1;
 }
 
 static int8_t logged_key_delta(const struct effect *e)
@@ -333,17 +373,17 @@ static bool puts_element(const struct effect *e)
     return e->kind == EFFECT_PUT && e->field.len > 0 && (e->flags & EFFECT_SYSTEM) == 0;
 }
 
-/* Takes the next effect from the reader if that effect writes an element of the key. */
-static bool take_next_element(struct effect_reader *r, struct bytes key, struct effect *out)
+/* Takes the next effect from the reader if that effect writes an element of the key. Otherwise
+ * returns NULL. */
+static const struct effect *take_next_element(struct store *store, struct effect_reader *r,
+                                              struct bytes key)
 {
-    struct cursor ahead = *r->in;
+    if (!has_next_effect(r)) return NULL;
+    const struct effect *e = peek_effect(store, r);
 
-    if (!has_next_effect(r)) return false;
-    check(effect_decode(&ahead, out) == EFFECT_OK);
-    if (!puts_element(out) || !bytes_equal(out->key, key)) return false;
-    *r->in = ahead;
-    r->effect_units += ELEMENT_UNITS;
-    return true;
+    if (!puts_element(e) || !bytes_equal(e->key, key)) return NULL;
+    consume_effect(r);
+    return e;
 }
 
 /* Adds `e` to the batch, and returns true, if `e` is a stream entry that replaces no version. */
@@ -355,55 +395,70 @@ static bool add_to_batch(struct stream_batch *batch, const struct crdt_collectio
 }
 
 /* Merges an effect into its collection. If the effect writes an element, also merges the elements
- * of that key which follow, so that the collection is opened and encoded only once.
+ * of that key which follow, so that the collection is opened and encoded only once. Those
+ * effects may overwrite `e`. Returns false if the key is corrupt.
  *
  * Opening a collection again resets its empty trees. The replica that made the writes does that
  * after each effect, and a replay must give the same tree ids. A run therefore has no removals, and
  * does not include a scan for survivors, whose tree any write can empty. */
-static void merge_collection_effects(const struct merge_context *j, struct log_index index,
+static bool merge_collection_effects(const struct merge_context *j, struct log_index index,
                                      const struct effect *e, struct effect_reader *rest)
 {
     struct writer_table *writers = causal_writers(j->s->site->causal);
     struct stream_batch batch = {.entries = buf_new(mem_temporary(j->s->config.mem))};
     const struct cell_write first = received_write(j, e);
     const struct value_version version = {.dot = first.dot, .time = first.time};
+    const bool begins_run = puts_element(e);
+    const uint64_t failures = store_read_failure_count(j->s->store);
     struct store_crdt_collection sb;
-    struct effect next;
+    const struct effect *next;
 
+    site_report_collection_change(j->s, e);
     site_collection_open(j->s, &sb, e->key, index);
+    /* The key stays corrupt, because a merge with empty state would lose versions. */
+    if (UNLIKELY(store_read_failure_count(j->s->store) != failures)) {
+        crdt_collection_close(&sb.crdt);
+        return false;
+    }
+    sb.may_change_memtable = j->writes_to_memtable;
     site_collection_merge_effect(j->s, &sb, e, first, !j->has_key_deltas);
-    while (puts_element(e) && sb.crdt.bulk.scan == NULL && take_next_element(rest, e->key, &next)) {
-        report_to_evictor(j, &next);
-        if (add_to_batch(&batch, &sb.crdt, &next)) continue;
+    while (begins_run && sb.crdt.bulk.scan == NULL &&
+           (next = take_next_element(j->s->store, rest, sb.key)) != NULL) {
+        report_to_evictor(j, next);
+        if (add_to_batch(&batch, &sb.crdt, next)) continue;
         stream_batch_apply(&batch, &sb.crdt, version, writers);
-        site_collection_merge_effect(j->s, &sb, &next, received_write(j, &next),
-                                     !j->has_key_deltas);
+        site_collection_merge_effect(j->s, &sb, next, received_write(j, next), !j->has_key_deltas);
     }
     stream_batch_apply(&batch, &sb.crdt, version, writers);
     buf_free(&batch.entries);
     store_crdt_collection_stage(&sb);
-    site_report_collection_change(j->s, e);
+    return true;
 }
 
-/* Merges one effect of a replicated log entry into the key's CRDT state. `flags` points
- * to the effect's flags byte inside the entry, where this function records how a newly
- * arrived effect changed the number of keys. May also merge further effects from `rest`. */
-static void merge_effect(const struct merge_context *j, struct log_index index, struct effect *e,
-                         uint8_t *flags, struct effect_reader *rest)
+/* Merges an effect into a key that is, or becomes, a CRDT collection. The effect may finish removing
+ * an expired collection before this replica's own cleanup does. This function must then create the
+ * `expired` keyspace event. */
+static void merge_into_collection(const struct merge_context *j, struct log_index index,
+                                  const struct effect *e, struct effect_reader *rest)
+{
+    struct shard *s = j->s;
+    const struct bytes key = e->key;
+    struct item item;
+    const bool was_expired = UNLIKELY(s->notify.events != NULL) && !j->is_replay &&
+                             site_find_key(s, key, &item) && item.expires_at_ms != 0 &&
+                             item.expires_at_ms < s->wall.ms && !has_only_expired_fields(s);
+
+    if (merge_collection_effects(j, index, e, rest) && was_expired && !site_find_key(s, key, &item))
+        site_record_expired_event(s, key);
+}
+
+/* Merges a write of a string value. The parameters are those of merge_effect(). */
+static void merge_string_effect(const struct merge_context *j, struct log_index index,
+                                const struct effect *e, uint8_t *flags, struct effect_reader *rest)
 {
     struct shard *s = j->s;
     const int8_t logged_delta = logged_key_delta(e);
     const uint64_t failures = store_read_failure_count(s->store);
-    struct effect out;
-    struct item item;
-    int8_t key_delta;
-
-    e->block = j->block;
-    if ((e->flags & EFFECT_SYSTEM) != 0) {
-        merge_system_effect(j, index, e, flags);
-        return;
-    }
-    report_to_evictor(j, e);
     struct site_string_write w = {
         .write = received_write(j, e),
         .key = e->key,
@@ -412,33 +467,46 @@ static void merge_effect(const struct merge_context *j, struct log_index index, 
                                 ? &logged_delta
                                 : NULL,
     };
-    if (MUTATED(s->config.site_bugs.ignores_rules) && !site_is_collection_effect(e))
-        drop_merge_rule(&w.write);
-    /* Note whether the key has already expired here. If it is a collection, this effect
-     * from another replica may finish removing it before this replica's own cleanup does.
-     * The `expired` keyspace event must then be created below. */
-    const bool was_expired = UNLIKELY(s->notify.events != NULL) && !j->is_replay &&
-                             site_find_key(s, e->key, &item) && item.expires_at_ms != 0 &&
-                             item.expires_at_ms < s->wall.ms && !has_only_expired_fields(s);
+    struct effect out;
+    struct item item;
+    int8_t key_delta;
+
+    if (MUTATED(s->config.site_bugs.ignores_rules)) drop_merge_rule(&w.write);
     const bool was_key = site_load_cell(s, e->key, &item);
     /* The key stays corrupt, because a merge with empty state would lose versions. */
     if (UNLIKELY(store_read_failure_count(s->store) != failures)) {
-        if (site_is_collection_effect(e)) return;
         /* Count the skipped effect anyway. The replay may later replace the corrupt key, and the
          * key count must then be exact. */
         if (j->has_key_deltas) store_count_skipped_effect(s->store, logged_delta);
         if (!j->is_replay) set_key_delta_flags(flags, e->kind, 0);
         return;
     }
-    if (UNLIKELY(site_is_collection_effect(e) || meta_is_crdt_collection(item.meta))) {
-        merge_collection_effects(j, index, e, rest);
-        if (was_expired && !site_find_key(s, e->key, &item)) site_record_expired_event(s, e->key);
+    if (UNLIKELY(meta_is_crdt_collection(item.meta))) {
+        merge_into_collection(j, index, e, rest);
         return;
     }
     const bool ok = site_merge_string_write(s, &w, was_key, &out, &key_delta);
     check(ok); /* The merge cannot fail, because site_accept_remote_entry() has validated it. */
     if (!j->is_replay) set_key_delta_flags(flags, e->kind, key_delta);
     if (out.kind != 0) apply_to_store(j, index, &out);
+}
+
+/* Merges one effect of a replicated log entry into the key's CRDT state. `flags` points
+ * to the effect's flags byte inside the entry, where this function records how a newly
+ * arrived effect changed the number of keys. May also merge further effects from `rest`. */
+static void merge_effect(const struct merge_context *j, struct log_index index, struct effect *e,
+                         uint8_t *flags, struct effect_reader *rest)
+{
+    e->block = j->block;
+    if ((e->flags & EFFECT_SYSTEM) != 0) {
+        merge_system_effect(j, index, e, flags);
+        return;
+    }
+    report_to_evictor(j, e);
+    if (site_is_collection_effect(e))
+        merge_into_collection(j, index, e, rest);
+    else
+        merge_string_effect(j, index, e, flags, rest);
 }
 
 /* The arguments of merge_effect() or replay_local_effect(), for store_try_read(). */
@@ -479,26 +547,26 @@ static void replay_local_effect(const void *arg)
 static uint64_t merge_effects_within_budget(const struct merge_context *j, struct log_index index,
                                             struct cursor *in, uint64_t units)
 {
-    struct effect_reader reader = {in, in->at, 0, units};
+    struct effect_reader reader;
     uint64_t spent = 0;
-    struct effect e;
 
+    /* The fields are set one by one, so that the batch is not cleared. */
+    reader.in = in;
+    reader.start = in->at;
+    reader.units_max = units;
+    reader.effect_units = reader.next = reader.n_decoded = 0;
     while (has_next_effect(&reader)) {
-        const uint8_t *const start = in->at;
-        uint8_t *flags = (uint8_t *)(uintptr_t)start + 1;
-        const enum effect_result got = effect_decode(in, &e);
-        check(got == EFFECT_OK);
-        if (UNLIKELY(j->is_for_transfer) && site_is_bulk_effect(&e)) {
-            const uint64_t step = site_bulk_prepare_for_transfer(j->s, index, &e);
+        uint8_t *flags = (uint8_t *)(uintptr_t)in->at + 1;
+        struct effect *e = peek_effect(j->s->store, &reader);
 
-            if (step > 0) {
-                in->at = start;
-                return spent + step;
-            }
+        if (UNLIKELY(j->is_for_transfer) && site_is_bulk_effect(e)) {
+            const uint64_t step = site_bulk_prepare_for_transfer(j->s, index, e);
+
+            if (step > 0) return spent + step;
         }
-        reader.effect_units += e.field.len > 0 ? ELEMENT_UNITS : 1;
+        consume_effect(&reader);
         (void)store_try_read(j->s->store, run_merge_effect,
-                             &(struct effect_args){j, index, &e, flags, &reader});
+                             &(struct effect_args){j, index, e, flags, &reader});
         spent = units_spent(&reader);
         if (MUTATED(j->s->config.site_bugs.applies_first_effect_only) && !j->is_replay)
             in->at = in->end;

@@ -39,21 +39,32 @@ static void put_page(void *ctx, struct tree_id id, uint64_t number, enum item_ty
                                 });
 }
 
-/* In a root, which is part of the record, only the counts of its children are changed in place.
- * Elements in the record must stay valid for the running command. */
-static bool edit_page(void *ctx, struct tree_id id, uint64_t number, struct bytes page,
+/* Returns whether the newest version `n` of a record or page can be changed in place without being
+ * staged. `n` is NULL or from the collection cache. A store that measures its size or has corrupt
+ * keys needs to see each change in a commit. */
+static bool can_change_in_memtable(const struct store_crdt_collection *sb, const struct node *n)
+{
+    const struct store *s = sb->store;
+
+    return sb->may_change_memtable && n != NULL &&
+           !collection_cache_is_staged(&s->collection_cache, n->position) &&
+           store_is_node_in_memtable(s, n) && s->replica_size == NULL && s->quarantine == NULL;
+}
+
+static void edit_page(void *ctx, struct tree_id id, uint64_t number, struct bytes page,
                       const struct page_edit *edit)
 {
     const struct store_crdt_collection *sb = ctx;
+    struct store *s = sb->store;
+    struct node *n = collection_cache_at(&s->collection_cache, store_page_position(s, id, number));
 
-    if (number != 0) {
-        store_stage_page_edit(sb->store, sb->crdt.index, id, number, page, edit);
-        return true;
+    if (!can_change_in_memtable(sb, n) || node_page(n).at != page.at ||
+        !node_page_fits(n, page_edit_result_size(edit, page.len))) {
+        store_stage_page_edit(s, sb->crdt.index, id, number, page, edit);
+        return;
     }
-    if (!sb->is_record_writable || !page_edit_is_overwrite(edit) || page_open(page).level == 0)
-        return false;
-    page_edit_apply((uint8_t *)(uintptr_t)page.at, page, edit);
-    return true;
+    node_edit_page(n, edit);
+    node_set_changed_at(n, sb->crdt.index);
 }
 
 static struct tree_id new_tree_id(void *ctx)
@@ -87,7 +98,7 @@ void store_crdt_collection_open_item(struct store_crdt_collection *sb, struct st
                                                 .ctx = sb};
 
     sb->store = s;
-    sb->is_record_writable = false;
+    sb->may_change_memtable = false;
     crdt_collection_open(&sb->crdt, item->value, &pages, mem_temporary(s->config.mem));
 }
 
@@ -112,18 +123,52 @@ void store_crdt_collection_open(struct store_crdt_collection *sb, struct store *
     sb->was_visible = item.type == ITEM_STRING;
     sb->crdt.index = index;
     sb->crdt.now = now;
-    if (!is_string) {
-        const struct node *n = collection_cache_find_last_key(&s->collection_cache, key);
-
-        sb->is_record_writable = n != NULL && !n->in_block && item.changed_at_index.v == index.v &&
-                                 collection_cache_is_staged(&s->collection_cache, n->position);
-        sb->crdt.may_need_cleanup = item.expires_at_ms != 0;
-        return;
-    }
+    sb->old_cleanup_ms = is_string ? -1 : item.expires_at_ms;
+    if (!is_string) return;
     struct buf scratch = buf_new(mem_temporary(s->config.mem));
     item.value = read_full_value(s, key, &item, &scratch);
     crdt_collection_import_string(&sb->crdt, &item);
     buf_free(&scratch);
+}
+
+/* Returns the expiry time for the key's record, which schedules the key's next background work. */
+static int64_t next_cleanup_ms(struct store_crdt_collection *sb)
+{
+    struct crdt_collection *b = &sb->crdt;
+    const enum crdt_work work = crdt_bulk_next_work(b);
+    struct crdt_cleanup_entry first;
+
+    if (UNLIKELY(work != CRDT_WORK_NONE)) return work;
+    if (!b->has_changed_cleanups &&
+        (sb->old_cleanup_ms == 0 || sb->old_cleanup_ms >= CRDT_WORK_NONE))
+        return sb->old_cleanup_ms;
+    if (!crdt_collection_next_cleanup(b, &b->buffers->key, &first)) return 0;
+    return first.cleanup_ms > CRDT_WORK_NONE ? first.cleanup_ms : CRDT_WORK_NONE;
+}
+
+/* Returns whether the committed record `n` keeps its allocated size with a value of `len` bytes. */
+static bool keeps_node_size(const struct node *n, size_t len)
+{
+    if (n->value_len > STORE_PIECE_BYTES || len > STORE_PIECE_BYTES) return false;
+    return arena_aligned_size((size_t)(node_value(n).at - (const uint8_t *)n) + len) ==
+           node_size(n);
+}
+
+/* Replaces the value of the key's record in the memtable, if the record keeps its size. The caller
+ * has checked that the type and the expiry time stay the same. */
+static bool try_overwrite_record(const struct store_crdt_collection *sb, struct bytes value)
+{
+    struct store *s = sb->store;
+    struct node *n = collection_cache_find(&s->collection_cache, sb->position.v, sb->key);
+    const bool may_have_ttl = sb->old_cleanup_ms != 0;
+
+    if (!can_change_in_memtable(sb, n) || !keeps_node_size(n, value.len)) return false;
+    if (may_have_ttl) ttl_sum_add(&s->ttls, node_key_expiry_ms(n), -1);
+    memcpy((uint8_t *)(uintptr_t)node_value(n).at, value.at, value.len);
+    n->value_len = (uint32_t)value.len;
+    if (may_have_ttl) ttl_sum_add(&s->ttls, node_key_expiry_ms(n), 1);
+    node_set_changed_at(n, sb->crdt.index);
+    return true;
 }
 
 void store_crdt_collection_stage(struct store_crdt_collection *sb)
@@ -131,24 +176,24 @@ void store_crdt_collection_stage(struct store_crdt_collection *sb)
     struct crdt_collection *b = &sb->crdt;
     struct buf *value = &collection_cache_get_or_create(sb->store)->encoded;
     const bool is_visible = crdt_collection_counts_as_key(b);
-    const enum crdt_work work = crdt_bulk_next_work(b);
-    struct crdt_cleanup_entry first;
+    const int64_t cleanup_ms = next_cleanup_ms(sb);
+
+    value->len = 0;
+    crdt_collection_encode(b, value);
+    crdt_collection_close(b);
+    if (value->len > 0 && is_visible == sb->was_visible && cleanup_ms == sb->old_cleanup_ms &&
+        try_overwrite_record(sb, buf_bytes(value)))
+        return;
+
     struct node_content node = {
         .kind = NODE_DELETED,
         .key_delta = (int8_t)(is_visible - sb->was_visible),
         .needs_last_part = true,
         .position = sb->position.v,
         .key = sb->key,
+        .expires_at_ms = cleanup_ms,
         .changed_at_index = b->index,
     };
-
-    if (UNLIKELY(work != CRDT_WORK_NONE))
-        node.expires_at_ms = work;
-    else if (crdt_collection_next_cleanup(b, &b->key_buf, &first))
-        node.expires_at_ms = first.cleanup_ms > CRDT_WORK_NONE ? first.cleanup_ms : CRDT_WORK_NONE;
-    value->len = 0;
-    crdt_collection_encode(b, value);
-    crdt_collection_close(b);
     if (value->len > 0) {
         node.kind = NODE_RECORD;
         node.type = is_visible ? ITEM_STRING : ITEM_TOMBSTONE;

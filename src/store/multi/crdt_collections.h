@@ -24,8 +24,12 @@ struct store_crdt_collection {
     struct bytes key;
     struct key_position position;
     bool was_visible;
-    /* The open record is a staged version of the current log entry, and may be changed in place. */
-    bool is_record_writable;
+    /* The expiry time of the opened record, or -1 if the key was a plain string. */
+    int64_t old_cleanup_ms;
+    /* The caller may set this after opening if the log entry will be logged in any case, and no
+     * checkpoint can start until then. The record and the pages are then changed in the memtable
+     * if they keep their place, instead of being staged. */
+    bool may_change_memtable;
 };
 
 /* Opens `key` as a CRDT collection, to be changed by log entry `index`. If the key is

@@ -524,8 +524,9 @@ static void collect_live_trees(struct store *store, const struct item *item, str
 
     store_crdt_collection_open_item(&collection, store, item);
     (void)hmap_put(live, hash_tree_id(collection.crdt.cells.c.id), live);
-    for (uint32_t i = 0; i < CRDT_COLLECTION_TYPES; i++)
-        (void)hmap_put(live, hash_tree_id(collection.crdt.types[i].c.id), live);
+    for (enum item_type type = ITEM_HASH; type != ITEM_NONE; type = crdt_next_type(type))
+        (void)hmap_put(live, hash_tree_id(crdt_collection_tree(&collection.crdt, type)->c.id),
+                       live);
     if (collection.crdt.bulk.scan != NULL)
         (void)hmap_put(live, hash_tree_id(collection.crdt.bulk.scan->survivors.c.id), live);
     crdt_collection_close(&collection.crdt);

@@ -4,6 +4,7 @@
 #include <math.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "crdt/bulk_write.h"
 #include "data/collection/collection.h"
@@ -341,6 +342,102 @@ static void restart_counts_string_that_replaced_collection(void **state)
     shards_free(w);
 }
 
+static void overwrite_fields(struct shard_world *w, int n_fields, int round)
+{
+    for (int i = 0; i < n_fields; i++) {
+        char small[40], large[40];
+
+        snprintf(small, sizeof small, "HSET small f %04d", round + i);
+        snprintf(large, sizeof large, "HSET large f%d %04d", i, round);
+        assert_int_equal(shards_submit(w, 1, small), SHARD_ACCEPTED);
+        assert_int_equal(shards_submit(w, 1, large), SHARD_ACCEPTED);
+    }
+}
+
+/* Writes that share a log entry change records and pages in the memtable. They must not change a
+ * checkpoint that is being written, and must reach the next one. */
+static void overwrites_in_place_survive_checkpoints_and_restarts(void **state)
+{
+    enum { FIELDS = 200, ROUNDS = 12 };
+    struct shard_world *w = three_crdt_sites();
+    (void)state;
+
+    overwrite_fields(w, FIELDS, 0);
+    run_formatted_command(w, 1, "EXPIRE small 1000");
+    for (int round = 1; round <= ROUNDS; round++) {
+        const uint32_t id = 1 + (uint32_t)round % 3;
+
+        overwrite_fields(w, FIELDS, round);
+        shard_request_checkpoint(w->replicas[id].shard);
+        shards_run(w, round % 2 == 0 ? 1 : 500);
+        overwrite_fields(w, FIELDS, 100 * round);
+        shards_run(w, 500);
+        shards_crash(w, id);
+        shards_start(w, id, false);
+        shards_run(w, 3000);
+        for (int i = 0; i < FIELDS; i++)
+            assert_int_equal(atoi(run_formatted_command(w, id, "HGET large f%d", i) + 4),
+                             100 * round);
+        assert_int_equal(atoi(run_formatted_command(w, id, "HGET small f") + 4),
+                         100 * round + FIELDS - 1);
+    }
+    for (uint32_t id = 1; id <= w->n_replicas; id++)
+        assert_int_equal(store_ttl_totals(shard_store(w->replicas[id].shard)).keys, 1);
+    expect_digests_equal(w);
+    shards_free(w);
+}
+
+/* Encodes and closes `b`, and opens the result, which is stored in `record`. */
+static void reopen_collection(struct crdt_collection *b, struct buf *record)
+{
+    record->len = 0;
+    crdt_collection_encode(b, record);
+    crdt_collection_close(b);
+    crdt_collection_open(b, buf_bytes(record), &(struct crdt_collection_pages){0}, record->mem);
+}
+
+static void record_keeps_any_times_and_any_number_of_writers(void **state)
+{
+    enum { WRITERS = 12 };
+    struct shard_world *w = three_crdt_sites();
+    struct buf record = buf_new(&w->mem);
+    struct crdt_collection b;
+    struct item item;
+    (void)state;
+
+    run_formatted_command(w, 1, "HSET k f v");
+    assert_true(store_find(shard_store(w->replicas[1].shard), BYTES_OF("k"), &item));
+    for (uint32_t i = 0; i < 3 * 63; i++) {
+        const uint64_t patterns[] = {INT64_MAX, UINT64_C(1) << 62, UINT64_C(0x5a3c96e1d2b4f078)};
+        const uint64_t time = patterns[i % 3] >> i / 3;
+        uint64_t created_us = 0, expires_at_ms = 0;
+        struct bytes cells;
+
+        crdt_collection_open(&b, item.value, &(struct crdt_collection_pages){0}, &w->mem);
+        b.bulk.is_allowed = true;
+        struct crdt_collection_tree *hash = crdt_collection_tree(&b, ITEM_HASH);
+        hash->created_us = hash->expires_at_ms = (int64_t)time;
+        hash->n_spans = 0;
+        for (uint64_t writer = 1; writer <= i % WRITERS; writer++) {
+            struct value_version v = {.dot = {writer, 10 * writer}};
+            crdt_bulk_on_cell_stored(&b, (struct cell_name){.type = ITEM_HASH},
+                                     &(struct cell){.reg = {.at = &v, .n = 1}});
+        }
+        reopen_collection(&b, &record);
+        struct cursor in = {record.at + 1, record.at + record.len};
+        assert_true(get_blob(&in, &cells) && get_varint(&in, &created_us) &&
+                    get_varint(&in, &expires_at_ms));
+        assert_true(created_us == time && expires_at_ms == time);
+        assert_true(hash->created_us == (int64_t)time && hash->expires_at_ms == (int64_t)time);
+        assert_int_equal(hash->n_spans, i % WRITERS);
+        for (uint32_t k = 0; k < hash->n_spans; k++)
+            assert_int_equal(crdt_tree_spans(hash)[k].last, 10 * (k + 1));
+        crdt_collection_close(&b);
+    }
+    buf_free(&record);
+    shards_free(w);
+}
+
 static bool is_valid_collection_write(uint8_t type, struct bytes field, struct cell_write w)
 {
     const struct effect e = {.kind = EFFECT_REMOVE, .field = field, .meta = {&type, 1}};
@@ -430,6 +527,8 @@ int main(void)
         cmocka_unit_test(digest_detects_change_of_one_element),
         cmocka_unit_test(busy_collection_removes_tombstones_also_after_restart),
         cmocka_unit_test(restart_counts_string_that_replaced_collection),
+        cmocka_unit_test(overwrites_in_place_survive_checkpoints_and_restarts),
+        cmocka_unit_test(record_keeps_any_times_and_any_number_of_writers),
         cmocka_unit_test(discarded_bulk_write_does_not_block_other_scans),
         cmocka_unit_test(malformed_collection_writes_are_refused),
     };

@@ -57,12 +57,11 @@ bool get_bytes(struct cursor *c, size_t len, struct bytes *out)
 
 bool get_blob(struct cursor *c, struct bytes *out)
 {
-    struct cursor ahead = *c;
+    /* A copy of the whole cursor would stall, because the previous call has just stored c->at. */
+    const uint8_t *start = c->at;
     uint64_t len;
 
-    if (!get_varint(&ahead, &len)) return false;
-    if (len > cursor_remaining(&ahead)) return false;
-    if (!get_bytes(&ahead, (size_t)len, out)) return false;
-    *c = ahead;
-    return true;
+    if (get_varint(c, &len) && len <= cursor_remaining(c)) return get_bytes(c, (size_t)len, out);
+    c->at = start;
+    return false;
 }

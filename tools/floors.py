@@ -23,7 +23,7 @@ PURE_SYSTEM = {
     "stdarg.h", "stdbool.h", "stddef.h", "stdint.h", "stdio.h", "stdlib.h", "string.h",
     "xxhash.h", "openssl/sha.h", "lua.h", "lauxlib.h", "lualib.h", "lua-bitop.h",
     "http_parser.h", "openssl/evp.h", "zstd.h", "zstd_errors.h", "setjmp.h", "emmintrin.h",
-    "pcre2.h",
+    "wmmintrin.h", "pcre2.h",
     "ucontext.h", "sanitizer/asan_interface.h", "sanitizer/tsan_interface.h",
 }
 

@@ -4,8 +4,16 @@
  *
  * table[k][i] is the CRC of the byte i followed by k zero bytes. A CRC is linear, so each
  * entry is the XOR of the entries for the bits of i. The compiler computes a row from its
- * entries for the bytes 1, 2, 4, ... 128. */
+ * entries for the bytes 1, 2, 4, ... 128.
+ *
+ * An x86-64 processor with carry-less multiplication first "folds" the input: multiplying a
+ * 16-byte block by x^n modulo the polynomial gives a block that has the same effect on the CRC if
+ * it is XORed into the input n bits later. The tables then process only the last block. */
 #include "data/rdb/dump.h"
+
+#ifdef __x86_64__
+#include <wmmintrin.h>
+#endif
 
 #define BITS_1(x, a) (x), (x) ^ UINT64_C(a)
 #define BITS_2(x, a, b) BITS_1(x, a), BITS_1((x) ^ UINT64_C(b), a)
@@ -39,7 +47,7 @@ static const uint64_t crc64_table[8][256] = {
             0xfc3b6ba97f4cf1fd, 0xd32ff101a60e7091, 0x8d06c450148b7249, 0x3154aef3718177f9)},
 };
 
-uint64_t crc64(uint64_t crc, struct bytes b)
+static uint64_t crc64_by_table(uint64_t crc, struct bytes b)
 {
     size_t i = 0;
 
@@ -53,4 +61,58 @@ uint64_t crc64(uint64_t crc, struct bytes b)
     for (; i < b.len; i++)
         crc = crc64_table[0][(crc ^ b.at[i]) & 255] ^ crc >> 8;
     return crc;
+}
+
+#ifdef __x86_64__
+enum { BLOCK_BYTES = 16, LANES = 4, ROUND_BYTES = LANES * BLOCK_BYTES };
+
+static __m128i load_block(const void *at)
+{
+    return _mm_loadu_si128(at);
+}
+
+/* Folds `block` into `later`. For a distance of n bits, `factors` holds x^(n + 63) and x^(n - 1)
+ * modulo the polynomial. The product of two reflected numbers contributes the missing factor x. */
+static inline __attribute__((target("pclmul"))) __m128i fold_block(__m128i block, __m128i later,
+                                                                   const uint64_t factors[2])
+{
+    return _mm_xor_si128(_mm_xor_si128(_mm_clmulepi64_si128(block, load_block(factors), 0x00),
+                                       _mm_clmulepi64_si128(block, load_block(factors), 0x11)),
+                         later);
+}
+
+/* Requires at least ROUND_BYTES bytes. The lanes are independent, so their multiplications
+ * overlap. */
+static __attribute__((target("pclmul"))) uint64_t crc64_by_folding(uint64_t crc, struct bytes b)
+{
+    static const uint64_t by_block[] = {0xd9d7be7d505da32c, 0x381d0015c96f4444};
+    static const uint64_t by_round[] = {0xaf86efb16d9ab4fb, 0xf49784a634f014e4};
+    const uint8_t *at = b.at, *end = b.at + b.len;
+    __m128i lanes[LANES];
+    uint8_t last[BLOCK_BYTES];
+
+    for (size_t i = 0; i < LANES; i++, at += BLOCK_BYTES)
+        lanes[i] = load_block(at);
+    lanes[0] = _mm_xor_si128(lanes[0], _mm_cvtsi64_si128((long long)crc));
+    while (end - at >= ROUND_BYTES)
+#pragma GCC unroll 4
+        for (size_t i = 0; i < LANES; i++, at += BLOCK_BYTES)
+            lanes[i] = fold_block(lanes[i], load_block(at), by_round);
+    __m128i block = lanes[0];
+    for (size_t i = 1; i < LANES; i++)
+        block = fold_block(block, lanes[i], by_block);
+    for (; end - at >= BLOCK_BYTES; at += BLOCK_BYTES)
+        block = fold_block(block, load_block(at), by_block);
+    memcpy(last, &block, sizeof last);
+    return crc64_by_table(crc64_by_table(0, (struct bytes){last, sizeof last}),
+                          (struct bytes){at, (size_t)(end - at)});
+}
+#endif
+
+uint64_t crc64(uint64_t crc, struct bytes b)
+{
+#ifdef __x86_64__
+    if (b.len >= ROUND_BYTES && __builtin_cpu_supports("pclmul")) return crc64_by_folding(crc, b);
+#endif
+    return crc64_by_table(crc, b);
 }

@@ -265,10 +265,10 @@ static bool decode_text_score(struct collection_decoder *w)
 
 static bool decode_hash_field(struct collection_decoder *w)
 {
-    struct bytes value;
+    struct rdb_element e = {0};
 
-    return decode_next_string(w) && rdb_read_string(w->r, &w->scratch, &value) &&
-           emit_hash_field(w, value, 0);
+    return rdb_read_string(w->r, &w->name, &e.name) &&
+           rdb_read_string(w->r, &w->scratch, &e.value) && emit_element(w, &e);
 }
 
 /* Decodes a hash field in Redis' format, where the expiry time comes first. The time is stored as 0

@@ -140,6 +140,15 @@ bool rdb_read_time_ms(struct rdb_decoder *r, int64_t *ms)
 
 /* ---- Strings ---- */
 
+/* Each length says where the next one is, so the processor cannot read ahead by itself. */
+static inline void prefetch_input(const struct rdb_decoder *r)
+{
+    enum { DISTANCE_BYTES = 2048, CACHE_LINE_BYTES = 64 };
+
+    mem_prefetch((const void *)((uintptr_t)r->in.at + DISTANCE_BYTES));
+    mem_prefetch((const void *)((uintptr_t)r->in.at + DISTANCE_BYTES + CACHE_LINE_BYTES));
+}
+
 static bool read_integer_string(struct rdb_decoder *r, uint32_t size, struct rdb_raw_string *out)
 {
     int64_t v;
@@ -156,6 +165,7 @@ bool rdb_read_raw_string(struct rdb_decoder *r, struct rdb_raw_string *out)
     uint64_t stored;
     bool is_special;
 
+    prefetch_input(r);
     if (!parse_length_or_code(&r->in, &stored, &is_special)) return fail_invalid_length(r);
     out->len = stored;
     out->is_compressed = is_special && stored == CODE_LZF;
@@ -192,11 +202,46 @@ bool rdb_decode_raw_string(struct rdb_decoder *r, const struct rdb_raw_string *t
     return true;
 }
 
-bool rdb_read_string(struct rdb_decoder *r, struct buf *scratch, struct bytes *out)
+static NOT_INLINED bool read_any_string(struct rdb_decoder *r, struct buf *scratch,
+                                        struct bytes *out)
 {
     struct rdb_raw_string text = {0};
 
     return rdb_read_raw_string(r, &text) && rdb_decode_raw_string(r, &text, scratch, out);
+}
+
+static bool decode_integer_string(struct rdb_decoder *r, uint32_t size, struct buf *scratch,
+                                  struct bytes *out)
+{
+    int64_t v;
+
+    r->in.at++;
+    if (!listpack_read_int_le(&r->in, size, &v)) return fail_truncated(r, size, "bytes");
+    scratch->len = 0;
+    buf_reserve(scratch, I64_TEXT_MAX);
+    scratch->len = format_i64((char *)scratch->at, v);
+    *out = buf_bytes(scratch);
+    return true;
+}
+
+/* Nearly all strings are integers or have a length of one or two bytes, so those come first. */
+bool rdb_read_string(struct rdb_decoder *r, struct buf *scratch, struct bytes *out)
+{
+    const uint8_t *at = r->item_start = r->in.at;
+    const size_t left = cursor_remaining(&r->in);
+
+    prefetch_input(r);
+    if (left >= 2 && at[0] < 0x80) {
+        const size_t head = at[0] < 0x40 ? 1 : 2;
+        const size_t len = head == 1 ? at[0] : (size_t)(at[0] & 0x3F) << 8 | at[1];
+        if (len > left - head) return read_any_string(r, scratch, out);
+        *out = (struct bytes){at + head, len};
+        r->in.at = at + head + len;
+        return true;
+    }
+    if (left > 0 && at[0] >= 0xC0 && at[0] < 0xC0 + CODE_LZF)
+        return decode_integer_string(r, 1U << (at[0] - 0xC0), scratch, out);
+    return read_any_string(r, scratch, out);
 }
 
 static bool decompress_in_pieces(struct rdb_decoder *r, const struct rdb_raw_string *text,

@@ -101,7 +101,8 @@ bool listpack_read_int_le(struct cursor *in, uint32_t bytes, int64_t *out)
     uint64_t v = 0;
 
     if (bytes == 0 || !get_bytes(in, bytes, &b)) return false;
-    memcpy(&v, b.at, bytes);
+    for (uint32_t i = 0; i < bytes; i++)
+        v |= (uint64_t)b.at[i] << 8 * i;
     *out = sign_extend(v, bytes * 8);
     return true;
 }

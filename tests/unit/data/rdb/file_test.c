@@ -106,6 +106,9 @@ static void the_checksum_matches_its_definition(void **state)
     (void)state;
     for (size_t i = 0; i < sizeof bytes; i++) {
         assert_int_equal(crc64(0, (struct bytes){bytes, i}), crc);
+        assert_int_equal(
+            crc64(crc64(0, (struct bytes){bytes, i / 3}), (struct bytes){bytes + i / 3, i - i / 3}),
+            crc);
         bytes[i] = (uint8_t)(i * i / 7);
         crc ^= bytes[i];
         for (uint32_t bit = 0; bit < 8; bit++)

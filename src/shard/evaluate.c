@@ -572,6 +572,7 @@ static bool is_simple_command(const struct shard_request *q)
     case COMMAND_SET:
     case COMMAND_SETEX:
     case COMMAND_PSETEX:
+    case COMMAND_RESTORE:
     case COMMAND_LMOVE:
     case COMMAND_RPOPLPUSH:
     case COMMAND_BLPOP:

@@ -72,6 +72,7 @@ unit_tests = [
     ['data/collection/geohash', ['data/collection/geohash_test.c']],
     ['data/keys/scan', ['data/test_db.c', 'data/keys/scan_test.c']],
     ['data/rdb/file', ['data/rdb/file_test.c']],
+    ['data/rdb/restore_batch', ['data/test_db.c', 'data/rdb/restore_batch_test.c']],
     ['data/script/script', ['data/test_db.c', 'data/script/script_test.c']],
     ['data/stream/stream', ['data/test_db.c', 'data/stream/stream_test.c']],
     ['data/string/string', ['data/test_db.c', 'data/string/string_test.c']],

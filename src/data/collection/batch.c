@@ -2,6 +2,7 @@
 /* Validates and applies batch effects. batch.h describes their format. */
 #include "data/collection/batch.h"
 
+#include "data/collection/batch_root.h"
 #include "data/collection/hash_order.h"
 #include "data/type.h"
 
@@ -113,6 +114,7 @@ static void apply_batch_put(struct collection *c, const struct effect *e)
     struct cursor in = cursor_of(e->value);
     struct effect element_put = {0};
 
+    if (batch_build_root(c, e)) return;
     check(batch_next_put(e, &in, &element_put));
     if (!has_side_effects(c, &element_put)) {
         tree_put_all(&c->tree, e->value);

@@ -160,5 +160,7 @@ struct decoded_payload {
 /* Decodes a payload that has passed dump_footer_is_valid(). Returns an error code if the
  * payload is corrupt, has an unknown kind, is too large or contains an element twice. */
 MUST_USE enum error_code dump_decode_payload(struct bytes payload, struct decoded_payload *out);
+/* Returns whether all names and values of a decoded collection are within these lengths. */
+bool dump_elements_fit(const struct decoded_payload *u, size_t name_max, size_t value_max);
 /* Returns whether the payload has a correct checksum and a supported version. */
 MUST_USE bool dump_footer_is_valid(struct bytes payload);

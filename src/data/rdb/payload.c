@@ -2,12 +2,17 @@
 /* Decodes the payload of RESTORE into the elements of a collection's tree (dump_decode_payload() in
  * dump.h), within the server's memory limit. */
 #include "base/hash.h"
+#include "base/minmax.h"
 #include "data/collection/bulk.h"
 #include "data/collection/field_ttl.h"
 #include "data/rdb/decoder.h"
 #include "data/type.h"
 
-enum { ELEMENT_WORK = 4 }; /* The work of decoding one element (base/coroutine.h). */
+enum {
+    ELEMENT_WORK = 4, /* The work of decoding one element (base/coroutine.h). */
+    SMALL_VALUE_BYTES = 4096,
+    SMALL_ELEMENTS = 32,
+};
 
 struct payload_builder {
     struct decoded_payload *result;
@@ -51,6 +56,12 @@ static bool can_be_duplicate(struct bytes key)
     return key.at[0] != PART_LIST && key.at[0] != PART_ENTRIES;
 }
 
+/* Returns a hash of a tree key. The key of a field or member already contains a hash. */
+static uint64_t hash_tree_key(struct bytes key)
+{
+    return key.at[0] == PART_FIELDS ? load_u32be(key.at + 1) : hash64(key) >> 32;
+}
+
 /* Returns whether the decoded elements have distinct tree keys. */
 static bool has_distinct_keys(struct rdb_decoder *r)
 {
@@ -62,16 +73,19 @@ static bool has_distinct_keys(struct rdb_decoder *r)
 
     if (b->n_unordered < 2) return true;
     if (!check_free_memory(r, b->n_unordered * SORT_ITEM_BYTES)) return false;
-    struct sort_item *items = mem_alloc(r->mem, b->n_unordered * sizeof *items);
+    struct sort_item few[SMALL_ELEMENTS];
+    struct sort_item *items = b->n_unordered <= SMALL_ELEMENTS
+                                  ? few
+                                  : mem_alloc(r->mem, b->n_unordered * sizeof *items);
     for (const uint8_t *at = in.at; get_blob(&in, &key) && get_blob(&in, &value); at = in.at) {
         coroutine_charge(r->mem, 1);
-        if (can_be_duplicate(key)) items[n++] = (struct sort_item){hash64(key) >> 32, at};
+        if (can_be_duplicate(key)) items[n++] = (struct sort_item){hash_tree_key(key), at};
     }
     sort_items(items, n, result_set_compare_keys, r->mem);
     for (size_t i = 1; i < n && distinct; i++)
         distinct = items[i - 1].sort_key != items[i].sort_key ||
                    result_set_compare_keys(&items[i - 1], &items[i]) != 0;
-    mem_free(r->mem, items, n * sizeof *items);
+    if (items != few) mem_free(r->mem, items, n * sizeof *items);
     return distinct;
 }
 
@@ -195,6 +209,8 @@ enum error_code dump_decode_payload(struct bytes payload, struct decoded_payload
                             .error_text = out->unsupported};
     bool ok;
 
+    /* A small collection then needs only one allocation. */
+    buf_reserve(&out->value, min_u64(2 * payload.len, SMALL_VALUE_BYTES));
     out->type = rdb_kind_to_item_type(kind);
     out->has_field_ttls = rdb_kind_has_field_ttls(kind);
     out->n_elements = out->expanded_elements = out->expanded_bytes = 0;
@@ -209,4 +225,14 @@ enum error_code dump_decode_payload(struct bytes payload, struct decoded_payload
     if (!r.is_unsupported) out->unsupported[0] = 0;
     if (ok && cursor_remaining(&r.in) == 0) return ERROR_NONE;
     return r.error != ERROR_NONE ? r.error : ERROR_DUMP_DATA;
+}
+
+bool dump_elements_fit(const struct decoded_payload *u, size_t name_max, size_t value_max)
+{
+    struct cursor in = cursor_of(buf_bytes(&u->value));
+    struct bytes key, value;
+
+    while (get_blob(&in, &key) && get_blob(&in, &value))
+        if (key.len > PART_NAME_OFFSET + name_max || value.len > value_max) return false;
+    return true;
 }

@@ -8,6 +8,7 @@
 #include "data/json/stored/edit_effect.h"
 #include "data/multi/crdt_collection.h"
 #include "data/rdb/dump.h"
+#include "data/rdb/restore_batch.h"
 #include "data/stream/stream_tree.h"
 #include "data/type.h"
 
@@ -144,7 +145,8 @@ static enum error_code parse_restore_expiry(const struct command_call *call, boo
 
 /* Replaces the key with the decoded value. Returns an error if the value is too large. */
 static enum error_code store_restored_value(const struct command_call *call,
-                                            const struct decoded_payload *u, int64_t expires_at_ms)
+                                            const struct decoded_payload *u,
+                                            enum item_type old_type, int64_t expires_at_ms)
 {
     const bool is_expired = expires_at_ms != 0 && expires_at_ms < call_now_for_expiry(call).ms;
     const struct bytes key = call->args[1];
@@ -157,7 +159,9 @@ static enum error_code store_restored_value(const struct command_call *call,
         return ERROR_NONE;
     }
     if (!is_expired) g = (struct result_set){.call = call, .encoded = u->value, .n = u->n_elements};
-    const enum error_code error = bulk_store(&g, key, u->type);
+    const enum error_code error = g.n > 0 && restore_is_small_batch(call, u)
+                                      ? restore_small_batch(call, u, old_type)
+                                      : bulk_store(&g, key, u->type);
     if (error == ERROR_NONE && g.n > 0 && expires_at_ms != 0)
         eval_set_expiry(call, key, expires_at_ms);
     return error;
@@ -212,46 +216,52 @@ static bool is_next_part(const struct elements *e, const struct decoded_payload 
            !tree_find(&e->c.tree, first, &element);
 }
 
+static void add_part(struct elements *e, struct decoded_payload *part)
+{
+    struct cursor in = cursor_of(buf_bytes(&part->value));
+    struct bytes field, value;
+
+    if (restore_can_batch(e->call, part)) {
+        restore_part_in_batches(e, part);
+        return;
+    }
+    while (get_blob(&in, &field) && get_blob(&in, &value)) {
+        if (e->type == ITEM_LIST)
+            list_push(e, false, value);
+        else
+            elements_put_tree_key(e, field, value);
+    }
+}
+
+/* Returns whether `e` has all elements of `part`, which follows `at` elements. */
+static bool has_part(struct elements *e, const struct decoded_payload *part, uint64_t at)
+{
+    struct cursor in = cursor_of(buf_bytes(&part->value));
+    struct bytes field, value;
+
+    while (get_blob(&in, &field) && get_blob(&in, &value))
+        if (!data_type_of(e->type)->tree.has_element(e, at++, field, value)) return false;
+    return true;
+}
+
 /* Adds one part of a large collection that a restore or import sends in several RESTORE
  * calls, and replies OK. A part may be sent twice. If the collection already has the
  * part's elements, nothing changes, and the reply is the collection's number of
  * elements. */
-static void restore_part(const struct command_call *call, const struct decoded_payload *part,
-                         uint64_t at)
+static void restore_part(const struct command_call *call, struct decoded_payload *part, uint64_t at)
 {
-    struct cursor in = cursor_of(buf_bytes(&part->value));
-    struct bytes field, value;
     struct elements e;
-    bool same = true;
 
     if (!elements_open(&e, call, call->args[1], part->type)) return;
-    const bool is_next = at > 0 && is_next_part(&e, part, at);
-    while (same && get_blob(&in, &field) && get_blob(&in, &value)) {
-        if (!is_next)
-            same = data_type_of(e.type)->tree.has_element(&e, at++, field, value);
-        else if (e.type == ITEM_LIST)
-            list_push(&e, false, value);
-        else
-            elements_put_tree_key(&e, field, value);
-    }
-    if (is_next)
+    if (at > 0 && is_next_part(&e, part, at)) {
+        add_part(&e, part);
         reply_ok(call->reply);
-    else if (same)
+    } else if (has_part(&e, part, at)) {
         reply_int(call->reply, (int64_t)count_restored_elements(&e));
-    else
+    } else {
         eval_reply_error(call, ERROR_BUSYKEY);
+    }
     elements_close(&e);
-}
-
-/* Returns whether all names and values of a decoded collection are within these lengths. */
-static bool elements_fit(const struct decoded_payload *u, size_t name_max, size_t value_max)
-{
-    struct cursor in = cursor_of(buf_bytes(&u->value));
-    struct bytes key, value;
-
-    while (get_blob(&in, &key) && get_blob(&in, &value))
-        if (key.len > PART_NAME_OFFSET + name_max || value.len > value_max) return false;
-    return true;
 }
 
 /* Returns whether a whole JSON document has a string that is too long for MODE multi. */
@@ -297,10 +307,10 @@ static enum error_code decode_restore_payload(const struct command_call *call,
         !call->view->multi_master->has_streams(call->view->ctx))
         return ERROR_STREAM_VERSION;
     if (u->has_field_ttls && !eval_allows_field_ttls(call)) return ERROR_MANY_UPGRADE;
-    if (call->view->limits_names && !elements_fit(u, SHORT_NAME_MAX, VALUE_MAX))
+    if (call->view->limits_names && !dump_elements_fit(u, SHORT_NAME_MAX, VALUE_MAX))
         return ERROR_NAME_LONG;
     if (call->is_multi_master &&
-        !elements_fit(u, CRDT_COLLECTION_ELEMENT_MAX, CRDT_COLLECTION_ELEMENT_MAX))
+        !dump_elements_fit(u, CRDT_COLLECTION_ELEMENT_MAX, CRDT_COLLECTION_ELEMENT_MAX))
         return ERROR_MANY_VALUE;
     return ERROR_NONE;
 }
@@ -339,7 +349,7 @@ static enum error_code execute_restore(const struct command_call *call, struct d
                                   (struct bulk_size){u->n_elements, u->value.len, false});
         if (error == ERROR_NONE) restore_part(call, u, (uint64_t)options.at);
     } else {
-        error = store_restored_value(call, u, expires_at_ms);
+        error = store_restored_value(call, u, found ? old.type : ITEM_NONE, expires_at_ms);
         if (error == ERROR_NONE) reply_ok(call->reply);
     }
     if (error == ERROR_NONE) restore_idletime_or_freq(call, &options);

@@ -153,6 +153,8 @@ bool backup_load_shard(struct backup_loader *b, const struct manifest_shard *sha
         if (!ok || end) break;
         const bool is_key = record.kind == BACKUP_KEY || record.kind == BACKUP_SIBLINGS;
         if (record.kind == BACKUP_PART) part = record.part;
+        if (is_key && part.n_before == 0) ok = load_finish_collection(l);
+        if (!ok) break;
         if (b->keeps_ttl && is_key && part.n_before == 0)
             b->ttl_shift_ms = l->clock_offset_ms + (int64_t)clock_ms() - shard->time_ms;
         if (record.kind == BACKUP_SIBLINGS) ok = backup_load_siblings(b, record.n_siblings);
@@ -163,5 +165,5 @@ bool backup_load_shard(struct backup_loader *b, const struct manifest_shard *sha
         reported_offset = b->reader.position.offset;
     }
     shard_reader_close(&b->reader);
-    return ok && load_flush(l);
+    return ok && load_finish_collection(l) && load_flush(l);
 }

@@ -34,6 +34,7 @@ backup_sources = files(
     'key_loader/batch.c',
     'key_loader/large.c',
     'key_loader/load.c',
+    'key_loader/parts.c',
     'load.c',
     'log_end.c',
     'metadata.c',

@@ -25,7 +25,7 @@ static const char help[] =
     "  --overwrite              replace existing keys and function libraries\n" HELP_YES
     "  --skip-module-keys       leave out the data of Redis modules except JSON\n"
     "  --dry-run                only check whether the import would succeed\n"
-    "  --spool-dir DIR          directory for a temporary copy of a snapshot or\n"
+    "  --spool-dir DIR          directory for temporary files, such as a copy of\n"
     "                           a pipe (default: TMPDIR, or else /var/tmp)\n"
     "  --json                   print the result as JSON\n" HELP_SERVER "\n"
     "Import from a running server:\n"

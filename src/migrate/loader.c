@@ -4,6 +4,7 @@
 
 #include "data/rdb/key.h"
 #include "libclient/report.h"
+#include "migrate/sorted_parts.h"
 #include "migrate/validate.h"
 
 /* The maximum number of times that the keys are loaded, if leaders keep changing. */
@@ -17,6 +18,7 @@ struct import_run {
     struct import_capacity capacity;
     struct key_loader load;
     struct load_counts tally;
+    struct sort_spool spool;
     struct buf name, value;
     /* The key that is being loaded. */
     const struct rdb_record *record;
@@ -64,8 +66,8 @@ static bool load_current_key(struct import_run *r)
     } else if (rdb_key_is_small(record)) {
         rdb_key_append_payload(record, &r->value);
     } else {
-        rdb_key_split_into_parts(&r->scan.file, record, on_collection_part, r);
-        return !r->has_failed;
+        return split_into_sorted_parts(&r->spool, &r->scan.file, record, on_collection_part, r) &&
+               !r->has_failed && load_finish_collection(&r->load);
     }
     return load_small_value(&r->load, &r->key, buf_bytes(&r->value));
 }
@@ -234,6 +236,7 @@ bool import_load_rdb(struct import_target *t, const struct import_request *reque
                            .request = request,
                            .libraries = import_libraries_new(t->mem),
                            .capacity = capacity_new(t),
+                           .spool = {t->options->spool_dir, &r.scan.progress},
                            .name = buf_new(t->mem),
                            .value = buf_new(t->mem),
                            .load = {.link = &t->link,

@@ -64,6 +64,7 @@ migrate_sources = files(
     'source/users.c',
     'source/workers.c',
     'source_watch.c',
+    'sorted_parts.c',
     'spool.c',
     'switch.c',
     'switch_steps.c',

@@ -43,7 +43,7 @@ struct import_options {
     const char *job_name; /* For the job registry. NULL means the address or the file's name. */
     bool all_masters, users;
     const char *file; /* The path of the RDB file for IMPORT_FILE. "-" means the standard input. */
-    /* The directory for the temporary copy of a snapshot or a pipe. Never NULL. */
+    /* The directory for temporary files, such as the copy of a pipe. Never NULL. */
     const char *spool_dir;
     struct database_rule rules[CLI_ARGS_MAX];
     int n_rules;

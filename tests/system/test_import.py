@@ -1,13 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """`sennit import FILE`, with files that real Redis and Valkey servers have written."""
+import contextlib
 import gzip
 import json
 import os
 import pty
 import re
+import select
 import shutil
 import signal
+import socket
+import socketserver
 import subprocess
+import threading
 import time
 
 import pytest
@@ -292,6 +297,28 @@ def test_an_incomplete_collection_is_completed(server, redis):
         assert differences(source, c) == []
 
 
+def big_hash_and_set(n):
+    """The hash fills the sort's buffers several times, and has some values that exceed them."""
+    return ["EVAL", f"for i = 1, {n} do redis.call('SADD', 'set', 'm' .. i) redis.call('HSET', "
+                    "'k', i, i .. string.rep('x', i % 9000 == 0 and 70000 or i % 500)) end", 0]
+
+
+@pytest.mark.parametrize("has_directory", [True, False])
+def test_large_hashes_and_sets_are_sorted_in_a_temporary_file(server, redis, tmp_path,
+                                                              has_directory):
+    path = saved(redis, big_hash_and_set(30000))
+    args = ["--spool-dir", tmp_path if has_directory else tmp_path / "missing", path]
+    done = run(*command_for(server, "--json", *args), timeout=300)
+    assert done.returncode == 0 and counts(json.loads(done.stdout)) == (2, 0, 0), done.stderr
+    assert done.stderr.count("cannot write a temporary file") == (0 if has_directory else 1)
+    assert os.listdir(tmp_path) == []
+    with server.conn() as c, redis.conn() as source:
+        assert differences(source, c) == []
+        assert counts(imported(server, *args)) == (0, 2, 0)
+        assert c("HSET", "k", 29999, "other") == 0
+    refused(server, args, "key 'k' already exists")
+
+
 # ---- interruptions ----
 
 def paused_midway(server, path, size=("DBSIZE",), *args):
@@ -318,12 +345,15 @@ def test_a_killed_import_is_resumed(server, many_keys):
     assert written > 0 and present > 0 and written + present == MANY_KEYS == server.ask("DBSIZE")
 
 
-@pytest.mark.parametrize("kind", ["list", "zset", "stream", "field-ttls"])
+@pytest.mark.parametrize("kind", ["list", "hash", "set", "zset", "stream", "field-ttls"])
 @pytest.mark.long
 def test_an_import_that_is_killed_within_a_collection_is_resumed(server, kind):
-    loop = f"for i = 1, {MANY_ELEMENTS} do %s end"
+    n = MANY_ELEMENTS * (1 if kind in ("stream", "field-ttls") else 4)
+    loop = f"for i = 1, {n} do %s end"
     size, body = {
         "list": ("LLEN", "redis.call('RPUSH', 'k', i)"),
+        "hash": ("HLEN", "redis.call('HSET', 'k', i, i)"),
+        "set": ("SCARD", "redis.call('SADD', 'k', i)"),
         "zset": ("ZCARD", "redis.call('ZADD', 'k', -i, i)"),
         "stream": ("XLEN", "redis.call('XADD', 'k', i, 'f', i)"),
         "field-ttls": ("HLEN", "redis.call('HSET', 'k', i, i) "
@@ -332,10 +362,51 @@ def test_an_import_that_is_killed_within_a_collection_is_resumed(server, kind):
         path = saved(redis, ["EVAL", loop % body, 0])
         for _ in range(2):
             paused_midway(server, path, (size, "k")).kill()
-        assert server.ask(size, "k") < MANY_ELEMENTS
+        assert server.ask(size, "k") < n
         assert sum(counts(imported(server, path))) == 1
         with redis.conn() as source, server.conn() as target:
             assert differences(source, target) == []
+
+
+@contextlib.contextmanager
+def interrupting_relay(server, after_bytes, interrupt):
+    """Yields a port that forwards to the server. Once a client has sent `after_bytes`, calls
+    interrupt(), and closes the connection if that returns true."""
+    class Handler(socketserver.BaseRequestHandler):
+        def handle(self):
+            sent = 0
+            with socket.create_connection(("127.0.0.1", server.port)) as upstream:
+                while True:
+                    source = select.select([self.request, upstream], [], [])[0][0]
+                    data = source.recv(4096)
+                    sent += len(data) if source is self.request else 0
+                    if not data or (sent > after_bytes and pending and pending.pop()()):
+                        return
+                    (self.request if source is upstream else upstream).sendall(data)
+
+    pending = [interrupt]
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler) as relay:
+        threading.Thread(target=relay.serve_forever, args=[0.01]).start()
+        try:
+            yield relay.server_address[1]
+        finally:
+            relay.shutdown()
+    assert not pending
+
+
+def test_pipelined_parts_are_repeated_after_a_disconnect(server, redis):
+    path = saved(redis, *big_list("k", MANY_ELEMENTS))
+    with interrupting_relay(server, 300_000, lambda: True) as port:
+        result = imported(server, "--server", f"127.0.0.1:{port}", path)
+    assert counts(result) == (1, 0, 0)
+    assert server.ask("LRANGE", "k", 0, -1) == [b"%d" % i for i in range(MANY_ELEMENTS)]
+
+
+def test_no_pipelined_part_is_added_after_the_write_of_a_client(server, redis):
+    path = saved(redis, *big_list("k", MANY_ELEMENTS))
+    with interrupting_relay(server, 300_000, lambda: not server.ask("RPUSH", "k", "x")) as port:
+        refused(server, ["--server", f"127.0.0.1:{port}", path], "key 'k' already exists")
+    assert server.ask("LINDEX", "k", -1) == b"x"
 
 
 def check_completes(process, server):

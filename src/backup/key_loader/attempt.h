@@ -54,6 +54,14 @@ void load_count_key(struct key_loader *l, uint64_t *counter, bool may_expire);
 /* Counts a key that already exists in the cluster with different contents. */
 void load_count_conflict(struct key_loader *l, struct bytes key);
 
+/* Works like load_collection_part(), but waits for the reply. This function is in large.c. */
+MUST_USE bool load_part_and_wait(struct key_loader *l, const struct load_key *key,
+                                 uint64_t element_offset, const struct load_value *value);
+
+/* These two functions are in parts.c. */
+struct load_parts *load_parts_new(struct mem *mem);
+void load_parts_free(struct load_parts *p);
+
 /* These two functions are in batch.c. */
 struct load_batch *load_batch_new(struct mem *mem);
 void load_batch_free(struct load_batch *b);

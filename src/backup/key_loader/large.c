@@ -221,8 +221,8 @@ bool load_large_string(struct key_loader *l, const struct load_key *key,
                             try_load_string);
 }
 
-bool load_collection_part(struct key_loader *l, const struct load_key *key, uint64_t element_offset,
-                          const struct load_value *value)
+bool load_part_and_wait(struct key_loader *l, const struct load_key *key, uint64_t element_offset,
+                        const struct load_value *value)
 {
     if (element_offset == 0) l->collection_counter = NULL;
     return run_with_retries(

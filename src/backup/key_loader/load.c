@@ -238,6 +238,7 @@ bool load_begin(struct key_loader *l)
     l->commands = buf_new(l->mem);
     l->filling = load_batch_new(l->mem);
     l->sent = load_batch_new(l->mem);
+    l->parts = load_parts_new(l->mem);
     while (!l->link->is_open || (reply = link_call_checked(l->link, 1, args)) == NULL) {
         if (l->link->is_open) return load_report_error(l, l->link->error);
         if (!load_wait_before_retry(l)) return false;
@@ -256,5 +257,7 @@ void load_end(struct key_loader *l)
     buf_free(&l->commands);
     load_batch_free(l->filling);
     load_batch_free(l->sent);
+    load_parts_free(l->parts);
     l->filling = l->sent = NULL;
+    l->parts = NULL;
 }

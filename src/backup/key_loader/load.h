@@ -10,7 +10,8 @@
  * is looked up first.
  *
  * Small values are sent in pipelined batches (batch.c). A large value is streamed from its
- * file piece by piece, which limits memory use (large.c).
+ * file piece by piece, which limits memory use (large.c). The parts of a new collection are
+ * pipelined too (parts.c).
  *
  * Functions print an error and return false after LOAD_STALL_TIMEOUT_MS without progress, or
  * immediately after a permanent error. */
@@ -64,6 +65,7 @@ struct load_value {
 };
 
 struct load_batch;
+struct load_parts;
 struct key_loader {
     /* The caller sets these fields. */
     struct cluster_link *link;
@@ -99,6 +101,7 @@ struct key_loader {
     struct buf commands;
     /* One batch collects keys while the server executes the other. */
     struct load_batch *filling, *sent;
+    struct load_parts *parts; /* The parts whose replies have not been read. */
 };
 
 /* Reads the server's clock and allocates the batches. Call load_end() in either case. */
@@ -117,6 +120,9 @@ MUST_USE bool load_large_string(struct key_loader *l, const struct load_key *key
  * is NULL afterwards, the caller must skip the collection's remaining parts. */
 MUST_USE bool load_collection_part(struct key_loader *l, const struct load_key *key,
                                    uint64_t element_offset, const struct load_value *value);
+/* Waits until the parts are loaded. Call this after a collection's last part, before any other
+ * function. Does nothing if no part is outstanding. */
+MUST_USE bool load_finish_collection(struct key_loader *l);
 /* Finishes all batches. The caller may then use the link. */
 MUST_USE bool load_flush(struct key_loader *l);
 /* Finishes all batches and selects another database. */

@@ -104,12 +104,32 @@ static bool emit_part(struct rdb_splitter *s)
     return s->on_part(s->ctx, buf_bytes(out), before);
 }
 
+static bool emit_part_if_full(struct rdb_splitter *s)
+{
+    return (s->elements < RDB_PART_ELEMENTS && s->bytes < RDB_PART_BYTES) || emit_part(s);
+}
+
 bool rdb_splitter_emit_if_full(struct rdb_decoder *r)
 {
     struct rdb_splitter *s = r->ctx;
 
     rdb_file_report_progress(s->f, r->item_start);
-    return (s->elements < RDB_PART_ELEMENTS && s->bytes < RDB_PART_BYTES) || emit_part(s);
+    return emit_part_if_full(s);
+}
+
+static void count_added_element(struct rdb_splitter *s)
+{
+    s->items.n++;
+    s->elements++;
+    s->bytes = s->items.encoded.len;
+}
+
+bool rdb_splitter_add_encoded(struct rdb_splitter *s, struct bytes element)
+{
+    if (!emit_part_if_full(s)) return false;
+    buf_put(&s->items.encoded, element.at, element.len);
+    count_added_element(s);
+    return true;
 }
 
 static bool add_element_to_part(struct rdb_decoder *r, const struct rdb_element *e)
@@ -122,10 +142,23 @@ static bool add_element_to_part(struct rdb_decoder *r, const struct rdb_element 
     if (type_has_flag(r->type, TYPE_HAS_NAMES)) dump_put_string(out, e->name);
     if (type_has_flag(r->type, TYPE_HAS_SCORES)) dump_put_score(out, e->score);
     if (type_has_flag(r->type, TYPE_HAS_VALUES)) dump_put_string(out, e->value);
-    s->items.n++;
-    s->elements++;
-    s->bytes = out->len;
+    count_added_element(s);
     return true;
+}
+
+void rdb_splitter_open(struct rdb_splitter *s)
+{
+    s->write_part = write_collection_part;
+    s->items.encoded = s->payload = buf_new(s->f->mem);
+}
+
+bool rdb_splitter_close(struct rdb_splitter *s, bool is_complete)
+{
+    const bool ok = is_complete && emit_part(s);
+
+    buf_free(&s->items.encoded);
+    buf_free(&s->payload);
+    return ok;
 }
 
 bool rdb_splitter_run(struct rdb_splitter *s, const struct rdb_sink *sink,
@@ -134,12 +167,9 @@ bool rdb_splitter_run(struct rdb_splitter *s, const struct rdb_sink *sink,
     struct rdb_decoder r = {
         .in = cursor_of(s->key->value), .mem = s->f->mem, .sink = sink, .ctx = s};
 
+    rdb_splitter_open(s);
     s->write_part = write_part;
-    s->items.encoded = s->payload = buf_new(s->f->mem);
-    const bool ok = rdb_decode_collection(&r, s->key->encoding) && emit_part(s);
-    buf_free(&s->items.encoded);
-    buf_free(&s->payload);
-    return ok;
+    return rdb_splitter_close(s, rdb_decode_collection(&r, s->key->encoding));
 }
 
 bool rdb_split_elements(const struct rdb_splitter *base)

@@ -61,3 +61,13 @@ bool rdb_splitter_run(struct rdb_splitter *s, const struct rdb_sink *sink,
 /* Emits the current part if it is full. A sink calls this only when it is about to add another
  * element, so no part is empty. */
 bool rdb_splitter_emit_if_full(struct rdb_decoder *r);
+
+/* ---- For a caller that reorders the elements of a hash or set ---- */
+
+/* Starts the first part. The caller has set `f`, `key`, `on_part` and `ctx`. */
+void rdb_splitter_open(struct rdb_splitter *s);
+/* Adds an element in the encoding of a plain payload. Returns false if `on_part` did. */
+bool rdb_splitter_add_encoded(struct rdb_splitter *s, struct bytes element);
+/* Emits the last part if `is_complete`, and frees the buffers. Returns whether the part was
+ * emitted and `on_part` returned true. */
+bool rdb_splitter_close(struct rdb_splitter *s, bool is_complete);

@@ -47,6 +47,7 @@ struct controller_group { /* The controller's state for one Raft group. */
         RETIRE_DATA_RETAINED
     } retire_phase;
     struct kv_job *retire_job;
+    bool was_mirror; /* The keyspace had MIRROR yes when the shard was last reconciled. */
     /* Range of entries that must still be read from the write-ahead log and saved in
      * rollback/. */
     struct log_index rollback_from, rollback_upto;
@@ -130,6 +131,8 @@ struct controller {
      * not support that level. */
     uint32_t enforced_feature;
     struct instant next_plan_at, next_retire_check_at;
+    /* When membership_poll_after_promotion() next runs, or 0, and when it gives up. */
+    struct instant promotion_poll_at, promotion_poll_deadline;
     /* When the replicas that are being removed next ask the members which writes they have
      * (RETIRE_QUERY_HOLDINGS), and when they stop waiting for the replies. */
     struct instant holdings_query_at, holdings_deadline;
@@ -231,6 +234,13 @@ void meta_leader_evaluate_request(struct server *s, struct server_id from, const
 void membership_advance_change(struct server *s, struct group_state *gs);
 /* Reports to the meta leader the shards whose membership has reached its target. */
 void membership_report_settled(struct server *s);
+/* Starts membership_poll_after_promotion() if the shard's keyspace has just been promoted. */
+void membership_detect_promotion(struct server *s, struct group_state *gs,
+                                 const struct meta_shard *record);
+/* Advances and reports membership changes every few milliseconds after a promotion. KEYSPACE ALTER
+ * replies only when the shards have settled, and a live migration pauses the source's writers until
+ * then. The periodic checks alone would take up to 300 ms. */
+void membership_poll_after_promotion(struct server *s);
 /* Transfers leadership of a few shards to their preferred leaders. */
 void membership_balance_leaders(struct server *s);
 /* Returns whether the replica on server `id` is healthy and has nearly the whole log of this

@@ -23,6 +23,8 @@ enum {
      * of shards divided by this value, so that thousands of shards are balanced as
      * quickly as hundreds. */
     SHARDS_PER_EXTRA_TRANSFER = 32,
+    PROMOTION_POLL_MS = 2,
+    PROMOTION_POLLING_MAX_MS = 300,
 };
 
 /* ---- reporting settled shards ---- */
@@ -235,6 +237,42 @@ void membership_advance_change(struct server *s, struct group_state *gs)
     }
     shard_change_config(gs->shard, &next, s->now);
     group_state_mark_dirty(s, gs);
+}
+
+/* ---- settling after a promotion ---- */
+
+void membership_detect_promotion(struct server *s, struct group_state *gs,
+                                 const struct meta_shard *record)
+{
+    const struct policy *policy = reconcile_shard_policy(s, record);
+    const bool is_mirror = policy != NULL && policy->mirror;
+
+    if (gs->controller->was_mirror && !is_mirror && !record->settled) {
+        s->controller->promotion_poll_at = s->now;
+        s->controller->promotion_poll_deadline.ns = s->now.ns +
+                                                    PROMOTION_POLLING_MAX_MS * NS_PER_MS;
+    }
+    gs->controller->was_mirror = is_mirror;
+}
+
+void membership_poll_after_promotion(struct server *s)
+{
+    struct controller *c = s->controller;
+    bool is_waiting = false;
+
+    if (LIKELY(c->promotion_poll_at.ns == 0) || s->now.ns < c->promotion_poll_at.ns) return;
+    c->promotion_poll_at.ns = 0;
+    if (s->phase != PHASE_RUNNING || s->now.ns >= c->promotion_poll_deadline.ns) return;
+    for (uint32_t i = 0; i < s->n_groups; i++) {
+        struct group_state *gs = s->all_groups[i];
+        const struct meta_shard *record = meta_shard(&s->meta, gs->group);
+        if (record == NULL || record->settled || !group_state_is_leader(gs)) continue;
+        membership_advance_change(s, gs);
+        is_waiting = true;
+    }
+    if (!is_waiting) return;
+    membership_report_settled(s);
+    c->promotion_poll_at.ns = s->now.ns + PROMOTION_POLL_MS * NS_PER_MS;
 }
 
 /* ---- balancing leaders ---- */

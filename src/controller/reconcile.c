@@ -362,6 +362,7 @@ static void reconcile_shard(struct server *s, const struct meta_shard *target)
     if (is_placed_on_this_server(s, target)) former_replica_on_member(s, gs);
     if (meta_shard_is_leaderless(&s->meta, target)) sites_apply_shard_record(s, gs, target);
     if (gs->shard != NULL) shard_load_evict_options(gs->shard);
+    membership_detect_promotion(s, gs, target);
     /* Once the shard is settled, a new replica has received its snapshot. */
     if (target->settled && gs->controller->retention.since_ms == 0)
         gs->controller->retention.since_ms = s->wall.ms;
@@ -597,6 +598,7 @@ void reconcile_on_iteration(struct server *s)
     reconcile_apply_meta_changes(s);
     retention_on_iteration(s);
     retire_on_iteration(s);
+    membership_poll_after_promotion(s);
     if (s->phase == PHASE_STOPPING) return;
     if (s->now.ns < s->controller->next_plan_at.ns) {
         settled_reports_on_iteration(s);

@@ -481,6 +481,7 @@ static struct instant next_wakeup_time(struct server *s, bool has_more_work)
     if (node != NULL) update_earliest_wakeup(&wake, (struct instant){node->key});
     update_earliest_wakeup(&wake, s->lifecycle->next_sweep_at);
     update_earliest_wakeup(&wake, s->route->retry_at);
+    update_earliest_wakeup(&wake, s->controller->promotion_poll_at);
     update_earliest_wakeup(&wake, s->route->tasks.wake_at);
     update_earliest_wakeup(&wake, blocked_next_wakeup(s));
     update_earliest_wakeup(&wake, feed_wake_at(s));

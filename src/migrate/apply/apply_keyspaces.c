@@ -168,7 +168,7 @@ enum apply_result apply_await_multi_replicas(struct applier *a)
     return apply_visit_targets(a, multi_target_await_replicas, NULL);
 }
 
-/* A change of MIRROR takes about 200 ms, during which the source's writers are paused. So
+/* A change of MIRROR takes several log syncs, during which the source's writers are paused. So
  * the keyspaces are changed concurrently. The second pass repeats the changes after a
  * failure, and finds the databases that were created meanwhile. */
 enum apply_result apply_promote_keyspaces(struct applier *a)

@@ -16,8 +16,9 @@ import redis
 
 from loads import Pace, fill, percentile
 from parts import Run
+from peers import INSTALLED
 from report import LESS, MORE
-from systems import Redis, Sennit, Server, fail, redis_client, wait_until
+from systems import Cluster, Redis, Sennit, Server, fail, redis_client, wait_until
 
 RATE = 50000
 KEYS = 100000
@@ -63,17 +64,18 @@ def lag_ms(source: Server, target: Server) -> float:
 
 def pause_ms(source: Server, target: Server, switch: Callable[[], object]) -> float:
     """Returns the longest time between two acknowledged writes of a client that moves to the
-    target after READONLY. Fails if a write is lost or repeated."""
+    target after READONLY. The client writes without a break, because a write that arrives between
+    two steps of the switch is not paused. Fails if a write is lost or repeated."""
     with redis_client(source, 60) as old, redis_client(target) as new, \
             ThreadPoolExecutor(1) as pool:
         client, count, longest, last = old, old.incr("pause"), 0.0, time.monotonic()
         switched = pool.submit(switch)
         while True:
-            time.sleep(0.001)
             try:
                 count, before = client.incr("pause"), count
             except redis.ReadOnlyError:
                 client = new
+                time.sleep(0.001)
                 continue
             if count != before + 1 or (switched.done() and switched.exception()):
                 fail(f"the switch failed; the counter went from {before} to {count}")
@@ -82,14 +84,17 @@ def pause_ms(source: Server, target: Server, switch: Callable[[], object]) -> fl
                 return longest * 1000
 
 
-def migrate(directory: str, name: str, seconds: float) -> dict[str, float]:
-    source = Redis(directory, 1, "no")
+def migrate(directory: str, system: Cluster, seconds: float) -> dict[str, float]:
+    """A peer follows a server of its own release. sennit follows the first of the peers."""
+    is_sennit = isinstance(system, Sennit)
+    source = Redis(directory, 1, "no",
+                   next(iter(INSTALLED.values()), "") if is_sennit else system.program)
     master = source.servers[0]
     fill(source, KEYS)
     with redis_client(master) as c:
         for database in range(1, DATABASES):
             c.copy("key:%012d" % 0, "key", destination_db=str(database))
-    with (sennit_successor if name == "sennit" else redis_successor)(source) as (target, switch):
+    with (sennit_successor if is_sennit else redis_successor)(source) as (target, switch):
         wait_until(lambda: target.answers(None), 60, f"a reply of {target.name}")
         lag_ms(master, target)
         with Pace(master, KEYS, RATE, until_killed=True) as pace:
@@ -109,7 +114,7 @@ def measure_follow(run: Run) -> None:
     for number in range(run.times(1, 3)):
         for name, cluster in run.order(number):
             with tempfile.TemporaryDirectory(dir=cluster.directory) as directory:
-                found[name].append(migrate(directory, name, run.times(3, 6)))
+                found[name].append(migrate(directory, cluster, run.times(3, 6)))
     following = f"following {RATE:,} SET/s"
     for title, what, unit, better in ((following, "rate", "op/s", MORE),
                                       (following, "p50", "p50 lag ms", LESS),

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """The part `migration`: importing an RDB file, and following a running Redis (follow.py).
 
-sennit receives the file's keys over the network and logs them durably. Redis reads the same file
-into its own memory at startup, which is much less work, so its rate is only a reference.
+sennit receives the file's keys over the network and logs them durably. Redis and Valkey read the
+same file into their own memory at startup, which is much less work. Debian's Redis writes the file,
+because the current releases of the two cannot read each other's files.
 """
 import os
 import subprocess
@@ -11,8 +12,9 @@ import time
 
 from follow import measure_follow
 from parts import Part, Run
+from peers import current_peers
 from report import LESS, MORE
-from systems import Redis, RedisServer, Sennit, Server, fail, redis_client
+from systems import RedisServer, Sennit, Server, fail, redis_client
 
 Figures = dict[str, float]
 
@@ -26,8 +28,8 @@ FILES = (("strings", "keys/s", "redis.call('SET', 'key:' .. i, VALUE)"),
 class SnapshotServer(RedisServer):
     """A Redis server that starts from dump.rdb and has no append-only file."""
 
-    def __init__(self, directory: str):
-        super().__init__("redis", directory, None, "no")
+    def __init__(self, directory: str, program: str = ""):
+        super().__init__("redis", directory, None, "no", program)
 
     def command(self) -> list[str]:
         return [*super().command(), "--appendonly", "no", "--rdbcompression", "no"]
@@ -81,11 +83,11 @@ def measure_import(run: Run) -> None:
     """The memory is that of the process that reads the file: the import, or the Redis server."""
     count = run.times(300000, 1000000)
     for title, unit, statement in FILES:
-        with tempfile.TemporaryDirectory(dir=run.systems["redis"].directory) as directory:
-            redis = SnapshotServer(directory)
-            path = write_file(redis, statement, count)
+        with tempfile.TemporaryDirectory(dir=run.systems["sennit"].directory) as directory:
+            path = write_file(SnapshotServer(directory), statement, count)
             found = run.each(run.times(1, 2), lambda cluster: sennit_import(directory, path)
-                             if isinstance(cluster, Sennit) else redis_load(redis))
+                             if isinstance(cluster, Sennit)
+                             else redis_load(SnapshotServer(directory, cluster.program)))
         for turn in (turn for turns in found.values() for turn in turns):
             turn.update(rate=count / turn["seconds"], cpu=turn["cpu_s"] * 1e6 / count)
         for what, row_unit, better in (("rate", unit, MORE), ("cpu", "CPU us/op", LESS),
@@ -97,6 +99,6 @@ def measure_import(run: Run) -> None:
 
 PARTS = (
     Part("migration", "raft", "import into raft on one server; redis loading the same file",
-         {"sennit": lambda d: Sennit(d, 1, "MODE raft"), "redis": lambda d: Redis(d, 1, "no")},
+         {"sennit": lambda d: Sennit(d, 1, "MODE raft"), **current_peers(1, "no")},
          keys=(1, 1), measures=(measure_import, measure_follow)),  # Both start their own servers.
 )

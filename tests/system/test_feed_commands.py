@@ -244,6 +244,23 @@ def test_large_collections(keyspace):
     keyspace.add_reader()
 
 
+@in_keyspaces("raft", *as_long("multi"))
+def test_restored_collections(keyspace):
+    """RESTORE logs a small collection, and each later part of a large one, as batch effects."""
+    c = keyspace.c
+    for part, names in enumerate(("zyx", "abc")):
+        keyspace.run(["SADD", f"set{part}", *names], ["RPUSH", f"list{part}", *names],
+                     ["HSET", f"ordered{part}", *[x for name in names for x in (name, 1)]],
+                     ["HSET", f"hash{part}", *[x for name in names for x in (name, name * 99)]])
+    for kind in ("set", "list", "ordered", "hash"):
+        for at in (["REPLACE"], ["REPLACE"], ["AT", 3]):
+            keyspace.run(["RESTORE", kind, FAR, c("DUMP", kind + ("1" if "AT" in at else "0")),
+                          "ABSTTL", *at])
+    assert c("LRANGE", "list", 0, -1) == [b"z", b"y", b"x", b"a", b"b", b"c"]
+    assert keyspace.name == "multi" or c("HKEYS", "ordered") == c("LRANGE", "list", 0, -1)
+    keyspace.add_reader()
+
+
 @in_keyspaces("raft", "multi")
 def test_long_and_binary_strings(keyspace):
     r = random.Random(1)

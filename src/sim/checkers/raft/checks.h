@@ -21,7 +21,7 @@
  *        that was committed at least MAXLAG ago.
  *   K10  A responsive follower is not sent a snapshot if it lacks fewer bytes than
  *        the log is configured to keep, unless the leader freed those bytes
- *        because its disk was full, or cannot read them.
+ *        because its disk or log was full, or cannot read them.
  *   K11  A machine keeps its server id, and no other machine has that id.
  *   K12  A replica accepts entries of older epochs only if the first leader of its
  *        own epoch had them.

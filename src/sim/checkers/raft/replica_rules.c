@@ -138,8 +138,13 @@ static void check_snapshot_is_needed(struct world *w, uint32_t machine, const st
                                      const struct machine *to)
 {
     const uint64_t keep_bytes = w->machines[machine].limits.wal_keep_bytes;
+    const struct wal *wal = w->machines[machine].process->server->wal;
     uint64_t bytes;
 
+    /* The WAL is as long as configured, but the entries of other groups have filled it. */
+    if (wal->segment_file_bytes >= keep_bytes && wal_first_index(wal, g->group).v > match.v + 1 &&
+        leader->base.v <= match.v)
+        return;
     if (match.v == 0 || !count_missing_bytes(g, leader, match, &bytes)) return;
     if (bytes >= keep_bytes / KEEP_BYTES_DIVISOR / w->checks->n_groups) return;
     world_fail(w,

@@ -9,7 +9,7 @@
 enum {
     WAIT_POLL_MS = 10,
     TRANSFER_POLL_MS = 1,
-    KEEPALIVE_MS = 1000,
+    RDB_KEEPALIVE_MS = 1000,
     /* A client that stops reading holds disk space and delays other transfers. */
     STALL_TIMEOUT_MS = 60000,
     UNSENT_BYTES_MAX = 512 << 10,
@@ -129,7 +129,7 @@ static const char *forward_bytes(struct server *s, struct sync_task *sync, const
     sync->has_begun |= bytes.len > 0;
     if (bytes.len > 0)
         send_raw_bytes(s, sync, buf_bytes(&bytes));
-    else if (!sync->has_begun && s->now.ns >= sync->sent_at.ns + KEEPALIVE_MS * NS_PER_MS)
+    else if (!sync->has_begun && s->now.ns >= sync->sent_at.ns + RDB_KEEPALIVE_MS * NS_PER_MS)
         send_raw_bytes(s, sync, BYTES_OF("\n"));
     sync->poll_at = after_ms(s, bytes.len > 0     ? 0
                                 : sync->has_begun ? TRANSFER_POLL_MS

@@ -37,9 +37,13 @@ enum server_action_kind {
     /* Keep a copy of the frame in `bytes`. During a long event loop iteration, send the
      * frame on peer connection `conn` every BUSY_NOTICE_MS, between whole frames. */
     SERVER_BUSY_NOTICE,
+    /* Keep a copy of the frame in `bytes`. Send the frame on peer connection `conn` every
+     * KEEPALIVE_MS, between whole frames, even while the event loop is blocked. If `bytes` is
+     * empty, stop sending that frame. */
+    SERVER_KEEPALIVE,
 };
 
-enum { BUSY_NOTICE_MS = 100 };
+enum { BUSY_NOTICE_MS = 100, KEEPALIVE_MS = BUSY_NOTICE_MS };
 
 /* An exit code that asks the host to restart the server with the same directory and
  * settings. A host that cannot restart exits with code 1. */

@@ -26,6 +26,7 @@ struct server_limits server_limits_default(void)
         .log_bytes_checkpoint = 128 << 20,
         .request_timeout_ns = 5 * NS_PER_SEC,
         .busy_timeout_ns = 30 * NS_PER_SEC,
+        .hang_timeout_ns = 300 * NS_PER_MS,
         .dedup_max = 1000000,
         .dedup_keep_ns = 600 * NS_PER_SEC,
         .election_ns = 1 * NS_PER_SEC,

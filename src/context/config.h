@@ -70,6 +70,9 @@ struct server_limits {
     /* How long one event loop iteration of a server may take before the server counts as
      * dead (peer/busy.h). */
     uint64_t busy_timeout_ns;
+    /* The shortest time without input after which a nearby server counts as hung (peer/hang.h).
+     * With 0, no server does. */
+    uint64_t hang_timeout_ns;
     /* Maximum number of request ids that a shard remembers for deduplication. */
     uint32_t dedup_max;
     uint64_t dedup_keep_ns; /* Minimum time for which a shard remembers a request id. */

@@ -32,6 +32,7 @@ enum notice_kind {
     NOTICE_CONNECTION_LOST,
     /* Log line: the direct link to a server is broken. Rate-limited per server. */
     NOTICE_LINK_BROKEN,
+    NOTICE_SERVER_HUNG, /* Log line: a server's keepalives are missing. Rate-limited per server. */
     /* Pub/sub subscribers were disconnected because this server cannot reach a
      * majority. */
     NOTICE_SUBSCRIBERS_DROPPED,

@@ -158,6 +158,8 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(commit_old_term, raft.bug_commit_old_term),
     SETS(stale_read_round, raft.bug_stale_read_round),
     SETS(lease_through_transfer, raft.bug_lease_through_transfer),
+    SETS(hang_ignores_lease, raft.bug_hang_ignores_lease),
+    SETS(hang_elects_async, raft.bug_hang_elects_async),
     SETS(snapshot_drops_config, raft.bug_snapshot_drops_config),
     SETS(vote_shorter_log, raft.bug_vote_shorter_log),
     SETS(doubtful_counts, raft.bug_unrepaired_counts),

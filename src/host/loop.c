@@ -294,6 +294,9 @@ static void perform_action(struct loop *loop, const struct server_action *a)
     case SERVER_BUSY_NOTICE:
         if (c != NULL && c->state == CONN_OPEN) busy_thread_add_conn(loop->busy, c, a->bytes);
         break;
+    case SERVER_KEEPALIVE:
+        if (c != NULL && c->state == CONN_OPEN) busy_thread_set_keepalive(loop->busy, c, a->bytes);
+        break;
     }
 }
 
@@ -306,6 +309,7 @@ static void perform_sends(struct loop *loop, const struct server_actions *action
         if (a->kind != SERVER_SEND) continue;
         struct host_conn *c = hmap_find(&loop->net.conns, a->conn.v);
 
+        if (c != NULL && c->kind == CONN_PEER) busy_thread_pause_keepalives(loop->busy, c);
         if (c != NULL)
             conn_send(c, a->bytes);
         else if (loop->io == NULL || !io_proxy_send(loop->io, a->conn, a->bytes))

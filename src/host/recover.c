@@ -51,6 +51,7 @@ static void perform_recover_action(struct recover_host *host, const struct serve
     case SERVER_EXIT:
     case SERVER_READY:
     case SERVER_BUSY_NOTICE:
+    case SERVER_KEEPALIVE:
     case SERVER_SEND:
     case SERVER_CLOSE:
     case SERVER_PAUSE:

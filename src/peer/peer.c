@@ -26,6 +26,7 @@ struct peer *peer_get_or_create(struct server *s, struct server_id id)
 static void peer_free(struct server *s, struct peer *p)
 {
     hmap_remove(&s->peer->by_id, p->id.v);
+    hmap_remove(&s->peer->hang.watched, p->id.v);
     rtt_remove_server(&s->rtts, p->id);
     buf_free(&p->batch);
     buf_free(&p->broken_links);
@@ -125,6 +126,7 @@ void peers_end_iteration(struct server *s)
     peers_check_connections(s);
     idle_heartbeat_send_due(s);
     busy_prepare_notices(s);
+    keepalives_end_iteration(s);
     /* Tunnels go first, because their output becomes messages on direct connections. */
     if (s->peer->n_tunnels > 0) peers_flush(s, true);
     peers_flush(s, false);
@@ -141,6 +143,7 @@ struct instant peers_wake_at(const struct server *s)
 
     if (peers->idle_heartbeat_at.ns != 0)
         peer_set_timer_if_earlier(&wake, peers->idle_heartbeat_at.ns);
+    if (peers->hang.check_at.ns != 0) peer_set_timer_if_earlier(&wake, peers->hang.check_at.ns);
     if (peers->dial_at.ns != 0 && s->wal_open) peer_set_timer_if_earlier(&wake, peers->dial_at.ns);
     return wake;
 }
@@ -154,6 +157,8 @@ void peers_init(struct server *s, const struct peers_events *events)
     p->by_id = hmap_new(s->mem);
     p->conns_by_server = hmap_new(s->mem);
     p->decompressed = buf_new(s->mem);
+    p->keepalives.fellow_voters = hmap_new(s->mem);
+    p->hang.watched = hmap_new(s->mem);
     p->discard_buf = mem_alloc(s->mem, PEER_DISCARD_BYTES);
     p->entries = mem_alloc_zeroed(s->mem, SERVER_ENTRIES_MAX * sizeof *p->entries);
     clock_init(&p->clock, s->now, s->wall);
@@ -176,6 +181,8 @@ void peers_free(struct server *s)
     clock_sync_free(s);
     probes_free(s);
     buf_free(&s->peer->decompressed);
+    hmap_free(&s->peer->keepalives.fellow_voters);
+    hmap_free(&s->peer->hang.watched);
     hmap_free(&s->peer->by_id);
     hmap_free(&s->peer->conns_by_server);
     hmap_free(&s->peer->conns);

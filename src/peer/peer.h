@@ -32,6 +32,16 @@ enum peer_traffic {
     PEER_TRAFFIC_END,
 };
 
+/* The state of hang detection for one peer (hang.h). */
+struct peer_hang {
+    struct instant received_at; /* The peer's last input, as of the last check. */
+    /* The current gap: for how long this server has run on time without input from the peer. */
+    uint64_t gap_ns;
+    /* The longest gaps that ended in the period with the number `period`, and in the one before. */
+    uint64_t longest_gap_ns[2], period;
+    bool is_hung;
+};
+
 struct peer { /* Another server of the cluster. */
     struct server_id id;
     struct meta_text address;      /* The address to connect to. */
@@ -53,6 +63,8 @@ struct peer { /* Another server of the cluster. */
     /* When the first of the peer's busy notices arrived (busy.h), or 0 if another frame
      * has arrived since. */
     struct instant busy_since;
+    struct peer_hang hang;
+    struct instant forwarded_at; /* When a request was last forwarded to the peer, or 0. */
     /* When a query of all servers, such as KEYSPACE HEALTH, last timed out waiting for
      * the peer, or 0. */
     struct instant query_timed_out_at;
@@ -182,6 +194,8 @@ static inline uint64_t peers_rtt_max_ns(const struct server *s)
 }
 /* Returns whether there is a connection for sending to the server. */
 bool peer_is_reachable(const struct server *s, struct server_id id);
+/* Returns whether the server is connected, but its keepalives are missing (hang.h). */
+bool peer_is_hung(const struct server *s, struct server_id id);
 /* Informs `shard`, a newly created local replica, of each server that is currently
  * connected. */
 void peers_report_connected_to_shard(struct server *s, struct shard *shard);
@@ -197,6 +211,8 @@ struct peers_events {
     /* Called once for each Raft group when another server becomes reachable, because that
      * server may have a replica of the group. */
     void (*on_group_reachable)(struct server *s, struct group_state *gs);
+    /* Called every few milliseconds for as long as peer_is_hung() is true for any server. */
+    void (*on_peers_hung)(struct server *s);
     /* A server asks to join the cluster. Reply with peer_send_join_reply(). */
     void (*on_join_request)(struct server *s, struct conn_id conn, struct incarnation incarnation,
                             const struct join_request *j);

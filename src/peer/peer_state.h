@@ -12,7 +12,9 @@
 
 #include "peer/busy.h"
 #include "peer/clock_sync.h"
+#include "peer/hang.h"
 #include "peer/idle_heartbeat.h"
+#include "peer/keepalive.h"
 #include "peer/links.h"
 #include "peer/peer.h"
 #include "peer/probe.h"
@@ -97,6 +99,8 @@ struct peer_conn {
     struct instant heartbeat_matched_at;
     bool must_reply_to_heartbeat;
     bool has_busy_notice; /* The host has the connection's busy notice (busy.h). */
+    struct conn_keepalives keepalives;
+    struct instant received_at; /* When bytes last arrived, even if only a part of a frame. */
     struct tunnel tunnel;
     char address[META_ADDRESS_MAX + 1];
 };
@@ -172,6 +176,9 @@ struct peers {
     size_t links_len;
     /* A direct link has broken, and its recovery may not have been logged yet. */
     bool had_broken_link;
+
+    struct keepalive_requests keepalives;
+    struct hang_checks hang;
 
     struct clock clock;
     /* When to send this server's next clock reading to the other servers. */

@@ -187,6 +187,13 @@ static bool on_busy_notice(struct server *s, struct peer_conn *c, struct bytes b
     return false;
 }
 
+static bool on_keepalive(struct server *s, struct peer_conn *c, struct bytes body)
+{
+    if (keepalive_on_frame(s, c, body)) return true;
+    peer_refuse(s, c, "malformed keepalive");
+    return false;
+}
+
 static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     if (c->probe != NULL) return probe_on_frame(s, c, f);
@@ -195,9 +202,9 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
         peer_refuse(s, c, "the frame is not from the other end of the tunnel");
         return false;
     }
-    /* A busy notice counts as contact with the sender only for a limited time, which busy.c
-     * decides. */
-    const bool is_notice = f->kind == FRAME_BUSY;
+    /* Busy notices and keepalives do not show that the sender's event loop works. A busy notice
+     * counts as contact with the sender for a limited time, which busy.c decides. */
+    const bool is_notice = f->kind == FRAME_BUSY || f->kind == FRAME_KEEPALIVE;
     if (!is_notice) c->last_contact = s->now;
     if (c->has_hello) {
         if (f->from.v != c->id.v || f->incarnation.v != c->incarnation.v ||
@@ -218,6 +225,7 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
     case FRAME_JOINED:
     case FRAME_BATCH:
     case FRAME_BUSY:
+    case FRAME_KEEPALIVE:
     case FRAME_PROBE:
     case FRAME_PING:
     case FRAME_MARK:
@@ -231,7 +239,8 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
         peer_refuse(s, c, "received a message before the handshake was complete");
         return false;
     }
-    if (is_notice) return on_busy_notice(s, c, f->body);
+    if (f->kind == FRAME_KEEPALIVE) return on_keepalive(s, c, f->body);
+    if (f->kind == FRAME_BUSY) return on_busy_notice(s, c, f->body);
     if (f->kind == FRAME_PING) return ping_on_frame(s, c, f->body);
     if (f->kind == FRAME_MARK || f->kind == FRAME_RECEIPT) return on_mark_or_receipt(s, c, f);
     if (f->kind == FRAME_JOIN) return peer_on_join_request(s, c, f);
@@ -263,6 +272,7 @@ void server_peer_received(struct server *s, struct conn_id conn, size_t len)
     /* Most connections of a large cluster carry only pings, and keep a small buffer. */
     if (len >= c->read_bytes && c->read_bytes < PEER_READ_MAX_BYTES) c->read_bytes *= 8;
     c->carried_bytes += len;
+    c->received_at = s->now;
     buf_extend(&c->in, len);
     if (!c->is_deferred) peer_conn_handle_frames(s, c);
 }

@@ -52,6 +52,7 @@ struct buf *peer_message_begin(struct server *s, struct server_id to, struct gro
     if (p->send_conn->queues.unsent.small_bytes > PEER_OUT_MAX && kind != MESSAGE_RAFT &&
         send_queue_has_messages(&p->send_conn->queues, group, kind))
         return NULL;
+    if (kind == MESSAGE_FORWARD) p->forwarded_at = s->now;
     peer_conn_activate(s, p->send_conn);
     *start = message_begin(&p->batch, group, kind);
     return &p->batch;

@@ -21,6 +21,7 @@
 #include "controller/reshard/sender.h"
 #include "feed/feed.h"
 #include "peer/clock_sync.h"
+#include "peer/hang.h"
 #include "peer/idle_heartbeat.h"
 #include "script/cache.h"
 #include "server/access_reports.h"
@@ -118,6 +119,7 @@ static const struct peers_events peers_events = {
     .on_conn_lost = requests_on_conn_lost,
     .on_conn_up = pubsub_on_peer_up,
     .on_group_reachable = requests_on_peer_connected,
+    .on_peers_hung = requests_on_peers_hung,
     .on_join_request = join_request_forward,
     .on_join_reply = startup_on_join_reply,
     .on_foreign_join_address = lost_disk_on_claim,
@@ -525,6 +527,7 @@ static void resume_postponed_scripts(struct server *s)
 static void run_due_work(struct server *s)
 {
     notify_syncing_groups(s);
+    hang_check_peers(s);
     idle_heartbeat_check_timeouts(s);
     run_due_timers(s);
     retry_requests_after_backoff(s);

@@ -349,6 +349,11 @@ bool shard_on_leader_wake(struct shard *s, struct server_id leader, struct insta
     return on_peer_event(s, RAFT_WAKE, leader, now);
 }
 
+bool shard_on_peer_hung(struct shard *s, struct server_id peer, struct instant now)
+{
+    return raft_leader(s->raft).v == peer.v && on_peer_event(s, RAFT_PEER_HUNG, peer, now);
+}
+
 void shard_postpone_timers(struct shard *s, struct server_id busy, uint64_t ns, struct instant now)
 {
     raft_postpone_timers(s->raft, busy, ns, now);

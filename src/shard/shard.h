@@ -806,6 +806,9 @@ bool shard_on_peer_lost(struct shard *s, struct server_id peer, struct instant n
 bool shard_on_peer_up(struct shard *s, struct server_id peer, struct instant now);
 bool shard_on_peer_unreachable(struct shard *s, struct server_id peer, struct instant now);
 bool shard_on_leader_wake(struct shard *s, struct server_id leader, struct instant now);
+/* Reports that the server `peer` hangs (peer/hang.h). Returns true if `peer` leads this shard; the
+ * caller must then call shard_end_iteration(). */
+bool shard_on_peer_hung(struct shard *s, struct server_id peer, struct instant now);
 /* Returns whether the replica has applied only a part of a large entry. A follower cannot
  * serve reads then. */
 bool shard_has_partial_entry(const struct shard *s);

@@ -173,6 +173,8 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(busy_notices, "busy notices sent")                                                        \
     MARK(apply_steps, "iterations that ended within a large entry")                                \
     MARK(hung_server_checks, "iterations after a hung server had to be replaced")                  \
+    MARK(hang_failovers, "failovers after a hang whose time was checked")                          \
+    MARK(harmless_stalls, "stalls that had to cause no election")                                  \
     MARK(requests_relayed, "requests served while a link was broken")                              \
     MARK(tunnels_completed, "admin tunnels that delivered every reply")                            \
     MARK(tunnels_broken, "admin tunnels that ended before their last reply")                       \

@@ -73,6 +73,9 @@ enum frame_kind {
     /* A BATCH or PIECE frame, compressed with zstd (src/peer/compression.h). Since feature
      * level 4. */
     FRAME_COMPRESSED,
+    /* Shows that the sender's process is running, or requests such frames (src/peer/keepalive.h).
+     * Since feature level 5. */
+    FRAME_KEEPALIVE,
     FRAME_KIND_END,
 };
 

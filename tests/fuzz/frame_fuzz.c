@@ -228,6 +228,7 @@ static void check_frame_body(const struct frame *f, struct mem *mem)
     case FRAME_PING:
     case FRAME_MARK:
     case FRAME_RECEIPT:
+    case FRAME_KEEPALIVE:
     case FRAME_COMPRESSED: /* Covered by compression_fuzz.c. */
     case FRAME_REFUSED: break;
     case FRAME_KIND_END: check(false);

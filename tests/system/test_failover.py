@@ -503,7 +503,7 @@ def test_the_log_says_once_that_a_majority_is_away(make_cluster):
 
 def test_wait_counts_nothing_while_the_outcome_is_not_known(make_cluster):
     """The leader is frozen with a write, and nobody else is there to tell."""
-    cluster = make_cluster(3, args=QUICK)
+    cluster = make_cluster(3, args=[*QUICK, "--hang-timeout", "0"])
     leader, followers, _ = voters(cluster)
     with followers[0].redis(socket_timeout=30) as r, r.client() as one:
         assert one.set("a", 1) and one.execute_command("WAIT", 2, 20000) == 2

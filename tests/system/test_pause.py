@@ -168,7 +168,7 @@ def test_a_paused_leader_replicates_and_stays_leader(three, leader):
 
 
 def test_pause_replies_after_running_writes_and_ignores_blocked_clients(make_cluster):
-    cluster = make_cluster(3, args=["--request-timeout", "60s"])
+    cluster = make_cluster(3, args=["--request-timeout", "60s", "--hang-timeout", "0"])
     leader = cluster.wait_leader()
     follower = cluster.others(leader)[0]
     with follower.conn() as writer, follower.conn() as worker, follower.conn() as admin:

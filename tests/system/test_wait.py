@@ -16,7 +16,8 @@ KEYSPACES = {
 
 @pytest.fixture(scope="module")
 def shared():
-    with Cluster(3, args=("--request-timeout", "2s")) as cluster:
+    # Some tests need writes to be forwarded to a paused server.
+    with Cluster(3, args=("--request-timeout", "2s", "--hang-timeout", "0")) as cluster:
         for name, options in KEYSPACES.items():
             wait_until(lambda n=name, o=options: cluster[0].ask("KEYSPACE", "CREATE", n, *o) == "OK"
                        or n.encode() in cluster[0].ask("KEYSPACE", "LIST"))

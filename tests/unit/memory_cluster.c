@@ -225,7 +225,8 @@ static void perform_action(uint32_t server, const struct server_action *a)
     case SERVER_LOG:
     case SERVER_READY:
     case SERVER_FETCH:
-    case SERVER_BUSY_NOTICE: break;
+    case SERVER_BUSY_NOTICE:
+    case SERVER_KEEPALIVE: break;
     }
 }
 

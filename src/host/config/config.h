@@ -82,7 +82,7 @@ struct config {
     uint64_t clients_max, io_threads;
     uint64_t client_memory, evict_percent;
     struct output_limits client_output_limits;
-    uint64_t request_timeout_ns, busy_timeout_ns;
+    uint64_t request_timeout_ns, busy_timeout_ns, hang_timeout_ns;
     uint64_t wal_keep_bytes, wal_keep_max_bytes, transfer_bytes_per_s;
     uint64_t max_clock_skew_ns;
     uint64_t replace_after_ns, scrub_interval_ns;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the thread that sends busy notices. See busy_thread.h. */
+/* Implements the thread that sends busy notices and keepalives. See busy_thread.h. */
 #include "host/net/busy_thread.h"
 
 #include <errno.h>
@@ -25,13 +25,17 @@ struct notice_target {
     uint8_t notice[NOTICE_BYTES_MAX];
 };
 
+struct target_list {
+    struct notice_target *at;
+    size_t n;
+};
+
 struct busy_thread {
     /* Protects the targets, their sessions, `may_send` and `is_stopping`. */
     pthread_mutex_t lock;
     pthread_cond_t stop;
-    struct notice_target *targets;
-    size_t n_targets;
-    bool may_send, is_stopping;
+    struct target_list notices, keepalives;
+    bool may_send, is_stopping; /* `may_send` concerns only the busy notices. */
 
     /* Incremented at the beginning and the end of an iteration, so odd during one. */
     _Atomic uint64_t phase;
@@ -70,7 +74,7 @@ static struct loop_sample sample_event_loop(struct busy_thread *t)
                                 read_clock_ns(CLOCK_MONOTONIC)};
 }
 
-/* Encrypts and sends a busy notice. TLS records have sequence numbers, so a record that is
+/* Encrypts and sends a notice. TLS records have sequence numbers, so a record that is
  * encrypted but not sent would corrupt the stream. The connection is then shut down. */
 static void send_encrypted_notice(const struct notice_target *to)
 {
@@ -84,7 +88,7 @@ static void send_encrypted_notice(const struct notice_target *to)
 
 /* Sends the notice if the socket has space. A writable socket accepts such a short message
  * completely. If it does not, the stream would be corrupt, so the connection is shut down. */
-static void send_busy_notice(const struct notice_target *to)
+static void send_notice(const struct notice_target *to)
 {
     struct pollfd socket = {.fd = to->fd, .events = POLLOUT};
 
@@ -95,6 +99,12 @@ static void send_busy_notice(const struct notice_target *to)
     }
     const ssize_t sent = send(to->fd, to->notice, to->len, MSG_DONTWAIT | MSG_NOSIGNAL);
     if (sent > 0 && (size_t)sent < to->len) (void)shutdown(to->fd, SHUT_RDWR);
+}
+
+static void send_on_borrowed_conns(const struct target_list *list)
+{
+    for (size_t i = 0; i < list->n; i++)
+        if (list->at[i].is_borrowed) send_notice(&list->at[i]);
 }
 
 /* Waits until `until_ns`. Returns false if the thread must stop. */
@@ -121,8 +131,8 @@ static void *busy_thread_main(void *arg)
         const bool is_busy = now.phase % 2 == 1 && now.phase == last.phase &&
                              now.cpu_ns > last.cpu_ns && now.at_ns - last.at_ns < gap_max_ns;
         if (is_busy) atomic_fetch_add(&t->busy_ns, now.at_ns - last.at_ns);
-        for (size_t i = 0; is_busy && t->may_send && i < t->n_targets; i++)
-            if (t->targets[i].is_borrowed) send_busy_notice(&t->targets[i]);
+        if (is_busy && t->may_send) send_on_borrowed_conns(&t->notices);
+        send_on_borrowed_conns(&t->keepalives);
         last = now;
     }
     busy_thread_unlock(t);
@@ -133,7 +143,8 @@ static void busy_thread_free(struct busy_thread *t)
 {
     check(pthread_cond_destroy(&t->stop) == 0);
     check(pthread_mutex_destroy(&t->lock) == 0);
-    free(t->targets);
+    free(t->notices.at);
+    free(t->keepalives.at);
     free(t);
 }
 
@@ -164,44 +175,80 @@ void busy_thread_stop(struct busy_thread *t)
 
 /* ---- connections ---- */
 
-void busy_thread_add_conn(struct busy_thread *t, struct host_conn *c, struct bytes notice)
+static void add_target(struct busy_thread *t, struct target_list *list, struct host_conn *c,
+                       struct bytes notice)
 {
     struct notice_target target = {.conn = c, .fd = c->fd, .tls = c->tls, .len = notice.len};
 
     check(notice.len <= sizeof target.notice);
     memcpy(target.notice, notice.at, notice.len);
     busy_thread_lock(t);
-    t->targets = realloc(t->targets, (t->n_targets + 1) * sizeof *t->targets);
-    exit_unless_allocated(t->targets);
-    t->targets[t->n_targets++] = target;
+    list->at = realloc(list->at, (list->n + 1) * sizeof *list->at);
+    exit_unless_allocated(list->at);
+    list->at[list->n++] = target;
     busy_thread_unlock(t);
+}
+
+void busy_thread_add_conn(struct busy_thread *t, struct host_conn *c, struct bytes notice)
+{
+    add_target(t, &t->notices, c, notice);
+}
+
+static void remove_target(struct target_list *list, const struct host_conn *c)
+{
+    for (size_t i = 0; i < list->n; i++)
+        if (list->at[i].conn == c) list->at[i] = list->at[--list->n];
+}
+
+void busy_thread_set_keepalive(struct busy_thread *t, struct host_conn *c, struct bytes frame)
+{
+    busy_thread_lock(t);
+    remove_target(&t->keepalives, c);
+    busy_thread_unlock(t);
+    if (frame.len > 0) add_target(t, &t->keepalives, c, frame);
 }
 
 void busy_thread_remove_conn(struct busy_thread *t, const struct host_conn *c)
 {
     busy_thread_lock(t);
-    for (size_t i = 0; i < t->n_targets; i++)
-        if (t->targets[i].conn == c) t->targets[i] = t->targets[--t->n_targets];
+    remove_target(&t->notices, c);
+    remove_target(&t->keepalives, c);
     busy_thread_unlock(t);
 }
 
 void busy_thread_reclaim_conns(struct busy_thread *t)
 {
-    if (t->n_targets == 0) return;
+    if (t->notices.n == 0) return;
     busy_thread_lock(t);
     t->may_send = false;
     busy_thread_unlock(t);
 }
 
+void busy_thread_pause_keepalives(struct busy_thread *t, const struct host_conn *c)
+{
+    for (size_t i = 0; i < t->keepalives.n; i++) {
+        if (t->keepalives.at[i].conn != c) continue;
+        busy_thread_lock(t);
+        t->keepalives.at[i].is_borrowed = false;
+        busy_thread_unlock(t);
+    }
+}
+
+static void lend_idle_targets(struct target_list *list)
+{
+    for (size_t i = 0; i < list->n; i++) {
+        const struct host_conn *c = list->at[i].conn;
+        list->at[i].is_borrowed = c->state == CONN_OPEN && !c->has_failed && c->out == NULL &&
+                                  !c->must_report_writable;
+    }
+}
+
 void busy_thread_lend_idle_conns(struct busy_thread *t)
 {
-    if (t->n_targets == 0) return;
+    if (t->notices.n == 0 && t->keepalives.n == 0) return;
     busy_thread_lock(t);
-    for (size_t i = 0; i < t->n_targets; i++) {
-        const struct host_conn *c = t->targets[i].conn;
-        t->targets[i].is_borrowed = c->state == CONN_OPEN && !c->has_failed && c->out == NULL &&
-                                    !c->must_report_writable;
-    }
+    lend_idle_targets(&t->notices);
+    lend_idle_targets(&t->keepalives);
     t->may_send = true;
     busy_thread_unlock(t);
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* The thread that sends busy notices (peer/busy.h) while the event loop is in a long
- * iteration.
+ * iteration, and keepalives (peer/keepalive.h) at all times.
  *
  * The thread looks at the loop every BUSY_NOTICE_MS. The loop is busy if it is still in
  * the same iteration, and its CPU clock has advanced. A stopped or blocked loop uses no
@@ -10,7 +10,8 @@
  * authentication of its own. The thread must not write into the middle of another frame.
  * So after each iteration's sends, the loop lends the thread the connections that have no
  * output left, and takes them back before the next sends. A peer has two connections, and
- * the accepted one rarely has output.
+ * the accepted one rarely has output. Keepalives must continue while the loop sends, so they
+ * pause only on a connection to which the loop writes.
  *
  * On a TLS connection the thread encrypts the notice with the connection's session. The
  * loop decrypts input with the same session, so it holds the thread's lock meanwhile.
@@ -30,10 +31,15 @@ void busy_thread_stop(struct busy_thread *t);
 
 /* Stores a copy of the busy notice that the thread may send on connection `c`. */
 void busy_thread_add_conn(struct busy_thread *t, struct host_conn *c, struct bytes notice);
+/* Stores a copy of the keepalive frame that the thread sends on connection `c`. An empty frame
+ * ends the keepalives. */
+void busy_thread_set_keepalive(struct busy_thread *t, struct host_conn *c, struct bytes frame);
 /* Removes the connection, if it was added. Call this before the socket is closed. */
 void busy_thread_remove_conn(struct busy_thread *t, const struct host_conn *c);
-/* Takes all connections back from the thread, so that the loop may write to them. */
+/* Stops the busy notices until the connections are lent again. Call this before the sends. */
 void busy_thread_reclaim_conns(struct busy_thread *t);
+/* Stops the keepalives on `c` until it is lent again. Call this before writing to `c`. */
+void busy_thread_pause_keepalives(struct busy_thread *t, const struct host_conn *c);
 /* Lends the thread the connections that have no output left. */
 void busy_thread_lend_idle_conns(struct busy_thread *t);
 

@@ -16,12 +16,16 @@
  *   2. The leader serves lease reads, and the replica has promised not to vote until
  *      that lease has expired [THESIS 6.4.1].
  *
- * The first rule ends as soon as the connection to the leader breaks, so that a crashed
- * leader is replaced quickly. The second rule does not, because a connection can break
- * while the leader is still alive and serving reads. */
+ * The first rule ends as soon as the connection to the leader breaks or the leader is reported
+ * hung, so that the leader is replaced quickly. The second rule does not, because in both cases
+ * the leader may still be alive and serving reads. */
 #include "base/mutation.h"
 #include "replication/raft/raft_state.h"
 #include "replication/raft/timing.h"
+
+/* After a hang, the followers campaign heartbeat_ns / HUNG_CAMPAIGN_DIVISOR apart. The delay is
+ * shorter than after a broken connection, because detecting the hang has already taken time. */
+enum { HUNG_CAMPAIGN_DIVISOR = 5 };
 
 void raft_reset_election_timer(struct raft *raft)
 {
@@ -64,6 +68,7 @@ static void enter_term(struct raft *raft, struct term term)
     raft->state.term = term;
     raft->state.vote.v = 0;
     raft->disk.state_dirty = true;
+    raft->election.leader_hung = false;
     raft->follower.offered_snapshot.index.v = 0;
     raft->follower.has_leader_snapshot = false;
 }
@@ -122,7 +127,8 @@ void raft_on_leader_contact(struct raft *raft, const struct raft_msg *msg)
 {
     raft_become_follower(raft, raft->state.term, msg->from);
     raft->election.leader_contact_at = raft->now;
-    raft->election.leader_lost = raft->election.campaign_skipped = false;
+    raft->election.leader_lost = raft->election.leader_hung = false;
+    raft->election.campaign_skipped = false;
     raft_reset_election_timer(raft);
     if (msg->flags & RAFT_LEASE)
         raft->election.no_vote_until_ns = raft->now.ns + raft->settings.election_ns;
@@ -192,10 +198,16 @@ void raft_handle_prevote(struct raft *raft, const struct raft_msg *msg)
                          !raft_must_deny_vote(raft, msg) && candidate_is_up_to_date(raft, msg);
 
     send_vote_reply(raft, msg, RAFT_PREVOTE_REPLY, granted ? msg->term : raft->state.term, granted);
-    /* We are a pre-candidate and the sender's log is behind ours. The sender cannot get
+    /* We have lost the leader, and the sender's log is behind ours. The sender cannot get
      * our vote, but has lost the leader too and may now grant us its vote. Retry soon. */
-    if (raft->role == RAFT_PRECANDIDATE && !candidate_is_up_to_date(raft, msg))
+    if ((raft->role == RAFT_PRECANDIDATE || raft->election.leader_hung) &&
+        !candidate_is_up_to_date(raft, msg))
         raft_election_on_leader_lost(raft);
+    /* Followers detect a hang at different times, so their PreVotes can cross despite the campaign
+     * order. Both would win the PreVote and then split the vote. The higher id withdraws. */
+    if (granted && raft->role == RAFT_PRECANDIDATE && raft->election.leader_hung &&
+        msg->from.v < raft->settings.self.v)
+        raft_step_down(raft);
 }
 
 /* Replies to a vote request. check_term() has already run, and has raised our term to the
@@ -382,7 +394,9 @@ static uint32_t campaign_position(const struct raft *raft)
  * plus random jitter. The delay keeps the followers from all campaigning concurrently. */
 void raft_election_on_leader_lost(struct raft *raft)
 {
-    const uint64_t interval_ns = raft_voters_timeout_ns(raft, raft->settings.heartbeat_ns, 1);
+    const uint64_t base_ns = raft->settings.heartbeat_ns /
+                             (raft->election.leader_hung ? HUNG_CAMPAIGN_DIVISOR : 1);
+    const uint64_t interval_ns = raft_voters_timeout_ns(raft, base_ns, 1);
     const uint64_t wait_ns = campaign_position(raft) * interval_ns +
                              prng_below(&raft->prng, interval_ns / 2 + 1);
     uint64_t at_ns = raft->now.ns > raft->election.no_vote_until_ns
@@ -392,6 +406,21 @@ void raft_election_on_leader_lost(struct raft *raft)
     raft->election.leader_lost = true;
     at_ns += wait_ns;
     if (at_ns < raft->election.deadline.ns) raft->election.deadline.ns = at_ns;
+}
+
+/* A hung leader may only be partitioned, and may return a moment later. With ACK async, such a
+ * leader keeps acknowledging writes, which an election would discard. A partition that is shorter
+ * than the election timeout must lose no write, so these groups wait for that timeout. */
+void raft_election_on_peer_hung(struct raft *raft, struct server_id id)
+{
+    if (raft->role != RAFT_FOLLOWER || raft->leader.v != id.v) return;
+    if (!raft_members_has_voter(raft_current_config(raft), raft->settings.self)) return;
+    if (raft_may_ack_async(raft) && !MUTATED(raft->settings.bug_hang_elects_async)) return;
+    if (MUTATED(raft->settings.bug_hang_ignores_lease)) raft->election.no_vote_until_ns = 0;
+
+    raft_idle_wake(raft);
+    raft->election.leader_hung = true;
+    raft_election_on_leader_lost(raft);
 }
 
 /* Makes a pre-candidate retry its PreVote soon. The PreVote has not reached a quorum so

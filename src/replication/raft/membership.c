@@ -252,6 +252,16 @@ bool raft_is_ack_async(const struct raft *raft)
     return true;
 }
 
+bool raft_may_ack_async(const struct raft *raft)
+{
+    for (uint32_t i = raft->n_configs; i > 0; i--) {
+        const struct raft_members *c = &raft->configs[i - 1].config;
+        if (is_async_rule(&c->rules) || (c->n_old > 0 && is_async_rule(&c->old_rules))) return true;
+        if (raft->configs[i - 1].index.v <= raft->commit.v) break;
+    }
+    return false;
+}
+
 const struct raft_rules *raft_current_rules(const struct raft *raft)
 {
     return &raft_current_config(raft)->rules;

@@ -466,6 +466,7 @@ void raft_step(struct raft *raft, const struct raft_event *event)
     case RAFT_DURABLE: on_durable(raft, event->write_seq); break;
     case RAFT_MESSAGES_DROPPED: raft_leader_on_peer_lost(raft, event->peer); break;
     case RAFT_PEER_LOST: on_peer_lost(raft, event->peer); break;
+    case RAFT_PEER_HUNG: raft_election_on_peer_hung(raft, event->peer); break;
     case RAFT_PEER_UP:
         raft_idle_on_peer_up(raft, event->peer);
         raft_election_on_peer_up(raft);

@@ -355,7 +355,7 @@ struct raft_settings {
         bug_no_truncate, bug_vote_bare_index, bug_elect_majority, bug_ack_counts_self,
         bug_reboot_ignored, bug_epoch_elects, bug_idle_never_wakes, bug_compact_past_followers,
         bug_old_epoch_accepted, bug_restart_serves_stale, bug_learners_slow_elections,
-        bug_inflight_fixed;
+        bug_inflight_fixed, bug_hang_ignores_lease, bug_hang_elects_async;
 };
 
 /* The initial state for raft_new(). The log entries after index `base` are added
@@ -387,6 +387,9 @@ enum raft_event_kind {
      * peer was the leader, a follower starts a PreVote without waiting for the election
      * timeout. */
     RAFT_PEER_LOST,
+    /* The server `peer` has stopped sending, although its connections are open. If the peer is the
+     * leader, a voter starts a PreVote without waiting for the election timeout. */
+    RAFT_PEER_HUNG,
     RAFT_PEER_UP, /* The connection to `peer` is established. */
     /* `peer` was the leader of this idle group, which sends no heartbeats of its own. The
      * heartbeats between the two servers no longer confirm that `peer` leads the group,

@@ -272,6 +272,8 @@ struct raft_election {
     struct instant leader_contact_at;
     /* True if the leader is presumed dead, for example because its connection broke. */
     bool leader_lost;
+    bool
+        leader_hung; /* True if the leader of this term was reported hung and has not sent since. */
     /* True if this replica has let an election timeout pass without campaigning
      * (raft_settings.is_unfit) since it last had a leader. */
     bool campaign_skipped;
@@ -568,6 +570,8 @@ void raft_step_down(struct raft *raft);
 void raft_election_on_tick(struct raft *raft);
 /* Shortens the election timer, because the leader is presumed dead. */
 void raft_election_on_leader_lost(struct raft *raft);
+/* Shortens the election timer if the hung server `id` is the leader and may be replaced early. */
+void raft_election_on_peer_hung(struct raft *raft, struct server_id id);
 /* Makes a pre-candidate retry soon, because a peer has reconnected. */
 void raft_election_on_peer_up(struct raft *raft);
 /* Returns true if the vote or PreVote request must be denied regardless of the
@@ -595,6 +599,8 @@ bool raft_may_campaign(const struct raft *raft);
 bool raft_may_lead_immediately(const struct raft *raft);
 
 /* ---- membership.c ---- */
+/* Returns true if the latest committed configuration or any later one has the option ACK async. */
+bool raft_may_ack_async(const struct raft *raft);
 /* The per-member value for which raft_quorum_value() computes a quorum: the match index,
  * the latest ReadIndex heartbeat round replied to, the start of the lease, or the time of
  * the last reply. */

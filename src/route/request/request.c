@@ -367,12 +367,19 @@ bool request_has_local_replica(const struct server *s, const struct group_state 
            (target == NULL || meta_shard_has_member(target, s->identity.server));
 }
 
+/* Returns whether requests may be sent to server `id` now. A request to a hung server would
+ * probably end as UNCERTAIN, whereas a waiting request can go to the next leader. */
+static bool may_forward_to(const struct server *s, struct server_id id)
+{
+    return outage_may_send_request(s, id) && !peer_is_hung(s, id);
+}
+
 bool request_leader_hint_is_usable(const struct server *s, const struct group_state *gs)
 {
     const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
     const struct server_id hint = gs->route->leader_hint;
 
-    if (hint.v == 0 || !outage_may_send_request(s, hint)) return false;
+    if (hint.v == 0 || !may_forward_to(s, hint)) return false;
     return shard == NULL || !meta_shard_is_leaderless(&s->meta, shard) ||
            meta_shard_has_member(shard, hint);
 }
@@ -387,7 +394,7 @@ static struct server_id next_replica_to_try(const struct server *s, const struct
     const uint32_t first = nearby_first_voter_to_try(s, shard) + gs->route->n_replicas_tried;
     for (uint32_t i = 0; i < shard->n_voters; i++) {
         const struct server_id voter = shard->voters[(first + i) % shard->n_voters];
-        if (outage_may_send_request(s, voter)) return voter;
+        if (may_forward_to(s, voter)) return voter;
     }
     return (struct server_id){0};
 }
@@ -546,7 +553,7 @@ static struct server_id choose_forward_target(struct server *s, struct group_sta
     if (site.v == 0 || site.v == leader.v || r->destination.server.v != 0) return leader;
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
     if (shard == NULL || meta_shard_has_capability(&s->meta, shard, CAPABILITY_SHARED_POSITIONS) ||
-        !meta_shard_has_member(shard, site) || !outage_may_send_request(s, site))
+        !meta_shard_has_member(shard, site) || !may_forward_to(s, site))
         return leader;
     *term = (struct term){0};
     return site;
@@ -584,7 +591,7 @@ static bool try_forward(struct server *s, struct group_state *gs, struct request
     if (import_replica.v == 0 && !nearby_redirect(s, gs, r, queue, &path)) return false;
     const struct server_id target = path.target;
     if (target.v == 0 || target.v == s->identity.server.v) return false;
-    if (!outage_may_send_request(s, target)) return false;
+    if (!may_forward_to(s, target)) return false;
     if (!request_queue_may_send(queue, r, path) || !reply_flow_may_forward(s, r, queue))
         return false;
 

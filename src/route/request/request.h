@@ -319,6 +319,9 @@ struct request *request_new_meta_command(struct server *s, uint8_t resp,
 void requests_on_replica_removed(struct server *s, struct group_state *gs);
 /* Shortens the timers of requests that were forwarded to the leader of an older term. */
 void requests_on_term_change(struct server *s, struct group_state *gs);
+/* Treats the requests that were sent to a hung server (peer/hang.h) like those on a lost
+ * connection, once their group has another leader. */
+void requests_on_peers_hung(struct server *s);
 /* Handles the loss of the peer connection `conn`. Reads in flight on that connection are
  * retried, and writes finish with UNCERTAIN. */
 void requests_on_conn_lost(struct server *s, struct conn_id conn);

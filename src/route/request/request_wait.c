@@ -501,7 +501,11 @@ static void retry_lost_read(struct server *s, struct group_state *gs, struct req
     group_state_schedule_retry(s, gs);
 }
 
-void requests_on_conn_lost(struct server *s, struct conn_id conn)
+typedef bool request_filter_fn(const struct server *s, const struct request *r, const void *ctx);
+
+/* Stops waiting for the replies to the forwarded requests that `is_lost` selects. Reads are
+ * retried, and writes end as UNCERTAIN. */
+static void abandon_sent_requests(struct server *s, request_filter_fn *is_lost, const void *ctx)
 {
     /* Collect the requests first, because finishing a request may modify the hash
      * table. */
@@ -510,8 +514,8 @@ void requests_on_conn_lost(struct server *s, struct conn_id conn)
     void *value;
     while (hmap_next(&s->route->sent_requests, &at, &id, &value)) {
         struct request *r = value;
-        if (r->destination.conn.v != conn.v) continue;
-        /* A write on the lost connection may have been applied. The client's earlier
+        if (!is_lost(s, r, ctx)) continue;
+        /* A write whose reply is lost may have been applied. The client's earlier
          * reads must then not be sent again, because they could see that later write (L3
          * in request_queue.h). */
         if (!r->reads_only && !MUTATED(s->config.mutant == MUTANT_read_after_lost_write))
@@ -531,6 +535,59 @@ void requests_on_conn_lost(struct server *s, struct conn_id conn)
         request_finish(s, r, NULL, ERROR_UNCERTAIN);
     }
     heap_free(&lost);
+}
+
+static bool was_sent_on_conn(const struct server *s, const struct request *r, const void *conn)
+{
+    (void)s;
+    return r->destination.conn.v == ((const struct conn_id *)conn)->v;
+}
+
+void requests_on_conn_lost(struct server *s, struct conn_id conn)
+{
+    abandon_sent_requests(s, was_sent_on_conn, &conn);
+}
+
+/* Returns whether `r` was sent to a hung server, for a group that has a single leader. */
+static bool awaits_hung_leader(const struct server *s, const struct request *r)
+{
+    if (!peer_is_hung(s, r->destination.server)) return false;
+    const struct meta_shard *shard = meta_shard(&s->meta, r->group);
+    return shard != NULL && !meta_shard_is_leaderless(&s->meta, shard);
+}
+
+/* Returns whether `r` was sent to a hung server, and another server leads in a later term. */
+static bool awaits_replaced_leader(const struct server *s, const struct request *r, const void *ctx)
+{
+    (void)ctx;
+    if (!awaits_hung_leader(s, r)) return false;
+    const struct group_state *gs = server_group_state_find(s, r->group);
+    if (gs == NULL) return false;
+    const struct shard *replica = group_state_replica(gs);
+    const bool uses_replica = replica != NULL &&
+                              shard_term(replica).v >= gs->route->leader_hint_term.v;
+    const struct term term = uses_replica ? shard_term(replica) : gs->route->leader_hint_term;
+    const struct server_id leader = uses_replica ? shard_leader(replica) : gs->route->leader_hint;
+
+    return term.v > r->destination.term.v && leader.v != 0 && leader.v != r->destination.server.v;
+}
+
+void requests_on_peers_hung(struct server *s)
+{
+    struct buf groups = buf_new(s->mem);
+    uint64_t at = 0, id;
+    void *value;
+
+    abandon_sent_requests(s, awaits_replaced_leader, NULL);
+    /* A server without a replica learns of a new leader only by asking. Collect the groups first,
+     * because asking modifies the hash table. */
+    while (hmap_next(&s->route->sent_requests, &at, &id, &value)) {
+        const struct request *r = value;
+        if (awaits_hung_leader(s, r)) buf_put_u32(&groups, r->group.v);
+    }
+    for (size_t i = 0; i < groups.len; i += sizeof(uint32_t))
+        request_discover_leader(s, (struct group_id){load_u32le(groups.at + i)});
+    buf_free(&groups);
 }
 
 void requests_on_replica_removed(struct server *s, struct group_state *gs)

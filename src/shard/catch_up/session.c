@@ -28,7 +28,7 @@ enum {
     AHEAD_MAX_BYTES = DUPLEX_WINDOW_MIN / 2,
     /* The encoder checks for space after this much work, which yields about 64 KB. */
     ENCODE_UNITS = 64,
-    KEEPALIVE_MS = 250,
+    SNAPSHOT_KEEPALIVE_MS = 250,
     RATE_RETRY_MS = 25,
     PEER_TIMEOUT_MS = 20000,
     PEER_TIMEOUT_ROUND_TRIPS = 40,
@@ -160,7 +160,7 @@ bool catch_up_has_contact(const struct catch_up *c)
 
 static struct instant keepalive_at(const struct catch_up *c)
 {
-    return (struct instant){c->last_sent_at.ns + KEEPALIVE_MS * NS_PER_MS};
+    return (struct instant){c->last_sent_at.ns + SNAPSHOT_KEEPALIVE_MS * NS_PER_MS};
 }
 
 bool catch_up_next_message(struct catch_up *c, uint64_t *space, struct buf *out)

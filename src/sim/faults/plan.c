@@ -31,6 +31,7 @@ extern const struct plan_table drill_plans;
 extern const struct plan_table reshard_plans;
 extern const struct plan_table scale_plans;
 extern const struct plan_table feed_plans;
+extern const struct plan_table hang_plans;
 extern const struct plan_table swarm_plans;
 
 static const struct plan_table *const tables[] = {
@@ -40,7 +41,7 @@ static const struct plan_table *const tables[] = {
     &slow_link_plans,  &placement_plans, &region_plans,    &high_latency_plans,
     &repair_plans,     &checksum_plans,  &catch_up_plans,  &eviction_plans,
     &mirror_plans,     &reshard_plans,   &restore_plans,   &scale_plans,
-    &feed_plans,       &drill_plans,     &swarm_plans,
+    &feed_plans,       &drill_plans,     &hang_plans,      &swarm_plans,
 };
 
 uint32_t plan_count(void)

@@ -380,6 +380,7 @@ static void perform_action(struct machine *m, const struct server_action *a, con
         break;
     case SERVER_EXIT: machine_handle_exit(m, a->code, text); break;
     case SERVER_BUSY_NOTICE: work_add_busy_notice(m, a->conn, a->bytes); break;
+    case SERVER_KEEPALIVE: work_set_keepalive(m, a->conn, a->bytes); break;
     case SERVER_READY:
         proc->is_listening = true;
         proc->is_ready = a->text == NULL;

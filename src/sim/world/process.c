@@ -40,6 +40,7 @@ static struct process *process_new(struct machine *m)
     proc->streams = hmap_new(&w->mem);
     proc->paused_streams = hmap_new(&w->mem);
     proc->busy_notices = hmap_new(&w->mem);
+    proc->keepalives = hmap_new(&w->mem);
     m->process = proc;
     m->n_incarnations++;
     return proc;

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Simulates the time that a server's work takes, and notifies other servers that the server is
- * busy. See work.h. */
+ * busy. Also sends keepalives. See work.h. */
 #include "sim/world/work.h"
 
+#include "peer/peer_state.h"
 #include "sim/checkers/stalls.h"
 #include "sim/world/machine.h"
 
@@ -11,51 +12,103 @@ struct busy_notice {
     bool is_mid_frame; /* The server has sent only a part of its output. */
 };
 
+static struct busy_notice *add_notice(struct world *w, struct hmap *notices, struct conn_id conn,
+                                      struct bytes frame)
+{
+    struct busy_notice *n = mem_alloc_zeroed(&w->mem, sizeof *n);
+
+    n->frame = buf_new(&w->mem);
+    buf_put(&n->frame, frame.at, frame.len);
+    check(hmap_put(notices, conn.v, n) == NULL);
+    return n;
+}
+
 void work_add_busy_notice(struct machine *m, struct conn_id conn, struct bytes notice)
 {
-    if (m->world->plan->work_us == 0) return;
-    struct busy_notice *n = mem_alloc_zeroed(&m->world->mem, sizeof *n);
-
-    n->frame = buf_new(&m->world->mem);
-    buf_put(&n->frame, notice.at, notice.len);
-    check(hmap_put(&m->process->busy_notices, conn.v, n) == NULL);
+    if (m->world->plan->work_us != 0) add_notice(m->world, &m->process->busy_notices, conn, notice);
 }
 
 void work_record_send(struct machine *m, struct conn_id conn, bool is_frame_complete)
 {
-    struct busy_notice *n = hmap_find(&m->process->busy_notices, conn.v);
+    struct busy_notice *notice = hmap_find(&m->process->busy_notices, conn.v);
+    struct busy_notice *keepalive = hmap_find(&m->process->keepalives, conn.v);
 
-    if (n != NULL) n->is_mid_frame = !is_frame_complete;
+    if (notice != NULL) notice->is_mid_frame = !is_frame_complete;
+    if (keepalive != NULL) keepalive->is_mid_frame = !is_frame_complete;
+}
+
+static void free_notice(struct world *w, struct busy_notice *n)
+{
+    buf_free(&n->frame);
+    mem_free(&w->mem, n, sizeof *n);
+}
+
+static void free_notices(struct world *w, struct hmap *notices)
+{
+    uint64_t at = 0, conn;
+    void *value;
+
+    while (hmap_next(notices, &at, &conn, &value))
+        free_notice(w, value);
+    hmap_free(notices);
 }
 
 void work_free_busy_notices(struct world *w, struct process *proc)
 {
-    uint64_t at = 0, conn;
-    void *value;
-
-    while (hmap_next(&proc->busy_notices, &at, &conn, &value)) {
-        struct busy_notice *n = value;
-        buf_free(&n->frame);
-        mem_free(&w->mem, n, sizeof *n);
-    }
-    hmap_free(&proc->busy_notices);
+    free_notices(w, &proc->busy_notices);
+    free_notices(w, &proc->keepalives);
 }
 
-static void send_busy_notices(struct machine *m)
+/* Sends each notice whose connection can take a whole frame, and returns their number. */
+static uint32_t send_notices(struct machine *m, const struct hmap *notices)
 {
     struct net *net = &m->world->net;
     uint64_t at = 0, conn;
+    uint32_t n_sent = 0;
     void *value;
 
-    while (hmap_next(&m->process->busy_notices, &at, &conn, &value)) {
+    while (hmap_next(notices, &at, &conn, &value)) {
         const struct busy_notice *n = value;
         struct net_stream *s = hmap_find(&m->process->streams, conn);
         if (s == NULL || n->is_mid_frame) continue;
         const int side = machine_stream_side(m, s, (struct conn_id){conn});
         if (net_send_space(s, side) < n->frame.len) continue;
         (void)net_send(net, s, side, buf_bytes(&n->frame));
-        m->world->report.marks[MARK_busy_notices]++;
+        m->n_sends++;
+        m->sent_bytes += n->frame.len;
+        n_sent++;
     }
+    return n_sent;
+}
+
+/* Sends the keepalives of a process, unless the process is paused. */
+static void on_keepalive_timer(void *ctx, uint64_t index, uint64_t process_id)
+{
+    struct world *w = ctx;
+    struct machine *m = &w->machines[index];
+
+    if (m->process == NULL || m->process->id != process_id) return;
+    /* A real thread sends as soon as the process continues, so a paused one tries again soon. */
+    const bool is_paused = m->n_pause_faults > 0;
+    if (!is_paused) (void)send_notices(m, &m->process->keepalives);
+    timeline_schedule(&w->time, w->time.now_ns + KEEPALIVE_MS * NS_PER_MS / (is_paused ? 20 : 1),
+                      on_keepalive_timer, w, index, process_id);
+}
+
+void work_set_keepalive(struct machine *m, struct conn_id conn, struct bytes frame)
+{
+    struct world *w = m->world;
+    const struct peer_conn *c = peer_conn_find(m->process->server, conn);
+
+    if (frame.len == 0) {
+        free_notice(w, hmap_remove(&m->process->keepalives, conn.v));
+        return;
+    }
+    if (!m->process->has_keepalive_timer)
+        timeline_schedule(&w->time, w->time.now_ns + KEEPALIVE_MS * NS_PER_MS, on_keepalive_timer,
+                          w, machine_event_key(m), m->process->id);
+    m->process->has_keepalive_timer = true;
+    add_notice(w, &m->process->keepalives, conn, frame)->is_mid_frame = c != NULL && c->is_sending;
 }
 
 static void on_busy_timer(void *ctx, uint64_t index, uint64_t process_id);
@@ -84,7 +137,7 @@ static void on_busy_timer(void *ctx, uint64_t index, uint64_t process_id)
     }
     if (m->n_pause_faults == 0) {
         m->process->unreported_busy_ns += BUSY_NOTICE_MS * NS_PER_MS;
-        send_busy_notices(m);
+        w->report.marks[MARK_busy_notices] += send_notices(m, &m->process->busy_notices);
     }
     schedule_busy_timer(m);
 }

@@ -21,7 +21,9 @@ void work_update_server_time(struct machine *m);
 
 /* Performs a SERVER_BUSY_NOTICE action. */
 void work_add_busy_notice(struct machine *m, struct conn_id conn, struct bytes notice);
+/* Performs a SERVER_KEEPALIVE action, in every plan. */
+void work_set_keepalive(struct machine *m, struct conn_id conn, struct bytes frame);
 /* Records whether the last send on the connection ended with a whole frame. */
 void work_record_send(struct machine *m, struct conn_id conn, bool is_frame_complete);
-/* Frees the busy notices (see SERVER_BUSY_NOTICE) of a process that has ended. */
+/* Frees the busy notices and keepalives of a process that has ended. */
 void work_free_busy_notices(struct world *w, struct process *proc);

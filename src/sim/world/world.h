@@ -146,7 +146,9 @@ struct process {
     uint64_t busy_since_ns, busy_until_ns;
     uint64_t unreported_busy_ns; /* Busy time that has not yet been passed to server_was_busy(). */
     uint64_t charged_work_units;
-    struct hmap busy_notices;              /* Maps a connection id to its busy notice. */
+    struct hmap busy_notices; /* Maps a connection id to its busy notice. */
+    bool has_keepalive_timer;
+    struct hmap keepalives;                /* Maps a connection id to its keepalive. */
     struct shard_work_budget checked_work; /* The work that checkers/stalls.c has checked. */
     /* For each Raft group, the entry that the last iteration left partly applied and
      * without a frozen memtable, or 0. */

@@ -37,6 +37,7 @@ struct fixture {
     struct buf sent[CONNS_MAX]; /* Bytes that the server has sent, by connection id. */
     bool closed[CONNS_MAX];
     bool has_busy_notice[CONNS_MAX];
+    size_t keepalive_bytes[CONNS_MAX];
     struct conn_id dialed;  /* The connection that the server dialed most recently. */
     char last_warning[400]; /* The last warning or error that the server logged. */
 };
@@ -103,6 +104,7 @@ static void perform_action(struct fixture *fx, const struct server_action *a)
         break;
     case SERVER_READY: fx->ready = true; break;
     case SERVER_BUSY_NOTICE: fx->has_busy_notice[a->conn.v % CONNS_MAX] = true; break;
+    case SERVER_KEEPALIVE: fx->keepalive_bytes[a->conn.v % CONNS_MAX] = a->bytes.len; break;
     case SERVER_ROLLBACK:
     case SERVER_CONNECT: fx->dialed = a->conn; break;
     case SERVER_FETCH:
@@ -1226,6 +1228,42 @@ static void busy_notices_keep_a_connection_until_the_limit(void **state)
     fixture_free(fx);
 }
 
+static void keepalives_start_and_stop_on_request(void **state)
+{
+    struct fixture *fx = fixture_new("");
+    const struct frame head = make_header(fx, FRAME_KEEPALIVE);
+    (void)state;
+
+    connect_as_peer(fx, 1);
+    deliver_frame(fx, 1, &head, BYTES_OF("\1"));
+    run_for_ms(fx, 1);
+    assert_int_equal(fx->keepalive_bytes[1], FRAME_HEADER_BYTES);
+    deliver_frame(fx, 1, &head, BYTES_OF("\0"));
+    run_for_ms(fx, 1);
+    assert_int_equal(fx->keepalive_bytes[1], 0);
+    deliver_frame(fx, 1, &head, BYTES_OF("\2"));
+    expect_refused(fx, 1, "malformed keepalive");
+    fixture_free(fx);
+}
+
+/* Keepalives come from another thread, so they do not show that the event loop works. */
+static void keepalives_do_not_keep_a_connection_open(void **state)
+{
+    struct fixture *fx = fixture_new("");
+    const struct frame head = make_header(fx, FRAME_KEEPALIVE);
+    uint64_t seconds = 0;
+    (void)state;
+
+    connect_as_peer(fx, 1);
+    for (; !fx->closed[1] && seconds < 20; seconds++) {
+        deliver_frame(fx, 1, &head, BYTES_OF(""));
+        fx->now.ns += NS_PER_SEC;
+        run_for_ms(fx, 1);
+    }
+    assert_in_range(seconds, 5, 6);
+    fixture_free(fx);
+}
+
 static void malformed_clock_messages_are_refused(void **state)
 {
     static const struct {
@@ -1458,6 +1496,8 @@ int main(void)
         cmocka_unit_test(transfer_extends_request_timeout_up_to_limit),
         cmocka_unit_test(busy_notices_need_their_feature_level),
         cmocka_unit_test(busy_notices_keep_a_connection_until_the_limit),
+        cmocka_unit_test(keepalives_start_and_stop_on_request),
+        cmocka_unit_test(keepalives_do_not_keep_a_connection_open),
         cmocka_unit_test(malformed_clock_messages_are_refused),
         cmocka_unit_test(a_relay_forwards_a_message_or_replies_close),
         cmocka_unit_test(a_tunnel_replaces_direct_connections_and_ends_at_a_gap),

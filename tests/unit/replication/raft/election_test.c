@@ -169,6 +169,55 @@ static void R19_simultaneous_timeouts_elect_one_leader(void **state)
     assert_in_range(elections_max, 1, 12);
 }
 
+/* Two followers whose PreVotes cross after a hang do not split the vote. */
+static void hung_leader_is_replaced_in_one_election(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= 200; seed++) {
+        struct rig a, b;
+        struct rig *const both[] = {&a, &b};
+        struct raft_settings s = rig_settings();
+        s.seed = seed;
+        for (uint32_t i = 0; i < 2; i++) {
+            rig_open(both[i], i + 1, s, (struct raft_start){.config = rig_voters(3)});
+            both[i]->now.ns += NS_PER_SEC;
+            rig_recv_append(both[i], 3, 1, 0, 0, NO_ENTRIES, 0);
+            rig_step(both[i], (struct raft_event){.kind = RAFT_PEER_HUNG, .peer = {3}});
+            both[i]->now.ns += seed % 2 * 50 * NS_PER_MS; /* Both timers expire together. */
+        }
+        const uint64_t began_ns = a.now.ns;
+        assert_int_equal(count_elections_until_leader(&a, &b), 1);
+        assert_in_range(a.now.ns - began_ns, 0, 100 * NS_PER_MS);
+        rig_close(&a);
+        rig_close(&b);
+    }
+}
+
+static void hang_report_ends_neither_lease_promise_nor_async_wait(void **state)
+{
+    enum { PLAIN, OTHER_PEER, LEASE, ASYNC, N_CASES };
+    (void)state;
+    for (int which = 0; which < N_CASES; which++) {
+        struct rig rig;
+        struct raft_config config = rig_voters(3);
+        config.rules.replies_before_commit = which == ASYNC;
+        rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = config});
+        rig.now.ns += NS_PER_SEC;
+        rig_recv(&rig, (struct raft_msg){.kind = RAFT_APPEND,
+                                         .flags = which == LEASE ? RAFT_LEASE : 0,
+                                         .from = {3},
+                                         .term = {1}});
+        rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_HUNG,
+                                           .peer = {which == OTHER_PEER ? 2 : 3}});
+        rig_tick_after(&rig, 990 * NS_PER_MS);
+        assert_int_equal(rig_info(&rig).role == RAFT_PRECANDIDATE, which == PLAIN);
+        rig_recv(&rig, (struct raft_msg){.kind = RAFT_PREVOTE, .from = {2}, .term = {2}});
+        assert_int_equal(rig_last_sent(&rig, RAFT_PREVOTE_REPLY, 2)->flags & RAFT_REJECT,
+                         which == PLAIN ? 0 : RAFT_REJECT);
+        rig_close(&rig);
+    }
+}
+
 /* R20: a follower that is receiving a snapshot, or still writing entries to disk, keeps
  * receiving from its leader and must not start an election. */
 static void R20_busy_follower_does_not_campaign(void **state)
@@ -608,6 +657,8 @@ int main(void)
         cmocka_unit_test(R3_vote_reply_waits_until_vote_is_durable),
         cmocka_unit_test(R4_term_and_vote_are_written_atomically),
         cmocka_unit_test(R19_simultaneous_timeouts_elect_one_leader),
+        cmocka_unit_test(hung_leader_is_replaced_in_one_election),
+        cmocka_unit_test(hang_report_ends_neither_lease_promise_nor_async_wait),
         cmocka_unit_test(R20_busy_follower_does_not_campaign),
         cmocka_unit_test(R8_leader_steps_down_on_any_higher_term_message),
         cmocka_unit_test(R12_R13_stale_vote_replies_are_ignored),

@@ -3,18 +3,24 @@
 
 A client writes every 5 ms through a server that survives, and waits 0.1 s for an answer.  An
 outage is the longest time between two acknowledged writes.  Every acknowledged write must be there
-afterwards.
+afterwards.  A fast failover must not cost elections without a failure, so those are counted too.
 """
 import os
 import signal
+import subprocess
+import sys
 import threading
 import time
 
 from loads import Beside
-from systems import TROUBLE, Cluster, Server, wait_until
+from systems import TROUBLE, Cluster, Etcd, Server, redis_client, wait_until
 
 PACE_S = 0.005
 PATIENCE_S = 0.1
+# A stopped server stays stopped for at least this long, however soon it is replaced.  sennit takes
+# a pause of less than a second for jitter, and waits longer for that server during the next minute.
+HANG_S = 1.5
+SPINNERS_PER_CPU = 8
 
 
 class Writer:
@@ -88,6 +94,7 @@ def lose_leader(cluster: Cluster, number: int) -> tuple[float, int]:
         leader.stop(number)
         leader.start()
     else:
+        time.sleep(max(0.0, began + HANG_S - time.monotonic()))
         os.kill(leader.process.pid, signal.SIGCONT)
     leader.wait_ready()
     cluster.rejoin(leader)
@@ -113,3 +120,30 @@ def hand_over(cluster: Cluster) -> tuple[float, int]:
         wait_until(lambda: cluster.leader() is target, 30, f"{target.name} as leader")
         writer.wait_write()
     return writer.outage_s(began), writer.count_lost()
+
+
+def sum_terms(cluster: Cluster) -> int:
+    """Returns the sum of the Raft terms of all groups, which each election raises."""
+    leader = cluster.wait_leader()
+    if isinstance(cluster, Etcd):
+        return int(cluster.status(leader)["raftTerm"])
+    with redis_client(leader) as c:
+        rows = [dict(zip(row[::2], row[1::2])) for row in c.execute_command("SHARD", "LIST")]
+    return sum(max(row.get(b"term") or 0 for row in rows if row[b"shard"] == shard)
+               for shard in {row[b"shard"] for row in rows})
+
+
+def count_false_elections(cluster: Cluster, seconds: float) -> int:
+    """Counts the elections while 50 clients write, and other processes compete for every CPU."""
+    leader = settled_leader(cluster)
+    before = sum_terms(cluster)
+    spinners = [subprocess.Popen([sys.executable, "-c", "while True: pass"])
+                for _ in range(SPINNERS_PER_CPU * len(os.sched_getaffinity(0)))]
+    try:
+        with Beside(cluster, leader):
+            time.sleep(seconds)
+    finally:
+        for spinner in spinners:
+            spinner.kill()
+            spinner.wait()
+    return sum_terms(cluster) - before

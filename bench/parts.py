@@ -475,6 +475,10 @@ def measure_failover(run: Run) -> None:
     measure_faults(run, (("kill -9", failover.kill, (3, 20)),
                          ("SIGSTOP", failover.stand_still, (0, 5)),
                          ("hand-over under load", failover.hand_over, (0, 5))))
+    if not run.quick:
+        run.add("elections without a failure, CPUs overloaded", "in 60 s", LESS,
+                run.each(1, lambda cluster: failover.count_false_elections(cluster, 60)),
+                drawn=False)
 
 
 def measure_lost_server(run: Run) -> None:

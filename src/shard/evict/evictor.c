@@ -10,14 +10,14 @@
 #include "shard/rtt.h"
 
 enum {
-    PATIENCE_MS = 600, /* In addition to PATIENCE_ROUND_TRIPS. */
+    PATIENCE_MS = 600,
     PATIENCE_ROUND_TRIPS = 2,
     RANK_MAX = 3, /* A longer wait would make writes fail with OOM before the takeover. */
 };
 
 static uint64_t patience_ns(const struct shard *s)
 {
-    return PATIENCE_MS * NS_PER_MS + PATIENCE_ROUND_TRIPS * shard_rtt_ns(s);
+    return rtt_timeout_ns(PATIENCE_MS * NS_PER_MS, PATIENCE_ROUND_TRIPS, shard_rtt_ns(s));
 }
 
 static bool is_working_peer(const struct causal_peer_status *peer)

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Hashes, sets, sorted sets and lists that every server writes (MODE multi)."""
+import random
 import re
 
 import pytest
@@ -128,6 +129,37 @@ def test_under_lww_a_del_takes_older_elements_from_behind_a_partition(make_clust
     wait_until(lambda: all(server.ask("SMEMBERS", "m:k") == [b"later"] for server in cluster),
                60, "the older elements are gone")
     wait_until(lambda: cache.get(b"m:k", "SCARD") == 1, what="a client's cache is told")
+    cluster.wait_equal_digests("m")
+
+
+def test_pipelined_writes_to_a_large_hash_reach_every_replica_and_its_disk(make_cluster):
+    """The pages of such a hash are searched ahead of the commands, and changed in place."""
+    cluster = make_cluster(2, args=("--request-timeout", "30s"))
+    create(cluster, "m", "REPLICAS", 2)
+    rng = random.Random(1)
+    model = {b"%d" % i: b"0" for i in range(25000)}
+    assert cluster[0].ask("HSET", "m:h", *(x for pair in model.items() for x in pair)) == len(model)
+    for server in cluster:
+        meet(cluster, ["m"])
+        commands, replies = [], []
+        for _ in range(8000):
+            field, value = b"%d" % rng.randrange(28000), b"%d" % rng.randrange(300)
+            if rng.random() < 0.1:
+                commands.append(("HDEL", "m:h", field))
+                replies.append(int(model.pop(field, None) is not None))
+            else:
+                commands.append(("HSET", "m:h", field, value))
+                replies.append(int(field not in model))
+                model[field] = value
+        with server.conn(timeout=30) as c:
+            assert c.pipeline(commands) == replies
+    meet(cluster, ["m"])
+    cluster[1].kill9()
+    cluster.restart(cluster[1])
+    meet(cluster, ["m"])
+    for server in cluster:
+        words = server.ask("HGETALL", "m:h")
+        assert dict(zip(words[::2], words[1::2])) == model
     cluster.wait_equal_digests("m")
 
 

@@ -27,6 +27,8 @@ enum {
     FINE_TIMER_MIN_NS = 250000,
     /* The core gets the current time again if one iteration has taken this long. */
     TIME_REFRESH_MS = 20,
+    /* An iteration with more actions than this sends to the peers before the clients. */
+    PEERS_FIRST_ACTIONS = 8,
 };
 
 struct instant loop_now(const struct loop *loop)
@@ -300,21 +302,37 @@ static void perform_action(struct loop *loop, const struct server_action *a)
     }
 }
 
+/* Adds a SERVER_SEND action to the current batch of sends. */
+static void batch_send(struct loop *loop, const struct server_action *a)
+{
+    struct host_conn *c = hmap_find(&loop->net.conns, a->conn.v);
+
+    if (c != NULL && c->kind == CONN_PEER) busy_thread_pause_keepalives(loop->busy, c);
+    if (c != NULL)
+        conn_send(c, a->bytes);
+    else if (loop->io == NULL || !io_proxy_send(loop->io, a->conn, a->bytes))
+        return;
+    loop->has_more_output = loop->has_more_output || a->has_more;
+}
+
 /* Performs all SERVER_SEND actions of an iteration. Each connection has at most one,
- * because the core waits for server_on_sent() before the next send. */
+ * because the core waits for server_on_sent() before the next send.
+ *
+ * The core lists the clients first, which is best for a few replies. A hundred replies take as long
+ * as a disk sync, though. The messages to the peers then go first, so that the followers sync the
+ * next entries meanwhile. A server sends its messages on the connections that it has dialed. */
 static void perform_sends(struct loop *loop, const struct server_actions *actions)
 {
+    const bool are_peers_first = actions->n > PEERS_FIRST_ACTIONS && loop->net.n_peers > 0;
+
+    for (uint32_t i = 0; are_peers_first && i < actions->n; i++) {
+        const struct server_action *a = &actions->at[i];
+        if (a->kind == SERVER_SEND && conn_id_is_dialed(a->conn)) batch_send(loop, a);
+    }
     for (uint32_t i = 0; i < actions->n; i++) {
         const struct server_action *a = &actions->at[i];
-        if (a->kind != SERVER_SEND) continue;
-        struct host_conn *c = hmap_find(&loop->net.conns, a->conn.v);
-
-        if (c != NULL && c->kind == CONN_PEER) busy_thread_pause_keepalives(loop->busy, c);
-        if (c != NULL)
-            conn_send(c, a->bytes);
-        else if (loop->io == NULL || !io_proxy_send(loop->io, a->conn, a->bytes))
-            continue;
-        loop->has_more_output = loop->has_more_output || a->has_more;
+        if (a->kind == SERVER_SEND && !(are_peers_first && conn_id_is_dialed(a->conn)))
+            batch_send(loop, a);
     }
     net_flush_sends(&loop->net);
 }

@@ -100,9 +100,14 @@ static void on_deadline_timer(uv_timer_t *timer)
 
 /* ---- creating and closing ---- */
 
+bool conn_id_is_dialed(struct conn_id id)
+{
+    return id.v % 2 == 0;
+}
+
 bool conn_is_dialed(const struct host_conn *c)
 {
-    return c->id.v % 2 == 0;
+    return conn_id_is_dialed(c->id);
 }
 
 static bool is_accepted_peer(const struct host_conn *c)

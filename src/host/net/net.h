@@ -181,7 +181,8 @@ void net_report_failures(struct net *net);
 
 /* Creates a connection in the state CONN_DIALING, and adds it to net->conns. */
 struct host_conn *conn_new(struct net *net, struct conn_id id, enum conn_kind kind);
-/* Returns whether this server opened the connection. */
+/* These functions return whether this server opened the connection. */
+bool conn_id_is_dialed(struct conn_id id);
 bool conn_is_dialed(const struct host_conn *c);
 /* Returns whether the other side is a Redis client. */
 bool conn_is_client(const struct host_conn *c);

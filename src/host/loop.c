@@ -5,6 +5,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,6 +16,7 @@
 #include <unistd.h>
 
 #include "base/file_error.h"
+#include "base/minmax.h"
 #include "host/loop_state.h"
 #include "host/os/allocation.h"
 #include "host/os/clock.h"
@@ -96,13 +98,6 @@ bool loop_begin_event(struct loop *loop, const char *what, uint64_t a, uint64_t 
     return true;
 }
 
-static void on_wake_timer(uv_timer_t *timer)
-{
-    struct loop *loop = timer->data;
-
-    loop->has_pending_work = true;
-}
-
 static void on_fine_timer(struct loop *loop)
 {
     uint64_t n_expirations;
@@ -116,9 +111,9 @@ static void on_fine_timer(struct loop *loop)
 
 /* Arms the sub-millisecond timer. A timer that is already set to an earlier time is left
  * alone, because the iteration that it triggers sets the next timer. */
-static void arm_fine_timer(struct loop *loop, struct instant wake)
+static void arm_fine_timer(struct loop *loop, struct instant wake, struct instant now)
 {
-    const uint64_t earliest = loop_now(loop).ns + FINE_TIMER_MIN_NS;
+    const uint64_t earliest = now.ns + FINE_TIMER_MIN_NS;
     const uint64_t at = loop->start_ns + (wake.ns < earliest ? earliest : wake.ns);
     const struct itimerspec spec = {
         .it_value = {(time_t)(at / NS_PER_SEC), (long)(at % NS_PER_SEC)},
@@ -129,22 +124,17 @@ static void arm_fine_timer(struct loop *loop, struct instant wake)
     loop->fine_timer_at_ns = at;
 }
 
-static void schedule_wakeup(struct loop *loop, struct instant wake)
+/* Arranges for the core's next iteration to begin at `wake`, unless an event comes first. */
+static void schedule_wakeup(struct loop *loop, struct instant wake, struct instant now)
 {
-    const struct instant now = loop_now(loop);
-
-    if (wake.ns == 0) {
-        uv_timer_stop(&loop->wake_timer);
-    } else if (wake.ns <= now.ns) {
+    loop->wake_at.ns = 0;
+    if (wake.ns == 0) return;
+    if (wake.ns <= now.ns)
         loop->has_pending_work = true;
-    } else if (wake.ns < now.ns + NS_PER_MS) {
-        uv_timer_stop(&loop->wake_timer);
-        arm_fine_timer(loop, wake);
-    } else {
-        uv_update_time(&loop->uv);
-        uv_timer_start(&loop->wake_timer, on_wake_timer,
-                       (wake.ns - now.ns + NS_PER_MS - 1) / NS_PER_MS, 0);
-    }
+    else if (wake.ns < now.ns + NS_PER_MS)
+        arm_fine_timer(loop, wake, now);
+    else
+        loop->wake_at = wake;
 }
 
 /* Logs the slowest recent event loop iteration (stall), if the rate limit in stall_log.h
@@ -192,7 +182,7 @@ static void begin_exit(struct loop *loop, const struct server_action *a)
     http_listener_close(loop);
     admin_socket_close(loop);
     loop->has_pending_work = false;
-    uv_timer_stop(&loop->wake_timer);
+    loop->wake_at.ns = 0;
     uv_timer_stop(&loop->rollback_retry_timer);
 }
 
@@ -400,10 +390,9 @@ static void report_action_results(struct loop *loop)
 
 /* Reports the duration of this iteration to the core, and logs a slow iteration so that
  * the operator can see why clients waited. */
-static void record_iteration_time(struct loop *loop)
+static void record_iteration_time(struct loop *loop, uint64_t now_ns)
 {
     const struct stopwatch *w = &loop->stopwatch;
-    const uint64_t now_ns = loop_now(loop).ns;
     const uint64_t took_ns = stopwatch_end(&loop->stopwatch, now_ns, clock_coarse_ns());
 
     server_record_iteration_time(loop->server, took_ns);
@@ -425,7 +414,6 @@ static void end_iteration(struct loop *loop)
     server_end_iteration(loop->server, &actions);
     trace_record_event(&loop->trace, "turn", actions.n, actions.wake_at.ns);
     loop->is_in_iteration = false;
-    schedule_wakeup(loop, actions.wake_at);
 
     submit_wal_ops(loop, &actions);
     stopwatch_begin_step(&loop->stopwatch, "sending", clock_coarse_ns());
@@ -442,7 +430,11 @@ static void end_iteration(struct loop *loop)
         wal_thread_write_inline(loop->wal);
         stopwatch_begin_step(&loop->stopwatch, "writing the log", clock_coarse_ns());
     }
-    if (!loop->is_exiting) record_iteration_time(loop);
+    if (!loop->is_exiting) {
+        const struct instant now = loop_now(loop);
+        schedule_wakeup(loop, actions.wake_at, now);
+        record_iteration_time(loop, now.ns);
+    }
     busy_thread_set_in_iteration(loop->busy, false);
     report_action_results(loop);
     if (loop->members != NULL) members_file_update(loop->members, loop->server);
@@ -454,9 +446,8 @@ static void end_iteration(struct loop *loop)
 static void deliver_thread_results(struct loop *loop)
 {
     struct job_result done;
-    uint64_t counter, tag;
+    uint64_t tag;
 
-    if (read(loop->done_fd, &counter, sizeof counter) != (ssize_t)sizeof counter) return;
     deliver_wal_results(loop, loop->wal);
     deliver_wal_results(loop, loop->wal_syncer);
     deliver_wal_results(loop, loop->segment_creator);
@@ -530,6 +521,24 @@ static void wake_event_loop(void *ctx)
 
 /* ---- polling ---- */
 
+/* Returns how long the loop may sleep, or -1 if only an event can end the sleep. */
+static int sleep_limit_ms(struct loop *loop)
+{
+    if (loop->has_pending_work || loop->net.tls.has_runnable_handshakes ||
+        (loop->io != NULL && !io_proxy_may_sleep(loop->io)))
+        return 0;
+    int uv_ms = uv_backend_timeout(&loop->uv);
+    if (uv_ms > 0) {
+        uv_update_time(&loop->uv);
+        uv_ms = uv_backend_timeout(&loop->uv);
+    }
+    if (loop->wake_at.ns == 0) return uv_ms;
+
+    const uint64_t now_ns = min_u64(loop_now(loop).ns, loop->wake_at.ns);
+    const uint64_t core_ms = (loop->wake_at.ns - now_ns + NS_PER_MS - 1) / NS_PER_MS;
+    return (int)min_u64(core_ms, uv_ms < 0 ? INT_MAX : (uint64_t)uv_ms);
+}
+
 /* Waits for events and passes them to the core. Does not sleep if work is pending.
  * Returns true if libuv has events to process. */
 static bool poll_events(struct loop *loop)
@@ -539,11 +548,9 @@ static bool poll_events(struct loop *loop)
     bool has_uv_events = false, has_thread_results = false, has_timer_fired = false;
     uint32_t n_conns = 0;
 
-    uv_update_time(&loop->uv);
-    const bool has_work = loop->has_pending_work || loop->net.tls.has_runnable_handshakes ||
-                          (loop->io != NULL && !io_proxy_may_sleep(loop->io));
     const int n = epoll_wait(loop->epoll_fd, ready, (int)loop->net.events_max,
-                             has_work ? 0 : uv_backend_timeout(&loop->uv));
+                             sleep_limit_ms(loop));
+    uv_update_time(&loop->uv);
     for (int i = 0; i < n; i++) {
         void *source = ready[i].data.ptr;
         if (source == &loop->uv)
@@ -560,6 +567,8 @@ static bool poll_events(struct loop *loop)
     if (loop->io != NULL) io_proxy_receive(loop->io);
     if (has_thread_results) deliver_thread_results(loop);
     if (has_timer_fired) on_fine_timer(loop);
+    if (!loop->has_pending_work && loop->wake_at.ns != 0)
+        loop->has_pending_work = loop->wake_at.ns <= loop_now(loop).ns;
     return has_uv_events;
 }
 
@@ -569,13 +578,8 @@ static bool poll_events(struct loop *loop)
  * descriptors to watch. */
 static void run_loop_once(struct loop *loop)
 {
-    bool should_run_uv = poll_events(loop);
-
-    if (!should_run_uv) {
-        uv_update_time(&loop->uv);
-        should_run_uv = uv_backend_timeout(&loop->uv) == 0;
-    }
-    if (should_run_uv) (void)uv_run(&loop->uv, UV_RUN_NOWAIT);
+    if (poll_events(loop) || uv_backend_timeout(&loop->uv) == 0)
+        (void)uv_run(&loop->uv, UV_RUN_NOWAIT);
     if (loop->has_pending_work) end_iteration(loop);
     if (loop->has_pending_work && loop->writes_wal_inline)
         /* The event loop has just written to the WAL itself. Replies may be waiting for
@@ -591,12 +595,11 @@ static void init_uv_handles(struct loop *loop)
 {
     uv_loop_t *uv = &loop->uv;
 
-    check(uv_timer_init(uv, &loop->wake_timer) == 0);
     check(uv_timer_init(uv, &loop->rollback_retry_timer) == 0);
     check(uv_signal_init(uv, &loop->sigterm) == 0);
     check(uv_signal_init(uv, &loop->sigint) == 0);
     check(uv_signal_init(uv, &loop->sighup) == 0);
-    loop->wake_timer.data = loop->rollback_retry_timer.data = loop;
+    loop->rollback_retry_timer.data = loop;
     loop->sigterm.data = loop->sigint.data = loop->sighup.data = loop;
 }
 
@@ -608,6 +611,17 @@ static bool add_to_epoll(struct loop *loop, int fd, void *what)
     struct epoll_event event = {.events = EPOLLIN, .data.ptr = what};
 
     return fd >= 0 && epoll_ctl(loop->epoll_fd, EPOLL_CTL_ADD, fd, &event) == 0;
+}
+
+/* Creates an eventfd with which other threads wake the loop, and stores it in `fd`. Returns false
+ * with errno set on failure. The event is edge-triggered, which saves the system call that resets
+ * an eventfd. */
+static bool open_wakeup_fd(struct loop *loop, int *fd)
+{
+    struct epoll_event event = {.events = EPOLLIN | EPOLLET, .data.ptr = fd};
+
+    *fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
+    return *fd >= 0 && epoll_ctl(loop->epoll_fd, EPOLL_CTL_ADD, *fd, &event) == 0;
 }
 
 void loop_prepare_process(void)
@@ -636,21 +650,15 @@ static int open_loop_descriptors(struct loop *loop)
      * timer's expiry times. */
     loop->fine_timer_fd = timerfd_create(CLOCK_BOOTTIME, TFD_CLOEXEC | TFD_NONBLOCK);
     if (!add_to_epoll(loop, loop->fine_timer_fd, &loop->fine_timer_fd)) return errno;
-    loop->done_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
-    if (!add_to_epoll(loop, loop->done_fd, &loop->done_fd)) return errno;
+    if (!open_wakeup_fd(loop, &loop->done_fd)) return errno;
     return add_to_epoll(loop, uv_backend_fd(&loop->uv), &loop->uv) ? 0 : errno;
 }
 
 /* Starts the threads of --io-threads. Returns false with errno set on failure. */
 static bool start_io_threads(struct loop *loop, const struct loop_config *config)
 {
-    /* The event is edge-triggered, which saves the system call that resets an eventfd. */
-    struct epoll_event event = {.events = EPOLLIN | EPOLLET, .data.ptr = &loop->io_fd};
-
     if (config->settings->io_threads == 1) return true;
-    loop->io_fd = eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK);
-    if (loop->io_fd < 0 || epoll_ctl(loop->epoll_fd, EPOLL_CTL_ADD, loop->io_fd, &event) != 0)
-        return false;
+    if (!open_wakeup_fd(loop, &loop->io_fd)) return false;
     loop->io = io_proxy_new(loop, config->settings, config->tls, loop->io_fd, IO_MUTANT_NONE);
     return loop->io != NULL && io_proxy_start(loop->io);
 }

@@ -71,9 +71,11 @@ struct loop {
     struct listeners client_listeners[N_CLIENT_PORTS], peer_listeners;
     struct http_listener http;
     struct admin_socket admin;
-    uv_timer_t wake_timer, rollback_retry_timer;
-    /* A timerfd for delays below one millisecond, which is the resolution of libuv's
-     * timers. */
+    uv_timer_t rollback_retry_timer;
+    /* The time at which the core wants its next iteration. 0 if the core has no timer, or if
+     * `fine_timer_fd` is armed for that time. */
+    struct instant wake_at;
+    /* A timerfd for delays below one millisecond, which is the resolution of epoll_wait(). */
     int fine_timer_fd;
     /* Time at which `fine_timer_fd` fires, by clock_monotonic_ns(). 0 if the timer is not armed. */
     uint64_t fine_timer_at_ns;

@@ -653,7 +653,8 @@ static void begin_call(struct wal *wal, struct instant now)
     wal_trim_read_buffers(wal);
     wal->recovery.n_records = 0;
     /* After a failed recovery, the host may still be reading into the recovery's buffers. */
-    if (wal->is_open_reported && wal->phase != WAL_RECOVERY_FAILED) wal_recover_free(wal);
+    if (wal->recovery.n_found > 0 && wal->is_open_reported && wal->phase != WAL_RECOVERY_FAILED)
+        wal_recover_free(wal);
 }
 
 static void finish_call(struct wal *wal, uint64_t id_from, struct wal_out *out)

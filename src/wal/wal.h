@@ -153,8 +153,9 @@ enum {
     WAL_NOTE_BYTES = 64,
     WAL_INDEX_EVERY = 64,
     WAL_SYNC_BYTES = 16 << 20,
-    /* This much unsynced data starts a background sync, which keeps each sync short. */
-    WAL_BACKGROUND_SYNC_BYTES = 8 << 20,
+    /* This much unsynced data starts a background sync. That keeps each sync short, and the two
+     * buffers with copies of such data small. */
+    WAL_BACKGROUND_SYNC_BYTES = 2 << 20,
     /* With more unsynced data than this, the next batch is synced even if all its records
      * allow a delayed sync (`lazy`). */
     WAL_UNSYNCED_BYTES_MAX = 32 << 20,

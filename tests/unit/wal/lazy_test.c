@@ -143,7 +143,7 @@ static void burst_memory_is_freed_after_sync(void **state)
         world_append(w, &record);
         world_run(w);
     }
-    assert_true(w->mem.used > before + (3 << 20));
+    assert_true(w->mem.used > before + WAL_BACKGROUND_SYNC_BYTES);
     world_run_until_watermark(w);
     assert_true(w->mem.used < before + (1 << 20));
     world_free(w);

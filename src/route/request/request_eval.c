@@ -19,13 +19,27 @@ enum { PAXOS_READ_RETRIES_MAX = 3 };
 static_assert((int)FORWARD_DEDUP_MAX == (int)SHARD_REQUEST_ID_MAX,
               "a forwarded request id must not be truncated");
 
+/* Returns the size of the one allocation that holds all arrays of `d`. */
+static size_t decoded_arrays_bytes(const struct decoded_request *d)
+{
+    return d->n_watches * sizeof *d->watches + d->n_all_args * sizeof *d->all_args +
+           d->n_commands * (sizeof *d->commands + sizeof *d->args + sizeof *d->n_args);
+}
+
+/* Allocates the arrays of `d`. The array with the smallest alignment comes last. */
+static void allocate_decoded_arrays(struct server *s, struct decoded_request *d)
+{
+    d->watches = mem_alloc_zeroed(s->mem, decoded_arrays_bytes(d));
+    if (d->n_commands == 0) return;
+    d->all_args = (void *)(d->watches + d->n_watches);
+    d->commands = (void *)(d->all_args + d->n_all_args);
+    d->args = (void *)(d->commands + d->n_commands);
+    d->n_args = (void *)(d->args + d->n_commands);
+}
+
 void decoded_request_free(struct server *s, struct decoded_request *d)
 {
-    mem_free(s->mem, d->commands, d->n_commands * sizeof *d->commands);
-    mem_free(s->mem, d->args, d->n_commands * sizeof *d->args);
-    mem_free(s->mem, d->n_args, d->n_commands * sizeof *d->n_args);
-    mem_free(s->mem, d->all_args, d->n_all_args * sizeof *d->all_args);
-    mem_free(s->mem, d->watches, d->n_watches * sizeof *d->watches);
+    mem_free(s->mem, d->watches, decoded_arrays_bytes(d));
 }
 
 bool request_decode(struct server *s, struct forward f, struct decoded_request *d)
@@ -44,15 +58,12 @@ bool request_decode(struct server *s, struct forward f, struct decoded_request *
     for (uint32_t i = 0; i < f.n_commands; i++) {
         const uint32_t n = forward_peek_n_args(&counting_pass);
         d->n_all_args += n;
+        if (i + 1 == f.n_commands) break;
         struct bytes *at = n <= 64 ? stack_args : mem_alloc(s->mem, n * sizeof *at);
         forward_next_command(&counting_pass, at);
         if (at != stack_args) mem_free(s->mem, at, n * sizeof *at);
     }
-    d->commands = mem_alloc_zeroed(s->mem, d->n_commands * sizeof *d->commands);
-    d->args = mem_alloc_zeroed(s->mem, d->n_commands * sizeof *d->args);
-    d->n_args = mem_alloc_zeroed(s->mem, d->n_commands * sizeof *d->n_args);
-    d->all_args = mem_alloc_zeroed(s->mem, d->n_all_args * sizeof *d->all_args);
-    d->watches = mem_alloc_zeroed(s->mem, d->n_watches * sizeof *d->watches);
+    allocate_decoded_arrays(s, d);
 
     for (uint32_t i = 0; i < d->n_watches; i++) {
         forward_next_watch(&f, &w);

@@ -420,6 +420,8 @@ struct plan {
     uint32_t work_us;
     /* Some commands of the workload in heavy_commands.c take longer than busy-timeout. */
     bool endless_commands;
+    /* Odd seeds set hang-timeout to 0, because hang detection hides the slower timeouts. */
+    bool varies_hang_timeout;
     bool contended_reads; /* One client of the workload in cross_shard_contention.c only reads. */
     uint32_t client_memory_bytes; /* maxmemory-clients, or 0 for the default. */
     struct plan_reshard reshard;

@@ -158,6 +158,7 @@ static void draw_machine_settings(struct world *w, struct machine *m)
     const bool large = (w->plan->traits & (PLAN_LARGE_VALUES | PLAN_MEDIUM_VALUES)) != 0;
 
     *l = server_limits_default();
+    if (w->plan->varies_hang_timeout && w->seed % 2 == 1) l->hang_timeout_ns = 0;
     if (w->plan->measures_speed) return;
     draw_snapshot_limits(w, m);
     l->wal_segment_bytes = pick_random(&p, small, tight ? 2 : 4);

@@ -24,7 +24,7 @@ static const struct plan plans[] = {
         .name = "far-learner",
         .about = "the leader hangs in a shard with nearby voters and a learner at 600 ms",
         COMMON, .machines = 4, .regions = "aaab", .link = {.rtt_ms = 600}, .faults_ms = 4000,
-        .workload = &workload_wan_learner,
+        .workload = &workload_wan_learner, .varies_hang_timeout = true,
         .faults = {{FAULT_PAUSE, 1, 1, 4000, 4500, 1, 1}},
         .policies = {"MODE raft REGIONS eu:3,us:1"},
     },

@@ -201,7 +201,7 @@ static const struct plan plans[] = {
     {
         .name = "idle",
         .about = "56 mostly idle shards: kills, partitions, pauses and dropped frames",
-        .machines = 3, .shards = 56, .faults_ms = 25000,
+        .machines = 3, .shards = 56, .faults_ms = 25000, .varies_hang_timeout = true,
         .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 5000,
         .faults = {
             {FAULT_KILL, 1, 5, 50, 6000, 0, 0}, {FAULT_PARTITION, 0, 3, 500, 6000, 0, 0},

@@ -9,7 +9,9 @@
 #include "crdt/bulk_write.h"
 #include "data/collection/collection.h"
 #include "mem_test_alloc.h"
+#include "meta/meta.h"
 #include "shard/multi/site.h"
+#include "shard/reshard/logical/source.h"
 #include "shard/shard_world.h"
 
 static struct shard_world *three_sites_with_conflict_policy(enum policy_conflict conflict)
@@ -342,6 +344,28 @@ static void restart_counts_string_that_replaced_collection(void **state)
     shards_free(w);
 }
 
+/* A state transfer adds writes without advancing the log index, by which the sending replica of a
+ * resharding decides that its copy is complete. */
+static void state_transfer_outdates_the_copy_of_a_resharding(void **state)
+{
+    struct shard_world *w = three_crdt_sites();
+    struct shard *receiver = w->replicas[3].shard;
+    static const struct meta meta = {.reshard.phase = RESHARD_COPYING};
+    struct logical_source copy = {.current_index = {1}};
+    struct reshard_source source = {.logical = &copy};
+    (void)state;
+
+    settle_and_partition_sites(w, true);
+    write_until_logs_truncate(w);
+    receiver->config.meta = &meta;
+    receiver->reshard.source = &source;
+    settle_and_partition_sites(w, false);
+    receiver->reshard.source = NULL;
+    assert_true(w->replicas[3].counts.snapshots_installed > 0);
+    assert_int_equal(copy.current_index.v, 0);
+    shards_free(w);
+}
+
 static void overwrite_fields(struct shard_world *w, int n_fields, int round)
 {
     for (int i = 0; i < n_fields; i++) {
@@ -527,6 +551,7 @@ int main(void)
         cmocka_unit_test(digest_detects_change_of_one_element),
         cmocka_unit_test(busy_collection_removes_tombstones_also_after_restart),
         cmocka_unit_test(restart_counts_string_that_replaced_collection),
+        cmocka_unit_test(state_transfer_outdates_the_copy_of_a_resharding),
         cmocka_unit_test(overwrites_in_place_survive_checkpoints_and_restarts),
         cmocka_unit_test(record_keeps_any_times_and_any_number_of_writers),
         cmocka_unit_test(discarded_bulk_write_does_not_block_other_scans),

@@ -18,6 +18,7 @@
 #include "shard/term_history.h"
 #include "shard/time/commit_clock.h"
 #include "store/disk/verification.h"
+#include "store/probe_expiry.h"
 
 /* Applying entries sends an event to the Raft core, which then needs another event loop
  * iteration. If that iteration is not urgent, it is scheduled with this delay. Under load
@@ -669,8 +670,9 @@ static struct instant earlier_wake(struct instant a, struct instant b)
 
 /* Frees the buffers of an idle shard. Returns false if more memory remains to be freed.
  * The work is spread over several iterations, so that other shards are not delayed. */
-static bool free_idle_memory(struct shard *s, const struct shard_out *out)
+static bool free_idle_memory(struct shard *s, struct shard_out *out)
 {
+    out->wake = earlier_wake(out->wake, store_expire_probes(s->store, s->now));
     const bool is_memory_freed = raft_shrink_idle(s->raft) && store_trim_idle(s->store);
 
     if (s->outbox.n_queue > 0 || s->wal.n_pending > 0) return is_memory_freed;

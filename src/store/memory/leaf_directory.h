@@ -7,7 +7,7 @@
  *
  * A directory learns from searches, and changes of the tree do not update it. The caller must
  * therefore verify each result. A directory takes about 1 byte for each element, and is freed
- * when the shard is idle. */
+ * when the shard is idle (probe_expiry.h). */
 #pragma once
 
 #include "data/collection/collection.h"

@@ -3,6 +3,7 @@
 #include "store/memory/page_probe.h"
 
 #include "store/memory/leaf_directory.h"
+#include "store/probe_expiry.h"
 
 enum {
     /* A collection with fewer elements than this stays in the CPU cache, and gets no probes. */
@@ -16,6 +17,7 @@ enum {
      * in the CPU cache. */
     COLD_LEVEL_MAX = 1,
     CACHE_LINE = 64,
+    UNUSED_MS_MAX = 1000,
 };
 
 struct probed_tree {
@@ -48,6 +50,8 @@ struct page_probes {
     const struct node *record;
     struct probed_tree tree;
     struct leaf_directories directories;
+    /* When store_expire_probes() frees this state, or 0 if it was used since that call. */
+    struct instant expires_at;
     uint32_t n;
     struct page_probe at[PROBES_MAX];
 };
@@ -253,6 +257,7 @@ bool page_probe_select_tree(struct store *s, const struct node *record)
     if (cache->probes == NULL)
         cache->probes = mem_alloc_zeroed(s->config.mem, sizeof *cache->probes);
     cache->probes->record = record;
+    cache->probes->expires_at.ns = 0;
     cache->probes->tree = (struct probed_tree){c.id, c.tree.root, store_page_position(s, c.id, 0),
                                                leaf_directory_open(&cache->probes->directories,
                                                                    s->config.mem, c.id,
@@ -310,4 +315,17 @@ void page_probes_free(struct store *s)
     if (q == NULL) return;
     leaf_directories_free(&q->directories, s->config.mem);
     mem_free(s->config.mem, q, sizeof *q);
+    s->collection_cache.data->probes = NULL;
+}
+
+struct instant store_expire_probes(struct store *s, struct instant now)
+{
+    const struct collection_cache_data *cache = s->collection_cache.data;
+
+    if (cache == NULL || cache->probes == NULL) return (struct instant){0};
+    struct instant *expires_at = &cache->probes->expires_at;
+    if (expires_at->ns == 0) expires_at->ns = now.ns + UNUSED_MS_MAX * NS_PER_MS;
+    if (now.ns < expires_at->ns) return *expires_at;
+    page_probes_free(s);
+    return (struct instant){0};
 }

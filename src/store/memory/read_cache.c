@@ -342,7 +342,9 @@ bool store_trim_idle(struct store *s)
 {
     if (s->is_pinned) return false;
     s->node_memory.is_idle = true;
-    collection_cache_free(s);
+    /* Reads may still use the probes. store_expire_probes() frees them. */
+    if (s->collection_cache.data == NULL || s->collection_cache.data->probes == NULL)
+        collection_cache_free(s);
     update_cache_size(s);
     compact_nodes(s, STEPS_PER_IDLE_CALL);
     chunk_pool_shrink(&s->chunk_pool, 1);

@@ -17,6 +17,7 @@
 #include "store/disk/kv_memory.h"
 #include "store/last_lookup.h"
 #include "store/memory/page_undo.h"
+#include "store/probe_expiry.h"
 
 enum { KEYS = 12, ENTRIES_MAX = 1 << 16 };
 
@@ -663,6 +664,25 @@ static void run_batch(struct pages_fixture *w, const struct random_command *batc
     store_commit(w->store, (struct log_index){w->index - 1});
 }
 
+/* A shard that only serves reads counts as idle, and must keep its directories of leaves. */
+static void assert_probes_outlast_reads(struct pages_fixture *w)
+{
+    const struct resp_peeked read = {BYTES_OF("HGET"), BYTES_OF("h"), BYTES_OF("1"), BYTES_OF("1")};
+    struct instant now = {1}, wake = {0};
+
+    for (uint32_t i = 0; i < 5; i++, now.ns += 600 * NS_PER_MS) {
+        store_prefetch_command(w->store, &read);
+        store_finish_prefetch(w->store);
+        wake = store_expire_probes(w->store, now);
+        assert_true(wake.ns > now.ns);
+        (void)store_trim_idle(w->store);
+        assert_int_equal(store_expire_probes(w->store, now).ns, wake.ns);
+    }
+    const size_t used = w->mem.used;
+    assert_int_equal(store_expire_probes(w->store, wake).ns, 0);
+    assert_true(w->mem.used < used);
+}
+
 static void prefetching_changes_no_result(void **state)
 {
     enum { BATCH = 40, FILLED = 44000, ALL = FILLED + 8000 };
@@ -691,6 +711,7 @@ static void prefetching_changes_no_result(void **state)
     store_commit(reference->store, (struct log_index){reference->index});
     store_verify(w->store);
     assert_same_digest(w, reference);
+    assert_probes_outlast_reads(w);
     buf_free(&got);
     buf_free(&wanted);
     pages_fixture_free(w);

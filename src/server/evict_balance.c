@@ -179,11 +179,11 @@ static void begin_round(struct server *s, struct evict_pool *p)
     if (c.accepts_writes) {
         p->timeout_at.ns = s->now.ns + REPLY_TIMEOUT_MS * NS_PER_MS + 2 * peers_rtt_max_ns(s);
         p->has_scores = limit > 0 && p->n_shards > 1 && pool_may_evict(s, p->id) &&
-                        (c.bytes > limit || (c.lacks_replica && p->total_bytes > limit));
+                        (c.bytes > limit || (c.has_remote_shard && p->total_bytes > limit));
         if (s->meta.cluster.feature_level < META_FEATURE_EVICT_POOLS) {
-            if (c.lacks_replica)
+            if (c.has_remote_shard)
                 p->gather = gather_start_with_records(s, REPORT_GET_REPLICAS, p->id, BYTES_OF(""));
-        } else if (p->has_scores || c.lacks_replica) {
+        } else if (p->has_scores || c.has_remote_shard) {
             request_summaries(s, p, &c);
         }
     }

@@ -29,7 +29,7 @@ static void list_keyspace(struct server *s, uint32_t keyspace, uint32_t pool,
         struct pool_shard entry = {.summary.group = shard->group};
         if (replica == NULL && pool == EVICT_POOL_SERVER) continue;
         if (replica == NULL) {
-            c->lacks_replica = true;
+            c->has_remote_shard = true;
         } else if (shard_summarize_size(replica, s->now, &entry.summary)) {
             entry.accepts_writes = entry.has_summary = true;
             entry.evictor = s->identity.server;

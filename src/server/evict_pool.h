@@ -10,10 +10,10 @@
 bool evict_pool_of_keyspace(const struct meta_keyspace *k, uint32_t *pool);
 
 struct pool_contents {
-    struct buf shards;   /* A struct pool_shard for each shard. */
-    bool accepts_writes; /* One of the local replicas accepts writes. */
-    bool lacks_replica;  /* This server has no replica of one of the shards. */
-    uint64_t bytes;      /* The data size of the local replicas. */
+    struct buf shards;     /* A struct pool_shard for each shard. */
+    bool accepts_writes;   /* One of the local replicas accepts writes. */
+    bool has_remote_shard; /* This server has no replica of one of the shards. */
+    uint64_t bytes;        /* The data size of the local replicas. */
 };
 
 /* Lists the shards of a pool, with the sizes of the local replicas and with the summaries of the

@@ -26,7 +26,7 @@ bool compute_handles_command(const struct command *c)
 struct sources { /* The keys that a command reads, in the order of its arguments. */
     struct mem *mem;
     uint32_t n, cap;
-    bool lacks_sizes; /* A size class has not been fetched yet. */
+    bool has_unknown_size; /* A size class has not been fetched yet. */
     struct source {
         struct bytes key;
         int64_t size_class; /* From TXSIZE. */
@@ -88,7 +88,7 @@ static uint32_t choose_base_source(struct txn_plan *p, struct sources *s, enum b
         struct source *source = &s->at[i];
         const struct bytes reply = txn_plan_add_read(p, guess,
                                                      PLAN_ARGS(BYTES_OF("TXSIZE"), source->key));
-        s->lacks_sizes |= reply.len == 0;
+        s->has_unknown_size |= reply.len == 0;
         if (!reply_read_int(reply, &source->size_class)) source->size_class = 0;
         if (how == BASE_SMALLEST && source->size_class < s->at[base].size_class) base = i;
     }
@@ -148,7 +148,7 @@ static uint32_t fetch_sources(struct txn_plan *p, const struct plan_client_comma
         return 0;
     }
     const uint32_t base = choose_base_source(p, s, command_base_rule(c), &filters);
-    if (s->lacks_sizes) return base;
+    if (s->has_unknown_size) return base;
     fetch_entire_source(p, &s->at[base], needs_reply || filters);
     if (filters && s->at[base].dump.len == 0) return base;
     struct cursor in = cursor_of(s->at[base].dump);

@@ -10,23 +10,23 @@
 
 enum { USAGE_RECORDS_MAX = 1024 }; /* The most uses that one server reports. */
 
-struct verdict {
+struct consequence {
     const char *result, *reason; /* Both are NULL if the use works as in MODE raft. */
 };
 
-static struct verdict fails(const char *reason)
+static struct consequence fails(const char *reason)
 {
-    return (struct verdict){"fails", reason};
+    return (struct consequence){"fails", reason};
 }
 
-static struct verdict may_fail(const char *reason)
+static struct consequence may_fail(const char *reason)
 {
-    return (struct verdict){"may fail", reason};
+    return (struct consequence){"may fail", reason};
 }
 
-static struct verdict may_succeed_twice(const char *reason)
+static struct consequence may_succeed_twice(const char *reason)
 {
-    return (struct verdict){"may succeed twice", reason};
+    return (struct consequence){"may succeed twice", reason};
 }
 
 /* ---- the rules ---- */
@@ -39,7 +39,7 @@ static bool delivers_element(const struct command *c)
            c->id == COMMAND_JSON_ARRPOP;
 }
 
-static struct verdict judge_call(const struct command *c, const struct policy *p)
+static struct consequence consequence_of_call(const struct command *c, const struct policy *p)
 {
     const bool uses_siblings = c->id == COMMAND_VGET || c->id == COMMAND_VSET ||
                                c->id == COMMAND_VDEL;
@@ -49,36 +49,37 @@ static struct verdict judge_call(const struct command *c, const struct policy *p
     if (uses_siblings && p->mode != MODE_MULTI) return fails("only MODE multi has siblings");
     if (p->mode == MODE_PAXOS && strcmp(c->group, "stream") == 0)
         return fails("MODE paxos has no streams");
-    if (p->mode != MODE_MULTI) return (struct verdict){NULL, NULL};
+    if (p->mode != MODE_MULTI) return (struct consequence){NULL, NULL};
     if ((c->flags & (CF_WRITE | CF_SHARD)) == (CF_WRITE | CF_SHARD) && !site_can_merge_command(c))
         return fails("MODE multi cannot merge concurrent executions of this command");
     if (c->id == COMMAND_XREAD)
-        return (struct verdict){"may skip entries", "another replica's entry can arrive with an "
-                                                    "older ID; use a consumer group"};
-    if (!delivers_element(c)) return (struct verdict){NULL, NULL};
+        return (struct consequence){"may skip entries",
+                                    "another replica's entry can arrive with an "
+                                    "older ID; use a consumer group"};
+    if (!delivers_element(c)) return (struct consequence){NULL, NULL};
     return p->strict && (c->flags & CF_BLOCKING) != 0 && strcmp(c->group, "stream") != 0
                ? fails("STRICT refuses blocking pops")
                : may_succeed_twice("two replicas can deliver the same element");
 }
 
-static struct verdict judge_key_layout(enum usage_kind kind, const struct policy *p)
+static struct consequence consequence_of_key_layout(enum usage_kind kind, const struct policy *p)
 {
-    if (policy_has_capability(p, CAPABILITY_TRANSACTIONS)) return (struct verdict){NULL, NULL};
+    if (policy_has_capability(p, CAPABILITY_TRANSACTIONS)) return (struct consequence){NULL, NULL};
     if (kind == USAGE_OTHER_KEYSPACE)
         return fails("the keys are in several keyspaces, which requires MODE raft or primary");
     if (p->mode == MODE_PAXOS) return fails("the keys are in several hash slots; use a hash tag");
-    if (p->shards == 1) return (struct verdict){NULL, NULL};
+    if (p->shards == 1) return (struct consequence){NULL, NULL};
     return kind == USAGE_SEVERAL_SHARDS
                ? fails("the keys are in several shards; use a hash tag, or SHARDS 1")
                : may_fail("the keys can be in several shards; use a hash tag, or SHARDS 1");
 }
 
-static struct verdict judge_use(const struct command *c, enum usage_kind kind,
-                                const struct policy *p)
+static struct consequence consequence_of_use(const struct command *c, enum usage_kind kind,
+                                             const struct policy *p)
 {
-    if (kind == USAGE_CALL) return judge_call(c, p);
-    if (kind >= USAGE_SEVERAL_SLOTS) return judge_key_layout(kind, p);
-    if (p->mode != MODE_MULTI) return (struct verdict){NULL, NULL};
+    if (kind == USAGE_CALL) return consequence_of_call(c, p);
+    if (kind >= USAGE_SEVERAL_SLOTS) return consequence_of_key_layout(kind, p);
+    if (p->mode != MODE_MULTI) return (struct consequence){NULL, NULL};
     if (kind == USAGE_SET_IF_ABSENT)
         return p->strict ? fails("STRICT refuses set-if-absent writes")
                          : may_succeed_twice("two replicas can both find the key absent");
@@ -100,7 +101,7 @@ void preview_init(struct server *s)
         uint8_t *watched = &s->keyspace_stats.usage.watched[id];
 
         for (enum policy_mode mode = 1; mode < MODE_END; mode++)
-            if (judge_call(c, &(struct policy){.mode = mode}).result != NULL)
+            if (consequence_of_call(c, &(struct policy){.mode = mode}).result != NULL)
                 *watched |= USAGE_WATCH_CALLS;
         if (!command_is_script(c) && (c->next_key != NULL || c->last_key != c->first_key))
             *watched |= USAGE_WATCH_SLOTS;
@@ -132,17 +133,17 @@ bool preview_encode_usage(const struct server *s, uint32_t keyspace, struct buf 
 
 struct finding {
     struct status_usage use;
-    struct verdict verdict;
+    struct consequence consequence;
 };
 
 static int compare_findings(const void *a, const void *b)
 {
     const struct finding *x = a, *y = b;
-    int order = strcmp(x->verdict.result, y->verdict.result);
+    int order = strcmp(x->consequence.result, y->consequence.result);
 
     if (order == 0) order = bytes_compare(x->use.script, y->use.script);
     if (order == 0) order = bytes_compare(x->use.command, y->use.command);
-    return order != 0 ? order : strcmp(x->verdict.reason, y->verdict.reason);
+    return order != 0 ? order : strcmp(x->consequence.reason, y->consequence.reason);
 }
 
 static void collect_findings(struct bytes records, const struct policy *after, struct buf *out)
@@ -154,8 +155,8 @@ static void collect_findings(struct bytes records, const struct policy *after, s
         const struct status_usage use = record.as.usage;
         const struct command *c = command_by_name(use.command);
         if (c == NULL || use.kind == 0 || use.kind >= USAGE_KIND_END) continue;
-        const struct finding f = {use, judge_use(c, (enum usage_kind)use.kind, after)};
-        if (f.verdict.result != NULL) buf_put(out, &f, sizeof f);
+        const struct finding f = {use, consequence_of_use(c, (enum usage_kind)use.kind, after)};
+        if (f.consequence.result != NULL) buf_put(out, &f, sizeof f);
     }
 }
 
@@ -183,8 +184,8 @@ void preview_reply_commands(struct server *s, const struct gather *g, const stru
         reply_bulk_str(reply, "script");
         reply_bulk(reply, all[i].use.script);
         reply_map_field_uint(reply, "calls", all[i].use.count);
-        reply_map_field_str(reply, "result", all[i].verdict.result);
-        reply_map_field_str(reply, "reason", all[i].verdict.reason);
+        reply_map_field_str(reply, "result", all[i].consequence.result);
+        reply_map_field_str(reply, "reason", all[i].consequence.reason);
     }
     buf_free(&memory);
 }

@@ -27,10 +27,10 @@ enum {
     ATTEMPTS_MAX = 3,
 };
 
-enum verdict {
-    VERDICT_SAME = 1,
-    VERDICT_UNKNOWN, /* A save has reset the source's count of writes. */
-    VERDICT_FAILED,  /* The cause has been printed. */
+enum comparison {
+    COMPARISON_SAME = 1,
+    COMPARISON_UNKNOWN, /* A save has reset the source's count of writes. */
+    COMPARISON_FAILED,  /* The cause has been printed. */
 };
 
 struct scan_switch {
@@ -104,9 +104,9 @@ static bool try_to_freeze(struct scan_switch *w)
     return true;
 }
 
-static enum verdict check_no_writes(struct scan_switch *w)
+static enum comparison check_no_writes(struct scan_switch *w)
 {
-    enum verdict verdict = VERDICT_SAME;
+    enum comparison result = COMPARISON_SAME;
 
     for (uint32_t i = 0; i < w->session->n_masters; i++) {
         struct import_source *source = &w->session->masters[i].source;
@@ -114,19 +114,19 @@ static enum verdict check_no_writes(struct scan_switch *w)
         struct server_state now;
         if (!inspect_read_state(source, &now)) {
             source_print_error(source);
-            return VERDICT_FAILED;
+            return COMPARISON_FAILED;
         }
         if (w->is_frozen) continue;
         if (now.saves != before->saves) {
-            verdict = VERDICT_UNKNOWN;
+            result = COMPARISON_UNKNOWN;
         } else if (now.n_unsaved_writes != before->n_unsaved_writes) {
             print_problem("%s still changes; stop all clients that write to it, and run --switch "
                           "again",
                           source->address);
-            return VERDICT_FAILED;
+            return COMPARISON_FAILED;
         }
     }
-    return verdict;
+    return result;
 }
 
 static bool compare_master(struct scan_switch *w, const struct switch_master *m)
@@ -156,21 +156,21 @@ static bool compare_master(struct scan_switch *w, const struct switch_master *m)
 }
 
 /* Runs step 3. Checks for writes before the comparison too, because that may take long. */
-static enum verdict verify_copy(struct scan_switch *w)
+static enum comparison verify_copy(struct scan_switch *w)
 {
     struct switch_session *s = w->session;
 
-    if (!read_states(w)) return VERDICT_FAILED;
+    if (!read_states(w)) return COMPARISON_FAILED;
     const uint64_t quiet_end_ms = clock_ms() + (w->is_frozen ? 0 : QUIET_MIN_MS);
-    if (!wait_for_import(s)) return VERDICT_FAILED;
+    if (!wait_for_import(s)) return COMPARISON_FAILED;
     const uint64_t now = clock_ms();
     if (now < quiet_end_ms) sleep_ms((unsigned)(quiet_end_ms - now));
-    const enum verdict early = check_no_writes(w);
-    if (early != VERDICT_SAME) return early;
+    const enum comparison early = check_no_writes(w);
+    if (early != COMPARISON_SAME) return early;
     w->counts = (struct compare_counts){0};
     for (uint32_t i = 0; i < s->n_masters; i++)
-        if (!compare_master(w, &s->masters[i])) return VERDICT_FAILED;
-    return is_interrupted() ? VERDICT_FAILED : check_no_writes(w);
+        if (!compare_master(w, &s->masters[i])) return COMPARISON_FAILED;
+    return is_interrupted() ? COMPARISON_FAILED : check_no_writes(w);
 }
 
 static bool check_both_sides(struct switch_session *s)
@@ -182,20 +182,20 @@ static bool check_both_sides(struct switch_session *s)
 static bool prepare_and_verify(struct scan_switch *w)
 {
     struct switch_session *s = w->session;
-    enum verdict verdict = VERDICT_UNKNOWN;
+    enum comparison result = COMPARISON_UNKNOWN;
 
     if (!read_states(w) || !wait_for_import(s) || !check_both_sides(s) || !try_to_freeze(w))
         return false;
     if (!w->is_frozen && w->states[0].n_unsaved_writes < 0)
         print_warning("INFO lacks rdb_changes_since_last_save, so only the comparison can show "
                       "that the source still changes");
-    for (int i = 0; i < ATTEMPTS_MAX && verdict == VERDICT_UNKNOWN; i++)
-        verdict = verify_copy(w);
-    if (verdict == VERDICT_UNKNOWN)
+    for (int i = 0; i < ATTEMPTS_MAX && result == COMPARISON_UNKNOWN; i++)
+        result = verify_copy(w);
+    if (result == COMPARISON_UNKNOWN)
         print_problem("the source has saved its data during each of %d comparisons, which can hide "
                       "writes; stop all writers, and run --switch again",
                       ATTEMPTS_MAX);
-    return verdict == VERDICT_SAME && check_both_sides(s);
+    return result == COMPARISON_SAME && check_both_sides(s);
 }
 
 /* Makes the source writable again, and sennit read-only if the promotion `has_begun`. */
@@ -250,7 +250,7 @@ static bool run_switch(struct scan_switch *w)
     sigaction(SIGINT, &action, NULL);
     sigaction(SIGTERM, &action, NULL);
     if (!prepare_and_verify(w)) return undo_switch(s, has_begun);
-    return promote_sennit(s) && (check_no_writes(w) == VERDICT_SAME || undo_switch(s, true));
+    return promote_sennit(s) && (check_no_writes(w) == COMPARISON_SAME || undo_switch(s, true));
 }
 
 static void print_result(const struct scan_switch *w, uint64_t elapsed_ms)

@@ -272,8 +272,8 @@ struct raft_election {
     struct instant leader_contact_at;
     /* True if the leader is presumed dead, for example because its connection broke. */
     bool leader_lost;
-    bool
-        leader_hung; /* True if the leader of this term was reported hung and has not sent since. */
+    /* True if the leader of this term was reported hung and has not sent since. */
+    bool leader_hung;
     /* True if this replica has let an election timeout pass without campaigning
      * (raft_settings.is_unfit) since it last had a leader. */
     bool campaign_skipped;

@@ -22,7 +22,7 @@ struct evictor {
     bool defers;                  /* Another replica evicts. Always false for a leader. */
     bool has_taken_over;          /* V2 above. */
     struct server_id expected;    /* The server that probably evicts, if `defers` is set. */
-    struct instant waiting_since; /* Since when writes have waited in vain, or 0. */
+    struct instant waiting_since; /* Since when writes have waited for an eviction, or 0. */
     /* The last eviction by a replica with a lower id. */
     struct server_id last_from;
     struct instant last_at;

@@ -509,10 +509,8 @@ static void start_transfer_io(struct shard *s, struct site_receiver *t, struct s
     }
 }
 
-/* Ends a state transfer by switching the shard's in-memory state to the new, merged
- * store. On disk, the storage engine has already replaced the old store. */
-/* Makes a resharding that this replica sends read the feed again. The resharding otherwise judges
- * by the log index, which a transfer does not advance, and would end without the transferred
+/* Makes a resharding that this replica sends read the feed again. The resharding otherwise relies
+ * on the log index, which a transfer does not advance, and would end without the transferred
  * writes. The feed reports that these writes are not in the log, and the resharding restarts. */
 static void outdate_resharding_copy(struct shard *s)
 {
@@ -521,6 +519,8 @@ static void outdate_resharding_copy(struct shard *s)
     if (source != NULL && source->logical != NULL) source->logical->current_index.v = 0;
 }
 
+/* Ends a state transfer by switching the shard's in-memory state to the new, merged
+ * store. On disk, the storage engine has already replaced the old store. */
 static void switch_to_merged_store(struct shard *s, struct site_receiver *t)
 {
     struct store *const store = s->store;

@@ -86,7 +86,7 @@ struct compiler {
     struct cursor *in;
     struct buf *code, *unescaped;
     enum state state;
-    bool lacks_dot;
+    bool omits_dot;
     size_t open_count, type_count;
     struct open_construct open[OPEN_MAX];
     /* An open construct holds at most one complete operand, and a function's last argument. */
@@ -168,9 +168,9 @@ static const char *compile_segment(struct compiler *c)
     struct cursor start = *c->in;
     struct bytes name;
 
-    if (!c->lacks_dot) json_skip_space(c->in);
-    const bool has_dot = c->lacks_dot || json_skip_byte(c->in, '.');
-    c->lacks_dot = false;
+    if (!c->omits_dot) json_skip_space(c->in);
+    const bool has_dot = c->omits_dot || json_skip_byte(c->in, '.');
+    c->omits_dot = false;
     if (has_dot && json_skip_byte(c->in, '.')) {
         emit(c, JSON_OP_DESCEND);
         set_plural(c);
@@ -418,7 +418,7 @@ static const char *compile_after_operand(struct compiler *c)
     return problem;
 }
 
-const char *json_program_compile(struct json_path *path, struct cursor *in, bool lacks_dot)
+const char *json_program_compile(struct json_path *path, struct cursor *in, bool omits_dot)
 {
     struct mem *mem = path->unescaped.mem;
     const char *problem = NULL;
@@ -428,7 +428,7 @@ const char *json_program_compile(struct json_path *path, struct cursor *in, bool
     struct compiler c = {.in = in,
                          .code = &path->program->instructions,
                          .unescaped = &path->unescaped,
-                         .lacks_dot = lacks_dot};
+                         .omits_dot = omits_dot};
 
     start_path(&c, JSON_OP_ROOT);
     while (problem == NULL && c.state != AT_END) {

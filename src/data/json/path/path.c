@@ -21,13 +21,13 @@ static void add_step(struct json_path *path, const struct json_step *step)
 }
 
 /* Returns false if the path is not static, or is invalid. */
-static bool parse_static_steps(struct json_path *path, struct cursor in, bool lacks_dot)
+static bool parse_static_steps(struct json_path *path, struct cursor in, bool omits_dot)
 {
-    for (; in.at < in.end || lacks_dot; lacks_dot = false) {
+    for (; in.at < in.end || omits_dot; omits_dot = false) {
         struct json_step step = {.is_name = true};
 
-        if (!lacks_dot) json_skip_space(&in);
-        const bool has_dot = lacks_dot || json_skip_byte(&in, '.');
+        if (!omits_dot) json_skip_space(&in);
+        const bool has_dot = omits_dot || json_skip_byte(&in, '.');
         if (json_skip_byte(&in, '[')) {
             json_skip_space(&in);
             if (!json_is_at_step(&in) || json_read_step(&in, &path->unescaped, &step) != NULL)
@@ -63,15 +63,15 @@ bool json_path_parse(struct json_path *path, struct bytes text, struct mem *mem,
     path->step_count = 0;
     path->steps = path->unescaped = buf_new(mem);
     path->program = NULL;
-    const bool lacks_dot = path->is_legacy && !bytes_start_with(text, ".");
-    path->is_static = bytes_equal(text, BYTES_OF(".")) || parse_static_steps(path, in, lacks_dot);
+    const bool omits_dot = path->is_legacy && !bytes_start_with(text, ".");
+    path->is_static = bytes_equal(text, BYTES_OF(".")) || parse_static_steps(path, in, omits_dot);
     if (path->is_static) return true;
 
     json_path_free(path);
     path->step_count = 0;
     const char *problem = text.len > JSON_PATH_BYTES_MAX
                               ? "the path is too long: at most 65536 bytes"
-                              : json_program_compile(path, &in, lacks_dot);
+                              : json_program_compile(path, &in, omits_dot);
     if (problem == NULL) return true;
     error->is_out_of_memory = false;
     snprintf(error->text, sizeof error->text, "invalid JSONPath at position %zu: %s",

@@ -92,9 +92,9 @@ struct json_program {
 };
 
 /* Compiles the segments of a path into `path->program`. `in` starts after the "$". A legacy path
- * such as `a.b` has no dot before its first name, which `lacks_dot` says. Returns NULL, or a
+ * such as `a.b` has no dot before its first name, which `omits_dot` says. Returns NULL, or a
  * description of the problem at the cursor. */
-const char *json_program_compile(struct json_path *path, struct cursor *in, bool lacks_dot);
+const char *json_program_compile(struct json_path *path, struct cursor *in, bool omits_dot);
 void json_program_free(struct json_program *program);
 /* Runs a program. The arguments and the result are those of json_path_find(), and `matches` holds
  * the location of the root. */

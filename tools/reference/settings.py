@@ -24,7 +24,8 @@ GROUPS = {
     "TLS": r"tls-.*",
     "Memory and storage": r"memory|maxmemory-policy|wal-.*|scrub-.*|memtable-.*|read-cache-.*"
                           r"|log-bytes-.*",
-    "Replication": r"(request|busy)-timeout|max-clock-skew|replace-after|transfer-rate|compress",
+    "Replication": r"(request|busy|hang)-timeout|max-clock-skew|replace-after|transfer-rate"
+                   r"|compress",
     "Backup and standby": r"(backup|mirror)-.*",
     "Logs": r"log-level|(audit|slowlog|acllog|latency)-.*",
     "Clients": r".*",

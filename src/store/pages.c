@@ -28,11 +28,17 @@ struct page_writer {
 
 static NOT_INLINED void cache_first_page_position(struct collection_cache *h, struct tree_id id)
 {
+    uint64_t position = h->previous_first_position;
     uint8_t key[PAGE_KEY_BYTES];
 
-    page_key_encode(key, id, 0);
+    if (position == 0 || h->previous_tree.entry != id.entry || h->previous_tree.nth != id.nth) {
+        page_key_encode(key, id, 0);
+        position = page_position_of((struct bytes){key, sizeof key}).v;
+    }
+    h->previous_tree = h->last_tree;
+    h->previous_first_position = h->first_page_position;
     h->last_tree = id;
-    h->first_page_position = page_position_of((struct bytes){key, sizeof key}).v;
+    h->first_page_position = position;
 }
 
 uint64_t store_page_position(struct store *s, struct tree_id id, uint64_t number)

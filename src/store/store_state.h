@@ -230,6 +230,9 @@ struct collection_cache_data {
     struct tree_search_cache search_cache;
     /* The last search paths in the two trees that a write to a CRDT collection changes. */
     struct tree_cached_path cells_path, elements_path;
+    /* A CRDT collection was opened, so this is MODE multi. In other modes, a record's metadata
+     * says nothing about its value. */
+    bool has_crdt_collections;
     struct page_probes *probes; /* The queue of memory/page_probe.h, or NULL. */
     struct buf encoded;         /* A buffer for encoding the record of a collection. */
 };
@@ -242,6 +245,9 @@ struct collection_cache {
     struct tree_id last_tree;
     /* The sort position of page 0 of `last_tree`, or 0 if not computed yet. */
     uint64_t first_page_position;
+    /* The same for the tree before that. A write to a CRDT collection uses two trees in turn. */
+    struct tree_id previous_tree;
+    uint64_t previous_first_position;
     /* The sort position of the key of the collection that was looked up last. */
     uint64_t last_record_position;
 };
@@ -580,6 +586,9 @@ void read_cache_add_record(struct store *s, uint64_t position, struct bytes key,
 /* Marks the committed key version `n` as dead (its memory is reclaimable) after a newer
  * version has replaced it. */
 void read_cache_mark_dead(struct store *s, struct node *n);
+/* Adds the committed version `n`, which is only in the read cache, to the memtable. The caller then
+ * changes `n` in place and gives it a new log index. */
+void read_cache_move_to_memtable(struct store *s, struct node *n);
 /* Compacts the memory of committed data by a few steps. `nodes` is the number of key
  * versions just committed, and the work is proportional to that number. */
 void read_cache_compact_after_commit(struct store *s, uint32_t nodes);

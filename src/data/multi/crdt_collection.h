@@ -174,6 +174,9 @@ struct crdt_collection_pages {
     void (*free_tree_later)(void *ctx, struct tree_id id);
     /* The cached search paths for the tree of cells and for all other trees. Both may be NULL. */
     struct tree_cached_path *cells_path, *elements_path;
+    /* These two are as in struct tree_pages. Either both or neither are NULL. */
+    struct tree_search_cache *search_cache;
+    struct bytes (*peek)(void *ctx, struct tree_id id, uint64_t number);
     void *ctx;
 };
 
@@ -287,6 +290,8 @@ bool crdt_collection_to_visible_item(struct item *item, int64_t now_ms);
 bool crdt_collection_is_decodable(struct bytes value);
 /* Returns whether the CRDT collection in an item's value has a cell for a string. */
 bool crdt_collection_has_string_cell(struct bytes value);
+/* Returns the tree of cells in an item's value, in the form that collection_open() takes. */
+struct bytes crdt_collection_stored_cells(struct bytes value);
 /* Returns whether the key has any element or a string value, and so counts in the shard's
  * number of keys. The key's TTL is ignored, so the result does not depend on the clock.
  * cell_counts_as_key() is the same test for a plain string. */

@@ -118,6 +118,11 @@ bool crdt_collection_has_string_cell(struct bytes value)
     return value.len > 0 && (value.at[0] & RECORD_STRING_MASK) != STRING_NONE;
 }
 
+struct bytes crdt_collection_stored_cells(struct bytes value)
+{
+    return load_blob(&(struct cursor){value.at + 1, value.at + value.len});
+}
+
 /* Returns whether the collection has elements that have not expired. */
 static bool has_live_elements(const struct stored_type *t, enum item_type type, int64_t now_ms)
 {
@@ -160,6 +165,13 @@ static struct bytes find_page(void *ctx, uint64_t number)
     const struct crdt_collection_tree *t = ctx;
 
     return t->owner->pages.find(t->owner->pages.ctx, t->c.id, number);
+}
+
+static struct bytes peek_page(void *ctx, uint64_t number)
+{
+    const struct crdt_collection_tree *t = ctx;
+
+    return t->owner->pages.peek(t->owner->pages.ctx, t->c.id, number);
 }
 
 /* Stores a page of one of the trees. A tree gets an ID only when its first page is stored. */
@@ -228,6 +240,9 @@ void crdt_tree_open(struct crdt_collection *b, struct crdt_collection_tree *t, s
                                    .own_path = t == &b->cells ? b->pages.cells_path
                                                               : b->pages.elements_path};
     collection_open(&t->c, value, &t->pages, b->mem);
+    if (t->c.tree.last_page_number == 0 || b->pages.peek == NULL) return;
+    t->pages.search_cache = b->pages.search_cache;
+    t->pages.peek = peek_page;
 }
 
 void crdt_tree_encode(const struct crdt_collection_tree *t, struct buf *out)

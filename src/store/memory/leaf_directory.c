@@ -42,8 +42,8 @@ static bool reset_directory(struct leaf_directory *d, struct mem *mem, struct tr
 {
     if (!mem_has_space(mem, directory_bytes(bits))) return false;
     if (d->cells != NULL) mem_free(mem, d->cells, directory_bytes(d->bits));
-    *d = (struct leaf_directory){id, CREDIT_MAX, bits,
-                                 mem_alloc_zeroed(mem, directory_bytes(bits))};
+    *d = (struct leaf_directory){id, CREDIT_MAX, bits, mem_alloc_zeroed(mem, directory_bytes(bits)),
+                                 0};
     return true;
 }
 
@@ -94,21 +94,23 @@ uint64_t leaf_directory_find(const struct leaf_directory *d, uint32_t hash)
 
 /* Returns the hash in the key at position `at`. A key outside of the index by name counts as the
  * lowest or the highest hash. */
-static uint32_t hash_of_entry(const struct page *leaf, uint32_t at)
+static uint32_t hash_of_entry(const struct leaf_directory *d, const struct page *leaf, uint32_t at)
 {
     const struct page_entry e = page_entry_at(leaf, at);
-    uint8_t key[PART_NAME_OFFSET];
+    const size_t part_at = d->type_byte != 0;
+    uint8_t key[1 + PART_NAME_OFFSET];
 
-    if (leaf->prefix.len + e.suffix.len < sizeof key) return 0;
-    page_copy_key_start(leaf, &e, key, sizeof key);
-    if (key[0] != PART_FIELDS) return key[0] < PART_FIELDS ? 0 : UINT32_MAX;
-    return load_u32be(key + 1);
+    if (leaf->prefix.len + e.suffix.len < part_at + PART_NAME_OFFSET) return 0;
+    page_copy_key_start(leaf, &e, key, part_at + PART_NAME_OFFSET);
+    if (part_at > 0 && key[0] != d->type_byte) return key[0] < d->type_byte ? 0 : UINT32_MAX;
+    if (key[part_at] != PART_FIELDS) return key[part_at] < PART_FIELDS ? 0 : UINT32_MAX;
+    return load_u32be(key + part_at + 1);
 }
 
 void leaf_directory_add(struct leaf_directory *d, const struct page *leaf, uint64_t number)
 {
     if (leaf->n < LEAF_ENTRIES_MIN || number >> NUMBER_BITS != 0) return;
-    const uint32_t low = hash_of_entry(leaf, 0), high = hash_of_entry(leaf, leaf->n - 1);
+    const uint32_t low = hash_of_entry(d, leaf, 0), high = hash_of_entry(d, leaf, leaf->n - 1);
     const uint32_t first = cell_of(d, low), last = cell_of(d, high);
 
     if (first >= last || last - first > CELLS_PER_LEAF_MAX) return;

@@ -18,6 +18,9 @@ struct leaf_directory {
     uint32_t credit;
     uint32_t bits; /* There are 2^bits cells. */
     uint32_t *cells;
+    /* In the tree of a CRDT collection's cells, keys start with an additional byte for their type.
+     * The caller then sets this field to that byte after leaf_directory_open(). Otherwise 0. */
+    uint8_t type_byte;
 };
 
 /* The directories of the most used trees of a store. All zeros is a valid initial state. */

@@ -2,6 +2,7 @@
 /* Runs the searches that prefetch the pages of large collections. See page_probe.h. */
 #include "store/memory/page_probe.h"
 
+#include "data/multi/crdt_collection.h"
 #include "store/memory/leaf_directory.h"
 #include "store/probe_expiry.h"
 
@@ -25,6 +26,7 @@ struct probed_tree {
     struct bytes root;
     uint64_t first_page_position;
     struct leaf_directory *directory; /* May be NULL. */
+    uint8_t type_byte;                /* See struct leaf_directory. */
 };
 
 enum probe_step {
@@ -48,7 +50,9 @@ struct page_probe {
 struct page_probes {
     /* The selected tree and its record. `record` is NULL between batches. */
     const struct node *record;
+    enum item_type type;
     struct probed_tree tree;
+    struct probed_tree cells; /* The root is empty unless the record is a CRDT collection. */
     struct leaf_directories directories;
     /* When store_expire_probes() frees this state, or 0 if it was used since that call. */
     struct instant expires_at;
@@ -213,7 +217,7 @@ static uint32_t run_round(struct store *s, struct page_probe **waiting, uint32_t
 
 static uint32_t name_hash(const struct page_probe *p)
 {
-    return load_u32be(p->key + 1);
+    return load_u32be(p->key + 1 + (p->tree.type_byte != 0));
 }
 
 /* Finds the first page that the probe has to wait for. Returns as descend() does. */
@@ -243,44 +247,76 @@ static void run_probes(struct store *s, struct page_probes *q)
 
 /* ---- the interface ---- */
 
-bool page_probe_select_tree(struct store *s, const struct node *record)
+static struct probed_tree open_tree(struct store *s, const struct collection *c, uint64_t n_names,
+                                    uint8_t type_byte)
 {
-    struct collection_cache_data *cache = collection_cache_get_or_create(s);
-    struct collection c;
+    struct leaf_directory *directory = leaf_directory_open(
+        &s->collection_cache.data->probes->directories, s->config.mem, c->id, n_names);
 
-    if (cache->probes != NULL && cache->probes->record == record) return true;
-    const enum item_type type = node_type(record);
-    if (type != ITEM_HASH && type != ITEM_SET && type != ITEM_ZSET) return false;
-    if (record->meta_len > 0 || UNLIKELY(s->quarantine != NULL)) return false;
-    collection_open(&c, node_value(record), NULL, NULL);
-    if (c.tree.count < ELEMENTS_MIN) return false;
-    if (cache->probes == NULL)
-        cache->probes = mem_alloc_zeroed(s->config.mem, sizeof *cache->probes);
-    cache->probes->record = record;
-    cache->probes->expires_at.ns = 0;
-    cache->probes->tree = (struct probed_tree){c.id, c.tree.root, store_page_position(s, c.id, 0),
-                                               leaf_directory_open(&cache->probes->directories,
-                                                                   s->config.mem, c.id,
-                                                                   collection_count(&c, type))};
-    return true;
+    if (directory != NULL) directory->type_byte = type_byte;
+    return (struct probed_tree){c->id, c->tree.root, store_page_position(s, c->id, 0), directory,
+                                type_byte};
 }
 
-/* Returns a new probe in the selected tree. */
-static struct page_probe *add_probe(struct store *s)
+/* Opens the tree of cells if `record` is a CRDT collection with many cells. Then sets *item to the
+ * collection that commands see. */
+static bool open_large_cells(const struct store *s, const struct node *record,
+                             struct collection *cells, struct item *item)
+{
+    if (!s->collection_cache.data->has_crdt_collections ||
+        !meta_is_crdt_collection(node_meta(record)))
+        return false;
+    collection_open(cells, crdt_collection_stored_cells(item->value), NULL, NULL);
+    return cells->tree.count >= ELEMENTS_MIN / 2 && crdt_collection_to_visible_item(item, 0);
+}
+
+enum item_type page_probe_select_tree(struct store *s, const struct node *record)
+{
+    struct collection_cache_data *cache = collection_cache_get_or_create(s);
+    const bool has_cells = record->meta_len > 0;
+    struct collection c, cells;
+    struct item item;
+
+    if (cache->probes != NULL && cache->probes->record == record) return cache->probes->type;
+    if (UNLIKELY(s->quarantine != NULL)) return ITEM_NONE;
+    item.type = node_type(record);
+    item.value = node_value(record);
+    if (has_cells && !open_large_cells(s, record, &cells, &item)) return ITEM_NONE;
+    if (item.type != ITEM_HASH && item.type != ITEM_SET && item.type != ITEM_ZSET) return ITEM_NONE;
+    collection_open(&c, item.value, NULL, NULL);
+    if (c.tree.count < ELEMENTS_MIN) return ITEM_NONE;
+    if (cache->probes == NULL)
+        cache->probes = mem_alloc_zeroed(s->config.mem, sizeof *cache->probes);
+
+    struct page_probes *q = cache->probes;
+    const uint64_t n_names = collection_count(&c, item.type);
+    q->record = record;
+    q->expires_at.ns = 0;
+    q->type = item.type;
+    q->tree = open_tree(s, &c, n_names, 0);
+    q->cells.root.len = 0;
+    if (has_cells) q->cells = open_tree(s, &cells, n_names, (uint8_t)item.type);
+    return item.type;
+}
+
+/* Returns a new probe in `tree`. */
+static struct page_probe *add_probe(struct store *s, const struct probed_tree *tree)
 {
     struct page_probes *q = s->collection_cache.data->probes;
 
     if (q->n == PROBES_MAX) run_probes(s, q);
-    q->at[q->n].tree = q->tree;
+    q->at[q->n].tree = *tree;
     return &q->at[q->n++];
 }
 
-void page_probe_by_name(struct store *s, struct bytes name, enum probe_purpose purpose,
-                        bool then_score)
+static inline void add_name_probe(struct store *s, const struct probed_tree *tree,
+                                  struct bytes name, enum probe_purpose purpose, bool then_score)
 {
-    struct page_probe *p = add_probe(s);
+    struct page_probe *p = add_probe(s, tree);
+    const size_t at = tree->type_byte != 0;
 
-    p->key_len = (uint8_t)tree_key_field_prefix(p->key, sizeof p->key, name).len;
+    p->key[0] = tree->type_byte;
+    p->key_len = (uint8_t)(at + tree_key_field_prefix(p->key + at, sizeof p->key - at, name).len);
     p->name = name;
     p->purpose = purpose;
     p->then_score = then_score;
@@ -289,9 +325,19 @@ void page_probe_by_name(struct store *s, struct bytes name, enum probe_purpose p
     clear_path(p);
 }
 
+void page_probe_by_name(struct store *s, struct bytes name, enum probe_purpose purpose,
+                        bool then_score)
+{
+    const struct page_probes *q = s->collection_cache.data->probes;
+
+    add_name_probe(s, &q->tree, name, purpose, then_score);
+    if (q->cells.root.len > 0 && purpose != PROBE_READS)
+        add_name_probe(s, &q->cells, name, purpose, false);
+}
+
 void page_probe_by_score(struct store *s, double score, struct bytes member)
 {
-    struct page_probe *p = add_probe(s);
+    struct page_probe *p = add_probe(s, &s->collection_cache.data->probes->tree);
     uint8_t encoded[SCORE_BYTES];
 
     score_encode(encoded, score);

@@ -11,7 +11,7 @@
  * command will change their counts. A finished probe leaves its pages in the CPU cache and its
  * positions in struct tree_search_cache. Probes never affect the result of a command.
  *
- *      if (page_probe_select_tree(s, record))               for each upcoming command
+ *      if (page_probe_select_tree(s, record) != ITEM_NONE)  for each upcoming command
  *          page_probe_by_name(s, field, PROBE_READS, false);
  *      page_probes_finish(s);                               before the store changes */
 #pragma once
@@ -26,12 +26,12 @@ enum probe_purpose {
     PROBE_RESIZES, /* Probably adds or removes the element. */
 };
 
-/* Selects the tree of `record` for the following probes. Returns false unless the record is a large
- * hash, set or sorted set. */
-bool page_probe_select_tree(struct store *s, const struct node *record);
+/* Selects the tree of `record` for the following probes. Returns the collection's type if the record
+ * is a large hash, set or sorted set, and otherwise ITEM_NONE. */
+enum item_type page_probe_select_tree(struct store *s, const struct node *record);
 /* Starts a search for a hash field or member by `name`, which must stay valid until
  * page_probes_finish(). With `then_score`, the probe also finds the member in the sorted set's
- * index by score. */
+ * index by score. A write to a CRDT collection gets a second probe, for the element's cell. */
 void page_probe_by_name(struct store *s, struct bytes name, enum probe_purpose purpose,
                         bool then_score);
 /* Starts a search in a sorted set's index by score. */

@@ -58,9 +58,12 @@ void store_prefetch_effect(struct store *s, const struct effect *e)
     const struct node *n = prefetch_key(s, e->key);
 
     if (n == NULL || e->field.len < PART_NAME_OFFSET || e->field.at[0] != PART_FIELDS) return;
-    if (!page_probe_select_tree(s, n)) return;
-    const bool is_sorted = node_type(n) == ITEM_ZSET;
-    const bool may_replace = e->kind == EFFECT_PUT && node_type(n) != ITEM_SET;
+    const enum item_type type = page_probe_select_tree(s, n);
+    if (type == ITEM_NONE) return;
+    const bool is_sorted = type == ITEM_ZSET;
+    /* Only MODE multi logs a member that the set already has, and its effects have metadata. */
+    const bool may_replace = e->kind == EFFECT_ADD ||
+                             (e->kind == EFFECT_PUT && (type != ITEM_SET || e->meta.len > 0));
     page_probe_by_name(s, tree_key_member(e->field), may_replace ? PROBE_PUTS : PROBE_RESIZES,
                        is_sorted);
     if (is_sorted && e->kind == EFFECT_PUT && e->value.len == SCORE_BYTES)
@@ -109,10 +112,12 @@ void store_prefetch_command(struct store *s, const struct resp_peeked *c)
 {
     const struct node *n = prefetch_key(s, c->key);
 
-    if (n == NULL || c->next.len == 0 || !page_probe_select_tree(s, n)) return;
+    if (n == NULL || c->next.len == 0) return;
+    const enum item_type type = page_probe_select_tree(s, n);
+    if (type == ITEM_NONE) return;
     const struct command *container, *command = command_find(&c->name, 1, &container);
     if (command == NULL) return;
-    if (node_type(n) == ITEM_ZSET)
+    if (type == ITEM_ZSET)
         prefetch_sorted_set_command(s, command->id, c);
     else
         page_probe_by_name(s, c->next, purpose_of(command), false);

@@ -320,6 +320,13 @@ static void compact_nodes(struct store *s, uint32_t steps)
     }
 }
 
+void read_cache_move_to_memtable(struct store *s, struct node *n)
+{
+    memtable_put(s->memtable, n);
+    s->node_memory.is_idle = false;
+    update_cache_size(s);
+}
+
 void read_cache_compact_after_commit(struct store *s, uint32_t nodes)
 {
     if (nodes == 0) return;

@@ -14,6 +14,13 @@ static struct bytes find_page(void *ctx, struct tree_id id, uint64_t number)
     return store_get_page(sb->store, id, number);
 }
 
+static struct bytes peek_page(void *ctx, struct tree_id id, uint64_t number)
+{
+    const struct store_crdt_collection *sb = ctx;
+
+    return store_peek_page(sb->store, id, number);
+}
+
 static void read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
 {
     const struct store_crdt_collection *sb = ctx;
@@ -48,7 +55,7 @@ static bool can_change_in_memtable(const struct store_crdt_collection *sb, const
 
     return sb->may_change_memtable && n != NULL &&
            !collection_cache_is_staged(&s->collection_cache, n->position) &&
-           store_is_node_in_memtable(s, n) && s->replica_size == NULL && s->quarantine == NULL;
+           !store_is_node_frozen(s, n) && s->replica_size == NULL && s->quarantine == NULL;
 }
 
 static void edit_page(void *ctx, struct tree_id id, uint64_t number, struct bytes page,
@@ -63,6 +70,7 @@ static void edit_page(void *ctx, struct tree_id id, uint64_t number, struct byte
         store_stage_page_edit(s, sb->crdt.index, id, number, page, edit);
         return;
     }
+    if (!store_is_node_in_memtable(s, n)) read_cache_move_to_memtable(s, n);
     node_edit_page(n, edit);
     node_set_changed_at(n, sb->crdt.index);
 }
@@ -95,8 +103,11 @@ void store_crdt_collection_open_item(struct store_crdt_collection *sb, struct st
                                                 .free_tree_later = delete_tree,
                                                 .cells_path = &cache->cells_path,
                                                 .elements_path = &cache->elements_path,
+                                                .search_cache = &cache->search_cache,
+                                                .peek = peek_page,
                                                 .ctx = sb};
 
+    cache->has_crdt_collections = true;
     sb->store = s;
     sb->may_change_memtable = false;
     crdt_collection_open(&sb->crdt, item->value, &pages, mem_temporary(s->config.mem));
@@ -154,6 +165,13 @@ static bool keeps_node_size(const struct node *n, size_t len)
            node_size(n);
 }
 
+static void move_record_to_memtable(struct store *s, struct node *n)
+{
+    read_cache_move_to_memtable(s, n);
+    n->needs_last_part = s->memtable->has_last_part_nodes = true;
+    if (node_earliest_expiry_ms(n) > 0) memtable_add_expiry(s->memtable, n);
+}
+
 /* Replaces the value of the key's record in the memtable, if the record keeps its size. The caller
  * has checked that the type and the expiry time stay the same. */
 static bool try_overwrite_record(const struct store_crdt_collection *sb, struct bytes value)
@@ -163,6 +181,7 @@ static bool try_overwrite_record(const struct store_crdt_collection *sb, struct 
     const bool may_have_ttl = sb->old_cleanup_ms != 0;
 
     if (!can_change_in_memtable(sb, n) || !keeps_node_size(n, value.len)) return false;
+    if (!store_is_node_in_memtable(s, n)) move_record_to_memtable(s, n);
     if (may_have_ttl) ttl_sum_add(&s->ttls, node_key_expiry_ms(n), -1);
     memcpy((uint8_t *)(uintptr_t)node_value(n).at, value.at, value.len);
     n->value_len = (uint32_t)value.len;

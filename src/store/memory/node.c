@@ -73,11 +73,12 @@ static size_t unrounded_node_size(size_t key_len, size_t meta_len, size_t value_
  * one element at a time, so coarse sizes let a new version usually overwrite the old one.
  * free_lists.c selects a free list by size / 8 modulo 16, so STEP is 17 * 8 to spread these sizes
  * over all lists. */
-static size_t round_to_size_class(size_t size, enum item_type type)
+static size_t round_to_size_class(size_t size, enum item_type type, size_t meta_len)
 {
     enum { STEP = 17 * 8, EXACT_MAX = 2 * STEP };
 
-    if (LIKELY(size <= EXACT_MAX) || (type != ITEM_PAGE && !item_is_tree_type(type)))
+    if (LIKELY(size <= EXACT_MAX) ||
+        (type != ITEM_PAGE && !item_is_tree_type(type) && meta_len != CRDT_COLLECTION_META.len))
         return arena_aligned_size(size);
     return (size + STEP - 1) / STEP * STEP;
 }
@@ -97,7 +98,8 @@ bool node_is_collection_data(const struct node *n)
 size_t node_size(const struct node *n)
 {
     return round_to_size_class(
-        unrounded_node_size(n->key_len, n->meta_len, n->value_len, n->in_block), node_type(n));
+        unrounded_node_size(n->key_len, n->meta_len, n->value_len, n->in_block), node_type(n),
+        n->meta_len);
 }
 
 static bool stays_in_block(const struct node_content *content)
@@ -115,7 +117,7 @@ static size_t allocation_size_for(const struct node_content *content)
 
     const size_t size = unrounded_node_size(content->key.len, content->meta.len, content->value.len,
                                             stays_in_block(content));
-    return round_to_size_class(size + content->extra_bytes, content->type);
+    return round_to_size_class(size + content->extra_bytes, content->type, content->meta.len);
 }
 
 /* Returns true if an item is not worth keeping in memory after a checkpoint has written
@@ -226,8 +228,8 @@ struct node *node_overwrite_staged(struct arena *arena, uint64_t number,
 bool node_value_fits(const struct node *n, size_t len)
 {
     if (n->value_len > STORE_PIECE_BYTES || len > STORE_PIECE_BYTES) return false;
-    return round_to_size_class(offsetof(struct node, data) + value_offset(n) + len, node_type(n)) <=
-           n->capacity;
+    return round_to_size_class(offsetof(struct node, data) + value_offset(n) + len, node_type(n),
+                               n->meta_len) <= n->capacity;
 }
 
 bool node_set_value(struct node *n, struct bytes value)
@@ -242,8 +244,17 @@ bool node_page_fits(const struct node *n, size_t len)
 {
     const size_t head = (size_t)(node_page(n).at - (const uint8_t *)n);
 
-    return len == n->value_len || round_to_size_class(head + len, ITEM_PAGE) ==
-                                      round_to_size_class(head + n->value_len, ITEM_PAGE);
+    return len == n->value_len || round_to_size_class(head + len, ITEM_PAGE, 0) ==
+                                      round_to_size_class(head + n->value_len, ITEM_PAGE, 0);
+}
+
+bool node_keeps_size(const struct node *n, size_t len)
+{
+    if (n->value_len > STORE_PIECE_BYTES || len > STORE_PIECE_BYTES) return false;
+    const size_t head = offsetof(struct node, data) + value_offset(n);
+
+    return len == n->value_len ||
+           round_to_size_class(head + len, node_type(n), n->meta_len) == node_size(n);
 }
 
 void node_edit_page(struct node *n, const struct page_edit *edit)

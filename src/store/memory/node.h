@@ -110,6 +110,8 @@ bool node_value_fits(const struct node *n, size_t len);
 /* Returns true if the committed B+tree page `n` can have `len` bytes without a change of
  * its allocated size. */
 bool node_page_fits(const struct node *n, size_t len);
+/* Works like node_page_fits(), for any committed key version. */
+bool node_keeps_size(const struct node *n, size_t len);
 /* Changes the B+tree page `n` in place. The result must fit into `n`. */
 void node_edit_page(struct node *n, const struct page_edit *edit);
 /* Replaces the content of the committed B+tree page `n` in place. The content must fit into

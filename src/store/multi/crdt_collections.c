@@ -157,14 +157,6 @@ static int64_t next_cleanup_ms(struct store_crdt_collection *sb)
     return first.cleanup_ms > CRDT_WORK_NONE ? first.cleanup_ms : CRDT_WORK_NONE;
 }
 
-/* Returns whether the committed record `n` keeps its allocated size with a value of `len` bytes. */
-static bool keeps_node_size(const struct node *n, size_t len)
-{
-    if (n->value_len > STORE_PIECE_BYTES || len > STORE_PIECE_BYTES) return false;
-    return arena_aligned_size((size_t)(node_value(n).at - (const uint8_t *)n) + len) ==
-           node_size(n);
-}
-
 static void move_record_to_memtable(struct store *s, struct node *n)
 {
     read_cache_move_to_memtable(s, n);
@@ -180,7 +172,7 @@ static bool try_overwrite_record(const struct store_crdt_collection *sb, struct 
     struct node *n = collection_cache_find(&s->collection_cache, sb->position.v, sb->key);
     const bool may_have_ttl = sb->old_cleanup_ms != 0;
 
-    if (!can_change_in_memtable(sb, n) || !keeps_node_size(n, value.len)) return false;
+    if (!can_change_in_memtable(sb, n) || !node_keeps_size(n, value.len)) return false;
     if (!store_is_node_in_memtable(s, n)) move_record_to_memtable(s, n);
     if (may_have_ttl) ttl_sum_add(&s->ttls, node_key_expiry_ms(n), -1);
     memcpy((uint8_t *)(uintptr_t)node_value(n).at, value.at, value.len);

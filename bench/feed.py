@@ -170,6 +170,7 @@ def read_all(cluster: Cluster, *options: str) -> dict[str, float]:
     slow = ("loop_iterations_100ms", "loop_iterations_longer")
     cluster.wait_idle()
     pings, slow_before, began = Pings(leader), info_sum(leader, *slow), time.monotonic()
+    cpu_before = cluster.cpu_s()
     pings.start()
     with subprocess.Popen(words, stdout=subprocess.PIPE) as reader:
         assert reader.stdout is not None
@@ -183,6 +184,7 @@ def read_all(cluster: Cluster, *options: str) -> dict[str, float]:
     if reader.returncode != 0 or changes == 0:
         fail(f"sennit feed ended with code {reader.returncode} after {changes} changes")
     return {"rate": changes / seconds, "ping": pings.longest_ms,
+            "cpu": (cluster.cpu_s() - cpu_before) * 1e6 / changes,
             "slow": info_sum(leader, *slow) - slow_before}
 
 
@@ -202,6 +204,7 @@ def measure_feed(run: Run) -> None:
                                            ("ping", "longest ms", LESS, ITERATION_TARGET_MS),
                                            ("slow", "over 10 ms", LESS, 0)):
             add_targets(run, title, unit, better, target, [turn[what] for turn in turns])
+        run.add(title, "CPU us/op", LESS, {"sennit": [turn["cpu"] for turn in turns]}, drawn=False)
 
 
 PARTS = (Part("feed", "raft", "the change feed of raft on three servers, read by sennit feed",

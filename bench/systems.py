@@ -476,10 +476,10 @@ class Redis(Cluster):
 
 
 class Sentinels(Redis):
-    """One beside each server.  They take a primary for lost after a second, as sennit does; 30 is
-    their default."""
+    """One Sentinel runs beside each server. Their timeout is sennit's default hang-timeout,
+    instead of their own default of 30 seconds."""
 
-    NAME, DOWN_MS = "bench", 1000
+    NAME, DOWN_MS = "bench", 300
 
     def __init__(self, directory: str, count: int, fsync: str):
         super().__init__(directory, count, fsync)

@@ -85,7 +85,8 @@ def measure_import(run: Run) -> None:
     for title, unit, statement in FILES:
         with tempfile.TemporaryDirectory(dir=run.systems["sennit"].directory) as directory:
             path = write_file(SnapshotServer(directory), statement, count)
-            found = run.each(run.times(1, run.rounds), lambda cluster: sennit_import(directory, path)
+            found = run.each(run.times(1, run.rounds),
+                             lambda cluster: sennit_import(directory, path)
                              if isinstance(cluster, Sennit)
                              else redis_load(SnapshotServer(directory, cluster.program)))
         for turn in (turn for turns in found.values() for turn in turns):

@@ -142,9 +142,9 @@ static void check_snapshot_is_needed(struct world *w, uint32_t machine, const st
     uint64_t bytes;
 
     /* The WAL is as long as configured, but the entries of other groups have filled it. */
-    if (wal->segment_file_bytes >= keep_bytes && wal_first_index(wal, g->group).v > match.v + 1 &&
-        leader->base.v <= match.v)
-        return;
+    const struct log_index first = wal_first_index(wal, g->group); /* 0 if no entry is left. */
+    const bool is_displaced = first.v == 0 || first.v > match.v + 1;
+    if (wal->segment_file_bytes >= keep_bytes && is_displaced && leader->base.v <= match.v) return;
     if (match.v == 0 || !count_missing_bytes(g, leader, match, &bytes)) return;
     if (bytes >= keep_bytes / KEEP_BYTES_DIVISOR / w->checks->n_groups) return;
     world_fail(w,

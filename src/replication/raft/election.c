@@ -301,8 +301,7 @@ void raft_handle_forced_failover(struct raft *raft, const struct raft_event *eve
     raft->state.vote = raft->settings.self;
     raft->follower.verified = raft->commit;
     raft->follower.round_seen = 0;
-    raft_become_leader(raft, RAFT_TRUST_ON_FORCED_FAILOVER);
-    raft_force_config(raft, event->config);
+    raft_become_leader(raft, event->config);
 }
 
 static void count_votes(struct raft *raft);
@@ -338,7 +337,7 @@ static void count_votes(struct raft *raft)
         case RAFT_ELECTION_LOST: raft_step_down(raft); return;
         case RAFT_ELECTION_WON:
             if (raft->role == RAFT_CANDIDATE)
-                raft_become_leader(raft, RAFT_TRUST_ON_ELECTED);
+                raft_become_leader(raft, NULL);
             else
                 start_election(raft, false);
             break;

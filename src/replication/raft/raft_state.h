@@ -665,9 +665,9 @@ void raft_force_config(struct raft *raft, const struct raft_config *config);
 bool raft_is_removed_voter(const struct raft *raft);
 
 /* ---- replicate.c: the leader ---- */
-/* Becomes leader and appends the no-op entry of the new term. `cause` is the election or the forced
- * failover. */
-void raft_become_leader(struct raft *raft, enum raft_trust_event cause);
+/* Becomes leader and appends the no-op entry of the new term. `forced` is the configuration of a
+ * forced failover, or NULL after an election. */
+void raft_become_leader(struct raft *raft, const struct raft_config *forced);
 /* Resets the leader's state for `peer`, to start probing at the end of the log. */
 void raft_progress_reset(struct raft *raft, struct raft_progress *peer);
 /* Switches `peer` to probing at index `next`, or at match + 1 if that is higher. */

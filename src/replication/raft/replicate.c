@@ -138,7 +138,7 @@ void raft_progress_reset(struct raft *raft, struct raft_progress *peer)
     };
 }
 
-void raft_become_leader(struct raft *raft, enum raft_trust_event cause)
+void raft_become_leader(struct raft *raft, const struct raft_config *forced)
 {
     raft->role = RAFT_LEADER;
     raft->leader = raft->settings.self;
@@ -152,7 +152,8 @@ void raft_become_leader(struct raft *raft, enum raft_trust_event cause)
     raft->leadership.accounted_index = raft->leadership.acked = raft->commit;
     raft->counts.power_losses += raft->state.trust == RAFT_TRUST_REBOOTED &&
                                  raft_won_only_by_unanimity(raft);
-    raft_trust_apply_event(raft, cause);
+    raft_trust_apply_event(raft,
+                           forced != NULL ? RAFT_TRUST_ON_FORCED_FAILOVER : RAFT_TRUST_ON_ELECTED);
     for (uint32_t i = 0; i < raft->n_peers; i++)
         raft_progress_reset(raft, &raft->peers[i]);
     for (uint64_t at = raft->commit.v + 1; at <= raft->log.last.v; at++) {
@@ -161,6 +162,9 @@ void raft_become_leader(struct raft *raft, enum raft_trust_event cause)
         raft->leadership.uncommitted_bytes += raft_log_entry_bytes(entry->payload);
         if (entry->block != NULL) raft->leadership.uncommitted_block_bytes += entry->payload.len;
     }
+    /* The configuration must be the epoch's first entry. Any entry of the epoch lets a replica
+     * campaign, and with the old configuration that replica could become a second leader. */
+    if (forced != NULL) raft_force_config(raft, forced);
     raft->leadership.noop_index = raft_append_entry(raft, RAFT_NOOP, raft->state.term,
                                                     (struct bytes){NULL, 0}, NULL);
 }

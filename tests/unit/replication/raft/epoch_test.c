@@ -92,6 +92,21 @@ static void forced_failover_needs_no_votes_or_acks(void **state)
     rig_close(&rig);
 }
 
+/* One entry of an epoch allows a replica to campaign. If that entry were not the configuration, the
+ * only voter of the previous epoch could elect itself beside the appointed leader. */
+static void first_entry_of_epoch_is_its_configuration(void **state)
+{
+    struct rig rig;
+    const struct raft_config config = {.n_voters = 1, .voters = {{1}}};
+    (void)state;
+    rig_open_voter(&rig, 1, 3);
+    const struct log_index first = {rig.raft->log.last.v + 1};
+    force_failover(&rig, 1, &config);
+    assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
+    assert_int_equal(raft_log_entry(&rig.raft->log, first)->kind, RAFT_CONFIG);
+    rig_close(&rig);
+}
+
 static void P31_forced_failover_is_applied_once(void **state)
 {
     struct rig rig;
@@ -432,6 +447,7 @@ int main(void)
         cmocka_unit_test(P5_new_epoch_deposes_leader_and_rejects_old_terms),
         cmocka_unit_test(new_epoch_has_no_election_before_forced_failover),
         cmocka_unit_test(forced_failover_needs_no_votes_or_acks),
+        cmocka_unit_test(first_entry_of_epoch_is_its_configuration),
         cmocka_unit_test(P31_forced_failover_is_applied_once),
         cmocka_unit_test(P13_replacement_replica_ignores_old_forced_failover),
         cmocka_unit_test(lost_entry_range_is_reported_after_restart),

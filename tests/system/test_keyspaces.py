@@ -292,6 +292,9 @@ def test_the_rules_in_force_are_told_while_an_alter_goes_on(make_cluster):
     assert unsettled(leader, "p") == 0
     for s in followers:
         s.pause()
+    # A leader would log the new rules and apply them to its own writes.
+    wait_until(lambda: not any(r["role"] == "leader" for r in cluster.shard_rows(leader, "p")), 20,
+               "the leader steps down")
 
     def altered():  # again, if one of the two led the meta shard
         with leader.conn(timeout=30) as c:

@@ -7,7 +7,8 @@ import pytest
 
 from cluster import ROOT
 
-# Stands in for the instrumented server.  FAULT selects what goes wrong.
+# Stands in for the instrumented server, and for the Python that runs train_apps.py.
+# FAULT selects what goes wrong.
 PROGRAM = """#!/bin/bash
 [ "$FAULT" = no-profile ] || { mkdir -p profile && touch profile/main.gcda; }
 case $1:$FAULT in
@@ -17,6 +18,7 @@ up:ignores-sigterm) trap '' TERM; echo ready; exec sleep 600 ;;
 up:*) echo ready; exec sleep 600 ;;
 bench:half-way) [[ "$*" != *XADD* ]] ;;
 bench:ignores-sigterm) exit 1 ;;
+*train_apps.py:application-error) exit 1 ;;
 keyspace:hangs) exec sleep 600 ;;
 esac
 """
@@ -26,10 +28,12 @@ def train(directory, fault):
     program = directory / "program"
     program.write_text(PROGRAM)
     program.chmod(0o644 if fault == "not-executable" else 0o755)
+    (directory / "python3").symlink_to(program)
     timeout = "1" if fault in ("never-ready", "hangs", "ignores-sigterm") else "60"
     done = subprocess.run([os.path.join(ROOT, "tools", "train.sh"), program, "trained.h"],
                           cwd=directory, capture_output=True, text=True, timeout=120, check=False,
-                          env={**os.environ, "FAULT": fault, "TRAIN_TIMEOUT": timeout})
+                          env={**os.environ, "FAULT": fault, "TRAIN_TIMEOUT": timeout,
+                               "PATH": f"{directory}:{os.environ['PATH']}"})
     assert done.returncode == 0, done
     assert (directory / "trained.h").exists() and not (directory / "training").exists()
     return done.stderr
@@ -41,7 +45,7 @@ def test_a_successful_training_keeps_its_profile(tmp_path):
 
 
 @pytest.mark.parametrize("fault", [
-    "not-executable", "crash", "half-way", "no-profile",
+    "not-executable", "crash", "half-way", "no-profile", "application-error",
     pytest.param("never-ready", marks=pytest.mark.long),
     pytest.param("hangs", marks=pytest.mark.long),
     pytest.param("ignores-sigterm", marks=pytest.mark.long)])

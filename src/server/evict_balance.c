@@ -284,7 +284,8 @@ static bool apply_plan(struct server *s, const struct evict_pool *p, const struc
 {
     bool must_wait = false;
 
-    for (const struct pool_shard *at = plan->shards; at < plan->shards + plan->n_shards; at++) {
+    for (size_t i = 0; i < plan->n_shards; i++) {
+        const struct pool_shard *at = &plan->shards[i];
         if (at->evict_bytes > 0) send_order(s, p, at, plan->score_min);
         if (!at->accepts_writes) continue;
         const bool bug_full = MUTATED(s->config.mutant == MUTANT_evict_full_alone &&
@@ -328,7 +329,7 @@ static void end_round(struct server *s, struct evict_balance *b, struct evict_po
     if (p->has_scores && plan.limit_bytes > 0) evict_pool_add_scores(s, &c, b->n_samplings++);
     add_replies(p, &c);
     if (MUTATED(s->config.mutant == MUTANT_evict_ignores_scores)) erase_scores(&c);
-    if (plan.limit_bytes > 0) evict_plan_compute(&plan);
+    if (plan.limit_bytes > 0 && plan.n_shards > 0) evict_plan_compute(&plan);
     const bool must_wait = apply_plan(s, p, &plan);
     const bool lacked_scores = plan.has_excess_left && plan.may_evict && plan.n_shards > 1 &&
                                !p->has_scores && plan.total_bytes != p->total_bytes;

@@ -194,11 +194,12 @@ bool tree_key_resume_position(struct bytes key, struct bytes start, struct bytes
 
 struct bytes tree_key_field_prefix(uint8_t *out, size_t len, struct bytes name)
 {
-    if (len > PART_NAME_OFFSET + name.len) len = PART_NAME_OFFSET + name.len;
+    const size_t name_len = name.len < len - PART_NAME_OFFSET ? name.len : len - PART_NAME_OFFSET;
+
     out[0] = PART_FIELDS;
     store_u32be(out + 1, (uint32_t)(hash64(name) >> 32));
-    if (name.len > 0) memcpy(out + PART_NAME_OFFSET, name.at, len - PART_NAME_OFFSET);
-    return (struct bytes){out, len};
+    if (name_len > 0) memcpy(out + PART_NAME_OFFSET, name.at, name_len);
+    return (struct bytes){out, PART_NAME_OFFSET + name_len};
 }
 
 void tree_key_append_field(struct buf *out, struct bytes name)

@@ -130,6 +130,7 @@ static struct server_id choose_sender(const struct meta *m, const struct meta_ob
                                       const struct meta_shard *source, uint32_t first)
 {
     if (!meta_shard_is_leaderless(m, source)) return (struct server_id){0};
+    check(source->n_voters > 0);
     for (uint32_t i = 0; i < source->n_voters; i++) {
         const struct server_id id = source->voters[(first + i) % source->n_voters];
         if (is_alive(observer, id)) return id;

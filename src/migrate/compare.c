@@ -447,7 +447,7 @@ static bool run_comparison(const struct import_options *options,
     struct comparison *c = calloc(1, sizeof *c);
     struct import_options own = *options;
 
-    check(c != NULL);
+    check(c != NULL && out != NULL);
     /* The admin socket has the port 0, and also leads to the other servers. */
     if (request != NULL && request->server != NULL && own.target.server.port != 0)
         own.target.server = *request->server;

@@ -71,6 +71,7 @@ uint64_t evict_memory_data_limit(const struct server *s)
 static uint64_t compute_reported_limit(uint64_t limit, uint64_t total, uint64_t own,
                                        uint64_t n_keyspaces)
 {
+    check(n_keyspaces > 0);
     const uint64_t equal_share = (limit + n_keyspaces - 1) / n_keyspaces;
     const uint64_t reachable = total <= limit
                                    ? own + (limit - total)

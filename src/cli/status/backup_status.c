@@ -139,7 +139,10 @@ static void add_differing_settings_problem(struct cluster_snapshot *snap, const 
     for (const struct snapshot_server *s = snap->servers; s < snap->servers + snap->n_servers;
          s++) {
         if (server_info_text(s, "process_id").len == 0) continue;
-        if (first == NULL) first = s;
+        if (first == NULL) {
+            first = s;
+            continue;
+        }
         if (bytes_equal(server_info_text(s, fingerprint), server_info_text(first, fingerprint)))
             continue;
         cluster_snapshot_add_problem(

@@ -70,7 +70,7 @@ bool initial_users_load(const char *path, struct initial_users *out, struct conf
                         : config_error_set(why, "cannot read %.600s: %s", path, problem);
 
     out->len = ok ? record.len : 0;
-    if (ok) memcpy(out->record, record.at, record.len);
+    if (out->len > 0) memcpy(out->record, record.at, out->len);
     buf_free(&text);
     buf_free(&record);
     return ok;

@@ -27,7 +27,7 @@ static uint64_t count_and_find_record(struct kv kv, uint64_t wanted_index, struc
 void corrupt_file_inject(struct world *w, struct machine *m)
 {
     const struct kv kv = kv_memory_as_kv(m->kv);
-    struct engine_key from, to;
+    struct engine_key from = {.len = 0}, to = {.len = 0};
 
     if (kv_memory_has_corrupt_range(m->kv)) return;
     const uint64_t n = count_and_find_record(kv, 0, &from);

@@ -274,7 +274,7 @@ void json_plan_remove(struct json_request *q, const struct json_node *first, uin
     json_edits_add(&q->edits, &edit, (struct json_size){0});
 }
 
-/* `first` is the result of json_matches_find_overlaps(). */
+/* `first` is the result of json_matches_find_overlaps(), or NULL for at most one match. */
 static bool update_each_match(struct json_request *q, const struct json_update *update,
                               const uint32_t *first)
 {
@@ -290,7 +290,7 @@ static bool update_each_match(struct json_request *q, const struct json_update *
             continue;
         }
         if (q->path.is_legacy) restart_reply(q);
-        if (!update->edit(q, match, first[i] != i, update->ctx)) return false;
+        if (!update->edit(q, match, first != NULL && first[i] != i, update->ctx)) return false;
         has_reply = true;
     }
     return has_reply || json_fail_no_match(q, update->other_kind);
@@ -301,7 +301,7 @@ bool json_update_matches(struct json_request *q, const struct json_update *updat
     const size_t n = q->matches.count;
 
     if (!q->exists) return json_fail(q, ERROR_JSON_NO_KEY);
-    if (n <= 1) return update_each_match(q, update, (const uint32_t[]){0});
+    if (n <= 1) return update_each_match(q, update, NULL);
     uint32_t *first = mem_alloc(q->mem, n * sizeof *first);
     json_matches_find_overlaps(&q->matches, first, NULL);
     const bool ok = update_each_match(q, update, first);

@@ -200,6 +200,15 @@ def test_a_manual_failover_leaves_the_choice(make_cluster):
     wait_until(lambda: health(other, "m")[2] == 1, 20)
 
 
+def test_a_command_in_the_advice_has_its_own_line_on_a_terminal(make_cluster):
+    cluster = make_cluster(3)
+    assert cluster[0].ask(*"KEYSPACE CREATE p MODE primary FAILOVER manual".split()) == "OK"
+    at = ["--server", f"127.0.0.1:{cluster[0].port}"]
+    wait_until(lambda: "primary: sennit cluster failover p" in run("status", *at).stdout, 20)
+    text, _ = on_a_terminal("status", *at, columns=80, env={"NO_COLOR": "1"})
+    assert "\n    run: sennit cluster failover p --force" in text
+
+
 def test_a_terminal_of_80_columns_shows_it_whole(make_cluster):
     name = "a-long-name-of-a-server"
     cluster = make_cluster(2)

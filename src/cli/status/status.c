@@ -475,7 +475,8 @@ static const char *adapt_advice(const char *advice, char out[STATUS_TEXT_MAX])
     return out;
 }
 
-/* Prints the advice. A command at its end is not wrapped, so that it can be copied. */
+/* Prints the advice. On a terminal, a command at the end gets its own line. The command is not
+ * wrapped, so that it can be copied. */
 static void print_advice(FILE *out, const char *advice)
 {
     const size_t len = health_find_advice_command(advice);
@@ -483,7 +484,7 @@ static void print_advice(FILE *out, const char *advice)
 
     snprintf(text, sizeof text, "  to do: %.*s", (int)(advice[len] != 0 ? len - 1 : len), advice);
     print_wrapped(out, terminal_width(), 9, text);
-    if (advice[len] != 0) fputc(' ', out);
+    if (advice[len] != 0) fputs(terminal_width() > 0 ? "\n    run: " : " ", out);
     print_escaped(out, hints_adapt_command(bytes_of_str(advice + len)));
     fputc('\n', out);
     /* An older server adds no connection options. */

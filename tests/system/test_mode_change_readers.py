@@ -223,6 +223,23 @@ def test_a_standby_takes_over_the_new_mode(make_cluster, selection, changes):
     assert target.ask("INCR", "x:count") == len(changes) + 2
 
 
+def test_a_standby_serves_its_other_keyspaces_while_it_replaces_one(make_cluster):
+    source, target = make_cluster(1)[0], make_cluster(1)[0]
+    create(source)
+    change(source, "CREATE", "bank", "MODE", "raft")
+    keys = ("bank:balance", "balance")
+    write(source, "MSET bank:balance 1 balance -1")
+    with Mirror(source, target, "--all"):
+        wait_standby(source, target)
+        wait_until(lambda: target.ask("MGET", *keys) == [b"1", b"-1"], 60)
+    change(source, "ALTER", "x", "MODE", "multi")
+    write(source, "MSET bank:balance 2 balance -2")
+    kill_mirror_before(b"\r\nCREATE\r\n", source, target, "--all")
+    assert target.ask("MGET", *keys) == [b"1", b"-1"]
+    with Mirror(source, target, "--all"):
+        wait_until(lambda: target.ask("MGET", *keys) == [b"2", b"-2"], 60)
+
+
 def test_an_unfinished_resharding_of_a_standby_is_not_the_choice_of_its_operator(make_cluster):
     source, target = make_cluster(1)[0], make_cluster(1)[0]
     create(source)

@@ -612,12 +612,29 @@ static void add_followed_options(const struct setup *u, const struct member *m,
     if (state.wanted_shards != 0) drop->flags |= OP_FOLLOWS_SHARDS;
 }
 
+/* Returns whether a member gets a prefix whose keys belong to `default` on the target. */
+static bool takes_prefix_from_default(const struct setup *u)
+{
+    FOR_MEMBERS(u, m)
+    {
+        const struct bytes name = bytes_of_str(m->copy->name);
+        if (m->policy[0] != 0 && options_have_prefix(name, m->policy) &&
+            !(m->copy->exists && options_have_prefix(name, (const char *)m->copy->policy.at)))
+            return true;
+    }
+    return false;
+}
+
 /* Plans the steps before the snapshots of the members that start as `start` says. A keyspace can
- * be created only when `default` has no key with its prefix, and when its database is free. */
+ * be created only when `default` has no key with its prefix, and when its database is free.
+ *
+ * A difference deletes each changed key and then writes it again. Where possible, no DROP or CREATE
+ * comes between the two, so that they share a transaction and readers never miss the key. */
 static void plan_preparation(struct setup *u, enum keyspace_start start)
 {
     enum { EMPTY, ALTER, CREATE, FILL, N_STEPS };
     struct buf *plan = &u->s->journal.plan;
+    const struct member *emptied_first = takes_prefix_from_default(u) ? u->with_default : NULL;
 
     plan_lock_reset(u, start);
     for (int step = EMPTY; step < N_STEPS; step++)
@@ -628,12 +645,13 @@ static void plan_preparation(struct setup *u, enum keyspace_start start)
             const bool can_drop = u->with_default != NULL ? must_recreate(u, m)
                                                           : must_replace(u, m);
             if (m->start != start) continue;
-            if (step == FILL && m->difference.is_complete)
-                buf_put(plan, m->difference.effects.at, m->difference.effects.len);
-            if (step == EMPTY && m->difference.is_complete)
-                plan_deletes(plan, m);
-            else if (step == EMPTY && (can_drop || m->copy->has_keys || m->copy->was_written))
+            if (m->difference.is_complete) {
+                if (step == (m == emptied_first ? EMPTY : FILL)) plan_deletes(plan, m);
+                if (step == FILL)
+                    buf_put(plan, m->difference.effects.at, m->difference.effects.len);
+            } else if (step == EMPTY && (can_drop || m->copy->has_keys || m->copy->was_written)) {
                 op.kind = can_drop ? OP_DROP : OP_FLUSH;
+            }
             if (step == ALTER && m->copy->exists && !can_drop) plan_options(u, m, k);
             if (step == CREATE && k != NULL && (can_drop || !m->copy->exists)) op.kind = OP_CREATE;
             if (op.kind != OP_FLUSH && must_replace(u, m)) op.flags = OP_REPLACES;

@@ -152,7 +152,7 @@ static bool put_successors(struct buf *out, const struct server *s, const struct
         !mode_has(c->destination_mode, CAPABILITY_RAW_FEED))
         name.form = FEED_FULL;
     buf_put_u8(out, '[');
-    for (uint32_t i = 0; i < successors.n; i++, name.group.v++) {
+    for (uint32_t i = 0; c != NULL && i < successors.n; i++, name.group.v++) {
         if (i > 0) buf_put_u8(out, ',');
         put_destination(out, s, c, &name);
     }

@@ -141,6 +141,7 @@ static void check_snapshot_is_needed(struct world *w, uint32_t machine, const st
     const struct wal *wal = w->machines[machine].process->server->wal;
     uint64_t bytes;
 
+    check(wal != NULL); /* A server has no leader replica before its WAL is open. */
     /* The WAL is as long as configured, but the entries of other groups have filled it. */
     const struct log_index first = wal_first_index(wal, g->group); /* 0 if no entry is left. */
     const bool is_displaced = first.v == 0 || first.v > match.v + 1;

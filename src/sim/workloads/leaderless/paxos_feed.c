@@ -298,7 +298,7 @@ static void init(struct workload_run *run)
     struct paxos_feed_state *all = run->state;
 
     for (uint32_t i = 0; i < READERS; i++)
-        strcpy(all->readers[i].id, i == 0 ? "1-0" : "0");
+        snprintf(all->readers[i].id, sizeof all->readers[i].id, "%s", i == 0 ? "1-0" : "0");
 }
 
 /* The change to a mirror waits for a write that is stuck at a partitioned server. */

@@ -3,6 +3,7 @@
 import itertools
 import json
 import threading
+import time
 
 import pytest
 
@@ -10,7 +11,7 @@ from cluster import SENNIT, is_retryable, run, wait_until
 from continuous_backup import Follower, contents, moment, restore, restored, spans, stamp, write
 from feed_process import FeedProcess, changes_of
 from feed_reader import Model, read_keys
-from live_migration import address
+from live_migration import Link, address
 from mirror_process import Mirror, fields, kill_mirror_before
 from wire import Error, table, text
 
@@ -238,6 +239,28 @@ def test_a_standby_serves_its_other_keyspaces_while_it_replaces_one(make_cluster
     assert target.ask("MGET", *keys) == [b"1", b"-1"]
     with Mirror(source, target, "--all"):
         wait_until(lambda: target.ask("MGET", *keys) == [b"2", b"-2"], 60)
+
+
+def test_a_standby_follows_a_resharding_during_a_replacement(make_cluster):
+    """The late snapshot of y puts the resharding of x into the journal that replaces x."""
+    source, target = make_cluster(1)[0], make_cluster(1)[0]
+    create(source, "multi")
+    change(source, "CREATE", "y", "MODE", "raft")
+    with Mirror(source, target, "x", "y") as mirror:
+        wait_until(lambda: "x: following" in mirror.text and "y: following" in mirror.text, 60)
+    change(source, "ALTER", "x", "MODE", "raft", "SHARDS", 1)
+    change(source, "ALTER", "y", "MODE", "multi")
+    late_stream = source.ask("KEYSPACE", "FEED", "y")[0]
+
+    def reshard_before_snapshot(data, is_request):
+        if is_request and late_stream in data and info(source)["shards"] == 1:
+            time.sleep(0.5)
+            change(source, "ALTER", "x", "SHARDS", 3)
+    with Link(source) as link:
+        link.watch = reshard_before_snapshot
+        with Mirror(link, target, "x", "y"):
+            wait_until(lambda: info(target).get("shards") == 3, 60)
+            wait_standby(source, target)
 
 
 def test_an_unfinished_resharding_of_a_standby_is_not_the_choice_of_its_operator(make_cluster):

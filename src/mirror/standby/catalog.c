@@ -23,7 +23,8 @@ static void follow_shards(struct session *s, struct followed_keyspace *k, const 
     if (result == MIRROR_OK) result = target_refresh(&s->target, copy, &has_moved);
     if (result != MIRROR_OK)
         (void)session_fail(s, NULL, result, "%s", s->target.error);
-    else if (k->wanted_shards != 0 || !copy->exists || copy->n_shards == options_shards(old))
+    else if (k->wanted_shards != 0 || k->gets_source_shards ||
+             copy->n_shards == options_shards(old))
         k->wanted_shards = options_shards(policy);
 }
 
@@ -99,6 +100,7 @@ static void plan_create(struct session *s, const struct catalog_item *item,
 {
     struct followed_keyspace *k = session_add_keyspace(s, item->name, item->value, e->id);
 
+    k->gets_source_shards = true;
     k->is_adopted = bytes_equal(e->adopted, item->name);
     if (k->is_adopted) check_default_precedes(s, k->name, e->commit_ms);
     struct operation create = {.kind = OP_CREATE,

@@ -143,7 +143,7 @@ enum mirror_result session_commit(struct session *s, int64_t time_ms, bool is_cu
     if (result != MIRROR_OK || !has_work) return result;
     for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;) {
         if (must_write_record(k, is_cut, is_heartbeat)) {
-            k->is_dirty = false;
+            k->is_dirty = k->gets_source_shards = false;
             if (k->is_copying && k->is_settled) finish_copying(s, k);
         }
         is_copying |= k->is_copying && !k->is_loading;

@@ -43,6 +43,8 @@ struct followed_keyspace {
     struct buf catalog_id; /* The catalog's entries up to this id do not apply to the keyspace. */
     int64_t cut_ms;        /* Of the stored record. */
     uint32_t wanted_shards;
+    /* The plan creates the target keyspace, with the source's number of shards. */
+    bool gets_source_shards;
     bool is_adopted;
     bool is_loading; /* The target has no data worth keeping, so entries are applied directly. */
     bool is_copying; /* A snapshot is not complete. */

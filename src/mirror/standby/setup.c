@@ -142,17 +142,25 @@ static enum mirror_result list_members(struct setup *u)
     return result;
 }
 
-/* Returns whether the source's MODE multi or paxos keyspace has a new number of shards, which the
- * target must follow because the operator has not chosen another number. */
-static bool has_new_leaderless_shards(const struct member *m)
+/* Returns whether the target keyspace has followed the source's number of shards so far. Otherwise
+ * the operator has chosen the number, or the keyspace has no record. */
+static bool has_followed_shards(const struct member *m)
 {
     struct keyspace_state state;
 
-    if (m->copy->has_leader || !get_saved_state(m->copy, &state)) return false;
+    if (!get_saved_state(m->copy, &state)) return false;
     char *old = feed_copy_text(state.policy);
     const uint32_t n = options_shards(old);
     free(old);
-    return n == m->copy->n_shards && n != options_shards(m->policy);
+    return n == m->copy->n_shards || state.wanted_shards != 0;
+}
+
+/* Returns whether the source's MODE multi or paxos keyspace has a new number of shards that the
+ * target must follow. */
+static bool has_new_leaderless_shards(const struct member *m)
+{
+    return !m->copy->has_leader && has_followed_shards(m) &&
+           m->copy->n_shards != options_shards(m->policy);
 }
 
 /* Returns whether the target keyspace must be replaced by one with the source's mode and shards. */
@@ -656,7 +664,11 @@ static void plan_preparation(struct setup *u, enum keyspace_start start)
             if (step == CREATE && k != NULL && (can_drop || !m->copy->exists)) op.kind = OP_CREATE;
             if (op.kind != OP_FLUSH && must_replace(u, m)) op.flags = OP_REPLACES;
             if (op.kind == OP_DROP && op.flags == OP_REPLACES) add_followed_options(u, m, &op);
-            if (op.kind == OP_CREATE) op.payload = bytes_of_str(m->policy);
+            if (op.kind == OP_CREATE) {
+                op.payload = bytes_of_str(m->policy);
+                k->gets_source_shards = op.flags != OP_REPLACES || u->p->is_replacing ||
+                                        has_followed_shards(m);
+            }
             if (op.kind != 0) plan_add(plan, &op);
             if (k == NULL) carried_set(&u->s->carried, CATALOG_KEYSPACE, op.keyspace, false);
         }

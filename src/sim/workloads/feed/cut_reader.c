@@ -25,6 +25,7 @@ static int64_t parse_time(struct bytes text)
 
 static void set_text(char out[CUT_READER_TEXT_MAX], struct bytes text, const char *suffix)
 {
+    check(text.len + strlen(suffix) < CUT_READER_TEXT_MAX);
     snprintf(out, CUT_READER_TEXT_MAX, "%.*s%s", (int)text.len, (const char *)text.at, suffix);
 }
 

@@ -15,7 +15,7 @@
 #include "data/effect.h"
 #include "sim/workloads/sim_conn.h"
 
-enum { CUT_READER_STREAMS_MAX = 200, CUT_READER_TEXT_MAX = 96 };
+enum { CUT_READER_STREAMS_MAX = 200, CUT_READER_TEXT_MAX = 1024 };
 
 struct cut_stream {
     struct cut_reader *reader;

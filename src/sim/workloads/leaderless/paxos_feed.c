@@ -106,6 +106,7 @@ static void apply_effect(struct workload_client *client, struct paxos_reader *r,
     }
     if (!bytes_start_with(e->key, "own:{")) return;
     const uint32_t counter = (uint32_t)(e->key.at[prefix_len - 2] - '0');
+    if (counter >= COUNTERS) return; /* The key belongs to another workload. */
     struct counter_copy *c = &r->counters[counter];
     const uint32_t value = e->kind == EFFECT_PUT ? parse_number(e->value) : 0;
     if (e->key.len == prefix_len) {

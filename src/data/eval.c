@@ -527,6 +527,7 @@ void command_run(const struct command_call *call)
     const size_t start = call->reply->out->len;
 
     if (LIKELY(view_run_guarded(call->view, run_command, call))) return;
+    if (call->events != NULL) event_abandon_command(call);
     call->reply->out->len = start;
     eval_reply_error(call, ERROR_CORRUPT);
 }

@@ -474,3 +474,9 @@ void event_run_command(const struct command_call *call)
         emit_events_for_change(collector, change_at(collector, i));
     collector->call = NULL;
 }
+
+void event_abandon_command(const struct command_call *call)
+{
+    if (call->events->call == call) call->events->call = NULL;
+    call->events->out.len = 0;
+}

@@ -74,6 +74,9 @@ void event_collector_free(struct event_collector *collector);
 void event_begin_command(struct event_collector *collector);
 /* Evaluates a command and records its events. Called by command_run(). */
 void event_run_command(const struct command_call *call);
+/* Discards the events of a request whose command has stopped at a page that is corrupt or not in
+ * memory. event_run_command() does not return in that case. */
+void event_abandon_command(const struct command_call *call);
 /* Records an effect of the current command. The view calls this before it applies the
  * effect. */
 void event_record_effect(struct event_collector *collector, const struct effect *e);

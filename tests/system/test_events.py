@@ -233,3 +233,17 @@ def test_a_monitor_that_does_not_read_is_disconnected(one):
         assert b"flags=O" in c("CLIENT", "LIST")
         wait_until(lambda: c("ECHO", "x" * 300000) and b"flags=O" not in c("CLIENT", "LIST"),
                    within_s=120, every_s=0)
+
+
+def test_a_write_that_waits_for_a_page_from_disk_has_its_event(make_cluster):
+    cluster = make_cluster(1, args=("--notify-keyspace-events", "EA"))
+    server = cluster[0]
+    assert server.ask("HSET", "hash", *range(100000)) == 50000
+    server.ask("KEYSPACE", "DIGEST", "default")  # Writes a checkpoint.
+    assert server.terminate() == 0
+    cluster.restart(server)
+    with server.conn() as subscriber:
+        subscriber("PSUBSCRIBE", "__keyevent@0__:*")
+        for field in range(0, 100000, 10000):
+            assert server.ask("HSET", "hash", field, "new") == 0
+            assert subscriber.read()[2:] == [b"__keyevent@0__:hset", b"hash"]

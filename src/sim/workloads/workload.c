@@ -44,6 +44,8 @@ uint64_t workload_round_trip_ns(const struct world *w)
 
 bool workload_is_fault_free_since(const struct world *w, uint64_t since_ns)
 {
+    if (w->secret_mismatch_ns != 0 && since_ns < w->secret_mismatch_ns + RECONNECT_MS * NS_PER_MS)
+        return false;
     for (uint32_t i = 0; i < w->schedule.n; i++) {
         const struct fault *f = &w->schedule.faults[i];
         const uint64_t from_ns = w->faults_began_ns + f->start_ns;

@@ -252,7 +252,8 @@ struct world {
     struct prng disk_prng, server_prng, fault_prng;
     struct machine *machines; /* Has at least PLAN_MACHINES_MAX elements. */
     uint64_t n_incarnations;
-    uint64_t faults_began_ns; /* When the fault phase began. */
+    uint64_t faults_began_ns;    /* When the fault phase began. */
+    uint64_t secret_mismatch_ns; /* When two machines last had no common cluster secret, or 0. */
     bool is_quiet_period;
     /* The machine that checkers/stalls.c has found to be hung, or NULL, and the time since when it
      * has been hung. */

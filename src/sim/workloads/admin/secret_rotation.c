@@ -88,6 +88,8 @@ void secret_rotation_check(struct machine *m)
     if ((w->plan->traits & PLAN_SECRET) == 0 || m->process == NULL) return;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *other = w->machines[i].process;
+        if ((accepted_secrets_mask(&w->machines[i]) & accepted_secrets_mask(m)) == 0)
+            w->secret_mismatch_ns = w->time.now_ns;
         if (other == NULL || (other->known_secrets & accepted_secrets_mask(m)) != 0) continue;
         const struct peer *p = peer_find(m->process->server, other->server->identity.server);
         w->report.marks[MARK_secret_mismatches]++;

@@ -224,8 +224,10 @@ def test_a_standby_takes_over_the_new_mode(make_cluster, selection, changes):
     assert target.ask("INCR", "x:count") == len(changes) + 2
 
 
-def test_a_standby_serves_its_other_keyspaces_while_it_replaces_one(make_cluster):
+@pytest.mark.parametrize("step", [b"CREATE", b"RESTORE"])
+def test_a_standby_serves_its_other_keyspaces_while_it_replaces_one(make_cluster, step):
     source, target = make_cluster(1)[0], make_cluster(1)[0]
+    write(source, "ACL SETUSER app")
     create(source)
     change(source, "CREATE", "bank", "MODE", "raft")
     keys = ("bank:balance", "balance")
@@ -235,7 +237,7 @@ def test_a_standby_serves_its_other_keyspaces_while_it_replaces_one(make_cluster
         wait_until(lambda: target.ask("MGET", *keys) == [b"1", b"-1"], 60)
     change(source, "ALTER", "x", "MODE", "multi")
     write(source, "MSET bank:balance 2 balance -2")
-    kill_mirror_before(b"\r\nCREATE\r\n", source, target, "--all")
+    kill_mirror_before(b"\r\n%s\r\n" % step, source, target, "--all")
     assert target.ask("MGET", *keys) == [b"1", b"-1"]
     with Mirror(source, target, "--all"):
         wait_until(lambda: target.ask("MGET", *keys) == [b"2", b"-2"], 60)

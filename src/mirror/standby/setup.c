@@ -620,6 +620,17 @@ static void add_followed_options(const struct setup *u, const struct member *m,
     if (state.wanted_shards != 0) drop->flags |= OP_FOLLOWS_SHARDS;
 }
 
+/* Plans to copy the functions and users together with a new snapshot of `default`. */
+static void plan_functions_and_users(struct setup *u, enum keyspace_start start)
+{
+    const struct member *home = u->with_default;
+    const bool is_new = home != NULL && (home->start != START_RESUME ||
+                                         (u->home.flags & KEYSPACE_FOLLOWS_ALL) == 0);
+
+    if (standby_follows_all(u->p) && is_new && (home->start == START_LOAD) == (start == START_LOAD))
+        catalog_plan_functions_and_users(u->s, u->catalog.effects);
+}
+
 /* Returns whether a member gets a prefix whose keys belong to `default` on the target. */
 static bool takes_prefix_from_default(const struct setup *u)
 {
@@ -636,14 +647,16 @@ static bool takes_prefix_from_default(const struct setup *u)
 /* Plans the steps before the snapshots of the members that start as `start` says. A keyspace can
  * be created only when `default` has no key with its prefix, and when its database is free.
  *
- * A difference deletes each changed key and then writes it again. Where possible, no DROP or CREATE
- * comes between the two, so that they share a transaction and readers never miss the key. */
+ * A difference deletes each changed key and then writes it again. Where possible, both come after
+ * all commands, so that they share one transaction with the changes up to the next cut. Readers of
+ * the target then see no missing key and no partial transaction. */
 static void plan_preparation(struct setup *u, enum keyspace_start start)
 {
     enum { EMPTY, ALTER, CREATE, FILL, N_STEPS };
     struct buf *plan = &u->s->journal.plan;
     const struct member *emptied_first = takes_prefix_from_default(u) ? u->with_default : NULL;
 
+    plan_functions_and_users(u, start);
     plan_lock_reset(u, start);
     for (int step = EMPTY; step < N_STEPS; step++)
         FOR_MEMBERS(u, m)
@@ -672,11 +685,6 @@ static void plan_preparation(struct setup *u, enum keyspace_start start)
             if (op.kind != 0) plan_add(plan, &op);
             if (k == NULL) carried_set(&u->s->carried, CATALOG_KEYSPACE, op.keyspace, false);
         }
-    const struct member *home = u->with_default;
-    const bool is_new = home != NULL && (home->start != START_RESUME ||
-                                         (u->home.flags & KEYSPACE_FOLLOWS_ALL) == 0);
-    if (standby_follows_all(u->p) && is_new && (home->start == START_LOAD) == (start == START_LOAD))
-        catalog_plan_functions_and_users(u->s, u->catalog.effects);
 }
 
 /* Without `default`, the journal may be in a keyspace that does not exist yet. */

@@ -5,6 +5,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "peer/keepalive.h"
 #include "sim/ci.h"
 
 static const struct figure_spec {
@@ -17,12 +18,26 @@ static const struct figure_spec {
 #undef FIGURE
 };
 
+/* Returns what keepalives add to a figure. Every server forwards a request to the meta leader at
+ * its start. In a small cluster, the server then asks that leader for keepalives for a minute. */
+static uint64_t keepalive_allowance(const struct plan *plan, enum figure figure)
+{
+    enum { KEEPALIVES_PER_SECOND = 10, KEEPALIVE_BYTES = 48 };
+    const uint64_t sends = plan->machines <= FORWARDING_SERVERS_MAX
+                               ? KEEPALIVES_PER_SECOND * plan->machines
+                               : 0;
+
+    if (figure == FIGURE_leader_sends) return sends;
+    return figure == FIGURE_leader_bytes ? sends * KEEPALIVE_BYTES : 0;
+}
+
 static void check_figure_limit(const struct figures *f, enum figure figure)
 {
     const struct plan *plan = f->world->plan;
     const struct figure_spec *spec = &figure_specs[figure];
     const uint64_t limit = spec->constant + spec->per_server * plan->machines +
-                           spec->per_1000_shards * plan->scale.shards / 1000;
+                           spec->per_1000_shards * plan->scale.shards / 1000 +
+                           keepalive_allowance(plan, figure);
 
     if (f->values[figure] > limit)
         world_fail(f->world, "%s: %" PRIu64 ", but the limit is %" PRIu64 " (SC4)", spec->text,

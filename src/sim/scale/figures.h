@@ -22,8 +22,8 @@
     FIGURE(idle_visits, "idle, average server: connections examined/s", 200, 40, 0)                \
     FIGURE(idle_groups, "idle, average server: groups with state", 110, 0, 0)                      \
     FIGURE(idle_memory, "idle, average server: memory in KB", 1500, 12, 700)                       \
-    FIGURE(leader_sends, "idle, meta leader: sends/s", 180, 7, 0)                                  \
-    FIGURE(leader_bytes, "idle, meta leader: bytes/s", 9000, 450, 0)                               \
+    FIGURE(leader_sends, "idle, meta leader: sends/s", 60, 7, 0)                                   \
+    FIGURE(leader_bytes, "idle, meta leader: bytes/s", 4000, 450, 0)                               \
     FIGURE(leader_visits, "idle, meta leader: connections examined/s", 200, 50, 0)                 \
     FIGURE(idle_entries, "idle: meta entries", 0, 0, 0)                                            \
     FIGURE(restart_ms, "restarting: ms for the slowest zone", 2000, 10, 0)                         \

@@ -119,8 +119,8 @@ void sim_conn_init(struct sim_conn *c, struct world *w,
 bool sim_conn_ensure_connected(struct sim_conn *c, bool is_waiting)
 {
     struct world *w = c->world;
-    const uint64_t timeout_ns = (c->is_connected ? REPLY_TIMEOUT_MS : CONNECT_TIMEOUT_MS) *
-                                NS_PER_MS;
+    const uint64_t timeout_ns =
+        (c->is_connected ? REPLY_TIMEOUT_MS + c->extra_timeout_ms : CONNECT_TIMEOUT_MS) * NS_PER_MS;
 
     if (c->stream != NULL && (!c->is_connected || is_waiting) &&
         w->time.now_ns > c->sent_ns + timeout_ns) {

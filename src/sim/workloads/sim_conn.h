@@ -17,6 +17,7 @@ struct sim_conn {
     uint32_t target, n_conns;
     struct buf in;
     uint64_t sent_ns;
+    uint32_t extra_timeout_ms; /* Extends the time that the client waits for its replies. */
     /* on_parsed_reply() is called for each reply. on_disconnect() is called when the connection
      * ends, even if no reply was outstanding. */
     void (*on_parsed_reply)(void *ctx, const struct parsed_reply *parsed);

@@ -82,6 +82,7 @@ static void check_size(struct world *w, const struct machine *m, struct shard *s
         .steps = INT64_MAX, .includes_tombstones = true, .visit = recount_item, .ctx = &t};
 
     if (!size.is_complete || !s->is_ready || store_has_staged(shard_store(s))) return;
+    if (s->next_entry.is_open) return; /* The size is updated at the end of the entry. */
     (void)store_scan(shard_store(s), &scan);
     scan.from.v = (uint64_t)POSITION_PAGE << KEY_POSITION_BITS;
     (void)store_scan(shard_store(s), &scan);

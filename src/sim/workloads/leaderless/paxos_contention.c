@@ -191,6 +191,7 @@ static void send_long_pipeline(struct workload_client *client)
     const bool has_sent = contender_of_client(client)->n_acquisitions != 0;
 
     if ((has_sent && !client->run->is_finishing) || !begin_batch(client, 8)) return;
+    client->conn.extra_timeout_ms = 60000; /* PC3 allows more than the usual timeout. */
     for (uint32_t i = 0; i < COUNTERS; i++)
         send_counter_op(client, OP_INCREMENT, (first + i * stride) % COUNTERS);
 }

@@ -4,6 +4,8 @@
 Each part has both systems started, and filled with the same keys, before its functions are called.
 """
 import binascii
+import functools
+import itertools
 import os
 import signal
 import statistics
@@ -109,20 +111,24 @@ def add_load_rows(run: Run, load: Load, found: Rounds) -> None:
 
 
 def measure_loads(run: Run) -> dict[Load, Rounds]:
-    """Measures the part's loads. A short first run determines the number of requests in a round."""
+    """Measures the part's loads. A short first run determines the number of requests in a round.
+
+    All rounds of GET come last, so that the background work of the writes reaches only one of them.
+    """
     found = {load: {name: [benchmark(cluster, load, run.keys, 20 * load.clients * load.at_once)]
                     for name, cluster in run.systems.items()} for load in run.part.loads}
     last: dict[str, tuple[dict[str, float], int, float]] = {}
-    for number in range(run.rounds):
-        for load, runs in found.items():
-            turn_s = run.times(0.7, READ_TURN_S if load.test == "get" else run.part.turn_s)
-            for name, cluster in run.order(number):
-                n = max(4 * load.clients * load.at_once, int(runs[name][-1]["ops"] * turn_s))
-                if run.part.counts_pauses and name in last:
-                    turn, requests, ended_s = last[name]
-                    turn["cpu"] += (cluster.cpu_s() - ended_s) * 1e6 / requests
-                runs[name].append(benchmark(cluster, load, run.keys, n))
-                last[name] = runs[name][-1], n, cluster.cpu_s()
+    for number, load in sorted(itertools.product(range(run.rounds), found),
+                               key=lambda step: step[1].test == "get"):
+        runs = found[load]
+        turn_s = run.times(0.7, READ_TURN_S if load.test == "get" else run.part.turn_s)
+        for name, cluster in run.order(number):
+            n = max(4 * load.clients * load.at_once, int(runs[name][-1]["ops"] * turn_s))
+            if run.part.counts_pauses and name in last:
+                turn, requests, ended_s = last[name]
+                turn["cpu"] += (cluster.cpu_s() - ended_s) * 1e6 / requests
+            runs[name].append(benchmark(cluster, load, run.keys, n))
+            last[name] = runs[name][-1], n, cluster.cpu_s()
     for load, runs in found.items():
         found[load] = {name: rounds[1:] for name, rounds in runs.items()}
         add_load_rows(run, load, found[load] | measure_null_server(run, load))
@@ -472,9 +478,9 @@ def measure_faults(run: Run, faults: Iterable[Fault]) -> None:
 
 
 def measure_failover(run: Run) -> None:
-    measure_faults(run, (("kill -9", failover.kill, (3, 20)),
-                         ("SIGSTOP", failover.stand_still, (0, 5)),
-                         ("hand-over under load", failover.hand_over, (0, 5))))
+    measure_faults(run, (("kill -9", failover.kill, (3, 2 * run.rounds)),
+                         ("SIGSTOP", failover.stand_still, (0, run.rounds)),
+                         ("hand-over under load", failover.hand_over, (0, run.rounds))))
     if not run.quick:
         run.add("elections without a failure, CPUs overloaded", "in 60 s", LESS,
                 run.each(1, lambda cluster: failover.count_false_elections(cluster, 60)),
@@ -623,6 +629,14 @@ PARTS = (
          {"sennit": lambda d: Sennit(d, 3, "MODE paxos", keyspaces=("key",)),
           "etcd": lambda d: Etcd(d, 3)},
          keys=(10000, 100000), loads=AGREED, measures=(measure_loads, measure_lost_server)),
+    Part("modes", "raft", "raft on three servers; the other modes",
+         {name: functools.partial(Sennit, count=3, options=f"MODE {policy}", keyspaces=("key",))
+          for name, policy in (("sennit", "raft"), ("paxos", "paxos"), ("ACK 1", "primary ACK 1"),
+                               ("ACK async", CACHE), ("multi", "multi DURABILITY memory"))},
+         keys=(10000, 100000), turn_s=1, measures=(measure_loads,),
+         loads=(Load("SET, one client", "set", 1), Load("SET, 64 clients", "set", 64),
+                Load("SET, 64 clients, everywhere", "set", 64, everywhere=True),
+                Load("GET, 64 clients", "get", 64))),
     open_loop_part("raft", "raft", "always"),
     open_loop_part("primary", CACHE, "everysec"),
     open_loop_part("multi", "multi", "always"),

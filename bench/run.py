@@ -41,10 +41,14 @@ ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 PARTS = (parts.PARTS + security.PARTS + regions.PARTS + migration.PARTS + eviction.PARTS
          + scaling.PARTS + feed.PARTS + mirror.PARTS + documents.PARTS)
 HEADLINE = ("raft", "alone", "primary", "primary-many", "followers", "types", "types-small")
+# The parts from which docs/performance.md takes its figures.
+MANUAL = ("raft", "txn", "shards", "failover", "alone", "primary", "types", "types-small",
+          "multi-hash", "modes", "open-raft", "heavy-raft", "migration", "reshard")
 AGAINST = ("alone", "primary", "primary-few", "primary-many", "types", "types-small",
            "types-followers")
 GROUPS = {"security": security.PARTS, "regions": regions.PARTS, "scaling": scaling.PARTS,
-          "headline": tuple(part for part in PARTS if part.name in HEADLINE)}
+          "headline": tuple(part for part in PARTS if part.name in HEADLINE),
+          "manual": tuple(part for part in PARTS if part.name in MANUAL)}
 
 
 # ---- the machine itself ----
@@ -142,8 +146,8 @@ def parse_args() -> argparse.Namespace:
                    choices=[*(part.name for part in PARTS), *GROUPS],
                    help="this part; may be repeated; security means tls, acl and handshakes, "
                         "regions means the three parts regions-*, scaling means io-threads, "
-                        "reshard, mode-change and slots, and headline means "
-                        + ", ".join(HEADLINE))
+                        "reshard, mode-change and slots, manual means the parts of "
+                        "docs/performance.md, and headline means " + ", ".join(HEADLINE))
     p.add_argument("--rounds", type=int, choices=range(1, 100), metavar="N",
                    help="the number of rounds of each load (5, or 3 with --quick)")
     p.add_argument("--json", metavar="FILE", help="also all numbers, for programs")

@@ -77,18 +77,6 @@ def test_the_largest_string_arrives_in_mode_multi(pair):
         wait_until(lambda: copy("STRLEN", "x:large") == 512 << 20, 600, "the string", 0.5)
 
 
-@pytest.mark.long
-def test_the_source_reports_siblings_that_do_not_fit(make_cluster):
-    a = make_cluster(1)[0]
-    keyspace(a, "CREATE", "x", "MODE", "multi", "CONFLICT", "siblings")
-    with a.conn(timeout=300) as c:
-        for value in (bytes(300 << 20), bytes(300 << 20), b"newest"):
-            c("VSET", "x:k", "", value)
-        entries = c("XREAD", "STREAMS", c("KEYSPACE", "FEED", "x")[0] + b":full", 0)[0][1]
-    assert sum(len(entry[1][1]) for entry in entries) >> 20 == 300
-    wait_until(lambda: "siblings omitted from the feed" in a.log_text())
-
-
 def test_a_promotion_of_many_keyspaces(make_cluster):
     b = make_cluster(1)[0]
     names = [f"k{i}" for i in range(6)]

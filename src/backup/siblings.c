@@ -44,6 +44,7 @@ static bool read_siblings(struct key_siblings *b)
         }
         b->ends[i] = b->text.len;
     }
+    buf_reserve(&b->text, 1); /* The key and all values may be empty. */
     b->key.at = b->text.at;
     return true;
 }

@@ -6,10 +6,12 @@
  *   ME1  A replica's data size agrees with a recount.
  *   ME2  No write fails with OOM, not even at a partitioned replica.
  *   ME3  All replicas finally have every acknowledged pin.
- *   ME4  Without faults, only one server evicts, and the replicas end close below the limit. */
+ *   ME4  Without faults, only one server evicts, and the replicas end close below the limit.
+ *        Others may take over if slow checkpoints have made a server stop accepting entries. */
 #include "context/context.h"
 #include "shard/evict/limit.h"
 #include "shard/keyspace_error.h"
+#include "shard/multi/site.h"
 #include "shard/shard_state.h"
 #include "sim/workloads/workload.h"
 #include "store/data_size.h"
@@ -45,6 +47,7 @@ struct cache_run {
     struct cache_server {
         uint32_t n_iterations;
         uint64_t bytes, evicted, evicted_before;
+        bool was_throttled; /* The write throttle has stopped replication since PHASE_SETTLE. */
     } servers[PLAN_MACHINES_MAX];
 };
 
@@ -106,6 +109,8 @@ static void inspect_server(struct workload_run *run, const struct machine *m)
         if (k == NULL || keyspace_of_group(meta, shard_group(s)) != k) continue;
         if (recounts) check_size(run->world, m, s);
         server->bytes += shard_data_size(s).bytes;
+        server->was_throttled |= ((struct cache_run *)run->state)->phase > PHASE_SETTLE &&
+                                 !site_budget_has_space(s);
         server->evicted = s->config.counts->evicted;
     }
 }
@@ -113,15 +118,18 @@ static void inspect_server(struct workload_run *run, const struct machine *m)
 static void check_final_state(struct world *w, const struct cache_run *r)
 {
     uint32_t n_evictors = 0;
+    bool may_take_over = false;
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct cache_server *server = &r->servers[i];
         n_evictors += server->evicted > server->evicted_before;
+        may_take_over |= server->was_throttled;
         w->report.marks[MARK_evictions] += server->evicted;
         if (server->bytes > LIMIT_BYTES || server->bytes < LIMIT_BYTES / 4 * 3)
             world_fail(w, "s%u ends with %u bytes (ME4)", i + 1, (unsigned)server->bytes);
     }
-    if (n_evictors != 1) world_fail(w, "%u servers have evicted without faults (ME4)", n_evictors);
+    if (n_evictors == 0 || (n_evictors > 1 && !may_take_over))
+        world_fail(w, "%u servers have evicted without faults (ME4)", n_evictors);
 }
 
 /* ---- the clients ---- */

@@ -8,6 +8,7 @@
 #include "context/context.h"
 #include "data/collection/hash_order.h"
 #include "shard/reshard/reshard.h"
+#include "shard/shard_state.h"
 #include "sim/checkers/reshard_check.h"
 
 enum { TREE_ID_KEY_BYTES = PAGE_KEY_BYTES - sizeof(uint64_t) };
@@ -186,10 +187,12 @@ static bool audit_replica(const struct machine *m, struct shard *s, struct hmap 
     visit_items_of_kind(&a, POSITION_KEY, audit_key);
     visit_items_of_kind(&a, POSITION_SYSTEM, audit_system_item);
     visit_items_of_kind(&a, POSITION_PAGE, audit_page);
+    /* After a forced failover, the new epoch uses the indexes of lost entries again. */
+    const uint64_t state = (uint64_t)term_epoch(s->applied_term) << 48 |
+                           (uint64_t)shard_group(s).v << 32 | shard_applied_index(s).v;
     if (!store_has_staged(shard_store(s)) && !shard_is_acceptor(s))
         check_digest_matches_earlier(
-            &a, (uint64_t)shard_group(s).v << 32 | shard_applied_index(s).v, a.digest,
-            "another replica had different collections at this index (E6)");
+            &a, state, a.digest, "another replica had different collections at this index (E6)");
     const bool is_swept = a.deleted_trees.count == 0;
     hmap_free(&a.reached_pages);
     hmap_free(&a.deleted_trees);

@@ -6,6 +6,7 @@ is not empty.
 """
 import glob
 import os
+import re
 import signal
 import subprocess
 
@@ -19,7 +20,8 @@ SANITIZER_OPTIONS = {
 # A test need not wait for the exit of a removed server. A test that loses a race for a free port
 # fails by itself, and may be retried.
 HARMLESS_EXITS = ("this server was removed from the cluster", "is in use by another program")
-LOG_TAIL_LINES = 80
+LOG_TAIL_LINES = 60
+RECENT_EVENT = re.compile(r"  [a-z ]+ \d+ \d+")
 
 watched = []  # The ServerProcess objects whose exit has not been examined yet.
 unexpected = []
@@ -80,7 +82,9 @@ class ServerProcess(subprocess.Popen):
         output = self.output()
         if code >= 0 and any(text in output for text in HARMLESS_EXITS):
             return None
-        tail = "\n".join(output.splitlines()[-LOG_TAIL_LINES:])
+        # After a crash, the list of the last events would displace the cause.
+        lines = [line for line in output.splitlines() if not RECENT_EVENT.fullmatch(line)]
+        tail = "\n".join(lines[-LOG_TAIL_LINES:])
         return f"server {self.name} exited unexpectedly with {describe_code(code)}:\n{tail}"
 
 

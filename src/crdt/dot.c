@@ -140,6 +140,12 @@ uint32_t writer_table_intern(struct writer_table *w, uint64_t writer)
     return w->n - 1;
 }
 
+void writer_table_remove_last(struct writer_table *w)
+{
+    check(w->n > 0);
+    hmap_remove(&w->index_by_id, w->at[--w->n]);
+}
+
 bool writer_table_get(const struct writer_table *w, uint64_t writer_index, uint64_t *writer)
 {
     if (writer_index >= w->n) return false;

@@ -102,7 +102,7 @@ MUST_USE bool version_vector_decode(struct cursor *in, struct version_vector *ou
  * writer_table_intern() for each writer id in index order. */
 struct writer_table {
     struct mem *mem;
-    uint64_t *at; /* The writer ids, by index. An index is never reassigned. */
+    uint64_t *at; /* The writer ids, by index. */
     uint32_t n, cap;
     struct hmap index_by_id; /* Maps a writer id to its index + 1. */
 };
@@ -114,6 +114,8 @@ void writer_table_free(struct writer_table *w);
 /* Returns the index of the writer id `writer`. Adds the id to the table if it is not
  * there yet. */
 uint32_t writer_table_intern(struct writer_table *w, uint64_t writer);
+/* Removes the writer id that was added last. No stored value may use its index. */
+void writer_table_remove_last(struct writer_table *w);
 /* Sets *writer to the writer id with index `writer_index`. Returns false if there is no such
  * index. */
 MUST_USE bool writer_table_get(const struct writer_table *w, uint64_t writer_index,

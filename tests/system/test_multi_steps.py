@@ -238,3 +238,20 @@ def test_waiting_requests_do_not_time_out(make_cluster):
             assert list(pool.map(read, two)) == [n, n]
             assert c.read() == n
     assert sum(counter(server, "multi_requests_cancelled") for server in two) == 0
+
+
+def test_a_replica_restarts_after_its_first_write_was_undone(make_cluster):
+    """The undone write must not keep its index in the table of writers."""
+    cluster = make_cluster(2)
+    undone, other = cluster
+    assert other.ask("KEYSPACE", "CREATE", "m", "MODE", "multi") == "OK"
+    cluster.wait_ready()
+    script = "redis.call('SET', KEYS[1], 'undone') while true do end"
+    assert isinstance(undone.ask("EVAL", script, 1, "m:a"), Error)
+    assert other.ask("SET", "m:b", "stored") == "OK"
+    wait_until(lambda: undone.ask("GET", "m:b") == b"stored")
+    undone.ask("KEYSPACE", "DIGEST", "m")  # Writes a checkpoint.
+    undone.kill9()
+    cluster.restart(undone)
+    assert undone.ask("MGET", "m:a", "m:b") == [None, b"stored"]
+    assert "corrupt" not in undone.log_text()

@@ -262,6 +262,12 @@ void causal_restore_stamp(struct causal *c, const struct stamp *s)
     c->stamped = s->dot;
 }
 
+void causal_release_stamp(struct causal *c, const struct stamp *s)
+{
+    if (UNLIKELY(c->writers.n > c->vector.n) && c->writers.at[c->writers.n - 1] == s->dot.writer)
+        writer_table_remove_last(&c->writers);
+}
+
 /* ---- the log ---- */
 
 void causal_on_logged(struct causal *c, struct log_index index, const struct stamp *s)

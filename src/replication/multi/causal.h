@@ -202,6 +202,9 @@ void causal_next_stamp(struct causal *c, struct wall_time wall, struct stamp *ou
 /* Makes an earlier result of causal_next_stamp() valid again after messages were received. Nothing
  * may have been logged since, and causal_end_iteration() must not have been given a later time. */
 void causal_restore_stamp(struct causal *c, const struct stamp *s);
+/* Ends the use of a stamp, whose entry is either logged or undone. If the first entry of a writer
+ * was undone, that writer loses its index in causal_writers(). Call this before the next entry. */
+void causal_release_stamp(struct causal *c, const struct stamp *s);
 /* Sets causal_config.needs_new_writer. Call this before the first local write. */
 void causal_require_new_writer(struct causal *c);
 /* Reports that the entry with header `s` was appended to the log at `index`, or was

@@ -11,7 +11,7 @@
  *   N1  `vector`, the version vector of all logged entries, equals `durable_vector`
  *       plus the entries in `unsynced`.
  *   N2  Each writer in `vector` has an index in the table `writers`, assigned in order
- *       of arrival.
+ *       of arrival. Only the writer of an entry that is not logged yet may follow them.
  *   N3  The spans are in log order. Together with `compacted_vector`, which covers all
  *       older entries, they add up to `durable_vector`.
  *   N4  A peer's `next_index` is not before the first entry of the log.

@@ -210,7 +210,9 @@ static void check_log_invariants(const struct causal *c)
     check(version_vector_covers(&all, &c->vector) && version_vector_covers(&c->vector, &all));
     /* Each writer id in the version vector has an index in c->writers (N2 in
      * causal_state.h). */
-    check(c->writers.n == c->vector.n);
+    check(c->writers.n == c->vector.n || c->writers.n == c->vector.n + 1);
+    for (uint32_t i = 0; i < c->vector.n; i++)
+        check(version_vector_get(&c->vector, c->writers.at[i]) > 0);
     /* The summaries of log ranges (spans) are in log order. With c->compacted_vector, which covers
      * all older entries, they cover exactly the durable entries (N3 in
      * causal_state.h). */

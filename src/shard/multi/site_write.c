@@ -20,6 +20,7 @@ void site_report_collection_change(struct shard *s, const struct effect *e)
 
 void site_begin_entry(struct shard *s, struct wall_time now)
 {
+    if (s->site->is_stamped) causal_release_stamp(s->site->causal, &s->site->stamp);
     s->site->now = now;
     s->site->is_stamped = s->site->is_local_entry = s->site->has_found = false;
     s->site->intent.removes_lost_edit = false;

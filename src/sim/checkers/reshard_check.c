@@ -481,7 +481,8 @@ static bool has_no_reshard_leftovers(const struct machine *m, struct buf *why)
         if (record == NULL ||
             (meta_reshard_is_staged(meta, record) && !meta_is_former_shard(record)))
             buf_putf(why, "%s still has group %u", m->name, shard_group(s).v);
-        else if (reshard_find_stray_key(s, meta, &key))
+        else if (!machine_has_former_replica(m, shard_group(s)) &&
+                 reshard_find_stray_key(s, meta, &key))
             buf_putf(why, "%s still has %.*s in group %u", m->name, (int)key.len,
                      (const char *)key.at, shard_group(s).v);
         else

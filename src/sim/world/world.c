@@ -10,6 +10,7 @@
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "context/context.h"
+#include "controller/controller.h"
 #include "sim/checkers/raft/checks.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/faults/flipped_byte.h"
@@ -336,6 +337,13 @@ bool world_run_until(struct world *w, uint64_t until_ns, bool (*until)(struct wo
 }
 
 /* ---- inspecting servers ---- */
+
+bool machine_has_former_replica(const struct machine *m, struct group_id group)
+{
+    const struct group_state *gs = server_group_state_find(m->process->server, group);
+
+    return gs != NULL && gs->controller->retention.stopped_ms != 0;
+}
 
 struct shard *machine_find_replica(const struct machine *m, struct group_id group)
 {

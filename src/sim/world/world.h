@@ -350,6 +350,9 @@ struct instant machine_monotonic_time(const struct machine *m);
 /* Returns the machine that considers itself leader of the group in the highest term, or
  * -1. */
 int world_find_leader(struct world *w, struct group_id group);
+/* Returns whether the machine keeps a moved replica only for a backup or a standby. The state of
+ * such a replica no longer changes (controller/retention/former_replica.h). */
+bool machine_has_former_replica(const struct machine *m, struct group_id group);
 /* Returns the machine's replica of the group, or NULL. */
 struct shard *machine_find_replica(const struct machine *m, struct group_id group);
 /* Returns the Raft group that faults and clients should target. If the plan creates its own

@@ -68,6 +68,8 @@ struct cuts_state {
     uint32_t n_writes, n_writes_before_reader;
     uint32_t n_probes;
     bool is_registered; /* BACKUP REPORT has succeeded, so dropped shards stay readable. */
+    bool
+        is_unregistering; /* The checks are done, so the servers may delete their moved replicas. */
     struct cut_write *pending[WORKLOAD_CLIENTS];
     uint32_t replies_left[WORKLOAD_CLIENTS];
     struct buf changes; /* An array of struct cut_change. */
@@ -292,7 +294,8 @@ static void send_next_request(struct workload_client *client)
     } else if (!workload_has_pending_requests(client->run) &&
                (r->has_stopped || has_all_acknowledged_writes(p))) {
         client->run->world->report.marks[MARK_final_cuts] += !r->has_stopped;
-        r->has_stopped = client->run->is_done = true;
+        r->has_stopped = p->is_unregistering = true;
+        workload_send(client, "BACKUP UNREGISTER cuts");
     }
 }
 
@@ -301,6 +304,10 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     struct cuts_state *p = client->run->state;
     struct cut_write *x = p->pending[client->index];
 
+    if (p->is_unregistering) {
+        client->run->is_done = outcome == OUTCOME_OK;
+        return;
+    }
     if (x == NULL && client->index != EXTRA_CLIENT) {
         if (outcome == OUTCOME_OK && p->is_registered)
             cut_reader_begin(&p->reader, client->run->world,

@@ -233,15 +233,15 @@ static bool switch_to_next_if_restorable(struct continuous_backup *f)
     if (span.to_ms == 0 ||
         (has_previous && previous_ms < span.from_ms && span.to_ms - span.from_ms < RETRY_DELAY_MS))
         return true;
+    f->should_retry = true;
     /* A later writer deletes a generation that is incomplete after its claim (start_writing()). */
-    if (!archive_list(&f->archive)) return f->should_retry;
+    if (!archive_list(&f->archive)) return true;
     if (!writer_claim_is_current(&f->claim, &f->archive)) return false;
     printf("full backup %u: complete\n", f->next->writer.name.generation);
     stop_format1(f);
     if (!close_recorder(f, &f->current)) return false;
     f->current = f->next;
     f->next = NULL;
-    f->should_retry = true;
     if (f->is_corrupt) f->repair_due_ms = clock_ms() + REPAIR_INTERVAL_MS;
     f->is_corrupt = false;
     f->retry_due_ms = f->report_due_ms = 0;

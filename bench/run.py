@@ -43,7 +43,7 @@ PARTS = (parts.PARTS + security.PARTS + regions.PARTS + migration.PARTS + evicti
 HEADLINE = ("raft", "alone", "primary", "primary-many", "followers", "types", "types-small")
 # The parts from which docs/performance.md takes its figures.
 MANUAL = ("raft", "txn", "shards", "failover", "alone", "primary", "types", "types-small",
-          "multi-hash", "modes", "open-raft", "heavy-raft", "migration", "reshard")
+          "multi-hash", "modes", "open-raft", "migration", "reshard")
 AGAINST = ("alone", "primary", "primary-few", "primary-many", "types", "types-small",
            "types-followers")
 GROUPS = {"security": security.PARTS, "regions": regions.PARTS, "scaling": scaling.PARTS,

@@ -232,9 +232,10 @@ def test_a_standby_serves_its_other_keyspaces_while_it_replaces_one(make_cluster
     change(source, "CREATE", "bank", "MODE", "raft")
     keys = ("bank:balance", "balance")
     write(source, "MSET bank:balance 1 balance -1")
-    with Mirror(source, target, "--all"):
-        wait_standby(source, target)
-        wait_until(lambda: target.ask("MGET", *keys) == [b"1", b"-1"], 60)
+    with Mirror(source, target, "--all") as mirror:
+        # The keys are readable earlier, but an interrupted first snapshot starts again.
+        wait_until(lambda: all(f"{name}: following" in mirror.text
+                               for name in ("default", "x", "bank")), 60)
     change(source, "ALTER", "x", "MODE", "multi")
     write(source, "MSET bank:balance 2 balance -2")
     kill_mirror_before(b"\r\n%s\r\n" % step, source, target, "--all")

@@ -1,6 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
 """The write-ahead log stays limited while a checkpoint makes no progress."""
-import contextlib
 import pathlib
 
 import pytest
@@ -43,16 +42,16 @@ def test_a_follower_with_a_stalled_checkpoint_stops_taking_entries(make_cluster,
     leader = cluster.wait_leader()
     assert leader is not follower
     blocked.touch()
-    with leader.conn(timeout=2) as writer, contextlib.suppress(TimeoutError):
+    with leader.conn() as writer:
         for _ in range(16 * LIMIT_MB):
-            assert writer("INCR", "writes") > 0 and writer("SET", "key", VALUE) == "OK"
-    with follower.conn() as reader:
-        assert reader("READONLY") == "OK"
+            assert writer("SET", "key", VALUE) == "OK"
 
-        def taken_mb():
-            return int(reader("GET", "writes") or 0) * len(VALUE) >> 20
-        wait_until(lambda: taken_mb() > LIMIT_MB // 2)
-        assert taken_mb() < 2 * LIMIT_MB
+    # A read would not show this, because a follower that is far behind forwards it to the leader.
+    def applied_mb():
+        rows = cluster.shard_rows(follower, "default")
+        return next(r["applied"] for r in rows if r["name"] == follower.name) * len(VALUE) >> 20
+    wait_until(lambda: applied_mb() > LIMIT_MB // 2)
+    assert applied_mb() < 2 * LIMIT_MB
     blocked.unlink()
     cluster.wait_writes()
     cluster.wait_equal_digests()

@@ -7,6 +7,7 @@ import contextlib
 import itertools
 import os
 import random
+import time
 
 import pytest
 
@@ -19,6 +20,7 @@ from wire import Error, table
 OOM = "OOM command not allowed when used memory > 'maxmemory'."
 KEY_BYTES = 200  # The data size of one key: 64 bytes, the name and the value.
 FAST = "MODE primary DURABILITY memory"
+LRU_RESOLUTION_S = 0.004  # Accesses within this time can count as equally recent.
 numbers = itertools.count()
 
 
@@ -117,6 +119,7 @@ def test_keys_in_use_survive(one, make_cache, policy):
     hot = range(100)
     cache.write(hot, "EX", 1000)
     for first in range(100, 4000, 200):
+        time.sleep(LRU_RESOLUTION_S)
         if policy.endswith("lrm"):
             cache.write(hot, "EX", 1000)
         else:

@@ -223,6 +223,12 @@ def measure_all(args: argparse.Namespace, directory: str) -> tuple[dict[str, Any
     return result, measured
 
 
+def print_server_logs() -> None:
+    for server in Server.live:
+        with open(server.log, errors="replace") as log:
+            print(f"---- {server.log}\n{''.join(log.readlines()[-30:])}", end="", file=sys.stderr)
+
+
 def main() -> None:
     args = parse_args()
     find_programs(args)
@@ -240,6 +246,9 @@ def main() -> None:
             chart.write_all(measured, result["origin"], args.svg)
     except KeyboardInterrupt:
         sys.exit("bench: interrupted")
+    except (SystemExit, Exception):
+        print_server_logs()  # The logs are deleted below.
+        raise
     finally:
         signal.signal(signal.SIGINT, signal.SIG_IGN)
         for server in list(Server.live):

@@ -478,9 +478,8 @@ static void explain_no_redundancy(const struct shard_view *view, struct health *
         format_health_text(h->reason, "with FAILOVER manual, no new primary is elected if %s fails",
                            first);
         format_health_text(h->advice,
-                           "no action is required; if %s is lost, choose a new primary: sennit "
-                           "cluster failover %s "
-                           "--force",
+                           "no action is required; if %s is lost, choose a new primary: "
+                           "sennit cluster failover %s --force",
                            first, k->name.at);
     } else if (k != NULL && view->voters.n > 1) {
         format_health_text(h->reason, "the ACK option requires all %u replicas", view->voters.n);

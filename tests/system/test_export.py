@@ -118,6 +118,26 @@ def test_every_mode_and_database(make_cluster, tmp_path):
             assert redis.ask("GET", "cart:1") == b"latest"
 
 
+@pytest.mark.parametrize("options", [(), ("CONFLICT", "lww")], ids=["crdt", "lww"])
+def test_save_writes_the_winner_of_concurrent_writes(make_cluster, options):
+    cluster = make_cluster(3, partitions=True)
+    assert cluster[0].ask("KEYSPACE", "CREATE", "m", "MODE", "multi", *options) == "OK"
+    cluster.wait_ready()
+    for s in cluster.servers:
+        cluster.wait_writes(s, f"m:{s.name}")
+    cluster.isolate(cluster[2])
+    for n, s in enumerate(cluster.servers):
+        with s.conn() as c:
+            run_all(c, [("SET", "m:text", s.name), ("SET", "m:count", 10 * n), ("INCR", "m:count")])
+    cluster.heal()
+    cluster.wait_ready()
+    cluster.wait_equal_digests("m")
+    with cluster[0].conn(timeout=60) as c:
+        assert c("SAVE") == "OK"
+        with Redis(DEBIAN, load=f"{cluster[0].data}/dump.rdb") as redis, redis.conn() as r:
+            assert differences(c, r) == []
+
+
 def test_expired_keys_and_fields_are_left_out(server, tmp_path):
     with server.conn() as c:
         # A mirror keeps expired data until its import deletes the data.

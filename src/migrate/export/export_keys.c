@@ -305,8 +305,9 @@ static void write_key_value(struct export_writer *w, const struct backup_record 
     export_input_copy(in, in->remaining_bytes, NULL);
 }
 
-/* Skips all but the latest of the `n` concurrent values (siblings) of a key. */
-static void skip_older_siblings(struct export_writer *w, uint64_t n)
+/* Skips all but the latest of the `n` concurrent values (siblings) of a key. If the keyspace's
+ * `policy` has CONFLICT crdt, the latest value has won, so --latest-sibling is not required. */
+static void skip_older_siblings(struct export_writer *w, const char *policy, uint64_t n)
 {
     struct backup_record r = {0};
 
@@ -317,7 +318,8 @@ static void skip_older_siblings(struct export_writer *w, uint64_t n)
     }
     if (w->in.failed || has_expired(w, r.expires_at_ms)) return;
     w->job->counts.without_siblings++;
-    if (!w->job->options->latest_sibling)
+    if (!w->job->options->latest_sibling &&
+        !bytes_equal(manifest_policy_option(policy, "CONFLICT"), BYTES_OF("crdt")))
         fail_on_key(w, "has concurrent values (siblings), but Redis stores one value; "
                        "resolve them with VGET and VSET, or keep only the latest value "
                        "with --latest-sibling");
@@ -339,7 +341,8 @@ static void write_shard_keys(struct export_writer *w, const struct manifest_shar
             w->prefixed = &w->origins[i];
     w->in.failed = !shard_reader_open(&w->in.reader, w->job->dir, shard);
     while (!w->has_failed && w->job->out->error == 0 && export_input_next_record(&w->in, &r)) {
-        if (r.kind == BACKUP_SIBLINGS) skip_older_siblings(w, r.n_siblings);
+        if (r.kind == BACKUP_SIBLINGS)
+            skip_older_siblings(w, m->keyspaces[shard->keyspace].policy, r.n_siblings);
         if (r.kind == BACKUP_KEY) write_key_value(w, &r, part);
         part = r.kind == BACKUP_PART ? r.part : (struct backup_key_part){0};
     }

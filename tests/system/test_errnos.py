@@ -40,7 +40,8 @@ def shim(tmp_path_factory):
         pytest.skip("the sanitizers' runtime must be loaded first")
     made = str(tmp_path_factory.mktemp("errnos") / "errnos.so")
     source = os.path.join(os.path.dirname(os.path.abspath(__file__)), "errnos.c")
-    subprocess.run(["cc", "-shared", "-fPIC", "-O1", "-o", made, source, "-ldl"], check=True)
+    # With the tail calls of -O2, ThreadSanitizer still sees which calls come from RocksDB.
+    subprocess.run(["cc", "-shared", "-fPIC", "-O2", "-o", made, source, "-ldl"], check=True)
     return made
 
 

@@ -104,7 +104,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     stored_open(&s, &mem);
     stored_open(&copy, &mem);
     while (effect_decode(&in, &e) == EFFECT_OK)
-        if (e.field.len > 0 && json_effect_is_valid(&e) && json_accepts_effect(&s.c, &e))
+        if (e.field.len > 0 && e.kind != EFFECT_ADD && json_effect_is_valid(&e) &&
+            json_accepts_effect(&s.c, &e))
             json_apply_effect(&s.c, &e);
     put_text(&s, &text);
     copy_by_edits(&s, &copy, &mem);

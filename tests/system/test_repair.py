@@ -125,7 +125,8 @@ def test_without_a_healthy_replica_nothing_changes(cluster, mode):
     if mode == "primary":  # The summary may be about another keyspace with FAILOVER manual.
         assert all(f"{name} on {s.name}: the replica has corrupt" in status for s in cluster)
     else:
-        assert status.startswith(name) and text(report["help"]) in status
+        assert status.startswith(f"a replica needs repair: {name}")
+        assert text(report["help"]) in status
 
     # The advice ends the problem.
     if mode == "multi":

@@ -244,6 +244,35 @@ def test_a_standby_serves_its_other_keyspaces_while_it_replaces_one(make_cluster
         wait_until(lambda: target.ask("MGET", *keys) == [b"2", b"-2"], 60)
 
 
+@pytest.mark.parametrize("command", ["KEYSPACE DROP other", "KEYSPACE CREATE new MODE raft",
+                                     "ACL DELUSER app"])
+def test_a_command_during_a_comparison_shows_no_partial_transaction(make_cluster, command):
+    """The command and a transfer run after the mirror has scanned a, and before it scans b."""
+    source, target = make_cluster(1)[0], make_cluster(1)[0]
+    names, keys = ("other", "a", "b"), ("a:balance", "b:balance")
+    for name in names:
+        change(source, "CREATE", name, "MODE", "raft")
+    write(source, "ACL SETUSER app", "MSET a:balance 1 b:balance -1")
+    with Mirror(source, target, "--all") as mirror:
+        wait_until(lambda: all(f"{name}: following" in mirror.text for name in names), 60)
+    late_stream = source.ask("KEYSPACE", "FEED", "b")[0]
+    pending, totals = [command], set()
+
+    def write_before_scan(data, is_request):
+        if is_request and late_stream in data and pending:
+            write(source, pending.pop())
+            time.sleep(0.05)  # The transfer must get a later commit time.
+            write(source, "MSET a:balance 2 b:balance -2")
+
+    def read_balances(data, is_request):
+        totals.add(sum(int(balance or 100) for balance in target.ask("MGET", *keys)))
+    with Link(source) as source_link, Link(target) as target_link:
+        source_link.watch, target_link.watch = write_before_scan, read_balances
+        with Mirror(source_link, target_link, "--all", "--replace"):
+            wait_until(lambda: target.ask("MGET", *keys) == [b"2", b"-2"], 60)
+    assert totals == {0}
+
+
 def test_a_standby_follows_a_resharding_during_a_replacement(make_cluster):
     """The late snapshot of y puts the resharding of x into the journal that replaces x."""
     source, target = make_cluster(1)[0], make_cluster(1)[0]

@@ -327,6 +327,7 @@ struct cut_batch cut_queue_release(struct cut_queue *q, bool is_forced, cut_rele
 
     for (struct dlist_link *l = q->streams.first; l != NULL; l = l->next)
         if (cut_stream_exists(q, CUT_STREAM_OF(l))) release_stream(&r, CUT_STREAM_OF(l));
+    r.batch.is_cut_before_catalog = r.batch.is_cut;
     const uint64_t n_released = q->n_catalog_released;
     release_stream(&r, q->catalog);
     /* A keyspace that starts with a snapshot is not complete when it is created. */

@@ -84,6 +84,7 @@ struct cut_batch {
     bool is_cut;        /* All streams are settled, except perhaps those that are loading. */
     bool has_entries;   /* The batch has an entry with effects. */
     bool has_live_data; /* Such an entry belongs to a stream that is not loading. */
+    bool is_cut_before_catalog; /* Like `is_cut`, without the batch's catalog entry. */
 };
 
 /* Starts a stream at `position`. The first stream that is added is the catalog. If `origin` is not

@@ -27,6 +27,7 @@ static void plan_entry(void *context, struct cut_stream *cut, const struct relea
     struct followed_stream *stream = FOLLOWED_STREAM_OF(&cut->link);
 
     if (cut == s->queue.catalog) {
+        s->commands_at = s->journal.plan.len;
         catalog_plan_entry(s, e);
         return;
     }
@@ -218,10 +219,23 @@ static bool has_copying_keyspace(const struct session *s)
     return false;
 }
 
+/* A command divides a plan into two transactions, and readers of the target see the state between
+ * them. If that state is not a cut, the command goes first. Staged pages cannot be reordered. */
+static void reorder_commands(struct session *s, const struct cut_batch *b)
+{
+    struct journal *j = &s->journal;
+
+    if (!b->is_cut_before_catalog && j->head.size == 0 && s->commands_at > 0 &&
+        s->commands_at < j->plan.len)
+        plan_move_commands_forward(&j->plan, s->commands_at);
+    s->commands_at = 0;
+}
+
 static enum mirror_result apply_batch(struct session *s, struct loop *l)
 {
     const struct cut_batch *b = &l->batch;
 
+    reorder_commands(s, b);
     s->is_staging |= b->has_live_data;
     if (s->is_staging && !b->is_cut) return journal_stage(&s->journal);
     /* A heartbeat shows that the source is reachable, so it needs a later cut. */

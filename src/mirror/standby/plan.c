@@ -68,6 +68,42 @@ bool plan_next(struct cursor *in, struct operation *out)
     return true;
 }
 
+/* ---- reordering ---- */
+
+/* Returns whether earlier changes of the keyspace's keys must precede `commands`. A new keyspace
+ * takes its prefix from `default`. */
+static bool commands_depend_on(struct bytes commands, struct bytes keyspace)
+{
+    struct operation op;
+
+    for (struct cursor in = cursor_of(commands); plan_next(&in, &op);)
+        if (bytes_equal(op.keyspace, keyspace) ||
+            (op.kind == OP_CREATE && bytes_equal(keyspace, BYTES_OF("default"))))
+            return true;
+    return false;
+}
+
+void plan_move_commands_forward(struct buf *plan, size_t commands_at)
+{
+    const struct bytes commands = {plan->at + commands_at, plan->len - commands_at};
+    struct buf before = buf_new(plan->mem), after = buf_new(plan->mem);
+    struct cursor in = cursor_of((struct bytes){plan->at, commands_at});
+    struct operation op;
+    size_t changes_at = 0;
+
+    while (plan_next(&in, &op))
+        if (op.kind != OP_EFFECTS && op.kind != OP_RENAME) changes_at = (size_t)(in.at - plan->at);
+    in = cursor_of((struct bytes){plan->at + changes_at, commands_at - changes_at});
+    while (plan_next(&in, &op))
+        plan_add(commands_depend_on(commands, op.keyspace) ? &before : &after, &op);
+    buf_put(&before, commands.at, commands.len);
+    plan->len = changes_at;
+    buf_put(plan, before.at, before.len);
+    buf_put(plan, after.at, after.len);
+    buf_free(&before);
+    buf_free(&after);
+}
+
 /* ---- dividing an entry ---- */
 
 static void add_effect(struct buf *plan, const struct operation *entry, const struct effect *e)

@@ -52,5 +52,8 @@ void plan_add_command(struct buf *plan, const struct bytes *args, uint32_t n_arg
 /* Appends the operations for a feed entry, whose effects are `entry->payload`. Leaves out a flush
  * at the start if `skips_flush` is set. Returns false if the effects are malformed. */
 MUST_USE bool plan_add_entry(struct buf *plan, const struct operation *entry, bool skips_flush);
+/* Moves the operations from offset `commands_at` on, which come from one catalog entry, before the
+ * directly preceding changes of keys. Changes that those operations depend on stay before them. */
+void plan_move_commands_forward(struct buf *plan, size_t commands_at);
 /* Reads the next operation. Returns false, without advancing, if the operation is incomplete. */
 bool plan_next(struct cursor *in, struct operation *out);

@@ -76,6 +76,8 @@ struct session {
     struct buf carried;    /* See struct keyspace_state. */
     struct followed_stream *new_streams; /* Those that the next entry announces. */
     bool is_staging;                     /* The plan has changes that must wait for a whole cut. */
+    /* The offset in the plan of the commands for the current batch's catalog entry, or 0. */
+    size_t commands_at;
     /* The first failure in a callback, or MIRROR_OK. */
     enum mirror_result result;
     /* The only keyspace that the failure concerns, or empty. */

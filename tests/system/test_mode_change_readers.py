@@ -273,6 +273,22 @@ def test_a_command_during_a_comparison_shows_no_partial_transaction(make_cluster
     assert totals == {0}
 
 
+def test_a_difference_of_several_journal_pages_is_one_transaction(make_cluster):
+    source, target = make_cluster(1)[0], make_cluster(1)[0]
+    create(source, "multi")  # Its changes need the journal.
+    keys, counts = [f"key{n}" for n in range(300)], set()
+    write(source, "SET x:key old", "SET key old")
+    with Mirror(source, target, "--all") as mirror:
+        wait_until(lambda: mirror.text.count("following") == 2, 60)
+    write(source, "SET x:key new")
+    assert source.ask("MSET", *[word for key in keys for word in (key, "v" * 10_000)]) == "OK"
+    with Link(target) as link:
+        link.watch = lambda data, is_request: counts.add(target.ask("EXISTS", *keys))
+        with Mirror(source, link, "--all", "--replace"):
+            wait_until(lambda: len(keys) in counts, 60)
+    assert counts == {0, len(keys)}
+
+
 def test_a_standby_follows_a_resharding_during_a_replacement(make_cluster):
     """The late snapshot of y puts the resharding of x into the journal that replaces x."""
     source, target = make_cluster(1)[0], make_cluster(1)[0]

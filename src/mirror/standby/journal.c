@@ -145,6 +145,25 @@ static enum mirror_result load_next_operation(struct journal *j, struct operatio
     }
 }
 
+/* Sets *len as transaction_measure() does. Loads further pages while the transaction can grow,
+ * because readers of the target would otherwise see the state at the end of each page. */
+static enum mirror_result load_next_transaction(struct journal *j, size_t *len)
+{
+    for (bool is_complete = true;;) {
+        const uint64_t end = j->head.offset + j->plan.len;
+        enum mirror_result result = transaction_measure(j, buf_bytes(&j->plan), len);
+        struct cursor rest = cursor_of((struct bytes){j->plan.at + *len, j->plan.len - *len});
+        struct operation excluded;
+        if (result != MIRROR_OK || !is_complete || end >= j->head.size ||
+            j->plan.len > TRANSACTION_BYTES_MAX || plan_next(&rest, &excluded))
+            return result;
+        result = page_load(j, end, &j->plan, &is_complete);
+        if (result != MIRROR_OK) return result;
+        /* load_next_operation() handles an incomplete page when the journal reaches it. */
+        if (!is_complete) j->plan.len = end - j->head.offset;
+    }
+}
+
 /* Applies `x` in place of the `len` bytes at the journal's offset. */
 static enum mirror_result advance(struct journal *j, struct transaction *x, size_t len)
 {
@@ -182,7 +201,9 @@ static enum mirror_result run_next_step(struct journal *j)
     size_t op_len = 0, len = 0;
     enum mirror_result result = load_next_operation(j, &op, &op_len);
 
-    if (result == MIRROR_OK) result = transaction_measure(j, buf_bytes(&j->plan), &len);
+    if (result == MIRROR_OK) result = load_next_transaction(j, &len);
+    /* Loading may have moved the bytes to which `op` points. */
+    if (result == MIRROR_OK) result = load_next_operation(j, &op, &op_len);
     if (result == MIRROR_OK && op.kind == OP_RENAME && len <= op_len)
         return run_rename(j, &op, op_len);
     if (result == MIRROR_OK && len == 0) result = operation_execute(j, &op);

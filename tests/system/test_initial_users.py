@@ -24,7 +24,9 @@ def test_the_users_apply_from_the_start_and_the_cluster_overrides_them(tmp_path)
     (tmp_path / "users").write_text(USERS)
     (tmp_path / "password").write_text("first")
     with Cluster(0, args=["--initial-users-file", str(tmp_path / "users")]) as cluster:
-        a, b, c = servers = [cluster.new_server() for _ in range(3)]
+        # The server whose address sorts first creates the cluster, so it must have the file.
+        a, b, c = servers = sorted((cluster.new_server() for _ in range(3)),
+                                   key=lambda s: s.advertised)
         join = ",".join(s.advertised for s in servers)
         c.args = []  # A server without the file receives the users too.
         b.args += ["--backup-to", str(tmp_path / "backup")]

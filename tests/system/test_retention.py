@@ -183,7 +183,8 @@ def test_the_log_shrinks_when_the_job_advances_after_a_restart(make_cluster, mod
         assert c("BACKUP", "REPORT", "job", "backup", now_ms()) == "OK"
         reply = c("XREAD", "COUNT", 1, "STREAMS", name, start)
         return isinstance(reply, Error) and reply.code == "GONE"
-    wait_until(is_gone, 30, every_s=0.5)
+    # A MODE multi replica serves entries from memory until they are unused for a second.
+    wait_until(is_gone, 30, every_s=2.5)
 
 
 @pytest.mark.long

@@ -172,7 +172,7 @@ def test_setnx_setex_psetex(kit):
     assert c("SETEX", a, "100", "2") == "OK"
     assert 98 <= c("TTL", a) <= 100
     assert c("PSETEX", a, "90000", "3") == "OK"
-    assert 88000 <= c("PTTL", a) <= 90000
+    assert 88000 <= c("PTTL", a) <= 90100  # A follower's clock may be behind the leader's.
     assert c("GET", a) == b"3"
     assert c("SETEX", a, "0", "2") == "ERR invalid expire time in 'setex' command"
     assert c("PSETEX", a, "-1", "2") == "ERR invalid expire time in 'psetex' command"
@@ -329,7 +329,7 @@ def test_expire_and_its_options(kit):
     assert 198 <= c("TTL", a) <= 200
     assert c("EXPIRE", a, "300", "LT") == 0
     assert c("PEXPIRE", a, "150000", "LT") == 1
-    assert 148000 <= c("PTTL", a) <= 150000
+    assert 148000 <= c("PTTL", a) <= 150100
     assert c("EXPIRE", a, "100", "XX") == 1
     assert c("PERSIST", a) == 1
     assert c("PERSIST", a) == 0

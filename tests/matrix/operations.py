@@ -383,6 +383,18 @@ def failover(testbed, keyspace):
     transfer_leadership(testbed, keyspace)
 
 
+def send_forced_failover(testbed, keyspace):
+    """Repeats the command after UNCERTAIN. A member gives that reply if it forwards the command
+    to a killed leader of the cluster metadata before it notices the closed connection."""
+    server = testbed.rng.choice(testbed.running_members())
+    try:
+        return testbed.execute("FAILOVER", keyspace.name, "FORCE", server=server)
+    except AssertionError as error:
+        if "UNCERTAIN" not in str(error):
+            raise
+    return testbed.execute("FAILOVER", keyspace.name, "FORCE", server=server)
+
+
 @operation(is_planned=False, why_not=NO_LEADER)
 def force_failover(testbed, keyspace):
     """Kills a leader, forces a failover and restarts the server. The two remaining voters have
@@ -395,7 +407,7 @@ def force_failover(testbed, keyspace):
     testbed.note_fault()
     victim.kill9()
     try:
-        assert testbed.execute("FAILOVER", keyspace.name, "FORCE").startswith("OK")
+        assert send_forced_failover(testbed, keyspace).startswith("OK")
     finally:
         testbed.cluster.restart(victim)
     testbed.wait_healthy()

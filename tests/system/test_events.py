@@ -46,7 +46,7 @@ def hear(conn, n):
 
 
 def events_of(port, commands, letters="KEAn"):
-    """For each command its reply and its events."""
+    """Returns each command's reply and events. All keys must be in the shard of the key `next`."""
     with Conn(port, timeout=60) as c, Conn(port, timeout=60) as listener:
         c("FLUSHALL")
         listen(listener, letters, "__key*")
@@ -60,6 +60,21 @@ def events_of(port, commands, letters="KEAn"):
                 events[-1].append((channel, message))
         c("CONFIG", "SET", "notify-keyspace-events", "")
     return zip(replies[::2], events)
+
+
+def sorted_events(port, commands, keys):
+    """Returns the events of commands that write `keys`, which may be in any shards. Events are in
+    order only within a shard, so an APPEND to each key marks the end of that key's events."""
+    with Conn(port, timeout=60) as c, Conn(port, timeout=60) as listener:
+        c("FLUSHALL")
+        listen(listener)
+        c.pipeline([*commands, ("DEL", *keys), *(("APPEND", key, "x") for key in keys)])
+        events, markers = [], {(b"__keyevent@0__:append", key.encode()) for key in keys}
+        while markers:
+            events.append(tuple(listener.read()[2:]))
+            markers.discard(events[-1])
+        c("CONFIG", "SET", "notify-keyspace-events", "")
+    return sorted(events)
 
 
 def compare(redis_port, server, commands, letters="KEAn", settled=list):

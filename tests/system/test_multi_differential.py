@@ -175,9 +175,8 @@ def test_random_field_ttl_commands(server, redis_8, keyspace):
 def test_events_of_field_ttl_commands(server, redis_8):
     r, keys = random.Random(1), [f"crdt:{{e}}{i}" for i in range(3)]
     commands = [field_ttl_command(r, keys) for _ in range(300)]
-    wanted, found = ([event for _, events in test_events.events_of(s.port, commands, "EA")
-                      for event in events] for s in (redis_8, server))
-    assert sorted(found) == sorted(wanted)
+    wanted, found = (test_events.sorted_events(s.port, commands, keys) for s in (redis_8, server))
+    assert found == wanted
 
 
 @pytest.mark.parametrize("kind", test_events.KINDS)

@@ -10,7 +10,7 @@ import permission_cases
 from cluster import SENNIT, Cluster, wait_until
 from redis_servers import Redis
 from releases import level_4
-from test_events import events_of
+from test_events import sorted_events
 from test_upgrade import level_of
 from wire import Error, table
 
@@ -123,9 +123,8 @@ def test_keyspace_events(sennit, others, keyspace):
         commands = [string_command(r, keys, release) for _ in range(150)]
         commands += [["DEL", *keys]]
         commands += [stream_command(r, keys, counter) for _ in range(400 * (release == REDIS))]
-        wanted, found = ([event for _, events in events_of(server.port, commands, "EA")
-                          for event in events] for server in (others[release], sennit))
-        assert sorted(found) == sorted(wanted)
+        wanted, found = (sorted_events(s.port, commands, keys) for s in (others[release], sennit))
+        assert found == wanted
 
 
 def test_digest_and_bitop_read_long_values(sennit, others):

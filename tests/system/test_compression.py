@@ -56,8 +56,8 @@ def test_each_server_follows_its_own_setting(two_regions):
     clusters.wait_until(lambda: ratio(eu, us) == 1)
     assert ratio(us, eu) > 3
     assert eu.ask("CONFIG", "SET", "compress", "yes") == "OK"
-    clusters.wait_until(lambda: ratio(eu, eu_too) > 3)
-    assert ratio(eu, us) > 3
+    for receiver in eu_too, us:  # Each connection reads the setting at its own time.
+        clusters.wait_until(lambda: ratio(eu, receiver) > 3)
     assert eu.ask("CONFIG", "SET", "compress", "auto") == "OK"
 
 

@@ -8,6 +8,7 @@ has prepared that keyspace, the operation calls catch_up_observers().
 import collections
 import functools
 import json
+import time
 
 import state
 import store_damage
@@ -385,14 +386,15 @@ def failover(testbed, keyspace):
 
 def send_forced_failover(testbed, keyspace):
     """Repeats the command after UNCERTAIN. A member gives that reply if it forwards the command
-    to a killed leader of the cluster metadata before it notices the closed connection."""
+    to a killed leader of the cluster metadata before all connections to it have closed."""
     server = testbed.rng.choice(testbed.running_members())
-    try:
-        return testbed.execute("FAILOVER", keyspace.name, "FORCE", server=server)
-    except AssertionError as error:
-        if "UNCERTAIN" not in str(error):
-            raise
-    return testbed.execute("FAILOVER", keyspace.name, "FORCE", server=server)
+    for attempts_left in reversed(range(10)):
+        try:
+            return testbed.execute("FAILOVER", keyspace.name, "FORCE", server=server)
+        except AssertionError as error:
+            if "UNCERTAIN" not in str(error) or not attempts_left:
+                raise
+        time.sleep(0.2)
 
 
 @operation(is_planned=False, why_not=NO_LEADER)

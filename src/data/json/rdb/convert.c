@@ -73,6 +73,7 @@ static bool convert(struct converter *c, bool (*read_name)(struct converter *, s
         if (innermost->kind == JSON_ARRAY)
             json_write_element(&c->writer);
         else if (read_name(c, &name))
+            /* NOLINTNEXTLINE(clang-analyzer-core.*): a successful read sets the name. */
             json_write_member(&c->writer, name);
         else
             return false;

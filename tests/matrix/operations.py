@@ -204,6 +204,7 @@ def cycle_modes(testbed, keyspace):
     testbed.execute_all(sample_writes(f"{name}:", "paxos"))
     testbed.catch_up_observers()
     testbed.note_logical_copy(name)
+    testbed.mode_cycles += 1
     connectors = [functools.partial(testbed.conn, server) for server in testbed.members]
     with CounterLoad(f"{name}:", connectors, pause_s=0.05) as load:
         for mode in cycle_from(keyspace.mode):

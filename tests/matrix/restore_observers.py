@@ -40,6 +40,7 @@ class Backup(Observer):
 
     def attach(self):
         self.failures = []
+        self.mode_cycles = self.testbed.mode_cycles
         self.closed = threading.Event()
         self.thread = threading.Thread(target=self.repeat, daemon=True)
         self.thread.start()
@@ -58,6 +59,9 @@ class Backup(Observer):
 
     def check(self):
         failures, self.failures = self.failures, []
+        cycles_before, self.mode_cycles = self.mode_cycles, self.testbed.mode_cycles
+        if self.mode_cycles > cycles_before:  # A backup gives up after five reshardings in a row.
+            failures = [text for text in failures if "resharded during each of" not in text]
         assert self.take_fault() or not failures, f"a backup failed: {failures}"
         path = self.testbed.new_path("backup")
         self.testbed.cli_output("backup", path)

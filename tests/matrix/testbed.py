@@ -70,6 +70,7 @@ class Testbed:
         observers   the observers that catch_up_observers() calls
         executed    the writes and administrative commands of the operations, as Executed
         faults      the number of calls of note_fault()
+        mode_cycles the number of times that cycle_modes has begun its twelve changes
         logical_copies  the keyspace names in the calls of note_logical_copy()
         damaged     the servers in whose store a file was corrupted
         bulk_changes  prefixes of qualified keys that changed without keyspace events
@@ -81,7 +82,7 @@ class Testbed:
         self.members = list(cluster.servers)
         self.keyspaces = {mode: Keyspace(mode, mode) for mode in modes}
         self.scratch, self.observers, self.executed = [], [], []
-        self.faults = 0
+        self.faults = self.mode_cycles = 0
         self.logical_copies = []
         self.damaged, self.bulk_changes = set(), set()
         self.numbers = itertools.count(1)

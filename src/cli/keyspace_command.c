@@ -289,11 +289,10 @@ static void add_keyspace_row(struct text_table *table, const struct list_layout 
         if (v != NULL && v->kind == VALUE_INTEGER && v->integer == 0 &&
             o != &policy_options[OPTION_DATABASE])
             text.len = 0;
-        if (o != NULL && o->kind == OPTION_IS_MILLISECONDS && text.len > 0)
-            /* NOLINTNEXTLINE(clang-analyzer-core.*): without v, the text is empty. */
+        const bool has_option_value = o != NULL && v != NULL && text.len > 0;
+        if (has_option_value && o->kind == OPTION_IS_MILLISECONDS)
             text = bytes_of_str(format_human_duration((uint64_t)v->integer, formatted));
-        if (o != NULL && o->kind == OPTION_IS_SIZE && text.len > 0)
-            /* NOLINTNEXTLINE(clang-analyzer-core.*): without v, the text is empty. */
+        if (has_option_value && o->kind == OPTION_IS_SIZE)
             text = bytes_of_str(format_human_size((uint64_t)v->integer, formatted));
         text_table_add(table, text, warns ? STYLE_WARNING : STYLE_PLAIN);
     }

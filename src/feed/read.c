@@ -409,10 +409,10 @@ static void start_hashing(struct server *s, struct client_ctx *c, struct feed_re
 {
     struct held_entry *e = feed_held_take(s, c);
 
+    check(call->ids != NULL); /* Only XREAD has the options for hashing. */
     r->is_hashing = call->hashing.output == HASHER_RUNS;
     r->hash_options = call->hashing.options;
     r->count = 1;
-    /* NOLINTNEXTLINE(clang-analyzer-core.*): only XREAD asks for hashing, and it has ids. */
     if (!r->is_hashing && e != NULL && held_entry_matches(e, call->names[0], call->ids[0])) {
         r->held = e;
         held_entry_begin_reply(e, call->hashing.output, call->hashing.selection);

@@ -34,9 +34,9 @@ static int check_target(const struct mirror_options *options)
     if (result == MIRROR_OK) result = target_identify(&t);
     if (result == MIRROR_OK) result = target_get(&t, BYTES_OF("default"), &k);
     int code = result == MIRROR_OK ? 0 : print_problem("%s", t.error);
-    /* NOLINTNEXTLINE(clang-analyzer-core.*): print_problem() never returns 0. */
-    const bool is_promoted = code == 0 && (k->record.state == RECORD_PROMOTED ||
-                                           (k->record.state != RECORD_NONE && !k->is_mirror));
+    const bool is_promoted = result == MIRROR_OK &&
+                             (k->record.state == RECORD_PROMOTED ||
+                              (k->record.state != RECORD_NONE && !k->is_mirror));
     if (is_promoted || (code == 0 && options->only_unregisters)) {
         unregister_from_source(options, t.cluster);
         if (!options->only_unregisters)

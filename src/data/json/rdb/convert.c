@@ -60,7 +60,7 @@ static bool open_container(struct converter *c, enum json_kind kind, uint64_t ch
 static bool convert(struct converter *c, bool (*read_name)(struct converter *, struct bytes *),
                     bool (*read_node)(struct converter *))
 {
-    struct bytes name;
+    struct bytes name = {NULL, 0};
 
     c->writer.max_bytes = VALUE_MAX;
     if (!read_node(c)) return false;
@@ -73,7 +73,6 @@ static bool convert(struct converter *c, bool (*read_name)(struct converter *, s
         if (innermost->kind == JSON_ARRAY)
             json_write_element(&c->writer);
         else if (read_name(c, &name))
-            /* NOLINTNEXTLINE(clang-analyzer-core.*): a successful read sets the name. */
             json_write_member(&c->writer, name);
         else
             return false;

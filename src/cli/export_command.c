@@ -23,6 +23,7 @@ static const char help[] =
     "                           into database N, without its prefix; may be repeated\n"
     "  --drop-field-ttls        for redis-7.0, make hash fields with a TTL permanent\n"
     "  --latest-sibling         keep only the latest of a key's concurrent values\n"
+    "                           under CONFLICT siblings or merge\n"
     "  --old-stream-encoding    allow rare stream entries that only Redis 7 can load\n"
     "  --backup DIR             convert this backup; needs no server\n"
     "  --key-file FILE          with --backup: the key of an encrypted backup\n"

@@ -96,8 +96,11 @@ static enum feed_step put_entry(struct server *s, struct feed_job *job, struct b
 
     if (e->begins_snapshot) feed_fields_add(&fields, "snapshot", BYTES_OF("begin"));
     if (e->ends_snapshot) feed_fields_add(&fields, "snapshot", BYTES_OF("end"));
-    if (e->is_current) feed_fields_add(&fields, "current", BYTES_OF("1"));
-    if (e->is_current) fields.commit_ms = fields.closed_ms = e->cursor.time_ms;
+    if (e->is_current) {
+        feed_fields_add(&fields, "current", BYTES_OF("1"));
+        fields.commit_ms = e->cursor.time_ms;
+        fields.closed_ms = e->closed_ms;
+    }
     if (e->is_current && job->paxos->ends_with_drop)
         feed_fields_add(&fields, "next", BYTES_OF("[]"));
     paxos_feed_cursor_format(&id, &e->cursor, job->group);

@@ -3,6 +3,7 @@
 import itertools
 import json
 import threading
+import time
 
 import pytest
 
@@ -144,6 +145,27 @@ def test_a_write_without_a_majority_is_not_delivered(three):
     three.wait_ready()
     entries = check(stream, a, k)
     assert [change["value"] for entry in entries for change in entry["changes"]] == ["chosen again"]
+
+
+def test_a_delayed_entry_has_no_write_that_started_after_its_commit_time(make_cluster):
+    """A restore of a time during the partition would otherwise contain the later write."""
+    cluster = make_cluster(3, args=("--request-timeout", "30s"), partitions=True)
+    a, b, _ = cluster
+    k = create(cluster)
+    stream = stream_of(a, k, "1-0", ":full")
+    read_to_commit(stream, a)
+    entries = []
+    reader = threading.Thread(target=lambda: entries.extend(read_to_commit(stream, a)))
+    cluster.isolate(a)
+    reader.start()
+    time.sleep(1)
+    started_ms = time.time() * 1000
+    write(b, k, ("SET", "key", "later"))
+    cluster.heal()
+    reader.join()
+    while not any(b"later" in entry["effects"] for entry in entries):
+        entries += read_to_commit(stream, a)
+    assert int(entries[-1]["commit"]) > started_ms - 250  # The servers agree on an inexact time.
 
 
 def test_commits_keep_coming_and_are_whole_while_all_servers_write(three):

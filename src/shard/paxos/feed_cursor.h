@@ -15,7 +15,7 @@
 
 struct paxos_feed_cursor {
     uint64_t epoch;  /* Of the member list that the witnesses belong to. */
-    int64_t time_ms; /* When the last comparison began. Never decreases. */
+    int64_t time_ms; /* When the last comparison began or read keys. Never decreases. */
     /* A snapshot scans the keys and then the request ids. It continues at `scan_position`. */
     bool is_in_snapshot;
     struct key_position scan_position;

@@ -20,7 +20,7 @@ enum {
      * never become current while a few large keys keep changing. */
     TAIL_ENTRIES = 4096,
     TAIL_ENTRY_BYTES = 16 << 20,
-    /* How often a reader tries to get the other members as witnesses. */
+    /* A reader tries at most this often to get the other members as witnesses. */
     ADMISSION_INTERVAL_MS = 1000,
 };
 
@@ -346,8 +346,22 @@ static enum paxos_feed_result start_comparison(struct paxos_feed_entry *e, struc
 
     e->next.epoch = paxos_epoch(core);
     if (wall.ms > e->next.time_ms) e->next.time_ms = wall.ms;
+    e->closed_ms = e->next.time_ms;
     e->comparison = paxos_comparison_start(core, &e->cursor.witnesses, admits, now);
     return e->comparison != 0 ? PAXOS_FEED_PENDING : PAXOS_FEED_NOT_READY;
+}
+
+/* Reads keys for the comparison, and advances the commit time. A partition can delay the read by
+ * seconds, and the keys may then have writes that started long after the comparison began. */
+static enum paxos_feed_result read_compared_keys(struct paxos_feed_entry *e, struct shard *s,
+                                                 struct instant now, struct wall_time wall)
+{
+    const enum paxos_feed_result result = read_keys(e, s, now);
+
+    if (e->keys.bytes > 0 && wall.ms > e->next.time_ms &&
+        !MUTATED(s->config.paxos.disabled_rule == RULE_FEED_READ_TIME))
+        e->next.time_ms = wall.ms;
+    return result;
 }
 
 enum paxos_feed_result paxos_feed_step(struct paxos_feed_entry *e, struct shard *s,
@@ -362,7 +376,7 @@ enum paxos_feed_result paxos_feed_step(struct paxos_feed_entry *e, struct shard 
     if (e->comparison == 0) return start_comparison(e, s, now, wall);
     switch (paxos_comparison_state(s->acceptor->core, e->comparison)) {
     case COMPARISON_PENDING: return PAXOS_FEED_PENDING;
-    case COMPARISON_AWAITS_READ: return read_keys(e, s, now);
+    case COMPARISON_AWAITS_READ: return read_compared_keys(e, s, now, wall);
     case COMPARISON_CONFIRMED: finish_entry(e, s); return PAXOS_FEED_ENTRY;
     case COMPARISON_LOST: break;
     }

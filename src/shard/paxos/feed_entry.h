@@ -38,8 +38,9 @@ struct paxos_feed_entry {
     struct feed_keys keys;
     bool begins_snapshot, ends_snapshot; /* At most one of these is set. */
     /* The reader then has a chosen state of each hash slot, with every write that was acknowledged
-     * before cursor.time_ms. */
+     * before `closed_ms`, and no write that started after cursor.time_ms. */
     bool is_current;
+    int64_t closed_ms; /* When the comparison began. */
     bool has_progress; /* The entry has more than a later time. */
 
     /* The remaining fields are private. */

@@ -216,6 +216,7 @@ static const enum paxos_rule paxos_rules[MUTANT_END] = {
     [MUTANT_paxos_feed_stale] = RULE_FEED_RECENT,
     [MUTANT_paxos_feed_skipped] = RULE_FEED_EXACT,
     [MUTANT_paxos_feed_splits] = RULE_FEED_WHOLE_WRITES,
+    [MUTANT_paxos_feed_backdates] = RULE_FEED_READ_TIME,
     [MUTANT_paxos_ancestry] = RULE_ANCESTRY,
     [MUTANT_paxos_in_doubt] = RULE_IN_DOUBT,
     [MUTANT_paxos_rivals] = RULE_RIVALS,

@@ -13,9 +13,11 @@
  *         reaches a commit.
  *    PF5  Each witness in a cursor has the reader's newest keys, or its log names them later.
  *    PF6  The first commit after the acknowledgement of MIRROR yes has the final counters, and no
- *         later write is acknowledged. Only workload_paxos_fence makes that change. */
+ *         later write is acknowledged. Only workload_paxos_fence makes that change.
+ *    PF7  A commit has no write that was sent after its time, by the slowest clock so far. */
 #include <stdio.h>
 
+#include "base/minmax.h"
 #include "base/text.h"
 #include "context/context.h"
 #include "data/effect.h"
@@ -26,6 +28,8 @@
 #include "sim/workloads/workload.h"
 
 enum { COUNTERS = 4, WRITES_MAX = 20000, READERS = 2, ID_BYTES_MAX = 1024, STUCK_MS = 300 };
+/* The servers compare their clocks over the network, so their agreed time is inexact. */
+enum { CLUSTER_TIME_ERROR_MS = 250 };
 
 #define WRITE_SCRIPT                                                                               \
     "local n = redis.call('INCR', KEYS[1]) redis.call('DEL', KEYS[1] .. (n - 1)) "                 \
@@ -57,6 +61,8 @@ struct paxos_feed_state {
     /* The value of each numbered key, as an acknowledgement or the feed has shown it, or 0. */
     uint32_t values[COUNTERS][WRITES_MAX + 1];
     bool has_failed[WRITES_MAX + 1]; /* Indexed by value. */
+    int64_t sent_ms[WRITES_MAX + 1]; /* The true wall clock time, indexed by value. */
+    int64_t lowest_clock_offset_ms;
     bool is_fenced, has_final_counters;
     uint32_t final_counters[COUNTERS];
 };
@@ -144,6 +150,30 @@ static void record_final_counters(struct workload_run *run, const struct paxos_r
     all->has_final_counters = true;
 }
 
+static void record_clock_offsets(struct workload_run *run)
+{
+    const struct world *w = run->world;
+    struct paxos_feed_state *all = run->state;
+
+    for (const struct machine *m = w->machines; m < w->machines + w->plan->machines; m++)
+        all->lowest_clock_offset_ms = min_i64(all->lowest_clock_offset_ms, m->wall_offset_ms);
+}
+
+static void check_no_later_write(struct workload_client *client, const struct paxos_reader *r)
+{
+    const struct paxos_feed_state *all = client->run->state;
+
+    record_clock_offsets(client->run);
+    for (uint32_t i = 0; i < COUNTERS; i++) {
+        const int64_t late_ms = all->sent_ms[all->values[i][r->counters[i].n]] +
+                                all->lowest_clock_offset_ms - r->commit_ms;
+        if (late_ms > CLUSTER_TIME_ERROR_MS)
+            world_fail(client->run->world,
+                       "reader %u has a write that was sent %lld ms after the commit time (PF7)",
+                       client->index, (long long)late_ms);
+    }
+}
+
 static void check_commit(struct workload_client *client, struct paxos_reader *r, struct bytes time)
 {
     struct world *w = client->run->world;
@@ -162,6 +192,7 @@ static void check_commit(struct workload_client *client, struct paxos_reader *r,
             world_fail(w, "reader %u has counter %u at %u with %u keys, %s that key (PF3)",
                        client->index, i, c->n, c->n_keys, c->has_key[c->n] ? "with" : "without");
     }
+    check_no_later_write(client, r);
     if (r->is_after_fence) record_final_counters(client->run, r);
     r->is_done = r->is_final;
 }
@@ -334,6 +365,8 @@ static void send_write(struct workload_client *client)
     write->counter = keeps_slot ? client->conn.target % COUNTERS
                                 : (uint32_t)prng_below(&client->prng, COUNTERS);
     write->value = ++all->n_writes;
+    all->sent_ms[write->value] = world_true_wall_time(client->run->world).ms;
+    record_clock_offsets(client->run);
     workload_send(client, "EVAL \"" WRITE_SCRIPT "\" 1 own:{%u} %u", write->counter, write->value);
 }
 

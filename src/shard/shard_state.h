@@ -83,6 +83,7 @@ struct shard_uncommitted {
     /* Last entry that reads can see. If not above shard.applied, reads see no uncommitted
      * entry. */
     struct log_index last_index;
+    struct term last_term; /* The term of that entry, while it is above shard.applied. */
     /* An entry that changes an internal record, such as a lock, and so must not be shown
      * to reads before it is committed and applied; 0 if none was found. Later entries
      * wait too. */

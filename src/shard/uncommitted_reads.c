@@ -26,13 +26,26 @@ void uncommitted_drop_entries(struct shard *s)
     s->uncommitted = (struct shard_uncommitted){.term = s->uncommitted.term};
 }
 
+/* Returns whether the log no longer has the staged entries. One event loop iteration can receive
+ * a new leader's entries and then a later term, so that leader is never seen here. */
+static bool are_staged_entries_replaced(const struct shard *s)
+{
+    const struct shard_uncommitted *u = &s->uncommitted;
+
+    return u->last_index.v > s->applied.v &&
+           raft_term_at(s->raft, u->last_index).v != u->last_term.v;
+}
+
 void uncommitted_drop_if_new_leader(struct shard *s)
 {
     const struct term now = raft_term(s->raft);
 
-    if (s->uncommitted.term.v == now.v || raft_leader(s->raft).v == 0) return;
+    if (s->uncommitted.term.v == now.v) return;
+    if (raft_leader(s->raft).v != 0)
+        s->uncommitted.term = now;
+    else if (!are_staged_entries_replaced(s))
+        return;
     if (!MUTATED(s->config.bug_keeps_uncommitted)) uncommitted_drop_entries(s);
-    s->uncommitted.term = now;
 }
 
 bool uncommitted_take_if_staged(struct shard *s, const struct raft_entry *entry)
@@ -110,6 +123,7 @@ void shard_set_read_visibility(struct shard *s, enum policy_read read)
         }
         work += entry_weight(entry.payload);
         s->uncommitted.last_index = next;
+        s->uncommitted.last_term = entry.term;
         s->uncommitted.bytes += entry.payload.len;
     }
 }

@@ -6,6 +6,7 @@
  *
  *  AR1  No two servers run the job in the same epoch.
  *  AR2  A backup becomes restorable, and a time that a backup has reported stays restorable.
+ *       That excludes the reports of a job that has not yet noticed its successor.
  *  AR3  A restore succeeds, or else refuses its time before it starts. */
 #include "backup/archive/archive.h"
 #include "backup/restore.h"
@@ -32,6 +33,7 @@ struct job {
 struct archive_drill {
     struct drill *d;
     struct job jobs[PLAN_MACHINES_MAX];
+    uint32_t latest_epoch;
     uint64_t full_every_ms;
     int64_t reported_ms; /* The start of the latest span that a job has reported as restorable. */
 };
@@ -65,6 +67,7 @@ static void start_job(struct archive_drill *a, const struct machine *m, uint32_t
             world_fail(m->world, "two servers run the job in epoch %u (AR1)", epoch);
         m->world->report.marks[MARK_replaced_jobs] += other->tool->is_running;
     }
+    if (epoch > a->latest_epoch) a->latest_epoch = epoch;
     tool_kill(job->tool);
     *job = (struct job){drill_start_tool(a->d, "backup", run_backup, &options), epoch};
 }
@@ -74,7 +77,7 @@ static void supervise_job(struct archive_drill *a, const struct machine *m)
     const struct job *job = &a->jobs[m->index];
     const bool is_running = job->tool != NULL && job->tool->is_running;
 
-    if (job->tool != NULL)
+    if (job->tool != NULL && job->epoch == a->latest_epoch)
         a->reported_ms = max_i64(a->reported_ms, drill_find_time(job->tool, "restorable from "));
     if (m->process == NULL || !m->process->is_ready || m->n_pause_faults > 0) return;
     const struct cluster_job_order order = cluster_job_update(

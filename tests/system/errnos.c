@@ -40,7 +40,7 @@ static int should_fail(const char *call, int fd)
 {
     char link[32], path[4096] = "";
 
-    /* Read the shared value only once. If the value changed to 0 in between, a failed
+    /* Return a copy of the shared value. If the value changed to 0 in between, a failed
      * write would look successful. */
     const int error = fault != NULL ? fault->error : 0;
     if (error == 0) return 0;
@@ -48,6 +48,8 @@ static int should_fail(const char *call, int fd)
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     if (readlink(link, path, sizeof path - 1) < 0) return 0;
     if (strstr(path, (const char *)fault->path_substring) == NULL) return 0;
+    /* The failure may have ended meanwhile, and its cleared substring matches every file. */
+    if (fault->error != error) return 0;
     while (error == HANGS && fault->error == HANGS)
         usleep(10000);
     errno = error;

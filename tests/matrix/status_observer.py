@@ -21,7 +21,8 @@ class Status(Observer):
     def compare(self, server, actual):
         report = json.loads(self.testbed.cli_output("status", "--json", server=server))
         state.assert_same(self.expected(actual), self.reported(report))
-        assert all(self.testbed.logical_copies and "warns: gap in the backup" in text
+        may_have_gap = self.testbed.logical_copies or self.testbed.faults
+        assert all(may_have_gap and "warns: gap in the backup" in text
                    for text in report["attention"]), report["attention"]
         assert not [row for row in report["shards"] if row["problem"]], report["shards"]
         words = self.testbed.cli_output("status", server=server).split()

@@ -236,6 +236,8 @@ static void send_blocking_command(struct queue_client *p)
         snprintf(text, sizeof text, "%s 0.%03u 2 %s %s\r\n", words[sorted][high].many, ms, keys,
                  words[sorted][high].side);
     }
+    world_log(p->all->world, "     worker %u sends %.*s", client_index(p), (int)strlen(text) - 2,
+              text);
     sim_conn_send(&p->conn, text);
 }
 
@@ -329,6 +331,9 @@ static void check_blocked_worker(struct queue_client *p)
     if (p->timeout_ns != 0 && p->conn.sent_ns + p->timeout_ns < long_ago_ns)
         world_fail(w, "worker %u stays blocked after its timeout (Q6)", client_index(p));
     if (p->shutdown_at_ns == 0 || w->time.now_ns < p->shutdown_at_ns || all->is_finishing) return;
+    world_log(w, "     worker %u disconnects", client_index(p));
+    /* A job may be on its way to this worker, and must then return to its queue first. */
+    if (p->task != TASK_STREAM) p->all->progress_ns = w->time.now_ns;
     p->has_shut_down = true;
     net_shutdown_write(&w->net, p->conn.stream, 0);
 }
@@ -376,7 +381,10 @@ static void on_reply(void *ctx, const struct parsed_reply *reply)
     struct queue_client *p = ctx;
     struct queue_clients *all = p->all;
     const uint64_t pause_ms = is_fault_free(all) ? 200 : 30;
+    const struct bytes last = reply->parts[reply->n_parts - 1].text;
 
+    world_log(all->world, "     worker %u receives %c%.*s", client_index(p), reply->parts[0].type,
+              (int)last.len, last.len > 0 ? (const char *)last.at : "");
     if (reply->parts[0].type == '-' && is_fault_free(all))
         world_fail(all->world, "worker %u received an error without any fault: %.*s (Q6)",
                    client_index(p), (int)reply->parts[0].text.len,

@@ -561,7 +561,8 @@ static void on_dial_arrival(void *ctx, uint64_t id, uint64_t unused)
     s->ends[1].is_open = true;
     n->callbacks.on_opened(n->callbacks.ctx, s, 1);
     uint64_t at = now + draw_delay_ns(n, s, 1);
-    if (prng_chance(&n->prng, 20)) at += prng_below(&n->prng, 3 * NS_PER_SEC);
+    if (n->has_slow_connects && prng_chance(&n->prng, 20))
+        at += prng_below(&n->prng, 3 * NS_PER_SEC);
     s->pipes[1].last_arrival_ns = at;
     timeline_schedule(n->time, at, on_dialer_opened, n, id, 0);
     if (s->pipes[0].has_eof_arrived) n->callbacks.on_closed(n->callbacks.ctx, s, 1);

@@ -107,6 +107,7 @@ struct net {
     struct net_callbacks callbacks;
     uint64_t *marks;
     uint64_t delay_min_ns, delay_max_ns;
+    bool has_slow_connects;        /* One connection attempt in 50 takes up to 3 s longer. */
     uint8_t region[NET_NODES_MAX]; /* Each machine's region. Unused for clients. */
     /* Indexed by [source region][destination region]. */
     struct net_link links[NET_REGIONS_MAX][NET_REGIONS_MAX];

@@ -275,6 +275,8 @@ struct world *world_new(const struct plan *plan, uint64_t seed, uint8_t salt, bo
     net_init(&w->net, &w->mem, &w->time, prng_next(&net));
     w->net.callbacks = world_net_callbacks(w);
     w->net.marks = w->report.marks;
+    /* A single slow connection would exceed the time limits of a large cluster (figures.h). */
+    w->net.has_slow_connects = !plan_is_scale(plan);
     w->net.delay_min_ns = (uint64_t)plan->net_min_us * 1000;
     w->net.delay_max_ns = (uint64_t)plan->net_max_us * 1000;
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)

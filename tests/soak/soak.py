@@ -5,6 +5,7 @@ import argparse
 import collections
 import concurrent.futures
 import contextlib
+import gc
 import os
 import random
 import shutil
@@ -113,6 +114,9 @@ class Run:
         else:
             self.operate_during_fault(operation, keyspace, rng)
         comparisons.compare_running_mirror(self)
+        # The garbage collector pauses the proxy too, so keep the growing history out of its scans.
+        gc.collect()
+        gc.freeze()
 
     def choose_fault(self, rng, faults):
         if self.cluster.disk_library is None:

@@ -103,7 +103,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 
     stored_open(&s, &mem);
     stored_open(&copy, &mem);
-    /* A server refuses EFFECT_ADD from a mirror, so that effect never reaches a document. */
+    /* The input stands for the effects from a mirror, among which a server refuses EFFECT_ADD. */
     while (effect_decode(&in, &e) == EFFECT_OK)
         if (e.field.len > 0 && e.kind != EFFECT_ADD && json_effect_is_valid(&e) &&
             json_accepts_effect(&s.c, &e))

@@ -163,7 +163,9 @@ def test_a_delayed_entry_has_no_write_that_started_after_its_commit_time(make_cl
     write(b, k, ("SET", "key", "later"))
     cluster.heal()
     reader.join()
+    deadline = time.monotonic() + 60
     while not any(b"later" in entry["effects"] for entry in entries):
+        assert time.monotonic() < deadline, "the feed does not report the write"
         entries += read_to_commit(stream, a)
     assert int(entries[-1]["commit"]) > started_ms - 250  # The servers agree on an inexact time.
 

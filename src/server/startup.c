@@ -299,18 +299,32 @@ static bool report_missing_wal(struct server *s)
     return is_wal_missing;
 }
 
-/* Returns whether the corrupt ranges of the WAL may have held a replica's last entries or its vote.
- * The replica itself detects gaps between entries. A MODE multi or paxos replica has no vote, so it
- * is unaffected if it has an entry after the last corrupt range. Without that exception, every
- * restart would repair the replica again until the corrupt segment is recycled. */
+/* Returns whether a corrupt range of the WAL may have held a replica's last entries or its vote,
+ * and the replica's saved state does not account for that yet. The replica itself detects gaps
+ * between entries. */
 static bool may_have_lost_records(const struct server *s, const struct group_state *gs,
                                   const struct wal_out *out)
 {
-    for (uint32_t i = 0; i < out->n_corrupt_ranges; i++)
-        if (!shard_is_leaderless(gs->shard) ||
-            !wal_has_entry_after(s->wal, gs->group, out->corrupt_ranges[i].upto))
+    for (uint32_t i = 0; i < out->n_corrupt_ranges; i++) {
+        const struct wal_corrupt_range *range = &out->corrupt_ranges[i];
+        if (range->was_handled && shard_saves_repair_state(gs->shard) &&
+            !MUTATED(s->config.mutant == MUTANT_wal_repair_repeated))
+            continue;
+        /* A MODE multi or paxos replica has no vote, so only its last entries matter. */
+        if (!shard_is_leaderless(gs->shard) || !wal_has_entry_after(s->wal, gs->group, range->upto))
             return true;
+    }
     return false;
+}
+
+static void report_corrupt_range(struct server *s, const struct wal_corrupt_range *range)
+{
+    server_log(s, range->was_handled ? LOG_INFO : LOG_ERROR,
+               "corrupt write-ahead log in file wal-%08x at offset %llu: %s", range->file,
+               (unsigned long long)range->offset,
+               range->was_handled ? "an earlier start has already reported this corruption"
+                                  : "this server may have lost acknowledged writes; its replicas "
+                                    "do not vote until other replicas have repaired them");
 }
 
 static void on_wal_opened(struct server *s, const struct wal_out *out)
@@ -322,11 +336,7 @@ static void on_wal_opened(struct server *s, const struct wal_out *out)
                    "truncated the write-ahead log: the last record was not written whole, which "
                    "is normal after a crash; that record was never acknowledged");
     for (uint32_t i = 0; i < out->n_corrupt_ranges; i++)
-        server_log(s, LOG_ERROR,
-                   "corrupt write-ahead log in file wal-%08x at offset %llu: this server "
-                   "may have lost acknowledged writes; its replicas do not vote until "
-                   "other replicas have repaired them",
-                   out->corrupt_ranges[i].file, (unsigned long long)out->corrupt_ranges[i].offset);
+        report_corrupt_range(s, &out->corrupt_ranges[i]);
     const bool is_wal_missing = report_missing_wal(s);
     const bool lost_store = engine_was_replaced(s->config.kv.ops, s->kv_reader);
     for (uint32_t i = 0; i < s->n_groups; i++) {
@@ -339,12 +349,15 @@ static void on_wal_opened(struct server *s, const struct wal_out *out)
         if (is_wal_missing || may_have_lost_records(s, gs, out)) shard_mark_needs_repair(gs->shard);
         if (s->config.recover != RECOVER_NONE) continue;
         shard_start(gs->shard, s->now);
+        if (out->n_corrupt_ranges > 0) shard_save_repair_state(gs->shard, s->wal);
         group_state_mark_dirty(s, gs);
     }
-    if (s->config.recover != RECOVER_NONE)
+    if (s->config.recover != RECOVER_NONE) {
         recover_begin(s);
-    else
-        reconcile_load_meta(s);
+        return;
+    }
+    wal_mark_corruption_handled(s->wal);
+    reconcile_load_meta(s);
 }
 
 void startup_on_wal_output(struct server *s, const struct wal_out *out)

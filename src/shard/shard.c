@@ -208,6 +208,33 @@ void shard_mark_needs_repair(struct shard *s)
     s->mode->mark_needs_repair(s);
 }
 
+static struct lsn append_hard_state(struct shard *s, struct wal *wal,
+                                    const struct raft_hard_state *state, bool is_lazy)
+{
+    s->wal.scratch.len = 0;
+    raft_hard_state_encode(&s->wal.scratch, state);
+    const struct wal_record record = {
+        .kind = WAL_STATE,
+        .group = s->config.group,
+        .index = state->commit,
+        .term = state->term,
+        .lazy = is_lazy,
+        .body = buf_bytes(&s->wal.scratch),
+    };
+    return wal_append(wal, &record);
+}
+
+bool shard_saves_repair_state(const struct shard *s)
+{
+    return s->site == NULL;
+}
+
+void shard_save_repair_state(struct shard *s, struct wal *wal)
+{
+    if (shard_saves_repair_state(s) && raft_is_corrupt(s->raft))
+        (void)append_hard_state(s, wal, raft_persistent_state(s->raft), false);
+}
+
 void shard_save_hard_state(const struct shard *s, struct buf *out)
 {
     struct raft_hard_state state;
@@ -577,17 +604,7 @@ static void append_to_wal(struct shard *s, const struct raft_out *r, struct wal 
     if (r->write_seq == 0) return;
 
     if (r->write_state) {
-        s->wal.scratch.len = 0;
-        raft_hard_state_encode(&s->wal.scratch, &r->state);
-        const struct wal_record record = {
-            .kind = WAL_STATE,
-            .group = s->config.group,
-            .index = r->state.commit,
-            .term = r->state.term,
-            .lazy = r->may_skip_fsync,
-            .body = buf_bytes(&s->wal.scratch),
-        };
-        lsn = wal_append(wal, &record);
+        lsn = append_hard_state(s, wal, &r->state, r->may_skip_fsync);
         /* A replica that awaits repair ignores the commit index at a restart. */
         s->wal.logged_commit.v = r->state.trust == RAFT_TRUST_INTACT ? r->state.commit.v : 0;
         s->wal.logged_commit_lsn = lsn;

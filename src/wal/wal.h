@@ -112,6 +112,15 @@
  * The missing end is corruption, unless the position of the next record is still readable and
  * unused.
  *
+ * HANDLED CORRUPTION
+ *
+ * Every recovery finds a corrupt range again until its segment is retired, even if all groups were
+ * repaired meanwhile. The caller therefore logs which groups need repair and then calls
+ * wal_mark_corruption_handled(), which appends a WATERMARK record with the ids of all corrupt
+ * ranges. The next recovery sets `was_handled` for these ranges. A range that has grown has a new
+ * id. Only the latest list counts, because a group may have used the records of a range that was
+ * readable again for a while.
+ *
  * LAZY RECORDS
  *
  * A batch that contains only lazy records is written but not synced. Such records (see
@@ -181,7 +190,7 @@ enum wal_record_kind {
      * obsolete. If the first body byte is 1, later entries are discarded too. */
     WAL_BASE,
     WAL_REMOVE_GROUP, /* The group was removed from this server. */
-    /* An empty record that only stores how far the log was durable (the watermark).
+    /* A record of no group that stores how far the log was durable (the watermark).
      * Recovery uses that LSN to distinguish corruption from an incomplete write. */
     WAL_WATERMARK,
     WAL_KIND_END,
@@ -280,6 +289,9 @@ struct wal_corrupt_range {
     struct lsn from, upto;
     uint32_t file;
     uint64_t offset;
+    uint64_t id;           /* Identifies the range across restarts. */
+    bool is_whole_segment; /* The truncated file has lost a segment that is still needed. */
+    bool was_handled;      /* See wal_mark_corruption_handled(). */
 };
 
 struct wal_read_result {
@@ -344,6 +356,10 @@ void wal_free(struct wal *wal);
  * appended before the next wal_end_iteration() are durable. A corrupt segment therefore
  * never disappears before the corruption is recorded. */
 void wal_open(struct wal *wal, const struct wal_file *files, uint32_t n, struct wal_out *out);
+/* Declares that the records appended so far state which groups need repair because of
+ * wal_out.corrupt_ranges. Call this before the next wal_end_iteration() or wal_op_done() after the
+ * log has opened, even if nothing is corrupt. */
+void wal_mark_corruption_handled(struct wal *wal);
 
 /* Appends a record to the current batch and returns the LSN after the record. The record
  * is durable once wal_out.durable reaches that LSN. The body is copied unless

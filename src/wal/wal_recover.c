@@ -23,9 +23,6 @@
 enum {
     READ_BYTES_MIN = 4096,
     READ_BYTES_MAX = 1 << 20,
-    /* Maximum number of corrupt ranges to report. Further corruption extends the last
-     * range. */
-    CORRUPT_RANGES_MAX = 1024,
     /* When a file without a valid header is searched for records, a record's segment
      * number may exceed the highest known segment number by at most this much. */
     SEQ_AHEAD_MAX = 1024,
@@ -42,6 +39,7 @@ void wal_recover_free(struct wal *wal)
         mem_free(wal->mem, rec->buf[i], rec->cap[i]);
     mem_free(wal->mem, rec->records, rec->cap_records * sizeof *rec->records);
     mem_free(wal->mem, rec->corrupt_ranges, rec->cap_corrupt_ranges * sizeof *rec->corrupt_ranges);
+    mem_free(wal->mem, rec->handled_ids, rec->cap_handled_ids * sizeof *rec->handled_ids);
     *rec = (struct wal_recovery){0};
 }
 
@@ -53,6 +51,7 @@ static void fail_recovery(struct wal *wal, enum wal_open_error error)
 
 static void finish_recovery(struct wal *wal)
 {
+    wal_corruption_find_handled(wal);
     wal->phase = WAL_OPEN;
     wal->submitted = wal->written = wal->durable = wal->end;
     wal->last_active = wal->now;
@@ -357,24 +356,6 @@ static void on_probe_read(struct wal *wal, const struct wal_op *op, int error, u
 
 /* ---- the list of segments ---- */
 
-void wal_recover_add_corrupt_range(struct wal *wal, uint32_t file, uint64_t from, uint64_t upto,
-                                   uint64_t offset)
-{
-    struct wal_recovery *rec = &wal->recovery;
-
-    if (rec->n_corrupt_ranges == CORRUPT_RANGES_MAX) {
-        rec->corrupt_ranges[CORRUPT_RANGES_MAX - 1].upto.v = upto;
-        return;
-    }
-    *WAL_PUSH(wal, rec->corrupt_ranges, rec->n_corrupt_ranges,
-              rec->cap_corrupt_ranges) = (struct wal_corrupt_range){
-        .from = {from},
-        .upto = {upto},
-        .file = file,
-        .offset = offset,
-    };
-}
-
 /* Recycles or removes each file that holds no segment numbered `lowest` or higher. A file that lost
  * both its header and its records is an exception, because it may have held the segment after the
  * newest one found. That file is kept until that segment number is no longer needed, so that every
@@ -401,7 +382,7 @@ void wal_recover_report_lost_files(struct wal *wal)
 
     for (uint32_t i = 0; i < rec->n_found; i++)
         if (has_lost_all_content(&rec->found[i]))
-            wal_recover_add_corrupt_range(wal, rec->found[i].file, wal->end, wal->end, 0);
+            wal_corruption_add_lost_file(wal, rec->found[i].file);
 }
 
 static void fail_on_missing_segment(struct wal *wal, uint64_t missing)
@@ -461,9 +442,12 @@ static bool assign_to_corrupt_file(struct wal *wal, uint64_t seq)
     for (uint32_t i = 0; i < rec->n_found; i++) {
         struct wal_found_file *found = &rec->found[i];
         if (found->header_status != WAL_HEADER_CORRUPT || found->is_identified) continue;
+        if (is_file_truncated(found))
+            wal_corruption_add_lost_segment(wal, found->file, base);
+        else
+            wal_corruption_add_range(wal, found->file, base, base, 0);
         found->is_identified = true;
         found->header = (struct wal_segment_header){.seq = seq, .base = base};
-        wal_recover_add_corrupt_range(wal, found->file, base, base, 0);
         return true;
     }
     return false;

@@ -25,7 +25,7 @@ static uint64_t lsn_at_offset(struct wal *wal, uint64_t offset)
 
 static void add_corrupt_range(struct wal *wal, uint64_t from, uint64_t upto, uint64_t offset)
 {
-    wal_recover_add_corrupt_range(wal, scanned_segment(wal)->file, from, upto, offset);
+    wal_corruption_add_range(wal, scanned_segment(wal)->file, from, upto, offset);
 }
 
 void wal_scan_begin_segment(struct wal *wal)
@@ -198,7 +198,9 @@ static void emit_recovered_record(struct wal *wal, const struct wal_decoded_reco
     segment->end = lsn + decoded->size;
     segment->last_checksum = decoded->checksum;
     wal_track_record(wal, segment, &decoded->record, lsn);
-    if (decoded->record.kind != WAL_WATERMARK)
+    if (decoded->record.kind == WAL_WATERMARK)
+        wal_corruption_on_watermark(wal, &decoded->record);
+    else
         *WAL_PUSH(wal, rec->records, rec->n_records, rec->cap_records) = decoded->record;
     rec->has_last_checksum = true;
     rec->last_checksum = decoded->checksum;

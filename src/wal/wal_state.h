@@ -235,6 +235,8 @@ struct wal_recovery {
     size_t n_records, cap_records;
     struct wal_corrupt_range *corrupt_ranges;
     size_t n_corrupt_ranges, cap_corrupt_ranges;
+    uint64_t *handled_ids; /* The corrupt ranges that the previous process has handled. */
+    size_t n_handled_ids, cap_handled_ids;
     bool has_torn_tail;
     uint64_t rewrite_upto;
 };
@@ -523,9 +525,6 @@ bool wal_recover_handle_read_error(struct wal *wal, const struct wal_op *op, int
  * `length` and its size at creation, `created_length`. The last 64 bytes of a complete file hold no
  * records. */
 uint64_t wal_records_end_offset(uint64_t length, uint64_t created_length);
-/* Reports the LSNs from `from` to `upto` as corrupt. They start at `offset` in `file`. */
-void wal_recover_add_corrupt_range(struct wal *wal, uint32_t file, uint64_t from, uint64_t upto,
-                                   uint64_t offset);
 /* Reports corruption for each file that has lost both its header and its records. */
 void wal_recover_report_lost_files(struct wal *wal);
 /* Starts the last phase, which rewrites and syncs the data that may not be durable. */
@@ -538,6 +537,19 @@ void wal_scan_begin_segment(struct wal *wal);
 void wal_scan_continue(struct wal *wal);
 /* Parses the records of a completed read, and continues the scan. */
 void wal_scan_on_read(struct wal *wal, const struct wal_op *op, int error, uint64_t read_bytes);
+
+/* ---- wal_corruption.c ---- */
+/* Reports that the LSNs from `from` to `upto` are corrupt, starting at `offset` in `file`. */
+void wal_corruption_add_range(struct wal *wal, uint32_t file, uint64_t from, uint64_t upto,
+                              uint64_t offset);
+/* Reports a truncated file that has lost the whole segment starting at the LSN `base`. */
+void wal_corruption_add_lost_segment(struct wal *wal, uint32_t file, uint64_t base);
+/* Reports a file that has lost all its content, as an empty range at the end of the log. */
+void wal_corruption_add_lost_file(struct wal *wal, uint32_t file);
+/* Reads the list of handled ranges from a recovered WAL_WATERMARK record, if it has one. */
+void wal_corruption_on_watermark(struct wal *wal, const struct wal_record *record);
+/* Sets wal_corrupt_range.was_handled at the end of recovery. */
+void wal_corruption_find_handled(struct wal *wal);
 
 /* ---- wal_read.c ---- */
 /* Starts or continues the queued wal_read() requests. */

@@ -78,6 +78,43 @@ def test_a_damaged_server_does_not_vote(make_cluster):
         load.check(s)
 
 
+def test_repaired_servers_still_vote_after_a_restart(make_cluster):
+    """Each server's log keeps its corrupt record, so no server could repair another again."""
+    cluster = make_cluster(3)
+    group = group_of(cluster)
+    load = write_some(cluster)
+    for victim in cluster.servers:
+        victim.kill9()
+        flip_in_the_middle(cluster, victim, group)
+        cluster.restart(victim)
+        cluster.wait_ready()
+    for server in cluster.servers:
+        server.kill9()
+    for server in cluster.servers[:2]:
+        server.start()
+    seconds_until_write(cluster[0])
+    load.check(cluster[0])
+
+
+def test_a_restart_does_not_end_the_need_for_repair(make_cluster):
+    """The last entry is lost, so no gap in the log shows the loss."""
+    cluster = make_cluster(1)
+    server, group = cluster[0], group_of(cluster)
+    write_some(cluster)
+    wait_until(lambda: walfile.is_marked_durable(server))
+    server.kill9()
+    last = walfile.entries(server, group)[-1]
+    walfile.flip(last.path, last.body_at)
+
+    def restart_finds_old_corruption():
+        cluster.restart(server)
+        assert server.ask("SET", "k", "1").code == "READONLY"
+        server.kill9()
+        return "already reported this corruption" in server.log_text()
+
+    wait_until(restart_finds_old_corruption, 60)
+
+
 def test_damage_at_every_kind_of_place_is_repaired(make_cluster):
     """Heads and bodies of records, the head of the segment, the newest synced record."""
     cluster = make_cluster(3)

@@ -542,6 +542,8 @@ void raft_restore_snapshot_record(struct raft *raft, struct log_index index, str
                                   bool clears_log);
 /* Marks the replica as needing repair, because its log on disk may have lost entries. */
 void raft_mark_needs_repair(struct raft *raft);
+/* Returns the current term, vote and trust state, which may not be on disk yet. */
+const struct raft_hard_state *raft_persistent_state(const struct raft *raft);
 /* Returns whether the replica has lost log entries and was not repaired yet. */
 bool raft_is_corrupt(const struct raft *raft);
 /* Lets the only voter of a group continue with the entries that it still has. */

@@ -433,6 +433,8 @@ struct raft_restore {
     bool is_replay_conflicting;
     /* The kind of data loss that recovery has detected, or 0. */
     enum raft_trust_event detected_loss;
+    /* True if entries were dropped after a gap, and no later record has replaced them yet. */
+    bool has_gap;
     /* The terms of the replayed entries that the state machine's checkpoint already
      * includes (those up to log.base), or NULL if there were none. */
     struct raft_log *older_terms;

@@ -41,6 +41,11 @@ void raft_mark_needs_repair(struct raft *raft)
     raft_trust_apply_event(raft, raft->restore.detected_loss);
 }
 
+const struct raft_hard_state *raft_persistent_state(const struct raft *raft)
+{
+    return &raft->state;
+}
+
 bool raft_is_corrupt(const struct raft *raft)
 {
     return raft->state.trust == RAFT_TRUST_CORRUPT;
@@ -49,6 +54,7 @@ bool raft_is_corrupt(const struct raft *raft)
 void raft_accept_data_loss(struct raft *raft)
 {
     raft->restore.detected_loss = 0;
+    raft->restore.has_gap = false;
     raft->applied_before_restart = raft->commit;
     raft_trust_apply_event(raft, RAFT_TRUST_ON_REPAIRED);
 }
@@ -90,6 +96,7 @@ void raft_restore_hard_state(struct raft *raft, const struct raft_hard_state *st
     raft->state = *state;
     raft_wait_out_old_lease(raft);
     if (raft->restore.detected_loss != 0) raft_trust_apply_event(raft, raft->restore.detected_loss);
+    if (raft->restore.has_gap) raft_trust_apply_event(raft, RAFT_TRUST_ON_CORRUPTION);
 }
 
 /* Records the term of a replayed entry that the state machine's checkpoint already
@@ -143,7 +150,7 @@ void raft_restore_snapshot_record(struct raft *raft, struct log_index index, str
         return;
     }
     if (!clears_log) return;
-    raft->restore.is_replay_conflicting = false;
+    raft->restore.is_replay_conflicting = raft->restore.has_gap = false;
     if (raft->restore.older_terms != NULL) raft_log_reset(raft->restore.older_terms, index, term);
     raft_truncate_log(raft, raft->log.base);
 }
@@ -158,13 +165,15 @@ void raft_restore_snapshot_record(struct raft *raft, struct log_index index, str
  *     in the log. The log may then hold a conflicting history, recognizable by a
  *     different term at the base or by terms older than the base's. Such entries are
  *     skipped.
- *   - A gap in the indexes or an invalid configuration means that data was lost. */
+ *   - A gap in the indexes or an invalid configuration means that data was lost. Once the entries
+ *     of a repair have replaced the gap, the next saved state says whether that repair ended. */
 void raft_restore_entry(struct raft *raft, const struct raft_entry *entry)
 {
     struct raft_config config;
     const bool is_valid = entry->kind != RAFT_CONFIG || raft_config_decode(entry->payload, &config);
 
     if (entry->index.v <= raft->log.base.v) {
+        raft->restore.has_gap = false;
         restore_compacted_term(raft, entry->index, entry->term);
         raft_truncate_log(raft, raft->log.base);
         raft->restore.is_replay_conflicting = entry->index.v == raft->log.base.v &&
@@ -175,8 +184,9 @@ void raft_restore_entry(struct raft *raft, const struct raft_entry *entry)
     /* Restore the term even if the entry is dropped below because of a gap in the log. Any entry
      * that later replaces this one then gets a higher term. */
     raft_restore_term(raft, entry->term);
-    if (entry->index.v > raft->log.last.v + 1 || !is_valid) {
-        raft_mark_needs_repair(raft);
+    raft->restore.has_gap = entry->index.v > raft->log.last.v + 1 || !is_valid;
+    if (raft->restore.has_gap) {
+        raft_trust_apply_event(raft, RAFT_TRUST_ON_CORRUPTION);
         return;
     }
     raft_truncate_log(raft, (struct log_index){entry->index.v - 1});

@@ -321,6 +321,7 @@ static void collect_output(struct world *world)
     world->failed = out->failed;
     world->full = out->shortage_errno;
     if (out->opened) save_open_result(world);
+    if (out->opened && world->handles_corruption) wal_mark_corruption_handled(world->wal);
     for (uint32_t i = 0; i < out->n_reads; i++) {
         world->read_done = true;
         world->read_tag = out->reads[i].tag;

@@ -79,6 +79,7 @@ struct world {
     struct wal_op queue[4096];
     size_t queue_at, queue_n;
     bool powered;            /* False after the power failed during an operation. */
+    bool handles_corruption; /* If true, each start calls wal_mark_corruption_handled(). */
     bool mixes_lazy_entries; /* If true, half of the entries are lazy records. */
 
     struct record_list recovered;

@@ -532,6 +532,43 @@ static void corruption_in_older_segment_is_reported_with_range(void **state)
     world_free(w);
 }
 
+/* Restarts the log. `expected` has 'h' for each handled corrupt range and 'n' for each new one. */
+static void restart_and_expect_ranges(struct world *w, const char *expected)
+{
+    restart_log(w);
+    assert_int_equal(w->n_corrupt_ranges, strlen(expected));
+    for (uint32_t i = 0; i < w->n_corrupt_ranges; i++)
+        assert_int_equal(w->corrupt_ranges[i].was_handled, expected[i] == 'h');
+    world_run_until_watermark(w);
+}
+
+static void only_unchanged_corruption_stays_handled(void **state)
+{
+    (void)state;
+    struct world *w = world_new(11, 4096);
+    world_start(w);
+    append_entries(w, 1, 200, 40);
+    uint8_t *file = disk_find_file(w->disk, w->wal->segments[1].file)->cached;
+
+    file[2048] ^= 1;
+    restart_and_expect_ranges(w, "n");
+    w->handles_corruption = true;
+    restart_and_expect_ranges(w, "n");
+    restart_and_expect_ranges(w, "h");
+    /* The range is readable for a while. */
+    file[2048] ^= 1;
+    restart_and_expect_ranges(w, "");
+    file[2048] ^= 1;
+    restart_and_expect_ranges(w, "n");
+    /* An earlier record becomes corrupt, and then the first range grows. */
+    file[1024] ^= 1;
+    restart_and_expect_ranges(w, "nh");
+    file[2048 + wal_record_size(48)] ^= 1;
+    restart_and_expect_ranges(w, "hn");
+    restart_and_expect_ranges(w, "hh");
+    world_free(w);
+}
+
 /* R105: a failed sync is never retried, because a successful retry would not prove that
  * the data is on disk. */
 static void failed_sync_stops_log_without_retry(void **state)
@@ -1386,6 +1423,7 @@ int main(void)
         cmocka_unit_test(log_with_all_segments_truncated_opens_as_corrupt),
         cmocka_unit_test(corrupt_segment_header_is_reported_without_loss),
         cmocka_unit_test(corruption_in_older_segment_is_reported_with_range),
+        cmocka_unit_test(only_unchanged_corruption_stays_handled),
         cmocka_unit_test(failed_sync_stops_log_without_retry),
         cmocka_unit_test(recovered_records_are_synced_before_open),
         cmocka_unit_test(misdirected_record_is_reported_as_corrupt),

@@ -51,6 +51,8 @@ void checks_on_process_start(struct world *w, uint32_t machine)
     for (uint32_t i = 0; i < GROUPS_MAX; i++) {
         struct replica_check *r = &w->checks->replicas[machine][i];
         *r = (struct replica_check){.needs_repair = r->needs_repair,
+                                    .corruptions_at_start = replica_count_wal_corruptions(w),
+                                    .corruptions_repaired = r->corruptions_repaired,
                                     .epoch = r->epoch,
                                     .durable_applied = r->durable_applied};
     }
@@ -169,6 +171,7 @@ static void check_replica(struct world *w, uint32_t machine, struct shard *s)
     replica_record_commit_time(w, g);
     replica_check_lag(w, machine, g, s);
     replica_check_reads_after_restart(w, machine, r, s, &info);
+    replica_check_repair_lasts(w, machine, r, s);
     replica_check_uncommitted_reads(w, machine, s);
     if (info.role == RAFT_LEADER && g->group.v != 0)
         coverage_trigger_leader_faults(w, machine, r, &info);

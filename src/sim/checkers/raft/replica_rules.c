@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Checks what a single replica may serve, send and promote: the invariants K7, K9, K10,
- * K14, K15 and K18 of checks.h. */
+ * K14, K15, K18 and K19 of checks.h. */
 #include <inttypes.h>
 
 #include "context/context.h"
+#include "shard/shard_state.h"
 #include "sim/checkers/raft/checks_state.h"
 #include "wal/wal_state.h"
 
@@ -257,4 +258,38 @@ void replica_check_promotions(struct world *w, uint32_t machine, struct group_id
                        ", which has no entry of epoch %" PRIu32 " (K18)",
                        group.v, machine + 1, c->voters[i].v, term_epoch(info->term));
     }
+}
+
+/* ---- K19: a repair lasts ---- */
+
+uint64_t replica_count_wal_corruptions(const struct world *w)
+{
+    return w->report.marks[MARK_bit_flips] + w->report.marks[MARK_wal_truncations];
+}
+
+/* Returns whether the run has no fault that loses data, apart from the counted WAL corruptions. */
+static bool has_only_wal_corruption(const struct world *w)
+{
+    for (uint32_t i = 0; i < w->schedule.n; i++) {
+        const enum fault_kind kind = w->schedule.faults[i].kind;
+        if (kind != FAULT_WAL_BITFLIP && kind != FAULT_WAL_BITFLIP_LIVE &&
+            kind != FAULT_WAL_TRUNCATE && kind != FAULT_KILL && kind != FAULT_KILL_IN_CHECKPOINT &&
+            kind != FAULT_PARTITION && kind != FAULT_PARTITION_ONEWAY)
+            return false;
+    }
+    return w->plan->workload == NULL;
+}
+
+void replica_check_repair_lasts(struct world *w, uint32_t machine, struct replica_check *r,
+                                const struct shard *s)
+{
+    if (!w->machines[machine].process->server->wal_open) return;
+    if (!raft_is_corrupt(s->raft)) {
+        if (s->wal.n_pending == 0) r->corruptions_repaired = r->corruptions_at_start;
+        return;
+    }
+    if (r->corruptions_repaired > 0 &&
+        r->corruptions_repaired == replica_count_wal_corruptions(w) && has_only_wal_corruption(w))
+        world_fail(w, "s%u, group %" PRIu32 ": needs a second repair for the same corruption (K19)",
+                   machine + 1, shard_group(s).v);
 }

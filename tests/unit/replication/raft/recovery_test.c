@@ -208,6 +208,25 @@ static void log_with_gap_needs_repair(void **state)
     rig_close(&rig);
 }
 
+static void saved_state_counts_only_after_a_gap_is_filled(void **state)
+{
+    (void)state;
+    for (int is_filled = 0; is_filled < 2; is_filled++) {
+        for (int has_ended = 0; has_ended < 2; has_ended++) {
+            const struct raft_hard_state saved = {
+                .term = {1}, .trust = has_ended ? RAFT_TRUST_INTACT : RAFT_TRUST_CORRUPT};
+            struct rig rig;
+            rig_open_voter(&rig, 1, 3);
+            restore_entry(&rig, 1, 1);
+            restore_entry(&rig, 3, 1);
+            if (is_filled) restore_entry(&rig, 2, 1);
+            raft_restore_hard_state(rig.raft, &saved);
+            assert_int_equal(rig_info(&rig).needs_repair, !(is_filled && has_ended));
+            rig_close(&rig);
+        }
+    }
+}
+
 static void restored_hard_state_implies_lease_promise(void **state)
 {
     struct rig rig;
@@ -653,6 +672,7 @@ int main(void)
         cmocka_unit_test(commit_index_is_persisted_once_after_writes_stop),
         cmocka_unit_test(restart_drops_entries_not_connected_to_checkpoint),
         cmocka_unit_test(log_with_gap_needs_repair),
+        cmocka_unit_test(saved_state_counts_only_after_a_gap_is_filled),
         cmocka_unit_test(restored_hard_state_implies_lease_promise),
         cmocka_unit_test(R75_R76_R94_truncation_restores_previous_config),
         cmocka_unit_test(R75_snapshot_installs_config_and_retains_newer_one),

@@ -1,0 +1,115 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Collects the corrupt ranges that recovery finds, and remembers across restarts which of them the
+ * caller has handled. See "HANDLED CORRUPTION" in wal.h. */
+#include "base/hash.h"
+#include "wal/wal_state.h"
+
+enum {
+    /* Maximum number of corrupt ranges to report. Further corruption extends the last range. */
+    CORRUPT_RANGES_MAX = 1024,
+    /* The tag of a WAL_WATERMARK record whose body lists the ids of the handled ranges. */
+    TAG_HANDLED_RANGES = 1,
+};
+
+static uint64_t range_id(uint32_t file, uint64_t from, uint64_t upto)
+{
+    uint8_t lsns[16];
+
+    store_u64le(lsns, from);
+    store_u64le(lsns + 8, upto);
+    return hash64_seed((struct bytes){lsns, sizeof lsns}, file);
+}
+
+static void add_range(struct wal *wal, struct wal_corrupt_range range)
+{
+    struct wal_recovery *rec = &wal->recovery;
+
+    if (rec->n_corrupt_ranges < CORRUPT_RANGES_MAX) {
+        *WAL_PUSH(wal, rec->corrupt_ranges, rec->n_corrupt_ranges, rec->cap_corrupt_ranges) = range;
+        return;
+    }
+    struct wal_corrupt_range *last = &rec->corrupt_ranges[CORRUPT_RANGES_MAX - 1];
+    last->upto = range.upto;
+    last->id += range.id; /* New corruption within the extended range must change its id. */
+}
+
+void wal_corruption_add_range(struct wal *wal, uint32_t file, uint64_t from, uint64_t upto,
+                              uint64_t offset)
+{
+    add_range(wal, (struct wal_corrupt_range){
+                       .from = {from},
+                       .upto = {upto},
+                       .file = file,
+                       .offset = offset,
+                       .id = range_id(file, from, upto),
+                   });
+}
+
+void wal_corruption_add_lost_segment(struct wal *wal, uint32_t file, uint64_t base)
+{
+    add_range(wal, (struct wal_corrupt_range){
+                       .from = {base},
+                       .upto = {base},
+                       .file = file,
+                       .id = range_id(file, base, base),
+                       .is_whole_segment = true,
+                   });
+}
+
+/* The end of the log differs at each restart, so this id depends only on the file. */
+static uint64_t lost_file_id(uint32_t file)
+{
+    return range_id(file, 0, 0);
+}
+
+void wal_corruption_add_lost_file(struct wal *wal, uint32_t file)
+{
+    add_range(wal, (struct wal_corrupt_range){
+                       .from = {wal->end},
+                       .upto = {wal->end},
+                       .file = file,
+                       .id = lost_file_id(file),
+                   });
+}
+
+void wal_corruption_on_watermark(struct wal *wal, const struct wal_record *record)
+{
+    struct wal_recovery *rec = &wal->recovery;
+
+    if (record->tag != TAG_HANDLED_RANGES) return;
+    rec->n_handled_ids = 0;
+    for (size_t at = 0; at + 8 <= record->body.len; at += 8)
+        *WAL_PUSH(wal, rec->handled_ids, rec->n_handled_ids,
+                  rec->cap_handled_ids) = load_u64le(record->body.at + at);
+}
+
+void wal_corruption_find_handled(struct wal *wal)
+{
+    struct wal_recovery *rec = &wal->recovery;
+
+    for (size_t i = 0; i < rec->n_corrupt_ranges; i++) {
+        struct wal_corrupt_range *range = &rec->corrupt_ranges[i];
+        for (size_t k = 0; k < rec->n_handled_ids && !range->was_handled; k++)
+            range->was_handled = rec->handled_ids[k] == range->id;
+    }
+}
+
+void wal_mark_corruption_handled(struct wal *wal)
+{
+    const struct wal_recovery *rec = &wal->recovery;
+
+    if (rec->n_corrupt_ranges == 0 && rec->n_handled_ids == 0) return;
+    struct buf ids = buf_new(wal->mem);
+    for (size_t i = 0; i < rec->n_corrupt_ranges; i++) {
+        const struct wal_corrupt_range *range = &rec->corrupt_ranges[i];
+        buf_put_u64(&ids, range->id);
+        /* Once a lost segment is retired, recovery reports only its file. */
+        if (range->is_whole_segment) buf_put_u64(&ids, lost_file_id(range->file));
+    }
+    wal_append(wal, &(struct wal_record){
+                        .kind = WAL_WATERMARK,
+                        .tag = TAG_HANDLED_RANGES,
+                        .body = buf_bytes(&ids),
+                    });
+    buf_free(&ids);
+}

@@ -33,8 +33,9 @@ enum {
     SWEEP_RESENDS = 5,
     /* The longest time for which an owner keeps a hash slot for one of its queued requests while
      * other servers wait for the slot, in units of tenure_ns. This gives a pipeline time to acquire
-     * its other slots. The time must be shorter than TURN_REQUESTS_MAX resend intervals. */
-    PREFETCH_TENURES = 20,
+     * its other slots. The time must be shorter than TURN_REQUESTS_MAX resend intervals, and longer
+     * than the 5 to 6 round trips in which a slot passes through two other servers and returns. */
+    PREFETCH_TENURES = 28,
 };
 
 /* Returns a bit mask of the other members that are connected and responsive. */

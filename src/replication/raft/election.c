@@ -126,6 +126,7 @@ void raft_step_down(struct raft *raft)
 void raft_on_leader_contact(struct raft *raft, const struct raft_msg *msg)
 {
     raft_become_follower(raft, raft->state.term, msg->from);
+    if (raft->restore.is_data_ahead_of_log && raft_is_corrupt(raft)) raft->is_diverged = true;
     raft->election.leader_contact_at = raft->now;
     raft->election.leader_lost = raft->election.leader_hung = false;
     raft->election.campaign_skipped = false;

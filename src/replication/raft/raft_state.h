@@ -435,6 +435,8 @@ struct raft_restore {
     enum raft_trust_event detected_loss;
     /* True if entries were dropped after a gap, and no later record has replaced them yet. */
     bool has_gap;
+    /* The stored data reflects entries that the log has lost; see raft_restore_commit(). */
+    bool is_data_ahead_of_log;
     /* The terms of the replayed entries that the state machine's checkpoint already
      * includes (those up to log.base), or NULL if there were none. */
     struct raft_log *older_terms;

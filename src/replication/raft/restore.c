@@ -228,6 +228,7 @@ bool raft_restore_commit(struct raft *raft, struct log_index index, struct term 
         raft->commit = index;
         return true;
     }
+    raft->restore.is_data_ahead_of_log = true;
     raft->is_diverged = !raft_is_sole_voter(raft);
     return false;
 }

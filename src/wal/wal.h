@@ -119,7 +119,8 @@
  * wal_mark_corruption_handled(), which appends a WATERMARK record with the ids of all corrupt
  * ranges. The next recovery sets `was_handled` for these ranges. A range that has grown has a new
  * id. Only the latest list counts, because a group may have used the records of a range that was
- * readable again for a while.
+ * readable again for a while. The ranges of a truncated file can change when its segment stops
+ * being the last or is retired, which costs one more repair.
  *
  * LAZY RECORDS
  *
@@ -289,9 +290,8 @@ struct wal_corrupt_range {
     struct lsn from, upto;
     uint32_t file;
     uint64_t offset;
-    uint64_t id;           /* Identifies the range across restarts. */
-    bool is_whole_segment; /* The truncated file has lost a segment that is still needed. */
-    bool was_handled;      /* See wal_mark_corruption_handled(). */
+    uint64_t id;      /* Identifies the range across restarts. */
+    bool was_handled; /* See wal_mark_corruption_handled(). */
 };
 
 struct wal_read_result {

@@ -45,30 +45,14 @@ void wal_corruption_add_range(struct wal *wal, uint32_t file, uint64_t from, uin
                    });
 }
 
-void wal_corruption_add_lost_segment(struct wal *wal, uint32_t file, uint64_t base)
-{
-    add_range(wal, (struct wal_corrupt_range){
-                       .from = {base},
-                       .upto = {base},
-                       .file = file,
-                       .id = range_id(file, base, base),
-                       .is_whole_segment = true,
-                   });
-}
-
-/* The end of the log differs at each restart, so this id depends only on the file. */
-static uint64_t lost_file_id(uint32_t file)
-{
-    return range_id(file, 0, 0);
-}
-
 void wal_corruption_add_lost_file(struct wal *wal, uint32_t file)
 {
+    /* The end of the log differs at each restart, so the id depends only on the file. */
     add_range(wal, (struct wal_corrupt_range){
                        .from = {wal->end},
                        .upto = {wal->end},
                        .file = file,
-                       .id = lost_file_id(file),
+                       .id = range_id(file, 0, 0),
                    });
 }
 
@@ -100,12 +84,8 @@ void wal_mark_corruption_handled(struct wal *wal)
 
     if (rec->n_corrupt_ranges == 0 && rec->n_handled_ids == 0) return;
     struct buf ids = buf_new(wal->mem);
-    for (size_t i = 0; i < rec->n_corrupt_ranges; i++) {
-        const struct wal_corrupt_range *range = &rec->corrupt_ranges[i];
-        buf_put_u64(&ids, range->id);
-        /* Once a lost segment is retired, recovery reports only its file. */
-        if (range->is_whole_segment) buf_put_u64(&ids, lost_file_id(range->file));
-    }
+    for (size_t i = 0; i < rec->n_corrupt_ranges; i++)
+        buf_put_u64(&ids, rec->corrupt_ranges[i].id);
     wal_append(wal, &(struct wal_record){
                         .kind = WAL_WATERMARK,
                         .tag = TAG_HANDLED_RANGES,

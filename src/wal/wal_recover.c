@@ -442,12 +442,9 @@ static bool assign_to_corrupt_file(struct wal *wal, uint64_t seq)
     for (uint32_t i = 0; i < rec->n_found; i++) {
         struct wal_found_file *found = &rec->found[i];
         if (found->header_status != WAL_HEADER_CORRUPT || found->is_identified) continue;
-        if (is_file_truncated(found))
-            wal_corruption_add_lost_segment(wal, found->file, base);
-        else
-            wal_corruption_add_range(wal, found->file, base, base, 0);
         found->is_identified = true;
         found->header = (struct wal_segment_header){.seq = seq, .base = base};
+        wal_corruption_add_range(wal, found->file, base, base, 0);
         return true;
     }
     return false;

@@ -542,8 +542,6 @@ void wal_scan_on_read(struct wal *wal, const struct wal_op *op, int error, uint6
 /* Reports that the LSNs from `from` to `upto` are corrupt, starting at `offset` in `file`. */
 void wal_corruption_add_range(struct wal *wal, uint32_t file, uint64_t from, uint64_t upto,
                               uint64_t offset);
-/* Reports a truncated file that has lost the whole segment starting at the LSN `base`. */
-void wal_corruption_add_lost_segment(struct wal *wal, uint32_t file, uint64_t base);
 /* Reports a file that has lost all its content, as an empty range at the end of the log. */
 void wal_corruption_add_lost_file(struct wal *wal, uint32_t file);
 /* Reads the list of handled ranges from a recovered WAL_WATERMARK record, if it has one. */

@@ -51,7 +51,7 @@ void checks_on_process_start(struct world *w, uint32_t machine)
     for (uint32_t i = 0; i < GROUPS_MAX; i++) {
         struct replica_check *r = &w->checks->replicas[machine][i];
         *r = (struct replica_check){.needs_repair = r->needs_repair,
-                                    .corruptions_at_start = replica_count_wal_corruptions(w),
+                                    .corruptions_at_start = w->report.marks[MARK_bit_flips],
                                     .corruptions_repaired = r->corruptions_repaired,
                                     .epoch = r->epoch,
                                     .durable_applied = r->durable_applied};

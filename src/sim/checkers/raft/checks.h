@@ -38,7 +38,7 @@
  *        count or the TTL totals (store/recount.h).
  *   K18  A leader promotes only learners that have acknowledged an entry of its epoch.
  *   K19  A replica whose log was repaired needs no repair after a restart, unless the
- *        log was corrupted again. */
+ *        log was corrupted again or truncated. */
 #pragma once
 
 #include "sim/world/world.h"

@@ -85,7 +85,7 @@ struct replica_check {
     /* The replica was awaiting repair at the previous check. Kept across server
      * restarts. */
     bool needs_repair;
-    /* The run's number of WAL corruptions when this process started. */
+    /* The run's number of flipped bits when this process started. */
     uint64_t corruptions_at_start;
     /* The same number, once the replica is durably intact. Kept across server restarts. */
     uint64_t corruptions_repaired;
@@ -184,8 +184,6 @@ void replica_check_promotions(struct world *w, uint32_t machine, struct group_id
 /* Checks that reads do not go back in time after a restart (K14). */
 void replica_check_reads_after_restart(struct world *w, uint32_t machine, struct replica_check *r,
                                        const struct shard *s, const struct raft_info *info);
-/* Returns how often the run has flipped a bit or truncated a WAL file. */
-uint64_t replica_count_wal_corruptions(const struct world *w);
 /* Fails the run if a restart has undone the repair of the replica's log (K19). */
 void replica_check_repair_lasts(struct world *w, uint32_t machine, struct replica_check *r,
                                 const struct shard *s);

@@ -262,19 +262,14 @@ void replica_check_promotions(struct world *w, uint32_t machine, struct group_id
 
 /* ---- K19: a repair lasts ---- */
 
-uint64_t replica_count_wal_corruptions(const struct world *w)
-{
-    return w->report.marks[MARK_bit_flips] + w->report.marks[MARK_wal_truncations];
-}
-
-/* Returns whether the run has no fault that loses data, apart from the counted WAL corruptions. */
+/* Returns whether the run has no fault that loses data, apart from flipped bits in the WAL. */
 static bool has_only_wal_corruption(const struct world *w)
 {
     for (uint32_t i = 0; i < w->schedule.n; i++) {
         const enum fault_kind kind = w->schedule.faults[i].kind;
-        if (kind != FAULT_WAL_BITFLIP && kind != FAULT_WAL_BITFLIP_LIVE &&
-            kind != FAULT_WAL_TRUNCATE && kind != FAULT_KILL && kind != FAULT_KILL_IN_CHECKPOINT &&
-            kind != FAULT_PARTITION && kind != FAULT_PARTITION_ONEWAY)
+        if (kind != FAULT_WAL_BITFLIP && kind != FAULT_WAL_BITFLIP_LIVE && kind != FAULT_KILL &&
+            kind != FAULT_KILL_IN_CHECKPOINT && kind != FAULT_PARTITION &&
+            kind != FAULT_PARTITION_ONEWAY)
             return false;
     }
     return w->plan->workload == NULL;
@@ -288,8 +283,8 @@ void replica_check_repair_lasts(struct world *w, uint32_t machine, struct replic
         if (s->wal.n_pending == 0) r->corruptions_repaired = r->corruptions_at_start;
         return;
     }
-    if (r->corruptions_repaired > 0 &&
-        r->corruptions_repaired == replica_count_wal_corruptions(w) && has_only_wal_corruption(w))
+    if (r->corruptions_repaired > 0 && r->corruptions_repaired == w->report.marks[MARK_bit_flips] &&
+        has_only_wal_corruption(w))
         world_fail(w, "s%u, group %" PRIu32 ": needs a second repair for the same corruption (K19)",
                    machine + 1, shard_group(s).v);
 }

@@ -76,6 +76,7 @@ void raft_trust_apply_event(struct raft *raft, enum raft_trust_event event)
 static void begin_repair(struct raft *raft, struct raft_progress *peer,
                          enum raft_repair_state state)
 {
+    raft_idle_wake(raft); /* An idle leader cannot run a heartbeat round. */
     peer->repair = state;
     if (!MUTATED(raft->settings.bug_unrepaired_counts)) peer->match.v = 0;
     peer->repair_target_index = raft->log.last;

@@ -185,7 +185,7 @@ enum wal_record_kind {
      * entries from that index on. */
     WAL_ENTRY = 1,
     /* A group's Raft state: its term, its commit index (in the field `index`), and its
-     * vote and flags (in the body). The WAL does not interpret these fields. */
+     * vote and flags (in the body). The WAL interprets only the commit index. */
     WAL_STATE,
     /* The group's log now starts after (index, term), and entries up to that index are
      * obsolete. If the first body byte is 1, later entries are discarded too. */

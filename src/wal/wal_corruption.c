@@ -20,10 +20,25 @@ static uint64_t range_id(uint32_t file, uint64_t from, uint64_t upto)
     return hash64_seed((struct bytes){lsns, sizeof lsns}, file);
 }
 
+/* Sets whether records were lost after each group's newest entry. A loss does not concern the
+ * entries that are appended after its discovery, because those continue the recovered log. */
+static void set_records_lost(struct wal *wal, bool are_lost)
+{
+    uint64_t at = 0, key;
+    void *value;
+
+    while (hmap_next(&wal->groups, &at, &key, &value)) {
+        struct wal_group *group = value;
+        group->may_be_replaced = are_lost && (group->may_be_replaced ||
+                                              group->state_index.v < group->last_index);
+    }
+}
+
 static void add_range(struct wal *wal, struct wal_corrupt_range range)
 {
     struct wal_recovery *rec = &wal->recovery;
 
+    if (range.from.v < range.upto.v) set_records_lost(wal, true);
     if (rec->n_corrupt_ranges < CORRUPT_RANGES_MAX) {
         *WAL_PUSH(wal, rec->corrupt_ranges, rec->n_corrupt_ranges, rec->cap_corrupt_ranges) = range;
         return;
@@ -61,16 +76,18 @@ void wal_corruption_on_watermark(struct wal *wal, const struct wal_record *recor
     struct wal_recovery *rec = &wal->recovery;
 
     if (record->tag != TAG_HANDLED_RANGES) return;
+    set_records_lost(wal, false);
     rec->n_handled_ids = 0;
     for (size_t at = 0; at + 8 <= record->body.len; at += 8)
         *WAL_PUSH(wal, rec->handled_ids, rec->n_handled_ids,
                   rec->cap_handled_ids) = load_u64le(record->body.at + at);
 }
 
-void wal_corruption_find_handled(struct wal *wal)
+void wal_corruption_finish_recovery(struct wal *wal)
 {
     struct wal_recovery *rec = &wal->recovery;
 
+    set_records_lost(wal, false);
     for (size_t i = 0; i < rec->n_corrupt_ranges; i++) {
         struct wal_corrupt_range *range = &rec->corrupt_ranges[i];
         for (size_t k = 0; k < rec->n_handled_ids && !range->was_handled; k++)

@@ -88,6 +88,13 @@ static void on_entry_record(struct wal *wal, struct wal_segment *segment,
                             const struct wal_record *record, uint64_t lsn)
 {
     struct wal_group *group = get_or_create_group(wal, record->group, segment->seq);
+    /* If the term changes across a corrupt range, the lost records may have replaced earlier
+     * entries. wal_read() must not return those. */
+    if (UNLIKELY(group->may_be_replaced) && record->term.v != group->last_term.v)
+        truncate_sparse_index(wal, group, 0);
+    group->may_be_replaced = false;
+    group->last_term = record->term;
+
     const uint64_t index = record->index.v;
     const bool is_contiguous = group->n_indexed > 0 && index == group->last_index + 1 &&
                                group->newest_seq == segment->seq;

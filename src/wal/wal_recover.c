@@ -51,7 +51,7 @@ static void fail_recovery(struct wal *wal, enum wal_open_error error)
 
 static void finish_recovery(struct wal *wal)
 {
-    wal_corruption_find_handled(wal);
+    wal_corruption_finish_recovery(wal);
     wal->phase = WAL_OPEN;
     wal->submitted = wal->written = wal->durable = wal->end;
     wal->last_active = wal->now;

@@ -46,6 +46,9 @@ struct wal_group {
      * wal_release_entries(). */
     uint64_t released_index;
     uint64_t last_index; /* Index of the newest entry, or 0 if there is none. */
+    struct term last_term;
+    /* During recovery: a corrupt range follows the newest entry, which may be uncommitted. */
+    bool may_be_replaced;
     /* The group's entries in segments whose number is below this are obsolete. */
     uint64_t first_valid_seq;
     /* Segment and index of the group's latest log truncation. In earlier segments, the
@@ -547,7 +550,7 @@ void wal_corruption_add_lost_file(struct wal *wal, uint32_t file);
 /* Reads the list of handled ranges from a recovered WAL_WATERMARK record, if it has one. */
 void wal_corruption_on_watermark(struct wal *wal, const struct wal_record *record);
 /* Sets wal_corrupt_range.was_handled at the end of recovery. */
-void wal_corruption_find_handled(struct wal *wal);
+void wal_corruption_finish_recovery(struct wal *wal);
 
 /* ---- wal_read.c ---- */
 /* Starts or continues the queued wal_read() requests. */

@@ -44,6 +44,7 @@ static void reject_append(struct raft *raft, const struct raft_msg *msg)
 {
     struct log_index hint = raft_log_find_conflict_by_term(&raft->log, msg->index, msg->log_term);
 
+    hint = raft_trust_verifiable_index(raft, hint);
     if (hint.v < raft->commit.v) hint = raft->commit;
     raft->follower.ack.reject = true;
     raft->follower.ack.rejected_index = msg->index;
@@ -269,6 +270,9 @@ void raft_handle_append(struct raft *raft, const struct raft_msg *msg)
             reject_append_below_commit(raft, msg);
         else
             on_compacted_conflict(raft, msg);
+        return;
+    } else if (raft_trust_verifiable_index(raft, prev).v < prev.v) {
+        reject_append(raft, msg);
         return;
     }
     if (!append_leader_entries(raft, prev, entries, n)) {

@@ -531,6 +531,9 @@ uint64_t raft_write_seq_for_index(const struct raft *raft, struct log_index inde
 bool raft_has_committed_in_term(const struct raft *raft);
 
 /* ---- trust.c ---- */
+/* Returns the highest index, at most `index`, at which a match with another log proves that all
+ * earlier entries match too. See "Replaced entries" in trust.h. The log must contain `index`. */
+struct log_index raft_trust_verifiable_index(const struct raft *raft, struct log_index index);
 /* Applies `event` to raft->state.trust, which records whether this replica may have lost
  * data. Schedules a disk write if the value changes. */
 void raft_trust_apply_event(struct raft *raft, enum raft_trust_event event);

@@ -99,6 +99,14 @@ void raft_restore_hard_state(struct raft *raft, const struct raft_hard_state *st
     if (raft->restore.has_gap) raft_trust_apply_event(raft, RAFT_TRUST_ON_CORRUPTION);
 }
 
+/* Terms never decrease within a log, so a lower term shows that a lost record had replaced the
+ * previous entry. */
+static bool has_lower_term_than_predecessor(const struct raft_log *log, struct log_index index,
+                                            struct term term)
+{
+    return term.v < raft_log_term(log, (struct log_index){index.v - 1}).v;
+}
+
 /* Records the term of a replayed entry that the state machine's checkpoint already
  * includes (index at most log.base). With these terms, a leader can serve a lagging
  * follower from the log on disk, and a follower can find where its log diverges after a
@@ -110,7 +118,8 @@ static void restore_compacted_term(struct raft *raft, struct log_index index, st
     if (older == NULL) {
         raft->restore.older_terms = older = mem_alloc(raft->mem, sizeof *older);
         raft_log_init(older, raft->mem, index, term);
-    } else if (index.v <= older->base.v || index.v > older->last.v + 1) {
+    } else if (index.v <= older->base.v || index.v > older->last.v + 1 ||
+               has_lower_term_than_predecessor(older, index, term)) {
         raft_log_reset(older, index, term);
     } else {
         raft_log_truncate(older, (struct log_index){index.v - 1});
@@ -184,7 +193,8 @@ void raft_restore_entry(struct raft *raft, const struct raft_entry *entry)
     /* Restore the term even if the entry is dropped below because of a gap in the log. Any entry
      * that later replaces this one then gets a higher term. */
     raft_restore_term(raft, entry->term);
-    raft->restore.has_gap = entry->index.v > raft->log.last.v + 1 || !is_valid;
+    raft->restore.has_gap = entry->index.v > raft->log.last.v + 1 || !is_valid ||
+                            has_lower_term_than_predecessor(&raft->log, entry->index, entry->term);
     if (raft->restore.has_gap) {
         raft_trust_apply_event(raft, RAFT_TRUST_ON_CORRUPTION);
         return;
@@ -224,7 +234,8 @@ static void detect_reboot(struct raft *raft)
 bool raft_restore_commit(struct raft *raft, struct log_index index, struct term term)
 {
     if (index.v <= raft->commit.v) return true;
-    if (index.v <= raft->log.last.v && raft_log_term(&raft->log, index).v == term.v) {
+    if (index.v <= raft->log.last.v && raft_log_term(&raft->log, index).v == term.v &&
+        (raft_is_sole_voter(raft) || raft_trust_verifiable_index(raft, index).v == index.v)) {
         raft->commit = index;
         return true;
     }

@@ -4,6 +4,7 @@
  * and of the leader's record for each peer (enum raft_repair_state). */
 #include "replication/raft/trust.h"
 
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "replication/raft/raft_state.h"
 
@@ -65,6 +66,14 @@ void raft_trust_apply_event(struct raft *raft, enum raft_trust_event event)
     /* Schedule a disk write of the changed trust state. Outgoing messages wait until that
      * write is durable. */
     raft->disk.state_dirty = true;
+}
+
+struct log_index raft_trust_verifiable_index(const struct raft *raft, struct log_index index)
+{
+    const struct log_index next = {max_u64(raft->commit.v, raft->follower.verified.v) + 1};
+
+    if (raft->state.trust != RAFT_TRUST_CORRUPT || index.v <= next.v) return index;
+    return raft_log_find_conflict_by_term(&raft->log, index, raft_log_term(&raft->log, next));
 }
 
 /* ---- the leader's repair state for each peer ---- */

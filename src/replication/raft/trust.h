@@ -28,6 +28,11 @@
  * replica has not forgotten its vote and needs only the first condition. That matters because
  * another voter may be the dead server that the replica is replacing.
  *
+ * Replaced entries. The write-ahead log keeps the entries that a later leader has replaced. If the
+ * replacing record is lost, recovery joins an obsolete entry to the entries of the next term. A
+ * match with the leader at one index then proves nothing about earlier terms. A CORRUPT replica
+ * therefore lets the leader confirm each of its terms, from the commit index on.
+ *
  * Undetected loss. A replica can lose entries without noticing, for example when an old image of
  * its disk is restored. The leader detects this if the replica rejects an append in a way that
  * contradicts its earlier acknowledgement, and the append was sent after that acknowledgement

@@ -532,6 +532,30 @@ static void corruption_in_older_segment_is_reported_with_range(void **state)
     world_free(w);
 }
 
+static void replaced_entry_is_not_read_if_its_replacement_is_lost(void **state)
+{
+    (void)state;
+    struct world *w = world_new(11, 4096);
+    struct wal_record entry = {.kind = WAL_ENTRY, .group = {1}, .index = {1}, .term = {1}};
+    world_start(w);
+    const uint64_t replacement_lsn = world_append(w, &entry);
+    entry.term.v = 2;
+    world_append(w, &entry);
+    entry.index.v = 2;
+    world_append(w, &entry);
+    world_run(w);
+    world_run_until_watermark(w);
+    find_file_by_magic(w, "SNTWAL")->cached[wal_file_offset(w->wal->segments, replacement_lsn)] ^=
+        1;
+    restart_log(w);
+    assert_int_equal(w->n_corrupt_ranges, 1);
+    world_read(w, 1, 1, 2, 4096);
+    assert_true(w->read_failed);
+    world_read(w, 1, 2, 2, 4096);
+    assert_int_equal(w->read.n, 1);
+    world_free(w);
+}
+
 /* Restarts the log. `expected` has 'h' for each handled corrupt range and 'n' for each new one. */
 static void restart_and_expect_ranges(struct world *w, const char *expected)
 {
@@ -1423,6 +1447,7 @@ int main(void)
         cmocka_unit_test(log_with_all_segments_truncated_opens_as_corrupt),
         cmocka_unit_test(corrupt_segment_header_is_reported_without_loss),
         cmocka_unit_test(corruption_in_older_segment_is_reported_with_range),
+        cmocka_unit_test(replaced_entry_is_not_read_if_its_replacement_is_lost),
         cmocka_unit_test(only_unchanged_corruption_stays_handled),
         cmocka_unit_test(failed_sync_stops_log_without_retry),
         cmocka_unit_test(recovered_records_are_synced_before_open),

@@ -227,6 +227,41 @@ static void saved_state_counts_only_after_a_gap_is_filled(void **state)
     }
 }
 
+/* The leader's terms are 1, 3, 3. The record that had replaced the second entry is lost. */
+static void corrupt_log_is_compared_term_by_term(void **state)
+{
+    struct rig rig;
+    struct raft_entry second;
+    (void)state;
+    rig_open_voter(&rig, 1, 3);
+    rig_restore_entries(&rig, TERMS(1, 2, 3));
+    raft_mark_needs_repair(rig.raft);
+    rig_recv_append(&rig, 2, 3, 3, 3, NO_ENTRIES, 3);
+    rig_end_iteration(&rig);
+    assert_int_equal(rig_info(&rig).commit.v, 0);
+    const struct raft_msg *reply = rig_last_sent(&rig, RAFT_APPEND_REPLY, 2);
+    assert_true(reply->flags & RAFT_REJECT);
+    assert_int_equal(reply->commit.v, 1); /* The hint. */
+
+    rig_recv_append(&rig, 2, 3, 1, 1, TERMS(3, 3), 3);
+    rig_end_iteration(&rig);
+    assert_int_equal(rig_info(&rig).commit.v, 3);
+    assert_true(raft_entry_at(rig.raft, (struct log_index){2}, &second));
+    assert_int_equal(second.term.v, 3);
+    rig_close(&rig);
+}
+
+static void decreasing_term_needs_repair(void **state)
+{
+    struct rig rig;
+    (void)state;
+    rig_open_voter(&rig, 1, 3);
+    rig_restore_entries(&rig, TERMS(1, 3, 2));
+    assert_true(rig_info(&rig).needs_repair);
+    assert_int_equal(rig_info(&rig).last.v, 2);
+    rig_close(&rig);
+}
+
 static void restored_hard_state_implies_lease_promise(void **state)
 {
     struct rig rig;
@@ -672,6 +707,8 @@ int main(void)
         cmocka_unit_test(commit_index_is_persisted_once_after_writes_stop),
         cmocka_unit_test(restart_drops_entries_not_connected_to_checkpoint),
         cmocka_unit_test(log_with_gap_needs_repair),
+        cmocka_unit_test(corrupt_log_is_compared_term_by_term),
+        cmocka_unit_test(decreasing_term_needs_repair),
         cmocka_unit_test(saved_state_counts_only_after_a_gap_is_filled),
         cmocka_unit_test(restored_hard_state_implies_lease_promise),
         cmocka_unit_test(R75_R76_R94_truncation_restores_previous_config),

@@ -237,14 +237,12 @@ static void corrupt_log_is_compared_term_by_term(void **state)
     rig_restore_entries(&rig, TERMS(1, 2, 3));
     raft_mark_needs_repair(rig.raft);
     rig_recv_append(&rig, 2, 3, 3, 3, NO_ENTRIES, 3);
-    rig_end_iteration(&rig);
     assert_int_equal(rig_info(&rig).commit.v, 0);
     const struct raft_msg *reply = rig_last_sent(&rig, RAFT_APPEND_REPLY, 2);
     assert_true(reply->flags & RAFT_REJECT);
     assert_int_equal(reply->commit.v, 1); /* The hint. */
 
     rig_recv_append(&rig, 2, 3, 1, 1, TERMS(3, 3), 3);
-    rig_end_iteration(&rig);
     assert_int_equal(rig_info(&rig).commit.v, 3);
     assert_true(raft_entry_at(rig.raft, (struct log_index){2}, &second));
     assert_int_equal(second.term.v, 3);
@@ -547,7 +545,7 @@ static void R102_repair_ends_only_with_matching_append(void **state)
     rig_open(&rig, 1, rig_settings(),
              (struct raft_start){.state = {.term = {2}, .trust = RAFT_TRUST_CORRUPT},
                                  .config = rig_voters(3)});
-    rig_restore_entries(&rig, TERMS(1, 2));
+    rig_restore_entries(&rig, TERMS(2, 2));
     rig_recv(&rig, repaired_append);
     assert_true(rig_info(&rig).needs_repair);
     assert_true(rig_last_sent(&rig, RAFT_APPEND_REPLY, 2)->flags & RAFT_NEEDS_REPAIR);

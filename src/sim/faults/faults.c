@@ -601,6 +601,7 @@ static void end_fault(struct world *w, uint64_t fault_index, struct machine *m)
         break;
     case FAULT_PAUSE:
     case FAULT_PAUSE_COORDINATOR:
+        m->resumed_ns = w->time.now_ns;
         if (--m->n_pause_faults == 0) world_schedule_iteration(m);
         break;
     case FAULT_WRONG_SECRET: set_wrong_secret(w, m, false); break;

@@ -79,7 +79,8 @@ void region_outage_end(struct world *w, const struct fault *f)
             change_cross_region_links(w, f, i, net_heal_link);
         } else if (--m->n_power_off_faults == 0) {
             m->has_power = true;
-            world_start_server(w, i);
+            /* The replacement of a lost disk may have started the server already. */
+            if (m->process == NULL) world_start_server(w, i);
         }
     }
 }

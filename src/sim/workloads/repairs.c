@@ -199,6 +199,22 @@ static bool may_corrupt_key(struct world *w, const struct repairs_state *r, uint
     return true;
 }
 
+/* Returns whether one replica's log begins after the end of another replica's log. A replica whose
+ * server is down counts as empty. */
+static bool has_replica_that_needs_snapshot(struct world *w)
+{
+    uint64_t highest_base = 0, lowest_last = UINT64_MAX;
+
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct shard *s = machine_find_replica(&w->machines[i], world_group_under_test(w));
+        if (s == NULL) return true;
+        const struct raft_info info = shard_raft_status(s);
+        if (info.base.v > highest_base) highest_base = info.base.v;
+        if (info.last.v < lowest_last) lowest_last = info.last.v;
+    }
+    return highest_base > lowest_last;
+}
+
 /* Corrupts a random key, unless the previous corruption is still there. */
 static void corrupt_random_key(struct workload_client *c, struct repairs_state *r)
 {
@@ -206,6 +222,8 @@ static void corrupt_random_key(struct workload_client *c, struct repairs_state *
     const uint32_t key = (uint32_t)prng_below(&c->prng, r->n_keys + 1);
 
     if (!may_corrupt_key(w, r, key)) return;
+    /* A snapshot would copy a wrong value with a valid checksum to a majority. */
+    if (r->kind == CORRUPTION_DIVERGE && has_replica_that_needs_snapshot(w)) return;
     const int leader = world_find_leader(w, world_group_under_test(w));
     r->victim = leader >= 0 && prng_chance(&c->prng, 400)
                     ? (uint32_t)leader

@@ -218,6 +218,7 @@ struct machine {
 
     /* Most fields from here on describe active faults. */
     uint32_t n_pause_faults, n_disk_full_faults;
+    uint64_t resumed_ns; /* When the latest pause ended. */
     uint64_t disk_stalled_until_ns;
     uint64_t engine_stalled_until_ns; /* Delays only the jobs of the storage engine. */
     uint32_t disk_latency_factor;

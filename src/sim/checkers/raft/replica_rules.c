@@ -52,7 +52,9 @@ void replica_check_idle_has_leader(struct world *w, uint32_t machine, struct gro
         r->leaderless_since_ns = 0;
         return;
     }
-    if (r->leaderless_since_ns == 0) r->leaderless_since_ns = w->time.now_ns;
+    /* The time starts again after a pause, during which the server could notice nothing. */
+    if (r->leaderless_since_ns == 0 || r->leaderless_since_ns < w->machines[machine].resumed_ns)
+        r->leaderless_since_ns = w->time.now_ns;
     if (w->time.now_ns > r->leaderless_since_ns + LEADERLESS_MAX_MS * NS_PER_MS +
                              LEADERLESS_ROUND_TRIPS * distance_rtt_ns(w))
         world_fail(w,

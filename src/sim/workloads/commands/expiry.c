@@ -78,7 +78,12 @@ void expiry_client_check(struct world *w)
             if (s == NULL) break;
             if (world_find_leader(w, shard_group(s)) != (int)i) continue;
             if (!store_next_expiry_time(shard_store(s), &first)) continue;
-            if (first.ms + SKEW_MS + REMOVAL_LIMIT_MS < now_ms)
+            /* `first` is only a lower bound, which a new leader has not yet updated. */
+            const struct wall_time overdue = {now_ms - SKEW_MS - REMOVAL_LIMIT_MS};
+            uint32_t steps = UINT32_MAX;
+            struct bytes key;
+            if (first.ms < overdue.ms &&
+                store_next_expired_key(shard_store(s), overdue, &steps, &key))
                 world_fail(w,
                            "group %" PRIu32 ": leader %s holds a key that expired %" PRId64
                            " ms ago (D3)",

@@ -110,6 +110,7 @@ struct paxos_proposer {
      * the number of resends of a write since the last acknowledgement. */
     uint32_t n_retries;
     uint32_t n_fetch_timeouts;
+    uint32_t excluded; /* Bit mask of the members without which Phase 1 seeks a majority. */
     /* In PROPOSER_AWAITING_TURN: how often the server whose turn it is (the holder) has changed,
      * and how often this server has been redirected to another server since the last change. */
     uint32_t n_holder_changes, n_redirects;

@@ -24,6 +24,7 @@ enum {
     /* How often the timeout of a FETCH doubles. A large state can take minutes on a slow
      * link. */
     FETCH_DOUBLINGS_MAX = 12,
+    FETCH_TIMEOUTS_TO_EXCLUDE = 3,
 };
 
 static struct paxos_proposer *proposer_of_timer(struct heap_node *timer)
@@ -282,8 +283,12 @@ static void on_promise(struct paxos *p, const struct paxos_message *m,
     if (proposer->phase != PROPOSER_PREPARING || proposer->round == 0 ||
         m->round != proposer->round)
         return;
-    if (m->kind == PAXOS_MSG_PROMISE) proposer->promised |= member_bit(m->from);
     paxos_record_rivals(p, proposer, m);
+    if (proposer->excluded & member_bit(m->from)) {
+        try_complete_phase1(p, proposer);
+        return;
+    }
+    if (m->kind == PAXOS_MSG_PROMISE) proposer->promised |= member_bit(m->from);
     /* An acceptor with a corrupt key promises, but does not reply to FETCH. After a timeout,
      * the proposer therefore chooses another acceptor that has the same ballot. */
     const int order = ballot_compare(m->ballot, proposer->highest_ballot);
@@ -644,6 +649,7 @@ static void on_phase1_timeout(struct paxos *p, struct paxos_proposer *proposer)
 {
     try_complete_phase1(p, proposer);
     if (proposer->phase != PROPOSER_PREPARING) return;
+    proposer->excluded = 0;
     /* If Phase 1 has been retried BACKOFF_DOUBLINGS_MAX times without a majority, give up. A
      * request that still needs the hash slot starts over in paxos_try_acquire(). */
     if (proposer->n_retries++ == BACKOFF_DOUBLINGS_MAX) {
@@ -673,6 +679,11 @@ static void on_proposer_timer(struct paxos *p, struct paxos_proposer *proposer)
         /* The acceptor with the highest ballot may have failed, and a new Phase 1 can
          * complete without that acceptor. Or the state is large and needs more time. */
         if (proposer->n_fetch_timeouts < FETCH_DOUBLINGS_MAX) proposer->n_fetch_timeouts++;
+        /* A corrupt acceptor may be the only one with the highest ballot. That state was not
+         * chosen, so a majority of the other acceptors can continue without it. */
+        if (proposer->n_fetch_timeouts >= FETCH_TIMEOUTS_TO_EXCLUDE &&
+            paxos_is_quorum(p, paxos_connected_members(p) & ~member_bit(proposer->highest_member)))
+            proposer->excluded = member_bit(proposer->highest_member) & ~member_bit(p->self);
         paxos_start_phase1(p, proposer->slot);
         return;
     case PROPOSER_OWNER:

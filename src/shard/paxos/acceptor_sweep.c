@@ -9,7 +9,9 @@
  *
  * Below feature level 4 there is no census, and step 3 acquires every slot. */
 #include "base/mutation.h"
+#include "shard/corruption.h"
 #include "shard/paxos/acceptor.h"
+#include "shard/repair.h"
 
 static uint64_t write_empty_entry(struct shard *s, uint32_t slot)
 {
@@ -100,6 +102,8 @@ void acceptor_sweep_on_iteration(struct shard *s)
     /* The membership has changed, so cancel this pass over the hash slots. The caller of
      * shard_start_slot_sweep() will start a new one. */
     if (w->epoch != paxos_epoch(a->core)) stop_sweep(a);
+    /* A corrupt replica cannot finish, and would keep preempting the replica that takes over. */
+    if (shard_service(s) == SERVICE_WITHHELD && shard_is_corrupt(s)) stop_sweep(a);
     if (!w->active) return;
     if (w->phase == SWEEP_TAKES_CENSUS) advance_census(s, w);
     for (uint32_t i = 0; i < w->n_in_flight; i++)

@@ -26,10 +26,13 @@ void stalls_check_apply_budget(struct machine *m)
     const uint64_t emitted = work->emitted - proc->checked_work.emitted;
 
     if (applied == 0) return;
+    /* A command that ran after its shard's step is applied in the next iteration. */
+    const uint64_t staged = emitted + proc->previous_emitted;
+    proc->previous_emitted = emitted;
     proc->checked_work = *work;
     /* A starting server is exempt from the budget, because it may have to complete an interrupted
      * checkpoint first. */
-    if (proc->is_ready && applied > 2 * (work->apply_max + emitted))
+    if (proc->is_ready && applied > 2 * (work->apply_max + staged))
         world_fail(m->world,
                    "%s applied %" PRIu64 " units of work in one iteration, with a budget "
                    "of %" PRIu64 " (ST2)",

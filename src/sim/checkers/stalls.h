@@ -5,7 +5,7 @@
  *        on its own, and no server reports another as unreachable. A leadership transfer
  *        is allowed.
  *   ST2  Applying entries takes at most twice the budget in one iteration, plus the
- *        changes that the iteration's own commands have staged.
+ *        changes that the commands of this and the previous iteration have staged.
  *   ST3  A leader that is paused, or busy beyond busy-timeout, is replaced within a few
  *        election timeouts, if the other servers are idle.
  *   ST4  No checkpoint begins within an entry. */

@@ -150,6 +150,7 @@ struct process {
     bool has_keepalive_timer;
     struct hmap keepalives;                /* Maps a connection id to its keepalive. */
     struct shard_work_budget checked_work; /* The work that checkers/stalls.c has checked. */
+    uint64_t previous_emitted; /* The changes that were staged between the last two checks. */
     /* For each Raft group, the entry that the last iteration left partly applied and
      * without a frozen memtable, or 0. */
     struct log_index unfrozen_partial_entry[WORK_GROUPS_MAX];

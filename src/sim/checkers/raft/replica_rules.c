@@ -102,7 +102,13 @@ void replica_check_lag(struct world *w, uint32_t machine, const struct group_che
 
     if (lag_ns == 0 || w->time.now_ns < lag_ns) return;
     if (!shard_is_within_lag(s, machine_monotonic_time(m), lag_ns)) return;
-    const uint64_t committed = commit_index_at_time(g, w->time.now_ns - lag_ns);
+    /* With more than three voters, a deposed leader and a follower can be partitioned together.
+     * That leader confirms the follower's state for up to an election timeout. */
+    const uint64_t extra_ns = shard_raft_status(s).config.n_voters > 3
+                                  ? s->config.raft.election_ns + 4 * distance_rtt_ns(w)
+                                  : 0;
+    if (w->time.now_ns < lag_ns + extra_ns) return;
+    const uint64_t committed = commit_index_at_time(g, w->time.now_ns - lag_ns - extra_ns);
     if (shard_applied_index(s).v < committed)
         world_fail(w,
                    "group %" PRIu32 ": s%u considers itself within MAXLAG, but has applied "

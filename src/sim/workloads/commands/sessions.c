@@ -108,6 +108,7 @@ struct session_clients {
     uint64_t retry_limit_ns;
     struct {
         char write_id[WORD_BYTES_MAX]; /* Id of the last committed write to the watched key. */
+        uint32_t epoch; /* A forced failover may discard the writes of another epoch. */
         bool is_known;
     } last_commit[WATCHED_KEYS];
 };
@@ -362,19 +363,22 @@ static void parse_write_id(struct bytes value, char out[WORD_BYTES_MAX])
         snprintf(out, WORD_BYTES_MAX, "%.*s", (int)(end - value.at), (const char *)value.at);
 }
 
-static void check_committed_write(struct session_clients *rs, uint32_t key, struct bytes value)
+static void check_committed_write(struct session_clients *rs, uint32_t key, struct bytes value,
+                                  uint32_t epoch)
 {
     const uint8_t *mark = memchr(value.at, '<', value.len);
 
     check(key < WATCHED_KEYS && mark != NULL);
     const struct bytes read = {mark + 1, (size_t)(value.at + value.len - (mark + 1))};
-    if (rs->last_commit[key].is_known && !bytes_equal(read, BYTES_OF("*")) &&
+    if (rs->last_commit[key].is_known && rs->last_commit[key].epoch == epoch &&
+        !bytes_equal(read, BYTES_OF("*")) &&
         !bytes_equal(read, bytes_of_str(rs->last_commit[key].write_id)))
         world_fail(rs->world,
                    "own:w%" PRIu32 ": %.*s was committed after %s: EXEC missed a change to "
                    "a watched key (O4)",
                    key, (int)value.len, (const char *)value.at, rs->last_commit[key].write_id);
     parse_write_id(value, rs->last_commit[key].write_id);
+    rs->last_commit[key].epoch = epoch;
     rs->last_commit[key].is_known = true;
 }
 
@@ -393,7 +397,7 @@ void session_clients_on_commit(struct world *w, const struct raft_entry *e)
     while (effect_decode(&in, &effect) == EFFECT_OK)
         if (effect.kind == EFFECT_PUT && effect.key.len == len + 1 &&
             memcmp(effect.key.at, prefix, len) == 0)
-            check_committed_write(rs, effect.key.at[len] - '0', effect.value);
+            check_committed_write(rs, effect.key.at[len] - '0', effect.value, term_epoch(e->term));
 }
 
 /* ---- replies ---- */

@@ -18,8 +18,8 @@
  *   K8   Every server supports the cluster's feature level. In the quiet period,
  *        the level is the highest one that all servers support.
  *   K9   A replica that would serve reads under MAXLAG has applied every entry
- *        that was committed at least MAXLAG ago, plus an election timeout if the group
- *        has more than three voters.
+ *        that was committed at least MAXLAG ago, plus an election timeout for a learner
+ *        or with more than three voters.
  *   K10  A responsive follower is not sent a snapshot if it lacks fewer bytes than
  *        the log is configured to keep, unless the leader freed those bytes
  *        because its disk or log was full, or cannot read them.

@@ -102,9 +102,12 @@ void replica_check_lag(struct world *w, uint32_t machine, const struct group_che
 
     if (lag_ns == 0 || w->time.now_ns < lag_ns) return;
     if (!shard_is_within_lag(s, machine_monotonic_time(m), lag_ns)) return;
-    /* With more than three voters, a deposed leader and a follower can be partitioned together.
-     * That leader confirms the follower's state for up to an election timeout. */
-    const uint64_t extra_ns = shard_raft_status(s).config.n_voters > 3
+    /* A learner, or one of more than three voters, can be partitioned together with a deposed
+     * leader. That leader confirms the replica's state for up to an election timeout. */
+    const struct raft_info info = shard_raft_status(s);
+    const bool may_follow_deposed = info.config.n_voters > 3 ||
+                                    !raft_members_has_voter(&info.config, s->config.self);
+    const uint64_t extra_ns = may_follow_deposed
                                   ? s->config.raft.election_ns + 4 * distance_rtt_ns(w)
                                   : 0;
     if (w->time.now_ns < lag_ns + extra_ns) return;

@@ -307,7 +307,7 @@ static bool may_have_lost_records(const struct server *s, const struct group_sta
 {
     for (uint32_t i = 0; i < out->n_corrupt_ranges; i++) {
         const struct wal_corrupt_range *range = &out->corrupt_ranges[i];
-        if (range->was_handled && shard_saves_repair_state(gs->shard) &&
+        if (range->was_handled && shard_has_durable_repair_state(gs->shard) &&
             !MUTATED(s->config.mutant == MUTANT_wal_repair_repeated))
             continue;
         /* A MODE multi or paxos replica has no vote, so only its last entries matter. */

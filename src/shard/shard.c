@@ -224,14 +224,14 @@ static struct lsn append_hard_state(struct shard *s, struct wal *wal,
     return wal_append(wal, &record);
 }
 
-bool shard_saves_repair_state(const struct shard *s)
+bool shard_has_durable_repair_state(const struct shard *s)
 {
     return s->site == NULL;
 }
 
 void shard_save_repair_state(struct shard *s, struct wal *wal)
 {
-    if (shard_saves_repair_state(s) && raft_is_corrupt(s->raft))
+    if (shard_has_durable_repair_state(s) && raft_is_corrupt(s->raft))
         (void)append_hard_state(s, wal, raft_persistent_state(s->raft), false);
 }
 

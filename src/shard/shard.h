@@ -332,7 +332,7 @@ void shard_restore_wal_record(struct shard *s, const struct wal_record *record);
 /* Marks the replica as needing repair because its log may lack entries (wal_out.corrupt_ranges). */
 void shard_mark_needs_repair(struct shard *s);
 /* Returns whether the replica's need for repair survives a restart. In MODE multi it does not. */
-bool shard_saves_repair_state(const struct shard *s);
+bool shard_has_durable_repair_state(const struct shard *s);
 /* Logs a need for repair immediately, instead of at the end of the event loop iteration. */
 void shard_save_repair_state(struct shard *s, struct wal *wal);
 /* Appends the Raft hard state (term and vote) of a replica that is about to be removed.

@@ -90,8 +90,8 @@
  * record is a torn tail if it is in the last segment and no later valid record has a watermark
  * beyond it. The log is then truncated there. Any other invalid record is corruption: recovery
  * continues with the next valid record and reports the range in wal_out.corrupt_ranges. The caller
- * decides from the log indexes whether a group lost anything. A group is intact if its records
- * continue after the corruption without a gap. When the log is idle, wal_end_iteration() writes a
+ * decides which groups need repair. Consecutive indexes do not prove that a group is intact: a lost
+ * record may have replaced an earlier entry. When the log is idle, wal_end_iteration() writes a
  * WATERMARK record with the current watermark, so that corruption in the last synced batch is
  * detected too.
  *

@@ -555,8 +555,8 @@ void raft_finish_restore(struct raft *raft);
 /* At startup, raises the commit index to `index` because the state machine's data on disk already
  * reflects the committed entry (index, term). Call this after raft_finish_restore(). Returns false
  * if the log is missing that entry. The data and the log then disagree, so the replica is marked as
- * diverged and must be rebuilt. A sole voter is marked only if a leader contacts it, which shows that
- * the lost entries had added other voters. */
+ * diverged and must be rebuilt. A sole voter is marked only if a leader contacts it, which shows
+ * that the lost entries had added other voters. */
 MUST_USE bool raft_restore_commit(struct raft *raft, struct log_index index, struct term term);
 
 /* Makes the next raft_end_iteration() persist the commit index. Call this before

@@ -38,7 +38,8 @@
  *   K17  Unless a stored record was damaged, no checkpoint has to correct the key
  *        count or the TTL totals (store/recount.h).
  *   K18  A leader promotes only learners that have acknowledged an entry of its epoch.
- *   K19  A replica whose log was repaired needs no repair after a restart, unless the
+ *   K19  An entry that rollback/ lists as discarded is never committed (rollback_check.h).
+ *   K20  A replica whose log was repaired needs no repair after a restart, unless the
  *        log was corrupted again or truncated. */
 #pragma once
 
@@ -46,7 +47,7 @@
 
 struct checks *checks_new(struct world *w);
 /* Checks the replication invariants on the machine's replicas, such as one leader per
- * term and unchanging committed entries (K1 to K4 and K7 to K19 at the top of this file).
+ * term and unchanging committed entries (K1 to K4 and K7 to K20 at the top of this file).
  * Call this after each event loop iteration of the machine. */
 void checks_after_iteration(struct world *w, uint32_t machine);
 /* Forgets the machine's server id and replicas, because the disk was replaced. */

@@ -184,7 +184,7 @@ void replica_check_promotions(struct world *w, uint32_t machine, struct group_id
 /* Checks that reads do not go back in time after a restart (K14). */
 void replica_check_reads_after_restart(struct world *w, uint32_t machine, struct replica_check *r,
                                        const struct shard *s, const struct raft_info *info);
-/* Fails the run if a restart has undone the repair of the replica's log (K19). */
+/* Fails the run if a restart has undone the repair of the replica's log (K20). */
 void replica_check_repair_lasts(struct world *w, uint32_t machine, struct replica_check *r,
                                 const struct shard *s);
 /* Checks that the uncommitted data that readers see matches the log (K15). */

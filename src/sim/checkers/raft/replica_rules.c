@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Checks what a single replica may serve, send and promote: the invariants K7, K9, K10,
- * K14, K15, K18 and K19 of checks.h. */
+ * K14, K15, K18 and K20 of checks.h. */
 #include <inttypes.h>
 
 #include "context/context.h"
@@ -271,7 +271,7 @@ void replica_check_promotions(struct world *w, uint32_t machine, struct group_id
     }
 }
 
-/* ---- K19: a repair lasts ---- */
+/* ---- K20: a repair lasts ---- */
 
 /* Returns whether the run has no fault that loses data, apart from flipped bits in the WAL. */
 static bool has_only_wal_corruption(const struct world *w)
@@ -296,6 +296,6 @@ void replica_check_repair_lasts(struct world *w, uint32_t machine, struct replic
     }
     if (r->corruptions_repaired > 0 && r->corruptions_repaired == w->report.marks[MARK_bit_flips] &&
         has_only_wal_corruption(w))
-        world_fail(w, "s%u, group %" PRIu32 ": needs a second repair for the same corruption (K19)",
+        world_fail(w, "s%u, group %" PRIu32 ": needs a second repair for the same corruption (K20)",
                    machine + 1, shard_group(s).v);
 }

@@ -5,11 +5,11 @@
  * An entry is buffered if it arrives before its dependencies, or if the caller declines it for lack
  * of time or memory. Each peer may have one window of unacknowledged entries in flight (send.c),
  * and a buffered entry is unacknowledged. A slow replica therefore slows its senders down, and the
- * buffer does not overflow.
+ * buffer rarely overflows.
  *
- * A peer below feature level 4 ignores the window, so its entries may find the buffer full and are
- * then dropped. This replica later notices that they are missing and requests them with a RESEND
- * message. */
+ * Entries find the buffer full only if their sender is below feature level 4 and ignores the
+ * window, or counted a window as lost and sent another. Such entries are dropped. This replica
+ * later notices that they are missing and requests them with a RESEND message. */
 #include "base/mutation.h"
 #include "replication/multi/causal_state.h"
 

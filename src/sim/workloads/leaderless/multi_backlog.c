@@ -6,18 +6,17 @@
  *
  *    MB1  No event loop iteration exceeds its budget by more than one step.
  *    MB2  A server buffers no more entries than its windows allow.
- *    MB3  No server drops an entry or receives an entry twice. Between regions,
- *         duplicates are allowed while a disk stalls and for about 5 s afterwards, because
- *         entries then change their source: a stalled relay is replaced, and a stalled
- *         sender that lags cannot read its log. Distant servers without --region may get
- *         duplicates at any time, because they request a queued entry after two round trips.
+ *    MB3  No server drops an entry or receives an entry twice, unless entries had to change
+ *         their source (may_receive_duplicates()).
  *    MB4  No client sees a part of a SADD, although each SADD takes several steps.
  *    MB5  In the quiet period, every server has all acknowledged members. */
 #include <inttypes.h>
 #include <stdio.h>
 
 #include "context/context.h"
+#include "replication/multi/causal_state.h"
 #include "resp/reply.h"
+#include "shard/multi/site.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/machine.h"
 
@@ -52,19 +51,40 @@ struct backlog_state {
     uint32_t n_adds;
     int64_t acknowledged[SETS]; /* The number of acknowledged members of each set. */
     uint32_t n_finished;
-    /* The duplicates that were received while may_receive_duplicates() was true. */
-    uint64_t allowed_duplicates[PLAN_MACHINES_MAX];
+    bool had_stalled_sender;
+    /* Each server's counters when may_receive_duplicates() was last true. */
+    uint64_t allowed_duplicates[PLAN_MACHINES_MAX], allowed_drops[PLAN_MACHINES_MAX];
 };
 
-/* Returns whether a server may receive an entry twice now (rule MB3). */
-static bool may_receive_duplicates(const struct world *w)
+/* Returns whether a replica waits for log entries from a stalled disk in order to send them. */
+static bool has_stalled_sender(const struct world *w, const struct machine *m)
 {
+    const struct server *s = m->process->server;
+
+    for (uint32_t i = 0; i < s->n_groups && w->time.now_ns < m->disk_stalled_until_ns; i++) {
+        const struct shard *shard = s->all_groups[i]->shard;
+        if (shard == NULL || shard->site == NULL) continue;
+        const struct causal *c = shard->site->causal;
+        if (c != NULL && c->is_loading) return true;
+    }
+    return false;
+}
+
+/* Returns whether a server may have requested entries from a second source. That source also
+ * repeats its unacknowledged entries, which can overflow the receiver's buffer. The causes are:
+ *
+ *    - A sender could not read its log because its disk stalled.
+ *    - A relay between regions was replaced because its disk stalled.
+ *    - A distant server without --region requested a queued entry after two round trips. */
+static bool may_receive_duplicates(const struct world *w, const struct backlog_state *all)
+{
+    const bool is_distant = distance_rtt_ns(w) > 0;
     const uint64_t after_ns = DUPLICATES_MS * NS_PER_MS +
                               DUPLICATES_ROUND_TRIPS * distance_rtt_ns(w);
 
-    for (uint32_t i = 0; i < w->plan->machines && distance_rtt_ns(w) > 0; i++) {
+    for (uint32_t i = 0; i < w->plan->machines && (is_distant || all->had_stalled_sender); i++) {
         const uint64_t until_ns = w->machines[i].disk_stalled_until_ns;
-        if (w->machines[i].region == NULL) return true;
+        if (is_distant && w->machines[i].region == NULL) return true;
         if (until_ns > 0 && w->time.now_ns < until_ns + after_ns) return true;
     }
     return false;
@@ -84,8 +104,13 @@ static void check_server_budget(struct world *w, struct backlog_state *all, cons
         world_fail(
             w, "%s buffers %" PRIu64 " bytes, with %" PRIu32 " windows of %" PRIu64 " bytes (MB2)",
             m->name, b->buffered_bytes, b->n_links, b->window_bytes);
-    if (may_receive_duplicates(w)) all->allowed_duplicates[m->index] = b->n_duplicates;
-    if (b->n_dropped > 0 || b->n_duplicates > all->allowed_duplicates[m->index])
+    all->had_stalled_sender |= has_stalled_sender(w, m);
+    if (b->n_duplicates > 0 && may_receive_duplicates(w, all)) {
+        all->allowed_duplicates[m->index] = b->n_duplicates;
+        all->allowed_drops[m->index] = b->n_dropped;
+    }
+    if (b->n_dropped > all->allowed_drops[m->index] ||
+        b->n_duplicates > all->allowed_duplicates[m->index])
         world_fail(w,
                    "%s dropped %" PRIu64 " entries and received %" PRIu64
                    " twice, although no message was lost (MB3)",

@@ -208,6 +208,9 @@ def test_damage_under_a_running_backup_starts_a_full_backup(make_cluster, tmp_pa
         wait_until(lambda: "full backup 2: complete" in follower.output(), PATIENCE_S)
         wait_until(lambda: registration(server, path).get(b"warning"), PATIENCE_S)
         wait_until(lambda: (path / "continuous").exists(), PATIENCE_S)
+        # The two full backups overlap, so at first the damaged one may have the latest time.
+        later_ms = moment(server)
+        wait_until(lambda: registration(server, path)[b"time_ms"] >= later_ms, PATIENCE_S)
         follower.stop()
     assert "full backup 1 has a corrupt or missing file" in follower.output()
     assert restored(server, path, "k") == contents(server, "k")

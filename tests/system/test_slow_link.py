@@ -7,6 +7,7 @@ import time
 import pytest
 
 import cluster as clusters
+from test_busy import steady_terms
 
 
 @pytest.fixture(scope="module")
@@ -18,6 +19,7 @@ def distant():
         c.wait_ready()
         c.net.distance(rtt_ms=80, mbit=10)
         c.wait_writes(key="bulk:ready")
+        steady_terms(c)
         yield c
 
 

@@ -34,7 +34,8 @@ slices=(
     'release soak'
     'release matrix'
     'release long_system:'{1..6}/6
-    'packaging:'{bookworm,trixie,others}
+    'packaging:'{bookworm,trixie}
+    'quick packaging:others'
     'release io_threads'
     'asan asan_system:'{1..6}/6
     'tsan threads'

@@ -46,6 +46,8 @@ struct identity_job {
     /* True if the job also deletes everything in the storage engine except the identity
      * record. */
     bool clears_store;
+    /* True if the identity has changed during this job, so that another job must follow. */
+    bool is_outdated;
 };
 
 static int delete_all_records(const struct kv_ops *ops, struct kv_txn *txn)
@@ -74,6 +76,10 @@ static int run_identity_job(struct kv_job *job, struct kv_txn *txn)
 
 void identity_save(struct server *s)
 {
+    if (s->lifecycle->identity_job != NULL) {
+        s->lifecycle->identity_job->is_outdated = true;
+        return;
+    }
     struct buf value = buf_new(s->mem);
     if (s->identity.format == 0) s->identity.format = FORMAT_INITIAL;
     buf_put_u8(&value, s->identity.format);
@@ -527,8 +533,14 @@ bool identity_is_save_job(const struct server *s, const struct kv_job *job)
 
 void startup_on_identity_saved(struct server *s, int error)
 {
+    const bool is_outdated = s->lifecycle->identity_job->is_outdated;
+
     mem_free(s->mem, s->lifecycle->identity_job, sizeof *s->lifecycle->identity_job);
     s->lifecycle->identity_job = NULL;
+    if (is_outdated && error == 0) {
+        identity_save(s);
+        return;
+    }
     if (s->phase >= PHASE_RUNNING && s->identity.state == IDENTITY_VALID &&
         /* Startup has already finished, so this job only rewrote the identity record in a
          * newer format (identity_upgrade_format()). A transient error of that job is not

@@ -105,7 +105,8 @@ void startup_on_join_reply(struct server *s, const struct join_reply *reply);
  * storage engine reader. */
 void startup_free(struct server *s);
 /* Starts a storage job that saves this server's identity (cluster id, server id and
- * name). startup_on_identity_saved() is called when the job finishes. */
+ * name). If such a job is already running, the new job starts after it.
+ * startup_on_identity_saved() is called when a job finishes. */
 void identity_save(struct server *s);
 /* Saves the identity record in a newer format once the cluster reaches feature level 3,
  * so that older versions refuse this data directory. From that level on, the directory

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A first server that has lost its disk, and has no --join, rejoins its cluster."""
+import pathlib
 import shutil
 import subprocess
 import time
@@ -8,6 +9,7 @@ import pytest
 
 import netns
 from cluster import run, wait_until
+from preload import build_preload
 from test_members import lose_disk, told_command
 
 NO_NAMESPACES = netns.skip_reason()
@@ -105,3 +107,32 @@ def test_a_member_starts_the_next_connection_attempt_when_one_times_out(make_clu
         assert len(samples) < 2000
         time.sleep(0.02)
     assert sum(not sample for sample in samples) < len(samples) / 6
+
+
+def test_the_old_cluster_connects_during_a_save_of_the_identity(make_cluster, tmp_path_factory):
+    cluster = make_cluster(2)
+    first, other = cluster.servers
+    other.kill9()
+    lose_disk(first)
+    # A new server saves its identity, creates its log, and then saves the identity in a newer
+    # format. This link dangles until the log exists, so only the second save blocks.
+    blocked = pathlib.Path(first.log + ".blocked")
+    blocked.symlink_to(pathlib.Path(first.data, "wal", "wal-00000000"))
+    first.env.update(LD_PRELOAD=build_preload(tmp_path_factory, "slow_disk"),
+                     SLOW_DISK_FILE=str(blocked), SLOW_DISK_ONLY="/IDENTITY")
+    first.start()
+    wait_until(lambda: first.ask("PING") == "PONG")
+    assert blocked.exists()
+    time.sleep(2)  # Before NEW_CLUSTER_WAIT_MS has passed, the server would rejoin instead of exit.
+
+    other.start()
+    wait_until(lambda: "wrong data directory" in first.log_text())
+    assert first.is_running
+    blocked.unlink()
+    assert first.process.wait(30) == 1
+
+    # Only the saved identity can stop the next start.
+    other.kill9()
+    first.start()
+    assert first.process.wait(30) == 1
+    assert first.log_text().count("this data directory does not belong to member") == 2

@@ -6,8 +6,9 @@
  *
  *    MB1  No event loop iteration exceeds its budget by more than one step.
  *    MB2  A server buffers no more entries than its windows allow.
- *    MB3  No server drops an entry or receives an entry twice, unless entries had to change
- *         their source (may_receive_duplicates()).
+ *    MB3  No server drops an entry or receives an entry twice, unless a disk stall changed
+ *         the source of the entries. Distant servers without --region may get duplicates at any
+ *         time, because they request a queued entry after two round trips.
  *    MB4  No client sees a part of a SADD, although each SADD takes several steps.
  *    MB5  In the quiet period, every server has all acknowledged members. */
 #include <inttypes.h>
@@ -52,7 +53,7 @@ struct backlog_state {
     int64_t acknowledged[SETS]; /* The number of acknowledged members of each set. */
     uint32_t n_finished;
     bool had_stalled_sender;
-    /* Each server's counters when may_receive_duplicates() was last true. */
+    /* Each server's counters when duplicates and drops were last allowed. */
     uint64_t allowed_duplicates[PLAN_MACHINES_MAX], allowed_drops[PLAN_MACHINES_MAX];
 };
 
@@ -70,13 +71,10 @@ static bool has_stalled_sender(const struct world *w, const struct machine *m)
     return false;
 }
 
-/* Returns whether a server may have requested entries from a second source. That source also
- * repeats its unacknowledged entries, which can overflow the receiver's buffer. The causes are:
- *
- *    - A sender could not read its log because its disk stalled.
- *    - A relay between regions was replaced because its disk stalled.
- *    - A distant server without --region requested a queued entry after two round trips. */
-static bool may_receive_duplicates(const struct world *w, const struct backlog_state *all)
+/* Returns whether a recent disk stall may have made a server request entries from a second source:
+ * a sender could not read its log, or a relay between regions was replaced. The second source also
+ * repeats its unacknowledged entries, which can overflow the receiver's buffer. */
+static bool stall_may_change_source(const struct world *w, const struct backlog_state *all)
 {
     const bool is_distant = distance_rtt_ns(w) > 0;
     const uint64_t after_ns = DUPLICATES_MS * NS_PER_MS +
@@ -84,9 +82,15 @@ static bool may_receive_duplicates(const struct world *w, const struct backlog_s
 
     for (uint32_t i = 0; i < w->plan->machines && (is_distant || all->had_stalled_sender); i++) {
         const uint64_t until_ns = w->machines[i].disk_stalled_until_ns;
-        if (is_distant && w->machines[i].region == NULL) return true;
         if (until_ns > 0 && w->time.now_ns < until_ns + after_ns) return true;
     }
+    return false;
+}
+
+static bool has_distant_server_without_region(const struct world *w)
+{
+    for (uint32_t i = 0; i < w->plan->machines && distance_rtt_ns(w) > 0; i++)
+        if (w->machines[i].region == NULL) return true;
     return false;
 }
 
@@ -105,7 +109,8 @@ static void check_server_budget(struct world *w, struct backlog_state *all, cons
             w, "%s buffers %" PRIu64 " bytes, with %" PRIu32 " windows of %" PRIu64 " bytes (MB2)",
             m->name, b->buffered_bytes, b->n_links, b->window_bytes);
     all->had_stalled_sender |= has_stalled_sender(w, m);
-    if (b->n_duplicates > 0 && may_receive_duplicates(w, all)) {
+    if (has_distant_server_without_region(w)) all->allowed_duplicates[m->index] = b->n_duplicates;
+    if (b->n_duplicates > 0 && stall_may_change_source(w, all)) {
         all->allowed_duplicates[m->index] = b->n_duplicates;
         all->allowed_drops[m->index] = b->n_dropped;
     }

@@ -755,6 +755,8 @@ void world_end_faults(struct world *w)
         /* In MODE multi tests, correct the wall clock. Otherwise the server would keep
          * rejecting writes with CLOCKSKEW. */
         if ((w->plan->traits & PLAN_MULTI) != 0) m->wall_offset_ms = 0;
+        /* Before the end of `sennit recover`, a new machine would ask to join a lost server. */
+        if (!m->was_started && w->machines[w->survivor].runs_recover) continue;
         if (m->process == NULL && !m->is_removed) world_start_server(w, i);
     }
     world_log(w, "==== quiet period");

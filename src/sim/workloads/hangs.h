@@ -6,7 +6,7 @@
  * server writes to the keyspace "own". The meta shard is idle, and so are others at times.
  *
  *    HA1  Within 500 ms, each shard that the server led has another leader that is ready. A shard
- *         with a lease or with ACK async is exempt.
+ *         with a lease or with ACK async is exempt, and so is a server with a recent long gap.
  *    HA2  The client of each other server, with or without a replica, has a write acknowledged
  *         within 500 ms, unless "own" is exempt.
  *    HA3  A shard with ACK async gets no other leader before its election timeout, and a shard

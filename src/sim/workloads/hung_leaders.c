@@ -1,10 +1,13 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Makes servers hang, and checks how long the failovers take. hangs.h states the rules. */
+#include "base/minmax.h"
+#include "peer/peer_state.h"
 #include "route/request/request_eval.h"
 #include "sim/workloads/hangs.h"
 
 enum {
     FAILOVER_MS = 500,
+    LONG_GAP_MS = 200, /* A server waits twice as long as a recent gap. */
     HANG_MS = 2000,
     /* The time for the servers to reconnect and to balance the leaders after a hang. */
     RECOVERY_MS = 9000,
@@ -14,6 +17,7 @@ enum {
 struct hang_state {
     struct prng prng;
     uint32_t victim;
+    bool had_long_gap; /* The result of had_long_gap() when the hang began. */
     bool is_isolated;  /* The victim runs, but its links to the other servers are cut. */
     uint64_t began_ns; /* When the latest hang began. */
     struct group_id led[GROUPS_MAX]; /* The groups that the victim led at that time. */
@@ -38,6 +42,20 @@ static bool is_exempt(const struct machine *m, struct group_id group)
     const struct policy *policy = policy_of_group(m->process->server, group);
 
     return policy != NULL && (policy->read == READ_LEASE || is_ack_async(m, group));
+}
+
+/* Returns whether another server has raised its limit for the victim. That happens if the end of an
+ * earlier partition has delayed the victim's keepalives. */
+static bool had_long_gap(const struct world *w, const struct machine *victim)
+{
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct peer *p = peer_find(w->machines[i].process->server,
+                                         victim->process->server->identity.server);
+        if (p != NULL &&
+            max_u64(p->hang.longest_gap_ns[0], p->hang.longest_gap_ns[1]) > LONG_GAP_MS * NS_PER_MS)
+            return true;
+    }
+    return false;
 }
 
 static bool has_other_leader(struct world *w, struct group_id group, uint32_t victim)
@@ -78,7 +96,7 @@ static void on_failover_due(void *ctx, uint64_t unused, uint64_t unused_too)
                                             machine_monotonic_time(victim)))
             world_fail(w, "shard %u replaced %s, which still holds a lease (HA3)", group.v,
                        victim->name);
-        if (is_exempt(victim, group)) {
+        if (state->had_long_gap || is_exempt(victim, group)) {
             if (group.v == own_group(w).v) checks_clients = false;
             continue;
         }
@@ -144,6 +162,7 @@ static void on_hang_begin(void *ctx, uint64_t unused, uint64_t unused_too)
     if (end_ns >= w->faults_began_ns + w->plan->faults_ms * NS_PER_MS) return;
     choose_victim(w, state);
     state->began_ns = now_ns;
+    state->had_long_gap = had_long_gap(w, &w->machines[state->victim]);
     state->is_isolated = prng_chance(&state->prng, 500);
     memset(state->has_written, 0, sizeof state->has_written);
     world_log(w, "==== s%u is %s", state->victim + 1, state->is_isolated ? "isolated" : "paused");

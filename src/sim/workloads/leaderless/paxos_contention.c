@@ -266,7 +266,7 @@ static void track_peer_connections(struct workload_run *run, const struct machin
 static void check_error_is_allowed(struct workload_client *client, const struct contender_op *op,
                                    enum op_outcome outcome, struct bytes reply)
 {
-    enum { RECONNECT_MS = 500 };
+    enum { RECONNECT_MS = 1000 }; /* Further stalls can delay the new connection. */
     struct world *w = client->run->world;
     struct contenders *all = client->run->state;
     const struct contender *c = contender_of_client(client);

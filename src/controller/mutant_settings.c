@@ -70,6 +70,7 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(reshard_keeps_partial_tree, reshard_bugs.keeps_partial_tree),
     SETS(reshard_replaces_end, reshard_bugs.replaces_end),
     SETS(reshard_ends_before_current, reshard_bugs.ends_before_current),
+    SETS(reshard_copy_awaits_majority, reshard_bugs.copy_awaits_majority),
     SETS(reshard_confirms_alone, reshard_bugs.confirms_alone),
     SETS(reshard_omits_origins, reshard_bugs.omits_origins),
     SETS(never_closed, bug_never_closed),

@@ -142,6 +142,7 @@ enum {
     /* Feature level for resuming a resharding's data copy after a leader change
      * (shard/reshard/resume.h). */
     META_FEATURE_RESHARD_RESUME = 5,
+    META_FEATURE_COPY_BATCHES = 5, /* A resharding marks the batches of its copy. */
     /* Feature level for passing a replaced shard's term history to its successors
      * (shard/reshard/former_log.h). */
     META_FEATURE_FORMER_LOG = 5,

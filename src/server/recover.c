@@ -146,6 +146,20 @@ static void format_other_voters(struct server *s, const struct raft_members *c, 
     buf_put_u8(out, 0);
 }
 
+/* Returns whether the replica lacks a part of what a finished resharding has sent to its shard. */
+static bool has_incomplete_import(const struct server *s, const struct meta_shard *shard,
+                                  struct shard *replica)
+{
+    struct reshard_origin origin;
+    struct log_index end;
+
+    /* A later epoch has already accepted that loss. A MODE paxos replica may lack END forever. */
+    return shard->epoch == 0 && !meta_shard_is_paxos(&s->meta, shard) &&
+           !meta_reshard_is_staged(&s->meta, shard) &&
+           meta_reshard_find_origin(&s->meta, shard->group, &origin) &&
+           !shard_reshard_get_import_end(replica, &end);
+}
+
 static void report_shard_recovery(struct server *s, const struct meta_shard *shard)
 {
     const struct group_state *gs = server_group_state_find(s, shard->group);
@@ -181,6 +195,11 @@ static void report_shard_recovery(struct server *s, const struct meta_shard *sha
                    "servers (%s) acknowledged will be lost",
                    shard->group.v, keyspace, (unsigned long long)info.last.v,
                    (const char *)others.at);
+    if (has_incomplete_import(s, shard, gs->shard))
+        server_log(s, LOG_WARNING,
+                   "shard %u of %s: this server has not received the end of the last resharding, "
+                   "so OLDER keys may be lost too; prefer another server or a backup",
+                   shard->group.v, keyspace);
     buf_free(&others);
 }
 

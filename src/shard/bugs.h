@@ -150,7 +150,7 @@ struct reshard_bugs {
     bool plain_rename, flush_after_end, serves_early, counts_old_end, ends_prepared;
     bool omits_requests, omits_token, reopens_on_timer, reopens_adopted;
     bool skips_replay, ignores_gaps, keeps_partial_tree, replaces_end;
-    bool ends_before_current, confirms_alone, omits_origins;
+    bool ends_before_current, confirms_alone, omits_origins, copy_awaits_majority;
     bool seals_majority, seals_minority, ends_without_writes, fences_early, fence_unused;
     bool forgets_seal;
 };

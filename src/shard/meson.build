@@ -99,6 +99,7 @@ core_sources += files(
     'reshard/adopted.c',
     'reshard/batch.c',
     'reshard/copy.c',
+    'reshard/copy_replication.c',
     'reshard/destination.c',
     'reshard/former_log.c',
     'reshard/leaderless_seal.c',

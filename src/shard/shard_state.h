@@ -209,6 +209,13 @@ struct shard_reshard {
     /* The logical batches that this replica has received (reshard/logical/destination.h), or
      * NULL. */
     struct logical_destination *destination;
+    /* The progress of a destination's replicas, as the leader of `term` sees it. */
+    struct copy_replication {
+        struct term term;
+        struct log_index index;         /* All awaited replicas have reached this entry. */
+        struct instant advanced_at;     /* When `index` last changed, or was up to date. */
+        struct log_index stalled_below; /* A replica without this entry is not awaited. */
+    } replication;
     struct seal_exchanges *exchanges; /* See reshard/leaderless_seal.h. NULL except in a source. */
 };
 

@@ -41,7 +41,9 @@ enum stream_flag {
     /* This is the first batch of a stream that has replaced an earlier stream. */
     STREAM_IS_TAKEOVER = 8,
     STREAM_IS_LOGICAL = 16, /* From feature level 5. */
-    STREAM_FLAGS_ALL = 31,
+    /* The destination has not yet confirmed the whole copy (R8 in reshard.h). From level 5. */
+    STREAM_IS_COPY = 32,
+    STREAM_FLAGS_ALL = 63,
 };
 
 /* The value of stream_position.next_place after the copy. */

@@ -252,7 +252,7 @@ static struct stream_record log_takeover(struct shard *s, const struct stream_re
     struct buf head = buf_new(s->config.mem);
     uint8_t key[STORE_DELETED_TREE_KEY_BYTES];
 
-    record.flags = STREAM_IS_TAKEOVER;
+    record.flags = STREAM_IS_TAKEOVER | (first->flags & STREAM_IS_COPY);
     record.position = old->position;
     record.position.has_partial_tree = false;
     stream_record_encode(&head, &record);
@@ -325,12 +325,14 @@ struct shard_import_result shard_import_batch(struct shard *s, const struct resh
                                         .sequence = last.sequence,
                                         .term = s->leader_term,
                                         .index = change,
-                                        .is_end = (last.flags & STREAM_IS_END) != 0,
+                                        .flags = last.flags,
                                         .has_position = last.has_position && last.sequence == 1,
                                         .position = last.position};
 }
 
-bool destination_has_enough_copies(const struct shard *s, struct log_index index)
+/* Returns whether enough followers have the entry for the ACK option that applies after the
+ * cutover. That can be more than a majority of the voters. */
+static bool meets_planned_ack(const struct shard *s, struct log_index index)
 {
     const uint16_t n_voters = shard_raft_status(s).config.n_voters;
     const struct raft_rules rules = meta_raft_rules(&s->config.meta->planned.policy, n_voters);
@@ -346,12 +348,18 @@ bool destination_has_enough_copies(const struct shard *s, struct log_index index
     return copies >= followers || copies >= rules.ack;
 }
 
+bool destination_has_enough_copies(const struct shard *s, struct log_index index, uint8_t flags)
+{
+    if ((flags & STREAM_IS_END) != 0) return meets_planned_ack(s, index);
+    return (flags & STREAM_IS_COPY) == 0 || copy_replication_has_reached(s, index);
+}
+
 enum shard_condition_state shard_import_state(const struct shard *s,
                                               const struct shard_import_result *import)
 {
     if (s->leader_term.v != import->term.v) return CONDITION_LOST;
     if (import->logical_source.v != 0) return logical_batch_state(s, import);
     if (s->applied.v < import->index.v) return CONDITION_PENDING;
-    return !import->is_end || destination_has_enough_copies(s, import->index) ? CONDITION_MET
-                                                                              : CONDITION_PENDING;
+    return destination_has_enough_copies(s, import->index, import->flags) ? CONDITION_MET
+                                                                          : CONDITION_PENDING;
 }

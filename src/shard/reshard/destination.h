@@ -14,7 +14,7 @@ struct shard_import_result {
     /* The leader's term, and a log index at or after the entry with that batch. */
     struct term term;
     struct log_index index;
-    bool is_end; /* That batch ends a sealing round. */
+    uint8_t flags; /* The flags of that batch (enum stream_flag). */
     /* After a first batch of format 2: the position at which the source must resume. */
     bool has_position;
     struct stream_position position;

@@ -77,8 +77,14 @@ bool source_will_separate_keys(void *ctx, struct bytes a, struct bytes b);
 /* Gets the stream record of `source` and the index of the entry that wrote the record. */
 bool destination_find_stream(struct shard *s, struct group_id source, struct stream_record *out,
                              struct log_index *change);
-/* Returns whether enough followers have the entry for the ACK option that applies after the
- * cutover. That can be more than a majority of the voters. */
-bool destination_has_enough_copies(const struct shard *s, struct log_index index);
+/* Returns whether enough replicas have the committed batch at `index` to confirm that batch.
+ * `flags` are those of its stream record. */
+bool destination_has_enough_copies(const struct shard *s, struct log_index index, uint8_t flags);
 /* Decides whether this destination still lacks data and cannot serve (R5 in reshard.h). */
 void destination_update_importing(struct shard *s);
+
+/* ---- copy_replication.c ---- */
+/* Detects stalled replicas. The leader of an importing destination calls this at each step. */
+void copy_replication_update(struct shard *s);
+/* Returns whether every replica that is neither unreachable nor stalled has the entry. */
+bool copy_replication_has_reached(const struct shard *s, struct log_index index);

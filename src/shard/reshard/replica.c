@@ -80,6 +80,7 @@ void reshard_before_output(struct shard *s, struct shard_out *out)
     struct shard_seal seal;
 
     if (s->reshard.source != NULL) source_end_if_attempt_over(s);
+    if (s->reshard.importing && s->is_ready) copy_replication_update(s);
     if (s->reshard.destination != NULL) logical_apply_batches(s, out);
     if (s->reshard.may_be_sealed && seal_is_missing(s))
         out->progressed |= shard_reshard_restore_seal(s);

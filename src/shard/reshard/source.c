@@ -30,8 +30,10 @@ static void begin_streams(struct shard *s, bool has_positions)
 {
     const struct group_range to = meta_reshard_source_destinations(s->config.meta, s->config.group);
     const bool is_logical = s->config.meta->reshard.is_logical;
+    const bool marks_copy = s->config.meta->cluster.feature_level >= META_FEATURE_COPY_BATCHES;
     const struct stream_record record = {.source = s->config.group,
-                                         .flags = is_logical ? STREAM_IS_LOGICAL : 0,
+                                         .flags = (is_logical ? STREAM_IS_LOGICAL : 0) |
+                                                  (marks_copy ? STREAM_IS_COPY : 0),
                                          .id = prng_next(&s->prng) ^ s->leader_term.v,
                                          .term = {has_positions ? s->leader_term.v : 0},
                                          .has_position = has_positions};
@@ -324,12 +326,15 @@ static enum source_progress update_progress(struct shard *s, enum source_pause p
 {
     struct reshard_source *src = s->reshard.source;
     const uint64_t lag = lag_bytes(s);
-    bool is_stalled = false;
+    bool is_stalled = false, is_copy_confirmed = true;
 
     if (src->failure != RESHARD_FAILURE_NONE) return SOURCE_FAILED;
     if (src->step != STEP_TAILING) return SOURCE_COPYING;
     if (is_in_sealing_round(s))
         return src->has_sent_end && src->totals.queued_bytes == 0 ? SOURCE_ENDED : SOURCE_CAUGHT_UP;
+    for (uint32_t i = 0; i < src->n_streams; i++)
+        is_copy_confirmed &= reshard_stream_end_copy(&src->streams[i]);
+    if (!is_copy_confirmed) return SOURCE_TAILING;
     if (mode_has(s, CAPABILITY_LEADER) ? awaits_first_token(s) : !src->can_seal)
         return SOURCE_TAILING;
     for (uint32_t i = 0; i < src->n_streams; i++)

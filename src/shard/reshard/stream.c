@@ -134,6 +134,14 @@ void reshard_stream_close_end_batch(struct reshard_stream *x, const struct strea
     x->record.flags &= (uint8_t)~STREAM_IS_END;
 }
 
+bool reshard_stream_end_copy(struct reshard_stream *x)
+{
+    if (x->last_copy_sequence == 0) x->last_copy_sequence = x->record.sequence + (x->open.len > 0);
+    /* Later batches keep the flag until then, because a reply confirms all earlier batches. */
+    if (x->window.acked >= x->last_copy_sequence) x->record.flags &= (uint8_t)~STREAM_IS_COPY;
+    return (x->record.flags & STREAM_IS_COPY) == 0;
+}
+
 /* ---- sending ---- */
 
 static bool is_large_batch(const struct closed_batch *batch)

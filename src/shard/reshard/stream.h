@@ -41,6 +41,7 @@ struct reshard_stream {
     struct closed_batch *first, *last; /* The batches after window.acked. */
     /* Sequence numbers. A batch counts as acknowledged when the destination has committed it. */
     struct resend_window window;
+    uint64_t last_copy_sequence; /* The last batch with a part of the copy, or 0 if unknown. */
 
     struct server_id leader; /* The presumed leader of the destination, or 0. */
     /* For the caller's choice of `leader`: the leader that the local replica of the destination
@@ -73,6 +74,9 @@ void reshard_stream_flush(struct reshard_stream *x);
 /* Closes the open batch and marks it as the last one (END) of a sealing round. The fields of `end`
  * from `round` on are copied to the batch's header. */
 void reshard_stream_close_end_batch(struct reshard_stream *x, const struct stream_record *end);
+/* Notes that the stream has the whole copy, and returns whether the destination has confirmed the
+ * copy. Call this repeatedly. */
+bool reshard_stream_end_copy(struct reshard_stream *x);
 
 /* ---- sending ---- */
 /* Returns the next batch to send to x->leader, or NULL. The stream counts the batch as sent. */

@@ -38,7 +38,8 @@ struct shard_check {
     bool is_logical;   /* The shard is or was the destination of a logical resharding. */
     /* For a destination after its cutover: the index of the last END, else 0. */
     struct log_index last_end_index;
-    bool is_audited; /* The destination's pages were checked after its cutover. */
+    struct log_index last_copy_index; /* A destination's last batch before the end of a copy. */
+    bool is_audited;                  /* The destination's pages were checked after its cutover. */
     struct replica_observation observation;
     struct checked_rounds checked_rounds;
     struct buf moves; /* A struct key_move for each cutover of this source. */
@@ -92,6 +93,11 @@ static bool shard_list_contains(const struct shard_list *list, const struct shar
     for (uint32_t i = 0; i < list->n; i++)
         if (list->at[i] == shard) return true;
     return false;
+}
+
+static bool has_no_faults(const struct world *w)
+{
+    return w->schedule.n == 0 && !w->plan->is_swarm;
 }
 
 struct reshard_check *reshard_check_new(struct world *w)
@@ -207,6 +213,21 @@ static void begin_attempt(struct reshard_check *c, const struct meta *meta)
     reshard_faults_on_step(c->world, STEP_BEGIN);
 }
 
+static void check_replicas_have_copy(const struct reshard_check *c)
+{
+    struct world *w = c->world;
+
+    for (uint32_t i = 0; i < c->destinations.n; i++) {
+        const struct shard_check *shard = c->destinations.at[i];
+        for (const struct machine *m = w->machines; m < w->machines + w->plan->machines; m++) {
+            const struct shard *s = machine_find_replica(m, shard->observation.content.group);
+            if (s != NULL && shard_raft_status(s).durable.v < shard->last_copy_index.v)
+                world_fail(w, "a round starts, but %s lacks a part of the copy in group %u (RS10)",
+                           m->name, shard_group(s).v);
+        }
+    }
+}
+
 static void follow_metadata(struct reshard_check *c, const struct meta *meta)
 {
     const struct meta_reshard old = c->record, now = meta->reshard;
@@ -219,6 +240,7 @@ static void follow_metadata(struct reshard_check *c, const struct meta *meta)
     world_log(c->world, "==== resharding of keyspace %u: %s, attempt %u, round %" PRIu64,
               now.keyspace, reshard_phase_name(now.phase), now.attempt, now.round);
     if (meta_reshard_is_copying(meta) && !is_same) begin_attempt(c, meta);
+    if (now.phase == RESHARD_SEALING && has_no_faults(c->world)) check_replicas_have_copy(c);
     if (now.phase == RESHARD_SEALING) reshard_faults_on_step(c->world, STEP_CAUGHT_UP);
     if (now.phase == RESHARD_CLEANING) handle_cutover(c);
     marks[MARK_rounds_abandoned] += is_same && now.phase == RESHARD_COPYING;
@@ -415,28 +437,32 @@ void reshard_check_after_iteration(struct world *w, const struct machine *m)
     reshard_faults_detect_step(m, &c->record);
 }
 
-/* Returns whether the entry is a new leader's first batch for an unfinished copy. */
-static bool is_resumed_copy_batch(struct bytes payload)
+/* Records a committed entry if it is a batch of an unfinished copy. */
+static void record_copy_batch(struct world *w, struct shard_check *shard,
+                              const struct raft_entry *entry)
 {
-    struct cursor in = entry_effects_cursor(payload, NULL);
+    struct cursor in = entry_effects_cursor(entry->payload, NULL);
     struct stream_record record;
     struct effect e;
 
-    return effect_decode(&in, &e) == EFFECT_OK && (e.flags & EFFECT_SYSTEM) != 0 &&
-           stream_record_decode(e.key, e.value, &record) &&
-           (record.flags & STREAM_IS_TAKEOVER) != 0 && record.position.next_place != 0 &&
-           record.position.next_place != ALL_PLACES;
+    if (effect_decode(&in, &e) != EFFECT_OK || (e.flags & EFFECT_SYSTEM) == 0 ||
+        !stream_record_decode(e.key, e.value, &record) || !record.has_position ||
+        record.position.next_place == ALL_PLACES)
+        return;
+    shard->last_copy_index = entry->index;
+    w->report.marks[MARK_copies_resumed] += (record.flags & STREAM_IS_TAKEOVER) != 0 &&
+                                            record.position.next_place != 0;
 }
 
 void reshard_check_entry(struct world *w, struct group_id group, const struct raft_entry *e)
 {
     const struct reshard_check *c = w->reshard_check;
-    const struct shard_check *shard = c == NULL ? NULL : hmap_find(&c->shards, group.v);
+    struct shard_check *shard = c == NULL ? NULL : hmap_find(&c->shards, group.v);
     const struct key_move *d;
     struct effect effect;
 
     if (shard == NULL || e->kind != RAFT_COMMAND) return;
-    w->report.marks[MARK_copies_resumed] += is_resumed_copy_batch(e->payload);
+    record_copy_batch(w, shard, e);
     for (size_t i = 0; (d = key_move_at(shard, i)) != NULL; i++) {
         struct cursor in = entry_effects_cursor(e->payload, NULL);
         bool is_final = false;
@@ -457,7 +483,7 @@ void reshard_check_entry(struct world *w, struct group_id group, const struct ra
 
 void reshard_check_client_error(struct world *w, struct bytes text)
 {
-    if (w->reshard_check != NULL && w->schedule.n == 0 && !w->plan->is_swarm)
+    if (w->reshard_check != NULL && has_no_faults(w))
         world_fail(w, "a client received an error without any fault: %.*s (RS6)", (int)text.len,
                    (const char *)text.at);
 }

@@ -199,9 +199,7 @@ static bool are_writes_accepted(const struct shard *s, struct queued_batch *b)
 static bool is_batch_safe(const struct shard *s, struct queued_batch *b)
 {
     if (b->index.v == 0 || s->applied.v < b->index.v) return false;
-    return BY_MODE(s->mode_column,
-                   (b->record.flags & STREAM_IS_END) == 0 ||
-                       destination_has_enough_copies(s, b->index),
+    return BY_MODE(s->mode_column, destination_has_enough_copies(s, b->index, b->record.flags),
                    is_at_other_sites(s, b), are_writes_accepted(s, b));
 }
 

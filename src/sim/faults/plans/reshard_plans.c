@@ -463,6 +463,14 @@ static const struct plan plans[] = {
                      "MODE primary FAILOVER manual READ lease"},
     },
     {
+        .name = "reshard-distant",
+        .about = "a majority is in one region, and the third replica of each new shard is distant",
+        .machines = 3, .shards = 1, .faults_ms = 6000, LAN,
+        .regions = "aab", .link = {.rtt_ms = 250}, .initial_level = META_FEATURE_LEVEL_MAX,
+        .reshard = {.keyspaces = {"default", "fill"}},
+        .marks = {MARK_cutovers}, .n_marks = 1,
+    },
+    {
         .name = "reshard-recover",
         .about = "two of three machines are lost at a step of a resharding, and the third is "
                  "recovered",

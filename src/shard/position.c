@@ -42,10 +42,13 @@ enum shard_position_state shard_check_position(const struct shard *s,
 
     const struct term now = raft_term(s->raft);
     const bool is_committed = p->is_committed && term_epoch(p->term) == term_epoch(now);
-    const struct log_index upto = s->is_ready ? raft_last_index(s->raft) : shard_visible_index(s);
+    /* `is_ready` changes only at the end of an event loop iteration. Until then, a deposed leader's
+     * log can have entries of the new leader that reads do not see. */
+    const bool is_leader = s->is_ready && s->leader_term.v == now.v;
+    const struct log_index upto = is_leader ? raft_last_index(s->raft) : shard_visible_index(s);
     /* The position names a log entry. If a leader of a later term lacks that entry, no
      * majority had the entry, and it can never be committed. */
-    const bool is_abandoned = s->is_ready && !is_committed && p->term.v < s->leader_term.v;
+    const bool is_abandoned = is_leader && !is_committed && p->term.v < s->leader_term.v;
     if (p->term.v > now.v) return POSITION_NOT_REACHED;
     if (p->index.v > upto.v) return is_abandoned ? POSITION_LOST : POSITION_NOT_REACHED;
     if (MUTATED(s->config.bug_position_index)) return POSITION_REACHED;

@@ -20,8 +20,8 @@
  *  R6  A destination logs the batches of one stream for each source, once and in order.
  *  R7  After the cutover of ALTER ... SHARDS, a source logs its "final entry", which deletes
  *      all keys. Every change of a key precedes that entry, so the change feed ends there.
- *  R8  No round starts until every working replica of each destination has the copy. MODE paxos
- *      needs only a majority.
+ *  R8  If the destinations have leaders, no round starts until all their working replicas have the
+ *      copy. logical/destination.c has the rules of the other modes.
  *
  * The seal of ALTER ... SHARDS stays until the source is dropped. The seal of ADOPT covers
  * only one prefix. After the cutover, that seal hides the source's copies of the adopted

@@ -30,7 +30,9 @@ static void begin_streams(struct shard *s, bool has_positions)
 {
     const struct group_range to = meta_reshard_source_destinations(s->config.meta, s->config.group);
     const bool is_logical = s->config.meta->reshard.is_logical;
-    const bool marks_copy = s->config.meta->cluster.feature_level >= META_FEATURE_COPY_BATCHES;
+    const bool marks_copy = s->config.meta->cluster.feature_level >= META_FEATURE_COPY_BATCHES &&
+                            policy_has_capability(&s->config.meta->planned.policy,
+                                                  CAPABILITY_LEADER);
     const struct stream_record record = {.source = s->config.group,
                                          .flags = (is_logical ? STREAM_IS_LOGICAL : 0) |
                                                   (marks_copy ? STREAM_IS_COPY : 0),

@@ -244,9 +244,26 @@ def test_a_standby_serves_its_other_keyspaces_while_it_replaces_one(make_cluster
         wait_until(lambda: target.ask("MGET", *keys) == [b"2", b"-2"], 60)
 
 
-@pytest.mark.parametrize("command", ["KEYSPACE DROP other", "KEYSPACE CREATE new MODE raft",
-                                     "ACL DELUSER app"])
-def test_a_command_during_a_comparison_shows_no_partial_transaction(make_cluster, command):
+def add_request_ids(server):
+    """Stores 6 MB of request ids with their replies in the keyspace a."""
+    with server.conn() as c:
+        for n in range(0, 30_000, 1000):
+            replies = c.pipeline([command for i in range(n, n + 1000) for command in (
+                ("CLIENT", "REQUEST", f"{i:060}"), ("GETSET", "a:text", "v" * 120))])
+            assert replies[-2:] == ["OK", b"v" * 120]
+
+
+def add_multi_keys(server):
+    change(server, "CREATE", "x", "MODE", "multi")
+    for n in range(60):
+        assert server.ask("SET", f"x:{n}", "v" * 100_000) == "OK"
+
+
+@pytest.mark.parametrize("command, add_other_data", [
+    ("KEYSPACE DROP other", None), ("KEYSPACE CREATE new MODE raft", None),
+    ("ACL DELUSER app", None), ("ACL DELUSER app", add_request_ids),
+    ("PING", add_request_ids), ("PING", add_multi_keys)])
+def test_a_comparison_shows_no_partial_transaction(make_cluster, command, add_other_data):
     """The command and a transfer run after the mirror has scanned a, and before it scans b."""
     source, target = make_cluster(1)[0], make_cluster(1)[0]
     names, keys = ("other", "a", "b"), ("a:balance", "b:balance")
@@ -255,6 +272,9 @@ def test_a_command_during_a_comparison_shows_no_partial_transaction(make_cluster
     write(source, "ACL SETUSER app", "MSET a:balance 1 b:balance -1")
     with Mirror(source, target, "--all") as mirror:
         wait_until(lambda: all(f"{name}: following" in mirror.text for name in names), 60)
+    if add_other_data:
+        add_other_data(source)
+        write(source, "MSET a:balance 3 b:balance -3")
     late_stream = source.ask("KEYSPACE", "FEED", "b")[0]
     pending, totals = [command], set()
 

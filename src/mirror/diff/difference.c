@@ -3,6 +3,7 @@
 #include "mirror/diff/difference.h"
 
 #include "base/hash.h"
+#include "data/item.h"
 #include "libclient/tool_mutant.h"
 #include "mirror/standby/plan.h"
 #include "mirror/standby/record.h"
@@ -167,8 +168,14 @@ static void plan_deletes(struct search *x, struct buf *effects)
     add_to_plan(&x->out->deletes, op, effects);
 }
 
+static bool is_request_id(const struct effect *e)
+{
+    return (e->flags & EFFECT_SYSTEM) != 0 && e->key.len > 0 && e->key.at[0] == SYSTEM_DEDUP;
+}
+
 static void plan_effects(struct search *x, struct buf *effects)
 {
+    struct buf request_ids = buf_new(effects->mem);
     struct operation op;
     struct effect e;
 
@@ -177,9 +184,11 @@ static void plan_effects(struct search *x, struct buf *effects)
         for (const uint8_t *at = in.at; effect_decode(&in, &e) == EFFECT_OK; at = in.at)
             if ((e.flags & EFFECT_SYSTEM) != 0 ||
                 key_row_difference(key_table_find(&x->keys, e.key)) != KEY_EQUAL)
-                buf_put(effects, at, (size_t)(in.at - at));
+                buf_put(is_request_id(&e) ? &request_ids : effects, at, (size_t)(in.at - at));
         add_to_plan(&x->out->effects, op, effects);
+        add_to_plan(&x->out->request_ids, op, &request_ids);
     }
+    buf_free(&request_ids);
 }
 
 const struct scanner *difference_find(struct scanner sides[N_SIDES],
@@ -191,7 +200,8 @@ const struct scanner *difference_find(struct scanner sides[N_SIDES],
                        .keys = key_table_new(mem)};
     struct buf effects = buf_new(mem);
 
-    *out = (struct difference){.deletes = effects, .effects = effects, .streams = effects};
+    *out = (struct difference){
+        .deletes = effects, .effects = effects, .request_ids = effects, .streams = effects};
     x.copy.streams = x.fetched = effects;
     const struct scanner *failed = !sum_target(&x)     ? x.target
                                    : !fetch_source(&x) ? x.source
@@ -219,5 +229,6 @@ void difference_free(struct difference *d)
     if (d->streams.mem == NULL) return;
     buf_free(&d->deletes);
     buf_free(&d->effects);
+    buf_free(&d->request_ids);
     buf_free(&d->streams);
 }

@@ -17,6 +17,8 @@ enum {
     SWITCHOVER_HEARTBEAT_MS = 100,
     FIRST_REPORT_MS = 1000,
     HURRY_MS = 250, /* After a change, further changes are expected for this long. */
+    /* The limit of a transaction does not count the headers of the operations. */
+    ATOMIC_CHANGES_BYTES_MAX = 2 * TRANSACTION_BYTES_MAX,
 };
 
 /* ---- planning ---- */
@@ -27,8 +29,9 @@ static void plan_entry(void *context, struct cut_stream *cut, const struct relea
     struct followed_stream *stream = FOLLOWED_STREAM_OF(&cut->link);
 
     if (cut == s->queue.catalog) {
-        s->commands_at = s->journal.plan.len;
+        const size_t commands_at = s->journal.plan.len;
         catalog_plan_entry(s, e);
+        s->commands_len += s->journal.plan.len - commands_at;
         return;
     }
     struct followed_keyspace *k = session_find_keyspace(s, cut->keyspace);
@@ -41,7 +44,9 @@ static void plan_entry(void *context, struct cut_stream *cut, const struct relea
         .first_slot = cut->first_slot,
         .last_slot = cut->last_slot,
         .payload = e->effects};
-    if (!plan_add_entry(&s->journal.plan, &op, stream->skips_flush))
+    const bool is_atomic = (op.flags & (OP_IS_LOADING | OP_IS_LEADERLESS)) == 0;
+    if (!plan_add_entry(is_atomic ? &s->atomic_changes : &s->journal.plan, &op,
+                        stream->skips_flush))
         (void)session_fail(s, k->name, MIRROR_FAILED,
                            "source: malformed effects; the source may run a newer version");
     stream->skips_flush = false;
@@ -219,23 +224,49 @@ static bool has_copying_keyspace(const struct session *s)
     return false;
 }
 
-/* A command divides a plan into two transactions, and readers of the target see the state between
- * them. If that state is not a cut, the command goes first. Staged pages cannot be reordered. */
-static void reorder_commands(struct session *s, const struct cut_batch *b)
+/* Moves s->atomic_changes to the end of the plan. If the plan then needs several transactions,
+ * those changes begin a new one. */
+static void append_atomic_changes(struct session *s)
 {
     struct journal *j = &s->journal;
+    struct cursor rest = cursor_of(buf_bytes(&s->atomic_changes));
+    struct operation first;
 
-    if (!b->is_cut_before_catalog && j->head.size == 0 && s->commands_at > 0 &&
-        s->commands_at < j->plan.len)
-        plan_move_commands_forward(&j->plan, s->commands_at);
-    s->commands_at = 0;
+    if (!plan_next(&rest, &first)) return;
+    if (j->head.size + j->plan.len + s->atomic_changes.len > TRANSACTION_BYTES_MAX)
+        first.flags |= OP_BEGINS_TRANSACTION;
+    plan_add(&j->plan, &first);
+    buf_put(&j->plan, rest.at, cursor_remaining(&rest));
+    buf_free(&s->atomic_changes);
+}
+
+/* Adds those atomic changes to the plan that cannot wait for a later batch. A command divides a
+ * plan into two transactions, and readers of the target see the state between them. If that state
+ * is not a cut, only the changes on which the command depends precede it. */
+static void plan_atomic_changes(struct session *s, const struct cut_batch *b)
+{
+    struct buf *plan = &s->journal.plan;
+
+    if (s->commands_len > 0) {
+        struct buf commands = buf_new(plan->mem);
+        plan->len -= s->commands_len;
+        buf_put(&commands, plan->at + plan->len, s->commands_len);
+        if (b->is_cut_before_catalog)
+            append_atomic_changes(s);
+        else
+            plan_move_dependencies(plan, &s->atomic_changes, buf_bytes(&commands));
+        buf_put(plan, commands.at, commands.len);
+        buf_free(&commands);
+        s->commands_len = 0;
+    }
+    if (b->is_cut || s->atomic_changes.len > ATOMIC_CHANGES_BYTES_MAX) append_atomic_changes(s);
 }
 
 static enum mirror_result apply_batch(struct session *s, struct loop *l)
 {
     const struct cut_batch *b = &l->batch;
 
-    reorder_commands(s, b);
+    plan_atomic_changes(s, b);
     s->is_staging |= b->has_live_data;
     if (s->is_staging && !b->is_cut) return journal_stage(&s->journal);
     /* A heartbeat shows that the source is reachable, so it needs a later cut. */

@@ -83,25 +83,15 @@ static bool commands_depend_on(struct bytes commands, struct bytes keyspace)
     return false;
 }
 
-void plan_move_commands_forward(struct buf *plan, size_t commands_at)
+void plan_move_dependencies(struct buf *plan, struct buf *changes, struct bytes commands)
 {
-    const struct bytes commands = {plan->at + commands_at, plan->len - commands_at};
-    struct buf before = buf_new(plan->mem), after = buf_new(plan->mem);
-    struct cursor in = cursor_of((struct bytes){plan->at, commands_at});
+    struct buf kept = buf_new(changes->mem);
     struct operation op;
-    size_t changes_at = 0;
 
-    while (plan_next(&in, &op))
-        if (op.kind != OP_EFFECTS && op.kind != OP_RENAME) changes_at = (size_t)(in.at - plan->at);
-    in = cursor_of((struct bytes){plan->at + changes_at, commands_at - changes_at});
-    while (plan_next(&in, &op))
-        plan_add(commands_depend_on(commands, op.keyspace) ? &before : &after, &op);
-    buf_put(&before, commands.at, commands.len);
-    plan->len = changes_at;
-    buf_put(plan, before.at, before.len);
-    buf_put(plan, after.at, after.len);
-    buf_free(&before);
-    buf_free(&after);
+    for (struct cursor in = cursor_of(buf_bytes(changes)); plan_next(&in, &op);)
+        plan_add(commands_depend_on(commands, op.keyspace) ? plan : &kept, &op);
+    buf_free(changes);
+    *changes = kept;
 }
 
 /* ---- dividing an entry ---- */

@@ -35,6 +35,7 @@ enum operation_flag {
     /* On such an OP_DROP: the mirror had not finished giving the keyspace the source's number of
      * shards. A different number is then not the operator's choice. */
     OP_FOLLOWS_SHARDS = 32,
+    OP_BEGINS_TRANSACTION = 64, /* The operation shares no transaction with earlier operations. */
 };
 
 struct operation {
@@ -52,8 +53,8 @@ void plan_add_command(struct buf *plan, const struct bytes *args, uint32_t n_arg
 /* Appends the operations for a feed entry, whose effects are `entry->payload`. Leaves out a flush
  * at the start if `skips_flush` is set. Returns false if the effects are malformed. */
 MUST_USE bool plan_add_entry(struct buf *plan, const struct operation *entry, bool skips_flush);
-/* Moves the operations from offset `commands_at` on, which come from one catalog entry, before the
- * directly preceding changes of keys. Changes that those operations depend on stay before them. */
-void plan_move_commands_forward(struct buf *plan, size_t commands_at);
+/* Moves those operations of the plan `changes` to the end of `plan` that must precede `commands`,
+ * which are the operations for a later catalog entry. */
+void plan_move_dependencies(struct buf *plan, struct buf *changes, struct bytes commands);
 /* Reads the next operation. Returns false, without advancing, if the operation is incomplete. */
 bool plan_next(struct cursor *in, struct operation *out);

@@ -107,7 +107,7 @@ static enum mirror_result open_session(struct standby *p, struct session *s)
                           .result = MIRROR_OK};
     s->queue = (struct cut_queue){.mem = &s->mem, .batch_bytes = JOURNAL_PAGE_BYTES};
     s->keyspaces = hmap_new(&s->mem);
-    s->carried = buf_new(&s->mem);
+    s->carried = s->atomic_changes = buf_new(&s->mem);
     const enum mirror_result result = target_open(&s->target, &p->options->to);
     return result == MIRROR_OK ? session_set_up(s) : result;
 }
@@ -127,6 +127,7 @@ static void close_session(struct session *s)
         session_remove_keyspace(s, k);
     hmap_free(&s->keyspaces);
     buf_free(&s->carried);
+    buf_free(&s->atomic_changes);
     link_close(&s->resharder);
     journal_close(&s->journal);
     target_close(&s->target);

@@ -76,8 +76,12 @@ struct session {
     struct buf carried;    /* See struct keyspace_state. */
     struct followed_stream *new_streams; /* Those that the next entry announces. */
     bool is_staging;                     /* The plan has changes that must wait for a whole cut. */
-    /* The offset in the plan of the commands for the current batch's catalog entry, or 0. */
-    size_t commands_at;
+    /* A plan with the changes since the last cut that readers should see in one transaction: those
+     * of the MODE raft and primary keyspaces that are not loading. It is appended to the journal's
+     * plan as late as possible, so that no other operation divides it. */
+    struct buf atomic_changes;
+    /* The length of the commands for the current batch's catalog entry, which end the plan. */
+    size_t commands_len;
     /* The first failure in a callback, or MIRROR_OK. */
     enum mirror_result result;
     /* The only keyspace that the failure concerns, or empty. */

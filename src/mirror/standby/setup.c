@@ -532,7 +532,8 @@ static enum mirror_result find_difference(struct setup *u, struct member *m)
         result = session_find_difference(u->s, &request, &m->difference);
         if (!d->is_complete) m->start = START_REPLACE;
     }
-    u->difference_bytes = min_u64(u->difference_bytes + d->deletes.len + d->effects.len,
+    u->difference_bytes = min_u64(u->difference_bytes + d->deletes.len + d->effects.len +
+                                      d->request_ids.len,
                                   DIFFERENCE_BYTES_MAX);
     buf_free(&streams);
     return result;
@@ -576,6 +577,20 @@ static void plan_deletes(struct buf *plan, const struct member *m)
     if (m->copy->was_written)
         plan_add_command(plan,
                          WORDS(BYTES_OF("MIRROR"), BYTES_OF("RESET"), bytes_of_str(m->copy->name)));
+}
+
+/* Plans a difference, whose deletes may have been planned before. Readers cannot see request ids,
+ * which may be much larger than the keys, so those are not among the atomic changes. Neither is the
+ * command that plan_deletes() may add. */
+static void plan_difference(struct session *s, const struct member *m, bool has_planned_deletes)
+{
+    const struct difference *d = &m->difference;
+    struct buf *plan = &s->journal.plan;
+    struct buf *changes = m->copy->has_leader ? &s->atomic_changes : plan;
+
+    if (!has_planned_deletes) plan_deletes(m->copy->was_written ? plan : changes, m);
+    buf_put(plan, d->request_ids.at, d->request_ids.len);
+    buf_put(changes, d->effects.at, d->effects.len);
 }
 
 /* Plans to delete the old locks of `default`, which would keep a keyspace with their prefix from
@@ -667,9 +682,8 @@ static void plan_preparation(struct setup *u, enum keyspace_start start)
                                                           : must_replace(u, m);
             if (m->start != start) continue;
             if (m->difference.is_complete) {
-                if (step == (m == emptied_first ? EMPTY : FILL)) plan_deletes(plan, m);
-                if (step == FILL)
-                    buf_put(plan, m->difference.effects.at, m->difference.effects.len);
+                if (step == EMPTY && m == emptied_first) plan_deletes(plan, m);
+                if (step == FILL) plan_difference(u->s, m, m == emptied_first);
             } else if (step == EMPTY && (can_drop || m->copy->has_keys || m->copy->was_written)) {
                 op.kind = can_drop ? OP_DROP : OP_FLUSH;
             }
@@ -711,9 +725,8 @@ static enum mirror_result prepare_target(struct setup *u)
     if (result != MIRROR_OK) return result;
     plan_preparation(u, START_REPLACE);
     FOR_MEMBERS(u, m)
-    if (m->start == START_CURSORS)
-        buf_put(&s->journal.plan, m->difference.effects.at, m->difference.effects.len);
-    s->is_staging = s->journal.plan.len > 0;
+    if (m->start == START_CURSORS) plan_difference(s, m, true);
+    s->is_staging = s->journal.plan.len > 0 || s->atomic_changes.len > 0;
     for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;)
         if (k->is_copying || !u->p->is_standing_by)
             mirror_print(k->name, k->is_copying ? "copying a snapshot" : "following the source");

@@ -92,6 +92,7 @@ enum mirror_result transaction_measure(struct journal *j, struct bytes plan, siz
     for (struct cursor in = cursor_of(plan); plan_next(&in, &op);
          *len = (size_t)(in.at - plan.at)) {
         if (op.kind != OP_EFFECTS && op.kind != OP_RENAME && op.kind != OP_RECORD) break;
+        if ((op.flags & OP_BEGINS_TRANSACTION) != 0 && *len > 0) break;
         const enum mirror_result result = target_get(j->target, op.keyspace, &k);
         if (result != MIRROR_OK) return result;
         bytes += op.kind != OP_RECORD ? op.payload.len : 0;

@@ -265,6 +265,8 @@ MUST_USE bool paxos_try_acquire(struct paxos *p, uint32_t slot, struct instant n
 /* Like paxos_try_acquire(), but for background work. This server waits longer for another owner,
  * whose pending writes a preemption could discard. */
 MUST_USE bool paxos_try_acquire_for_sweep(struct paxos *p, uint32_t slot, struct instant now);
+/* Returns whether this server owns the hash slot, or is acquiring it. */
+bool paxos_wants_slot(const struct paxos *p, uint32_t slot);
 /* Starts to acquire a hash slot (by Paxos Phase 1) that a queued request will need. If
  * other servers want the slot too, this server may give the slot up again before that
  * request runs. Returns false and does nothing if this server is not in the latest member

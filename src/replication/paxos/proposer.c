@@ -191,6 +191,13 @@ bool paxos_acquire_slot(struct paxos *p, struct paxos_slot *state, enum paxos_ne
     return true;
 }
 
+bool paxos_wants_slot(const struct paxos *p, uint32_t slot)
+{
+    const struct paxos_slot *state = hmap_find(&p->slots, slot);
+
+    return state != NULL && state->proposer != NULL;
+}
+
 bool paxos_prefetch_slot(struct paxos *p, uint32_t slot, struct instant now)
 {
     p->now = now;

@@ -192,9 +192,19 @@ static bool has_final_state(struct shard *s, const struct server_id *finished, u
 
 /* ---- the cleanup after an ADOPT ---- */
 
+/* Starts to acquire the key's hash slot. Returns false if there was nothing to start. */
+static bool start_acquiring(struct shard *s, struct bytes key)
+{
+    const bool is_new = !paxos_wants_slot(s->acceptor->core, key_slot(key));
+
+    return paxos_prefetch_slot(s->acceptor->core, key_slot(key), s->now) && is_new;
+}
+
 /* Proposes the deletions, in one entry for each hash slot. If this server does not own a slot yet,
- * sets `*next` to the place at which to continue, and returns false. */
-static bool propose_deletions(struct shard *s, struct bytes deletions, struct key_position *next)
+ * sets `*next` to the place at which to continue, and returns false. Sets `*has_advanced` unless it
+ * only waits for that slot. */
+static bool propose_deletions(struct shard *s, struct bytes deletions, struct key_position *next,
+                              bool *has_advanced)
 {
     struct paxos *core = s->acceptor->core;
     struct cursor in = cursor_of(deletions);
@@ -202,16 +212,19 @@ static bool propose_deletions(struct shard *s, struct bytes deletions, struct ke
 
     for (bool has_key = effect_decode(&in, &e) == EFFECT_OK; has_key;) {
         const uint32_t slot = key_slot(e.key);
+        const bool was_wanted = paxos_wants_slot(core, slot);
         if (raft_may_propose(s->raft) != RAFT_PROPOSED || !paxos_try_acquire(core, slot, s->now)) {
             *next = key_position_of(e.key);
+            *has_advanced |= !was_wanted && paxos_wants_slot(core, slot);
             while (effect_decode(&in, &e) == EFFECT_OK)
-                (void)paxos_prefetch_slot(core, key_slot(e.key), s->now);
+                *has_advanced |= start_acquiring(s, e.key);
             return false;
         }
         acceptor_begin_proposal(s, s->wall, slot);
         for (; has_key && key_slot(e.key) == slot; has_key = effect_decode(&in, &e) == EFFECT_OK)
             shard_emit_effect(s, &e);
         acceptor_end_proposal(s);
+        *has_advanced = true;
     }
     return true;
 }
@@ -246,10 +259,11 @@ static bool delete_adopted(struct shard *s, struct bytes prefix, bool *has_advan
     if (!advance_sweep(s, has_advanced)) return false;
     struct buf deletions = buf_new(s->config.mem);
     const bool has_more = adopted_collect_deletions(s, &r->delete_at, prefix, &deletions);
-    const bool is_proposed = propose_deletions(s, buf_bytes(&deletions), &r->delete_at);
+    const bool is_proposed = propose_deletions(s, buf_bytes(&deletions), &r->delete_at,
+                                               has_advanced);
     seal->has_deleted |= deletions.len > 0;
     buf_free(&deletions);
-    *has_advanced = true;
+    *has_advanced |= is_proposed;
     if (has_more || !is_proposed) return false;
     r->delete_at.v = seal->has_deleted ? 0 : ADOPTED_PASS_DONE;
     seal->sweep = 0;

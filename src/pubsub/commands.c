@@ -130,6 +130,10 @@ static void confirm_interests(struct server *s, struct task *t)
 static bool confirm_interests_step(struct server *s, struct task *t)
 {
     if (!pubsub_is_change_acked(s, s->channel->interests_change, false)) {
+        /* A starting server is still connecting, and does not know the round-trip times yet. After
+         * a timeout, a later SUBSCRIBE would not wait for the distant servers either. */
+        if (s->route->awaits_subscriptions && s->channel->sync_started_at.ns != 0)
+            t->deadline.ns = s->now.ns + server_timeout_ns(s, ACK_WAIT_MS, 2);
         task_schedule_wakeup(s, t->deadline);
         return false;
     }

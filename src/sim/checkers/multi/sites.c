@@ -778,6 +778,15 @@ static void allow_loss_if_corrupt(struct sites *s, uint32_t machine, const struc
     oracle_set_lost(s->oracle, entry, true);
 }
 
+/* Returns whether the server has been unreachable during its whole removal. Such a removal loses the
+ * writes that only this server has. */
+static bool was_removed_while_unreachable(const struct server *server)
+{
+    const struct meta_server *self = meta_server(&server->meta, server->identity.server);
+
+    return server->removed && self != NULL && self->state == SERVER_ACTIVE;
+}
+
 void sites_check_rollback(struct world *w, uint32_t machine, struct group_id group,
                           struct cursor entries)
 {
@@ -787,6 +796,7 @@ void sites_check_rollback(struct world *w, uint32_t machine, struct group_id gro
     struct decoded_entry c;
 
     if (s == NULL || group.v != s->group.v) return;
+    if (was_removed_while_unreachable(server)) sites_on_server_removal(w, machine);
     if (server->meta.cluster.feature_level < META_FEATURE_REPLICATED) return;
     const struct oracle_vector all = seen_by_all_others(s, machine);
     while (rollback_decode_entry(&entries, &saved)) {

@@ -106,6 +106,7 @@ struct session_clients {
     bool is_sending, is_finishing;
     /* A client retries an APPEND with the same request id for at most this long. */
     uint64_t retry_limit_ns;
+    uint64_t acknowledged_ns; /* When the last APPEND was acknowledged. */
     struct {
         char write_id[WORD_BYTES_MAX]; /* Id of the last committed write to the watched key. */
         uint32_t epoch; /* A forced failover may discard the writes of another epoch. */
@@ -234,11 +235,13 @@ static void send_append_attempt(struct session_client *r)
 /* Sends the final GET for the next unread key that the clients appended to. Does nothing
  * while any client is still retrying an APPEND. The final check expects every
  * acknowledged APPEND in the value, but an APPEND that is acknowledged after the GET may
- * be missing. */
+ * be missing. So may an APPEND that is more recent than the keyspace's MAXLAG. */
 static void send_final_read(struct session_client *r)
 {
     struct session_clients *rs = r->all;
 
+    if (rs->world->time.now_ns < rs->acknowledged_ns + rs->world->plan->maxlag_ms * NS_PER_MS)
+        return;
     for (uint32_t i = 0; i < REPEATERS; i++)
         if (rs->list[i].is_retrying) return;
     for (uint32_t i = 0; i < rs->n_append_keys; i++) {
@@ -476,6 +479,7 @@ static void on_append_reply(struct session_client *r, const struct parsed_reply 
             w, "request %s of text%u returned %" PRId64 " first and %" PRId64 " when retried (O2)",
             word->text, r->append_key, word->end_offset, p->n);
     word->end_offset = p->n;
+    r->all->acknowledged_ns = w->time.now_ns;
     if (!prng_chance(&r->prng, 300)) r->is_retrying = false;
 }
 

@@ -92,7 +92,13 @@ enum raft_digest_result raft_digest_result(const struct raft *raft)
 
 void raft_restore_hard_state(struct raft *raft, const struct raft_hard_state *state)
 {
-    if (state->term.v < raft->state.term.v) return;
+    if (state->term.v < raft->state.term.v) {
+        /* The records of the higher term may have been unreadable when this state was saved. That
+         * start may have cut off the end of the log, so the replica still needs its repair. */
+        if (state->trust == RAFT_TRUST_CORRUPT && state->term.v >= raft->log.base_term.v)
+            raft_trust_apply_event(raft, RAFT_TRUST_ON_CORRUPTION);
+        return;
+    }
     raft->state = *state;
     raft_wait_out_old_lease(raft);
     if (raft->restore.detected_loss != 0) raft_trust_apply_event(raft, raft->restore.detected_loss);

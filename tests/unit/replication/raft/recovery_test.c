@@ -249,6 +249,20 @@ static void corrupt_log_is_compared_term_by_term(void **state)
     rig_close(&rig);
 }
 
+/* One start could not read the records of term 3, and saved its need for a repair in term 0. */
+static void repair_survives_the_return_of_unreadable_records(void **state)
+{
+    struct rig rig;
+    (void)state;
+    rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = rig_voters(3)});
+    raft_restore_hard_state(rig.raft, &(struct raft_hard_state){.term = {3}, .vote = {2}});
+    raft_restore_hard_state(rig.raft, &(struct raft_hard_state){.trust = RAFT_TRUST_CORRUPT});
+    raft_finish_restore(rig.raft);
+    assert_true(rig_info(&rig).needs_repair);
+    assert_int_equal(rig_info(&rig).term.v, 3);
+    rig_close(&rig);
+}
+
 static void decreasing_term_needs_repair(void **state)
 {
     struct rig rig;
@@ -706,6 +720,7 @@ int main(void)
         cmocka_unit_test(restart_drops_entries_not_connected_to_checkpoint),
         cmocka_unit_test(log_with_gap_needs_repair),
         cmocka_unit_test(corrupt_log_is_compared_term_by_term),
+        cmocka_unit_test(repair_survives_the_return_of_unreadable_records),
         cmocka_unit_test(decreasing_term_needs_repair),
         cmocka_unit_test(saved_state_counts_only_after_a_gap_is_filled),
         cmocka_unit_test(restored_hard_state_implies_lease_promise),

@@ -309,6 +309,20 @@ def test_a_difference_of_several_journal_pages_is_one_transaction(make_cluster):
     assert counts == {0, len(keys)}
 
 
+def test_a_promoted_standby_knows_the_request_ids_from_before_mode_paxos(make_cluster):
+    source, target = make_cluster(1)[0], make_cluster(1)[0]
+    create(source)
+    requests = [command for n in range(20)
+                for command in (("CLIENT", "REQUEST", f"payment-{n}"), ("INCR", f"x:paid{n}"))]
+    with source.conn() as c:
+        assert c.pipeline(requests) == ["OK", 1] * 20
+    change(source, "ALTER", "x", "MODE", "paxos")
+    with Mirror(source, target, "--all", "--switch") as mirror:
+        assert mirror.wait() == 0
+    with target.conn() as c:
+        assert c.pipeline(requests) == ["OK", 1] * 20
+
+
 def test_a_standby_follows_a_resharding_during_a_replacement(make_cluster):
     """The late snapshot of y puts the resharding of x into the journal that replaces x."""
     source, target = make_cluster(1)[0], make_cluster(1)[0]

@@ -119,6 +119,7 @@ struct acceptor {
     struct acceptor_sweep sweep;
     struct acceptor_catch_up catch_up;
     struct instant first_request_id_at; /* See dedup_awaits_inherited_ids(). */
+    uint64_t import_token;              /* The shard's import token at that time. */
     struct acceptor_seal seal;
     bool is_changing_members;
     struct buf scratch;

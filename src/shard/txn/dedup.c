@@ -73,21 +73,27 @@ uint32_t dedup_inherited_slot(const struct shard *s, struct bytes id)
            (uint32_t)(hash64(id) % (uint32_t)(record->slot_last - record->slot_first + 1));
 }
 
+/* A shard inherits ids in a resharding. A mirror copies the ids that its source has inherited. */
 static bool may_have_inherited_ids(const struct shard *s)
 {
     struct reshard_origin origin;
 
-    return mode_has(s, CAPABILITY_SLOT_OWNERS) && s->config.meta != NULL &&
-           meta_shard(s->config.meta, s->config.group) != NULL &&
-           meta_reshard_find_origin(s->config.meta, s->config.group, &origin);
+    if (!mode_has(s, CAPABILITY_SLOT_OWNERS) || s->config.meta == NULL) return false;
+    const struct meta_shard *record = meta_shard(s->config.meta, s->config.group);
+    return record != NULL && (record->import_token != 0 ||
+                              meta_reshard_find_origin(s->config.meta, s->config.group, &origin));
 }
 
-/* All inherited ids were written before the cutover, so catching up once is enough. */
+/* All inherited ids were written before the cutover or the promotion, so catching up once after
+ * that is enough. A promotion changes the import token. */
 bool dedup_awaits_inherited_ids(struct shard *s)
 {
     if (!may_have_inherited_ids(s)) return false;
-    if (s->acceptor->first_request_id_at.ns == 0) s->acceptor->first_request_id_at = s->now;
-    return !shard_has_caught_up(s, s->acceptor->first_request_id_at);
+    struct acceptor *a = s->acceptor;
+    const uint64_t token = meta_shard(s->config.meta, s->config.group)->import_token;
+    if (a->first_request_id_at.ns == 0 || a->import_token != token) a->first_request_id_at = s->now;
+    a->import_token = token;
+    return !shard_has_caught_up(s, a->first_request_id_at);
 }
 
 static bool find_request_id(const struct shard *s, struct bytes id, struct item *out)

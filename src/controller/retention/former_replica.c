@@ -57,7 +57,8 @@ void former_replica_on_member(struct server *s, struct group_state *gs)
     struct controller_group *c = gs->controller;
 
     if (LIKELY(c->retention.stopped_ms == 0) || gs->shard == NULL) return;
-    c->retention = (struct replica_retention){.since_ms = c->retention.since_ms};
+    /* The log lacks the writes since the replica stopped, so no other server may rely on it. */
+    c->retention = (struct replica_retention){0};
     if (shard_is_leaderless(gs->shard)) {
         retire_replica(s, gs);
     } else if (c->retire_phase == RETIRE_WAIT_FOR_IO && !gs->is_being_deleted) {

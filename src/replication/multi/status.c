@@ -42,6 +42,13 @@ uint32_t causal_count_acks(const struct causal *c, struct dot own)
     return n_acks;
 }
 
+bool causal_peer_is_syncing(const struct causal *c, struct dot dot)
+{
+    for (uint32_t i = 0; i < c->n_peers; i++)
+        if (version_vector_includes(&c->peers[i].unsynced, dot)) return true;
+    return false;
+}
+
 void causal_join_peer_vectors(const struct causal *c, bool only_connected,
                               struct version_vector *out)
 {

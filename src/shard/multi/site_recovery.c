@@ -125,11 +125,24 @@ uint32_t shard_end_recovery(struct shard *s, const struct raft_entry **out)
     return drain_unreplicated_orphans(s, out);
 }
 
+/* Returns whether the write may still survive, because a peer with a slow disk has logged it. */
+static bool is_peer_syncing(struct shard *s, const struct raft_entry *orphan)
+{
+    struct stamp stamp;
+    struct bytes meta;
+
+    (void)entry_effects_cursor(orphan->payload, &meta);
+    return stamp_decode(meta, &s->site->stamp_deltas, &stamp) &&
+           causal_peer_is_syncing(s->site->causal, stamp.dot);
+}
+
 static void report_orphans(struct shard *s, struct shard_out *out)
 {
     if (!site_has_orphans(s)) return;
     out->discarded_are_lost = site_all_peers_have_reported(s);
     out->n_discarded = drain_unreplicated_orphans(s, &out->discarded);
+    for (uint32_t i = 0; i < out->n_discarded; i++)
+        out->discarded_are_lost &= !is_peer_syncing(s, &out->discarded[i]);
 }
 
 bool site_recovery_delays_checkpoint(const struct shard *s)

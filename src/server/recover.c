@@ -195,6 +195,14 @@ static void report_shard_recovery(struct server *s, const struct meta_shard *sha
                    "servers (%s) acknowledged will be lost",
                    shard->group.v, keyspace, (unsigned long long)info.last.v,
                    (const char *)others.at);
+    /* The log of such a replica has no other voters. */
+    if (shard_is_leaderless(gs->shard) && shard->n_voters > 1)
+        server_log(s, LOG_WARNING,
+                   "shard %u of %s: any writes that have not reached this server will be lost%s",
+                   shard->group.v, keyspace,
+                   meta_shard_is_paxos(&s->meta, shard)
+                       ? "; after a recent resharding, OLDER keys may be lost too"
+                       : "");
     if (has_incomplete_import(s, shard, gs->shard))
         server_log(s, LOG_WARNING,
                    "shard %u of %s: this server has not received the end of the last resharding, "

@@ -9,11 +9,11 @@ from cluster import run, wait_until
 from preload import build_preload
 
 
-def fill(cluster, n_keys, size=10_000):
+def fill(cluster, n_keys, size=10_000, n_replicas=3):
     values = {f"data:{i}": os.urandom(size) for i in range(n_keys)}
     with cluster[0].conn() as c:
         assert c.pipeline([("SET", *pair) for pair in values.items()]) == ["OK"] * n_keys
-    cluster.wait_equal_digests("data")
+    cluster.wait_equal_digests("data", n_replicas)
     return values
 
 
@@ -30,11 +30,15 @@ def start_two_regions(make_cluster, mode):
     return cluster, cluster[2]
 
 
-def recover_after_cutover(cluster, survivor):
-    """Reshards, kills all servers, and returns the output of `sennit recover`."""
+def reshard(cluster, survivor, mode):
     with cluster[0].conn(timeout=120) as c:
-        assert c("KEYSPACE", "ALTER", "data", "MODE", "raft", "SHARDS", "2") == "OK"
+        assert c("KEYSPACE", "ALTER", "data", "MODE", mode, "SHARDS", "2") == "OK"
     wait_until(lambda: "'data' has finished" in survivor.log_text())
+
+
+def recover_after_cutover(cluster, survivor, mode="raft"):
+    """Reshards, kills all servers, and returns the output of `sennit recover`."""
+    reshard(cluster, survivor, mode)
     for server in cluster.servers:
         server.kill9()
     done = run("recover", "--data", survivor.data, "--yes")
@@ -62,6 +66,25 @@ def test_the_recovery_warns_about_a_replica_that_was_not_awaited(make_cluster):
     fill(cluster, 1, 8_000_000)
     cluster.net.distance(rtt_ms=40, mbit=1)
     assert "OLDER keys may be lost" in recover_after_cutover(cluster, distant)
+
+
+def test_the_recovery_warns_that_mode_paxos_awaits_only_a_majority(make_cluster):
+    cluster, distant = start_two_regions(make_cluster, "paxos")
+    assert "OLDER keys may be lost" in recover_after_cutover(cluster, distant, "paxos")
+
+
+@pytest.mark.long
+def test_a_forced_failover_after_the_cutover_keeps_all_keys(make_cluster):
+    cluster = make_cluster(3, regions=["eu", "us", "ap"])
+    assert cluster[0].ask("KEYSPACE", "CREATE", "data", "MODE", "primary", "ACK", "async",
+                          "FAILOVER", "manual", "REGIONS", "eu:1,us:1") == "OK"
+    values = fill(cluster, 500, n_replicas=2)
+    cluster.net.distance(rtt_ms=40, mbit=10)
+    reshard(cluster, cluster[1], "primary")
+    cluster[0].kill9()
+    with cluster[1].conn(timeout=120) as c:
+        wait_until(lambda: c(*"FAILOVER data TO REGION us FORCE".split()).startswith("OK"), 60)
+    assert count_intact(cluster[1], values) == len(values)
 
 
 def test_the_copy_continues_without_a_hung_disk(make_cluster, tmp_path_factory):

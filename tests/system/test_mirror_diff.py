@@ -257,7 +257,7 @@ def test_the_old_keys_stay_promotable_until_the_difference_is_committed(pair):
     create(a, "k", "raft", "SHARDS", 2)
     send(a, [("SET", f"k:{i}", i) for i in range(100)])
     copy_and_promote(a, b, "k")
-    send(a, [("SET", f"k:new{i}", "x" * 10000) for i in range(300)] + [("DEL", "k:1")])
+    send(a, [("SET", f"k:new{i}", "x" * 10000) for i in range(600)] + [("DEL", "k:1")])
     before = dump(b, "k")
     set_mirror(b, "k", "yes")
     kill_mirror_before(b"{2}journal", a, b, "--replace", "k")

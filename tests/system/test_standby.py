@@ -234,7 +234,7 @@ def test_the_old_keys_stay_promotable_during_a_new_snapshot(pair):
         mirror.wait_for("following the source")
         wait_arrived(a, b, "o:old")
     before = dump(b, "o")
-    assert a.ask("MSET", *(w for i in range(40) for w in (f"o:{i}", "x" * 100000))) == "OK"
+    assert a.ask("MSET", *(w for i in range(90) for w in (f"o:{i}", "x" * 100000))) == "OK"
     kill_mirror_before(b"o:{3}journal/o", a, b, "o", "--replace")
     assert dump(b, "o") == before and shards(b, "o")[0]["state"] == "following"
     assert "promoted" in promote(b, "o")

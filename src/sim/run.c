@@ -229,7 +229,8 @@ static void run_quiet_period(struct world *w)
     wait_until_or_fail(w, lock_clients_finished, quiet_period_timeout_ns,
                        "in the quiet period, the text that the lock protects cannot be read");
     caching_clients_finish(w);
-    wait_until_or_fail(w, caching_clients_finished, quiet_period_timeout_ns,
+    /* One client reads hundreds of keys in turn, perhaps from another region. */
+    wait_until_or_fail(w, caching_clients_finished, 4 * quiet_period_timeout_ns,
                        "a write is lost although its keyspace event was sent (E2)");
     pubsub_clients_finish(w);
     wait_until_or_fail(w, pubsub_clients_finished, quiet_period_timeout_ns,

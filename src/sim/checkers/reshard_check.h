@@ -21,7 +21,8 @@
  *         none of the old keys.
  *    RS8  In the quiet period, a resharding finishes. No staging keyspace, no replica of an
  *         old shard and no copy of a moved key remains.
- *    RS10 Without faults, every replica of a destination has the copy when a round starts.
+ *    RS10 Without faults, every replica of a destination has the copy when a round starts. This
+ *         rule does not cover logical reshardings.
  *
  * In a logical resharding, workloads/admin/mode_change.c checks the data instead of RS2 and RS5.
  * workloads/admin/reshard_scans.c has the rule RS9, for KEYS and SCAN.

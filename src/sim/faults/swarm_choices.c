@@ -385,6 +385,7 @@ const struct swarm_conflict swarm_conflicts[] = {
     {"numbered", "numbered", "each of them assumes that no other client uses its databases"},
     {"eviction flushes", "own-keys", "the keys of the other workload would be deleted"},
     {"cuts", "wild-clocks", "the workload sets each server's cluster time from its wall clock"},
+    {"paxos-feed", "clock-rate depose", "PF7 allows for the offsets of clocks, but not for drift"},
     {"cuts", "restores", "the restores assume that the cluster time does not jump"},
     {"cuts paxos-feed", "collections", "both take the keys that start with own:{ as theirs"},
     {"eviction", "collections", "the model of the collections has no eviction"},

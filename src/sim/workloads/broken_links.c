@@ -21,6 +21,7 @@
  *    B5  SENTINEL GET-MASTER-ADDR-BY-NAME returns no address.
  *    B6  Blocked clients and subscribers get an error or are disconnected. */
 #include "sim/workloads/workload.h"
+#include "sim/world/distance.h"
 
 enum {
     SUBSCRIBER = 3,
@@ -129,7 +130,10 @@ static void check_leaders(struct world *w, struct links_state *all)
 static void check_waiting_client(const struct workload_client *client)
 {
     struct world *w = client->run->world;
-    const uint64_t limit_ns = (client->may_block ? UNBLOCK_LIMIT_MS : REPLY_LIMIT_MS) * NS_PER_MS;
+    /* A request and its replication may each take a detour through a distant server. */
+    const uint64_t limit_ns = client->may_block
+                                  ? UNBLOCK_LIMIT_MS * NS_PER_MS
+                                  : REPLY_LIMIT_MS * NS_PER_MS + 2 * distance_rtt_ns(w);
     const uint64_t since_ns = w->time.now_ns - limit_ns;
 
     if (!client->is_waiting || client->conn.sent_ns + limit_ns > w->time.now_ns) return;

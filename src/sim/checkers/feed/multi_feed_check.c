@@ -327,12 +327,15 @@ static bool may_have_lost_site(const struct world *w)
     return flipped_byte_is_planned(w->plan) || has_removed_server(w);
 }
 
-/* Under DURABILITY memory, a power cut can remove log entries that a checkpoint includes. */
+/* Under DURABILITY memory, a power cut can remove log entries that a checkpoint includes. A server
+ * with a full disk deletes such entries too. */
 static bool may_have_short_logs(struct world *w)
 {
     const struct meta *meta = reshard_newest_meta(w);
 
     if ((w->plan->traits & PLAN_LONG_LOGS) == 0 || meta == NULL) return true;
+    for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
+        if (w->plan->faults[i].kind == FAULT_DISK_FULL) return true;
     for (uint32_t i = 0; i < meta->n_keyspaces; i++) {
         const struct policy *p = &meta->keyspaces[i]->policy;
         if (p->mode == MODE_MULTI && p->durability == DURABILITY_MEMORY)

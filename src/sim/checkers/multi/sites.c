@@ -546,6 +546,21 @@ static struct oracle_vector seen_by_all_others(const struct sites *s, uint32_t e
     return all;
 }
 
+/* Returns the writes that a new replica must get. It may catch up with a replica that is down
+ * now. */
+static struct oracle_vector writes_required_at_join(const struct sites *s, uint32_t machine)
+{
+    struct oracle_vector all = seen_by_all_others(s, machine);
+
+    for (uint32_t i = 0; i < s->world->plan->machines; i++) {
+        const struct machine *m = &s->world->machines[i];
+        if (m->process != NULL || m->is_removed || s->logs[i].serving_since_ns == 0) continue;
+        for (uint32_t k = 0; k < ORACLE_WRITERS_MAX; k++)
+            if (s->logs[i].seen.n[k] < all.n[k]) all.n[k] = s->logs[i].seen.n[k];
+    }
+    return all;
+}
+
 static void sample_seen_vector(struct sites *s, struct site_log *log)
 {
     const uint64_t now_ns = s->world->time.now_ns;
@@ -572,7 +587,7 @@ static void handle_new_incarnation(struct sites *s, uint32_t machine, const stru
     }
     /* A replica that halted during the start has been replaced, and its data is deleted. */
     if (log->halted_process_id == process) log->seen_at_transfer = (struct oracle_vector){{0}};
-    if (log->n == 0) log->required_at_join = seen_by_all_others(s, machine);
+    if (log->n == 0) log->required_at_join = writes_required_at_join(s, machine);
     log->required_after_corruption = (struct oracle_vector){{0}};
     if (shard_is_recovering(shard)) log->required_after_corruption = seen_by_all_others(s, machine);
     log->shard = shard;

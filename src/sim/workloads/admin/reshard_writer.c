@@ -126,7 +126,9 @@ void reshard_writer_tick(struct reshard_writer *writer)
     writer->out.len = 0;
     for (uint32_t n = 1 + random_below(writer, PIPELINE_MAX); n > 0; n--)
         put_random_command(writer);
-    if (writer->conn.world->plan->reshard.has_large_writes && random_below(writer, 3) == 0) {
+    /* A large write can exceed the simulator's wal-keep, so that a replica never catches up. */
+    if (writer->conn.world->plan->reshard.has_large_writes &&
+        !writer->conn.world->is_quiet_period && random_below(writer, 3) == 0) {
         buf_putf(&writer->out, "SETRANGE %s{l}a 200000 x\r\nRENAME %s{l}a %s{l}b\r\n",
                  writer->prefix, writer->prefix, writer->prefix);
         writer->replies_left += 2;

@@ -317,7 +317,10 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     }
     client->is_waiting = reply.len > 0 && --p->replies_left[client->index] > 0;
     if (client->is_waiting || x == NULL) return;
-    x->is_acknowledged = outcome == OUTCOME_OK;
+    /* The reader stops at a forced failover, but cannot notice one from before its start. */
+    const struct world *w = client->run->world;
+    const bool may_be_lost = (w->plan->traits & PLAN_LOSSY) != 0 && !w->is_quiet_period;
+    x->is_acknowledged = outcome == OUTCOME_OK && !may_be_lost;
     p->pending[client->index] = NULL;
 }
 

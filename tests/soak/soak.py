@@ -165,8 +165,10 @@ class Run:
             raise error
         self.log(f"the fault has interrupted the operation: {error!r:.300}")
         self.counts["interrupted operations"] += 1
-        operator_steps.clean_up(self.testbed)
-        self.recover(allows_errors=True)
+        # An UNCERTAIN command may take effect only when the metadata has a leader again.
+        for _ in range(2):
+            operator_steps.clean_up(self.testbed)
+            self.recover(allows_errors=True)
         self.operate(operation, keyspace)
 
     def recover(self, allows_errors):

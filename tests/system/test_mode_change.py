@@ -96,7 +96,11 @@ def test_the_state_of_connections_outlasts_a_change(three, modes):
         token = writer("SESSION", "TOKEN")
         wait_value(three, key, b"1")
         assert watcher("WATCH", key) == "OK"
-        assert cache.pipeline([("CLIENT", "TRACKING", "ON"), ("GET", key)]) == ["OK", b"1"]
+        assert cache("CLIENT", "TRACKING", "ON") == "OK"
+        value = cache("GET", key)
+        while value == [b"invalidate", None]:  # Any change of the metadata empties the cache.
+            value = cache.read()
+        assert value == b"1"
         popper.send("BLPOP", queue, 0)
         wait_until(lambda: int(three[2].info()["blocked_clients"]) == 1)
         set_mode(three, name, new)

@@ -23,6 +23,7 @@
 #include "route/route.h"
 #include "shard/durable_commit.h"
 #include "shard/multi/site_mirror.h"
+#include "shard/multi/site_rejoin.h"
 #include "shard/repair.h"
 
 static_assert(2 * META_REPLICAS_MAX <= CAUSAL_SITES_MAX,
@@ -64,8 +65,9 @@ void sites_update_withheld(struct server *s, struct group_state *gs,
     if (gs->shard == NULL || gs->controller->retire_phase != RETIRE_NONE) return;
     gs->is_site_learner = meta_shard_has_member(record, self) && !is_voter(record, self);
     const bool ready = shard_are_sites_ready(gs->shard, &self, 1);
-    const bool withheld = !meta_shard_has_member(record, self) || !ready || gs->is_site_learner ||
-                          gs->route->disks.is_withheld ||
+    const bool must_rejoin = shard_poll_rejoin(gs->shard, record);
+    const bool withheld = !meta_shard_has_member(record, self) || !ready || must_rejoin ||
+                          gs->is_site_learner || gs->route->disks.is_withheld ||
                           shard_service(gs->shard) == SERVICE_WITHHELD;
     if (!withheld) gs->route->site_final_position = (struct shard_position){0};
     if (gs->route->disks.is_withheld) record_last_durable_write(s, gs);

@@ -74,6 +74,7 @@ core_sources += files(
     'multi/site_mode.c',
     'multi/site_records.c',
     'multi/site_recovery.c',
+    'multi/site_rejoin.c',
     'multi/site_remote.c',
     'multi/site_replicated.c',
     'multi/site_request_size.c',

@@ -10,6 +10,7 @@
 #include "shard/mirror/mirror.h"
 #include "shard/multi/site_holdings.h"
 #include "shard/multi/site_recovery.h"
+#include "shard/multi/site_rejoin.h"
 #include "shard/repair.h"
 #include "shard/rtt.h"
 
@@ -113,6 +114,7 @@ void site_free(struct shard *s)
     s->config.budget->buffered_bytes -= site->remote.buffered_bytes;
     site_remote_free(s);
     site_recovery_free(s);
+    site_rejoin_free(s);
     site_holdings_free(s);
     causal_free(site->causal);
     site_transfer_free(s);

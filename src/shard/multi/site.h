@@ -192,6 +192,7 @@ struct site {
     /* A replica that sent malformed data, to be reported in shard_out.malformed_peer. */
     struct server_id malformed_sender;
     struct site_recovery *recovery; /* NULL unless the replica's log has lost entries. */
+    struct site_rejoin *rejoin;     /* See site_rejoin.h. Usually NULL. */
     /* The writes that another replica is known to have (site_replicated.h). */
     struct site_replicated {
         struct version_vector vector;

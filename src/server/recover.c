@@ -195,7 +195,7 @@ static void report_shard_recovery(struct server *s, const struct meta_shard *sha
                    "servers (%s) acknowledged will be lost",
                    shard->group.v, keyspace, (unsigned long long)info.last.v,
                    (const char *)others.at);
-    /* The log of such a replica has no other voters. */
+    /* In MODE multi and paxos, each replica is the only voter of its log, so `others` is empty. */
     if (shard_is_leaderless(gs->shard) && shard->n_voters > 1)
         server_log(s, LOG_WARNING,
                    "shard %u of %s: any writes that have not reached this server will be lost%s",

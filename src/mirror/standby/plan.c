@@ -85,13 +85,13 @@ static bool commands_depend_on(struct bytes commands, struct bytes keyspace)
 
 void plan_move_dependencies(struct buf *plan, struct buf *changes, struct bytes commands)
 {
-    struct buf kept = buf_new(changes->mem);
+    struct buf retained = buf_new(changes->mem);
     struct operation op;
 
     for (struct cursor in = cursor_of(buf_bytes(changes)); plan_next(&in, &op);)
-        plan_add(commands_depend_on(commands, op.keyspace) ? plan : &kept, &op);
+        plan_add(commands_depend_on(commands, op.keyspace) ? plan : &retained, &op);
     buf_free(changes);
-    *changes = kept;
+    *changes = retained;
 }
 
 /* ---- dividing an entry ---- */

@@ -332,7 +332,7 @@ struct log_index causal_own_durable_index(const struct causal *c);
 /* Returns the number of other replicas that have reported as durable the write with the
  * id `own`, a write that this replica made. */
 uint32_t causal_count_acks(const struct causal *c, struct dot own);
-/* Returns whether a peer has reported that it has logged `dot`, which no peer has acknowledged. */
+/* Returns whether the writes that any peer has reported as logged but unsynced include `dot`. */
 bool causal_peer_is_syncing(const struct causal *c, struct dot dot);
 /* Adds to `out` the version vectors that the other replicas have reported as durable. */
 void causal_join_peer_vectors(const struct causal *c, bool only_connected,

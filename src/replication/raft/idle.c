@@ -46,6 +46,7 @@ static void restart_timers_after_idle(struct raft *raft)
         raft_reset_election_timer(raft);
         return;
     }
+    raft->leadership.woke_at = raft->now;
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         struct raft_progress *peer = &raft->peers[i];
         if (!peer->is_disconnected) peer->last_contact = raft->now;

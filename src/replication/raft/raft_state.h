@@ -293,6 +293,8 @@ struct raft_leadership {
     struct log_index replied_index;
     struct log_index noop_index;
     struct instant since;
+    /* When the leader stopped being idle, or 0 if a quorum has replied since then. */
+    struct instant woke_at;
     uint64_t uncommitted_bytes; /* Total size of the uncommitted entries. */
     /* The part of uncommitted_bytes that consists of large payloads, each held in a
      * struct block. This part is limited by available memory, not by

@@ -221,6 +221,17 @@ static void on_append_accepted(struct raft *raft, struct raft_progress *peer,
     }
 }
 
+/* Stores the timestamp that the next append echoes, which confirms that the peer is up to date. An
+ * idle leader may have been deposed long ago, so after waking it first waits for a quorum. */
+static void record_echo(struct raft *raft, struct raft_progress *peer, uint64_t echo_ns)
+{
+    struct instant *woke_at = &raft->leadership.woke_at;
+
+    if (woke_at->ns != 0 && raft_quorum_value(raft, RAFT_QUORUM_CONTACT) <= woke_at->ns) return;
+    woke_at->ns = 0;
+    peer->echo_ns = echo_ns;
+}
+
 void raft_handle_append_reply(struct raft *raft, const struct raft_msg *msg)
 {
     struct raft_progress *peer = raft_find_progress(raft, msg->from);
@@ -233,7 +244,7 @@ void raft_handle_append_reply(struct raft *raft, const struct raft_msg *msg)
     raft_repair_on_reply(raft, peer, msg);
     peer->is_disconnected = false;
     peer->last_contact = raft->now;
-    if (msg->echo_ns != 0) peer->echo_ns = msg->echo_ns;
+    if (msg->echo_ns != 0) record_echo(raft, peer, msg->echo_ns);
     peer->round_acked = max_u64(peer->round_acked, msg->round);
     if (msg->flags & RAFT_LEASE) peer->lease_start_ns = max_u64(peer->lease_start_ns, msg->sent_ns);
     if (msg->kind != RAFT_APPEND_REPLY) return;

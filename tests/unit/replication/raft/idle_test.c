@@ -188,6 +188,40 @@ static void idle_leader_wakes_followers_before_serving(void **state)
     }
 }
 
+/* Lets follower `id` reply with a timestamp, and returns whether the next heartbeat echoes it. */
+static bool is_timestamp_echoed(struct rig *rig, uint32_t id)
+{
+    const uint64_t timestamp_ns = rig->now.ns;
+
+    rig_recv(rig, (struct raft_msg){.kind = RAFT_APPEND_REPLY,
+                                    .from = {id},
+                                    .term = rig->raft->state.term,
+                                    .index = rig->raft->log.last,
+                                    .echo_ns = timestamp_ns});
+    rig_tick_after(rig, 200 * NS_PER_MS);
+    const struct raft_msg *m = rig_last_sent(rig, RAFT_APPEND, id);
+    assert_non_null(m);
+    return m->echo_ns == timestamp_ns;
+}
+
+static void woken_leader_confirms_no_follower_before_a_quorum_replies(void **state)
+{
+    struct rig rig;
+
+    (void)state;
+    open_connected(&rig, 1, 5);
+    rig_become_ready_leader(&rig);
+    run_until_idle(&rig, UINT32_MAX << 2, 5000);
+    assert_true(rig.out.is_idle);
+    rig.now.ns += 60 * NS_PER_SEC;
+    rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_UNREACHABLE, .peer = {5}});
+    rig_tick_after(&rig, NS_PER_MS);
+    assert_false(is_timestamp_echoed(&rig, 2));
+    assert_true(is_timestamp_echoed(&rig, 3));
+    assert_true(is_timestamp_echoed(&rig, 2));
+    rig_close(&rig);
+}
+
 static void idle_leader_wakes_on_any_message_except_late_ack(void **state)
 {
     (void)state;
@@ -386,6 +420,7 @@ int main(void)
         cmocka_unit_test(group_stays_active_while_reachable_follower_lags),
         cmocka_unit_test(late_reply_from_lagging_follower_wakes_group),
         cmocka_unit_test(idle_leader_wakes_followers_before_serving),
+        cmocka_unit_test(woken_leader_confirms_no_follower_before_a_quorum_replies),
         cmocka_unit_test(idle_leader_wakes_on_any_message_except_late_ack),
         cmocka_unit_test(follower_goes_idle_only_if_durable_log_matches_leader),
         cmocka_unit_test(R114_idle_follower_campaigns_after_losing_leader),

@@ -13,6 +13,8 @@ enum {
     /* If a server's wall clock shifts by more than this against its monotonic clock
      * between two readings, the wall clock is considered to have been set. */
     CLOCK_SET_THRESHOLD_MS = 20,
+    /* Readings that arrive within this time may all have waited in the same queue. */
+    PROVISIONAL_MS = 500,
     /* The cluster time moves toward the median wall clock by at most 1 ms per this many
      * ms of elapsed time (C1 in clock.h). */
     SLEW_DIVISOR = 100,
@@ -81,6 +83,7 @@ void clock_update_estimate(struct clock_estimate *h, struct instant now,
 
     if (h->received_at.ns == 0 ||
         abs_difference(set_ms, h->wall_minus_monotonic_ms) > CLOCK_SET_THRESHOLD_MS) {
+        if (h->received_at.ns != 0) h->provisional_until.ns = now.ns + PROVISIONAL_MS * NS_PER_MS;
         h->wall_offset_ms[0] = h->wall_offset_ms[1] = wall_ms;
         h->period_start = now;
     } else if (now.ns >= h->period_start.ns + READING_PERIOD_MS * NS_PER_MS) {
@@ -115,6 +118,7 @@ void clock_samples_add(struct clock_samples *p, const struct clock_estimate *h)
 
     insert_sorted(p->walls, &p->n_walls, wall_ms);
     if (h->is_agreed) insert_sorted(p->times, &p->n_times, wall_ms + h->cluster_minus_wall_ms);
+    p->has_provisional |= h->received_at.ns < h->provisional_until.ns;
 }
 
 /* Returns the median wall clock. With an even count there are two middle values. Returns
@@ -254,7 +258,8 @@ void clock_update_cluster_time(struct clock *c, struct instant now, struct clock
         correct_for_delayed_readings(c, now, p, skew_max_ms);
     if (has_majority) {
         insert_sorted(p->times, &p->n_times, c->offset_ms);
-        if (abs_difference(median_cluster_time(p), c->offset_ms) > skew_max_ms)
+        const int64_t behind_ms = median_cluster_time(p) - c->offset_ms;
+        if (behind_ms > skew_max_ms || (behind_ms < -skew_max_ms && !p->has_provisional))
             /* This server's cluster time is far from that of the others, as after a pause
              * of the machine. Jump to their time (C3 in clock.h). */
             jump_to_offset(c, now, median_cluster_time(p));

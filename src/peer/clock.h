@@ -38,7 +38,8 @@
  * Network delay makes a remote clock appear to be behind. So the least delayed reading of
  * roughly the last minute is used. Older readings are discarded when the difference
  * between the sender's wall clock and monotonic clock changes, which means that the clock
- * was set or the server restarted.
+ * was set or the server restarted. The next readings may all be delayed, for example if
+ * this server was paused. So the time does not jump backward until a later reading arrives.
  *
  * All values are in milliseconds. An offset is relative to this server's monotonic clock
  * (`now`). At most CLOCKS_MAX members are supported. */
@@ -68,6 +69,9 @@ struct clock_estimate {
      * the least delayed reading of the preceding 30 seconds. */
     int64_t wall_offset_ms[2];
     struct instant period_start;
+    /* After the older readings were discarded, the estimate is provisional until a reading arrives
+     * at this time or later. */
+    struct instant provisional_until;
     /* A change of this value means that the other server's wall clock was set or that the server
      * restarted. */
     int64_t wall_minus_monotonic_ms;
@@ -83,6 +87,7 @@ struct clock_samples {
      * offset from this server's monotonic clock. */
     int64_t walls[CLOCKS_MAX], times[CLOCKS_MAX];
     uint32_t n_walls, n_times;
+    bool has_provisional; /* An estimate is provisional, and so may be much too early. */
 };
 
 enum clock_state {

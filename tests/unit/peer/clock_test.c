@@ -357,6 +357,27 @@ static void long_running_server_catches_up_slowly(void **state)
     assert_in_range(-cluster_time_error_ms(&servers[0]), 380, 400);
 }
 
+static void delayed_readings_of_set_clocks_cause_no_backward_jump(void **state)
+{
+    (void)state;
+    reset_cluster(3);
+    for (uint32_t i = 0; i < 3; i++)
+        start_server(i);
+    advance_seconds(60);
+    for (uint32_t i = 1; i < 3; i++) {
+        servers[i].wall_error_ms = large_offsets_ms[i - 1];
+        servers[i].send_delay_ms = 900;
+    }
+    advance_seconds(1);
+    assert_time_within(10);
+
+    /* With later readings, a server whose time really is ahead jumps back. */
+    servers[1].send_delay_ms = servers[2].send_delay_ms = 0;
+    servers[0].clock.offset_ms += 5000;
+    advance_seconds(2);
+    assert_time_within(10);
+}
+
 static void readings_are_clamped_to_valid_range(void **state)
 {
     struct clock c;
@@ -384,6 +405,7 @@ int main(void)
         cmocka_unit_test(delayed_first_readings_do_not_make_a_correct_clock_wrong),
         cmocka_unit_test(servers_that_start_together_catch_up_after_delayed_messages),
         cmocka_unit_test(long_running_server_catches_up_slowly),
+        cmocka_unit_test(delayed_readings_of_set_clocks_cause_no_backward_jump),
         cmocka_unit_test(readings_are_clamped_to_valid_range),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -8,8 +8,10 @@
  *         starts or stops. New connections may still be replaced and lose messages. A round
  *         trip includes the local network and one sync. The slowest read fails twice while
  *         a write may be in transit, and then acquires, fetches and writes the slot. The
- *         servers do that in turn, so each concurrent read of the key adds the same time. */
+ *         servers do that in turn, so each concurrent read of the key adds the same time.
+ *         Clients do not read while their server postpones all commands after its start. */
 #include "peer/peer.h"
+#include "route/route.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/distance.h"
 
@@ -94,7 +96,8 @@ static void send_request(struct workload_client *client)
         r->conns_changed_ns = w->time.now_ns;
         r->process_fingerprint = fingerprint_processes(w);
     } else if (r->n_read < all->n_written &&
-               w->time.now_ns >= r->conns_changed_ns + SETTLE_MS * NS_PER_MS) {
+               w->time.now_ns >= r->conns_changed_ns + SETTLE_MS * NS_PER_MS &&
+               !route_postpones_commands(w->machines[client->index].process->server)) {
         /* Skip half of the unread keys, to keep up with the writers. */
         r->n_read += (all->n_written - r->n_read) / 2;
         r->key = all->written[r->n_read++];

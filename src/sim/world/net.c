@@ -158,9 +158,12 @@ static void on_chunk_arrival(void *ctx, uint64_t id, uint64_t from_side)
     }
     if (has_new_bytes && !p->is_receiver_closed && s->ends[1 - side].is_open)
         n->callbacks.on_readable(n->callbacks.ctx, s, 1 - side);
+    /* A reset does not overtake the last bytes that a distant server has sent before closing. */
+    const bool is_reply_in_flight = s->is_peer && p->link != NULL &&
+                                    s->pipes[1 - side].in_flight_bytes > 0;
     if (is_eof)
         deliver_eof(n, s, side);
-    else if (p->is_receiver_closed && has_new_bytes &&
+    else if (p->is_receiver_closed && has_new_bytes && !is_reply_in_flight &&
              n->callbacks.has_power(n->callbacks.ctx, s->ends[1 - side].node))
         /* The receiver has closed the connection, so the receiver's kernel replies with a
          * reset. */

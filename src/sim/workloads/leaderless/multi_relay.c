@@ -7,9 +7,10 @@
  *         traffic between the regions counts. With faults the limit is 2 copies, because
  *         the writes that were sent to a failed relay must cross again.
  *    RL2  A write reaches every site within one round trip and 100 ms. In a run with
- *         faults, the limit is 6 s and two round trips from the time since which both
+ *         faults, the limit is 6.2 s and two round trips from the time since which both
  *         sites have worked. A relay may stall for 1 s and then lose power, which is
- *         noticed after 5 s. The round trips are for switching to another source. The sum
+ *         noticed after 5 s. The round trips are for switching to another source, and the
+ *         remaining 0.2 s are for a late timer and for sending the backlog. The sum
  *         is less than a site waits before it requests entries past its relay. That
  *         wait may apply to the writes of a failed third site, so the time does not count
  *         while the receiver lacks such a write that the writer has.
@@ -27,7 +28,7 @@ enum {
     VALUE_BYTES = 4000,
     KEYS = 20,
     SLACK_MS = 100,
-    FAULTS_LIMIT_MS = 6000,
+    FAULTS_LIMIT_MS = 6200,
     FAULTS_PAUSE_MS = 100, /* Runs with faults are longer, so their clients write less. */
 };
 

@@ -93,15 +93,20 @@ def test_a_bad_summary_closes_the_connection_and_the_next_attempt_succeeds(make_
     cluster = make_cluster(3, args=ARGS, network=network)
     create(cluster, "r")
     send(cluster[0], sets("r", range(1000)))
-    stop_replica(cluster, "r")
-    send(cluster[0], sets("r", range(10)))
-    truncate_logs(cluster, "r")
     keys = [f"r:{i}" for i in range(1000)]
-    before = cluster[0].ask("MGET", *keys)
+    # After a refusal, the snapshot may pass through the third server, where the proxy does not
+    # recognize it. The remaining faults then need another catch-up.
+    for _ in FAULTS:
+        stop_replica(cluster, "r")
+        send(cluster[0], sets("r", range(10)))
+        truncate_logs(cluster, "r")
+        before = cluster[0].ask("MGET", *keys)
 
-    info = catch_up(cluster, "r")
+        info = catch_up(cluster, "r")
+        assert int(info["snapshots_installed"]) == 1
+        assert [server.ask("MGET", *keys) for server in cluster.servers] == [before] * 3
+        if not network.faults:
+            break
     assert network.faults == []
     wait_until(lambda: sum("malformed" in text for text in network.refusals) == len(FAULTS),
                what=f"one refusal for each fault in {network.refusals}")
-    assert int(info["snapshots_installed"]) == 1
-    assert [server.ask("MGET", *keys) for server in cluster.servers] == [before] * 3

@@ -73,6 +73,12 @@ def test_the_recovery_warns_that_mode_paxos_awaits_only_a_majority(make_cluster)
     assert "OLDER keys may be lost" in recover_after_cutover(cluster, distant, "paxos")
 
 
+def test_the_recovery_warns_about_missing_writes_in_mode_multi(make_cluster):
+    cluster, distant = start_two_regions(make_cluster, "multi")
+    output = recover_after_cutover(cluster, distant, "multi")
+    assert "any writes that have not reached this server will be lost" in output
+
+
 @pytest.mark.long
 def test_a_forced_failover_after_the_cutover_keeps_all_keys(make_cluster):
     cluster = make_cluster(3, regions=["eu", "us", "ap"])

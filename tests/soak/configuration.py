@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Chooses the settings of a soak run from its seed, and starts a cluster with them."""
+import asyncio
 import collections
 import os
 import subprocess
@@ -14,6 +15,7 @@ from testbed import Testbed, add_server
 REGIONS = ("eu", "us", "ap")
 PASSWORD = "soak-password"
 STALL_S = 0.6  # Most of the shortest election timeout.
+ROUND_TRIP_ITERATIONS = 6  # The proxy's loop needs three iterations to forward a message.
 PERMANENT_OBSERVERS = ("clients", "feed", "mirror", "point_in_time")
 OTHER_OBSERVERS = [o.name for o in OBSERVERS if o.name not in PERMANENT_OBSERVERS]
 
@@ -77,13 +79,19 @@ class SoakCluster(Cluster):
                          password=PASSWORD if configuration.has_password else None,
                          regions=() if configuration.has_regions else None, rtt_ms=20)
         self.stalls = collections.deque()  # Their durations in seconds.
-        self.network.loop.call_soon_threadsafe(self.watch_proxy, self.network.loop, None)
+        asyncio.run_coroutine_threadsafe(self.watch_proxy(), self.network.loop)
 
-    def watch_proxy(self, loop, due):
-        """Records when a busy machine holds up the proxy, which is like cutting all links."""
-        if due is not None and loop.time() - due > STALL_S:
-            self.stalls.append(loop.time() - due)
-        loop.call_later(0.1, self.watch_proxy, loop, loop.time() + 0.1)
+    async def watch_proxy(self):
+        """Records when a busy machine delays a round trip through the proxy by over STALL_S."""
+        loop = self.network.loop
+        self.network.tasks.add(asyncio.current_task())
+        while True:
+            due = loop.time() + 0.1
+            await asyncio.sleep(0.1)
+            for _ in range(ROUND_TRIP_ITERATIONS - 2):  # Waking from the sleep took two.
+                await asyncio.sleep(0)
+            if loop.time() - due > STALL_S:
+                self.stalls.append(loop.time() - due)
 
     def start_servers(self, configuration):
         for i in range(configuration.servers):

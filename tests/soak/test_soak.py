@@ -2,11 +2,14 @@
 """Runs the soak test, and shows that its models notice wrong data."""
 import os
 import random
+import threading
+import time
 
 import pytest
 
 from soak import soak  # This import adds tests/matrix to the module path.
 from clients import Clients
+from configuration import STALL_S, Configuration, SoakCluster
 from retries import WrongData, require
 from sequences import Write, check_prefix
 from testbed import PATIENCE_S, Testbed
@@ -20,6 +23,22 @@ def test_soak():
     minutes = float(os.environ.get("SENNIT_SOAK_MINUTES") or 5)
     # A retry with another seed would hide the failure.
     require(soak(seed, minutes), f"soak.py --seed {seed} --minutes {minutes} has failed")
+
+
+def test_a_proxy_with_many_short_delays_counts_as_stalled(tmp_path):
+    with SoakCluster(Configuration.choose(random.Random(1)), str(tmp_path)) as cluster:
+        loop, done = cluster.network.loop, threading.Event()
+
+        def delay(iterations):
+            time.sleep(STALL_S / 3)
+            if iterations > 1:
+                loop.call_soon(delay, iterations - 1)
+            else:
+                done.set()
+
+        loop.call_soon_threadsafe(delay, 20)
+        assert done.wait(PATIENCE_S)
+        assert cluster.stalls
 
 
 def lose_write(clients, _conn):

@@ -109,6 +109,7 @@ static uint64_t member_field_value(const struct raft *raft, enum raft_quorum_fie
         case RAFT_QUORUM_MATCH: return raft->durable.v;
         case RAFT_QUORUM_ROUND: return raft->read.round;
         case RAFT_QUORUM_LEASE:
+        case RAFT_QUORUM_REPLY:
         case RAFT_QUORUM_CONTACT: return raft->now.ns;
         }
     }
@@ -120,6 +121,7 @@ static uint64_t member_field_value(const struct raft *raft, enum raft_quorum_fie
     case RAFT_QUORUM_MATCH: return peer->match.v;
     case RAFT_QUORUM_ROUND: return peer->round_acked;
     case RAFT_QUORUM_LEASE: return peer->lease_start_ns;
+    case RAFT_QUORUM_REPLY: return peer->replied_at.ns;
     case RAFT_QUORUM_CONTACT: return peer->last_contact.ns;
     }
     return 0;

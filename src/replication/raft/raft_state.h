@@ -146,7 +146,9 @@ struct raft_progress {
     struct log_index large_index;
     /* When to assume that the entry at `large_index` was lost, and to resend the entry. */
     struct instant large_resend_at;
-    struct instant last_contact; /* When the peer's last reply in this term arrived. */
+    struct instant replied_at; /* When the peer's last reply in this term arrived. */
+    /* Like `replied_at`, but moved forward over the time in which no reply was expected. */
+    struct instant last_contact;
     /* The send time of the peer's latest reply, on the peer's clock, or 0. AppendEntries
      * requests echo this value, so that the peer can measure how stale its data is. */
     uint64_t echo_ns;
@@ -611,12 +613,13 @@ bool raft_may_lead_immediately(const struct raft *raft);
 /* Returns true if the latest committed configuration or any later one has the option ACK async. */
 bool raft_may_ack_async(const struct raft *raft);
 /* The per-member value for which raft_quorum_value() computes a quorum: the match index,
- * the latest ReadIndex heartbeat round replied to, the start of the lease, or the time of
- * the last reply. */
+ * the latest ReadIndex heartbeat round replied to, the start of the lease, `replied_at` or
+ * `last_contact`. */
 enum raft_quorum_field {
     RAFT_QUORUM_MATCH = 1,
     RAFT_QUORUM_ROUND,
     RAFT_QUORUM_LEASE,
+    RAFT_QUORUM_REPLY,
     RAFT_QUORUM_CONTACT
 };
 enum raft_vote_result { RAFT_ELECTION_PENDING = 0, RAFT_ELECTION_WON, RAFT_ELECTION_LOST };

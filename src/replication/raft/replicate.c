@@ -227,7 +227,7 @@ static void record_echo(struct raft *raft, struct raft_progress *peer, uint64_t 
 {
     struct instant *woke_at = &raft->leadership.woke_at;
 
-    if (woke_at->ns != 0 && raft_quorum_value(raft, RAFT_QUORUM_CONTACT) <= woke_at->ns) return;
+    if (woke_at->ns != 0 && raft_quorum_value(raft, RAFT_QUORUM_REPLY) <= woke_at->ns) return;
     woke_at->ns = 0;
     peer->echo_ns = echo_ns;
 }
@@ -243,7 +243,7 @@ void raft_handle_append_reply(struct raft *raft, const struct raft_msg *msg)
     }
     raft_repair_on_reply(raft, peer, msg);
     peer->is_disconnected = false;
-    peer->last_contact = raft->now;
+    peer->last_contact = peer->replied_at = raft->now;
     if (msg->echo_ns != 0) record_echo(raft, peer, msg->echo_ns);
     peer->round_acked = max_u64(peer->round_acked, msg->round);
     if (msg->flags & RAFT_LEASE) peer->lease_start_ns = max_u64(peer->lease_start_ns, msg->sent_ns);

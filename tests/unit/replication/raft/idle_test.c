@@ -217,6 +217,9 @@ static void woken_leader_confirms_no_follower_before_a_quorum_replies(void **sta
     rig_step(&rig, (struct raft_event){.kind = RAFT_PEER_UNREACHABLE, .peer = {5}});
     rig_tick_after(&rig, NS_PER_MS);
     assert_false(is_timestamp_echoed(&rig, 2));
+    /* A stall of the leader is no reply. */
+    raft_postpone_timers(rig.raft, (struct server_id){1}, 100 * NS_PER_MS, rig.now);
+    assert_false(is_timestamp_echoed(&rig, 2));
     assert_true(is_timestamp_echoed(&rig, 3));
     assert_true(is_timestamp_echoed(&rig, 2));
     rig_close(&rig);

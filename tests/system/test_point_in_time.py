@@ -208,12 +208,37 @@ def test_damage_under_a_running_backup_starts_a_full_backup(make_cluster, tmp_pa
         wait_until(lambda: "full backup 2: complete" in follower.output(), PATIENCE_S)
         wait_until(lambda: registration(server, path).get(b"warning"), PATIENCE_S)
         wait_until(lambda: (path / "continuous").exists(), PATIENCE_S)
-        # The two full backups overlap, so at first the damaged one may have the latest time.
         later_ms = moment(server)
         wait_until(lambda: registration(server, path)[b"time_ms"] >= later_ms, PATIENCE_S)
         follower.stop()
     assert "full backup 1 has a corrupt or missing file" in follower.output()
     assert restored(server, path, "k") == contents(server, "k")
+
+
+@pytest.mark.long
+def test_a_restore_skips_a_corrupt_full_backup_that_ends_after_the_next(make_cluster, tmp_path):
+    server, path, copy = make_cluster(1)[0], tmp_path / "backup", tmp_path / "copy"
+    write(server, "KEYSPACE CREATE k MODE raft", ("SET", "k:a", os.urandom(70000)))
+    with Follower(server, path, "--segment-size", "64kb") as follower:
+        follower.wait_past(0)
+        wait_until(lambda: len(segments_of(path)) > 1, PATIENCE_S)
+        follower.stop()
+    # The second full backup is made in a copy, so that the first can continue afterward.
+    shutil.copytree(path, copy)
+    flip(segments_of(copy)[0])
+    with Follower(server, copy) as follower:
+        wait_until(lambda: "full backup 2: complete" in follower.output(), PATIENCE_S)
+        follower.stop()
+    earlier = contents(server, "k")
+    write(server, "SET k:b later")
+    with Follower(server, path) as follower:
+        follower.wait_past(moment(server))
+        follower.stop()
+    shutil.copytree(copy / "full-000002", path / "full-000002")
+
+    assert restored(server, path, "k") == contents(server, "k")
+    flip(segments_of(path)[0])
+    assert restored(server, path, "k") == earlier
 
 
 @pytest.mark.long

@@ -50,15 +50,19 @@ static void print_nearest_restorable_times(const struct extract_options *o,
                       has_after ? timestamp_format(gap.to_ms, after) : "");
 }
 
+static bool load_generation(struct archive_extraction *x, size_t index, bool verifies)
+{
+    stored_generation_free(&x->generation);
+    return stored_generation_load(&x->generation, &x->archive,
+                                  archive_generation_at(&x->archive, index), verifies);
+}
+
 /* Loads the newest generation that has x->time_ms, and collects the spans of the newer ones. */
 static bool load_generation_for_time(struct archive_extraction *x, const struct extract_options *o,
                                      struct span_list *spans)
 {
     for (size_t i = archive_n_generations(&x->archive); i-- > 0;) {
-        stored_generation_free(&x->generation);
-        if (!stored_generation_load(&x->generation, &x->archive,
-                                    archive_generation_at(&x->archive, i), false))
-            return false;
+        if (!load_generation(x, i, false)) return false;
         if (span_list_covers(&x->generation.state.spans, o->keyspaces, x->time_ms)) return true;
         span_list_add_all(spans, &x->generation.state.spans);
     }
@@ -88,11 +92,12 @@ static bool find_latest_time(struct archive_extraction *x, const struct extract_
     bool is_corrupt = false, is_done = false;
 
     for (size_t i = archive_n_generations(&x->archive); !is_done && i-- > 0;) {
-        stored_generation_free(&x->generation);
-        if (!stored_generation_load(&x->generation, &x->archive,
-                                    archive_generation_at(&x->archive, i), false))
-            return false;
+        if (!load_generation(x, i, false)) return false;
         is_done = x->time_ms != 0;
+        /* The older generation may have been replaced because it is corrupt, so it must be verified
+         * before it is preferred. */
+        const int64_t last_ms = span_list_extent(&x->generation.state.spans, o->keyspaces).to_ms;
+        if (is_done && last_ms > x->time_ms && !load_generation(x, i, true)) return false;
         is_corrupt |= !is_done && x->generation.is_corrupt;
         span_list_add_all(spans, &x->generation.state.spans);
         x->time_ms = span_list_extent(spans, o->keyspaces).to_ms;

@@ -136,7 +136,7 @@ static void send_next_request(struct workload_client *client)
         if (client->index == 0)
             workload_send(client, "KEYSPACE CREATE ttl MODE multi CONFLICT %s",
                           conflicts[client->run->world->seed % 3]);
-    } else if (client->run->is_finishing) {
+    } else if (client->run->is_finishing && all->n_keys > 0) {
         send_final_read(client, all, &all->list[client->index]);
     } else {
         send_random_write(client, all, &all->list[client->index]);

@@ -230,13 +230,25 @@ void multi_feed_check_record_state(void *world, struct shard *site,
 
 /* ---- comparing ---- */
 
+static bool has_visible_element(const struct feed_key *k, struct wall_time at)
+{
+    uint64_t hash;
+    void *element;
+
+    for (uint64_t i = 0; hmap_next(&k->elements, &i, &hash, &element);) {
+        const struct feed_element *e = element;
+        if (e->expire_at_ms == 0 || e->expire_at_ms >= at.ms) return true;
+    }
+    return false;
+}
+
 static const struct feed_key *find_visible_key(const struct feed_map *map, uint64_t hash,
                                                struct wall_time at)
 {
     const struct feed_key *k = hmap_find(&map->keys, hash);
 
     if (k == NULL || (k->expire_at_ms != 0 && k->expire_at_ms < at.ms)) return NULL;
-    return k->type == ITEM_STRING || k->elements.count > 0 ? k : NULL;
+    return k->type == ITEM_STRING || has_visible_element(k, at) ? k : NULL;
 }
 
 static bool is_key_equal(struct world *w, const struct multi_feed_copy *copy,

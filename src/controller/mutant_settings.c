@@ -25,6 +25,7 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(script_lists_part, bug_lists_part),
     SETS(script_lists_locked, bug_lists_locked),
     SETS(once_unlogged, bug_dedup_unlogged),
+    SETS(paxos_expiry_waits, bug_expiry_waits),
     SETS(paxos_once, bug_dedup_unlogged),
     SETS(position_index, bug_position_index),
     SETS(wait_counts_replaced, bug_position_index),

@@ -88,6 +88,7 @@ core_sources += files(
     'multi/site_write.c',
     'paxos/acceptor.c',
     'paxos/acceptor_collection.c',
+    'paxos/acceptor_expiry.c',
     'paxos/acceptor_log.c',
     'paxos/acceptor_mirror.c',
     'paxos/acceptor_mode.c',

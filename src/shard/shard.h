@@ -265,6 +265,7 @@ struct shard_config {
     /* The bug fields are deliberate bugs for the simulator. All are false in
      * production. */
     bool bug_dedup_unlogged; /* Bug: request ids are remembered only by the leader. */
+    bool bug_expiry_waits;   /* Bug: MODE paxos waits for the owner of each expired key. */
     /* Bug: a client's log position is compared with the log by index only, ignoring the
      * term. */
     bool bug_position_index;

@@ -144,6 +144,7 @@ sim_sources = files(
     'workloads/operator.c',
     'workloads/outage_probe.c',
     'workloads/leaderless/paxos_contention.c',
+    'workloads/leaderless/paxos_expiry.c',
     'workloads/leaderless/paxos_missed_writes.c',
     'workloads/leaderless/paxos_sweeps.c',
     'workloads/commands/pubsub.c',

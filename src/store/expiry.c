@@ -231,6 +231,23 @@ bool store_next_expired_key(struct store *s, struct wall_time now, uint32_t *ste
     return false;
 }
 
+void store_defer_expired_key(struct store *s)
+{
+    struct expiry_candidate c;
+
+    check(find_earliest_candidate(s, &c));
+    if (s->deferred_expiry_ms == 0 || c.expires_at_ms < s->deferred_expiry_ms)
+        s->deferred_expiry_ms = c.expires_at_ms;
+    /* Park the candidate, because the change that the caller waits for may be discarded. */
+    skip_candidate(s, &c, true);
+}
+
+void store_end_deferred_expiry(struct store *s)
+{
+    s->deferred_expiry_ms = 0;
+    s->is_next_expiry_known = false;
+}
+
 bool store_next_expiry_time(struct store *s, struct wall_time *at)
 {
     if (!s->is_next_expiry_known) {
@@ -238,6 +255,7 @@ bool store_next_expiry_time(struct store *s, struct wall_time *at)
         s->has_next_expiry = find_earliest_candidate(s, &c);
         s->next_expiry_ms = s->has_next_expiry ? c.expires_at_ms : 0;
         s->is_next_expiry_known = true;
+        expiry_update_next(s, s->deferred_expiry_ms);
     }
     at->ms = s->next_expiry_ms;
     return s->has_next_expiry;

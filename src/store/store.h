@@ -287,6 +287,12 @@ void store_apply(struct store *s, struct log_index index, const struct effect *e
  * expired keys may remain. */
 bool store_next_expired_key(struct store *s, struct wall_time now, uint32_t *steps,
                             struct bytes *key);
+/* Makes store_next_expired_key() continue after the key that it has just returned. The caller must
+ * remember that key until the key is changed. The store may also return the key again. */
+void store_defer_expired_key(struct store *s);
+/* Reports that all deferred keys have changed. Until then, store_next_expiry_time() includes their
+ * expiry times. */
+void store_end_deferred_expiry(struct store *s);
 /* Sets *at to a lower bound for the next expiry time. Returns false if no key has a
  * TTL. */
 bool store_next_expiry_time(struct store *s, struct wall_time *at);

@@ -387,6 +387,8 @@ struct store {
      * EXPIRY_CURSOR_UNREAD, this is the index key to seek from. If expiry_cursor_state is
      * EXPIRY_CURSOR_FOUND, this is the index key of the current entry. */
     struct buf expiry_cursor;
+    /* The earliest expiry time that store_defer_expired_key() has skipped, or 0. */
+    int64_t deferred_expiry_ms;
     struct buf expired_key; /* Holds the key that store_next_expired_key() returned last. */
     bool is_next_expiry_known, has_next_expiry;
     int64_t next_expiry_ms;

@@ -5,7 +5,6 @@
 
 #include "base/hash.h"
 #include "base/mutation.h"
-#include "data/collection/field_ttl.h"
 #include "data/type.h"
 #include "meta/meta.h"
 #include "replication/paxos/witness.h"
@@ -16,11 +15,6 @@
 
 enum {
     SAVED_ACCEPTOR = 2, /* Format byte in a checkpoint. MODE multi uses 1. */
-    EXPIRED_PER_ITERATION = 64,
-    EXPIRED_STEPS = 512,
-    /* This long after a key has expired, any server may acquire its hash slot to delete
-     * the key. */
-    OWNER_GRACE_MS = 10000,
 };
 
 /* ---- creation, saving and membership ---- */
@@ -50,6 +44,7 @@ void acceptor_free(struct shard *s)
     struct acceptor *a = s->acceptor;
 
     acceptor_sweep_cancel(s);
+    acceptor_free_deferred_keys(s);
     paxos_free(a->core);
     buf_free(&a->encoded_ballot);
     buf_free(&a->grown_keys);
@@ -227,6 +222,14 @@ void acceptor_begin_proposal(struct shard *s, struct wall_time now, uint32_t slo
 
     evaluation_begin_entry(s, now);
     acceptor_stamp_entry(s, &stamp, true);
+}
+
+void acceptor_end_proposal(struct shard *s)
+{
+    struct shard_reply_condition condition;
+
+    evaluation_end_entry(s, READ_ANY, &condition);
+    paxos_ticket_release(s->acceptor->core, s->acceptor->ticket);
 }
 
 /* Evaluates a request as a write. The reply waits until a majority has the entry on disk.
@@ -408,78 +411,6 @@ enum shard_refusal acceptor_watch(struct shard *s, const struct shard_request *q
 void shard_release_reply_condition(struct shard *s, const struct shard_reply_condition *condition)
 {
     if (condition->is_paxos) paxos_ticket_release(s->acceptor->core, condition->round);
-}
-
-/* ---- removing expired keys and old request ids ---- */
-
-void acceptor_end_proposal(struct shard *s)
-{
-    struct shard_reply_condition condition;
-
-    evaluation_end_entry(s, READ_ANY, &condition);
-    paxos_ticket_release(s->acceptor->core, s->acceptor->ticket);
-}
-
-static void end_id_removal(struct shard *s)
-{
-    if (s->acceptor->dedup_cleanup_slot != PAXOS_SLOTS) acceptor_end_proposal(s);
-    s->acceptor->dedup_cleanup_slot = PAXOS_SLOTS;
-}
-
-bool acceptor_begin_id_removal(struct shard *s, struct bytes key, struct log_index change)
-{
-    struct acceptor *a = s->acceptor;
-    const uint32_t slot = acceptor_slot_of_system_key(key);
-
-    if (slot == a->dedup_cleanup_slot) return true;
-    /* End the current log entry first, because acquiring another hash slot logs an entry
-     * of its own. */
-    end_id_removal(s);
-    if (!paxos_owns_slot(a->core, slot) &&
-        (change.v > s->cleanup.applied_samples.previous_expired_upto.v ||
-         !paxos_try_acquire(a->core, slot, s->now)))
-        return false;
-    acceptor_begin_proposal(s, s->wall, slot);
-    a->dedup_cleanup_slot = slot;
-    return true;
-}
-
-/* Returns whether this server should delete an expired key. Normally the hash slot's
- * owner does. After OWNER_GRACE_MS any server may acquire the hash slot, in case it has no
- * active owner. */
-static bool should_expire_here(struct shard *s, struct bytes key, struct wall_time now)
-{
-    const uint32_t slot = key_slot(key);
-    struct item item;
-
-    if (paxos_owns_slot(s->acceptor->core, slot)) return true;
-    return store_find(s->store, key, &item) &&
-           item_has_expired_data(&item, (struct wall_time){now.ms - OWNER_GRACE_MS}) &&
-           paxos_try_acquire(s->acceptor->core, slot, s->now);
-}
-
-bool acceptor_remove_expired(struct shard *s, struct wall_time now)
-{
-    struct acceptor *a = s->acceptor;
-    uint32_t steps = EXPIRED_STEPS;
-    struct bytes key;
-    uint32_t n = 0;
-
-    while (n < EXPIRED_PER_ITERATION && !mirror_keeps_expired_keys(s) &&
-           store_next_expired_key(s->store, (struct wall_time){now.ms - 1}, &steps, &key) &&
-           should_expire_here(s, key, now)) {
-        acceptor_begin_proposal(s, now, key_slot(key));
-        const uint32_t n_removed = command_delete_if_expired(&s->view, key, now);
-        if (n_removed == 0) break;
-        acceptor_end_proposal(s);
-        /* The hash may have more expired fields, so request another pass. */
-        if (n_removed == FIELD_TTL_CUT_MAX) s->cleanup.index = s->next_entry.index;
-        n += n_removed;
-    }
-    a->dedup_cleanup_slot = PAXOS_SLOTS;
-    dedup_remove_old_ids(s);
-    end_id_removal(s);
-    return n > 0;
 }
 
 /* ---- messages between acceptors ---- */

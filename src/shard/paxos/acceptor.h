@@ -70,6 +70,14 @@ struct acceptor_seal {
     struct instant cleaned_at;
 };
 
+/* The expired keys that wait for the owners of their hash slots (acceptor_expiry.c). */
+struct deferred_keys {
+    struct deferred_key *first, **end;
+    size_t bytes;
+    /* All keys had expired by this time. It is later than the clock after a backward jump. */
+    struct wall_time latest_time;
+};
+
 struct acceptor {
     struct paxos *core;
     bool is_refusing; /* Refuse other servers' entries because there is no free space. */
@@ -116,6 +124,7 @@ struct acceptor {
      * if none. */
     uint32_t dedup_cleanup_slot;
 
+    struct deferred_keys deferred;
     struct acceptor_sweep sweep;
     struct acceptor_catch_up catch_up;
     struct instant first_request_id_at; /* See dedup_awaits_inherited_ids(). */
@@ -132,6 +141,9 @@ void acceptor_begin_proposal(struct shard *s, struct wall_time now, uint32_t slo
 /* Proposes the current log entry, which no client requested. No reply waits for the
  * entry, so its outcome is not tracked. */
 void acceptor_end_proposal(struct shard *s);
+
+/* ---- acceptor_expiry.c ---- */
+void acceptor_free_deferred_keys(struct shard *s);
 /* Returns whether this server may now remove the old request id stored under `key`, which
  * was written at log index `change`. If so, the function has begun a log entry for the
  * id's hash slot, and the caller adds the removal to it. dedup_remove_old_ids() calls this. */

@@ -171,6 +171,8 @@ extern const struct workload workload_paxos_hot, workload_paxos_stalls, workload
 extern const struct workload workload_paxos_feed, workload_paxos_fence;
 /* Tests reads of missed writes in MODE paxos. See paxos_missed_writes.c. */
 extern const struct workload workload_paxos_missed;
+/* Tests background expiry in MODE paxos. See paxos_expiry.c. */
+extern const struct workload workload_paxos_expiry;
 /* Tests that MODE paxos discards no client's write while one replica acquires every hash slot. */
 extern const struct workload workload_paxos_sweeps;
 /* Tests WAITAOF with DURABILITY memory. See multi_waitaof.c. */

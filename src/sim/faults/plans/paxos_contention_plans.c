@@ -64,6 +64,17 @@ static const struct plan plans[] = {
         .n_marks = 1,
         .policies = {"MODE paxos"},
     },
+    {
+        .name = "paxos-expiry",
+        .about = "MODE paxos removes expired keys that different servers own, while servers restart",
+        .no_feed_reader = "the plan measures latency",
+        .machines = 3, .shards = 1, .faults_ms = 8000, .workload = &workload_paxos_expiry,
+        LATENCIES,
+        .faults = {{FAULT_KILL, 1, 3, 500, 3000, 0, 0}},
+        .marks = {MARK_kills},
+        .n_marks = 1,
+        .policies = {"MODE paxos"},
+    },
 };
 /* clang-format on */
 const struct plan_table paxos_contention_plans = PLAN_TABLE(plans);

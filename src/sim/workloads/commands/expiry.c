@@ -77,6 +77,7 @@ void expiry_client_check(struct world *w)
             struct wall_time first;
             if (s == NULL) break;
             if (world_find_leader(w, shard_group(s)) != (int)i) continue;
+            if (shard_has_capability(s, CAPABILITY_SLOT_OWNERS)) continue;
             if (!store_next_expiry_time(shard_store(s), &first)) continue;
             /* `first` is only a lower bound, which a new leader has not yet updated. */
             const struct wall_time overdue = {now_ms - SKEW_MS - REMOVAL_LIMIT_MS};

@@ -5,7 +5,7 @@
  *   D1  No key expires earlier than its expiry time minus the allowed clock skew.
  *   D2  No key is readable later than its expiry time plus the allowed clock skew.
  *   D3  In the quiet period, no leader keeps an expired key for long, even if the
- *       key is never read.
+ *       key is never read. MODE paxos has no leader, and has its own rule (paxos_expiry.c).
  *
  * The rules use true virtual time. A majority of the clocks is close to that time,
  * because the plan lets only one clock exceed the allowed skew. */

@@ -41,3 +41,23 @@ def test_keys_that_expire_together_are_removed_after_their_owners_have_failed(ma
         server.start()
     cluster.wait_writes()
     wait_until_removed(cluster)
+
+
+@pytest.mark.long
+def test_a_replica_without_a_majority_acquires_no_slots_for_expired_keys(make_cluster):
+    cluster = write_expiring_keys(make_cluster, "paxos", "EX", 5)
+    survivor = cluster[0]
+
+    def round_trips():
+        return [row["round-trips"] for row in cluster.shard_rows(survivor, "e")
+                if row["name"] == survivor.name]
+
+    for server in cluster.others(survivor):
+        server.kill9()
+    time.sleep(2)
+    before = round_trips()
+    time.sleep(15)  # The other owners' grace period ends.
+    assert round_trips() == before
+    cluster[1].start()
+    cluster.wait_writes()
+    wait_until_removed(cluster)

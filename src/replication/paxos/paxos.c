@@ -146,6 +146,15 @@ bool paxos_is_quorum(const struct paxos *p, uint32_t members)
            (!both || has_more_than_half(p, p->member_sets[1], members));
 }
 
+bool paxos_is_connected_to_quorum(const struct paxos *p)
+{
+    uint32_t connected = 0;
+
+    for (uint32_t i = 0; i < p->n_members; i++)
+        if (i == p->self || p->members[i].is_connected) connected |= member_bit(i);
+    return paxos_is_quorum(p, connected);
+}
+
 /* Gives up ownership of all hash slots and fails all pending reads, because the member
  * list has changed. Promises and confirmations from a majority of the old list are no
  * longer a quorum, because a majority of the new list may have promised a higher proposal

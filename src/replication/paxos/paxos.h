@@ -379,6 +379,8 @@ enum { PAXOS_WINDOW_MAX = 2048 };
 /* Returns how many hash slots a pass over many slots should acquire concurrently. The
  * number grows with the round-trip time, up to PAXOS_WINDOW_MAX. */
 uint32_t paxos_acquire_window(const struct paxos *p);
+/* Returns true if this server and the members that it is connected to form a quorum. */
+bool paxos_is_connected_to_quorum(const struct paxos *p);
 /* Returns true if received messages are waiting for a later event loop iteration. */
 bool paxos_has_backlog(const struct paxos *p);
 /* Returns true if this server has logged a promise or a write for the hash slot. */

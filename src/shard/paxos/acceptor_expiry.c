@@ -92,13 +92,14 @@ static bool delete_if_owned(struct shard *s, struct bytes key, struct wall_time 
 static bool settle_deferred_key(struct shard *s, struct bytes key, struct wall_time now,
                                 uint32_t *n_removed)
 {
+    struct paxos *core = s->acceptor->core;
     struct item item;
 
     if (!store_find(s->store, key, &item)) return true;
     if (!item_has_expired_data(&item, s->acceptor->deferred.latest_time)) return true;
     if (item_has_expired_data(&item, (struct wall_time){now.ms - OWNER_GRACE_MS}) &&
-        !paxos_wants_slot(s->acceptor->core, key_slot(key)) &&
-        !paxos_try_acquire_for_sweep(s->acceptor->core, key_slot(key), s->now))
+        !paxos_wants_slot(core, key_slot(key)) && paxos_is_connected_to_quorum(core) &&
+        !paxos_try_acquire_for_sweep(core, key_slot(key), s->now))
         return false;
     return delete_if_owned(s, key, now, n_removed);
 }

@@ -2,7 +2,7 @@
 /* Removes expired keys and old request ids in MODE paxos.
  *
  * Every replica finds every expired key, but only the owner of the key's hash slot can delete it.
- * If a replica waited for the owner at each key, the shard would remove about one key per sweep.
+ * If a replica waited for the owner at each key, the shard would remove about 20 keys a second.
  * So a replica "defers" the keys of other slots: it moves them to a queue, and continues with its
  * own keys. A key leaves the queue when the owner's delete has arrived. After OWNER_GRACE_MS, the
  * replica acquires the slot itself, because the owner has failed or its delete was lost.
@@ -108,16 +108,16 @@ static bool settle_deferred_key(struct shard *s, struct bytes key, struct wall_t
 static bool settle_deferred_keys(struct shard *s, struct wall_time now, uint32_t *n_removed)
 {
     struct deferred_key **link = &s->acceptor->deferred.first;
-    uint32_t n_kept = 0, n_settled = 0;
+    uint32_t n_waiting = 0, n_settled = 0;
 
-    while (*link != NULL && *n_removed < REMOVED_PER_CALL && n_kept < DEFERRED_WINDOW &&
-           n_kept + n_settled < STEPS_PER_CALL) {
+    while (*link != NULL && *n_removed < REMOVED_PER_CALL && n_waiting < DEFERRED_WINDOW &&
+           n_waiting + n_settled < STEPS_PER_CALL) {
         if (settle_deferred_key(s, (struct bytes){(*link)->name, (*link)->len}, now, n_removed)) {
             unlink_deferred_key(s, link);
             n_settled++;
         } else {
             link = &(*link)->next;
-            n_kept++;
+            n_waiting++;
         }
     }
     if (s->acceptor->deferred.first == NULL) store_end_deferred_expiry(s->store);

@@ -67,7 +67,6 @@ static const struct plan plans[] = {
     {
         .name = "paxos-expiry",
         .about = "MODE paxos removes expired keys that different servers own, while servers restart",
-        .no_feed_reader = "the plan measures latency",
         .machines = 3, .shards = 1, .faults_ms = 8000, .workload = &workload_paxos_expiry,
         LATENCIES,
         .faults = {{FAULT_KILL, 1, 3, 500, 3000, 0, 0}},

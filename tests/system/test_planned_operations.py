@@ -6,6 +6,7 @@ import threading
 import time
 
 from cluster import run, wait_until
+from load import Load
 from wire import Closed, Error
 
 MODES = ("raft", "primary", "multi", "paxos")
@@ -166,6 +167,26 @@ def test_planned_operations_go_unnoticed_at_other_servers(make_cluster):
     administer("drain", drained.name)
 
     subscriber.wait_for(expected | leaving.stop() | joined.stop() | clients.stop())
+
+
+def test_a_manual_primary_finishes_its_writes_before_it_is_replaced(make_cluster):
+    """The membership change needs only the two primaries, so it commits before the distant follower
+    has acknowledged the last writes."""
+    cluster = make_cluster(4, partitions=True)
+    *nearby, distant = cluster.servers
+    assert cluster[0].ask("KEYSPACE", "CREATE", "manual", "MODE", "primary", "FAILOVER", "manual",
+                          "ACK", "all", "SHARDS", 8) == "OK"
+    cluster.voters["manual"] = 1
+    cluster.wait_ready()
+    cluster.network.delay(0.15, *((server.name, distant.name) for server in nearby))
+
+    with Load(nearby, threads=6, prefix="manual:", batch=32) as load:
+        for server, operation in itertools.product(nearby, ("drain", "activate")):
+            done = run("cluster", operation, server.name, "--server", f"127.0.0.1:{server.port}",
+                       timeout=120)
+            assert done.returncode == 0, done
+            load.wait_acked(200)
+    assert not load.errors
 
 
 def test_a_transaction_finds_the_new_leader_from_a_server_without_a_replica(make_cluster):

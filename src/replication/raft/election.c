@@ -450,10 +450,11 @@ static void on_election_timeout(struct raft *raft)
 /* A replica that is the only voter may become leader without waiting for the election
  * timeout, but only if the configuration that made it the only voter is committed. Until
  * then, the previous leader may still be executing that membership change and serving
- * lease reads. */
+ * lease reads. Even afterwards, that leader's last writes may be waiting for a learner (the
+ * ACK option). So a replica that still has a leader waits for the leader's TimeoutNow. */
 bool raft_may_lead_immediately(const struct raft *raft)
 {
-    return raft_is_sole_voter(raft) && raft_may_campaign(raft) &&
+    return raft->leader.v == 0 && raft_is_sole_voter(raft) && raft_may_campaign(raft) &&
            raft_current_config_index(raft).v <= raft->commit.v;
 }
 

@@ -168,11 +168,30 @@ static void sole_voter_in_uncommitted_config_waits_for_timeout(void **state)
     assert_true(rig.out.wake_at.ns >= rig.now.ns + NS_PER_SEC);
     rig_tick_after(&rig, 10);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
-    /* The configuration commits, which removes leader 2. */
-    rig_recv_append(&rig, 2, 1, 1, 1, NO_ENTRIES, 1);
-    rig_tick_after(&rig, 10);
-    assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
     rig_close(&rig);
+}
+
+static void sole_voter_waits_for_removed_leader(void **state)
+{
+    const struct raft_config alone = rig_voters(1);
+    const struct raft_msg timeout_now = {
+        .kind = RAFT_TIMEOUT_NOW, .from = {2}, .term = {1}, .round = 1};
+    (void)state;
+    for (int is_message_lost = 0; is_message_lost <= 1; is_message_lost++) {
+        struct rig rig;
+        rig_open_voter(&rig, 1, 3);
+        rig_recv_config(&rig, 2, 1, 0, 0, &alone, 0);
+        /* The configuration commits, which removes leader 2. */
+        rig_recv_append(&rig, 2, 1, 1, 1, NO_ENTRIES, 1);
+        rig_tick_after(&rig, 10);
+        assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);
+        if (is_message_lost)
+            rig_tick_after(&rig, 2 * NS_PER_SEC);
+        else
+            rig_recv(&rig, timeout_now);
+        assert_int_equal(rig_info(&rig).role, RAFT_LEADER);
+        rig_close(&rig);
+    }
 }
 
 /* --- the leader --- */
@@ -767,6 +786,7 @@ int main(void)
         cmocka_unit_test(appends_in_one_iteration_share_one_reply),
         cmocka_unit_test(pending_reply_is_not_sent_to_next_leader),
         cmocka_unit_test(sole_voter_in_uncommitted_config_waits_for_timeout),
+        cmocka_unit_test(sole_voter_waits_for_removed_leader),
         cmocka_unit_test(R35_commit_does_not_wait_for_leaders_disk),
         cmocka_unit_test(R36_R110_leader_with_stuck_disk_steps_down),
         cmocka_unit_test(R37_commit_index_is_sent_before_next_heartbeat),

@@ -19,18 +19,6 @@ enum {
     START_DELAY_MS = 5000,
 };
 
-/* The messages that a subscriber has received from one publisher since subscribing. */
-struct receive_progress {
-    /* Sequence number of the next message that the subscriber expects from this
-     * publisher. */
-    uint32_t next_seq;
-    /* The subscriber has received a message from this publisher since subscribing, so the
-     * next message must have exactly the number `next_seq`. The first message may have any
-     * number up to `next_seq`, because a message published before the subscription may still
-     * arrive. */
-    bool has_received;
-};
-
 /* A subscriber or a publisher. */
 struct pubsub_client {
     struct pubsub_clients *all;
@@ -44,7 +32,9 @@ struct pubsub_client {
      * subscriber received from that connection. Used to detect duplicates and
      * reordering. */
     struct hmap last_seq_by_conn;
-    struct receive_progress publishers[PUBLISHERS];
+    /* For each publisher, the number of the next message that must arrive. Messages that were
+     * published before the reply to SUBSCRIBE may arrive too, with gaps. */
+    uint32_t next_seq[PUBLISHERS];
     /* Number of the last message received in the final check, after the faults have
      * ended. */
     uint32_t final_seq;
@@ -85,7 +75,7 @@ static void check_message_order(struct pubsub_client *p, uint32_t publisher, uin
     struct world *w = p->all->world;
     const uint64_t key = (uint64_t)publisher << 32 | conn;
     const uintptr_t last = (uintptr_t)hmap_find(&p->last_seq_by_conn, key);
-    struct receive_progress *progress = &p->publishers[publisher];
+    uint32_t *next_seq = &p->next_seq[publisher];
 
     if (last > n)
         world_fail(w,
@@ -95,11 +85,10 @@ static void check_message_order(struct pubsub_client *p, uint32_t publisher, uin
     /* NOLINT: the map stores pointers, so the number is cast to a pointer that is never
      * dereferenced. */
     hmap_put(&p->last_seq_by_conn, key, (void *)((uintptr_t)n + 1));
-    if (is_fault_free(p->all) &&
-        (progress->has_received ? n != progress->next_seq : n > progress->next_seq))
+    if (is_fault_free(p->all) && n > *next_seq)
         world_fail(w, "subscriber %u missed message %" PRIu32 " of publisher %" PRIu32 " (H2)",
-                   client_index(p), progress->next_seq, publisher);
-    *progress = (struct receive_progress){n + 1, true};
+                   client_index(p), *next_seq, publisher);
+    if (n >= *next_seq) *next_seq = n + 1;
     w->report.marks[MARK_pubsub_messages]++;
 }
 
@@ -141,8 +130,7 @@ static void on_subscriber_reply(struct pubsub_client *p, const struct parsed_rep
      * the client is now subscribed. */
     p->is_subscribed = kind.at[p->uses_pattern] == 's';
     for (uint32_t i = 0; i < PUBLISHERS; i++)
-        p->publishers[i] = (struct receive_progress){p->all->list[SUBSCRIBERS + i].n_published,
-                                                     false};
+        p->next_seq[i] = p->all->list[SUBSCRIBERS + i].n_published;
     p->next_ns = p->all->world->time.now_ns + prng_below(&p->prng, 300 * NS_PER_MS);
 }
 

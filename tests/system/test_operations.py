@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from cluster import run, wait_until
+from cluster import run, slowdown, wait_until
 from load import Workers
 from wire import Closed, Error
 
@@ -66,7 +66,8 @@ class Clients(Workers):
 
 @pytest.fixture(name="four")
 def four_servers(make_cluster):
-    cluster = make_cluster(4)
+    # With ACK all, a write waits for a follower's whole restart.
+    cluster = make_cluster(4, args=["--request-timeout", f"{5 * slowdown()}s"])
     for name, options in KEYSPACES.items():
         assert cluster[0].ask("KEYSPACE", "CREATE", name, *options) == "OK"
     cluster.voters["named"] = 1

@@ -214,7 +214,8 @@ first=$!
     --join member:17001 2>b.log &
 second=$!
 for _ in $(seq 100); do grep -q "joined the cluster" b.log && break; sleep 0.1; done
-kill $first $second
+# ThreadSanitizer can hold back a SIGTERM forever if it arrives while a name lookup starts.
+kill -9 $first $second
 wait
 """
 

@@ -324,10 +324,16 @@ def test_an_alter_is_answered_when_the_replicas_are_there(make_cluster, options)
     cluster.wait_ready()
     leader = cluster.wait_leader("p")
     fill(leader, "p", 50_000)
+
+    def applied(server):
+        rows = cluster.shard_rows(server, "p")
+        return max(r["applied"] for r in rows if r["name"] == server.name)
+    last_write = applied(leader)
     assert leader.ask("KEYSPACE", "ALTER", "p", *options) == "OK"
     assert unsettled(leader, "p") == 0
     leader.kill9()
     for s in cluster.others(leader):
+        wait_until(lambda s=s: applied(s) >= last_write, what="the replica has applied its log")
         assert s.ask("GET", "p:49999") == b"v"
 
 

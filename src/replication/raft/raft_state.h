@@ -605,8 +605,8 @@ bool raft_has_entry_in_epoch(const struct raft *raft);
 void raft_handle_timeout_now(struct raft *raft, const struct raft_msg *msg);
 /* Returns true if this replica is allowed to become a candidate. */
 bool raft_may_campaign(const struct raft *raft);
-/* Returns true if this replica is the only voter of a committed configuration and can
- * become leader without waiting for the election timeout. */
+/* Returns true if this replica is the only voter of a committed configuration, has no
+ * leader, and can become leader without waiting for the election timeout. */
 bool raft_may_lead_immediately(const struct raft *raft);
 
 /* ---- membership.c ---- */

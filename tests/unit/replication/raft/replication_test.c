@@ -165,6 +165,10 @@ static void sole_voter_in_uncommitted_config_waits_for_timeout(void **state)
     (void)state;
     rig_open_voter(&rig, 1, 3);
     rig_recv_config(&rig, 2, 1, 0, 0, &alone, 0);
+    /* A later term makes the leader unknown, so only the missing commit delays the election. */
+    rig_recv(&rig, (struct raft_msg){
+                       .kind = RAFT_VOTE, .flags = RAFT_TRANSFER, .from = {3}, .term = {2}});
+    assert_int_equal(rig_info(&rig).leader.v, 0);
     assert_true(rig.out.wake_at.ns >= rig.now.ns + NS_PER_SEC);
     rig_tick_after(&rig, 10);
     assert_int_equal(rig_info(&rig).role, RAFT_FOLLOWER);

@@ -7,6 +7,7 @@ same names.
 import itertools
 import random
 import struct
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -22,6 +23,7 @@ CONFLICTS = {"crdt": (), "lww": (), "siblings": (),
              "merge": ("SCRIPT", "return table.concat(values, '+')")}
 FLUSH = b"\x06\x00\x00"
 FAR_MS = 2 ** 42
+JOIN_SECONDS = 1  # After this time, a server sends a feed entry even if the entry is not current.
 
 
 def blob(value):
@@ -356,4 +358,5 @@ def test_a_slow_reader_is_current_after_each_request(three, copier):
     for _ in range(2):
         with ThreadPoolExecutor() as pool:
             list(pool.map(load, three))
-        assert "current" in copier.read(0)
+        began = time.monotonic()
+        assert "current" in copier.read(0) or time.monotonic() - began >= JOIN_SECONDS

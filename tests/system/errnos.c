@@ -3,7 +3,8 @@
  * named by ERRNOS_FILE selects the failure and may change while the process runs. That
  * file holds an i32 errno (0 disables failures), 12 bytes for the name of the call, and
  * 48 bytes for a substring of the path. The errno HANGS blocks the call until the errno
- * changes. */
+ * changes. The call "loop-write" selects only the writes of the event loop, and "other-write"
+ * only those of other threads. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -12,6 +13,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/inotify.h>
 #include <sys/mman.h>
 #include <sys/uio.h>
 #include <unistd.h>
@@ -36,6 +38,28 @@ __attribute__((constructor)) static void map_fault_file(void)
     if (at != MAP_FAILED) fault = at;
 }
 
+static int is_selected(const char *call)
+{
+    const char *selected = (const char *)fault->call;
+
+    if (strcmp(selected, call) == 0) return 1;
+    return strcmp(call, "write") == 0 &&
+           strcmp(selected, gettid() == getpid() ? "loop-write" : "other-write") == 0;
+}
+
+/* Sleeps until the errno changes. Polling would use CPU time, so the server would report that its
+ * event loop is busy, which a real disk does not cause. */
+static void wait_until_hang_ends(void)
+{
+    const int watcher = inotify_init1(IN_CLOEXEC);
+    struct inotify_event event;
+
+    if (inotify_add_watch(watcher, getenv("ERRNOS_FILE"), IN_MODIFY) < 0) abort();
+    while (fault->error == HANGS)
+        if (read(watcher, &event, sizeof event) < 0 && errno != EINTR) abort();
+    close(watcher);
+}
+
 static int should_fail(const char *call, int fd)
 {
     char link[32], path[4096] = "";
@@ -44,14 +68,13 @@ static int should_fail(const char *call, int fd)
      * write would look successful. */
     const int error = fault != NULL ? fault->error : 0;
     if (error == 0) return 0;
-    if (strcmp((const char *)fault->call, call) != 0) return 0;
+    if (!is_selected(call)) return 0;
     snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
     if (readlink(link, path, sizeof path - 1) < 0) return 0;
     if (strstr(path, (const char *)fault->path_substring) == NULL) return 0;
     /* The failure may have ended meanwhile, and its cleared substring matches every file. */
     if (fault->error != error) return 0;
-    while (error == HANGS && fault->error == HANGS)
-        usleep(10000);
+    if (error == HANGS) wait_until_hang_ends();
     errno = error;
     return error != HANGS;
 }

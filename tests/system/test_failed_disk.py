@@ -95,7 +95,7 @@ FAULTS = {
     "full-log": (errno.ENOSPC, WAL, "write", "cannot extend", "no free space"),
     "full-store": (errno.ENOSPC, STORE, "write", "cannot write the store", "no free space"),
     "hung-log-sync": (HANGS, WAL, "sync", "disk does not respond", "does not respond"),
-    "hung-log-write": (HANGS, WAL, "write", "disk does not respond", "does not respond"),
+    "hung-log-write": (HANGS, WAL, "other-write", "disk does not respond", "does not respond"),
     "hung-store": (HANGS, STORE, "sync", "disk does not respond", "does not respond"),
 }
 
@@ -131,6 +131,35 @@ def test_one_failed_disk_stops_nothing(make_cluster, library, fault):
         disks[0].order(0)
         wait_until(lambda: all(map(check_everything_works, connections)) and
                    led_by(failed, cluster), 60)
+    for keyspace in KEYSPACES:
+        cluster.wait_equal_digests(keyspace)
+
+
+@pytest.mark.long
+def test_the_others_continue_while_a_log_write_blocks_the_event_loop(make_cluster, library):
+    """The event loop performs small log writes itself, if they need no sync."""
+    cluster, disks = start(make_cluster, library, 4, KEYSPACES, ["--busy-timeout", "300s"])
+    cluster.wait_ready()
+    failed = cluster[0]
+    wait_until(lambda: {"(meta)", "raft"} <= led_by(failed, cluster))
+
+    def is_blocked():
+        try:
+            with failed.conn(timeout=3) as c:
+                c("SET", f"multi:{next(numbers)}", 1)
+        except TimeoutError:
+            return True
+        return False
+    disks[0].order(HANGS, WAL, "loop-write")
+    wait_until(is_blocked)
+    for server in cluster.others(failed):
+        with server.conn() as c:
+            wait_until(lambda: check_everything_works(c), 30)
+    assert is_blocked()
+
+    disks[0].order(0)
+    with failed.conn() as c:
+        wait_until(lambda: check_everything_works(c), 30)
     for keyspace in KEYSPACES:
         cluster.wait_equal_digests(keyspace)
 

@@ -11,7 +11,7 @@ from cluster import RETRYABLE, wait_until
 from wire import encode
 
 IDLE_SHARE = 0.05  # of a core: 0.02 is promised, the rest is for a busy machine
-SHARD_BYTES = 10_000  # of an idle one, on each server that has a replica
+SHARD_BYTES = 11_500  # The memory of an idle replica. The first scrub adds about 1,000 of these.
 BUFFER_BYTES = 1 << 20  # Connection buffers grow once, whatever the number of shards.
 
 

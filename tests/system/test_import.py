@@ -84,7 +84,7 @@ def redis(shared_redis):
 
 
 def saved(redis, *commands):
-    with redis.conn() as c:
+    with redis.conn(timeout=120) as c:  # One script may build a very large collection.
         run_all(c, commands)
     return redis.save()
 

@@ -276,12 +276,22 @@ def test_blocked_clients_and_lock_waiters_follow_their_keys(three, space):
         assert len(tokens) == len(waiters) and min(tokens) > first
 
 
+def stays_cached(cache, key):
+    """Reads the key. The start of tracking, or late metadata, may invalidate the whole cache."""
+    cache.send("GET", key)
+    cache.send("PING")
+    messages = list(iter(cache.read, "PONG"))
+    assert b"1" in messages
+    return messages == [b"1"]
+
+
 def test_only_writes_of_clients_cause_events_and_caches_are_invalidated(three, space):
     key = f"{space}:a"
     assert three[0].ask("SET", key, 1) == "OK"
     with three[1].conn() as subscriber, three[2].conn(resp=3) as cache:
         assert subscriber("PSUBSCRIBE", f"__keyspace@0__:{space}:*")[2] == 1
-        assert cache.pipeline([("CLIENT", "TRACKING", "ON"), ("GET", key)]) == ["OK", b"1"]
+        assert cache("CLIENT", "TRACKING", "ON") == "OK"
+        wait_until(lambda: stays_cached(cache, key))
         reshard(three, space, 2)
         assert cache.read() == [b"invalidate", None]
 

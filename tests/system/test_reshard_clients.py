@@ -291,7 +291,7 @@ def test_only_writes_of_clients_cause_events_and_caches_are_invalidated(three, s
     with three[1].conn() as subscriber, three[2].conn(resp=3) as cache:
         assert subscriber("PSUBSCRIBE", f"__keyspace@0__:{space}:*")[2] == 1
         assert cache("CLIENT", "TRACKING", "ON") == "OK"
-        wait_until(lambda: stays_cached(cache, key))
+        assert any(stays_cached(cache, key) for _ in range(100))
         reshard(three, space, 2)
         assert cache.read() == [b"invalidate", None]
 

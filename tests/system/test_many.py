@@ -11,7 +11,7 @@ from cluster import RETRYABLE, wait_until
 from wire import encode
 
 IDLE_SHARE = 0.05  # of a core: 0.02 is promised, the rest is for a busy machine
-SHARD_BYTES = 11_500  # The memory of an idle replica. The first scrub adds about 1,000 of these.
+SHARD_BYTES = 11_500  # An idle replica's memory, including about 1,000 bytes from the first scrub.
 BUFFER_BYTES = 1 << 20  # Connection buffers grow once, whatever the number of shards.
 
 

@@ -277,7 +277,10 @@ def test_blocked_clients_and_lock_waiters_follow_their_keys(three, space):
 
 
 def stays_cached(cache, key):
-    """Reads the key. The start of tracking, or late metadata, may invalidate the whole cache."""
+    """Reads the key, and returns whether no invalidation came with the reply.
+
+    The start of tracking, or a change of the metadata, may invalidate the whole cache.
+    """
     cache.send("GET", key)
     cache.send("PING")
     messages = list(iter(cache.read, "PONG"))

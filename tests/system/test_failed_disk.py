@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from cluster import Server, run, wait_until
+from cluster import RETRYABLE, Server, run, wait_until
 from preload import build_preload
 from test_errnos import Refusals
 from test_full import fill_up, reports_full_disk, small_disk  # noqa: F401 (a fixture)
@@ -70,16 +70,36 @@ def fill_stores(servers, disks, keyspace):
             wait_until(lambda s=server: has_failed(s), 30, f"{server.name} is full", 0.25)
 
 
+def expect(reply, expected, keyspace):
+    """Checks a reply. `wait_until` retries after an error of a failover, but not a wrong reply."""
+    is_temporary = isinstance(reply, Error) and reply.code in (*RETRYABLE, "UNCERTAIN", "FULL")
+    assert not is_temporary, (keyspace, reply)
+    if reply != expected:
+        pytest.fail(f"keyspace {keyspace} replied {reply!r} instead of {expected!r}")
+
+
 def check_everything_works(c):
     n = next(numbers)
     for keyspace in KEYSPACES:
         for i in range(8):
-            assert c("SET", f"{keyspace}:{n}:{i}", n) == "OK", keyspace
-            assert c("GET", f"{keyspace}:{n}:{i}") == b"%d" % n, keyspace
-    assert c.transaction(*[("SET", f"raft:{n}:{i}", 1) for i in range(8)]) == ["OK"] * 8
+            expect(c("SET", f"{keyspace}:{n}:{i}", n), "OK", keyspace)
+            expect(c("GET", f"{keyspace}:{n}:{i}"), b"%d" % n, keyspace)
+    expect(c.transaction(*[("SET", f"raft:{n}:{i}", 1) for i in range(8)]), ["OK"] * 8, "raft")
     assert not isinstance(c("LOCK", "ACQUIRE", f"raft:lock{n}", 10000), Error)
     assert c("SERVER", "ACTIVATE", "s2") == "OK"
     return True
+
+
+def check_feed_and_backup(server, backup):
+    address = ("--server", f"127.0.0.1:{server.port}")
+    for keyspace in KEYSPACES:
+        key = f"{keyspace}:latest"
+        assert server.ask("SET", key, 1) == "OK"
+        done = run("feed", "--once", *address, keyspace)
+        assert done.returncode == 0 and key in done.stdout, (keyspace, done.stderr)
+    for options in (address, ["--verify"]):
+        done = run("backup", *options, backup, timeout=120)
+        assert done.returncode == 0, done
 
 
 def provoke(server, cluster, reported):
@@ -136,7 +156,7 @@ def test_one_failed_disk_stops_nothing(make_cluster, library, fault):
 
 
 @pytest.mark.long
-def test_the_others_continue_while_a_log_write_blocks_the_event_loop(make_cluster, library):
+def test_the_others_continue_while_a_write_blocks_the_event_loop(make_cluster, library, tmp_path):
     """The event loop performs small log writes itself, if they need no sync."""
     cluster, disks = start(make_cluster, library, 4, KEYSPACES, ["--busy-timeout", "300s"])
     cluster.wait_ready()
@@ -155,6 +175,9 @@ def test_the_others_continue_while_a_log_write_blocks_the_event_loop(make_cluste
     for server in cluster.others(failed):
         with server.conn() as c:
             wait_until(lambda: check_everything_works(c), 30)
+    check_feed_and_backup(cluster[1], tmp_path / "backup")
+    status = run("status", "--server", f"127.0.0.1:{cluster[1].port}").stdout
+    assert f"server {failed.name} is unreachable" in status
     assert is_blocked()
 
     disks[0].order(0)

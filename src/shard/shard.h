@@ -491,7 +491,7 @@ MUST_USE enum shard_refusal shard_check_can_write(const struct shard *s,
  *
  * A request that is refused with SHARD_KEYS_LOCKED waits until shard_next_wakeup() returns its
  * ticket. The shard itself queues these requests, per key. The caller must therefore call
- * shard_cancel_key_wait() when such a request ends. */
+ * shard_cancel_key_wait() when such a request ends, or begins to wait for a client. */
 struct shard_lock_wait {
     /* Hash of the awaited lock's name. A collision only causes a needless retry. */
     uint64_t wakeup_id;
@@ -510,9 +510,9 @@ struct shard_lock_wait shard_last_lock_wait(const struct shard *s);
  * there is none. Call this in each event loop iteration until it returns false. */
 MUST_USE bool shard_next_wakeup(struct shard *s, uint64_t *wakeup_id);
 /* Removes the request with this shard_request.ticket from the queues for keys that
- * transactions have locked, so that later requests can proceed. Unknown tickets are
- * ignored. */
-void shard_cancel_key_wait(struct shard *s, uint64_t ticket);
+ * transactions have locked, so that later requests can proceed. Returns false if the request was in
+ * no such queue. */
+bool shard_cancel_key_wait(struct shard *s, uint64_t ticket);
 /* Returns the WAIT argument of a LOCK ACQUIRE command in ms, or 0 for other commands. */
 uint64_t shard_lock_wait_ms(const struct command *command, const struct bytes *args,
                             uint32_t n_args);

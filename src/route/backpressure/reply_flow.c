@@ -50,6 +50,7 @@ static void await_reply_space(struct server *s, struct request *r)
 
     c->awaits_space = c->is_backpressured = true;
     if (r->queue != NULL) r->queue->paused_at = s->now;
+    request_cancel_key_wait(s, r);
 }
 
 bool reply_flow_extend_deadline(const struct server *s, struct request *r)

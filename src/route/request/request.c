@@ -232,6 +232,7 @@ static void wait_for_resource(struct server *s, const struct group_state *gs, st
 {
     const struct shard_lock_wait parking = shard_last_lock_wait(gs->shard);
 
+    request_cancel_key_wait(s, r);
     r->wait.resource = parking.wakeup_id;
     /* Keep the request's place in line even if an earlier request of the client is deferred
      * (reply_flow.h). */

@@ -236,15 +236,19 @@ void request_queue_clear_in_flight(struct server *s, struct request *r, bool is_
         reroute_retry_client(s, queue->client_ctx);
 }
 
-void request_queue_remove(struct server *s, struct request *r)
+void request_cancel_key_wait(struct server *s, const struct request *r)
 {
     struct group_state *gs = r->wait.hit_key_lock ? server_group_state_ensure(s, r->group) : NULL;
+
+    if (gs != NULL && gs->shard != NULL && shard_cancel_key_wait(gs->shard, r->serial))
+        group_state_mark_dirty(s, gs);
+}
+
+void request_queue_remove(struct server *s, struct request *r)
+{
     struct request_queue *queue = r->queue;
 
-    if (gs != NULL && gs->shard != NULL) {
-        shard_cancel_key_wait(gs->shard, r->serial);
-        group_state_mark_dirty(s, gs);
-    }
+    request_cancel_key_wait(s, r);
     if (queue == NULL) return;
 
     if (queue->first_waiting == r) advance_first_waiting(s, queue);

@@ -202,11 +202,11 @@ static void waiter_free(struct shard *s, struct key_waiter *w)
     mem_free(s->config.mem, w, sizeof *w + w->n_keys * sizeof *w->nodes);
 }
 
-void shard_cancel_key_wait(struct shard *s, uint64_t ticket)
+bool shard_cancel_key_wait(struct shard *s, uint64_t ticket)
 {
     struct key_waiter *w = s->txns == NULL ? NULL : hmap_remove(&s->txns->waiters, ticket);
 
-    if (w == NULL) return;
+    if (w == NULL) return false;
     s->txns->n_plain_waiters -= !w->is_txn;
     for (uint32_t i = 0; i < w->n_keys; i++)
         key_queue_remove(s->txns, &w->nodes[i]);
@@ -217,6 +217,7 @@ void shard_cancel_key_wait(struct shard *s, uint64_t ticket)
             wake_key_queue(s, w->nodes[i].claim);
     }
     waiter_free(s, w);
+    return true;
 }
 
 /* ---- PREPARED and DONE records in memory ---- */
@@ -546,7 +547,7 @@ static bool queue_for_claim(struct shard *s, uint64_t claim)
     if (s->leader_term.v == 0 || q->ticket == 0) return true;
     struct buf claims = buf_new(s->config.mem);
     buf_put_u64(&claims, claim);
-    shard_cancel_key_wait(s, q->ticket);
+    (void)shard_cancel_key_wait(s, q->ticket);
     waiter_enqueue(s, waiter_new(s, q, &claims));
     return true;
 }

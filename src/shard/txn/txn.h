@@ -23,6 +23,7 @@
  *      term that it names.
  *  C3  A request that waits for claims is not overtaken by later transactions that need
  *      the same keys. The holder of a reservation (reservation.h) has already waited.
+ *      A request loses its place when it waits for a fenced lock or for space for its reply.
  *  C4  A shard that its own record does not list commits only after the coordinator or
  *      the hub has done so.
  *  C5  All shards log the same commit time, the latest of their prepare times. Votes, decisions

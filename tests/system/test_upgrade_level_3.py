@@ -48,7 +48,10 @@ class Collections:
                         ("ZADD", f"{k}:zset", n, n), ("RPUSH", f"{k}:list", n),
                         ("PFADD", f"{k}:hll", n), ("SETBIT", f"{k}:bits", n, 1),
                         ("APPEND", f"{k}:text", f"{n},"), ("WAIT", 2, 20000)])
-                    assert not [r for r in replies if isinstance(r, Error)], replies
+                    if server.binary != SENNIT and str(replies[-1]).startswith("UNCERTAIN"):
+                        # The old release does not continue WAIT after a leadership transfer.
+                        replies[-1] = c("WAIT", 2, 20000)
+                    assert not [r for r in replies if isinstance(r, Error)], str(replies)
                     assert replies[-1] == 2
         # WAIT counts followers that have a write in their log. Reads need it to be applied.
         self.cluster.wait_equal_digests("primary")

@@ -491,7 +491,7 @@ MUST_USE enum shard_refusal shard_check_can_write(const struct shard *s,
  *
  * A request that is refused with SHARD_KEYS_LOCKED waits until shard_next_wakeup() returns its
  * ticket. The shard itself queues these requests, per key. The caller must therefore call
- * shard_cancel_key_wait() when such a request ends, or begins to wait for a client. */
+ * shard_cancel_key_wait() when such a request ends, or waits for a fenced lock or reply memory. */
 struct shard_lock_wait {
     /* Hash of the awaited lock's name. A collision only causes a needless retry. */
     uint64_t wakeup_id;

@@ -136,8 +136,8 @@ void request_queue_clear_in_flight(struct server *s, struct request *r, bool is_
 /* Removes `r` from its queue, and frees the queue if that is now empty. */
 void request_queue_remove(struct server *s, struct request *r);
 /* Gives up the place of `r` among the requests that wait for a transaction's keys. Later
- * transactions cannot overtake such a request, so call this before `r` waits for a client, which
- * can take any time. */
+ * transactions cannot overtake such a request, so call this before a wait that a client controls:
+ * for the release of a fenced lock, or until earlier replies have been read. */
 void request_cancel_key_wait(struct server *s, const struct request *r);
 /* Records that `r` has been or may have been executed. Earlier requests of the same queue
  * are then no longer retried, because they could see the effects of `r` (rule L3 at the

@@ -19,6 +19,7 @@
 #include <stddef.h>
 #include <stdio.h>
 
+#include "base/minmax.h"
 #include "client/admin_tunnel.h"
 #include "client/audit_client.h"
 #include "client/auth.h"
@@ -476,6 +477,17 @@ static size_t next_read_bytes(const struct client *c)
     return have > RESERVE_ALL_BYTES_MAX && have < missing ? have : RESERVE_ALL_BYTES_MAX;
 }
 
+/* Returns the most bytes that the next read may add to the client's buffered input. The host
+ * repeats a full read many times before it learns of a pause, so the buffer would grow
+ * geometrically if each read could fill it. Only a large, incomplete command needs that growth. */
+static size_t read_limit_bytes(const struct client *c)
+{
+    const size_t have = unparsed_bytes(c);
+    const bool has_backlog = have >= RECEIVE_BYTES && have >= c->next_command_bytes;
+
+    return has_backlog ? READ_MIN_BYTES : max_u64(RECEIVE_BYTES, c->next_command_bytes);
+}
+
 uint8_t *server_get_client_read_buffer(struct server *s, struct conn_id conn, size_t *capacity)
 {
     struct client *c = client_find(s, conn);
@@ -496,7 +508,9 @@ uint8_t *server_get_client_read_buffer(struct server *s, struct conn_id conn, si
         c->input_offset = 0;
     }
     buf_reserve(&c->input, more);
-    *capacity = waits || !c->client_ctx.authenticated ? more : c->input.cap - c->input.len;
+    *capacity = waits || !c->client_ctx.authenticated
+                    ? more
+                    : min_u64(c->input.cap - c->input.len, read_limit_bytes(c));
     return c->input.at + c->input.len;
 }
 

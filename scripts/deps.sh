@@ -20,7 +20,7 @@ test_packages=(
     clang clang-tidy clang-format libclang-rt-14-dev lld valgrind
     redis-server
     python3 python3-pytest python3-pytest-xdist python3-redis python3-django-redis
-    python3-celery python3-rq python3-cryptography openssl
+    python3-celery python3-rq python3-cryptography openssl zstd
     flake8 mypy python3-typeshed # typeshed has the type stubs for python3-redis.
     nodejs npm php-cli php-redis php-predis ruby ruby-redis
     iproute2 iptables procps btrfs-progs

@@ -4,7 +4,6 @@ import itertools
 import json
 import os
 import random
-import shutil
 import ssl
 import subprocess
 import threading
@@ -70,10 +69,10 @@ def test_backups_are_compressed_unless_asked_otherwise(source, target, tmp_path)
     assert sorted(os.listdir(tmp_path / "new")) == sorted(os.listdir(tmp_path / "old"))
     assert (tmp_path / "new/manifest").read_text().startswith("sennit-backup 4\n")
     assert (tmp_path / "old/manifest").read_text().startswith("sennit-backup 1\n")
-    new, old = shard_file(tmp_path / "new"), shard_file(tmp_path / "old")
+    old = shard_file(tmp_path / "old")
+    new = tmp_path / "new" / os.path.basename(old)
     assert os.path.getsize(new) * 5 < os.path.getsize(old)
-    if shutil.which("zstd"):
-        assert len(subprocess.check_output(["zstd", "-dc", new])) == os.path.getsize(old)
+    assert len(subprocess.check_output(["zstd", "-dc", new])) == os.path.getsize(old)
     good(restore(target, tmp_path / "old"))
     assert json.loads(good(restore(target, tmp_path / "new", "--continue", "--json")).stdout)[
         "already_present"] == 500

@@ -148,6 +148,7 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(evict_untracked, evict_bugs.untracked),
     SETS(evict_everywhere, evict_bugs.everywhere),
     SETS(evict_never_alone, evict_bugs.never_alone),
+    SETS(evict_starves, evict_bugs.starves),
     SETS(evict_like_del, evict_bugs.like_del),
     SETS(lock_unlogged, lock_bugs.renewal_unlogged),
     SETS(lock_unproved, lock_bugs.skips_leader_check),

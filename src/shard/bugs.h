@@ -140,7 +140,7 @@ struct time_bugs {
 struct evict_bugs {
     bool on_follower, unlogged, pages_uncounted, rollback_counted, claimed, without_ttl;
     bool ignores_staged, ignores_dead, never_waits, untracked;
-    bool everywhere, never_alone, like_del; /* MODE multi. */
+    bool everywhere, never_alone, starves, like_del; /* MODE multi. */
 };
 
 /* Deliberate resharding bugs for the simulator. context/mutant.def describes each one

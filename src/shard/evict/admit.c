@@ -89,5 +89,10 @@ bool admit_on_iteration(struct shard *s)
 
 struct instant shard_evicting_since(const struct shard *s)
 {
-    return s->evict.state != NULL ? s->evict.state->writes_wait_since : (struct instant){0};
+    const struct eviction *ev = s->evict.state;
+
+    if (ev == NULL || ev->writes_wait_since.ns == 0 || ev->evictor.defers)
+        return (struct instant){0};
+    return ev->writes_wait_since.ns > ev->evictor.deferred_until.ns ? ev->writes_wait_since
+                                                                    : ev->evictor.deferred_until;
 }

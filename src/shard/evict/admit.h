@@ -12,7 +12,8 @@
 
 #include "shard/shard.h"
 
-/* Returns since when writes have had to wait for eviction, or 0 if they need not wait. */
+/* Returns since when writes have had to wait for this replica to evict, or 0. A wait for another
+ * MODE multi replica does not count, because this replica can still take over (evictor.h). */
 struct instant shard_evicting_since(const struct shard *s);
 
 /* ---- for use within src/shard ---- */

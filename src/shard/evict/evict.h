@@ -41,7 +41,7 @@ struct eviction {
     /* If the last search showed that the policy may evict no key: the last log index at
      * that time. Any later entry may change that result. Otherwise 0. */
     struct log_index exhausted_index;
-    struct instant writes_wait_since; /* See shard_evicting_since(). */
+    struct instant writes_wait_since; /* Since when writes have waited for eviction, or 0. */
     /* For the deliberate bug evict_bugs.ignores_staged: the bytes that were evicted up to
      * the uncommitted entry `hidden_index`. */
     uint64_t hidden_bytes;

@@ -12,7 +12,7 @@
 enum {
     PATIENCE_MS = 600,
     PATIENCE_ROUND_TRIPS = 2,
-    RANK_MAX = 3, /* A longer wait would make writes fail with OOM before the takeover. */
+    RANK_MAX = 3, /* Limits the wait for a takeover in a shard with many replicas. */
 };
 
 static uint64_t patience_ns(const struct shard *s)
@@ -50,6 +50,27 @@ static bool is_connected_to(const struct shard *s, struct server_id id)
     return false;
 }
 
+/* Applies V4. Returns whether writes have waited for too long and the data is not shrinking. */
+static bool update_starvation(struct shard *s, bool writes_wait)
+{
+    struct evictor_starvation *x = &s->evict.state->evictor.starvation;
+    const uint64_t bytes = s->evict.state->size.bytes;
+
+    if (!writes_wait || MUTATED(s->config.evict_bugs.starves)) {
+        *x = (struct evictor_starvation){0};
+        return false;
+    }
+    if (s->now.ns >= x->sample_at.ns) {
+        x->sample_at.ns = s->now.ns + patience_ns(s);
+        x->older_bytes = x->newer_bytes;
+        x->newer_bytes = bytes;
+        x->n_samples++;
+    }
+    /* The newer sample may be so recent that no eviction could have arrived since. */
+    x->is_starved |= x->n_samples > RANK_MAX && bytes >= x->older_bytes;
+    return x->is_starved;
+}
+
 struct instant evictor_update(struct shard *s)
 {
     struct evictor *v = &s->evict.state->evictor;
@@ -57,25 +78,29 @@ struct instant evictor_update(struct shard *s)
     const bool is_recent = v->last_from.v != 0 && s->now.ns < recent_until.ns;
     const bool defers_indirectly = is_recent && v->was_indirect;
     const uint32_t rank = count_lower_peers(s, &v->expected) + defers_indirectly;
+    const bool writes_wait = rank > 0 && admit_check_growth(s) == SHARD_EVICTING;
 
     if (is_recent && is_connected_to(s, v->last_from)) v->expected = v->last_from;
-    if (rank == 0 || admit_check_growth(s) != SHARD_EVICTING)
+    if (!writes_wait)
         v->waiting_since.ns = 0;
     else if (v->waiting_since.ns == 0)
         v->waiting_since = s->now;
     const struct instant takeover_at = {v->waiting_since.ns +
                                         (rank < RANK_MAX ? rank : RANK_MAX) * patience_ns(s)};
-    if (v->waiting_since.ns != 0 && s->now.ns >= takeover_at.ns)
+    if (update_starvation(s, writes_wait) || (writes_wait && s->now.ns >= takeover_at.ns))
         v->has_taken_over = !MUTATED(s->config.evict_bugs.never_alone);
     if (rank == 0) v->has_taken_over = false;
 
     const bool defers = rank > 0 && !v->has_taken_over;
     if (defers && !v->defers) orders_reset(s);
+    if (!defers && v->defers) v->deferred_until = s->now;
     v->defers = defers;
     if (!defers) return (struct instant){0};
-    if (defers_indirectly) return recent_until;
-    return v->waiting_since.ns != 0 && s->now.ns < takeover_at.ns ? takeover_at
-                                                                  : (struct instant){0};
+    struct instant wake = writes_wait && s->now.ns < takeover_at.ns ? takeover_at
+                                                                    : (struct instant){0};
+    if (defers_indirectly) wake = recent_until;
+    const struct instant sample_at = v->starvation.sample_at;
+    return s->now.ns < sample_at.ns && sample_at.ns < wake.ns ? sample_at : wake;
 }
 
 void evictor_on_remote_effect(struct shard *s, struct server_id from, const struct effect *e)

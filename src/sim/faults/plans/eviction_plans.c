@@ -88,6 +88,16 @@ static const struct plan plans[] = {
         .n_marks = 3,
     },
     {
+        .name = "evict-multi-oneway",
+        .about = "a MODE multi replica receives evictions, but cannot send its writes",
+        .machines = 3, .regions = "abc", .link = {.rtt_ms = 100}, .shards = 1, .faults_ms = 8000,
+        .workload = &workload_multi_eviction,
+        .net_min_us = 100, .net_max_us = 6000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {{FAULT_PARTITION_ONEWAY, 1, 2, 6000, 9000, 0, 0}},
+        .marks = {MARK_evictions, MARK_links_cut},
+        .n_marks = 2,
+    },
+    {
         .name = "evict-memory",
         .about = "shards without MAXMEMORY share a part of each server's memory",
         .machines = 3, .shards = 1, .faults_ms = 3000, .workload = &workload_shared_eviction,

@@ -7,9 +7,11 @@
  *   ME2  No write fails with OOM, not even at a partitioned replica.
  *   ME3  All replicas finally have every acknowledged pin.
  *   ME4  Without faults, only one server evicts, and the replicas end close below the limit.
- *        Others may take over if slow checkpoints have made a server stop accepting entries. */
+ *        Others may take over if slow checkpoints have made a server stop accepting entries, or if
+ *        the writes to several shards wait for their allowances from a distant server.
+ *   ME5  Writes wait for eviction for at most WAIT_MS_MAX and four round trips. */
 #include "context/context.h"
-#include "shard/evict/limit.h"
+#include "shard/evict/evict.h"
 #include "shard/keyspace_error.h"
 #include "shard/multi/site.h"
 #include "shard/shard_state.h"
@@ -26,6 +28,7 @@ enum {
     FINAL_KEYS = 300, /* The keys that are written after the faults. */
     RECOUNT_INTERVAL_ITERATIONS = 32,
     SETTLE_MS = 4000,
+    WAIT_MS_MAX = 4000,
 };
 
 enum phase { PHASE_FAULTS, PHASE_SETTLE, PHASE_WRITE, PHASE_CHECK };
@@ -54,6 +57,11 @@ struct cache_run {
 static bool is_hash(uint32_t key)
 {
     return key % 16 == 0;
+}
+
+static int shard_count(const struct world *w)
+{
+    return 1 + (int)(w->seed % 3);
 }
 
 /* ---- the replicas ---- */
@@ -96,6 +104,16 @@ static void check_size(struct world *w, const struct machine *m, struct shard *s
                    (unsigned)size.bytes, (unsigned)t.key_bytes, (unsigned)t.page_bytes);
 }
 
+static void check_wait(struct world *w, const struct machine *m, const struct shard *s)
+{
+    if (s->evict.state == NULL || s->evict.state->writes_wait_since.ns == 0) return;
+    const uint64_t waited_ns = s->now.ns - s->evict.state->writes_wait_since.ns;
+
+    if (waited_ns > WAIT_MS_MAX * NS_PER_MS + 4 * distance_rtt_ns(w))
+        world_fail(w, "writes at %s have waited %u ms for eviction (ME5)", m->name,
+                   (unsigned)(waited_ns / NS_PER_MS));
+}
+
 static void inspect_server(struct workload_run *run, const struct machine *m)
 {
     struct cache_server *server = &((struct cache_run *)run->state)->servers[m->index];
@@ -108,6 +126,7 @@ static void inspect_server(struct workload_run *run, const struct machine *m)
     for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;) {
         if (k == NULL || keyspace_of_group(meta, shard_group(s)) != k) continue;
         if (recounts) check_size(run->world, m, s);
+        check_wait(run->world, m, s);
         server->bytes += shard_data_size(s).bytes;
         server->was_throttled |= ((struct cache_run *)run->state)->phase > PHASE_SETTLE &&
                                  !site_budget_has_space(s);
@@ -118,7 +137,7 @@ static void inspect_server(struct workload_run *run, const struct machine *m)
 static void check_final_state(struct world *w, const struct cache_run *r)
 {
     uint32_t n_evictors = 0;
-    bool may_take_over = false;
+    bool may_take_over = shard_count(w) > 1 && distance_rtt_ns(w) > 0;
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct cache_server *server = &r->servers[i];
@@ -175,13 +194,10 @@ static void send_random_request(struct workload_client *client, struct cache_run
 
 static void advance_phase(struct workload_run *run, struct cache_run *r)
 {
-    if (r->phase == PHASE_SETTLE) {
-        for (uint32_t i = 0; i < PLAN_MACHINES_MAX; i++)
-            r->servers[i].evicted_before = r->servers[i].evicted;
+    if (r->phase == PHASE_SETTLE)
         r->final_keys_end = r->n_keys + FINAL_KEYS;
-    } else {
+    else
         r->phase_ns = run->world->time.now_ns + SETTLE_MS * NS_PER_MS;
-    }
     r->phase++;
 }
 
@@ -191,6 +207,10 @@ static void send_final_request(struct workload_client *client, struct cache_run 
 
     if (client->run->world->time.now_ns < r->phase_ns || c->is_finished) return;
     if (r->phase == PHASE_WRITE && r->n_keys < r->final_keys_end) {
+        /* A takeover outlasts the faults until the replica with the lowest id has evicted again. */
+        if (r->final_keys_end - r->n_keys == FINAL_KEYS / 2)
+            for (uint32_t i = 0; i < PLAN_MACHINES_MAX; i++)
+                r->servers[i].evicted_before = r->servers[i].evicted;
         send_new_key(client, r->n_keys++);
     } else if (r->phase != PHASE_CHECK) {
         if (!workload_has_pending_requests(client->run)) advance_phase(client->run, r);
@@ -218,7 +238,8 @@ static void send_next_request(struct workload_client *client)
         workload_send(client,
                       "KEYSPACE CREATE m MODE multi CONFLICT %s EVICT volatile-%s SHARDS %d "
                       "MAXMEMORY %d",
-                      conflicts[seed % 4], policies[seed % 5], 1 + (int)(seed % 3), LIMIT_BYTES);
+                      conflicts[seed % 4], policies[seed % 5], shard_count(client->run->world),
+                      LIMIT_BYTES);
 }
 
 static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Eviction in MODE multi: one replica evicts, and each side of a partition has its own."""
+import itertools
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 from cluster import Cluster, wait_until
@@ -86,6 +89,22 @@ def test_an_eviction_loses_against_a_concurrent_write(cluster, conflict):
         assert server.ask("GET", keys[0]) == b"new"
         assert server.ask("HKEYS", keys[1]) == [b"new"]
         assert server.ask("EXISTS", keys[2]) == 0
+
+
+def test_a_replica_evicts_the_excess_that_the_evictor_cannot_see():
+    with Cluster(2, partitions=True) as pair, ThreadPoolExecutor(1) as pool:
+        evictor, other = pair
+        create(pair, "unseen", "MAXMEMORY", LIMIT, "EVICT", "random", "SHARDS", 1)
+        fill(evictor, "unseen:old-", 250)
+        settle(pair, "unseen")
+        pair.isolate(other, inbound=False)
+        writes = pool.submit(fill, other, "unseen:waiting-", 40)
+        for n in itertools.takewhile(lambda _: not writes.done(), itertools.count()):
+            assert evictor.ask("SET", f"unseen:new-{n}", VALUE) == "OK"
+            let_time_pass([evictor])
+        writes.result()
+        pair.heal()
+        settle(pair, "unseen")
 
 
 def test_without_a_policy_every_replica_refuses_writes(cluster):

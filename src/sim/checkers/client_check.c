@@ -110,11 +110,14 @@ struct rollback_origin {
 static bool find_in_rollback(const struct world *w, struct bytes value, struct rollback_origin *out)
 {
     const struct bytes all = buf_bytes(&w->rollback_lines);
+    char text[ABBREVIATION_BYTES];
 
-    for (size_t i = 0; value.len > 0 && i + value.len + 2 <= all.len; i++) {
-        if (all.at[i] != '"' || all.at[i + 1 + value.len] != '"' ||
-            memcmp(all.at + i + 1, value.at, value.len) != 0)
-            continue;
+    for (size_t i = 0, end = 0; value.len > 0 && i < all.len; i = end) {
+        const uint8_t *quote = memchr(all.at + i + 1, '"', all.len - i - 1);
+        if (quote == NULL) break;
+        end = (size_t)(quote - all.at);
+        const struct bytes quoted = {all.at + i + 1, end - i - 1};
+        if (!bytes_equal(history_abbreviate_value(quoted, text), value)) continue;
         out->group.v = (uint32_t)parse_json_number_before(all, i, "\"shard\":");
         out->epoch = (uint32_t)parse_json_number_before(all, i, "\"epoch\":");
         return true;

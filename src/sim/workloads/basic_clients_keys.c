@@ -88,15 +88,20 @@ uint32_t history_invoke_op(struct basic_clients *cs, struct test_object *o,
 
 /* ---- requests ---- */
 
+struct bytes history_abbreviate_value(struct bytes value, char text[ABBREVIATION_BYTES])
+{
+    if (value.len <= LARGE_VALUE_BYTES) return value;
+    snprintf(text, ABBREVIATION_BYTES, "%zu bytes, %016" PRIx64, value.len, hash64(value));
+    return bytes_of_str(text);
+}
+
 /* Returns the id that stands for the value `b` in recorded operations. Equal values get
- * equal ids. For a large value, only the length and a hash are stored. */
+ * equal ids. */
 static uint32_t intern_value(struct basic_clients *cs, struct bytes b)
 {
-    char text[64];
+    char text[ABBREVIATION_BYTES];
 
-    if (b.len <= LARGE_VALUE_BYTES) return linear_intern_value(&cs->values, b);
-    snprintf(text, sizeof text, "%zu bytes, %016" PRIx64, b.len, hash64(b));
-    return linear_intern_value(&cs->values, bytes_of_str(text));
+    return linear_intern_value(&cs->values, history_abbreviate_value(b, text));
 }
 
 static void put_unique_value(struct basic_client *c, struct buf *out)

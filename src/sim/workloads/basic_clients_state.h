@@ -15,6 +15,7 @@ enum {
     OPERATOR_COMMAND_BYTES_MAX = 160,
     N_PROBE_WRITES = 16,
     LARGE_VALUE_BYTES = 200, /* A value longer than this is recorded only by length and hash. */
+    ABBREVIATION_BYTES = 64,
     INITIAL_BALANCE = 100,
 };
 
@@ -162,6 +163,9 @@ void basic_client_connect(struct basic_client *c, uint32_t target);
 
 /* ---- basic_clients_keys.c ---- */
 
+/* Returns `value` as operations record it. For a large value, that is its length and its hash,
+ * which are written to `text`. */
+struct bytes history_abbreviate_value(struct bytes value, char text[ABBREVIATION_BYTES]);
 /* Appends `op` to the recorded operations of object `o`, with the current time as the
  * start time. Returns the index of the new operation in o->ops. */
 uint32_t history_invoke_op(struct basic_clients *cs, struct test_object *o,

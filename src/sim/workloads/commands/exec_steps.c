@@ -105,7 +105,8 @@ struct client_model {
     uint32_t selected_on_conn;
     enum watch_state watch;
     uint32_t watched_key;
-    int64_t name; /* The connection's name: 0 for none, and -1 if unknown. */
+    int64_t name;    /* The connection's name: 0 for none, and -1 if unknown. */
+    bool must_abort; /* The server has refused to queue a command of the pending transaction. */
 };
 
 struct client_models {
@@ -272,6 +273,7 @@ static void send_request(struct workload_client *client)
     struct buf text = buf_new(&client->run->world->mem);
 
     t->n_ops = t->acks_left = 0;
+    t->must_abort = false;
     put_next_request(&text, client, t);
     workload_send(client, "%.*s", (int)text.len, (const char *)text.at);
     buf_free(&text);
@@ -506,10 +508,18 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     struct client_model *t = model_of_client(client);
 
     if (t->acks_left > 0 && reply.len > 0) {
-        expect_reply_format(client,
-                            bytes_start_with(reply, t->acks_left-- > t->n_ops ? "+OK" : "+QUEUED"));
+        const bool is_multi = t->acks_left-- > t->n_ops;
+        /* A server cannot queue a command if it fails to look up the database. */
+        if (!is_multi && error_matches_reply(ERROR_NOLEADER, reply))
+            t->must_abort = true;
+        else
+            expect_reply_format(client, bytes_start_with(reply, is_multi ? "+OK" : "+QUEUED"));
         client->is_waiting = true;
         return;
+    }
+    if (t->must_abort && reply.len > 0) {
+        expect_reply_format(client, bytes_start_with(reply, "-EXECABORT"));
+        outcome = OUTCOME_FAILED;
     }
     if (outcome == OUTCOME_UNKNOWN) mark_request_unknown(t, reply.len > 0);
     switch (t->request) {

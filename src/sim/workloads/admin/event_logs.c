@@ -25,12 +25,21 @@ static void check_events_unique(struct world *w, uint32_t machine, const struct 
                            (int)log->at[i]->text.len, (const char *)log->at[i]->text.at);
 }
 
+/* Servers send no side effects to each other while the cluster may have older servers. */
+static bool must_be_shared(const struct world *w, enum cluster_event_kind kind)
+{
+    if (kind == CLUSTER_EVENT_SIDE_EFFECT)
+        return world_initial_feature_level(w) >= META_FEATURE_WARNINGS;
+    return cluster_event_type(kind)->shared;
+}
+
 /* Finds the last event in `log` that the server `origin` shared with the cluster. Returns the id
  * that `origin` gave that event, or 0 if there is none. */
-static uint64_t last_shared_event_id(const struct event_log *log, struct incarnation origin)
+static uint64_t last_shared_event_id(const struct world *w, const struct event_log *log,
+                                     struct incarnation origin)
 {
     for (uint32_t i = log->n; i-- > 0;)
-        if (log->at[i]->origin.v == origin.v && cluster_event_type(log->at[i]->kind)->shared)
+        if (log->at[i]->origin.v == origin.v && must_be_shared(w, log->at[i]->kind))
             return log->at[i]->origin_id;
     return 0;
 }
@@ -40,8 +49,8 @@ static bool has_all_events(const struct world *w, const struct event_log *log)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         if (w->machines[i].process == NULL) return false;
         struct server *other = w->machines[i].process->server;
-        if (last_shared_event_id(log, other->incarnation) !=
-            last_shared_event_id(event_log_ensure(other), other->incarnation))
+        if (last_shared_event_id(w, log, other->incarnation) !=
+            last_shared_event_id(w, event_log_ensure(other), other->incarnation))
             return false;
     }
     return true;

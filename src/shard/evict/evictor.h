@@ -11,8 +11,8 @@
  *      may be unable to write. The wait grows with the number of replicas that it defers to.
  *  V3  An eviction by a replica with a lower id ends that wait, and ends a takeover.
  *  V4  If writes have waited for the longest time of V2 and the data is not shrinking, the replica
- *      evicts until it admits writes again, despite V3. The evictor removes only the excess that it
- *      sees, which is too little if it has not received all writes.
+ *      takes over, and no eviction ends that takeover while writes wait. An evictor that has not
+ *      received all writes evicts too little.
  *
  * The rules only avoid needless evictions. Several evictors do no other harm, because an eviction
  * deletes only the versions that its replica has seen. The model is in
@@ -23,7 +23,7 @@
 
 struct evictor {
     bool defers;                   /* Another replica evicts. Always false for a leader. */
-    bool has_taken_over;           /* V2 above. */
+    bool has_taken_over;           /* Writes have waited too long (V2, V4). */
     struct server_id expected;     /* The server that probably evicts, if `defers` is set. */
     struct instant waiting_since;  /* Since when writes have waited for an eviction, or 0. */
     struct instant deferred_until; /* When the replica last stopped deferring, or 0. */
@@ -31,7 +31,7 @@ struct evictor {
     struct server_id last_from;
     struct instant last_at;
     bool was_indirect; /* That replica was not connected to this one. */
-    /* The state of V4, which is zero unless writes wait. */
+    /* Detects that the data is not shrinking (V4). All fields are zero unless writes wait. */
     struct evictor_starvation {
         struct instant sample_at;          /* When to sample the data size again. */
         uint64_t older_bytes, newer_bytes; /* The last two samples. */

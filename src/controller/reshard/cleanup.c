@@ -145,23 +145,52 @@ static void list_led_shards(struct server *s, uint32_t keyspace, struct buf *gro
             buf_put(groups, &shard->group, sizeof shard->group);
 }
 
+static uint32_t count_removed(const struct meta *m, const struct server_id *ids, uint32_t n)
+{
+    uint32_t n_removed = 0;
+
+    for (uint32_t i = 0; i < n; i++)
+        n_removed += meta_server_was_removed(m, ids[i]);
+    return n_removed;
+}
+
 /* Returns whether a shard that a resharding has replaced can never elect a leader again. Such a
  * shard gets no replacements for removed voters, and a replica that has lost its log or its store
  * may be unable to vote until a leader has repaired it. Only this server's replica is known. */
 static bool has_lost_majority(const struct server *s, const struct meta_shard *record,
                               const struct group_state *gs)
 {
-    uint32_t n_removed = 0;
     bool is_voter = false;
 
     if (gs == NULL || gs->shard == NULL) return false;
     const struct raft_info info = shard_raft_status(gs->shard);
     if (info.leader.v != 0 || !(info.needs_repair || shard_is_halted(gs->shard))) return false;
-    for (uint32_t i = 0; i < record->n_voters; i++) {
-        n_removed += meta_server_was_removed(&s->meta, record->voters[i]);
+    const uint32_t n_removed = count_removed(&s->meta, record->voters, record->n_voters);
+    for (uint32_t i = 0; i < record->n_voters; i++)
         is_voter |= record->voters[i].v == s->identity.server.v;
-    }
     return is_voter && n_removed > 0 && 2 * (n_removed + 1) >= record->n_voters;
+}
+
+static bool is_half_removed(const struct meta *m, const struct server_id *ids, uint32_t n)
+{
+    const uint32_t n_removed = count_removed(m, ids, n);
+
+    return n_removed > 0 && 2 * n_removed >= n;
+}
+
+/* Returns whether a former shard can never finish the move that it had begun, because too many of
+ * its previous voters were removed. The record lists the new voters, so only a replica sees this. */
+static bool is_move_stuck(const struct meta *m, const struct meta_shard *record,
+                          const struct group_state *gs)
+{
+    if (record->settled || gs == NULL || gs->shard == NULL) return false;
+    const struct raft_info info = shard_raft_status(gs->shard);
+    if (info.leader.v != 0 && !meta_server_was_removed(m, info.leader)) return false;
+    /* A new replica may not have received any configuration. */
+    if (info.config.n_voters == 0)
+        return 2 * count_removed(m, record->old, record->n_old) >= record->n_voters;
+    return is_half_removed(m, info.config.voters, info.config.n_voters) ||
+           is_half_removed(m, info.config.old, info.config.n_old);
 }
 
 /* Returns whether the replica of a dropped keyspace's shard must go now, because it occupies a full
@@ -190,7 +219,8 @@ static void report_expired_former_shards(struct server *s)
                          (shard = meta_keyspace_shard_at(&s->meta, KEYSPACE_FORMER, i)) != NULL;
          i++) {
         struct group_state *gs = server_group_state_find(s, shard->group);
-        if (!has_lost_majority(s, shard, gs) && !is_drop_overdue(s, gs)) {
+        if (!has_lost_majority(s, shard, gs) && !is_move_stuck(&s->meta, shard, gs) &&
+            !is_drop_overdue(s, gs)) {
             if (!group_state_is_leader(gs) || !clean_up_replaced_shard(s, gs)) continue;
             const struct log_index first = wal_first_index(s->wal, gs->group);
             if (first.v != 0 && first.v <= shard_reshard_final_index(gs->shard).v) continue;

@@ -19,6 +19,8 @@ bool paxos_wait_extend_deadline(struct server *s, struct request *r)
     if (r->state != REQUEST_WAITING && r->state != REQUEST_SENT &&
         r->state != REQUEST_CONFIRMING_READ)
         return false;
+    /* A pop that waits for earlier pops must end before its sender times out with UNCERTAIN. */
+    if (r->wait.hit_key_lock && r->wait.resource != 0) return false;
     const uint64_t advanced_ns = r->queue->advanced_at.ns;
     const uint64_t end_ns = (advanced_ns > r->created_at.ns ? advanced_ns : r->created_at.ns) +
                             server_request_timeout_ns(s) + paxos_wait_extra_timeout_ns(s);

@@ -8,6 +8,8 @@
 #include "data/collection/blocking.h"
 #include "data/usage/usage.h"
 #include "route/request/request_eval.h"
+#include "route/request/request_queue.h"
+#include "route/request/request_wait.h"
 
 enum {
     /* Maximum number of blocked commands in one queue that the leader notifies at a time.
@@ -256,6 +258,19 @@ static void lease_free(struct server *s, struct server_lease *lease)
     hmap_free(&lease->by_ticket);
     dlist_remove(&lease->owner->leases, &lease->link);
     mem_free(s->mem, lease, sizeof *lease);
+}
+
+/* Ends a lease on a server that continues to lead. Tries that wait for earlier waiters fail,
+ * because nothing would wake them. Their server then queues the commands again. */
+static void lease_revoke(struct server *s, struct server_lease *lease)
+{
+    for (struct dlist_link *at = lease->waiters.first; at != NULL; at = at->next) {
+        const uint64_t serial = CONTAINER_OF(at, struct waiter, link)->waiting_request_serial;
+        const struct wait_list *list =
+            serial == 0 ? NULL : hmap_find(&lease->owner->gs->route->wait_lists, serial);
+        if (list != NULL) request_finish(s, list->first->first_waiting, NULL, ERROR_CLAIMED);
+    }
+    lease_free(s, lease);
 }
 
 static void shard_waiters_free(struct server *s, struct shard_waiters *owner)
@@ -674,7 +689,7 @@ static void handle_lease_renewal(struct server *s, struct try_context *t, const 
                                  uint64_t n)
 {
     if (t->lease->by_ticket.count > n) {
-        lease_free(s, t->lease);
+        lease_revoke(s, t->lease);
         t->lease = lease_renew(s, t->gs, r);
     }
     write_try_result(s, t, TRY_QUEUED);
@@ -735,7 +750,7 @@ static void expire_shard_leases(struct server *s, const struct shard_waiters *ow
                                      peer_send_conn_id(s, lease->server).v == 0;
         next = at->next;
         if (is_disconnected || s->now.ns > lease->renewed_at.ns + LEASE_MS * NS_PER_MS)
-            lease_free(s, lease);
+            lease_revoke(s, lease);
     }
 }
 
@@ -747,7 +762,7 @@ void waiters_expire_leases(struct server *s)
         const struct waiter *w = CONTAINER_OF(waiters->notified.first, struct waiter,
                                               notified_link);
         if (s->now.ns <= w->notified_at.ns + server_timeout_ns(s, NOTIFY_TIMEOUT_MS, 4)) break;
-        lease_free(s, w->lease);
+        lease_revoke(s, w->lease);
     }
     for (struct dlist_link *at = waiters->shards.first, *next; at != NULL; at = next) {
         struct shard_waiters *owner = CONTAINER_OF(at, struct shard_waiters, link);

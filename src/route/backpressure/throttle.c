@@ -146,9 +146,7 @@ static struct instant leader_last_throttled_at(const struct server *s, const str
     /* If `r` is still waiting, check the first request in its queue, which may have been
      * forwarded. */
     const struct request *sent = r->state == REQUEST_WAITING ? r->queue->first : r;
-    const bool deposed = gs->shard != NULL && sent->destination.term.v != 0 &&
-                         sent->destination.term.v < shard_term(gs->shard).v &&
-                         shard_has_capability(gs->shard, CAPABILITY_SHARED_POSITIONS);
+    const bool deposed = request_target_is_deposed(gs, sent);
 
     /* Do not extend a report to the meta leader. The throttle signal may concern another shard, and
      * one lost reply would block all further reports for FORWARDED_MS_MAX. */

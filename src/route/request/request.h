@@ -317,6 +317,9 @@ struct request *request_new_meta_command(struct server *s, uint8_t resp,
 /* Requeues or fails the requests that wait for progress of the local replica
  * (route_group.replica_waits), because that replica is being removed. */
 void requests_on_replica_removed(struct server *s, struct group_state *gs);
+/* Returns whether the local replica knows a later term than the one in which `r` was forwarded.
+ * Always returns false in MODE multi and MODE paxos, where each replica has terms of its own. */
+bool request_target_is_deposed(const struct group_state *gs, const struct request *r);
 /* Shortens the timers of requests that were forwarded to the leader of an older term. */
 void requests_on_term_change(struct server *s, struct group_state *gs);
 /* Treats the requests that were sent to a hung server (peer/hang.h) like those on a lost

@@ -606,19 +606,23 @@ void requests_on_replica_removed(struct server *s, struct group_state *gs)
     }
 }
 
+bool request_target_is_deposed(const struct group_state *gs, const struct request *r)
+{
+    return gs->shard != NULL && r->destination.term.v != 0 &&
+           r->destination.term.v < shard_term(gs->shard).v &&
+           shard_has_capability(gs->shard, CAPABILITY_SHARED_POSITIONS);
+}
+
 /* The leader of an older term is unlikely to reply, but a reply may already be in
  * transit. So requests sent to that leader get a short grace period. */
 void requests_on_term_change(struct server *s, struct group_state *gs)
 {
     enum { GRACE_MS = 500, GRACE_ROUND_TRIPS = 3 };
-    const struct term term = shard_term(gs->shard);
     uint64_t at = 0, id;
     void *value;
     while (hmap_next(&s->route->sent_requests, &at, &id, &value)) {
         struct request *r = value;
-        if (r->group.v != gs->group.v || r->destination.term.v >= term.v ||
-            r->destination.term.v == 0)
-            continue;
+        if (r->group.v != gs->group.v || !request_target_is_deposed(gs, r)) continue;
         const uint64_t soon = s->now.ns + rtt_timeout_ns(GRACE_MS * NS_PER_MS, GRACE_ROUND_TRIPS,
                                                          peer_rtt_ns(s, r->destination.server));
         if (r->timer.key > soon || r->reads_only) heap_set(&s->route->timers, &r->timer, soon);
@@ -632,10 +636,7 @@ void requests_on_term_change(struct server *s, struct group_state *gs)
 static bool is_delayed_by_bulk_data(const struct server *s, const struct group_state *gs,
                                     const struct request *r)
 {
-    if (r->state != REQUEST_SENT) return false;
-    if (gs->shard != NULL && r->destination.term.v != 0 &&
-        r->destination.term.v < shard_term(gs->shard).v)
-        return false;
+    if (r->state != REQUEST_SENT || request_target_is_deposed(gs, r)) return false;
     return peer_has_large_in_transit(s, r->destination.server) ||
            wal_backlog_bytes(s->wal) >= WAL_SYNC_BYTES;
 }
@@ -646,8 +647,7 @@ static bool is_delayed_by_bulk_data(const struct server *s, const struct group_s
 static bool recheck_forwarded_read(struct server *s, struct group_state *gs, struct request *r)
 {
     if (r->state != REQUEST_SENT || !r->reads_only || s->now.ns >= r->deadline.ns) return false;
-    const bool deposed = gs->shard != NULL && r->destination.term.v != 0 &&
-                         r->destination.term.v < shard_term(gs->shard).v;
+    const bool deposed = request_target_is_deposed(gs, r);
     /* Retry only if no later request of the client is in flight. Otherwise the repeated
      * read could see the effects of a later write. */
     const bool is_only_in_flight = r->queue->n_in_flight == 1;
@@ -709,8 +709,7 @@ static bool postpone_timeout_if_server_busy(struct server *s, const struct group
 
     if (r->state == REQUEST_AWAITING_ACKS || r->state == REQUEST_DELAYING_ERROR) return false;
     if (server_request_timed_out(s, r->deadline, gs->timeouts_postponed_until)) return false;
-    if (r->state == REQUEST_SENT && gs->shard != NULL && r->destination.term.v != 0 &&
-        r->destination.term.v < shard_term(gs->shard).v) {
+    if (r->state == REQUEST_SENT && request_target_is_deposed(gs, r)) {
         if (s->now.ns >= gs->timeouts_postponed_until.ns ||
             s->now.ns >=
                 peer_last_contact(s, r->destination.server).ns + LAST_CONTACT_MS_MAX * NS_PER_MS)

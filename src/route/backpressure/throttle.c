@@ -128,7 +128,7 @@ enum error_code throttle_on_request_delayed(struct server *s, struct request *r,
     if (throttle_used_bytes(s) > t->iteration_bytes_max) t->should_retry = true;
     if (!is_within_last_ms(s, g->stalled_since, THROTTLE_STUCK_MS) &&
         !is_within_last_ms(s, r->created_at, THROTTLE_STUCK_MS))
-        return ERROR_NOQUORUM;
+        return refusal == SHARD_EVICTING ? ERROR_OOM : ERROR_NOQUORUM;
     /* A forwarding server of an older version does not extend its timeout for throttling. Fail the
      * request before that server times out and reports UNCERTAIN. */
     if (r->origin == FROM_PEER && s->meta.cluster.feature_level < META_FEATURE_THROTTLE &&

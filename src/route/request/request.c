@@ -211,13 +211,13 @@ static bool finish_if_refusal_is_final(struct server *s, struct request *r,
 {
     if (refusal == SHARD_DISK_FULL && should_await_disk_failover(s, r)) return false;
     refusal = limit_eviction_wait(s, r, refusal);
-    if (refusal == SHARD_OVER_LIMIT || refusal == SHARD_VALUE_OVER_LIMIT)
-        keyspace_stats_of_group(s, r->group)->shards.evict_refusals++;
     const bool throttled = refusal == SHARD_THROTTLED || refusal == SHARD_AWAITS_MEMORY ||
                            refusal == SHARD_EVICTING;
     const enum error_code error = throttled ? throttle_on_request_delayed(s, r, refusal)
                                             : request_error_for_refusal(s, refusal);
 
+    if (error == ERROR_OOM || error == ERROR_OOM_VALUE)
+        keyspace_stats_of_group(s, r->group)->shards.evict_refusals++;
     r->replica_read.is_stale = refusal == SHARD_BEHIND;
     limit_wait_at_site(s, r);
     if (refusal == SHARD_KEYS_LOCKED) wait_for_key_locks(s, r);

@@ -347,13 +347,23 @@ static void reconcile_peers(struct server *s, uint64_t since_version)
     peers_remove_non_members(s);
 }
 
+/* Returns whether a MODE multi shard waits for the last writes of this server's leaving replica. Only a
+ * replica can end that wait, so one is needed even if this server missed its whole membership or has
+ * deleted a corrupt replica that was still joining. */
+static bool is_awaited_as_leaving(const struct server *s, const struct meta_shard *target)
+{
+    return !target->settled && server_ids_contain(target->old, target->n_old, s->identity.server) &&
+           meta_shard_has_capability(&s->meta, target, CAPABILITY_MERGES_WRITES);
+}
+
 /* Updates the local replica to match the shard's metadata record. No group state is allocated for a
  * shard that does not concern this server, so that periodic work does not grow with the number of
  * shards in the cluster. */
 static void reconcile_shard(struct server *s, const struct meta_shard *target)
 {
     if (target == NULL) return;
-    if (is_placed_on_this_server(s, target)) create_replica(s, target->group, target);
+    if (is_placed_on_this_server(s, target) || is_awaited_as_leaving(s, target))
+        create_replica(s, target->group, target);
     const bool needs_state = target->n_withdrawn > 0 ||
                              MUTATED(s->config.mutant == MUTANT_state_for_foreign_shards);
     struct group_state *gs = needs_state ? server_group_state_ensure(s, target->group)

@@ -747,6 +747,7 @@ void world_end_faults(struct world *w)
         (void)world_run_until(w, last_fault_end_ns(w), NULL);
     } while (last_fault_end_ns(w) > w->time.now_ns);
     w->is_quiet_period = true;
+    w->quiet_since_ns = w->time.now_ns;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         struct machine *m = &w->machines[i];
         if (m->n_power_off_faults > 0) continue;

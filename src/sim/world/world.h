@@ -257,6 +257,7 @@ struct world {
     uint64_t faults_began_ns;    /* When the fault phase began. */
     uint64_t secret_mismatch_ns; /* When two machines last had no common cluster secret, or 0. */
     bool is_quiet_period;
+    uint64_t quiet_since_ns;
     /* The machine that checkers/stalls.c has found to be hung, or NULL, and the time since when it
      * has been hung. */
     const struct machine *hung_machine;

@@ -173,8 +173,12 @@ bool feed_check_error(struct world *w, const struct feed_request_state *q, struc
     } else if (bytes_start_with(error, "-NOKEYSPACE")) {
         has_cause = q->is_foreign || q->machine->is_excluded || is_dropped(w, q->group);
     } else if (bytes_start_with(error, "-FUTURE")) {
-        /* A leader of an older epoch may continue after FAILOVER FORCE. */
-        has_cause = !w->is_quiet_period && (q->has_older_epoch || has_older_epoch(w, q));
+        /* A leader of an older epoch may continue after FAILOVER FORCE, until it has reconnected. */
+        enum { RECONNECT_MS_MAX = 5000 };
+        const bool may_be_cut_off = !w->is_quiet_period ||
+                                    w->time.now_ns <
+                                        w->quiet_since_ns + RECONNECT_MS_MAX * NS_PER_MS;
+        has_cause = may_be_cut_off && (q->has_older_epoch || has_older_epoch(w, q));
         is_final = false;
     } else {
         has_cause = is_temporary_error(w, error);

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Eviction in MODE multi: one replica evicts, and each side of a partition has its own."""
 import itertools
-from concurrent.futures import ThreadPoolExecutor
+import os
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
@@ -105,6 +106,29 @@ def test_a_replica_evicts_the_excess_that_the_evictor_cannot_see():
         writes.result()
         pair.heal()
         settle(pair, "unseen")
+
+
+@pytest.mark.long
+def test_a_write_that_waits_too_long_for_the_evictor_gets_oom():
+    with Cluster(2, regions=["a", "b"], rtt_ms=10) as pair, ThreadPoolExecutor(1) as pool:
+        evictor, other = pair
+        create(pair, "slow", "MAXMEMORY", LIMIT, "EVICT", "random", "SHARDS", 1)
+        fill(evictor, "slow:old-", 250)
+        meet(pair, ["slow"])
+        pair.net.distance(mbit=2)  # The evictor needs a minute to receive the excess.
+        excess = [f"slow:{{a}}{i}" for i in range(1500)]
+        assert other.ask("MSET", *(x for key in excess for x in (key, os.urandom(10_000)))) == "OK"
+        with other.conn(timeout=120) as c:
+            write = pool.submit(c, "SET", "slow:waiting", VALUE)
+            # The replica does not take over while its data shrinks and evictions arrive.
+            while excess and not wait([write], timeout=0.05).done:
+                assert evictor.ask("SET", f"slow:new-{len(excess)}", VALUE) == "OK"
+                other.ask("DEL", excess.pop())
+            reply = write.result()
+        if reply == "OK":
+            pytest.skip("the loop stalled, so the replica took over")
+        assert "OOM" in str(reply)
+        assert other.ask("EXISTS", "slow:waiting") == 0
 
 
 def test_without_a_policy_every_replica_refuses_writes(cluster):

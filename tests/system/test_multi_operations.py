@@ -195,6 +195,30 @@ def test_a_server_drains_and_takes_its_replicas_again(make_cluster):
     work.check(c, "m")
 
 
+@pytest.mark.long
+def test_a_move_ends_although_the_leaving_server_never_had_its_replica(make_cluster):
+    c = make_cluster(4)
+    create(c, "m", "SHARDS", "1")
+    c.wait_ready()
+    absent, = (s for s in c.servers if s.name not in sites(c, "m"))
+    first, drained, _ = c.others(absent)
+
+    def members(settled):
+        return {r["name"] for r in c.shard_rows(first, "m") if r["settled"] == settled}
+
+    assert first.ask("SET", "m:key", "kept") == "OK"
+    absent.pause()
+    assert first.ask("SERVER", "DRAIN", drained.name) == "OK"
+    wait_until(lambda: absent.name in members(settled=True), 60)
+    absent.kill9()
+    assert first.ask("SERVER", "ACTIVATE", drained.name) == "OK"
+    assert first.ask("SERVER", "DRAIN", absent.name) == "OK"
+    wait_until(lambda: drained.name in members(settled=False), 60)
+    c.restart(absent)
+    wait_until(lambda: drained.name in members(settled=True) and absent.name not in sites(c, "m"))
+    assert drained.ask("GET", "m:key") == b"kept"
+
+
 def test_a_server_is_removed_under_load(make_cluster):
     c = make_cluster(4)
     create(c, "m")

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Operations with keyspaces that every server writes (MODE multi): digests, servers that come and
 go, copies of the data, upgrades."""
+import glob
 import shutil
 import threading
 import time
@@ -9,6 +10,7 @@ import pytest
 
 from cluster import Cluster, copy_data, run, wait_until
 from load import Workers, fill
+from sites import meet
 from test_members import lose_disk, servers, told_command
 from wire import Closed, Error, text
 
@@ -193,6 +195,32 @@ def test_a_server_drains_and_takes_its_replicas_again(make_cluster):
         work.go_on(300)
     assert not work.errors, work.errors
     work.check(c, "m")
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("removal", ["expiry", "eviction"])
+def test_background_removals_of_a_leaving_replica_are_not_lost_writes(make_cluster, removal):
+    c = make_cluster(4)
+    create(c, "m", "SHARDS", "4", "REPLICAS", "4", "EVICT", "random")
+    c.voters["m"] = 4
+    c.wait_ready()
+    c[3].pause()  # An unreachable replica delays the cleanup of all expired keys.
+    with c[0].conn(timeout=60) as writer:
+        for start in range(0, 100_000, 1000):
+            assert writer.pipeline([
+                command for i in range(start, start + 1000)
+                for command in (("HSET", f"m:{i}", "f", "v"),
+                                ("PEXPIRE", f"m:{i}", 1000 if removal == "expiry" else 10**8))
+            ]) == [1] * 2000
+    c[3].resume()
+    if removal == "eviction":
+        meet(c, ["m"], 120)
+        assert c[0].ask("KEYSPACE", "ALTER", "m", "MAXMEMORY", "100kb") == "OK"
+    else:
+        wait_until(lambda: c[0].info()["expired_keys"] != "0", 120)
+    assert c[0].ask("KEYSPACE", "ALTER", "m", "REPLICAS", "3") == "OK"
+    wait_until(lambda: sum(s.log_text().count("removed the replica") for s in c.servers) >= 4, 120)
+    assert [path for s in c.servers for path in glob.glob(f"{s.data}/rollback/*")] == []
 
 
 @pytest.mark.long

@@ -3,6 +3,7 @@
 #include "shard/evict/evictor.h"
 
 #include "base/mutation.h"
+#include "meta/meta.h"
 #include "shard/evict/access.h"
 #include "shard/evict/admit.h"
 #include "shard/evict/evict.h"
@@ -25,6 +26,15 @@ static bool is_working_peer(const struct causal_peer_status *peer)
     return peer->is_connected && peer->has_same_members;
 }
 
+static bool is_leaving(const struct shard *s, struct server_id id)
+{
+    const struct meta_shard *record = s->config.meta == NULL
+                                          ? NULL
+                                          : meta_shard(s->config.meta, s->config.group);
+
+    return record != NULL && !meta_shard_has_member(record, id);
+}
+
 /* Returns the number of connected replicas with lower ids, and sets *lowest to the first. */
 static uint32_t count_lower_peers(const struct shard *s, struct server_id *lowest)
 {
@@ -33,7 +43,7 @@ static uint32_t count_lower_peers(const struct shard *s, struct server_id *lowes
 
     *lowest = s->config.self;
     for (uint32_t i = 0; causal_get_peer_status(s->site->causal, i, s->now, &peer); i++) {
-        if (peer.id.v > s->config.self.v) continue;
+        if (peer.id.v > s->config.self.v || is_leaving(s, peer.id)) continue;
         if (!is_working_peer(&peer) && !MUTATED(s->config.evict_bugs.never_alone)) continue;
         if (peer.id.v < lowest->v) *lowest = peer.id;
         n++;
@@ -91,7 +101,7 @@ struct instant evictor_update(struct shard *s)
         v->has_taken_over = !MUTATED(s->config.evict_bugs.never_alone);
     if (rank == 0) v->has_taken_over = false;
 
-    const bool defers = rank > 0 && !v->has_taken_over;
+    const bool defers = (rank > 0 && !v->has_taken_over) || is_leaving(s, s->config.self);
     if (defers && !v->defers) orders_reset(s);
     if (!defers && v->defers) v->deferred_until = s->now;
     v->defers = defers;
@@ -122,6 +132,6 @@ struct server_id shard_expected_evictor(const struct shard *s)
     const struct eviction *ev = s->evict.state;
 
     if (s->site == NULL) return shard_leader(s);
-    if (ev == NULL) return (struct server_id){0};
+    if (ev == NULL || is_leaving(s, s->config.self)) return (struct server_id){0};
     return ev->evictor.defers ? ev->evictor.expected : s->config.self;
 }

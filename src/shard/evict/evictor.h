@@ -13,6 +13,8 @@
  *  V4  If writes have waited for the longest time of V2 and the data is not shrinking, the replica
  *      takes over, and no eviction ends that takeover while writes wait. An evictor that has not
  *      received all writes evicts too little.
+ *  V5  A leaving replica does not evict, and no replica defers to it. Its evictions might not reach
+ *      the members, and would then be reported as lost writes.
  *
  * The rules only avoid needless evictions. Several evictors do no other harm, because an eviction
  * deletes only the versions that its replica has seen. The model is in

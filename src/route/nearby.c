@@ -240,7 +240,6 @@ bool nearby_handle_request(struct server *s, struct group_state *gs, struct requ
     } else if (r->kind != FORWARD_PREPARE && local_site_accepts_request(s, gs, r)) {
         return false;
     }
-    reply_flow_end_run(s, r);
     request_refuse_to_peer(s, gs, r, FORWARD_REFUSED);
     return true;
 }

@@ -315,7 +315,6 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
             return handle_moving_keys(s, gs, r, f, refusal);
         if (*refusal == SHARD_AWAITS_LOCK && r->origin == FROM_PEER &&
             s->route->departure.number != 0) {
-            reply_flow_end_run(s, r);
             request_refuse_to_peer(s, gs, r, FORWARD_REFUSED);
             return true;
         }

@@ -405,6 +405,9 @@ void request_refuse_to_peer(struct server *s, struct group_state *gs, struct req
         out.term = shard_term(gs->shard);
         out.leader = shard_leader(gs->shard);
     }
+    /* The sender will repeat the request. This server may still lead in the same term, for example
+     * after a timeout, and must not execute the client's later requests first. */
+    if (status == FORWARD_REFUSED) reply_flow_end_run(s, r);
     request_return_to_sender(s, r, &out);
 }
 

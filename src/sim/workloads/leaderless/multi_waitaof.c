@@ -3,8 +3,11 @@
  * has its own MODE multi keyspace, and repeats INCR and WAITAOF on one counter there.
  *
  *    SW1  Once WAITAOF has confirmed a counter value on all three replicas, that value
- *         survives every power cut. Each later INCR must return a higher value. */
+ *         survives every power cut. Each later INCR must return a higher value, except at a
+ *         replica that has left the shard, which WAITAOF did not count. */
+#include "context/context.h"
 #include "resp/reply.h"
+#include "sim/checkers/reshard_check.h"
 #include "sim/workloads/workload.h"
 
 struct synced_writer {
@@ -31,6 +34,25 @@ static void send_next_request(struct workload_client *client)
         workload_send(client, "INCR w%u:n", client->index);
 }
 
+/* Returns whether the client's server has not yet learned of a move of the client's shard. Such a
+ * server may still use a replica that has left. */
+static bool has_missed_move(const struct workload_client *client)
+{
+    const struct world *w = client->run->world;
+    const struct machine *m = &w->machines[client->conn.target];
+    const struct meta *newest = reshard_newest_meta(w);
+    const uint8_t name[] = {'w', (uint8_t)('0' + client->index)};
+
+    if (newest == NULL || m->process == NULL) return false;
+    const struct meta_keyspace *k = meta_keyspace_by_name(newest,
+                                                          (struct bytes){name, sizeof name});
+    const struct meta_shard *shard = k == NULL ? NULL : meta_keyspace_shard_at(newest, k->id, 0);
+    const struct meta_shard *known = shard == NULL
+                                         ? NULL
+                                         : meta_shard(&m->process->server->meta, shard->group);
+    return known != NULL && known->version < shard->version;
+}
+
 static void on_reply(struct workload_client *client, enum op_outcome outcome, struct bytes reply)
 {
     struct synced_writer *w = (struct synced_writer *)client->run->state + client->index;
@@ -50,7 +72,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     }
     check(reply_read_int(reply, &w->written));
     w->wrote_on_conn = client->conn.n_conns;
-    if (w->written <= w->synced)
+    if (w->written <= w->synced && !has_missed_move(client))
         world_fail(world, "client %u got %d from INCR after WAITAOF had counted %d (SW1)",
                    client->index, (int)w->written, (int)w->synced);
 }

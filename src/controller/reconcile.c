@@ -347,9 +347,9 @@ static void reconcile_peers(struct server *s, uint64_t since_version)
     peers_remove_non_members(s);
 }
 
-/* Returns whether a MODE multi shard waits for the last writes of this server's leaving replica. Only a
- * replica can end that wait, so one is needed even if this server missed its whole membership or has
- * deleted a corrupt replica that was still joining. */
+/* Returns whether a MODE multi shard waits for the last writes of this server's leaving replica.
+ * Only a replica can end that wait. This server has none if it was down while it was a member, or
+ * has deleted a corrupt replica that was still joining. */
 static bool is_awaited_as_leaving(const struct server *s, const struct meta_shard *target)
 {
     return !target->settled && server_ids_contain(target->old, target->n_old, s->identity.server) &&

@@ -16,7 +16,7 @@
  *  - Its keyspace was dropped, and no job is registered, a disk is full, or the shard cannot delete
  *    its data.
  *  - Half of its voters are lost or have left the cluster, counting one with a corrupt log.
- *    During a move that began earlier, the same holds for its previous voters that have left.
+ *  - A move is unfinished, and half of the voters from before the move have left the cluster.
  *  - Newer former shards exceed one of the limits below. */
 #pragma once
 

@@ -17,7 +17,7 @@
  * them have returned. The reserved space thus also limits the replies that the leader
  * holds for that sender.
  *
- *  RF1  After the leader has deferred or refused a request, it executes no later request of the run.
+ *  RF1  After deferring or refusing a request, the leader executes no later request of the run.
  *  RF2  The time for which a request awaits space does not count toward its timeout. */
 #pragma once
 

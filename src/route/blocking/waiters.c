@@ -260,8 +260,8 @@ static void lease_free(struct server *s, struct server_lease *lease)
     mem_free(s->mem, lease, sizeof *lease);
 }
 
-/* Ends a lease on a server that continues to lead. Tries that wait for earlier waiters fail,
- * because nothing would wake them. Their server then queues the commands again. */
+/* Frees a lease, and fails its pop requests that wait for earlier pops, because nothing would wake
+ * those requests. The clients' server then queues the blocked commands again. */
 static void lease_revoke(struct server *s, struct server_lease *lease)
 {
     for (struct dlist_link *at = lease->waiters.first; at != NULL; at = at->next) {

@@ -565,8 +565,8 @@ bool site_remove_expired(struct shard *s, struct wall_time now)
     site_apply_ttl_extensions(s);
     if (site_run_queued_restores(s) || (s->site->ttl_extensions.len > 0 && site_can_append(s)))
         return true;
-    /* The members do the same cleanup. Writes of a leaving replica might not reach them, and would
-     * then be reported as lost. */
+    /* A replica that is leaving, or has returned and not caught up, leaves the cleanup to the
+     * others. Its cleanup writes might reach no member, and would be reported as lost. */
     if (s->site->rejoin != NULL) return worked;
     for (; n < CLEANUP_KEYS_PER_ENTRY && site_can_append(s); n++) {
         const bool first = n == 0;

@@ -4,7 +4,7 @@
  *
  *    SW1  Once WAITAOF has confirmed a counter value on all three replicas, that value
  *         survives every power cut. Each later INCR must return a higher value, except at a
- *         replica that has left the shard, which WAITAOF did not count. */
+ *         server that has not yet learned of a move of the shard. */
 #include "context/context.h"
 #include "resp/reply.h"
 #include "sim/checkers/reshard_check.h"

@@ -3,14 +3,14 @@
 import pytest
 
 from preload import build_preload
-from wire import Conn, encode
+from wire import encode
 
 MB = 1 << 20
 
 
-@pytest.fixture
-def server(make_cluster, tmp_path_factory):
-    cluster = make_cluster(0, args=["--memory", "128mb"])
+@pytest.fixture(params=["plain", "tls"])
+def server(request, make_cluster, tmp_path_factory):
+    cluster = make_cluster(0, tls=request.param == "tls", args=["--memory", "128mb"])
     server = cluster.new_server()
     server.env.update(LD_PRELOAD=build_preload(tmp_path_factory, "full_reads"))
     server.start()
@@ -23,7 +23,7 @@ def server(make_cluster, tmp_path_factory):
                          ids=["unread-replies", "blocked"])
 def test_the_server_stops_reading_before_the_input_fills_its_memory(server, first, limit_mb):
     pipeline = encode("GET", "value") * 40000
-    with Conn(server.port, receive_bytes=4096, timeout=2) as c:
+    with server.conn(receive_bytes=4096, timeout=2) as c:
         c.send_raw(encode(*first))
         with pytest.raises(TimeoutError):
             for _ in range(1000):
@@ -35,7 +35,7 @@ def test_the_server_stops_reading_before_the_input_fills_its_memory(server, firs
 def test_a_long_pipeline_is_not_read_faster_than_it_is_executed(server):
     n = 3_000_000
     before = int(server.info()["used_memory_peak"])
-    with Conn(server.port, timeout=120) as c:
+    with server.conn(timeout=120) as c:
         c.send_raw(encode("CLIENT", "REPLY", "OFF") + encode("PING") * n
                    + encode("CLIENT", "REPLY", "ON"))
         assert c.read() == "OK"

@@ -116,14 +116,31 @@ static void check_seal(struct world *w, uint64_t round, struct shard *s, uint64_
 
 /* ---- the destinations ---- */
 
+/* Counts the replicas that have END and that a move will remove. Such a replica stays until the
+ * new replicas have its writes. */
+static uint32_t count_leaving_with_end(struct world *w, const struct meta_shard *record,
+                                       const struct stream_record *end)
+{
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; !record->settled && i < w->plan->machines; i++) {
+        struct shard *s = machine_find_replica(&w->machines[i], record->group);
+        n += s != NULL && shard_is_ready_leader(s) &&
+             server_ids_contain(record->old, record->n_old, s->config.self) &&
+             !server_ids_contain(record->voters, record->n_voters, s->config.self) &&
+             shard_reshard_last_end_round(s, end->source) >= end->round;
+    }
+    return n;
+}
+
 static void check_end_at_sites(struct world *w, const struct voter_replicas *all,
-                               const struct stream_record *end)
+                               const struct meta_shard *record, const struct stream_record *end)
 {
     uint32_t n_lacking = 0;
 
     for (uint32_t i = 0; i < all->n_known; i++)
         n_lacking += shard_reshard_last_end_round(all->known[i], end->source) < end->round;
-    if (n_lacking > 0 && all->n_voters - n_lacking < 2)
+    if (n_lacking > 0 && all->n_voters - n_lacking + count_leaving_with_end(w, record, end) < 2)
         world_fail(w, "group %u has confirmed END, but %u of %u replicas lack it (SL3)",
                    shard_group(all->known[0]).v, n_lacking, all->n_voters);
 }
@@ -164,7 +181,8 @@ static void check_end(struct world *w, uint64_t round, struct shard *s, uint64_t
         const struct meta_shard *record = meta_shard(meta, x->destination);
         if (record == NULL) continue;
         const struct voter_replicas all = find_replicas(w, record);
-        if (all.n_known > 0 && all.known[0]->site != NULL) check_end_at_sites(w, &all, &x->record);
+        if (all.n_known > 0 && all.known[0]->site != NULL)
+            check_end_at_sites(w, &all, record, &x->record);
         if (all.n_known > 0 && all.known[0]->acceptor != NULL)
             check_copy_at_acceptors(w, &all, meta_shard(meta, shard_group(s)), record);
     }

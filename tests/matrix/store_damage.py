@@ -59,22 +59,41 @@ def stop(server, is_graceful):
 
 
 @contextlib.contextmanager
+def restoring_table_files(testbed, server):
+    """After the `with` block, undoes the changes to those table files that still exist."""
+    with contextlib.ExitStack() as stack:
+        originals = {}
+        for path in store_files.files(server.data, "*.sst"):
+            with contextlib.suppress(FileNotFoundError):
+                f = stack.enter_context(open(path, "r+b", buffering=0))
+                originals[f] = f.read()
+        yield
+        for f, data in originals.items():
+            if os.fstat(f.fileno()).st_nlink > 0 and os.pread(f.fileno(), len(data), 0) != data:
+                testbed.log(f"undoing the damage to {f.name}, which the scrub has not read")
+                os.pwrite(f.fileno(), data, 0)
+
+
+@contextlib.contextmanager
 def corrupt_file(testbed, victim, rng, server_state):
     """Corrupts a file while the victim is in one of SERVER_STATES, and runs the `with` block.
 
     The victim then reads its whole store, so that no damage remains to coincide with a later fault
-    of another server. RocksDB reads its log and its manifest only at a start."""
+    of another server. RocksDB reads its log and its manifest only at a start. Only a compaction
+    reads deleted records, so their damage is undone. It would restart the victim at any time."""
     testbed.note_fault()
     testbed.damaged.add(victim)
     if server_state != "running":
         stop(victim, is_graceful=server_state == "stopped")
-    testbed.log(f"store of {victim.name} ({server_state}): {store_files.damage(victim.data, rng)}")
-    yield
-    if server_state == "running":
+    with restoring_table_files(testbed, victim):
+        description = store_files.damage(victim.data, rng)
+        testbed.log(f"store of {victim.name} ({server_state}): {description}")
+        yield
+        if server_state == "running":
+            scrub(testbed, victim)
+            wait_repaired(testbed, victim)
+            stop(victim, is_graceful=rng.random() < 0.5)
+        testbed.cluster.restart(victim, PATIENCE_S)
         scrub(testbed, victim)
         wait_repaired(testbed, victim)
-        stop(victim, is_graceful=rng.random() < 0.5)
-    testbed.cluster.restart(victim, PATIENCE_S)
-    scrub(testbed, victim)
-    wait_repaired(testbed, victim)
     testbed.note_fault()

@@ -447,6 +447,38 @@ def test_a_repair_continues_after_a_kill(filled, logged):
     run_trial(cluster, model, victim, "stopped", damage_and_kill)
 
 
+@pytest.mark.long
+def test_a_compaction_finds_damage_to_deleted_records(make_cluster):
+    cluster = make_cluster(3, args=ARGS)
+    model = create_filled(cluster, POLICIES, random.Random(1))
+    victim = cluster[0]
+    assert victim.ask("KEYSPACE", "CREATE", "dropped", "MODE", "raft") == "OK"
+    cluster.wait_writes(key="dropped:ready")
+    values = [model.rng.randbytes(10_000) for _ in range(20)]
+    for i, value in enumerate(values):
+        assert victim.ask("SET", f"dropped:{{a}}{i:02}", value) == "OK"
+    checkpoint(cluster, ["dropped"])
+    assert victim.terminate() == 0  # Writes a table file.
+    start(cluster, victim)
+    wait_healthy(cluster, model, victim)
+    assert victim.ask("KEYSPACE", "DROP", "dropped") == "OK"
+    wait_for(cluster, lambda: "removed the replica" in victim.log_text(), "the drop")
+
+    assert victim.terminate() == 0
+    change_stored_value(victim, values[10])
+    start(cluster, victim)
+    wait_healthy(cluster, model, cluster[1])
+    assert repairs_in(victim.log_text()) == "unaffected"
+
+    def write_until_repaired():
+        send(cluster[1], [("SET", f"filler{i}", model.rng.randbytes(BULK_VALUE_BYTES))
+                          for i in range(60)])
+        checkpoint(cluster, ["default"])
+        return repairs_in(victim.log_text()) == "salvaged"
+    wait_for(cluster, write_until_repaired, "the repair")
+    wait_healthy(cluster, model, cluster[1])
+
+
 def fill_disk(disk, free_mb):
     """Leaves only `free_mb` of free space, and returns the file that takes the rest."""
     filler = pathlib.Path(disk, "filler")

@@ -17,6 +17,8 @@ enum {
     PRNG_MULTI_FEED = PRNG_CLIENTS + 3000,
     DISCOVER_MS = 300,
     SHOWN_BYTES = 2000,
+    /* A reader needs round trips for each entry, and some plans have thousands of tiny entries. */
+    CATCH_UP_ROUND_TRIPS = 4000,
 };
 
 struct reader_position {
@@ -327,6 +329,7 @@ void multi_feed_readers_catch_up(struct world *w, uint64_t limit_ns)
 {
     if (w->multi_feed_readers == NULL) return;
     w->multi_feed_readers->is_catching_up = true;
+    limit_ns += CATCH_UP_ROUND_TRIPS * distance_rtt_ns(w);
     if (!all_readers_ended(w))
         (void)world_run_until(w, w->time.now_ns + limit_ns, all_readers_ended);
     const struct multi_feed_reader *r = find_lagging_reader(w->multi_feed_readers);

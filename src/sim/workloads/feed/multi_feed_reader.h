@@ -11,5 +11,5 @@
 /* Starts the readers. A shard that is created later also gets one. */
 void multi_feed_readers_begin(struct world *w);
 /* Makes the readers catch up and stop. Fails the run if that takes longer than `limit_ns`
- * (FM3). */
+ * plus a fixed number of round trips between regions (FM3). */
 void multi_feed_readers_catch_up(struct world *w, uint64_t limit_ns);

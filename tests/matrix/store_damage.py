@@ -79,8 +79,10 @@ def corrupt_file(testbed, victim, rng, server_state):
     """Corrupts a file while the victim is in one of SERVER_STATES, and runs the `with` block.
 
     The victim then reads its whole store, so that no damage remains to coincide with a later fault
-    of another server. RocksDB reads its log and its manifest only at a start. Only a compaction
-    reads deleted records, so their damage is undone. It would restart the victim at any time."""
+    of another server. RocksDB reads its log and its manifest only at a start.
+
+    The scrub skips the records of deleted shards, so this function undoes any damage to them.
+    Otherwise a later compaction would find that damage and restart the victim unexpectedly."""
     testbed.note_fault()
     testbed.damaged.add(victim)
     if server_state != "running":

@@ -26,8 +26,11 @@ check_php_and_ruby() {
     php -l tests/apps/writers/php.php && ruby -wc tests/apps/writers/ruby.rb
 }
 
+# npm can hang in a download, so it gets two attempts of ten minutes.
 install_node_packages() {
-    npm ci --prefix "tests/$1" --no-audit --no-fund --silent
+    local install=(timeout --foreground --verbose -k 10 600
+        npm ci --prefix "tests/$1" --no-audit --no-fund --loglevel error)
+    "${install[@]}" </dev/null || "${install[@]}" </dev/null
 }
 
 check_dashboard() {

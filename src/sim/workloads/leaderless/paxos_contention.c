@@ -273,7 +273,7 @@ static void check_error_is_allowed(struct workload_client *client, const struct 
     const struct contender *c = contender_of_client(client);
     /* A connection that broke at any time since the server acquired the hash slot can hide a
      * write's outcome (in_doubt.c). The server may keep an uncontended slot for the whole run. */
-    const bool broke_since_acquired = op->kind == OP_WRITE_SECOND &&
+    const bool broke_since_acquired = outcome == OUTCOME_UNKNOWN && op->kind == OP_WRITE_SECOND &&
                                       all->conn_changed_ns >= c->first_pair_ns;
     const uint64_t reconnected_ns = all->conn_changed_ns + RECONNECT_MS * NS_PER_MS +
                                     2 * workload_round_trip_ns(w);

@@ -7,6 +7,7 @@ import struct
 
 import pytest
 
+from cluster import slowdown
 from test_backup import FAR, backup, good, restore, told, verify
 from test_streams import full, is_old, timeless
 from wire import Conn, Error, table
@@ -167,7 +168,7 @@ def test_a_damaged_payload_changes_nothing(one):
 
 
 def test_a_small_payload_cannot_make_much(make_cluster):
-    with make_cluster(1, args=("--memory", "256m"))[0].conn(timeout=60) as c:
+    with make_cluster(1, args=("--memory", "256m"))[0].conn(timeout=60 * slowdown()) as c:
         assert c("RESTORE", "k", 0, sealed(b"\0\xc3\2" + length(500 << 20) + b"\0a")).code == "FULL"
         assert "1000 bytes" in c("RESTORE", "k", 0, sealed(stream(owners=((b"c" * 1001, [1]),))))
         assert c("RESTORE", "k", 0, sealed(list_of_ones(60000))).code == "FULL"

@@ -243,10 +243,12 @@ class Server:
 
     # ---- clients ----
 
-    def conn(self, resp=2, **kwargs):
+    def conn(self, resp=2, timeout=15.0, **kwargs):
         kwargs.setdefault("ssl_context", self.ssl_context)
-        kwargs.setdefault("timeout", 15.0 * slowdown())
-        return Conn(self.port, resp, host=self.host, **kwargs)
+        # A test that sets a shorter timeout may expect that timeout to occur.
+        if timeout is not None and timeout >= 15:
+            timeout = max(timeout, 15.0 * slowdown())
+        return Conn(self.port, resp, host=self.host, timeout=timeout, **kwargs)
 
     def redis(self, **kwargs):
         kwargs.setdefault("socket_timeout", 15)

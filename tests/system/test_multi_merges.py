@@ -203,3 +203,25 @@ def test_no_addition_is_lost_while_all_servers_write_one_key(healed, keyspace):
         assert c("PFCOUNT", sketch) == c("PFCOUNT", alone_key)
         assert c("GET", bits) == b"\0" * 75 + b"\xff" * 75
         c.close()
+
+
+def test_a_restart_does_not_extend_a_ttl_that_was_shortened_later(make_cluster):
+    cluster = make_cluster(3, partitions=True)
+    a, b, _ = cluster
+    soon = int(time.time()) + 3600
+    create(cluster, "app")
+    assert a.ask("SETBIT", "app:k", 0, 1) == 0 and a.ask("EXPIREAT", "app:k", soon) == 1
+    meet(cluster, ["app"])
+    cluster.isolate(b)
+    assert a.ask("EXPIREAT", "app:k", soon + 200) == 1 and b.ask("SETBIT", "app:k", 1, 1) == 0
+    cluster.heal()
+    wait_until(lambda: b.ask("EXPIRETIME", "app:k") == soon + 200)
+    assert b.ask("EXPIREAT", "app:k", soon + 100) == 1
+    meet(cluster, ["app"])
+    b.kill9()
+    b.start()
+    cluster.wait_ready()
+    meet(cluster, ["app"])
+    for server in cluster:
+        assert server.ask("EXPIRETIME", "app:k") == soon + 100
+        assert server.ask("GET", "app:k") == b"\xc0"

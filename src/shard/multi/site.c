@@ -562,9 +562,8 @@ bool site_remove_expired(struct shard *s, struct wall_time now)
 
     settled.time_ms -= s->config.clock_skew_ms;
     const bool worked = has_cleanup_budget(s) && site_bulk_run_background_step(s, settled);
-    site_apply_ttl_extensions(s);
-    if (site_run_queued_restores(s) || (s->site->ttl_extensions.len > 0 && site_can_append(s)))
-        return true;
+    const bool has_more_extensions = site_apply_ttl_extensions(s);
+    if (site_run_queued_restores(s) || has_more_extensions) return true;
     /* A replica that is leaving, or has returned and not caught up, leaves the cleanup to the
      * others. Its cleanup writes might reach no member, and would be reported as lost. */
     if (s->site->rejoin != NULL) return worked;

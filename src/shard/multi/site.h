@@ -548,9 +548,14 @@ bool site_queue_ttl_extension(struct shard *s, const struct site_named_cell *at,
  * merges that version into a new one, the new version inherits the old TTL. The extension
  * is then redirected to the new version. */
 void site_retarget_ttl_extensions(struct shard *s, struct bytes key, const struct cell_write *w);
+/* Rebuilds the queue of TTL extensions from the replayed write `w`. After a crash, the log can
+ * contain an extension without the entry that applied it. */
+void site_replay_ttl_extensions(struct shard *s, const struct site_named_cell *at,
+                                const struct cell_write *w);
 /* Applies some of the TTL extensions that site_queue_ttl_extension() has queued, by writing each
- * key's value again with the longer TTL. Each key gets its own log entry. */
-void site_apply_ttl_extensions(struct shard *s);
+ * key's value again with the longer TTL. Each key gets its own log entry. Returns true if another
+ * call could apply more. */
+bool site_apply_ttl_extensions(struct shard *s);
 void site_ttl_extensions_free(struct shard *s);
 
 /* ---- site_tombstones.c: cleanup of collections ---- */

@@ -237,7 +237,10 @@ bool site_merge_string_write(struct shard *s, const struct site_string_write *w,
 
     if (!cell_apply_write(&site->cell, &w->write, w->logged_key_delta == NULL ? &clash : NULL))
         return false;
-    if (w->logged_key_delta == NULL) site_check_write_conflict(s, &at, &w->write, &clash);
+    if (w->logged_key_delta == NULL)
+        site_check_write_conflict(s, &at, &w->write, &clash);
+    else
+        site_replay_ttl_extensions(s, &at, &w->write);
     site_remember_delete(s, &at, &w->write,
                          is_own && w->logged_key_delta == NULL && site->intent.returns_removed);
     *key_delta = w->logged_key_delta != NULL ? *w->logged_key_delta

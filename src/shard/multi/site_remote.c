@@ -219,7 +219,7 @@ static void run_queued_work(const void *arg)
 {
     struct shard *s = *(struct shard *const *)arg;
 
-    site_apply_ttl_extensions(s);
+    (void)site_apply_ttl_extensions(s);
     (void)site_run_queued_restores(s);
 }
 

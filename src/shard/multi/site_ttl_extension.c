@@ -101,6 +101,34 @@ void site_retarget_ttl_extensions(struct shard *s, struct bytes key, const struc
             all[i].missed = w->dot;
 }
 
+static void cancel_extensions(struct site *site, struct bytes key)
+{
+    size_t n, n_kept = 0;
+    struct site_ttl_extension *all = queued_extensions(site, &n);
+
+    for (size_t i = 0; i < n; i++) {
+        if (bytes_equal(buf_bytes(&all[i].key), key))
+            buf_free(&all[i].key);
+        else
+            all[n_kept++] = all[i];
+    }
+    site->ttl_extensions.len = n_kept * sizeof *all;
+}
+
+void site_replay_ttl_extensions(struct shard *s, const struct site_named_cell *at,
+                                const struct cell_write *w)
+{
+    /* A later write of this site is the rewrite, or may have shortened the TTL on purpose. */
+    if (w->dot.writer >> 32 == s->config.self.v) {
+        cancel_extensions(s->site, at->key);
+        return;
+    }
+    if (w->removes_only_seen) return;
+    site_retarget_ttl_extensions(s, at->key, w);
+    if (w->kind == WRITE_EXPIRY || write_ttl_extended_at_ms(w) != 0)
+        (void)site_queue_ttl_extension(s, at, w);
+}
+
 static void rewrite_with_longer_ttl(struct shard *s, const struct site_ttl_extension *x,
                                     const struct visible_state *shown)
 {
@@ -146,18 +174,20 @@ static void apply_extension(struct shard *s, const struct site_ttl_extension *x)
     evaluation_end_entry(s, READ_ANY, &condition);
 }
 
-void site_apply_ttl_extensions(struct shard *s)
+bool site_apply_ttl_extensions(struct shard *s)
 {
     enum { PER_CALL = 64 };
     size_t n;
     struct site_ttl_extension *all = queued_extensions(s->site, &n);
 
+    if (!s->site->has_started || !s->site->ready) return false;
     for (uint32_t i = 0; i < PER_CALL && n > 0 && site_can_append(s); i++) {
         s->site->n_follow_ups++;
         apply_extension(s, &all[--n]);
         buf_free(&all[n].key);
         s->site->ttl_extensions.len -= sizeof *all;
     }
+    return n > 0 && site_can_append(s);
 }
 
 void site_ttl_extensions_free(struct shard *s)

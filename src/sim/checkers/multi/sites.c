@@ -419,6 +419,15 @@ void sites_on_server_removal(struct world *w, uint32_t machine)
     if (w->sites != NULL) w->sites->logs[machine].is_being_removed = true;
 }
 
+void sites_detect_replica_removal(struct world *w, uint32_t machine)
+{
+    if (w->sites == NULL || sites_find_replica(w, machine) != NULL) return;
+    struct site_log *log = &w->sites->logs[machine];
+
+    if (log->process_id == w->machines[machine].process->id)
+        log->seen_at_transfer = (struct oracle_vector){{0}};
+}
+
 void sites_on_disk_restored(struct world *w, uint32_t machine)
 {
     if (w->sites == NULL) return;

@@ -111,6 +111,9 @@ void sites_after_job(struct world *w, uint32_t machine);
  * Y20). */
 void sites_check_rollback(struct world *w, uint32_t machine, struct group_id group,
                           struct cursor entries);
+/* Discards the record of the last state transfer if the machine's running server has removed
+ * its replica. The server may restart before it gets a new replica, which then starts empty. */
+void sites_detect_replica_removal(struct world *w, uint32_t machine);
 /* Records that the machine has lost its disk. */
 void sites_on_disk_wiped(struct world *w, uint32_t machine);
 /* Records that the machine's disk was restored from an older image. */

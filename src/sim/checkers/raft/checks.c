@@ -212,6 +212,7 @@ void checks_after_iteration(struct world *w, uint32_t machine)
                              hmap_find(&c->leaderless_groups, shard_group(s).v) == NULL;
         if (!sites_after_iteration(w, machine, s) && is_raft) check_replica(w, machine, s);
     }
+    sites_detect_replica_removal(w, machine);
     paxos_members_check_switch(w, machine);
     check_feature_level(w, machine);
     if (c->n_iterations[machine]++ % VERIFY_INTERVAL_ITERATIONS == 0 && m->process->is_ready)

@@ -108,6 +108,10 @@ def edit_apart(cluster, keyspaces):
     return rows
 
 
+def is_lost_delete(commands, path):
+    return f"DEL {path}" in commands and any(c.startswith(f"SET {path} ") for c in commands)
+
+
 @pytest.mark.parametrize("by", ["logs", pytest.param("states", marks=pytest.mark.long)])
 def test_the_table_of_concurrent_edits(three, make_cluster, tmp_path, by):
     cluster, keyspaces = three, [*CONFLICTS, "strict"]
@@ -129,9 +133,15 @@ def test_the_table_of_concurrent_edits(three, make_cluster, tmp_path, by):
         assert merged[key] in results, (key, rows[key])
         assert [document(c, key) for c in conns] == [merged[key]] * 3, key
         assert conns[2]("EXISTS", key) == (results != ["null"]), key
-    for key, (*_, path) in rows.items():
+    for key, (_, *commands, _, path) in rows.items():
+        keys = [key]
+        if by == "states" and is_lost_delete(commands, path):
+            # After a snapshot, only the table of recent deletes shows this conflict. A hash
+            # collision can remove the entry, so one of the keyspaces may omit the conflict.
+            keys = [f"{keyspace}:{key.split(':')[1]}" for keyspace in keyspaces]
         if path:
-            wait_until(lambda: path in conflict_paths(cluster, key), what=f"{key} {path}")
+            wait_until(lambda: any(path in conflict_paths(cluster, k) for k in keys),
+                       what=f"{key} {path}")
     for key, (*_, path) in rows.items():
         assert path or not conflict_paths(cluster, key), key
         assert document(conns[1], key) == merged[key], key

@@ -87,10 +87,10 @@ def promote(run):
     run.log(f"promoted the standby:\n{done.stdout}{done.stderr}".rstrip())
     assert done.returncode == 0, "the promotion has failed"
     times = dict(re.findall(r"(\S+): promoted with the source's writes before (\S+)", done.stdout))
-    # A known problem (CHANGELOG.md): if the command finishes a cut under the name of a dropped
-    # keyspace, it prints an earlier time for idle keyspaces. The data must match the latest time.
-    may_differ = set(re.findall(r"(\S+): finishing the last cut", done.stdout)) - times.keys()
-    require(times.keys() >= set(MODES) and (may_differ or len(set(times.values())) == 1),
+    # A known problem (CHANGELOG.md): a promotion that finishes a cut under the name of a dropped
+    # keyspace prints an earlier time for idle keyspaces. The data must match the latest time.
+    dropped = set(re.findall(r"(\S+): finishing the last cut", done.stdout)) - times.keys()
+    require(times.keys() >= set(MODES) and (dropped or len(set(times.values())) == 1),
             f"the keyspaces were not promoted at one time: {times}")
     return round(datetime.datetime.fromisoformat(max(times.values())).timestamp() * 1000)
 

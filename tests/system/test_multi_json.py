@@ -109,6 +109,7 @@ def edit_apart(cluster, keyspaces):
 
 
 def is_lost_delete(commands, path):
+    """Returns whether one server deletes `path` while the other sets it, so that the SET wins."""
     return f"DEL {path}" in commands and any(c.startswith(f"SET {path} ") for c in commands)
 
 

@@ -112,7 +112,7 @@ void sites_after_job(struct world *w, uint32_t machine);
 void sites_check_rollback(struct world *w, uint32_t machine, struct group_id group,
                           struct cursor entries);
 /* Discards the record of the last state transfer if the machine's running server has removed
- * its replica. The server may restart before it gets a new replica, which then starts empty. */
+ * the MODE multi replica. A later replica starts empty, even if the server restarts first. */
 void sites_detect_replica_removal(struct world *w, uint32_t machine);
 /* Records that the machine has lost its disk. */
 void sites_on_disk_wiped(struct world *w, uint32_t machine);

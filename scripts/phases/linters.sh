@@ -51,6 +51,7 @@ phase_rules() {
     expect "the cores do no I/O and have no writable globals" tools/purity.sh
     expect "modules include downward only" tools/floors.py
     expect "the release build has no mutants" tools/mutants.py
+    expect "the list of exemptions matches the checkers" tools/exemptions.py
     expect "the reference pages match the tables in the source" tools/reference.sh build
     expect "the list of scenarios matches the tests" tools/scenarios.py
     expect "links, paths and functions in the docs exist" tools/docs_check.py

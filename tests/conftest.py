@@ -24,6 +24,8 @@ def pytest_addoption(parser):
 
 
 def pytest_configure(config):
+    # pytest would only warn of an assertion that fails in a thread.
+    config.addinivalue_line("filterwarnings", "error::pytest.PytestUnhandledThreadExceptionWarning")
     config.addinivalue_line("markers", "long: only with SENNIT_LONG=1 (scripts/test.sh --long)")
     config.addinivalue_line("markers", "long_except(*ids): all other cases of the test are long")
 
@@ -68,23 +70,23 @@ def fail_for_unexpected_exits(report):
         return
     report.longrepr = "\n\n".join([*problems, str(report.longrepr or "")])
     report.outcome = "failed"
-    report.no_retry_reason = "an unexpected exit or a sanitizer report"
+    report.retry_reason = None
     if hasattr(report, "wasxfail"):
         del report.wasxfail
 
 
 def pytest_terminal_summary(terminalreporter):
-    """Prints the lines that keep scripts/test.sh from retrying the failed tests."""
+    """Prints a line for each failed test that scripts/test.sh may run again."""
     for report in terminalreporter.getreports("failed") + terminalreporter.getreports("error"):
-        if hasattr(report, "no_retry_reason"):
-            terminalreporter.write_line(f"NO RETRY {report.nodeid}: {report.no_retry_reason}")
+        if getattr(report, "retry_reason", None):
+            terminalreporter.write_line(f"MAY RETRY {report.nodeid}: {report.retry_reason}")
 
 
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)
 def pytest_runtest_makereport(item, call):
     report = (yield).get_result()
-    if report.failed and call.excinfo and retries.shows_wrong_data(call.excinfo.value):
-        report.no_retry_reason = "wrong or lost data"
+    if report.failed and call.excinfo:
+        report.retry_reason = retries.environmental_cause(call.excinfo.value)
     fail_for_unexpected_exits(report)
     if report.failed:
         for cluster in clusters.live:

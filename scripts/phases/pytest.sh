@@ -2,12 +2,10 @@
 # SPDX-License-Identifier: Apache-2.0
 # Runs pytest and counts its results.
 #
-# Real processes can fail on a busy machine, so failed tests are reported and then run once more. There
-# is no retry if pytest did not run every test, if many tests failed, or if any test found a crash or
-# wrong data (tests/system/retries.py).
+# The failed tests run once more only if each failure is an environmental error that
+# tests/system/retries.py lists, such as a port in use.
 
 pytest_seconds=2400
-retries_max=10
 
 # start_pytest OPTION... writes pytest's output to the log, and returns pytest's exit code.
 start_pytest() {
@@ -22,14 +20,14 @@ pytest_summary() {
 # Prints the first lines of each failure's report, so that one long report cannot hide the others.
 print_failures() {
     awk '/^_+ .* _+$/ { n = 0 } ++n <= 80' "$log" | cut -c 1-500 | tail -n 1000
-    grep -E '^(FAILED|ERROR|NO RETRY) ' "$log" | cut -c 1-300 | head -n 100
+    grep -E '^(FAILED|ERROR) ' "$log" | cut -c 1-300 | head -n 100
     tail -n 3 "$log"
 }
 
 # retry_failed NUMBER OPTION... runs the failed tests again. Only those that pass count as passed.
 retry_failed() {
     local first_failed=$1
-    grep -E '^(FAILED|ERROR) ' "$log" | cut -c 1-200 >>"$work/retried"
+    sed -n 's/^MAY RETRY //p' "$log" | cut -c 1-200 >>"$work/retried"
     retried=$((retried + first_failed))
     start_pytest "${@:2}" --part 1/1 --last-failed --last-failed-no-failures none
     local status=$? last
@@ -50,7 +48,7 @@ run_pytest() {
     if [ $status -eq 0 ]; then tail -n 40 "$log" | cut -c 1-200; else print_failures; fi
     # The exit code 1 means that every test has run.
     [ $status -le 1 ] || echo "FAILED: pytest ended with code $status before it had run every test"
-    if [ $status -eq 1 ] && [ "$bad" -le $retries_max ] && ! grep -q '^NO RETRY ' "$log"; then
+    if [ $status -eq 1 ] && [ "$bad" -gt 0 ] && [ "$(grep -c '^MAY RETRY ' "$log")" -eq "$bad" ]; then
         count "$(number "$last" passed)" 0
         retry_failed "$bad" "$@"
     else

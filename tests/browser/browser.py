@@ -6,6 +6,7 @@ import shutil
 import subprocess
 
 from cluster import wait_until
+from retries import retry_unless
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 
@@ -73,7 +74,7 @@ class Browser:
     def wait_text(self, selector, wanted):
         def has_text():
             text = self.text(selector)
-            assert wanted in text, text
+            retry_unless(wanted in text, text)
             return text
         return wait_until(has_text, 60, f"{wanted!r} in {selector}", 0.2)
 

@@ -84,8 +84,7 @@ def test_the_regions_describe_the_cluster_as_it_is_now(browser, make_cluster, lo
 
     def a_second_failure_stops_writes():
         outcomes = loss_outcomes(browser, "default")
-        assert outcomes["eu"] == "Region is down" and outcomes["ap"].startswith("Writes stop")
-        return True
+        return outcomes["eu"] == "Region is down" and outcomes["ap"].startswith("Writes stop")
     wait_until(a_second_failure_stops_writes, every_s=0.2)
     look("region-down")
     cluster[1].kill9()

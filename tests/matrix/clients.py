@@ -16,7 +16,7 @@ import traceback
 from cluster import wait_until
 from data_models import (TYPES, UNKNOWN, OwnedKey, SharedCounter, is_refused, random_write,
                          shorten)
-from retries import require
+from retries import require, retry_unless
 from wire import Closed, Error
 
 LEADER_MODES = ("raft", "primary")
@@ -314,7 +314,8 @@ class Clients:
 
         def has_progressed():
             late = [client.name for client, goal in goals.items() if client.acknowledged < goal]
-            assert self.violations or not late, f"no progress of {late}: {list(self.errors)[-3:]}"
+            retry_unless(self.violations or not late,
+                         f"no progress of {late}: {list(self.errors)[-3:]}")
             return True
         wait_until(has_progressed, within_s, "every client makes progress")
         self.check_replies()

@@ -7,6 +7,7 @@ import time
 
 import state
 from cluster import run, slowdown, wait_until
+from retries import WrongData
 from state import checked, fields
 from wire import Closed, Conn, Error
 
@@ -23,13 +24,15 @@ Executed = collections.namedtuple("Executed", "command address")
 
 
 def eventually(check, within_s=PATIENCE_S):
-    """Calls check() until it raises no error, and returns its result or raises its last error."""
+    """Calls check() until it raises no error, and returns its result or raises its last error.
+    A copy that lags causes a Mismatch. Any other WrongData ends the wait."""
     deadline = time.monotonic() + within_s * slowdown()
     while True:
         try:
             return check()
-        except (AssertionError, OSError, Closed):
-            if time.monotonic() > deadline:
+        except (AssertionError, OSError, Closed) as error:
+            is_wrong = isinstance(error, WrongData) and not isinstance(error, state.Mismatch)
+            if is_wrong or time.monotonic() > deadline:
                 raise
         time.sleep(0.1)
 

@@ -21,7 +21,7 @@ from certs import Authority
 from corrupt import allow_flips
 from distance import DistantNetwork
 from partition import Network
-from retries import WrongData
+from retries import NotYet, WrongData, retry_unless
 from wire import Conn, Error, table, text
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
@@ -68,7 +68,8 @@ def free_port():
 
 
 def wait_until(condition, within_s=20.0, what="", every_s=0.02):
-    """The first true answer of condition(), which may fail meanwhile."""
+    """The first true answer of condition(). A failed request or retry_unless() only causes another
+    attempt, but a failed assertion ends the wait."""
     within_s *= slowdown()
     deadline = time.monotonic() + within_s
     last = None
@@ -77,9 +78,10 @@ def wait_until(condition, within_s=20.0, what="", every_s=0.02):
             last = condition()
             if last:
                 return last
-        except (OSError, redis.RedisError, AssertionError) as e:
+        except (OSError, redis.RedisError, NotYet) as e:
             last = e
         time.sleep(every_s)
+    exits.raise_if_port_was_taken()
     raise AssertionError(f"not within {within_s} s: {what or condition}; last: {last!r}")
 
 
@@ -315,7 +317,7 @@ class Server:
 
     def info(self):
         reply = self.ask("INFO")
-        assert isinstance(reply, bytes), reply
+        retry_unless(isinstance(reply, bytes), reply)
         lines = reply.decode().splitlines()
         return dict(line.split(":", 1) for line in lines if line and not line.startswith("#"))
 
@@ -472,7 +474,7 @@ class Cluster:
         with server.conn(password=self.password) as c:
             c("CLIENT", "SETINFO", "LIB-NAME", "sennit")
             reply, members = c("CLUSTER", "NODES"), c("SERVER", "LIST")
-        assert isinstance(reply, bytes) and isinstance(members, list), (reply, members)
+        retry_unless(isinstance(reply, bytes) and isinstance(members, list), (reply, members))
         names = {f"{row['id']:08x}": text(row["name"]) for row in map(table, members)}
         nodes = []
         for line in reply.decode().splitlines():
@@ -485,7 +487,7 @@ class Cluster:
     def shard_rows(self, server=None, keyspace=None):
         args = ("SHARD", "LIST") + ((keyspace,) if keyspace else ())
         reply = self.ask(server or self.any_running(), *args)
-        assert isinstance(reply, list), reply
+        retry_unless(isinstance(reply, list), reply)
         return [{k: text(v) for k, v in table(row).items()} for row in reply]
 
     def own_shards(self, keyspace=None):
@@ -527,7 +529,7 @@ class Cluster:
             if not s.is_running or s.paused:
                 continue
             reply = self.ask(s, "KEYSPACE", "DIGEST", keyspace)
-            assert isinstance(reply, list), reply
+            retry_unless(isinstance(reply, list), reply)
             for row in map(table, reply):
                 by_replica = found.setdefault(row["shard"], {})
                 if row["digest"]:  # empty: it did not answer

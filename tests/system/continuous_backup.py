@@ -10,6 +10,7 @@ import pytest
 
 from cluster import SENNIT, run, wait_until
 from feed_reader import read_keys
+from retries import retry_unless
 from wire import Error
 
 FAR_MS = 4102444800000
@@ -78,7 +79,7 @@ def registration(server, path):
 
 def spans(path):
     done = run("backup", "--list", "--json", path)
-    assert done.returncode == 0, done.stderr
+    retry_unless(done.returncode == 0, done.stderr)
     return [(s["from_ms"], s["to_ms"]) for s in json.loads(done.stdout)["spans"]]
 
 

@@ -4,6 +4,7 @@
 conftest.py calls take_unexpected() after each step of each test, and fails the test if the result
 is not empty.
 """
+import errno
 import glob
 import os
 import re
@@ -17,9 +18,10 @@ SANITIZER_OPTIONS = {
     "UBSAN_OPTIONS": "halt_on_error=1:abort_on_error=1:print_stacktrace=1",
     "TSAN_OPTIONS": "halt_on_error=1:second_deadlock_stack=1",
 }
+PORT_IN_USE = "is in use by another program"
 # A test need not wait for the exit of a removed server. A test that loses a race for a free port
 # fails by itself, and may be retried.
-HARMLESS_EXITS = ("this server was removed from the cluster", "is in use by another program")
+HARMLESS_EXITS = ("this server was removed from the cluster", PORT_IN_USE)
 LOG_TAIL_LINES = 60
 RECENT_EVENT = re.compile(r"  [a-z ]+ \d+ \d+")
 
@@ -90,6 +92,13 @@ class ServerProcess(subprocess.Popen):
 
 def describe_code(code):
     return f"code {code}" if code >= 0 else signal.Signals(-code).name
+
+
+def raise_if_port_was_taken():
+    """Raises OSError if a server could not start because another program has its port."""
+    for process in watched:
+        if process.poll() and not process.is_exit_expected and PORT_IN_USE in process.output():
+            raise OSError(errno.EADDRINUSE, f"a port of {process.name} {PORT_IN_USE}")
 
 
 def note_command(done):

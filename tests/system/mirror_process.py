@@ -11,7 +11,7 @@ from concurrent.futures import Future
 
 from cluster import SENNIT, free_port, wait_until
 from live_migration import Fault, Import, Link, address
-from retries import require
+from retries import require, retry_unless
 from wire import Error, table, text
 
 
@@ -44,13 +44,13 @@ def kill_mirror_before(piece, source, target, *args):
 
 
 def fields(reply):
-    assert not isinstance(reply, Error), reply
+    retry_unless(not isinstance(reply, Error), reply)
     return {name: text(value) for name, value in table(reply).items()}
 
 
 def shards(server, keyspace):
     reply = server.ask("MIRROR", "STATUS", keyspace)
-    assert isinstance(reply, list), reply
+    retry_unless(isinstance(reply, list), reply)
     return [fields(row) for row in reply]
 
 
@@ -58,9 +58,9 @@ def dump(server, keyspace):
     """Returns the contents and the expiry time of each key with the keyspace's prefix."""
     with server.conn() as c:
         keys = c("KEYS", f"{keyspace}:*")
-        assert isinstance(keys, list), keys
+        retry_unless(isinstance(keys, list), keys)
         replies = c.pipeline([(name, key) for key in keys for name in ("DUMP", "PEXPIRETIME")])
-    assert not any(isinstance(reply, Error) for reply in replies)
+    retry_unless(not any(isinstance(reply, Error) for reply in replies), replies)
     return dict(zip(keys, zip(replies[::2], replies[1::2])))
 
 

@@ -9,6 +9,7 @@ All functions take RESP2 connections (wire.Conn), and use the database that is s
 """
 import random
 
+from retries import retry_unless
 from wire import Error, table
 
 FAR = 4_000_000_000_000  # An expiry time in the year 2096.
@@ -157,7 +158,7 @@ def _value(c, key, kind, has_field_ttls, times):
         return {"value": [(member, float(score)) for member, score in _pairs(flat).items()]}
     if kind == "stream":
         return _stream_state(c, key, times)
-    assert kind == "hash", (key, kind)
+    retry_unless(kind == "hash", (key, kind))
     fields = _pairs(c("HGETALL", key))
     expiry = c("HPEXPIRETIME", key, "FIELDS", len(fields), *fields) if has_field_ttls else []
     return {"value": fields, "field TTLs": {f: ms for f, ms in zip(fields, expiry) if ms > 0}}

@@ -1,33 +1,41 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Decides whether scripts/test.sh may run a failed test again.
+"""Defines the failures after which a test, or a condition of wait_until(), may run again.
 
-Real processes can miss a time limit on a busy machine, so most failures get one retry. Wrong or
-lost data gets none, because a second run that passes would hide a rare bug.
+A failed assertion is not among them, because a second run that passes would hide a rare bug.
 """
-import re
+import errno
 
-# The errors that a slow server or an election causes, without any bug.
-TRANSIENT_ERROR = re.compile(
-    r"\b(UNCERTAIN|NOLEADER|NOQUORUM|STALE|TXNABORT|LOADING|TRYAGAIN|TIMEOUT|BUSY)\b")
-# How pytest prints a value that a server has returned: as bytes, or as the result of a request.
-REPLY = re.compile(r"""\bb['"]|wire\.Conn|Server\.ask|Cluster\.ask|Redis<""")
+# scripts/test.sh runs a test again only after one of these errors, which the machine causes.
+ENVIRONMENTAL_ERRORS = {errno.EADDRINUSE: "another program uses the port"}
 
 
 class WrongData(AssertionError):
     """A checker has found wrong or lost data."""
 
 
+class NotYet(AssertionError):
+    """A state has not been reached yet. Outside wait_until(), this error fails the test."""
+
+
 def require(condition, message):
-    """Fails the test without a retry unless the condition holds."""
+    """Raises WrongData unless the condition holds."""
     if not condition:
         raise WrongData(message)
 
 
-def shows_wrong_data(error):
-    """Returns whether an exception is WrongData, or a failed `assert A == B` on a reply."""
-    if isinstance(error, WrongData):
-        return True
-    comparison = re.search(r"^assert [^\n]* == .*", str(error), re.MULTILINE | re.DOTALL)
-    if not isinstance(error, AssertionError) or comparison is None:
-        return False
-    return bool(REPLY.search(comparison[0])) and not TRANSIENT_ERROR.search(comparison[0])
+def retry_unless(condition, message):
+    """Makes wait_until() try again unless the condition holds. Use `assert` for a condition that
+    must hold in every attempt."""
+    if not condition:
+        raise NotYet(message)
+
+
+def environmental_cause(error):
+    """Returns why a test may run again after this exception, or None. An error in the cleanup
+    after a failed assertion does not excuse that assertion."""
+    earlier = error
+    while earlier is not None:
+        if isinstance(earlier, AssertionError):
+            return None
+        earlier = earlier.__context__
+    return ENVIRONMENTAL_ERRORS.get(error.errno) if isinstance(error, OSError) else None

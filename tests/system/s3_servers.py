@@ -25,6 +25,7 @@ from xml.etree import ElementTree
 import pytest
 
 from cluster import free_port, wait_until
+from retries import retry_unless
 
 KINDS = ["rclone", "seaweedfs"]
 BUCKET = "backups"
@@ -144,7 +145,7 @@ class S3Server:
 
     def _checked(self, *args, **query):
         status, body = self.request(*args, **query)
-        assert status in (200, 204), (status, body)
+        retry_unless(status in (200, 204), (status, body))
         return body
 
     def get(self, key):

@@ -9,6 +9,7 @@ import pytest
 
 from cluster import SENNIT, Cluster, run, wait_until
 from releases import level_4
+from retries import retry_unless
 from test_audit import Audit
 from test_upgrade import switch_binary
 
@@ -69,7 +70,7 @@ def hardened():
 
 def sennit(server, *args, **kwargs):
     done = run(*args, "--server", f"{server.data}/admin.sock", timeout=90, **kwargs)
-    assert done.returncode == 0, (args, done.stdout, done.stderr)
+    retry_unless(done.returncode == 0, (args, done.stdout, done.stderr))
     return done.stdout
 
 

@@ -12,6 +12,7 @@ import pytest
 
 import sites
 from cluster import ROOT, Cluster, free_port, run, wait_until
+from retries import retry_unless
 
 MONITORING = pathlib.Path(ROOT, "packaging", "monitoring")
 MANUAL = pathlib.Path(ROOT, "docs", "operations")
@@ -137,8 +138,8 @@ def test_a_server_has_every_metric_and_error_code_in_the_rules_and_the_dashboard
         metrics = "".join(s.http_get("/metrics").text
                           for s in (cluster[0], cluster.wait_leader("copy")))
         missing = used - set(re.findall(r"(?m)^\w+", metrics))
-        assert not missing, missing
-        assert not set(codes) - set(re.findall(r'code="(\w+)"', metrics))
+        retry_unless(not missing, missing)
+        retry_unless(not set(codes) - set(re.findall(r'code="(\w+)"', metrics)), codes)
         return 'le="0.1024"' in metrics
     with jobs_reported(cluster):
         wait_until(nothing_is_missing, every_s=0.2)
@@ -168,7 +169,7 @@ def test_every_query_of_the_dashboard_returns_data(cluster, prometheus):
         for query in list(waiting):
             if any(series["value"][1] != "NaN" for series in prometheus.query(query)):
                 waiting.remove(query)
-        assert not waiting, waiting
+        retry_unless(not waiting, waiting)
         return True
     with jobs_reported(cluster):
         wait_until(all_have_data, every_s=0.5)
@@ -189,13 +190,14 @@ def test_a_lost_majority_causes_one_critical_alert_that_ends_with_the_outage(clu
 
     def only_the_cause_is_critical():
         assert cluster[0].ask("SET", "word", "y") != "OK"
-        assert prometheus.query('rate(sennit_errors_total{code=~"NOLEADER|NOQUORUM"}[2m]) > 0')
-        assert not expected - firing(), expected - firing()
+        errors = prometheus.query('rate(sennit_errors_total{code=~"NOLEADER|NOQUORUM"}[2m]) > 0')
+        retry_unless(errors, "no error has been scraped")
+        retry_unless(not expected - firing(), expected - firing())
         # The list includes pending alerts, so no other critical alert is about to fire.
-        assert [alert["annotations"].get("description")
-                for alert in prometheus.api("alerts")["alerts"]
-                if alert["labels"]["severity"] == "critical"] == [
-            "Affected keyspaces: (meta) default"]
+        critical = [alert["annotations"].get("description")
+                    for alert in prometheus.api("alerts")["alerts"]
+                    if alert["labels"]["severity"] == "critical"]
+        retry_unless(critical == ["Affected keyspaces: (meta) default"], critical)
         return True
     wait_until(only_the_cause_is_critical, 60, every_s=0.5)
     rules = prometheus.api("rules")["groups"][0]["rules"]

@@ -10,6 +10,7 @@ import pytest
 
 from cluster import Cluster, wait_until
 from preload import build_preload
+from retries import retry_unless
 from test_errnos import Refusals
 from wire import table, text
 
@@ -47,7 +48,7 @@ def gauge(server, name):
 
 def expect(function, expected):
     def equal():
-        assert (actual := function()) == expected, actual
+        retry_unless((actual := function()) == expected, actual)
         return True
     wait_until(equal, what=f"{expected}", every_s=0.2)
 

@@ -15,6 +15,7 @@ from cryptography.hazmat.primitives import serialization
 from certs import PEM, Authority, replace
 from cluster import SENNIT, Cluster, run, wait_until
 from load import Load
+from retries import retry_unless
 from wire import Closed, Error, table, text
 
 PASSPHRASE = 'open # "sesame'
@@ -33,7 +34,7 @@ def openssl(*args, **kwargs):
 
 def presented_serial(server, context=None):
     with server.conn(ssl_context=context or server.ssl_context) as c:
-        assert c("PING") == "PONG"
+        retry_unless((reply := c("PING")) == "PONG", reply)
         return int(c.sock.getpeercert()["serialNumber"], 16)
 
 

@@ -13,6 +13,7 @@ import s3_servers
 from cluster import SENNIT, run, wait_until
 from continuous_backup import moment, restore, write
 from load import Load
+from retries import retry_unless
 from wire import Error
 
 PATIENCE_S = 90
@@ -22,7 +23,7 @@ def admin(server, *args):
     """Sends a command on the admin socket, and returns the reply as JSON."""
     done = subprocess.run(["redis-cli", "-2", "--json", "-s", "admin.sock", *map(str, args)],
                           cwd=server.data, capture_output=True, text=True, timeout=30)
-    assert done.returncode == 0 and not done.stdout.startswith("error"), done
+    retry_unless(done.returncode == 0 and not done.stdout.startswith("error"), done)
     return done.stdout if args[0] == "INFO" else json.loads(done.stdout)
 
 

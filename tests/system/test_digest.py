@@ -3,6 +3,7 @@
 import pytest
 
 from cluster import wait_until
+from retries import retry_unless
 from wire import table, text
 
 # A server that waited for a reply until this timeout would outlast the client's own timeout.
@@ -12,7 +13,7 @@ PATIENT = ["--request-timeout", "10m"]
 def digest_rows(cluster, server, keyspace="default"):
     """shard -> rows, as that server gathers them."""
     reply = cluster.ask(server, "KEYSPACE", "DIGEST", keyspace)
-    assert isinstance(reply, list), reply
+    retry_unless(isinstance(reply, list), reply)
     shards = {}
     for row in reply:
         row = {k: text(v) for k, v in table(row).items()}
@@ -128,9 +129,9 @@ def test_the_list_of_shards_knows_every_replicas_position(three):
     def all_known(server):
         rows = three.shard_rows(server, "default")
         (digests,) = at.values()
-        assert len(rows) == 3 and not any(r["trouble"] for r in rows)
-        assert sorted(r["role"] for r in rows) == ["follower", "follower", "leader"]
-        assert len({r["term"] for r in rows}) == 1 and len({r["leader"] for r in rows}) == 1
+        retry_unless(len(rows) == 3 and not any(r["trouble"] for r in rows), rows)
+        retry_unless(sorted(r["role"] for r in rows) == ["follower", "follower", "leader"], rows)
+        retry_unless(len({(r["term"], r["leader"]) for r in rows}) == 1, rows)
         return all(r["applied"] == r["commit"] == digests[0]["position"] and
                    r["lag"] == 0 and r["keys"] == digests[0]["keys"] for r in rows)
     for s in three.servers:

@@ -10,6 +10,7 @@ import pytest
 
 from cluster import RETRYABLE, Server, run, wait_until
 from preload import build_preload
+from retries import retry_unless
 from test_errnos import Refusals
 from test_full import fill_up, reports_full_disk, small_disk  # noqa: F401 (a fixture)
 from wire import Error
@@ -45,7 +46,7 @@ def start(make_cluster, library, n, keyspaces, args=(), regions=None):
 
 def led_by(server, asked):
     rows = [r for r in asked.shard_rows(server) if r["name"] == server.name]
-    assert rows
+    retry_unless(rows, f"{server.name} lists no replica")
     return {r["keyspace"] for r in rows if r["role"] == "leader"}
 
 
@@ -73,7 +74,7 @@ def fill_stores(servers, disks, keyspace):
 def expect(reply, expected, keyspace):
     """Checks a reply. `wait_until` retries after an error of a failover, but not a wrong reply."""
     is_temporary = isinstance(reply, Error) and reply.code in (*RETRYABLE, "UNCERTAIN", "FULL")
-    assert not is_temporary, (keyspace, reply)
+    retry_unless(not is_temporary, (keyspace, reply))
     if reply != expected:
         pytest.fail(f"keyspace {keyspace} replied {reply!r} instead of {expected!r}")
 
@@ -85,8 +86,9 @@ def check_everything_works(c):
             expect(c("SET", f"{keyspace}:{n}:{i}", n), "OK", keyspace)
             expect(c("GET", f"{keyspace}:{n}:{i}"), b"%d" % n, keyspace)
     expect(c.transaction(*[("SET", f"raft:{n}:{i}", 1) for i in range(8)]), ["OK"] * 8, "raft")
-    assert not isinstance(c("LOCK", "ACQUIRE", f"raft:lock{n}", 10000), Error)
-    assert c("SERVER", "ACTIVATE", "s2") == "OK"
+    token = c("LOCK", "ACQUIRE", f"raft:lock{n}", 10000)
+    retry_unless(not isinstance(token, Error), token)
+    expect(c("SERVER", "ACTIVATE", "s2"), "OK", "(meta)")
     return True
 
 

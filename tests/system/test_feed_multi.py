@@ -11,6 +11,7 @@ import redis
 
 from cluster import Cluster, run, wait_until
 from feed_reader import Model, read_keys
+from retries import retry_unless
 from sites import alone, create, let_time_pass, meet, outlive_logs
 from wire import table, text
 
@@ -44,7 +45,7 @@ class Follower:
         """Asks the servers in turn until one has no entry. Returns the changes of each entry."""
         turns = itertools.cycle(servers)
         entries = list(iter(lambda: self.read(next(turns)), None))
-        assert "current" in self.fields
+        retry_unless("current" in self.fields, self.fields)
         return entries
 
     def changes(self, server):

@@ -17,6 +17,7 @@ import pytest
 
 from cluster import ROOT, run, wait_until
 from load import Workers, fill
+from retries import retry_unless
 from wire import Closed, Error
 
 PROGRAM = os.path.join(ROOT, "docs", "examples", "sqlite_sync.py")
@@ -90,7 +91,7 @@ class Sync:
         def equal():
             assert self.process.poll() is None, self.log.read_text()
             expected = read_keyspace(self.cluster.any_running(), self.keyspace)
-            assert self.contents() == expected
+            retry_unless((found := self.contents()) == expected, (found, expected))
             return [expected]
         return wait_until(equal, 60, "equal contents", 0.1)[0]
 
@@ -99,10 +100,10 @@ def read_keyspace(server, keyspace):
     found = {}
     with server.conn(3) as c:
         keys = c("KEYS", f"{keyspace}:*")
-        assert isinstance(keys, list), keys
+        retry_unless(isinstance(keys, list), keys)
         for key in keys:
             kind, expiry = c.pipeline([("TYPE", key), ("PEXPIRETIME", key)])
-            assert isinstance(expiry, int) and not isinstance(kind, Error), (kind, expiry)
+            retry_unless(isinstance(expiry, int) and not isinstance(kind, Error), (kind, expiry))
             value = {"string": lambda: c("GET", key), "hash": lambda: c("HGETALL", key),
                      "list": lambda: c("LRANGE", key, 0, -1),
                      "set": lambda: dict.fromkeys(c("SMEMBERS", key)),

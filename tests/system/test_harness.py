@@ -10,8 +10,11 @@ import releases
 from cluster import ROOT
 
 HEADER = """
-import os, pathlib, signal, pytest
+import errno, os, pathlib, signal, socket, threading, pytest
 from cluster import wait_until
+from retries import WrongData, require
+
+PORT_IN_USE = OSError(errno.EADDRINUSE, "in use")
 
 def is_first_run():
     marker = pathlib.Path(__file__ + ".ran")
@@ -41,31 +44,80 @@ def run_suite(tmp_path):
     return run
 
 
-def test_the_summary_counts_retried_and_skipped_tests(run_suite):
+def test_a_port_in_use_is_retried_and_listed(run_suite):
     code, output = run_suite("""
-        def test_slow_once():
-            reply = "NOLEADER no leader" if is_first_run() else b"value"
-            assert reply == b"value"
+        def test_port_is_taken_once(make_cluster):
+            server = make_cluster(0).new_server()
+            with socket.socket() as other:
+                if is_first_run():
+                    other.bind((server.host, server.port))
+                    other.listen()
+                server.start()
+                wait_until(lambda: not server.is_running or "ready" in server.log_text())
+            wait_until(lambda: server.ask("PING") == "PONG", 20 if server.is_running else 0.1)
 
         def test_skipped():
             pytest.skip("a tool is missing")
         """)
     assert code == 0 and output.endswith("\n2 passed, 0 failed, 1 skipped\n"), output
-    assert "1 retried" in output and "retried: FAILED" in output
+    assert "1 retried" in output and "another program uses the port" in output
 
 
-def test_a_test_that_fails_twice_fails_the_run(run_suite):
+def test_an_environmental_error_that_repeats_fails_the_run(run_suite):
     code, output = run_suite("""
-        def test_too_slow():
-            assert 2 < 1
+        def test_port_is_always_taken():
+            raise PORT_IN_USE
         """)
     assert code == 1 and output.endswith("\n1 passed, 1 failed, 0 skipped\n"), output
 
 
+def test_one_failed_assertion_prevents_all_retries(run_suite):
+    code, output = run_suite("""
+        def test_port_is_taken():
+            raise PORT_IN_USE
+
+        def test_lost_write():
+            missing = ["key"] if is_first_run() else []
+            assert not missing
+        """)
+    assert code == 1 and "0 retried" in output, output
+
+
+def test_no_other_failure_is_retried_or_swallowed(run_suite):
+    code, output = run_suite("""
+        def test_timeout():
+            wait_until(lambda: False, 0.01)
+
+        def test_assertion_before_an_environmental_error():
+            try:
+                assert False
+            finally:
+                raise PORT_IN_USE
+
+        @pytest.mark.parametrize("error", [AssertionError, WrongData])
+        def test_wrong_once_during_a_wait(error):
+            errors = [error()]
+
+            def condition():
+                if errors:
+                    raise errors.pop()
+                return True
+            wait_until(condition)
+
+        def test_assertion_in_a_thread():
+            thread = threading.Thread(target=require, args=(False, "a write is lost"))
+            thread.start()
+            thread.join()
+        """)
+    assert code == 1 and output.endswith("\n1 passed, 5 failed, 0 skipped\n"), output
+    assert "MAY RETRY" not in output
+
+
 def test_an_interrupted_run_fails_although_its_failure_would_pass(run_suite):
     code, output = run_suite("""
-        def test_slow_once():
-            assert not is_first_run()
+        def test_port_is_taken_once():
+            if is_first_run():
+                raise PORT_IN_USE
 
         def test_reaches_the_time_limit():
             os.kill(os.getpid(), signal.SIGINT)
@@ -107,7 +159,7 @@ def test_wrong_data_and_unexpected_exits_are_not_retried(run_suite):
             pathlib.Path(prefix + ".123").write_text("heap-use-after-free")
         """)
     assert code == 1 and output.endswith("\n1 passed, 6 failed, 0 skipped\n"), output
-    assert output.count("\nNO RETRY ") >= 6 and "0 retried" in output
+    assert "MAY RETRY" not in output and "0 retried" in output
     assert "s1 exited unexpectedly with SIGKILL" in output and "heap-use-after-free" in output
 
 

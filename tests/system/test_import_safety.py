@@ -281,7 +281,11 @@ def test_the_switch_is_refused_without_enough_replicas(make_cluster, redis):
         cluster.restart(second)
         cluster.restart(third)
         write_and_import(redis, first)
-        wait_until(lambda: "switched" in run_import(redis, first, "--switch"), 60)
+
+        def has_switched():
+            with Import(redis, first, "--switch") as process:
+                return process.wait() == 0 and "switched" in process.text
+        wait_until(has_switched, 60)
 
 
 @pytest.mark.long

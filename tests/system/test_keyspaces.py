@@ -8,6 +8,7 @@ import time
 import pytest
 
 from cluster import Cluster, run, wait_until
+from retries import retry_unless
 from wire import Closed, Conn, Error
 
 HIDDEN = 200_000
@@ -26,7 +27,7 @@ def settled(server, name):
     """Whether a keyspace is there or not, and not in between."""
     reply = server.ask("KEYSPACE", "INFO", name)
     if isinstance(reply, Error):
-        assert reply.code == "NOKEYSPACE", reply
+        retry_unless(reply.code == "NOKEYSPACE", reply)
         return "gone"
     state = reply[reply.index(b"state") + 1]
     return state.decode() if state == b"active" else None

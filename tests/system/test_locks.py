@@ -8,6 +8,7 @@ import time
 import pytest
 
 from cluster import run, slowdown, wait_until
+from retries import retry_unless
 from wire import Closed, Error, table, text
 
 MINUTE = 60000
@@ -16,7 +17,7 @@ MINUTE = 60000
 def acquire(c, name, *options, ttl=MINUTE):
     """A token; None: somebody else has it."""
     token = c("LOCK", "ACQUIRE", name, ttl, *options)
-    assert token is None or isinstance(token, int), token
+    retry_unless(token is None or isinstance(token, int), token)
     return token
 
 

@@ -10,13 +10,14 @@ import pytest
 
 from cluster import SENNIT, copy_data, free_port, run, wait_until
 from load import Load
+from retries import retry_unless
 from wire import Closed, Error, table, text
 
 
 def servers(cluster, asked=None):
     """name -> row of SERVER LIST."""
     reply = (asked or cluster.any_running()).ask("SERVER", "LIST")
-    assert isinstance(reply, list), reply
+    retry_unless(isinstance(reply, list), reply)
     rows = [{k: text(v) for k, v in table(row).items()} for row in reply]
     return {r["name"]: r for r in rows}
 

@@ -8,6 +8,7 @@ import pytest
 from cluster import wait_until
 from live_migration import Link
 from mirror_process import DelayedLink, Mirror, Pusher, dump, fields, run_mirror, shards, wait_equal
+from retries import retry_unless
 
 pytestmark = pytest.mark.long
 
@@ -82,7 +83,7 @@ def test_a_gap_stops_the_mirror_unless_it_may_take_a_new_snapshot(make_cluster, 
 
     def is_gone():
         for i in range(4):
-            assert a.ask("SET", f"orders:{i}", "x" * (1 << 20)) == "OK"
+            retry_unless((reply := a.ask("SET", f"orders:{i}", "x" * (1 << 20))) == "OK", reply)
         return str(a.ask("XREAD", "COUNT", 1, "STREAMS", stream, cursor)).startswith("GONE")
     wait_until(is_gone, 180, "the log is truncated", 0.1)
     assert "GONE" in run_mirror(a, b, "orders", code=1)

@@ -11,6 +11,7 @@ from continuous_backup import write
 from live_migration import address
 from mirror_process import fields
 from permission_cases import WITH_KEYS
+from retries import retry_unless
 from test_reshard import SLOW, fill, remove_rate_limit, start
 from wire import Error
 
@@ -34,7 +35,7 @@ def create(cluster, *options):
 def dry_run(server, name, *options, code=0):
     done = run("keyspace", "alter", name, *map(str, options), "--dry-run", "--json",
                "--server", address(server))
-    assert done.returncode == code, done.stderr
+    retry_unless(done.returncode == code, done.stderr)
     return json.loads(done.stdout)
 
 

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from cluster import ROOT, Cluster, run, wait_until
+from retries import retry_unless
 from sites import ARGS, alone, create, let_time_pass, meet, outlive_logs
 from test_feed_multi import Follower
 from test_logical_copy import change, during_the_copy, fill
@@ -66,7 +67,7 @@ def edit(c, key, commands):
 
 def document(c, key):
     reply = c("JSON.GET", key)
-    assert not isinstance(reply, Error), (key, reply)
+    retry_unless(not isinstance(reply, Error), (key, reply))
     return text(reply or b"null")
 
 

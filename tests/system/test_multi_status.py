@@ -8,6 +8,7 @@ import time
 import pytest
 
 from cluster import Cluster, run, wait_until
+from retries import retry_unless
 from terminal import on_a_terminal
 from test_status import WEAK, WELL, dict_of, health
 from wire import text
@@ -28,7 +29,7 @@ def three():
 
 def told(server, *command):
     done = run(*command, "--json", "--server", f"127.0.0.1:{server.port}")
-    assert done.stderr == ""
+    retry_unless(done.stderr == "", done.stderr)
     return json.loads(done.stdout)
 
 

@@ -6,6 +6,7 @@ import threading
 import pytest
 
 from cluster import Cluster, wait_until
+from retries import retry_unless
 from wire import Error
 
 KEYLESS = [("KEYS", "*"), ("KEYS", "k"), ("SCAN", 0), ("DBSIZE",), ("RANDOMKEY",), ("FLUSHDB",),
@@ -30,7 +31,7 @@ def cluster(shared):
 
 def connect(server):
     c = server.conn(timeout=30)
-    assert c("SELECT", 1) == "OK"
+    retry_unless((reply := c("SELECT", 1)) == "OK", reply)
     return c
 
 

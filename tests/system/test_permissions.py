@@ -15,6 +15,7 @@ import pytest
 
 import permission_cases as cases
 from cluster import Cluster, is_retryable, wait_until
+from retries import retry_unless
 from wire import Error, table, text
 
 HIDDEN = "h1dden"
@@ -56,7 +57,7 @@ def new_user(cluster, *rules):
 
 def login(server, user, resp=2):
     c = server.conn(resp)
-    assert c("AUTH", user, "pw") == "OK"
+    retry_unless((reply := c("AUTH", user, "pw")) == "OK", reply)
     return c
 
 

@@ -17,6 +17,7 @@ from continuous_backup import (FAR_MS, PATIENCE_S, Follower, contents, flip, hal
                                now_ms, refused, registration, restore, restored, spans, stamp,
                                write)
 from load import Workers, fill
+from retries import retry_unless
 from s3_servers import Reply, S3Proxy, S3Server
 from wire import Closed, Error
 
@@ -25,7 +26,7 @@ LIBRARY = "#!lua name={}\nredis.register_function('{}', function() return 1 end)
 
 def listing(path, *args, **kwargs):
     done = run("backup", "--list", "--json", *args, path, **kwargs)
-    assert done.returncode == 0, done.stderr
+    retry_unless(done.returncode == 0, done.stderr)
     return json.loads(done.stdout)
 
 

@@ -7,6 +7,7 @@ import time
 import pytest
 
 from cluster import Cluster, wait_until
+from retries import retry_unless
 from wire import Closed, Conn, Error, table, text
 
 SYNTAX = "ERR syntax error"
@@ -642,9 +643,9 @@ def test_info_tells_rates_and_the_most_memory(make_cluster):
         def shows_rates():
             c.pipeline([("PING",)] * 1000)
             info = s.info()
-            assert int(info["instantaneous_ops_per_sec"]) > 500
-            assert float(info["instantaneous_input_kbps"]) > 1
-            assert float(info["instantaneous_output_kbps"]) > 1
+            retry_unless(int(info["instantaneous_ops_per_sec"]) > 500, info)
+            retry_unless(float(info["instantaneous_input_kbps"]) > 1, info)
+            retry_unless(float(info["instantaneous_output_kbps"]) > 1, info)
             return info
         info = wait_until(shows_rates)
     assert int(info["total_system_memory"]) > 100 * MB

@@ -8,6 +8,7 @@ import pytest
 
 from cluster import Cluster, run, wait_until
 from mirror_process import Mirror
+from retries import retry_unless
 from terminal import on_a_terminal
 from test_regions import command, info, start, wait_layout
 
@@ -39,7 +40,7 @@ def cli(server, line):
 
 def warnings(server, line):
     reply = command(server, f"{line} DRYRUN")
-    assert isinstance(reply, list), reply
+    retry_unless(isinstance(reply, list), reply)
     return [warning.decode() for warning in reply]
 
 

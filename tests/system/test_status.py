@@ -8,6 +8,7 @@ import pytest
 
 import walfile
 from cluster import free_port, run, wait_until
+from retries import retry_unless
 from terminal import on_a_terminal
 from test_damage import group_of, write_some
 from test_full import fill_up, small_disk, with_ballast  # noqa: F401 (a fixture)
@@ -177,7 +178,7 @@ def test_leads_are_those_of_who_leads(make_cluster):
 
     def leads():
         seen = look(other)
-        assert {s["name"]: s["leads"] for s in seen["servers"]}[leader.name] == 0
+        retry_unless({s["name"]: s["leads"] for s in seen["servers"]}[leader.name] == 0, seen)
         return sum(s["leads"] for s in seen["servers"]) == 1
     wait_until(leads, 20)
 

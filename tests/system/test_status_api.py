@@ -17,6 +17,7 @@ import pytest
 
 import sites
 from cluster import SENNIT, Cluster, free_port, run, wait_until
+from retries import retry_unless
 from test_full import fill_up, small_disk, with_ballast  # noqa: F401 (a fixture)
 from test_upgrade_level_3 import old  # noqa: F401 (a fixture)
 from wire import Error
@@ -41,7 +42,7 @@ def status(server):
 def wait_status(server, condition, within_s=30):
     def met():
         seen = status(server)
-        assert condition(seen), seen["health"]
+        retry_unless(condition(seen), seen["health"])
         return seen
     return wait_until(met, within_s, every_s=0.2)
 
@@ -62,7 +63,7 @@ def wait_event(server, kind, pattern, after=0):
     def found():
         all_events = events(server, after)
         matches = [e for e in all_events if e["kind"] == kind and re.search(pattern, e["text"])]
-        assert matches, [e["text"] for e in all_events]
+        retry_unless(matches, [e["text"] for e in all_events])
         return matches[-1]
     return wait_until(found, 30, every_s=0.2)
 

@@ -12,6 +12,7 @@ from live_migration import Import, run_import
 from mirror_process import Mirror
 from redis_servers import DEBIAN, Redis
 from releases import level_4
+from retries import retry_unless
 from test_metrics import Metrics
 from test_regions import start
 
@@ -100,7 +101,7 @@ def test_the_timeline_omits_the_hidden_shards_of_a_resharding(make_cluster):
     def has_later_election():
         """An event may cover several elections, so this creates keyspaces until one is named."""
         create(s, name := f"later{next(numbers)}", "MODE raft")
-        assert s.ask("SET", f"{name}:a", 1) == "OK"
+        retry_unless((reply := s.ask("SET", f"{name}:a", 1)) == "OK", reply)
         return any(e["kind"] == "election" and "later" in e["text"] for e in events())
     numbers = iter(range(1000))
     wait_until(has_later_election, every_s=0.6)

@@ -18,7 +18,7 @@ import pytest
 
 import store_files
 from cluster import Cluster, is_retryable, run, wait_until
-from retries import WrongData, require
+from retries import WrongData, require, retry_unless
 from test_full import small_disk  # noqa: F401
 from wire import Closed, Error, table, text
 
@@ -236,7 +236,7 @@ def check(server, keyspace):
             reply = c("KEYSPACE", "CHECK", keyspace)
         except Closed:
             reply = LOST_REPLY
-    assert isinstance(reply, list), reply
+    retry_unless(isinstance(reply, list), reply)
     return [{name: text(value) for name, value in table(row).items()} for row in reply]
 
 
@@ -249,13 +249,13 @@ def wait_healthy(cluster, model, server):
     def passes(keyspace):
         rows = check(server, keyspace)
         require(all(row["found"] != "divergence" for row in rows), f"{keyspace} differs: {rows}")
-        assert set(collections.Counter(row["shard"] for row in rows).values()) == {3}, rows
-        assert all(row["result"] == "healthy" for row in rows), rows
+        retry_unless(set(collections.Counter(row["shard"] for row in rows).values()) == {3}, rows)
+        retry_unless(all(row["result"] == "healthy" for row in rows), rows)
         return True
 
     def is_healthy():
         done = status(server)
-        assert done.returncode == 0, done.stdout
+        retry_unless(done.returncode == 0, done.stdout)
         return True
 
     concurrently(lambda keyspace: wait_for(cluster, lambda: passes(keyspace),

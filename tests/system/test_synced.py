@@ -10,6 +10,7 @@ import pytest
 
 from cluster import SENNIT, run, wait_until
 from preload import skip_if_sanitized
+from retries import retry_unless
 from test_cli import ports_for
 from test_primary import acked_alone, wait_whole, with_primary
 
@@ -35,7 +36,7 @@ def unsynced(tmp_path, monkeypatch):
             elif path.startswith(os.path.realpath(folder)):
                 left.add(path)
                 seen = True
-        assert seen, "nothing was made"
+        retry_unless(seen, "nothing was made")
         return {name for name in left if not name.endswith("/store/reserve")}  # It has no data.
     return names
 

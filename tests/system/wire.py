@@ -13,6 +13,8 @@ import collections
 import socket
 import time
 
+from retries import retry_unless
+
 Marked = collections.namedtuple("Marked", "mark value")  # its first byte; its text or its parts
 
 
@@ -54,9 +56,11 @@ class Conn:
         self.buf = bytearray()
         self.at = 0
         if password is not None:
-            assert self("AUTH", *([user] if user else []), password) == "OK"
+            reply = self("AUTH", *([user] if user else []), password)
+            retry_unless(reply == "OK", reply)
         if resp != 2:
-            assert isinstance(self("HELLO", resp), dict)
+            reply = self("HELLO", resp)
+            retry_unless(isinstance(reply, dict), reply)
 
     def __enter__(self):
         return self
@@ -173,7 +177,7 @@ def table(reply):
     if isinstance(reply, dict):
         pairs = reply.items()
     else:
-        assert isinstance(reply, list) and len(reply) % 2 == 0, reply
+        retry_unless(isinstance(reply, list) and len(reply) % 2 == 0, reply)
         pairs = zip(reply[::2], reply[1::2])
     return {text(k): v for k, v in pairs}
 

@@ -13,10 +13,8 @@ import pytest
 
 from clients import Clients
 from cluster import Cluster
-from known_faults import known_faults
 from observers import OBSERVERS
 from operations import OPERATIONS
-from state import Mismatch
 from testbed import PATIENCE_S, Testbed, add_server
 
 # A busy machine must not make a request fail.
@@ -24,10 +22,6 @@ SERVER_ARGS = ("--request-timeout", "30s")
 SEED = os.environ.get("SENNIT_MATRIX_SEED", "1")
 # The rows that are not `long`.
 DEFAULT_ROWS = {("transaction", "raft")}
-
-
-class ExpectedFailure(Exception):
-    """A cell has failed exactly as known_faults.py or the operation's `not_yet` says."""
 
 
 @contextlib.contextmanager
@@ -85,48 +79,23 @@ def row_fixture(mode):
             testbed = stack.enter_context(new_testbed(mode, f"{SEED} {mode} {operation.name}"))
             result = Row(operation, testbed, stack)
             try:
-                if mode in operation.not_yet:  # No observer is needed to see the refusal.
-                    operation.run(testbed, result.keyspace)
-                else:
-                    result.run()
+                result.run()
             except Exception as error:
                 result.error = error  # Each cell reports the error, with the servers' logs.
             yield result
     return row
 
 
-def marks_of(operation, mode, observer):
-    marks = [] if (operation.name, mode) in DEFAULT_ROWS else [pytest.mark.long]
-    reasons = [fault.reason for fault in known_faults(operation.name, mode, observer)]
-    if mode in operation.not_yet:
-        reasons = [f"MODE {mode} does not support this operation yet"]
-    if reasons:
-        marks.append(pytest.mark.xfail(reason="; ".join(reasons), raises=ExpectedFailure,
-                                       strict=True))
-    return marks
-
-
 def check_cell(row, observer):
-    mode = row.keyspace.mode
     if row.error is not None:
-        refusal = row.operation.not_yet.get(mode)
-        raise ExpectedFailure(row.error) if refusal and refusal in str(row.error) else row.error
-    if mode in row.operation.not_yet:
-        return  # The operation works now, so the strict mark fails the cell.
-    try:
-        row.check(observer)
-    except Mismatch as mismatch:
-        excused = {aspect for fault in known_faults(row.operation.name, mode, observer)
-                   for aspect in fault.aspects}
-        if mismatch.details.keys() <= excused:
-            raise ExpectedFailure(mismatch) from None
-        raise
+        raise row.error
+    row.check(observer)
 
 
 def cells(mode):
     """Returns the decorator that gives a test the parameters `row` and `observer`."""
     return pytest.mark.parametrize("row,observer", [
         pytest.param(operation, observer.name, id=f"{operation.name}-{observer.name}",
-                     marks=marks_of(operation, mode, observer.name))
+                     marks=[] if (operation.name, mode) in DEFAULT_ROWS else [pytest.mark.long])
         for operation in OPERATIONS if mode not in operation.why_not for observer in OBSERVERS
     ], indirect=["row"], scope="module")

@@ -12,8 +12,7 @@ LEADER_MODES = ("raft", "primary")
 class Observer:
     """Watches a cluster from its creation until close(). A subclass defines check().
 
-    By default, an observer leaves out whatever the product is known to get wrong. With
-    `is_strict`, the observer compares everything, which shows the faults of known_faults.py.
+    Without `is_strict`, an observer may leave out the keyspaces that no client models.
     """
 
     name = None

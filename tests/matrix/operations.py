@@ -18,10 +18,9 @@ from mode_changes import CounterLoad, cycle_from
 from state import fields
 from testbed import MODE_OPTIONS, MODES, SECRET, add_server, eventually, sample_writes
 
-# `why_not` maps each mode in which the operation has no meaning to the reason. `not_yet` maps
-# each mode that should have the operation, but refuses it, to a part of the error.
+# `why_not` maps each mode in which the operation has no meaning to the reason.
 # During a planned operation, no client may see an error.
-Operation = collections.namedtuple("Operation", "name run is_planned modes why_not not_yet")
+Operation = collections.namedtuple("Operation", "name run is_planned modes why_not")
 OPERATIONS = []
 
 NO_LEADER = {mode: f"MODE {mode} has no leader" for mode in ("multi", "paxos")}
@@ -30,10 +29,10 @@ SWITCHED_OPTIONS = {"raft": ("read", "linearizable", "lease"),
                     "multi": ("durability", "fsync", "memory")}
 
 
-def operation(is_planned=True, why_not={}, not_yet={}):
+def operation(is_planned=True, why_not={}):
     def register(run):
-        modes = tuple(mode for mode in MODES if mode not in {**why_not, **not_yet})
-        OPERATIONS.append(Operation(run.__name__, run, is_planned, modes, why_not, not_yet))
+        modes = tuple(mode for mode in MODES if mode not in why_not)
+        OPERATIONS.append(Operation(run.__name__, run, is_planned, modes, why_not))
         return run
     return register
 

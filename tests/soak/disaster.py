@@ -12,6 +12,7 @@ import comparisons
 import exits
 import state
 from continuous_backup import spans
+from exemptions import exempt
 from observer import address_of
 from retries import require
 from sequences import LOCK_TTL_MS, add_sequence_writers
@@ -87,10 +88,9 @@ def promote(run):
     run.log(f"promoted the standby:\n{done.stdout}{done.stderr}".rstrip())
     assert done.returncode == 0, "the promotion has failed"
     times = dict(re.findall(r"(\S+): promoted with the source's writes before (\S+)", done.stdout))
-    # A known problem (CHANGELOG.md): a promotion that finishes a cut under the name of a dropped
-    # keyspace prints an earlier time for idle keyspaces. The data must match the latest time.
     dropped = set(re.findall(r"(\S+): finishing the last cut", done.stdout)) - times.keys()
-    require(times.keys() >= set(MODES) and (dropped or len(set(times.values())) == 1),
+    has_one_time = len(set(times.values())) == 1 or exempt("known_early_promotion_time", dropped)
+    require(times.keys() >= set(MODES) and has_one_time,
             f"the keyspaces were not promoted at one time: {times}")
     return round(datetime.datetime.fromisoformat(max(times.values())).timestamp() * 1000)
 

@@ -23,7 +23,7 @@ def restart(testbed, _keyspace):
     testbed.members = members
 
 
-RESTART = Operation("restart", restart, True, MODES, {}, {})
+RESTART = Operation("restart", restart, True, MODES, {})
 # These operations stop servers or corrupt data themselves. Another fault could exceed what three
 # replicas tolerate.
 RUN_ALONE = ("restart", "force_failover", "repair", "damage_store")

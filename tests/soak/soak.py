@@ -26,7 +26,6 @@ from clients import Clients  # noqa: E402
 from cluster import SENNIT  # noqa: E402
 from configuration import PERMANENT_OBSERVERS, Configuration, SoakCluster, SoakTestbed  # noqa: E402
 from data_models import REFUSALS, WrongData  # noqa: E402
-from excused_faults import KNOWN_FAULTS  # noqa: E402
 from faults import FAULTS  # noqa: E402
 from observers import OBSERVERS  # noqa: E402
 from testbed import PATIENCE_S  # noqa: E402
@@ -45,9 +44,8 @@ class Run:
     """One run. Each *step* is an operation, a fault or both. After each *round* of steps, the
     clients pause, and the cluster and all observers are compared. The run ends with a disaster."""
 
-    def __init__(self, seed, directory, exposed=(), operations=()):
-        self.seed, self.directory, self.exposed = seed, directory, set(exposed)
-        self.operations = operations
+    def __init__(self, seed, directory, operations=()):
+        self.seed, self.directory, self.operations = seed, directory, operations
         self.rng = random.Random(seed)  # Only the plan draws from it, so a seed keeps its steps.
         self.configuration = Configuration.choose(self.rng)
         self.counts = collections.Counter()
@@ -231,9 +229,9 @@ class Run:
                 file.write(self.testbed.cli("status", "--json").stdout)
 
 
-def soak(seed, minutes, exposed=(), operations=()):
+def soak(seed, minutes, operations=()):
     """Returns whether the run has passed. A failed run keeps its directory."""
-    run = Run(seed, tempfile.mkdtemp(prefix=f"sennit-soak-{seed}-"), exposed, operations)
+    run = Run(seed, tempfile.mkdtemp(prefix=f"sennit-soak-{seed}-"), operations)
     with contextlib.ExitStack() as stack:
         try:
             run.start(stack)
@@ -255,11 +253,9 @@ def main():
     parser.add_argument("--operation", action="append", default=[], metavar="NAME",
                         choices=[operation.name for operation in operator_steps.OPERATIONS],
                         help="prefer this operation to all others, and give it the faults")
-    parser.add_argument("--expose", action="append", default=[], choices=KNOWN_FAULTS,
-                        help="stop avoiding a known fault")
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # Stops the servers, as Ctrl-C does.
-    return 0 if soak(args.seed, args.minutes, args.expose, args.operation) else 1
+    return 0 if soak(args.seed, args.minutes, args.operation) else 1
 
 
 if __name__ == "__main__":

@@ -2,6 +2,7 @@
 /* An LD_PRELOAD library that makes a server run as it would on another system.
  *
  *    PLATFORM_READ_ERRNO=N    Reads of records in the write-ahead log fail with errno N.
+ *    PLATFORM_BOOT_ID=HEX     The kernel has this boot id, as after a restart of the machine.
  *    PLATFORM_OLD_URING=1     io_uring rejects SEND and RECV, as Linux 5.1 to 5.5 do.
  *    PLATFORM_FILTER=CALL:HOW A seccomp filter refuses io_uring_CALL ("setup" or
  *                             "enter"). HOW is "errno" or "kill". "none:errno" installs
@@ -39,6 +40,20 @@ ssize_t pread(int fd, void *into, size_t len, off_t offset)
 ssize_t pread64(int fd, void *into, size_t len, off64_t offset)
 {
     return pread(fd, into, len, offset);
+}
+
+FILE *fopen64(const char *path, const char *mode)
+{
+    char *boot_id = getenv("PLATFORM_BOOT_ID");
+
+    if (boot_id != NULL && strcmp(path, "/proc/sys/kernel/random/boot_id") == 0)
+        return fmemopen(boot_id, strlen(boot_id), "r");
+    return REAL(fopen64)(path, mode);
+}
+
+FILE *fopen(const char *path, const char *mode)
+{
+    return fopen64(path, mode);
 }
 
 /* Gives the queued operations an opcode that no kernel knows. */

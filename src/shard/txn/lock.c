@@ -289,6 +289,11 @@ bool lock_emit_remaining_times(struct shard *s, struct key_position *place, uint
         const uint64_t left_ns = lease->end.key > s->now.ns ? lease->end.key - s->now.ns : 1;
         const uint64_t left_ms = (left_ns + NS_PER_MS - 1) / NS_PER_MS;
         if (left_ms >= remaining_ms(&lock)) continue;
+        /* A frozen lock may already belong to another shard. Looking for the seal uses the store,
+         * so the item must be found again. */
+        name = lease_name(lease);
+        if (reshard_is_key_frozen(s, name)) continue;
+        check(find_lock_item(s, SYSTEM_LOCK, name, &lock));
         lock.used_ms = lock.ttl_ms - (uint32_t)left_ms;
         emit_lock_item(s, SYSTEM_LOCK, name, &lock, false);
     }

@@ -454,12 +454,22 @@ static void record_copy_batch(struct world *w, struct shard_check *shard,
                                             record.position.next_place != 0;
 }
 
+/* Sets *name to the key or lock that an effect changes. Returns false for other system items. */
+static bool get_changed_name(const struct effect *e, struct bytes *name)
+{
+    *name = e->key;
+    if ((e->flags & EFFECT_SYSTEM) == 0) return true;
+    *name = (struct bytes){e->key.at + 1, e->key.len - 1};
+    return e->key.at[0] == SYSTEM_LOCK;
+}
+
 void reshard_check_entry(struct world *w, struct group_id group, const struct raft_entry *e)
 {
     const struct reshard_check *c = w->reshard_check;
     struct shard_check *shard = c == NULL ? NULL : hmap_find(&c->shards, group.v);
     const struct key_move *d;
     struct effect effect;
+    struct bytes name;
 
     if (shard == NULL || e->kind != RAFT_COMMAND) return;
     record_copy_batch(w, shard, e);
@@ -470,13 +480,15 @@ void reshard_check_entry(struct world *w, struct group_id group, const struct ra
          * Those writes are lost with or without a cutover, and must reach rollback/. */
         if (term_epoch(e->term) < term_epoch(d->term)) continue;
         while (!d->has_ended && effect_decode(&in, &effect) == EFFECT_OK) {
-            const bool is_cleanup = d->prefix.len > 0 ? effect.kind == EFFECT_DELETE
-                                                      : is_final && effect.kind == EFFECT_FLUSH;
-            is_final = (effect.flags & EFFECT_SYSTEM) != 0 && effect.key.at[0] == SYSTEM_RESHARD;
-            if ((effect.flags & EFFECT_SYSTEM) == 0 && !is_cleanup &&
-                reshard_key_has_prefix(effect.key, text_bytes(&d->prefix)))
+            const bool is_system = (effect.flags & EFFECT_SYSTEM) != 0;
+            const bool is_cleanup = d->prefix.len > 0 || is_system
+                                        ? effect.kind == EFFECT_DELETE
+                                        : is_final && effect.kind == EFFECT_FLUSH;
+            is_final = is_system && effect.key.at[0] == SYSTEM_RESHARD;
+            if (!is_cleanup && get_changed_name(&effect, &name) &&
+                reshard_key_has_prefix(name, text_bytes(&d->prefix)))
                 world_fail(w, "group %u commits a change of '%.*s' after the cutover (RS1)",
-                           group.v, (int)effect.key.len, (const char *)effect.key.at);
+                           group.v, (int)name.len, (const char *)name.at);
         }
     }
 }

@@ -5,7 +5,7 @@
  *
  *    RS1  At most one shard accepts writes for a key. At the cutover, a majority of each
  *         shard has synced the seal or END. Afterwards, a source neither accepts nor commits
- *         a write to a key that has moved.
+ *         a write to a key or lock that has moved.
  *    RS2  At the cutover, the destinations hold exactly the sources' keys, values and expiry
  *         times, and each collection has its own tree id. No page is left without an owner.
  *    RS3  A destination replica serves no read until it has applied every END of the final

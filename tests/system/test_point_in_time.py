@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Continuous backup and point-in-time restore, with real servers."""
+import contextlib
 import itertools
 import json
 import os
@@ -355,6 +356,38 @@ def test_keep_ttl_shifts_the_expiry_times_of_keys_and_fields(source, tmp_path, i
     assert source.ask("HPEXPIRETIME", f"{old}:large", "FIELDS", 1, 1) == [-1]
     assert source.ask("HGET", f"{old}:large", 2) == b"x" * 200000
     assert source.ask("TTL", f"{old}:forever") == -1
+
+
+@pytest.mark.parametrize("on_s3", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_a_replaced_writer_reports_only_restorable_times(make_cluster, tmp_path, on_s3):
+    """The successor ends before the replaced writer continues, so it cannot catch up."""
+    server = make_cluster(1)[0]
+    write(server, "SET key before")
+    with S3Server() if on_s3 else contextlib.nullcontext() as s3:
+        path, env = (s3.url("archive"), s3.env()) if on_s3 else (tmp_path / "backup", None)
+
+        def start(epoch):
+            return Follower(server, path, "--epoch", epoch, log=tmp_path / epoch, env=env)
+
+        with start("1") as old:
+            wait_until(lambda: "restorable from" in old.output(), PATIENCE_S)
+            old.process.send_signal(signal.SIGSTOP)
+            with start("2") as new:
+                wait_until(lambda: "restorable from" in new.output(), PATIENCE_S)
+                new.stop()
+            write(server, "SET key after")
+            moment(server)
+            old.process.send_signal(signal.SIGCONT)
+            assert old.process.wait(2 * PATIENCE_S) == 1 and "has replaced" in old.output()
+        times = re.findall(r"restorable (?:from|up to) (\S+)", old.output() + new.output())
+        assert len(times) == 4
+        times += [stamp(row[row.index(b"time_ms") + 1]) for row in server.ask("BACKUP", "LIST")]
+        for to in times:
+            name = next(names)
+            done = run("restore", "--server", f"127.0.0.1:{server.port}", "--to", to, "--keyspace",
+                       "default", "--as", name, path, env=env)
+            assert done.returncode == 0, done.stderr
+            assert server.ask("GET", f"{name}:key") == b"before"
 
 
 def test_a_replaced_writer_cannot_damage_the_archive(source, tmp_path):

@@ -21,6 +21,7 @@
 #include "host/os/memory.h"
 #include "libclient/job_mode.h"
 #include "libclient/report.h"
+#include "libclient/tool_mutant.h"
 #include "meta/registration/registration.h"
 
 enum {
@@ -47,8 +48,11 @@ struct continuous_backup {
     struct cluster_recorder recorders[2];
     /* The recorders of the newest generation with a complete span and of the next one, or NULL. */
     struct cluster_recorder *current, *next;
-    uint32_t unused_number; /* A generation without any span, which is started again, or 0. */
-    struct archive_span reported_span; /* The newest complete span that is durable. */
+    uint32_t unused_number;      /* A generation without any span, which is started again, or 0. */
+    bool has_abandoned_segments; /* `next` may have segments of earlier writers' attempts. */
+    struct archive_span reported_span; /* The newest complete span that is sure to remain. */
+    int64_t loaded_ms;  /* The newest time that the archive had when this writer started. */
+    int64_t offered_ms; /* The last time for which the claim was checked. */
     struct maintenance *maintenance;
     uint32_t last_current; /* The number of the latest generation that has been the current one. */
     bool is_corrupt;       /* That generation has a corrupt or missing segment. */
@@ -81,22 +85,41 @@ static struct archive_span last_complete_span(const struct cluster_recorder *r)
 
 static void print_span(struct continuous_backup *f, struct archive_span span)
 {
+    const int64_t last_ms = max_i64(f->reported_span.to_ms, f->loaded_ms);
     char from[TIMESTAMP_TEXT_MAX], last[TIMESTAMP_TEXT_MAX];
 
-    if (span.to_ms <= f->reported_span.to_ms) return;
+    if (span.to_ms <= f->reported_span.to_ms || span.to_ms < f->loaded_ms) return;
     timestamp_format(span.from_ms, from);
-    if (f->reported_span.to_ms != 0 && span.from_ms > f->reported_span.to_ms + 1)
+    if (last_ms != 0 && span.from_ms > last_ms + 1)
         print_warning(
             "gap in the backup: times between %s and %s cannot be restored for all keyspaces",
-            timestamp_format(f->reported_span.to_ms, last), from);
+            timestamp_format(last_ms, last), from);
     if (span.from_ms != f->reported_span.from_ms) printf("following: restorable from %s\n", from);
+    if (f->reported_span.to_ms == 0) f->report_due_ms = 0;
     f->reported_span = span;
+}
+
+/* Returns whether this writer still has the latest claim. If not, run_periodic_tasks() renews the
+ * claim or ends the command. */
+static bool confirm_claim(struct continuous_backup *f)
+{
+    if (writer_claim_confirm(&f->claim, &f->archive)) return true;
+    f->claim_due_ms = 0;
+    return false;
+}
+
+/* Returns whether a span that is durable has new times, which no later writer can discard. */
+static bool may_report(struct continuous_backup *f, struct archive_span span)
+{
+    if (span.to_ms <= f->reported_span.to_ms || span.to_ms == f->offered_ms) return false;
+    f->offered_ms = span.to_ms;
+    return MUTATED(tool_mutant == MUTANT_archive_reports_unclaimed) || confirm_claim(f);
 }
 
 /* Prints the complete spans that have become durable. */
 static void print_durable_spans(struct continuous_backup *f, const struct segment_writer *w)
 {
-    if (w->durable.to_ms <= f->reported_span.to_ms) return;
+    if (!may_report(f, w->durable)) return;
     for (size_t i = 0; i < span_list_count(&w->state.spans); i++) {
         const struct listed_span *span = span_list_at(&w->state.spans, i);
         if (span->excluded.len == 0 && span->times.to_ms < w->durable.from_ms)
@@ -151,6 +174,11 @@ static struct cluster_recorder *open_recorder(struct continuous_backup *f, struc
     return r;
 }
 
+static bool delete_own_segments(struct continuous_backup *f, uint32_t generation)
+{
+    return archive_delete_segments(&f->archive, generation, f->claim.epoch, f->claim.epoch);
+}
+
 /* Ends a generation, and deletes it if it cannot restore anything. Returns false if the store has
  * failed. */
 static bool close_recorder(struct continuous_backup *f, struct cluster_recorder **recorder)
@@ -166,8 +194,7 @@ static bool close_recorder(struct continuous_backup *f, struct cluster_recorder 
     cluster_recorder_close(r);
     *recorder = NULL;
     if (is_useless) f->unused_number = number;
-    return !f->has_store_failed &&
-           (!is_useless || archive_delete_segments(&f->archive, number, f->claim.epoch));
+    return !f->has_store_failed && (!is_useless || delete_own_segments(f, number));
 }
 
 static void stop_format1(struct continuous_backup *f)
@@ -210,9 +237,10 @@ static bool begin_next_generation(struct continuous_backup *f)
     }
     if (!archive_list(&f->archive)) return f->should_retry;
     if (!writer_claim_is_current(&f->claim, &f->archive)) return false;
+    f->has_abandoned_segments = number != 0;
     if (number == 0) number = highest_generation(f) + 1;
     f->unused_number = 0;
-    if (!archive_delete_segments(&f->archive, number, f->claim.epoch)) return f->should_retry;
+    if (!delete_own_segments(f, number)) return f->should_retry;
 
     printf("full backup %u: started\n", number);
     state.identity = (struct generation_identity){f->source.cluster, entropy_u64() | 1,
@@ -234,9 +262,7 @@ static bool switch_to_next_if_restorable(struct continuous_backup *f)
         (has_previous && previous_ms < span.from_ms && span.to_ms - span.from_ms < RETRY_DELAY_MS))
         return true;
     f->should_retry = true;
-    /* A later writer deletes a generation that is incomplete after its claim (start_writing()). */
-    if (!archive_list(&f->archive)) return true;
-    if (!writer_claim_is_current(&f->claim, &f->archive)) return false;
+    if (!confirm_claim(f)) return true;
     printf("full backup %u: complete\n", f->next->writer.name.generation);
     stop_format1(f);
     if (!close_recorder(f, &f->current)) return false;
@@ -249,11 +275,22 @@ static bool switch_to_next_if_restorable(struct continuous_backup *f)
     return true;
 }
 
+/* Deletes the earlier attempts at the next generation, once no later writer can continue them. */
+static void delete_abandoned_segments(struct continuous_backup *f)
+{
+    if (!f->has_abandoned_segments || f->next->writer.last_stored == 0) return;
+    f->has_abandoned_segments = false;
+    if (confirm_claim(f) && !archive_delete_segments(&f->archive, f->next->writer.name.generation,
+                                                     0, f->claim.epoch - 1))
+        print_warning("the files of an interrupted full backup cannot be deleted");
+}
+
 static bool poll_next_generation(struct continuous_backup *f, int timeout_ms)
 {
     if (f->next == NULL)
         return !is_full_backup_due(f) || clock_ms() < f->retry_due_ms || begin_next_generation(f);
     cluster_recorder_poll(f->next, timeout_ms);
+    delete_abandoned_segments(f);
     if (f->next->state == RECORDER_RUNNING) return switch_to_next_if_restorable(f);
     f->should_retry = f->next->state == RECORDER_GAP || f->next->writer.has_failed;
     f->retry_due_ms = clock_ms() + RETRY_DELAY_MS;
@@ -266,7 +303,7 @@ static bool poll_current_generation(struct continuous_backup *f, int timeout_ms)
 {
     if (f->has_format1) {
         if (!format1_backup_poll(&f->format1, timeout_ms)) return false;
-        print_span(f, f->format1.span);
+        if (may_report(f, f->format1.span)) print_span(f, f->format1.span);
         f->should_retry |= f->format1.should_retry;
         return true;
     }
@@ -384,8 +421,15 @@ static bool resume_generations(struct continuous_backup *f, struct stored_genera
                                  f->options.key_file == NULL &&
                                  !object_location_is_s3(f->options.dir);
 
-    print_span(f, span);
-    report_to_cluster(f, NULL);
+    f->loaded_ms = span.to_ms;
+    f->has_abandoned_segments = false;
+    /* No writer adds a segment to such a generation. The others are reported once continued. */
+    if ((complete->objects.is_format1 || complete->objects.missing != 0) && may_report(f, span))
+        print_span(f, span);
+    if (span.to_ms == 0 || f->reported_span.to_ms != 0)
+        report_to_cluster(f, NULL);
+    else
+        f->report_due_ms = clock_ms() + REPORT_INTERVAL_MS;
     f->has_format1 = resumes_format1 || !f->source.has_cluster_feed;
     if (f->has_format1 && !format1_backup_open(&f->format1, &f->mem, &f->options, &f->source,
                                                resumes_format1 ? complete->objects.number : 0))
@@ -400,17 +444,14 @@ static bool resume_generations(struct continuous_backup *f, struct stored_genera
     return true;
 }
 
-/* Loads the generations again if the newest was incomplete, because the previous writer may have
- * completed that generation before the claim. */
-static bool reload_if_incomplete(struct continuous_backup *f, struct stored_generation g[2])
+/* Loads the generations again, because the previous writer may report times until the claim. */
+static bool reload_generations(struct continuous_backup *f, struct stored_generation g[2])
 {
-    if (g[0].objects.epoch == 0 || span_list_last_complete(&g[0].state.spans).to_ms != 0)
-        return true;
     for (size_t i = 0; i < 2; i++) {
         stored_generation_free(&g[i]);
         g[i] = (struct stored_generation){.state = generation_state_new(&f->mem)};
     }
-    return load_newest_generations(f, g);
+    return archive_list(&f->archive) && load_newest_generations(f, g);
 }
 
 /* Claims the archive, and continues its newest generations. */
@@ -421,7 +462,7 @@ static bool start_writing(struct continuous_backup *f)
     const bool ok = load_newest_generations(f, g) && check_format_is_supported(f) &&
                     writer_claim_take(&f->claim, &f->archive, &f->options, f->source.cluster,
                                       max_u64(g[0].objects.epoch, g[1].objects.epoch)) &&
-                    reload_if_incomplete(f, g) && resume_generations(f, g);
+                    reload_generations(f, g) && resume_generations(f, g);
 
     stored_generation_free(&g[0]);
     stored_generation_free(&g[1]);

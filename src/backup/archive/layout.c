@@ -303,7 +303,8 @@ bool archive_delete_generation(struct archive *a, uint32_t number)
     return true;
 }
 
-bool archive_delete_segments(struct archive *a, uint32_t number, uint64_t epoch)
+bool archive_delete_segments(struct archive *a, uint32_t number, uint64_t first_epoch,
+                             uint64_t last_epoch)
 {
     struct generation_objects g;
     char name[OBJECT_NAME_MAX];
@@ -313,7 +314,7 @@ bool archive_delete_segments(struct archive *a, uint32_t number, uint64_t epoch)
         qsort(g.chain.at, chain_length(&g), sizeof(struct segment_name), compare_segments);
     /* The last segment goes first, so that an interruption leaves no hole. */
     for (size_t i = chain_length(&g); ok && i-- > 0;)
-        ok = chain_at(&g, i)->epoch > epoch ||
+        ok = chain_at(&g, i)->epoch < first_epoch || chain_at(&g, i)->epoch > last_epoch ||
              object_store_delete(a->store, segment_object_name(chain_at(&g, i), name)) ||
              archive_report_error(a);
     buf_free(&g.chain);

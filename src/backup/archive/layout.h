@@ -78,5 +78,6 @@ MUST_USE bool archive_check_key(struct archive *a);
 MUST_USE bool archive_claim(struct archive *a, uint64_t epoch, uint64_t cluster);
 /* Deletes a generation of either format. An interrupted call leaves it marked as deleted. */
 MUST_USE bool archive_delete_generation(struct archive *a, uint32_t number);
-/* Deletes the segments of a generation that have at most this epoch. */
-MUST_USE bool archive_delete_segments(struct archive *a, uint32_t number, uint64_t epoch);
+/* Deletes the segments of a generation whose epoch is from `first_epoch` to `last_epoch`. */
+MUST_USE bool archive_delete_segments(struct archive *a, uint32_t number, uint64_t first_epoch,
+                                      uint64_t last_epoch);

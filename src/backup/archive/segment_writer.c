@@ -46,7 +46,6 @@ void segment_writer_open(struct segment_writer *w, struct archive *a, struct seg
                                  .state = state,
                                  .name = name,
                                  .segment_bytes = segment_bytes,
-                                 .durable = span_list_last_complete(&state.spans),
                                  .buffer = buf_new(a->mem)};
     begin_segment(w, 0);
 }
@@ -88,11 +87,12 @@ static void poll_uploads(struct segment_writer *w)
     uint32_t n_pending;
 
     if (!check_result(w, object_store_poll(w->archive->store, 0, &n_pending) == OBJECT_OK) ||
-        w->uploading.to_ms == 0 || n_pending > w->n_later_uploads)
+        w->uploading_number == 0 || n_pending > w->n_later_uploads)
         return;
     w->durable = w->uploading;
     w->last_stored = w->uploading_number;
     w->uploading.to_ms = 0;
+    w->uploading_number = 0;
 }
 
 static bool write_cut(struct segment_writer *w)
@@ -105,7 +105,7 @@ void segment_writer_cut(struct segment_writer *w)
 {
     const struct archive_span newest = span_list_last_complete(&w->state.spans);
     const bool is_file = object_store_can_flush(w->archive->store);
-    /* The first restorable time of a generation is uploaded immediately. */
+    /* A writer's first restorable time is uploaded immediately. */
     const bool is_first = !is_file && newest.to_ms != 0 && w->durable.to_ms == 0 &&
                           w->uploading.to_ms == 0;
 

@@ -16,7 +16,8 @@ struct segment_writer {
     struct segment_name name; /* Of the current segment. */
     uint64_t segment_bytes;   /* A segment ends at the first cut after this size. */
     bool has_failed;
-    struct archive_span durable; /* The newest complete span that is durable, or two zeros. */
+    /* The newest complete span in a durable segment of this writer, or two zeros. */
+    struct archive_span durable;
     uint32_t last_stored; /* The last segment of this writer that is known to be readable, or 0. */
 
     /* The remaining fields are private. */

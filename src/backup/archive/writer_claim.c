@@ -76,6 +76,12 @@ bool writer_claim_take(struct writer_claim *c, struct archive *a,
     return archive_claim(a, c->epoch, cluster);
 }
 
+bool writer_claim_confirm(const struct writer_claim *c, struct archive *a)
+{
+    /* A listing can miss both claims while one replaces the other, so no claim is no proof. */
+    return archive_list(a) && a->epoch == c->epoch;
+}
+
 bool writer_claim_is_current(const struct writer_claim *c, const struct archive *a)
 {
     if (a->epoch <= c->epoch) return true;

@@ -5,6 +5,15 @@
  * moved (--epoch) must not wait for its predecessor. There the new writer replaces the old one,
  * which stops when it finds the new claim. Until then, epochs keep their objects apart (layout.h).
  *
+ * The new writer discards whatever the old one stores after the new one has read the archive. Three
+ * rules keep a reported time from being discarded:
+ *
+ *  1. A writer reads the generations that it continues after it has written its claim.
+ *  2. A writer reports a time only if it has confirmed its claim after storing that time. Every
+ *     later writer then reads the time, because of rule 1.
+ *  3. A writer reports or deletes what others have stored in a generation only after it has stored
+ *     a segment of its own there. From then on, no earlier writer can change the chain.
+ *
  * On failure, functions print the error and return false. */
 #pragma once
 
@@ -26,6 +35,9 @@ MUST_USE bool writer_claim_check_cluster(const struct archive *a, uint64_t owner
 MUST_USE bool writer_claim_take(struct writer_claim *c, struct archive *a,
                                 const struct archive_options *options, uint64_t cluster,
                                 uint64_t highest_epoch);
+/* Lists the archive, and returns whether this writer has the latest claim. Prints only errors of
+ * the store. */
+MUST_USE bool writer_claim_confirm(const struct writer_claim *c, struct archive *a);
 /* Fails if the last listing of the archive has shown a later writer. */
 MUST_USE bool writer_claim_is_current(const struct writer_claim *c, const struct archive *a);
 /* Writes the marker and the claim again if the last listing lacks them, for example because a

@@ -5,13 +5,18 @@
  * are restored to the target and checked. Besides the rules of ledger.h:
  *
  *  AR1  No two servers run the job in the same epoch.
- *  AR2  A backup becomes restorable, and a time that a backup has reported stays restorable.
- *       That excludes the reports of a job that has not yet noticed its successor.
+ *  AR2  A backup becomes restorable. A time that any job has printed or has reported to a server
+ *       is restorable from then on.
  *  AR3  A restore succeeds, or else refuses its time before it starts. */
+#include <inttypes.h>
+#include <stdio.h>
+
 #include "backup/archive/archive.h"
+#include "backup/archive/timestamp.h"
 #include "backup/restore.h"
 #include "base/minmax.h"
 #include "controller/retention/cluster_job.h"
+#include "controller/retention/registrations.h"
 #include "sim/recovery/drill.h"
 
 #define ARCHIVE TOOL_DIRECTORY "/archive"
@@ -33,9 +38,9 @@ struct job {
 struct archive_drill {
     struct drill *d;
     struct job jobs[PLAN_MACHINES_MAX];
-    uint32_t latest_epoch;
     uint64_t full_every_ms;
     int64_t reported_ms; /* The start of the latest span that a job has reported as restorable. */
+    struct buf reported_times; /* An array of all distinct int64_t times that were reported. */
 };
 
 static int run_backup(const void *options)
@@ -46,6 +51,68 @@ static int run_backup(const void *options)
 static int run_restore(const void *options)
 {
     return restore_backup(options);
+}
+
+static int run_list(const void *location)
+{
+    return archive_list_or_verify(location, NULL, false, true);
+}
+
+/* ---- reported times ---- */
+
+/* Returns whether the output of `sennit backup --list --json` has a complete span with the time. */
+static bool is_listed(const char *json, int64_t time_ms)
+{
+    const char *end = strstr(json, "partial_spans");
+    int64_t from_ms, to_ms;
+
+    for (const char *at = json; (at = strstr(at + 1, "from_ms")) != NULL && at < end;) {
+        check(sscanf(at, "from_ms\":%" SCNd64 ",\"to_ms\":%" SCNd64, &from_ms, &to_ms) == 2);
+        if (from_ms <= time_ms && time_ms <= to_ms) return true;
+    }
+    return false;
+}
+
+static void check_reported_times(struct archive_drill *a)
+{
+    struct tool *t = drill_start_tool(a->d, "list", run_list, ARCHIVE);
+    char text[TIMESTAMP_TEXT_MAX];
+    uint64_t time_ms;
+
+    (void)drill_await_tool(a->d, t);
+    for (struct cursor in = cursor_of(buf_bytes(&a->reported_times)); get_u64(&in, &time_ms);)
+        if (!is_listed(tool_output(t), (int64_t)time_ms))
+            world_fail(a->d->target, "the reported time %s cannot be restored (AR2): %s",
+                       timestamp_format((int64_t)time_ms, text), tool_output(t));
+}
+
+/* Checks a new time immediately, because a later job may record that time again. */
+static void add_reported_time(struct archive_drill *a, int64_t time_ms)
+{
+    uint64_t known_ms;
+
+    if (time_ms == 0) return;
+    for (struct cursor in = cursor_of(buf_bytes(&a->reported_times)); get_u64(&in, &known_ms);)
+        if (known_ms == (uint64_t)time_ms) return;
+    buf_put_u64(&a->reported_times, (uint64_t)time_ms);
+    check_reported_times(a);
+}
+
+/* Collects the times in the output of a server's job, and in that server's status and metrics. */
+static void collect_reports(struct archive_drill *a, const struct machine *m)
+{
+    struct tool *t = a->jobs[m->index].tool;
+
+    if (t != NULL) {
+        const int64_t from_ms = drill_find_time(t, "restorable from ");
+        a->reported_ms = max_i64(a->reported_ms, from_ms);
+        add_reported_time(a, from_ms);
+        add_reported_time(a, drill_find_time(t, "restorable up to "));
+    }
+    if (m->process == NULL || m->process->server == NULL) return;
+    const struct registration *r = registration_find_oldest(
+        registrations_latest(m->process->server));
+    if (r != NULL) add_reported_time(a, r->time_ms);
 }
 
 /* ---- the jobs ---- */
@@ -67,7 +134,6 @@ static void start_job(struct archive_drill *a, const struct machine *m, uint32_t
             world_fail(m->world, "two servers run the job in epoch %u (AR1)", epoch);
         m->world->report.marks[MARK_replaced_jobs] += other->tool->is_running;
     }
-    if (epoch > a->latest_epoch) a->latest_epoch = epoch;
     tool_kill(job->tool);
     *job = (struct job){drill_start_tool(a->d, "backup", run_backup, &options), epoch};
 }
@@ -77,8 +143,6 @@ static void supervise_job(struct archive_drill *a, const struct machine *m)
     const struct job *job = &a->jobs[m->index];
     const bool is_running = job->tool != NULL && job->tool->is_running;
 
-    if (job->tool != NULL && job->epoch == a->latest_epoch)
-        a->reported_ms = max_i64(a->reported_ms, drill_find_time(job->tool, "restorable from "));
     if (m->process == NULL || !m->process->is_ready || m->n_pause_faults > 0) return;
     const struct cluster_job_order order = cluster_job_update(
         m->process->server, JOB_BACKUP,
@@ -110,6 +174,7 @@ static void run_jobs(struct archive_drill *a, uint64_t ms_max)
         if (w->time.now_ns > end_ns + FIRST_SPAN_TIMEOUT_S * NS_PER_SEC)
             world_fail(w, "the backup does not become restorable (AR2)");
         for (uint32_t i = 0; i < w->plan->machines; i++) {
+            collect_reports(a, &w->machines[i]);
             supervise_job(a, &w->machines[i]);
             disturb_job(d, a->jobs[i].tool);
         }
@@ -157,7 +222,8 @@ static int64_t restore_and_check(struct drill *d, int64_t time_ms)
 
 void archive_drill(struct drill *d)
 {
-    struct archive_drill a = {d, .full_every_ms = prng_range(&d->prng, 2000, 12000)};
+    struct archive_drill a = {d, .full_every_ms = prng_range(&d->prng, 2000, 12000),
+                              .reported_times = buf_new(&d->target->mem)};
     const int64_t start_ms = world_true_wall_time(d->source).ms;
 
     run_jobs(&a, d->source->plan->faults_ms);
@@ -166,6 +232,10 @@ void archive_drill(struct drill *d)
     drill_wait_randomly(d, 600);
     for (uint32_t i = 0; i < d->source->plan->machines; i++)
         tool_kill(a.jobs[i].tool);
+    for (uint32_t i = 0; i < d->source->plan->machines; i++)
+        collect_reports(&a, &d->source->machines[i]);
+    check_reported_times(&a);
+    buf_free(&a.reported_times);
 
     const int64_t latest_ms = restore_and_check(d, 0);
     /* The start of a span is just after snapshots, so that time depends on their exclusion. */

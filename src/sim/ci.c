@@ -126,7 +126,7 @@ static struct run_fingerprint fingerprint_of(const struct run_report *r)
  * the ordinary seeds, because any ordinary seed may be the only one to reach a coverage counter. */
 static uint32_t count_feed_seeds(const struct ci_options *options)
 {
-    return (options->n_seeds + CI_SEEDS - 1) / CI_SEEDS;
+    return options->omits_feed_seeds ? 0 : (options->n_seeds + CI_SEEDS - 1) / CI_SEEDS;
 }
 
 /* Returns the plan's extra seed with this number, which runs a reader of the change feed. Returns 0
@@ -270,6 +270,8 @@ static bool next_regression_run(void *ctx, uint32_t i, struct run_options *out)
     (void)i;
     if (fgets(line, sizeof line, f->file) == NULL || line[0] == '#' ||
         sscanf(line, "%31s %" SCNu64, name, &out->seed) != 2)
+        return false;
+    if (f->results->options->plan != NULL && strcmp(name, f->results->options->plan) != 0)
         return false;
     out->plan = plan_find_by_name(name);
     out->cpu_seconds_max = f->results->options->run_seconds_max;

@@ -20,6 +20,7 @@ struct ci_options {
     uint32_t n_jobs;
     uint32_t run_seconds_max;
     bool runs_replays, runs_mutants;
+    bool omits_feed_seeds; /* Omits the extra seeds that have a reader of the change feed. */
     /* Fails a plan if no seed reaches one of its coverage counters (marks, see report.h). A plan
      * gets additional seeds while a mark is missing. */
     bool requires_marks;

@@ -15,6 +15,7 @@ static const char usage[] =
     "usage: sennit-sim [--plan NAME] --seed N [--keep I,J,...] [--verbose] [--here]\n"
     "       sennit-sim --ci | --long | --sample | --mutants [--plan NAME] [--seeds N]\n"
     "                  [--first N] [--jobs N]\n"
+    "       sennit-sim --once [--first N] | --regressions [--plan NAME]\n"
     "       sennit-sim --list\n"
     "\n"
     "Runs sennit clusters with injected faults, deterministically and on virtual time.\n"
@@ -29,7 +30,9 @@ static const char usage[] =
     "  --verbose      print faults, server logs, requests and replies\n"
     "  --here         run in this process instead of a child, for a debugger\n"
     "  --mutant NAME  enable a deliberate bug that the checkers must detect\n"
-    "  --ci           run 8 seeds per plan, regression seeds, replays and mutants\n"
+    "  --ci           run 8 seeds per plan, replays and mutants\n"
+    "  --once         run one seed of each plan\n"
+    "  --regressions  run the seeds in tests/seeds/failed.txt\n"
     "  --long         run 10,000 seeds, spread over all plans\n"
     "  --sample       run only the seeds, and do not require the plans' marks\n"
     "  --mutants      run only the mutants; each must be caught\n"
@@ -47,7 +50,17 @@ enum { RUN_SECONDS_MAX = 1200 };
 enum { RUN_SECONDS_MAX = 120 };
 #endif
 
-enum sim_mode { MODE_NONE, MODE_SEED, MODE_CI, MODE_LONG, MODE_SAMPLE, MODE_MUTANTS, MODE_LIST };
+enum sim_mode {
+    MODE_NONE,
+    MODE_SEED,
+    MODE_CI,
+    MODE_ONCE,
+    MODE_REGRESSIONS,
+    MODE_LONG,
+    MODE_SAMPLE,
+    MODE_MUTANTS,
+    MODE_LIST
+};
 
 struct arguments {
     enum sim_mode mode;
@@ -77,6 +90,8 @@ static uint64_t parse_number_option(const char *option, const char *text)
 static int parse_option(struct arguments *a, const char *option, const char *value)
 {
     if (strcmp(option, "--ci") == 0) return a->mode = MODE_CI, 1;
+    if (strcmp(option, "--once") == 0) return a->mode = MODE_ONCE, 1;
+    if (strcmp(option, "--regressions") == 0) return a->mode = MODE_REGRESSIONS, 1;
     if (strcmp(option, "--long") == 0) return a->mode = MODE_LONG, 1;
     if (strcmp(option, "--sample") == 0) return a->mode = MODE_SAMPLE, 1;
     if (strcmp(option, "--mutants") == 0) return a->mode = MODE_MUTANTS, 1;
@@ -193,7 +208,14 @@ int main(int argc, char **argv)
         if (a.ci.n_seeds == 0) a.ci.n_seeds = CI_SEEDS;
         a.ci.requires_marks = true;
         a.ci.runs_replays = a.ci.runs_mutants = a.ci.plan == NULL;
-        a.ci.seeds_file = a.ci.plan == NULL ? "tests/seeds/failed.txt" : NULL;
+        return ci_run(&a.ci);
+    case MODE_ONCE:
+        a.ci.n_seeds = 1;
+        a.ci.omits_feed_seeds = true;
+        return ci_run(&a.ci);
+    case MODE_REGRESSIONS:
+        a.ci.n_seeds = 0;
+        a.ci.seeds_file = "tests/seeds/failed.txt";
         return ci_run(&a.ci);
     case MODE_LONG:
         if (a.ci.n_seeds == 0) a.ci.n_seeds = (10000 + plan_count() - 1) / plan_count();
@@ -208,5 +230,5 @@ int main(int argc, char **argv)
         return ci_run(&a.ci);
     case MODE_NONE: break;
     }
-    exit_with_usage_error("specify --seed, --ci, --long, --sample, --mutants or --list", NULL);
+    exit_with_usage_error("specify --seed, --list, or a batch such as --ci", NULL);
 }

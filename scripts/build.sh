@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
-# Usage: build.sh [release|quick|trained|asan|tsan|tsan-fast|clang] [TARGET...]
+# Usage: build.sh [release|quick|trained|asan|tsan|clang] [TARGET...]
 #
 # Builds one of the configurations below, and sets up its build directory on first use. If targets
 # are given, only those are built.
@@ -10,7 +10,6 @@
 #   trained    build-trained/    like release, with profile-guided optimization; builds only the server
 #   asan       build-asan/       AddressSanitizer, UndefinedBehaviorSanitizer and slow checks
 #   tsan       build-tsan/       ThreadSanitizer; builds only the server
-#   tsan-fast  build-tsan-fast/  like tsan, but optimized, for tests with much data
 #   clang      build-clang/      like asan, but uses clang; builds the unit tests, fuzz targets and simulator
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -40,10 +39,6 @@ asan)
     options=('-Db_sanitize=address,undefined' -Dslow_checks=true -Doptimization=1)
     ;;
 tsan)
-    options=(-Db_sanitize=thread -Doptimization=0 -Ddebug=false -Dc_args=-g1)
-    targets=(sennit)
-    ;;
-tsan-fast)
     options=(-Db_sanitize=thread -Doptimization=1 -Ddebug=false -Dc_args=-g1)
     targets=(sennit)
     ;;
@@ -59,7 +54,7 @@ clang)
     targets=(meson-test-prereq fuzzers sennit-sim)
     ;;
 *)
-    echo "usage: $0 [release|quick|trained|asan|tsan|tsan-fast|clang] [TARGET...]" >&2
+    echo "usage: $0 [release|quick|trained|asan|tsan|clang] [TARGET...]" >&2
     exit 2
     ;;
 esac

@@ -2,50 +2,46 @@
 # SPDX-License-Identifier: Apache-2.0
 # Runs the project's checks. CONTRIBUTING.md says when to run what, and how long it takes.
 #
-#   test.sh                    the checks that every change must pass
+#   test.sh                    the default checks
 #   test.sh PHASE...           only these phases
-#   test.sh --long             every slice of the long tests, which takes hours
-#   test.sh --long --slice K   one slice
-#   test.sh --long PHASE...    the long form of these phases
-#   test.sh --list             lists the phases and the slices
+#   test.sh --long --slice K   the checks that every CI run adds, and one slice of the long tests
+#   test.sh --long             those checks and every slice, which takes hours
+#   test.sh --list             lists the phases of each run
 #
-# Each phase is a function phase_NAME in scripts/phases/. NAME:PART runs one part of a phase. A
+# Each phase is a function phase_NAME in scripts/phases/, and NAME:ARGUMENT passes it an argument. A
 # failed phase does not stop the later phases, and a phase that finds nothing to check fails. The last
 # line of the output is "N passed, N failed, N skipped". The long tests draw new seeds in each run,
 # unless SENNIT_SEED is a number.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 
-default_phases=(deps start_background quick rules unit instructions simulator model system
-    finish_background sanitized sanitized_simulator fuzz)
-# These phases use the processor time that the others leave unused.
-background_phases=(clang format tidy)
+# A run is a list of stages. The phases after a stage's "&" run at the same time as the phases before
+# it, at the lowest priority. They use the processor time that real servers leave unused.
+preparation='quick & downloads'
+default_stage='system & unit seeds'
+ci_stage='slow_system & clang format rules tidy instructions simulator model sanitized sanitized_simulator'
+# A fuzz target's time is limited by the clock, so the targets run beside nothing else.
+last_ci_stage='fuzz &'
 
-# A CI run has 50 minutes on two cores for the default phases and one slice, including its builds.
+# A CI run has 50 minutes on two cores, which leaves a slice about 15 minutes of both.
 slices=(
-    'model exhaustive:paxos exhaustive:reshard'
-    'exhaustive:'{multi,txn}
-    'trained'
-    'clang tidy:'{1..3}/3
-    'quick simulator'
-    'quick swarm'
-    'asan sanitized_simulator'
-    'clang sanitized fuzz'
-    'release soak'
-    'release matrix'
-    'release long_system:'{1..6}/6
-    'packaging:'{bookworm,trixie}
-    'quick packaging:others'
-    'release io_threads'
-    'asan asan_system:'{1..6}/6
-    'tsan threads'
-    'tsan_fast tsan_system:'{1..8}/8
-    'quick scale'
+    'release matrix soak & model:long'
+    'release long_system:'{1..4}'/4 &'
+    'packaging:bookworm & exhaustive:multi'
+    'packaging:trixie & exhaustive:paxos exhaustive:reshard swarm'
+    'packaging:others & simulator:long'
+    'asan asan_system:'{1,2}'/2 &'
+    'asan sanitized_simulator:long & trained'
+    'tsan tsan_system & scale'
+    '& tidy:1/2 sanitized:long'
+    '& tidy:2/2 fuzz:long'
+    '& exhaustive:txn'
 )
 
-# The seed of the long tests. It is below the simulator's special ranges (src/sim/README.md).
-fresh_seed=$((1000 + ${SENNIT_SEED:-$SRANDOM} % 490000))
+seed=${SENNIT_SEED:-$SRANDOM}
 unset SENNIT_SEED # A server would warn that the variable is no setting.
+# The first seed of the long tests. It is below the simulator's special ranges (src/sim/README.md).
+fresh_seed=$((1000 + seed % 490000))
 
 work=$(mktemp -d)
 background=
@@ -63,16 +59,16 @@ export TSAN_OPTIONS=halt_on_error=1:second_deadlock_stack=1
 . scripts/phases/pytest.sh
 . scripts/phases/servers.sh
 
-# Starts this script again for `background_phases`, at the lowest priority. Linux may schedule each
+# start_background PHASE... starts this script again, at the lowest priority. Linux may schedule each
 # session as one group, so the phases get their own session, whose priority is lowered too.
-phase_start_background() {
+start_background() {
     # shellcheck disable=SC2016
-    setsid sh -c 'echo 19 2>/dev/null >/proc/self/autogroup; exec nice -n 19 "$@"' background \
-        bash scripts/test.sh "${background_phases[@]}" >"$work/background" 2>&1 </dev/null &
+    SENNIT_SEED=$seed setsid sh -c 'echo 19 2>/dev/null >/proc/self/autogroup; exec nice -n 19 "$@"' \
+        background bash scripts/test.sh "$@" >"$work/background" 2>&1 </dev/null &
     background=$!
 }
 
-phase_finish_background() {
+finish_background() {
     wait "$background"
     local status=$?
     background=
@@ -80,42 +76,54 @@ phase_finish_background() {
     count_summary "$(tail -n 1 "$work/background")" $status
 }
 
+run_stage() {
+    local foreground_phases background_phases name
+    read -ra foreground_phases <<<"${1%&*}"
+    read -ra background_phases <<<"${1#*&}"
+    [ ${#background_phases[@]} -eq 0 ] || start_background "${background_phases[@]}"
+    for name in "${foreground_phases[@]}"; do
+        if [[ $name == *:* ]]; then
+            run_phase "$name" "phase_${name%:*}" "${name#*:}"
+        else
+            run_phase "$name" "phase_$name"
+        fi
+    done
+    [ -z "$background" ] || run_phase background finish_background
+}
+
 list() {
     local i
-    echo "phases: $(compgen -A function phase_ | sed '/background/d; s/^phase_//' | xargs)"
+    echo "default: $preparation, $default_stage"
+    echo "every CI run: $ci_stage, ${last_ci_stage% &}"
     for i in "${!slices[@]}"; do
-        echo "slice $((i + 1)): ${slices[i]}"
+        echo "slice $((i + 1)): ${slices[i]% &}"
     done
 }
 
 usage() {
-    echo "usage: $0 [--long] [PHASE...] | --long --slice K | --list" >&2
+    echo "usage: $0 [PHASE...] | --long [--slice K] | --list" >&2
     exit 2
 }
 
-long=no
-if [ "${1:-}" = --long ]; then
-    long=yes
-    shift
-fi
-export long
-phases=("$@")
-case "$long $*" in
-'no --list') list && exit ;;
-'no ') phases=("${default_phases[@]}") ;;
-'yes ') read -ra phases <<<"deps ${slices[*]}" ;;
-'yes --slice '*)
-    [[ $# -eq 2 && $2 =~ ^[1-9][0-9]*$ && $2 -le ${#slices[@]} ]] || usage
-    read -ra phases <<<"deps ${slices[$2 - 1]}"
+case "$*" in
+--list) list && exit ;;
+'') stages=('deps &' "$preparation" "$default_stage") ;;
+--long) stages=('deps:long &' "$preparation" "$ci_stage" "$last_ci_stage" "${slices[@]}") ;;
+'--long --slice '*)
+    [[ $# -eq 3 && $3 =~ ^[1-9][0-9]*$ && $3 -le ${#slices[@]} ]] || usage
+    slice=${slices[$3 - 1]}
+    stages=('deps:long &' "$preparation"
+        "${ci_stage%&*} ${slice%&*} & ${ci_stage#*&} ${slice#*&}" "$last_ci_stage")
+    ;;
+*)
+    for name; do
+        [ "$(type -t -- "phase_${name%:*}")" = function ] || usage
+    done
+    stages=("$* &")
     ;;
 esac
-for name in "${phases[@]}"; do
-    [ "$(type -t -- "phase_${name%:*}")" = function ] || usage
-done
 
-for name in "${phases[@]}"; do
-    part=1/1
-    [[ $name != *:* ]] || part=${name#*:}
-    run_phase "$name" "phase_${name%:*}" "$part"
+for stage in "${stages[@]}"; do
+    run_stage "$stage"
 done
 print_summary

@@ -18,7 +18,8 @@ LOG_TAIL_LINES = 40
 
 
 def pytest_addoption(parser):
-    parser.addoption("--only-long", action="store_true", help="run only the long tests")
+    parser.addoption("--tier", choices=("quick", "slow", "long"),
+                     help="run only the tests of this tier")
     parser.addoption("--part", default="1/1", metavar="K/N",
                      help="divide the test files into N parts, and run part K")
 
@@ -26,15 +27,18 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     # pytest would only warn of an assertion that fails in a thread.
     config.addinivalue_line("filterwarnings", "error::pytest.PytestUnhandledThreadExceptionWarning")
+    config.addinivalue_line("markers", "slow: in every CI run, but not in scripts/test.sh")
+    config.addinivalue_line("markers", "slow_except(*ids): all other cases of the test are slow")
     config.addinivalue_line("markers", "long: only with SENNIT_LONG=1 (scripts/test.sh --long)")
     config.addinivalue_line("markers", "long_except(*ids): all other cases of the test are long")
 
 
-def is_long(item):
-    exceptions = item.get_closest_marker("long_except")
-    if exceptions:
-        return item.callspec.id not in exceptions.args
-    return item.get_closest_marker("long") is not None
+def tier_of(item):
+    for tier in ("long", "slow"):
+        exceptions = item.get_closest_marker(f"{tier}_except")
+        if item.callspec.id not in exceptions.args if exceptions else item.get_closest_marker(tier):
+            return tier
+    return "quick"
 
 
 def select(config, items, is_wanted):
@@ -44,13 +48,12 @@ def select(config, items, is_wanted):
 
 def pytest_collection_modifyitems(config, items):
     """Long tests are left out visibly: as deselected, in the count of the last line."""
-    # The upgrade tests build old releases. They start first so that no worker ends long after
-    # the others.
-    items.sort(key=lambda item: "test_upgrade" not in item.nodeid)
-    if config.getoption("--only-long"):
-        select(config, items, is_long)
+    # These files take longest. They start first so that no worker ends long after the others.
+    items.sort(key=lambda item: not item.path.name.startswith(("test_upgrade", "test_manual")))
+    if tier := config.getoption("--tier"):
+        select(config, items, lambda item: tier_of(item) == tier)
     elif os.environ.get("SENNIT_LONG") != "1":
-        select(config, items, lambda item: not is_long(item))
+        select(config, items, lambda item: tier_of(item) != "long")
     part, parts = map(int, config.getoption("--part").split("/"))
     files = set(sorted({item.path for item in items})[part - 1::parts])
     select(config, items, lambda item: item.path in files)

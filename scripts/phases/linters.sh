@@ -26,13 +26,6 @@ check_php_and_ruby() {
     php -l tests/apps/writers/php.php && ruby -wc tests/apps/writers/ruby.rb
 }
 
-# npm can hang in a download, so it gets two attempts of ten minutes.
-install_node_packages() {
-    local install=(timeout --foreground --verbose -k 10 600
-        npm ci --prefix "tests/$1" --no-audit --no-fund --loglevel error)
-    "${install[@]}" </dev/null || "${install[@]}" </dev/null
-}
-
 check_dashboard() {
     install_node_packages browser && npm run --prefix tests/browser lint
 }
@@ -63,15 +56,18 @@ phase_rules() {
     expect "the dashboard passes its linters and its type check" check_dashboard
 }
 
-# tidy_sources K/N prints part K of the files.
+# tidy_sources [K/N] prints all files, or part K of the files in src/.
 tidy_sources() {
-    find src bench tools tests/{unit,fuzz,instructions} -name '*.c' | sort | split -n "r/$1"
+    if [ $# -eq 0 ]; then
+        find src bench tools tests/{unit,fuzz,instructions} -name '*.c' | sort
+    else
+        find src -name '*.c' | sort | split -n "r/$1"
+    fi
 }
 
 # tidy_files FILE... runs clang-tidy, and creates NAME.ok or NAME.bad in $work for each file.
 tidy_files() {
-    local out=$work/${1//\//_} checks='' file
-    [[ $1 == src/* && $long == yes ]] || checks="--checks=-clang-analyzer-*"
+    local out=$work/${1//\//_} file
     if clang-tidy --quiet -p build-clang ${checks:+"$checks"} "$@" >"$out.log" 2>/dev/null; then
         for file; do touch "$work/${file//\//_}.ok"; done
     elif [ $# -gt 1 ]; then
@@ -81,9 +77,9 @@ tidy_files() {
     fi
 }
 
-# Runs clang-tidy, which also reports Clang's warnings. The slow path analysis covers only src/,
-# and runs only with --long. A file counts as failed if it was not checked because of a timeout or a
-# missing compile command.
+# Runs clang-tidy, which also reports Clang's warnings. With the argument K/N, the phase adds the
+# slow path analysis, on a part of src/. A file counts as failed if it was not checked because of a
+# timeout or a missing compile command.
 phase_tidy() {
     if [ ! -e build-clang/compile_commands.json ]; then
         nothing "clang build to check"
@@ -92,12 +88,13 @@ phase_tidy() {
     rm -rf "$work/tidy"
     mkdir "$work/tidy"
     export -f tidy_files
-    local batch=20 # One process checks several files, because starting clang-tidy is slow.
-    [ "$long" = no ] || batch=1
-    tidy_sources "$1" | work=$work/tidy timeout --foreground 7200 \
+    # One process checks several files, because starting clang-tidy is slow.
+    local batch=20 checks='--checks=-clang-analyzer-*'
+    [ $# -eq 0 ] || batch=1 checks=
+    tidy_sources "$@" | work=$work/tidy checks=$checks timeout --foreground 7200 \
         xargs -r -P 2 -n $batch bash -c 'tidy_files "$@"' tidy
     local all good
-    all=$(tidy_sources "$1" | wc -l)
+    all=$(tidy_sources "$@" | wc -l)
     good=$(find "$work/tidy" -name '*.ok' | wc -l)
     find "$work/tidy" -name '*.bad' | while read -r file; do
         grep -vE '^(Suppressed|Use -)' "${file%.bad}.log" | head -n 40

@@ -4,8 +4,8 @@
 
 phase_model() {
     local model=tests/model/multi model_search=(--seconds 5 --seed 1)
-    if [ "$long" = yes ]; then
-        model_search=(--seconds 120 --seed "$fresh_seed")
+    if [ "${1:-}" = long ]; then
+        model_search=(--seconds 60 --seed "$fresh_seed")
         echo "random searches: ${model_search[*]}"
     fi
     expect "each rule of MODE multi is needed" /usr/bin/python3 $model/cases.py

@@ -8,7 +8,7 @@ run_unit() {
         nothing "build tree $1"
         return
     fi
-    meson test -C "$1" --suite unit --no-rebuild --print-errorlogs >"$log" 2>&1
+    meson test -C "$1" --suite unit --no-rebuild --print-errorlogs --timeout-multiplier 4 >"$log" 2>&1
     local status=$? good bad
     good=$(awk '$1 == "Ok:" { print $2 }' "$log")
     bad=$(awk '$1 == "Fail:" || $1 == "Timeout:" || ($1 == "Unexpected" && $2 == "Pass:") {
@@ -25,7 +25,7 @@ phase_unit() {
 }
 
 phase_sanitized() {
-    if [ "$long" = yes ]; then
+    if [ "${1:-}" = long ]; then
         run_unit build-clang
     else # The phase "unit" has already run all seeds and the mutants.
         UNIT_QUICK=1 RAFT_SEEDS=20 CAUSAL_SEEDS=30 run_unit build-clang
@@ -45,18 +45,24 @@ simulate() {
         return
     fi
     echo "$1/sennit-sim ${*:2}"
-    timeout 3000 "$1/sennit-sim" "${@:2}" >"$log" 2>&1
+    timeout 4800 "$1/sennit-sim" "${@:2}" >"$log" 2>&1
     local status=$?
     grep -A 60 -E '^FAILED|Sanitizer|runtime error' "$log" | head -n 600
     tail -n 5 "$log"
     count_summary "$(tail -n 1 "$log")" $status
 }
 
+# The phase "simulator" runs the first seed of each plan, so this phase runs the second.
+phase_seeds() {
+    simulate build --once --first 2
+    simulate build --regressions
+}
+
 phase_simulator() {
-    if [ "$long" = yes ]; then
-        simulate build --long --seeds 4 --first "$fresh_seed"
+    if [ "${1:-}" = long ]; then
+        simulate build --long --seeds 2 --first "$fresh_seed"
     else
-        simulate build --ci --seeds 2
+        simulate build --ci --seeds 1
     fi
 }
 
@@ -65,14 +71,14 @@ phase_scale() {
 }
 
 phase_swarm() {
-    simulate build --sample --plan swarm --seeds 1500 --first "$fresh_seed"
+    simulate build --sample --plan swarm --seeds 1000 --first "$fresh_seed"
 }
 
-# The sanitizers make the simulator up to ten times slower, so a default run uses only the plan that
+# The sanitizers make the simulator up to ten times slower, so the short form uses only the plan that
 # combines all features. The long form uses the build without the fuzzer's counters, which is faster.
 phase_sanitized_simulator() {
-    if [ "$long" = yes ]; then
-        simulate build-asan --sample --seeds 1 --first "$fresh_seed"
+    if [ "${1:-}" = long ]; then
+        simulate build-asan --once --first "$fresh_seed"
     else
         simulate build-clang --sample --plan swarm --seeds 8
     fi
@@ -83,8 +89,8 @@ phase_sanitized_simulator() {
 fuzz_one() {
     local name=${1##*/fuzz_}
     local directories=("$4/$name") runs=-1
-    # These targets start a cluster for each input, so a default run only replays their corpus.
-    [[ $long == yes || ! $name =~ ^(client|peer)$ ]] || runs=0
+    # These targets start a cluster for each input, so the short form only replays their corpus.
+    [[ $form == long || ! $name =~ ^(client|peer)$ ]] || runs=0
     mkdir -p "$4/$name" build-clang/found
     [ ! -d "tests/fuzz/corpus/$name" ] || directories+=("tests/fuzz/corpus/$name")
     if "$1" -seed="$3" -max_total_time="$2" -runs=$runs -rss_limit_mb=2048 -timeout=30 \
@@ -99,12 +105,12 @@ fuzz_one() {
     fi
 }
 
-# A default run is repeatable. A long run has a new seed, and continues from the inputs that earlier
+# The short form is repeatable. The long form has a new seed, and continues from the inputs that earlier
 # long runs on this machine have found.
 phase_fuzz() {
-    local seconds=2 seed=1 corpora=$work/corpus all good
-    if [ "$long" = yes ]; then
-        seconds=30 seed=$fresh_seed corpora=$HOME/.cache/sennit/corpus
+    local form=${1:-short} seconds=2 seed=1 corpora=$work/corpus all good
+    if [ "$form" = long ]; then
+        seconds=12 seed=$fresh_seed corpora=$HOME/.cache/sennit/corpus
     fi
     seconds=${SENNIT_FUZZ_SECONDS:-$seconds}
     echo "seed $seed, $seconds s for each target"
@@ -115,7 +121,7 @@ phase_fuzz() {
     fi
     export -f fuzz_one
     # shellcheck disable=SC2016
-    work=$work xargs -0 -P 2 -I{} bash -c 'fuzz_one "$@"' fuzz {} "$seconds" "$seed" "$corpora" \
+    work=$work form=$form xargs -0 -P 2 -I{} bash -c 'fuzz_one "$@"' fuzz {} "$seconds" "$seed" "$corpora" \
         <"$work/targets" >"$log" 2>&1
     cat "$log"
     all=$(tr -cd '\0' <"$work/targets" | wc -c)

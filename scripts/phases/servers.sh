@@ -2,21 +2,23 @@
 # SPDX-License-Identifier: Apache-2.0
 # The phases that run real servers. A phase that can be divided gets its part as an argument.
 
-# run_suites WORKERS OPTION... runs pytest with one test file at a time in each worker.
+# run_suites WORKERS OPTION... runs pytest with one test file at a time in each worker. The tests
+# mostly wait, so there are more workers than cores.
 run_suites() {
-    local suite
-    for suite in system apps browser; do
-        expect "npm ci in tests/$suite" install_node_packages $suite
-    done
+    phase_downloads
     run_pytest -n "$1" --dist loadfile "${@:2}"
 }
 
 phase_system() {
-    run_suites 6 tests/{system,matrix,apps,browser,packaging} # The tests mostly wait.
+    run_suites 8 tests/{system,matrix,soak,apps,browser,packaging} --tier quick
+}
+
+phase_slow_system() {
+    run_suites 6 tests/{system,matrix,soak,apps,browser,packaging} --tier slow
 }
 
 phase_long_system() {
-    SENNIT_LONG=1 run_suites 4 tests/{system,apps,browser} --only-long --part "$1"
+    SENNIT_LONG=1 run_suites 4 tests/{system,apps,browser} --tier long --part "${1:-1/1}"
 }
 
 # The part is a Debian release, or `others`.
@@ -26,27 +28,22 @@ phase_packaging() {
     bookworm) tests=$bookworm ;;
     others) tests="not ($bookworm or trixie)" ;;
     esac
-    SENNIT_LONG=1 run_pytest tests/packaging --only-long -k "$tests"
+    SENNIT_LONG=1 run_pytest tests/packaging --tier long -k "$tests"
 }
 
 phase_matrix() {
-    SENNIT_LONG=1 run_suites 4 tests/matrix
+    SENNIT_LONG=1 run_suites 4 tests/matrix --tier long
 }
 
 phase_soak() {
-    SENNIT_LONG=1 SENNIT_SOAK_SEED=$fresh_seed SENNIT_SOAK_MINUTES=12 run_pytest tests/soak
+    SENNIT_LONG=1 SENNIT_SOAK_SEED=$fresh_seed SENNIT_SOAK_MINUTES=8 run_pytest tests/soak --tier long
 }
 
-phase_io_threads() {
-    SENNIT_IO_THREADS=4 run_suites 6 tests/system
-}
-
+# The two parts differ in the number of I/O threads. The seed chooses which part has four.
 phase_asan_system() {
-    SENNIT=$PWD/build-asan/sennit run_suites 3 tests/system --part "$1"
-}
-
-phase_tsan_system() {
-    SENNIT=$PWD/build-tsan-fast/sennit SENNIT_IO_THREADS=4 run_suites 2 tests/system --part "$1"
+    local part=${1:-1/1}
+    SENNIT=$PWD/build-asan/sennit SENNIT_IO_THREADS=$(((${part%/*} + fresh_seed / 100) % 2 ? 1 : 4)) \
+        run_suites 4 tests/system --part "$part"
 }
 
 # Puts load on three servers with the thread sanitizer. A data race stops a server immediately.
@@ -74,11 +71,21 @@ load_under_tsan() {
     return $status
 }
 
-phase_threads() {
-    if [ ! -x build-tsan/sennit ]; then
-        nothing build-tsan/sennit
-        return
-    fi
+# One thread runs all commands and protocols. These files test the work of the other threads, and the
+# other files would only repeat that work.
+threaded_tests=(
+    admin_socket audit backup_store busy catch_up certificates channels checksums client_buffers
+    cluster_jobs config_reload corrupt_readers digest durability errnos export failed_disk failover
+    fast_senders http import import_scan io_threads large_values live_migration mirror_cluster
+    name_lookup peer_certificates pipelines rdb_commands repair secrets shutdown snapshot standby
+    store_damage store_space tls
+)
+
+phase_tsan_system() {
+    local name files=()
+    for name in "${threaded_tests[@]}"; do
+        files+=("tests/system/test_$name.py")
+    done
     expect "no data race in three servers under load" load_under_tsan
-    SENNIT=$PWD/build-tsan/sennit run_pytest tests/system/test_io_threads.py
+    SENNIT=$PWD/build-tsan/sennit SENNIT_IO_THREADS=4 run_suites 3 "${files[@]}"
 }

@@ -25,6 +25,7 @@ def run(cluster, program, *args, port_of=lambda s: s.port):
             app.kill()
 
 
+@pytest.mark.slow_except("redlock.js redlock")
 @pytest.mark.parametrize("app", ["bullmq.js mail", "sessions.js", "limiter.js", "chat.js",
                                  "cache.js", "redlock.js redlock", "redlock.js redlock5",
                                  "documents.js redis 2", "documents.js redis 3",

@@ -64,6 +64,7 @@ def produce(leader, submit, journal):
     return accepted, runs()
 
 
+@pytest.mark.slow
 def test_celery(make_cluster, start_worker, tmp_path):
     cluster = make_cluster(3, args=SERVER_FLAGS)
     front, back = cluster.followers()

@@ -135,6 +135,7 @@ def test_a_change_of_mode_shows_its_progress_and_the_awaited_server(browser, loo
         browser.wait("!document.querySelector('.resharding')")
 
 
+@pytest.mark.slow
 def test_the_page_shows_every_section_and_key_names_stay_text(browser, make_cluster):
     server = make_cluster(1, http=True, args=LOG_EVERY_COMMAND)[0]
     for key in (MARKUP, b"bad\xff\xfe", "a\x1b[31m\n", "gpj.\u202eexe"):

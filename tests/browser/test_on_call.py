@@ -33,6 +33,7 @@ def test_only_a_trial_cluster_is_offered_a_benchmark(browser, make_cluster):  # 
     })()""") == [True] + 6 * [False]
 
 
+@pytest.mark.slow
 def test_charts_join_the_stored_hour_with_the_polls(browser, make_cluster):  # noqa: F811
     browser.open(make_cluster(1, http=True)[0].http_url)
     points = browser.eval("""(async () => {

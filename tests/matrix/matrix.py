@@ -20,8 +20,9 @@ from testbed import PATIENCE_S, Testbed, add_server
 # A busy machine must not make a request fail.
 SERVER_ARGS = ("--request-timeout", "30s")
 SEED = os.environ.get("SENNIT_MATRIX_SEED", "1")
-# The rows that are not `long`.
-DEFAULT_ROWS = {("transaction", "raft")}
+# The rows that are not `long`: one for each mode.
+DEFAULT_ROWS = {("transaction", "raft"), ("failover", "primary"), ("reshard", "multi"),
+                ("drain", "paxos")}
 
 
 @contextlib.contextmanager

@@ -82,6 +82,7 @@ def test_systemd_accepts_the_units_and_rates_them_as_hardened(name, tmp_path):
     run("systemd-analyze", "security", "--offline=true", "--threshold=20", unit)  # 2.0 of 10
 
 
+@pytest.mark.slow
 def test_docker_compose_accepts_the_compose_file(tmp_path):
     shutil.copy(SOURCE / "packaging/container/compose.yaml", tmp_path)
     services = yaml.safe_load(run("docker-compose", "config", cwd=tmp_path))["services"]

@@ -74,6 +74,7 @@ def sennit(server, *args, **kwargs):
     return done.stdout
 
 
+@pytest.mark.slow
 def test_wait_and_status_query_every_server(hardened):
     assert json.loads(sennit(hardened[1], "cluster", "wait", "--json"))["warnings"] == []
     assert "no load figures" not in sennit(hardened[1], "status", "--all")
@@ -153,6 +154,7 @@ def test_what_a_tunnel_refuses(hardened, tmp_path):
         assert b"only on the admin socket" in c("CLIENT", "TUNNEL", third.host, third.port)
 
 
+@pytest.mark.slow
 def test_a_server_is_removed_through_its_own_socket(make_cluster):
     cluster = make_cluster(3, tls="mutual")
     harden(cluster)

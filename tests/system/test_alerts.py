@@ -76,6 +76,7 @@ def prometheus(cluster, tmp_path_factory):
         prometheus.process.wait(10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", ["check rules --lint-fatal sennit.rules.yml",
                                        "test rules sennit.rules.test.yml"])
 def test_promtool_accepts_the_rules(arguments):
@@ -128,6 +129,7 @@ def jobs_reported(cluster):
             assert cluster[0].ask("BACKUP", "UNREGISTER", kind) == 1
 
 
+@pytest.mark.slow
 def test_a_server_has_every_metric_and_error_code_in_the_rules_and_the_dashboard(cluster):
     used = set(re.findall(r"\b(?:sennit|process)_\w+", RULES + json.dumps(DASHBOARD)))
     codes = "|".join(re.findall(r'code=~"(.*?)"', RULES)).split("|")
@@ -179,6 +181,7 @@ def test_every_query_of_the_dashboard_returns_data(cluster, prometheus):
                                        **{"match[]": match.replace("$job", "sennit")})
 
 
+@pytest.mark.slow
 def test_a_lost_majority_causes_one_critical_alert_that_ends_with_the_outage(cluster, prometheus):
     def firing():  # The machine that runs the tests may have a full or slow disk.
         return {alert for alert in prometheus.firing() if "Disk" not in alert[0]}

@@ -114,6 +114,7 @@ def always_ready(servers, keyspaces):
     assert replies == {(200, "ok"), "finished"}
 
 
+@pytest.mark.slow
 def test_a_healthy_idle_cluster_has_no_lag_and_agrees_with_keyspace_health(servers):
     cluster = servers[0]
     health = {"(meta)": 1, "default": 1, "raft": 1, "primary": 1, "multi": 2, "paxos": 1}
@@ -145,6 +146,7 @@ def test_transfers_and_elections_do_not_make_a_server_unready(servers):
         expect_nonzero(first, "shards_leaderless", [])
 
 
+@pytest.mark.slow
 def test_killed_servers(servers):
     cluster, first, second, third = servers
     with always_ready([second, third], ["raft", "primary", "multi", "paxos"]):

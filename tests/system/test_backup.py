@@ -112,6 +112,7 @@ def copy(source, tmp_path_factory):
 
 # ---- there and back ----
 
+@pytest.mark.slow
 @pytest.mark.parametrize("servers", [1, 3])
 def test_all_comes_back(make_cluster, source, copy, servers):
     """One copy, into clusters of another size."""
@@ -291,6 +292,7 @@ def test_the_only_server_dies_in_the_middle_and_no_copy_is_left(make_cluster, tm
     assert not path.exists()
 
 
+@pytest.mark.slow
 def test_a_copy_that_is_killed_is_none(make_cluster, tmp_path):
     cluster = make_cluster(1)
     fill(cluster[0], 100000, value_bytes=1000)
@@ -344,6 +346,7 @@ def test_an_interrupted_restore_goes_on(make_cluster, many):
     assert cluster[0].ask("DBSIZE") == 300000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("servers", [1, pytest.param(3, marks=pytest.mark.long)])
 def test_a_server_that_dies_while_it_is_restored_into(make_cluster, many, servers):
     """SETs whose outcome is not known are repeated; none is lost or taken for a conflict."""
@@ -535,6 +538,7 @@ def test_a_full_disk_leaves_no_copy(one, small_disk):  # noqa: F811
 
 # ---- on a terminal ----
 
+@pytest.mark.slow
 def test_progress_is_shown_on_a_terminal_only(one, many, tmp_path):
     main, end = pty.openpty()
     process = subprocess.Popen([SENNIT, "restore", "--server", f"127.0.0.1:{one[0].port}",

@@ -128,6 +128,7 @@ def test_key_files_as_people_save_them(source, key, tmp_path):
     assert not (tmp_path / "no").exists()
 
 
+@pytest.mark.slow
 def test_the_previous_release_restores_uncompressed_backups(source, make_cluster, tmp_path):
     old = make_cluster(1, binary=level_4())[0]
 

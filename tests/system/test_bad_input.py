@@ -185,6 +185,7 @@ def test_keys_and_values_at_their_bounds(one):
             assert c("DEL", name) == 1
 
 
+@pytest.mark.slow
 def test_a_value_of_100_mb(one):
     value = os.urandom(MB) * 100
     with one[0].conn(timeout=120) as c:

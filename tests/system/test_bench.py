@@ -228,6 +228,7 @@ def test_a_lost_connection_is_told_and_opened_again(make_cluster):
     assert "LOST" in [kind["code"] for kind in told["error_kinds"]]
 
 
+@pytest.mark.slow
 def test_keyspaces_are_compared(make_cluster):
     cluster = make_cluster(3)
     for name, *policy in (("fast", "primary", "ACK", "async"), ("safe", "raft")):

@@ -169,6 +169,7 @@ def test_invalid_settings_are_refused(tmp_path, args, error):
     assert refused.returncode == 2 and error in refused.stderr
 
 
+@pytest.mark.slow
 def test_a_lost_disk_is_replaced_under_load_in_every_mode(make_cluster):
     cluster = formed(make_cluster, args=("--replace-lost", "--removed-exit-code", "3"))
     a, b, c = cluster.servers

@@ -36,6 +36,7 @@ def begin_spinning(server, script=SPIN):
     return c
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("spin, timeout", [("2500", "1s"),
                                            pytest.param("12s", "5s", marks=pytest.mark.long)])
 def test_a_long_command_causes_no_election_and_no_error(make_cluster, spin, timeout):
@@ -70,6 +71,7 @@ def test_a_long_command_causes_no_election_and_no_error(make_cluster, spin, time
             assert word not in server.log_text()[start:]
 
 
+@pytest.mark.slow
 def test_a_server_that_is_busy_beyond_the_limit_is_replaced(make_cluster):
     cluster = make_cluster(3, args=["--busy-reply-threshold", "10m", "--busy-timeout", "300"])
     leader = cluster.wait_leader()
@@ -112,6 +114,7 @@ def test_a_long_command_causes_no_election_across_a_broken_link(make_cluster, bu
     assert "candidate" not in far.log_text()[logged:]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [30000, pytest.param(1000000, marks=pytest.mark.long)])
 def test_a_follower_never_shows_a_part_of_a_large_entry(make_cluster, n):
     cluster = make_cluster(3)

@@ -213,6 +213,7 @@ def test_a_follower_never_returns_a_changed_value(make_cluster):
     wait_until(lambda: "key 'r:k' failed its checksum" in follower.log_text())
 
 
+@pytest.mark.slow
 def test_records_of_an_earlier_release_get_checksums(make_cluster):
     cluster, value = make_cluster(1, binary=level_3(), flips=True), unique()
     server = cluster[0]
@@ -240,6 +241,7 @@ def test_records_of_an_earlier_release_get_checksums(make_cluster):
     assert number(server, "corrupt_records") == 1
 
 
+@pytest.mark.slow
 def test_the_conversion_recovers_a_changed_key_and_keeps_a_changed_value_corrupt(make_cluster):
     cluster, name, value = make_cluster(1, binary=level_4()), unique(), unique()
     server = cluster[0]

@@ -63,6 +63,7 @@ def test_the_summary_counts_retried_tests(tree):
     assert re.search(r"^slice \d+ .* 1 retried", done.stdout, re.MULTILINE), done.stdout
 
 
+@pytest.mark.slow
 def test_the_commit_chooses_the_slice_and_the_seed(tree):
     def choice():
         return re.search(r"called with --long --slice (\d+), seed (\d+)",

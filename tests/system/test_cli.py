@@ -405,6 +405,7 @@ def test_a_keyspace_is_flushed_and_stays(one):
     assert run("keyspace", "drop", "f", *at).returncode == 0
 
 
+@pytest.mark.slow
 def test_a_keyspace_that_wants_more_servers_is_told_when_it_is_made(one):
     at = ["--server", f"127.0.0.1:{one[0].port}"]
     done = run("keyspace", "create", "w", "MODE", "primary", "ACK", "1", *at)
@@ -613,6 +614,7 @@ def test_up_goes_on_without_one_and_says_so(up):
     one.stop()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", ["s1", "s3"])
 @pytest.mark.long_except("s1")
 def test_up_goes_on_without_lost_data_and_says_what_is_missing(up, tmp_path, lost):

@@ -72,6 +72,7 @@ def shell(command):
 
 # ---- success ----
 
+@pytest.mark.slow
 def test_every_subcommand_as_a_named_user(secure, tmp_path):
     def sennit(*args):
         return succeeds(*args, *options(secure))
@@ -293,6 +294,7 @@ def test_the_remedy_of_the_dashboard_runs_as_printed(make_cluster):
     assert "the cluster was created" in shell(command).stdout
 
 
+@pytest.mark.slow
 def test_up_with_tls(up, tmp_path):  # noqa: F811
     def start(*args):
         made = up(nodes=1, cwd=tmp_path, args=["--tls", "--dir", "it's here", *args])

@@ -49,6 +49,7 @@ def state(server):
     return server.info()["clock_state"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hours", HOURS)
 def test_a_leader_whose_clock_jumps_removes_nothing_and_hands_over(make_cluster, wall_clock,
                                                                    hours):
@@ -78,6 +79,7 @@ def test_a_leader_whose_clock_jumps_removes_nothing_and_hands_over(make_cluster,
     wait_until(lambda: not any("clock" in n for n in status(other)), 10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hours", HOURS)
 def test_who_comes_with_a_wrong_clock_brings_no_time(make_cluster, wall_clock, hours):
     """The third server's clock is off as it joins, and as it starts again and is made leader."""

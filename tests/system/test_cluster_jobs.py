@@ -259,6 +259,7 @@ def test_backup_to_s3_reports_wrong_credentials_and_a_missing_bucket(make_cluste
 
 # ---- mirror-from ----
 
+@pytest.mark.slow
 def test_standby_follows_its_setting_until_it_is_promoted(make_cluster):
     source = make_cluster(1)
     write(source[0], "SET first 1", "KEYSPACE CREATE orders MODE raft", "SET orders:1 a")

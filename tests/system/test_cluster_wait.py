@@ -44,6 +44,7 @@ def create(cluster, name, policy):
     assert cluster[0].ask("KEYSPACE", "CREATE", name, *policy.split()) == "OK"
 
 
+@pytest.mark.slow
 def test_rolling_restart_under_load_loses_no_acknowledged_write(make_cluster):
     cluster = make_cluster(3, binary=SERVER)
     policies = {"raft": "MODE raft SHARDS 2", "async": "MODE primary ACK async SHARDS 2",
@@ -129,6 +130,7 @@ def test_finds_asynchronous_keyspaces_after_swapdb(make_cluster):
     assert_safe(cluster[0])
 
 
+@pytest.mark.slow
 def test_waits_for_stopped_servers_and_broken_links_but_not_for_drained_servers(make_cluster):
     cluster = make_cluster(4, partitions=True, binary=SERVER)
     first, second, third, spare = cluster.servers

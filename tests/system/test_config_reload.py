@@ -70,6 +70,7 @@ def test_the_command_fails_without_a_server_and_with_an_argument(server):
     assert run("config", "reload", "sennit.conf").returncode == 2
 
 
+@pytest.mark.slow
 def test_an_older_server_is_reloaded_with_sighup(server, tmp_path):
     password = tmp_path / "password"
     replace(password, b"old\n")

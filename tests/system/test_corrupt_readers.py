@@ -105,6 +105,7 @@ LARGE_READS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.long_except("get-raft")
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize("read", LARGE_READS)

@@ -97,6 +97,7 @@ def check_cluster_replies(cluster, lone, rest):
     assert b"cluster_state:fail" in lone.ask("CLUSTER", "INFO")
 
 
+@pytest.mark.slow
 def test_a_partitioned_leader_steers_clients_to_the_majority(make_cluster):
     cluster = make_cluster(3, partitions=True, args=["--hang-up", "yes"])
     lone = cluster.wait_leader()

@@ -49,6 +49,7 @@ def test_a_damaged_follower_is_repaired_by_its_peers(make_cluster):
     load.check(victim)
 
 
+@pytest.mark.slow
 def test_a_damaged_server_does_not_vote(make_cluster):
     """R102, R103: with one healthy server it makes no majority; its log may have forgotten."""
     cluster = make_cluster(3)
@@ -78,6 +79,7 @@ def test_a_damaged_server_does_not_vote(make_cluster):
         load.check(s)
 
 
+@pytest.mark.slow
 def test_repaired_servers_still_vote_after_a_restart(make_cluster):
     """Each server's log keeps its corrupt record, so no server could repair another again."""
     cluster = make_cluster(3)
@@ -115,6 +117,7 @@ def test_a_restart_does_not_end_the_need_for_repair(make_cluster):
     wait_until(restart_finds_old_corruption, 60)
 
 
+@pytest.mark.slow
 def test_damage_at_every_kind_of_place_is_repaired(make_cluster):
     """Heads and bodies of records, the head of the segment, the newest synced record."""
     cluster = make_cluster(3)

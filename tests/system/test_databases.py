@@ -36,6 +36,7 @@ def draw(r):
     return [on_keys()]
 
 
+@pytest.mark.slow
 def test_databases_answer_as_those_of_redis(make_cluster, redis_port):
     for seed, server in enumerate(make_cluster(3)):
         r = random.Random(seed)

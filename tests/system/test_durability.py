@@ -11,6 +11,7 @@ from load import Load, fill
 from wire import Conn
 
 
+@pytest.mark.slow
 def test_kill9_of_the_only_server_loses_nothing_acknowledged(make_cluster):
     """R112: several rounds, at random moments under load."""
     cluster = make_cluster(1)
@@ -71,6 +72,7 @@ def test_kill9_of_one_of_three_loses_nothing_acknowledged(make_cluster, victim):
                                     "UNCERTAIN"}, load.errors
 
 
+@pytest.mark.slow
 def test_sigterm_of_each_in_turn_loses_nothing_and_exits_0(make_cluster):
     """P32: a rolling restart under load.  Leadership is handed over first."""
     cluster = make_cluster(3)
@@ -153,6 +155,7 @@ def test_deadlines_survive_a_restart(make_cluster):
         assert c("GET", "short") is None
 
 
+@pytest.mark.slow
 def test_old_log_segments_are_dropped_or_recycled(make_cluster):
     """Writing for long does not fill the disk: the log is cut at checkpoints."""
     cluster = make_cluster(1, args=["--wal-keep", "64mb"])

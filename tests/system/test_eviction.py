@@ -96,6 +96,7 @@ def test_options_are_checked_and_reported(one):
         assert c(*create, "MAXMEMORY", 0, "EVICT", "none") == "OK"
 
 
+@pytest.mark.slow
 def test_a_cluster_with_an_older_server_refuses_the_options(make_cluster):
     cluster = make_cluster(1, binary=level_3())
     cluster.binary = SENNIT

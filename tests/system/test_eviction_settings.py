@@ -113,6 +113,7 @@ def test_the_policy_waits_for_the_upgrade(make_cluster):
     assert len(cluster.shard_rows(old, "default")) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.long_except("1-16-4000")
 @pytest.mark.parametrize("servers, memory_mb, value_bytes",
                          [(1, 16, 4000), (1, 16, 10), (1, 64, 100_000), (3, 16, 1000)])

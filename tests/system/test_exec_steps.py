@@ -134,6 +134,7 @@ def test_functions_can_be_loaded_and_called(layouts):
 
 # ---- atomicity ----
 
+@pytest.mark.slow
 @pytest.mark.parametrize("layout, middle", [
     ("four-shards", "INFO server; CONFIG GET save; CLIENT ID; WAIT 1 0; FUNCTION FLUSH"),
     ("one-shard", "DBSIZE; KEYS *; SCAN 0; RANDOMKEY"),
@@ -159,6 +160,7 @@ def test_no_client_sees_half_of_the_writes(layouts, layout, middle):
     assert seen == {1}
 
 
+@pytest.mark.slow
 def test_flushes_within_a_log_entry_replicate_and_survive_a_restart(make_cluster, redis_port):
     cluster = make_cluster(3)
     draw = random.Random(1)

@@ -33,6 +33,7 @@ def test_expired_keys_are_removed_without_being_read(make_cluster, mode):
     wait_until_removed(write_expiring_keys(make_cluster, mode, "PX", 2000))
 
 
+@pytest.mark.slow
 def test_keys_that_expire_together_are_removed_after_their_owners_have_failed(make_cluster):
     cluster = write_expiring_keys(make_cluster, "paxos", "EXAT", int(time.time()) + 10)
     for server in cluster:

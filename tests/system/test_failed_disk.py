@@ -122,6 +122,7 @@ FAULTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.long_except("full-log")
 def test_one_failed_disk_stops_nothing(make_cluster, library, fault):
@@ -217,6 +218,7 @@ def test_leadership_moves_only_as_the_options_allow(make_cluster, library):
     assert cluster[1].ask("SET", "manual:key", "1").code == "FULL"
 
 
+@pytest.mark.slow
 def test_full_disks_everywhere_refuse_writes_and_accept_deletes(make_cluster, library):
     cluster, disks = start(make_cluster, library, 3, {})
     assert cluster[0].ask("MSET", *[x for i in range(9) for x in (f"k{i}", i)]) == "OK"

@@ -244,6 +244,7 @@ def test_a_leader_cut_off_one_way_steps_down(make_cluster, inbound, outbound):
     cluster.wait_equal_digests()
 
 
+@pytest.mark.slow
 def test_a_leader_that_stepped_down_is_not_asked_without_end(make_cluster):
     """Two of five are cut off together: the follower still takes the other for the leader."""
     cluster = make_cluster(5, partitions=True)

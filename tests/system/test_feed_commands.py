@@ -202,6 +202,7 @@ def write_commands(rows):
         yield from write_commands(row[9])
 
 
+@pytest.mark.slow_except("primary")
 @in_keyspaces("raft", "primary", "multi", *as_long("sharded"))
 def test_every_write_command(keyspace):
     results = collections.defaultdict(set)
@@ -227,6 +228,7 @@ def test_every_type_and_encoding(keyspace):
     keyspace.add_reader()
 
 
+@pytest.mark.slow
 @in_keyspaces("raft", *as_long("sharded", "primary", "multi"))
 def test_large_collections(keyspace):
     n = 6000  # One batch effect removes at most 4096 elements.

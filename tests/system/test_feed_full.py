@@ -385,6 +385,7 @@ def test_only_the_newest_drops_stay_readable_also_after_a_restart(make_cluster):
 
 # ---- forced failovers ----
 
+@pytest.mark.slow
 def test_epoch_keeps_a_reader_from_the_replaced_leader(make_cluster):
     cluster = make_cluster(3, partitions=True, args=["--request-timeout", "1s"])
     keyspace = "manual"

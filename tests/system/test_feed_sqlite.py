@@ -158,6 +158,7 @@ def reshard(cluster, keyspace, shards):
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.long_except("2")
 @pytest.mark.parametrize("rounds", [2, 20])
 def test_each_change_is_applied_once_across_crashes_and_reshardings(three, tmp_path, rounds):

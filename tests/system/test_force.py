@@ -92,6 +92,7 @@ def test_the_one_voter_moves_without_loss(make_cluster):
     assert ask(primary, "SET", "m:after", "1") == "OK"
 
 
+@pytest.mark.slow
 def test_force_promotes_who_has_most_and_says_what_may_be_lost(make_cluster):
     """P8, P13: the primary is gone for good; its epoch is over when it comes back."""
     cluster = make_cluster(4)
@@ -143,6 +144,7 @@ def test_what_only_the_old_primary_had_is_kept_aside(make_cluster):
     cluster.wait_equal_digests()
 
 
+@pytest.mark.slow
 def test_nothing_goes_before_it_is_kept_aside(make_cluster):
     """rollback/ can't be written at first: the copy that holds the same stays until it can."""
     cluster = make_cluster(4)
@@ -222,6 +224,7 @@ def test_what_can_not_be_forced_is_said(make_cluster, words, text):
     assert isinstance(reply, Error) and text in str(reply)
 
 
+@pytest.mark.slow
 def test_who_was_named_once_is_a_follower_like_any_when_it_is_placed_again(make_cluster):
     """P13: the order to lead an epoch first is for the copy that was there, not for a new one."""
     cluster = make_cluster(4)

@@ -146,6 +146,7 @@ def with_ballast(disk, megabytes):
     return lambda: os.remove(path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", DISKS)
 @pytest.mark.long_except("tmpfs")
 def test_a_full_disk_of_the_only_server(make_cluster, small_disk, kind):
@@ -227,6 +228,7 @@ def test_flushall_replaces_a_checkpoint_that_does_not_fit(make_cluster, small_di
     assert server.ask("LOCK", "INFO", "held") is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("memory_mb,shards,nodes", [(64, 1, 1), (64, 1, 3), (256, 8, 1)])
 @pytest.mark.long_except("64-1-3")
 def test_what_is_written_over_and_over_never_fills_memory(make_cluster, memory_mb, shards, nodes):

@@ -118,6 +118,7 @@ def test_every_server_calls_what_any_has_just_loaded(empty):
             assert c.pipeline([("FCALL", "f", 1, "many:a"), ("FCALL_RO", "f", 0)]) == [i, i]
 
 
+@pytest.mark.slow
 def test_libraries_outlive_servers(make_cluster):
     cluster = make_cluster(3)
     away = cluster.wait_leader()

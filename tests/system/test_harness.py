@@ -128,6 +128,7 @@ def test_an_interrupted_run_fails_although_its_failure_would_pass(run_suite):
     assert code == 1 and "before it had run every test" in output and "0 retried" in output, output
 
 
+@pytest.mark.slow
 def test_wrong_data_and_unexpected_exits_are_not_retried(run_suite):
     code, output = run_suite("""
         def send_unnoticed(server, number):

@@ -63,6 +63,7 @@ def render(page):
     return done.stdout
 
 
+@pytest.mark.slow
 def test_the_man_pages_cover_every_command_option_and_setting(files):
     page = render(files / "sennit.1")
     commands = re.findall(r"^  ([a-z]+)  ", run("--help").stdout, re.M)

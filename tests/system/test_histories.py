@@ -201,6 +201,7 @@ def test_history_without_faults(make_cluster):
 SEEDS = [1, pytest.param(2, marks=pytest.mark.long), pytest.param(3, marks=pytest.mark.long)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_history_with_kills(make_cluster, seed):
     cluster = make_cluster(3)
@@ -218,6 +219,7 @@ def test_history_with_kills(make_cluster, seed):
     history.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_history_with_partitions(make_cluster, seed):
     """R16, R17, R51: cuts of all shapes, both ways and one way."""
@@ -240,6 +242,7 @@ def test_history_with_partitions(make_cluster, seed):
     history.check()
 
 
+@pytest.mark.slow
 def test_history_with_pauses(make_cluster):
     """R26: processes that stop for a while and go on as if nothing had been."""
     cluster = make_cluster(3)
@@ -255,6 +258,7 @@ def test_history_with_pauses(make_cluster):
     history.check()
 
 
+@pytest.mark.slow
 def test_history_with_handovers(make_cluster):
     """R59, R99: the lead moves to and fro under load; leases end with it."""
     cluster = make_cluster(3)
@@ -268,6 +272,7 @@ def test_history_with_handovers(make_cluster):
     history.check()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read", [
     "lease", pytest.param("leader", marks=pytest.mark.long)])
 def test_history_of_other_reads_while_the_leader_changes(make_cluster, read):

@@ -425,6 +425,7 @@ def test_the_import_continues_through_a_failover(make_cluster, many_keys, fault)
     check_completes(process, cluster.others(leader)[0])
 
 
+@pytest.mark.slow
 def test_keys_that_a_failover_has_lost_are_written_again(make_cluster, many_keys):
     cluster = make_cluster(3)
     options = ["MODE", "primary", "FAILOVER", "manual"]

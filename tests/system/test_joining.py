@@ -43,6 +43,7 @@ def test_growth_to_five_keeps_three_voters_and_serves_everywhere(make_cluster):
     assert sorted(r["role"] for r in rows if r["own"]) == ["follower", "follower", "leader"]
 
 
+@pytest.mark.slow
 def test_replicas_spread_over_zones(make_cluster):
     cluster = make_cluster(6, zones=["a", "a", "a", "b", "b", "c"])
     for name in "pqr":
@@ -54,6 +55,7 @@ def test_replicas_spread_over_zones(make_cluster):
             assert {zone[r["name"]] for r in rows} == {"a", "b", "c"}, rows
 
 
+@pytest.mark.slow
 def test_replicas_move_when_a_new_zone_joins(make_cluster):
     """Under load; and once they lie well they stay where they are."""
     cluster = make_cluster(3, zones=["a", "a", "b"])
@@ -74,6 +76,7 @@ def test_replicas_move_when_a_new_zone_joins(make_cluster):
     assert placed() == settled
 
 
+@pytest.mark.slow
 def test_replicas_and_leads_spread_over_a_server_that_joins(make_cluster):
     """R117: a share of both moves, a few at a time, without a write lost."""
     cluster = make_cluster(3)

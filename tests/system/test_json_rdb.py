@@ -173,6 +173,7 @@ def test_copy_and_rename_cross_shards_and_modes(sennit):
 
 # ---- files and backups ----
 
+@pytest.mark.slow
 def test_a_file_is_imported_into_every_mode_and_exported_again(sennit, redis, module, tmp_path):
     create_keyspaces(sennit)
     for key, text in in_all_modes().items():
@@ -200,6 +201,7 @@ def test_the_feed_reports_an_imported_document(sennit, redis):
             ("json_set", WIDE)]
 
 
+@pytest.mark.slow
 def test_a_backup_restores_edited_documents(sennit, make_cluster, tmp_path):
     create_keyspaces(sennit)
     for key, text in in_all_modes().items():

@@ -69,6 +69,7 @@ def wait_writing(writers):
     wait_until(lambda: all(w.odd or len(w.acked) >= goal for w, goal in zip(writers, goals)))
 
 
+@pytest.mark.slow
 def test_a_keyspace_that_comes_hides_no_key_that_was_acknowledged(make_cluster):
     """The keys are counted, or they are in the new keyspace, whoever wrote first."""
     cluster = make_cluster(3)
@@ -142,6 +143,7 @@ def test_many_hidden_keys_are_counted_while_others_are_served(hidden):
         assert settled(hidden[0], "old") == "gone"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("of", [None, "default"])  # None: of the first shard, the meta shard
 @pytest.mark.parametrize("name", ["old", "new"])
 @pytest.mark.long_except("old-default", "new-None")
@@ -179,6 +181,7 @@ def test_kill9_of_a_leader_in_the_middle_ends_in_one_of_two_ways(hidden, of, nam
         assert other.ask("DEL", key) == 1
 
 
+@pytest.mark.slow
 def test_what_is_dropped_does_not_come_back(three):
     with three[0].conn() as a, three[2].conn() as b:
         for turn in range(10):
@@ -193,6 +196,7 @@ def test_what_is_dropped_does_not_come_back(three):
             assert a("DEL", "gone:1") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("down", [0, 1, 2])
 @pytest.mark.long_except("0")
 def test_shards_begin_without_a_server_that_is_down(make_cluster, down):
@@ -276,6 +280,7 @@ def unsettled(server, name):
     return reply[reply.index(b"unsettled") + 1]
 
 
+@pytest.mark.slow
 def test_the_rules_in_force_are_told_while_an_alter_goes_on(make_cluster):
     """Of five servers three hold the keyspace; with two of those away the change is decided by
     the meta shard, and cannot come into force."""

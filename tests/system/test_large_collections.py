@@ -33,6 +33,7 @@ def swept(server):
     return int(server.info()["lazyfreed_objects"])
 
 
+@pytest.mark.slow
 def test_they_survive_kill_9_and_reach_new_servers_by_snapshot(make_cluster):
     cluster = make_cluster(1)
     first = cluster[0]

@@ -77,6 +77,7 @@ def test_a_large_value_on_one_server(make_cluster, mb):
     wait_until(lambda: int(s.info()["used_memory"]) < 200 * MB, 30)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mb", LENGTHS)
 def test_a_large_value_on_three_servers(make_cluster, mb):
     """With default flags: the leader stays, small writes go on, each server answers it."""

@@ -76,6 +76,7 @@ def cluster():
         yield c
 
 
+@pytest.mark.slow_except("last entry")
 @pytest.mark.parametrize("place", ["entry body", "last entry"] + [
     pytest.param(place, marks=pytest.mark.long)
     for place in ("first entry", "entry header", "first state", "last state", "many entries",
@@ -110,6 +111,7 @@ def test_a_changed_byte_is_repaired_and_clients_get_no_error(cluster, place):
         assert cluster[0].ask("KEYSPACE", "DROP", name) == "OK"
 
 
+@pytest.mark.slow
 def test_a_replica_that_cannot_be_repaired_yet_is_reported(make_cluster):
     """The acceptor is not counted as healthy, and makes no majority with one other server."""
     cluster = make_cluster(5, args=("--request-timeout", "2s"))
@@ -133,6 +135,7 @@ def test_a_replica_that_cannot_be_repaired_yet_is_reported(make_cluster):
     assert victim.ask("GET", "paxos:n") == b"%d" % WRITES
 
 
+@pytest.mark.slow
 def test_a_drain_finishes_after_the_log_was_corrupted(make_cluster):
     cluster = make_cluster(3)
     names = create_keyspaces(cluster)
@@ -153,6 +156,7 @@ def test_a_drain_finishes_after_the_log_was_corrupted(make_cluster):
     assert victim.info()["rollback_files"] == "0"
 
 
+@pytest.mark.slow
 def test_only_the_lost_writes_after_the_corrupt_record_are_listed(make_cluster):
     cluster = make_cluster(3)
     sites.create(cluster, "m")

@@ -51,6 +51,7 @@ def test_a_pipeline_larger_than_all_buffers(one):
     assert received == n * (len(b"$10000\r\n\r\n") + 10000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("entry", [0, 1, 2])
 @pytest.mark.long_except("1")
 def test_a_pipeline_of_200000_that_is_sent_before_any_answer_is_read(three, entry):
@@ -155,6 +156,7 @@ def test_an_answer_between_servers_is_bounded_too(three):
     assert leader.is_running
 
 
+@pytest.mark.slow
 def test_what_is_watched_and_queued_is_bounded(make_cluster):
     """Keys of 64 KB, watched by the thousand; EXEC would send them all in one request."""
     s = make_cluster(1, args=["--memory", "128mb"])[0]
@@ -380,6 +382,7 @@ def test_mset_of_many_keys(three):
         assert c("DEL", *args[::2]) == 50000
 
 
+@pytest.mark.slow
 def test_flushall_and_dbsize_of_many_keys(three):
     fill(three[0], 100000)
     with three[1].conn(timeout=60) as c:

@@ -32,6 +32,7 @@ def start(title, text, server):
                             stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("title", PROGRAMS)
 def test_a_program_runs_as_printed(three, title):
     for server in three.servers:

@@ -3,6 +3,8 @@
 import time
 from contextlib import contextmanager
 
+import pytest
+
 from cluster import wait_until
 from wire import table
 
@@ -43,6 +45,7 @@ def test_failover_keeps_the_remaining_time_of_many_locks(make_cluster):
         assert leader.ask("FAILOVER", "default", "TO", cluster.others(leader)[0].name) == "OK"
 
 
+@pytest.mark.slow
 def test_sigterm_and_rebalancing_keep_the_remaining_time(make_cluster):
     cluster = make_cluster(3)
     preferred = cluster[2]

@@ -31,6 +31,7 @@ def test_writes_wait_for_a_stalled_checkpoint(make_cluster, tmp_path_factory):
             assert writer("SET", "key", VALUE) == "OK"
 
 
+@pytest.mark.slow
 def test_a_follower_with_a_stalled_checkpoint_stops_taking_entries(make_cluster, tmp_path_factory):
     cluster = make_cluster(2, args=["--log-bytes-checkpoint", "1mb"])
     follower = cluster.new_server()

@@ -106,6 +106,7 @@ def server(modes):
             assert c("DEL", key) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.long_except("raft-1", "multi-1")
 @pytest.mark.parametrize("seed", [1, 2, 3])
 @pytest.mark.parametrize("mode", MODES)
@@ -211,6 +212,7 @@ def test_a_mirror_copies_and_follows(server, make_cluster, mode):
                 change(c, f"{mode}:")
 
 
+@pytest.mark.slow
 def test_backup_and_restore(server, make_cluster, tmp_path):
     with server.conn(timeout=60) as c:
         for mode in MODES:
@@ -222,6 +224,7 @@ def test_backup_and_restore(server, make_cluster, tmp_path):
     assert contents(target) == contents(server)
 
 
+@pytest.mark.slow
 def test_live_migration_and_export(make_cluster, tmp_path):
     target = make_cluster(1)[0]
     with Redis(DEBIAN) as source, source.conn() as c:

@@ -23,6 +23,7 @@ def run(page):
                           capture_output=True)
 
 
+@pytest.mark.slow_except("README.md", "docs/tutorial.md")
 @pytest.mark.parametrize("page", PAGES)
 def test_the_examples_of_a_page_run_as_printed(page):
     result = run(page)
@@ -45,6 +46,7 @@ $ bash -e banner
     assert result.returncode == 0, result.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block, complaint", [
     ("```console\n$ echo one\ntwo\n```", "expected:\ntwo"),
     ("```console\n$ false\n```", "exit status 1"),
@@ -60,6 +62,7 @@ def test_a_wrong_example_is_reported(tmp_path, block, complaint):
     assert result.returncode != 0 and complaint in result.stderr
 
 
+@pytest.mark.slow
 def test_a_page_can_manage_the_hosts_of_the_production_cluster(tmp_path):
     page = tmp_path / "page.md"
     page.write_text("""<!-- example: production cluster -->

@@ -47,6 +47,7 @@ def check_all(cluster, load):
             load.check(s)
 
 
+@pytest.mark.slow
 def test_a_server_drains_under_load_and_takes_replicas_again(four):
     leader = four.leader()
     with Load([s for s in four.servers if s is not leader], threads=3, prefix="wide:") as load:
@@ -87,6 +88,7 @@ def test_who_leaves_under_load_puts_nothing_aside(four):
     assert "discarded" not in sennit(four, "status").stdout
 
 
+@pytest.mark.slow
 def test_a_removed_server_ends_and_can_not_come_back(four):
     """R93: it is told, and says so; nobody else is disturbed; nothing is lost."""
     gone = four.leader()
@@ -113,6 +115,7 @@ def test_a_removed_server_ends_and_can_not_come_back(four):
     check_all(four, load)
 
 
+@pytest.mark.slow
 def test_a_dead_server_is_removed_and_told_when_it_returns(four):
     dead = four.followers("wide")[0]
     asked = four.others(dead)[0]
@@ -131,6 +134,7 @@ def test_a_dead_server_is_removed_and_told_when_it_returns(four):
     four.wait_ready()
 
 
+@pytest.mark.slow
 def test_a_server_takes_the_place_of_a_dead_one(make_cluster):
     cluster = make_cluster(5)
     rows, = cluster.own_shards("default").values()
@@ -165,6 +169,7 @@ def test_who_held_it_before_takes_the_place_of_a_dead_one(make_cluster):
     assert wait_until(lambda: back.ask("SET", "a", "2") == "OK", 10)
 
 
+@pytest.mark.slow
 def test_fewer_voters_are_said_or_refused(make_cluster):
     """3 to 2: one voter and a learner, if the operator says so; then 2 to 1."""
     cluster = make_cluster(3)
@@ -201,6 +206,7 @@ def test_errors_of_server_commands_say_what_to_do(four):
             assert isinstance(reply, Error) and words in reply, reply
 
 
+@pytest.mark.slow
 def test_a_lost_server_is_replaced_by_itself(make_cluster):
     """--replace-after; when it returns it is a member like any other, without its replicas."""
     cluster = make_cluster(4, args=["--replace-after", "3s"])
@@ -261,6 +267,7 @@ def told_command(log):
     return re.search(r"sennit (cluster replace \S+ --server \S+)", log()).group(1).split()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n, lost", [(3, 0), (3, 1), (3, 2), (5, 1)])
 @pytest.mark.long_except("3-0")
 def test_a_server_with_a_lost_disk_is_back_by_one_command(make_cluster, n, lost):
@@ -341,6 +348,7 @@ def test_a_disk_that_is_found_again_is_a_member_or_told(make_cluster):
     cluster.wait_ready()
 
 
+@pytest.mark.slow
 def test_the_old_process_may_run_on_somewhere(make_cluster):
     """It stands still, and is taken for lost; its successor comes at another address.  When it
     wakes it counts for nothing, and ends."""
@@ -371,6 +379,7 @@ def test_the_old_process_may_run_on_somewhere(make_cluster):
     check_all(cluster, load)
 
 
+@pytest.mark.slow
 def test_what_only_a_lost_disk_could_go_on_with_is_named(make_cluster):
     """FAILOVER manual has one voter: nobody takes its place without a word about what is lost."""
     cluster = make_cluster(3)
@@ -457,6 +466,7 @@ def test_a_new_server_answers_at_once_and_keys_soon(make_cluster):
     assert s.ask("SET", "a", "1") == "OK"
 
 
+@pytest.mark.slow
 def test_a_copied_data_directory_does_not_run_twice(make_cluster, tmp_path):
     cluster = make_cluster(3)
     original = cluster.followers()[0]

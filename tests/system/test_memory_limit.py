@@ -56,6 +56,7 @@ def make_keyspace(make_cluster, servers, options):
     return cluster
 
 
+@pytest.mark.slow
 def test_fast_writers_wait_on_every_path(make_cluster):
     cluster = make_keyspace(make_cluster, 3, "MODE raft SHARDS 3")
     paths = ["plain", "plain", "multi", "script", "across"]

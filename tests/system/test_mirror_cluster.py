@@ -75,6 +75,7 @@ def test_apply_compares_the_cursor_and_validates_the_effects(target):
     assert server.ask("KEYSPACE", "DROP", "raw") == "OK"
 
 
+@pytest.mark.slow
 def test_all_types_arrive_by_snapshot_and_by_log_in_a_mirror_of_a_mirror(make_cluster):
     a, b, c = (make_cluster(1)[0] for _ in range(3))
     assert alter(a, "default", "SHARDS", 2) == "OK"
@@ -187,6 +188,7 @@ def test_two_processes_that_are_killed_apply_each_write_once(source, target):
     pusher.assert_stored_once(b)
 
 
+@pytest.mark.slow
 def test_the_target_follows_reshardings(source, target):
     a, b = source[0], target[0]
     create(a, "grows", "SHARDS", 2)
@@ -224,6 +226,7 @@ def test_a_switchover_loses_no_write_and_can_be_reversed(source, target):
     assert a.ask("INCR", "moves:k") == 3 and b.ask("INCR", "moves:k").code == "READONLY"
 
 
+@pytest.mark.slow
 def test_each_side_has_its_own_tls_options_and_user(make_cluster, tmp_path):
     sides = {"from": make_cluster(1, tls=True)[0], "to": make_cluster(1, tls="mutual")[0]}
     rules = {"from": "%R~orders:* %R~{orders:* +xread +xinfo +keyspace|info +keyspace|feed "

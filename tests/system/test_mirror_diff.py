@@ -164,6 +164,7 @@ def test_compare_reports_siblings_and_bad_input(pair):
     assert isinstance(a.ask("XREAD", "HASH", 1, "STREAMS", stream, 0), Error)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["raft", *(pytest.param(m, marks=pytest.mark.long)
                                             for m in MODES[1:])])
 def test_a_failback_and_a_comparison_under_load(pair, mode):

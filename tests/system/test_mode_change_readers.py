@@ -259,6 +259,7 @@ def add_multi_keys(server):
         assert server.ask("SET", f"x:{n}", "v" * 100_000) == "OK"
 
 
+@pytest.mark.slow_except("KEYSPACE CREATE new MODE raft-None", "PING-add_multi_keys")
 @pytest.mark.parametrize("command, add_other_data", [
     ("KEYSPACE DROP other", None), ("KEYSPACE CREATE new MODE raft", None),
     ("ACL DELUSER app", None), ("ACL DELUSER app", add_request_ids),
@@ -293,6 +294,7 @@ def test_a_comparison_shows_no_partial_transaction(make_cluster, command, add_ot
     assert totals == {0}
 
 
+@pytest.mark.slow
 def test_a_difference_of_several_journal_pages_is_one_transaction(make_cluster):
     source, target = make_cluster(1)[0], make_cluster(1)[0]
     create(source, "multi")  # Its changes need the journal.

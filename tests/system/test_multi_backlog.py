@@ -78,6 +78,7 @@ def test_a_state_transfer_and_tombstone_removal_stay_within_the_budget(make_clus
     assert_within_budget(cluster)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keys", [20_000, pytest.param(80_000, marks=pytest.mark.long)])
 def test_replicas_at_the_memory_limit_drop_no_entry(make_cluster, keys):
     cluster = make_cluster(3, args=(*ARGS, "--memory", "64mb"))

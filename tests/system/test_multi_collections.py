@@ -78,6 +78,7 @@ def write_apart(cluster):
             c("HSET", "m:large", "f", "x" * 1_500_000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by", ["logs", pytest.param("states", marks=pytest.mark.long)])
 def test_what_was_written_apart_survives_kills_and_a_backup(make_cluster, tmp_path, by):
     cluster = make_cluster(3, args=(*ARGS[:2], "--request-timeout", "30s"), partitions=True)

@@ -75,6 +75,7 @@ def expect_rows(server):
                 assert found[f"{rule}:{row}".encode()][2] == result, (rule, row)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by", ["logs", pytest.param("states", marks=pytest.mark.long)])
 def test_concurrent_writes_survive_a_kill_and_a_backup(make_cluster, tmp_path, by):
     cluster = make_cluster(3, args=(*ARGS[:2], "--request-timeout", "30s"), partitions=True)

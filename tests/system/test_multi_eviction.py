@@ -92,6 +92,7 @@ def test_an_eviction_loses_against_a_concurrent_write(cluster, conflict):
         assert server.ask("EXISTS", keys[2]) == 0
 
 
+@pytest.mark.slow
 def test_a_replica_evicts_the_excess_that_the_evictor_cannot_see():
     with Cluster(2, partitions=True) as pair, ThreadPoolExecutor(1) as pool:
         evictor, other = pair

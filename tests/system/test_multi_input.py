@@ -63,6 +63,7 @@ def test_a_context_from_a_server_that_is_cut_off_is_waited_for(three):
     wait_until(lambda: a("VGET", "siblings:ahead")[1] == [b"w"], 5)
 
 
+@pytest.mark.slow
 def test_there_are_no_more_values_than_clients_that_write(three):
     """VV7, VV8: each reads, and later writes in place of what it has read."""
     clients = [server.conn() for server in three for _ in range(2)]
@@ -254,6 +255,7 @@ def test_the_later_write_wins_though_a_clock_is_ahead(clocked):
     assert [server.ask("GET", "lww:k") for server in cluster] == [b"b"] * 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("offset_s", [7200, -7200, -int(time.time())], ids=["+2h", "-2h", "1970"])
 @pytest.mark.long_except("+2h")
 def test_a_server_with_a_wrong_clock_leaves_lww_to_others(clocked, offset_s):

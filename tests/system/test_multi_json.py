@@ -114,6 +114,7 @@ def is_lost_delete(commands, path):
     return f"DEL {path}" in commands and any(c.startswith(f"SET {path} ") for c in commands)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by", ["logs", pytest.param("states", marks=pytest.mark.long)])
 def test_the_table_of_concurrent_edits(three, make_cluster, tmp_path, by):
     cluster, keyspaces = three, [*CONFLICTS, "strict"]

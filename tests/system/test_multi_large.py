@@ -42,6 +42,7 @@ def everywhere(cluster, *command):
     return first
 
 
+@pytest.mark.slow
 def test_a_key_stays_writable_while_a_replica_is_down(cluster):
     a = cluster[0]
     keys = {"del": "SADD", "set": "HSET", "store": "ZADD", "expire": "RPUSH", "trim": "RPUSH"}
@@ -73,6 +74,7 @@ def test_a_key_stays_writable_while_a_replica_is_down(cluster):
     cluster.wait_equal_digests("m")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by", ["logs", pytest.param("states", marks=pytest.mark.long)])
 def test_concurrent_writes_survive_and_counters_are_reset(cluster, by):
     a, b, c = cluster

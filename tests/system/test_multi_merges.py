@@ -205,6 +205,7 @@ def test_no_addition_is_lost_while_all_servers_write_one_key(healed, keyspace):
         c.close()
 
 
+@pytest.mark.slow
 def test_a_restart_does_not_extend_a_ttl_that_was_shortened_later(make_cluster):
     cluster = make_cluster(3, partitions=True)
     a, b, _ = cluster

@@ -247,6 +247,7 @@ def test_a_move_ends_although_the_leaving_server_never_had_its_replica(make_clus
     assert drained.ask("GET", "m:key") == b"kept"
 
 
+@pytest.mark.slow
 def test_a_server_is_removed_under_load(make_cluster):
     c = make_cluster(4)
     create(c, "m")
@@ -262,6 +263,7 @@ def test_a_server_is_removed_under_load(make_cluster):
     work.check(c, "m")
 
 
+@pytest.mark.slow
 def test_a_dead_server_is_removed(make_cluster):
     """Its last writes may be nowhere else; all that it had told stays."""
     c = make_cluster(4)
@@ -282,6 +284,7 @@ def test_a_dead_server_is_removed(make_cluster):
     work.check(c, "m")
 
 
+@pytest.mark.slow
 def test_a_server_with_a_lost_disk_is_back(make_cluster):
     c = make_cluster(3)
     create(c, "m", "SHARDS", "2")
@@ -303,6 +306,7 @@ def test_a_server_with_a_lost_disk_is_back(make_cluster):
     assert len(servers(c)) == 3
 
 
+@pytest.mark.slow
 def test_an_old_copy_of_a_disk_is_put_back(make_cluster, tmp_path):
     """C13: its next writes are taken for new ones, and what it has lost comes from the others."""
     c = make_cluster(3)
@@ -433,6 +437,7 @@ def source(tmp_path_factory):
         yield path, found, policies
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [1, 3])
 def test_a_copy_comes_back_in_another_cluster(make_cluster, source, n):
     """Values that stand side by side, too."""
@@ -475,6 +480,7 @@ def test_a_copy_comes_back_beside_other_data(make_cluster, source):
     assert now.pop(b"s:own")[1] == b"own" and now == found["s"]
 
 
+@pytest.mark.slow
 def test_more_values_than_a_client_may_write_are_restored_as_far_as_that(make_cluster, tmp_path):
     with Cluster(2, partitions=True) as c:
         create(c, "s", "CONFLICT", "siblings")
@@ -500,6 +506,7 @@ def test_more_values_than_a_client_may_write_are_restored_as_far_as_that(make_cl
 
 # ---- a majority is lost ----
 
+@pytest.mark.slow
 def test_a_survivor_has_all_that_it_had(make_cluster):
     c = make_cluster(3)
     create(c, "m", "SHARDS", "2")

@@ -163,6 +163,7 @@ def three(servers):
     meet(servers, POLICIES)
 
 
+@pytest.mark.slow
 def test_cut_and_killed_under_load_servers_end_with_the_same(three):
     a, _, c = three
     with Clients(three) as clients:

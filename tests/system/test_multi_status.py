@@ -170,6 +170,7 @@ def test_a_terminal_of_80_columns_shows_it_whole(make_cluster):
         assert max(map(len, lines)) <= 80, max(lines, key=len)
 
 
+@pytest.mark.slow
 def test_a_slow_link_is_seen_though_writes_go_through(make_cluster):
     """Each write comes half a second late: there is always one on its way, and always another."""
     cluster = make_cluster(2, partitions=True)
@@ -186,6 +187,7 @@ def test_a_slow_link_is_seen_though_writes_go_through(make_cluster):
     assert min(behind_ms) >= 400
 
 
+@pytest.mark.slow
 def test_a_server_that_wrote_with_a_clock_far_ahead_is_told_in_the_log(make_cluster, wall_clock):
     """It had nobody to ask for the time, and its writes seem to come from the future."""
     cluster = make_cluster(2, partitions=True)

@@ -98,6 +98,7 @@ def three():
         yield cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by", ["logs", pytest.param("states", marks=pytest.mark.long)])
 def test_concurrent_writes(three, make_cluster, tmp_path, by):
     cluster, keyspaces = three, list(CONFLICTS)
@@ -216,6 +217,7 @@ def random_command(draw):
                      ["XTRIM", key, "MAXLEN", "~", r.randrange(draw.span)]])
 
 
+@pytest.mark.slow_except("crdt-8")
 @pytest.mark.parametrize("conflict,span", [("crdt", 8), ("lww", 200)] + [
     pytest.param(name, span, marks=pytest.mark.long) for name in CONFLICTS for span in (9, 40)])
 def test_one_writer_gets_the_replies_of_mode_raft(three, conflict, span):
@@ -335,6 +337,7 @@ def random_appends(r, keys, n):
     return commands
 
 
+@pytest.mark.slow
 def test_pipelined_appends_reach_reads_groups_replicas_and_the_log(make_cluster):
     cluster = make_cluster(3, args=("--request-timeout", "20s"))
     create(cluster, "runs")

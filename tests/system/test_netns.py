@@ -92,6 +92,7 @@ def courses(policies, always):
     return [pytest.param(p, marks=[] if p == always else [pytest.mark.long]) for p in policies]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", courses(LINEARIZABLE, "ack1"))
 def test_histories_stay_linearizable(three, policy):
     """R16, R17, R26, R51: reads and writes at all servers, each trouble once."""
@@ -116,6 +117,7 @@ def foreign_load(cluster):
             Load(cluster.servers, threads=2, prefix="p:own", pause_s=0.002))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("policy", courses({**ASYNC, **LINEARIZABLE}, "async"))
 def test_foreign_clients_lose_nothing_without_a_trace(three, policy):
     """P1, P3, P19: ACK async: what was acknowledged is there or in rollback/; else it is
@@ -233,6 +235,7 @@ def delay_all(cluster, seconds):
     assert time.monotonic() - began >= 2 * 0.8 * seconds
 
 
+@pytest.mark.slow
 @can_be_late
 def test_delays_are_no_failures(three):
     """R43: 80 ms each way, give or take: slower, and nobody is deposed."""
@@ -250,6 +253,7 @@ def test_delays_are_no_failures(three):
         load.check(s)
 
 
+@pytest.mark.slow
 @can_be_late
 def test_a_leader_behind_late_and_lossy_links_is_replaced(three):
     """R43: 40 ms each way, one packet in twenty lost between the others; it is cut off, and
@@ -271,6 +275,7 @@ def test_a_leader_behind_late_and_lossy_links_is_replaced(three):
         load.check(s)
 
 
+@pytest.mark.slow
 def test_lossy_links_lose_no_acknowledged_write(three):
     """R51: every link loses 20 %: nobody is told OK for what is not there."""
     cluster = create(three, *LINEARIZABLE["ack1"])

@@ -92,6 +92,7 @@ def operate(cluster, *args):
     assert done.returncode == 0, done
 
 
+@pytest.mark.slow
 def test_servers_are_drained(four):
     with nobody_hears_at(four.servers):
         for s in four.servers:
@@ -99,6 +100,7 @@ def test_servers_are_drained(four):
             operate(four, "cluster", "activate", s.name)
 
 
+@pytest.mark.slow
 def test_keyspaces_are_altered_made_and_dropped(four):
     with nobody_hears_at(four.servers):
         for name, alterations in ALTERATIONS.items():
@@ -117,6 +119,7 @@ def test_leads_move(four):
                 assert reply == "OK", (name, reply)
 
 
+@pytest.mark.slow
 def test_other_servers_restart_and_go(four):
     with nobody_hears_at(four.servers[:2]):
         for s in four.servers[2:]:

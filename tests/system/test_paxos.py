@@ -30,6 +30,7 @@ def agreed():
 
 # ---- commands ----
 
+@pytest.mark.slow
 def test_every_server_reads_at_once_what_any_has_written(agreed):
     conns = [s.conn() for s in agreed]
     for i in range(200):
@@ -225,6 +226,7 @@ def test_a_server_that_stands_still_is_waited_for_once(make_cluster):
         assert a("GET", keys[0]) == b"1"
 
 
+@pytest.mark.slow
 def test_all_killed_at_once_have_what_was_acknowledged(make_cluster):
     cluster = create(make_cluster(3))
     with Load(cluster, threads=12, prefix="p:w") as load:
@@ -239,6 +241,7 @@ def test_all_killed_at_once_have_what_was_acknowledged(make_cluster):
         load.check(s)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, 2])
 @pytest.mark.long_except("1")
 def test_what_clients_see_is_linearizable_while_servers_are_killed(make_cluster, seed):
@@ -270,6 +273,7 @@ def test_the_side_with_a_majority_goes_on(make_cluster):
     assert [s.ask("GET", "p:new") for s in cluster] == [b"2"] * 3
 
 
+@pytest.mark.slow
 def test_what_clients_see_is_linearizable_while_servers_are_cut_off(make_cluster):
     cluster = create(make_cluster(3, partitions=True, args=QUICK))
     with History(cluster, keys_of("p"), clients=6, seed=3) as history:
@@ -294,6 +298,7 @@ def test_a_client_whose_server_dies_goes_on_at_another(make_cluster):
     assert [s.ask("GET", "p:moves") for s in cluster.others(cluster[0])] == [b"200", b"200"]
 
 
+@pytest.mark.slow
 def test_a_copy_comes_back_whole(make_cluster, tmp_path):
     """The server that gives the copy may have missed writes of the others."""
     cluster = create(make_cluster(3))
@@ -318,6 +323,7 @@ def members(conn):
     return [text(table(row)["name"]) for row in conn("SHARD", "LIST", "p")]
 
 
+@pytest.mark.slow
 def test_members_change_and_nothing_is_lost(make_cluster):
     cluster = create(make_cluster(4))
     with cluster[0].conn() as c:

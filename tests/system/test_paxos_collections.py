@@ -147,6 +147,7 @@ def test_a_blocking_pop_finds_an_element_that_its_server_has_missed(make_cluster
 
 # ---- failures, backups and flushes ----
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [1000, pytest.param(ELEMENTS_MAX - 1, marks=pytest.mark.long)])
 def test_collections_survive_restart_replacement_backup_and_restore(make_cluster, tmp_path, n):
     cluster = create(make_cluster(3))

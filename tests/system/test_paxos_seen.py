@@ -63,6 +63,7 @@ def test_round_trips_of_writes(three):
     assert info(first)["paxos_writes"] == 0 and "paxos_round_trips_per_write" not in info(first)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [2, pytest.param(60, marks=pytest.mark.long)])
 def test_a_key_that_all_servers_write_at_once(three, seconds):
     """A write that was on its way when its server lost the key may have been applied or not."""

@@ -226,6 +226,7 @@ def restart(cluster, server):
     cluster.wait_ready()
 
 
+@pytest.mark.slow
 def test_a_running_cluster_changes_from_one_certificate_to_two(make_cluster, tmp_path):
     backups = tmp_path / "backups"
     cluster = make_cluster(3, tls=True, args=["--backup-to", str(backups)])
@@ -267,6 +268,7 @@ def wait_for_authority_mismatch(server):
         assert not re.search("network|partitioned|restart s", text), text
 
 
+@pytest.mark.slow
 def test_an_authority_mismatch_is_not_reported_as_a_network_fault(make_cluster, ca, tmp_path):
     cluster = make_cluster(3, http=True, args=peer_flags(ca.issue("peer")))
     s1, s2, s3 = cluster.servers

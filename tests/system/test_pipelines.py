@@ -4,6 +4,8 @@ to ask the leader, and while leaders change."""
 import threading
 import time
 
+import pytest
+
 from cluster import wait_until
 from wire import Error
 
@@ -19,6 +21,7 @@ def test_a_read_past_its_keys_deadline_comes_before_the_write_behind_it(three):
             assert replies[0] in (None, b"a") and replies[1] == "OK", replies
 
 
+@pytest.mark.slow
 def test_a_stream_of_writes_keeps_its_order_through_a_paused_leader(make_cluster):
     """The old leader wakes and refuses what was sent to it, while later writes wait for the new
     one.  A write that is answered UNCERTAIN may come later, or never."""

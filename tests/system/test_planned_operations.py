@@ -5,6 +5,8 @@ import itertools
 import threading
 import time
 
+import pytest
+
 from cluster import run, wait_until
 from load import Load
 from wire import Closed, Error
@@ -125,6 +127,7 @@ class Clients:
         return self.acknowledged
 
 
+@pytest.mark.slow
 def test_planned_operations_go_unnoticed_at_other_servers(make_cluster):
     cluster = make_cluster(4, partitions=True, args=EVENTS)
     create_keyspaces(cluster, second="raft", **{mode: mode for mode in MODES})

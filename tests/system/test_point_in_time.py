@@ -83,6 +83,7 @@ def history(source, tmp_path_factory):
     return path, states
 
 
+@pytest.mark.slow
 def test_each_time_is_restored_beside_the_live_keyspace(source, history):
     path, states = history
     live = contents(source, "shop")
@@ -197,6 +198,7 @@ def remove_archive(file):
     os.rename(file.parents[1], file.parents[2] / "removed")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("damage", [flip, pytest.param(os.remove, marks=pytest.mark.long),
                                     pytest.param(remove_archive, marks=pytest.mark.long)])
 def test_damage_under_a_running_backup_starts_a_full_backup(make_cluster, tmp_path, damage):
@@ -293,6 +295,7 @@ def test_a_cluster_time_that_was_set_back_is_a_problem(make_cluster, wall_clock,
         assert "stand still" in run("status", "--server", f"127.0.0.1:{server.port}").stdout
 
 
+@pytest.mark.slow
 def test_adopted_keys_and_swapped_databases_are_restored(make_cluster, tmp_path):
     server, path = make_cluster(1)[0], tmp_path / "backup"
     write(server, "KEYSPACE ALTER default SHARDS 2", "MSET cart:1 a cart:2 b other c",
@@ -428,6 +431,7 @@ def test_keys_with_a_single_write_obey_later_flushes_and_renames(source, tmp_pat
         assert restored(source, path, "cold", time_ms) == expected
 
 
+@pytest.mark.slow
 def test_overwritten_strings_are_restored(source, tmp_path):
     path, rng, states = tmp_path / "backup", random.Random(2), []
     forms = ["SET {} {}"] * 6 + [f"SET {{}} {{}} PXAT {FAR_MS}", "DEL {}", "DEL {}"]

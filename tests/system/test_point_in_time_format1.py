@@ -13,6 +13,8 @@ from continuous_backup import (PATIENCE_S, Follower, contents, flip, halve, mome
 from peer_wire import xxh3
 from releases import level_4
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def source():

@@ -44,6 +44,7 @@ def follower(cluster):
 
 # ---- libraries that are tried ----
 
+@pytest.mark.slow
 @pytest.mark.long_except("auto", "single-password", "cluster-password")
 def test_plain_clients_work_at_any_server(three_as):
     s = follower(three_as)
@@ -55,6 +56,7 @@ def test_plain_clients_work_at_any_server(three_as):
         run_node(s, script, "plain", three_as.password)
 
 
+@pytest.mark.slow
 @pytest.mark.long_except("auto", "single-password", "cluster-password")
 def test_cluster_clients_work_where_there_is_a_cluster(three_as):
     s = follower(three_as)
@@ -354,6 +356,7 @@ def test_tools_of_redis_find_three_masters(nodes):
     assert f"{sum(node.ask('DBSIZE') for node in nodes.servers)} keys in 3 masters" in told
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("library", ["ioredis", "node-redis"])
 @pytest.mark.long_except("ioredis")
 def test_clients_of_node_go_on_when_a_master_dies(make_cluster, library):

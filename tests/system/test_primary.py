@@ -151,6 +151,7 @@ def is_sent_a_snapshot(cluster, leader, server):
                for row in cluster.shard_rows(leader, "p"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ack,durability", LEVELS)
 def test_kill9_of_each_primary_under_load(make_cluster, ack, durability):
     """P1, P29: with ACK 1 or more nothing is lost, whatever the DURABILITY; with async what
@@ -337,6 +338,7 @@ def test_what_a_failover_takes_back_is_gone_at_followers(make_cluster):
         assert isinstance(reply, Error) and reply.code == "LOST", reply
 
 
+@pytest.mark.slow
 def test_one_cut_link_deposes_no_leader_of_an_idle_shard(make_cluster):
     """A silent leader is asked again when a follower is woken by one that lost it."""
     cluster = with_primary(make_cluster(3, partitions=True, args=QUICK), "READ", "leader")
@@ -439,6 +441,7 @@ def test_one_that_was_only_just_added_is_not_elected(make_cluster):
     assert second.ask("GET", "p:a") == b"1"
 
 
+@pytest.mark.slow
 def test_many_primaries_die_at_once(make_cluster):
     """P18: of 64 shards all that one server led; each has a new primary soon."""
     cluster = with_primary(make_cluster(3), "SHARDS", "64", "ACK", "1")
@@ -464,6 +467,7 @@ def test_many_primaries_die_at_once(make_cluster):
             assert c.pipeline([("GET", k) for k in keys]) == [k.encode() for k in keys]
 
 
+@pytest.mark.slow
 def test_primaries_go_on_when_the_meta_shard_has_no_majority(make_cluster):
     """P30: the meta shard names the holders; these settle among themselves which of them leads.
     Three hold p, all five are the meta shard's voters."""
@@ -513,6 +517,7 @@ def test_primary_and_meta_leader_die_together(make_cluster):
     load.check(cluster.leader("p", left))
 
 
+@pytest.mark.slow
 def test_one_entry_larger_than_any_buffer(make_cluster):
     """P21: a follower that was away takes it in, and no second time."""
     cluster = with_primary(make_cluster(3), "ACK", "1")
@@ -583,6 +588,7 @@ def test_with_all_followers_gone_nothing_is_acknowledged(make_cluster, options):
     wait_until(lambda: primary.ask("SET", "p:a", "3") == "OK", 15)
 
 
+@pytest.mark.slow
 def test_manual_failover_elects_nobody_and_goes_on_alone(make_cluster):
     """FAILOVER manual: one voter.  Without followers it goes on; without it nobody does."""
     cluster = with_primary(make_cluster(3, args=QUICK), "FAILOVER", "manual")
@@ -626,6 +632,7 @@ def test_the_one_voter_to_stay_is_one_that_is_there(make_cluster, options):
         assert reply_of(s, "SET", "p:b", "1") == "OK"
 
 
+@pytest.mark.slow
 def test_an_alter_that_needs_force_says_so(make_cluster):
     """The one voter of FAILOVER manual is gone: nobody else may take up a change, or the lead."""
     cluster = with_primary(make_cluster(3, args=["--request-timeout", "1s"]),
@@ -679,6 +686,7 @@ def test_a_keyspace_moves_between_its_levels_under_load(make_cluster):
 
 # ---- reads ----
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ack", ["async", pytest.param("1", marks=pytest.mark.long)])
 def test_a_connection_sees_its_own_writes_at_any_server(make_cluster, ack):
     """READ any: from the own replica, once it has them."""
@@ -713,6 +721,7 @@ def test_walks_go_on_without_a_majority(make_cluster, first):
         assert c("GET", "p:a") == b"1"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [("MODE", "primary"), ("MODE", "raft", "READ", "any")])
 def test_no_update_is_lost_between_watch_and_exec(make_cluster, options):
     """READ any: a value read behind WATCH is no older than the one that EXEC compares with."""
@@ -826,6 +835,7 @@ def test_maxlag_bounds_what_a_follower_may_answer(make_cluster):
     wait_until(lambda: alone.ask("GET", "p:a") == b"2", 15)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hours", [1, pytest.param(-1, marks=pytest.mark.long)])
 def test_maxlag_is_not_fooled_by_the_time_of_day(make_cluster, wall_clock, hours):
     """A follower's wall clock jumps: it answers as before, and is stale as before."""

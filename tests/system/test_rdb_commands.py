@@ -171,6 +171,7 @@ def test_a_setting_chooses_the_format_of_valkey(make_cluster, tmp_path):
         assert valkey.ask("HPEXPIRETIME", "h", "FIELDS", 1, "f") == [FAR]
 
 
+@pytest.mark.slow
 def test_any_server_of_a_secure_cluster_has_a_consistent_file(make_cluster, tmp_path):
     cluster = make_cluster(3, tls="mutual", args=["--io-threads", "2"])
     accounts = [f"bank:{i}" for i in range(12)]

@@ -54,6 +54,7 @@ def run_import(one, path):
     return run("import", path, "--server", f"127.0.0.1:{one[0].port}", timeout=300)
 
 
+@pytest.mark.slow
 def test_payloads_come_in_and_go_back(filled, ours):
     server, release, wanted = filled
     with server.conn(timeout=120) as theirs:

@@ -3,6 +3,8 @@
 import re
 import shutil
 
+import pytest
+
 import walfile
 from cluster import run, wait_until
 from load import Load
@@ -98,6 +100,7 @@ def test_a_recovery_that_was_interrupted_is_run_again(make_cluster):
     assert recover(survivor).returncode != 0  # it runs
 
 
+@pytest.mark.slow
 def test_shards_without_a_replica_here_begin_again_empty(make_cluster):
     cluster = make_cluster(4)
     assert cluster[0].ask("KEYSPACE", "CREATE", "wide", "MODE", "raft", "SHARDS", "8") == "OK"

@@ -23,6 +23,7 @@ def losses(server):
             for k in json.loads(server.http_get("/api/status").text)["keyspaces"]}
 
 
+@pytest.mark.slow
 def test_status_says_what_the_loss_of_each_region_means(make_cluster):
     cluster = make_cluster(3, regions=["eu", "eu", "us"], http=True)
     s = cluster[0]

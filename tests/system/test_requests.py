@@ -61,6 +61,7 @@ def test_a_repeat_gets_the_first_answer_at_every_server(three, keys):
         assert c("GET", n) == b"16"
 
 
+@pytest.mark.slow
 def test_a_large_request_is_carried_out_once(three, keys):
     """It is forwarded in pieces, and told from another one by all of its bytes."""
     large = keys + "large"
@@ -163,6 +164,7 @@ def test_an_answer_too_long_to_keep(one):
         assert once(c, "long-1", "GETDEL", "long").code == "DONE"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["raft", "paxos"])
 def test_kill9_of_the_leader_between_write_and_answer(make_cluster, mode):
     """R63: counters that many clients raise with ids, while leaders die, are exact."""

@@ -145,6 +145,7 @@ def check_that_masters_report_each_key_once(servers, keys):
     assert sum(s.ask("DBSIZE") for s in servers) == len(keys)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shards", [6, pytest.param(2, marks=pytest.mark.long)])
 def test_cluster_clients_reach_each_leader_directly(shards):
     """With two shards, one of the three masters has no slots."""

@@ -228,6 +228,7 @@ def read_in_session(server, token, key):
         return c("GET", key)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_lost", [False, True])
 def test_a_session_gets_lost_after_reshardings_only_if_its_write_was_lost(make_cluster, is_lost):
     cluster = make_cluster(3, partitions=True)

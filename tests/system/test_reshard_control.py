@@ -151,6 +151,7 @@ def add_small_server(cluster, disk):
     return server
 
 
+@pytest.mark.slow
 def test_a_disk_without_space_for_the_copy_is_refused(make_cluster, small_disk):  # noqa: F811
     cluster = make_cluster(1)
     disk = small_disk(260)

@@ -60,6 +60,7 @@ def add_ballast(c, count=400, size=5000):
     redis_data.run_all(c, (("SET", f"ballast-{i}", r.randbytes(size)) for i in range(count)))
 
 
+@pytest.mark.slow
 def test_every_type_survives_splits_merges_and_a_restart(make_cluster):
     cluster = make_cluster(3)
     with cluster[0].conn() as c:
@@ -114,6 +115,7 @@ def changes():
         yield from (("RENAME", old, new) for old, new in itertools.pairwise(names))
 
 
+@pytest.mark.slow
 def test_writes_during_the_copy_have_the_same_result_as_without_a_resharding(make_cluster):
     plain, cluster = make_cluster(1), make_cluster(1)
     with plain[0].conn() as expected, cluster[0].conn() as c:
@@ -219,6 +221,7 @@ def test_a_mirror_keeps_its_positions_and_whether_a_client_has_written(make_clus
         assert c("MIRROR", "WRITTEN", "default") == 1
 
 
+@pytest.mark.slow
 def test_adopted_keys_and_locks_do_not_return_after_a_drop(make_cluster):
     cluster = make_cluster(1)
     with cluster[0].conn() as c:

@@ -93,6 +93,7 @@ def test_a_forced_failover_after_the_cutover_keeps_all_keys(make_cluster):
     assert count_intact(cluster[1], values) == len(values)
 
 
+@pytest.mark.slow
 def test_the_copy_continues_without_a_hung_disk(make_cluster, tmp_path_factory):
     cluster = make_cluster(2, regions=["eu", "eu"], args=["--transfer-rate", "2mb"])
     hung = cluster.new_server(region="us")

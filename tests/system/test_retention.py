@@ -144,6 +144,7 @@ def test_a_job_that_no_longer_reports_is_stopped(make_cluster):
 
 # ---- retention ----
 
+@pytest.mark.slow
 def test_the_log_is_retained_across_a_restart_up_to_the_limit(make_cluster):
     cluster = make_cluster(1, args=SHORT_LOG)
     server = cluster[0]
@@ -199,6 +200,7 @@ def test_a_small_disk_limits_the_retention_before_writes_fail(make_cluster,
     assert "cannot extend" not in server.log_text()
 
 
+@pytest.mark.slow
 def test_a_quiet_cursor_survives_the_writes_of_other_keyspaces(make_cluster):
     cluster = make_cluster(1, args=SHORT_LOG)
     server = cluster[0]

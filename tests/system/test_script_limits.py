@@ -106,6 +106,7 @@ def test_a_long_time_limit_does_not_lift_the_limit_on_output(make_cluster, body)
     assert server.ask("DBSIZE") == 0
 
 
+@pytest.mark.slow
 def test_many_slow_scripts_cause_no_election(make_cluster):
     """Together they take longer than the election timeout, from a local and a remote client."""
     cluster = make_cluster(3, args=["--busy-reply-threshold", "100", "--request-timeout", "60s"])

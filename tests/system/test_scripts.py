@@ -420,6 +420,7 @@ def test_every_server_runs_scripts_on_keys_that_all_write(three):
             [b"1", b"1", b"1", b"3"]
 
 
+@pytest.mark.slow
 def test_scripts_count_once_while_leaders_are_killed(make_cluster):
     """Two keys change together; each answer that is no UNCERTAIN says what happened."""
     cluster = make_cluster(3)

@@ -85,6 +85,7 @@ def test_an_unwritable_members_file_is_reported(make_cluster, tmp_path):
     assert cluster[0].ask("SET", "a", "1") == "OK"
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(NO_NAMESPACES is not None, reason=str(NO_NAMESPACES))
 def test_a_member_starts_the_next_connection_attempt_when_one_times_out(make_cluster):
     """A pause between the attempts would outlast the wait of a server that creates a cluster."""

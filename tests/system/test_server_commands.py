@@ -669,6 +669,7 @@ def redis_cli(server, *options, seconds=None):
     return done.stdout + done.stderr
 
 
+@pytest.mark.slow
 def test_redis_cli_looks_at_all_keys(make_cluster):
     """Of all keyspaces and shards, from whichever server."""
     cluster = make_cluster(3)

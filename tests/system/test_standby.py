@@ -65,6 +65,7 @@ def transfers(server):
         thread.join(60)
 
 
+@pytest.mark.slow
 def test_readers_and_a_promotion_see_whole_transactions(pair):
     a, b = pair
     keyspace(a, "CREATE", "bank", "MODE", "raft", "SHARDS", 4)

@@ -23,6 +23,8 @@ from test_store_damage import POLICIES, checkpoint, create_filled, fill_disk, se
 from test_upgrade import level_of
 from wire import Error
 
+pytestmark = pytest.mark.slow
+
 # The program and the keyspaces of each release. MODE paxos has collections only from level 4 on.
 RELEASES = {"level_1": (releases.level_1, ("raft", "primary")),
             "level_3": (releases.level_3, ("raft", "primary", "crdt", "siblings")),

@@ -348,6 +348,7 @@ def filled():
         yield cluster, create_filled(cluster, POLICIES, random.Random(seed))
 
 
+@pytest.mark.slow
 def test_random_damage_to_one_store_is_repaired(filled):
     run_random_trials(*filled, int(os.environ.get("STORE_DAMAGE_TRIALS", len(MOMENTS))))
 
@@ -361,6 +362,7 @@ def delete_store(server):
     shutil.rmtree(os.path.join(server.data, "store", "db"))
 
 
+@pytest.mark.slow
 def test_a_deleted_store_is_rebuilt(filled):
     cluster, model = filled
     victim = cluster.wait_leader("primary")
@@ -369,6 +371,7 @@ def test_a_deleted_store_is_rebuilt(filled):
     assert repairs_in(victim.log_text()[log_length:]) == "replaced"
 
 
+@pytest.mark.slow
 def test_a_former_shard_goes_after_a_removal_and_a_lost_store(make_cluster):
     """A resharding's source gets no new voters, so it has no leader to repair the lost replica."""
     cluster = make_cluster(3)
@@ -544,6 +547,7 @@ def contents(directory):
             if path.is_file()}
 
 
+@pytest.mark.slow
 def test_a_single_server_returns_errors_for_a_corrupt_block_until_the_loss_is_accepted(single):
     cluster, values = single
     server, victim = cluster[0], "k1500"

@@ -101,6 +101,7 @@ def wait_for_space(server, kept):
 
 # ---- space returns ----
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how, mode", [
     *((how, "raft") for how in ("flushall", "delete", "expire", "drop")),
     *((how, mode) for how in ("flushall", "delete") for mode in MODES[1:])])
@@ -128,6 +129,7 @@ def test_space_returns_without_further_requests(make_cluster, how, mode):
 
 # ---- full disks ----
 
+@pytest.mark.slow
 def test_a_flush_without_space_loses_nothing(make_cluster, library):
     """Small checkpoints reach RocksDB's log, and only the flush of its write buffer fails."""
     cluster = make_cluster(0, args=["--memory", "128mb", "--log-bytes-checkpoint", "1mb"])
@@ -165,6 +167,7 @@ def leave_free(disk, megabytes):
     return with_ballast(disk, shutil.disk_usage(disk).free // MB - megabytes)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("remedy", ["free space", "delete more", "kill and free space"])
 @pytest.mark.long_except("delete more")
 def test_a_compaction_without_space_loses_nothing(make_cluster, small_disk, remedy):  # noqa: F811
@@ -195,6 +198,7 @@ def test_a_compaction_without_space_loses_nothing(make_cluster, small_disk, reme
     check_contents_across_a_kill(cluster, numbers, kept)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("memory", ["128mb", "4gb"])
 @pytest.mark.parametrize("how", ["delete", "flushall"])
 @pytest.mark.long_except("flushall-4gb")

@@ -115,6 +115,7 @@ def health(cluster, name):
     return table(cluster[0].ask("KEYSPACE", "HEALTH", name)[0])
 
 
+@pytest.mark.slow
 @pytest.mark.long_except("paxos-move")
 @pytest.mark.parametrize("change", ["move", "grow"])
 @pytest.mark.parametrize("mode", ["multi", "paxos"])

@@ -242,6 +242,7 @@ def test_a_client_beyond_maxclients_gets_the_error_through_tls(mutual):
             assert operator("CONFIG", "SET", "maxclients", 10000) == "OK"
 
 
+@pytest.mark.slow
 def test_a_long_command_causes_no_election(secure):
     """The busy thread encrypts its notices, between the records of the event loop."""
     before = steady_terms(secure)

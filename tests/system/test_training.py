@@ -7,6 +7,8 @@ import pytest
 
 from cluster import ROOT
 
+pytestmark = pytest.mark.slow
+
 # Stands in for the instrumented server, and for the Python that runs train_apps.py.
 # FAULT selects what goes wrong.
 PROGRAM = """#!/bin/bash

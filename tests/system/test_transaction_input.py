@@ -40,6 +40,7 @@ def use_all_shards(cluster, keys):
         assert (c("UNLINK", *keys[::2]), c("DEL", *keys)) == (len(keys) // 2, len(keys) // 2)
 
 
+@pytest.mark.slow
 def test_a_transaction_has_keys_of_any_number_of_shards(shops):
     use_all_shards(shops, ["a:x", "b:x", *WIDE])
 
@@ -55,6 +56,7 @@ def test_a_transaction_has_keys_of_1024_shards():
         wait_until(lambda: cluster[0].ask("KEYSPACE", "DROP", "wide") == "OK", 60)
 
 
+@pytest.mark.slow
 def test_a_transaction_moves_more_than_16_mb(shops):
     with shops[1].conn() as c:
         assert c.transaction(("SET", "a:y", 1), ("SET", "b:y", b"x" * (17 << 20))) == ["OK", "OK"]

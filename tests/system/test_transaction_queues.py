@@ -75,6 +75,7 @@ def test_a_lock_waiter_delays_no_transaction_of_the_owner(make_cluster, route):
         assert waiter.read() > token
 
 
+@pytest.mark.slow
 def test_contenders_for_a_lock_commit_all_their_transactions(make_cluster):
     servers = start(make_cluster, "raft") * 3
     n_turns, n_transactions = 20, 3

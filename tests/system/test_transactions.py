@@ -164,6 +164,7 @@ def test_what_guards_an_exec_guards_its_moves(bank):
         assert c("MGET", "a:gem", "p:gem") == [None, b"1"]
 
 
+@pytest.mark.slow
 def test_keys_that_many_move_at_once_are_neither_lost_nor_doubled(bank):
     places = [f"{'abp'[i % 3]}:place{i}" for i in range(12)]
     with bank[0].redis() as client:
@@ -204,6 +205,7 @@ def test_scripts_of_several_shards_are_known_to_each(bank):
             assert c("EXEC") == [2 * number + 2, number + 1, number + 1]
 
 
+@pytest.mark.slow
 def test_scripts_meet_keys_of_transactions_and_wait(bank):
     """They count in keys that they do not name, and that transactions have half the time."""
     add, large = "return redis.call('INCR', 'a:' .. ARGV[1])", b"x" * 300_000
@@ -339,6 +341,7 @@ def answers(ask):
         return e
 
 
+@pytest.mark.slow
 def test_money_is_never_half_moved_whoever_dies(make_cluster):
     """Or stands still, or is cut off."""
     bank = make_bank(make_cluster, partitions=True)
@@ -362,6 +365,7 @@ def test_money_is_never_half_moved_whoever_dies(make_cluster):
     check_balance(bank)
 
 
+@pytest.mark.slow
 def test_a_transaction_outlives_its_coordinator_and_a_shard_only_until_an_election(bank):
     """Both die at the same moment; what it had claimed is freed while they are still down."""
     open_account(bank)

@@ -97,6 +97,7 @@ class Loads:
             self.cluster.wait_equal_digests(keyspace)
 
 
+@pytest.mark.slow
 def test_P32_upgraded_one_by_one_under_load_nothing_is_lost(upgrading, old):
     cluster = upgrading
     before = level_of(cluster, cluster[0])
@@ -147,6 +148,7 @@ def meta_leader(cluster):
                  if r["keyspace"] == "(meta)" and r["role"] == "leader"), None)
 
 
+@pytest.mark.slow
 def test_keyspaces_that_all_servers_write_come_with_the_last_one(upgrading, old):
     """Not before, whoever is asked; and from then on the old version says why it does not start."""
     cluster = upgrading
@@ -179,6 +181,7 @@ def test_keyspaces_that_all_servers_write_come_with_the_last_one(upgrading, old)
     work.check(cluster, "multi")
 
 
+@pytest.mark.slow
 def test_a_lost_disk_is_no_dead_end_while_an_upgrade_rolls(upgrading, old):
     """The old version follows what the new one writes; and the level rises once it is back."""
     cluster = upgrading

@@ -14,6 +14,8 @@ from test_multi_operations import Work
 from test_upgrade import AT_A_RESTART, is_refused, level_of, switch_binary
 from wire import Error
 
+pytestmark = pytest.mark.slow
+
 POLICIES = {"raft": "MODE raft SHARDS 3", "primary": "MODE primary ACK 1",
             "multi": "MODE multi", "paxos": "MODE paxos"}
 WITH_COLLECTIONS = ("raft", "primary", "multi")

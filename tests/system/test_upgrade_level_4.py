@@ -1,10 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 """A cluster at feature level 4 is upgraded one server at a time, with data of all modes."""
+import pytest
+
 from cluster import SENNIT, wait_until
 from releases import level_4
 from test_dump import length, sealed
 from test_upgrade import is_refused, level_of
 from test_upgrade_level_3 import POLICIES, Collections, replace_under_load, wait_until_safe
+
+pytestmark = pytest.mark.slow
 
 LONG_MEMBER = b"m" * 65521
 

@@ -355,6 +355,7 @@ def test_nopass_works_only_on_loopback_or_with_insecure(tmp_path, flags, remote)
     assert done.stdout.split()[:3] == ["OK", "OK", remote], done
 
 
+@pytest.mark.slow
 def test_a_server_without_users_is_no_way_around_them(make_cluster):
     old = level_3()
     cluster = make_cluster(2, binary=old)

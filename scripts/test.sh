@@ -47,6 +47,7 @@ work=$(mktemp -d)
 background=
 trap '[ -z "$background" ] || kill -- "-$background"; rm -rf "$work"' EXIT
 
+unset PYTHONDONTWRITEBYTECODE # The tests start hundreds of Python processes.
 export ASAN_OPTIONS=detect_leaks=1:abort_on_error=1
 export UBSAN_OPTIONS=halt_on_error=1:abort_on_error=1:print_stacktrace=1
 export TSAN_OPTIONS=halt_on_error=1:second_deadlock_stack=1

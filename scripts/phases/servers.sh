@@ -6,6 +6,8 @@
 # mostly wait, so there are more workers than cores.
 run_suites() {
     phase_downloads
+    # Without this step, each worker would compile all test files at the same time.
+    /usr/bin/python3 -m pytest --collect-only -p no:cacheprovider "${@:2}" >/dev/null 2>&1
     run_pytest -n "$1" --dist loadfile "${@:2}"
 }
 

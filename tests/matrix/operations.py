@@ -7,7 +7,9 @@ has prepared that keyspace, the operation calls catch_up_observers().
 """
 import collections
 import functools
+import itertools
 import json
+import re
 import time
 
 import state
@@ -254,17 +256,37 @@ def flush(testbed, keyspace):
     wait_keys(testbed, f"{name}:", [f"{name}:public-after"])
 
 
+def growing_write(key, data_type, number, element):
+    """Returns the command that adds an element to a key, and creates the key if it is missing."""
+    return {"string": ("APPEND", key, element), "hash": ("HSET", key, element, number),
+            "set": ("SADD", key, element), "zset": ("ZADD", key, number, element),
+            "list": ("RPUSH", key, element), "stream": ("XADD", key, f"{number}-1", element, 1),
+            "json": ("JSON.MERGE", key, "$", json.dumps({element: number}))}[data_type]
+
+
 @operation(why_not={"paxos": "MODE paxos has no size limit"})
 def evict(testbed, keyspace):
+    """Keys of every type grow in turns, in a keyspace that holds only some of them. An eviction
+    removes a whole key, so each remaining key must have the last elements that were added."""
     name = prepare_scratch(testbed, keyspace, "MAXMEMORY", "64kb", "EVICT", "lru")
-    for i in range(60):
-        testbed.execute("SET", f"{name}:public-{i}", "x" * 4000)
+    types = {f"{name}:public-growing{i}": data_type
+             for i, data_type in enumerate(("string", "hash", "set", "zset", "list", "stream",
+                                            "json") * 3)}
+    elements = [f"<{number:02}{'x' * 300}>" for number in range(1, 25)]
+    server = testbed.rng.choice(testbed.running_members())
+    for first, (key, data_type) in itertools.product(range(0, len(elements), 8), types.items()):
+        testbed.execute_all([growing_write(key, data_type, at + 1, elements[at])
+                             for at in range(first, first + 8)], server)
 
     def check():
         info = testbed.keyspace_info(name)
         assert 0 < info["data_size"] <= info["data_limit"] and info["evicted_keys"] > 0, info
+        found = {key: re.findall(r"<\d+x+>", str(value))
+                 for key, value in read_prefix(testbed, f"{name}:public-growing").items()}
+        state.assert_same({"keys": {key: elements[-len(kept):] for key, kept in found.items()}},
+                          {"keys": {key: sorted(kept) for key, kept in found.items()}})
+        assert 0 < sum(map(len, found.values())) < len(types) * len(elements)
     eventually(check)
-    assert 0 < len(read_prefix(testbed, f"{name}:")) < 60
 
 
 @operation()

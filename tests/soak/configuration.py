@@ -4,11 +4,13 @@ import asyncio
 import collections
 import os
 import subprocess
+import threading
 from dataclasses import dataclass
 
 from cluster import ROOT, Cluster, uses_address_sanitizer, uses_thread_sanitizer
 from corrupt import allow_flips
 from observers import OBSERVERS
+from restore_observers import PointInTime
 from test_errnos import Refusals
 from testbed import Testbed, add_server
 
@@ -18,6 +20,12 @@ STALL_S = 0.6  # Most of the shortest election timeout.
 ROUND_TRIP_ITERATIONS = 6  # The proxy's loop needs three iterations to forward a message.
 PERMANENT_OBSERVERS = ("clients", "feed", "mirror", "point_in_time")
 OTHER_OBSERVERS = [o.name for o in OBSERVERS if o.name not in PERMANENT_OBSERVERS]
+# The values of each field of Configuration. A repeated value is chosen more often.
+CHOICES = {"servers": (4, 4, 5), "tls": (False, True, "mutual"), "has_password": (False, True),
+           "has_client_user": (False, True), "io_threads": (1, 1, 2, 4),
+           "has_regions": (False, False, False, True, True),
+           "present": ("auto", "single", "cluster", "sentinel"), "has_read_cache": (False, True),
+           "has_frequent_checkpoints": (False, True, True)}
 
 
 @dataclass
@@ -35,12 +43,7 @@ class Configuration:
 
     @classmethod
     def choose(cls, rng):
-        return cls(servers=rng.choice((4, 4, 5)), tls=rng.choice((False, True, "mutual")),
-                   has_password=rng.random() < 0.5, has_client_user=rng.random() < 0.5,
-                   io_threads=rng.choice((1, 1, 2, 4)),
-                   has_regions=rng.random() < 0.4,
-                   present=rng.choice(("auto", "single", "cluster", "sentinel")),
-                   has_read_cache=rng.random() < 0.5, has_frequent_checkpoints=rng.random() < 0.7,
+        return cls(**{field: rng.choice(values) for field, values in CHOICES.items()},
                    observers=rng.sample(OTHER_OBSERVERS, 2))
 
     def server_flags(self, directory):
@@ -106,7 +109,29 @@ class SoakCluster(Cluster):
         return server
 
 
+class WholePointInTime(PointInTime):
+    """Compares all keyspaces, users and functions, but only those of the present."""
+
+    def __init__(self, testbed):
+        super().__init__(testbed, is_strict=True)
+
+    def catch_up(self):
+        self.earlier_ms, self.scratch = self.wait_restorable(), []
+
+
 class SoakTestbed(Testbed):
+    def __init__(self, *args):
+        self.followers_lock = threading.Lock()  # Held while the mirror and the backup are killed.
+        super().__init__(*args)
+
+    def catch_up_observers(self):
+        with self.followers_lock:
+            super().catch_up_observers()
+
+    def running_members(self):
+        """While all servers are down, an operation fails to connect."""
+        return super().running_members() or self.members[:1]
+
     def conn(self, server=None, **options):
         """With `--present cluster`, KEYS and SCAN cover all servers only under this name."""
         conn = super().conn(server, **options)

@@ -13,31 +13,33 @@ import state
 import store_damage
 import walfile
 from corrupt import flip_stored_byte
+from exemptions import exempt
 from testbed import PATIENCE_S, eventually
 from wire import Closed
 
-# `can_overlap` says whether an operation may run during the fault.
-Fault = collections.namedtuple("Fault", "name inject weight can_overlap")
+# A fault with `needs_idle_operator` prepares on a settled cluster, so it begins before the
+# operation of its step. A fault without `hits_servers` only hits the tools.
+Fault = collections.namedtuple("Fault", "name inject weight needs_idle_operator hits_servers")
 FAULTS = []
 
 
-def fault(weight, can_overlap=True):
+def fault(weight, needs_idle_operator=False, hits_servers=True):
     def register(function):
         FAULTS.append(Fault(function.__name__, contextlib.contextmanager(function), weight,
-                            can_overlap))
+                            needs_idle_operator, hits_servers))
         return function
     return register
 
 
 @fault(weight=4)
 def kill(run, victim, _rng):
-    run.check_processes()
+    run.check_processes([victim])
     victim.kill9()
     yield
     run.cluster.restart(victim, PATIENCE_S)
 
 
-@fault(weight=1, can_overlap=False)
+@fault(weight=1)
 def kill_all(run, _victim, rng):
     run.check_processes()
     servers = rng.sample(run.testbed.members, len(run.testbed.members))
@@ -89,16 +91,17 @@ def full_disk(run, victim, rng):
     run.cluster.disks[victim].order(0)
 
 
-@fault(weight=1, can_overlap=False)
+@fault(weight=1, hits_servers=False)
 def kill_followers(run, _victim, _rng):
     """Kills the mirror and the continuous backup. Both must continue where they were."""
     processes = [run.mirror.process, run.archive.process]
-    run.check_processes()
-    for process in processes:
-        process.kill()
-    yield
-    for process in processes:
-        process.start()
+    with run.testbed.followers_lock:
+        run.check_processes([])
+        for process in processes:
+            process.kill()
+        yield
+        for process in processes:
+            process.start()
 
 
 def wait_multi_replicated(testbed):
@@ -119,13 +122,12 @@ def wait_values(testbed, values):
     eventually(check)
 
 
-@fault(weight=2, can_overlap=False)
+@fault(weight=2, needs_idle_operator=True)
 def change_log_byte(run, victim, rng):
-    """Changes a byte of a durable record in the write-ahead log of a killed server.
-
-    The clients pause around the kill, because MODE multi loses a write whose only copy is hit."""
-    run.clients.pause()
-    wait_multi_replicated(run.testbed)
+    """Changes a byte of a durable record in the write-ahead log of a killed server."""
+    if exempt("soak_pause_before_log_damage", True):
+        run.clients.pause()
+        wait_multi_replicated(run.testbed)
     run.check_processes()
     victim.kill9()
     run.clients.resume()
@@ -141,7 +143,7 @@ def change_log_byte(run, victim, rng):
     run.cluster.restart(victim, PATIENCE_S)
 
 
-@fault(weight=2, can_overlap=False)
+@fault(weight=2, needs_idle_operator=True)
 def change_stored_byte(run, victim, rng):
     """Changes a byte of a value in the victim's storage engine, in every keyspace that it has."""
     testbed = run.testbed
@@ -159,10 +161,10 @@ def change_stored_byte(run, victim, rng):
         assert testbed.ask("GET", key, server=victim) == value, key
     yield
     for name in testbed.keyspaces:
-        testbed.cli_output("keyspace", "check", name)
+        eventually(lambda: testbed.cli_output("keyspace", "check", name))
 
 
-@fault(weight=4, can_overlap=False)
+@fault(weight=4, needs_idle_operator=True)
 def corrupt_store_file(run, victim, rng):
     """Changes, zeroes or truncates bytes anywhere in the victim's storage engine."""
     run.check_processes()

@@ -2,7 +2,7 @@
 """What the operator does: the operations of the feature matrix, a restart, and cleaning up."""
 import subprocess
 
-from operations import OPERATIONS, Operation
+import operations
 from state import fields
 from testbed import MODE_OPTIONS, MODES, PATIENCE_S, eventually
 from wire import Closed
@@ -23,33 +23,21 @@ def restart(testbed, _keyspace):
     testbed.members = members
 
 
-RESTART = Operation("restart", restart, True, MODES, {})
-# These operations stop servers or corrupt data themselves. Another fault could exceed what three
-# replicas tolerate.
-RUN_ALONE = ("restart", "force_failover", "repair", "damage_store")
+OPERATIONS = [*operations.OPERATIONS, operations.Operation("restart", restart, True, MODES, {})]
+# These operations stop, corrupt or replace a member other than the first.
+HIT_A_SERVER = ("restart", "repair", "damage_store", "replace")
 # These operations move data or leadership under the clients, so they are chosen more often.
 FREQUENT = ("restart", "reshard", "cycle_modes", "failover", "drain", "replace", "alter")
 # These operations have many steps, so they get one fault after another until they end.
 MANY_FAULTS = ("cycle_modes",)
 
 
-def choose(testbed, rng, may_be_unplanned, has_fault, preferred=()):
-    """Returns an operation and a keyspace in which the operation applies."""
-    choices = [operation for operation in (*OPERATIONS, RESTART)
-               if (operation.is_planned or may_be_unplanned)
-               and not (has_fault and operation.name in RUN_ALONE)]
-    choices = [operation for operation in choices if operation.name in preferred] or choices
-    operation, = rng.choices(choices, [3 if o.name in FREQUENT else 1 for o in choices])
-    return operation, testbed.keyspaces[rng.choice(operation.modes)]
-
-
 def choose_victim(testbed, operation, rng):
-    """Returns the server that gets a fault during the operation.
+    """Returns the server that gets a fault during the operation, which must not hit it too.
 
-    The replacement of an unreachable server loses that server's latest writes in MODE multi, as
-    documented. The first member is never replaced."""
+    The replacement of an unreachable server would also lose its latest writes in MODE multi."""
     victim = rng.choice(testbed.members)
-    return testbed.members[0] if operation.name == "replace" else victim
+    return testbed.members[0] if operation.name in HIT_A_SERVER else victim
 
 
 def clean_up(testbed):

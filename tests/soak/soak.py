@@ -22,10 +22,13 @@ import comparisons  # noqa: E402
 import disaster  # noqa: E402
 import exits  # noqa: E402
 import operator_steps  # noqa: E402
+import pairs  # noqa: E402
 from clients import Clients  # noqa: E402
 from cluster import SENNIT  # noqa: E402
-from configuration import PERMANENT_OBSERVERS, Configuration, SoakCluster, SoakTestbed  # noqa: E402
+from configuration import (PERMANENT_OBSERVERS, Configuration, SoakCluster,  # noqa: E402
+                           SoakTestbed, WholePointInTime)
 from data_models import REFUSALS, WrongData  # noqa: E402
+from exemptions import exempt  # noqa: E402
 from faults import FAULTS  # noqa: E402
 from observers import OBSERVERS  # noqa: E402
 from testbed import PATIENCE_S  # noqa: E402
@@ -44,13 +47,16 @@ class Run:
     """One run. Each *step* is an operation, a fault or both. After each *round* of steps, the
     clients pause, and the cluster and all observers are compared. The run ends with a disaster."""
 
-    def __init__(self, seed, directory, operations=()):
-        self.seed, self.directory, self.operations = seed, directory, operations
+    def __init__(self, seed, directory, preferred=()):
+        self.seed, self.directory, self.preferred = seed, directory, preferred
         self.rng = random.Random(seed)  # Only the plan draws from it, so a seed keeps its steps.
         self.configuration = Configuration.choose(self.rng)
         self.counts = collections.Counter()
         self.cluster = self.testbed = self.clients = self.mirror = self.archive = None
         self.observers = {}
+        self.chooser = None
+        self.reached = set()
+        self.uncompared = []  # For each step of the round: (pairs, the step's scratch keyspaces)
 
     def log(self, text):
         """Adds a line to the timeline. The time is in UTC, as in the servers' logs."""
@@ -64,12 +70,16 @@ class Run:
         self.log(f"seed {self.seed}, server {SENNIT}, directory {self.directory}")
         self.log(self.configuration)
         self.cluster = stack.enter_context(SoakCluster(self.configuration, self.directory))
+        self.chooser = pairs.StepChooser(self.configuration, self.preferred,
+                                         can_fill_disk=self.cluster.disk_library is not None)
         self.cluster.start_servers(self.configuration)
         self.testbed = SoakTestbed(self.cluster, random.Random(self.rng.random()), self.log)
         login = self.testbed.create_client_user() if self.configuration.has_client_user else {}
         for observer_class in OBSERVERS:
             if observer_class.name not in (*PERMANENT_OBSERVERS, *self.configuration.observers):
                 continue
+            if observer_class.name == WholePointInTime.name:
+                observer_class = WholePointInTime
             observer = (Clients(self.testbed, CLIENT_INTERVAL_S, **login)
                         if observer_class is Clients else observer_class(self.testbed))
             stack.callback(self.close_observer, observer.name)
@@ -95,70 +105,100 @@ class Run:
                 if time.monotonic() < deadline:
                     self.step(random.Random(self.rng.random()), has_faults)
             comparisons.compare_everything(self, random.Random(self.rng.random()))
+            self.record_compared_pairs()
         disaster.run_disaster(self, random.Random(f"disaster {self.seed}"))
         self.counts["client requests"] = self.clients.acknowledged
+        background = self.chooser.background
+        self.reached |= pairs.pairs_of(background) | pairs.disaster_pairs(background)
+        self.log("\n".join(pairs.describe_unreached(self.chooser.possible_pairs(), self.reached)))
+
+    def record_compared_pairs(self):
+        """An observer has not met an operation whose keyspaces were dropped before the check."""
+        observers = pairs.features("observer", set(self.observers) - {Clients.name})
+        for step_pairs, scratch in self.uncompared:
+            was_compared = scratch <= set(self.testbed.scratch)
+            self.reached |= {pair for pair in step_pairs
+                             if was_compared or pair.isdisjoint(observers)}
+        self.uncompared.clear()
+
+    def record_step(self, operation, mode, fault, scratch=()):
+        step = pairs.Step(operation, mode, fault)
+        self.uncompared.append((step.pairs(self.chooser.background), set(scratch)))
 
     def step(self, rng, has_faults):
-        kinds = ("both",) if self.operations else ("operation", "fault", "both")
-        kind = rng.choice(kinds) if has_faults else "operation"
-        operation, keyspace = operator_steps.choose(self.testbed, rng, has_faults, kind == "both",
-                                                    self.operations)
-        if kind == "operation":
-            self.operate(operation, keyspace)
-        elif kind == "fault":
-            fault = self.choose_fault(rng, FAULTS)
+        operation, mode, fault = self.chooser.choose(rng, has_faults)
+        old_scratch = set(self.testbed.scratch)
+        if fault is None:
+            self.operate(operation, self.testbed.keyspaces[mode])
+        elif operation is None:
             self.inject(fault, rng.choice(self.testbed.members), rng)
-            self.recover(allows_errors=fault.name not in ("change_stored_byte", "kill_followers"))
+            self.recover(allows_errors=fault.hits_servers and fault.name != "change_stored_byte")
         else:
-            self.operate_during_fault(operation, keyspace, rng)
+            self.operate_during_fault(operation, self.testbed.keyspaces[mode], fault, rng)
+        if operation is not None:
+            self.record_step(operation, mode, None, set(self.testbed.scratch) - old_scratch)
         comparisons.compare_running_mirror(self)
         # The garbage collector pauses the proxy too, so keep the growing history out of its scans.
         gc.collect()
         gc.freeze()
 
-    def choose_fault(self, rng, faults):
-        if self.cluster.disk_library is None:
-            faults = [fault for fault in faults if fault.name != "full_disk"]
-        return rng.choices(faults, [fault.weight for fault in faults])[0]
+    def count_operation(self, operation, counter):
+        self.counts[counter] += 1
+        if operation.name == "force_failover":
+            self.counts["forced failovers"] += 1
 
     def operate(self, operation, keyspace):
         self.log(f"operation {operation.name} in {keyspace.name}")
-        self.counts["operations"] += 1
-        if operation.name == "force_failover":
-            self.counts["forced failovers"] += 1
+        self.count_operation(operation, "operations")
         operation.run(self.testbed, keyspace)
         self.recover(allows_errors=not operation.is_planned)
 
-    def inject(self, fault, victim, rng):
+    def inject(self, fault, victim, rng, on_begin=lambda: None):
         duration_s = rng.choice(FAULT_DURATIONS_S)
         self.log(f"fault {fault.name} at {victim.name} for {duration_s} s")
         self.counts["faults"] += 1
         self.testbed.note_fault()
         with fault.inject(self, victim, rng):
+            on_begin()
             time.sleep(duration_s)
         self.log(f"fault {fault.name} has ended")
+        self.record_step(None, None, fault)
 
-    def operate_during_fault(self, operation, keyspace, rng):
+    def operate_during_fault(self, operation, keyspace, fault, rng):
         """The operation may fail. It must then succeed when the operator repeats it."""
-        faults = [fault for fault in FAULTS if fault.can_overlap]
-        fault = self.choose_fault(rng, faults)
-        victim = operator_steps.choose_victim(self.testbed, operation, rng)
         self.log(f"operation {operation.name} in {keyspace.name}, with a fault")
-        self.counts["operations with a fault"] += 1
+        self.count_operation(operation, "operations with a fault")
         has_many = operation.name in operator_steps.MANY_FAULTS
+        running = None
+
+        def start():
+            nonlocal running
+            running = running or executor.submit(operation.run, self.testbed, keyspace)
+
+        def hit(fault):
+            def on_begin():
+                start()
+                if not running.done():
+                    self.reached.add(frozenset((f"operation {operation.name}",
+                                                f"fault {fault.name}")))
+            victim = operator_steps.choose_victim(self.testbed, operation, rng)
+            self.inject(fault, victim, rng, on_begin)
         with concurrent.futures.ThreadPoolExecutor(1) as executor:
-            n_copies = len(self.testbed.logical_copies)
-            running = executor.submit(operation.run, self.testbed, keyspace)
-            while has_many and len(self.testbed.logical_copies) == n_copies and not running.done():
-                time.sleep(0.1)  # A fault would interrupt the preparation.
-            time.sleep(rng.choice((0.1, 0.5, 3)) * rng.random())
-            self.inject(fault, victim, rng)
+            # A short operation meets only a fault that has begun earlier.
+            if not fault.needs_idle_operator and (has_many or rng.random() < 0.7):
+                n_copies = len(self.testbed.logical_copies)
+                start()
+                while (has_many and len(self.testbed.logical_copies) == n_copies
+                       and not running.done()):
+                    time.sleep(0.1)  # A fault would interrupt the preparation.
+                time.sleep(rng.choice((0.1, 0.5, 3)) * rng.random())
+            hit(fault)
             while has_many and not concurrent.futures.wait([running], rng.uniform(*PAUSE_S)).done:
-                self.inject(self.choose_fault(rng, faults),
-                            operator_steps.choose_victim(self.testbed, operation, rng), rng)
+                hit(self.chooser.choose_further_fault(rng))
             error = running.exception()
         if error is None:
-            return self.recover(allows_errors=True)
+            is_planned = operation.is_planned and not fault.hits_servers and not has_many
+            return self.recover(allows_errors=not is_planned)
         if isinstance(error, WrongData) or not isinstance(error, operator_steps.INTERRUPTIONS):
             raise error
         self.log(f"the fault has interrupted the operation: {error!r:.300}")
@@ -181,15 +221,14 @@ class Run:
 
     def check_errors(self, allowed):
         errors = self.clients.take_errors()
-        while self.cluster.stalls:
+        while exempt("soak_errors_after_stall", self.cluster.stalls):
             self.log(f"the busy machine stalled all links for {self.cluster.stalls.pop():.1f} s")
             self.counts["stalls"] += 1
             self.testbed.note_fault()
             allowed = FAULT_ERRORS
-        # A corrupt block without live records may be found only by a compaction in a later step.
         restarts = sum(server.log_text().count("restarting to repair the store")
                        for server in self.testbed.damaged)
-        if restarts > self.counts["restarts for a repair"]:
+        if exempt("soak_errors_after_late_repair", restarts > self.counts["restarts for a repair"]):
             self.counts["restarts for a repair"] = restarts
             self.testbed.note_fault()
             allowed = FAULT_ERRORS
@@ -197,15 +236,16 @@ class Run:
             self.log(f"client errors: {dict(collections.Counter(e.reply.code for e in errors))}")
             with open(os.path.join(self.directory, "client-errors.txt"), "a") as file:
                 file.writelines(f"{error}\n" for error in errors)
-        if self.counts["forced failovers"]:  # A session notices only when it next uses the shard.
+        if exempt("soak_lost_after_force", self.counts["forced failovers"]):
             allowed = {*allowed, "LOST"}
         wrong = [str(error) for error in errors if error.reply.code not in allowed]
         assert not wrong, "clients got errors that this step must not cause:\n" + "\n".join(wrong)
 
-    def check_processes(self):
+    def check_processes(self, servers=None):
+        """Checks that the tools are running, and the given servers or else all members."""
         problems = exits.take_unexpected()
         assert not problems, "\n".join(problems)
-        for server in self.testbed.members:
+        for server in self.testbed.members if servers is None else servers:
             assert server.is_running, f"{server.name} has exited with {server.process.returncode}"
         for process in (self.mirror.process, self.archive.process):
             assert not process.has_ended, f"{process.command} has exited: {process.text[-2000:]}"
@@ -229,9 +269,9 @@ class Run:
                 file.write(self.testbed.cli("status", "--json").stdout)
 
 
-def soak(seed, minutes, operations=()):
+def soak(seed, minutes, preferred=()):
     """Returns whether the run has passed. A failed run keeps its directory."""
-    run = Run(seed, tempfile.mkdtemp(prefix=f"sennit-soak-{seed}-"), operations)
+    run = Run(seed, tempfile.mkdtemp(prefix=f"sennit-soak-{seed}-"), preferred)
     with contextlib.ExitStack() as stack:
         try:
             run.start(stack)
@@ -253,9 +293,12 @@ def main():
     parser.add_argument("--operation", action="append", default=[], metavar="NAME",
                         choices=[operation.name for operation in operator_steps.OPERATIONS],
                         help="prefer this operation to all others, and give it the faults")
+    parser.add_argument("--fault", action="append", default=[], metavar="NAME",
+                        choices=[fault.name for fault in FAULTS],
+                        help="prefer this fault to all others, and give it an operation")
     args = parser.parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # Stops the servers, as Ctrl-C does.
-    return 0 if soak(args.seed, args.minutes, args.operation) else 1
+    return 0 if soak(args.seed, args.minutes, args.operation + args.fault) else 1
 
 
 if __name__ == "__main__":

@@ -9,6 +9,7 @@
 #include "base/text.h"
 #include "crdt/array_insert.h"
 #include "sim/checkers/multi/sites_state.h"
+#include "sim/exemption.h"
 
 /* ---- matching effects with requests ---- */
 
@@ -283,8 +284,9 @@ void sites_check_session(struct world *w, const struct oracle_vector *session, u
      * own replica. The server may have forwarded that request to another replica, whose
      * writes can differ. */
     if (since_ns == 0 || sent_ns < since_ns) return;
-    /* A power cut can lose a write on all replicas, and a later write may then get its id. */
-    if (s->is_memory_durability && sites_session_has_lost_write(w, session)) return;
+    if (EXEMPT(known_session_after_power_failure,
+               s->is_memory_durability && sites_session_has_lost_write(w, session)))
+        return;
     for (uint32_t i = 0; i < ORACLE_WRITERS_MAX; i++)
         if (session->n[i] > seen->n[i])
             world_fail(w,

@@ -224,8 +224,10 @@ def test_a_standby_takes_over_the_new_mode(make_cluster, selection, changes):
     assert target.ask("INCR", "x:count") == len(changes) + 2
 
 
-@pytest.mark.parametrize("step", [b"CREATE", b"RESTORE"])
-def test_a_standby_serves_its_other_keyspaces_while_it_replaces_one(make_cluster, step):
+@pytest.mark.parametrize("step, compares_all", [
+    (b"CREATE", False), (b"CREATE", True), (b"RESTORE", True)])
+def test_a_standby_serves_its_other_keyspaces_while_it_replaces_one(make_cluster, step,
+                                                                    compares_all):
     source, target = make_cluster(1)[0], make_cluster(1)[0]
     write(source, "ACL SETUSER app")
     create(source)
@@ -237,11 +239,33 @@ def test_a_standby_serves_its_other_keyspaces_while_it_replaces_one(make_cluster
         wait_until(lambda: all(f"{name}: following" in mirror.text
                                for name in ("default", "x", "bank")), 60)
     change(source, "ALTER", "x", "MODE", "multi")
+    if compares_all:
+        write(source, "KEYSPACE DROP x", "KEYSPACE CREATE x MODE multi")
     write(source, "MSET bank:balance 2 balance -2")
     kill_mirror_before(b"\r\n%s\r\n" % step, source, target, "--all")
     assert target.ask("MGET", *keys) == [b"1", b"-1"]
     with Mirror(source, target, "--all"):
         wait_until(lambda: target.ask("MGET", *keys) == [b"2", b"-2"], 60)
+
+
+@pytest.mark.parametrize("history", ["kept", "dropped", "created again"])
+def test_a_standby_compares_other_keyspaces_only_after_a_drop(make_cluster, history):
+    source, target = make_cluster(1)[0], make_cluster(1)[0]
+    create(source)
+    with Mirror(source, target, "--all") as mirror:
+        wait_until(lambda: "default: following" in mirror.text and "x: following" in mirror.text,
+                   60)
+    change(source, "ALTER", "x", "MODE", "multi")
+    if history != "kept":
+        write(source, "KEYSPACE DROP x", "SET x:in-default 1")
+    if history == "created again":
+        write(source, "DEL x:in-default")
+        change(source, "CREATE", "x", "MODE", "paxos")
+    write(source, "SET x:last 1", "SET last 1")
+    with Mirror(source, target, "--all") as mirror:
+        wait_until(lambda: target.ask("GET", "last") == b"1", 60)
+        wait_standby(source, target)
+        assert ("default: copying a snapshot" in mirror.text) == (history != "kept"), mirror.text
 
 
 def add_request_ids(server):

@@ -127,7 +127,8 @@ static enum mirror_result admit_read_only(struct session *s, const struct target
         return session_fail(s, k->name, MIRROR_FAILED, "%s; --resnapshot replaces its data", doubt);
     if (doubt != NULL || p->needs_snapshots || (p->restarts_loading && c.is_partial))
         return MIRROR_OK;
-    if (c.has_state) *out = START_RESUME;
+    /* Even an empty keyspace stays at the cut of the others, so that a promotion is possible. */
+    if (c.has_state) *out = standby_is_resharded(p, k->name) ? START_REPLACE : START_RESUME;
     if (c.has_old_cursors && !c.is_partial) *out = START_CURSORS;
     return MIRROR_OK;
 }
@@ -155,7 +156,8 @@ enum mirror_result admit_keyspace(struct session *s, struct target_keyspace *k, 
     /* The source has changed its mode, or the whole cluster is being replaced. The keyspace is then
      * dropped and created again. */
     if (k->is_mirror && *out != START_CURSORS &&
-        (standby_follows_all(s->standby) || (s->standby->needs_snapshots && c.has_state)))
+        (standby_follows_all(s->standby) ||
+         (standby_needs_snapshot(s->standby, k->name) && c.has_state)))
         return MIRROR_OK;
     return session_fail(s, k->name, MIRROR_FAILED,
                         "the source is MODE %.*s, but the target has another mode; drop the "

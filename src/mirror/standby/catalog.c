@@ -129,7 +129,9 @@ static void plan_keyspace_change(struct session *s, const struct catalog_item *i
     if (k == NULL) {
         if (!item->is_deleted && has_stream(s, item->name)) plan_create(s, item, e);
     } else if (feed_id_compare(e->id, buf_bytes(&k->catalog_id)) <= 0) {
-        return;
+        /* After this DROP, `default` had keys that the new snapshot's keyspace now owns. */
+        if (item->is_deleted && standby_is_resharded(s->standby, k->name))
+            (void)session_restart_comparing_all(s, k->name);
     } else if (item->is_deleted) {
         plan_drop(s, k, e->commit_ms);
     } else {

@@ -155,7 +155,10 @@ enum mirror_result session_commit(struct session *s, int64_t time_ms, bool is_cu
         is_copying |= k->is_copying && !k->is_loading;
     }
     s->is_staging = s->standby->is_standing_by = false;
-    if (is_cut && !is_copying) s->standby->is_replacing = s->standby->needs_snapshots = false;
+    if (is_cut && !is_copying) {
+        s->standby->is_replacing = s->standby->needs_snapshots = false;
+        s->standby->n_resharded = 0;
+    }
     return MIRROR_OK;
 }
 

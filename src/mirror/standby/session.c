@@ -73,11 +73,30 @@ void session_remove_keyspace(struct session *s, struct followed_keyspace *k)
     mem_free(&s->mem, k, sizeof *k);
 }
 
+bool standby_is_resharded(const struct standby *p, const char *keyspace)
+{
+    for (uint32_t i = 0; i < p->n_resharded; i++)
+        if (strcmp(keyspace, p->resharded[i]) == 0) return true;
+    return false;
+}
+
+enum mirror_result session_restart_comparing_all(struct session *s, const char *keyspace)
+{
+    mirror_print(keyspace, "comparing all keyspaces, because this one cannot be replaced alone");
+    s->standby->needs_snapshots = true;
+    return session_retry_quietly(s);
+}
+
 void session_restart_with_snapshots(struct session *s, const char *keyspace)
 {
+    struct standby *p = s->standby;
+
     if (s->result != MIRROR_OK) return;
     mirror_print(keyspace, "starting a new snapshot, because the source has a new mode or shards");
-    s->standby->needs_snapshots = true;
+    if (p->n_resharded == CLI_ARGS_MAX)
+        (void)session_restart_comparing_all(s, keyspace);
+    else if (!standby_is_resharded(p, keyspace))
+        snprintf(p->resharded[p->n_resharded++], KEYSPACE_NAME_SIZE, "%s", keyspace);
     (void)session_retry_quietly(s);
 }
 

@@ -21,6 +21,9 @@ struct standby {
     /* The names of the keyspaces that have stopped, while the others continue. */
     char stopped[CLI_ARGS_MAX][KEYSPACE_NAME_SIZE];
     uint32_t n_stopped;
+    /* The names of the keyspaces that need a snapshot after a logical resharding. */
+    char resharded[CLI_ARGS_MAX][KEYSPACE_NAME_SIZE];
+    uint32_t n_resharded;
     uint32_t last_session;
     uint32_t n_foreign_key_restarts;
     uint32_t n_failed_comparisons; /* In a row. */
@@ -117,6 +120,16 @@ static inline enum mirror_result session_retry_quietly(struct session *s)
 /* Ends the session after a logical resharding of the source's keyspace, whose new streams start
  * with snapshots. The next session transfers the difference, or replaces the target keyspace. */
 void session_restart_with_snapshots(struct session *s, const char *keyspace);
+/* Ends the session, because the snapshot of a resharded keyspace would not fit the positions of the
+ * other keyspaces. The next session compares all keyspaces. */
+enum mirror_result session_restart_comparing_all(struct session *s, const char *keyspace);
+/* Returns whether a logical resharding has ended the keyspace's streams since the stored cut. */
+bool standby_is_resharded(const struct standby *p, const char *keyspace);
+/* Returns whether the keyspace must start with a snapshot, although it may have positions. */
+static inline bool standby_needs_snapshot(const struct standby *p, const char *keyspace)
+{
+    return p->needs_snapshots || standby_is_resharded(p, keyspace);
+}
 /* Returns a followed keyspace, or NULL. */
 struct followed_keyspace *session_find_keyspace(const struct session *s, struct bytes name);
 /* Iterates over the followed keyspaces. Start with *at set to 0. */

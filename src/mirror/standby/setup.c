@@ -168,7 +168,7 @@ static bool must_replace(const struct setup *u, const struct member *m)
 {
     return m->copy->exists && m->policy[0] != 0 &&
            (!options_are_compatible(m->policy, (const char *)m->copy->policy.at) ||
-            (u->p->needs_snapshots && has_new_leaderless_shards(m)));
+            (standby_needs_snapshot(u->p, m->copy->name) && has_new_leaderless_shards(m)));
 }
 
 static bool must_recreate(const struct setup *u, const struct member *m)
@@ -195,7 +195,7 @@ static enum mirror_result open_journal(struct setup *u)
             m->copy->exists ? (const char *)m->copy->policy.at : m->policy);
         if (owner == NULL || (can_be_home && !has_leader)) owner = m;
         has_leader |= can_be_home;
-        replaces |= u->p->needs_snapshots && must_replace(u, m);
+        replaces |= standby_needs_snapshot(u->p, m->copy->name) && must_replace(u, m);
     }
     const struct bytes name = bytes_of_str(owner->copy->name);
     return journal_open(&u->s->journal, &u->s->target,
@@ -291,6 +291,28 @@ static enum mirror_result finish_journals(struct setup *u)
 }
 
 /* ---- admission ---- */
+
+/* The other members resume from the stored cut while a resharded keyspace gets a snapshot from now.
+ * That requires the keyspace to own the same keys at both times. plan_keyspace_change() detects a
+ * DROP between the two. */
+static bool can_replace_alone(const struct member *m)
+{
+    struct keyspace_state state;
+
+    if (m == NULL) return false;
+    const struct bytes name = bytes_of_str(m->copy->name);
+    return get_saved_state(m->copy, &state) && m->copy->record.state == RECORD_AT_CUT &&
+           m->policy[0] != 0 && options_have_prefix(name, m->policy) &&
+           options_have_prefix(name, (const char *)m->copy->policy.at);
+}
+
+static enum mirror_result check_resharded_members(struct setup *u)
+{
+    for (uint32_t i = 0; !u->p->needs_snapshots && i < u->p->n_resharded; i++)
+        if (!can_replace_alone(find_member(u, bytes_of_str(u->p->resharded[i]))))
+            return session_restart_comparing_all(u->s, u->p->resharded[i]);
+    return MIRROR_OK;
+}
 
 static enum mirror_result admit_member(struct setup *u, struct member *m)
 {
@@ -735,10 +757,19 @@ static enum mirror_result prepare_target(struct setup *u)
 
 enum mirror_result session_set_up(struct session *s)
 {
-    static enum mirror_result (*const steps[])(struct setup * u) = {
-        open_source,      check_clusters,  list_members,  open_journal,
-        stand_by,         finish_journals, admit_members, register_with_source,
-        find_differences, create_members,  start_streams, prepare_target};
+    static enum mirror_result (*const steps[])(struct setup * u) = {open_source,
+                                                                    check_clusters,
+                                                                    list_members,
+                                                                    open_journal,
+                                                                    stand_by,
+                                                                    finish_journals,
+                                                                    check_resharded_members,
+                                                                    admit_members,
+                                                                    register_with_source,
+                                                                    find_differences,
+                                                                    create_members,
+                                                                    start_streams,
+                                                                    prepare_target};
     struct setup u = {.s = s, .p = s->standby, .members = buf_new(&s->mem)};
     enum mirror_result result = MIRROR_OK;
 

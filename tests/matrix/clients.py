@@ -17,9 +17,9 @@ from cluster import wait_until
 from data_models import (TYPES, UNKNOWN, OwnedKey, SharedCounter, is_refused, random_write,
                          shorten)
 from retries import require, retry_unless
+from testbed import LEADER_MODES
 from wire import Closed, Error
 
-LEADER_MODES = ("raft", "primary")
 CLIENTS_PER_JOB = 2
 ACCOUNTS_PER_KEYSPACE = 3
 LOCK_TTL_MS = 5000

@@ -6,20 +6,36 @@ import time
 
 import state
 from cluster import SENNIT
+from exemptions import exempt
 from feed_reader import Model
 from observer import Observer
-from state import Mismatch
+from state import Mismatch, checked, fields
+from testbed import LEADER_MODES
+from wire import text
+
+
+def shard_of(stream):
+    return int(text(stream).split(":")[2])
 
 
 class FeedCopy:
-    """One process of `sennit feed`, and the keys that result from its lines."""
+    """One process of `sennit feed`, and the keys that result from its lines.
 
-    def __init__(self, testbed, name, options):
+        mode, shards  the keyspace's current mode and shards, according to the cluster
+        modes         the mode of each shard that the feed has reached
+        incomplete    the shards whose first snapshot has not ended
+        snapshots     the number of snapshots that have ended
+        repeated      the number of those that were not the first of their shard
+        restarts      the number of shards that a resharding has announced with a snapshot
+    """
+
+    def __init__(self, testbed, name):
         self.testbed, self.name = testbed, name
-        self.model = Model(strict=options["mode"] not in ("multi", "paxos"))
-        self.hides_expired_keys = options["mode"] == "multi"
-        self.first_snapshots = options["shards"]
-        self.snapshots = self.gaps = 0
+        self.list_shards()
+        self.modes = dict.fromkeys(self.shards, self.mode)
+        self.incomplete = set(self.shards)
+        self.model = Model()
+        self.snapshots = self.repeated = self.restarts = self.gaps = 0
         self.line = b""
         self.path = testbed.new_path(f"feed-{name}")
         with open(self.path, "wb") as lines, open(self.path + ".log", "wb") as log:
@@ -28,20 +44,50 @@ class FeedCopy:
                 stdin=subprocess.DEVNULL, stdout=lines, stderr=log)
         self.lines = open(self.path, "rb")
 
+    def list_shards(self):
+        with self.testbed.conn() as c:
+            streams = checked(c("KEYSPACE", "FEED", self.name))
+            mode = fields(checked(c("KEYSPACE", "INFO", self.name)))["mode"]
+            assert c("KEYSPACE", "FEED", self.name) == streams, f"{self.name} has new shards"
+        self.mode, self.shards = mode, set(map(shard_of, streams))
+
+    def apply(self, entry):
+        shard = entry["shard"]
+        if shard not in self.modes:  # After a gap, the process has listed the streams again.
+            self.modes[shard] = self.mode if shard in self.shards else None
+            self.repeated += 1
+        self.model.strict = not exempt("feed_reports_states", self.modes[shard] not in LEADER_MODES)
+        self.model.apply(entry["changes"])
+        if {"op": "snapshot_end"} in entry["changes"]:
+            self.snapshots += 1
+            self.repeated += shard not in self.incomplete
+            self.incomplete.discard(shard)
+        for successor in entry.get("next", ()):
+            if (new := shard_of(successor["stream"])) not in self.modes:
+                self.modes[new] = successor.get("mode", self.modes[shard])
+                if successor["id"] == "0":
+                    self.incomplete.add(new)
+                    self.restarts += 1
+
     def read(self):
         """Applies the new lines. A change that does not fit the keys ends the process."""
-        self.model.strict &= self.name not in self.testbed.logical_copies
         for part in iter(self.lines.readline, b""):
             self.line += part
             if part.endswith(b"\n"):
-                changes, self.line = json.loads(self.line)["changes"], b""
-                self.snapshots += changes.count({"op": "snapshot_end"})
+                entry, self.line = json.loads(self.line), b""
                 try:
-                    self.model.apply(changes)
+                    self.apply(entry)
                 except AssertionError as error:
                     self.process.kill()
                     self.process.wait()
                     raise RuntimeError(f"{self.path}: {error}") from None
+
+    def follow(self):
+        """Applies the new lines, and fails unless they have reached the current shards."""
+        self.list_shards()
+        self.read()
+        missing = self.shards - (self.modes.keys() - self.incomplete)
+        assert self.has_ended or not missing, f"the feed of {self.name} lacks the shards {missing}"
 
     @property
     def has_ended(self):
@@ -75,13 +121,9 @@ class Feed(Observer):
             self.copies.pop(name).close()
         for name, options in keyspaces.items():
             if name not in self.copies and self.covers(options):
-                self.copies[name] = FeedCopy(self.testbed, name, options)
-
-        def has_snapshots():
-            for name, copy in self.copies.items():
-                copy.read()
-                assert copy.has_ended or copy.snapshots >= copy.first_snapshots, name
-        self.eventually(has_snapshots)
+                self.copies[name] = self.eventually(lambda: FeedCopy(self.testbed, name))
+        for copy in self.copies.values():
+            self.eventually(copy.follow)
 
     def check_dropped(self, name):
         copy = self.copies[name]
@@ -97,10 +139,14 @@ class Feed(Observer):
         had_fault, copied = self.take_fault(), self.take_logical_copies()
         for name, copy in self.copies.items():
             gaps, copy.gaps = copy.gaps, copy.log_text().count("after a gap")
-            is_continuous = name in copied or copy.snapshots == copy.first_snapshots
-            assert had_fault or is_continuous and gaps == copy.gaps, \
+            repeated, restarts = copy.repeated, copy.restarts
+            copy.repeated = copy.restarts = 0
+            if exempt("snapshot_after_fault", had_fault):
+                continue
+            assert not repeated and gaps == copy.gaps, \
                 f"the feed of {name} had a gap: {copy.log_text()}"
-            copy.first_snapshots = copy.snapshots
+            assert not restarts or exempt("snapshot_after_logical_copy", name in copied), \
+                f"the feed of {name} has new snapshots without a logical copy"
 
     def compare(self):
         expected = state.keys_in(self.testbed.read_state(), self.copies)
@@ -108,7 +154,7 @@ class Feed(Observer):
         for name, copy in self.copies.items():
             copy.read()
             # Only MODE multi leaves expired keys to the reader.
-            now_ms = time.time() * 1000 if copy.hides_expired_keys else None
+            now_ms = time.time() * 1000 if copy.mode == "multi" else None
             keys.update({(name, key): value for key, value in copy.model.contents(now_ms).items()})
         state.assert_same(expected, {"keys": keys})
 

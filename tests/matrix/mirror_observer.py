@@ -1,9 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compares the target of `sennit mirror --all` with its source."""
+import collections
+import re
+
 import state
 from cluster import Cluster
-from observer import LEADER_MODES, Background, Observer, address_of
+from exemptions import exempt
+from observer import Background, Observer, address_of
 from state import Mismatch, checked, fields
+from testbed import LEADER_MODES
 
 
 class Mirror(Observer):
@@ -19,10 +24,19 @@ class Mirror(Observer):
         self.process = Background(
             "mirror", "--from", address_of(self.testbed.running_members()[0]), *flags,
             "--to", address_of(self.target[0]), "--resnapshot", "--all")
+        self.counts = {}
+        self.catch_up()
+        self.take_keyspaces("copying a snapshot")
 
     def catch_up(self):
         self.eventually(self.is_following)
-        self.snapshots = self.process.text.count("copying a snapshot")
+
+    def take_keyspaces(self, message):
+        """Returns the keyspaces for which the mirror has printed a message since the last call."""
+        before = self.counts.get(message, collections.Counter())
+        self.counts[message] = collections.Counter(
+            re.findall(rf"^(\S+): {message}", self.process.text, re.M))
+        return set(self.counts[message] - before)
 
     def is_following(self):
         with self.testbed.conn() as source:
@@ -45,9 +59,16 @@ class Mirror(Observer):
         self.eventually(has_caught_up)
         if self.process.has_ended:
             raise Mismatch({"process": f"the mirror has ended: {self.process.text}"})
-        snapshots, self.snapshots = self.snapshots, self.process.text.count("copying a snapshot")
         had_fault, copied = self.take_fault(), self.take_logical_copies()
-        assert had_fault or copied or self.snapshots == snapshots, self.process.text
+        snapshots = self.take_keyspaces("copying a snapshot")
+        causes = self.take_keyspaces("comparing all keyspaces") & copied
+        with self.testbed.conn() as c:
+            dropped = causes - state.read_keyspaces(c).keys()
+        if exempt("snapshot_after_fault", had_fault) or exempt("mirror_compares_all", dropped):
+            return
+        wrong = {name for name in snapshots
+                 if not exempt("snapshot_after_logical_copy", name in copied)}
+        assert not wrong, f"new snapshots of {sorted(wrong)}: {self.process.text}"
 
     def detach(self):
         if self.process is not None:

@@ -6,8 +6,6 @@ from cluster import SENNIT, Cluster
 from live_migration import Import
 from testbed import MODES, PATIENCE_S, eventually
 
-LEADER_MODES = ("raft", "primary")
-
 
 class Observer:
     """Watches a cluster from its creation until close(). A subclass defines check().
@@ -58,9 +56,9 @@ class Observer:
 
     def take_logical_copies(self):
         """Returns the keyspaces that had a logical copy since the previous call."""
-        names = self.testbed.logical_copies[self.n_logical_copies:]
-        self.n_logical_copies += len(names)
-        return names
+        copies = self.testbed.logical_copies[self.n_logical_copies:]
+        self.n_logical_copies += len(copies)
+        return {copy.keyspace for copy in copies}
 
     def covers(self, options):
         return self.is_strict or options["mode"] in self.modes

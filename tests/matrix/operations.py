@@ -76,12 +76,6 @@ def wait_keys(testbed, prefix, expected):
     eventually(check)
 
 
-def note_if_logical(testbed, name, mode):
-    """Call this before a resharding between `mode` and itself or a mode with a leader."""
-    if mode in NO_LEADER:
-        testbed.note_logical_copy(name)
-
-
 def replicas(testbed, name):
     return [fields(row) for row in testbed.ask("SHARD", "LIST", name)]
 
@@ -148,8 +142,8 @@ def adopt(testbed, keyspace):
     testbed.execute_all(sample_writes(f"{name}:", keyspace.mode))
     before = read_prefix(testbed, f"{name}:")
     testbed.catch_up_observers()
-    note_if_logical(testbed, name, keyspace.mode)
-    testbed.create_keyspace(name, keyspace.mode, "SHARDS", 2, "ADOPT")
+    with testbed.resharding(name, "raft", keyspace.mode):
+        testbed.create_keyspace(name, keyspace.mode, "SHARDS", 2, "ADOPT")
     assert read_prefix(testbed, f"{name}:") == before
     assert testbed.keyspace_info(name)["mode"] == keyspace.mode
 
@@ -158,8 +152,8 @@ def adopt(testbed, keyspace):
 def reshard(testbed, keyspace):
     before = testbed.keyspace_info(keyspace.name)["shards"]
     shards = testbed.rng.choice([n for n in (1, 2, 3, 5) if n != before])
-    note_if_logical(testbed, *keyspace)
-    testbed.administer("keyspace", "alter", keyspace.name, "SHARDS", shards)
+    with testbed.resharding(*keyspace):
+        testbed.administer("keyspace", "alter", keyspace.name, "SHARDS", shards)
     assert len({row["shard"] for row in replicas(testbed, keyspace.name)}) == shards
 
 
@@ -169,8 +163,8 @@ def change_mode(testbed, keyspace):
     other = "primary" if keyspace.mode == "raft" else "raft"
     scratch = prepare_scratch(testbed, keyspace)
     for name, mode in (keyspace.name, other), (scratch, other), keyspace:
-        note_if_logical(testbed, name, keyspace.mode)
-        testbed.administer("keyspace", "alter", name, "MODE", mode, *MODE_OPTIONS[mode])
+        with testbed.resharding(name, keyspace.mode, other):
+            testbed.administer("keyspace", "alter", name, "MODE", mode, *MODE_OPTIONS[mode])
         assert testbed.keyspace_info(name)["mode"] == mode
     testbed.execute("SET", f"{scratch}:public-after", 1)
 
@@ -204,12 +198,12 @@ def cycle_modes(testbed, keyspace):
     testbed.create_keyspace(name, keyspace.mode, "SHARDS", 2)
     testbed.execute_all(sample_writes(f"{name}:", "paxos"))
     testbed.catch_up_observers()
-    testbed.note_logical_copy(name)
     testbed.mode_cycles += 1
     connectors = [functools.partial(testbed.conn, server) for server in testbed.members]
     with CounterLoad(f"{name}:", connectors, pause_s=0.05) as load:
-        for mode in cycle_from(keyspace.mode):
-            change_mode_despite_faults(testbed, name, mode, faults_before)
+        for old, mode in itertools.pairwise([keyspace.mode, *cycle_from(keyspace.mode)]):
+            with testbed.resharding(name, old, mode):
+                change_mode_despite_faults(testbed, name, mode, faults_before)
     assert testbed.faults or not load.errors, load.errors
 
     def check():

@@ -6,6 +6,7 @@ import socket
 import threading
 
 import state
+from exemptions import exempt
 from observer import Observer
 from state import checked
 from wire import Closed
@@ -63,7 +64,7 @@ class Events(Observer):
         self.events[state.qualified(int(database), key)].append(event)
 
     def check(self):
-        if self.take_fault():
+        if exempt("fault_ends_connections", self.take_fault()):
             self.catch_up()
         assert self.subscriber.is_connected, "the server has disconnected the subscriber"
         self.eventually(self.compare)
@@ -76,7 +77,7 @@ class Events(Observer):
             events = self.events.get(key, [])
             if self.before.get(key) == after.get(key):
                 assert not events or b"sample-" not in key, f"unchanged {key} has events: {events}"
-            elif not key.startswith(unannounced):
+            elif not exempt("bulk_change_has_no_events", key.startswith(unannounced)):
                 assert events, f"{key} has changed without an event"
                 assert key in after or REMOVALS & set(events), f"{key} is gone after {events}"
 

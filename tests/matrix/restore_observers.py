@@ -9,6 +9,7 @@ import time
 
 import state
 from cluster import run
+from exemptions import exempt
 from observer import Background, Observer, address_of
 from redis_servers import DEBIAN, Redis, compile_json_module
 from state import Mismatch
@@ -28,6 +29,17 @@ def restore(target, path, *options):
                 if options["mode"] == "multi" or options.get("read") == "any":
                     target.wait_equal_digests(name, len(target), PATIENCE_S)
             return state.read_state(c)
+
+
+def holes(spans, first_ms, last_ms):
+    """Returns the parts of a range of times that no span of a backup's listing covers."""
+    found = []
+    for span in sorted(spans, key=lambda span: span["from_ms"]):
+        if first_ms < span["from_ms"] <= last_ms:
+            found.append((first_ms, span["from_ms"] - 1))
+        if span["from_ms"] <= last_ms:
+            first_ms = max(first_ms, span["to_ms"] + 1)
+    return found + [(first_ms, last_ms)] * (first_ms <= last_ms)
 
 
 class Backup(Observer):
@@ -60,9 +72,10 @@ class Backup(Observer):
     def check(self):
         failures, self.failures = self.failures, []
         cycles_before, self.mode_cycles = self.mode_cycles, self.testbed.mode_cycles
-        if self.mode_cycles > cycles_before:  # A backup gives up after five reshardings in a row.
+        if exempt("backup_gives_up_resharded", self.mode_cycles > cycles_before):
             failures = [text for text in failures if "resharded during each of" not in text]
-        assert self.take_fault() or not failures, f"a backup failed: {failures}"
+        had_fault = exempt("backup_fails_in_fault", self.take_fault())
+        assert had_fault or not failures, f"a backup failed: {failures}"
         path = self.testbed.new_path("backup")
         self.testbed.cli_output("backup", path)
         found = restore(self.new_target(), path)
@@ -90,13 +103,26 @@ class PointInTime(Observer):
         self.path = self.testbed.new_path("archive")
         self.process = Background("backup", "--follow", *self.testbed.cli_flags(), self.path)
 
-    def spans(self):
-        """Returns the ranges of restorable times, as (first, last) in milliseconds."""
+    def listing(self):
         if self.process.has_ended:
             raise RuntimeError(f"the continuous backup has ended: {self.process.text}")
         done = run("backup", "--list", "--json", self.path)
         assert done.returncode == 0, done.stderr
-        return [(span["from_ms"], span["to_ms"]) for span in json.loads(done.stdout)["spans"]]
+        return json.loads(done.stdout)
+
+    def spans(self):
+        """Returns the ranges of restorable times, as (first, last) in milliseconds."""
+        return [(span["from_ms"], span["to_ms"]) for span in self.listing()["spans"]]
+
+    def unexplained_gaps(self, since_ms):
+        """Returns the ranges of times in which a keyspace without a logical copy is missing."""
+        listing = self.listing()
+        gaps = []
+        for first, last in holes(listing["spans"], since_ms, listing["spans"][-1]["to_ms"]):
+            copied = self.testbed.copied_in_gap(first, last)
+            gaps += holes([span for span in listing["partial_spans"] if exempt(
+                "backup_gap_of_logical_copy", copied.issuperset(span["without"]))], first, last)
+        return gaps
 
     def wait_restorable(self):
         """Returns a restorable time that is after all earlier writes and before all later ones."""
@@ -135,9 +161,9 @@ class PointInTime(Observer):
             found = state.keys_in(self.restore(self.earlier_ms), self.scratch)
             if wrong := state.differences(self.earlier, found):
                 details["earlier keys"] = wrong["keys"]
-        had_fault, copied = self.take_fault(), self.take_logical_copies()
-        if self.spans()[-1][0] > self.earlier_ms and not had_fault and not copied:
-            details["times"] = f"the backup has a gap: {self.process.text}"
+        if not exempt("backup_gap_after_fault", self.take_fault()):
+            if gaps := self.unexplained_gaps(self.earlier_ms):
+                details["times"] = f"the backup has the gaps {gaps}: {self.process.text}"
         if details:
             raise Mismatch(details)
 

@@ -5,6 +5,7 @@ import json
 import os
 
 import state
+from exemptions import exempt
 from feed_reader import Reader
 from observer import Observer
 from state import checked
@@ -32,7 +33,7 @@ class RestrictedUser(Observer):
         self.conns = {s.process: self.connect(s) for s in self.testbed.running_members()}
 
     def check(self):
-        had_fault = self.take_fault()
+        had_fault = exempt("fault_ends_connections", self.take_fault())
         with self.testbed.conn() as c:
             everything = state.read_state(c)
             numbers = state.database_numbers(everything["keyspaces"])
@@ -99,7 +100,7 @@ class Audit(Observer):
             for line in lines:
                 if SECRET.encode() in line:
                     raise RuntimeError(f"the audit log has a value or a password: {line}")
-                if line.endswith(b"}") or not self.testbed.faults:  # A kill may cut a line.
+                if line.endswith(b"}") or not exempt("audit_loses_lines", self.testbed.faults):
                     self.count(json.loads(line))
 
     def count(self, entry):
@@ -110,7 +111,7 @@ class Audit(Observer):
             self.logged[Executed("denied " + entry["command"], entry["address"])] += 1
 
     def check(self):
-        if self.take_fault():
+        if exempt("audit_loses_lines", self.take_fault()):
             self.checked_count = len(self.testbed.executed)
         expected = collections.Counter()
         self.testbed.execute("ACL", "SETUSER", "restricted", "on", f">{SECRET}")

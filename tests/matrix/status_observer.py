@@ -1,9 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compares `sennit status` with the servers, keyspaces and keys that the cluster has."""
 import collections
+import datetime
 import json
+import re
 
 import state
+from exemptions import exempt
 from observer import Observer
 from state import fields
 
@@ -21,13 +24,20 @@ class Status(Observer):
     def compare(self, server, actual):
         report = json.loads(self.testbed.cli_output("status", "--json", server=server))
         state.assert_same(self.expected(actual), self.reported(report))
-        may_have_gap = self.testbed.logical_copies or self.testbed.faults
-        assert all(may_have_gap and "warns: gap in the backup" in text
-                   for text in report["attention"]), report["attention"]
+        assert all(map(self.is_expected_gap, report["attention"])), report["attention"]
         assert not [row for row in report["shards"] if row["problem"]], report["shards"]
         words = self.testbed.cli_output("status", server=server).split()
         names = [*actual["keyspaces"], *(s.name for s in self.testbed.members)]
         assert set(names) <= set(words), " ".join(words)
+
+    def is_expected_gap(self, text):
+        """Status shows a backup's last warning for an hour. The warning names no keyspace."""
+        match = re.search(r"warns: gap in the backup: times between (\S+) and (\S+)", text)
+        if not match:
+            return False
+        times_ms = [datetime.datetime.fromisoformat(t).timestamp() * 1000 for t in match.groups()]
+        return (exempt("backup_gap_after_fault", self.testbed.faults)
+                or exempt("backup_gap_of_logical_copy", self.testbed.copied_in_gap(*times_ms)))
 
     def expected(self, actual):
         """Each server is asked only for the roles of its own replicas."""

@@ -1,12 +1,23 @@
 # SPDX-License-Identifier: Apache-2.0
 """Each observer accepts a correct cluster, and detects a planted difference."""
+import contextlib
+import io
+import json
 import os
 import signal
 
 import pytest
 
+from cluster import wait_until
+from feed_observer import Feed
 from matrix import attach, new_testbed
+from mirror_observer import Mirror
 from observers import OBSERVERS
+from operations import drop_scratch, prepare_scratch
+from restore_observers import PointInTime
+from state import fields
+from status_observer import Status
+from testbed import PATIENCE_S
 
 pytestmark = pytest.mark.long
 
@@ -123,3 +134,70 @@ def test_a_planted_difference_is_detected(testbed, observer_class, monkeypatch):
             observer.check()
     finally:
         observer.close()
+
+
+# ---- logical copies ----
+
+def unregister_all(testbed):
+    """Status would report the backups and mirrors of earlier tests."""
+    for row in map(fields, testbed.ask("BACKUP", "LIST")):
+        testbed.ask("BACKUP", "UNREGISTER", row["name"])
+
+
+@pytest.fixture
+def observe(testbed):
+    """Returns a function that attaches an observer until the end of the test."""
+    unregister_all(testbed)
+    with contextlib.ExitStack() as stack:
+        stack.callback(drop_scratch, testbed)
+        yield lambda cls: stack.enter_context(contextlib.closing(attach(cls, testbed)))
+
+
+def change_mode(testbed, name, mode, noted_name):
+    """Makes a logical copy of `name`, which the observers take for a copy of `noted_name`."""
+    with testbed.resharding(noted_name, "multi") if noted_name else contextlib.nullcontext():
+        testbed.administer("keyspace", "alter", name, "MODE", mode)
+
+
+def test_the_feed_is_strict_again_after_leaving_mode_multi(testbed, observe, monkeypatch):
+    def delete_missing_key():
+        line = {"shard": min(copy.shards), "changes": [{"op": "delete", "key": f"{name}:missing"}]}
+        with monkeypatch.context() as patch:
+            patch.setattr(copy, "lines", io.BytesIO(json.dumps(line).encode() + b"\n"))
+            copy.read()
+
+    feed = observe(Feed)
+    name = prepare_scratch(testbed, testbed.keyspaces["raft"]._replace(mode="multi"))
+    copy = feed.copies[name]
+    for mode in "raft", "multi":
+        change_mode(testbed, name, mode, name)
+    feed.check()
+    delete_missing_key()
+    change_mode(testbed, name, "raft", name)
+    feed.check()
+    with pytest.raises(RuntimeError, match="does not fit"):
+        delete_missing_key()
+
+
+@pytest.mark.parametrize("noted_name", [None, "raft"], ids=["earlier", "other_keyspace"])
+def test_a_logical_copy_excuses_only_its_keyspace_and_time(testbed, observe, noted_name):
+    name = prepare_scratch(testbed, testbed.keyspaces["raft"]._replace(mode="multi"))
+    feed, mirror, archive, status = map(observe, (Feed, Mirror, PointInTime, Status))
+    change_mode(testbed, name, "raft", name)
+    archive.wait_restorable()
+    for observer in feed, mirror, status:
+        observer.check()
+    assert not archive.unexplained_gaps(archive.earlier_ms)
+
+    change_mode(testbed, name, "multi", noted_name)
+    for observer, failure in (feed, "new snapshots"), (mirror, "new snapshots"), (archive, "gaps"):
+        with pytest.raises(AssertionError, match=failure):
+            observer.check()
+    if noted_name is None:
+        def has_unexpected_gap():
+            report = json.loads(testbed.cli_output("status", "--json"))
+            return not all(map(status.is_expected_gap, report["attention"]))
+        wait_until(has_unexpected_gap, PATIENCE_S, every_s=0.5)
+        status.patience_s = 1
+        with pytest.raises(AssertionError, match="gap in the backup"):
+            status.check()

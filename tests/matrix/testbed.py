@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """A running cluster, with the helpers that operations and observers share."""
 import collections
+import contextlib
+import dataclasses
 import itertools
 import os
 import time
@@ -12,6 +14,7 @@ from state import checked, fields
 from wire import Closed, Conn, Error
 
 MODES = ("raft", "primary", "multi", "paxos")
+LEADER_MODES = ("raft", "primary")
 PATIENCE_S = 90
 FAR_MS = 4102444800000  # An expiry time in the year 2100.
 SECRET = "not-for-logs"  # A part of the sample values and of the passwords.
@@ -21,6 +24,17 @@ MODE_OPTIONS = {"raft": (), "primary": ("ACK", 1, "READ", "lease"), "multi": (),
 Keyspace = collections.namedtuple("Keyspace", "name mode")
 # A command that the audit log must have. `address` is None for the command line.
 Executed = collections.namedtuple("Executed", "command address")
+# A continuous backup has a state of a MODE multi or paxos shard at least this often.
+STATE_INTERVAL_MS = 5000
+
+
+@dataclasses.dataclass
+class LogicalCopy:
+    """A resharding from or to MODE multi or paxos, and the Unix times of its command."""
+
+    keyspace: str
+    first_ms: float
+    last_ms: float = float("inf")
 
 
 def eventually(check, within_s=PATIENCE_S):
@@ -74,7 +88,7 @@ class Testbed:
         executed    the writes and administrative commands of the operations, as Executed
         faults      the number of calls of note_fault()
         mode_cycles the number of times that cycle_modes has begun its twelve changes
-        logical_copies  the keyspace names in the calls of note_logical_copy()
+        logical_copies  a LogicalCopy for each resharding() from or to MODE multi or paxos
         damaged     the servers in whose store a file was corrupted
         bulk_changes  prefixes of qualified keys that changed without keyspace events
     """
@@ -172,10 +186,26 @@ class Testbed:
         keyspace events and audit lines, a failed backup, and a new snapshot in the feed."""
         self.faults += 1
 
-    def note_logical_copy(self, name):
-        """Call this before keys move from or to shards of MODE multi or paxos. The feed then sends
-        new snapshots, and a continuous backup cannot restore the time that they take."""
-        self.logical_copies.append(name)
+    @contextlib.contextmanager
+    def resharding(self, name, *modes):
+        """Encloses one command that moves a keyspace's keys between shards of `modes`. If a mode
+        has no leader, readers of that keyspace continue with new snapshots."""
+        copy = LogicalCopy(name, time.time() * 1000)
+        if not set(modes) <= set(LEADER_MODES):
+            self.logical_copies.append(copy)
+        try:
+            yield
+        finally:
+            copy.last_ms = time.time() * 1000
+
+    def copied_in_gap(self, first_ms, last_ms):
+        """Returns the keyspaces whose logical copies explain a gap of a continuous backup. Such a
+        gap lasts from the last state before a cutover until the new snapshots are complete."""
+        copies = [c for c in self.logical_copies if c.first_ms <= last_ms and first_ms <= c.last_ms]
+        if (not copies or first_ms < copies[0].first_ms - STATE_INTERVAL_MS
+                or last_ms > copies[-1].last_ms + PATIENCE_S * 1000):
+            return set()
+        return {copy.keyspace for copy in copies}
 
     def catch_up_observers(self):
         """Lets the observers follow the keyspaces and keys that an operation has prepared."""

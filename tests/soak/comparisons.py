@@ -9,6 +9,7 @@ import time
 import cluster
 from clients import LEADER_MODES, check_sum
 from data_models import HISTORY_S
+from exemptions import exempt
 from observer import address_of
 from restore_observers import CLOCK_MARGIN_MS
 from testbed import MODES, PATIENCE_S
@@ -62,8 +63,9 @@ def choose_time_ms(run, rng):
     earliest_ms = int(max(run.started, time.time() - age_s) * 1000)
     spans = [(max(first, earliest_ms), last) for first, last in run.archive.spans()
              if last > earliest_ms]
-    assert len(spans) == 1 or run.testbed.faults or run.testbed.logical_copies, \
-        f"the backup has gaps without a fault: {spans}"
+    if not exempt("backup_gap_after_fault", run.testbed.faults):
+        gaps = run.archive.unexplained_gaps(spans[0][1])
+        assert not gaps, f"the backup has gaps without a fault: {gaps}"
     span, = rng.choices(spans, [last - first + 1 for first, last in spans])
     return rng.randint(*span)
 

@@ -186,10 +186,9 @@ class Run:
         with concurrent.futures.ThreadPoolExecutor(1) as executor:
             # A short operation meets only a fault that has begun earlier.
             if not fault.needs_idle_operator and (has_many or rng.random() < 0.7):
-                n_copies = len(self.testbed.logical_copies)
+                n_cycles = self.testbed.mode_cycles
                 start()
-                while (has_many and len(self.testbed.logical_copies) == n_copies
-                       and not running.done()):
+                while has_many and self.testbed.mode_cycles == n_cycles and not running.done():
                     time.sleep(0.1)  # A fault would interrupt the preparation.
                 time.sleep(rng.choice((0.1, 0.5, 3)) * rng.random())
             hit(fault)

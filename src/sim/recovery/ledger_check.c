@@ -6,6 +6,7 @@
 #include "base/minmax.h"
 #include "base/text.h"
 #include "resp/reply.h"
+#include "sim/exemption.h"
 #include "sim/recovery/ledger_state.h"
 
 enum {
@@ -116,8 +117,8 @@ static bool is_z_leaderless(struct console *copy)
 
 void ledger_check_keys(struct ledger *l, struct console *copy, int64_t time_ms)
 {
-    /* A copy in MODE multi or paxos has the last state that the tool had read before its time. */
-    const int64_t z_age_ms = l->changes_modes && is_z_leaderless(copy) ? STATE_INTERVAL_MS_MAX : 0;
+    const bool is_z_older = EXEMPT(copy_has_last_state, l->changes_modes && is_z_leaderless(copy));
+    const int64_t z_age_ms = is_z_older ? STATE_INTERVAL_MS_MAX : 0;
 
     for (uint32_t i = 1; i < l->next_write; i++)
         l->writes[i].in_copy = 0;

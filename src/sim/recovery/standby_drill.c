@@ -14,6 +14,7 @@
 #include "controller/retention/registrations.h"
 #include "data/mirror_cursor.h"
 #include "mirror/mirror.h"
+#include "sim/exemption.h"
 #include "sim/recovery/drill.h"
 
 enum {
@@ -229,9 +230,9 @@ static struct tool *promote(struct drill *d, bool may_be_incomplete)
         if (may_be_incomplete &&
             has_printed(t, has_succeeded ? "nothing to promote" : "snapshot is not complete"))
             return NULL;
-        /* The mirror had not created its other keyspaces yet. */
-        if (may_be_incomplete && has_succeeded && has_printed(t, "default: promoted\n") &&
-            !has_printed(t, "own: promoted"))
+        if (EXEMPT(promotion_before_keyspaces, may_be_incomplete && has_succeeded &&
+                                                   has_printed(t, "default: promoted\n") &&
+                                                   !has_printed(t, "own: promoted")))
             return NULL;
         if (has_succeeded) return t;
         console_wait(d->console, 300);

@@ -32,6 +32,8 @@ enum {
     RATE_RETRY_MS = 25,
     PEER_TIMEOUT_MS = 20000,
     PEER_TIMEOUT_ROUND_TRIPS = 40,
+    RECONNECT_TIMEOUT_MS = 3000,
+    RECONNECT_TIMEOUT_ROUND_TRIPS = 8,
     /* A peer that replies but makes no progress may be waiting for its disk. The wait is
      * limited, because a transfer pins the log and a reader of the storage engine. */
     STUCK_MS = 300000,
@@ -54,6 +56,7 @@ struct catch_up {
     uint64_t bytes_sent, bytes_received;
     struct instant last_contact_at, last_progress_at, last_sent_at;
     bool has_contact, is_malformed;
+    bool has_reconnected; /* The peer has connected again since its last message. */
     bool is_rate_limited; /* The rate limit delays the next message. */
 };
 
@@ -139,6 +142,7 @@ bool catch_up_receive(struct catch_up *c, struct bytes message)
         return false;
     }
     c->has_contact = true;
+    c->has_reconnected = false;
     c->last_contact_at = s->now;
     if (duplex->received + duplex->window.acked + duplex->peer_progress != before)
         c->last_progress_at = s->now;
@@ -151,6 +155,13 @@ void catch_up_resend(struct catch_up *c)
 {
     c->last_contact_at = c->shard->now;
     c->duplex.must_send = true;
+}
+
+void catch_up_on_reconnect(struct catch_up *c)
+{
+    if (!c->has_contact) return;
+    c->has_reconnected = true;
+    catch_up_resend(c);
 }
 
 bool catch_up_has_contact(const struct catch_up *c)
@@ -326,8 +337,12 @@ bool catch_up_take_record(struct catch_up *c, struct bytes *record)
 
 static struct instant timeout_at(const struct catch_up *c)
 {
-    const uint64_t unreachable = c->last_contact_at.ns +
-                                 catch_up_timeout_ns(c->shard, c->config.peer);
+    const uint64_t timeout_ns = c->has_reconnected
+                                    ? rtt_timeout_ns(RECONNECT_TIMEOUT_MS * NS_PER_MS,
+                                                     RECONNECT_TIMEOUT_ROUND_TRIPS,
+                                                     shard_peer_rtt_ns(c->shard, c->config.peer))
+                                    : catch_up_timeout_ns(c->shard, c->config.peer);
+    const uint64_t unreachable = c->last_contact_at.ns + timeout_ns;
     const uint64_t stuck = c->last_progress_at.ns + STUCK_MS * NS_PER_MS;
 
     /* A receiver that has all edits no longer depends on the sender. */

@@ -44,6 +44,9 @@ MUST_USE bool catch_up_receive(struct catch_up *c, struct bytes message);
 bool catch_up_next_message(struct catch_up *c, uint64_t *space, struct buf *out);
 /* Forces a message to be sent, because the peer seems to have received none yet. */
 void catch_up_resend(struct catch_up *c);
+/* Reports a new connection to the peer. The session then times out soon unless a message arrives,
+ * because a peer that has restarted ignores the session. */
+void catch_up_on_reconnect(struct catch_up *c);
 bool catch_up_has_contact(const struct catch_up *c);
 
 /* Returns whether catch_up_scan() can make progress. */

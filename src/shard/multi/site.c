@@ -592,6 +592,7 @@ void site_on_peer_change(struct shard *s, struct server_id peer, bool lost, bool
 {
     if (lost) causal_on_peer_disconnected(s->site->causal, peer, s->now);
     if (up) causal_on_peer_connected(s->site->causal, peer, s->now);
+    if (up && !lost) site_transfer_on_reconnect(s, peer);
 }
 
 bool site_receive(struct shard *s, struct server_id from, struct bytes body, struct block *block,

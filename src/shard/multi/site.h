@@ -708,6 +708,8 @@ void site_transfer_on_iteration(struct shard *s, struct shard_out *out);
 void site_transfer_on_job_done(struct shard *s, int error);
 /* Returns when site_transfer_on_iteration() must run again, or 0 if it needs no timer. */
 struct instant site_transfer_wake_at(const struct shard *s);
+/* Reports a new connection to `peer`, which may have restarted during a transfer. */
+void site_transfer_on_reconnect(struct shard *s, struct server_id peer);
 /* Ends the incoming and outgoing state transfers, and frees their memory. */
 void site_transfer_free(struct shard *s);
 

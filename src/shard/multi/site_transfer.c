@@ -116,6 +116,14 @@ void site_transfer_start(struct shard *s, struct server_id from)
     s->checkpoint.is_wanted = true;
 }
 
+void site_transfer_on_reconnect(struct shard *s, struct server_id peer)
+{
+    const struct site_receiver *t = s->site->receiver;
+
+    if (s->site->sender != NULL) site_sender_on_reconnect(s->site->sender, peer);
+    if (t != NULL && t->session != NULL && t->from.v == peer.v) catch_up_on_reconnect(t->session);
+}
+
 /* An incoming state transfer replays the local log from the checkpoint at which it
  * started, so those entries must be kept. */
 struct log_index site_log_truncation_limit(const struct shard *s, struct log_index base)

@@ -149,6 +149,8 @@ void site_sender_on_part_request(struct shard *s, struct server_id from, uint64_
  * false if the message is malformed. */
 bool site_sender_on_summaries(struct shard *s, struct server_id from, uint64_t transfer_id,
                               uint64_t listed, struct cursor *in);
+/* Reports a new connection to `peer`. */
+void site_sender_on_reconnect(struct site_sender *g, struct server_id peer);
 /* Returns whether site_sender_step() can make progress. Accepts NULL. */
 bool site_sender_can_work(const struct site_sender *g);
 /* Does one step of the sender's work. */

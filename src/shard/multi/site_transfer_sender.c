@@ -181,6 +181,11 @@ bool site_sender_on_summaries(struct shard *s, struct server_id from, uint64_t t
     return false;
 }
 
+void site_sender_on_reconnect(struct site_sender *g, struct server_id peer)
+{
+    if (g->session != NULL && g->to.v == peer.v) catch_up_on_reconnect(g->session);
+}
+
 bool site_sender_can_work(const struct site_sender *g)
 {
     return g != NULL && (g->session != NULL ? catch_up_can_scan(g->session) : g->is_filling_part);

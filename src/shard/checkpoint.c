@@ -222,7 +222,10 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal, struct shar
     if (s->storage.retry_at.ns > s->now.ns) return;
     s->storage.retry_at.ns = 0;
 
-    if (needs_checkpoint(s) && !repair_delays_checkpoint(s)) start_checkpoint(s, wal, out);
+    if (needs_checkpoint(s) && !repair_delays_checkpoint(s))
+        start_checkpoint(s, wal, out);
+    else if (s->site != NULL)
+        site_cancel_freeze(s);
     if (s->storage.job != NULL) return;
     if (s->storage.want_digest && !s->storage.digest_needs_checkpoint) {
         struct kv_job *job = s->mode->create_digest_job(s);

@@ -613,6 +613,8 @@ bool site_memtable_is_ahead_of_wal(const struct shard *s);
  * its entries are durable in the log. If not, new entries are kept out of the memtable
  * until the log has caught up, so that a later call succeeds. */
 bool site_can_freeze_memtable(struct shard *s);
+/* Lets new entries into the memtable again, because no checkpoint is needed any more. */
+void site_cancel_freeze(struct shard *s);
 /* Merges effects from `rest`, a part of another replica's entry that will get the log
  * index s->next_entry.index. Stops after about `units` of work (site_budget.h), and returns the
  * units spent. If `direct` is true, the changes go to the memtable. */

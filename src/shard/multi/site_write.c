@@ -100,6 +100,11 @@ bool site_can_freeze_memtable(struct shard *s)
     return !s->site->memtable_is_paused;
 }
 
+void site_cancel_freeze(struct shard *s)
+{
+    if (!site_memtable_is_ahead_of_wal(s)) s->site->memtable_is_paused = false;
+}
+
 struct cell_write site_effect_to_write(const struct effect *e, const struct stamp *stamp)
 {
     static const enum write_kind kinds[EFFECT_KIND_END] = {

@@ -4,6 +4,8 @@
 
 #include <inttypes.h>
 
+#include "sim/exemption.h"
+
 void backup_contents_clear(struct backup_contents *c)
 {
     if (c->unparsed.mem == NULL) c->unparsed = c->bytes = buf_new(&c->world->mem);
@@ -64,7 +66,8 @@ void backup_contents_end_shard(struct backup_contents *c)
     const int64_t omitted = c->n_announced - (c->n - c->n_earlier_keys);
 
     if (!c->reader.has_trailer || omitted < 0 ||
-        (omitted > 0 && c->world->report.marks[MARK_adoptions] == 0))
+        (omitted > 0 &&
+         !EXEMPT(backup_count_after_adoption, c->world->report.marks[MARK_adoptions] > 0)))
         world_fail(c->world,
                    "a backup announced %" PRId64 " keys but ended normally after %" PRIu32 " (B1)",
                    c->n_announced, c->n - c->n_earlier_keys);

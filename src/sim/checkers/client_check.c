@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "sim/checkers/raft/checks.h"
+#include "sim/exemption.h"
 #include "sim/faults/disaster.h"
 #include "sim/workloads/basic_clients_state.h"
 
@@ -55,7 +56,8 @@ static void check_backup_value(struct world *w, struct test_object *o,
     ops[n++] = *backup_read;
     const enum linear_result r = linearizability_check(&w->clients->values, ops, n, 0,
                                                        SEARCH_STATES_MAX, &n_placed);
-    if (r == LINEAR_INVALID) fail_not_linearizable(w, o, ops, n, n_placed);
+    if (r != LINEAR_VALID && !EXEMPT(undecided_history, r == LINEAR_UNDECIDED))
+        fail_not_linearizable(w, o, ops, n, n_placed);
     mem_free(&w->mem, ops, o->n_ops * sizeof *ops);
 }
 
@@ -76,11 +78,9 @@ static void check_key_linearizable(struct world *w, struct test_object *o)
         backdate_reads(ops, n, w->plan->maxlag_ms * NS_PER_MS);
         r = linearizability_check(&cs->values, ops, n, 0, SEARCH_STATES_MAX, &n_placed);
     }
-    switch (r) {
-    case LINEAR_VALID: w->report.marks[MARK_linearizable_histories]++; break;
-    case LINEAR_UNDECIDED: w->report.marks[MARK_undecided_histories]++; break;
-    case LINEAR_INVALID: fail_not_linearizable(w, o, ops, n, n_placed); break;
-    }
+    if (r != LINEAR_VALID && !EXEMPT(undecided_history, r == LINEAR_UNDECIDED))
+        fail_not_linearizable(w, o, ops, n, n_placed);
+    w->report.marks[r == LINEAR_VALID ? MARK_linearizable_histories : MARK_undecided_histories]++;
     mem_free(&w->mem, ops, (o->n_ops + 1) * sizeof *ops);
     for (uint32_t i = 0; i < o->n_ops; i++)
         if (o->states[i] == OP_BACKUP_READ) check_backup_value(w, o, &o->ops[i]);
@@ -166,7 +166,8 @@ static bool is_loss_allowed(struct world *w, struct bytes value)
 
     if (!find_in_rollback(w, value, &saved)) return false;
     w->report.marks[MARK_acked_rollbacks]++;
-    return has_ack_async(w->clients) || saved.epoch < checks_newest_epoch(w, saved.group);
+    return EXEMPT(lost_write_in_rollback,
+                  has_ack_async(w->clients) || saved.epoch < checks_newest_epoch(w, saved.group));
 }
 
 /* Checks that a write that WAIT confirmed on a majority is not in any server's rollback/
@@ -179,7 +180,9 @@ static void check_confirmed_write(struct world *w, const struct test_object *o,
     const struct bytes value = linear_value_bytes(&w->clients->values, op->a);
     struct rollback_origin saved;
 
-    if (!op->is_wait_confirmed || w->report.marks[MARK_snapshots] > w->clients->snapshots_before)
+    if (!op->is_wait_confirmed ||
+        EXEMPT(confirmed_write_in_rollback,
+               w->report.marks[MARK_snapshots] > w->clients->snapshots_before))
         return;
     if (find_in_rollback(w, value, &saved))
         world_fail(w, "%s: WAIT confirmed SET %.*s on a majority, but the write is lost", o->key,
@@ -217,14 +220,16 @@ static void check_lossy_history(struct world *w, const struct test_object *o)
         if (op->kind != LINEAR_WRITE) continue;
         check_confirmed_write(w, o, op);
         const struct bytes value = linear_value_bytes(&w->clients->values, op->a);
-        /* The loss of any acknowledged write is allowed once a server has logged that it
-         * discarded writes without saving them in its rollback/ directory. */
-        const bool has_unsaved_discards = w->report.marks[MARK_incomplete_rollbacks] > 0;
-        const bool may_be_lost = has_unsaved_discards || is_loss_allowed(w, value) ||
-                                 disaster_may_lose_write(w, value, op->completed_ns);
+        const bool is_unsaved = EXEMPT(lost_write_not_saved,
+                                       op->invoked_ns < checks_loss_times(w)->unsaved_discard_ns);
+        const bool may_be_lost =
+            ((is_unsaved || is_loss_allowed(w, value)) && !op->is_wait_confirmed) ||
+            EXEMPT(lost_with_majority, disaster_may_lose_write(w, value, op->completed_ns));
         if (last != NULL && (last->is_unknown || last->completed_ns >= op->invoked_ns)) continue;
-        if (may_be_lost || may_have_expired(o, op)) continue;
-        world_fail(w, "%s: SET %.*s at %.3f ms was acknowledged, is lost, and is not in rollback/",
+        if (may_be_lost || EXEMPT(lost_or_expired, may_have_expired(o, op))) continue;
+        world_fail(w,
+                   "%s: SET %.*s at %.3f ms was acknowledged, and is lost without a cause or is "
+                   "not in rollback/",
                    o->key, (int)value.len, (const char *)value.at, (double)op->invoked_ns / 1e6);
     }
     w->report.marks[MARK_linearizable_histories]++;
@@ -244,7 +249,8 @@ void basic_clients_check_histories(struct world *w)
 
     for (uint32_t i = 0; i < cs->n_objects; i++) {
         if (basic_clients_may_lose_writes(cs)) check_lossy_history(w, cs->objects[i]);
-        if (!may_lose && !was_used_before_recovery(w, cs->objects[i]))
+        if (!EXEMPT(lossy_history, may_lose) &&
+            !EXEMPT(history_before_recovery, was_used_before_recovery(w, cs->objects[i])))
             check_key_linearizable(w, cs->objects[i]);
     }
 }

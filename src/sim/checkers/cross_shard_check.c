@@ -11,6 +11,7 @@
 #include "base/hash.h"
 #include "sim/checkers/backup_contents.h"
 #include "sim/checkers/serializability.h"
+#include "sim/exemption.h"
 
 enum { CYCLE_TXNS_SHOWN = 6 };
 
@@ -141,7 +142,7 @@ static bool identify_read_version(struct cross_shard_workload *x, uint32_t txn, 
     if (out->version == UINT32_MAX)
         world_fail(x->world, "k%" PRIu32 ": %s read a value that was never committed (A2)", key,
                    describe_txn(x, txn, text));
-    if (hash != 0 || !k->has_expired) return true;
+    if (!EXEMPT(absent_after_expiry, hash == 0 && k->has_expired)) return true;
     if (t->version > 0 && is_expiry_version(x, k, t->version - 1)) out->version = t->version - 1;
     return t->version > 0;
 }
@@ -225,7 +226,9 @@ static void check_txn_in_backup(struct cross_shard_workload *x, const struct rec
     for (uint32_t i = 0; i < d->n_accesses; i++) {
         const struct key_access *t = &d->accesses[i];
         const uint64_t hash = t->key < b->n_hashes ? b->hashes[t->key] : 0;
-        if (t->version == 0 || (hash == 0 && x->keys[t->key].has_expired)) continue;
+        if (t->version == 0 ||
+            (EXEMPT(absent_after_expiry, hash == 0 && x->keys[t->key].has_expired)))
+            continue;
         const uint32_t copied = find_version_by_hash(&x->keys[t->key], hash);
         if (copied >= t->version)
             n_present++;
@@ -242,7 +245,7 @@ void cross_shard_check(struct world *w)
     struct cross_shard_workload *x = w->cross_shard;
 
     if (x == NULL) return;
-    if (x->has_gaps) {
+    if (EXEMPT(transactions_with_unread_log, x->has_gaps)) {
         w->report.marks[MARK_undecided_histories]++;
         return;
     }

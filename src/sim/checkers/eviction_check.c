@@ -13,6 +13,7 @@
 #include "shard/txn/txn.h"
 #include "sim/checkers/raft/checks.h"
 #include "sim/checkers/reshard_check.h"
+#include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 
 enum {
@@ -210,13 +211,13 @@ static void check_admission(struct world *w, const struct shard_model *model, ui
     if (limit == 0 || !model->size.is_complete) return;
     if (model->size.bytes * 100 <= limit * 105 || model->bytes_before * 100 <= limit * 105) return;
     while (effect_decode(&in, &e) == EFFECT_OK) {
-        if (is_system_effect(&e, SYSTEM_TXN)) return;
+        if (EXEMPT(transaction_above_limit, is_system_effect(&e, SYSTEM_TXN))) return;
         if (e.kind == EFFECT_PUT && (e.flags & (EFFECT_CREATED | EFFECT_SYSTEM)) == EFFECT_CREATED)
             created = e.key;
     }
     /* The keys "own:f..." are exempt. workloads/admin/reshard_writer.h creates them with RENAME,
      * which may run without waiting for eviction. */
-    if (created.len > 0 && !bytes_start_with(created, "own:f"))
+    if (created.len > 0 && !EXEMPT(rename_above_limit, bytes_start_with(created, "own:f")))
         fail_eviction_rule(w, model, "EV5", "is created above 105 % of the limit", created);
 }
 
@@ -242,7 +243,8 @@ static void apply_entry_to_model(struct eviction_check *c, struct shard_model *m
     struct cursor in = entry_effects_cursor(entry->payload, NULL);
     struct effect e;
 
-    if (options != NULL) check_admission(c->world, model, options->limit_bytes, entry->payload);
+    if (!EXEMPT(unknown_eviction_options, options == NULL))
+        check_admission(c->world, model, options->limit_bytes, entry->payload);
     model->bytes_before = model->size.bytes;
     while (effect_decode(&in, &e) == EFFECT_OK) {
         if (e.kind == EFFECT_DELETE && (e.flags & EFFECT_EVICTED) != 0 && !is_imported)

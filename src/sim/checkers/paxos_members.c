@@ -5,6 +5,7 @@
 #include "context/context.h"
 #include "shard/paxos/acceptor.h"
 #include "sim/checkers/raft/checks_state.h"
+#include "sim/exemption.h"
 
 enum { CHECK_INTERVAL_MS = 20, SLOTS_MAX = 64 };
 
@@ -150,7 +151,7 @@ void paxos_members_check_begin(struct world *w)
 
 void paxos_members_check_switch(struct world *w, uint32_t machine)
 {
-    if (strcmp(w->plan->name, "planned") != 0) return;
+    if (EXEMPT(member_switch_with_faults, strcmp(w->plan->name, "planned") != 0)) return;
     const struct machine *m = &w->machines[machine];
     const struct shard *s = acceptor_of_key(m, BYTES_OF("paxos:"));
     const struct paxos_versions before = w->checks->paxos_versions[machine];

@@ -6,6 +6,7 @@
 #include <inttypes.h>
 
 #include "context/context.h"
+#include "sim/exemption.h"
 #include "wal/wal_state.h"
 
 /* The offsets of two fields in a WAL record header. The three bytes after the kind hold the low
@@ -60,7 +61,9 @@ void recycled_wal_check(struct world *w, uint32_t machine)
     struct machine *m = &w->machines[machine];
     struct process *proc = m->process;
 
-    if (proc->is_wal_checked || !proc->server->wal_open || m->is_disk_corrupt) return;
+    if (proc->is_wal_checked || !proc->server->wal_open ||
+        EXEMPT(stale_records_in_corrupt_log, m->is_disk_corrupt))
+        return;
     proc->is_wal_checked = true;
     const struct wal *wal = proc->server->wal;
     for (size_t i = 0; i < wal->n_segments; i++) {

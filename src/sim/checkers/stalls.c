@@ -4,6 +4,7 @@
 
 #include <inttypes.h>
 
+#include "sim/exemption.h"
 #include "sim/world/work.h"
 
 enum { REPLACED_WITHIN_MS = 4000 };
@@ -32,7 +33,7 @@ void stalls_check_apply_budget(struct machine *m)
     proc->checked_work = *work;
     /* A starting server is exempt from the budget, because it may have to complete an interrupted
      * checkpoint first. */
-    if (proc->is_ready && applied > 2 * (work->apply_max + staged))
+    if (!EXEMPT(apply_budget_at_start, !proc->is_ready) && applied > 2 * (work->apply_max + staged))
         world_fail(m->world,
                    "%s applied %" PRIu64 " units of work in one iteration, with a budget "
                    "of %" PRIu64 " (ST2)",

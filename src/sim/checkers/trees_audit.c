@@ -10,6 +10,7 @@
 #include "shard/reshard/reshard.h"
 #include "shard/shard_state.h"
 #include "sim/checkers/reshard_check.h"
+#include "sim/exemption.h"
 
 enum { TREE_ID_KEY_BYTES = PAGE_KEY_BYTES - sizeof(uint64_t) };
 
@@ -244,7 +245,7 @@ bool trees_audit_cluster(struct world *w, struct hmap *states, struct bytes expi
         struct shard *s;
 
         if (m->process == NULL) continue;
-        if (m->has_flipped_byte) {
+        if (EXEMPT(unreadable_store, m->has_flipped_byte)) {
             is_swept = false;
             continue;
         }

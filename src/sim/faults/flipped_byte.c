@@ -7,6 +7,7 @@
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/repair.h"
+#include "sim/exemption.h"
 #include "sim/faults/lost_disk.h"
 #include "sim/workloads/workload.h"
 #include "store/disk/record.h"
@@ -27,9 +28,14 @@ bool flipped_byte_is_planned(const struct plan *plan)
     return false;
 }
 
+bool flipped_byte_was_injected(const struct world *w)
+{
+    return flipped_byte_is_planned(w->plan) && w->report.marks[MARK_bit_flips] > 0;
+}
+
 bool flipped_byte_explains_backup_error(const struct world *w, struct bytes text)
 {
-    return flipped_byte_is_planned(w->plan) &&
+    return EXEMPT(corrupt_reply, flipped_byte_was_injected(w)) &&
            (bytes_start_with(text, "TRYAGAIN a stored record") ||
             bytes_start_with(text, "CORRUPT a stored record"));
 }

@@ -12,9 +12,10 @@
 
 #include "sim/world/world.h"
 
-/* Returns whether the plan corrupts the storage engine. Its servers then scrub often, and its
- * clients may get the error CORRUPT. */
+/* Returns whether the plan corrupts the storage engine. Its servers then scrub often. */
 bool flipped_byte_is_planned(const struct plan *plan);
+/* Returns whether the plan's faults have corrupted a store so far. */
+bool flipped_byte_was_injected(const struct world *w);
 /* Returns whether `text`, an error reply of BACKUP, reports a corrupt record that the plan's faults
  * may have caused. */
 bool flipped_byte_explains_backup_error(const struct world *w, struct bytes text);

@@ -11,6 +11,7 @@
 
 #include "base/hash.h"
 #include "base/text.h"
+#include "sim/exemption.h"
 
 /* ---- objects ---- */
 
@@ -310,7 +311,8 @@ enum op_state history_outcome_of_error(struct basic_clients *cs, struct bytes te
     reshard_check_client_error(cs->world, text);
     if (bytes_start_with(text, "UNCERTAIN ")) return OP_UNKNOWN;
     if (bytes_start_with(text, "STALE ")) cs->world->report.marks[MARK_stale_rejections]++;
-    if (bytes_start_with(text, "CORRUPT ") && flipped_byte_is_planned(cs->world->plan))
+    if (bytes_start_with(text, "CORRUPT ") &&
+        EXEMPT(corrupt_reply, flipped_byte_was_injected(cs->world)))
         return OP_FAILED;
     for (uint32_t i = 0; i < sizeof not_applied_errors / sizeof not_applied_errors[0]; i++)
         if (bytes_start_with(text, not_applied_errors[i])) return OP_FAILED;

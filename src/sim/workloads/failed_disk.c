@@ -10,6 +10,7 @@
  *         voters.
  *    DK3  A client never reads less than it has written or read before. */
 #include "route/backpressure/disk_state.h"
+#include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/distance.h"
 
@@ -78,8 +79,9 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
 {
     struct world *w = client->run->world;
     struct failed_disk_state *state = client->run->state;
-    const bool may_fail = state->hung_ns != 0 &&
-                          client->conn.sent_ns < state->hung_ns + failover_limit_ns(w);
+    const bool may_fail = EXEMPT(requests_at_hung_disk,
+                                 state->hung_ns != 0 &&
+                                     client->conn.sent_ns < state->hung_ns + failover_limit_ns(w));
 
     if (outcome != OUTCOME_OK && !may_fail)
         world_fail(w, "s%u fails a request although only one disk has failed (DK1): %.*s",

@@ -3,6 +3,7 @@
 #include "base/minmax.h"
 #include "peer/peer_state.h"
 #include "route/request/request_eval.h"
+#include "sim/exemption.h"
 #include "sim/workloads/hangs.h"
 
 enum {
@@ -37,7 +38,7 @@ static bool is_ack_async(const struct machine *m, struct group_id group)
     return raft_is_ack_async(shard_raft(machine_find_replica(m, group)));
 }
 
-static bool is_exempt(const struct machine *m, struct group_id group)
+static bool has_lease_or_ack_async(const struct machine *m, struct group_id group)
 {
     const struct policy *policy = policy_of_group(m->process->server, group);
 
@@ -96,7 +97,8 @@ static void on_failover_due(void *ctx, uint64_t unused, uint64_t unused_too)
                                             machine_monotonic_time(victim)))
             world_fail(w, "shard %u replaced %s, which still holds a lease (HA3)", group.v,
                        victim->name);
-        if (state->had_long_gap || is_exempt(victim, group)) {
+        if (EXEMPT(failover_after_long_gap, state->had_long_gap) ||
+            EXEMPT(failover_with_lease_or_async, has_lease_or_ack_async(victim, group))) {
             if (group.v == own_group(w).v) checks_clients = false;
             continue;
         }

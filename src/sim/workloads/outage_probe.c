@@ -7,6 +7,7 @@
 #include <stdio.h>
 
 #include "route/route.h"
+#include "sim/exemption.h"
 #include "sim/workloads/reply.h"
 
 enum {
@@ -212,7 +213,9 @@ static void check_quick_rejection(struct outage_probes *p, const struct outage_p
      * try a peer that has just stopped. For such a server, check only requests sent more
      * than PEER_TIMEOUT_MS after any server last stopped or started. */
     const bool has_replica = (p->replica_mask & 1U << o->machine) != 0;
-    const uint64_t since_ns = p->changed_ns + (has_replica ? 0 : PEER_TIMEOUT_MS * NS_PER_MS);
+    const uint64_t since_ns = p->changed_ns + (EXEMPT(rejection_without_replica, !has_replica)
+                                                   ? PEER_TIMEOUT_MS * NS_PER_MS
+                                                   : 0);
     if (o->sent_ns < o->first_rejection_ns || since_ns >= o->sent_ns) return;
     /* A server without a replica also needs one round trip to learn that there is still no
      * leader. */
@@ -233,8 +236,9 @@ static void check_quick_recovery(struct outage_probes *p, const struct outage_pr
 {
     const uint64_t now_ns = p->world->time.now_ns;
     const bool has_replica = (p->replica_mask & 1U << o->machine) != 0;
-    uint64_t from_ns = o->knows_leader_since_ns +
-                       (has_replica ? 0 : LEADER_DISCOVERY_MS * NS_PER_MS);
+    uint64_t from_ns = o->knows_leader_since_ns + (EXEMPT(recovery_without_replica, !has_replica)
+                                                       ? LEADER_DISCOVERY_MS * NS_PER_MS
+                                                       : 0);
 
     if (o->request == PROBE_WAIT || o->knows_leader_since_ns == 0 || p->leader < 0) return;
     if (p->changed_ns + SAMPLE_MS * NS_PER_MS >= p->leader_ready_ns)
@@ -253,7 +257,8 @@ static void on_rejection(struct outage_probes *p, struct outage_probe *o)
 {
     struct world *w = p->world;
     const uint64_t now_ns = w->time.now_ns;
-    const bool just_started = now_ns < o->process_start_ns + STARTUP_GRACE_MS * NS_PER_MS;
+    const bool just_started = EXEMPT(rejection_after_start,
+                                     now_ns < o->process_start_ns + STARTUP_GRACE_MS * NS_PER_MS);
 
     w->report.marks[MARK_probes_rejected]++;
     /* Once a server has rejected a SET while the majority is down, the server must reject

@@ -31,6 +31,7 @@
 #include "data/backup_format.h"
 #include "shard/corruption.h"
 #include "shard/repair.h"
+#include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 #include "store/disk/export.h"
 #include "store/disk/record.h"
@@ -396,7 +397,8 @@ static void on_reply(struct workload_client *c, enum op_outcome outcome, struct 
     } else if (count_occurrences(reply, (const char *)format_key_text(request->key, text).at) ==
                1) {
         r->n_verified += r->is_checked && request->key == r->n_verified;
-    } else if (bytes_start_with(reply, "$12") && !request->may_be_wrong) {
+    } else if (bytes_start_with(reply, "$12") &&
+               !EXEMPT(wrong_value_with_valid_checksum, request->may_be_wrong)) {
         world_fail(w, "a read of key %u returned a wrong value (RP1)", request->key);
     }
 }
@@ -474,8 +476,8 @@ static void check_intact_replica(struct world *w, struct repairs_state *r, const
 {
     const uint64_t index = store_checkpoint_base(shard_store(shard)).index.v;
 
-    if (index != r->counted_checkpoint[m->index] && !r->has_restarted[m->index] &&
-        !is_key_count_correct(w, m))
+    if (index != r->counted_checkpoint[m->index] &&
+        !EXEMPT(key_count_after_restart, r->has_restarted[m->index]) && !is_key_count_correct(w, m))
         world_fail(w, "%s is intact, but has saved a wrong key count (RP6)", m->name);
     r->counted_checkpoint[m->index] = index;
     if (store_correction_count(shard_store(shard)) > 0) w->report.marks[MARK_recounts] = 1;
@@ -503,7 +505,7 @@ static void inspect_server(struct workload_run *run, const struct machine *m)
     if (r->kind == CORRUPTION_SURVIVOR) corrupt_surviving_replica(w, r, m);
     if (m->index != r->victim) {
         if (r->kind == CORRUPTION_HIDE) check_intact_replica(w, r, m, shard);
-        if (state == INTEGRITY_DIVERGED && r->n_corruptions < 2)
+        if (state == INTEGRITY_DIVERGED && !EXEMPT(outvoted_by_wrong_values, r->n_corruptions >= 2))
             world_fail(w, "%s is intact, but was found to have diverged (RP2)", m->name);
     } else if (state == INTEGRITY_DIVERGED) {
         r->is_divergence_saved |= shard_raft_status(shard).state_durable;

@@ -17,6 +17,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/distance.h"
 
@@ -158,7 +159,10 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
         return;
     }
     if (took_ns > b->slowest_ns) b->slowest_ns = took_ns;
-    const uint64_t attempts = world->report.marks[MARK_elections] > w->n_elections_before ? 2 : 1;
+    const uint64_t attempts = EXEMPT(write_during_transfer,
+                                     world->report.marks[MARK_elections] > w->n_elections_before)
+                                  ? 2
+                                  : 1;
     if (took_ns > attempts * (2 * distance_rtt_ns(world) + QUEUES_MS * NS_PER_MS +
                               link_transfer_ns(world, QUEUES_BYTES)))
         world_fail(world, "a small write took %" PRIu64 " ms (SL2)", took_ns / NS_PER_MS);

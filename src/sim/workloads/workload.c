@@ -7,6 +7,7 @@
 
 #include "base/text.h"
 #include "resp/reply.h"
+#include "sim/exemption.h"
 
 enum {
     LINE_BYTES = 2048,
@@ -116,7 +117,8 @@ static void on_reply(void *ctx, struct bytes reply)
     if (is_keyspace_exists_error(reply)) reply = BYTES_OF("+OK\r\n");
     const char *expected = client->run->workload->expected_error;
     const bool is_expected = bytes_start_with(reply, "-ERR ACL failure in script") ||
-                             (expected != NULL && bytes_start_with(reply, expected));
+                             (EXEMPT(expected_error,
+                                     expected != NULL && bytes_start_with(reply, expected)));
     if ((bytes_start_with(reply, "-ERR") && !is_expected) ||
         bytes_start_with(reply, "-WRONGTYPE") || bytes_start_with(reply, "-NOGROUP"))
         world_fail(client->run->world, "workload client %u received an unexpected error: %.*s",

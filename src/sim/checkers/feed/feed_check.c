@@ -8,6 +8,7 @@
 
 #include "base/hash.h"
 #include "shard/shard.h"
+#include "sim/exemption.h"
 #include "sim/workloads/feed/json_reader.h"
 
 enum { SHOWN_BYTES = 200 };
@@ -98,8 +99,10 @@ static void check_map_matches_shard(const struct received_entry *r, struct feed_
 {
     struct buf difference = buf_new(&r->world->mem);
 
-    require_or_fail(r, e->has_state || (r->world->plan->traits & PLAN_DISASTER) != 0, "FD3",
-                    "the checker has missed an earlier log entry");
+    require_or_fail(r,
+                    e->has_state || EXEMPT(feed_state_after_recovery,
+                                           (r->world->plan->traits & PLAN_DISASTER) != 0),
+                    "FD3", "the checker has missed an earlier log entry");
     if (!e->has_state || r->position->map.hash == feed_log_state_hash(e)) return;
     feed_map_describe_difference(&r->position->map, feed_log_state_after(e), &difference);
     fail_feed_rule(r, "FD3", "the map differs from the shard", buf_bytes(&difference));

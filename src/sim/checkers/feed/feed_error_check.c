@@ -9,6 +9,7 @@
 #include "shard/reshard/reshard.h"
 #include "sim/checkers/raft/checks.h"
 #include "sim/checkers/reshard_check.h"
+#include "sim/exemption.h"
 #include "sim/faults/flipped_byte.h"
 #include "sim/workloads/workload.h"
 
@@ -42,8 +43,8 @@ static struct replica_sets classify_replicas(const struct world *w,
         if (s == NULL) continue;
         sets.replicas |= 1u << i;
         /* A corrupt write-ahead log may fail to return the entries. */
-        if (m->is_disk_corrupt || m->is_excluded || m->process->id > q->last_process_id ||
-            !find_cursor_index(s, p, &cursor) ||
+        if (EXEMPT(gone_with_corrupt_log, m->is_disk_corrupt) || m->is_excluded ||
+            m->process->id > q->last_process_id || !find_cursor_index(s, p, &cursor) ||
             shard_log_start(s, m->process->server->wal).v > cursor.v)
             continue;
         sets.reach_cursor |= 1u << i;
@@ -71,13 +72,20 @@ static uint32_t member_machines(const struct world *w, const struct feed_request
     return listed;
 }
 
-static bool has_older_epoch(const struct world *w, const struct feed_request_state *q)
+/* Returns whether a leader and its server's metadata both lack the epoch of the cursor. */
+static bool has_uninformed_leader(const struct world *w, const struct feed_request_state *q)
 {
     if (q->position->kind != FEED_IN_LOG) return false;
+    const uint32_t epoch = term_epoch(q->position->entry->term);
+
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct shard *s = machine_find_replica(&w->machines[i], q->group);
-        if (s != NULL && term_epoch(shard_term(s)) < term_epoch(q->position->entry->term))
-            return true;
+        if (s == NULL || shard_raft_status(s).role != RAFT_LEADER ||
+            term_epoch(shard_term(s)) >= epoch)
+            continue;
+        const struct meta_shard *record = meta_shard(&w->machines[i].process->server->meta,
+                                                     q->group);
+        if (record != NULL && record->epoch < epoch) return true;
     }
     return false;
 }
@@ -102,7 +110,7 @@ struct feed_request_state feed_request_capture_state(const struct machine *machi
     const struct replica_sets sets = classify_replicas(w, &q);
     q.replicas = sets.replicas;
     q.sources = sets.sources & member_machines(w, &q);
-    q.has_older_epoch = has_older_epoch(w, &q);
+    q.has_uninformed_leader = has_uninformed_leader(w, &q);
     return q;
 }
 
@@ -137,7 +145,8 @@ static bool may_have_expired_cursor(const struct world *w, const struct feed_req
         return reshard_has_replaced_shard(w, q->group);
     const struct replica_sets now = classify_replicas(w, q);
     if ((q->replicas | now.replicas) == now.reach_cursor) return false;
-    return (q->sources & now.sources & member_machines(w, q)) == 0 || may_have_timed_out(w, q);
+    return (q->sources & now.sources & member_machines(w, q)) == 0 ||
+           EXEMPT(gone_after_timeout, may_have_timed_out(w, q));
 }
 
 static bool may_have_lost_cursor(const struct world *w, const struct feed_request_state *q)
@@ -146,15 +155,17 @@ static bool may_have_lost_cursor(const struct world *w, const struct feed_reques
 
     /* After a resharding, a forced failover may discard the entry at which the new shard's stream
      * starts. */
-    if (p->kind == FEED_AT_SUCCESSOR) return checks_newest_epoch(w, q->group) > 0;
+    if (p->kind == FEED_AT_SUCCESSOR)
+        return EXEMPT(lost_at_new_shard, checks_newest_epoch(w, q->group) > 0);
     return p->kind == FEED_IN_LOG && feed_log_is_replaced(w, q->group, p->entry);
 }
 
 static bool is_temporary_error(const struct world *w, struct bytes error)
 {
     if (bytes_start_with(error, "-CORRUPT"))
-        return flipped_byte_is_planned(w->plan) || (w->plan->workload == &workload_flipped_bytes &&
-                                                    w->report.marks[MARK_bit_flips] > 0);
+        return EXEMPT(corrupt_reply, flipped_byte_was_injected(w)) ||
+               (w->plan->workload == &workload_flipped_bytes &&
+                w->report.marks[MARK_bit_flips] > 0);
     return bytes_start_with(error, "-NOLEADER") || bytes_start_with(error, "-TRYAGAIN") ||
            bytes_start_with(error, "-FULL") || bytes_start_with(error, "-LOADING");
 }
@@ -165,20 +176,24 @@ bool feed_check_error(struct world *w, const struct feed_request_state *q, struc
 
     if (bytes_start_with(error, "-GONE")) {
         /* The checker does not follow the old cluster after `sennit recover`. */
-        has_cause = q->machine->is_excluded || may_have_expired_cursor(w, q);
+        has_cause = EXEMPT(feed_of_old_cluster, q->machine->is_excluded) ||
+                    may_have_expired_cursor(w, q);
         w->report.marks[MARK_feed_gone]++;
     } else if (bytes_start_with(error, "-LOST")) {
         has_cause = may_have_lost_cursor(w, q);
         w->report.marks[MARK_feed_lost]++;
     } else if (bytes_start_with(error, "-NOKEYSPACE")) {
-        has_cause = q->is_foreign || q->machine->is_excluded || is_dropped(w, q->group);
+        has_cause = q->is_foreign || EXEMPT(feed_of_old_cluster, q->machine->is_excluded) ||
+                    is_dropped(w, q->group);
     } else if (bytes_start_with(error, "-FUTURE")) {
         /* A leader of an older epoch may continue after FAILOVER FORCE, until it has reconnected. */
         enum { RECONNECT_MS_MAX = 5000 };
         const bool may_be_cut_off = !w->is_quiet_period ||
                                     w->time.now_ns <
                                         w->quiet_since_ns + RECONNECT_MS_MAX * NS_PER_MS;
-        has_cause = may_be_cut_off && (q->has_older_epoch || has_older_epoch(w, q));
+        has_cause = EXEMPT(future_from_replaced_leader,
+                           may_be_cut_off &&
+                               (q->has_uninformed_leader || has_uninformed_leader(w, q)));
         is_final = false;
     } else {
         has_cause = is_temporary_error(w, error);

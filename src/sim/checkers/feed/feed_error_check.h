@@ -19,8 +19,8 @@ struct feed_request_state {
     uint64_t last_process_id; /* Processes with a higher id started after the request was sent. */
     bool is_foreign;          /* `sennit recover` has made the stream's name invalid. */
     uint32_t replicas;
-    uint32_t sources;     /* Machines from whose replicas the queried server could fetch entries. */
-    bool has_older_epoch; /* A replica has not reached the epoch of the cursor. */
+    uint32_t sources; /* Machines from whose replicas the queried server could fetch entries. */
+    bool has_uninformed_leader; /* A leader's server does not know the cursor's epoch. */
 };
 
 /* Records the state at the time of an XREAD of `stream` after `position`. */

@@ -7,7 +7,9 @@
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/multi/site_feed_cursor.h"
+#include "sim/checkers/raft/checks.h"
 #include "sim/checkers/reshard_check.h"
+#include "sim/exemption.h"
 #include "sim/faults/flipped_byte.h"
 #include "sim/workloads/feed/json_reader.h"
 #include "sim/workloads/workload.h"
@@ -204,10 +206,10 @@ static bool may_have_corrupt_records(const struct world *w)
 {
     const struct workload *workload = w->plan->workload;
 
-    return flipped_byte_is_planned(w->plan) ||
-           (w->report.marks[MARK_bit_flips] > 0 &&
-            (workload == &workload_flipped_bytes || workload == &workload_corruption ||
-             workload == &workload_sole_copy));
+    return EXEMPT(multi_feed_after_corruption,
+                  w->report.marks[MARK_bit_flips] > 0 &&
+                      (flipped_byte_is_planned(w->plan) || workload == &workload_flipped_bytes ||
+                       workload == &workload_corruption || workload == &workload_sole_copy));
 }
 
 void multi_feed_check_record_state(void *world, struct shard *site,
@@ -260,7 +262,8 @@ static bool is_key_equal(struct world *w, const struct multi_feed_copy *copy,
     const struct feed_key *a = find_visible_key(&copy->map, hash, state->at),
                           *b = find_visible_key(&state->map, hash, state->at);
 
-    if (reread_at_ms != 0 && reread_at_ms < state->at.ms) return true;
+    if (EXEMPT(key_after_reread_time, reread_at_ms != 0 && reread_at_ms < state->at.ms))
+        return true;
     if (a == NULL || b == NULL) return a == b;
     return a->type == b->type && a->expire_at_ms == b->expire_at_ms &&
            a->content_hash == b->content_hash;
@@ -299,6 +302,7 @@ void multi_feed_check_current(struct world *w, const struct multi_feed_copy *cop
 {
     const struct multi_feed_check *c = get_or_create_checker(w);
 
+    if (may_have_corrupt_records(w)) return;
     for (uint64_t age = 1; age <= STATES_MAX && age <= c->n_states; age++) {
         const struct site_state *state = &c->states[(c->n_states - age) % STATES_MAX];
         if (state->id_hash != hash64(id)) continue;
@@ -328,7 +332,10 @@ static bool may_have_lost_site(const struct world *w)
     if (w->plan->workload == &workload_leaderless_mirror) return true;
     for (uint32_t i = 0; i < w->schedule.n; i++) {
         const enum fault_kind kind = w->schedule.faults[i].kind;
-        if (!w->schedule.is_omitted[i] &&
+        const bool has_begun = w->faults_began_ns != 0 && !w->schedule.is_omitted[i] &&
+                               w->faults_began_ns + w->schedule.faults[i].start_ns <=
+                                   w->time.now_ns;
+        if (has_begun &&
             (kind == FAULT_LOST_DISK || kind == FAULT_RESTORED_DISK || kind == FAULT_EMPTY_DISK ||
              kind == FAULT_MEMBERSHIP || kind == FAULT_ISOLATE_AND_REMOVE ||
              kind == FAULT_SET_REPLICAS || kind == FAULT_DISASTER))
@@ -336,7 +343,7 @@ static bool may_have_lost_site(const struct world *w)
     }
     for (uint32_t i = 0; i < w->plan->machines; i++)
         if (w->machines[i].is_disk_corrupt) return true;
-    return flipped_byte_is_planned(w->plan) || has_removed_server(w);
+    return flipped_byte_was_injected(w) || has_removed_server(w);
 }
 
 /* Under DURABILITY memory, a power cut can remove log entries that a checkpoint includes. A server
@@ -346,12 +353,11 @@ static bool may_have_short_logs(struct world *w)
     const struct meta *meta = reshard_newest_meta(w);
 
     if ((w->plan->traits & PLAN_LONG_LOGS) == 0 || meta == NULL) return true;
-    for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
-        if (w->plan->faults[i].kind == FAULT_DISK_FULL) return true;
+    if (EXEMPT(gone_after_full_disk, checks_loss_times(w)->full_wal_ns != 0)) return true;
     for (uint32_t i = 0; i < meta->n_keyspaces; i++) {
         const struct policy *p = &meta->keyspaces[i]->policy;
         if (p->mode == MODE_MULTI && p->durability == DURABILITY_MEMORY)
-            return w->report.marks[MARK_power_cuts] > 0;
+            return EXEMPT(gone_after_power_cut, w->report.marks[MARK_power_cuts] > 0);
     }
     return false;
 }
@@ -362,7 +368,8 @@ bool multi_feed_check_error(struct world *w, struct bytes reply)
     const bool is_lost = bytes_start_with(reply, "-LOST") || bytes_start_with(reply, "-FUTURE");
 
     if (bytes_start_with(reply, "-ERR") ||
-        ((is_lost || (is_cursor_expired && !may_have_short_logs(w))) && !may_have_lost_site(w)))
+        ((is_lost || (is_cursor_expired && !may_have_short_logs(w))) &&
+         !EXEMPT(multi_feed_after_lost_site, may_have_lost_site(w))))
         world_fail(w, "no fault explains a reply of the MODE multi feed (FM2): %.*s",
                    (int)reply.len, reply.at);
     w->report.marks[MARK_multi_feed_gaps] += is_cursor_expired || is_lost;

@@ -3,6 +3,7 @@
 #include "sim/checkers/multi/oracle.h"
 
 #include "crdt/array_insert.h"
+#include "sim/exemption.h"
 
 static const uint32_t NO_PART = UINT32_MAX;
 
@@ -365,7 +366,8 @@ bool oracle_has_dropped_live_row(const struct oracle *o, int64_t from_ms)
     seen.n[w->writer] = (uint16_t)w->first_seq;
     const struct key_query after = make_key_query(o, add->change.key, &seen, 0);
     if (add->part != o->n_changes - 1) return false;
-    if (write_retained_rows(add->change.write, retained, &ttl_source) == CELL_RETAINED_MAX)
+    if (EXEMPT(too_many_counter_rows,
+               write_retained_rows(add->change.write, retained, &ttl_source) == CELL_RETAINED_MAX))
         return false;
     const uint32_t n = collect_effective_changes(&before, all);
     for (uint32_t i = 0; i < n; i++)

@@ -21,6 +21,7 @@
 #include "crdt/array_insert.h"
 #include "data/collection/collection.h"
 #include "sim/checkers/multi/sites_state.h"
+#include "sim/exemption.h"
 
 struct element_write {
     uint32_t entry;
@@ -498,7 +499,8 @@ void sites_check_counter_resets(struct sites *s, uint32_t machine, uint32_t key)
         /* A missing counter reset is allowed if the replica that made the removal has lost data or
          * is leaving. It may have been the only replica that knew the amount to reset. */
         const struct site_log *log = &s->logs[s->entries[removal->entry].machine];
-        if (!log->has_lost_entries && !log->is_being_removed && !log->was_disk_restored)
+        if (!EXEMPT(reset_lost_with_site,
+                    log->has_lost_entries || log->is_being_removed || log->was_disk_restored))
             world_fail(s->world, "at s%" PRIu32 " a counter of %s is never reset (Y16)",
                        machine + 1, q.key->name);
     }

@@ -16,6 +16,7 @@
 #include "crdt/array_insert.h"
 #include "data/string/hll.h"
 #include "sim/checkers/multi/sites_state.h"
+#include "sim/exemption.h"
 
 struct merge_write {
     uint32_t entry;
@@ -130,7 +131,7 @@ bool sites_check_merged_key(struct sites *s, uint32_t machine, struct shard *sha
     struct parsed_reply got;
 
     if (!compute_merged_value(s, k, &s->logs[machine].seen)) return false;
-    if (!k->may_lose_writes && read_merged_key(s, shard, k, &got) &&
+    if (!EXEMPT(merges_below_level_4, k->may_lose_writes) && read_merged_key(s, shard, k, &got) &&
         !bytes_equal(got.parts[0].text, buf_bytes(&s->expected)))
         sites_fail_wrong_reply(s, machine, k->name, "a read of", &got);
     return true;

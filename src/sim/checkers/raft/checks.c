@@ -5,13 +5,16 @@
 
 #include <inttypes.h>
 
+#include "context/context.h"
 #include "sim/checkers/feed/feed_log.h"
 #include "sim/checkers/multi/sites.h"
 #include "sim/checkers/paxos_members.h"
 #include "sim/checkers/raft/checks_state.h"
 #include "sim/checkers/recycled_wal.h"
 #include "sim/checkers/reshard_check.h"
+#include "sim/exemption.h"
 #include "store/corruption.h"
+#include "wal/wal_state.h"
 
 enum { VERIFY_INTERVAL_ITERATIONS = 16 };
 
@@ -82,11 +85,19 @@ void checks_on_log_line(struct world *w, uint32_t machine, const char *text)
     /* Fail the run if a differential snapshot fails verification. The server falls back to a full
      * snapshot, so no other check would notice. A machine with an injected corrupt byte is exempt,
      * because the snapshot may reuse the corrupt record. */
-    if (strstr(text, "failed verification") != NULL && !w->machines[machine].has_flipped_byte)
+    if (strstr(text, "failed verification") != NULL &&
+        !EXEMPT(snapshot_reuses_corrupt_record, w->machines[machine].has_flipped_byte))
         world_fail(w, "s%u: a differential snapshot failed verification (CU1)", machine + 1);
     if (strstr(text, "not written whole") != NULL) w->report.marks[MARK_torn_tails]++;
-    if (strstr(text, "they are not in rollback/") != NULL)
+    if (strstr(text, "they are not in rollback/") != NULL) {
         w->report.marks[MARK_incomplete_rollbacks]++;
+        w->checks->loss_times.unsaved_discard_ns = w->time.now_ns;
+    }
+}
+
+const struct loss_times *checks_loss_times(const struct world *w)
+{
+    return &w->checks->loss_times;
 }
 
 /* ---- K8: every server supports the cluster's feature level ---- */
@@ -102,7 +113,8 @@ static void check_feature_level(struct world *w, uint32_t machine)
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
         if (!m->was_started || m->feature_level >= level) continue;
-        if (w->time.now_ns < m->downgrade_grace_until_ns) continue;
+        if (EXEMPT(level_raised_during_downgrade, w->time.now_ns < m->downgrade_grace_until_ns))
+            continue;
         world_fail(
             w, "the feature level is %" PRIu32 ", but s%" PRIu32 " supports only %" PRIu32 " (K8)",
             level, i + 1, m->feature_level);
@@ -189,7 +201,8 @@ static void check_store_totals(struct world *w, const struct machine *m, struct 
     const uint64_t n_corruptions = (uint64_t)w->report.marks[MARK_bit_flips] +
                                    w->report.marks[MARK_hidden_records];
 
-    if (n_corruptions == 0 && store_correction_count(shard_store(s)) > 0)
+    if (store_correction_count(shard_store(s)) > 0 &&
+        !EXEMPT(totals_after_corruption, n_corruptions > 0))
         world_fail(w, "group %" PRIu32 ": the totals of %s did not match its records (K17)",
                    shard_group(s).v, m->name);
 }
@@ -201,6 +214,8 @@ void checks_after_iteration(struct world *w, uint32_t machine)
 
     /* Skip large-cluster (scale) plans, which scale/census.h checks instead. */
     if (plan_is_scale(w->plan)) return;
+    const struct wal *wal = m->process->server->wal;
+    if (wal != NULL && wal_is_short_of_space(wal)) c->loss_times.full_wal_ns = w->time.now_ns;
     recycled_wal_check(w, machine);
     reshard_check_after_iteration(w, m);
     for (uint32_t i = 0;;) {

@@ -45,6 +45,16 @@
 
 #include "sim/world/world.h"
 
+/* The last times of the events that explain a lost write or a lost log entry, or 0. */
+struct loss_times {
+    /* A data shard got a new leader, or a replaced leader was still leading. No write that was sent
+     * later can be lost in a failover. */
+    uint64_t leader_change_ns;
+    uint64_t epoch_change_ns;    /* The same, for leaders of different epochs. */
+    uint64_t unsaved_discard_ns; /* A server could not save discarded writes in rollback/. */
+    uint64_t full_wal_ns; /* A write-ahead log was short of space, and so kept no old entries. */
+};
+
 struct checks *checks_new(struct world *w);
 /* Checks the replication invariants on the machine's replicas, such as one leader per
  * term and unchanging committed entries (K1 to K4 and K7 to K20 at the top of this file).
@@ -77,6 +87,7 @@ bool checks_all_groups_have_leaders(struct world *w);
 /* Returns the newest epoch in which the group has had a leader. FAILOVER FORCE and
  * `sennit recover` each begin a new epoch. */
 uint32_t checks_newest_epoch(const struct world *w, struct group_id group);
+const struct loss_times *checks_loss_times(const struct world *w);
 /* Checks that replicas with the same applied index hold the same state (invariant K5 in
  * the file header), by comparing hashes of their stores. */
 void checks_compare_store_digests(struct world *w);

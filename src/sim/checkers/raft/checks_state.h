@@ -54,7 +54,8 @@ struct group_check {
     struct group_id group;
     /* The group did not survive `sennit recover`. The new cluster may reuse its id. */
     bool is_lost;
-    struct hmap leaders;                 /* Maps each term to the leader's machine index + 1. */
+    struct hmap leaders; /* Maps each term to the leader's machine index + 1. */
+    struct term newest_leader_term;
     struct epoch_log epochs[EPOCHS_MAX]; /* The epochs that had a leader, oldest first. */
     uint32_t n_epochs;
     /* A ring buffer of the times at which the commit index recently advanced. Only tests
@@ -114,6 +115,7 @@ struct checks {
     struct server_id server_ids[PLAN_MACHINES_MAX];
     uint64_t n_iterations[PLAN_MACHINES_MAX];
     struct buf discarded; /* The entries that rollback/ lists as discarded, for rollback_check.h. */
+    struct loss_times loss_times;
     uint32_t feature_level; /* The highest cluster feature level that any server has seen. */
     /* Each server's versions of the metadata and of the MODE paxos member list, at the
      * previous check of the rule M2 (paxos_members.h). */

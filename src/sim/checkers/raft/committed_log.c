@@ -8,6 +8,7 @@
 #include "shard/reshard/reshard.h"
 #include "sim/checkers/raft/checks_state.h"
 #include "sim/checkers/reshard_check.h"
+#include "sim/exemption.h"
 #include "sim/workloads/commands/cross_shard.h"
 #include "sim/workloads/commands/sessions.h"
 
@@ -227,6 +228,17 @@ static void check_leader_completeness(struct world *w, uint32_t machine, struct 
                    g->group.v, machine + 1, info->term.v, index, info->last.v);
 }
 
+static void record_leader_change(struct world *w, struct group_check *g, struct term term)
+{
+    struct loss_times *times = &w->checks->loss_times;
+
+    if (g->group.v == META_GROUP || term.v == g->newest_leader_term.v) return;
+    times->leader_change_ns = w->time.now_ns;
+    if (term_epoch(term) != term_epoch(g->newest_leader_term))
+        times->epoch_change_ns = w->time.now_ns;
+    if (term.v > g->newest_leader_term.v) g->newest_leader_term = term;
+}
+
 void committed_log_check_leader(struct world *w, uint32_t machine, struct group_check *g,
                                 struct replica_check *r, const struct raft *raft,
                                 const struct raft_info *info)
@@ -238,6 +250,7 @@ void committed_log_check_leader(struct world *w, uint32_t machine, struct group_
     else if ((uintptr_t)found != machine + 1)
         world_fail(w, "group %" PRIu32 ": s%u and s%u both lead term %" PRIu64 " (K1)", g->group.v,
                    machine + 1, (unsigned)(uintptr_t)found, info->term.v);
+    record_leader_change(w, g, info->term);
     if (r->last_leader_term.v == info->term.v) return;
     r->last_leader_term = info->term;
     init_epoch_log(w, machine, g, raft, info);
@@ -320,7 +333,8 @@ void committed_log_check_leases(struct world *w, uint32_t machine, struct group_
         if (past == NULL || past->epoch >= epoch) continue;
         past->may_keep_leading = past->may_keep_leading ||
                                  can_keep_leading(w, g->group, n_reported, &old);
-        if (past->may_keep_leading || !raft_lease_valid(shard_raft(s), machine_monotonic_time(m)))
+        if (EXEMPT(lease_after_lossy_failover, past->may_keep_leading) ||
+            !raft_lease_valid(shard_raft(s), machine_monotonic_time(m)))
             continue;
         world_fail(w,
                    "group %" PRIu32 ": s%u leads epoch %" PRIu32

@@ -9,6 +9,7 @@
 #include "meta/former_shard.h"
 #include "shard/multi/site_recovery.h"
 #include "sim/checkers/raft/checks_state.h"
+#include "sim/exemption.h"
 #include "sim/workloads/basic_clients.h"
 #include "sim/workloads/workload.h"
 
@@ -142,7 +143,7 @@ static bool has_group_converged(struct world *w, struct group_id group, struct b
     const bool has_one_voter = is_under_test(w, leader, group) && test_keyspace_has_one_voter(w);
     const uint32_t voters_min = n_servers < 3 || has_one_voter ? 1 : 3;
     const bool varies = may_change_replica_count(w->plan) && group.v != 0 && w->faults_began_ns > 0;
-    if (!varies && info.config.n_voters < voters_min)
+    if (!EXEMPT(changed_voter_count, varies) && info.config.n_voters < voters_min)
         return not_converged(why, "group %u has %u voters", group.v, info.config.n_voters);
     if (group.v == 0 && info.config.n_voters + info.config.n_learners < n_servers)
         return not_converged(why, "some server has no replica of the meta shard");

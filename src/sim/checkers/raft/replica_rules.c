@@ -6,6 +6,7 @@
 #include "context/context.h"
 #include "shard/shard_state.h"
 #include "sim/checkers/raft/checks_state.h"
+#include "sim/exemption.h"
 #include "wal/wal_state.h"
 
 /* ---- K7: an idle replica has a leader ---- */
@@ -105,8 +106,9 @@ void replica_check_lag(struct world *w, uint32_t machine, const struct group_che
     /* A learner, or one of more than three voters, can be partitioned together with a deposed
      * leader. That leader confirms the replica's state for up to an election timeout. */
     const struct raft_info info = shard_raft_status(s);
-    const bool may_follow_deposed = info.config.n_voters > 3 ||
-                                    !raft_members_has_voter(&info.config, s->config.self);
+    const bool may_follow_deposed = EXEMPT(
+        lag_behind_deposed_leader,
+        info.config.n_voters > 3 || !raft_members_has_voter(&info.config, s->config.self));
     const uint64_t extra_ns = may_follow_deposed
                                   ? s->config.raft.election_ns + 4 * distance_rtt_ns(w)
                                   : 0;
@@ -157,7 +159,9 @@ static void check_snapshot_is_needed(struct world *w, uint32_t machine, const st
     /* The WAL is as long as configured, but the entries of other groups have filled it. */
     const struct log_index first = wal_first_index(wal, g->group); /* 0 if no entry is left. */
     const bool is_displaced = first.v == 0 || first.v > match.v + 1;
-    if (wal->segment_file_bytes >= keep_bytes && is_displaced && leader->base.v <= match.v) return;
+    if (EXEMPT(snapshot_after_displaced_log,
+               wal->segment_file_bytes >= keep_bytes && is_displaced && leader->base.v <= match.v))
+        return;
     if (match.v == 0 || !count_missing_bytes(g, leader, match, &bytes)) return;
     if (bytes >= keep_bytes / KEEP_BYTES_DIVISOR / w->checks->n_groups) return;
     world_fail(w,
@@ -184,7 +188,8 @@ void replica_check_snapshots(struct world *w, uint32_t machine, const struct gro
         if (to == NULL) continue;
         struct log_index *match = &r->follower_match[to->index];
         const bool is_healthy = peer.active && !peer.needs_repair;
-        if (is_healthy && peer.snapshotting && match->v >= r->maybe_lost_index.v)
+        if (is_healthy && peer.snapshotting &&
+            !EXEMPT(snapshot_after_lost_log, match->v < r->maybe_lost_index.v))
             check_snapshot_is_needed(w, machine, g, info, *match, to);
         *match = peer.match;
         if (!is_healthy || peer.snapshotting || peer.match.v < info->base.v) match->v = 0;
@@ -200,7 +205,8 @@ void replica_check_reads_after_restart(struct world *w, uint32_t machine, struct
                                                                                : info->durable;
     struct raft_entry e;
 
-    if (info->rebooted || r->epoch != term_epoch(info->term)) r->durable_applied.v = 0;
+    if (EXEMPT(older_reads_after_loss, info->rebooted || r->epoch != term_epoch(info->term)))
+        r->durable_applied.v = 0;
     if (info->applied.v < r->durable_applied.v && shard_has_reapplied_log(s))
         world_fail(w,
                    "group %" PRIu32 ": s%u would serve reads at index %" PRIu64 ", but had "
@@ -295,7 +301,7 @@ void replica_check_repair_lasts(struct world *w, uint32_t machine, struct replic
         return;
     }
     if (r->corruptions_repaired > 0 && r->corruptions_repaired == w->report.marks[MARK_bit_flips] &&
-        has_only_wal_corruption(w))
+        !EXEMPT(repeated_log_repair, !has_only_wal_corruption(w)))
         world_fail(w, "s%u, group %" PRIu32 ": needs a second repair for the same corruption (K20)",
                    machine + 1, shard_group(s).v);
 }

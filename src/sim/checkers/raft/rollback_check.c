@@ -6,6 +6,7 @@
 
 #include "controller/controller.h"
 #include "sim/checkers/raft/checks_state.h"
+#include "sim/exemption.h"
 
 struct discarded_entry {
     struct term term;
@@ -51,7 +52,8 @@ void rollback_check_none_committed(struct world *w)
         memcpy(&discarded, c->discarded.at + at, sizeof discarded);
         for (uint32_t i = 0; i < c->n_groups; i++) {
             const struct group_check *g = &c->groups[i];
-            if (g->group.v != discarded.group.v || g->is_lost || !is_committed(g, &discarded))
+            if (g->group.v != discarded.group.v || EXEMPT(rollback_of_lost_group, g->is_lost) ||
+                !is_committed(g, &discarded))
                 continue;
             world_fail(w,
                        "group %" PRIu32 ": s%" PRIu32 " lists entry %" PRIu64

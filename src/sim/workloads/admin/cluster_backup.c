@@ -9,6 +9,7 @@
 #include "route/reshard/cutover.h"
 #include "sim/checkers/backup_contents.h"
 #include "sim/checkers/reshard_check.h"
+#include "sim/exemption.h"
 #include "sim/faults/flipped_byte.h"
 #include "sim/workloads/commands/cross_shard.h"
 #include "sim/workloads/sim_conn.h"
@@ -152,7 +153,8 @@ static void handle_error_reply(struct backup_conn *c, struct bytes text)
     /* The plan `swarm` creates and drops keyspaces during a backup, so a shard may disappear.
      * `sennit backup` retries in that case. */
     is_expected = is_expected ||
-                  (w->plan->is_swarm && bytes_start_with(text, "ERR no such shard;"));
+                  (EXEMPT(backup_of_dropped_shard,
+                          w->plan->is_swarm && bytes_start_with(text, "ERR no such shard;")));
     for (uint32_t i = 0; i < sizeof allowed_errors / sizeof *allowed_errors; i++)
         is_expected = is_expected ||
                       (text.len > strlen(allowed_errors[i]) &&

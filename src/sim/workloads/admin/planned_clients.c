@@ -5,6 +5,7 @@
 #include <inttypes.h>
 
 #include "base/text.h"
+#include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 
 enum role {
@@ -246,7 +247,8 @@ static void on_reply(void *ctx, struct bytes reply)
     c->all->replied_ns = w->time.now_ns;
     if (!bytes_start_with(reply, expected->prefix)) {
         c->has_failed |= reply.at[0] == '-';
-        if (c->all->is_leaving[c->machine] && c->has_failed) return;
+        if (EXEMPT(errors_at_leaving_server, c->all->is_leaving[c->machine] && c->has_failed))
+            return;
         world_fail(w, "planned client %d of s%u received %.*s (%s)", (int)c->role, c->machine + 1,
                    (int)reply.len - 2, (const char *)reply.at, reply.at[0] == '-' ? "PL1" : "PL2");
     }
@@ -265,7 +267,7 @@ static void on_disconnect(void *ctx)
 {
     struct planned_client *c = ctx;
 
-    if (c->has_sent && !c->all->is_leaving[c->machine])
+    if (c->has_sent && !EXEMPT(errors_at_leaving_server, c->all->is_leaving[c->machine]))
         world_fail(c->all->world, "planned client %d of s%u lost its connection (PL1)",
                    (int)c->role, c->machine + 1);
     c->has_failed = c->all->is_leaving[c->machine];

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/text.h"
+#include "sim/exemption.h"
 #include "sim/workloads/sim_conn.h"
 
 enum {
@@ -111,7 +112,8 @@ static void on_write_acknowledged(const struct caching_client *writer)
 {
     const struct world *w = writer->all->world;
 
-    for (uint32_t i = 0; i < CLIENTS && (w->plan->traits & PLAN_LOSSY) == 0; i++) {
+    if (EXEMPT(stale_cache_in_lossy_plan, (w->plan->traits & PLAN_LOSSY) != 0)) return;
+    for (uint32_t i = 0; i < CLIENTS; i++) {
         struct cached_value *at = &writer->all->list[i].cache[writer->key];
         if (at->read_ns != 0 && at->read_ns < writer->conn.sent_ns && at->stale_ns == 0)
             at->stale_ns = w->time.now_ns;

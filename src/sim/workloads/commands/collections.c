@@ -6,7 +6,9 @@
 
 #include "base/text.h"
 #include "sim/checkers/collection_model.h"
+#include "sim/checkers/raft/checks.h"
 #include "sim/checkers/trees_audit.h"
+#include "sim/exemption.h"
 #include "sim/workloads/basic_clients.h"
 #include "sim/workloads/sim_conn.h"
 #include "sim/workloads/workload.h"
@@ -92,6 +94,7 @@ struct collection_client {
     /* The number of an acknowledged transaction that this connection's next read must
      * include, or 0. The string key TRAIL shows which transactions a read includes. */
     uint32_t must_see_txn;
+    uint64_t must_see_sent_ns; /* When that transaction was sent. */
     bool is_final_read;
     /* Number of keys that this client has read completely at the end of the run. */
     uint32_t n_final_keys_read;
@@ -293,8 +296,9 @@ static void replay_trail(struct collection_client *c, struct bytes trail)
     const struct collection_txn *txns = (const void *)c->all->txns.at;
 
     check_trail_length(c, trail.len);
-    if (trail.len < c->trail.len ||
-        !bytes_equal(buf_bytes(&c->trail), (struct bytes){trail.at, c->trail.len})) {
+    if (EXEMPT(own_write_after_flush,
+               trail.len < c->trail.len ||
+                   !bytes_equal(buf_bytes(&c->trail), (struct bytes){trail.at, c->trail.len}))) {
         c->model = (struct collection_model){0};
         c->trail.len = 0;
         /* The server's list of applied transactions does not start with the list that
@@ -316,6 +320,10 @@ static void replay_trail(struct collection_client *c, struct bytes trail)
         c->all->world->report.marks[MARK_scripts_failed] += d->ending == ENDING_ERROR;
         if (c->must_see_txn == number) c->must_see_txn = 0;
     }
+    const struct world *w = c->all->world;
+    if (EXEMPT(own_write_lost, (w->plan->traits & PLAN_LOSSY) != 0 &&
+                                   c->must_see_sent_ns <= checks_loss_times(w)->leader_change_ns))
+        c->must_see_txn = 0;
     if (c->must_see_txn != 0)
         world_fail(c->all->world,
                    "transaction %u was acknowledged, but its writes are missing (E4)",
@@ -383,8 +391,9 @@ static void check_txn_replies(struct collection_client *c, struct cursor in)
  * then not distinguish a later KEYSPACE FLUSH from a lost write. */
 static void require_read_your_write(struct collection_client *c)
 {
-    if (c->trail.len > 0 && !(c->all->world->plan->traits & PLAN_LOSSY))
-        c->must_see_txn = c->txn.number;
+    if (EXEMPT(own_write_after_flush, c->trail.len == 0)) return;
+    c->must_see_txn = c->txn.number;
+    c->must_see_sent_ns = c->conn.sent_ns;
 }
 
 static void on_reply(void *ctx, struct bytes reply)

@@ -18,8 +18,8 @@
  *   E3  After the faults have ended, all keys can be read. Eventually all short
  *       TTLs have expired and the pages of all deleted collections are freed.
  *   E4  After a write is acknowledged, the next read of the trail on the same
- *       connection lists that write, even if its script raised an error. Test
- *       plans that may lose writes are exempt. */
+ *       connection lists that write, even if its script raised an error. In a
+ *       plan that may lose writes, a later change of leader ends this rule. */
 #pragma once
 
 #include "sim/world/world.h"

@@ -7,6 +7,7 @@
  *       FCALL runs an older version, whatever fails afterwards. An older version
  *       whose LOAD has an unknown outcome is exempt: it may have been applied late. */
 #include "resp/reply.h"
+#include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 
 enum {
@@ -66,7 +67,8 @@ static void on_load_reply(struct workload_client *client, enum op_outcome outcom
     if (outcome == OUTCOME_FAILED && v->has_run)
         world_fail(w, "version %d has run, but its FUNCTION LOAD was rejected (F1)",
                    (int)all->newest);
-    if (outcome == OUTCOME_OK && workload_is_fault_free_since(w, client->conn.sent_ns)) {
+    if (outcome == OUTCOME_OK && !EXEMPT(function_load_during_fault,
+                                         !workload_is_fault_free_since(w, client->conn.sent_ns))) {
         all->guaranteed = all->newest;
         all->is_last_loaded = client->run->is_finishing;
     }

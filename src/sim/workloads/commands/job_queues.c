@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/text.h"
+#include "sim/exemption.h"
 #include "sim/workloads/sim_conn.h"
 #include "sim/workloads/workload.h"
 
@@ -305,7 +306,8 @@ static void on_pop_reply(struct queue_client *p, const struct parsed_reply *repl
     }
     if (!all->is_draining && is_early)
         world_fail(all->world, "worker %u timed out too early (Q3)", client_index(p));
-    if (all->is_draining && all->n_pushed > all->n_unknown_pops)
+    if (all->is_draining && all->n_pushed > 0 &&
+        !EXEMPT(job_lost_with_reply, all->n_pushed <= all->n_unknown_pops))
         world_fail(all->world, "%u jobs are lost, but only %u pops had an unknown outcome (Q2)",
                    all->n_pushed, all->n_unknown_pops);
     all->is_drained = all->is_draining;

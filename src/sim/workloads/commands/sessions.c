@@ -11,6 +11,7 @@
 #include "base/text.h"
 #include "data/error_code.h"
 #include "sim/checkers/reshard_check.h"
+#include "sim/exemption.h"
 #include "sim/faults/flipped_byte.h"
 #include "sim/workloads/reply.h"
 
@@ -441,7 +442,8 @@ static bool error_has_cause(const struct session_client *r, enum expected_kind k
     if (bytes_start_with(text, "FULL ")) return has_disk_fault(w);
     if (bytes_start_with(text, "LOST ")) return may_lose_writes(r);
     if (bytes_start_with(text, "TRYAGAIN ")) return plan_has_resharding(w->plan);
-    if (bytes_start_with(text, "CORRUPT ")) return flipped_byte_is_planned(w->plan);
+    if (bytes_start_with(text, "CORRUPT "))
+        return EXEMPT(corrupt_reply, flipped_byte_was_injected(w));
     return bytes_start_with(text, "NOLEADER ") || bytes_start_with(text, "NOQUORUM ") ||
            bytes_start_with(text, "STALE ") || bytes_start_with(text, "LOADING ");
 }

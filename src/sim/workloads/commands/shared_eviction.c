@@ -16,6 +16,7 @@
 #include "server/evict_memory.h"
 #include "shard/evict/admit.h"
 #include "sim/checkers/eviction_check.h"
+#include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 
 enum {
@@ -50,7 +51,8 @@ static void on_key_evicted(void *ctx, struct bytes key)
     const bool is_hot = bytes_start_with(key, "own:{b}hot");
 
     r->n_evicted += is_hot || bytes_start_with(key, "own:{a}cold");
-    if (is_hot && r->policy != EVICT_RANDOM && !r->has_new_term)
+    if (is_hot && r->policy != EVICT_RANDOM &&
+        !EXEMPT(shared_limit_after_election, r->has_new_term))
         world_fail(r->world, "%.*s is evicted, but another shard has colder keys (EV9)",
                    (int)key.len, (const char *)key.at);
 }
@@ -82,7 +84,8 @@ static void send_random_request(struct workload_client *client, struct shared_ev
 static void check_final_size(struct workload_run *run, struct shared_eviction_run *r)
 {
     if (!eviction_check_is_within_limit(r->check, r->limit_bytes)) return;
-    if (r->n_evicted > 2 * KEYS_PER_SET - KEYS_KEPT_MIN && !r->has_new_term)
+    if (r->n_evicted > 2 * KEYS_PER_SET - KEYS_KEPT_MIN &&
+        !EXEMPT(shared_limit_after_election, r->has_new_term))
         world_fail(r->world, "%u of %u keys are evicted, but %u fit (EV11)", r->n_evicted,
                    2 * KEYS_PER_SET, KEYS_PER_LIMIT);
     r->world->report.marks[MARK_evict_comparisons] += !r->has_new_term;
@@ -137,7 +140,8 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
 {
     struct shared_eviction_run *r = client->run->state;
 
-    if (r->phase >= PHASE_COLD && !r->has_new_term && bytes_start_with(reply, "-OOM"))
+    if (r->phase >= PHASE_COLD && !EXEMPT(shared_limit_after_election, r->has_new_term) &&
+        bytes_start_with(reply, "-OOM"))
         world_fail(r->world, "a write fails with OOM, but another shard can evict (EV10)");
     if (r->phase == PHASE_HOT) {
         /* An empty reply means that the connection has ended. */

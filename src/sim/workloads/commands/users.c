@@ -18,6 +18,7 @@
 #include "context/users.h"
 #include "base/hash.h"
 #include "meta/users.h"
+#include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 
 enum { ADMIN = 0, CHANGE_PAUSE_MS = 100 };
@@ -115,8 +116,9 @@ static void check_users_revision(struct workload_run *run, const struct machine 
                    (unsigned long long)history->revision_at_join);
     /* A server whose metadata is corrupt has no users, and accepts no clients. */
     if (!s->users->are_known && (s->users->enforced_index.v == 0 || m->has_flipped_byte)) return;
-    if (revision < history->revision && (m->is_disk_corrupt || history->is_unsaved) &&
-        !has_caught_up(s->users))
+    if (revision < history->revision &&
+        EXEMPT(users_lost_with_disk,
+               (m->is_disk_corrupt || history->is_unsaved) && !has_caught_up(s->users)))
         return;
     if (revision < history->revision)
         world_fail(run->world, "s%u went back from revision %llu of the users to %llu (A1)",
@@ -165,7 +167,8 @@ static void on_user_change_reply(struct workload_client *client, enum op_outcome
     if (outcome == OUTCOME_FAILED && v->was_used)
         world_fail(w, "version %u of the user was used, but its command was rejected (A4)",
                    all->newest);
-    if (outcome == OUTCOME_OK && workload_is_fault_free_since(w, client->conn.sent_ns)) {
+    if (outcome == OUTCOME_OK &&
+        !EXEMPT(user_change_during_fault, !workload_is_fault_free_since(w, client->conn.sent_ns))) {
         all->guaranteed = all->newest;
         all->is_last_version = all->is_newest_after_faults;
     }

@@ -8,6 +8,7 @@
 #include "base/minmax.h"
 #include "base/text.h"
 #include "resp/reply.h"
+#include "sim/exemption.h"
 #include "sim/workloads/feed/feed_reply.h"
 #include "sim/workloads/feed/json_reader.h"
 
@@ -216,7 +217,8 @@ static void on_error(struct cut_stream *s, struct bytes reply)
     world_log(s->reader->world, "     cut reader: %s: %.*s", s->name, (int)reply.len - 2,
               (const char *)reply.at);
     if (s->dropped_ms != 0 && s->snapshot_ms != INT64_MAX &&
-        bytes_start_with(reply, "-NOKEYSPACE") && has_only_failovers(s->reader->world))
+        bytes_start_with(reply, "-NOKEYSPACE") &&
+        !EXEMPT(log_dropped_during_fault, !has_only_failovers(s->reader->world)))
         world_fail(s->reader->world, "the DROP has deleted the log of %s (CT8)", s->name);
     if (s->dropped_ms != 0 && (is_gap || bytes_start_with(reply, "-NOKEYSPACE"))) {
         if (s->snapshot_ms == INT64_MAX) s->snapshot_ms = s->dropped_ms;

@@ -19,6 +19,9 @@
 #include "base/text.h"
 #include "context/context.h"
 #include "peer/peer_state.h"
+#include "sim/checkers/raft/checks.h"
+#include "sim/exemption.h"
+#include "sim/workloads/basic_clients_state.h"
 #include "sim/workloads/feed/cut_reader.h"
 #include "sim/workloads/workload.h"
 
@@ -44,6 +47,7 @@ struct cut_write {
     uint8_t tags;   /* A bit for each hash tag that the write uses. */
     uint8_t in_cut; /* A bit for each tag whose marker key is in the cut. */
     bool is_acknowledged;
+    uint64_t sent_ns;
     int64_t commit_ms; /* The commit time of the first part that was read, or 0. */
 };
 
@@ -140,7 +144,8 @@ static void on_effect(void *ctx, uint32_t shard, const struct effect *e, int64_t
 
     struct cut_write *x = &p->writes[c.number];
     const bool is_upgrade = p->reader.world->plan->initial_level < META_FEATURE_COMMIT_TIME;
-    if (x->commit_ms != 0 && x->commit_ms != commit_ms && !is_upgrade)
+    if (x->commit_ms != 0 && x->commit_ms != commit_ms &&
+        !EXEMPT(commit_times_during_upgrade, is_upgrade))
         world_fail(p->reader.world, "the parts of write %" PRId64 " differ by %" PRId64 " ms (CT6)",
                    c.number, commit_ms - x->commit_ms);
     x->commit_ms = commit_ms;
@@ -191,10 +196,18 @@ static void on_cut(void *ctx, int64_t time_ms)
     if (count_changes(p) < before) check_cut(p, time_ms);
 }
 
+/* Returns whether a forced failover that warned of lost writes has replaced the write's leader. */
+static bool may_be_discarded(const struct world *w, const struct cut_write *x)
+{
+    return w->clients->may_have_lost_writes && x->sent_ns <= checks_loss_times(w)->epoch_change_ns;
+}
+
 static bool has_all_acknowledged_writes(const struct cuts_state *p)
 {
-    for (uint32_t i = 0; i < p->n_writes; i++)
-        if (p->writes[i].is_acknowledged && p->writes[i].in_cut == 0) return false;
+    for (const struct cut_write *x = p->writes; x < p->writes + p->n_writes; x++)
+        if (x->is_acknowledged && x->in_cut == 0 &&
+            !EXEMPT(cut_without_discarded_write, may_be_discarded(p->reader.world, x)))
+            return false;
     return true;
 }
 
@@ -292,7 +305,7 @@ static void send_next_request(struct workload_client *client)
         if (client->run->world->faults_began_ns != 0 && p->n_writes < WRITES_MAX)
             send_marked_write(client, p);
     } else if (!workload_has_pending_requests(client->run) &&
-               (r->has_stopped || has_all_acknowledged_writes(p))) {
+               (EXEMPT(cut_reader_stopped, r->has_stopped) || has_all_acknowledged_writes(p))) {
         client->run->world->report.marks[MARK_final_cuts] += !r->has_stopped;
         r->has_stopped = p->is_unregistering = true;
         workload_send(client, "BACKUP UNREGISTER cuts");
@@ -317,10 +330,8 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     }
     client->is_waiting = reply.len > 0 && --p->replies_left[client->index] > 0;
     if (client->is_waiting || x == NULL) return;
-    /* The reader stops at a forced failover, but cannot notice one from before its start. */
-    const struct world *w = client->run->world;
-    const bool may_be_lost = (w->plan->traits & PLAN_LOSSY) != 0 && !w->is_quiet_period;
-    x->is_acknowledged = outcome == OUTCOME_OK && !may_be_lost;
+    x->is_acknowledged = outcome == OUTCOME_OK;
+    x->sent_ns = client->conn.sent_ns;
     p->pending[client->index] = NULL;
 }
 

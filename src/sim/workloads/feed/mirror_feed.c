@@ -22,6 +22,7 @@
 #include "resp/reply.h"
 #include "shard/shard_state.h"
 #include "sim/checkers/feed/feed_map.h"
+#include "sim/exemption.h"
 #include "sim/workloads/feed/feed_reply.h"
 #include "sim/workloads/workload.h"
 
@@ -137,7 +138,7 @@ static void inspect_shard(struct workload_run *run, const struct machine *m, enu
     struct shard *s = machine_find_replica(m, r->groups[side][shard]);
 
     if (s == NULL || !s->is_ready) return;
-    if (m->has_flipped_byte) {
+    if (EXEMPT(unreadable_store, m->has_flipped_byte)) {
         /* The store cannot be read, so any script that was sent may have run. */
         if (side == SOURCE) r->version_max[shard] = r->n_scripts[shard];
         return;

@@ -16,6 +16,7 @@
 
 #include "base/text.h"
 #include "context/context.h"
+#include "sim/exemption.h"
 #include "sim/workloads/feed/archiver.h"
 #include "sim/workloads/workload.h"
 
@@ -108,7 +109,9 @@ static void check_restored_write(struct world *w, const struct marked_write *x, 
                                  int64_t time_ms)
 {
     /* A failover under ACK async may lose some parts of a transaction. */
-    const uint8_t all = (w->plan->traits & PLAN_LOSSY) != 0 ? x->archived : x->tags;
+    const uint8_t all = EXEMPT(restore_without_lost_parts, (w->plan->traits & PLAN_LOSSY) != 0)
+                            ? x->archived
+                            : x->tags;
     const bool is_done = x->acknowledged_ms != 0;
     const char *error = NULL;
 
@@ -219,7 +222,7 @@ static void send_next_request(struct workload_client *client)
             send_marked_write(client, p);
     } else if (!workload_has_pending_requests(client->run)) {
         if (p->ended_ms == 0) p->ended_ms = p->latest_ms;
-        if (!a->has_stopped && a->horizon.to_ms <= p->ended_ms) return;
+        if (!EXEMPT(archiver_stopped, a->has_stopped) && a->horizon.to_ms <= p->ended_ms) return;
         a->has_stopped = client->run->is_done = true;
         check_all_restores(p);
     }

@@ -18,6 +18,7 @@
 #include "replication/multi/causal_state.h"
 #include "resp/reply.h"
 #include "shard/multi/site.h"
+#include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/machine.h"
 
@@ -109,8 +110,9 @@ static void check_server_budget(struct world *w, struct backlog_state *all, cons
             w, "%s buffers %" PRIu64 " bytes, with %" PRIu32 " windows of %" PRIu64 " bytes (MB2)",
             m->name, b->buffered_bytes, b->n_links, b->window_bytes);
     all->had_stalled_sender |= has_stalled_sender(w, m);
-    if (has_distant_server_without_region(w)) all->allowed_duplicates[m->index] = b->n_duplicates;
-    if (b->n_duplicates > 0 && stall_may_change_source(w, all)) {
+    if (EXEMPT(duplicates_without_region, has_distant_server_without_region(w)))
+        all->allowed_duplicates[m->index] = b->n_duplicates;
+    if (b->n_duplicates > 0 && EXEMPT(duplicates_after_stall, stall_may_change_source(w, all))) {
         all->allowed_duplicates[m->index] = b->n_duplicates;
         all->allowed_drops[m->index] = b->n_dropped;
     }

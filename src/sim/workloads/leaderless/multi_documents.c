@@ -19,6 +19,7 @@
 #include "data/json/walk.h"
 #include "server/server.h"
 #include "shard/multi/conflict_log.h"
+#include "sim/exemption.h"
 #include "sim/workloads/reply.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/machine.h"
@@ -156,8 +157,8 @@ static void read_conflicts(struct workload_run *run, const struct machine *m)
             if (!shard_conflict_at(s, i, &conflict)) break;
             if (bytes_start_with(conflict.path, "$.pairs[") && conflict.winner.v != 0)
                 world_fail(run->world, "two inserts have written the same array element (JD3)");
-            if (conflict.path.len == 0 ||
-                (bytes_start_with(conflict.path, "$..") && !d->deletes_key))
+            if (conflict.path.len == 0 || (bytes_start_with(conflict.path, "$..") &&
+                                           !EXEMPT(document_deleted, d->deletes_key)))
                 continue;
             for (struct cursor in = cursor_of(conflict.other_values); next_number(&in, &index);)
                 d->is_reported[index] = true;
@@ -208,7 +209,9 @@ static const char *find_document_error(struct mem *mem, struct bytes text)
 static void on_result(struct workload_client *client, const struct parsed_reply *r)
 {
     struct documents *d = client->run->state;
-    bool is_correct = r->parts[3].n == 1 || !d->has_increments || d->deletes_key, is_done = true;
+    bool is_correct = r->parts[3].n == 1 || !d->has_increments ||
+                      EXEMPT(document_deleted, d->deletes_key),
+         is_done = true;
     uint32_t index;
 
     if (!is_correct) world_log(client->run->world, "the document lacks increments");

@@ -7,14 +7,16 @@
  *   ME2  No write fails with OOM, not even at a partitioned replica.
  *   ME3  All replicas finally have every acknowledged pin.
  *   ME4  Without faults, only one server evicts, and the replicas end close below the limit.
- *        Others may take over if slow checkpoints have made a server stop accepting entries, or if
- *        the writes to several shards wait for their allowances from a distant server.
- *   ME5  Writes wait for eviction for at most WAIT_MS_MAX and four round trips. */
+ *        tests/exemptions.def lists the cases in which another server may take over.
+ *   ME5  Writes wait for eviction for at most WAIT_MS_MAX and four round trips.
+ *   ME6  After the faults, the replicas have the same writes within CATCH_UP_MS_MAX and four round
+ *        trips. */
 #include "context/context.h"
 #include "shard/evict/evict.h"
 #include "shard/keyspace_error.h"
 #include "shard/multi/site.h"
 #include "shard/shard_state.h"
+#include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 #include "store/data_size.h"
 #include "store/scan.h"
@@ -29,6 +31,11 @@ enum {
     RECOUNT_INTERVAL_ITERATIONS = 32,
     SETTLE_MS = 4000,
     WAIT_MS_MAX = 4000,
+    COMMIT_MS_MAX = 200, /* An eviction is counted only when it is committed. */
+    CATCH_UP_MS_MAX = 12000,
+    /* A takeover needs a wait of 600 ms (shard/evict/evictor.h), whose end may fall between two
+ * inspections. */
+    TAKEOVER_MS_MIN = 400,
 };
 
 enum phase { PHASE_FAULTS, PHASE_SETTLE, PHASE_WRITE, PHASE_CHECK };
@@ -50,7 +57,10 @@ struct cache_run {
     struct cache_server {
         uint32_t n_iterations;
         uint64_t bytes, evicted, evicted_before;
-        bool was_throttled; /* The write throttle has stopped replication since PHASE_SETTLE. */
+        bool is_in_sync;      /* Its replicas have the same writes as all others. */
+        bool was_throttled;   /* The write throttle has stopped replication since PHASE_SETTLE. */
+        bool has_waited_long; /* Writes have waited for TAKEOVER_MS_MIN since PHASE_SETTLE. */
+        uint64_t old_takeover_until_ns; /* The end of a takeover that the faults have caused. */
     } servers[PLAN_MACHINES_MAX];
 };
 
@@ -99,55 +109,97 @@ static void check_size(struct world *w, const struct machine *m, struct shard *s
     (void)store_scan(shard_store(s), &scan);
     w->report.marks[MARK_size_recounts]++;
     if (size.bytes > t.key_bytes + t.page_bytes ||
-        size.bytes < t.key_bytes + (t.has_deleted_collection ? 0 : t.page_bytes))
+        size.bytes <
+            t.key_bytes +
+                (EXEMPT(pages_of_deleted_collection, t.has_deleted_collection) ? 0 : t.page_bytes))
         world_fail(w, "%s has the size %u, but %u bytes of keys and %u of pages (ME1)", m->name,
                    (unsigned)size.bytes, (unsigned)t.key_bytes, (unsigned)t.page_bytes);
 }
 
-static void check_wait(struct world *w, const struct machine *m, const struct shard *s)
+/* Returns for how long writes have been waiting for eviction. */
+static uint64_t check_wait(struct world *w, const struct machine *m, const struct shard *s)
 {
-    if (s->evict.state == NULL || s->evict.state->writes_wait_since.ns == 0) return;
+    if (s->evict.state == NULL || s->evict.state->writes_wait_since.ns == 0) return 0;
     const uint64_t waited_ns = s->now.ns - s->evict.state->writes_wait_since.ns;
 
     if (waited_ns > WAIT_MS_MAX * NS_PER_MS + 4 * distance_rtt_ns(w))
         world_fail(w, "writes at %s have waited %u ms for eviction (ME5)", m->name,
                    (unsigned)(waited_ns / NS_PER_MS));
+    return waited_ns;
+}
+
+static bool is_in_sync(const struct shard *s)
+{
+    struct causal_peer_status peer;
+
+    if (!s->is_ready) return false;
+    for (uint32_t i = 0; causal_get_peer_status(s->site->causal, i, s->now, &peer); i++)
+        if (!peer.is_connected || peer.n_to_send > 0 || peer.n_to_receive > 0) return false;
+    return true;
+}
+
+/* Excludes from ME4 the evictions that belong to the faults. */
+static void skip_old_evictions(const struct cache_run *r, struct cache_server *server,
+                               bool has_taken_over, uint64_t now_ns)
+{
+    const bool is_early = r->phase == PHASE_WRITE && r->final_keys_end - r->n_keys > FINAL_KEYS / 2;
+
+    if (r->phase > PHASE_SETTLE &&
+        !EXEMPT(takeover_after_faults, is_early && now_ns < server->old_takeover_until_ns))
+        return;
+    server->evicted_before = server->evicted;
+    if (has_taken_over)
+        server->old_takeover_until_ns = UINT64_MAX;
+    else if (server->old_takeover_until_ns == UINT64_MAX)
+        server->old_takeover_until_ns = now_ns + COMMIT_MS_MAX * NS_PER_MS;
 }
 
 static void inspect_server(struct workload_run *run, const struct machine *m)
 {
-    struct cache_server *server = &((struct cache_run *)run->state)->servers[m->index];
+    struct cache_run *r = run->state;
+    struct cache_server *server = &r->servers[m->index];
     const struct meta *meta = &m->process->server->meta;
     const struct meta_keyspace *k = meta_keyspace_by_name(meta, BYTES_OF("m"));
     const bool recounts = ++server->n_iterations % RECOUNT_INTERVAL_ITERATIONS == 0;
+    bool has_taken_over = false;
     struct shard *s;
 
     server->bytes = 0;
+    server->is_in_sync = true;
     for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;) {
         if (k == NULL || keyspace_of_group(meta, shard_group(s)) != k) continue;
         if (recounts) check_size(run->world, m, s);
-        check_wait(run->world, m, s);
+        const uint64_t waited_ns = check_wait(run->world, m, s);
+        server->has_waited_long |= r->phase > PHASE_SETTLE &&
+                                   waited_ns >= TAKEOVER_MS_MIN * NS_PER_MS;
+        has_taken_over |= s->evict.state != NULL && s->evict.state->evictor.has_taken_over;
         server->bytes += shard_data_size(s).bytes;
-        server->was_throttled |= ((struct cache_run *)run->state)->phase > PHASE_SETTLE &&
-                                 !site_budget_has_space(s);
+        server->is_in_sync &= is_in_sync(s);
+        server->was_throttled |= r->phase > PHASE_SETTLE && !site_budget_has_space(s);
         server->evicted = s->config.counts->evicted;
     }
+    skip_old_evictions(r, server, has_taken_over, run->world->time.now_ns);
 }
 
 static void check_final_state(struct world *w, const struct cache_run *r)
 {
-    uint32_t n_evictors = 0;
-    bool may_take_over = shard_count(w) > 1 && distance_rtt_ns(w) > 0;
+    const bool has_distant_allowances = shard_count(w) > 1 && distance_rtt_ns(w) > 0;
+    uint32_t n_evictors = 0, n_takeovers = 0;
+    bool was_throttled = false;
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct cache_server *server = &r->servers[i];
-        n_evictors += server->evicted > server->evicted_before;
-        may_take_over |= server->was_throttled;
+        const bool has_evicted = server->evicted > server->evicted_before;
+        n_evictors += has_evicted;
+        n_takeovers += has_evicted && EXEMPT(takeover_for_distant_allowance,
+                                             has_distant_allowances && server->has_waited_long);
+        was_throttled |= server->was_throttled;
         w->report.marks[MARK_evictions] += server->evicted;
         if (server->bytes > LIMIT_BYTES || server->bytes < LIMIT_BYTES / 4 * 3)
             world_fail(w, "s%u ends with %u bytes (ME4)", i + 1, (unsigned)server->bytes);
     }
-    if (n_evictors == 0 || (n_evictors > 1 && !may_take_over))
+    if (n_evictors == 0 ||
+        (n_evictors > 1 + n_takeovers && !EXEMPT(takeover_from_throttled_server, was_throttled)))
         world_fail(w, "%u servers have evicted without faults (ME4)", n_evictors);
 }
 
@@ -192,8 +244,23 @@ static void send_random_request(struct workload_client *client, struct cache_run
         workload_send(client, is_hash(c->key) ? "HLEN m:%u" : "STRLEN m:%u", c->key);
 }
 
+static bool have_replicas_caught_up(struct world *w, const struct cache_run *r)
+{
+    const uint64_t deadline_ns = r->phase_ns + (CATCH_UP_MS_MAX - SETTLE_MS) * NS_PER_MS +
+                                 4 * distance_rtt_ns(w);
+
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        if (r->servers[i].is_in_sync) continue;
+        if (w->time.now_ns > deadline_ns)
+            world_fail(w, "s%u and another replica still have different writes (ME6)", i + 1);
+        return false;
+    }
+    return true;
+}
+
 static void advance_phase(struct workload_run *run, struct cache_run *r)
 {
+    if (r->phase == PHASE_SETTLE && !have_replicas_caught_up(run->world, r)) return;
     if (r->phase == PHASE_SETTLE)
         r->final_keys_end = r->n_keys + FINAL_KEYS;
     else
@@ -207,10 +274,6 @@ static void send_final_request(struct workload_client *client, struct cache_run 
 
     if (client->run->world->time.now_ns < r->phase_ns || c->is_finished) return;
     if (r->phase == PHASE_WRITE && r->n_keys < r->final_keys_end) {
-        /* A takeover outlasts the faults until the replica with the lowest id has evicted again. */
-        if (r->final_keys_end - r->n_keys == FINAL_KEYS / 2)
-            for (uint32_t i = 0; i < PLAN_MACHINES_MAX; i++)
-                r->servers[i].evicted_before = r->servers[i].evicted;
         send_new_key(client, r->n_keys++);
     } else if (r->phase != PHASE_CHECK) {
         if (!workload_has_pending_requests(client->run)) advance_phase(client->run, r);

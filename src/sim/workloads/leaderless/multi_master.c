@@ -5,6 +5,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "sim/exemption.h"
 #include "sim/faults/flipped_byte.h"
 #include "sim/workloads/basic_clients.h"
 #include "sim/workloads/sim_conn.h"
@@ -289,7 +290,8 @@ static enum site_op_outcome outcome_of_error(struct multi_client *c, struct byte
                                                      "CLOCKSKEW ", "EXECABORT "};
 
     if (bytes_start_with(text, "UNCERTAIN ")) return SITE_OP_UNKNOWN;
-    if (bytes_start_with(text, "CORRUPT ") && flipped_byte_is_planned(c->all->world->plan))
+    if (bytes_start_with(text, "CORRUPT ") &&
+        EXEMPT(corrupt_reply, flipped_byte_was_injected(c->all->world)))
         return SITE_OP_FAILED;
     if (bytes_start_with(text, "LOST ") &&
         (sites_session_has_lost_write(c->all->world, &c->session) ||

@@ -22,6 +22,7 @@
 #include "context/context.h"
 #include "resp/reply.h"
 #include "shard/multi/site.h"
+#include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 
 enum {
@@ -132,7 +133,8 @@ static bool has_reached_all_sites(struct world *w, struct relay_run *r,
         if (cores[i] == NULL ||
             version_vector_includes(causal_logged_vector(cores[i]), writer->dot))
             continue;
-        if (misses_write_of_failed_site(w, cores, from, i)) writer->blocked_ns[i] = w->time.now_ns;
+        if (EXEMPT(write_waits_for_failed_site, misses_write_of_failed_site(w, cores, from, i)))
+            writer->blocked_ns[i] = w->time.now_ns;
         const uint64_t since_ns = max_u64(
             max_u64(writer->written_ns, writer->blocked_ns[i]),
             max_u64(writer->not_working_ns, r->writers[i].not_working_ns));

@@ -9,8 +9,8 @@
  *    PF2  A reader's counter never decreases.
  *    PF3  At a commit, the reader has one state of each hash slot, with every write that was
  *         acknowledged before the request. Commit times do not decrease.
- *    PF4  A cursor stays valid, unless the members have changed. In the quiet period, each reader
- *         reaches a commit.
+ *    PF4  A cursor stays valid, while one of its witnesses is a member. In the quiet period, each
+ *       reader reaches a commit.
  *    PF5  Each witness in a cursor has the reader's newest keys, or its log names them later.
  *    PF6  The first commit after the acknowledgement of MIRROR yes has the final counters, and no
  *         later write is acknowledged. Only workload_paxos_fence makes that change.
@@ -24,6 +24,7 @@
 #include "meta/feed/feed_name.h"
 #include "shard/paxos/feed_cursor.h"
 #include "sim/checkers/reshard_check.h"
+#include "sim/exemption.h"
 #include "sim/workloads/feed/feed_reply.h"
 #include "sim/workloads/workload.h"
 
@@ -204,7 +205,7 @@ static bool may_name_key(const struct raft *raft, struct log_index index, struct
     struct effect e;
 
     while (++index.v <= raft_last_index(raft).v) {
-        if (!raft_entry_at(raft, index, &entry)) return true;
+        if (EXEMPT(witness_log_not_in_memory, !raft_entry_at(raft, index, &entry))) return true;
         if (entry.kind != RAFT_COMMAND) continue;
         struct cursor in = entry_effects_cursor(entry.payload, NULL);
         while (effect_decode(&in, &e) == EFFECT_OK)
@@ -213,15 +214,19 @@ static bool may_name_key(const struct raft *raft, struct log_index index, struct
     return false;
 }
 
+static bool has_log_of_witness(struct shard *replica, const struct paxos_witness *witness)
+{
+    return shard_is_ready_leader(replica) &&
+           shard_raft_status(replica).config.version + 1 == witness->log_id;
+}
+
 static void check_witness(struct world *w, const struct paxos_reader *r, struct shard *replica,
                           const struct paxos_witness *witness)
 {
     char name[32];
     struct item item;
 
-    if (!shard_is_ready_leader(replica) ||
-        shard_raft_status(replica).config.version + 1 != witness->log_id)
-        return;
+    if (!has_log_of_witness(replica, witness)) return;
     for (uint32_t i = 0; i < COUNTERS; i++) {
         snprintf(name, sizeof name, "own:{%u}%u", i, r->counters[i].n);
         if (r->counters[i].has_key[r->counters[i].n] &&
@@ -267,13 +272,34 @@ static void restart_reader(struct paxos_reader *r)
     r->commit_ms = 0;
 }
 
+/* Returns whether the reader's cursor has a witness that is a member, runs and has the same log. */
+static bool has_usable_witness(struct world *w, const struct paxos_reader *r,
+                               const struct meta_shard *shard)
+{
+    struct paxos_feed_cursor cursor;
+
+    if (!paxos_feed_cursor_parse(&w->mem, bytes_of_str(r->id), shard->group, &cursor)) return false;
+    for (struct machine *m = w->machines; m < w->machines + w->plan->machines; m++) {
+        struct shard *replica = machine_find_replica(m, shard->group);
+        for (uint32_t i = 0; replica != NULL && i < cursor.witnesses.n; i++) {
+            const struct paxos_witness *witness = &cursor.witnesses.at[i];
+            if (witness->id.v == m->process->server->identity.server.v &&
+                meta_shard_has_member(shard, witness->id) && has_log_of_witness(replica, witness))
+                return true;
+        }
+    }
+    return false;
+}
+
 static void on_gap(struct workload_client *client, struct paxos_reader *r)
 {
     struct world *w = client->run->world;
     const struct meta_shard *shard = find_own_shard(reshard_newest_meta(w));
 
-    if (shard != NULL && shard->version == 0)
-        world_fail(w, "reader %u got GONE, but the members have not changed (PF4)", client->index);
+    if (!EXEMPT(cursor_after_member_change,
+                shard == NULL || (shard->version > 0 && !has_usable_witness(w, r, shard))))
+        world_fail(w, "reader %u got GONE, but a member can continue its cursor (PF4)",
+                   client->index);
     w->report.marks[MARK_paxos_feed_gaps]++;
     restart_reader(r);
 }

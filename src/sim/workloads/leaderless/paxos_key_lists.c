@@ -13,6 +13,7 @@
 #include "base/text.h"
 #include "context/context.h"
 #include "resp/reply.h"
+#include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 
 enum { KEYS_MAX = 4000, LIVE_KEYS_MAX = 12 };
@@ -221,7 +222,7 @@ static void check_wait_reply(struct workload_client *client, uint32_t key, int64
         const struct process *process = w->machines[i].process;
         const struct server *s = process == NULL ? NULL : process->server;
         if (s != NULL) shard = meta_shard_for_key(&s->meta, 1, name);
-        if (s == NULL || shard == NULL) {
+        if (EXEMPT(wait_counts_stopped_server, s == NULL || shard == NULL)) {
             holders++;
             continue;
         }

@@ -11,6 +11,8 @@ import re
 import signal
 import subprocess
 
+from exemptions import exempt
+
 CRASH_SIGNALS = (signal.SIGABRT, signal.SIGSEGV, signal.SIGBUS, signal.SIGILL, signal.SIGFPE)
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
 SANITIZER_OPTIONS = {
@@ -82,7 +84,7 @@ class ServerProcess(subprocess.Popen):
         if code == 0 and self.signals.intersection(STOP_SIGNALS):
             return None
         output = self.output()
-        if code >= 0 and any(text in output for text in HARMLESS_EXITS):
+        if exempt("harmless_exit", code >= 0 and any(text in output for text in HARMLESS_EXITS)):
             return None
         # After a crash, the list of the last events would displace the cause.
         lines = [line for line in output.splitlines() if not RECENT_EVENT.fullmatch(line)]

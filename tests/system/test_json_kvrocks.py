@@ -7,6 +7,7 @@ import subprocess
 import pytest
 
 from cluster import free_port, wait_until
+from exemptions import exempt
 from redis_servers import program_of
 from wire import Conn, Error
 
@@ -114,7 +115,7 @@ def test_random_commands(one, kvrocks, steps):
             if r.random() < 0.3:
                 document = list(document.values())
             command = random_command(r, document)
-            if follows_redis_instead(c, document, command):
+            if exempt("kvrocks_differs", follows_redis_instead(c, document, command)):
                 continue
             result = outcome(c, document, command)
             assert result == outcome(kvrocks, document, command), (document, command)

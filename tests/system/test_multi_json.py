@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from cluster import ROOT, Cluster, run, wait_until
+from exemptions import exempt
 from retries import retry_unless
 from sites import ARGS, alone, create, let_time_pass, meet, outlive_logs
 from test_feed_multi import Follower
@@ -138,7 +139,7 @@ def test_the_table_of_concurrent_edits(three, make_cluster, tmp_path, by):
         assert conns[2]("EXISTS", key) == (results != ["null"]), key
     for key, (_, *commands, _, path) in rows.items():
         keys = [key]
-        if by == "states" and is_lost_delete(commands, path):
+        if exempt("conflict_after_snapshot", by == "states" and is_lost_delete(commands, path)):
             # After a snapshot, only the table of recent deletes shows this conflict. A hash
             # collision can remove the entry, so one of the keyspaces may omit the conflict.
             keys = [f"{keyspace}:{key.split(':')[1]}" for keyspace in keyspaces]

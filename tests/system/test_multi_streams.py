@@ -6,6 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from cluster import Cluster, run, wait_until
+from exemptions import exempt
 from feed_reader import read_keys
 from sites import ARGS, alone, create, let_time_pass, meet, outlive_logs
 from test_feed_multi import Follower
@@ -134,7 +135,7 @@ def test_concurrent_writes(three, make_cluster, tmp_path, by):
         assert set(map(ms_of, deliver(copy.ask, key))) >= set(new.split()), key
         lag = table(conns[2]("XINFO", "GROUPS", key)[0])["lag"]
         delivered = [ms_of(i) for _ in range(4) for i in deliver(conns[2], key, 1)]
-        if key.endswith("extended"):  # Restored entries can make the group repeat later ones.
+        if exempt("restored_entries_repeat", key.endswith("extended")):
             delivered = delivered[:2]
         assert delivered == new.split() and lag == len(delivered), key
 

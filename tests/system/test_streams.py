@@ -6,6 +6,7 @@ import random
 import pytest
 
 from cluster import wait_until
+from exemptions import exempt
 from wire import Conn, Error, table
 
 KEYS = ["{s}0", "{s}1", "{s}2"]
@@ -113,7 +114,7 @@ class Draw:
 
 
 def is_old(redis):
-    return "redis_version:7.0." in str(redis("INFO", "server"))
+    return exempt("old_redis", "redis_version:7.0." in str(redis("INFO", "server")))
 
 
 def timeless(info, old):

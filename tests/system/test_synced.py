@@ -9,6 +9,7 @@ import subprocess
 import pytest
 
 from cluster import SENNIT, run, wait_until
+from exemptions import exempt
 from preload import skip_if_sanitized
 from retries import retry_unless
 from test_cli import ports_for
@@ -37,7 +38,8 @@ def unsynced(tmp_path, monkeypatch):
                 left.add(path)
                 seen = True
         retry_unless(seen, "nothing was made")
-        return {name for name in left if not name.endswith("/store/reserve")}  # It has no data.
+        return {name for name in left
+                if not exempt("unsynced_reserve", name.endswith("/store/reserve"))}
     return names
 
 

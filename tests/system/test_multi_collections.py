@@ -9,7 +9,7 @@ from cluster import Cluster, run, wait_until
 from sites import ARGS, alone, create, let_time_pass, meet, outlive_logs
 from test_collections import KEYS, Draw, hashes, lists, others, sets, settled, zsets
 from test_tracking import Cache
-from wire import Conn, Error, text
+from wire import Conn, Error, table, text
 
 # Writes that all have heard; those of servers A, B and C apart, in the order of time; the result.
 ROWS = {
@@ -207,3 +207,21 @@ def test_what_cannot_be_merged_is_refused_and_changes_nothing(site):
     stopped = site("EVAL", "redis.call('DEL', KEYS[1]) while true do end", 1, "crdt:h")
     assert isinstance(stopped, Error)
     assert (shown(site, "crdt:l"), shown(site, "crdt:h")) == ("list a", "hash f 1")
+
+
+def test_a_replica_reports_each_of_its_last_1024_deletes_that_loses(make_cluster):
+    """The deleting replica finds these conflicts only in its table of recent deletes."""
+    cluster = make_cluster(2, args=(*ARGS[:2], "--request-timeout", "30s"), partitions=True)
+    create(cluster, "m", "SHARDS", 1)
+    keys = [f"m:{i}" for i in range(1500)]
+    contested = keys[-1024:][:100]
+    with cluster[0].conn() as deleter, cluster[1].conn() as writer:
+        assert set(deleter.pipeline([("HSET", key, "f", 1, "g", 1) for key in keys])) == {2}
+        meet(cluster, ["m"])
+        alone(cluster)
+        assert set(deleter.pipeline([("HDEL", key, "f") for key in keys])) == {1}
+        assert set(writer.pipeline([("HSET", key, "f", 2) for key in contested])) == {0}
+        cluster.heal()
+        meet(cluster, ["m"], 90)
+        listed = [text(table(entry)["key"]) for entry in deleter("CONFLICTS", "m", "COUNT", 128)]
+    assert sorted(listed) == sorted(contested)

@@ -7,7 +7,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from cluster import ROOT, Cluster, run, wait_until
-from exemptions import exempt
 from retries import retry_unless
 from sites import ARGS, alone, create, let_time_pass, meet, outlive_logs
 from test_feed_multi import Follower
@@ -110,12 +109,6 @@ def edit_apart(cluster, keyspaces):
     return rows
 
 
-def is_lost_delete(commands, path):
-    """Returns whether one server deletes `path` while the other sets it, so that the SET wins."""
-    return f"DEL {path}" in commands and any(c.startswith(f"SET {path} ") for c in commands)
-
-
-@pytest.mark.slow
 @pytest.mark.parametrize("by", ["logs", pytest.param("states", marks=pytest.mark.long)])
 def test_the_table_of_concurrent_edits(three, make_cluster, tmp_path, by):
     cluster, keyspaces = three, [*CONFLICTS, "strict"]
@@ -137,15 +130,9 @@ def test_the_table_of_concurrent_edits(three, make_cluster, tmp_path, by):
         assert merged[key] in results, (key, rows[key])
         assert [document(c, key) for c in conns] == [merged[key]] * 3, key
         assert conns[2]("EXISTS", key) == (results != ["null"]), key
-    for key, (_, *commands, _, path) in rows.items():
-        keys = [key]
-        if exempt("conflict_after_snapshot", by == "states" and is_lost_delete(commands, path)):
-            # After a snapshot, only the table of recent deletes shows this conflict. A hash
-            # collision can remove the entry, so one of the keyspaces may omit the conflict.
-            keys = [f"{keyspace}:{key.split(':')[1]}" for keyspace in keyspaces]
+    for key, (*_, path) in rows.items():
         if path:
-            wait_until(lambda: any(path in conflict_paths(cluster, k) for k in keys),
-                       what=f"{key} {path}")
+            wait_until(lambda: path in conflict_paths(cluster, key), what=f"{key} {path}")
     for key, (*_, path) in rows.items():
         assert path or not conflict_paths(cluster, key), key
         assert document(conns[1], key) == merged[key], key

@@ -166,7 +166,7 @@ struct site {
     uint32_t n_messages, messages_cap;
     struct site_conflicts conflicts;
     /* Table of recent deletes (site_conflict_detect.c), allocated on first use. */
-    struct site_delete *recent_deletes;
+    struct site_recent_deletes *recent_deletes;
     /* Keys whose expired elements may have to be restored because another replica
      * extended the TTL (site_expiry.c). `to_restore_after_transfer` is processed after a state
      * transfer has replaced the store. */

@@ -18,8 +18,6 @@
 #include "data/number.h"
 #include "shard/multi/json/site_json.h"
 
-/* Size of the table of recent deletes. A newer delete replaces an older one in the same
- * table slot. */
 enum { RECENT_DELETES_MAX = 1024 };
 
 struct site_delete {
@@ -32,14 +30,23 @@ struct site_delete {
     /* The latest wall-clock time at which some replica is known not to have received this
      * delete. */
     int64_t unreplicated_at_us;
-    bool popped; /* A client of this replica received the removed element. */
+    bool popped;       /* A client of this replica received the removed element. */
+    uint32_t previous; /* The number of the previous delete in the same bucket. */
+};
+
+/* The last RECENT_DELETES_MAX deletes, which are numbered from 1 and may wrap around. Each hash
+ * bucket is a list from the newest delete to the oldest. Nothing is removed from a list, so a list
+ * ends at the first number that has left the ring. */
+struct site_recent_deletes {
+    uint32_t last;
+    uint32_t buckets[RECENT_DELETES_MAX];
+    struct site_delete ring[RECENT_DELETES_MAX];
 };
 
 void site_recent_deletes_free(struct shard *s)
 {
     if (s->site->recent_deletes != NULL)
-        mem_free(s->config.mem, s->site->recent_deletes,
-                 RECENT_DELETES_MAX * sizeof *s->site->recent_deletes);
+        mem_free(s->config.mem, s->site->recent_deletes, sizeof *s->site->recent_deletes);
 }
 
 /* ---- recent deletes ---- */
@@ -66,11 +73,13 @@ void site_remember_delete(struct shard *s, const struct site_named_cell *at,
 
     if (w->kind != WRITE_REMOVE || w->removes_only_seen || !is_value_cell(at->name)) return;
     if (site->recent_deletes == NULL)
-        site->recent_deletes = mem_alloc_zeroed(s->config.mem,
-                                                RECENT_DELETES_MAX * sizeof *site->recent_deletes);
+        site->recent_deletes = mem_alloc_zeroed(s->config.mem, sizeof *site->recent_deletes);
+    struct site_recent_deletes *all = site->recent_deletes;
     const uint64_t hash = hash_cell_name(at);
-    site->recent_deletes[hash % RECENT_DELETES_MAX] = (struct site_delete){
-        hash, w->dot, write_first_seen_version(w), w->time, popped};
+    uint32_t *bucket = &all->buckets[hash % RECENT_DELETES_MAX];
+    all->ring[++all->last % RECENT_DELETES_MAX] = (struct site_delete){
+        hash, w->dot, write_first_seen_version(w), w->time, popped, *bucket};
+    *bucket = all->last;
 }
 
 void site_mark_unreplicated_deletes(struct shard *s)
@@ -78,7 +87,7 @@ void site_mark_unreplicated_deletes(struct shard *s)
     const struct site *site = s->site;
 
     for (uint32_t i = 0; site->recent_deletes != NULL && i < RECENT_DELETES_MAX; i++) {
-        struct site_delete *d = &site->recent_deletes[i];
+        struct site_delete *d = &site->recent_deletes->ring[i];
 
         if (d->removed.n != 0 && causal_count_acks(site->causal, d->dot) + 1 < site->n_ids)
             d->unreplicated_at_us = s->wall.ms * 1000;
@@ -87,10 +96,18 @@ void site_mark_unreplicated_deletes(struct shard *s)
 
 static struct site_delete *find_delete(const struct shard *s, const struct site_named_cell *at)
 {
-    if (s->site->recent_deletes == NULL) return NULL;
+    struct site_recent_deletes *all = s->site->recent_deletes;
+
+    if (all == NULL) return NULL;
     const uint64_t hash = hash_cell_name(at);
-    struct site_delete *d = &s->site->recent_deletes[hash % RECENT_DELETES_MAX];
-    return d->hash == hash && d->removed.n != 0 ? d : NULL;
+    for (uint32_t n = all->buckets[hash % RECENT_DELETES_MAX], age_min = 0;;) {
+        struct site_delete *d = &all->ring[n % RECENT_DELETES_MAX];
+        const uint32_t age = all->last - n;
+        if (age < age_min || age >= RECENT_DELETES_MAX) return NULL;
+        if (d->hash == hash) return d->removed.n != 0 ? d : NULL;
+        age_min = age + 1;
+        n = d->previous;
+    }
 }
 
 /* ---- recording ---- */

@@ -53,9 +53,9 @@ class FeedCopy:
 
     def apply(self, entry):
         shard = entry["shard"]
-        if shard not in self.modes:  # After a gap, the process has listed the streams again.
-            self.modes[shard] = self.mode if shard in self.shards else None
-            self.repeated += 1
+        # After a gap, the process may list the streams again, and so reach an unknown shard.
+        self.repeated += shard not in self.modes
+        self.modes[shard] = self.mode if shard in self.shards else self.modes.get(shard)
         self.model.strict = not exempt("feed_reports_states", self.modes[shard] not in LEADER_MODES)
         self.model.apply(entry["changes"])
         if {"op": "snapshot_end"} in entry["changes"]:

@@ -202,6 +202,7 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
         .dedup_keep_ns = l->dedup_keep_ns,
         .on_effect = is_meta ? reconcile_on_meta_effect : NULL,
         .on_reset = is_meta ? reconcile_on_meta_reset : NULL,
+        .needs_old_keys = reshard_needs_old_keys,
         .ctx = s,
         .clock_skew_ms = (int64_t)l->max_clock_skew_ms,
         .causal = make_causal_config(s),

@@ -26,13 +26,15 @@
  * A replica whose writes may be lost stops, and waits a limited time for the members to
  * report which writes they have (holdings.h). The other writes are saved in rollback/.
  *
- * A replica stays while a backup or a standby needs its log (retention/former_replica.h).
+ * A replica stays while a backup or a standby needs its log (retention/former_replica.h). The
+ * replica of a replaced shard stays until this server's new replicas have the keys.
  *
  * A removed replica leaves a tombstone (context/replica_tombstone.h). */
 #include "base/mutation.h"
 #include "context/out_of_space.h"
 #include "context/replica_tombstone.h"
 #include "controller/holdings.h"
+#include "controller/reshard/control.h"
 #include "controller/retention/former_replica.h"
 #include "meta/reshard.h"
 #include "peer/idle_heartbeat.h"
@@ -664,7 +666,8 @@ void retire_on_iteration(struct server *s)
         if (target != NULL && meta_shard_has_member(target, s->identity.server)) continue;
         all_placed = false;
         if (target == NULL) {
-            if (gs->group.v < s->meta.cluster.next_group_id && !must_keep_seal(s, gs))
+            if (gs->group.v < s->meta.cluster.next_group_id && !must_keep_seal(s, gs) &&
+                !reshard_needs_old_keys(s, gs->group))
                 retire_replica(s, gs);
         } else if (!meta_shard_is_leaderless(&s->meta, target)) {
             send_membership_query(s, gs, target);

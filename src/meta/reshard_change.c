@@ -2,6 +2,7 @@
 /* Computes the metadata updates for each step of a resharding. See reshard_change.h. */
 #include "meta/reshard_change.h"
 
+#include "base/hash.h"
 #include "meta/former_shard.h"
 #include "meta/keyspace_shards.h"
 #include "meta/placement_region.h"
@@ -427,4 +428,25 @@ void meta_reshard_finish(const struct meta *m, struct meta_change *out)
             meta_add_former_shard(source, out);
     }
     reshard_record_put(out->effects, m, &record);
+}
+
+void meta_reshard_revert(const struct meta *m, const struct meta_cutover *c,
+                         struct meta_change *out)
+{
+    struct meta_keyspace k = *meta_keyspace(m, c->keyspace);
+    /* A source may have no record any more. The recovery replaces the members in any case. */
+    struct meta_shard source = *meta_keyspace_shard_at(m, k.id, 0);
+
+    keyspace_shards_delete(m, k.id, out);
+    source.epoch = c->epoch;
+    for (uint32_t i = 0; i < c->sources.n; i++) {
+        source.group = c->sources.at[i];
+        source.slot_first = (uint16_t)(i * SLOTS / c->sources.n);
+        source.slot_last = (uint16_t)((i + 1) * SLOTS / c->sources.n - 1);
+        record_put_shard(out->effects, &source, meta_shard(m, source.group) == NULL);
+    }
+    k.policy.shards = (uint16_t)c->sources.n;
+    record_put_keyspace(out->effects, &k, false);
+    for (; c < m->cutovers + m->n_cutovers; c++)
+        if (c->keyspace == k.id) reshard_append_cutover_delete(out->effects, c);
 }

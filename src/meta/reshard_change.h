@@ -67,6 +67,11 @@ void meta_reshard_cut_over(const struct meta *m, const struct meta_observer *obs
 /* Ends the resharding. The sources of ALTER ... SHARDS become former shards (former_shard.h). */
 void meta_reshard_finish(const struct meta *m, struct meta_change *out);
 
+/* Gives the keyspace of the cutover `c` its sources back, for `sennit recover`. Drops the current
+ * shards, and deletes `c` and the keyspace's later cutovers from the history. The keyspace must not
+ * take part in a running resharding. */
+void meta_reshard_revert(const struct meta *m, const struct meta_cutover *c,
+                         struct meta_change *out);
 /* Appends the updates of `sennit recover`. These cancel a resharding that has not reached
  * its cutover, drop the former shards, and end every round that the lost servers may have
  * started. */

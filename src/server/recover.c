@@ -7,8 +7,9 @@
  *       run (RECOVER_INSPECT) ends here.
  *    2  Save the identity as IDENTITY_RECOVERING, which prevents a normal start.
  *    3  Apply each replica's whole log to the store, including uncommitted entries,
- *       because those may have been acknowledged. The checkpoint has this server as the
- *       only member, and starts a new epoch.
+ *       because those may have been acknowledged. Only the entry with which a resharding
+ *       deletes a shard's keys is left out. The checkpoint has this server as the only
+ *       member, and starts a new epoch.
  *    4  Rewrite the cluster metadata, placing every shard on this server. A shard
  *       without a local replica is recreated empty under a new group id.
  *    5  Save the identity as IDENTITY_WAL_OBSOLETE with a new cluster id, so that no
@@ -19,6 +20,7 @@
 #include "base/file_error.h"
 #include "context/out_of_space.h"
 #include "meta/former_shard.h"
+#include "meta/record.h"
 #include "meta/region_option.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
@@ -36,22 +38,26 @@ static bool has_nonempty_replica(const struct group_state *gs)
     return info.last.v > 0;
 }
 
-static void apply_effects(struct store *store, struct log_index index, struct bytes effects)
+/* Applies and frees `effects`, which change the metadata. The recovery's checkpoint stores them. */
+static void apply_meta_effects(struct server *s, struct buf *effects)
 {
-    struct cursor in = cursor_of(effects);
+    struct shard *replica = server_group_state_find(s, (struct group_id){META_GROUP})->shard;
+    const struct log_index index = {shard_raft_status(replica).last.v + 1};
+    struct cursor in = cursor_of(buf_bytes(effects));
     struct effect e;
     enum effect_result result;
 
     while ((result = effect_decode(&in, &e)) == EFFECT_OK)
-        store_apply(store, index, &e);
+        store_apply(shard_store(replica), index, &e);
     check(result == EFFECT_END);
+    buf_free(effects);
 }
 
 /* ---- a cutover that is missing from the local metadata ---- */
 
-/* Detects a resharding cutover that the metadata lacks: the local replica has already deleted all
- * its keys, but the metadata still routes keys to it. Returns the round number of that cutover, or
- * 0 if there is none. */
+/* Detects a resharding cutover that the metadata lacks: the local replica's log has the final
+ * entry, but the metadata still routes keys to the shard. Returns the round number of that cutover,
+ * or 0 if there is none. */
 static uint64_t missed_cutover_round(const struct server *s, const struct meta_shard *shard)
 {
     const struct group_state *gs = server_group_state_find(s, shard->group);
@@ -60,7 +66,10 @@ static uint64_t missed_cutover_round(const struct server *s, const struct meta_s
     if (!has_nonempty_replica(gs) || meta_reshard_is_staged(&s->meta, shard) ||
         !shard_reshard_find_seal(gs->shard, &seal))
         return 0;
-    return shard_reshard_final_index(gs->shard).v > seal.index.v ? seal.round : 0;
+    /* The replay of the log stops only at a final entry. */
+    const bool has_final = shard_applied_index(gs->shard).v < shard_raft_status(gs->shard).last.v ||
+                           shard_reshard_final_index(gs->shard).v > seal.index.v;
+    return has_final ? seal.round : 0;
 }
 
 /* Returns the round number of the running ADOPT if the local replica has begun to clean up the
@@ -96,10 +105,10 @@ static bool is_round_of_current_reshard(const struct server *s, struct group_id 
     return false;
 }
 
-/* Adds a missing resharding cutover to the metadata if a source shard has already deleted its keys.
- * Cancelling that resharding would drop the destination shards, which have the only copy of the
- * keys. */
-static void redo_missed_cutover(struct server *s, struct shard *meta_replica)
+/* Adds a missing resharding cutover to the metadata if a source shard has begun its cleanup.
+ * Cancelling that resharding would drop the destination shards, which have the later writes and may
+ * have the only copy of the keys. */
+static void redo_missed_cutover(struct server *s)
 {
     for (uint32_t i = 0; i < s->meta.n_shards; i++) {
         const struct meta_shard *shard = s->meta.shards[i];
@@ -113,14 +122,11 @@ static void redo_missed_cutover(struct server *s, struct shard *meta_replica)
         sealing.reshard.phase = RESHARD_SEALING;
         sealing.reshard.round = round;
         meta_reshard_cut_over(&sealing, NULL, &(struct meta_change){&effects});
-        apply_effects(shard_store(meta_replica),
-                      (struct log_index){shard_applied_index(meta_replica).v + 1},
-                      buf_bytes(&effects));
-        buf_free(&effects);
+        apply_meta_effects(s, &effects);
         reconcile_rebuild_meta(s);
         server_log(s, LOG_INFO,
                    "the resharding has cut over although this server's metadata lacks the "
-                   "cutover; the recovery keeps the new shards");
+                   "cutover; the recovery keeps the new shards if they are complete");
         return;
     }
 }
@@ -128,8 +134,86 @@ static void redo_missed_cutover(struct server *s, struct shard *meta_replica)
 /* Returns whether the shard can continue from the local replica. */
 static bool is_shard_recoverable(const struct server *s, const struct meta_shard *shard)
 {
-    return has_nonempty_replica(server_group_state_find(s, shard->group)) &&
-           missed_cutover_round(s, shard) == 0;
+    const struct group_state *gs = server_group_state_find(s, shard->group);
+
+    return has_nonempty_replica(gs) &&
+           (missed_cutover_round(s, shard) == 0 || !shard_reshard_has_applied_final(gs->shard));
+}
+
+/* ---- a cutover whose keys have not arrived ---- */
+
+/* Returns whether the replica lacks a part of what a finished resharding has sent to its shard.
+ * `epoch` is the shard's epoch. A later epoch has already accepted that loss. */
+static bool has_incomplete_import(const struct server *s, struct shard *replica, uint32_t epoch)
+{
+    struct reshard_origin origin;
+    struct log_index end;
+
+    return epoch == 0 && meta_reshard_find_origin(&s->meta, shard_group(replica), &origin) &&
+           !shard_reshard_get_import_end(replica, &end);
+}
+
+/* Returns whether this server has a replica of a shard with a leader, with the shard's keys as of
+ * some time. */
+static bool has_all_keys(const struct server *s, struct group_id group, uint32_t epoch)
+{
+    const struct group_state *gs = server_group_state_find(s, group);
+
+    return has_nonempty_replica(gs) && !shard_is_leaderless(gs->shard) &&
+           !shard_reshard_has_applied_final(gs->shard) &&
+           !has_incomplete_import(s, gs->shard, epoch);
+}
+
+/* Returns the newest cutover of keyspace `k` whose sources this server still has, if the server
+ * lacks keys of the current shards. Otherwise returns NULL. */
+static const struct meta_cutover *find_cutover_to_revert(const struct server *s,
+                                                         const struct meta_keyspace *k)
+{
+    const struct meta_shard *shard;
+    uint32_t n = 0;
+
+    while ((shard = meta_keyspace_shard_at(&s->meta, k->id, n)) != NULL &&
+           has_all_keys(s, shard->group, shard->epoch))
+        n++;
+    if (shard == NULL || !policy_has_capability(&k->policy, CAPABILITY_LEADER)) return NULL;
+    for (uint32_t i = s->meta.n_cutovers; i-- > 0;) {
+        const struct meta_cutover *c = &s->meta.cutovers[i];
+        /* Older shards of `default` would bring back the adopted keys. */
+        if (c->kind == RESHARD_ADOPT && k->id == KEYSPACE_DEFAULT) break;
+        if (c->kind != RESHARD_SHARDS || c->keyspace != k->id) continue;
+        for (n = 0; n < c->sources.n && has_all_keys(s, c->sources.at[n], c->epoch);)
+            n++;
+        if (n == c->sources.n) return c;
+    }
+    return NULL;
+}
+
+/* Returns the keyspace to its old shards, if only those are complete on this server (R9 in
+ * shard/reshard/reshard.h). */
+static void revert_incomplete_cutover(struct server *s, uint32_t keyspace)
+{
+    const struct meta *m = &s->meta;
+    struct buf effects = buf_new(s->mem);
+
+    if (find_cutover_to_revert(s, meta_keyspace(m, keyspace)) == NULL) return;
+    if (m->reshard.phase != RESHARD_IDLE && m->reshard.source == keyspace) {
+        if (meta_reshard_is_copying(m))
+            meta_reshard_cancel(m, RESHARD_FAILURE_RECOVER, &(struct meta_change){&effects});
+        else
+            meta_reshard_finish(m, &(struct meta_change){&effects});
+        apply_meta_effects(s, &effects);
+        reconcile_rebuild_meta(s);
+    }
+    const struct meta_keyspace *k = meta_keyspace(m, keyspace);
+    const struct meta_cutover *c = find_cutover_to_revert(s, k);
+    server_log(s, LOG_WARNING,
+               "keyspace %s: this server has not received all keys of the new shards, so the "
+               "keyspace returns to its old shards (SHARDS %u); ALL writes to the new shards "
+               "will be lost",
+               k->name.at, c->sources.n);
+    meta_reshard_revert(m, c, &(struct meta_change){&effects});
+    apply_meta_effects(s, &effects);
+    reconcile_rebuild_meta(s);
 }
 
 /* ---- the report ---- */
@@ -144,20 +228,6 @@ static void format_other_voters(struct server *s, const struct raft_members *c, 
         first = false;
     }
     buf_put_u8(out, 0);
-}
-
-/* Returns whether the replica lacks a part of what a finished resharding has sent to its shard. */
-static bool has_incomplete_import(const struct server *s, const struct meta_shard *shard,
-                                  struct shard *replica)
-{
-    struct reshard_origin origin;
-    struct log_index end;
-
-    /* A later epoch has already accepted that loss. A MODE paxos replica may lack END forever. */
-    return shard->epoch == 0 && !meta_shard_is_paxos(&s->meta, shard) &&
-           !meta_reshard_is_staged(&s->meta, shard) &&
-           meta_reshard_find_origin(&s->meta, shard->group, &origin) &&
-           !shard_reshard_get_import_end(replica, &end);
 }
 
 static void report_shard_recovery(struct server *s, const struct meta_shard *shard)
@@ -203,7 +273,9 @@ static void report_shard_recovery(struct server *s, const struct meta_shard *sha
                    meta_shard_is_paxos(&s->meta, shard)
                        ? "; after a recent resharding, OLDER keys may be lost too"
                        : "");
-    if (has_incomplete_import(s, shard, gs->shard))
+    /* A MODE paxos replica may lack END forever. */
+    if (!meta_shard_is_paxos(&s->meta, shard) && !meta_reshard_is_staged(&s->meta, shard) &&
+        has_incomplete_import(s, gs->shard, shard->epoch))
         server_log(s, LOG_WARNING,
                    "shard %u of %s: this server has not received the end of the last resharding, "
                    "so OLDER keys may be lost too; prefer another server or a backup",
@@ -331,12 +403,11 @@ static void rewrite_as_single_server(struct server *s)
         struct log_index index = info.last;
         if (gs == meta_gs) {
             index.v++;
-            apply_effects(shard_store(meta_gs->shard), index, buf_bytes(&effects));
+            apply_meta_effects(s, &effects);
         }
         start_recovery_checkpoint(s, gs, index, epoch, shard->version + 1);
     }
     checkpoint_dropped_shards(s);
-    buf_free(&effects);
 }
 
 /* ---- steps ---- */
@@ -355,7 +426,9 @@ void recover_begin(struct server *s)
                     "nothing to recover; start it with an empty data directory");
         return;
     }
-    redo_missed_cutover(s, meta_gs->shard);
+    redo_missed_cutover(s);
+    for (uint32_t i = 0; i < s->meta.n_keyspaces; i++)
+        revert_incomplete_cutover(s, s->meta.keyspaces[i]->id);
     report_recovery(s);
     if (s->config.recover == RECOVER_INSPECT) {
         server_exit(s, 0, "nothing was changed");

@@ -283,6 +283,7 @@ static uint64_t apply_entries(struct shard *s, struct log_index commit, uint64_t
     uint64_t work = 0, weight = 0;
 
     for (uint32_t n = 0; s->applied.v < commit.v && work < work_max && weight < WEIGHT_MAX; n++) {
+        if (UNLIKELY(s->reshard.may_be_sealed) && seal_delays_final_entry(s)) break;
         const struct raft_entry e = next_entry_to_apply(s);
         /* An entry that this leader proposed in its current term is already in the
          * store's overlay of uncommitted changes. So is an entry that this follower has
@@ -355,7 +356,7 @@ void shard_replay_entire_log(struct shard *s)
 {
     const struct log_index last = raft_last_index(s->raft);
 
-    for (; s->applied.v < last.v; s->applied.v++) {
+    for (; s->applied.v < last.v && !seal_final_entry_is_next(s); s->applied.v++) {
         const struct raft_entry entry = next_entry_to_apply(s);
         if (entry.kind == RAFT_COMMAND) (void)apply_payload(s, &entry, false);
     }

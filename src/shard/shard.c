@@ -824,12 +824,17 @@ static void update_readiness(struct shard *s, const struct raft_out *r, struct w
 static void schedule_remaining_work(struct shard *s, const struct raft_out *r, bool is_memory_freed,
                                     struct instant now, struct shard_out *out)
 {
+    enum { FINAL_ENTRY_RETRY_MS = 50 };
+
     out->wake = earlier_wake(out->wake, earlier_wake(r->wake_at, transfer_wake_time(s)));
     out->wake = earlier_wake(out->wake, job_retry_time(s));
     if (!is_memory_freed) out->wake = earlier_wake(out->wake, (struct instant){now.ns + NS_PER_MS});
     if (s->applied.v < repair_apply_limit(s, r->commit).v && !s->snapshot.install.active &&
         !shard_is_halted(s) && !fetch_delays_entries(s))
-        out->wake = now;
+        out->wake = seal_delays_final_entry(s)
+                        ? earlier_wake(out->wake,
+                                       (struct instant){now.ns + FINAL_ENTRY_RETRY_MS * NS_PER_MS})
+                        : now;
     if (store_continue_value_loads(s->store)) out->wake = now;
     if (store_resume_verifications(s->store)) {
         out->progressed = true;

@@ -283,6 +283,9 @@ struct shard_config {
     void (*on_effect)(void *ctx, const struct effect *e);
     /* Called after a snapshot has replaced the whole state; may be NULL. */
     void (*on_reset)(void *ctx);
+    /* Returns whether a resharding has replaced the shard, but this server still needs the shard's
+     * keys (R9 in reshard/reshard.h); may be NULL. */
+    bool (*needs_old_keys)(void *ctx, struct group_id group);
     void *ctx;
     /* Simulator bug: the shard serves key prefixes that are moving to another
      * keyspace. */
@@ -348,9 +351,9 @@ void shard_restore_hard_state(struct shard *s, struct bytes hard_state);
 bool shard_is_log_missing(const struct shard *s);
 /* Ends recovery and starts the replica. */
 void shard_start(struct shard *s, struct instant now);
-/* Applies the whole log to the store, including uncommitted entries. `sennit recover`
- * calls this instead of shard_start() (src/server/recover.c). The replica cannot serve
- * afterwards. */
+/* Applies the whole log to the store, including uncommitted entries, but stops before the final
+ * entry of a resharding, which deletes all keys. `sennit recover` calls this instead of
+ * shard_start() (src/server/recover.c). The replica cannot serve afterwards. */
 void shard_replay_entire_log(struct shard *s);
 /* Appends the data that a checkpoint stores beside the keys: the Raft membership and, in
  * MODE multi, the replica's version vector. */

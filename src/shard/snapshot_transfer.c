@@ -463,6 +463,8 @@ static void receive_plain_piece(struct shard *s, const struct raft_msg *m)
 
 bool transfer_on_piece(struct shard *s, const struct raft_msg *m)
 {
+    /* The snapshot of a replaced source may have no keys. The leader sends it again. */
+    if (!s->snapshot.install.active && seal_keeps_old_keys(s)) return true;
     if (m->flags & (RAFT_OFFERS_DIFFERENTIAL | RAFT_DIFFERENTIAL))
         return snapshot_receiver_on_message(s, m);
     receive_plain_piece(s, m);

@@ -61,11 +61,17 @@ def test_a_distant_server_has_all_keys_at_the_cutover(make_cluster, old_mode, n_
 
 
 @pytest.mark.long
-def test_the_recovery_warns_about_a_replica_that_was_not_awaited(make_cluster):
+def test_a_server_that_was_not_awaited_recovers_from_its_old_shards(make_cluster):
     cluster, distant = start_two_regions(make_cluster, "raft")
-    fill(cluster, 1, 8_000_000)
+    values = fill(cluster, 1, 8_000_000)
     cluster.net.distance(rtt_ms=40, mbit=1)
-    assert "OLDER keys may be lost" in recover_after_cutover(cluster, distant)
+    assert "returns to its old shards" in recover_after_cutover(cluster, distant)
+    distant.start()
+    cluster.wait_writes(distant)
+    assert count_intact(distant, values) == len(values)
+    with distant.conn(timeout=120) as c:
+        assert c("KEYSPACE", "ALTER", "data", "SHARDS", "2") == "OK"
+    assert count_intact(distant, values) == len(values)
 
 
 def test_the_recovery_warns_that_mode_paxos_awaits_only_a_majority(make_cluster):

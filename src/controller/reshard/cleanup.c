@@ -94,8 +94,7 @@ static bool clean_up_after_adopt(struct server *s, struct group_state *gs, struc
 static bool clean_up_replaced_shard(struct server *s, struct group_state *gs)
 {
     bool has_advanced = shard_reshard_log_final(gs->shard);
-    const struct log_index final = shard_reshard_final_index(gs->shard);
-    const bool is_empty = final.v != 0 && final.v <= shard_applied_index(gs->shard).v &&
+    const bool is_empty = shard_reshard_has_applied_final(gs->shard) &&
                           (shard_count_locks(gs->shard) == 0 ||
                            shard_reshard_delete_moved(gs->shard, &has_advanced));
     uint32_t prepared;
@@ -202,8 +201,7 @@ static bool is_drop_overdue(const struct server *s, const struct group_state *gs
     if (gs == NULL || gs->shard == NULL || !meta_shard_is_dropped(meta_shard(&s->meta, gs->group)))
         return false;
     if (out_of_space_is_active(s) || shard_is_corrupt(gs->shard)) return true;
-    const struct log_index final = shard_reshard_final_index(gs->shard);
-    return (final.v == 0 || final.v > shard_applied_index(gs->shard).v) &&
+    return !shard_reshard_has_applied_final(gs->shard) &&
            s->now.ns > since.ns + DROP_TIMEOUT_MS * NS_PER_MS;
 }
 
@@ -228,6 +226,30 @@ static void report_expired_former_shards(struct server *s)
         reshard_report_expired_shard(s, gs->group);
         n_reports++;
     }
+}
+
+bool reshard_needs_old_keys(void *ctx, struct group_id group)
+{
+    struct server *s = ctx;
+    const uint32_t keyspace = meta_reshard_successor_keyspace(&s->meta, group);
+    const struct meta_keyspace *k = keyspace == 0 ? NULL : meta_keyspace(&s->meta, keyspace);
+    struct shard *source = server_group_state_find(s, group)->shard;
+    const struct meta_shard *shard;
+
+    /* `sennit recover` can return only to a shard of the keyspace's kind. On a full disk, the new
+     * replicas need the space. */
+    if (k == NULL || !policy_has_capability(&k->policy, CAPABILITY_LEADER) || source == NULL ||
+        shard_is_leaderless(source) || shard_is_corrupt(source) ||
+        shard_reshard_has_applied_final(source) || out_of_space_is_active(s) ||
+        MUTATED(s->config.mutant == MUTANT_reshard_deletes_source_early))
+        return false;
+    for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, k->id, i)) != NULL; i++) {
+        const struct group_state *gs = server_group_state_find(s, shard->group);
+        if (meta_shard_has_member(shard, s->identity.server) &&
+            (gs == NULL || gs->shard == NULL || shard_reshard_is_importing(gs->shard)))
+            return true;
+    }
+    return false;
 }
 
 void reshard_cleanups_on_iteration(struct server *s)

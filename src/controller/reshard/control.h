@@ -31,10 +31,13 @@ bool reshard_leader_plan_next_step(struct server *s, struct meta_change *change)
 /* Discards the reports and timers, for example because this server no longer leads. */
 void reshard_leader_free(struct server *s);
 
-/* ---- cleanup.c: on the leaders of former sources ---- */
+/* ---- cleanup.c: on the servers of former sources ---- */
 /* Advances the cleanup after a cutover. */
 void reshard_cleanups_on_iteration(struct server *s);
 void reshard_cleanups_free(struct server *s);
+/* Returns whether a resharding has replaced the shard `group`, but this server's replica must keep
+ * its keys, because a new replica on this server lacks them. `ctx` is the server. */
+bool reshard_needs_old_keys(void *ctx, struct group_id group);
 
 /* ---- info.c: on every server ---- */
 /* Logs the step and adds an event, after the metadata has changed from `before`. */

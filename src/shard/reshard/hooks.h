@@ -47,6 +47,12 @@ bool seal_awaits_metadata(struct shard *s);
 bool seal_is_missing(struct shard *s);
 /* Returns whether a seal stops all background cleanup, as any seal does in a leaderless shard. */
 bool seal_stops_cleanup(struct shard *s);
+/* Returns whether the next entry to apply is the final entry of a shard with a leader. */
+bool seal_final_entry_is_next(const struct shard *s);
+/* Returns whether this server needs the keys of this replaced source (R9 in reshard.h). */
+bool seal_keeps_old_keys(const struct shard *s);
+/* Returns whether the final entry is next, and must not be applied yet. */
+bool seal_delays_final_entry(const struct shard *s);
 /* Returns whether the request must wait because its keys are about to move (R1 in reshard.h). */
 bool seal_blocks_request(struct shard *s, const struct shard_request *q);
 /* Returns whether the key or lock must not expire or be evicted, because the replica is importing,

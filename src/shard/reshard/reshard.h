@@ -22,6 +22,9 @@
  *      all keys. Every change of a key precedes that entry, so the change feed ends there.
  *  R8  If the destinations have leaders, no round starts until all their working replicas have the
  *      copy. logical/destination.c has the rules of the other modes.
+ *  R9  A follower of a source keeps its keys until its server's replicas of the new shards have
+ *      them. Until then, it neither applies the final entry nor installs a snapshot. If the other
+ *      servers are lost meanwhile, `sennit recover` returns to the sources.
  *
  * The seal of ALTER ... SHARDS stays until the source is dropped. The seal of ADOPT covers
  * only one prefix. After the cutover, that seal hides the source's copies of the adopted
@@ -51,6 +54,8 @@ bool shard_reshard_restore_seal(struct shard *s);
  * (R7), or 0 if there is none. The entry may be uncommitted. The shard of a dropped keyspace
  * also logs a final entry (meta/former_shard.h). */
 struct log_index shard_reshard_final_index(struct shard *s);
+/* Returns whether the replica has applied the final entry. */
+bool shard_reshard_has_applied_final(struct shard *s);
 /* Logs the final entry, unless the shard has one. Returns true if the leader has logged the
  * entry. The caller must then call shard_end_iteration(). */
 bool shard_reshard_log_final(struct shard *s);

@@ -194,6 +194,49 @@ struct log_index shard_reshard_final_index(struct shard *s)
                : (struct log_index){0};
 }
 
+bool shard_reshard_has_applied_final(struct shard *s)
+{
+    const struct log_index final = shard_reshard_final_index(s);
+
+    return final.v != 0 && final.v <= s->applied.v;
+}
+
+bool seal_final_entry_is_next(const struct shard *s)
+{
+    struct raft_entry entry;
+    struct effect e;
+
+    if (!s->reshard.may_be_sealed || !mode_has(s, CAPABILITY_LEADER) ||
+        !raft_entry_at(s->raft, (struct log_index){s->applied.v + 1}, &entry) ||
+        entry.kind != RAFT_COMMAND)
+        return false;
+    struct cursor in = entry_effects_cursor(entry.payload, NULL);
+    return effect_decode(&in, &e) == EFFECT_OK && (e.flags & EFFECT_SYSTEM) != 0 &&
+           bytes_equal(e.key, final_key());
+}
+
+bool seal_keeps_old_keys(const struct shard *s)
+{
+    return s->config.needs_old_keys != NULL &&
+           s->config.needs_old_keys(s->config.ctx, s->config.group);
+}
+
+bool seal_delays_final_entry(const struct shard *s)
+{
+    struct term term;
+
+    /* An interrupted checkpoint may already have deleted a part of the keys. */
+    if (s->leader_term.v != 0 || !seal_final_entry_is_next(s) ||
+        store_partial_checkpoint_index(s->store, &term).v > s->applied.v)
+        return false;
+    /* The final entry can arrive before the metadata that names the new shards. */
+    const struct meta_shard *record = meta_shard(s->config.meta, s->config.group);
+    if (record != NULL && !meta_shard_is_dropped(record) &&
+        meta_reshard_cutover_of_source(s->config.meta, s->config.group) == NULL)
+        return true;
+    return seal_keeps_old_keys(s);
+}
+
 bool shard_reshard_log_final(struct shard *s)
 {
     static const uint8_t format = SEAL_FORMAT;

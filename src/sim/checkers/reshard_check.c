@@ -7,6 +7,7 @@
 #include <stdio.h>
 
 #include "context/context.h"
+#include "context/out_of_space.h"
 #include "meta/former_shard.h"
 #include "meta/reshard.h"
 #include "shard/reshard/batch.h"
@@ -15,6 +16,7 @@
 #include "sim/checkers/reshard_content.h"
 #include "sim/checkers/seal_check.h"
 #include "sim/checkers/trees_audit.h"
+#include "sim/exemption.h"
 #include "sim/faults/reshard_faults.h"
 
 enum { SHARDS_MAX = 16 };
@@ -43,6 +45,8 @@ struct shard_check {
     struct replica_observation observation;
     struct checked_rounds checked_rounds;
     struct buf moves; /* A struct key_move for each cutover of this source. */
+    /* For each machine, the process last seen as a follower with the source's keys, or 0. */
+    uint64_t keeping_process[PLAN_MACHINES_MAX];
 };
 
 /* Records which keys a resharding has moved out of a source shard at one cutover. */
@@ -368,12 +372,42 @@ static void observe_replica(struct reshard_check *c, const struct machine *m, st
     reshard_content_read(&seen->content, s, text_bytes(&c->prefix));
 }
 
+/* Checks that a follower has applied the final entry only after its server's destinations have END
+ * (rule RS11). */
+static void check_final_entry(const struct machine *m, struct shard *s, struct shard_check *shard)
+{
+    const struct server *server = m->process->server;
+    const bool was_keeping = shard->keeping_process[m->index] == m->process->id;
+    const bool has_deleted = shard_reshard_has_applied_final(s);
+    const bool is_follower = shard_raft_status(s).role != RAFT_LEADER;
+    struct raft_entry entry;
+
+    shard->keeping_process[m->index] = is_follower && !has_deleted ? m->process->id : 0;
+    /* A snapshot leaves no final entry in the log. */
+    if (!was_keeping || !has_deleted || !is_follower ||
+        !raft_entry_at(shard_raft(s), shard_reshard_final_index(s), &entry))
+        return;
+    const struct meta_cutover *c = meta_reshard_cutover_of_source(&server->meta, shard_group(s));
+    for (uint32_t i = 0; c != NULL && c->source_mode == 0 && i < c->destinations.n; i++) {
+        const struct group_id group = {c->destinations.first.v + i};
+        const struct meta_shard *record = meta_shard(&server->meta, group);
+        const struct shard *destination = machine_find_replica(m, group);
+        if (record != NULL && record->keyspace == c->keyspace && destination != NULL &&
+            meta_shard_has_member(record, server->identity.server) &&
+            shard_reshard_is_importing(destination) &&
+            !EXEMPT(source_deleted_for_space, out_of_space_is_active(server)))
+            world_fail(m->world, "%s deleted the keys of group %u before group %u had them (RS11)",
+                       m->name, shard_group(s).v, group.v);
+    }
+}
+
 static void check_replica(struct reshard_check *c, const struct machine *m, struct shard *s)
 {
     struct shard_check *shard = hmap_find(&c->shards, shard_group(s).v);
     struct key_move *d;
 
     if (shard == NULL) return;
+    check_final_entry(m, s, shard);
     /* A destination must serve no read before its import is complete. Skip the check if the
      * server's metadata lacks the shard, because the server then routes no request to it. */
     if (!shard->is_importing && reshard_is_importing(c->world, s) &&

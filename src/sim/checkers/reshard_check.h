@@ -23,6 +23,8 @@
  *         old shard and no copy of a moved key remains.
  *    RS10 Without faults, every replica of a destination has the copy when a round starts. This
  *         rule does not cover logical reshardings.
+ *    RS11 A follower of a source applies the final entry only when its server's replicas of the
+ *         destinations have END. This rule does not cover logical reshardings either.
  *
  * In a logical resharding, workloads/admin/mode_change.c checks the data instead of RS2 and RS5.
  * workloads/admin/reshard_scans.c has the rule RS9, for KEYS and SCAN.

@@ -169,7 +169,9 @@ static uint32_t record_missed_cutover(struct world *w, const struct machine *m)
     for (uint32_t i = 0; i < meta->n_shards; i++) {
         const struct meta_shard *record = meta->shards[i];
         struct shard *s = machine_find_replica(m, record->group);
-        if (s == NULL || meta_reshard_is_staged(meta, record) || !has_final_entry(s)) continue;
+        if (s == NULL || meta_reshard_is_staged(meta, record) || !has_final_entry(s) ||
+            (!shard_is_leaderless(s) && !shard_reshard_has_applied_final(s)))
+            continue;
         world_log(w, "     %s lacks the cutover of group %u", m->name, record->group.v);
         struct shard *destination;
         for (uint32_t at = 0; (destination = next_uncommitted_destination(m, s, &at)) != NULL;)
@@ -177,6 +179,40 @@ static uint32_t record_missed_cutover(struct world *w, const struct machine *m)
         keyspace = record->keyspace;
     }
     return keyspace;
+}
+
+/* Returns whether the machine's replica has the whole copy from a resharding, and still has it. */
+static bool has_all_keys(const struct machine *m, struct group_id group)
+{
+    struct shard *s = machine_find_replica(m, group);
+    struct reshard_origin origin;
+    struct log_index end;
+
+    return s != NULL && shard_raft_status(s).last.v > 0 && !shard_is_leaderless(s) &&
+           !shard_reshard_has_applied_final(s) &&
+           (!meta_reshard_find_origin(&m->process->server->meta, group, &origin) ||
+            shard_reshard_get_import_end(s, &end));
+}
+
+/* Returns the cutover whose sources the recovery must return to, because only they have all keys of
+ * the keyspace on this machine. Returns NULL if there is none. */
+static const struct meta_cutover *find_complete_sources(const struct machine *m, uint32_t keyspace)
+{
+    const struct meta *meta = &m->process->server->meta;
+    const struct meta_cutover *newest = NULL;
+    const struct meta_shard *record;
+    bool lacks_keys = false;
+
+    for (uint32_t i = 0; (record = meta_keyspace_shard_at(meta, keyspace, i)) != NULL; i++)
+        lacks_keys |= !meta_shard_is_leaderless(meta, record) && !has_all_keys(m, record->group);
+    for (uint32_t i = 0; lacks_keys && i < meta->n_cutovers; i++) {
+        const struct meta_cutover *c = &meta->cutovers[i];
+        bool is_complete = c->kind == RESHARD_SHARDS && c->keyspace == keyspace;
+        for (uint32_t k = 0; is_complete && k < c->sources.n; k++)
+            is_complete = has_all_keys(m, c->sources.at[k]);
+        if (is_complete) newest = c;
+    }
+    return newest;
 }
 
 /* Records the data that the recovery must keep. That excludes dropped shards, and the destinations
@@ -194,6 +230,10 @@ static bool try_record_surviving_data(struct world *w, const struct machine *m)
     for (uint32_t i = 0; i < meta->n_shards; i++) {
         const struct meta_shard *record = meta->shards[i];
         if (record->group.v == META_GROUP || meta_reshard_is_staged(meta, record)) continue;
+        const struct meta_cutover *c = find_complete_sources(m, record->keyspace);
+        for (uint32_t k = 0; c != NULL && record->slot_first == 0 && k < c->sources.n; k++)
+            record_surviving_values(w, machine_find_replica(m, c->sources.at[k]));
+        if (c != NULL) continue;
         s = machine_find_replica(m, record->group);
         if (s != NULL && shard_raft_status(s).last.v > 0 && record->keyspace != moved_keyspace)
             record_surviving_values(w, s);

@@ -21,6 +21,9 @@
 enum {
     DIAL_BACKOFF_MIN_MS = 50,
     DIAL_BACKOFF_MAX_MS = 1000,
+    /* After this time without a reply, a second attempt runs concurrently with the first. */
+    DIAL_REPEAT_MS = 250,
+    DIAL_REPEAT_ROUND_TRIPS = 2,
     HANDSHAKE_TIMEOUT_MS = 5000,
     /* Handshake timeout for the connection to the --join address. It is shorter than
      * HANDSHAKE_TIMEOUT_MS, because an operator is waiting for the result. */
@@ -335,6 +338,28 @@ void peer_conn_on_accepted(struct server *s, struct peer_conn *c)
     limit_unidentified_conns(s);
 }
 
+/* Returns a direct attempt to connect to server `id` that has no reply yet, or NULL. */
+static struct peer_conn *find_pending_dial(const struct server *s, struct server_id id)
+{
+    struct peer_conn *c = peer_first_conn(s, id);
+
+    while (c != NULL && (c->state != PEER_DIALING || peer_conn_is_tunnel(c)))
+        c = c->next_of_server;
+    return c;
+}
+
+/* Ends the other attempts once `c` has connected, and gives `c` the whole time for its handshake. A
+ * second connection would replace `c`, whose requests would then end as UNCERTAIN. */
+static void stop_other_dials(struct server *s, const struct peer_conn *c)
+{
+    struct peer *p = c->id.v == 0 || peer_conn_is_tunnel(c) ? NULL : peer_find(s, c->id);
+
+    if (p == NULL || strcmp(p->address.at, c->address) != 0) return;
+    for (struct peer_conn *other; (other = find_pending_dial(s, c->id)) != NULL;)
+        peer_conn_close(s, other, "another attempt has connected");
+    peer_schedule_dial(s, p, s->now.ns + HANDSHAKE_TIMEOUT_MS * NS_PER_MS);
+}
+
 void server_peer_open(struct server *s, struct conn_id conn, struct bytes address, bool dialed)
 {
     struct peer_conn *c = dialed ? peer_conn_find(s, conn) : conn_new(s, conn, false);
@@ -347,6 +372,7 @@ void server_peer_open(struct server *s, struct conn_id conn, struct bytes addres
     if (dialed) {
         c->state = PEER_HANDSHAKING;
         c->opened_at = s->now;
+        stop_other_dials(s, c);
         peer_conn_activate(s, c);
         peer_send_hello(s, c);
         return;
@@ -378,6 +404,17 @@ void server_peer_closed(struct server *s, struct conn_id conn, const char *why)
                          meta_server_label(&s->meta, id, name), address, why);
 }
 
+/* Returns how long an attempt to connect to `p` may get no reply before the next attempt starts.
+ * TCP repeats a lost SYN only after 1 and 3 seconds, which would turn a short network fault into an
+ * outage. So a server that has just been reachable is dialed more often. */
+static uint64_t dial_interval_ns(const struct server *s, const struct peer *p)
+{
+    if (p->last_contact.ns == 0 || s->now.ns >= p->last_contact.ns + IDLE_TIMEOUT_MS * NS_PER_MS)
+        return HANDSHAKE_TIMEOUT_MS * NS_PER_MS;
+    return rtt_timeout_ns(DIAL_REPEAT_MS * NS_PER_MS, DIAL_REPEAT_ROUND_TRIPS,
+                          peer_rtt_ns(s, p->id));
+}
+
 void peers_dial_due(struct server *s)
 {
     uint64_t at = 0, key;
@@ -391,10 +428,8 @@ void peers_dial_due(struct server *s)
         struct peer *p = value;
         if (p->address.len == 0 || peer_is_dialed_directly(p)) continue;
         const bool is_due = s->now.ns >= p->dial_at.ns;
-        /* Allow this attempt the full handshake timeout before the next one. If the
-         * attempt fails sooner, on_conn_lost() schedules an earlier retry. */
-        peer_schedule_dial(s, p,
-                           is_due ? s->now.ns + HANDSHAKE_TIMEOUT_MS * NS_PER_MS : p->dial_at.ns);
+        /* If the attempt fails, on_conn_lost() schedules the retry instead. */
+        peer_schedule_dial(s, p, is_due ? s->now.ns + dial_interval_ns(s, p) : p->dial_at.ns);
         if (is_due) dial(s, meta_text_bytes(&p->address), p->id);
     }
 }

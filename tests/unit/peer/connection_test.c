@@ -4,6 +4,20 @@
 #include "peer/fixture.h"
 
 #include "peer/clock.h"
+#include "peer/peer_state.h"
+
+/* Completes the pending attempt to connect, and starts another attempt during its handshake, as a
+ * change of the peer's address does. */
+static void dial_during_handshake(struct fixture *fx)
+{
+    struct peer *p = peer_find(fx->server, peer_conn_find(fx->server, fx->dialed)->id);
+
+    run_for_ms(fx, 4000);
+    server_peer_open(fx->server, fx->dialed, BYTES_OF("127.0.0.1:8002"), true);
+    run_for_ms(fx, 1500);
+    peer_schedule_dial(fx->server, p, fx->server->now.ns);
+    run_for_ms(fx, 100);
+}
 
 /* A third connection would replace the second, and lose the requests on the second. */
 static void late_failure_of_old_dial_causes_no_third_dial(void **state)
@@ -13,10 +27,7 @@ static void late_failure_of_old_dial_causes_no_third_dial(void **state)
     const struct conn_id first = fx->dialed;
     (void)state;
 
-    /* The first attempt connects so late that its handshake outlasts the second dial. */
-    run_for_ms(fx, 3000);
-    server_peer_open(fx->server, first, BYTES_OF("127.0.0.1:8002"), true);
-    run_for_ms(fx, 2500);
+    dial_during_handshake(fx);
     const struct conn_id second = fx->dialed;
     assert_int_not_equal(second.v, first.v);
     server_peer_closed(fx->server, first, "connection reset");
@@ -40,9 +51,7 @@ static void only_one_of_two_concurrent_dials_stays_open(void **state)
         const struct frame head = make_header(fx, FRAME_HELLO);
         const struct conn_id first = fx->dialed;
 
-        run_for_ms(fx, 3000);
-        server_peer_open(fx->server, first, BYTES_OF("127.0.0.1:8002"), true);
-        run_for_ms(fx, 2500);
+        dial_during_handshake(fx);
         const struct conn_id second = fx->dialed;
         assert_int_not_equal(second.v, first.v);
         if (second_is_open) server_peer_open(fx->server, second, BYTES_OF("127.0.0.1:8002"), true);
@@ -52,6 +61,29 @@ static void only_one_of_two_concurrent_dials_stays_open(void **state)
         assert_int_equal(fx->closed[second.v], !second_is_open);
         fixture_free(fx);
     }
+}
+
+/* Otherwise one lost SYN would disconnect the servers for seconds. */
+static void dial_without_reply_is_repeated_soon_after_a_break(void **state)
+{
+    struct term term;
+    struct fixture *fx = fixture_new_with_pending_dial(&term);
+    (void)state;
+
+    server_peer_closed(fx->server, fx->dialed, "connection reset");
+    run_for_ms(fx, 100);
+    const struct conn_id first = fx->dialed;
+    run_for_ms(fx, 300);
+    const struct conn_id second = fx->dialed;
+    assert_int_not_equal(second.v, first.v);
+    assert_false(fx->closed[first.v]);
+
+    server_peer_open(fx->server, second, BYTES_OF("127.0.0.1:8002"), true);
+    run_for_ms(fx, 2000);
+    assert_true(fx->closed[first.v]);
+    assert_false(fx->closed[second.v]);
+    assert_int_equal(fx->dialed.v, second.v);
+    fixture_free(fx);
 }
 
 /* A server that connects again treats the messages on its old connection as lost. The old
@@ -193,6 +225,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(late_failure_of_old_dial_causes_no_third_dial),
         cmocka_unit_test(only_one_of_two_concurrent_dials_stays_open),
+        cmocka_unit_test(dial_without_reply_is_repeated_soon_after_a_break),
         cmocka_unit_test(reconnecting_peer_closes_its_old_connection),
         cmocka_unit_test(busy_notices_need_their_feature_level),
         cmocka_unit_test(busy_notices_keep_a_connection_until_the_limit),

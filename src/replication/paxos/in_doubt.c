@@ -19,7 +19,11 @@
  * Nothing is stored on disk, because the clients of a server that restarts get no reply. The
  * outcome stays unknown (PAXOS_LOST) if a base never arrives, or if no majority is reachable. The
  * server starts no other write to the slot meanwhile, so a slot has in-doubt writes of at most one
- * round. */
+ * round.
+ *
+ * Only a broken connection can hide a base. An owner may not notice for any length of time that it
+ * has missed a round in that way. After a member has reconnected, an owner without pending writes
+ * therefore repeats Phase 1 before its next write. */
 #include "replication/paxos/paxos_state.h"
 
 enum {
@@ -39,9 +43,10 @@ struct round_base {
 struct paxos_in_doubt {
     struct paxos_in_doubt *next;
     struct paxos_slot *slot;
-    uint64_t round;                      /* The round of the in-doubt writes. */
-    struct paxos_ticket *writes;         /* The in-doubt writes, oldest first. */
-    struct instant started_at, deadline; /* `started_at` is when Phase 1 of `round` began. */
+    uint64_t round;                 /* The round of the in-doubt writes. */
+    struct paxos_ticket *writes;    /* The in-doubt writes, oldest first. */
+    uint64_t confirmed_connections; /* As in struct paxos_proposer. */
+    struct instant deadline;
     /* The ticket and the round of the no-op write that decides the outcome of the in-doubt writes,
      * or 0. */
     uint64_t noop_ticket, noop_round;
@@ -75,7 +80,7 @@ void paxos_in_doubt_begin(struct paxos *p, struct paxos_slot *state)
     d->slot = state;
     d->round = proposer->round;
     d->writes = proposer->writes;
-    d->started_at = proposer->sent_at;
+    d->confirmed_connections = proposer->confirmed_connections;
     d->deadline.ns = p->now.ns + RESENDS_MAX * p->resend_ns;
     d->counts_acks = true;
     for (uint32_t i = 0; i < p->n_members; i++)
@@ -177,7 +182,7 @@ static bool advance_in_doubt_writes(struct paxos *p, struct paxos_in_doubt *d)
         /* The ACCEPT that names the missing base is still in transit, unless the connection to its
          * sender has broken. */
         return sender < p->n_members && p->members[sender].is_connected &&
-               p->members[sender].connected_at.ns < d->started_at.ns;
+               p->members[sender].connection <= d->confirmed_connections;
     }
     while (d->writes != NULL) {
         const bool included = ancestor.round == d->round && ancestor.number >= d->writes->number;

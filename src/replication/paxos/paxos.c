@@ -285,7 +285,7 @@ void paxos_on_peer_connected(struct paxos *p, struct server_id peer)
 
     if (member == p->n_members || member == p->self || p->members[member].is_connected) return;
     p->members[member].is_connected = true;
-    p->members[member].connected_at = p->now;
+    p->members[member].connection = ++p->n_connections;
     /* Report progress, so that the caller retries the reads of many hash slots (such as
      * KEYS) that were waiting for a majority to be connected. */
     p->progressed = true;

@@ -155,6 +155,7 @@ enum paxos_rule {
     RULE_FEED_EXACT,    /* A member that has skipped a reported state stops being a witness. */
     /* The next rules give clients a definite result, fairness and speed. */
     RULE_IN_DOUBT,     /* A preempted server finds out the outcome of its writes. */
+    RULE_REACQUIRES,   /* An owner repeats Phase 1 after a member has reconnected. */
     RULE_RIVALS,       /* Phase 1 waits for the servers that may have pending writes. */
     RULE_ROUND_ROBIN,  /* Waiting servers take turns owning a hash slot. */
     RULE_FOLLOWS_RTT,  /* The timers grow with the round-trip time. */

@@ -96,6 +96,9 @@ struct paxos_proposer {
     struct instant prefetch_until;
     struct instant sent_at; /* When the last TURN_REQUEST was sent, or Phase 1 began. */
     uint64_t round;         /* Our proposal number; 0 until we have logged our promise. */
+    /* The value of paxos.n_connections when Phase 1 began, or when the latest chosen write was
+     * sent. No higher round had completed Phase 1 at that time. */
+    uint64_t confirmed_connections;
     /* Bit masks of the members that may have pending writes (round_robin.c), and of those that
      * are known to have stopped writing. */
     uint32_t rivals, stopped;
@@ -190,6 +193,7 @@ struct paxos_ticket {
      * slot. */
     uint64_t number;
     struct paxos_ticket *next;
+    uint64_t n_connections; /* The value of paxos.n_connections when the write was sent. */
     /* The request reads named keys (`is_read`) or a range of hash slots (`is_survey`). */
     bool is_read, is_survey;
     /* Bit masks of the members that confirmed this server's local read (`agree`), and of
@@ -241,7 +245,7 @@ struct paxos_member {
     /* True if the member did not reply to a TURN_REQUEST or a PREPARE and has sent nothing since.
      * This server then acquires the member's hash slots without waiting. */
     bool is_unresponsive;
-    struct instant connected_at;
+    uint64_t connection; /* The value of paxos.n_connections after the member last connected. */
     struct instant received_at; /* When the member's last message arrived. */
     /* The encoded messages that are queued for this member in the current event loop
      * iteration. */
@@ -304,6 +308,7 @@ struct paxos {
      * list. During a membership change, a quorum also needs a majority of member_sets[1], the old
      * list; otherwise member_sets[1] is 0. */
     uint32_t member_sets[2];
+    uint64_t n_connections; /* How often any member has connected. */
     struct paxos_fence fence;
     uint32_t fenced_members; /* On the fence's proposer: the members that have the fence. */
 

@@ -165,6 +165,7 @@ void paxos_start_phase1(struct paxos *p, struct paxos_slot *state)
     proposer->promised = proposer->stopped = 0;
     proposer->rivals = paxos_known_rivals(p, state);
     proposer->sent_at = p->now;
+    proposer->confirmed_connections = p->n_connections;
     state->holder = p->config.self;
     paxos_set_timer(p, proposer, p->resend_ns);
     if (s.ballot.round == 0 || p->config.log->log_promise(p->config.ctx, &s) != PAXOS_LOG_OK)
@@ -176,9 +177,21 @@ void paxos_start_phase1(struct paxos *p, struct paxos_slot *state)
     send_prepare(p, proposer);
 }
 
+/* Returns true if a member has reconnected since this idle owner last knew that it owned the slot.
+ * The owner may have missed a higher round, and a write would then end without a known outcome
+ * (in_doubt.c). */
+static bool may_have_missed_round(const struct paxos *p, const struct paxos_proposer *proposer)
+{
+    return proposer != NULL && proposer->confirmed_connections != p->n_connections &&
+           proposer->phase == PROPOSER_OWNER && proposer->writes == NULL &&
+           paxos_rule_is_on(p, RULE_REACQUIRES);
+}
+
 bool paxos_acquire_slot(struct paxos *p, struct paxos_slot *state, enum paxos_need need)
 {
     if (!may_propose(p)) return false;
+    if (need != NEED_NONE && may_have_missed_round(p, state->proposer))
+        paxos_proposer_free(p, state);
     if (state->proposer == NULL) {
         (void)proposer_new(p, state);
         if (p->has_turns && paxos_slot_is_idle(p, state))
@@ -389,6 +402,7 @@ uint64_t paxos_propose_write(struct paxos *p, const struct paxos_stamp *s, struc
     struct paxos_ticket *t = paxos_ticket_new(p);
 
     t->number = s->ballot.number;
+    t->n_connections = p->n_connections;
     *proposer->writes_end = t;
     proposer->writes_end = &t->next;
     for (uint32_t i = 0; i < p->n_members; i++)
@@ -417,6 +431,7 @@ static void complete_chosen_writes(struct paxos *p, struct paxos_proposer *propo
         for (uint32_t i = 0; i < p->n_members; i++)
             if (proposer->progress[i].acked >= t->number) have |= member_bit(i);
         if (!paxos_is_quorum(p, have)) return;
+        proposer->confirmed_connections = t->n_connections;
         proposer->writes = t->next;
         if (proposer->writes == NULL) proposer->writes_end = &proposer->writes;
         paxos_ticket_complete(p, t, PAXOS_AGREED);

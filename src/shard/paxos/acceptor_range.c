@@ -211,10 +211,8 @@ void acceptor_flush_next_slots(struct shard *s)
             !store_next_key(s->store, acceptor_slot_start(slot), 0, &at, &key, &item))
             return;
         slot = key_slot(key);
-        if (!paxos_owns_slot(a->core, slot)) {
-            (void)paxos_prefetch_slot(a->core, slot, s->now);
+        if (!paxos_prefetch_slot(a->core, slot, s->now) || !paxos_owns_slot(a->core, slot))
             continue;
-        }
         acceptor_begin_proposal(s, s->wall, slot);
         keys += delete_slot_keys(s, slot);
         acceptor_end_proposal(s);

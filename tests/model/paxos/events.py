@@ -2,7 +2,7 @@
 """The lines of stories.  False: a line was not possible at its time, or changed nothing."""
 from command import parse
 from state import majority
-from world import World
+from world import World, Wrong
 
 
 def call(world: World, name: str, server: str, text: str) -> bool:
@@ -21,6 +21,8 @@ def hears_nothing(world: World, name: str) -> bool:
     if name not in world.calls or world.calls[name].answer:
         return False
     one = world.calls[name]
+    if one.needs_outcome:
+        raise Wrong(f"{name} is UNCERTAIN, although {one.server} had reconnected before it began")
     one.answer = "UNCERTAIN"
     if one.server in world.servers:
         world.servers[one.server].drop(name)
@@ -45,6 +47,16 @@ def tries_again(world: World, name: str) -> bool:
         return False
     server.tries_again()
     world.flush(name)
+    return True
+
+
+def reconnects(world: World, name: str) -> bool:
+    """The server learns that a connection has broken, and that the new one is open."""
+    server = world.servers[name]
+    if server.writes or server.waiting:
+        return False  # a request that overlaps the break may end as UNCERTAIN
+    world.reconnected |= {name}
+    server.reconnects()
     return True
 
 

@@ -51,6 +51,8 @@ RULES = {
                      " without it."),
     "ancestry is chosen": Rule("new", "A preempted write is acknowledged because its server still"
                                " has it, and then another owner continues without it."),
+    "reacquire": Rule("new", "An owner has missed a round while it was disconnected. Long after it"
+                      " has reconnected, its next write ends without a known outcome."),
     # Reads.
     "same round": Rule("12, T8", "Two servers have the same value, one in an old round, and a"
                        " third one has a higher ballot without it."),

@@ -19,6 +19,7 @@ class Call(Part):
     def __init__(self, server: str, commands: tuple[Command, ...], after: frozenset[str]) -> None:
         self.server, self.commands, self.after = server, commands, after
         self.answer = ""
+        self.needs_outcome = False
         self.replies: Replies = ()
 
     @property
@@ -36,6 +37,7 @@ class World:
             self.add(name)
         self.calls: dict[str, Call] = {}
         self.messages: dict[str, Message] = {}  # by the line that tells of their arrival
+        self.reconnected: frozenset[str] = frozenset()
         self.plan: tuple[str, ...] = ()  # lines that are yet to come
         self.trouble = trouble  # how much may still go wrong
 
@@ -61,6 +63,7 @@ class World:
     def begin(self, name: str, server: str, commands: tuple[Command, ...]) -> None:
         self.calls[name] = Call(server, commands, frozenset(
             other for other, call in self.calls.items() if call.answer == "OK" and not call.sweeps))
+        self.calls[name].needs_outcome = server in self.reconnected
         self.servers[server].begins(Request(name, commands))
         self.flush(server)
 

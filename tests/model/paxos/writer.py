@@ -71,6 +71,11 @@ class Writer(Acceptor):
         super().enters(epoch)
         self.own, self.phase = None, ""
 
+    def reconnects(self) -> None:
+        """An owner without pending writes repeats Phase 1, because it may have missed a round."""
+        if "reacquire" in self.rules:
+            self.own = None
+
     def answers(self, message: Message) -> Message:
         """Also records the state on which a round built, even if this server refuses the write."""
         if message.kind == "ACCEPT" and message.ballot.number == 1 and self.writes:

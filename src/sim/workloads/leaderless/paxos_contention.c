@@ -12,6 +12,7 @@
  *    PC4  A reader that sees a write also sees the previous write of that connection. */
 
 #include "peer/peer.h"
+#include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/distance.h"
 
@@ -57,7 +58,6 @@ struct contender {
     uint32_t n_ops, n_replies;
     uint32_t n_acquisitions; /* How often the batch may need to acquire a hash slot. */
     uint64_t sent_ns;
-    uint64_t first_pair_ns;             /* When the client sent its first write_pair. */
     struct write_pair pairs[PAIRS_MAX]; /* Indexed from 1. */
     uint32_t n_pairs, pair_tag;         /* The latest pair, and the hash tag of its first key. */
     uint32_t pair_read;                 /* The pair that this client is reading. */
@@ -103,7 +103,7 @@ static void send_write_pair(struct workload_client *client, uint32_t tag)
     struct contender *c = contender_of_client(client);
 
     if (c->n_pairs + 1 == PAIRS_MAX) return;
-    if (c->n_pairs++ == 0) c->first_pair_ns = c->sent_ns;
+    c->n_pairs++;
     c->pair_tag = tag;
     workload_send(client, "SET own:{%u}first%u %u\r\nSET own:second%u %u", tag, client->index,
                   c->n_pairs, client->index, c->n_pairs);
@@ -271,18 +271,14 @@ static void check_error_is_allowed(struct workload_client *client, const struct 
     struct world *w = client->run->world;
     struct contenders *all = client->run->state;
     const struct contender *c = contender_of_client(client);
-    /* A connection that broke at any time since the server acquired the hash slot can hide a
-     * write's outcome (in_doubt.c). The server may keep an uncontended slot for the whole run. */
-    const bool broke_since_acquired = outcome == OUTCOME_UNKNOWN && op->kind == OP_WRITE_SECOND &&
-                                      all->conn_changed_ns >= c->first_pair_ns;
     const uint64_t reconnected_ns = all->conn_changed_ns + RECONNECT_MS * NS_PER_MS +
                                     2 * workload_round_trip_ns(w);
-    const bool conn_broke = broke_since_acquired || reconnected_ns >= c->sent_ns;
     /* UNCERTAIN and NOLEADER are allowed only after a connection broke. A command that changed
      * nothing gets NOLEADER if its confirmation is lost. */
     const bool is_allowed = outcome == OUTCOME_UNKNOWN || bytes_start_with(reply, "-NOLEADER")
-                                ? conn_broke
-                                : c->n_ops > 1 && bytes_start_with(reply, "-TRYAGAIN");
+                                ? EXEMPT(paxos_connection_broke, reconnected_ns >= c->sent_ns)
+                                : EXEMPT(paxos_pipeline_preempted,
+                                         c->n_ops > 1 && bytes_start_with(reply, "-TRYAGAIN"));
 
     all->uncertain[op->key] += outcome == OUTCOME_UNKNOWN && op->kind == OP_INCREMENT;
     if (w->schedule.n == 0 || !is_allowed)

@@ -90,6 +90,9 @@ static void scripted_schedules_fail_only_with_rule_disabled(void **state)
          * another member has the write. */
         {RULE_ANCESTRY_CHOSEN, "Aa A>B B>A Af A/B A/C Bt B/C B>A A/B A/C B! Aw Af A>C C>A "
                                "Af A/B A/C A! Ba B/A B>C C>B B>C C>B"},
+        /* A misses B's whole round. B has restarted, and so repeats nothing when A reconnects. */
+        {RULE_REACQUIRES, "A. Aa A>B A>C B>A C>A A>B A>C B>A C>A Ba Bf B>C C>B B>C C>B B/A B! "
+                          "A~B Aw Aa"},
         /* B has a majority with C, but waits for A, which has a pending write. */
         {RULE_RIVALS, "AT A. Ak Aa A>C C>A A/B A/C Ba Bf B>C C>B B>C C>B"},
     };

@@ -645,6 +645,10 @@ static void run_scripted_step(struct rig *r, uint32_t member, char op, uint32_t 
     case 'k': r->forbids_discard = true; break;
     case '.': r->forbids_unknown_outcome = true; break;
     case 'f': sync_log(r, n); break;
+    case '~':
+        paxos_on_peer_disconnected(n->core, r->nodes[peer].id);
+        paxos_on_peer_connected(n->core, r->nodes[peer].id);
+        break;
     case '!': restart_member(r, n); break;
     case '2':
     case '3':

@@ -33,6 +33,7 @@ const char *rig_run_random(uint64_t seed, enum paxos_rule disabled_rule);
  *      A=B        The same, but the messages also stay queued as duplicates.
  *      A]B        Only the last of those messages arrives.
  *      A/B        A's queued messages to B are lost.
+ *      A~B        A loses its connection with B, and connects again.
  *      A!         A restarts.
  *      A2 A3      A learns of epoch 2 or 3.
  *      At         A acquires the hash slot.

@@ -6,7 +6,8 @@
 
 #include <inttypes.h>
 
-#include "route/route.h"
+#include "base/minmax.h"
+#include "sim/exemption.h"
 
 static void on_tick(void *ctx, uint64_t index, uint64_t unused);
 
@@ -54,19 +55,27 @@ void basic_client_flush(struct basic_client *c)
 void basic_client_expect_replies(struct basic_client *c, enum pending_op_kind kind,
                                  struct test_object *o, uint32_t op, uint32_t replies)
 {
-    const struct process *target = c->all->world->machines[c->target].process;
-
     check(c->n_pending < PENDING_MAX);
-    c->pending[c->n_pending++] = (struct pending_op){
-        .kind = kind,
-        .object = o,
-        .op_index = op,
-        .replies_left = replies,
-        .server_was_starting = target != NULL && target->server->route->awaits_subscriptions,
-        .sent_ns = c->all->world->time.now_ns};
+    c->pending[c->n_pending++] = (struct pending_op){.kind = kind,
+                                                     .object = o,
+                                                     .op_index = op,
+                                                     .replies_left = replies,
+                                                     .sent_ns = c->all->world->time.now_ns};
 }
 
 /* ---- replies and connections ---- */
+
+/* Returns for how long the request has waited because its server was starting, and lacked the
+ * subscriptions of the other servers. The result is at most the manual's limit on that wait. */
+static uint64_t start_wait_ns(const struct basic_client *c, const struct pending_op *p)
+{
+    const struct world *w = c->all->world;
+    const struct process *target = w->machines[c->target].process;
+
+    if (target == NULL || target->awaited_subscriptions_ns <= p->sent_ns) return 0;
+    return min_u64(target->awaited_subscriptions_ns - p->sent_ns,
+                   max_u64(2 * NS_PER_SEC, 8 * distance_rtt_ns(w)));
+}
 
 static void check_latency(const struct basic_client *c, const struct pending_op *p)
 {
@@ -78,7 +87,9 @@ static void check_latency(const struct basic_client *c, const struct pending_op 
     /* Across regions, a request may wait four round trips for each client that shares its
      * hash slot. A sealing round of a resharding may take 16 more. */
     const uint64_t trips = 4 * WORLD_CLIENTS_MAX + (plan_has_resharding(w->plan) ? 16 : 0);
-    if (ms != 0 && !p->server_was_starting && ns > ms * NS_PER_MS + distance_rtt_ns(w) * trips)
+    const uint64_t limit_ns = ms * NS_PER_MS + distance_rtt_ns(w) * trips;
+    if (ms != 0 && ns > limit_ns &&
+        !EXEMPT(start_awaits_subscriptions, ns <= limit_ns + start_wait_ns(c, p)))
         world_fail(w, "client %u waited %" PRIu64 " ms for a reply from s%u about %s", c->index,
                    ns / NS_PER_MS, c->target + 1, p->object == NULL ? "" : p->object->key);
 }

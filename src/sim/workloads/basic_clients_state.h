@@ -70,9 +70,6 @@ struct pending_op {
      * reply. */
     bool has_error;
     uint64_t sent_ns;
-    /* The server was starting, and still waiting for the other servers' pub/sub subscriptions
-     * (pubsub/sync.c). */
-    bool server_was_starting;
 };
 
 struct basic_client {

@@ -10,6 +10,7 @@
 
 #include "base/hash.h"
 #include "context/context.h"
+#include "route/route.h"
 #include "sim/checkers/multi/sites.h"
 #include "sim/checkers/raft/checks.h"
 #include "sim/checkers/stalls.h"
@@ -239,6 +240,8 @@ static void run_iteration(struct machine *m)
         if (work_charge_time(m)) return;
     }
     if (proc->next_part == ITERATION_END) {
+        if (proc->server->route->awaits_subscriptions)
+            proc->awaited_subscriptions_ns = m->world->time.now_ns;
         server_end_iteration(proc->server, &proc->actions);
         if (proc->mem.temporary->used > 0)
             world_fail(m->world, "%s: temporary memory outlives an event loop iteration", m->name);

@@ -136,6 +136,8 @@ struct process {
     bool engine_failed; /* The storage engine failed, so the process must exit. */
     /* The time at which a write failed with an error that requires the process to exit, or 0. */
     uint64_t fatal_error_ns;
+    /* The last time at which the starting server waited for the subscriptions of the others. */
+    uint64_t awaited_subscriptions_ns;
     bool is_wal_checked; /* recycled_wal_check() has run for this process. */
     struct process_input *inputs;
     uint32_t n_inputs, inputs_cap;

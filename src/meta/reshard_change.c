@@ -392,7 +392,10 @@ void meta_reshard_cut_over(const struct meta *m, const struct meta_observer *obs
     const bool adopts = m->reshard.kind == RESHARD_ADOPT;
     struct reshard_record record = reshard_record_from_meta(m);
 
-    check(m->reshard.phase == RESHARD_SEALING && !meta_has_unstarted_shard(m, m->staging.id));
+    check(m->reshard.phase == RESHARD_SEALING);
+    /* `sennit recover` has no observer. Its metadata may be too old to show that the destinations
+     * have started, and it replaces their members in any case. */
+    check(observer == NULL || !meta_has_unstarted_shard(m, m->staging.id));
     record.reshard.phase = RESHARD_CLEANING;
     record.planned.state = KEYSPACE_ACTIVE;
     record.source_policy = source->policy;

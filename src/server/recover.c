@@ -94,7 +94,7 @@ static bool is_round_of_current_reshard(const struct server *s, struct group_id 
     const struct meta *m = &s->meta;
     const struct group_range destinations = meta_reshard_source_destinations(m, source);
 
-    if (destinations.n == 0 || meta_has_unstarted_shard(m, m->staging.id)) return false;
+    if (destinations.n == 0) return false;
     if (m->reshard.phase == RESHARD_SEALING && m->reshard.round == round) return true;
     for (uint32_t i = 0; i < destinations.n; i++) {
         const struct group_state *gs = server_group_state_find(

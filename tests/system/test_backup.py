@@ -200,29 +200,34 @@ class Bank(Workers):
 
     def work(self, n):
         rng = random.Random(n)
-        c, done = None, 0
+        c, sent = None, 0
         while not self.stopping.is_set():
             try:
                 if c is None:
                     c = rng.choice([s for s in self.servers if s.is_running]).conn(timeout=5)
                 g, h = rng.sample(range(self.GROUPS), 2)
                 a, b = rng.sample(range(self.ACCOUNTS), 2)
-                log = f"bank:{{{g}}}:log:{n}:{done}"
-                reply = c.transaction(("DECR", self.key(g, a)), ("INCR", self.key(h, b)),
-                                      ("SET", log, "x" * 100))
+                payer, payee = self.key(g, a), self.key(h, b)
+                sent += 1
+                log = f"bank:{{{g}}}:log:{n}:{sent}"
+                reply = c.transaction(("DECR", payer), ("INCR", payee),
+                                      ("SET", log, f"{payer} {payee}".ljust(100)))
                 if isinstance(reply, list):
                     self.moved += 1
                     self.acked.append(log.encode())
-                done += 1
             except (OSError, Closed):
                 c = None
                 time.sleep(0.05)
 
     def check(self, held, acked):
-        """Of what a copy held: no transfer by half, and nothing acknowledged is missing."""
-        money = [int(held[self.key(g, i).encode()][0])
-                 for g in range(self.GROUPS) for i in range(self.ACCOUNTS)]
-        assert sum(money) == self.EACH * len(money), money
+        """Checks that a backup has each acknowledged transfer, and that the transfers in the
+        backup give exactly its balances."""
+        balances = {self.key(g, i).encode(): self.EACH
+                    for g in range(self.GROUPS) for i in range(self.ACCOUNTS)}
+        for payer, payee in (value.split() for key, (value, _) in held.items() if b":log:" in key):
+            balances[payer] -= 1
+            balances[payee] += 1
+        assert {key: int(held[key][0]) for key in balances} == balances
         missing = [k for k in acked if k not in held]
         assert not missing, missing[:5]
 
@@ -411,7 +416,8 @@ def test_a_large_value_that_differs_is_left(make_cluster, source, copy):
         assert c("SET", "bank:pieces", bytes(value), "PXAT", FAR) == "OK"
     told(restore(cluster[0], copy, "--keyspace", "bank", "--continue"), "bank:pieces")
     assert cluster[0].ask("GET", "bank:pieces") == bytes(value)
-    restore(cluster[0], copy, "--keyspace", "bank", "--overwrite")
+    assert restore(cluster[0], copy, "--keyspace", "bank", "--overwrite").returncode == 0
+    assert cluster[0].ask("GET", "bank:pieces") == source[1][b"bank:pieces"][0]
     done = restore(cluster[0], copy, "--keyspace", "bank", "--continue", "--json")
     assert done.returncode == 0
     tally = json.loads(done.stdout)

@@ -12,7 +12,7 @@ from concurrent.futures import Future
 from cluster import SENNIT, free_port, wait_until
 from live_migration import Fault, Import, Link, address
 from retries import require, retry_unless
-from wire import Error, table, text
+from wire import Closed, Error, table, text
 
 
 class Mirror(Import):
@@ -73,27 +73,31 @@ def wait_equal(source, target, keyspace):
 
 class Pusher(threading.Thread):
     """Pushes numbers to several lists through any running server, and records the
-    acknowledged numbers. Also writes a cross-shard transaction after each push."""
+    acknowledged numbers. Also writes two new keys in a cross-shard transaction after each push."""
 
     def __init__(self, cluster, keyspace):
         super().__init__(daemon=True)
         self.cluster, self.keyspace = cluster, keyspace
-        self.acknowledged = set()
+        self.acknowledged, self.acknowledged_pairs = set(), set()
         self.sent = 0
         self.must_stop = False
         self.start()
 
     def run(self):
         while not self.must_stop:
-            with contextlib.suppress(Exception), self.cluster.any_running().conn() as c:
+            with contextlib.suppress(OSError, Closed), self.cluster.any_running().conn() as c:
                 while not self.must_stop:
                     self.sent += 1
                     if isinstance(c("RPUSH", f"{self.keyspace}:{self.sent % 16}", self.sent), int):
                         self.acknowledged.add(self.sent)
-                    c("MSET", f"{self.keyspace}:{{a}}", self.sent,
-                      f"{self.keyspace}:{{b}}", self.sent)
+                    first, second = self.pair(self.sent)
+                    if c("MSET", first, self.sent, second, self.sent) == "OK":
+                        self.acknowledged_pairs.add(self.sent)
                     time.sleep(0.002)
             time.sleep(0.05)
+
+    def pair(self, n):
+        return f"{self.keyspace}:{{a}}{n}", f"{self.keyspace}:{{b}}{n}"
 
     def wait_writes(self, n=20):
         goal = len(self.acknowledged) + n
@@ -104,6 +108,13 @@ class Pusher(threading.Thread):
                   for n in server.ask("LRANGE", f"{self.keyspace}:{i}", 0, -1)]
         require(len(stored) == len(set(stored)), "a write was applied twice")
         require(self.acknowledged <= set(stored), "an acknowledged write is lost")
+        numbers = range(1, self.sent + 1)
+        with server.conn() as c:
+            pairs = c.pipeline([("MGET", *self.pair(n)) for n in numbers])
+        for n, values in zip(numbers, pairs):
+            may_be_absent = n not in self.acknowledged_pairs
+            require(values == [b"%d" % n] * 2 or (may_be_absent and values == [None] * 2),
+                    f"transaction {n} has left {values}")
 
     def __enter__(self):
         return self

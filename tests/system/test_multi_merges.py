@@ -203,6 +203,7 @@ def test_no_addition_is_lost_while_all_servers_write_one_key(healed, keyspace):
         assert c("PFCOUNT", sketch) == c("PFCOUNT", alone_key)
         assert c("GET", bits) == b"\0" * 75 + b"\xff" * 75
         c.close()
+    cluster.wait_equal_digests(keyspace)  # Different sketches can have the same count.
 
 
 @pytest.mark.slow

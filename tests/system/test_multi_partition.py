@@ -228,29 +228,37 @@ def test_a_third_server_passes_on_what_two_cannot_tell_each_other(three):
 
 def test_a_transaction_is_seen_whole(three):
     """CC6, also when many come at once"""
-    a, b = three[0].conn(), three[1].conn()
+    a = three[0].conn()
+    xs, ys = ([f"lww:{name}{i}" for i in range(300)] for name in "xy")
     stopping, torn = threading.Event(), []
 
     def read():
         with three[1].conn() as c:
             while not stopping.is_set():
-                x, y = c("MGET", "lww:x", "lww:y")
-                if x != y:
-                    torn.append((x, y))
+                values = c("MGET", *xs, *ys)
+                if values[:300] != values[300:]:
+                    torn.append(values)
+
+    def check_everywhere(values):
+        meet(three, ["lww"])
+        for server in three:
+            assert server.ask("MGET", *xs, *ys) == values * 2
     reader = threading.Thread(target=read)
     reader.start()
-    for cut in (False, True):
-        if cut:
-            three.isolate(three[0])
-        for i in range(300):
-            a.transaction(("SET", "lww:x", i), ("SET", "lww:y", i))
-        three.heal()
-        wait_until(lambda: b("GET", "lww:y") == b"299", 10)
-        a.transaction(("DEL", "lww:x"), ("DEL", "lww:y"))
-        wait_until(lambda: b("GET", "lww:y") is None, 10)
-    stopping.set()
-    reader.join()
-    assert torn == []
+    try:
+        for cut in (False, True):
+            if cut:
+                three.isolate(three[0])
+            for i, (x, y) in enumerate(zip(xs, ys)):
+                assert a.transaction(("SET", x, i), ("SET", y, i)) == ["OK", "OK"]
+            three.heal()
+            check_everywhere([b"%d" % i for i in range(300)])
+            assert a.transaction(("DEL", *xs), ("DEL", *ys)) == [300, 300]
+            check_everywhere([None] * 300)
+    finally:
+        stopping.set()
+        reader.join()
+    assert not torn, torn[0]
 
 
 def test_a_watch_is_of_its_server(three):

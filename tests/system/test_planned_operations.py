@@ -9,6 +9,7 @@ import pytest
 
 from cluster import run, wait_until
 from load import Load
+from retries import WrongData, require
 from wire import Closed, Error
 
 MODES = ("raft", "primary", "multi", "paxos")
@@ -52,7 +53,7 @@ class Subscriber:
 class Clients:
     """Runs one connection of each kind at a server, and records errors and acknowledged writes.
 
-    With `is_excused`, the server is being stopped or removed, so errors do not count.
+    With `is_excused`, the server is being stopped or removed, so only wrong data counts.
     """
 
     def __init__(self, server, tag, is_excused=False):
@@ -77,13 +78,14 @@ class Clients:
                     self.rounds[index] += 1
                     time.sleep(0.01)
         except (AssertionError, Closed, OSError) as error:
-            if not self.is_excused:
+            if isinstance(error, WrongData) or not self.is_excused:
                 self.errors.append(repr(error))
 
     def pipeline(self, c, n, mode):
         keys = [f"{mode}:{{{self.tag}}}{n}-{i}" for i in range(3)]
         replies = c.pipeline([("SET", key, n) for key in keys] + [("GET", keys[0])])
-        assert replies == ["OK", "OK", "OK", b"%d" % n], (mode, replies)
+        assert not any(isinstance(reply, Error) for reply in replies), (mode, replies)
+        require(replies == ["OK", "OK", "OK", b"%d" % n], (mode, replies))
         self.acknowledged.update(keys)
 
     def transaction(self, c, n):
@@ -169,7 +171,11 @@ def test_planned_operations_go_unnoticed_at_other_servers(make_cluster):
     assert stays.ask("SERVER", "ACTIVATE", stays.name) == "OK"
     administer("drain", drained.name)
 
-    subscriber.wait_for(expected | leaving.stop() | joined.stop() | clients.stop())
+    expected |= leaving.stop() | joined.stop() | clients.stop()
+    subscriber.wait_for(expected)
+    with stays.conn() as c:
+        keys = [("EXISTS", name) for name in expected if ":" in name]
+        wait_until(lambda: set(c.pipeline(keys)) == {1}, 30, "each acknowledged key exists", 0.1)
 
 
 def test_a_manual_primary_finishes_its_writes_before_it_is_replaced(make_cluster):
@@ -190,6 +196,8 @@ def test_a_manual_primary_finishes_its_writes_before_it_is_replaced(make_cluster
             assert done.returncode == 0, done
             load.wait_acked(200)
     assert not load.errors
+    cluster.wait_equal_digests("manual")
+    load.check(distant)
 
 
 def test_a_transaction_finds_the_new_leader_from_a_server_without_a_replica(make_cluster):

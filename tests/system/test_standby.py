@@ -12,6 +12,7 @@ import releases
 from cluster import SENNIT, run, wait_until
 from live_migration import Fault, Link, address
 from mirror_process import Mirror, dump, fields, kill_mirror_before, run_mirror, shards, wait_equal
+from wire import Closed
 
 LIBRARY = "#!lua name=%s\nredis.register_function('%s', function() return 7 end)"
 ACCOUNTS = [f"{name}:{i}" for name in ("bank", "till") for i in range(12)]
@@ -52,7 +53,7 @@ def transfers(server):
     done = threading.Event()
 
     def transfer():
-        with contextlib.suppress(Exception), server.conn() as c:
+        with contextlib.suppress(OSError, Closed), server.conn() as c:
             while not done.wait(0.002):
                 amount, (a, b) = random.randrange(1, 1000), random.sample(ACCOUNTS, 2)
                 c.transaction(("DECRBY", a, amount), ("INCRBY", b, amount))
@@ -317,7 +318,7 @@ def test_a_busy_mirror_of_all_modes_ends_at_a_cut(make_cluster, ending):
     done = threading.Event()
 
     def count():
-        with contextlib.suppress(Exception), a.conn() as c:
+        with contextlib.suppress(OSError, Closed), a.conn() as c:
             while not done.wait(0.005):
                 c.pipeline([("INCR", f"{name}:n") for name in names[2:]])
     counter = threading.Thread(target=count, daemon=True)

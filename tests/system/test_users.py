@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Users are the same on every server, survive failures and backups, and decide who logs in."""
 import base64
+import contextlib
 import hashlib
 import itertools
 import json
@@ -17,7 +18,7 @@ from load import Workers
 from releases import level_3
 from test_bootstrap import listed, start
 from test_upgrade import level_of
-from wire import Conn, Error
+from wire import Closed, Conn, Error, encode
 
 FULL = ("on", "~*", "&*", "+@all")
 WRONGPASS = "WRONGPASS invalid username-password pair or user is disabled."
@@ -376,12 +377,12 @@ def test_a_server_without_users_is_no_way_around_them(make_cluster):
         def has_exited():
             if not server.is_running:
                 return True
-            try:
-                with Conn(server.port, timeout=0.3) as c:
-                    replies = c.pipeline([("GET", "private"), ("SET", "forwarded", 1)])
-            except Exception:  # The server may exit at any moment.
-                return False
-            served.extend(r for r in replies if not isinstance(r, Error))
+            # The server may exit at any moment, also between the two replies.
+            with contextlib.suppress(OSError, Closed), Conn(server.port, timeout=0.3) as c:
+                c.send_raw(encode("GET", "private") + encode("SET", "forwarded", 1))
+                for _ in range(2):
+                    if not isinstance(reply := c.read(), Error):
+                        served.append(reply)
             return False
         served = []
         wait_until(has_exited, 30)

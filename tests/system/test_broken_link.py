@@ -95,6 +95,7 @@ def test_a_follower_serves_its_clients_through_the_third_server(make_cluster, di
             time.sleep(10)  # the tunnel is closed meanwhile
         load.wait_acked(20)
     assert not load.errors, load.errors
+    load.check(follower)
     wait_until(lambda: status(relay).returncode == 0)
 
 

@@ -178,6 +178,7 @@ def test_a_paused_follower_changes_nothing_for_the_others(make_cluster):
         paused.resume()
         load.wait_acked(100)
     assert not load.errors, load.errors
+    load.check(paused)
     cluster.wait_equal_digests()
 
 

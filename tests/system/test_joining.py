@@ -108,6 +108,7 @@ def test_a_second_server_alone_does_not_make_the_first_depend_on_it(make_cluster
     with Load([cluster[0]], threads=1) as load:
         load.wait_acked(50)
     assert not load.errors, load.errors
+    load.check(cluster[0])
 
 
 def test_joining_through_a_follower(make_cluster):

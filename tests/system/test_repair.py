@@ -56,6 +56,7 @@ def test_a_healthy_keyspace_passes_under_write_load(cluster):
     with Load(cluster.servers, threads=2) as load:
         load.wait_acked(50)
         assert check(cluster[1], "default") == only(cluster, None, None)
+    load.check(cluster[1])
     assert check(cluster[2], "(meta)") == only(cluster, None, None)
     assert sum(int(s.info()["digest_comparisons"]) for s in cluster) == 2
     result = cli(cluster[0], "keyspace", "check", "default", "--json")

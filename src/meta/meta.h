@@ -47,7 +47,7 @@ enum {
     META_NAME_MAX = 64,
     META_ADDRESS_MAX = 255,
     META_GROUP = 0,
-    META_FEATURE_LEVEL_MAX = 5, /* Highest feature level that this version supports. */
+    META_FEATURE_LEVEL_MAX = 6, /* Highest feature level that this version supports. */
     /* A cluster may use a feature only once all its servers support the feature. Each
      * META_FEATURE_* constant is the lowest cluster feature level that allows one
      * feature. META_FEATURE_MULTI is for MODE multi. */

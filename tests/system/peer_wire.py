@@ -23,7 +23,7 @@ def digest(hello):
 class Peer:
     """Dials a server that has a cluster secret, and receives its HELLO and its `proof`."""
 
-    def __init__(self, port, level=5, cluster=0, server=0):
+    def __init__(self, port, level=6, cluster=0, server=0):
         self.sock = socket.create_connection(("127.0.0.1", port), timeout=15)
         self.input = self.sock.makefile("rb")
         self.ids = (cluster, server, 0, 77)

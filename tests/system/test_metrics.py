@@ -197,7 +197,7 @@ def test_server_figures(modes):
     assert int(info["disk_size_bytes"]) == metrics("sennit_disk_size_bytes")
     for name in "disk_free", "wal", "store":
         assert 0 < metrics(f"sennit_{name}_bytes") <= metrics("sennit_disk_size_bytes")
-    assert metrics("sennit_build_info", version=info["sennit_version"], level="5") == 1
+    assert metrics("sennit_build_info", version=info["sennit_version"], level="6") == 1
     assert metrics("sennit_clients_rejected_total", reason="auth") == 1
     assert 0 < metrics("process_open_fds") < metrics("process_max_fds")
     assert 0 < metrics("process_resident_memory_bytes") < metrics("process_virtual_memory_bytes")

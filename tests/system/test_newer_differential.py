@@ -222,6 +222,6 @@ def test_the_commands_wait_for_the_end_of_a_rolling_upgrade(make_cluster):
                 assert "until all servers run a version" in server.ask(*command), command
             assert server.ask("SET", "a", "ifne", "IFEQ", "ifne") is None
             assert isinstance(server.ask("XADD", "s", "MAXLEN", 1, "*", "acked", 1), bytes)
-    wait_until(lambda: all(level_of(cluster, s) == 5 for s in cluster))
+    wait_until(lambda: all(level_of(cluster, s) == 6 for s in cluster))
     for server, command in itertools.product(cluster, commands):
         assert not isinstance(server.ask(*command), Error), command

@@ -269,7 +269,7 @@ def test_a_rolling_upgrade_can_be_undone_until_the_feature_level_rises(make_clus
     for server in cluster:
         assert server.terminate() == 0
         restart_with(server, SENNIT)
-    wait_until(lambda: all(level_of(cluster, server) == 5 for server in cluster))
+    wait_until(lambda: all(level_of(cluster, server) == 6 for server in cluster))
     for server, stop in ((first, first.kill9), (second, second.terminate)):
         stop()
         before = pathlib.Path(server.data, "FORMAT").read_text()

@@ -41,7 +41,7 @@ def test_a_rolling_upgrade_under_load_keeps_all_data(make_cluster):
     for server in cluster:
         assert {level_of(cluster, s) for s in cluster} == {4}
         replace_under_load(collections, server, SENNIT)
-    wait_until(lambda: all(level_of(cluster, s) == 5 for s in cluster))
+    wait_until(lambda: all(level_of(cluster, s) == 6 for s in cluster))
     wait_until(lambda: cluster[0].ask("SADD", "multi:long", LONG_MEMBER) == 1)
     reshard(cluster, 2)
     collections.add_at_every_server()

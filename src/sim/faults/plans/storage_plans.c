@@ -68,6 +68,20 @@ static const struct plan plans[] = {
         .n_marks = 2,
     },
     {
+        .name = "waitaof-moves",
+        .about = "WAITAOF in MODE multi while servers are drained, partitioned and lose power",
+        .machines = 4, .shards = 1, .faults_ms = 15000, .workload = &workload_synced_writes,
+        .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_MEMBERSHIP, 4, 8, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE},
+            {FAULT_DRAIN_AND_RESTART, 0, 1, 1000, 2500, 300, 1500},
+            {FAULT_PARTITION, 2, 3, 3000, 7000, 0, 0}, {FAULT_DISCONNECT, 30, 50, 0, 0, 0, 0},
+            {FAULT_POWER_LOSS, 0, 2, 50, 1000, 0, 0},
+        },
+        .marks = {MARK_waits_confirmed, MARK_power_cuts, MARK_server_commands},
+        .n_marks = 3,
+    },
+    {
         .name = "power",
         .about = "power cuts of one machine and of all: unsynced writes are lost or "
                  "torn",

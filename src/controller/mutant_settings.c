@@ -94,6 +94,8 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(site_never_wakes, site_bugs.never_wakes),
     SETS(site_never_extends, site_bugs.never_extends),
     SETS(site_extends_once, site_bugs.extends_once),
+    SETS(site_never_stores_extensions, site_bugs.never_stores_extensions),
+    SETS(site_replay_drops_extensions, site_bugs.replay_drops_extensions),
     SETS(site_drops_rows, site_bugs.drops_expired_increments),
     SETS(site_ignores_rules, site_bugs.ignores_rules),
     SETS(site_hides_deletes, site_bugs.hides_deletes),

@@ -140,7 +140,7 @@ static bool decode_put_option(struct cursor *in, struct seen_element *out)
 
     out->ttl_extended_at_ms = 0;
     if (!get_blob(in, &out->rule)) return false;
-    if (out->rule.len != 1 + sizeof ms || merge_rule_kind(out->rule) != MERGE_NONE)
+    if (out->rule.len != 1 + sizeof ms || out->rule.at[0] != MERGE_NONE)
         return merge_rule_is_valid(out->rule);
     struct cursor time = cursor_of((struct bytes){out->rule.at + 1, sizeof ms});
     if (!get_u64(&time, &ms)) return false;
@@ -227,8 +227,10 @@ static void list_replaced_parts(struct buf *seen, const struct cell *c, const st
     for (uint32_t i = 0; i < c->reg.n; i++) {
         const struct value_version *v = &c->reg.at[i];
         const int64_t expires_at_ms = version_expires_at_ms(c, v);
+        const bool awaits_extension = expires_at_ms < now_ms && reg_extension_missed(&c->reg, v);
 
-        if (retain_budget > 0 && should_retain_expired(w, expires_at_ms, now_ms))
+        if (retain_budget > 0 &&
+            (awaits_extension || should_retain_expired(w, expires_at_ms, now_ms)))
             retain_budget--;
         else if (matches_expiry_filter(w, expires_at_ms) &&
                  (context == NULL || dot_is_in_array(v->dot, context->dots, context->n)))
@@ -525,6 +527,10 @@ static void apply_put_or_remove(struct cell *c, const struct cell_write *w,
 
     if (is_put) v.value = w->value;
     v.rule = write_merge_rule(w);
+    if (merge_rule_kind(v.rule) != MERGE_NONE)
+        reg_remember_plain_extensions(&c->reg);
+    else if (UNLIKELY(c->reg.extension.dot.n != 0) && w->time >= c->reg.extension.time)
+        c->reg.extension.dot.n = 0;
     remove_seen_parts(c, w, v.rule.len > 0);
     if (w->removes_only_seen) return;
     if (clash != NULL) detect_conflict(c, w, &v, clash);
@@ -587,6 +593,7 @@ static void apply_expiry_change(struct cell *c, const struct cell_write *w,
         else
             reg_set_expiry(&c->reg, &d, &x.dot, is_replaced_expiry);
     }
+    reg_remember_extension(&c->reg, (struct ttl_extension){w->dot, w->time, w->time / 1000, ms});
     if (clash != NULL) clash->has_conflict = !found && cell_counts_as_key(c);
 }
 
@@ -902,5 +909,6 @@ bool cell_decode(struct bytes meta, struct bytes value, const struct writer_tabl
 
     if (decode_multi_part_cell(value, w, out)) return true;
     out->reg.n = out->reg.expiries.n = out->counter.n = out->row_expiries.n = 0;
+    out->reg.extension.dot.n = 0;
     return false;
 }

@@ -173,6 +173,8 @@ enum {
     META_FEATURE_LONG_NAMES = 5,     /* Hash fields and members of more than 65,520 bytes. */
     META_FEATURE_EVICT_POOLS = 5,    /* MESSAGE_EVICT. */
     META_FEATURE_MULTI_EVICT = 5,    /* MAXMEMORY and EVICT in MODE multi. */
+    /* MODE multi stores the TTL extensions of bitmaps and HyperLogLogs (crdt/ttl_extension.h). */
+    META_FEATURE_STORED_EXTENSIONS = 6,
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,

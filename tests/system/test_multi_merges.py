@@ -96,7 +96,6 @@ CASES = {
 }
 # A state does not show what was removed from it.
 ONLY_IN_LOGS = ("pops", "TTL of a string")
-NEED_LOGS = ("PFADD before expiry", "SETBIT before expiry")
 
 
 def words(keyspace, name, line):
@@ -161,8 +160,6 @@ def set_aside(cluster, keyspace, name):
 def test_concurrent_writes_merge_or_are_listed(healed, name):
     by, cluster = healed
     case = CASES[name]
-    if by == "states" and name in NEED_LOGS:
-        pytest.skip("a state does not show which TTL its site has received")
     for keyspace in case.only:
         wait_until(lambda k=keyspace: all(read(s, k, name) == case.reply for s in cluster), 10,
                    f"{keyspace} has {case.reply}, not {read(cluster[0], keyspace, name)}")
@@ -172,7 +169,7 @@ def test_concurrent_writes_merge_or_are_listed(healed, name):
 
 
 def test_a_backup_has_the_merged_values(healed, make_cluster, tmp_path):
-    by, cluster = healed
+    _, cluster = healed
     copy = make_cluster(1)[0]
     for keyspace in KEYSPACES:
         cluster.wait_equal_digests(keyspace)
@@ -180,7 +177,7 @@ def test_a_backup_has_the_merged_values(healed, make_cluster, tmp_path):
         done = run(verb, str(tmp_path / "copy"), "--server", f"127.0.0.1:{server.port}")
         assert done.returncode == 0, done.stderr
     for name, case in CASES.items():
-        for keyspace in case.only if by == "logs" or name not in NEED_LOGS else ():
+        for keyspace in case.only:
             assert read(copy, keyspace, name) == case.reply, (keyspace, name)
 
 

@@ -235,12 +235,10 @@ bool site_merge_string_write(struct shard *s, const struct site_string_write *w,
     const bool is_own = w->write.dot.writer >> 32 == s->config.self.v;
     struct write_conflict clash = {0};
 
-    if (!cell_apply_write(&site->cell, &w->write, w->logged_key_delta == NULL ? &clash : NULL))
+    if (!site_apply_string_write(s, w->key, &site->cell, &w->write,
+                                 w->logged_key_delta == NULL ? &clash : NULL))
         return false;
-    if (w->logged_key_delta == NULL)
-        site_check_write_conflict(s, &at, &w->write, &clash);
-    else
-        site_replay_ttl_extensions(s, &at, &w->write);
+    if (w->logged_key_delta == NULL) site_check_write_conflict(s, &at, &w->write, &clash);
     site_remember_delete(s, &at, &w->write,
                          is_own && w->logged_key_delta == NULL && site->intent.returns_removed);
     *key_delta = w->logged_key_delta != NULL ? *w->logged_key_delta

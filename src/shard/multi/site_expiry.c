@@ -235,6 +235,8 @@ bool site_run_queued_restores(struct shard *s)
     if (queue->len == 0 && site->receiver == NULL && site->to_restore_after_transfer.len > 0)
         queue = &site->to_restore_after_transfer;
     if (LIKELY(queue->len == 0)) return false;
+    /* The writes of a leaving replica might reach no member. The members restore the elements. */
+    if (site->rejoin != NULL) queue->len = 0;
     for (uint32_t n = 0; n < KEYS_PER_CALL && queue->len > 0 && left > 0; n++) {
         const size_t len = queue->len;
 

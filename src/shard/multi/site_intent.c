@@ -19,6 +19,14 @@ bool site_supports_merge_rules(const struct shard *s)
     return m == NULL || m->cluster.feature_level >= META_FEATURE_MERGE;
 }
 
+static bool stores_ttl_extensions(const struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+
+    return (m == NULL || m->cluster.feature_level >= META_FEATURE_STORED_EXTENSIONS) &&
+           !MUTATED(s->config.site_bugs.never_stores_extensions);
+}
+
 void site_set_merge_rule(void *ctx, enum merge_rule rule, const struct bit_range *bits)
 {
     struct site_intent *intent = &((struct shard *)ctx)->site->intent;
@@ -67,6 +75,8 @@ static struct bytes encode_merge_rule(struct shard *s, const struct cell *c,
         encode_bit_edits(s, c, w, &intent->encoded);
     else
         buf_put_u8(&intent->encoded, (uint8_t)intent->rule);
+    if (!is_score && intent->encoded.len > 0 && stores_ttl_extensions(s))
+        intent->encoded.at[0] |= MERGE_STORES_EXTENSION;
     return buf_bytes(&intent->encoded);
 }
 

@@ -378,8 +378,6 @@ const struct swarm_conflict swarm_conflicts[] = {
      "the rule is that no client gets an error"},
     {"force", "caching", "FORCE may lose a committed write whose event was sent"},
     {"primary-lag multi", "cross-shard streams scans", "the checkers need current reads"},
-    {"multi-ttls", "corruption lost-disk full-disk drain remove auto-replace growth",
-     "TE1 does not hold for a replica that is built from another replica's data"},
 
     /* Combinations that the workloads or checkers cannot handle. */
     {"numbered", "numbered", "each of them assumes that no other client uses its databases"},

@@ -6,6 +6,7 @@
 
 #include "data/backup_format.h"
 #include "shard/multi/site.h"
+#include "shard/multi/site_rejoin.h"
 #include "shard/shard_world.h"
 #include "store/disk/export.h"
 
@@ -191,6 +192,95 @@ static void tombstone_is_removed_after_all_sites_receive_delete(void **state)
     for (uint32_t id = 1; id <= 2; id++) {
         struct item item;
         assert_false(store_find(shard_store(w->replicas[id].shard), BYTES_OF("k"), &item));
+    }
+    shards_free(w);
+}
+
+/* Returns partitioned replicas, of which the first has removed the TTL of the bitmap `k` and the
+ * last has added a bit. */
+static struct shard_world *new_missed_extension(uint32_t n, const struct policy *policy)
+{
+    struct shard_world *w = shards_new_leaderless(n, policy);
+
+    shards_expect(w, 1, "SET k @ PX 20000", "+OK\r\n");
+    shards_run(w, 500);
+    partition_all_sites(w, true);
+    shards_expect(w, 1, "PERSIST k", ":1\r\n");
+    shards_expect(w, n, "SETBIT k 7 1", ":0\r\n");
+    return w;
+}
+
+/* Ends the partition while every replica believes that it is leaving the shard. Asserts that no
+ * replica rewrites the key. */
+static void reconnect_while_leaving(struct shard_world *w)
+{
+    for (uint32_t id = 1; id <= w->n_replicas; id++)
+        assert_true(shard_poll_rejoin(w->replicas[id].shard, &(struct meta_shard){0}));
+    partition_all_sites(w, false);
+    for (uint32_t id = 1; id <= w->n_replicas; id++)
+        assert_int_equal(w->replicas[id].shard->site->n_follow_ups, 0);
+    expect_reply_at_all_sites(w, "GET k", "$1\r\nA\r\n");
+}
+
+static void restart_site(struct shard_world *w, uint32_t id)
+{
+    shards_crash(w, id);
+    shards_start(w, id, false);
+    shards_run(w, 3000);
+}
+
+static void cleanup_applies_ttl_extension_from_checkpoint(void **state)
+{
+    const struct policy lww = policy_of(CONFLICT_LWW);
+    struct shard_world *w = new_missed_extension(2, &lww);
+    (void)state;
+
+    reconnect_while_leaving(w);
+    for (uint32_t id = 1; id <= 2; id++) {
+        shard_request_checkpoint(w->replicas[id].shard);
+        shards_run(w, 1000);
+        restart_site(w, id);
+    }
+    shards_run(w, 20000);
+    run_and_remove_tombstones(w);
+    expect_reply_at_all_sites(w, "GET k", "$1\r\nA\r\n");
+    expect_reply_at_all_sites(w, "TTL k", ":-1\r\n");
+    shards_free(w);
+}
+
+static void replay_applies_ttl_extension_to_later_write(void **state)
+{
+    const struct policy crdt = policy_of(CONFLICT_CRDT);
+    struct shard_world *w = new_missed_extension(2, &crdt);
+    (void)state;
+
+    reconnect_while_leaving(w);
+    shards_expect(w, 2, "SETBIT k 6 1", ":0\r\n");
+    restart_site(w, 2);
+    expect_reply_at_all_sites(w, "GET k", "$1\r\nC\r\n");
+    expect_reply_at_all_sites(w, "TTL k", ":-1\r\n");
+    shards_free(w);
+}
+
+static void others_apply_ttl_extension_for_removed_site(void **state)
+{
+    const struct policy crdt = policy_of(CONFLICT_CRDT);
+    const struct server_id members[] = {{1}, {2}};
+    struct shard_world *w = new_missed_extension(3, &crdt);
+    (void)state;
+
+    w->link_down[2][3] = w->link_down[3][2] = false;
+    shards_run(w, 3000);
+    shards_crash(w, 3);
+    partition_all_sites(w, false);
+    /* The others wait, because replica 3 may still rewrite or delete the key. */
+    assert_int_equal(w->replicas[2].shard->site->n_follow_ups, 0);
+    for (uint32_t id = 1; id <= 2; id++)
+        shard_set_sites(w->replicas[id].shard, 2, members, 2);
+    shards_run(w, 4000);
+    for (uint32_t id = 1; id <= 2; id++) {
+        shards_expect(w, id, "GET k", "$1\r\nA\r\n");
+        shards_expect(w, id, "TTL k", ":-1\r\n");
     }
     shards_free(w);
 }
@@ -497,6 +587,9 @@ int main(void)
         cmocka_unit_test(crash_during_checkpoint_counts_no_key_twice),
         cmocka_unit_test(state_transfer_keeps_local_writes_of_receiver),
         cmocka_unit_test(tombstone_is_removed_after_all_sites_receive_delete),
+        cmocka_unit_test(cleanup_applies_ttl_extension_from_checkpoint),
+        cmocka_unit_test(replay_applies_ttl_extension_to_later_write),
+        cmocka_unit_test(others_apply_ttl_extension_for_removed_site),
         cmocka_unit_test(site_reports_peer_lag_tombstones_and_conflicts),
         cmocka_unit_test(vset_replaces_only_siblings_in_its_context),
         cmocka_unit_test(sites_with_same_writes_have_same_digest),

@@ -11,6 +11,7 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import time
 
@@ -21,7 +22,7 @@ from certs import Authority
 from corrupt import allow_flips
 from distance import DistantNetwork
 from partition import Network
-from retries import NotYet, WrongData, retry_unless
+from retries import NotYet, WrongData, hides_assertion, require, retry_unless
 from wire import Conn, Error, table, text
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
@@ -72,13 +73,15 @@ def wait_until(condition, within_s=20.0, what="", every_s=0.02):
     attempt, but a failed assertion ends the wait."""
     within_s *= slowdown()
     deadline = time.monotonic() + within_s
-    last = None
+    last, handled = None, sys.exc_info()[1]
     while time.monotonic() < deadline:
         try:
             last = condition()
             if last:
                 return last
         except (OSError, redis.RedisError, NotYet) as e:
+            if hides_assertion(e, handled):
+                raise
             last = e
         time.sleep(every_s)
     exits.raise_if_port_was_taken()
@@ -540,8 +543,19 @@ class Cluster:
         """All replicas of each shard get to the same position with the same hash."""
         wanted = replicas or min(3, sum(s.is_running for s in self.servers))
 
+        def differ_at_one_position(found):
+            return len(set(found.values())) > len({at for at, _ in found.values()})
+
+        def share_one_log(shard):
+            """In other shards, one position can stand for different writes for a while."""
+            rows = self.own_shards(keyspace).get(shard, [])
+            return any(row["role"] == "leader" for row in rows) and all(
+                row["ack"] == "majority" and row["epoch"] == 0 for row in rows)
+
         def equal():
             shards = self.digests(keyspace)
+            for shard, found in shards.items():  # A later repair must not hide a difference.
+                require(not differ_at_one_position(found) or not share_one_log(shard), found)
             if not shards:
                 return False
             for by_replica in shards.values():
@@ -550,10 +564,11 @@ class Cluster:
             return True
         try:
             wait_until(equal, within_s, "equal digests", 0.1)
+        except WrongData:
+            raise
         except AssertionError:
             shards = self.digests(keyspace)
-            is_wrong = any(len(set(found.values())) > len({at for at, _ in found.values()})
-                           for found in shards.values())  # Two digests at one position.
+            is_wrong = any(map(differ_at_one_position, shards.values()))
             failure = WrongData if is_wrong else AssertionError
             raise failure(f"the replicas differ: {shards}") from None
 

@@ -30,12 +30,17 @@ def retry_unless(condition, message):
         raise NotYet(message)
 
 
+def hides_assertion(error, handled=None):
+    """Returns whether an error occurred in the cleanup after a failed assertion. The exception
+    `handled` and all earlier ones do not count."""
+    while (error := error.__context__) not in (None, handled):
+        if isinstance(error, AssertionError) and not isinstance(error, NotYet):
+            return True
+    return False
+
+
 def environmental_cause(error):
-    """Returns why a test may run again after this exception, or None. An error in the cleanup
-    after a failed assertion does not excuse that assertion."""
-    earlier = error
-    while earlier is not None:
-        if isinstance(earlier, AssertionError):
-            return None
-        earlier = earlier.__context__
-    return ENVIRONMENTAL_ERRORS.get(error.errno) if isinstance(error, OSError) else None
+    """Returns why a test may run again after this exception, or None."""
+    if not isinstance(error, OSError) or hides_assertion(error):
+        return None
+    return ENVIRONMENTAL_ERRORS.get(error.errno)

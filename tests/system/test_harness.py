@@ -104,12 +104,24 @@ def test_no_other_failure_is_retried_or_swallowed(run_suite):
                 return True
             wait_until(condition)
 
+        def test_wrong_once_before_a_failed_cleanup():
+            attempts = []
+
+            def condition():
+                attempts.append(None)
+                try:
+                    require(len(attempts) > 1, "a write is lost")
+                except WrongData:
+                    raise ConnectionResetError()
+                return True
+            wait_until(condition)
+
         def test_assertion_in_a_thread():
             thread = threading.Thread(target=require, args=(False, "a write is lost"))
             thread.start()
             thread.join()
         """)
-    assert code == 1 and output.endswith("\n1 passed, 5 failed, 0 skipped\n"), output
+    assert code == 1 and output.endswith("\n1 passed, 6 failed, 0 skipped\n"), output
     assert "MAY RETRY" not in output
 
 

@@ -115,6 +115,8 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(site_feed_omits_siblings, site_bugs.feed_omits_siblings),
     SETS(acceptor_ignores_lost_log, site_bugs.ignores_lost_log),
     SETS(site_serves_lost_log, site_bugs.ignores_lost_log),
+    SETS(site_discards_unsent_store, site_bugs.discards_unsent),
+    SETS(site_discards_unsent_log, site_bugs.discards_unsent),
     SETS(site_joins_early, site_bugs.joins_early),
     SETS(relay_nothing, causal.bug_relay_nothing),
     SETS(relay_unused, causal.bug_relay_unused),

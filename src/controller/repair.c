@@ -14,7 +14,8 @@
 #include "controller/survivors.h"
 #include "meta/withdrawal.h"
 #include "route/outage.h"
-#include "shard/multi/site_recovery.h"
+#include "shard/multi/recovery/site_recovery.h"
+#include "shard/multi/recovery/site_unsent.h"
 #include "store/orphan_pages.h"
 
 enum {
@@ -221,10 +222,11 @@ static bool is_site_joining(const struct server *s, const struct group_state *gs
 
 /* Repairs a replica that is still joining its shard by deleting it; this server then creates it
  * again. The usual repair, a withdrawal from the shard, would wait for the membership change, which
- * in turn waits for this replica. Deleting is safe, because the replica has accepted no write from
- * a client. */
+ * in turn waits for this replica. A replica that has lost its store counts as joining too, and must
+ * first send the writes in its log. */
 static void restart_site_join(struct server *s, struct group_state *gs)
 {
+    if (shard_unsent_state(gs->shard) != UNSENT_NONE) return;
     gs->controller->integrity->is_rebuilding = true;
     retire_replica(s, gs);
     group_state_mark_dirty(s, gs);
@@ -243,7 +245,7 @@ static bool repair_leaderless_replica(struct server *s, struct group_state *gs)
     if (has_quorum || tracker->had_quorum_at.ns == 0) tracker->had_quorum_at = s->now;
     if (s->now.ns < tracker->next_query_at.ns) return has_quorum;
     if (tracker->repair_source.v != 0) gs->route->leader_hint = tracker->repair_source;
-    if (!meta_is_replica_withdrawn(record, s->identity.server)) {
+    if (!meta_is_replica_withdrawn(record, s->identity.server) || is_site_joining(s, gs)) {
         if (!has_quorum || !tracker->probe.has_ended) return has_quorum;
         if (MUTATED(s->config.mutant == MUTANT_acceptor_wiped))
             retire_replica(s, gs);
@@ -309,7 +311,8 @@ static bool is_replaced_during_recovery(struct server *s, struct group_state *gs
     for (uint8_t i = 0; record != NULL && i < record->n_voters; i++)
         has_healthy |= record->voters[i].v != s->identity.server.v &&
                        usable_peer_state(s, gs, record->voters[i]) == INTEGRITY_HEALTHY;
-    gs->controller->integrity->status.is_blocked = !has_healthy;
+    gs->controller->integrity->status.is_blocked = !has_healthy || shard_unsent_state(gs->shard) ==
+                                                                       UNSENT_AWAITS_PEER;
     return has_healthy || s->now.ns < s->started.ns + integrity_reply_timeout_ns(s);
 }
 
@@ -345,7 +348,8 @@ static void advance_withdrawal(struct server *s, struct group_state *gs, enum in
     const bool has_leaving_source = survivors_have_leaving_source(s, gs);
 
     if (!proceeds && !has_leaving_source) accept_orphan_pages(s, gs);
-    tracker->status.is_blocked = !(proceeds || has_leaving_source) || !may_change_metadata(s);
+    tracker->status.is_blocked = !(proceeds || has_leaving_source) || !may_change_metadata(s) ||
+                                 shard_unsent_state(gs->shard) == UNSENT_AWAITS_PEER;
     set_replica_service(s, gs,
                         is_replaced || state == INTEGRITY_DIVERGED ? SERVICE_WITHHELD
                         : has_leaving_source                       ? SERVICE_NORMAL

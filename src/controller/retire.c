@@ -39,8 +39,8 @@
 #include "meta/reshard.h"
 #include "peer/idle_heartbeat.h"
 #include "shard/corruption.h"
+#include "shard/multi/recovery/site_recovery.h"
 #include "shard/multi/site_holdings.h"
-#include "shard/multi/site_recovery.h"
 #include "shard/multi/site_replicated.h"
 #include "shard/reshard/reshard.h"
 

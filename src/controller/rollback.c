@@ -40,8 +40,8 @@
 #include "data/string/chunks.h"
 #include "data/type.h"
 #include "meta/reshard.h"
+#include "shard/multi/recovery/site_recovery.h"
 #include "shard/multi/site_holdings.h"
-#include "shard/multi/site_recovery.h"
 #include "shard/multi/site_replicated.h"
 
 static void append_json_string_field(struct buf *out, const char *name, struct bytes text)

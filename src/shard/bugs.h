@@ -43,6 +43,7 @@ struct site_bugs {
      * were added to its own log during that transfer. */
     bool skips_replay;
     bool ignores_lost_log; /* Bug: a replica serves although its log lost entries. */
+    bool discards_unsent;  /* Bug: a corrupt replica sends only the entries that it has applied. */
     bool joins_early;      /* Bug: a new replica serves before catching up. */
     /* Bug: removing an expired element of a collection also removes concurrent writes to
      * that element. */

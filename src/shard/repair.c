@@ -12,8 +12,8 @@
 #include "meta/meta.h"
 #include "shard/corruption.h"
 #include "shard/evict/size.h"
+#include "shard/multi/recovery/site_recovery.h"
 #include "shard/multi/site.h"
-#include "shard/multi/site_recovery.h"
 #include "shard/shard_internal.h"
 
 #define CORRUPT_TEXT "the replica has corrupt records and awaits repair"

@@ -9,7 +9,7 @@
 #include "wire/integrity.h"
 
 /* Returns the condition of the replica's data. INTEGRITY_REBUILDING means that a MODE multi
- * replica is recovering from a corrupt log (multi/site_recovery.h). */
+ * replica is recovering from a corrupt log (multi/recovery/site_recovery.h). */
 enum integrity_state shard_integrity(const struct shard *s);
 /* Returns the description of `state` in a server's report, or NULL for a healthy replica.
  * Other servers recognize these texts, so a change needs a new feature level. */

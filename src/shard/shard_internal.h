@@ -410,7 +410,7 @@ uint32_t site_count_acked_replicas(const struct shard *s, const struct shard_pos
 void site_on_peer_change(struct shard *s, struct server_id peer, bool lost, bool up);
 /* Advances replication and state transfer, and adds their messages and wake-up time to
  * `out`. */
-void site_on_iteration(struct shard *s, struct shard_out *out);
+void site_on_iteration(struct shard *s, struct wal *wal, struct shard_out *out);
 
 /* Looks up a key and returns the value that commands see. Returns false if the key is
  * absent or only a tombstone. */

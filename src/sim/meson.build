@@ -34,6 +34,7 @@ sim_sources = files(
     'checkers/serializability.c',
     'checkers/multi/sites.c',
     'checkers/multi/sites_elements.c',
+    'checkers/multi/sites_losses.c',
     'checkers/multi/sites_merges.c',
     'checkers/multi/sites_replies.c',
     'checkers/multi/sites_requests.c',

@@ -384,6 +384,10 @@ void wal_read(struct wal *wal, uint64_t tag, struct group_id group, struct log_i
               struct log_index upto, uint64_t bytes_max);
 /* Returns the index of the group's oldest entry that wal_read() can find, or 0. */
 struct log_index wal_first_index(const struct wal *wal, struct group_id group);
+/* Returns the lowest index after `index` at which wal_read() may find an entry of the group. This
+ * skips most of a gap in the log. */
+struct log_index wal_next_index(const struct wal *wal, struct group_id group,
+                                struct log_index index);
 /* Returns the index of the group's newest entry, or 0. */
 struct log_index wal_last_index(const struct wal *wal, struct group_id group);
 /* Returns true if the group is known to have an entry at or after `lsn`. The WAL's index is sparse,

@@ -121,6 +121,17 @@ struct log_index wal_first_index(const struct wal *wal, struct group_id id)
     return (struct log_index){0};
 }
 
+struct log_index wal_next_index(const struct wal *wal, struct group_id id, struct log_index index)
+{
+    const struct wal_group *group = wal_group_find(wal, id);
+    const size_t n = group != NULL ? count_index_items_upto(group, index.v) : 0;
+
+    if (group == NULL || n == group->n_indexed ||
+        (n > 0 && index.v < group->sparse_index[n - 1].index + WAL_INDEX_EVERY))
+        return (struct log_index){index.v + 1};
+    return (struct log_index){group->sparse_index[n].index};
+}
+
 struct log_index wal_last_index(const struct wal *wal, struct group_id id)
 {
     const struct wal_group *group = wal_group_find(wal, id);

@@ -60,6 +60,12 @@ def corrupt(server, group, place):
             walfile.flip(r.path, r.offset + 17)
 
 
+def corrupt_write(server, group, key):
+    record = walfile.entries(server, group)[-1]
+    with open(record.path, "rb") as f:
+        walfile.flip(record.path, f.read(record.body_at + record.length).index(key))
+
+
 def check(server, name):
     with server.conn(timeout=90) as c:
         return {text(row["name"]): text(row["result"])
@@ -157,7 +163,32 @@ def test_a_drain_finishes_after_the_log_was_corrupted(make_cluster):
 
 
 @pytest.mark.slow
-def test_only_the_lost_writes_after_the_corrupt_record_are_listed(make_cluster):
+def test_writes_after_a_corrupt_record_reach_the_other_replicas(make_cluster):
+    """The other servers have the corrupt write. They return late, and the victim restarts."""
+    cluster = make_cluster(3)
+    sites.create(cluster, "m")
+    group, victim = group_of(cluster, "m"), cluster[1]
+    count_up(victim, ["m"])
+    for server in cluster.others(victim):
+        server.kill9()
+    assert victim.ask("SET", "m:sole", "2") == "OK"
+    kill_when_durable(victim)
+    corrupt(victim, group, "entry body")
+    victim.start()
+    wait_until(lambda: victim.ask("SET", "m:meanwhile", "3") == "OK")
+    assert victim.terminate() == 0
+    for server in cluster:
+        server.start()
+    wait_until(lambda: victim.info()["replicas_repaired"] != "0", 60)
+    cluster.wait_ready()
+    cluster.wait_equal_digests("m")
+    for key, value in {"m:n": b"%d" % WRITES, "m:sole": b"2", "m:meanwhile": b"3"}.items():
+        assert [server.ask("GET", key) for server in cluster] == [value] * 3
+    assert victim.info()["rollback_files"] == "0"
+
+
+@pytest.mark.slow
+def test_only_the_writes_that_follow_an_unreadable_write_are_listed(make_cluster):
     cluster = make_cluster(3)
     sites.create(cluster, "m")
     group, victim = group_of(cluster, "m"), cluster[1]
@@ -167,9 +198,10 @@ def test_only_the_lost_writes_after_the_corrupt_record_are_listed(make_cluster):
         assert c("WAIT", 2, 20000) == 2
     for server in cluster.others(victim):
         server.kill9()
-    assert victim.ask("SET", "m:lost", "2") == "OK"
+    for key in ("m:earlier", "m:unreadable", "m:lost"):
+        assert victim.ask("SET", key, "2") == "OK"
     kill_when_durable(victim)
-    corrupt(victim, group, "entry body")
+    corrupt_write(victim, group, b"m:unreadable")
     for server in cluster:
         server.start()
     wait_until(lambda: rolled_back(cluster), 60)
@@ -177,6 +209,7 @@ def test_only_the_lost_writes_after_the_corrupt_record_are_listed(make_cluster):
     assert rolled_back(cluster) == {"m:lost": {"2"}}
     wait_until(lambda: victim.info()["rollback_entries"] == "1")
     cluster.wait_equal_digests("m")
+    assert [server.ask("GET", "m:earlier") for server in cluster] == [b"2"] * 3
 
 
 @pytest.mark.long
@@ -190,10 +223,11 @@ def test_lost_edits_of_a_document_are_listed_with_names_and_texts(make_cluster):
         assert c("WAIT", 2, 20000) == 2
         for server in cluster.others(victim):
             server.kill9()
+        assert c("SET", "m:unreadable", "1") == "OK"
         assert c.pipeline([("JSON.DEL", "m:k", "a"), ("JSON.SET", "m:k", "o.n", '"x"'),
                            ("JSON.ARRAPPEND", "m:k", "l", 2.5)]) == [1, "OK", 1]
     kill_when_durable(victim)
-    corrupt(victim, group, "entry body")
+    corrupt_write(victim, group, b"m:unreadable")
     for server in cluster:
         server.start()
     lines = wait_until(lambda: [json.loads(line)

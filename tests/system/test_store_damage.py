@@ -7,7 +7,6 @@ STORE_DAMAGE_TRIALS and STORE_DAMAGE_SEED set the number and the seed of the ran
 import collections
 import concurrent.futures
 import contextlib
-import json
 import os
 import pathlib
 import random
@@ -71,7 +70,6 @@ class Model:
         self.values = {}
         self.acknowledged = collections.Counter()  # The index of the last certain value.
         self.errors = collections.Counter()
-        self.rollback_files = set()
 
     def token(self, length=40):
         return self.rng.randbytes(length // 2).hex().encode()
@@ -181,15 +179,6 @@ class Model:
                                f"not one of {self.values[read]!r:.700}")
         return replies
 
-    def newly_rolled_back(self, servers):
-        """Returns the keys in the new files of rollback/. A MODE multi replica that has lost its
-        whole store saves there the writes that it had not sent yet."""
-        files = {path for server in servers
-                 for path in pathlib.Path(server.data, "rollback").glob("*.jsonl")}
-        new, self.rollback_files = files - self.rollback_files, files
-        return {json.loads(line).get("key") for path in new
-                for line in path.read_text().splitlines()}
-
     def settle(self, servers):
         """Waits until all servers return the same value for each key, and keeps only that value."""
         def agreed():
@@ -197,12 +186,9 @@ class Model:
             is_complete = not any(isinstance(reply, Error) for reply in first.values())
             return is_complete and all(other == first for other in others) and first
         found = wait_for(servers, agreed, "all servers return the same values")
-        saved = self.newly_rolled_back(servers)
         for read, value in found.items():
-            if value not in self.values[read][self.acknowledged[read]:]:
-                require(read[1] in saved and "multi" in POLICIES[read[1].split(":")[0]],
-                        f"the last acknowledged write of {read[1]} is lost")
-                self.errors["rolled back"] += 1
+            require(value in self.values[read][self.acknowledged[read]:],
+                    f"the last acknowledged write of {read[1]} is lost")
             self.values[read] = [value]
         self.acknowledged.clear()
 
@@ -393,9 +379,8 @@ def test_a_former_shard_goes_after_a_removal_and_a_lost_store(make_cluster):
 
 
 @pytest.mark.long_except("store")
-@pytest.mark.parametrize("loss", ["block", "store"])
-def test_multi_master_writes_that_no_other_server_has_are_not_lost_silently(make_cluster, loss):
-    """A replica that has lost its whole store cannot send its writes, so they go to rollback/."""
+@pytest.mark.parametrize("loss", ["block", "store", "store and restart", "store and drain"])
+def test_multi_master_writes_that_no_other_server_has_survive(make_cluster, loss):
     cluster, policies = make_cluster(3, args=ARGS), {"crdt": POLICIES["crdt"]}
     model = create_filled(cluster, policies, random.Random(3))
     victim, *others = cluster.servers
@@ -407,19 +392,32 @@ def test_multi_master_writes_that_no_other_server_has_are_not_lost_silently(make
     assert isinstance(victim.ask("KEYSPACE", "DIGEST", "crdt"), list)
     assert victim.ask("SET", "crdt:logged", "sole") == "OK"
     victim.kill9()
-    if loss == "store":
-        delete_store(victim)
-    else:
+    if loss == "block":
         change_stored_value(victim, model.values["GET", "crdt:bulk7"][0])
-    for server in cluster:
+    else:
+        delete_store(victim)
+    if loss == "store and restart":
+        victim.start()
+        wait_until(lambda: "integrity problem" in victim.log_text())
+        victim.kill9()
+    for server in others:
         server.start()
-    wait_healthy(cluster, model, others[0])
-    model.rollback_files.clear()
-    saved = model.newly_rolled_back([victim])
+    if loss == "store and drain":
+        cluster.wait_leader("default")
+        cluster.add()
+        wait_until(lambda: others[0].ask("SERVER", "DRAIN", victim.name) == "OK")
+    victim.start()
+    model.values.update({("GET", f"crdt:{name}"): [b"sole", None]
+                         for name in ("checkpointed", "logged")})
+    if loss == "store and drain":
+        wait_for(cluster, lambda: all(row["name"] != victim.name and row["settled"]
+                                      for row in cluster.shard_rows(others[0], "crdt")), "a drain")
+        model.settle(others)
+    else:
+        wait_healthy(cluster, model, others[0])
     for key in ("crdt:checkpointed", "crdt:logged"):
-        is_served = [server.ask("GET", key) for server in cluster] == [b"sole"] * 3
-        require(is_served or (loss == "store" and key in saved), f"{key} is lost")
-    assert ("saving them to rollback/" in victim.log_text()) == bool(saved)
+        require(model.values["GET", key] == [b"sole"], f"{key} is lost")
+    assert victim.info()["rollback_files"] == "0"
 
 
 def change_stored_value(server, value):

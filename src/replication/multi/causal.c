@@ -184,6 +184,21 @@ void causal_on_peer_disconnected(struct causal *c, struct server_id peer, struct
     p->window_sent = 0;
 }
 
+void causal_suspend(struct causal *c)
+{
+    for (uint32_t i = 0; i < c->n_peers && !c->is_suspended; i++)
+        c->peers[i].must_send_status = true;
+    c->is_suspended = true;
+}
+
+void causal_resume(struct causal *c, uint64_t incarnation)
+{
+    c->is_suspended = false;
+    c->config.incarnation = incarnation;
+    for (uint32_t i = 0; i < c->n_peers; i++)
+        c->peers[i].must_send_status = true;
+}
+
 void causal_set_window(struct causal *c, uint64_t bytes, bool announces)
 {
     c->window = bytes;
@@ -418,7 +433,7 @@ void causal_end_iteration(struct causal *c, struct instant now, struct wall_time
         causal_age_update(&p->age, &p->vector, &c->vector, now);
     }
     out->caught_up = causal_finished_catch_up(c);
-    out->stable_advanced = causal_advance_stable_point(c, wall, has_tombstones);
+    out->stable_advanced = causal_advance_stable_point(c, wall, has_tombstones && !c->is_suspended);
     causal_relay_choose(c);
     causal_send_entries(c);
     causal_send_control_messages(c, wall, &out->transfer_source);

@@ -252,6 +252,16 @@ void causal_on_transfer_failed(struct causal *c, struct server_id source);
  * return the entries until the next such read. Otherwise the entries could not be read. */
 void causal_on_entries_loaded(struct causal *c, bool ok);
 
+/* Suspends the core while the caller itself sends entries that the core's version vector may lack.
+ * The core still sends its entries. It accepts no entries, advances no causally stable point, and
+ * reports no member list, so that its peers do not advance theirs either. */
+void causal_suspend(struct causal *c);
+/* Ends the suspension, under a new causal_config.incarnation. The peers treat that like a restart,
+ * and so no longer assume that this replica has applied the entries that the caller has sent. */
+void causal_resume(struct causal *c, uint64_t incarnation);
+/* Appends the log entry `payload` to the body of an ENTRIES message, which is empty at first. */
+void causal_append_to_entries_message(struct buf *body, struct bytes payload);
+
 /* ---- the end of an event loop iteration ---- */
 
 struct causal_msg {
@@ -332,18 +342,19 @@ struct log_index causal_own_durable_index(const struct causal *c);
 /* Returns the number of other replicas that have reported as durable the write with the
  * id `own`, a write that this replica made. */
 uint32_t causal_count_acks(const struct causal *c, struct dot own);
-/* Returns whether the writes that any peer has reported as logged but unsynced include `dot`. */
-bool causal_peer_is_syncing(const struct causal *c, struct dot dot);
 /* Adds to `out` the version vectors that the other replicas have reported as durable. */
 void causal_join_peer_vectors(const struct causal *c, bool only_connected,
                               struct version_vector *out);
 /* Returns the version vector that the `i`th other replica has reported as durable. */
 const struct version_vector *causal_peer_vector(const struct causal *c, uint32_t i);
+/* Returns the version vector that the `i`th other replica has reported as logged but unsynced. */
+const struct version_vector *causal_peer_unsynced_vector(const struct causal *c, uint32_t i);
 
 /* The replication status of one other replica (site). */
 struct causal_peer_status {
     struct server_id id;
     bool is_connected;
+    bool has_reported; /* The other replica has sent its status on the current connection. */
     /* True if the other replica uses the same member list as this server, and its clock
      * is not too far ahead of this server's. */
     bool has_same_members;

@@ -211,6 +211,7 @@ struct causal {
     struct mem *mem;
     struct instant now;
     bool is_recovered;
+    bool is_suspended; /* See causal_suspend(). */
 
     /* The state of the local log. `last` is the index of the last replicated entry, and
      * `durable` is the index up to which the log is on disk. */

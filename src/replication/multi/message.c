@@ -8,7 +8,7 @@
  *                u8      1 if the receiver must reply with a STATUS
  *                u64     the sender's incarnation id
  *                u64     the sum of all sites' incarnation ids, as known to the sender
- *                varint  the version of the member list; 0 if the sender is not ready
+ *                varint  the version of the member list; 0 if not ready, or suspended
  *                i64     the sender's clock
  *                vector  the durable entries
  *                vector  the entries that are logged but not yet durable
@@ -93,7 +93,7 @@ static void send_status(struct causal *c, struct causal_peer *p, struct wall_tim
     buf_put_u8(&c->msg_buf, wants_reply);
     buf_put_u64(&c->msg_buf, c->config.incarnation);
     buf_put_u64(&c->msg_buf, causal_incarnation_sum(c));
-    buf_put_varint(&c->msg_buf, c->is_ready ? c->members_version : 0);
+    buf_put_varint(&c->msg_buf, c->is_ready && !c->is_suspended ? c->members_version : 0);
     buf_put_u64(&c->msg_buf, (uint64_t)causal_advance_clock(c, wall));
     version_vector_encode(&c->msg_buf, &c->durable_vector);
     version_vector_encode(&c->msg_buf, &c->scratch);
@@ -336,7 +336,7 @@ void causal_send_control_messages(struct causal *c, struct wall_time wall,
                                   struct server_id *transfer_source)
 {
     causal_send_acks(c);
-    send_resend_request(c, transfer_source);
+    if (!c->is_suspended) send_resend_request(c, transfer_source);
     send_due_statuses(c, wall);
 }
 
@@ -371,7 +371,8 @@ bool causal_receive(struct causal *c, struct server_id from, struct bytes body, 
                causal_handle_entries(c, NULL, &in, block, wall);
     p->last_contact = now;
     switch ((enum causal_msg_kind)kind) {
-    case CAUSAL_MSG_ENTRIES: return causal_handle_entries(c, p, &in, block, wall);
+    case CAUSAL_MSG_ENTRIES:
+        return c->is_suspended || causal_handle_entries(c, p, &in, block, wall);
     case CAUSAL_MSG_STATUS: return on_status(c, p, &in, wall);
     case CAUSAL_MSG_ACK: return decode_vector_body(c, &in) && on_peer_vector(c, p);
     case CAUSAL_MSG_RESEND:

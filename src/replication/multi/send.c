@@ -143,6 +143,12 @@ static bool position_cursor(struct causal *c, struct causal_peer *p)
 
 /* ---- building an ENTRIES message ---- */
 
+void causal_append_to_entries_message(struct buf *body, struct bytes payload)
+{
+    if (body->len == 0) buf_put_u8(body, CAUSAL_MSG_ENTRIES);
+    buf_put_blob(body, payload);
+}
+
 /* Adds the log entry `e` to `msg`, the message being built for peer `p`. Skips the entry if the
  * peer already has it, or receives it from another replica. Returns false if the message is
  * full. */

@@ -42,13 +42,6 @@ uint32_t causal_count_acks(const struct causal *c, struct dot own)
     return n_acks;
 }
 
-bool causal_peer_is_syncing(const struct causal *c, struct dot dot)
-{
-    for (uint32_t i = 0; i < c->n_peers; i++)
-        if (version_vector_includes(&c->peers[i].unsynced, dot)) return true;
-    return false;
-}
-
 void causal_join_peer_vectors(const struct causal *c, bool only_connected,
                               struct version_vector *out)
 {
@@ -60,6 +53,11 @@ void causal_join_peer_vectors(const struct causal *c, bool only_connected,
 const struct version_vector *causal_peer_vector(const struct causal *c, uint32_t i)
 {
     return &c->peers[i].vector;
+}
+
+const struct version_vector *causal_peer_unsynced_vector(const struct causal *c, uint32_t i)
+{
+    return &c->peers[i].unsynced;
 }
 
 /* Returns how long peer `p` has been missing a write, beyond the delay that is normal for
@@ -113,6 +111,11 @@ static bool peer_is_missing_received(const struct causal *c, const struct causal
     return false;
 }
 
+static bool has_reported(const struct causal_peer *p)
+{
+    return p->is_connected && p->cursor_state != CAUSAL_CURSOR_AWAITS_STATUS;
+}
+
 bool causal_get_peer_status(const struct causal *c, uint32_t i, struct instant now,
                             struct causal_peer_status *out)
 {
@@ -122,6 +125,7 @@ bool causal_get_peer_status(const struct causal *c, uint32_t i, struct instant n
     *out = (struct causal_peer_status){
         .id = p->id,
         .is_connected = p->is_connected,
+        .has_reported = has_reported(p),
         .has_same_members = p->members_version == c->members_version,
         .relay = p->relay,
         .n_to_send = count_missing_changes(&c->durable_vector, &p->vector),
@@ -174,8 +178,7 @@ bool causal_get_inbound_lag(const struct causal *c, uint32_t i, struct instant n
 bool causal_must_send_state(const struct causal *c)
 {
     for (uint32_t i = 0; i < c->n_peers; i++)
-        if (!c->peers[i].is_connected || c->peers[i].cursor_state == CAUSAL_CURSOR_AWAITS_STATUS)
-            return false;
+        if (!has_reported(&c->peers[i])) return false;
     for (uint32_t i = 0; i < c->compacted_vector.n && c->n_peers > 0; i++)
         if (causal_count_acks(c, c->compacted_vector.at[i]) == 0) return true;
     return false;

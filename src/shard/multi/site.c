@@ -8,8 +8,8 @@
 #include "meta/meta.h"
 #include "shard/corruption.h"
 #include "shard/mirror/mirror.h"
+#include "shard/multi/recovery/site_recovery.h"
 #include "shard/multi/site_holdings.h"
-#include "shard/multi/site_recovery.h"
 #include "shard/multi/site_rejoin.h"
 #include "shard/repair.h"
 #include "shard/rtt.h"
@@ -344,12 +344,13 @@ void site_on_entries_loaded(struct shard *s, const struct wal_read_result *done)
         b->entries[b->n++] = e;
     }
     s->site->is_reading_wal = false;
-    /* If the failed WAL read was for the change feed, the entries that replication needs may still
-     * be readable. The replication core then requests them again. */
+    /* If the failed WAL read was not for the replication core, the entries that the core needs may
+     * still be readable. The core then requests them again. */
+    const bool was_for_unsent = site_unsent_on_wal_read(s, done->failed || (n > 0 && b->n == 0));
     const bool was_for_feed = s->site->feed_load.running.v != 0;
     if (was_for_feed) site_feed_on_wal_read(s);
     if (s->site->core_awaits_wal)
-        causal_on_entries_loaded(s->site->causal, b->n > 0 || was_for_feed);
+        causal_on_entries_loaded(s->site->causal, b->n > 0 || was_for_feed || was_for_unsent);
     s->site->core_awaits_wal = false;
 }
 
@@ -692,7 +693,7 @@ static void update_flow_stats(struct shard *s, const struct causal_out *c)
     b->n_duplicates += c->duplicates;
 }
 
-void site_on_iteration(struct shard *s, struct shard_out *out)
+void site_on_iteration(struct shard *s, struct wal *wal, struct shard_out *out)
 {
     struct site *site = s->site;
     struct causal_out c;
@@ -707,9 +708,9 @@ void site_on_iteration(struct shard *s, struct shard_out *out)
     if (!site->has_started) {
         const struct instant later = {s->now.ns + CLOCK_POLL_MS * NS_PER_MS};
         if (s->wall.ms == 0) out->wake = earlier_timer(out->wake, later);
-        site_recovery_before_job(s, out);
         return;
     }
+    site_unsent_on_iteration(s, wal, out);
     site_remote_on_iteration(s, out);
     site_large_on_iteration(s, out);
     site_feed_on_iteration(s, out);

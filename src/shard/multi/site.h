@@ -36,6 +36,7 @@
 #include "data/multi/stream_batch.h"
 #include "replication/multi/causal.h"
 #include "script/merge.h"
+#include "shard/multi/recovery/site_unsent.h"
 #include "shard/multi/site_budget.h"
 #include "shard/multi/site_large.h"
 #include "shard/shard_internal.h"
@@ -192,7 +193,8 @@ struct site {
     /* A replica that sent malformed data, to be reported in shard_out.malformed_peer. */
     struct server_id malformed_sender;
     struct site_recovery *recovery; /* NULL unless the replica's log has lost entries. */
-    struct site_rejoin *rejoin;     /* See site_rejoin.h. Usually NULL. */
+    struct site_unsent unsent;
+    struct site_rejoin *rejoin; /* See site_rejoin.h. Usually NULL. */
     /* The writes that another replica is known to have (site_replicated.h). */
     struct site_replicated {
         struct version_vector vector;

@@ -4,9 +4,9 @@
 #include "base/mutation.h"
 #include "meta/meta.h"
 #include "shard/corruption.h"
+#include "shard/multi/recovery/site_recovery.h"
 #include "shard/multi/site.h"
 #include "shard/multi/site_mirror.h"
-#include "shard/multi/site_recovery.h"
 #include "shard/multi/site_replicated.h"
 #include "shard/position.h"
 #include "store/disk/export.h"
@@ -20,7 +20,7 @@ static void on_bootstrap(struct shard *s, bool first)
 
 static void on_iteration(struct shard *s, struct wal *wal, struct shard_out *out)
 {
-    site_on_iteration(s, out);
+    site_on_iteration(s, wal, out);
     site_replicated_save(s, wal, out);
 }
 
@@ -61,7 +61,8 @@ static void prepare_export(struct shard *s, struct store_export *x)
 
 static enum shard_refusal check_can_serve(const struct shard *s)
 {
-    if (s->site->is_switching_store) return SHARD_NOT_READY;
+    if (s->site->is_switching_store || UNLIKELY(site_recovery_delays_requests(s)))
+        return SHARD_NOT_READY;
     if (s->site->large.is_suspended) return SHARD_BUSY;
     if (site_is_applying_entry(s) && !MUTATED(s->config.site_bugs.finishes_partial_entry))
         return SHARD_BUSY;
@@ -126,6 +127,7 @@ static bool is_write_lost(const struct shard *s, const struct shard_position *p)
 
     if (writer.v != s->config.self.v && (m == NULL || !meta_server_was_removed(m, writer)))
         return false;
+    if (shard_unsent_state(s) != UNSENT_NONE) return false;
     for (uint32_t i = 0; causal_get_peer_status(s->site->causal, i, s->now, &other); i++)
         if (!other.is_connected || !other.has_same_members) return false;
     return site_count_acked_replicas(s, p) == 0;

@@ -5,9 +5,9 @@
 #include "base/hash.h"
 #include "meta/meta.h"
 #include "shard/corruption.h"
+#include "shard/multi/recovery/site_recovery.h"
 #include "shard/multi/site.h"
 #include "shard/multi/site_holdings.h"
-#include "shard/multi/site_recovery.h"
 
 enum {
     SAVE_EVERY_MS = 1000,

@@ -37,7 +37,7 @@ enum fault_kind {
     /* Holds back traffic from the machines in bit mask `a` to the machines in bit mask `b`. */
     FAULT_PARTITION_ONEWAY,
     /* Holds back traffic in both directions between the machines in bit masks `a` and
-     * `b`. */
+     * `b`. A `param` other than 0 isolates the machine of plan_victim_machine(). */
     FAULT_PARTITION,
     FAULT_PARTITION_CLIENTS, /* Partitions the machine from all clients. */
     /* Partitions a leader from its followers only, and slows the leader's clock. */

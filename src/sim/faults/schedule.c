@@ -58,8 +58,13 @@ static struct fault generate_fault(const struct plan *plan, const struct plan_fa
               (int64_t)prng_below(p, (uint64_t)(row->param_max - row->param_min) + 1);
     f.a = pick_target_machine(plan, p);
     switch (row->kind) {
-    case FAULT_PARTITION_ONEWAY:
     case FAULT_PARTITION:
+        pick_partition_sides(plan, p, &f);
+        if (f.param == 0) break;
+        f.a = 1u << victim;
+        f.b = plan_all_machines_mask(plan) & ~f.a;
+        break;
+    case FAULT_PARTITION_ONEWAY:
     case FAULT_PARTITION_AT_JOINT: pick_partition_sides(plan, p, &f); break;
     case FAULT_KILL_NEW_LEADER:
     case FAULT_STALE_LEADER:

@@ -128,6 +128,7 @@ void world_start_server(struct world *w, uint32_t index)
     bootstrap_add_join_config(w, &config);
     world_log(w, "%s starts, incarnation %" PRIu64 ", %u WAL files", m->name, proc->id, n_files);
     checks_on_process_start(w, index);
+    sites_on_process_start(w, index);
     proc->server = server_new(&config, machine_monotonic_time(m), machine_wall_time(m));
     /* In a quarter of the seeds, spread the matching of a pub/sub message against a pattern over
      * several event loop iterations. */

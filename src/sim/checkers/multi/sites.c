@@ -8,10 +8,11 @@
 #include "context/context.h"
 #include "crdt/array_insert.h"
 #include "shard/corruption.h"
-#include "shard/multi/site_recovery.h"
+#include "shard/multi/recovery/site_recovery.h"
 #include "shard/repair.h"
 #include "sim/checkers/multi/sites_state.h"
 #include "sim/checkers/reshard_check.h"
+#include "sim/exemption.h"
 #include "sim/workloads/basic_clients.h"
 
 struct sites *sites_new(struct world *w)
@@ -112,6 +113,16 @@ static bool decode_replicated_entry(struct sites *s, const struct raft_entry *e,
 static uint64_t dot_key(uint32_t writer, uint32_t n)
 {
     return (uint64_t)(writer + 1) << 32 | n;
+}
+
+bool sites_find_entry(struct sites *s, const struct raft_entry *e, uint32_t *entry)
+{
+    struct decoded_entry c;
+
+    if (!decode_replicated_entry(s, e, &c)) return false;
+    const uintptr_t known = (uintptr_t)hmap_find(&s->entry_by_dot, dot_key(c.writer, c.first_seq));
+    *entry = (uint32_t)known - 1;
+    return known != 0 && s->entries[*entry].hash == c.hash;
 }
 
 const struct cell_write *sites_effect_to_write(struct sites *s, uint32_t entry,
@@ -235,6 +246,10 @@ static uint32_t record_new_entry(struct sites *s, uint32_t machine, const struct
                                   sizeof *s->entries);
     s->entries[entry] = (struct site_entry){
         .hash = c->hash, .machine = machine, .index = log->n + 1};
+    for (uint32_t n = c->first_seq; n <= last; n++) {
+        const uintptr_t old = (uintptr_t)hmap_find(&s->entry_by_dot, dot_key(c->writer, n));
+        if (old != 0) s->entries[old - 1].dot_reused_by = entry;
+    }
     (void)hmap_put(&s->entry_by_dot, dot_key(c->writer, c->first_seq),
                    (void *)(uintptr_t)(entry + 1));
     (void)hmap_put(&s->entry_by_dot, dot_key(c->writer, last), (void *)(uintptr_t)(entry + 1));
@@ -286,7 +301,7 @@ static void check_not_before_stable_point(struct sites *s, uint32_t machine, uin
 
     if (from == machine) return;
     if (w->time_us / 1000 >= log->stable.time_ms &&
-        (s->logs[from].has_lost_entries ||
+        (EXEMPT(writer_lost_entries, s->logs[from].has_lost_entries) ||
          oracle_vector_covers(w->dependencies, &log->stable_vector)))
         return;
     world_fail(s->world,
@@ -426,6 +441,16 @@ void sites_detect_replica_removal(struct world *w, uint32_t machine)
 
     if (log->process_id == w->machines[machine].process->id)
         log->seen_at_transfer = (struct oracle_vector){{0}};
+}
+
+void sites_on_process_start(struct world *w, uint32_t machine)
+{
+    if (w->sites == NULL || !w->machines[machine].is_disk_corrupt) return;
+    struct site_log *log = &w->sites->logs[machine];
+
+    sites_inspect_wal(w->sites, machine);
+    /* The start syncs every entry that it finds, also after a gap in the log. */
+    if (log->n > log->durable_index) log->durable_index = log->n;
 }
 
 void sites_on_disk_restored(struct world *w, uint32_t machine)
@@ -692,7 +717,7 @@ static void check_start_of_service(struct sites *s, uint32_t machine)
                    "s%" PRIu32 " serves requests, but lacks writes that all other replicas "
                    "had when it joined (Y11)",
                    machine + 1);
-    if (shard_service(log->shard) != SERVICE_LAST_RESORT &&
+    if (!EXEMPT(corrupt_log_last_resort, shard_service(log->shard) == SERVICE_LAST_RESORT) &&
         !oracle_vector_covers(&log->seen, &log->required_after_corruption))
         world_fail(s->world,
                    "s%" PRIu32
@@ -707,6 +732,21 @@ void sites_after_job(struct world *w, uint32_t machine)
     if (shard == NULL || !shard_is_leaderless(shard) || !shard_is_ready_leader(shard)) return;
     if (w->sites->logs[machine].causal != shard->site->causal)
         check_version_vector(w->sites, machine, shard);
+}
+
+/* Records that a replica has halted while it started. The replica may be drained, so that no later
+ * log on this machine shows which entries a corrupt disk has lost. */
+static void record_halted_start(struct sites *s, uint32_t machine, const struct shard *shard)
+{
+    const struct machine *m = &s->world->machines[machine];
+    struct site_log *log = &s->logs[machine];
+
+    if (log->halted_process_id == m->process->id) return;
+    log->halted_process_id = m->process->id;
+    if (log->n > log->durable_index) log->durable_index = log->n;
+    for (uint64_t i = shard->applied.v; m->is_disk_corrupt && i < log->n; i++)
+        if (log->entries[i] != 0 && !staying_site_has_entry(s, machine, log->entries[i] - 1))
+            s->entries[log->entries[i] - 1].is_loss_allowed = true;
 }
 
 bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shard)
@@ -729,16 +769,19 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     raft_info(shard_raft(shard), &info);
     struct site_log *log = &s->logs[machine];
     /* A replica is not ready while the server reads its log after a restart. */
-    if (!info.ready && shard_is_halted(shard))
-        log->halted_process_id = w->machines[machine].process->id;
+    if (!info.ready && shard_is_halted(shard)) record_halted_start(s, machine, shard);
     if (!info.ready) return true;
     s->group = shard_group(shard);
     /* After a restart, compare the replica's log with the checker's record immediately. A
      * later checkpoint would compact the log, and the checker could then no longer find
      * which entries the restart lost. */
     handle_new_incarnation(s, machine, shard, &info);
-    /* The server of a halted replica forwards all requests. */
-    if (shard_is_halted(shard)) log->serving_since_ns = 0;
+    if (info.commit.v > log->durable_index) log->durable_index = info.commit.v;
+    /* The server of a halted replica forwards all requests, but still sends its log. */
+    if (shard_is_halted(shard)) {
+        log->serving_since_ns = 0;
+        check_new_log_entries(s, machine, shard, &info);
+    }
     if (!shard_is_ready_leader(shard)) return true;
     trigger_checkpoint_faults(s, machine, shard);
     const uint64_t n_conflicts = shard->config.counts->conflicts[shard->site->conflict_policy];
@@ -746,7 +789,8 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     /* A replica must count a conflict if an element survives a received delete. A corrupt replica
      * is exempt, because it cannot detect conflicts on a key whose record is corrupt. */
     if (s->has_overruled_removal && n_conflicts == log->n_conflicts &&
-        log->causal == shard->site->causal && !shard_is_corrupt(shard))
+        log->causal == shard->site->causal &&
+        !EXEMPT(corrupt_site_misses_conflict, shard_is_corrupt(shard)))
         world_fail(w, "s%" PRIu32 " has not recorded an overruled delete (Y14)", machine + 1);
     /* A partly applied entry is in the version vector and has recorded some conflicts,
      * but is not in the log yet. Clients cannot see the replica meanwhile. */
@@ -761,7 +805,6 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     check_start_of_service(s, machine);
     oracle_vector_merge(&log->ever_seen, &log->seen);
     sample_seen_vector(s, log);
-    if (info.commit.v > log->durable_index) log->durable_index = info.commit.v;
     record_stable_point(s, log, shard);
     /* Do not read keys while a log entry is still being built, because reads would show
      * writes that are not in the log yet. */
@@ -787,21 +830,6 @@ static bool other_member_has_write(const struct sites *s, uint32_t machine,
     return false;
 }
 
-/* Allows the loss of the write `c`, which the machine has saved in rollback/, if the
- * machine's disk is corrupt and no other replica has the write. A halted replica cannot
- * send its writes. */
-static void allow_loss_if_corrupt(struct sites *s, uint32_t machine, const struct decoded_entry *c)
-{
-    const uintptr_t entry_plus_1 = (uintptr_t)hmap_find(&s->entry_by_dot,
-                                                        dot_key(c->writer, c->first_seq));
-
-    if (entry_plus_1 == 0 || !s->world->machines[machine].is_disk_corrupt) return;
-    const uint32_t entry = (uint32_t)entry_plus_1 - 1;
-    if (other_site_has_entry(s, machine, entry)) return;
-    s->entries[entry].is_loss_allowed = true;
-    oracle_set_lost(s->oracle, entry, true);
-}
-
 /* Returns whether the server has been unreachable during its whole removal. Such a removal loses the
  * writes that only this server has. */
 static bool was_removed_while_unreachable(const struct server *server)
@@ -818,6 +846,7 @@ void sites_check_rollback(struct world *w, uint32_t machine, struct group_id gro
     const struct server *server = w->machines[machine].process->server;
     struct rollback_entry saved;
     struct decoded_entry c;
+    uint32_t entry;
 
     if (s == NULL || group.v != s->group.v) return;
     if (was_removed_while_unreachable(server)) sites_on_server_removal(w, machine);
@@ -826,7 +855,8 @@ void sites_check_rollback(struct world *w, uint32_t machine, struct group_id gro
     while (rollback_decode_entry(&entries, &saved)) {
         const struct raft_entry e = {.kind = RAFT_COMMAND, .payload = saved.payload};
         const bool is_write = decode_replicated_entry(s, &e, &c);
-        if (!server->removed && (!is_write || c.first_seq <= all.n[c.writer]))
+        if (!EXEMPT(removed_server_saves_more, server->removed) &&
+            (!is_write || c.first_seq <= all.n[c.writer]))
             world_fail(w,
                        "s%" PRIu32 " saves entry %" PRIu64
                        " in rollback/, although no replica lacks it (Y19)",
@@ -836,7 +866,7 @@ void sites_check_rollback(struct world *w, uint32_t machine, struct group_id gro
                        "s%" PRIu32 " lists entry %" PRIu64
                        " as discarded in rollback/, but a member has it (Y20)",
                        machine + 1, saved.index.v);
-        if (is_write && saved.is_lost) allow_loss_if_corrupt(s, machine, &c);
+        if (sites_find_entry(s, &e, &entry)) s->entries[entry].is_in_rollback = true;
     }
 }
 

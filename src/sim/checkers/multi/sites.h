@@ -20,8 +20,8 @@
  *   Y9   A site receives no write that is older than its causally stable point, or
  *        whose writer had not seen everything up to that point.
  *   Y10  In the quiet period, all sites have seen the same writes. Each
- *        acknowledged write is among them unless its site was lost, and no
- *        tombstone remains.
+ *        acknowledged write is among them, unless no readable copy of it or of a write
+ *        that it depends on is left. No tombstone remains.
  *   Y11  A joining site serves no request until it has the writes that all other
  *        sites had when it joined.
  *   Y12  Under CONFLICT lww, no element that is older than a DEL of its key remains
@@ -114,6 +114,8 @@ void sites_check_rollback(struct world *w, uint32_t machine, struct group_id gro
 /* Discards the record of the last state transfer if the machine's running server has removed
  * the MODE multi replica. A later replica starts empty, even if the server restarts first. */
 void sites_detect_replica_removal(struct world *w, uint32_t machine);
+/* Records what the machine's disk still has, before a server process starts there. */
+void sites_on_process_start(struct world *w, uint32_t machine);
 /* Records that the machine has lost its disk. */
 void sites_on_disk_wiped(struct world *w, uint32_t machine);
 /* Records that the machine's disk was restored from an older image. */

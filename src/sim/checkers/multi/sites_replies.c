@@ -154,20 +154,6 @@ bool sites_have_converged(struct world *w, struct buf *why)
     return first != NULL || not_converged(why, 0, "does not exist");
 }
 
-/* Returns whether the loss of a write is allowed. `entry` is the write's entry number in
- * the reference model (oracle.h). No replica may still have the write, and a fault such
- * as a lost disk must explain the loss. */
-static bool is_entry_loss_allowed(const struct world *w, uint32_t entry)
-{
-    const struct sites *s = w->sites;
-    const struct site_entry *e = &s->entries[entry];
-
-    for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (sites_find_replica(w, i) != NULL && oracle_has_seen(s->oracle, &s->logs[i].seen, entry))
-            return false;
-    return e->is_loss_allowed || s->logs[e->machine].is_being_removed;
-}
-
 bool sites_session_has_lost_write(const struct world *w, const struct oracle_vector *session)
 {
     const struct sites *s = w->sites;
@@ -186,7 +172,7 @@ static void check_acknowledged_writes(struct world *w, uint32_t machine)
 
     for (uint32_t i = 0; i < s->n_ops; i++) {
         const struct site_op *op = &s->ops[i];
-        if (op->outcome != SITE_OP_OK || is_entry_loss_allowed(w, op->entry - 1)) continue;
+        if (op->outcome != SITE_OP_OK || sites_is_loss_allowed(s, op->entry - 1)) continue;
         if (!oracle_has_seen(s->oracle, &s->logs[machine].seen, op->entry - 1))
             world_fail(
                 w, "write %" PRIu32 " of %s was acknowledged, but never reaches s%" PRIu32 " (Y10)",

@@ -5,6 +5,7 @@
  *   sites.c           follows the log of each site: Y1, Y2, Y6, Y9, Y11, Y15
  *   sites_requests.c  matches client writes and checks sessions: Y4, Y5, Y7, Y8
  *   sites_replies.c   compares the replies of sites with the oracle: Y3, Y10
+ *   sites_losses.c    decides which writes may be lost: Y10
  *   sites_elements.c  checks collections: Y3, Y12 to Y14, Y16, Y17
  *   sites_merges.c    checks keys whose writes have merge rules: Y3, Y10 */
 #pragma once
@@ -66,6 +67,11 @@ struct site_entry {
     /* The entry was lost together with the disk of the only replica that had a copy, apart
      * from replicas that were leaving the shard. */
     bool is_loss_allowed;
+    /* The writer's disk is corrupt, but its WAL still had the entry at the last start. */
+    bool is_intact_in_wal;
+    bool is_in_rollback;
+    /* The later entry that has taken this lost entry's dot, or 0. */
+    uint32_t dot_reused_by;
 };
 
 struct site_key {
@@ -125,6 +131,9 @@ uint32_t sites_find_or_add_key(struct sites *s, struct bytes name);
  * (oracle.h). The result is allocated and is never freed. */
 const struct cell_write *sites_effect_to_write(struct sites *s, uint32_t entry,
                                                const struct effect *e);
+/* Sets `*entry` to the number that the log entry `e` has in the reference model. Returns false if
+ * `e` is local or unknown. */
+bool sites_find_entry(struct sites *s, const struct raft_entry *e, uint32_t *entry);
 /* Appends a version vector as text. */
 void sites_format_vector(const struct sites *s, const struct oracle_vector *seen, struct buf *out);
 
@@ -179,6 +188,12 @@ bool sites_read_locally(struct sites *s, struct shard *shard, enum command_id id
 /* Fails the run because the reply `got` differs from s->expected. */
 void sites_fail_wrong_reply(struct sites *s, uint32_t machine, const char *key, const char *command,
                             const struct parsed_reply *got);
+
+/* ---- sites_losses.c ---- */
+/* Records which of the machine's unreplicated writes are intact in its WAL files. */
+void sites_inspect_wal(struct sites *s, uint32_t machine);
+/* Returns whether faults explain that no replica has the model's entry number `entry`. */
+bool sites_is_loss_allowed(const struct sites *s, uint32_t entry);
 
 /* ---- sites_elements.c ---- */
 /* Records the logged change `e` to a collection, as part of the model's entry number

@@ -7,7 +7,7 @@
 
 #include "context/context.h"
 #include "meta/former_shard.h"
-#include "shard/multi/site_recovery.h"
+#include "shard/multi/recovery/site_recovery.h"
 #include "sim/checkers/raft/checks_state.h"
 #include "sim/exemption.h"
 #include "sim/workloads/basic_clients.h"

@@ -52,6 +52,16 @@
         {FAULT_MEMBERSHIP, 2, 4, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE},                             \
     },                                                                                             \
     .marks = {MARK_bit_flips, MARK_server_commands}, .n_marks = 2
+#define UNSENT_WRITES(more_traits, ...)                                                            \
+    .machines = 4, .shards = 1, .faults_ms = 8000,                                                 \
+    .traits = PLAN_MULTI | PLAN_ANY_POLICY | PLAN_CORRUPT_ONE | (more_traits),                     \
+    .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000,                \
+    .faults = {                                                                                    \
+        __VA_ARGS__, {FAULT_PARTITION, 3, 5, 1000, 3000, 0, 3}, {FAULT_KILL, 1, 5, 10, 800, 0, 0}, \
+        {FAULT_MEMBERSHIP, 0, 2, 0, 0, MEMBER_DRAIN, MEMBER_ACTIVATE},                             \
+    },                                                                                             \
+    .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},                           \
+    .marks = {MARK_bit_flips}, .n_marks = 1
 
 static const struct plan plans[] = {
     {
@@ -214,6 +224,22 @@ static const struct plan plans[] = {
         .about = "bits are flipped in a WAL while MODE multi servers are drained",
         WAL_FLIPS_AND_DRAINS(PLAN_MULTI | PLAN_SHORT_LOGS),
         .policies = {"MODE multi CONFLICT crdt"},
+    },
+    {
+        .name = "unsent-store",
+        .about = "a partitioned MODE multi server loses its store, restarts and is drained",
+        UNSENT_WRITES(0, {FAULT_LOST_STORE, 1, 3, 10, 800, 0, 0}),
+    },
+    {
+        .name = "unsent-halted",
+        .about = "a corrupt file halts a partitioned MODE multi replica",
+        UNSENT_WRITES(0, {FAULT_CORRUPT_FILE, 3, 6, 10, 800, 0, 0}),
+    },
+    {
+        .name = "unsent-wal",
+        .about = "a partitioned MODE multi server has a corrupt WAL, restarts and is drained",
+        UNSENT_WRITES(PLAN_CHECKPOINTS, {FAULT_WAL_BITFLIP, 2, 4, 10, 800, 1, 3},
+                      {FAULT_KILL_IN_CHECKPOINT, 0, 2, 50, 500, 0, 0}),
     },
 };
 /* clang-format on */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Recovers a MODE multi replica whose write-ahead log is corrupt. See site_recovery.h. */
-#include "shard/multi/site_recovery.h"
+#include "shard/multi/recovery/site_recovery.h"
 
 #include "base/mutation.h"
 #include "base/rtt.h"
@@ -12,20 +12,20 @@
 
 /* How long the recovery waits for the other peers after the first one has reported. */
 enum { PEERS_WAIT_MS = 3000, PEERS_WAIT_ROUND_TRIPS = 8 };
-/* How long after the start a checkpoint waits for the peers' reports. */
-enum { CHECKPOINT_WAIT_MS = 5000 };
 
 struct site_recovery {
     bool has_ended;
-    struct instant started_at, first_report_at;
+    struct instant first_report_at;
     /* The writes to wait for: those that `n_reports` connected peers had. */
     struct version_vector target;
     uint32_t n_reports;
-    /* The intact entries after a gap in the log. Until they are reported, only the length of each
-     * `payload` is set; the bytes are in `payloads`. */
+    /* The intact entries after a gap in the log, and the entries between the checkpoint and that
+     * gap. Until they are reported, each `payload` holds an offset into `payloads`. */
     struct raft_entry *orphans;
     uint32_t n_orphans, orphans_cap;
     struct buf payloads;
+    struct term orphan_term;      /* The term of the first entry after a gap. */
+    struct log_index copied_upto; /* The last entry before a gap that is in `orphans`. */
 };
 
 void site_recovery_begin(struct shard *s)
@@ -34,7 +34,6 @@ void site_recovery_begin(struct shard *s)
 
     if (site->recovery != NULL) return;
     site->recovery = mem_alloc_zeroed(s->config.mem, sizeof *site->recovery);
-    site->recovery->started_at = s->now;
     site->recovery->target = version_vector_new(s->config.mem);
     site->recovery->payloads = buf_new(s->config.mem);
     /* Clients and readers of the change feed may have seen the ids of the lost writes. */
@@ -54,18 +53,36 @@ void site_recovery_free(struct shard *s)
     s->site->recovery = NULL;
 }
 
+static void copy_entry(struct shard *s, struct site_recovery *r, const struct raft_entry *entry)
+{
+    r->orphans = array_insert_gap(s->config.mem, r->orphans, &r->n_orphans, &r->orphans_cap,
+                                  r->n_orphans, sizeof *r->orphans);
+    r->orphans[r->n_orphans - 1] = (struct raft_entry){
+        .index = entry->index,
+        .term = entry->term,
+        .kind = entry->kind,
+        .payload = {(const uint8_t *)(uintptr_t)r->payloads.len, entry->payload.len}};
+    buf_put(&r->payloads, entry->payload.at, entry->payload.len);
+}
+
+/* The orphans may depend on the entries before the gap, so those are copied too. If their records
+ * become unreadable, the core could send them only in a checkpoint, which waits for the orphans. */
 void site_recovery_add_orphan(struct shard *s, const struct raft_entry *entry)
 {
     site_recovery_begin(s);
     struct site_recovery *r = s->site->recovery;
+    struct raft_entry earlier;
 
-    r->orphans = array_insert_gap(s->config.mem, r->orphans, &r->n_orphans, &r->orphans_cap,
-                                  r->n_orphans, sizeof *r->orphans);
-    r->orphans[r->n_orphans - 1] = (struct raft_entry){.index = entry->index,
-                                                       .term = entry->term,
-                                                       .kind = entry->kind,
-                                                       .payload.len = entry->payload.len};
-    buf_put(&r->payloads, entry->payload.at, entry->payload.len);
+    if (r->n_orphans == 0) {
+        r->orphan_term = entry->term;
+        r->copied_upto = s->applied;
+    }
+    while (r->copied_upto.v < raft_last_index(s->raft).v) {
+        r->copied_upto.v++;
+        if (raft_entry_at(s->raft, r->copied_upto, &earlier) && earlier.kind == RAFT_COMMAND)
+            copy_entry(s, r, &earlier);
+    }
+    copy_entry(s, r, entry);
 }
 
 static bool is_recovery_active(const struct shard *s)
@@ -76,6 +93,16 @@ static bool is_recovery_active(const struct shard *s)
 bool site_has_orphans(const struct shard *s)
 {
     return is_recovery_active(s) && s->site->recovery->n_orphans > 0;
+}
+
+bool site_recovery_get_orphan(const struct shard *s, uint32_t i, struct raft_entry *out)
+{
+    const struct site_recovery *r = s->site->recovery;
+
+    if (!is_recovery_active(s) || i >= r->n_orphans) return false;
+    *out = r->orphans[i];
+    out->payload.at = r->payloads.at + (uintptr_t)out->payload.at;
+    return true;
 }
 
 bool shard_is_recovering(const struct shard *s)
@@ -99,20 +126,23 @@ void site_recovery_on_members_changed(struct shard *s)
     }
 }
 
+/* Returns whether `e` precedes a gap, and so is still part of the log or of the checkpoint. */
+static bool is_in_log(const struct shard *s, const struct raft_entry *e)
+{
+    return e->index.v <= shard_raft_status(s).base.v ||
+           raft_term_at(s->raft, e->index).v == e->term.v;
+}
+
 /* Sets `*out` to the orphans that no other replica is known to have, and returns their number.
  * The site then has no orphans. */
 static uint32_t drain_unreplicated_orphans(struct shard *s, const struct raft_entry **out)
 {
     struct site_recovery *r = s->site->recovery;
-    size_t offset = 0;
+    struct raft_entry e;
     uint32_t n = 0;
 
-    for (uint32_t i = 0; i < r->n_orphans; i++) {
-        struct raft_entry e = r->orphans[i];
-        e.payload.at = r->payloads.at + offset;
-        offset += e.payload.len;
-        if (!shard_entry_is_replicated(s, &e)) r->orphans[n++] = e;
-    }
+    for (uint32_t i = 0; site_recovery_get_orphan(s, i, &e); i++)
+        if (!is_in_log(s, &e) && !shard_entry_is_replicated(s, &e)) r->orphans[n++] = e;
     r->n_orphans = 0;
     *out = r->orphans;
     return n;
@@ -121,41 +151,19 @@ static uint32_t drain_unreplicated_orphans(struct shard *s, const struct raft_en
 uint32_t shard_end_recovery(struct shard *s, const struct raft_entry **out)
 {
     if (!is_recovery_active(s)) return 0;
+    const uint32_t n = drain_unreplicated_orphans(s, out);
     s->site->recovery->has_ended = true;
-    return drain_unreplicated_orphans(s, out);
-}
-
-/* Returns whether the write may still survive, because a peer with a slow disk has logged it. */
-static bool is_peer_syncing(struct shard *s, const struct raft_entry *orphan)
-{
-    struct stamp stamp;
-    struct bytes meta;
-
-    (void)entry_effects_cursor(orphan->payload, &meta);
-    return stamp_decode(meta, &s->site->stamp_deltas, &stamp) &&
-           causal_peer_is_syncing(s->site->causal, stamp.dot);
-}
-
-static void report_orphans(struct shard *s, struct shard_out *out)
-{
-    if (!site_has_orphans(s)) return;
-    out->discarded_are_lost = site_all_peers_have_reported(s);
-    out->n_discarded = drain_unreplicated_orphans(s, &out->discarded);
-    for (uint32_t i = 0; i < out->n_discarded; i++)
-        out->discarded_are_lost &= !is_peer_syncing(s, &out->discarded[i]);
+    return n;
 }
 
 bool site_recovery_delays_checkpoint(const struct shard *s)
 {
-    return site_has_orphans(s) &&
-           s->now.ns < s->site->recovery->started_at.ns + CHECKPOINT_WAIT_MS * NS_PER_MS;
+    return site_has_orphans(s) && s->applied_term.v > s->site->recovery->orphan_term.v;
 }
 
-void site_recovery_before_job(struct shard *s, struct shard_out *out)
+bool site_recovery_delays_requests(const struct shard *s)
 {
-    if (out->job != NULL && (s->storage.job_kind == SHARD_JOB_CHECKPOINT ||
-                             s->storage.job_kind == SHARD_JOB_STATE_TRANSFER))
-        report_orphans(s, out);
+    return site_has_orphans(s) && store_memtable_bytes(s->store) >= s->config.memtable_bytes_max;
 }
 
 /* Returns whether the site has the writes that its connected peers had. */
@@ -193,12 +201,13 @@ void site_recovery_on_iteration(struct shard *s, struct shard_out *out)
         site_recovery_free(s);
         return;
     }
-    site_recovery_before_job(s, out);
-    if (!s->is_ready) return;
-    if (site_all_peers_have_reported(s)) report_orphans(s, out);
+    if (!s->is_ready || shard_unsent_state(s) != UNSENT_NONE) return;
+    if (site_has_orphans(s)) {
+        out->discarded_are_lost = site_all_peers_have_reported(s);
+        out->n_discarded = drain_unreplicated_orphans(s, &out->discarded);
+    }
     if (s->site->n_ids == 1 || MUTATED(s->config.site_bugs.ignores_lost_log) ||
         has_caught_up(s, r, out)) {
-        report_orphans(s, out);
         r->has_ended = true;
         /* Request a checkpoint, so that a restart does not find the gap in the log and the entries
          * after it again. */

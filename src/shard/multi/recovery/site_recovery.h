@@ -7,9 +7,10 @@
  * Meanwhile its server forwards requests (controller/repair.c).
  *
  * The intact entries after a corrupt one cannot be applied, because they may depend on it.
- * They are "orphans". An orphan that no other site has is a lost write, and is saved in
- * rollback/. After a checkpoint a restart no longer finds the orphans, so they are saved
- * first. A site with a gap in its log and without peers does not continue. */
+ * They are "orphans". The site first sends them to the other sites (site_unsent.h), and later
+ * receives them back. An orphan that no site can apply is saved in rollback/. A restart finds
+ * no orphans after a checkpoint of newer entries, so that checkpoint waits for both steps.
+ * A site with a gap in its log and without peers does not continue. */
 #pragma once
 
 #include "shard/shard.h"
@@ -29,12 +30,12 @@ void site_recovery_add_orphan(struct shard *s, const struct raft_entry *entry);
 void site_recovery_on_members_changed(struct shard *s);
 /* Returns whether the replica holds orphans: intact log entries that follow a corrupt one. */
 bool site_has_orphans(const struct shard *s);
-/* Returns whether a checkpoint should wait for the peers to report which orphans they have.
- * The wait is limited. */
+/* Sets `*out` to the `i`th orphan, counting from 0. Returns false if there is none. */
+bool site_recovery_get_orphan(const struct shard *s, uint32_t i, struct raft_entry *out);
+/* Returns whether a checkpoint must wait, because a restart would no longer find the orphans. */
 bool site_recovery_delays_checkpoint(const struct shard *s);
-/* Reports the intact entries after a gap in the log (orphans) in `out` if out->job may write a
- * checkpoint, so that they are saved first. */
-void site_recovery_before_job(struct shard *s, struct shard_out *out);
+/* Returns whether requests must wait, because the memtable is full and no checkpoint can start. */
+bool site_recovery_delays_requests(const struct shard *s);
 /* Reports the lost writes in `out` as soon as they are known, and ends the recovery once the
  * site has caught up. */
 void site_recovery_on_iteration(struct shard *s, struct shard_out *out);

@@ -5,6 +5,7 @@
 #include "base/mutation.h"
 #include "route/reshard/source_positions.h"
 #include "route/route.h"
+#include "shard/multi/recovery/site_recovery.h"
 #include "shard/position.h"
 
 static struct client_position *find_or_add_position(struct client_ctx *c, struct group_id group)
@@ -163,6 +164,8 @@ static struct shard_position include_local_site_reads(const struct client_ctx *c
     const struct group_state *gs = server_group_state_find(c->server, group);
 
     if (gs == NULL || gs->route->site_final_position.index.v == 0) return seen;
+    /* A resumed session may know a write that the replica's corrupt log has lost. */
+    if (gs->shard != NULL && shard_has_lost_position(gs->shard, &seen)) return seen;
     const bool read_here = seen.index.v == 0
                                ? gs->shard != NULL
                                : position_origin_server(&seen).v == c->server->identity.server.v;

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """A MODE multi or paxos replica with a corrupt write-ahead log is repaired without an operator."""
+import concurrent.futures
 import json
 import pathlib
 
@@ -9,7 +10,7 @@ import sites
 import walfile
 from cluster import Cluster, run, wait_until
 from load import rolled_back
-from wire import table, text
+from wire import Error, table, text
 
 MODES = ("multi", "paxos")
 WRITES = 40
@@ -210,6 +211,30 @@ def test_only_the_writes_that_follow_an_unreadable_write_are_listed(make_cluster
     wait_until(lambda: victim.info()["rollback_entries"] == "1")
     cluster.wait_equal_digests("m")
     assert [server.ask("GET", "m:earlier") for server in cluster] == [b"2"] * 3
+
+
+@pytest.mark.long
+def test_a_session_never_reads_around_its_unreadable_write(make_cluster):
+    """The read waits on the corrupt replica, and is forwarded when the other servers return."""
+    cluster = make_cluster(3, args=("--request-timeout", "8s"))
+    sites.create(cluster, "m")
+    group, victim = group_of(cluster, "m"), cluster[1]
+    count_up(victim, ["m"])
+    for server in cluster.others(victim):
+        server.kill9()
+    with victim.conn() as c:
+        assert [c("SET", key, "1") for key in ("m:unreadable", "m:lost")] == ["OK"] * 2
+        token = c("SESSION", "TOKEN")
+    kill_when_durable(victim)
+    corrupt_write(victim, group, b"m:unreadable")
+    victim.start()
+    wait_until(lambda: victim.ask("GET", "m:n") == b"%d" % WRITES, 30)
+    with victim.conn(timeout=60) as c, concurrent.futures.ThreadPoolExecutor(1) as pool:
+        assert c("SESSION", "RESUME", token) == "OK"
+        reply = pool.submit(c, "GET", "m:unreadable")
+        for server in cluster.others(victim):
+            server.start()
+        assert isinstance(reply.result(), Error)
 
 
 @pytest.mark.long

@@ -354,6 +354,8 @@ static void on_wal_opened(struct server *s, const struct wal_out *out)
             store_halt(shard_store(gs->shard));
         if (is_wal_missing || may_have_lost_records(s, gs, out)) shard_mark_needs_repair(gs->shard);
         if (s->config.recover != RECOVER_NONE) continue;
+        /* A joining replica must not serve while the cluster metadata awaits repair. */
+        gs->withheld = !shard_are_sites_ready(gs->shard, &s->identity.server, 1);
         shard_start(gs->shard, s->now);
         if (out->n_corrupt_ranges > 0) shard_save_repair_state(gs->shard, s->wal);
         group_state_mark_dirty(s, gs);

@@ -190,6 +190,7 @@ def test_resetstat_resets_info_but_not_the_metrics(modes):
 def test_server_figures(modes):
     server = modes[0]
     wait_until(lambda: len(Metrics(server).values("sennit_peer_round_trip_seconds")) == 2)
+    wait_until(lambda: Metrics(server)("sennit_wal_bytes"))  # The first measurement has no log yet.
     assert server.ask("AUTH", "nobody", "wrong").code == "WRONGPASS"
     metrics, info = Metrics(server), server.info()
     disk = os.statvfs(modes.directory)

@@ -77,7 +77,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: sennit
-          image: sennit:0.4.0
+          image: sennit:0.5.0
           env:
             - name: SENNIT_NAME
               valueFrom:
@@ -166,7 +166,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: init
-          image: sennit:0.4.0
+          image: sennit:0.5.0
           args: [cluster, init, --wait, --profile, /etc/sennit/profile]
           securityContext:
             readOnlyRootFilesystem: true

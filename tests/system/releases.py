@@ -59,3 +59,9 @@ def level_4():
     """Returns the program of the release with feature level 4."""
     return released("2e9f217c3e0c16c5412022238522add5910ca5e1", "SENNIT_LEVEL_4", "-Dwhole=false",
                     "-Dtests=false")
+
+
+def level_5():
+    """Returns the program of the release with feature level 5."""
+    return released("2d3e6a5d535ec6fc0ee36414489cc13f03b7d752", "SENNIT_LEVEL_5", "-Dwhole=false",
+                    "-Dtests=false")

@@ -75,7 +75,7 @@ class Collections:
                         assert c("HMGET", f"{keyspace}:hash{n}", "a", "b") == [b"2", b"1"]
 
 
-def replace_under_load(collections, server, binary):
+def replace_under_load(collections, server, binary, converts_store=True):
     """Restarts the server with another program while clients write in every mode."""
     cluster = collections.cluster
     with contextlib.ExitStack() as stack:
@@ -85,7 +85,9 @@ def replace_under_load(collections, server, binary):
         work = stack.enter_context(Work(cluster.servers, f"multi:{len(collections.added)}",
                                         pause_s=0.01))
         assert server.terminate() == 0
-        switch_binary(server, binary)
+        if converts_store:
+            switch_binary(server, binary)
+        server.binary = binary
         server.start()
         wait_until_safe(server)
         for load in loads:

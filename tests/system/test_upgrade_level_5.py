@@ -1,0 +1,47 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A cluster of 0.4.0 is upgraded one server at a time, and can return until the last one."""
+import pytest
+
+from cluster import SENNIT, wait_until
+from releases import level_5
+from test_upgrade import level_of
+from test_upgrade_level_3 import POLICIES, Collections, replace_under_load, wait_until_safe
+
+pytestmark = pytest.mark.slow
+
+
+def test_a_rolling_upgrade_under_load_keeps_all_data(make_cluster):
+    old = level_5()
+    cluster = make_cluster(3, binary=old)
+    for name, policy in POLICIES.items():
+        assert cluster[0].ask("KEYSPACE", "CREATE", name, *policy.split()) == "OK"
+    wait_until_safe(cluster[0])
+    collections = Collections(cluster)
+    collections.add_at_every_server()
+
+    def extend_ttls(seconds):
+        """From level 6, a bitmap or HyperLogLog of MODE multi stores such an extension."""
+        for key in ("multi:bits", "multi:hll"):
+            assert cluster[0].ask("EXPIRE", key, seconds) == 1
+        cluster.wait_equal_digests("multi")
+
+    extend_ttls(3600)
+    replace_under_load(collections, cluster[0], SENNIT)
+    extend_ttls(7200)
+    replace_under_load(collections, cluster[0], old, converts_store=False)
+    for server in cluster:
+        assert {level_of(cluster, s) for s in cluster} == {5}
+        replace_under_load(collections, server, SENNIT)
+    wait_until(lambda: all(level_of(cluster, s) == 6 for s in cluster))
+    extend_ttls(10800)
+
+    server = cluster[1]
+    assert server.terminate() == 0
+    server.binary = old
+    assert server.start().process.wait(30) != 0
+    server.binary = SENNIT
+    cluster.restart(server)
+    wait_until_safe(server)
+    collections.add_at_every_server()
+    collections.check()
+    assert all(7200 < s.ask("TTL", "multi:bits") <= 10800 for s in cluster)

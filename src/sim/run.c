@@ -18,6 +18,7 @@
 #include "sim/checkers/raft/rollback_check.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/checkers/seal_check.h"
+#include "sim/exemption.h"
 #include "sim/faults/bootstrap.h"
 #include "sim/faults/disaster.h"
 #include "sim/faults/flipped_byte.h"
@@ -183,7 +184,7 @@ static void run_fault_phase(struct world *w)
 static void wait_for_repairs(struct world *w)
 {
     if (world_run_until(w, w->time.now_ns + repair_timeout_ns, flipped_byte_all_repaired)) return;
-    if (flipped_byte_replace_stranded_server(w))
+    if (EXEMPT(stranded_replica, flipped_byte_replace_stranded_server(w)))
         wait_until_or_fail(w, lost_disk_all_rejoined, quiet_period_timeout_ns,
                            "the server of a stranded replica has not rejoined (RP5)");
     wait_until_or_fail(w, flipped_byte_all_repaired, NS_PER_SEC,

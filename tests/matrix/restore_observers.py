@@ -152,7 +152,7 @@ class PointInTime(Observer):
     def check(self):
         time_ms = self.wait_restorable()
         expected = state.without(self.testbed.read_state(), "locks")
-        if not self.is_strict:
+        if exempt("restore_of_modelled_keyspaces", not self.is_strict):
             names = self.client_keyspaces()
             found = self.restore(time_ms, *[word for n in names for word in ("--keyspace", n)])
             return state.assert_same(state.keys_in(expected, names), found)

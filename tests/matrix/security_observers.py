@@ -59,15 +59,14 @@ class RestrictedUser(Observer):
             assert all(b"public" in key for key in keys), keys
 
     def check_feeds(self, everything):
-        for name, options in everything["keyspaces"].items():
-            if options["mode"] != "paxos":
-                with self.connect(None) as c:
-                    reader = Reader(c, name)
-                    reader.catch_up()
-                expected = {key for keyspace, key in everything["keys"]
-                            if keyspace == name and b"public" in key}
-                assert expected <= reader.model.keys.keys(), name
-                assert all(b"public" in key for key in reader.model.keys), name
+        for name in everything["keyspaces"]:
+            with self.connect(None) as c:
+                reader = Reader(c, name)
+                reader.catch_up()
+            expected = {key for keyspace, key in everything["keys"]
+                        if keyspace == name and b"public" in key}
+            assert expected <= reader.model.keys.keys(), name
+            assert all(b"public" in key for key in reader.model.keys), name
 
     def detach(self):
         for c in self.conns.values():

@@ -11,6 +11,7 @@ A *state* maps each *aspect* to a dict:
 """
 import json
 
+from exemptions import exempt
 from feed_reader import JSON, parse_id
 from retries import WrongData
 from wire import Error, table, text
@@ -60,7 +61,7 @@ def read_users(c):
 
 def read_locks(c):
     return {lock["name"]: lock["token"] for lock in map(fields, checked(c("LOCK", "LIST")))
-            if lock["ttl-ms"] > SHORT_LOCK_MS}
+            if not exempt("short_lock", lock["ttl-ms"] <= SHORT_LOCK_MS)}
 
 
 def pairs(reply):

@@ -16,8 +16,8 @@ from testbed import MODES, PATIENCE_S
 
 RESTORES_PER_ROUND = 2
 # How much older than its time a restored value may be. The leaderless modes have a state at least
-# every 5 seconds, and a fault can keep writes from the MODE multi replica that the backup reads.
-RESTORE_LAGS_MS = {"raft": 0, "primary": 0, "paxos": 5000, "multi": 2 * PATIENCE_S * 1000}
+# every 5 seconds, and the MODE multi replica that the backup reads may lack the latest writes.
+RESTORE_LAGS_MS = {"raft": 0, "primary": 0, "paxos": 5000, "multi": 10000}
 
 
 def compare_everything(run, rng):
@@ -46,7 +46,8 @@ def review_rollback_files(run):
     were not acknowledged. Without a fault, no server may discard a write."""
     for server in run.testbed.members:
         for path in glob.glob(os.path.join(server.data, "rollback", "*.jsonl")):
-            assert run.testbed.faults, f"{server.name} has discarded writes: {path}"
+            assert exempt("soak_rollback_after_fault", run.testbed.faults), \
+                f"{server.name} has discarded writes: {path}"
             run.log(f"removing {path}, which has {os.path.getsize(path)} bytes")
             os.rename(path, run.testbed.new_path(f"rollback-{server.name}"))
 
@@ -82,9 +83,12 @@ def compare_periods(run, conn, where, periods):
 
 
 def compare_restore(run, time_ms):
+    lags_ms = dict(RESTORE_LAGS_MS)
+    if exempt("soak_old_multi_restore", run.testbed.faults):
+        lags_ms["multi"] = 2 * PATIENCE_S * 1000
     with restored(run, time_ms) as (conn, where):
         compare_periods(run, conn, where, {mode: period_of(time_ms, lag_ms)
-                                           for mode, lag_ms in RESTORE_LAGS_MS.items()})
+                                           for mode, lag_ms in lags_ms.items()})
 
 
 @contextlib.contextmanager

@@ -429,7 +429,8 @@ static void check_replica(struct reshard_check *c, const struct machine *m, stru
     const bool serves = shard_is_leaderless(s) ? group_state_is_leader(server_group_state_find(
                                                      m->process->server, shard_group(s)))
                                                : shard_is_ready_leader(s);
-    const bool has_missed_removal = is_removed_while_unreachable(m, s);
+    const bool has_missed_removal = EXEMPT(writes_at_removed_replica,
+                                           is_removed_while_unreachable(m, s));
     for (size_t i = 0; serves && !has_missed_removal && (d = key_move_at(shard, i)) != NULL; i++)
         check_moved_keys(m, s, d);
     seal_check_replica(c->world, &c->record, s, &shard->checked_rounds);
@@ -512,7 +513,7 @@ void reshard_check_entry(struct world *w, struct group_id group, const struct ra
         bool is_final = false;
         /* A partitioned leader keeps committing after a forced failover has replaced it.
          * Those writes are lost with or without a cutover, and must reach rollback/. */
-        if (term_epoch(e->term) < term_epoch(d->term)) continue;
+        if (EXEMPT(commits_of_replaced_leader, term_epoch(e->term) < term_epoch(d->term))) continue;
         while (!d->has_ended && effect_decode(&in, &effect) == EFFECT_OK) {
             const bool is_system = (effect.flags & EFFECT_SYSTEM) != 0;
             const bool is_cleanup = d->prefix.len > 0 || is_system
@@ -618,7 +619,8 @@ bool reshard_is_importing(const struct world *w, const struct shard *s)
      * discarded the END marker. */
     return shard != NULL &&
            (shard->is_importing || (shard->is_logical && shard_reshard_is_importing(s)) ||
-            (shard_visible_index(s).v < shard->last_end_index.v && term_epoch(shard_term(s)) == 0));
+            (shard_visible_index(s).v < shard->last_end_index.v &&
+             !EXEMPT(end_discarded_by_force, term_epoch(shard_term(s)) > 0)));
 }
 
 const struct meta *reshard_newest_meta(const struct world *w)

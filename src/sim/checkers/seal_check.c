@@ -9,6 +9,7 @@
 #include "shard/reshard/leaderless_seal.h"
 #include "shard/reshard/reshard.h"
 #include "shard/reshard/source_state.h"
+#include "sim/exemption.h"
 
 /* The voters of a shard. A replica that is down or starting is unknown, and breaks no rule. */
 struct voter_replicas {
@@ -103,7 +104,7 @@ static void check_seal(struct world *w, uint64_t round, struct shard *s, uint64_
 
     if (status.end_after.v == 0 || round != status.round || *checked_round == round) return;
     /* The meta leader abandons such a round. Rule RS1 would notice a cutover. */
-    if (meta_reshard_have_sources_changed(s->config.meta)) return;
+    if (EXEMPT(seal_of_abandoned_round, meta_reshard_have_sources_changed(s->config.meta))) return;
     *checked_round = status.round;
     const struct meta_shard *record = meta_shard(s->config.meta, shard_group(s));
     const struct voter_replicas all = find_replicas(w, record);
@@ -152,7 +153,7 @@ static void check_copy_at_acceptors(struct world *w, const struct voter_replicas
                                     const struct meta_shard *destination)
 {
     for (uint32_t slot = source->slot_first; slot <= source->slot_last; slot++) {
-        if (slot == destination->slot_first) continue;
+        if (EXEMPT(first_slot_of_destination, slot == destination->slot_first)) continue;
         struct ballot newest = {0};
         uint32_t n_behind = 0;
         for (uint32_t i = 0; i < all->n_known; i++) {

@@ -188,7 +188,8 @@ static struct tool *compare_clusters(struct drill *d, bool is_mirrored)
     for (int i = 0; i < ATTEMPTS_MAX; i++) {
         t = start_tool(d, "compare", run_compare, false);
         if (is_mirrored) write_while_running(d, t);
-        if (drill_await_tool(d, t) == 0 || has_printed(t, "\"own:")) return t;
+        const bool has_failed = drill_await_tool(d, t) != 0;
+        if (!has_failed || !EXEMPT(comparison_repeated, !has_printed(t, "\"own:"))) return t;
         console_wait(d->console, 500);
     }
     world_fail(d->target, "--compare keeps failing (SB3): %s", tool_output(t));

@@ -206,7 +206,8 @@ static void record_effect(struct sites *s, uint32_t machine, uint32_t entry, con
     };
     if (!oracle_record_change(s->oracle, &change, now_ms))
         sites_fail_effect(s, machine, e, "which sets a TTL on a key that does not exist (Y3)");
-    if (e->kind == EFFECT_ADD && s->world->plan->initial_level == 0 &&
+    if (e->kind == EFFECT_ADD &&
+        !EXEMPT(merges_below_level_4, s->world->plan->initial_level != 0) &&
         oracle_has_dropped_live_row(s->oracle, s->stable_max_ms))
         sites_fail_effect(s, machine, e, "which drops a row that may be extended (Y13)");
 }
@@ -808,7 +809,8 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     record_stable_point(s, log, shard);
     /* Do not read keys while a log entry is still being built, because reads would show
      * writes that are not in the log yet. */
-    if (shard->next_entry.is_open || is_applying || w->machines[machine].has_flipped_byte)
+    if (shard->next_entry.is_open || is_applying ||
+        EXEMPT(unreadable_store, w->machines[machine].has_flipped_byte))
         return true;
     for (uint32_t i = 0; i < s->n_touched_keys; i++)
         sites_check_key(s, machine, shard, s->touched_keys[i]);
@@ -850,7 +852,9 @@ void sites_check_rollback(struct world *w, uint32_t machine, struct group_id gro
 
     if (s == NULL || group.v != s->group.v) return;
     if (was_removed_while_unreachable(server)) sites_on_server_removal(w, machine);
-    if (server->meta.cluster.feature_level < META_FEATURE_REPLICATED) return;
+    if (EXEMPT(rollback_before_upgrade,
+               server->meta.cluster.feature_level < META_FEATURE_REPLICATED))
+        return;
     const struct oracle_vector all = seen_by_all_others(s, machine);
     while (rollback_decode_entry(&entries, &saved)) {
         const struct raft_entry e = {.kind = RAFT_COMMAND, .payload = saved.payload};

@@ -283,7 +283,7 @@ void sites_check_session(struct world *w, const struct oracle_vector *session, u
     /* Skip the check if the request was sent before the server began to serve from its
      * own replica. The server may have forwarded that request to another replica, whose
      * writes can differ. */
-    if (since_ns == 0 || sent_ns < since_ns) return;
+    if (EXEMPT(session_at_forwarding_server, since_ns == 0 || sent_ns < since_ns)) return;
     if (EXEMPT(known_session_after_power_failure,
                s->is_memory_durability && sites_session_has_lost_write(w, session)))
         return;

@@ -9,6 +9,7 @@
 
 #include "base/text.h"
 #include "sim/ci.h"
+#include "sim/faults/swarm.h"
 #include "sim/run.h"
 
 static const char usage[] =
@@ -16,6 +17,7 @@ static const char usage[] =
     "       sennit-sim --ci | --long | --sample | --mutants [--plan NAME] [--seeds N]\n"
     "                  [--first N] [--jobs N]\n"
     "       sennit-sim --once [--first N] | --regressions [--plan NAME]\n"
+    "       sennit-sim --pairs [--seeds N] [--first N]\n"
     "       sennit-sim --list\n"
     "\n"
     "Runs sennit clusters with injected faults, deterministically and on virtual time.\n"
@@ -36,6 +38,7 @@ static const char usage[] =
     "  --long         run 10,000 seeds, spread over all plans\n"
     "  --sample       run only the seeds, and do not require the plans' marks\n"
     "  --mutants      run only the mutants; each must be caught\n"
+    "  --pairs        list the pairs of swarm choices that 5,000 seeds never combine\n"
     "  --seeds N      number of seeds per plan\n"
     "  --first N      first seed (default: 1)\n"
     "  --jobs N       number of concurrent runs (default: number of processors)\n"
@@ -59,6 +62,7 @@ enum sim_mode {
     MODE_LONG,
     MODE_SAMPLE,
     MODE_MUTANTS,
+    MODE_PAIRS,
     MODE_LIST
 };
 
@@ -95,6 +99,7 @@ static int parse_option(struct arguments *a, const char *option, const char *val
     if (strcmp(option, "--long") == 0) return a->mode = MODE_LONG, 1;
     if (strcmp(option, "--sample") == 0) return a->mode = MODE_SAMPLE, 1;
     if (strcmp(option, "--mutants") == 0) return a->mode = MODE_MUTANTS, 1;
+    if (strcmp(option, "--pairs") == 0) return a->mode = MODE_PAIRS, 1;
     if (strcmp(option, "--list") == 0) return a->mode = MODE_LIST, 1;
     if (strcmp(option, "--verbose") == 0) return a->run.verbose = true, 1;
     if (strcmp(option, "--here") == 0) return a->runs_in_process = true, 1;
@@ -228,6 +233,9 @@ int main(int argc, char **argv)
         a.ci.n_seeds = 0;
         a.ci.runs_mutants = true;
         return ci_run(&a.ci);
+    case MODE_PAIRS:
+        return swarm_report_pairs(a.ci.first_seed,
+                                  a.ci.n_seeds != 0 ? a.ci.n_seeds : SWARM_PAIR_SEEDS);
     case MODE_NONE: break;
     }
     exit_with_usage_error("specify --seed, --list, or a batch such as --ci", NULL);

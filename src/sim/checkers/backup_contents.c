@@ -63,14 +63,15 @@ void backup_contents_end_shard(struct backup_contents *c)
 {
     /* After KEYSPACE CREATE ... ADOPT, a backup may have fewer keys than BACKUP BEGIN announced.
      * That count includes leftover copies of the moved keys, which the backup omits. */
-    const int64_t omitted = c->n_announced - (c->n - c->n_earlier_keys);
+    const int64_t omitted = c->n_announced - (int64_t)c->reader.n_keys;
 
     if (!c->reader.has_trailer || omitted < 0 ||
         (omitted > 0 &&
-         !EXEMPT(backup_count_after_adoption, c->world->report.marks[MARK_adoptions] > 0)))
+         !EXEMPT(backup_count_after_adoption, c->world->report.marks[MARK_adoptions] > 0) &&
+         !EXEMPT(backup_omits_expired_multi_keys, (c->world->plan->traits & PLAN_MULTI) != 0)))
         world_fail(c->world,
-                   "a backup announced %" PRId64 " keys but ended normally after %" PRIu32 " (B1)",
-                   c->n_announced, c->n - c->n_earlier_keys);
+                   "a backup announced %" PRId64 " keys but ended normally after %" PRIu64 " (B1)",
+                   c->n_announced, c->reader.n_keys);
 }
 
 bool backup_contents_find_value(const struct backup_contents *c, struct bytes key,

@@ -352,21 +352,21 @@ void eviction_check_after_iteration(struct eviction_check *c, const struct machi
     struct shard *s;
 
     if (own == NULL) return;
-    /* In a plan with this checker, the operator reshards either only "own", or never "own". */
-    const char *resharded = c->world->plan->reshard.keyspaces[0];
-    const bool is_resharded = resharded != NULL && strcmp(resharded, "own") == 0;
     for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;) {
         const struct meta_keyspace *k = keyspace_of_group(meta, shard_group(s));
         if (k != NULL && meta_is_former_shard(meta_shard(meta, shard_group(s))))
             retire_model(c, shard_group(s));
-        if (k != own && (k != &meta->staging || !is_resharded)) continue;
+        const bool is_destination = k == &meta->staging && meta->reshard.keyspace == own->id &&
+                                    group_range_has(meta->reshard.destinations, shard_group(s));
+        if (k != own && !is_destination) continue;
         struct shard_model *model = find_or_add_model(c, shard_group(s));
         if (model->is_retired) continue;
         const struct raft_info info = shard_raft_status(s);
         skip_setup_entries(model, s);
         record_leader_options(model, m, s, &info);
         apply_committed_entries(c, model, s, info.commit);
-        compare_replica_with_model(c->world, model, m, s);
+        if (!EXEMPT(unreadable_store, m->has_flipped_byte))
+            compare_replica_with_model(c->world, model, m, s);
     }
 }
 

@@ -181,7 +181,7 @@ static bool region_has_its_replicas(const struct world *w, const struct placemen
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
-        if (strcmp(m->region, region) != 0) continue;
+        if (m->is_removed || strcmp(m->region, region) != 0) continue;
         const struct server_id id = server_get_id(m->process->server);
         active += meta_server(v->meta, id)->state == SERVER_ACTIVE;
         replicas += machine_find_replica(m, v->shard->group) != NULL;
@@ -200,6 +200,7 @@ static bool has_voter_with_correct_clock(struct world *w, const struct placement
 
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct machine *m = &w->machines[i];
+        if (m->is_removed) continue;
         const struct server_id id = server_get_id(m->process->server);
         if (strcmp(m->region, region) == 0 && is_voter(v->shard, id) &&
             (leader < 0 || !clock_sync_is_skewed(w->machines[leader].process->server, id)))
@@ -216,8 +217,12 @@ static const char *find_misplaced_region(struct world *w)
     struct placement v;
 
     for (uint32_t i = 0; i < w->plan->machines; i++)
-        if (!get_placement(&w->machines[i], &v)) return w->machines[i].region;
-    check(get_placement(&w->machines[0], &v));
+        if (!w->machines[i].is_removed && !get_placement(&w->machines[i], &v))
+            return w->machines[i].region;
+    const struct machine *first = w->machines;
+    while (first->is_removed)
+        first++;
+    check(get_placement(first, &v));
     const char *home = v.policy->regions[0].name;
     for (uint32_t i = 0; i < v.meta->n_servers; i++)
         home_is_active |= v.meta->servers[i]->state == SERVER_ACTIVE &&

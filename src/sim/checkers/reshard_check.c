@@ -47,6 +47,8 @@ struct shard_check {
     struct buf moves; /* A struct key_move for each cutover of this source. */
     /* For each machine, the process last seen as a follower with the source's keys, or 0. */
     uint64_t keeping_process[PLAN_MACHINES_MAX];
+    /* For each machine, a bit for each destination of which its server was no member then. */
+    uint32_t unassigned[PLAN_MACHINES_MAX];
 };
 
 /* Records which keys a resharding has moved out of a source shard at one cutover. */
@@ -78,6 +80,7 @@ struct reshard_check {
     struct shard_list sources, destinations;
     struct meta_text prefix;
     bool has_locks;
+    bool has_corrupt_replica; /* The checker could not read a replica during a sealing round. */
 };
 
 static struct bytes text_bytes(const struct meta_text *text)
@@ -159,7 +162,8 @@ static void handle_cutover(struct reshard_check *c)
 {
     uint64_t *marks = c->world->report.marks;
 
-    if (!c->record.is_logical) check_cutover(c);
+    if (!c->record.is_logical && !EXEMPT(reshard_corrupt_store, c->has_corrupt_replica))
+        check_cutover(c);
     /* A minority of MODE paxos replicas may lack the seal, and fails only when it proposes. */
     for (uint32_t i = 0; i < c->sources.n && c->record.source_mode != MODE_PAXOS; i++) {
         struct shard_check *source = c->sources.at[i];
@@ -212,6 +216,7 @@ static void begin_attempt(struct reshard_check *c, const struct meta *meta)
     collect_keyspace_shards(c, meta, meta->reshard.staging, &c->destinations);
     c->prefix.len = (uint8_t)prefix.len;
     if (prefix.len > 0) memcpy(c->prefix.at, prefix.at, prefix.len);
+    c->has_corrupt_replica = false;
     c->has_locks = meta->planned.policy.mode == MODE_RAFT;
     c->world->report.marks[MARK_attempts_restarted] += meta->reshard.attempt > 1;
     reshard_faults_on_step(c->world, STEP_BEGIN);
@@ -372,6 +377,21 @@ static void observe_replica(struct reshard_check *c, const struct machine *m, st
     reshard_content_read(&seen->content, s, text_bytes(&c->prefix));
 }
 
+/* Returns a bit for each destination of the source `s` that does not list the server. */
+static uint32_t find_unassigned_destinations(const struct server *server, const struct shard *s)
+{
+    const struct meta_cutover *c = meta_reshard_cutover_of_source(&server->meta, shard_group(s));
+    uint32_t mask = 0;
+
+    for (uint32_t i = 0; c != NULL && i < c->destinations.n; i++) {
+        const struct group_id group = {c->destinations.first.v + i};
+        const struct meta_shard *record = meta_shard(&server->meta, group);
+        if (record != NULL && !meta_shard_has_member(record, server->identity.server))
+            mask |= 1u << i;
+    }
+    return mask;
+}
+
 /* Checks that a follower has applied the final entry only after its server's destinations have END
  * (rule RS11). */
 static void check_final_entry(const struct machine *m, struct shard *s, struct shard_check *shard)
@@ -380,8 +400,11 @@ static void check_final_entry(const struct machine *m, struct shard *s, struct s
     const bool was_keeping = shard->keeping_process[m->index] == m->process->id;
     const bool has_deleted = shard_reshard_has_applied_final(s);
     const bool is_follower = shard_raft_status(s).role != RAFT_LEADER;
+    /* The server may have been assigned a destination just after it applied the entry. */
+    const uint32_t unassigned = shard->unassigned[m->index];
     struct raft_entry entry;
 
+    shard->unassigned[m->index] = find_unassigned_destinations(server, s);
     shard->keeping_process[m->index] = is_follower && !has_deleted ? m->process->id : 0;
     /* A snapshot leaves no final entry in the log. */
     if (!was_keeping || !has_deleted || !is_follower ||
@@ -393,7 +416,7 @@ static void check_final_entry(const struct machine *m, struct shard *s, struct s
         const struct meta_shard *record = meta_shard(&server->meta, group);
         const struct shard *destination = machine_find_replica(m, group);
         if (record != NULL && record->keyspace == c->keyspace && destination != NULL &&
-            meta_shard_has_member(record, server->identity.server) &&
+            meta_shard_has_member(record, server->identity.server) && (unassigned & 1u << i) == 0 &&
             shard_reshard_is_importing(destination) &&
             !EXEMPT(source_deleted_for_space, out_of_space_is_active(server)))
             world_fail(m->world, "%s deleted the keys of group %u before group %u had them (RS11)",
@@ -407,6 +430,10 @@ static void check_replica(struct reshard_check *c, const struct machine *m, stru
     struct key_move *d;
 
     if (shard == NULL) return;
+    if (EXEMPT(reshard_corrupt_store, m->has_flipped_byte)) {
+        c->has_corrupt_replica |= c->record.phase == RESHARD_SEALING;
+        return;
+    }
     check_final_entry(m, s, shard);
     /* A destination must serve no read before its import is complete. Skip the check if the
      * server's metadata lacks the shard, because the server then routes no request to it. */

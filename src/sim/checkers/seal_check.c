@@ -146,6 +146,26 @@ static void check_end_at_sites(struct world *w, const struct voter_replicas *all
                    shard_group(all->known[0]).v, n_lacking, all->n_voters);
 }
 
+/* Returns whether a replica has a request id in the hash slot. */
+static bool has_request_id(const struct voter_replicas *all, uint32_t slot)
+{
+    struct key_position at;
+    struct bytes key;
+    struct item item;
+
+    for (uint32_t i = 0; i < all->n_known; i++) {
+        struct key_position from = system_kind_start(SYSTEM_PAXOS_DEDUP);
+        for (uint32_t skip = 0;
+             store_next_key(shard_store(all->known[i]), from, skip, &at, &key, &item) &&
+             key.at[0] == SYSTEM_PAXOS_DEDUP;
+             from = at) {
+            if (acceptor_slot_of_system_key(key) == slot) return true;
+            skip = at.v == from.v ? skip + 1 : 1;
+        }
+    }
+    return false;
+}
+
 /* Checks the hash slots of `source`, because other sources may still be writing to the rest. That
  * excludes the destination's first slot, which has the stream records of all sources. */
 static void check_copy_at_acceptors(struct world *w, const struct voter_replicas *all,
@@ -163,7 +183,9 @@ static void check_copy_at_acceptors(struct world *w, const struct voter_replicas
         for (uint32_t i = 0; i < all->n_known; i++)
             n_behind += ballot_compare(paxos_durable_ballot(all->known[i]->acceptor->core, slot),
                                        newest) < 0;
-        if (2 * n_behind >= all->n_voters)
+        if (2 * n_behind >= all->n_voters &&
+            !EXEMPT(slot_with_request_id, source->slot_last - source->slot_first + 1 < SLOTS &&
+                                              has_request_id(all, slot)))
             world_fail(w, "group %u has confirmed END, but no majority has hash slot %u (SL3)",
                        shard_group(all->known[0]).v, slot);
     }

@@ -755,7 +755,7 @@ void world_end_faults(struct world *w)
         m->fails_next_sync = m->fails_next_engine_write = false;
         /* In MODE multi tests, correct the wall clock. Otherwise the server would keep
          * rejecting writes with CLOCKSKEW. */
-        if ((w->plan->traits & PLAN_MULTI) != 0) m->wall_offset_ms = 0;
+        if ((w->plan->traits & PLAN_MULTI) != 0 || w->plan->corrects_clocks) m->wall_offset_ms = 0;
         /* Before the end of `sennit recover`, a new machine would ask to join a lost server. */
         if (!m->was_started && w->machines[w->survivor].runs_recover) continue;
         if (m->process == NULL && !m->is_removed) world_start_server(w, i);

@@ -320,12 +320,12 @@ struct plan_link {
     const char *between; /* In plan.links, the letters of the two regions, such as "ac". */
 };
 
-enum { PLAN_RESHARD_KEYSPACES_MAX = 3 };
+enum { PLAN_RESHARD_KEYSPACES_MAX = 5 };
 
 /* The reshardings of a plan. See workloads/admin/reshard_operator.h. */
 struct plan_reshard {
     /* The keyspaces among which the operator chooses at random. Empty if the plan does not
-     * reshard. */
+     * reshard. The keyspaces "modes" and "cache" also change their mode. */
     const char *keyspaces[PLAN_RESHARD_KEYSPACES_MAX];
     /* The options of KEYSPACE CREATE ... ADOPT, or NULL for MODE raft. */
     const char *adopt_options;
@@ -422,6 +422,7 @@ struct plan {
     bool endless_commands;
     /* Odd seeds set hang-timeout to 0, because hang detection hides the slower timeouts. */
     bool varies_hang_timeout;
+    bool corrects_clocks; /* The quiet period corrects the wall clocks, as with PLAN_MULTI. */
     bool contended_reads; /* One client of the workload in cross_shard_contention.c only reads. */
     uint32_t client_memory_bytes; /* maxmemory-clients, or 0 for the default. */
     struct plan_reshard reshard;

@@ -5,9 +5,20 @@
 #include <stdio.h>
 
 #include "base/hash.h"
-#include "sim/faults/swarm_choices.h"
+#include "data/item.h"
+#include "sim/faults/swarm_rules.h"
+#include "sim/workloads/workload.h"
 
 enum { FAULTS_MIN_MS = 3000, FAULTS_MAX_MS = 9000, LINE_BYTES = 1024 };
+
+static const struct {
+    uint64_t seed;
+    const char *choices;
+} pinned_seeds[] = {
+#define PINNED(seed, choices) {seed, choices},
+#include "sim/faults/swarm_seeds.def"
+#undef PINNED
+};
 
 static const struct plan plans[] = {{
     .name = "swarm",
@@ -26,79 +37,121 @@ static const struct plan plans[] = {{
 
 const struct plan_table swarm_plans = PLAN_TABLE(plans);
 
-/* ---- lists of names and tags ---- */
-
-/* Removes the first word from *list and returns that word, which is empty at the end. */
-static struct bytes next_word(const char **list)
-{
-    if (*list == NULL) return BYTES_OF("");
-    const struct bytes word = {(const uint8_t *)*list, strcspn(*list, " ")};
-    *list += word.len + strspn(*list + word.len, " ");
-    return word;
-}
-
-static bool has_name_or_tag(const struct swarm_choice *choice, struct bytes word)
-{
-    const char *tags = choice->tags;
-
-    for (struct bytes tag; (tag = next_word(&tags)).len > 0;)
-        if (bytes_equal(tag, word)) return true;
-    return bytes_equal(bytes_of_str(choice->name), word);
-}
-
-static bool is_choice_in_list(const struct swarm_choice *choice, const char *list)
-{
-    for (struct bytes word; (word = next_word(&list)).len > 0;)
-        if (has_name_or_tag(choice, word)) return true;
-    return false;
-}
-
-static bool has_chosen_any(const struct swarm *s, const char *list)
-{
-    for (uint32_t i = 0; i < s->n_choices; i++)
-        if (is_choice_in_list(s->choices[i], list)) return true;
-    return false;
-}
-
-static bool is_known_name_or_tag(struct bytes word)
-{
-    for (const struct swarm_table *t = swarm_tables; t->n > 0; t++)
-        for (uint32_t i = 0; i < t->n; i++)
-            if (has_name_or_tag(&t->choices[i], word)) return true;
-    return false;
-}
-
-static void check_words_are_known(const char *list)
-{
-    for (struct bytes word; (word = next_word(&list)).len > 0;)
-        check(is_known_name_or_tag(word));
-}
-
-/* Checks that no list has a misspelled word, which would silently exclude a choice. */
-static void check_swarm_tables(void)
-{
-    for (const struct swarm_table *t = swarm_tables; t->n > 0; t++)
-        for (uint32_t i = 0; i < t->n; i++)
-            check_words_are_known(t->choices[i].requires_any);
-    for (const struct swarm_conflict *c = swarm_conflicts; c->a != NULL; c++) {
-        check_words_are_known(c->a);
-        check_words_are_known(c->b);
-    }
-}
-
 /* ---- choosing ---- */
 
-static bool can_add_choice(const struct swarm *s, const struct swarm_choice *choice)
+/* Returns a random number stream that depends only on the seed and the name. */
+static struct prng prng_for_name(uint64_t seed, const char *name)
 {
-    if (choice->requires_any != NULL && !has_chosen_any(s, choice->requires_any)) return false;
-    if (choice->fault.kind != 0 && s->n_faults == PLAN_FAULTS_MAX) return false;
-    if (choice->workload != NULL && s->n_workloads > PLAN_EXTRA_WORKLOADS_MAX) return false;
-    for (const struct swarm_conflict *c = swarm_conflicts; c->a != NULL; c++)
-        if ((is_choice_in_list(choice, c->a) && has_chosen_any(s, c->b)) ||
-            (is_choice_in_list(choice, c->b) && has_chosen_any(s, c->a)))
-            return false;
+    return prng_for_stream(seed, hash64(bytes_of_str(name)));
+}
+
+/* Returns whether the choices fit into their tables' limits, a plan and the databases. */
+static bool is_within_limits(struct choice_set chosen)
+{
+    const struct swarm_rules *rules = swarm_get_rules();
+    uint32_t n_faults = 0, n_workloads = 0, n_databases = 1;
+
+    for (uint32_t i = 0; i < rules->n; i++) {
+        const struct swarm_rule *r = &rules->at[i];
+        if (!choice_set_has(chosen, i)) continue;
+        if (choice_set_count_common(chosen, r->table_choices) > r->table->choices_max) return false;
+        n_faults += r->choice->fault.kind != 0;
+        n_workloads += r->choice->workload != NULL;
+        if (r->choice->workload != NULL) n_databases += r->choice->workload->n_databases;
+    }
+    return n_faults <= PLAN_FAULTS_MAX && n_workloads <= 1 + PLAN_EXTRA_WORKLOADS_MAX &&
+           n_databases <= N_DATABASES;
+}
+
+/* Adds a choice to *chosen, and a random prerequisite if it lacks one. Returns false, and changes
+ * nothing, if that is not possible. */
+static bool try_add_choice(struct choice_set *chosen, uint32_t number, struct prng *p)
+{
+    const struct swarm_rules *rules = swarm_get_rules();
+    struct choice_set more = choice_set_with(*chosen, number);
+
+    if (!swarm_can_combine(*chosen, number) || !is_within_limits(more)) return false;
+    for (uint32_t n_tried = 0, i = (uint32_t)prng_below(p, rules->n);
+         !swarm_has_prerequisite(more, number); i = (i + 1) % rules->n) {
+        if (n_tried++ == rules->n) return false;
+        if (choice_set_has(rules->at[number].prerequisites, i)) (void)try_add_choice(&more, i, p);
+    }
+    *chosen = more;
     return true;
 }
+
+/* Returns the choices with which a seed starts. They ignore the probabilities, by which two rare
+ * choices would hardly ever meet. The seeds take turns at featuring each choice. The other choices
+ * are dealt out to that choice's turns, so that SWARM_PAIR_SEEDS consecutive seeds have every
+ * possible pair. */
+static struct choice_set choose_featured(uint64_t seed)
+{
+    const uint32_t n = swarm_get_rules()->n, n_turns = SWARM_PAIR_SEEDS / n;
+    const uint32_t featured = (uint32_t)(seed % n);
+    struct prng p = prng_for_name(featured, "turns");
+    struct choice_set turns[SWARM_RULES_MAX] = {0};
+
+    check(n_turns <= SWARM_RULES_MAX);
+    for (uint32_t i = 0; i < n_turns; i++)
+        (void)try_add_choice(&turns[i], featured, &p);
+    for (uint32_t other = 0; other < n; other++) {
+        const uint64_t first = prng_below(&p, n_turns);
+        for (uint32_t i = 0; i < n_turns; i++)
+            if (try_add_choice(&turns[(first + i) % n_turns], other, &p)) break;
+    }
+    return turns[seed / n % n_turns];
+}
+
+/* Tries random choices of the table whose first choice has the number `first`, until one fits. */
+static void choose_exactly_one(struct choice_set *chosen, uint32_t first, struct prng *p)
+{
+    const struct swarm_table *t = swarm_get_rules()->at[first].table;
+    uint32_t i;
+
+    do {
+        uint64_t roll = prng_below(p, 100);
+        for (i = 0; roll >= t->choices[i].percent; i++) {
+            check(i + 1 < t->n);
+            roll -= t->choices[i].percent;
+        }
+    } while (!try_add_choice(chosen, first + i, p));
+}
+
+/* Selects each choice of the table with its probability, if the seed has a prerequisite. The
+ * choices are tried in random order, so that of two conflicting choices, each is selected in some
+ * seeds. */
+static void choose_random_subset(struct choice_set *chosen, uint32_t first, struct prng *p)
+{
+    const struct swarm_table *t = swarm_get_rules()->at[first].table;
+    uint32_t order[SWARM_RULES_MAX] = {0};
+
+    for (uint32_t i = 0; i < t->n; i++) {
+        const uint64_t at = prng_below(p, i + 1);
+        order[i] = order[at];
+        order[at] = i;
+    }
+    for (const uint32_t *i = order; i < order + t->n; i++)
+        if (prng_below(p, 100) < t->choices[*i].percent &&
+            swarm_has_prerequisite(*chosen, first + *i))
+            (void)try_add_choice(chosen, first + *i, p);
+}
+
+static struct choice_set draw_choices(uint64_t seed)
+{
+    const struct swarm_rules *rules = swarm_get_rules();
+    struct prng p = prng_for_name(seed, "choices");
+    struct choice_set chosen = choose_featured(seed);
+
+    for (uint32_t first = 0; first < rules->n; first += rules->at[first].table->n) {
+        if (rules->at[first].table->choices_max == 1)
+            choose_exactly_one(&chosen, first, &p);
+        else
+            choose_random_subset(&chosen, first, &p);
+    }
+    return chosen;
+}
+
+/* ---- building the plan ---- */
 
 static void add_workload(struct swarm *s, const struct workload *workload)
 {
@@ -118,10 +171,12 @@ static void add_keyspace_options(struct swarm *s, const char *options)
     s->plan.policies[0] = s->options;
 }
 
-static void apply_choice(struct swarm *s, const struct swarm_choice *choice)
+static void apply_choice(struct swarm *s, uint32_t number)
 {
+    const struct swarm_choice *choice = swarm_get_rules()->at[number].choice;
+
     check(s->n_choices < SWARM_CHOICES_MAX);
-    s->choices[s->n_choices++] = choice;
+    s->choices[s->n_choices++] = number;
     s->plan.traits |= choice->traits;
     if (choice->flag_offset != 0) *((bool *)&s->plan + choice->flag_offset) = true;
     if (choice->options != NULL) add_keyspace_options(s, choice->options);
@@ -130,61 +185,32 @@ static void apply_choice(struct swarm *s, const struct swarm_choice *choice)
     if (choice->apply != NULL) choice->apply(&s->plan);
 }
 
-/* Returns a random number stream that depends only on the seed and the choice's name. Adding a
- * choice to a table therefore rarely changes the runs that do not select it. */
-static struct prng prng_for_name(uint64_t seed, const char *name)
+/* Applies the choices that swarm_seeds.def lists for the seed, if it lists any. */
+static bool apply_pinned_choices(struct swarm *s, uint64_t seed)
 {
-    return prng_for_stream(seed, hash64(bytes_of_str(name)));
-}
-
-static void choose_exactly_one(struct swarm *s, const struct swarm_table *t, uint64_t seed)
-{
-    struct prng p = prng_for_name(seed, t->choices[0].name);
-    const struct swarm_choice *choice;
-
-    do {
-        uint64_t roll = prng_below(&p, 100);
-        for (choice = t->choices; roll >= choice->percent; choice++) {
-            check(choice + 1 < t->choices + t->n);
-            roll -= choice->percent;
-        }
-    } while (!can_add_choice(s, choice));
-    apply_choice(s, choice);
-}
-
-/* Selects each choice of the table with its probability. The choices are tried in random order, so
- * that of two conflicting choices, each is selected in some seeds. */
-static void choose_random_subset(struct swarm *s, const struct swarm_table *t, uint64_t seed)
-{
-    enum { RANKS = 16 };
-    const uint32_t n_before = s->n_choices;
-
-    for (uint64_t rank = 0; rank < RANKS; rank++) {
-        for (uint32_t i = 0; i < t->n && s->n_choices - n_before < t->choices_max; i++) {
-            const struct swarm_choice *choice = &t->choices[i];
-            struct prng p = prng_for_name(seed, choice->name);
-            if (prng_below(&p, 100) < choice->percent && prng_below(&p, RANKS) == rank &&
-                can_add_choice(s, choice))
-                apply_choice(s, choice);
-        }
+    for (size_t i = 0; i < sizeof pinned_seeds / sizeof *pinned_seeds; i++) {
+        const char *list = pinned_seeds[i].choices;
+        if (pinned_seeds[i].seed != seed) continue;
+        for (struct bytes name; (name = swarm_next_word(&list)).len > 0;)
+            apply_choice(s, swarm_find_choice(name));
+        return true;
     }
+    return false;
 }
 
-static void generate_swarm_plan(struct swarm *s, uint64_t seed)
+void swarm_draw_plan(struct swarm *s, uint64_t seed)
 {
     struct prng p = prng_for_name(seed, plans[0].name);
 
-    check_swarm_tables();
     *s = (struct swarm){.plan = {.name = plans[0].name, .is_swarm = true, .shards = 1}};
     s->plan.faults_ms = (uint32_t)prng_range(&p, FAULTS_MIN_MS, FAULTS_MAX_MS);
     s->plan.net_min_us = s->plan.sync_min_us = 100;
     s->plan.net_max_us = 2000u << prng_below(&p, 4);
     s->plan.sync_max_us = 2000u << prng_below(&p, 4);
-    for (const struct swarm_table *t = swarm_tables; t->n > 0; t++) {
-        if (t->choices_max == 1)
-            choose_exactly_one(s, t, seed);
-        else
-            choose_random_subset(s, t, seed);
+    if (!apply_pinned_choices(s, seed)) {
+        const struct choice_set chosen = draw_choices(seed);
+        for (uint32_t i = 0; i < swarm_get_rules()->n; i++)
+            if (choice_set_has(chosen, i)) apply_choice(s, i);
     }
     if (!s->plan.feed_reader) s->plan.no_feed_reader = "the seed has not chosen one";
 }
@@ -192,7 +218,7 @@ static void generate_swarm_plan(struct swarm *s, uint64_t seed)
 const struct plan *swarm_resolve_plan(const struct plan *plan, uint64_t seed, struct swarm *swarm)
 {
     if (!plan->is_swarm) return plan;
-    generate_swarm_plan(swarm, seed);
+    swarm_draw_plan(swarm, seed);
     return &swarm->plan;
 }
 
@@ -201,10 +227,11 @@ void swarm_describe_choices(uint64_t seed, char *text, size_t size)
     char line[LINE_BYTES];
     struct swarm s;
 
-    generate_swarm_plan(&s, seed);
+    swarm_draw_plan(&s, seed);
     size_t len = (size_t)snprintf(line, sizeof line, "%sthe seed chose:", text[0] != 0 ? "\n" : "");
     for (uint32_t i = 0; i < s.n_choices; i++) {
-        len += (size_t)snprintf(line + len, sizeof line - len, " %s", s.choices[i]->name);
+        len += (size_t)snprintf(line + len, sizeof line - len, " %s",
+                                swarm_get_rules()->at[s.choices[i]].choice->name);
         check(len < sizeof line);
     }
     check(len < size);

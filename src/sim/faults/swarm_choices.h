@@ -13,7 +13,8 @@ struct swarm_choice {
     const char *name;
     uint32_t percent; /* The probability that a seed tries this choice. */
     const char *tags;
-    /* A list of prerequisites, or NULL. The seed must already have chosen at least one of them. */
+    /* A list of prerequisites from this or an earlier table, or NULL. The run has at least one of
+     * them. To require a cluster or a mode, add a conflict with the others instead. */
     const char *requires_any;
     uint32_t traits;
     size_t flag_offset;  /* The offset of a bool in struct plan that becomes true, or 0. */

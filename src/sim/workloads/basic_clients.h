@@ -35,10 +35,11 @@ void basic_clients_begin_final_reads(struct world *w);
 bool basic_clients_finished(struct world *w);
 /* Returns whether none of the simulated clients is waiting for a reply. */
 bool basic_clients_are_idle(struct world *w);
-/* Adds a completed backup to the history of every tested key. The backup counts as a read at some
- * time between `from_ns` and `until_ns`. */
-void basic_clients_record_backup(struct world *w, const struct backup_contents *backup,
-                                 uint64_t from_ns, uint64_t until_ns);
+/* Adds a completed backup to the history of every tested key of its shard. The backup counts as a
+ * read at some time between `from_ns` and `until_ns`. */
+void basic_clients_record_backup(struct world *w, struct group_id group,
+                                 const struct backup_contents *backup, uint64_t from_ns,
+                                 uint64_t until_ns);
 /* Checks the recorded operations on every tested key, normally for linearizability. Fails
  * the run if a check fails. See client_check.c. */
 void basic_clients_check_histories(struct world *w);

@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "base/text.h"
+#include "context/context.h"
 #include "resp/reply.h"
 #include "sim/exemption.h"
 
@@ -55,6 +56,17 @@ bool workload_is_fault_free_since(const struct world *w, uint64_t since_ns)
             return false;
     }
     return true;
+}
+
+bool workload_may_lose_replica(const struct world *w)
+{
+    for (const struct fault *f = w->schedule.faults; f < w->schedule.faults + w->schedule.n; f++)
+        if (f->kind == FAULT_LOST_DISK || f->kind == FAULT_WAL_BITFLIP ||
+            f->kind == FAULT_WAL_BITFLIP_LIVE || f->kind == FAULT_WAL_TRUNCATE ||
+            f->kind == FAULT_BAD_SECTORS_LIVE ||
+            (f->kind == FAULT_MEMBERSHIP && f->param >= MEMBER_REMOVE))
+            return true;
+    return (w->plan->traits & PLAN_AUTO_REPLACE) != 0;
 }
 
 static void complete_request(struct workload_client *client, enum op_outcome outcome,
@@ -137,6 +149,14 @@ static void on_disconnect(void *ctx)
     if (client->is_waiting) complete_request(client, OUTCOME_UNKNOWN, BYTES_OF(""));
 }
 
+static bool awaits_upgrade(const struct workload_client *client)
+{
+    const struct process *p = client->run->world->machines[client->conn.target].process;
+
+    return p != NULL &&
+           p->server->meta.cluster.feature_level < client->run->workload->feature_level;
+}
+
 static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
 {
     struct workload_client *client = ctx;
@@ -146,6 +166,7 @@ static void on_tick(void *ctx, uint64_t unused, uint64_t unused_too)
     (void)unused_too;
     if (client->run->is_done) return;
     if (sim_conn_ensure_connected(&client->conn, client->is_waiting && !client->may_block) &&
+        !awaits_upgrade(client) &&
         (client->run->workload->is_open_loop ||
          (!client->is_waiting && w->time.now_ns >= client->next_ns)))
         client->run->workload->send_request(client);
@@ -161,6 +182,9 @@ static void start_workload(struct world *w, struct workload_run *run, uint32_t i
 
     run->world = w;
     run->workload = workload;
+    run->first_database = 1;
+    for (uint32_t i = 0; i < index; i++)
+        run->first_database += plan_workload_at(w->plan, i)->n_databases;
     run->state = mem_alloc_zeroed(&w->mem, workload->state_bytes);
     if (workload->init != NULL) workload->init(run);
     for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++) {

@@ -36,6 +36,7 @@ struct workload_run {
     struct workload_run *next; /* The plan's next workload, or NULL. */
     void *state;               /* The workload's own state, of `state_bytes` bytes. */
     struct workload_client clients[WORKLOAD_CLIENTS];
+    uint32_t first_database; /* The first of the workload's `n_databases` numbered databases. */
     /* All faults have ended, so the workload should make its final checks and set `is_done`. */
     bool is_finishing;
     bool is_done; /* The workload sets this when finished. */
@@ -60,7 +61,9 @@ struct workload {
      * ("own"). The framework clears the client's `is_waiting` flag at each reply, so on_reply()
      * must set that flag again while more replies are outstanding. */
     bool is_open_loop;
-    bool owns_keyspace; /* The basic clients do not use the keyspace "own". */
+    bool owns_keyspace;     /* The basic clients do not use the keyspace "own". */
+    uint32_t feature_level; /* A client sends nothing until its server has this level. */
+    uint32_t n_databases;   /* The numbered databases that only this workload uses. */
     /* An ERR reply that starts with this text does not fail the run. May be NULL. */
     const char *expected_error;
     const char *timeout_message; /* The failure message if the workload does not finish. */
@@ -78,6 +81,9 @@ bool workload_has_pending_requests(const struct workload_run *run);
 uint64_t workload_round_trip_ns(const struct world *w);
 /* Returns whether all servers have been up and connected since this time. */
 bool workload_is_fault_free_since(const struct world *w, uint64_t since_ns);
+/* Returns whether a fault of the run destroys a log or removes a server. A MODE multi write that
+ * only that server has is then lost. */
+bool workload_may_lose_replica(const struct world *w);
 
 /* Starts the plan's workloads. */
 void workload_begin(struct world *w);
@@ -115,6 +121,9 @@ extern const struct workload workload_hidden_keys, workload_survivor;
 extern const struct workload workload_flipped_bytes;
 /* Tests eviction. See eviction.c. */
 extern const struct workload workload_eviction;
+/* Test the eviction of collections in the keyspace "cache", which starts in MODE raft or MODE
+ * multi. See cached_collections.c. */
+extern const struct workload workload_cache, workload_multi_cache;
 /* Tests shards that share a limit. See shared_eviction.c. */
 extern const struct workload workload_shared_eviction;
 /* Tests eviction in MODE multi. See multi_eviction.c. */
@@ -136,8 +145,9 @@ extern const struct workload workload_ledger_with_modes;
 extern const struct workload workload_retention;
 /* Tests KEYS and SCAN during reshardings. See reshard_scans.c. */
 extern const struct workload workload_reshard_scans;
-/* Tests counters and sessions during changes of mode. See mode_change.c. */
-extern const struct workload workload_mode_change;
+/* Test counters and sessions during changes of mode, in the keyspaces "own" and "modes". See
+ * mode_change.c. */
+extern const struct workload workload_mode_change, workload_side_mode_change;
 /* Tests the contexts of VGET during reshardings. See sibling_contexts.c. */
 extern const struct workload workload_sibling_contexts;
 /* Creates the shards of a scale plan and writes to them. See scale/writers.h. */

@@ -767,6 +767,8 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     /* The test plan has a MODE multi shard but not PLAN_MULTI. In such a plan the
      * workload checks the replies itself, and this checker is not used. */
     if (s == NULL) return true;
+    /* The model follows "own", which is created before the keyspaces of the workloads. */
+    if (s->group.v != 0 && s->group.v != shard_group(shard).v) return true;
     raft_info(shard_raft(shard), &info);
     struct site_log *log = &s->logs[machine];
     /* A replica is not ready while the server reads its log after a restart. */

@@ -74,6 +74,17 @@ static uint32_t count_started_machines(const struct world *w)
     return n;
 }
 
+/* Returns whether fewer than three servers of a growing cluster may vote, because one was drained
+ * before the others had joined. */
+static bool lacks_active_servers(const struct world *w, const struct meta *meta)
+{
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < meta->n_servers; i++)
+        n += meta->servers[i]->state == SERVER_ACTIVE;
+    return n < 3 && (w->plan->traits & PLAN_START_ALONE) != 0;
+}
+
 static bool may_change_replica_count(const struct plan *plan)
 {
     for (uint32_t i = 0; i < PLAN_FAULTS_MAX; i++)
@@ -141,7 +152,8 @@ static bool has_group_converged(struct world *w, struct group_id group, struct b
         return has_former_shard_converged(w, meta, group, &info, why);
     const uint32_t n_servers = count_started_machines(w);
     const bool has_one_voter = is_under_test(w, leader, group) && test_keyspace_has_one_voter(w);
-    const uint32_t voters_min = n_servers < 3 || has_one_voter ? 1 : 3;
+    const uint32_t voters_min = n_servers < 3 || has_one_voter || lacks_active_servers(w, meta) ? 1
+                                                                                                : 3;
     const bool varies = may_change_replica_count(w->plan) && group.v != 0 && w->faults_began_ns > 0;
     if (!EXEMPT(changed_voter_count, varies) && info.config.n_voters < voters_min)
         return not_converged(why, "group %u has %u voters", group.v, info.config.n_voters);

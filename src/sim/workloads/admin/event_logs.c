@@ -5,7 +5,7 @@
  *    E1  No event log contains an event twice.
  *    E2  After the faults, every server has the last shared event of every other server.
  *    E3  After the faults, every server reports that the cluster is healthy, or that only
- *        the option ACK all keeps the cluster from tolerating a failure. */
+ *        its size or a keyspace option keeps the cluster from tolerating a failure. */
 #include <string.h>
 
 #include "admin/status/status.h"
@@ -47,6 +47,7 @@ static uint64_t last_shared_event_id(const struct world *w, const struct event_l
 static bool has_all_events(const struct world *w, const struct event_log *log)
 {
     for (uint32_t i = 0; i < w->plan->machines; i++) {
+        if (w->machines[i].is_removed) continue;
         if (w->machines[i].process == NULL) return false;
         struct server *other = w->machines[i].process->server;
         if (last_shared_event_id(w, log, other->incarnation) !=
@@ -56,11 +57,22 @@ static bool has_all_events(const struct world *w, const struct event_log *log)
     return true;
 }
 
-static bool has_ack_all(const struct server *s)
+/* Returns whether the summary says that the cluster tolerates no failure, for a reason that the
+ * metadata confirms. */
+static bool reports_configured_limit(const struct meta *meta, const char *summary)
 {
-    const struct meta_keyspace *own = meta_keyspace_by_name(&s->meta, BYTES_OF("own"));
+    bool is_confirmed = (meta->n_servers == 1 && strstr(summary, "has only one server") != NULL) ||
+                        (meta->n_servers == 2 && strstr(summary, "has two servers") != NULL);
 
-    return own != NULL && own->policy.mode == MODE_PRIMARY && own->policy.ack == ACK_ALL;
+    for (uint32_t i = 0; i < meta->n_keyspaces; i++) {
+        const struct policy *p = &meta->keyspaces[i]->policy;
+        const bool is_primary = p->mode == MODE_PRIMARY;
+        is_confirmed |=
+            (is_primary && p->ack == ACK_ALL && strstr(summary, "ACK option requires all")) ||
+            (is_primary && p->failover == FAILOVER_MANUAL && strstr(summary, "FAILOVER manual")) ||
+            (p->replicas == 1 && strstr(summary, "can accept writes"));
+    }
+    return is_confirmed;
 }
 
 static bool status_reports_healthy(struct world *w, const struct server *s, struct bytes document)
@@ -72,7 +84,7 @@ static bool status_reports_healthy(struct world *w, const struct server *s, stru
     buf_put_u8(&summary, 0);
     const char *text = (const char *)summary.at;
     const bool healthy = strstr(text, "every keyspace is writable") != NULL ||
-                         (has_ack_all(s) && strstr(text, "the ACK option requires all") != NULL);
+                         reports_configured_limit(&s->meta, text);
     if (!healthy && w->is_quiet_period)
         world_log(w, "     server %u reports: %s", s->identity.server.v, text);
     buf_free(&summary);
@@ -109,6 +121,7 @@ static void on_poll_timer(void *ctx, uint64_t polls, uint64_t unused)
 
     (void)unused;
     for (uint32_t i = 0; i < w->plan->machines; i++) {
+        if (w->machines[i].is_removed) state->healthy_mask |= 1u << i;
         if (w->machines[i].process == NULL) continue;
         struct server *s = w->machines[i].process->server;
         check_events_unique(w, i, event_log_ensure(s));

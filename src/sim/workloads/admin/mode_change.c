@@ -10,12 +10,14 @@
  *    MC3  Without faults, no client receives an error, and WAIT reaches another replica.
  *    MC4  Without faults, a client waits at most PAUSE_MS_MAX for its next reply.
  *
- * With PLAN_LOSSY, acknowledged writes may be lost, so only the upper limits apply. */
+ * If acknowledged writes may be lost, only the upper limits apply. In the plan `swarm`, the
+ * workload uses the keyspace "modes", which adopts the counters and changes its mode at random. */
 #include <inttypes.h>
 #include <stdio.h>
 
 #include "resp/reply.h"
 #include "sim/checkers/reshard_check.h"
+#include "sim/exemption.h"
 #include "sim/workloads/workload.h"
 
 enum { WRITES_MAX = 4, PIPELINE_MAX = WRITES_MAX + 4, TOKEN_MAX = 1600 };
@@ -95,8 +97,9 @@ static void send_counter_command(struct workload_client *client, struct sent_com
         snprintf(number, sizeof number, "%u", all->next_number++);
     counter_of(client, sent.type)->n_possible += writes;
     add_to_pipeline(client, sent);
-    workload_send(client, "%s own:counter%u.%u%s%s",
-                  writes ? commands[sent.type].write : commands[sent.type].read, sent.type,
+    workload_send(client, "%s %s:counter%u.%u%s%s",
+                  writes ? commands[sent.type].write : commands[sent.type].read,
+                  client->run->workload->owns_keyspace ? "own" : "modes", sent.type,
                   sent.type == SHARED ? 0 : client->index,
                   writes ? commands[sent.type].write_args : commands[sent.type].read_args, number);
 }
@@ -155,7 +158,10 @@ static void send_next_request(struct workload_client *client)
 static void check_read(struct workload_client *client, struct sent_command sent, int64_t value)
 {
     struct counter *counter = counter_of(client, sent.type);
-    const bool may_lose = (client->run->world->plan->traits & PLAN_LOSSY) != 0;
+    const bool may_lose = client->run->workload->owns_keyspace
+                              ? (client->run->world->plan->traits & PLAN_LOSSY) != 0
+                              : EXEMPT(mode_change_lost_replica,
+                                       workload_may_lose_replica(client->run->world));
     const int64_t min = sent.kind == SENT_READ && !may_lose ? counter->session_min : 0;
 
     if (value < min || value > counter->n_possible)
@@ -176,7 +182,7 @@ static void check_pause(struct workload_client *client)
     const uint64_t pause_ns = w->time.now_ns - session_of(client)->waiting_since_ns;
 
     session_of(client)->waiting_since_ns = w->time.now_ns;
-    if (w->schedule.n == 0 && w->faults_began_ns != 0 &&
+    if (plan_is_fault_free(w->plan) && w->faults_began_ns != 0 &&
         pause_ns > PAUSE_MS_MAX * NS_PER_MS + PAUSE_ROUND_TRIPS * distance_rtt_ns(w))
         world_fail(w, "client %u at s%u has waited %" PRIu64 " ms for a reply (MC4)", client->index,
                    client->conn.target + 1, pause_ns / NS_PER_MS);
@@ -226,11 +232,10 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     }
 }
 
-const struct workload workload_mode_change = {
-    .state_bytes = sizeof(struct mode_change),
-    .send_request = send_next_request,
-    .on_reply = on_reply,
-    .pause_ms_max = 60,
-    .owns_keyspace = true,
-    .timeout_message = "in the quiet period, a counter lacks an acknowledged write (MC1)",
-};
+#define MODE_CHANGE_WORKLOAD                                                                       \
+    .state_bytes = sizeof(struct mode_change), .send_request = send_next_request,                  \
+    .on_reply = on_reply, .pause_ms_max = 60,                                                      \
+    .timeout_message = "in the quiet period, a counter lacks an acknowledged write (MC1)"
+
+const struct workload workload_mode_change = {MODE_CHANGE_WORKLOAD, .owns_keyspace = true};
+const struct workload workload_side_mode_change = {MODE_CHANGE_WORKLOAD};

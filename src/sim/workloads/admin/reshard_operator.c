@@ -129,6 +129,22 @@ static void start_mode_change(struct world *w)
                  (uint32_t)prng_range(&o->prng, 1, SHARDS_MAX - 1));
 }
 
+bool reshard_is_side_mode_keyspace(const char *name)
+{
+    return strcmp(name, "modes") == 0 || strcmp(name, "cache") == 0;
+}
+
+/* Gives a keyspace other than "own" a random mode, which supports the keyspace's limit. */
+static void start_side_mode_change(struct world *w, const struct meta_keyspace *k, uint32_t shards)
+{
+    struct reshard_operator *o = w->reshard_operator;
+    const char *const modes[] = {
+        "raft", w->plan->machines > 1 ? "primary ACK 1" : "primary ACK all", "multi", "paxos"};
+
+    send_command(&o->main_conn, "KEYSPACE ALTER %s MODE %s SHARDS %u", k->name.at,
+                 modes[prng_below(&o->prng, N_MODES - (k->policy.maxmemory_bytes > 0))], shards);
+}
+
 static void start_resharding(struct world *w, const struct meta *meta)
 {
     struct reshard_operator *o = w->reshard_operator;
@@ -144,7 +160,10 @@ static void start_resharding(struct world *w, const struct meta *meta)
                    policy_mode_name(meta_keyspace_by_name(meta, BYTES_OF("default"))->policy.mode),
                    plan->default_mode) != 0) {
         send_command(&o->main_conn, "KEYSPACE ALTER default MODE %s", plan->default_mode);
+    } else if (k != NULL && reshard_is_side_mode_keyspace(name)) {
+        start_side_mode_change(w, k, shards);
     } else if (k == NULL) {
+        if (strcmp(name, "cache") == 0) return; /* Its workload creates that keyspace. */
         send_command(&o->main_conn, "KEYSPACE CREATE %s %s SHARDS %u ADOPT", name,
                      plan->adopt_options != NULL ? plan->adopt_options : "MODE raft", shards);
     } else if (strcmp(name, "fill") == 0 && prng_chance(&o->prng, 600)) {

@@ -9,6 +9,8 @@
 
 #include "sim/world/world.h"
 
+/* Returns whether the operator changes the mode of a keyspace with this name at random. */
+bool reshard_is_side_mode_keyspace(const char *name);
 /* Starts the operator and the writer. */
 void reshard_operator_begin(struct world *w);
 /* Sends KEYSPACE CANCEL for the running resharding, or KEYSPACE FLUSH for its sources. The

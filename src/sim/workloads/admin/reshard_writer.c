@@ -97,12 +97,15 @@ static void put_random_command(struct reshard_writer *writer)
     const char *keyspace = reshard_draw_keyspace(w, &writer->prng);
     const uint32_t row = random_below(writer, sizeof commands / sizeof *commands);
     /* A stream or a lock would prevent a change to a mode that cannot store it. */
-    const bool is_unsuitable = w->plan->reshard.default_mode != NULL && commands[row].type != 0 &&
+    const bool changes_mode = w->plan->reshard.default_mode != NULL ||
+                              strcmp(keyspace, "modes") == 0;
+    const bool is_unsuitable = changes_mode && commands[row].type != 0 &&
                                strchr("xk", commands[row].type) != NULL;
     const char *text = is_unsuitable ? commands[0].text : commands[row].text;
 
     snprintf(writer->prefix, sizeof writer->prefix, "%s:", keyspace);
-    if (strcmp(keyspace, "default") == 0) writer->prefix[0] = 0;
+    /* The workload of "cache" must know the size of that keyspace. */
+    if (strcmp(keyspace, "default") == 0 || strcmp(keyspace, "cache") == 0) writer->prefix[0] = 0;
     if (commands[row].type == 0 && random_below(writer, 8) == 0) {
         buf_putf(&writer->out, "CLIENT REQUEST fill-%u\r\n", ++writer->serial);
         writer->replies_left++;

@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #include "sim/checkers/backup_contents.h"
+#include "sim/checkers/reshard_check.h"
 #include "sim/faults/flipped_byte.h"
 #include "sim/workloads/basic_clients.h"
 #include "sim/workloads/sim_conn.h"
@@ -18,17 +19,30 @@ struct shard_backup_client {
     /* The client is pausing, and sends the next BACKUP NEXT when its timer fires. */
     bool is_pausing;
     enum { BACKUP_IDLE = 0, BACKUP_BEGINNING, BACKUP_DOWNLOADING } state;
+    struct group_id group; /* The shard of the current backup. */
     uint64_t begin_sent_ns, begin_replied_ns;
     struct backup_contents contents;
 };
 
 /* ---- requests ---- */
 
+/* Returns a shard with keys of the basic clients. */
+static struct group_id choose_shard(struct shard_backup_client *t)
+{
+    const struct meta *meta = reshard_newest_meta(t->world);
+    const struct meta_shard *record = meta != NULL && plan_reserves_keyspace(t->world->plan)
+                                          ? meta_shard_for_key(meta, 0, BYTES_OF("r0"))
+                                          : NULL;
+
+    return record != NULL ? record->group : world_group_under_test(t->world);
+}
+
 static void send_backup_begin(struct shard_backup_client *t)
 {
     char text[40];
 
-    snprintf(text, sizeof text, "BACKUP BEGIN %" PRIu32 "\r\n", world_group_under_test(t->world).v);
+    t->group = choose_shard(t);
+    snprintf(text, sizeof text, "BACKUP BEGIN %" PRIu32 "\r\n", t->group.v);
     sim_conn_send(&t->conn, text);
     t->begin_sent_ns = t->conn.sent_ns;
     t->state = BACKUP_BEGINNING;
@@ -52,7 +66,10 @@ static void handle_error_reply(struct shard_backup_client *t, struct bytes text)
     static const char *const allowed_errors[] = {"MOVED ",     "NOLEADER ", "NOQUORUM ",
                                                  "UNCERTAIN ", "FULL ",     "ERR backup aborted"};
     struct world *w = t->world;
-    bool is_expected = flipped_byte_explains_backup_error(w, text);
+    bool is_expected = flipped_byte_explains_backup_error(w, text) ||
+                       (plan_has_resharding(w->plan) &&
+                        (bytes_start_with(text, "ERR no such shard;") ||
+                         bytes_start_with(text, "TRYAGAIN ")));
 
     world_log(w, "     backup client at s%u: %.*s", t->conn.target + 1, (int)text.len,
               (const char *)text.at);
@@ -79,7 +96,7 @@ static void complete_backup(struct shard_backup_client *t)
     world_log(w, "     backup client: %" PRIu32 " keys from s%u, %zu bytes", t->contents.n,
               t->conn.target + 1, t->contents.bytes.len);
     w->report.marks[MARK_backups]++;
-    basic_clients_record_backup(w, &t->contents, t->begin_sent_ns, t->begin_replied_ns);
+    basic_clients_record_backup(w, t->group, &t->contents, t->begin_sent_ns, t->begin_replied_ns);
     t->is_finished = t->is_finishing;
     t->state = BACKUP_IDLE;
 }

@@ -2,7 +2,7 @@
 /* A client that repeatedly backs up one shard from the leader, with BACKUP BEGIN and
  * BACKUP NEXT.
  *
- *   B2  A complete backup equals a read of every key at one time between BACKUP
+ *   B2  A complete backup equals a read of every key of the shard at one time between BACKUP
  *       BEGIN and its reply. Each history stays linearizable with that read
  *       (basic_clients_check_histories()), and no transaction is only partly in the backup.
  *   B3  A backup succeeds in the quiet period after the faults. */

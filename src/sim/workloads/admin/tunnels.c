@@ -188,6 +188,7 @@ static bool is_workload_done(const struct workload_run *run)
         if (!state_of(&run->clients[i])->is_finished) return false;
     for (uint32_t i = 0; i < run->world->plan->machines; i++) {
         const struct process *p = run->world->machines[i].process;
+        if (run->world->machines[i].is_removed) continue;
         if (p == NULL || has_tunnel_state(p->server)) return false;
     }
     return true;
@@ -220,5 +221,6 @@ const struct workload workload_tunnels = {
     .state_bytes = sizeof(struct tunnel_clients),
     .send_request = step_client,
     .is_open_loop = true,
+    .feature_level = META_FEATURE_ADMIN_TUNNEL,
     .timeout_message = "a tunnel hangs, fails or remains after the faults (TU2, TU3, TU4)",
 };

@@ -19,6 +19,7 @@ enum {
     /* The first transaction number. Each writing transaction appends its number to one
      * shared string key (TRAIL). Starting at 10000 gives every number five digits. */
     FIRST_TXN_NUMBER = 10000,
+    FIRST_ABSENT_NUMBER = 99990,
     TXN_NUMBER_BYTES = 5,
     AUDIT_INTERVAL_MS = 400,
     SHOWN_BYTES_MAX = 60,
@@ -63,6 +64,13 @@ static const struct {
     "  at = at + 1 + ARGV[at] "                                                                    \
     "end "                                                                                         \
     "if ARGV[1] ~= '0' then redis.call('APPEND', KEYS[1], ARGV[1]:sub(2)) end"
+/* A Lua script that records which of the keys after KEYS[1], the trail, are absent. The entry for
+ * the key with the number n is FIRST_ABSENT_NUMBER + n. */
+#define ABSENT_KEYS_SCRIPT                                                                         \
+    "local has_trail = redis.call('EXISTS', KEYS[1]) == 1 for i = 2, #KEYS do "                    \
+    "if not has_trail then redis.call('DEL', KEYS[i]) "                                            \
+    "elseif redis.call('EXISTS', KEYS[i]) == 0 then "                                              \
+    "redis.call('APPEND', KEYS[1], '9999' .. KEYS[i]:sub(-1)) end end"
 
 /* One transaction of this workload: up to STEPS_MAX commands, sent as an EXEC or as one
  * script. */
@@ -94,7 +102,8 @@ struct collection_client {
     /* The number of an acknowledged transaction that this connection's next read must
      * include, or 0. The string key TRAIL shows which transactions a read includes. */
     uint32_t must_see_txn;
-    uint64_t must_see_sent_ns; /* When that transaction was sent. */
+    uint64_t must_see_sent_ns;       /* When that transaction was sent. */
+    uint32_t n_vanished[MODEL_KEYS]; /* How often each key of the model has vanished. */
     bool is_final_read;
     /* Number of keys that this client has read completely at the end of the run. */
     uint32_t n_final_keys_read;
@@ -108,6 +117,8 @@ struct collection_clients {
     struct buf text, args;
     /* Hashes of the replicas' data, which trees_audit_cluster() compares across calls. */
     struct hmap replica_hashes;
+    uint32_t n_evictions[MODEL_KEYS];
+    bool evicts; /* The keyspace has an eviction policy. */
     bool is_finishing, is_cleaned_up;
 };
 
@@ -149,17 +160,49 @@ static void put_step(struct collection_client *c, const struct model_step *step,
     buf_put(r.out, words->at, words->len);
 }
 
+static bool is_key_in_trail_slot(uint32_t key)
+{
+    return strstr(model_key_name(MODEL_COLLECTIONS, key), "{a}") != NULL;
+}
+
+static bool is_in_trail_slot(const struct model_step *step)
+{
+    return is_key_in_trail_slot(step->key) && is_key_in_trail_slot(step->target_key);
+}
+
+static bool has_one_shard(const struct world *w)
+{
+    return !plan_has_resharding(w->plan) && strstr(test_keyspace_policy(w), "SHARDS") == NULL;
+}
+
+static void put_absent_keys_script(struct collection_clients *all)
+{
+    struct buf *keys = &all->args;
+    uint32_t n_keys = 1;
+
+    keys->len = 0;
+    for (uint32_t key = 0; key < MODEL_KEYS; key++) {
+        if (!has_one_shard(all->world) && !is_key_in_trail_slot(key)) continue;
+        buf_putf(keys, " %s", model_key_name(all->kind, key));
+        n_keys++;
+    }
+    buf_putf(&all->text, "EVAL \"" ABSENT_KEYS_SCRIPT "\" %u " TRAIL "%.*s\r\n", n_keys,
+             (int)keys->len, (const char *)keys->at);
+}
+
 static void put_exec(struct collection_client *c)
 {
     const struct collection_txn *d = &c->txn;
     struct buf *text = &c->all->text;
 
-    buf_putf(text, "MULTI\r\nGET " TRAIL "\r\n");
+    buf_putf(text, "MULTI\r\n");
+    if (c->all->evicts) put_absent_keys_script(c->all);
+    buf_putf(text, "GET " TRAIL "\r\n");
     for (uint32_t i = 0; i < d->n_steps; i++)
         put_step(c, &d->steps[i], i + 1 == d->n_steps ? d->ending : ENDING_RETURN);
     if (d->number != 0) buf_putf(text, "APPEND " TRAIL " %u\r\n", d->number);
     buf_putf(text, "EXEC\r\n");
-    c->replies_left = 3 + d->n_steps + (d->number != 0);
+    c->replies_left = 3 + d->n_steps + (d->number != 0) + c->all->evicts;
 }
 
 /* Appends the client's transaction to the request as one Lua script. The script's reply has the
@@ -208,19 +251,12 @@ static void send_txn(struct collection_client *c)
     sim_conn_send(&c->conn, (const char *)all->text.at);
 }
 
-static bool is_in_trail_slot(const struct model_step *step)
-{
-    return strstr(model_key_name(MODEL_COLLECTIONS, step->key), "{a}") != NULL &&
-           strstr(model_key_name(MODEL_COLLECTIONS, step->target_key), "{a}") != NULL;
-}
-
 static void send_random_request(struct collection_client *c)
 {
     /* If the keyspace has several shards, the client sends no KEYSPACE FLUSH, which is
      * not atomic across shards. The client also limits each script to the keys of one
      * shard. */
-    const bool one_shard = !plan_has_resharding(c->all->world->plan) &&
-                           strstr(test_keyspace_policy(c->all->world), "SHARDS") == NULL;
+    const bool one_shard = has_one_shard(c->all->world);
     /* A failover that loses writes can leave a cross-shard transaction partly applied. */
     const bool is_lossy = (c->all->world->plan->traits & PLAN_LOSSY) != 0;
     struct collection_txn *d = &c->txn;
@@ -246,10 +282,11 @@ static void send_random_request(struct collection_client *c)
     /* Before an ADOPT, the key "elsewhere" may be in the script's own shard. */
     if (d->ending == ENDING_OTHER_SHARD && plan_has_resharding(c->all->world->plan))
         d->ending = ENDING_RETURN;
-    d->is_script = prng_chance(&c->prng, 350);
+    d->is_script = prng_chance(&c->prng, 350) && !c->all->evicts;
     for (uint64_t left = prng_range(&c->prng, 1, 4); left > 0;) {
         const uint32_t n = model_draw_steps(&c->prng, c->all->kind, writes, d->steps + d->n_steps);
-        if ((d->is_script || is_lossy) && !one_shard && !is_in_trail_slot(d->steps + d->n_steps))
+        if ((d->is_script || is_lossy || c->all->evicts) && !one_shard &&
+            !is_in_trail_slot(d->steps + d->n_steps))
             continue;
         d->n_steps += n;
         left--;
@@ -291,6 +328,14 @@ static void check_trail_length(const struct collection_client *c, size_t len)
         world_fail(c->all->world, "s%u shows a partly applied script (E2)", c->conn.target + 1);
 }
 
+static void replay_absent_key(struct collection_client *c, uint32_t key)
+{
+    if (c->model.keys[key].type != 0 && ++c->n_vanished[key] > c->all->n_evictions[key])
+        world_fail(c->all->world, "%s has vanished, but was not evicted (E5)",
+                   model_key_name(c->all->kind, key));
+    c->model.keys[key] = (struct model_key){0};
+}
+
 static void replay_trail(struct collection_client *c, struct bytes trail)
 {
     const struct collection_txn *txns = (const void *)c->all->txns.at;
@@ -301,6 +346,7 @@ static void replay_trail(struct collection_client *c, struct bytes trail)
                    !bytes_equal(buf_bytes(&c->trail), (struct bytes){trail.at, c->trail.len}))) {
         c->model = (struct collection_model){0};
         c->trail.len = 0;
+        memset(c->n_vanished, 0, sizeof c->n_vanished);
         /* The server's list of applied transactions does not start with the list that
          * this client saw before. The keyspace was flushed or writes were lost, so no
          * longer require the client's last write to be in the list. */
@@ -310,13 +356,17 @@ static void replay_trail(struct collection_client *c, struct bytes trail)
         const struct bytes text = {trail.at + c->trail.len, TXN_NUMBER_BYTES};
         int64_t number;
         check(parse_i64(text, &number));
+        buf_put(&c->trail, text.at, text.len);
+        if (number >= FIRST_ABSENT_NUMBER) {
+            replay_absent_key(c, (uint32_t)(number - FIRST_ABSENT_NUMBER));
+            continue;
+        }
         const struct collection_txn *d = &txns[number - FIRST_TXN_NUMBER];
         if (is_aborted_script(d))
             world_fail(c->all->world, "transaction %d was aborted, but its writes are visible (E2)",
                        (int)number);
         for (uint32_t i = 0; i < d->n_steps; i++)
             (void)apply_to_model(c, &d->steps[i]);
-        buf_put(&c->trail, text.at, text.len);
         c->all->world->report.marks[MARK_scripts_failed] += d->ending == ENDING_ERROR;
         if (c->must_see_txn == number) c->must_see_txn = 0;
     }
@@ -360,6 +410,7 @@ static void check_txn_replies(struct collection_client *c, struct cursor in)
 {
     struct bytes actual, trail = {NULL, 0};
 
+    if (c->all->evicts) check(reply_read_any(&in, &actual) && actual.at[0] != '-');
     check(reply_read_any(&in, &actual));
     struct cursor first = cursor_of(actual);
     check(bytes_equal(actual, BYTES_OF("$-1\r\n")) || reply_read_bulk(&first, &trail));
@@ -486,6 +537,7 @@ struct collection_clients *collection_clients_new(struct world *w)
                                         : MODEL_COLLECTIONS;
     const char *policy = w->plan->policies[0];
     if (policy != NULL && strstr(policy, "MODE paxos") != NULL) all->kind = MODEL_PAXOS;
+    all->evicts = policy != NULL && strstr(policy, "EVICT") != NULL;
     all->txns = all->text = all->args = buf_new(&w->mem);
     all->replica_hashes = hmap_new(&w->mem);
     for (uint32_t i = 0; i < CLIENTS; i++) {
@@ -505,6 +557,14 @@ void collection_clients_begin(struct world *w)
     for (uint32_t i = 0; i < CLIENTS; i++)
         on_tick(w, i, 0);
     on_audit_timer(w, 0, 0);
+}
+
+void collection_clients_on_evicted(struct world *w, struct bytes key)
+{
+    struct collection_clients *all = w->collection_clients;
+
+    for (uint32_t i = 0; all != NULL && i < MODEL_KEYS; i++)
+        all->n_evictions[i] += bytes_equal(key, bytes_of_str(model_key_name(all->kind, i)));
 }
 
 void collection_clients_finish(struct world *w)

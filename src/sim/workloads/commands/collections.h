@@ -19,7 +19,12 @@
  *       TTLs have expired and the pages of all deleted collections are freed.
  *   E4  After a write is acknowledged, the next read of the trail on the same
  *       connection lists that write, even if its script raised an error. In a
- *       plan that may lose writes, a later change of leader ends this rule. */
+ *       plan that may lose writes, a later change of leader ends this rule.
+ *   E5  A key vanishes only if the log has an eviction of that key.
+ *
+ * If the keyspace evicts (eviction.c), each transaction first appends the numbers of the absent
+ * keys to the trail, so that the model can follow. If the trail itself is evicted, the next
+ * transaction deletes all keys. */
 #pragma once
 
 #include "sim/world/world.h"
@@ -29,6 +34,8 @@ struct collection_clients *collection_clients_new(struct world *w);
 /* Starts the clients, and the periodic check of the collections in every replica's store
  * (trees_audit.h). */
 void collection_clients_begin(struct world *w);
+/* Records that the eviction of `key` has been committed. */
+void collection_clients_on_evicted(struct world *w, struct bytes key);
 /* Makes each client stop writing and read every key. */
 void collection_clients_finish(struct world *w);
 /* Returns whether all keys have been read, all keys with a short TTL have expired, and

@@ -126,7 +126,7 @@ static bool filter_states_by_reply(struct database_client *t, int64_t reply)
 
 static uint32_t database_number(const struct workload_client *client, uint32_t db)
 {
-    return 1 + DBS_PER_CLIENT * client->index + db;
+    return client->run->first_database + DBS_PER_CLIENT * client->index + db;
 }
 
 static struct db_op draw_op(struct workload_client *client, struct database_client *t)
@@ -203,6 +203,7 @@ const struct workload workload_databases = {
     .init = init_workload,
     .send_request = send_next_request,
     .on_reply = on_reply,
+    .n_databases = DBS_PER_CLIENT * WORKLOAD_CLIENTS,
     .pause_ms_max = 60,
     .timeout_message = "in the quiet period, a database cannot be read",
 };

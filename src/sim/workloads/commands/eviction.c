@@ -15,6 +15,7 @@
 #include "context/context.h"
 #include "shard/evict/admit.h"
 #include "sim/checkers/eviction_check.h"
+#include "sim/workloads/commands/collections.h"
 #include "sim/workloads/workload.h"
 
 enum {
@@ -81,6 +82,7 @@ static void on_key_evicted(void *ctx, struct bytes key)
         world_fail(r->world, "%.*s is evicted, but the keyspace has free space (EV8)", (int)key.len,
                    (const char *)key.at);
     if (parse_cached_key(key, &number)) r->is_evicted[number] = true;
+    collection_clients_on_evicted(r->world, key);
 }
 
 /* ---- requests ---- */
@@ -194,6 +196,7 @@ static void send_final_request(struct workload_client *client, struct eviction_r
     struct cache_client *c = &r->clients[client->index];
     const uint64_t now_ns = client->run->world->time.now_ns;
 
+    collection_clients_finish(r->world); /* EV7 and EV8 need a keyspace without other writers. */
     if (r->idle_ns == 0 || workload_has_pending_requests(client->run)) r->idle_ns = now_ns;
     if (now_ns < r->idle_ns + INVALIDATION_MS * NS_PER_MS) return;
     if (!r->has_final_options) {
@@ -204,7 +207,8 @@ static void send_final_request(struct workload_client *client, struct eviction_r
         c->request = REQUEST_FINAL_WRITE;
         workload_send(client, "SET own:s0 last");
     } else if (!r->is_within_limit) {
-        r->is_within_limit = eviction_check_is_within_limit(r->check, FINAL_LIMIT_BYTES);
+        r->is_within_limit = collection_clients_finished(r->world) &&
+                             eviction_check_is_within_limit(r->check, FINAL_LIMIT_BYTES);
     } else if (r->flushed_ns == 0) {
         c->request = REQUEST_FLUSH;
         workload_send(client, "KEYSPACE FLUSH own");

@@ -247,11 +247,11 @@ static void put_next_request(struct buf *out, struct workload_client *client,
     if (t->watch == WATCH_NONE) t->tag = (uint32_t)prng_below(&client->prng, TAGS);
     if (!t->is_keyspace_created) {
         t->request = REQUEST_CREATE;
-        buf_putf(out, "KEYSPACE CREATE x%u %s DATABASE %u", client->index, t->database->policy,
-                 client->index + 1);
+        buf_putf(out, "KEYSPACE CREATE y%u %s DATABASE %u", client->index, t->database->policy,
+                 client->run->first_database + client->index);
     } else if (t->selected_on_conn != client->conn.n_conns) {
         t->request = REQUEST_SELECT;
-        buf_putf(out, "SELECT %u", client->index + 1);
+        buf_putf(out, "SELECT %u", client->run->first_database + client->index);
     } else if (client->run->is_finishing || t->n_keys + OPS_MAX > KEYS_MAX) {
         put_single(out, t, (struct exec_op){OP_KEYS, ANY_TAG});
     } else if (t->watch == WATCH_INTACT && roll < 5) {
@@ -558,6 +558,7 @@ const struct workload workload_exec_steps = {
     .init = init_workload,
     .send_request = send_next_request,
     .on_reply = on_reply,
+    .n_databases = WORKLOAD_CLIENTS,
     .pause_ms_max = 80,
     .timeout_message = "KEYS fails although all faults have ended",
 };

@@ -157,12 +157,14 @@ static void read_shard_entry(struct cut_stream *s, const struct feed_reply_entry
 
     for (struct cursor in = cursor_of(entry->effects); effect_decode(&in, &e) == EFFECT_OK;) {
         sink->on_effect(sink->ctx, s->shard, &e, commit_ms, entry->txn);
-        if (s->snapshot_ms == INT64_MAX || e.kind != EFFECT_PUT || (e.flags & EFFECT_SYSTEM) != 0)
-            continue;
-        expect_before(s, s->began_ms, commit_ms, "a write is not after the shard's start (CT2)");
-        s->written_ms = max_i64(s->written_ms, commit_ms);
-        check_drop_time(s);
+        s->has_pending_write |= s->snapshot_ms != INT64_MAX && e.kind == EFFECT_PUT &&
+                                (e.flags & EFFECT_SYSTEM) == 0;
     }
+    if (!s->has_pending_write || commit_ms == 0) return;
+    s->has_pending_write = false;
+    expect_before(s, s->began_ms, commit_ms, "a write is not after the shard's start (CT2)");
+    s->written_ms = max_i64(s->written_ms, commit_ms);
+    check_drop_time(s);
 }
 
 static void read_entry(struct cut_stream *s, const struct feed_reply_entry *e,

@@ -22,7 +22,8 @@ struct cut_stream {
     struct sim_conn conn;
     uint32_t shard;
     char name[CUT_READER_TEXT_MAX], id[CUT_READER_TEXT_MAX];
-    uint32_t n_sources; /* Unfinished streams of the shards that this shard replaces. */
+    bool has_pending_write; /* A write takes effect with the next entry that has a commit time. */
+    uint32_t n_sources;     /* Unfinished streams of the shards that this shard replaces. */
     bool is_waiting, has_ended;
     uint64_t next_ns;
     int64_t snapshot_ms; /* As in struct cluster_stream. */

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the readers of feed_reader.h. */
 #include "sim/workloads/feed/feed_reader.h"
+#include "sim/workloads/admin/reshard_operator.h"
 
 #include <stdio.h>
 
@@ -117,7 +118,9 @@ static bool may_lack_log(const struct sim_feed_reader *r, struct bytes name)
     const struct meta *meta = reshard_newest_meta(r->all->world);
     const struct plan_reshard *plan = &r->all->world->plan->reshard;
 
-    if (!plan->changes_mode && plan->default_mode == NULL) return false;
+    if (!plan->changes_mode && plan->default_mode == NULL &&
+        !reshard_is_side_mode_keyspace(r->keyspace))
+        return false;
     if (meta == NULL) return true;
     const struct meta_shard *shard = meta_shard(meta,
                                                 (struct group_id){feed_stream_group_id(name)});

@@ -304,7 +304,8 @@ static void send_operator_request(struct workload_client *client, const struct m
     if (r->n_created < N_SIDES)
         workload_send(client, "KEYSPACE CREATE %s MODE %s SHARDS %d DATABASE %u%s",
                       keyspace_names[r->n_created],
-                      modes[client->run->world->seed >> r->n_created & 1], SHARDS, 1 + r->n_created,
+                      modes[client->run->world->seed >> r->n_created & 1], SHARDS,
+                      client->run->first_database + r->n_created,
                       r->n_created == TARGET ? " MIRROR yes" : "");
     else if (client->run->is_finishing && are_keyspaces_equal(client->run))
         client->run->is_done = true;
@@ -331,7 +332,7 @@ static void send_next_request(struct workload_client *client)
     if (i == OPERATOR) send_operator_request(client, r);
     if (i >= OPERATOR || r->n_created <= side) return;
     if (r->n_set_up[i] == 0)
-        workload_send(client, "SELECT %u", 1 + (unsigned)side);
+        workload_send(client, "SELECT %u", client->run->first_database + (unsigned)side);
     else if (r->n_set_up[i] < count_setup_commands(client))
         workload_send(client, "CLIENT IMPORT ON");
     else if (side == TARGET)
@@ -371,6 +372,7 @@ const struct workload workload_mirror_feed = {
     .send_request = send_next_request,
     .on_reply = on_reply,
     .after_iteration = inspect_server,
+    .n_databases = N_SIDES,
     .pause_ms_max = 30,
     .expected_error = "-ERR",
     .timeout_message = "the target has not become equal to its source (MF4)",

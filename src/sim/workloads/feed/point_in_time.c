@@ -184,6 +184,17 @@ static void track_server_clock(struct workload_run *run, const struct machine *m
             p->pending[i]->started_ms = now_ms;
 }
 
+/* Returns the latest time that a running server has now. A wrong clock may have had a later one. */
+static int64_t latest_current_time_ms(const struct point_in_time_state *p)
+{
+    const struct world *w = p->archiver.world;
+    int64_t ms = 0;
+
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        if (w->machines[i].process != NULL && p->clocks_ms[i] > ms) ms = p->clocks_ms[i];
+    return ms;
+}
+
 static void send_marked_write(struct workload_client *client, struct point_in_time_state *p)
 {
     const struct world *w = client->run->world;
@@ -221,7 +232,7 @@ static void send_next_request(struct workload_client *client)
         if (client->run->world->faults_began_ns != 0 && p->n_writes < WRITES_MAX)
             send_marked_write(client, p);
     } else if (!workload_has_pending_requests(client->run)) {
-        if (p->ended_ms == 0) p->ended_ms = p->latest_ms;
+        if (p->ended_ms == 0) p->ended_ms = latest_current_time_ms(p);
         if (!EXEMPT(archiver_stopped, a->has_stopped) && a->horizon.to_ms <= p->ended_ms) return;
         a->has_stopped = client->run->is_done = true;
         check_all_restores(p);

@@ -216,7 +216,10 @@ static void on_result(struct workload_client *client, const struct parsed_reply 
 
     if (!is_correct) world_log(client->run->world, "the document lacks increments");
     for (struct cursor in = cursor_of(r->parts[2].text); next_number(&in, &index);) {
-        if (d->is_reported[index]) continue;
+        if (d->is_reported[index] ||
+            EXEMPT(lost_edit_in_mass_delete,
+                   d->deletes_key && client->run->world->plan->multi_work_max != 0))
+            continue;
         world_log(client->run->world, "the number %u is lost", FIRST_NUMBER + index);
         is_correct = false;
     }
@@ -252,6 +255,7 @@ const struct workload workload_multi_documents = {
     .send_request = send_next_request,
     .on_reply = on_reply,
     .after_iteration = read_conflicts,
+    .feature_level = 5, /* The level of JSON. */
     .pause_ms_max = 200,
     .timeout_message = "the replicas of a document differ (JD4), a lost edit is not in CONFLICTS "
                        "with its path (JD5), or an increment is lost (JD6), although all faults "

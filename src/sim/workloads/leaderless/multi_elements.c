@@ -305,6 +305,7 @@ const struct workload workload_multi_elements = {
     .send_request = send_next_request,
     .on_reply = on_reply,
     .after_iteration = count_state_transfers,
+    .feature_level = META_FEATURE_MULTI_ELEMENTS,
     .pause_ms_max = 100,
     .timeout_message = "a client in BLPOP is not woken (ME4), or a key cannot be read",
 };

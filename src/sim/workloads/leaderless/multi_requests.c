@@ -170,6 +170,7 @@ const struct workload workload_multi_requests = {
     .send_request = send_next_request,
     .on_reply = on_reply,
     .after_iteration = count_marks,
+    .feature_level = META_FEATURE_MULTI_STREAMS,
     .pause_ms_max = 50,
     .timeout_message = "a replica lacks the result of an acknowledged RENAME (LR3), although all "
                        "faults have ended",

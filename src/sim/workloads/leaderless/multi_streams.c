@@ -139,6 +139,7 @@ const struct workload workload_multi_streams = {
     .state_bytes = sizeof(struct job_queue),
     .send_request = send_next_request,
     .on_reply = on_reply,
+    .feature_level = META_FEATURE_MULTI_STREAMS,
     .pause_ms_max = 100,
     .timeout_message = "a consumer group has not delivered every job (SG2), or the replicas of its "
                        "stream differ (SG3), although all faults have ended",

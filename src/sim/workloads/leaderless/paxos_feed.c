@@ -396,6 +396,17 @@ static void send_write(struct workload_client *client)
     workload_send(client, "EVAL \"" WRITE_SCRIPT "\" 1 own:{%u} %u", write->counter, write->value);
 }
 
+/* With the simulator's tiny budget, a distant reader would need minutes for a long log. */
+static void restore_budget_if_slow(struct world *w)
+{
+    enum { SLOW_S = 30 };
+
+    if (!w->is_quiet_period || w->time.now_ns < w->quiet_since_ns + SLOW_S * NS_PER_SEC) return;
+    for (struct machine *m = w->machines; m < w->machines + w->plan->machines; m++)
+        if (m->process != NULL)
+            m->process->server->site_budget.work_max = server_limits_default().multi_work_max;
+}
+
 static void send_request(struct workload_client *client)
 {
     struct world *w = client->run->world;
@@ -406,6 +417,7 @@ static void send_request(struct workload_client *client)
 
     client->run->is_done = all->readers[0].is_done && all->readers[1].is_done;
     if (shard == NULL || client->run->is_done) return;
+    restore_budget_if_slow(w);
     if (is_reader && all->readers[client->index].has_error) {
         all->readers[client->index].has_error = false;
         sim_conn_select_next_server(&client->conn);

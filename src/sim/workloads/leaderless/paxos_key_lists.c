@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A workload (workload.h) for the MODE paxos commands that take no key argument. Clients
- * create and delete keys in database 1, and list, count and flush them. No key is created
+ * create and delete keys in a database, and list, count and flush them. No key is created
  * twice, so a key only moves from absent to present to deleted.
  *
  *    KL1  KEYS, SCAN and DBSIZE include every key that was acknowledged or listed before
@@ -43,7 +43,7 @@ struct lister {
     enum lister_action action;
     uint32_t key;
     uint64_t sent_at;
-    /* Number of the connection on which the client has sent SELECT 1. */
+    /* Number of the connection on which the client has sent SELECT. */
     uint32_t selected_on_conn;
     /* The client may send WAIT next, because its previous command was a SET that may have
      * been applied. */
@@ -110,13 +110,15 @@ static void send_next_request(struct workload_client *client)
     struct lister *l = &all->list[client->index];
 
     if (!all->is_keyspace_created) {
-        if (client->index == 0) workload_send(client, "KEYSPACE CREATE p MODE paxos DATABASE 1");
+        if (client->index == 0)
+            workload_send(client, "KEYSPACE CREATE p MODE paxos DATABASE %u",
+                          client->run->first_database);
         return;
     }
     l->action = draw_action(client, all, l);
     l->sent_at = ++all->logical_time;
     switch (l->action) {
-    case SEND_SELECT: workload_send(client, "SELECT 1"); break;
+    case SEND_SELECT: workload_send(client, "SELECT %u", client->run->first_database); break;
     case SEND_SET:
         l->key = add_key(client, all);
         workload_send(client, "SET %s x", all->keys[l->key].name);
@@ -221,7 +223,8 @@ static void check_wait_reply(struct workload_client *client, uint32_t key, int64
     for (uint32_t i = 0; i < w->plan->machines; i++) {
         const struct process *process = w->machines[i].process;
         const struct server *s = process == NULL ? NULL : process->server;
-        if (s != NULL) shard = meta_shard_for_key(&s->meta, 1, name);
+        if (s != NULL)
+            shard = meta_shard_for_key(&s->meta, (uint8_t)client->run->first_database, name);
         if (EXEMPT(wait_counts_stopped_server, s == NULL || shard == NULL)) {
             holders++;
             continue;
@@ -291,6 +294,7 @@ const struct workload workload_key_lists = {
     .state_bytes = sizeof(struct listers),
     .send_request = send_next_request,
     .on_reply = on_reply,
+    .n_databases = 1,
     .pause_ms_max = 150,
     .timeout_message = "KEYS fails although all faults have ended",
 };

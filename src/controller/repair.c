@@ -287,6 +287,7 @@ static void continue_rebuild(struct server *s, struct group_state *gs)
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
     struct integrity_tracker *tracker = gs->controller->integrity;
 
+    if (record == NULL) return; /* A recovering replica may outlive its shard's record. */
     if (meta_is_replica_withdrawn(record, s->identity.server)) {
         tracker->is_rebuilding = true;
         tracker->had_quorum_at = s->now;

@@ -159,7 +159,8 @@ static void check_read(struct workload_client *client, struct sent_command sent,
 {
     struct counter *counter = counter_of(client, sent.type);
     const bool may_lose = client->run->workload->owns_keyspace
-                              ? (client->run->world->plan->traits & PLAN_LOSSY) != 0
+                              ? EXEMPT(mode_change_in_lossy_plan,
+                                       (client->run->world->plan->traits & PLAN_LOSSY) != 0)
                               : EXEMPT(mode_change_lost_replica,
                                        workload_may_lose_replica(client->run->world));
     const int64_t min = sent.kind == SENT_READ && !may_lose ? counter->session_min : 0;

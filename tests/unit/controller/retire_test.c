@@ -11,6 +11,7 @@
 
 #include "context/out_of_space.h"
 #include "controller/holdings.h"
+#include "controller/reshard/control.h"
 #include "controller/retention/former_replica.h"
 #include "controller/rollback.h"
 #include "mem_test_alloc.h"
@@ -293,6 +294,13 @@ bool former_replica_must_stay(struct server *s, struct group_state *gs)
 {
     (void)s;
     (void)gs;
+    return false;
+}
+
+bool reshard_needs_old_keys(void *ctx, struct group_id group)
+{
+    (void)ctx;
+    (void)group;
     return false;
 }
 

@@ -28,7 +28,7 @@ phase_downloads() {
 build_without_warning() {
     scripts/build.sh "$@" >"$work/build" 2>&1
     local status=$?
-    cat "$work/build"
+    grep -vE '^\[[0-9]+/[0-9]+\] ' "$work/build" # Progress lines would displace the errors.
     ! grep -q 'warning:' "$work/build" && [ $status -eq 0 ]
 }
 

@@ -74,6 +74,7 @@ def test_conflicts(pair):
     assert as_dict(rows[0])["other-values"] != []
 
 
+@pytest.mark.slow
 def test_json_has_the_standard_names_with_a_released_server(old):  # noqa: F811
     with Cluster(1, binary=old) as cluster:
         assert b"problem" not in cluster[0].ask("SERVER", "LIST")[0]

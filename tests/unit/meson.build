@@ -209,31 +209,6 @@ unit_build = {
 }
 unit_args = get_option('b_sanitize') == 'none' ? ['-g1'] : []
 
-# A file that several tests share is compiled once.
-compiled = {}
-foreach t : unit_tests
-    objects = []
-    foreach f : t[1]
-        if f not in compiled
-            library = static_library(f.underscorify(), f, id_headers,
-                c_args: unit_args,
-                dependencies: [cmocka, lua],
-                build_by_default: false,
-                pic: false,
-                kwargs: unit_build,
-            )
-            compiled += {f: library.extract_all_objects(recursive: false)}
-        endif
-        objects += compiled[f]
-    endforeach
-    exe = executable('unit_' + t[0].underscorify(),
-        objects: objects,
-        link_with: [sennit_core, unit_support],
-        dependencies: [cmocka, libm, lua],
-    )
-    test(t[0], exe, suite: 'unit', timeout: 300)
-endforeach
-
 # Tests of code outside the core library. Each entry gives the name, the test's files, the files
 # under test (relative to src/host), and the libraries to link.
 config_parser = ['config/config.c', 'config/config_hint.c', 'config/config_parse.c',
@@ -289,16 +264,42 @@ host_unit_tests = [
     ['migrate/digest_table', ['migrate/digest_table_test.c'], ['../migrate/spool.c', '../migrate/scan/digest_table.c'], []],
 ]
 
+# Each row has a test's name, source files, compiler options, libraries and time limit in seconds.
+programs = []
+foreach t : unit_tests
+    programs += [[t[0], t[1], [], [libm, lua], 300]]
+endforeach
 foreach t : host_unit_tests
-    sources = []
+    sources = t[1]
     foreach f : t[2]
         sources += '../../src/host' / f
     endforeach
-    exe = executable('unit_' + t[0].underscorify(), t[1], sources, id_headers,
-        c_args: unit_args + ['-D_GNU_SOURCE'],
+    programs += [[t[0], sources, '-D_GNU_SOURCE', t[3], 900]] # The engine's tests wait for many syncs.
+endforeach
+
+# A file that several tests share is compiled once. lld links the programs several times faster.
+compiled = {}
+fast_linker = cc.get_supported_link_arguments('-fuse-ld=lld')
+foreach t : programs
+    objects = []
+    foreach f : t[1]
+        if f not in compiled
+            library = static_library(f.underscorify(), f, id_headers,
+                c_args: unit_args + t[2],
+                dependencies: [cmocka, t[3]],
+                build_by_default: false,
+                pic: false,
+                kwargs: unit_build,
+            )
+            compiled += {f: library.extract_all_objects(recursive: false)}
+        endif
+        objects += compiled[f]
+    endforeach
+    exe = executable('unit_' + t[0].underscorify(),
+        objects: objects,
+        link_args: fast_linker,
         link_with: [sennit_core, unit_support],
         dependencies: [cmocka, t[3]],
-        kwargs: unit_build,
     )
-    test(t[0], exe, suite: 'unit', timeout: 900) # The engine's tests wait for many syncs.
+    test(t[0], exe, suite: 'unit', timeout: t[4])
 endforeach

@@ -154,7 +154,8 @@ static void handle_error_reply(struct backup_conn *c, struct bytes text)
      * `sennit backup` retries in that case. */
     is_expected = is_expected ||
                   (EXEMPT(backup_of_dropped_shard,
-                          w->plan->is_swarm && bytes_start_with(text, "ERR no such shard;")));
+                          w->plan->is_swarm && (bytes_start_with(text, "ERR no such shard;") ||
+                                                bytes_start_with(text, "TRYAGAIN a keyspace"))));
     for (uint32_t i = 0; i < sizeof allowed_errors / sizeof *allowed_errors; i++)
         is_expected = is_expected ||
                       (text.len > strlen(allowed_errors[i]) &&

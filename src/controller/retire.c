@@ -34,6 +34,7 @@
 #include "context/out_of_space.h"
 #include "context/replica_tombstone.h"
 #include "controller/holdings.h"
+#include "controller/integrity.h"
 #include "controller/reshard/control.h"
 #include "controller/retention/former_replica.h"
 #include "meta/reshard.h"
@@ -42,6 +43,7 @@
 #include "shard/multi/recovery/site_recovery.h"
 #include "shard/multi/site_holdings.h"
 #include "shard/multi/site_replicated.h"
+#include "shard/repair.h"
 #include "shard/reshard/reshard.h"
 
 enum { STATUS_QUERY_MEMBERSHIP = 1, STATUS_NOT_MEMBER };
@@ -613,9 +615,8 @@ static bool has_meta_caught_up_after_restart(const struct server *s)
 /* Returns whether a restarted replica will still apply entries, which may include a seal. */
 static bool is_replaying_log(const struct server *s, struct shard *replica)
 {
-    return !shard_has_reapplied_log(replica) && !shard_is_halted(replica) &&
-           !shard_is_corrupt(replica) && !shard_is_recovering(replica) &&
-           !out_of_space_is_active(s);
+    return !shard_has_reapplied_log(replica) && !integrity_needs_repair(shard_integrity(replica)) &&
+           !shard_is_recovering(replica) && !out_of_space_is_active(s);
 }
 
 /* Returns whether the replica is a replaced source without a leader, and must keep its seal for

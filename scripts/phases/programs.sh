@@ -62,6 +62,7 @@ phase_simulator() {
     if [ "${1:-}" = long ]; then
         simulate build --long --seeds 2 --first "$fresh_seed"
     else
+        expect "the swarm combines all features that can meet" build/sennit-sim --pairs
         simulate build --ci --seeds 1
     fi
 }

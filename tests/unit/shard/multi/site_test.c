@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "data/backup_format.h"
+#include "shard/evict/limit.h"
 #include "shard/multi/site.h"
 #include "shard/multi/site_rejoin.h"
 #include "shard/shard_world.h"
@@ -579,6 +580,148 @@ static void watch_detects_write_in_same_iteration(void **state)
     shards_free(w);
 }
 
+enum {
+    TRANSFER_KEYS = 50,
+    TRANSFER_VALUE_BYTES = 3500,
+    /* Half of the time for which a transfer waits for an unreachable peer. */
+    RESTART_RECOVERY_MS = 10000,
+};
+
+static void format_transfer_value(int key, char out[TRANSFER_VALUE_BYTES + 1])
+{
+    snprintf(out, TRANSFER_VALUE_BYTES + 1, "%0*d", TRANSFER_VALUE_BYTES, key);
+}
+
+/* Returns `n` replicas, of which only replica 1 has data. Replica 2 has begun to receive that data
+ * in a rate-limited state transfer. Any other replica is partitioned. */
+static struct shard_world *new_slow_transfer(uint32_t n, const struct policy *policy)
+{
+    struct shard_world *w = shards_new_leaderless(n, policy);
+    char value[TRANSFER_VALUE_BYTES + 1], line[TRANSFER_VALUE_BYTES + 32];
+
+    partition_all_sites(w, true);
+    for (int i = 0; i < 6 * TRANSFER_KEYS; i++) {
+        format_transfer_value(i % TRANSFER_KEYS, value);
+        snprintf(line, sizeof line, "SET k%d %s", i % TRANSFER_KEYS, value);
+        shards_expect(w, 1, line, "+OK\r\n");
+    }
+    shard_request_checkpoint(w->replicas[1].shard); /* The checkpoint truncates the log. */
+    shards_run(w, 1000);
+    w->rate.bytes_per_s = 10000;
+    w->link_down[1][2] = w->link_down[2][1] = false;
+    shards_run(w, 3000);
+    assert_true(w->replicas[2].counts.snapshot_bytes_received > 0);
+    assert_int_equal(w->replicas[2].counts.snapshots_installed, 0);
+    return w;
+}
+
+static void expect_transferred_keys(struct shard_world *w, uint32_t id)
+{
+    char value[TRANSFER_VALUE_BYTES + 1], reply[TRANSFER_VALUE_BYTES + 32], line[32];
+
+    assert_int_equal(w->replicas[id].counts.snapshots_installed, 1);
+    for (int key = 0; key < TRANSFER_KEYS; key++) {
+        format_transfer_value(key, value);
+        snprintf(line, sizeof line, "GET k%d", key);
+        snprintf(reply, sizeof reply, "$%d\r\n%s\r\n", TRANSFER_VALUE_BYTES, value);
+        shards_expect(w, id, line, reply);
+    }
+}
+
+static void state_transfer_starts_again_soon_after_sender_restarts(void **state)
+{
+    const struct policy lww = policy_of(CONFLICT_LWW);
+    struct shard_world *w = new_slow_transfer(2, &lww);
+    (void)state;
+
+    shards_crash(w, 1);
+    shards_start(w, 1, false);
+    w->rate.bytes_per_s = 0;
+    shards_run(w, RESTART_RECOVERY_MS);
+    expect_transferred_keys(w, 2);
+    shards_free(w);
+}
+
+/* A replica sends only one state transfer at a time. */
+static void sender_serves_another_site_soon_after_receiver_restarts(void **state)
+{
+    const struct policy lww = policy_of(CONFLICT_LWW);
+    struct shard_world *w = new_slow_transfer(3, &lww);
+    (void)state;
+
+    shards_crash(w, 2);
+    shards_start(w, 2, false);
+    /* A new request of replica 2 would replace the old transfer. */
+    shards_isolate(w, 2, true);
+    w->link_down[1][3] = w->link_down[3][1] = false;
+    w->rate.bytes_per_s = 0;
+    shards_run(w, RESTART_RECOVERY_MS);
+    expect_transferred_keys(w, 3);
+    shards_free(w);
+}
+
+/* The first message after a new connection restores the long timeout. */
+static void state_transfer_survives_reconnect_and_later_partition(void **state)
+{
+    const struct policy lww = policy_of(CONFLICT_LWW);
+    struct shard_world *w = new_slow_transfer(2, &lww);
+    (void)state;
+
+    for (uint32_t id = 1; id <= 2; id++) {
+        shard_on_peer_lost(w->replicas[id].shard, (struct server_id){3 - id}, w->now);
+        shard_on_peer_up(w->replicas[id].shard, (struct server_id){3 - id}, w->now);
+    }
+    shards_run(w, 1000);
+    assert_int_equal(w->replicas[2].counts.snapshots_installed, 0);
+    partition_all_sites(w, true);
+    shards_run(w, RESTART_RECOVERY_MS);
+    w->rate.bytes_per_s = 0;
+    partition_all_sites(w, false);
+    shards_run(w, 3000);
+    expect_transferred_keys(w, 2);
+    assert_int_equal(w->replicas[1].counts.snapshots_sent, 1);
+    shards_free(w);
+}
+
+/* A replica does not evict while its memtable is paused for a checkpoint. Here a delete shrinks
+ * the memtable during that pause, so the checkpoint never begins. */
+static void site_evicts_after_checkpoint_is_no_longer_needed(void **state)
+{
+    enum { MEMTABLE_BYTES = 32000, LIMIT_BYTES = 4000, VALUE_BYTES = 400, KEYS = 20 };
+    const struct policy lww = policy_of(CONFLICT_LWW);
+    struct shard_world *w = shards_new_leaderless(1, &lww);
+    struct test_replica *r = &w->replicas[1];
+    struct shard *s = r->shard;
+    const struct log_index checkpoint = store_checkpoint_base(shard_store(s)).index;
+    char line[MEMTABLE_BYTES + 32];
+    (void)state;
+
+    s->config.memtable_bytes_max = MEMTABLE_BYTES;
+    r->disk_stalled = true;
+    snprintf(line, sizeof line, "SET large %0*d", MEMTABLE_BYTES, 0);
+    expect_in_same_iteration(w, 1, line, "+OK\r\n");
+    shards_run(w, 50);
+    assert_true(s->site->memtable_is_paused);
+    expect_in_same_iteration(w, 1, "DEL large", ":1\r\n");
+    shards_run(w, 50);
+    r->disk_stalled = false;
+    shards_run(w, 50);
+
+    s->evict.options.policy = EVICT_LRU;
+    s->evict.options.maxmemory_bytes = s->evict.options.part_bytes = LIMIT_BYTES;
+    shards_run(w, 50);
+    for (int key = 0; key < KEYS; key++) {
+        snprintf(line, sizeof line, "SET k%d %0*d", key, VALUE_BYTES, key);
+        shards_expect(w, 1, line, "+OK\r\n");
+    }
+    assert_in_range(shard_data_size(s).bytes, LIMIT_BYTES / 2, LIMIT_BYTES);
+    snprintf(line, sizeof line, ":%d\r\n", KEYS - (int)r->counts.evicted);
+    shards_expect(w, 1, "DBSIZE", line);
+    /* A checkpoint would also have ended the pause. */
+    assert_int_equal(store_checkpoint_base(shard_store(s)).index.v, checkpoint.v);
+    shards_free(w);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -598,6 +741,10 @@ int main(void)
         cmocka_unit_test(writes_in_one_iteration_share_one_site_entry),
         cmocka_unit_test(vsets_in_one_iteration_stay_separate_siblings),
         cmocka_unit_test(watch_detects_write_in_same_iteration),
+        cmocka_unit_test(state_transfer_starts_again_soon_after_sender_restarts),
+        cmocka_unit_test(sender_serves_another_site_soon_after_receiver_restarts),
+        cmocka_unit_test(state_transfer_survives_reconnect_and_later_partition),
+        cmocka_unit_test(site_evicts_after_checkpoint_is_no_longer_needed),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -21,6 +21,7 @@
 #include "shard/multi/recovery/site_recovery.h"
 #include "shard/multi/site_holdings.h"
 #include "shard/multi/site_replicated.h"
+#include "shard/repair.h"
 #include "shard/reshard/reshard.h"
 #include "shard/term_history.h"
 #include "unit.h"
@@ -422,6 +423,12 @@ bool shard_is_corrupt(const struct shard *s)
 {
     (void)s;
     return false;
+}
+
+enum integrity_state shard_integrity(const struct shard *s)
+{
+    (void)s;
+    return INTEGRITY_HEALTHY;
 }
 
 bool shard_is_halted(const struct shard *s)

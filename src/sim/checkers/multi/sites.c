@@ -775,6 +775,7 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
     if (!info.ready && shard_is_halted(shard)) record_halted_start(s, machine, shard);
     if (!info.ready) return true;
     s->group = shard_group(shard);
+    sites_detect_unreachable_removals(s, machine);
     /* After a restart, compare the replica's log with the checker's record immediately. A
      * later checkpoint would compact the log, and the checker could then no longer find
      * which entries the restart lost. */

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Decides which writes a MODE multi shard may lose (rule Y10 in sites.h). After a corruption, the
  * checker reads the WAL files itself to find the writes that are still intact. */
+#include "context/context.h"
 #include "sim/checkers/multi/sites_state.h"
 #include "sim/exemption.h"
 #include "wal/wal_format.h"
@@ -100,6 +101,18 @@ void sites_inspect_wal(struct sites *s, uint32_t machine)
 }
 
 /* ---- the allowed losses ---- */
+
+void sites_detect_unreachable_removals(struct sites *s, uint32_t machine)
+{
+    const struct world *w = s->world;
+    const struct meta *meta = &w->machines[machine].process->server->meta;
+
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        if (w->net.n_cuts[i][machine] == 0 && w->machines[i].process != NULL) continue;
+        const struct meta_server *server = meta_server(meta, s->logs[i].server);
+        if (server != NULL && server->state == SERVER_LEAVING) s->logs[i].is_being_removed = true;
+    }
+}
 
 static bool is_on_any_replica(const struct sites *s, uint32_t entry)
 {

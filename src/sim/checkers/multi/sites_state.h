@@ -194,6 +194,9 @@ void sites_fail_wrong_reply(struct sites *s, uint32_t machine, const char *key, 
 void sites_inspect_wal(struct sites *s, uint32_t machine);
 /* Returns whether faults explain that no replica has the model's entry number `entry`. */
 bool sites_is_loss_allowed(const struct sites *s, uint32_t entry);
+/* Records each server that is being removed while a fault keeps its writes from the replica on
+ * `machine`. The shard then continues without those writes, even if the server soon returns. */
+void sites_detect_unreachable_removals(struct sites *s, uint32_t machine);
 
 /* ---- sites_elements.c ---- */
 /* Records the logged change `e` to a collection, as part of the model's entry number

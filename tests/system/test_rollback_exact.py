@@ -188,7 +188,7 @@ def test_a_primary_that_missed_a_forced_failover(make_cluster, fate):
 
 
 @pytest.mark.long
-def test_a_recovering_replica_saves_its_writes_before_a_checkpoint(make_cluster):
+def test_a_recovering_replica_keeps_its_writes_until_it_can_send_them(make_cluster):
     """MODE multi: the write follows a corrupt record, and no other replica can be asked."""
     cluster = make_cluster(3, args=("--request-timeout", "30s"))
     sites.create(cluster, "m")
@@ -196,7 +196,7 @@ def test_a_recovering_replica_saves_its_writes_before_a_checkpoint(make_cluster)
     count_up(victim, ["m"])
     for server in cluster.others(victim):
         server.kill9()
-    assert victim.ask("SET", "m:lost", "2") == "OK"
+    assert victim.ask("SET", "m:unsent", "2") == "OK"
     kill_when_durable(victim)
     corrupt(victim, group, "entry body")
     cluster.restart(victim)
@@ -206,8 +206,8 @@ def test_a_recovering_replica_saves_its_writes_before_a_checkpoint(make_cluster)
         server.start()
     cluster.wait_ready()
     cluster.wait_equal_digests("m")
-    assert victim.ask("GET", "m:lost") is None
-    assert outcomes(victim).get("m:lost") == "unknown"
+    assert [server.ask("GET", "m:unsent") for server in cluster] == [b"2"] * 3
+    assert "m:unsent" not in outcomes(victim)
 
 
 def restart_with_files(cluster):

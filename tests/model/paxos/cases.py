@@ -97,7 +97,7 @@ CASES = [
          "A has missed the first write of 2B, and still writes in 1A. It cannot find out what 2B"
          " built on.",
          [*DONE, "T at B: ADD y", "B hears PREPARE 2B", "C hears PREPARE 2B",
-          "A never hears ACCEPT 2B.1", "A reconnects", "R at A: ADD x"]),
+          "A never hears ACCEPT 2B.1", "A reconnects for good", "R at A: ADD x"]),
     Case("same round",
          "Only C has S. It takes the bucket and gives S to A in its new round, but has not yet"
          " logged that itself. Q finds S at both. B has 2B.1, which is higher than what C has.",

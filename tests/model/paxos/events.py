@@ -50,12 +50,13 @@ def tries_again(world: World, name: str) -> bool:
     return True
 
 
-def reconnects(world: World, name: str) -> bool:
+def reconnects(world: World, name: str, for_good: str | None) -> bool:
     """The server learns that a connection has broken, and that the new one is open."""
     server = world.servers[name]
     if server.writes or server.waiting:
         return False  # a request that overlaps the break may end as UNCERTAIN
-    world.reconnected |= {name}
+    if for_good:
+        world.reconnected |= {name}
     server.reconnects()
     return True
 

@@ -57,6 +57,7 @@ def walk(draw: random.Random, rules: Rules, members: tuple[str, ...]) -> tuple[l
     world = World(rules, members, draw.choice([0, 1, 2, 4, 8]))
     world.plan = plan(draw, members)
     known = list(draw.choice(CASES).story) if CASES and draw.random() < .3 else []
+    known = [line.removesuffix(" for good") for line in known]  # Further faults may follow.
     risk = draw.choice([.02, .1, .3])
     story: list[str] = []
     try:

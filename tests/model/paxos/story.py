@@ -8,7 +8,8 @@
     B hears a copy of ACCEPT 1A.2    the message itself comes later; 1A.2 is the second ballot of 1A
     B never hears ACCEPT 1A.2        it is lost
     A tries again                    A has waited long enough
-    A reconnects                     A loses no more messages, so its later calls must get a reply
+    A reconnects                     A learns that a connection had broken
+    A reconnects for good            and no more faults follow, so A's later calls must get a reply
     S hears nothing                  its client too: UNCERTAIN
 
 After each line check.py looks at all.  In the end trouble is over, and what can still happen does.
@@ -27,7 +28,7 @@ ACTIONS: dict[str, Callable[..., bool]] = {
     r"(\w+) at (\w): (.*)": events.call,
     r"(\w+) hears nothing": events.hears_nothing,
     r"(\w) tries again": events.tries_again,
-    r"(\w) reconnects": events.reconnects,
+    r"(\w) reconnects( for good)?": events.reconnects,
     r"(\w) restarts": events.restarts,
     r"(\w) loses its disk": events.loses_disk,
     r"epoch (\d) begins": events.begins,

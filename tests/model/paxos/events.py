@@ -52,8 +52,8 @@ def tries_again(world: World, name: str) -> bool:
 
 def reconnects(world: World, name: str, for_good: str | None) -> bool:
     """The server learns that a connection has broken, and that the new one is open."""
-    server = world.servers[name]
-    if server.writes or server.waiting:
+    server = world.servers.get(name)
+    if not server or server.writes or server.waiting:
         return False  # a request that overlaps the break may end as UNCERTAIN
     if for_good:
         world.reconnected |= {name}

@@ -35,8 +35,20 @@ static void confirm_subscription(struct reply *r, struct subscription *l)
     reply_int(r, count_client_subscriptions(c, kind));
 }
 
+/* Sets the time at which a task stops waiting for the acknowledgements of the other servers. A
+ * starting server is still connecting and learning the round-trip times, so its wait counts from
+ * the end of the start. After a timeout, later commands would not wait for distant servers either. */
+static void schedule_ack_timeout(struct server *s, struct task *t, struct instant *since)
+{
+    if (since->ns == 0 || (s->route->awaits_subscriptions && s->channel->sync_started_at.ns != 0))
+        *since = s->now;
+    t->deadline.ns = since->ns + server_timeout_ns(s, ACK_WAIT_MS, 2);
+    task_schedule_wakeup(s, t->deadline);
+}
+
 struct subscribe_task {
     struct task task;
+    struct instant waits_since;
     struct subscription **subscriptions;
     uint32_t n;
 };
@@ -70,7 +82,7 @@ static bool subscribe_step(struct server *s, struct task *task)
     struct subscribe_task *t = (struct subscribe_task *)(void *)task;
 
     if (!are_all_acknowledged(s, t, false)) {
-        task_schedule_wakeup(s, task->deadline);
+        schedule_ack_timeout(s, task, &t->waits_since);
         return false;
     }
     subscribe_confirm(s, t);
@@ -111,11 +123,15 @@ void pubsub_subscribe(struct server *s, struct client_ctx *c, enum subscription_
         if (t->subscriptions[i] == NULL)
             t->subscriptions[i] = subscription_new(s, c, kind, args[i + 1]);
     }
-    t->task.deadline.ns = s->now.ns + server_timeout_ns(s, ACK_WAIT_MS, 2);
     task_start(s, &t->task);
 }
 
 /* ---- confirming a change of the requested notifications ---- */
+
+struct interests_task {
+    struct task task;
+    struct instant waits_since;
+};
 
 static void confirm_interests(struct server *s, struct task *t)
 {
@@ -130,11 +146,7 @@ static void confirm_interests(struct server *s, struct task *t)
 static bool confirm_interests_step(struct server *s, struct task *t)
 {
     if (!pubsub_is_change_acked(s, s->channel->interests_change, false)) {
-        /* A starting server is still connecting, and does not know the round-trip times yet. After
-         * a timeout, a later SUBSCRIBE would not wait for the distant servers either. */
-        if (s->route->awaits_subscriptions && s->channel->sync_started_at.ns != 0)
-            t->deadline.ns = s->now.ns + server_timeout_ns(s, ACK_WAIT_MS, 2);
-        task_schedule_wakeup(s, t->deadline);
+        schedule_ack_timeout(s, t, &((struct interests_task *)(void *)t)->waits_since);
         return false;
     }
     confirm_interests(s, t);
@@ -143,13 +155,12 @@ static bool confirm_interests_step(struct server *s, struct task *t)
 
 void pubsub_reply_after_peer_acks(struct server *s, struct client_ctx *c)
 {
-    static const struct task_kind kind = {.size = sizeof(struct task),
+    static const struct task_kind kind = {.size = sizeof(struct interests_task),
                                           .step = confirm_interests_step,
                                           .on_timeout = confirm_interests};
     struct task *t = task_new(s, c, &kind);
 
     pubsub_update_interests(s);
-    t->deadline.ns = s->now.ns + server_timeout_ns(s, ACK_WAIT_MS, 2);
     task_start(s, t);
 }
 

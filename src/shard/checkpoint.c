@@ -2,6 +2,7 @@
 /* Decides when to write the memtable to the storage engine, which is called a checkpoint.
  * Log truncation, snapshots for followers and digests all depend on checkpoints. A shard
  * runs one storage job at a time. */
+#include "base/file_error.h"
 #include "base/mutation.h"
 #include "shard/corruption.h"
 #include "shard/feed_source.h"
@@ -293,7 +294,7 @@ void checkpoint_on_job_done(struct shard *s, int error)
     }
     /* The checkpoint job failed. No data is lost, because the previous checkpoint and the
      * log still contain it all. The memtable stays frozen, and the job is retried. */
-    s->storage.disk_full = true;
+    if (file_error_is_transient(error)) s->storage.disk_full = true;
     s->checkpoint.is_wanted = true;
     s->storage.retry_at.ns = s->now.ns + JOB_RETRY_MS * NS_PER_MS;
 }

@@ -15,6 +15,7 @@
  * replies but makes no progress gets STUCK_MS, because its disk may be busy with other
  * groups. The wait is limited because a transfer pins the log and an open reader of the
  * storage engine. The next attempt uses the newest checkpoint. */
+#include "base/file_error.h"
 #include "base/rtt.h"
 #include "shard/catch_up/snapshot.h"
 #include "shard/corruption.h"
@@ -547,7 +548,8 @@ void transfer_on_install_job_done(struct shard *s, int error)
         /* Writing the snapshot failed. The replica's old state is intact, and the sender
          * will start over. Also request a checkpoint: its success clears `disk_full` once
          * space is available, even if no further snapshot arrives. */
-        s->storage.disk_full = s->checkpoint.is_wanted = true;
+        if (file_error_is_transient(error)) s->storage.disk_full = true;
+        s->checkpoint.is_wanted = true;
         s->storage.retry_at.ns = s->now.ns + NS_PER_SEC;
         send_install_reply(s, RAFT_REJECT);
         transfer_install_abort(s);

@@ -9,6 +9,7 @@ import pytest
 from cluster import SENNIT, wait_until
 from redis_servers import DEBIAN, Redis
 from releases import level_4
+from test_upgrade import level_of
 from wire import Error, table
 
 MEMORY = 200 << 20
@@ -207,6 +208,8 @@ def test_shards_share_their_limit_during_an_upgrade(make_cluster, connect):
         server.binary = SENNIT
         server.start()
         cluster.wait_writes(server, "k")
+        if server is cluster[-1]:  # Between two rises of the level, the servers reconnect.
+            wait_until(lambda: all(level_of(cluster, s) > 5 for s in cluster))
         shards = [connect(server, 0, f"c:{{{tag}}}{server.name}") for tag in "abcd"]
         for shard in shards:
             cluster.wait_writes(server, shard.key(0))

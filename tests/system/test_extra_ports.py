@@ -219,6 +219,8 @@ def test_the_ports_work_during_a_rolling_upgrade(make_cluster):
         server.binary = SENNIT
         give_ports(server)
         cluster.restart(server)
+        if server is cluster[2]:  # Between two rises of the level, the servers reconnect.
+            wait_until(lambda: all(level_of(cluster, s) > 5 for s in cluster))
         cluster.wait_ready()
         assert ask(server, "cluster", "SET", server.name, 1) == "OK"
         assert role_at(master_port(server)) == "master"

@@ -23,7 +23,7 @@ from corrupt import allow_flips
 from distance import DistantNetwork
 from partition import Network
 from retries import NotYet, WrongData, hides_assertion, require, retry_unless
-from wire import Conn, Error, table, text
+from wire import Closed, Conn, Error, table, text
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
 SENNIT = os.path.abspath(os.environ.get("SENNIT", os.path.join(ROOT, "build", "sennit")))
@@ -79,7 +79,7 @@ def wait_until(condition, within_s=20.0, what="", every_s=0.02):
             last = condition()
             if last:
                 return last
-        except (OSError, redis.RedisError, NotYet) as e:
+        except (OSError, Closed, redis.RedisError, NotYet) as e:
             if hides_assertion(e, handled):
                 raise
             last = e

@@ -91,7 +91,7 @@ static struct choice_set choose_featured(uint64_t seed)
     struct prng p = prng_for_name(featured, "turns");
     struct choice_set turns[SWARM_RULES_MAX] = {0};
 
-    check(n_turns <= SWARM_RULES_MAX);
+    check(n_turns > 0 && n_turns <= SWARM_RULES_MAX);
     for (uint32_t i = 0; i < n_turns; i++)
         (void)try_add_choice(&turns[i], featured, &p);
     for (uint32_t other = 0; other < n; other++) {

@@ -329,7 +329,9 @@ void multi_feed_readers_catch_up(struct world *w, uint64_t limit_ns)
 {
     if (w->multi_feed_readers == NULL) return;
     w->multi_feed_readers->is_catching_up = true;
-    limit_ns += CATCH_UP_ROUND_TRIPS * distance_rtt_ns(w);
+    /* With a tiny budget, each round trip of a snapshot covers only a few records. */
+    const uint64_t factor = w->plan->multi_work_max != 0 ? 4 : 1;
+    limit_ns += factor * CATCH_UP_ROUND_TRIPS * distance_rtt_ns(w);
     if (!all_readers_ended(w))
         (void)world_run_until(w, w->time.now_ns + limit_ns, all_readers_ended);
     const struct multi_feed_reader *r = find_lagging_reader(w->multi_feed_readers);

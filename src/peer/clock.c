@@ -3,6 +3,8 @@
  * to C7. */
 #include "peer/clock.h"
 
+#include "base/minmax.h"
+
 enum {
     /* How long a starting server waits for clock readings from a majority. If those
      * clocks disagree, the server waits this long again for more readings. */
@@ -176,6 +178,17 @@ static int64_t earliest_plausible_wall(const struct clock *c, struct instant now
     return p->walls[i];
 }
 
+/* Returns whether this server's time is so far ahead of `offset_ms` that a clock seems wrong,
+ * although the first readings may only have been delayed (C7 in clock.h). */
+static bool may_be_delayed(const struct clock *c, struct instant now, int64_t offset_ms,
+                           int64_t skew_max_ms)
+{
+    const int64_t ahead_ms = max_i64(c->offset_ms, c->wall_offset_ms) - offset_ms;
+
+    return now.ns < c->wait_until.ns && ahead_ms > skew_max_ms &&
+           ahead_ms <= to_ms(now) - to_ms(c->started_at);
+}
+
 /* Attempts to agree with the other servers on the time of day (cluster time) for the
  * first time since startup. The caller has clock readings from a majority (C4 in
  * clock.h). If no majority of the wall clocks match, a time is still chosen after
@@ -189,18 +202,18 @@ static void agree_on_first_time(struct clock *c, struct instant now, const struc
     }
     const int64_t median_ms = p->walls[p->n_walls / 2];
     const bool has_majority = majority_agrees(p, median_ms, members, skew_max_ms);
-    c->is_agreed = p->n_times > 0 || has_majority || p->n_walls >= members ||
-                   now.ns >= c->wait_until.ns;
-    const bool uses_median = has_majority || (c->is_agreed && p->n_walls % 2 == 1);
-    jump_to_offset(c, now,
-                   p->n_times > 0 ? median_cluster_time(p)
-                   : uses_median  ? median_ms
-                                  : earliest_plausible_wall(c, now, p));
+    const bool is_agreed = p->n_times > 0 || has_majority || p->n_walls >= members ||
+                           now.ns >= c->wait_until.ns;
+    const bool uses_median = has_majority || (is_agreed && p->n_walls % 2 == 1);
+    const int64_t offset_ms = p->n_times > 0 ? median_cluster_time(p)
+                              : uses_median  ? median_ms
+                                             : earliest_plausible_wall(c, now, p);
+
+    if (may_be_delayed(c, now, min_i64(offset_ms, median_ms), skew_max_ms)) return;
+    jump_to_offset(c, now, offset_ms);
+    c->is_agreed = is_agreed;
     c->is_from_wall_clocks = p->n_times == 0 && uses_median;
-    if (!c->is_agreed) return;
-    c->settling_until.ns = now.ns + SETTLE_MS * NS_PER_MS;
-    c->wait_until.ns = now.ns + READINGS_WAIT_MS * NS_PER_MS;
-    c->first_delay_ms = to_ms(now) - to_ms(c->started_at);
+    if (is_agreed) c->settling_until.ns = now.ns + SETTLE_MS * NS_PER_MS;
 }
 
 static void jump_forward(struct clock *c, struct instant now, int64_t offset_ms,
@@ -252,7 +265,7 @@ void clock_update_cluster_time(struct clock *c, struct instant now, struct clock
     const bool has_majority = members > 0 && p->n_walls > members / 2;
 
     if (!c->is_agreed && has_majority) agree_on_first_time(c, now, p, members, skew_max_ms);
-    if (!c->is_agreed && clock_is_waiting(c, now)) return;
+    if (clock_is_waiting(c, now)) return;
 
     if (has_majority && clock_is_settling(c, now))
         correct_for_delayed_readings(c, now, p, skew_max_ms);
@@ -277,9 +290,6 @@ void clock_update_cluster_time(struct clock *c, struct instant now, struct clock
          * in clock.h). Only keep this server's cluster time close to that of the other
          * servers. */
         slew_toward(c, median_cluster_time(p), step_ms);
-    const int64_t ahead_ms = c->wall_offset_ms - median_ms;
-    if (clock_is_waiting(c, now) && ahead_ms > skew_max_ms && ahead_ms <= c->first_delay_ms)
-        return; /* C7 in clock.h */
     if (has_majority || c->state != CLOCK_SKEWED)
         classify_local_clock(c, median_ms, skew_max_ms, follow_max_ms);
 }

@@ -32,8 +32,9 @@
  *      early. For ten seconds after that agreement the time jumps forward when faster
  *      messages show a later time.
  *  C7  Such a delay also makes the local clock appear to be ahead, by at most the time
- *      between the start and the first agreement. If the delay could explain the
- *      difference, the server waits for further readings before it judges its clock.
+ *      since the start. If the delay could explain a difference of more than
+ *      --max-clock-skew, the server waits for further readings before it agrees. Other
+ *      starting servers would otherwise adopt its early time.
  *
  * Network delay makes a remote clock appear to be behind. So the least delayed reading of
  * roughly the last minute is used. Older readings are discarded when the difference
@@ -91,8 +92,7 @@ struct clock_samples {
 };
 
 enum clock_state {
-    /* No cluster time has been agreed yet, or the local clock's apparent skew may only be the delay
-     * of the first readings (C7 at the top of this file). */
+    /* No cluster time has been agreed yet. */
     CLOCK_UNKNOWN = 0,
     CLOCK_GOOD,
     /* The local wall clock differs from the median by more than --max-clock-skew. */
@@ -113,12 +113,9 @@ struct clock {
     int64_t saved_ms;
     struct instant adjusted_at;
     /* Time at which this server stops waiting for other servers' clock readings to agree on the
-     * first cluster time, or to classify the local clock. */
+     * first cluster time. */
     struct instant wait_until;
     struct instant started_at;
-    /* The longest possible network delay of the first clock readings, which can make the local
-     * clock appear to be ahead (C7 at the top of this file). */
-    int64_t first_delay_ms;
     /* Until this time, the newly agreed cluster time may still jump forward, because the
      * first clock readings may have been delayed (C6 at the top of this file). 0 before
      * the first agreement. */
@@ -190,5 +187,5 @@ static inline bool clock_is_settling(const struct clock *c, struct instant now)
  * so must not expire keys yet. */
 static inline bool clock_is_waiting(const struct clock *c, struct instant now)
 {
-    return (!c->is_agreed || c->state == CLOCK_UNKNOWN) && now.ns < c->wait_until.ns;
+    return !c->is_agreed && now.ns < c->wait_until.ns;
 }

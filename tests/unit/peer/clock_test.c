@@ -323,6 +323,9 @@ static void delayed_first_readings_do_not_make_a_correct_clock_wrong(void **stat
         update_cluster_time(server);
         assert_int_equal(server->clock.state, CLOCK_UNKNOWN);
         assert_true(clock_is_waiting(&server->clock, now_of(server)));
+        /* Other starting servers would adopt an agreed time. */
+        assert_false(clock_read(&server->clock, now_of(server)).is_agreed);
+        assert_time_within(10);
         server->wall_error_ms = error_ms;
         advance_seconds(error_ms == 0 ? 1 : 4);
         assert_int_equal(server->clock.state, error_ms == 0 ? CLOCK_GOOD : CLOCK_SKEWED);

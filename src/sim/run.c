@@ -8,6 +8,7 @@
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/time.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -450,9 +451,22 @@ void run_batch_execute(const struct run_batch *batch)
 
 /* ---- minimizing the fault schedule of a failed run ---- */
 
+/* Returns whether two failure messages begin with the same words. Numbers are ignored. */
+static bool is_same_failure(const char *a, const char *b)
+{
+    enum { COMPARED_BYTES = 32 };
+
+    for (uint32_t i = 0; i < COMPARED_BYTES; i++, a++, b++) {
+        a += strspn(a, "0123456789");
+        b += strspn(b, "0123456789");
+        if (*a != *b || *a == 0) return *a == *b;
+    }
+    return true;
+}
+
 /* Tries to omit ranges of faults from the schedule, starting with all faults and halving
  * the range length down to single faults. A range stays omitted if the run still fails
- * without it. */
+ * in the same way without it. */
 void run_shrink_schedule(struct run_options *options, struct run_report *report, uint32_t tries)
 {
     struct fault_schedule schedule;
@@ -471,7 +485,7 @@ void run_shrink_schedule(struct run_options *options, struct run_report *report,
             if (!changed) continue;
             tries--;
             run_in_child(&smaller, &r);
-            if (r.result != REPORT_FAILED) continue;
+            if (r.result != REPORT_FAILED || !is_same_failure(r.text, report->text)) continue;
             *options = smaller;
             *report = r;
             shrunk = true;

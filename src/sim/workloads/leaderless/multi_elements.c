@@ -235,6 +235,8 @@ static void send_next_request(struct workload_client *client)
         if (client->index == 0)
             workload_send(client, "KEYSPACE CREATE el MODE multi SHARDS 1 CONFLICT %s",
                           conflict_rule(client->run->world));
+    } else if (all->n_rounds == 0) {
+        start_round(client, all); /* Even if the keyspace was created only after the faults. */
     } else if (all->n_final_pops == FINAL_POPS) {
         send_final_read(client, all, c);
     } else if (client->index == CONSUMER) {

@@ -9,6 +9,7 @@ from cluster import SENNIT
 from exemptions import exempt
 from feed_reader import Model
 from observer import Observer
+from retries import retry_unless
 from state import Mismatch, checked, fields
 from testbed import LEADER_MODES
 from wire import text
@@ -48,7 +49,7 @@ class FeedCopy:
         with self.testbed.conn() as c:
             streams = checked(c("KEYSPACE", "FEED", self.name))
             mode = fields(checked(c("KEYSPACE", "INFO", self.name)))["mode"]
-            assert c("KEYSPACE", "FEED", self.name) == streams, f"{self.name} has new shards"
+            retry_unless(c("KEYSPACE", "FEED", self.name) == streams, f"{self.name} has new shards")
         self.mode, self.shards = mode, set(map(shard_of, streams))
 
     def apply(self, entry):
@@ -87,7 +88,8 @@ class FeedCopy:
         self.list_shards()
         self.read()
         missing = self.shards - (self.modes.keys() - self.incomplete)
-        assert self.has_ended or not missing, f"the feed of {self.name} lacks the shards {missing}"
+        retry_unless(self.has_ended or not missing,
+                     f"the feed of {self.name} lacks the shards {missing}")
 
     @property
     def has_ended(self):
@@ -127,8 +129,8 @@ class Feed(Observer):
 
     def check_dropped(self, name):
         copy = self.copies[name]
-        assert copy.process.poll() == 1, f"the feed of the dropped keyspace {name} continues"
-        assert "NOKEYSPACE" in copy.log_text(), copy.log_text()
+        retry_unless(copy.process.poll() == 1, f"the feed of the dropped keyspace {name} continues")
+        retry_unless("NOKEYSPACE" in copy.log_text(), copy.log_text())
 
     def check(self):
         self.catch_up()

@@ -7,6 +7,7 @@ import state
 from cluster import Cluster
 from exemptions import exempt
 from observer import Background, Observer, address_of
+from retries import retry_unless
 from state import Mismatch, checked, fields
 from testbed import LEADER_MODES
 
@@ -42,10 +43,11 @@ class Mirror(Observer):
         with self.testbed.conn() as source:
             keyspaces = state.read_keyspaces(source)
         for name, options in keyspaces.items():
-            assert f"{name}: " in self.process.text, self.process.text
+            retry_unless(f"{name}: " in self.process.text, self.process.text)
             if options["mode"] in LEADER_MODES:
                 shards = checked(self.target[0].ask("MIRROR", "STATUS", name))
-                assert {fields(row)["state"] for row in shards} == {"following"}, self.process.text
+                retry_unless({fields(row)["state"] for row in shards} == {"following"},
+                             self.process.text)
 
     def read_target(self):
         with self.target[0].conn() as c:

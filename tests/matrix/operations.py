@@ -17,6 +17,7 @@ import store_damage
 from corrupt import flip_stored_byte
 from data_models import WrongData
 from mode_changes import CounterLoad, cycle_from
+from retries import retry_unless
 from state import fields
 from testbed import MODE_OPTIONS, MODES, SECRET, add_server, eventually, sample_writes
 
@@ -72,7 +73,8 @@ def read_prefix(testbed, prefix):
 def wait_keys(testbed, prefix, expected):
     """Waits, because a write in MODE multi reaches the other servers later."""
     def check():
-        assert set(read_prefix(testbed, prefix)) == {key.encode() for key in expected}
+        retry_unless(set(read_prefix(testbed, prefix)) == {key.encode() for key in expected},
+                     f"the keys of {prefix} differ")
     eventually(check)
 
 
@@ -186,7 +188,7 @@ def change_mode_despite_faults(testbed, name, mode, faults_before):
 
 
 def require_mode(testbed, name, mode):
-    assert testbed.keyspace_info(name)["mode"] == mode
+    retry_unless(testbed.keyspace_info(name)["mode"] == mode, f"{name} is not in MODE {mode}")
 
 
 @operation()
@@ -209,7 +211,7 @@ def cycle_modes(testbed, keyspace):
     def check():
         for server in testbed.members:
             with testbed.conn(server) as c:
-                assert not (wrong := load.find_wrong_counters(c)), (server.name, wrong)
+                retry_unless(not (wrong := load.find_wrong_counters(c)), (server.name, wrong))
     try:
         eventually(check)
     except AssertionError as error:
@@ -233,7 +235,8 @@ def swapdb(testbed, keyspace):
     def check():
         for server in testbed.running_members():
             with testbed.conn(server) as c:
-                assert c.pipeline([("SELECT", 1), ("GET", "public-origin")]) == ["OK", b"2"]
+                retry_unless(c.pipeline([("SELECT", 1), ("GET", "public-origin")]) == ["OK", b"2"],
+                             f"{server.name} has not swapped the databases")
     eventually(check)
     testbed.execute_all([("SELECT", 1), ("SET", "public-after", 1)])
 
@@ -274,12 +277,13 @@ def evict(testbed, keyspace):
 
     def check():
         info = testbed.keyspace_info(name)
-        assert 0 < info["data_size"] <= info["data_limit"] and info["evicted_keys"] > 0, info
+        retry_unless(0 < info["data_size"] <= info["data_limit"] and info["evicted_keys"] > 0, info)
         found = {key: re.findall(r"<\d+x+>", str(value))
                  for key, value in read_prefix(testbed, f"{name}:public-growing").items()}
         state.assert_same({"keys": {key: elements[-len(kept):] for key, kept in found.items()}},
                           {"keys": {key: sorted(kept) for key, kept in found.items()}})
-        assert 0 < sum(map(len, found.values())) < len(types) * len(elements)
+        retry_unless(0 < sum(map(len, found.values())) < len(types) * len(elements),
+                     "no key was evicted, or all were")
     eventually(check)
 
 
@@ -322,7 +326,8 @@ def request_id(testbed, keyspace):
     count = testbed.execute_all(request)[1]
     for server in testbed.running_members():
         def check():  # A replica in MODE multi knows the id once it has the write.
-            assert testbed.ask("GET", key, server=server) == b"%d" % count
+            retry_unless(testbed.ask("GET", key, server=server) == b"%d" % count,
+                         f"{server.name} does not have the count {count}")
         eventually(check)
         assert testbed.execute_all(request, server)[1] == count
         check()
@@ -391,7 +396,7 @@ def transfer_leadership(testbed, keyspace):
     def check():
         after = {(row["shard"], row["name"]) for row in replicas(testbed, keyspace.name)
                  if row["role"] == "leader"}
-        assert len(after) == len(shards) and after != before
+        retry_unless(len(after) == len(shards) and after != before, f"the leaders are {after}")
     eventually(check)
 
 
@@ -439,7 +444,8 @@ def drain(testbed, keyspace):
     testbed.administer("cluster", "drain", server.name)
     try:
         def check():
-            assert server.name not in {row["name"] for row in replicas(testbed, keyspace.name)}
+            holders = {row["name"] for row in replicas(testbed, keyspace.name)}
+            retry_unless(server.name not in holders, f"{server.name} still has a replica")
         eventually(check)
     finally:
         testbed.administer("cluster", "activate", server.name)
@@ -475,7 +481,7 @@ def repair(testbed, keyspace):
 
     def check():
         log = victim.log_text()[log_sizes[victim]:]
-        assert f"of keyspace {keyspace.name}: the replica was repaired" in log, log[-2000:]
+        retry_unless(f"of keyspace {keyspace.name}: the replica was repaired" in log, log[-2000:])
     eventually(check)
     for server in testbed.running_members():
         assert testbed.ask("GET", key, server=server) == value

@@ -8,6 +8,7 @@ import threading
 import state
 from exemptions import exempt
 from observer import Observer
+from retries import retry_unless
 from state import checked
 from wire import Closed
 
@@ -76,10 +77,12 @@ class Events(Observer):
         for key in self.before.keys() | after.keys():
             events = self.events.get(key, [])
             if self.before.get(key) == after.get(key):
-                assert not events or b"sample-" not in key, f"unchanged {key} has events: {events}"
+                retry_unless(not events or b"sample-" not in key,
+                             f"unchanged {key} has events: {events}")
             elif not exempt("bulk_change_has_no_events", key.startswith(unannounced)):
-                assert events, f"{key} has changed without an event"
-                assert key in after or REMOVALS & set(events), f"{key} is gone after {events}"
+                retry_unless(events, f"{key} has changed without an event")
+                retry_unless(key in after or REMOVALS & set(events),
+                             f"{key} is gone after {events}")
 
     def check_new_writes(self):
         keys = [f"{name}:event-{i}" for name in self.testbed.keyspaces
@@ -90,7 +93,8 @@ class Events(Observer):
             self.testbed.execute("SET", key, value, server=server)
 
         def has_events():
-            assert {key: self.events.get(key.encode()) for key in keys} == expected
+            retry_unless({key: self.events.get(key.encode()) for key in keys} == expected,
+                         f"expected {expected}, but the events are {self.events}")
         self.eventually(has_events)
         self.testbed.wait_visible()
         has_events()
@@ -156,7 +160,8 @@ class Tracking(Observer):
         for cache in self.caches:
             stale = [key for key, value in cache.valid_values().items()
                      if current.get(key) != value]
-            assert not stale, f"the cache at {cache.server.name} has outdated keys: {stale[:5]}"
+            retry_unless(not stale,
+                         f"the cache at {cache.server.name} has outdated keys: {stale[:5]}")
 
     def detach(self):
         for cache in self.caches:

@@ -12,6 +12,7 @@ from cluster import run
 from exemptions import exempt
 from observer import Background, Observer, address_of
 from redis_servers import DEBIAN, Redis, compile_json_module
+from retries import retry_unless
 from state import Mismatch
 from testbed import PATIENCE_S
 
@@ -107,7 +108,7 @@ class PointInTime(Observer):
         if self.process.has_ended:
             raise RuntimeError(f"the continuous backup has ended: {self.process.text}")
         done = run("backup", "--list", "--json", self.path)
-        assert done.returncode == 0, done.stderr
+        retry_unless(done.returncode == 0, done.stderr)
         return json.loads(done.stdout)
 
     def spans(self):
@@ -131,9 +132,9 @@ class PointInTime(Observer):
 
             def last_span():
                 spans = self.spans()
-                assert spans and spans[-1][1] >= time_ms + CLOCK_MARGIN_MS, self.process.text
+                retry_unless(spans and spans[-1][1] >= time_ms + CLOCK_MARGIN_MS, self.process.text)
                 return spans[-1]
-            assert self.eventually(last_span)[0] <= time_ms, "the time is in a gap"
+            retry_unless(self.eventually(last_span)[0] <= time_ms, "the time is in a gap")
             return time_ms
         return self.eventually(attempt)
 

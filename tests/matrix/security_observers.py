@@ -8,6 +8,7 @@ import state
 from exemptions import exempt
 from feed_reader import Reader
 from observer import Observer
+from retries import retry_unless
 from state import checked
 from testbed import SECRET, Executed
 from wire import Error
@@ -125,7 +126,8 @@ class Audit(Observer):
 
         def has_lines():
             self.read()
-            assert not expected - self.logged, f"not in the audit log: {expected - self.logged}"
+            retry_unless(not expected - self.logged,
+                         f"not in the audit log: {expected - self.logged}")
         self.eventually(has_lines)
         self.logged.clear()
         self.testbed.wait_visible()

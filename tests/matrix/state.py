@@ -13,7 +13,7 @@ import json
 
 from exemptions import exempt
 from feed_reader import JSON, parse_id
-from retries import WrongData
+from retries import WrongData, retry_unless
 from wire import Error, table, text
 
 # The options that a mirror and a restore keep, whatever servers the target has.
@@ -31,7 +31,7 @@ class Mismatch(WrongData):
 
 
 def checked(reply):
-    assert not isinstance(reply, Error), reply
+    retry_unless(not isinstance(reply, Error), reply)
     return reply
 
 

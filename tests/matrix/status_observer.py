@@ -8,6 +8,7 @@ import re
 import state
 from exemptions import exempt
 from observer import Observer
+from retries import retry_unless
 from state import fields
 
 
@@ -24,11 +25,11 @@ class Status(Observer):
     def compare(self, server, actual):
         report = json.loads(self.testbed.cli_output("status", "--json", server=server))
         state.assert_same(self.expected(actual), self.reported(report))
-        assert all(map(self.is_expected_gap, report["attention"])), report["attention"]
-        assert not [row for row in report["shards"] if row["problem"]], report["shards"]
+        retry_unless(all(map(self.is_expected_gap, report["attention"])), report["attention"])
+        retry_unless(not [row for row in report["shards"] if row["problem"]], report["shards"])
         words = self.testbed.cli_output("status", server=server).split()
         names = [*actual["keyspaces"], *(s.name for s in self.testbed.members)]
-        assert set(names) <= set(words), " ".join(words)
+        retry_unless(set(names) <= set(words), " ".join(words))
 
     def is_expected_gap(self, text):
         """Status shows a backup's last warning for an hour. The warning names no keyspace."""

@@ -7,6 +7,7 @@ import time
 
 import store_files
 from cluster import slowdown
+from retries import retry_unless
 from state import checked
 from testbed import PATIENCE_S, eventually
 
@@ -42,8 +43,8 @@ def wait_repaired(testbed, server):
     def check():
         with testbed.conn(server) as c:
             for field in "replicas_unhealthy", "corrupt_records":
-                assert info_number(c, field) == 0, f"{server.name} has {field}"
-        assert not glob.glob(os.path.join(server.data, "store", "corrupt*")), server.name
+                retry_unless(info_number(c, field) == 0, f"{server.name} has {field}")
+        retry_unless(not glob.glob(os.path.join(server.data, "store", "corrupt*")), server.name)
     eventually(check)
     testbed.wait_healthy()
     assert "replace this server" not in server.log_text(), f"{server.name} needs an operator"

@@ -9,7 +9,7 @@ import time
 
 import state
 from cluster import run, slowdown, wait_until
-from retries import WrongData
+from retries import NotYet, retry_unless
 from state import checked, fields
 from wire import Closed, Conn, Error
 
@@ -39,14 +39,13 @@ class LogicalCopy:
 
 def eventually(check, within_s=PATIENCE_S):
     """Calls check() until it raises no error, and returns its result or raises its last error.
-    A copy that lags causes a Mismatch. Any other WrongData ends the wait."""
+    As in wait_until(), a failed assertion ends the wait. A copy that lags causes a Mismatch."""
     deadline = time.monotonic() + within_s * slowdown()
     while True:
         try:
             return check()
-        except (AssertionError, OSError, Closed) as error:
-            is_wrong = isinstance(error, WrongData) and not isinstance(error, state.Mismatch)
-            if is_wrong or time.monotonic() > deadline:
+        except (NotYet, state.Mismatch, OSError, Closed):
+            if time.monotonic() > deadline:
                 raise
         time.sleep(0.1)
 
@@ -166,7 +165,7 @@ class Testbed:
     def cli_output(self, *args, server=None):
         """Runs a subcommand that must succeed, and returns its standard output."""
         done = self.cli(*args, server=server)
-        assert done.returncode == 0, f"sennit {args}: {done.stdout[-2000:]} {done.stderr}"
+        retry_unless(done.returncode == 0, f"sennit {args}: {done.stdout[-2000:]} {done.stderr}")
         return done.stdout
 
     def administer(self, *args):
@@ -237,8 +236,8 @@ class Testbed:
             self.cli_output("cluster", "wait", "--timeout", "10s")
             with self.conn() as c:
                 for info in state.read_keyspace_infos(c).values():
-                    assert info["state"] == "active" and not info["unsettled"], info
-                    assert not info.get("reshard_phase"), info
+                    retry_unless(info["state"] == "active" and not info["unsettled"], info)
+                    retry_unless(not info.get("reshard_phase"), info)
         eventually(check)
 
     def wait_settled(self):
@@ -257,6 +256,7 @@ class Testbed:
         def check():
             rows = [fields(row) for row in self.ask("KEYSPACE", "DIGEST", name)]
             digests = {(row["shard"], row["digest"]) for row in rows}
-            assert all(row["digest"] for row in rows), rows
-            assert len(digests) == len(dict(digests)), f"the replicas of {name} differ: {rows}"
+            retry_unless(all(row["digest"] for row in rows), rows)
+            retry_unless(len(digests) == len(dict(digests)),
+                         f"the replicas of {name} differ: {rows}")
         eventually(check)

@@ -14,7 +14,7 @@ import state
 from continuous_backup import spans
 from exemptions import exempt
 from observer import address_of
-from retries import require
+from retries import require, retry_unless
 from sequences import LOCK_TTL_MS, add_sequence_writers
 from testbed import MODES, PATIENCE_S, eventually
 
@@ -62,7 +62,8 @@ def wait_mirrored(run):
     run.testbed.execute("SET", "raft:disaster", "soon")
 
     def check():
-        assert run.mirror.target[0].ask("GET", "raft:disaster") == b"soon", run.mirror.process.text
+        retry_unless(run.mirror.target[0].ask("GET", "raft:disaster") == b"soon",
+                     run.mirror.process.text)
     eventually(check)
 
 

@@ -14,6 +14,7 @@ import store_damage
 import walfile
 from corrupt import flip_stored_byte
 from exemptions import exempt
+from retries import retry_unless
 from testbed import PATIENCE_S, eventually
 from wire import Closed
 
@@ -111,14 +112,14 @@ def wait_multi_replicated(testbed):
             expected = state.dump(first, [0], "multi:*")
         for server in testbed.members[1:]:
             with testbed.conn(server) as c:
-                assert state.dump(c, [0], "multi:*") == expected, server.name
+                retry_unless(state.dump(c, [0], "multi:*") == expected, server.name)
     eventually(check)
 
 
 def wait_values(testbed, values):
     def check():
         for server, (key, value) in itertools.product(testbed.members, values.items()):
-            assert testbed.ask("GET", key, server=server) == value, (server.name, key)
+            retry_unless(testbed.ask("GET", key, server=server) == value, (server.name, key))
     eventually(check)
 
 

@@ -11,6 +11,8 @@ import os
 import subprocess
 import time
 
+from retries import NotYet
+
 HEADER_BYTES = 9
 READ_ATTEMPTS = 5
 
@@ -73,7 +75,7 @@ def find_records(server, needle):
         if found and error is None:
             return found
         time.sleep(0.05)
-    raise AssertionError(f"{needle!r} is not in the store of {server.name}; error: {error}")
+    raise NotYet(f"{needle!r} is not in the store of {server.name}; error: {error}")
 
 
 def flip_record_byte(server, stored, at, mask=0x01):

@@ -22,6 +22,7 @@
 #include "controller/reshard/space.h"
 #include "controller/warnings.h"
 #include "meta/mirror_claim.h"
+#include "meta/record.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
 #include "meta/survival.h"
@@ -53,8 +54,9 @@ struct keyspace_change_task {
     struct data_check *data; /* The check of the keys, which comes first, or NULL. */
     struct promotion_check promotion;
     struct warning_check warnings;
-    bool is_accepted; /* The meta leader has accepted the command. */
-    bool has_regions; /* The command has the REGIONS option. */
+    bool is_accepted;      /* The meta leader has accepted the command. */
+    struct meta_text name; /* The name of the keyspace that CREATE asks for. */
+    bool has_regions;      /* The command has the REGIONS option. */
     /* Waits for the other servers to apply the completed change. */
     struct propagation propagation;
     struct instant propagation_deadline;
@@ -199,6 +201,37 @@ static bool submit_after_space_check(struct server *s, struct keyspace_change_ta
     return false;
 }
 
+/* The meta leader also replies "already exists" while an earlier CREATE is running, which may yet be
+ * refused. The client would then write its keys to `default`. So the reply waits for the result. */
+static bool reply_to_duplicate_create(struct server *s, struct keyspace_change_task *change,
+                                      struct reply *reply)
+{
+    struct task *t = &change->task;
+    const struct meta_keyspace *k = meta_keyspace_by_name(&s->meta, bytes_of_str(change->name.at));
+
+    if (t->deadline.ns == 0) {
+        t->deadline.ns = s->now.ns + WAIT_TIMEOUTS * server_request_timeout_ns(s);
+        change->propagation_deadline.ns = s->now.ns + server_timeout_ns(s, PROPAGATION_MS, 4);
+    }
+    /* This server may not have applied the earlier CREATE yet. */
+    if (k == NULL ? s->now.ns < change->propagation_deadline.ns : k->state == KEYSPACE_CREATING)
+        return false;
+    if (k != NULL) return task_reply_with_last_result(t);
+    reply_errorf(reply,
+                 "TRYAGAIN another command was creating keyspace '%s', but this server "
+                 "does not have that keyspace; send the command again",
+                 change->name.at);
+    return true;
+}
+
+static bool is_duplicate_create(const struct keyspace_change_task *change)
+{
+    const struct bytes got = change->task.last_result.bytes, end = BYTES_OF("' already exists\r\n");
+
+    return change->kind == CREATE && change->task.last_result.outcome == ERROR_NONE &&
+           got.len > end.len && memcmp(got.at + got.len - end.len, end.at, end.len) == 0;
+}
+
 static bool keyspace_change_step(struct server *s, struct task *t)
 {
     struct keyspace_change_task *change = (struct keyspace_change_task *)(void *)t;
@@ -209,6 +242,7 @@ static bool keyspace_change_step(struct server *s, struct task *t)
     if (change->space != NULL) return submit_after_space_check(s, change, &reply);
     if (change->promotion.command != NULL) return promotion_check_step(s, &change->promotion, t);
     if (change->keyspace == 0) {
+        if (is_duplicate_create(change)) return reply_to_duplicate_create(s, change, &reply);
         change->is_accepted = t->last_result.outcome == ERROR_NONE &&
                               t->last_result.bytes.len > 0 && t->last_result.bytes.at[0] != '-';
         if (!reply_read_int(t->last_result.bytes, &id) || id <= 0)
@@ -313,6 +347,8 @@ void keyspace_run_change_command(struct server *s, struct client_ctx *c,
                    : command->id == COMMAND_KEYSPACE_DROP   ? DROP
                    : command->id == COMMAND_KEYSPACE_CANCEL ? CANCEL
                                                             : ALTER;
+    if (change->kind == CREATE && meta_name_is_valid(args[2]))
+        meta_text_set(&change->name, args[2]);
     for (uint32_t i = 3; i < n_args; i += 2)
         change->has_regions |= bytes_equal_nocase(args[i], "regions");
     if (command->id == COMMAND_KEYSPACE_CREATE || command->id == COMMAND_KEYSPACE_ALTER)

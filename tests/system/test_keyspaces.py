@@ -379,3 +379,18 @@ def test_an_alter_that_takes_long_is_told_and_goes_on(make_cluster):
 
 def test_raft_follows_a_majority_on_disk(three):
     wait_until(lambda: rules(three, three[1], "default") == ("majority", "fsync", 2, 1), 20)
+
+
+def test_a_keyspace_that_already_exists_can_be_used(three):
+    """Two instances of an application create their keyspace at the same time."""
+    with three[0].conn() as first, three[1].conn() as second:
+        for name in (f"twice{i}" for i in range(5)):
+            for c in first, second:
+                c.send("KEYSPACE", "CREATE", name, "MODE", "raft")
+            replies = [second.read()]
+            assert second("KEYSPACE", "INFO", name).count(b"active") == 1
+            assert second("SET", f"{name}:key", 1) == "OK"
+            replies.append(first.read())
+            assert sorted(map(str, replies)) == [f"ERR keyspace '{name}' already exists", "OK"]
+            assert first("GET", f"{name}:key") == b"1"
+            assert first("KEYSPACE", "DROP", name) == "OK"

@@ -479,6 +479,8 @@ void run_shrink_schedule(struct run_options *options, struct run_report *report,
             struct run_report r;
             bool changed = false;
             for (uint32_t i = from; i < from + width && i < schedule.n; i++) {
+                /* Without an upgrade, a workload may wait forever for its feature level. */
+                if (schedule.faults[i].kind == FAULT_UPGRADE) continue;
                 changed = changed || !smaller.is_fault_omitted[i];
                 smaller.is_fault_omitted[i] = true;
             }

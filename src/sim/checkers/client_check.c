@@ -47,8 +47,11 @@ static void check_backup_value(struct world *w, struct test_object *o,
         struct linear_op op = o->ops[i];
         const bool is_complete = o->states[i] == OP_OK && op.completed_ns < backup_read->invoked_ns;
         const bool reads = op.kind == LINEAR_READ || op.kind == LINEAR_EXISTS;
-        if (o->states[i] >= OP_FAILED || op.invoked_ns > backup_read->completed_ns ||
-            (reads && !is_complete))
+        const bool is_refused = o->states[i] == OP_FAILED &&
+                                !EXEMPT(paxos_backup_has_refused_write,
+                                        op.completed_ns > backup_read->invoked_ns);
+        if (is_refused || o->states[i] == OP_BACKUP_READ ||
+            op.invoked_ns > backup_read->completed_ns || (reads && !is_complete))
             continue;
         op.is_unknown = !is_complete;
         ops[n++] = op;

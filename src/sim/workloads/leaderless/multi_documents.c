@@ -15,6 +15,7 @@
  * can be incomplete. */
 #include "base/hash.h"
 #include "base/text.h"
+#include "context/context.h"
 #include "data/json/text/value.h"
 #include "data/json/walk.h"
 #include "server/server.h"
@@ -150,7 +151,9 @@ static void read_conflicts(struct workload_run *run, const struct machine *m)
     uint32_t index;
 
     for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;) {
-        if (!shard_has_capability(s, CAPABILITY_MERGES_WRITES)) continue;
+        if (!meta_group_owns_key(&m->process->server->meta, shard_group(s), BYTES_OF("d:doc")) ||
+            !shard_has_capability(s, CAPABILITY_MERGES_WRITES))
+            continue;
         const uint64_t n = shard_conflict_count(s), n_read = d->n_conflicts_read[m->index];
 
         for (uint32_t i = 0; i < (n >= n_read ? n - n_read : n); i++) {

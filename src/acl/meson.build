@@ -5,4 +5,5 @@ core_sources += files(
     'patterns.c',
     'selector.c',
     'user.c',
+    'viewer.c',
 )

@@ -11,6 +11,7 @@
 #include "base/text.h"
 #include "controller/bootstrap.h"
 #include "peer/clock_sync.h"
+#include "route/authorize.h"
 #include "route/outage.h"
 
 struct server_id admin_known_leader(const struct server *s, struct group_id group)

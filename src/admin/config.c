@@ -269,7 +269,7 @@ static bool validate_all_settings(const struct server *s, const struct bytes *ar
     for (uint32_t i = 2; i < n_args; i += 2) {
         const struct setting *setting = setting_find(args[i]);
         if (setting == NULL) {
-            const struct bytes name = redact_argument(args, n_args, i);
+            const struct bytes name = redact_argument(args, n_args, i, VIEWER_SENDER);
             reply_errorf(r, "ERR Unknown option or number of arguments for CONFIG SET - '%.*s'",
                          (int)(name.len < 128 ? name.len : 128), (const char *)name.at);
             return false;

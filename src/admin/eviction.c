@@ -56,7 +56,7 @@ struct keyspace_usage keyspace_usage_from_reports(const struct server *s, const 
     return u;
 }
 
-static void reply_keyspace_info(struct server *s, const struct gather *g, bool shows_keys,
+static void reply_keyspace_info(struct server *s, const struct gather *g, struct viewer viewer,
                                 struct reply *r)
 {
     enum { USAGE_PAIRS = 3 };
@@ -72,7 +72,7 @@ static void reply_keyspace_info(struct server *s, const struct gather *g, bool s
     const bool has_mirror = mirror.worst.state != MIRROR_NONE;
     keyspace_info_reply(s, meta_text_bytes(&k->name),
                         (has_usage ? USAGE_PAIRS : 0u) + (has_mirror ? MIRROR_INFO_PAIRS : 0u),
-                        shows_keys, r);
+                        viewer, r);
     if (has_mirror) mirror_summary_reply(&mirror, r);
     if (!has_usage) return;
     reply_map_field_int(r, "data_size", u.is_known ? (int64_t)u.data_bytes : -1);
@@ -83,12 +83,12 @@ static void reply_keyspace_info(struct server *s, const struct gather *g, bool s
 
 static void reply_info_with_keys(struct server *s, const struct gather *g, struct reply *r)
 {
-    reply_keyspace_info(s, g, true, r);
+    reply_keyspace_info(s, g, (struct viewer){SEES_NAMES}, r);
 }
 
 static void reply_info_without_keys(struct server *s, const struct gather *g, struct reply *r)
 {
-    reply_keyspace_info(s, g, false, r);
+    reply_keyspace_info(s, g, (struct viewer){SEES_NOTHING}, r);
 }
 
 bool keyspace_info_start_with_usage(struct server *s, struct client_ctx *c, struct bytes name)

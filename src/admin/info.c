@@ -19,6 +19,7 @@
 #include "peer/links.h"
 #include "peer/secrets.h"
 #include "pubsub/pubsub.h"
+#include "route/authorize.h"
 #include "route/stats/cross_slot.h"
 #include "route/stats/report.h"
 #include "shard/evict/access.h"
@@ -45,6 +46,7 @@ enum info_format { FORMAT_INFO, FORMAT_JSON, FORMAT_METRICS };
 struct info_values {
     struct server *s;
     enum info_format format;
+    struct viewer viewer;
     /* The counters since the server started or, with FORMAT_INFO, since CONFIG RESETSTAT. */
     struct server_stats stats;
     struct shard_counts counts;
@@ -284,6 +286,19 @@ static bool has_save_failed(const struct server *s)
             s->config.config_get(s->config.host_ctx, "rdb_last_bgsave_error", error, sizeof error));
 }
 
+/* Appends why the last save has failed. The reason can name a key. */
+static bool put_save_error(const struct info_values *i, struct buf *out)
+{
+    struct buf error = buf_new(i->s->mem);
+    const bool has_failed = info_append_host_value(i->s, &error, "rdb_last_bgsave_error");
+    const struct bytes shown = private_names_for((struct private_names){buf_bytes(&error)},
+                                                 i->viewer);
+
+    buf_put(out, shown.at, shown.len);
+    buf_free(&error);
+    return has_failed;
+}
+
 static bool put_fingerprint(const struct server *s, struct bytes secret, struct buf *out)
 {
     char digits[FINGERPRINT_TEXT_MAX];
@@ -471,6 +486,9 @@ static void init_info_values(struct info_values *i, struct server *s, enum info_
     *i = (struct info_values){
         .s = s,
         .format = format,
+        .viewer = format == FORMAT_INFO   ? client_viewer(s->admin->current_client, COMMAND_INFO)
+                  : format == FORMAT_JSON ? VIEWER_OPERATOR
+                                          : VIEWER_PUBLIC,
         .stats = s->stats,
         .counts = keyspace_stats_shard_total(s),
         .role = presentation_role_for_client(s, format == FORMAT_INFO ? s->admin->current_client

@@ -21,7 +21,7 @@ enum {
 static void reply_error_quoting_arg(struct reply *r, const char *before, const struct bytes *args,
                                     uint32_t n_args, uint32_t at, const char *after)
 {
-    const struct bytes arg = redact_argument(args, n_args, at);
+    const struct bytes arg = redact_argument(args, n_args, at, VIEWER_SENDER);
 
     reply_errorf(r, "ERR %s '%.*s'%s", before,
                  (int)(arg.len < QUOTED_BYTES_MAX ? arg.len : QUOTED_BYTES_MAX),

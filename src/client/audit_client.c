@@ -83,7 +83,8 @@ static void append_arg_list(struct buf *fields, const struct command *command,
             n_omitted++;
         else
             audit_put_name(fields, NULL,
-                           is_admin ? redact_audit_argument(args, n_args, at) : args[at]);
+                           is_admin ? redact_argument(args, n_args, at, VIEWER_OPERATOR)
+                                    : args[at]);
     }
     json_close(fields, ']');
     if (n_omitted > 0) json_add_uint(fields, "omitted", n_omitted);

@@ -115,7 +115,7 @@ void permission_set_request_id(struct server *s, struct client_ctx *c, struct by
  * the channel of a keyspace event. A truncated name cannot be checked. */
 static bool is_acl_log_entry_visible(const struct client_ctx *c, const struct acl_log_entry *e)
 {
-    const struct bytes object = buf_bytes(&e->object);
+    const struct bytes object = private_names_for(e->object, VIEWER_CLUSTER);
 
     if (e->reason != ACL_LOG_KEY && e->reason != ACL_LOG_CHANNEL) return true;
     if (client_may_see_all_keys(c, COMMAND_ACL_LOG) ||
@@ -127,7 +127,7 @@ static bool is_acl_log_entry_visible(const struct client_ctx *c, const struct ac
 }
 
 static void reply_acl_log_entry(const struct server *s, const struct acl_log_entry *e,
-                                struct reply *r)
+                                struct viewer viewer, struct reply *r)
 {
     static const char *const reasons[] = {[ACL_LOG_COMMAND] = "command",
                                           [ACL_LOG_KEY] = "key",
@@ -141,7 +141,7 @@ static void reply_acl_log_entry(const struct server *s, const struct acl_log_ent
     reply_map_field_str(r, "reason", reasons[e->reason]);
     reply_map_field_str(r, "context", contexts[e->context]);
     reply_bulk_str(r, "object");
-    reply_bulk(r, buf_bytes(&e->object));
+    reply_bulk(r, private_names_for(e->object, viewer));
     reply_bulk_str(r, "username");
     reply_bulk(r, buf_bytes(&e->username));
     reply_bulk_str(r, "age-seconds");
@@ -163,7 +163,8 @@ static void reply_acl_log_entries(struct server *s, const struct client_ctx *c, 
     for (const struct acl_log_entry *e = s->acl_log.newest; e != NULL && n < count_max;
          e = e->older) {
         if (!is_acl_log_entry_visible(c, e)) continue;
-        reply_acl_log_entry(s, e, &(struct reply){&entries, r->version});
+        reply_acl_log_entry(s, e, (struct viewer){SEES_NAMES},
+                            &(struct reply){&entries, r->version});
         n++;
     }
     reply_array(r, (uint64_t)n);

@@ -47,14 +47,17 @@ static bool save_step(struct server *s, struct task *t)
 {
     struct save_task *save = (struct save_task *)(void *)t;
     struct reply r = {&t->reply->bytes, t->resp};
+    const struct client_ctx *c = t->reply->client_ctx;
     const char *result = s->config.rdb->save(s->config.host_ctx, &save->request);
 
     if (result == NULL)
         task_schedule_wakeup(s, after_ms(s, WAIT_POLL_MS));
     else if (is_ok(result))
         reply_ok(&r);
+    else if (c != NULL && client_viewer(c, COMMAND_SAVE).level >= SEES_NAMES)
+        reply_error(&r, result); /* The reason can name a key. */
     else
-        reply_error(&r, result);
+        reply_error(&r, "ERR cannot make the RDB file; the server log has the reason");
     return result != NULL;
 }
 

@@ -74,8 +74,7 @@ static void keyspace_list_or_info_command(struct server *s, struct client *c,
     struct reply r = immediate_reply_begin(&c->client_ctx);
 
     if (bytes_equal_nocase(args[1], "info"))
-        keyspace_info_reply(s, args[2], 0, client_may_see_all_keys(&c->client_ctx, COMMAND_NONE),
-                            &r);
+        keyspace_info_reply(s, args[2], 0, client_viewer(&c->client_ctx, COMMAND_NONE), &r);
     else
         meta_eval_keyspace_command(&s->meta, NULL, args, n_args, &change, &r);
     immediate_reply_end(s, &c->client_ctx);

@@ -68,7 +68,7 @@ static void reply_unknown_subcommand(struct server *s, struct client *c,
         snprintf(text, sizeof text, "ERR wrong number of arguments for '%s' command",
                  container->name);
     } else {
-        const struct bytes name = redact_argument(args, n_args, 1);
+        const struct bytes name = redact_argument(args, n_args, 1, VIEWER_SENDER);
         const int n = (int)(name.len < UNKNOWN_TEXT_MAX ? name.len : UNKNOWN_TEXT_MAX);
         snprintf(text, sizeof text, "ERR unknown subcommand '%.*s'. Try %s HELP.", n,
                  (const char *)name.at, upper);
@@ -93,14 +93,14 @@ static void reply_unknown_command(struct server *s, struct client *c, const stru
         return;
     }
     struct buf text = buf_new(s->mem);
-    const struct bytes name = redact_argument(args, n_args, 0);
+    const struct bytes name = redact_argument(args, n_args, 0, VIEWER_SENDER);
     const size_t len = name.len < UNKNOWN_TEXT_MAX ? name.len : UNKNOWN_TEXT_MAX;
     buf_putf(&text, "ERR unknown command '%.*s', with args beginning with: ", (int)len,
              (const char *)name.at);
     size_t used = 0;
     for (uint32_t i = 1; i < n_args && used < UNKNOWN_TEXT_MAX; i++) {
         const size_t free_bytes = UNKNOWN_TEXT_MAX - used;
-        const struct bytes arg = redact_argument(args, n_args, i);
+        const struct bytes arg = redact_argument(args, n_args, i, VIEWER_SENDER);
         const size_t quoted_len = arg.len < free_bytes ? arg.len : free_bytes;
         buf_putf(&text, "'%.*s' ", (int)quoted_len, (const char *)arg.at);
         used += quoted_len + 3;

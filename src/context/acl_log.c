@@ -36,10 +36,9 @@ void acl_log_trim(struct server *s, uint32_t entries_max)
         struct acl_log_entry *e = s->acl_log.oldest;
         check(e != NULL);
         unlink_entry(&s->acl_log, e);
-        buf_free(&e->object);
         buf_free(&e->username);
         buf_free(&e->client);
-        mem_free(s->mem, e, sizeof *e);
+        mem_free(s->mem, e, sizeof *e + private_names_for(e->object, VIEWER_CLUSTER).len);
     }
 }
 
@@ -53,23 +52,23 @@ static struct acl_log_entry *unlink_or_create_entry(struct server *s, enum acl_l
 
     for (uint32_t i = 0; e != NULL && i < GROUP_ENTRIES; i++, e = e->older) {
         if (e->reason != reason || e->context != context || s->wall.ms - e->updated.ms > GROUP_MS ||
-            !bytes_equal(buf_bytes(&e->object), object) ||
+            !bytes_equal(private_names_for(e->object, VIEWER_CLUSTER), object) ||
             !bytes_equal(buf_bytes(&e->username), username))
             continue;
         unlink_entry(&s->acl_log, e);
         return e;
     }
-    e = mem_alloc(s->mem, sizeof *e);
+    e = mem_alloc(s->mem, sizeof *e + object.len);
     *e = (struct acl_log_entry){
         .id = s->acl_log.next_id++,
         .reason = reason,
         .context = context,
         .created = s->wall,
-        .object = buf_new(s->mem),
+        .object = {{(const uint8_t *)(e + 1), object.len}},
         .username = buf_new(s->mem),
         .client = buf_new(s->mem),
     };
-    buf_put(&e->object, object.at, object.len);
+    if (object.len > 0) memcpy(e + 1, object.at, object.len);
     buf_put(&e->username, username.at, username.len);
     return e;
 }

@@ -8,6 +8,7 @@
 
 #include "base/buf.h"
 #include "base/ids.h"
+#include "base/private_text.h"
 
 struct server;
 struct client_ctx;
@@ -32,7 +33,8 @@ struct acl_log_entry {
     enum acl_log_reason reason;
     enum acl_log_context context;
     struct wall_time created, updated;
-    struct buf object; /* The name of the command, key or channel. */
+    /* The name of the command, key or channel. The bytes follow the entry in its allocation. */
+    struct private_names object;
     struct buf username;
     struct buf client; /* The CLIENT LIST line of the last denied client, or empty. */
 };

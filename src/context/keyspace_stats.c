@@ -42,13 +42,24 @@ struct keyspace_stats *keyspace_stats_of_group(struct server *s, struct group_id
     return keyspace_stats_for_update(s, shard != NULL ? shard->keyspace : 0);
 }
 
-void keyspace_stats_add_errors(struct keyspace_stats *k, struct bytes code, uint64_t n)
+static uint32_t find_error_label(struct bytes code)
 {
     uint32_t at = 0;
 
     while (at + 1 < ERROR_LABELS && !bytes_equal(code, bytes_of_str(error_labels[at])))
         at++;
-    k->errors[at] += n;
+    return at;
+}
+
+void keyspace_stats_add_errors(struct keyspace_stats *k, struct bytes code, uint64_t n)
+{
+    k->errors[find_error_label(code)] += n;
+}
+
+bool may_see_error_code(struct viewer viewer, struct bytes code)
+{
+    return viewer.level == SEES_VALUES || find_error_label(code) + 1 < ERROR_LABELS ||
+           bytes_equal(code, BYTES_OF("LOADING")) || bytes_equal(code, BYTES_OF("NOMASTERLINK"));
 }
 
 uint64_t keyspace_stats_total_errors(const struct keyspace_stats *k)

@@ -15,6 +15,7 @@
 
 #include "base/histogram.h"
 #include "base/hmap.h"
+#include "base/private_text.h"
 #include "data/usage/usage.h"
 #include "shard/shard.h"
 
@@ -76,6 +77,9 @@ struct keyspace_stats *keyspace_stats_of_group(struct server *s, struct group_id
 
 /* Counts `n` error replies with the error code `code`, such as "NOLEADER". */
 void keyspace_stats_add_errors(struct keyspace_stats *k, struct bytes code, uint64_t n);
+/* Returns whether the viewer may see the code of another client's error. A code that the server
+ * does not use comes from a script, and may be the start of a value. */
+bool may_see_error_code(struct viewer viewer, struct bytes code);
 /* Returns the number of errors with any code. */
 uint64_t keyspace_stats_total_errors(const struct keyspace_stats *k);
 /* Returns the number of MODE multi conflicts under any conflict policy. */

@@ -2,6 +2,7 @@
 /* Hides the arguments that may be passwords, tokens or values. See redact.h. */
 #include "context/redact.h"
 
+#include "base/text.h"
 #include "context/setting.h"
 #include "data/category.h"
 
@@ -152,6 +153,18 @@ static bool is_secret_in_unknown(const struct bytes *args, uint32_t i)
     return false;
 }
 
+/* Returns whether the command runs a script, and args[i] is a key, the number of keys, the script's
+ * hash or the function's name. */
+static bool is_script_name_or_key(const struct bytes *args, uint32_t n_args, uint32_t i)
+{
+    const struct command *container, *command = command_find(args, n_args, &container);
+    int64_t n_keys;
+
+    if (i == 0 || command == NULL || !command_is_script(command)) return false;
+    if (i == 1) return command->id != COMMAND_EVAL && command->id != COMMAND_EVAL_RO;
+    return parse_i64(args[2], &n_keys) && (int64_t)i - 2 <= n_keys;
+}
+
 /* Returns whether args[i] is a part of the command's name, or a key at a fixed position. */
 static bool is_name_or_key(const struct command *command, uint32_t n_args, uint32_t i)
 {
@@ -197,11 +210,15 @@ static uint32_t nested_command_index(const struct bytes *args, uint32_t n_args)
     return bytes_equal_nocase(args[0], "command") && is_one_of(args[1], key_queries) ? 2 : 0;
 }
 
-static struct bytes redact(const struct bytes *args, uint32_t n_args, uint32_t i, bool hides_values)
+struct bytes redact_argument(const struct bytes *args, uint32_t n_args, uint32_t i,
+                             struct viewer viewer)
 {
+    const bool hides_values = viewer.level < SEES_VALUES;
     uint32_t from = nested_command_index(args, n_args);
 
     check(i < n_args);
+    if (viewer.level == SEES_NOTHING) return BYTES_OF(REDACTED);
+    if (hides_values && is_script_name_or_key(args, n_args, i)) return args[i];
     if (i < from) from = 0;
     const bool is_nested_twice = from > 0 && nested_command_index(args + from, n_args - from) > 0;
     return is_nested_twice || is_secret_argument(args + from, n_args - from, i - from, hides_values)
@@ -209,12 +226,17 @@ static struct bytes redact(const struct bytes *args, uint32_t n_args, uint32_t i
                : args[i];
 }
 
-struct bytes redact_argument(const struct bytes *args, uint32_t n_args, uint32_t i)
+uint32_t redact_stored_command(struct private_values command, struct viewer viewer,
+                               struct bytes out[STORED_ARGS_MAX])
 {
-    return redact(args, n_args, i, false);
-}
+    struct cursor in = cursor_of(private_values_for(command, VIEWER_CLUSTER));
+    struct bytes args[STORED_ARGS_MAX];
+    uint32_t n = 0;
 
-struct bytes redact_audit_argument(const struct bytes *args, uint32_t n_args, uint32_t i)
-{
-    return redact(args, n_args, i, true);
+    while (n < STORED_ARGS_MAX && get_blob(&in, &args[n]))
+        n++;
+    /* Passwords were hidden before the command was stored. */
+    for (uint32_t i = 0; i < n; i++)
+        out[i] = viewer.level == SEES_VALUES ? args[i] : redact_argument(args, n, i, viewer);
+    return n;
 }

@@ -153,7 +153,7 @@ static bool reply_if_resharding_failed(const struct server *s,
 {
     const struct meta_reshard *r = &s->meta.reshard;
     const struct client_ctx *c = change->task.reply->client_ctx;
-    const bool shows_key = c != NULL && client_may_see_all_keys(c, COMMAND_NONE);
+    const struct viewer viewer = c != NULL ? client_viewer(c, COMMAND_NONE) : VIEWER_PUBLIC;
     char cause[RESHARD_CAUSE_TEXT_MAX];
 
     if (r->id != change->reshard_id)
@@ -162,7 +162,7 @@ static bool reply_if_resharding_failed(const struct server *s,
     else if (r->cancelled)
         reply_errorf(reply, "%s the resharding was cancelled, because %s; no keys were moved",
                      r->failure == RESHARD_FAILURE_NO_SPACE ? "FULL" : "ERR",
-                     reshard_format_cause(r, shows_key, cause));
+                     reshard_format_cause(r, viewer, cause));
     else
         return false;
     return true;

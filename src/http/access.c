@@ -5,7 +5,7 @@
 #include <openssl/evp.h>
 #include <stdio.h>
 
-#include "acl/check.h"
+#include "acl/viewer.h"
 #include "context/acl_log.h"
 #include "context/audit.h"
 #include "context/password.h"
@@ -64,6 +64,11 @@ static const char *refusal_without_password(const struct server *s,
     return NULL;
 }
 
+static struct viewer dashboard_viewer(const struct acl_user *user)
+{
+    return acl_viewer(user, command_by_id(COMMAND_SLOWLOG_GET));
+}
+
 /* Returns whether the user may run the commands that would show the same information as
  * the dashboard. */
 static bool may_view_dashboard(const struct acl_user *user)
@@ -74,7 +79,13 @@ static bool may_view_dashboard(const struct acl_user *user)
 
     return acl_check_command(user, command_by_id(COMMAND_INFO), info, 1, &denial) &&
            acl_check_command(user, command_by_id(COMMAND_SLOWLOG_GET), slowlog, 2, &denial) &&
-           acl_all_keys_allowed(user, command_by_id(COMMAND_SLOWLOG_GET), ACL_READ);
+           dashboard_viewer(user).level >= SEES_NAMES;
+}
+
+static bool admit(struct http_client *client, const struct acl_user *user)
+{
+    client->viewer = dashboard_viewer(user);
+    return true;
 }
 
 /* Returns the user that the request's Authorization field logs in, or NULL. An empty user
@@ -112,7 +123,7 @@ bool http_access_check(struct server *s, struct http_client *client,
     const char *anonymous_refusal = refusal_without_password(s, client, request);
     const bool is_open = !users_require_login(s) && may_view_dashboard(users_default(s));
 
-    if (is_open && anonymous_refusal == NULL) return true;
+    if (is_open && anonymous_refusal == NULL) return admit(client, users_default(s));
     if (is_open && users_count(s) == 1) {
         http_response_set_text(refusal, HTTP_STATUS_FORBIDDEN, anonymous_refusal);
         return false;
@@ -122,7 +133,7 @@ bool http_access_check(struct server *s, struct http_client *client,
                                       ? NULL
                                       : authenticate_basic(s, client, request->authorization,
                                                            anonymous_refusal == NULL);
-    if (user != NULL && may_view_dashboard(user)) return true;
+    if (user != NULL && may_view_dashboard(user)) return admit(client, user);
     /* With the status 401, a browser asks for other credentials. */
     http_response_set_text(refusal, HTTP_STATUS_UNAUTHORIZED,
                            user != NULL

@@ -6,7 +6,9 @@
  * the danger is DNS rebinding: a web page changes the address of its own host name to this
  * server's address, and the browser then lets the page read the responses. Such a request
  * has the page's host name in its Host field. So the field must be an IP address,
- * localhost, or a name under which this server is advertised. */
+ * localhost, or a name under which this server is advertised.
+ *
+ * The dashboard shows values only to a user who may see all of them (acl/viewer.h). */
 #pragma once
 
 #include "context/context.h"
@@ -18,6 +20,7 @@ struct http_client {
     bool is_trusted;             /* See server_http_on_open(). */
     bool is_certificate_missing; /* See server_http_on_missing_certificate(). */
     bool has_logged_in;
+    struct viewer viewer; /* Set by the last successful http_access_check(). */
 };
 
 /* Returns true if the client may read the dashboard. Otherwise fills in `refusal`. */

@@ -64,7 +64,7 @@ static void serve_metrics(struct server *s, struct http_exchange *x)
 static void serve_status(struct server *s, struct http_exchange *x)
 {
     x->response.content_type = json_content_type;
-    if (x->status == NULL) x->status = status_request_start(s);
+    if (x->status == NULL) x->status = status_request_start(s, x->client->viewer);
     if (!status_request_poll(s, x->status, &x->response.body)) return;
     status_request_free(s, x->status);
     x->status = NULL;

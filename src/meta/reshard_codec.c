@@ -93,7 +93,7 @@ static void encode_logical_fields(struct buf *out, const struct meta_reshard *r)
     buf_put_u64(out, r->source_versions);
     for (uint32_t i = 0; i < r->sources.n; i++)
         buf_put_u32(out, r->senders[i].v);
-    if (r->failed_key.len > 0) buf_put_blob(out, failed_key_bytes(&r->failed_key));
+    if (r->failed_key.len > 0) buf_put_blob(out, failed_key_for(&r->failed_key, VIEWER_CLUSTER));
 }
 
 void reshard_record_put(struct buf *effects, const struct meta *m,

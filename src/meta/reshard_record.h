@@ -22,6 +22,7 @@
 #pragma once
 
 #include "base/ids.h"
+#include "base/private_text.h"
 #include "meta/policy.h"
 
 /* Shards with consecutive group ids, in the order of their hash slots. */
@@ -96,9 +97,9 @@ struct failed_key {
 };
 struct failed_key failed_key_of(struct bytes key);
 
-static inline struct bytes failed_key_bytes(const struct failed_key *key)
+static inline struct bytes failed_key_for(const struct failed_key *key, struct viewer viewer)
 {
-    return (struct bytes){key->at, key->len};
+    return private_names_for((struct private_names){{key->at, key->len}}, viewer);
 }
 
 /* The option SIBLINGS: which value a key with concurrent values gets when the key leaves MODE

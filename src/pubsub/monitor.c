@@ -6,8 +6,8 @@
  * server nor the monitor's. The commands of scripts are therefore sent to every server
  * that has a monitor.
  *
- * A monitor whose user may not read all keys receives only the commands that
- * client_may_see_command() permits, and no commands of scripts. */
+ * A restricted monitor receives what client_viewer_of_command() permits. The commands of scripts
+ * arrive as finished lines, so only a monitor that may see all values receives them. */
 #include "pubsub/pubsub.h"
 
 #include "context/redact.h"
@@ -54,12 +54,13 @@ static void put_line_prefix(struct buf *line, const struct server *s, uint8_t da
 }
 
 /* Appends a command's arguments and CRLF to a line of MONITOR output. */
-static void put_args(struct buf *line, const struct bytes *args, uint32_t n_args)
+static void put_args(struct buf *line, const struct bytes *args, uint32_t n_args,
+                     struct viewer viewer)
 {
     uint32_t i = 0;
 
     for (; i < n_args && line->len < LINE_BYTES; i++)
-        put_quoted_argument(line, redact_argument(args, n_args, i));
+        put_quoted_argument(line, redact_argument(args, n_args, i, viewer));
     if (i < n_args) buf_putf(line, " \"... (%u more arguments)\"", n_args - i);
     buf_put(line, "\r\n", 2);
 }
@@ -74,31 +75,40 @@ static void send_lines(struct server *s, struct client_ctx *monitor, struct byte
     push_message_end(s, a);
 }
 
-void monitor_deliver(struct server *s, struct bytes lines)
+void monitor_deliver(struct server *s, struct private_values lines)
 {
     uint64_t at = 0, conn;
     void *monitor;
 
-    while (hmap_next(&s->channel->monitors, &at, &conn, &monitor))
-        if (client_may_see_all_keys(monitor, COMMAND_MONITOR)) send_lines(s, monitor, lines);
+    while (hmap_next(&s->channel->monitors, &at, &conn, &monitor)) {
+        const struct viewer viewer = client_viewer(monitor, COMMAND_MONITOR);
+        if (viewer.level == SEES_VALUES) send_lines(s, monitor, private_values_for(lines, viewer));
+    }
 }
 
 void monitor_client_command(struct server *s, const struct client_ctx *c,
                             const struct command *command, const struct bytes *args,
                             uint32_t n_args)
 {
-    struct buf line = buf_new(s->mem);
+    struct buf with_names = buf_new(s->mem), with_values = buf_new(s->mem);
     uint64_t at = 0, conn;
     void *monitor;
 
     if ((command->flags & CF_ADMIN) != 0) return;
     monitor_flush(s);
-    put_line_prefix(&line, s, c->database, c->address);
-    put_args(&line, args, n_args);
-    while (hmap_next(&s->channel->monitors, &at, &conn, &monitor))
-        if (monitor != c && client_may_see_command(monitor, COMMAND_MONITOR, args, n_args))
-            send_lines(s, monitor, buf_bytes(&line));
-    buf_free(&line);
+    while (hmap_next(&s->channel->monitors, &at, &conn, &monitor)) {
+        const struct viewer viewer = client_viewer_of_command(monitor, COMMAND_MONITOR, args,
+                                                              n_args);
+        struct buf *line = viewer.level == SEES_VALUES ? &with_values : &with_names;
+        if (monitor == c || viewer.level == SEES_NOTHING) continue;
+        if (line->len == 0) {
+            put_line_prefix(line, s, c->database, c->address);
+            put_args(line, args, n_args, viewer);
+        }
+        send_lines(s, monitor, buf_bytes(line));
+    }
+    buf_free(&with_names);
+    buf_free(&with_values);
 }
 
 /* The MONITOR output is only buffered here and sent later, because the script's own reply
@@ -114,7 +124,7 @@ void monitor_script_command(void *ctx, uint8_t database, const struct bytes *arg
         return;
     }
     put_line_prefix(&line, s, database, "lua");
-    put_args(&line, args, n_args);
+    put_args(&line, args, n_args, VIEWER_CLUSTER);
     buf_put(&all->script_lines, line.at, line.len);
     buf_free(&line);
 }
@@ -130,7 +140,7 @@ void monitor_flush(struct server *s)
                  (unsigned long long)all->n_script_lines_omitted);
         all->n_script_lines_omitted = 0;
     }
-    monitor_deliver(s, buf_bytes(&all->script_lines));
+    monitor_deliver(s, (struct private_values){buf_bytes(&all->script_lines)});
     pubsub_send_to_monitors(s, buf_bytes(&all->script_lines));
     buf_free(&all->script_lines);
 }

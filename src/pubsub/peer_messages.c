@@ -453,7 +453,7 @@ static bool deliver_complete_message(struct server *s, const struct pubsub_peer 
         return false;
     const struct bytes message = {in.at, cursor_remaining(&in)};
     if ((kind & PART_KIND_MASK) == PART_KIND_MONITOR)
-        monitor_deliver(s, message);
+        monitor_deliver(s, (struct private_values){message});
     else
         match_queue_publish(s, kind & PART_KIND_MASK, name, message, o);
     return true;

@@ -200,7 +200,7 @@ void monitor_script_command(void *ctx, uint8_t database, const struct bytes *arg
 void monitor_flush(struct server *s);
 /* Sends complete lines with the commands of scripts to this server's MONITOR clients that
  * may read all keys. */
-void monitor_deliver(struct server *s, struct bytes lines);
+void monitor_deliver(struct server *s, struct private_values lines);
 
 /* ---- pubsub.c ---- */
 /* These two functions allocate and free the pub/sub state of a server. */

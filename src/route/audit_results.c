@@ -3,8 +3,7 @@
 #include "route/audit_results.h"
 
 #include "context/audit.h"
-
-enum { ERROR_CODE_BYTES_MAX = 23 };
+#include "context/keyspace_stats.h"
 
 /* The unfinished audit log lines of the commands that share one pending reply. Each command is
  * stored as a varint with the offset of its reply, followed by a blob with its lines. */
@@ -29,9 +28,9 @@ static struct bytes error_code_of(struct bytes reply)
 
     while (end < reply.len && reply.at[end] >= 'A' && reply.at[end] <= 'Z')
         end++;
-    const bool is_code = end > 1 && end <= ERROR_CODE_BYTES_MAX + 1 && end < reply.len &&
-                         reply.at[end] == ' ';
-    return is_code ? (struct bytes){reply.at + 1, end - 1} : BYTES_OF("ERR");
+    const struct bytes code = {reply.at + 1, end - 1};
+    const bool is_code = end < reply.len && reply.at[end] == ' ';
+    return is_code && may_see_error_code(VIEWER_OPERATOR, code) ? code : BYTES_OF("ERR");
 }
 
 static void write_audit_line(struct server *s, struct bytes fields, struct bytes reply)

@@ -185,23 +185,6 @@ bool client_may_see_all_keys(const struct client_ctx *c, enum command_id via)
     return !c->is_restricted || acl_all_keys_allowed(c->user, command_row_or_null(via), ACL_READ);
 }
 
-bool client_may_see_command(const struct client_ctx *c, enum command_id via,
-                            const struct bytes *args, uint32_t n_args)
-{
-    if (client_may_see_all_keys(c, via)) return true;
-    const struct command *container, *command = command_find(args, n_args, &container);
-
-    /* Hide TXRESULT too: its arguments contain another command, whose keys are not checked here. */
-    if (command == NULL || !command_arity_ok(command, n_args) ||
-        command_uses_undeclared_keys(command) || command->id == COMMAND_TXRESULT)
-        return false;
-    uint32_t at = command_next_key(command, 0, args, n_args);
-    if (at == 0) return false;
-    while (at != 0 && client_may_see_key(c, via, args[at], EXPOSES_VALUE))
-        at = command_next_key(command, at, args, n_args);
-    return at == 0;
-}
-
 /* ---- permissions for an evaluation ---- */
 
 static const struct principal *principal_of(const struct caller_permissions *caller)

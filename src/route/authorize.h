@@ -17,6 +17,7 @@
  * blocked_recheck_permissions(). */
 #pragma once
 
+#include "acl/viewer.h"
 #include "data/caller.h"
 #include "route/pending_reply.h"
 
@@ -49,11 +50,22 @@ bool client_may_see_key(const struct client_ctx *c, enum command_id via, struct 
                         enum key_exposure exposure);
 /* Returns whether the client may read every key. */
 bool client_may_see_all_keys(const struct client_ctx *c, enum command_id via);
-/* Returns whether MONITOR and SLOWLOG may show this command to the client. Any argument may be a
- * key name or a value. So a client that may not read all keys sees only commands that have keys,
- * access no undeclared keys, and whose keys the client may all read. */
-bool client_may_see_command(const struct client_ctx *c, enum command_id via,
-                            const struct bytes *args, uint32_t n_args);
+
+/* Returns the client as the viewer of a private text that may concern any key. */
+static inline struct viewer client_viewer(const struct client_ctx *c, enum command_id via)
+{
+    return c->is_restricted ? acl_viewer(c->user, via != COMMAND_NONE ? command_by_id(via) : NULL)
+                            : (struct viewer){SEES_VALUES};
+}
+
+/* Returns the client as the viewer of another client's command. `via` must not be COMMAND_NONE. */
+static inline struct viewer client_viewer_of_command(const struct client_ctx *c,
+                                                     enum command_id via, const struct bytes *args,
+                                                     uint32_t n_args)
+{
+    return c->is_restricted ? acl_viewer_of_command(c->user, command_by_id(via), args, n_args)
+                            : (struct viewer){SEES_VALUES};
+}
 
 /* ---- permissions for an evaluation ---- */
 

@@ -5,7 +5,8 @@
 #include <stddef.h>
 #include <string.h>
 
-/* Each struct is a series of uint64_t followed by a series of struct bytes. */
+/* Each struct is a series of uint64_t followed by a series of struct bytes, which may be
+ * wrapped as private texts. */
 static const struct record_layout {
     size_t texts_offset, size;
     uint8_t n_times;        /* How many of the record's leading numbers are timestamps. */

@@ -10,6 +10,7 @@
 #pragma once
 
 #include "base/buf.h"
+#include "base/private_text.h"
 
 enum {
     STATUS_BUCKETS = 19, /* The number of buckets in a struct duration_histogram. */
@@ -53,13 +54,14 @@ struct status_keyspace {
 
 struct status_slow_command {
     uint64_t time_ms, duration_us;
-    struct bytes args; /* One blob per argument. */
+    struct private_values args; /* One blob per argument. */
 };
 
 /* Concurrent writes to a key in MODE multi. */
 struct status_conflict {
     uint64_t time_ms, keyspace;
-    struct bytes key, resolution;
+    struct private_names key;
+    struct private_values resolution; /* Only the error of a merge script can quote a value. */
 };
 
 /* The facts about a server that are needed while that server is down or full. */

@@ -243,6 +243,10 @@ static void finish_health_check(struct server *s, struct health_check *c)
     if (c->gather->kind == REPORT_GET_STATUS) {
         status->document.len = 0;
         status_write_document(s, c, &health, &status->document);
+        status->names_end_at = status->document.len;
+        status_write_document_end(s, c->gather, (struct viewer){SEES_NAMES}, &status->document);
+        status->values_end_at = status->document.len;
+        status_write_document_end(s, c->gather, (struct viewer){SEES_VALUES}, &status->document);
         status->document_at = s->now;
         status->n_documents++;
         status->is_requested = false;

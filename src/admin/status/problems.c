@@ -125,26 +125,30 @@ static void put_problem(struct buf *out, const char *severity, const char *kind,
 static void describe_job_error(const struct server *s, const struct registration *r,
                                struct buf *text)
 {
+    const struct bytes problem = private_names_copy_for(&r->problem, VIEWER_OPERATOR);
     char time[UTC_TEXT_MAX];
 
     if (registration_is_stopped(r, s->wall))
         buf_putf(text,
                  "%s '%s' has not reported since %s; start it again, or remove it with BACKUP "
-                 "UNREGISTER%s%s",
+                 "UNREGISTER%s",
                  registration_kind_name(r), r->name.at,
                  format_utc_time((struct wall_time){r->reported_ms}, s->wall, time),
-                 r->problem.len > 0 ? "; its last problem: " : "", r->problem.at);
+                 r->problem.len > 0 ? "; its last problem: " : "");
     else if (r->problem.len > 0)
-        buf_putf(text, "%s '%s' reports: %s", registration_kind_name(r), r->name.at, r->problem.at);
+        buf_putf(text, "%s '%s' reports: ", registration_kind_name(r), r->name.at);
+    buf_put(text, problem.at, problem.len);
 }
 
 static void describe_job_warning(const struct server *s, const struct registration *r,
                                  struct buf *text)
 {
+    const struct bytes warning = private_names_copy_for(&r->warning, VIEWER_OPERATOR);
     const int64_t lag_ms = r->time_ms == 0 ? 0 : r->reported_ms - r->time_ms;
 
     if (r->warning.len > 0)
-        buf_putf(text, "%s '%s' warns: %s", registration_kind_name(r), r->name.at, r->warning.at);
+        buf_putf(text, "%s '%s' warns: %.*s", registration_kind_name(r), r->name.at,
+                 (int)warning.len, (const char *)warning.at);
     else if (lag_ms > REGISTRATION_LAG_WARN_MS && !registration_is_stopped(r, s->wall))
         buf_putf(text, "%s '%s' is %lld seconds behind", registration_kind_name(r), r->name.at,
                  (long long)(lag_ms / 1000));

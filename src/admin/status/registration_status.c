@@ -28,7 +28,7 @@ static int64_t lag_ms(const struct server *s, const struct registration *r)
     return at_ms > r->time_ms ? at_ms - r->time_ms : 0;
 }
 
-void registration_list_command(const struct server *s, struct reply *reply)
+void registration_list_command(const struct server *s, struct viewer viewer, struct reply *reply)
 {
     const struct registration_set *set = registrations_latest(s);
 
@@ -43,9 +43,9 @@ void registration_list_command(const struct server *s, struct reply *reply)
         reply_map_field_int(reply, "report_age_ms", report_age_ms(s, r));
         reply_map_field_int(reply, "retain_from_ms", r->retain_from_ms);
         reply_bulk_str(reply, "problem");
-        reply_bulk(reply, meta_text_bytes(&r->problem));
+        reply_bulk(reply, private_names_copy_for(&r->problem, viewer));
         reply_bulk_str(reply, "warning");
-        reply_bulk(reply, meta_text_bytes(&r->warning));
+        reply_bulk(reply, private_names_copy_for(&r->warning, viewer));
     }
 }
 
@@ -63,8 +63,8 @@ void registration_status_write_json(const struct server *s, struct buf *out)
         json_add_int_or_null(out, "lag_ms", r->time_ms != 0, lag_ms(s, r));
         json_add_int(out, "report_age_ms", report_age_ms(s, r));
         json_add_int(out, "retain_from_ms", r->retain_from_ms);
-        json_add_text_or_null(out, "problem", meta_text_bytes(&r->problem));
-        json_add_text_or_null(out, "warning", meta_text_bytes(&r->warning));
+        json_add_text_or_null(out, "problem", private_names_copy_for(&r->problem, VIEWER_OPERATOR));
+        json_add_text_or_null(out, "warning", private_names_copy_for(&r->warning, VIEWER_OPERATOR));
         json_close(out, '}');
     }
     json_close(out, ']');

@@ -15,7 +15,7 @@ enum registration_metric {
 };
 
 /* Writes the reply to BACKUP LIST. */
-void registration_list_command(const struct server *s, struct reply *reply);
+void registration_list_command(const struct server *s, struct viewer viewer, struct reply *reply);
 /* Appends the field "backups" of /api/status. */
 void registration_status_write_json(const struct server *s, struct buf *out);
 /* Writes one sample for each registration that has the metric. */

@@ -23,6 +23,7 @@ enum {
 struct status_request {
     /* The request is ready once the server has built this many status documents in total. */
     uint64_t n_documents;
+    struct viewer viewer;
 };
 
 bool status_is_cluster_member(const struct server *s)
@@ -81,12 +82,14 @@ static bool can_reuse_document(const struct server *s)
     return status->document.len > 0 && s->now.ns < status->document_at.ns + reuse_ns;
 }
 
-struct status_request *status_request_start(struct server *s)
+struct status_request *status_request_start(struct server *s, struct viewer viewer)
 {
     struct status_state *status = s->admin->status;
     struct status_request *r = mem_alloc(s->mem, sizeof *r);
 
+    check(viewer.level >= SEES_NAMES);
     status->n_requests++;
+    r->viewer = viewer;
     r->n_documents = status->n_documents;
     if (can_reuse_document(s)) return r;
     r->n_documents++;
@@ -103,7 +106,11 @@ bool status_request_poll(struct server *s, struct status_request *r, struct buf 
         return true;
     }
     if (status->n_documents < r->n_documents) return false;
-    buf_put(out, status->document.at, status->document.len);
+    const bool has_values = r->viewer.level == SEES_VALUES;
+    buf_put(out, status->document.at, has_values ? status->names_end_at : status->values_end_at);
+    if (has_values)
+        buf_put(out, status->document.at + status->values_end_at,
+                status->document.len - status->values_end_at);
     return true;
 }
 

@@ -3,7 +3,7 @@
  * the documents also cover the time when nobody asked. docs/internals/status-api.md
  * describes the fields, and status_state.h describes how the parts work together.
  *
- *      struct status_request *r = status_request_start(s);
+ *      struct status_request *r = status_request_start(s, viewer);
  *      ... once per event loop iteration:
  *      if (status_request_poll(s, r, &body)) status_request_free(s, r);
  *
@@ -15,8 +15,8 @@
 
 struct status_request;
 
-/* Starts a request for the /api/status document. */
-struct status_request *status_request_start(struct server *s);
+/* Starts a request for the /api/status document. The viewer must see at least key names. */
+struct status_request *status_request_start(struct server *s, struct viewer viewer);
 /* Appends the document and returns true, once every server has replied or timed out. That
  * takes at most about a second. */
 bool status_request_poll(struct server *s, struct status_request *r, struct buf *out);

@@ -15,6 +15,7 @@
 #include "admin/status/status_state.h"
 #include "base/histogram.h"
 #include "base/json.h"
+#include "context/redact.h"
 #include "context/shell_command.h"
 #include "context/users.h"
 #include "data/json/text/value.h"
@@ -127,7 +128,10 @@ static bool is_conflict_listed(const struct recent_record *all, uint32_t n,
     for (uint32_t i = 0; c->record.kind == STATUS_RECORD_CONFLICT && i < n; i++) {
         const struct status_conflict *b = &all[i].record.as.conflict;
         if (all[i].server.v != c->server.v && a->keyspace == b->keyspace &&
-            bytes_equal(a->key, b->key) && bytes_equal(a->resolution, b->resolution) &&
+            bytes_equal(private_names_for(a->key, VIEWER_CLUSTER),
+                        private_names_for(b->key, VIEWER_CLUSTER)) &&
+            bytes_equal(private_values_for(a->resolution, VIEWER_CLUSTER),
+                        private_values_for(b->resolution, VIEWER_CLUSTER)) &&
             a->time_ms <= b->time_ms + STATUS_STARTUP_MS)
             return true;
     }
@@ -158,29 +162,40 @@ static uint32_t collect_newest_records(const struct gather *g, enum status_recor
     return n;
 }
 
-static void put_slow_command(const struct status_slow_command *slow, struct buf *out)
+static void put_slow_command(const struct status_slow_command *slow, struct viewer viewer,
+                             struct buf *out)
 {
-    struct cursor in = cursor_of(slow->args);
-    struct bytes word;
+    struct bytes args[STORED_ARGS_MAX];
+    const uint32_t n = redact_stored_command(slow->args, viewer, args);
 
     json_add_uint(out, "duration_us", slow->duration_us);
     json_open(out, "command", '[');
-    for (uint32_t n = 0; n < WORDS_SHOWN_MAX && get_blob(&in, &word); n++)
-        json_add_text(out, NULL, truncate_shown_text(word));
+    for (uint32_t i = 0; i < n && i < WORDS_SHOWN_MAX; i++)
+        json_add_text(out, NULL, truncate_shown_text(args[i]));
     json_close(out, ']');
 }
 
-static void put_conflict(const struct server *s, const struct status_conflict *c, struct buf *out)
+static struct bytes resolution_for(const struct status_conflict *c, struct viewer viewer)
+{
+    const struct bytes text = private_values_for(c->resolution, VIEWER_CLUSTER);
+
+    return viewer.level < SEES_VALUES && bytes_start_with(text, MERGE_FAILURE_PREFIX)
+               ? BYTES_OF(MERGE_FAILURE_PREFIX REDACTED)
+               : text;
+}
+
+static void put_conflict(const struct server *s, const struct status_conflict *c,
+                         struct viewer viewer, struct buf *out)
 {
     const struct meta_keyspace *k = meta_keyspace(&s->meta, (uint32_t)c->keyspace);
 
     json_add_str(out, "keyspace", k == NULL ? NULL : k->name.at);
-    json_add_text(out, "key", truncate_shown_text(c->key));
-    json_add_text(out, "resolution", truncate_shown_text(c->resolution));
+    json_add_text(out, "key", truncate_shown_text(private_names_for(c->key, viewer)));
+    json_add_text(out, "resolution", truncate_shown_text(resolution_for(c, viewer)));
 }
 
 static void put_recent_records(const struct server *s, const struct gather *g, const char *name,
-                               enum status_record_kind kind, struct buf *out)
+                               enum status_record_kind kind, struct viewer viewer, struct buf *out)
 {
     struct recent_record all[STATUS_RECENT_MAX];
     const uint32_t n = collect_newest_records(g, kind, all);
@@ -191,9 +206,9 @@ static void put_recent_records(const struct server *s, const struct gather *g, c
         json_add_uint(out, "time_ms", all[i].time_ms);
         json_add_str(out, "server", meta_server_name(&s->meta, all[i].server));
         if (kind == STATUS_RECORD_CONFLICT)
-            put_conflict(s, &all[i].record.as.conflict, out);
+            put_conflict(s, &all[i].record.as.conflict, viewer, out);
         else
-            put_slow_command(&all[i].record.as.slow, out);
+            put_slow_command(&all[i].record.as.slow, viewer, out);
         json_close(out, '}');
     }
     json_close(out, ']');
@@ -247,8 +262,8 @@ static void put_capped_list(struct buf *out, const char *name, const struct buf 
     buf_putf(out, "],\"%s_omitted\":%u", name, total > listed ? total - listed : 0);
 }
 
-/* Appends the document from the end of the "servers" array. */
-static void put_document_tail(const struct server *s, const struct gather *g,
+/* Appends the fields from the end of the "servers" array that all viewers share. */
+static void put_shared_fields(const struct server *s, const struct gather *g,
                               const struct status_lists *lists, struct buf *out)
 {
     json_close(out, ']');
@@ -258,8 +273,15 @@ static void put_document_tail(const struct server *s, const struct gather *g,
     reshard_status_write_json(s, out);
     registration_status_write_json(s, out);
     status_write_problems_json(s, g, out);
-    put_recent_records(s, g, "slow_commands", STATUS_RECORD_SLOW_COMMAND, out);
-    put_recent_records(s, g, "conflicts", STATUS_RECORD_CONFLICT, out);
+}
+
+void status_write_document_end(const struct server *s, const struct gather *g, struct viewer viewer,
+                               struct buf *out)
+{
+    /* `out` may end with the document's end for another viewer, so the comma is explicit. */
+    buf_putf(out, ", ");
+    put_recent_records(s, g, "slow_commands", STATUS_RECORD_SLOW_COMMAND, viewer, out);
+    put_recent_records(s, g, "conflicts", STATUS_RECORD_CONFLICT, viewer, out);
     buf_putf(out, "}\n");
 }
 
@@ -276,7 +298,7 @@ void status_write_document(struct server *s, const struct health_check *c,
     buf_free(&headline);
     for (uint32_t i = 0; i < s->meta.n_servers; i++)
         put_server(s, s->meta.servers[i], gather_find_part(c->gather, s->meta.servers[i]->id), out);
-    put_document_tail(s, c->gather, &c->lists, out);
+    put_shared_fields(s, c->gather, &c->lists, out);
 }
 
 /* Explains why a server is not a running member yet. */
@@ -317,6 +339,7 @@ void status_write_startup_document(struct server *s, struct buf *out)
     status_encode_server_stats(s, &part.records);
     put_document_head(s, NULL, s->wall, &health, bytes_of_str(health.summary), out);
     put_server(s, &self, &part, out);
-    put_document_tail(s, &none, &(struct status_lists){0}, out);
+    put_shared_fields(s, &none, &(struct status_lists){0}, out);
+    status_write_document_end(s, &none, VIEWER_OPERATOR, out);
     buf_free(&part.records);
 }

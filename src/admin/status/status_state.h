@@ -23,6 +23,10 @@
 #include "context/event_log.h"
 #include "wire/status_record.h"
 
+/* Begins the resolution of a conflict that quotes a script's error. Servers recognize such a
+ * resolution in each other's reports by this text, so the text must not change. */
+#define MERGE_FAILURE_PREFIX "the merge script failed: "
+
 enum {
     /* Number of slow commands, and of conflicts, in a report and in the document. */
     STATUS_RECENT_MAX = 20,
@@ -112,7 +116,10 @@ struct status_state {
     struct health_history history;
     struct traffic_history traffic;
 
-    struct buf document; /* The last /api/status document, or empty. */
+    /* The last /api/status document, or empty. The part that all viewers share is followed by two
+     * alternative ends: at `names_end_at` without values, and at `values_end_at` with them. */
+    struct buf document;
+    size_t names_end_at, values_end_at;
     struct instant document_at;
     uint64_t n_documents;
     uint32_t n_requests;
@@ -184,8 +191,11 @@ void status_write_health_json(struct server *s, const struct gather *g,
 /* Appends a histogram as an array. */
 void status_write_histogram_json(struct buf *out, const char *name,
                                  const uint64_t buckets[STATUS_BUCKETS]);
-/* Appends the /api/status document for the finished check `c`. */
+/* Appends the part of /api/status that all viewers share, for the finished check `c`. */
 void status_write_document(struct server *s, const struct health_check *c,
                            const struct cluster_health *health, struct buf *out);
+/* Appends the rest of the document: the slow commands and the conflicts. */
+void status_write_document_end(const struct server *s, const struct gather *g, struct viewer viewer,
+                               struct buf *out);
 /* Appends the document of a server that is still starting or has no cluster yet. */
 void status_write_startup_document(struct server *s, struct buf *out);

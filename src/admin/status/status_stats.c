@@ -74,12 +74,12 @@ static void put_slow_commands(struct server *s, struct buf *out)
 
     for (uint32_t i = 0; i < STATUS_RECENT_MAX && slowlog_get_entry(s, i, &entry); i++) {
         words.len = 0;
-        put_leading_arguments(entry.encoded_args, &words);
+        put_leading_arguments(private_values_for(entry.command, VIEWER_CLUSTER), &words);
         status_record_put(out,
                           &(struct status_record){.kind = STATUS_RECORD_SLOW_COMMAND,
                                                   .as.slow = {.time_ms = (uint64_t)entry.time.ms,
                                                               .duration_us = entry.duration_us,
-                                                              .args = buf_bytes(&words)}});
+                                                              .args = {buf_bytes(&words)}}});
     }
     buf_free(&words);
 }
@@ -114,9 +114,11 @@ static void put_truncated_text(struct buf *out, struct bytes text)
 static void put_conflict_resolution(const struct server *s, const struct shard_conflict *c,
                                     struct buf *out)
 {
-    if (c->error.len > 0) {
-        buf_putf(out, "the merge script failed: ");
-        put_truncated_text(out, c->error);
+    const struct bytes error = private_values_for(c->error, VIEWER_CLUSTER);
+
+    if (error.len > 0) {
+        buf_putf(out, MERGE_FAILURE_PREFIX);
+        put_truncated_text(out, error);
     } else if (c->policy == CONFLICT_SIBLINGS) {
         buf_putf(out, "the values are kept as siblings");
     } else if (c->policy == CONFLICT_MERGE) {
@@ -145,14 +147,14 @@ static void put_conflicts(struct server *s, struct buf *out)
         const struct meta_shard *shard = meta_shard(&s->meta, all[i].group);
         if (shard == NULL) continue;
         key.len = resolution.len = 0;
-        put_truncated_text(&key, all[i].conflict.key);
+        put_truncated_text(&key, private_names_for(all[i].conflict.key, VIEWER_CLUSTER));
         put_conflict_resolution(s, &all[i].conflict, &resolution);
         status_record_put(out, &(struct status_record){
                                    .kind = STATUS_RECORD_CONFLICT,
                                    .as.conflict = {.time_ms = (uint64_t)all[i].conflict.time.ms,
                                                    .keyspace = shard->keyspace,
-                                                   .key = buf_bytes(&key),
-                                                   .resolution = buf_bytes(&resolution)}});
+                                                   .key = {buf_bytes(&key)},
+                                                   .resolution = {buf_bytes(&resolution)}}});
     }
     buf_free(&key);
     buf_free(&resolution);

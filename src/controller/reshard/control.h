@@ -45,12 +45,11 @@ void reshard_log_phase_change(struct server *s, const struct meta_reshard *befor
 /* Logs and adds the event that the cutover has begun to wait for a server. */
 void reshard_log_awaited_server(struct server *s, struct server_id awaited);
 enum { RESHARD_CAUSE_TEXT_MAX = 192 };
-/* Returns the cause of a cancellation as a clause, with the responsible key if `shows_key` is
- * set. */
-const char *reshard_format_cause(const struct meta_reshard *r, bool shows_key,
+/* Returns the cause of a cancellation as a clause, with the responsible key if the viewer may see
+ * its name. */
+const char *reshard_format_cause(const struct meta_reshard *r, struct viewer viewer,
                                  char text[RESHARD_CAUSE_TEXT_MAX]);
 /* Writes the reply to KEYSPACE INFO. The map has space for `more_pairs` pairs, which the
- * caller must append. If the keyspace is unknown, the reply is an error. Set `shows_keys` if the
- * client may read all keys. */
-void keyspace_info_reply(struct server *s, struct bytes name, uint32_t more_pairs, bool shows_keys,
-                         struct reply *reply);
+ * caller must append. If the keyspace is unknown, the reply is an error. */
+void keyspace_info_reply(struct server *s, struct bytes name, uint32_t more_pairs,
+                         struct viewer viewer, struct reply *reply);

@@ -10,15 +10,15 @@
 
 enum { STEP_TEXT_MAX = 256 };
 
-const char *reshard_format_cause(const struct meta_reshard *r, bool shows_key,
+const char *reshard_format_cause(const struct meta_reshard *r, struct viewer viewer,
                                  char text[RESHARD_CAUSE_TEXT_MAX])
 {
     const char *cause = reshard_failure_text(r->failure);
-    struct bytes rest = failed_key_bytes(&r->failed_key);
+    struct bytes rest = failed_key_for(&r->failed_key, viewer);
     char key[96];
 
     if (!reshard_failure_is_permanent(r->failure)) return cause;
-    const int len = shows_key ? (int)utf8_escape(&rest, key, sizeof key) : 0;
+    const int len = viewer.level >= SEES_NAMES ? (int)utf8_escape(&rest, key, sizeof key) : 0;
     if (len > 0)
         snprintf(text, RESHARD_CAUSE_TEXT_MAX, "%s ('%.*s%s')", cause, len, key,
                  rest.len > 0 ? "..." : "");
@@ -41,7 +41,7 @@ static bool describe_reshard_step(const struct meta *m, const struct meta_reshar
     if (r->id == 0 || (r->phase == before->phase && r->staging == before->staging)) return false;
     if (r->cancelled)
         snprintf(text, STEP_TEXT_MAX, "was cancelled, because %s; no keys were moved",
-                 reshard_format_cause(r, true, cause));
+                 reshard_format_cause(r, VIEWER_OPERATOR, cause));
     else if (r->phase == RESHARD_IDLE)
         snprintf(text, STEP_TEXT_MAX, "has finished");
     else if (r->phase == RESHARD_CLEANING && meta_reshard_changes_mode(m))
@@ -103,7 +103,7 @@ void reshard_log_awaited_server(struct server *s, struct server_id awaited)
 /* Appends the fields about the resharding of the keyspace with this name, and returns their
  * number. An ADOPT also shows in `default`. The cause of a cancellation stays until the
  * next resharding begins. */
-static uint32_t append_reshard_fields(struct server *s, struct bytes name, bool shows_keys,
+static uint32_t append_reshard_fields(struct server *s, struct bytes name, struct viewer viewer,
                                       struct reply *reply)
 {
     const struct meta_reshard *r = &s->meta.reshard;
@@ -130,16 +130,16 @@ static uint32_t append_reshard_fields(struct server *s, struct bytes name, bool 
         reply_map_field_str(reply, "reshard_waiting_for",
                             meta_server_name(&s->meta, progress.awaited));
     reply_map_field_str(reply, "reshard_last_failure", reshard_failure_text(r->failure));
-    const bool shows_key = shows_keys && r->failed_key.len > 0;
+    const bool shows_key = viewer.level >= SEES_NAMES && r->failed_key.len > 0;
     if (shows_key) {
         reply_bulk_str(reply, "reshard_failed_key");
-        reply_bulk(reply, failed_key_bytes(&r->failed_key));
+        reply_bulk(reply, failed_key_for(&r->failed_key, viewer));
     }
     return (r->cancelled ? 2u : 7u) + shows_mode + is_waiting + shows_key;
 }
 
-void keyspace_info_reply(struct server *s, struct bytes name, uint32_t more_pairs, bool shows_keys,
-                         struct reply *reply)
+void keyspace_info_reply(struct server *s, struct bytes name, uint32_t more_pairs,
+                         struct viewer viewer, struct reply *reply)
 {
     const struct bytes args[] = {BYTES_OF("KEYSPACE"), BYTES_OF("INFO"), name};
     struct buf elements = buf_new(s->mem);
@@ -148,7 +148,7 @@ void keyspace_info_reply(struct server *s, struct bytes name, uint32_t more_pair
     int64_t n;
 
     meta_eval_keyspace_command(&s->meta, NULL, args, 3, NULL, &inner);
-    more_pairs += append_reshard_fields(s, name, shows_keys, &inner);
+    more_pairs += append_reshard_fields(s, name, viewer, &inner);
     struct cursor in = cursor_of(buf_bytes(&elements));
     if (reply_read_header(&in, '*', &n))
         reply_map(reply, (uint64_t)n / 2 + more_pairs);

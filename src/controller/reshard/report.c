@@ -44,7 +44,7 @@ static void encode_reshard_report(struct buf *out, const struct reshard_report *
     buf_put_u64(out, r->lag_bytes);
     if (r->awaited.v != 0) buf_put_u32(out, r->awaited.v);
     if (reshard_failure_is_permanent(r->failure))
-        buf_put_blob(out, failed_key_bytes(&r->failed_key));
+        buf_put_blob(out, failed_key_for(&r->failed_key, VIEWER_CLUSTER));
 }
 
 static bool decode_failed_key(struct cursor *in, struct reshard_report *out)

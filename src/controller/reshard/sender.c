@@ -241,7 +241,7 @@ static void release_copy_permit(struct server *s, struct group_id source)
 static void log_failed_key(struct server *s, const struct group_state *gs,
                            const struct source_status *status)
 {
-    struct bytes key = failed_key_bytes(&status->failed_key);
+    struct bytes key = failed_key_for(&status->failed_key, VIEWER_OPERATOR);
     char text[UTF8_ESCAPE_BYTES * sizeof status->failed_key.at + 1];
     const size_t len = utf8_escape(&key, text, sizeof text);
 

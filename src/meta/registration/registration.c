@@ -80,8 +80,8 @@ void registration_encode(struct buf *out, const struct registration *r)
     buf_put_u64(out, (uint64_t)r->time_ms);
     buf_put_u64(out, (uint64_t)r->retain_from_ms);
     buf_put_u64(out, (uint64_t)r->reported_ms);
-    buf_put_blob(out, meta_text_bytes(&r->problem));
-    buf_put_blob(out, meta_text_bytes(&r->warning));
+    buf_put_blob(out, private_names_copy_for(&r->problem, VIEWER_CLUSTER));
+    buf_put_blob(out, private_names_copy_for(&r->warning, VIEWER_CLUSTER));
 }
 
 static bool get_time_ms(struct cursor *in, int64_t *out)
@@ -109,8 +109,8 @@ bool registration_decode(struct bytes value, struct registration *out)
         return false;
     out->kind = (enum registration_kind)kind;
     meta_text_set(&out->name, name);
-    meta_text_set(&out->problem, problem);
-    meta_text_set(&out->warning, warning);
+    private_names_copy_set(&out->problem, problem);
+    private_names_copy_set(&out->warning, warning);
     return true;
 }
 
@@ -155,10 +155,10 @@ static const char *check_report(const struct bytes *args, uint32_t n_args, struc
     return NULL;
 }
 
-static void set_truncated_text(struct meta_text *out, struct bytes text)
+static void set_truncated_text(struct private_names_copy *out, struct bytes text)
 {
     if (text.len > META_ADDRESS_MAX) text.len = META_ADDRESS_MAX;
-    meta_text_set(out, text);
+    private_names_copy_set(out, text);
 }
 
 bool registration_parse_report(const struct registration_set *set, const struct bytes *args,

@@ -10,6 +10,7 @@
  * again and invalidate the keys that clients track, and a report must not have that cost. */
 #pragma once
 
+#include "base/private_text.h"
 #include "meta/meta.h"
 
 enum {
@@ -35,8 +36,9 @@ struct registration {
     int64_t time_ms;        /* The time of the job's newest cut, or 0 if it has none. */
     int64_t retain_from_ms; /* The job needs the log entries from this time on. */
     int64_t reported_ms;
-    struct meta_text problem; /* Any bytes. Empty if the job works. */
-    struct meta_text warning; /* Any bytes. A recent event that does not stop the job, or empty. */
+    /* These texts have any bytes. A job may name keys in them, but must not quote values. */
+    struct private_names_copy problem; /* Empty if the job works. */
+    struct private_names_copy warning; /* A recent event that does not stop the job, or empty. */
 };
 
 struct registration_set {

@@ -159,7 +159,7 @@ static size_t error_code_len(struct bytes error)
     return len;
 }
 
-/* Counts `n` errors under their code. Only servers generate codes, so there are few. If
+/* Counts `n` errors under their code. Scripts can invent codes. If
  * the table is full, a new code counts only toward the total. */
 static void count_errors_by_code(struct server *s, uint32_t keyspace, struct bytes error,
                                  uint32_t n)
@@ -558,11 +558,14 @@ void calls_write_latencystats(struct server *s, struct buf *out)
     }
 }
 
-void calls_write_errorstats(struct server *s, struct buf *out)
+void calls_write_errorstats(struct server *s, struct viewer viewer, struct buf *out)
 {
-    for (uint32_t i = 0; i < ERROR_STATS_CODES_MAX && s->route->calls.error_codes[i].n > 0; i++)
-        buf_putf(out, "errorstat_%s:count=%llu\r\n", s->route->calls.error_codes[i].text,
-                 (unsigned long long)s->route->calls.error_codes[i].n);
+    const struct error_code_stats *codes = s->route->calls.error_codes;
+
+    for (uint32_t i = 0; i < ERROR_STATS_CODES_MAX && codes[i].n > 0; i++)
+        if (may_see_error_code(viewer, bytes_of_str(codes[i].text)))
+            buf_putf(out, "errorstat_%s:count=%llu\r\n", codes[i].text,
+                     (unsigned long long)codes[i].n);
 }
 
 bool calls_compute_rates(const struct server *s, struct call_rates *out)

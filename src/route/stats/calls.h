@@ -30,6 +30,7 @@
 
 #include "base/buf.h"
 #include "base/ids.h"
+#include "base/private_text.h"
 #include "data/command.h"
 
 struct server;
@@ -181,7 +182,7 @@ void calls_free(struct server *s);
  * errorstats. */
 void calls_write_commandstats(struct server *s, struct buf *out);
 void calls_write_latencystats(struct server *s, struct buf *out);
-void calls_write_errorstats(struct server *s, struct buf *out);
+void calls_write_errorstats(struct server *s, struct viewer viewer, struct buf *out);
 /* Rates per second, averaged over about the last 1.5 seconds. */
 struct call_rates {
     double commands, bytes_in, bytes_out;
@@ -200,7 +201,7 @@ void slowlog_encode_args(struct buf *out, const struct command *command, const s
 void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes encoded_args,
                  uint64_t ns);
 /* These execute SLOWLOG GET, LEN and RESET. GET and LEN leave out the entries that the client may
- * not see (client_may_see_command()). */
+ * not see (client_viewer_of_command()). */
 void slowlog_get_command(struct server *s, const struct client_ctx *c, const struct bytes *args,
                          uint32_t n_args, struct reply *r);
 void slowlog_len_command(struct server *s, const struct client_ctx *c, struct reply *r);

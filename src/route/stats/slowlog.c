@@ -12,7 +12,7 @@
 #include "route/route.h"
 
 /* These limits are those of Redis. */
-enum { SLOWLOG_ARGS_MAX = 32, SLOWLOG_ARG_BYTES_MAX = 128, SLOWLOG_GET_DEFAULT_COUNT = 10 };
+enum { SLOWLOG_ARG_BYTES_MAX = 128, SLOWLOG_GET_DEFAULT_COUNT = 10 };
 
 struct slowlog_entry {
     struct slowlog_entry *older, *newer;
@@ -21,8 +21,8 @@ struct slowlog_entry {
     uint64_t duration_us;
     char address[64];
     char name[CLIENT_NAME_MAX + 1];
-    size_t args_len;
-    uint8_t args[];
+    struct private_values command; /* The bytes follow the entry in its allocation. */
+    size_t allocated_bytes;
 };
 
 /* ---- storing entries ---- */
@@ -49,9 +49,10 @@ void slowlog_encode_args(struct buf *out, const struct command *command, const s
     /* Redis data commands skip redact_argument(). That saves significant time, because this
      * function runs for most writes that wait for a commit. */
     const bool is_data = (command->flags & CF_SHARD) != 0 && !command_is_sennit_only(command);
-    const uint32_t n_stored = n_args <= SLOWLOG_ARGS_MAX ? n_args : SLOWLOG_ARGS_MAX - 1;
+    const uint32_t n_stored = n_args <= STORED_ARGS_MAX ? n_args : STORED_ARGS_MAX - 1;
     for (uint32_t i = 0; i < n_stored; i++)
-        encode_truncated_arg(out, is_data ? args[i] : redact_argument(args, n_args, i));
+        encode_truncated_arg(out,
+                             is_data ? args[i] : redact_argument(args, n_args, i, VIEWER_CLUSTER));
     if (n_stored == n_args) return;
 
     char text[48];
@@ -70,7 +71,7 @@ static void drop_oldest_entry(struct server *s)
     else
         calls->slowlog_newest = NULL;
     calls->slowlog_len--;
-    mem_free(s->mem, slow, sizeof *slow + slow->args_len);
+    mem_free(s->mem, slow, slow->allocated_bytes);
 }
 
 void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes encoded_args,
@@ -86,8 +87,9 @@ void slowlog_add(struct server *s, const struct client_ctx *c, struct bytes enco
         memcpy(slow->address, c->address, sizeof slow->address);
         memcpy(slow->name, c->name, sizeof slow->name);
     }
-    slow->args_len = encoded_args.len;
-    memcpy(slow->args, encoded_args.at, encoded_args.len);
+    slow->allocated_bytes = sizeof *slow + encoded_args.len;
+    slow->command = (struct private_values){{(const uint8_t *)(slow + 1), encoded_args.len}};
+    memcpy(slow + 1, encoded_args.at, encoded_args.len);
     slow->older = calls->slowlog_newest;
     if (slow->older != NULL)
         slow->older->newer = slow;
@@ -106,7 +108,7 @@ bool slowlog_get_entry(const struct server *s, uint32_t i, struct slowlog_entry_
     for (; slow != NULL && i > 0; i--)
         slow = slow->older;
     if (slow == NULL) return false;
-    *out = (struct slowlog_entry_view){slow->at, slow->duration_us, {slow->args, slow->args_len}};
+    *out = (struct slowlog_entry_view){slow->at, slow->duration_us, slow->command};
     return true;
 }
 
@@ -118,44 +120,46 @@ void slowlog_free(struct server *s)
 
 /* ---- the SLOWLOG command ---- */
 
-static void reply_slowlog_entry(struct reply *r, const struct slowlog_entry *slow)
+static void reply_slowlog_entry(struct reply *r, const struct slowlog_entry *slow,
+                                struct viewer viewer)
 {
-    struct cursor in = cursor_of((struct bytes){slow->args, slow->args_len});
-    struct bytes arg;
-    uint32_t n = 0;
+    struct bytes args[STORED_ARGS_MAX];
+    const uint32_t n = redact_stored_command(slow->command, viewer, args);
 
-    while (get_blob(&in, &arg))
-        n++;
     reply_array(r, 6);
     reply_int(r, (int64_t)slow->id);
     reply_int(r, slow->at.ms / 1000);
     reply_int(r, (int64_t)slow->duration_us);
     reply_array(r, n);
-    in = cursor_of((struct bytes){slow->args, slow->args_len});
-    while (get_blob(&in, &arg))
-        reply_bulk(r, arg);
+    for (uint32_t i = 0; i < n; i++)
+        reply_bulk(r, args[i]);
     reply_bulk_str(r, slow->address);
     reply_bulk_str(r, slow->name);
 }
 
-/* Returns whether the client may see the entry. The keys of a truncated command cannot be
- * checked, so only a client that may read all keys sees such a command. */
-static bool is_entry_visible(const struct client_ctx *c, enum command_id via,
-                             const struct slowlog_entry *slow)
+/* Returns whether the slow log has stored all keys of the command in full. */
+static bool has_complete_keys(const struct bytes *args, uint32_t n_args)
 {
-    struct cursor in = cursor_of((struct bytes){slow->args, slow->args_len});
-    const struct command *container;
-    struct bytes args[SLOWLOG_ARGS_MAX];
-    uint32_t n = 0, at = 0;
+    const struct command *container, *command = command_find(args, n_args, &container);
+    uint32_t at = 0;
 
-    if (client_may_see_all_keys(c, via)) return true;
-    while (n < SLOWLOG_ARGS_MAX && get_blob(&in, &args[n]))
-        n++;
-    if (n == 0 || n == SLOWLOG_ARGS_MAX || !client_may_see_command(c, via, args, n)) return false;
-    const struct command *command = command_find(args, n, &container);
-    while ((at = command_next_key(command, at, args, n)) != 0)
+    if (n_args == STORED_ARGS_MAX || command == NULL || !command_arity_ok(command, n_args))
+        return false;
+    while ((at = command_next_key(command, at, args, n_args)) != 0)
         if (args[at].len > SLOWLOG_ARG_BYTES_MAX) return false;
     return true;
+}
+
+/* Returns the client as the viewer of the entry. A truncated command may concern any key. */
+static struct viewer viewer_of_entry(const struct client_ctx *c, enum command_id via,
+                                     const struct slowlog_entry *slow)
+{
+    struct bytes args[STORED_ARGS_MAX];
+    const uint32_t n = c->is_restricted ? redact_stored_command(slow->command, VIEWER_CLUSTER, args)
+                                        : 0;
+
+    return n > 0 && has_complete_keys(args, n) ? client_viewer_of_command(c, via, args, n)
+                                               : client_viewer(c, via);
 }
 
 /* Returns the number of entries that the client may see, but at most `count_max`. */
@@ -166,7 +170,7 @@ static uint32_t count_visible_entries(const struct command_stats *calls, const s
 
     for (const struct slowlog_entry *slow = calls->slowlog_newest; slow != NULL && n < count_max;
          slow = slow->older)
-        n += is_entry_visible(c, via, slow);
+        n += viewer_of_entry(c, via, slow).level != SEES_NOTHING;
     return n;
 }
 
@@ -177,8 +181,9 @@ static void reply_newest_entries(const struct command_stats *calls, const struct
 
     reply_array(r, left);
     for (const struct slowlog_entry *slow = calls->slowlog_newest; left > 0; slow = slow->older) {
-        if (!is_entry_visible(c, COMMAND_SLOWLOG_GET, slow)) continue;
-        reply_slowlog_entry(r, slow);
+        const struct viewer viewer = viewer_of_entry(c, COMMAND_SLOWLOG_GET, slow);
+        if (viewer.level == SEES_NOTHING) continue;
+        reply_slowlog_entry(r, slow, viewer);
         left--;
     }
 }

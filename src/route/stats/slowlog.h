@@ -3,12 +3,13 @@
  * slowlog.c. */
 #pragma once
 
+#include "base/private_text.h"
 #include "context/context.h"
 
 struct slowlog_entry_view {
     struct wall_time time;
     uint64_t duration_us;
-    struct bytes encoded_args; /* One blob per argument, as slowlog_encode_args() wrote them. */
+    struct private_values command; /* For redact_stored_command(). */
 };
 
 /* Returns entry number `i`, where 0 is the newest, or false if there is no such entry. */

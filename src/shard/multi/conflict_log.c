@@ -32,15 +32,16 @@ bool shard_conflict_at(const struct shard *s, uint32_t i, struct shard_conflict 
     const struct site_conflict *conflict =
         &conflicts->ring[(conflicts->n - 1 - i) % SITE_CONFLICTS_MAX];
     struct cursor in = cursor_of(buf_bytes(&conflict->encoded));
-    struct bytes kept;
+    struct bytes key, kept;
     uint8_t policy, is_delete;
 
     *out = (struct shard_conflict){.time = conflict->time,
-                                   .error = buf_bytes(&conflict->script_error)};
-    if (!get_u8(&in, &policy) || !get_blob(&in, &out->key)) return false;
+                                   .error = {buf_bytes(&conflict->script_error)}};
+    if (!get_u8(&in, &policy) || !get_blob(&in, &key)) return false;
+    out->key = (struct private_names){key};
     out->policy = (enum policy_conflict)policy;
-    out->path = conflict_take_path(&in);
+    out->path = (struct private_values){conflict_take_path(&in)};
     if (get_u32(&in, &out->winner.v) && get_u8(&in, &is_delete) && get_blob(&in, &kept))
-        out->other_values = (struct bytes){in.at, cursor_remaining(&in)};
+        out->other_values = (struct private_values){{in.at, cursor_remaining(&in)}};
     return true;
 }

@@ -2,6 +2,7 @@
 /* Reads the recent conflicts of a MODE multi replica directly, for /api/status. */
 #pragma once
 
+#include "base/private_text.h"
 #include "shard/shard.h"
 
 /* In a conflict record (site.h), this byte marks the path instead of a value. */
@@ -10,11 +11,11 @@ enum { CONFLICT_ENTRY_PATH = 2 };
 struct shard_conflict {
     struct wall_time time;
     enum policy_conflict policy;
-    struct bytes key;
-    struct server_id winner;   /* The server that wrote the visible value, or 0. */
-    struct bytes error;        /* The error of the merge script, or empty. */
-    struct bytes path;         /* The place in a JSON document, or empty. */
-    struct bytes other_values; /* The encoded values after the visible one. */
+    struct private_names key;
+    struct server_id winner;            /* The server that wrote the visible value, or 0. */
+    struct private_values error;        /* The error of the merge script, or empty. */
+    struct private_values path;         /* The place in a JSON document, or empty. */
+    struct private_values other_values; /* The encoded values after the visible one. */
 };
 
 /* Returns the path at the end of a record's encoded `values`, and removes it from `values`. Returns

@@ -209,16 +209,10 @@ void data_check_free(struct server *s, struct data_check *c)
     fail();
 }
 
-bool client_may_see_all_keys(const struct client_ctx *c, enum command_id via)
-{
-    (void)c, (void)via;
-    return true;
-}
-
-const char *reshard_format_cause(const struct meta_reshard *r, bool shows_key,
+const char *reshard_format_cause(const struct meta_reshard *r, struct viewer viewer,
                                  char text[RESHARD_CAUSE_TEXT_MAX])
 {
-    (void)r, (void)shows_key, (void)text;
+    (void)r, (void)viewer, (void)text;
     fail();
     return "";
 }

@@ -144,8 +144,9 @@ void metrics_scrape_free(struct scrape *m)
     (void)m;
 }
 
-struct status_request *status_request_start(struct server *s)
+struct status_request *status_request_start(struct server *s, struct viewer viewer)
 {
+    check(viewer.level >= SEES_NAMES);
     fixture_of(s)->n_open_status++;
     return (struct status_request *)(void *)s; /* A placeholder that is not NULL. */
 }

@@ -600,7 +600,8 @@ static void logical_resharding_depends_on_the_replicas_of_its_sources(void **sta
     meta_reshard_cancel_for_key(&w.meta, RESHARD_FAILURE_SIBLINGS, &key, CHANGE(&w));
     meta_world_commit(&w);
     assert_true(w.meta.reshard.cancelled);
-    assert_true(bytes_equal(failed_key_bytes(&w.meta.reshard.failed_key), BYTES_OF("m:a")));
+    assert_true(
+        bytes_equal(failed_key_for(&w.meta.reshard.failed_key, VIEWER_CLUSTER), BYTES_OF("m:a")));
     assert_int_equal(routed_shard(&w, "m:a")->group.v, source.group.v);
     meta_world_free(&w);
 }

@@ -529,16 +529,6 @@ bool client_may_see_all_keys(const struct client_ctx *c, enum command_id via)
     return true;
 }
 
-bool client_may_see_command(const struct client_ctx *c, enum command_id via,
-                            const struct bytes *args, uint32_t n_args)
-{
-    (void)via;
-    (void)c;
-    (void)args;
-    (void)n_args;
-    abort();
-}
-
 void session_describe_client(const struct server *s, const struct client_ctx *c, struct buf *out)
 {
     (void)s;

@@ -96,7 +96,7 @@ static bool status_reports_healthy(struct world *w, const struct server *s, stru
  * healthy. */
 static bool poll_status(struct world *w, struct server *s)
 {
-    struct status_request *request = status_request_start(s);
+    struct status_request *request = status_request_start(s, VIEWER_OPERATOR);
     struct buf document = buf_new(&w->mem);
     bool healthy = false;
 

@@ -158,12 +158,14 @@ static void read_conflicts(struct workload_run *run, const struct machine *m)
 
         for (uint32_t i = 0; i < (n >= n_read ? n - n_read : n); i++) {
             if (!shard_conflict_at(s, i, &conflict)) break;
-            if (bytes_start_with(conflict.path, "$.pairs[") && conflict.winner.v != 0)
+            const struct bytes path = private_values_for(conflict.path, VIEWER_CLUSTER),
+                               others = private_values_for(conflict.other_values, VIEWER_CLUSTER);
+            if (bytes_start_with(path, "$.pairs[") && conflict.winner.v != 0)
                 world_fail(run->world, "two inserts have written the same array element (JD3)");
-            if (conflict.path.len == 0 || (bytes_start_with(conflict.path, "$..") &&
-                                           !EXEMPT(document_deleted, d->deletes_key)))
+            if (path.len == 0 ||
+                (bytes_start_with(path, "$..") && !EXEMPT(document_deleted, d->deletes_key)))
                 continue;
-            for (struct cursor in = cursor_of(conflict.other_values); next_number(&in, &index);)
+            for (struct cursor in = cursor_of(others); next_number(&in, &index);)
                 d->is_reported[index] = true;
         }
         d->n_conflicts_read[m->index] = n;

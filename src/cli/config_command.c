@@ -31,7 +31,8 @@ static const struct subcommand subcommands[] = {
      "make a running server read its files again",
      "  The server reads its certificates, its secret files and the backup-* and\n"
      "  mirror-* settings again, and reopens its audit log. Other settings need\n"
-     "  CONFIG SET or a restart. `systemctl reload sennit` runs this command.\n"
+     "  CONFIG SET or a restart. `systemctl reload sennit` runs this command. The\n"
+     "  server also checks initial-users-file, but changes no user.\n"
      "\n"
      "  Exit codes: 0 reloaded; 1 a file was refused, or the server did not reply.\n"
      "\n"

@@ -71,7 +71,8 @@ enum reload_kind {
     RELOAD_TLS,
     RELOAD_PASSWORDS,
     RELOAD_CLUSTER_SECRETS,
-    RELOAD_JOBS, /* Also reads these settings from the config file again. */
+    RELOAD_JOBS,          /* Also reads these settings from the config file again. */
+    RELOAD_INITIAL_USERS, /* Only checks the file, which the next start reads. */
     RELOAD_KINDS,
 };
 

@@ -373,6 +373,7 @@ static int serve_until_exit(struct host *h, struct server *server)
                                                   h->secrets, &h->log);
     struct tls_reload *tls = h->tls != NULL ? tls_reload_new(h->loop, h->tls) : NULL;
 
+    initial_users_check_at_reload(loop_get_reload_state(h->loop));
     h->supervisor = supervisor_new(h->loop);
     h->rdb = rdb_jobs_new(h->loop, h->config);
     const int code = loop_run(h->loop, server);

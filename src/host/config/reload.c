@@ -18,6 +18,7 @@ static const char *const info_prefixes[RELOAD_KINDS] = {
     [RELOAD_PASSWORDS] = "password",
     [RELOAD_CLUSTER_SECRETS] = "cluster_secret",
     [RELOAD_JOBS] = "jobs",
+    [RELOAD_INITIAL_USERS] = "initial_users",
 };
 
 struct reload_group {

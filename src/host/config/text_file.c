@@ -164,6 +164,25 @@ struct bytes text_trim(struct bytes b)
     return b;
 }
 
+static size_t leading_separator_len(struct bytes b, const char *separators)
+{
+    return b.len > 0 && memchr(separators, b.at[0], strlen(separators)) != NULL
+               ? 1
+               : leading_whitespace_len(b);
+}
+
+bool text_next_word(struct bytes *text, const char *separators, struct bytes *word)
+{
+    size_t n;
+
+    while ((n = leading_separator_len(*text, separators)) > 0)
+        skip_bytes(text, n);
+    *word = (struct bytes){text->at, 0};
+    for (; text->len > 0 && leading_separator_len(*text, separators) == 0; word->len++)
+        skip_bytes(text, 1);
+    return word->len > 0;
+}
+
 struct bytes text_normalize_spaces(struct bytes b, uint8_t *out)
 {
     size_t len = 0;

@@ -32,6 +32,9 @@ bool text_is_printable(struct bytes b);
 MUST_USE bool text_next_line(struct bytes *text, struct bytes *line);
 /* Returns `b` without leading and trailing whitespace, including no-break spaces. */
 struct bytes text_trim(struct bytes b);
+/* Sets *word to the next word of *text, and advances *text past that word. Whitespace and the
+ * characters in `separators` separate words. Returns false if no word is left. */
+MUST_USE bool text_next_word(struct bytes *text, const char *separators, struct bytes *word);
 /* Copies `b` to `out`, which must hold b.len bytes, with an ordinary space for each
  * whitespace character. Returns the copy. */
 struct bytes text_normalize_spaces(struct bytes b, uint8_t *out);

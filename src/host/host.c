@@ -537,7 +537,8 @@ static int run_with_audit_file(struct host *h, const char *version)
 static int run_with_members_file(struct host *h, const char *version)
 {
     if (h->config->members_file[0] == 0) return run_with_audit_file(h, version);
-    h->members = members_file_open(h->config->members_file, h->dir.n_wal_files > 0, &h->log);
+    h->members = members_file_open(h->config->members_file, &h->config->advertise_peer,
+                                   h->dir.n_wal_files > 0, &h->log);
     if (h->members == NULL) return 2;
     const int code = run_with_audit_file(h, version);
     members_file_close(h->members);

@@ -12,15 +12,22 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "host/config/text_file.h"
 #include "host/disk/fsync.h"
 #include "host/os/allocation.h"
 #include "host/os/clock.h"
 
-enum { LIST_MAX = CONFIG_PATH_MAX + 1, CHECK_INTERVAL_MS = 100, RETRY_MS = 60000 };
+enum {
+    LIST_MAX = CONFIG_PATH_MAX + 1,
+    FILE_MAX = 64 << 10,
+    CHECK_INTERVAL_MS = 100,
+    RETRY_MS = 60000
+};
 
 struct members_file {
     const char *path;
     const struct log *log;
+    char own_address[CONFIG_ENDPOINT_TEXT_MAX];
     char initial[LIST_MAX];
     uint64_t check_at_ns;
     bool has_thread;
@@ -46,43 +53,95 @@ static bool is_address_list(const char *list)
     return false;
 }
 
-/* Reads the file into f->initial. Returns NULL, or the reason for a failure. */
-static const char *read_members_file(struct members_file *f)
+static bool is_listed(const char *list, const char *address)
 {
-    const int fd = open(f->path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
+    struct bytes rest = bytes_of_str(list), word;
 
-    if (fd < 0) return errno == ENOENT ? NULL : strerror(errno);
-    const int error = read(fd, f->initial, sizeof f->initial - 1) < 0 ? errno : 0;
-    close(fd);
-    if (error != 0) return strerror(error);
-    /* An editor may have added a byte order mark, a carriage return or spaces. */
-    const char *line = f->initial + (strncmp(f->initial, "\xEF\xBB\xBF", 3) == 0 ? 3 : 0);
-    const size_t len = strcspn(line, " \t\r\n");
-    const bool has_more = line[len + strspn(line + len, " \t\r\n")] != 0;
-    memmove(f->initial, line, len);
-    f->initial[len] = 0;
-    return !has_more && is_address_list(f->initial) ? NULL : "it is not a list of peer addresses";
+    while (text_next_word(&rest, ",", &word))
+        if (bytes_equal_nocase(word, address)) return true;
+    return false;
 }
 
-struct members_file *members_file_open(const char *path, bool has_data, const struct log *log)
+/* Appends the addresses of one line to f->initial, in the syntax of --join. Skips a repeated
+ * address, and this server's own. */
+static bool parse_line(struct members_file *f, struct bytes line, struct config_error *why)
+{
+    const uint8_t *comment = memchr(line.at, '#', line.len);
+    char address[CONFIG_ENDPOINT_TEXT_MAX];
+    struct endpoint parsed;
+    struct bytes word;
+
+    if (comment != NULL) line.len = (size_t)(comment - line.at);
+    while (text_next_word(&line, ",;", &word)) {
+        if (!endpoint_parse(word, &parsed))
+            return config_error_set(why, "'%.*s' is not HOST:PORT",
+                                    (int)(word.len < 200 ? word.len : 200), (const char *)word.at);
+        endpoint_format(&parsed, address);
+        if (is_listed(f->own_address, address) || is_listed(f->initial, address)) continue;
+        const size_t len = strlen(f->initial);
+        const int added = snprintf(f->initial + len, LIST_MAX - len, "%s%s", len > 0 ? "," : "",
+                                   address);
+        if (len + (size_t)added >= LIST_MAX || !is_address_list(f->initial))
+            return config_error_set(why, "too many addresses: at most %d, with at most %d bytes",
+                                    SERVER_JOIN_MAX, CONFIG_PATH_MAX);
+    }
+    return true;
+}
+
+static bool parse_file(struct members_file *f, struct bytes raw, struct config_error *why)
+{
+    uint8_t decoded[TEXT_DECODED_BYTES_MAX(FILE_MAX)];
+    struct bytes text = {decoded, 0}, line;
+    struct config_error cause;
+
+    if (raw.len > FILE_MAX)
+        return config_error_set(why, "the file is too large: at most %d bytes", FILE_MAX);
+    const char *problem = text_file_decode(raw, decoded, &text.len);
+    if (problem != NULL) return config_error_set(why, "%s", problem);
+    for (unsigned number = 1; text_next_line(&text, &line); number++)
+        if (!parse_line(f, line, &cause))
+            return config_error_set(why, "line %u: %.400s", number, cause.text);
+    return f->initial[0] != 0 || config_error_set(why, "the file has no other server's address");
+}
+
+/* Reads the file into f->initial, which stays empty if there is no file. */
+static bool read_members_file(struct members_file *f, struct config_error *why)
+{
+    uint8_t raw[FILE_MAX + 1];
+    const int fd = open(f->path, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
+
+    if (fd < 0) return errno == ENOENT || config_error_set(why, "%s", strerror(errno));
+    const ssize_t len = read(fd, raw, sizeof raw);
+    const int error = errno;
+    close(fd);
+    return len >= 0 ? parse_file(f, (struct bytes){raw, (size_t)len}, why)
+                    : config_error_set(why, "%s", strerror(error));
+}
+
+struct members_file *members_file_open(const char *path, const struct endpoint *own, bool has_data,
+                                       const struct log *log)
 {
     struct members_file *f = calloc(1, sizeof *f);
+    struct config_error why;
 
     exit_unless_allocated(f);
     f->path = path;
     f->log = log;
-    const char *problem = read_members_file(f);
-    if (problem == NULL) {
+    endpoint_format(own, f->own_address);
+    if (read_members_file(f, &why)) {
         memcpy(f->list, f->initial, sizeof f->list);
         return f;
     }
     if (has_data) {
-        log_linef(log, LOG_WARNING, "replacing the members file %s: %s", path, problem);
+        log_linef(log, LOG_WARNING, "replacing the members file %s: %s", path, why.text);
         f->initial[0] = 0;
         return f;
     }
-    log_linef(log, LOG_ERROR, "cannot use the members file %s: %s; correct or remove it", path,
-              problem);
+    /* The advice must not be to remove the file, because the server would then create a cluster. */
+    log_linef(log, LOG_ERROR,
+              "cannot use the members file %s: %s; the server must be able to read the peer "
+              "address (HOST:PORT) of at least one other member from that file",
+              path, why.text);
     free(f);
     return NULL;
 }

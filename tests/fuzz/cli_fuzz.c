@@ -337,18 +337,22 @@ static void fuzz_standby_journal(struct mem *mem, struct bytes pages)
 
 /* ---- others ---- */
 
-/* An accepted file must have a list of addresses, which is also part of the file. */
+/* An accepted file must have a list of addresses. */
 static void fuzz_members_file(struct mem *mem, struct bytes in)
 {
     const struct memory_file file = memory_file_new(in);
-    struct members_file *f = members_file_open(file.path, false, NULL);
-    struct endpoint first;
+    struct members_file *f = members_file_open(file.path, &(struct endpoint){.port = 1}, false,
+                                               NULL);
+    struct endpoint address;
 
     (void)mem;
     if (f != NULL) {
         const char *list = members_file_addresses(f);
-        check(endpoint_parse((struct bytes){(const uint8_t *)list, strcspn(list, ",")}, &first));
-        check(memmem(in.at, in.len, list, strlen(list)) != NULL);
+        do {
+            const size_t len = strcspn(list, ",");
+            check(endpoint_parse((struct bytes){(const uint8_t *)list, len}, &address));
+            list += len;
+        } while (*list++ == ',');
     }
     members_file_close(f);
     close(file.fd);

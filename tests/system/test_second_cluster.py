@@ -8,7 +8,7 @@ import time
 import pytest
 
 import netns
-from cluster import run, wait_until
+from cluster import free_port, run, wait_until
 from preload import build_preload
 from test_members import lose_disk, told_command
 
@@ -69,6 +69,31 @@ def test_a_malformed_members_file_stops_the_start(make_cluster, tmp_path):
     server = make_cluster(0).new_server(args=["--members-file", tmp_path / "members"]).start()
     assert server.process.wait(20) == 2
     assert "cannot use the members file" in server.log_text()
+
+
+@pytest.mark.parametrize("layout, encoding", [
+    ("{}\n{}\n", "utf-8"), ("{}, {},", "utf-8"), ("{0} {own} {1} {0}", "utf-8-sig"),
+    ("# members\r\n\r\n  {}  # db2\r\n\t{}#db3", "utf-16")], ids=range(4))
+def test_a_members_file_as_people_write_it(make_cluster, tmp_path, layout, encoding):
+    addresses = [f"127.0.0.1:{free_port()}" for _ in range(2)]
+    server = make_cluster(0).new_server(args=["--members-file", tmp_path / "members"])
+    content = layout.format(*addresses, own=server.advertised)
+    (tmp_path / "members").write_bytes(content.encode(encoding))
+    server.start()
+    wait_until(lambda: f"rejoining the cluster at {','.join(addresses)}:" in server.log_text())
+
+
+@pytest.mark.parametrize("content, complaint", [
+    ("{own}  # this server\n", "the file has no other server's address"),
+    ("127.0.0.1:1\n127.0.0.1\n", "line 2: '127.0.0.1' is not HOST:PORT"),
+    ("".join(f"127.0.0.1:{n}\n" for n in range(1, 34)), "line 33: too many addresses: at most 32"),
+], ids=range(3))
+def test_an_error_in_the_members_file_does_not_advise_its_removal(make_cluster, tmp_path, content,
+                                                                  complaint):
+    server = make_cluster(0).new_server(args=["--members-file", tmp_path / "members"])
+    (tmp_path / "members").write_text(content.format(own=server.advertised))
+    assert server.start().process.wait(20) == 2
+    assert complaint in server.log_text() and "remove" not in server.log_text()
 
 
 def test_a_server_with_data_replaces_a_malformed_members_file(make_cluster, tmp_path):

@@ -87,7 +87,7 @@ static int report_invalid_line(const struct profile *p, struct bytes line, unsig
                        p->path, number, name);
 }
 
-/* Stores a value, and makes a relative path start at the profile's directory. */
+/* Stores a value. A relative path starts at the profile's directory, and "~/" at $HOME. */
 static int store_value(struct profile *p, enum profile_field field, struct bytes value)
 {
     if (value.len == 0) return report_field(p, field, "the value is empty; remove the line");
@@ -96,8 +96,15 @@ static int store_value(struct profile *p, enum profile_field field, struct bytes
     const bool is_path = is_path_field(field) ||
                          (field == PROFILE_SERVER && address_is_socket_path(value));
     const bool is_relative = is_path && value.at[0] != '/';
-    const int len = snprintf(p->values[field], PATH_MAX, "%s%s%.*s", is_relative ? p->dir : "",
-                             is_relative ? "/" : "", (int)value.len, (const char *)value.at);
+    const char *dir = is_relative ? p->dir : "";
+    if (is_path && bytes_start_with(value, "~/")) {
+        dir = getenv_trimmed("HOME");
+        if (dir == NULL)
+            return report_field(p, field, "~/ needs the variable HOME; write the full path");
+        value = (struct bytes){value.at + 2, value.len - 2};
+    }
+    const int len = snprintf(p->values[field], PATH_MAX, "%s%s%.*s", dir, is_relative ? "/" : "",
+                             (int)value.len, (const char *)value.at);
     return len < PATH_MAX ? 0 : report_field(p, field, "the value is too long: at most 4095 bytes");
 }
 

@@ -109,6 +109,16 @@ def test_a_file_as_editors_save_it(profile, encoding):
     succeeds("lock", "list", "--profile", profile)
 
 
+def test_a_path_may_start_at_the_home_directory(profile, secure, tmp_path):
+    (profile.parent / "my password").rename(tmp_path / "secret")
+    edit(profile, "my password", "~/secret")
+    succeeds("lock", "list", "--profile", profile, env=environment(HOME=tmp_path))
+    assert f"{profile}:3: password-file: ~/ needs the variable HOME" in fails(
+        "lock", "list", "--profile", profile, code=2, env=environment())
+    profile.write_text("server = ~/admin.sock\n")
+    succeeds("lock", "list", "--profile", profile, env=environment(HOME=secure.data))
+
+
 @pytest.mark.parametrize("old,new,error", [
     ("user =", "usr =", ":2: unknown name 'usr' (did you mean user?)"),
     ("user = ops", f"password = {PASSWORD}", ":2: unknown name 'password' (did you mean password-"),

@@ -95,10 +95,16 @@ static void run_iteration(struct recover_host *host)
     free(list);
 }
 
-static bool remove_wal_files(const struct data_dir *d)
+static bool remove_wal_files(struct data_dir *d)
 {
     char path[DATA_DIR_PATH_MAX + 32];
+    struct data_dir_error why;
 
+    /* Opening a corrupt log has added a file. */
+    if (!data_dir_list_wal_files(d, &why)) {
+        fprintf(stderr, "sennit: %s; run sennit recover again\n", why.text);
+        return false;
+    }
     for (uint32_t i = 0; i < d->n_wal_files; i++) {
         snprintf(path, sizeof path, "%s/wal-%08x", d->wal, d->wal_files[i].file);
         if (unlink(path) != 0 && errno != ENOENT) {

@@ -200,7 +200,7 @@ static bool parse_wal_file_name(const char *name, uint32_t *file)
     return true;
 }
 
-static bool list_wal_files(struct data_dir *d, struct data_dir_error *why)
+bool data_dir_list_wal_files(struct data_dir *d, struct data_dir_error *why)
 {
     DIR *dir = opendir(d->wal);
     if (dir == NULL)
@@ -208,6 +208,7 @@ static bool list_wal_files(struct data_dir *d, struct data_dir_error *why)
 
     bool ok = true;
     uint32_t cap = 0;
+    d->n_wal_files = 0;
     for (struct dirent *e; ok && (e = readdir(dir)) != NULL;) {
         struct stat st;
         uint32_t file;
@@ -241,7 +242,7 @@ bool data_dir_open(struct data_dir *d, const char *path, struct data_dir_error *
 
     if (ensure_data_directory(path, why) && lock_data_directory(d, path, why) &&
         check_format_file(d, path, why) && ensure_directory(d->wal, why) &&
-        ensure_directory(d->store, why) && list_wal_files(d, why)) {
+        ensure_directory(d->store, why) && data_dir_list_wal_files(d, why)) {
         if (realpath(path, d->path) == NULL) snprintf(d->path, sizeof d->path, "%s", path);
         return true;
     }

@@ -47,6 +47,8 @@ MUST_USE bool data_dir_open_existing(struct data_dir *d, const char *path,
 /* Writes `format` to the FORMAT file, unless the file already has that value. Returns 0 or an
  * errno. */
 int data_dir_set_format(struct data_dir *d, unsigned format);
+/* Updates `d->wal_files` from the directory. Returns false and sets `why` on an error. */
+MUST_USE bool data_dir_list_wal_files(struct data_dir *d, struct data_dir_error *why);
 /* Fills in `why`, and returns false. */
 bool data_dir_error_set(struct data_dir_error *why, int exit_code, const char *format, ...)
     PRINTF_LIKE(3, 4);

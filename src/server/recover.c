@@ -25,6 +25,7 @@
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
 #include "server/lifecycle.h"
+#include "shard/multi/site_rejoin.h"
 #include "shard/reshard/reshard.h"
 
 struct recover {
@@ -280,6 +281,11 @@ static void report_shard_recovery(struct server *s, const struct meta_shard *sha
                    "shard %u of %s: this server has not received the end of the last resharding, "
                    "so OLDER keys may be lost too; prefer another server or a backup",
                    shard->group.v, keyspace);
+    else if (!shard_are_sites_ready(gs->shard, &s->identity.server, 1))
+        server_log(s, LOG_WARNING,
+                   "shard %u of %s: this new replica has not received the shard's data, so OLDER "
+                   "keys may be lost too; prefer another server or a backup",
+                   shard->group.v, keyspace);
     buf_free(&others);
 }
 
@@ -330,6 +336,7 @@ static void start_recovery_checkpoint(struct server *s, struct group_state *gs,
         .version = version, .n_voters = 1, .voters = {s->identity.server}};
     struct buf extra = buf_new(s->mem);
 
+    shard_stop_joining(gs->shard);
     shard_encode_checkpoint_extra(gs->shard, &single_voter, &extra);
     const struct store_base base = {index, term_of_epoch(epoch), buf_bytes(&extra)};
     struct kv_job *job = store_checkpoint_job(shard_store(gs->shard), &base);

@@ -57,3 +57,8 @@ bool shard_poll_rejoin(struct shard *s, const struct meta_shard *record)
     if (is_member && has_current_list && has_caught_up(s, site->rejoin)) site_rejoin_free(s);
     return site->rejoin != NULL;
 }
+
+void shard_stop_joining(struct shard *s)
+{
+    if (s->site != NULL) s->site->has_caught_up = true;
+}

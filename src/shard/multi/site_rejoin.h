@@ -13,6 +13,9 @@
 /* Follows the shard's record, and returns whether the replica must serve no requests. Call this
  * after each change of the record, and after each step of the replica. */
 bool shard_poll_rejoin(struct shard *s, const struct meta_shard *record);
+/* Lets a MODE multi replica serve the data that it has, although it has not caught up. Only
+ * `sennit recover` may call this, because no other replica remains then. */
+void shard_stop_joining(struct shard *s);
 
 /* ---- for use within src/shard ---- */
 void site_rejoin_free(struct shard *s);

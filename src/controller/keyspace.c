@@ -201,8 +201,8 @@ static bool submit_after_space_check(struct server *s, struct keyspace_change_ta
     return false;
 }
 
-/* The meta leader also replies "already exists" while an earlier CREATE is running, which may yet be
- * refused. The client would then write its keys to `default`. So the reply waits for the result. */
+/* The meta leader also replies "already exists" while an earlier CREATE is running. The client
+ * would then write its keys to `default`. So the reply waits for the result of that CREATE. */
 static bool reply_to_duplicate_create(struct server *s, struct keyspace_change_task *change,
                                       struct reply *reply)
 {

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """sennit recover: a majority is lost for good, and a survivor goes on alone."""
+import os
 import re
 import shutil
 
@@ -8,7 +9,7 @@ import pytest
 import walfile
 from cluster import run, wait_until
 from load import Load
-from wire import Error
+from wire import Error, table
 
 
 def recover(server, *args):
@@ -143,3 +144,75 @@ def test_a_damaged_server_alone_writes_again(make_cluster):
     with s.conn() as c:
         assert c("GET", "k0") == b"0" * 20
         assert c("SET", "k299", "again") == "OK"
+
+
+def write_keys(server, keyspace, count, size=20):
+    values = {f"{keyspace}:{i}": os.urandom(size).hex().encode() for i in range(count)}
+    with server.conn() as c:
+        assert set(c.pipeline([("SET", *item) for item in values.items()])) == {"OK"}
+    return values
+
+
+def recover_and_start(cluster, server, keyspace):
+    """Returns the report of the recovery, once the keyspace accepts writes again."""
+    done = recover(server, "--yes")
+    assert done.returncode == 0, done
+    cluster.restart(server)
+    wait_until(lambda: server.ask("SET", f"{keyspace}:after", 1) == "OK", 20)
+    return done.stdout
+
+
+@pytest.mark.slow_except("raft")
+@pytest.mark.parametrize("mode", ["raft", "multi", "paxos"])
+def test_a_server_starts_after_one_recovery_of_a_corrupt_log(make_cluster, mode):
+    cluster = make_cluster(1)
+    s = cluster[0]
+    assert s.ask("KEYSPACE", "CREATE", "k", "MODE", mode) == "OK"
+    first = write_keys(s, "k", 1)
+    for i in range(20):
+        assert s.ask("SET", f"k:later{i}", i) == "OK"
+    s.kill9()
+    group = next(r.group for r in reversed(walfile.all_records(s)) if r.kind == walfile.ENTRY)
+    entry = walfile.entries(s, group)[-10]
+    walfile.flip(entry.path, entry.offset + entry.size // 2)
+    assert "CORRUPT" in recover_and_start(cluster, s, "k")
+    assert s.ask("GET", "k:0") == first["k:0"]
+
+
+@pytest.mark.slow
+def test_a_joining_multi_replica_serves_after_a_recovery(make_cluster):
+    cluster = make_cluster(3, args=["--transfer-rate", "100kb"])
+    assert cluster[0].ask("KEYSPACE", "CREATE", "k", "MODE", "multi", "REPLICAS", 2) == "OK"
+    holders = {table(row)["name"].decode() for row in cluster[0].ask("SHARD", "LIST", "k")}
+    new = next(s for s in cluster.servers if s.name not in holders)
+    write_keys(cluster.others(new)[0], "k", 300, 20000)
+    for s in cluster.others(new):  # Each replica has the keys, and removes its log.
+        s.ask("KEYSPACE", "DIGEST", "k")
+    with new.conn() as c:
+        c.send("KEYSPACE", "ALTER", "k", "REPLICAS", 3)
+        wait_until(lambda: len(new.ask("SHARD", "LIST", "k")) == 3, 20)
+    for s in cluster.others(new):
+        s.kill9()
+    assert new.terminate() == 0
+    assert "OLDER keys may be lost" in recover_and_start(cluster, new, "k")
+
+
+@pytest.mark.slow
+def test_a_paxos_replica_that_has_caught_up_has_every_key(make_cluster):
+    """The server misses a resharding, so no owner of a hash slot resends the keys."""
+    cluster = make_cluster(3)
+    late = cluster[2]
+    assert cluster[0].ask("KEYSPACE", "CREATE", "k", "MODE", "paxos") == "OK"
+    values = write_keys(cluster[0], "k", 100)
+    assert late.terminate() == 0
+    assert cluster[0].ask("KEYSPACE", "ALTER", "k", "SHARDS", 3) == "OK"
+    for s in cluster.others(late):  # No server remembers what `late` has missed.
+        assert s.terminate() == 0
+    for s in cluster.servers:
+        s.start()
+    done = run("cluster", "wait", "--server", f"127.0.0.1:{cluster[0].port}", timeout=90)
+    assert done.returncode == 0, done
+    for s in cluster.servers:
+        s.kill9()
+    recover_and_start(cluster, late, "k")
+    assert {key: late.ask("GET", key) for key in values} == values

@@ -68,7 +68,7 @@ struct bytes health_write_blocking_problem(const struct report_row *row)
     const enum integrity_state state = integrity_state_from_problem(row->problem);
 
     return state == INTEGRITY_DISPUTED || state == INTEGRITY_CORRUPT ||
-                   is_removal_wait(row->problem) || report_is_clock_warning(row->problem)
+                   is_removal_wait(row->problem) || report_is_warning(row->problem)
                ? BYTES_OF("")
                : row->problem;
 }

@@ -114,9 +114,12 @@ static enum report_role report_role_of(const struct raft_info *info, struct serv
 #define LEADER_CLOCK_OFF                                                                           \
     "its clock is off, but it remains leader because no other replica can take over"
 
-bool report_is_clock_warning(struct bytes problem)
+#define FETCHES_WRITES "the replica has just started and is fetching the writes that it has missed"
+
+bool report_is_warning(struct bytes problem)
 {
-    /* Older releases describe the same problem with the second text below. */
+    if (bytes_equal(problem, BYTES_OF(FETCHES_WRITES))) return true;
+    /* Older releases describe the wrong clock with the second text below. */
     return bytes_equal(problem, BYTES_OF(LEADER_CLOCK_OFF)) ||
            bytes_equal(problem, BYTES_OF("it leads with a clock that is off, for want of another"));
 }
@@ -168,6 +171,10 @@ static struct report_row build_replica_row(const struct server *s, const struct 
     if (problem == NULL && info.role == RAFT_LEADER && !shard_is_leaderless(gs->shard) &&
         clock_sync_is_skewed(s, s->identity.server))
         problem = LEADER_CLOCK_OFF;
+    if (problem == NULL && shard_has_capability(gs->shard, CAPABILITY_MAJORITY_CATCH_UP) &&
+        s->meta.cluster.feature_level >= META_FEATURE_SURVEY &&
+        !shard_has_caught_up(gs->shard, (struct instant){1}))
+        problem = FETCHES_WRITES;
     return (struct report_row){
         .group = gs->group,
         .role = BY_MODE(mode, report_role_of(&info, s->identity.server), REPORT_SITE,

@@ -66,9 +66,9 @@ bool report_send(struct server *s, struct server_id to, const struct report *hea
  * with which to reply to REPORT_GET_STATUS. */
 void report_on_message(struct server *s, struct server_id from, const struct report *r,
                        struct bytes status_records);
-/* Returns whether `problem`, from a replica's report, is only the warning that a leader's clock is
- * wrong. Such a leader still accepts writes. */
-bool report_is_clock_warning(struct bytes problem);
+/* Returns whether `problem`, from a replica's report, is only a warning: a leader's clock is wrong,
+ * or a MODE paxos replica has not caught up. Such a replica still accepts writes. */
+bool report_is_warning(struct bytes problem);
 
 /* ---- refusal.c ---- */
 /* Two reasons for refusing writes that have no value in enum shard_refusal. */

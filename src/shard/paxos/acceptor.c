@@ -481,7 +481,7 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     paxos_end_iteration(a->core, s->now, &p);
     a->is_refusing = false;
     a->work = 0;
-    if (p.wants_catch_up) (void)shard_has_caught_up(s, s->now);
+    if (p.wants_catch_up && acceptor_supports_surveys(s)) (void)shard_has_caught_up(s, s->now);
     /* Run another iteration to write new entries to the WAL, or to check the result of a quorum
      * read of a slot range (survey). */
     if (raft_last_index(s->raft).v > logged.v || p.wants_catch_up ||

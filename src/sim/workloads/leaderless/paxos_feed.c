@@ -23,6 +23,7 @@
 #include "data/effect.h"
 #include "meta/feed/feed_name.h"
 #include "shard/paxos/feed_cursor.h"
+#include "sim/checkers/raft/checks.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/exemption.h"
 #include "sim/workloads/feed/feed_reply.h"
@@ -297,7 +298,8 @@ static void on_gap(struct workload_client *client, struct paxos_reader *r)
     const struct meta_shard *shard = find_own_shard(reshard_newest_meta(w));
 
     if (!EXEMPT(cursor_after_member_change,
-                shard == NULL || (shard->version > 0 && !has_usable_witness(w, r, shard))))
+                shard == NULL || (shard->version > 0 && !has_usable_witness(w, r, shard))) &&
+        !EXEMPT(gone_after_full_disk, checks_loss_times(w)->full_wal_ns != 0))
         world_fail(w, "reader %u got GONE, but a member can continue its cursor (PF4)",
                    client->index);
     w->report.marks[MARK_paxos_feed_gaps]++;

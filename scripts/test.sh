@@ -70,6 +70,9 @@ start_background() {
 }
 
 finish_background() {
+    # Other programs on a busy machine would starve the phases. Only root can undo `nice`.
+    echo 0 2>/dev/null >"/proc/$background/autogroup"
+    renice -n 0 -g "$background" >/dev/null 2>&1
     wait "$background"
     local status=$?
     background=

@@ -481,12 +481,15 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     paxos_end_iteration(a->core, s->now, &p);
     a->is_refusing = false;
     a->work = 0;
-    if (p.wants_catch_up && acceptor_supports_surveys(s)) (void)shard_has_caught_up(s, s->now);
+    if (p.wants_catch_up && acceptor_supports_surveys(s)) acceptor_request_catch_up(s);
     /* Run another iteration to write new entries to the WAL, or to check the result of a quorum
      * read of a slot range (survey). */
     if (raft_last_index(s->raft).v > logged.v || p.wants_catch_up ||
         (p.progressed && (a->catch_up.target.ns != 0 || a->sweep.active)))
         out->wake = s->now;
+    else if (s->now.ns < a->catch_up.not_before.ns &&
+             (out->wake.ns == 0 || a->catch_up.not_before.ns < out->wake.ns))
+        out->wake = a->catch_up.not_before;
     if (s->config.counts != NULL) add_paxos_counts(s);
     if (p.n_msgs > a->out_msgs_cap) {
         a->out_msgs = mem_resize(s->config.mem, a->out_msgs, a->out_msgs_cap * sizeof *a->out_msgs,

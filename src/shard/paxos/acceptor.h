@@ -53,6 +53,7 @@ struct acceptor_catch_up {
     struct instant target; /* The time up to which the running attempt catches up, or 0. */
     /* The attempt's survey, or below feature level 4 its sweep. 0 if there is none. */
     uint64_t ticket, sweep;
+    struct instant not_before; /* No catch-up starts before this time. */
 };
 
 /* The state of acceptor_seal.c. */
@@ -174,6 +175,8 @@ enum error_code acceptor_write_mirrored(struct shard *s, const struct command_ca
 /* ---- acceptor_range.c ---- */
 /* Returns whether all servers support the messages SURVEY and BALLOTS. */
 bool acceptor_supports_surveys(const struct shard *s);
+/* Requests a catch-up after a member has connected, or has found that this replica is behind. */
+void acceptor_request_catch_up(struct shard *s);
 /* Continues the work that shard_has_caught_up() has requested. */
 void acceptor_catch_up_on_iteration(struct shard *s);
 /* Sets `condition` to wait until a majority confirms that this replica has missed no

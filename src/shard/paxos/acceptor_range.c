@@ -7,6 +7,7 @@
 #include "base/text.h"
 #include "meta/meta.h"
 #include "shard/paxos/acceptor.h"
+#include "shard/rtt.h"
 #include "store/corruption.h"
 
 /* One step of FLUSHALL deletes at most FLUSHED_PER_ENTRY keys of its own hash slot. The
@@ -68,6 +69,27 @@ bool shard_has_caught_up(struct shard *s, struct instant since)
     return c->done.ns >= since.ns || MUTATED(s->config.paxos.disabled_rule == RULE_CATCH_UP);
 }
 
+/* A catch-up acquires the hash slots that this replica has missed. An owner that is not connected
+ * yet could then not learn the outcome of its writes (in_doubt.c). So the owners get time to
+ * connect, and to resend their writes. */
+void acceptor_request_catch_up(struct shard *s)
+{
+    enum { CONNECT_WAIT_MS = 3000, RESEND_ROUND_TRIPS = 4 };
+    struct acceptor *a = s->acceptor;
+    struct server_id ids[PAXOS_MEMBERS_MAX];
+    uint32_t n = paxos_get_stable_members(a->core, ids);
+
+    while (n > 0 &&
+           (ids[n - 1].v == s->config.self.v || paxos_is_peer_connected(a->core, ids[n - 1])))
+        n--;
+    const struct instant start = {s->now.ns + RESEND_ROUND_TRIPS * shard_rtt_ns(s) +
+                                  (n > 0 ? CONNECT_WAIT_MS * NS_PER_MS : 0)};
+
+    if (s->now.ns >= a->catch_up.not_before.ns || start.ns < a->catch_up.not_before.ns)
+        a->catch_up.not_before = start;
+    (void)shard_has_caught_up(s, s->now);
+}
+
 /* Checks the attempt in progress. Returns true while its outcome is unknown. A survey
  * that fails has fetched the missing writes, so the next attempt usually succeeds. */
 static bool poll_catch_up_attempt(struct shard *s, struct acceptor_catch_up *c)
@@ -82,7 +104,10 @@ static bool poll_catch_up_attempt(struct shard *s, struct acceptor_catch_up *c)
         done = outcome == PAXOS_AGREED;
     }
     c->ticket = c->sweep = 0;
-    if (done) *c = (struct acceptor_catch_up){.wanted = c->wanted, .done = c->target};
+    if (done) {
+        c->done = c->target;
+        c->target.ns = 0;
+    }
     return false;
 }
 
@@ -93,6 +118,7 @@ void acceptor_catch_up_on_iteration(struct shard *s)
     struct paxos_range_read all = {.last = PAXOS_SLOTS - 1};
 
     if (poll_catch_up_attempt(s, c) || c->done.ns >= c->wanted.ns) return;
+    if (c->target.ns == 0 && s->now.ns < c->not_before.ns) return;
     if (c->target.ns == 0) c->target = c->wanted;
     all.arrived = c->target;
     clamp_to_shard(s, &all.first, &all.last);

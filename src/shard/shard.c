@@ -11,6 +11,7 @@
 #include "shard/evict/score.h"
 #include "shard/fetch.h"
 #include "shard/mirror/mirror.h"
+#include "shard/multi/recovery/site_recovery.h"
 #include "shard/multi/site.h"
 #include "shard/repair.h"
 #include "shard/reshard/hooks.h"
@@ -161,6 +162,7 @@ bool shard_decode_wal_entry(const struct wal_record *r, struct raft_entry *out)
 
 static void restore_entry(struct shard *s, const struct raft_entry *e)
 {
+    site_recovery_keep_replaced(s, e);
     raft_restore_entry(s->raft, e);
     if (HAS_HOOK(s, on_entry_restored)) s->mode->hooks.on_entry_restored(s, e);
 }

@@ -69,16 +69,16 @@ static void copy_entry(struct shard *s, struct site_recovery *r, const struct ra
     buf_put(&r->payloads, entry->payload.at, entry->payload.len);
 }
 
-/* The orphans may depend on the entries before the gap, so those are copied too. If their records
+/* Copies the entries of the log, on which orphans of the term `term` may depend. If their records
  * become unreadable, the core could send them only in a checkpoint, which waits for the orphans. */
-void site_recovery_add_orphan(struct shard *s, const struct raft_entry *entry)
+static struct site_recovery *copy_log(struct shard *s, struct term term)
 {
     site_recovery_begin(s);
     struct site_recovery *r = s->site->recovery;
     struct raft_entry earlier;
 
     if (r->n_orphans == 0) {
-        r->orphan_term = entry->term;
+        r->orphan_term = term;
         r->copied_upto = s->applied;
     }
     while (r->copied_upto.v < raft_last_index(s->raft).v) {
@@ -86,7 +86,22 @@ void site_recovery_add_orphan(struct shard *s, const struct raft_entry *entry)
         if (raft_entry_at(s->raft, r->copied_upto, &earlier) && earlier.kind == RAFT_COMMAND)
             copy_entry(s, r, &earlier);
     }
-    copy_entry(s, r, entry);
+    return r;
+}
+
+void site_recovery_add_orphan(struct shard *s, const struct raft_entry *entry)
+{
+    copy_entry(s, copy_log(s, entry->term), entry);
+}
+
+void site_recovery_keep_replaced(struct shard *s, const struct raft_entry *entry)
+{
+    const struct raft_info log = shard_raft_status(s);
+
+    if (s->site == NULL || entry->index.v <= log.base.v || entry->index.v > log.last.v) return;
+    const struct term replaced = raft_term_at(s->raft, log.last);
+    if (replaced.v < entry->term.v && replaced.v >= s->applied_term.v)
+        copy_log(s, replaced)->copied_upto.v = entry->index.v - 1;
 }
 
 static bool is_recovery_active(const struct shard *s)

@@ -28,6 +28,9 @@ uint32_t shard_end_recovery(struct shard *s, const struct raft_entry **out);
 void site_recovery_begin(struct shard *s);
 /* Keeps a copy of `entry`, which follows a gap in the log. */
 void site_recovery_add_orphan(struct shard *s, const struct raft_entry *entry);
+/* Keeps the entries that the restored `entry` is about to replace. An earlier start continued
+ * without them, because a record was unreadable then. */
+void site_recovery_keep_replaced(struct shard *s, const struct raft_entry *entry);
 /* Lets the site continue if it has peers. Call this after the list of sites has changed. */
 void site_recovery_on_members_changed(struct shard *s);
 /* Returns whether the replica holds orphans: intact log entries that follow a corrupt one. */

@@ -49,6 +49,7 @@ struct lifecycle {
     /* The running storage job that saves this server's identity (cluster id, server id
      * and name), or NULL. */
     struct identity_job *identity_job;
+    struct instant identity_retry_at; /* When a failed save is repeated, or 0. */
     /* WAL files still to delete before this server can rejoin its old cluster (lost_disk.c). */
     uint32_t n_wal_files_to_remove;
     struct recover *recover; /* State of `sennit recover`, or NULL in a normal start. */

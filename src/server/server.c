@@ -501,6 +501,8 @@ static struct instant next_wakeup_time(struct server *s, bool has_more_work)
     update_earliest_wakeup(&wake, http_next_wakeup(s));
     const bool is_joining = s->phase == PHASE_JOINING && s->identity.server.v == 0;
     if (is_joining) update_earliest_wakeup(&wake, peers_join_wake_at(s));
+    if (s->phase == PHASE_JOINING && s->lifecycle->identity_job == NULL)
+        update_earliest_wakeup(&wake, s->lifecycle->identity_retry_at);
     return wake;
 }
 

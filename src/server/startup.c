@@ -491,6 +491,9 @@ void startup_on_iteration(struct server *s)
     if (s->phase == PHASE_JOINING && s->lifecycle->identity_job == NULL &&
         s->identity.server.v == 0)
         peers_join_on_iteration(s);
+    if (s->phase == PHASE_JOINING && s->lifecycle->identity_job == NULL &&
+        s->lifecycle->identity_retry_at.ns != 0 && s->now.ns >= s->lifecycle->identity_retry_at.ns)
+        identity_save(s);
 }
 
 /* Handles a refused join request. A reason that starts with "ERR " is permanent and ends
@@ -551,6 +554,16 @@ void startup_on_identity_saved(struct server *s, int error)
         if (error != 0) s->identity.format = FORMAT_INITIAL;
         return;
     }
+    /* The cluster already counts on a server that has joined, so that server must keep its id. */
+    if (s->phase == PHASE_JOINING && s->identity.state == IDENTITY_VALID &&
+        s->identity.server.v != 0 && error != 0 && file_error_is_transient(error)) {
+        if (s->lifecycle->identity_retry_at.ns == 0)
+            server_log(s, LOG_ERROR, "cannot save this server's identity: %s; %s; retrying",
+                       file_error_text(error), file_error_remedy(error));
+        s->lifecycle->identity_retry_at.ns = s->now.ns + NS_PER_SEC;
+        return;
+    }
+    s->lifecycle->identity_retry_at.ns = 0;
     if (error != 0) {
         char path[OUT_OF_SPACE_PATH_MAX];
         server_exit(s, 1, "this server's identity can't be written to %s: %s; %s",

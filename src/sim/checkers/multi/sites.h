@@ -151,6 +151,8 @@ void sites_session_add_op(const struct world *w, struct oracle_vector *session, 
 /* Records that a client session has read `value`. Adds the write that produced the value
  * to the session's version vector `session`. */
 void sites_session_add_read(struct world *w, struct oracle_vector *session, struct bytes value);
+/* Returns the machine whose replica has logged the write with this number, or else `target`. */
+uint32_t sites_op_replica(const struct world *w, uint32_t number, uint32_t target);
 /* Checks that `machine`, which has replied to a request sent at `sent_ns`, has every
  * write in the client session's version vector `session` (rule Y7 in the file header). */
 void sites_check_session(struct world *w, const struct oracle_vector *session, uint32_t machine,

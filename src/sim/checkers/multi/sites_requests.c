@@ -264,6 +264,13 @@ void sites_session_add_op(const struct world *w, struct oracle_vector *session, 
         session->n[write->writer] = (uint16_t)write->last_seq;
 }
 
+uint32_t sites_op_replica(const struct world *w, uint32_t number, uint32_t target)
+{
+    const struct site_op *op = &w->sites->ops[number - 1];
+
+    return op->entry != 0 ? w->sites->entries[op->entry - 1].machine : target;
+}
+
 void sites_session_add_read(struct world *w, struct oracle_vector *session, struct bytes value)
 {
     const int64_t number = parse_last_op_number(value);

@@ -391,7 +391,11 @@ static void handle_reply(void *ctx, const struct parsed_reply *reply)
     case REQUEST_WRITES:
     case REQUEST_NONE: break;
     }
-    if (p->type != '-') sites_check_session(w, &c->session, c->conn.target, c->conn.sent_ns);
+    /* A server whose replica is not ready forwards a write. */
+    const uint32_t replica = request == REQUEST_WRITES
+                                 ? sites_op_replica(w, c->first_write, c->conn.target)
+                                 : c->conn.target;
+    if (p->type != '-') sites_check_session(w, &c->session, replica, c->conn.sent_ns);
 }
 
 static void on_disconnect(void *ctx)

@@ -16,6 +16,14 @@ static bool overlaps_any_range(struct bytes list, uint64_t first, uint64_t last)
     return false;
 }
 
+bool lost_ranges_affect(struct bytes list, enum position_kind kind)
+{
+    const uint64_t first = (uint64_t)kind << KEY_POSITION_BITS;
+
+    return kv_is_corrupt(list) ||
+           overlaps_any_range(list, first, first + (UINT64_C(1) << KEY_POSITION_BITS) - 1);
+}
+
 int lost_ranges_add(const struct kv_ops *ops, struct kv_txn *txn, uint32_t gen,
                     struct lost_range range)
 {
@@ -26,7 +34,7 @@ int lost_ranges_add(const struct kv_ops *ops, struct kv_txn *txn, uint32_t gen,
     engine_key_for_prefix(&key, 'U', gen);
     if (ops->txn_get(txn, engine_key_bytes(&key), &old) &&
         (kv_is_corrupt(old) || old.len + LOST_RANGE_BYTES > sizeof list)) {
-        range = (struct lost_range){0, UINT64_MAX};
+        range = LOST_RANGE_ALL;
         old = BYTES_OF("");
     }
     memcpy(list, old.at, old.len);
@@ -49,7 +57,6 @@ bool lost_ranges_exist(struct kv kv)
 
 void lost_ranges_load(struct store *s)
 {
-    const uint64_t system = (uint64_t)POSITION_SYSTEM << KEY_POSITION_BITS;
     struct bytes list;
     struct engine_key key;
 
@@ -58,9 +65,7 @@ void lost_ranges_load(struct store *s)
         !s->config.kv.ops->get(s->reader, engine_key_bytes(&key), &list))
         return;
     quarantine_set_lost_ranges(s, list);
-    if (kv_is_corrupt(list) ||
-        overlaps_any_range(list, system, system + (UINT64_C(1) << KEY_POSITION_BITS) - 1))
-        store_halt(s);
+    if (lost_ranges_affect(list, POSITION_SYSTEM)) store_halt(s);
 }
 
 bool lost_ranges_fail_if_overlap(struct store *s, uint64_t first, uint64_t last)
@@ -72,7 +77,7 @@ bool lost_ranges_fail_if_overlap(struct store *s, uint64_t first, uint64_t last)
 
 /* ---- accepting the loss ---- */
 
-static void count_records(struct kv kv, struct root_record *root)
+void lost_ranges_count_remaining(struct kv kv, struct root_record *root)
 {
     struct kv_reader *reader = kv.ops->reader_open(kv.engine);
     struct item_counts counts = {0};
@@ -109,7 +114,7 @@ static int run_accept_loss_job(struct kv_job *job, struct kv_txn *txn)
     j->had_loss = b.ops->txn_get(txn, engine_key_bytes(&key), &value);
     int rc = 0;
     if (j->had_loss) {
-        count_records(j->kv, &root);
+        lost_ranges_count_remaining(j->kv, &root);
         rc = b.ops->remove(txn, engine_key_bytes(&key));
         if (rc == 0) rc = batch_put_root(&b, j->group, &root);
     }

@@ -21,6 +21,7 @@ struct lost_range {
     uint64_t first, last;
 };
 
+#define LOST_RANGE_ALL ((struct lost_range){0, UINT64_MAX})
 #define LOST_RANGE_EMPTY ((struct lost_range){1, 0})
 /* A generation with more ranges than this gets one range that covers all sort positions. */
 enum { LOST_RANGES_MAX = 256, LOST_RANGE_BYTES = 16 };
@@ -29,6 +30,10 @@ enum { LOST_RANGES_MAX = 256, LOST_RANGE_BYTES = 16 };
  * errno. */
 int lost_ranges_add(const struct kv_ops *ops, struct kv_txn *txn, uint32_t gen,
                     struct lost_range range);
+/* Returns whether the stored list `list` has a range in which items of this kind may be missing. */
+bool lost_ranges_affect(struct bytes list, enum position_kind kind);
+/* Sets the counts of `root` to those of the stored records of its generation. */
+void lost_ranges_count_remaining(struct kv kv, struct root_record *root);
 /* Returns whether any shard in the engine has lost ranges. */
 bool lost_ranges_exist(struct kv kv);
 

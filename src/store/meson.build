@@ -19,6 +19,7 @@ core_sources += files(
     'disk/checkpoint_iter.c',
     'disk/checkpoint_reader.c',
     'disk/checksum.c',
+    'disk/copy_proof.c',
     'disk/engine_copy.c',
     'disk/export.c',
     'disk/export_dump.c',

@@ -60,7 +60,10 @@ void corrupt_file_salvage(struct world *w, struct machine *m)
     if (!kv_memory_as_kv(m->kv).ops->status(m->kv).has_corrupt_file) return;
     struct engine_copy copy = prepare_copy_to_new_engine(w, m);
 
+    copy.is_salvage = true;
     check(engine_copy_run(&copy) == 0);
+    /* The simulated engine reports each loss, so a failed proof would halt a shard needlessly. */
+    check(!copy.has_failed_proof);
     kv_memory_free(m->kv);
     m->kv = copy.to.engine;
     world_log(w, "%s: the salvage skips %u ranges", m->name, (unsigned)copy.n_lost_ranges);

@@ -8,6 +8,7 @@
 #include "base/buf.h"
 #include "base/hash.h"
 #include "store/disk/checksum.h"
+#include "store/disk/copy_proof.h"
 #include "store/lost_ranges.h"
 
 #define PROGRESS_KEY BYTES_OF("W")
@@ -25,12 +26,14 @@ struct copy_state {
     struct kv_job job;
     struct engine_copy *c;
     struct kv_reader *source;
+    struct copy_proof proof;
     struct buf gens; /* The generations to copy, as ascending uint32_t. */
     /* The data is copied in order of key kind, then of generation. `prefix` numbers the current
      * (kind, generation) pair, and `next` is the next key to copy. */
     uint64_t prefix;
     struct engine_key next;
     uint64_t hash, bytes; /* The hash and the total size of the records copied so far. */
+    uint32_t failed_gen;  /* The last generation whose proof has failed, or 0. */
     struct buf skipped;   /* The last step's unreadable ranges (struct skipped_range). */
 };
 
@@ -102,6 +105,7 @@ static int save_progress(struct kv_job *job, struct kv_txn *txn)
     buf_put_u64(&value, x->hash);
     buf_put_u64(&value, x->bytes);
     buf_put_blob(&value, engine_key_bytes(&x->next));
+    if (x->c->has_failed_proof) buf_put_u8(&value, 1);
     if (rc == 0) rc = job->ops->put(txn, PROGRESS_KEY, buf_bytes(&value));
     buf_free(&value);
     return rc;
@@ -117,6 +121,7 @@ static bool load_progress(struct copy_state *x, struct kv_reader *destination)
         !get_blob(&in, &next))
         return false;
     engine_key_set(&x->next, next);
+    x->c->has_failed_proof = cursor_remaining(&in) > 0;
     return true;
 }
 
@@ -164,15 +169,17 @@ static int copy_records_of_kind(struct copy_state *x, struct kv_txn *txn, struct
     struct bytes key, value;
     int rc = 0;
 
+    copy_proof_seek(&x->proof, kind);
     for (bool more = ops->seek_in(x->source, kind, 1, &key, &value); more && rc == 0;
          more = ops->next(x->source, &key, &value)) {
         /* Keys that sort before 'D' are stored next to their redundant copies, so one corrupt block
          * destroys both. Ignore that loss, because a server can start without those records. */
         if (ops->last_check(x->source) == KV_KEY_LOST) return kind.at[0] < 'D' ? 0 : ENODATA;
+        if (!copy_proof_check_record(&x->proof, key, value)) return ENODATA;
         if (!is_obsolete(x, key)) rc = copy_record(x, txn, key, value);
         ops->release(x->source, NULL, 0);
     }
-    return rc;
+    return rc == 0 && !copy_proof_check_end(&x->proof, kind) ? ENODATA : rc;
 }
 
 static int copy_control_records(struct kv_job *job, struct kv_txn *txn)
@@ -251,13 +258,25 @@ static void skip_lost_range(struct copy_state *x, struct bytes lost)
         set_next_position(x, last + 1);
 }
 
+/* Records that any record of the generation `gen` may be missing. */
+static void fail_proof(struct copy_state *x, uint32_t gen)
+{
+    const struct skipped_range all = {gen, LOST_RANGE_ALL};
+
+    if (x->failed_gen != gen) buf_put(&x->skipped, &all, sizeof all);
+    x->failed_gen = gen;
+    x->c->has_failed_proof = true;
+}
+
 /* Copies records from x->next on, until the prefix ends, a range is unreadable, or `until_bytes`
  * are copied. */
 static int copy_records_until(struct copy_state *x, struct kv_txn *txn, uint64_t until_bytes)
 {
     const struct kv_ops *ops = x->c->from.ops;
+    const uint32_t gen = load_u32be(x->next.at + 1);
     struct bytes key, value;
 
+    copy_proof_seek(&x->proof, engine_key_bytes(&x->next));
     for (bool more =
              ops->seek_in(x->source, engine_key_bytes(&x->next), GEN_PREFIX_BYTES, &key, &value);
          more; more = ops->next(x->source, &key, &value)) {
@@ -265,14 +284,18 @@ static int copy_records_until(struct copy_state *x, struct kv_txn *txn, uint64_t
             skip_lost_range(x, key);
             return 0;
         }
+        const bool is_confirmed = copy_proof_check_record(&x->proof, key, value);
+        if (!is_confirmed) fail_proof(x, gen);
         if (x->bytes >= until_bytes) {
             engine_key_set(&x->next, key);
             return 0;
         }
-        const int rc = copy_record(x, txn, key, value);
+        const int rc = is_confirmed ? copy_record(x, txn, key, value) : 0;
         if (rc != 0) return rc;
         ops->release(x->source, NULL, 0);
     }
+    if (!copy_proof_check_end(&x->proof, (struct bytes){x->next.at, GEN_PREFIX_BYTES}))
+        fail_proof(x, gen);
     begin_prefix(x, x->prefix + 1);
     return 0;
 }
@@ -306,6 +329,25 @@ static uint64_t hash_engine(struct kv kv)
     return hash;
 }
 
+/* Compares each shard of the finished copy with the counts in its root record. */
+static int check_counts(struct copy_state *x)
+{
+    const struct kv to = x->c->to;
+    struct kv_reader *reader = to.ops->reader_open(to.engine);
+    struct root_record root = {0};
+    struct bytes key, value;
+
+    for (bool more = to.ops->seek_in(reader, BYTES_OF("R"), 1, &key, &value); more;
+         more = to.ops->next(reader, &key, &value)) {
+        if (root_record_decode(value, x->c->mem, &root) && !copy_proof_check_counts(to, &root))
+            fail_proof(x, root.gen);
+        to.ops->release(reader, NULL, 0);
+    }
+    root_record_free(&root, x->c->mem);
+    to.ops->reader_close(to.engine, reader);
+    return x->skipped.len > 0 ? run_copy_job(x, save_progress) : 0;
+}
+
 static int begin_or_resume_copy(struct copy_state *x)
 {
     const struct kv to = x->c->to;
@@ -321,25 +363,30 @@ static int begin_or_resume_copy(struct copy_state *x)
 
 int engine_copy_run(struct engine_copy *c)
 {
-    struct copy_state x = {.c = c,
-                           .source = c->from.ops->reader_open(c->from.engine),
-                           .gens = buf_new(c->mem),
-                           .skipped = buf_new(c->mem)};
-    int rc = begin_or_resume_copy(&x);
+    struct copy_state x = {
+        .c = c,
+        .source = c->from.ops->reader_open(c->from.engine),
+        .proof = {.ops = c->from.ops, .known_keys = c->known_keys, .n_known_keys = c->n_known_keys},
+        .gens = buf_new(c->mem),
+        .skipped = buf_new(c->mem)};
 
+    if (c->is_salvage) x.proof.lookups = c->from.ops->reader_open(c->from.engine);
+    int rc = begin_or_resume_copy(&x);
     while (rc == 0 && !is_copy_done(&x)) {
         /* Save the progress in a separate transaction, and copy only one kind of key per step. The
          * records of a step are then adjacent, so the destination need not merge its files. */
         rc = run_copy_job(&x, run_copy_step);
         if (rc == 0) rc = run_copy_job(&x, save_progress);
         c->from.ops->reader_renew(c->from.engine, x.source);
-        if (rc == 0 && c->on_progress != NULL)
+        if (rc == 0 && c->on_progress != NULL && !c->has_failed_proof)
             c->on_progress(c->ctx, engine_key_bytes(&x.next), x.bytes);
     }
     c->from.ops->reader_close(c->from.engine, x.source);
+    if (c->is_salvage) c->from.ops->reader_close(c->from.engine, x.proof.lookups);
+    if (rc == 0 && hash_engine(c->to) != x.hash) rc = EBADMSG;
+    if (rc == 0 && c->is_salvage) rc = check_counts(&x);
     buf_free(&x.gens);
     buf_free(&x.skipped);
-    if (rc == 0 && hash_engine(c->to) != x.hash) rc = EBADMSG;
     return rc == 0 ? run_copy_job(&x, remove_progress) : rc;
 }
 

@@ -9,28 +9,37 @@
  *     (lost_ranges.h), and a corrupt record stays corrupt.
  *  3. The destination is read again, and compared with a hash of all that was copied.
  *
+ * A salvage must also prove that it has missed nothing (copy_proof.h). A generation whose proof
+ * fails gets a lost range that covers all sort positions, which halts its shard until a repair.
+ *
  * After each step, the destination's record 'W' gets the position and that hash. A copy that is
  * interrupted continues there, so the source may delete the data before that position. */
 #pragma once
 
 #include "base/mem.h"
-#include "store/disk/kv.h"
+#include "store/disk/record.h"
 
 struct engine_copy {
     struct kv from, to;
     /* Runs a job in `to`, and returns 0 or an errno. */
     int (*run)(void *engine, struct kv_job *job);
-    /* Reports that the data before the key `next` is durable in `to`. May be NULL. */
+    /* Reports that the data before the key `next` is durable in `to`, so that `from` may delete
+     * that data. May be NULL, and is not called after a failed proof. */
     void (*on_progress)(void *ctx, struct bytes next, uint64_t copied_bytes);
     void *ctx;
     struct mem *mem;
     uint64_t step_bytes;
+    bool is_salvage;
+    /* For a salvage: the known keys of the source (copy_proof.h), in ascending order. */
+    const struct engine_key *known_keys;
+    size_t n_known_keys;
+    bool has_failed_proof; /* Output. */
     /* Output: the number of unreadable ranges that engine_copy_run() has skipped. */
     uint64_t n_lost_ranges;
 };
 
 /* Copies or continues to copy. Returns 0, the errno of a failed job, ENODATA if control records
- * are unreadable, or EBADMSG if the destination fails the comparison. */
+ * are unreadable or fail the proof, or EBADMSG if the destination fails the comparison. */
 int engine_copy_run(struct engine_copy *c);
 /* Returns whether `kv` is the destination of an unfinished copy. */
 bool engine_copy_is_unfinished(struct kv kv);

@@ -8,6 +8,7 @@
 
 #include "base/prng.h"
 #include "mem_test_alloc.h"
+#include "store/corruption.h"
 #include "store/disk/kv_memory.h"
 #include "store/disk/sample_records.h"
 
@@ -31,7 +32,8 @@ static int set_up(void **state)
                                 .to = kv_memory_as_kv(kv_memory_new(&mem)),
                                 .run = run_job_with_injected_failure,
                                 .mem = &mem,
-                                .step_bytes = STEP_BYTES};
+                                .step_bytes = STEP_BYTES,
+                                .is_salvage = true};
     failing_job = 0;
     copy.from.ops->enable_checksums(copy.from.engine);
     sample_write(copy.from, run_job_with_injected_failure, 0, ROUNDS);
@@ -123,7 +125,7 @@ static void records_outside_an_unreadable_range_are_copied(void **state)
         assert_int_equal(tear_down(state) + set_up(state), 0);
         corrupt_range(is_ascending ? first : other, is_ascending ? other : first);
         assert_int_equal(engine_copy_run(&copy), 0);
-        assert_true(copy.n_lost_ranges > 0);
+        assert_true(copy.n_lost_ranges > 0 && !copy.has_failed_proof);
         const struct sample_result after = sample_check(copy.to, ROUNDS);
         assert_int_equal(after.corrupt, 0);
         assert_in_range(after.lost, 1, sample_check(copy.from, ROUNDS).corrupt + 2);
@@ -147,6 +149,121 @@ static void engine_copy_fails_if_destination_changes(void **state)
     assert_true(engine_copy_is_unfinished(copy.to));
 }
 
+/* ---- the proof of a salvage ---- */
+
+/* The source's iterations omit the sample records from `first` to `last`, or change their values,
+ * and report no error. */
+static struct {
+    const struct kv_ops *real;
+    struct kv_ops ops;
+    struct engine_key first, last;
+    bool changes_values;
+} defect;
+
+static bool defective_next(struct kv_reader *reader, struct bytes *key, struct bytes *value)
+{
+    while (defect.real->next(reader, key, value)) {
+        if (bytes_compare(*key, engine_key_bytes(&defect.first)) < 0 ||
+            bytes_compare(*key, engine_key_bytes(&defect.last)) > 0)
+            return true;
+        *value = BYTES_OF("an older version");
+        if (defect.changes_values) return true;
+    }
+    return false;
+}
+
+static void make_source_defective(struct engine_key first, struct engine_key last,
+                                  bool changes_values)
+{
+    defect.real = copy.from.ops;
+    defect.ops = *copy.from.ops;
+    defect.ops.next = defective_next;
+    defect.first = first;
+    defect.last = last;
+    defect.changes_values = changes_values;
+    copy.from.ops = &defect.ops;
+}
+
+static bool is_halted(uint32_t group)
+{
+    bool found;
+    struct store *s = store_open(
+        &(struct store_config){.kv = copy.to, .mem = &mem, .group = {group}}, &found);
+    const bool result = store_corruption_status(s).is_halted;
+
+    store_free(s);
+    return result;
+}
+
+/* The records below SAMPLE_RECORDS / 2 belong to shard 1. */
+static void expect_only_first_shard_halted(void)
+{
+    assert_int_equal(engine_copy_run(&copy), 0);
+    assert_true(copy.has_failed_proof);
+    assert_true(is_halted(1));
+    assert_false(is_halted(2));
+    assert_int_equal(sample_check(copy.to, ROUNDS).corrupt, 0);
+}
+
+static void the_key_count_reveals_a_skipped_key(void **state)
+{
+    (void)state;
+    make_source_defective(sample_key(800), sample_key(800), false);
+    expect_only_first_shard_halted();
+}
+
+static void a_lookup_reveals_an_older_version(void **state)
+{
+    (void)state;
+    make_source_defective(sample_key(800), sample_key(800), true);
+    expect_only_first_shard_halted();
+}
+
+/* The lost range makes the key count useless. */
+static void a_known_key_reveals_skipped_keys_beside_a_lost_range(void **state)
+{
+    static const uint32_t last_skipped[] = {808, SAMPLE_RECORDS / 2 - 3};
+    const struct engine_key known[] = {sample_key(8), sample_key(808), sample_key(3000)};
+
+    for (size_t i = 0; i < 2; i++) {
+        assert_int_equal(tear_down(state) + set_up(state), 0);
+        corrupt_range(80, 88);
+        make_source_defective(sample_key(800), sample_key(last_skipped[i]), false);
+        copy.known_keys = known;
+        copy.n_known_keys = sizeof known / sizeof known[0];
+        expect_only_first_shard_halted();
+    }
+}
+
+static void a_skipped_root_record_ends_the_salvage(void **state)
+{
+    (void)state;
+    struct engine_key root;
+
+    engine_key_for_root(&root, (struct group_id){2});
+    make_source_defective(root, root, false);
+    copy.known_keys = &root;
+    copy.n_known_keys = 1;
+    assert_int_equal(engine_copy_run(&copy), ENODATA);
+}
+
+static void refuse_to_delete(void *ctx, struct bytes next, uint64_t copied_bytes)
+{
+    (void)ctx, (void)next, (void)copied_bytes;
+    fail_msg("the source may delete data although a proof has failed");
+}
+
+static void a_failed_proof_keeps_the_source_also_after_a_crash(void **state)
+{
+    (void)state;
+    make_source_defective(sample_key(8), sample_key(8), true);
+    copy.on_progress = refuse_to_delete;
+    failing_job = 4;
+    assert_int_equal(engine_copy_run(&copy), ENOSPC);
+    copy.has_failed_proof = false;
+    expect_only_first_shard_halted();
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -157,6 +274,11 @@ int main(void)
         TEST(engine_copy_resumes_after_any_failed_job),
         TEST(records_outside_an_unreadable_range_are_copied),
         TEST(engine_copy_fails_if_destination_changes),
+        TEST(the_key_count_reveals_a_skipped_key),
+        TEST(a_lookup_reveals_an_older_version),
+        TEST(a_known_key_reveals_skipped_keys_beside_a_lost_range),
+        TEST(a_skipped_root_record_ends_the_salvage),
+        TEST(a_failed_proof_keeps_the_source_also_after_a_crash),
     };
 
     return cmocka_run_group_tests_name("engine_copy", tests, NULL, NULL);

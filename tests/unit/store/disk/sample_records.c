@@ -70,8 +70,10 @@ static struct bytes value_of(uint32_t n, uint32_t rounds, uint8_t scratch[VALUE_
 static struct bytes root_of(uint32_t shard, uint32_t rounds)
 {
     static uint8_t scratch[ROOT_RECORD_BYTES_MAX];
-    const struct root_record root = {.index = {rounds}, .term = {1}, .gen = gen_of_shard(shard)};
+    struct root_record root = {.index = {rounds}, .term = {1}, .gen = gen_of_shard(shard)};
 
+    for (uint32_t n = 0; n < SAMPLE_RECORDS; n++)
+        root.keys += gen_of(n) == root.gen && n % 8 < 6 && exists(n, rounds);
     return (struct bytes){scratch, root_record_encode(&root, scratch)};
 }
 
@@ -199,6 +201,17 @@ static void check_iteration(const struct sample_checker *c, char kind, uint32_t 
         fail_msg("generation %u has an unexpected key of the kind %c", gen, kind);
 }
 
+static void check_obsolete_records_are_deleted(const struct sample_checker *c)
+{
+    struct bytes value;
+
+    for (uint32_t n = 0; n < OBSOLETE_RECORDS; n++) {
+        const struct engine_key key = sample_key_in_generation(SAMPLE_OBSOLETE_GEN, n);
+        if (c->ops->get(c->reader, engine_key_bytes(&key), &value) && !kv_is_corrupt(value))
+            fail_msg("the obsolete record %u has returned", n);
+    }
+}
+
 static void check_roots(struct sample_checker *c)
 {
     struct bytes value;
@@ -227,11 +240,10 @@ struct sample_result sample_check(struct kv kv, uint32_t rounds)
     } else {
         check_roots(&c);
         check_lookups(&c);
-        for (const char *kind = "DPT"; *kind != 0; kind++) {
+        for (const char *kind = "DPT"; *kind != 0; kind++)
             for (uint32_t shard = 0; shard < SHARDS; shard++)
                 check_iteration(&c, *kind, gen_of_shard(shard));
-            if (rounds == SAMPLE_ROUNDS) check_iteration(&c, *kind, SAMPLE_OBSOLETE_GEN);
-        }
+        if (rounds == SAMPLE_ROUNDS) check_obsolete_records_are_deleted(&c);
     }
     kv.ops->reader_close(kv.engine, c.reader);
     return c.result;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Configures, opens and closes RocksDB, and translates its errors. See kv_rocksdb.h. */
+/* Configures, opens and closes RocksDB. See kv_rocksdb.h. */
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -40,7 +40,7 @@ enum {
      * data is on disk twice: in the write-ahead log and in a table file. */
     MEMTABLE_SPACE_PART = 4,
     MEMTABLE_BYTES_MIN = 4 << 20,
-    ERRNO_MAX = 133,
+    OPEN_ATTEMPTS_MAX = 5,
     /* RocksDB writes at most this much to LOG and its other small files while it opens. */
     OPEN_BYTES = 96 << 10,
     /* The threads for flushes, for RocksDB's timer and for the maintenance. */
@@ -90,37 +90,6 @@ const char *__tsan_default_suppressions(void)
            "race:libstdc++.so\nmutex:src/host/engine/\nrace:closedir\n";
 }
 #endif
-
-/* ---- errors ---- */
-
-/* The C API reports an error only as text, which for a system call ends with strerror(). */
-static int parse_errno_from_text(const char *text)
-{
-    static const int not_corruption[] = {EMFILE, ENFILE, ENOMEM, EACCES, EPERM};
-    const size_t len = strlen(text);
-
-    /* RocksDB reports a table file that it cannot open as a corruption, whatever the cause. */
-    for (size_t i = 0; i < sizeof not_corruption / sizeof not_corruption[0]; i++)
-        if (strstr(text, strerror(not_corruption[i])) != NULL) return not_corruption[i];
-    if (strncmp(text, "IO error", strlen("IO error")) != 0) return EILSEQ;
-    for (int error = 1; error <= ERRNO_MAX; error++) {
-        const char *end = strerror(error);
-        if (len < strlen(end) || strcmp(text + len - strlen(end), end) != 0) continue;
-        const bool is_read = strstr(text, "While pread") != NULL || strstr(text, "reading") != NULL;
-        const bool is_lost = error == EIO || error == EBADMSG || error == EUCLEAN ||
-                             error == EINVAL;
-        return error == ENOENT || (is_read && is_lost) ? EILSEQ : error;
-    }
-    return strstr(text, "No space left") != NULL ? ENOSPC : EIO;
-}
-
-int rocks_error_to_errno(char *text)
-{
-    const int error = text == NULL ? 0 : parse_errno_from_text(text);
-
-    rocksdb_free(text);
-    return error;
-}
 
 uint64_t rocks_get_int_property(const struct kv_rocksdb *e, const char *name)
 {
@@ -231,7 +200,9 @@ static void set_database_options(struct kv_rocksdb *e, const struct kv_rocksdb_c
     rocksdb_options_set_max_background_compactions(o, compaction_thread_count());
     rocksdb_options_set_create_if_missing(o, c->mode == ROCKSDB_CREATE ||
                                                  c->mode == ROCKSDB_COPY_TARGET);
-    rocksdb_options_set_paranoid_checks(o, !is_source);
+    rocksdb_options_set_paranoid_checks(o, c->mode != ROCKSDB_DRAIN);
+    if (c->mode == ROCKSDB_INSPECT)
+        rocksdb_options_set_wal_recovery_mode(o, rocksdb_tolerate_corrupted_tail_records_recovery);
     rocksdb_options_set_disable_auto_compactions(o, is_source);
 }
 
@@ -328,7 +299,7 @@ static void load_engine_state(struct kv_rocksdb *e)
     rocksdb_pinnableslice_destroy(identity);
 }
 
-static char *open_database(struct kv_rocksdb *e)
+static int try_open_database(struct kv_rocksdb *e, struct kv_rocksdb_error *error)
 {
     const char *const names[] = {"default"};
     const rocksdb_options_t *const options[] = {e->options};
@@ -340,7 +311,24 @@ static char *open_database(struct kv_rocksdb *e)
     else
         e->db = rocksdb_open_column_families(e->options, e->dir, 1, names, options, &e->family,
                                              &text);
-    return text;
+    snprintf(error->text, sizeof error->text, "%s", text != NULL ? text : "");
+    return rocks_error_to_errno(text);
+}
+
+/* Without its paranoid checks, RocksDB opens a corrupt database, but also skips a log that it
+ * cannot read for a temporary reason. An inspection therefore disables those checks only after they
+ * have found corruption. */
+static int open_database(struct kv_rocksdb *e, struct kv_rocksdb_error *error)
+{
+    int rc = EAGAIN;
+
+    for (int i = 0; rc == EAGAIN && i < OPEN_ATTEMPTS_MAX; i++) {
+        rc = try_open_database(e, error);
+        if (rc != EILSEQ || e->mode != ROCKSDB_INSPECT) continue;
+        rocksdb_options_set_paranoid_checks(e->options, false);
+        rc = try_open_database(e, error);
+    }
+    return rc;
 }
 
 static void *close_with_error(struct kv_rocksdb *e, int code, struct kv_rocksdb_error *error)
@@ -409,12 +397,8 @@ struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
 
     (void)rocks_ensure_disk_space(e, 0);
     int rc = e->mode == ROCKSDB_INSPECT ? 0 : check_space_to_open(e);
+    if (rc == 0) rc = open_database(e, error);
     if (rc != 0) return close_with_error(e, rc, error);
-    char *text = open_database(e);
-    if (text != NULL) {
-        snprintf(error->text, sizeof error->text, "%s", text);
-        return close_with_error(e, rocks_error_to_errno(text), error);
-    }
     if (config->identity_path != NULL) rc = open_identity_file(e, config->identity_path);
     load_engine_state(e);
     rocks_publish_snapshot(e);
@@ -459,6 +443,30 @@ void kv_rocksdb_destroy(const char *dir)
 uint64_t kv_rocksdb_last_commit(const struct kv_rocksdb *e)
 {
     return e->last_commit;
+}
+
+static int compare_engine_keys(const void *a, const void *b)
+{
+    return bytes_compare(engine_key_bytes(a), engine_key_bytes(b));
+}
+
+struct engine_key *kv_rocksdb_list_file_bounds(const struct kv_rocksdb *e, size_t *n)
+{
+    const rocksdb_livefiles_t *files = rocksdb_livefiles(e->db);
+
+    *n = 2 * (size_t)rocksdb_livefiles_count(files);
+    struct engine_key *keys = calloc(*n + 1, sizeof *keys);
+    exit_unless_allocated(keys);
+    for (size_t i = 0; i < *n; i++) {
+        struct bytes key;
+        key.at = (const uint8_t *)(i % 2 == 0 ? rocksdb_livefiles_smallestkey
+                                              : rocksdb_livefiles_largestkey)(files, (int)(i / 2),
+                                                                              &key.len);
+        engine_key_set(&keys[i], key);
+    }
+    rocksdb_livefiles_destroy(files);
+    qsort(keys, *n, sizeof *keys, compare_engine_keys);
+    return keys;
 }
 
 struct kv_rocksdb_stats kv_rocksdb_stats(struct kv_rocksdb *e)

@@ -9,6 +9,7 @@
 #include "host/engine/identity_file.h"
 #include "store/disk/kv.h"
 
+struct engine_key;
 struct kv_rocksdb;
 
 enum { KV_ROCKSDB_PATH_MAX = 4300, KV_ROCKSDB_FILES_MIN = 64 };
@@ -61,6 +62,9 @@ uint64_t kv_rocksdb_last_commit(const struct kv_rocksdb *e);
 /* Completes an engine in the mode ROCKSDB_COPY_TARGET, which replaces a store whose last commit was
  * `commit`. Returns 0 or an errno. */
 int kv_rocksdb_finish_copy(struct kv_rocksdb *e, uint64_t commit);
+/* Returns the first and the last key of each table file, as the manifest states them, in ascending
+ * order. Sets *n to their number. The caller must free() the result. */
+struct engine_key *kv_rocksdb_list_file_bounds(const struct kv_rocksdb *e, size_t *n);
 /* Deletes the files that hold only data keys before `key`. Older readers become invalid. */
 void kv_rocksdb_delete_files_before(struct kv_rocksdb *e, struct bytes key);
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the readers of the RocksDB engine. A read that fails never looks like a missing
- * key: the result is corrupt, or the process ends. */
+ * key: the read is repeated, the result is corrupt, or the process ends. */
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -101,20 +101,27 @@ void rocks_free_snapshots(struct kv_rocksdb *e)
 
 /* ---- lookups ---- */
 
-/* Handles the error text of a read, which may be NULL. Returns whether the read has failed. An
- * error such as a lack of memory does not indicate corrupt data, so the process ends instead of
- * starting a repair. */
-static bool check_read_error(struct kv_rocksdb *e, char *text)
+enum read_result { READ_DONE, READ_CORRUPT, READ_AGAIN };
+
+/* Handles the error text of a read, which may be NULL. `attempt` counts from 1. An error such as a
+ * lack of descriptors does not indicate corrupt data. If that error lasts, the process therefore
+ * ends instead of starting a repair. */
+static enum read_result check_read_error(struct kv_rocksdb *e, char *text, uint32_t attempt)
 {
-    if (LIKELY(text == NULL)) return false;
+    if (LIKELY(text == NULL)) return READ_DONE;
     const int error = rocks_error_to_errno(text);
-    if (error != EILSEQ) {
-        fprintf(stderr, "fatal: the store cannot be read: %s; %s\n", file_error_text(error),
-                file_error_remedy(error));
+    if (error == EILSEQ) {
+        rocks_mark_corrupt(e);
+        return READ_CORRUPT;
+    }
+    if (!file_error_is_transient(error) || attempt == READ_ATTEMPTS_MAX) {
+        const int cause = error == EAGAIN ? EIO : error;
+        fprintf(stderr, "fatal: the store cannot be read: %s; %s\n", file_error_text(cause),
+                file_error_remedy(cause));
         _exit(1);
     }
-    rocks_mark_corrupt(e);
-    return true;
+    if (attempt > 1) usleep(READ_RETRY_US);
+    return READ_AGAIN;
 }
 
 static struct bytes make_mirror_key(struct bytes key, uint8_t out[KV_KEY_MAX + 1])
@@ -124,19 +131,27 @@ static struct bytes make_mirror_key(struct bytes key, uint8_t out[KV_KEY_MAX + 1
     return (struct bytes){out, key.len + 1};
 }
 
+static rocksdb_pinnableslice_t *look_up(struct kv_rocksdb *e, const rocksdb_readoptions_t *options,
+                                        struct bytes key, bool *is_corrupt)
+{
+    for (uint32_t attempt = 1;; attempt++) {
+        char *text = NULL;
+        rocksdb_pinnableslice_t *slice = rocksdb_get_pinned(e->db, options, bytes_as_chars(key),
+                                                            key.len, &text);
+        const enum read_result result = check_read_error(e, text, attempt);
+        *is_corrupt = result == READ_CORRUPT;
+        if (result != READ_AGAIN) return slice;
+    }
+}
+
 rocksdb_pinnableslice_t *rocks_get(struct kv_rocksdb *e, const rocksdb_readoptions_t *options,
                                    struct bytes key, bool *is_corrupt)
 {
     uint8_t mirror[KV_KEY_MAX + 1];
+    rocksdb_pinnableslice_t *slice = look_up(e, options, key, is_corrupt);
 
-    for (bool has_mirror = kv_is_control_key(key);; has_mirror = false) {
-        char *text = NULL;
-        rocksdb_pinnableslice_t *slice = rocksdb_get_pinned(e->db, options, bytes_as_chars(key),
-                                                            key.len, &text);
-        *is_corrupt = check_read_error(e, text);
-        if (!*is_corrupt || !has_mirror) return slice;
-        key = make_mirror_key(key, mirror);
-    }
+    if (LIKELY(!*is_corrupt) || !kv_is_control_key(key)) return slice;
+    return look_up(e, options, make_mirror_key(key, mirror), is_corrupt);
 }
 
 struct bytes rocks_slice_bytes(const rocksdb_pinnableslice_t *slice)
@@ -269,6 +284,9 @@ static struct rocks_iterator *iterator_for_prefix(struct kv_reader *r, struct by
     rocksdb_readoptions_set_snapshot(i->options, r->snapshot->handle);
     rocksdb_readoptions_set_iterate_upper_bound(i->options, (const char *)i->end.at, end.len);
     rocksdb_readoptions_set_fill_cache(i->options, prefix.len > 0);
+    /* Before version 8.5.1, an iterator that applies range deletions drops the error if it cannot
+     * read the start of a level's next file, and skips the rest of that level. */
+    rocksdb_readoptions_set_ignore_range_deletions(i->options, true);
     i->it = rocksdb_create_iterator(r->e->db, i->options);
     return i;
 }
@@ -284,14 +302,33 @@ static struct bytes iterator_key(const struct rocks_iterator *i)
 
 enum iterator_status { ITERATOR_AT_RECORD, ITERATOR_AT_END, ITERATOR_FAILED };
 
+/* Moves the iterator to the first key >= i->from. */
+static void seek_iterator(struct rocks_iterator *i)
+{
+    uint8_t mirror[KV_KEY_MAX + 1];
+    const struct bytes from = engine_key_bytes(&i->from);
+    const struct bytes key = i->is_mirror ? make_mirror_key(from, mirror) : from;
+
+    rocksdb_iter_seek(i->it, bytes_as_chars(key), key.len);
+}
+
+/* After a temporary error, repeats the last step with a new iterator, because an iterator of
+ * RocksDB keeps its error. */
 static enum iterator_status check_iterator_status(struct kv_reader *r)
 {
-    char *text = NULL;
+    struct rocks_iterator *i = r->iterator;
 
-    r->iterator->is_valid = rocksdb_iter_valid(r->iterator->it);
-    if (r->iterator->is_valid) return ITERATOR_AT_RECORD;
-    rocksdb_iter_get_error(r->iterator->it, &text);
-    return check_read_error(r->e, text) ? ITERATOR_FAILED : ITERATOR_AT_END;
+    for (uint32_t attempt = 1;; attempt++) {
+        char *text = NULL;
+        i->is_valid = rocksdb_iter_valid(i->it);
+        if (i->is_valid) return ITERATOR_AT_RECORD;
+        rocksdb_iter_get_error(i->it, &text);
+        const enum read_result result = check_read_error(r->e, text, attempt);
+        if (result != READ_AGAIN) return result == READ_DONE ? ITERATOR_AT_END : ITERATOR_FAILED;
+        rocksdb_iter_destroy(i->it);
+        i->it = rocksdb_create_iterator(r->e->db, i->options);
+        seek_iterator(i);
+    }
 }
 
 /* Continues a scan of one kind of control record in the records' duplicates (mirrors, see
@@ -299,13 +336,12 @@ static enum iterator_status check_iterator_status(struct kv_reader *r)
 static enum iterator_status seek_mirror(struct kv_reader *r)
 {
     const struct engine_key from = r->iterator->from;
-    uint8_t scratch[KV_KEY_MAX + 1];
-    const struct bytes mirror = make_mirror_key(engine_key_bytes(&from), scratch);
-    struct rocks_iterator *i = iterator_for_prefix(r, (struct bytes){mirror.at, 2});
+    const uint8_t prefix[] = {MIRROR_BYTE, from.at[0]};
+    struct rocks_iterator *i = iterator_for_prefix(r, (struct bytes){prefix, sizeof prefix});
 
     i->is_mirror = true;
     i->from = from;
-    rocksdb_iter_seek(i->it, bytes_as_chars(mirror), mirror.len);
+    seek_iterator(i);
     return check_iterator_status(r);
 }
 
@@ -363,7 +399,7 @@ static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t pref
         i = iterator_for_prefix(r, (struct bytes){from.at, prefix_len});
     }
     engine_key_set(&i->from, from);
-    rocksdb_iter_seek(i->it, bytes_as_chars(from), from.len);
+    seek_iterator(i);
     return return_current_record(r, check_iterator_status(r), key, value);
 }
 

@@ -89,10 +89,15 @@ static inline const char *bytes_as_chars(struct bytes b)
     return (const char *)b.at;
 }
 
-/* ---- kv_rocksdb.c ---- */
+/* ---- rocksdb_errors.c ---- */
+/* A read that fails for a reason that may pass is repeated for about 10 seconds. */
+enum { READ_ATTEMPTS_MAX = 100, READ_RETRY_US = 100000 };
 /* Frees an error text of RocksDB and returns its errno. Returns 0 for NULL, and EILSEQ if a file
- * is corrupt or unreadable. */
+ * is corrupt, missing or permanently unreadable. After a disk error in a read, waits until the file
+ * is readable again, and then returns EAGAIN. */
 int rocks_error_to_errno(char *text);
+
+/* ---- kv_rocksdb.c ---- */
 /* Returns an integer property of the database, or 0. */
 uint64_t rocks_get_int_property(const struct kv_rocksdb *e, const char *name);
 /* Sets has_corrupt_file, also in the identity file. */

@@ -6,6 +6,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -167,8 +168,9 @@ static bool has_identity_record(struct kv kv, bool *allows_downgrade)
     return found;
 }
 
-/* Copies `from` to store/new, or completes that copy. */
-static int copy_to_new_database(struct store_dir *s, struct kv from, uint64_t commit)
+/* Copies `from` to store/new, or completes that copy. `salvaged` is the engine of `from` in a
+ * salvage, and NULL in a conversion. */
+static int copy_to_new_database(struct store_dir *s, struct kv from, struct kv_rocksdb *salvaged)
 {
     struct kv_rocksdb *to = open_engine(s, s->new_path, ROCKSDB_COPY_TARGET);
     bool unused;
@@ -177,9 +179,19 @@ static int copy_to_new_database(struct store_dir *s, struct kv from, uint64_t co
     struct engine_copy copy = make_engine_copy(s, from, kv_rocksdb_as_kv(to), kv_rocksdb_run_job);
     const bool is_complete = !engine_copy_is_unfinished(copy.to) &&
                              has_identity_record(copy.to, &unused);
+    struct engine_key *file_bounds = NULL;
+    copy.is_salvage = salvaged != NULL;
+    if (copy.is_salvage) file_bounds = kv_rocksdb_list_file_bounds(salvaged, &copy.n_known_keys);
+    copy.known_keys = file_bounds;
     int rc = is_complete ? 0 : engine_copy_run(&copy);
-    if (rc == 0) rc = kv_rocksdb_finish_copy(to, commit);
+    free(file_bounds);
+    if (rc == 0)
+        rc = kv_rocksdb_finish_copy(to, copy.is_salvage ? kv_rocksdb_last_commit(salvaged) : 0);
     kv_rocksdb_close(to);
+    if (copy.has_failed_proof)
+        log_line(s->config->log, LOG_ERROR,
+                 "incomplete copy of the store: some shards lack records that were not reported as "
+                 "unreadable; those shards halt until other replicas have repaired them");
     if (rc == 0 && copy.n_lost_ranges > 0)
         log_linef(s->config->log, LOG_ERROR,
                   "skipped %llu unreadable ranges of the store; other replicas will "
@@ -206,7 +218,7 @@ static int convert_from_lmdb(struct store_dir *s)
     }
     directory_remove(s->new_path);
     directory_remove(s->db_path);
-    int rc = copy_to_new_database(s, kv_lmdb_as_kv(old), 0);
+    int rc = copy_to_new_database(s, kv_lmdb_as_kv(old), NULL);
     kv_lmdb_close(old);
     if (rc == 0) rc = rename_durably(s, s->new_path, s->db_path);
     if (rc == 0) rc = set_store_error(s, data_dir_set_format(s->config->dir, DATA_DIR_FORMAT));
@@ -355,7 +367,10 @@ static int salvage_readable_records(struct store_dir *s, struct kv_rocksdb *e)
         e = s->source = open_engine(s, s->db_path, ROCKSDB_DRAIN);
         if (e == NULL) return s->error.code;
     }
-    const int rc = copy_to_new_database(s, kv_rocksdb_as_kv(e), commit);
+    /* ROCKSDB_DRAIN skips a log that it cannot read, even for a temporary reason. */
+    const int rc = kv_rocksdb_last_commit(e) == commit
+                       ? copy_to_new_database(s, kv_rocksdb_as_kv(e), e)
+                       : set_store_error(s, EIO);
     s->source = NULL;
     kv_rocksdb_close(e);
     if (rc == EILSEQ || rc == EBADMSG) directory_remove(s->new_path);

@@ -115,8 +115,8 @@ struct kv_ops {
     int (*put_borrowed)(struct kv_txn *txn, struct bytes key, struct bytes value);
     /* Deletes a key. Also returns 0 if the key did not exist. */
     int (*remove)(struct kv_txn *txn, struct bytes key);
-    /* Deletes all keys that start with `prefix`. The transaction must not read or write such a
-     * key, before or afterwards. */
+    /* Deletes all keys that start with `prefix`. This transaction must not use such a key, and no
+     * later one may write one. Iterations, but not lookups, may return them until a compaction. */
     int (*remove_prefix)(struct kv_txn *txn, struct bytes prefix);
     /* Looks up a key, and sees the transaction's own writes. The result of this function and of
      * txn_seek() is valid until the next call of either, or the next write of that key. */

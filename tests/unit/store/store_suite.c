@@ -568,8 +568,11 @@ static void assert_engine_matches_model(struct suite_fixture *w)
         if (c->exists && c->expires_at_ms > 0) n_expiries++;
     }
     bool any = kv.ops->seek(r, BYTES_OF("A"), &key, &value);
+    /* An iteration may still return the records of a swept generation, but a lookup does not. */
+    struct kv_reader *lookups = kv.ops->reader_open(kv.engine);
     for (; any; any = kv.ops->next(r, &key, &value))
-        kinds[key.at[0]]++;
+        kinds[key.at[0]] += kv.ops->get_transient(lookups, key, &value);
+    kv.ops->reader_close(kv.engine, lookups);
     assert_int_equal(kinds['R'], 1);
     /* Only the next generation number; no generation awaits sweeping. */
     assert_int_equal(kinds['G'], 1);

@@ -288,10 +288,9 @@ static void expect_no_prefix(struct kv_reader *reader)
     struct bytes key, value;
 
     assert_false(has_record(reader, "Db1") || has_record(reader, "Db2"));
-    assert_false(kv.ops->seek_in(reader, BYTES_OF("Db"), 2, &key, &value));
     assert_true(kv.ops->seek(reader, BYTES_OF("D"), &key, &value));
     assert_true(bytes_equal(key, BYTES_OF("Da1")));
-    assert_true(kv.ops->next(reader, &key, &value));
+    assert_true(kv.ops->seek(reader, BYTES_OF("Dc"), &key, &value));
     assert_true(bytes_equal(key, BYTES_OF("Dc1")));
     assert_false(kv.ops->next(reader, &key, &value));
 }
@@ -510,6 +509,47 @@ static void only_some_modes_create_a_database(void **state)
     assert_int_equal(error.code, EILSEQ);
 }
 
+static void only_evidence_of_lost_data_counts_as_corruption(void **state)
+{
+    (void)state;
+    static const struct {
+        int error;
+        const char *text;
+    } cases[] = {
+        {EILSEQ, "Corruption: block checksum mismatch: stored = 1, computed = 2, type = 4 in "
+                 "Permission denied/000007.sst offset 0 size 4000"},
+        {EILSEQ, "IO error: No such file or directory: While open a file for random read: "
+                 "db/000007.sst: No such file or directory"},
+        {EILSEQ, "Invalid argument: db/CURRENT: does not exist (create_if_missing is false)"},
+        {EILSEQ, "IO error: While pread offset 18446744073709551000 len 5: db/000007.sst: "
+                 "Invalid argument"},
+        /* The file is readable when the read is repeated. */
+        {EAGAIN, "IO error: While pread offset 0 len 5: db/CURRENT: Input/output error"},
+        {EAGAIN, "Corruption: IO error: While reading file sequentially: db/CURRENT: "
+                 "Input/output error in file db/MANIFEST-000005"},
+        {EAGAIN, "Corruption: Can't access /000007.sst: IO error: while stat a file for size: "
+                 "db/CURRENT: Input/output error\n"},
+        {EAGAIN, "Result incomplete: Write stall"},
+        {EMFILE, "Invalid argument: Found options incompatible with filesystem: IO error: While "
+                 "open a file for random read: db/CURRENT: Too many open files"},
+        {ENFILE, "Corruption: IO error: While open a file for random read: db/000007.sst: "
+                 "Too many open files in system in file db/MANIFEST-000005"},
+        {ETIMEDOUT, "Corruption: IO error: While pread offset 0 len 5: db/000007.sst: "
+                    "Connection timed out in file db/MANIFEST-000005"},
+        {ESTALE, "IO error: Stale file handle"},
+        {ENOSPC, "IO error: No space left on device: While appending to file: db/000008.log: "
+                 "No space left on device"},
+        {EIO, "IO error: While fdatasync: reading/000008.log: Input/output error"},
+        {EIO, "Invalid argument: Direct I/O is not supported by the specified DB."},
+        {EIO, "Not implemented: Unsupported compression method for this build: LZ4"},
+    };
+
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        const int error = rocks_error_to_errno(strdup(cases[i].text));
+        if (error != cases[i].error) fail_msg("%s for: %s", strerror(error), cases[i].text);
+    }
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 /* ---- the filter of data keys ---- */
@@ -579,6 +619,7 @@ int main(void)
         TEST(the_key_filter_hides_no_key_from_any_reader),
         TEST(a_mirror_replaces_a_corrupt_control_record),
         TEST(a_job_that_reads_a_corrupt_block_does_not_commit),
+        TEST(only_evidence_of_lost_data_counts_as_corruption),
         cmocka_unit_test(only_some_modes_create_a_database),
     };
 

@@ -9,6 +9,7 @@
 
 #include "unit.h"
 
+#include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -18,6 +19,7 @@
 #include "base/prng.h"
 #include "host/engine/files.h"
 #include "host/engine/kv_lmdb.h"
+#include "host/engine/rocksdb_state.h"
 #include "mem_test_alloc.h"
 #include "store/disk/engine_copy.h"
 #include "store/disk/sample_records.h"
@@ -31,13 +33,14 @@
 
 /* The conversion's sample keeps the obsolete generation, because the LMDB engine cannot delete a
  * prefix. */
-enum { LMDB_ROUNDS = SAMPLE_ROUNDS - 1, FOOTER_BYTES = 53, N_TEMPLATES = 5 };
+enum { LMDB_ROUNDS = SAMPLE_ROUNDS - 1, FOOTER_BYTES = 53, N_TEMPLATES = 6 };
 
 /* Data directories with all rounds of the sample. A "running" one was copied while the store was
  * open, so its last rounds are only in RocksDB's log. The "converted" one has a table file without
- * control records, like most files of a large store. */
-static const char *const templates[N_TEMPLATES] = {"closed", "running", "closed-unchecked",
-                                                   "running-unchecked", "converted"};
+ * control records, like most files of a large store. The "compacted" one has many files in one
+ * level. */
+static const char *const templates[N_TEMPLATES] = {
+    "closed", "running", "closed-unchecked", "running-unchecked", "converted", "compacted"};
 
 static struct log test_log = {.level = LOG_INFO};
 static struct data_dir dir = {.lock_fd = -1};
@@ -145,6 +148,19 @@ static void make_templates(const char *closed, const char *running, bool checksu
     files_copy("data", closed);
 }
 
+static void compact_into_small_files(void)
+{
+    rocksdb_compactoptions_t *options = rocksdb_compactoptions_create();
+    char *text = NULL;
+
+    rocksdb_set_options(engine->db, 1, &(const char *){"target_file_size_base"},
+                        &(const char *){"20000"}, &text);
+    assert_null(text);
+    rocksdb_compactoptions_set_bottommost_level_compaction(options, 2); /* Forces a rewrite. */
+    rocksdb_compact_range_opt(engine->db, options, NULL, 0, NULL, 0);
+    rocksdb_compactoptions_destroy(options);
+}
+
 static int set_up_all(void **state)
 {
     (void)state;
@@ -158,6 +174,10 @@ static int set_up_all(void **state)
     assert_int_equal(run_write_job(put_probe), 0);
     close_store();
     files_copy("data", templates[4]);
+    open_store();
+    compact_into_small_files();
+    close_store();
+    files_copy("data", templates[5]);
     return 0;
 }
 
@@ -705,6 +725,74 @@ static void footers_may_have_any_changed_byte(void **state)
     print_outcomes(&outcomes);
 }
 
+/* ---- several files in one level ---- */
+
+static bool has_iterator_bug;
+
+/* Replaces RocksDB's function, so that a test can disable the engine's workaround. */
+void rocksdb_readoptions_set_ignore_range_deletions(rocksdb_readoptions_t *options,
+                                                    unsigned char ignores)
+{
+    void *const address = dlsym(RTLD_NEXT, __func__);
+    void (*real)(rocksdb_readoptions_t *, unsigned char);
+
+    memcpy(&real, &address, sizeof address);
+    real(options, ignores && !has_iterator_bug);
+}
+
+/* Calls trial() for each table file, after changing a bit in the first block of that file. */
+static void corrupt_start_of_each_file(void (*trial)(struct outcomes *outcomes))
+{
+    struct outcomes outcomes = {0};
+
+    files_copy("compacted", "data");
+    const struct file_list tables = files_list(DB_PATH "/*.sst");
+    assert_in_range(tables.n, 4, FILES_MAX - 1);
+    for (uint32_t i = 0; i < tables.n; i++) {
+        snprintf(trial_description, sizeof trial_description, "the start of %s", tables.at[i].path);
+        files_copy("compacted", "data");
+        files_change_bytes(tables.at[i].path, 100, 1, UINT8_MAX, 1);
+        trial(&outcomes);
+    }
+    assert_true(outcomes.salvaged >= tables.n - 1);
+}
+
+static void an_iteration_reports_a_corrupt_start_of_a_file(void **state)
+{
+    (void)state;
+    corrupt_start_of_each_file(run_trial);
+}
+
+static void run_trial_after_compaction(struct outcomes *outcomes)
+{
+    engine = open_engine(DB_PATH, ROCKSDB_SERVE);
+    compact_into_small_files();
+    kv_rocksdb_close(engine);
+    run_trial(outcomes);
+}
+
+static void a_compaction_drops_nothing_after_a_corrupt_start_of_a_file(void **state)
+{
+    (void)state;
+    corrupt_start_of_each_file(run_trial_after_compaction);
+}
+
+static void run_trial_after_defective_salvage(struct outcomes *outcomes)
+{
+    assert_int_equal(mkdir(NEW_PATH, 0700), 0); /* Requests a salvage. */
+    has_iterator_bug = true;
+    open_store();
+    has_iterator_bug = false;
+    close_store();
+    run_trial(outcomes);
+}
+
+static void a_salvage_hides_no_record_even_if_iterators_skip_files(void **state)
+{
+    (void)state;
+    corrupt_start_of_each_file(run_trial_after_defective_salvage);
+}
+
 static int print_failed_trial(void **state)
 {
     (void)state;
@@ -736,6 +824,12 @@ int main(void)
         cmocka_unit_test_teardown(trials_find_no_wrong_or_silently_missing_record,
                                   print_failed_trial),
         cmocka_unit_test_teardown(footers_may_have_any_changed_byte, print_failed_trial),
+        cmocka_unit_test_teardown(an_iteration_reports_a_corrupt_start_of_a_file,
+                                  print_failed_trial),
+        cmocka_unit_test_teardown(a_compaction_drops_nothing_after_a_corrupt_start_of_a_file,
+                                  print_failed_trial),
+        cmocka_unit_test_teardown(a_salvage_hides_no_record_even_if_iterators_skip_files,
+                                  print_failed_trial),
     };
 
     if (getenv("STORE_DIR_SEEDS") != NULL) cmocka_set_test_filter("trials*");

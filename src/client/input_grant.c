@@ -158,7 +158,7 @@ static void shrink_input_buffer(struct server *s, struct client *c)
 /* Replies FULL to the incomplete command, and makes a surrounding MULTI fail. */
 static void refuse_oversized_command(struct server *s, struct client *c)
 {
-    const char *text = error_by_code(ERROR_FULL_MEMORY)->text;
+    const char *text = error_by_code(throttle_input_error(s))->text;
     struct reply reply = immediate_reply_begin(&c->client_ctx);
 
     reply_error(&reply, text);

@@ -61,7 +61,8 @@ const char *multi_check_size(const struct server *s, const struct client *c,
     const bool fits = c->in_multi
                           ? throttle_input_can_fit(s, before + bytes, grows)
                           : before + bytes <= UNCHECKED_BYTES_MAX || mem_has_space(s->mem, bytes);
-    return fits ? NULL : error_by_code(ERROR_FULL_MEMORY)->text;
+    if (fits) return NULL;
+    return error_by_code(c->in_multi ? throttle_input_error(s) : ERROR_COMMAND_MEMORY)->text;
 }
 
 /* Returns the shard for a queued command that has no keys. That is the shard of the other

@@ -119,6 +119,38 @@ bool error_matches_reply(enum error_code code, struct bytes reply)
     return false;
 }
 
+/* Returns whether `message` begins with a row's `text`. Each placeholder in the text, such as
+ * <keyspace> or %u, matches any bytes. */
+static bool matches_row_text(struct bytes message, const char *text)
+{
+    for (size_t at = 0, skip_max = 0; *text != 0; skip_max = message.len) {
+        const size_t len = strcspn(text, "<%"), last = at + skip_max;
+
+        while (at + len <= message.len && at <= last && memcmp(message.at + at, text, len) != 0)
+            at++;
+        if (at + len > message.len || at > last) return false;
+        at += len;
+        text += len;
+        if (*text != 0) text += strcspn(text, *text == '<' ? ">" : "sud") + 1;
+    }
+    return true;
+}
+
+enum error_code error_find_aborting(struct bytes reply)
+{
+    if (reply.len == 0 || reply.at[0] != '-') return ERROR_NONE;
+    const struct bytes message = {reply.at + 1, reply.len - 1};
+
+    for (enum error_code code = ERROR_NONE + 1; code < ERROR_END; code++) {
+        const struct error_info *row = &error_table[code];
+        /* Redis has NOSCRIPT too, and continues after it. */
+        const bool aborts = row->retry == ERROR_over_limit ||
+                            (row->retry == ERROR_safe && code != ERROR_NOSCRIPT);
+        if (aborts && matches_row_text(message, row->text)) return code;
+    }
+    return ERROR_NONE;
+}
+
 bool error_translate_for_old_peer(struct bytes reply, uint32_t feature, struct buf *out)
 {
     if (feature >= ERROR_TEXTS_FEATURE) return false;

@@ -13,9 +13,9 @@ enum error_code {
 };
 
 /* Whether a client may retry after an error. `safe`: nothing was applied, and a retry may
- * succeed. `not_retryable`: the same request will be refused again. `uncertain`: the
- * request may or may not have been applied. */
-enum error_retry { ERROR_safe, ERROR_not_retryable, ERROR_uncertain };
+ * succeed. `not_retryable` and `over_limit`: the same request will be refused again.
+ * `uncertain`: the request may or may not have been applied. */
+enum error_retry { ERROR_safe, ERROR_not_retryable, ERROR_over_limit, ERROR_uncertain };
 
 /* The cluster feature level from which all servers recognize the current error texts. */
 enum { ERROR_TEXTS_FEATURE = 4 };
@@ -45,6 +45,10 @@ const struct error_info *error_by_code(enum error_code code);
  * that older sennit releases use are recognized. If another server produced the reply,
  * `code` must be marked PROTOCOL in error_code.def. */
 bool error_matches_reply(enum error_code code, struct bytes reply);
+/* Returns the code of the RESP `reply` if it is an error that aborts the whole request, and
+ * otherwise ERROR_NONE. Redis would have executed the command that got such an error, so the other
+ * commands of a transaction or script may rely on that command. */
+enum error_code error_find_aborting(struct bytes reply);
 /* Prepares a RESP `reply` for sending to another server, which may run an older sennit
  * release. Servers recognize some errors by their text, and those texts have changed
  * between releases. `feature` is the cluster's feature level.

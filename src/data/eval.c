@@ -342,7 +342,7 @@ void eval_set_expiry(const struct command_call *call, struct bytes key, int64_t 
 
 void eval_reply_error(const struct command_call *call, enum error_code error)
 {
-    if (error == ERROR_FULL_MEMORY || error == ERROR_REPLY_MEMORY)
+    if (error == ERROR_FULL_MEMORY || error == ERROR_COMMAND_MEMORY || error == ERROR_REPLY_MEMORY)
         (void)eval_retry_when_memory_frees(call, false);
     const struct view *view = call->view;
     struct error_keyspace keyspace = {NULL, NULL};
@@ -473,7 +473,7 @@ bool eval_require_memory(const struct command_call *call, uint64_t bytes)
     if (mem_has_space(mem, bytes) ||
         (bytes <= REPLY_UNCHECKED_BYTES && bytes < mem_limit(mem) / 16))
         return true;
-    eval_reply_error(call, ERROR_FULL_MEMORY);
+    eval_reply_error(call, ERROR_COMMAND_MEMORY);
     return false;
 }
 

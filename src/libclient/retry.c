@@ -58,7 +58,7 @@ static bool has_retryable_code(const struct resp_value *reply)
     for (enum error_code code = ERROR_NONE + 1; code < ERROR_END; code++) {
         const struct error_info *row = error_by_code(code);
         if (!has_error_code(reply, row->code)) continue;
-        if (row->retry == ERROR_not_retryable) return false;
+        if (row->retry == ERROR_not_retryable || row->retry == ERROR_over_limit) return false;
         is_known = true;
     }
     return is_known;

@@ -426,7 +426,7 @@ static bool continue_key_listing(struct server *s, struct fanout *f,
 
     if (f->keys.len > KEYS_BYTES_MAX) {
         reply_error(&r, f->kind == FANOUT_KEYS
-                            ? "ERR reply too large: KEYS returns at most 64 MB of keys; use SCAN"
+                            ? error_by_code(ERROR_KEYS_LONG)->text
                             : "ERR reply too large: at most 64 MB of locks can be listed; "
                               "specify a keyspace");
         return true;

@@ -96,7 +96,7 @@ def test_a_command_that_can_never_fit_is_skipped(make_cluster):
     command = encode("MSET", "a", b"x" * (70 * MB), "b", "1")
     with server.conn(timeout=60) as c:
         c.send_raw(command[:100])
-        assert c.read().code == "FULL"
+        assert c.read().startswith("FULL the command or MULTI is larger than this server's memory")
         c.send_raw(command[100:])
         assert c("EXISTS", "a", "b") == 0
         assert c("MULTI") == "OK"

@@ -102,6 +102,7 @@ UNLISTED = {"BADPOLICY": "not_retryable", "MOVED": "safe", "NOPROTO": "not_retry
 
 def retry_class(name: str) -> str:
     classes = {retry for error, retry, _ in rows("error") if error == name} or {UNLISTED[name]}
+    classes = {"not_retryable" if retry == "over_limit" else retry for retry in classes}
     return classes.pop() if len(classes) == 1 else "mixed"
 
 

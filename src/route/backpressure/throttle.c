@@ -105,6 +105,11 @@ bool throttle_input_can_fit(const struct server *s, uint64_t bytes, bool grows)
     return s->route->throttle.baseline_bytes + bytes <= s->mem->limit;
 }
 
+enum error_code throttle_input_error(const struct server *s)
+{
+    return throttle_input_can_fit(s, 1, true) ? ERROR_INPUT_MEMORY : ERROR_FULL_MEMORY;
+}
+
 bool throttle_delays_input(const struct server *s, uint64_t bytes)
 {
     return exceeds_three_quarters(s, bytes) && draining_bytes(s) + s->route->throttle.queued_bytes >

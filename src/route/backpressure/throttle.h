@@ -138,6 +138,8 @@ uint8_t throttle_compute_pressure(const struct server *s, const struct group_sta
 /* Returns whether input of `bytes` would fit under the memory limit on an otherwise idle server.
  * Reads and deletes (`grows` is false) up to a fixed size always count as fitting. */
 bool throttle_input_can_fit(const struct server *s, uint64_t bytes, bool grows);
+/* Returns the error for input that cannot fit: either the input is too large, or nothing fits. */
+enum error_code throttle_input_error(const struct server *s);
 /* Returns whether the server must delay reading `bytes` of a client's writes that add data. */
 bool throttle_delays_input(const struct server *s, uint64_t bytes);
 /* Records that the shard has made `r` wait. Returns the error with which `r` must fail

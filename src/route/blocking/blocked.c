@@ -101,6 +101,12 @@ static void mark_runnable(struct server *s, struct blocked_command *b)
 
 /* ---- subrequests ---- */
 
+/* Returns whether the command is a pop with too many keys to wait in several shards. */
+static bool has_too_many_keys(const struct blocking_call *call)
+{
+    return call->is_pop && call->n_keys > SUBREQUESTS_MAX;
+}
+
 static void attach_subrequest_to_shard(struct server *s, struct blocked_subrequest *sub,
                                        struct group_id group)
 {
@@ -327,7 +333,7 @@ static void send_try(struct server *s, struct blocked_command *b, struct blocked
         return;
     }
     if (!reroute_subrequest(s, sub)) {
-        set_error_reply(b, ERROR_CROSSSLOT);
+        set_error_reply(b, has_too_many_keys(&b->parsed) ? ERROR_BLOCK_KEYS : ERROR_CROSSSLOT);
         return;
     }
     struct request *r = b->in_flight = new_block_request(s, sub->shard, head, flags, sub->ticket);
@@ -474,8 +480,8 @@ static uint32_t count_subrequests(struct server *s, const struct client_ctx *c,
     if (request_find_shard(s, c->database, call->command, call->args, call->n_args, gs, &keyspace,
                            &error))
         return 1;
-    if (error != ERROR_CROSSSLOT || !call->is_pop || call->n_keys > SUBREQUESTS_MAX ||
-        c->request_id_len > 0 || s->config.limits.cross_shard == 0)
+    if (error != ERROR_CROSSSLOT || !call->is_pop || c->request_id_len > 0 ||
+        s->config.limits.cross_shard == 0)
         return 0;
     for (uint32_t i = call->first_key; i < call->first_key + call->n_keys; i++)
         if (call->args[i].len > KEY_MAX ||
@@ -547,7 +553,9 @@ static bool split_if_cross_shard(struct server *s, struct blocked_command *b)
     const bool is_decoded = request_decode(s, f, &d);
     struct blocking_call call = b->parsed;
     call.args = d.all_args;
-    const uint32_t n_subrequests = is_decoded ? count_subrequests(s, c, &call, &gs) : 0;
+    const uint32_t n_subrequests = is_decoded && !has_too_many_keys(&call)
+                                       ? count_subrequests(s, c, &call, &gs)
+                                       : 0;
     if (n_subrequests > 0) {
         c->blocked = new_blocked_command(s, b->reply, &call, n_subrequests, b->timeout_node.key);
         c->blocked->timed_out = b->timed_out;
@@ -568,6 +576,10 @@ bool blocked_start_command(struct server *s, struct client_ctx *c, const struct 
     const uint32_t n_subrequests = count_subrequests(s, c, &call, &gs);
     if (n_subrequests == 0) return false;
     calls_set_keyspace_by_first_key(s, c, command, args, n_args);
+    if (n_subrequests > SUBREQUESTS_MAX) {
+        client_reply_error_code(s, c, ERROR_BLOCK_KEYS);
+        return true;
+    }
     if (!call.is_pop) cross_slot_record_command(s, c->database, command, args, n_args);
     if (s->meta.cluster.feature_level < META_FEATURE_COLLECTIONS) {
         /* The cluster's feature level (protocol version) does not allow the data types of

@@ -235,13 +235,8 @@ static bool has_reply_space(const struct command_call *call, uint64_t bytes)
 {
     const enum error_code error = eval_check_reply_capacity(call, bytes);
 
-    if (error == ERROR_REPLY_LONG)
-        reply_error(call->reply,
-                    "ERR reply too large: at most 544 MB; read the latest of the key's "
-                    "concurrent values with GET, or replace them all with SET");
-    else if (error != ERROR_NONE)
-        eval_reply_error(call, error);
-    return error == ERROR_NONE;
+    return error == ERROR_NONE ||
+           eval_fail(call, error == ERROR_REPLY_LONG ? ERROR_VGET_LONG : error);
 }
 
 /* Replies to VGET with the context and the distinct unexpired values in site->cell. */
@@ -351,18 +346,13 @@ static bool is_within_limits(const struct reg *r, const struct effect *e, uint32
     const uint64_t bytes = retained_bytes + sibling_size(e->value.len);
 
     if (n_retained == r->n && n_retained >= SIBLINGS_MAX) {
-        reply_errorf(reply,
-                     "ERR key '%.*s' already has %u concurrent values and clients may write at "
-                     "most %d; merge the values with VGET and VSET",
-                     key_len, (const char *)e->key.at, n_retained, SIBLINGS_MAX);
+        reply_errorf(reply, error_by_code(ERROR_SIBLINGS_MANY)->text, key_len,
+                     (const char *)e->key.at, n_retained, SIBLINGS_MAX);
         return false;
     }
     if (retained_bytes == 0 || bytes <= VALUE_MAX) return true;
-    reply_errorf(reply,
-                 "ERR key '%.*s' would have %llu bytes of concurrent values and clients may write "
-                 "at most 512 MB; nothing was applied; merge the values with VGET and VSET, or "
-                 "replace them with SET",
-                 key_len, (const char *)e->key.at, (unsigned long long)bytes);
+    reply_errorf(reply, error_by_code(ERROR_SIBLINGS_LONG)->text, key_len, (const char *)e->key.at,
+                 (unsigned long long)bytes);
     return false;
 }
 

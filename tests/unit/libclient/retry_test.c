@@ -43,7 +43,8 @@ static void errors_of_sennit_are_classified(void **state)
                  TEXT(FULL_REPLICAS), TEXT(FULL_FILES));
     EXPECT_CLASS(ERROR_CLASS_PERMANENT, TEXT(DB_FULL), TEXT(MIRROR), TEXT(CLOCKSKEW));
     for (enum error_code code = ERROR_NONE + 1; code < ERROR_END; code++)
-        if (error_by_code(code)->retry == ERROR_not_retryable)
+        if (error_by_code(code)->retry == ERROR_not_retryable ||
+            error_by_code(code)->retry == ERROR_over_limit)
             EXPECT_CLASS(ERROR_CLASS_PERMANENT, error_by_code(code)->text);
 }
 

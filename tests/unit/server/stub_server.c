@@ -453,6 +453,12 @@ bool throttle_input_can_fit(const struct server *s, uint64_t bytes, bool grows)
     return !grows || s->mem->limit == 0 || bytes <= s->mem->limit;
 }
 
+enum error_code throttle_input_error(const struct server *s)
+{
+    (void)s;
+    return ERROR_INPUT_MEMORY;
+}
+
 bool throttle_delays_input(const struct server *s, uint64_t bytes)
 {
     (void)s;

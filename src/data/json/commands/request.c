@@ -21,7 +21,7 @@ bool json_fail(struct json_request *q, enum error_code error)
 
 static bool fail_on_input(struct json_request *q, const struct json_error *error)
 {
-    if (error->is_out_of_memory) return json_fail(q, ERROR_FULL_MEMORY);
+    if (error->is_out_of_memory) return json_fail(q, ERROR_COMMAND_MEMORY);
     reply_errorf(restart_reply(q), error_by_code(ERROR_JSON_INPUT)->text, error->text);
     return false;
 }
@@ -115,7 +115,7 @@ bool json_request_find(struct json_request *q, struct bytes path)
                                     &error);
     eval_charge_script_work(q->call, (q->work - work_before) * EVAL_ELEMENT_BYTES);
     if (!q->has_matches) return fail_on_input(q, &error);
-    return !q->document.is_out_of_memory || json_fail(q, ERROR_FULL_MEMORY);
+    return !q->document.is_out_of_memory || json_fail(q, ERROR_COMMAND_MEMORY);
 }
 
 bool json_request_may_read_match(struct json_request *q)
@@ -135,7 +135,7 @@ bool json_request_begin(struct json_request *q, const struct command_call *call,
 
 bool json_request_check(struct json_request *q)
 {
-    const enum error_code error = q->document.is_out_of_memory ? ERROR_FULL_MEMORY
+    const enum error_code error = q->document.is_out_of_memory ? ERROR_COMMAND_MEMORY
                                                                : json_edits_check(&q->edits);
 
     return error == ERROR_NONE || json_fail(q, error);

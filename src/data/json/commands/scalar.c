@@ -47,7 +47,7 @@ static bool append_string(struct json_request *q, const struct json_location *ma
     reply_int(q->call->reply, (int64_t)len);
     if (is_repeat || len == old.len) return true;
     if (len > REPLY_UNCHECKED_BYTES && !mem_has_space(q->mem, 2 * len))
-        return json_fail(q, ERROR_FULL_MEMORY);
+        return json_fail(q, ERROR_COMMAND_MEMORY);
     buf_reserve(&joined, len);
     buf_put(&joined, old.at, old.len);
     buf_put(&joined, suffix->string.at, suffix->string.len);

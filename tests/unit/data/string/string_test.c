@@ -262,7 +262,8 @@ static void write_over_memory_limit_is_refused(void **state)
 {
     struct test_db *db = *state;
     const char full[] =
-        "-FULL this server has reached its memory limit; reads and deletes still work";
+        "-FULL the command needs more memory than is free within this server's memory limit; "
+        "nothing was applied; use smaller values, raise --memory, or try again later";
 
     db->mem.limit = 1 << 20;
     /* Disable chunked strings, in which the zero padding would need no memory. */

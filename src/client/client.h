@@ -160,12 +160,6 @@ enum pause_mode { PAUSE_NONE = 0, PAUSE_WRITE, PAUSE_ALL };
 
 enum stop_cause { STOP_NONE = 0, STOP_COMMAND, STOP_SIGNAL };
 
-/* Returns whether the command writes or publishes. */
-static inline bool command_has_effect(const struct command *command)
-{
-    return (command->flags & (CF_WRITE | CF_PUBLISH)) != 0;
-}
-
 /* Returns whether the command is WAIT or WAITAOF. */
 static inline bool command_is_wait(const struct command *command)
 {

@@ -57,6 +57,8 @@ struct exec_steps {
     bool closes_connection;
     /* The reply to EXEC if the transaction failed before any write. */
     struct buf failure;
+    /* A read that has failed at a limit, or NULL. No later step may then write. */
+    const struct exec_command *refused_read;
     /* The transaction has failed, so its remaining commands are not executed. */
     bool stopped;
 
@@ -203,26 +205,56 @@ static void start_step(struct server *s, struct client *c)
 
 /* ---- collecting its replies ---- */
 
-static void store_command_reply(struct server *s, struct exec_steps *x, struct exec_command *e,
-                                struct bytes reply)
+static bool step_has_effect(const struct exec_steps *x)
 {
-    const uint64_t total = x->replies.len + reply.len;
-    struct reply r = {&x->replies, 2};
+    for (uint32_t i = x->first; i < x->end; i++)
+        if (command_has_effect(exec_order_at(&x->order, i)->command)) return true;
+    return false;
+}
 
+/* Returns the reason why the collected replies may not grow by `bytes`, or ERROR_NONE. */
+static enum error_code check_reply_space(const struct server *s, const struct exec_steps *x,
+                                         uint64_t bytes)
+{
+    const uint64_t total = x->replies.len + bytes;
+
+    if (total > REPLY_BYTES_MAX) return ERROR_REPLY_LONG;
+    /* Building the reply to EXEC copies all collected replies, so memory must allow that. */
+    return total <= REPLY_UNCHECKED_BYTES || mem_has_space(s->mem, total + bytes)
+               ? ERROR_NONE
+               : ERROR_REPLY_MEMORY;
+}
+
+static void store_command_reply(struct exec_steps *x, struct exec_command *e, struct bytes reply)
+{
     /* A denied command already has its reply (authorize_step()). */
     if (e->done) return;
     e->done = true;
     e->reply_at = x->replies.len;
-    if (reply.len > SHORT_REPLY_BYTES && total > REPLY_BYTES_MAX)
-        reply_error(&r, error_by_code(ERROR_REPLY_LONG)->text);
-    else if (reply.len > SHORT_REPLY_BYTES && total > REPLY_UNCHECKED_BYTES &&
-             /* Building the reply to EXEC copies all collected replies, so memory must
-              * allow that. */
-             !mem_has_space(s->mem, total + reply.len))
-        reply_error(&r, error_by_code(ERROR_REPLY_MEMORY)->text);
-    else
-        buf_put(&x->replies, reply.at, reply.len);
-    e->reply_len = x->replies.len - e->reply_at;
+    e->reply_len = reply.len;
+    buf_put(&x->replies, reply.at, reply.len);
+}
+
+/* Stores the reply of a command whose step has changed nothing. Only such a reply may be replaced
+ * with an error if it does not fit. An outage does not set x->refused_read, so that a DBSIZE does
+ * not make the transaction depend on every shard. */
+static void store_read_reply(const struct server *s, struct exec_steps *x, struct exec_command *e,
+                             struct bytes reply)
+{
+    struct buf text = buf_new(s->mem);
+    enum error_code error = reply.len > SHORT_REPLY_BYTES ? check_reply_space(s, x, reply.len)
+                                                          : ERROR_NONE;
+
+    if (error != ERROR_NONE) {
+        reply_error(&(struct reply){&text, 2}, error_by_code(error)->text);
+        reply = buf_bytes(&text);
+    }
+    error = error_find_aborting(reply);
+    if (error != ERROR_NONE &&
+        (error_by_code(error)->retry == ERROR_over_limit || bytes_start_with(reply, "-FULL ")))
+        x->refused_read = e;
+    store_command_reply(x, e, reply);
+    buf_free(&text);
 }
 
 /* Stops the transaction after a step has failed with `reply`. If the transaction has
@@ -236,7 +268,24 @@ static void fail_step(struct server *s, struct exec_steps *x, struct bytes reply
         return;
     }
     for (uint32_t i = x->first; i < x->end; i++)
-        store_command_reply(s, x, exec_order_at(&x->order, i), reply);
+        store_command_reply(x, exec_order_at(&x->order, i), reply);
+}
+
+/* Fails the next step if it writes, and an earlier read has failed at a limit or the collected
+ * replies have reached one. The step could otherwise delete data that the client never receives. */
+static void refuse_write_after_limit(struct server *s, struct exec_steps *x)
+{
+    if (x->stopped || !step_has_effect(x)) return;
+    const struct exec_command *read = x->refused_read;
+    const enum error_code error = check_reply_space(s, x, 0);
+    struct buf reply = buf_new(s->mem);
+
+    if (read != NULL)
+        buf_put(&reply, x->replies.at + read->reply_at, read->reply_len);
+    else if (error != ERROR_NONE)
+        reply_error(&(struct reply){&reply, 2}, error_by_code(error)->text);
+    if (reply.len > 0) fail_step(s, x, buf_bytes(&reply));
+    buf_free(&reply);
 }
 
 /* Checks the permissions for the next step, because the user may have changed since the
@@ -262,7 +311,7 @@ static void authorize_step(struct server *s, struct client *c)
                      "the following reason: %.*s",
                      (int)why.len, (const char *)why.at);
         if (e->command->id == COMMAND_FENCE) fail_step(s, x, buf_bytes(&error));
-        store_command_reply(s, x, e, buf_bytes(&error));
+        store_command_reply(x, e, buf_bytes(&error));
         e->command = command_by_id(COMMAND_PING);
         /* A PING command, in the encoding of forward_put_command(). */
         e->encoded = BYTES_OF("\1\4PING");
@@ -327,7 +376,9 @@ static void collect_batch_replies(struct server *s, struct client *c, struct byt
         buf_free(&error);
         return;
     }
+    const bool has_effect = step_has_effect(x);
     x->guards_passed |= x->is_guarded;
+    x->wrote |= has_effect;
     for (uint32_t i = x->first; i < x->end; i++) {
         struct exec_command *e = exec_order_at(&x->order, i);
         struct buf converted = buf_new(s->mem);
@@ -337,9 +388,11 @@ static void collect_batch_replies(struct server *s, struct client *c, struct byt
         if (e->command->id == COMMAND_SCAN &&
             fanout_convert_scan_reply(&s->meta, x->order.sole_group, reply, &converted))
             reply = buf_bytes(&converted);
-        store_command_reply(s, x, e, reply);
+        if (has_effect)
+            store_command_reply(x, e, reply);
+        else
+            store_read_reply(s, x, e, reply);
         buf_free(&converted);
-        x->wrote |= command_has_effect(e->command);
     }
 }
 
@@ -360,7 +413,10 @@ static void collect_command_reply(struct server *s, struct exec_steps *x, struct
         fail_step(s, x, reply);
         return;
     }
-    store_command_reply(s, x, e, reply);
+    if (writes || (e->command->flags & CF_SUBSCRIPTION))
+        store_command_reply(x, e, reply);
+    else
+        store_read_reply(s, x, e, reply);
     x->wrote |= writes && !is_error;
 }
 
@@ -534,6 +590,7 @@ void exec_steps_continue(struct server *s, struct client *c)
         if (x->is_step_running) collect_step_replies(s, c);
         const bool has_step = choose_next_step(x);
         if (has_step && c->client_ctx.is_restricted) authorize_step(s, c);
+        if (has_step) refuse_write_after_limit(s, x);
         if (!has_step || x->stopped) {
             finish_exec(s, c);
             return;

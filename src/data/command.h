@@ -203,6 +203,11 @@ bool command_is_subcommand(const struct command *c);
 uint32_t command_count_subcommands(const struct command *c);
 /* Returns whether the command accepts `n_args` arguments, counting its name. */
 bool command_arity_ok(const struct command *c, uint32_t n_args);
+/* Returns whether the command writes or publishes. */
+static inline bool command_has_effect(const struct command *command)
+{
+    return (command->flags & (CF_WRITE | CF_PUBLISH)) != 0;
+}
 /* Returns whether the command is EVAL, EVALSHA, FCALL or one of their _RO forms. */
 static inline bool command_is_script(const struct command *c)
 {
@@ -291,6 +296,10 @@ struct command_call {
     /* Whether the command may emit effects. If false, as on a follower, an expired key
      * reads as absent but is not deleted. */
     bool may_write;
+    /* The command is part of a transaction or script that may write or publish. The command then
+     * fails at a limit instead of returning a part of its result, because the other commands may
+     * rely on the whole result. */
+    bool is_in_compound_write;
     /* An import sent the command (CLIENT IMPORT), so no key or hash field counts as expired. */
     bool is_import;
     /* Maximum number of keys that one SCAN or RANDOMKEY call examines. The limit for KEYS
@@ -349,7 +358,7 @@ static inline uint64_t command_reply_bytes(const struct reply *reply,
 /* Evaluates a CF_SHARD, CF_FANOUT or CF_KEYLESS command. The caller must have checked the
  * arity. Writes exactly one reply and emits the effects (the state changes to be logged)
  * in order. A command that replies with an error has emitted nothing except deletes of
- * expired keys.
+ * expired keys, unless the error aborts the request (error_find_aborting()).
  *
  * For a CF_FANOUT command, the reply covers only this shard, and src/route combines the
  * replies of all shards. Below, a position is a point in the shard's iteration order

@@ -205,7 +205,7 @@ struct multi_master_view {
  * All are false in a real server. */
 struct data_mutants {
     bool stream_revives, stream_sleeps, chunks_half_cut, copy_unordered, member_not_removed;
-    bool script_stays, script_undone, script_halves;
+    bool script_stays, script_undone, script_halves, refusal_ignored;
 };
 
 struct view {

@@ -361,9 +361,7 @@ static bool supports_batch_effects(const struct shard *s)
            (m == NULL || m->cluster.feature_level >= META_FEATURE_BATCHES);
 }
 
-/* Returns whether the running request may have overwritten its receive buffer, so that it
- * cannot be evaluated again. */
-static bool has_overwritten_request(const struct shard *s)
+bool evaluation_has_overwritten_request(const struct shard *s)
 {
     return s->eval.borrowed_block != NULL && s->next_entry.block != NULL;
 }
@@ -379,7 +377,7 @@ static struct block *view_share(void *ctx, struct bytes key, const struct item *
     struct block *block = store_start_value_load(s->store, key, item, &needs_verification);
     /* Waiting for the value's verification means undoing the request. Do not wait if that is
      * impossible, as for the earlier commands of a request in a shared log entry. */
-    if (!needs_verification || has_overwritten_request(s) ||
+    if (!needs_verification || evaluation_has_overwritten_request(s) ||
         (s->next_entry.is_shared && q->n_commands > 1))
         return block;
     if (q->verification != NULL) {
@@ -457,14 +455,18 @@ static enum error_code view_check_script_key(void *ctx, struct bytes key, bool w
 }
 
 /* Makes the running request wait for memory that is about to be freed, or for eviction. A request
- * that may have overwritten its receive buffer cannot be retried, and so cannot wait. */
+ * cannot be retried, and so cannot wait, if it may have overwritten its receive buffer or has
+ * written to a shared log entry. */
 static bool view_await_memory(void *ctx, bool throttled)
 {
     struct shard *s = ctx;
     const struct shard_request *q = s->eval.request;
 
     if (q == NULL || q->is_cross_shard || q->log_full || s->storage.disk_full) return false;
-    if (has_overwritten_request(s)) return false;
+    if (evaluation_has_overwritten_request(s)) return false;
+    if (s->next_entry.is_shared &&
+        (s->next_entry.buf.len != s->next_entry.request_start || s->next_entry.block != NULL))
+        return false;
     if (throttled && admit_check_growth(s) != SHARD_ACCEPTED) {
         if (admit_check_growth(s) == SHARD_OVER_LIMIT) return false;
         s->eval.refusal = SHARD_EVICTING;

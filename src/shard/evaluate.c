@@ -183,6 +183,11 @@ bool shard_request_has_expired_key(struct shard *s, const struct shard_request *
     return false;
 }
 
+static bool has_effects(const struct shard *s)
+{
+    return s->next_entry.buf.len > 0 || s->next_entry.block != NULL;
+}
+
 void evaluation_discard_entry(struct shard *s, struct wall_time now)
 {
     if (MUTATED(s->config.evict_bugs.rollback_counted) && s->evict.state != NULL)
@@ -277,16 +282,27 @@ static bool fails_import(const struct shard_request *q, const struct buf *out, s
     return q->is_import && (q->is_exec || q->is_cross_shard) && at < out->len && out->at[at] == '-';
 }
 
-/* Returns whether a script has failed for lack of memory or disk space. Its reply is at offset
- * `at`. The request must then be undone, because FULL and OOM mean that nothing was applied. */
-static bool has_script_run_out_of_space(const struct command_call *call, size_t at)
+/* Returns whether the request is a transaction or script that may write or publish. */
+static bool is_compound_write(const struct shard_request *q)
+{
+    if (LIKELY(!q->is_exec && !q->is_cross_shard))
+        return q->n_commands > 0 && command_is_script(q->commands[0]) &&
+               command_has_effect(q->commands[0]);
+    for (uint32_t i = 0; i < q->n_commands; i++)
+        if (command_has_effect(q->commands[i])) return true;
+    return q->is_cross_shard;
+}
+
+/* Returns whether the command's reply, at offset `at`, is an error that aborts the whole request.
+ * The coordinator of a transaction judges the errors of TXDUMP itself, because it sends that
+ * command with a guessed size limit. */
+static bool aborts_request(const struct command_call *call, size_t at)
 {
     const struct buf *out = call->reply->out;
 
-    if (LIKELY(call->full_error == ERROR_NONE) || !command_is_script(call->command)) return false;
-    const struct bytes text = bytes_of_str(error_by_code(call->full_error)->text);
-    return out->len > at + text.len && out->at[at] == '-' &&
-           memcmp(out->at + at + 1, text.at, text.len) == 0;
+    return UNLIKELY(call->is_in_compound_write) && at < out->len && out->at[at] == '-' &&
+           call->command->id != COMMAND_TXDUMP && !MUTATED(call->view->mutants.refusal_ignored) &&
+           error_find_aborting((struct bytes){out->at + at, out->len - at}) != ERROR_NONE;
 }
 
 /* Records the uses that concern a whole request: an id, WATCH, and the hash slots of an EXEC. */
@@ -319,6 +335,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
     s->eval.request = q;
     const size_t start = reply->out->len, entry_len = s->next_entry.buf.len;
     const struct usage_scope usage = {.table = q->usage, .group = s->config.group};
+    const bool is_compound = is_compound_write(q);
     bool stopped = false;
     if (UNLIKELY(q->is_exec || q->request_id.len > 0)) record_request_usage(&usage, q);
     if (may_write_now && UNLIKELY(shard_is_corrupt(s))) corruption_replace_keys(s, q);
@@ -338,6 +355,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
             .external = q->external,
             .reply_start = from,
             .may_write = may_write_now,
+            .is_in_compound_write = is_compound,
             .is_import = q->is_import,
             .scan_keys_max = 4096,
             .strict = s->site != NULL && s->site->strict && !q->is_import,
@@ -354,7 +372,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
         if (UNLIKELY(s->notify.events != NULL)) event_begin_command(s->notify.events);
         if (s->evict.access_history != NULL) access_begin_command(s);
         command_run(&call);
-        stopped |= fails_import(q, reply->out, at) || has_script_run_out_of_space(&call, at);
+        stopped |= fails_import(q, reply->out, at) || aborts_request(&call, at);
         /* A command in a shared entry stops only to wait, and has then changed
          * nothing. The entry's other requests must not be undone. */
         if (UNLIKELY(stopped) && s->next_entry.is_shared)
@@ -416,11 +434,6 @@ bool evaluation_run_checked(struct shard *s, const struct shard_request *q, stru
     else
         reply_null_array(reply);
     return false;
-}
-
-static bool has_effects(const struct shard *s)
-{
-    return s->next_entry.buf.len > 0 || s->next_entry.block != NULL;
 }
 
 static struct bytes entry_payload(const struct shard *s)
@@ -606,7 +619,7 @@ static void run_in_shared_entry(struct shard *s, const struct shard_request *q, 
     else
         evaluation_begin_entry(s, q->now);
 
-    const size_t before = s->next_entry.buf.len;
+    const size_t before = s->next_entry.request_start = s->next_entry.buf.len;
     entry_time_advance(s, q->now);
     s->eval.failures_before = store_read_failure_count(s->store);
     notifications_begin(s);

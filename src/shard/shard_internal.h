@@ -191,6 +191,9 @@ void evaluation_init_view(struct shard *s);
 /* Updates the options in s->view that depend on the cluster's feature level, which says
  * which features all servers support. */
 void evaluation_refresh_view(struct shard *s);
+/* Returns whether the running request may have overwritten its receive buffer, so that it
+ * cannot be evaluated again. */
+bool evaluation_has_overwritten_request(const struct shard *s);
 /* Adds an effect to the current entry in the way that the shard's mode requires. */
 void shard_emit_effect(struct shard *s, const struct effect *e);
 /* Returns the log index of the key's last change, which WATCH records, or 0 if the key is

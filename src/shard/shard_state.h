@@ -290,7 +290,8 @@ struct shard_next_entry {
     /* The current entry is not yet proposed, and more requests may add effects to it
      * (run_in_shared_entry()). */
     bool is_open;
-    bool is_shared; /* The running request shares its log entry with other requests. */
+    bool is_shared;       /* The running request shares its log entry with other requests. */
+    size_t request_start; /* If `is_shared`: where the running request's effects begin in `buf`. */
     /* The encoded changes (effects). */
     struct buf buf;
     /* Once the entry contains a large value, this reference-counted block holds the entry instead

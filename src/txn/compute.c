@@ -198,7 +198,7 @@ static bool check_source_limits(const struct txn_plan *p, const struct sources *
     if (bytes > p->limits->bytes_max || elements > p->limits->fetched_elements_max)
         o = p->limits->move_size_error;
     else if (memory > TXN_LEVEL_3_BYTES && !mem_has_space(s->mem, memory))
-        o = ERROR_FULL_MEMORY;
+        o = ERROR_COMMAND_MEMORY;
     if (o != ERROR_NONE) reply_error(out, error_by_code(o)->text);
     return o == ERROR_NONE;
 }
@@ -246,6 +246,17 @@ void compute_plan_read(struct txn_plan *p, const struct plan_client_command *cal
     struct sources s = collect_sources(p, call);
 
     buf_put_u32(client_reply->out, fetch_sources(p, call, &s, false));
+    sources_free(&s);
+}
+
+void compute_plan_read_before_commit(struct txn_plan *p, const struct plan_client_command *call,
+                                     struct reply *client_reply)
+{
+    struct sources s = collect_sources(p, call);
+
+    (void)fetch_sources(p, call, &s, true);
+    if (!p->has_unknown_reply && p->failure == ERROR_NONE)
+        scratch_store_free(run_on_copies(p, call, &s, client_reply));
     sources_free(&s);
 }
 
@@ -300,7 +311,7 @@ static void store_from_copies(struct txn_plan *p, const struct plan_client_comma
                                   &(struct reply){&dump, 2});
     scratch_store_free(w);
     if (dump.len > 0 && dump.at[0] == '-')
-        p->failure = ERROR_FULL_MEMORY;
+        p->failure = ERROR_COMMAND_MEMORY;
     else if (dump.len > 0)
         (void)plan_result_write(p, to, buf_bytes(&dump), expiry_reply);
     buf_free(&dump);
@@ -352,11 +363,4 @@ void compute_plan_store(struct txn_plan *p, const struct plan_client_command *ca
     else
         store_from_copies(p, call, &s, to, client_reply);
     sources_free(&s);
-    /* If the values are too large to combine across shards, fail the whole transaction,
-     * not just this command: Redis would have stored the result, and later commands of
-     * the EXEC may rely on that. */
-    if (error_matches_reply(p->limits->move_size_error, buf_bytes(client_reply->out)))
-        p->failure = p->limits->move_size_error;
-    if (error_matches_reply(ERROR_FULL_MEMORY, buf_bytes(client_reply->out)))
-        p->failure = ERROR_FULL_MEMORY;
 }

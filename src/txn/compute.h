@@ -26,6 +26,9 @@ txn_planner_fn compute_plan_store;
 /* Adds to the plan a read-only command such as SINTER. Instead of a reply, the function
  * writes a note for compute_reply() to `client_reply`. */
 txn_planner_fn compute_plan_read;
+/* Adds such a command to the plan of a transaction that writes. The plan then depends on the
+ * fetched values, so that a limit refuses the transaction before it can commit. */
+txn_planner_fn compute_plan_read_before_commit;
 /* Runs a read-only command on the fetched values and writes its reply. `replies` are the
  * `n` replies to the commands that compute_plan_read() has added. */
 void compute_reply(const struct txn_plan *p, const struct plan_client_command *call,

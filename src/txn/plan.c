@@ -229,8 +229,8 @@ static void add_command_to_part(struct txn_plan *p, struct plan_part *part, cons
     claim_mirrored_keys(p, part, mirror_effects_of_command(c, args));
     /* Treat a read-only script as a write, so that the transaction uses two-phase commit.
      * The script may access undeclared keys, and only a PREPARE detects and refuses
-     * that. */
-    p->writes |= (c->flags & CF_WRITE) != 0 || command_uses_undeclared_keys(c);
+     * that. Likewise, only a PREPARE leaves the messages of PUBLISH to the coordinator. */
+    p->writes |= command_has_effect(c) || command_uses_undeclared_keys(c);
     /* Treat FENCE as a write, so that the transaction uses two-phase commit. FENCE can
      * make the whole transaction fail, and only the reply to a PREPARE can report
      * that. */
@@ -375,10 +375,12 @@ static void run_planner(struct txn_plan *p, enum join_method how, txn_planner_fn
     planner(p, call, &(struct reply){&client_reply, p->resp});
     store_u32le(p->joins.at + start - sizeof(uint32_t),
                 (uint32_t)((p->joins.len - start) / sizeof(uint32_t)));
+    if (p->failure == ERROR_NONE && !p->has_unknown_reply)
+        p->failure = error_find_aborting(buf_bytes(&client_reply));
     /* With CLIENT IMPORT ON, an EXEC must not commit if one of its commands fails
      * (shard/mirror/mirror.h). */
-    if (p->imports && p->is_exec && !p->has_unknown_reply && client_reply.len > 0 &&
-        client_reply.at[0] == '-')
+    if (p->failure == ERROR_NONE && p->imports && p->is_exec && !p->has_unknown_reply &&
+        client_reply.len > 0 && client_reply.at[0] == '-')
         p->failure = ERROR_IMPORT_FAILED;
     if (how != JOIN_STREAMS) buf_put_blob(&p->joins, buf_bytes(&client_reply));
     buf_free(&client_reply);
@@ -446,6 +448,31 @@ static void split_by_key(struct txn_plan *p, const struct command *c, const stru
     }
 }
 
+/* Decodes the client's next command. The argument array is stored in `scratch`. */
+static struct plan_client_command decode_next_command(struct forward *f, struct buf *scratch)
+{
+    const uint32_t n = forward_peek_n_args(f);
+    const struct command *container;
+
+    scratch->len = 0;
+    struct bytes *args = (void *)buf_extend(scratch, n * sizeof *args);
+    forward_next_command(f, args);
+    return (struct plan_client_command){command_find(args, n, &container), args, n};
+}
+
+/* Returns whether any of the client's commands writes or publishes. */
+static bool has_command_with_effect(struct txn_plan *p)
+{
+    struct forward f = {.commands = cursor_of(buf_bytes(&p->commands))};
+    struct buf scratch = buf_new(p->server->mem);
+
+    for (uint32_t i = 0; !p->knows_effects && !p->has_effect && i < p->n_commands; i++)
+        p->has_effect = command_has_effect(decode_next_command(&f, &scratch).command);
+    p->knows_effects = true;
+    buf_free(&scratch);
+    return p->has_effect;
+}
+
 static void plan_command(struct txn_plan *p, const struct plan_client_command *call)
 {
     const struct command *c = call->command;
@@ -474,21 +501,11 @@ static void plan_command(struct txn_plan *p, const struct plan_client_command *c
         run_planner(p, JOIN_STREAMS, streams_plan, call);
     } else if (c->flags & CF_WRITE) {
         run_planner(p, JOIN_PLANNER_REPLY, compute_plan_store, call);
+    } else if (p->is_exec && has_command_with_effect(p)) {
+        run_planner(p, JOIN_PLANNER_REPLY, compute_plan_read_before_commit, call);
     } else {
         run_planner(p, JOIN_COMPUTED, compute_plan_read, call);
     }
-}
-
-/* Decodes the client's next command. The argument array is stored in `scratch`. */
-static struct plan_client_command decode_next_command(struct forward *f, struct buf *scratch)
-{
-    const uint32_t n = forward_peek_n_args(f);
-    const struct command *container;
-
-    scratch->len = 0;
-    struct bytes *args = (void *)buf_extend(scratch, n * sizeof *args);
-    forward_next_command(f, args);
-    return (struct plan_client_command){command_find(args, n, &container), args, n};
 }
 
 enum error_code txn_plan_add_watch(struct txn_plan *p, const struct forward_watch *watch)
@@ -520,9 +537,9 @@ static enum error_code finalize_plan(struct txn_plan *p, const struct client_ctx
             p->wrong_mode_group = part->group;
             return ERROR_TXN_MODE;
         }
+        if (part->n_commands >= FORWARD_COMMANDS_MAX) return ERROR_TXN_COMMANDS;
         /* A message between servers has at most 2 * VALUE_MAX bytes. */
-        if (part->n_commands >= FORWARD_COMMANDS_MAX ||
-            part->commands.len + part->expected_bytes > VALUE_MAX + TXN_BYTES_MAX)
+        if (part->commands.len + part->expected_bytes > VALUE_MAX + TXN_BYTES_MAX)
             return p->limits->write_size_error;
         expected += part->expected_bytes;
         part->position = part->n_watches > 0 ? client_seen_position(c, part->group)
@@ -530,7 +547,7 @@ static enum error_code finalize_plan(struct txn_plan *p, const struct client_ctx
     }
     /* A moved value needs three times its size in memory: two requests and one reply contain it. */
     if (expected > REPLY_UNCHECKED_BYTES && !mem_has_space(p->server->mem, 3 * expected))
-        return ERROR_FULL_MEMORY;
+        return ERROR_COMMAND_MEMORY;
     return ERROR_NONE;
 }
 

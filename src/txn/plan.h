@@ -97,6 +97,8 @@ struct txn_plan {
      * commands then do not match the expected replies, and must not be prepared. */
     bool is_stale;
     bool lists_claims; /* Makes txn_plan_build() fill `claims`. */
+    /* Some command of the client writes or publishes. Valid only if `knows_effects` is set. */
+    bool has_effect, knows_effects;
 
     /* ---- computed by txn_plan_build() ---- */
     /* The reason why the transaction cannot run, or ERROR_NONE. */

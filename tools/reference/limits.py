@@ -49,7 +49,8 @@ COMMAND = """
 ## Work of one command
 
 As in Redis, a server executes one command at a time, so a command on millions of elements delays
-other clients for seconds. A command that exceeds a limit fails and changes nothing.
+other clients for seconds. A command that exceeds a limit fails and changes nothing. So does the
+script or the writing transaction that contains the command.
 
 """ + limits(
     ("Arguments of a command", count("wire/frame.h", "FORWARD_ARGS_MAX")),

@@ -100,7 +100,10 @@ static void run_script(struct script_run *r, struct sandbox *sandbox)
     script_begin_usage(r);
     const bool ok = run_within_time_limit(r, sandbox, &why);
     if (!ok) call->reply->out->len = before;
-    if (!ok && sandbox_was_aborted(sandbox)) {
+    if (!ok && r->is_refused) {
+        *call->aborted = true;
+        buf_put(call->reply->out, r->last_reply.at, r->last_reply.len);
+    } else if (!ok && sandbox_was_aborted(sandbox)) {
         *call->aborted = true;
         reply_errorf(call->reply, "%s: %.*s",
                      r->abort_error != ERROR_NONE

@@ -39,7 +39,8 @@ struct script_run {
     bool is_read_only;
     /* If set, a command that fails with the error FULL aborts the script and undoes its writes. */
     bool stops_if_full;
-    uint8_t resp; /* The RESP version of the replies that the script receives. */
+    bool is_refused; /* The error in `last_reply` has stopped the script, and is its reply. */
+    uint8_t resp;    /* The RESP version of the replies that the script receives. */
     uint64_t random_state;
     /* The size of the request's writes and pub/sub messages (script_output_bytes()) when
      * the script began. Only later output counts against the script's limit. */

@@ -266,6 +266,22 @@ static bool is_denied_by_acl(struct script_run *r, const struct command *c,
     return denied;
 }
 
+/* Stops the script if the reply to its last command is an error that aborts the request. pcall
+ * cannot catch such an error, because a script that was written for Redis does not expect it. */
+static void stop_if_command_was_refused(lua_State *L, struct script_run *r)
+{
+    const enum error_code error = error_find_aborting(buf_bytes(&r->last_reply));
+
+    if (LIKELY(error == ERROR_NONE)) return;
+    if (error == ERROR_REPLY_LONG || error == ERROR_VGET_LONG) {
+        r->last_reply.len = 0;
+        reply_error(&(struct reply){&r->last_reply, 2},
+                    error_by_code(ERROR_SCRIPT_REPLY_LONG)->text);
+    }
+    r->is_refused = true;
+    sandbox_abort_script(L, "a command was refused");
+}
+
 /* Executes the command whose arguments are on the Lua stack, and leaves the reply in
  * r->last_reply. */
 static void call_command_from_lua(lua_State *L, struct script_run *r)
@@ -303,6 +319,7 @@ static void call_command_from_lua(lua_State *L, struct script_run *r)
     check_undeclared_keys(L, r, c, args, (uint32_t)n);
     feed_monitors(r, args, (uint32_t)n);
     sandbox_charge_steps(L, run_command_for_script(L, r, c, args, (uint32_t)n));
+    stop_if_command_was_refused(L, r);
     if (*r->call->aborted) sandbox_abort_script(L, "a command must wait for a key or for memory");
     enforce_script_limits(L, r);
 }

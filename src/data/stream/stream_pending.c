@@ -220,12 +220,15 @@ static bool claim_entry(struct stream *s, struct xclaim_state *c, struct stream_
 }
 
 /* Completes the reply to a claim. Reaching the reply limit is an error only if nothing
- * has changed; otherwise the reply lists the entries claimed so far. Returns false after
- * replying with an error. */
+ * has changed or the request will be undone; otherwise the reply lists the entries claimed
+ * so far. Returns false after replying with an error. */
 static bool finish_claim(struct stream *s, const struct xclaim_state *c, size_t start)
 {
-    if (s->reply_error != ERROR_NONE && c->n_claimed + c->n_dropped == 0)
-        return stream_reply_error(s->call, s->reply_error);
+    if (s->reply_error != ERROR_NONE &&
+        (c->n_claimed + c->n_dropped == 0 || s->call->is_in_compound_write)) {
+        stream_reply_finish(s, start);
+        return false;
+    }
     stream_touch_consumer(s, s->call->args[3], c->n_claimed > 0);
     stream_reply_insert_array(s->call->reply, start, c->n_claimed);
     return true;

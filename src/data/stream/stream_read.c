@@ -306,11 +306,12 @@ void eval_xread(const struct command_call *call)
     for (uint32_t i = 0; i < r.n_keys && r.reply_error == ERROR_NONE; i++)
         found += reply_nth_stream(&r, i);
 
-    if (found > 0) {
+    if (found > 0 && (r.reply_error == ERROR_NONE || !call->is_in_compound_write)) {
         const size_t end = call->reply->out->len;
         (call->reply->version == 2 ? reply_array : reply_map)(call->reply, found);
         stream_reply_move_tail(call->reply, end, start);
     } else if (r.reply_error != ERROR_NONE) {
+        call->reply->out->len = start;
         eval_reply_error(call, r.reply_error);
     } else {
         reply_null_array(call->reply);

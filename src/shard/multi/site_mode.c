@@ -77,38 +77,13 @@ static bool is_behind_request(const struct shard *s, const struct shard_request 
     return site_is_missing_context_version(s, q);
 }
 
-static bool may_return_string(const struct command *c, uint32_t n_args)
-{
-    return c->id == COMMAND_GET || c->id == COMMAND_MGET || c->id == COMMAND_GETEX ||
-           c->id == COMMAND_GETDEL || c->id == COMMAND_GETSET ||
-           (c->id == COMMAND_SET && n_args > 3);
-}
-
-/* Returns whether the reply may contain a value that has to be loaded in pieces. */
-static bool may_return_unloaded_value(struct shard *s, const struct shard_request *q)
-{
-    struct item item;
-
-    for (uint32_t i = 0; i < q->n_commands; i++) {
-        const struct bytes *args = q->args[i];
-        if (!may_return_string(q->commands[i], q->n_args[i])) continue;
-        for (uint32_t at = 0; (at = command_next_key(q->commands[i], at, args, q->n_args[i])) != 0;)
-            if (args[at].len <= KEY_MAX && store_find(s->store, args[at], &item) &&
-                item.value.at == NULL && item.value.len > 0)
-                return true;
-    }
-    return false;
-}
-
-/* Most requests can share a log entry. VSET and VDEL cannot, because all writes of one entry get
- * the same version id (dot), and clients identify concurrent versions by that id. */
+/* Most single commands can share a log entry. VSET and VDEL cannot, because all writes of one entry
+ * get the same version id (dot), and clients identify concurrent versions by that id. */
 static bool can_share_entry(struct shard *s, const struct shard_request *q)
 {
-    if (UNLIKELY(q->is_import)) return false; /* A failed import is undone. */
+    if (UNLIKELY(q->is_import || q->is_exec)) return false; /* These may have to be undone. */
     for (uint32_t i = 0; i < q->n_commands; i++)
         if (UNLIKELY((q->commands[i]->flags & CF_MAY_ROLL_BACK) != 0)) return false;
-    /* An EXEC may be undone to await memory, or the verification of a value. */
-    if (q->is_exec && (q->pressure != 0 || may_return_unloaded_value(s, q))) return false;
     return !evaluation_may_use_undeclared_keys(q) && lock_check_fences(s, q) == ERROR_NONE &&
            (!site_request_has_vset_or_vdel(q) || MUTATED(s->config.site_bugs.shares_dot));
 }

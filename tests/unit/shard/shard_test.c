@@ -173,6 +173,32 @@ static void watch_and_aborted_exec_depend_on_last_log_index(void **state)
     shards_free(w);
 }
 
+/* XCLAIM shares its log entry, so it cannot be undone to wait for memory once it has claimed a
+ * stream entry. */
+static void command_in_shared_entry_does_not_wait_after_writing(void **state)
+{
+    enum { VALUE_BYTES = 600000 };
+    struct shard_world *w = shards_new(1, 1);
+    const uint32_t id = shards_await_leader(w);
+    struct buf line = buf_new(&w->mem);
+    (void)state;
+
+    shards_expect(w, id, "XGROUP CREATE s g 0 MKSTREAM", "+OK\r\n");
+    for (int i = 1; i <= 2; i++) {
+        line.len = 0;
+        buf_putf(&line, "XADD s %d f ", i);
+        memset(buf_extend(&line, VALUE_BYTES), 'v', VALUE_BYTES);
+        buf_put_u8(&line, 0);
+        shards_expect(w, id, (const char *)line.at, NULL);
+    }
+    w->mem.limit = 1;
+    w->pressure = PRESSURE_DRAINING;
+    assert_int_equal(shards_submit(w, id, "XCLAIM s g c 0 1 2 FORCE"), SHARD_ACCEPTED);
+    assert_memory_equal(w->reply.at, "*1\r\n", 4);
+    buf_free(&line);
+    shards_free(w);
+}
+
 /* R66, R69: a client can distinguish applied, not applied and unknown outcomes. Writes
  * that a deposed leader staged but never committed are discarded, and no client has seen
  * them. */
@@ -540,6 +566,7 @@ int main(void)
         cmocka_unit_test(read_of_staged_write_waits_for_commit),
         cmocka_unit_test(exec_appends_one_log_entry_or_none),
         cmocka_unit_test(watch_and_aborted_exec_depend_on_last_log_index),
+        cmocka_unit_test(command_in_shared_entry_does_not_wait_after_writing),
         cmocka_unit_test(R69_deposed_leader_discards_staged_writes),
         cmocka_unit_test(R113_expiry_by_deposed_leader_is_discarded),
         cmocka_unit_test(R67_replicas_match_despite_different_clocks_and_seeds),

@@ -468,6 +468,7 @@ enum shard_refusal shards_exec(struct shard_world *w, uint32_t id, const char *c
         .log_behind = !wal_has_space(w->replicas[id].log->wal),
         .read = w->read,
         .is_import = w->is_import,
+        .pressure = w->pressure,
         .is_cross_shard = w->txn != NULL,
         .expected_replies = w->expected_replies,
         .reservation = w->reservation,

@@ -70,6 +70,7 @@ struct shard_world {
     const char *request_id;
     enum policy_read read; /* Initially READ_LINEARIZABLE. */
     bool is_import;        /* The client has sent CLIENT IMPORT ON. */
+    uint8_t pressure;      /* Bits of enum shard_pressure. */
     /* If not NULL, requests are prepared as part of this cross-shard transaction. */
     const struct txn *txn;
     const struct reservation_request *reservation; /* Is sent with `txn`; may be NULL. */

@@ -149,6 +149,17 @@ static void too_large_script_reply_is_refused(void **state)
     expect_run(db, "return #string.rep('x', 2000)", ":2000", "");
 }
 
+static void script_cannot_catch_a_refusal_at_a_limit(void **state)
+{
+    struct test_db *db = *state;
+    test_db_run(db, "SADD a x");
+    expect_error(db, "pcall(redis.pcall, 'SRANDMEMBER', KEYS[1], -20000000) return 1",
+                 "ERR reply too large: a command can return at most 64 MB to a script");
+    assert_true(db->aborted);
+    expect_run(db, "redis.pcall('INCR', KEYS[1]) return 1", ":1", "");
+    assert_false(db->aborted);
+}
+
 static void eval_keys_are_found_by_numkeys(void **state)
 {
     struct test_db *db = *state;
@@ -168,6 +179,7 @@ int main(void)
         TEST(replies_convert_to_lua_values),
         TEST(tohex_takes_any_width),
         TEST(only_resource_limits_mark_script_aborted),
+        TEST(script_cannot_catch_a_refusal_at_a_limit),
         TEST(script_checks_access_to_undeclared_keys),
         TEST(script_writes_fail_if_read_only_or_disk_full),
         TEST(functions_may_read_and_delete_on_full_disk),

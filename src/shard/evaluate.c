@@ -33,6 +33,8 @@ enum {
     /* The buffer for building log entries is freed after use if it is larger than
      * this. */
     ENTRY_RETAINED_BYTES_MAX = 1 << 20,
+    /* A write with a reply of up to this size never waits for space in the client buffers. */
+    WRITE_REPLY_UNCHECKED_BYTES = 256 << 10,
 };
 
 static enum shard_refusal check_can_serve(const struct shard *s)
@@ -305,6 +307,19 @@ static bool aborts_request(const struct command_call *call, size_t at)
            error_find_aborting((struct bytes){out->at + at, out->len - at}) != ERROR_NONE;
 }
 
+/* Undoes a write, and refuses it with SHARD_BUSY, if the caller has no space for its large reply
+ * now. The reply begins at offset `start` and has `bytes`. Returns whether the write was undone. */
+static NOT_INLINED bool undo_if_reply_must_wait(struct shard *s, const struct shard_request *q,
+                                                struct reply *reply, size_t start, uint64_t bytes)
+{
+    if (q->reply_space.fits == NULL || s->next_entry.is_shared || !has_effects(s) ||
+        evaluation_has_overwritten_request(s) || q->reply_space.fits(q->reply_space.ctx, bytes))
+        return false;
+    s->eval.refusal = SHARD_BUSY;
+    rollback_request(s, q, reply->out, start, start);
+    return true;
+}
+
 /* Records the uses that concern a whole request: an id, WATCH, and the hash slots of an EXEC. */
 static void record_request_usage(const struct usage_scope *usage, const struct shard_request *q)
 {
@@ -388,6 +403,9 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
         refuse_corrupt_request(s, q, reply, start, entry_len);
         stopped = true;
     }
+    const uint64_t reply_bytes = command_reply_bytes(reply, q->external) - from;
+    if (UNLIKELY(reply_bytes > WRITE_REPLY_UNCHECKED_BYTES) && !stopped && !awaits_page)
+        stopped = undo_if_reply_must_wait(s, q, reply, start, reply_bytes);
     if (UNLIKELY(awaits_page)) s->eval.refusal = SHARD_FETCHING;
     s->eval.read_time.ms = 0;
     s->eval.request = NULL;

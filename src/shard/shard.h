@@ -399,6 +399,12 @@ struct shard_request {
      * verification is needed, the shard stores it here and refuses the request with SHARD_BUSY. If
      * this field is NULL, the shard only refuses. */
     struct value_verification **verification;
+    /* Unless `fits` is NULL, the shard calls it before logging a write that has a large reply and
+     * can still be undone. If the result is false, the write is refused with SHARD_BUSY. */
+    struct shard_reply_space {
+        bool (*fits)(const void *ctx, uint64_t bytes);
+        const void *ctx;
+    } reply_space;
     /* If not NULL, the request may be refused with SHARD_FETCHING (fetch.h). */
     uint64_t *fetch_tag;
     /* Collects the messages that the request's PUBLISH commands send. The buffer outbox->messages

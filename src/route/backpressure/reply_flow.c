@@ -370,6 +370,32 @@ bool reply_flow_defer_if_run_ended(struct server *s, struct request *r)
     return true;
 }
 
+bool reply_flow_write_fits(const void *ctx, uint64_t bytes)
+{
+    const struct reply_flow_write *w = ctx;
+    struct request *r = w->request;
+    const bool fits = r->origin == FROM_PEER
+                          ? bytes <= forward_limit_bytes(r->reply_flow.forward.limit)
+                          : request_client_ctx(r) == NULL || reply_fits(w->server, r, bytes);
+
+    r->reply_flow.is_undone = !fits;
+    if (!fits) r->reply_flow.discarded_bytes = bytes;
+    return fits;
+}
+
+enum reply_flow_result reply_flow_withhold_undone_write(struct server *s, struct request *r)
+{
+    r->reply_flow.is_undone = false;
+    if (r->origin == FROM_CLIENT) {
+        pending_reply_trim(r->reply);
+        await_reply_space(s, r);
+        return REPLY_WITHHELD;
+    }
+    reply_flow_end_run(s, r);
+    return_as_deferred(s, r, r->reply_flow.discarded_bytes);
+    return REPLY_DEFERRED;
+}
+
 enum reply_flow_result reply_flow_check_reply(struct server *s, struct group_state *gs,
                                               struct request *r, struct pending_reply *a,
                                               const struct shard_reply_condition *condition)

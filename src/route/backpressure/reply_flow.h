@@ -5,7 +5,8 @@
  * The size of a reply is known only after the command has been evaluated. If the reply
  * does not fit and the command has changed nothing, the server "withholds" the reply: the
  * server frees the reply, remembers its size, and evaluates the command again once that
- * size fits. The reply to a write is never withheld.
+ * size fits. A write with a large reply is undone before it is logged, and then waits in the
+ * same way, unless it shares its log entry with other requests or spans several shards.
  *
  * A server that forwards a request reserves space for the reply, judging by the client's
  * recent replies, and sends that size as the request's reply limit. If the reply is
@@ -90,3 +91,14 @@ enum reply_flow_result {
 enum reply_flow_result reply_flow_check_reply(struct server *s, struct group_state *gs,
                                               struct request *r, struct pending_reply *a,
                                               const struct shard_reply_condition *condition);
+
+/* The `ctx` of reply_flow_write_fits(). */
+struct reply_flow_write {
+    struct server *server;
+    struct request *request;
+};
+/* Implements shard_request.reply_space: returns whether a write may have a reply of `bytes` now. If
+ * not, sets the request's `is_undone`. */
+bool reply_flow_write_fits(const void *ctx, uint64_t bytes);
+/* Makes a write wait whose `is_undone` is set, or returns that write to its sender. */
+enum reply_flow_result reply_flow_withhold_undone_write(struct server *s, struct request *r);

@@ -311,6 +311,8 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
             a->owner_request = NULL;
             pending_reply_free(s, a);
         }
+        if (r->reply_flow.is_undone)
+            return reply_flow_withhold_undone_write(s, r) == REPLY_DEFERRED;
         if (*refusal == SHARD_PREFIX_CLOSED || *refusal == SHARD_SEALED)
             return handle_moving_keys(s, gs, r, f, refusal);
         if (*refusal == SHARD_AWAITS_LOCK && r->origin == FROM_PEER &&

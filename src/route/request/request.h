@@ -157,6 +157,7 @@ struct request_reply_flow {
      * it. */
     uint64_t discarded_bytes, reserved_bytes;
     bool has_reserved;
+    bool is_undone; /* The shard has just undone the write, because its reply does not fit. */
     struct forward_flow forward;
 };
 

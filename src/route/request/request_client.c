@@ -124,6 +124,20 @@ static bool may_run_locally(struct server *s, struct client_ctx *c, const struct
                                   request_local_path(s, gs, false));
 }
 
+/* Implements shard_request.reply_space. `ctx` is a struct local_command, whose reply is the
+ * client's last one. */
+static bool local_write_reply_fits(const void *ctx, uint64_t bytes)
+{
+    const struct local_command *call = ctx;
+    const struct client_ctx *c = call->client_ctx;
+
+    if (call->withheld_bytes == NULL ||
+        client_memory_reply_fits(c->server, c, c->last_reply, c->server->now, bytes))
+        return true;
+    *call->withheld_bytes = bytes;
+    return false;
+}
+
 static inline enum shard_refusal run_command_locally(struct server *s,
                                                      const struct local_command *call,
                                                      struct pending_reply *a)
@@ -155,6 +169,7 @@ static inline enum shard_refusal run_command_locally(struct server *s,
         .may_run_in_steps = call->withheld_bytes != NULL,
         .fetch_tag = call->withheld_bytes != NULL ? &fetch : NULL,
         .external = a->external.block == NULL ? &a->external : NULL,
+        .reply_space = {local_write_reply_fits, call},
         .pressure = request_memory_pressure(s, gs),
         .log_full = request_is_disk_full(s, gs),
         .log_low = request_has_space_for_deletes(s),
@@ -224,6 +239,7 @@ bool request_start_command(struct server *s, struct client_ctx *c, const struct 
         a = pending_reply_reuse_or_reserve(c, gs);
         const enum shard_refusal refusal = run_command_locally(s, &call, a);
         if (refusal == SHARD_ACCEPTED) return true;
+        if (withheld_bytes > 0) pending_reply_trim(a);
         if (a->state != PENDING_REPLY_FILLING) a = NULL;
         error = request_error_for_refusal(s, refusal);
         const bool fails_over = refusal == SHARD_DISK_FULL && gs->route->disks.has_better_replicas;

@@ -239,6 +239,8 @@ enum shard_refusal evaluate_commands(struct server *s, struct group_state *gs, s
     if (request_decode(s, f, &d)) {
         struct shard_request q = request_to_shard_request(s, &d, r);
         if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.external = &a->external;
+        const struct reply_flow_write write = {s, r};
+        q.reply_space = (struct shard_reply_space){reply_flow_write_fits, &write};
         q.verification = &r->verification;
         q.fetch_tag = fetch_wait_tag_ptr(s, r);
         q.request_id = f.dedup_id;

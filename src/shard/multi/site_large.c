@@ -226,7 +226,7 @@ static void end_evaluation(struct shard *s)
 
     large_request_free(s);
     if (!has_steps) return;
-    /* The request may have been undone after its retry, because it met a corrupt record. */
+    /* The request may have been undone after its retry, for example at a corrupt record. */
     if (l->staged_index.v > raft_last_index(s->raft).v) l->staged_index.v = 0;
     l->is_resting = l->wakes_requests = true;
     site_budget_enqueue(s);
@@ -327,6 +327,7 @@ enum shard_refusal site_large_complete(struct shard *s, const struct shard_reque
         site_large_cancel(s);
         return SHARD_BUSY;
     }
+    r->q.reply_space = q->reply_space;
     const bool has_ended = run_step(s, r);
     check(has_ended);
     return deliver_results(s, q, reply, condition);

@@ -138,6 +138,7 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(member_kept, data_bugs.member_not_removed),
     SETS(chunks_half_cut, data_bugs.chunks_half_cut),
     SETS(script_stays, data_bugs.script_stays),
+    SETS(refusal_ignored, data_bugs.refusal_ignored),
     SETS(script_undone, data_bugs.script_undone),
     SETS(script_halves, data_bugs.script_halves),
     SETS(evict_on_follower, evict_bugs.on_follower),

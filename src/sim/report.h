@@ -190,6 +190,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(cache_invalidations, "cached keys invalidated")                                           \
     MARK(reply_memory_waits, "checks that found a client waiting for reply memory")                \
     MARK(replies_deferred, "checks after a leader had deferred a request")                         \
+    MARK(limit_refusals, "transactions and scripts that a limit refused as a whole")               \
     MARK(clients_evicted, "checks after a server had evicted a client")                            \
     MARK(pubsub_messages, "pub/sub messages received")                                             \
     MARK(backups, "backups completed")                                                             \

@@ -199,6 +199,8 @@ extern const struct workload workload_publish_order;
 extern const struct workload workload_planned_operations;
 /* Tests the limit on client buffers. See slow_readers.c. */
 extern const struct workload workload_slow_readers;
+/* Tests that a request which is refused or delayed at a limit changes nothing. See refusals.c. */
+extern const struct workload workload_refusals;
 /* Tests TTL extensions that are concurrent with MODE multi writes. See
  * ttl_extension.c. */
 extern const struct workload workload_ttl_extension;

@@ -67,6 +67,18 @@ static const struct plan plans[] = {
         .n_marks = 3,
     },
     {
+        .name = "refusals",
+        .about = "transactions and scripts exceed the limits on replies, or wait for client "
+                 "buffers: kills and broken connections",
+        .machines = 4, .shards = 2, .faults_ms = 3000, .workload = &workload_refusals,
+        .traits = PLAN_ANY_POLICY, .memory_bytes = 32 << 20, .client_memory_bytes = 512 << 10,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 3000,
+        .faults = {{FAULT_KILL, 0, 1, 50, 1000, 0, 0}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0}},
+        .marks = {MARK_limit_refusals, MARK_reply_memory_waits, MARK_replies_deferred},
+        .n_marks = 3,
+        .policies = {"MODE raft", "MODE primary ACK async", "MODE multi", "MODE paxos"},
+    },
+    {
         .name = "open-raft",
         .about = "open-loop clients of a healthy MODE raft keyspace",
         .machines = 4, .shards = 1, .faults_ms = 2000, .workload = &workload_open_loop,

@@ -2,6 +2,8 @@
 /* Parses and formats numbers, and matches Redis glob patterns; see text.h. */
 #include "base/text.h"
 
+#include <stdio.h>
+
 #include "base/glob/glob.h"
 
 /* Parses the leading decimal digits of `b`. Returns the number of digits, or 0 if there
@@ -144,4 +146,16 @@ size_t format_i64(char text[I64_TEXT_MAX], int64_t v)
 bool glob_match(struct bytes pattern, struct bytes text)
 {
     return glob_matches_text(&(struct glob){.pattern = pattern}, text);
+}
+
+const char *format_human_size(uint64_t bytes, char text[UNIT_TEXT_MAX])
+{
+    static const char *const units[] = {"bytes", "KB", "MB", "GB", "TB"};
+    double v = (double)bytes;
+    size_t i = 0;
+
+    for (; v >= 1024 && i < 4; i++)
+        v /= 1024;
+    snprintf(text, UNIT_TEXT_MAX, i == 0 ? "%.0f %s" : "%.1f %s", v, units[i]);
+    return text;
 }

@@ -31,3 +31,8 @@ size_t format_i64(char text[I64_TEXT_MAX], int64_t v);
  * matcher does not recurse, and even a hostile pattern takes only O(pattern * text)
  * time. */
 bool glob_match(struct bytes pattern, struct bytes text);
+
+enum { UNIT_TEXT_MAX = 24 };
+
+/* Formats a size in powers of 1024, such as "1.5 MB", and returns `text`. */
+const char *format_human_size(uint64_t bytes, char text[UNIT_TEXT_MAX]);

@@ -1,20 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Formats sizes, durations, counts and rates for display. */
+/* Formats durations, counts and rates for display. */
 #include "libclient/output/units.h"
 
 #include <stdio.h>
-
-const char *format_human_size(uint64_t bytes, char text[UNIT_TEXT_MAX])
-{
-    static const char *const units[] = {"bytes", "KB", "MB", "GB", "TB"};
-    double v = (double)bytes;
-    size_t i = 0;
-
-    for (; v >= 1024 && i < 4; i++)
-        v /= 1024;
-    snprintf(text, UNIT_TEXT_MAX, i == 0 ? "%.0f %s" : "%.1f %s", v, units[i]);
-    return text;
-}
 
 const char *format_human_duration(uint64_t ms, char text[UNIT_TEXT_MAX])
 {

@@ -3,12 +3,8 @@
  * `text`. */
 #pragma once
 
-#include <stdint.h>
+#include "base/text.h"
 
-enum { UNIT_TEXT_MAX = 24 };
-
-/* Formats a size in powers of 1024, such as "1.5 MB". */
-const char *format_human_size(uint64_t bytes, char text[UNIT_TEXT_MAX]);
 /* Formats a duration, such as "250 ms" or "3 h". */
 const char *format_human_duration(uint64_t ms, char text[UNIT_TEXT_MAX]);
 /* Formats a count in powers of 1000, such as "12.3 k". */

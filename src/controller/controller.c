@@ -8,6 +8,7 @@
 #include "controller/reshard/control.h"
 #include "controller/reshard/sender.h"
 #include "controller/retention/retention.h"
+#include "route/stats/cross_slot.h"
 
 void controller_init(struct server *s)
 {
@@ -20,6 +21,7 @@ void controller_init(struct server *s)
     reshard_senders_init(s);
     retention_init(s);
     preview_init(s);
+    s->keyspace_stats.usage.on_undeclared_key = cross_slot_record_undeclared_key;
     s->controller->changed_shards = buf_new(s->mem);
     s->controller->settled_reports = hmap_new(s->mem);
 }

@@ -141,6 +141,22 @@ static bool is_declared_key(lua_State *L, struct script_run *r, struct bytes key
     return i < r->n_keys;
 }
 
+/* Records a key that a resharding could separate from the script's declared keys. */
+static void record_undeclared_key(struct script_run *r, struct bytes key)
+{
+    const struct usage_table *table = r->usage.scope.table;
+
+    if (table == NULL || table->on_undeclared_key == NULL) return;
+    const enum undeclared_slot slot = (int32_t)key_slot(key) == r->usage.slot ? UNDECLARED_SAME_SLOT
+                                      : r->usage.has_left_slot ? UNDECLARED_OTHER_SLOT
+                                                               : UNDECLARED_FIRST_OTHER_SLOT;
+    table->on_undeclared_key(table->ctx, r->usage.scope.group,
+                             r->n_keys > 0 ? r->keys[0] : BYTES_OF(""), key, slot);
+    if (slot != UNDECLARED_FIRST_OTHER_SLOT) return;
+    r->usage.has_left_slot = true;
+    usage_record(&r->usage.scope, r->call->command->id, USAGE_SEVERAL_SLOTS);
+}
+
 /* Stops the script if the command uses a key that the script may not access. Keys in the
  * script's KEYS table are skipped, because they were checked before the script began. */
 static void check_undeclared_keys(lua_State *L, struct script_run *r, const struct command *c,
@@ -155,6 +171,7 @@ static void check_undeclared_keys(lua_State *L, struct script_run *r, const stru
                                                     (c->flags & CF_WRITE) != 0);
         if (r->abort_error != ERROR_NONE)
             sandbox_abort_script(L, lua_pushfstring(L, "'%s'", (const char *)args[at].at));
+        record_undeclared_key(r, args[at]);
     }
 }
 
@@ -172,16 +189,11 @@ void script_begin_usage(struct script_run *r)
         usage_record(&r->usage.scope, script->command->id, USAGE_SEVERAL_SLOTS);
 }
 
-/* Records, once for each run, that the script writes and that it uses several hash slots. */
+/* Records, once for each run, that the script writes. */
 static void record_script_usage(struct script_run *r, const struct command_call *call)
 {
     const struct command_call *script = r->call;
 
-    if (!r->usage.has_left_slot &&
-        usage_leaves_slot(call->command, call->args, call->n_args, &r->usage.slot)) {
-        r->usage.has_left_slot = true;
-        usage_record(call->usage, script->command->id, USAGE_SEVERAL_SLOTS);
-    }
     if (r->usage.has_written || (call->command->flags & CF_WRITE) == 0) return;
     r->usage.has_written = true;
     usage_record(call->usage, script->command->id, USAGE_SCRIPT_WRITES);

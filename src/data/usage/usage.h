@@ -39,12 +39,23 @@ struct usage_entry {
 
 enum { USAGE_WATCH_CALLS = 1, USAGE_WATCH_SLOTS = 2 };
 
+/* Whether an undeclared key is in another hash slot than the script's first key. */
+enum undeclared_slot {
+    UNDECLARED_SAME_SLOT = 1,
+    UNDECLARED_OTHER_SLOT,
+    UNDECLARED_FIRST_OTHER_SLOT, /* All earlier keys of this run were in one hash slot. */
+};
+
 struct usage_table {
     uint8_t watched[COMMAND_END]; /* The USAGE_WATCH_ bits of each command. */
     struct hmap entries;
     bool is_incomplete; /* A use was not recorded, because the table was full. */
     /* Returns the id of the keyspace of a shard, or 0. */
     uint32_t (*keyspace_of)(void *ctx, struct group_id group);
+    /* Is called for each use of a `key` that a script has not declared. `first` is the first
+     * declared key, or empty. May be NULL. */
+    void (*on_undeclared_key)(void *ctx, struct group_id group, struct bytes first,
+                              struct bytes key, enum undeclared_slot slot);
     void *ctx;
 };
 

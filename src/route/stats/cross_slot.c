@@ -74,6 +74,24 @@ void cross_slot_record_command(struct server *s, uint8_t database, const struct 
         record_key_prefixes(&s->keyspace_stats, command, args, n_args, first, at != 0);
 }
 
+void cross_slot_record_undeclared_key(void *ctx, struct group_id group, struct bytes first,
+                                      struct bytes key, enum undeclared_slot slot)
+{
+    struct server *s = ctx;
+    struct keyspace_stats_table *t = &s->keyspace_stats;
+    const struct bytes prefix = key_prefix_or_empty(first), other = key_prefix_or_empty(key);
+    const bool is_mixed = !bytes_equal(prefix, other);
+
+    if (slot == UNDECLARED_SAME_SLOT && !is_mixed) return;
+    const struct meta_shard *shard = meta_shard(&s->meta, group);
+    if (shard == NULL) return;
+    if (slot == UNDECLARED_FIRST_OTHER_SLOT)
+        keyspace_stats_for_update(s, shard->keyspace)->cross_slot_requests++;
+    if (shard->keyspace != KEYSPACE_DEFAULT) return;
+    prefix_filter_add(is_mixed ? &t->mixed_prefixes : &t->cross_slot_prefixes, prefix);
+    if (is_mixed) prefix_filter_add(&t->mixed_prefixes, other);
+}
+
 void cross_slot_write_info(const struct server *s, struct buf *out)
 {
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++) {

@@ -13,6 +13,10 @@
 /* Counts the command if its keys are in several hash slots, and records the keys' prefixes. */
 void cross_slot_record_command(struct server *s, uint8_t database, const struct command *command,
                                const struct bytes *args, uint32_t n_args);
+/* Does the same for a key that a script uses without declaring it. Implements
+ * usage_table.on_undeclared_key, with the server as `ctx`. */
+void cross_slot_record_undeclared_key(void *ctx, struct group_id group, struct bytes first,
+                                      struct bytes key, enum undeclared_slot slot);
 /* Returns whether some request has used keys in several hash slots that all had this prefix. */
 bool cross_slot_has_prefix(const struct server *s, struct bytes prefix);
 /* Returns whether some request that needs all its keys in one shard has mixed keys with and without

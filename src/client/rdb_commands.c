@@ -3,6 +3,7 @@
 #include "client/rdb_commands.h"
 
 #include "context/rdb_host.h"
+#include "meta/admission/admission.h"
 #include "route/authorize.h"
 #include "route/task.h"
 
@@ -36,6 +37,28 @@ static bool refuse_without_host(struct server *s, struct client *c)
     return true;
 }
 
+/* Replies with an error and returns true unless this server may store the keys of all keyspaces. */
+static bool refuse_file_of_keys(struct server *s, struct client *c)
+{
+    struct admission a = admission_new(s->mem);
+    bool is_admitted = true;
+
+    if (refuse_without_host(s, c)) return true;
+    for (uint32_t i = 0; is_admitted && i < s->meta.n_keyspaces; i++)
+        is_admitted = admission_check(&(struct move){.kind = MOVE_SAVE,
+                                                     .keyspace = s->meta.keyspaces[i]->name.at,
+                                                     .from = &s->meta.keyspaces[i]->policy,
+                                                     .region = s->config.region},
+                                      &a);
+    if (!is_admitted) {
+        struct reply r = immediate_reply_begin(&c->client_ctx);
+        reply_errorf(&r, "%s %.*s", a.code, (int)a.refusal.len, (const char *)a.refusal.at);
+        immediate_reply_end(s, &c->client_ctx);
+    }
+    admission_free(&a);
+    return !is_admitted;
+}
+
 /* ---- SAVE, BGSAVE, LASTSAVE ---- */
 
 struct save_task {
@@ -65,7 +88,7 @@ void save_command(struct server *s, struct client *c)
 {
     static const struct task_kind kind = {.size = sizeof(struct save_task), .step = save_step};
 
-    if (!refuse_without_host(s, c)) task_start(s, task_new(s, &c->client_ctx, &kind));
+    if (!refuse_file_of_keys(s, c)) task_start(s, task_new(s, &c->client_ctx, &kind));
 }
 
 void bgsave_command(struct server *s, struct client *c, const struct bytes *args, uint32_t n_args)
@@ -76,7 +99,7 @@ void bgsave_command(struct server *s, struct client *c, const struct bytes *args
         client_reply_error_code(s, &c->client_ctx, ERROR_SYNTAX);
         return;
     }
-    if (refuse_without_host(s, c)) return;
+    if (refuse_file_of_keys(s, c)) return;
     const char *error = s->config.rdb->save(s->config.host_ctx, &request);
     if (error != NULL)
         client_reply_error(s, &c->client_ctx, error);
@@ -184,7 +207,8 @@ void sync_command(struct server *s, struct client *c)
                            "NOMASTERLINK SYNC of a replica " REFUSAL_OF_REPLICAS);
     } else if (c->replconf.filter == SYNC_FILTER_UNKNOWN) {
         client_reply_error(s, &c->client_ctx, "ERR REPLCONF rdb-filter-only must be functions");
-    } else if (!refuse_without_host(s, c)) {
+    } else if (c->replconf.filter == SYNC_FILTER_FUNCTIONS ? !refuse_without_host(s, c)
+                                                           : !refuse_file_of_keys(s, c)) {
         struct sync_task *sync = task_new(s, &c->client_ctx, &kind);
         sync->sent_at = s->now;
         task_start(s, &sync->task);

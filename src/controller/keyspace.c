@@ -12,14 +12,13 @@
  * only for an instant, so the latest refusals are remembered in case the meta leader's
  * reply arrives later.
  *
- * A command that starts a resharding first checks the keys (reshard/data_check.h) and the disk
- * space (reshard/space.h). It replies when the resharding has ended, so that the client can start the next one. */
+ * A command that starts a resharding must first pass a check (reshard/move_check.h). It replies
+ * when the resharding has ended, so that the client can start the next one. */
 #include "controller/controller.h"
 #include "controller/promotion.h"
 #include "controller/propagation.h"
 #include "controller/reshard/control.h"
-#include "controller/reshard/data_check.h"
-#include "controller/reshard/space.h"
+#include "controller/reshard/move_check.h"
 #include "controller/warnings.h"
 #include "meta/mirror_claim.h"
 #include "meta/record.h"
@@ -48,10 +47,8 @@ struct keyspace_change_task {
     enum { CREATE = 1, ALTER, DROP, SWAP, CANCEL, CLAIM } kind;
     /* The id of the resharding that the command started, until it has ended. Else 0. */
     uint32_t reshard_id;
-    /* The disk space check that precedes a resharding. NULL if there is none, or once the command
-     * has been sent. */
-    struct space_check *space;
-    struct data_check *data; /* The check of the keys, which comes first, or NULL. */
+    /* The check before a resharding. NULL if there is none, or once the command has been sent. */
+    struct move_check *move;
     struct promotion_check promotion;
     struct warning_check warnings;
     bool is_accepted;      /* The meta leader has accepted the command. */
@@ -170,32 +167,19 @@ static bool reply_if_resharding_failed(const struct server *s,
 
 /* ---- the task ---- */
 
-/* Advances the check of the keys. Returns true if the command has been refused. */
-static bool is_refused_by_data_check(struct server *s, struct keyspace_change_task *change,
-                                     struct reply *reply)
+/* Sends the command to the meta leader once the resharding has been admitted. Returns true if the
+ * command has been refused instead. */
+static bool submit_after_move_check(struct server *s, struct keyspace_change_task *change,
+                                    struct reply *reply)
 {
-    if (data_check_step(s, change->data, change->task.reply->client_ctx) == DATA_CHECK_PENDING)
-        return false;
-    if (data_check_reply_if_refused(change->data, reply)) return true;
-    data_check_free(s, change->data);
-    change->data = NULL;
-    task_schedule_wakeup(s, s->now);
-    return false;
-}
-
-/* Sends the command to the meta leader once the disks are known to have enough space.
- * Returns true if the command has been refused instead. */
-static bool submit_after_space_check(struct server *s, struct keyspace_change_task *change,
-                                     struct reply *reply)
-{
-    const enum space_result result = space_check_step(s, change->space, reply);
-
-    if (result != SPACE_SUFFICIENT) return result == SPACE_INSUFFICIENT;
+    if (!move_check_step(s, change->move, change->task.reply->client_ctx)) return false;
+    if (move_check_reply_if_refused(change->move, reply)) return true;
+    move_check_append_warnings(change->move, &change->warnings.text);
     struct request *r = change->promotion.command == NULL
-                            ? space_check_new_request(s, change->space, change->task.resp)
+                            ? move_check_new_request(s, change->move, change->task.resp)
                             : NULL;
-    space_check_free(s, change->space);
-    change->space = NULL;
+    move_check_free(s, change->move);
+    change->move = NULL;
     if (r == NULL) return promotion_check_step(s, &change->promotion, &change->task);
     task_submit_request(s, &change->task, r);
     return false;
@@ -238,8 +222,7 @@ static bool keyspace_change_step(struct server *s, struct task *t)
     struct reply reply = {&t->reply->bytes, 2};
     int64_t id;
 
-    if (change->data != NULL) return is_refused_by_data_check(s, change, &reply);
-    if (change->space != NULL) return submit_after_space_check(s, change, &reply);
+    if (change->move != NULL) return submit_after_move_check(s, change, &reply);
     if (change->promotion.command != NULL) return promotion_check_step(s, &change->promotion, t);
     if (change->keyspace == 0) {
         if (is_duplicate_create(change)) return reply_to_duplicate_create(s, change, &reply);
@@ -296,8 +279,7 @@ static void finish_keyspace_change(struct server *s, struct task *t)
 {
     struct keyspace_change_task *change = (struct keyspace_change_task *)(void *)t;
 
-    if (change->data != NULL) data_check_free(s, change->data);
-    if (change->space != NULL) space_check_free(s, change->space);
+    if (change->move != NULL) move_check_free(s, change->move);
     promotion_check_free(s, &change->promotion);
     if (change->is_accepted) warning_check_log(s, &change->warnings);
     warning_check_free(s, &change->warnings);
@@ -352,11 +334,10 @@ void keyspace_run_change_command(struct server *s, struct client_ctx *c,
     for (uint32_t i = 3; i < n_args; i += 2)
         change->has_regions |= bytes_equal_nocase(args[i], "regions");
     if (command->id == COMMAND_KEYSPACE_CREATE || command->id == COMMAND_KEYSPACE_ALTER)
-        change->space = space_check_begin(s, args, n_args);
-    if (change->space != NULL) change->data = data_check_begin(s, args, n_args);
+        change->move = move_check_begin(s, args, n_args, false);
     const bool promotes = command->id == COMMAND_KEYSPACE_ALTER &&
                           promotion_check_begin(s, &change->promotion, c->resp, args, n_args);
-    if (change->space == NULL && !promotes)
+    if (change->move == NULL && !promotes)
         task_submit_request(s, &change->task,
                             request_new_for_meta_leader(s, c->resp, args, n_args));
     task_start(s, &change->task);

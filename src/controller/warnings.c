@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "context/event_log.h"
+#include "controller/reshard/move_check.h"
 #include "route/stats/cross_slot.h"
 #include "route/task.h"
 #include "shard/txn/lock_move.h"
@@ -155,17 +156,22 @@ void warning_check_free(struct server *s, struct warning_check *c)
 struct dry_run {
     struct task task;
     struct warning_check check;
+    struct move_check *move; /* NULL if the command would start no resharding. */
 };
 
 static bool dry_run_step(struct server *s, struct task *t)
 {
-    struct warning_check *c = &((struct dry_run *)(void *)t)->check;
+    struct dry_run *d = (struct dry_run *)(void *)t;
+    struct warning_check *c = &d->check;
     struct reply reply = {&t->reply->bytes, t->resp};
     struct bytes line;
     uint32_t n = 0;
 
     if (reply.out->len > 0) return true; /* Validation has written an error. */
+    if (d->move != NULL && !move_check_step(s, d->move, t->reply->client_ctx)) return false;
+    if (d->move != NULL && move_check_reply_if_refused(d->move, &reply)) return true;
     if (!warning_check_is_ready(s, c)) return false;
+    if (d->move != NULL) move_check_append_warnings(d->move, &c->text);
     finish_warning_check(s, c);
     for (struct bytes rest = buf_bytes(&c->text); next_warning(&rest, &line);)
         n++;
@@ -177,7 +183,10 @@ static bool dry_run_step(struct server *s, struct task *t)
 
 static void free_dry_run(struct server *s, struct task *t)
 {
-    warning_check_free(s, &((struct dry_run *)(void *)t)->check);
+    struct dry_run *d = (struct dry_run *)(void *)t;
+
+    if (d->move != NULL) move_check_free(s, d->move);
+    warning_check_free(s, &d->check);
 }
 
 /* Evaluates the command on this server's metadata, and discards the change. If the command
@@ -210,6 +219,8 @@ bool warnings_handle_dry_run(struct server *s, struct client_ctx *c, const struc
     struct dry_run *d = task_new(s, c, &kind);
     validate_command_locally(s, args, n_args - 1, &d->task.reply->bytes);
     warning_check_begin(s, &d->check, args, n_args - 1);
+    if (command->id == COMMAND_KEYSPACE_CREATE || command->id == COMMAND_KEYSPACE_ALTER)
+        d->move = move_check_begin(s, args, n_args - 1, false);
     task_start(s, &d->task);
     return true;
 }

@@ -2,9 +2,10 @@
 /* Reports the warnings of an administrative command (meta/warnings.h), on the client's
  * server.
  *
- * With the last argument DRYRUN, the command changes nothing and replies with its warnings.
- * The command line tools use that to ask for confirmation. Otherwise the warnings go to the
- * server's log and the event log, once the meta leader has accepted the command.
+ * With the last argument DRYRUN, the command changes nothing and replies with its warnings, or
+ * with the error that the real command would get. The command line tools use that to ask for
+ * confirmation. Otherwise the warnings go to the server's log and the event log, once the meta
+ * leader has accepted the command.
  *
  * Some warnings depend on locks and requests that only other servers know. A check asks
  * all servers for those facts (REPORT_GET_ACTIVITY), but never delays a real command. A

@@ -2,4 +2,4 @@ core_sources += files('command.c', 'default_eviction.c', 'feed/feed_name.c', 'fa
                       'record.c', 'reshard.c', 'reshard_change.c', 'reshard_codec.c', 'keyspace_shards.c',
                       'servers.c', 'keyspace_state.c', 'users.c', 'withdrawal.c',
                       'postponement.c', 'registration/registration.c', 'option/option.c',
-                      'placement_region.c', 'region_option.c', 'survival.c', 'warnings.c')
+                      'placement_region.c', 'region_option.c', 'survival.c', 'warnings.c', 'admission/admission.c')

@@ -175,6 +175,8 @@ enum {
     META_FEATURE_MULTI_EVICT = 5,    /* MAXMEMORY and EVICT in MODE multi. */
     /* MODE multi stores the TTL extensions of bitmaps and HyperLogLogs (crdt/ttl_extension.h). */
     META_FEATURE_STORED_EXTENSIONS = 6,
+    /* The size estimate before a resharding, and the cause RESHARD_FAILURE_OVER_LIMIT. */
+    META_FEATURE_ADMISSION = 6,
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,

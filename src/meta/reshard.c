@@ -279,6 +279,8 @@ const char *reshard_failure_text(enum reshard_failure failure)
         [RESHARD_FAILURE_UNSUITABLE_DATA] = "a client wrote a key that the new mode cannot store",
         [RESHARD_FAILURE_SIBLINGS] = "a key got siblings and the option SIBLINGS was not given",
         [RESHARD_FAILURE_LOCK_HELD] = "a client acquired a lock and the new mode has no locks",
+        [RESHARD_FAILURE_OVER_LIMIT] =
+            "the new shards exceeded their size limit (raise MAXMEMORY or the setting memory)",
     };
 
     return texts[failure];

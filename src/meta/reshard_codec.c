@@ -39,6 +39,8 @@ static struct policy destination_policy(const struct policy *planned)
     p.survive = planned->survive;
     p.shards = planned->shards;
     p.mirror = planned->mirror;
+    /* Only a shard with a limit measures its data, which the cutover needs for the real limit. */
+    if (policy_has_memory_options(planned) && !planned->mirror) p.maxmemory_bytes = INT64_MAX;
     return p;
 }
 

@@ -74,7 +74,7 @@ enum reshard_failure {
     RESHARD_FAILURE_NO_PROGRESS,
     RESHARD_FAILURE_RECOVER,
     RESHARD_FAILURE_CANCELLED,
-    /* The remaining causes occur only in a logical resharding. */
+    /* The next six causes occur only in a logical resharding. */
     RESHARD_FAILURE_SENDER_LOST,   /* A sending replica has failed, restarted or left its shard. */
     RESHARD_FAILURE_RECEIVER_LOST, /* A receiving replica has failed or restarted. */
     RESHARD_FAILURE_MEMBERS_CHANGED,
@@ -82,12 +82,15 @@ enum reshard_failure {
     RESHARD_FAILURE_UNSUITABLE_DATA, /* The destinations' mode cannot store a key. */
     RESHARD_FAILURE_SIBLINGS,        /* A key has siblings, and the command has no SIBLINGS. */
     RESHARD_FAILURE_LOCK_HELD,       /* A lock is held, and the destinations' mode has no locks. */
+    /* In any resharding: the destinations exceed their size limit, which cancels it. */
+    RESHARD_FAILURE_OVER_LIMIT,
     RESHARD_FAILURE_END,
 };
 
+/* Returns whether a key or lock has caused the failure, so that a new attempt would fail too. */
 static inline bool reshard_failure_is_permanent(enum reshard_failure failure)
 {
-    return failure >= RESHARD_FAILURE_UNSUITABLE_DATA;
+    return failure >= RESHARD_FAILURE_UNSUITABLE_DATA && failure <= RESHARD_FAILURE_LOCK_HELD;
 }
 
 /* The start of the key or lock name that has caused a permanent failure, for messages. */

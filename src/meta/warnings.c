@@ -7,6 +7,7 @@
 #include "meta/placement.h"
 #include "meta/record.h"
 #include "meta/region_option.h"
+#include "meta/reshard.h"
 
 struct command_line {
     const struct bytes *args;
@@ -224,12 +225,14 @@ static bool disables_locks(const struct keyspace_transition *t)
            (t->kind == TRANSITION_DROP || t->after.mode != MODE_RAFT);
 }
 
-/* Returns whether the command puts existing keys under a new or lower MAXMEMORY limit. */
+/* Returns whether the command puts existing keys under a new or lower MAXMEMORY limit without
+ * moving them. admission.h has the rules for keys that move. */
 static bool lowers_maxmemory(const struct keyspace_transition *t)
 {
     const struct policy *before = &t->before, *after = &t->after;
 
-    if (!affects_existing_keys(t) || after->maxmemory_bytes == 0 || after->mirror) return false;
+    if (t->kind != TRANSITION_ALTER || reshard_is_needed(before, after)) return false;
+    if (after->maxmemory_bytes == 0 || after->mirror) return false;
     return before->maxmemory_bytes == 0 || before->mirror ||
            after->maxmemory_bytes < before->maxmemory_bytes;
 }
@@ -266,9 +269,7 @@ static void warn_about_maxmemory(const struct keyspace_transition *t,
     const unsigned long long limit = t->after.maxmemory_bytes;
 
     if (a->keys == 0 || (a->is_size_known && a->data_bytes <= limit)) return;
-    /* Report the size only for ALTER. For ADOPT, the known size is that of `default`, which
-     * includes keys that do not move. */
-    if (a->is_size_known && t->kind == TRANSITION_ALTER)
+    if (a->is_size_known)
         buf_putf(out, "keyspace %s holds %llu bytes, which exceeds MAXMEMORY %llu, so ", t->name.at,
                  (unsigned long long)a->data_bytes, limit);
     else

@@ -2,6 +2,7 @@
 /* Lists and summarizes the shards of a pool. See evict_pool.h. */
 #include "server/evict_pool.h"
 
+#include "meta/record.h"
 #include "shard/evict/evictor.h"
 #include "shard/evict/limit.h"
 #include "shard/evict/orders.h"
@@ -45,13 +46,26 @@ static void list_keyspace(struct server *s, uint32_t keyspace, uint32_t pool,
     }
 }
 
+/* Returns whether `default` still has copies of the keys that keyspace `k` has adopted, and those
+ * copies count toward the server's pool. */
+static bool is_counted_in_default(const struct meta *m, const struct meta_keyspace *k)
+{
+    uint32_t pool;
+
+    return m->reshard.phase == RESHARD_CLEANING && m->reshard.kind == RESHARD_ADOPT &&
+           m->reshard.keyspace == k->id && k->policy.maxmemory_bytes == 0 &&
+           evict_pool_of_keyspace(meta_keyspace(m, KEYSPACE_DEFAULT), &pool) &&
+           pool == EVICT_POOL_SERVER;
+}
+
 struct pool_contents evict_pool_list(struct server *s, uint32_t pool)
 {
     struct pool_contents c = {.shards = buf_new(s->mem)};
     uint32_t id;
 
     for (uint32_t i = 0; i < s->meta.n_keyspaces; i++)
-        if (evict_pool_of_keyspace(s->meta.keyspaces[i], &id) && id == pool)
+        if (evict_pool_of_keyspace(s->meta.keyspaces[i], &id) && id == pool &&
+            !is_counted_in_default(&s->meta, s->meta.keyspaces[i]))
             list_keyspace(s, s->meta.keyspaces[i]->id, pool, &c);
     return c;
 }

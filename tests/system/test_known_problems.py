@@ -5,7 +5,6 @@ A test fails the run if it passes, or if it fails with anything but its problem'
 After a fix, delete the changelog's entry and the problem's rows in tests/exemptions.def. Then move
 the test to the file of its feature, with a plain assertion.
 """
-import contextlib
 import glob
 import os
 import pathlib
@@ -249,26 +248,6 @@ def test_uneven_eviction(make_cluster):
     cluster = make_cluster(2, partitions=True)
     for keyspace in "first", "second", "third":  # A stalled replica takes over in both shards.
         check_result(evict_during_partition(cluster, keyspace), right=set(), known={"new"})
-
-
-@known_problem("can push a keyspace above its MAXMEMORY")
-def test_mode_change_evicts_keys(make_cluster):
-    """The hashes take two thirds of the limit. A warning or a refusal would also be right."""
-    n_keys, limit = 500, 240000
-    fields = [word for i in range(10) for word in (f"field{i}", "value-1234")]
-    with make_cluster(1)[0].conn() as c:
-        assert c("KEYSPACE", "CREATE", "e", "MODE", "raft", "MAXMEMORY", limit,
-                 "EVICT", "lru") == "OK"
-        wait_until(lambda: c("DEL", "e:0") == 0)
-        assert set(c.pipeline([("HSET", f"e:{i}", *fields) for i in range(n_keys)])) == {10}
-        assert len(c("KEYS", "e:*")) == n_keys
-        change = "KEYSPACE", "ALTER", "e", "MODE", "multi"
-        if "MAXMEMORY" in str(c(*change, "DRYRUN")) or isinstance(c(*change), Error):
-            return
-        wait_until(lambda: c("SET", "e:0", 1) == "OK")
-        with contextlib.suppress(AssertionError):  # After a fix, no key is ever evicted.
-            wait_until(lambda: len(c("KEYS", "e:*")) < n_keys)
-        check_result(len(c("KEYS", "e:*")) == n_keys, right=True, known=False)
 
 
 def is_hung(server):

@@ -191,7 +191,6 @@ def test_size_limits_warn(make_cluster):
     assert_warns(server, "KEYSPACE ALTER default MAXMEMORY 0 EVICT none")
     adopt = "KEYSPACE CREATE a MODE raft ADOPT"
     assert_warns(server, adopt, "REPLICAS 3 by default", "its size is unlimited")
-    assert_warns(server, f"{adopt} REPLICAS 3 MAXMEMORY 1000 EVICT lru", "keys are evicted")
 
 
 def test_separating_the_keys_of_scripts_warns(cluster, name):

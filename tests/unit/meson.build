@@ -194,6 +194,7 @@ unit_tests = [
     ['meta/meta', ['meta/meta_world.c', 'meta/meta_test.c']],
     ['meta/pattern', ['meta/meta_world.c', 'meta/pattern_test.c']],
     ['meta/planner', ['meta/meta_world.c', 'meta/planner_test.c']],
+    ['meta/admission', ['meta/admission_test.c']],
     ['meta/policy', ['meta/policy_test.c']],
     ['meta/record', ['meta/record_test.c']],
     ['meta/regions', ['meta/meta_world.c', 'meta/regions_test.c']],

@@ -4,7 +4,7 @@
 
 #include "base/minmax.h"
 #include "controller/controller.h"
-#include "controller/reshard/data_check.h"
+#include "controller/reshard/move_check.h"
 #include "meta/keyspace_command.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
@@ -18,7 +18,7 @@ struct preview {
     struct buf shards_before, shards_after; /* Arrays of struct meta_shard. */
     struct buf refusal;                     /* The error reply that ALTER would get, or empty. */
     struct gather *gather;                  /* NULL if the command is invalid. */
-    struct data_check *data;                /* NULL if no key can stop the change. */
+    struct move_check *move;                /* NULL if the change copies no keys. */
 };
 
 /* ---- on each server ---- */
@@ -71,16 +71,17 @@ static void reply_guarantees(struct mem *mem, const struct preview_layout *l, st
     buf_free(&text);
 }
 
-static void reply_obstacles(const struct data_check *c, struct reply *reply)
+static void reply_obstacles(const struct move_check *c, struct reply *reply)
 {
+    const struct obstacle_summary *found = c != NULL ? move_check_obstacles(c) : NULL;
     uint32_t n = 0;
     struct bytes key;
 
-    for (enum obstacle kind = 1; c != NULL && kind < OBSTACLE_END; kind++)
-        n += data_check_summary(c, kind)->count > 0;
+    for (enum obstacle kind = 1; found != NULL && kind < OBSTACLE_END; kind++)
+        n += found[kind].count > 0;
     reply_array(reply, n);
-    for (enum obstacle kind = 1; c != NULL && kind < OBSTACLE_END; kind++) {
-        const struct obstacle_summary *sum = data_check_summary(c, kind);
+    for (enum obstacle kind = 1; found != NULL && kind < OBSTACLE_END; kind++) {
+        const struct obstacle_summary *sum = &found[kind];
         const struct obstacle_text *text = obstacle_text(kind);
         if (sum->count == 0) continue;
         reply_map(reply, 5);
@@ -144,7 +145,7 @@ static void reply_preview(struct server *s, const struct preview *p, struct repl
     reply_bulk_str(reply, "after");
     reply_guarantees(s->mem, &after, reply);
     reply_bulk_str(reply, "obstacles");
-    reply_obstacles(p->data, reply);
+    reply_obstacles(p->move, reply);
     reply_bulk_str(reply, "commands");
     preview_reply_commands(s, p->gather, &p->after, reply);
     reply_bulk_str(reply, "latency");
@@ -163,10 +164,9 @@ static bool preview_step(struct server *s, struct task *t)
         return true;
     }
     if (!gather_is_complete(s, p->gather)) return false;
-    if (p->data != NULL && data_check_step(s, p->data, t->reply->client_ctx) == DATA_CHECK_PENDING)
-        return false;
-    if (p->data != NULL && p->refusal.len == 0)
-        (void)data_check_reply_if_refused(p->data, &(struct reply){&p->refusal, 2});
+    if (p->move != NULL && !move_check_step(s, p->move, t->reply->client_ctx)) return false;
+    if (p->move != NULL && p->refusal.len == 0)
+        (void)move_check_reply_if_refused(p->move, &(struct reply){&p->refusal, 2});
     reply_preview(s, p, &(struct reply){&t->reply->bytes, t->resp});
     return true;
 }
@@ -176,7 +176,7 @@ static void free_preview(struct server *s, struct task *t)
     struct preview *p = (struct preview *)(void *)t;
 
     if (p->gather != NULL) gather_release(s, p->gather);
-    if (p->data != NULL) data_check_free(s, p->data);
+    if (p->move != NULL) move_check_free(s, p->move);
     buf_free(&p->shards_before);
     buf_free(&p->shards_after);
     buf_free(&p->refusal);
@@ -216,7 +216,7 @@ static void begin_preview(struct server *s, struct preview *p, const struct byte
     p->before.script = p->after.script = (struct bytes){NULL, 0};
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, k->id, i)) != NULL; i++)
         buf_put(&p->shards_before, shard, sizeof *shard);
-    if (reshard_is_needed(&p->before, &p->after)) p->data = data_check_begin(s, args, n_args);
+    p->move = move_check_begin(s, args, n_args, true);
     status_record_put(&request, &(struct status_record){.kind = STATUS_RECORD_OBSERVER});
     p->gather = gather_start_with_records(s, REPORT_GET_ACTIVITY, k->id, buf_bytes(&request));
     encode_observations(s, k->id, &p->gather->parts[0].records);

@@ -18,6 +18,7 @@
 #include "base/mutation.h"
 #include "context/out_of_space.h"
 #include "controller/reshard/control.h"
+#include "meta/admission/admission.h"
 #include "meta/former_shard.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
@@ -84,6 +85,11 @@ static bool clean_up_after_adopt(struct server *s, struct group_state *gs, struc
         *has_advanced = !is_closed;
     }
     if (!keeps_copies && !shard_reshard_delete_moved(gs->shard, has_advanced)) return false;
+    /* After the cleanup, the pages of the deleted copies would count toward the shared limit a
+     * second time (server/evict_pool.c). */
+    if (k != NULL && policy_shares_server_limit(&k->policy) && !shard_is_leaderless(gs->shard) &&
+        store_find_deleted_tree(shard_store(gs->shard), &(struct bytes){0}))
+        return false;
     const bool was_sealed = shard_reshard_find_seal(gs->shard, &seal);
     const bool is_done = shard_reshard_unseal(gs->shard);
     *has_advanced |= was_sealed && !shard_reshard_find_seal(gs->shard, &seal);

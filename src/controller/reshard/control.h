@@ -28,6 +28,8 @@ void reshard_leader_receive_reports(struct server *s, struct bytes reports,
 /* Takes the next step of the resharding, if one is due. Returns true if effects were
  * written to `change`. */
 bool reshard_leader_plan_next_step(struct server *s, struct meta_change *change);
+/* Returns whether the sizes have arrived for which the cutover is waiting. */
+bool reshard_leader_has_received_sizes(struct server *s);
 /* Discards the reports and timers, for example because this server no longer leads. */
 void reshard_leader_free(struct server *s);
 

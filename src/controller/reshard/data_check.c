@@ -1,13 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Checks the keys before a logical resharding. See data_check.h. */
+/* Searches the keys before a resharding. See data_check.h. */
 #include "controller/reshard/data_check.h"
 
 #include "base/minmax.h"
 #include "base/utf8.h"
 #include "controller/controller.h"
-#include "meta/keyspace_command.h"
-#include "meta/record.h"
-#include "meta/reshard.h"
 #include "route/authorize.h"
 #include "route/stats/report.h"
 #include "wire/status_record.h"
@@ -22,39 +19,17 @@ enum {
 
 struct data_check {
     uint64_t id; /* Changes with each request, so that a late reply is ignored. */
-    struct meta_text name;
-    enum policy_mode mode;
     uint32_t source_keyspace, n_checked;
     struct status_data_check search; /* Its group is that of source number `n_checked`. */
     struct server_id server;         /* The server that did the last step, or 0. */
     uint32_t n_tries;
-    bool awaits_reply, is_unavailable;
+    bool awaits_reply;
     struct buf reply; /* The records of a reply that data_check_step() has not read yet. */
     struct instant retry_at, fails_at;
     struct obstacle_summary summaries[OBSTACLE_END];
+    uint64_t estimated_bytes;
     struct data_check *next;
 };
-
-const struct obstacle_text *obstacle_text(enum obstacle kind)
-{
-    static const struct obstacle_text texts[OBSTACLE_END] = {
-        [OBSTACLE_STREAM] = {"stream", "stream", "streams", "move streams to another keyspace"},
-        [OBSTACLE_LARGE_COLLECTION] = {"large-collection",
-                                       "collection with more than 10000 elements or 8 MB",
-                                       "collections with more than 10000 elements or 8 MB",
-                                       "split such collections"},
-        [OBSTACLE_LARGE_ELEMENT] = {"large-element", "collection with an element above 8 MB",
-                                    "collections with an element above 8 MB",
-                                    "split such elements"},
-        [OBSTACLE_SIBLINGS] = {"siblings", "key with unresolved siblings",
-                               "keys with unresolved siblings",
-                               "resolve siblings with VSET, or add SIBLINGS latest or merge"},
-        [OBSTACLE_LOCK] = {"lock", "held lock", "held locks",
-                           "release the locks, because only MODE raft has locks"},
-    };
-
-    return &texts[kind];
-}
 
 /* ---- on a replica's server ---- */
 
@@ -63,7 +38,7 @@ struct step_findings {
     uint64_t n_examples[OBSTACLE_END], n_others[OBSTACLE_END];
 };
 
-static void put_obstacle(struct buf *out, enum obstacle kind, uint64_t count, struct bytes example)
+static void put_obstacle(struct buf *out, uint32_t kind, uint64_t count, struct bytes example)
 {
     status_record_put(out, &(struct status_record){.kind = STATUS_RECORD_OBSTACLE,
                                                    .as.obstacle = {kind, count, example}});
@@ -101,6 +76,8 @@ static void run_search_step(struct server *s, struct status_data_check step, str
     for (enum obstacle kind = 1; kind < OBSTACLE_END; kind++)
         if (findings.n_others[kind] > 0)
             put_obstacle(out, kind, findings.n_others[kind], BYTES_OF(""));
+    if (step.wanted >> SUITABILITY_SIZE != 0)
+        put_obstacle(out, SUITABILITY_SIZE, search.estimated_bytes, BYTES_OF(""));
     status_record_put(
         out, &(struct status_record){.kind = STATUS_RECORD_DATA_CHECK, .as.data_check = step});
 }
@@ -129,26 +106,14 @@ void data_check_handle_message(struct server *s, struct server_id from, const st
 
 /* ---- on the client's server ---- */
 
-struct data_check *data_check_begin(struct server *s, const struct bytes *args, uint32_t n_args)
+struct data_check *data_check_begin(struct server *s, uint32_t keyspace, uint32_t wanted,
+                                    struct bytes prefix)
 {
-    const struct meta_keyspace *altered = meta_keyspace_by_name(&s->meta, args[2]);
-    const struct meta_keyspace *source = altered != NULL
-                                             ? altered
-                                             : meta_keyspace(&s->meta, KEYSPACE_DEFAULT);
-    struct policy after;
-
-    if (!keyspace_command_parse_policy(&s->meta, args, n_args, &after)) return NULL;
-    const uint32_t wanted = suitability_possible_obstacles(
-        &source->policy, &after,
-        keyspace_command_siblings(args, n_args) != RESHARD_SIBLINGS_REFUSE);
-    if (wanted == 0) return NULL;
-
     struct data_check *c = mem_alloc_zeroed(s->mem, sizeof *c);
-    meta_text_set(&c->name, args[2]);
-    c->mode = after.mode;
-    c->source_keyspace = source->id;
+
+    c->source_keyspace = keyspace;
     c->search.wanted = wanted;
-    if (altered == NULL) c->search.prefix = meta_text_bytes(&c->name);
+    c->search.prefix = prefix;
     c->reply = buf_new(s->mem);
     for (enum obstacle kind = 1; kind < OBSTACLE_END; kind++)
         c->summaries[kind].examples = buf_new(s->mem);
@@ -175,6 +140,8 @@ static void add_obstacle(struct data_check *c, const struct client_ctx *client,
 {
     char text[EXAMPLE_TEXT_MAX + sizeof "..."];
 
+    if (found.kind == SUITABILITY_SIZE)
+        c->estimated_bytes = min_u64(c->estimated_bytes + found.count, INT64_MAX);
     if (found.kind == 0 || found.kind >= OBSTACLE_END) return;
     struct obstacle_summary *sum = &c->summaries[found.kind];
     sum->count = min_u64(sum->count + found.count, INT64_MAX);
@@ -266,8 +233,7 @@ enum data_check_result data_check_step(struct server *s, struct data_check *c,
             c->search.position = c->search.rank = c->server.v = c->n_tries = 0;
         }
         if (c->fails_at.ns == 0) c->fails_at.ns = s->now.ns + 2 * server_request_timeout_ns(s);
-        c->is_unavailable = s->now.ns >= c->fails_at.ns;
-        if (c->is_unavailable) return DATA_CHECK_UNAVAILABLE;
+        if (s->now.ns >= c->fails_at.ns) return DATA_CHECK_UNAVAILABLE;
         request_step(s, c, shard);
     }
     task_schedule_wakeup(s, c->retry_at);
@@ -276,51 +242,17 @@ enum data_check_result data_check_step(struct server *s, struct data_check *c,
 
 /* ---- the result ---- */
 
-const struct obstacle_summary *data_check_summary(const struct data_check *c, enum obstacle kind)
+const struct obstacle_summary *data_check_obstacles(const struct data_check *c)
 {
-    return &c->summaries[kind];
+    return c->summaries;
 }
 
-static void describe_obstacle(struct buf *out, enum obstacle kind,
-                              const struct obstacle_summary *sum)
+uint64_t data_check_estimated_bytes(const struct data_check *c)
 {
-    enum { SHOWN_MAX = 3 }; /* The text of an error has a limited length. */
-    const struct obstacle_text *text = obstacle_text(kind);
-    struct cursor in = cursor_of(buf_bytes(&sum->examples));
-    struct bytes key;
-    uint32_t n = 0;
-
-    buf_putf(out, "%s%llu %s", out->len > 0 ? ", " : "", (unsigned long long)sum->count,
-             sum->count == 1 ? text->singular : text->plural);
-    for (; n < SHOWN_MAX && get_blob(&in, &key); n++)
-        buf_putf(out, "%s'%.*s'", n == 0 ? " (" : ", ", (int)key.len, (const char *)key.at);
-    if (n > 0) buf_putf(out, "%s)", sum->count > n ? ", ..." : "");
+    return c->estimated_bytes;
 }
 
-bool data_check_reply_if_refused(const struct data_check *c, struct reply *reply)
+struct group_id data_check_current_shard(const struct data_check *c)
 {
-    struct buf found = buf_new(c->reply.mem), remedies = buf_new(c->reply.mem);
-
-    if (c->is_unavailable) {
-        reply_errorf(reply,
-                     "NOLEADER no replica of shard %u can check the keys of keyspace '%s'; "
-                     "nothing was changed; see sennit status",
-                     (uint32_t)c->search.group, c->name.at);
-        return true;
-    }
-    for (enum obstacle kind = 1; kind < OBSTACLE_END; kind++) {
-        if (c->summaries[kind].count == 0) continue;
-        describe_obstacle(&found, kind, &c->summaries[kind]);
-        buf_putf(&remedies, "; %s", obstacle_text(kind)->remedy);
-    }
-    const bool is_refused = found.len > 0;
-    if (is_refused)
-        reply_errorf(reply,
-                     "MODE the keys of keyspace '%s' can't move to shards of MODE %s, because of "
-                     "%.*s; nothing was changed%.*s",
-                     c->name.at, policy_mode_name(c->mode), (int)found.len, (const char *)found.at,
-                     (int)remedies.len, (const char *)remedies.at);
-    buf_free(&found);
-    buf_free(&remedies);
-    return is_refused;
+    return (struct group_id){(uint32_t)c->search.group};
 }

@@ -12,9 +12,13 @@
  *      shard's log, so a round is either abandoned or cut over, never both.
  *  L2  Timers only abandon, restart or cancel. A wrong clock cannot cause a cutover.
  *  L3  The members of a source without a leader are the same throughout a round that cuts over. A
- *      replica that joined after the seal could otherwise accept writes that END does not cover. */
+ *      replica that joined after the seal could otherwise accept writes that END does not cover.
+ *  L4  If the new shards may exceed a size limit, the cutover needs their sizes from after the last
+ *      END, and those sizes must pass the admission check. The keys are sealed then, so neither a
+ *      wrong estimate nor a write during the copy can make the cutover evict keys. */
 #include "base/mutation.h"
 #include "controller/reshard/control.h"
+#include "controller/reshard/size_limit.h"
 #include "meta/former_shard.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
@@ -63,15 +67,24 @@ struct reshard_leader {
     uint64_t min_lag_bytes;
     /* The last time at which all destination shards were usable. */
     struct instant destinations_usable_at;
+    /* The replicas' sizes, which were requested after the last END of this round, or NULL. */
+    struct gather *sizes;
 };
 
 /* ---- following the metadata ---- */
+
+static void release_sizes(struct server *s, struct reshard_leader *l)
+{
+    if (l->sizes != NULL) gather_release(s, l->sizes);
+    l->sizes = NULL;
+}
 
 void reshard_leader_free(struct server *s)
 {
     struct reshard_leader *l = s->controller->reshard_leader;
 
     if (l == NULL) return;
+    release_sizes(s, l);
     mem_free(s->mem, l->sources, l->n_sources * sizeof *l->sources);
     mem_free(s->mem, l, sizeof *l);
     s->controller->reshard_leader = NULL;
@@ -97,6 +110,7 @@ static struct reshard_leader *get_attempt_state(struct server *s)
         l->phase = r->phase;
         l->round = r->round;
         l->phase_at = s->now;
+        release_sizes(s, l);
     }
     return l;
 }
@@ -358,17 +372,62 @@ static bool has_new_source_leader(const struct reshard_leader *l)
     return false;
 }
 
+/* Returns whether the measured destinations fit into their limit, and logs the reason if not. */
+static bool do_destinations_fit(struct server *s, const struct reshard_leader *l,
+                                const struct size_limit_query *q)
+{
+    const struct move move = {.kind = MOVE_RESHARD,
+                              .keyspace = s->meta.planned.name.at,
+                              .from = q->from,
+                              .to = q->to,
+                              .size = size_limit_describe(s, l->sizes, q)};
+    struct admission a = admission_new(s->mem);
+    const bool fits = admission_check(&move, &a);
+
+    if (!fits)
+        server_log(s, LOG_WARNING, "resharding stopped by a size limit: %.*s", (int)a.refusal.len,
+                   (const char *)a.refusal.at);
+    admission_free(&a);
+    return fits;
+}
+
+/* Ends a round in which all sources have sent END, unless the sizes are still awaited (L4). */
+static void finish_round(struct server *s, struct reshard_leader *l, struct meta_change *change)
+{
+    const struct meta *m = &s->meta;
+    const struct meta_observer callbacks = reconcile_meta_callbacks(s);
+    const struct size_limit_query q = {.source = m->reshard.source,
+                                       .adopts = m->reshard.kind == RESHARD_ADOPT,
+                                       .from = &meta_keyspace(m, m->reshard.source)->policy,
+                                       .to = &m->planned.policy};
+
+    if (m->cluster.feature_level < META_FEATURE_ADMISSION || !size_limit_may_be_exceeded(s, &q)) {
+        meta_reshard_cut_over(m, &callbacks, change);
+        return;
+    }
+    if (l->sizes == NULL) l->sizes = size_limit_request_reports(s);
+    if (!gather_is_complete(s, l->sizes)) return;
+    if (!size_limit_has_all_destinations(s, l->sizes)) {
+        l->n_abandoned++;
+        meta_reshard_abandon_round(m, change);
+    } else if (do_destinations_fit(s, l, &q)) {
+        meta_reshard_cut_over(m, &callbacks, change);
+    } else {
+        meta_reshard_cancel(m, RESHARD_FAILURE_OVER_LIMIT, change);
+    }
+    release_sizes(s, l);
+}
+
 static void advance_sealing_phase(struct server *s, struct reshard_leader *l,
                                   struct meta_change *change)
 {
-    const struct meta_observer callbacks = reconcile_meta_callbacks(s);
     const uint64_t limit_ns = server_timeout_ns(s, ROUND_MS, ROUND_TRIPS) * (2 + backoff_steps(l)) /
                               2;
     const uint32_t unended = first_unfinished_source(s, l);
     const bool have_sources_changed = meta_reshard_have_sources_changed(&s->meta);
 
     if (unended == l->n_sources && !have_sources_changed) {
-        meta_reshard_cut_over(&s->meta, &callbacks, change);
+        finish_round(s, l, change);
     } else if (have_sources_changed || has_new_source_leader(l) || l->progress.awaited.v != 0) {
         meta_reshard_abandon_round(&s->meta, change);
     } else if (has_elapsed(s, l->phase_at, limit_ns)) {
@@ -412,6 +471,13 @@ bool reshard_leader_plan_next_step(struct server *s, struct meta_change *change)
     if (l->phase == RESHARD_COPYING && !has_failed) advance_copying_phase(s, l, change);
     if (l->phase == RESHARD_SEALING && !has_failed) advance_sealing_phase(s, l, change);
     return change->effects->len > before;
+}
+
+bool reshard_leader_has_received_sizes(struct server *s)
+{
+    const struct reshard_leader *l = s->controller->reshard_leader;
+
+    return l != NULL && l->sizes != NULL && gather_is_complete(s, l->sizes);
 }
 
 void reshard_leader_receive_reports(struct server *s, struct bytes reports,

@@ -291,4 +291,6 @@ void reshard_reports_on_iteration(struct server *s)
     if (is_due || (reporter->is_urgent && reporter->n_in_flight < IN_FLIGHT_MAX))
         send_reports(s, reporter);
     announce_new_phase(s, reporter);
+    /* Clients wait during a round, so the cutover does not wait for the next planning step. */
+    if (reshard_leader_has_received_sizes(s)) meta_leader_propose_next_change(s);
 }

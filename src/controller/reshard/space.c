@@ -378,28 +378,32 @@ static bool request_next_count(struct server *s, struct space_check *c)
     return false;
 }
 
-static unsigned long long megabytes_rounded_up(uint64_t bytes)
-{
-    return (bytes + 999999) / 1000000;
-}
-
-enum space_result space_check_step(struct server *s, struct space_check *c, struct reply *reply)
+bool space_check_step(struct server *s, struct space_check *c, uint64_t converted_bytes)
 {
     for (uint32_t i = 0; i < c->n_disks; i++) {
-        if (c->disks[i].awaits_reply && s->now.ns < c->deadline.ns) return SPACE_PENDING;
+        if (c->disks[i].awaits_reply && s->now.ns < c->deadline.ns) return false;
         c->disks[i].awaits_reply = false;
     }
-    if (c->count.group == 0 && find_too_small_disk(c, upper_limit_bytes(s, c)) == NULL)
-        return SPACE_SUFFICIENT;
-    if (request_next_count(s, c)) return SPACE_PENDING;
+    if (converted_bytes > 0) {
+        c->counted_bytes = converted_bytes;
+        return true;
+    }
+    if (c->count.group == 0 && find_too_small_disk(c, upper_limit_bytes(s, c)) == NULL) return true;
+    return !request_next_count(s, c);
+}
 
+struct move_disk space_check_small_disk(const struct server *s, const struct space_check *c)
+{
     const struct server_disk *d = find_too_small_disk(c, c->counted_bytes);
-    if (d == NULL) return SPACE_SUFFICIENT;
-    reply_errorf(reply,
-                 "FULL the resharding needs about %llu MB of disk space on server '%s', "
-                 "but only %llu MB are free beyond the store's reserve; nothing was changed",
-                 megabytes_rounded_up(needed_bytes(d, c->counted_bytes)),
-                 meta_server_name(&s->meta, d->server),
-                 (unsigned long long)d->free_bytes / 1000000);
-    return SPACE_INSUFFICIENT;
+
+    if (d == NULL) return (struct move_disk){0};
+    return (struct move_disk){meta_server_name(&s->meta, d->server),
+                              needed_bytes(d, c->counted_bytes), d->free_bytes};
+}
+
+uint32_t space_check_hash_slots(const struct space_check *c, struct server_id server)
+{
+    const struct server_disk *d = find_server_disk(c, server);
+
+    return d != NULL ? d->n_hash_slots : 0;
 }

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Checks that the disks have space for a resharding, before the command that starts the
- * resharding is sent to the meta leader.
+/* Finds the disk space that a resharding needs and has, for move_check.h.
  *
  * The client's server plans the destinations with its own metadata, and asks every server
  * for its free space and for the size of all its data. Usually that upper limit fits, and
@@ -12,20 +11,22 @@
  * copy, the meta leader cancels the resharding. */
 #pragma once
 
-#include "resp/reply.h"
+#include "meta/admission/admission.h"
 #include "wire/report.h"
 
 struct server;
 struct space_check;
 
-enum space_result { SPACE_PENDING = 1, SPACE_SUFFICIENT, SPACE_INSUFFICIENT };
-
 /* Starts a check for a KEYSPACE command. Returns NULL if the command would not start a
  * resharding. */
 struct space_check *space_check_begin(struct server *s, const struct bytes *args, uint32_t n_args);
-/* Advances the check. Call this from a task in each event loop iteration. With
- * SPACE_INSUFFICIENT, the function has written an error to `reply`. */
-enum space_result space_check_step(struct server *s, struct space_check *c, struct reply *reply);
+/* Advances the check, and returns whether it has ended. Call this from a task in each event loop
+ * iteration. `converted_bytes` is the size of the keys in their new mode, or 0 if unknown. */
+bool space_check_step(struct server *s, struct space_check *c, uint64_t converted_bytes);
+/* Returns a disk that is too small, or all zeros. The check must have ended. */
+struct move_disk space_check_small_disk(const struct server *s, const struct space_check *c);
+/* Returns how many hash slots of the planned destinations the server would store. */
+uint32_t space_check_hash_slots(const struct space_check *c, struct server_id server);
 /* Returns a new request that sends the checked command to the meta leader. */
 struct request *space_check_new_request(struct server *s, const struct space_check *c,
                                         uint8_t resp);

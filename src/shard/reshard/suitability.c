@@ -2,8 +2,10 @@
 /* Finds the keys and locks that would stop a logical resharding. See suitability.h. */
 #include "shard/reshard/suitability.h"
 
+#include "base/minmax.h"
 #include "data/multi/crdt_json.h"
 #include "data/multi/siblings.h"
+#include "data/string/chunks.h"
 #include "meta/record.h"
 #include "meta/reshard.h"
 #include "shard/multi/site.h"
@@ -24,9 +26,9 @@ struct search_step {
     struct tree_id tree;   /* The collection that is being read. */
 };
 
-static uint32_t bit_of(enum obstacle obstacle)
+static uint32_t bit_of(uint32_t kind)
 {
-    return UINT32_C(1) << obstacle;
+    return UINT32_C(1) << kind;
 }
 
 uint32_t suitability_possible_obstacles(const struct policy *from, const struct policy *to,
@@ -47,9 +49,36 @@ uint32_t suitability_possible_obstacles(const struct policy *from, const struct 
     return bits;
 }
 
-static bool wants(const struct search_step *x, enum obstacle obstacle)
+uint32_t suitability_size_request(const struct policy *to)
 {
-    return (x->search->wanted & bit_of(obstacle)) != 0;
+    return bit_of(to->mode == MODE_MULTI ? SUITABILITY_MULTI_SIZE : SUITABILITY_SIZE);
+}
+
+static bool wants(const struct search_step *x, uint32_t kind)
+{
+    return (x->search->wanted & bit_of(kind)) != 0;
+}
+
+/* Returns a mode in which the keys have the wanted obstacles and size. */
+static enum policy_mode destination_mode(const struct search_step *x)
+{
+    if (wants(x, OBSTACLE_LARGE_COLLECTION)) return MODE_PAXOS;
+    return wants(x, OBSTACLE_LARGE_ELEMENT) || wants(x, SUITABILITY_MULTI_SIZE) ? MODE_MULTI
+                                                                                : MODE_RAFT;
+}
+
+static void count_string(const struct search_step *x, struct bytes key, const struct item *item)
+{
+    struct key_shape shape = {
+        .type = ITEM_STRING, .name_bytes = key.len, .value_bytes = item->value.len};
+    struct collection c;
+
+    if (item->type == ITEM_CHUNKED_STRING && item->value.at != NULL) {
+        collection_open(&c, item->value, NULL, NULL);
+        shape.value_bytes = c.tree.count * CHUNK_BYTES;
+        collection_close(&c);
+    }
+    x->search->estimated_bytes += admission_key_bytes(&shape, destination_mode(x));
 }
 
 static void report(const struct search_step *x, enum obstacle obstacle, struct bytes key)
@@ -74,40 +103,50 @@ static struct bytes find_page(void *ctx, uint64_t number)
     return store_get_page(x->shard->store, x->tree, number);
 }
 
-/* Measures the collection as acceptor_collection.c does. */
-static bool exceeds_paxos_limits(const struct collection *c, enum item_type type, struct bytes key)
+/* Adds the elements from `rank` up to `end` to `shape`. */
+static void measure_elements(const struct collection *c, uint64_t rank, uint64_t end,
+                             struct key_shape *shape)
 {
-    uint64_t n = collection_count(c, type), bytes = n * key.len;
     struct tree_iter walk;
     struct tree_element e;
+    uint64_t bytes = 0;
 
-    if (n > PAXOS_ELEMENTS_MAX) return true;
-    for (tree_seek_rank(&walk, &c->tree, 0); n > 0 && tree_next(&walk, &e); n--)
+    if (rank >= end) return;
+    for (tree_seek_rank(&walk, &c->tree, rank); rank < end && tree_next(&walk, &e); rank++) {
+        const uint64_t name_bytes = e.key.len - min_u64(e.key.len, 1 + SCORE_BYTES);
+
+        shape->n_elements++;
+        shape->longest_element_bytes = max_u64(shape->longest_element_bytes,
+                                               max_u64(name_bytes, e.value.len));
         bytes += e.key.len + e.value.len;
+    }
     tree_iter_close(&walk);
-    return bytes > PAXOS_COLLECTION_BYTES_MAX;
+    shape->value_bytes = bytes -
+                         min_u64(bytes, shape->n_elements * admission_tree_key_bytes(shape->type));
 }
 
-/* Examines elements from `rank` on. If some remain, the search continues with this key. */
-static bool has_large_element(struct search_step *x, const struct collection *c, struct bytes key,
-                              uint64_t rank)
+/* Examines elements from `rank` on. If some remain, the search continues with this key. The limits
+ * of MODE paxos apply to a whole collection, and are low enough for a single step. */
+static void examine_elements(struct search_step *x, const struct collection *c,
+                             struct key_shape shape, struct bytes key, uint64_t rank)
 {
-    const uint64_t end = rank + STEP_UNITS;
-    struct tree_iter walk;
-    struct tree_element e;
-    bool is_large = false;
+    const enum policy_mode mode = destination_mode(x);
+    const uint64_t n = collection_count(c, shape.type);
+    const uint64_t counted_bytes = rank > 0 ? admission_key_bytes(&shape, mode) : 0;
+    const uint64_t end = mode == MODE_PAXOS ? n : min_u64(n, rank + STEP_UNITS);
 
-    if (rank >= c->tree.count) return false;
-    for (tree_seek_rank(&walk, &c->tree, rank); !is_large && rank < end && tree_next(&walk, &e);
-         rank++)
-        is_large = e.value.len > CRDT_COLLECTION_ELEMENT_MAX ||
-                   e.key.len > CRDT_COLLECTION_ELEMENT_MAX + 1 + SCORE_BYTES;
-    tree_iter_close(&walk);
-    if (!is_large && rank < c->tree.count) {
+    if (mode == MODE_PAXOS && (n > PAXOS_ELEMENTS_MAX || shape.type == ITEM_STREAM))
+        shape.n_elements = n;
+    else
+        measure_elements(c, rank, end, &shape);
+    x->search->estimated_bytes += admission_key_bytes(&shape, mode) - counted_bytes;
+    const enum obstacle obstacle = admission_key_obstacle(&shape, mode);
+    if (obstacle != OBSTACLE_NONE) {
+        report(x, obstacle, key);
+    } else if (end < n) {
         x->search->position = key_position_of(key).v;
-        x->search->rank = rank;
+        x->search->rank = end;
     }
-    return is_large;
 }
 
 /* Returns whether the tree element `e` is a scalar of the document for which VGET would return
@@ -159,11 +198,9 @@ static void examine_collection(struct search_step *x, struct bytes key, const st
 
     collection_open(&c, item->value, &pages, mem_temporary(x->shard->config.mem));
     x->tree = c.id;
-    if (rank == 0 && wants(x, OBSTACLE_LARGE_COLLECTION) &&
-        exceeds_paxos_limits(&c, item->type, key))
-        report(x, OBSTACLE_LARGE_COLLECTION, key);
-    if (wants(x, OBSTACLE_LARGE_ELEMENT) && has_large_element(x, &c, key, rank))
-        report(x, OBSTACLE_LARGE_ELEMENT, key);
+    if (destination_mode(x) != MODE_RAFT || wants(x, SUITABILITY_SIZE))
+        examine_elements(x, &c, (struct key_shape){.type = item->type, .name_bytes = key.len}, key,
+                         rank);
     collection_close(&c);
     if (item->type == ITEM_JSON && wants(x, OBSTACLE_SIBLINGS) &&
         document_has_siblings(x, key, rank))
@@ -196,17 +233,18 @@ static void examine_key(struct search_step *x, struct bytes key, uint64_t rank)
     if (!(s->site != NULL ? site_find_key(s, key, &item) : store_find(s->store, key, &item)) ||
         (item.expires_at_ms != 0 && item.expires_at_ms < x->search->now.ms))
         return;
-    if (item.type == ITEM_STREAM) report(x, OBSTACLE_STREAM, key);
-    if (item.type == ITEM_STREAM && wants(x, OBSTACLE_STREAM)) return;
-    if (!item_is_string(item.type))
+    if (!item_is_string(item.type)) {
         examine_collection(x, key, &item, rank);
-    else if (s->site != NULL && wants(x, OBSTACLE_SIBLINGS) &&
-             (s->site->found.meta.len == 0 || meta_is_crdt_collection(s->site->found.meta)) &&
-             has_unresolved_siblings(s))
+        return;
+    }
+    count_string(x, key, &item);
+    if (s->site != NULL && wants(x, OBSTACLE_SIBLINGS) &&
+        (s->site->found.meta.len == 0 || meta_is_crdt_collection(s->site->found.meta)) &&
+        has_unresolved_siblings(s))
         report(x, OBSTACLE_SIBLINGS, key);
 }
 
-/* Notes a key that may be an obstacle, and charges the work of examining it. */
+/* Counts a plain string. Notes any other key, and charges the work of examining it. */
 static bool note_candidate(void *ctx, struct key_position position, struct bytes key,
                            const struct item *stored)
 {
@@ -216,7 +254,11 @@ static bool note_candidate(void *ctx, struct key_position position, struct bytes
 
     (void)position;
     const bool is_plain = x->shard->site != NULL ? item.meta.len > 1 : item_is_string(item.type);
-    if (is_plain || !is_moving(x, key)) return true;
+    if (!is_moving(x, key)) return true;
+    if (is_plain) {
+        count_string(x, key, &item);
+        return true;
+    }
     buf_put_blob(&x->candidates, key);
     x->scan.steps -= CANDIDATE_UNITS + (int64_t)(item.value.len / SCAN_BYTES_PER_STEP);
     if (item.value.at == NULL) return true;

@@ -3,8 +3,7 @@
  * take effect. */
 #include "controller/promotion.h"
 #include "controller/reshard/control.h"
-#include "controller/reshard/data_check.h"
-#include "controller/reshard/space.h"
+#include "controller/reshard/move_check.h"
 #include "controller/warnings.h"
 #include "mem_test_alloc.h"
 #include "route/authorize.h"
@@ -154,56 +153,42 @@ void promotion_check_free(struct server *s, struct promotion_check *c)
     (void)s, (void)c;
 }
 
-/* No command of these tests starts a resharding, so no disk space is checked. */
-struct space_check *space_check_begin(struct server *s, const struct bytes *args, uint32_t n_args)
+/* No command of these tests starts a resharding, so none is checked. */
+struct move_check *move_check_begin(struct server *s, const struct bytes *args, uint32_t n_args,
+                                    bool is_preview)
 {
-    (void)s, (void)args, (void)n_args;
+    (void)s, (void)args, (void)n_args, (void)is_preview;
     return NULL;
 }
 
-enum space_result space_check_step(struct server *s, struct space_check *c, struct reply *reply)
-{
-    (void)s, (void)c, (void)reply;
-    fail();
-    return SPACE_INSUFFICIENT;
-}
-
-struct request *space_check_new_request(struct server *s, const struct space_check *c, uint8_t resp)
-{
-    (void)s, (void)c, (void)resp;
-    fail();
-    return NULL;
-}
-
-void space_check_free(struct server *s, struct space_check *c)
-{
-    (void)s, (void)c;
-    fail();
-}
-
-struct data_check *data_check_begin(struct server *s, const struct bytes *args, uint32_t n_args)
-{
-    (void)s, (void)args, (void)n_args;
-    fail();
-    return NULL;
-}
-
-enum data_check_result data_check_step(struct server *s, struct data_check *c,
-                                       const struct client_ctx *client)
+bool move_check_step(struct server *s, struct move_check *c, const struct client_ctx *client)
 {
     (void)s, (void)c, (void)client;
     fail();
-    return DATA_CHECK_UNAVAILABLE;
+    return true;
 }
 
-bool data_check_reply_if_refused(const struct data_check *c, struct reply *reply)
+bool move_check_reply_if_refused(const struct move_check *c, struct reply *reply)
 {
     (void)c, (void)reply;
     fail();
     return true;
 }
 
-void data_check_free(struct server *s, struct data_check *c)
+void move_check_append_warnings(const struct move_check *c, struct buf *out)
+{
+    (void)c, (void)out;
+    fail();
+}
+
+struct request *move_check_new_request(struct server *s, const struct move_check *c, uint8_t resp)
+{
+    (void)s, (void)c, (void)resp;
+    fail();
+    return NULL;
+}
+
+void move_check_free(struct server *s, struct move_check *c)
 {
     (void)s, (void)c;
     fail();

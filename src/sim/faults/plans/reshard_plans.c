@@ -449,6 +449,16 @@ static const struct plan plans[] = {
                      "MODE primary READ any EVICT lfu MAXMEMORY 24000"},
     },
     {
+        .name = "reshard-limit",
+        .about = "a keyspace with collections and MAXMEMORY changes its mode while it grows",
+        .machines = 3, .shards = 1, .faults_ms = 12000, LAN, .is_long = true,
+        .workload = &workload_cache, .initial_level = META_FEATURE_LEVEL_MAX,
+        .reshard = {.keyspaces = {"cache"}},
+        .faults = {OUTAGES(1, 2)},
+        .marks = {MARK_cutovers},
+        .n_marks = 1,
+    },
+    {
         .name = "reshard-force",
         .about = "FAILOVER FORCE at each step of a resharding",
         .machines = 5, .shards = 1, .faults_ms = 15000, LAN, .is_long = true,

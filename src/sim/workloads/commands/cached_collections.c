@@ -6,7 +6,9 @@
  *
  *    CA1  A read returns each element of the key once, or no element. A refused key has none.
  *    CA2  After the faults, every acknowledged pinned key exists.
- *    CA3  If all keys fit, every acknowledged key exists then.
+ *    CA3  If all keys fit, every acknowledged key exists then. Keys that fit only in the other
+ *         modes count as fitting, unless a write has added to them in MODE multi. A change of the
+ *         mode must therefore be refused rather than evict them.
  *    CA4  The elements of the remaining keys then fit into the limit. */
 #include <stdio.h>
 
@@ -47,6 +49,7 @@ enum { N_TYPES = sizeof types / sizeof *types };
 struct cache_client {
     enum { REQUEST_WRITE, REQUEST_READ, REQUEST_FINAL_READ } request;
     uint32_t key;
+    uint64_t sent_ns;
 };
 
 struct cache_run {
@@ -54,6 +57,9 @@ struct cache_run {
     enum op_outcome outcomes[KEYS_MAX];
     uint32_t n_keys, keys_max;
     bool is_created, was_multi;
+    uint64_t multi_seen_ns; /* When a server last had the keyspace in MODE multi. */
+    /* A write may have taken the keys beyond FITTING_MULTI_KEYS while the mode was multi. */
+    bool has_grown_in_multi;
     /* The final reads take the keys in turn, and begin again after a wrong result. */
     uint32_t n_final_reads, n_found;
     uint64_t deadline_ns;
@@ -95,6 +101,14 @@ static bool has_elements(const struct workload_client *client, uint32_t key, str
     return n_any > 0;
 }
 
+/* A write with an unknown outcome may have run at any later time. */
+static bool may_have_grown_in_multi(const struct cache_run *r)
+{
+    for (uint32_t key = 0; r->was_multi && key < r->n_keys; key++)
+        if (r->outcomes[key] != OUTCOME_OK && r->outcomes[key] != OUTCOME_FAILED) return true;
+    return r->has_grown_in_multi;
+}
+
 /* Returns the rule that the absence of the key violates, or NULL. */
 static const char *check_absent_key(const struct workload_run *run, uint32_t key)
 {
@@ -104,8 +118,7 @@ static const char *check_absent_key(const struct workload_run *run, uint32_t key
         EXEMPT(cache_lost_replica, r->was_multi && workload_may_lose_replica(run->world)))
         return NULL;
     if (is_pinned(key)) return "is missing, but has no TTL (CA2)";
-    if (r->n_keys > (starts_in_multi(run) ? FITTING_MULTI_KEYS : FITTING_KEYS) ||
-        EXEMPT(known_mode_change_evicts_keys, r->was_multi && r->n_keys > FITTING_MULTI_KEYS))
+    if (r->n_keys > FITTING_KEYS || (r->n_keys > FITTING_MULTI_KEYS && may_have_grown_in_multi(r)))
         return NULL;
     return "is missing, but all keys fit (CA3)";
 }
@@ -129,7 +142,9 @@ static void observe_mode(struct workload_run *run, const struct machine *m)
     const struct meta *meta = &m->process->server->meta;
     const struct meta_keyspace *k = meta_keyspace_by_name(meta, BYTES_OF("cache"));
 
-    r->was_multi |= k != NULL && k->policy.mode == MODE_MULTI;
+    if (k == NULL || k->policy.mode != MODE_MULTI) return;
+    r->was_multi = true;
+    r->multi_seen_ns = run->world->time.now_ns;
 }
 
 /* ---- requests ---- */
@@ -172,8 +187,18 @@ static void send_final_read(struct workload_client *client, struct cache_run *r)
     if (r->deadline_ns == 0)
         r->deadline_ns = client->run->world->time.now_ns + CONVERGE_MS * NS_PER_MS;
     client->run->is_done = r->n_final_reads == r->n_keys;
-    *c = (struct cache_client){REQUEST_FINAL_READ, r->n_final_reads};
+    *c = (struct cache_client){.request = REQUEST_FINAL_READ, .key = r->n_final_reads};
     if (!client->run->is_done) send_read(client, c->key);
+}
+
+/* Returns whether to write another key. Keys that fit only in the other modes wait for those. */
+static bool should_write(struct workload_client *client, const struct cache_run *r)
+{
+    const bool is_multi = client->run->world->time.now_ns < r->multi_seen_ns + NS_PER_SEC / 2;
+
+    if (r->keys_max == FITTING_KEYS && r->n_keys >= FITTING_MULTI_KEYS && is_multi) return false;
+    return r->n_keys == 0 ||
+           (r->n_keys < r->keys_max && prng_chance(&client->prng, 3 * r->keys_max));
 }
 
 static void send_next_request(struct workload_client *client)
@@ -185,12 +210,12 @@ static void send_next_request(struct workload_client *client)
         if (client->index == 0) send_create(client);
     } else if (client->run->is_finishing) {
         send_final_read(client, r);
-    } else if (r->n_keys == 0 ||
-               (r->n_keys < r->keys_max && prng_chance(&client->prng, 3 * r->keys_max))) {
-        *c = (struct cache_client){REQUEST_WRITE, r->n_keys++};
+    } else if (should_write(client, r)) {
+        *c = (struct cache_client){REQUEST_WRITE, r->n_keys++, client->run->world->time.now_ns};
         send_write(client, c->key);
     } else {
-        *c = (struct cache_client){REQUEST_READ, (uint32_t)prng_below(&client->prng, r->n_keys)};
+        *c = (struct cache_client){.request = REQUEST_READ,
+                                   .key = (uint32_t)prng_below(&client->prng, r->n_keys)};
         send_read(client, c->key);
     }
 }
@@ -204,6 +229,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
         r->is_created = outcome == OUTCOME_OK;
     } else if (c->request == REQUEST_WRITE) {
         r->outcomes[c->key] = outcome;
+        r->has_grown_in_multi |= r->n_keys > FITTING_MULTI_KEYS && r->multi_seen_ns >= c->sent_ns;
     } else if (outcome == OUTCOME_OK) {
         const bool exists = has_elements(client, c->key, reply);
         if (c->request == REQUEST_FINAL_READ) record_final_read(client->run, c->key, exists);
@@ -223,8 +249,9 @@ static void init_workload(struct workload_run *run)
 #define CACHE_WORKLOAD                                                                             \
     .state_bytes = sizeof(struct cache_run), .init = init_workload,                                \
     .send_request = send_next_request, .on_reply = on_reply, .after_iteration = observe_mode,      \
-    .pause_ms_max = 200, .feature_level = META_FEATURE_MULTI_EVICT,                                \
+    .pause_ms_max = 200,                                                                           \
     .timeout_message = "in the quiet period, a key of the keyspace \"cache\" cannot be read"
 
-const struct workload workload_cache = {CACHE_WORKLOAD};
-const struct workload workload_multi_cache = {CACHE_WORKLOAD};
+const struct workload workload_cache = {CACHE_WORKLOAD, .feature_level = META_FEATURE_ADMISSION};
+const struct workload workload_multi_cache = {CACHE_WORKLOAD,
+                                              .feature_level = META_FEATURE_MULTI_EVICT};

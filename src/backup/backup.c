@@ -597,7 +597,9 @@ static bool back_up_users(struct backup_run *r)
 
 static bool try_back_up_cluster(struct backup_run *r)
 {
-    if (!select_keyspaces(r) || !download_all_shards(r)) return false;
+    if (!select_keyspaces(r)) return false;
+    if (r->opts->admit != NULL && !r->opts->admit(r->opts->context, &r->manifest)) return false;
+    if (!download_all_shards(r)) return false;
     progress_hide(&r->progress);
     if ((!r->link.is_open && !link_reconnect(&r->link)) || !detect_keyspace_changes(r, &r->link)) {
         print_problem("%s", r->link.error);
@@ -723,10 +725,15 @@ int create_or_verify_backup(const struct backup_options *opts)
     return code;
 }
 
-bool backup_create(const struct cli_target *target, const char *dir)
+bool backup_create(const struct cli_target *target, const char *dir, backup_admit_fn *admit,
+                   const void *context)
 {
-    const struct backup_options opts = {
-        .target = *target, .dir = dir, .without_users = true, .is_temporary = true};
+    const struct backup_options opts = {.target = *target,
+                                        .dir = dir,
+                                        .without_users = true,
+                                        .is_temporary = true,
+                                        .admit = admit,
+                                        .context = context};
 
     return create_or_verify_backup(&opts) == 0;
 }

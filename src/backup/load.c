@@ -110,6 +110,38 @@ static bool load_large_record(struct backup_loader *b, struct load_key *key,
     return ok;
 }
 
+/* Returns by how much a record adds to the size of its key. */
+static uint64_t measure_record(struct backup_loader *b, const struct backup_record *r,
+                               struct backup_key_part part)
+{
+    const enum policy_mode mode = b->capacity->to.mode;
+    const struct key_shape before = backup_key_shape(&b->compared);
+
+    backup_key_add_record(&b->compared, r, part);
+    const struct key_shape after = backup_key_shape(&b->compared);
+    return admission_key_bytes(&after, mode) -
+           (part.n_before > 0 ? admission_key_bytes(&before, mode) : 0);
+}
+
+/* Adds the size of a record to the missing bytes if the cluster lacks the record's key. */
+static bool compare_record(struct backup_loader *b, struct load_key *key,
+                           const struct backup_record *r, struct backup_key_part part,
+                           bool should_skip)
+{
+    uint64_t missing_bytes = 0;
+
+    key->size = measure_record(b, r, part);
+    key->missing_size = &b->capacity->missing_bytes;
+    if (r->length <= BACKUP_PIECE_BYTES && part.n_total == 0)
+        return should_skip || load_small_value(&b->load, key, r->value);
+    /* The first part shows whether the key exists. */
+    key->missing_size = &missing_bytes;
+    const bool ok = load_large_record(b, key, r, part.n_before, should_skip || part.n_before > 0);
+    if (part.n_before == 0) b->is_compared_key_missing = missing_bytes > 0;
+    if (b->is_compared_key_missing) b->capacity->missing_bytes += key->size;
+    return ok;
+}
+
 /* Loads a KEY record, unless the key has expired. `part` is all zero if the record holds the entire
  * key. */
 static bool load_key_record(struct backup_loader *b, struct backup_record *r,
@@ -132,7 +164,8 @@ static bool load_key_record(struct backup_loader *b, struct backup_record *r,
     if (key.has_field_ttls) r->value = shift_field_ttls(b, &shift, r->value);
     if (is_first) l->collection_counter = NULL;
     l->counts->expired += is_first && should_skip;
-    const bool ok = r->length > BACKUP_PIECE_BYTES || part.n_total > 0
+    const bool ok = l->compare_only ? compare_record(b, &key, r, part, should_skip)
+                    : r->length > BACKUP_PIECE_BYTES || part.n_total > 0
                         ? load_large_record(b, &key, r, part.n_before, should_skip)
                         : should_skip || load_small_value(l, &key, r->value);
     buf_free(&shift.piece);
@@ -157,7 +190,9 @@ bool backup_load_shard(struct backup_loader *b, const struct manifest_shard *sha
         if (!ok) break;
         if (b->keeps_ttl && is_key && part.n_before == 0)
             b->ttl_shift_ms = l->clock_offset_ms + (int64_t)clock_ms() - shard->time_ms;
-        if (record.kind == BACKUP_SIBLINGS) ok = backup_load_siblings(b, record.n_siblings);
+        /* A comparison treats each sibling as a key. */
+        if (record.kind == BACKUP_SIBLINGS && !l->compare_only)
+            ok = backup_load_siblings(b, record.n_siblings);
         if (record.kind == BACKUP_KEY) ok = load_key_record(b, &record, part);
         progress_add(l->progress, is_key && part.n_before == 0,
                      b->reader.position.offset - reported_offset);

@@ -4,7 +4,9 @@
 #pragma once
 
 #include "backup/backup_dir.h"
+#include "backup/key_loader/capacity.h"
 #include "backup/key_loader/load.h"
+#include "backup/key_shape.h"
 
 struct backup_loader {
     struct key_loader load;
@@ -16,6 +18,10 @@ struct backup_loader {
     /* Each key gets the TTL that it had at the time of the backup, instead of its expiry time. */
     bool keeps_ttl;
     int64_t ttl_shift_ms; /* With `keeps_ttl`: what is added to the current key's expiry times. */
+    /* With load.compare_only: the keyspace that counts the missing keys, and the current key. */
+    struct keyspace_capacity *capacity;
+    struct backup_key_records compared;
+    bool is_compared_key_missing;
     struct shard_reader reader; /* The file of the shard being loaded. */
 };
 

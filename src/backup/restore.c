@@ -2,7 +2,8 @@
 /* Implements `sennit restore`, which loads a backup into a running cluster with ordinary
  * commands.
  *
- *    1. Verify the backup, and check that each key will land in its original keyspace.
+ *    1. Verify the backup, and check that each key will land in its original keyspace, and that
+ *       the keys suit the regions, modes and size limits there (key_loader/capacity.h).
  *    2. Restore the function libraries, and create the keyspaces.
  *    3. Set the keys (load.h).
  *    4. Check the key counts.
@@ -25,6 +26,7 @@
 #include "backup/restore_warnings.h"
 #include "base/hex.h"
 #include "base/text.h"
+#include "host/os/clock.h"
 #include "host/os/memory.h"
 #include "libclient/output/json_print.h"
 #include "libclient/report.h"
@@ -54,6 +56,7 @@ struct restore_run {
      * the backup. */
     struct load_counts *tallies;
     struct backup_loader loader;
+    struct load_capacity capacity;
     struct progress_line progress;
 };
 
@@ -295,6 +298,34 @@ static bool check_cluster_requirements(struct restore_run *r)
     return true;
 }
 
+/* Records the options that keyspace `k` has in the backup and after the restore. Returns false if
+ * the restore would store the backup's keys, or existing ones, outside their REGIONS. */
+static bool admit_keyspace_options(struct restore_run *r, const struct manifest_keyspace_entry *k)
+{
+    struct keyspace_capacity *c = capacity_keyspace(&r->capacity, k->name);
+    struct move move = {.kind = MOVE_RESTORE,
+                        .keyspace = k->name,
+                        .from = &c->from,
+                        .to = &c->to,
+                        .ignores_regions = r->opts->without_regions};
+
+    c->from = policy_from_text(&r->mem, k->policy);
+    c->to = policy_overlay_text(&r->mem, c->current, policy_after_restore(r, k));
+    if (!tool_admit_move(&r->mem, &move)) return false;
+    move.from = &c->current;
+    return !c->has_keys || tool_admit_move(&r->mem, &move);
+}
+
+static bool admit_all_options(struct restore_run *r)
+{
+    r->capacity = capacity_open(&r->mem, MOVE_RESTORE, &r->link, &r->initial_layout,
+                                r->manifest.n_keyspaces);
+    for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++)
+        if (is_keyspace_selected(r, i) && !admit_keyspace_options(r, &r->manifest.keyspaces[i]))
+            return false;
+    return true;
+}
+
 /* Returns the name of the keyspace that `key` will belong to after the restore. This is
  * the text before the first ':' if such a keyspace exists or will be created, and
  * otherwise "default". */
@@ -327,24 +358,46 @@ static bool check_key_stays_in_keyspace(struct restore_run *r,
     return false;
 }
 
+/* Counts the key whose records have been read, unless the restore will skip it as expired. */
+static void count_verified_key(struct keyspace_capacity *c, struct backup_key_records *key,
+                               bool is_expired)
+{
+    const struct key_shape shape = backup_key_shape(key);
+
+    if (key->type != ITEM_NONE && !is_expired) capacity_add_key(c, &shape);
+}
+
 static bool verify_shard_file(struct restore_run *r, const struct manifest_shard *shard)
 {
+    const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[shard->keyspace];
+    struct keyspace_capacity *capacity = capacity_keyspace(&r->capacity, k->name);
+    const int64_t now_ms = r->opts->keeps_ttl ? shard->time_ms : clock_wall().ms;
+    struct backup_key_records key = {0};
+    struct backup_key_part part = {0};
     struct shard_reader reader;
     struct backup_record record;
     uint64_t reported_offset = 0;
-    bool end = false;
+    bool end = false, is_expired = false;
     bool ok = shard_reader_open(&reader, &r->dir, shard) || report_failure(r, r->dir.error);
 
     while (ok && !end) {
         ok = shard_reader_next(&reader, &record, &end) || report_failure(r, r->dir.error);
         if (!ok || end) break;
         const bool is_key = record.kind == BACKUP_KEY;
-        if (is_key)
-            ok = check_key_stays_in_keyspace(r, &r->manifest.keyspaces[shard->keyspace],
-                                             record.key);
+        if (record.kind == BACKUP_PART) part = record.part;
+        if (is_key && part.n_before == 0) {
+            count_verified_key(capacity, &key, is_expired);
+            is_expired = record.expires_at_ms != 0 && record.expires_at_ms < now_ms;
+        }
+        if (is_key) {
+            ok = check_key_stays_in_keyspace(r, k, record.key);
+            backup_key_add_record(&key, &record, part);
+            part = (struct backup_key_part){0};
+        }
         progress_add(&r->progress, is_key, reader.position.offset - reported_offset);
         reported_offset = reader.position.offset;
     }
+    count_verified_key(capacity, &key, is_expired);
     shard_reader_close(&reader);
     return ok;
 }
@@ -465,7 +518,10 @@ static bool restore_shard_keys(struct restore_run *r, const struct manifest_shar
 {
     const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[shard->keyspace];
 
-    r->loader.load.counts = &r->tallies[shard->keyspace];
+    r->loader.capacity = capacity_keyspace(&r->capacity, k->name);
+    /* The caller has set the counts of a comparison, which needs only keyspaces with keys. */
+    if (r->loader.load.compare_only && !r->loader.capacity->has_keys) return true;
+    if (!r->loader.load.compare_only) r->loader.load.counts = &r->tallies[shard->keyspace];
     r->loader.strict = strstr(policy_after_restore(r, k), " STRICT yes") != NULL;
     return load_select_database(&r->loader.load, target_database_number(r, k)) &&
            backup_load_shard(&r->loader, shard);
@@ -632,9 +688,7 @@ static bool warn_about_keyspace(struct restore_run *r, uint32_t i)
     const char *args[LINK_ARGS_MAX];
 
     if (exists && strcmp(r->initial_layout.keyspaces[at].policy, k->policy) == 0) return false;
-    if (exists && strcmp(k->name, "default") != 0)
-        return restore_warn_about_policy(&r->manifest, i, r->initial_layout.keyspaces[at].policy,
-                                         r->opts->without_regions);
+    if (exists && strcmp(k->name, "default") != 0) return false;
     memcpy(policy, k->policy, strlen(k->policy) + 1);
     const int n = build_keyspace_args(r, exists ? "ALTER" : "CREATE", k, policy, args);
     return r->link.is_open && print_dry_run_warnings(&r->link.client, n, args);
@@ -657,20 +711,45 @@ static bool confirm_restore(struct restore_run *r)
                           should_restore_users(r) ? "ones" : "keys", opts->dir);
 }
 
+static bool begin_load(struct restore_run *r, struct key_loader load)
+{
+    load.link = &r->link;
+    load.mem = &r->mem;
+    load.progress = &r->progress;
+    r->loader.dir = &r->dir;
+    r->loader.keeps_ttl = r->opts->keeps_ttl;
+    r->loader.load = load;
+    return load_begin(&r->loader.load);
+}
+
+/* Checks that the verified keys suit their modes and limits. */
+static bool admit_keys(struct restore_run *r)
+{
+    struct load_counts unused = {0};
+
+    if (!capacity_check(&r->capacity)) return false;
+    if (!capacity_needs_comparison(&r->capacity)) return true;
+    const bool ok = begin_load(r, (struct key_loader){.counts = &unused, .compare_only = true}) &&
+                    visit_selected_shards(r, "compared", restore_shard_keys);
+    load_end(&r->loader.load);
+    return ok && capacity_check_missing_keys(&r->capacity);
+}
+
+static bool watch_capacity(void *run)
+{
+    return capacity_watch(&((struct restore_run *)run)->capacity, false);
+}
+
 static bool restore_keyspaces_and_keys(struct restore_run *r)
 {
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++)
         if (is_keyspace_selected(r, i) && !create_or_alter_keyspace(r, &r->manifest.keyspaces[i]))
             return false;
-    r->loader.dir = &r->dir;
-    r->loader.keeps_ttl = r->opts->keeps_ttl;
-    r->loader.load = (struct key_loader){.link = &r->link,
-                                         .mem = &r->mem,
-                                         .progress = &r->progress,
-                                         .overwrite = r->opts->overwrite};
-    const bool ok = load_begin(&r->loader.load) &&
+    const struct key_loader load = {
+        .overwrite = r->opts->overwrite, .before_send = watch_capacity, .context = r};
+    const bool ok = begin_load(r, load) &&
                     visit_selected_shards(r, "restored", restore_shard_keys) &&
-                    verify_key_counts(r);
+                    capacity_watch(&r->capacity, true) && verify_key_counts(r);
     load_print_conflicts(&r->loader.load);
     load_end(&r->loader.load);
     return ok;
@@ -722,10 +801,10 @@ static int run_restore(struct restore_run *r)
         return print_problem("%s", r->link.error);
     r->tallies = mem_alloc_zeroed(&r->mem, r->manifest.n_keyspaces * sizeof *r->tallies);
     if (!check_target_keyspaces_empty(r)) return 1;
-    if (!check_cluster_requirements(r) || !check_can_restore_users(r))
+    if (!check_cluster_requirements(r) || !admit_all_options(r) || !check_can_restore_users(r))
         return print_problem("nothing was restored");
     if (!confirm_restore(r)) return 1;
-    if (!prepare_shard_files(r)) return print_problem("nothing was restored");
+    if (!prepare_shard_files(r) || !admit_keys(r)) return print_problem("nothing was restored");
     if (!restore_functions(r)) return print_problem("no key was restored");
     if (!restore_keyspaces_and_keys(r) || !restore_users(r)) {
         const struct load_counts sum = sum_tallies(r);
@@ -755,6 +834,7 @@ int restore_backup(const struct restore_options *opts)
     const int code = run_restore(&run);
     if (run.tallies != NULL)
         mem_free(&run.mem, run.tallies, run.manifest.n_keyspaces * sizeof *run.tallies);
+    capacity_close(&run.capacity);
     link_close(&run.link);
     backup_dir_close(&run.dir);
     if (run.is_continuous) extract_free(&run.extract);

@@ -1,74 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Compares a backup with the cluster that it is restored into. See restore_warnings.h. */
+/* Compares a backup's users with those of the cluster. See restore_warnings.h. */
 #include "backup/restore_warnings.h"
 
 #include <string.h>
 
 #include "backup/metadata.h"
-#include "base/text.h"
 #include "libclient/report.h"
-#include "meta/region_option.h"
 #include "meta/users.h"
-#include "store/data_size.h"
-
-/* ---- keyspaces ---- */
-
-/* Returns a policy that has only the REGIONS of the manifest's policy `text`. */
-static struct policy parse_policy_regions(struct mem *mem, const char *text)
-{
-    /* Parse with MODE multi, which allows the most replicas. */
-    struct policy p = policy_default(MODE_MULTI);
-    struct buf why = buf_new(mem);
-
-    if (!regions_parse(&p, manifest_policy_option(text, "REGIONS"), &why)) p.n_regions = 0;
-    buf_free(&why);
-    return p;
-}
-
-static bool warn_if_regions_widened(struct mem *mem, const struct manifest_keyspace_entry *k,
-                                    const char *policy)
-{
-    const struct policy saved = parse_policy_regions(mem, k->policy),
-                        existing = parse_policy_regions(mem, policy);
-    const struct bytes regions = manifest_policy_option(k->policy, "REGIONS");
-
-    if (!regions_are_widened(&saved, &existing)) return false;
-    print_problem("warning: keyspace %s has REGIONS %.*s in the backup, but the existing keyspace "
-                  "can store the keys in other regions",
-                  k->name, (int)regions.len, (const char *)regions.at);
-    return true;
-}
-
-static bool warn_if_over_maxmemory(const struct manifest *backup, uint32_t keyspace,
-                                   const char *policy)
-{
-    uint64_t bytes = 0, limit;
-
-    for (uint32_t i = 0; i < backup->n_shards; i++)
-        if (backup->shards[i].keyspace == keyspace)
-            bytes += backup->shards[i].value_bytes +
-                     backup->shards[i].n_keys * data_size_of_key(0, 0);
-    if (!parse_size(manifest_policy_option(policy, "MAXMEMORY"), &limit) || limit == 0 ||
-        bytes <= limit)
-        return false;
-    print_problem("warning: keyspace %s has MAXMEMORY %llu, but the backup's keys need about %llu "
-                  "bytes, so keys will be evicted or refused",
-                  backup->keyspaces[keyspace].name, (unsigned long long)limit,
-                  (unsigned long long)bytes);
-    return true;
-}
-
-bool restore_warn_about_policy(const struct manifest *backup, uint32_t keyspace, const char *policy,
-                               bool ignores_regions)
-{
-    const bool leaves_regions = !ignores_regions &&
-                                warn_if_regions_widened(backup->mem, &backup->keyspaces[keyspace],
-                                                        policy);
-
-    return warn_if_over_maxmemory(backup, keyspace, policy) || leaves_regions;
-}
-
-/* ---- users ---- */
 
 /* Returns the encoded user `name` of an ACL DUMP payload, or empty bytes. */
 static struct bytes find_user(const struct buf *dump, const char *name)

@@ -96,11 +96,12 @@ int command_export_job(int n, const char *const *args)
     struct export_options options = {.target = cli_target_default()};
     struct export_job_request request;
 
-    if (n < 2 || !parse_i64(bytes_of_str(args[1]), &request.last_save_s))
+    if (n < 3 || !parse_i64(bytes_of_str(args[1]), &request.last_save_s))
         return usage_error("job: invalid arguments");
+    options.server_region = args[2];
     request.action = strcmp(args[0], "save") == 0   ? EXPORT_JOB_SAVE
                      : strcmp(args[0], "send") == 0 ? EXPORT_JOB_SEND
                                                     : EXPORT_JOB_SEND_FUNCTIONS;
-    const int exit_code = parse_export_options(&options, n - 2, args + 2);
+    const int exit_code = parse_export_options(&options, n - 3, args + 3);
     return exit_code != 0 ? exit_code : export_job_run(&options, &request);
 }

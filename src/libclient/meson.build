@@ -12,6 +12,7 @@ libclient_sources = files(
     'report.c',
     'resp_client.c',
     'retry.c',
+    'tool_admission.c',
     'transport.c',
     'warnings.c',
 )

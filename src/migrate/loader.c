@@ -15,7 +15,8 @@ struct import_run {
     const struct import_request *request;
     struct rdb_scan scan;
     struct import_libraries libraries;
-    struct import_capacity capacity;
+    struct load_capacity capacity;
+    bool is_watching; /* The load's writes can cause evictions. */
     struct key_loader load;
     struct load_counts tally;
     struct sort_spool spool;
@@ -97,8 +98,10 @@ static bool load_rdb_record(void *run, const struct rdb_record *record)
                                .has_field_ttls = record->has_field_ttls,
                                .is_strict = key.keyspace->strict};
     if (r->load.compare_only) {
-        r->key.size = capacity_key_size(record, &key);
-        r->key.missing_size = &capacity_for_key(&r->capacity, &key)->missing_bytes;
+        struct keyspace_capacity *k = &r->capacity.keyspaces[key.keyspace - r->target->keyspaces];
+        const struct key_shape shape = rdb_key_shape(record, &key);
+        r->key.size = admission_key_bytes(&shape, k->to.mode);
+        r->key.missing_size = &k->missing_bytes;
     }
     return load_select_database(&r->load, key.keyspace->database) && load_current_key(r);
 }
@@ -111,7 +114,8 @@ static bool can_send_batch(void *run)
 
     r->is_cancelled = r->request->before_batch != NULL &&
                       !r->request->before_batch(r->request->context);
-    return !r->is_cancelled && rdb_scan_check_unchanged(&r->scan);
+    return !r->is_cancelled && rdb_scan_check_unchanged(&r->scan) &&
+           (!r->is_watching || capacity_watch(&r->capacity, false));
 }
 
 static bool run_load_pass(struct import_run *r, bool compares_only)
@@ -159,9 +163,10 @@ static bool validate_and_compare(struct import_run *r, struct import_result *out
     /* A live migration (`keep_expired`) deletes the existing keys before it loads a snapshot, so
      * those keys do not count towards the limit. */
     const bool may_exceed_limit = !r->request->keep_expired &&
-                                  capacity_may_be_exceeded(&r->capacity);
+                                  capacity_needs_comparison(&r->capacity);
     if (!v.may_have_conflicts || (overwrite && !may_exceed_limit)) return true;
-    if (!run_load_pass(r, true) || !capacity_check_missing_keys_fit(&r->capacity)) return false;
+    if (!run_load_pass(r, true) || (may_exceed_limit && !capacity_check_missing_keys(&r->capacity)))
+        return false;
     if (overwrite) return true;
     if (!check_no_conflicts(r)) return false;
     out->imported = r->tally.written;
@@ -198,12 +203,14 @@ static bool run_import_steps(struct import_run *r, struct import_result *out)
     }
     if (request->dry_run) return true;
     if (request->on_validated != NULL && !request->on_validated(request->context)) return false;
-    if (!import_libraries_load(&r->libraries, &r->target->link) || !load_keys(r)) {
+    /* The keyspaces of a live migration have MIRROR yes, and evict nothing. */
+    r->is_watching = !request->keep_expired;
+    if (!import_libraries_load(&r->libraries, &r->target->link) || !load_keys(r) ||
+        (r->is_watching && !capacity_watch(&r->capacity, true))) {
         if (!r->is_cancelled)
             print_problem("the import is not complete; run the same command again to resume");
         return false;
     }
-    capacity_report_evictions(&r->capacity);
     /* A write that was retried after an unknown result finds its own key, so tally.identical can
      * overstate the keys that were already present. */
     if (r->tally.identical < out->already_present) out->already_present = r->tally.identical;
@@ -225,6 +232,18 @@ static bool should_wait_for_space(const struct import_target *t,
     return request->keep_expired;
 }
 
+/* A numbered database without a keyspace gets the options of `default`. */
+static struct load_capacity open_capacity(struct import_target *t)
+{
+    struct load_capacity c = capacity_open(t->mem, MOVE_IMPORT, &t->link, &t->layout,
+                                           N_TARGET_DATABASES);
+    const struct policy inherited = capacity_keyspace(&c, "default")->current;
+
+    for (uint32_t i = t->layout.n_keyspaces; i < t->n_keyspaces; i++)
+        capacity_add_keyspace(&c, t->keyspaces[i].name)->to = inherited;
+    return c;
+}
+
 bool import_load_rdb(struct import_target *t, const struct import_request *request,
                      struct import_result *out)
 {
@@ -236,7 +255,7 @@ bool import_load_rdb(struct import_target *t, const struct import_request *reque
         .target = t,
         .request = request,
         .libraries = import_libraries_new(t->mem),
-        .capacity = capacity_new(t),
+        .capacity = open_capacity(t),
         .spool = {.directory = t->options->spool_dir, .progress = &r.scan.progress},
         .name = buf_new(t->mem),
         .value = buf_new(t->mem),
@@ -256,7 +275,7 @@ bool import_load_rdb(struct import_target *t, const struct import_request *reque
     load_end(&r.load);
     rdb_scan_close(&r.scan);
     import_libraries_free(&r.libraries);
-    capacity_free(&r.capacity);
+    capacity_close(&r.capacity);
     buf_free(&r.name);
     buf_free(&r.value);
     return ok;

@@ -12,7 +12,6 @@ migrate_sources = files(
     'apply/stale_keys.c',
     'apply/stale_read.c',
     'apply/translate.c',
-    'capacity.c',
     'compare.c',
     'convert/convert.c',
     'convert/convert_network.c',

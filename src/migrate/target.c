@@ -11,7 +11,7 @@
 
 enum { REFRESH_TIMEOUT_MS = 10000, RETRY_PAUSE_MS = 200 };
 
-const char *target_mode_name(enum target_mode mode)
+static const char *target_mode_name(enum target_mode mode)
 {
     static const char *const names[] = {[TARGET_RAFT] = "raft",
                                         [TARGET_PRIMARY] = "primary",
@@ -40,8 +40,6 @@ static struct target_keyspace parse_keyspace_entry(const struct manifest_keyspac
             out.mode = mode;
     if (parse_i64(manifest_policy_option(k->policy, "DATABASE"), &database))
         out.database = (unsigned)database % N_TARGET_DATABASES;
-    if (!parse_size(manifest_policy_option(k->policy, "MAXMEMORY"), &out.max_memory))
-        out.max_memory = 0;
     return out;
 }
 

@@ -25,9 +25,8 @@ struct target_keyspace {
      * keyspace with the options of `default`, which this struct then describes. */
     bool exists;
     bool strict, evicts;
-    uint64_t max_memory; /* 0 means unlimited. */
-    uint64_t n_keys;     /* Number of keys at the last refresh. */
-    bool is_empty;       /* True if `n_keys` is 0 and every shard has reported its key count. */
+    uint64_t n_keys; /* Number of keys at the last refresh. */
+    bool is_empty;   /* True if `n_keys` is 0 and every shard has reported its key count. */
     uint32_t n_shards;
 };
 
@@ -92,5 +91,3 @@ const char *import_target_key_prefix(const struct import_target *t, unsigned dat
 /* Returns whether --db merges the source database `source` with another: either another database
  * has the same destination, or `source` goes to the destination of database 0. */
 bool import_target_merges_database(const struct import_target *t, uint64_t source);
-/* Returns the mode's name, such as "raft". */
-const char *target_mode_name(enum target_mode mode);

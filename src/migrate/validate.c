@@ -8,7 +8,6 @@
 #include "base/minmax.h"
 #include "base/text.h"
 #include "data/collection/elements.h"
-#include "data/multi/crdt_collection.h"
 #include "data/rdb/key.h"
 #include "data/type.h"
 #include "libclient/report.h"
@@ -55,32 +54,25 @@ static PRINTF_LIKE(3, 4) void refuse_record(struct record_checker *c, const stru
 
 /* ---- one key ---- */
 
-/* Returns the size of a collection as MODE paxos limits it (acceptor_collection.c). */
-static uint64_t paxos_collection_size(const struct rdb_record *r, struct bytes name)
+struct key_shape rdb_key_shape(const struct rdb_record *r, const struct mapped_key *key)
 {
-    const uint64_t per_element = 1 + (r->type == ITEM_ZSET || r->has_field_ttls ? 8 : 0);
-
-    return r->decoded_bytes + r->n_elements * (name.len + per_element);
+    return (struct key_shape){.type = r->type,
+                              .name_bytes = key->name.len,
+                              .n_elements = r->type == ITEM_STRING ? 0 : r->n_elements,
+                              .value_bytes = r->decoded_bytes,
+                              .longest_element_bytes = r->longest_element_bytes};
 }
 
-/* Returns what the keyspace's mode does not support about this key, or NULL. */
+/* Returns what the mode does not support about this key, or NULL. */
 static const char *unsupported_by_mode_reason(const struct rdb_record *r,
-                                              const struct mapped_key *key, bool has_old_servers)
+                                              const struct key_shape *shape, enum policy_mode mode,
+                                              bool has_old_servers)
 {
-    const enum target_mode mode = key->keyspace->mode;
+    const enum obstacle obstacle = admission_key_obstacle(shape, mode);
 
-    if (r->type == ITEM_STRING || mode == TARGET_RAFT || mode == TARGET_PRIMARY) return NULL;
-    if (r->type == ITEM_STREAM && mode != TARGET_MULTI) return "streams are not supported";
-    if (mode == TARGET_PAXOS)
-        return r->n_elements > PAXOS_ELEMENTS_MAX ||
-                       paxos_collection_size(r, key->name) > PAXOS_COLLECTION_BYTES_MAX
-                   ? "a collection can have at most 10000 elements and 8 MB"
-                   : NULL;
-    if (r->has_field_ttls && has_old_servers)
+    if (mode == MODE_MULTI && r->has_field_ttls && has_old_servers)
         return "TTLs on hash fields need an upgrade of all servers";
-    return r->longest_element_bytes > CRDT_COLLECTION_ELEMENT_MAX
-               ? "an element can have at most 8 MB"
-               : NULL;
+    return obstacle != OBSTACLE_NONE ? obstacle_text(obstacle)->rule : NULL;
 }
 
 /* Returns an upper limit on the size of any command argument that is needed to load the key. */
@@ -95,11 +87,16 @@ static uint64_t max_argument_size(const struct rdb_record *r)
            (uint64_t)RDB_PART_BYTES * 2;
 }
 
+/* Checks the limits on a single key, and counts the key toward its keyspace's limit. */
 static void check_key_limits(struct record_checker *c, const struct rdb_record *r,
                              const struct mapped_key *key)
 {
-    const char *unsupported = unsupported_by_mode_reason(r, key, c->limits_names);
+    struct keyspace_capacity *k =
+        &c->v->capacity->keyspaces[key->keyspace - c->v->target->keyspaces];
+    const struct key_shape shape = rdb_key_shape(r, key);
+    const char *unsupported = unsupported_by_mode_reason(r, &shape, k->to.mode, c->limits_names);
 
+    if (unsupported == NULL) capacity_add_key(k, &shape);
     if (key->name.len > KEY_MAX)
         refuse_record(c, r, "key too long: %zu bytes with its prefix, at most %d", key->name.len,
                       KEY_MAX);
@@ -116,7 +113,7 @@ static void check_key_limits(struct record_checker *c, const struct rdb_record *
         refuse_record(c, r,
                       "keyspace %s is MODE %s, where %s; import the key into a MODE raft or "
                       "primary keyspace",
-                      key->keyspace->name, target_mode_name(key->keyspace->mode), unsupported);
+                      key->keyspace->name, policy_mode_name(k->to.mode), unsupported);
     else if (max_argument_size(r) > c->value_max)
         refuse_record(c, r,
                       "value too large: needs %llu bytes, but proto-max-bulk-len is %llu; raise "
@@ -173,7 +170,6 @@ static void check_key(struct record_checker *c, const struct rdb_record *r)
     usage->is_used = true;
     usage->source_database = r->database;
     check_key_limits(c, r, &key);
-    capacity_add_key(v->capacity, r, &key);
     count_key(v->result, r);
     v->may_have_conflicts |= !key.keyspace->is_empty;
     v->has_multi_lists |= r->type == ITEM_LIST && key.keyspace->mode == TARGET_MULTI &&
@@ -309,7 +305,7 @@ bool validate_rdb_file(struct rdb_validation *v)
         print_problem("%llu keys or libraries cannot be stored", (unsigned long long)c.n_refused);
     for (uint32_t i = 0; is_complete && i < t->n_keyspaces; i++)
         if (c.usages[i].is_used) ok = check_keyspace_writable(v, &t->keyspaces[i]) && ok;
-    ok = is_complete && capacity_check_file_fits(v->capacity) && ok;
+    ok = is_complete && capacity_check(v->capacity) && ok;
     mem_free(t->mem, c.usages, t->n_keyspaces * sizeof *c.usages);
     buf_free(&c.name);
     buf_free(&c.cause);

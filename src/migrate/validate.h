@@ -5,11 +5,12 @@
  * names, and finding that out would take memory for every key. */
 #pragma once
 
+#include "backup/key_loader/capacity.h"
 #include "backup/key_loader/load.h"
-#include "migrate/capacity.h"
 #include "migrate/libraries.h"
 #include "migrate/loader.h"
 #include "migrate/rdb_scan.h"
+#include "migrate/target.h"
 
 struct rdb_validation {
     /* The caller sets these fields. */
@@ -17,8 +18,8 @@ struct rdb_validation {
     struct rdb_scan *scan;
     const struct key_loader *load; /* Decides which keys have expired. */
     struct import_libraries *libraries;
-    struct import_capacity *capacity;
-    struct import_result *result; /* Receives the numbers of keys by database and type. */
+    struct load_capacity *capacity; /* Its keyspaces are in the order of the target's. */
+    struct import_result *result;   /* Receives the numbers of keys by database and type. */
 
     bool may_have_conflicts; /* A keyspace that receives keys is not empty. */
     bool has_multi_lists;    /* A list goes to MODE multi below feature level 5. */
@@ -26,3 +27,6 @@ struct rdb_validation {
 
 /* Returns whether the file can be imported. Otherwise prints the first few causes. */
 MUST_USE bool validate_rdb_file(struct rdb_validation *v);
+
+/* Returns the shape of a key, from which its size in each mode follows. */
+struct key_shape rdb_key_shape(const struct rdb_record *r, const struct mapped_key *key);

@@ -224,12 +224,14 @@ def test_the_switch_is_refused_over_the_limit_of_a_keyspace(sennit, redis):
     alter("MAXMEMORY", "1mb")
     with following(redis, sennit):
         populate(redis, 200, 10000)
-        assert_switch_is_refused(redis, sennit, "exceed the limit")
+        assert_switch_is_refused(redis, sennit, "limited to")
         alter("EVICT", "volatile-lru")
-        assert_switch_is_refused(redis, sennit, "exceed the limit")
+        assert_switch_is_refused(redis, sennit, "limited to")
         assert is_mirror(sennit) and sennit.ask("EXISTS", "key0") == 1
         alter("EVICT", "lru")
-        assert "will evict" in run_import(redis, sennit, "--switch")
+        assert_switch_is_refused(redis, sennit, "would be evicted")
+        alter("MAXMEMORY", "4mb")
+        run_import(redis, sennit, "--switch")
     assert sennit.ask("SET", "k", 1) == "OK"
 
 
@@ -241,7 +243,7 @@ def test_the_switch_is_refused_over_the_limit_that_databases_share(make_cluster,
             c("SELECT", database)
             c.pipeline([("SET", i, os.urandom(3900)) for i in range(8500)])
         wait_imported(redis, target)
-        assert_switch_is_refused(redis, target, "exceed the limit")
+        assert_switch_is_refused(redis, target, "limited to")
         c("FLUSHDB")
         run_import(redis, target, "--switch")
     assert target.ask("SET", "k", 1) == "OK"

@@ -261,25 +261,23 @@ def test_a_restore_keeps_a_default_user_that_has_a_password_file(make_cluster, b
     assert done.returncode == 0 and "disables the user 'default'" in done.stderr
 
 
-def test_a_restore_warns_of_users_regions_and_limits(make_cluster, backup):
+def test_a_restore_warns_of_users(make_cluster, backup):
     server = make_cluster(1)[0]
-    assert command(server, "KEYSPACE CREATE people MODE raft MAXMEMORY 1000 EVICT lru") == "OK"
-    shown, code = on_a_terminal(*words(server, f"restore {backup}/backup"), typed="n\n")
+    shown, code = on_a_terminal(*words(server, f"restore --no-regions {backup}/backup"),
+                                typed="n\n")
     assert code == 1 and server.ask("DBSIZE") == 0
-    for text in ("in other regions", "will be evicted", "disables the user 'default'"):
-        assert shown.index(text) < shown.index("Continue?")
+    assert shown.index("disables the user 'default'") < shown.index("Continue?")
 
-    assert command(server, "KEYSPACE DROP people") == "OK"
     done = cli(server, f"restore --no-regions {backup}/backup")
     assert done.returncode == 0 and "disables the user 'default'" in done.stderr
     assert server.ask("GET", "people:1").code == "NOAUTH"
 
 
-def test_a_restore_warns_of_new_options_for_default(cluster, make_cluster, tmp_path):
-    source = start(make_cluster, ["us"])[0]
-    assert command(source, "KEYSPACE ALTER default REGIONS us:1") == "OK"
-    assert cli(source, f"backup {tmp_path}/us").returncode == 0
-    shown, code = on_a_terminal(*words(cluster[0], f"restore --continue {tmp_path}/us"),
-                                typed="n\n")
+def test_a_restore_warns_of_new_options_for_default(make_cluster, tmp_path):
+    server = start(make_cluster, ["eu", "us"])[0]
+    assert command(server, "KEYSPACE ALTER default REGIONS us:1") == "OK"
+    assert cli(server, f"backup {tmp_path}/us").returncode == 0
+    assert command(server, "KEYSPACE ALTER default REGIONS eu:1") == "OK"
+    shown, code = on_a_terminal(*words(server, f"restore {tmp_path}/us"), typed="n\n")
     assert code == 1 and "can be copied to regions outside eu:1" in shown
-    assert info(cluster[0], "default")["regions"] == "eu:1"
+    assert info(server, "default")["regions"] == "eu:1"

@@ -136,8 +136,9 @@ static bool start_export(struct rdb_jobs *j, struct rdb_process *p, const char *
     config_format_value(j->config, SETTING_RDB_FORMAT, format, sizeof format);
     snprintf(last_save, sizeof last_save, "%lld", (long long)j->last_save_s);
     if (!start_process(j, p,
-                       (const char *const[]){"rdb", action, last_save, "--format", format,
-                                             "--server", j->loop->admin.path, p->path, NULL}))
+                       (const char *const[]){"rdb", action, last_save, j->config->region,
+                                             "--format", format, "--server", j->loop->admin.path,
+                                             p->path, NULL}))
         return false;
     log_linef(j->log, LOG_INFO, "%s started, process %ld", p->child.label, (long)p->child.pid);
     return true;

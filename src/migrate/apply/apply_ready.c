@@ -8,8 +8,8 @@
 #include <stdio.h>
 
 #include "base/text.h"
-#include "libclient/output/units.h"
 #include "libclient/report.h"
+#include "libclient/tool_admission.h"
 #include "migrate/apply/apply_state.h"
 
 enum { META_POLL_MS = 100 };
@@ -68,36 +68,32 @@ static bool check_shards(struct applier *a, const char *keyspace)
 }
 
 /* Checks the keyspace's size against its limit. Keyspaces without MAXMEMORY share one limit, so
- * their sizes are added up in a->shared_usage. A policy for all keys always frees enough space. */
+ * their sizes are added up in a->shared_bytes. */
 static bool check_size_limit(struct applier *a, const char *keyspace)
 {
     const struct resp_value *info = APPLY_CALL(a, 0, "KEYSPACE", "INFO", keyspace);
-    char size_text[UNIT_TEXT_MAX], limit_text[UNIT_TEXT_MAX];
+    struct buf options = buf_new(&a->mem);
 
     if (info == NULL) return false;
-    const struct bytes policy = row_get_text(info, "evict");
-    const bool can_evict_all = policy.len > 0 && !bytes_equal(policy, BYTES_OF("none")) &&
-                               !glob_match(BYTES_OF("volatile*"), policy);
-    const uint64_t limit = row_get_count(info, "data_limit");
-    struct size_usage own = {0};
-    struct size_usage *usage = row_get_count(info, "maxmemory") > 0 ? &own : &a->shared_usage;
+    if (!policy_from_keyspace_info(info, &options)) options.len = 0;
+    buf_put_u8(&options, 0);
+    const struct policy to = policy_from_text(&a->mem, (const char *)options.at);
+    uint64_t bytes = row_get_count(info, "data_size");
+    if (policy_shares_server_limit(&to)) bytes = a->shared_bytes += bytes;
+    const struct move move = {.kind = MOVE_IMPORT,
+                              .keyspace = keyspace,
+                              .to = &to,
+                              .size = {.accuracy = SIZE_MEASURED,
+                                       .limit_bytes = row_get_count(info, "data_limit"),
+                                       .needed_bytes = bytes}};
+    struct admission result = admission_new(&a->mem);
+    const bool fits = admission_check(&move, &result);
 
-    if (limit == 0) return true;
-    usage->bytes += row_get_count(info, "data_size");
-    if (!can_evict_all) usage->kept_bytes += row_get_count(info, "data_size");
-    format_human_size(usage->bytes, size_text);
-    format_human_size(limit, limit_text);
-    if (usage->kept_bytes > limit) {
-        (void)apply_fail(a, "%s of data exceed the limit of %s; raise %s", size_text, limit_text,
-                         usage == &own ? "MAXMEMORY with `sennit keyspace alter`"
-                                       : "--memory, or set MAXMEMORY with `sennit keyspace alter`");
-        return false;
-    }
-    if (usage->bytes > limit)
-        print_warning("keyspace '%s' will evict keys after the switch: %s of data exceed the "
-                      "limit of %s",
-                      keyspace, size_text, limit_text);
-    return true;
+    if (!fits)
+        (void)apply_fail(a, "%.*s", (int)result.refusal.len, (const char *)result.refusal.at);
+    admission_free(&result);
+    buf_free(&options);
+    return fits;
 }
 
 static bool check_not_resharding(struct applier *a, const char *keyspace)
@@ -139,7 +135,7 @@ static bool check_keyspace(struct applier *a, const char *name, bool is_mirror, 
 
 enum apply_result apply_check_ready(struct applier *a)
 {
-    a->shared_usage = (struct size_usage){0};
+    a->shared_bytes = 0;
     if (!check_meta_leader(a) || apply_await_multi_replicas(a) != APPLY_OK) return APPLY_FAILED;
     return apply_visit_targets(a, check_keyspace, NULL);
 }

@@ -48,11 +48,6 @@ struct mirror_census {
     char writable[MANIFEST_NAME_MAX + 1]; /* A target that is not a mirror, or empty. */
 };
 
-/* The data size under one limit. Eviction may be unable to free `kept_bytes` of it. */
-struct size_usage {
-    uint64_t bytes, kept_bytes;
-};
-
 /* The state of shard_parts.h. */
 struct shard_parts {
     bool is_loaded;
@@ -109,8 +104,8 @@ struct applier {
 
     /* The results of walks over the targets. */
     struct mirror_census census;
-    struct buf target_names; /* A blob for each target. */
-    struct size_usage shared_usage;
+    struct buf target_names;  /* A blob for each target. */
+    uint64_t shared_bytes;    /* The data size of the targets that have EVICT but no MAXMEMORY. */
     uint64_t harmless_epochs; /* The hash of the epochs that were last found to be unchanged. */
 };
 

@@ -22,8 +22,9 @@ enum { EXPORT_VERSION_MIN = 9 };
 struct export_options {
     struct cli_target target;
     const char *file;
-    const char *backup_path; /* An existing backup to convert, or NULL. */
-    const char *key_file;    /* The key of that backup, or NULL. */
+    const char *backup_path;   /* An existing backup to convert, or NULL. */
+    const char *key_file;      /* The key of that backup, or NULL. */
+    const char *server_region; /* The region of the server that runs the export, or NULL. */
     enum export_format format;
     /* The values of --db. A rule's `source` is the database in the RDB file. */
     struct database_rule rules[CLI_ARGS_MAX];

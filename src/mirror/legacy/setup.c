@@ -9,6 +9,7 @@
 
 #include "base/hash.h"
 #include "libclient/report.h"
+#include "libclient/tool_admission.h"
 #include "meta/option/option.h"
 #include "mirror/legacy/legacy.h"
 
@@ -49,7 +50,7 @@ static enum mirror_result fetch_keyspace_side(struct mirror *m, struct cluster_l
 static enum mirror_result create_target(struct mirror *m, const struct resp_value *info)
 {
     const char *args[2 * OPTION_END + 6] = {"KEYSPACE", "CREATE", m->keyspace, "MIRROR", "yes"};
-    const struct bytes regions = row_get_text(info, "regions");
+    struct buf policy = buf_new(&m->mem);
     char values[OPTION_END][NUMBER_TEXT_MAX];
     struct owned_reply reply = {0};
     int n = 5;
@@ -63,11 +64,11 @@ static enum mirror_result create_target(struct mirror *m, const struct resp_valu
     }
     enum mirror_result result = mirror_call(m, &m->target, NULL, args);
     if (result == MIRROR_OK) mirror_print_status(m, "created the target keyspace");
-    if (result == MIRROR_OK && regions.len > 0)
-        print_problem("warning: the source of keyspace %s has REGIONS %.*s, but the target can "
-                      "store its keys in any region; set REGIONS there with `sennit keyspace "
-                      "alter`",
-                      m->keyspace, (int)regions.len, (const char *)regions.at);
+    if (result == MIRROR_OK && policy_from_keyspace_info(info, &policy)) {
+        buf_put_u8(&policy, 0);
+        tool_warn_about_mirror(&m->mem, m->keyspace, (const char *)policy.at, "");
+    }
+    buf_free(&policy);
     if (result == MIRROR_RETRY) return result;
     /* Another process may have created the keyspace. */
     char error[sizeof m->error];

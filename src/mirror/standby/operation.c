@@ -6,6 +6,7 @@
 #include "base/text.h"
 #include "data/effect.h"
 #include "libclient/report.h"
+#include "libclient/tool_admission.h"
 #include "mirror/standby/journal.h"
 #include "mirror/standby/options.h"
 
@@ -57,7 +58,6 @@ static struct buf copy_policy(struct target *t, struct bytes policy)
 static enum mirror_result send_create(struct target *t, const char *name, const char *policy,
                                       bool adopts, const char *own)
 {
-    const struct bytes regions = manifest_policy_option(policy, "REGIONS");
     struct buf args = begin_keyspace_command(t, "CREATE", name);
 
     options_put_create_args(&args, policy, own);
@@ -67,11 +67,7 @@ static enum mirror_result send_create(struct target *t, const char *name, const 
     const enum mirror_result result = target_call_blobs(t, buf_bytes(&args));
     buf_free(&args);
     if (result == MIRROR_OK) mirror_print(name, "created the target keyspace");
-    if (result == MIRROR_OK && regions.len > 0 && manifest_policy_option(own, "REGIONS").len == 0)
-        print_warning("the source of keyspace %s has REGIONS %.*s, but the target can "
-                      "store its keys in any region; set REGIONS there with `sennit keyspace "
-                      "alter`",
-                      name, (int)regions.len, (const char *)regions.at);
+    if (result == MIRROR_OK) tool_warn_about_mirror(&t->mem, name, policy, own);
     return result;
 }
 

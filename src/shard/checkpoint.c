@@ -137,7 +137,8 @@ void checkpoint_on_idle(struct shard *s)
 static bool needs_checkpoint(const struct shard *s)
 {
     return s->checkpoint.is_wanted || store_has_frozen_memtable(s->store) ||
-           has_partial_checkpoint(s) || s->storage.digest_needs_checkpoint ||
+           has_partial_checkpoint(s) ||
+           (s->storage.digest_needs_checkpoint && !transfer_is_awaited(s)) ||
            is_memtable_large(s) || store_quarantine_is_unsaved(s->store);
 }
 
@@ -227,8 +228,9 @@ void checkpoint_on_iteration(struct shard *s, const struct wal *wal, struct shar
         start_checkpoint(s, wal, out);
     else if (s->site != NULL)
         site_cancel_freeze(s);
-    if (s->storage.job != NULL) return;
-    if (s->storage.want_digest && !s->storage.digest_needs_checkpoint) {
+    /* On a full disk, a snapshot may need the space that a sweep frees. */
+    if (s->storage.job != NULL || (transfer_is_awaited(s) && !s->storage.disk_full)) return;
+    if (s->storage.want_digest && !s->storage.digest_needs_checkpoint && !transfer_is_awaited(s)) {
         struct kv_job *job = s->mode->create_digest_job(s);
         if (job != NULL) start_storage_job(s, job, SHARD_JOB_DIGEST, out);
         return;

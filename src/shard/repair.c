@@ -270,7 +270,8 @@ void repair_on_iteration(struct shard *s, struct shard_out *out)
     /* Abandon the digest if records are corrupt. A replica that only seems to lack records still
      * computes it, because its key count may be what is wrong. */
     const struct store_corruption c = store_corruption_status(s->store);
-    if (s->snapshot.install.active || s->storage.disk_full || c.count > 0 || c.is_halted)
+    if (s->snapshot.install.active || transfer_is_awaited(s) || s->storage.disk_full ||
+        c.count > 0 || c.is_halted)
         r->step = STEP_NONE;
     else if (r->step == STEP_APPLYING)
         freeze_at_index(s, r);

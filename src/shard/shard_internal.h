@@ -175,6 +175,9 @@ void transfer_on_install_job_done(struct shard *s, int error);
 void transfer_abort_if_log_suffices(struct shard *s, struct log_index commit);
 /* Closes all outgoing snapshots, and the session of an incoming one. */
 void transfer_end_all(struct shard *s);
+/* Returns whether a leader waits to send a snapshot. A follower accepts a snapshot only between two
+ * storage jobs, so it must start no digest or scrub meanwhile. */
+bool transfer_is_awaited(const struct shard *s);
 /* Returns when transfer_on_iteration() must run again, or 0 if no snapshot is being
  * sent. */
 struct instant transfer_wake_time(const struct shard *s);

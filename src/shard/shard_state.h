@@ -422,6 +422,8 @@ struct shard_snapshots {
     struct shard_catch_up_report catch_up_report; /* To be reported in shard_out. */
     /* A differential snapshot has failed verification, so the next snapshot is full. */
     bool wants_full;
+    /* Until this time, a leader's snapshot has priority over storage jobs that can wait. */
+    struct instant awaited_until;
 };
 
 /* The low bits of raft_info.elections, and the last term with a known leader, as of the last

@@ -26,6 +26,8 @@
 #include "shard/time/commit_clock.h"
 
 enum { RESEND_MS = 1000, RESEND_ROUND_TRIPS = 4, STUCK_MS = 300000 };
+/* A follower expects a leader to repeat the start of a snapshot within this time. */
+enum { AWAIT_MS = 5 * RESEND_MS };
 
 /* ---- sender ---- */
 
@@ -332,6 +334,7 @@ void transfer_on_iteration(struct shard *s)
 struct instant transfer_wake_time(const struct shard *s)
 {
     struct instant wake = snapshot_receiver_wake_time(s);
+    if (wake.ns == 0 && transfer_is_awaited(s)) wake = s->snapshot.awaited_until;
     for (uint32_t i = 0; i < s->snapshot.n_senders; i++) {
         const struct outgoing_snapshot *x = &s->snapshot.senders[i];
         if (x->to.v == 0) continue;
@@ -415,6 +418,7 @@ bool transfer_install_begin(struct shard *s, const struct raft_msg *m, struct by
     if (!term_history_is_valid(saved)) return false;
     in->extra.len = 0;
     buf_put(&in->extra, extra.at, extra.len);
+    s->snapshot.awaited_until.ns = 0;
     in->active = true;
     in->is_complete = false;
     in->from = m->from;
@@ -462,10 +466,17 @@ static void receive_plain_piece(struct shard *s, const struct raft_msg *m)
         send_install_reply(s, 0);
 }
 
+bool transfer_is_awaited(const struct shard *s)
+{
+    return s->now.ns < s->snapshot.awaited_until.ns;
+}
+
 bool transfer_on_piece(struct shard *s, const struct raft_msg *m)
 {
     /* The snapshot of a replaced source may have no keys. The leader sends it again. */
     if (!s->snapshot.install.active && seal_keeps_old_keys(s)) return true;
+    if (!s->snapshot.install.active && s->storage.job != NULL)
+        s->snapshot.awaited_until.ns = s->now.ns + AWAIT_MS * NS_PER_MS;
     if (m->flags & (RAFT_OFFERS_DIFFERENTIAL | RAFT_DIFFERENTIAL))
         return snapshot_receiver_on_message(s, m);
     receive_plain_piece(s, m);

@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Differential snapshots: a replica that the log no longer covers receives only the difference."""
+import glob
+import os
 import random
 import re
 import time
@@ -7,7 +9,11 @@ import time
 import pytest
 
 from cluster import SENNIT, wait_until
+from preload import build_preload
 from releases import level_3
+from test_errnos import Refusals
+from test_failed_disk import HANGS
+from wire import table, text
 
 MODES = {"r": "MODE raft READ any", "p": "MODE primary ACK async READ any", "m": "MODE multi"}
 ARGS = ("--wal-keep", "0")
@@ -133,3 +139,48 @@ def test_a_mixed_cluster_uses_full_snapshots(make_cluster, old):
     info = catch_up(cluster, MODES)
     assert int(info["snapshots_installed"]) >= len(MODES)
     assert int(info.get("snapshot_bytes_reused", 0)) == 0
+
+
+def is_hung(server):
+    """Returns whether a file operation hangs. errnos.c then waits on an inotify descriptor."""
+    paths = glob.glob(f"/proc/{server.pid}/fd/*")
+    return any(os.path.realpath(path).endswith("inotify") for path in paths)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("n_keys", [100, 1000], ids=["plain", "differential"])
+def test_a_waiting_snapshot_comes_before_the_next_digest(make_cluster, tmp_path_factory, n_keys):
+    """The leader offers the snapshot during a digest, which a hung read makes long."""
+    cluster = make_cluster(2, args=ARGS, partitions=True)
+    follower = cluster.new_server()
+    disk = Refusals(build_preload(tmp_path_factory, "errnos"), follower)
+    follower.start(join=cluster[0].advertised)
+    cluster.wait_ready()
+    create(cluster, ["r"])
+    send(cluster[0], sets("r", range(n_keys)))
+    cluster.wait_equal_digests("r")
+    stop_replica(cluster, ["r"])  # Moves the keys into a table file, which each digest has to read.
+    send(cluster[0], [("SET", "r:missed", 1)])
+    truncate_logs(cluster, ["r"])
+    cluster.isolate(follower)
+    cluster.restart(follower)
+
+    def is_offered():
+        rows = cluster.shard_rows(cluster.wait_leader("r", cluster[0]), "r")
+        return any(row["problem"] == "receiving a snapshot" for row in rows)
+
+    def digest_position(reply):
+        rows = map(table, reply)
+        return next(row["position"] for row in rows if text(row["name"]) == follower.name)
+    with follower.conn(timeout=90) as c:
+        disk.order(HANGS, ".sst", "read")
+        c.send("KEYSPACE", "DIGEST", "r")
+        c.send("KEYSPACE", "DIGEST", "r")
+        wait_until(lambda: is_hung(follower), what="the digest has begun")
+        cluster.heal()
+        wait_until(is_offered, 60, "the leader offers a snapshot")
+        cluster.wait_writes(follower, "r:forwarded")  # The reply follows the offer.
+        disk.order(0)
+        first, second = digest_position(c.read()), digest_position(c.read())
+    assert first < second
+    cluster.wait_equal_digests("r")

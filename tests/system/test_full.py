@@ -9,7 +9,6 @@ import time
 import pytest
 
 from cluster import Server, live, wait_until
-from exemptions import exempt
 from load import Load
 from wire import Conn, Error
 
@@ -188,9 +187,6 @@ def test_a_full_disk_of_one_of_three_does_not_stop_the_others(make_cluster, smal
     free_some()
     with Conn(leader.port, timeout=30) as c:
         c("DEL", *[f"fill{i}" for i in range(450)])
-    if exempt("known_digests_delay_snapshot", True):
-        wait_until(lambda: len({r["applied"] for r in cluster.shard_rows(leader, "default")}) == 1,
-                   60, "s3 catches up")
     cluster.wait_equal_digests(within_s=60)
     load.check(third)
 

@@ -5,8 +5,6 @@ A test fails the run if it passes, or if it fails with anything but its problem'
 After a fix, delete the changelog's entry and the problem's rows in tests/exemptions.def. Then move
 the test to the file of its feature, with a plain assertion.
 """
-import glob
-import os
 import pathlib
 import re
 import shutil
@@ -20,7 +18,6 @@ from mirror_process import Mirror, fields
 from preload import build_preload
 from test_errnos import Refusals
 from test_failed_disk import HANGS
-from test_feed import tail
 from wire import Error
 
 QUOTES = {}  # The name of a problem -> words that only its entry in the changelog has.
@@ -248,65 +245,3 @@ def test_uneven_eviction(make_cluster):
     cluster = make_cluster(2, partitions=True)
     for keyspace in "first", "second", "third":  # A stalled replica takes over in both shards.
         check_result(evict_during_partition(cluster, keyspace), right=set(), known={"new"})
-
-
-def is_hung(server):
-    """Returns whether a file operation hangs. errnos.c then waits on an inotify descriptor."""
-    paths = glob.glob(f"/proc/{server.pid}/fd/*")
-    return any(os.path.realpath(path).endswith("inotify") for path in paths)
-
-
-def cut_log(server, keyspace):
-    """Writes until no running replica's log reaches back to the present."""
-    with server.conn() as c:
-        feed = c("KEYSPACE", "FEED", keyspace)[0].decode()
-        wait_until(lambda: c("SET", f"{keyspace}:missed", 1) == "OK")
-        cursor = tail(c, feed).cursor
-
-        def is_cut():
-            c.pipeline([("INCR", f"{keyspace}:missed"), ("KEYSPACE", "DIGEST", keyspace)])
-            return value_or_code(c("XREAD", "STREAMS", feed, cursor)) == "GONE"
-        wait_until(is_cut, 60, "the log is cut", 0.2)
-
-
-@known_problem("cannot start to receive a snapshot while computing a digest")
-def test_digests_delay_snapshot(make_cluster, tmp_path_factory):
-    """The leader offers a snapshot during one digest, and the follower begins the next digest
-    instead. A hung read makes a digest long, and a cut keeps offers out of the pause between."""
-    cluster = make_cluster(2, args=("--wal-keep", "0"), partitions=True)
-    leader = cluster[0]
-    follower, disk = add_server_with_disk(cluster, tmp_path_factory)
-    execute(leader, "KEYSPACE", "CREATE", "r", "MODE", "raft")
-    cluster.wait_ready()
-    execute(leader, "MSET", *(word for i in range(200) for word in (f"r:{i}", os.urandom(1000))))
-    cluster.wait_equal_digests("r")
-    follower.terminate()  # Moves the keys into a table file, which each digest has to read.
-    cut_log(leader, "r")
-    cluster.isolate(follower)
-    cluster.restart(follower)
-
-    def count_sent():
-        return sum(int(server.info()["snapshots_sent"]) for server in cluster.others(follower))
-
-    def is_receiving():
-        return follower.info()["snapshot_bytes_sent"] != "0"  # The hashes of its old data.
-
-    def begin_digest(c):
-        disk.order(HANGS, ".sst", "read")
-        c.send("KEYSPACE", "DIGEST", "r")
-        wait_until(lambda: is_hung(follower) or is_receiving(), what="the digest has begun")
-    with follower.conn() as c:
-        begin_digest(c)
-        sent_before = count_sent()
-        cluster.heal()
-        wait_until(lambda: count_sent() > sent_before, 60, "the leader offers a snapshot")
-        cluster.wait_writes(follower, "r:forwarded")  # The reply follows the offer.
-        cluster.isolate(follower)
-        disk.order(0)
-        assert isinstance(c.read(), list)
-        begin_digest(c)
-        has_started = is_receiving()
-    disk.order(0)
-    cluster.heal()
-    wait_until(is_receiving, 60, "the snapshot starts without digests")
-    check_result(has_started, right=True, known=False)

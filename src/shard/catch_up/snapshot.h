@@ -3,7 +3,8 @@
  * MODE primary. snapshot_transfer.c decides when a snapshot is sent, and installs the result.
  *
  *   1. The leader repeats an offer (RAFT_OFFERS_DIFFERENTIAL) until the follower accepts it. The
- *      field `last` of all messages identifies this attempt.
+ *      field `last` of all messages identifies this attempt. Meanwhile the follower starts no
+ *      digest or scrub (transfer_is_awaited()).
  *   2. The follower writes a checkpoint, so that its old data is complete. Its replies
  *      then carry session messages, with the seed in `commit`. Their `offset` is the
  *      number of records that an interrupted attempt has already installed.

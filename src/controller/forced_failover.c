@@ -21,6 +21,7 @@
 #include "controller/controller.h"
 #include "meta/reshard.h"
 #include "meta/reshard_change.h"
+#include "shard/repair.h"
 
 enum { REPORTS_WAIT_MS = 3000, WAIT_TIMEOUTS = 4 };
 
@@ -97,6 +98,10 @@ static bool advance_replica_failover(struct server *s, const struct meta_shard *
                                               (info.needs_repair ? row_needs_repair_flag : 0),
                                      .last_term = info.last_term,
                                      .last = info.last};
+    /* A stranded replica could not replicate its log, so it ranks after all replicas with data. */
+    if (shard_is_stranded(gs->shard))
+        *row = (struct meta_command_row){
+            .group = shard->group, .epoch = shard->epoch | row_needs_repair_flag, .last = {1}};
     return true;
 }
 

@@ -184,34 +184,59 @@ void integrity_send(struct server *s, struct server_id to, struct group_id group
     peer_message_end(s, to, start);
 }
 
-static void send_query_to_each(struct server *s, const struct group_state *gs,
-                               const struct server_id *ids, uint32_t n)
+/* A Raft group uses its own member list, because the cluster metadata itself may be corrupt. A
+ * replica that has lost its checkpoint has no such list. */
+struct server_id integrity_next_raft_peer(const struct server *s, const struct group_state *gs,
+                                          uint64_t *at)
 {
-    const struct integrity_tracker *tracker = gs->controller->integrity;
+    const struct meta_shard *r = meta_shard(&s->meta, gs->group);
+    struct raft_members m = shard_raft_status(gs->shard).config;
 
-    for (uint32_t i = 0; i < n; i++) {
-        struct integrity_message m = {.kind = INTEGRITY_QUERY,
-                                      .query.state = tracker->logged_state};
-        if (ids[i].v == tracker->repair_source.v) m.query.scrubs = tracker->probe.scrub_number;
-        if (ids[i].v == shard_leader(gs->shard).v)
-            m.query.snapshot_index = shard_awaited_snapshot_index(gs->shard).v;
-        integrity_send(s, ids[i], gs->group, &m);
+    if (m.n_voters == 0 && gs->group.v == META_GROUP) return peers_next_id(s, at);
+    if (m.n_voters == 0 && r != NULL)
+        m = (struct raft_members){.voters = r->voters,
+                                  .n_voters = r->n_voters,
+                                  .old = r->old,
+                                  .n_old = r->n_old,
+                                  .learners = r->learners,
+                                  .n_learners = r->n_learners};
+    while (*at < (uint64_t)m.n_voters + m.n_old + m.n_learners) {
+        const uint64_t i = (*at)++;
+        const struct server_id id = i < m.n_voters ? m.voters[i]
+                                    : i - m.n_voters < m.n_old
+                                        ? m.old[i - m.n_voters]
+                                        : m.learners[i - m.n_voters - m.n_old];
+        if (id.v != s->identity.server.v) return id;
     }
+    return (struct server_id){0};
 }
 
-/* Sends the local replica's health to the other replicas, and asks for theirs. A Raft group takes
- * the recipients from its own member list, because the cluster metadata itself may be corrupt. */
-static void query_other_replicas(struct server *s, const struct group_state *gs)
+static void send_query(struct server *s, const struct group_state *gs, struct server_id to)
+{
+    const struct integrity_tracker *tracker = gs->controller->integrity;
+    struct integrity_message m = {.kind = INTEGRITY_QUERY, .query.state = tracker->logged_state};
+
+    if (to.v == tracker->repair_source.v) m.query.scrubs = tracker->probe.scrub_number;
+    if (to.v == shard_leader(gs->shard).v)
+        m.query.snapshot_index = shard_awaited_snapshot_index(gs->shard).v;
+    integrity_send(s, to, gs->group, &m);
+}
+
+/* Sends the local replica's health to the other replicas, and asks for theirs. */
+static void query_other_replicas(struct server *s, struct group_state *gs)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
-    const struct raft_members members = shard_raft_status(gs->shard).config;
+    struct server_id id = raft_detached_leader(shard_raft(gs->shard));
 
-    if (!shard_is_leaderless(gs->shard)) {
-        send_query_to_each(s, gs, members.voters, members.n_voters);
-        send_query_to_each(s, gs, members.old, members.n_old);
-        send_query_to_each(s, gs, members.learners, members.n_learners);
-    } else if (record != NULL) {
-        send_query_to_each(s, gs, record->voters, record->n_voters);
+    if (shard_is_leaderless(gs->shard)) {
+        for (uint32_t i = 0; record != NULL && i < record->n_voters; i++)
+            send_query(s, gs, record->voters[i]);
+        return;
+    }
+    if (id.v != 0) anchor_request(s, gs, id);
+    for (uint64_t at = 0; (id = integrity_next_raft_peer(s, gs, &at)).v != 0;) {
+        send_query(s, gs, id);
+        anchor_request(s, gs, id);
     }
 }
 
@@ -295,6 +320,8 @@ bool integrity_handle_message(struct server *s, const struct peer_message *messa
         handle_integrity_query(s, gs, message->from, &m);
     } else if (m.kind == INTEGRITY_STATUS) {
         handle_integrity_status(s, gs, message->from, &m.status);
+    } else if (m.kind == INTEGRITY_ANCHOR_QUERY || m.kind == INTEGRITY_ANCHOR) {
+        return !has_replica(gs) || anchor_handle_message(s, gs, message->from, &m);
     } else if (has_replica(gs)) {
         (void)integrity_get_tracker(s, gs);
         digest_comparison_handle_message(s, gs, message->from, &m);

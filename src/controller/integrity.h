@@ -8,7 +8,8 @@
  * announced a problem is assumed to be healthy. repair.c decides what to do:
  *
  *    MODE raft and primary   The replica transfers leadership, and then installs a snapshot
- *                            from the leader. Its log and its vote are not affected.
+ *                            from the leader. Its log and its vote are not affected. A replica
+ *                            that has lost its checkpoint first needs an anchor (anchor.c).
  *    MODE multi and paxos    The server withdraws from the shard and joins it again with an
  *                            empty replica (meta/withdrawal.h).
  *
@@ -67,6 +68,10 @@ struct integrity_tracker {
     /* Earliest time to next ask the meta leader to postpone or resume a membership change. */
     struct instant postponement_at;
 
+    /* ---- repair.c, in MODE raft and MODE primary ---- */
+    struct instant
+        stuck_since; /* Since when no healthy replica has been able to take over, or 0. */
+
     /* ---- repair.c, in MODE multi and MODE paxos ---- */
     struct server_id repair_source; /* The healthy replica that `probe` verifies, or 0. */
     struct integrity_scrub_probe probe;
@@ -90,6 +95,10 @@ struct integrity_status integrity_execute_query(struct server *s, struct group_s
 /* Sends `m` if server `to` is connected and supports the message. */
 void integrity_send(struct server *s, struct server_id to, struct group_id group,
                     const struct integrity_message *m);
+/* Returns the next server that may have another replica of a Raft group, or 0 after the last.
+ * `*at` must be 0 at first. A server may be returned twice. */
+struct server_id integrity_next_raft_peer(const struct server *s, const struct group_state *gs,
+                                          uint64_t *at);
 /* Returns the state of the local replica. */
 enum integrity_state integrity_local_state(const struct server *s, const struct group_state *gs);
 /* Returns the state of the replica on another server, as far as this server knows. */
@@ -122,6 +131,13 @@ void digest_comparison_advance(struct server *s, struct group_state *gs);
 void digest_comparison_handle_message(struct server *s, struct group_state *gs,
                                       struct server_id from, const struct integrity_message *m);
 void digest_comparison_free(struct server *s, struct integrity_tracker *integrity);
+
+/* ---- anchor.c ---- */
+/* Asks server `to` for an anchor, if the local replica's log is detached. */
+void anchor_request(struct server *s, struct group_state *gs, struct server_id to);
+/* Handles an ANCHOR_QUERY or ANCHOR message. Returns false if the message is malformed. */
+MUST_USE bool anchor_handle_message(struct server *s, struct group_state *gs, struct server_id from,
+                                    const struct integrity_message *m);
 
 /* ---- repair.c ---- */
 /* Takes the next step in the repair of the local replica, which is in `state`. */

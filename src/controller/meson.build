@@ -1,5 +1,6 @@
 core_sources += files(
     'absence.c',
+    'anchor.c',
     'blocked_change.c',
     'bootstrap.c',
     'digest_comparison.c',

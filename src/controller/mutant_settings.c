@@ -174,6 +174,7 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(ack_before_durable, raft.bug_ack_before_durable),
     SETS(joint_one_majority, raft.bug_joint_one_majority),
     SETS(no_truncate, raft.bug_no_truncate),
+    SETS(attach_truncates, raft.bug_attach_truncates),
     SETS(vote_bare_index, raft.bug_vote_bare_index),
     SETS(elect_majority, raft.bug_elect_majority),
     SETS(ack_counts_self, raft.bug_ack_counts_self),

@@ -134,6 +134,49 @@ static bool repair_raft_replica(struct server *s, struct group_state *gs,
            (info.role == RAFT_LEADER && transfer_to_healthier_replica(s, gs, state, &info));
 }
 
+/* Whether a healthy replica can get the entries of a corrupt replica, and then take over. */
+enum takeover { TAKEOVER_NO_SUCCESSOR, TAKEOVER_STUCK, TAKEOVER_POSSIBLE };
+
+/* A takeover is stuck if this replica cannot be elected, or if it leads and all healthy replicas
+ * need a snapshot. A stranded leader stays stuck while a forced failover chooses its successor. */
+static enum takeover assess_takeover(const struct server *s, const struct group_state *gs)
+{
+    const struct raft *raft = shard_raft(gs->shard);
+    const bool cannot_lead = raft_leader(raft).v == 0 &&
+                             (raft_is_corrupt(raft) || shard_is_stranded(gs->shard));
+    enum takeover result = TAKEOVER_NO_SUCCESSOR;
+    struct raft_peer_status peer;
+    struct server_id id;
+
+    for (uint64_t at = 0; (id = integrity_next_raft_peer(s, gs, &at)).v != 0;) {
+        if (usable_peer_state(s, gs, id) != INTEGRITY_HEALTHY) continue;
+        if (raft_find_peer_status(raft, id, &peer) ? !peer.snapshotting && !peer.probing
+                                                   : !cannot_lead)
+            return TAKEOVER_POSSIBLE;
+        result = TAKEOVER_STUCK;
+    }
+    return result;
+}
+
+/* Records whether the replica is stranded. Returns whether a healthy replica may still take over.
+ * Right after startup, the other servers get some time to connect. */
+static bool track_takeover(struct server *s, struct group_state *gs)
+{
+    struct instant *since = &gs->controller->integrity->stuck_since;
+    const enum takeover takeover = assess_takeover(s, gs);
+    const uint64_t timeout_ns = integrity_reply_timeout_ns(s);
+    uint64_t at = 0;
+
+    if (takeover != TAKEOVER_STUCK)
+        since->ns = 0;
+    else if (since->ns == 0)
+        *since = s->now;
+    const bool is_stranded = since->ns != 0 && s->now.ns >= since->ns + timeout_ns;
+    shard_set_stranded(gs->shard, is_stranded);
+    if (takeover != TAKEOVER_NO_SUCCESSOR) return !is_stranded;
+    return s->now.ns < s->started.ns + timeout_ns && integrity_next_raft_peer(s, gs, &at).v != 0;
+}
+
 /* ---- MODE multi and MODE paxos ---- */
 
 /* Returns whether the replica on server `id` is healthy and can serve our clients. */
@@ -337,8 +380,11 @@ static void advance_raft_repair(struct server *s, struct group_state *gs,
 
     if (!proceeds) accept_orphan_pages(s, gs);
     tracker->status.is_blocked = !proceeds;
-    set_replica_service(
-        s, gs, proceeds || state == INTEGRITY_DIVERGED ? SERVICE_WITHHELD : SERVICE_LAST_RESORT);
+    const bool awaits_successor = track_takeover(s, gs);
+    set_replica_service(s, gs,
+                        proceeds || state == INTEGRITY_DIVERGED ? SERVICE_WITHHELD
+                        : awaits_successor                      ? SERVICE_NORMAL
+                                                                : SERVICE_LAST_RESORT);
 }
 
 static void advance_withdrawal(struct server *s, struct group_state *gs, enum integrity_state state)
@@ -364,6 +410,7 @@ void repair_advance(struct server *s, struct group_state *gs, enum integrity_sta
     if (!integrity_needs_repair(state)) {
         tracker->status.is_blocked = false;
         tracker->repair_source.v = 0;
+        tracker->stuck_since.ns = 0;
         if (state == INTEGRITY_REBUILDING) continue_rebuild(s, gs);
         if (gs->shard != NULL && shard_is_recovering(gs->shard)) {
             set_replica_service(

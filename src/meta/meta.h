@@ -116,6 +116,7 @@ enum {
     META_FEATURE_SLOW_LINK = 4,
     /* The INTEGRITY message, and the meta commands WITHDRAW and READMIT. */
     META_FEATURE_REPAIR = 4,
+    META_FEATURE_ANCHOR = 6,       /* The INTEGRITY kinds ANCHOR_QUERY and ANCHOR. */
     META_FEATURE_KEEPALIVE = 5,    /* Servers send keepalives (peer/keepalive.h). */
     META_FEATURE_TLS_FAILURES = 5, /* The message TLS_FAILURES. */
     META_FEATURE_POSTPONEMENT = 5, /* The meta commands POSTPONE and RESUME. */

@@ -75,6 +75,14 @@ void peer_set_address(struct server *s, struct peer *p, struct bytes address)
     p->n_dial_attempts = 0;
 }
 
+struct server_id peers_next_id(const struct server *s, uint64_t *at)
+{
+    uint64_t id;
+    void *peer;
+
+    return (struct server_id){hmap_next(&s->peer->by_id, at, &id, &peer) ? (uint32_t)id : 0};
+}
+
 uint32_t peers_count(const struct server *s)
 {
     return (uint32_t)s->peer->by_id.count;

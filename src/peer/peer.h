@@ -154,6 +154,8 @@ bool peer_has_large_in_transit(const struct server *s, struct server_id id);
 
 /* Returns the peer with this id, or NULL. */
 struct peer *peer_find(const struct server *s, struct server_id id);
+/* Returns the id of the next known peer, or 0 after the last. `*at` must be 0 at first. */
+struct server_id peers_next_id(const struct server *s, uint64_t *at);
 /* Returns the number of known peers. */
 uint32_t peers_count(const struct server *s);
 /* Returns the number of peer connections in any state. */

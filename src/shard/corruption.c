@@ -107,10 +107,19 @@ void corruption_remove_site_keys(struct shard *s, const struct shard_request *q)
     }
 }
 
+/* DEL reports whether a key existed, which is unknown in an unreadable range. DEL therefore waits
+ * like a read while another replica may take over. */
+static bool delete_awaits_successor(const struct shard *s, const struct shard_request *q)
+{
+    return q->commands[0]->id != COMMAND_SET && mode_has(s, CAPABILITY_LEADER) &&
+           shard_service(s) != SERVICE_LAST_RESORT &&
+           raft_get_peer_status(s->raft, 0, &(struct raft_peer_status){0});
+}
+
 void corruption_replace_keys(struct shard *s, const struct shard_request *q)
 {
     if (HAS_HOOK(s, remove_corrupt_keys) || !corruption_is_blind_write(q) ||
-        corruption_was_encountered(s))
+        corruption_was_encountered(s) || delete_awaits_successor(s, q))
         return;
     for (uint32_t at = 0; next_corrupt_key(s, q, &at);) {
         emit_key_delete(s, q->args[0][at]);

@@ -30,6 +30,7 @@ enum digest_step {
 struct shard_repair {
     enum shard_service service;
     enum integrity_state survivor_state;
+    bool is_stranded;
     struct server_id source; /* The leader that should send a snapshot, or 0. */
     enum digest_step step;
     struct log_index index;
@@ -85,7 +86,14 @@ const char *integrity_problem(enum integrity_state state)
 
 bool shard_is_stranded(const struct shard *s)
 {
-    return HAS_HOOK(s, must_send_state) && shard_is_corrupt(s) && s->mode->hooks.must_send_state(s);
+    if (!shard_is_corrupt(s)) return false;
+    return HAS_HOOK(s, must_send_state) ? s->mode->hooks.must_send_state(s)
+                                        : s->repair != NULL && s->repair->is_stranded;
+}
+
+void shard_set_stranded(struct shard *s, bool is_stranded)
+{
+    get_or_create_repair(s)->is_stranded = is_stranded;
 }
 
 const char *shard_integrity_problem(const struct shard *s)
@@ -134,6 +142,23 @@ void shard_set_service(struct shard *s, enum shard_service service)
 enum shard_service shard_service(const struct shard *s)
 {
     return s->repair == NULL ? SERVICE_NORMAL : s->repair->service;
+}
+
+/* ---- the detached log ---- */
+
+bool shard_attach_log(struct shard *s, const struct raft_anchor *anchor)
+{
+    if (!raft_attach_log(s->raft, anchor)) return false;
+    s->applied = shard_raft_status(s).applied;
+    s->applied_term = raft_term_at(s->raft, s->applied);
+    s->wal.base_wanted = s->wal.base_clears = raft_last_index(s->raft).v ==
+                                              raft_base_index(s->raft).v;
+    return true;
+}
+
+void shard_drop_detached_log(struct shard *s)
+{
+    raft_drop_detached_log(s->raft);
 }
 
 /* ---- the snapshot ---- */

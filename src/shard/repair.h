@@ -5,6 +5,7 @@
  * must end an iteration. */
 #pragma once
 
+#include "replication/raft/detached_log.h"
 #include "shard/shard.h"
 #include "wire/integrity.h"
 
@@ -18,11 +19,17 @@ const char *integrity_problem(enum integrity_state state);
  * that its log no longer contains. A state transfer could send those writes, but the
  * receiver would take each corrupt key for a deleted one. The corrupt records may also be the
  * only copies of acknowledged writes. So only an operator may give up such a replica.
+ * A corrupt Raft replica is stranded if no healthy replica can take over with all of its entries.
  *
  * The report of a stranded replica has this text after that of integrity_problem(). */
 #define INTEGRITY_STRANDED "; it cannot send some writes that no other replica has"
 /* Returns whether the replica is stranded. */
 bool shard_is_stranded(const struct shard *s);
+/* Records whether this Raft replica is stranded. */
+void shard_set_stranded(struct shard *s, bool is_stranded);
+/* The report of a replica whose store is healthy, but whose Raft log has lost entries. */
+#define INTEGRITY_LOG_CORRUPT                                                                      \
+    "log is corrupt; the replica does not vote until its peers have repaired it"
 /* Returns the replica's integrity_problem(), with INTEGRITY_STRANDED if that applies. */
 const char *shard_integrity_problem(const struct shard *s);
 /* While a membership change waits for the replicas that will remain (controller/survivors.h),
@@ -42,7 +49,8 @@ void shard_set_comparison_result(struct shard *s, enum raft_digest_result result
 
 /* How requests are handled while a replica needs repair. */
 enum shard_service {
-    SERVICE_NORMAL = 0,
+    SERVICE_NORMAL =
+        0,            /* Requests for corrupt keys wait, because a healthy replica may take over. */
     SERVICE_WITHHELD, /* Requests wait, or go to another replica. */
     /* No healthy replica can take over. Requests for corrupt keys fail. */
     SERVICE_LAST_RESORT,
@@ -50,6 +58,10 @@ enum shard_service {
 /* Sets how this replica handles requests while it needs repair. */
 void shard_set_service(struct shard *s, enum shard_service service);
 enum shard_service shard_service(const struct shard *s);
+
+/* Calls raft_attach_log(). The replica stays halted, but votes and can lead. */
+MUST_USE bool shard_attach_log(struct shard *s, const struct raft_anchor *anchor);
+void shard_drop_detached_log(struct shard *s);
 
 /* Makes this follower accept a snapshot from `leader` even if its log already has the snapshot's
  * entries. Meanwhile the follower acknowledges entries but applies none, so that it does not get

@@ -3,6 +3,7 @@
  * shard_end_iteration() produces all of the replica's output. */
 #include "base/minmax.h"
 #include "base/mutation.h"
+#include "replication/raft/detached_log.h"
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
 #include "shard/evict/access.h"
@@ -82,6 +83,7 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
         s->applied_term = base.term;
     }
     s->raft = raft_new(&s->config.raft, &start);
+    if (!found) raft_begin_detached_log(s->raft);
     reshard_rebuild(s);
     return s;
 }
@@ -207,6 +209,7 @@ void shard_restore_wal_record(struct shard *s, const struct wal_record *r)
 
 void shard_mark_needs_repair(struct shard *s)
 {
+    raft_drop_detached_log(s->raft);
     s->mode->mark_needs_repair(s);
 }
 
@@ -292,9 +295,13 @@ void shard_start(struct shard *s, struct instant now)
 {
     s->now = now;
     /* A halted replica without a checkpoint has lost the root record of its store, and so also
-     * needs repair. */
-    if (shard_is_log_missing(s) || (shard_is_halted(s) && s->applied.v == 0))
-        shard_mark_needs_repair(s);
+     * needs repair. Its log stays detached. */
+    const bool has_lost_root = shard_is_halted(s) && s->applied.v == 0;
+    if (shard_is_log_missing(s) || has_lost_root) s->mode->mark_needs_repair(s);
+    if (has_lost_root)
+        raft_verify_detached_log(s->raft);
+    else
+        raft_drop_detached_log(s->raft);
     if (s->acceptor != NULL && MUTATED(s->config.site_bugs.ignores_lost_log))
         raft_accept_data_loss(s->raft);
     raft_finish_restore(s->raft);
@@ -591,7 +598,10 @@ static void append_to_wal(struct shard *s, const struct raft_out *r, struct wal 
 {
     struct lsn lsn = {0};
     if (s->wal.base_wanted) {
-        const struct store_base base = store_checkpoint_base(s->store);
+        struct store_base base = store_checkpoint_base(s->store);
+        /* A log that was attached to an anchor has no checkpoint. */
+        if (base.index.v == 0)
+            base = (struct store_base){.index = s->applied, .term = s->applied_term};
         const uint8_t clears = s->wal.base_clears;
         const struct wal_record record = {
             .kind = WAL_BASE,
@@ -822,6 +832,23 @@ static void update_readiness(struct shard *s, const struct raft_out *r, struct w
     if (UNLIKELY(shard_is_halted(s))) s->is_ready = false;
 }
 
+/* Reports to the WAL that the checkpointed entries are no longer needed. The WAL still keeps some
+ * of them for lagging followers, up to its own size limit. */
+static void release_checkpointed_entries(struct shard *s, const struct raft_out *r,
+                                         struct shard_out *out)
+{
+    const struct log_index limit = shard_log_truncation_limit(s);
+
+    if (limit.v <= s->checkpoint.released_index.v) return;
+    const struct log_index index = raft_releasable_index(s->raft, limit);
+    if (index.v > s->checkpoint.released_index.v)
+        out->released_index = s->checkpoint.released_index = index;
+    /* The last entry waits for the commit index, which an idle replica does not save by itself. */
+    if (index.v == limit.v || !r->is_idle) return;
+    raft_persist_commit(s->raft);
+    out->wake = earlier_wake(out->wake, (struct instant){s->now.ns + APPLIED_DELAY_MS * NS_PER_MS});
+}
+
 /* Continues the store's loads, and sets the wake-up time for timers and for unfinished work. */
 static void schedule_remaining_work(struct shard *s, const struct raft_out *r, bool is_memory_freed,
                                     struct instant now, struct shard_out *out)
@@ -876,11 +903,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
     out->progressed |= r.role_changed || confirmed || r.n_reads > 0 ||
                        s->applied.v != applied_before.v || s->is_ready != ready_before ||
                        s->acked.v != acked_before.v;
-    /* Report to the WAL that the checkpointed entries are no longer needed. The WAL still keeps
-     * some of them for lagging followers, up to its own size limit. */
-    const struct log_index floor = shard_log_truncation_limit(s);
-    if (floor.v > s->checkpoint.released_index.v)
-        out->released_index = s->checkpoint.released_index = floor;
+    release_checkpointed_entries(s, &r, out);
     schedule_remaining_work(s, &r, is_memory_freed, now, out);
     /* Applying entries sent an event to the Raft core, which needs another event loop
      * iteration to act on it. That iteration is urgent only for a leader that cannot
@@ -975,9 +998,7 @@ const char *shard_describe_problem(const struct shard *s)
     if (info.rebooted)
         return "the machine lost power; the replica counts in no quorum until it has "
                "caught up";
-    if (info.needs_repair)
-        return "log is corrupt; the replica does not vote until its peers have repaired "
-               "it";
+    if (info.needs_repair) return INTEGRITY_LOG_CORRUPT;
     if (s->storage.disk_full) return "no disk space for a checkpoint; only deletes are accepted";
     if (s->snapshot.install.active) return "receiving a snapshot";
     return shard_survivor_problem(s);

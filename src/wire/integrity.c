@@ -9,6 +9,8 @@ static size_t count_fields(enum integrity_kind kind)
         [INTEGRITY_STATUS] = sizeof(struct integrity_status),
         [INTEGRITY_COMPARE] = sizeof(struct integrity_compare),
         [INTEGRITY_DIGEST] = sizeof(struct integrity_digest),
+        [INTEGRITY_ANCHOR_QUERY] = sizeof(struct integrity_anchor_query),
+        [INTEGRITY_ANCHOR] = sizeof(struct integrity_anchor),
     };
 
     return sizes[kind] / sizeof(uint64_t);
@@ -20,6 +22,7 @@ void integrity_encode(struct buf *out, const struct integrity_message *m)
     buf_put_u64(out, m->id);
     for (size_t i = 0; i < count_fields(m->kind); i++)
         buf_put_varint(out, m->fields[i]);
+    if (m->kind == INTEGRITY_ANCHOR) buf_put_blob(out, m->config);
 }
 
 static bool has_valid_fields(const struct integrity_message *m)
@@ -30,6 +33,8 @@ static bool has_valid_fields(const struct integrity_message *m)
         return m->status.state < INTEGRITY_STATE_END && m->status.outcome < OUTCOME_END;
     case INTEGRITY_COMPARE: return m->compare.index > 0 && m->compare.outcome < OUTCOME_END;
     case INTEGRITY_DIGEST: return m->digest.progress < DIGEST_PROGRESS_END;
+    case INTEGRITY_ANCHOR_QUERY: return m->anchor_query.index > 0;
+    case INTEGRITY_ANCHOR: return m->anchor.index > 0 && m->anchor.is_committed <= 1;
     case INTEGRITY_KIND_END: break;
     }
     return false;
@@ -46,6 +51,7 @@ bool integrity_decode(struct bytes in, struct integrity_message *out)
     m.kind = (enum integrity_kind)kind;
     for (size_t i = 0; i < count_fields(m.kind); i++)
         if (!get_varint(&c, &m.fields[i])) return false;
+    if (m.kind == INTEGRITY_ANCHOR && !get_blob(&c, &m.config)) return false;
     if (cursor_remaining(&c) > 0 || !has_valid_fields(&m)) return false;
     *out = m;
     return true;

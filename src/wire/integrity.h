@@ -3,7 +3,8 @@
  * controller/integrity.h explains the protocol. The message exists from feature level 4.
  *
  * The body is u8 kind, u64 id, and then one varint for each field of the kind's struct, in
- * the order of declaration. A reply repeats the id of its request. */
+ * the order of declaration. An ANCHOR ends with a Raft configuration. A reply repeats the id of its
+ * request. */
 #pragma once
 
 #include "base/buf.h"
@@ -44,6 +45,8 @@ enum integrity_kind {
     INTEGRITY_STATUS,
     INTEGRITY_COMPARE,
     INTEGRITY_DIGEST,
+    INTEGRITY_ANCHOR_QUERY, /* From feature level 6, like its reply. */
+    INTEGRITY_ANCHOR,
     INTEGRITY_KIND_END,
 };
 
@@ -81,6 +84,16 @@ struct integrity_digest {
     uint64_t hash;
 };
 
+/* The request of a replica that has lost its checkpoint (replication/raft/detached_log.h). */
+struct integrity_anchor_query {
+    uint64_t index; /* The lowest log index that the anchor may have. */
+};
+
+/* The reply to ANCHOR_QUERY. The fields are those of struct raft_anchor. */
+struct integrity_anchor {
+    uint64_t index, term, last_term, is_committed;
+};
+
 struct integrity_message {
     enum integrity_kind kind;
     uint64_t id;
@@ -89,8 +102,11 @@ struct integrity_message {
         struct integrity_status status;
         struct integrity_compare compare;
         struct integrity_digest digest;
+        struct integrity_anchor_query anchor_query;
+        struct integrity_anchor anchor;
         uint64_t fields[sizeof(struct integrity_status) / sizeof(uint64_t)];
     };
+    struct bytes config; /* In an ANCHOR. After decoding, this points into the input. */
 };
 
 /* Appends the encoding of `m` to `out`. */

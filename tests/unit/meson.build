@@ -86,6 +86,7 @@ unit_tests = [
     ['replication/raft/read', ['replication/raft/rig.c', 'replication/raft/read_test.c']],
     ['replication/raft/recovery', ['replication/raft/rig.c', 'replication/raft/recovery_test.c']],
     ['replication/raft/replication', ['replication/raft/rig.c', 'replication/raft/replication_test.c']],
+    ['replication/raft/detached_log', ['replication/raft/rig.c', 'replication/raft/detached_log_test.c']],
     ['replication/raft/rules', ['replication/raft/rig.c', 'replication/raft/rules_test.c']],
     ['replication/raft/timing', ['replication/raft/rig.c', 'replication/raft/timing_test.c']],
     ['replication/raft/trust', ['replication/raft/trust_test.c']],

@@ -421,7 +421,12 @@ static void explain_no_leader(const struct shard_view *view, struct health *h)
         explain_cut_off(view, h);
     } else {
         explain_missing_voters(view, h);
-        if (view->unreachable.n > 0) advise_on_unreachable(view, h);
+        if (view->unreachable.n > 0)
+            advise_on_unreachable(view, h);
+        else if (view->voters.n == 1 &&
+                 (bytes_equal(view->impairment, BYTES_OF(INTEGRITY_LOG_CORRUPT)) ||
+                  health_is_meta_stuck(view->server, view->gather, view->voters.ids[0])))
+            health_advise_takeover(view->server, view->gather, view->voters.ids[0], false, h);
     }
 }
 

@@ -80,6 +80,40 @@ static struct integrity_tally tally_replica_integrity(const struct gather *g,
     return t;
 }
 
+bool health_is_meta_stuck(const struct server *s, const struct gather *g, struct server_id id)
+{
+    const struct meta_shard *meta = meta_shard(&s->meta, (struct group_id){META_GROUP});
+    const struct gather_part *part = gather_find_part(g, id);
+
+    if (meta == NULL || meta->n_voters != 1 || meta->voters[0].v != id.v || part == NULL)
+        return false;
+    const struct report_row *row = gather_find_row(part, meta->group);
+    struct bytes problem = row == NULL ? BYTES_OF("") : row->problem;
+    return bytes_equal(problem, BYTES_OF(INTEGRITY_LOG_CORRUPT)) || strip_stranded_suffix(&problem);
+}
+
+void health_advise_takeover(const struct server *s, const struct gather *g, struct server_id id,
+                            bool has_corrupt_keys, struct health *h)
+{
+    const char *name = meta_server_name(&s->meta, id);
+
+    /* A forced failover needs the cluster metadata. */
+    if (h->keyspace == NULL || health_is_meta_stuck(s, g, id)) {
+        h->remedy = (struct remedy){.kind = REMEDY_EXPLAIN_RECOVER};
+        snprintf(h->advice, sizeof h->advice,
+                 "no automatic repair is possible; rebuild the cluster from a server other than "
+                 "%s: see sennit recover --help",
+                 name);
+        return;
+    }
+    h->remedy = (struct remedy){.kind = REMEDY_NONE};
+    snprintf(h->advice, sizeof h->advice,
+             "no automatic repair is possible; %sto continue with the remaining data, and lose any "
+             "writes that only %s has, run: sennit cluster failover %.*s --force",
+             has_corrupt_keys ? "write or delete the corrupt keys that the log names, or " : "",
+             name, META_NAME_MAX, h->keyspace->name.at);
+}
+
 void health_explain_integrity(const struct server *s, const struct gather *g,
                               const struct meta_shard *shard, struct health *h)
 {
@@ -108,6 +142,8 @@ void health_explain_integrity(const struct server *s, const struct gather *g,
         snprintf(h->advice, sizeof h->advice,
                  "nothing was changed; find out which replica is right, as described in "
                  "docs/operations/runbook.md");
+    } else if (t.healthy > 0 && t.is_stranded && !meta_shard_is_leaderless(&s->meta, shard)) {
+        health_advise_takeover(s, g, t.server, t.worst == INTEGRITY_CORRUPT, h);
     } else if (t.healthy > 0 && t.is_stranded) {
         snprintf(h->advice, sizeof h->advice,
                  "no automatic repair is possible; copy the recent writes that you need "

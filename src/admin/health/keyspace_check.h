@@ -14,3 +14,8 @@ enum integrity_state integrity_state_from_problem(struct bytes problem);
  * diverged or withdrawn replica according to the reports in `g`. */
 void health_explain_integrity(const struct server *s, const struct gather *g,
                               const struct meta_shard *shard, struct health *h);
+/* Returns whether server `id` is the only voter of the meta shard, and cannot be repaired. */
+bool health_is_meta_stuck(const struct server *s, const struct gather *g, struct server_id id);
+/* Advises how a Raft group continues although no leader can repair the replica on server `id`. */
+void health_advise_takeover(const struct server *s, const struct gather *g, struct server_id id,
+                            bool has_corrupt_keys, struct health *h);

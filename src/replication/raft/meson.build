@@ -1,5 +1,6 @@
 # The Raft core, which MODE raft and MODE primary use.
 core_sources += files(
+    'detached_log.c',
     'election.c',
     'postpone.c',
     'follower.c',

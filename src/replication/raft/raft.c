@@ -3,6 +3,7 @@
  * raft_end_iteration() collects the output. This file also tracks the pending disk writes
  * and keeps them consistent with changes to the log. */
 #include "base/mutation.h"
+#include "replication/raft/detached_log.h"
 #include "replication/raft/raft_state.h"
 #include "replication/raft/timing.h"
 
@@ -357,6 +358,10 @@ static void on_message(struct raft *raft, const struct raft_msg *msg)
         raft->counts.ignored++;
         return;
     }
+    if (UNLIKELY(raft->detached != NULL)) {
+        raft_detached_on_message(raft, msg);
+        return;
+    }
     raft_idle_on_message(raft, msg);
     if (!check_term(raft, msg)) return;
 
@@ -484,8 +489,9 @@ void raft_step(struct raft *raft, const struct raft_event *event)
     case RAFT_ENTRIES_LOADED: raft_leader_on_entries_loaded(raft, event); break;
     case RAFT_APPLIED: on_applied(raft, event->index); break;
     case RAFT_NEW_EPOCH:
-        if (event->term.v > raft->state.term.v)
-            raft_become_follower(raft, event->term, (struct server_id){0});
+        if (event->term.v <= raft->state.term.v) break;
+        raft_drop_detached_log(raft);
+        raft_become_follower(raft, event->term, (struct server_id){0});
         break;
     case RAFT_FORCED_FAILOVER: raft_handle_forced_failover(raft, event); break;
     }
@@ -565,12 +571,17 @@ static bool should_persist_commit(const struct raft *raft)
 
 /* Returns true if the commit index should be persisted together with a write of log entries. MODE
  * primary does that once per second to keep the persisted index recent. After a restart, a replica
- * may have to list every entry after that index in the rollback/ directory. */
+ * may have to list every entry after that index in the rollback/ directory. A busy sole voter with
+ * learners does the same, because its detached log would keep those entries in memory. */
 static bool should_piggyback_commit(const struct raft *raft)
 {
-    return raft->now.ns >= raft->disk.commit_persisted_at.ns + NS_PER_SEC &&
-           raft_replies_before_commit(raft) &&
-           commit_index_to_persist(raft).v > raft->state.commit.v;
+    enum { BUSY_ENTRIES = 64 };
+    const uint64_t commit = commit_index_to_persist(raft).v;
+
+    if (raft->now.ns < raft->disk.commit_persisted_at.ns + NS_PER_SEC) return false;
+    if (raft_replies_before_commit(raft)) return commit > raft->state.commit.v;
+    return raft->n_peers > 0 && raft_is_sole_voter(raft) &&
+           commit > raft->state.commit.v + BUSY_ENTRIES;
 }
 
 /* Adds this iteration's disk write to `out`, if the state or the log has changed. */
@@ -591,7 +602,7 @@ static void output_disk_write(struct raft *raft, struct raft_out *out)
         raft->state.commit = commit_index_to_persist(raft);
         raft->disk.commit_persisted_at = raft->now;
         out->write_state = true;
-        out->state = raft->state;
+        out->state = *raft_persistent_state(raft);
     }
     if (raft->disk.first_unwritten.v != 0) {
         out->append_from = raft->disk.first_unwritten;
@@ -777,6 +788,7 @@ void raft_free(struct raft *raft)
 
     raft_log_free(&raft->log);
     raft_restore_free(raft);
+    raft_drop_detached_log(raft);
     raft_membership_free(raft);
     buf_free(&raft->loader.bytes);
     buf_free(&raft->discard.bytes);

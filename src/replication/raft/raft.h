@@ -355,7 +355,7 @@ struct raft_settings {
         bug_no_truncate, bug_vote_bare_index, bug_elect_majority, bug_ack_counts_self,
         bug_reboot_ignored, bug_epoch_elects, bug_idle_never_wakes, bug_compact_past_followers,
         bug_old_epoch_accepted, bug_restart_serves_stale, bug_learners_slow_elections,
-        bug_inflight_fixed, bug_hang_ignores_lease, bug_hang_elects_async;
+        bug_inflight_fixed, bug_hang_ignores_lease, bug_hang_elects_async, bug_attach_truncates;
 };
 
 /* The initial state for raft_new(). The log entries after index `base` are added
@@ -542,7 +542,7 @@ void raft_restore_snapshot_record(struct raft *raft, struct log_index index, str
                                   bool clears_log);
 /* Marks the replica as needing repair, because its log on disk may have lost entries. */
 void raft_mark_needs_repair(struct raft *raft);
-/* Returns the current term, vote and trust state, which may not be on disk yet. */
+/* Returns the term, vote and trust state that belong on disk. They may not be written yet. */
 const struct raft_hard_state *raft_persistent_state(const struct raft *raft);
 /* Returns whether the replica has lost log entries and was not repaired yet. */
 bool raft_is_corrupt(const struct raft *raft);

@@ -506,6 +506,8 @@ struct raft {
     struct raft_discard discard;
     struct raft_outbox outbox;
     struct raft_restore restore;
+    struct raft_detached_log
+        *detached; /* The log without a checkpoint (detached_log.h), or NULL. */
     struct raft_reported reported;
     struct raft_counts counts;
 };

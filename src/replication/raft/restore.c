@@ -3,6 +3,7 @@
  * in which they were written. This file rebuilds the Raft log and state from them and
  * detects data loss. */
 #include "base/mutation.h"
+#include "replication/raft/detached_log.h"
 #include "replication/raft/raft_state.h"
 
 /* A restarted replica does not remember whether it promised a leader not to vote during
@@ -43,7 +44,7 @@ void raft_mark_needs_repair(struct raft *raft)
 
 const struct raft_hard_state *raft_persistent_state(const struct raft *raft)
 {
-    return &raft->state;
+    return raft->detached != NULL ? raft_detached_state(raft) : &raft->state;
 }
 
 bool raft_is_corrupt(const struct raft *raft)
@@ -92,6 +93,7 @@ enum raft_digest_result raft_digest_result(const struct raft *raft)
 
 void raft_restore_hard_state(struct raft *raft, const struct raft_hard_state *state)
 {
+    if (raft->detached != NULL) raft_detached_on_state(raft, state);
     if (state->term.v < raft->state.term.v) {
         /* The records of the higher term may have been unreadable when this state was saved. That
          * start may have cut off the end of the log, so the replica still needs its repair. */
@@ -157,6 +159,7 @@ static void prepend_compacted_terms(struct raft *raft)
 void raft_restore_snapshot_record(struct raft *raft, struct log_index index, struct term term,
                                   bool clears_log)
 {
+    if (raft->detached != NULL) raft_detached_on_snapshot(raft, index, clears_log);
     raft_restore_term(raft, term);
     /* The log records a snapshot that is newer than the state machine's checkpoint on
      * disk (log.base), so the snapshot's data was lost. */
@@ -187,6 +190,7 @@ void raft_restore_entry(struct raft *raft, const struct raft_entry *entry)
     struct raft_config config;
     const bool is_valid = entry->kind != RAFT_CONFIG || raft_config_decode(entry->payload, &config);
 
+    if (raft->detached != NULL) raft_detached_on_entry(raft, entry);
     if (entry->index.v <= raft->log.base.v) {
         raft->restore.has_gap = false;
         restore_compacted_term(raft, entry->index, entry->term);

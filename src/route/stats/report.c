@@ -11,6 +11,7 @@
 #include "route/outage.h"
 #include "route/request/request_eval.h"
 #include "route/route.h"
+#include "shard/corruption.h"
 #include "shard/evict/limit.h"
 #include "shard/mirror/mirror_apply.h"
 #include "shard/repair.h"
@@ -89,7 +90,11 @@ static struct local_replicas list_local_replicas(const struct server *s, uint32_
         struct group_state *gs = s->all_groups[i];
         if (!has_reportable_replica(gs)) continue;
         const struct meta_shard *shard = meta_shard(&s->meta, gs->group);
-        if (shard == NULL || !shard_matches_keyspace(shard, keyspace)) continue;
+        /* A server whose cluster metadata is corrupt still reports that replica. */
+        if (shard == NULL
+                ? gs->group.v != META_GROUP || keyspace != REPORT_ALL || !shard_is_halted(gs->shard)
+                : !shard_matches_keyspace(shard, keyspace))
+            continue;
         is_sorted &= l.n == 0 || l.at[l.n - 1]->group.v < gs->group.v;
         l.at[l.n++] = gs;
     }
@@ -281,6 +286,7 @@ uint32_t report_local_replicas(struct server *s, uint32_t keyspace, struct repor
         struct report_row *row = &(*rows)[i];
         const size_t at = details->len;
         *row = build_replica_row(s, gs);
+        if (shard == NULL) continue;
         add_usage_to_row(s, shard, gs, row);
         add_mirror_to_row(s, shard, gs, row);
         if (row->role == REPORT_SITE)

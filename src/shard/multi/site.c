@@ -230,6 +230,7 @@ bool site_load_checkpoint(struct shard *s, struct cursor saved, struct log_index
 
 void shard_set_policy(struct shard *s, const struct policy *p)
 {
+    shard_drop_detached_log(s); /* No other replica has this log, so no anchor exists. */
     if (p->mode == MODE_PAXOS) {
         if (s->acceptor == NULL) acceptor_new(s);
         return;

@@ -2,6 +2,8 @@
 /* Destroys parts of the storage engine, and salvages the rest. See corrupt_file.h. */
 #include "sim/faults/corrupt_file.h"
 
+#include "context/context.h"
+#include "shard/shard_state.h"
 #include "sim/checkers/multi/sites.h"
 #include "sim/faults/flipped_byte.h"
 #include "store/disk/engine_copy.h"
@@ -24,12 +26,42 @@ static uint64_t count_and_find_record(struct kv kv, uint64_t wanted_index, struc
     return n;
 }
 
+/* Returns whether another replica could take over from `s`, the replica on machine `m`, with the
+ * entries in the write-ahead log of `m`. */
+static bool has_successor(struct world *w, const struct machine *m, const struct shard *s)
+{
+    const struct log_index first = wal_first_index(m->process->server->wal, shard_group(s));
+    const uint64_t needed = first.v != 0 ? first.v - 1 : shard_raft_status(s).last.v;
+
+    for (uint32_t i = 0; i < w->plan->machines; i++) {
+        const struct shard *other = machine_find_replica(&w->machines[i], shard_group(s));
+        if (other != NULL && other != s && shard_raft_status(other).durable.v >= needed &&
+            store_checkpoint_base(other->store).index.v != 0)
+            return true;
+    }
+    return false;
+}
+
+/* Returns whether the cluster could repair the store of `m` without an operator. */
+static bool is_repairable(struct world *w, const struct machine *m)
+{
+    struct shard *s;
+
+    if ((w->plan->traits & PLAN_CORRUPT_ONE) != 0) return true;
+    if (m->process == NULL || !m->process->is_ready) return false;
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        if (i != m->index && w->machines[i].has_flipped_byte) return false;
+    for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;)
+        if (!has_successor(w, m, s)) return false;
+    return true;
+}
+
 void corrupt_file_inject(struct world *w, struct machine *m)
 {
     const struct kv kv = kv_memory_as_kv(m->kv);
     struct engine_key from = {.len = 0}, to = {.len = 0};
 
-    if (kv_memory_has_corrupt_range(m->kv)) return;
+    if (kv_memory_has_corrupt_range(m->kv) || !is_repairable(w, m)) return;
     const uint64_t n = count_and_find_record(kv, 0, &from);
     if (n == 0) return;
     const uint64_t first = prng_below(&w->fault_prng, n);
@@ -73,7 +105,7 @@ void corrupt_file_lose_store(struct world *w, struct machine *m)
 {
     struct bytes key, identity;
 
-    if (m->process == NULL || !m->process->is_ready) return;
+    if (m->process == NULL || !m->process->is_ready || !is_repairable(w, m)) return;
     world_kill_server(w, m->index, false);
     struct engine_copy copy = prepare_copy_to_new_engine(w, m);
     struct kv_reader *reader = copy.from.ops->reader_open(m->kv);

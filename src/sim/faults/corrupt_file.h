@@ -3,8 +3,9 @@
  * RocksDB would. FAULT_LOST_STORE destroys the whole store, but not the log. At the next start, the
  * simulator repairs the engine as src/host/engine/store_dir.c does.
  *
- * The plans have PLAN_CORRUPT_ONE, so a healthy replica always exists. The cluster must repair the
- * data without an operator (rule RP5 in flipped_byte.h). */
+ * With the parameter 1, the faults hit the leader. A healthy replica always exists: the plan has
+ * PLAN_CORRUPT_ONE, or else a fault is skipped if no other replica could take over. The cluster
+ * must repair the data without an operator (rule RP5 in flipped_byte.h). */
 #pragma once
 
 #include "sim/world/world.h"

@@ -128,6 +128,7 @@ static bool reports_stranded_replica(struct world *w, const struct machine *m)
     const char *problem = s == NULL ? NULL : shard_describe_problem(s);
 
     if (problem == NULL || strstr(problem, INTEGRITY_STRANDED) == NULL) return false;
+    if (s->site == NULL) world_fail(w, "%s is stranded although it has a successor (RP5)", m->name);
     if (!has_unreplicated_writes(w, s))
         world_fail(w, "%s reports writes that no other replica has, but has none (RP5)", m->name);
     return true;

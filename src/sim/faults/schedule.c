@@ -69,11 +69,14 @@ static struct fault generate_fault(const struct plan *plan, const struct plan_fa
     case FAULT_KILL_NEW_LEADER:
     case FAULT_STALE_LEADER:
     case FAULT_FORCE_FAILOVER: f.a = TARGET_LEADER; break;
+    case FAULT_CORRUPT_FILE:
+    case FAULT_LOST_STORE:
+        if ((plan->traits & PLAN_CORRUPT_ONE) != 0) f.a = victim;
+        if (f.param != 0) f.a = TARGET_LEADER;
+        break;
     case FAULT_WAL_BITFLIP:
     case FAULT_WAL_BITFLIP_LIVE:
     case FAULT_CORRUPT_RECORD:
-    case FAULT_CORRUPT_FILE:
-    case FAULT_LOST_STORE:
     case FAULT_WAL_TRUNCATE:
     case FAULT_BAD_SECTORS:
     case FAULT_BAD_SECTORS_LIVE:

@@ -363,7 +363,8 @@ bool test_keyspace_has_one_voter(const struct world *w)
 {
     const char *policy = w->clients->policy;
 
-    return policy != NULL && strstr(policy, "FAILOVER manual") != NULL;
+    return policy != NULL &&
+           (strstr(policy, "FAILOVER manual") != NULL || strstr(policy, "REPLICAS 2") != NULL);
 }
 
 void basic_clients_describe_pending(struct world *w, struct buf *out)

@@ -69,8 +69,8 @@ void operator_queue_probe_writes(struct world *w);
 /* Returns the KEYSPACE CREATE options of the keyspace under test ("own"), or NULL if the
  * test plan does not create that keyspace. */
 const char *test_keyspace_policy(const struct world *w);
-/* Returns whether the keyspace under test ("own") has FAILOVER manual, and thus only one
- * voter. */
+/* Returns whether the keyspace under test ("own") has FAILOVER manual or REPLICAS 2, and thus only
+ * one voter. */
 bool test_keyspace_has_one_voter(const struct world *w);
 /* Returns whether all queued administrative commands have finished. */
 bool operator_is_done(struct world *w);

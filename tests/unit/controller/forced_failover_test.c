@@ -3,6 +3,7 @@
  * to the meta leader (the leader of the Raft group that stores cluster metadata). */
 #include "route/reshard/reroute.h"
 #include "server/stub_server.h"
+#include "shard/repair.h"
 #include "unit.h"
 
 /* ---- stubs for other modules ---- */
@@ -95,6 +96,12 @@ const struct raft *shard_raft(const struct shard *s)
 {
     (void)s;
     return NULL;
+}
+
+bool shard_is_stranded(const struct shard *s)
+{
+    (void)s;
+    return false;
 }
 
 void shard_fence_older_epochs(struct shard *s, uint32_t epoch, struct instant now)

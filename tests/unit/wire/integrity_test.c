@@ -28,7 +28,11 @@ static void invalid_fields_are_rejected(void **state)
     assert_false(integrity_decode(BYTES_OF(COMPARE "\0\1\11"), &m));
     assert_false(integrity_decode(BYTES_OF(COMPARE "\5\4\11"), &m));
     assert_false(integrity_decode(BYTES_OF("\1\0\0\0\0\0\0\0\0\7\0\0\0"), &m));
-    assert_false(integrity_decode(BYTES_OF("\5\0\0\0\0\0\0\0\0"), &m));
+    assert_false(integrity_decode(BYTES_OF("\5\0\0\0\0\0\0\0\0\0"), &m));
+    assert_true(integrity_decode(BYTES_OF("\6\0\0\0\0\0\0\0\0\5\2\2\1\1c"), &m));
+    assert_false(integrity_decode(BYTES_OF("\6\0\0\0\0\0\0\0\0\5\2\2\2\1c"), &m));
+    assert_false(integrity_decode(BYTES_OF("\6\0\0\0\0\0\0\0\0\5\2\2\1\2c"), &m));
+    assert_false(integrity_decode(BYTES_OF("\7\0\0\0\0\0\0\0\0"), &m));
 }
 
 int main(void)

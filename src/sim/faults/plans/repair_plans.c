@@ -33,6 +33,17 @@
         {FAULT_POWER_LOSS, 0, 1, 10, 800, 0, 0}, {FAULT_PARTITION, 0, 2, 100, 2500, 0, 0},         \
     },                                                                                             \
     .marks = {MARK_bit_flips}, .n_marks = 1
+#define ONE_VOTER(n_machines, more_traits, ...)                                                    \
+    .machines = n_machines, .shards = 1, .faults_ms = 8000,                                        \
+    .traits = PLAN_ANY_POLICY | (more_traits),                                                     \
+    .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000,                \
+    .faults = {                                                                                    \
+        __VA_ARGS__, {FAULT_KILL, 0, 5, 10, 800, 0, 0}, {FAULT_POWER_LOSS, 0, 1, 10, 800, 0, 0},   \
+        {FAULT_PARTITION, 1, 3, 100, 2500, 0, 0},                                                  \
+    },                                                                                             \
+    .policies = {"MODE raft REPLICAS 2", "MODE primary ACK all FAILOVER manual READ lease",        \
+                 "MODE primary ACK async FAILOVER manual READ lease"},                             \
+    .marks = {MARK_bit_flips}, .n_marks = 1
 #define WAL_FLIPS(more_traits)                                                                     \
     .machines = 3, .shards = 1, .faults_ms = 10000,                                                \
     .traits = PLAN_ANY_POLICY | PLAN_CORRUPT_ONE | (more_traits),                                  \
@@ -200,6 +211,21 @@ static const struct plan plans[] = {
         .about = "a server loses its storage engine in MODE multi",
         ENGINE_FAULT(FAULT_LOST_STORE, 2, PLAN_MULTI), .crdt_clients = true,
         .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
+    },
+    {
+        .name = "voter-lost-store",
+        .about = "the only voter of a shard loses its storage engine, while other replicas lag",
+        ONE_VOTER(3, PLAN_TRANSACTIONS, {FAULT_LOST_STORE, 2, 4, 10, 800, 1, 1}),
+    },
+    {
+        .name = "voter-lost-store-pair",
+        .about = "one of two servers with short logs loses its storage engine",
+        ONE_VOTER(2, PLAN_SHORT_LOGS | PLAN_CHECKPOINTS, {FAULT_LOST_STORE, 2, 5, 10, 800, 0, 1}),
+    },
+    {
+        .name = "voter-corrupt-file",
+        .about = "a range of the storage engine becomes unreadable on one of two servers",
+        ONE_VOTER(2, PLAN_LONG_LOGS, {FAULT_CORRUPT_FILE, 2, 5, 10, 800, 0, 1}),
     },
     {
         .name = "wal-flips-paxos",

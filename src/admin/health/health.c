@@ -540,27 +540,39 @@ static struct bytes leader_refusal_reason(const struct shard_view *view)
     return bytes_of_str(refusal_text(SHARD_TOO_FEW_REPLICAS));
 }
 
-/* Returns whether enough MODE paxos replicas replied for a read. A replica that cannot
- * log writes still counts, because it can serve reads. */
-static bool has_paxos_read_quorum(const struct shard_view *view)
+/* Returns whether the replica that reported `row`, which may be NULL, can serve reads. A replica
+ * that cannot log writes still can, and so can one with only some corrupt keys. */
+static bool serves_reads(const struct report_row *row)
 {
-    uint32_t n = 0;
-
-    for (uint32_t i = 0; i < view->voters.n; i++)
-        n += replica_report(view, view->voters.ids[i]) != NULL;
-    return n >= view->n_needed;
+    return row != NULL && row->applied.v > 0 &&
+           integrity_state_from_problem(row->problem) < INTEGRITY_HALTED &&
+           !bytes_equal(row->problem, BYTES_OF(INTEGRITY_LOG_CORRUPT));
 }
 
-/* Returns whether a shard without a leader can still be read. With READ any and no
- * MAXLAG, one reachable replica is enough. */
-static bool is_readable_without_leader(const struct shard_view *view)
+/* Returns whether the shard can be read. MODE paxos needs a quorum. One replica is enough in MODE
+ * multi, and with READ any unless MAXLAG requires a leader. */
+static bool is_readable(const struct shard_view *view)
 {
-    if (view->is_paxos) return has_paxos_read_quorum(view);
+    const struct gather *g = view->gather;
+    uint32_t n = 0;
+
+    if (view->is_paxos) {
+        for (uint32_t i = 0; i < view->voters.n; i++)
+            n += serves_reads(replica_report(view, view->voters.ids[i]));
+        return n >= view->n_needed;
+    }
+    if (view->leader_report != NULL &&
+        integrity_state_from_problem(view->leader_report->problem) < INTEGRITY_HALTED)
+        return true;
     if (is_unrepairable(view->impairment)) return true;
-    if (view->keyspace == NULL || view->keyspace->policy.read != READ_ANY ||
-        view->keyspace->policy.maxlag_ms > 0)
+    if (!view->is_leaderless &&
+        (view->keyspace == NULL || view->keyspace->policy.read != READ_ANY ||
+         (view->keyspace->policy.maxlag_ms > 0 && view->leader_report == NULL)))
         return false;
-    return gather_next_part_with_group(view->gather, view->shard->group, 0) < view->gather->n_parts;
+    for (uint32_t i = 0; (i = gather_next_part_with_group(g, view->shard->group, i)) < g->n_parts;
+         i++)
+        if (serves_reads(replica_report(view, g->parts[i].server))) return true;
+    return false;
 }
 
 /* Returns how many servers can reach both `x` and `y` directly. */
@@ -629,8 +641,7 @@ static struct health_row rate_shard_health(struct server *s, const struct gather
     struct health_row row = {.keyspace = shard->keyspace,
                              .shard = shard->group,
                              .failures_max = (int32_t)(view->voters.n - view->n_needed),
-                             .readable = view->leader_report != NULL ||
-                                         is_readable_without_leader(view),
+                             .readable = is_readable(view),
                              .writable = view->leader_report != NULL && view->refusal.len == 0};
     if (row.writable && count_working_voters(view) > view->n_needed && !view->has_integrity_problem)
         row.failures_left = limit_tolerance_by_links(

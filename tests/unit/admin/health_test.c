@@ -52,6 +52,7 @@ static void set_reports(struct fixture *r, const char *roles, const char *proble
         for (uint32_t g = 0; g < GROUPS_MAX; g++)
             r->rows[i][g] = (struct report_row){
                 .group = {g},
+                .applied = {1},
                 .role = c == 'L'               ? REPORT_LEADER
                         : c == 'C'             ? REPORT_CANDIDATE
                         : c == 'S' || c == 'X' ? REPORT_SITE

@@ -70,8 +70,12 @@ def vget(world: World, site: Site, key: str) -> bool:
 
 def may_hear(world: World, site: Site, source: str) -> bool:
     """A site that follows a member list takes nothing more from one that is not in it (M13)."""
-    return source in world.sites and source != site.name and (
-        source in world.members(site) or "removed" not in world.rules)
+    if source not in world.sites or source == site.name:
+        return False
+    if source not in world.members(site):
+        return "removed" not in world.rules
+    missed = world.lists[world.sites[source].members + 1:site.members]
+    return all(source in members for members in missed) or "obsolete ignored" not in world.rules
 
 
 def waiting(world: World, site: Site, source: str) -> list[Entry]:
@@ -181,6 +185,8 @@ def asks_state(world: World, site: Site, source: str) -> bool:
     other = world.sites.get(source)
     if other is None or other is site or site.transfer or not other.ready:
         return False
+    if not site.ready and other.members < site.members:
+        return False
     if site.name not in world.members(other) or site.ready and not may_hear(world, site, source):
         return False
     transfer.begin(site, other)
@@ -218,10 +224,29 @@ def adds(world: World, _: Site) -> bool:
     return True
 
 
+def readmits(world: World, _: Site, name: str) -> bool:
+    """Adds a removed server again, whose old site still exists."""
+    site = world.sites.get(name)
+    if site is None or name in world.lists[-1] or len(world.lists[-1]) > 3:
+        return False
+    world.lists.append(world.lists[-1] | {name})
+    if name not in world.members(site):
+        follows(world, site)
+    return True
+
+
 def follows(world: World, site: Site) -> bool:
+    """A server that was added again skips the lists without it, as it does after a restart."""
     if not site.ready or site.members + 1 == len(world.lists):
         return False
-    site.members += 1
+    was_removed = not all(site.name in members
+                          for members in world.lists[site.members:site.members + 2])
+    site.members = next((at for at in range(site.members + 1, len(world.lists))
+                         if site.name in world.lists[at]), site.members + 1)
+    if was_removed and site.name in world.members(site) and "obsolete replaced" in world.rules:
+        site.ready, site.transfer = False, None
+        world.sites[site.name] = Site(site.name, world.policy, world.rules, ready=False,
+                                      members=site.members, start=world.draw())
     if "same members" in world.rules:
         site.mark = site.kept = None
     if site.transfer and not may_hear(world, site, site.transfer.source):
@@ -250,6 +275,7 @@ ACTIONS: dict[str, Action] = {
     "takes the state of": takes_state,
     "is removed": removed,
     "adds a site": adds,
+    "readmits": readmits,
     "follows the next list": follows,
 }
 COMMANDS = ("MULTI", "SET", "DEL", "CLEAR", "SWEEP", "INCR", "MERGE", "EXPIRE", "PERSIST", "VSET",

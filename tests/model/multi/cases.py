@@ -107,6 +107,18 @@ CASES = [
          " it has heard anything.",
          ["A SET k", "A DEL k", "B hears A", "C hears A", "time passes 2", "A hears a beat of B",
           "time passes 5", "A hears a beat of C", "A adds a site", "D SET k"]),
+    Case("obsolete replaced", "crdt",
+         "C increments k and is removed. A deletes k, and forgets the delete. C is added again with"
+         " its old data, and adds to its row.",
+         ["C INCR k", "A hears C", "C is removed", "A follows the next list",
+          "B follows the next list", "A DEL k", "B hears A", "A settles", "A readmits C",
+          "C INCR k"]),
+    Case("obsolete ignored", "lww",
+         "C sets k and is removed. A forgets a delete of k. C is added again, and sends its write"
+         " before it learns of that.",
+         ["C SET k", "A SET k", "A DEL k", "B hears A", "C is removed", "A follows the next list",
+          "B follows the next list", "A settles", "A readmits C", "A follows the next list",
+          "A hears C"]),
     Case("all deadlines", "crdt",
          "A and B give k a deadline each. C knows only A's, which is longer, and replaces it by a"
          " short one. So B's holds.",

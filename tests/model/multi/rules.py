@@ -10,7 +10,7 @@ POLICIES = ("lww", "siblings", "merge", "crdt")
 
 
 class Rule(NamedTuple):
-    page: str  # its place in the design, M1 to M14 or a trap; "new": the model found it
+    page: str  # its place in the design, M1 to M16 or a trap; "new": the model found it
     why: str  # the trouble without it
 
 
@@ -55,6 +55,10 @@ RULES = {
     "removed": Rule("M13", "A late write of a removed site is older than what is forgotten."),
     "joiner waits": Rule("M14", "A new site knows no time yet, and writes with an older one than"
                          " that of a forgotten delete."),
+    "obsolete replaced": Rule("M16", "A removed site returns with its data, and increments a row"
+                              " whose delete the others have forgotten."),
+    "obsolete ignored": Rule("M16", "A removed site does not know yet that its server was added"
+                             " again. The others accept its late writes."),
     "all deadlines": Rule("trap 6", "Only the longest deadline is kept. An EXPIRE that has seen"
                           " only that one leaves the other at some sites."),
     "skew": Rule("trap 7", "A site that joins with a slow clock extends the life of a key that"

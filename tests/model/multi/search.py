@@ -22,7 +22,7 @@ COMMANDS = {
 DISKS = ["copies its disk", "copies its disk", "restarts", "is restored from its copy",
          "is restored from its copy", "may keep its writer", "may keep its writer", "cuts its log"]
 MEMBERS = ["is removed", "adds a site", "follows the next list", "follows the next list",
-           "follows the next list"]
+           "follows the next list", "readmits B", "readmits C"]
 
 
 def line(draw: random.Random, policy: str, sites: str, trouble: list[str]) -> str:

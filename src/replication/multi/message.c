@@ -212,17 +212,17 @@ static bool are_all_peers_compacted(const struct causal *c)
     return true;
 }
 
-/* Returns how long to wait before asking peer `p` for an entry that is missing here. A peer in
+/* Returns how long to wait before asking peer `p` for the missing entry `dot`. A peer in
  * another region is asked late if the entry's usual source is working, because the entry may only
  * be queued and would then cross the link twice. The wait is longer still if this replica's relay
  * needs a state transfer, because the rest of the region can then fetch the state from that
  * relay. */
-static uint64_t resend_request_delay_ns(const struct causal *c, const struct causal_peer *p)
+static uint64_t resend_request_delay_ns(const struct causal *c, const struct causal_peer *p,
+                                        struct dot dot)
 {
     const uint64_t usual = rtt_timeout_ns(c->config.missing_timeout_ns, 2, c->rtt_ns);
 
     if (!p->is_distant) return usual;
-    const struct dot dot = p->inbound_lag.dot;
     const struct causal_peer *writer = causal_peer_find(c, causal_writer_server(dot.writer));
     if (writer == NULL) return usual;
     if (writer->relay.v != 0)
@@ -234,22 +234,33 @@ static uint64_t resend_request_delay_ns(const struct causal *c, const struct cau
     return usual + causal_status_interval_ns(c) * (writer == p ? 1 : SOURCE_WAIT_INTERVALS);
 }
 
-/* Returns true if `p`, a peer in another region, wrote the missing entry and is still sending other
- * replicas' entries for an earlier RESEND. The missing entry is queued after those entries, and
- * another RESEND would only make the queue longer. */
-static bool is_missing_entry_queued(struct causal *c, const struct causal_peer *p)
+static bool is_distant_writer(const struct causal_peer *p, struct dot dot)
 {
-    return p->is_distant && causal_writer_server(p->inbound_lag.dot.writer).v == p->id.v &&
-           !causal_check_timer(c, p->relays_until.ns);
+    return p->is_distant && causal_writer_server(dot.writer).v == p->id.v;
 }
 
-/* Returns true if peer `p` has an entry that this replica lacks, and the wait for that
- * entry has timed out. */
+/* Returns true if the wait for the entry in `lag` has timed out, so that peer `p` may be asked. A
+ * distant writer is not asked while it still sends other replicas' entries for an earlier RESEND.
+ * The missing entry is queued after those entries, and a RESEND would only lengthen the queue. */
+static bool is_overdue(struct causal *c, const struct causal_peer *p, const struct causal_lag *lag)
+{
+    if (!version_vector_includes(&p->vector, lag->dot)) return false;
+    if (is_distant_writer(p, lag->dot) && !causal_check_timer(c, p->relays_until.ns)) return false;
+    return causal_check_timer(
+        c, max_u64(lag->since.ns + resend_request_delay_ns(c, p, lag->dot), c->next_resend_at.ns));
+}
+
+/* Returns true if peer `p` has an overdue entry. Only one missing entry is timed for each peer, and
+ * the other distant peers wait for that entry's writer to be asked. So the entries that are timed
+ * for other peers count too, if `p` wrote them. */
 static bool may_request_resend(struct causal *c, const struct causal_peer *p)
 {
-    return p->is_connected && p->inbound_lag.dot.n > 0 && !is_missing_entry_queued(c, p) &&
-           causal_check_timer(c, max_u64(p->inbound_lag.since.ns + resend_request_delay_ns(c, p),
-                                         c->next_resend_at.ns));
+    if (!p->is_connected || p->inbound_lag.dot.n == 0) return false;
+    for (const struct causal_peer *q = c->peers; q < c->peers + c->n_peers; q++)
+        if ((q == p || is_distant_writer(p, q->inbound_lag.dot)) &&
+            is_overdue(c, p, &q->inbound_lag))
+            return true;
+    return false;
 }
 
 /* Returns a peer in this region that has an overdue entry which this replica lacks, and that has

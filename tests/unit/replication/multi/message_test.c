@@ -109,10 +109,36 @@ static void malformed_messages_are_rejected(void **state)
     rig_free(r);
 }
 
+/* The entry that is timed for each distant peer is a write of the other peer. */
+static void distant_writer_is_asked_for_an_entry_that_another_peer_reported(void **state)
+{
+    struct rig *r = rig_new();
+    struct causal *core = r->sites[3].core;
+    struct dot lost[RIG_SITES];
+
+    (void)state;
+    for (uint32_t site = 1; site <= 2; site++) {
+        causal_set_peer_distant(core, (struct server_id){site}, true);
+        r->drops_messages[site][3] = true;
+        lost[site] = rig_write(r, site, 10);
+    }
+    rig_advance_time(r, 10 * NS_PER_MS);
+    for (uint32_t site = 1; site <= 2; site++) {
+        struct causal_peer *p = causal_peer_find(core, (struct server_id){site});
+        version_vector_merge(&p->vector, causal_durable_vector(r->sites[site].core));
+        p->inbound_lag = (struct causal_lag){lost[3 - site], r->now};
+        r->drops_messages[site][3] = false;
+    }
+    rig_advance_time(r, 3 * NS_PER_SEC);
+    assert_true(rig_has_write(r, 3, lost[1]) && rig_has_write(r, 3, lost[2]));
+    rig_free(r);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(converged_sites_send_no_messages),
+        cmocka_unit_test(distant_writer_is_asked_for_an_entry_that_another_peer_reported),
         cmocka_unit_test(lost_ack_is_requested_again),
         cmocka_unit_test(third_site_relays_between_partitioned_sites),
         cmocka_unit_test(restart_reuses_writer_id_only_after_all_peers_reply),

@@ -326,8 +326,12 @@ static void end_round(struct server *s, struct evict_balance *b, struct evict_po
                               .limit_bytes = pool_limit_bytes(s, p->id),
                               .may_evict = pool_may_evict(s, p->id)};
 
-    if (p->has_scores && plan.limit_bytes > 0) evict_pool_add_scores(s, &c, b->n_samplings++);
     add_replies(p, &c);
+    if (p->has_scores && plan.limit_bytes > 0) {
+        if (!MUTATED(s->config.mutant == MUTANT_evict_one_shard))
+            evict_pool_replace_missing_evictors(s, &c);
+        evict_pool_add_scores(s, &c, b->n_samplings++);
+    }
     if (MUTATED(s->config.mutant == MUTANT_evict_ignores_scores)) erase_scores(&c);
     if (plan.limit_bytes > 0 && plan.n_shards > 0) evict_plan_compute(&plan);
     const bool must_wait = apply_plan(s, p, &plan);

@@ -8,7 +8,8 @@
  *
  *  1. The server collects a summary of each shard from its evictor: the data size and, if the pool
  *     is full, the scores of the candidates (wire/evict_message.h). The server needs no messages
- *     while it has replicas of all shards and the pool has free space.
+ *     while it has replicas of all shards and the pool has free space. A local MODE multi replica
+ *     takes over if only other shards have a summary (V6 in shard/evict/evictor.h).
  *  2. The server computes a plan (evict_plan.h), and sends the evictors their orders.
  *  3. Each local shard gets an allowance: its size plus a part of the space that remains below
  *     105 % of the limit. Beyond the allowance, writes wait for a later round. Otherwise every

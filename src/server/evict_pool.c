@@ -70,6 +70,24 @@ struct pool_contents evict_pool_list(struct server *s, uint32_t pool)
     return c;
 }
 
+void evict_pool_replace_missing_evictors(struct server *s, struct pool_contents *c)
+{
+    struct pool_shard *const shards = pool_shards(c);
+    const size_t n = pool_shard_count(c);
+    bool has_evictor = false;
+
+    for (size_t i = 0; i < n; i++)
+        has_evictor |= shards[i].has_summary;
+    for (size_t i = 0; i < n && has_evictor; i++) {
+        struct pool_shard *at = &shards[i];
+        if (at->has_summary || !at->accepts_writes) continue;
+        struct shard *replica = find_replica(s, at->summary.group);
+        shard_take_over_eviction(replica, s->now);
+        at->has_summary = shard_summarize_size(replica, s->now, &at->summary);
+        at->evictor = s->identity.server;
+    }
+}
+
 void evict_pool_add_scores(struct server *s, struct pool_contents *c, uint32_t turn)
 {
     const size_t n = pool_shard_count(c);
@@ -77,7 +95,7 @@ void evict_pool_add_scores(struct server *s, struct pool_contents *c, uint32_t t
 
     for (size_t i = 0; i < n; i++) {
         struct pool_shard *at = &pool_shards(c)[((size_t)turn * SAMPLES_PER_CALL + i) % n];
-        if (at->has_summary)
+        if (at->has_summary && at->evictor.v == s->identity.server.v)
             shard_summarize_scores(find_replica(s, at->summary.group), &samples_left, &at->summary);
     }
 }

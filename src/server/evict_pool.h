@@ -30,8 +30,11 @@ static inline size_t pool_shard_count(const struct pool_contents *c)
     return c->shards.len / sizeof(struct pool_shard);
 }
 
-/* Adds the scores to the summaries in a result of evict_pool_list(). Only some shards may take a new
- * sample in one call, so that the call is short. `turn` chooses them, and differs for each call. */
+/* Lets the local MODE multi replicas evict in the shards that have no summary, if any other shard
+ * has one (V6 in shard/evict/evictor.h). Adds the summaries of those replicas. */
+void evict_pool_replace_missing_evictors(struct server *s, struct pool_contents *c);
+/* Adds the scores to the summaries of the local replicas. Only some shards may take a new sample in
+ * one call, so that the call is short. `turn` chooses them, and differs for each call. */
 void evict_pool_add_scores(struct server *s, struct pool_contents *c, uint32_t turn);
 /* Returns a shard of the pool, or NULL. The search begins at index *hint, which it advances, so a
  * series of searches in the order of the list is fast. */

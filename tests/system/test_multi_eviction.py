@@ -109,6 +109,38 @@ def test_a_replica_evicts_the_excess_that_the_evictor_cannot_see():
         settle(pair, "unseen")
 
 
+@pytest.mark.slow
+def test_a_replica_that_takes_over_evicts_from_all_shards():
+    """The evictor receives nothing. The shard `b` first exceeds the limit, but has newer keys."""
+    with Cluster(2, partitions=True) as pair:
+        writer, keys = pair[1], {"a": [], "b": []}
+        create(pair, "even", "SHARDS", 2, "MAXMEMORY", "330kb", "EVICT", "lru")
+        pair.wait_ready()
+
+        def count_kept(tag):
+            return writer.ask("EXISTS", *keys[tag])
+
+        def write(tag, count):
+            added = [f"even:{{{tag}}}{len(keys[tag]) + i}" for i in range(count)]
+            assert writer.ask("MSET", *(w for key in added for w in (key, "v" * 1000))) == "OK"
+            keys[tag] += added
+            wait_until(lambda: sum(map(count_kept, filter(keys.get, keys))) <= 320, 60,
+                       "the keyspace is within its limit")
+        write("a", 240)
+        let_time_pass(pair)
+        write("b", 60)
+        meet(pair, ["even"])
+        pair.isolate(writer, inbound=False)
+        write("b", 40)
+        for _ in range(3):
+            write("a", 22)
+        pair.heal()
+        meet(pair, ["even"])
+        # Exact LRU would evict about 90 of the 240 oldest keys, which are all in the shard `a`.
+        assert count_kept("b") >= 90
+        assert count_kept("a") >= 190
+
+
 @pytest.mark.long
 def test_a_write_that_waits_too_long_for_the_evictor_gets_oom():
     with Cluster(2, regions=["a", "b"], rtt_ms=10) as pair, ThreadPoolExecutor(1) as pool:

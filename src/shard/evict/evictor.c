@@ -113,6 +113,16 @@ struct instant evictor_update(struct shard *s)
     return s->now.ns < sample_at.ns && sample_at.ns < wake.ns ? sample_at : wake;
 }
 
+void shard_take_over_eviction(struct shard *s, struct instant now)
+{
+    struct eviction *ev = s->evict.state;
+
+    if (ev == NULL || !ev->evictor.defers || is_leaving(s, s->config.self)) return;
+    ev->evictor.has_taken_over = true;
+    ev->evictor.defers = false;
+    ev->evictor.deferred_until = now;
+}
+
 void evictor_on_remote_effect(struct shard *s, struct server_id from, const struct effect *e)
 {
     if (s->evict.access_history != NULL && e->kind != EFFECT_REMOVE) access_record_effect(s, e);

@@ -15,6 +15,9 @@
  *      received all writes evicts too little.
  *  V5  A leaving replica does not evict, and no replica defers to it. Its evictions might not reach
  *      the members, and would then be reported as lost writes.
+ *  V6  If several shards share a limit, a server may reach the evictors of only some of them. Its
+ *      replicas of the other shards then take over, or the former shards would have to evict the
+ *      whole excess (server/evict_balance.h).
  *
  * The rules only avoid needless evictions. Several evictors do no other harm, because an eviction
  * deletes only the versions that its replica has seen. The model is in
@@ -25,7 +28,7 @@
 
 struct evictor {
     bool defers;                   /* Another replica evicts. Always false for a leader. */
-    bool has_taken_over;           /* Writes have waited too long (V2, V4). */
+    bool has_taken_over;           /* The replica evicts because of V2, V4 or V6. */
     struct server_id expected;     /* The server that probably evicts, if `defers` is set. */
     struct instant waiting_since;  /* Since when writes have waited for an eviction, or 0. */
     struct instant deferred_until; /* When the replica last stopped deferring, or 0. */
@@ -44,6 +47,8 @@ struct evictor {
 
 /* Returns the server that probably evicts in a shard of any mode, or 0 if that is unknown. */
 struct server_id shard_expected_evictor(const struct shard *s);
+/* Makes a MODE multi replica that defers an evictor, until V3 ends that takeover. */
+void shard_take_over_eviction(struct shard *s, struct instant now);
 
 /* ---- for use within src/shard ---- */
 

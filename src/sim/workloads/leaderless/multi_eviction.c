@@ -10,7 +10,9 @@
  *        tests/exemptions.def lists the cases in which another server may take over.
  *   ME5  Writes wait for eviction for at most WAIT_MS_MAX and four round trips.
  *   ME6  After the faults, the replicas have the same writes within CATCH_UP_MS_MAX and four round
- *        trips. */
+ *        trips.
+ *   ME7  While one of a server's replicas leaves eviction to an unreachable server, its replicas of
+ *        less than half the limit evict at most LOPSIDED_BYTES_MAX. */
 #include "context/context.h"
 #include "shard/evict/evict.h"
 #include "shard/keyspace_error.h"
@@ -36,6 +38,8 @@ enum {
     /* A takeover needs a wait of 600 ms (shard/evict/evictor.h), whose end may fall between two
  * inspections. */
     TAKEOVER_MS_MIN = 400,
+    SHARDS_MAX = 3,
+    LOPSIDED_BYTES_MAX = LIMIT_BYTES / 4,
 };
 
 enum phase { PHASE_FAULTS, PHASE_SETTLE, PHASE_WRITE, PHASE_CHECK };
@@ -61,6 +65,10 @@ struct cache_run {
         bool was_throttled;   /* The write throttle has stopped replication since PHASE_SETTLE. */
         bool has_waited_long; /* Writes have waited for TAKEOVER_MS_MIN since PHASE_SETTLE. */
         uint64_t old_takeover_until_ns; /* The end of a takeover that the faults have caused. */
+        struct cache_replica {
+            uint64_t done_bytes;   /* The bytes evicted, as of the last inspection. */
+            uint64_t spared_bytes; /* The evictions in the other shards that count for ME7. */
+        } replicas[SHARDS_MAX];
     } servers[PLAN_MACHINES_MAX];
 };
 
@@ -71,7 +79,7 @@ static bool is_hash(uint32_t key)
 
 static int shard_count(const struct world *w)
 {
-    return 1 + (int)(w->seed % 3);
+    return 1 + (int)(w->seed % SHARDS_MAX);
 }
 
 /* ---- the replicas ---- */
@@ -128,6 +136,43 @@ static uint64_t check_wait(struct world *w, const struct machine *m, const struc
     return waited_ns;
 }
 
+/* Returns whether messages can get from one machine to another, directly or through a third. */
+static bool has_path(const struct world *w, uint32_t from, uint32_t to)
+{
+    for (uint32_t via = 0; via < w->plan->machines; via++)
+        if (w->net.n_cuts[from][via] == 0 && w->net.n_cuts[via][to] == 0) return true;
+    return false;
+}
+
+static bool is_reachable(const struct world *w, const struct machine *from, struct server_id id)
+{
+    for (const struct machine *m = w->machines; m < w->machines + w->plan->machines; m++)
+        if (m->process != NULL && m->process->server->identity.server.v == id.v)
+            return has_path(w, from->index, m->index) && has_path(w, m->index, from->index);
+    return false;
+}
+
+static void check_even_eviction(struct world *w, const struct machine *m, struct cache_replica *all,
+                                const struct eviction *const *states, uint32_t n)
+{
+    uint64_t evicted = 0;
+
+    for (uint32_t i = 0; i < n; i++) {
+        const uint64_t done = states[i]->orders.done_bytes;
+        if (done > all[i].done_bytes && states[i]->size.bytes < LIMIT_BYTES / 2)
+            evicted += done - all[i].done_bytes;
+        all[i].done_bytes = done;
+    }
+    for (uint32_t i = 0; i < n; i++) {
+        const struct evictor *v = &states[i]->evictor;
+        const bool is_spared = v->defers && !is_reachable(w, m, v->expected);
+        all[i].spared_bytes = is_spared ? all[i].spared_bytes + evicted : 0;
+        if (all[i].spared_bytes > LOPSIDED_BYTES_MAX)
+            world_fail(w, "%s has evicted %u bytes, and none of them from shard %u (ME7)", m->name,
+                       (unsigned)all[i].spared_bytes, i);
+    }
+}
+
 static bool is_in_sync(const struct shard *s)
 {
     struct causal_peer_status peer;
@@ -161,6 +206,8 @@ static void inspect_server(struct workload_run *run, const struct machine *m)
     const struct meta *meta = &m->process->server->meta;
     const struct meta_keyspace *k = meta_keyspace_by_name(meta, BYTES_OF("m"));
     const bool recounts = ++server->n_iterations % RECOUNT_INTERVAL_ITERATIONS == 0;
+    const struct eviction *states[SHARDS_MAX];
+    uint32_t n_states = 0;
     bool has_taken_over = false;
     struct shard *s;
 
@@ -173,11 +220,14 @@ static void inspect_server(struct workload_run *run, const struct machine *m)
         server->has_waited_long |= r->phase > PHASE_SETTLE &&
                                    waited_ns >= TAKEOVER_MS_MIN * NS_PER_MS;
         has_taken_over |= s->evict.state != NULL && s->evict.state->evictor.has_taken_over;
+        if (s->evict.state != NULL) states[n_states++] = s->evict.state;
         server->bytes += shard_data_size(s).bytes;
         server->is_in_sync &= is_in_sync(s);
         server->was_throttled |= r->phase > PHASE_SETTLE && !site_budget_has_space(s);
         server->evicted = s->config.counts->evicted;
     }
+    if (n_states == (uint32_t)shard_count(run->world))
+        check_even_eviction(run->world, m, server->replicas, states, n_states);
     skip_old_evictions(r, server, has_taken_over, run->world->time.now_ns);
 }
 

@@ -252,10 +252,9 @@ static struct raft_config initial_raft_config(const struct server *s,
 {
     struct raft_config c = {.n_voters = is_only_member ? 1 : target->n_voters};
 
-    /* The change feed distinguishes the logs of a MODE paxos member by this version. */
-    if (is_only_member &&
-        policy_has_capability(reconcile_shard_policy(s, target), CAPABILITY_SLOT_OWNERS))
-        c.version = target->version;
+    /* This version distinguishes the replica from the server's earlier replicas of the shard, for
+     * the change feed of MODE paxos and for sites.c. */
+    if (is_only_member) c.version = target->version;
     c.rules = meta_raft_rules(reconcile_shard_policy(s, target), c.n_voters);
     for (uint32_t i = 0; i < c.n_voters; i++)
         c.voters[i] = is_only_member ? s->identity.server : target->voters[i];

@@ -11,6 +11,9 @@
  *       stays listed until the other sites have all its writes. Then the site is removed
  *       from the record, and its server deletes the replica (retire.c). A MODE multi site
  *       reports that it is leaving only once that metadata would survive a restart.
+ *     - The others may remove tombstones without a MODE multi site that the record no longer
+ *       lists. If the record adds the server again, a site that still exists is "obsolete".
+ *       The server replaces it with a new site (M16 in tests/model/README.md).
  *
  * An unreachable site that stays does not block a change. An unreachable site that is
  * leaving does, because its last writes may exist nowhere else, unless an operator has
@@ -263,6 +266,20 @@ static const struct site_mode *site_mode(const struct group_state *gs)
     return BY_MODE(shard_column(gs->shard), &multi, &multi, &paxos);
 }
 
+/* Returns whether the local replica is older than the record that added this server. The replica
+ * stores its version with its Raft membership, so the result does not depend on which records the
+ * server has seen. A replica that has lost that membership is rebuilt anyway (repair.c). */
+static bool is_site_obsolete(const struct server *s, const struct group_state *gs,
+                             const struct meta_shard *record)
+{
+    const uint32_t join_version = meta_shard_join_version(record, s->identity.server);
+
+    if (join_version == 0 || MUTATED(s->config.mutant == MUTANT_obsolete_site_returns))
+        return false;
+    const struct raft_info info = shard_raft_status(gs->shard);
+    return info.config.n_voters > 0 && info.config.version < join_version;
+}
+
 void sites_apply_shard_record(struct server *s, struct group_state *gs,
                               const struct meta_shard *record)
 {
@@ -271,6 +288,10 @@ void sites_apply_shard_record(struct server *s, struct group_state *gs,
     if (record->n_withdrawn > 0) group_state_mark_active(s, gs);
     if (gs->shard == NULL) return;
     shard_set_policy(gs->shard, reconcile_shard_policy(s, record));
+    if (is_site_obsolete(s, gs, record)) {
+        retire_replica(s, gs);
+        return;
+    }
     site_mode(gs)->apply_members(s, gs, record);
     /* The shard's list of replicas may have new servers. Report to the local replica
      * which servers are connected. */

@@ -609,6 +609,13 @@ bool meta_shard_has_member(const struct meta_shard *s, struct server_id id)
     return false;
 }
 
+uint32_t meta_shard_join_version(const struct meta_shard *s, struct server_id id)
+{
+    for (uint8_t i = 0; i < s->n_joins; i++)
+        if (s->joins[i].server.v == id.v) return s->joins[i].version;
+    return 0;
+}
+
 bool meta_shard_may_have_replica(const struct meta_shard *s, struct server_id id)
 {
     for (uint8_t i = 0; i < s->n_old; i++)

@@ -178,6 +178,7 @@ enum {
     META_FEATURE_STORED_EXTENSIONS = 6,
     /* The size estimate before a resharding, and the cause RESHARD_FAILURE_OVER_LIMIT. */
     META_FEATURE_ADMISSION = 6,
+    META_FEATURE_JOIN_VERSIONS = 6, /* The list meta_shard.joins. */
     /* The maximum number of servers. Every server is a member of the Raft group that
      * stores the cluster metadata, so the limit is that of a Raft group. */
     META_SERVERS_MAX = RAFT_PEERS_MAX,
@@ -300,6 +301,13 @@ struct dropped_keyspace {
     char name[META_NAME_MAX + 1];
 };
 
+/* The version of a MODE multi shard's record that added a server which the previous record did not
+ * list at all. A replica from before that version is obsolete (controller/sites.c). */
+struct meta_shard_join {
+    struct server_id server;
+    uint32_t version;
+};
+
 struct meta_shard {
     struct group_id group;
     uint32_t keyspace; /* Keyspace id, or 0 for the meta shard. */
@@ -345,6 +353,9 @@ struct meta_shard {
      * and in MODE multi the voter that executes the writes of imports. Each may be 0. */
     uint64_t import_token;
     struct server_id import_replica;
+    /* An entry for each server in `voters` or `old` that the planner has added later. */
+    uint8_t n_joins;
+    struct meta_shard_join joins[2 * META_REPLICAS_MAX];
     /* The value of meta.version at the last change of this record. Not stored on disk. */
     uint64_t changed_at_version;
 };
@@ -460,6 +471,8 @@ static inline uint64_t meta_shard_member_list_version(const struct meta_shard *s
 /* Returns whether server `id` may hold a replica of the shard: as a desired voter or
  * learner, or as a former member in the `old` list. */
 bool meta_shard_may_have_replica(const struct meta_shard *s, struct server_id id);
+/* Returns the version in the entry of s->joins for server `id`, or 0 if there is no such entry. */
+uint32_t meta_shard_join_version(const struct meta_shard *s, struct server_id id);
 /* Returns the mode of the shard's keyspace, or COLUMN_LOG if the shard has no keyspace. */
 enum mode_column meta_shard_column(const struct meta *m, const struct meta_shard *s);
 static inline bool meta_shard_has_capability(const struct meta *m, const struct meta_shard *s,

@@ -82,6 +82,7 @@ struct placement placement_new(const struct meta *m, const struct meta_observer 
     p.regions = mem_alloc_zeroed(p.mem, p.n_servers * sizeof *p.regions);
     p.replicas_max = m->cluster.feature_level >= META_FEATURE_REGIONS ? META_REPLICAS_MAX
                                                                       : META_REPLICAS_LEVEL_3_MAX;
+    p.records_joins = m->cluster.feature_level >= META_FEATURE_JOIN_VERSIONS;
     if (observer != NULL) p.bugs = observer->bugs;
     for (uint32_t i = 0; i < p.n_servers; i++) {
         const struct meta_server *s = m->servers[i];
@@ -419,6 +420,21 @@ static void fill_old_members(const struct placement *p, const struct meta_shard 
     }
 }
 
+/* Fills next->joins. A server keeps its entry as long as the shard's record lists that server. */
+static void fill_joins(const struct placement *p, const struct meta_shard *before,
+                       struct meta_shard *next)
+{
+    next->n_joins = 0;
+    for (uint32_t i = 0; i < p->n_servers; i++) {
+        const struct server_id id = p->servers[i].server->id;
+        if (!meta_shard_may_have_replica(next, id)) continue;
+        const uint32_t version = meta_shard_may_have_replica(before, id)
+                                     ? meta_shard_join_version(before, id)
+                                     : (uint32_t)next->version;
+        if (version != 0) next->joins[next->n_joins++] = (struct meta_shard_join){id, version};
+    }
+}
+
 /* Writes the voters and learners that were chosen in `p` into the shard record `s`, as
  * its new desired membership. */
 static void store_planned_members(struct placement *p, const struct placement_options *options,
@@ -442,6 +458,7 @@ static void store_planned_members(struct placement *p, const struct placement_op
         next.settled = false;
     }
     fill_old_members(p, s, options->is_paxos, &next);
+    if (options->is_multi && p->records_joins) fill_joins(p, s, &next);
     *s = next;
 }
 

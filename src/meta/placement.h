@@ -104,6 +104,7 @@ struct placement {
     /* The maximum length of each server list in a shard's record, which depends on the cluster's
      * feature level (protocol version). */
     uint32_t replicas_max;
+    bool records_joins; /* The feature level allows the list meta_shard.joins. */
     struct meta_region_bugs bugs;
     /* The previous and planned number of zones with voters of the shard that is being
      * placed. */

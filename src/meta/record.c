@@ -11,7 +11,7 @@
 /* The longest key is "k/" followed by the longest keyspace name. */
 enum { RECORD_KEY_MAX = 2 + META_NAME_MAX };
 /* The byte that follows an empty list of withdrawn servers in a shard's record. */
-enum { SHARD_IS_POSTPONED = 1, SHARD_IS_DROPPED, SHARD_HAS_IMPORTS };
+enum { SHARD_IS_POSTPONED = 1, SHARD_IS_DROPPED, SHARD_HAS_IMPORTS, SHARD_HAS_JOINS };
 
 bool meta_name_is_valid(struct bytes name)
 {
@@ -211,20 +211,43 @@ static void encode_dropped_keyspace(struct buf *out, const struct dropped_keyspa
     buf_put_blob(out, bytes_of_str(k->name));
 }
 
-/* Encodes the optional end of a shard's record. A server that is no longer a voter stops being the
- * import replica here, whichever change has removed that server. */
+static uint8_t count_listed_joins(const struct meta_shard *s)
+{
+    uint8_t n = 0;
+
+    for (uint8_t i = 0; i < s->n_joins; i++)
+        n += meta_shard_may_have_replica(s, s->joins[i].server);
+    return n;
+}
+
+static void encode_joins(struct buf *out, const struct meta_shard *s)
+{
+    buf_put_u8(out, SHARD_HAS_JOINS);
+    buf_put_u8(out, count_listed_joins(s));
+    for (const struct meta_shard_join *j = s->joins; j < s->joins + s->n_joins; j++) {
+        if (!meta_shard_may_have_replica(s, j->server)) continue;
+        buf_put_u32(out, j->server.v);
+        buf_put_u32(out, j->version);
+    }
+}
+
+/* Encodes the optional end of a shard's record. A removed server stops being the import replica
+ * and loses its entry in `joins` here, whichever change has removed that server. */
 static void encode_shard_state(struct buf *out, const struct meta_shard *s)
 {
     const bool has_import_replica = server_ids_contain(s->voters, s->n_voters, s->import_replica);
     const bool has_imports = has_import_replica || s->import_token != 0;
+    const bool has_joins = count_listed_joins(s) > 0;
 
-    if (s->n_withdrawn == 0 && !s->is_postponed && !has_imports) return;
+    if (s->n_withdrawn == 0 && !s->is_postponed && !has_imports && !has_joins) return;
     encode_server_ids(out, s->withdrawn, s->n_withdrawn);
     if (s->is_postponed) buf_put_u8(out, SHARD_IS_POSTPONED);
-    if (!has_imports) return;
-    buf_put_u8(out, SHARD_HAS_IMPORTS);
-    buf_put_u64(out, s->import_token);
-    buf_put_u32(out, has_import_replica ? s->import_replica.v : 0);
+    if (has_imports) {
+        buf_put_u8(out, SHARD_HAS_IMPORTS);
+        buf_put_u64(out, s->import_token);
+        buf_put_u32(out, has_import_replica ? s->import_replica.v : 0);
+    }
+    if (has_joins) encode_joins(out, s);
 }
 
 void record_put_shard(struct buf *effects, const struct meta_shard *s, bool is_new)
@@ -469,6 +492,16 @@ static bool decode_imports(struct cursor *c, struct meta_shard *s)
                                     : server_ids_contain(s->voters, s->n_voters, s->import_replica);
 }
 
+static bool decode_joins(struct cursor *c, struct meta_shard *s)
+{
+    if (!get_u8(c, &s->n_joins) || s->n_joins > sizeof s->joins / sizeof *s->joins) return false;
+    for (struct meta_shard_join *j = s->joins; j < s->joins + s->n_joins; j++)
+        if (!get_u32(c, &j->server.v) || !get_u32(c, &j->version) || j->version > s->version ||
+            !meta_shard_may_have_replica(s, j->server))
+            return false;
+    return s->n_joins > 0;
+}
+
 /* Reads what follows the list of withdrawn servers. */
 static bool decode_shard_state(struct cursor *c, struct meta_shard *s)
 {
@@ -478,7 +511,11 @@ static bool decode_shard_state(struct cursor *c, struct meta_shard *s)
     if (state == SHARD_IS_DROPPED) return s->n_withdrawn == 0 && decode_dropped_keyspace(c, s);
     s->is_postponed = state == SHARD_IS_POSTPONED && s->n_withdrawn == 0;
     if (s->is_postponed && !get_u8(c, &state)) return true;
-    return state == SHARD_HAS_IMPORTS && decode_imports(c, s);
+    if (state == SHARD_HAS_IMPORTS) {
+        if (!decode_imports(c, s)) return false;
+        if (!get_u8(c, &state)) return true;
+    }
+    return state == SHARD_HAS_JOINS && decode_joins(c, s);
 }
 
 /* Reads the optional end of a shard's record, which starts with the servers that have left the

@@ -367,7 +367,7 @@ void meta_recover_cluster(const struct meta *m, struct server_id self, struct cl
                                                                                           : self.v;
         s.n_voters = 1;
         s.voters[0] = self;
-        s.n_learners = s.n_old = s.n_withdrawn = 0;
+        s.n_learners = s.n_old = s.n_withdrawn = s.n_joins = 0;
         record_put_shard(out->effects, &s, new_epoch == 0);
     }
     /* The recovered cluster has a new history, so its commit times start again. */

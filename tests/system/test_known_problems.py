@@ -16,8 +16,6 @@ from cluster import ROOT, copy_data, run, wait_until
 from live_migration import Fault, Link, address
 from mirror_process import Mirror, fields
 from preload import build_preload
-from test_errnos import Refusals
-from test_failed_disk import HANGS
 from wire import Error
 
 QUOTES = {}  # The name of a problem -> words that only its entry in the changelog has.
@@ -164,44 +162,3 @@ def test_early_promotion_time(make_cluster):
     assert times.keys() == {"default", "idle", "busy"}
     early = {name for name in times if times[name] < times["busy"]}
     check_result(early, right=set(), known={"default", "idle"})
-
-
-def add_server_with_disk(cluster, tmp_path_factory, region=None):
-    """Adds a server whose disk the test can make hang. Returns the server and its Refusals."""
-    server = cluster.new_server(region=region)
-    disk = Refusals(build_preload(tmp_path_factory, "errnos"), server)
-    server.start(join=cluster[0].advertised)
-    cluster.wait_ready()
-    return server, disk
-
-
-@known_problem("activated during a drain may write before it has caught up")
-def test_returning_replica_writes_early(make_cluster, tmp_path_factory):
-    """The replica misses a delete, whose tombstone its successor removes."""
-    cluster = make_cluster(2, regions=["other", "other"])
-    first = cluster[0]
-    returning, disk = add_server_with_disk(cluster, tmp_path_factory, region="eu")
-    execute(first, "KEYSPACE", "CREATE", "m", "MODE", "multi", "REGIONS", "eu:1")
-    wait_until(lambda: returning.ask("SET", "m:deleted", 5) == "OK")
-    successor = cluster.add(region="eu")
-    assert cluster.digests("m")  # Writes a checkpoint.
-
-    def members():
-        return {row["name"]: row["settled"] for row in cluster.shard_rows(first, "m")}
-    disk.order(HANGS, "store/db/", "other-write")  # The server cannot delete its replica.
-    execute(first, "SERVER", "DRAIN", returning.name)
-    wait_until(lambda: members() == {successor.name: 1}, 60, "the replica has moved")
-    assert successor.ask("DEL", "m:deleted") == 1
-    wait_until(lambda: successor.info()["tombstones"] == "0", 60, "the tombstone is removed")
-    successor.kill9()
-    wait_until(lambda: first.ask("SERVER", "ACTIVATE", returning.name) == "OK")
-    with first.conn() as c:
-        c.send("KEYSPACE", "ALTER", "m", "REGIONS", "eu:2")  # The reply waits for the replicas.
-        wait_until(lambda: returning.name in members(), 60, "the replica is a member again")
-    returning.kill9()
-    disk.order(0)
-    cluster.restart(returning)
-    cluster.wait_metadata()
-    returning.terminate()  # The next start has only the latest metadata.
-    cluster.restart(returning)
-    check_result(value_or_code(returning.ask("INCR", "m:deleted")), right="NOLEADER", known=6)

@@ -105,8 +105,13 @@ static struct causal_peer move_peer_state(struct causal *c, struct server_id id)
 {
     const struct version_vector none = version_vector_new(c->mem);
     struct causal_peer *old = causal_peer_find(c, id);
-    const struct causal_peer empty = {
-        .id = id, .vector = none, .unsynced = none, .offers = none, .wants = none, .unacked = none};
+    const struct causal_peer empty = {.id = id,
+                                      .absent_in_version = c->members_version,
+                                      .vector = none,
+                                      .unsynced = none,
+                                      .offers = none,
+                                      .wants = none,
+                                      .unacked = none};
 
     if (old == NULL) return empty;
     const struct causal_peer p = *old;

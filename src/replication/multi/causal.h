@@ -39,7 +39,7 @@
  *
  * Duplicate and outdated messages, and messages from removed sites, have no effect. Arguments are
  * borrowed for the duration of a call. causal_state.h lists the invariants N1 to N9. The rule ids
- * M1 to M15 refer to the model in tests/model/multi; see tests/model/README.md. */
+ * M1 to M16 refer to the model in tests/model/multi; see tests/model/README.md. */
 #pragma once
 
 #include "base/block.h"

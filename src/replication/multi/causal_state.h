@@ -97,6 +97,10 @@ struct causal_peer {
     struct server_id id;
     bool is_connected;
     struct instant last_contact;
+    /* For a peer that was added later, the version of the last member list without that peer. 0
+     * once the peer has reported that it follows no older list. Until then its messages are
+     * ignored, because a removed replica may have sent them (M16 in tests/model/README.md). */
+    uint64_t absent_in_version;
 
     /* The next five fields hold the status that the peer has reported in its messages. */
     uint64_t incarnation; /* The random id of the peer's process, or 0 if not yet received. */

@@ -192,7 +192,10 @@ static bool on_status(struct causal *c, struct causal_peer *p, struct cursor *in
 {
     struct status_msg b;
 
-    if (!decode_status(c, in, &b) || !causal_relay_decode(c, p, in)) return false;
+    if (!decode_status(c, in, &b)) return false;
+    if (b.members_version != 0 && b.members_version < p->absent_in_version) return true;
+    if (!causal_relay_decode(c, p, in)) return false;
+    p->absent_in_version = 0;
     if (b.incarnation != p->incarnation) on_peer_restart(c, p, b.incarnation);
     if (p->cursor_state == CAUSAL_CURSOR_AWAITS_STATUS) p->cursor_state = CAUSAL_CURSOR_STALE;
     p->incarnation_sum = b.incarnation_sum;
@@ -380,6 +383,8 @@ bool causal_receive(struct causal *c, struct server_id from, struct bytes body, 
     if (p == NULL)
         return !MUTATED(c->config.bug_removed) || kind != CAUSAL_MSG_ENTRIES ||
                causal_handle_entries(c, NULL, &in, block, wall);
+    if (p->absent_in_version != 0 && kind != CAUSAL_MSG_STATUS && kind != CAUSAL_MSG_WINDOW)
+        return true;
     p->last_contact = now;
     switch ((enum causal_msg_kind)kind) {
     case CAUSAL_MSG_ENTRIES:

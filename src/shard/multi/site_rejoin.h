@@ -2,9 +2,10 @@
 /* Makes a MODE multi replica catch up if it becomes a member again before it has been deleted.
  *
  * The other replicas may have dropped the replica meanwhile, and removed tombstones without it.
- * Its next write must not be concurrent with those deletes, just like the first write of a new
- * replica (M14 in tests/model/README.md). The replica cannot start empty instead, because its
- * departure may have been cancelled before the others had all its writes. */
+ * From feature level 6 the shard's record shows that, and the server replaces the replica
+ * (controller/sites.c). At a lower level, the departure may instead have been cancelled before the
+ * others had all the replica's writes, so the replica must keep its data. This wait then protects
+ * the replica's next write, but neither survives a restart nor covers two returning replicas. */
 #pragma once
 
 #include "meta/meta.h"

@@ -485,6 +485,30 @@ static void drain_and_schedule_restart(struct world *w, uint64_t fault_index, st
     timeline_schedule(&w->time, restart_ns, on_drained_restart_timer, w, fault_index, m->index);
 }
 
+/* The time from the activation to the restart in a FAULT_DRAIN_AND_RETURN. */
+enum { RETURN_MS = 1500 };
+
+static void on_drained_return_timer(void *ctx, uint64_t fault_index, uint64_t machine)
+{
+    struct world *w = ctx;
+
+    if (w->is_quiet_period) return;
+    operator_queue_server_command(w, MEMBER_ACTIVATE, (uint32_t)machine, 0);
+    operator_queue_server_command(w, MEMBER_DRAIN, (uint32_t)(machine + 1) % w->plan->machines, 0);
+    timeline_schedule(&w->time, w->time.now_ns + RETURN_MS * NS_PER_MS, on_drained_restart_timer, w,
+                      fault_index, machine);
+}
+
+static void drain_and_schedule_return(struct world *w, uint64_t fault_index, struct machine *m)
+{
+    const uint64_t return_ns = w->time.now_ns +
+                               (uint64_t)w->schedule.faults[fault_index].param * NS_PER_MS;
+
+    m->engine_stalled_until_ns = return_ns + RETURN_MS * NS_PER_MS + 1;
+    operator_queue_server_command(w, MEMBER_DRAIN, m->index, 0);
+    timeline_schedule(&w->time, return_ns, on_drained_return_timer, w, fault_index, m->index);
+}
+
 /* Begins a fault. Returns true if the caller must schedule the end of the fault. */
 static bool begin_fault(struct world *w, uint64_t fault_index, struct machine *m)
 {
@@ -556,6 +580,7 @@ static bool begin_fault(struct world *w, uint64_t fault_index, struct machine *m
     case FAULT_RESTORED_DISK: disk_image_save(m); return true;
     case FAULT_ISOLATE_AND_REMOVE: isolate_and_remove_server(w, m, false); return true;
     case FAULT_DRAIN_AND_RESTART: drain_and_schedule_restart(w, fault_index, m); return false;
+    case FAULT_DRAIN_AND_RETURN: drain_and_schedule_return(w, fault_index, m); return false;
     case FAULT_EMPTY_DISK: return empty_disk_fault_begin(w, f, m);
     case FAULT_FIRST_START:
         if (!m->was_started && !m->is_removed && m->has_power) world_start_server(w, m->index);
@@ -624,6 +649,7 @@ static void end_fault(struct world *w, uint64_t fault_index, struct machine *m)
     case FAULT_LOST_DISK:
     case FAULT_RESHARD:
     case FAULT_DRAIN_AND_RESTART:
+    case FAULT_DRAIN_AND_RETURN:
     case FAULT_FIRST_START: break;
     case FAULT_RESTORED_DISK: disk_image_restore(m); break;
     case FAULT_ISOLATE_AND_REMOVE: isolate_and_remove_server(w, m, true); break;

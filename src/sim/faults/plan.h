@@ -122,6 +122,10 @@ enum fault_kind {
     /* Drains a server whose checkpoints stall, restarts it `param` ms later, and then isolates it.
      * The server may restart with metadata from before the drain. */
     FAULT_DRAIN_AND_RESTART,
+    /* Drains a server whose storage jobs stall, so that it cannot delete its replicas. `param` ms
+     * later, activates that server and drains the next one, so that the replicas move back. Then
+     * restarts and isolates the first server. */
+    FAULT_DRAIN_AND_RETURN,
     FAULT_KIND_END,
 };
 

@@ -127,6 +127,7 @@ static struct fault generate_fault(const struct plan *plan, const struct plan_fa
     case FAULT_LOST_DISK:
     case FAULT_ISOLATE_AND_REMOVE:
     case FAULT_DRAIN_AND_RESTART:
+    case FAULT_DRAIN_AND_RETURN:
     case FAULT_EMPTY_DISK:
     case FAULT_REGION:
     case FAULT_KIND_END: break;
@@ -247,6 +248,7 @@ static const char *fault_kind_name(enum fault_kind kind)
     case FAULT_RESTORED_DISK: return "disk restored from an older image";
     case FAULT_ISOLATE_AND_REMOVE: return "partitioned and removed";
     case FAULT_DRAIN_AND_RESTART: return "drained, restarted and isolated";
+    case FAULT_DRAIN_AND_RETURN: return "drained, activated, restarted and isolated";
     case FAULT_EMPTY_DISK: return "empty disk";
     case FAULT_RESHARD: return "fault during a resharding";
     case FAULT_REGION: return "outage of or failover to the region";

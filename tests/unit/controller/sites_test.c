@@ -25,6 +25,7 @@ static struct {
     uint64_t meta_applied, meta_logged, meta_checkpoint; /* Indexes of the meta shard's log. */
     uint64_t version; /* Version of the last list passed to shard_set_sites(). */
     uint32_t n_listed, listed, retries;
+    struct raft_info raft;
     enum notice_kind notice_kind; /* Kind of the last logged event. */
     uint64_t notice_subject;
 } world;
@@ -252,6 +253,18 @@ struct group_state *server_group_state_find(const struct server *s, struct group
     return &world.gs;
 }
 
+struct raft_info shard_raft_status(const struct shard *s)
+{
+    (void)s;
+    return world.raft;
+}
+
+void retire_replica(struct server *s, struct group_state *gs)
+{
+    (void)s;
+    gs->controller->retire_phase = RETIRE_WAIT_FOR_IO;
+}
+
 /* ---- tests ---- */
 
 /* A shard that is moving: servers 1 and 2 will hold the replicas, and server 3 is
@@ -335,6 +348,31 @@ static void leaving_site_gets_site_list_once_metadata_survives_a_restart(void **
         sites_apply_shard_record(&world.s, gs, &moving);
         assert_int_equal(world.n_listed, 3);
     }
+}
+
+/* Returns whether the record removes a site whose Raft membership is `config`. */
+static bool retires_site(const struct meta_shard *record, struct raft_members config)
+{
+    struct group_state *gs = open_world();
+
+    world.raft.config = config;
+    sites_apply_shard_record(&world.s, gs, record);
+    assert_int_equal(world.n_listed, gs->controller->retire_phase == RETIRE_NONE ? 3 : 0);
+    return gs->controller->retire_phase != RETIRE_NONE;
+}
+
+static void site_from_before_its_server_was_added_is_removed(void **state)
+{
+    (void)state;
+    struct meta_shard record = moving;
+
+    record.joins[record.n_joins++] = (struct meta_shard_join){{2}, 5};
+    assert_false(retires_site(&record, (struct raft_members){.n_voters = 1, .version = 3}));
+    record.joins[record.n_joins++] = (struct meta_shard_join){{1}, 4};
+    assert_true(retires_site(&record, (struct raft_members){.n_voters = 1, .version = 3}));
+    assert_false(retires_site(&record, (struct raft_members){.n_voters = 1, .version = 4}));
+    /* A site that has lost its checkpoint must first send the writes in its log. */
+    assert_false(retires_site(&record, (struct raft_members){0}));
 }
 
 static void move_completes_when_reachable_sites_have_all_writes(void **state)
@@ -428,6 +466,7 @@ int main(void)
         cmocka_unit_test(site_serves_requests_only_when_ready),
         cmocka_unit_test(leaving_site_gets_site_list_but_serves_no_requests),
         cmocka_unit_test(leaving_site_gets_site_list_once_metadata_survives_a_restart),
+        cmocka_unit_test(site_from_before_its_server_was_added_is_removed),
         cmocka_unit_test(move_completes_when_reachable_sites_have_all_writes),
         cmocka_unit_test(move_waits_for_unreachable_leaving_site_unless_removed),
         cmocka_unit_test(change_of_a_mirror_waits_for_unreachable_voters),

@@ -206,6 +206,10 @@ static void shard_record_round_trips_only_if_valid(void **state)
     assert_false(shard_decodes(&s));
     s = sent, s.keyspace = 0; /* Only group 0 may have no keyspace. */
     assert_false(shard_decodes(&s));
+    s = sent, s.n_joins = 1, s.joins[0] = (struct meta_shard_join){{2}, 1};
+    assert_false(shard_decodes(&s)); /* The server was added in a future version. */
+    s.version = s.import_token = 1;
+    assert_true(shard_decodes(&s));
 }
 
 static void record_keys_decode_only_in_canonical_form(void **state)

@@ -208,6 +208,49 @@ static void last_site_is_removed_only_after_new_site_has_its_data(void **state)
     meta_world_free(&w);
 }
 
+static void change_replicas(struct meta_world *w, uint32_t n)
+{
+    char line[40];
+
+    snprintf(line, sizeof line, "KEYSPACE ALTER a REPLICAS %u", n);
+    assert_string_equal(meta_world_command(w, line), ":2\r\n");
+    plan_without_settling(w);
+}
+
+static void record_shows_when_a_dropped_server_was_added_again(void **state)
+{
+    (void)state;
+    for (uint32_t level = META_FEATURE_JOIN_VERSIONS - 1; level <= META_FEATURE_JOIN_VERSIONS;
+         level++) {
+        struct meta_world w;
+
+        create_multi_capable_cluster(&w, 2);
+        meta_world_set_feature_level(&w, level);
+        create(&w, "KEYSPACE CREATE a MODE multi REPLICAS 2");
+        meta_world_plan(&w);
+        const struct meta_shard *s = meta_keyspace_shard_at(&w.meta, 2, 0);
+        change_replicas(&w, 1);
+        const struct server_id leaver = s->old[0];
+        change_replicas(&w, 2); /* The departure is cancelled, so the replica stays valid. */
+        assert_int_equal(s->n_voters, 2);
+        assert_int_equal(s->n_joins, 0);
+
+        meta_world_plan(&w);
+        change_replicas(&w, 1);
+        meta_world_plan(&w);
+        assert_false(meta_shard_may_have_replica(s, leaver));
+        change_replicas(&w, 2);
+        const uint64_t expected = level < META_FEATURE_JOIN_VERSIONS ? 0 : s->version;
+        assert_int_equal(meta_shard_join_version(s, leaver), expected);
+        meta_world_plan(&w);
+        change_replicas(&w, 1);
+        assert_int_equal(meta_shard_join_version(s, leaver), expected);
+        meta_world_plan(&w);
+        assert_int_equal(s->n_joins, 0);
+        meta_world_free(&w);
+    }
+}
+
 static void activate_is_refused_for_unreachable_leaving_server(void **state)
 {
     (void)state;
@@ -237,6 +280,7 @@ int main(void)
         cmocka_unit_test(unreachable_server_gets_no_site_until_it_returns),
         cmocka_unit_test(rebalancing_moves_no_site_from_unreachable_server),
         cmocka_unit_test(last_site_is_removed_only_after_new_site_has_its_data),
+        cmocka_unit_test(record_shows_when_a_dropped_server_was_added_again),
         cmocka_unit_test(activate_is_refused_for_unreachable_leaving_server),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -430,6 +430,20 @@ static const struct plan plans[] = {
         .policies = {"MODE multi CONFLICT crdt"},
     },
     {
+        .name = "multi-drain-returns",
+        .about = "a server returns to a MODE multi shard before it has deleted its drained "
+                 "replica, and then restarts",
+        .machines = 4, .shards = 1, .faults_ms = 14000, .traits = PLAN_MULTI | PLAN_ANY_POLICY,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 4000,
+        .faults = {
+            {FAULT_DRAIN_AND_RETURN, 1, 2, 4000, 6000, 300, 5000},
+            {FAULT_KILL, 0, 2, 50, 2000, 0, 0},
+        },
+        .marks = {MARK_ops_completed, MARK_server_commands},
+        .n_marks = 2,
+        .policies = {"MODE multi CONFLICT crdt", "MODE multi CONFLICT lww"},
+    },
+    {
         .name = "multi-drain-kills",
         .about = "MODE multi on four servers that are often killed while they are drained",
         .machines = 4, .shards = 1, .faults_ms = 15000, .traits = PLAN_MULTI,

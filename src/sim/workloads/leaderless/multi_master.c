@@ -442,7 +442,8 @@ static bool can_cause_forwarding(enum fault_kind kind)
     return (kind >= FAULT_DISK_SLOW && kind <= FAULT_WAL_BITFLIP_LIVE) ||
            (kind >= FAULT_WAL_TRUNCATE && kind <= FAULT_ENGINE_ERROR) || kind == FAULT_LOST_DISK ||
            kind == FAULT_RESHARD || kind == FAULT_FIRST_START || kind == FAULT_SET_REPLICAS ||
-           kind == FAULT_MEMBERSHIP || kind == FAULT_DRAIN_AND_RESTART;
+           kind == FAULT_MEMBERSHIP || kind == FAULT_DRAIN_AND_RESTART ||
+           kind == FAULT_DRAIN_AND_RETURN;
 }
 
 struct multi_clients *multi_clients_new(struct world *w)

@@ -109,6 +109,33 @@ static void malformed_messages_are_rejected(void **state)
     rig_free(r);
 }
 
+static void set_first_members(struct rig *r, uint32_t site, uint64_t version, uint32_t n)
+{
+    static const struct server_id ids[] = {{1}, {2}, {3}};
+
+    causal_set_members(r->sites[site].core, version, ids, n, true);
+    for (uint32_t i = 0; i < n; i++)
+        causal_on_peer_connected(r->sites[site].core, ids[i], r->now);
+}
+
+static void added_site_is_ignored_while_it_follows_an_older_list(void **state)
+{
+    struct rig *r = rig_new();
+
+    (void)state;
+    for (uint32_t site = 1; site <= 2; site++) {
+        set_first_members(r, site, 2, 2);
+        set_first_members(r, site, 3, 3);
+    }
+    const struct dot late = rig_write(r, 3, 10);
+    rig_advance_time(r, 5 * NS_PER_SEC);
+    assert_false(rig_has_write(r, 1, late) || rig_has_write(r, 2, late));
+    set_first_members(r, 3, 3, 3);
+    rig_advance_time(r, 5 * NS_PER_SEC);
+    assert_true(rig_has_write(r, 1, late) && rig_has_write(r, 2, late));
+    rig_free(r);
+}
+
 /* The entry that is timed for each distant peer is a write of the other peer. */
 static void distant_writer_is_asked_for_an_entry_that_another_peer_reported(void **state)
 {
@@ -139,6 +166,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(converged_sites_send_no_messages),
         cmocka_unit_test(distant_writer_is_asked_for_an_entry_that_another_peer_reported),
+        cmocka_unit_test(added_site_is_ignored_while_it_follows_an_older_list),
         cmocka_unit_test(lost_ack_is_requested_again),
         cmocka_unit_test(third_site_relays_between_partitioned_sites),
         cmocka_unit_test(restart_reuses_writer_id_only_after_all_peers_reply),

@@ -94,6 +94,7 @@ core_sources += files(
     'paxos/acceptor_mirror.c',
     'paxos/acceptor_mode.c',
     'paxos/acceptor_range.c',
+    'paxos/acceptor_resync.c',
     'paxos/acceptor_seal.c',
     'paxos/acceptor_sweep.c',
     'paxos/feed_cursor.c',

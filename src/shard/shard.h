@@ -765,6 +765,8 @@ struct paxos_info shard_paxos_info(const struct shard *s, struct instant now);
 /* Returns whether this replica has every write that was acknowledged before `since`. If
  * not, the replica fetches the missing writes in the following event loop iterations. */
 bool shard_has_caught_up(struct shard *s, struct instant since);
+/* Returns whether a MODE paxos replica may still lack writes from before its start. */
+bool shard_awaits_first_resync(const struct shard *s);
 /* Returns ERROR_NONE if the blocking command `q` may wait for an element of this type.
  * Call this before shard_has_request_id() and shard_confirm_keys(). */
 enum error_code shard_check_can_block(struct shard *s, const struct shard_request *q,

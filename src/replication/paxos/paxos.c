@@ -289,8 +289,6 @@ void paxos_on_peer_connected(struct paxos *p, struct server_id peer)
     /* Report progress, so that the caller retries the reads of many hash slots (such as
      * KEYS) that were waiting for a majority to be connected. */
     p->progressed = true;
-    /* An owner resends missed writes, but not after it has restarted or given up the hash slot. */
-    p->history.wants_catch_up = true;
     paxos_resend_to_member(p, member);
 }
 

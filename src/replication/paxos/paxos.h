@@ -299,6 +299,9 @@ struct paxos_range_read {
      * compares the members' ballots. This server then brings every hash slot in the range
      * up to date by acquiring the slot and making an empty write. */
     bool has_old_members;
+    /* Nothing was read. The survey repairs only the hash slots in which this server is behind and
+     * receives no writes, and then reports PAXOS_AGREED. */
+    bool is_resync;
 };
 /* Returns true if the caller may now start to confirm a read of a range of hash slots
  * with paxos_confirm_range_read(). That requires that a majority is connected, and that the limits

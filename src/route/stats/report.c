@@ -176,10 +176,7 @@ static struct report_row build_replica_row(const struct server *s, const struct 
     if (problem == NULL && info.role == RAFT_LEADER && !shard_is_leaderless(gs->shard) &&
         clock_sync_is_skewed(s, s->identity.server))
         problem = LEADER_CLOCK_OFF;
-    if (problem == NULL && shard_has_capability(gs->shard, CAPABILITY_MAJORITY_CATCH_UP) &&
-        s->meta.cluster.feature_level >= META_FEATURE_SURVEY &&
-        !shard_has_caught_up(gs->shard, (struct instant){1}))
-        problem = FETCHES_WRITES;
+    if (problem == NULL && shard_awaits_first_resync(gs->shard)) problem = FETCHES_WRITES;
     return (struct report_row){
         .group = gs->group,
         .role = BY_MODE(mode, report_role_of(&info, s->identity.server), REPORT_SITE,

@@ -418,7 +418,10 @@ void shard_release_reply_condition(struct shard *s, const struct shard_reply_con
 void acceptor_on_peer_change(struct shard *s, struct server_id peer, bool lost, bool up)
 {
     if (lost) paxos_on_peer_disconnected(s->acceptor->core, peer);
+    const bool was_connected = paxos_is_peer_connected(s->acceptor->core, peer);
     if (up) paxos_on_peer_connected(s->acceptor->core, peer);
+    if (!was_connected && paxos_is_peer_connected(s->acceptor->core, peer))
+        acceptor_request_resync(s);
 }
 
 bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
@@ -476,20 +479,20 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     const struct instant caught_up_to = a->catch_up.done;
     acceptor_catch_up_on_iteration(s);
     out->progressed |= a->catch_up.done.ns != caught_up_to.ns;
+    const struct instant resync_at = acceptor_resync_on_iteration(s);
+    if (resync_at.ns != 0 && (out->wake.ns == 0 || resync_at.ns < out->wake.ns))
+        out->wake = resync_at;
     acceptor_sweep_on_iteration(s);
     a->is_refusing = !a->had_space && paxos_has_backlog(a->core);
     paxos_end_iteration(a->core, s->now, &p);
     a->is_refusing = false;
     a->work = 0;
-    if (p.wants_catch_up && acceptor_supports_surveys(s)) acceptor_request_catch_up(s);
+    if (p.wants_catch_up) (void)shard_has_caught_up(s, s->now);
     /* Run another iteration to write new entries to the WAL, or to check the result of a quorum
      * read of a slot range (survey). */
     if (raft_last_index(s->raft).v > logged.v || p.wants_catch_up ||
-        (p.progressed && (a->catch_up.target.ns != 0 || a->sweep.active)))
+        (p.progressed && (a->catch_up.target.ns != 0 || a->resync.ticket != 0 || a->sweep.active)))
         out->wake = s->now;
-    else if (s->now.ns < a->catch_up.not_before.ns &&
-             (out->wake.ns == 0 || a->catch_up.not_before.ns < out->wake.ns))
-        out->wake = a->catch_up.not_before;
     if (s->config.counts != NULL) add_paxos_counts(s);
     if (p.n_msgs > a->out_msgs_cap) {
         a->out_msgs = mem_resize(s->config.mem, a->out_msgs, a->out_msgs_cap * sizeof *a->out_msgs,

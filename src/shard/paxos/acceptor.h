@@ -53,7 +53,13 @@ struct acceptor_catch_up {
     struct instant target; /* The time up to which the running attempt catches up, or 0. */
     /* The attempt's survey, or below feature level 4 its sweep. 0 if there is none. */
     uint64_t ticket, sweep;
-    struct instant not_before; /* No catch-up starts before this time. */
+};
+
+/* The state of acceptor_resync.c. */
+struct acceptor_resync {
+    bool is_requested, has_finished;
+    struct instant waits_since, start_at; /* 0 until the wait for the owners has reached them. */
+    uint64_t ticket;                      /* The running survey, or 0. */
 };
 
 /* The state of acceptor_seal.c. */
@@ -128,6 +134,7 @@ struct acceptor {
     struct deferred_keys deferred;
     struct acceptor_sweep sweep;
     struct acceptor_catch_up catch_up;
+    struct acceptor_resync resync;
     struct instant first_request_id_at; /* See dedup_awaits_inherited_ids(). */
     uint64_t import_token;              /* The shard's import token at that time. */
     struct acceptor_seal seal;
@@ -175,8 +182,12 @@ enum error_code acceptor_write_mirrored(struct shard *s, const struct command_ca
 /* ---- acceptor_range.c ---- */
 /* Returns whether all servers support the messages SURVEY and BALLOTS. */
 bool acceptor_supports_surveys(const struct shard *s);
-/* Requests a catch-up after a member has connected, or has found that this replica is behind. */
-void acceptor_request_catch_up(struct shard *s);
+/* Limits a range of hash slots to those of this shard. The result may be empty. */
+void acceptor_clamp_to_shard(const struct shard *s, uint32_t *first, uint32_t *last);
+/* Makes the replica fetch the writes that no owner resends (acceptor_resync.c). */
+void acceptor_request_resync(struct shard *s);
+/* Continues that work. Returns when to call again, or 0. */
+struct instant acceptor_resync_on_iteration(struct shard *s);
 /* Continues the work that shard_has_caught_up() has requested. */
 void acceptor_catch_up_on_iteration(struct shard *s);
 /* Sets `condition` to wait until a majority confirms that this replica has missed no

@@ -7,7 +7,6 @@
 #include "base/text.h"
 #include "meta/meta.h"
 #include "shard/paxos/acceptor.h"
-#include "shard/rtt.h"
 #include "store/corruption.h"
 
 /* One step of FLUSHALL deletes at most FLUSHED_PER_ENTRY keys of its own hash slot. The
@@ -24,8 +23,7 @@ void acceptor_record_scan(struct shard *s, struct key_position from, const struc
     if (last > a->scanned_last) a->scanned_last = last;
 }
 
-/* Limits a range of hash slots to those of this shard. The result may be empty. */
-static void clamp_to_shard(const struct shard *s, uint32_t *first, uint32_t *last)
+void acceptor_clamp_to_shard(const struct shard *s, uint32_t *first, uint32_t *last)
 {
     const struct meta *m = s->config.meta;
     const struct meta_shard *record = m == NULL ? NULL : meta_shard(m, s->config.group);
@@ -46,7 +44,7 @@ bool acceptor_supports_surveys(const struct shard *s)
 void acceptor_confirm_range(struct shard *s, const struct shard_request *q, uint32_t first,
                             uint32_t last, struct shard_reply_condition *condition)
 {
-    clamp_to_shard(s, &first, &last);
+    acceptor_clamp_to_shard(s, &first, &last);
     if (first > last) return;
     const struct paxos_range_read read = {
         .first = first,
@@ -69,27 +67,6 @@ bool shard_has_caught_up(struct shard *s, struct instant since)
     return c->done.ns >= since.ns || MUTATED(s->config.paxos.disabled_rule == RULE_CATCH_UP);
 }
 
-/* A catch-up acquires the hash slots that this replica has missed. An owner that is not connected
- * yet could then not learn the outcome of its writes (in_doubt.c). So the owners get time to
- * connect, and to resend their writes. */
-void acceptor_request_catch_up(struct shard *s)
-{
-    enum { CONNECT_WAIT_MS = 3000, RESEND_ROUND_TRIPS = 4 };
-    struct acceptor *a = s->acceptor;
-    struct server_id ids[PAXOS_MEMBERS_MAX];
-    uint32_t n = paxos_get_stable_members(a->core, ids);
-
-    while (n > 0 &&
-           (ids[n - 1].v == s->config.self.v || paxos_is_peer_connected(a->core, ids[n - 1])))
-        n--;
-    const struct instant start = {s->now.ns + RESEND_ROUND_TRIPS * shard_rtt_ns(s) +
-                                  (n > 0 ? CONNECT_WAIT_MS * NS_PER_MS : 0)};
-
-    if (s->now.ns >= a->catch_up.not_before.ns || start.ns < a->catch_up.not_before.ns)
-        a->catch_up.not_before = start;
-    (void)shard_has_caught_up(s, s->now);
-}
-
 /* Checks the attempt in progress. Returns true while its outcome is unknown. A survey
  * that fails has fetched the missing writes, so the next attempt usually succeeds. */
 static bool poll_catch_up_attempt(struct shard *s, struct acceptor_catch_up *c)
@@ -104,10 +81,7 @@ static bool poll_catch_up_attempt(struct shard *s, struct acceptor_catch_up *c)
         done = outcome == PAXOS_AGREED;
     }
     c->ticket = c->sweep = 0;
-    if (done) {
-        c->done = c->target;
-        c->target.ns = 0;
-    }
+    if (done) *c = (struct acceptor_catch_up){.wanted = c->wanted, .done = c->target};
     return false;
 }
 
@@ -118,10 +92,9 @@ void acceptor_catch_up_on_iteration(struct shard *s)
     struct paxos_range_read all = {.last = PAXOS_SLOTS - 1};
 
     if (poll_catch_up_attempt(s, c) || c->done.ns >= c->wanted.ns) return;
-    if (c->target.ns == 0 && s->now.ns < c->not_before.ns) return;
     if (c->target.ns == 0) c->target = c->wanted;
     all.arrived = c->target;
-    clamp_to_shard(s, &all.first, &all.last);
+    acceptor_clamp_to_shard(s, &all.first, &all.last);
     if (acceptor_supports_surveys(s) && paxos_may_confirm_range_read(a->core))
         c->ticket = paxos_confirm_range_read(a->core, &all, s->now);
     else if (!acceptor_supports_surveys(s) && !shard_is_sweeping_slots(s))
@@ -172,7 +145,7 @@ bool acceptor_flush_skip_empty_slots(struct shard *s, const struct shard_request
     struct item item;
 
     uint32_t first = acceptor_slot_at(at), last = PAXOS_SLOTS - 1;
-    clamp_to_shard(s, &first, &last);
+    acceptor_clamp_to_shard(s, &first, &last);
     const bool found = first <= last && store_next_key(s->store, at, 0, &at, &key, &item);
     if (!found) {
         reply_ok(reply);

@@ -1,0 +1,69 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Fetches the writes that a MODE paxos replica has missed while a member was disconnected.
+ *
+ * The owner of a hash slot resends missed writes, but not after it has restarted or given up the
+ * slot. So each new connection starts a "resync": a survey that repairs only the hash slots for
+ * which no owner sends anything. A repair preempts the owner, who may then not learn the outcome of
+ * its pending writes. So the resync first waits until the owners have connected and resent. */
+#include "shard/paxos/acceptor.h"
+#include "shard/rtt.h"
+
+enum { CONNECT_WAIT_MS = 3000, RESEND_ROUND_TRIPS = 4, POLL_MS = 20 };
+
+void acceptor_request_resync(struct shard *s)
+{
+    s->acceptor->resync.is_requested = true;
+}
+
+bool shard_awaits_first_resync(const struct shard *s)
+{
+    return s->acceptor != NULL && acceptor_supports_surveys(s) && !s->acceptor->resync.has_finished;
+}
+
+/* A round-trip time is known shortly after the connection has been established. */
+static bool are_members_connected(const struct shard *s)
+{
+    const struct paxos *core = s->acceptor->core;
+    struct server_id ids[PAXOS_MEMBERS_MAX];
+
+    for (uint32_t i = 0, n = paxos_get_stable_members(core, ids); i < n; i++)
+        if (ids[i].v != s->config.self.v &&
+            (!paxos_is_peer_connected(core, ids[i]) || shard_peer_rtt_ns(s, ids[i]) == 0))
+            return false;
+    return true;
+}
+
+/* Returns when to look again, or 0 if the owners have had enough time. */
+static uint64_t wait_for_owners(const struct shard *s, struct acceptor_resync *r)
+{
+    if (r->waits_since.ns == 0) r->waits_since = s->now;
+    if (!are_members_connected(s) && s->now.ns < r->waits_since.ns + CONNECT_WAIT_MS * NS_PER_MS)
+        return s->now.ns + POLL_MS * NS_PER_MS;
+    if (r->start_at.ns == 0) r->start_at.ns = s->now.ns + RESEND_ROUND_TRIPS * shard_rtt_ns(s);
+    return s->now.ns < r->start_at.ns ? r->start_at.ns : 0;
+}
+
+struct instant acceptor_resync_on_iteration(struct shard *s)
+{
+    struct paxos *core = s->acceptor->core;
+    struct acceptor_resync *r = &s->acceptor->resync;
+
+    if (r->ticket != 0) {
+        const enum paxos_outcome outcome = paxos_ticket_outcome(core, r->ticket);
+        if (outcome == PAXOS_PENDING) return (struct instant){0};
+        paxos_ticket_release(core, r->ticket);
+        r->ticket = 0;
+        r->has_finished |= outcome == PAXOS_AGREED;
+        r->is_requested |= outcome != PAXOS_AGREED;
+    }
+    if (LIKELY(r->has_finished && !r->is_requested) || !acceptor_supports_surveys(s))
+        return (struct instant){0};
+    const uint64_t wake_ns = wait_for_owners(s, r);
+    if (wake_ns != 0 || !paxos_may_confirm_range_read(core)) return (struct instant){wake_ns};
+
+    struct paxos_range_read all = {.last = PAXOS_SLOTS - 1, .arrived = s->now, .is_resync = true};
+    acceptor_clamp_to_shard(s, &all.first, &all.last);
+    *r = (struct acceptor_resync){.has_finished = r->has_finished,
+                                  .ticket = paxos_confirm_range_read(core, &all, s->now)};
+    return (struct instant){0};
+}

@@ -76,8 +76,9 @@ def restoring_table_files(testbed, server):
 
 
 @contextlib.contextmanager
-def corrupt_file(testbed, victim, rng, server_state):
+def corrupt_file(testbed, victim, rng, server_state, **choices):
     """Corrupts a file while the victim is in one of SERVER_STATES, and runs the `with` block.
+    `choices` are passed to store_files.damage().
 
     The victim then reads its whole store, so that no damage remains to coincide with a later fault
     of another server. RocksDB reads its log and its manifest only at a start.
@@ -89,7 +90,7 @@ def corrupt_file(testbed, victim, rng, server_state):
     if server_state != "running":
         stop(victim, is_graceful=server_state == "stopped")
     with restoring_table_files(testbed, victim):
-        description = store_files.damage(victim.data, rng)
+        description = store_files.damage(victim.data, rng, **choices)
         testbed.log(f"store of {victim.name} ({server_state}): {description}")
         yield
         if server_state == "running":

@@ -4,6 +4,7 @@ import contextlib
 import datetime
 import glob
 import os
+import shutil
 import time
 
 import cluster
@@ -49,7 +50,7 @@ def review_rollback_files(run):
             assert exempt("soak_rollback_after_fault", run.testbed.faults), \
                 f"{server.name} has discarded writes: {path}"
             run.log(f"removing {path}, which has {os.path.getsize(path)} bytes")
-            os.rename(path, run.testbed.new_path(f"rollback-{server.name}"))
+            shutil.move(path, run.testbed.new_path(f"rollback-{server.name}"))
 
 
 def compare_running_mirror(run):

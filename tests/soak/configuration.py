@@ -2,12 +2,14 @@
 """Chooses the settings of a soak run from its seed, and starts a cluster with them."""
 import asyncio
 import collections
+import contextlib
 import os
+import shutil
 import subprocess
 import threading
 from dataclasses import dataclass
 
-from cluster import ROOT, Cluster, uses_address_sanitizer, uses_thread_sanitizer
+from cluster import ROOT, Cluster, uses_address_sanitizer, uses_thread_sanitizer, wait_until
 from corrupt import allow_flips
 from observers import OBSERVERS
 from restore_observers import PointInTime
@@ -15,6 +17,7 @@ from test_errnos import Refusals
 from testbed import Testbed, add_server
 
 REGIONS = ("eu", "us", "ap")
+DISK_BYTES = 4 << 30
 PASSWORD = "soak-password"
 STALL_S = 0.6  # Most of the shortest election timeout.
 ROUND_TRIP_ITERATIONS = 6  # The proxy's loop needs three iterations to forward a message.
@@ -71,12 +74,19 @@ def build_disk_library(directory):
     return library
 
 
+def can_mount():
+    return os.geteuid() == 0
+
+
 class SoakCluster(Cluster):
-    """A cluster whose links can be cut, and whose disks can be made full, also on later servers."""
+    """A cluster whose links can be cut, and whose disks can be made full, also on later servers.
+
+    With root, each server's data directory is a tmpfs of its own."""
 
     def __init__(self, configuration, directory):
         self.disk_library = build_disk_library(directory)
         self.disks = {}  # server -> Refusals
+        self.mounts, self.keeps_data = [], False
         super().__init__(0, args=configuration.server_flags(directory), partitions=True,
                          directory=directory, tls=configuration.tls,
                          password=PASSWORD if configuration.has_password else None,
@@ -96,6 +106,10 @@ class SoakCluster(Cluster):
             if loop.time() - due > STALL_S:
                 self.stalls.append(loop.time() - due)
 
+    def unavailable_faults(self):
+        return {name for name, is_possible in (("full_disk", self.disk_library is not None),
+                                               ("fill_disk", can_mount())) if not is_possible}
+
     def start_servers(self, configuration):
         for i in range(configuration.servers):
             region = REGIONS[i % len(REGIONS)] if configuration.has_regions else None
@@ -106,7 +120,34 @@ class SoakCluster(Cluster):
         if self.disk_library is not None:
             self.disks[server] = Refusals(self.disk_library, server)
         allow_flips(server)
+        if can_mount():
+            os.mkdir(server.data)
+            subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK_BYTES},mode=700", "tmpfs",
+                            server.data], check=True)
+            self.mounts.append(server.data)
         return server
+
+    @contextlib.contextmanager
+    def leaving_free(self, server, free_bytes):
+        """Shrinks the server's disk during the `with` block."""
+        def resize(size_bytes):
+            return subprocess.run(["mount", "-o", f"remount,size={size_bytes}", server.data],
+                                  capture_output=True, check=False).returncode == 0
+        # The kernel refuses a size below the used space, which the server may increase meanwhile.
+        wait_until(lambda: resize(shutil.disk_usage(server.data).used + free_bytes),
+                   what="a smaller disk")
+        yield
+        assert resize(DISK_BYTES)
+
+    def close(self, keep=False):
+        super().close(keep)
+        while self.mounts:
+            path = self.mounts.pop()
+            if self.keeps_data:
+                shutil.copytree(path, path + ".kept")
+            subprocess.run(["umount", "-l", path], check=True)
+            if self.keeps_data:
+                os.rename(path + ".kept", path)
 
 
 class WholePointInTime(PointInTime):

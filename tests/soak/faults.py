@@ -11,23 +11,28 @@ import itertools
 
 import state
 import store_damage
+import store_files
 import walfile
 from corrupt import flip_stored_byte
 from exemptions import exempt
+from feed_reader import slot_of
+from operations import replicas
 from retries import retry_unless
 from testbed import PATIENCE_S, eventually
 from wire import Closed
 
 # A fault with `needs_idle_operator` prepares on a settled cluster, so it begins before the
-# operation of its step. A fault without `hits_servers` only hits the tools.
-Fault = collections.namedtuple("Fault", "name inject weight needs_idle_operator hits_servers")
+# operation of its step. A fault without `hits_servers` only hits the tools. Only a fault with
+# `causes_full` excuses the error FULL.
+Fault = collections.namedtuple("Fault",
+                               "name inject weight needs_idle_operator hits_servers causes_full")
 FAULTS = []
 
 
-def fault(weight, needs_idle_operator=False, hits_servers=True):
+def fault(weight, needs_idle_operator=False, hits_servers=True, causes_full=False):
     def register(function):
         FAULTS.append(Fault(function.__name__, contextlib.contextmanager(function), weight,
-                            needs_idle_operator, hits_servers))
+                            needs_idle_operator, hits_servers, causes_full))
         return function
     return register
 
@@ -79,17 +84,35 @@ def cut_link(run, victim, rng):
     run.cluster.heal()
 
 
-@fault(weight=3)
-def full_disk(run, victim, rng):
-    files = rng.choice(("wal/wal-", "store/db/", f"/{victim.name}/"))
-    run.log(f"writes of {victim.name} to *{files}* fail with ENOSPC")
-    run.cluster.disks[victim].order(errno.ENOSPC, files, "write")
+@contextlib.contextmanager
+def requesting_checkpoint(run, victim, rng):
+    """A digest needs a checkpoint. Its reply is not awaited, because the disk is full."""
     with contextlib.ExitStack() as stack:
-        with contextlib.suppress(OSError, Closed):  # A digest needs a checkpoint.
+        with contextlib.suppress(OSError, Closed):  # An operation may have stopped the victim.
             stack.enter_context(run.testbed.conn(victim)).send(
                 "KEYSPACE", "DIGEST", rng.choice(sorted(run.testbed.keyspaces)))
         yield
+
+
+@fault(weight=3, causes_full=True)
+def full_disk(run, victim, rng):
+    """Makes writes fail although the disk reports free space, as under a quota."""
+    files = rng.choice(("wal/wal-", "store/db/", f"/{victim.name}/"))
+    run.log(f"writes of {victim.name} to *{files}* fail with ENOSPC")
+    run.cluster.disks[victim].order(errno.ENOSPC, files, "write")
+    with requesting_checkpoint(run, victim, rng):
+        yield
     run.cluster.disks[victim].order(0)
+
+
+@fault(weight=3, causes_full=True)
+def fill_disk(run, victim, rng):
+    """Leaves the victim's file system no free space, or less than the store reserves."""
+    table_bytes = sum(store_files.files(victim.data, "*.sst").values())
+    free_bytes = rng.choice((0, table_bytes // 2))
+    run.log(f"leaving {free_bytes} bytes free on the disk of {victim.name}")
+    with run.cluster.leaving_free(victim, free_bytes), requesting_checkpoint(run, victim, rng):
+        yield
 
 
 @fault(weight=1, hits_servers=False)
@@ -144,6 +167,15 @@ def change_log_byte(run, victim, rng):
     run.cluster.restart(victim, PATIENCE_S)
 
 
+def has_replica(testbed, server, key):
+    slot = slot_of(key.encode())
+    for row in replicas(testbed, key.partition(":")[0]):
+        first, last = map(int, row["slots"].split("-"))
+        if row["name"] == server.name and first <= slot <= last:
+            return True
+    return False
+
+
 @fault(weight=2, needs_idle_operator=True)
 def change_stored_byte(run, victim, rng):
     """Changes a byte of a value in the victim's storage engine, in every keyspace that it has."""
@@ -152,17 +184,38 @@ def change_stored_byte(run, victim, rng):
               for name in testbed.keyspaces}
     testbed.execute_all([("SET", key, value) for key, value in values.items()])
     wait_values(testbed, values)
-    for name in testbed.keyspaces:
-        testbed.ask("KEYSPACE", "DIGEST", name)  # Each replica writes a checkpoint.
-    for key, value in values.items():
-        with contextlib.suppress(AssertionError):  # The victim has no replica of the key.
+
+    def flip(key, value):
+        testbed.ask("KEYSPACE", "DIGEST", key.partition(":")[0])  # The replicas write checkpoints.
+        if has_replica(testbed, victim, key):
             flip_stored_byte(victim, value, rng.randrange(len(value)))
             run.log(f"changed a byte of {key} on {victim.name}")
+    for key, value in values.items():
+        eventually(lambda: flip(key, value))
     for key, value in values.items():
         assert testbed.ask("GET", key, server=victim) == value, key
     yield
     for name in testbed.keyspaces:
         eventually(lambda: testbed.cli_output("keyspace", "check", name))
+
+
+@fault(weight=2, needs_idle_operator=True)
+def change_table_byte(run, victim, rng):
+    """Changes a byte of a table file. A graceful stop writes such a file if there is none."""
+    run.check_processes()
+    states = store_damage.SERVER_STATES if store_files.files(victim.data, "*.sst") else ["stopped"]
+    with store_damage.corrupt_file(run.testbed, victim, rng, rng.choice(states), kind="bit",
+                                   patterns=["*.sst"]):
+        yield
+
+
+@fault(weight=2, needs_idle_operator=True)
+def change_manifest_byte(run, victim, rng):
+    """Changes a byte of the manifest, so that the other servers must rebuild the whole store."""
+    run.check_processes()
+    with store_damage.corrupt_file(run.testbed, victim, rng, rng.choice(store_damage.SERVER_STATES),
+                                   kind="bit", patterns=["MANIFEST-*"]):
+        yield
 
 
 @fault(weight=4, needs_idle_operator=True)

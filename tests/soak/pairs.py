@@ -39,7 +39,8 @@ APART = [
      features("fault", (fault.name for fault in FAULTS if fault.hits_servers)),
      "After a second failure, FORCE may discard acknowledged writes."),
     (["operation repair", "operation damage_store"],
-     ["fault change_log_byte", "fault change_stored_byte", "fault corrupt_store_file"],
+     ["fault change_log_byte", "fault change_stored_byte", "fault corrupt_store_file",
+      "fault change_table_byte", "fault change_manifest_byte"],
      "Two corrupt replicas may hold the only copies of a write."),
     (["operation replace"], ["fault kill_all"],
      "The replacement of an unreachable server loses its latest writes in MODE multi."),
@@ -103,11 +104,11 @@ class StepChooser:
     `preferred` has names of operations and faults, which then replace all others of their kind.
     """
 
-    def __init__(self, configuration, preferred=(), can_fill_disk=True):
+    def __init__(self, configuration, preferred=(), unavailable_faults=()):
         self.background = background_of(configuration)
         self.preferred = set(preferred)
         self.steps = [(step, step.pairs(self.background)) for step in STEPS
-                      if can_fill_disk or not step.fault or step.fault.name != "full_disk"]
+                      if not step.fault or step.fault.name not in unavailable_faults]
         self.drawn = set()
 
     def possible_pairs(self):

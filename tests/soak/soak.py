@@ -38,8 +38,8 @@ BACKUP_INTERVAL_S = 15
 STEPS_PER_ROUND = 10
 FAULT_DURATIONS_S = (0.3, 1, 2, 4, 8)
 PAUSE_S = (1, 6)  # The range of the time between two faults during one operation.
-# A client may get these errors during a fault.
-FAULT_ERRORS = set(REFUSALS) - {"FENCED", "LOST"} | {"UNCERTAIN", "READONLY"}
+# A client may get these errors during any fault.
+FAULT_ERRORS = set(REFUSALS) - {"FENCED", "LOST", "FULL"} | {"UNCERTAIN", "READONLY"}
 LOG_TAIL_LINES = 25
 
 
@@ -56,6 +56,7 @@ class Run:
         self.observers = {}
         self.chooser = None
         self.reached = set()
+        self.has_filled_disk = False  # In the current step.
         self.uncompared = []  # For each step of the round: (pairs, the step's scratch keyspaces)
 
     def log(self, text):
@@ -71,7 +72,7 @@ class Run:
         self.log(self.configuration)
         self.cluster = stack.enter_context(SoakCluster(self.configuration, self.directory))
         self.chooser = pairs.StepChooser(self.configuration, self.preferred,
-                                         can_fill_disk=self.cluster.disk_library is not None)
+                                         self.cluster.unavailable_faults())
         self.cluster.start_servers(self.configuration)
         self.testbed = SoakTestbed(self.cluster, random.Random(self.rng.random()), self.log)
         login = self.testbed.create_client_user() if self.configuration.has_client_user else {}
@@ -137,6 +138,7 @@ class Run:
             self.operate_during_fault(operation, self.testbed.keyspaces[mode], fault, rng)
         if operation is not None:
             self.record_step(operation, mode, None, set(self.testbed.scratch) - old_scratch)
+        self.has_filled_disk = False
         comparisons.compare_running_mirror(self)
         # The garbage collector pauses the proxy too, so keep the growing history out of its scans.
         gc.collect()
@@ -157,6 +159,7 @@ class Run:
         duration_s = rng.choice(FAULT_DURATIONS_S)
         self.log(f"fault {fault.name} at {victim.name} for {duration_s} s")
         self.counts["faults"] += 1
+        self.has_filled_disk |= fault.causes_full
         self.testbed.note_fault()
         with fault.inject(self, victim, rng):
             on_begin()
@@ -235,6 +238,8 @@ class Run:
             self.log(f"client errors: {dict(collections.Counter(e.reply.code for e in errors))}")
             with open(os.path.join(self.directory, "client-errors.txt"), "a") as file:
                 file.writelines(f"{error}\n" for error in errors)
+        if self.has_filled_disk:
+            allowed = {*allowed, "FULL"}
         if exempt("soak_lost_after_force", self.counts["forced failovers"]):
             allowed = {*allowed, "LOST"}
         wrong = [str(error) for error in errors if error.reply.code not in allowed]
@@ -252,6 +257,8 @@ class Run:
     def report_failure(self):
         """Logs the error and the state, while the processes still run."""
         self.log(f"FAILED\n{traceback.format_exc()}")
+        if self.cluster is not None:
+            self.cluster.keeps_data = True
         if self.clients is not None:
             for text in (*self.clients.violations, *self.clients.take_errors()[-20:]):
                 self.log(f"client: {text}")

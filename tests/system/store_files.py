@@ -45,15 +45,16 @@ def damage_file(path, rng, kind):
         return f"changed bit {bit} {place}"
 
 
-def damage(data_dir, rng, kind=None):
+def damage(data_dir, rng, kind=None, patterns=tuple(WEIGHTS)):
     """Changes a bit, zeroes a range or truncates a random file in store/db, and describes that.
 
-    `kind` is one of KINDS, or None for a random one. The server may be running. If its store has
-    no files, as happens briefly during a repair, the description starts with "nothing"."""
+    `kind` is one of KINDS, or None for a random one. The file matches one of `patterns`. The server
+    may be running. If its store has no such files, as happens briefly during a repair, the
+    description starts with "nothing"."""
     assert kind is None or kind in KINDS, kind
     kind = kind or rng.choice(KINDS)
     for _ in range(ATTEMPTS):
-        found = {pattern: sizes for pattern in WEIGHTS if (sizes := files(data_dir, pattern))}
+        found = {pattern: sizes for pattern in patterns if (sizes := files(data_dir, pattern))}
         if not found:
             continue
         sizes = found[rng.choices(list(found), [WEIGHTS[pattern] for pattern in found])[0]]

@@ -173,6 +173,7 @@ static bool get_store_info_field(const struct host *h, const char *name, char *o
         const char *name;
         uint64_t value;
     } fields[] = {{"store_used_bytes", stats.file_bytes},
+                  {"store_missing_bytes", stats.missing_bytes},
                   {"store_files", stats.files},
                   {"store_unmerged_files", stats.unmerged_files},
                   {"store_compaction_backlog_bytes", stats.backlog_bytes}};

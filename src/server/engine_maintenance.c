@@ -28,6 +28,14 @@ void engine_maintenance_renew_readers(struct server *s, struct engine_maintenanc
     }
 }
 
+/* A write that makes a record smaller frees space too, such as a DEL that leaves a tombstone in MODE
+ * multi. Only a checkpoint finds such writes, so a full disk needs a checkpoint of every change. */
+static bool checkpoint_may_free_space(const struct server *s, const struct store *store)
+{
+    return store_has_unwritten_deletions(store) ||
+           (s->is_low_on_space && store_memtable_bytes(store) > 0);
+}
+
 static void checkpoint_deletions(struct server *s, struct engine_maintenance *m)
 {
     const uint64_t interval_ms = out_of_space_is_active(s) ? FULL_DISK_SEARCH_INTERVAL_MS
@@ -41,7 +49,7 @@ static void checkpoint_deletions(struct server *s, struct engine_maintenance *m)
          m->n_groups_left > 0 && i < SEARCH_GROUPS_MAX && started < CHECKPOINTS_MAX; i++) {
         if (--m->n_groups_left >= s->n_groups) continue;
         struct group_state *gs = s->all_groups[m->n_groups_left];
-        if (gs->shard == NULL || !store_has_unwritten_deletions(shard_store(gs->shard))) continue;
+        if (gs->shard == NULL || !checkpoint_may_free_space(s, shard_store(gs->shard))) continue;
         shard_request_checkpoint(gs->shard);
         group_state_mark_dirty(s, gs);
         started++;
@@ -89,7 +97,7 @@ void engine_maintenance_on_sweep(struct server *s, struct engine_maintenance *m)
     out_of_space_set_low(s, s->engine.is_low_on_space);
     engine_maintenance_renew_readers(s, m);
     schedule_garbage_removal(s);
-    if (s->engine.file_bytes >= SEARCH_BYTES_MIN) checkpoint_deletions(s, m);
+    if (s->engine.file_bytes >= SEARCH_BYTES_MIN || s->is_low_on_space) checkpoint_deletions(s, m);
     if (reason != NULL) {
         shutdown_begin(s);
     } else if (!m->has_discarded_corrupt_files && !needs_corrupt_files(s)) {

@@ -723,7 +723,6 @@ struct engine_batch {
     bool is_new_generation;
     /* Totals that batch_write_node() updates. */
     struct totals_delta *written;
-    int64_t *freed_bytes;
 };
 /* Allocates a new generation: a number that prefixes all of a shard's keys in the storage
  * engine. */

@@ -3,8 +3,8 @@
  * named by ERRNOS_FILE selects the failure and may change while the process runs. That
  * file holds an i32 errno (0 disables failures), 12 bytes for the name of the call, and
  * 48 bytes for a substring of the path. The errno HANGS blocks the call until the errno
- * changes. The call "loop-write" selects only the writes of the event loop, and "other-write"
- * only those of other threads. */
+ * changes. The call "loop-write" selects only the writes of the event loop, "other-write"
+ * only those of other threads, and "merge-write" only those of RocksDB's compactions. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -15,6 +15,7 @@
 #include <string.h>
 #include <sys/inotify.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 #include <sys/uio.h>
 #include <unistd.h>
 
@@ -38,11 +39,20 @@ __attribute__((constructor)) static void map_fault_file(void)
     if (at != MAP_FAILED) fault = at;
 }
 
+static int is_compaction_thread(void)
+{
+    char name[16] = "";
+
+    return prctl(PR_GET_NAME, name) == 0 && strncmp(name, "rocksdb:low", 11) == 0;
+}
+
 static int is_selected(const char *call)
 {
     const char *selected = (const char *)fault->call;
 
     if (strcmp(selected, call) == 0) return 1;
+    if (strcmp(selected, "merge-write") == 0)
+        return strcmp(call, "write") == 0 && is_compaction_thread();
     return strcmp(call, "write") == 0 &&
            strcmp(selected, gettid() == getpid() ? "loop-write" : "other-write") == 0;
 }

@@ -171,15 +171,18 @@ def leave_free(disk, megabytes):
 @pytest.mark.parametrize("remedy", ["free space", "delete more", "kill and free space"])
 @pytest.mark.long_except("delete more")
 def test_a_compaction_without_space_loses_nothing(make_cluster, small_disk, remedy):  # noqa: F811
+    """The server overestimates the space that deleting compressed data frees."""
     disk = small_disk(256)
     cluster = make_cluster(0, directory=disk)
     server, _ = start(cluster)
     numbers = keys_for(32)
+    assert server.ask("SET", "k:zeros", bytes(24 * MB)) == "OK"
     store(server, numbers)
     free_space = leave_free(disk, 6)
     wait_until(lambda: server.ask("SET", "k:more", "1").startswith("FULL "))
 
     before = written_bytes(server)
+    assert server.ask("DEL", "k:zeros") == 1
     delete(server, numbers[::4])
     kept = [n for n in numbers if n % 4 != 0]
     checkpoint(server)

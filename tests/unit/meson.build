@@ -218,6 +218,7 @@ config_parser = ['config/config.c', 'config/config_hint.c', 'config/config_parse
     'config/config_problems.c', 'config/redis_directive.c', 'config/text_file.c']
 engine = ['engine/directory.c', 'engine/fetch_results.c', 'engine/identity_file.c', 'engine/key_filter.c',
     'engine/kv_rocksdb.c', 'engine/rocksdb_maintenance.c', 'engine/rocksdb_read.c', 'engine/rocksdb_write.c',
+    'engine/garbage_samples.c', 'engine/rocksdb_reclaim.c', 'engine/rocksdb_space.c',
     'engine/rocksdb_errors.c', 'os/memory.c', 'os/priority.c']
 engine_support = ['host/engine/files.c', 'store/disk/sample_records.c']
 engine_libraries = [rocksdb, threads]
@@ -252,6 +253,7 @@ host_unit_tests = [
     ['host/os/entropy', ['host/os/entropy_test.c'], ['os/entropy.c'], []],
     ['host/engine/kv_rocksdb', engine_support + ['store/store_suite.c', 'host/engine/kv_rocksdb_test.c'],
         engine, engine_libraries],
+    ['host/engine/garbage_samples', ['host/engine/garbage_samples_test.c'], ['engine/garbage_samples.c'], []],
     ['host/engine/lmdb_cursor', ['host/engine/lmdb_cursor_test.c'], ['engine/kv_lmdb.c', 'engine/lmdb_cursor.c'], [lmdb]],
     ['host/engine/store_dir', engine_support + ['host/engine/store_dir_test.c'],
         engine + ['disk/data_dir.c', 'engine/kv_lmdb.c', 'engine/lmdb_cursor.c', 'engine/store_dir.c', 'os/clock.c',

@@ -123,11 +123,14 @@ static void count_next_items(struct server *s, struct status_space *count)
 }
 
 /* Returns how much data fits on the disk beside the space that the storage engine reserves. That
- * reserve grows with the data, up to its limit. */
+ * reserve is at most 5/4 of the data and at most twice KV_RESERVE_BYTES_MAX. A file already occupies
+ * a part of it (host/engine/rocksdb_space.c). */
 static uint64_t usable_bytes(uint64_t free_bytes, uint64_t store_bytes)
 {
-    return max_u64(free_bytes - min_u64(free_bytes, KV_RESERVE_BYTES_MAX),
-                   (free_bytes - min_u64(free_bytes, store_bytes)) / 2);
+    const uint64_t bytes = free_bytes + min_u64(store_bytes / 4, KV_RESERVE_BYTES_MAX);
+
+    return max_u64(bytes - min_u64(bytes, 2 * (uint64_t)KV_RESERVE_BYTES_MAX),
+                   (bytes - min_u64(bytes, store_bytes / 4 * 5)) / 9 * 4);
 }
 
 /* Fills the request `space` with this server's measurements, so that it can be sent back as the

@@ -6,6 +6,7 @@
 #include <limits.h>
 #include <stdio.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <sys/statvfs.h>
 #include <unistd.h>
 
@@ -35,6 +36,23 @@ void directory_remove_by_prefix(const char *prefix)
         directory_remove(path);
     }
     closedir(parent);
+}
+
+uint64_t directory_file_bytes(const char *path, const char *extension)
+{
+    DIR *dir = opendir(path);
+    struct stat file;
+    uint64_t bytes = 0;
+
+    if (dir == NULL) return 0;
+    for (const struct dirent *e; (e = readdir(dir)) != NULL;) {
+        const char *dot = strrchr(e->d_name, '.');
+        if (dot != NULL && strcmp(dot, extension) == 0 &&
+            fstatat(dirfd(dir), e->d_name, &file, 0) == 0)
+            bytes += (uint64_t)file.st_size;
+    }
+    closedir(dir);
+    return bytes;
 }
 
 uint64_t directory_free_bytes(const char *path)

@@ -52,7 +52,6 @@ static const char fixed_options[] =
     "compression=kLZ4Compression;"
     "level_compaction_dynamic_level_bytes=true;"
     "target_file_size_base=33554432;"
-    "max_compaction_bytes=402653184;"
     "level0_file_num_compaction_trigger=10;"
     /* RocksDB would block a write for as long as the disk is too full for a compaction.
      * rocksdb_write.c delays writes instead. */
@@ -185,6 +184,7 @@ static void set_database_options(struct kv_rocksdb *e, const struct kv_rocksdb_c
     const bool is_source = c->mode == ROCKSDB_INSPECT || c->mode == ROCKSDB_DRAIN;
     char *text = NULL;
 
+    rocksdb_options_set_max_compaction_bytes(defaults, COMPACTION_LIMIT_BYTES);
     rocksdb_get_options_from_string(defaults, fixed_options, o, &text);
     check(text == NULL);
     rocksdb_options_destroy(defaults);

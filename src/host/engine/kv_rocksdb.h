@@ -70,10 +70,15 @@ void kv_rocksdb_delete_files_before(struct kv_rocksdb *e, struct bytes key);
 
 struct kv_rocksdb_stats {
     uint64_t files, file_bytes;
-    uint64_t unmerged_files; /* The files in level 0. A lookup may have to search each. */
-    uint64_t backlog_bytes;  /* Bytes that compactions still have to rewrite. */
+    uint64_t unmerged_files;    /* The files in level 0. A lookup may have to search each. */
+    uint64_t upper_level_bytes; /* The size of all levels but the last. */
+    uint64_t backlog_bytes;     /* Bytes that compactions still have to rewrite. */
     uint64_t records, memory_bytes;
-    uint64_t free_bytes; /* The free disk space, minus the space reserved for a compaction. */
+    /* The disk space that writes may still use, or else the space that they lack. Deleted data
+     * counts as free. */
+    uint64_t free_bytes, missing_bytes;
+    uint64_t shortfall_bytes; /* The space that the reserve lacks until deleted data is removed. */
+    bool has_large_merge;     /* The compaction of level 0 needs much of the free space. */
 };
 /* Returns statistics that are at most a few seconds old. */
 struct kv_rocksdb_stats kv_rocksdb_stats(struct kv_rocksdb *e);

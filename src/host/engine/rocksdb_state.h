@@ -16,11 +16,17 @@
 #include <stdatomic.h>
 
 #include "host/engine/fetch_results.h"
+#include "host/engine/garbage_samples.h"
 #include "host/engine/key_filter.h"
 #include "host/engine/kv_rocksdb.h"
 #include "store/disk/record.h"
 
 enum { MIRROR_BYTE = 0x01, ENGINE_KEY_BYTE = 0xff, REMOVED_PREFIXES_MAX = 64, PREFIX_MAX = 8 };
+enum {
+    /* RocksDB's `max_compaction_bytes`, which applies to all levels but level 0. */
+    COMPACTION_LIMIT_BYTES = 192 << 20,
+    RESERVE_FILE_BYTES_MIN = 4 << 20,
+};
 #define LAST_COMMIT_KEY BYTES_OF("\xffn")
 #define COMMIT_COUNT_KEY BYTES_OF("\xff+")
 
@@ -60,6 +66,9 @@ struct kv_rocksdb {
 
     atomic_bool has_corrupt_file, must_reopen, is_low_on_space, has_peers,
         may_discard_corrupt_files;
+    /* See rocksdb_space.c. */
+    atomic_bool is_short_of_space, is_reclaiming, has_failed_compaction;
+    atomic_uint space_failure_ticks;
     bool has_failed_write; /* Belongs to the thread that commits. See can_ingest_table(). */
     _Atomic(struct rocks_snapshot *) newest; /* Changes only under `lock`. */
 
@@ -70,9 +79,12 @@ struct kv_rocksdb {
     /* `garbage_bytes` is the approximate size of the deleted records that no compaction has removed
      * yet. `garbage_serial` is the first snapshot in which all of them are deleted. */
     uint64_t garbage_bytes, garbage_serial;
-    /* Large deleted key ranges that await compaction. */
+    /* Where records were deleted while the engine was short of space. */
+    struct garbage_samples samples;
+    /* Large deleted key ranges that await compaction, and the first snapshot that lacks them. */
     struct rocks_prefix removed[REMOVED_PREFIXES_MAX];
     uint32_t n_removed;
+    uint64_t removed_serial;
     uint64_t written_bytes;
     bool is_closing;
 
@@ -133,8 +145,19 @@ void rocks_set_write_ops(struct kv_ops *ops);
 int rocks_start_maintenance(struct kv_rocksdb *e);
 /* Ends the maintenance thread, if there is one. */
 void rocks_stop_maintenance(struct kv_rocksdb *e);
-/* Updates e->stats and is_low_on_space. */
+
+/* ---- rocksdb_space.c ---- */
+/* Updates e->stats, is_low_on_space and is_short_of_space. */
 void rocks_update_stats(struct kv_rocksdb *e);
-/* Returns whether the disk has space for `bytes` and for RocksDB's own needs. Deletes the
+/* Returns whether the disk has space for `bytes` and for RocksDB's own needs. Shrinks the
  * reserve file if that is necessary. */
 bool rocks_ensure_disk_space(struct kv_rocksdb *e, uint64_t bytes);
+/* Releases reserved space after a write of `bytes` has failed with ENOSPC or EDQUOT. */
+void rocks_on_out_of_space(struct kv_rocksdb *e, uint64_t bytes);
+/* Resizes the reserve file. */
+void rocks_adjust_reserve(struct kv_rocksdb *e);
+/* Lets only as many compactions run concurrently as have space for their output. New compaction
+ * threads inherit the caller's priority. */
+void rocks_limit_compactions(const struct kv_rocksdb *e);
+/* Returns whether the disk has space for the next compaction, which may drop `garbage_bytes`. */
+bool rocks_compaction_can_fit(const struct kv_rocksdb *e, uint64_t garbage_bytes);

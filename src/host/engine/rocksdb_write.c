@@ -14,6 +14,7 @@
 #include "base/check.h"
 #include "base/hash.h"
 #include "base/hmap.h"
+#include "base/minmax.h"
 #include "host/engine/rocksdb_state.h"
 #include "host/os/memory.h"
 #include "store/disk/checksum.h"
@@ -33,6 +34,8 @@ enum {
     /* Minimum size of a deleted key range whose files are deleted directly. A smaller range has few
      * files of its own, so a compaction removes it just as fast. */
     REMOVED_PREFIX_BYTES_MIN = 64 << 20,
+    /* The bytes that a table file adds to each record. */
+    RECORD_OVERHEAD_BYTES = 12,
 };
 #define BACKLOG_BYTES_MAX (UINT64_C(16) << 30)
 
@@ -65,7 +68,10 @@ struct kv_txn {
     struct buf encoded;          /* The last borrowed value that stored_value() has returned. */
     uint64_t bytes;
     rocksdb_pinnableslice_t *found; /* The result of the last txn_get(). */
-    struct kv_reader *reader;       /* For txn_seek(), or NULL. */
+    struct engine_key found_key;
+    /* The size of the records that the transaction deletes or replaces, and of those that it puts. */
+    uint64_t freed_bytes, added_bytes;
+    struct kv_reader *reader; /* For txn_seek(), or NULL. */
 };
 
 static struct bytes txn_write_key(const struct txn_write *w)
@@ -96,6 +102,59 @@ static struct txn_write **txn_write_list(const struct kv_txn *txn, size_t *n)
 {
     *n = txn->writes.len / sizeof(struct txn_write *);
     return (struct txn_write **)(void *)txn->writes.at;
+}
+
+/* ---- counting deleted data ---- */
+
+static void add_freed_bytes(struct kv_txn *txn, struct bytes key, bool is_prefix, uint64_t bytes)
+{
+    struct kv_rocksdb *e = txn->e;
+
+    txn->freed_bytes += bytes;
+    if (!e->is_short_of_space) return;
+    struct garbage_sample sample = {.is_prefix = is_prefix};
+    engine_key_set(&sample.key, key);
+    check(pthread_mutex_lock(&e->lock) == 0);
+    sample.serial = e->newest->serial + 1;
+    garbage_samples_add(&e->samples, &sample, bytes);
+    check(pthread_mutex_unlock(&e->lock) == 0);
+}
+
+/* Returns the length of the value that `key` has in the database, or -1 if that is unknown. The
+ * store looks up each record before it replaces that record. */
+static int64_t replaced_value_len(const struct kv_txn *txn, struct bytes key)
+{
+    return txn->found != NULL && bytes_equal(engine_key_bytes(&txn->found_key), key)
+               ? (int64_t)rocks_slice_bytes(txn->found).len
+               : -1;
+}
+
+static void count_put(struct kv_txn *txn, struct bytes key, size_t stored_len)
+{
+    const int64_t old_len = replaced_value_len(txn, key);
+
+    txn->added_bytes += key.len + RECORD_OVERHEAD_BYTES + stored_len;
+    if (old_len >= 0)
+        add_freed_bytes(txn, key, false, key.len + RECORD_OVERHEAD_BYTES + (uint64_t)old_len);
+}
+
+/* The store does not look up the pieces of a large value. A compaction also removes the tombstone,
+ * which counts only if space is short, because the tombstone is not in the store's size yet. */
+static void count_removal(struct kv_txn *txn, struct bytes key)
+{
+    const int64_t value_len = key.at[0] == 'P' ? STORE_PIECE_BYTES : replaced_value_len(txn, key);
+    const uint64_t n_keys = txn->e->is_short_of_space ? 2 : 1;
+
+    add_freed_bytes(txn, key, false,
+                    n_keys * (key.len + RECORD_OVERHEAD_BYTES) + (uint64_t)max_i64(value_len, 0));
+}
+
+/* Returns how much the transaction adds to `garbage_bytes`. New records cause compactions, which
+ * remove as many old records. An engine that is short of space cannot wait for that. */
+static uint64_t new_garbage_bytes(const struct kv_txn *txn)
+{
+    return txn->freed_bytes -
+           (txn->e->is_short_of_space ? 0 : min_u64(txn->freed_bytes, txn->added_bytes));
 }
 
 /* ---- collecting writes ---- */
@@ -176,10 +235,12 @@ static int txn_put(struct kv_txn *txn, struct bytes key, struct bytes value)
     check(key.len > 0 && key.len <= KV_KEY_MAX && key.at[0] > MIRROR_BYTE);
 
     if (!txn->e->has_checksums) {
+        count_put(txn, key, value.len);
         add_write_with_mirror(txn, WRITE_PUT, key, value);
         return 0;
     }
     const size_t len = checksum_stored_bytes(key, value.len);
+    count_put(txn, key, len);
     uint8_t *stored = add_write(txn, WRITE_PUT, key, len);
     checksum_encode(key, value, stored);
     add_mirror_write(txn, WRITE_PUT, key, (struct bytes){stored, len});
@@ -192,6 +253,7 @@ static int txn_put_borrowed(struct kv_txn *txn, struct bytes key, struct bytes v
         return txn_put(txn, key, value);
     check(key.len <= KV_KEY_MAX);
 
+    count_put(txn, key, checksum_stored_bytes(key, value.len));
     struct txn_write *w = new_write(txn, WRITE_PUT, key, sizeof value);
     w->is_borrowed = true;
     memcpy(w->bytes + key.len, &value, sizeof value);
@@ -201,6 +263,7 @@ static int txn_put_borrowed(struct kv_txn *txn, struct bytes key, struct bytes v
 
 static int txn_remove(struct kv_txn *txn, struct bytes key)
 {
+    count_removal(txn, key);
     add_write_with_mirror(txn, WRITE_DELETE, key, BYTES_OF(""));
     return 0;
 }
@@ -220,6 +283,7 @@ static bool txn_get(struct kv_txn *txn, struct bytes key, struct bytes *value)
     /* If this read fails, it sets has_corrupt_file, which makes the commit fail. */
     txn->found = rocks_get(txn->e, txn->e->latest_read_options, key, &is_corrupt);
     if (txn->found != NULL) (void)checksum_decode(key, rocks_slice_bytes(txn->found), value);
+    engine_key_set(&txn->found_key, key);
     txn->e->n_filter_misses += txn->found == NULL;
     return txn->found != NULL;
 }
@@ -391,7 +455,7 @@ static void wait_for_compactions(struct kv_rocksdb *e)
 {
     for (uint32_t i = 0; i < DELAY_STEPS; i++) {
         const struct kv_rocksdb_stats stats = kv_rocksdb_stats(e);
-        if (stats.unmerged_files <= UNMERGED_FILES_MAX &&
+        if (stats.unmerged_files <= UNMERGED_FILES_MAX && !stats.has_large_merge &&
             stats.backlog_bytes <= BACKLOG_BYTES_MAX + stats.file_bytes)
             return;
         usleep(DELAY_STEP_US);
@@ -417,8 +481,8 @@ static int commit_via_table_file(struct kv_txn *txn)
     snprintf(path, sizeof path, "%s/incoming", e->dir);
     /* After a crash, this name may be a second link to a file of the database. */
     (void)unlink(path);
+    (void)rocks_ensure_disk_space(e, txn->bytes);
     int error = write_table_file(txn, path);
-    if (error == ENOSPC) (void)rocks_ensure_disk_space(e, UINT32_MAX);
     if (error == 0 && !rocks_ensure_disk_space(e, 0)) error = ENOSPC;
     if (error == 0 && !can_ingest_table(e)) error = EAGAIN;
     if (error == 0) {
@@ -435,13 +499,12 @@ static int commit_via_table_file(struct kv_txn *txn)
 
 /* ---- jobs ---- */
 
-/* Returns the approximate size on disk of the key ranges that the transaction deletes by prefix. If
- * `keep_only_large` is set, drops the small ranges from txn->removed_prefixes. */
-static uint64_t measure_removed_prefixes(struct kv_txn *txn, bool keep_only_large)
+/* Adds the size on disk of the key ranges that the transaction deletes by prefix to its
+ * `freed_bytes`. Moves the large ranges to the front, and returns their number. */
+static size_t measure_removed_prefixes(struct kv_txn *txn)
 {
     struct rocks_prefix *prefixes = (void *)txn->removed_prefixes.at;
-    uint64_t sum = 0;
-    size_t n_retained = 0;
+    size_t n_large = 0;
 
     for (size_t i = 0; i < txn->removed_prefixes.len / sizeof *prefixes; i++) {
         const struct rocks_prefix end = rocks_prefix_end(
@@ -452,12 +515,13 @@ static uint64_t measure_removed_prefixes(struct kv_txn *txn, bool keep_only_larg
                                   &prefixes[i].len, &(const char *){(const char *)end.at}, &end.len,
                                   &bytes, &text);
         rocksdb_free(text);
-        sum += bytes;
-        if (!keep_only_large || bytes >= REMOVED_PREFIX_BYTES_MIN)
-            prefixes[n_retained++] = prefixes[i];
+        const struct rocks_prefix prefix = prefixes[i];
+        add_freed_bytes(txn, (struct bytes){prefix.at, prefix.len}, true, bytes);
+        if (bytes < REMOVED_PREFIX_BYTES_MIN) continue;
+        prefixes[i] = prefixes[n_large];
+        prefixes[n_large++] = prefix;
     }
-    txn->removed_prefixes.len = n_retained * sizeof *prefixes;
-    return sum;
+    return n_large;
 }
 
 /* Adds the records that number the commit (rocksdb_state.h). */
@@ -476,19 +540,17 @@ static void add_commit_records(struct kv_txn *txn, enum write_kind count_kind, u
     add_write_with_mirror(txn, WRITE_PUT, LAST_COMMIT_KEY, (struct bytes){value, sizeof value});
 }
 
-static void record_garbage(struct kv_txn *txn, uint64_t freed_bytes)
+static void record_garbage(struct kv_txn *txn, uint64_t freed_bytes, size_t n_large_prefixes)
 {
     struct kv_rocksdb *e = txn->e;
-
-    (void)measure_removed_prefixes(txn, true);
     const struct rocks_prefix *prefixes = (const void *)txn->removed_prefixes.at;
+
     check(pthread_mutex_lock(&e->lock) == 0);
     e->written_bytes += txn->bytes;
     e->garbage_bytes += freed_bytes;
     if (freed_bytes > 0) e->garbage_serial = e->newest->serial;
-    for (size_t i = 0;
-         i < txn->removed_prefixes.len / sizeof *prefixes && e->n_removed < REMOVED_PREFIXES_MAX;
-         i++)
+    if (n_large_prefixes > 0) e->removed_serial = e->newest->serial;
+    for (size_t i = 0; i < n_large_prefixes && e->n_removed < REMOVED_PREFIXES_MAX; i++)
         e->removed[e->n_removed++] = prefixes[i];
     check(pthread_mutex_unlock(&e->lock) == 0);
 }
@@ -511,13 +573,13 @@ static void update_key_filter(struct kv_txn *txn)
         if ((*w)->kind == WRITE_PUT) key_filter_add(e->filter, txn_write_key(*w));
 }
 
-static int commit_txn(struct kv_txn *txn, const struct kv_job *job)
+static int commit_txn(struct kv_txn *txn)
 {
     struct kv_rocksdb *e = txn->e;
     const struct txn_write *identity = find_write_in_chain(
         hmap_find(&txn->by_hash, hash64(BYTES_OF("I"))), BYTES_OF("I"));
-    const uint64_t freed_bytes = (job->freed_bytes > 0 ? (uint64_t)job->freed_bytes : 0) +
-                                 measure_removed_prefixes(txn, false);
+    const size_t n_large_prefixes = measure_removed_prefixes(txn);
+    const uint64_t freed_bytes = new_garbage_bytes(txn);
     const bool is_numbered = e->mode != ROCKSDB_COPY_TARGET;
 
     update_key_filter(txn);
@@ -530,12 +592,14 @@ static int commit_txn(struct kv_txn *txn, const struct kv_job *job)
                           ? commit_via_table_file(txn)
                           : commit_via_write_batch(txn);
     if (error == EILSEQ) rocks_mark_corrupt(e);
+    if (error == ENOSPC || error == EDQUOT) rocks_on_out_of_space(e, txn->bytes);
     if (error != 0) return error;
     e->last_commit += is_numbered;
     rocks_publish_snapshot(e);
-    record_garbage(txn, freed_bytes);
+    record_garbage(txn, freed_bytes, n_large_prefixes);
     const struct bytes record = identity != NULL ? stored_value(txn, identity) : BYTES_OF("");
     (void)rocks_save_identity(e, e->last_commit, identity != NULL ? &record : NULL);
+    if (txn->bytes >= INGEST_BYTES_MIN && e->has_maintenance_thread) rocks_adjust_reserve(e);
     if (txn->bytes >= FIRST_CHUNK_BYTES) rocks_update_stats(e);
     return 0;
 }
@@ -571,7 +635,7 @@ int kv_rocksdb_run_job(void *engine, struct kv_job *job)
     txn_begin(&txn, e);
     int error = e->has_corrupt_file ? EILSEQ : job->run(job, &txn);
     if (e->has_corrupt_file) error = EILSEQ;
-    if (error == 0 && txn.writes.len + txn.removed_prefixes.len > 0) error = commit_txn(&txn, job);
+    if (error == 0 && txn.writes.len + txn.removed_prefixes.len > 0) error = commit_txn(&txn);
     txn_free(&txn);
     return error;
 }

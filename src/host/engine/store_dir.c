@@ -2,7 +2,6 @@
 /* Converts, salvages or replaces the store before it is opened. See store_dir.h. */
 #include "host/engine/store_dir.h"
 
-#include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
@@ -75,17 +74,7 @@ static bool path_exists(const char *path)
 /* Returns the size of the table files and logs of the database in `path`. */
 static uint64_t database_file_bytes(const char *path)
 {
-    DIR *dir = opendir(path);
-    struct stat file;
-    uint64_t bytes = 0;
-
-    if (dir == NULL) return 0;
-    for (const struct dirent *e; (e = readdir(dir)) != NULL;)
-        if (e->d_name[0] >= '0' && e->d_name[0] <= '9' && strstr(e->d_name, ".dbtmp") == NULL &&
-            fstatat(dirfd(dir), e->d_name, &file, 0) == 0)
-            bytes += (uint64_t)file.st_size;
-    closedir(dir);
-    return bytes;
+    return directory_file_bytes(path, ".sst") + directory_file_bytes(path, ".log");
 }
 
 static uint64_t disk_free_bytes(const struct store_dir *s)

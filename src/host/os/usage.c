@@ -53,8 +53,9 @@ static int64_t measure_disk_size_bytes(void)
     return (int64_t)(disk.f_blocks * disk.f_frsize);
 }
 
-/* Returns the disk space of the files in a directory. Holes in a file do not count. */
-static int64_t directory_bytes(DIR *dir)
+/* Returns the disk space of the files in a directory. Holes in a file do not count, and neither
+ * does the file named `except`. */
+static int64_t directory_bytes(DIR *dir, const char *except)
 {
     int64_t bytes = 0;
     struct stat file;
@@ -62,19 +63,20 @@ static int64_t directory_bytes(DIR *dir)
     if (dir == NULL) return -1;
     rewinddir(dir);
     for (const struct dirent *e; (e = readdir(dir)) != NULL;)
-        if (fstatat(dirfd(dir), e->d_name, &file, 0) == 0 && S_ISREG(file.st_mode))
+        if (strcmp(e->d_name, except) != 0 && fstatat(dirfd(dir), e->d_name, &file, 0) == 0 &&
+            S_ISREG(file.st_mode))
             bytes += (int64_t)file.st_blocks * STAT_BLOCK_BYTES;
     return bytes;
 }
 
 static int64_t measure_wal_bytes(void)
 {
-    return directory_bytes(wal_dir);
+    return directory_bytes(wal_dir, "");
 }
 
 static int64_t measure_store_bytes(void)
 {
-    int64_t bytes = directory_bytes(store_dir);
+    int64_t bytes = directory_bytes(store_dir, "reserve");
 
     if (bytes < 0) return -1;
     rewinddir(store_dir);
@@ -84,7 +86,7 @@ static int64_t measure_store_bytes(void)
         if (fd < 0 && errno != ENOTDIR && errno != ENOENT) return -1;
         DIR *inner = fd < 0 ? NULL : fdopendir(fd);
         if (inner == NULL) continue;
-        bytes += directory_bytes(inner);
+        bytes += directory_bytes(inner, "");
         closedir(inner);
     }
     return bytes;

@@ -88,7 +88,6 @@ static struct old_record read_old_record(const struct engine_batch *b, const str
         return (struct old_record){.exists = true, .pieces = count_pieces(b, at)};
     }
     recount_add_write(b->written, &r, n);
-    *b->freed_bytes += (int64_t)(key->len + RECORD_HEADER_BYTES + r.length);
     return (struct old_record){
         .exists = true,
         .expires_at_ms = record_earliest_expiry_ms(&r),
@@ -145,7 +144,6 @@ int batch_write_node(const struct engine_batch *b, const struct node *n)
     engine_key_for_item(&key, b->gen, at.position, at.suffix);
     const struct old_record old = read_old_record(b, &key, &at, n);
     if (is_deleted && !old.exists) return 0;
-    if (!is_deleted) *b->freed_bytes -= (int64_t)(key.len + RECORD_HEADER_BYTES + value.len);
 
     int rc = is_deleted ? b->ops->remove(b->txn, engine_key_bytes(&key))
                         : b->ops->put_borrowed(b->txn, engine_key_bytes(&key), node_record(n));

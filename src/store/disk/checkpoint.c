@@ -62,11 +62,8 @@ void store_free_job(struct store *s)
 
 static struct engine_batch make_job_batch(struct store_job *job, struct kv_txn *txn)
 {
-    return (struct engine_batch){.txn = txn,
-                                 .ops = job->kv.ops,
-                                 .gen = job->new_gen,
-                                 .written = &job->written,
-                                 .freed_bytes = &job->kv.freed_bytes};
+    return (struct engine_batch){
+        .txn = txn, .ops = job->kv.ops, .gen = job->new_gen, .written = &job->written};
 }
 
 /* ---- checkpoint ---- */

@@ -76,7 +76,7 @@ struct kv_status {
     bool has_corrupt_file;
     /* A failed write has left the engine read-only, although the disk works again. */
     bool must_reopen;
-    /* The disk has only the free space that the engine needs to reclaim deleted data. */
+    /* The engine needs the remaining disk space, and that of the deleted data, for compactions. */
     bool is_low_on_space;
     /* The largest total size of memtables that can safely be written to the disk, or 0 for no
      * limit. */
@@ -150,7 +150,4 @@ struct kv_job {
     bool is_checkpoint; /* The job is included in the checkpoint statistics. */
     const struct kv_ops *ops;
     uint64_t id; /* Assigned by the server, and reported back when the job is done. */
-    /* May be set by run(): the size of the records that the job has deleted or replaced, minus
-     * that of the new records. The engine uses this figure to schedule compactions. */
-    int64_t freed_bytes;
 };

@@ -7,6 +7,7 @@
 #include <libgen.h>
 #include <limits.h>
 #include <stdio.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 bool write_fully(int fd, struct bytes bytes)
@@ -31,14 +32,23 @@ bool sync_directory_at(struct path_at dir)
     return ok;
 }
 
+static bool rename_if_absent(struct path_at from, struct path_at to)
+{
+    struct stat file;
+
+    if (fstatat(to.dir_fd, to.path, &file, AT_SYMLINK_NOFOLLOW) == 0) errno = EEXIST;
+    return errno == ENOENT && renameat(from.dir_fd, from.path, to.dir_fd, to.path) == 0;
+}
+
 static bool rename_file(struct path_at from, struct path_at to, bool may_replace)
 {
     if (may_replace) return renameat(from.dir_fd, from.path, to.dir_fd, to.path) == 0;
     if (renameat2(from.dir_fd, from.path, to.dir_fd, to.path, RENAME_NOREPLACE) == 0) return true;
-    /* Some file systems lack RENAME_NOREPLACE, and others lack hard links. */
-    if ((errno != EINVAL && errno != ENOSYS) ||
-        linkat(from.dir_fd, from.path, to.dir_fd, to.path, 0) != 0)
-        return false;
+    if (errno != EINVAL && errno != ENOSYS) return false;
+    /* Some file systems lack RENAME_NOREPLACE, others lack hard links, and a few lack both. */
+    if (linkat(from.dir_fd, from.path, to.dir_fd, to.path, 0) != 0)
+        return (errno == EPERM || errno == EOPNOTSUPP || errno == ENOSYS) &&
+               rename_if_absent(from, to);
     unlinkat(from.dir_fd, from.path, 0);
     return true;
 }

@@ -13,7 +13,9 @@ struct path_at {
 
 enum publish_mode {
     PUBLISH_REPLACE,
-    PUBLISH_NO_REPLACE, /* Fails if the final name exists. */
+    /* Fails if the final name exists. Some file systems cannot check that atomically, so the caller
+     * must lock the temporary name against other writers. */
+    PUBLISH_NO_REPLACE,
     /* Skips the sync of the directory, so a crash may bring the previous file back. */
     PUBLISH_REPLACE_LAZILY,
 };

@@ -470,6 +470,17 @@ static bool can_ingest_table(const struct kv_rocksdb *e)
     return !e->has_failed_write && rocks_get_int_property(e, "rocksdb.background-errors") == 0;
 }
 
+/* RocksDB moves a file into the database with a hard link. Without those, it must copy the file. */
+static bool can_link_file(const char *path)
+{
+    char link_path[KV_ROCKSDB_PATH_MAX + 32];
+
+    snprintf(link_path, sizeof link_path, "%s-link", path);
+    const bool can_link = link(path, link_path) == 0;
+    (void)unlink(link_path);
+    return can_link;
+}
+
 static int commit_via_table_file(struct kv_txn *txn)
 {
     struct kv_rocksdb *e = txn->e;
@@ -483,11 +494,12 @@ static int commit_via_table_file(struct kv_txn *txn)
     (void)unlink(path);
     (void)rocks_ensure_disk_space(e, txn->bytes);
     int error = write_table_file(txn, path);
-    if (error == 0 && !rocks_ensure_disk_space(e, 0)) error = ENOSPC;
+    const bool can_link = error == 0 && can_link_file(path);
+    if (error == 0 && !rocks_ensure_disk_space(e, can_link ? 0 : txn->bytes)) error = ENOSPC;
     if (error == 0 && !can_ingest_table(e)) error = EAGAIN;
     if (error == 0) {
         rocksdb_ingestexternalfileoptions_t *options = rocksdb_ingestexternalfileoptions_create();
-        rocksdb_ingestexternalfileoptions_set_move_files(options, true);
+        rocksdb_ingestexternalfileoptions_set_move_files(options, can_link);
         rocksdb_ingest_external_file(e->db, &(const char *){path}, 1, options, &text);
         rocksdb_ingestexternalfileoptions_destroy(options);
         if (text != NULL) e->has_failed_write = true;

@@ -345,6 +345,15 @@ static void retire_model(struct eviction_check *c, struct group_id group)
         if (c->models[i].group.v == group.v) c->models[i].is_retired = true;
 }
 
+static bool is_replaced(const struct world *w, struct group_id group,
+                        const struct meta_keyspace *own)
+{
+    const struct meta *newest = reshard_newest_meta(w);
+    const struct meta_shard *record = newest != NULL ? meta_shard(newest, group) : NULL;
+
+    return newest != NULL && (record == NULL || record->keyspace != own->id);
+}
+
 void eviction_check_after_iteration(struct eviction_check *c, const struct machine *m)
 {
     const struct meta *meta = &m->process->server->meta;
@@ -359,6 +368,8 @@ void eviction_check_after_iteration(struct eviction_check *c, const struct machi
         const bool is_destination = k == &meta->staging && meta->reshard.keyspace == own->id &&
                                     group_range_has(meta->reshard.destinations, shard_group(s));
         if (k != own && !is_destination) continue;
+        /* The model ends at the cutover, of which a restarted server may not know yet. */
+        if (k == own && is_replaced(c->world, shard_group(s), own)) continue;
         struct shard_model *model = find_or_add_model(c, shard_group(s));
         if (model->is_retired) continue;
         const struct raft_info info = shard_raft_status(s);

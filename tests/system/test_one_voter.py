@@ -190,7 +190,7 @@ def test_the_status_has_a_remedy_if_no_replica_can_take_over(make_cluster, fault
 @pytest.mark.parametrize("n_servers, fault", [(1, "log"), (3, "log"), (3, "store")])
 def test_the_status_says_that_reads_work_only_if_they_do(make_cluster, n_servers, fault):
     """Each mode has enough keyspaces for the victim to get one with a single replica."""
-    cluster = make_cluster(n_servers, args=("--request-timeout", "1s"))
+    cluster = make_cluster(n_servers, args=("--request-timeout", "1s"), http=True)
     counts = [1] if n_servers == 1 else [1, 1, 1, 2, 2, 3]
     policies = {f"{mode}{i}": f"{policy} REPLICAS {replicas}"
                 for mode, policy in MODES.items() for i, replicas in enumerate(counts)}
@@ -214,3 +214,6 @@ def test_the_status_says_that_reads_work_only_if_they_do(make_cluster, n_servers
     works = wait_until(is_status_true, 40, "the status agrees with the reads", 0.5)
     if fault == "store":
         assert {name[:-1] for name in works if not works[name]} == set(MODES)
+    ready = [name for name in works if not works[name]
+             and victim.http_get(f"/readyz?keyspace={name}").status == 200]
+    assert not ready

@@ -7,6 +7,7 @@
 
 #include "admin/admin.h"
 #include "admin/health/quorum.h"
+#include "controller/integrity.h"
 #include "meta/placement.h"
 #include "meta/region_option.h"
 #include "peer/clock_sync.h"
@@ -41,6 +42,7 @@ struct assessment {
     struct server *server;
     const struct policy *policy; /* NULL for the meta shard. */
     bool is_multi, is_paxos;
+    const struct group_state *group; /* The local state of the shard being assessed, or NULL. */
     /* True if some shard would tolerate no failure even if all its servers were up. */
     bool has_no_redundancy;
     struct availability result;
@@ -112,6 +114,8 @@ struct voter_tally {
 static bool is_voter_impaired(const struct assessment *a, const struct raft_health *local,
                               struct server_id id)
 {
+    if (a->group != NULL && integrity_replica_state(a->server, a->group, id) == INTEGRITY_HALTED)
+        return true;
     if (local == NULL) return false;
     if (id.v == a->server->identity.server.v) return local->needs_repair || local->disk_stuck;
     for (uint32_t i = 0; i < local->n_impaired; i++)
@@ -329,7 +333,9 @@ static void assess_shard(struct assessment *a, const struct meta_shard *shard,
     struct raft_health health;
     const bool has_replica = examine_replica(a, group_state_replica(gs), &health);
     const struct raft_health *local = has_replica ? &health : NULL;
+    a->group = gs;
     const struct voter_tally t = tally_shard_voters(a, shard, local);
+    a->group = NULL;
     struct server_id writer = local != NULL ? local->leader
                                             : find_remote_writer(a, shard->group, &t);
 

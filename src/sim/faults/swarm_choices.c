@@ -23,8 +23,8 @@
  *
  *   - `sennit recover`, SERVER INIT, restored disk images and the drills, which need a cluster of
  *     their own shape and a part of the run to themselves.
- *   - Memory limits of servers and clients, and commands that take time. Their rules need a known
- *     load.
+ *   - Memory limits of servers and clients, limits on replies, and commands that take time.
+ *     Their rules need a known load.
  *   - Changes of the mode or the shards of MODE multi under its reference model, which follows one
  *     shard. The choices "mode-changes" and "cache-modes" make those changes in other keyspaces. */
 #include "sim/faults/swarm_choices.h"
@@ -91,6 +91,11 @@ static void use_tiny_multi_budget(struct plan *plan)
 static void start_at_feature_level_4(struct plan *plan)
 {
     plan->initial_level = 4;
+}
+
+static void start_at_feature_level_5(struct plan *plan)
+{
+    plan->initial_level = 5;
 }
 
 /* Some checkers read each committed entry from a log in memory. */
@@ -241,6 +246,8 @@ static const struct swarm_choice settings[] = {
      .fault = {FAULT_FIRST_START, 0, 0, 0, 0, 0, 0}, .apply = start_other_servers_later},
     {"upgrade",         6, .fault = {FAULT_UPGRADE, 5, 7, 200, 1000, 0, 0},
      .apply = start_at_feature_level_4},
+    {"upgrade-from-5",  6, .fault = {FAULT_UPGRADE, 5, 7, 200, 1000, 0, 0},
+     .apply = start_at_feature_level_5},
     {"force",          12, "lossy", .traits = PLAN_LOSSY,
      .fault = {FAULT_FORCE_FAILOVER, 1, 2, 2000, 6000, OUTAGE_NONE, OUTAGE_AT_NEW_EPOCH}},
     {"planned-operations", 15, "side-multi leaves",
@@ -390,6 +397,8 @@ static const struct swarm_choice faults[] = {
      .fault = {FAULT_MEMBERSHIP, 1, 1, 0, 0, MEMBER_REMOVE, MEMBER_REPLACE}},
     {"drain-restart",   4, "fault network",
      .fault = {FAULT_DRAIN_AND_RESTART, 1, 2, 1000, 2500, 300, 1500}},
+    {"drain-return",    4, "fault network",
+     .fault = {FAULT_DRAIN_AND_RETURN, 1, 2, 4000, 6000, 300, 5000}},
     {"cut-at-joint",   10, "fault",
      .fault = {FAULT_PARTITION_AT_JOINT, 1, 2, 1000, 4000, 0, 0}},
     {"reshard-outages", 60, "fault power network", "reshard",
@@ -435,8 +444,13 @@ const struct swarm_conflict swarm_conflicts[] = {
     {"cross-shard", "multi paxos", "these modes have no cross-shard transactions"},
     {"cross-shard", "primary-async primary-memory",
      "cross-shard transactions need writes that cannot be lost"},
+    {"cache", "upgrade", "feature level 5 does not check the size before a change of mode"},
+    {"drain-return", "upgrade upgrade-from-5",
+     "below feature level 6, a returning MODE multi replica may write too early"},
     {"long-names", "upgrade", "feature level 4 refuses such names"},
-    {"growth", "upgrade", "an upgraded founder raises the level, and refuses older servers"},
+    {"upgrade", "upgrade-from-5", "they set the same level"},
+    {"growth", "upgrade upgrade-from-5",
+     "an upgraded founder raises the level, and refuses older servers"},
 
     /* Combinations with a fault that the feature does not guarantee to tolerate. */
     {"clock-error", "lease locks primary-lag retries expiry multi side-multi paxos-feed",
@@ -450,7 +464,7 @@ const struct swarm_conflict swarm_conflicts[] = {
     {"corruption lost-disk", "one-server growth replicas primary-manual lossy",
      "the machine may have the only replica of a write"},
     {"corruption", "lost-disk", "together they can destroy a majority of the replicas"},
-    {"planned-operations", "fault growth upgrade force",
+    {"planned-operations", "fault growth upgrade upgrade-from-5 force",
      "the rule is that no client gets an error"},
     {"force", "caching", "FORCE may lose a committed write whose event was sent"},
 

@@ -147,6 +147,9 @@ enum {
     /* Feature level for passing a replaced shard's term history to its successors
      * (shard/reshard/former_log.h). */
     META_FEATURE_FORMER_LOG = 5,
+    /* A MODE multi source sends its version vector with END, and the copy of a MODE paxos hash slot
+     * includes the items about the shard's sources (shard/paxos/acceptor_sources.c). */
+    META_FEATURE_SOURCE_ITEMS = 6,
     /* Feature level at which a MODE multi replica asks which writes the other replicas have, and
      * stores the result. */
     META_FEATURE_REPLICATED = 5,

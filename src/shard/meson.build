@@ -96,6 +96,7 @@ core_sources += files(
     'paxos/acceptor_range.c',
     'paxos/acceptor_resync.c',
     'paxos/acceptor_seal.c',
+    'paxos/acceptor_sources.c',
     'paxos/acceptor_sweep.c',
     'paxos/feed_cursor.c',
     'paxos/feed_entry.c',

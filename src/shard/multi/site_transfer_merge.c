@@ -136,7 +136,7 @@ static bool merge_inherited_item(struct shard *s, struct site_receiver *t, struc
                        .flags = EFFECT_SYSTEM | EFFECT_CREATED,
                        .type = ITEM_STRING,
                        .key = key};
-    struct stream_record theirs, ours;
+    struct stream_record theirs;
     struct item item;
 
     if (!site_is_transferred_item(key) || !get_blob(in, &e.value) ||
@@ -147,9 +147,8 @@ static bool merge_inherited_item(struct shard *s, struct site_receiver *t, struc
     /* The mark of an ADOPT (reshard/seal.c) describes only the sender. */
     if (is_record && theirs.source.v == s->config.group.v) return true;
     if (!store_find_system_item(t->local_checkpoint, key, &item) ||
-        (key.at[0] == SYSTEM_MIRROR && bytes_compare(e.value, item.value) > 0) ||
-        (is_record && stream_record_decode(key, item.value, &ours) &&
-         ours.sequence < theirs.sequence))
+        (key.at[0] == SYSTEM_MIRROR ? bytes_compare(e.value, item.value) > 0
+                                    : reshard_item_is_newer(key, e.value, item.value)))
         store_apply(t->merged_store, t->applied, &e);
     return true;
 }

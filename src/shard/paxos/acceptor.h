@@ -135,8 +135,9 @@ struct acceptor {
     struct acceptor_sweep sweep;
     struct acceptor_catch_up catch_up;
     struct acceptor_resync resync;
-    struct instant first_request_id_at; /* See dedup_awaits_inherited_ids(). */
-    uint64_t import_token;              /* The shard's import token at that time. */
+    struct instant first_request_id_at;    /* See dedup_awaits_inherited_ids(). */
+    uint64_t import_token;                 /* The shard's import token at that time. */
+    struct instant source_items_wanted_at; /* See acceptor_has_fetched_source_items(). */
     struct acceptor_seal seal;
     bool is_changing_members;
     struct buf scratch;
@@ -210,6 +211,18 @@ void acceptor_flush_slot(struct shard *s, struct reply *reply);
 /* Starts to acquire and empty the next hash slots, to speed up the later steps of FLUSHALL. Call
  * this after the entry of acceptor_flush_slot() has been logged. */
 void acceptor_flush_next_slots(struct shard *s);
+
+/* ---- acceptor_sources.c ---- */
+/* Appends the items about the shard's sources if a copy of the hash slot begins with them. */
+void acceptor_encode_source_items(struct shard *s, uint32_t slot, struct buf *out);
+/* Moves those items from the start of the copy `*state` to `*items`. Returns false if an item is
+ * malformed. */
+MUST_USE bool acceptor_split_source_items(struct bytes *state, struct bytes *items);
+/* Adds the received items that this replica lacks to the current log entry. */
+void acceptor_install_source_items(struct shard *s, struct bytes items);
+/* Starts to fetch missed writes at the first call, and returns whether that has ended. Call this
+ * only after the cutover. */
+bool acceptor_has_fetched_source_items(struct shard *s);
 
 /* ---- acceptor_sweep.c ---- */
 /* Continues to acquire hash slots for the pass that shard_start_slot_sweep() started, if one is

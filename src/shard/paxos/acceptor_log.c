@@ -53,8 +53,8 @@ void acceptor_stamp_entry(struct shard *s, const struct paxos_stamp *stamp, bool
 }
 
 /* Returns whether the effect records the progress of a mirror (mirror_record_progress()) or of a
- * resharding (reshard/batch.h). Such an item is not part of a hash slot's state, so a replica that
- * has missed the write keeps the old item. */
+ * resharding (reshard/batch.h). Such an item has no ballot. A replica that has missed the write
+ * keeps a mirror's old item, and receives the others through acceptor_sources.c. */
 static bool is_progress_item(const struct effect *e)
 {
     return e->kind == EFFECT_PUT && (e->flags & EFFECT_SYSTEM) != 0 && e->type == ITEM_STRING &&
@@ -486,6 +486,7 @@ static void encode_slot_items(const void *arg)
 {
     const struct slot_copy *c = arg;
 
+    acceptor_encode_source_items(c->s, c->slot, c->out);
     for (struct slot_walk w = slot_walk_begin(c->s, c->slot); slot_walk_next(&w);) {
         const struct item *item = &w.current.item;
         const struct slot_item *k = find_slot_item(c->list, c->n, w.current.place, w.current.key);
@@ -589,7 +590,9 @@ static enum paxos_log_result install_slot_state(void *ctx, const struct paxos_st
     struct slot_item *list;
     uint32_t n, cap;
     enum paxos_log_result result = PAXOS_LOG_MALFORMED;
+    struct bytes source_items;
 
+    if (!acceptor_split_source_items(&state, &source_items)) return result;
     if (decode_item_list(mem_temporary(s->config.mem), state, stamp->slot, &list, &n, &cap))
         result = !can_log_remote_entry(s) || has_corrupt_item(s, stamp->slot) ? PAXOS_LOG_FULL
                  : is_any_value_missing(s, list, n) ? PAXOS_LOG_VALUE_MISSING
@@ -597,6 +600,7 @@ static enum paxos_log_result install_slot_state(void *ctx, const struct paxos_st
     if (result == PAXOS_LOG_OK) {
         evaluation_begin_entry(s, s->wall);
         acceptor_stamp_entry(s, stamp, false);
+        acceptor_install_source_items(s, source_items);
         delete_unlisted_items(s, stamp->slot, list, n);
         for (uint32_t i = 0; i < n; i++)
             install_changed_item(s, &list[i]);

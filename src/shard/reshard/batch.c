@@ -85,6 +85,15 @@ static uint8_t header_effect_flags(const struct stream_record *record)
     return EFFECT_SYSTEM | (is_new ? EFFECT_CREATED : 0);
 }
 
+bool reshard_item_is_newer(struct bytes key, struct bytes theirs, struct bytes ours)
+{
+    struct stream_record a, b;
+
+    if (key.at[0] != SYSTEM_RESHARD) return bytes_compare(theirs, ours) > 0;
+    return stream_record_decode(key, theirs, &a) && stream_record_decode(key, ours, &b) &&
+           a.sequence > b.sequence;
+}
+
 void stream_record_encode(struct buf *out, const struct stream_record *r)
 {
     const uint64_t numbers[] = {r->id,     r->sequence,        r->round,     r->index.v,

@@ -97,6 +97,8 @@ static inline bool reshard_is_inherited_item(struct bytes key)
     return key.len == STREAM_KEY_BYTES &&
            (key.at[0] == SYSTEM_RESHARD || key.at[0] == SYSTEM_FORMER_LOG);
 }
+/* Returns whether `theirs`, another replica's value of an inherited item, replaces `ours`. */
+bool reshard_item_is_newer(struct bytes key, struct bytes theirs, struct bytes ours);
 /* Decodes a stream record. Returns false if the key or the value is malformed. */
 MUST_USE bool stream_record_decode(struct bytes key, struct bytes value, struct stream_record *out);
 /* Appends the effect that stores `record`. */

@@ -86,6 +86,7 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(site_sweeps_by_time, site_bugs.sweeps_by_time),
     SETS(site_removes_all, site_bugs.removes_unseen),
     SETS(site_own_elements_lost, site_bugs.own_elements_lost),
+    SETS(site_reuses_lost_ids, site_bugs.reuses_lost_ids),
     SETS(site_forgets_early, site_bugs.drops_tombstones_early),
     SETS(site_never_restores, site_bugs.never_restores),
     SETS(site_shares_positions, site_bugs.shares_positions),

@@ -57,6 +57,8 @@ struct site_bugs {
     /* Bug: a replica that fetches another replica's whole state loses the collection
      * elements that only the fetching replica has. */
     bool own_elements_lost;
+    /* Bug: under DURABILITY memory, a restarted replica reuses the ids of lost writes. */
+    bool reuses_lost_ids;
     /* Bug: if a collection has expired at one replica while another extended its TTL, the
      * expired elements are not restored. */
     bool never_restores;

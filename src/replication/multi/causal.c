@@ -290,6 +290,19 @@ void causal_release_stamp(struct causal *c, const struct stamp *s)
 
 /* ---- the log ---- */
 
+/* Returns whether this site has begun a new writer id with the entry `s`. Such an entry depends on
+ * all writes of the previous id. An older entry that the site has lost and receives again does not,
+ * and the site must not return to that entry's id. */
+static bool begins_own_writer(const struct causal *c, const struct stamp *s)
+{
+    const struct dot previous = {c->last_writer, version_vector_get(&c->vector, c->last_writer)};
+
+    if (s->dot.writer >> 32 != c->config.self.v || s->dot.writer == c->last_writer) return false;
+    for (uint32_t i = 0; i < s->n_deps; i++)
+        if (dot_compare(s->deps[i], previous) == 0) return true;
+    return previous.n == 0;
+}
+
 void causal_on_logged(struct causal *c, struct log_index index, const struct stamp *s)
 {
     const bool is_own = c->stamped.n > 0 && dot_compare(s->dot, c->stamped) == 0;
@@ -306,7 +319,7 @@ void causal_on_logged(struct causal *c, struct log_index index, const struct sta
     c->unsynced = array_insert_gap(c->mem, c->unsynced, &c->n_unsynced, &c->unsynced_cap,
                                    c->n_unsynced, sizeof *c->unsynced);
     c->unsynced[c->n_unsynced - 1] = (struct causal_unsynced_entry){index, last};
-    if (s->dot.writer >> 32 == c->config.self.v) c->last_writer = s->dot.writer;
+    if (is_own || begins_own_writer(c, s)) c->last_writer = s->dot.writer;
     if (is_own) {
         c->writer = s->dot.writer;
         c->next_deps.n = 0;

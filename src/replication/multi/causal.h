@@ -126,7 +126,7 @@ struct causal_config {
      * ranges (spans) and records which writes each span contains (spans.c). A new span
      * starts after at most this many entries. */
     uint32_t span_entries_max;
-    /* True if the replica has lost writes, and so must not reuse its old writer id. */
+    /* True if the replica may have lost writes, and so must not reuse its old writer id. */
     bool needs_new_writer;
 
     /* Delivers a new remote entry whose dependencies are all satisfied. The callback must

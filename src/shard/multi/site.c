@@ -701,6 +701,7 @@ void site_on_iteration(struct shard *s, struct wal *wal, struct shard_out *out)
     struct wall_time due;
 
     causal_on_durable(site->causal, s->applied);
+    if (!site->has_started) site_recovery_before_start(s);
     /* A halted replica must still send its writes, or it could never leave the shard. */
     if (!site->has_started && (s->is_ready || (shard_is_halted(s) && s->wall.ms != 0))) {
         causal_finish_recovery(site->causal, s->now);

@@ -31,6 +31,35 @@ struct site_recovery {
     struct log_index copied_upto; /* The last entry before a gap that is in `orphans`. */
 };
 
+/* Clients and readers of the change feed may have seen the ids of lost writes, even if no other
+ * replica has. */
+static void require_new_writer(struct shard *s)
+{
+    s->config.causal.needs_new_writer = true;
+    causal_require_new_writer(s->site->causal);
+}
+
+/* The boot id cannot limit this rule to power failures. A restart after a power failure saves the
+ * new boot id, but may end before the first write. */
+void site_recovery_before_start(struct shard *s)
+{
+    if (s->wal.may_lose_commits && !MUTATED(s->config.site_bugs.reuses_lost_ids))
+        require_new_writer(s);
+}
+
+/* Logs an empty entry under the new writer id once the reason for that id is gone: the recovery has
+ * ended, or DURABILITY has changed. The next start would otherwise return to the old id. */
+static void record_new_writer(struct shard *s, struct shard_out *out)
+{
+    const struct site *site = s->site;
+
+    if (s->wal.may_lose_commits || causal_last_own_dot(site->causal).n > 0 || !site->ready ||
+        s->is_withheld || site->large.is_suspended || !site_can_append(s) ||
+        shard_unsent_state(s) != UNSENT_NONE)
+        return;
+    if (shard_session_position(s).index.v != 0) out->wake = s->now;
+}
+
 void site_recovery_begin(struct shard *s)
 {
     struct site *site = s->site;
@@ -39,9 +68,7 @@ void site_recovery_begin(struct shard *s)
     site->recovery = mem_alloc_zeroed(s->config.mem, sizeof *site->recovery);
     site->recovery->target = site->recovery->restored = version_vector_new(s->config.mem);
     site->recovery->payloads = buf_new(s->config.mem);
-    /* Clients and readers of the change feed may have seen the ids of the lost writes. */
-    s->config.causal.needs_new_writer = true;
-    causal_require_new_writer(site->causal);
+    require_new_writer(s);
 }
 
 void site_recovery_free(struct shard *s)
@@ -221,7 +248,10 @@ void site_recovery_on_iteration(struct shard *s, struct shard_out *out)
 {
     struct site_recovery *r = s->site->recovery;
 
-    if (LIKELY(r == NULL)) return;
+    if (LIKELY(r == NULL)) {
+        if (s->config.causal.needs_new_writer) record_new_writer(s, out);
+        return;
+    }
     if (r->has_ended) {
         site_recovery_free(s);
         return;

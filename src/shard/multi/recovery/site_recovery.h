@@ -24,6 +24,9 @@ bool shard_has_lost_position(const struct shard *s, const struct shard_position 
 uint32_t shard_end_recovery(struct shard *s, const struct raft_entry **out);
 
 /* ---- for use within src/shard ---- */
+/* Requires a new writer id under DURABILITY memory, because a power failure may have cut the log.
+ * Call this before the first local write. */
+void site_recovery_before_start(struct shard *s);
 /* Reports at startup that the log may have lost entries. */
 void site_recovery_begin(struct shard *s);
 /* Keeps a copy of `entry`, which follows a gap in the log. */

@@ -249,6 +249,10 @@ static uint32_t record_new_entry(struct sites *s, uint32_t machine, const struct
         .hash = c->hash, .machine = machine, .index = log->n + 1};
     for (uint32_t n = c->first_seq; n <= last; n++) {
         const uintptr_t old = (uintptr_t)hmap_find(&s->entry_by_dot, dot_key(c->writer, n));
+        if (old != 0 && s->is_memory_durability)
+            world_fail(s->world,
+                       "s%" PRIu32 " reuses the dot of a lost write, which a session may know (Y7)",
+                       machine + 1);
         if (old != 0) s->entries[old - 1].dot_reused_by = entry;
     }
     (void)hmap_put(&s->entry_by_dot, dot_key(c->writer, c->first_seq),

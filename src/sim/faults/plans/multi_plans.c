@@ -81,6 +81,19 @@ static const struct plan plans[] = {
                      "MODE multi CONFLICT lww REPLICAS 4 DURABILITY memory"},
     },
     {
+        .name = "multi-power",
+        .about = "sessions of MODE multi resume after power cuts that lose writes at all replicas",
+        .machines = 3, .shards = 1, .faults_ms = 30000, .traits = PLAN_MULTI | PLAN_ANY_POLICY,
+        .net_min_us = 100, .net_max_us = 1000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_POWER_LOSS_ALL, 4, 8, 50, 500, 0, 0}, {FAULT_KILL, 0, 3, 50, 500, 0, 0},
+        },
+        .marks = {MARK_ops_completed, MARK_power_cuts, MARK_sessions_resumed},
+        .n_marks = 3,
+        .policies = {"MODE multi CONFLICT crdt DURABILITY memory",
+                     "MODE multi CONFLICT lww DURABILITY memory", "MODE multi CONFLICT crdt"},
+    },
+    {
         .name = "multi-large",
         .about = "MODE multi with values of about 1 MB, sent in pieces",
         .machines = 3, .shards = 1, .faults_ms = 15000,

@@ -26,18 +26,28 @@
 #include "base/hex.h"
 #include "base/mutation.h"
 #include "client/client.h"
+#include "meta/reshard.h"
 #include "route/reshard/source_positions.h"
+#include "route/task.h"
+#include "shard/position.h"
 
 enum {
     TOKEN_FORMAT = 1,
     TOKEN_SHARDS_MAX = 256,
     POSITION_BYTES_MAX = 5 + 10 + 10 + 1,
     TOKEN_BYTES_MAX = 1 + 8 + 2 + (TOKEN_SHARDS_MAX + 1) * POSITION_BYTES_MAX + 8,
+    LOG_WAIT_MS = 1000, /* After this time, a token no longer waits for a hung disk. */
 };
 
 #define CUTOVER_GROUP UINT32_MAX
 
 /* ---- SESSION TOKEN ---- */
+
+static bool is_serving_site(const struct group_state *gs)
+{
+    return group_state_is_leader(gs) &&
+           !shard_has_capability(gs->shard, CAPABILITY_SHARED_POSITIONS);
+}
 
 /* Updates a position from this server's replica before the position goes into a token. A
  * position that was uncommitted when it was recorded may be committed by now. */
@@ -45,8 +55,8 @@ static void refresh_token_position(struct server *s, struct client_position *p)
 {
     struct group_state *gs = server_group_state_find(s, p->group);
 
-    if (group_state_is_leader(gs) &&
-        !shard_has_capability(gs->shard, CAPABILITY_SHARED_POSITIONS)) {
+    if (is_serving_site(gs)) {
+        if (meta_reshard_successor_keyspace(&s->meta, p->group) != 0) return;
         /* In MODE multi, the connection may have read from another server's replica. If
          * this server's replica still lacks writes that the connection saw there, keep
          * the old position. */
@@ -86,6 +96,54 @@ static void encode_token_position(struct buf *out, const struct client_position 
     buf_put_u8(out, p->seen.is_committed);
 }
 
+/* Returns whether a position in MODE multi names an entry that is not in the local log on disk yet.
+ * A crash would remove that entry, and the session would get LOST although its data survived. */
+static bool has_unwritten_position(const struct server *s, const struct client_ctx *c)
+{
+    struct lsn end;
+
+    for (uint32_t i = 0; i < c->n_positions && s->wal_errno == 0; i++) {
+        const struct client_position *p = &c->positions[i];
+        const struct group_state *gs = server_group_state_find(s, p->group);
+        if (is_serving_site(gs) && shard_check_position(gs->shard, &p->seen) == POSITION_REACHED &&
+            p->seen.index.v != 0 &&
+            shard_position_in_wal(gs->shard, &p->seen, &end) != POSITION_REACHED)
+            return true;
+    }
+    return false;
+}
+
+struct token_task {
+    struct task task; /* Its reply already holds the token. */
+    struct instant until;
+};
+
+static bool await_token_positions(struct server *s, struct task *t)
+{
+    const struct instant until = ((struct token_task *)(void *)t)->until;
+
+    if (s->now.ns >= until.ns || !has_unwritten_position(s, t->reply->client_ctx)) return true;
+    task_schedule_wakeup(s, until);
+    return false;
+}
+
+static void reply_with_token(struct server *s, struct client_ctx *c, struct bytes token)
+{
+    static const struct task_kind kind = {.size = sizeof(struct token_task),
+                                          .step = await_token_positions};
+
+    if (!has_unwritten_position(s, c)) {
+        struct reply r = immediate_reply_begin(c);
+        reply_bulk(&r, token);
+        immediate_reply_end(s, c);
+        return;
+    }
+    struct token_task *t = task_new(s, c, &kind);
+    t->until.ns = s->now.ns + LOG_WAIT_MS * NS_PER_MS;
+    reply_bulk(&(struct reply){&t->task.reply->bytes, t->task.resp}, token);
+    task_start(s, &t->task);
+}
+
 void session_token_command(struct server *s, struct client *c)
 {
     const uint32_t n_seen = count_token_positions(c);
@@ -113,9 +171,7 @@ void session_token_command(struct server *s, struct client *c)
     }
     buf_put_u64(&token, hash64(buf_bytes(&token)));
     hex_encode(&text, buf_bytes(&token));
-    struct reply r = immediate_reply_begin(&c->client_ctx);
-    reply_bulk(&r, buf_bytes(&text));
-    immediate_reply_end(s, &c->client_ctx);
+    reply_with_token(s, &c->client_ctx, buf_bytes(&text));
     buf_free(&token);
     buf_free(&text);
 }

@@ -187,6 +187,6 @@ struct shard_position client_required_position(const struct client_ctx *c, struc
     if (position_origin_server(&seen).v == 0 || !has_positions_per_replica(c, group) ||
         MUTATED(c->server->config.mutant == MUTANT_site_position_unsent))
         return (struct shard_position){0};
-    seen.is_committed = false;
+    seen.is_committed = false; /* A server of 0.4.0 replies LOST only for such a position. */
     return seen;
 }

@@ -16,6 +16,7 @@ core_sources += files(
     'pending_reply.c',
     'backpressure/pipeline_window.c',
     'paxos_prefetch.c',
+    'position_origin.c',
     'publish.c',
     'replica_count.c',
     'backpressure/reply_flow.c',

@@ -125,6 +125,8 @@ struct client_position {
     bool lost_in_source;
     /* This shard has confirmed that it has that data, but has no position for the confirmation. */
     bool is_source_confirmed;
+    /* In MODE multi: the server that made the write at `seen` has reported its loss. */
+    bool is_lost_at_origin;
     /* Newest log position that the client has written or read. The index is 0 if there is
      * none. */
     struct shard_position seen;

@@ -7,15 +7,12 @@ the test to the file of its feature, with a plain assertion.
 """
 import pathlib
 import re
-import shutil
 
 import pytest
 
-import sites
-from cluster import ROOT, copy_data, run, wait_until
+from cluster import ROOT, run, wait_until
 from live_migration import Fault, Link, address
-from mirror_process import Mirror, fields
-from preload import build_preload
+from mirror_process import Mirror
 from wire import Error
 
 QUOTES = {}  # The name of a problem -> words that only its entry in the changelog has.
@@ -64,70 +61,6 @@ def execute(server, *command):
 
 def value_or_code(reply):
     return reply.code if isinstance(reply, Error) else reply
-
-
-def reply_to_session(server, token, key):
-    with server.conn() as c:
-        assert c("SESSION", "RESUME", token) == "OK"
-        return value_or_code(c("GET", key))
-
-
-def write_in_session(server, key):
-    """Returns the token of a session that has written the key."""
-    with server.conn() as c:
-        reply, token = c.pipeline([("SET", key, "mine"), ("SESSION", "TOKEN")])
-    assert reply == "OK"
-    return token
-
-
-@known_problem("may get no LOST error for writes that a power failure removed")
-def test_session_after_power_failure(make_cluster, tmp_path, tmp_path_factory):
-    platform = build_preload(tmp_path_factory, "platform")
-    cluster = make_cluster(1)
-    server = cluster[0]
-    sites.create(cluster, "m", "DURABILITY", "memory")
-    assert cluster.digests("m")  # Writes a checkpoint.
-    server.pause()
-    copy_data(server.data, tmp_path / "synced")
-    server.resume()
-    token = write_in_session(server, "m:lost")
-
-    server.kill9()
-    shutil.rmtree(server.data)
-    shutil.move(tmp_path / "synced", server.data)
-    server.env.update(LD_PRELOAD=platform, PLATFORM_BOOT_ID="b007")
-    cluster.restart(server)
-    assert server.info()["power_losses"] == "1"
-    for _ in range(10):  # One of these writes gets the id of the lost write.
-        cluster.wait_writes(key="m:other")
-    assert server.ask("GET", "m:lost") is None
-    check_result(reply_to_session(server, token, "m:lost"), right="LOST", known=None)
-
-
-@known_problem("misses part of a change to MODE paxos cannot verify a session")
-def test_session_after_missed_mode_change(make_cluster):
-    cluster = make_cluster(3, partitions=True)
-    execute(cluster[0], "KEYSPACE", "CREATE", "p", "MODE", "primary")
-    cluster.wait_ready()
-    absent, present, primary = *cluster.followers("p"), cluster.wait_leader("p")
-    cluster.wait_writes(primary, "p:kept")
-    cluster.wait_equal_digests("p")
-    cluster.isolate(primary)
-    token = write_in_session(primary, "p:discarded")
-    cluster.wait_writes(present, "p:later")
-    cluster.heal()
-    cluster.wait_ready()
-    cluster.wait_equal_digests("p")
-    assert reply_to_session(absent, token, "p:discarded") == "LOST"
-
-    absent.terminate()
-    execute(present, "KEYSPACE", "ALTER", "p", "MODE", "paxos")
-    wait_until(lambda: fields(present.ask("KEYSPACE", "INFO", "p"))["mode"] == "paxos", 60)
-    cluster.restart(absent)
-    cluster.wait_ready()
-    wait_until(lambda: absent.ask("GET", "p:kept") == b"1")
-    assert reply_to_session(present, token, "p:discarded") == "LOST"
-    check_result(reply_to_session(absent, token, "p:discarded"), right="LOST", known=None)
 
 
 @known_problem("can print too early a time for idle keyspaces")

@@ -13,6 +13,7 @@
 #include "route/leader_transfer.h"
 #include "route/nearby.h"
 #include "route/outage.h"
+#include "route/position_origin.h"
 #include "route/request/request_internal.h"
 #include "route/request/request_txn.h"
 #include "route/reshard/cutover.h"
@@ -210,6 +211,8 @@ static bool finish_if_refusal_is_final(struct server *s, struct request *r,
                                        enum shard_refusal refusal)
 {
     if (refusal == SHARD_DISK_FULL && should_await_disk_failover(s, r)) return false;
+    if (refusal == SHARD_BEHIND && position_origin_reports_loss(s, r))
+        refusal = SHARD_POSITION_LOST;
     refusal = limit_eviction_wait(s, r, refusal);
     const bool throttled = refusal == SHARD_THROTTLED || refusal == SHARD_AWAITS_MEMORY ||
                            refusal == SHARD_EVICTING;
@@ -528,9 +531,17 @@ static struct server_id find_import_replica(const struct server *s, const struct
                                                                                     : none;
 }
 
-/* Returns the import replica as the target of `r`, or 0 while `r` must wait after a refusal. */
-static struct server_id choose_import_target(struct server *s, struct request *r,
-                                             struct server_id replica)
+/* Returns the only server that may execute the next attempt of `r`, or 0 for the usual choice. */
+static struct server_id find_required_server(const struct server *s, const struct request *r)
+{
+    if (r->kind != FORWARD_POSITIONS) return find_import_replica(s, r);
+    const struct server_id origin = position_origin_target(r);
+    return origin.v != 0 ? origin : source_positions_next_replica(s, r);
+}
+
+/* Returns the required server as the target of `r`, or 0 while `r` must wait after a refusal. */
+static struct server_id choose_required_target(struct server *s, struct request *r,
+                                               struct server_id replica)
 {
     enum { RESEND_MS = 50 };
 
@@ -585,12 +596,12 @@ static bool try_forward(struct server *s, struct group_state *gs, struct request
         schedule_retry_by(s, r->wait.resend_at);
         return false;
     }
-    const struct server_id import_replica = find_import_replica(s, r);
+    const struct server_id required = find_required_server(s, r);
     path.term.v = 0;
-    path.target = import_replica.v != 0 ? choose_import_target(s, r, import_replica)
-                                        : choose_forward_target(s, gs, r, &path.term);
+    path.target = required.v != 0 ? choose_required_target(s, r, required)
+                                  : choose_forward_target(s, gs, r, &path.term);
     path.conn = peer_send_conn_id(s, path.target);
-    if (import_replica.v == 0 && !nearby_redirect(s, gs, r, queue, &path)) return false;
+    if (required.v == 0 && !nearby_redirect(s, gs, r, queue, &path)) return false;
     const struct server_id target = path.target;
     if (target.v == 0 || target.v == s->identity.server.v) return false;
     if (!may_forward_to(s, target)) return false;
@@ -905,10 +916,9 @@ static enum shard_position_state check_session_positions(struct server *s, const
  * request_try_dispatch(). */
 static bool evaluate_or_forward(struct server *s, struct group_state *gs, struct request *r)
 {
-    const struct server_id import_replica = find_import_replica(s, r);
+    const struct server_id required = find_required_server(s, r);
 
-    if (import_replica.v != 0 && import_replica.v != s->identity.server.v)
-        return try_forward(s, gs, r);
+    if (required.v != 0 && required.v != s->identity.server.v) return try_forward(s, gs, r);
     if (group_state_is_leader(gs)) {
         const struct request_path path = request_local_path(
             s, gs, r->reads_only && !r->paxos.replicate_as_write);

@@ -298,18 +298,16 @@ static bool may_have_written(const struct server *s, const struct request *r,
             !meta_shard_has_capability(&s->meta, shard, CAPABILITY_SHARED_POSITIONS));
 }
 
-/* Returns whether the result is the error `wanted`, either as the local error code `error` or
- * as the text of a reply. */
-static bool result_is_error(const struct forward_reply *reply, enum error_code error,
-                            enum error_code wanted)
+bool request_result_is_error(const struct forward_reply *reply, enum error_code error,
+                             enum error_code wanted)
 {
     return error == ERROR_NONE ? error_matches_reply(wanted, reply->bytes) : error == wanted;
 }
 
 static bool result_is_uncertain(const struct forward_reply *reply, enum error_code error)
 {
-    return result_is_error(reply, error, ERROR_UNCERTAIN) ||
-           result_is_error(reply, error, ERROR_UNCERTAIN_LATE);
+    return request_result_is_error(reply, error, ERROR_UNCERTAIN) ||
+           request_result_is_error(reply, error, ERROR_UNCERTAIN_LATE);
 }
 
 static void record_uncertain_write(const struct request *r)
@@ -328,7 +326,7 @@ static bool delay_noquorum_error(struct server *s, struct request *r,
     const uint64_t due_ns = r->created_at.ns + OUTAGE_WAIT_MS * NS_PER_MS;
 
     if (r->origin != FROM_CLIENT || s->now.ns >= due_ns) return false;
-    if (!result_is_error(reply, error, ERROR_NOQUORUM)) return false;
+    if (!request_result_is_error(reply, error, ERROR_NOQUORUM)) return false;
     r->wait.delayed_error = ERROR_NOQUORUM;
     r->deadline.ns = due_ns;
     r->reply->source_request = NULL;
@@ -352,7 +350,7 @@ void request_finish(struct server *s, struct request *r, const struct forward_re
     if (delay_noquorum_error(s, r, reply, error)) return;
     if (error == ERROR_UNCERTAIN || error == ERROR_UNCERTAIN_LATE) s->stats.uncertain++;
     if (result_is_uncertain(reply, error)) record_uncertain_write(r);
-    if (result_is_error(reply, error, ERROR_LOST) && request_result_client(r) != NULL)
+    if (request_result_is_error(reply, error, ERROR_LOST) && request_result_client(r) != NULL)
         client_clear_lost_position(request_result_client(r), r->group);
     switch (r->origin) {
     case FROM_CLIENT:
@@ -432,22 +430,6 @@ void request_finish_with_ack_count(struct server *s, struct request *r, uint32_t
     buf_free(&bytes);
 }
 
-/* Returns the log position to report with a reply. In MODE multi, a read may return data
- * that other replicas wrote. If the client uses SESSION and is connected to another
- * server, the reported position must cover that data too. */
-static struct shard_position position_for_reply(struct server *s, const struct request *r,
-                                                struct group_state *gs,
-                                                const struct shard_reply_condition *condition)
-{
-    const bool in_session = r->origin == FROM_PEER && r->position.is_committed;
-
-    if (!in_session || condition->wrote ||
-        shard_has_capability(gs->shard, CAPABILITY_SHARED_POSITIONS))
-        return shard_position_at(gs->shard, condition->reply_index);
-    group_state_mark_dirty(s, gs);
-    return shard_session_position(gs->shard);
-}
-
 void request_on_condition_result(struct server *s, struct request *r, struct pending_reply *a,
                                  enum error_code error)
 {
@@ -479,7 +461,7 @@ void request_on_condition_result(struct server *s, struct request *r, struct pen
     }
     r->state = 0;
     if (a->condition.reply_index.v != 0 && gs->shard != NULL)
-        reply.position = position_to_wire(position_for_reply(s, r, gs, &a->condition));
+        reply.position = position_to_wire(shard_position_at(gs->shard, a->condition.reply_index));
     request_finish(s, r, &reply, error);
 }
 

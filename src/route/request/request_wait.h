@@ -36,6 +36,10 @@ void request_leave_state(struct server *s, struct request *r);
  * (outage.h). */
 void requests_apply_outage_timeout(struct server *s, struct group_state *gs);
 
+/* Returns whether the result is the error `wanted`, either as the local error code `error` or
+ * as the text of a reply. */
+bool request_result_is_error(const struct forward_reply *reply, enum error_code error,
+                             enum error_code wanted);
 /* Delivers the result to the request's creator. The result is `reply` if `error` is
  * ERROR_NONE, and otherwise the error `error`. The route module frees `r`, usually before
  * this function returns, so the caller must not use `r` again. */

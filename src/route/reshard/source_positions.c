@@ -5,6 +5,7 @@
 
 #include "base/mutation.h"
 #include "meta/reshard.h"
+#include "route/outage.h"
 #include "route/request/request_wait.h"
 #include "shard/reshard/reshard.h"
 
@@ -30,20 +31,22 @@ static bool is_source_with_log(const struct reshard_origin *origin, struct group
     return !is_leaderless_mode(origin->source_mode) && is_reshard_source(origin, group);
 }
 
-static bool is_replaced_leaderless_shard(const struct meta *m, struct group_id group)
+/* Returns the mode of the shard `group` if a logical resharding has replaced it, or else 0. */
+static enum policy_mode replaced_shard_mode(const struct meta *m, struct group_id group)
 {
     const struct meta_cutover *cutover = meta_reshard_cutover_of_source(m, group);
 
-    return cutover != NULL && is_leaderless_mode(cutover->source_mode);
+    return cutover != NULL ? cutover->source_mode : 0;
 }
 
-/* Returns whether `p` is an uncommitted log position in an ancestor of `destination` (a shard that
- * had its keys before an earlier resharding), and no shard has confirmed `p` yet. A committed
- * position in an ancestor needs no confirmation. */
+/* Returns whether `p` is a position in an ancestor of `destination` (a shard that had its keys
+ * before a resharding) that may be lost, and no shard has confirmed `p` yet. A committed position
+ * in the log of an ancestor needs no confirmation. */
 static bool is_unconfirmed_ancestor(const struct meta *m, const struct client_ctx *c,
                                     const struct client_position *p, struct group_id destination)
 {
-    return !p->seen.is_committed && meta_reshard_is_ancestor(m, p->group, destination) &&
+    return (!p->seen.is_committed || replaced_shard_mode(m, p->group) == MODE_MULTI) &&
+           meta_reshard_is_ancestor(m, p->group, destination) &&
            !source_position_is_covered(c, p->group);
 }
 
@@ -100,14 +103,46 @@ static enum shard_refusal cover_leaderless_replica(struct shard *replica,
     return SHARD_ACCEPTED;
 }
 
+/* Refuses a request that this MODE paxos replica cannot evaluate (P5). */
+static enum shard_refusal defer_to_other_replica(struct server *s, struct group_state *gs,
+                                                 struct request *r)
+{
+    group_state_mark_dirty(s, gs);
+    if (r->origin != FROM_PEER) r->destination.server = s->identity.server;
+    return SHARD_NOT_LEADER;
+}
+
+struct server_id source_positions_next_replica(const struct server *s, const struct request *r)
+{
+    const struct meta_shard *shard = meta_shard(&s->meta, r->group);
+    uint32_t last = 0;
+
+    if (r->origin == FROM_PEER || r->destination.server.v == 0 || shard == NULL ||
+        !meta_shard_is_paxos(&s->meta, shard))
+        return (struct server_id){0};
+    while (last < shard->n_voters && shard->voters[last].v != r->destination.server.v)
+        last++;
+    for (uint32_t i = 1; i <= shard->n_voters; i++) {
+        const struct server_id next = shard->voters[(last + i) % shard->n_voters];
+        if (next.v == s->identity.server.v
+                ? group_state_is_leader(server_group_state_find(s, r->group))
+                : outage_may_send_request(s, next) && !peer_is_hung(s, next))
+            return next;
+    }
+    return (struct server_id){0};
+}
+
 enum shard_refusal evaluate_source_positions(struct server *s, struct group_state *gs,
-                                             const struct request *r, struct forward f,
+                                             struct request *r, struct forward f,
                                              struct shard_reply_condition *condition)
 {
     const struct shard_request q = {.now = s->wall, .ticket = r->serial};
     const enum shard_refusal refusal = shard_check_can_run(gs->shard, &q);
 
     if (refusal != SHARD_ACCEPTED) return refusal;
+    if (!shard_has_capability(gs->shard, CAPABILITY_SHARED_POSITIONS) &&
+        shard_check_position(gs->shard, &r->position) == POSITION_LOST)
+        return SHARD_POSITION_LOST; /* See position_origin.h. */
     for (uint32_t i = 0; i < f.n_watches; i++) {
         struct forward_watch w;
         forward_next_watch(&f, &w);
@@ -115,8 +150,11 @@ enum shard_refusal evaluate_source_positions(struct server *s, struct group_stat
         const struct group_id source = {load_u32le(w.key.at)};
         const struct shard_position p = {
             w.last_change, {load_u64le(w.key.at + 4)}, w.key.at[POSITION_KEY_BYTES - 1] != 0};
-        if (shard_reshard_check_position(gs->shard, source, &p) == POSITION_LOST)
-            return SHARD_POSITION_LOST;
+        switch (shard_reshard_check_position(gs->shard, source, &p)) {
+        case POSITION_REACHED: break;
+        case POSITION_LOST: return SHARD_POSITION_LOST;
+        case POSITION_NOT_REACHED: return defer_to_other_replica(s, gs, r);
+        }
     }
     if (shard_is_leaderless(gs->shard)) return cover_leaderless_replica(gs->shard, condition);
     return shard_watch(gs->shard, &q, NULL, condition);
@@ -134,9 +172,13 @@ static bool has_confirmed_sources(const struct client_ctx *c, struct group_id de
 
 bool source_position_is_covered(const struct client_ctx *c, struct group_id group)
 {
-    const struct group_range successors = meta_reshard_successor_shards(&c->server->meta, group);
+    const struct meta *m = &c->server->meta;
+    const struct group_range successors = meta_reshard_successor_shards(m, group);
+    const enum policy_mode mode = replaced_shard_mode(m, group);
 
-    if (is_replaced_leaderless_shard(&c->server->meta, group)) return true;
+    if (mode == MODE_PAXOS ||
+        (mode == MODE_MULTI && m->cluster.feature_level < META_FEATURE_SOURCE_ITEMS))
+        return true;
     for (uint32_t i = 0; i < successors.n; i++)
         if (!has_confirmed_sources(c, (struct group_id){successors.first.v + i})) return false;
     return successors.n > 0;
@@ -205,8 +247,7 @@ static void on_positions_confirmed(struct server *s, struct request *r,
     struct client_ctx *c = r->ctx;
 
     c->position_check_request = NULL;
-    if (error == ERROR_LOST ||
-        (error == ERROR_NONE && error_matches_reply(ERROR_LOST, reply->bytes))) {
+    if (request_result_is_error(reply, error, ERROR_LOST)) {
         client_record_lost_in_source(c, r->group);
     } else if (error == ERROR_NONE && reply->bytes.len == 0) {
         const struct shard_position seen = position_from_wire(&reply->position);

@@ -4,7 +4,7 @@
  * A position belongs to the log of one shard, so a destination cannot compare a position
  * from a source with its own log. No replica of a destination serves before it has applied
  * every END, so each has all data that the client saw in the sources. The exception is data
- * that a failover of a source discarded before the cutover.
+ * that a failover or a power failure removed from a source before the cutover.
  *
  *  P1  Before a session first uses a destination, the destination's leader confirms the
  *      session's positions in the sources (FORWARD_POSITIONS). The reply is a position in
@@ -15,8 +15,11 @@
  *      lagging replica of a source.
  *  P3  A read in MODE multi or paxos may leave no position. Each token therefore names the newest
  *      logical cutover that its server knows, and the session waits for that metadata as in P2.
- *  P4  END covers the writes of all replicas of a source without a leader, so positions in such a
- *      source need no confirmation. */
+ *  P4  END covers the writes of all replicas of a source without a leader. Positions in MODE paxos
+ *      therefore need no confirmation. A replaced MODE multi shard may have lost writes, and is
+ *      confirmed like an ancestor.
+ *  P5  A MODE paxos replica may have missed the items that the confirmation needs. The replicas are
+ *      then asked in turn. */
 #pragma once
 
 #include "route/route.h"
@@ -47,7 +50,9 @@ uint64_t source_positions_token_round(const struct client_ctx *c);
  * included. */
 struct request *source_positions_new_request(struct server *s, const struct client_ctx *c,
                                              struct group_id destination, bool writes);
+/* Returns the replica to ask after a MODE paxos replica has refused `r` (P5), or else 0. */
+struct server_id source_positions_next_replica(const struct server *s, const struct request *r);
 /* Evaluates FORWARD_POSITIONS, like the other evaluate_ functions (request_eval.h). */
 enum shard_refusal evaluate_source_positions(struct server *s, struct group_state *gs,
-                                             const struct request *r, struct forward f,
+                                             struct request *r, struct forward f,
                                              struct shard_reply_condition *condition);

@@ -407,19 +407,20 @@ struct log_index site_tag_change_index(const struct shard *s, struct log_index c
 /* Other replicas cannot interpret this replica's log indexes. So a client's position is
  * the id (dot) of this replica's last durable write: the writer is stored in the `term`
  * field and the sequence number in `index`. A replica that has this write also has
- * everything that the writer had seen before. */
+ * everything that the writer had seen before. `is_committed` is false at a sealed replica,
+ * because the END of a resharding may not include an empty entry that follows the seal. */
+static struct shard_position dot_to_position(const struct shard *s, struct dot dot)
+{
+    return (struct shard_position){{dot.n}, {dot.writer}, !s->reshard.may_be_sealed};
+}
+
 struct shard_position site_durable_position(const struct shard *s, struct log_index reply_index)
 {
     (void)reply_index;
     const uint64_t writer = causal_last_own_dot(s->site->causal).writer;
     const struct version_vector *durable = causal_durable_vector(s->site->causal);
 
-    return (struct shard_position){{version_vector_get(durable, writer)}, {writer}, true};
-}
-
-static struct shard_position dot_to_position(struct dot dot)
-{
-    return (struct shard_position){{dot.n}, {dot.writer}, true};
+    return dot_to_position(s, (struct dot){writer, version_vector_get(durable, writer)});
 }
 
 /* Returns whether this replica's last write follows all writes that the replica has received. */
@@ -439,7 +440,7 @@ struct shard_position shard_session_position(struct shard *s)
     struct shard_reply_condition condition;
 
     if (s->site != NULL && s->site->large.is_suspended && has_current_position(s))
-        return dot_to_position(causal_last_own_dot(s->site->causal));
+        return dot_to_position(s, causal_last_own_dot(s->site->causal));
     if (s->site != NULL) site_finish_entry(s);
     if (s->site == NULL || !site_can_append(s)) return (struct shard_position){0};
     evaluation_begin_entry(s, s->wall);
@@ -450,7 +451,7 @@ struct shard_position shard_session_position(struct shard *s)
         dot = s->site->stamp.dot;
         evaluation_end_entry(s, READ_ANY, &condition);
     }
-    return dot_to_position(dot);
+    return dot_to_position(s, dot);
 }
 
 static struct dot position_to_dot(const struct shard_position *p)

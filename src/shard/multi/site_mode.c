@@ -97,14 +97,17 @@ static bool can_share_entry(struct shard *s, const struct shard_request *q)
 static bool is_write_lost(const struct shard *s, const struct shard_position *p)
 {
     const struct server_id writer = position_origin_server(p);
+    const struct causal *core = s->site->causal;
     const struct meta *m = s->config.meta;
     struct causal_peer_status other;
 
     if (writer.v != s->config.self.v && (m == NULL || !meta_server_was_removed(m, writer)))
         return false;
-    if (shard_unsent_state(s) != UNSENT_NONE) return false;
-    for (uint32_t i = 0; causal_get_peer_status(s->site->causal, i, s->now, &other); i++)
-        if (!other.is_connected || !other.has_same_members) return false;
+    if (s->site->n_ids == 0 || shard_unsent_state(s) != UNSENT_NONE) return false;
+    for (uint32_t i = 0; causal_get_peer_status(core, i, s->now, &other); i++)
+        if (!other.is_connected || !other.has_same_members ||
+            version_vector_get(causal_peer_unsynced_vector(core, i), p->term.v) >= p->index.v)
+            return false;
     return site_count_acked_replicas(s, p) == 0;
 }
 
@@ -114,7 +117,7 @@ enum shard_position_state site_check_position(const struct shard *s, const struc
 
     if (version_vector_includes(causal_logged_vector(s->site->causal), dot))
         return POSITION_REACHED;
-    return !p->is_committed && is_write_lost(s, p) ? POSITION_LOST : POSITION_NOT_REACHED;
+    return is_write_lost(s, p) ? POSITION_LOST : POSITION_NOT_REACHED;
 }
 
 void shard_cover_reply_position(struct shard *s, const struct shard_position *seen, bool log_full,

@@ -6,6 +6,7 @@
 #include "meta/reshard.h"
 #include "shard/evict/access.h"
 #include "shard/mirror/mirror.h"
+#include "shard/paxos/acceptor.h"
 #include "shard/reshard/former_log.h"
 #include "shard/reshard/hooks.h"
 #include "shard/reshard/logical/destination.h"
@@ -151,16 +152,28 @@ static bool is_source_of(const struct shard *s, struct group_id source)
     return false;
 }
 
-/* Returns whether a MODE paxos replica has missed the write of the source's END or term history,
- * which no later write repeats. The replica then cannot detect a lost position. */
-static bool has_missed_source_items(struct shard *s, struct group_id source)
+/* Returns whether a MODE paxos replica may lack the END or the history of `source`. The histories
+ * precede the ENDs, but below feature level 6 a replica may have missed any of those writes. */
+static bool lacks_source_items(struct shard *s, struct group_id source)
 {
-    struct reshard_origin origin;
+    struct log_index end;
 
     return mode_has(s, CAPABILITY_QUORUM_READS) &&
-           meta_reshard_find_origin(s->config.meta, s->config.group, &origin) &&
-           (!former_log_exists(s, source) ||
-            (is_source_of(s, source) && shard_reshard_last_end_round(s, source) != origin.round));
+           (!former_log_exists(s, source) || !shard_reshard_get_import_end(s, &end));
+}
+
+/* Checks a position without the items about its shard, which `cutover` has replaced. `cutover` is
+ * NULL after an ADOPT. */
+static enum shard_position_state check_without_items(struct shard *s,
+                                                     const struct meta_cutover *cutover,
+                                                     const struct shard_position *p)
+{
+    if (cutover == NULL || cutover->source_mode == MODE_MULTI)
+        /* After a resharding below feature level 6, no replica may have the items. New sessions
+         * keep getting positions in the source of an ADOPT, and must not wait forever. */
+        return acceptor_has_fetched_source_items(s) ? POSITION_REACHED : POSITION_NOT_REACHED;
+    return p->is_committed && term_epoch(p->term) >= cutover->epoch ? POSITION_REACHED
+                                                                    : POSITION_NOT_REACHED;
 }
 
 /* The source's leader that sent the last batch (END) had every entry of its own term, and every
@@ -169,17 +182,19 @@ static bool has_missed_source_items(struct shard *s, struct group_id source)
 enum shard_position_state shard_reshard_check_position(struct shard *s, struct group_id source,
                                                        const struct shard_position *p)
 {
+    const struct meta_cutover *cutover = meta_reshard_cutover_of_source(s->config.meta, source);
+    const bool is_direct = is_source_of(s, source);
     struct stream_record end;
     struct log_index change;
 
     if (p->index.v == 0) return POSITION_REACHED;
     if (s->reshard.importing) return POSITION_NOT_REACHED;
-    if (has_missed_source_items(s, source)) return POSITION_REACHED;
-    if (!is_source_of(s, source))
-        return meta_reshard_is_ancestor(s->config.meta, source, s->config.group) &&
-                       !former_log_has_position(s, source, p)
-                   ? POSITION_LOST
-                   : POSITION_REACHED;
+    if (!is_direct && !meta_reshard_is_ancestor(s->config.meta, source, s->config.group))
+        return POSITION_REACHED;
+    if (lacks_source_items(s, source)) return check_without_items(s, cutover, p);
+    if (cutover != NULL && cutover->source_mode == MODE_MULTI)
+        return former_log_has_lost_write(s, source, p) ? POSITION_LOST : POSITION_REACHED;
+    if (!is_direct) return former_log_has_position(s, source, p) ? POSITION_REACHED : POSITION_LOST;
     if (!destination_find_stream(s, source, &end, &change) || (end.flags & STREAM_IS_END) == 0)
         return POSITION_LOST;
     if (p->term.v >= end.term.v || former_log_has_position(s, source, p)) return POSITION_REACHED;

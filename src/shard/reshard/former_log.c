@@ -3,9 +3,12 @@
 #include "shard/reshard/former_log.h"
 
 #include "meta/reshard.h"
+#include "shard/multi/site.h"
 #include "shard/reshard/source_state.h"
 #include "shard/shard_state.h"
 #include "shard/term_history.h"
+
+enum { ROUND_BYTES = 8 };
 
 static struct bytes former_log_key(uint8_t out[FORMER_LOG_KEY_BYTES], struct group_id group)
 {
@@ -14,16 +17,30 @@ static struct bytes former_log_key(uint8_t out[FORMER_LOG_KEY_BYTES], struct gro
     return (struct bytes){out, FORMER_LOG_KEY_BYTES};
 }
 
-/* The history is sent with the END batch. By then this leader has logged an entry, so the history
- * ends with this leader's term. */
+/* Appends the history of a MODE multi source. The round comes first, so that the history of a later
+ * round is the greater string (reshard_item_is_newer()). */
+static void encode_site_history(const struct shard *s, struct buf *out)
+{
+    for (uint32_t i = ROUND_BYTES; i-- > 0;)
+        buf_put_u8(out, (uint8_t)(s->reshard.source->round >> 8 * i));
+    version_vector_encode(out, causal_logged_vector(s->site->causal));
+    if (out->len > SYSTEM_VALUE_MAX) out->len = ROUND_BYTES;
+}
+
+/* The history is sent with the END batch. By then a leader has logged an entry, so its history
+ * ends with its term. */
 void former_log_send_history(struct shard *s)
 {
+    const uint32_t level = s->site != NULL ? META_FEATURE_SOURCE_ITEMS : META_FEATURE_FORMER_LOG;
     struct reshard_source *src = s->reshard.source;
     uint8_t key[FORMER_LOG_KEY_BYTES];
 
-    if (s->config.meta->cluster.feature_level < META_FEATURE_FORMER_LOG) return;
+    if (s->acceptor != NULL || s->config.meta->cluster.feature_level < level) return;
     struct buf history = buf_new(s->config.mem);
-    shard_encode_term_history(s, &history);
+    if (s->site != NULL)
+        encode_site_history(s, &history);
+    else
+        shard_encode_term_history(s, &history);
     const struct effect e = {.kind = EFFECT_PUT,
                              .flags = EFFECT_SYSTEM,
                              .type = ITEM_STRING,
@@ -75,4 +92,21 @@ bool former_log_has_position(struct shard *s, struct group_id former,
 
     return store_find_system_item(s->store, former_log_key(key, former), &item) &&
            term_history_leader_has_entry(item.value, p);
+}
+
+bool former_log_has_lost_write(struct shard *s, struct group_id former,
+                               const struct shard_position *p)
+{
+    uint8_t key[FORMER_LOG_KEY_BYTES];
+    struct item item;
+    uint64_t round;
+
+    if (!p->is_committed || !store_find_system_item(s->store, former_log_key(key, former), &item))
+        return false;
+    struct version_vector writes = version_vector_new(s->config.mem);
+    struct cursor in = cursor_of(item.value);
+    const bool is_lost = get_u64(&in, &round) && version_vector_decode(&in, &writes) &&
+                         version_vector_get(&writes, p->term.v) < p->index.v;
+    version_vector_free(&writes);
+    return is_lost;
 }

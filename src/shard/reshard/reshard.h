@@ -92,8 +92,9 @@ bool shard_reshard_get_import_end(struct shard *s, struct log_index *out);
  * store. The replica must not be importing. */
 struct log_index shard_reshard_last_record_index(const struct shard *s);
 /* Compares a client's position in the log of the former source `source` with the data of
- * the destination `s`. The result is POSITION_NOT_REACHED while the replica is importing. If
- * no keys of `source` have come to this destination, the result is POSITION_REACHED. */
+ * the destination `s`. The result is POSITION_NOT_REACHED while the replica is importing, or
+ * lacks the items about `source` in MODE paxos. If no keys of `source` have come to this
+ * destination, the result is POSITION_REACHED. */
 enum shard_position_state shard_reshard_check_position(struct shard *s, struct group_id source,
                                                        const struct shard_position *p);
 /* Returns whether the payload of a log entry is a batch that a source has sent. */

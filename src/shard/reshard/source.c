@@ -49,7 +49,6 @@ static void begin_streams(struct shard *s, bool has_positions)
     for (uint32_t i = 0; i < to.n; i++)
         reshard_stream_begin(&src->streams[i], mem, (struct group_id){to.first.v + i}, &record,
                              &src->totals);
-    if (is_logical) former_log_send_inherited(s);
 }
 
 /* Returns the failure of a source whose earlier streams are lost. */
@@ -253,7 +252,9 @@ void source_send_end_batch(struct shard *s)
 
     if (mirror_has_write_record(s)) end.flags |= STREAM_HAS_WRITE_RECORD;
     if (mirror_was_written(s)) end.flags |= STREAM_CLIENT_WROTE;
-    if (mode_has(s, CAPABILITY_LEADER)) former_log_send_history(s);
+    /* A MODE paxos replica is only now sure to have fetched the histories that it had missed. */
+    if (src->logical != NULL) former_log_send_inherited(s);
+    former_log_send_history(s);
     for (uint32_t i = 0; i < src->n_streams; i++)
         reshard_stream_close_end_batch(&src->streams[i], &end);
     src->has_sent_end = true;

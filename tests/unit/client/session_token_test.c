@@ -4,7 +4,9 @@
  * must reject malformed tokens and tokens of other clusters. */
 #include "route/reshard/reroute.h"
 #include "route/reshard/source_positions.h"
+#include "route/task.h"
 #include "server/stub_server.h"
+#include "shard/position.h"
 
 #include "base/hash.h"
 #include "base/prng.h"
@@ -62,6 +64,30 @@ struct shard_position shard_session_position(struct shard *s)
 {
     (void)s;
     return (struct shard_position){{site_last_index}, {1}, true};
+}
+
+enum shard_position_state shard_position_in_wal(const struct shard *s,
+                                                const struct shard_position *p, struct lsn *end)
+{
+    (void)end;
+    return shard_check_position(s, p);
+}
+
+void *task_new(struct server *s, struct client_ctx *c, const struct task_kind *kind)
+{
+    (void)s, (void)c, (void)kind;
+    fail_msg("no position awaits the log");
+    return NULL;
+}
+
+void task_start(struct server *s, struct task *t)
+{
+    (void)s, (void)t;
+}
+
+void task_schedule_wakeup(struct server *s, struct instant until)
+{
+    (void)s, (void)until;
 }
 
 void group_state_mark_dirty(struct server *s, struct group_state *gs)

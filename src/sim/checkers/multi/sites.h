@@ -15,7 +15,8 @@
  *   Y4   An acknowledged write is logged once, and a rejected write is not logged.
  *   Y5   An EXEC is one log entry.
  *   Y6   A write's timestamp is later than those of all writes its writer had seen.
- *   Y7   A session that resumes at another site sees all that it saw before.
+ *   Y7   A session that resumes at another site sees all that it saw before. Under
+ *        DURABILITY memory, no write therefore gets the dot of a lost write.
  *   Y8   WAIT counts only sites that have the write.
  *   Y9   A site receives no write that is older than its causally stable point, or
  *        whose writer had not seen everything up to that point.
@@ -144,6 +145,9 @@ bool sites_can_identify_op(const struct world *w, const struct site_op *op);
  * lists the key's versions as (writer, sequence number) pairs. */
 void sites_decode_context(struct world *w, struct bytes text, struct site_op *out);
 
+/* Adds all writes of the machine's replica to the version vector `session`. */
+void sites_session_add_replica(const struct world *w, struct oracle_vector *session,
+                               uint32_t machine);
 /* Records that a client session has seen the write with this `number` from sites_invoke_op().
  * Adds that write, and all writes that it depends on, to the session's version vector
  * `session`. */

@@ -278,6 +278,12 @@ void sites_session_add_read(struct world *w, struct oracle_vector *session, stru
     if (number > 0 && number <= w->sites->n_ops) sites_session_add_op(w, session, (uint32_t)number);
 }
 
+void sites_session_add_replica(const struct world *w, struct oracle_vector *session,
+                               uint32_t machine)
+{
+    oracle_vector_merge(session, &w->sites->logs[machine].seen);
+}
+
 void sites_check_session(struct world *w, const struct oracle_vector *session, uint32_t machine,
                          uint64_t sent_ns)
 {
@@ -291,9 +297,6 @@ void sites_check_session(struct world *w, const struct oracle_vector *session, u
      * own replica. The server may have forwarded that request to another replica, whose
      * writes can differ. */
     if (EXEMPT(session_at_forwarding_server, since_ns == 0 || sent_ns < since_ns)) return;
-    if (EXEMPT(known_session_after_power_failure,
-               s->is_memory_durability && sites_session_has_lost_write(w, session)))
-        return;
     for (uint32_t i = 0; i < ORACLE_WRITERS_MAX; i++)
         if (session->n[i] > seen->n[i])
             world_fail(w,

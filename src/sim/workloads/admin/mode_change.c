@@ -6,7 +6,8 @@
  *
  *    MC1  Counters are exact. A counter includes every acknowledged write once, and no write that
  *         failed. Each write with an unknown outcome counts at most once.
- *    MC2  In a session, a read includes the session's writes and never goes back in time.
+ *    MC2  In a session, a read includes the session's writes and never goes back in time. The
+ *         session gets LOST only if a fault can lose writes.
  *    MC3  Without faults, no client receives an error, and WAIT reaches another replica.
  *    MC4  Without faults, a client waits at most PAUSE_MS_MAX for its next reply.
  *
@@ -56,6 +57,7 @@ struct session {
     uint32_t n_sent, n_replies;
     uint64_t waiting_since_ns;
     char token[TOKEN_MAX];
+    bool is_lost;        /* The session has received LOST. */
     uint32_t n_verified; /* The counters that have passed their final read. */
 };
 
@@ -130,6 +132,16 @@ static void send_pipeline(struct workload_client *client)
     workload_send(client, "SESSION TOKEN");
 }
 
+static void start_new_session(struct workload_client *client)
+{
+    struct session *session = session_of(client);
+
+    session->is_lost = false;
+    session->token[0] = 0;
+    add_to_pipeline(client, (struct sent_command){.kind = SENT_RESUME});
+    workload_send(client, "RESET");
+}
+
 static bool are_all_verified(const struct mode_change *all)
 {
     for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++)
@@ -143,7 +155,9 @@ static void send_next_request(struct workload_client *client)
 
     session->n_sent = session->n_replies = 0;
     session->waiting_since_ns = client->run->world->time.now_ns;
-    if (client->run->is_finishing && session->n_verified < COUNTER_TYPES)
+    if (session->is_lost)
+        start_new_session(client);
+    else if (client->run->is_finishing && session->n_verified < COUNTER_TYPES)
         send_counter_command(client, (struct sent_command){SENT_FINAL_READ, session->n_verified});
     else if (client->run->is_finishing)
         client->run->is_done = are_all_verified(client->run->state);
@@ -155,14 +169,19 @@ static void send_next_request(struct workload_client *client)
 
 /* ---- checking ---- */
 
+static bool may_lose_writes(const struct workload_client *client)
+{
+    const struct world *w = client->run->world;
+
+    return client->run->workload->owns_keyspace
+               ? EXEMPT(mode_change_in_lossy_plan, (w->plan->traits & PLAN_LOSSY) != 0)
+               : EXEMPT(mode_change_lost_replica, workload_may_lose_replica(w));
+}
+
 static void check_read(struct workload_client *client, struct sent_command sent, int64_t value)
 {
     struct counter *counter = counter_of(client, sent.type);
-    const bool may_lose = client->run->workload->owns_keyspace
-                              ? EXEMPT(mode_change_in_lossy_plan,
-                                       (client->run->world->plan->traits & PLAN_LOSSY) != 0)
-                              : EXEMPT(mode_change_lost_replica,
-                                       workload_may_lose_replica(client->run->world));
+    const bool may_lose = may_lose_writes(client);
     const int64_t min = sent.kind == SENT_READ && !may_lose ? counter->session_min : 0;
 
     if (value < min || value > counter->n_possible)
@@ -216,6 +235,9 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     struct counter *counter = counter_of(client, sent.type);
     client->is_waiting = session->n_replies < session->n_sent;
     if (outcome != OUTCOME_OK) reshard_check_client_error(w, reply);
+    session->is_lost |= bytes_start_with(reply, "-LOST");
+    if (session->is_lost && !may_lose_writes(client))
+        world_fail(w, "client %u receives LOST, but no write can be lost (MC2)", client->index);
     if (outcome == OUTCOME_FAILED && sent.kind == SENT_WRITE) counter->n_possible--;
     if (outcome != OUTCOME_OK) return;
     switch (sent.kind) {

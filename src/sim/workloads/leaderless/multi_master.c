@@ -60,6 +60,8 @@ struct multi_client {
     /* Version vector of the writes that the connection had seen when the client received
      * `token` from SESSION TOKEN. */
     struct oracle_vector token_vector;
+    /* The writes that the token covers: all that its replica had, also those of other clients. */
+    struct oracle_vector token_coverage;
     struct buf token; /* The session token, or empty if there is none. */
     bool is_resumed;
     bool is_lost; /* The session has received LOST. */
@@ -295,7 +297,8 @@ static enum site_op_outcome outcome_of_error(struct multi_client *c, struct byte
         return SITE_OP_FAILED;
     if (bytes_start_with(text, "LOST ") &&
         (sites_session_has_lost_write(c->all->world, &c->session) ||
-         sites_session_has_lost_write(c->all->world, &c->token_vector))) {
+         sites_session_has_lost_write(c->all->world, &c->token_vector) ||
+         sites_session_has_lost_write(c->all->world, &c->token_coverage))) {
         c->is_lost = true;
         return SITE_OP_FAILED;
     }
@@ -352,6 +355,7 @@ static void save_session_token(struct multi_client *c, struct bytes text)
     c->token.len = 0;
     buf_put(&c->token, text.at, text.len);
     c->token_vector = c->session;
+    sites_session_add_replica(c->all->world, &c->token_coverage, c->conn.target);
     c->is_resumed = true;
     if (prng_chance(&c->prng, 400)) return;
     sim_conn_select_next_server(&c->conn);
@@ -417,7 +421,7 @@ static void start_new_session(struct multi_client *c)
 {
     c->is_lost = false;
     c->token.len = 0;
-    c->token_vector = (struct oracle_vector){{0}};
+    c->token_vector = c->token_coverage = (struct oracle_vector){{0}};
     sim_conn_disconnect(&c->conn);
 }
 

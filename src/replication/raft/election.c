@@ -204,10 +204,9 @@ void raft_handle_prevote(struct raft *raft, const struct raft_msg *msg)
     if ((raft->role == RAFT_PRECANDIDATE || raft->election.leader_hung) &&
         !candidate_is_up_to_date(raft, msg))
         raft_election_on_leader_lost(raft);
-    /* Followers detect a hang at different times, so their PreVotes can cross despite the campaign
-     * order. Both would win the PreVote and then split the vote. The higher id withdraws. */
-    if (granted && raft->role == RAFT_PRECANDIDATE && raft->election.leader_hung &&
-        msg->from.v < raft->settings.self.v)
+    /* Two PreVotes can cross despite the random timeouts and the campaign order. Both senders would
+     * win the PreVote and then split the vote. The higher id withdraws. */
+    if (granted && raft->role == RAFT_PRECANDIDATE && msg->from.v < raft->settings.self.v)
         raft_step_down(raft);
 }
 

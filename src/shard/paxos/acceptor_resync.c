@@ -18,7 +18,13 @@ void acceptor_request_resync(struct shard *s)
 
 bool shard_awaits_first_resync(const struct shard *s)
 {
-    return s->acceptor != NULL && acceptor_supports_surveys(s) && !s->acceptor->resync.has_finished;
+    struct server_id ids[PAXOS_MEMBERS_MAX];
+
+    if (s->acceptor == NULL || s->acceptor->resync.has_finished || !acceptor_supports_surveys(s))
+        return false;
+    /* A learner is no member, and stores no keys. */
+    return server_ids_contain(ids, paxos_get_stable_members(s->acceptor->core, ids),
+                              s->config.self);
 }
 
 /* A round-trip time is known shortly after the connection has been established. */

@@ -144,7 +144,7 @@ class SoakCluster(Cluster):
         while self.mounts:
             path = self.mounts.pop()
             if self.keeps_data:
-                shutil.copytree(path, path + ".kept")
+                shutil.copytree(path, path + ".kept", ignore=shutil.ignore_patterns("*.sock"))
             subprocess.run(["umount", "-l", path], check=True)
             if self.keeps_data:
                 os.rename(path + ".kept", path)

@@ -67,6 +67,10 @@ struct outage_probes {
     uint64_t changed_ns; /* When `running_mask` last changed. */
     /* When the majority of the replicas went down, or 0 if a majority is running. */
     uint64_t majority_lost_ns;
+    /* When the outage began, and the last time at which the majority was down. A majority that
+     * returns for less than REPLY_LIMIT_MS does not end the outage, because a leader may not have
+     * received anything from that majority. */
+    uint64_t outage_began_ns, majority_down_ns;
     /* The last time at which a majority of the replicas had already been down for more
      * than FAILOVER_MS, so that servers could know of the outage. */
     uint64_t outage_known_ns;
@@ -160,7 +164,11 @@ static void observe_cluster(struct outage_probes *p)
                                   count_bits(p->replica_mask) / 2;
     if (!is_majority_lost) p->majority_lost_ns = 0;
     if (is_majority_lost && p->majority_lost_ns == 0) p->majority_lost_ns = now_ns;
-    if (is_majority_lost && now_ns >= p->majority_lost_ns + FAILOVER_MS * NS_PER_MS)
+    if (is_majority_lost && now_ns > p->majority_down_ns + REPLY_LIMIT_MS * NS_PER_MS &&
+        p->majority_lost_ns == now_ns)
+        p->outage_began_ns = now_ns;
+    if (is_majority_lost) p->majority_down_ns = now_ns;
+    if (is_majority_lost && now_ns >= p->outage_began_ns + FAILOVER_MS * NS_PER_MS)
         p->outage_known_ns = now_ns;
     for (uint32_t i = 0; !is_majority_lost && i < w->plan->machines; i++)
         p->probes[i].first_rejection_ns = 0;

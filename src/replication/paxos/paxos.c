@@ -406,8 +406,8 @@ void paxos_ticket_complete(struct paxos *p, struct paxos_ticket *t, enum paxos_o
 
     if (t->is_read) unlink_read_ticket(p, t);
     if (t->is_read || t->is_survey) {
-        p->info.counts.reads += agreed;
-        p->info.counts.read_retries += !agreed;
+        p->info.counts.reads += agreed && !t->is_resync;
+        p->info.counts.read_retries += !agreed && !t->is_resync;
     } else {
         p->info.counts.writes += agreed;
         p->info.counts.round_trips += agreed;

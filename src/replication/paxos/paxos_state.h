@@ -196,6 +196,7 @@ struct paxos_ticket {
     uint64_t n_connections; /* The value of paxos.n_connections when the write was sent. */
     /* The request reads named keys (`is_read`) or a range of hash slots (`is_survey`). */
     bool is_read, is_survey;
+    bool is_resync; /* The survey serves no request, and so is not counted. */
     /* Bit masks of the members that confirmed this server's local read (`agree`), and of
      * those that declined to confirm it (`differ`). */
     uint32_t agree, differ;

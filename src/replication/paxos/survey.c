@@ -59,7 +59,7 @@ struct paxos_survey {
     struct paxos_ticket *ticket;
     struct paxos_catch_up range;
     enum survey_phase phase;
-    bool must_be_recent, is_resync;
+    bool must_be_recent;
     uint8_t *occupied; /* For a census, the caller's bitmap for the result; else NULL. */
     /* Bit mask of the members that have reported their ballots. This server counts once
      * the state that its local read saw is durable. */
@@ -159,7 +159,7 @@ uint64_t paxos_confirm_range_read(struct paxos *p, const struct paxos_range_read
     }
     struct paxos_survey *v = survey_new(p, t, read);
     v->must_be_recent = !caught_up;
-    v->is_resync = read->is_resync;
+    t->is_resync = read->is_resync;
     v->phase = read->has_old_members ? SURVEY_REPAIRING : SURVEY_AWAITS_QUORUM;
     if (!read->has_old_members) send_survey_requests(p, v);
     for (uint32_t i = 0; read->has_old_members && i < survey_slot_count(v); i++)
@@ -248,7 +248,7 @@ bool paxos_on_ballots(struct paxos *p, const struct paxos_message *m)
 static bool is_read_state_chosen(const struct paxos *p, const struct paxos_survey *v,
                                  const struct surveyed_slot *b)
 {
-    return b->read.round == 0 || v->is_resync || !paxos_rule_is_on(p, RULE_SURVEY_CHOSEN) ||
+    return b->read.round == 0 || v->ticket->is_resync || !paxos_rule_is_on(p, RULE_SURVEY_CHOSEN) ||
            paxos_is_quorum(p, b->holders | (v->compared & member_bit(p->self)));
 }
 
@@ -308,7 +308,7 @@ static bool slot_needs_repair(const struct paxos *p, const struct paxos_survey *
     const struct surveyed_slot *b = &v->slots[slot - v->range.first];
     const struct ballot now = paxos_accepted_ballot(p, slot);
 
-    if (v->is_resync && !ballot_equal(now, b->read)) return false;
+    if (v->ticket->is_resync && !ballot_equal(now, b->read)) return false;
     return (v->must_be_recent && ballot_compare(now, b->highest) < 0) ||
            (ballot_equal(now, b->read) && !is_read_state_chosen(p, v, b));
 }
@@ -364,7 +364,7 @@ static enum paxos_outcome advance_survey(struct paxos *p, struct paxos_survey *v
     if (v->occupied != NULL) return advance_census(p, v);
     if (v->phase <= SURVEY_AWAITS_REST && compare_ballots(p, v)) return PAXOS_AGREED;
     if (v->phase <= SURVEY_AWAITS_REST || !catch_up_range(p, v)) return PAXOS_PENDING;
-    if (v->is_resync) return PAXOS_AGREED;
+    if (v->ticket->is_resync) return PAXOS_AGREED;
     if (v->must_be_recent) p->catch_ups[p->n_catch_ups++ % PAXOS_SURVEYS_MAX] = v->range;
     return PAXOS_LOST;
 }

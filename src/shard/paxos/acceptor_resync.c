@@ -5,6 +5,7 @@
  * slot. So each new connection starts a "resync": a survey that repairs only the hash slots for
  * which no owner sends anything. A repair preempts the owner, who may then not learn the outcome of
  * its pending writes. So the resync first waits until the owners have connected and resent. */
+#include "base/mutation.h"
 #include "meta/reshard.h"
 #include "shard/paxos/acceptor.h"
 #include "shard/rtt.h"
@@ -57,6 +58,15 @@ static bool is_resharding(const struct shard *s)
            meta_reshard_role(s->config.meta, s->config.group) != RESHARD_ROLE_NONE;
 }
 
+/* A resync would soon repair what the mutants of the sweep break, and so hide them. */
+static bool hides_mutant(const struct shard *s)
+{
+    (void)s;
+    return MUTATED(s->config.paxos.disabled_rule == RULE_SWEEP) ||
+           MUTATED(s->config.paxos.disabled_rule == RULE_SWEEP_WRITES) ||
+           MUTATED(s->config.paxos.disabled_rule == RULE_CENSUS_EMPTY);
+}
+
 struct instant acceptor_resync_on_iteration(struct shard *s)
 {
     struct paxos *core = s->acceptor->core;
@@ -70,7 +80,8 @@ struct instant acceptor_resync_on_iteration(struct shard *s)
         r->has_finished |= outcome == PAXOS_AGREED;
         r->is_requested |= outcome != PAXOS_AGREED;
     }
-    if (LIKELY(r->has_finished && !r->is_requested) || !acceptor_supports_surveys(s))
+    if (LIKELY(r->has_finished && !r->is_requested) || !acceptor_supports_surveys(s) ||
+        hides_mutant(s))
         return (struct instant){0};
     if (is_resharding(s)) return (struct instant){s->now.ns + RESHARD_POLL_MS * NS_PER_MS};
     const uint64_t wake_ns = wait_for_owners(s, r);

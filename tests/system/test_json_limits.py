@@ -37,7 +37,8 @@ def nested(depth, inside=""):
 def assert_refused(c, key, command, problem):
     """Runs a command by itself, in a transaction and in a script."""
     name, *args = f"JSON.{command[0]}", *command[1:]
-    for reply in (c(name, key, *args), c.transaction((name, key, *args))[0],
+    in_exec = c.transaction((name, key, *args))  # A limit refuses the whole transaction.
+    for reply in (c(name, key, *args), in_exec if isinstance(in_exec, Error) else in_exec[0],
                   c("EVAL", SCRIPT, 1, key, name, *args)):
         assert isinstance(reply, Error) and problem in reply, (str(reply)[:200], str(command)[:60])
 

@@ -201,7 +201,7 @@ def test_a_profile_does_not_redirect_commands_for_sennit_up(profile, up, monkeyp
     monkeypatch.delenv("SENNIT_PROFILE")
     monkeypatch.setenv("XDG_CONFIG_HOME", str(profile.parent.parent))
     local = up(nodes=1)
-    wait_until(lambda: "Ctrl-C stops" in local.text(), 60)
+    local.wait_ready(nodes=1)
     text = fails("keyspace", "list", code=2)
     suggested = re.search(r"--server \S+", text)[0].split()
     assert "orders" in succeeds("keyspace", "list", *suggested)

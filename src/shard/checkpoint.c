@@ -14,6 +14,7 @@
 #include "shard/term_history.h"
 #include "shard/time/commit_clock.h"
 #include "store/disk/export.h"
+#include "store/thaw.h"
 #include "wal/wal_time.h"
 
 enum {
@@ -171,14 +172,15 @@ void checkpoint_freeze_memtable(struct shard *s)
                                s->applied.v >= s->backup_hold.required_index.v;
 }
 
-/* Abandons a checkpoint that did not fit on the disk, if FLUSHALL has deleted its keys since.
- * Retries could fail forever, because only a checkpoint lets the write-ahead log free space. */
-static void abandon_wiped_checkpoint(struct shard *s)
+/* Abandons a checkpoint that did not fit on the disk, if a checkpoint of the newest state is
+ * smaller (store/thaw.h). A backup that waits for the frozen state prevents this. */
+static void thaw_failed_checkpoint(struct shard *s)
 {
     const bool backup_needs_it = s->backup_hold.is_frozen && !s->backup_hold.is_exported;
 
-    if (s->storage.disk_full && !backup_needs_it && store_discard_wiped_frozen_memtable(s->store))
-        s->checkpoint.logged_bytes += s->checkpoint.logged_frozen_bytes;
+    if (!s->storage.disk_full || backup_needs_it || !store_should_thaw(s->store)) return;
+    store_thaw(s->store);
+    s->checkpoint.logged_bytes += s->checkpoint.logged_frozen_bytes;
 }
 
 /* Freezes the memtable and starts the checkpoint job. A large checkpoint is written in
@@ -190,7 +192,7 @@ static void start_checkpoint(struct shard *s, const struct wal *wal, struct shar
         s->storage.retry_at.ns = s->now.ns + SYNC_POLL_MS * NS_PER_MS;
         return;
     }
-    abandon_wiped_checkpoint(s);
+    thaw_failed_checkpoint(s);
     if (!store_has_frozen_memtable(s->store)) {
         if (HAS_HOOK(s, can_freeze_memtable) && !s->mode->hooks.can_freeze_memtable(s)) return;
         quiet_entries_prune(s, shard_log_start(s, wal));
@@ -295,7 +297,7 @@ void checkpoint_on_job_done(struct shard *s, int error)
         return;
     }
     /* The checkpoint job failed. No data is lost, because the previous checkpoint and the
-     * log still contain it all. The memtable stays frozen, and the job is retried. */
+     * log still contain it all. The memtable stays frozen until a retry succeeds or thaws it. */
     if (file_error_is_transient(error)) s->storage.disk_full = true;
     s->checkpoint.is_wanted = true;
     s->storage.retry_at.ns = s->now.ns + JOB_RETRY_MS * NS_PER_MS;

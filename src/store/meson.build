@@ -10,6 +10,7 @@ core_sources += files(
     'sample.c',
     'scrub.c',
     'store.c',
+    'thaw.c',
     'ttl_count.c',
     'verify.c',
     'iterate.c',

@@ -316,9 +316,6 @@ uint64_t store_evict_first_bytes(const struct store *s);
 void store_freeze_memtable(struct store *s, const struct store_base *base);
 /* Returns true if a frozen memtable exists, which a checkpoint has not yet written completely. */
 bool store_has_frozen_memtable(const struct store *s);
-/* Discards the frozen memtable if a later FLUSHALL has deleted its keys and no job is running. The
- * next checkpoint then needs no disk space for those keys. Returns whether it was discarded. */
-bool store_discard_wiped_frozen_memtable(struct store *s);
 /* Calls store_freeze_memtable() and returns the background job that writes the frozen memtable to
  * the storage engine, or NULL if the store already has a job. The previous checkpoint
  * remains valid until the new one is complete. After an error, the next call retries the

@@ -91,6 +91,18 @@ struct recount {
     uint32_t corrections;
 };
 
+/* The state for deciding whether to thaw the frozen memtable (thaw.h). */
+struct thaw {
+    /* Bytes of the frozen records that a newer version has replaced. */
+    uint64_t replaced_bytes;
+    /* The estimated bytes of the frozen records that completed parts have written. */
+    uint64_t written_bytes;
+    /* The number of consecutive checkpoint jobs that failed for lack of disk space. */
+    uint32_t n_failures;
+    /* A memtable was thawed since the last complete checkpoint. */
+    bool has_thawed;
+};
+
 /* Returns `count`, or 0 if wrong flags in effects (recount.h) have made the count negative. */
 static inline uint64_t clamp_count(uint64_t count)
 {
@@ -123,6 +135,7 @@ struct store_job {
      * the previous complete checkpoint. */
     struct root_record partial_root;
     bool bug_part_is_complete;
+    bool follows_thaw; /* JOB_CHECKPOINT: this is the first of several parts after a thaw. */
     /* JOB_INSTALL: the validated records of a received snapshot that this job writes. */
     struct bytes install_records;
     /* JOB_INSTALL: these are the snapshot's last records, so the job also makes the
@@ -415,6 +428,7 @@ struct store {
     /* 1 + the value of store_shared.garbage_epoch when store_sweep_job() last found nothing to
      * delete. */
     uint64_t swept_epoch;
+    struct thaw thaw;
 };
 
 /* ---- functions shared within src/store ---- */
@@ -734,6 +748,9 @@ int batch_mark_for_sweep(const struct engine_batch *b, uint32_t gen, enum gen_st
 /* Writes a shard's root record, which describes the shard's last checkpoint. */
 int batch_put_root(const struct engine_batch *b, struct group_id group,
                    const struct root_record *root);
+/* Returns the log index in the stored root record of `group`, or 0 if the record is missing or
+ * corrupt. */
+struct log_index batch_get_root_index(const struct engine_batch *b, struct group_id group);
 /* Writes the in-memory key version `n` to the storage engine, or deletes the key there if
  * `n` is a deletion marker. Also updates the expiry index and the 1 MB pieces of a large
  * value. */

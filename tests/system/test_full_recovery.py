@@ -212,3 +212,27 @@ def test_a_backlog_of_compactions_always_fits(make_cluster, small_disk, library)
     wait_recovered(server)
     wait_until(lambda: table_bytes(server) < 450_000 * n, RECOVERS_WITHIN_S, "a smaller store", 0.2)
     check_values(server, range(n), set(range(n)) - set(doomed))
+
+
+@pytest.mark.long
+def test_deletes_shrink_a_followers_failed_checkpoint(make_cluster, small_disk):  # noqa: F811
+    """The follower's log has space for the writes, but its checkpoint of them does not fit."""
+    cluster = make_cluster(2)
+    leader, follower = cluster[0], cluster.new_server()
+    follower.data = os.path.join(small_disk(200), "data")
+    follower.start(join=leader.advertised)
+    cluster.wait_ready()
+    assert leader.ask("KEYSPACE", "CREATE", "k", "MODE", "raft") == "OK"
+    cluster.wait_ready()
+    cluster.wait_writes(leader, "k:ready")
+    numbers, kept = range(240), range(4)
+    for n in numbers:
+        wait_until(lambda: leader.ask("SET", f"k:{n}", large_value(n)) == "OK", what="a write")
+    wait_until(lambda: "cannot write the store" in follower.log_text(), what="a failed checkpoint")
+    assert leader.ask("DEL", *(f"k:{n}" for n in numbers[len(kept):])) == len(numbers) - len(kept)
+    # The follower may restart itself to reopen its store.
+    wait_until(lambda: table_bytes(follower) < 10 * MB and not is_full(follower) and
+               follower.info()["store_missing_bytes"] == "0", RECOVERS_WITHIN_S, "free space", 0.2)
+    cluster.wait_equal_digests("k", within_s=RECOVERS_WITHIN_S)
+    expect_each(follower, numbers, lambda n: ("GET", f"k:{n}"),
+                lambda n: large_value(n) if n in kept else None)

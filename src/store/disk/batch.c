@@ -46,6 +46,20 @@ int batch_put_root(const struct engine_batch *b, struct group_id group,
     return b->ops->put(b->txn, engine_key_bytes(&key), (struct bytes){value, len});
 }
 
+struct log_index batch_get_root_index(const struct engine_batch *b, struct group_id group)
+{
+    struct engine_key key;
+    struct bytes value;
+    struct log_index index = {0};
+    uint8_t format;
+
+    engine_key_for_root(&key, group);
+    if (!b->ops->txn_get(b->txn, engine_key_bytes(&key), &value) || kv_is_corrupt(value))
+        return index;
+    struct cursor in = cursor_of(value);
+    return get_u8(&in, &format) && get_u64(&in, &index.v) ? index : (struct log_index){0};
+}
+
 /* The facts about a key's previous record that are needed to remove its expiry index
  * entry and, for a large value, its separately stored 1 MB pieces. */
 struct old_record {

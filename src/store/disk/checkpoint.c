@@ -2,6 +2,8 @@
 /* The background jobs that write a checkpoint, delete (sweep) obsolete data from the
  * storage engine, drop a shard and replace one store with another. store/store.h defines
  * the terms. */
+#include <errno.h>
+
 #include "base/check.h"
 #include "base/mutation.h"
 #include "store/fetch.h"
@@ -115,6 +117,10 @@ static int run_checkpoint_job(struct kv_job *kv, struct kv_txn *txn)
     uint32_t written = 0;
     uint64_t position = 0;
 
+    /* The job of a thawed memtable may have committed although it reported an error. A part would
+     * then move the root record back, to an index older than the stored collections. */
+    if (job->follows_thaw && batch_get_root_index(&b, job->group).v != job->partial_root.index.v)
+        job->keys_max = 0;
     const bool defers_nodes = job->keys_max > 0 && job->frozen->has_last_part_nodes;
     int rc = choose_checkpoint_generation(job, &b);
     job->next_part_start = 0;
@@ -150,30 +156,7 @@ void store_freeze_memtable(struct store *s, const struct store_base *base)
     s->frozen_root.system_items = s->count.system_items;
     recount_on_freeze(s);
     page_undo_on_freeze(s);
-}
-
-/* Adds the frozen memtable's system items to the current memtable, except for those that have a
- * newer version there. */
-static void thaw_system_items(struct store *s)
-{
-    struct runs_iter iter = memtable_iter_from(s->frozen, system_kind_start(0).v, NULL);
-    const struct node *n;
-
-    while ((n = memtable_iter_next(s->frozen, &iter)) != NULL && node_is_system(n)) {
-        struct node *newest = hash_index_entry_node(
-            hash_index_find(&s->index, n->position, node_key(n)));
-        if (!store_is_node_in_memtable(s, newest)) memtable_put(s->memtable, newest);
-    }
-}
-
-bool store_discard_wiped_frozen_memtable(struct store *s)
-{
-    if (s->frozen == NULL || !s->memtable->wiped || store_has_job(s)) return false;
-
-    thaw_system_items(s);
-    store_free_frozen_memtable(s);
-    read_cache_on_checkpoint_done(s);
-    return true;
+    s->thaw = (struct thaw){.has_thawed = s->thaw.has_thawed};
 }
 
 uint64_t store_checkpoint_bytes(const struct store *s)
@@ -233,6 +216,7 @@ struct kv_job *store_checkpoint_job(struct store *s, const struct store_base *ba
     if (!store_checkpoint_needs_parts(s)) return kv;
     s->job->part_start = s->next_part_start;
     s->job->keys_max = keys_per_part(s);
+    s->job->follows_thaw = s->thaw.has_thawed && s->next_part_start == 0;
     root_record_copy(&s->job->partial_root, s->config.mem, &s->root);
     s->job->partial_root.partial_index = s->frozen_root.index;
     s->job->partial_root.partial_term = s->frozen_root.term;
@@ -402,15 +386,18 @@ struct kv_job *store_replace_job(struct store *s, const struct store *old)
 static void on_checkpoint_job_done(struct store *s, int error)
 {
     recount_on_job_done(s, error);
+    s->thaw.n_failures = error == ENOSPC || error == EDQUOT ? s->thaw.n_failures + 1 : 0;
     /* If the checkpoint failed, keep its memtable (s->frozen) for the next attempt. */
     if (error != 0) return;
     if (s->job->next_part_start != 0) {
         s->next_part_start = s->job->next_part_start;
+        s->thaw.written_bytes += s->frozen->bytes / s->frozen->n * s->job->keys_max;
         root_record_copy(&s->root, s->config.mem, &s->job->partial_root);
         return;
     }
 
     const uint32_t gen = s->root.gen;
+    s->thaw.has_thawed = false;
     root_record_copy(&s->root, s->config.mem, &s->job->root);
     if (s->quarantine != NULL) quarantine_end_save(s, s->root.gen != gen);
     if (s->root.gen == gen)

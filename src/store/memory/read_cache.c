@@ -157,9 +157,12 @@ static void mark_node_dead(struct store *s, struct node *n)
  * space of `n` is reused only when no checkpoint is in progress. */
 void read_cache_mark_dead(struct store *s, struct node *n)
 {
+    const bool is_frozen = store_is_node_frozen(s, n);
+
+    if (is_frozen && n->kind == NODE_RECORD) s->thaw.replaced_bytes += node_memory_bytes(n);
     mark_node_dead(s, n);
     if (n->in_block) return;
-    if (store_is_node_frozen(s, n)) s->node_memory.pinned_bytes += node_size(n);
+    if (is_frozen) s->node_memory.pinned_bytes += node_size(n);
     free_lists_add(&s->node_memory.free_lists, n, s->frozen == NULL);
 }
 

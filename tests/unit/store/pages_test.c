@@ -5,6 +5,7 @@
  * installs a snapshot. */
 #include "unit.h"
 
+#include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -18,6 +19,7 @@
 #include "store/last_lookup.h"
 #include "store/memory/page_undo.h"
 #include "store/probe_expiry.h"
+#include "store/thaw.h"
 
 enum { KEYS = 12, ENTRIES_MAX = 1 << 16 };
 
@@ -269,6 +271,12 @@ static void checkpoint(struct pages_fixture *w, struct store *s, uint64_t index)
     } while (store_has_frozen_memtable(s));
 }
 
+static void fail_checkpoint_and_thaw(struct pages_fixture *w)
+{
+    store_job_done(w->store, store_checkpoint_job(w->store, NULL), ENOSPC);
+    store_thaw(w->store);
+}
+
 /* Simulates a crash: reopens the store and replays the log from the last checkpoint. */
 static void crash(struct pages_fixture *w)
 {
@@ -352,6 +360,8 @@ static void random_checkpoint_or_crash(struct pages_fixture *w)
 {
     const struct store_base base = base_at(w->index);
 
+    if (store_has_frozen_memtable(w->store) && prng_chance(&w->prng, 500))
+        fail_checkpoint_and_thaw(w);
     switch (prng_below(&w->prng, 4)) {
     case 0: checkpoint(w, w->store, w->index); break;
     case 1: /* Write some parts of a checkpoint, and then usually crash. */
@@ -360,7 +370,7 @@ static void random_checkpoint_or_crash(struct pages_fixture *w)
         if (prng_chance(&w->prng, 700)) crash(w);
         break;
     case 2: crash(w); break;
-    default: break;
+    default: store_freeze_memtable(w->store, &base);
     }
 }
 
@@ -508,8 +518,8 @@ static void discard(struct pages_fixture *w, uint64_t from)
         entries[w->index].effects.len = 0;
 }
 
-/* Runs a leader whose commits lag, so that checkpoints begin and end while pages have
- * uncommitted edits. Returns the number of such checkpoints. */
+/* Runs a leader whose commits lag, so that checkpoints begin, end and are thawed while pages
+ * have uncommitted edits. Returns the number of such checkpoints. */
 static uint32_t run_leader_with_lagging_commits(struct pages_fixture *w,
                                                 struct pages_fixture *reference)
 {
@@ -530,7 +540,9 @@ static uint32_t run_leader_with_lagging_commits(struct pages_fixture *w,
             size.bytes = counted_bytes(w);
         }
         if (committed == 0 || !prng_chance(&w->prng, 20)) continue;
-        if (store_has_frozen_memtable(w->store)) {
+        if (store_has_frozen_memtable(w->store) && prng_chance(&w->prng, 400)) {
+            fail_checkpoint_and_thaw(w);
+        } else if (store_has_frozen_memtable(w->store)) {
             checkpoint(w, w->store, reference->index);
             checkpoint(reference, reference->store, reference->index);
             assert_int_equal(digest_of(w, w->store).hash,

@@ -13,6 +13,7 @@
 #include "mem_test_alloc.h"
 #include "store/disk/export.h"
 #include "store/store_state.h"
+#include "store/thaw.h"
 #include "store_suite.h"
 
 enum { USER_KEYS = 160, KEYS = USER_KEYS + 16, LONG_KEYS_FROM = 130 };
@@ -445,6 +446,12 @@ static void checkpoint(struct suite_fixture *w)
     end_checkpoint(w);
 }
 
+static void thaw(struct suite_fixture *w)
+{
+    store_thaw(w->store);
+    w->has_frozen = false;
+}
+
 /* Simulates a crash, which loses all changes since the last checkpoint. A real server
  * would replay them from the log. */
 static void crash(struct suite_fixture *w)
@@ -738,8 +745,10 @@ static void store_matches_model_under_random_operations(void **state)
                 crash(w);
             else if (roll < 9)
                 sweep(w, w->store);
-            else if (roll < 15 && store_discard_wiped_frozen_memtable(w->store))
-                w->has_frozen = false;
+            else if (roll < 11 && !w->has_frozen)
+                fail_job(w, w->store, begin_checkpoint(w));
+            else if (roll < 18 && w->has_frozen)
+                thaw(w);
             else
                 random_step(w);
         }
@@ -835,13 +844,13 @@ static void flush_replaces_a_failed_checkpoint_but_keeps_its_system_items(void *
             apply(w, random_op(w, last_model_index(w) + 1));
         }
         fail_job(w, w->store, begin_checkpoint(w));
-        assert_false(store_discard_wiped_frozen_memtable(w->store));
+        assert_false(store_should_thaw(w->store));
         put(w, KEYS - 1, 50, 0);
         apply(w, (struct model_op){.index = last_model_index(w) + 1, .kind = EFFECT_FLUSH});
         put(w, 5, 50, 5000);
         put(w, KEYS - 2, 50, 0);
-        assert_true(store_discard_wiped_frozen_memtable(w->store));
-        w->has_frozen = false;
+        assert_true(store_should_thaw(w->store));
+        thaw(w);
         assert_store_matches_model(w);
         checkpoint(w);
         sweep(w, w->store);
@@ -850,6 +859,52 @@ static void flush_replaces_a_failed_checkpoint_but_keeps_its_system_items(void *
         assert_store_matches_model(w);
         suite_fixture_free(w);
     }
+}
+
+static void delete_keys(struct suite_fixture *w, uint32_t from, uint32_t to)
+{
+    for (uint32_t k = from; k < to; k++)
+        apply(w, (struct model_op){.index = last_model_index(w) + 1,
+                                   .kind = EFFECT_DELETE,
+                                   .key = k,
+                                   .was_key = true});
+}
+
+static void fail_checkpoint(struct suite_fixture *w, uint32_t times)
+{
+    for (uint32_t i = 0; i < times; i++)
+        fail_job(w, w->store, begin_checkpoint(w));
+}
+
+static void thaw_needs_a_full_disk_and_a_smaller_checkpoint(void **state)
+{
+    (void)state;
+    struct suite_fixture *w = suite_fixture_new(suite, 1);
+
+    for (uint32_t k = 0; k < 100; k++)
+        put(w, k, 5000, 5000 + k);
+    store_job_done(w->store, begin_checkpoint(w), EMFILE);
+    delete_keys(w, 0, 50);
+    assert_false(store_should_thaw(w->store));
+    fail_checkpoint(w, 1);
+    assert_true(store_should_thaw(w->store));
+    thaw(w);
+
+    /* A small saving waits for more failures. */
+    fail_checkpoint(w, THAW_FAILURES_MIN - 1);
+    delete_keys(w, 50, 52);
+    assert_false(store_should_thaw(w->store));
+    fail_checkpoint(w, 1);
+    assert_true(store_should_thaw(w->store));
+    thaw(w);
+
+    fail_checkpoint(w, THAW_FAILURES_MIN);
+    assert_false(store_should_thaw(w->store));
+    delete_keys(w, 52, 90);
+    put(w, 0, 500000, 0);
+    assert_false(store_should_thaw(w->store));
+    assert_store_matches_model(w);
+    suite_fixture_free(w);
 }
 
 static void flush_keeps_system_items_and_old_records_are_swept(void **state)
@@ -1551,7 +1606,12 @@ static void multi_part_checkpoint_survives_crash_after_any_part(void **state)
         uint64_t parts = prng_range(&w->rng, 1, 6);
         while (write_part(w) && --parts > 0)
             apply(w, random_op(w, last_model_index(w) + 1));
-        if (checkpoint_is_partial(w)) {
+        if (checkpoint_is_partial(w) && seed % 2 == 0) {
+            fail_checkpoint(w, 1);
+            thaw(w);
+            assert_store_matches_model(w);
+            do_job(w, w->store, begin_checkpoint(w));
+        } else if (checkpoint_is_partial(w)) {
             crash(w);
             for (uint32_t i = 0; i < PART_OPS; i++)
                 apply(w, log[i]);
@@ -1565,6 +1625,32 @@ static void multi_part_checkpoint_survives_crash_after_any_part(void **state)
         suite_fixture_free(w);
     }
     free(log);
+}
+
+static void thaw_keeps_a_checkpoint_that_committed_despite_its_error(void **state)
+{
+    (void)state;
+    struct suite_fixture *w = suite_fixture_new(suite, 1);
+
+    put(w, 0, 50, 0);
+    checkpoint(w);
+    store_free(w->store);
+    w->part_keys = 7;
+    open_store(w);
+    put(w, 1, 50, 0);
+    struct kv_job *job = begin_checkpoint(w);
+    assert_int_equal(run_engine_job(w, job), 0);
+    store_job_done(w->store, job, ENOSPC);
+    delete_keys(w, 1, 2);
+    for (uint32_t k = 2; k < 50; k++)
+        put(w, k, 50, 0);
+    thaw(w);
+    checkpoint(w);
+    assert_false(checkpoint_is_partial(w));
+    crash(w);
+    assert_store_matches_model(w);
+    assert_engine_matches_model(w);
+    suite_fixture_free(w);
 }
 
 static void memtable_and_read_cache_release_memory(void **state)
@@ -1672,6 +1758,8 @@ int suite_run(const struct suite_engine *engine, const char *name)
         cmocka_unit_test(staged_changes_are_visible_and_can_be_discarded),
         cmocka_unit_test(discarded_staged_entries_use_no_memory),
         cmocka_unit_test(flush_replaces_a_failed_checkpoint_but_keeps_its_system_items),
+        cmocka_unit_test(thaw_needs_a_full_disk_and_a_smaller_checkpoint),
+        cmocka_unit_test(thaw_keeps_a_checkpoint_that_committed_despite_its_error),
         cmocka_unit_test(flush_keeps_system_items_and_old_records_are_swept),
         cmocka_unit_test(expired_key_is_reported_until_deleted),
         cmocka_unit_test(installed_snapshot_equals_its_source),

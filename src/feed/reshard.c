@@ -8,6 +8,7 @@
 #include "meta/former_shard.h"
 #include "meta/reshard.h"
 #include "shard/reshard/reshard.h"
+#include "store/corruption.h"
 
 /* A new shard's log starts after index 1 (shard_bootstrap()), with an entry that Raft writes. */
 enum { FIRST_ENTRY_INDEX = 2 };
@@ -39,16 +40,20 @@ struct log_index feed_reshard_last_index(const struct feed_job *job)
 /* Replaces the placeholder cursor 1-0 with the position at which the stream of a new shard
  * starts. If no entry follows that position, the reader gets only the position's id, as
  * for the id $. Returns false and sets `step` if the job ends here. */
-static bool resolve_start_cursor(const struct server *s, struct feed_job *job,
-                                 struct feed_id *cursor, enum feed_step *step)
+static bool resolve_start_cursor(struct server *s, struct feed_job *job, struct feed_id *cursor,
+                                 enum feed_step *step)
 {
     struct log_index start = {FIRST_ENTRY_INDEX};
     struct reshard_origin origin;
     char text[FEED_ID_MAX];
+    struct store *store = shard_store(job->shard);
+    const uint64_t failures = store_read_failure_count(store);
 
     if (meta_reshard_find_origin(&s->meta, job->group, &origin) &&
         !shard_reshard_get_import_end(job->shard, &start)) {
-        *step = feed_job_fail(job, ERROR_FEED_LOST);
+        /* An END whose record is corrupt still exists on the other replicas. */
+        *step = store_clear_failures_since(store, failures) ? feed_job_end_corrupt(s, job)
+                                                            : feed_job_fail(job, ERROR_FEED_LOST);
         return false;
     }
     if (MUTATED(s->config.mutant == MUTANT_feed_destination_late) &&

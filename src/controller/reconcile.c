@@ -469,9 +469,12 @@ void reconcile_load_meta(struct server *s)
 {
     struct group_state *gs = server_group_state_ensure(s, (struct group_id){META_GROUP});
     if (gs->shard == NULL) {
+        /* A founder that has lost its store would found a second meta shard. */
+        const bool founds = s->identity.server.v == 1 &&
+                            !engine_was_replaced(s->config.kv.ops, s->kv_reader);
         struct meta_shard first = {.founder = {1}, .n_voters = 1};
         first.voters[0] = s->identity.server;
-        create_replica(s, gs->group, s->identity.server.v == 1 ? &first : NULL);
+        create_replica(s, gs->group, founds ? &first : NULL);
     }
     reconcile_rebuild_meta(s);
     s->scripts->functions_stale = true;

@@ -55,7 +55,7 @@ struct move_check *move_check_begin(struct server *s, const struct bytes *args, 
         .from = source->policy,
         .to = to,
         .plan = plan,
-        .query = {source->id, adopts, &c->from, &c->to, plan},
+        .query = {source->id, adopts, &c->from, &c->to, plan, 0},
         .move = {.kind = MOVE_RESHARD, .keyspace = c->name.at, .from = &c->from, .to = &c->to},
         .admission = admission_new(s->mem),
     };

@@ -166,7 +166,7 @@ struct bytes text_trim(struct bytes b)
 
 static size_t leading_separator_len(struct bytes b, const char *separators)
 {
-    return b.len > 0 && memchr(separators, b.at[0], strlen(separators)) != NULL
+    return b.len > 0 && b.at[0] != 0 && strchr(separators, b.at[0]) != NULL
                ? 1
                : leading_whitespace_len(b);
 }

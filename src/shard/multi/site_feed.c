@@ -290,7 +290,9 @@ static enum site_feed_result check_reader_not_ahead(const struct shard *s,
         const enum shard_position_state state = site_check_position(s, &p);
 
         if (state == POSITION_LOST) return SITE_FEED_LOST;
-        if (state != POSITION_REACHED) result = SITE_FEED_BEHIND;
+        if (state == POSITION_REACHED) continue;
+        if (site_has_write_left_shard(s, &p)) return SITE_FEED_TRIMMED;
+        result = SITE_FEED_BEHIND;
     }
     return result;
 }

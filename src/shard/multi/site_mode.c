@@ -90,25 +90,36 @@ static bool can_share_entry(struct shard *s, const struct shard_request *q)
 
 /* ---- positions ---- */
 
-/* Returns whether the write at `p`, which this MODE multi replica lacks, can never
- * arrive. Two things must hold. The server that made the write was removed, or is this
- * server and has lost the write. And every other replica is reachable and lacks the write
- * too; an unreachable one may still return with it. */
-static bool is_write_lost(const struct shard *s, const struct shard_position *p)
+/* Returns whether every other replica is reachable and lacks the write at `p`, which this replica
+ * lacks too. An unreachable replica may still return with the write. */
+static bool do_all_replicas_lack(const struct shard *s, const struct shard_position *p)
 {
-    const struct server_id writer = position_origin_server(p);
     const struct causal *core = s->site->causal;
-    const struct meta *m = s->config.meta;
     struct causal_peer_status other;
 
-    if (writer.v != s->config.self.v && (m == NULL || !meta_server_was_removed(m, writer)))
-        return false;
     if (s->site->n_ids == 0 || shard_unsent_state(s) != UNSENT_NONE) return false;
     for (uint32_t i = 0; causal_get_peer_status(core, i, s->now, &other); i++)
         if (!other.is_connected || !other.has_same_members ||
             version_vector_get(causal_peer_unsynced_vector(core, i), p->term.v) >= p->index.v)
             return false;
     return site_count_acked_replicas(s, p) == 0;
+}
+
+/* Returns whether the write at `p`, which this replica lacks, can never arrive. No replica has the
+ * write, and the server that made the write was removed, or is this server. */
+static bool is_write_lost(const struct shard *s, const struct shard_position *p)
+{
+    const struct server_id writer = position_origin_server(p);
+    const struct meta *m = s->config.meta;
+
+    return (writer.v == s->config.self.v || (m != NULL && meta_server_was_removed(m, writer))) &&
+           do_all_replicas_lack(s, p);
+}
+
+bool site_has_write_left_shard(const struct shard *s, const struct shard_position *p)
+{
+    return !server_ids_contain(s->site->ids, s->site->n_ids, position_origin_server(p)) &&
+           do_all_replicas_lack(s, p);
 }
 
 enum shard_position_state site_check_position(const struct shard *s, const struct shard_position *p)

@@ -12,6 +12,7 @@
  * Under ACK async no client waits for followers, so a follower acknowledges the entries
  * of a few milliseconds together. Acknowledging each append would double the number of
  * messages. A leader that needs a prompt reply starts a read round; see raft_expedite_commit(). */
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "replication/raft/raft_state.h"
 
@@ -219,10 +220,16 @@ void raft_update_staleness(struct raft *raft)
 
 /* Returns true if this follower has memory for more log entries. Returns false if the
  * in-memory log is over its limit and committed entries are still waiting to be applied.
- * New entries are then rejected, and the leader resends them. */
+ * New entries are then rejected, and the leader resends them.
+ *
+ * Applied entries normally fill the log up to log_bytes_max. The limit therefore has a margin for
+ * the appends in flight. Without it, a lagging follower would accept one append per round trip. */
 static bool has_log_space(const struct raft *raft)
 {
-    return raft->log.bytes <= raft->settings.log_bytes_max || raft->applied.v == raft->commit.v;
+    const uint64_t cache_bytes = raft->settings.log_bytes_max;
+    const uint64_t margin_bytes = min_u64(cache_bytes, raft->settings.inflight_bytes_max);
+
+    return raft->log.bytes <= cache_bytes + margin_bytes || raft->applied.v == raft->commit.v;
 }
 
 /* Returns true if the leader's log is known to contain the entries that this replica has compacted.

@@ -736,6 +736,41 @@ static void follower_rejects_entries_when_log_memory_is_full(void **state)
     rig_close(&rig);
 }
 
+/* Applied entries fill the log's memory. They must not keep a lagging follower from accepting the
+ * appends of one event loop iteration. */
+static void follower_with_full_log_cache_accepts_pipelined_appends(void **state)
+{
+    struct raft_settings settings = rig_settings();
+    struct rig rig;
+    uint64_t last = 0;
+    (void)state;
+
+    settings.log_bytes_max = 4000;
+    rig_open(&rig, 1, settings, (struct raft_start){.config = rig_voters(3)});
+    for (uint32_t burst = 0; burst < 100; burst++) {
+        for (uint32_t i = 0; i < 10; i++, last++) {
+            const struct raft_entry e = {{last + 1}, {1}, RAFT_COMMAND, BYTES_OF("entry"), NULL};
+            const struct raft_msg m = {.kind = RAFT_APPEND,
+                                       .from = {2},
+                                       .to = {1},
+                                       .term = {1},
+                                       .index = {last},
+                                       .log_term = {last > 0},
+                                       .commit = {1000},
+                                       .n_entries = 1,
+                                       .entries = &e};
+            raft_step(rig.raft, &(struct raft_event){.kind = RAFT_RECV, .now = rig.now, .msg = &m});
+        }
+        rig_end_iteration(&rig);
+        assert_int_equal(rig.raft->log.last.v, last);
+        rig_complete_writes(&rig);
+        rig_apply_committed(&rig);
+        rig_end_iteration(&rig);
+        assert_true(rig_info(&rig).log_bytes <= 4000);
+    }
+    rig_close(&rig);
+}
+
 static void message_round_trips_and_truncation_is_rejected(void **state)
 {
     struct mem mem = mem_for_test();
@@ -803,6 +838,7 @@ int main(void)
         cmocka_unit_test(R71_R81_any_snapshot_connected_to_log_can_be_sent),
         cmocka_unit_test(R49_slow_follower_neither_blocks_commit_nor_pins_memory),
         cmocka_unit_test(applied_entries_are_evicted_under_memory_pressure),
+        cmocka_unit_test(follower_with_full_log_cache_accepts_pipelined_appends),
         cmocka_unit_test(evicted_entries_are_loaded_for_lagging_follower),
         cmocka_unit_test(message_round_trips_and_truncation_is_rejected),
         cmocka_unit_test(large_entry_is_sent_without_copying),

@@ -129,7 +129,8 @@ static int errno_of_status(const char *text)
         return EILSEQ;
     for (size_t i = 0; i < sizeof temporary / sizeof *temporary; i++)
         if (starts_with(text, temporary[i])) return EAGAIN;
-    return EIO;
+    /* RocksDB blames direct I/O, which is off, if only its second open of CURRENT succeeds. */
+    return starts_with(text, "Invalid argument: Direct I/O is not supported") ? EAGAIN : EIO;
 }
 
 static int parse_errno_from_text(const char *text)

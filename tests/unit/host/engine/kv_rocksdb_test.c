@@ -540,7 +540,8 @@ static void only_evidence_of_lost_data_counts_as_corruption(void **state)
         {ENOSPC, "IO error: No space left on device: While appending to file: db/000008.log: "
                  "No space left on device"},
         {EIO, "IO error: While fdatasync: reading/000008.log: Input/output error"},
-        {EIO, "Invalid argument: Direct I/O is not supported by the specified DB."},
+        {EAGAIN, "Invalid argument: Direct I/O is not supported by the specified DB."},
+        {EIO, "Invalid argument: Column family not found"},
         {EIO, "Not implemented: Unsupported compression method for this build: LZ4"},
     };
 

@@ -79,6 +79,11 @@ def plant_commands(admin):
     assert admin("SET", "mine", "last") == "OK"
 
 
+def shows_last_command(server, user):
+    status = json.loads(http_get(server, user, "/api/status").text)
+    return ["SET", "mine", "last"] in [entry["command"] for entry in status["slow_commands"]]
+
+
 @pytest.fixture(scope="module")
 def planted(tmp_path_factory):
     """Returns the cluster, its users by role, and what each user's open connections received."""
@@ -111,7 +116,7 @@ def planted(tmp_path_factory):
             c.close()
         # Without a password for `default`, the dashboard would ask for no login.
         assert admin("ACL", "SETUSER", "default", "off") == "OK"
-        wait_until(lambda: "last" in http_get(cluster[1], users["admin"], "/api/status").text)
+        wait_until(lambda: all(shows_last_command(s, users["admin"]) for s in cluster))
         cluster.pages = {role: [http_get(s, user, path) for s in cluster for path in PATHS]
                          for role, user in users.items()}
         assert admin("ACL", "SETUSER", "default", "on") == "OK"

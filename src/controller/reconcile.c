@@ -469,7 +469,7 @@ void reconcile_load_meta(struct server *s)
 {
     struct group_state *gs = server_group_state_ensure(s, (struct group_id){META_GROUP});
     if (gs->shard == NULL) {
-        /* A founder that has lost its store would found a second meta shard. */
+        /* After losing its store, the first server must not create a second meta shard. */
         const bool founds = s->identity.server.v == 1 &&
                             !engine_was_replaced(s->config.kv.ops, s->kv_reader);
         struct meta_shard first = {.founder = {1}, .n_voters = 1};

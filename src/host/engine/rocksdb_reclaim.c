@@ -268,8 +268,8 @@ void reclaimer_stop(struct reclaimer *r)
     rocksdb_enable_manual_compaction(r->e->db);
 }
 
-/* A compaction in key order may reach the deleted records last, so it gives way to the samples if
- * writes are refused meanwhile. */
+/* A compaction in key order may reach the deleted records last, so such a compaction is
+ * cancelled in favor of RECLAIM_SAMPLES if writes are refused meanwhile. */
 static bool should_cancel_task(const struct reclaimer *r, const struct garbage_state *g)
 {
     if (r->task == RECLAIM_UNTIL_ENOUGH && !r->e->is_short_of_space) return true;

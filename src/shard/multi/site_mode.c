@@ -92,7 +92,7 @@ static bool can_share_entry(struct shard *s, const struct shard_request *q)
 
 /* Returns whether every other replica is reachable and lacks the write at `p`, which this replica
  * lacks too. An unreachable replica may still return with the write. */
-static bool do_all_replicas_lack(const struct shard *s, const struct shard_position *p)
+static bool is_missing_everywhere(const struct shard *s, const struct shard_position *p)
 {
     const struct causal *core = s->site->causal;
     struct causal_peer_status other;
@@ -113,13 +113,13 @@ static bool is_write_lost(const struct shard *s, const struct shard_position *p)
     const struct meta *m = s->config.meta;
 
     return (writer.v == s->config.self.v || (m != NULL && meta_server_was_removed(m, writer))) &&
-           do_all_replicas_lack(s, p);
+           is_missing_everywhere(s, p);
 }
 
 bool site_has_write_left_shard(const struct shard *s, const struct shard_position *p)
 {
     return !server_ids_contain(s->site->ids, s->site->n_ids, position_origin_server(p)) &&
-           do_all_replicas_lack(s, p);
+           is_missing_everywhere(s, p);
 }
 
 enum shard_position_state site_check_position(const struct shard *s, const struct shard_position *p)

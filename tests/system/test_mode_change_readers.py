@@ -268,6 +268,32 @@ def test_a_standby_compares_other_keyspaces_only_after_a_drop(make_cluster, hist
         assert ("default: copying a snapshot" in mirror.text) == (history != "kept"), mirror.text
 
 
+@pytest.mark.slow_except("replacement-plain")
+@pytest.mark.parametrize("flags", [(), ("--resnapshot",)], ids=["plain", "resnapshot"])
+@pytest.mark.parametrize("snapshot", ["first", "replacement"])
+def test_a_resharding_during_a_snapshot_spares_the_other_keyspaces(make_cluster, snapshot, flags):
+    source, target = make_cluster(1)[0], make_cluster(1)[0]
+    create(source, "multi")
+    names = ("default", "x") if snapshot == "replacement" else ("default",)
+    with Mirror(source, target, *names) as mirror:
+        wait_until(lambda: all(f"{name}: following" in mirror.text for name in names), 60)
+    change(source, "ALTER", "x", "MODE", "raft", "SHARDS", 1)
+    write_step(source, 1)
+    stream, = source.ask("KEYSPACE", "FEED", "x")
+
+    def reshard_before_snapshot(data, is_request):
+        if is_request and stream in data and info(source)["shards"] == 1:
+            change(source, "ALTER", "x", "SHARDS", 3)
+            write(source, "SET last 1")
+    with Link(source) as link:
+        link.watch = reshard_before_snapshot
+        with Mirror(link, target, "default", "x", *flags) as mirror:
+            wait_until(lambda: mirror.process.poll() or target.ask("GET", "last") == b"1", 60)
+            assert "GONE" in mirror.text and "stopped" not in mirror.text, mirror.text
+            wait_until(lambda: contents(target, "x") == contents(source, "x"), 60)
+            assert "default: copying a snapshot" not in mirror.text, mirror.text
+
+
 def add_request_ids(server):
     """Stores 6 MB of request ids with their replies in the keyspace a."""
     with server.conn() as c:

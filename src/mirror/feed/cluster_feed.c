@@ -320,6 +320,7 @@ static void repair_stream(struct cluster_feed *f, struct cluster_stream *s, bool
                                     s->closed_ms < f->adopted_ms;
 
     if ((!is_current || loses_adopted_keys) && !is_unknown) {
+        if (f->state == CLUSTER_FEED_RUNNING) f->gap_stream = s;
         stop(f, CLUSTER_FEED_GAP, "shard %u of keyspace %s: %s", s->feed->shard, s->feed->keyspace,
              s->failure);
         return;

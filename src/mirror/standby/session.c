@@ -80,23 +80,32 @@ bool standby_is_resharded(const struct standby *p, const char *keyspace)
     return false;
 }
 
-enum mirror_result session_restart_comparing_all(struct session *s, const char *keyspace)
+static void require_all_snapshots(struct standby *p, const char *keyspace)
 {
     mirror_print(keyspace, "comparing all keyspaces, because this one cannot be replaced alone");
-    s->standby->needs_snapshots = true;
+    p->needs_snapshots = true;
+}
+
+void standby_mark_resharded(struct standby *p, const char *keyspace)
+{
+    if (standby_is_resharded(p, keyspace)) return;
+    if (p->n_resharded == CLI_ARGS_MAX)
+        require_all_snapshots(p, keyspace);
+    else
+        snprintf(p->resharded[p->n_resharded++], KEYSPACE_NAME_SIZE, "%s", keyspace);
+}
+
+enum mirror_result session_restart_comparing_all(struct session *s, const char *keyspace)
+{
+    require_all_snapshots(s->standby, keyspace);
     return session_retry_quietly(s);
 }
 
 void session_restart_with_snapshots(struct session *s, const char *keyspace)
 {
-    struct standby *p = s->standby;
-
     if (s->result != MIRROR_OK) return;
     mirror_print(keyspace, "starting a new snapshot, because the source has a new mode or shards");
-    if (p->n_resharded == CLI_ARGS_MAX)
-        (void)session_restart_comparing_all(s, keyspace);
-    else if (!standby_is_resharded(p, keyspace))
-        snprintf(p->resharded[p->n_resharded++], KEYSPACE_NAME_SIZE, "%s", keyspace);
+    standby_mark_resharded(s->standby, keyspace);
     (void)session_retry_quietly(s);
 }
 

@@ -21,7 +21,7 @@ struct standby {
     /* The names of the keyspaces that have stopped, while the others continue. */
     char stopped[CLI_ARGS_MAX][KEYSPACE_NAME_SIZE];
     uint32_t n_stopped;
-    /* The names of the keyspaces that need a snapshot after a logical resharding. */
+    /* The names of the keyspaces that need a snapshot after a resharding. */
     char resharded[CLI_ARGS_MAX][KEYSPACE_NAME_SIZE];
     uint32_t n_resharded;
     uint32_t last_session;
@@ -123,7 +123,9 @@ void session_restart_with_snapshots(struct session *s, const char *keyspace);
 /* Ends the session, because the snapshot of a resharded keyspace would not fit the positions of the
  * other keyspaces. The next session compares all keyspaces. */
 enum mirror_result session_restart_comparing_all(struct session *s, const char *keyspace);
-/* Returns whether a logical resharding has ended the keyspace's streams since the stored cut. */
+/* Makes the next session take a new snapshot of the keyspace, and of no other one if possible. */
+void standby_mark_resharded(struct standby *p, const char *keyspace);
+/* Returns whether the keyspace needs a snapshot, because a resharding has replaced its streams. */
 bool standby_is_resharded(const struct standby *p, const char *keyspace);
 /* Returns whether the keyspace must start with a snapshot, although it may have positions. */
 static inline bool standby_needs_snapshot(const struct standby *p, const char *keyspace)

@@ -189,39 +189,41 @@ static void handle_gap(struct session *s, struct followed_stream *stream)
     (void)session_retry_quietly(s);
 }
 
-/* Returns whether streams have failed, and all of them are in the first snapshot of their keyspace.
- * The streams of `default` do not count, because they also carry the keys of an ADOPT. */
-static bool have_only_loading_streams_failed(const struct session *s)
+/* Returns the keyspace if the gap that has ended the feed concerns no other one, or else NULL. The
+ * streams of `default` also carry the keys of an ADOPT. */
+static const struct followed_keyspace *find_only_keyspace_with_gap(const struct session *s)
 {
-    bool has_failure = false;
+    const struct cluster_stream *source = s->feed.gap_stream;
 
-    for (struct dlist_link *l = s->queue.streams.first; l != NULL; l = l->next) {
-        const struct followed_stream *stream = FOLLOWED_STREAM_OF(l);
-        if (stream->source == NULL || stream->source->failure == NULL) continue;
-        if (!stream->cut.is_loading || strcmp(stream->keyspace_name, "default") == 0) return false;
-        has_failure = true;
-    }
-    return has_failure;
+    if (source == NULL || strcmp(source->feed->keyspace, "default") == 0) return NULL;
+    return session_find_keyspace(s, bytes_of_str(source->feed->keyspace));
+}
+
+static bool may_resnapshot_all(const struct session *s)
+{
+    const struct followed_keyspace *k;
+
+    for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;)
+        if (!k->is_copying) return s->standby->options->may_resnapshot;
+    return true;
 }
 
 static enum mirror_result handle_feed_end(struct session *s)
 {
-    const struct followed_keyspace *k;
-    bool may_resnapshot = true;
+    const struct followed_keyspace *k = find_only_keyspace_with_gap(s);
 
     if (s->feed.state != CLUSTER_FEED_GAP)
         return session_fail(s, NULL, MIRROR_FAILED, "source: %s", s->feed.error);
-    for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;)
-        may_resnapshot &= k->is_copying || s->standby->options->may_resnapshot;
-    if (!may_resnapshot && have_only_loading_streams_failed(s)) {
+    if (k != NULL && k->is_loading)
         s->standby->restarts_loading = true;
-        return session_fail(s, NULL, MIRROR_RETRY, "source: %s", s->feed.error);
-    }
-    if (!may_resnapshot)
+    else if (k != NULL && (k->is_copying || s->standby->options->may_resnapshot))
+        standby_mark_resharded(s->standby, k->name);
+    else if (may_resnapshot_all(s))
+        s->standby->needs_snapshots = true;
+    else
         return session_fail(s, NULL, MIRROR_FAILED,
                             "source: %s; the target is unchanged; --resnapshot replaces its data",
                             s->feed.error);
-    s->standby->needs_snapshots = true;
     return session_fail(s, NULL, MIRROR_RETRY, "source: %s", s->feed.error);
 }
 

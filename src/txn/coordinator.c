@@ -266,6 +266,18 @@ static void learn_differing_replies(struct txn_coordinator *x)
     }
 }
 
+/* Ends a transaction for which the vote of a shard is unknown. */
+static bool on_unknown_vote(struct server *s, struct txn_coordinator *x)
+{
+    /* This mutant is a deliberate bug for the simulator: a missing vote aborts the
+     * transaction. */
+    const bool bug = MUTATED(s->config.mutant == MUTANT_txn_silence_aborts);
+
+    attempt_end(s, x, bug ? TXN_ABORT : TXN_IN_DOUBT);
+    return task_fail(&x->task, x->plan->writes && !x->plan->has_unknown_reply ? ERROR_UNCERTAIN
+                                                                              : ERROR_NOQUORUM);
+}
+
 static bool on_refusal(struct server *s, struct txn_coordinator *x,
                        const struct txn_participant *refuser)
 {
@@ -306,6 +318,7 @@ static bool on_refusal(struct server *s, struct txn_coordinator *x,
         return abort_and_retry(s, x,
                                refuser->outcome != ERROR_NONE ? refuser->outcome : ERROR_TXNABORT);
     if (refuser->outcome != ERROR_NONE) return abort_with_error(s, x, refuser->outcome);
+    if (reply.len == from || reply.at[from] != '-') return on_unknown_vote(s, x); /* Malformed. */
     buf_put(&x->task.reply->bytes, reply.at + from, reply.len - from);
     attempt_end(s, x, TXN_ABORT);
     return true;
@@ -504,9 +517,6 @@ static bool transaction_step(struct server *s, struct task *t)
     if (x->round == NULL && start_attempt(s, x)) return true;
     if (x->round == NULL) return false;
     struct txn_round *c = x->round;
-    /* This mutant is a deliberate bug for the simulator: a missing vote aborts the
-     * transaction. */
-    const bool bug = MUTATED(s->config.mutant == MUTANT_txn_silence_aborts);
     /* While the plan only fetches the replies that it needs, wait for all shards, so that
      * one attempt learns all of them. */
     switch (x->plan->has_unknown_reply && c->n_in_flight > 0 ? ROUND_PENDING
@@ -514,10 +524,7 @@ static bool transaction_step(struct server *s, struct task *t)
     case ROUND_YES:
         return c->kind == FORWARD_TXN_READ ? on_first_read_done(s, x) : commit_and_reply(s, x);
     case ROUND_NO: return on_refusal(s, x, refuser);
-    case ROUND_UNCERTAIN:
-        attempt_end(s, x, bug ? TXN_ABORT : TXN_IN_DOUBT);
-        return task_fail(t, x->plan->writes && !x->plan->has_unknown_reply ? ERROR_UNCERTAIN
-                                                                           : ERROR_NOQUORUM);
+    case ROUND_UNCERTAIN: return on_unknown_vote(s, x);
     case ROUND_PENDING: break;
     }
     if (c->n_in_flight == 0 && c->first_group.v != 0 && !c->is_replanned &&

@@ -9,6 +9,7 @@
  * Flow control: a peer announces a window, and acknowledges entries once they are applied and
  * durable. An entry is sent only while the unacknowledged entries are smaller than the window. The
  * last entry may exceed the window, so an entry of any size can be sent. */
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "replication/multi/causal_state.h"
 
@@ -104,6 +105,11 @@ void causal_release_acked_batches(struct causal *c, struct causal_peer *p)
 
 /* ---- positioning a peer's cursor ---- */
 
+static uint64_t resend_period_ns(const struct causal *c)
+{
+    return rtt_timeout_ns(RESEND_PERIOD_NS, 9, c->rtt_ns);
+}
+
 /* Handles a request for missing entries (RESEND) from peer `p`. The position in the log from which
  * we send to the peer is recomputed, and for RESEND_PERIOD_NS the peer also gets other replicas'
  * entries. A repeated request only extends that period and keeps the position, unless all entries
@@ -112,8 +118,22 @@ bool causal_handle_resend(struct causal *c, struct causal_peer *p)
 {
     if (c->now.ns >= p->resend_until.ns || in_flight_bytes(p) == 0 || c->now.ns >= p->lost_at.ns)
         p->cursor_state = CAUSAL_CURSOR_STALE;
-    p->resend_until.ns = c->now.ns + rtt_timeout_ns(RESEND_PERIOD_NS, 9, c->rtt_ns);
+    p->resend_until.ns = c->now.ns + resend_period_ns(c);
     return true;
+}
+
+/* Returns whether entries to peer `p` may still be in flight. The period of a RESEND starts only
+ * after this wait. The entries in flight may depend on the requested ones, and then are never
+ * acknowledged, so that each period would otherwise end before the cursor has moved back. */
+static bool awaits_entries_in_flight(struct causal *c, struct causal_peer *p)
+{
+    const bool must_wait = in_flight_bytes(p) > 0 && !causal_check_timer(c, p->lost_at.ns);
+
+    if (c->now.ns < p->resend_until.ns) {
+        const uint64_t end_ns = (must_wait ? p->lost_at.ns : c->now.ns) + resend_period_ns(c);
+        p->resend_until.ns = must_wait ? end_ns : min_u64(p->resend_until.ns, end_ns);
+    }
+    return must_wait;
 }
 
 /* Computes, from the peer's version vector, the log index from which to send to peer `p`. Returns
@@ -122,7 +142,7 @@ bool causal_handle_resend(struct causal *c, struct causal_peer *p)
  * may still be in flight, because resending them could duplicate large transfers. */
 static bool position_cursor(struct causal *c, struct causal_peer *p)
 {
-    if (in_flight_bytes(p) > 0 && !causal_check_timer(c, p->lost_at.ns)) return false;
+    if (awaits_entries_in_flight(c, p)) return false;
     p->n_in_flight = 0;
 
     bool is_compacted = causal_peer_is_missing(c, p, &c->compacted_vector);

@@ -114,6 +114,33 @@ static void third_site_supplies_compacted_entries(void **state)
     rig_free(r);
 }
 
+/* Site 1 first sends its own entries, which depend on an entry that only its log still has. Those
+ * entries stay in flight for longer than the period of a RESEND. */
+static void resend_waits_for_undeliverable_entries_in_flight(void **state)
+{
+    (void)state;
+    for (uint32_t mb = 1; mb <= 8; mb++) {
+        struct rig *r = rig_new();
+        struct dot last = {0};
+
+        r->sites[1].core->config.in_flight_bytes_max = 8 << 20;
+        write_while_site_2_is_down(r, 0);
+        rig_write(r, 3, 10);
+        rig_advance_time(r, NS_PER_SEC);
+        for (uint32_t i = 0; i < 16 * mb; i++)
+            last = rig_write(r, 1, 60000);
+        rig_advance_time(r, NS_PER_SEC);
+        causal_on_log_compacted(r->sites[3].core, (struct log_index){r->sites[3].last + 1});
+        reconnect_site_2(r);
+        for (uint32_t i = 0; i < 4 * (mb + 2); i++) {
+            rig_write(r, 1, 10);
+            rig_advance_time(r, NS_PER_SEC / 4);
+        }
+        assert_true(rig_has_write(r, 2, last));
+        rig_free(r);
+    }
+}
+
 /* Returns a fixture in which site 2 lacks entries that no log has any more. */
 static struct rig *rig_with_compacted_logs(void)
 {
@@ -200,6 +227,7 @@ int main(void)
         cmocka_unit_test(in_flight_bytes_are_limited),
         cmocka_unit_test(evicted_entries_are_loaded_for_lagging_peer),
         cmocka_unit_test(third_site_supplies_compacted_entries),
+        cmocka_unit_test(resend_waits_for_undeliverable_entries_in_flight),
         cmocka_unit_test(state_transfer_starts_when_all_logs_are_compacted),
         cmocka_unit_test(failed_state_transfer_switches_source),
         cmocka_unit_test(unsynced_peer_write_counts_as_backlog),

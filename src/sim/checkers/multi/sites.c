@@ -785,12 +785,14 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
      * which entries the restart lost. */
     handle_new_incarnation(s, machine, shard, &info);
     if (info.commit.v > log->durable_index) log->durable_index = info.commit.v;
-    /* The server of a halted replica forwards all requests, but still sends its log. */
-    if (shard_is_halted(shard)) {
-        log->serving_since_ns = 0;
-        check_new_log_entries(s, machine, shard, &info);
+    /* The server of a replica that has halted, or waits for the cluster time, forwards all
+     * requests. The replica still sends its log. */
+    if (shard_is_halted(shard) || shard->wall.ms == 0) log->serving_since_ns = 0;
+    if (!shard_is_ready_leader(shard)) {
+        if (shard_is_halted(shard) || shard->site->has_started)
+            check_new_log_entries(s, machine, shard, &info);
+        return true;
     }
-    if (!shard_is_ready_leader(shard)) return true;
     trigger_checkpoint_faults(s, machine, shard);
     const uint64_t n_conflicts = shard->config.counts->conflicts[shard->site->conflict_policy];
     check_new_log_entries(s, machine, shard, &info);

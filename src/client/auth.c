@@ -162,7 +162,8 @@ static bool authenticate(struct server *s, struct client *c, struct bytes name,
     }
     audit_login(s, name, c->client_ctx.address, "password", entry != NULL);
     if (entry == NULL) {
-        report_auth_failure(s, c, name, command, password_failure_text(s, name));
+        report_auth_failure(s, c, password_loggable_name(s, name), command,
+                            password_failure_text(s, name));
         client_reply_error(s, &c->client_ctx,
                            "WRONGPASS invalid username-password pair or user is disabled.");
         return false;

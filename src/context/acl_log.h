@@ -48,7 +48,8 @@ struct acl_log {
 };
 
 /* Counts and logs a denial. `c` is NULL if the client is not a Redis client of this
- * server. For a failed login, `object` is the name of the command, such as "AUTH". */
+ * server. For a failed login, `object` is the name of the command, such as "AUTH", and `username`
+ * must not be a password (password_loggable_name()). */
 void acl_log_add(struct server *s, const struct client_ctx *c, enum acl_log_reason reason,
                  enum acl_log_context context, struct bytes object, struct bytes username);
 /* Removes the oldest entries until at most `entries_max` are left. */

@@ -23,6 +23,11 @@ const char *password_failure_text(const struct server *s, struct bytes name)
                : "wrong user or password";
 }
 
+struct bytes password_loggable_name(const struct server *s, struct bytes name)
+{
+    return users_find(s, name) != NULL ? name : BYTES_OF(REDACTED);
+}
+
 static bool starts_with(const char *text, struct bytes prefix)
 {
     return strlen(text) >= prefix.len && memcmp(text, prefix.at, prefix.len) == 0;

@@ -16,3 +16,6 @@ bool address_is_loopback(const char *address);
 /* Returns why password_check() has refused the user, for the server's log. The text never
  * contains the name, which may be a password that was typed into the wrong field. */
 const char *password_failure_text(const struct server *s, struct bytes name);
+/* Returns the user name of a failed login, or REDACTED if there is no such user. An unknown name
+ * may be a password, which the client has sent in the wrong place. */
+struct bytes password_loggable_name(const struct server *s, struct bytes name);

@@ -111,7 +111,8 @@ static const struct acl_user *authenticate_basic(struct server *s, struct http_c
                          notice_subject_of_address(client->address, "http"), LOG_WARNING,
                          "authentication failed for HTTP client at %s: %s", client->address,
                          password_failure_text(s, name));
-        acl_log_add(s, NULL, ACL_LOG_AUTH, ACL_LOG_TOPLEVEL, BYTES_OF("HTTP"), name);
+        acl_log_add(s, NULL, ACL_LOG_AUTH, ACL_LOG_TOPLEVEL, BYTES_OF("HTTP"),
+                    password_loggable_name(s, name));
     }
     buf_free(&credentials);
     return entry == NULL ? NULL : entry->user;

@@ -580,7 +580,7 @@ def test_denials_are_logged_grouped_and_counted(one):
                     ("EVAL", CALL, 1, "mine", "GET", "theirs"), ("AUTH", "nobody", "wrong")])
         entries = log_entries(admin)
         assert [list(e.values())[:5] for e in entries] == [
-            [1, "auth", "toplevel", "AUTH", "nobody"],
+            [1, "auth", "toplevel", "AUTH", "(redacted)"],
             [1, "key", "lua", "theirs", user],
             [1, "key", "multi", "theirs", user],
             [2, "key", "toplevel", "theirs", user],

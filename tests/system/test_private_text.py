@@ -14,7 +14,7 @@ import pytest
 import permission_cases as cases
 from cluster import Cluster, run, wait_until
 from test_permissions import all_calls, login, new_user, read_until, with_keys
-from wire import Error
+from wire import Error, table, text
 
 NAME, VALUE = "c4naryname", "CANARYVALUE"  # A value in capitals can become an error code.
 # These rules keep the planted texts in place, and remove a permitted read of the functions.
@@ -186,3 +186,23 @@ def test_the_logs_have_no_values(planted):
     wait_until(lambda: '"mine"' in planted.audit_file.read_text())
     assert VALUE not in planted.audit_file.read_text()
     assert all(VALUE not in server.log_text() for server in planted)
+
+
+def test_a_password_that_is_sent_as_the_user_name_is_not_logged(make_cluster, tmp_path):
+    cluster = make_cluster(1, http=True, args=[
+        "--slowlog-log-slower-than", "0", "--audit-file", str(tmp_path / "audit")])
+    server, user = cluster[0], new_user(cluster, "~*", "+@all")
+    with login(server, user) as admin, login(server, user) as monitor, server.conn() as c:
+        assert admin("ACL", "SETUSER", "default", "off") == "OK" and monitor("MONITOR") == "OK"
+        for words in (("AUTH", VALUE, user), ("HELLO", 3, "AUTH", VALUE, user),
+                      ("AUTH", user, VALUE)):
+            assert c(*words).code == "WRONGPASS"
+        assert http_get(server, VALUE, "/api/status").status == 401
+        entries = admin("ACL", "LOG")
+        assert [text(table(e)["username"]) for e in entries] == ["(redacted)", user,
+                                                                 "(redacted)", "(redacted)"]
+        assert admin("SET", "mine", 1) == "OK"
+        wait_until(lambda: (tmp_path / "audit").read_text().count('"denied"') == 4)
+        assert VALUE not in repr([entries, admin("SLOWLOG", "GET", 100), admin("INFO", "all"),
+                                  admin("CLIENT", "LIST"), read_until(monitor, "mine"),
+                                  (tmp_path / "audit").read_text(), server.log_text()])

@@ -425,10 +425,8 @@ static bool continue_key_listing(struct server *s, struct fanout *f,
     struct reply r = fanout_reply_writer(f);
 
     if (f->keys.len > KEYS_BYTES_MAX) {
-        reply_error(&r, f->kind == FANOUT_KEYS
-                            ? error_by_code(ERROR_KEYS_LONG)->text
-                            : "ERR reply too large: at most 64 MB of locks can be listed; "
-                              "specify a keyspace");
+        reply_error(
+            &r, error_by_code(f->kind == FANOUT_KEYS ? ERROR_KEYS_LONG : ERROR_LOCKS_LONG)->text);
         return true;
     }
     if (f->keys.len > REPLY_UNCHECKED_BYTES && !mem_has_space(s->mem, f->keys.len))

@@ -18,6 +18,13 @@ LIMITS = [
     (("SRANDMEMBER", "S", -(64 * MB // 6)), "FULL the reply does not fit"),
     (("PFCOUNT", *["S-absent"] * 4097), "at most 4096 HyperLogLogs"),
     (("BITFIELD", "S-absent", *["SET", "u1", 0, 1] * 16385), "at most 16384"),
+    (("JSON.SET", "S-absent", "$", "[" * 129 + "]" * 129), "at most 128 nested levels"),
+    (("JSON.SET", "S-json", "$.a", "[" * 128 + "]" * 128), "at most 128 nested arrays"),
+    (("JSON.GET", "S-json", "$[?" + "(" * 200 + "@" + ")" * 200 + "]"), "nested too deeply"),
+    (("JSON.GET", "S-json", "$" + ".*" * 40000), "the path is too long"),
+    (("JSON.GET", "S-json", "$[?match(@, '%s')]" % ("x" * 5000)), "too much work"),
+    (("EVAL", "-" * 140000, 1, "S"), "script too long"),
+    (("EVAL", "return 1" + " or 1" * 9000, 1, "S"), "script too complex"),
 ]
 
 
@@ -45,7 +52,7 @@ def requests_around(command, key, mode):
     yield [("MULTI",), command, ("DBSIZE",), delete, ("EXEC",)]
     if mode in ("raft", "primary"):
         yield [("MULTI",), ("DEL", "other:ready"), command, delete, ("EXEC",)]
-    for call in ("call", "pcall") if len(command) < 5000 else ():
+    for call in ("call", "pcall") if len(command) < 5000 and command[0] != "EVAL" else ():
         text = f"redis.call('DEL', KEYS[1]) redis.{call}(unpack(ARGV))"
         script = ("EVAL", text, 1, key, *command)
         yield [script]
@@ -56,10 +63,12 @@ def requests_around(command, key, mode):
 def test_a_limit_refuses_the_whole_transaction_or_script(small, mode):
     key, members = f"{mode}:{{t}}kept", f"{mode}:{{t}}set"
     assert small[0].ask("SET", key, "v") == "OK" and small[0].ask("SADD", members, "x") == 1
+    assert small[0].ask("JSON.SET", f"{members}-json", "$", '{"a":"x"}') == "OK"
     for server in small:
         with server.conn() as c:
             for words, text in LIMITS:
-                command = [members + w[1:] if w in ("S", "S-absent") else w for w in words]
+                command = [members + w[1:] if w in ("S", "S-absent", "S-json") else w
+                           for w in words]
                 for request in requests_around(command, key, mode):
                     assert_refused(c.pipeline(request)[-1], text)
                     assert (c("GET", key), c("GET", "other:ready")) == (b"v", b"1")

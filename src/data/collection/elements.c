@@ -95,7 +95,7 @@ static NOT_INLINED enum error_code check_long_arguments(const struct command_cal
 
         has_long_name |= is_name && len > SHORT_NAME_MAX;
         if (has_long_name && call->view->limits_names) return ERROR_NAME_LONG;
-        if (len > ELEMENT_VALUE_MAX) return ERROR_STRING_LONG;
+        if (len > ELEMENT_VALUE_MAX) return ERROR_ELEMENT_LONG;
         if (type == ITEM_HASH && !is_name && call->args[i - 1].len + len > HASH_ELEMENT_MAX)
             return ERROR_FIELD_LONG;
         /* HSETEX logs a name again with the field's TTL. */

@@ -382,7 +382,7 @@ static bool load_sort_results(struct sort_state *s)
             if (get_u32(&in, &at) && !look_up_pattern_value(s, at, row->element, &result))
                 return false;
             if (s->store_arg != 0 && result.len > ELEMENT_VALUE_MAX)
-                return eval_fail(s->call, ERROR_STRING_LONG);
+                return eval_fail(s->call, ERROR_ELEMENT_LONG);
             buf_put(&s->results, &result, sizeof result);
             bytes += result.len + sizeof result;
         } while (cursor_remaining(&in) > 0);

@@ -26,8 +26,9 @@ static bool emit_element(struct collection_decoder *w, const struct rdb_element 
 {
     w->has_name = false;
     return rdb_check_size(w->r, "a field name or member", e->name.len, ELEMENT_VALUE_MAX,
-                          ERROR_STRING_LONG) &&
-           rdb_check_size(w->r, "an element", e->value.len, ELEMENT_VALUE_MAX, ERROR_STRING_LONG) &&
+                          ERROR_ELEMENT_LONG) &&
+           rdb_check_size(w->r, "an element", e->value.len, ELEMENT_VALUE_MAX,
+                          ERROR_ELEMENT_LONG) &&
            rdb_check_size(w->r, "a field with its value", e->name.len + e->value.len,
                           HASH_ELEMENT_MAX, ERROR_FIELD_LONG) &&
            w->r->sink->on_element(w->r, e);

@@ -25,7 +25,7 @@ static bool emit_stream_element(struct stream_decoder *s, const struct stream_ke
                                 struct bytes value)
 {
     return rdb_check_size(s->r, "a stream entry", value.len, ELEMENT_VALUE_MAX,
-                          ERROR_STRING_LONG) &&
+                          ERROR_ELEMENT_LONG) &&
            s->r->sink->on_stream_element(s->r, key, value);
 }
 

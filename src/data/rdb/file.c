@@ -125,7 +125,7 @@ static bool validate_stream_element(struct rdb_decoder *r, const struct stream_k
      * the node's size so that its entries fit into one part. */
     return key->part != PART_ENTRIES ||
            rdb_check_size(r, "a stream node", s->record->decoded_bytes - s->bytes_before_node,
-                          ELEMENT_VALUE_MAX, ERROR_STRING_LONG);
+                          ELEMENT_VALUE_MAX, ERROR_ELEMENT_LONG);
 }
 
 static bool validate_stream_node(struct rdb_decoder *r, struct bytes node)
@@ -134,7 +134,7 @@ static bool validate_stream_node(struct rdb_decoder *r, struct bytes node)
 
     s->bytes_before_node = s->record->decoded_bytes;
     return rdb_check_size(r, "a stream node", node.len, ELEMENT_VALUE_MAX + RDB_PART_BYTES,
-                          ERROR_STRING_LONG);
+                          ERROR_ELEMENT_LONG);
 }
 
 static bool validate_tree_element(struct rdb_decoder *r, struct bytes key, struct bytes value)

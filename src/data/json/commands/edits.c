@@ -72,7 +72,7 @@ void json_edits_add(struct json_edits *edits, const struct json_edit *edit, stru
     edits->size.bytes += size.bytes + len;
     edits->size.has_long_name |= size.has_long_name;
     edits->size.has_long_string |= size.has_long_string;
-    if (edit->text.len > ELEMENT_VALUE_MAX) edits->error = ERROR_STRING_LONG;
+    if (edit->text.len > ELEMENT_VALUE_MAX) edits->error = ERROR_ELEMENT_LONG;
     if (edits->size.bytes > UNCHECKED_BYTES) edits->error = json_edits_check(edits);
     if (edits->error != ERROR_NONE) return;
     buf_reserve(&edits->bytes, len);

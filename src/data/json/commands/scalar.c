@@ -43,7 +43,7 @@ static bool append_string(struct json_request *q, const struct json_location *ma
 
     if (suffix->kind != JSON_STRING) return json_fail_type(q, "string", suffix);
     const size_t len = old.len + suffix->string.len;
-    if (len > ELEMENT_VALUE_MAX) return json_fail(q, ERROR_STRING_LONG);
+    if (len > ELEMENT_VALUE_MAX) return json_fail(q, ERROR_ELEMENT_LONG);
     reply_int(q->call->reply, (int64_t)len);
     if (is_repeat || len == old.len) return true;
     if (len > REPLY_UNCHECKED_BYTES && !mem_has_space(q->mem, 2 * len))

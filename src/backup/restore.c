@@ -25,6 +25,7 @@
 #include "backup/metadata.h"
 #include "backup/restore_warnings.h"
 #include "base/hex.h"
+#include "base/minmax.h"
 #include "base/text.h"
 #include "host/os/clock.h"
 #include "host/os/memory.h"
@@ -57,6 +58,7 @@ struct restore_run {
     struct load_counts *tallies;
     struct backup_loader loader;
     struct load_capacity capacity;
+    uint64_t longest_value_bytes; /* The longest string or part among the verified keys. */
     struct progress_line progress;
 };
 
@@ -392,6 +394,7 @@ static bool verify_shard_file(struct restore_run *r, const struct manifest_shard
         if (is_key) {
             ok = check_key_stays_in_keyspace(r, k, record.key);
             backup_key_add_record(&key, &record, part);
+            r->longest_value_bytes = max_u64(r->longest_value_bytes, record.length);
             part = (struct backup_key_part){0};
         }
         progress_add(&r->progress, is_key, reader.position.offset - reported_offset);
@@ -727,7 +730,8 @@ static bool admit_keys(struct restore_run *r)
 {
     struct load_counts unused = {0};
 
-    if (!capacity_check(&r->capacity)) return false;
+    if (!capacity_check(&r->capacity) || !load_allow_long_values(&r->link, r->longest_value_bytes))
+        return false;
     if (!capacity_needs_comparison(&r->capacity)) return true;
     const bool ok = begin_load(r, (struct key_loader){.counts = &unused, .compare_only = true}) &&
                     visit_selected_shards(r, "compared", restore_shard_keys);

@@ -529,6 +529,7 @@ static struct resp_limits parser_limits_for_client(const struct server *s, const
     /* One argument of a mirror holds many values, or the largest value with its key. Only MIRROR
      * WRITE accepts more than VALUE_MAX (session.c). */
     const uint64_t value_bytes_max = c->client_ctx.is_importing ? VALUE_MAX + (1 << 20)
+                                     : c->is_restoring          ? VALUE_MAX
                                                                 : s->config.limits.value_bytes_max;
 
     if (UNLIKELY(!c->client_ctx.authenticated))
@@ -536,6 +537,12 @@ static struct resp_limits parser_limits_for_client(const struct server *s, const
     if (UNLIKELY(s->meta.cluster.feature_level < META_FEATURE_BATCHES))
         return (struct resp_limits){value_bytes_max, FORWARD_ARGS_LEVEL_3_MAX, 64 * 1024};
     return (struct resp_limits){value_bytes_max, FORWARD_ARGS_MAX, 64 * 1024};
+}
+
+uint64_t client_input_bytes_max(const struct server *s, const struct client *c)
+{
+    return c->client_ctx.is_importing || c->is_restoring ? 2 * VALUE_MAX
+                                                         : s->config.limits.client_input_bytes_max;
 }
 
 /* Returns whether the client's last command may have added data. */
@@ -801,7 +808,7 @@ void server_on_client_data(struct server *s, struct conn_id conn, size_t len)
         process_buffered_input(s, c);
     }
     admit_large_input(s, c);
-    if (unparsed_bytes(c) > s->config.limits.client_input_bytes_max)
+    if (unparsed_bytes(c) > client_input_bytes_max(s, c))
         client_close_async(s, c, "a command is longer than client-query-buffer-limit");
     if (!may_parse(c)) client_schedule_flush(s, &c->client_ctx);
 }

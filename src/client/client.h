@@ -82,6 +82,7 @@ struct client {
     bool is_throttled;
     struct instant throttled_at;
     bool reply_skip_next;
+    bool is_restoring; /* The client has sent CLIENT IMPORT RESTORE. */
     struct instant created_at, last_active_at;
     /* Since when the client is known to be unauthenticated, or 0 (unauthenticated.h). */
     struct instant unauthenticated_since;
@@ -373,3 +374,7 @@ client_connection_stats_fn clients_compute_stats;
 /* Replies with an error and returns true if the command needs a cluster. Call this only while the
  * server waits for its cluster (s->bootstrap_wait_reason). */
 bool refuse_if_awaiting_cluster(struct server *s, struct client *c, const struct command *command);
+
+/* Returns the limit on the client's unparsed input. A stored value can be longer than the settings
+ * allow for one command, so a connection that copies stored values gets the highest limit. */
+uint64_t client_input_bytes_max(const struct server *s, const struct client *c);

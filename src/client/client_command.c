@@ -427,10 +427,12 @@ static void client_unpause_command(struct server *s, struct client *c)
     client_reply_simple(s, &c->client_ctx, "OK");
 }
 
-static void client_import_command(struct server *s, struct client *c, struct bytes on_off)
+static void client_import_command(struct server *s, struct client *c, struct bytes mode)
 {
+    c->is_restoring = bytes_equal_nocase(mode, "restore");
     if (s->meta.cluster.feature_level >= META_FEATURE_MIRROR)
-        set_on_off_flag(s, c, &c->client_ctx.is_importing, on_off);
+        set_on_off_flag(s, c, &c->client_ctx.is_importing,
+                        c->is_restoring ? BYTES_OF("off") : mode);
     else
         client_reply_error_code(s, &c->client_ctx,
                                 s->meta.has_cluster ? ERROR_IMPORT_VERSION : ERROR_NOLEADER);

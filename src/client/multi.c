@@ -53,7 +53,7 @@ const char *multi_check_size(const struct server *s, const struct client *c,
 
     for (uint32_t i = 0; i < n_args; i++)
         bytes += args[i].len + ARG_OVERHEAD_BYTES;
-    if (before + bytes > s->config.limits.client_input_bytes_max)
+    if (before + bytes > client_input_bytes_max(s, c))
         return "ERR watched keys and queued commands exceed client-query-buffer-limit";
     /* Queued commands wait for memory (input_grant.h). Watched keys cannot wait, because a
      * client may keep them for any time. */

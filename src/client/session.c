@@ -43,7 +43,7 @@ void session_reset(struct server *s, struct client *c)
     auth_set_initial_user(s, c);
     c->client_ctx.reply_off = c->reply_skip_next = false;
     c->client_ctx.no_evict = c->client_ctx.no_touch = false;
-    c->client_ctx.is_importing = false;
+    c->client_ctx.is_importing = c->is_restoring = false;
     c->client_ctx.expectation = EXPECTS_UNKNOWN;
     c->client_ctx.has_session = false;
     source_positions_cancel_check(&c->client_ctx);

@@ -182,6 +182,7 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
         .scripts = s->scripts,
         .meta = &s->meta,
         .without_entry_times = s->config.without_entry_times,
+        .string_bytes_max = &s->config.limits.value_bytes_max,
         .is_time_agreed = &clock_sync_local_clock(s)->is_agreed,
         .group = group,
         .self = s->identity.server,

@@ -301,6 +301,7 @@ struct view {
     bool limits_names;   /* Field names and members may have at most SHORT_NAME_MAX bytes. */
     /* The cluster's feature level if that is below this version's highest, otherwise 0. */
     uint32_t old_feature_level;
-    struct mem *scratch; /* A temporary allocator. Required if `allows_batches` is set. */
+    uint64_t string_bytes_max; /* The setting proto-max-bulk-len. 0 stands for VALUE_MAX. */
+    struct mem *scratch;       /* A temporary allocator. Required if `allows_batches` is set. */
     struct data_mutants mutants;
 };

@@ -239,16 +239,6 @@ static bool check_record(void *checker, const struct rdb_record *r)
 
 /* ---- the cluster and its keyspaces ---- */
 
-/* Returns proto-max-bulk-len, or its default if the user may not read the setting. */
-static uint64_t read_proto_max_bulk_len(struct cluster_link *link)
-{
-    static const char *const args[] = {"CONFIG", "GET", "proto-max-bulk-len"};
-    const struct resp_value *reply = link->is_open ? link_call(link, 3, args) : NULL;
-    uint64_t size;
-
-    return reply != NULL && parse_size(row_get_text(reply, args[2]), &size) ? size : VALUE_MAX;
-}
-
 /* Returns false if a server is too old for any import. Also sets *limits_names. */
 static bool check_server_feature_levels(struct cluster_link *link, bool *limits_names)
 {
@@ -295,7 +285,7 @@ bool validate_rdb_file(struct rdb_validation *v)
         .usages = mem_alloc_zeroed(t->mem, t->n_keyspaces * sizeof *c.usages),
         .name = buf_new(t->mem),
         .cause = buf_new(t->mem),
-        .value_max = read_proto_max_bulk_len(&t->link),
+        .value_max = load_read_size_setting(&t->link, "proto-max-bulk-len", VALUE_MAX),
         .refused_database = UINT64_MAX};
     const bool is_complete = check_server_feature_levels(&t->link, &c.limits_names) &&
                              rdb_scan_visit_records(v->scan, "validated", check_record, &c);

@@ -522,6 +522,7 @@ void evaluation_refresh_view(struct shard *s)
                            s->config.meta->cluster.feature_level < META_FEATURE_LONG_NAMES;
     const uint32_t level = s->config.meta != NULL ? s->config.meta->cluster.feature_level : 0;
     s->view.old_feature_level = level < META_FEATURE_LEVEL_MAX ? level : 0;
+    s->view.string_bytes_max = s->config.string_bytes_max != NULL ? *s->config.string_bytes_max : 0;
     s->view.scratch = mem_temporary(s->config.mem);
     s->view.is_moved_out = NULL;
     if (UNLIKELY(s->reshard.may_be_sealed)) seal_refresh_view(s);

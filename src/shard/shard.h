@@ -234,6 +234,7 @@ struct shard_config {
     bool without_entry_times;
     /* Whether the times passed to the shard are the agreed cluster time. NULL means yes. */
     const bool *is_time_agreed;
+    const uint64_t *string_bytes_max; /* The setting proto-max-bulk-len; may be NULL. */
     struct group_id group;
     struct server_id self;
     struct raft_settings raft;

@@ -104,6 +104,12 @@ struct key_loader {
     struct load_parts *parts; /* The parts whose replies have not been read. */
 };
 
+/* Returns a size setting of the server, or `fallback` if the user may not read the setting. */
+uint64_t load_read_size_setting(struct cluster_link *link, const char *name, uint64_t fallback);
+/* Prepares the link for values of up to `longest_bytes`, even if the cluster's settings allow no
+ * command of that size. Prints an error and returns false if such a value cannot be sent. */
+MUST_USE bool load_allow_long_values(struct cluster_link *link, uint64_t longest_bytes);
+
 /* Reads the server's clock and allocates the batches. Call load_end() in either case. */
 MUST_USE bool load_begin(struct key_loader *l);
 void load_end(struct key_loader *l);

@@ -155,6 +155,8 @@ static bool begin_string_edit(struct bitfield_command *r)
     const size_t len = out->len;
 
     out->len = r->reply_start;
+    if (r->end <= VALUE_MAX && !string_edit_may_extend(r->call, &r->item, r->end))
+        return eval_fail(r->call, ERROR_BIT_OFFSET);
     r->is_editing = string_edit_begin(&r->edit, r->call, &r->item, r->end,
                                       r->n_writes * sizeof(uint64_t));
     if (r->is_editing) out->len = len;

@@ -114,6 +114,14 @@ static void split_into_chunks(struct string_edit *e)
     buf_free(&value);
 }
 
+bool string_edit_may_extend(const struct command_call *call, const struct item *old, uint64_t end)
+{
+    /* An import repeats writes that its source has accepted. */
+    const uint64_t limit = call->is_import ? 0 : call->view->string_bytes_max;
+
+    return end <= (limit != 0 ? limit : VALUE_MAX) || end <= eval_string_len(call, old);
+}
+
 bool string_edit_begin(struct string_edit *e, const struct command_call *call,
                        const struct item *old, uint64_t end, uint64_t written)
 {
@@ -123,7 +131,7 @@ bool string_edit_begin(struct string_edit *e, const struct command_call *call,
     const uint64_t old_len = eval_string_len(call, old);
     const uint64_t chunk_write_bytes = written + (old->type == ITEM_STRING ? old_len : 0);
 
-    if (end > VALUE_MAX) {
+    if (!string_edit_may_extend(call, old, end)) {
         eval_reply_error(call, ERROR_STRING_LONG);
         return false;
     }

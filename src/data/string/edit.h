@@ -41,6 +41,9 @@ struct string_edit {
     size_t value_at;
 };
 
+/* Returns whether proto-max-bulk-len allows an edit that ends at offset `end`. A string that is
+ * already longer than that limit can be changed, but cannot grow. */
+bool string_edit_may_extend(const struct command_call *call, const struct item *old, uint64_t end);
 /* Begins an edit of the string in args[1]. `old` is the result of eval_lookup_key() for
  * that key. The string is padded with zeros to at least `end` bytes. `written` estimates
  * how many bytes the caller will write. Returns false after replying with an error. */

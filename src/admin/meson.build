@@ -12,6 +12,7 @@ core_sources += files(
     'eviction.c',
     'health/headline.c',
     'health/health.c',
+    'health/health_reply.c',
     'health/setting_difference.c',
     'status/problems.c',
     'status/health_check.c',

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements KEYSPACE HEALTH; see health.h. A site is one server's replica of a MODE
+/* Assesses shards and keyspaces; see health.h. A site is one server's replica of a MODE
  * multi shard, and an acceptor is one server's replica of a MODE paxos shard. */
 #include "admin/health/health.h"
 
@@ -921,86 +921,4 @@ struct health_list health_of_all_keyspaces(struct server *s, const struct gather
 void health_list_free(struct server *s, struct health_list *l)
 {
     mem_free(s->mem, l->items, l->cap * sizeof *l->items);
-}
-
-/* ---- the reply ---- */
-
-static void append_failure_sentence(const struct health *h, const char *since, struct buf *out)
-{
-    const struct health_row *row = &h->row;
-
-    if (h->keyspace == NULL)
-        buf_putf(out, since == NULL ? "Cluster metadata cannot be changed"
-                                    : "Changes to the cluster metadata have failed");
-    else
-        buf_putf(out, "%s %s %s", row->readable ? "Writes to" : "Reads and writes to", row->name,
-                 since == NULL ? "fail" : "have failed");
-    if (since != NULL) buf_putf(out, " since %s", since);
-    if (h->keyspace != NULL && row->readable) buf_putf(out, ", but reads work");
-}
-
-void health_append_sentence(const struct health *h, struct wall_time now, struct buf *out)
-{
-    const struct health_row *row = &h->row;
-    const char *name = h->keyspace == NULL ? "Cluster metadata" : row->name;
-    const char *verb = h->keyspace == NULL ? "changed" : "written";
-    char time[UTC_TEXT_MAX];
-    const char *since = row->since.ms == 0 ? NULL : format_utc_time(row->since, now, time);
-
-    if (row->level == HEALTH_UNWRITABLE)
-        append_failure_sentence(h, since, out);
-    else if (!row->writable)
-        buf_putf(out, "%s is not available", name);
-    else if (row->failures_left == 0)
-        buf_putf(out, "%s can be %s, but cannot tolerate a server failure", name, verb);
-    else
-        buf_putf(out, "%s can be %s, and can tolerate %d server failure%s", name, verb,
-                 row->failures_left, row->failures_left == 1 ? "" : "s");
-    if (h->reason[0] != 0) buf_putf(out, ": %s", h->reason);
-    if (since != NULL && row->writable && row->failures_left == 0 &&
-        !health_is_limited_by_config(row))
-        buf_putf(out, "; at risk since %s", since);
-}
-
-static void reply_keyspace_health(struct server *s, const struct gather *g, struct reply *r)
-{
-    struct health_list l = health_of_all_keyspaces(s, g);
-    struct buf text = buf_new(s->mem);
-
-    reply_array(r, l.n);
-    for (uint32_t i = 0; i < l.n; i++) {
-        struct health *h = &l.items[i];
-        health_history_set_since(s, &h->row, s->wall);
-        text.len = 0;
-        health_append_sentence(h, s->wall, &text);
-        reply_map(r, 14);
-        reply_map_field_str(r, "name", h->row.name);
-        reply_map_field_int(r, "level", h->row.level);
-        reply_map_field_int(r, "readable", h->row.readable);
-        reply_map_field_int(r, "writable", h->row.writable);
-        reply_map_field_int(r, "failures_left", h->row.failures_left);
-        reply_map_field_int(r, "failures_most", h->row.failures_max);
-        reply_bulk_str(r, "summary");
-        reply_bulk(r, buf_bytes(&text));
-        reply_map_field_str(r, "why", h->reason);
-        text.len = 0;
-        remedy_append_advice(s, h->advice, &text);
-        reply_bulk_str(r, "help");
-        reply_bulk(r, buf_bytes(&text));
-        text.len = 0;
-        remedy_append_shell_command(s, g, h->keyspace, &h->remedy, &text);
-        reply_bulk_str(r, "command");
-        reply_bulk(r, buf_bytes(&text));
-        reply_map_field_int(r, "since_ms", h->row.since.ms != 0 ? h->row.since.ms : -1);
-        regions_write_health_fields(s, g, h->keyspace, r);
-        reply_map_field_str(r, "cause", h->row.cause);
-    }
-    buf_free(&text);
-    health_list_free(s, &l);
-}
-
-void admin_keyspace_health_command(struct server *s, struct client_ctx *c, const struct bytes *args,
-                                   uint32_t n_args)
-{
-    admin_query_replicas(s, c, args, n_args, reply_keyspace_health);
 }

@@ -26,10 +26,6 @@ enum {
      * plus STAGED_FACTOR times the uncommitted log bytes. */
     STAGED_BYTES = 64 << 20,
     STAGED_FACTOR = 4,
-    /* Interval at which the leader samples its applied index, so that shard_key_unchanged_ns()
-     * can tell how long a key has been unchanged. Most cross-shard reads take less time
-     * than this. */
-    UNCHANGED_MS = 20,
     /* The buffer for building log entries is freed after use if it is larger than
      * this. */
     ENTRY_RETAINED_BYTES_MAX = 1 << 20,
@@ -133,28 +129,6 @@ enum shard_refusal shard_check_can_write(const struct shard *s, const struct sha
     const enum shard_refusal refusal = check_can_serve(s);
 
     return refusal == SHARD_ACCEPTED ? check_can_write(s, q) : refusal;
-}
-
-/* Returns whether a failover has discarded the log entry that the client's WATCH saw.
- * EXEC detects changes by comparing log indexes, and after such a failover the same index
- * may name a different change. */
-static bool is_watch_position_lost(const struct shard *s, const struct shard_request *q)
-{
-    return q->n_watches > 0 && shard_check_position(s, &q->position) == POSITION_LOST;
-}
-
-static bool are_watches_unchanged(struct shard *s, const struct shard_request *q)
-{
-    if (is_watch_position_lost(s, q)) return false;
-    for (uint32_t i = 0; i < q->n_watches; i++) {
-        const struct shard_watch *w = &q->watches[i];
-        const uint64_t change = evaluation_key_change_index(s, w->key, q->now).v;
-        const bool is_unchanged = change == 0 && (w->change.v & SHARD_CHANGE_ABSENT) != 0
-                                      ? absent_keys_is_unchanged(s, w, q->now)
-                                      : change == w->change.v;
-        if (!is_unchanged) return false;
-    }
-    return true;
 }
 
 bool evaluation_is_key_expired(struct shard *s, struct bytes key, struct wall_time now)
@@ -443,7 +417,7 @@ bool evaluation_run_checked(struct shard *s, const struct shard_request *q, stru
 {
     const enum error_code fence_error = lock_check_fences(s, q);
 
-    if (fence_error == ERROR_NONE && are_watches_unchanged(s, q))
+    if (fence_error == ERROR_NONE && watch_keys_are_unchanged(s, q))
         return evaluation_run_commands(s, q, reply, may_write_now);
     if (corruption_was_encountered(s))
         s->eval.refusal = SHARD_CORRUPT;
@@ -562,28 +536,6 @@ static enum shard_refusal check_client_position(const struct shard *s,
     case POSITION_LOST: return q->n_watches > 0 ? SHARD_ACCEPTED : SHARD_POSITION_LOST;
     }
     return SHARD_ACCEPTED;
-}
-
-/* Makes a reply about watched keys wait for the whole log, including uncommitted entries,
- * and advances the client's position that far. A follower that serves the client's next
- * reads (READ any) must first catch up to that position. Otherwise the client could read
- * an older value than the one that EXEC later finds unchanged. */
-static void wait_for_entire_log(const struct shard *s, struct shard_reply_condition *condition)
-{
-    const uint64_t last = s->next_entry.index.v - 1;
-
-    if (condition->index.v < last) condition->index.v = last;
-    condition->reply_index = condition->index;
-}
-
-/* Sets the reply condition for WATCH, or for an EXEC that was aborted. If a failover has
- * discarded the log entry that an earlier WATCH saw, the reply shows no data, so the
- * client's position does not advance. The client learns of the loss on its next read. */
-static void set_watch_condition(const struct shard *s, const struct shard_request *q,
-                                struct shard_reply_condition *condition)
-{
-    wait_for_entire_log(s, condition);
-    if (is_watch_position_lost(s, q)) condition->reply_index.v = 0;
 }
 
 bool evaluation_may_use_undeclared_keys(const struct shard_request *q)
@@ -708,7 +660,7 @@ static enum shard_refusal run_deduplicated(struct shard *s, const struct shard_r
     const bool has_run = evaluation_run_and_record_id(s, q, reply);
     if (s->eval.refusal != SHARD_ACCEPTED) return s->eval.refusal;
     evaluation_end_entry(s, q->read, condition);
-    if (!has_run) set_watch_condition(s, q, condition);
+    if (!has_run) watch_set_condition(s, q, condition);
     return SHARD_ACCEPTED;
 }
 
@@ -750,7 +702,7 @@ static enum txn_vote run_txn_commands(struct shard *s, const struct shard_reques
         shard_reply_error(s, reply, fence_error, "fence");
         return TXN_VOTE_ERROR;
     }
-    if (!are_watches_unchanged(s, q)) return TXN_VOTE_WATCH_CHANGED;
+    if (!watch_keys_are_unchanged(s, q)) return TXN_VOTE_WATCH_CHANGED;
     if (!evaluation_run_commands(s, q, reply, true)) return TXN_VOTE_ERROR;
     const struct bytes replies = {reply->out->at + start, reply->out->len - start};
     if (!are_replies_expected(q->expected_replies, replies)) {
@@ -861,7 +813,7 @@ enum shard_refusal evaluation_run_admitted(struct shard *s, const struct shard_r
     s->eval.borrowed_block = NULL;
     if (s->eval.refusal != SHARD_ACCEPTED) return s->eval.refusal;
     evaluation_end_entry(s, q->read, condition);
-    if (!has_run) set_watch_condition(s, q, condition);
+    if (!has_run) watch_set_condition(s, q, condition);
     if (UNLIKELY(q->is_import) && has_run) site_mirror_extend_condition(s, q, condition);
     return SHARD_ACCEPTED;
 }
@@ -938,61 +890,6 @@ void shard_set_staged_callback(struct shard *s, shard_staged_fn *staged, void *c
 {
     s->notify.on_staged = staged;
     s->notify.on_staged_ctx = ctx;
-}
-
-/* Refuses WATCH if a watched key has expired and the key's removal cannot be logged now.
- * Without a logged removal, a new leader whose clock is behind ours would return the
- * expired value again, and EXEC would not notice a change. */
-static enum shard_refusal check_watched_keys_expiry(struct shard *s, const struct shard_request *q)
-{
-    for (uint32_t i = 0; mode_has(s, CAPABILITY_LOGS_EXPIRY) && i < q->n_watches; i++)
-        if (evaluation_is_key_expired(s, q->watches[i].key, q->now))
-            return shard_check_can_write(s, q);
-    return SHARD_ACCEPTED;
-}
-
-enum shard_refusal shard_watch(struct shard *s, const struct shard_request *q,
-                               struct log_index *changes, struct shard_reply_condition *condition)
-{
-    const enum shard_refusal refusal = check_can_run(s, q);
-    if (refusal != SHARD_ACCEPTED) return refusal;
-    if (HAS_HOOK(s, watch)) return s->mode->hooks.watch(s, q, changes, condition);
-    if (is_too_late_to_read(s, READ_LINEARIZABLE)) return SHARD_BUSY;
-    const enum shard_refusal expiry_refusal = check_watched_keys_expiry(s, q);
-    if (expiry_refusal != SHARD_ACCEPTED) return expiry_refusal;
-    evaluation_begin_entry(s, q->now);
-    for (uint32_t i = 0;
-         mode_has(s, CAPABILITY_LOGS_EXPIRY) && !s->evict.options.is_mirror && i < q->n_watches;
-         i++)
-        (void)command_delete_if_expired(&s->view, q->watches[i].key, q->now);
-    const bool lost = is_watch_position_lost(s, q);
-    for (uint32_t i = 0; i < q->n_watches; i++)
-        changes[i] = lost ? (struct log_index){SHARD_CHANGE_NEVER}
-                          : evaluation_key_change_index(s, q->watches[i].key, q->now);
-    const bool waits = corruption_delays_request(s);
-    evaluation_end_entry(s, READ_LINEARIZABLE, condition);
-    set_watch_condition(s, q, condition);
-    return waits ? SHARD_BUSY : SHARD_ACCEPTED;
-}
-
-uint64_t shard_key_unchanged_ns(const struct shard *s, struct log_index *change)
-{
-    const struct log_index last = change->v != 0 ? *change : s->absent.last_delete_index;
-
-    if (change->v == 0) change->v = SHARD_CHANGE_ABSENT | s->absent.last_delete_index.v;
-    for (int i = 0; i < 2; i++)
-        if (last.v <= s->unchanged_samples[i].applied.v)
-            return s->now.ns - s->unchanged_samples[i].at.ns;
-    return 0;
-}
-
-void evaluation_sample_applied(struct shard *s, struct log_index applied)
-{
-    if (s->leader_term.v == 0 ||
-        s->now.ns < s->unchanged_samples[1].at.ns + UNCHANGED_MS * NS_PER_MS)
-        return;
-    s->unchanged_samples[0] = s->unchanged_samples[1];
-    s->unchanged_samples[1] = (struct unchanged_sample){s->now, applied};
 }
 
 enum shard_refusal shard_propose_effects(struct shard *s, struct bytes effects,

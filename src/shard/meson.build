@@ -10,6 +10,7 @@ core_sources += files(
     'durable_commit.c',
     'time/entry_time.c',
     'evaluate.c',
+    'watch.c',
     'expiry.c',
     'feed_source.c',
     'fetch.c',

@@ -214,6 +214,18 @@ void shard_append_and_stage(struct shard *s, const struct effect *e, const struc
  * store itself. */
 void shard_append_effect(struct shard *s, const struct effect *e);
 
+/* ---- watch.c ---- */
+/* Returns whether no watched key of the request has changed since its WATCH. */
+bool watch_keys_are_unchanged(struct shard *s, const struct shard_request *q);
+/* Sets the reply condition for WATCH, or for an EXEC that was aborted. If a failover has
+ * discarded the log entry that an earlier WATCH saw, the reply shows no data, so the
+ * client's position does not advance. The client learns of the loss on its next read. */
+void watch_set_condition(const struct shard *s, const struct shard_request *q,
+                         struct shard_reply_condition *condition);
+/* Records the applied index with the current time, from which shard_key_unchanged_ns() computes how
+ * long a key has been unchanged. `applied` is the index from before this event loop iteration. */
+void evaluation_sample_applied(struct shard *s, struct log_index applied);
+
 /* ---- evaluate.c ---- */
 /* Returns whether a command of the request may use keys that are not among its arguments. */
 bool evaluation_may_use_undeclared_keys(const struct shard_request *q);
@@ -250,9 +262,6 @@ MUST_USE enum shard_refusal evaluation_check_can_run(struct shard *s,
  * then undone in the store. */
 enum txn_vote evaluation_vote_on_txn(struct shard *s, const struct shard_request *q,
                                      struct reply *reply, struct buf *effects);
-/* Records the applied index with the current time, from which shard_key_unchanged_ns() computes how
- * long a key has been unchanged. `applied` is the index from before this event loop iteration. */
-void evaluation_sample_applied(struct shard *s, struct log_index applied);
 /* Returns whether the key, or one of its hash fields, has expired and is still stored. */
 bool evaluation_is_key_expired(struct shard *s, struct bytes key, struct wall_time now);
 /* Several requests may share one log entry. No further request is added once the entry

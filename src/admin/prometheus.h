@@ -11,7 +11,7 @@
 #pragma once
 
 #include "base/buf.h"
-#include "base/histogram.h"
+#include "base/stats/histogram.h"
 
 struct prometheus {
     struct buf *out;

@@ -139,7 +139,7 @@ struct identity {
  * 100 ms, and longer. */
 enum { ITERATION_BUCKETS = 5 };
 
-/* Counters since the server started. Every field is a uint64_t counter (base/counters.h). */
+/* Counters since the server started. Every field is a uint64_t counter (base/stats/counters.h). */
 struct server_stats {
     uint64_t connections, commands, rejected, auth_failures, forwarded, uncertain;
     /* Counters for cross-shard transactions. */

@@ -2,7 +2,7 @@
 /* Creates, sums and frees the counters of keyspaces. See keyspace_stats.h. */
 #include "context/keyspace_stats.h"
 
-#include "base/counters.h"
+#include "base/stats/counters.h"
 #include "context/context.h"
 
 const char *const error_labels[ERROR_LABELS] = {

@@ -13,9 +13,9 @@
  * falling counter for a restart. */
 #pragma once
 
-#include "base/histogram.h"
 #include "base/hmap.h"
 #include "base/private_text.h"
+#include "base/stats/histogram.h"
 #include "data/usage/usage.h"
 #include "shard/shard.h"
 
@@ -27,7 +27,7 @@ enum { KEYSPACE_LABELS_MAX = 200, ERROR_LABELS = 37 };
  * codes that scripts invent. */
 extern const char *const error_labels[ERROR_LABELS];
 
-/* Every field is a uint64_t counter (base/counters.h). */
+/* Every field is a uint64_t counter (base/stats/counters.h). */
 struct keyspace_stats {
     struct duration_histogram reads, writes;
     uint64_t errors[ERROR_LABELS];

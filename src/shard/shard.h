@@ -172,7 +172,7 @@ struct shard_rate_limit {
 };
 
 /* Counters for INFO and the metrics, summed over the local replicas of one keyspace. Every
- * field is a uint64_t counter (base/counters.h). */
+ * field is a uint64_t counter (base/stats/counters.h). */
 struct shard_counts {
     /* Number of deleted collections (hashes, lists, ...) whose B+tree pages the
      * background cleanup has completely removed. */

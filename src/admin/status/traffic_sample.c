@@ -2,8 +2,8 @@
 /* Subtracts the counters of two collections of status reports. See traffic_sample.h. */
 #include "admin/status/traffic_sample.h"
 
-#include "base/histogram.h"
 #include "base/json.h"
+#include "base/stats/histogram.h"
 #include "wire/status_record.h"
 
 struct traffic {

@@ -22,9 +22,9 @@
 
 #include "base/heap.h"
 #include "base/hmap.h"
-#include "base/minute_counter.h"
 #include "base/mutation.h"
 #include "base/prng.h"
+#include "base/stats/minute_counter.h"
 #include "replication/paxos/paxos.h"
 
 /* The message types. message.c describes their purpose and encoding. */

@@ -31,7 +31,7 @@
  *  W3  Another site's entry is applied completely or not at all. */
 #pragma once
 
-#include "base/minute_counter.h"
+#include "base/stats/minute_counter.h"
 #include "crdt/cell.h"
 #include "data/multi/stream_batch.h"
 #include "replication/multi/causal.h"

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Tests the counter of events in the last 60 seconds (base/minute_counter.h). */
-#include "base/minute_counter.h"
+/* Tests the counter of events in the last 60 seconds (base/stats/minute_counter.h). */
+#include "base/stats/minute_counter.h"
 
 #include "unit.h"
 

@@ -14,14 +14,29 @@ static uint64_t read_element_count(struct bytes payload)
     return payload.at[1] < 0x40 ? low_bits : low_bits << 8 | payload.at[2];
 }
 
-void backup_key_add_record(struct backup_key_records *k, const struct backup_record *r,
-                           struct backup_key_part part)
+static void measure_decoded_elements(struct backup_key_records *k, struct mem *mem,
+                                     struct bytes payload)
+{
+    struct decoded_payload u = {.value = buf_new(mem)};
+
+    if (dump_footer_is_valid(payload) && dump_decode_payload(payload, &u) == ERROR_NONE) {
+        k->n_elements = u.expanded_elements > 0 ? u.expanded_elements : u.n_elements;
+        k->tree_bytes = u.expanded_elements > 0 ? u.expanded_bytes : u.value.len;
+    }
+    buf_free(&u.value);
+}
+
+void backup_key_add_record(struct backup_key_records *k, struct mem *mem, const struct policy *to,
+                           const struct backup_record *r, struct backup_key_part part)
 {
     if (part.n_before == 0) {
         *k = (struct backup_key_records){
             .type = r->type, .name_bytes = r->key.len, .n_elements = part.n_total};
         if (part.n_total == 0 && r->type != ITEM_STRING)
             k->n_elements = read_element_count(r->value);
+        if (part.n_total == 0 && (r->type == ITEM_STREAM || r->type == ITEM_JSON) &&
+            policy_has_memory_options(to))
+            measure_decoded_elements(k, mem, r->value);
     }
     k->payload_bytes += r->length;
 }

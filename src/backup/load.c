@@ -115,10 +115,10 @@ static uint64_t measure_record(struct backup_loader *b, const struct backup_reco
                                struct backup_key_part part)
 {
     const enum policy_mode mode = b->capacity->to.mode;
-    const struct key_shape before = backup_key_shape(&b->compared);
+    const struct key_shape before = backup_key_shape(&b->current_key);
 
-    backup_key_add_record(&b->compared, r, part);
-    const struct key_shape after = backup_key_shape(&b->compared);
+    backup_key_add_record(&b->current_key, b->load.mem, &b->capacity->to, r, part);
+    const struct key_shape after = backup_key_shape(&b->current_key);
     return admission_key_bytes(&after, mode) -
            (part.n_before > 0 ? admission_key_bytes(&before, mode) : 0);
 }
@@ -130,7 +130,6 @@ static bool compare_record(struct backup_loader *b, struct load_key *key,
 {
     uint64_t missing_bytes = 0;
 
-    key->size = measure_record(b, r, part);
     key->missing_size = &b->capacity->missing_bytes;
     if (r->length <= BACKUP_PIECE_BYTES && part.n_total == 0)
         return should_skip || load_small_value(&b->load, key, r->value);
@@ -140,6 +139,21 @@ static bool compare_record(struct backup_loader *b, struct load_key *key,
     if (part.n_before == 0) b->is_compared_key_missing = missing_bytes > 0;
     if (b->is_compared_key_missing) b->capacity->missing_bytes += key->size;
     return ok;
+}
+
+static bool write_record(struct backup_loader *b, struct load_key *key,
+                         const struct backup_record *r, struct backup_key_part part,
+                         bool should_skip)
+{
+    /* The estimate of the first part includes the overhead of all elements. */
+    if (part.n_before > 0) key->size = max_u64(key->size, r->length);
+    /* A stream or a JSON document can be several times as large as its payload. */
+    key->size += b->current_key.tree_bytes - min_u64(b->current_key.tree_bytes, r->length);
+    if (!should_skip && !capacity_reserve(b->limits, b->capacity, &b->load, key, part.n_before))
+        return false;
+    return r->length > BACKUP_PIECE_BYTES || part.n_total > 0
+               ? load_large_record(b, key, r, part.n_before, should_skip)
+               : should_skip || load_small_value(&b->load, key, r->value);
 }
 
 /* Loads a KEY record, unless the key has expired. `part` is all zero if the record holds the entire
@@ -158,16 +172,15 @@ static bool load_key_record(struct backup_loader *b, struct backup_record *r,
                            .elements = part.n_total > 0 ? part.n_total : r->length,
                            .has_field_ttls = r->type == ITEM_HASH && r->value.len > 0 &&
                                              backup_has_field_ttls(r->value.at[0]),
-                           .is_strict = b->strict};
+                           .is_strict = b->strict,
+                           .size = measure_record(b, r, part)};
     struct field_ttl_shift shift = {r->length, .piece = buf_new(l->mem)};
 
     if (key.has_field_ttls) r->value = shift_field_ttls(b, &shift, r->value);
     if (is_first) l->collection_counter = NULL;
     l->counts->expired += is_first && should_skip;
     const bool ok = l->compare_only ? compare_record(b, &key, r, part, should_skip)
-                    : r->length > BACKUP_PIECE_BYTES || part.n_total > 0
-                        ? load_large_record(b, &key, r, part.n_before, should_skip)
-                        : should_skip || load_small_value(l, &key, r->value);
+                                    : write_record(b, &key, r, part, should_skip);
     buf_free(&shift.piece);
     return ok;
 }

@@ -18,9 +18,9 @@ struct backup_loader {
     /* Each key gets the TTL that it had at the time of the backup, instead of its expiry time. */
     bool keeps_ttl;
     int64_t ttl_shift_ms; /* With `keeps_ttl`: what is added to the current key's expiry times. */
-    /* With load.compare_only: the keyspace that counts the missing keys, and the current key. */
-    struct keyspace_capacity *capacity;
-    struct backup_key_records compared;
+    struct load_capacity *limits;
+    struct keyspace_capacity *capacity; /* The entry of the current keyspace in `limits`. */
+    struct backup_key_records current_key;
     bool is_compared_key_missing;
     struct shard_reader reader; /* The file of the shard being loaded. */
 };

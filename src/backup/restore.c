@@ -393,7 +393,7 @@ static bool verify_shard_file(struct restore_run *r, const struct manifest_shard
         }
         if (is_key) {
             ok = check_key_stays_in_keyspace(r, k, record.key);
-            backup_key_add_record(&key, &record, part);
+            backup_key_add_record(&key, &r->mem, &capacity->to, &record, part);
             r->longest_value_bytes = max_u64(r->longest_value_bytes, record.length);
             part = (struct backup_key_part){0};
         }
@@ -720,6 +720,7 @@ static bool begin_load(struct restore_run *r, struct key_loader load)
     load.mem = &r->mem;
     load.progress = &r->progress;
     r->loader.dir = &r->dir;
+    r->loader.limits = &r->capacity;
     r->loader.keeps_ttl = r->opts->keeps_ttl;
     r->loader.load = load;
     return load_begin(&r->loader.load);

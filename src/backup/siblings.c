@@ -207,6 +207,16 @@ static enum attempt_result try_restore_siblings(struct key_loader *l, const stru
     return ATTEMPT_DONE;
 }
 
+static bool reserve_space(const struct key_siblings *b)
+{
+    struct backup_loader *backup = b->backup;
+    const struct key_shape shape = {.type = ITEM_STRING, .value_bytes = b->text.len};
+    const struct load_key key = {
+        .name = b->key, .type = ITEM_STRING, .size = admission_key_bytes(&shape, MODE_MULTI)};
+
+    return capacity_reserve(backup->limits, backup->capacity, &backup->load, &key, 0);
+}
+
 bool backup_load_siblings(struct backup_loader *backup, uint64_t n)
 {
     struct key_loader *l = &backup->load;
@@ -216,7 +226,7 @@ bool backup_load_siblings(struct backup_loader *backup, uint64_t n)
                              .text = buf_new(l->mem)};
     enum attempt_result result = ATTEMPT_FAILED;
 
-    if (load_flush(l) && read_siblings(&b)) {
+    if (load_flush(l) && read_siblings(&b) && reserve_space(&b)) {
         remove_excess_siblings(&b);
         if (load_is_expired(l, b.expires_at_ms)) {
             l->counts->expired++;

@@ -97,13 +97,13 @@ static bool load_rdb_record(void *run, const struct rdb_record *record)
                                .elements = record->n_elements,
                                .has_field_ttls = record->has_field_ttls,
                                .is_strict = key.keyspace->strict};
-    if (r->load.compare_only) {
-        struct keyspace_capacity *k = &r->capacity.keyspaces[key.keyspace - r->target->keyspaces];
-        const struct key_shape shape = rdb_key_shape(record, &key);
-        r->key.size = admission_key_bytes(&shape, k->to.mode);
-        r->key.missing_size = &k->missing_bytes;
-    }
-    return load_select_database(&r->load, key.keyspace->database) && load_current_key(r);
+    struct keyspace_capacity *k = &r->capacity.keyspaces[key.keyspace - r->target->keyspaces];
+    const struct key_shape shape = rdb_key_shape(record, &key);
+    r->key.size = admission_key_bytes(&shape, k->to.mode);
+    r->key.missing_size = &k->missing_bytes;
+    return load_select_database(&r->load, key.keyspace->database) &&
+           (!r->is_watching || capacity_reserve(&r->capacity, k, &r->load, &r->key, 0)) &&
+           load_current_key(r);
 }
 
 /* ---- the steps ---- */

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """A restore or an import is refused if it would evict keys, take them out of their REGIONS, or
 meet a key that its mode cannot store."""
+import json
+
 import pytest
 
 from cluster import wait_until
@@ -19,6 +21,14 @@ def fails(server, line, *texts):
     done = cli(server, line)
     assert done.returncode == 1 and all(text in done.stderr for text in texts), done
     return done.stderr
+
+
+def write_documents(server, name, n):
+    """Writes documents that take about six times as much space as their text."""
+    text = json.dumps([{"name": "x" * 10, "n": i, "t": [1, 2]} for i in range(30)])
+    with server.conn() as c:
+        assert set(c.pipeline([("JSON.SET", f"{name}:doc{i}", "$", text)
+                               for i in range(n)])) == {"OK"}
 
 
 @pytest.mark.slow
@@ -82,13 +92,12 @@ def test_a_restore_knows_the_mode_of_its_keyspace(make_cluster, tmp_path):
 
 
 def test_a_restore_fails_if_a_low_estimate_causes_evictions(make_cluster, tmp_path):
-    """The estimate lacks the cells of a small stream's entries. All keys have a TTL, so the final
-    count of the keys cannot show the loss."""
+    """The estimate for a small document is too low. All keys have a TTL, so the final count of the
+    keys cannot show the loss."""
     server = make_cluster(1)[0]
     create(server, "s", "MODE raft")
-    assert server.ask("EVAL", "for i = 1, 50 do for n = 1, 100 do "
-                      "redis.call('XADD', 's:' .. i, '*', 'f', n) end "
-                      "redis.call('EXPIRE', 's:' .. i, 9000) end", 1, "s:1") is None
+    write_documents(server, "s", 50)
+    assert all(server.ask("EXPIRE", key, 9000) == 1 for key in keys_of(server, "s"))
     succeeds(server, f"backup {tmp_path}/b")
     create(server, "m", "MODE multi MAXMEMORY 1000 EVICT lru")
     restore = f"restore --keyspace s --as m {tmp_path}/b"
@@ -98,13 +107,48 @@ def test_a_restore_fails_if_a_low_estimate_causes_evictions(make_cluster, tmp_pa
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("cause", ["estimate", "restore --overwrite", "import --overwrite"])
+def test_a_load_stops_before_it_evicts_a_live_key(make_cluster, tmp_path, cause):
+    """The check before the load underestimates a document, and lacks the growth of the keys that
+    are replaced."""
+    server = make_cluster(1)[0]
+    create(server, "m", "MODE raft")
+    if cause == "estimate":
+        create(server, "s", "MODE raft")
+        write_documents(server, "s", 100)
+        load = f"restore --continue --keyspace s --as m {tmp_path}/saved"
+    else:
+        write_strings(server, "m", 100, 3000)
+        load = f"{cause} {tmp_path}/saved"
+    succeeds(server, f"{'export' if 'import' in cause else 'backup'} {tmp_path}/saved")
+    live = write_strings(server, "m", 100, 1) | write_strings(server, "m:live", 50, 5000)
+    assert command(server, "KEYSPACE ALTER m MAXMEMORY 500000 EVICT lru") == "OK"
+    wait_until(lambda: data_size(server, "m") > 250000)
+    stderr = fails(server, load, "raise MAXMEMORY", "is not complete")
+    assert info(server, "m")["evicted_keys"] == 0 and keys_of(server, "m") >= live, stderr
+    assert command(server, "KEYSPACE ALTER m MAXMEMORY 2mb") == "OK"
+    succeeds(server, load)
+    assert len(keys_of(server, "m")) == len(live) + (100 if cause == "estimate" else 0)
+
+
+def test_an_import_knows_the_size_of_documents(make_cluster, tmp_path):
+    server = make_cluster(1)[0]
+    create(server, "m", "MODE raft MAXMEMORY 2mb EVICT lru")
+    write_documents(server, "m", 100)
+    size = data_size(server, "m")
+    succeeds(server, f"export {tmp_path}/dump.rdb")
+    assert command(server, "KEYSPACE FLUSH m") == "OK"
+    assert command(server, "KEYSPACE ALTER m MAXMEMORY 1000") == "OK"
+    assert 0.8 < estimated_bytes(fails(server, f"import {tmp_path}/dump.rdb")) / size < 2
+
+
+@pytest.mark.slow
 def test_a_restore_keeps_keys_in_their_regions(make_cluster, tmp_path):
     server = start(make_cluster, ["eu", "us"])[0]
     assert command(server, "KEYSPACE ALTER default REGIONS us:1") == "OK"
     create(server, "people", "MODE raft REGIONS eu:1")
     assert server.ask("SET", "people:1", 1) == "OK"
-    succeeds(server, f"backup {tmp_path}/b")
-    assert "has REGIONS eu:1, but the file" in succeeds(server, f"export {tmp_path}/dump.rdb")
+    succeeds(server, f"backup --no-regions {tmp_path}/b")
 
     create(server, "wide", "MODE raft")
     restore = f"restore --keyspace people --as wide {tmp_path}/b"

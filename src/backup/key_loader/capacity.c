@@ -5,10 +5,15 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "backup/key_loader/attempt.h"
 #include "base/minmax.h"
 #include "libclient/report.h"
 
-enum { WATCH_INTERVAL_MS = 100 };
+enum {
+    WATCH_INTERVAL_MS = 100,
+    SWEEP_WAIT_MS = 1000,
+    ERROR_FACTOR = 4, /* The keys in flight may be this much larger than their estimates. */
+};
 
 /* What counts as the load's keys. */
 enum capacity_stage { ALL_INPUT = 1, ALL_INPUT_AND_EXISTING, MISSING_KEYS, LOADED_KEYS };
@@ -112,7 +117,8 @@ static void add_keyspace_to_size(const struct keyspace_capacity *k, enum capacit
 
     if (stage != ALL_INPUT || k->input_bytes == 0) z->live_bytes += before.data_bytes;
     if (stage == LOADED_KEYS) {
-        z->needed_bytes += latest.data_bytes - min_u64(latest.data_bytes, before.data_bytes);
+        const uint64_t bytes = latest.data_bytes + k->next_key_bytes;
+        z->needed_bytes += bytes - min_u64(bytes, before.data_bytes);
         z->evicted_keys += latest.evicted_keys - min_u64(latest.evicted_keys, before.evicted_keys);
     } else {
         z->needed_bytes += stage == MISSING_KEYS && k->has_keys ? k->missing_bytes : k->input_bytes;
@@ -164,8 +170,11 @@ static bool repeat_check(const struct load_capacity *c, enum capacity_stage stag
     return check_stage(c, stage, false) || check_stage(c, stage, true);
 }
 
-bool capacity_check(const struct load_capacity *c)
+bool capacity_check(struct load_capacity *c)
 {
+    for (struct keyspace_capacity *k = c->keyspaces; k < c->keyspaces + c->n_keyspaces; k++)
+        k->can_evict_live_keys = k->input_bytes > 0 && k->to.evict != EVICT_NONE &&
+                                 describe_move(c, k, LOADED_KEYS).size.live_bytes > 0;
     return check_stage(c, ALL_INPUT, true);
 }
 
@@ -200,17 +209,109 @@ static struct cluster_link *get_watch_link(struct load_capacity *c)
     return c->watch_link;
 }
 
-bool capacity_watch(struct load_capacity *c, bool is_final)
+/* Reads the sizes of the watched keyspaces, and returns their sum. */
+static uint64_t measure_keyspaces(struct load_capacity *c, bool warns)
 {
     const uint64_t start_ms = clock_ms();
+    uint64_t sum = 0;
 
-    if (!is_final && start_ms < c->watched_at_ms + WATCH_INTERVAL_MS) return true;
-    for (struct keyspace_capacity *k = c->keyspaces; k < c->keyspaces + c->n_keyspaces; k++)
-        if (is_watched(c, k) && !fetch_fill(get_watch_link(c), k->name, &k->latest) && is_final)
+    for (struct keyspace_capacity *k = c->keyspaces; k < c->keyspaces + c->n_keyspaces; k++) {
+        if (!is_watched(c, k)) continue;
+        if (!fetch_fill(get_watch_link(c), k->name, &k->latest) && warns)
             print_warning("cannot check whether keyspace %s has evicted keys; see evicted_keys in "
                           "KEYSPACE INFO",
                           k->name);
+        sum += k->latest.data_bytes;
+    }
     /* A slow reply, as from a distant region, makes the next check wait longer. */
     c->watched_at_ms = clock_ms() + 4 * (clock_ms() - start_ms);
+    return sum;
+}
+
+/* The pages of a replaced collection count until they are swept, but cause no eviction. So this
+ * function waits while the keys do not fit and the size keeps falling. */
+static void await_sweep(struct load_capacity *c, uint64_t smallest_bytes)
+{
+    for (uint64_t end_ms = clock_ms() + SWEEP_WAIT_MS;
+         clock_ms() < end_ms && !check_stage(c, LOADED_KEYS, false);) {
+        sleep_ms(WATCH_INTERVAL_MS);
+        const uint64_t bytes = measure_keyspaces(c, false);
+        if (bytes < smallest_bytes) end_ms = clock_ms() + SWEEP_WAIT_MS;
+        smallest_bytes = min_u64(smallest_bytes, bytes);
+    }
+}
+
+bool capacity_watch(struct load_capacity *c, bool is_final)
+{
+    if (!is_final && clock_ms() < c->watched_at_ms + WATCH_INTERVAL_MS) return true;
+    await_sweep(c, measure_keyspaces(c, is_final));
     return is_final ? check_stage(c, LOADED_KEYS, true) : repeat_check(c, LOADED_KEYS);
+}
+
+/* ---- reserving space ---- */
+
+static uint64_t free_bytes_of(const struct move_size *z)
+{
+    return z->limit_bytes == 0
+               ? UINT64_MAX
+               : z->limit_bytes - min_u64(z->limit_bytes, z->live_bytes + z->needed_bytes);
+}
+
+/* Waits for the keys that have been sent, and sets the budget to the smallest free space. */
+static bool renew_budget(struct load_capacity *c, struct key_loader *l)
+{
+    if (!load_finish_collection(l) || !load_flush(l)) return false;
+    c->watched_at_ms = 0;
+    if (!capacity_watch(c, false)) return false;
+    c->budget_bytes = UINT64_MAX;
+    for (const struct keyspace_capacity *k = c->keyspaces; k < c->keyspaces + c->n_keyspaces; k++) {
+        if (!k->can_evict_live_keys) continue;
+        const struct move_size z = describe_move(c, k, LOADED_KEYS).size;
+        c->budget_bytes = min_u64(c->budget_bytes, free_bytes_of(&z));
+    }
+    return true;
+}
+
+/* Returns the size of an existing key, or 0. */
+static uint64_t fetch_key_bytes(struct key_loader *l, struct bytes name)
+{
+    struct reply out = load_reset_commands(l);
+
+    reply_array(&out, 3);
+    reply_bulk_str(&out, "MEMORY");
+    reply_bulk_str(&out, "USAGE");
+    reply_bulk(&out, name);
+    load_send_commands(l);
+    const struct resp_value *reply = load_receive(l);
+    return reply != NULL && reply->kind == VALUE_INTEGER ? (uint64_t)reply->integer : 0;
+}
+
+/* Returns by how much a key or its part is likely to increase the data size at most. */
+static uint64_t estimate_growth(struct key_loader *l, const struct load_key *key,
+                                uint64_t element_offset)
+{
+    const uint64_t bytes = key->size + (key->type == ITEM_STRING ? 0 : key->size / 4);
+
+    if (element_offset > 0) return element_offset < l->existing_elements ? 0 : bytes;
+    const uint64_t old_bytes = fetch_key_bytes(l, key->name);
+    return old_bytes > 0 && !l->overwrite ? 0 : bytes - min_u64(bytes, old_bytes);
+}
+
+/* The keys in flight fit into the measured free space even if their estimates are far too low. So
+ * the batches shrink as the load approaches a limit, until each key is checked by itself. */
+bool capacity_reserve(struct load_capacity *c, struct keyspace_capacity *k, struct key_loader *l,
+                      const struct load_key *key, uint64_t element_offset)
+{
+    const uint64_t worst_bytes = key->size * ERROR_FACTOR;
+
+    if (!k->can_evict_live_keys) return true;
+    if (worst_bytes > c->budget_bytes && !renew_budget(c, l)) return false;
+    const bool fits = worst_bytes <= c->budget_bytes;
+    c->budget_bytes -= min_u64(c->budget_bytes, worst_bytes);
+    if (fits) return true;
+    k->next_key_bytes = estimate_growth(l, key, element_offset);
+    await_sweep(c, UINT64_MAX);
+    const bool is_admitted = repeat_check(c, LOADED_KEYS);
+    k->next_key_bytes = 0;
+    return is_admitted;
 }

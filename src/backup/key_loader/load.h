@@ -47,7 +47,8 @@ struct load_key {
     uint64_t elements;
     bool has_field_ttls;
     bool is_strict; /* The key's keyspace has STRICT yes. */
-    /* With `compare_only`, `size` is added to *missing_size if the key does not exist. */
+    /* The estimated data size. With `compare_only`, it is added to *missing_size if the key does
+     * not exist. */
     uint64_t size, *missing_size;
 };
 

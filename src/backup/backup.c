@@ -598,7 +598,7 @@ static bool back_up_users(struct backup_run *r)
 static bool try_back_up_cluster(struct backup_run *r)
 {
     if (!select_keyspaces(r)) return false;
-    if (r->opts->admit != NULL && !r->opts->admit(r->opts->context, &r->manifest)) return false;
+    if (!tool_admit_manifest(r->opts->kind, &r->opts->region, &r->manifest)) return false;
     if (!download_all_shards(r)) return false;
     progress_hide(&r->progress);
     if ((!r->link.is_open && !link_reconnect(&r->link)) || !detect_keyspace_changes(r, &r->link)) {
@@ -725,15 +725,15 @@ int create_or_verify_backup(const struct backup_options *opts)
     return code;
 }
 
-bool backup_create(const struct cli_target *target, const char *dir, backup_admit_fn *admit,
-                   const void *context)
+bool backup_create(const struct cli_target *target, const char *dir, enum move_kind kind,
+                   const struct file_region *region)
 {
     const struct backup_options opts = {.target = *target,
                                         .dir = dir,
                                         .without_users = true,
                                         .is_temporary = true,
-                                        .admit = admit,
-                                        .context = context};
+                                        .kind = kind,
+                                        .region = *region};
 
     return create_or_verify_backup(&opts) == 0;
 }
@@ -746,7 +746,9 @@ bool backup_create_base(const struct cli_target *target, const char *dir,
                                         .keyspaces = *keyspaces,
                                         .without_users = without_users,
                                         .is_temporary = true,
-                                        .is_base = true};
+                                        .is_base = true,
+                                        .kind = MOVE_BACKUP,
+                                        .region.ignores_regions = true};
 
     return create_or_verify_backup(&opts) == 0;
 }

@@ -4,9 +4,7 @@
 
 #include "libclient/arg_list.h"
 #include "libclient/cluster_link.h"
-
-/* Returns false, after printing an error, if the keyspaces of `selected` must not be downloaded. */
-typedef bool backup_admit_fn(const void *context, const struct manifest *selected);
+#include "libclient/tool_admission.h"
 
 struct backup_options {
     struct cli_target target;
@@ -18,8 +16,8 @@ struct backup_options {
     bool is_base;      /* The backup is for backup_create_base(). */
     bool follow, list;
     const char *full_every, *keep, *segment_size, *epoch;
-    backup_admit_fn *admit; /* Is called before each attempt, unless it is NULL. */
-    const void *context;
+    enum move_kind kind; /* For the admission check. */
+    struct file_region region;
 };
 
 /* Creates the backup, or verifies it if `verify` is set. Returns the exit code. */
@@ -27,8 +25,8 @@ int create_or_verify_backup(const struct backup_options *opts);
 /* Backs up all keyspaces and the functions, but not the users, to the empty directory
  * `dir`. Shows the progress, but prints no result, and does not count as a backup in the
  * server's metrics. On failure, prints the error and returns false. */
-MUST_USE bool backup_create(const struct cli_target *target, const char *dir,
-                            backup_admit_fn *admit, const void *context);
+MUST_USE bool backup_create(const struct cli_target *target, const char *dir, enum move_kind kind,
+                            const struct file_region *region);
 /* Like backup_create(), but backs up what a continuous backup does not read from the change
  * feed: the keyspaces of MODE multi and MODE paxos, the functions and the users. `keyspaces`
  * and `without_users` work as --keyspace and --no-users. */

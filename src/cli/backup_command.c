@@ -9,6 +9,7 @@
 #include "cli/cli.h"
 #include "cli/connection.h"
 #include "host/os/clock.h"
+#include "libclient/job_mode.h"
 
 static const char help[] =
     "usage: sennit backup [options] DIR\n"
@@ -32,7 +33,7 @@ static const char help[] =
     "\n"
     "  --keyspace NAME          back up only this keyspace, and no functions or\n"
     "                           users; may be repeated\n"
-    "  --no-users               leave out the users and their password hashes\n"
+    "  --no-users               leave out the users and their password hashes\n" HELP_FILE_REGION
     "  --key-file FILE          encrypt or decrypt with this key; create one with\n"
     "                           `openssl rand -hex 32`\n"
     "  --no-compress            make a backup that sennit 0.3.0 can restore\n"
@@ -75,7 +76,8 @@ static int run_continuous_backup(const struct backup_options *opts)
                                 opts->without_users,
                                 DAY_MS,
                                 .segment_bytes = SEGMENT_BYTES,
-                                .key_file = opts->key_file};
+                                .key_file = opts->key_file,
+                                .region = opts->region};
     int64_t epoch = 0;
 
     if (!parse_duration_option("--full-every", opts->full_every, &o.full_every_ms) ||
@@ -101,6 +103,7 @@ static int parse_backup_options(struct backup_options *opts, int n, const char *
         {"--verify", .flag = &opts->verify},
         {"--keyspace", .values = &opts->keyspaces, .value_hint = "a name"},
         {"--no-users", .flag = &opts->without_users},
+        FILE_REGION_OPTIONS(&opts->region),
         {"--key-file", .value = &opts->key_file, .value_hint = "a file"},
         {"--no-compress", .flag = &opts->without_compression},
         {"--follow", .flag = &opts->follow},
@@ -139,7 +142,7 @@ static int parse_backup_options(struct backup_options *opts, int n, const char *
 
 int command_backup(int n, const char *const *args)
 {
-    struct backup_options opts = {.target = cli_target_default()};
+    struct backup_options opts = {.target = cli_target_default(), .kind = MOVE_BACKUP};
 
     if (has_help_flag(n, args)) {
         fputs(help, stdout);
@@ -148,6 +151,8 @@ int command_backup(int n, const char *const *args)
     const int exit_code = parse_backup_options(&opts, n, args);
     if (exit_code != 0) return exit_code;
 
+    /* The job of backup-to moves between servers, so their regions say nothing about its files. */
+    if (!job_mode_is_enabled()) opts.region.server = &opts.target;
     if (opts.follow) return run_continuous_backup(&opts);
     const enum archive_presence presence = opts.verify ? archive_probe(opts.dir) : ARCHIVE_ABSENT;
     if (presence == ARCHIVE_UNREACHABLE) return 1;

@@ -27,7 +27,7 @@ static const char help[] =
     "  --old-stream-encoding    allow rare stream entries that only Redis 7 can load\n"
     "  --backup DIR             convert this backup; needs no server\n"
     "  --key-file FILE          with --backup: the key of an encrypted backup\n"
-    "  --overwrite              replace FILE if it exists\n"
+    "  --overwrite              replace FILE if it exists\n" HELP_FILE_REGION
     "  --json                   print the result as JSON\n" HELP_SERVER "\n"
     "example: export a cluster, and start Redis with the data\n"
     "  sennit export --server 10.0.0.1:6379 dump.rdb\n"
@@ -52,6 +52,7 @@ static int parse_export_options(struct export_options *o, int n, const char *con
         {"--old-stream-encoding", .flag = &o->old_stream_encoding},
         {"--backup", .value = &o->backup_path, .value_hint = "a directory"},
         {"--key-file", .value = &o->key_file, .value_hint = "a file"},
+        FILE_REGION_OPTIONS(&o->region),
         {"--overwrite", .flag = &o->overwrite},
         {"--json", .flag = &o->json}};
     const struct command_syntax grammar = {"export", options, sizeof options / sizeof *options,
@@ -88,6 +89,8 @@ int command_export(int n, const char *const *args)
     }
     const int exit_code = parse_export_options(&options, n, args);
     if (exit_code != 0) return exit_code;
+    options.kind = MOVE_EXPORT;
+    if (options.backup_path == NULL) options.region.server = &options.target;
     return export_to_file(&options);
 }
 
@@ -98,7 +101,9 @@ int command_export_job(int n, const char *const *args)
 
     if (n < 3 || !parse_i64(bytes_of_str(args[1]), &request.last_save_s))
         return usage_error("job: invalid arguments");
-    options.server_region = args[2];
+    /* The server has done the admission check too, but a keyspace may have changed since. */
+    options.kind = MOVE_SAVE;
+    options.region.name = args[2];
     request.action = strcmp(args[0], "save") == 0   ? EXPORT_JOB_SAVE
                      : strcmp(args[0], "send") == 0 ? EXPORT_JOB_SEND
                                                     : EXPORT_JOB_SEND_FUNCTIONS;

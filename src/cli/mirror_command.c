@@ -34,6 +34,7 @@ static const char help[] =
     "                           new snapshot instead of stopping\n"
     "  --replace                start with a new snapshot, which replaces the data\n"
     "                           in the target; the target must have MIRROR yes\n"
+    "  --no-regions             also copy keyspaces to servers outside their REGIONS\n"
     "  --switch                 make the source read-only, wait for its last change,\n"
     "                           promote the target and exit\n"
     "  --timeout TIME           undo --switch if the last change has not arrived\n"
@@ -141,6 +142,7 @@ static int parse_mirror_options(int n, const char *const *args, struct connectio
         {"--json", .flag = &o->prints_json},
         {"--resnapshot", .flag = &o->may_resnapshot},
         {"--replace", .flag = &o->may_replace},
+        {"--no-regions", .flag = &o->ignores_regions},
         {"--switch", .flag = &o->is_switchover},
         /* For a server whose setting mirror-from has been removed. */
         {"--unregister", .flag = &o->only_unregisters},

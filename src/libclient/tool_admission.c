@@ -36,27 +36,74 @@ struct policy policy_from_text(struct mem *mem, const char *text)
     return policy_overlay_text(mem, policy_default(MODE_RAFT), text);
 }
 
+void tool_print_admission_warnings(const struct admission *a)
+{
+    for (size_t at = 0, end = 0; end < a->warnings.len; end++) {
+        if (a->warnings.at[end] != '\n') continue;
+        print_warning("%.*s", (int)(end - at), (const char *)a->warnings.at + at);
+        at = end + 1;
+    }
+}
+
 bool tool_admit_move(struct mem *mem, const struct move *move)
 {
     struct admission a = admission_new(mem);
     const bool is_admitted = admission_check(move, &a);
 
-    for (size_t at = 0, end = 0; end < a.warnings.len; end++) {
-        if (a.warnings.at[end] != '\n') continue;
-        print_warning("%.*s", (int)(end - at), (const char *)a.warnings.at + at);
-        at = end + 1;
-    }
+    tool_print_admission_warnings(&a);
     if (!is_admitted) print_problem("%.*s", (int)a.refusal.len, (const char *)a.refusal.at);
     admission_free(&a);
     return is_admitted;
 }
 
-void tool_warn_about_mirror(struct mem *mem, const char *keyspace, const char *source,
-                            const char *target)
+/* Appends the region of a server, which may be empty. Returns false if the region is unknown. */
+static bool fetch_server_region(const struct cli_target *server, struct buf *out)
 {
-    const struct policy from = policy_from_text(mem, source), to = policy_from_text(mem, target);
-    const struct move move = {.kind = MOVE_MIRROR, .keyspace = keyspace, .from = &from, .to = &to};
-    const bool is_admitted = tool_admit_move(mem, &move);
+    static const char field[] = "\nserver_region:";
+    struct cluster_link l;
+    const struct resp_value *info = link_open_at_least_one(&l, server, CALL_TIMEOUT_MS)
+                                        ? link_call_checked(&l, 2,
+                                                            (const char *const[]){"INFO", "server"})
+                                        : NULL;
+    const struct bytes text = info != NULL ? value_text(info) : BYTES_OF("");
+    const uint8_t *start = text.len > 0 ? memmem(text.at, text.len, field, strlen(field)) : NULL;
 
-    check(is_admitted);
+    if (start != NULL)
+        for (const uint8_t *at = start + strlen(field); at < text.at + text.len && *at != '\r';
+             at++)
+            buf_put_u8(out, *at);
+    link_close(&l);
+    return start != NULL;
+}
+
+bool tool_admit_file(struct mem *mem, enum move_kind kind, const struct file_region *region,
+                     const char *keyspace, const char *policy)
+{
+    const struct policy from = policy_from_text(mem, policy);
+    struct move move = {.kind = kind,
+                        .keyspace = keyspace,
+                        .from = &from,
+                        .ignores_regions = region->ignores_regions};
+    struct buf assumed = buf_new(mem);
+
+    if (region->name != NULL) {
+        move.region = bytes_of_str(region->name);
+        move.region_source = REGION_KNOWN;
+    } else if (from.n_regions > 0 && !region->ignores_regions && region->server != NULL &&
+               fetch_server_region(region->server, &assumed)) {
+        move.region = buf_bytes(&assumed);
+        move.region_source = REGION_ASSUMED;
+    }
+    const bool is_admitted = tool_admit_move(mem, &move);
+    buf_free(&assumed);
+    return is_admitted;
+}
+
+bool tool_admit_manifest(enum move_kind kind, const struct file_region *region,
+                         const struct manifest *m)
+{
+    for (uint32_t i = 0; i < m->n_keyspaces; i++)
+        if (!tool_admit_file(m->mem, kind, region, m->keyspaces[i].name, m->keyspaces[i].policy))
+            return false;
+    return true;
 }

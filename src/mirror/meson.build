@@ -24,6 +24,7 @@ mirror_sources = files(
     'standby/cut_queue.c',
     'standby/follow.c',
     'standby/journal.c',
+    'standby/limits.c',
     'standby/operation.c',
     'standby/options.c',
     'standby/page.c',

@@ -11,7 +11,7 @@ struct mirror_options {
     struct cli_target from, to;
     struct arg_list keyspaces; /* Empty for the whole cluster. */
     bool may_resnapshot, may_replace, is_switchover, only_unregisters;
-    bool compares, prints_json;
+    bool compares, prints_json, ignores_regions;
     /* For how long a switchover may keep the source read-only, or a comparison waits for a target
      * that does not advance. */
     uint64_t timeout_ms;

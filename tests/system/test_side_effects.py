@@ -206,13 +206,11 @@ def test_separating_the_keys_of_scripts_warns(cluster, name):
     assert user.ask("EVAL", "return 1", 2, f"{name}x:{{t}}", "{t}").code == "CROSSSLOT"
 
 
-def test_mirrors_warn_of_regions_and_of_adopt(make_cluster):
-    source, target = start(make_cluster, ["eu"]), make_cluster(1)
-    assert command(source[0], "KEYSPACE CREATE people MODE raft REGIONS eu:1") == "OK"
-    assert source[0].ask("MSET", "a:1", 1, "people:1", 1) == "OK"
-    with Mirror(source[0], target[0], "default", "people") as mirror:
-        wait_until(lambda: target[0].ask("EXISTS", "a:1", "people:1") == 2, 60)
-        mirror.wait_for("has REGIONS eu:1, but the target")
+def test_adopt_warns_of_mirrors(make_cluster):
+    source, target = make_cluster(1), make_cluster(1)
+    assert source[0].ask("SET", "a:1", 1) == "OK"
+    with Mirror(source[0], target[0], "default"):
+        wait_until(lambda: target[0].ask("EXISTS", "a:1") == 1, 60)
     assert_warns(source[0], "KEYSPACE CREATE a MODE raft ADOPT", "moved keys as deleted")
     assert_warns(target[0], "KEYSPACE CREATE a MODE raft MIRROR yes ADOPT", "has MIRROR yes")
 
@@ -276,7 +274,7 @@ def test_a_restore_warns_of_users(make_cluster, backup):
 def test_a_restore_warns_of_new_options_for_default(make_cluster, tmp_path):
     server = start(make_cluster, ["eu", "us"])[0]
     assert command(server, "KEYSPACE ALTER default REGIONS us:1") == "OK"
-    assert cli(server, f"backup {tmp_path}/us").returncode == 0
+    assert cli(server, f"backup --region us {tmp_path}/us").returncode == 0
     assert command(server, "KEYSPACE ALTER default REGIONS eu:1") == "OK"
     shown, code = on_a_terminal(*words(server, f"restore {tmp_path}/us"), typed="n\n")
     assert code == 1 and "can be copied to regions outside eu:1" in shown

@@ -3,7 +3,7 @@
 #pragma once
 
 #include "libclient/arg_list.h"
-#include "libclient/cluster_link.h"
+#include "libclient/tool_admission.h"
 
 struct archive_options {
     const struct cli_target *target;
@@ -15,6 +15,7 @@ struct archive_options {
     uint64_t segment_bytes;
     const char *key_file; /* NULL for no encryption. */
     uint32_t epoch;       /* The option --epoch, or 0. */
+    struct file_region region;
 };
 
 /* The state of a recorder, which writes one generation. */

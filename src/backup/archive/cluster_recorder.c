@@ -7,6 +7,7 @@
 #include "backup/archive/cluster_recorder.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 
 #include "backup/archive/catalog_keys.h"
 #include "base/hash.h"
@@ -14,6 +15,7 @@
 #include "data/effect.h"
 #include "libclient/report.h"
 #include "libclient/tool_mutant.h"
+#include "mirror/feed/streams.h"
 
 enum {
     CUT_INTERVAL_MS = 500,
@@ -70,6 +72,29 @@ static void apply_keyspace_effect(struct cluster_recorder *r, struct bytes name,
             s->flags |= STREAM_IS_LEADERLESS;
     }
     if (e->kind == EFFECT_DELETE) generation_state_close_gaps(&r->writer.state, name, commit_ms);
+}
+
+/* Runs the admission check for each recorded keyspace that a catalog entry creates or changes. */
+static bool admit_catalog_entry(const struct cluster_recorder *r, const struct cluster_entry *entry)
+{
+    struct cursor in = cursor_of(entry->effects);
+    bool is_admitted = true;
+    struct bytes name;
+    struct effect e;
+
+    while (is_admitted && effect_decode(&in, &e) == EFFECT_OK) {
+        if (e.kind != EFFECT_PUT || catalog_key_parse(e.key, &name) != CATALOG_KEY_KEYSPACE)
+            continue;
+        uint32_t i = 0;
+        while (i < r->feed.reader.n_streams && !is_in_keyspace(stream_at(r, i), name))
+            i++;
+        if (i == r->feed.reader.n_streams) continue;
+        char *policy = feed_copy_text(e.value);
+        is_admitted = tool_admit_file(r->writer.state.mem, MOVE_BACKUP, &r->options->region,
+                                      stream_at(r, i)->feed->keyspace, policy);
+        free(policy);
+    }
+    return is_admitted;
 }
 
 /* Sets r->effects to the effects that belong in the backup. */
@@ -141,6 +166,10 @@ static void record_catalog_entry(struct cluster_recorder *r, const struct cluste
     if (e->commit_ms == 0 || e->begins_snapshot != (state->settled_ms == 0)) {
         print_problem(
             "unexpected entry in the catalog; the server may run an incompatible version");
+        r->state = RECORDER_FAILED;
+        return;
+    }
+    if (!admit_catalog_entry(r, e)) {
         r->state = RECORDER_FAILED;
         return;
     }
@@ -289,6 +318,7 @@ static void on_entry(void *context, struct cluster_stream *stream, const struct 
 {
     struct cluster_recorder *r = context;
 
+    if (r->state == RECORDER_FAILED) return;
     if (stream == r->catalog)
         record_catalog_entry(r, e);
     else

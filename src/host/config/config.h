@@ -114,13 +114,14 @@ struct config {
     char backup_key_file[CONFIG_PATH_MAX + 1];
     char backup_credentials_file[CONFIG_PATH_MAX + 1];
     uint64_t backup_keep_ns;
+    char backup_region[CONFIG_NAME_MAX + 1];
     char mirror_from[CONFIG_PATH_MAX + 1]; /* In the format of `join`. */
     char mirror_user[CONFIG_NAME_MAX + 1];
     char mirror_password_file[CONFIG_PATH_MAX + 1];
     char mirror_ca_cert_file[CONFIG_PATH_MAX + 1];
     char mirror_cert_file[CONFIG_PATH_MAX + 1];
     char mirror_key_file[CONFIG_PATH_MAX + 1];
-    bool mirror_tls;
+    bool mirror_tls, mirror_no_regions;
     struct memory_size available_memory; /* Set by config_load(); not a setting. */
     struct config_source sources[SETTINGS];
     /* For each setting, a hash of its value in the config file, or 0. CONFIG REWRITE uses

@@ -95,6 +95,7 @@ void command_line_for_backup(struct command_line *l, const struct config *c, con
     add_option(l, "--epoch", l->epoch);
     add_option(l, "--keep", l->keep);
     add_option(l, "--key-file", c->backup_key_file);
+    add_option(l, "--region", c->backup_region);
     command_line_add(l, c->backup_to);
 }
 
@@ -126,5 +127,6 @@ void command_line_for_mirror(struct command_line *l, const struct config *c, con
     add_option(l, "--from-cacert", c->mirror_ca_cert_file);
     add_option(l, "--from-cert", c->mirror_cert_file);
     add_option(l, "--from-key", c->mirror_key_file);
+    if (c->mirror_no_regions) command_line_add(l, "--no-regions");
     if (c->mirror_tls) command_line_add(l, "--from-tls");
 }

@@ -160,48 +160,72 @@ static bool leaves_regions(const struct move *m)
     switch (m->kind) {
     /* The command names the new REGIONS, or keeps the old ones. warnings.c reports a change. */
     case MOVE_RESHARD: return false;
+    case MOVE_BACKUP:
+    case MOVE_EXPORT:
     case MOVE_SAVE: return regions_find_row(m->from, m->region) == m->from->n_regions;
-    case MOVE_EXPORT: return true;
-    /* A standby exists to be in another place, so any REGIONS of its own are the operator's. */
-    case MOVE_MIRROR: return m->to->n_regions == 0;
+    case MOVE_MIRROR:
     case MOVE_RESTORE:
     case MOVE_IMPORT: break;
     }
     return regions_are_widened(m->from, m->to);
 }
 
-/* Refuses to store keys outside their REGIONS. An export and a mirror only warn, because the
- * operator has named a destination outside this cluster, whose regions the cluster cannot know. */
+static void describe_file_region(const struct move *m, struct buf *out)
+{
+    const char *file = m->kind == MOVE_BACKUP ? "backup" : "file";
+
+    if (m->region_source == REGION_UNKNOWN)
+        buf_putf(out,
+                 ", but the %s is in an unknown region; keep the %s in those regions, and "
+                 "name its region with --region%s",
+                 file, file, m->kind == MOVE_BACKUP ? " or the setting backup-region" : "");
+    else if (m->region_source == REGION_ASSUMED)
+        buf_putf(out,
+                 ", but this command has connected to a server outside those regions; name "
+                 "the region of the %s with --region, or pass --no-regions",
+                 file);
+    else
+        buf_putf(out,
+                 ", but the %s would be in region '%.*s'; store the %s in those regions, or "
+                 "pass --no-regions instead of --region",
+                 file, (int)m->region.len, (const char *)m->region.at, file);
+}
+
+/* Refuses to store keys outside their REGIONS. */
 static void check_regions(const struct move *m, struct admission *a)
 {
     if (!leaves_regions(m)) return;
-    struct buf *out = m->kind == MOVE_EXPORT || m->kind == MOVE_MIRROR ? &a->warnings
-                                                                       : refuse(a, "ERR");
+    const bool is_tool_file = m->kind == MOVE_BACKUP || m->kind == MOVE_EXPORT;
+    const bool only_warns = m->is_running || (is_tool_file && m->region_source == REGION_UNKNOWN);
+    struct buf *out = only_warns ? &a->warnings : refuse(a, "ERR");
+
     buf_putf(out, "%skeyspace %s has REGIONS ", m->kind == MOVE_MIRROR ? "the source of " : "",
              m->keyspace);
     regions_print(out, m->from);
-    if (m->kind == MOVE_SAVE)
+    if (is_tool_file)
+        describe_file_region(m, out);
+    else if (m->kind == MOVE_SAVE)
         buf_putf(out, ", so this server may not store its keys in an RDB file; send the command to "
                       "a server in those regions, or run `sennit export` there");
-    else if (m->kind == MOVE_EXPORT)
-        buf_putf(out, ", but the file does not record that; keep the file in those regions\n");
     else if (m->kind == MOVE_MIRROR)
-        buf_putf(out, ", but the target can store its keys in any region; set REGIONS there with "
-                      "`sennit keyspace alter`\n");
+        buf_putf(out,
+                 ", but the target can store its keys in other regions; give the target "
+                 "keyspace such REGIONS, or use --no-regions or the setting mirror-no-regions");
     else
         buf_putf(out, ", but the restore would store its keys in other regions; set REGIONS with "
                       "`sennit keyspace alter`, or pass --no-regions");
+    if (only_warns) buf_put_u8(out, '\n');
 }
 
 /* ---- the limit on the data size ---- */
 
 /* Returns whether a cache returns to its own options and displaces no other keys. A full cache is
- * always about as large as its limit, and must stay restorable. */
+ * always about as large as its limit, and must stay restorable and promotable. */
 static bool restores_cache_alone(const struct move *m)
 {
-    return m->kind == MOVE_RESTORE && m->size.live_bytes == 0 && m->from != NULL &&
-           m->from->maxmemory_bytes == m->to->maxmemory_bytes && m->from->evict == m->to->evict &&
-           policy_column(m->from) == policy_column(m->to);
+    return (m->kind == MOVE_RESTORE || m->kind == MOVE_MIRROR) && m->size.live_bytes == 0 &&
+           m->from != NULL && m->from->maxmemory_bytes == m->to->maxmemory_bytes &&
+           m->from->evict == m->to->evict && policy_column(m->from) == policy_column(m->to);
 }
 
 static void describe_limit(const struct move *m, struct buf *out)
@@ -231,10 +255,13 @@ static void describe_excess(const struct move *m, const char *verb, struct buf *
         buf_putf(out, ", but the keys");
     else
         buf_putf(out, ", but %s of the %s", has_live_keys ? "its keys and those" : "the keys",
-                 m->kind == MOVE_RESTORE ? "backup" : "file");
+                 m->kind == MOVE_RESTORE  ? "backup"
+                 : m->kind == MOVE_MIRROR ? "source"
+                                          : "file");
     buf_putf(out, " need about %s, so keys %s be %s",
              format_human_size(z->live_bytes + z->needed_bytes, total), verb,
              m->to->evict != EVICT_NONE ? "evicted" : "refused");
+    if (m->kind == MOVE_MIRROR) buf_putf(out, " after the promotion");
 }
 
 static void append_size_remedy(const struct move *m, struct buf *out)
@@ -282,7 +309,10 @@ static void check_size(const struct move *m, struct admission *a)
         return;
     }
     if (z->evicted_keys == 0 && (z->needed_bytes == 0 || total <= allowed - margin)) return;
-    const bool only_warns = restores_cache_alone(m) ||
+    /* A promotion is urgent, so only an eviction is a reason to refuse it. */
+    const bool keeps_all_keys = m->kind == MOVE_MIRROR && z->accuracy == SIZE_MEASURED &&
+                                m->to->evict == EVICT_NONE;
+    const bool only_warns = restores_cache_alone(m) || m->is_running || keeps_all_keys ||
                             (is_measured_later && total <= allowed + margin);
     struct buf *out = only_warns ? &a->warnings : refuse(a, "BADPOLICY");
     if (z->evicted_keys > 0) {

@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Decides whether keys may be moved or converted. A "move" is any operation that gives the keys of
- * one keyspace another place or form: a resharding, a restore, an import, a mirror or an export.
+ * one keyspace another place or form: a resharding, a restore, an import, a mirror, a backup or an
+ * export.
  *
  * The caller collects the facts in a struct move, and admission_check() turns them into a refusal
  * and warnings. The check has no other input, so a dry run and the real operation agree.
  *
  * Sizes are estimates, and clients keep writing during a move. So a move that could cause evictions
- * repeats the check with measured sizes: a resharding before its cutover, and a restore or an
- * import while it writes.
+ * repeats the check with measured sizes: a resharding before its cutover, a restore or an import
+ * while it writes, and a mirror before its promotion.
  *
  *    struct admission a = admission_new(mem);
  *    if (!admission_check(&move, &a)) ...        a.code and a.refusal are the error
@@ -61,6 +62,7 @@ enum move_kind {
     MOVE_RESTORE,
     MOVE_IMPORT,
     MOVE_MIRROR,
+    MOVE_BACKUP,
     MOVE_EXPORT, /* `sennit export` writes a file on the operator's machine. */
     MOVE_SAVE,   /* SAVE, BGSAVE or SYNC writes a file on a server. */
 };
@@ -93,12 +95,23 @@ struct move_disk {
     uint64_t needed_bytes, free_bytes;
 };
 
+/* How the region of a file is known. */
+enum region_source {
+    REGION_UNKNOWN = 0,
+    REGION_ASSUMED, /* A tool assumes the region of the server to which it has connected. */
+    REGION_KNOWN,
+};
+
 struct move {
     enum move_kind kind;
     const char *keyspace;
-    /* The options of the keys before and after the move. NULL stands for an RDB file. */
+    /* The options of the keys before and after the move. NULL stands for a file. */
     const struct policy *from, *to;
-    struct bytes region;  /* For MOVE_SAVE: the server's region. */
+    struct bytes region; /* The region of the file, if `to` is NULL. */
+    enum region_source region_source;
+    /* A mirror already has the keys. Stopping that mirror would protect nothing, so the check only
+     * warns. */
+    bool is_running;
     bool ignores_regions; /* The operator has allowed the keys to leave their REGIONS. */
     const struct obstacle_summary *obstacles; /* Indexed by enum obstacle, or NULL. */
     struct move_size size;

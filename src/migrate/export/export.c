@@ -117,22 +117,6 @@ static int write_rdb_file(struct export_job *job, struct export_dir *dir, bool p
     return ok ? out.fd : -1;
 }
 
-/* Implements backup_admit_fn. A server has done this check too, but a keyspace may have changed. */
-static bool admit_keyspaces(const void *options, const struct manifest *m)
-{
-    const char *region = ((const struct export_options *)options)->server_region;
-
-    for (uint32_t i = 0; i < m->n_keyspaces; i++) {
-        const struct policy from = policy_from_text(m->mem, m->keyspaces[i].policy);
-        const struct move move = {.kind = region != NULL ? MOVE_SAVE : MOVE_EXPORT,
-                                  .keyspace = m->keyspaces[i].name,
-                                  .from = &from,
-                                  .region = bytes_of_str(region != NULL ? region : "")};
-        if (!tool_admit_move(m->mem, &move)) return false;
-    }
-    return true;
-}
-
 static int run_export(const struct export_options *o, struct export_dir *dir, bool publishes)
 {
     struct mem mem = memory_new_allocator(0);
@@ -141,14 +125,15 @@ static int run_export(const struct export_options *o, struct export_dir *dir, bo
     struct manifest manifest = manifest_new(&mem);
     struct export_job job = {o, &backup, &manifest, .progress = &progress, .start_ms = clock_ms()};
 
-    if (o->backup_path == NULL && !backup_create(&o->target, dir->path, admit_keyspaces, o))
+    if (o->backup_path == NULL && !backup_create(&o->target, dir->path, o->kind, &o->region))
         return -1;
     const bool ok = backup_dir_init(&backup, &mem,
                                     o->backup_path != NULL ? o->backup_path : dir->path,
                                     o->key_file) &&
                     backup_dir_read_manifest(&backup, &manifest);
     if (!ok) print_problem("%s", backup.error);
-    const bool is_admitted = ok && (o->backup_path == NULL || admit_keyspaces(o, &manifest));
+    const bool is_admitted = ok && (o->backup_path == NULL ||
+                                    tool_admit_manifest(o->kind, &o->region, &manifest));
     const int fd = is_admitted ? write_rdb_file(&job, dir, publishes) : -1;
     backup_dir_close(&backup);
     manifest_free(&manifest);

@@ -4,6 +4,7 @@
 
 #include "libclient/arg_list.h"
 #include "libclient/cluster_link.h"
+#include "libclient/tool_admission.h"
 #include "migrate/export/export_input.h"
 #include "migrate/options.h"
 
@@ -22,9 +23,10 @@ enum { EXPORT_VERSION_MIN = 9 };
 struct export_options {
     struct cli_target target;
     const char *file;
-    const char *backup_path;   /* An existing backup to convert, or NULL. */
-    const char *key_file;      /* The key of that backup, or NULL. */
-    const char *server_region; /* The region of the server that runs the export, or NULL. */
+    const char *backup_path; /* An existing backup to convert, or NULL. */
+    const char *key_file;    /* The key of that backup, or NULL. */
+    enum move_kind kind;     /* MOVE_SAVE if a server runs the export, and otherwise MOVE_EXPORT. */
+    struct file_region region;
     enum export_format format;
     /* The values of --db. A rule's `source` is the database in the RDB file. */
     struct database_rule rules[CLI_ARGS_MAX];

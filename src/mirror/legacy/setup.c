@@ -46,15 +46,32 @@ static enum mirror_result fetch_keyspace_side(struct mirror *m, struct cluster_l
 
 /* ---- creating the target ---- */
 
+static bool admit_target_without_regions(struct mirror *m, const struct resp_value *source_info)
+{
+    struct buf text = buf_new(&m->mem);
+
+    if (!policy_from_keyspace_info(source_info, &text)) text.len = 0;
+    buf_put_u8(&text, 0);
+    const struct policy from = policy_from_text(&m->mem, (const char *)text.at);
+    const struct policy to = policy_default(from.mode);
+    buf_free(&text);
+    return tool_admit_move(&m->mem, &(struct move){.kind = MOVE_MIRROR,
+                                                   .keyspace = m->keyspace,
+                                                   .from = &from,
+                                                   .to = &to,
+                                                   .ignores_regions = m->options->ignores_regions});
+}
+
 /* REGIONS and LEARNERS describe the source's servers, so they are not copied. */
 static enum mirror_result create_target(struct mirror *m, const struct resp_value *info)
 {
     const char *args[2 * OPTION_END + 6] = {"KEYSPACE", "CREATE", m->keyspace, "MIRROR", "yes"};
-    struct buf policy = buf_new(&m->mem);
     char values[OPTION_END][NUMBER_TEXT_MAX];
     struct owned_reply reply = {0};
     int n = 5;
 
+    if (!admit_target_without_regions(m, info))
+        return mirror_set_error(m, MIRROR_FAILED, "the target is unchanged");
     for (size_t i = 0; i < OPTION_END; i++) {
         const struct bytes value = row_get_text(info, policy_options[i].info_name);
         if (value.len == 0 || policy_options[i].flags & OPTION_NOT_MIRRORED) continue;
@@ -64,11 +81,6 @@ static enum mirror_result create_target(struct mirror *m, const struct resp_valu
     }
     enum mirror_result result = mirror_call(m, &m->target, NULL, args);
     if (result == MIRROR_OK) mirror_print_status(m, "created the target keyspace");
-    if (result == MIRROR_OK && policy_from_keyspace_info(info, &policy)) {
-        buf_put_u8(&policy, 0);
-        tool_warn_about_mirror(&m->mem, m->keyspace, (const char *)policy.at, "");
-    }
-    buf_free(&policy);
     if (result == MIRROR_RETRY) return result;
     /* Another process may have created the keyspace. */
     char error[sizeof m->error];

@@ -4,6 +4,7 @@
 #include "libclient/report.h"
 #include "meta/users.h"
 #include "mirror/feed/parse.h"
+#include "mirror/standby/limits.h"
 #include "mirror/standby/options.h"
 #include "mirror/standby/session.h"
 
@@ -100,6 +101,9 @@ static void plan_create(struct session *s, const struct catalog_item *item,
 {
     struct followed_keyspace *k = session_add_keyspace(s, item->name, item->value, e->id);
 
+    if (limits_admit_keyspace(s, item->name, (const char *)k->policy.at, KEYSPACE_CREATED) !=
+        MIRROR_OK)
+        return;
     k->gets_source_shards = true;
     k->is_adopted = bytes_equal(e->adopted, item->name);
     if (k->is_adopted) check_default_precedes(s, k->name, e->commit_ms);
@@ -138,6 +142,9 @@ static void plan_keyspace_change(struct session *s, const struct catalog_item *i
         struct buf old = k->policy;
         k->policy = buf_new(&s->mem);
         followed_keyspace_set_policy(k, item->value);
+        if (!options_stay_in_regions((const char *)old.at, (const char *)k->policy.at))
+            (void)limits_admit_keyspace(s, item->name, (const char *)k->policy.at,
+                                        KEYSPACE_ALTERED);
         if (options_are_compatible((const char *)old.at, (const char *)k->policy.at))
             catalog_plan_alter(s, k, (const char *)old.at);
         else

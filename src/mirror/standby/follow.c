@@ -9,6 +9,7 @@
 #include "libclient/tool_mutant.h"
 #include "meta/registration/registration.h"
 #include "mirror/feed/parse.h"
+#include "mirror/standby/limits.h"
 #include "mirror/standby/options.h"
 #include "mirror/standby/session.h"
 
@@ -203,9 +204,11 @@ static void warn_if_unregistered(struct session *s)
         error);
 }
 
+enum { SIZE_CHECK_MS = 10 * 60 * 1000 };
+
 struct loop {
     struct cut_batch batch;
-    uint64_t heartbeat_due_ms, report_due_ms, hurry_until_ms;
+    uint64_t heartbeat_due_ms, report_due_ms, hurry_until_ms, size_check_due_ms;
     int64_t heartbeat_time_ms; /* The time of the cut of the last heartbeat. */
 };
 
@@ -294,6 +297,10 @@ static enum mirror_result run_iteration(struct session *s, struct loop *l)
     if (clock_ms() >= l->report_due_ms && !MUTATED(tool_mutant == MUTANT_standby_unreported)) {
         report_to_source(s);
         l->report_due_ms = clock_ms() + HEARTBEAT_MS;
+    }
+    if (clock_ms() >= l->size_check_due_ms && !has_copying_keyspace(s)) {
+        limits_warn_about_sizes(s);
+        l->size_check_due_ms = clock_ms() + SIZE_CHECK_MS;
     }
     warn_if_unregistered(s);
     if (is_busy) l->hurry_until_ms = clock_ms() + HURRY_MS;

@@ -6,7 +6,6 @@
 #include "base/text.h"
 #include "data/effect.h"
 #include "libclient/report.h"
-#include "libclient/tool_admission.h"
 #include "mirror/standby/journal.h"
 #include "mirror/standby/options.h"
 
@@ -67,7 +66,6 @@ static enum mirror_result send_create(struct target *t, const char *name, const 
     const enum mirror_result result = target_call_blobs(t, buf_bytes(&args));
     buf_free(&args);
     if (result == MIRROR_OK) mirror_print(name, "created the target keyspace");
-    if (result == MIRROR_OK) tool_warn_about_mirror(&t->mem, name, policy, own);
     return result;
 }
 

@@ -14,6 +14,7 @@
 #include "host/os/entropy.h"
 #include "libclient/report.h"
 #include "libclient/tool_mutant.h"
+#include "mirror/standby/limits.h"
 #include "mirror/standby/session.h"
 
 enum { COMMAND_TIMEOUT_MS = 30000, FENCE_PAUSE_MS = 10, TAKEOVER_MS = 1000 };
@@ -22,6 +23,7 @@ enum { CONCURRENT_ALTERS_MAX = 64 };
 struct promotion {
     struct target *t;
     const struct arg_list *names;
+    bool checks_sizes; /* A switchover has done that before it made the source read-only. */
     uint32_t session;
     uint64_t journal_stamp, journal_since_ms; /* The last head that was seen, and since when. */
     /* The session that committed the last abandoned journal, and the one that finished it here. */
@@ -236,6 +238,7 @@ static enum mirror_result fence_mirrors(struct promotion *p)
     const uint64_t end_ms = clock_ms() + COMMAND_TIMEOUT_MS;
     enum mirror_result result = reload_keyspaces(p);
 
+    if (result == MIRROR_OK && p->checks_sizes) result = limits_admit_promotion(p->t, p->names);
     while (result == MIRROR_OK && (result = check_complete(p)) == MIRROR_OK) {
         result = send_fences(p);
         const bool is_fenced = result == MIRROR_OK;
@@ -362,9 +365,14 @@ static enum mirror_result make_all_writable(struct promotion *p, bool prints)
                                   "some keyspaces may still be read-only; run this command again");
 }
 
-enum mirror_result promote_keyspaces(struct target *t, const struct arg_list *names, bool prints)
+enum mirror_result promote_keyspaces(struct target *t, const struct arg_list *names,
+                                     bool is_switchover)
 {
-    struct promotion p = {.t = t, .names = names, .session = (uint32_t)entropy_u64() | 1};
+    const bool prints = !is_switchover;
+    struct promotion p = {.t = t,
+                          .names = names,
+                          .checks_sizes = !is_switchover,
+                          .session = (uint32_t)entropy_u64() | 1};
     const struct target_keyspace *k;
     enum mirror_result result = MUTATED(tool_mutant == MUTANT_promotion_unfenced)
                                     ? reload_keyspaces(&p)
@@ -384,7 +392,7 @@ int standby_promote(const struct mirror_options *options)
     struct target t;
     enum mirror_result result = target_open(&t, &options->to);
 
-    if (result == MIRROR_OK) result = promote_keyspaces(&t, &options->keyspaces, true);
+    if (result == MIRROR_OK) result = promote_keyspaces(&t, &options->keyspaces, false);
     if (result != MIRROR_OK) print_problem("%s", t.error);
     target_close(&t);
     return result != MIRROR_OK;

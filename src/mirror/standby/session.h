@@ -221,7 +221,8 @@ enum mirror_result session_follow_shards(struct session *s);
 /* Implements mirror_promote() at feature level 5. */
 int standby_promote(const struct mirror_options *options);
 /* Promotes the named keyspaces, or all mirrors if the list is empty. */
-enum mirror_result promote_keyspaces(struct target *t, const struct arg_list *names, bool prints);
+enum mirror_result promote_keyspaces(struct target *t, const struct arg_list *names,
+                                     bool is_switchover);
 /* Makes the source read-only, waits for the target and promotes it. Another thread must be running
  * standby_follow(), unless all keyspaces have been promoted. `at_start` is a copy of `p` from
  * before that thread was started. Returns the exit code. */

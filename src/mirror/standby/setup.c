@@ -9,6 +9,7 @@
 #include "data/feed/portable_item.h"
 #include "mirror/feed/streams.h"
 #include "mirror/legacy/legacy.h"
+#include "mirror/standby/limits.h"
 #include "mirror/standby/options.h"
 #include "mirror/standby/session.h"
 
@@ -312,6 +313,18 @@ static enum mirror_result check_resharded_members(struct setup *u)
         if (!can_replace_alone(find_member(u, bytes_of_str(u->p->resharded[i]))))
             return session_restart_comparing_all(u->s, u->p->resharded[i]);
     return MIRROR_OK;
+}
+
+/* A later session checks only the keyspaces without a copy, so that no warning is repeated. */
+static enum mirror_result check_limits(struct setup *u)
+{
+    enum mirror_result result = MIRROR_OK;
+
+    FOR_MEMBERS(u, m)
+    if (result == MIRROR_OK && !(u->p->has_started && m->copy->record.state != RECORD_NONE))
+        result = limits_admit_keyspace(u->s, bytes_of_str(m->copy->name), m->policy,
+                                       KEYSPACE_STARTS);
+    return result;
 }
 
 static enum mirror_result admit_member(struct setup *u, struct member *m)
@@ -764,6 +777,7 @@ enum mirror_result session_set_up(struct session *s)
                                                                     stand_by,
                                                                     finish_journals,
                                                                     check_resharded_members,
+                                                                    check_limits,
                                                                     admit_members,
                                                                     register_with_source,
                                                                     find_differences,

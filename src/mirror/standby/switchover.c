@@ -17,6 +17,7 @@
 #include "libclient/report.h"
 #include "meta/users.h"
 #include "mirror/feed/streams.h"
+#include "mirror/standby/limits.h"
 #include "mirror/standby/options.h"
 #include "mirror/standby/session.h"
 
@@ -393,7 +394,7 @@ static int promote_target(struct switchover *w)
     for (uint64_t at = 0; names.n > 0 && (k = target_next(&w->target, &at)) != NULL;)
         if (is_switched(w, k) && !arg_list_contains(&names, k->name) && names.n < CLI_ARGS_MAX)
             names.items[names.n++] = k->name;
-    if (promote_keyspaces(&w->target, &names, false) != MIRROR_OK)
+    if (promote_keyspaces(&w->target, &names, true) != MIRROR_OK)
         return print_problem("%s; the source stays read-only, because the target may be writable; "
                              "run this command again",
                              w->target.error);
@@ -413,6 +414,8 @@ static int switch_over(struct switchover *w, uint64_t timeout_ms)
         !run_step(w, check_recent, false, UINT64_MAX) ||
         !run_step(w, compare_options, true, clock_ms() + timeout_ms))
         return 1;
+    if (limits_admit_promotion(&w->target, &w->p->options->keyspaces) != MIRROR_OK)
+        return print_problem("%s", w->target.error);
     signal(SIGINT, on_interrupt_signal);
     signal(SIGTERM, on_interrupt_signal);
     const uint64_t end_ms = clock_ms() + timeout_ms;

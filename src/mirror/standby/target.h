@@ -37,7 +37,8 @@ struct target_keyspace {
     /* For transaction.c. */
     bool is_touched;
     struct buf next_stored;
-    uint64_t fetched_ms; /* When `policy` was fetched. */
+    uint64_t fetched_ms;              /* When `policy` was fetched. */
+    uint64_t data_bytes, limit_bytes; /* At that time. 0 without MAXMEMORY and EVICT. */
     /* For page.c. */
     bool has_searched_for_host, has_warned_of_regions;
 };

@@ -66,6 +66,8 @@ static enum mirror_result fetch_options(struct target *t, struct target_keyspace
     if (!policy_from_keyspace_info(t->reply, &k->policy)) return set_unexpected(t, "KEYSPACE INFO");
     buf_put_u8(&k->policy, 0);
     k->fetched_ms = clock_ms();
+    k->data_bytes = row_get_count(t->reply, "data_size");
+    k->limit_bytes = row_get_count(t->reply, "data_limit");
     k->is_mirror = row_get_text(t->reply, "mirror").len > 0;
     k->is_resharding = row_get_text(t->reply, "reshard_phase").len > 0;
     k->has_leader = options_have_leader((const char *)k->policy.at);

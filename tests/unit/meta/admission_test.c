@@ -79,9 +79,17 @@ static void keys_stay_in_their_regions(void **state)
     move.ignores_regions = true;
     assert_int_equal(outcome_of(move), ADMITTED);
     move = (struct move){.kind = MOVE_MIRROR, .from = &eu, .to = &us};
-    assert_int_equal(outcome_of(move), ADMITTED);
+    assert_int_equal(outcome_of(move), REFUSED);
     move.to = &anywhere;
+    assert_int_equal(outcome_of(move), REFUSED);
+    move.is_running = true;
     assert_int_equal(outcome_of(move), WARNED);
+    move = (struct move){.kind = MOVE_BACKUP, .from = &eu};
+    assert_int_equal(outcome_of(move), WARNED);
+    move.region_source = REGION_ASSUMED;
+    assert_int_equal(outcome_of(move), REFUSED);
+    move.region = BYTES_OF("eu");
+    assert_int_equal(outcome_of(move), ADMITTED);
 }
 
 static void each_mode_has_its_limits_on_a_key(void **state)

@@ -1,0 +1,183 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Describes a standby's keyspaces for the admission check. See limits.h. */
+#include "mirror/standby/limits.h"
+
+#include <stdlib.h>
+
+#include "base/minmax.h"
+#include "libclient/tool_admission.h"
+#include "meta/region_option.h"
+#include "mirror/feed/streams.h"
+
+enum { FULL_CACHE_MARGIN_DIVISOR = 20 }; /* A full cache may exceed its limit by 5 %. */
+
+static struct policy target_policy(struct target *t, const struct target_keyspace *k)
+{
+    return policy_from_text(&t->mem, (const char *)k->policy.at);
+}
+
+/* Prints the warnings of a move. Returns MIRROR_FAILED, with the error text, after a refusal. */
+static enum mirror_result admit_move(struct target *t, struct move move)
+{
+    struct admission a = admission_new(&t->mem);
+    const struct move_size *z = &move.size;
+
+    move.kind = MOVE_MIRROR;
+    if (move.from->evict != EVICT_NONE && z->live_bytes == 0 &&
+        z->needed_bytes <= z->limit_bytes + z->limit_bytes / FULL_CACHE_MARGIN_DIVISOR)
+        move.size.limit_bytes = 0;
+    const bool is_admitted = admission_check(&move, &a);
+    tool_print_admission_warnings(&a);
+    if (!is_admitted)
+        (void)target_set_error(t, MIRROR_FAILED, "%.*s", (int)a.refusal.len,
+                               (const char *)a.refusal.at);
+    admission_free(&a);
+    return is_admitted ? MIRROR_OK : MIRROR_FAILED;
+}
+
+/* ---- before a copy ---- */
+
+/* Gives `to` the regions of all servers of the target, if each server has one. A user who may not
+ * run SERVER LIST must set REGIONS on the target instead. */
+static enum mirror_result use_regions_of_servers(struct target *t, struct policy *to)
+{
+    const enum mirror_result result = target_call(t, -1,
+                                                  WORDS(BYTES_OF("SERVER"), BYTES_OF("LIST")));
+
+    for (uint32_t i = 0; result == MIRROR_OK && i < t->reply->n; i++) {
+        const struct bytes region = row_get_text(value_array_at(t->reply, i), "region");
+        if (regions_find_row(to, region) < to->n_regions) continue;
+        if (region.len == 0 || to->n_regions == POLICY_REGIONS_MAX) {
+            to->n_regions = 0;
+            break;
+        }
+        copy_text(to->regions[to->n_regions++].name, sizeof to->regions[0].name, region);
+    }
+    return result == MIRROR_FAILED ? MIRROR_OK : result;
+}
+
+/* Returns the size of the source's keyspace, which is 0 without MAXMEMORY and EVICT. */
+static uint64_t fetch_source_bytes(struct session *s, const char *name)
+{
+    const char *const args[] = {"KEYSPACE", "INFO", name};
+    const struct resp_value *info = feed_reader_query(&s->feed.reader, 3, args);
+
+    return info != NULL ? row_get_count(info, "data_size") : 0;
+}
+
+enum mirror_result limits_admit_keyspace(struct session *s, struct bytes name, const char *policy,
+                                         enum keyspace_event event)
+{
+    struct target *t = &s->target;
+    const struct policy from = policy_from_text(&t->mem, policy);
+    const bool checks_regions = from.n_regions > 0 && !s->standby->options->ignores_regions;
+    struct target_keyspace *k;
+
+    if (!checks_regions && event != KEYSPACE_STARTS) return MIRROR_OK;
+    enum mirror_result result = target_get(t, name, &k);
+    if (result != MIRROR_OK) return session_fail(s, NULL, result, "%s", t->error);
+    struct policy to = k->exists ? target_policy(t, k) : policy_default(from.mode);
+    struct move move = {.keyspace = k->name,
+                        .from = &from,
+                        .to = &to,
+                        .is_running = event != KEYSPACE_CREATED && k->is_mirror &&
+                                      (k->has_keys || k->record.state != RECORD_NONE),
+                        .ignores_regions = !checks_regions};
+
+    /* Only a keyspace that the operator has created with MIRROR yes keeps its own limit. */
+    if (event == KEYSPACE_STARTS && k->is_mirror && k->limit_bytes > 0 && !move.is_running)
+        move.size = (struct move_size){SIZE_ESTIMATED, k->limit_bytes,
+                                       .needed_bytes = fetch_source_bytes(s, k->name)};
+    if (checks_regions && to.n_regions == 0) result = use_regions_of_servers(t, &to);
+    if (result == MIRROR_OK) result = admit_move(t, move);
+    if (result == MIRROR_OK) return result;
+    return session_fail(s, result == MIRROR_FAILED ? k->name : NULL, result, "%s", t->error);
+}
+
+/* ---- the measured sizes ---- */
+
+static bool is_promoted_with(const struct target_keyspace *k, const struct arg_list *names)
+{
+    return k->is_mirror && (names->n == 0 || arg_list_contains(names, k->name));
+}
+
+/* Returns the sizes of the keyspaces that will share the limit which follows from `memory`. */
+static struct move_size measure_shared_limit(struct target *t, const struct arg_list *names)
+{
+    struct move_size z = {.accuracy = SIZE_MEASURED};
+    const struct target_keyspace *k;
+
+    for (uint64_t at = 0; (k = target_next(t, &at)) != NULL;) {
+        const struct policy p = target_policy(t, k);
+        if (!policy_shares_server_limit(&p)) continue;
+        if (!k->is_mirror) z.live_bytes += k->data_bytes;
+        if (!is_promoted_with(k, names)) continue;
+        /* A mirror reports the whole limit. */
+        z.limit_bytes = max_u64(z.limit_bytes, k->limit_bytes);
+        z.needed_bytes += k->data_bytes;
+    }
+    return z;
+}
+
+/* Returns the options that the source's keyspace had at the last cut, or else the target's. */
+static struct policy last_source_policy(struct target *t, const struct target_keyspace *k)
+{
+    struct keyspace_state state;
+
+    if (!get_saved_state(k, &state)) return target_policy(t, k);
+    char *text = feed_copy_text(state.policy);
+    const struct policy p = policy_from_text(&t->mem, text);
+    free(text);
+    return p;
+}
+
+static bool has_mirror_with_shared_limit(struct target *t, const struct arg_list *names)
+{
+    return measure_shared_limit(t, names).limit_bytes > 0;
+}
+
+static enum mirror_result check_sizes(struct target *t, const struct arg_list *names,
+                                      bool is_running)
+{
+    const struct move_size shared = measure_shared_limit(t, names);
+    enum mirror_result result = MIRROR_OK;
+    const struct target_keyspace *k;
+
+    for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(t, &at)) != NULL;) {
+        if (!is_promoted_with(k, names) || k->data_bytes == 0) continue;
+        const struct policy from = last_source_policy(t, k), to = target_policy(t, k);
+        const struct move_size own = {SIZE_MEASURED, k->limit_bytes, .needed_bytes = k->data_bytes};
+        result = admit_move(t,
+                            (struct move){.keyspace = k->name,
+                                          .from = &from,
+                                          .to = &to,
+                                          .is_running = is_running,
+                                          .ignores_regions = true,
+                                          .size = policy_shares_server_limit(&to) ? shared : own});
+    }
+    return result;
+}
+
+void limits_warn_about_sizes(struct session *s)
+{
+    struct target_keyspace *k;
+
+    for (uint64_t at = 0; (k = target_next(&s->target, &at)) != NULL;) {
+        const struct policy p = target_policy(&s->target, k);
+        k->fetched_ms = 0; /* The cached size may be from before the snapshot. */
+        if (policy_has_memory_options(&p) && target_refresh_options(&s->target, k) != MIRROR_OK)
+            return;
+    }
+    (void)check_sizes(&s->target, &s->standby->options->keyspaces, true);
+}
+
+enum mirror_result limits_admit_promotion(struct target *t, const struct arg_list *names)
+{
+    enum mirror_result result = has_mirror_with_shared_limit(t, names) ? target_get_all(t)
+                                                                       : MIRROR_OK;
+
+    if (result != MIRROR_OK) return result;
+    result = check_sizes(t, names, false);
+    return result == MIRROR_OK ? result
+                               : target_set_error(t, result, "%s; nothing was promoted", t->error);
+}

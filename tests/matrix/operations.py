@@ -288,6 +288,35 @@ def evict(testbed, keyspace):
 
 
 @operation()
+def refuse_move(testbed, keyspace):
+    """The admission check refuses a resharding and a restore that would evict keys."""
+    def write(group):
+        keys = [f"{name}:public-{group}{i}" for i in range(20)]
+        testbed.execute_all([("SET", key, "x" * 4000) for key in keys])
+        return keys
+
+    def refused(*args):
+        done = testbed.cli(*args)
+        retry_unless(done.returncode == 1 and "would be evicted" in done.stderr, done)
+    has_limit = keyspace.mode != "paxos"
+    name = prepare_scratch(testbed, keyspace, *("MAXMEMORY", "128kb", "EVICT", "lru") * has_limit)
+    keys, path = list(read_prefix(testbed, f"{name}:")), testbed.new_path("refused")
+    saved = write("saved")
+    wait_keys(testbed, f"{name}:public-saved", saved)
+    testbed.cli_output("backup", "--keyspace", name, path)
+    testbed.execute_all([("DEL", key) for key in saved])
+    keys = [key.decode() for key in keys] + write("live")
+    wait_keys(testbed, f"{name}:", keys)
+    eventually(lambda: refused("keyspace", "alter", name, "MODE",
+                               "raft" if keyspace.mode in NO_LEADER else "multi",
+                               "MAXMEMORY", "32kb", "EVICT", "lru"))
+    if has_limit:
+        refused("restore", "--continue", "--yes", path)
+    assert testbed.keyspace_info(name)["mode"] == keyspace.mode
+    wait_keys(testbed, f"{name}:", keys)
+
+
+@operation()
 def expire(testbed, keyspace):
     """Keys of every type expire in the clients' keyspace."""
     prefix = f"{keyspace.name}:expiring{next(testbed.numbers)}-"

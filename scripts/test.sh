@@ -5,7 +5,7 @@
 #   test.sh                    the default checks
 #   test.sh PHASE...           only these phases
 #   test.sh --long --slice K   the checks that every CI run adds, and one slice of the long tests
-#   test.sh --long             those checks and every slice, which takes hours
+#   test.sh --long             those checks, every slice and the checks before a release; takes hours
 #   test.sh --list             lists the phases of each run
 #
 # Each phase is a function phase_NAME in scripts/phases/, and NAME:ARGUMENT passes it an argument. A
@@ -37,6 +37,7 @@ slices=(
     '& tidy:2/2 fuzz:long'
     '& exhaustive:txn'
 )
+release_stages=('tsan_all:'{1..8}'/8 &')
 
 seed=${SENNIT_SEED:-$SRANDOM}
 unset SENNIT_SEED # A server would warn that the variable is no setting.
@@ -102,6 +103,7 @@ list() {
     for i in "${!slices[@]}"; do
         echo "slice $((i + 1)): ${slices[i]% &}"
     done
+    echo "before a release:" "${release_stages[@]% &}"
 }
 
 usage() {
@@ -112,7 +114,8 @@ usage() {
 case "$*" in
 --list) list && exit ;;
 '') stages=('deps &' "$preparation" "$default_stage") ;;
---long) stages=('deps:long &' "$preparation" "$ci_stage" "$last_ci_stage" "${slices[@]}") ;;
+--long) stages=('deps:long &' "$preparation" "$ci_stage" "$last_ci_stage" "${slices[@]}"
+    "${release_stages[@]}") ;;
 '--long --slice '*)
     [[ $# -eq 3 && $3 =~ ^[1-9][0-9]*$ && $3 -le ${#slices[@]} ]] || usage
     slice=${slices[$3 - 1]}

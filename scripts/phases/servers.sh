@@ -73,8 +73,7 @@ load_under_tsan() {
     return $status
 }
 
-# One thread runs all commands and protocols. These files test the work of the other threads, and the
-# other files would only repeat that work.
+# One thread runs all commands and protocols. These files test the work of the other threads.
 threaded_tests=(
     admin_socket audit backup_store busy catch_up certificates channels checksums client_buffers
     cluster_jobs config_reload corrupt_readers digest durability errnos export failed_disk failover
@@ -82,6 +81,11 @@ threaded_tests=(
     name_lookup peer_certificates pipelines rdb_commands repair secrets shutdown snapshot standby
     store_damage store_space tls
 )
+
+# Runs a part of all system tests with the thread sanitizer, before a release.
+phase_tsan_all() {
+    SENNIT=$PWD/build-tsan/sennit SENNIT_IO_THREADS=4 run_suites 3 tests/system --part "${1:-1/1}"
+}
 
 phase_tsan_system() {
     local name files=()

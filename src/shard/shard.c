@@ -853,10 +853,13 @@ static void release_checkpointed_entries(struct shard *s, const struct raft_out 
 static void schedule_remaining_work(struct shard *s, const struct raft_out *r, bool is_memory_freed,
                                     struct instant now, struct shard_out *out)
 {
-    enum { FINAL_ENTRY_RETRY_MS = 50 };
+    enum { FINAL_ENTRY_RETRY_MS = 50, CLOCK_POLL_MS = 100 };
 
     out->wake = earlier_wake(out->wake, earlier_wake(r->wake_at, transfer_wake_time(s)));
     out->wake = earlier_wake(out->wake, job_retry_time(s));
+    /* A replica without a leader is not ready until the cluster time is known. */
+    if (s->wall.ms == 0 && !mode_has(s, CAPABILITY_LEADER))
+        out->wake = earlier_wake(out->wake, (struct instant){now.ns + CLOCK_POLL_MS * NS_PER_MS});
     if (!is_memory_freed) out->wake = earlier_wake(out->wake, (struct instant){now.ns + NS_PER_MS});
     if (s->applied.v < repair_apply_limit(s, r->commit).v && !s->snapshot.install.active &&
         !shard_is_halted(s) && !fetch_delays_entries(s))

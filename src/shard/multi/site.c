@@ -18,9 +18,6 @@ enum {
     SAVED_FORMAT = 1,
     CLEANUP_KEYS_PER_ENTRY = 128,
     CLEANUP_SEARCH_STEPS = 512,
-    /* Interval at which a starting replica checks whether the wall-clock time is known
-     * yet. The replica cannot serve before that. */
-    CLOCK_POLL_MS = 100,
     WAL_READ_BYTES_MAX = 4 << 20,
     WAL_CACHE_IDLE_MS = 1000, /* Entries from the WAL are freed if unused for this long. */
     /* An entry of tombstone removals costs CLEANUP_ENTRY_UNITS of work (site_budget.h), plus one
@@ -708,11 +705,7 @@ void site_on_iteration(struct shard *s, struct wal *wal, struct shard_out *out)
         causal_finish_recovery(site->causal, s->now);
         site->has_started = true;
     }
-    if (!site->has_started) {
-        const struct instant later = {s->now.ns + CLOCK_POLL_MS * NS_PER_MS};
-        if (s->wall.ms == 0) out->wake = earlier_timer(out->wake, later);
-        return;
-    }
+    if (!site->has_started) return;
     site_unsent_on_iteration(s, wal, out);
     site_remote_on_iteration(s, out);
     site_large_on_iteration(s, out);

@@ -373,6 +373,10 @@ void retire_on_wal_read(struct server *s, struct group_state *gs,
 bool retire_on_job_done(struct server *s, struct group_state *gs, struct kv_job *job, int error);
 /* Handles a STATUS message. Returns false if the message is malformed. */
 peer_message_fn retire_handle_status;
+/* Stops a replica without a leader from serving if a resharding has replaced it and it has no seal.
+ * Such a replica left its shard before the cutover. After a restart no shard record withholds the
+ * replica, so it would accept forwarded writes. */
+void retire_withhold_unsealed_site(struct server *s, struct group_state *gs);
 /* Periodically finds local replicas that the metadata no longer places here, and starts
  * or requests their removal. */
 void retire_on_iteration(struct server *s);

@@ -426,9 +426,11 @@ static void reconcile_with_new_meta(struct server *s)
     /* The metadata change may have moved keys between shards, so route the waiting
      * requests again. */
     reroute_on_metadata_change(s);
-    for (uint32_t i = 0; i < s->n_groups; i++)
-        if (s->all_groups[i]->route->request_queues != NULL)
-            requests_group_on_iteration(s, s->all_groups[i]);
+    for (uint32_t i = 0; i < s->n_groups; i++) {
+        struct group_state *gs = s->all_groups[i];
+        retire_withhold_unsealed_site(s, gs);
+        if (gs->route->request_queues != NULL) requests_group_on_iteration(s, gs);
+    }
 }
 
 void reconcile_apply_meta_changes(struct server *s)

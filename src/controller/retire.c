@@ -619,22 +619,33 @@ static bool is_replaying_log(const struct server *s, struct shard *replica)
            !shard_is_recovering(replica) && !out_of_space_is_active(s);
 }
 
+/* Returns whether the group has a replica without a leader that a resharding has replaced. */
+static bool is_replaced_site(const struct server *s, const struct group_state *gs)
+{
+    return gs->shard != NULL && shard_is_leaderless(gs->shard) &&
+           meta_shard(&s->meta, gs->group) == NULL &&
+           meta_reshard_cutover_of_source(&s->meta, gs->group) != NULL;
+}
+
+void retire_withhold_unsealed_site(struct server *s, struct group_state *gs)
+{
+    struct shard_seal seal;
+
+    if (is_replaced_site(s, gs) &&
+        (is_replaying_log(s, gs->shard) || !shard_reshard_find_seal(gs->shard, &seal)))
+        gs->withheld = true;
+}
+
 /* Returns whether the replica is a replaced source without a leader, and must keep its seal for
  * now. A restart with older metadata would create the replica again, without the seal. */
 static bool must_keep_seal(struct server *s, struct group_state *gs)
 {
     struct group_state *meta = server_group_state_find(s, (struct group_id){META_GROUP});
     struct log_index *dropped_at = &gs->controller->dropped_at_index;
-    struct shard_seal seal;
 
-    if (!shard_is_leaderless(gs->shard) || meta == NULL || meta->shard == NULL ||
-        meta_reshard_cutover_of_source(&s->meta, gs->group) == NULL)
-        return false;
-    const bool is_replaying = is_replaying_log(s, gs->shard);
-    /* A replica that left the shard before the cutover has no seal. After a restart, no shard
-     * record withholds that replica, so it would accept forwarded writes. */
-    if (is_replaying || !shard_reshard_find_seal(gs->shard, &seal)) gs->withheld = true;
-    if (is_replaying) return true;
+    if (!is_replaced_site(s, gs) || meta == NULL || meta->shard == NULL) return false;
+    retire_withhold_unsealed_site(s, gs);
+    if (is_replaying_log(s, gs->shard)) return true;
     if (dropped_at->v == 0) *dropped_at = shard_applied_index(meta->shard);
     if (store_checkpoint_base(shard_store(meta->shard)).index.v >= dropped_at->v) return false;
     shard_request_checkpoint(meta->shard);

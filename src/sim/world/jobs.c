@@ -59,7 +59,6 @@ static int injected_job_error(struct machine *m, const struct kv_job *job)
     if (m->n_disk_full_faults > 0) return ENOSPC;
     if (!m->fails_next_engine_write) return 0;
     m->fails_next_engine_write = false;
-    m->process->engine_failed = true;
     m->world->report.marks[MARK_engine_errors]++;
     return EIO;
 }
@@ -99,8 +98,11 @@ static void on_job_done(void *ctx, uint64_t index, uint64_t process_id)
     if (job->run == run_rollback_job) {
         finish_rollback_job(m, (struct rollback_job *)(void *)job, true);
     } else {
+        const bool had_write_fault = m->fails_next_engine_write;
         const int injected_error = injected_job_error(m, job);
         const int error = kv_memory_run_job(m->kv, job, injected_error);
+        /* An engine with a corrupt file refuses the commit before the disk can fail. */
+        proc->engine_failed = had_write_fault && !m->fails_next_engine_write && error == EIO;
         if (error == 0 && job->writes) w->report.marks[MARK_checkpoints]++;
         machine_add_input(
             m, &(struct process_input){.kind = INPUT_JOB_DONE,

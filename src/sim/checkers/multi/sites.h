@@ -127,6 +127,8 @@ void sites_on_server_removal(struct world *w, uint32_t machine);
 
 /* Returns whether `session` includes a write whose loss a disk fault explains. */
 bool sites_session_has_lost_write(const struct world *w, const struct oracle_vector *session);
+/* Returns whether `session` includes a write that no replica has, acknowledged or not. */
+bool sites_session_has_missing_write(const struct world *w, const struct oracle_vector *session);
 
 /* Records a write that a client is about to send. Returns the write's unique number,
  * which the client must include in the written value. */

@@ -166,6 +166,18 @@ bool sites_session_has_lost_write(const struct world *w, const struct oracle_vec
     return false;
 }
 
+bool sites_session_has_missing_write(const struct world *w, const struct oracle_vector *session)
+{
+    const struct sites *s = w->sites;
+
+    for (uint32_t entry = 0; entry < s->n_entries; entry++) {
+        const struct oracle_write *write = oracle_get_entry(s->oracle, entry);
+        if (oracle_is_lost(s->oracle, entry) && session->n[write->writer] >= write->first_seq)
+            return true;
+    }
+    return false;
+}
+
 static void check_acknowledged_writes(struct world *w, uint32_t machine)
 {
     const struct sites *s = w->sites;

@@ -5,6 +5,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+#include "context/context.h"
 #include "sim/exemption.h"
 #include "sim/faults/flipped_byte.h"
 #include "sim/workloads/basic_clients.h"
@@ -62,6 +63,8 @@ struct multi_client {
     struct oracle_vector token_vector;
     /* The writes that the token covers: all that its replica had, also those of other clients. */
     struct oracle_vector token_coverage;
+    /* The same, only for the tokens from a server whose disk was hung or failing. */
+    struct oracle_vector unwritten_coverage;
     struct buf token; /* The session token, or empty if there is none. */
     bool is_resumed;
     bool is_lost; /* The session has received LOST. */
@@ -298,7 +301,9 @@ static enum site_op_outcome outcome_of_error(struct multi_client *c, struct byte
     if (bytes_start_with(text, "LOST ") &&
         (sites_session_has_lost_write(c->all->world, &c->session) ||
          sites_session_has_lost_write(c->all->world, &c->token_vector) ||
-         sites_session_has_lost_write(c->all->world, &c->token_coverage))) {
+         sites_session_has_lost_write(c->all->world, &c->token_coverage) ||
+         EXEMPT(token_from_failing_disk,
+                sites_session_has_missing_write(c->all->world, &c->unwritten_coverage)))) {
         c->is_lost = true;
         return SITE_OP_FAILED;
     }
@@ -350,12 +355,20 @@ static void save_vget_context(struct multi_client *c, const struct parsed_reply 
 
 /* Stores a session token, and often moves to the next server to resume the session
  * there. */
+static bool has_failing_disk(const struct machine *m)
+{
+    return m->disk_stalled_until_ns > m->world->time.now_ns ||
+           (m->process != NULL && m->process->server->wal_errno != 0);
+}
+
 static void save_session_token(struct multi_client *c, struct bytes text)
 {
     c->token.len = 0;
     buf_put(&c->token, text.at, text.len);
     c->token_vector = c->session;
     sites_session_add_replica(c->all->world, &c->token_coverage, c->conn.target);
+    if (has_failing_disk(&c->all->world->machines[c->conn.target]))
+        sites_session_add_replica(c->all->world, &c->unwritten_coverage, c->conn.target);
     c->is_resumed = true;
     if (prng_chance(&c->prng, 400)) return;
     sim_conn_select_next_server(&c->conn);
@@ -421,7 +434,7 @@ static void start_new_session(struct multi_client *c)
 {
     c->is_lost = false;
     c->token.len = 0;
-    c->token_vector = c->token_coverage = (struct oracle_vector){{0}};
+    c->token_vector = c->token_coverage = c->unwritten_coverage = (struct oracle_vector){{0}};
     sim_conn_disconnect(&c->conn);
 }
 

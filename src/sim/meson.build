@@ -21,6 +21,7 @@ sim_sources = files(
     'checkers/feed/feed_error_check.c',
     'checkers/feed/feed_log.c',
     'checkers/feed/feed_map.c',
+    'checkers/feed/full_disk.c',
     'checkers/linearizability.c',
     'checkers/feed/multi_feed_check.c',
     'checkers/multi/oracle.c',

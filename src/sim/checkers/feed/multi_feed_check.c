@@ -7,7 +7,7 @@
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/multi/site_feed_cursor.h"
-#include "sim/checkers/raft/checks.h"
+#include "sim/checkers/feed/full_disk.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/exemption.h"
 #include "sim/faults/flipped_byte.h"
@@ -346,14 +346,23 @@ static bool may_have_lost_site(const struct world *w)
     return flipped_byte_was_injected(w) || has_removed_server(w);
 }
 
-/* Under DURABILITY memory, a power cut can remove log entries that a checkpoint includes. A server
- * with a full disk deletes such entries too. */
+/* Returns whether the cursor `id` needs a write that a full disk may have deleted from a log. */
+static bool is_older_than_full_disk(struct world *w, struct group_id group, struct bytes id)
+{
+    struct site_feed_cursor cursor = site_feed_cursor_new(&w->mem);
+    const bool is_older = site_feed_cursor_parse(id, group, &cursor) &&
+                          full_disk_may_have_deleted_write(w, group, &cursor.done);
+
+    site_feed_cursor_free(&cursor);
+    return is_older;
+}
+
+/* Under DURABILITY memory, a power cut can remove log entries that a checkpoint includes. */
 static bool may_have_short_logs(struct world *w)
 {
     const struct meta *meta = reshard_newest_meta(w);
 
     if ((w->plan->traits & PLAN_LONG_LOGS) == 0 || meta == NULL) return true;
-    if (EXEMPT(gone_after_full_disk, checks_loss_times(w)->full_wal_ns != 0)) return true;
     for (uint32_t i = 0; i < meta->n_keyspaces; i++) {
         const struct policy *p = &meta->keyspaces[i]->policy;
         if (p->mode == MODE_MULTI && p->durability == DURABILITY_MEMORY)
@@ -362,13 +371,15 @@ static bool may_have_short_logs(struct world *w)
     return false;
 }
 
-bool multi_feed_check_error(struct world *w, struct bytes reply)
+bool multi_feed_check_error(struct world *w, struct group_id group, struct bytes id,
+                            struct bytes reply)
 {
     const bool is_cursor_expired = bytes_start_with(reply, "-GONE");
     const bool is_lost = bytes_start_with(reply, "-LOST") || bytes_start_with(reply, "-FUTURE");
 
     if (bytes_start_with(reply, "-ERR") ||
-        ((is_lost || (is_cursor_expired && !may_have_short_logs(w))) &&
+        ((is_lost || (is_cursor_expired && !may_have_short_logs(w) &&
+                      !EXEMPT(gone_after_full_disk, is_older_than_full_disk(w, group, id)))) &&
          !EXEMPT(multi_feed_after_lost_site, may_have_lost_site(w))))
         world_fail(w, "no fault explains a reply of the MODE multi feed (FM2): %.*s",
                    (int)reply.len, reply.at);

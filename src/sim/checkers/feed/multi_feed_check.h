@@ -40,9 +40,10 @@ void multi_feed_check_record_state(void *world, struct shard *site,
 /* Checks that the reader's `copy` has the keys that the replica showed when it built the feed entry
  * `id` (rule FM1). */
 void multi_feed_check_current(struct world *w, const struct multi_feed_copy *copy, struct bytes id);
-/* Checks that a GONE, LOST or FUTURE reply has a cause (rule FM2). Returns whether the reader must
- * start again from id 0. */
-bool multi_feed_check_error(struct world *w, struct bytes reply);
+/* Checks that a GONE, LOST or FUTURE reply to the cursor `id` has a cause (rule FM2). Returns
+ * whether the reader must start again from id 0. */
+bool multi_feed_check_error(struct world *w, struct group_id group, struct bytes id,
+                            struct bytes reply);
 /* Returns false unless the feed id `id` includes the writes of every replica. Otherwise checks that
  * `copy` equals the replicas' state (rule FM3). */
 bool multi_feed_check_final(struct world *w, struct group_id group,

@@ -7,6 +7,7 @@
 
 #include "context/context.h"
 #include "sim/checkers/feed/feed_log.h"
+#include "sim/checkers/feed/full_disk.h"
 #include "sim/checkers/multi/sites.h"
 #include "sim/checkers/paxos_members.h"
 #include "sim/checkers/raft/checks_state.h"
@@ -14,7 +15,6 @@
 #include "sim/checkers/reshard_check.h"
 #include "sim/exemption.h"
 #include "store/corruption.h"
-#include "wal/wal_state.h"
 
 enum { VERIFY_INTERVAL_ITERATIONS = 16 };
 
@@ -23,6 +23,7 @@ struct checks *checks_new(struct world *w)
     struct checks *c = mem_alloc_zeroed(&w->mem, sizeof *c);
 
     c->leaderless_groups = hmap_new(&w->mem);
+    c->deleted_entries = hmap_new(&w->mem);
     return c;
 }
 
@@ -214,15 +215,16 @@ void checks_after_iteration(struct world *w, uint32_t machine)
 
     /* Skip large-cluster (scale) plans, which scale/census.h checks instead. */
     if (plan_is_scale(w->plan)) return;
-    const struct wal *wal = m->process->server->wal;
-    if (wal != NULL && wal_is_short_of_space(wal)) c->loss_times.full_wal_ns = w->time.now_ns;
     recycled_wal_check(w, machine);
     reshard_check_after_iteration(w, m);
     for (uint32_t i = 0;;) {
         struct shard *s = server_next_replica(m->process->server, &i);
         if (s == NULL) break;
         check_store_totals(w, m, s);
-        if (shard_is_leaderless(s)) hmap_put(&c->leaderless_groups, shard_group(s).v, c);
+        if (shard_is_leaderless(s)) {
+            hmap_put(&c->leaderless_groups, shard_group(s).v, c);
+            full_disk_record_replica(w, machine, s);
+        }
         const bool is_raft = shard_group(s).v == META_GROUP ||
                              hmap_find(&c->leaderless_groups, shard_group(s).v) == NULL;
         if (!sites_after_iteration(w, machine, s) && is_raft) check_replica(w, machine, s);

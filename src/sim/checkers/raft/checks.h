@@ -52,7 +52,6 @@ struct loss_times {
     uint64_t leader_change_ns;
     uint64_t epoch_change_ns;    /* The same, for leaders of different epochs. */
     uint64_t unsaved_discard_ns; /* A server could not save discarded writes in rollback/. */
-    uint64_t full_wal_ns; /* A write-ahead log was short of space, and so kept no old entries. */
 };
 
 struct checks *checks_new(struct world *w);

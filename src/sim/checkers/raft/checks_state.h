@@ -116,7 +116,8 @@ struct checks {
     uint64_t n_iterations[PLAN_MACHINES_MAX];
     struct buf discarded; /* The entries that rollback/ lists as discarded, for rollback_check.h. */
     struct loss_times loss_times;
-    uint32_t feature_level; /* The highest cluster feature level that any server has seen. */
+    struct hmap deleted_entries; /* By group, for full_disk.h. */
+    uint32_t feature_level;      /* The highest cluster feature level that any server has seen. */
     /* Each server's versions of the metadata and of the MODE paxos member list, at the
      * previous check of the rule M2 (paxos_members.h). */
     struct paxos_versions {

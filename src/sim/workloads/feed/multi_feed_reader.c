@@ -132,7 +132,7 @@ static void on_reply(void *ctx, struct bytes reply)
         world_log(w, "     multi feed reader %u receives %.*s", r->number, (int)reply.len - 2,
                   reply.at);
         buf_put(&r->last_error, reply.at, reply.len - 2);
-        if (multi_feed_check_error(w, reply))
+        if (multi_feed_check_error(w, r->group, buf_bytes(&r->position.id), reply))
             position_restart(&r->position);
         else
             switch_server(r);

@@ -23,7 +23,7 @@
 #include "data/effect.h"
 #include "meta/feed/feed_name.h"
 #include "shard/paxos/feed_cursor.h"
-#include "sim/checkers/raft/checks.h"
+#include "sim/checkers/feed/full_disk.h"
 #include "sim/checkers/reshard_check.h"
 #include "sim/exemption.h"
 #include "sim/workloads/feed/feed_reply.h"
@@ -292,6 +292,21 @@ static bool has_usable_witness(struct world *w, const struct paxos_reader *r,
     return false;
 }
 
+/* Returns whether a full disk may have deleted a log entry that the cursor needs from a witness. */
+static bool is_older_than_full_disk(struct world *w, const struct paxos_reader *r,
+                                    struct group_id group)
+{
+    struct paxos_feed_cursor cursor;
+
+    if (strcmp(r->id, "1-0") == 0) return full_disk_may_have_deleted_start(w, group);
+    if (!paxos_feed_cursor_parse(&w->mem, bytes_of_str(r->id), group, &cursor)) return false;
+    for (uint32_t i = 0; i < cursor.witnesses.n; i++)
+        if (full_disk_may_have_deleted_entry(w, group, cursor.witnesses.at[i].id,
+                                             cursor.witnesses.at[i].index))
+            return true;
+    return false;
+}
+
 static void on_gap(struct workload_client *client, struct paxos_reader *r)
 {
     struct world *w = client->run->world;
@@ -299,7 +314,7 @@ static void on_gap(struct workload_client *client, struct paxos_reader *r)
 
     if (!EXEMPT(cursor_after_member_change,
                 shard == NULL || (shard->version > 0 && !has_usable_witness(w, r, shard))) &&
-        !EXEMPT(gone_after_full_disk, checks_loss_times(w)->full_wal_ns != 0))
+        !EXEMPT(gone_after_full_disk, is_older_than_full_disk(w, r, shard->group)))
         world_fail(w, "reader %u got GONE, but a member can continue its cursor (PF4)",
                    client->index);
     w->report.marks[MARK_paxos_feed_gaps]++;

@@ -7,12 +7,12 @@
  *    MC1  Counters are exact. A counter includes every acknowledged write once, and no write that
  *         failed. Each write with an unknown outcome counts at most once.
  *    MC2  In a session, a read includes the session's writes and never goes back in time. The
- *         session gets LOST only if a fault can lose writes.
+ *         session gets LOST only after a fault that can lose writes.
  *    MC3  Without faults, no client receives an error, and WAIT reaches another replica.
  *    MC4  Without faults, a client waits at most PAUSE_MS_MAX for its next reply.
  *
- * If acknowledged writes may be lost, only the upper limits apply. In the plan `swarm`, the
- * workload uses the keyspace "modes", which adopts the counters and changes its mode at random. */
+ * In the plan `swarm`, the workload uses the keyspace "modes", which adopts the counters and changes
+ * its mode at random. */
 #include <inttypes.h>
 #include <stdio.h>
 
@@ -40,8 +40,8 @@ static const struct {
 };
 
 struct counter {
-    int64_t n_acknowledged;
-    int64_t n_possible; /* The writes that were sent and have not failed. */
+    int64_t n_acknowledged; /* Omits the writes that a fault may have lost. */
+    int64_t n_possible;     /* The writes that were sent and have not failed. */
     /* The lowest value that the session may read now, and after it resumes from its token. */
     int64_t session_min, token_min;
 };
@@ -55,7 +55,8 @@ struct session {
     struct counter counters[SHARED];
     struct sent_command pipeline[PIPELINE_MAX];
     uint32_t n_sent, n_replies;
-    uint64_t waiting_since_ns;
+    uint64_t began_ns, waiting_since_ns;
+    uint64_t sent_ns; /* When the pipeline was sent. */
     char token[TOKEN_MAX];
     bool is_lost;        /* The session has received LOST. */
     uint32_t n_verified; /* The counters that have passed their final read. */
@@ -65,6 +66,8 @@ struct mode_change {
     struct session sessions[WORKLOAD_CLIENTS];
     struct counter shared;
     uint32_t next_number;
+    uint64_t n_power_cuts;
+    uint64_t loss_ns; /* When a fault may last have lost acknowledged writes, or 0. */
 };
 
 static struct session *session_of(const struct workload_client *client)
@@ -138,6 +141,9 @@ static void start_new_session(struct workload_client *client)
 
     session->is_lost = false;
     session->token[0] = 0;
+    session->began_ns = client->run->world->time.now_ns;
+    for (enum counter_type type = 0; type < SHARED; type++)
+        session->counters[type].session_min = session->counters[type].token_min = 0;
     add_to_pipeline(client, (struct sent_command){.kind = SENT_RESUME});
     workload_send(client, "RESET");
 }
@@ -154,7 +160,7 @@ static void send_next_request(struct workload_client *client)
     struct session *session = session_of(client);
 
     session->n_sent = session->n_replies = 0;
-    session->waiting_since_ns = client->run->world->time.now_ns;
+    session->sent_ns = session->waiting_since_ns = client->run->world->time.now_ns;
     if (session->is_lost)
         start_new_session(client);
     else if (client->run->is_finishing && session->n_verified < COUNTER_TYPES)
@@ -169,20 +175,36 @@ static void send_next_request(struct workload_client *client)
 
 /* ---- checking ---- */
 
-static bool may_lose_writes(const struct workload_client *client)
+static bool may_lose_any_write(const struct workload_run *run)
 {
-    const struct world *w = client->run->world;
+    return !run->workload->owns_keyspace &&
+           EXEMPT(mode_change_lost_replica, workload_may_lose_replica(run->world));
+}
 
-    return client->run->workload->owns_keyspace
-               ? EXEMPT(mode_change_in_lossy_plan, (w->plan->traits & PLAN_LOSSY) != 0)
-               : EXEMPT(mode_change_lost_replica, workload_may_lose_replica(w));
+/* Stops requiring the earlier writes after a power cut, and while a removed server still runs. */
+static void record_losses(struct workload_run *run, const struct machine *m)
+{
+    struct mode_change *all = run->state;
+    const struct world *w = run->world;
+    const bool is_power_cut = all->n_power_cuts != w->report.marks[MARK_power_cuts];
+
+    all->n_power_cuts = w->report.marks[MARK_power_cuts];
+    if (!EXEMPT(mode_change_after_loss,
+                (w->plan->traits & PLAN_LOSSY) != 0 && (is_power_cut || m->is_removal_requested)))
+        return;
+    all->loss_ns = w->time.now_ns;
+    all->shared.n_acknowledged = 0;
+    for (uint32_t i = 0; i < WORKLOAD_CLIENTS; i++)
+        for (enum counter_type type = 0; type < SHARED; type++)
+            all->sessions[i].counters[type].n_acknowledged = 0;
 }
 
 static void check_read(struct workload_client *client, struct sent_command sent, int64_t value)
 {
     struct counter *counter = counter_of(client, sent.type);
-    const bool may_lose = may_lose_writes(client);
-    const int64_t min = sent.kind == SENT_READ && !may_lose ? counter->session_min : 0;
+    const bool may_lose = may_lose_any_write(client->run);
+    const bool is_in_session = sent.kind == SENT_READ && !session_of(client)->is_lost;
+    const int64_t min = is_in_session && !may_lose ? counter->session_min : 0;
 
     if (value < min || value > counter->n_possible)
         world_fail(client->run->world,
@@ -228,6 +250,7 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
 {
     struct session *session = session_of(client);
     struct world *w = client->run->world;
+    const uint64_t loss_ns = ((const struct mode_change *)client->run->state)->loss_ns;
 
     if (reply.len == 0) return;
     check_pause(client);
@@ -236,13 +259,13 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     client->is_waiting = session->n_replies < session->n_sent;
     if (outcome != OUTCOME_OK) reshard_check_client_error(w, reply);
     session->is_lost |= bytes_start_with(reply, "-LOST");
-    if (session->is_lost && !may_lose_writes(client))
+    if (session->is_lost && loss_ns <= session->began_ns && !may_lose_any_write(client->run))
         world_fail(w, "client %u receives LOST, but no write can be lost (MC2)", client->index);
     if (outcome == OUTCOME_FAILED && sent.kind == SENT_WRITE) counter->n_possible--;
     if (outcome != OUTCOME_OK) return;
     switch (sent.kind) {
     case SENT_WRITE:
-        counter->n_acknowledged++;
+        counter->n_acknowledged += session->sent_ns > loss_ns;
         counter->session_min++;
         break;
     case SENT_READ:
@@ -260,5 +283,6 @@ static void on_reply(struct workload_client *client, enum op_outcome outcome, st
     .on_reply = on_reply, .pause_ms_max = 60,                                                      \
     .timeout_message = "in the quiet period, a counter lacks an acknowledged write (MC1)"
 
-const struct workload workload_mode_change = {MODE_CHANGE_WORKLOAD, .owns_keyspace = true};
+const struct workload workload_mode_change = {MODE_CHANGE_WORKLOAD, .owns_keyspace = true,
+                                              .after_iteration = record_losses};
 const struct workload workload_side_mode_change = {MODE_CHANGE_WORKLOAD};

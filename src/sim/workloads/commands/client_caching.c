@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/text.h"
+#include "sim/checkers/raft/checks.h"
 #include "sim/exemption.h"
 #include "sim/workloads/sim_conn.h"
 
@@ -31,7 +32,9 @@ enum {
 struct cached_value {
     uint64_t read_ns;  /* When the value was cached, or 0 if the key is not cached. */
     int64_t value;     /* The cached value, or -1 if the key did not exist. */
-    uint64_t stale_ns; /* Since when the cached value is known to be stale, or 0. */
+    uint64_t stale_ns; /* When a later read returned another value, or 0. */
+    /* When a later write of the key was sent and acknowledged, or 0. */
+    uint64_t write_sent_ns, overwritten_ns;
 };
 
 /* A simulated client that either reads and caches keys, or writes them. */
@@ -101,23 +104,37 @@ static void cache_reply(struct caching_client *c, const struct parsed_part *repl
     int64_t value = -1;
 
     check(reply->type == '_' || parse_i64(reply->text, &value));
-    if (at->read_ns == 0) *at = (struct cached_value){w->time.now_ns, value, 0};
+    if (at->read_ns == 0) *at = (struct cached_value){.read_ns = w->time.now_ns, .value = value};
     if (at->value != value && at->stale_ns == 0) at->stale_ns = w->time.now_ns;
 }
 
-/* Handles the acknowledgement of a write. Marks each cached value of the key as stale if
- * that value was read before the write was sent. Does nothing if the test plan allows
- * acknowledged writes to be lost. */
+/* Returns whether the write that has made a cached value stale may never be committed. */
+static bool may_be_uncommitted(struct world *w, const struct cached_value *at)
+{
+    return EXEMPT(stale_cache_after_failover,
+                  (w->plan->traits & PLAN_LOSSY) != 0 &&
+                      (at->write_sent_ns <= checks_loss_times(w)->leader_change_ns ||
+                       !checks_all_groups_have_leaders(w)));
+}
+
+/* Marks each cached value of the written key as overwritten, if that value was read before the
+ * write was sent. */
 static void on_write_acknowledged(const struct caching_client *writer)
 {
-    const struct world *w = writer->all->world;
+    struct world *w = writer->all->world;
 
-    if (EXEMPT(stale_cache_in_lossy_plan, (w->plan->traits & PLAN_LOSSY) != 0)) return;
     for (uint32_t i = 0; i < CLIENTS; i++) {
         struct cached_value *at = &writer->all->list[i].cache[writer->key];
-        if (at->read_ns != 0 && at->read_ns < writer->conn.sent_ns && at->stale_ns == 0)
-            at->stale_ns = w->time.now_ns;
+        if (at->read_ns == 0 || at->read_ns >= writer->conn.sent_ns) continue;
+        if (at->overwritten_ns != 0 && !may_be_uncommitted(w, at)) continue;
+        at->write_sent_ns = writer->conn.sent_ns;
+        at->overwritten_ns = w->time.now_ns;
     }
+}
+
+static bool is_overdue(const struct world *w, uint64_t since_ns)
+{
+    return since_ns != 0 && w->time.now_ns > since_ns + STALE_LIMIT_MS * NS_PER_MS;
 }
 
 /* Fails the run if a cached value has been stale for longer than STALE_LIMIT_MS (rule E3 in
@@ -128,8 +145,9 @@ static void check_no_stale_values(const struct caching_client *c)
     struct world *w = c->all->world;
 
     for (uint32_t key = 0; key <= current_key(c->all); key++) {
-        const uint64_t since_ns = c->cache[key].stale_ns;
-        if (since_ns != 0 && w->time.now_ns > since_ns + STALE_LIMIT_MS * NS_PER_MS)
+        const struct cached_value *at = &c->cache[key];
+        if (is_overdue(w, at->stale_ns) ||
+            (is_overdue(w, at->overwritten_ns) && !may_be_uncommitted(w, at)))
             world_fail(w, "own:C%u stays stale in a cache at s%u (E3)", key, c->conn.target + 1);
     }
 }

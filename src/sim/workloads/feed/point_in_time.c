@@ -30,8 +30,8 @@ enum {
 };
 
 struct marked_write {
-    uint8_t tags;     /* A bit for each hash tag that the write uses. */
-    uint8_t archived; /* A bit for each tag whose marker key the archiver has read. */
+    uint8_t tags; /* A bit for each hash tag that the write uses. */
+    uint8_t lost; /* A bit for each tag whose marker key neither the archiver nor a leader has. */
     uint8_t restored; /* A bit for each tag whose marker key is in the restored state. */
     /* `acknowledged_ms` is 0 if there was no acknowledgement. */
     int64_t started_ms, acknowledged_ms;
@@ -108,10 +108,7 @@ static size_t feed_records_to_cut(const struct archiver *a, struct restore_cut *
 static void check_restored_write(struct world *w, const struct marked_write *x, uint32_t n,
                                  int64_t time_ms)
 {
-    /* A failover under ACK async may lose some parts of a transaction. */
-    const uint8_t all = EXEMPT(restore_without_lost_parts, (w->plan->traits & PLAN_LOSSY) != 0)
-                            ? x->archived
-                            : x->tags;
+    const uint8_t all = x->tags & (uint8_t)~x->lost;
     const bool is_done = x->acknowledged_ms != 0;
     const char *error = NULL;
 
@@ -147,6 +144,34 @@ static void check_restore_to_time(struct point_in_time_state *p, int64_t time_ms
     w->report.marks[MARK_restores]++;
 }
 
+/* Returns whether a leader has the marker key of write `n`. A corrupt store must not be read. */
+static bool does_marker_exist(struct world *w, uint32_t n, uint32_t tag)
+{
+    char key[32];
+    struct item item;
+    struct shard *s;
+
+    snprintf(key, sizeof key, "own:{%c}w%u", 'a' + (int)tag, n);
+    for (const struct machine *m = w->machines; m < w->machines + w->plan->machines; m++) {
+        if (m->process == NULL || m->has_flipped_byte) continue;
+        for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;)
+            if (shard_is_ready_leader(s) && store_find(shard_store(s), bytes_of_str(key), &item))
+                return true;
+    }
+    return false;
+}
+
+/* Finds the parts of write `n` that a failover has discarded. Call this after all archived records
+ * have been applied. */
+static void find_lost_parts(struct world *w, struct marked_write *x, uint32_t n)
+{
+    for (uint32_t tag = 0; tag < TAGS; tag++)
+        if ((x->tags & ~x->restored & 1u << tag) != 0 &&
+            EXEMPT(restore_without_lost_parts,
+                   (w->plan->traits & PLAN_LOSSY) != 0 && !does_marker_exist(w, n, tag)))
+            x->lost |= (uint8_t)(1u << tag);
+}
+
 /* Checks restores to the earliest and latest restorable times, and to the times of random
  * records. */
 static void check_all_restores(struct point_in_time_state *p)
@@ -158,7 +183,7 @@ static void check_all_restores(struct point_in_time_state *p)
     for (size_t i = 0; i < count_records(a); i++)
         apply_archived_record(p, record_at(a, i), false);
     for (uint32_t i = 0; i < p->n_writes; i++)
-        p->writes[i].archived = p->writes[i].restored;
+        find_lost_parts(a->world, &p->writes[i], i);
     check_restore_to_time(p, from_ms);
     check_restore_to_time(p, to_ms);
     for (uint32_t i = 0; i < N_RESTORE_TIMES; i++) {

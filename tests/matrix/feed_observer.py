@@ -158,7 +158,7 @@ class Feed(Observer):
             # Only MODE multi leaves expired keys to the reader.
             now_ms = time.time() * 1000 if copy.mode == "multi" else None
             keys.update({(name, key): value for key, value in copy.model.contents(now_ms).items()})
-        state.assert_same(expected, {"keys": keys})
+        state.retry_unless_same(expected, {"keys": keys})
 
     def detach(self):
         for copy in self.copies.values():

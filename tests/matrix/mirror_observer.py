@@ -57,7 +57,7 @@ class Mirror(Observer):
         def has_caught_up():
             if not self.process.has_ended:
                 self.is_following()
-                state.assert_same(self.testbed.read_state(), self.read_target())
+                state.retry_unless_same(self.testbed.read_state(), self.read_target())
         self.eventually(has_caught_up)
         if self.process.has_ended:
             raise Mismatch({"process": f"the mirror has ended: {self.process.text}"})

@@ -274,12 +274,15 @@ def evict(testbed, keyspace):
     for first, (key, data_type) in itertools.product(range(0, len(elements), 8), types.items()):
         testbed.execute_all([growing_write(key, data_type, at + 1, elements[at])
                              for at in range(first, first + 8)], server)
+    if keyspace.mode == "multi":
+        testbed.wait_equal_replicas(name)
 
     def check():
         info = testbed.keyspace_info(name)
         retry_unless(0 < info["data_size"] <= info["data_limit"] and info["evicted_keys"] > 0, info)
         found = {key: re.findall(r"<\d+x+>", str(value))
                  for key, value in read_prefix(testbed, f"{name}:public-growing").items()}
+        retry_unless(all(found.values()), "a key was evicted while it was read")
         state.assert_same({"keys": {key: elements[-len(kept):] for key, kept in found.items()}},
                           {"keys": {key: sorted(kept) for key, kept in found.items()}})
         retry_unless(0 < sum(map(len, found.values())) < len(types) * len(elements),

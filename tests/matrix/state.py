@@ -13,7 +13,7 @@ import json
 
 from exemptions import exempt
 from feed_reader import JSON, parse_id
-from retries import WrongData, retry_unless
+from retries import NotYet, WrongData, retry_unless
 from wire import Error, table, text
 
 # The options that a mirror and a restore keep, whatever servers the target has.
@@ -28,6 +28,10 @@ class Mismatch(WrongData):
     def __init__(self, details):
         super().__init__("; ".join(f"{aspect}: {text}" for aspect, text in details.items()))
         self.details = details
+
+
+class Lagging(Mismatch, NotYet):
+    """An observer that is updated asynchronously does not agree with the cluster yet."""
 
 
 def checked(reply):
@@ -166,3 +170,9 @@ def differences(expected, found):
 def assert_same(expected, found):
     if details := differences(expected, found):
         raise Mismatch(details)
+
+
+def retry_unless_same(expected, found):
+    """Like assert_same(), for a copy or a report that may still show an earlier state."""
+    if details := differences(expected, found):
+        raise Lagging(details)

@@ -24,7 +24,7 @@ class Status(Observer):
 
     def compare(self, server, actual):
         report = json.loads(self.testbed.cli_output("status", "--json", server=server))
-        state.assert_same(self.expected(actual), self.reported(report))
+        state.retry_unless_same(self.expected(actual), self.reported(report))
         retry_unless(all(map(self.is_expected_gap, report["attention"])), report["attention"])
         retry_unless(not [row for row in report["shards"] if row["problem"]], report["shards"])
         words = self.testbed.cli_output("status", server=server).split()

@@ -39,12 +39,12 @@ class LogicalCopy:
 
 def eventually(check, within_s=PATIENCE_S):
     """Calls check() until it raises no error, and returns its result or raises its last error.
-    As in wait_until(), a failed assertion ends the wait. A copy that lags causes a Mismatch."""
+    As in wait_until(), a failed assertion ends the wait."""
     deadline = time.monotonic() + within_s * slowdown()
     while True:
         try:
             return check()
-        except (NotYet, state.Mismatch, OSError, Closed):
+        except (NotYet, OSError, Closed):
             if time.monotonic() > deadline:
                 raise
         time.sleep(0.1)

@@ -234,6 +234,7 @@ static const enum paxos_rule paxos_rules[MUTANT_END] = {
     [MUTANT_paxos_unfair] = RULE_ROUND_ROBIN,
     [MUTANT_paxos_fixed_timers] = RULE_FOLLOWS_RTT,
     [MUTANT_paxos_late_repair] = RULE_READ_REPAIRS,
+    [MUTANT_paxos_no_resync] = RULE_RESYNC,
     [MUTANT_paxos_sweep_preempts] = RULE_SWEEP_WAITS,
 };
 

@@ -174,6 +174,7 @@ enum paxos_rule {
     RULE_CATCH_UP,          /* A replica catches up before it serves a backup. */
     RULE_FEED_WHOLE_WRITES, /* A hash slot that the feed reads again includes its newer keys. */
     RULE_FEED_READ_TIME,    /* A feed entry's commit time is not before the read of its keys. */
+    RULE_RESYNC,            /* A replica fetches missed writes after a member has connected. */
     PAXOS_RULE_END,
 };
 

@@ -58,11 +58,12 @@ static bool is_resharding(const struct shard *s)
            meta_reshard_role(s->config.meta, s->config.group) != RESHARD_ROLE_NONE;
 }
 
-/* A resync would soon repair what the mutants of the sweep break, and so hide them. */
-static bool hides_mutant(const struct shard *s)
+/* The mutants of the sweep disable the resync too, which would soon repair what they break. */
+static bool is_disabled_by_mutant(const struct shard *s)
 {
     (void)s;
-    return MUTATED(s->config.paxos.disabled_rule == RULE_SWEEP) ||
+    return MUTATED(s->config.paxos.disabled_rule == RULE_RESYNC) ||
+           MUTATED(s->config.paxos.disabled_rule == RULE_SWEEP) ||
            MUTATED(s->config.paxos.disabled_rule == RULE_SWEEP_WRITES) ||
            MUTATED(s->config.paxos.disabled_rule == RULE_CENSUS_EMPTY);
 }
@@ -81,7 +82,7 @@ struct instant acceptor_resync_on_iteration(struct shard *s)
         r->is_requested |= outcome != PAXOS_AGREED;
     }
     if (LIKELY(r->has_finished && !r->is_requested) || !acceptor_supports_surveys(s) ||
-        hides_mutant(s))
+        is_disabled_by_mutant(s))
         return (struct instant){0};
     if (is_resharding(s)) return (struct instant){s->now.ns + RESHARD_POLL_MS * NS_PER_MS};
     const uint64_t wake_ns = wait_for_owners(s, r);

@@ -9,7 +9,11 @@
  *         trip includes the local network and one sync. The slowest read fails twice while
  *         a write may be in transit, and then acquires, fetches and writes the slot. The
  *         servers do that in turn, so each concurrent read of the key adds the same time.
- *         Clients do not read while their server postpones all commands after its start. */
+ *         Clients do not read while their server postpones all commands after its start.
+ *    PM2  In the quiet period, every replica stores every acknowledged key, although the clients
+ *         have read only some keys. */
+#include <stdio.h>
+
 #include "peer/peer.h"
 #include "route/route.h"
 #include "sim/workloads/workload.h"
@@ -74,6 +78,32 @@ static void begin_read(struct missed_writes_state *all, struct missed_write_clie
     r->is_reading = true;
 }
 
+static bool does_server_store_all_keys(const struct missed_writes_state *all,
+                                       const struct machine *m)
+{
+    char key[32];
+    struct item item;
+
+    for (uint32_t i = 0; m->process != NULL && i < all->n_written; i++) {
+        bool is_found = false;
+        struct shard *s;
+        snprintf(key, sizeof key, "own:%u", all->written[i]);
+        for (uint32_t at = 0; (s = server_next_replica(m->process->server, &at)) != NULL;)
+            is_found |= shard_is_acceptor(s) &&
+                        store_find(shard_store(s), bytes_of_str(key), &item);
+        if (!is_found) return false;
+    }
+    return m->process != NULL;
+}
+
+static bool is_finished(const struct workload_run *run)
+{
+    if (workload_has_pending_requests(run)) return false;
+    for (uint32_t i = 0; i < run->world->plan->machines; i++)
+        if (!does_server_store_all_keys(run->state, &run->world->machines[i])) return false;
+    return true;
+}
+
 static void send_request(struct workload_client *client)
 {
     const struct world *w = client->run->world;
@@ -81,7 +111,7 @@ static void send_request(struct workload_client *client)
     struct missed_write_client *r = &all->list[client->index];
 
     if (client->run->is_finishing) {
-        client->run->is_done = !workload_has_pending_requests(client->run);
+        client->run->is_done = is_finished(client->run);
     } else if (client->index >= READERS) {
         if (all->n_keys == KEYS_MAX) return;
         r->key = all->n_keys++;
@@ -136,5 +166,5 @@ const struct workload workload_paxos_missed = {
     .on_reply = on_reply,
     .pause_ms_max = 20,
     .owns_keyspace = true,
-    .timeout_message = "a read of a missed write receives no reply (PM1)",
+    .timeout_message = "a read receives no reply (PM1), or a replica lacks a key (PM2)",
 };

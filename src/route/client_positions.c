@@ -5,22 +5,28 @@
 #include "base/mutation.h"
 #include "route/reshard/source_positions.h"
 #include "route/route.h"
-#include "shard/multi/recovery/site_recovery.h"
 #include "shard/position.h"
+
+struct client_position *client_find_position(const struct client_ctx *c, struct group_id group)
+{
+    for (uint32_t i = 0; i < c->n_positions; i++)
+        if (c->positions[i].group.v == group.v) return &c->positions[i];
+    return NULL;
+}
 
 static struct client_position *find_or_add_position(struct client_ctx *c, struct group_id group)
 {
     struct mem *mem = c->server->mem;
+    struct client_position *p = client_find_position(c, group);
 
-    for (uint32_t i = 0; i < c->n_positions; i++)
-        if (c->positions[i].group.v == group.v) return &c->positions[i];
+    if (p != NULL) return p;
     if (c->n_positions == c->positions_cap) {
         const uint32_t cap = c->positions_cap == 0 ? 4 : c->positions_cap * 2;
         c->positions = mem_resize(mem, c->positions, c->positions_cap * sizeof *c->positions,
                                   cap * sizeof *c->positions);
         c->positions_cap = cap;
     }
-    struct client_position *p = &c->positions[c->n_positions++];
+    p = &c->positions[c->n_positions++];
     *p = (struct client_position){.group = group};
     return p;
 }
@@ -102,6 +108,11 @@ void client_record_source_confirmed(struct client_ctx *c, struct group_id group)
     find_or_add_position(c, group)->is_source_confirmed = true;
 }
 
+void client_record_adoption_confirmed(struct client_ctx *c, struct group_id group, uint64_t round)
+{
+    find_or_add_position(c, group)->confirmed_adoption = round;
+}
+
 void client_record_uncertain_write(struct client_ctx *c)
 {
     if (!MUTATED(c->server->config.mutant == MUTANT_doubt_forgotten))
@@ -125,9 +136,9 @@ void client_clear_read_positions(struct client_ctx *c)
 
 struct shard_position client_seen_position(const struct client_ctx *c, struct group_id group)
 {
-    for (uint32_t i = 0; i < c->n_positions; i++)
-        if (c->positions[i].group.v == group.v) return c->positions[i].seen;
-    return (struct shard_position){0};
+    const struct client_position *p = client_find_position(c, group);
+
+    return p != NULL ? p->seen : (struct shard_position){0};
 }
 
 /* In a session, a read fails if data that the connection has seen was lost, for example
@@ -164,8 +175,12 @@ static struct shard_position include_local_site_reads(const struct client_ctx *c
     const struct group_state *gs = server_group_state_find(c->server, group);
 
     if (gs == NULL || gs->route->site_final_position.index.v == 0) return seen;
-    /* A resumed session may know a write that the replica's corrupt log has lost. */
-    if (gs->shard != NULL && shard_has_lost_position(gs->shard, &seen)) return seen;
+    /* A resumed session may know a write that an earlier incarnation of the replica has lost. A read
+     * here would have replaced such a position. */
+    if (c->has_session && seen.index.v != 0 &&
+        (seen.term.v != gs->route->site_final_position.term.v ||
+         seen.index.v > gs->route->site_final_position.index.v))
+        return seen;
     const bool read_here = seen.index.v == 0
                                ? gs->shard != NULL
                                : position_origin_server(&seen).v == c->server->identity.server.v;

@@ -127,6 +127,9 @@ struct client_position {
     bool is_source_confirmed;
     /* In MODE multi: the server that made the write at `seen` has reported its loss. */
     bool is_lost_at_origin;
+    /* The round of the newest ADOPT after which this shard of `default` has confirmed the client's
+     * positions (source_positions.h). */
+    uint64_t confirmed_adoption;
     /* Newest log position that the client has written or read. The index is 0 if there is
      * none. */
     struct shard_position seen;
@@ -383,6 +386,10 @@ void client_record_position(struct client_ctx *c, struct group_id group,
 void client_record_lost_in_source(struct client_ctx *c, struct group_id group);
 /* Records that the shard `group` has all data that the client saw before a resharding. */
 void client_record_source_confirmed(struct client_ctx *c, struct group_id group);
+/* Records that the shard `group` of `default` still had the client's data after an ADOPT. */
+void client_record_adoption_confirmed(struct client_ctx *c, struct group_id group, uint64_t round);
+/* Returns the client's positions in the shard `group`, or NULL. */
+struct client_position *client_find_position(const struct client_ctx *c, struct group_id group);
 /* Records that a write ended UNCERTAIN. WAIT replies 0 until a later write is
  * acknowledged. */
 void client_record_uncertain_write(struct client_ctx *c);

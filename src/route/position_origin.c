@@ -2,24 +2,18 @@
 /* Asks the server that made a MODE multi write whether the write is lost. See position_origin.h. */
 #include "route/position_origin.h"
 
+#include "peer/peer.h"
 #include "route/outage.h"
 #include "route/request/request_wait.h"
 #include "shard/position.h"
 
-enum { ASK_AFTER_MS = 100, ASK_AFTER_ROUND_TRIPS = 2 };
-
-static struct client_position *find_position(const struct client_ctx *c, struct group_id group)
-{
-    for (uint32_t i = 0; i < c->n_positions; i++)
-        if (c->positions[i].group.v == group.v) return &c->positions[i];
-    return NULL;
-}
+enum { QUERY_DELAY_MS = 100, QUERY_DELAY_ROUND_TRIPS = 2 };
 
 static void on_origin_reply(struct server *s, struct request *r, const struct forward_reply *reply,
                             enum error_code error)
 {
     struct client_ctx *c = r->ctx;
-    struct client_position *p = find_position(c, r->group);
+    struct client_position *p = client_find_position(c, r->group);
 
     c->position_check_request = NULL;
     if (p == NULL || p->seen.term.v != r->position.term.v ||
@@ -30,7 +24,7 @@ static void on_origin_reply(struct server *s, struct request *r, const struct fo
     s->route->retry_at = s->now;
 }
 
-static void ask_origin(struct server *s, struct client_ctx *c, const struct client_position *p)
+static void query_origin(struct server *s, struct client_ctx *c, const struct client_position *p)
 {
     struct request *r = request_new(s, FORWARD_POSITIONS, p->group, 2);
 
@@ -45,22 +39,39 @@ static void ask_origin(struct server *s, struct client_ctx *c, const struct clie
     request_submit(s, r);
 }
 
-bool position_origin_reports_loss(struct server *s, const struct request *r)
+/* Returns whether the origin has left the shard, and no replica has its write. An origin that has
+ * just joined looks the same in an outdated member list. A message from each replica after `since`
+ * rules that out, because a replica reports its new list before it sends its data to the origin. */
+static bool has_write_left_shard(const struct server *s, const struct meta_shard *shard,
+                                 const struct shard_position *p, struct instant since)
+{
+    for (uint32_t i = 0; i < shard->n_voters; i++)
+        if (shard->voters[i].v != s->identity.server.v &&
+            peer_last_contact(s, shard->voters[i]).ns < since.ns)
+            return false;
+    return site_has_write_left_shard(server_group_state_find(s, shard->group)->shard, p);
+}
+
+bool position_origin_is_lost(struct server *s, const struct request *r,
+                             struct shard_position missing)
 {
     struct client_ctx *c = request_result_client(r);
     const struct meta_shard *shard = meta_shard(&s->meta, r->group);
 
-    if (c == NULL || !c->has_session || shard == NULL ||
-        meta_shard_has_capability(&s->meta, shard, CAPABILITY_SHARED_POSITIONS))
+    if (shard == NULL || !meta_shard_has_capability(&s->meta, shard, CAPABILITY_MERGES_WRITES))
         return false;
-    const struct client_position *p = find_position(c, r->group);
-    if (p == NULL || p->is_lost_at_origin) return p != NULL;
-    const struct server_id origin = position_origin_server(&p->seen);
-    const uint64_t delay_ns = server_timeout_ns(s, ASK_AFTER_MS, ASK_AFTER_ROUND_TRIPS);
-    if (c->position_check_request == NULL && s->now.ns >= r->created_at.ns + delay_ns &&
-        origin.v != s->identity.server.v && meta_shard_has_member(shard, origin) &&
+    const struct client_position *p = c != NULL && c->has_session
+                                          ? client_find_position(c, r->group)
+                                          : NULL;
+    if (p != NULL && p->is_lost_at_origin) return true;
+    const struct server_id origin = position_origin_server(&missing);
+    const struct instant due = {r->created_at.ns +
+                                server_timeout_ns(s, QUERY_DELAY_MS, QUERY_DELAY_ROUND_TRIPS)};
+    if (missing.index.v == 0 || s->now.ns < due.ns) return false;
+    if (!meta_shard_has_member(shard, origin)) return has_write_left_shard(s, shard, &missing, due);
+    if (p != NULL && c->position_check_request == NULL && origin.v != s->identity.server.v &&
         outage_may_send_request(s, origin))
-        ask_origin(s, c, p);
+        query_origin(s, c, p);
     return false;
 }
 

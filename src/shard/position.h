@@ -19,6 +19,9 @@ static inline struct server_id position_origin_server(const struct shard_positio
     return (struct server_id){(uint32_t)(p->term.v >> 32)};
 }
 
+/* Returns whether no replica has the write at `p`, which this MODE multi replica lacks, and the
+ * server that made the write is no longer a replica. That server may or may not have the write. */
+bool site_has_write_left_shard(const struct shard *s, const struct shard_position *p);
 /* Ensures that the position sent with a MODE multi reply covers both the data in that
  * reply and the client's previous position `seen`. The client can then continue at
  * another replica without seeing older data. This may log an empty entry, for which

@@ -412,9 +412,6 @@ struct shard_position site_durable_position(const struct shard *s, struct log_in
 /* Implements shard_check_position() for MODE multi. */
 enum shard_position_state site_check_position(const struct shard *s,
                                               const struct shard_position *p);
-/* Returns whether no replica has the write at `p`, which this MODE multi replica lacks, and the
- * server that made the write is no longer a replica. That server may or may not have the write. */
-bool site_has_write_left_shard(const struct shard *s, const struct shard_position *p);
 /* Returns a storage job that hashes the data in this MODE multi replica's last
  * checkpoint, so that replicas can be compared. Returns NULL if the store already has a
  * job, or the checkpoint is only partly written. */

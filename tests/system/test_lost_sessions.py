@@ -8,7 +8,7 @@ import sites
 from cluster import SENNIT, copy_data, wait_until
 from preload import build_preload
 from releases import level_5
-from test_mode_change import set_mode, wait_value
+from test_mode_change import change, set_mode, wait_value
 from test_reshard_clients import read_in_session, write_uncommitted
 from wire import Error, table
 
@@ -36,15 +36,18 @@ def check_sessions(servers, sessions):
 
 @pytest.fixture
 def lose_write(tmp_path, tmp_path_factory):
-    def lose(cluster):
-        """Creates the keyspace `m`, whose last write a power failure of the first server removes.
+    def lose(cluster, keyspace="m"):
+        """Makes a power failure of the first server remove the last write to `m` or `default`.
 
         Returns the sessions of the last two writes.
         """
         server = cluster[0]
-        sites.create(cluster, "m", "DURABILITY", "memory")
+        if keyspace == "default":
+            set_mode(cluster, keyspace, "multi", "DURABILITY", "memory")
+        else:
+            sites.create(cluster, keyspace, "DURABILITY", "memory")
         kept = write_in_session(server, "m:kept")
-        cluster.wait_equal_digests("m")  # Writes a checkpoint.
+        cluster.wait_equal_digests(keyspace)  # Writes a checkpoint.
         server.pause()
         copy_data(server.data, tmp_path / "synced")
         for other in cluster.others(server):
@@ -104,6 +107,48 @@ def test_power_failure_and_changes_of_mode(make_cluster, lose_write):
         wait_until(lambda n=shards: all(
             table(s.ask("KEYSPACE", "INFO", "m"))["shards"] == n for s in cluster))
         check_sessions(cluster, sessions)
+
+
+def drain_first_server(cluster, keyspace):
+    """Moves the first server's replica to a new server. The first server stays in the cluster."""
+    remaining = {server.name for server in (*cluster.servers[1:], cluster.add())}
+    assert cluster[1].ask("SERVER", "DRAIN", cluster[0].name) == "OK"
+    wait_until(lambda: all({row["name"] for row in cluster.shard_rows(server, keyspace)}
+                           == remaining for server in cluster), 120)
+
+
+@pytest.mark.slow
+def test_power_failure_and_a_drain(make_cluster, lose_write):
+    cluster = make_cluster(3)
+    sessions = lose_write(cluster)
+    drain_first_server(cluster, "m")
+    check_sessions(cluster, sessions)
+
+
+@pytest.mark.parametrize("n, mode", [(1, "raft"), *(
+    pytest.param(3, mode, marks=pytest.mark.slow) for mode in ("raft", "multi", "paxos"))])
+def test_power_failure_and_adoption(make_cluster, lose_write, n, mode):
+    """The write to `later` is not in the adopted data either, but has not been lost."""
+    cluster = make_cluster(n)
+    sessions = lose_write(cluster, "default")
+    change(cluster[0], "CREATE", "m", "MODE", mode, "ADOPT")
+    cluster.wait_metadata()
+    later = {"m:kept": (write_in_session(cluster[0], "later"), KEPT)}
+    for keyspace in (None, "m", "default"):
+        if keyspace:
+            change(cluster[0], "ALTER", keyspace, "SHARDS", 2)
+            cluster.wait_metadata()
+        check_sessions(cluster, sessions)
+        check_sessions(cluster, later)
+
+
+@pytest.mark.slow
+def test_power_failure_adoption_and_a_drain(make_cluster, lose_write):
+    cluster = make_cluster(3)
+    sessions = lose_write(cluster, "default")
+    change(cluster[0], "CREATE", "m", "MODE", "raft", "ADOPT")
+    drain_first_server(cluster, "default")
+    check_sessions(cluster, sessions)
 
 
 # ---- MODE paxos replicas that have missed the change of mode ----

@@ -211,7 +211,7 @@ static bool finish_if_refusal_is_final(struct server *s, struct request *r,
                                        enum shard_refusal refusal)
 {
     if (refusal == SHARD_DISK_FULL && should_await_disk_failover(s, r)) return false;
-    if (refusal == SHARD_BEHIND && position_origin_reports_loss(s, r))
+    if (refusal == SHARD_BEHIND && position_origin_is_lost(s, r, required_position(r)))
         refusal = SHARD_POSITION_LOST;
     refusal = limit_eviction_wait(s, r, refusal);
     const bool throttled = refusal == SHARD_THROTTLED || refusal == SHARD_AWAITS_MEMORY ||

@@ -4,9 +4,12 @@
 #include "route/reshard/source_positions.h"
 
 #include "base/mutation.h"
+#include "meta/record.h"
 #include "meta/reshard.h"
 #include "route/outage.h"
 #include "route/request/request_wait.h"
+#include "route/reshard/cutover.h"
+#include "shard/position.h"
 #include "shard/reshard/reshard.h"
 
 /* FORWARD_POSITIONS encodes each log position as a watched key, whose name is u32 source shard, u64
@@ -103,7 +106,7 @@ static enum shard_refusal cover_leaderless_replica(struct shard *replica,
     return SHARD_ACCEPTED;
 }
 
-/* Refuses a request that this MODE paxos replica cannot evaluate (P5). */
+/* Refuses a request that only another replica without a leader can evaluate (P5). */
 static enum shard_refusal defer_to_other_replica(struct server *s, struct group_state *gs,
                                                  struct request *r)
 {
@@ -118,7 +121,7 @@ struct server_id source_positions_next_replica(const struct server *s, const str
     uint32_t last = 0;
 
     if (r->origin == FROM_PEER || r->destination.server.v == 0 || shard == NULL ||
-        !meta_shard_is_paxos(&s->meta, shard))
+        (!meta_shard_is_paxos(&s->meta, shard) && r->position.index.v == 0))
         return (struct server_id){0};
     while (last < shard->n_voters && shard->voters[last].v != r->destination.server.v)
         last++;
@@ -132,6 +135,22 @@ struct server_id source_positions_next_replica(const struct server *s, const str
     return (struct server_id){0};
 }
 
+/* Checks the request's own position in a MODE multi shard (P6, and position_origin.h). */
+static enum shard_refusal check_own_position(struct server *s, struct group_state *gs,
+                                             struct request *r)
+{
+    const struct meta_shard *shard = meta_shard(&s->meta, r->group);
+
+    switch (shard_check_position(gs->shard, &r->position)) {
+    case POSITION_REACHED: return SHARD_ACCEPTED;
+    case POSITION_LOST: return SHARD_POSITION_LOST;
+    case POSITION_NOT_REACHED: break;
+    }
+    return shard != NULL && meta_shard_has_member(shard, position_origin_server(&r->position))
+               ? defer_to_other_replica(s, gs, r)
+               : SHARD_BEHIND;
+}
+
 enum shard_refusal evaluate_source_positions(struct server *s, struct group_state *gs,
                                              struct request *r, struct forward f,
                                              struct shard_reply_condition *condition)
@@ -140,9 +159,6 @@ enum shard_refusal evaluate_source_positions(struct server *s, struct group_stat
     const enum shard_refusal refusal = shard_check_can_run(gs->shard, &q);
 
     if (refusal != SHARD_ACCEPTED) return refusal;
-    if (!shard_has_capability(gs->shard, CAPABILITY_SHARED_POSITIONS) &&
-        shard_check_position(gs->shard, &r->position) == POSITION_LOST)
-        return SHARD_POSITION_LOST; /* See position_origin.h. */
     for (uint32_t i = 0; i < f.n_watches; i++) {
         struct forward_watch w;
         forward_next_watch(&f, &w);
@@ -156,6 +172,8 @@ enum shard_refusal evaluate_source_positions(struct server *s, struct group_stat
         case POSITION_NOT_REACHED: return defer_to_other_replica(s, gs, r);
         }
     }
+    if (r->position.index.v != 0 && shard_has_capability(gs->shard, CAPABILITY_MERGES_WRITES))
+        return check_own_position(s, gs, r);
     if (shard_is_leaderless(gs->shard)) return cover_leaderless_replica(gs->shard, condition);
     return shard_watch(gs->shard, &q, NULL, condition);
 }
@@ -164,10 +182,9 @@ enum shard_refusal evaluate_source_positions(struct server *s, struct group_stat
 
 static bool has_confirmed_sources(const struct client_ctx *c, struct group_id destination)
 {
-    for (const struct client_position *p = c->positions;
-         p != NULL && p < c->positions + c->n_positions; p++)
-        if (p->group.v == destination.v) return p->seen.index.v != 0 || p->is_source_confirmed;
-    return false;
+    const struct client_position *p = client_find_position(c, destination);
+
+    return p != NULL && (p->seen.index.v != 0 || p->is_source_confirmed);
 }
 
 bool source_position_is_covered(const struct client_ctx *c, struct group_id group)
@@ -214,17 +231,68 @@ static bool awaits_newer_metadata(const struct server *s, struct client_ctx *c)
     return false;
 }
 
-/* Returns POSITION_NOT_REACHED if `group` must first confirm that it has the data which the client
- * saw in the shards that `group` replaced (P1). */
+/* Returns the ADOPT that created the keyspace of the shard `group`, or NULL. */
+static const struct meta_cutover *find_adoption(const struct meta *m, struct group_id group)
+{
+    const struct meta_shard *shard = meta_shard(m, group);
+
+    for (uint32_t i = 0; shard != NULL && i < m->n_cutovers; i++)
+        if (m->cutovers[i].kind == RESHARD_ADOPT && m->cutovers[i].keyspace == shard->keyspace)
+            return &m->cutovers[i];
+    return NULL;
+}
+
+/* Returns the shard of `default` that can confirm positions in `group`: that shard itself, or one
+ * that has replaced it. Returns 0 unless `group` is or was a MODE multi shard of `default`. */
+static struct group_id find_default_shard(const struct meta *m, struct group_id group)
+{
+    const struct meta_shard *shard = meta_shard(m, group);
+
+    if (replaced_shard_mode(m, group) == MODE_MULTI) {
+        for (uint32_t i = 0; (shard = meta_keyspace_shard_at(m, KEYSPACE_DEFAULT, i)) != NULL; i++)
+            if (meta_reshard_is_ancestor(m, group, shard->group)) return shard->group;
+    } else if (shard != NULL && shard->keyspace == KEYSPACE_DEFAULT &&
+               meta_shard_has_capability(m, shard, CAPABILITY_MERGES_WRITES)) {
+        return group;
+    }
+    return (struct group_id){0};
+}
+
+/* Returns POSITION_NOT_REACHED and sets `confirmer` if a shard of `default` must first confirm that
+ * the client's writes from before the ADOPT of the keyspace of `group` have survived (P6). */
+static enum shard_position_state adoption_state(const struct meta *m, const struct client_ctx *c,
+                                                struct group_id group, struct group_id *confirmer)
+{
+    const struct meta_cutover *adoption = find_adoption(m, group);
+
+    for (uint32_t i = 0; adoption != NULL && i < c->n_positions; i++) {
+        const struct client_position *p = &c->positions[i];
+        if (p->seen.index.v == 0 || p->group.v >= adoption->destinations.first.v) continue;
+        const struct group_id shard = find_default_shard(m, p->group);
+        if (shard.v == 0) continue;
+        const struct client_position *result = client_find_position(c, shard);
+        if (result != NULL && result->lost_in_source) return POSITION_LOST;
+        if (result != NULL && result->confirmed_adoption >= adoption->round) continue;
+        *confirmer = shard;
+        return POSITION_NOT_REACHED;
+    }
+    return POSITION_REACHED;
+}
+
+/* Returns POSITION_NOT_REACHED if the shard `*confirmer` must first confirm that `group` has the
+ * data which the client saw before a resharding (P1 and P6). */
 static enum shard_position_state confirmation_state(const struct server *s,
                                                     const struct client_ctx *c,
-                                                    struct group_id group)
+                                                    struct group_id group,
+                                                    struct group_id *confirmer)
 {
-    enum shard_position_state state = POSITION_REACHED;
     struct reshard_origin origin;
 
+    *confirmer = group;
     if (has_confirmed_sources(c, group) || !meta_reshard_find_origin(&s->meta, group, &origin))
         return POSITION_REACHED;
+    enum shard_position_state state = adoption_state(&s->meta, c, group, confirmer);
+    if (state != POSITION_REACHED) return state;
     for (uint32_t i = 0; i < c->n_positions; i++) {
         const struct client_position *p = &c->positions[i];
         if (p->group.v == group.v && p->lost_in_source) return POSITION_LOST;
@@ -239,6 +307,21 @@ static enum shard_position_state confirmation_state(const struct server *s,
         }
     }
     return state;
+}
+
+static void on_adoption_confirmed(struct server *s, struct request *r,
+                                  const struct forward_reply *reply, enum error_code error)
+{
+    struct client_ctx *c = r->ctx;
+
+    c->position_check_request = NULL;
+    if (request_result_is_error(reply, error, ERROR_LOST))
+        client_record_lost_in_source(c, r->group);
+    else if (error == ERROR_NONE && reply->bytes.len == 0)
+        client_record_adoption_confirmed(c, r->group, cutover_adoption_round(&s->meta));
+    else
+        return;
+    s->route->retry_at = s->now;
 }
 
 static void on_positions_confirmed(struct server *s, struct request *r,
@@ -263,23 +346,30 @@ static void on_positions_confirmed(struct server *s, struct request *r,
 bool source_positions_are_reached(const struct server *s, struct client_ctx *c,
                                   struct group_id group)
 {
-    return !awaits_newer_metadata(s, c) && confirmation_state(s, c, group) == POSITION_REACHED;
+    struct group_id confirmer;
+
+    return !awaits_newer_metadata(s, c) &&
+           confirmation_state(s, c, group, &confirmer) == POSITION_REACHED;
 }
 
 enum shard_position_state source_positions_check(struct server *s, struct client_ctx *c,
                                                  struct group_id group)
 {
+    struct group_id confirmer;
+
     if (awaits_newer_metadata(s, c)) return POSITION_NOT_REACHED;
-    const enum shard_position_state state = confirmation_state(s, c, group);
+    const enum shard_position_state state = confirmation_state(s, c, group, &confirmer);
     if (state != POSITION_NOT_REACHED || c->position_check_request != NULL) return state;
 
-    struct request *r = c->position_check_request = source_positions_new_request(s, c, group,
+    struct request *r = c->position_check_request = source_positions_new_request(s, c, confirmer,
                                                                                  false);
     r->origin = FROM_SERVER;
-    r->on_done = on_positions_confirmed;
+    r->on_done = confirmer.v == group.v ? on_positions_confirmed : on_adoption_confirmed;
+    if (confirmer.v != group.v && find_default_shard(&s->meta, confirmer).v != 0)
+        r->position = client_seen_position(c, confirmer);
     r->ctx = c;
     request_submit(s, r);
-    return confirmation_state(s, c, group);
+    return confirmation_state(s, c, group, &confirmer);
 }
 
 void source_positions_cancel_check(struct client_ctx *c)

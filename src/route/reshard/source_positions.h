@@ -19,7 +19,11 @@
  *      therefore need no confirmation. A replaced MODE multi shard may have lost writes, and is
  *      confirmed like an ancestor.
  *  P5  A MODE paxos replica may have missed the items that the confirmation needs. The replicas are
- *      then asked in turn. */
+ *      then asked in turn.
+ *  P6  The source of an ADOPT keeps writing after END, and MODE multi positions have no order. A
+ *      destination thus cannot distinguish a lost write from a later one. So `default` confirms the
+ *      session's MODE multi positions before the session first uses a shard of the new keyspace. A
+ *      write that still exists was either copied or made later. Replicas are asked in turn. */
 #pragma once
 
 #include "route/route.h"
@@ -50,7 +54,7 @@ uint64_t source_positions_token_round(const struct client_ctx *c);
  * included. */
 struct request *source_positions_new_request(struct server *s, const struct client_ctx *c,
                                              struct group_id destination, bool writes);
-/* Returns the replica to ask after a MODE paxos replica has refused `r` (P5), or else 0. */
+/* Returns the replica to ask after a replica has refused `r` (P5 and P6), or else 0. */
 struct server_id source_positions_next_replica(const struct server *s, const struct request *r);
 /* Evaluates FORWARD_POSITIONS, like the other evaluate_ functions (request_eval.h). */
 enum shard_refusal evaluate_source_positions(struct server *s, struct group_state *gs,

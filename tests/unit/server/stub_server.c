@@ -14,7 +14,6 @@
 #include "pubsub/match_queue.h"
 #include "route/authorize.h"
 #include "route/reshard/source_positions.h"
-#include "shard/multi/recovery/site_recovery.h"
 #include "unit.h"
 
 struct stub_server *stub_server;
@@ -161,13 +160,6 @@ struct shard_position shard_position_at(const struct shard *s, struct log_index 
 {
     (void)s;
     return (struct shard_position){index, stub_server->term, index.v <= stub_server->applied.v};
-}
-
-bool shard_has_lost_position(const struct shard *s, const struct shard_position *p)
-{
-    (void)s;
-    (void)p;
-    return false;
 }
 
 void request_prefetch_keys(const struct server *s, const struct resp_peeked *keys, uint32_t n)

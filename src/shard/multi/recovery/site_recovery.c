@@ -19,9 +19,6 @@ struct site_recovery {
     /* The writes to wait for: those that `n_reports` connected peers had. */
     struct version_vector target;
     uint32_t n_reports;
-    /* The writes that were left after the corruption. Set once the log has been replayed. */
-    struct version_vector restored;
-    bool has_restored;
     /* The intact entries after a gap in the log, and the entries between the checkpoint and that
      * gap. Until they are reported, each `payload` holds an offset into `payloads`. */
     struct raft_entry *orphans;
@@ -66,7 +63,7 @@ void site_recovery_begin(struct shard *s)
 
     if (site->recovery != NULL) return;
     site->recovery = mem_alloc_zeroed(s->config.mem, sizeof *site->recovery);
-    site->recovery->target = site->recovery->restored = version_vector_new(s->config.mem);
+    site->recovery->target = version_vector_new(s->config.mem);
     site->recovery->payloads = buf_new(s->config.mem);
     require_new_writer(s);
 }
@@ -77,7 +74,6 @@ void site_recovery_free(struct shard *s)
 
     if (r == NULL) return;
     version_vector_free(&r->target);
-    version_vector_free(&r->restored);
     buf_free(&r->payloads);
     mem_free(s->config.mem, r->orphans, r->orphans_cap * sizeof *r->orphans);
     mem_free(s->config.mem, r, sizeof *r);
@@ -154,12 +150,6 @@ bool site_recovery_get_orphan(const struct shard *s, uint32_t i, struct raft_ent
 bool shard_is_recovering(const struct shard *s)
 {
     return is_recovery_active(s) && s->site->n_ids > 1;
-}
-
-bool shard_has_lost_position(const struct shard *s, const struct shard_position *p)
-{
-    return is_recovery_active(s) && p->term.v != causal_last_own_dot(s->site->causal).writer &&
-           version_vector_get(&s->site->recovery->restored, p->term.v) < p->index.v;
 }
 
 void site_recovery_on_members_changed(struct shard *s)
@@ -256,8 +246,6 @@ void site_recovery_on_iteration(struct shard *s, struct shard_out *out)
         site_recovery_free(s);
         return;
     }
-    if (!r->has_restored) version_vector_merge(&r->restored, causal_logged_vector(s->site->causal));
-    r->has_restored = true;
     if (!s->is_ready || shard_unsent_state(s) != UNSENT_NONE) return;
     if (site_has_orphans(s)) {
         out->discarded_are_lost = site_all_peers_have_reported(s);

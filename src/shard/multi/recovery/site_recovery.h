@@ -17,8 +17,6 @@
 
 /* Returns whether a MODE multi replica is fetching the writes that its log has lost. */
 bool shard_is_recovering(const struct shard *s);
-/* Returns whether a recovering replica has started without its earlier write at `p`. */
-bool shard_has_lost_position(const struct shard *s, const struct shard_position *p);
 /* Ends the recovery. Sets `*out` to the orphans that no other replica is known to have, and
  * returns their number. They stay valid until the replica's next iteration. */
 uint32_t shard_end_recovery(struct shard *s, const struct raft_entry **out);

@@ -62,7 +62,7 @@ static int find_errno(const char *text, const char **colon)
  * The path ends at `path_end`. */
 static bool parse_failed_read(const char *text, const char *path_end, struct failed_read *out)
 {
-    static const char *const whole_file_calls[] = {
+    static const char *const calls_without_offset[] = {
         "While reading file sequentially", "While opening a file for sequentially reading",
         "While open a file for random read", "while stat a file for size"};
     const char *call = strstr(text, "While pread offset ");
@@ -70,8 +70,9 @@ static bool parse_failed_read(const char *text, const char *path_end, struct fai
 
     if (call != NULL && sscanf(call, "While pread offset %llu len %llu", &offset, &len) != 2)
         return false;
-    for (size_t i = 0; call == NULL && i < sizeof whole_file_calls / sizeof *whole_file_calls; i++)
-        call = strstr(text, whole_file_calls[i]);
+    for (size_t i = 0;
+         call == NULL && i < sizeof calls_without_offset / sizeof *calls_without_offset; i++)
+        call = strstr(text, calls_without_offset[i]);
     const char *colon = call != NULL ? strstr(call, ": ") : NULL;
     if (colon == NULL || colon + 2 >= path_end) return false;
     snprintf(out->path, sizeof out->path, "%.*s", (int)(path_end - colon - 2), colon + 2);

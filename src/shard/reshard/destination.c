@@ -154,7 +154,7 @@ static bool is_source_of(const struct shard *s, struct group_id source)
 
 /* Returns whether a MODE paxos replica may lack the END or the history of `source`. The histories
  * precede the ENDs, but below feature level 6 a replica may have missed any of those writes. */
-static bool lacks_source_items(struct shard *s, struct group_id source)
+static bool may_miss_source_items(struct shard *s, struct group_id source)
 {
     struct log_index end;
 
@@ -191,7 +191,7 @@ enum shard_position_state shard_reshard_check_position(struct shard *s, struct g
     if (s->reshard.importing) return POSITION_NOT_REACHED;
     if (!is_direct && !meta_reshard_is_ancestor(s->config.meta, source, s->config.group))
         return POSITION_REACHED;
-    if (lacks_source_items(s, source)) return check_without_items(s, cutover, p);
+    if (may_miss_source_items(s, source)) return check_without_items(s, cutover, p);
     if (cutover != NULL && cutover->source_mode == MODE_MULTI)
         return former_log_has_lost_write(s, source, p) ? POSITION_LOST : POSITION_REACHED;
     if (!is_direct) return former_log_has_position(s, source, p) ? POSITION_REACHED : POSITION_LOST;

@@ -18,6 +18,7 @@ core_sources += files(
     'listing.c',
     'log_mode.c',
     'log_reader.c',
+    'iteration.c',
     'memory_use.c',
     'mirror/mirror.c',
     'mirror/mirror_apply.c',

@@ -523,7 +523,7 @@ void apply_finish_partial_entry(struct shard *s);
 /* Returns whether the entry may need more work than one iteration allows. */
 bool apply_is_large_entry(const struct shard *s, const struct raft_entry *entry);
 
-/* ---- shard.c ---- */
+/* ---- iteration.c ---- */
 /* Queues a Raft message. The message is sent once the log writes that it depends on
  * (m->next) are durable. */
 void shard_queue_message(struct shard *s, const struct raft_msg *m);

@@ -244,7 +244,7 @@ struct shard_apply {
     struct buf quiet_ranges; /* See quiet_entries.h. */
 };
 
-/* This shard's records in the write-ahead log, and their durability (shard.c). */
+/* This shard's records in the write-ahead log, and their durability (iteration.c). */
 struct shard_wal {
     bool has_hard_state; /* Recovery found a term and vote in the WAL. */
     /* DURABILITY memory is in effect, so a power failure may lose committed entries. */
@@ -267,7 +267,7 @@ struct shard_wal {
     struct log_index commit_requested;
 };
 
-/* Outgoing Raft messages (shard.c). */
+/* Outgoing Raft messages (iteration.c). */
 struct shard_outbox {
     /* Messages that wait until the log writes they depend on are durable. */
     struct raft_msg *queue;
@@ -371,7 +371,7 @@ struct shard_evict {
     struct score_timeline *timeline;       /* The state of evict/score.c, or NULL. */
 };
 
-/* Leadership confirmation for reads (shard.c, follower_read.c). */
+/* Leadership confirmation for reads (iteration.c, follower_read.c). */
 struct shard_read_index {
     /* Rounds of leadership confirmation for reads (Raft ReadIndex) that have
      * completed. */

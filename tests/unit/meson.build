@@ -6,6 +6,7 @@ unit_support = static_library('unit_support',
 )
 
 # Each line gives a test's name and source files. The last file is <module>_test.c.
+store_suite = ['store/store_suite.c', 'store/suite_engine.c', 'store/suite_fixture.c', 'store/suite_transfers.c']
 unit_tests = [
     ['acl/patterns', ['acl/patterns_test.c']],
     ['acl/user', ['acl/user_test.c']],
@@ -177,7 +178,7 @@ unit_tests = [
     ['store/fetch', ['store/fetch_test.c']],
     ['store/lost_ranges', ['store/lost_ranges_test.c']],
     ['store/pages', ['store/pages_test.c']],
-    ['store/store', ['store/store_suite.c', 'store/store_test.c']],
+    ['store/store', store_suite + ['store/store_test.c']],
     ['store/ttl_count', ['store/ttl_count_test.c']],
     ['wire/frame_body', ['wire/frame_body_test.c']],
     ['wire/forward', ['wire/forward_test.c']],
@@ -251,7 +252,7 @@ host_unit_tests = [
     ['host/os/memory_size', ['host/os/memory_size_test.c'], ['os/memory_size.c'], []],
     ['host/disk/data_dir', ['host/disk/data_dir_test.c'], ['disk/data_dir.c'], []],
     ['host/os/entropy', ['host/os/entropy_test.c'], ['os/entropy.c'], []],
-    ['host/engine/kv_rocksdb', engine_support + ['store/store_suite.c', 'host/engine/kv_rocksdb_test.c'],
+    ['host/engine/kv_rocksdb', engine_support + store_suite + ['host/engine/kv_rocksdb_test.c'],
         engine, engine_libraries],
     ['host/engine/garbage_samples', ['host/engine/garbage_samples_test.c'], ['engine/garbage_samples.c'], []],
     ['host/engine/lmdb_cursor', ['host/engine/lmdb_cursor_test.c'], ['engine/kv_lmdb.c', 'engine/lmdb_cursor.c'], [lmdb]],

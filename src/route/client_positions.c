@@ -175,8 +175,8 @@ static struct shard_position include_local_site_reads(const struct client_ctx *c
     const struct group_state *gs = server_group_state_find(c->server, group);
 
     if (gs == NULL || gs->route->site_final_position.index.v == 0) return seen;
-    /* A resumed session may know a write that an earlier incarnation of the replica has lost. A read
-     * here would have replaced such a position. */
+    /* A resumed session may know a write that an earlier incarnation of the replica has lost. A
+     * read here would have replaced such a position. */
     if (c->has_session && seen.index.v != 0 &&
         (seen.term.v != gs->route->site_final_position.term.v ||
          seen.index.v > gs->route->site_final_position.index.v))

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Runs the store test suite (store_suite.h), and has its tests of staging, checkpoints and expiry. */
+/* Runs the store test suite (store_suite.h), and tests staging, checkpoints and expiry. */
 #include "suite_fixture.h"
 
 /* ---- tests ---- */

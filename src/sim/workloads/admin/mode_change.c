@@ -11,8 +11,8 @@
  *    MC3  Without faults, no client receives an error, and WAIT reaches another replica.
  *    MC4  Without faults, a client waits at most PAUSE_MS_MAX for its next reply.
  *
- * In the plan `swarm`, the workload uses the keyspace "modes", which adopts the counters and changes
- * its mode at random. */
+ * In the plan `swarm`, the workload uses the keyspace "modes", which adopts the counters and
+ * changes its mode at random. */
 #include <inttypes.h>
 #include <stdio.h>
 

@@ -136,6 +136,7 @@ static bool compare_record(struct backup_loader *b, struct load_key *key,
     /* The first part shows whether the key exists. */
     key->missing_size = &missing_bytes;
     const bool ok = load_large_record(b, key, r, part.n_before, should_skip || part.n_before > 0);
+    key->missing_size = NULL;
     if (part.n_before == 0) b->is_compared_key_missing = missing_bytes > 0;
     if (b->is_compared_key_missing) b->capacity->missing_bytes += key->size;
     return ok;

@@ -45,7 +45,7 @@ struct round {
 };
 
 struct large_client {
-    uint32_t round, step, server;
+    uint32_t round, step, connection;
     uint32_t read_round; /* The round whose keys the pending request reads, plus 1, or 0. */
     uint32_t n_final_reads;
     bool awaits_token;
@@ -95,9 +95,9 @@ static void send_next_request(struct workload_client *client)
         c->read_round = l->n_rounds - age % l->n_rounds;
         send_for_round(client, read_sizes, c->read_round - 1);
     } else {
-        /* Another server may not have the round's keys yet. */
-        if (c->server != client->conn.target) c->step = STEP_PUSH;
-        c->server = client->conn.target;
+        /* A new connection may reach a replica that does not have the round's keys yet. */
+        if (c->connection != client->conn.n_conns) c->step = STEP_PUSH;
+        c->connection = client->conn.n_conns;
         if (c->step == STEP_PUSH) c->round = l->n_rounds++;
         send_for_round(client, steps[c->step], c->round);
     }

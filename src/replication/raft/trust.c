@@ -162,11 +162,17 @@ void raft_repair_on_peer_lost(struct raft *raft, struct raft_progress *peer)
  * The heartbeat round guards against a forgotten vote. The peer may have voted for
  * another server in a higher term before losing its state. A reply from that server which
  * was already in flight would not reveal the higher term, but a reply to a new round
- * does. The round is unnecessary if the peer still has its term and vote. */
+ * does. The round is unnecessary if the peer still has its term and vote.
+ *
+ * For a learner of a committed configuration, the replies of a quorum suffice. They prove that no
+ * later leader has promoted the learner. A candidate that could count the forgotten vote then has
+ * another configuration, so it lacks a committed entry and cannot win. */
 static bool repair_is_complete(const struct raft *raft, const struct raft_progress *peer)
 {
     if (peer->match.v < peer->repair_target_index.v) return false;
     if (peer->has_hard_state) return true;
+    if (!peer->voter && raft_current_config_index(raft).v <= raft->commit.v)
+        return raft->read.confirmed_round >= peer->repair_round;
     for (uint32_t i = 0; i < raft->n_peers; i++) {
         const struct raft_progress *other = &raft->peers[i];
         if (other != peer && other->voter && other->round_acked < peer->repair_round) return false;

@@ -25,8 +25,8 @@
  * First, the replica has the leader's log up to the index that was last when the leader learned of
  * the loss. Second, every other voter has replied in the leader's term since then. After that, no
  * forgotten acknowledgement or vote can affect the outcome of a commit or an election. A REJOINED
- * replica has not forgotten its vote and needs only the first condition. That matters because
- * another voter may be the dead server that the replica is replacing.
+ * replica has not forgotten its vote and needs only the first condition, and a learner needs only
+ * a quorum. That matters because another voter may be the dead server that the replica is replacing.
  *
  * Replaced entries. The write-ahead log keeps the entries that a later leader has replaced. If the
  * replacing record is lost, recovery joins an obsolete entry to the entries of the next term. A

@@ -513,6 +513,25 @@ static void rejoin_with_hard_state_needs_no_other_voter(void **state)
     rig_close(&rig);
 }
 
+/* Server 3 is dead, and learner 4, which may have forgotten a vote, is to replace it. */
+static void repair_of_learner_needs_only_a_quorum(void **state)
+{
+    struct rig rig;
+    struct raft_config config = rig_voters(3);
+    (void)state;
+    config.learners[config.n_learners++].v = 4;
+    rig_open(&rig, 1, rig_settings(), (struct raft_start){.config = config});
+    rig_become_ready_leader(&rig);
+    ack_needing_repair(&rig, 4, 1, rig.raft->read.round);
+    ack_needing_repair(&rig, 4, 1, rig.raft->read.round);
+    const struct raft_msg *m = rig_last_sent(&rig, RAFT_APPEND, 4);
+    assert_true(m == NULL || !(m->flags & RAFT_REPAIRED));
+    rig_recv_ack(&rig, 2, 1);
+    m = rig_last_sent(&rig, RAFT_APPEND, 4);
+    assert_true(m != NULL && (m->flags & RAFT_REPAIRED));
+    rig_close(&rig);
+}
+
 /* The follower restarts again, and loses more data, before its first repair has
  * finished. */
 static void R102_repair_starts_over_after_follower_restart(void **state)
@@ -731,6 +750,7 @@ int main(void)
         cmocka_unit_test(R102_R103_corrupt_replica_neither_votes_nor_campaigns),
         cmocka_unit_test(R102_follower_is_excluded_from_quorum_until_repaired),
         cmocka_unit_test(rejoin_with_hard_state_needs_no_other_voter),
+        cmocka_unit_test(repair_of_learner_needs_only_a_quorum),
         cmocka_unit_test(R102_repair_starts_over_after_follower_restart),
         cmocka_unit_test(R102_repair_ends_only_with_matching_append),
         cmocka_unit_test(R97_leader_detects_follower_that_lost_acked_entries),

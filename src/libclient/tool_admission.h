@@ -31,7 +31,7 @@ struct file_region {
     }
 #define HELP_FILE_REGION                                                                           \
     "  --region REGION          where the files are stored; a keyspace whose REGIONS\n"            \
-    "                           lack it is refused (default: the server's region)\n"               \
+    "                           lack it is refused\n"                                              \
     "  --no-regions             also store keyspaces outside their REGIONS\n"
 
 /* Works like tool_admit_move() for a keyspace whose keys are written to a file. */

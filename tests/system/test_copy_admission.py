@@ -29,7 +29,8 @@ def test_a_file_stays_in_the_regions_of_its_keyspaces(make_cluster, tmp_path, to
     eu, us = start(make_cluster, ["eu", "us"])
     create_people(eu)
     wait_until(lambda: us.ask("EXISTS", "people:1") == 1)
-    fails(us, f"{tool} {tmp_path}/file", OUTSIDE, "--no-regions")
+    if tool == "export":
+        fails(us, f"{tool} {tmp_path}/file", OUTSIDE, "--no-regions")
     fails(eu, f"{tool} --region us {tmp_path}/file", OUTSIDE, "region 'us'")
     assert sum(f.stat().st_size for f in tmp_path.glob("file/**/*") if f.is_file()) < 200
     if "--follow" in tool:
@@ -39,6 +40,7 @@ def test_a_file_stays_in_the_regions_of_its_keyspaces(make_cluster, tmp_path, to
     assert "REGIONS" not in succeeds(us, f"{tool} --region eu {tmp_path}/2")
     assert "REGIONS" not in succeeds(us, f"{tool} --no-regions {tmp_path}/3")
     if tool == "backup":
+        assert OUTSIDE in succeeds(us, f"backup {tmp_path}/warned")
         succeeds(us, f"backup --keyspace default {tmp_path}/4")
         convert = ("export", "--backup", tmp_path / "1", tmp_path / "5")
         assert run(*convert, "--region", "us").returncode == 1

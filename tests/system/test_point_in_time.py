@@ -552,7 +552,7 @@ def test_an_unavailable_shard_costs_only_its_keyspace(make_cluster, tmp_path):
     cluster, path = make_cluster(3, regions=("eu", "us", "ap")), tmp_path / "backup"
     write(cluster[0], "KEYSPACE CREATE orders MODE raft",
           "KEYSPACE CREATE cache MODE primary REGIONS ap:1")
-    with Follower(cluster[0], path, "--no-regions") as follower:
+    with Follower(cluster[0], path) as follower:
         follower.wait_past(0)
         cluster[2].kill9()
         cluster.wait_writes(cluster[0], "orders:1")

@@ -274,7 +274,7 @@ def test_a_restore_warns_of_users(make_cluster, backup):
 def test_a_restore_warns_of_new_options_for_default(make_cluster, tmp_path):
     server = start(make_cluster, ["eu", "us"])[0]
     assert command(server, "KEYSPACE ALTER default REGIONS us:1") == "OK"
-    assert cli(server, f"backup --region us {tmp_path}/us").returncode == 0
+    assert cli(server, f"backup {tmp_path}/us").returncode == 0
     assert command(server, "KEYSPACE ALTER default REGIONS eu:1") == "OK"
     shown, code = on_a_terminal(*words(server, f"restore {tmp_path}/us"), typed="n\n")
     assert code == 1 and "can be copied to regions outside eu:1" in shown

@@ -196,7 +196,9 @@ static void check_regions(const struct move *m, struct admission *a)
 {
     if (!leaves_regions(m)) return;
     const bool is_tool_file = m->kind == MOVE_BACKUP || m->kind == MOVE_EXPORT;
-    const bool only_warns = m->is_running || (is_tool_file && m->region_source == REGION_UNKNOWN);
+    /* A guess about the region must not cost the operator a backup. */
+    const bool only_warns = m->is_running || (is_tool_file && m->region_source == REGION_UNKNOWN) ||
+                            (m->kind == MOVE_BACKUP && m->region_source == REGION_ASSUMED);
     struct buf *out = only_warns ? &a->warnings : refuse(a, "ERR");
 
     buf_putf(out, "%skeyspace %s has REGIONS ", m->kind == MOVE_MIRROR ? "the source of " : "",

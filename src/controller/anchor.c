@@ -1,24 +1,26 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Exchanges the anchors with which a Raft replica gets its log back after the loss of its store
- * (replication/raft/detached_log.h). That replica is then halted with an intact log, and repair.c
+ * (replication/raft/detached_log.h) or of some entries (replication/raft/orphans.h). That replica is then halted with an intact log, and repair.c
  * treats it like any other corrupt replica.
  *
  * The log is dropped only if a leader cannot send an anchor that fits. That leader has all
  * committed entries, and repairs the replica. */
+#include "base/minmax.h"
 #include "controller/integrity.h"
 
 static void drop_log_if_leader(struct server *s, struct group_state *gs, struct server_id id)
 {
     if (id.v != raft_detached_leader(shard_raft(gs->shard)).v) return;
-    shard_drop_detached_log(gs->shard);
+    if (!retire_if_log_is_detached(s, gs)) shard_drop_detached_log(gs->shard);
     group_state_mark_dirty(s, gs);
 }
 
 void anchor_request(struct server *s, struct group_state *gs, struct server_id to)
 {
+    const struct raft *raft = shard_raft(gs->shard);
     const struct integrity_message m = {
         .kind = INTEGRITY_ANCHOR_QUERY,
-        .anchor_query.index = raft_detached_base(shard_raft(gs->shard)).v};
+        .anchor_query.index = max_u64(raft_detached_base(raft).v, raft_orphans_base(raft).v)};
     const uint32_t level = peer_feature_level(s, to);
 
     if (m.anchor_query.index == 0 || level == 0) return;
@@ -64,7 +66,7 @@ bool anchor_handle_message(struct server *s, struct group_state *gs, struct serv
         return true;
     }
     server_log(s, LOG_INFO,
-               "kept the log of shard %u after the loss of its data: the log continues that of "
+               "kept the log of shard %u after a loss of data: the log continues that of "
                "server %s from index %llu to %llu",
                gs->group.v, meta_server_label(&s->meta, from, name), (unsigned long long)a.index.v,
                (unsigned long long)raft_last_index(shard_raft(gs->shard)).v);

@@ -347,6 +347,9 @@ bool sites_is_change_complete(struct server *s, struct group_state *gs,
 /* ---- retire.c ---- */
 /* Starts removing the local replica of the group. */
 void retire_replica(struct server *s, struct group_state *gs);
+/* Removes a replica that has lost its checkpoint, if a forced failover has given up its log. That
+ * saves the log in rollback/. Returns whether the removal has begun. */
+bool retire_if_log_is_detached(struct server *s, struct group_state *gs);
 /* Starts removing a replica after this server was removed from the cluster. `epoch` is the shard's
  * current epoch. */
 void retire_replica_in_epoch(struct server *s, struct group_state *gs, uint32_t epoch);
@@ -399,6 +402,9 @@ void rollback_save_entries(struct server *s, struct group_state *gs,
                            struct log_index lost_from);
 /* Saves the entries of out->discarded, if there are any. */
 void rollback_save_discarded(struct server *s, struct group_state *gs, const struct shard_out *out);
+/* Saves the replica's entries after a gap in its log (replication/raft/orphans.h) if they are older
+ * than `epoch`. Frees those entries once they are saved or the replica is repaired. */
+void rollback_save_orphans(struct server *s, struct group_state *gs, uint32_t epoch);
 /* Saves the command entries after log index `from` that the other members may not have, according
  * to `c`. For entries that are no longer in memory, only sets `rollback_from` and `rollback_upto`,
  * so that retire.c reads those entries from disk and saves them. */

@@ -79,7 +79,7 @@ static bool advance_replica_failover(struct server *s, const struct meta_shard *
 {
     struct group_state *gs = server_group_state_find(s, shard->group);
 
-    if (group_state_replica(gs) == NULL) return false;
+    if (group_state_replica(gs) == NULL || retire_if_log_is_detached(s, gs)) return false;
     const struct raft_info info = shard_raft_status(gs->shard);
     const bool bug_unfenced = MUTATED(s->config.mutant == MUTANT_force_unfenced);
     if (term_epoch(info.term) < shard->epoch && !bug_unfenced) {

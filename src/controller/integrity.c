@@ -43,6 +43,12 @@ static bool has_replica(const struct group_state *gs)
     return gs->shard != NULL && gs->controller->retire_phase == RETIRE_NONE;
 }
 
+/* Returns whether the replica waits for an anchor after a gap in its log. */
+static bool has_log_gap(const struct group_state *gs)
+{
+    return has_replica(gs) && raft_orphans_base(shard_raft(gs->shard)).v != 0;
+}
+
 enum integrity_state integrity_local_state(const struct server *s, const struct group_state *gs)
 {
     const struct meta_shard *record = meta_shard(&s->meta, gs->group);
@@ -191,9 +197,10 @@ struct server_id integrity_next_raft_peer(const struct server *s, const struct g
 {
     const struct meta_shard *r = meta_shard(&s->meta, gs->group);
     struct raft_members m = shard_raft_status(gs->shard).config;
+    const bool lacks_config = m.n_voters == 0 || has_log_gap(gs);
 
-    if (m.n_voters == 0 && gs->group.v == META_GROUP) return peers_next_id(s, at);
-    if (m.n_voters == 0 && r != NULL)
+    if (lacks_config && gs->group.v == META_GROUP) return peers_next_id(s, at);
+    if (lacks_config && r != NULL)
         m = (struct raft_members){.voters = r->voters,
                                   .n_voters = r->n_voters,
                                   .old = r->old,
@@ -334,7 +341,7 @@ bool integrity_handle_message(struct server *s, const struct peer_message *messa
 
 static bool needs_integrity_tracker(const struct server *s, const struct group_state *gs)
 {
-    if (has_replica(gs)) return shard_integrity(gs->shard) != INTEGRITY_HEALTHY;
+    if (has_replica(gs)) return shard_integrity(gs->shard) != INTEGRITY_HEALTHY || has_log_gap(gs);
     return integrity_local_state(s, gs) == INTEGRITY_REBUILDING;
 }
 
@@ -368,7 +375,8 @@ void integrity_advance_checks(struct server *s, struct group_state *gs)
     record_local_state(s, gs, tracker, state);
     repair_advance(s, gs, state);
     digest_comparison_advance(s, gs);
-    const bool must_poll = integrity_needs_repair(state) || state == INTEGRITY_REBUILDING;
+    const bool must_poll = integrity_needs_repair(state) || state == INTEGRITY_REBUILDING ||
+                           has_log_gap(gs);
     if (must_poll || tracker->comparison != NULL) group_state_mark_active(s, gs);
     if ((!must_poll && !has_changed) || !has_replica(gs) || s->now.ns < tracker->next_query_at.ns)
         return;

@@ -39,6 +39,7 @@
 #include "controller/retention/former_replica.h"
 #include "meta/reshard.h"
 #include "peer/idle_heartbeat.h"
+#include "replication/raft/detached_log.h"
 #include "shard/corruption.h"
 #include "shard/multi/recovery/site_recovery.h"
 #include "shard/multi/site_holdings.h"
@@ -262,7 +263,14 @@ static void save_unconfirmed_entries(struct server *s, struct group_state *gs)
 {
     const struct raft_info info = shard_raft_status(gs->shard);
     const struct log_comparison c = gs->controller->retire_comparison;
+    const struct log_index detached_base = raft_detached_base(shard_raft(gs->shard));
 
+    rollback_save_orphans(s, gs, gs->controller->retire_epoch);
+    if (detached_base.v != 0 &&
+        raft_detached_epoch(shard_raft(gs->shard)) < gs->controller->retire_epoch) {
+        gs->controller->rollback_from.v = detached_base.v + 1;
+        gs->controller->rollback_upto = wal_last_index(s->wal, gs->group);
+    }
     if (may_have_lost_committed_entries(gs, &info)) {
         /* The entry at index 1 is the same on all replicas of a group. */
         if (info.base.v > 1 && c.retained_upto.v < info.base.v)
@@ -396,6 +404,18 @@ static void start_replica_removal(struct server *s, struct group_state *gs, bool
 void retire_replica(struct server *s, struct group_state *gs)
 {
     start_replica_removal(s, gs, s->meta.cluster.feature_level >= META_FEATURE_HOLDINGS);
+}
+
+bool retire_if_log_is_detached(struct server *s, struct group_state *gs)
+{
+    const struct meta_shard *record = meta_shard(&s->meta, gs->group);
+    const struct raft *raft = shard_raft(gs->shard);
+
+    if (record == NULL || raft_detached_base(raft).v == 0 ||
+        raft_detached_epoch(raft) >= record->epoch)
+        return false;
+    retire_replica(s, gs);
+    return true;
 }
 
 void retire_replica_in_epoch(struct server *s, struct group_state *gs, uint32_t epoch)

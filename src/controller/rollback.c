@@ -43,6 +43,7 @@
 #include "shard/multi/recovery/site_recovery.h"
 #include "shard/multi/site_holdings.h"
 #include "shard/multi/site_replicated.h"
+#include "shard/repair.h"
 
 static void append_json_string_field(struct buf *out, const char *name, struct bytes text)
 {
@@ -302,6 +303,21 @@ void rollback_save_discarded(struct server *s, struct group_state *gs, const str
     if (out->n_discarded > 0)
         rollback_save_entries(s, gs, out->discarded, out->n_discarded,
                               (struct log_index){out->discarded_are_lost ? 1 : 0});
+}
+
+void rollback_save_orphans(struct server *s, struct group_state *gs, uint32_t epoch)
+{
+    const struct raft *raft = shard_raft(gs->shard);
+    const struct raft_entry *orphans = NULL;
+
+    if (LIKELY(raft_orphans_epoch(raft) == UINT32_MAX)) return;
+    if (raft_orphans_epoch(raft) < epoch) {
+        const uint32_t n = shard_take_orphans(gs->shard, &orphans);
+        if (n > 0) rollback_save_entries(s, gs, orphans, n, (struct log_index){0});
+    } else if (raft_is_corrupt(raft)) {
+        return;
+    }
+    shard_drop_orphans(gs->shard);
 }
 
 void rollback_save_entries_after(struct server *s, struct group_state *gs, struct log_index from,

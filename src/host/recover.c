@@ -9,8 +9,10 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "base/file_error.h"
 #include "host/disk/data_dir.h"
 #include "host/disk/fsync.h"
+#include "host/disk/rollback.h"
 #include "host/disk/wal_file.h"
 #include "host/engine/store_dir.h"
 #include "host/os/allocation.h"
@@ -25,10 +27,24 @@ enum { MEMORY_BYTES = 256 << 20 };
 struct recover_host {
     struct kv_rocksdb *engine;
     struct wal_dir wal;
+    const char *rollback_dir;
     struct server *server;
     bool has_exited;
     int exit_code;
 };
+
+static void write_rollback_file(struct recover_host *host, const struct server_action *a)
+{
+    struct kv_job *job = rollback_job_new(host->rollback_dir, a->group, a->text, a->bytes);
+    const int error = job->run(job, NULL);
+
+    if (error != 0) {
+        fprintf(stderr, "sennit: cannot write %s/%s: %s; %s, then run sennit recover again\n",
+                host->rollback_dir, a->text, file_error_text(error), file_error_remedy(error));
+        host->has_exited = true;
+    }
+    rollback_job_free(job);
+}
 
 /* Performs one action of the server core synchronously. Blocking on the disk is harmless,
  * because `sennit recover` serves no clients. */
@@ -45,6 +61,7 @@ static void perform_recover_action(struct recover_host *host, const struct serve
     case SERVER_JOB:
         server_on_job_done(host->server, a->job, kv_rocksdb_run_job(host->engine, a->job));
         return;
+    case SERVER_ROLLBACK: write_rollback_file(host, a); return;
     /* print_action_message() has already printed log and exit messages, before a call into the
      * server core could invalidate their text. */
     case SERVER_LOG:
@@ -56,7 +73,6 @@ static void perform_recover_action(struct recover_host *host, const struct serve
     case SERVER_CLOSE:
     case SERVER_PAUSE:
     case SERVER_RESUME:
-    case SERVER_ROLLBACK:
     case SERVER_FETCH:
     /* `sennit recover` opens no connections, so network actions are ignored. */
     case SERVER_CONNECT: return;
@@ -157,6 +173,7 @@ int recover_run(const char *data_path, bool should_apply, const char *version)
     if (host.engine == NULL) {
         fprintf(stderr, "sennit: %s\n", why.text);
     } else {
+        host.rollback_dir = dir.rollback;
         wal_dir_init(&host.wal, dir.wal);
         host.exit_code = run_core_until_exit(&host, &dir, should_apply, version);
         wal_dir_free(&host.wal);

@@ -148,6 +148,7 @@ static void handle_lost_entries(struct server *s, struct group_state *gs,
                    meta_server_label(&s->meta, out->peer_with_lost_log, name),
                    (unsigned)gs->group.v);
     rollback_save_discarded(s, gs, out);
+    rollback_save_orphans(s, gs, term_epoch(shard_term(gs->shard)));
     if (out->is_diverged) {
         server_log(s, LOG_WARNING,
                    "rebuilding the replica of shard %u: the new leader's log lacks "

@@ -119,6 +119,11 @@ bool identity_is_save_job(const struct server *s, const struct kv_job *job);
  * finished. `error` is 0 or an errno value. */
 void startup_on_identity_saved(struct server *s, int error);
 
+/* ---- corrupt_log.c ---- */
+/* Marks the restored replica for repair if the corrupt ranges in `out` require that. */
+void corrupt_log_check_replica(struct server *s, struct group_state *gs, const struct wal_out *out);
+void corrupt_log_report_range(struct server *s, const struct wal_corrupt_range *range);
+
 /* ---- shutdown.c ---- */
 /* A stopping server exits only after it has had no forwarded request for at least this
  * long. */

@@ -1,5 +1,6 @@
 core_sources += files(
     'access_reports.c',
+    'corrupt_log.c',
     'engine_maintenance.c',
     'evict_balance.c',
     'evict_memory.c',

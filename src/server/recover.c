@@ -252,14 +252,16 @@ static void report_shard_recovery(struct server *s, const struct meta_shard *sha
     struct buf others = buf_new(s->mem);
     format_other_voters(s, &info.config, &others);
     const uint64_t committed = store_checkpoint_base(shard_store(gs->shard)).index.v;
-    server_log(s, LOG_INFO,
-               "shard %u of %s: %s, log ends at index %llu in epoch %u, term %llu; entries up "
-               "to index %llu are known to be committed, and later entries are kept too%s",
-               shard->group.v, keyspace, is_voter ? "voter" : "learner",
-               (unsigned long long)info.last.v, term_epoch(info.term),
-               (unsigned long long)term_number(info.term), (unsigned long long)committed,
-               info.needs_repair ? "; THE LOG IS CORRUPT, and entries after the corruption are lost"
-                                 : "");
+    server_log(
+        s, LOG_INFO,
+        "shard %u of %s: %s, log ends at index %llu in epoch %u, term %llu; entries up "
+        "to index %llu are known to be committed, and later entries are kept too%s",
+        shard->group.v, keyspace, is_voter ? "voter" : "learner", (unsigned long long)info.last.v,
+        term_epoch(info.term), (unsigned long long)term_number(info.term),
+        (unsigned long long)committed,
+        info.needs_repair
+            ? "; THE LOG IS CORRUPT, and entries after the corruption are only saved in rollback/"
+            : "");
     if (others.len > 1)
         server_log(s, LOG_WARNING,
                    "shard %u of %s: any writes after log index %llu that the other "
@@ -441,6 +443,8 @@ void recover_begin(struct server *s)
         server_exit(s, 0, "nothing was changed");
         return;
     }
+    for (uint32_t i = 0; i < s->n_groups; i++)
+        if (s->all_groups[i]->shard != NULL) rollback_save_orphans(s, s->all_groups[i], UINT32_MAX);
     s->identity.state = IDENTITY_RECOVERING;
     /* `sennit recover` continues in recover_on_identity_saved() once the identity is saved. */
     identity_save(s);

@@ -305,34 +305,6 @@ static bool report_missing_wal(struct server *s)
     return is_wal_missing;
 }
 
-/* Returns whether a corrupt range of the WAL may have held a replica's last entries or its vote,
- * and the replica's saved state does not account for that yet. The replica itself detects gaps
- * between entries. */
-static bool may_have_lost_records(const struct server *s, const struct group_state *gs,
-                                  const struct wal_out *out)
-{
-    for (uint32_t i = 0; i < out->n_corrupt_ranges; i++) {
-        const struct wal_corrupt_range *range = &out->corrupt_ranges[i];
-        if (range->was_handled && shard_has_durable_repair_state(gs->shard) &&
-            !MUTATED(s->config.mutant == MUTANT_wal_repair_repeated))
-            continue;
-        /* A MODE multi or paxos replica has no vote, so only its last entries matter. */
-        if (!shard_is_leaderless(gs->shard) || !wal_has_entry_after(s->wal, gs->group, range->upto))
-            return true;
-    }
-    return false;
-}
-
-static void report_corrupt_range(struct server *s, const struct wal_corrupt_range *range)
-{
-    server_log(s, range->was_handled ? LOG_INFO : LOG_ERROR,
-               "corrupt write-ahead log in file wal-%08x at offset %llu: %s", range->file,
-               (unsigned long long)range->offset,
-               range->was_handled ? "an earlier start has already reported this corruption"
-                                  : "this server may have lost acknowledged writes; its replicas "
-                                    "do not vote until other replicas have repaired them");
-}
-
 static void on_wal_opened(struct server *s, const struct wal_out *out)
 {
     s->wal_open = true;
@@ -342,7 +314,7 @@ static void on_wal_opened(struct server *s, const struct wal_out *out)
                    "truncated the write-ahead log: the last record was not written whole, which "
                    "is normal after a crash; that record was never acknowledged");
     for (uint32_t i = 0; i < out->n_corrupt_ranges; i++)
-        report_corrupt_range(s, &out->corrupt_ranges[i]);
+        corrupt_log_report_range(s, &out->corrupt_ranges[i]);
     const bool is_wal_missing = report_missing_wal(s);
     const bool lost_store = engine_was_replaced(s->config.kv.ops, s->kv_reader);
     for (uint32_t i = 0; i < s->n_groups; i++) {
@@ -352,7 +324,8 @@ static void on_wal_opened(struct server *s, const struct wal_out *out)
          * that its log builds on. Halt that replica. */
         if (lost_store && store_checkpoint_base(shard_store(gs->shard)).index.v == 0)
             store_halt(shard_store(gs->shard));
-        if (is_wal_missing || may_have_lost_records(s, gs, out)) shard_mark_needs_repair(gs->shard);
+        corrupt_log_check_replica(s, gs, out);
+        if (is_wal_missing) shard_mark_needs_repair(gs->shard);
         if (s->config.recover != RECOVER_NONE) continue;
         /* A joining replica must not serve while the cluster metadata awaits repair. */
         gs->withheld = !shard_are_sites_ready(gs->shard, &s->identity.server, 1);

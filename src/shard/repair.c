@@ -146,13 +146,31 @@ enum shard_service shard_service(const struct shard *s)
 
 /* ---- the detached log ---- */
 
+bool shard_restore_lost_entry(struct shard *s, struct log_index index, struct term term)
+{
+    return raft_restore_lost_entry(s->raft, index, term);
+}
+
+uint32_t shard_take_orphans(struct shard *s, const struct raft_entry **out)
+{
+    return raft_take_orphans(s->raft, out);
+}
+
+void shard_drop_orphans(struct shard *s)
+{
+    raft_drop_orphans(s->raft);
+}
+
 bool shard_attach_log(struct shard *s, const struct raft_anchor *anchor)
 {
-    if (!raft_attach_log(s->raft, anchor)) return false;
+    const bool has_checkpoint = raft_orphans_base(s->raft).v != 0;
+
+    if (!(has_checkpoint ? raft_attach_orphans : raft_attach_log)(s->raft, anchor)) return false;
+    store_halt(s->store);
     s->applied = shard_raft_status(s).applied;
     s->applied_term = raft_term_at(s->raft, s->applied);
-    s->wal.base_wanted = s->wal.base_clears = raft_last_index(s->raft).v ==
-                                              raft_base_index(s->raft).v;
+    s->wal.base_wanted = s->wal.base_clears = !has_checkpoint && raft_last_index(s->raft).v ==
+                                                                     raft_base_index(s->raft).v;
     return true;
 }
 

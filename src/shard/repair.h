@@ -5,7 +5,7 @@
  * must end an iteration. */
 #pragma once
 
-#include "replication/raft/detached_log.h"
+#include "replication/raft/orphans.h"
 #include "shard/shard.h"
 #include "wire/integrity.h"
 
@@ -59,7 +59,12 @@ enum shard_service {
 void shard_set_service(struct shard *s, enum shard_service service);
 enum shard_service shard_service(const struct shard *s);
 
-/* Calls raft_attach_log(). The replica stays halted, but votes and can lead. */
+/* Calls raft_restore_lost_entry(). */
+MUST_USE bool shard_restore_lost_entry(struct shard *s, struct log_index index, struct term term);
+/* Calls raft_take_orphans(). The caller must call shard_drop_orphans() next. */
+uint32_t shard_take_orphans(struct shard *s, const struct raft_entry **out);
+void shard_drop_orphans(struct shard *s);
+/* Calls raft_attach_log() or raft_attach_orphans(). The replica is then halted, but votes and can lead. */
 MUST_USE bool shard_attach_log(struct shard *s, const struct raft_anchor *anchor);
 void shard_drop_detached_log(struct shard *s);
 

@@ -2,7 +2,6 @@
 /* The life cycle of a shard replica: creation, recovery and event handling. iteration.c produces
  * the replica's output. */
 #include "base/mutation.h"
-#include "replication/raft/detached_log.h"
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
 #include "shard/evict/access.h"
@@ -267,6 +266,7 @@ void shard_start(struct shard *s, struct instant now)
         raft_drop_detached_log(s->raft);
     if (s->acceptor != NULL && MUTATED(s->config.site_bugs.ignores_lost_log))
         raft_accept_data_loss(s->raft);
+    (mode_has(s, CAPABILITY_LEADER) ? raft_await_anchor : raft_drop_orphans)(s->raft);
     raft_finish_restore(s->raft);
     if (MUTATED(s->config.bug_divergence_unsaved))
         raft_set_digest_result(s->raft, RAFT_DIGEST_NONE);

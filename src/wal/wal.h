@@ -292,6 +292,9 @@ struct wal_corrupt_range {
     uint64_t offset;
     uint64_t id;      /* Identifies the range across restarts. */
     bool was_handled; /* See wal_mark_corruption_handled(). */
+    /* If the range is one record whose header could be restored: that record without its body.
+     * Otherwise `record.kind` is 0. */
+    struct wal_record record;
 };
 
 struct wal_read_result {
@@ -390,9 +393,7 @@ struct log_index wal_next_index(const struct wal *wal, struct group_id group,
                                 struct log_index index);
 /* Returns the index of the group's newest entry, or 0. */
 struct log_index wal_last_index(const struct wal *wal, struct group_id group);
-/* Returns true if the group is known to have an entry at or after `lsn`. The WAL's index is sparse,
- * so the group's last few entries may be missed. The group's first entry in a segment is never
- * missed. */
+/* Returns true if the group has an entry at or after `lsn`. */
 bool wal_has_entry_after(const struct wal *wal, struct group_id group, struct lsn lsn);
 /* Replaces wal_config.keep_bytes. */
 void wal_set_keep_bytes(struct wal *wal, uint64_t bytes);

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Collects the corrupt ranges that recovery finds, and remembers across restarts which of them the
  * caller has handled. See "HANDLED CORRUPTION" in wal.h. */
+#include "wal/wal_corruption.h"
+
 #include "base/hash.h"
 #include "wal/wal_state.h"
 
@@ -20,17 +22,35 @@ static uint64_t range_id(uint32_t file, uint64_t from, uint64_t upto)
     return hash64_seed((struct bytes){lsns, sizeof lsns}, file);
 }
 
-/* Sets whether records were lost after each group's newest entry. A loss does not concern the
- * entries that are appended after its discovery, because those continue the recovered log. */
-static void set_records_lost(struct wal *wal, bool are_lost)
+bool wal_range_may_concern(const struct wal *wal, const struct wal_corrupt_range *range,
+                           struct group_id group)
+{
+    (void)wal;
+    return range->record.kind == 0 ||
+           (range->record.kind != WAL_WATERMARK && range->record.group.v == group.v);
+}
+
+struct log_index wal_maybe_replaced_index(const struct wal *wal, struct group_id id)
+{
+    const struct wal_group *group = wal_group_find(wal, id);
+
+    return (struct log_index){group != NULL ? group->maybe_replaced_index : 0};
+}
+
+/* Records that `range` was lost after each group's newest entry, or forgets that if `range` is
+ * NULL. A loss does not concern the entries that are appended after its discovery, because those
+ * continue the recovered log. */
+static void set_records_lost(struct wal *wal, const struct wal_corrupt_range *range)
 {
     uint64_t at = 0, key;
     void *value;
 
     while (hmap_next(&wal->groups, &at, &key, &value)) {
         struct wal_group *group = value;
-        group->may_be_replaced = are_lost && (group->may_be_replaced ||
-                                              group->state_index.v < group->last_index);
+        if (range == NULL)
+            group->may_be_replaced = false;
+        else if (wal_range_may_concern(wal, range, group->id))
+            group->may_be_replaced |= group->state_index.v < group->last_index;
     }
 }
 
@@ -38,13 +58,16 @@ static void add_range(struct wal *wal, struct wal_corrupt_range range)
 {
     struct wal_recovery *rec = &wal->recovery;
 
-    if (range.from.v < range.upto.v) set_records_lost(wal, true);
+    if (range.from.v == rec->skipped_from && range.upto.v == rec->skipped_upto)
+        range.record = rec->skipped;
+    if (range.from.v < range.upto.v) set_records_lost(wal, &range);
     if (rec->n_corrupt_ranges < CORRUPT_RANGES_MAX) {
         *WAL_PUSH(wal, rec->corrupt_ranges, rec->n_corrupt_ranges, rec->cap_corrupt_ranges) = range;
         return;
     }
     struct wal_corrupt_range *last = &rec->corrupt_ranges[CORRUPT_RANGES_MAX - 1];
     last->upto = range.upto;
+    last->record = (struct wal_record){0};
     last->id += range.id; /* New corruption within the extended range must change its id. */
 }
 
@@ -76,7 +99,7 @@ void wal_corruption_on_watermark(struct wal *wal, const struct wal_record *recor
     struct wal_recovery *rec = &wal->recovery;
 
     if (record->tag != TAG_HANDLED_RANGES) return;
-    set_records_lost(wal, false);
+    set_records_lost(wal, NULL);
     rec->n_handled_ids = 0;
     for (size_t at = 0; at + 8 <= record->body.len; at += 8)
         *WAL_PUSH(wal, rec->handled_ids, rec->n_handled_ids,
@@ -87,7 +110,7 @@ void wal_corruption_finish_recovery(struct wal *wal)
 {
     struct wal_recovery *rec = &wal->recovery;
 
-    set_records_lost(wal, false);
+    set_records_lost(wal, NULL);
     for (size_t i = 0; i < rec->n_corrupt_ranges; i++) {
         struct wal_corrupt_range *range = &rec->corrupt_ranges[i];
         for (size_t k = 0; k < rec->n_handled_ids && !range->was_handled; k++)

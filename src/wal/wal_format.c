@@ -201,6 +201,26 @@ enum wal_record_status wal_decode_record(struct bytes in, uint64_t size_max, uin
     return WAL_RECORD_OK;
 }
 
+bool wal_identify_record(const uint8_t at[WAL_RECORD_HEADER_BYTES], uint64_t size_max, uint64_t seq,
+                         uint64_t lsn, struct wal_decoded_record *out)
+{
+    uint8_t header[WAL_RECORD_HEADER_BYTES];
+
+    /* The checksum has 64 bits, so a wrong guess among 2^14 passes with a probability of 2^-50. */
+    for (size_t i = 0; i < sizeof header; i++) {
+        memcpy(header, at, sizeof header);
+        for (uint32_t mask = 0; mask <= UINT8_MAX; mask++) {
+            header[i] = (uint8_t)(at[i] ^ mask);
+            if (wal_decode_record((struct bytes){header, sizeof header}, size_max, seq, lsn, out) ==
+                WAL_RECORD_BAD_HEADER)
+                continue;
+            out->record.body = (struct bytes){0};
+            return true;
+        }
+    }
+    return false;
+}
+
 uint64_t wal_count_skippable_bytes(struct bytes in, uint64_t lsn)
 {
     uint64_t skipped = 0;

@@ -88,6 +88,11 @@ struct wal_decoded_record {
 MUST_USE enum wal_record_status wal_decode_record(struct bytes in, uint64_t size_max, uint64_t seq,
                                                   uint64_t lsn, struct wal_decoded_record *out);
 
+/* Decodes the header of a corrupt record like wal_decode_record(), but tolerates one wrong byte in
+ * the header. Returns false if that is not enough. The result has no body. */
+MUST_USE bool wal_identify_record(const uint8_t at[WAL_RECORD_HEADER_BYTES], uint64_t size_max,
+                                  uint64_t seq, uint64_t lsn, struct wal_decoded_record *out);
+
 /* Returns how many leading bytes of `in` can be skipped because no record starts there. `lsn` is
  * the LSN of the first byte. The result is a multiple of 8, and leaves space for a record header.
  * `in` must be at least WAL_RECORD_HEADER_BYTES bytes long. */

@@ -90,8 +90,12 @@ static void on_entry_record(struct wal *wal, struct wal_segment *segment,
     struct wal_group *group = get_or_create_group(wal, record->group, segment->seq);
     /* If the term changes across a corrupt range, the lost records may have replaced earlier
      * entries. wal_read() must not return those. */
-    if (UNLIKELY(group->may_be_replaced) && record->term.v != group->last_term.v)
+    if (UNLIKELY(group->may_be_replaced) && record->term.v != group->last_term.v) {
         truncate_sparse_index(wal, group, 0);
+        if (group->maybe_replaced_index < group->last_index)
+            group->maybe_replaced_index = group->last_index;
+    }
+    group->last_entry_lsn = lsn;
     group->may_be_replaced = false;
     group->last_term = record->term;
 

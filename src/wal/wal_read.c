@@ -143,8 +143,7 @@ bool wal_has_entry_after(const struct wal *wal, struct group_id id, struct lsn l
 {
     const struct wal_group *group = wal_group_find(wal, id);
 
-    return group != NULL && group->n_indexed > 0 &&
-           group->sparse_index[group->n_indexed - 1].lsn >= lsn.v;
+    return group != NULL && group->n_indexed > 0 && group->last_entry_lsn >= lsn.v;
 }
 
 /* Returns the file offset at which the current wal_read() request can stop reading this

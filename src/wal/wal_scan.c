@@ -223,6 +223,21 @@ static void look_ahead_at_position(struct wal_recovery *rec, enum wal_record_sta
     rec->pos += decoded->size;
 }
 
+/* Starts to skip corrupt bytes at the record `at`, and finds out which record that was. */
+static void begin_skipping(struct wal *wal, const uint8_t *at)
+{
+    struct wal_recovery *rec = &wal->recovery;
+    const uint64_t lsn = lsn_at_offset(wal, rec->pos);
+    struct wal_decoded_record decoded;
+
+    rec->is_skipping = true;
+    if (!wal_identify_record(at, rec->limit - rec->pos, scanned_segment(wal)->seq, lsn, &decoded))
+        return;
+    rec->skipped = decoded.record;
+    rec->skipped_from = lsn;
+    rec->skipped_upto = lsn + decoded.size;
+}
+
 /* Processes one position of a segment. A valid record is returned to the caller, and corrupt bytes
  * are skipped. An invalid record in the last segment starts a lookahead that decides between
  * corruption and an incomplete write from a crash. */
@@ -249,8 +264,8 @@ static void scan_position(struct wal *wal, struct bytes in, enum wal_record_stat
     }
     if (status == WAL_RECORD_OK)
         emit_recovered_record(wal, decoded);
-    else
-        rec->is_skipping = true;
+    else if (!rec->is_skipping)
+        begin_skipping(wal, in.at);
     rec->pos += status == WAL_RECORD_BAD_HEADER ? 8 : decoded->size;
 }
 

@@ -46,9 +46,11 @@ struct wal_group {
      * wal_release_entries(). */
     uint64_t released_index;
     uint64_t last_index; /* Index of the newest entry, or 0 if there is none. */
+    uint64_t last_entry_lsn;
     struct term last_term;
     /* During recovery: a corrupt range follows the newest entry, which may be uncommitted. */
     bool may_be_replaced;
+    uint64_t maybe_replaced_index; /* See wal_maybe_replaced_index(). */
     /* The group's entries in segments whose number is below this are obsolete. */
     uint64_t first_valid_seq;
     /* Segment and index of the group's latest log truncation. In earlier segments, the
@@ -227,6 +229,10 @@ struct wal_recovery {
     uint64_t last_lsn;
     /* The scan is skipping corrupt bytes in search of the next valid record. */
     bool is_skipping;
+    /* The first record that the scan has skipped since the last valid one, and the LSNs that the
+     * record covers. `skipped.kind` is 0 if the record's header could not be restored. */
+    struct wal_record skipped;
+    uint64_t skipped_from, skipped_upto;
     /* The scan is looking past an invalid record in the last segment, to decide whether
      * that record is an incomplete write from a crash (a torn tail) or corruption. */
     bool is_looking_ahead;

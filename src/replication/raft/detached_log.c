@@ -46,6 +46,11 @@ struct log_index raft_detached_base(const struct raft *raft)
     return raft->detached == NULL ? (struct log_index){0} : raft->detached->log.base;
 }
 
+uint32_t raft_detached_epoch(const struct raft *raft)
+{
+    return term_epoch(raft->detached->state.term);
+}
+
 struct server_id raft_detached_leader(const struct raft *raft)
 {
     return raft->detached == NULL ? (struct server_id){0} : raft->detached->leader;

@@ -36,6 +36,8 @@ void raft_verify_detached_log(struct raft *raft);
 void raft_drop_detached_log(struct raft *raft);
 /* Returns the lowest index that an anchor may have, or 0 if there is no detached log. */
 struct log_index raft_detached_base(const struct raft *raft);
+/* Returns the epoch of a replica whose log is detached. */
+uint32_t raft_detached_epoch(const struct raft *raft);
 /* Returns the last leader whose message was dropped because the log is detached, or 0. */
 struct server_id raft_detached_leader(const struct raft *raft);
 

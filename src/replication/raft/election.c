@@ -20,6 +20,7 @@
  * hung, so that the leader is replaced quickly. The second rule does not, because in both cases
  * the leader may still be alive and serving reads. */
 #include "base/mutation.h"
+#include "replication/raft/orphans.h"
 #include "replication/raft/raft_state.h"
 #include "replication/raft/timing.h"
 
@@ -65,6 +66,7 @@ static void enter_term(struct raft *raft, struct term term)
     check(term.v > raft->state.term.v);
 
     raft_idle_wake(raft);
+    raft_stop_awaiting_anchor(raft);
     raft->state.term = term;
     raft->state.vote.v = 0;
     raft->disk.state_dirty = true;
@@ -126,6 +128,7 @@ void raft_step_down(struct raft *raft)
 void raft_on_leader_contact(struct raft *raft, const struct raft_msg *msg)
 {
     raft_become_follower(raft, raft->state.term, msg->from);
+    if (UNLIKELY(raft->orphans != NULL)) raft_stop_awaiting_anchor(raft);
     if (raft->restore.is_data_ahead_of_log && raft_is_corrupt(raft)) raft->is_diverged = true;
     raft->election.leader_contact_at = raft->now;
     raft->election.leader_lost = raft->election.leader_hung = false;

@@ -9,6 +9,7 @@ core_sources += files(
     'membership.c',
     'memory_limits.c',
     'message.c',
+    'orphans.c',
     'quorum.c',
     'raft.c',
     'raft_health.c',

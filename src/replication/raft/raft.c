@@ -3,7 +3,7 @@
  * raft_end_iteration() collects the output. This file also tracks the pending disk writes
  * and keeps them consistent with changes to the log. */
 #include "base/mutation.h"
-#include "replication/raft/detached_log.h"
+#include "replication/raft/orphans.h"
 #include "replication/raft/raft_state.h"
 #include "replication/raft/timing.h"
 
@@ -788,6 +788,7 @@ void raft_free(struct raft *raft)
 
     raft_log_free(&raft->log);
     raft_restore_free(raft);
+    raft_drop_orphans(raft);
     raft_drop_detached_log(raft);
     raft_membership_free(raft);
     buf_free(&raft->loader.bytes);

@@ -439,6 +439,7 @@ struct raft_restore {
     enum raft_trust_event detected_loss;
     /* True if entries were dropped after a gap, and no later record has replaced them yet. */
     bool has_gap;
+    enum raft_trust saved_trust; /* The trust state that the disk shows. */
     /* The stored data reflects entries that the log has lost; see raft_restore_commit(). */
     bool is_data_ahead_of_log;
     /* The terms of the replayed entries that the state machine's checkpoint already
@@ -507,7 +508,8 @@ struct raft {
     struct raft_outbox outbox;
     struct raft_restore restore;
     struct raft_detached_log
-        *detached; /* The log without a checkpoint (detached_log.h), or NULL. */
+        *detached;                /* The log without a checkpoint (detached_log.h), or NULL. */
+    struct raft_orphans *orphans; /* The entries after a gap in the log (orphans.h), or NULL. */
     struct raft_reported reported;
     struct raft_counts counts;
 };

@@ -3,7 +3,7 @@
  * in which they were written. This file rebuilds the Raft log and state from them and
  * detects data loss. */
 #include "base/mutation.h"
-#include "replication/raft/detached_log.h"
+#include "replication/raft/orphans.h"
 #include "replication/raft/raft_state.h"
 
 /* A restarted replica does not remember whether it promised a leader not to vote during
@@ -38,12 +38,14 @@ void raft_restore_term(struct raft *raft, struct term term)
  * replica as healthy again. */
 void raft_mark_needs_repair(struct raft *raft)
 {
+    raft_stop_awaiting_anchor(raft);
     raft->restore.detected_loss = RAFT_TRUST_ON_CORRUPTION;
     raft_trust_apply_event(raft, raft->restore.detected_loss);
 }
 
 const struct raft_hard_state *raft_persistent_state(const struct raft *raft)
 {
+    if (raft_orphans_base(raft).v != 0) return raft_orphans_state(raft);
     return raft->detached != NULL ? raft_detached_state(raft) : &raft->state;
 }
 
@@ -97,11 +99,14 @@ void raft_restore_hard_state(struct raft *raft, const struct raft_hard_state *st
     if (state->term.v < raft->state.term.v) {
         /* The records of the higher term may have been unreadable when this state was saved. That
          * start may have cut off the end of the log, so the replica still needs its repair. */
-        if (state->trust == RAFT_TRUST_CORRUPT && state->term.v >= raft->log.base_term.v)
+        if (state->trust == RAFT_TRUST_CORRUPT && state->term.v >= raft->log.base_term.v) {
+            raft->restore.saved_trust = state->trust;
             raft_trust_apply_event(raft, RAFT_TRUST_ON_CORRUPTION);
+        }
         return;
     }
     raft->state = *state;
+    raft->restore.saved_trust = state->trust;
     raft_wait_out_old_lease(raft);
     if (raft->restore.detected_loss != 0) raft_trust_apply_event(raft, raft->restore.detected_loss);
     if (raft->restore.has_gap) raft_trust_apply_event(raft, RAFT_TRUST_ON_CORRUPTION);
@@ -203,9 +208,11 @@ void raft_restore_entry(struct raft *raft, const struct raft_entry *entry)
     /* Restore the term even if the entry is dropped below because of a gap in the log. Any entry
      * that later replaces this one then gets a higher term. */
     raft_restore_term(raft, entry->term);
+    const bool had_gap = raft->restore.has_gap;
     raft->restore.has_gap = entry->index.v > raft->log.last.v + 1 || !is_valid ||
                             has_lower_term_than_predecessor(&raft->log, entry->index, entry->term);
     if (raft->restore.has_gap) {
+        raft_add_orphan(raft, entry, had_gap);
         raft_trust_apply_event(raft, RAFT_TRUST_ON_CORRUPTION);
         return;
     }

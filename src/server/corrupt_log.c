@@ -1,0 +1,68 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Decides at startup which replicas a corrupt write-ahead log affects.
+ *
+ * A corrupt range may have held the last entries or the vote of any replica. Such a replica needs
+ * repair, but no leader repairs the only voter of a shard. That voter therefore continues if the
+ * intact records show where its log ends. The replica itself detects gaps between its entries
+ * (replication/raft/orphans.h). */
+#include "base/mutation.h"
+#include "replication/raft/orphans.h"
+#include "server/lifecycle.h"
+#include "shard/repair.h"
+#include "wal/wal_corruption.h"
+
+/* Returns whether `range` may have held records that the replica's saved state does not account for
+ * yet. */
+static bool is_new_loss(const struct server *s, const struct group_state *gs,
+                        const struct wal_corrupt_range *range)
+{
+    if (!wal_range_may_concern(s->wal, range, gs->group)) return false;
+    if (range->was_handled && shard_has_durable_repair_state(gs->shard) &&
+        !MUTATED(s->config.mutant == MUTANT_wal_repair_repeated))
+        return false;
+    /* A MODE multi or paxos replica has no vote, so only its last entries matter. */
+    return !shard_is_leaderless(gs->shard) || !wal_has_entry_after(s->wal, gs->group, range->upto);
+}
+
+/* Returns whether the end of a Raft replica's log is known although `range` is lost. If the range
+ * is that replica's newest entry, restores the entry as a gap. */
+static bool restore_log_end(const struct server *s, struct group_state *gs,
+                            const struct wal_corrupt_range *range)
+{
+    const struct wal_record *lost = &range->record;
+
+    if (!wal_range_may_concern(s->wal, range, gs->group) ||
+        wal_has_entry_after(s->wal, gs->group, range->upto) ||
+        MUTATED(s->config.mutant == MUTANT_log_end_assumed))
+        return true;
+    if (lost->kind == WAL_ENTRY)
+        return shard_restore_lost_entry(gs->shard, lost->index, lost->term);
+    return lost->kind == WAL_STATE && lost->term.v <= shard_term(gs->shard).v;
+}
+
+void corrupt_log_check_replica(struct server *s, struct group_state *gs, const struct wal_out *out)
+{
+    bool has_new_loss = false, is_end_known = !shard_is_leaderless(gs->shard);
+
+    for (uint32_t i = 0; i < out->n_corrupt_ranges; i++) {
+        const struct wal_corrupt_range *range = &out->corrupt_ranges[i];
+        has_new_loss |= is_new_loss(s, gs, range);
+        if (!shard_is_leaderless(gs->shard) && raft_has_one_voter(shard_raft(gs->shard)))
+            is_end_known &= restore_log_end(s, gs, range);
+    }
+    if (has_new_loss &&
+        !(is_end_known && raft_can_verify_own_log(shard_raft(gs->shard),
+                                                  wal_maybe_replaced_index(s->wal, gs->group))))
+        shard_mark_needs_repair(gs->shard);
+}
+
+void corrupt_log_report_range(struct server *s, const struct wal_corrupt_range *range)
+{
+    server_log(s, range->was_handled ? LOG_INFO : LOG_ERROR,
+               "corrupt write-ahead log in file wal-%08x at offset %llu: %s", range->file,
+               (unsigned long long)range->offset,
+               range->was_handled
+                   ? "an earlier start has already reported this corruption"
+                   : "check this server's disk; a replica that may have lost acknowledged writes "
+                     "does not vote until other replicas have repaired it");
+}

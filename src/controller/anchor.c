@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Exchanges the anchors with which a Raft replica gets its log back after the loss of its store
- * (replication/raft/detached_log.h) or of some entries (replication/raft/orphans.h). That replica is then halted with an intact log, and repair.c
- * treats it like any other corrupt replica.
+ * (replication/raft/detached_log.h) or of some entries (replication/raft/orphans.h). That replica
+ * is then halted with an intact log, and repair.c treats it like any other corrupt replica.
  *
  * The log is dropped only if a leader cannot send an anchor that fits. That leader has all
  * committed entries, and repairs the replica. */

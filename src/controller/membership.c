@@ -143,6 +143,7 @@ static bool has_entry_of_leader_epoch(const struct follower_check *c, struct log
            MUTATED(c->server->config.mutant == MUTANT_promoted_before_epoch);
 }
 
+/* The match index of a follower that is being probed may predate a restart with a corrupt log. */
 static bool is_follower_caught_up(void *ctx, struct server_id id)
 {
     const struct follower_check *c = ctx;
@@ -151,7 +152,7 @@ static bool is_follower_caught_up(void *ctx, struct server_id id)
     const struct raft_info info = shard_raft_status(c->gs->shard);
     return raft_find_peer_status(shard_raft(c->gs->shard), id, &peer) && peer.active &&
            !integrity_needs_repair(integrity_peer_replica_state(c->server, c->gs, id)) &&
-           !peer.needs_repair && !peer.snapshotting && peer.match.v > 0 &&
+           !peer.needs_repair && !peer.snapshotting && !peer.probing && peer.match.v > 0 &&
            has_entry_of_leader_epoch(c, peer.match) &&
            peer.match.v + rtt_window(CAUGHT_UP_ENTRIES, RAFT_APPENDS_PER_SECOND,
                                      peer_rtt_ns(c->server, id)) >=

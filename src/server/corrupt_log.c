@@ -24,20 +24,42 @@ static bool is_new_loss(const struct server *s, const struct group_state *gs,
     return !shard_is_leaderless(gs->shard) || !wal_has_entry_after(s->wal, gs->group, range->upto);
 }
 
+/* Does the work of restore_log_end() for a range of unknown records. */
+static bool restore_summarized_end(const struct server *s, struct group_state *gs,
+                                   const struct wal_corrupt_range *range)
+{
+    const struct raft *raft = shard_raft(gs->shard);
+    struct wal_log_end end;
+
+    if (!wal_find_log_end(s->wal, range, gs->group, &end)) return false;
+    const bool has_last_entry = !raft_is_corrupt(raft) && raft_last_index(raft).v == end.index.v &&
+                                raft_term_at(raft, end.index).v == end.term.v;
+    return (has_last_entry || (end.index.v >= raft_base_index(raft).v &&
+                               shard_restore_lost_entry(gs->shard, end.index, end.term))) &&
+           end.state_term.v <= shard_term(gs->shard).v;
+}
+
 /* Returns whether the end of a Raft replica's log is known although `range` is lost. If the range
- * is that replica's newest entry, restores the entry as a gap. */
+ * is an entry of that replica, restores its index and term. */
 static bool restore_log_end(const struct server *s, struct group_state *gs,
-                            const struct wal_corrupt_range *range)
+                            const struct wal_corrupt_range *range, bool is_last_range)
 {
     const struct wal_record *lost = &range->record;
 
     if (!wal_range_may_concern(s->wal, range, gs->group) ||
-        wal_has_entry_after(s->wal, gs->group, range->upto) ||
         MUTATED(s->config.mutant == MUTANT_log_end_assumed))
         return true;
+    if (wal_has_entry_after(s->wal, gs->group, range->upto)) {
+        /* A later range may have replaced the entry. */
+        if (lost->kind == WAL_ENTRY && is_last_range && raft_is_corrupt(shard_raft(gs->shard)) &&
+            lost->index.v < wal_last_index(s->wal, gs->group).v)
+            (void)!shard_restore_lost_entry(gs->shard, lost->index, lost->term);
+        return true;
+    }
     if (lost->kind == WAL_ENTRY)
         return shard_restore_lost_entry(gs->shard, lost->index, lost->term);
-    return lost->kind == WAL_STATE && lost->term.v <= shard_term(gs->shard).v;
+    if (lost->kind == WAL_STATE) return lost->term.v <= shard_term(gs->shard).v;
+    return lost->kind == 0 && restore_summarized_end(s, gs, range);
 }
 
 void corrupt_log_check_replica(struct server *s, struct group_state *gs, const struct wal_out *out)
@@ -48,7 +70,7 @@ void corrupt_log_check_replica(struct server *s, struct group_state *gs, const s
         const struct wal_corrupt_range *range = &out->corrupt_ranges[i];
         has_new_loss |= is_new_loss(s, gs, range);
         if (!shard_is_leaderless(gs->shard) && raft_has_one_voter(shard_raft(gs->shard)))
-            is_end_known &= restore_log_end(s, gs, range);
+            is_end_known &= restore_log_end(s, gs, range, i + 1 == out->n_corrupt_ranges);
     }
     if (has_new_loss &&
         !(is_end_known && raft_can_verify_own_log(shard_raft(gs->shard),

@@ -64,7 +64,7 @@ MUST_USE bool shard_restore_lost_entry(struct shard *s, struct log_index index, 
 /* Calls raft_take_orphans(). The caller must call shard_drop_orphans() next. */
 uint32_t shard_take_orphans(struct shard *s, const struct raft_entry **out);
 void shard_drop_orphans(struct shard *s);
-/* Calls raft_attach_log() or raft_attach_orphans(). The replica is then halted, but votes and can lead. */
+/* Calls raft_attach_log() or raft_attach_orphans(). The replica is then halted, but can lead. */
 MUST_USE bool shard_attach_log(struct shard *s, const struct raft_anchor *anchor);
 void shard_drop_detached_log(struct shard *s);
 

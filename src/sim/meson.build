@@ -45,6 +45,7 @@ sim_sources = files(
     'faults/bootstrap.c',
     'faults/plans/bootstrap_plans.c',
     'faults/corrupt_file.c',
+    'faults/lost_entry.c',
     'faults/disaster.c',
     'faults/plans/catch_up_plans.c',
     'faults/errnos.c',

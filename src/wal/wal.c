@@ -224,7 +224,7 @@ static void append_opening_records(struct wal *wal, struct wal_segment *segment)
     void *value;
 
     while (hmap_next(&wal->groups, &at, &key, &value)) {
-        const struct wal_group *group = value;
+        struct wal_group *group = value;
         const struct wal_record state = {
             .kind = WAL_STATE,
             .group = group->id,
@@ -239,8 +239,8 @@ static void append_opening_records(struct wal *wal, struct wal_segment *segment)
             .term = group->base_term,
             .body = buf_bytes(&group->base),
         };
-        if (group->has_state) append_record(wal, segment, &state);
-        if (group->has_base) append_record(wal, segment, &base);
+        if (group->has_state) group->last_record_lsn = append_record(wal, segment, &state);
+        if (group->has_base) group->last_record_lsn = append_record(wal, segment, &base);
     }
     segment->opening_end = segment->end;
 }
@@ -587,7 +587,7 @@ static void on_batch_op_done(struct wal *wal, const struct wal_pending_op *done,
 
 static void append_watermark(struct wal *wal)
 {
-    wal_append(wal, &(struct wal_record){.kind = WAL_WATERMARK});
+    wal_append_watermark(wal);
     wal->needs_watermark = false;
 }
 
@@ -602,10 +602,16 @@ static void rotate_segment_if_due(struct wal *wal)
 
 /* Appends a WAL_WATERMARK record when the log is idle. That record stores how far the log is
  * durable, which lets recovery distinguish corruption in the last batch from an
- * incomplete write. */
-static void append_watermark_if_idle(struct wal *wal)
+ * incomplete write. A busy log needs such records only as summaries (wal_corruption.h). */
+static void append_watermark_if_due(struct wal *wal)
 {
-    if (wal->next_batch.n_parts > 0) wal->last_active = wal->now;
+    enum { SUMMARY_INTERVAL_BYTES = 1 << 20 };
+
+    if (wal->next_batch.n_parts > 0) {
+        wal->last_active = wal->now;
+        if (wal->summaries_from != 0 && wal->end > wal->last_summary_lsn + SUMMARY_INTERVAL_BYTES)
+            wal_append_watermark(wal);
+    }
     if (!wal->needs_watermark || wal->n_batch_ops > 0 || wal->next_batch.n_parts > 0) return;
     if (wal->now.ns - wal->last_active.ns < wal->config.idle_watermark_ns) return;
     append_watermark(wal);
@@ -616,7 +622,7 @@ static void issue_ready_ops(struct wal *wal)
     if (wal->phase != WAL_OPEN || wal->failed) return;
 
     rotate_segment_if_due(wal);
-    append_watermark_if_idle(wal);
+    append_watermark_if_due(wal);
     rewrite_after_failure(wal);
     submit_next_batch(wal);
     issue_background_sync(wal);

@@ -95,7 +95,7 @@ static void on_entry_record(struct wal *wal, struct wal_segment *segment,
         if (group->maybe_replaced_index < group->last_index)
             group->maybe_replaced_index = group->last_index;
     }
-    group->last_entry_lsn = lsn;
+    group->last_entry_lsn = group->last_record_lsn = lsn;
     group->may_be_replaced = false;
     group->last_term = record->term;
 
@@ -132,7 +132,7 @@ static void discard_group_entries(struct wal *wal, struct wal_segment *segment,
 }
 
 static void on_base_record(struct wal *wal, struct wal_segment *segment,
-                           const struct wal_record *record)
+                           const struct wal_record *record, uint64_t lsn)
 {
     struct wal_group *group = get_or_create_group(wal, record->group, segment->seq);
     const bool clears = record->body.len > 0 && record->body.at[0] == 1;
@@ -146,6 +146,7 @@ static void on_base_record(struct wal *wal, struct wal_segment *segment,
     if (group->last_index < record->index.v) group->last_index = record->index.v;
 
     group->has_base = true;
+    group->last_record_lsn = lsn;
     group->base_term = record->term;
     group->base_index = record->index;
     group->base.len = 0;
@@ -167,12 +168,13 @@ void wal_track_record(struct wal *wal, struct wal_segment *segment, const struct
     case WAL_STATE:
         group = get_or_create_group(wal, record->group, segment->seq);
         group->has_state = true;
+        group->last_record_lsn = lsn;
         group->state_term = record->term;
         group->state_index = record->index;
         group->state.len = 0;
         buf_put(&group->state, record->body.at, record->body.len);
         break;
-    case WAL_BASE: on_base_record(wal, segment, record); break;
+    case WAL_BASE: on_base_record(wal, segment, record, lsn); break;
     case WAL_REMOVE_GROUP:
         group = hmap_remove(&wal->groups, record->group.v);
         if (group == NULL) break;

@@ -193,6 +193,7 @@ static void emit_recovered_record(struct wal *wal, const struct wal_decoded_reco
         /* Each record stores part of the previous record's checksum (`chain`). A mismatch
          * shows that this record originally followed a different record. */
         add_corrupt_range(wal, rec->last_lsn, lsn, rec->pos);
+        rec->stale_upto = lsn;
     }
     if (rec->watermark < decoded->watermark) rec->watermark = decoded->watermark;
     segment->end = lsn + decoded->size;

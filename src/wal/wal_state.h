@@ -23,6 +23,7 @@
 #pragma once
 
 #include "base/hmap.h"
+#include "wal/wal_corruption.h"
 #include "wal/wal_format.h"
 #include "wal/wal_time.h"
 
@@ -46,7 +47,10 @@ struct wal_group {
      * wal_release_entries(). */
     uint64_t released_index;
     uint64_t last_index; /* Index of the newest entry, or 0 if there is none. */
-    uint64_t last_entry_lsn;
+    uint64_t last_entry_lsn, last_record_lsn;
+    /* During recovery: `last_record_lsn` according to the last summary after a corrupt range. */
+    uint64_t summary_lsn;
+    struct wal_log_end summary_end; /* According to the same summary. */
     struct term last_term;
     /* During recovery: a corrupt range follows the newest entry, which may be uncommitted. */
     bool may_be_replaced;
@@ -183,6 +187,9 @@ struct wal_found_file {
     struct wal_segment_header header;
 };
 
+/* Maximum number of corrupt ranges to report. Further corruption extends the last range. */
+enum { WAL_CORRUPT_RANGES_MAX = 1024 };
+
 struct wal_recovery {
     struct wal_found_file *found;
     uint32_t n_found;
@@ -244,6 +251,9 @@ struct wal_recovery {
     size_t n_records, cap_records;
     struct wal_corrupt_range *corrupt_ranges;
     size_t n_corrupt_ranges, cap_corrupt_ranges;
+    bool is_summarized[WAL_CORRUPT_RANGES_MAX]; /* A summary covers the range (wal_corruption.h). */
+    /* The end of the last range that holds a stale record, which no summary knows. */
+    uint64_t stale_upto;
     uint64_t *handled_ids; /* The corrupt ranges that the previous process has handled. */
     size_t n_handled_ids, cap_handled_ids;
     bool has_torn_tail;
@@ -402,6 +412,9 @@ struct wal {
     size_t n_pending_ops, cap_pending_ops;
     uint64_t next_op_id;
 
+    /* The first LSN that a summary may cover, or 0 if summaries are off (wal_corruption.h). */
+    uint64_t summaries_from;
+    uint64_t last_summary_lsn;
     struct wal_recovery recovery;
 
     struct wal_read_request *requests;
@@ -551,6 +564,8 @@ void wal_scan_on_read(struct wal *wal, const struct wal_op *op, int error, uint6
 /* Reports that the LSNs from `from` to `upto` are corrupt, starting at `offset` in `file`. */
 void wal_corruption_add_range(struct wal *wal, uint32_t file, uint64_t from, uint64_t upto,
                               uint64_t offset);
+/* Appends a WAL_WATERMARK record, which is a summary if those are enabled. */
+void wal_append_watermark(struct wal *wal);
 /* Reports a file that has lost all its content, as an empty range at the end of the log. */
 void wal_corruption_add_lost_file(struct wal *wal, uint32_t file);
 /* Reads the list of handled ranges from a recovered WAL_WATERMARK record, if it has one. */

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The only voter of a shard is corrupt. The repair loses no acknowledged write, or else the status
 says that it is not automatic, and gives a remedy that works."""
+import glob
 import json
 import os
 import re
@@ -60,6 +61,14 @@ def corrupt_log(server, group):
 
 def group_of(cluster, keyspace):
     return int(cluster.shard_rows(None, keyspace)[0]["shard"])
+
+
+def rollback_values(server):
+    changes = []
+    for path in glob.glob(f"{server.data}/rollback/*.jsonl"):
+        with open(path) as f:
+            changes += map(json.loads, f)
+    return {change["key"]: change["value"].encode() for change in changes}
 
 
 def health(server):
@@ -126,7 +135,9 @@ def test_the_status_has_a_remedy_if_the_voter_of_the_metadata_is_lost(make_clust
     victim, survivor = cluster = make_cluster(2)
     values = write(victim, ["plain"], "shared")
     cluster.wait_equal_digests(replicas=2)
-    corrupt_log(victim, None)
+    victim.kill9()
+    last = walfile.entries(victim)[-1]
+    os.truncate(last.path, last.offset)  # Nothing shows where the log has ended.
     if loses_store:
         delete_store(victim)
     victim.start()
@@ -184,6 +195,8 @@ def test_the_status_has_a_remedy_if_no_replica_can_take_over(make_cluster, fault
     assert done.returncode == 0, done.stdout + done.stderr
     wait_repaired(cluster, voter, ["two"])
     assert read(cluster, voter, list(shared)) == shared
+    if fault is lose_store_and_old_log:
+        assert "two:filler" in rollback_values(voter)
 
 
 @pytest.mark.long

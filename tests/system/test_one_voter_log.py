@@ -1,14 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """The write-ahead log of a shard's only voter is corrupt. The shard recovers by itself if the store
 or another replica has the lost entry. Otherwise a forced failover saves the readable writes."""
-import glob
-import json
-
 import pytest
 
 import walfile
 from cluster import run, wait_until
-from test_one_voter import ONE_VOTER, create, read, wait_repaired, write
+from test_one_voter import ONE_VOTER, create, read, rollback_values, wait_repaired, write
 
 PLACES = {"body": lambda record: record.body_at + 3, "header": lambda record: record.offset + 36}
 
@@ -24,7 +21,13 @@ def kill_and_corrupt(server, value, place="body"):
     wait_until(lambda: walfile.is_marked_durable(server))
     server.kill9()
     record = find_entry(server, value)
-    walfile.flip(record.path, PLACES[place](record))
+    if place in PLACES:
+        walfile.flip(record.path, PLACES[place](record))
+        return
+    first = [r for r in walfile.entries(server, record.group) if r.lsn <= record.lsn][-3]
+    with open(record.path, "r+b") as f:
+        f.seek(first.offset)
+        f.write(bytes(record.offset + record.size - first.offset))
 
 
 def start_voter(make_cluster, n_servers):
@@ -35,21 +38,15 @@ def start_voter(make_cluster, n_servers):
     return cluster, voter
 
 
-def rollback_values(server):
-    changes = []
-    for path in glob.glob(f"{server.data}/rollback/*.jsonl"):
-        with open(path) as f:
-            changes += map(json.loads, f)
-    return {change["key"]: change["value"].encode() for change in changes}
-
-
-@pytest.mark.parametrize("place", PLACES)
+@pytest.mark.parametrize("place", [*PLACES, "several"])
 def test_a_single_server_needs_no_record_that_its_store_has(make_cluster, place):
-    """The record belongs to no other shard, so idle shards continue too."""
+    """The log shows that idle shards have lost no record, so those continue too."""
     cluster = make_cluster(1)
     server = cluster[0]
     create(cluster, {"idle": "MODE primary"})
-    values = write(server, ["idle", "plain"], "old")
+    values = write(server, ["idle"], "old")
+    wait_until(lambda: walfile.is_marked_durable(server))
+    values |= write(server, ["plain"], "old")
     wait_until(lambda: all(row[9] for row in server.ask("KEYSPACE", "DIGEST", "default")))
     values |= write(server, ["plain"], "new")
     kill_and_corrupt(server, values["plain:old7"], place)
@@ -64,7 +61,8 @@ def test_a_single_server_needs_no_record_that_its_store_has(make_cluster, place)
 @pytest.mark.slow
 @pytest.mark.parametrize("n_servers, key, place", [
     (3, "two:shared7", "body"), (3, "manual:shared7", "header"), (2, "two:shared19", "body"),
-    (2, "manual:shared19", "header")])
+    (2, "manual:shared19", "header"), (2, "two:shared7", "several"),
+    (2, "manual:shared19", "several")])
 @pytest.mark.parametrize("has_unsent", [True, False])
 @pytest.mark.long_except("True-3-two:shared7-body", "False-2-manual:shared19-header")
 def test_a_learner_has_the_lost_entry(make_cluster, n_servers, key, place, has_unsent):
@@ -94,7 +92,7 @@ def test_a_learner_has_the_lost_entry(make_cluster, n_servers, key, place, has_u
 
 
 @pytest.mark.slow
-def test_a_learner_has_the_lost_entry_of_the_metadata(make_cluster):
+def test_the_metadata_survives_a_corrupt_entry(make_cluster):
     voter, _ = cluster = make_cluster(2)
     create(cluster, {"early": "MODE raft", "late": "MODE raft"})
     values = write(voter, ["early", "late"], "key")

@@ -10,6 +10,7 @@ struct raft_orphans {
     struct buf entries;
     /* The index before the orphans that follow the last gap, and the highest restored index. */
     struct log_index base, last;
+    struct term base_term; /* The term of the lost entry at `base`, or 0 if that is unknown. */
     bool awaits_anchor;
     struct raft_hard_state state;
 };
@@ -86,11 +87,13 @@ bool raft_has_one_voter(const struct raft *raft)
 
 bool raft_restore_lost_entry(struct raft *raft, struct log_index index, struct term term)
 {
+    if (raft->orphans != NULL && raft->orphans->base.v == index.v) raft->orphans->base_term = term;
     if (index.v <= raft->log.base.v) return last_restored_index(raft).v == raft->log.base.v;
     if (index.v <= last_restored_index(raft).v || term.v < raft->log.base_term.v) return false;
     struct raft_orphans *o = truncate_orphans(raft, index);
 
     o->base = o->last = index;
+    o->base_term = term;
     raft_restore_term(raft, term);
     raft->restore.has_gap = true;
     raft_trust_apply_event(raft, RAFT_TRUST_ON_CORRUPTION);
@@ -158,12 +161,15 @@ bool raft_attach_orphans(struct raft *raft, const struct raft_anchor *anchor)
     if (raft_orphans_base(raft).v == 0 || anchor->index.v < o->base.v ||
         !needs_this_voter(raft, anchor))
         return false;
+    struct raft_anchor a = *anchor;
+
+    a.is_committed |= a.index.v == o->base.v && a.term.v == o->base_term.v;
     raft_begin_detached_log(raft);
     raft_detached_on_snapshot(raft, o->base, true);
     for (uint32_t i = 0; i < count_orphans(o) && raft->detached != NULL; i++)
         if (orphan_at(o, i)->index.v > o->base.v) raft_detached_on_entry(raft, orphan_at(o, i));
     if (raft->detached != NULL) raft_detached_on_state(raft, &o->state);
-    if (raft_detached_base(raft).v != o->base.v || !raft_attach_log(raft, anchor)) {
+    if (raft_detached_base(raft).v != o->base.v || !raft_attach_log(raft, &a)) {
         raft_drop_detached_log(raft);
         return false;
     }

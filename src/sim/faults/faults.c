@@ -7,6 +7,7 @@
 #include "sim/faults/disaster.h"
 #include "sim/faults/flipped_byte.h"
 #include "sim/faults/lost_disk.h"
+#include "sim/faults/lost_entry.h"
 #include "sim/faults/region_outage.h"
 #include "sim/faults/reshard_faults.h"
 #include "sim/faults/restored_disk.h"
@@ -549,6 +550,7 @@ static bool begin_fault(struct world *w, uint64_t fault_index, struct machine *m
     case FAULT_CORRUPT_RECORD: flipped_byte_inject(w, m, (uint32_t)f->param); return false;
     case FAULT_CORRUPT_FILE: corrupt_file_inject(w, m); return false;
     case FAULT_LOST_STORE: corrupt_file_lose_store(w, m); return true;
+    case FAULT_LOST_ENTRY: lost_entry_inject(w, m); return true;
     case FAULT_CLOCK_DRIFT: inject_clock_fault(w, m, f); return true;
     case FAULT_CLOCK_JUMP: inject_clock_fault(w, m, f); return false;
     case FAULT_PAUSE: pause_machine(w, m); return true;
@@ -609,6 +611,7 @@ static void end_fault(struct world *w, uint64_t fault_index, struct machine *m)
     case FAULT_KILL_COORDINATOR:
     case FAULT_KILL_AFTER_SNAPSHOT:
     case FAULT_KILL_IN_CHECKPOINT:
+    case FAULT_LOST_ENTRY:
     case FAULT_WAL_TRUNCATE:
     case FAULT_WAL_BITFLIP: restart_machine(w, m->index); break;
     case FAULT_PARTITION_ONEWAY: set_partition(w, f, false, true); break;

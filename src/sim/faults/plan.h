@@ -126,6 +126,7 @@ enum fault_kind {
      * later, activates that server and drains the next one, so that the replicas move back. Then
      * restarts and isolates the first server. */
     FAULT_DRAIN_AND_RETURN,
+    FAULT_LOST_ENTRY, /* Corrupts a log entry of the leader, and kills it; see lost_entry.h. */
     FAULT_KIND_END,
 };
 

@@ -68,6 +68,7 @@ static struct fault generate_fault(const struct plan *plan, const struct plan_fa
     case FAULT_PARTITION_AT_JOINT: pick_partition_sides(plan, p, &f); break;
     case FAULT_KILL_NEW_LEADER:
     case FAULT_STALE_LEADER:
+    case FAULT_LOST_ENTRY:
     case FAULT_FORCE_FAILOVER: f.a = TARGET_LEADER; break;
     case FAULT_CORRUPT_FILE:
     case FAULT_LOST_STORE:
@@ -234,6 +235,7 @@ static const char *fault_kind_name(enum fault_kind kind)
     case FAULT_CORRUPT_RECORD: return "bytes changed in the storage engine";
     case FAULT_CORRUPT_FILE: return "corrupt file in the storage engine";
     case FAULT_LOST_STORE: return "storage engine lost";
+    case FAULT_LOST_ENTRY: return "log entry corrupt, killed";
     case FAULT_WAL_TRUNCATE: return "WAL file truncated, killed";
     case FAULT_BAD_SECTORS: return "sectors unreadable, killed";
     case FAULT_BAD_SECTORS_LIVE: return "sectors unreadable while running";

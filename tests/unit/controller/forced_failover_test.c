@@ -104,6 +104,13 @@ bool shard_is_stranded(const struct shard *s)
     return false;
 }
 
+bool retire_if_log_is_detached(struct server *s, struct group_state *gs)
+{
+    (void)s;
+    (void)gs;
+    return false;
+}
+
 void shard_fence_older_epochs(struct shard *s, uint32_t epoch, struct instant now)
 {
     (void)s;

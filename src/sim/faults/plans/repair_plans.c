@@ -228,6 +228,11 @@ static const struct plan plans[] = {
         ONE_VOTER(2, PLAN_LONG_LOGS, {FAULT_CORRUPT_FILE, 2, 5, 10, 800, 0, 1}),
     },
     {
+        .name = "voter-corrupt-log",
+        .about = "a log entry of the only voter is corrupt, and a learner has that entry",
+        ONE_VOTER(2, PLAN_LONG_LOGS, {FAULT_LOST_ENTRY, 4, 6, 10, 800, 0, 0}),
+    },
+    {
         .name = "wal-flips-paxos",
         .about = "bits are flipped in the WAL of one MODE paxos server, which is rebuilt",
         WAL_FLIPS(PLAN_TRANSACTIONS),

@@ -105,6 +105,18 @@ static void print_messages(FILE *out, const char *prefix, const struct message_l
     if (m->n_omitted > 0) fprintf(out, "%sand %u more\n", prefix, m->n_omitted);
 }
 
+/* Waiting cannot prevent an outage that lacking replicas cause, so the command still succeeds. */
+static const char *describe_success(const struct safe_stop *safety)
+{
+    if (safety->is_single_server)
+        return "nothing to wait for, but this is the only server: all data is unavailable while it "
+               "is stopped";
+    if (safety->may_cause_outage)
+        return "all servers are connected and all replicas have caught up, but stopping a server "
+               "can interrupt the keyspaces above";
+    return "safe to stop one server: all servers are connected and all replicas have caught up";
+}
+
 static void print_result(const struct wait_state *w, enum wait_exit_code code)
 {
     const uint64_t waited_ms = clock_ms() - w->started_ms;
@@ -122,8 +134,7 @@ static void print_result(const struct wait_state *w, enum wait_exit_code code)
         json_print_line(stdout, &doc);
     } else if (code == WAIT_SAFE) {
         print_messages(stdout, "warning: ", &w->safety.warnings);
-        puts("safe to stop one server: all servers are connected and all replicas have "
-             "caught up");
+        puts(describe_success(&w->safety));
     } else if (code == WAIT_NO_REPLY) {
         print_problem("cannot query the cluster: %s", w->link.error);
     } else {

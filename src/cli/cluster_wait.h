@@ -14,7 +14,7 @@ struct cluster_wait_options {
 #define CLUSTER_WAIT_HELP                                                                          \
     "  Waits until all servers are connected and all replicas have caught up.  Run it\n"           \
     "  before each stop of a rolling restart or upgrade.\n\n"                                      \
-    "  Exit codes: 0 safe; 1 not safe at the timeout; 2 usage error; 3 no server\n"                \
+    "  Exit codes: 0 caught up; 1 not yet at the timeout; 2 usage error; 3 no server\n"            \
     "  replied, or a password, certificate or permission was refused.\n\n"                         \
     "example:\n"                                                                                   \
     "  sennit cluster wait --timeout 10m && systemctl restart sennit\n"

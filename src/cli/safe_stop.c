@@ -362,10 +362,12 @@ static void warn_of_outages(struct safe_stop *s, struct cluster_link *link)
 
     if (rows == NULL) return;
     for (const struct resp_value *row = rows + 1; row != array_end(rows); row += row->span)
-        if (row_get_integer(row, "failures_most") == 0 && !field_equals(row, "name", "(meta)"))
+        if (row_get_integer(row, "failures_most") == 0 && !field_equals(row, "name", "(meta)")) {
+            s->may_cause_outage = true;
             message_list_add(&s->warnings,
                              "writes to keyspace %.*s can fail while a server is stopped: %.*s",
                              FIELD_PRINTF_ARGS(row, "name"), FIELD_PRINTF_ARGS(row, "why"));
+        }
 }
 
 static enum safe_stop_result evaluate_stop_safety(struct safe_stop *s, struct cluster_link *link,
@@ -395,6 +397,8 @@ static enum safe_stop_result evaluate_stop_safety(struct safe_stop *s, struct cl
     }
     s->n_baseline = 0;
     check_resharding(s, link, shards);
+    s->is_single_server = servers->span > 1 && servers + 1 + servers[1].span == array_end(servers);
+    s->may_cause_outage = false;
     warn_of_outages(s, link);
     check_all_links(s, link, servers);
     return s->blockers.n > 0 ? SAFE_STOP_UNSAFE : SAFE_STOP_SAFE;

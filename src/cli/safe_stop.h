@@ -52,6 +52,8 @@ struct safe_stop {
     /* Warnings to print even if stopping a server is safe: keyspaces whose writes can
      * fail meanwhile, and checks that were skipped. */
     struct message_list warnings;
+    /* Whether the cluster has one server, and whether some keyspace tolerates no stopped server. */
+    bool is_single_server, may_cause_outage;
     /* For each SHARD LIST row, the log position that the replica must reach in the
      * current round to count as caught up. */
     struct replica_baseline *baseline;

@@ -159,6 +159,14 @@ def test_waits_for_stopped_servers_and_broken_links_but_not_for_drained_servers(
     assert waiting.returncode == 0
 
 
+@pytest.mark.parametrize("n_servers, outage", [(1, "all data is unavailable"),
+                                               (2, "can interrupt the keyspaces above")])
+def test_does_not_call_a_stop_safe_that_causes_an_outage(make_cluster, n_servers, outage):
+    server = make_cluster(n_servers)[0]
+    done = run("cluster", "wait", "--server", f"{server.host}:{server.port}")
+    assert done.returncode == 0 and outage in done.stdout and "safe" not in done.stdout, done
+
+
 def test_usage_errors_and_missing_servers_have_their_own_exit_codes(make_cluster, tmp_path):
     for words in (("wait", "--timeout", "soon"), ("wait", "--max-lag", "-1"), ("wait", "s1"),
                   ("list", "--timeout", "1s")):

@@ -120,16 +120,19 @@ static void log_corruption_finding(struct server *s, unsigned shard, struct corr
                    shard);
         break;
     case CORRUPTION_LOST_RANGES:
-        server_log(s, LOG_ERROR,
-                   "corrupt record in shard %u: a corrupt file has destroyed a range of "
-                   "records; check the disk; if no other replica repairs the shard, see "
-                   "docs/operations/runbook.md",
-                   shard);
+        server_log(
+            s, LOG_ERROR,
+            "corrupt record in shard %u: a corrupt file has destroyed a range of "
+            "records; check the disk; if no other replica repairs the shard, restore a backup%s; "
+            "see "
+            "docs/operations/runbook.md",
+            shard,
+            shard == META_GROUP ? "" : ", or give up those records with sennit store accept-loss");
         break;
     case CORRUPTION_HALTED:
         server_log(s, LOG_ERROR,
                    "halted the replica of shard %u: it cannot continue without a corrupt "
-                   "record; if no other replica repairs it, restore a backup",
+                   "record; if no other replica repairs it, see docs/operations/runbook.md",
                    shard);
         break;
     }

@@ -1,6 +1,7 @@
 core_sources += files(
     'data_size.c',
     'digest.c',
+    'disk_size.c',
     'expiry.c',
     'fetch.c',
     'lost_ranges.c',

@@ -34,7 +34,7 @@ LAST_STEP = b"/store/data.mdb\n"  # The end of the line with which synced.c repo
 
 
 def store_entries(server):
-    return set(os.listdir(os.path.join(server.data, "store"))) - {"reserve", "lock.mdb"}
+    return set(os.listdir(os.path.join(server.data, "store"))) - {"reserve", "metadata", "lock.mdb"}
 
 
 class OldStore:

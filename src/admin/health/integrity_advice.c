@@ -155,7 +155,10 @@ void health_explain_integrity(const struct server *s, const struct gather *g,
         snprintf(h->advice, sizeof h->advice,
                  "the repair is automatic; check the disk and the memory of %s", name);
     } else if (t.halted == t.corrupt) {
-        snprintf(h->advice, sizeof h->advice, "restore a backup; see docs/operations/runbook.md");
+        snprintf(h->advice, sizeof h->advice,
+                 "restore a backup, or follow the advice in the log of %s; see "
+                 "docs/operations/runbook.md",
+                 name);
     } else if (t.corrupt > 1 &&
                meta_shard_has_capability(&s->meta, shard, CAPABILITY_MERGES_WRITES)) {
         snprintf(h->advice, sizeof h->advice,
@@ -164,7 +167,7 @@ void health_explain_integrity(const struct server *s, const struct gather *g,
     } else {
         snprintf(h->advice, sizeof h->advice,
                  "the log of %s names the corrupt keys; write or delete them, or restore "
-                 "a backup; see docs/operations/runbook.md",
+                 "a backup; for a destroyed range, see docs/operations/runbook.md",
                  name);
     }
 }

@@ -355,6 +355,11 @@ static void report_failed_allocations(void)
     if (address != NULL) (void)set_new_handler(exit_out_of_memory);
 }
 
+static void copy_optional_path(char out[KV_ROCKSDB_PATH_MAX], const char *path)
+{
+    snprintf(out, KV_ROCKSDB_PATH_MAX, "%s", path != NULL ? path : "");
+}
+
 struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
                                    struct kv_rocksdb_error *error)
 {
@@ -371,10 +376,9 @@ struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
     e->mode = config->mode;
     e->identity_fd = -1;
     snprintf(e->dir, sizeof e->dir, "%s", config->dir);
-    if (config->reserve_path != NULL)
-        snprintf(e->reserve_path, sizeof e->reserve_path, "%s", config->reserve_path);
-    if (config->corrupt_prefix != NULL)
-        snprintf(e->corrupt_prefix, sizeof e->corrupt_prefix, "%s", config->corrupt_prefix);
+    copy_optional_path(e->reserve_path, config->reserve_path);
+    copy_optional_path(e->corrupt_prefix, config->corrupt_prefix);
+    copy_optional_path(e->metadata_path, config->metadata_path);
     check(pthread_mutex_init(&e->lock, NULL) == 0);
     check(pthread_mutex_init(&e->identity_lock, NULL) == 0);
     check(pthread_cond_init(&e->wake, NULL) == 0);
@@ -506,6 +510,7 @@ static void discard_corrupt_files(void *engine)
 }
 
 static struct kv_ops rocks_ops = {.status = get_engine_status,
+                                  .estimate_bytes = rocks_estimate_bytes,
                                   .set_has_peers = set_has_peers,
                                   .discard_corrupt_files = discard_corrupt_files};
 

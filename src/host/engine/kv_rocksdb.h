@@ -31,6 +31,7 @@ struct kv_rocksdb_config {
     uint32_t files_max;        /* Maximum open files; raised to at least KV_ROCKSDB_FILES_MIN. */
     const char *identity_path; /* Path of the identity file (identity_file.h), or NULL. */
     const char *reserve_path;  /* A file that reserves disk space for a full disk, or NULL. */
+    const char *metadata_path; /* Path of the metadata file (metadata_file.h), or NULL. */
     /* kv_ops.discard_corrupt_files() deletes the paths that have this prefix. May be NULL. */
     const char *corrupt_prefix;
 };

@@ -10,6 +10,7 @@
 #include "base/check.h"
 #include "base/file_error.h"
 #include "host/engine/directory.h"
+#include "host/engine/metadata_file.h"
 #include "host/engine/rocksdb_reclaim.h"
 #include "host/os/priority.h"
 
@@ -27,6 +28,7 @@ struct maintenance {
     struct reclaimer reclaimer;
     uint32_t stuck_ticks;
     struct engine_key next_filter_key;
+    uint64_t metadata_hash;
 };
 
 /* ---- failures ---- */
@@ -90,6 +92,12 @@ static bool wait_for_tick(struct kv_rocksdb *e)
     return should_continue;
 }
 
+static void update_metadata_file(struct maintenance *m)
+{
+    if (m->e->metadata_path[0] != 0 && !m->e->has_corrupt_file)
+        metadata_file_update(m->e->metadata_path, kv_rocksdb_as_kv(m->e), &m->metadata_hash);
+}
+
 static void *maintenance_thread_main(void *engine)
 {
     struct maintenance m = {.e = engine};
@@ -103,12 +111,14 @@ static void *maintenance_thread_main(void *engine)
         rocks_update_stats(m.e);
         check_for_failure(&m);
         if (m.e->has_corrupt_file) continue;
+        update_metadata_file(&m);
         for (int i = 0; i < FILTER_STEPS_PER_TICK; i++)
             if (!rocks_fill_key_filter(m.e, &m.next_filter_key)) break;
         rocks_limit_compactions(m.e);
         reclaimer_on_tick(&m.reclaimer);
     } while (wait_for_tick(m.e));
     reclaimer_stop(&m.reclaimer);
+    update_metadata_file(&m);
     return NULL;
 }
 

@@ -158,6 +158,39 @@ void rocks_update_stats(struct kv_rocksdb *e)
     check(pthread_mutex_unlock(&e->lock) == 0);
 }
 
+uint64_t rocks_prefix_file_bytes(const struct kv_rocksdb *e, struct bytes prefix)
+{
+    const struct rocks_prefix end = rocks_prefix_end(prefix);
+    char *text = NULL;
+    uint64_t bytes = 0;
+
+    rocksdb_approximate_sizes(e->db, 1, &(const char *){bytes_as_chars(prefix)}, &prefix.len,
+                              &(const char *){(const char *)end.at}, &end.len, &bytes, &text);
+    rocksdb_free(text);
+    return bytes;
+}
+
+/* The deleted records that await compaction are assumed to be spread evenly. */
+uint64_t rocks_estimate_bytes(void *engine, struct bytes prefix)
+{
+    struct kv_rocksdb *e = engine;
+    const uint64_t bytes = rocks_prefix_file_bytes(e, prefix);
+
+    check(pthread_mutex_lock(&e->lock) == 0);
+    const double live_share = (double)subtract_or_zero(e->stats.file_bytes + 1, e->garbage_bytes) /
+                              (double)(e->stats.file_bytes + 1);
+    check(pthread_mutex_unlock(&e->lock) == 0);
+    return (uint64_t)((double)bytes * live_share);
+}
+
+bool rocks_can_grow(const struct kv_rocksdb *e, uint64_t bytes)
+{
+    const struct disk_space s = measure_space(e);
+
+    return s.available_bytes >= s.wanted_reserve_file_bytes + bytes +
+                                    rocks_get_int_property(e, "rocksdb.cur-size-all-mem-tables");
+}
+
 bool rocks_compaction_can_fit(const struct kv_rocksdb *e, uint64_t garbage_bytes)
 {
     const struct disk_space s = measure_space(e);

@@ -54,7 +54,7 @@ struct kv_rocksdb {
     struct fetch_results *fetched;
     enum kv_rocksdb_mode mode;
     char dir[KV_ROCKSDB_PATH_MAX], reserve_path[KV_ROCKSDB_PATH_MAX];
-    char corrupt_prefix[KV_ROCKSDB_PATH_MAX];
+    char corrupt_prefix[KV_ROCKSDB_PATH_MAX], metadata_path[KV_ROCKSDB_PATH_MAX];
 
     /* Only the thread that runs the jobs accesses these fields. */
     bool has_checksums;
@@ -149,6 +149,12 @@ void rocks_stop_maintenance(struct kv_rocksdb *e);
 /* ---- rocksdb_space.c ---- */
 /* Updates e->stats, is_low_on_space and is_short_of_space. */
 void rocks_update_stats(struct kv_rocksdb *e);
+/* Returns the size of the table files' blocks that hold the keys with `prefix`. */
+uint64_t rocks_prefix_file_bytes(const struct kv_rocksdb *e, struct bytes prefix);
+/* Implements kv_ops.estimate_bytes. */
+uint64_t rocks_estimate_bytes(void *engine, struct bytes prefix);
+/* Returns whether the database can grow by `bytes`, and still flush and keep its reserve file. */
+bool rocks_can_grow(const struct kv_rocksdb *e, uint64_t bytes);
 /* Returns whether the disk has space for `bytes` and for RocksDB's own needs. Shrinks the
  * reserve file if that is necessary. */
 bool rocks_ensure_disk_space(struct kv_rocksdb *e, uint64_t bytes);

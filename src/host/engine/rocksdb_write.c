@@ -36,6 +36,9 @@ enum {
     REMOVED_PREFIX_BYTES_MIN = 64 << 20,
     /* The bytes that a table file adds to each record. */
     RECORD_OVERHEAD_BYTES = 12,
+    /* A transaction that adds less than this may use the space of the reserve file. */
+    GROWTH_BYTES_MIN = 256 << 10,
+    PADDING_BYTES = 4200, /* More than a block of a table file, and more than a sector. */
 };
 #define BACKLOG_BYTES_MAX (UINT64_C(16) << 30)
 
@@ -334,6 +337,19 @@ void rocks_set_write_ops(struct kv_ops *ops)
     ops->enable_checksums = enable_checksums;
 }
 
+/* Adds two incompressible records between the mirrors and all other keys. The first ends the
+ * mirrors' block, and the second fills a block of its own. One bad sector of a small table file
+ * would otherwise destroy both copies of the control records. */
+static void add_padding(struct kv_txn *txn)
+{
+    for (uint8_t i = 0; i < 2; i++) {
+        const uint8_t key[] = {MIRROR_BYTE, ENGINE_KEY_BYTE, UINT8_MAX, i};
+        uint8_t *value = add_write(txn, WRITE_PUT, (struct bytes){key, sizeof key}, PADDING_BYTES);
+        for (size_t at = 0; at < PADDING_BYTES; at += sizeof(uint64_t))
+            store_u64le(value + at, hash64_seed((struct bytes){key, sizeof key}, at));
+    }
+}
+
 /* ---- committing through the log ---- */
 
 /* Adds a dummy record to the write buffer. After a failed write to its log, RocksDB 7.8 starts a
@@ -356,6 +372,9 @@ static int commit_via_write_batch(struct kv_txn *txn)
     if (!rocks_ensure_disk_space(txn->e, txn->bytes)) return ENOSPC;
     const int error = txn->e->last_commit > 0 ? touch_write_buffer(txn->e) : 0;
     if (error != 0) return error;
+    /* A new write buffer will become a new table file. */
+    if (rocks_get_int_property(txn->e, "rocksdb.num-entries-active-mem-table") <= 1)
+        add_padding(txn);
 
     rocksdb_writebatch_t *batch = rocksdb_writebatch_create();
     rocksdb_writeoptions_t *options = rocksdb_writeoptions_create();
@@ -486,6 +505,7 @@ static int commit_via_table_file(struct kv_txn *txn)
     struct kv_rocksdb *e = txn->e;
     char path[KV_ROCKSDB_PATH_MAX + 16], *text = NULL;
 
+    if (e->mode != ROCKSDB_COPY_TARGET) add_padding(txn);
     hmap_free(&txn->by_hash);
     txn->by_hash = hmap_new(&txn->mem);
     wait_for_compactions(e);
@@ -519,15 +539,9 @@ static size_t measure_removed_prefixes(struct kv_txn *txn)
     size_t n_large = 0;
 
     for (size_t i = 0; i < txn->removed_prefixes.len / sizeof *prefixes; i++) {
-        const struct rocks_prefix end = rocks_prefix_end(
-            (struct bytes){prefixes[i].at, prefixes[i].len});
-        char *text = NULL;
-        uint64_t bytes = 0;
-        rocksdb_approximate_sizes(txn->e->db, 1, &(const char *){(const char *)prefixes[i].at},
-                                  &prefixes[i].len, &(const char *){(const char *)end.at}, &end.len,
-                                  &bytes, &text);
-        rocksdb_free(text);
         const struct rocks_prefix prefix = prefixes[i];
+        const uint64_t bytes = rocks_prefix_file_bytes(txn->e,
+                                                       (struct bytes){prefix.at, prefix.len});
         add_freed_bytes(txn, (struct bytes){prefix.at, prefix.len}, true, bytes);
         if (bytes < REMOVED_PREFIX_BYTES_MIN) continue;
         prefixes[i] = prefixes[n_large];
@@ -585,6 +599,14 @@ static void update_key_filter(struct kv_txn *txn)
         if ((*w)->kind == WRITE_PUT) key_filter_add(e->filter, txn_write_key(*w));
 }
 
+/* No throttle limits the writes that a follower replicates. They must not use up the space that
+ * compactions need, or else deleting could never free any. */
+static bool would_use_reserve_file(const struct kv_txn *txn)
+{
+    return txn->e->has_peers && txn->added_bytes > txn->freed_bytes + GROWTH_BYTES_MIN &&
+           !rocks_can_grow(txn->e, txn->added_bytes - txn->freed_bytes);
+}
+
 static int commit_txn(struct kv_txn *txn)
 {
     struct kv_rocksdb *e = txn->e;
@@ -594,6 +616,7 @@ static int commit_txn(struct kv_txn *txn)
     const uint64_t freed_bytes = new_garbage_bytes(txn);
     const bool is_numbered = e->mode != ROCKSDB_COPY_TARGET;
 
+    if (would_use_reserve_file(txn)) return ENOSPC;
     update_key_filter(txn);
     /* The commit records also make the ingested file's key range overlap the write buffer, which
      * forces RocksDB to flush that buffer first. Without the flush, versions before 7.10 can

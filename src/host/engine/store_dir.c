@@ -14,6 +14,7 @@
 #include "base/ids.h"
 #include "host/engine/directory.h"
 #include "host/engine/kv_lmdb.h"
+#include "host/engine/metadata_file.h"
 #include "host/os/clock.h"
 #include "host/os/memory.h"
 #include "server/server.h"
@@ -38,7 +39,7 @@ struct store_dir {
     char db_path[KV_ROCKSDB_PATH_MAX], new_path[KV_ROCKSDB_PATH_MAX],
         corrupt_path[KV_ROCKSDB_PATH_MAX];
     char lmdb_path[KV_ROCKSDB_PATH_MAX], reserve_path[KV_ROCKSDB_PATH_MAX];
-    char identity_path[KV_ROCKSDB_PATH_MAX];
+    char identity_path[KV_ROCKSDB_PATH_MAX], metadata_path[KV_ROCKSDB_PATH_MAX];
     /* Path of a marker file, which exists once a copy has started to delete files from db/. */
     char drained_path[KV_ROCKSDB_PATH_MAX];
     struct identity_file identity;
@@ -61,6 +62,7 @@ static void store_dir_init(struct store_dir *s, const struct store_dir_config *c
     snprintf(s->corrupt_path, sizeof s->corrupt_path, "%s/corrupt", dir);
     snprintf(s->lmdb_path, sizeof s->lmdb_path, "%s/data.mdb", dir);
     snprintf(s->reserve_path, sizeof s->reserve_path, "%s/reserve", dir);
+    snprintf(s->metadata_path, sizeof s->metadata_path, "%s/metadata", dir);
     snprintf(s->drained_path, sizeof s->drained_path, "%s/db/drained", dir);
     snprintf(s->identity_path, sizeof s->identity_path, "%s/IDENTITY", config->dir->path);
     s->identity = identity_file_read(s->identity_path);
@@ -114,6 +116,7 @@ static struct kv_rocksdb *open_engine(struct store_dir *s, const char *dir,
             .files_max = s->config->files_max,
             .identity_path = mode <= ROCKSDB_CREATE ? s->identity_path : NULL,
             .reserve_path = mode == ROCKSDB_INSPECT ? NULL : s->reserve_path,
+            .metadata_path = s->metadata_path,
             .corrupt_prefix = s->corrupt_path},
         &s->error);
 }
@@ -174,6 +177,11 @@ static int copy_to_new_database(struct store_dir *s, struct kv from, struct kv_r
     copy.known_keys = file_bounds;
     int rc = is_complete ? 0 : engine_copy_run(&copy);
     free(file_bounds);
+    bool has_restored = false;
+    if (rc == 0 && copy.is_salvage) rc = metadata_file_restore(s->metadata_path, to, &has_restored);
+    if (rc == 0 && has_restored)
+        log_linef(s->config->log, LOG_INFO, "restored the cluster metadata from %s",
+                  s->metadata_path);
     if (rc == 0)
         rc = kv_rocksdb_finish_copy(to, copy.is_salvage ? kv_rocksdb_last_commit(salvaged) : 0);
     kv_rocksdb_close(to);
@@ -183,8 +191,8 @@ static int copy_to_new_database(struct store_dir *s, struct kv from, struct kv_r
                  "unreadable; those shards halt until other replicas have repaired them");
     if (rc == 0 && copy.n_lost_ranges > 0)
         log_linef(s->config->log, LOG_ERROR,
-                  "skipped %llu unreadable ranges of the store; other replicas will "
-                  "repair them",
+                  "skipped %llu unreadable ranges of the store; shards with other replicas are "
+                  "repaired automatically",
                   (unsigned long long)copy.n_lost_ranges);
     return set_store_error(s, rc);
 }
@@ -277,6 +285,7 @@ bool store_dir_downgrade(const struct store_dir_config *config, struct data_dir_
                                   config->dir->store, s.error.text, file_error_remedy(rc));
     directory_remove(s.db_path);
     (void)unlink(s.reserve_path);
+    (void)unlink(s.metadata_path);
     return true;
 }
 
@@ -461,8 +470,13 @@ struct kv_rocksdb *store_dir_open(const struct store_dir_config *config, struct 
            (s.error.code == ENOSPC || s.error.code == EDQUOT))
         wait_for_disk_space(&s);
     if (e == NULL) {
-        (void)data_dir_error_set(why, 1, "the store cannot be read in %s: %s; %s",
-                                 config->dir->store, s.error.text, file_error_remedy(s.error.code));
+        const bool is_only_store = s.error.code == EILSEQ && s.identity.record_len > 0 &&
+                                   !s.identity.has_peers;
+        (void)data_dir_error_set(
+            why, 1, "the store cannot be read in %s: %s; %s", config->dir->store, s.error.text,
+            is_only_store ? "no other server has this data, so keep the directory, and "
+                            "restore a backup into a new one; see docs/operations/runbook.md"
+                          : file_error_remedy(s.error.code));
         return NULL;
     }
     if (data_dir_sync(config->dir, why)) return e;

@@ -129,6 +129,8 @@ struct kv_ops {
 
     /* Returns the state of the engine, without reading the disk. */
     struct kv_status (*status)(void *engine);
+    /* Returns the approximate disk space of the records whose keys start with `prefix`. */
+    uint64_t (*estimate_bytes)(void *engine, struct bytes prefix);
     /* Sets whether the cluster has other servers, which could rebuild a lost store. */
     void (*set_has_peers)(void *engine, bool has_peers);
     /* Allows the engine to delete the corrupt files that an earlier repair has retained. */

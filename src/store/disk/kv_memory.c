@@ -488,6 +488,19 @@ static struct kv_status get_status(void *engine)
     return (struct kv_status){.has_corrupt_file = m->has_corrupt_file};
 }
 
+static uint64_t estimate_bytes(void *engine, struct bytes prefix)
+{
+    struct kv_reader *reader = reader_open(engine);
+    struct bytes key, value;
+    uint64_t bytes = 0;
+
+    for (bool more = reader_seek_in(reader, prefix, (uint32_t)prefix.len, &key, &value); more;
+         more = reader_next(reader, &key, &value))
+        bytes += key.len + value.len;
+    reader_close(engine, reader);
+    return bytes;
+}
+
 static void set_has_peers(void *engine, bool has_peers)
 {
     (void)engine;
@@ -587,6 +600,7 @@ struct kv kv_memory_as_kv(struct kv_memory *m)
         .txn_seek = txn_seek,
         .enable_checksums = enable_checksums,
         .status = get_status,
+        .estimate_bytes = estimate_bytes,
         .set_has_peers = set_has_peers,
         .discard_corrupt_files = discard_corrupt_files,
     };

@@ -1,0 +1,83 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A sector of a table file is zeroed on a server without peers. The server serves the readable
+keys, and its advice is that of the runbook."""
+import os
+import random
+
+import pytest
+
+import store_files
+from cluster import run, wait_until
+from test_store_damage import check, checkpoint, send
+from test_store_parts import has_refused
+from wire import Error
+
+SECTOR_BYTES = 4096
+
+
+def fill_and_stop(cluster, value_bytes, has_checkpoint):
+    """Returns the values, and the path of the largest table file."""
+    server, rng = cluster[0], random.Random(1)
+    values = {f"k{i}": rng.randbytes(value_bytes) for i in range(3000)}
+    assert set(send(server, [("SET", *pair) for pair in values.items()])) == {"OK"}
+    if has_checkpoint:
+        checkpoint(cluster, ["default"])
+    assert server.terminate() == 0
+    sizes = store_files.files(server.data, "*.sst")
+    return values, max(sizes, key=sizes.get)
+
+
+def zero_sector(path, number):
+    with open(path, "r+b") as f:
+        f.seek(number * SECTOR_BYTES)
+        f.write(bytes(min(SECTOR_BYTES, os.path.getsize(path) - f.tell())))
+
+
+def find_failed_keys(server, values):
+    """Reads all keys, and returns those without a value, with their replies."""
+    def attempt():
+        replies = dict(zip(values, send(server, [("GET", key) for key in values])))
+        codes = {reply.code for reply in replies.values() if isinstance(reply, Error)}
+        return codes <= {"CORRUPT"} and replies
+    replies = wait_until(attempt, 30, "the server serves")
+    return {key: reply for key, reply in replies.items() if reply != values[key]}
+
+
+@pytest.mark.parametrize("value_bytes, has_checkpoint", [(100, False), (100, True), (1000, True)])
+@pytest.mark.long_except("100-False")
+def test_the_first_sector_of_a_new_file_costs_no_key(make_cluster, value_bytes, has_checkpoint):
+    server, = cluster = make_cluster(1)
+    values, path = fill_and_stop(cluster, value_bytes, has_checkpoint)
+    zero_sector(path, 0)
+    cluster.restart(server)
+    assert not find_failed_keys(server, values)
+
+
+@pytest.mark.parametrize("value_bytes", [100, 1000])
+@pytest.mark.long_except("100")
+def test_the_first_data_block_costs_only_its_keys(make_cluster, value_bytes):
+    """That block has the cluster metadata, or hides the metadata in other files."""
+    server, = cluster = make_cluster(1)
+    values, path = fill_and_stop(cluster, value_bytes, True)
+    zero_sector(path, 2)
+    cluster.restart(server)
+    failed = find_failed_keys(server, values)
+    assert 0 < len(failed) < 100 and all(isinstance(reply, Error) for reply in failed.values())
+    assert "sennit store accept-loss" in server.log_text()
+
+    assert server.terminate() == 0
+    assert run("store", "accept-loss", "--shard", "1", "--yes", "--data",
+               server.data).returncode == 0
+    cluster.restart(server)
+    assert find_failed_keys(server, values) == dict.fromkeys(failed)
+    assert server.ask("KEYSPACE", "CREATE", "later", "MODE", "raft", "REPLICAS", 1) == "OK"
+    assert [row["result"] for row in check(server, "default")] == ["healthy"]
+
+
+def test_an_unreadable_store_does_not_advise_a_resync(make_cluster):
+    server, = cluster = make_cluster(1)
+    _, path = fill_and_stop(cluster, 100, False)
+    os.truncate(path, 0)
+    server.start()
+    wait_until(lambda: has_refused(server))
+    assert "restore a backup" in server.log_text() and "resync" not in server.log_text()

@@ -136,6 +136,7 @@ struct controller {
     /* When the replicas that are being removed next ask the members which writes they have
      * (RETIRE_QUERY_HOLDINGS), and when they stop waiting for the replies. */
     struct instant holdings_query_at, holdings_deadline;
+    struct instant rebuild_query_at; /* When full_follower.c next looks for stalled replicas. */
     /* When disk_failover.c next examines the shards, or 0 while all disks work. */
     struct instant disk_failover_at;
     /* When this server became the meta leader, or 0 on any other server. */

@@ -329,6 +329,8 @@ bool integrity_handle_message(struct server *s, const struct peer_message *messa
         handle_integrity_status(s, gs, message->from, &m.status);
     } else if (m.kind == INTEGRITY_ANCHOR_QUERY || m.kind == INTEGRITY_ANCHOR) {
         return !has_replica(gs) || anchor_handle_message(s, gs, message->from, &m);
+    } else if (m.kind == INTEGRITY_REBUILD_QUERY || m.kind == INTEGRITY_REBUILD) {
+        full_follower_handle_message(s, gs, message->from, &m);
     } else if (has_replica(gs)) {
         (void)integrity_get_tracker(s, gs);
         digest_comparison_handle_message(s, gs, message->from, &m);

@@ -68,6 +68,11 @@ struct integrity_tracker {
     /* Earliest time to next ask the meta leader to postpone or resume a membership change. */
     struct instant postponement_at;
 
+    /* ---- full_follower.c ---- */
+    /* The replica's last durable log index, and since when the replica has lagged there. */
+    struct log_index stalled_at;
+    struct instant stalled_since;
+
     /* ---- repair.c, in MODE raft and MODE primary ---- */
     struct instant
         stuck_since; /* Since when no healthy replica has been able to take over, or 0. */
@@ -142,3 +147,10 @@ MUST_USE bool anchor_handle_message(struct server *s, struct group_state *gs, st
 /* ---- repair.c ---- */
 /* Takes the next step in the repair of the local replica, which is in `state`. */
 void repair_advance(struct server *s, struct group_state *gs, enum integrity_state state);
+
+/* ---- full_follower.c ---- */
+/* If the disk is full, asks the leaders of the stalled replicas whether to rebuild those. */
+void full_follower_on_sweep(struct server *s);
+/* Handles INTEGRITY_REBUILD_QUERY and INTEGRITY_REBUILD. */
+void full_follower_handle_message(struct server *s, struct group_state *gs, struct server_id from,
+                                  const struct integrity_message *m);

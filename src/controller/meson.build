@@ -8,6 +8,7 @@ core_sources += files(
     'disk_failover.c',
     'failover.c',
     'forced_failover.c',
+    'full_follower.c',
     'functions.c',
     'holdings.c',
     'integrity.c',

@@ -97,6 +97,7 @@ void engine_maintenance_on_sweep(struct server *s, struct engine_maintenance *m)
     out_of_space_set_low(s, s->engine.is_low_on_space);
     engine_maintenance_renew_readers(s, m);
     schedule_garbage_removal(s);
+    full_follower_on_sweep(s);
     if (s->engine.file_bytes >= SEARCH_BYTES_MIN || s->is_low_on_space) checkpoint_deletions(s, m);
     if (reason != NULL) {
         shutdown_begin(s);

@@ -11,6 +11,8 @@ static size_t count_fields(enum integrity_kind kind)
         [INTEGRITY_DIGEST] = sizeof(struct integrity_digest),
         [INTEGRITY_ANCHOR_QUERY] = sizeof(struct integrity_anchor_query),
         [INTEGRITY_ANCHOR] = sizeof(struct integrity_anchor),
+        [INTEGRITY_REBUILD_QUERY] = sizeof(struct integrity_rebuild),
+        [INTEGRITY_REBUILD] = sizeof(struct integrity_rebuild),
     };
 
     return sizes[kind] / sizeof(uint64_t);
@@ -35,6 +37,8 @@ static bool has_valid_fields(const struct integrity_message *m)
     case INTEGRITY_DIGEST: return m->digest.progress < DIGEST_PROGRESS_END;
     case INTEGRITY_ANCHOR_QUERY: return m->anchor_query.index > 0;
     case INTEGRITY_ANCHOR: return m->anchor.index > 0 && m->anchor.is_committed <= 1;
+    case INTEGRITY_REBUILD_QUERY:
+    case INTEGRITY_REBUILD: return true;
     case INTEGRITY_KIND_END: break;
     }
     return false;

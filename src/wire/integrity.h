@@ -47,6 +47,8 @@ enum integrity_kind {
     INTEGRITY_DIGEST,
     INTEGRITY_ANCHOR_QUERY, /* From feature level 6, like its reply. */
     INTEGRITY_ANCHOR,
+    INTEGRITY_REBUILD_QUERY, /* From feature level 6, like its reply. */
+    INTEGRITY_REBUILD,
     INTEGRITY_KIND_END,
 };
 
@@ -94,6 +96,12 @@ struct integrity_anchor {
     uint64_t index, term, last_term, is_committed;
 };
 
+/* A full follower's request, or the leader's consent (controller/full_follower.c). */
+struct integrity_rebuild {
+    uint64_t index; /* The follower's last durable log index. */
+    uint64_t bytes; /* The disk space of the sender's replica. */
+};
+
 struct integrity_message {
     enum integrity_kind kind;
     uint64_t id;
@@ -104,6 +112,7 @@ struct integrity_message {
         struct integrity_digest digest;
         struct integrity_anchor_query anchor_query;
         struct integrity_anchor anchor;
+        struct integrity_rebuild rebuild;
         uint64_t fields[sizeof(struct integrity_status) / sizeof(uint64_t)];
     };
     struct bytes config; /* In an ANCHOR. After decoding, this points into the input. */

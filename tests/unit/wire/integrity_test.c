@@ -32,7 +32,8 @@ static void invalid_fields_are_rejected(void **state)
     assert_true(integrity_decode(BYTES_OF("\6\0\0\0\0\0\0\0\0\5\2\2\1\1c"), &m));
     assert_false(integrity_decode(BYTES_OF("\6\0\0\0\0\0\0\0\0\5\2\2\2\1c"), &m));
     assert_false(integrity_decode(BYTES_OF("\6\0\0\0\0\0\0\0\0\5\2\2\1\2c"), &m));
-    assert_false(integrity_decode(BYTES_OF("\7\0\0\0\0\0\0\0\0"), &m));
+    assert_false(integrity_decode(BYTES_OF("\11\0\0\0\0\0\0\0\0"), &m));
+    assert_true(integrity_decode(BYTES_OF("\7\0\0\0\0\0\0\0\0\5\2"), &m));
 }
 
 int main(void)

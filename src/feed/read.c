@@ -52,6 +52,7 @@ struct feed_read {
     /* The index in meta.servers from which to search for a replica that has moved away. */
     uint32_t next_server;
     bool targets_former_replica; /* `target` is the server at that index. */
+    bool has_skipped_server;     /* That search has passed a server that may be restarting. */
     bool resumes_snapshot;       /* The search is for the replica that has the reader's snapshot. */
     bool is_snapshot_gone;       /* That search has failed, so the leader starts a new snapshot. */
 
@@ -137,6 +138,14 @@ static struct server_id choose_replica(const struct server *s, const struct feed
     return (struct server_id){0};
 }
 
+static bool may_be_restarting(const struct server *s, struct server_id id)
+{
+    const struct instant contact = peer_last_contact(s, id);
+    const uint64_t absent_ns = s->now.ns - (contact.ns != 0 ? contact.ns : s->started.ns);
+
+    return !can_query_server(s, id) && absent_ns < RESTART_WAIT_MS * NS_PER_MS;
+}
+
 /* Returns the next reachable server that is no member of the shard, or 0. While the log is retained
  * for a backup or a standby, such a server may have kept a replica that has moved away. */
 static struct server_id choose_former_replica(const struct server *s, struct feed_read *r,
@@ -145,7 +154,9 @@ static struct server_id choose_former_replica(const struct server *s, struct fee
     if (!wal_is_retaining(s->wal) || shard->group.v == META_GROUP) return (struct server_id){0};
     for (; r->next_server < s->meta.n_servers; r->next_server++) {
         const struct server_id id = s->meta.servers[r->next_server]->id;
-        if (!meta_shard_has_member(shard, id) && can_query_server(s, id)) return id;
+        if (meta_shard_has_member(shard, id)) continue;
+        if (can_query_server(s, id)) return id;
+        r->has_skipped_server |= may_be_restarting(s, id);
     }
     return (struct server_id){0};
 }
@@ -186,21 +197,17 @@ static bool choose_target(struct server *s, struct feed_read *r, const struct me
 
 /* Returns the error for a read whose entries no reachable replica has. GONE makes a backup or a
  * standby take a new snapshot, so they first wait for any server that may be restarting. */
-static enum error_code missing_log_error(const struct server *s, const struct feed_name *name,
+static enum error_code missing_log_error(const struct server *s, const struct feed_read *r,
+                                         const struct feed_name *name,
                                          const struct meta_shard *shard)
 {
     const enum error_code gone = meta_shard_is_dropped(shard) ? ERROR_FEED_UNKNOWN
                                                               : ERROR_FEED_GONE;
 
     if (name->form != FEED_FULL || !wal_is_retaining(s->wal)) return gone;
-    for (uint32_t i = 0; i < s->meta.n_servers; i++) {
-        const struct server_id id = s->meta.servers[i]->id;
-        const struct instant contact = peer_last_contact(s, id);
-        const uint64_t absent_ns = s->now.ns - (contact.ns != 0 ? contact.ns : s->started.ns);
-        if (!can_query_server(s, id) && absent_ns < RESTART_WAIT_MS * NS_PER_MS)
-            return ERROR_NOLEADER;
-    }
-    return gone;
+    for (uint32_t i = 0; i < s->meta.n_servers; i++)
+        if (may_be_restarting(s, s->meta.servers[i]->id)) return ERROR_NOLEADER;
+    return r->has_skipped_server ? ERROR_NOLEADER : gone;
 }
 
 /* ---- queries ---- */
@@ -389,7 +396,7 @@ static void next_stream(struct feed_read *r)
     r->stream_at = current_stream(r).end;
     r->is_complete |= r->stream_at == r->streams.len;
     r->leader_hint.v = r->n_short = r->n_tries = r->next_server = 0;
-    r->is_snapshot_gone = false;
+    r->is_snapshot_gone = r->has_skipped_server = false;
 }
 
 /* ---- held entries ---- */
@@ -513,8 +520,8 @@ static bool query_next_replica(struct server *s, struct feed_read *r)
     if (s->now.ns >= r->retry_at.ns) {
         if (!choose_target(s, r, shard) ||
             (r->retry_until.ns != 0 && s->now.ns >= r->retry_until.ns))
-            return fail_read(r,
-                             r->n_short > 0 ? missing_log_error(s, &name, shard) : ERROR_NOLEADER);
+            return fail_read(r, r->n_short > 0 ? missing_log_error(s, r, &name, shard)
+                                               : ERROR_NOLEADER);
         if (send_query(s, r, &name)) {
             task_sleep(s, &r->task);
             return false;

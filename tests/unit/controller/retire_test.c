@@ -16,6 +16,7 @@
 #include "controller/rollback.h"
 #include "mem_test_alloc.h"
 #include "meta/reshard.h"
+#include "replication/raft/detached_log.h"
 #include "server/module_states.h"
 #include "shard/corruption.h"
 #include "shard/multi/recovery/site_recovery.h"
@@ -429,6 +430,41 @@ enum integrity_state shard_integrity(const struct shard *s)
 {
     (void)s;
     return INTEGRITY_HEALTHY;
+}
+
+struct log_index raft_detached_base(const struct raft *raft)
+{
+    (void)raft;
+    return (struct log_index){0};
+}
+
+uint32_t raft_detached_epoch(const struct raft *raft)
+{
+    (void)raft;
+    return 0;
+}
+
+uint32_t raft_orphans_epoch(const struct raft *raft)
+{
+    (void)raft;
+    return UINT32_MAX;
+}
+
+bool raft_is_corrupt(const struct raft *raft)
+{
+    (void)raft;
+    return false;
+}
+
+uint32_t shard_take_orphans(struct shard *s, const struct raft_entry **out)
+{
+    (void)s, (void)out;
+    return 0;
+}
+
+void shard_drop_orphans(struct shard *s)
+{
+    (void)s;
 }
 
 bool shard_is_halted(const struct shard *s)

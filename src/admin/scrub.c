@@ -124,8 +124,7 @@ static void log_corruption_finding(struct server *s, unsigned shard, struct corr
             s, LOG_ERROR,
             "corrupt record in shard %u: a corrupt file has destroyed a range of "
             "records; check the disk; if no other replica repairs the shard, restore a backup%s; "
-            "see "
-            "docs/operations/runbook.md",
+            "see docs/operations/runbook.md",
             shard,
             shard == META_GROUP ? "" : ", or give up those records with sennit store accept-loss");
         break;

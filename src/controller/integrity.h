@@ -74,8 +74,8 @@ struct integrity_tracker {
     struct instant stalled_since;
 
     /* ---- repair.c, in MODE raft and MODE primary ---- */
-    struct instant
-        stuck_since; /* Since when no healthy replica has been able to take over, or 0. */
+    /* Since when no healthy replica has been able to take over, or 0. */
+    struct instant stuck_since;
 
     /* ---- repair.c, in MODE multi and MODE paxos ---- */
     struct server_id repair_source; /* The healthy replica that `probe` verifies, or 0. */

@@ -49,8 +49,8 @@ void shard_set_comparison_result(struct shard *s, enum raft_digest_result result
 
 /* How requests are handled while a replica needs repair. */
 enum shard_service {
-    SERVICE_NORMAL =
-        0,            /* Requests for corrupt keys wait, because a healthy replica may take over. */
+    /* Requests for corrupt keys wait, because a healthy replica may take over. */
+    SERVICE_NORMAL = 0,
     SERVICE_WITHHELD, /* Requests wait, or go to another replica. */
     /* No healthy replica can take over. Requests for corrupt keys fail. */
     SERVICE_LAST_RESORT,

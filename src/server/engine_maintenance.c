@@ -94,6 +94,8 @@ void engine_maintenance_on_sweep(struct server *s, struct engine_maintenance *m)
 
     s->engine = kv.ops->status(kv.engine);
     if (s->meta.has_cluster) kv.ops->set_has_peers(kv.engine, s->meta.n_servers > 1);
+    if (s->meta.cluster.feature_level >= META_FEATURE_REDUNDANCY)
+        kv.ops->enable_redundancy(kv.engine);
     out_of_space_set_low(s, s->engine.is_low_on_space);
     engine_maintenance_renew_readers(s, m);
     schedule_garbage_removal(s);

@@ -496,6 +496,11 @@ static struct kv_status get_engine_status(void *engine)
                               .memory_bytes = stats.memory_bytes};
 }
 
+static void enable_redundancy(void *engine)
+{
+    ((struct kv_rocksdb *)engine)->has_redundancy = true;
+}
+
 static void set_has_peers(void *engine, bool has_peers)
 {
     struct kv_rocksdb *e = engine;
@@ -512,6 +517,7 @@ static void discard_corrupt_files(void *engine)
 static struct kv_ops rocks_ops = {.status = get_engine_status,
                                   .estimate_bytes = rocks_estimate_bytes,
                                   .set_has_peers = set_has_peers,
+                                  .enable_redundancy = enable_redundancy,
                                   .discard_corrupt_files = discard_corrupt_files};
 
 static void init_rocks_ops(void)

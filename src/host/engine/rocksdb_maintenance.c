@@ -94,7 +94,7 @@ static bool wait_for_tick(struct kv_rocksdb *e)
 
 static void update_metadata_file(struct maintenance *m)
 {
-    if (m->e->metadata_path[0] != 0 && !m->e->has_corrupt_file)
+    if (m->e->has_redundancy && m->e->metadata_path[0] != 0 && !m->e->has_corrupt_file)
         metadata_file_update(m->e->metadata_path, kv_rocksdb_as_kv(m->e), &m->metadata_hash);
 }
 

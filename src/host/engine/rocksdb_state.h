@@ -69,7 +69,9 @@ struct kv_rocksdb {
     /* See rocksdb_space.c. */
     atomic_bool is_short_of_space, is_reclaiming, has_failed_compaction;
     atomic_uint space_failure_ticks;
-    bool has_failed_write; /* Belongs to the thread that commits. See can_ingest_table(). */
+    atomic_bool has_redundancy; /* Padding and the metadata file are enabled. */
+    bool has_padded_buffer;     /* Some write buffer has got padding since the engine was opened. */
+    bool has_failed_write;      /* Belongs to the thread that commits. See can_ingest_table(). */
     _Atomic(struct rocks_snapshot *) newest; /* Changes only under `lock`. */
 
     pthread_mutex_t lock; /* Protects the snapshots and the next fields. Never held for I/O. */

@@ -342,7 +342,7 @@ void rocks_set_write_ops(struct kv_ops *ops)
  * would otherwise destroy both copies of the control records. */
 static void add_padding(struct kv_txn *txn)
 {
-    for (uint8_t i = 0; i < 2; i++) {
+    for (uint8_t i = 0; txn->e->has_redundancy && i < 2; i++) {
         const uint8_t key[] = {MIRROR_BYTE, ENGINE_KEY_BYTE, UINT8_MAX, i};
         uint8_t *value = add_write(txn, WRITE_PUT, (struct bytes){key, sizeof key}, PADDING_BYTES);
         for (size_t at = 0; at < PADDING_BYTES; at += sizeof(uint64_t))
@@ -373,8 +373,11 @@ static int commit_via_write_batch(struct kv_txn *txn)
     const int error = txn->e->last_commit > 0 ? touch_write_buffer(txn->e) : 0;
     if (error != 0) return error;
     /* A new write buffer will become a new table file. */
-    if (rocks_get_int_property(txn->e, "rocksdb.num-entries-active-mem-table") <= 1)
+    if (!txn->e->has_padded_buffer ||
+        rocks_get_int_property(txn->e, "rocksdb.num-entries-active-mem-table") <= 1) {
+        txn->e->has_padded_buffer = txn->e->has_redundancy;
         add_padding(txn);
+    }
 
     rocksdb_writebatch_t *batch = rocksdb_writebatch_create();
     rocksdb_writeoptions_t *options = rocksdb_writeoptions_create();
@@ -505,7 +508,7 @@ static int commit_via_table_file(struct kv_txn *txn)
     struct kv_rocksdb *e = txn->e;
     char path[KV_ROCKSDB_PATH_MAX + 16], *text = NULL;
 
-    if (e->mode != ROCKSDB_COPY_TARGET) add_padding(txn);
+    add_padding(txn);
     hmap_free(&txn->by_hash);
     txn->by_hash = hmap_new(&txn->mem);
     wait_for_compactions(e);

@@ -133,6 +133,8 @@ struct kv_ops {
     uint64_t (*estimate_bytes)(void *engine, struct bytes prefix);
     /* Sets whether the cluster has other servers, which could rebuild a lost store. */
     void (*set_has_peers)(void *engine, bool has_peers);
+    /* Allows the engine to store redundant data that older releases do not know, until it closes. */
+    void (*enable_redundancy)(void *engine);
     /* Allows the engine to delete the corrupt files that an earlier repair has retained. */
     void (*discard_corrupt_files)(void *engine);
 };

@@ -501,6 +501,11 @@ static uint64_t estimate_bytes(void *engine, struct bytes prefix)
     return bytes;
 }
 
+static void enable_redundancy(void *engine)
+{
+    (void)engine;
+}
+
 static void set_has_peers(void *engine, bool has_peers)
 {
     (void)engine;
@@ -602,6 +607,7 @@ struct kv kv_memory_as_kv(struct kv_memory *m)
         .status = get_status,
         .estimate_bytes = estimate_bytes,
         .set_has_peers = set_has_peers,
+        .enable_redundancy = enable_redundancy,
         .discard_corrupt_files = discard_corrupt_files,
     };
     return (struct kv){&ops, m};

@@ -458,9 +458,9 @@ static void a_mirror_replaces_a_corrupt_control_record(void **state)
     assert_int_equal(run_write_job(put_control_record), 0);
     kv_rocksdb_close(engine);
     const struct file table = files_list("db/*.sst").at[0];
-    /* The first occurrence is the mirror. The original follows the padding and the data. */
+    /* The first occurrence is the mirror. The original is in the third block, with the key "T". */
     const size_t mirror = files_find_bytes(table.path, "second", strlen("second"));
-    files_change_bytes(table.path, 7 * 4096 + 200, 1, UINT8_MAX, 1);
+    files_change_bytes(table.path, 5 * 4096, 1, UINT8_MAX, 1);
     open_engine(ROCKSDB_SERVE);
     check_with_new_reader(expect_control_records);
     assert_true(kv.ops->status(engine).has_corrupt_file);

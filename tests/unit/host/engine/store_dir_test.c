@@ -16,7 +16,6 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "base/hash.h"
 #include "base/prng.h"
 #include "host/engine/files.h"
 #include "host/engine/kv_lmdb.h"
@@ -534,17 +533,12 @@ static void a_second_salvage_keeps_the_earlier_loss_and_files(void **state)
     assert_int_equal(files_list(CORRUPT_PATH "*").n, 2);
 }
 
-/* That block follows the padding, and every search for a kind of key before 'D' reads it. */
-static void a_corrupt_first_data_block_is_salvaged(void **state)
+/* That block has the mirrors, and every search for a kind of key before 'D' reads it. */
+static void a_corrupt_first_block_is_salvaged(void **state)
 {
     (void)state;
     files_copy("closed", "data");
-    const struct file table = largest_table();
-    uint8_t padding_end[sizeof(uint64_t)];
-    store_u64le(padding_end, hash64_seed(BYTES_OF("\x01\xff\xff\x01"), 4192));
-    files_change_bytes(table.path,
-                       files_find_bytes(table.path, padding_end, sizeof padding_end) + 100, 1,
-                       UINT8_MAX, 1);
+    files_change_bytes(largest_table().path, 0, 1, UINT8_MAX, 1);
     open_store();
     const struct sample_result result = sample_check(kv, SAMPLE_ROUNDS);
     close_store();
@@ -823,7 +817,7 @@ int main(void)
         cmocka_unit_test(a_salvage_continues_after_a_crash_in_the_copy),
         cmocka_unit_test(a_salvage_continues_after_a_crash_between_the_renames),
         cmocka_unit_test(a_second_salvage_keeps_the_earlier_loss_and_files),
-        cmocka_unit_test(a_corrupt_first_data_block_is_salvaged),
+        cmocka_unit_test(a_corrupt_first_block_is_salvaged),
         cmocka_unit_test(a_truncated_or_deleted_data_file_is_salvaged),
         cmocka_unit_test(an_unopenable_store_is_replaced_also_after_a_crash),
         cmocka_unit_test(a_server_without_peers_keeps_an_unopenable_store),

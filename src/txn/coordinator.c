@@ -184,10 +184,16 @@ static void extend_for_leader_change(struct server *s, struct txn_coordinator *x
 {
     uint64_t terms = 0;
     struct term term;
+    bool knows_terms = true;
 
-    for (uint32_t i = 0; i < x->plan->n_parts; i++)
-        if (request_get_leader_term(s, x->plan->parts[i].group, &term)) terms += term.v;
-    x->restarts_deadline |= terms != x->term_sum && x->n_leader_changes++ < LEADER_CHANGES_MAX;
+    for (uint32_t i = 0; i < x->plan->n_parts; i++) {
+        knows_terms &= request_get_leader_term(s, x->plan->parts[i].group, &term);
+        terms += term.v;
+    }
+    /* A server without a replica may not know the term. A refusal before the time limit then counts
+     * as a change, because a shard without a leader lets the request time out. */
+    const bool has_changed = terms != x->term_sum || (!knows_terms && s->now.ns < x->deadline.ns);
+    x->restarts_deadline |= has_changed && x->n_leader_changes++ < LEADER_CHANGES_MAX;
     x->term_sum = terms;
 }
 

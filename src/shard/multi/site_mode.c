@@ -90,7 +90,7 @@ static bool can_share_entry(struct shard *s, const struct shard_request *q)
 
 /* ---- positions ---- */
 
-/* Returns whether every other replica is reachable and lacks the write at `p`, which this replica
+/* Returns whether every other replica has reported that it lacks the write at `p`, which this one
  * lacks too. An unreachable replica may still return with the write. */
 static bool is_missing_everywhere(const struct shard *s, const struct shard_position *p)
 {
@@ -99,7 +99,7 @@ static bool is_missing_everywhere(const struct shard *s, const struct shard_posi
 
     if (s->site->n_ids == 0 || shard_unsent_state(s) != UNSENT_NONE) return false;
     for (uint32_t i = 0; causal_get_peer_status(core, i, s->now, &other); i++)
-        if (!other.is_connected || !other.has_same_members ||
+        if (!other.has_reported || !other.has_same_members ||
             version_vector_get(causal_peer_unsynced_vector(core, i), p->term.v) >= p->index.v)
             return false;
     return site_count_acked_replicas(s, p) == 0;

@@ -125,7 +125,7 @@ void sites_on_disk_restored(struct world *w, uint32_t machine);
  * this machine has may be lost. */
 void sites_on_server_removal(struct world *w, uint32_t machine);
 
-/* Returns whether `session` includes a write whose loss a disk fault explains. */
+/* Returns whether `session` includes a write whose loss a disk fault or a removal explains. */
 bool sites_session_has_lost_write(const struct world *w, const struct oracle_vector *session);
 /* Returns whether `session` includes a write that no replica has, acknowledged or not. */
 bool sites_session_has_missing_write(const struct world *w, const struct oracle_vector *session);

@@ -154,13 +154,23 @@ bool sites_have_converged(struct world *w, struct buf *why)
     return first != NULL || not_converged(why, 0, "does not exist");
 }
 
+static bool is_only_on_removed_server(const struct sites *s, uint32_t entry)
+{
+    const uint32_t writer = s->entries[entry].machine;
+
+    for (uint32_t i = 0; i < PLAN_MACHINES_MAX; i++)
+        if (i != writer && oracle_has_seen(s->oracle, &s->logs[i].seen, entry)) return false;
+    return s->logs[writer].is_being_removed;
+}
+
 bool sites_session_has_lost_write(const struct world *w, const struct oracle_vector *session)
 {
     const struct sites *s = w->sites;
 
     for (uint32_t entry = 0; entry < s->n_entries; entry++) {
         const struct oracle_write *write = oracle_get_entry(s->oracle, entry);
-        if (s->entries[entry].is_loss_allowed && session->n[write->writer] >= write->first_seq)
+        if (session->n[write->writer] >= write->first_seq &&
+            (s->entries[entry].is_loss_allowed || is_only_on_removed_server(s, entry)))
             return true;
     }
     return false;

@@ -7,9 +7,9 @@
  *         traffic between the regions counts. With faults the limit is 2 copies, because
  *         the writes that were sent to a failed relay must cross again.
  *    RL2  A write reaches every site within one round trip and 100 ms. In a run with
- *         faults, the limit is 6.2 s and two round trips from the time since which both
+ *         faults, the limit is 6.2 s and three round trips from the time since which both
  *         sites have worked. A relay may stall for 1 s and then lose power, which is
- *         noticed after 5 s. The round trips are for switching to another source, and the
+ *         noticed after 5 s. The round trips are for two switches of the source, and the
  *         remaining 0.2 s are for a late timer and for sending the backlog. The sum
  *         is less than a site waits before it requests entries past its relay. That
  *         wait may apply to the writes of a failed third site, so the time does not count
@@ -125,7 +125,7 @@ static bool has_reached_all_sites(struct world *w, struct relay_run *r,
 {
     struct timed_writer *writer = &r->writers[from];
     const uint64_t limit_ns = w->schedule.n > 0
-                                  ? FAULTS_LIMIT_MS * NS_PER_MS + 2 * distance_rtt_ns(w)
+                                  ? FAULTS_LIMIT_MS * NS_PER_MS + 3 * distance_rtt_ns(w)
                                   : distance_rtt_ns(w) + SLACK_MS * NS_PER_MS;
     bool is_everywhere = true;
 

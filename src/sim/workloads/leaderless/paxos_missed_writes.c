@@ -9,6 +9,7 @@
  *         trip includes the local network and one sync. The slowest read fails twice while
  *         a write may be in transit, and then acquires, fetches and writes the slot. The
  *         servers do that in turn, so each concurrent read of the key adds the same time.
+ *         So does each running resync (shard/paxos/acceptor_resync.c).
  *         Clients do not read while their server postpones all commands after its start.
  *    PM2  In the quiet period, every replica stores every acknowledged key, although the clients
  *         have read only some keys. */
@@ -16,6 +17,7 @@
 
 #include "peer/peer.h"
 #include "route/route.h"
+#include "shard/paxos/acceptor.h"
 #include "sim/workloads/workload.h"
 #include "sim/world/distance.h"
 
@@ -65,11 +67,23 @@ static bool is_connected_to_majority(const struct world *w, uint32_t machine)
     return n > w->plan->machines / 2;
 }
 
-static void begin_read(struct missed_writes_state *all, struct missed_write_client *r,
-                       uint64_t now_ns)
+static uint32_t count_running_resyncs(const struct world *w)
 {
-    r->sent_ns = now_ns;
-    r->n_concurrent = 0;
+    uint32_t n = 0;
+    const struct shard *s;
+
+    for (const struct machine *m = w->machines; m < w->machines + w->plan->machines; m++)
+        for (uint32_t at = 0;
+             m->process != NULL && (s = server_next_replica(m->process->server, &at)) != NULL;)
+            n += s->acceptor != NULL && s->acceptor->resync.ticket != 0;
+    return n;
+}
+
+static void begin_read(const struct world *w, struct missed_writes_state *all,
+                       struct missed_write_client *r)
+{
+    r->sent_ns = w->time.now_ns;
+    r->n_concurrent = count_running_resyncs(w);
     for (struct missed_write_client *other = all->list; other < all->list + READERS; other++) {
         if (other == r || !other->is_reading || other->key != r->key) continue;
         other->n_concurrent++;
@@ -131,7 +145,7 @@ static void send_request(struct workload_client *client)
         /* Skip half of the unread keys, to keep up with the writers. */
         r->n_read += (all->n_written - r->n_read) / 2;
         r->key = all->written[r->n_read++];
-        begin_read(all, r, w->time.now_ns);
+        begin_read(w, all, r);
         workload_send(client, "GET own:%u", r->key);
     }
 }

@@ -2,6 +2,7 @@
 /* The entry point of the sennit executable. The commands are in src/cli. */
 #include <fcntl.h>
 #include <stdio.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #include "cli/cli.h"
@@ -20,8 +21,24 @@ static bool ensure_standard_fds_open(void)
     return true;
 }
 
+/* Returns whether output to a file was lost, as on a full disk. A reader that closes its pipe wants
+ * no more output, so that is no loss. */
+static bool has_lost_output(void)
+{
+    struct stat out;
+
+    return (fflush(stdout) != 0 || ferror(stdout)) && fstat(STDOUT_FILENO, &out) == 0 &&
+           (S_ISREG(out.st_mode) || S_ISCHR(out.st_mode));
+}
+
 int main(int argc, char **argv)
 {
     if (!ensure_standard_fds_open()) return 1;
-    return cli_main(argc, (const char *const *)argv);
+    const int exit_code = cli_main(argc, (const char *const *)argv);
+
+    if (exit_code != 0 || !has_lost_output()) return exit_code;
+    fputs("sennit: the command has run, but its output is incomplete; check that the standard "
+          "output is writable and has free space\n",
+          stderr);
+    return 1;
 }

@@ -680,3 +680,11 @@ def test_up_of_one(up):
     with Conn(alone.port) as c:
         assert c("SET", "a", "1") == "OK"
     assert alone.stop() == 0
+
+
+@pytest.mark.parametrize("command", ["keyspace list --json", "cluster list"])
+def test_lost_output_is_a_failure(one, command):
+    args = [SENNIT, *command.split(), "--server", f"127.0.0.1:{one[0].port}"]
+    with open("/dev/full", "w") as full:
+        done = subprocess.run(args, stdout=full, stderr=subprocess.PIPE, text=True, timeout=60)
+    assert done.returncode == 1 and "output is incomplete" in done.stderr

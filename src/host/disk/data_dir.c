@@ -178,7 +178,8 @@ static bool check_format_file(struct data_dir *d, const char *path, struct data_
         return data_dir_error_set(
             why, 2,
             "%s does not contain \"sennit <version>\": the file is corrupt, or "
-            "this is not a sennit data directory",
+            "this is not a sennit data directory; check --data, or copy the file from another "
+            "server of the same version",
             name);
     if (version > DATA_DIR_FORMAT)
         return data_dir_error_set(

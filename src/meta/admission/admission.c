@@ -201,7 +201,10 @@ static void check_regions(const struct move *m, struct admission *a)
                             (m->kind == MOVE_BACKUP && m->region_source == REGION_ASSUMED);
     struct buf *out = only_warns ? &a->warnings : refuse(a, "ERR");
 
-    buf_putf(out, "%skeyspace %s has REGIONS ", m->kind == MOVE_MIRROR ? "the source of " : "",
+    buf_putf(out, "%skeyspace %s has REGIONS ",
+             m->kind == MOVE_MIRROR    ? "the source of "
+             : m->kind == MOVE_RESTORE ? "the data for "
+                                       : "",
              m->keyspace);
     regions_print(out, m->from);
     if (is_tool_file)

@@ -19,7 +19,7 @@ class Observer:
 
     def __init__(self, testbed, is_strict=False):
         self.testbed, self.is_strict = testbed, is_strict
-        self.faults = testbed.faults
+        self.n_faults = len(testbed.faults)
         self.n_logical_copies = len(testbed.logical_copies)
         try:
             self.attach()
@@ -51,8 +51,8 @@ class Observer:
 
     def take_fault(self):
         """Returns whether there was a fault since the previous call."""
-        before, self.faults = self.faults, self.testbed.faults
-        return before != self.faults
+        before, self.n_faults = self.n_faults, len(self.testbed.faults)
+        return before != self.n_faults
 
     def take_logical_copies(self):
         """Returns the keyspaces that had a logical copy since the previous call."""

@@ -179,7 +179,7 @@ def change_mode_despite_faults(testbed, name, mode, faults_before):
     try:
         change()
     except AssertionError as error:
-        if testbed.faults == faults_before:
+        if len(testbed.faults) == faults_before:
             raise
         testbed.log(f"repeating the change to MODE {mode}: {str(error)[-200:].strip()}")
         eventually(change)
@@ -194,7 +194,7 @@ def require_mode(testbed, name, mode):
 @operation()
 def cycle_modes(testbed, keyspace):
     """Takes a scratch keyspace through all twelve changes of mode, while clients count."""
-    faults_before = testbed.faults
+    faults_before = len(testbed.faults)
     drop_scratch(testbed)
     name = new_scratch_name(testbed, keyspace)
     testbed.create_keyspace(name, keyspace.mode, "SHARDS", 2)
@@ -459,14 +459,14 @@ def force_failover(testbed, keyspace):
         transfer_leadership(testbed, keyspace)
     victim = member_named(testbed, testbed.rng.choice(sorted(names)))
     epoch = max(row["epoch"] for row in replicas(testbed, keyspace.name))
-    testbed.note_fault()
+    since_ms = testbed.note_fault()
     victim.kill9()
     try:
         assert send_forced_failover(testbed, keyspace).startswith("OK")
     finally:
         testbed.cluster.restart(victim)
     testbed.wait_healthy()
-    testbed.note_fault()
+    testbed.note_fault(since_ms)
     assert max(row["epoch"] for row in replicas(testbed, keyspace.name)) > epoch
 
 

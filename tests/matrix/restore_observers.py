@@ -116,10 +116,13 @@ class PointInTime(Observer):
         return [(span["from_ms"], span["to_ms"]) for span in self.listing()["spans"]]
 
     def unexplained_gaps(self, since_ms):
-        """Returns the ranges of times in which a keyspace without a logical copy is missing."""
+        """Returns the ranges of times at which a keyspace is missing, although there was neither a
+        fault nor a logical copy of that keyspace."""
         listing = self.listing()
         gaps = []
         for first, last in holes(listing["spans"], since_ms, listing["spans"][-1]["to_ms"]):
+            if exempt("backup_gap_after_fault", self.testbed.has_fault_in_gap(first, last)):
+                continue
             copied = self.testbed.copied_in_gap(first, last)
             gaps += holes([span for span in listing["partial_spans"] if exempt(
                 "backup_gap_of_logical_copy", copied.issuperset(span["without"]))], first, last)
@@ -162,9 +165,8 @@ class PointInTime(Observer):
             found = state.keys_in(self.restore(self.earlier_ms), self.scratch)
             if wrong := state.differences(self.earlier, found):
                 details["earlier keys"] = wrong["keys"]
-        if not exempt("backup_gap_after_fault", self.take_fault()):
-            if gaps := self.unexplained_gaps(self.earlier_ms):
-                details["times"] = f"the backup has the gaps {gaps}: {self.process.text}"
+        if gaps := self.unexplained_gaps(self.earlier_ms):
+            details["times"] = f"the backup has the gaps {gaps}: {self.process.text}"
         if details:
             raise Mismatch(details)
 

@@ -37,7 +37,7 @@ class Status(Observer):
         if not match:
             return False
         times_ms = [datetime.datetime.fromisoformat(t).timestamp() * 1000 for t in match.groups()]
-        return (exempt("backup_gap_after_fault", self.testbed.faults)
+        return (exempt("backup_gap_after_fault", self.testbed.has_fault_in_gap(*times_ms))
                 or exempt("backup_gap_of_logical_copy", self.testbed.copied_in_gap(*times_ms)))
 
     def expected(self, actual):

@@ -85,7 +85,7 @@ def corrupt_file(testbed, victim, rng, server_state, **choices):
 
     The scrub skips the records of deleted shards, so this function undoes any damage to them.
     Otherwise a later compaction would find that damage and restart the victim unexpectedly."""
-    testbed.note_fault()
+    since_ms = testbed.note_fault()
     testbed.damaged.add(victim)
     if server_state != "running":
         stop(victim, is_graceful=server_state == "stopped")
@@ -100,4 +100,4 @@ def corrupt_file(testbed, victim, rng, server_state, **choices):
         testbed.cluster.restart(victim, PATIENCE_S)
         scrub(testbed, victim)
         wait_repaired(testbed, victim)
-    testbed.note_fault()
+    testbed.note_fault(since_ms)

@@ -182,6 +182,7 @@ def test_the_feed_is_strict_again_after_leaving_mode_multi(testbed, observe, mon
 @pytest.mark.parametrize("noted_name", [None, "raft"], ids=["earlier", "other_keyspace"])
 def test_a_logical_copy_excuses_only_its_keyspace_and_time(testbed, observe, noted_name):
     name = prepare_scratch(testbed, testbed.keyspaces["raft"]._replace(mode="multi"))
+    fault_ms = testbed.note_fault()  # An earlier fault excuses nothing.
     feed, mirror, archive, status = map(observe, (Feed, Mirror, PointInTime, Status))
     change_mode(testbed, name, "raft", name)
     archive.wait_restorable()
@@ -201,3 +202,5 @@ def test_a_logical_copy_excuses_only_its_keyspace_and_time(testbed, observe, not
         status.patience_s = 1
         with pytest.raises(AssertionError, match="gap in the backup"):
             status.check()
+    testbed.note_fault(fault_ms)
+    assert not archive.unexplained_gaps(archive.earlier_ms)

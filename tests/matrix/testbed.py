@@ -24,6 +24,7 @@ MODE_OPTIONS = {"raft": (), "primary": ("ACK", 1, "READ", "lease"), "multi": (),
 Keyspace = collections.namedtuple("Keyspace", "name mode")
 # A command that the audit log must have. `address` is None for the command line.
 Executed = collections.namedtuple("Executed", "command address")
+Period = collections.namedtuple("Period", "first_ms last_ms")  # Unix times
 # A continuous backup has a state of a MODE multi or paxos shard at least this often.
 STATE_INTERVAL_MS = 5000
 
@@ -85,7 +86,7 @@ class Testbed:
         members     the servers to which clients may connect. Operations keep the first one.
         observers   the observers that catch_up_observers() calls
         executed    the writes and administrative commands of the operations, as Executed
-        faults      the number of calls of note_fault()
+        faults      a Period for each call of note_fault()
         mode_cycles the number of times that cycle_modes has begun its twelve changes
         logical_copies  a LogicalCopy for each resharding() from or to MODE multi or paxos
         damaged     the servers in whose store a file was corrupted
@@ -98,8 +99,8 @@ class Testbed:
         self.members = list(cluster.servers)
         self.keyspaces = {mode: Keyspace(mode, mode) for mode in modes}
         self.scratch, self.observers, self.executed = [], [], []
-        self.faults = self.mode_cycles = 0
-        self.logical_copies = []
+        self.mode_cycles = 0
+        self.faults, self.logical_copies = [], []
         self.damaged, self.bulk_changes = set(), set()
         self.numbers = itertools.count(1)
         self.directory = os.path.join(cluster.directory, "testbed")
@@ -180,10 +181,13 @@ class Testbed:
     def create_keyspace(self, name, mode, *options):
         self.administer("keyspace", "create", name, "MODE", mode, *MODE_OPTIONS[mode], *options)
 
-    def note_fault(self):
-        """Call this before and after a fault. Observers then allow what a fault may cause: lost
-        keyspace events and audit lines, a failed backup, and a new snapshot in the feed."""
-        self.faults += 1
+    def note_fault(self, since_ms=None):
+        """Call this before a fault, and afterwards with the result of the first call. Observers
+        then allow what a fault may cause: lost keyspace events and audit lines, a failed backup,
+        a new snapshot in the feed, and a gap of the continuous backup at that time."""
+        now_ms = time.time() * 1000
+        self.faults.append(Period(since_ms or now_ms, now_ms))
+        return now_ms
 
     @contextlib.contextmanager
     def resharding(self, name, *modes):
@@ -197,14 +201,22 @@ class Testbed:
         finally:
             copy.last_ms = time.time() * 1000
 
+    def causes_of_gap(self, first_ms, last_ms):
+        """Returns the faults and logical copies that explain a gap of a continuous backup. Such a
+        gap lasts from the last state before its cause until the new snapshots are complete."""
+        causes = [c for c in (*self.faults, *self.logical_copies)
+                  if c.first_ms <= last_ms and first_ms <= c.last_ms]
+        if (not causes or first_ms < min(c.first_ms for c in causes) - STATE_INTERVAL_MS
+                or last_ms > max(c.last_ms for c in causes) + PATIENCE_S * 1000):
+            return []
+        return causes
+
+    def has_fault_in_gap(self, first_ms, last_ms):
+        return any(isinstance(c, Period) for c in self.causes_of_gap(first_ms, last_ms))
+
     def copied_in_gap(self, first_ms, last_ms):
-        """Returns the keyspaces whose logical copies explain a gap of a continuous backup. Such a
-        gap lasts from the last state before a cutover until the new snapshots are complete."""
-        copies = [c for c in self.logical_copies if c.first_ms <= last_ms and first_ms <= c.last_ms]
-        if (not copies or first_ms < copies[0].first_ms - STATE_INTERVAL_MS
-                or last_ms > copies[-1].last_ms + PATIENCE_S * 1000):
-            return set()
-        return {copy.keyspace for copy in copies}
+        return {c.keyspace for c in self.causes_of_gap(first_ms, last_ms)
+                if isinstance(c, LogicalCopy)}
 
     def catch_up_observers(self):
         """Lets the observers follow the keyspaces and keys that an operation has prepared."""

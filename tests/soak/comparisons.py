@@ -65,9 +65,8 @@ def choose_time_ms(run, rng):
     earliest_ms = int(max(run.started, time.time() - age_s) * 1000)
     spans = [(max(first, earliest_ms), last) for first, last in run.archive.spans()
              if last > earliest_ms]
-    if not exempt("backup_gap_after_fault", run.testbed.faults):
-        gaps = run.archive.unexplained_gaps(spans[0][1])
-        assert not gaps, f"the backup has gaps without a fault: {gaps}"
+    gaps = run.archive.unexplained_gaps(run.started * 1000)
+    assert not gaps, f"the backup has gaps without a fault: {gaps}"
     span, = rng.choices(spans, [last - first + 1 for first, last in spans])
     return rng.randint(*span)
 

@@ -90,6 +90,7 @@ class Run:
         if "backup" in self.observers:
             self.observers["backup"].interval_s = BACKUP_INTERVAL_S
         self.started = time.time()
+        self.checked_ms = self.started * 1000  # When the clients' errors were last checked.
 
     def close_observer(self, name):
         if name in self.observers:
@@ -160,10 +161,11 @@ class Run:
         self.log(f"fault {fault.name} at {victim.name} for {duration_s} s")
         self.counts["faults"] += 1
         self.has_filled_disk |= fault.causes_full
-        self.testbed.note_fault()
+        since_ms = self.testbed.note_fault()
         with fault.inject(self, victim, rng):
             on_begin()
             time.sleep(duration_s)
+        self.testbed.note_fault(since_ms)
         self.log(f"fault {fault.name} has ended")
         self.record_step(None, None, fault)
 
@@ -218,7 +220,7 @@ class Run:
         self.clients.wait_progress(2, PATIENCE_S)
         self.check_processes()
         if allows_errors:
-            self.testbed.note_fault()
+            self.testbed.note_fault(self.checked_ms)
         self.check_errors(FAULT_ERRORS if allows_errors else ())
 
     def check_errors(self, allowed):
@@ -226,14 +228,15 @@ class Run:
         while exempt("soak_errors_after_stall", self.cluster.stalls):
             self.log(f"the busy machine stalled all links for {self.cluster.stalls.pop():.1f} s")
             self.counts["stalls"] += 1
-            self.testbed.note_fault()
+            self.testbed.note_fault(self.checked_ms)
             allowed = FAULT_ERRORS
         restarts = sum(server.log_text().count("restarting to repair the store")
                        for server in self.testbed.damaged)
         if exempt("soak_errors_after_late_repair", restarts > self.counts["restarts for a repair"]):
             self.counts["restarts for a repair"] = restarts
-            self.testbed.note_fault()
+            self.testbed.note_fault(self.checked_ms)
             allowed = FAULT_ERRORS
+        self.checked_ms = time.time() * 1000
         if errors:
             self.log(f"client errors: {dict(collections.Counter(e.reply.code for e in errors))}")
             with open(os.path.join(self.directory, "client-errors.txt"), "a") as file:

@@ -7,6 +7,7 @@ import os
 import shutil
 import subprocess
 import threading
+import time
 from dataclasses import dataclass
 
 from cluster import ROOT, Cluster, uses_address_sanitizer, uses_thread_sanitizer, wait_until
@@ -14,7 +15,7 @@ from corrupt import allow_flips
 from observers import OBSERVERS
 from restore_observers import PointInTime
 from test_errnos import Refusals
-from testbed import Testbed, add_server
+from testbed import PATIENCE_S, Testbed, add_server
 
 REGIONS = ("eu", "us", "ap")
 DISK_BYTES = 4 << 30
@@ -163,7 +164,21 @@ class WholePointInTime(PointInTime):
 class SoakTestbed(Testbed):
     def __init__(self, *args):
         self.followers_lock = threading.Lock()  # Held while the mirror and the backup are killed.
+        self.repeats_refused = False  # True while two operations are running.
         super().__init__(*args)
+
+    def administer(self, *args):
+        """The cluster runs one resharding at a time, and refuses another one meanwhile."""
+        deadline = time.monotonic() + PATIENCE_S
+        while True:
+            try:
+                return super().administer(*args)
+            except AssertionError as error:
+                if not (self.repeats_refused and time.monotonic() < deadline
+                        and "is being resharded; nothing was changed" in str(error)):
+                    raise
+            self.log(f"repeating the refused command {args}")
+            time.sleep(0.3)
 
     def catch_up_observers(self):
         with self.followers_lock:

@@ -10,7 +10,7 @@ import itertools
 
 from configuration import CHOICES, OTHER_OBSERVERS, PERMANENT_OBSERVERS
 from faults import FAULTS
-from operator_steps import FREQUENT, OPERATIONS
+from operator_steps import FREQUENT, OPERATIONS, STOP_A_SERVER, USE_SCRATCH
 from testbed import MODES
 
 
@@ -25,14 +25,21 @@ FEATURES = [*(feature for kind, values in CHOICES.items()
             *features("mode", MODES), *features("operation", (o.name for o in OPERATIONS)),
             *features("fault", (fault.name for fault in FAULTS)), DISASTER]
 CLOSED_BEFORE_DISASTER = features("observer", ("feed", *OTHER_OBSERVERS))
+BREAK_A_REPLICA = features("operation", (*STOP_A_SERVER, "repair"))
 
 # No feature of the first list meets one of the second list. Never add a row because a pair fails.
 APART = [
     *(([f"{kind} *"], [f"{kind} *"], "A run has one value of each setting.") for kind in CHOICES),
     *(([f"operation {operation.name}"], [f"mode {mode}"], reason)
       for operation in OPERATIONS for mode, reason in operation.why_not.items()),
-    (["operation *"], ["operation *"],
-     "An operation checks its own effect, which a concurrent operation would change."),
+    (features("operation", USE_SCRATCH), features("operation", (*USE_SCRATCH, "expire")),
+     "One operation drops the scratch keyspaces while the other waits until they are observed."),
+    (BREAK_A_REPLICA, BREAK_A_REPLICA, "Three replicas tolerate one fault at a time."),
+    (["operation drain"], ["operation alter"], "REPLICAS 4 needs all servers of most clusters."),
+    (["operation drain"], ["operation replace"], "Both may choose the same server."),
+    (["operation repair"], features("operation", (*USE_SCRATCH, "alter", "reshard", "drain")),
+     "The cluster may move the corrupt replica away before the check. change_stored_byte meets "
+     "these operations instead."),
     (["fault *"], ["fault *"],
      "Three replicas tolerate one fault at a time. Only the disaster hits tools and servers."),
     (["operation force_failover"],
@@ -65,8 +72,15 @@ def pairs_of(together):
     return set(map(frozenset, itertools.combinations(together, 2)))
 
 
-class Step(collections.namedtuple("Step", "operation mode fault")):
-    """An operation in the keyspace of a mode, a fault, or both. A missing part is None."""
+class Step(collections.namedtuple("Step", "operation mode fault second", defaults=[None])):
+    """An operation in the keyspace of a mode, a fault, or both. A missing part is None.
+
+    Instead of a fault, the operation may meet a second operation in another mode's keyspace."""
+
+    @property
+    def parts(self):
+        return {name: part for name in ("operation", "fault", "second")
+                if (part := getattr(self, name))}
 
     def pairs(self, background):
         """Returns the pairs that the step adds to those of the features in `background`."""
@@ -75,15 +89,23 @@ class Step(collections.namedtuple("Step", "operation mode fault")):
             found |= {frozenset((feature, other)) for other in background}
         if self.operation:
             others = [feature for feature in background if not feature.startswith("mode ")]
+            others += [f"operation {self.second.name}"] if self.second else []
             found |= {frozenset((f"operation {self.operation.name}", other))
                       for other in (*others, f"mode {self.mode}", *fault)}
         return found
 
 
+# Each kind of step is a tuple of the parts that the step has.
+KINDS_WITHOUT_FAULT = [("operation",), ("operation", "second")]
+KINDS = [*KINDS_WITHOUT_FAULT, ("fault",), ("operation", "fault"), ("operation", "fault")]
 STEPS = [Step(None, None, fault) for fault in FAULTS] + [
     Step(operation, mode, fault) for operation in OPERATIONS for fault in (None, *FAULTS)
     if not fault or not why_apart(f"operation {operation.name}", f"fault {fault.name}")
-    for mode in operation.modes]
+    for mode in operation.modes] + [
+    Step(operation, mode, None, second)
+    for operation, second in itertools.combinations(OPERATIONS, 2)
+    if not why_apart(f"operation {operation.name}", f"operation {second.name}")
+    for mode in operation.modes if set(second.modes) - {mode}]
 
 
 def background_of(configuration):
@@ -107,22 +129,24 @@ class StepChooser:
     def __init__(self, configuration, preferred=(), unavailable_faults=()):
         self.background = background_of(configuration)
         self.preferred = set(preferred)
-        self.steps = [(step, step.pairs(self.background)) for step in STEPS
-                      if not step.fault or step.fault.name not in unavailable_faults]
+        self.steps = collections.defaultdict(list)  # kind -> [(step, its pairs)]
+        for step in STEPS:
+            if not step.fault or step.fault.name not in unavailable_faults:
+                self.steps[tuple(step.parts)].append((step, step.pairs(self.background)))
         self.drawn = set()
 
     def possible_pairs(self):
         """Returns the pairs that an endless run would reach."""
-        return pairs_of(self.background).union(disaster_pairs(self.background),
-                                               *(pairs for _, pairs in self.steps))
+        return pairs_of(self.background).union(
+            disaster_pairs(self.background),
+            *(pairs for steps in self.steps.values() for _, pairs in steps))
 
     def choose(self, rng, has_faults):
-        parts = rng.choice(((True, False), (False, True), (True, True)))
-        parts = (True, False) if not has_faults else (True, True) if self.preferred else parts
+        kind = rng.choice(KINDS_WITHOUT_FAULT if not has_faults else
+                          [("operation", "fault")] if self.preferred else KINDS)
         scored = [((sum(part.name in self.preferred for part in (s.operation, s.fault) if part),
-                    len(pairs - self.drawn)), s, pairs) for s, pairs in self.steps
-                  if (bool(s.operation), bool(s.fault)) == parts
-                  and (has_faults or s.operation.is_planned)]
+                    len(pairs - self.drawn)), s, pairs) for s, pairs in self.steps[kind]
+                  if has_faults or all(part.is_planned for part in s.parts.values())]
         best = max(score for score, _, _ in scored)
         choices = [(step, pairs) for score, step, pairs in scored if score == best]
         (step, pairs), = rng.choices(choices, [weight_of(step) for step, _ in choices])
@@ -131,8 +155,8 @@ class StepChooser:
 
     def choose_further_fault(self, rng):
         """Returns a fault that can begin while an operation is running."""
-        faults = [step.fault for step, _ in self.steps
-                  if not step.operation and not step.fault.needs_idle_operator]
+        faults = [step.fault for step, _ in self.steps[("fault",)]
+                  if not step.fault.needs_idle_operator]
         return rng.choices(faults, [fault.weight for fault in faults])[0]
 
 

@@ -44,8 +44,9 @@ LOG_TAIL_LINES = 25
 
 
 class Run:
-    """One run. Each *step* is an operation, a fault or both. After each *round* of steps, the
-    clients pause, and the cluster and all observers are compared. The run ends with a disaster."""
+    """One run. Each *step* is an operation, a fault, both, or two operations. After each *round*
+    of steps, the clients pause, and the cluster and all observers are compared. The run ends with
+    a disaster."""
 
     def __init__(self, seed, directory, preferred=()):
         self.seed, self.directory, self.preferred = seed, directory, preferred
@@ -128,9 +129,13 @@ class Run:
         self.uncompared.append((step.pairs(self.chooser.background), set(scratch)))
 
     def step(self, rng, has_faults):
-        operation, mode, fault = self.chooser.choose(rng, has_faults)
+        operation, mode, fault, second = self.chooser.choose(rng, has_faults)
         old_scratch = set(self.testbed.scratch)
-        if fault is None:
+        if second is not None:
+            second_mode = rng.choice([other for other in second.modes if other != mode])
+            self.operate_concurrently([(operation, self.testbed.keyspaces[mode]),
+                                       (second, self.testbed.keyspaces[second_mode])])
+        elif fault is None:
             self.operate(operation, self.testbed.keyspaces[mode])
         elif operation is None:
             self.inject(fault, rng.choice(self.testbed.members), rng)
@@ -155,6 +160,36 @@ class Run:
         self.count_operation(operation, "operations")
         operation.run(self.testbed, keyspace)
         self.recover(allows_errors=not operation.is_planned)
+
+    def operate_concurrently(self, tasks):
+        """An operation may fail if the other one stops a server or moves a replica. It must then
+        succeed when the operator repeats it."""
+        self.log("operations " + " and ".join(f"{o.name} in {k.name}" for o, k in tasks))
+        self.counts["pairs of operations"] += 1
+        self.counts["forced failovers"] += any(o.name == "force_failover" for o, _ in tasks)
+        stoppers = {o.name for o, _ in tasks if o.name in operator_steps.STOP_A_SERVER}
+        failed = []
+        for task, error in zip(tasks, operator_steps.run_concurrently(self.testbed, tasks)):
+            if error is None:
+                continue
+            is_refused = operator_steps.REPLICA_HAS_MOVED.search(str(error))
+            if not (is_refused or stoppers - {task[0].name}):
+                raise error
+            self.note_interruption(error)
+            failed.append(task)
+        if failed:
+            operator_steps.clean_up(self.testbed)
+        self.recover(allows_errors=not all(o.is_planned for o, _ in tasks))
+        for task in failed:
+            self.operate(*task)
+        self.reached |= pairs.pairs_of(f"operation {o.name}" for o, _ in tasks)
+
+    def note_interruption(self, error):
+        """Raises the error of an operation unless an interruption can cause it."""
+        if isinstance(error, WrongData) or not isinstance(error, operator_steps.INTERRUPTIONS):
+            raise error
+        self.log(f"the operation was interrupted: {error!r:.300}")
+        self.counts["interrupted operations"] += 1
 
     def inject(self, fault, victim, rng, on_begin=lambda: None):
         duration_s = rng.choice(FAULT_DURATIONS_S)
@@ -203,10 +238,7 @@ class Run:
         if error is None:
             is_planned = operation.is_planned and not fault.hits_servers and not has_many
             return self.recover(allows_errors=not is_planned)
-        if isinstance(error, WrongData) or not isinstance(error, operator_steps.INTERRUPTIONS):
-            raise error
-        self.log(f"the fault has interrupted the operation: {error!r:.300}")
-        self.counts["interrupted operations"] += 1
+        self.note_interruption(error)
         # An UNCERTAIN command may take effect only when the metadata has a leader again.
         for _ in range(2):
             operator_steps.clean_up(self.testbed)

@@ -87,6 +87,11 @@ static void keys_stay_in_their_regions(void **state)
     move = (struct move){.kind = MOVE_BACKUP, .from = &eu};
     assert_int_equal(outcome_of(move), WARNED);
     move.region_source = REGION_ASSUMED;
+    assert_int_equal(outcome_of(move), WARNED);
+    move.region_source = REGION_KNOWN;
+    assert_int_equal(outcome_of(move), REFUSED);
+    move.kind = MOVE_EXPORT;
+    move.region_source = REGION_ASSUMED;
     assert_int_equal(outcome_of(move), REFUSED);
     move.region = BYTES_OF("eu");
     assert_int_equal(outcome_of(move), ADMITTED);

@@ -179,6 +179,7 @@ def test_a_waiting_snapshot_comes_before_the_next_digest(make_cluster, tmp_path_
         wait_until(lambda: is_hung(follower), what="the digest has begun")
         cluster.heal()
         wait_until(is_offered, 60, "the leader offers a snapshot")
+        time.sleep(1.5)  # The leader first writes a checkpoint, and nothing reports the offer.
         cluster.wait_writes(follower, "r:forwarded")  # The reply follows the offer.
         disk.order(0)
         first, second = digest_position(c.read()), digest_position(c.read())

@@ -83,6 +83,7 @@ def test_a_learner_has_the_lost_entry(make_cluster, n_servers, key, place, has_u
         cluster.restart(voter, 60)
         wait_repaired(cluster, voter, ONE_VOTER)
         values |= write(voter, ONE_VOTER, tag)
+        cluster.wait_equal_digests("manual", within_s=60)  # Followers may lag.
         for server in cluster:
             assert read(cluster, server, list(values)) == values
         wait_until(lambda: all(cluster.leader(name) is voter for name in ONE_VOTER), 60,

@@ -168,8 +168,7 @@ def test_the_table_of_concurrent_edits(three, make_cluster, tmp_path, by):
         assert [document(c, key) for c in conns] == [merged[key]] * 3, key
         assert conns[2]("EXISTS", key) == (results != ["null"]), key
     for key, (*_, path) in rows.items():
-        # A fault: after a state transfer, CONFLICTS lacks some of these records.
-        if path and by == "logs":
+        if path:
             wait_until(lambda: path in conflict_paths(cluster, key), what=f"{key} {path}")
     for key, (*_, path) in rows.items():
         assert path != "" or not conflict_paths(cluster, key), key

@@ -574,6 +574,8 @@ struct site_named_cell {
 struct site_merge_side {
     const struct cell *cell;
     const struct version_vector *seen;
+    bool
+        has_stored_array; /* A JSON.SET that the other replica lacks has stored the node's array. */
 };
 /* Records a conflict for the CONFLICTS command if applying the write `w` to the key or
  * element `at` lost data. `clash` is the result of cell_apply_write(). */
@@ -822,6 +824,8 @@ void site_conflict_update_value(struct shard *s, uint64_t number, uint32_t serve
                                 struct bytes text, bool may_shorten);
 /* Ends a record with the path of the conflict in a JSON document. */
 void site_conflict_add_path(struct buf *record, struct bytes path);
+/* Replaces the path in a stored record. */
+void site_conflict_update_path(struct shard *s, uint64_t number, struct bytes path);
 /* Returns whether CONFLICTS lists a conflict of this key. */
 bool site_has_conflict(struct shard *s, struct bytes key);
 /* Records that the keyspace's merge script failed on this key. */

@@ -284,18 +284,28 @@ static void check_lost_ttl_extension(struct shard *s, const struct site_named_ce
 
 /* Records a conflict for an element that two replicas removed concurrently, after this
  * replica returned the element to a client. */
-static void record_double_pop(struct shard *s, const struct site_named_cell *at,
-                              const struct cell_write *w, struct site_delete *d)
+static void record_double_pop(struct shard *s, const struct site_named_cell *at, struct dot second,
+                              struct site_delete *d)
 {
     struct value_version first = {.dot = d->dot, .is_tombstone = true};
     const struct reg winner = {.n = 1, .at = &first};
 
     if (at->name.type == ITEM_JSON)
-        site_json_record_double_pop(s, at, d->dot, w->dot);
+        site_json_record_double_pop(s, at, d->dot, second);
     else
         site_record_conflict(s, at->key, at->name, &winner,
-                             &(struct value_version){.dot = w->dot, .is_tombstone = true});
+                             &(struct value_version){.dot = second, .is_tombstone = true});
     d->popped = false;
+}
+
+/* Records a conflict if `d` and the concurrent delete `second` of the same value do not agree. */
+static void check_second_delete(struct shard *s, const struct site_named_cell *at,
+                                struct dot second, struct site_delete *d)
+{
+    if (d->popped)
+        record_double_pop(s, at, second, d);
+    else if (d->moved)
+        site_json_record_moved_element(s, at, d->dot, second);
 }
 
 static bool may_have_merge_rule(const struct reg *r)
@@ -345,10 +355,8 @@ void site_check_write_conflict(struct shard *s, const struct site_named_cell *at
     if (d == NULL || !affects_deleted_value(at, w, d)) return;
     if (w->kind == WRITE_PUT)
         record_lost_delete(s, at, d);
-    else if (d->popped)
-        record_double_pop(s, at, w, d);
-    else if (d->moved)
-        site_json_record_moved_element(s, at, d->dot, w->dot);
+    else
+        check_second_delete(s, at, w->dot, d);
 }
 
 /* ---- merging two states ---- */
@@ -385,6 +393,23 @@ static bool has_unseen_counter_rows(const struct site_merge_side *side,
     return false;
 }
 
+/* Checks our latest delete of a JSON node against the removal marks that we have not seen. Our mark
+ * is still in the merged cell only if the other deletes are concurrent with ours. */
+static void check_removal_marks(struct shard *s, const struct site_named_cell *merged,
+                                const struct site_merge_side *ours,
+                                const struct site_merge_side *theirs)
+{
+    const struct reg *r = &merged->cell->reg;
+    struct site_delete *d = r->n > 1 ? find_delete(s, merged) : NULL;
+
+    if (d == NULL || reg_find_version(r, d->dot) == NULL ||
+        (theirs->has_stored_array && !d->popped))
+        return;
+    for (const struct value_version *v = r->at; v < r->at + r->n; v++)
+        if (renewal_rank(v) == 1 && !version_vector_includes(ours->seen, v->dot))
+            check_second_delete(s, merged, v->dot, d);
+}
+
 bool site_check_merge_conflict(struct shard *s, const struct site_named_cell *merged,
                                const struct site_merge_side *ours,
                                const struct site_merge_side *theirs)
@@ -399,10 +424,14 @@ bool site_check_merge_conflict(struct shard *s, const struct site_named_cell *me
     struct value_version lost = {.dot.n = 0};
 
     if (ours_is_new && theirs_is_new) check_hidden_increments(s, merged);
+    if (merged->name.type == ITEM_JSON) check_removal_marks(s, merged, ours, theirs);
     if (a != NULL && b != NULL && !(a->is_tombstone && b->is_tombstone)) {
         if (merged->cell->reg.lww && (a->rule.len == 0 || b->rule.len == 0))
             lost = version_is_later(a, b) ? *b : *a;
-        if (record_conflict_if_lossy(s, merged, lost, visibility_time_ms(s, merged))) return true;
+        const uint64_t n_records = s->site->conflicts.n;
+        /* Two equal JSON containers give no record, although one may have won over our delete. */
+        (void)record_conflict_if_lossy(s, merged, lost, visibility_time_ms(s, merged));
+        if (s->site->conflicts.n > n_records) return true;
     }
     struct site_delete *d = b != NULL && !b->is_tombstone ? find_delete(s, merged) : NULL;
     /* A write of the other replica conflicts with our delete if the write was made

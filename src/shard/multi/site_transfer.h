@@ -91,6 +91,8 @@ struct site_receiver {
     /* Hash of the last merged key for which one of the two replicas had a write that the
      * other lacked. Only such a key can have a new conflict between data types. */
     uint64_t diverged_key_hash;
+    /* From the latest JSON header, which its elements follow. See struct site_merge_side. */
+    bool has_stored_array;
     struct buf scratch, value_buf;
     /* The items of the received part that are not merged yet (`items`), the buffer that
      * holds them, and whether the part is the last one. `part` is NULL between parts. */

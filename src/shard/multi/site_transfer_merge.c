@@ -80,6 +80,8 @@ static void store_merged_collection_cell(struct shard *s, struct site_receiver *
 static bool check_merge_conflict(struct shard *s, struct site_receiver *t,
                                  struct site_named_cell at)
 {
+    const struct site_merge_side ours = {.cell = &t->local_cell,
+                                         .seen = causal_logged_vector(t->local_core)};
     struct store_crdt_collection sb;
     struct item item;
 
@@ -88,11 +90,15 @@ static bool check_merge_conflict(struct shard *s, struct site_receiver *t,
             item = (struct item){0};
         store_crdt_collection_open_item(&sb, t->local_checkpoint, &item);
         at.collection = &sb.crdt;
-        if (json_key_is_header(at.name.field)) site_json_on_header_merged(s, &at);
+        if (json_key_is_header(at.name.field)) {
+            site_json_on_header_merged(s, &at);
+            t->has_stored_array = site_json_has_unseen_store(&at, ours.seen);
+        }
     }
     const bool is_new = site_check_merge_conflict(
-        s, &at, &(struct site_merge_side){&t->local_cell, causal_logged_vector(t->local_core)},
-        &(struct site_merge_side){&t->sender_cell, causal_logged_vector(t->sender_core)});
+        s, &at, &ours,
+        &(struct site_merge_side){&t->sender_cell, causal_logged_vector(t->sender_core),
+                                  t->has_stored_array});
     if (at.name.type == ITEM_JSON) crdt_collection_close(&sb.crdt);
     return is_new;
 }

@@ -537,6 +537,23 @@ void site_conflict_add_path(struct buf *record, struct bytes path)
     buf_put_blob(record, path);
 }
 
+void site_conflict_update_path(struct shard *s, uint64_t number, struct bytes path)
+{
+    if (s->site->conflicts.n - number > SITE_CONFLICTS_MAX) return;
+    struct buf *record = &s->site->conflicts.ring[number % SITE_CONFLICTS_MAX].encoded;
+    struct cursor in = cursor_of(buf_bytes(record));
+    struct bytes text;
+    uint32_t server;
+    uint8_t kind;
+
+    check(get_u8(&in, &kind) && get_blob(&in, &text));
+    do {
+        record->len = (size_t)(in.at - record->at);
+        check(get_u32(&in, &server) && get_u8(&in, &kind) && get_blob(&in, &text));
+    } while (kind != CONFLICT_ENTRY_PATH);
+    site_conflict_add_path(record, path);
+}
+
 void site_record_conflict(struct shard *s, struct bytes key, struct cell_name name,
                           const struct reg *r, const struct value_version *lost)
 {

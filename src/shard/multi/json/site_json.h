@@ -80,6 +80,9 @@ void site_json_on_header_write(struct shard *s, struct store_crdt_collection *sb
                                const struct cell_write *w, bool records_conflicts);
 /* Does the same for a header that a state transfer has merged. */
 void site_json_on_header_merged(struct shard *s, const struct site_named_cell *at);
+/* Returns whether the header `at` shows a JSON.SET of its array that `seen` does not include. */
+bool site_json_has_unseen_store(const struct site_named_cell *at,
+                                const struct version_vector *seen);
 /* Removes the doubled elements of the array with this header, and reports a conflict if `before`
  * describes another array. Returns whether an element was removed. */
 bool site_json_check_array(struct shard *s, struct store_crdt_collection *sb, struct bytes key,
@@ -149,7 +152,7 @@ void site_json_record_received_conflict(struct shard *s, const struct site_named
                                         const struct value_version *lost);
 /* This `field` of site_queue_json_node() is no tree key, and queues the following function. */
 #define JSON_RECORD_FIELD BYTES_OF("\0")
-void site_json_complete_record(struct shard *s, const struct crdt_collection *b, struct cursor in);
+void site_json_complete_record(struct shard *s, struct crdt_collection *b, struct cursor in);
 /* Records that the write `second` has removed an element that `first` had returned to a client. */
 void site_json_record_double_pop(struct shard *s, const struct site_named_cell *at,
                                  struct dot first, struct dot second);

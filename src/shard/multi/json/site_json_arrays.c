@@ -105,6 +105,17 @@ void site_json_on_header_merged(struct shard *s, const struct site_named_cell *a
     queue_check(s, at, own, n_replaced < 2);
 }
 
+bool site_json_has_unseen_store(const struct site_named_cell *at, const struct version_vector *seen)
+{
+    const struct reg *r = &at->cell->reg;
+
+    for (uint32_t i = 0; i < r->n && is_array_header(at->name.field); i++)
+        if ((state_of(r->at[i].value) & JSON_ARRAY_STORED) != 0 &&
+            !version_vector_includes(seen, r->at[i].dot))
+            return true;
+    return false;
+}
+
 /* ---- Removing doubled elements ---- */
 
 /* Appends the u64 identity and the blob tree key of each element that has an identity. */
@@ -185,21 +196,28 @@ static bool remove_doubles(struct shard *s, struct store_crdt_collection *sb,
     return has_removed;
 }
 
+/* Writes the header as checked. With `keeps_stores`, the versions of the concurrent JSON.SETs stay,
+ * so that a replica which receives the result in a state transfer can still report its array. */
 static void write_checked_header(struct shard *s, struct store_crdt_collection *sb,
-                                 struct bytes key)
+                                 struct bytes key, bool keeps_stores)
 {
     const struct cell_name name = {ITEM_JSON, key};
     const struct reg *r = &site_collection_load_cell(s->site, &sb->crdt, name)->reg;
-    struct buf value = buf_new(sb->crdt.mem);
+    struct buf value = buf_new(sb->crdt.mem), replaced = value;
     struct json_header header;
 
+    for (uint32_t i = 0; i < r->n; i++)
+        if (!keeps_stores || (state_of(r->at[i].value) & JSON_ARRAY_STORED) == 0)
+            buf_put(&replaced, &r->at[i].dot, sizeof r->at[i].dot);
     check(json_header_decode(r->at[0].value, &header));
     header.next_order = crdt_json_array_state(r) & ~(uint64_t)JSON_ARRAY_UNCHECKED;
     json_header_encode(&value, header);
-    site_collection_write_cell(
-        s, sb, name,
-        (struct effect){.kind = EFFECT_PUT, .type = ITEM_JSON, .value = buf_bytes(&value)});
+    site_json_replace_versions(
+        s, sb, key,
+        (struct effect){.kind = EFFECT_PUT, .type = ITEM_JSON, .value = buf_bytes(&value)},
+        &replaced);
     buf_free(&value);
+    buf_free(&replaced);
 }
 
 void site_json_settle_array(struct shard *s, struct store_crdt_collection *sb, struct bytes key)
@@ -207,7 +225,7 @@ void site_json_settle_array(struct shard *s, struct store_crdt_collection *sb, s
     if (remove_doubles(s, sb, key))
         site_report_collection_change(
             s, &(struct effect){.kind = EFFECT_PUT, .type = ITEM_JSON, .key = sb->key});
-    write_checked_header(s, sb, key);
+    write_checked_header(s, sb, key, false);
 }
 
 bool site_json_check_array(struct shard *s, struct store_crdt_collection *sb, struct bytes key,
@@ -226,7 +244,7 @@ bool site_json_check_array(struct shard *s, struct store_crdt_collection *sb, st
     buf_put(&array, found.at, found.len);
     const bool has_removed = remove_doubles(s, sb, key);
     if (has_removed) {
-        write_checked_header(s, sb, key);
+        write_checked_header(s, sb, key, true);
         site_report_collection_change(
             s, &(struct effect){.kind = EFFECT_PUT, .type = ITEM_JSON, .key = sb->key});
     }

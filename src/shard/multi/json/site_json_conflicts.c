@@ -151,14 +151,33 @@ static void add_increments(struct shard *s, struct buf *record, const struct cel
     buf_free(&text);
 }
 
+/* Queues site_json_complete_record() for the latest record. The argument is u64 record, u32 server,
+ * blob tree key, and the value of that server's container, or nothing to update the path. */
+static void queue_completion(struct shard *s, const struct site_named_cell *at, uint32_t server,
+                             struct bytes value)
+{
+    struct buf argument = buf_new(s->config.mem);
+
+    buf_put_u64(&argument, s->site->conflicts.n - 1);
+    buf_put_u32(&argument, server);
+    buf_put_blob(&argument, at->name.field);
+    buf_put(&argument, value.at, value.len);
+    site_queue_json_node(s, at->key, JSON_RECORD_FIELD, buf_bytes(&argument));
+    buf_free(&argument);
+}
+
 /* The tree does not have the node's latest write yet, so the cell shows whether the node exists.
- * A node that is given without its cell exists. */
-static void end_record(struct buf *record, const struct site_named_cell *at)
+ * A node that is given without its cell exists.
+ *
+ * A state transfer may still insert elements before the node, so the path is then computed again
+ * afterwards. */
+static void end_record(struct shard *s, struct buf *record, const struct site_named_cell *at)
 {
     struct buf path = buf_new(at->collection->mem);
 
     put_path(at, at->cell == NULL || has_value(at->cell), &path);
     site_conflict_add_path(record, buf_bytes(&path));
+    if (s->site->receiver != NULL) queue_completion(s, at, 0, BYTES_OF(""));
     buf_free(&path);
 }
 
@@ -177,32 +196,35 @@ void site_json_record_conflict(struct shard *s, const struct site_named_cell *at
     struct buf *record = site_conflict_begin(s, at->key);
     add_versions(s, record, at);
     if (beats_delete) add_version(s, record, at, lost);
-    end_record(record, at);
+    end_record(s, record, at);
 }
 
-/* Queues site_json_complete_record() for the containers in the latest record, because a container
- * arrives before its contents. The argument is u64 record, u32 server, blob tree key and value. */
+/* Completes the containers in the latest record later, because a container arrives before its
+ * contents. */
 static void queue_contents(struct shard *s, const struct site_named_cell *at)
 {
     const struct reg *r = &at->cell->reg;
-    struct buf argument = buf_new(s->config.mem);
     struct json_prefix prefix;
 
-    for (uint32_t i = 0; i < r->n; i++) {
-        if (renewal_is_hidden(r, &r->at[i]) ||
-            !json_decode_container(at->name.field, r->at[i].value, &prefix))
-            continue;
-        argument.len = 0;
-        buf_put_u64(&argument, s->site->conflicts.n - 1);
-        buf_put_u32(&argument, (uint32_t)(r->at[i].dot.writer >> 32));
-        buf_put_blob(&argument, at->name.field);
-        buf_put(&argument, r->at[i].value.at, r->at[i].value.len);
-        site_queue_json_node(s, at->key, JSON_RECORD_FIELD, buf_bytes(&argument));
-    }
-    buf_free(&argument);
+    for (uint32_t i = 0; i < r->n; i++)
+        if (!renewal_is_hidden(r, &r->at[i]) &&
+            json_decode_container(at->name.field, r->at[i].value, &prefix))
+            queue_completion(s, at, (uint32_t)(r->at[i].dot.writer >> 32), r->at[i].value);
 }
 
-void site_json_complete_record(struct shard *s, const struct crdt_collection *b, struct cursor in)
+static void update_path(struct shard *s, struct crdt_collection *b, uint64_t number,
+                        struct bytes key)
+{
+    struct buf path = buf_new(s->config.mem);
+    struct tree_element e;
+
+    if (!tree_find(crdt_json_tree(b), key, &e) || !crdt_json_is_reachable(b, key)) return;
+    put_path(&(struct site_named_cell){.name = {ITEM_JSON, key}, .collection = b}, true, &path);
+    site_conflict_update_path(s, number, buf_bytes(&path));
+    buf_free(&path);
+}
+
+void site_json_complete_record(struct shard *s, struct crdt_collection *b, struct cursor in)
 {
     struct buf text = buf_new(s->config.mem);
     struct bytes key, container_key;
@@ -212,6 +234,10 @@ void site_json_complete_record(struct shard *s, const struct crdt_collection *b,
 
     check(get_u64(&in, &number) && get_u32(&in, &server) && get_blob(&in, &key));
     const struct bytes value = {in.at, cursor_remaining(&in)};
+    if (value.len == 0) {
+        update_path(s, b, number, key);
+        return;
+    }
     check(json_decode_container(key, value, &prefix));
     /* The record of a container that still exists may list contents that the rest of the log entry
      * has removed. A container that has lost keeps its longest text. */
@@ -240,7 +266,7 @@ void site_json_record_double_pop(struct shard *s, const struct site_named_cell *
 
     add_version(s, record, at, &(struct value_version){.dot = first, .is_tombstone = true});
     add_version(s, record, at, &(struct value_version){.dot = second, .is_tombstone = true});
-    end_record(record, at);
+    end_record(s, record, at);
 }
 
 /* Returns whether the log entry `dot` has stored the array with this header. */
@@ -277,7 +303,7 @@ void site_json_record_moved_element(struct shard *s, const struct site_named_cel
     struct buf *record = site_conflict_begin(s, at->key);
     site_conflict_add_value(record, &(struct value_version){.dot = move}, buf_bytes(&text));
     add_version(s, record, at, &(struct value_version){.dot = del, .is_tombstone = true});
-    end_record(record, &array);
+    end_record(s, record, &array);
     buf_free(&key);
     buf_free(&text);
 }
@@ -328,7 +354,7 @@ void site_json_check_stale_delete(struct shard *s, const struct site_named_cell 
     struct buf *record = site_conflict_begin(s, at->key);
     site_conflict_add_value(record, v != NULL ? v : &(struct value_version){0}, buf_bytes(&text));
     add_version(s, record, at, &(struct value_version){.dot = del, .is_tombstone = true});
-    end_record(record, at);
+    end_record(s, record, at);
     free_other_cell(&successor);
     buf_free(&key);
     buf_free(&text);
@@ -344,7 +370,7 @@ void site_json_check_hidden_increments(struct shard *s, const struct site_named_
     struct buf *record = site_conflict_begin(s, at->key);
     add_version(s, record, at, shown.value);
     add_increments(s, record, at->cell);
-    end_record(record, at);
+    end_record(s, record, at);
     queue_contents(s, at);
 }
 
@@ -359,7 +385,7 @@ void site_json_record_lost_edit(struct shard *s, const struct site_named_cell *a
     add_version(s, record, at, &(struct value_version){.is_tombstone = true});
     if (has_edit) add_versions(s, record, at);
     add_increments(s, record, at->cell);
-    end_record(record, at);
+    end_record(s, record, at);
 }
 
 void site_json_record_merged_array(struct shard *s, struct store_crdt_collection *sb,
@@ -371,6 +397,6 @@ void site_json_record_merged_array(struct shard *s, struct store_crdt_collection
     crdt_json_put_value(&merged, &sb->crdt, node, JSON_CONFLICT_TEXT_MAX);
     site_conflict_add_value(record, &(struct value_version){0}, buf_bytes(&merged));
     site_conflict_add_value(record, &(struct value_version){.dot = dot}, text);
-    end_record(record, &(struct site_named_cell){sb->key, name, NULL, &sb->crdt});
+    end_record(s, record, &(struct site_named_cell){sb->key, name, NULL, &sb->crdt});
     buf_free(&merged);
 }

@@ -22,6 +22,7 @@
 #include "data/multi/extents.h"
 #include "shard/multi/site.h"
 #include "sim/workloads/workload.h"
+#include "store/store_state.h"
 
 enum {
     START_MS = 5000,
@@ -205,7 +206,9 @@ static uint64_t measure_server(const struct machine *m, enum resource r)
     const struct kv kv = kv_memory_as_kv(m->kv);
     uint64_t log_bytes = 0;
 
-    if (r == RESOURCE_MEMORY) return m->process->mem.used;
+    /* The pool of free chunks has a fixed limit, which it can take days to reach. */
+    if (r == RESOURCE_MEMORY)
+        return m->process->mem.used - find_replica(m)->store->small_chunk_pool.bytes;
     if (r == RESOURCE_STORE) return kv.ops->estimate_bytes(kv.engine, BYTES_OF(""));
     for (uint32_t i = 0; i < m->disk.n_files; i++)
         log_bytes += m->disk.files[i]->length;
@@ -226,8 +229,6 @@ static void check_server(struct world *w, struct week *week, const struct machin
     for (enum resource r = 0; r < RESOURCES && (w->plan->traits & PLAN_MULTI) == 0; r++) {
         const uint64_t bytes = measure_server(m, r);
 
-        /* With long strings, the memory can take five days to level off. */
-        if (r == RESOURCE_MEMORY && w->plan->long_strings) continue;
         if (week->n_steps <= 2 * STEPS_PER_DAY) h->early_max[r] = max_u64(h->early_max[r], bytes);
         if (week->n_steps <= STEPS - STEPS_PER_DAY || bytes < h->late_min[r])
             h->late_min[r] = bytes;

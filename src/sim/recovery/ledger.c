@@ -221,33 +221,11 @@ static void init(struct workload_run *run)
     l->next_write = 1;
 }
 
-const struct workload workload_ledger = {
-    .state_bytes = sizeof(struct ledger),
-    .init = init,
-    .after_iteration = note_clock,
-    .send_request = send_request,
-    .on_reply = on_reply,
-    .pause_ms_max = 200,
-    .owns_keyspace = true,
-    .expected_error = "-ERR", /* The operator does not know which keyspaces exist. */
-};
-
 static void init_leaderless(struct workload_run *run)
 {
     init(run);
     ((struct ledger *)run->state)->is_leaderless = true;
 }
-
-const struct workload workload_ledger_leaderless = {
-    .state_bytes = sizeof(struct ledger),
-    .init = init_leaderless,
-    .after_iteration = note_clock,
-    .send_request = send_request,
-    .on_reply = on_reply,
-    .pause_ms_max = 200,
-    .owns_keyspace = true,
-    .expected_error = "-ERR",
-};
 
 static void init_with_modes(struct workload_run *run)
 {
@@ -255,13 +233,14 @@ static void init_with_modes(struct workload_run *run)
     ((struct ledger *)run->state)->changes_modes = true;
 }
 
-const struct workload workload_ledger_with_modes = {
-    .state_bytes = sizeof(struct ledger),
-    .init = init_with_modes,
-    .after_iteration = note_clock,
-    .send_request = send_request,
-    .on_reply = on_reply,
-    .pause_ms_max = 200,
-    .owns_keyspace = true,
-    .expected_error = "-ERR",
-};
+/* ERR is expected, because the operator does not know which keyspaces exist. */
+#define LEDGER_WORKLOAD(init_function)                                                             \
+    {                                                                                              \
+        .state_bytes = sizeof(struct ledger), .init = init_function,                               \
+        .after_iteration = note_clock, .send_request = send_request, .on_reply = on_reply,         \
+        .pause_ms_max = 200, .owns_keyspace = true, .expected_error = "-ERR"                       \
+    }
+
+const struct workload workload_ledger = LEDGER_WORKLOAD(init);
+const struct workload workload_ledger_leaderless = LEDGER_WORKLOAD(init_leaderless);
+const struct workload workload_ledger_with_modes = LEDGER_WORKLOAD(init_with_modes);

@@ -80,26 +80,25 @@ static void add_job_problem(struct cluster_snapshot *snap, const struct resp_val
                                      format_human_duration((uint64_t)lag_ms, age));
 }
 
-static void add_job_warning(struct cluster_snapshot *snap, const struct resp_value *job)
+/* Adds a warning with the text of a field, unless that text is empty. */
+static void add_field_as_warning(struct cluster_snapshot *snap, const struct resp_value *job,
+                                 const char *field, const char *verb)
 {
-    char who[PROBLEM_TEXT_MAX], warning[PROBLEM_TEXT_MAX];
-    struct bytes reported = row_get_text(job, "warning");
+    char who[PROBLEM_TEXT_MAX], text[PROBLEM_TEXT_MAX];
+    struct bytes reported = row_get_text(job, field);
 
-    warning[utf8_escape(&reported, warning, sizeof warning - 1)] = 0;
-    if (warning[0] != 0)
-        cluster_snapshot_add_problem(snap, STYLE_WARNING, "%s warns: %s", describe_job(job, who),
-                                     warning);
+    text[utf8_escape(&reported, text, sizeof text - 1)] = 0;
+    if (text[0] != 0)
+        cluster_snapshot_add_problem(snap, STYLE_WARNING, "%s %s %s", describe_job(job, who), verb,
+                                     text);
 }
 
-static void add_job_limits(struct cluster_snapshot *snap, const struct resp_value *job)
+static void add_job_warnings(struct cluster_snapshot *snap, const struct resp_value *job)
 {
-    char who[PROBLEM_TEXT_MAX], exception[PROBLEM_TEXT_MAX];
-    struct bytes reported = row_get_text(job, "except");
+    char who[PROBLEM_TEXT_MAX];
 
-    exception[utf8_escape(&reported, exception, sizeof exception - 1)] = 0;
-    if (exception[0] != 0)
-        cluster_snapshot_add_problem(snap, STYLE_WARNING, "%s may lack %s", describe_job(job, who),
-                                     exception);
+    add_field_as_warning(snap, job, "warning", "warns:");
+    add_field_as_warning(snap, job, "except", "may lack");
     if (row_get_integer(job, "verification_overdue") == 1 && !has_state(job, "stopped") &&
         !has_state(job, "failing"))
         cluster_snapshot_add_problem(snap, STYLE_WARNING, "%s " REGISTRATION_UNVERIFIED_TEXT,
@@ -208,8 +207,7 @@ void backup_status_add_problems(struct cluster_snapshot *snap)
 {
     for (uint32_t i = 0; i < count_jobs(snap); i++) {
         add_job_problem(snap, job_at(snap, i));
-        add_job_warning(snap, job_at(snap, i));
-        add_job_limits(snap, job_at(snap, i));
+        add_job_warnings(snap, job_at(snap, i));
     }
     add_cluster_job_problems(snap);
     for (uint32_t i = 0; i < snap->n_servers; i++)

@@ -1,6 +1,7 @@
 backup_sources = files(
     'archive/cluster_recorder.c',
     'archive/direct_keys.c',
+    'archive/encrypted_engine.c',
     'archive/extract.c',
     'archive/follow.c',
     'archive/format1/catalog.c',
@@ -30,6 +31,7 @@ backup_sources = files(
     'archive/stored_generation.c',
     'archive/takeover.c',
     'archive/timestamp.c',
+    'archive/verify/catalog_comparison.c',
     'archive/verify/key_digests.c',
     'archive/verify/pacer.c',
     'archive/verify/source_digests.c',

@@ -117,7 +117,7 @@ static void replay_entries(struct mem *mem, struct bytes input)
     struct archive_replay replay;
     struct bytes body;
 
-    check(replay_open(&replay, &dir, 1, 1));
+    check(replay_open(&replay, &dir, 1, 1, false));
     while (ok && get_blob(&in, &body))
         if (archive_record_decode(body, &r) == ARCHIVE_DECODED && r.effects.len > 0)
             ok = replay_apply_entry(&replay, 0,

@@ -51,6 +51,7 @@ fuzz_support = static_library('fuzz_support',
 # The code under test that is not part of the core.
 fuzz_host_sources = []
 foreach name : [
+    'backup/archive/encrypted_engine',
     'backup/archive/format1/catalog', 'backup/archive/format1/generation',
     'backup/archive/format1/record', 'backup/archive/generation_state', 'backup/archive/replay',
     'backup/archive/segment_record', 'backup/archive/spans', 'backup/archive/timestamp',

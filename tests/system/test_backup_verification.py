@@ -5,6 +5,7 @@ import itertools
 import os
 import random
 import re
+import signal
 import socket
 import threading
 import time
@@ -15,9 +16,16 @@ from cluster import wait_until
 from continuous_backup import (FAR_MS, PATIENCE_S, Follower, contents, flip, moment, registration,
                                restored, write)
 from s3_servers import S3Proxy, S3Server, error
+from test_cluster_jobs import wait_job, wait_status
+from test_full import small_disk  # noqa: F401 (a fixture)
 
 MODES = ["raft", "primary", "multi", "paxos"]
 OFTEN = ("--verify-every", "1s", "--verify-rate", "0")
+
+
+def encrypted(tmp_path):
+    (tmp_path / "key").write_text("5a" * 32)
+    return "--key-file", tmp_path / "key"
 
 
 def results(follower):
@@ -92,18 +100,19 @@ def every_type(k, mode, suffix):
     return commands, 13
 
 
-@pytest.mark.parametrize("mode", ["raft", "multi", *(
-    pytest.param(mode, marks=pytest.mark.slow)
-    for mode in ("primary", "multi CONFLICT siblings", "paxos"))])
-def test_every_key_of_the_full_backup_and_its_changes_is_compared(make_cluster, tmp_path, mode):
+@pytest.mark.parametrize("mode, has_key", [("raft", True), ("multi", False), *(
+    pytest.param(*case, marks=pytest.mark.slow)
+    for case in (("primary", False), ("multi CONFLICT siblings", True), ("paxos", True)))])
+def test_every_key_of_the_full_backup_and_its_changes_is_compared(
+        make_cluster, tmp_path, mode, has_key):
     server = make_cluster(1)[0]
     before, n_keys = every_type("k", mode, "a")
     write(server, f"KEYSPACE CREATE k MODE {mode} SHARDS 2", *before)
     work_dir = tmp_path / "work"
     work_dir.mkdir()
-    with Follower(server, tmp_path / "backup", *OFTEN,
+    with Follower(server, tmp_path / "backup", *OFTEN, *encrypted(tmp_path) * has_key,
                   env=os.environ | {"TMPDIR": str(work_dir)}) as follower:
-        follower.wait_past(0)
+        wait_for_verification(server, follower)
         write(server, *every_type("k", mode, "b")[0])
         wait_for_verification(server, follower, moment(server) + 1000)
         follower.stop()
@@ -133,6 +142,115 @@ def test_wrong_contents_are_reported_and_replaced(make_cluster, tmp_path, mode, 
         wait_until(lambda: registration(server, path)[b"state"] == b"running", PATIENCE_S)
         follower.stop()
     assert restored(server, path, "k") == contents(server, "k")
+
+
+LIBRARY = "#!lua name=lib\nredis.register_function('f', function() return 'right' end)"
+
+
+@pytest.mark.parametrize("command, old, new, part", [
+    (("FUNCTION", "LOAD", LIBRARY), b"right", b"wrong", "function library lib"),
+    pytest.param(("FUNCTION", "LOAD", LIBRARY), b"function/", b"functian/", "function library lib",
+                 marks=pytest.mark.slow),
+    pytest.param("ACL SETUSER app on ~right", b"right", b"wrong", "the users",
+                 marks=pytest.mark.slow),
+    pytest.param("KEYSPACE ALTER k MAXMEMORY 77777777 EVICT lru", b"77777777", b"77777778",
+                 "the options of keyspace k", marks=pytest.mark.slow)],
+    ids=["code", "lost", "users", "options"])
+def test_a_wrong_catalog_is_reported_and_replaced(make_cluster, tmp_path, command, old, new, part):
+    server, path = make_cluster(1)[0], tmp_path / "backup"
+    write(server, "KEYSPACE CREATE k MODE raft", "SET k:key 1")
+    proxy = LyingProxy(server)
+    with proxy.listener, Follower(proxy, path, *OFTEN) as follower:
+        follower.wait_past(0)
+        proxy.lies = {old: new}
+        write(server, command)
+        follower.wait_past(moment(server))
+        proxy.lies = {}
+        wait_for_problem(server, path, b"backup 1 differs from the cluster in " + part.encode())
+        wait_until(lambda: (2, 1, 0) in results(follower), PATIENCE_S)
+
+
+@pytest.mark.parametrize("denied, options, is_verified", [
+    ("acl|dump", (), False), *(pytest.param(*case, marks=pytest.mark.slow) for case in (
+        ("function|dump", ("--no-users",), False), ("acl|dump", ("--no-users",), True),
+        ("function|dump", ("--keyspace", "default"), True)))])
+def test_only_an_option_excuses_missing_functions_or_users(
+        make_cluster, tmp_path, denied, options, is_verified):
+    server, path = make_cluster(1)[0], tmp_path / "backup"
+    write(server, ("FUNCTION", "LOAD", LIBRARY), f"ACL SETUSER copier on >pw ~* +@all -{denied}")
+    (tmp_path / "password").write_text("pw\n")
+    with Follower(server, path, *OFTEN, *options, "--user", "copier", "--password-file",
+                  tmp_path / "password") as follower:
+        if is_verified:
+            return wait_for_verification(server, follower)
+        wait_until(lambda: b"is not verified: a restore would lack the functions or users" in
+                   registration(server, path).get(b"warning", b""), PATIENCE_S)
+        assert not results(follower) and not registration(server, path).get(b"verified_ms")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_key", [False, True])
+def test_a_killed_verification_leaves_nothing_readable_of_an_encrypted_backup(
+        make_cluster, tmp_path, has_key):
+    """The case without a key shows that the search would find the data."""
+    server, work_dir, rng = make_cluster(1)[0], tmp_path / "work", random.Random(1)
+    work_dir.mkdir()
+    secrets = [rng.randbytes(16) for _ in range(6000)]  # No compression hides these.
+    for first in range(0, len(secrets), 1000):
+        a, b, c, *others = secrets[first:first + 1000]
+        write(server, ("HSET", a, b, c), ("MSET", *others[1:]),
+              ("SET", others[0], others[0] + rng.randbytes(3 << 20), "PXAT", FAR_MS))
+
+    def read_files():
+        return b"".join(path.read_bytes() for path in work_dir.glob("*/*"))
+
+    def is_stopped_with_files():
+        follower.process.send_signal(signal.SIGSTOP)
+        os.waitpid(follower.process.pid, os.WUNTRACED)
+        return len(read_files()) > 18 << 20 or follower.process.send_signal(signal.SIGCONT)
+
+    args = server, tmp_path / "backup", *encrypted(tmp_path) * has_key
+    env = os.environ | {"TMPDIR": str(work_dir)}
+    with Follower(*args, *OFTEN, env=env) as follower:
+        wait_for_verification(server, follower)
+        wait_until(is_stopped_with_files, PATIENCE_S, every_s=0.005)
+    left = read_files()
+    assert any(secret in left for secret in secrets[::50] + secrets[1:8]) != has_key
+    with Follower(*args, "--verify-every", "0", env=env):
+        wait_until(lambda: not list(work_dir.iterdir()), PATIENCE_S)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("free_kb", [0, 6000])
+def test_a_full_temporary_disk_stops_only_the_verification(
+        make_cluster, tmp_path, small_disk, free_kb):  # noqa: F811
+    server, path, work_dir = make_cluster(1)[0], tmp_path / "backup", small_disk(64)
+    write(server, "KEYSPACE CREATE k MODE raft",
+          *(("SET", f"k:{i}", os.urandom(100000)) for i in range(80)))
+    with open(f"{work_dir}/ballast", "wb") as ballast:
+        os.posix_fallocate(ballast.fileno(), 0, (64 << 20) * (10 - bool(free_kb)) // 10
+                           - (free_kb << 10))
+    with Follower(server, path, *OFTEN, env=os.environ | {"TMPDIR": work_dir}) as follower:
+        wait_until(lambda: b"too little free space; set TMPDIR" in
+                   registration(server, path).get(b"warning", b""), PATIENCE_S)
+        write(server, "SET k:later 1")
+        follower.wait_past(moment(server))
+        assert registration(server, path)[b"state"] == b"running" and not results(follower)
+        os.remove(f"{work_dir}/ballast")
+        wait_for_verification(server, follower)
+        follower.stop()
+    assert results(follower)[0] == (1, 81, 0) and not os.listdir(work_dir)
+    assert restored(server, path, "k") == contents(server, "k")
+
+
+@pytest.mark.slow
+def test_a_damaged_object_of_the_clusters_own_backup_raises_an_alert(make_cluster, tmp_path):
+    path = tmp_path / "backup"
+    cluster = make_cluster(1, args=["--backup-to", str(path), "--backup-key-file",
+                                    str(encrypted(tmp_path)[1]), *OFTEN])
+    wait_job(cluster, "backup-to", lambda job: job["verified_ms"])
+    flip(min((path / "full-000001").iterdir()))
+    wait_status(cluster, "full backup 1 has a corrupt or missing file")
 
 
 @pytest.mark.parametrize("damage, has_work_dir", [
@@ -179,11 +297,12 @@ def test_writes_and_layout_changes_cause_no_difference(make_cluster, tmp_path):
                                ("MSET", "raft:{a}", i, "raft:{b}", i, "plain", i)]))
 
     writer = threading.Thread(target=keep_writing)
-    with Follower(server, tmp_path / "backup", *OFTEN) as follower:
+    with Follower(server, tmp_path / "backup", *OFTEN, *encrypted(tmp_path)) as follower:
         writer.start()
         try:
             for command in ("PING", "KEYSPACE ALTER raft SHARDS 3", "KEYSPACE FLUSH primary",
-                            "KEYSPACE CREATE moved MODE raft ADOPT", "KEYSPACE DROP moved"):
+                            "KEYSPACE CREATE moved MODE raft ADOPT", "KEYSPACE DROP moved",
+                            ("FUNCTION", "LOAD", LIBRARY), "FUNCTION FLUSH", "ACL SETUSER app"):
                 write(server, command)
                 wait_for_verification(server, follower, moment(server))
         finally:

@@ -248,6 +248,9 @@ host_unit_tests = [
     ['backup/generation_state', ['backup/generation_state_test.c'],
         ['../backup/archive/generation_state.c', '../backup/archive/segment_record.c', '../backup/archive/spans.c',
          '../mirror/feed/parse.c'], []],
+    ['backup/encrypted_engine', ['backup/encrypted_engine_test.c'],
+        ['../backup/archive/encrypted_engine.c', 'os/entropy.c'], [libcrypto]],
+    ['backup/key_digests', ['backup/key_digests_test.c'], ['../backup/archive/verify/key_digests.c'], []],
     ['libclient/retry', ['libclient/retry_test.c'], ['../libclient/job_mode.c', '../libclient/retry.c'], []],
     ['libclient/resp_client', ['libclient/resp_client_test.c'],
         ['../libclient/job_mode.c', '../libclient/transport.c', '../libclient/resp_client.c', 'tls/certificate.c']

@@ -52,15 +52,14 @@ static bool is_in_keyspace(const struct cluster_stream *s, struct bytes keyspace
 
 /* ---- the catalog ---- */
 
-static bool is_catalog_key_recorded(const struct cluster_recorder *r, struct bytes key)
+bool cluster_recorder_stores_key(const struct archive_options *options, struct bytes key)
 {
     struct bytes name;
     const enum catalog_key kind = catalog_key_parse(key, &name);
 
     if (kind == CATALOG_KEY_KEYSPACE) return true;
-    return r->options->keyspaces->n == 0 &&
-           (kind == CATALOG_KEY_FUNCTION ||
-            (kind == CATALOG_KEY_USERS && !r->options->without_users));
+    return options->keyspaces->n == 0 &&
+           (kind == CATALOG_KEY_FUNCTION || (kind == CATALOG_KEY_USERS && !options->without_users));
 }
 
 /* Updates the streams of a keyspace that a catalog entry creates, changes or drops. */
@@ -109,7 +108,7 @@ static void filter_catalog_effects(struct cluster_recorder *r, const struct clus
 
     r->effects.len = 0;
     while (effect_decode(&in, &e) == EFFECT_OK) {
-        if (is_catalog_key_recorded(r, e.key)) effect_encode(&r->effects, &e);
+        if (cluster_recorder_stores_key(r->options, e.key)) effect_encode(&r->effects, &e);
         if (catalog_key_parse(e.key, &name) == CATALOG_KEY_KEYSPACE)
             apply_keyspace_effect(r, name, &e, entry->commit_ms);
     }

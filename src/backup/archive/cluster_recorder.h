@@ -23,6 +23,8 @@ struct cluster_recorder {
 
 /* Returns the value of generation_identity.selection for these options. */
 uint64_t cluster_recorder_selection(const struct archive_options *options);
+/* Returns whether a key of the catalog belongs in a backup with these options. */
+bool cluster_recorder_stores_key(const struct archive_options *options, struct bytes key);
 /* Continues the generation with the segment `name`, and takes over `state`. A state without streams
  * starts with snapshots. Call cluster_recorder_close() whatever r->state is. `r` must not move. */
 void cluster_recorder_open(struct cluster_recorder *r, struct archive *a,

@@ -198,8 +198,7 @@ bool extract_plan_restore(struct archive_extraction *x, const struct extract_opt
 
 /* ---- rebuilding ---- */
 
-/* Deletes the temporary directories of this user's killed restores, which hold unencrypted data. */
-static void remove_stale_temp_dirs(const char *work_dir)
+void extract_remove_stale_temp_dirs(const char *work_dir)
 {
     DIR *dir = opendir(work_dir);
     struct export_dir stale;
@@ -224,7 +223,7 @@ bool extract_create_temp_dir(struct archive_extraction *x, const char *work_dir,
                              struct backup_dir *dir)
 {
     work_dir = extract_work_dir(work_dir);
-    remove_stale_temp_dirs(work_dir);
+    extract_remove_stale_temp_dirs(work_dir);
     snprintf(x->temp_name, sizeof x->temp_name, "%s/" TEMP_PREFIX "%d", work_dir, (int)getpid());
     x->has_temp_dir = export_dir_open(&x->temp_dir, x->temp_name, false);
     if (!x->has_temp_dir) return false;
@@ -245,7 +244,7 @@ bool extract_write_shard_files(struct archive_extraction *x, const char *work_di
     /* Each rebuilt keyspace becomes one shard, whose number no shard of a base backup has. */
     for (uint32_t i = 0; i < m->n_shards; i++)
         last_shard = (uint32_t)max_u64(last_shard, m->shards[i].shard);
-    bool ok = replay_open(&replay, dir, last_shard + 1, n + 1) &&
+    bool ok = replay_open(&replay, dir, last_shard + 1, n + 1, false) &&
               (x->has_format1 ? format1_replay(&x->format1, &replay)
                               : segment_replay_run(&x->plan, &replay, m));
     object_store_set_cache(x->archive.store, NULL);
@@ -255,6 +254,10 @@ bool extract_write_shard_files(struct archive_extraction *x, const char *work_di
             .keyspace = i, .slot_last = SLOTS - 1, .time_ms = x->time_ms};
         ok = replay_write_shard_file(&replay, i, shard);
     }
+    if (replay.io_error[0] != 0)
+        print_problem("cannot rebuild the data in %s: %s; the restore needs free space for about "
+                      "three times the size of the data, and --work-dir chooses another place",
+                      dir->path, replay.io_error);
     replay_close(&replay);
     return ok;
 }

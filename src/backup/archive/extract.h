@@ -43,6 +43,8 @@ MUST_USE bool extract_plan_restore(struct archive_extraction *x,
  * adds the shards to the manifest. `work_dir` may be NULL. */
 MUST_USE bool extract_write_shard_files(struct archive_extraction *x, const char *work_dir,
                                         struct manifest *manifest, struct backup_dir *dir);
+/* Deletes the temporary directories of this user's killed restores and verifications. */
+void extract_remove_stale_temp_dirs(const char *work_dir);
 /* Creates the temporary directory in `work_dir`, which may be NULL, and opens it as *dir. */
 MUST_USE bool extract_create_temp_dir(struct archive_extraction *x, const char *work_dir,
                                       struct backup_dir *dir);

@@ -97,7 +97,7 @@ static const char *current_problem(const struct continuous_backup *f)
 {
     const struct cluster_recorder *r = f->current != NULL ? f->current : f->next;
 
-    if (f->is_corrupt && f->findings.keyspace[0] == 0 && r != NULL && r->problem[0] == 0)
+    if (f->is_corrupt && f->findings.part[0] == 0 && r != NULL && r->problem[0] == 0)
         return "a file of the backup is corrupt or missing, so the latest times cannot be restored "
                "until a new full backup is complete";
     return r != NULL && r->problem[0] != 0 ? r->problem : NULL;
@@ -201,16 +201,16 @@ static const char *describe_fault(const struct maintenance_findings *found,
                                   char text[WARNING_TEXT_MAX])
 {
     if (found->bad_generation == 0) return NULL;
-    if (found->keyspace[0] == 0)
+    if (found->part[0] == 0)
         snprintf(text, WARNING_TEXT_MAX,
                  "full backup %u has a corrupt or missing file, so some times cannot be restored; "
                  "`sennit backup --verify` lists the others; a new full backup follows",
                  found->bad_generation);
     else
         snprintf(text, WARNING_TEXT_MAX,
-                 "full backup %u differs from the cluster in keyspace %s; a new full backup "
+                 "full backup %u differs from the cluster in %s; a new full backup "
                  "follows; restore no time before that one, and report a bug",
-                 found->bad_generation, found->keyspace);
+                 found->bad_generation, found->part);
     return text;
 }
 

@@ -7,6 +7,7 @@
 #include <stdatomic.h>
 #include <stdio.h>
 
+#include "backup/archive/extract.h"
 #include "backup/archive/prune.h"
 #include "backup/archive/verify/verification.h"
 #include "base/minmax.h"
@@ -69,12 +70,12 @@ static struct maintenance_orders get_orders(struct maintenance *m)
 }
 
 static void publish_findings(struct maintenance *m, int64_t verified_ms, uint32_t bad_generation,
-                             const char *keyspace)
+                             const char *part)
 {
     pthread_mutex_lock(&m->lock);
     m->findings = (struct maintenance_findings){verified_ms, bad_generation, ""};
-    snprintf(m->findings.keyspace, sizeof m->findings.keyspace, "%.*s", MANIFEST_NAME_MAX,
-             keyspace);
+    snprintf(m->findings.part, sizeof m->findings.part, "%.*s", (int)sizeof m->findings.part - 1,
+             part);
     pthread_mutex_unlock(&m->lock);
 }
 
@@ -178,7 +179,7 @@ static void schedule_generation(struct maintenance *m, const struct maintenance_
 
 static void schedule_retry(struct maintenance *m, const struct verification *v)
 {
-    const uint32_t n = m->verifying.n_undecided++;
+    const uint32_t n = v->is_incomplete ? UINT32_MAX : m->verifying.n_undecided++;
 
     m->verifying.due_ms = clock_ms() + min_u64((uint64_t)VERIFY_RETRY_MS << min_u64(n, 32),
                                                m->options.verify.every_ms);
@@ -224,6 +225,7 @@ static void verify_if_due(struct maintenance *m, const struct maintenance_orders
 static void *run_thread(void *maintenance)
 {
     job_mode_mute_thread();
+    extract_remove_stale_temp_dirs(extract_work_dir(NULL));
     for (; !is_stopping(); sleep_ms(POLL_MS)) {
         const struct maintenance_orders o = get_orders(maintenance);
         if (run_short_tasks(maintenance, &o)) verify_if_due(maintenance, &o);

@@ -26,8 +26,8 @@ struct maintenance_orders {
 struct maintenance_findings {
     int64_t verified_ms;     /* When the last successful verification began, or 0. */
     uint32_t bad_generation; /* The generation in which a later check has found a fault, or 0. */
-    /* The keyspace that differs in that generation. Is empty if an object is corrupt or missing. */
-    char keyspace[MANIFEST_NAME_MAX + 1];
+    /* What differs, such as "keyspace k". Is empty if an object is corrupt or missing. */
+    char part[96];
 };
 
 struct maintenance;

@@ -3,6 +3,7 @@
 #include "backup/archive/replay.h"
 
 #include <errno.h>
+#include <stdio.h>
 
 #include "backup/archive/timestamp.h"
 #include "base/hash.h"
@@ -25,7 +26,8 @@ enum {
 
 static const struct term placeholder_term = {1};
 
-bool replay_open(struct archive_replay *r, struct backup_dir *dir, uint32_t first_shard, uint32_t n)
+bool replay_open(struct archive_replay *r, struct backup_dir *dir, uint32_t first_shard, uint32_t n,
+                 bool encrypts)
 {
     const struct kv_rocksdb_config config = {
         .dir = dir->path, .mode = ROCKSDB_CREATE, .memory_bytes = ENGINE_MEMORY_BYTES};
@@ -38,16 +40,17 @@ bool replay_open(struct archive_replay *r, struct backup_dir *dir, uint32_t firs
                                  .index = 1,
                                  .first_shard = first_shard,
                                  .prng = prng_seed(entropy_u64())};
-    if (r->engine == NULL) {
-        print_problem("cannot create a store in %s: %s", dir->path, error.text);
-        return false;
+    if (r->engine == NULL) return replay_report_error(r, error.text);
+    r->kv = kv_rocksdb_as_kv(r->engine);
+    if (encrypts) {
+        r->encrypted = encrypted_engine_new(r->mem, r->kv, kv_rocksdb_run_job);
+        r->kv = encrypted_engine_as_kv(r->encrypted);
     }
     r->stores = mem_alloc(r->mem, n * sizeof(struct store *));
     for (; r->n_stores < n; r->n_stores++)
         r->stores[r->n_stores] = store_open(
-            &(struct store_config){.group = {first_shard + r->n_stores},
-                                   .kv = kv_rocksdb_as_kv(r->engine),
-                                   .mem = r->mem},
+            &(struct store_config){
+                .group = {first_shard + r->n_stores}, .kv = r->kv, .mem = r->mem},
             &found);
     return true;
 }
@@ -57,6 +60,7 @@ void replay_close(struct archive_replay *r)
     for (uint32_t i = 0; i < r->n_stores; i++)
         store_free(r->stores[i]);
     mem_free(r->mem, r->stores, r->n_stores * sizeof(struct store *));
+    encrypted_engine_free(r->encrypted);
     if (r->engine == NULL) return;
     kv_rocksdb_close(r->engine);
     kv_rocksdb_destroy(r->dir->path);
@@ -64,10 +68,7 @@ void replay_close(struct archive_replay *r)
 
 bool replay_report_error(struct archive_replay *r, const char *error)
 {
-    r->has_io_error = true;
-    print_problem("cannot rebuild the data in %s: %s; the restore needs free space for about three "
-                  "times the size of the data, and --work-dir chooses another place",
-                  r->dir->path, error);
+    snprintf(r->io_error, sizeof r->io_error, "%.*s", (int)sizeof r->io_error - 1, error);
     return false;
 }
 
@@ -79,7 +80,8 @@ static bool checkpoint_all_stores(struct archive_replay *r)
     r->checkpoint_index = r->index;
     for (uint32_t i = 0; i < r->n_stores; i++) {
         struct kv_job *job = store_checkpoint_job(r->stores[i], &base);
-        const int error = kv_rocksdb_run_job(r->engine, job);
+        const int error = r->encrypted != NULL ? encrypted_engine_run_job(r->encrypted, job)
+                                               : kv_rocksdb_run_job(r->engine, job);
         store_job_done(r->stores[i], job, error);
         if (error != 0) return replay_report_error(r, strerror(error));
     }
@@ -282,7 +284,7 @@ bool replay_apply_entry(struct archive_replay *r, uint32_t i, const struct repla
 
 static struct store_export *open_export(struct archive_replay *r, uint32_t i)
 {
-    struct store_export *x = store_export_open(r->mem, kv_rocksdb_as_kv(r->engine),
+    struct store_export *x = store_export_open(r->mem, r->kv,
                                                (struct group_id){r->first_shard + i});
 
     check(x != NULL);

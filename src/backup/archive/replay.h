@@ -11,6 +11,7 @@
  * On failure, functions print the error and return false. */
 #pragma once
 
+#include "backup/archive/encrypted_engine.h"
 #include "backup/backup_dir.h"
 #include "base/prng.h"
 #include "host/engine/kv_rocksdb.h"
@@ -19,13 +20,16 @@ struct archive_replay {
     struct mem *mem;
     struct backup_dir *dir;
     struct kv_rocksdb *engine;
+    struct encrypted_engine *encrypted; /* NULL, or the stores' view of `engine`. */
+    struct kv kv;
     struct store **stores;
     uint32_t n_stores;
     uint64_t index;            /* The number of entries applied so far. */
     uint64_t checkpoint_index; /* The value of `index` when the stores were last written. */
     uint64_t unchecked_bytes;  /* Applied since the memory use was last measured. */
     bool has_warned;           /* Of an entry that did not match the earlier data. */
-    bool has_invalid_entry, has_io_error; /* The reason for a failure. */
+    bool has_invalid_entry;    /* The reason for a failure, unless `io_error` has one. */
+    char io_error[512];
     bool has_skipped_locks, has_skipped_request_ids;
     uint32_t first_shard; /* The shard number of the first store. */
     struct prng prng;
@@ -36,11 +40,12 @@ struct archive_replay {
 /* Creates `n` empty stores with consecutive shard numbers. The engine's files are in `dir`. Call
  * replay_close() in either case. */
 MUST_USE bool replay_open(struct archive_replay *r, struct backup_dir *dir, uint32_t first_shard,
-                          uint32_t n);
+                          uint32_t n, bool encrypts);
 /* Frees the stores and the engine's disk space. After a failure, no other call is allowed. */
 void replay_close(struct archive_replay *r);
 
-/* Prints that the temporary files cannot be written, and returns false. */
+/* Records why the temporary files cannot be written, and returns false. The owner of `r` prints
+ * that reason, because the remedy depends on the tool. */
 bool replay_report_error(struct archive_replay *r, const char *error);
 
 struct replay_entry {

@@ -66,8 +66,11 @@ static const struct resp_value *send_once(struct scanner *c, struct bytes reques
         return NULL;
     }
     l->client.reply_max = REPLY_MAX_BYTES;
-    if (resp_client_send(&l->client, request) && resp_client_receive(&l->client, &reply))
+    const uint64_t sent_ms = clock_ms();
+    if (resp_client_send(&l->client, request) && resp_client_receive(&l->client, &reply)) {
+        scan_cost_add_reply(&c->cost, clock_ms() - sent_ms);
         return reply;
+    }
     (void)scanner_fail(c, "%s", l->client.error);
     return NULL;
 }
@@ -179,6 +182,20 @@ bool scanner_describe(struct scanner *c, struct bytes keyspace, struct keyspace_
     return true;
 }
 
+const struct resp_value *scanner_read_catalog(struct scanner *c)
+{
+    const struct resp_value *reply = call_for_keyspace(c, "KEYSPACE", "FEED", BYTES_OF("*"));
+
+    if (reply == NULL || reply->kind == VALUE_ERROR) return NULL;
+    const struct bytes stream = reply->kind == VALUE_ARRAY && reply->n == 1 ? value_text(reply + 1)
+                                                                            : BYTES_OF("");
+    struct buf name = buf_new(c->mem);
+    buf_putf(&name, "%.*s:full", (int)stream.len, (const char *)stream.at);
+    reply = scanner_read(c, buf_bytes(&name), BYTES_OF("0"), NULL, 0);
+    buf_free(&name);
+    return reply != NULL ? value_array_at(reply + 1, 1) : NULL;
+}
+
 struct hash_options hash_options_for(uint64_t n_keys, bool is_exact)
 {
     struct hash_options o = {.seed = entropy_u64() >> 1, .is_exact = is_exact};
@@ -249,7 +266,8 @@ bool scan_next_entry(struct scanner *c, struct scan *s)
     buf_put(&s->id, id.at, id.len);
     if (!parse_i64(row_get_text(fields, "commit"), &s->commit_ms)) s->commit_ms = 0;
     if (!parse_i64(row_get_text(fields, "size"), &size) || size < 0) size = USUAL_ENTRY_BYTES;
-    c->hashed_bytes += (uint64_t)size;
+    scan_cost_add_entry(&c->cost, (uint64_t)size, is_first);
+    c->is_in_snapshot = s->commit_ms == 0;
     return decode_runs(c, s, row_get_text(fields, "effects"));
 }
 
@@ -270,6 +288,7 @@ bool scan_fetch_selected(struct scanner *c, struct scan *s, enum hasher_output o
     if (s->selection.len == 0) return true;
     const struct resp_value *list = scanner_read(c, s->name, buf_bytes(&s->id), options, 2);
     if (list != NULL) *out = row_get_text(value_array_at(list + 1, 1), "effects");
+    scan_cost_add_entry(&c->cost, 0, false);
     return list != NULL;
 }
 

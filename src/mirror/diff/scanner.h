@@ -6,6 +6,7 @@
 
 #include "libclient/cluster_link.h"
 #include "mirror/diff/key_table.h"
+#include "mirror/diff/scan_cost.h"
 
 struct scanner {
     struct mem *mem;
@@ -18,7 +19,8 @@ struct scanner {
     bool (*before_entry)(void *context, struct scanner *c);
     void *context;
     bool is_cancelled;     /* on_progress() may set this to end the retries. */
-    uint64_t hashed_bytes; /* The size of the entries that the cluster has read for the scans. */
+    bool is_in_snapshot;   /* The last entry that was read is not the end of its snapshot. */
+    struct scan_cost cost; /* Of the requests so far. */
     char error[LINK_ERROR_MAX + 16];
     bool is_error_permanent; /* Another attempt would fail in the same way. */
 };
@@ -53,6 +55,8 @@ const struct resp_value *scanner_read(struct scanner *c, struct bytes name, stru
 /* Fills *out, whose buffer must be initialized. A missing keyspace is not a failure. */
 MUST_USE bool scanner_describe(struct scanner *c, struct bytes keyspace,
                                struct keyspace_summary *out);
+/* Returns the fields of a new snapshot of the catalog, which are valid until the next call. */
+const struct resp_value *scanner_read_catalog(struct scanner *c);
 /* Returns about the number of keys, or 0 if the cluster does not report that number. */
 uint64_t scanner_estimate_keys(struct scanner *c, struct bytes keyspace);
 /* Returns options with a random seed, and with buckets of about 16 keys. */

@@ -78,17 +78,21 @@ static bool wait_until(const struct verifier *v, uint64_t end_ms)
     return !v->is_interrupted;
 }
 
-/* Waits for as long as the previous entry takes at the allowed rate. The rest of a longer pause
- * follows after the next entries. */
+/* Waits for as long as the previous entry takes at the allowed rate. Within a snapshot, the rest of
+ * a longer pause follows after the next entries. The target never waits for its checkpoints, because
+ * its snapshot must directly follow the source's. */
 static bool pace_scan(void *context, struct scanner *c)
 {
     struct verifier *v = context;
     const uint64_t rate = v->options.verify.bytes_per_s;
     uint64_t *resume_us = &v->resume_us[c->side];
+    const bool is_idle = !v->comparer.sides[SIDE_SOURCE].is_in_snapshot &&
+                         !v->comparer.sides[SIDE_TARGET].is_in_snapshot;
+    const uint64_t bytes = scan_cost_take_bytes(&c->cost, is_idle && c->side == SIDE_SOURCE);
 
-    if (rate != 0) *resume_us += c->hashed_bytes * 1000000 / rate;
-    c->hashed_bytes = 0;
-    if (!wait_until(v, min_u64(*resume_us / 1000, clock_ms() + PAUSE_MAX_MS)))
+    if (rate != 0) *resume_us += bytes * 1000000 / rate;
+    if (!wait_until(v,
+                    min_u64(*resume_us / 1000, is_idle ? UINT64_MAX : clock_ms() + PAUSE_MAX_MS)))
         return scanner_fail(c, "the comparison was interrupted");
     *resume_us = max_u64(*resume_us, clock_ms() * 1000);
     return true;

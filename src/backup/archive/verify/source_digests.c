@@ -4,6 +4,7 @@
 
 #include <stdio.h>
 
+#include "backup/archive/cluster_recorder.h"
 #include "base/hash.h"
 #include "base/minmax.h"
 #include "base/text.h"
@@ -43,7 +44,6 @@ static bool find_window_start(struct source_reader *r, const struct source_keysp
 
 static bool read_entry(struct source_reader *r, struct source_keyspace *k, struct scan *scan)
 {
-    const uint64_t earlier_bytes = r->scanner.hashed_bytes;
     struct bytes keys;
 
     if (!scan_next_entry(&r->scanner, scan)) return false;
@@ -53,7 +53,7 @@ static bool read_entry(struct source_reader *r, struct source_keyspace *k, struc
     if (k->is_leaderless) k->digests.expired_ms = r->pacer->durable.to_ms;
     if (!key_digests_add(&k->digests, SIDE_SOURCE, keys, r->out->recent))
         return scanner_fail(&r->scanner, "unexpected hashes of keyspace %s", k->name);
-    return pacer_charge(r->pacer, r->scanner.hashed_bytes - earlier_bytes);
+    return pacer_charge(r->pacer, scan_cost_take_bytes(&r->scanner.cost, scan->commit_ms != 0));
 }
 
 static bool read_shard(struct source_reader *r, struct source_keyspace *k,
@@ -71,6 +71,32 @@ static bool read_shard(struct source_reader *r, struct source_keyspace *k,
     r->out->times.to_ms = max_i64(r->out->times.to_ms, w.times.to_ms);
     scan_free(&scan);
     return ok;
+}
+
+/* ---- the catalog ---- */
+
+static bool omits_stored_key(const struct source_reader *r, struct bytes omitted, const char *word,
+                             const char *key)
+{
+    return omitted.len > 0 && memmem(omitted.at, omitted.len, word, strlen(word)) != NULL &&
+           cluster_recorder_stores_key(r->options, bytes_of_str(key));
+}
+
+static bool read_catalog(struct source_reader *r)
+{
+    const struct resp_value *fields = scanner_read_catalog(&r->scanner);
+    struct source_digests *s = r->out;
+
+    if (fields == NULL) return false;
+    const struct bytes effects = row_get_text(fields, "effects");
+    const struct bytes omitted = row_get_text(fields, "omitted");
+    buf_put(&s->catalog, effects.at, effects.len);
+    s->is_catalog_partial = omits_stored_key(r, omitted, "functions", "function/") ||
+                            omits_stored_key(r, omitted, "users", "users");
+    if (!parse_i64(row_get_text(fields, "commit"), &s->catalog_ms))
+        return scanner_fail(&r->scanner, "the catalog has no commit time");
+    s->times.to_ms = s->catalog_ms = max_i64(s->catalog_ms + 1, s->times.to_ms);
+    return true;
 }
 
 /* ---- keyspaces ---- */
@@ -159,16 +185,20 @@ bool source_digests_read(struct source_digests *s, struct mem *mem, const struct
     struct source_reader r = {s, o, pacer, .layout = manifest_new(mem)};
     bool ok = scanner_open(&r.scanner, mem, SIDE_SOURCE, o->target);
 
-    *s = (struct source_digests){mem, buf_new(mem), hash_options_for(0, false),
+    *s = (struct source_digests){mem,
+                                 buf_new(mem),
+                                 hash_options_for(0, false),
                                  mem_alloc_zeroed(mem, sizeof *s->recent),
-                                 .times = {pacer->durable.to_ms, pacer->durable.to_ms}};
+                                 .times = {pacer->durable.to_ms, pacer->durable.to_ms},
+                                 .catalog = buf_new(mem)};
     r.scanner.options = s->options;
     r.scanner.on_progress = end_if_cancelled;
     r.scanner.context = &r;
     /* A server that hangs must not delay the job's exit for long. */
     r.scanner.link.timeout_ms = r.scanner.link.client.timeout_ms = CALL_TIMEOUT_MS;
-    ok = ok && (link_fetch_layout(&r.scanner.link, mem, &r.layout) ||
-                scanner_fail(&r.scanner, "%s", r.scanner.link.error));
+    ok = ok && read_catalog(&r) &&
+         (link_fetch_layout(&r.scanner.link, mem, &r.layout) ||
+          scanner_fail(&r.scanner, "%s", r.scanner.link.error));
     for (uint32_t i = 0; ok && i < r.layout.n_keyspaces; i++) {
         struct source_keyspace *k = is_followed(&r, i, streams) ? add_keyspace(&r, i) : NULL;
         ok = k == NULL || k->is_foreign || read_keyspace(&r, k);
@@ -195,6 +225,7 @@ void source_digests_free(struct source_digests *s)
         buf_free(&k->windows);
     }
     buf_free(&s->keyspaces);
+    buf_free(&s->catalog);
     mem_free(s->mem, s->recent, sizeof *s->recent);
 }
 

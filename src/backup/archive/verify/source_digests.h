@@ -33,6 +33,9 @@ struct source_digests {
     struct hash_options options;
     struct recent_keys *recent;
     struct archive_span times; /* Includes all windows. */
+    struct buf catalog;        /* The effects of a snapshot of the catalog. */
+    int64_t catalog_ms;        /* That snapshot has the changes before this time. */
+    bool is_catalog_partial;   /* The user may not read a part that the backup should have. */
     char error[LINK_ERROR_MAX + 16];
 };
 

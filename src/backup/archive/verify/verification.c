@@ -2,12 +2,14 @@
 /* Reads a generation back, and compares it with the cluster's hashes. See verification.h. */
 #include "backup/archive/verify/verification.h"
 
+#include <errno.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <sys/statvfs.h>
 
 #include "backup/archive/extract.h"
 #include "backup/archive/segment_replay.h"
+#include "backup/archive/verify/catalog_comparison.h"
 #include "base/minmax.h"
 #include "libclient/report.h"
 
@@ -25,6 +27,7 @@ struct read_back {
     struct verification *v;
     struct archive_extraction x;
     struct source_digests source;
+    struct restore_plan catalog; /* As of the source's snapshot of the catalog. */
     struct backup_dir dir;
     struct archive_replay replay;
     /* For each store, the keyspace with which it is compared, or NULL. */
@@ -47,23 +50,30 @@ PRINTF_LIKE(2, 3) static bool give_up(struct read_back *b, const char *format, .
     return false;
 }
 
+static bool give_up_on_temp_dir(struct read_back *b, const char *error)
+{
+    return give_up(b, "cannot rebuild the keys in %.60s: %.80s; set TMPDIR to another directory",
+                   extract_work_dir(NULL), error);
+}
+
 /* ---- applying the entries ---- */
 
+/* Checks the space for `bytes` more. Without any, checks the space for an empty store. */
 static bool has_free_space(struct read_back *b, size_t bytes)
 {
     struct statvfs disk;
 
     b->applied_bytes += bytes;
-    if (b->applied_bytes - b->checked_bytes < SPACE_CHECK_BYTES ||
-        fstatvfs(b->x.temp_dir.fd, &disk) != 0)
+    if (b->applied_bytes > 0 && b->applied_bytes - b->checked_bytes < SPACE_CHECK_BYTES)
         return true;
+    if (statvfs(extract_work_dir(NULL), &disk) != 0) return give_up_on_temp_dir(b, strerror(errno));
     b->checked_bytes = b->applied_bytes;
-    const uint64_t needed = bytes + min_u64(2 * b->applied_bytes, UNWRITTEN_BYTES_MAX);
+    const uint64_t needed = bytes + 2 * SPACE_CHECK_BYTES +
+                            min_u64(2 * b->applied_bytes, UNWRITTEN_BYTES_MAX);
     const uint64_t reserve = min_u64(disk.f_blocks / 10 * disk.f_frsize,
                                      (uint64_t)RESERVE_MB_MAX << 20);
     return disk.f_bavail * disk.f_frsize > reserve + needed ||
-           give_up(b, "%s has no space for a copy of the data; set TMPDIR to another directory",
-                   b->x.temp_dir.path);
+           give_up_on_temp_dir(b, "too little free space");
 }
 
 static void exempt_changed_keys(struct read_back *b, struct source_keyspace *k,
@@ -134,7 +144,7 @@ static bool hash_stores(struct read_back *b)
         if ((b->hashed = b->compared[i]) == NULL) continue;
         if (b->hashed->is_leaderless) b->hashed->digests.expired_ms = b->x.time_ms;
         if (!replay_read_effects(&b->replay, i, hash_effects, b))
-            return give_up(b, "the temporary store in %s has failed", b->x.temp_dir.path);
+            return give_up_on_temp_dir(b, b->replay.io_error);
     }
     return true;
 }
@@ -161,7 +171,8 @@ static bool compare_keyspaces(struct read_back *b, struct digest_comparison *c)
                   source_digests_find(&b->source, name) == NULL &&
                   digest_comparison_suspect(c, (uint64_t)item->created_ms);
     if (differs)
-        snprintf(b->v->text, sizeof b->v->text, "%.*s", (int)name.len, (const char *)name.at);
+        snprintf(b->v->text, sizeof b->v->text, "keyspace %.*s", (int)name.len,
+                 (const char *)name.at);
     return differs;
 }
 
@@ -182,16 +193,35 @@ static void describe_success(struct read_back *b, const struct digest_comparison
                           k->name);
 }
 
+/* Returns whether functions or users are missing, although the options have not excluded them. */
+static bool lacks_catalog_part(const struct read_back *b)
+{
+    const struct archive_options *o = b->v->options;
+    const uint32_t excluded = o->without_users ? CATALOG_OMITS_USERS : 0;
+
+    return b->source.is_catalog_partial ||
+           (o->keyspaces->n == 0 && (b->catalog.omissions & ~excluded) != 0);
+}
+
 static enum verification_result compare(struct read_back *b)
 {
+    const bool is_incomplete = lacks_catalog_part(b);
     struct suspects found = {0};
     struct digest_comparison c = {.earlier = b->v->suspects, .suspects = &found};
-    const bool differs = compare_keyspaces(b, &c);
+    const bool differs = compare_keyspaces(b, &c) ||
+                         (!is_incomplete &&
+                          catalog_compare(buf_bytes(&b->source.catalog), &b->catalog, b->v->options,
+                                          &c, b->v->text, sizeof b->v->text));
 
     *b->v->suspects = found;
     if (differs) return VERIFICATION_DIFFERENT;
     if (found.n > 0) {
-        (void)give_up(b, "some keys seem to differ, and are compared again");
+        (void)give_up(b, "some data seems to differ, and is compared again");
+        return VERIFICATION_UNDECIDED;
+    }
+    if ((b->v->is_incomplete = is_incomplete)) {
+        (void)give_up(b, "a restore would lack the functions or users; grant +function|dump and "
+                         "+acl|dump, or pass --no-users, for the next full backup");
         return VERIFICATION_UNDECIDED;
     }
     describe_success(b, &c);
@@ -203,12 +233,12 @@ static enum verification_result compare(struct read_back *b)
 /* A failed request to S3 proves nothing, but a restore could not read a failing file either. */
 static enum verification_result classify_failure(struct read_back *b, bool is_corrupt)
 {
-    if (!b->v->pacer.is_cancelled && !b->replay.has_io_error &&
-        (is_corrupt || !object_location_is_s3(b->v->options->dir)))
+    if (b->replay.io_error[0] != 0)
+        (void)give_up_on_temp_dir(b, b->replay.io_error);
+    else if (!b->v->pacer.is_cancelled &&
+             (is_corrupt || !object_location_is_s3(b->v->options->dir)))
         return VERIFICATION_CORRUPT;
-    (void)give_up(b, "%s",
-                  b->replay.has_io_error ? "the temporary store has failed; set TMPDIR"
-                                         : object_store_error(b->x.archive.store));
+    (void)give_up(b, "%s", object_store_error(b->x.archive.store));
     return VERIFICATION_UNDECIDED;
 }
 
@@ -240,9 +270,13 @@ static void open_stores(struct read_back *b)
         k->is_in_backup = true;
         if (!k->is_foreign) b->compared[i] = k;
     }
-    if (!b->is_undecided && !(extract_create_temp_dir(&b->x, NULL, &b->dir) &&
-                              replay_open(&b->replay, &b->dir, 1, b->n_stores)))
-        (void)give_up(b, "%s cannot be created; set TMPDIR to another directory", b->x.temp_name);
+    if (b->is_undecided || !has_free_space(b, 0)) return;
+    if (!extract_create_temp_dir(&b->x, NULL, &b->dir))
+        (void)give_up_on_temp_dir(b, "no directory can be created there");
+    else if (!replay_open(&b->replay, &b->dir, 1, b->n_stores,
+                          object_store_is_encrypted(b->x.archive.store)))
+        (void)give_up_on_temp_dir(b, b->replay.io_error);
+    b->replay.io_error[0] = 0; /* A later failure is the backup's. */
 }
 
 static enum verification_result read_and_compare(struct read_back *b)
@@ -253,6 +287,9 @@ static enum verification_result read_and_compare(struct read_back *b)
     x->has_plan = true;
     if (!restore_plan_load(&x->plan, &x->archive, &x->generation, x->time_ms, &all_keyspaces))
         return classify_failure(b, x->plan.is_corrupt);
+    if (!b->is_undecided && !restore_plan_load(&b->catalog, &x->archive, &x->generation,
+                                               b->source.catalog_ms, &all_keyspaces))
+        return classify_failure(b, b->catalog.is_corrupt);
     check_plan_is_comparable(b);
     open_stores(b);
     const enum segment_read_result result = segment_replay_observe(
@@ -315,6 +352,7 @@ enum verification_result verification_run(struct verification *v)
     if (b.replay.mem != NULL) replay_close(&b.replay);
     if (b.dir.mem != NULL) backup_dir_close(&b.dir);
     if (b.compared != NULL) mem_free(v->mem, b.compared, b.n_stores * sizeof *b.compared);
+    if (b.catalog.archive != NULL) restore_plan_free(&b.catalog);
     extract_free(&b.x);
     return result;
 }

@@ -5,11 +5,12 @@
  *  2. Once the backup has passed those snapshots, all its segments are read, and applied to a
  *     temporary store by the code of a restore. Each shard stops at the end of its window.
  *  3. The store's keys are hashed and compared: names, types, values, siblings and expiry times.
+ *  4. The options, functions and users are compared with a snapshot of the cluster's catalog.
  *
  * A key that changes within its shard's window is exempt, and so is an expired key of MODE multi or
  * paxos. The replicas in those modes may also lag. So a mismatch is only a *suspect*, and becomes a
- * difference if the next verification finds it again. Options, functions and users are decoded, but
- * not compared. If steps 1 and 3 are impossible, the segments are still read. */
+ * difference if the next verification finds it again. If no comparison is possible, the segments are
+ * still read. The temporary store of an encrypted backup is encrypted too (encrypted_engine.h). */
 #pragma once
 
 #include "backup/archive/verify/source_digests.h"
@@ -34,9 +35,10 @@ struct verification {
     /* Holds the suspects of the generation's last verification, and is updated. */
     struct suspects *suspects;
 
-    bool has_read;    /* All segments were read. */
-    int64_t began_ms; /* In the cluster's time. */
-    /* The keyspace that differs, the reason why the result is undecided, or what was compared. */
+    bool has_read;      /* All segments were read. */
+    bool is_incomplete; /* The result is undecided for lack of a permission, so a retry can wait. */
+    int64_t began_ms;   /* In the cluster's time. */
+    /* The part that differs, the reason why the result is undecided, or what was compared. */
     char text[200];
 };
 

@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import signal
 
 import pytest
 
@@ -11,6 +12,7 @@ from continuous_backup import (PATIENCE_S, Follower, contents, moment, names, re
                                write)
 from releases import level_4
 from s3_mock import S3Mock
+from test_cluster_jobs import wait_past
 
 DAY_S = 86400
 
@@ -240,6 +242,29 @@ def test_a_rotated_key_encrypts_the_next_full_backup(source, tmp_path):
         os.utime(file, (DAY_S, DAY_S))
     backup.follow(*new, "--keep", "1d", until="full backup 1: deleted")
     assert backup.restored(*new) == after
+
+
+@pytest.mark.slow
+def test_a_reload_rotates_the_key_of_the_running_job(make_cluster, tmp_path):
+    old, new, both = key_file(tmp_path, "a"), key_file(tmp_path, "b"), key_file(tmp_path, "a", "b")
+    in_use = shutil.copy(old[1], tmp_path / "key")
+    cluster = make_cluster(1, args=["--backup-to", str(tmp_path / "b"), "--backup-key-file",
+                                    str(in_use), "--verify-every", "1s"])
+    backup = Backup(cluster[0], tmp_path)
+    write(cluster[0], "KEYSPACE CREATE shop MODE raft")
+    wait_past(cluster, "backup-to", 0)
+    before, then_ms = backup.change(), moment(cluster[0])
+    wait_past(cluster, "backup-to", then_ms)
+
+    shutil.copy(both[1], in_use)
+    os.kill(cluster[0].pid, signal.SIGHUP)
+    wait_until(lambda: "full backup 2: verified" in cluster[0].log_text(), PATIENCE_S)
+    after = backup.change()
+    wait_past(cluster, "backup-to", moment(cluster[0]))
+    assert len(backup.spans(*both)) == 1
+    assert backup.restored(*both) == backup.restored(*new) == after
+    assert backup.restored(*old, "--to", stamp(then_ms)) == before
+    refused(backup.restore(*old), "another key")
 
 
 def test_an_unencrypted_one_time_backup_must_be_allowed(source, tmp_path):

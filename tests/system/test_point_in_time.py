@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Continuous backup and point-in-time restore, with real servers."""
 import contextlib
+import datetime
 import itertools
 import json
 import os
@@ -524,6 +525,37 @@ def test_full_backups_repeat_without_a_gap_and_old_ones_are_deleted(source, tmp_
     assert restored(source, path, "kept") == contents(source, "kept")
 
 
+def check_listed_gaps(server, path, keyspace):
+    """The lines of --list cover all times once and in order, and a restore agrees with each end.
+    Returns the lines without their times."""
+    lines = re.findall(r"^(gap|restorable)(.*?): (\S+) to (\S+)$",
+                       run("backup", "--list", path).stdout, re.M)
+    last_ms = None
+    for kind, without, *ends in lines:
+        from_ms, to_ms = (round(datetime.datetime.fromisoformat(end).timestamp() * 1000)
+                          for end in ends)
+        assert last_ms in (None, from_ms - 1) and from_ms <= to_ms, lines
+        for end in ends if kind == "gap" or keyspace in without.split() else ():
+            refused(restore(server, path, "--keyspace", keyspace, "--as", "never", "--to", end),
+                    "cannot be restored to")
+        if last_ms is not None and kind != "gap" and keyspace not in without.split():
+            assert restored(server, path, keyspace, from_ms)
+        last_ms = to_ms
+    return [kind + without for kind, without, *_ in lines]
+
+
+def test_the_list_shows_each_gap_between_full_backups(make_cluster, tmp_path):
+    server, path = make_cluster(1)[0], tmp_path / "backup"
+    write(server, "KEYSPACE CREATE k MODE raft", "SET k:a 1")
+    for options in (), ("--no-users",), ():  # Other options need a new full backup.
+        time_ms = moment(server)
+        with Follower(server, path, *options) as follower:
+            follower.wait_past(time_ms)
+            follower.stop()
+    lines = [line for line in check_listed_gaps(server, path, "k") if "without" not in line]
+    assert lines == ["restorable", "gap", "restorable", "gap", "restorable"]
+
+
 @pytest.mark.long
 def test_a_backup_that_falls_behind_reports_the_gap(make_cluster, tmp_path):
     server = make_cluster(1, args=("--wal-keep", "64kb", "--wal-keep-max", "64kb",
@@ -543,6 +575,7 @@ def test_a_backup_that_falls_behind_reports_the_gap(make_cluster, tmp_path):
         follower.wait_past(moment(server))
         wait_until(lambda: "gap in the backup" in follower.output())
     assert "GONE" in follower.output() and len(spans(path)) == 2
+    assert "restorable without lag" in check_listed_gaps(server, path, "lag")
     assert list(restored(server, path, "lag", spans(path)[0][1])) == [b":a"]
     assert restored(server, path, "lag") == contents(server, "lag")
 

@@ -1,15 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """The part `mirror`: the lag of `sennit mirror` over a long distance, also after kills. The part
-`verify`: the throughput that a source loses while its standby is being verified.
+`verify`: the CPU time that a source spends on the verification of its standby or its backup.
 
 The mirror process runs beside the target. The source's servers advertise the ports of the delay
 proxy, so the process stays behind the proxy when it changes to another server.
 """
-import json
+import contextlib
 import os
 import signal
 import subprocess
+import tempfile
 import time
+from collections.abc import Iterator
 
 from distant import Proxy
 from feed import add_targets
@@ -150,82 +152,91 @@ def measure_mirror(run: Run) -> None:
 
 # ---- verification ----
 
-VERIFY_LOADS = (Load("SET, pipeline 8", "set", 20, 8), Load("GET, pipeline 8", "get", 20, 8))
-VERIFY_COST_TARGET = 5  # per cent
+VERIFY_RATE, VERIFY_COST_TARGET = 20_000, 5  # SETs per second; per cent
 
 
-def run_load(source: Server, load: Load, keys: int, n: int) -> float:
-    """Returns the requests per second. Unlike benchmark(), does not wait for an idle server."""
-    done = subprocess.run(sennit_bench_words([source], load, keys, n), capture_output=True,
-                          text=True, check=False, timeout=600)
-    if done.returncode != 0 or json.loads(done.stdout)[0]["errors"] > 0:
-        fail(f"sennit bench: {done.stdout[-500:]} {done.stderr[-500:]}")
-    return float(json.loads(done.stdout)[0]["rate"])
+@contextlib.contextmanager
+def running(words: list[str]) -> Iterator[None]:
+    """Runs a process, which must neither end nor report a failed verification."""
+    with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          text=True) as process:
+        try:
+            yield
+            has_ended = process.poll() is not None
+        finally:
+            process.kill()
+        output = process.communicate()[0]
+    if has_ended or "not verified" in output or "differs" in output:
+        fail(f"sennit {words[1]} has failed: {output}")
 
 
-def wait_verifying(source: Server, started_ms: float) -> None:
-    """A mirror starts to verify with its first report."""
+def wait_copied(source: Server, started_ms: float) -> None:
+    """A job starts to verify once its copy is complete."""
     def has_reported() -> bool:
         with redis_client(source) as c:
             rows = [dict(zip(row[::2], row[1::2])) for row in c.execute_command("BACKUP", "LIST")]
         return any(row[b"time_ms"] > started_ms for row in rows)
-    wait_until(has_reported, 600, "a report of the mirror")
+    wait_until(has_reported, 600, "a report of the job")
 
 
-def measure_turn(run: Run, source: Server, target: Server, every: str,
-                 sizes: dict[Load, int]) -> dict[Load | None, float]:
-    """Runs the loads beside a mirror with this --verify-every. The figure for None is the
-    percentage of a CPU that the source needs without a load."""
-    started_ms = time.time() * 1e3
-    with subprocess.Popen([Sennit.program, "mirror", "--from", f"127.0.0.1:{source.port}", "--to",
-                           f"127.0.0.1:{target.port}", "--verify-every", every, "default"],
-                          stdout=subprocess.PIPE, text=True) as mirror:
-        try:
-            wait_verifying(source, started_ms)
-            time.sleep(5)  # The first snapshot needs a checkpoint of the previous turn's writes.
-            before, began = source.cpu_s(), time.monotonic()
-            time.sleep(run.times(3, 10))
-            rates: dict[Load | None, float] = {
-                None: 100 * (source.cpu_s() - before) / (time.monotonic() - began)}
-            for load, n in sizes.items():
-                rates[load] = run_load(source, load, run.keys, n)
-            if mirror.poll() is not None:
-                fail("the mirror has stopped")
-        finally:
-            mirror.kill()
-        output = mirror.communicate()[0]
-    if "not verified" in output:
-        fail(f"a verification has failed: {output}")
-    return rates
+def measure_turn(run: Run, jobs: dict[Server, list[str]]) -> list[tuple[float, float]]:
+    """Runs each source's job and load. Returns each source's CPU seconds per SET, and its rate."""
+    started_ms, seconds = time.time() * 1e3, run.times(30, 120)
+    with contextlib.ExitStack() as stack:
+        for source, words in jobs.items():
+            load = sennit_bench_words([source], Load("", "set", 20, 8), run.keys, 10**10)
+            stack.enter_context(running([*load, "--rate", str(VERIFY_RATE)]))
+            stack.enter_context(running([Sennit.program, *words]))
+        before = [(source.cpu_s(), count_commands(source)) for source in jobs]
+        began = time.monotonic()
+        for source in jobs:
+            wait_copied(source, started_ms)
+        time.sleep(seconds)
+        used = [(source.cpu_s() - cpu_s, count_commands(source) - n)
+                for source, (cpu_s, n) in zip(jobs, before)]
+        return [(cpu_s / n, n / (time.monotonic() - began)) for cpu_s, n in used]
 
 
 def measure_verification(run: Run) -> None:
-    """The verification has the default rate, but repeats without a pause. A mirror runs in both
-    turns, and both clusters share this machine, so the cost includes the standby's half."""
-    cluster = run.systems["sennit"]
-    standby = Sennit(os.path.join(cluster.directory, "target"), 1, "MODE raft")
-    source, target = cluster.wait_leader(), standby.wait_leader()
-    turns: dict[str, list[dict[Load | None, float]]] = {"0": [], "1ms": []}
-    try:
-        first = measure_turn(run, source, target, "0", dict.fromkeys(VERIFY_LOADS, 100_000))
-        sizes = {load: int(first[load] * run.times(2, 20)) for load in VERIFY_LOADS}
-        for number in range(run.rounds):
-            for every in sorted(turns, reverse=number % 2 == 1):
-                turns[every].append(measure_turn(run, source, target, every, sizes))
-    finally:
-        standby.stop()
-    run.add("the source, without load", "% of a CPU", LESS,
-            {"sennit": [turn[None] for turn in turns["1ms"]],
-             "not verifying": [turn[None] for turn in turns["0"]]}, drawn=False)
-    for load in VERIFY_LOADS:
-        without, during = ([turn[load] for turn in found] for found in turns.values())
-        run.add(load.title, "op/s", MORE, {"sennit": during, "not verifying": without}, drawn=False)
-        add_targets(run, load.title, "% lost", LESS, VERIFY_COST_TARGET,
-                    [100 * (1 - a / b) for a, b in zip(during, without)])
+    """Two equal sources have the same load and the same job concurrently, so that the machine's
+    noise reaches both. One job verifies without a pause, at the default rate. The sources swap
+    roles in each round."""
+    sources = [cluster.wait_leader() for cluster in run.systems.values()]
+    directory = run.systems["sennit"].directory
+    with contextlib.ExitStack() as stack:
+        standbys = {}
+        for i, source in enumerate(sources):
+            standby = Sennit(os.path.join(directory, f"standby{i}"), 1, "MODE raft")
+            stack.callback(standby.stop)
+            standbys[source] = standby.wait_leader()
+
+        def mirror(source: Server) -> list[str]:
+            return ["mirror", "--from", f"127.0.0.1:{source.port}", "--to",
+                    f"127.0.0.1:{standbys[source].port}", "default"]
+
+        def backup(source: Server) -> list[str]:
+            return ["backup", "--server", f"127.0.0.1:{source.port}", "--follow",
+                    tempfile.mkdtemp(dir=directory)]
+
+        for title, job in ("a standby is verified", mirror), ("a backup is verified", backup):
+            turns = []
+            for _ in range(run.rounds):
+                sources.reverse()
+                turns.append(measure_turn(run, {source: [*job(source), "--verify-every", every]
+                                                for source, every in zip(sources, ("1ms", "0"))}))
+            run.add(title, "CPU us/SET", LESS,
+                    {name: [turn[i][0] * 1e6 for turn in turns]
+                     for i, name in enumerate(("sennit", "not verifying"))}, drawn=False)
+            add_targets(run, title, "% of a CPU", LESS, VERIFY_COST_TARGET,
+                        [100 * (during - without) * rate for (during, rate), (without, _) in turns])
+
+
+def start_verified_source(directory: str) -> Sennit:
+    return Sennit(directory, 1, "MODE raft", ("--wal-keep", "1gb"))
 
 
 PARTS = (Part("mirror", "raft", f"a mirror; two clusters of three servers, {RTT_MS} ms apart",
               {"sennit": Source}, keys=(10_000, 100_000), measures=(measure_mirror,)),
-         Part("verify", "raft", "a source while its standby is verified; one server each",
-              {"sennit": lambda d: Sennit(d, 1, "MODE raft", ("--wal-keep", "1gb"))},
+         Part("verify", "raft", "the cost of a verification for the source; one server each",
+              dict.fromkeys(("sennit", "twin"), start_verified_source),
               keys=(200_000, 2_000_000), measures=(measure_verification,)))

@@ -17,6 +17,7 @@ class Mirror(Observer):
 
     name = "mirror"
     target = process = None
+    options = ()
 
     def attach(self):
         self.target = Cluster(2)  # An operation may give a keyspace ACK 1.
@@ -24,7 +25,7 @@ class Mirror(Observer):
                  for word in self.testbed.cli_flags()[2:]]
         self.process = Background(
             "mirror", "--from", address_of(self.testbed.running_members()[0]), *flags,
-            "--to", address_of(self.target[0]), "--resnapshot", "--all")
+            "--to", address_of(self.target[0]), "--resnapshot", "--all", *self.options)
         self.counts = {}
         self.catch_up()
         self.take_keyspaces("copying a snapshot")

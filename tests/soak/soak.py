@@ -23,6 +23,7 @@ import disaster  # noqa: E402
 import exits  # noqa: E402
 import operator_steps  # noqa: E402
 import pairs  # noqa: E402
+import verification  # noqa: E402
 from clients import Clients  # noqa: E402
 from cluster import SENNIT  # noqa: E402
 from configuration import (PERMANENT_OBSERVERS, Configuration, SoakCluster,  # noqa: E402
@@ -41,6 +42,7 @@ PAUSE_S = (1, 6)  # The range of the time between two faults during one operatio
 # A client may get these errors during any fault.
 FAULT_ERRORS = set(REFUSALS) - {"FENCED", "LOST", "FULL"} | {"UNCERTAIN", "READONLY"}
 LOG_TAIL_LINES = 25
+SOAK_OBSERVERS = {o.name: o for o in (WholePointInTime, verification.VerifiedMirror)}
 
 
 class Run:
@@ -80,8 +82,7 @@ class Run:
         for observer_class in OBSERVERS:
             if observer_class.name not in (*PERMANENT_OBSERVERS, *self.configuration.observers):
                 continue
-            if observer_class.name == WholePointInTime.name:
-                observer_class = WholePointInTime
+            observer_class = SOAK_OBSERVERS.get(observer_class.name, observer_class)
             observer = (Clients(self.testbed, CLIENT_INTERVAL_S, **login)
                         if observer_class is Clients else observer_class(self.testbed))
             stack.callback(self.close_observer, observer.name)
@@ -104,9 +105,15 @@ class Run:
             has_faults = self.rng.random() < 0.8
             self.counts["rounds"] += 1
             self.log(f"round {self.counts['rounds']}, {'with' if has_faults else 'without'} faults")
+            stray_rng = random.Random(f"stray {self.seed} {self.counts['rounds']}")
+            if stray_rng.random() < 0.5:
+                self.counts["stray keys"] += 1
+                self.mirror.plant_stray_key(stray_rng)
             for _ in range(STEPS_PER_ROUND):
                 if time.monotonic() < deadline:
                     self.step(random.Random(self.rng.random()), has_faults)
+            self.log("waiting for the verification of the standby")
+            self.mirror.await_verdicts()
             comparisons.compare_everything(self, random.Random(self.rng.random()))
             self.record_compared_pairs()
         disaster.run_disaster(self, random.Random(f"disaster {self.seed}"))
@@ -149,6 +156,7 @@ class Run:
             self.record_step(operation, mode, None, set(self.testbed.scratch) - old_scratch)
         self.has_filled_disk = False
         comparisons.compare_running_mirror(self)
+        verification.check_reports(self)
         # The garbage collector pauses the proxy too, so keep the growing history out of its scans.
         gc.collect()
         gc.freeze()

@@ -27,8 +27,10 @@
 #include "base/hex.h"
 #include "base/minmax.h"
 #include "base/text.h"
+#include "context/shell_command.h"
 #include "host/os/clock.h"
 #include "host/os/memory.h"
+#include "libclient/hints.h"
 #include "libclient/output/json_print.h"
 #include "libclient/report.h"
 #include "libclient/warnings.h"
@@ -61,6 +63,7 @@ struct restore_run {
     struct load_capacity capacity;
     uint64_t longest_value_bytes; /* The longest string or part among the verified keys. */
     struct progress_line progress;
+    bool is_prefix_taken; /* A keyspace cannot be created, so repeating the restore is useless. */
 };
 
 static bool report_failure(struct restore_run *r, const char *text)
@@ -483,6 +486,46 @@ static bool keyspace_exists(struct restore_run *r, const struct manifest_keyspac
     return exists;
 }
 
+/* Explains the error KEYSEXIST of the KEYSPACE CREATE in `args`. The suggested command has the
+ * backup's options, because a restore keeps the options of an existing keyspace. */
+static bool report_taken_prefix(struct restore_run *r, int n, const char *const *args)
+{
+    char server[CONFIG_ENDPOINT_TEXT_MAX];
+
+    r->is_prefix_taken = true;
+    print_problem("cannot create keyspace %s: keyspace 'default' has keys that start with '%s:'; "
+                  "no key was restored",
+                  args[2], args[2]);
+    /* ADOPT would move keys that are in use into a keyspace that is usually dropped again. */
+    if (r->opts->new_name != NULL) return !print_problem("give --as another name");
+    struct buf command = buf_new(&r->mem);
+    buf_putf(&command, "sennit keyspace create");
+    for (int i = 2; i < n; i++) {
+        buf_put_u8(&command, ' ');
+        if (shell_put_word(&command, bytes_of_str(args[i]))) continue;
+        /* Only the value of SCRIPT can have line breaks. */
+        buf_put_u8(&command, '\'');
+        for (const char *c = args[i]; *c != 0; c++)
+            if (*c == '\'')
+                buf_putf(&command, "'\\''");
+            else
+                buf_put_u8(&command, (uint8_t)*c < ' ' && *c != '\n' ? ' ' : (uint8_t)*c);
+        buf_put_u8(&command, '\'');
+    }
+    endpoint_format(&r->link.servers[r->link.current], server);
+    buf_putf(&command, " ADOPT --server ");
+    if (!shell_put_word(&command, bytes_of_str(server))) buf_putf(&command, "HOST:PORT");
+    const struct bytes adapted = hints_adapt_command(buf_bytes(&command));
+    fprintf(stderr,
+            "sennit: create the keyspace with this command, which moves those keys into it:\n"
+            "        %.*s\n"
+            "sennit: then repeat the restore with --continue to keep their values, or with "
+            "--overwrite to prefer the backup's values\n",
+            (int)adapted.len, (const char *)adapted.at);
+    buf_free(&command);
+    return false;
+}
+
 static bool send_keyspace_command(struct restore_run *r, const char *verb,
                                   const struct manifest_keyspace_entry *k)
 {
@@ -498,6 +541,8 @@ static bool send_keyspace_command(struct restore_run *r, const char *verb,
                                              ? link_call(&r->link, n, args)
                                              : NULL;
         if (reply != NULL && reply->kind != VALUE_ERROR) return true;
+        if (reply != NULL && has_error_code(reply, "KEYSEXIST"))
+            return report_taken_prefix(r, n, args);
         const bool is_transient = reply == NULL || is_transient_error(reply);
         is_outcome_unknown = is_outcome_unknown || reply == NULL ||
                              has_error_code(reply, "UNCERTAIN");
@@ -847,6 +892,7 @@ static int run_restore(struct restore_run *r)
     if (!restore_keyspaces_and_keys(r) || !restore_users(r)) {
         const struct load_counts sum = sum_tallies(r);
         progress_hide(&r->progress);
+        if (r->is_prefix_taken) return 1;
         return print_problem("the restore is not complete: %llu keys were set; run it again "
                              "with %s to resume",
                              (unsigned long long)sum.written,

@@ -3,6 +3,7 @@
 import datetime
 import os
 import re
+import shlex
 import time
 
 import pytest
@@ -64,6 +65,29 @@ def test_match_keeps_the_policy_and_needs_a_key(mistake):
     assert run(*restore, "--keyspace", "default", "--match", "plain").returncode == 0
     assert server.ask("GET", "plain") == b"good"
     assert 1 << 30 in server.ask("KEYSPACE", "INFO", "default")
+
+
+@pytest.mark.parametrize("k", KEYSPACES)
+@pytest.mark.long_except("m")
+def test_the_advice_restores_a_dropped_keyspace_whose_prefix_is_in_use(mistake, make_cluster, k):
+    _, profile, good_ms, good = mistake
+    server = make_cluster(1)[0]
+    restore = ("restore", "--server", f"127.0.0.1:{server.port}", "--to", stamp(good_ms),
+               "--key-file", profile.parent / "key", profile.parent / "backup", "--keyspace", k)
+    write(server, f"SET {k}:new 1", "SET used:key 1")
+    renamed = run(*restore, "--as", "used")
+    assert renamed.returncode == 1 and "another name" in renamed.stderr
+    assert "ADOPT" not in renamed.stderr
+
+    done = run(*restore)
+    assert done.returncode == 1 and "to resume" not in done.stderr
+    for words in (shlex.split(re.search(r"^ +sennit (keyspace .*)", done.stderr, re.M)[1]),
+                  (*restore, "--continue")):
+        step = run(*words)
+        assert step.returncode == 0, (words, step.stderr)
+    assert "keeps its policy" not in step.stderr
+    assert server.ask("GET", f"{k}:new") == b"1" and server.ask("DEL", f"{k}:new") == 1
+    assert contents(server, k) == good[k]
 
 
 @pytest.mark.parametrize("text", ["90m ago", "-1.5h"])

@@ -20,6 +20,17 @@ static bool are_options_valid(struct server *s, const struct meta_keyspace *k,
     return is_valid;
 }
 
+/* A keyspace without a leader has its record in `default`. If `default` has no leader either, only
+ * an import can have filled the keyspace, and there is no record to mark. */
+static bool can_have_record(const struct meta *m, const struct meta_keyspace *k)
+{
+    const struct meta_keyspace *fallback = meta_keyspace_by_name(m, BYTES_OF("default"));
+
+    return m->cluster.feature_level >= META_FEATURE_STANDBY &&
+           (policy_has_capability(&k->policy, CAPABILITY_LEADER) ||
+            policy_has_capability(&fallback->policy, CAPABILITY_LEADER));
+}
+
 bool promotion_check_begin(struct server *s, struct promotion_check *c, uint8_t resp,
                            const struct bytes *args, uint32_t n_args)
 {
@@ -31,8 +42,7 @@ bool promotion_check_begin(struct server *s, struct promotion_check *c, uint8_t 
     if (!promotes || k == NULL || k->state != KEYSPACE_ACTIVE || !k->policy.mirror) return false;
     *c = (struct promotion_check){.command = request_new_for_meta_leader(s, resp, args, n_args),
                                   .keyspace = k->id,
-                                  .must_fence = s->meta.cluster.feature_level >=
-                                                    META_FEATURE_STANDBY &&
+                                  .must_fence = can_have_record(&s->meta, k) &&
                                                 are_options_valid(s, k, args + 3, n_args - 3)};
     return true;
 }

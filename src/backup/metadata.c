@@ -110,6 +110,14 @@ const struct resp_value *metadata_add_users(struct cluster_link *l, const struct
     return skipped_users != NULL && skipped_users->kind == VALUE_ARRAY ? skipped_users : NULL;
 }
 
+bool metadata_delete_user(struct cluster_link *l, struct mem *mem, struct bytes name)
+{
+    const struct bytes words[] = {BYTES_OF("ACL"), BYTES_OF("DELUSER"), name};
+    const struct resp_value *reply = call_with_retries(l, mem, words, 3);
+
+    return reply != NULL && reply->kind != VALUE_ERROR;
+}
+
 bool metadata_restore_users(struct cluster_link *l, const struct buf *dump, bool replace)
 {
     const struct resp_value *skipped_users = metadata_add_users(l, dump, replace);

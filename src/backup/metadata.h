@@ -26,3 +26,5 @@ MUST_USE bool metadata_restore_users(struct cluster_link *l, const struct buf *d
  * existing users that differ and were kept, or NULL on failure. */
 const struct resp_value *metadata_add_users(struct cluster_link *l, const struct buf *dump,
                                             bool replace);
+/* Deletes a user, if that user exists. */
+MUST_USE bool metadata_delete_user(struct cluster_link *l, struct mem *mem, struct bytes name);

@@ -215,6 +215,7 @@ static enum follow_outcome load_snapshot(struct live_import *f,
                                            .keep_expired = follows,
                                            .slots = f->has_slots ? f->slots : NULL,
                                            .before_batch = snapshot_is_current,
+                                           .applier = follows ? f->applier : NULL,
                                            .on_validated = follows ? prepare_for_snapshot
                                                                    : start_reporting,
                                            .context = &load};

@@ -7,16 +7,18 @@
 #include "data/rdb/file_writer.h"
 #include "data/script/library_check.h"
 #include "libclient/report.h"
+#include "migrate/apply/imported_libraries.h"
 
 struct import_libraries import_libraries_new(struct mem *mem)
 {
-    return (struct import_libraries){library_check_new(mem), buf_new(mem), 0};
+    return (struct import_libraries){library_check_new(mem), buf_new(mem), buf_new(mem), 0};
 }
 
 void import_libraries_free(struct import_libraries *f)
 {
     library_check_free(f->check);
     buf_free(&f->dump);
+    buf_free(&f->names);
 }
 
 /* Replaces the bytes that could control a terminal. Lua errors quote the library's code. */
@@ -33,6 +35,7 @@ bool import_libraries_add(struct import_libraries *f, struct bytes code, struct 
         return false;
     }
     rdb_put_function(&f->dump, code);
+    imported_libraries_add_name(&f->names, code);
     f->n_libraries++;
     return true;
 }

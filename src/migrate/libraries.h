@@ -7,7 +7,8 @@
 
 struct import_libraries {
     struct library_check *check;
-    struct buf dump; /* The file's libraries, for FUNCTION RESTORE. */
+    struct buf dump;  /* The file's libraries, for FUNCTION RESTORE. */
+    struct buf names; /* Their names, one per line. */
     uint64_t n_libraries;
 };
 

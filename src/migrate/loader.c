@@ -4,6 +4,7 @@
 
 #include "data/rdb/key.h"
 #include "libclient/report.h"
+#include "migrate/apply/imported_libraries.h"
 #include "migrate/sorted_parts.h"
 #include "migrate/validate.h"
 
@@ -209,6 +210,9 @@ static bool run_import_steps(struct import_run *r, struct import_result *out)
     }
     if (request->dry_run) return true;
     if (request->on_validated != NULL && !request->on_validated(request->context)) return false;
+    if (request->applier != NULL &&
+        imported_libraries_replace(request->applier, buf_bytes(&r->libraries.names)) != APPLY_OK)
+        return !print_problem("%s", apply_error(request->applier));
     /* The keyspaces of a live migration have MIRROR yes, and evict nothing. */
     r->is_watching = !request->keep_expired;
     if (!import_libraries_load(&r->libraries, &r->target->link) || !load_keys(r) ||

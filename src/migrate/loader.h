@@ -22,6 +22,8 @@ struct import_request {
     bool keep_expired;
     /* For a node of a Redis Cluster, its hash slots as for apply_open(). Otherwise NULL. */
     const uint8_t *slots;
+    /* For a live import, whose earlier function libraries the file replaces. Otherwise NULL. */
+    struct applier *applier;
     /* The next two functions may be NULL. If one returns false, the import stops without a
      * message of its own. */
     /* Called before each batch of keys is sent. */

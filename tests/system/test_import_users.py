@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`sennit import --from` names the ACL users of the source, and creates them with --users."""
+"""`sennit import --from` migrates the ACL users and the function libraries of the source."""
 import pytest
 
-from live_migration import Import, run_import
+from cluster import wait_until
+from live_migration import Import, info, run_import
 from redis_servers import DEBIAN, Redis
 from wire import Error, table
 
@@ -139,3 +140,103 @@ def test_sennits_own_commands_are_denied_if_the_source_does_not_list_its_command
         set_users(redis, "reader on >p ~* +@read")
         assert "COMMAND does not list" in run_import(redis, sennit, "--users")
     assert runnable(sennit, "reader", ["get", "vget", "keyspace|feed"]) == {"get"}
+
+
+def logins(server, *pairs):
+    return [pair for pair in pairs if server.ask("AUTH", *pair.split()) == "OK"]
+
+
+@pytest.mark.long_except("psync")
+@pytest.mark.parametrize("method, flags", [("psync", ["--users"]), ("scan", [])],
+                         ids=["psync", "scan"])
+def test_the_switch_applies_the_changes_to_imported_users_only(sennit, method, flags):
+    names = ("gone", "rotated", "disabled", "edited", "recreated", "shared")
+    with Redis(DEBIAN) as redis:
+        set_users(redis, *(f"{name} on >old ~* +get" for name in names))
+        set_users(sennit, "before on >own", "shared on >own")
+        with Import(redis, sennit, "--follow", "--users", "--method", method) as follower:
+            follower.wait_for("following: lag")
+            assert sennit.ask("ACL", "DELUSER", "recreated") == 1
+            set_users(sennit, "during on >own", "recreated on >own", "edited >own")
+            assert redis.ask("ACL", "DELUSER", "gone", "recreated", "shared") == 3
+            set_users(redis, "rotated resetpass >new", "disabled off")
+            text = run_import(redis, sennit, "--switch", *flags)
+        assert "source: disabled, rotated\n" in text and "translated: gone\n" in text
+        valid = ["rotated new", "edited old", "edited own", "before own", "during own",
+                 "recreated own", "shared own"]
+        assert logins(sennit, "gone old", "rotated old", "disabled old", *valid) == valid
+
+        redis.ask("ACL", "DELUSER", "rotated")
+        run_import(redis, sennit, "--switch", *flags)
+        assert logins(sennit, *valid) == valid
+
+        run_import(redis, sennit, "--rollback")
+        with Import(redis, sennit, "--follow", "--method", method) as follower:
+            follower.wait_for("following: lag")
+            run_import(redis, sennit, "--switch", *flags)
+        assert logins(sennit, *valid) == valid[1:]
+
+
+@pytest.mark.long
+def test_a_source_that_has_lost_its_users_and_keys_deletes_no_user(sennit):
+    with Redis(DEBIAN) as redis:
+        set_users(redis, "app on >p ~* +get")
+        with Import(redis, sennit, "--follow", "--users") as follower:
+            follower.wait_for("following: lag")
+            redis.kill()
+            redis.start()
+            assert follower.wait() == 1
+        run_import(redis, sennit, "--switch", "--users", code=1)
+    assert logins(sennit, "app p") == ["app p"]
+
+
+@pytest.mark.slow
+def test_without_a_record_the_switch_names_the_users_that_the_source_lacks(sennit):
+    assert sennit.ask("KEYSPACE", "ALTER", "default", "MODE", "multi") == "OK"
+    with Redis(DEBIAN) as redis:
+        set_users(redis, "gone on >p")
+        with Import(redis, sennit, "--follow", "--users") as follower:
+            follower.wait_for("following: lag")
+            redis.ask("ACL", "DELUSER", "gone")
+            assert "the source lacks: gone;" in run_import(redis, sennit, "--switch", "--users")
+    assert sennit.ask("SET", "a", 1) == "OK"
+
+
+def load_libraries(server, *names, result=1):
+    for name in names:
+        code = (f"#!lua name={name}\n"
+                f"redis.register_function('{name}', function() return {result} end)")
+        assert server.ask("FUNCTION", "LOAD", "REPLACE", code) == name.encode()
+
+
+def libraries(server):
+    names = [table(row)["library_name"].decode() for row in server.ask("FUNCTION", "LIST")]
+    return {name: server.ask("FCALL", name, 0) for name in names}
+
+
+@pytest.mark.long_except("psync")
+@pytest.mark.parametrize("method", ["psync", "scan"])
+def test_imported_libraries_follow_the_source_and_the_others_stay(sennit, method):
+    def wait_libraries(**expected):
+        wait_until(lambda: libraries(sennit) == expected | {"before": 1, "during": 1}, 60)
+    with Redis(DEBIAN, "--repl-backlog-size", "16kb") as redis:
+        load_libraries(sennit, "before")
+        load_libraries(redis, "restored")
+        payload = redis.ask("FUNCTION", "DUMP")
+        redis.ask("FUNCTION", "FLUSH")
+        load_libraries(redis, "first", "changed")
+        with Import(redis, sennit, "--follow", "--method", method) as follower:
+            follower.wait_for("following: lag")
+            load_libraries(sennit, "during")
+            load_libraries(redis, "later")
+            redis.ask("FUNCTION", "RESTORE", payload)
+            wait_libraries(first=1, changed=1, later=1, restored=1)
+        redis.ask("FUNCTION", "FLUSH")
+        load_libraries(redis, "changed", result=2)
+        for _ in range(20):  # PSYNC then needs a new snapshot.
+            redis.ask("SET", "filler", "x" * 100000)
+        with Import(redis, sennit, "--follow", "--method", method) as follower:
+            wait_libraries(changed=2)
+            assert method == "scan" or int(info(redis, "stats")["sync_full"]) == 2
+            redis.ask("FUNCTION", "FLUSH")
+            wait_libraries()

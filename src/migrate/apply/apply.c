@@ -13,6 +13,7 @@
 #include "data/rdb/file.h"
 #include "host/os/memory.h"
 #include "libclient/report.h"
+#include "migrate/apply/imported_libraries.h"
 #include "migrate/apply/shard_parts.h"
 #include "migrate/follow_report.h"
 #include "migrate/source.h"
@@ -247,25 +248,6 @@ static enum apply_result swap_databases(struct applier *a, const struct bytes *a
     return import_target_refresh(&a->target) ? APPLY_OK : apply_fail(a, "%s", a->target.link.error);
 }
 
-/* Executes a FUNCTION subcommand. The command may have been executed before, so existing libraries
- * are replaced, and a missing library is no error. */
-static enum apply_result run_function_command(struct applier *a, const struct command *c,
-                                              const struct bytes *args, uint32_t n_args)
-{
-    struct bytes idempotent_args[4] = {args[0], args[1], BYTES_OF("REPLACE"), args[n_args - 1]};
-
-    if (c->id == COMMAND_FUNCTION_RESTORE) {
-        idempotent_args[2] = args[2];
-        if (!bytes_equal_nocase(args[n_args - 1], "flush"))
-            idempotent_args[3] = BYTES_OF("REPLACE");
-    }
-    const bool loads = c->id == COMMAND_FUNCTION_LOAD || c->id == COMMAND_FUNCTION_RESTORE;
-    if (apply_call(a, 0, loads ? idempotent_args : args, loads ? 4 : n_args) != NULL ||
-        (c->id == COMMAND_FUNCTION_DELETE && strstr(a->error, "not found") != NULL))
-        return APPLY_OK;
-    return APPLY_FAILED;
-}
-
 static bool is_unbatched_command(const struct command *c)
 {
     switch ((int)c->id) {
@@ -294,7 +276,7 @@ static enum apply_result run_unbatched_command(struct applier *a, const struct c
     case COMMAND_FLUSHDB: return apply_delete_source_keys(a, &a->source_database);
     case COMMAND_SWAPDB: return swap_databases(a, args);
     }
-    return run_function_command(a, c, args, n_args);
+    return imported_libraries_run_command(a, args, n_args);
 }
 
 /* ---- the stream ---- */

@@ -10,6 +10,7 @@
 #include "base/hash.h"
 #include "base/text.h"
 #include "data/rdb/key.h"
+#include "migrate/apply/imported_libraries.h"
 #include "migrate/scan/position.h"
 
 static bool add_command(struct copier *c, const struct bytes *args, uint32_t n)
@@ -146,11 +147,27 @@ struct bytes copy_find_library(struct bytes list, struct bytes wanted)
     return BYTES_OF("");
 }
 
+static bool replace_imported_libraries(struct copier *c, struct bytes list)
+{
+    struct buf names = buf_new(c->mem);
+    struct bytes name, code;
+
+    while (next_library(&list, &name, &code))
+        imported_libraries_add_name(&names, code);
+    /* The commit fails if another import has taken over, or after a switch. */
+    if (copy_commit(c, false))
+        c->result = imported_libraries_replace(c->applier, buf_bytes(&names));
+    buf_free(&names);
+    return c->result == APPLY_OK;
+}
+
 /* Deletes changed libraries first, because a function may have moved to another library. */
 bool copy_libraries(struct copier *c, struct bytes before, struct bytes after)
 {
     struct bytes name, code;
 
+    /* A restarted import has no `before`. */
+    if (before.len == 0 && !replace_imported_libraries(c, after)) return false;
     for (struct bytes list = before; next_library(&list, &name, &code);)
         if (!bytes_equal(copy_find_library(after, name), code))
             ADD_COMMAND(c, BYTES_OF("FUNCTION"), BYTES_OF("DELETE"), name);

@@ -72,6 +72,21 @@ uint64_t inspect_hash_id(struct bytes id)
     return hash64(id) >> (64 - IDENTITY_BITS);
 }
 
+static void read_history_field(struct server_state *out, struct bytes name, struct bytes value)
+{
+    int64_t number;
+
+    if (IS_ONE_OF(name, "role")) out->identity.is_replica = text_equals(value, "slave");
+    if (IS_ONE_OF(name, "master_link_status")) out->identity.is_linked = text_equals(value, "up");
+    if (IS_ONE_OF(name, "loading")) out->is_loading = text_equals(value, "1");
+    if (bytes_start_with(name, "db") && bytes_start_with(value, "keys=")) out->has_keys = true;
+    if (!parse_i64(value, &number) || number < 0) return;
+    if (IS_ONE_OF(name, "master_repl_offset")) out->offset = (uint64_t)number;
+    if (IS_ONE_OF(name, "second_repl_offset")) out->previous_id_end_offset = (uint64_t)number;
+    if (IS_ONE_OF(name, "uptime_in_seconds")) out->uptime_s = (uint64_t)number;
+    if (IS_ONE_OF(name, "rdb_last_load_keys_loaded")) out->n_loaded_keys = (uint64_t)number;
+}
+
 bool inspect_read_state(struct import_source *s, struct server_state *out)
 {
     const struct resp_value *reply;
@@ -81,9 +96,10 @@ bool inspect_read_state(struct import_source *s, struct server_state *out)
     if (INSPECT_CALL(s, &reply, "INFO") != CALL_OK) return false;
     *out = (struct server_state){.n_unsaved_writes = -1};
     for (struct bytes text = value_text(reply); next_field(&text, &name, &value);) {
+        read_history_field(out, name, value);
         if (IS_ONE_OF(name, "run_id")) out->identity.run_id = inspect_hash_id(value);
         if (IS_ONE_OF(name, "master_replid")) out->identity.replication_id = inspect_hash_id(value);
-        if (IS_ONE_OF(name, "master_replid2"))
+        if (IS_ONE_OF(name, "master_replid2") && !bytes_start_with(value, "0000000000000000"))
             out->identity.previous_replication_id = inspect_hash_id(value);
         if (IS_ONE_OF(name, "total_net_repl_input_bytes"))
             out->identity.was_never_replica = text_equals(value, "0");

@@ -29,7 +29,8 @@ MUST_USE bool inspect_has_command(struct import_source *s, const char *name, boo
 
 /* Short hashes of the ids in INFO. */
 struct server_identity {
-    uint64_t run_id, replication_id, previous_replication_id;
+    uint64_t run_id, replication_id, previous_replication_id; /* 0 if absent. */
+    bool is_replica, is_linked;                               /* As in struct source_info. */
     bool was_never_replica; /* Nothing was replicated to the server since its start. */
 };
 enum { IDENTITY_BITS = 40 };
@@ -40,6 +41,10 @@ struct server_state {
      * with each save. */
     int64_t n_unsaved_writes;
     uint64_t saves;
+    /* These numbers are 0 if INFO lacks them. */
+    uint64_t offset, previous_id_end_offset; /* As in struct source_info. */
+    uint64_t uptime_s, n_loaded_keys;        /* The keys are those of the last loaded RDB file. */
+    bool is_loading, has_keys;
 };
 
 /* Hashes of the call counts of the commands that change data without a keyspace event. */

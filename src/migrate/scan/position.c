@@ -12,7 +12,7 @@ enum { POLL_MS = 20, STALL_MS = 15000, ID_DIGITS = IDENTITY_BITS / 4, SETTING_DI
 static_assert(sizeof MARK + ID_DIGITS + ID_DIGITS + SETTING_DIGITS == REPLICATION_ID_TEXT_MAX,
               "the id has the length of a replication id");
 
-static const uint64_t changed_bit = (uint64_t)1 << 63;
+static const uint64_t changed_bit = (uint64_t)1 << 63, rewound_bit = (uint64_t)1 << 62;
 
 bool position_is_scan(const struct import_position *stored)
 {
@@ -40,7 +40,8 @@ struct scan_position position_parse(const struct import_position *stored)
     p.replication_id = take_hex(&at, ID_DIGITS);
     const uint64_t setting = take_hex(&at, SETTING_DIGITS);
     p.has_changed_setting = (setting & changed_bit) != 0;
-    p.original_setting.bits = setting & ~changed_bit;
+    p.is_rewound = (setting & rewound_bit) != 0;
+    p.original_setting.bits = setting & ~(changed_bit | rewound_bit);
     return p;
 }
 
@@ -50,31 +51,43 @@ void position_format(const struct scan_position *p, char id[REPLICATION_ID_TEXT_
 
     snprintf(id, REPLICATION_ID_TEXT_MAX, MARK "%010" PRIx64 "%010" PRIx64 "%016" PRIx64,
              p->run_id & mask, p->replication_id & mask,
-             p->has_changed_setting ? p->original_setting.bits | changed_bit : 0);
+             (p->has_changed_setting ? p->original_setting.bits | changed_bit : 0) |
+                 (p->is_rewound ? rewound_bit : 0));
 }
 
 /* The run id is needed because a server changes its replication id when it gets its first replica.
+ * The run id is not enough, because a replica keeps that id when it copies another history.
  * The replication ids are needed because a failover changes the run id. A server that has
  * restarted from an old RDB file has the same ids as a promoted replica, but was no replica.
  * Some managed services report no replication id, so that only the run id identifies them. */
 static bool is_same_server(const struct scan_position *p, const struct server_identity *server)
 {
-    if (p->run_id != 0 && p->run_id == server->run_id) return true;
+    const bool is_same_run = p->run_id != 0 && p->run_id == server->run_id;
+
     if (p->replication_id == 0)
-        return p->run_id == 0 && server->run_id == 0 && server->replication_id == 0;
-    return p->replication_id == server->replication_id ||
-           (p->replication_id == server->previous_replication_id && !server->was_never_replica);
+        return is_same_run ||
+               (p->run_id == 0 && server->run_id == 0 && server->replication_id == 0);
+    if (p->replication_id == server->replication_id) return true;
+    if (p->replication_id == server->previous_replication_id)
+        return is_same_run || !server->was_never_replica;
+    return is_same_run && !server->is_linked &&
+           (server->was_never_replica ||
+            (!server->is_replica && server->previous_replication_id == 0));
 }
 
 bool position_check_server(const struct scan_position *p, const struct server_identity *server,
                            struct import_source *s)
 {
-    return is_same_server(p, server) ||
+    /* A replica that has restarted has the ids of its RDB file, however old that file is. */
+    if (!p->is_rewound && server->is_replica && !server->is_linked && p->run_id != 0 &&
+        p->run_id != server->run_id)
+        return source_set_error(s, "", BYTES_OF(REPLICA_IS_BEHIND));
+    return (!p->is_rewound && is_same_server(p, server)) ||
            inspect_fail_for_good(
                s, "",
-               BYTES_OF(
-                   "this is another server, or it has restarted, so sennit keeps its copy; check "
-                   "--from, or add --overwrite to delete sennit's keys and start again"));
+               BYTES_OF("this is another server, or it has restarted or copied "
+                        "another history, so sennit keeps its copy; check --from, "
+                        "or add --overwrite to delete sennit's keys and start again"));
 }
 
 enum round_wait position_wait_for_round(struct applier *a, bool (*must_stop)(void))

@@ -3,7 +3,7 @@
  * position (apply/apply.h).
  *
  *   id      "scan", and in hexadecimal: hashes of the source's run id and replication id, and the
- *           notify-keyspace-events that the import must restore
+ *           notify-keyspace-events that the import must restore, with two flags in its top bits
  *   offset  the number of completed rounds (round.h) in the upper 32 bits; the lower bits
  *           grow while a round is making progress */
 #pragma once
@@ -12,19 +12,22 @@
 
 struct scan_position {
     uint64_t run_id, replication_id;
+    bool is_rewound; /* The source has lost data, although its ids match (history.h). */
     bool has_changed_setting;
     struct event_flags original_setting;
 };
 
 enum { ROUND_SHIFT = 32 };
 
+#define REPLICA_IS_BEHIND "this replica has not caught up with its master"
+
 /* Returns whether the position was stored by an import without PSYNC. */
 bool position_is_scan(const struct import_position *stored);
 /* Parses the id of a position, which an import with PSYNC may have stored too. */
 struct scan_position position_parse(const struct import_position *stored);
 void position_format(const struct scan_position *p, char id[REPLICATION_ID_TEXT_MAX]);
-/* Sets a permanent error in `s` unless the server is the imported one, or has taken over from that
- * one. The data of another or a restarted server may be empty or old. */
+/* Sets an error in `s` unless the server continues the imported history. Other data may be empty or
+ * old. The error is permanent, except for a replica that is waiting for its master. */
 MUST_USE bool position_check_server(const struct scan_position *p,
                                     const struct server_identity *server, struct import_source *s);
 

@@ -36,9 +36,34 @@ bool round_store_position(struct scan_follower *f)
     return c->result == APPLY_OK;
 }
 
+/* Checks that the source continues the imported history, and stores the new ids after a failover. */
+static bool check_identity(struct scan_follower *f)
+{
+    struct import_source *source = &f->import->fetcher.source;
+    struct scan_position *p = &f->position;
+    const struct server_identity *id = &f->history.last.identity;
+
+    if (!history_check(&f->history, p, source)) {
+        if (p->is_rewound) round_store_position(f);
+        return false;
+    }
+    if (id->run_id == p->run_id && id->replication_id == p->replication_id) return true;
+    if (p->has_changed_setting && id->run_id != p->run_id) {
+        char text[EVENT_FLAGS_TEXT_MAX];
+        follow_log("warning: if the previous master still runs, execute CONFIG SET "
+                   "notify-keyspace-events '%s' there",
+                   events_format_flags(p->original_setting, text));
+        p->has_changed_setting = false;
+    }
+    p->run_id = id->run_id;
+    p->replication_id = id->replication_id;
+    f->needs_pass = true;
+    return round_store_position(f);
+}
+
 /* ---- copying keys ---- */
 
-/* Keeps the record of a key that differs from what sennit has, and deletes a key that is gone. */
+/* Keeps the record of a key that differs from what sennit has, and notes a key that is gone. */
 static bool keep_if_changed(void *context, const struct fetched_key *key)
 {
     struct scan_follower *f = context;
@@ -49,23 +74,44 @@ static bool keep_if_changed(void *context, const struct fetched_key *key)
     const bool has_changed = !is_known || known->digest != key->digest;
 
     if (key->is_stream) key_set_add(&f->streams, key->database, key->name);
-    if (key->exists) {
+    if (key->exists)
         scan_remember_key(s, id, key);
-    } else if (is_known) {
+    else if (is_known)
         digest_table_remove(&s->table, id);
-        copy_deletion(&f->copier, key->database, key->name);
+    if (key->exists ? has_changed : is_known) {
+        buf_put_u8(&f->unchecked, key->exists);
+        buf_put_u32(&f->unchecked, key->database);
+        buf_put_blob(&f->unchecked, key->name);
     }
     return has_changed;
 }
 
-/* Passes the records in the fetcher's file to sennit, and empties the file. */
+/* Passes the unchecked deletions to sennit if they are valid. Otherwise removes all unchecked keys
+ * from the table, so that the next pass writes or deletes those keys. */
+static void settle_unchecked_keys(struct scan_follower *f, bool are_valid)
+{
+    struct fetched_key key = {0};
+    uint8_t exists;
+
+    for (struct cursor at = cursor_of(buf_bytes(&f->unchecked));
+         f->unchecked.len > 0 && get_u8(&at, &exists) && get_u32(&at, &key.database) &&
+         get_blob(&at, &key.name);) {
+        if (!are_valid) digest_table_remove(&f->import->table, scan_key_id(f->import, &key));
+        if (are_valid && !exists) copy_deletion(&f->copier, key.database, key.name);
+    }
+    f->unchecked.len = 0;
+}
+
+/* Passes the deletions and the records in the fetcher's file to sennit, and empties the file. */
 static bool copy_fetched_keys(struct scan_follower *f)
 {
     struct fetcher *fetcher = &f->import->fetcher;
     struct bytes contents;
 
+    if (f->unchecked.len > 0 && !check_identity(f)) return false;
     if (!dump_file_end_mapped(&fetcher->file, &contents))
         return fetch_fail_spool(fetcher, fetcher->file.error);
+    settle_unchecked_keys(f, true);
     copy_records(&f->copier, contents);
     dump_file_begin(&fetcher->file, fetcher->info.has_valkey_format);
     return f->copier.result == APPLY_OK;
@@ -138,7 +184,7 @@ static bool copy_changed_libraries(struct scan_follower *f)
 {
     struct scan_import *s = f->import;
     struct buf now = buf_new(&s->mem);
-    const bool ok = fetch_libraries(&s->fetcher, &now) &&
+    const bool ok = fetch_libraries(&s->fetcher, &now) && check_identity(f) &&
                     (s->fetcher.are_libraries_refused ||
                      copy_libraries(&f->copier, buf_bytes(&s->libraries), buf_bytes(&now)));
 
@@ -151,30 +197,6 @@ static bool copy_changed_libraries(struct scan_follower *f)
 }
 
 /* ---- a pass ---- */
-
-/* Checks that the source is still the imported server, and stores its new ids after a failover. */
-static bool check_identity(struct scan_follower *f)
-{
-    struct import_source *source = &f->import->fetcher.source;
-    struct scan_position *p = &f->position;
-    struct server_state state;
-
-    if (!inspect_read_state(source, &state)) return false;
-    const struct server_identity *id = &state.identity;
-    if (!position_check_server(p, id, source)) return false;
-    if (id->run_id == p->run_id && id->replication_id == p->replication_id) return true;
-    if (p->has_changed_setting && id->run_id != p->run_id) {
-        char text[EVENT_FLAGS_TEXT_MAX];
-        follow_log("warning: if the previous master still runs, execute CONFIG SET "
-                   "notify-keyspace-events '%s' there",
-                   events_format_flags(p->original_setting, text));
-        p->has_changed_setting = false;
-    }
-    p->run_id = id->run_id;
-    p->replication_id = id->replication_id;
-    f->needs_pass = true;
-    return round_store_position(f);
-}
 
 static bool after_scanned_batch(void *context)
 {
@@ -313,11 +335,10 @@ static bool plan_round(struct scan_follower *f, bool *reads_libraries)
     return true;
 }
 
-/* Closes the connections after a failure. The fetcher's file may have keys that the table already
- * lists, so those keys must reach sennit. */
+/* Closes the connections after a failure, and discards the unchecked keys. */
 static bool abandon_round(struct scan_follower *f)
 {
-    copy_fetched_keys(f);
+    settle_unchecked_keys(f, false);
     source_close(&f->import->fetcher.source);
     events_close(&f->events);
     f->needs_pass = true;

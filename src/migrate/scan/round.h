@@ -8,13 +8,17 @@
 #pragma once
 
 #include "migrate/scan/copy.h"
-#include "migrate/scan/position.h"
+#include "migrate/scan/history.h"
 #include "migrate/scan/scan_state.h"
 
 struct scan_follower {
     struct scan_import *import;
     struct copier copier;
     struct scan_position position; /* As stored in sennit. */
+    struct history history;
+    /* The changes that were read since the last history_check(), and that the table already shows.
+     * Each is a u8 that says whether the key exists, a u32 database, and the name as a blob. */
+    struct buf unchecked;
     /* Is called between two batches of keys. Returns false to abandon the round. */
     bool (*on_progress)(struct scan_follower *f);
 

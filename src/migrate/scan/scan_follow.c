@@ -181,6 +181,7 @@ static enum follow_step load_first_copy(struct scan_follower *f,
     catch_signals(false);
     source_close(&s->fetcher.source);
     if (!scan_load_snapshot(s, required, &server, &result)) return STEP_FAILED;
+    f->history = (struct history){0};
     import_print_result(s->options, &result);
     fflush(stdout);
     position_format(
@@ -209,8 +210,9 @@ static enum follow_step start_following(struct scan_follower *f)
                "part of a transaction; published messages are not forwarded; the writers must stop "
                "for as long as --switch needs to compare all keys");
     if (s->fetcher.info.run_id[0] == 0 && s->fetcher.info.replication_id[0] == 0)
-        follow_log("warning: INFO has neither run_id nor master_replid; if the source restarts "
-                   "without its data, the import deletes sennit's keys too");
+        follow_log(
+            "warning: INFO has neither run_id nor master_replid; if the source restarts "
+            "without its data while no import runs, the next import deletes sennit's keys too");
     if (stored.phase == APPLY_PHASE_FOLLOWING && !s->options->overwrite) return claim_position(f);
     f->position = position_parse(&stored);
     return load_first_copy(f, NULL);
@@ -267,8 +269,8 @@ static enum follow_step handle_source_failure(struct live_scan *l)
     return STEP_CONTINUE;
 }
 
-/* A library that the source lacks may be sennit's own, or may have been deleted in the source while
- * no import was running. Only the operator can decide. */
+/* A library that the source lacks is sennit's own, unless an import has left no record of the
+ * library (apply/imported_libraries.h). */
 static void warn_of_extra_libraries(struct scan_import *s)
 {
     struct cluster_link *link = &s->target.link;
@@ -357,6 +359,7 @@ bool scan_follow(struct scan_import *s)
         .follower = {.import = s,
                      .copier = {.options = s->options, .mem = &s->mem, .applier = s->applier},
                      .on_progress = on_progress,
+                     .unchecked = buf_new(&s->mem),
                      .events = events_new(&s->mem),
                      .missing_events = "",
                      .streams = key_set_new(&s->mem)}};
@@ -369,6 +372,7 @@ bool scan_follow(struct scan_import *s)
     catch_signals(false);
     events_close(&l.follower.events);
     key_set_clear(&l.follower.streams);
+    buf_free(&l.follower.unchecked);
     if (step == STEP_SWITCHED) follow_log("import ended: sennit now accepts the writes of clients");
     return step == STEP_SWITCHED || (step == STEP_STOPPED && compare_after_stop(s));
 }

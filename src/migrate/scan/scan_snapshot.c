@@ -6,6 +6,7 @@
 #include "libclient/output/progress.h"
 #include "libclient/report.h"
 #include "migrate/follow_report.h"
+#include "migrate/scan/history.h"
 #include "migrate/scan/scan_state.h"
 
 enum { ATTEMPTS_MAX = 5, RETRY_PAUSE_MS = 500 };
@@ -53,11 +54,24 @@ static bool show_progress(void *context)
     return true;
 }
 
+/* Checks that the source has kept its history since the sample `h`. A change is only a temporary
+ * error, because sennit has no keys of that history yet. */
+static bool check_same_history(struct history *h, struct import_source *source)
+{
+    struct scan_position p = {.run_id = h->last.identity.run_id,
+                              .replication_id = h->last.identity.replication_id};
+
+    if (history_check(h, &p, source)) return true;
+    if (!source->is_denied) return false;
+    source->is_denied = false;
+    return source_set_error(source, "", BYTES_OF("the server has replaced its data"));
+}
+
 static bool read_source(struct scan_import *s, struct server_identity *server)
 {
     struct first_pass p = {s, progress_begin("read", 0, 0)};
     struct fetcher *f = &s->fetcher;
-    struct server_state state;
+    struct history history = {.last_ms = clock_ms()};
     struct bytes name, code;
 
     digest_table_clear(&s->table);
@@ -66,11 +80,12 @@ static bool read_source(struct scan_import *s, struct server_identity *server)
     f->on_key = keep_if_new;
     f->context = &p;
     const bool ok = (f->source.is_open || fetch_connect(f)) &&
-                    inspect_read_state(&f->source, &state) && fetch_libraries(f, &s->libraries) &&
-                    fetch_all_keys(f, show_progress);
+                    inspect_read_state(&f->source, &history.last) &&
+                    fetch_libraries(f, &s->libraries) && fetch_all_keys(f, show_progress) &&
+                    check_same_history(&history, &f->source);
     progress_hide(&p.progress);
     if (!ok) return false;
-    *server = state.identity;
+    *server = history.last.identity;
     for (struct cursor at = cursor_of(buf_bytes(&s->libraries));
          s->libraries.len > 0 && get_blob(&at, &name) && get_blob(&at, &code);)
         rdb_put_function(&f->file.tail, code);
@@ -120,6 +135,7 @@ bool scan_load_snapshot(struct scan_import *s, const struct scan_position *requi
                                            .overwrite = s->applier != NULL || s->options->overwrite,
                                            .dry_run = s->options->dry_run,
                                            .keep_expired = s->applier != NULL,
+                                           .applier = s->applier,
                                            .on_validated = prepare_target,
                                            .context = s};
     const bool ok = import_load_rdb(&s->target, &request, out);

@@ -166,18 +166,48 @@ static int run_action(const struct server_import *all)
     return run_for_all_masters(all) ? 0 : 1;
 }
 
+/* Reads the users again after a successful switch, because the comparison may have taken long. A
+ * source that has lost its data has probably lost its users too, but fails the switch. So users are
+ * deleted only now. Without --users, only the users of an earlier command change. */
+static bool finish_users(struct server_import *all, const struct source_users *before)
+{
+    const struct import_options *options = all->options;
+    struct import_options with_users = *options;
+    struct source_users users = {.lines = buf_new(before->lines.mem)};
+    bool is_due = options->users;
+    bool ok = is_due || source_users_await_switch(options, users.lines.mem, &is_due);
+
+    with_users.users = true;
+    all->options = &with_users;
+    if (ok && is_due) {
+        ok = inspect_masters(all, &users);
+        users.has_warned = !options->users ||
+                           bytes_equal(buf_bytes(&users.lines), buf_bytes(&before->lines));
+        ok = ok && source_users_finish(&users, options, options->users);
+    }
+    all->options = options;
+    buf_free(&users.lines);
+    if (!ok)
+        print_problem("sennit accepts writes, but its users may differ from the source's; run "
+                      "--switch again");
+    return ok;
+}
+
 /* Creates the users before any action that lets clients in, but only after a successful snapshot,
  * because a refused snapshot must change nothing. */
-static int run_with_users(const struct server_import *all, struct source_users *users)
+static int run_with_users(struct server_import *all, struct source_users *users)
 {
     const struct import_options *options = all->options;
     const bool is_snapshot = options->action == IMPORT_SNAPSHOT;
 
-    if (!options->users && !is_snapshot && options->action != IMPORT_FOLLOW) return run_action(all);
-    if (!inspect_masters(all, users) || (!is_snapshot && !source_users_migrate(users, options)))
+    if ((options->users || is_snapshot || options->action == IMPORT_FOLLOW) &&
+        (!inspect_masters(all, users) || (!is_snapshot && !source_users_migrate(users, options))))
         return 1;
     const int exit_code = run_action(all);
-    return exit_code == 0 && is_snapshot && !source_users_migrate(users, options) ? 1 : exit_code;
+    if (exit_code != 0) return exit_code;
+    if (options->action == IMPORT_SWITCH) return !finish_users(all, users);
+    if (options->action == IMPORT_ROLLBACK) return !source_users_reopen(options, users->lines.mem);
+    return is_snapshot && !source_users_migrate(users, options);
 }
 
 int import_server_main(const struct import_options *options)

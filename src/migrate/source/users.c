@@ -9,6 +9,7 @@
 #include "libclient/report.h"
 #include "meta/users.h"
 #include "migrate/convert/user_rules.h"
+#include "migrate/source/imported_users.h"
 #include "migrate/source/reply_text.h"
 
 enum { NAMES_SHOWN_MAX = 50 };
@@ -23,6 +24,8 @@ struct user_migration {
     struct buf record;   /* The payload for ACL RESTORE (meta/users.h). */
     struct buf added;    /* The lines of the source's ACL LIST whose users are in `record`. */
     struct buf names;    /* The names of those users, one per line. */
+    struct imported_users imported;
+    bool is_quiet; /* Print no warnings. */
 };
 
 /* ---- lists of lines ---- */
@@ -142,10 +145,12 @@ bool source_users_read(struct source_users *u, struct import_source *s,
 
 /* ---- one user ---- */
 
-static void warn_about_user(struct bytes name, const char *what, struct bytes detail)
+static void warn_about_user(const struct user_migration *m, struct bytes name, const char *what,
+                            struct bytes detail)
 {
     char text[LOAD_KEY_TEXT_MAX];
 
+    if (m->is_quiet) return;
     fprintf(stderr, "sennit: warning: user '%s' %s", load_format_key(name, text), what);
     for (size_t i = 0; i < detail.len; i++)
         fputc(detail.at[i] < ' ' || detail.at[i] > '~' ? '?' : detail.at[i], stderr);
@@ -236,12 +241,12 @@ static void add_user(struct user_migration *m, struct bytes name, struct bytes s
                  "lacks the rules for commands or categories that sennit does not have: %u\n",
                  n_dropped);
     if (user == NULL || !add_to_record(m, name, buf_bytes(&rules), &why)) {
-        warn_about_user(name,
+        warn_about_user(m, name,
                         "is not migrated, because a rule cannot be translated: ", buf_bytes(&why));
     } else if (!find_user_rules(&m->existing, name, &unused)) {
         add_line(&m->names, name);
         for (struct bytes rest = buf_bytes(&notes); rest.len > 0;)
-            warn_about_user(name, "", next_token(&rest, '\n'));
+            warn_about_user(m, name, "", next_token(&rest, '\n'));
     }
     acl_user_free(user);
     buf_free(&rules);
@@ -251,7 +256,7 @@ static void add_user(struct user_migration *m, struct bytes name, struct bytes s
 
 static void explain_default_user(const struct user_migration *m, struct bytes rules)
 {
-    warn_about_user(META_USER_DEFAULT, "is never migrated; ",
+    warn_about_user(m, META_USER_DEFAULT, "is never migrated; ",
                     m->is_open == needs_no_password(rules)
                         ? BYTES_OF("its password and rules in sennit stay as they are")
                     : m->is_open ? BYTES_OF("unlike the source, sennit accepts clients without a "
@@ -281,7 +286,7 @@ static void translate_users(struct user_migration *m, const struct buf *lines)
         const bool is_repeated = find_user_rules(&m->added, name, &unused);
         add_line(&m->added, line);
         if (is_repeated)
-            warn_about_user(name, "differs between the masters; ",
+            warn_about_user(m, name, "differs between the masters; ",
                             BYTES_OF("the first master's definition counts"));
         else if (bytes_equal(name, META_USER_DEFAULT))
             explain_default_user(m, rules);
@@ -290,17 +295,77 @@ static void translate_users(struct user_migration *m, const struct buf *lines)
     }
 }
 
-static bool create_users(struct user_migration *m)
+/* Adds the users without a record of their origin, or finds the existing users that differ. */
+static bool add_missing_users(struct user_migration *m)
 {
-    if (m->record.len > 0 && !m->options->dry_run) {
-        const struct resp_value *kept = metadata_add_users(&m->link, &m->record, false);
-        if (kept == NULL) return false;
-        for (uint32_t i = 1; i <= kept->n; i++)
-            warn_about_user(kept[i].text, "is not migrated, because ",
+    if (m->record.len == 0) return true;
+    const struct resp_value *kept = metadata_add_users(&m->link, &m->record, false);
+
+    if (kept == NULL) return !print_problem("cannot create the users: %s", m->link.error);
+    for (uint32_t i = 1; i <= kept->n; i++)
+        if (!imported_users_contain(&m->imported, kept[i].text) ||
+            m->options->action == IMPORT_SNAPSHOT)
+            warn_about_user(m, kept[i].text, "is not migrated, because ",
                             BYTES_OF("sennit has a different user of that name"));
+    return true;
+}
+
+static bool write_users(struct user_migration *m, struct user_changes allowed)
+{
+    struct imported_users *u = &m->imported;
+
+    if ((u->is_available && !imported_users_write(u, buf_bytes(&m->record), allowed)) ||
+        (allowed.creates && !add_missing_users(m)))
+        return false;
+    if (allowed.creates) print_names("created the users", &m->names, "");
+    print_names("updated the users that have changed in the source", &u->replaced, "");
+    print_names("deleted the users that the source no longer has, or that cannot be translated",
+                &u->deleted, "");
+    return true;
+}
+
+/* Without a record, only the operator knows whether the source has deleted such a user. */
+static void warn_about_extra_users(const struct user_migration *m)
+{
+    struct buf names = buf_new(m->mem);
+
+    for (struct bytes rest = buf_bytes(&m->existing), unused; rest.len > 0;) {
+        const struct bytes name = split_user_line(next_token(&rest, '\n'), &unused);
+        if (!find_user_rules(&m->added, name, &unused)) add_line(&names, name);
     }
-    print_names(m->options->dry_run ? "would create the users" : "created the users", &m->names,
-                "");
+    print_names("warning: sennit has users that the source lacks", &names,
+                "; no record shows whether they were imported; ACL DELUSER removes a user");
+    buf_free(&names);
+}
+
+/* Call close_migration() even after a failure. */
+static bool open_migration(struct user_migration *m, const struct import_options *options,
+                           struct mem *mem)
+{
+    *m = (struct user_migration){.options = options, .mem = mem};
+    m->existing = m->record = m->added = m->names = buf_new(mem);
+    if (!link_open(&m->link, &options->target, CALL_TIMEOUT_MS))
+        return !print_problem("cannot read sennit's users: %s", m->link.error);
+    return options->dry_run || imported_users_open(&m->imported, &m->link, options, mem);
+}
+
+static void close_migration(struct user_migration *m)
+{
+    if (m->imported.link != NULL) imported_users_close(&m->imported);
+    link_close(&m->link);
+    buf_free(&m->existing);
+    buf_free(&m->record);
+    buf_free(&m->added);
+    buf_free(&m->names);
+}
+
+static bool prepare_users(struct user_migration *m, const struct source_users *u)
+{
+    if (!read_existing_users(m))
+        return !print_problem("cannot create the users: %s", m->link.error);
+    m->commands = &u->commands;
+    m->is_quiet = u->has_warned;
+    translate_users(m, &u->lines);
     return true;
 }
 
@@ -316,16 +381,51 @@ bool source_users_migrate(const struct source_users *u, const struct import_opti
                     "; add --users to create them");
         return true;
     }
-    struct user_migration m = {.options = options, .mem = mem, .commands = &u->commands};
-    m.existing = m.record = m.added = m.names = buf_new(mem);
-    bool ok = link_open(&m.link, &options->target, CALL_TIMEOUT_MS) && read_existing_users(&m);
-    if (ok) translate_users(&m, &u->lines);
-    ok = ok && create_users(&m);
-    if (!ok) print_problem("cannot create the users: %s", m.link.error);
-    link_close(&m.link);
-    buf_free(&m.existing);
-    buf_free(&m.record);
-    buf_free(&m.added);
-    buf_free(&m.names);
+    struct user_migration m;
+    bool ok = open_migration(&m, options, mem) && prepare_users(&m, u);
+
+    if (ok && options->action == IMPORT_FOLLOW) ok = imported_users_set_ended(&m.imported, false);
+    if (ok && options->dry_run) print_names("would create the users", &m.names, "");
+    if (ok && !options->dry_run && !(options->action == IMPORT_SWITCH && m.imported.has_ended))
+        ok = write_users(&m, (struct user_changes){.creates = true,
+                                                   .replaces = options->action != IMPORT_SNAPSHOT});
+    close_migration(&m);
+    return ok;
+}
+
+/* ---- the switch ---- */
+
+bool source_users_await_switch(const struct import_options *options, struct mem *mem, bool *is_due)
+{
+    struct user_migration m;
+    const bool ok = open_migration(&m, options, mem);
+
+    *is_due = m.imported.entries.len > 0 && !m.imported.has_ended;
+    close_migration(&m);
+    return ok;
+}
+
+bool source_users_finish(const struct source_users *u, const struct import_options *options,
+                         bool creates)
+{
+    struct user_migration m;
+    bool ok = open_migration(&m, options, u->lines.mem);
+
+    if (ok && !m.imported.has_ended) {
+        ok = prepare_users(&m, u) && write_users(&m, (struct user_changes){creates, true, true});
+        if (ok && !m.imported.is_available) warn_about_extra_users(&m);
+        if (ok && m.imported.is_available) ok = imported_users_set_ended(&m.imported, true);
+    }
+    close_migration(&m);
+    return ok;
+}
+
+bool source_users_reopen(const struct import_options *options, struct mem *mem)
+{
+    struct user_migration m;
+    const bool ok = open_migration(&m, options, mem) &&
+                    imported_users_set_ended(&m.imported, false);
+
+    close_migration(&m);
     return ok;
 }

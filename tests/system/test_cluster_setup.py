@@ -256,6 +256,9 @@ def test_a_standby_shares_only_what_clients_see(setup, prod, tmp_path):
     assert hashlib.sha256(b"changed").hexdigest() in (dr / "dr2/users.acl").read_text()
     password = (dr / "dr2/mirror-password").read_text().strip()
     assert hashlib.sha256(password.encode()).hexdigest() in (dr / "mirror-user.acl").read_text()
+    rules = (dr / "mirror-user.acl").read_text().split(" ", 6)[6]
+    manual = pathlib.Path(ROOT, "docs/operations/standby.md").read_text()
+    assert f"# In the source\n{rules}" in manual
     assert password not in output and "dr/mirror-user.acl" in output
 
     conf = settings(dr / "dr2/sennit.conf")

@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """`sennit mirror --switch` compares all keys first, and the changed keys at the end."""
+import pathlib
 import re
 
 import pytest
@@ -11,6 +12,11 @@ from test_mirror_diff import create, send, wait_arrived
 from test_standby_verification import MODES, change_behind_the_mirror, churn
 
 SOME_MODES = ["raft", *(pytest.param(mode, marks=pytest.mark.slow) for mode in MODES[1:])]
+MANUAL = pathlib.Path(__file__).parents[2] / "docs/operations/standby.md"
+
+
+def documented_rules(side):
+    return re.search(f"^# In the {side}\n(.*)", MANUAL.read_text(), re.MULTILINE)[1].split()
 
 
 def named_keys(text):
@@ -60,6 +66,34 @@ def test_a_difference_in_a_late_write_makes_the_source_writable_again(sides, mod
         refusal = run_mirror(link, b, "k", "--switch", code=1)
     assert named_keys(refusal) == ["k:late"] and b"k:unchanged" not in b"".join(requests)
     assert a.ask("SET", "k:late", 3) == "OK" and b.ask("SET", "k:late", 4).code == "READONLY"
+
+
+@pytest.mark.parametrize("scope", ["k", pytest.param("--all", marks=pytest.mark.slow)])
+def test_the_documented_users_compare_the_last_changes_of_every_type(sides, tmp_path, scope):
+    a, b = sides
+    writes = [("SET", "k:string", 1, "EX", 9999), ("RPUSH", "k:list", 1), ("SADD", "k:set", 1),
+              ("HSET", "k:hash", "f", 1), ("ZADD", "k:zset", 1, "m"), ("PFADD", "k:hll", 1),
+              ("XADD", "k:stream", "*", "f", 1), ("XGROUP", "CREATE", "k:stream", "g", 0),
+              ("JSON.SET", "k:json", "$", "[1]")]
+
+    def write_late(data, is_request):
+        if is_request and b"ALTER" in data and writes:
+            send(a, writes)
+            writes.clear()
+
+    extra = re.search("For a switchover, the source's user also needs `(.*?)`", MANUAL.read_text())
+    create(a, "k", "raft")
+    (tmp_path / "password").write_text("secret")
+    flags = [scope]
+    for server, side, rules in ((a, "from", documented_rules("source") + extra[1].split()),
+                                (b, "to", documented_rules("target"))):
+        send(server, [("ACL", "SETUSER", side, "on", ">secret", *rules)])
+        flags += [f"--{side}-user", side, f"--{side}-password-file", tmp_path / "password"]
+    with Link(a) as link:
+        link.watch = write_late
+        output = run_mirror(link, b, *flags, "--switch", code=0)
+    assert "k: no key differs" in output and "compared" not in output and not writes, output
+    assert b.ask("RPUSH", "k:list", 2) == 2
 
 
 @pytest.mark.slow

@@ -20,7 +20,7 @@
 #define NAME_FILE "standby"
 #define PASSWORD_FILE "mirror-password"
 #define MIRROR_RULES                                                                               \
-    "%R~* +xread +xinfo +keyspace|info +keyspace|feed +cluster|nodes +backup|report "              \
+    "%R~* +@read +select +keyspace|info +keyspace|feed +cluster|nodes +backup|report "             \
     "+backup|unregister +function|dump +acl|dump"
 
 enum { FOLDER_PATH_MAX = CONFIG_PATH_MAX + 32 };

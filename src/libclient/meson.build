@@ -16,6 +16,7 @@ libclient_sources = files(
     'report.c',
     'resp_client.c',
     'retry.c',
+    'switchover.c',
     'tool_admission.c',
     'transport.c',
     'warnings.c',

@@ -1,23 +1,15 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements `sennit import --switch` and `--rollback` with the steps of switch_steps.h.
+/* Implements `sennit import --rollback`, and the steps of `--switch` (libclient/switchover.h).
+ * scan/scan_switch.c has the steps that differ without PSYNC.
  *
- * The switch:
- *   1. Wait until the import is close behind the source, so that the pause will be short.
- *      Check that sennit has lost no write, and would accept the writes of clients.
- *      Compare both sides (compare/switch_check.h).
- *   2. Pause the source's writers, and wait until its offset is committed in sennit.
- *      Compare the keys that have changed since step 1.
- *   3. Freeze the source, and read its offset again. The pause may have ended early, so
- *      only this offset is final. If sennit does not reach it, unfreeze the source.
- *   4. Make sennit writable, and end the pause. The waiting writers get READONLY.
+ * With PSYNC, sennit has every write when it has committed the source's offset. The switch drains
+ * and compares twice. The first time, the writers are only paused, which is easy to undo. The pause
+ * may end early, so only the offset of the frozen source is final. After the promotion, the pause
+ * ends, and the waiting writers get READONLY.
  *
  * The rollback makes sennit read-only, checks that no client has written to sennit, and
- * unfreezes the source.
- *
- * Both commands make one side read-only before they make the other side writable. Wherever
- * a command is interrupted, at most one side is writable, and either command can be run
- * next. The only stored state is a record that step 4 has begun (apply_record_switch()). */
-#include <signal.h>
+ * unfreezes the source. Wherever either command is interrupted, either can be run next. The only
+ * stored state is a record that the promotion has begun (apply_record_switch()). */
 #include <stdio.h>
 
 #include "libclient/output/json_print.h"
@@ -25,44 +17,17 @@
 #include "migrate/compare/switch_check.h"
 #include "migrate/import.h"
 #include "migrate/scan/scan.h"
-#include "migrate/switch_steps.h"
 
 enum {
     POLL_MS = 2,
-    PRE_PAUSE_LAG_MAX_MS = 250, /* The largest lag at which step 1 ends. */
-    CATCH_UP_MAX_MS = 30000,    /* The limit for step 1. */
-    PAUSED_MAX_MS = 5000,       /* The limit for step 2. */
-    FROZEN_MAX_MS = 250,        /* The limit for step 3. */
-    ATTEMPTS_MAX = 3,
+    LAG_MAX_MS = 250,
+    CATCH_UP_MAX_MS = 30000,
+    PAUSED_MAX_MS = 5000,
 };
 
-enum wait_result { WAIT_REACHED = 1, WAIT_TIMED_OUT, WAIT_FAILED };
-enum attempt_result { ATTEMPT_DONE = 1, ATTEMPT_UNDONE, ATTEMPT_FAILED };
-
-#define ADVICE_RUN_AGAIN "run --switch again to finish the switch, or --rollback to undo it"
-
-static volatile sig_atomic_t is_interrupted;
-
-static void on_interrupt_signal(int number)
-{
-    (void)number;
-    is_interrupted = 1;
-}
-
-static bool has_signal(void)
-{
-    return is_interrupted != 0;
-}
-
-/* Lets the first SIGINT or SIGTERM undo the switch, so that no writer stays paused. */
-static void catch_signals(void)
-{
-    const struct sigaction action = {.sa_handler = on_interrupt_signal,
-                                     .sa_flags = (int)(SA_RESETHAND | SA_RESTART)};
-
-    sigaction(SIGINT, &action, NULL);
-    sigaction(SIGTERM, &action, NULL);
-}
+#define SWITCH_INCOMPLETE                                                                          \
+    "the switch is incomplete, and both sides may be read-only; run --switch again to finish the " \
+    "switch, or --rollback to undo it"
 
 /* ---- the rollback ---- */
 
@@ -75,7 +40,7 @@ static bool refuse_rollback(const struct switch_session *s)
     return false;
 }
 
-bool switch_roll_back(struct switch_session *s)
+static bool roll_back(struct switch_session *s)
 {
     bool written;
 
@@ -118,7 +83,7 @@ static bool check_masters(const struct switch_session *s)
 int import_rollback_main(const struct import_options *options)
 {
     struct switch_session s;
-    const bool ok = switch_open(&s, options) && check_masters(&s) && switch_roll_back(&s);
+    const bool ok = switch_open(&s, options) && check_masters(&s) && roll_back(&s);
 
     if (ok && options->json) {
         struct buf doc = json_begin();
@@ -135,247 +100,207 @@ int import_rollback_main(const struct import_options *options)
     return ok ? 0 : 1;
 }
 
-/* ---- the switch ---- */
+/* ---- the switch with PSYNC ---- */
 
-/* Reads the masters' offsets, and waits until sennit has committed them. */
-static enum wait_result wait_for_offsets(struct switch_session *s, uint64_t limit_ms)
+/* Reads the masters' offsets. Returns `if_late` unless sennit soon commits those offsets. */
+static enum switch_result wait_for_offsets(struct switch_session *s, enum switch_result if_late)
 {
-    const uint64_t deadline_ms = clock_ms() + limit_ms;
+    const uint64_t deadline_ms = clock_ms() + LAG_MAX_MS;
+    const struct switch_master *m;
 
-    if (!switch_read_master_info(s)) return WAIT_FAILED;
+    if (!switch_read_master_info(s)) return SWITCH_FAILED;
     for (;; sleep_ms(POLL_MS)) {
-        if (!switch_read_positions(s)) return WAIT_FAILED;
-        if (is_interrupted) {
-            print_problem("the switch was interrupted");
-            return WAIT_FAILED;
-        }
-        if (clock_ms() > deadline_ms) return WAIT_TIMED_OUT;
-        if (switch_find_lagging_master(s) == NULL) return WAIT_REACHED;
+        if (!switch_read_positions(s)) return SWITCH_FAILED;
+        m = switch_find_lagging_master(s);
+        if (clock_ms() > deadline_ms) break;
+        if (m == NULL) return SWITCH_DONE;
     }
-}
-
-static void report_lag(const struct switch_session *s)
-{
-    const struct switch_master *m = switch_find_lagging_master(s);
-
     if (m == NULL)
-        print_problem("sennit replies too slowly for a short pause; see `sennit status`");
-    else if (strcmp(m->position.replication_id, m->info.replication_id) != 0)
-        print_problem("sennit does not have the current replication history of %s; check that "
-                      "the import with --follow is running for this server",
-                      m->source.address);
-    else
-        print_problem("sennit is still %llu bytes behind %s; check that the import with "
-                      "--follow is running and keeps up",
-                      (unsigned long long)(m->info.offset - m->position.offset), m->source.address);
+        return switchover_explain(
+            &s->driver, if_late,
+            "sennit replies too slowly for a short pause; see `sennit status`");
+    if (strcmp(m->position.replication_id, m->info.replication_id) != 0)
+        return switchover_explain(&s->driver, if_late,
+                                  "sennit does not have the current replication history of %s; "
+                                  "check that the import with --follow is running for this server",
+                                  m->source.address);
+    return switchover_explain(&s->driver, if_late,
+                              "sennit is still %llu bytes behind %s; check that the import with "
+                              "--follow is running and keeps up",
+                              (unsigned long long)(m->info.offset - m->position.offset),
+                              m->source.address);
 }
 
-/* Waits until the import is close behind the source (step 1). */
-static bool wait_for_low_lag(struct switch_session *s)
+static enum switch_result inspect_source(struct switch_session *s)
 {
-    const uint64_t deadline_ms = clock_ms() + CATCH_UP_MAX_MS;
-    enum wait_result result;
+    struct switch_master *m = s->masters;
+    bool is_final = m->position.phase == APPLY_PHASE_PROMOTED;
 
-    if (!switch_check_slots(s)) return false;
-    do
-        result = wait_for_offsets(s, PRE_PAUSE_LAG_MAX_MS);
-    while (result == WAIT_TIMED_OUT && clock_ms() < deadline_ms);
-    if (result == WAIT_TIMED_OUT) report_lag(s);
-    return result == WAIT_REACHED;
-}
-
-/* Compares the keys that have changed. Returns WAIT_TIMED_OUT if another attempt may succeed. */
-static enum wait_result compare_changes(struct switch_check *k)
-{
-    const enum check_result result = switch_check_finish(k);
-
-    return result == CHECK_PASSED     ? WAIT_REACHED
-           : result == CHECK_OUTDATED ? WAIT_TIMED_OUT
-                                      : WAIT_FAILED;
-}
-
-/* Pauses the source's writers, and waits until sennit has committed their writes (step 2). */
-static bool pause_writers(struct switch_session *s)
-{
-    const enum wait_result result = switch_pause_writers(s) ? wait_for_offsets(s, PAUSED_MAX_MS)
-                                                            : WAIT_FAILED;
-
-    if (result == WAIT_TIMED_OUT) report_lag(s);
-    return result == WAIT_REACHED && switch_check_slots(s);
-}
-
-/* Checks that sennit reaches the final offset of the frozen source, that no key differs, and that
- * the source is read-only (step 3). */
-static enum wait_result verify_frozen_source(struct switch_session *s, struct switch_check *k)
-{
-    enum wait_result result = wait_for_offsets(s, FROZEN_MAX_MS);
-
-    if (result == WAIT_REACHED) result = compare_changes(k);
-    /* Step 1 has checked each master, so a newer forced failover affects all of them. */
-    if (result == WAIT_REACHED && !switch_check_no_lost_writes(s, 1)) return WAIT_FAILED;
-    if (result == WAIT_FAILED || s->is_cluster || s->masters->info.is_read_only) return result;
-    print_problem("%s accepts writes as a replica; run CONFIG SET replica-read-only yes there",
-                  s->masters->source.address);
-    return WAIT_FAILED;
-}
-
-/* Makes the source writable after a failed attempt. An earlier run may have made some of sennit's
- * keyspaces writable, if that run `has_begun` step 4. */
-static bool undo_switch_attempt(struct switch_session *s, bool has_begun)
-{
-    if (has_begun) {
-        if (!switch_roll_back(s)) return false;
-    } else if (!switch_unfreeze_masters(s)) {
-        print_problem(
-            "the switch is incomplete, and both sides may be read-only; " ADVICE_RUN_AGAIN);
-        return false;
+    if (is_final && !s->is_cluster) {
+        if (m->info.is_read_only) return SWITCH_RESUME;
+        return switchover_explain(&s->driver, SWITCH_FAILED,
+                                  "the switch has already happened, but %s accepts writes, which "
+                                  "sennit does not receive; stop that server, or run --rollback to "
+                                  "make sennit read-only",
+                                  m->source.address);
     }
-    print_problem("switch undone: the source accepts writes, and sennit is read-only");
+    s->is_frozen = m->info.is_replica;
+    if (!is_final) {
+        if (s->options->sentinel_master == NULL && !source_check_no_sentinel(&m->source))
+            return switch_done_if(source_print_error(&m->source));
+        /* If a client has written to sennit, an earlier run has verified the final offset. */
+        if (!switch_check_nodes(s) || (s->has_begun && (s->is_frozen || s->is_cluster) &&
+                                       !switch_check_client_writes(s, &is_final)))
+            return SWITCH_FAILED;
+    }
+    return !is_final ? SWITCH_DONE : switch_freeze_masters(s) ? SWITCH_RESUME : SWITCH_FAILED;
+}
+
+/* Pauses the writers in the first round, and freezes the source in the second. */
+static bool stop_writers(struct switch_session *s)
+{
+    if (s->is_frozen) return true;
+    s->is_frozen = s->is_paused;
+    s->is_paused = true;
+    return s->is_frozen ? switch_freeze_masters(s) : switch_pause_writers(s);
+}
+
+static enum switch_result confirm_frozen(struct switch_session *s)
+{
+    if (!s->is_frozen) return switch_check_slots(s) ? SWITCH_REPEAT : SWITCH_FAILED;
+    /* STEP_CHECK has checked each master, so a newer forced failover affects all of them. */
+    if (!switch_check_no_lost_writes(s, 1)) return SWITCH_FAILED;
+    if (s->is_cluster || s->masters->info.is_read_only) return SWITCH_DONE;
+    return switchover_explain(
+        &s->driver, SWITCH_FAILED,
+        "%s accepts writes as a replica; run CONFIG SET replica-read-only yes there",
+        s->masters->source.address);
+}
+
+/* Before STEP_FREEZE, `is_frozen` means that an earlier run has frozen the source. */
+static enum switch_result run_psync_step(struct switch_check *k, enum switch_step step)
+{
+    struct switch_session *s = k->session;
+
+    switch ((int)step) {
+    case STEP_INSPECT: return inspect_source(s);
+    case STEP_CATCH_UP:
+        if (s->is_frozen) return SWITCH_DONE;
+        return switch_check_slots(s) ? wait_for_offsets(s, SWITCH_PENDING) : SWITCH_FAILED;
+    case STEP_COMPARE_ALL: return s->is_frozen ? SWITCH_DONE : switch_check_begin(k);
+    case STEP_FREEZE: return switch_done_if(stop_writers(s));
+    /* A frozen source sends nothing more, and a replication PING may have advanced its offset. */
+    case STEP_DRAIN: return wait_for_offsets(s, s->is_frozen ? SWITCH_RESTART : SWITCH_PENDING);
+    case STEP_CONFIRM: return confirm_frozen(s);
+    }
+    return switch_promote(s);
+}
+
+/* ---- the switch with either method ---- */
+
+bool switch_undo(struct switch_session *s)
+{
+    /* Only a standalone source with PSYNC shows whether an earlier run has frozen it. */
+    if (!s->is_frozen && !s->is_cluster && !s->is_scanned)
+        return !s->is_paused || switch_unpause_writers(s);
+    if (!(s->has_begun ? roll_back(s) : switch_unfreeze_masters(s)))
+        return !s->has_begun && !print_problem(SWITCH_INCOMPLETE);
+    print_problem("the source accepts writes, and sennit is read-only%s",
+                  s->has_begun ? "; check that the import with --follow is still running" : "");
+    s->has_begun = false;
     return true;
 }
 
-/* Makes sennit writable, and ends the source's pause (step 4). */
-static bool promote_and_unpause(struct switch_session *s)
+enum switch_result switch_promote(struct switch_session *s)
 {
     const bool is_promoted = switch_promote_sennit(s);
-    const bool is_released = s->is_cluster || switch_unpause_writers(s);
+    const bool is_released = s->is_cluster || s->is_scanned || switch_unpause_writers(s);
 
-    if (!is_promoted)
-        print_problem(
-            "the switch is incomplete, and both sides may be read-only; " ADVICE_RUN_AGAIN);
-    else if (!is_released)
-        print_problem("sennit accepts writes, but the source's writers may wait for 30 seconds; "
-                      "run --switch again to release them");
-    return is_promoted && is_released;
+    if (is_promoted && is_released) return SWITCH_DONE;
+    return switchover_explain(&s->driver, SWITCH_FAILED, "%s",
+                              is_promoted
+                                  ? "sennit accepts writes, but the source's writers may "
+                                    "wait for 30 seconds; run --switch again to release them"
+                                  : SWITCH_INCOMPLETE);
 }
 
-static bool check_sennit(struct switch_session *s)
-{
-    return switch_check_sennit_ready(s) && switch_check_no_lost_writes(s, s->n_masters);
-}
-
-/* Runs step 1. A refusal leaves the source writable, even if an earlier run has frozen it. */
-static bool prepare_switch(struct switch_session *s, struct switch_check *k, bool was_frozen,
-                           bool has_begun)
-{
-    /* The comparison may take long, so the other checks run before and after it. */
-    if (was_frozen ? check_sennit(s)
-                   : wait_for_low_lag(s) && check_sennit(s) && switch_check_prepare(k) &&
-                         wait_for_low_lag(s) && check_sennit(s))
-        return true;
-    if (was_frozen || s->is_cluster)
-        (void)undo_switch_attempt(s, has_begun);
-    else
-        print_problem("nothing was switched");
-    return false;
-}
-
-static enum attempt_result attempt_switch(struct switch_session *s, struct switch_check *k,
-                                          uint64_t *paused_ms)
-{
-    const bool was_frozen = s->masters->info.is_replica;
-    bool written = false, has_begun;
-
-    /* If a client has written to sennit, an earlier --switch has already verified the source's
-     * final offset (step 3). */
-    if (!switch_check_begun(s, &has_begun) ||
-        (has_begun && (was_frozen || s->is_cluster) && !switch_check_client_writes(s, &written)))
-        return ATTEMPT_FAILED;
-    if (written)
-        return switch_freeze_masters(s) && promote_and_unpause(s) ? ATTEMPT_DONE : ATTEMPT_FAILED;
-    if (!prepare_switch(s, k, was_frozen, has_begun)) return ATTEMPT_FAILED;
-
-    const uint64_t start_ms = clock_ms();
-    const bool is_paused = was_frozen ||
-                           (pause_writers(s) && switch_check_finish(k) != CHECK_FAILED);
-    if (!is_paused && !s->is_cluster) {
-        switch_unpause_writers(s);
-        print_problem("nothing was switched%s",
-                      k->counts.different > 0 ? "" : "; run --switch again");
-        return ATTEMPT_FAILED;
-    }
-    const enum wait_result result = was_frozen || (is_paused && switch_freeze_masters(s))
-                                        ? verify_frozen_source(s, k)
-                                        : WAIT_FAILED;
-    if (result != WAIT_REACHED)
-        return undo_switch_attempt(s, has_begun) && result == WAIT_TIMED_OUT ? ATTEMPT_UNDONE
-                                                                             : ATTEMPT_FAILED;
-    if (!promote_and_unpause(s)) return ATTEMPT_FAILED;
-    *paused_ms = clock_ms() - start_ms;
-    return ATTEMPT_DONE;
-}
-
-/* Finishes a switch that has already made sennit writable. */
-static bool finish_promoted_switch(struct switch_session *s)
+/* Fails if sennit is writable although nobody has switched. Older releases stored no record, but
+ * only a switch makes the source a replica of sennit. */
+static bool check_no_other_promotion(struct switch_session *s)
 {
     const struct switch_master *m = s->masters;
-    bool has_begun;
 
-    if (!switch_check_begun(s, &has_begun)) return false;
-    /* Older releases stored no record, but only a switch makes the source a replica of sennit. */
-    if (!has_begun && !switch_is_replica_of_sennit(s, m)) {
-        print_problem("sennit was made writable without --switch, and may lack writes of %s; "
-                      "start the import again with --follow and --overwrite",
-                      m->source.address);
-        return false;
-    }
-    if (s->is_cluster) return switch_freeze_masters(s);
-    if (m->info.is_read_only) return promote_and_unpause(s);
-    print_problem("the switch has already happened, but %s accepts writes, which sennit does "
-                  "not receive; stop that server, or run --rollback to make sennit read-only",
-                  m->source.address);
-    return false;
+    return m->position.phase != APPLY_PHASE_PROMOTED || s->has_begun ||
+           (!s->is_scanned && switch_is_replica_of_sennit(s, m)) ||
+           !print_problem("sennit was made writable without --switch, and may lack writes of %s; "
+                          "start the import again with --follow and --overwrite",
+                          m->source.address);
 }
 
-static bool run_switch(struct switch_session *s, struct switch_check *k, uint64_t *paused_ms)
+static enum switch_result run_step(void *context, enum switch_step step)
 {
-    if (s->masters->position.phase == APPLY_PHASE_PROMOTED) return finish_promoted_switch(s);
-    if (s->options->sentinel_master == NULL && !source_check_no_sentinel(&s->masters->source))
-        return source_print_error(&s->masters->source);
-    if (!switch_check_nodes(s)) return false;
-    catch_signals();
-    /* Retry, because a replication PING can advance the source's offset too late for sennit to
-     * reach that offset in step 3. */
-    for (int i = 0; i < ATTEMPTS_MAX; i++) {
-        const enum attempt_result result = attempt_switch(s, k, paused_ms);
-        if (result != ATTEMPT_UNDONE) return result == ATTEMPT_DONE;
-        switch_check_close(k);
-        if (!switch_read_master_info(s)) return false;
+    struct switch_check *k = context;
+    struct switch_session *s = k->session;
+
+    if (step == STEP_CHECK) return switch_done_if(switch_check_sennit(s));
+    if (step == STEP_COMPARE_CHANGES) return switch_check_continue(k);
+    if (step != STEP_UNDO)
+        return s->is_scanned ? scan_switch_step(k, step) : run_psync_step(k, step);
+    const bool ok = switch_undo(s);
+    s->is_paused = s->is_frozen = false;
+    switch_check_close(k);
+    return switch_done_if(ok);
+}
+
+static void print_result(const struct switch_session *s, const struct switch_check *k)
+{
+    const bool has_paused = s->driver.freeze_ms != 0 && s->is_frozen;
+    const uint64_t paused_ms = has_paused ? clock_ms() - s->driver.freeze_ms : 0;
+
+    if (s->options->json) {
+        struct buf doc = json_begin();
+        json_open(&doc, NULL, '{');
+        json_add_str(&doc, "state", "switched");
+        json_add_uint(&doc, "paused_ms", paused_ms);
+        if (s->is_scanned) json_add_str(&doc, "method", "scan");
+        if (s->is_scanned) json_add_bool(&doc, "source_read_only", s->is_frozen);
+        switch_check_report(k, &doc);
+        json_close(&doc, '}');
+        json_print_line(stdout, &doc);
+        return;
     }
-    print_problem("in %d attempts, sennit did not receive the source's last commands in time; "
-                  "run --switch again",
-                  ATTEMPTS_MAX);
-    return false;
+    switch_check_report(k, NULL);
+    if (s->is_scanned)
+        printf(
+            "switched: sennit accepts writes\n%s\nMove the clients to sennit, then stop Redis.\n",
+            s->is_frozen ? "Writes to Redis now get the error READONLY, until Redis restarts."
+                         : "Weaker than with PSYNC: Redis still accepts writes, and sennit does "
+                           "not receive them.");
+    else
+        printf("switched: sennit accepts writes; writers were paused for %llu ms\n%s\n"
+               "Move the clients to sennit, then stop Redis: after a restart, Redis would "
+               "accept writes.\n",
+               (unsigned long long)paused_ms,
+               s->is_cluster ? "Writes to the Redis Cluster now wait indefinitely."
+                             : "Writes to Redis now get the error READONLY.");
 }
 
 int import_switch_main(const struct import_options *options)
 {
     struct switch_session s;
-    struct switch_check k;
-    uint64_t paused_ms = 0;
-    const bool is_open = switch_open(&s, options) && check_masters(&s);
+    struct switch_check k = {.session = &s};
+    bool ok = switch_open(&s, options) && check_masters(&s) && switch_check_begun(&s) &&
+              check_no_other_promotion(&s);
 
-    switch_check_init(&k, &s, has_signal);
-    const bool ok = is_open && (s.is_scanned ? scan_switch(&s) : run_switch(&s, &k, &paused_ms));
-    if (ok) switch_check_warn_of_postponed(&k);
-    if (ok && !s.is_scanned && options->json) {
-        struct buf doc = json_begin();
-        json_open(&doc, NULL, '{');
-        json_add_str(&doc, "state", "switched");
-        json_add_uint(&doc, "paused_ms", paused_ms);
-        switch_check_report(&k, &doc);
-        json_close(&doc, '}');
-        json_print_line(stdout, &doc);
-    } else if (ok && !s.is_scanned) {
-        switch_check_report(&k, NULL);
-        printf("switched: sennit accepts writes; writers were paused for %llu ms\n"
-               "%s\n"
-               "Move the clients to sennit, then stop Redis: after a restart, Redis would "
-               "accept writes.\n",
-               (unsigned long long)paused_ms,
-               s.is_cluster ? "Writes to the Redis Cluster now wait indefinitely."
-                            : "Writes to Redis now get the error READONLY.");
-    }
+    s.driver = (struct switchover){.run_step = run_step,
+                                   .context = &k,
+                                   .catch_up_timeout_ms = CATCH_UP_MAX_MS,
+                                   .timeout_ms = PAUSED_MAX_MS,
+                                   .skips_comparison = options->skips_comparison};
+    /* An earlier run may have frozen the source, so an interrupted comparison needs an undo too. */
+    switchover_catch_signals();
+    ok = ok && switchover_run(&s.driver);
+    if (ok) print_result(&s, &k);
     switch_check_close(&k);
     switch_close(&s);
     return ok ? 0 : 1;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Implements the steps of a switch and a rollback. */
+/* Implements switch_steps.h. */
 #include "migrate/switch_steps.h"
 
 #include <stdio.h>
@@ -171,9 +171,10 @@ bool switch_check_nodes(const struct switch_session *s)
     return true;
 }
 
-bool switch_check_sennit_ready(struct switch_session *s)
+bool switch_check_sennit(struct switch_session *s)
 {
-    return check_apply_result(s->masters, apply_check_ready(s->masters->applier));
+    return check_apply_result(s->masters, apply_check_ready(s->masters->applier)) &&
+           switch_check_no_lost_writes(s, s->n_masters);
 }
 
 bool switch_check_no_lost_writes(struct switch_session *s, uint32_t n_masters)
@@ -190,9 +191,10 @@ bool switch_check_no_lost_writes(struct switch_session *s, uint32_t n_masters)
     return true;
 }
 
-bool switch_check_begun(struct switch_session *s, bool *has_begun)
+bool switch_check_begun(struct switch_session *s)
 {
-    return check_apply_result(s->masters, apply_check_switch_begun(s->masters->applier, has_begun));
+    return check_apply_result(s->masters,
+                              apply_check_switch_begun(s->masters->applier, &s->has_begun));
 }
 
 /* ---- changing the source ---- */

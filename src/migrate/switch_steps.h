@@ -1,17 +1,18 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The steps of `sennit import --switch` and `--rollback`, which switch.c puts in order.
- * Each step acts on all masters of the source. Only a Redis Cluster has more than one.
+/* The operations from which switch.c builds `sennit import --switch` and `--rollback`.
+ * Each acts on all masters of the source. Only a Redis Cluster has more than one.
  *
  * A master is "frozen" if it refuses writes until further notice. A standalone master is
  * frozen by REPLICAOF. A Redis Cluster does not allow REPLICAOF, so its nodes are frozen
  * by a CLIENT PAUSE that does not end. That includes the replicas, which the cluster promotes
  * when a master stops.
  *
- * A step that fails prints the error and returns false. */
+ * An operation that fails prints the error and returns false. */
 #pragma once
 
+#include "libclient/switchover.h"
 #include "migrate/options.h"
-#include "migrate/source.h"
+#include "migrate/scan/inspect.h"
 
 struct switch_master {
     struct source_master listed; /* The master's hash slots, as of switch_open(). */
@@ -19,6 +20,7 @@ struct switch_master {
     struct source_info info; /* As of the last switch_read_master_info(). */
     struct applier *applier;
     struct import_position position; /* As of the last switch_read_positions(). */
+    struct server_state state;       /* Without PSYNC: as of the start of STEP_DRAIN. */
 };
 
 struct switch_session {
@@ -33,6 +35,11 @@ struct switch_session {
     /* The other nodes of a Redis Cluster. The connection to an unreachable node is closed. */
     struct import_source *other_nodes;
     uint32_t n_other_nodes;
+
+    struct switchover driver;
+    bool has_begun; /* An earlier run has begun to make sennit writable. */
+    bool is_paused; /* This attempt has tried to stop the writers. */
+    bool is_frozen; /* With PSYNC, the source may be frozen. Without PSYNC, it is known to be. */
 };
 
 /* Connects to both sides, disconnects any earlier switch or rollback from the masters, and
@@ -53,12 +60,12 @@ bool switch_is_replica_of_sennit(const struct switch_session *s, const struct sw
 
 /* Checks that every node of a Redis Cluster is reachable, so that it can be frozen. */
 MUST_USE bool switch_check_nodes(const struct switch_session *s);
-/* Checks that sennit would accept the writes of clients. */
-MUST_USE bool switch_check_sennit_ready(struct switch_session *s);
+/* Checks that sennit has lost no write, and would accept the writes of clients. */
+MUST_USE bool switch_check_sennit(struct switch_session *s);
 /* Checks that no forced failover may have lost writes of the first `n_masters` masters. */
 MUST_USE bool switch_check_no_lost_writes(struct switch_session *s, uint32_t n_masters);
-/* Sets *has_begun if an earlier switch has begun to make sennit writable. */
-MUST_USE bool switch_check_begun(struct switch_session *s, bool *has_begun);
+/* Sets `has_begun`. */
+MUST_USE bool switch_check_begun(struct switch_session *s);
 
 /* Makes the masters' writers wait, for at most 30 seconds. */
 MUST_USE bool switch_pause_writers(struct switch_session *s);
@@ -83,5 +90,7 @@ MUST_USE bool switch_forget(struct switch_session *s);
 /* Sets *written if sennit has accepted a write from a client. */
 MUST_USE bool switch_check_client_writes(struct switch_session *s, bool *written);
 
-/* Runs all steps of the rollback (switch.c). */
-MUST_USE bool switch_roll_back(struct switch_session *s);
+/* Makes the source writable and sennit read-only after a failed switch (switch.c). */
+bool switch_undo(struct switch_session *s);
+/* Runs STEP_PROMOTE, and ends a pause of the source's writers (switch.c). */
+enum switch_result switch_promote(struct switch_session *s);

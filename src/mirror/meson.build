@@ -50,4 +50,5 @@ mirror_sources = files(
     'standby/target.c',
     'standby/target_keyspace.c',
     'standby/transaction.c',
+    'switch.c',
 )

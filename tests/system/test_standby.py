@@ -294,6 +294,31 @@ def test_a_mirror_continues_across_the_upgrade_of_both_sides(make_cluster):
     assert balance(b) == 0 and dump(b, "bank") == dump(a, "bank")
 
 
+@pytest.mark.long
+def test_a_switchover_below_feature_level_5_is_undone_or_completed(make_cluster):
+    a, b = (make_cluster(1, binary=releases.level_4())[0] for _ in range(2))
+    keyspace(a, "CREATE", "bank", "MODE", "raft", "SHARDS", 3)
+    keyspace(a, "CREATE", "till", "MODE", "raft")
+    command = ["bank", "till", "--switch"]
+
+    def stop_target(data, is_request):
+        if is_request and b"till\r\n$6\r\nMIRROR\r\n$3\r\nyes" in data:
+            b.kill9()
+    with Link(a) as link:
+        link.watch = stop_target
+        output = run_mirror(link, b, *command, "--timeout", 2, code=1)
+    assert "timed out" in output and "below feature level 5" in output
+    assert a.ask("SET", "bank:k", 1) == a.ask("SET", "till:k", 1) == "OK"
+    b.start()
+    wait_until(lambda: b.ask("SET", "bank:k", 2).code == "READONLY")
+    with transfers(a):
+        kill_mirror_before(b"till\r\n$6\r\nMIRROR\r\n$2\r\nno", a, b, *command)
+    assert a.ask("SET", "bank:k", 2).code == b.ask("SET", "till:k", 2).code == "READONLY"
+    assert run_mirror(a, b, *command, code=0).count("switched over") == 2
+    assert balance(b) == 0 and all(dump(a, name) == dump(b, name) for name in ("bank", "till"))
+    assert b.ask("INCR", "bank:k") == b.ask("INCR", "till:k") == 2
+
+
 def test_records_are_compared_and_their_names_are_checked(make_cluster):
     with make_cluster(1)[0].conn() as c:
         name, value = "default:{0}test", os.urandom(20000)

@@ -252,6 +252,7 @@ host_unit_tests = [
         ['../backup/archive/encrypted_engine.c', 'os/entropy.c'], [libcrypto]],
     ['backup/key_digests', ['backup/key_digests_test.c'], ['../backup/archive/verify/key_digests.c'], []],
     ['libclient/retry', ['libclient/retry_test.c'], ['../libclient/job_mode.c', '../libclient/retry.c'], []],
+    ['libclient/switchover', ['libclient/switchover_test.c'], ['../libclient/switchover.c'], []],
     ['libclient/resp_client', ['libclient/resp_client_test.c'],
         ['../libclient/job_mode.c', '../libclient/transport.c', '../libclient/resp_client.c', 'tls/certificate.c']
             + config_parser, [libssl, libcrypto]],

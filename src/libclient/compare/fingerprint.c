@@ -410,3 +410,22 @@ bool fingerprint_read_keys(const struct fingerprint_reader *r, const struct byte
     buf_free(&pipeline);
     return ok;
 }
+
+enum key_difference fingerprint_compare(const struct key_fingerprint *source,
+                                        const struct key_fingerprint *target, int64_t tolerance_ms)
+{
+    if (strcmp(source->type, target->type) != 0)
+        return strcmp(target->type, "none") == 0   ? KEY_MISSING
+               : strcmp(source->type, "none") == 0 ? KEY_EXTRA
+                                                   : KEY_TYPE_DIFFERS;
+    const bool has_same_value = source->value_hash == target->value_hash;
+    const bool is_rounded = !has_same_value && source->rounded_json_hash != 0 &&
+                            source->rounded_json_hash == target->rounded_json_hash;
+    if (!(has_same_value || is_rounded) || source->has_changed || target->has_changed)
+        return KEY_VALUE_DIFFERS;
+    if ((source->expiry_ms < 0) != (target->expiry_ms < 0) ||
+        llabs(source->expiry_ms - target->expiry_ms) > tolerance_ms)
+        return KEY_TTL_DIFFERS;
+    if (source->field_ttls_hash != target->field_ttls_hash) return KEY_FIELD_TTL_DIFFERS;
+    return is_rounded ? KEY_IS_ROUNDED : KEY_EQUAL;
+}

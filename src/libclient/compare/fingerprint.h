@@ -43,3 +43,19 @@ struct fingerprint_reader {
  * sets the client's error. */
 MUST_USE bool fingerprint_read_keys(const struct fingerprint_reader *r, const struct bytes *keys,
                                     uint32_t n, struct key_fingerprint *out);
+
+/* How a key of the target differs from the source's. */
+enum key_difference {
+    KEY_EQUAL = 0,
+    KEY_MISSING,
+    KEY_EXTRA,
+    KEY_VALUE_DIFFERS,
+    KEY_TTL_DIFFERS,
+    KEY_TYPE_DIFFERS,
+    KEY_FIELD_TTL_DIFFERS,
+    KEY_IS_ROUNDED, /* Only JSON numbers differ, and they have the same nearest double. */
+};
+
+/* Compares two fingerprints, whose expiry times may be `tolerance_ms` apart. */
+enum key_difference fingerprint_compare(const struct key_fingerprint *source,
+                                        const struct key_fingerprint *target, int64_t tolerance_ms);

@@ -74,63 +74,49 @@ struct comparison {
 
 /* ---- differences ---- */
 
-struct key_difference {
+static const struct {
     const char *name, *text;
+} differences[] = {
+    [KEY_MISSING] = {"only_in_source", "missing in sennit"},
+    [KEY_EXTRA] = {"only_in_sennit", "missing in the source"},
+    [KEY_VALUE_DIFFERS] = {"value", "the values differ"},
+    [KEY_TTL_DIFFERS] = {"ttl", "the TTLs differ"},
+    [KEY_TYPE_DIFFERS] = {"type", "the types differ"},
+    [KEY_FIELD_TTL_DIFFERS] = {"field_ttl", "the TTLs of hash fields differ"},
+    [KEY_IS_ROUNDED] = {"value", "a JSON number is rounded to a double"},
 };
 
-static const struct key_difference rounded_number = {"value",
-                                                     "a JSON number is rounded to a double"};
-
-/* Returns how the fingerprints differ. The name is NULL if they are equal. */
-static struct key_difference compare_fingerprints(const struct comparison *c,
-                                                  const struct key_fingerprint *redis,
-                                                  const struct key_fingerprint *sennit)
+static enum key_difference compare_fingerprints(const struct comparison *c,
+                                                const struct key_fingerprint *redis,
+                                                const struct key_fingerprint *sennit)
 {
-    const int64_t tolerance_ms = c->redis.has_pexpiretime ? 0 : ESTIMATED_TTL_TOLERANCE_MS;
-
-    if (strcmp(redis->type, sennit->type) != 0) {
-        if (strcmp(sennit->type, "none") == 0)
-            return (struct key_difference){"only_in_source", "missing in sennit"};
-        if (strcmp(redis->type, "none") == 0)
-            return (struct key_difference){"only_in_sennit", "missing in the source"};
-        return (struct key_difference){"type", "the types differ"};
-    }
-    const bool has_same_value = redis->value_hash == sennit->value_hash;
-    const bool is_rounded = !has_same_value && redis->rounded_json_hash != 0 &&
-                            redis->rounded_json_hash == sennit->rounded_json_hash;
-    if (!(has_same_value || is_rounded) || redis->has_changed || sennit->has_changed)
-        return (struct key_difference){"value", "the values differ"};
-    if ((redis->expiry_ms < 0) != (sennit->expiry_ms < 0) ||
-        llabs(redis->expiry_ms - sennit->expiry_ms) > tolerance_ms)
-        return (struct key_difference){"ttl", "the TTLs differ"};
-    if (redis->field_ttls_hash != sennit->field_ttls_hash)
-        return (struct key_difference){"field_ttl", "the TTLs of hash fields differ"};
-    return is_rounded ? rounded_number : (struct key_difference){NULL, NULL};
+    return fingerprint_compare(redis, sennit,
+                               c->redis.has_pexpiretime ? 0 : ESTIMATED_TTL_TOLERANCE_MS);
 }
 
-static void print_difference(struct comparison *c, struct bytes key, struct key_difference d)
+static void print_difference(struct comparison *c, struct bytes key, enum key_difference d)
 {
     char text[LOAD_KEY_TEXT_MAX];
 
-    c->request->counts.rounded += d.text == rounded_number.text;
+    c->request->counts.rounded += d == KEY_IS_ROUNDED;
     /* A one-time import has just named the keys with rounded numbers, and accepts them. */
-    if (d.text == rounded_number.text && c->request->is_imported != NULL) return;
+    if (d == KEY_IS_ROUNDED && c->request->is_imported != NULL) return;
     if (!c->lists_all) {
         if (c->request->counts.different < DIFFERENCES_SHOWN_MAX)
             fprintf(stderr, "sennit: database %u, key '%s': %s\n", c->redis.database,
-                    load_format_key(key, text), d.text);
+                    load_format_key(key, text), differences[d].text);
     } else if (c->options.json) {
         struct buf doc = json_begin();
         if (c->request->counts.different > 0) putchar(',');
         json_open(&doc, NULL, '{');
         json_add_uint(&doc, "database", c->redis.database);
-        json_add_str(&doc, "difference", d.name);
+        json_add_str(&doc, "difference", differences[d].name);
         json_add_text(&doc, "key", key);
         json_close(&doc, '}');
         json_print(stdout, &doc);
     } else {
         printf("database %u, key '%s': %s\n", c->redis.database, load_format_key(key, text),
-               d.text);
+               differences[d].text);
     }
     c->request->counts.different++;
 }
@@ -222,14 +208,14 @@ static bool update_suspect(struct comparison *c, struct suspect_key *s,
                            const struct key_fingerprint *sennit,
                            const struct key_fingerprint *redis, struct bytes key)
 {
-    const struct key_difference d = compare_fingerprints(c, redis, sennit);
+    const enum key_difference d = compare_fingerprints(c, redis, sennit);
     const uint32_t rounds_needed = c->request->tracker != NULL ? SWITCH_STABLE_ROUNDS
                                                                : STABLE_ROUNDS;
 
-    if (is_postponed(c, key, false) || d.name == NULL ||
-        compare_fingerprints(c, &s->last, sennit).name == NULL)
+    if (is_postponed(c, key, false) || d == KEY_EQUAL ||
+        compare_fingerprints(c, &s->last, sennit) == KEY_EQUAL)
         return false;
-    const bool is_stable = compare_fingerprints(c, &s->last, redis).name == NULL;
+    const bool is_stable = compare_fingerprints(c, &s->last, redis) == KEY_EQUAL;
     s->stable_rounds = is_stable ? s->stable_rounds + 1 : 0;
     s->last = *redis;
     if (s->stable_rounds == rounds_needed) print_difference(c, key, d);
@@ -288,7 +274,8 @@ static bool compare_keys(struct comparison *c, const struct bytes *keys, uint32_
 {
     struct key_fingerprint redis[FINGERPRINT_KEYS_MAX], sennit[FINGERPRINT_KEYS_MAX];
 
-    c->redis.large_keys_until_ms = c->sennit.large_keys_until_ms = c->request->large_keys_until_ms;
+    c->redis.large_keys_until_ms = c->sennit.large_keys_until_ms =
+        c->request->limits.large_keys_until_ms;
     struct fingerprint_reader reader = c->redis;
     reader.only_type = from_sennit;
     if (!read_fingerprints(c, &reader, keys, n, redis) ||
@@ -297,7 +284,7 @@ static bool compare_keys(struct comparison *c, const struct bytes *keys, uint32_
     for (uint32_t i = 0; i < n; i++) {
         const bool is_suspect = from_sennit
                                     ? strcmp(redis[i].type, "none") == 0 && !redis[i].is_skipped
-                                    : compare_fingerprints(c, &redis[i], &sennit[i]).name != NULL;
+                                    : compare_fingerprints(c, &redis[i], &sennit[i]) != KEY_EQUAL;
         c->request->counts.module_keys += !from_sennit && redis[i].is_skipped;
         c->request->counts.keys += is_suspect || (!from_sennit && !redis[i].is_skipped);
         if (c->request->tracker != NULL && strcmp(redis[i].type, "stream") == 0)
@@ -444,7 +431,7 @@ bool compare_all(struct comparison *c)
 static bool compare_listed_keys(struct comparison *c, const struct key_set *set, uint32_t database,
                                 uint32_t *next)
 {
-    const uint64_t until_ms = c->request->keys_until_ms;
+    const uint64_t until_ms = c->request->limits.keys_until_ms;
     const bool is_mapped = choose_database(c, database);
     struct cursor at = cursor_of(buf_bytes(&set->keys));
     struct bytes keys[FINGERPRINT_KEYS_MAX];

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "base/buf.h"
+#include "libclient/switchover.h"
 #include "migrate/options.h"
 
 struct applier;
@@ -30,8 +31,7 @@ struct compare_request {
      * without a verdict is added to the tracker. `applier` reads the import's position. */
     struct change_tracker *tracker;
     struct applier *applier;
-    /* If not 0, the times after which compare_key_set() postpones large keys, and all keys. */
-    uint64_t large_keys_until_ms, keys_until_ms;
+    struct pass_limits limits;    /* For compare_key_set(). */
     struct compare_counts counts; /* The result. */
     bool is_denied;               /* The comparison has failed because of a missing permission. */
 };

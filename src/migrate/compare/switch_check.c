@@ -12,12 +12,7 @@
 #include "migrate/compare/change_tracker.h"
 #include "migrate/source/locator.h"
 
-enum {
-    FEW_KEYS = 100, /* So few changed keys need no further pass. */
-    FULL_PASSES_MAX = 3,
-    PAUSED_MAX_MS = 1000,
-    POSTPONED_SHOWN_MAX = 10,
-};
+enum { POSTPONED_SHOWN_MAX = 10 };
 
 struct checked_master {
     struct import_options options; /* Lead to this master, also after a failover. */
@@ -31,15 +26,6 @@ struct checked_master {
 
 /* ---- opening and closing ---- */
 
-void switch_check_init(struct switch_check *k, struct switch_session *s,
-                       bool (*is_interrupted)(void))
-{
-    *k = (struct switch_check){.session = s,
-                               .is_interrupted = is_interrupted,
-                               .mem = memory_malloc_allocator(),
-                               .is_skipped = s->options->skips_comparison};
-}
-
 void switch_check_close(struct switch_check *k)
 {
     FOR_EACH_MASTER (m, k) {
@@ -48,9 +34,7 @@ void switch_check_close(struct switch_check *k)
         source_locator_free(m->options.locator);
     }
     free(k->masters);
-    k->masters = NULL;
-    k->pause_end_ms = k->n_postponed = k->n_masters = 0;
-    k->is_tracking = false;
+    *k = (struct switch_check){.session = k->session};
 }
 
 /* Reads the changes of all masters, because Redis disconnects a subscriber that falls behind. */
@@ -60,13 +44,14 @@ static bool on_batch(void *context)
 
     FOR_EACH_MASTER (m, k)
         if (!tracker_poll(&m->tracker)) return false;
-    return !k->is_interrupted() || !print_problem("the comparison was interrupted");
+    return !switchover_is_interrupted() || !print_problem("the comparison was interrupted");
 }
 
 static bool open_masters(struct switch_check *k)
 {
     struct switch_session *s = k->session;
 
+    k->mem = memory_malloc_allocator();
     k->masters = calloc(s->n_masters, sizeof *k->masters);
     check(k->masters != NULL);
     for (struct switch_master *from = s->masters; k->n_masters < s->n_masters; from++) {
@@ -112,14 +97,7 @@ static bool start_tracking(struct switch_check *k)
 
 /* ---- passes ---- */
 
-static bool has_difference(const struct switch_check *k)
-{
-    FOR_EACH_MASTER (m, k)
-        if (m->request.counts.different > 0) return true;
-    return false;
-}
-
-static bool has_changed_all(const struct switch_check *k)
+bool switch_check_is_outdated(const struct switch_check *k)
 {
     FOR_EACH_MASTER (m, k)
         if (m->tracker.has_changed_all) return true;
@@ -131,15 +109,6 @@ static uint64_t count_changes(const struct change_tracker *t)
     return t->events.changed.index.count + (t->flushed_databases != 0);
 }
 
-static uint64_t count_changed_keys(const struct switch_check *k)
-{
-    uint64_t n = 0;
-
-    FOR_EACH_MASTER (m, k)
-        n += count_changes(&m->tracker);
-    return n;
-}
-
 static bool catch_up(struct switch_check *k)
 {
     FOR_EACH_MASTER (m, k)
@@ -147,10 +116,10 @@ static bool catch_up(struct switch_check *k)
     return true;
 }
 
-/* In step 4, the switch itself has waited. */
+/* After STEP_FREEZE, the switch itself has waited. */
 static bool wait_for_import(const struct switch_check *k, struct checked_master *m)
 {
-    return k->pause_end_ms != 0 || compare_wait_for_import(m->comparison);
+    return k->session->driver.freeze_ms != 0 || compare_wait_for_import(m->comparison);
 }
 
 static bool compare_all_keys(struct switch_check *k)
@@ -159,134 +128,100 @@ static bool compare_all_keys(struct switch_check *k)
         struct key_set covered = tracker_take_keys(&m->tracker);
         key_set_clear(&covered);
         m->request.counts = (struct compare_counts){0};
-        m->request.large_keys_until_ms = m->request.keys_until_ms = 0;
+        m->request.limits = (struct pass_limits){0};
         if (!wait_for_import(k, m) || !compare_all(m->comparison)) return false;
     }
-    return !has_difference(k) && catch_up(k);
+    return true;
 }
 
-/* Compares the changed keys. See struct compare_request for the time limits. */
-static bool compare_changed_keys(struct switch_check *k, uint64_t large_keys_until_ms,
-                                 uint64_t keys_until_ms)
+static bool compare_changed_keys(struct switch_check *k, struct pass_limits limits)
 {
     FOR_EACH_MASTER (m, k) {
         if (m->tracker.has_changed_all || count_changes(&m->tracker) == 0) continue;
         const uint64_t flushed = m->tracker.flushed_databases;
         struct key_set keys = tracker_take_keys(&m->tracker);
-        m->request.large_keys_until_ms = large_keys_until_ms;
-        m->request.keys_until_ms = keys_until_ms;
+        m->request.limits = limits;
         const bool ok = wait_for_import(k, m) && compare_key_set(m->comparison, &keys, flushed);
         key_set_clear(&keys);
         if (!ok) return false;
     }
-    return !has_difference(k) && catch_up(k);
-}
-
-/* Runs step 2 or 3. */
-static bool reduce_changed_keys(struct switch_check *k, bool postpones_large_keys)
-{
-    for (uint64_t n = count_changed_keys(k); n > 0 && !has_changed_all(k);) {
-        const uint64_t before = n;
-        if (!compare_changed_keys(k, postpones_large_keys, 0)) return false;
-        n = count_changed_keys(k);
-        if (n <= FEW_KEYS || n > before - before / 8) break;
-    }
     return true;
 }
 
-static bool compare_while_writable(struct switch_check *k)
+/* ---- the steps ---- */
+
+/* Adds up the counts after a pass, and decides whether the switch may continue. */
+static enum switch_result conclude(struct switch_check *k, bool is_complete)
 {
-    for (int i = 0; i < FULL_PASSES_MAX; i++) {
-        if (!compare_all_keys(k) || !reduce_changed_keys(k, false) || !reduce_changed_keys(k, true))
-            return false;
-        /* Without PSYNC, step 4 can compare all keys instead. */
-        if (!has_changed_all(k) || k->session->is_scanned) return true;
-    }
-    return !print_problem(
-        "a command such as FLUSHALL or SWAPDB has outdated each of %d comparisons; "
-        "run --switch again, or add --no-compare",
-        FULL_PASSES_MAX);
-}
-
-static bool compare_while_paused(struct switch_check *k)
-{
-    const bool is_scanned = k->session->is_scanned;
-
-    if (k->pause_end_ms == 0) k->pause_end_ms = clock_ms() + PAUSED_MAX_MS;
-    if (k->masters == NULL && !open_masters(k)) return false;
-    if (!catch_up(k)) return false;
-    if (!k->is_tracking || (is_scanned && has_changed_all(k))) return compare_all_keys(k);
-    if (is_scanned) return compare_changed_keys(k, 0, 0);
-    return count_changed_keys(k) == k->n_postponed ||
-           (compare_changed_keys(k, 1, k->pause_end_ms) &&
-            compare_changed_keys(k, k->pause_end_ms, k->pause_end_ms));
-}
-
-/* ---- results ---- */
-
-/* Adds up the counts after some passes, and returns whether the switch may continue. */
-static bool conclude(struct switch_check *k, bool is_complete)
-{
+    struct switchover *driver = &k->session->driver;
     bool is_denied = false;
 
-    k->counts = (struct compare_counts){.changing = k->n_postponed};
+    is_complete = is_complete && catch_up(k);
+    k->counts = (struct compare_counts){0};
     FOR_EACH_MASTER (m, k) {
         k->counts.keys += m->request.counts.keys;
         k->counts.different += m->request.counts.different;
+        k->counts.changing += count_changes(&m->tracker);
         k->counts.rounded += m->request.counts.rounded;
         k->counts.module_keys += m->request.counts.module_keys;
         is_denied |= m->request.is_denied || m->tracker.is_denied;
     }
+    driver->n_changed = switch_check_is_outdated(k) ? 0 : k->counts.changing;
     if (k->counts.different > 0)
-        return !print_problem(
+        return switchover_explain(
+            driver, SWITCH_FAILED,
             "%llu keys differ between the source and sennit, and --compare lists them; %s",
             (unsigned long long)k->counts.different,
             k->counts.different == k->counts.rounded
                 ? "only JSON numbers are rounded; to accept that, add --no-compare"
                 : "start the import again with --follow and --overwrite, or add --no-compare");
+    /* Without PSYNC, the last pass compares all keys if the earlier ones are outdated. */
+    if (k->session->is_scanned) return switch_done_if(is_complete);
+    if (is_complete && switch_check_is_outdated(k))
+        return switchover_explain(driver, SWITCH_RESTART,
+                                  "a command such as FLUSHALL or SWAPDB has outdated the "
+                                  "comparison, which --no-compare would skip");
+    if (is_complete || !is_denied) return switch_done_if(is_complete);
     /* In release 0.4.0, a switch with PSYNC needed no permission to read keys. */
-    if (is_complete || !is_denied || k->session->is_scanned) return is_complete;
     print_warning("switching without a comparison, because a user lacks a permission");
-    return k->is_skipped = true;
+    driver->skips_comparison = true;
+    return SWITCH_DONE;
 }
 
-bool switch_check_prepare(struct switch_check *k)
+enum switch_result switch_check_begin(struct switch_check *k)
 {
-    if (k->is_skipped) return true;
-    return conclude(k, open_masters(k) && start_tracking(k) &&
-                           (!k->is_tracking || compare_while_writable(k)));
+    if (!open_masters(k) || !start_tracking(k)) return conclude(k, false);
+    return k->is_tracking ? conclude(k, compare_all_keys(k)) : SWITCH_DONE;
 }
 
-enum check_result switch_check_finish(struct switch_check *k)
+enum switch_result switch_check_continue(struct switch_check *k)
 {
-    if (k->is_skipped) return CHECK_PASSED;
-    const bool is_complete = compare_while_paused(k);
+    const struct switch_session *s = k->session;
+    const bool is_proof = s->is_scanned && s->driver.freeze_ms != 0;
 
-    k->n_postponed = count_changed_keys(k);
-    if (!conclude(k, is_complete)) return CHECK_FAILED;
-    return !k->is_skipped && has_changed_all(k) ? CHECK_OUTDATED : CHECK_PASSED;
+    if ((k->masters == NULL && !open_masters(k)) || !catch_up(k)) return conclude(k, false);
+    if (!k->is_tracking || (is_proof && switch_check_is_outdated(k)))
+        return conclude(k, compare_all_keys(k));
+    return conclude(k,
+                    compare_changed_keys(k, is_proof ? (struct pass_limits){0} : s->driver.limits));
 }
 
-void switch_check_warn_of_postponed(const struct switch_check *k)
+void switch_check_report(const struct switch_check *k, struct buf *doc)
 {
+    const struct switchover *driver = &k->session->driver;
+    const bool is_compared = !driver->skips_comparison && driver->freeze_ms != 0;
     char text[LOAD_KEY_TEXT_MAX];
     uint32_t database, n = 0;
     struct bytes key;
 
     FOR_EACH_MASTER (m, k)
         for (struct cursor at = cursor_of(buf_bytes(&m->tracker.events.changed.keys));
-             !k->is_skipped && n < POSTPONED_SHOWN_MAX && key_set_next(&at, &database, &key); n++)
+             is_compared && n < POSTPONED_SHOWN_MAX && key_set_next(&at, &database, &key); n++)
             print_warning("database %u, key '%s': its latest changes were not compared", database,
                           load_format_key(key, text));
-}
-
-void switch_check_report(const struct switch_check *k, struct buf *doc)
-{
-    const bool is_compared = !k->is_skipped && k->pause_end_ms != 0;
-
     if (doc != NULL) json_add_bool(doc, "compared", is_compared);
     /* The result of a switch without PSYNC has always had this member. */
     if (doc != NULL && (is_compared || k->session->is_scanned)) compare_add_json(doc, &k->counts);
     if (doc == NULL && is_compared) compare_print_counts(&k->counts);
-    if (doc == NULL && k->is_skipped) puts("the keys were not compared");
+    if (doc == NULL && driver->skips_comparison) puts("the keys were not compared");
 }

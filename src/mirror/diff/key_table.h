@@ -4,12 +4,11 @@
 
 #include "base/hmap.h"
 #include "data/feed/hasher.h"
+#include "libclient/compare/fingerprint.h"
 
 enum side { SIDE_SOURCE, SIDE_TARGET, N_SIDES };
 
 enum { KEY_TABLE_BYTES_MAX = 128 << 20 };
-
-enum key_difference { KEY_EQUAL = 0, KEY_MISSING, KEY_EXTRA, KEY_VALUE_DIFFERS, KEY_TTL_DIFFERS };
 
 struct key_row {
     struct bytes key;

@@ -16,6 +16,9 @@ static const struct {
     [KEY_EXTRA] = {"extra", "exists only in the target"},
     [KEY_VALUE_DIFFERS] = {"value", "has another value"},
     [KEY_TTL_DIFFERS] = {"ttl", "has another expiry time"},
+    [KEY_TYPE_DIFFERS] = {"value", "has another type"},
+    [KEY_FIELD_TTL_DIFFERS] = {"ttl", "has another expiry time in a field"},
+    [KEY_IS_ROUNDED] = {"value", "has another value"},
 };
 
 /* ---- the keyspaces ---- */

@@ -10,9 +10,7 @@
 
 enum {
     SET_SCALE = 32, /* Allows 8 million changed keys in each keyspace. */
-    FEW_KEYS = 100, /* So few changed keys need no further pass. */
     LOG_READ_INTERVAL_MS = 500,
-    PAUSED_MAX_MS = 1000,
     /* A key differs after this many mismatches, because a replica in MODE multi may lag. */
     MISMATCHES_NEEDED = 5,
     MISMATCH_PAUSE_MS = 100,
@@ -27,18 +25,18 @@ struct compared_keyspace {
     struct key_set changed;
     bool was_flushed;
     struct comparison result;
-    /* Why the changes after step 1 are not compared, or an empty text. */
+    /* Why the changes since the first pass are not compared, or an empty text. */
     char obstacle[LINK_ERROR_MAX + 256];
 };
 
-/* The times after which a pass leaves large keys, and all keys, to the next pass. 0 means never. */
-struct pass_limits {
-    uint64_t large_keys_until_ms, keys_until_ms;
-};
+static bool is_frozen(const struct switch_comparison *c)
+{
+    return c->driver->freeze_ms != 0;
+}
 
 static struct key_set new_key_set(struct switch_comparison *c)
 {
-    struct key_set set = key_set_new(&c->comparer.mem);
+    struct key_set set = key_set_new(c->mem);
 
     set.scale = SET_SCALE;
     return set;
@@ -82,7 +80,7 @@ static bool keep_up_with_logs(void *comparison, struct scanner *unused)
     struct switch_comparison *c = comparison;
 
     (void)unused;
-    if (c->pause_end_ms != 0 || clock_ms() < c->next_log_read_ms) return true;
+    if (is_frozen(c) || clock_ms() < c->next_log_read_ms) return true;
     for (struct compared_keyspace *k = c->first; k != NULL; k = k->next)
         if (k->mark.positions.len > 0) (void)read_changes(c, k);
     c->next_log_read_ms = clock_ms() + LOG_READ_INTERVAL_MS;
@@ -90,20 +88,6 @@ static bool keep_up_with_logs(void *comparison, struct scanner *unused)
 }
 
 /* ---- comparing the changed keys ---- */
-
-static enum key_difference find_difference(const struct key_fingerprint *source,
-                                           const struct key_fingerprint *target)
-{
-    if (strcmp(source->type, target->type) != 0)
-        return strcmp(target->type, "none") == 0   ? KEY_MISSING
-               : strcmp(source->type, "none") == 0 ? KEY_EXTRA
-                                                   : KEY_VALUE_DIFFERS;
-    if (source->value_hash != target->value_hash) return KEY_VALUE_DIFFERS;
-    return source->expiry_ms != target->expiry_ms ||
-                   source->field_ttls_hash != target->field_ttls_hash
-               ? KEY_TTL_DIFFERS
-               : KEY_EQUAL;
-}
 
 static bool read_batch(struct switch_comparison *c, struct compared_keyspace *k,
                        const struct bytes *keys, uint32_t n, uint64_t large_keys_until_ms,
@@ -145,8 +129,8 @@ static bool find_mismatches(struct switch_comparison *c, struct compared_keyspac
         }
         if (n > 0 && !read_batch(c, k, keys, n, limits.large_keys_until_ms, found)) return false;
         for (uint32_t i = 0; i < n; i++) {
-            const enum key_difference d = find_difference(&found[SIDE_SOURCE][i],
-                                                          &found[SIDE_TARGET][i]);
+            const enum key_difference d = fingerprint_compare(&found[SIDE_SOURCE][i],
+                                                              &found[SIDE_TARGET][i], 0);
             if (found[SIDE_SOURCE][i].is_partial || found[SIDE_TARGET][i].is_partial)
                 key_set_add(&k->changed, 0, keys[i]);
             else if (d != KEY_EQUAL)
@@ -155,7 +139,7 @@ static bool find_mismatches(struct switch_comparison *c, struct compared_keyspac
         is_late = limits.keys_until_ms != 0 && clock_ms() >= limits.keys_until_ms;
         (void)keep_up_with_logs(c, NULL);
     }
-    return c->pause_end_ms != 0 ? k->obstacle[0] == 0 : read_changes(c, k);
+    return is_frozen(c) ? k->obstacle[0] == 0 : read_changes(c, k);
 }
 
 /* Counts the mismatches whose keys have not changed, and records them if they are final. */
@@ -193,13 +177,13 @@ static bool wait_for_target(struct switch_comparison *c, struct compared_keyspac
                                                  : "the mirror does not advance");
 }
 
-static void compare_changed_keys(struct switch_comparison *c, struct compared_keyspace *k,
-                                 struct pass_limits limits)
+static void compare_changed_keys(struct switch_comparison *c, struct compared_keyspace *k)
 {
+    struct pass_limits limits = c->driver->limits;
     struct key_set pending = k->changed;
 
     k->changed = new_key_set(c);
-    bool has_more = pending.keys.len > 0 && (c->pause_end_ms != 0 || wait_for_target(c, k));
+    bool has_more = pending.keys.len > 0 && (is_frozen(c) || wait_for_target(c, k));
     for (unsigned round = 1; has_more; round++) {
         struct key_set mismatches = new_key_set(c);
         const bool is_last = round == MISMATCHES_NEEDED;
@@ -215,17 +199,19 @@ static void compare_changed_keys(struct switch_comparison *c, struct compared_ke
 
 /* ---- the steps ---- */
 
-/* Prints the differences, and returns whether there are none. */
-static bool check_equal(const struct switch_comparison *c)
+/* Counts the changed keys after a pass. Returns false after printing any differences. */
+static bool conclude(struct switch_comparison *c)
 {
     bool is_equal = true;
 
-    for (const struct compared_keyspace *k = c->first; k != NULL; k = k->next) {
+    c->driver->n_changed = 0;
+    for (struct compared_keyspace *k = c->first; k != NULL; k = k->next) {
+        if (is_frozen(c) || read_changes(c, k)) c->driver->n_changed += k->changed.index.count;
         if (k->result.n_different > 0) compare_print_result(k->name, &k->result);
         is_equal &= k->result.n_different == 0;
     }
-    return is_equal || !print_problem("nothing was switched, because keys differ; repair the "
-                                      "target with --replace, or add --no-compare");
+    return is_equal ||
+           !print_problem("keys differ; repair the target with --replace, or add --no-compare");
 }
 
 static bool compare_whole_keyspace(struct switch_comparison *c, struct compared_keyspace *k)
@@ -245,85 +231,59 @@ static bool compare_whole_keyspace(struct switch_comparison *c, struct compared_
         (void)set_obstacle(k, comparer->error);
         return true;
     }
-    return !print_problem("%s: nothing was switched, because the comparison has %s; run this "
-                          "command again, or add --no-compare",
+    return !print_problem("%s: the comparison has %s; run this command again, or add --no-compare",
                           k->name,
                           comparer->is_stalled ? "waited too long for the mirror" : "failed");
 }
 
-/* Runs step 2. */
-static bool reduce_changed_keys(struct switch_comparison *c, struct pass_limits limits)
+bool switch_comparison_begin(struct switch_comparison *c, const struct mirror_options *options,
+                             const char *catalog_name)
 {
-    for (uint64_t before = UINT64_MAX;;) {
-        uint64_t n = 0;
-        for (struct compared_keyspace *k = c->first; k != NULL; k = k->next)
-            if (read_changes(c, k)) n += k->changed.index.count;
-        if (n <= FEW_KEYS || n > before - before / 8) return true;
-        before = n;
-        for (struct compared_keyspace *k = c->first; k != NULL; k = k->next)
-            compare_changed_keys(c, k, limits);
-        if (!check_equal(c)) return false;
-    }
-}
+    struct comparer *comparer = &c->comparer;
 
-bool switch_comparison_prepare(struct switch_comparison *c)
-{
+    if (!comparer_open(comparer, options)) return !print_problem("%s", comparer->error);
+    snprintf(comparer->catalog_name, sizeof comparer->catalog_name, "%s", catalog_name);
+    comparer->is_target_current = true;
+    comparer->sides[SIDE_SOURCE].before_entry = keep_up_with_logs;
+    comparer->sides[SIDE_SOURCE].context = c;
+    if (!scanner_open(&c->logs, c->mem, SIDE_SOURCE, &options->from))
+        return !print_problem("%s", c->logs.error);
     for (struct compared_keyspace *k = c->first; k != NULL; k = k->next)
         if (!compare_whole_keyspace(c, k)) return false;
-    /* The last passes leave out large keys, so that few keys change during those passes. */
-    return check_equal(c) && reduce_changed_keys(c, (struct pass_limits){0}) &&
-           reduce_changed_keys(c, (struct pass_limits){.large_keys_until_ms = 1});
+    return conclude(c);
 }
 
-bool switch_comparison_finish(struct switch_comparison *c)
+bool switch_comparison_continue(struct switch_comparison *c)
 {
-    const uint64_t end_ms = c->pause_end_ms = clock_ms() + PAUSED_MAX_MS;
-    struct compared_keyspace *k;
-
-    for (k = c->first; k != NULL; k = k->next) {
+    for (struct compared_keyspace *k = c->first; k != NULL; k = k->next) {
         if (k->mark.positions.len == 0) (void)set_obstacle(k, "the keyspace is new");
-        if (read_changes(c, k)) compare_changed_keys(c, k, (struct pass_limits){1, end_ms});
+        if (read_changes(c, k)) compare_changed_keys(c, k);
     }
-    for (k = c->first; k != NULL && clock_ms() < end_ms; k = k->next)
-        compare_changed_keys(c, k, (struct pass_limits){end_ms, end_ms});
-    if (!check_equal(c)) return false;
-    for (k = c->first; k != NULL; k = k->next) {
+    return conclude(c);
+}
+
+void switch_comparison_report(struct switch_comparison *c)
+{
+    for (struct compared_keyspace *k = c->first; k != NULL; k = k->next) {
         k->result.n_changing = k->changed.index.count;
         if (k->obstacle[0] == 0)
             compare_print_result(k->name, &k->result);
         else
             print_warning("%s: the latest changes were not compared: %s", k->name, k->obstacle);
     }
-    return true;
-}
-
-/* ---- opening and closing ---- */
-
-bool switch_comparison_open(struct switch_comparison *c, const struct mirror_options *options,
-                            const char *catalog_name)
-{
-    struct comparer *comparer = &c->comparer;
-
-    *c = (struct switch_comparison){0};
-    if (!comparer_open(comparer, options)) return !print_problem("%s", comparer->error);
-    snprintf(comparer->catalog_name, sizeof comparer->catalog_name, "%s", catalog_name);
-    comparer->is_target_current = true;
-    comparer->sides[SIDE_SOURCE].before_entry = keep_up_with_logs;
-    comparer->sides[SIDE_SOURCE].context = c;
-    return scanner_open(&c->logs, &comparer->mem, SIDE_SOURCE, &options->from) ||
-           !print_problem("%s", c->logs.error);
 }
 
 void switch_comparison_add(struct switch_comparison *c, const char *keyspace, uint8_t database)
 {
     struct compared_keyspace **end = &c->first;
 
+    if (c->driver->skips_comparison) return;
     for (; *end != NULL; end = &(*end)->next)
         if (strcmp((*end)->name, keyspace) == 0) return;
-    struct compared_keyspace *k = *end = mem_alloc_zeroed(&c->comparer.mem, sizeof *k);
+    struct compared_keyspace *k = *end = mem_alloc_zeroed(c->mem, sizeof *k);
     snprintf(k->name, sizeof k->name, "%s", keyspace);
     k->database = database;
-    k->summary.streams = k->mark.positions = k->result.listed = buf_new(&c->comparer.mem);
+    k->summary.streams = k->mark.positions = k->result.listed = buf_new(c->mem);
     k->changed = new_key_set(c);
 }
 
@@ -335,7 +295,7 @@ void switch_comparison_close(struct switch_comparison *c)
         buf_free(&k->mark.positions);
         buf_free(&k->result.listed);
         key_set_clear(&k->changed);
-        mem_free(&c->comparer.mem, k, sizeof *k);
+        mem_free(c->mem, k, sizeof *k);
     }
     scanner_close(&c->logs);
     comparer_close(&c->comparer);

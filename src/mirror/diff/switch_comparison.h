@@ -1,39 +1,35 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The comparison of `sennit mirror --switch`.
+/* The comparison steps of `sennit mirror --switch` (libclient/switchover.h).
  *
  * compare.h reads whole keyspaces, which takes too long for a read-only source, and cannot decide
  * on keys that are being written. So the source's logs name the keys that change meanwhile, and
- * those keys are read from both sides with ordinary commands:
+ * those keys are read from both sides with ordinary commands.
  *
- *   1. Mark the source's logs, and compare each keyspace as a whole.
- *   2. Compare the keys that have changed. Repeat while they become fewer.
- *   3. When the source is read-only, compare the remaining keys, for about a second at most.
- *
- * The positions prove that the target has every write. So if step 2 or 3 cannot read a key, or runs
- * out of time, the switchover continues with a warning. */
+ * The positions prove that the target has every write. So if a changed key cannot be read, or the
+ * time runs out, the switchover continues with a warning. */
 #pragma once
 
+#include "libclient/switchover.h"
 #include "mirror/diff/compare.h"
 
+/* Set the first two fields, and zero the others. The struct must not move. */
 struct switch_comparison {
+    struct switchover *driver;
+    struct mem *mem;
     struct comparer comparer;
     struct scanner logs; /* A second connection to the source, which is free during a scan. */
     struct compared_keyspace *first;
     uint64_t next_log_read_ms;
-    uint64_t pause_end_ms; /* The limit for step 3, or 0 before that step. */
 };
 
-/* Each function that returns false has printed the differences or an error. */
-
-/* Connects. Call switch_comparison_close() whatever the result is. `c` must not move. */
-MUST_USE bool switch_comparison_open(struct switch_comparison *c,
-                                     const struct mirror_options *options,
-                                     const char *catalog_name);
-/* Closes a comparison, which may be zeroed. */
-void switch_comparison_close(struct switch_comparison *c);
-/* Adds a keyspace, unless it has been added. A keyspace that comes after step 1 gets a warning. */
+/* Adds a keyspace, unless it has been added. A keyspace that comes too late gets a warning. */
 void switch_comparison_add(struct switch_comparison *c, const char *keyspace, uint8_t database);
-/* Runs steps 1 and 2. */
-MUST_USE bool switch_comparison_prepare(struct switch_comparison *c);
-/* Runs step 3. The target must have all writes of the source. */
-MUST_USE bool switch_comparison_finish(struct switch_comparison *c);
+/* These run STEP_COMPARE_ALL and STEP_COMPARE_CHANGES. They return false after printing the
+ * differences or an error. */
+MUST_USE bool switch_comparison_begin(struct switch_comparison *c,
+                                      const struct mirror_options *options,
+                                      const char *catalog_name);
+MUST_USE bool switch_comparison_continue(struct switch_comparison *c);
+/* Prints the result of each keyspace. */
+void switch_comparison_report(struct switch_comparison *c);
+void switch_comparison_close(struct switch_comparison *c);

@@ -88,8 +88,3 @@ enum mirror_result mirror_call(struct mirror *m, struct cluster_link *l, struct 
     if (result == MIRROR_RETRY) mirror_avoid_server(l);
     return result;
 }
-
-bool mirror_is_read_only(const struct resp_value *info)
-{
-    return row_get_text(info, "mirror").len > 0;
-}

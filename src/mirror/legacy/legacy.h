@@ -64,9 +64,6 @@ enum mirror_result mirror_call(struct mirror *m, struct cluster_link *l, struct 
                                const char *const *args);
 #define MIRROR_CALL(m, l, out, ...) mirror_call(m, l, out, (const char *const[]){__VA_ARGS__, NULL})
 
-/* Returns whether a reply to KEYSPACE INFO shows MIRROR yes. */
-bool mirror_is_read_only(const struct resp_value *info);
-
 /* ---- cursor.c ---- */
 
 struct mirror_cursor {

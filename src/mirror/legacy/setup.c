@@ -290,7 +290,7 @@ static enum mirror_result check_and_prepare_target(struct mirror *m, struct keys
     if (result != MIRROR_OK) return result;
     const struct target_contents c = inspect_target_contents(m->target_shards.reply,
                                                              source->first_stream.cluster);
-    if (!mirror_is_read_only(target->info.reply)) return handle_writable_target(m, c);
+    if (row_get_text(target->info.reply, "mirror").len == 0) return handle_writable_target(m, c);
     result = check_target_contents(m, c);
     if (result != MIRROR_OK || !(c.has_missing_cursor || m->needs_new_snapshots)) return result;
     return start_snapshots(m, source->streams.reply);

@@ -156,9 +156,9 @@ def test_mirror_from_offers_both_ways_out(make_cluster, disk, option):
 
 # ---- backups ----
 
-def restored_keys(make_cluster, archive):
+def restored_keys(make_cluster, archive, *options):
     server = make_cluster(1)[0]
-    done = restore(server, archive)
+    done = restore(server, archive, *options)
     assert done.returncode == 0, done.stderr
     return keys(server)
 
@@ -166,8 +166,10 @@ def restored_keys(make_cluster, archive):
 @pytest.mark.slow
 @pytest.mark.parametrize("disk", ["old", "empty"])
 def test_backup_to_stops_until_it_may_accept_the_source(make_cluster, tmp_path, disk):
-    archive = tmp_path / "archive"
-    source, old = create(make_cluster, "raft", args=["--backup-to", str(archive)])
+    archive, key = tmp_path / "archive", tmp_path / "key"
+    key.write_text("5a" * 32)
+    source, old = create(make_cluster, "raft",
+                         args=["--backup-to", str(archive), "--backup-key-file", str(key)])
     restart_with_copy(source)
     lost = fill(source[0], "lost", 5)
     wait_past(source, "backup-to", moment(source[0]))
@@ -178,12 +180,12 @@ def test_backup_to_stops_until_it_may_accept_the_source(make_cluster, tmp_path, 
     rewind(source)
     new = fill(source[0], "new", 20)
     assert "sennit restore" in wait_problem(source, "backup-to", "--accept-source")["problem"]
-    assert restored_keys(make_cluster, archive) == old | lost
+    assert restored_keys(make_cluster, archive, "--key-file", key) == old | lost
     assert run("backup", "--accept-source", archive).returncode == 0
     wait_past(source, "backup-to", moment(source[0]))
     restart(source)
     wait_past(source, "backup-to", moment(source[0]))
-    assert restored_keys(make_cluster, archive) == old | new
+    assert restored_keys(make_cluster, archive, "--key-file", key) == old | new
 
 
 @pytest.mark.slow

@@ -305,8 +305,10 @@ static enum object_result try_key(struct archive *a, const char *name)
 bool archive_check_key(struct archive *a)
 {
     char name[OBJECT_NAME_MAX];
-    enum object_result result = a->epoch == 0 ? OBJECT_NOT_FOUND
-                                              : try_key(a, claim_name(a->epoch, a->cluster, name));
+    /* The claim of --accept-source names no cluster, and is written without a key. */
+    enum object_result result = a->epoch == 0 || a->cluster == 0
+                                    ? OBJECT_NOT_FOUND
+                                    : try_key(a, claim_name(a->epoch, a->cluster, name));
 
     if (result == OBJECT_NOT_FOUND || result == OBJECT_ARCHIVED) {
         struct generation_objects g;

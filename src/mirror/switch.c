@@ -31,8 +31,11 @@ enum mirror_result mirror_switch_inspect(struct mirror_switch *m, const char *ke
         return target_set_error(&m->target, MIRROR_FAILED,
                                 "the target has already been promoted, but the source is "
                                 "writable; their data may differ");
+    /* Only a contact during this command shows that the other mirror has not stopped since. */
     if (!is_promoted && contact_ms >= 0 && contact_ms < RECENT_CONTACT_MS)
-        return target_set_error(&m->target, MIRROR_FAILED,
+        return target_set_error(&m->target,
+                                (uint64_t)contact_ms < clock_ms() - m->opened_ms ? MIRROR_FAILED
+                                                                                 : MIRROR_RETRY,
                                 "the source is itself a running mirror; switch over to the "
                                 "source first");
     return MIRROR_OK;
@@ -101,6 +104,7 @@ bool mirror_switch_open(struct mirror_switch *m, const struct mirror_options *op
     const bool is_open = target_open(&m->target, &options->to) == MIRROR_OK;
 
     m->target.deadline_ms = 1; /* The driver does the retrying. */
+    m->opened_ms = clock_ms();
     m->frozen = buf_new(&m->target.mem);
     m->driver = (struct switchover){.run_step = run_step,
                                     .context = m,

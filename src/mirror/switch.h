@@ -16,6 +16,7 @@ struct mirror_switch {
     /* The switch's own connections, because other threads run the mirror. */
     struct target target;
     struct feed_reader source;
+    uint64_t opened_ms;
     struct buf frozen; /* For carried_set(): the keyspaces that an undo must make writable. */
     bool stays_frozen; /* An undo does not make every keyspace writable. */
 };

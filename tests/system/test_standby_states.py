@@ -132,6 +132,48 @@ def test_writes_after_a_drill_are_not_overwritten(pair, promotes):
     assert b.ask("GET", "only") == b"copy"
 
 
+@pytest.mark.parametrize("mode", ["raft", pytest.param("multi", marks=pytest.mark.slow)])
+def test_a_switchover_refuses_a_promoted_target_that_lacks_writes(pair, mode):
+    a, b = pair
+    create(a, "k", mode)
+    with Mirror(a, b, "k") as mirror:
+        mirror.wait_for("following the source")
+        send(a, [("SET", "k:early", 1)])
+        wait_until(lambda: b.ask("GET", "k:early") == b"1")
+    promote(b)
+    send(a, [("SET", "k:late", 1)])
+    set_mirror(a, "k", "yes")
+    for options in (), ("--replace",):
+        assert "may lack the source's" in run_mirror(a, b, "k", "--switch", *options, code=1)
+    set_mirror(b, "k", "yes")
+    run_mirror(a, b, "k", "--switch", "--replace", code=0)
+    assert b.ask("GET", "k:late") == b"1"
+
+
+def test_a_switch_back_deletes_the_users_and_functions_that_the_standby_deleted(pair):
+    a, b = pair
+    library = "#!lua name=old\nredis.register_function('f', function() return 1 end)"
+    assert a.ask("FUNCTION", "LOAD", library) == b"old"
+    send(a, [("ACL", "SETUSER", name, "on", ">pw") for name in ("gone", "stays")])
+    run_mirror(a, b, "--all", "--switch", code=0)
+    assert b.ask("ACL", "DELUSER", "gone") == 1 and b.ask("FUNCTION", "DELETE", "old") == "OK"
+    assert a.ask("ACL", "SETUSER", "own") == "OK"
+    output = run_mirror(b, a, "--all", "--replace", "--switch", code=0)
+    assert sorted(a.ask("ACL", "USERS")) == [b"default", b"own", b"stays"]
+    assert a.ask("FUNCTION", "LIST") == [] and "keeps its user 'own'" in output
+
+
+@pytest.mark.slow
+def test_a_switchover_continues_from_a_frozen_source_that_was_just_a_target(pair):
+    a, b = pair
+    run_mirror(a, b, "--all", "--switch", code=0)
+    run_mirror(b, a, "--all", "--replace", "--switch", code=0)
+    send(a, [("SET", "last", 1)])
+    set_mirror(a, "default", "yes")
+    run_mirror(a, b, "--all", "--switch", code=0)
+    assert b.ask("INCR", "last") == 2
+
+
 @pytest.mark.parametrize("choice", ["default", "--all"])
 def test_a_database_that_a_client_has_touched_is_writable_after_a_switchover(pair, choice):
     a, b = pair

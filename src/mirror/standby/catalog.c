@@ -4,6 +4,7 @@
 #include "libclient/report.h"
 #include "meta/users.h"
 #include "mirror/feed/parse.h"
+#include "mirror/standby/handback.h"
 #include "mirror/standby/limits.h"
 #include "mirror/standby/options.h"
 #include "mirror/standby/session.h"
@@ -243,6 +244,22 @@ static void plan_user_deletions(struct session *s, struct bytes users)
     buf_free(&old);
 }
 
+/* The operator may expect --replace to delete the users that only the target has. */
+static void warn_of_own_users(struct session *s, struct bytes users)
+{
+    struct meta_user user;
+    struct bytes encoded;
+
+    if (target_call(&s->target, -1, WORDS(BYTES_OF("ACL"), BYTES_OF("DUMP"))) != MIRROR_OK) return;
+    for (struct cursor in = meta_users_cursor(s->target.reply->text); meta_users_next(&in, &user);)
+        if (!dump_find_user(users, user.name, &encoded) &&
+            !carried_contains(buf_bytes(&s->carried), CARRIED_USER, user.name) &&
+            !bytes_equal(user.name, standby_target_user(s->standby->options)) &&
+            !bytes_equal(user.name, META_USER_DEFAULT))
+            print_warning("the target keeps its user '%.*s', which the source does not have",
+                          (int)user.name.len, (const char *)user.name.at);
+}
+
 /* Never changes the user as which this process logs in, because that could lock the process out. */
 static void plan_users(struct session *s, struct bytes users)
 {
@@ -270,6 +287,7 @@ static void plan_users(struct session *s, struct bytes users)
 
 void catalog_plan_functions_and_users(struct session *s, struct bytes effects)
 {
+    if (s->standby->is_replacing) handback_inherit_objects(s);
     struct buf old = copy_carried(s);
     struct catalog_item item;
     struct bytes name;
@@ -279,8 +297,9 @@ void catalog_plan_functions_and_users(struct session *s, struct bytes effects)
             plan_function(s, &(struct catalog_item){.name = name, .is_deleted = true});
     buf_free(&old);
     plan_functions(s, effects);
-    plan_users(s, catalog_find(effects, CATALOG_USERS, BYTES_OF(""), &item) ? item.value
-                                                                            : BYTES_OF(""));
+    if (!catalog_find(effects, CATALOG_USERS, BYTES_OF(""), &item)) item.value = BYTES_OF("");
+    if (s->standby->options->may_replace && item.value.len > 0) warn_of_own_users(s, item.value);
+    plan_users(s, item.value);
     session_find_keyspace(s, BYTES_OF("default"))->is_dirty = true;
 }
 

@@ -68,6 +68,24 @@ void handback_record(const struct cli_target *source, const char *cluster)
     target_close(&t);
 }
 
+void handback_inherit_objects(struct session *s)
+{
+    struct target t;
+    struct target_keyspace *home;
+    struct keyspace_state state;
+    struct bytes object;
+    const bool is_open = target_open(&t, &s->standby->options->from) == MIRROR_OK;
+
+    t.deadline_ms = clock_ms() + CALL_TIMEOUT_MS;
+    if (is_open && target_get(&t, BYTES_OF("default"), &home) == MIRROR_OK &&
+        target_identify(&s->target) == MIRROR_OK &&
+        has_followed(home, bytes_of_str(s->target.cluster)) && get_saved_state(home, &state))
+        for (struct cursor in = cursor_of(state.carried); get_blob(&in, &object);)
+            if (!bytes_start_with(object, CATALOG_KEYSPACE))
+                carried_set(&s->carried, "", object, true);
+    target_close(&t);
+}
+
 bool handback_is_recorded(const struct target_keyspace *home)
 {
     return home->is_mirror && home->record.state == RECORD_PROMOTED &&

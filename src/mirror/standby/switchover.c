@@ -98,9 +98,41 @@ static enum mirror_result visit_keyspaces(struct standby_switch *w, keyspace_ste
 
 /* ---- steps for one keyspace ---- */
 
+/* Checks that the source has no write after the positions at which the target was promoted. That
+ * holds if an interrupted switchover has promoted the target, but need not after --promote. */
+static enum mirror_result check_promoted(struct standby_switch *w, const struct keyspace_pair *k)
+{
+    struct keyspace_state state;
+    struct saved_stream s;
+    struct source_entry e;
+    bool is_complete = get_saved_state(k->copy, &state) &&
+                       bytes_equal(state.catalog_name, bytes_of_str(w->catalog_name));
+
+    while (is_complete && saved_stream_next(&state.streams, &s)) {
+        const bool has_entry = source_read_entry(&w->base.source, s.name, s.position.id, &e);
+
+        is_complete = has_entry && e.effects.len == 0 && row_get_text(e.fields, "next").len == 0;
+        const bool is_proven =
+            is_complete &&
+            row_get_text(e.fields, k->copy->has_leader ? "promised" : "closed").len > 0;
+        owned_reply_free(&e.reply);
+        if (has_entry ? is_complete && !is_proven : !source_has_refused(&w->base.source))
+            return target_set_error(&w->base.target, MIRROR_RETRY, "the source is unavailable");
+    }
+    if (is_complete) return MIRROR_OK;
+    return target_set_error(
+        &w->base.target, MIRROR_FAILED,
+        "the target has already been promoted, and may lack the source's latest "
+        "writes; keep the target's data with --promote, or overwrite that data: "
+        "set MIRROR yes there and use --replace");
+}
+
 static enum mirror_result inspect_source(struct standby_switch *w, const struct keyspace_pair *k)
 {
-    return mirror_switch_inspect(&w->base, k->copy->name, k->is_promoted, NULL);
+    const enum mirror_result result = mirror_switch_inspect(&w->base, k->copy->name, k->is_promoted,
+                                                            NULL);
+
+    return result == MIRROR_OK && k->is_promoted ? check_promoted(w, k) : result;
 }
 
 static enum mirror_result set_behind(struct standby_switch *w)

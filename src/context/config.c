@@ -35,7 +35,7 @@ struct server_limits server_limits_default(void)
         .append_bytes_max = 192 << 10,
         .idle_after_ns = 2 * NS_PER_SEC,
         .clock_drift_ns = 200 * NS_PER_MS,
-        .term_gap_max = 1000,
+        .term_gap_max = 1 << 22,
         .log_cache_bytes = 64 << 20,
         .uncommitted_bytes_max = 64 << 20,
         .apply_work_max = 8192,

@@ -6,6 +6,7 @@
  * places on it. The meta leader chooses each shard's target membership (meta_leader.c).
  * Each shard's leader moves the Raft membership toward that target (membership.c).
  * All of them act only on committed metadata. */
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "controller/controller.h"
 #include "controller/disk_failover.h"
@@ -154,6 +155,13 @@ static struct causal_config make_causal_config(const struct server *s)
 }
 
 /* Returns the settings for a replica of a MODE paxos shard. */
+/* Limits the gap for numbers that have fewer bits than a term: the rounds of Paxos, and the epochs
+ * that jobs derive from the meta shard's term (controller/retention/cluster_job.h). */
+static uint32_t short_gap_max(const struct server *s)
+{
+    return (uint32_t)min_u64(s->config.limits.term_gap_max, 1000);
+}
+
 static struct paxos_config make_paxos_config(struct server *s)
 {
     return (struct paxos_config){
@@ -162,7 +170,7 @@ static struct paxos_config make_paxos_config(struct server *s)
         .resend_ns = 100 * NS_PER_MS,
         .backoff_ns = NS_PER_MS,
         /* Only a replica that is loaded from disk can have forgotten rounds. */
-        .round_gap_max = s->phase == PHASE_RUNNING ? 0 : s->config.limits.term_gap_max,
+        .round_gap_max = s->phase == PHASE_RUNNING ? 0 : short_gap_max(s),
     };
 }
 
@@ -223,7 +231,7 @@ struct shard_config reconcile_shard_config(struct server *s, struct group_id gro
                 .idle_after_ns = l->idle_after_ns,
                 .campaign_order_seed = group.v,
                 .clock_drift_ns = l->clock_drift_ns,
-                .term_gap_max = l->term_gap_max,
+                .term_gap_max = is_meta ? short_gap_max(s) : l->term_gap_max,
                 .append_entries_max = l->append_entries_max,
                 .append_bytes_max = l->append_bytes_max,
                 .inflight_max = 64,

@@ -327,7 +327,9 @@ static struct term choose_election_term(struct raft *raft)
                                 contact_ns + OUTAGE_TIMEOUTS * raft_election_timeout_ns(raft);
     struct term term = term_next(raft->state.term);
 
-    if (had_outage && term_number(raft->state.term) > 0 && raft->settings.term_gap_max > 0 &&
+    /* The upper half of the terms is left for elections that skip none. */
+    if (had_outage && term_number(raft->state.term) > 0 &&
+        term_number(term) >> (TERM_EPOCH_SHIFT - 1) == 0 && raft->settings.term_gap_max > 0 &&
         !MUTATED(raft->settings.bug_terms_reused))
         term.v += prng_below(&raft->prng, raft->settings.term_gap_max);
     return term;

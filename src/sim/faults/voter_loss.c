@@ -5,7 +5,6 @@
 #include <stdio.h>
 
 #include "sim/checkers/raft/checks.h"
-#include "sim/exemption.h"
 #include "sim/faults/corrupt_file.h"
 #include "sim/faults/flipped_byte.h"
 #include "sim/faults/restored_disk.h"
@@ -134,11 +133,6 @@ static struct operator_reply read_feed(struct world *w, const char *stream, cons
     return query(w, text);
 }
 
-static struct term own_term(const struct world *w, struct group_id group)
-{
-    return shard_term(machine_find_replica(w->machines, group));
-}
-
 void voter_loss_rewind_server(struct world *w)
 {
     const struct operator_reply names = query(w, "KEYSPACE FEED own");
@@ -149,8 +143,6 @@ void voter_loss_rewind_server(struct world *w)
     disk_image_take(w->machines);
     const uint32_t n_lost = write_keys(w, 0, "lost");
     const struct operator_reply lost = read_feed(w, stream, "$");
-    const struct term terms[] = {own_term(w, world_group_under_test(w)),
-                                 own_term(w, (struct group_id){META_GROUP})};
     w->has_lost_commits = true;
     disk_image_revert(w->machines);
     for (uint32_t n = 0; n <= n_lost;)
@@ -159,11 +151,7 @@ void voter_loss_rewind_server(struct world *w)
     if (strcmp(after_shared.texts[0], stream) != 0)
         world_fail(w, "a cursor of the shared history gets %s (VL3)", after_shared.texts[0]);
     const struct operator_reply after_lost = read_feed(w, stream, lost.texts[1]);
-    /* Two starts skip the same number of terms once in `term_gap_max` times. */
-    const bool is_coincidence = own_term(w, world_group_under_test(w)).v == terms[0].v &&
-                                own_term(w, (struct group_id){META_GROUP}).v != terms[1].v;
-    if (!bytes_start_with(bytes_of_str(after_lost.texts[0]), "FUTURE") &&
-        !EXEMPT(same_term_drawn, is_coincidence))
+    if (!bytes_start_with(bytes_of_str(after_lost.texts[0]), "FUTURE"))
         world_fail(w, "a cursor of the lost history gets %s (VL3)", after_lost.texts[0]);
 }
 

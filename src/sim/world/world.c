@@ -171,6 +171,7 @@ static void draw_machine_settings(struct world *w, struct machine *m)
     *l = server_limits_default();
     if (w->plan->varies_hang_timeout && w->seed % 2 == 1) l->hang_timeout_ns = 0;
     /* Skipped terms and rounds hide the bugs that need two candidates with the same number. */
+    if (w->plan->machines > 1 || w->plan->scenario == NULL) l->term_gap_max = 1000;
     if (w->seed % 2 == 0 && w->plan->scenario == NULL) l->term_gap_max = 0;
     if (w->plan->measures_speed) return;
     draw_snapshot_limits(w, m);

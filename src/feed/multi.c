@@ -148,6 +148,8 @@ static enum site_feed_result read_next_entry(struct server *s, struct feed_job *
         .is_full = is_full,
         .reports_idle = is_full && (is_dropping || feed_job_must_reply(s, job)) &&
                         !job->gs->withheld,
+        .names_history = s->meta.cluster.feature_level >= META_FEATURE_COMPLETENESS &&
+                         !MUTATED(s->config.mutant == MUTANT_sole_site_reuses_writer),
         .filter = job->filter,
         .first_slot = job->meta_shard->slot_first,
         .last_slot = job->meta_shard->slot_last,

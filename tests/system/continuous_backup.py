@@ -83,8 +83,9 @@ def spans(path):
     return [(s["from_ms"], s["to_ms"]) for s in json.loads(done.stdout)["spans"]]
 
 
-def restore(server, path, *args):
-    return run("restore", "--server", f"127.0.0.1:{server.port}", *args, path, timeout=300)
+def restore(server, path, *args, **kwargs):
+    return run("restore", "--server", f"127.0.0.1:{server.port}", *args, path, timeout=300,
+               **kwargs)
 
 
 def refused(done, *words, code=1):

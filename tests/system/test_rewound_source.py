@@ -9,7 +9,9 @@ import pytest
 from cluster import copy_data, run, wait_until
 from continuous_backup import Follower, moment, restore, write
 from mirror_process import Mirror, run_mirror
-from test_cluster_jobs import PATIENCE_S, jobs, wait_past, wait_problem, wait_status
+from s3_servers import S3Server
+from test_cluster_jobs import (PATIENCE_S, configure, jobs, start_with_env, wait_past, wait_problem,
+                               wait_status)
 from test_restored_directory import restore_copy, save_copy
 from wire import Error
 
@@ -102,7 +104,29 @@ def test_single_server_skips_terms_at_each_start(make_cluster):
     [stream] = cluster[0].ask("KEYSPACE", "FEED", "k")
     for _ in range(3):
         restart(cluster)
-    assert int(end_of(cluster[0], stream).split(b"-")[0]) > 4
+    assert int(end_of(cluster[0], stream).split(b"-")[0]) > 3 * 1000
+
+
+@pytest.mark.slow
+def test_restarts_of_a_sole_multi_replica_do_not_grow_its_cursor_forever(make_cluster):
+    cluster, _ = create(make_cluster, "multi")
+    server, lengths = cluster[0], []
+    [stream] = server.ask("KEYSPACE", "FEED", "k")
+    for i in range(20):
+        restart(cluster)
+        fill(server, f"run{i}-", 1)
+        lengths.append(len(end_of(server, stream)))
+    assert lengths[-1] - lengths[-5] < 20  # A further writer adds 25 digits.
+
+    for n_new in (5, 20):
+        shared = end_of(server, stream)
+        save_copy(server)
+        fill(server, "lost", 5)
+        lost = end_of(server, stream)
+        rewind(cluster)
+        fill(server, f"new{n_new}-", n_new)
+        assert read(server, stream, lost).code == "FUTURE"
+        assert f"k:new{n_new}-0" in str(read(server, stream, shared))
 
 
 # ---- standbys ----
@@ -154,11 +178,52 @@ def test_mirror_from_offers_both_ways_out(make_cluster, disk, option):
     assert keys(standby[0]) == old | (lost if option == "--promote" else new)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("n_rewound, writes_early", [(3, False), (3, True), (2, False)])
+def test_copies_survive_old_disks_of_several_multi_replicas(make_cluster, tmp_path, n_rewound,
+                                                            writes_early):
+    """A replica that writes before its peers are back takes a new writer id."""
+    source, old = create(make_cluster, "multi", 3)
+    target, archive, rewound = make_cluster(1)[0], tmp_path / "archive", source.servers[:n_rewound]
+    source.wait_equal_digests("k")
+    with Mirror(source[0], target, "--all"), Follower(source[0], archive) as backup:
+        backup.wait_past(moment(source[0]))
+        wait_until(lambda: keys(target) == old and len(jobs(source)) == 2, PATIENCE_S)
+        for server in source.servers[n_rewound:]:
+            server.kill9()
+        source.wait_writes(source[0], "marker")
+        wait_until(lambda: keys(source[0]) == old and target.ask("EXISTS", "marker"), PATIENCE_S)
+        for server in rewound:
+            save_copy(server)
+        lost = fill(source[0], "lost", 5)
+        [stream] = source[0].ask("KEYSPACE", "FEED", "k")
+        cursor = end_of(source[0], stream)
+        backup.wait_past(moment(source[0]))
+        wait_until(lambda: keys(target) == old | lost, PATIENCE_S)
+    for server in rewound:
+        restore_copy(server)
+    for server in source.servers[:2]:
+        server.start()
+    if writes_early:
+        source.wait_writes(source[0], "k:early")
+    source[2].start()
+    source.wait_ready()
+    source.wait_equal_digests("k")
+    fill(source[0], "new", 20)
+    source.wait_equal_digests("k")
+    assert read(source[0], stream, cursor).code == "FUTURE"
+    for server in source[1], source[0]:
+        assert REWOUND in run_mirror(server, target, "--all", "--resnapshot", code=1)
+        with Follower(server, archive) as backup:
+            assert backup.process.wait(PATIENCE_S) == 1 and REWOUND in backup.output()
+    assert keys(target) == restored_keys(make_cluster, archive) == old | lost
+
+
 # ---- backups ----
 
-def restored_keys(make_cluster, archive, *options):
+def restored_keys(make_cluster, archive, *options, **kwargs):
     server = make_cluster(1)[0]
-    done = restore(server, archive, *options)
+    done = restore(server, archive, *options, **kwargs)
     assert done.returncode == 0, done.stderr
     return keys(server)
 
@@ -219,6 +284,32 @@ def test_clone_does_not_take_over_the_backup(make_cluster, tmp_path):
     wait_problem(clone, "backup-to", REWOUND)
     wait_past(original, "backup-to", moment(original[0]))
     assert restored_keys(make_cluster, tmp_path / "archive") == old | new
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("mode", ["raft", "multi"])
+def test_clone_keeps_the_newer_data_of_a_backup_in_s3(make_cluster, mode):
+    """S3 has no lock, so only the positions reveal the clone, which has written past them."""
+    with S3Server() as s3:
+        location = s3.url("live")
+        original = start_with_env(make_cluster, s3.env(), "--backup-to", location)
+        write(original[0], f"KEYSPACE CREATE k MODE {mode}")
+        old = fill(original[0], "old", 3)
+        wait_past(original, "backup-to", moment(original[0]))
+        save_copy(original[0])
+        newer = fill(original[0], "newer", 5)
+        wait_past(original, "backup-to", moment(original[0]))
+        clone = make_cluster(0)
+        server = clone.new_server()
+        shutil.move(original[0].data + ".copy", server.data)
+        server.env = s3.env()
+        start(clone)
+        fill(server, "test", 20)
+        configure(clone, "backup-to", location)
+        wait_problem(clone, "backup-to", REWOUND)
+        newest = fill(original[0], "newest", 5)
+        wait_past(original, "backup-to", moment(original[0]))
+        assert restored_keys(make_cluster, location, env=s3.env()) == old | newer | newest
 
 
 # ---- status ----

@@ -219,6 +219,8 @@ void causal_set_rtt(struct causal *c, uint64_t rtt_ns)
 
 /* ---- local writes ---- */
 
+enum { SOLE_SITE_WRITERS_MAX = 16 };
+
 /* Returns true if this server, after a restart, may continue to number its writes under
  * its previous writer id. Version vectors have one element per writer id, so reusing the
  * id keeps them small (M2 in tests/model/README.md).
@@ -235,8 +237,9 @@ static bool can_reuse_writer(const struct causal *c)
     const uint64_t incarnation_sum = causal_incarnation_sum(c);
 
     if (w == 0 || c->members_version == 0 || c->config.needs_new_writer) return false;
-    /* Without peers, nothing reveals a start from an old copy of the disk. */
-    if (c->n_peers == 0) return false;
+    /* Without peers, a new id is the surest sign of a start from an old copy of the disk. No id is
+     * ever removed, so after many restarts the feed relies on timestamps (site_feed_cursor.h). */
+    if (c->n_peers == 0) return c->vector.n >= SOLE_SITE_WRITERS_MAX;
     for (uint32_t i = 0; i < c->n_peers; i++) {
         const struct causal_peer *p = &c->peers[i];
         if (p->incarnation_sum != incarnation_sum || p->members_version != c->members_version)

@@ -77,3 +77,8 @@ bool causal_get_peer_progress(const struct causal *c, uint32_t i, struct instant
                                              (since_ns == 0 || now.ns < since_ns + timeout_ns)};
     return true;
 }
+
+int64_t causal_max_timestamp(const struct causal *c)
+{
+    return c->max_timestamp;
+}

@@ -25,3 +25,5 @@ bool causal_get_peer_progress(const struct causal *c, uint32_t i, struct instant
                               struct causal_peer_progress *out);
 /* Returns the age up to which `complete_ms` is normal while the caller keeps requesting it. */
 int64_t causal_progress_timeout_ms(const struct causal *c);
+/* Returns a timestamp that no logged entry exceeds. */
+int64_t causal_max_timestamp(const struct causal *c);

@@ -8,6 +8,7 @@
 #include "base/minmax.h"
 #include "base/mutation.h"
 #include "meta/meta.h"
+#include "replication/multi/peer_progress.h"
 #include "shard/multi/site_feed_keys.h"
 #include "shard/position.h"
 #include "store/corruption.h"
@@ -115,13 +116,39 @@ static bool report_effects(struct site_feed_builder *b, struct bytes payload,
     return true;
 }
 
+/* Returns false if the entry is not replicated. */
+static bool get_stamp(struct shard *s, const struct raft_entry *entry, struct stamp *out)
+{
+    struct bytes meta = {NULL, 0};
+
+    if (entry->kind == RAFT_COMMAND) (void)entry_effects_cursor(entry->payload, &meta);
+    if (meta.len > 0) check(stamp_decode(meta, &s->site->stamp_deltas, out));
+    return meta.len > 0;
+}
+
+/* Returns whether the cursor has reported another write with the entry's id. */
+static bool has_reused_id(const struct site_feed_cursor *c, const struct stamp *stamp)
+{
+    return c->done_timestamp != 0 && stamp->time > c->done_timestamp &&
+           version_vector_includes(&c->done, stamp->dot);
+}
+
+/* Checks the last log entry, which a cursor without unreported entries would never read. */
+static bool ends_with_reused_id(struct shard *s, const struct site_feed_cursor *c)
+{
+    struct raft_entry entry;
+    struct stamp stamp;
+
+    return site_get_log_entry(s, raft_last_index(s->raft), &entry) &&
+           get_stamp(s, &entry, &stamp) && has_reused_id(c, &stamp);
+}
+
 /* Reports the log entry at the cursor's first hint, or a part of that entry. */
 static enum site_feed_result report_log_entry(struct site_feed_builder *b)
 {
     struct shard *s = b->shard;
     struct site_feed_cursor *c = &b->cursor;
     struct log_index *next = &c->hints[0].index;
-    struct bytes meta = {NULL, 0};
     struct raft_entry entry;
     struct stamp stamp;
 
@@ -133,10 +160,11 @@ static enum site_feed_result report_log_entry(struct site_feed_builder *b)
         if (next->v != s->site->feed_load.running.v) s->site->feed_load.wanted = *next;
         return SITE_FEED_NEEDS_WAL_READ;
     }
-    if (entry.kind == RAFT_COMMAND) (void)entry_effects_cursor(entry.payload, &meta);
-    if (meta.len > 0) check(stamp_decode(meta, &s->site->stamp_deltas, &stamp));
-    if (meta.len > 0 && !version_vector_includes(&c->done, stamp.dot)) {
+    const bool has_stamp = get_stamp(s, &entry, &stamp);
+    if (has_stamp && has_reused_id(c, &stamp)) return SITE_FEED_FUTURE;
+    if (has_stamp && !version_vector_includes(&c->done, stamp.dot)) {
         if (!version_vector_is_next(&c->done, stamp.dot)) return SITE_FEED_TRIMMED;
+        if (c->done_timestamp != 0) c->done_timestamp = max_i64(c->done_timestamp, stamp.time);
         if (MUTATED(s->config.site_bugs.feed_skips) && next->v > s->applied.v)
             version_vector_advance(&c->done, stamp_last_dot(&stamp));
         else if (!report_effects(b, entry.payload, &stamp))
@@ -277,11 +305,14 @@ static void fill_entry(const void *arg)
     report_scanned_keys(b);
 }
 
-/* Returns whether only an old copy of the disk explains a lost write. The feed reports a write after
- * it is on disk, and a site without peers keeps the ids of corrupt writes (shard/relog/relog.h). */
+/* Returns whether only an old copy of the disk explains a lost write. The feed reports a write
+ * after it is on disk, and a site without peers keeps the ids of corrupt writes (relog.h). A site
+ * with peers can also lose writes in a repair, or when it is rebuilt as a mirror. */
 static bool is_of_other_history(const struct shard *s, const struct shard_position *lost)
 {
-    return s->site->n_ids == 1 && position_origin_server(lost).v == s->config.self.v;
+    return position_origin_server(lost).v == s->config.self.v &&
+           (s->site->n_ids == 1 ||
+            !(s->config.causal.needs_new_writer || s->evict.options.is_mirror));
 }
 
 /* Returns SITE_FEED_ENTRY if this site has all writes that the reader may have seen. */
@@ -324,6 +355,9 @@ static enum site_feed_result init_cursor(struct shard *s, const struct site_feed
     evaluation_flush_shared_entry(s);
     const enum site_feed_result result = check_reader_not_ahead(s, &c->shown);
     if (result != SITE_FEED_ENTRY) return result;
+    if (ends_with_reused_id(s, c)) return SITE_FEED_FUTURE;
+    if (request->names_history && c->done_timestamp == 0)
+        c->done_timestamp = max_i64(causal_max_timestamp(site->causal), 1);
     version_vector_merge(&c->shown, causal_logged_vector(site->causal));
     if (is_new) {
         version_vector_merge(&c->done, &c->shown);

@@ -39,7 +39,8 @@ struct site_feed_request {
     /* A JSON scalar with different concurrent values is one PUT for each value, the latest last.
      * All but the first have the metadata of a further sibling (shard/reshard/batch.h). */
     bool reports_json_siblings;
-    bool for_leader; /* The reader is a resharding into another mode. */
+    bool for_leader;    /* The reader is a resharding into another mode. */
+    bool names_history; /* The id gets site_feed_cursor.done_timestamp. */
     struct feed_filter filter;
     uint32_t first_slot, last_slot; /* The shard's hash slots, for the change `flush`. */
     struct wall_time now;

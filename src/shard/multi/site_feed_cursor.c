@@ -5,7 +5,7 @@
 
 #include <inttypes.h>
 
-enum { HAS_SCAN = 1, HAS_LARGE_KEY = 2, HAS_TIME = 4, FLAGS_END = 8 };
+enum { HAS_SCAN = 1, HAS_LARGE_KEY = 2, HAS_TIME = 4, HAS_TIMESTAMP = 8, FLAGS_END = 16 };
 enum { PAIR_DIGITS = 5, BYTE_DIGITS = 3, CHECKSUM_BYTES = 4, ID_BYTES_MAX = 1 << 20 };
 
 struct site_feed_cursor site_feed_cursor_new(struct mem *mem)
@@ -56,9 +56,10 @@ static void encode_vector_deltas(struct buf *out, const struct version_vector *v
 
 static void encode_cursor(struct buf *out, const struct site_feed_cursor *c)
 {
-    buf_put_u8(out, (uint8_t)((c->scan.is_active ? HAS_SCAN : 0) |
-                              (c->large_key.is_set ? HAS_LARGE_KEY : 0) |
-                              (c->time_ms != 0 ? HAS_TIME : 0)));
+    buf_put_u8(
+        out,
+        (uint8_t)((c->scan.is_active ? HAS_SCAN : 0) | (c->large_key.is_set ? HAS_LARGE_KEY : 0) |
+                  (c->time_ms != 0 ? HAS_TIME : 0) | (c->done_timestamp != 0 ? HAS_TIMESTAMP : 0)));
     version_vector_encode(out, &c->shown);
     encode_vector_deltas(out, &c->done, &c->shown);
     version_vector_encode(out, &c->partial);
@@ -82,6 +83,7 @@ static void encode_cursor(struct buf *out, const struct site_feed_cursor *c)
         encode_vector_deltas(out, &c->large_key.start_vector, &c->shown);
     }
     if (c->time_ms != 0) buf_put_varint(out, (uint64_t)c->time_ms);
+    if (c->done_timestamp != 0) buf_put_varint(out, (uint64_t)c->done_timestamp);
 }
 
 static void put_digits(struct buf *out, uint32_t number, uint32_t digits)
@@ -157,7 +159,7 @@ static bool decode_large_key(struct cursor *in, const struct version_vector *sho
 
 static bool decode_cursor(struct cursor in, struct site_feed_cursor *c)
 {
-    uint64_t time_ms = 0;
+    uint64_t time_ms = 0, timestamp = 0;
     uint8_t flags;
 
     if (!get_u8(&in, &flags) || flags >= FLAGS_END || !version_vector_decode(&in, &c->shown) ||
@@ -172,8 +174,11 @@ static bool decode_cursor(struct cursor in, struct site_feed_cursor *c)
     if ((flags & HAS_LARGE_KEY) != 0 && !decode_large_key(&in, &c->shown, &c->large_key))
         return false;
     if ((flags & HAS_TIME) != 0 && (!get_varint(&in, &time_ms) || time_ms == 0)) return false;
+    if ((flags & HAS_TIMESTAMP) != 0 && (!get_varint(&in, &timestamp) || timestamp == 0))
+        return false;
     c->time_ms = (int64_t)time_ms;
-    return c->time_ms >= 0 && cursor_remaining(&in) == 0;
+    c->done_timestamp = (int64_t)timestamp;
+    return c->time_ms >= 0 && c->done_timestamp >= 0 && cursor_remaining(&in) == 0;
 }
 
 /* Converts the remaining digits of an id to bytes. */

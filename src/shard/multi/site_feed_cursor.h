@@ -15,6 +15,7 @@
  *      flag 1   varint place, varint skip, and u64 u64 last_key if skip is not 0
  *      flag 2   blob key, u8 type, blob position, `start_vector`
  *      flag 4   varint time_ms
+ *      flag 8   varint done_timestamp, from feature level 6
  *      u32 checksum of the preceding bytes and the shard's group id
  *
  * `done` and `start_vector` are one varint for each writer in `shown`: the distance to `shown`. */
@@ -68,6 +69,9 @@ struct site_feed_cursor {
     struct site_feed_scan scan;
     struct site_feed_large_key large_key;
     int64_t time_ms; /* The last commit time in the full form, or 0. */
+    /* No log entry in `done` has a later timestamp, unless the entry is from another history: sites
+     * that all start from old disks reuse the ids of their lost writes. 0 if it is unknown. */
+    int64_t done_timestamp;
 };
 
 /* Returns a cursor at the start of the feed. */

@@ -606,6 +606,28 @@ def test_an_unavailable_shard_costs_only_its_keyspace(make_cluster, tmp_path):
     assert len(spans(path)) == 1 and listing(path)["partial_spans"] == []
 
 
+@pytest.mark.slow
+def test_an_unreadable_keyspace_does_not_stop_the_others(make_cluster, tmp_path):
+    server, path = make_cluster(1)[0], tmp_path / "backup"
+    write(server, "KEYSPACE CREATE open MODE raft", "KEYSPACE CREATE shut MODE raft",
+          "ACL SETUSER job on >pw +@all ~open:* ~{open:* ~shut:* ~{shut:*")
+    (tmp_path / "password").write_text("pw")
+    with Follower(server, path, "--keyspace", "open", "--keyspace", "shut", "--user", "job",
+                  "--password-file", tmp_path / "password") as follower:
+        follower.wait_past(0)
+        write(server, "ACL SETUSER job resetkeys ~open:* ~{open:*")
+        wait_until(lambda: "keyspace shut: NOPERM" in str(server.ask("BACKUP", "LIST")), PATIENCE_S)
+        write(server, "SET open:1 v", "SET shut:1 v")
+        time_ms = moment(server)
+        wait_until(lambda: any(s["without"] == ["shut"] and s["to_ms"] > time_ms
+                               for s in listing(path)["partial_spans"]), PATIENCE_S, every_s=0.2)
+        assert registration(server, path)[b"time_ms"] < time_ms
+        assert list(restored(make_cluster(1)[0], path, "open", time_ms)) == [b":1"]
+        write(server, "ACL SETUSER job ~shut:* ~{shut:*")
+        follower.wait_past(time_ms)
+    assert list(restored(make_cluster(1)[0], path, "shut", time_ms)) == [b":1"]
+
+
 @pytest.mark.long
 def test_the_backup_follows_the_new_side_of_a_forced_failover(make_cluster, tmp_path):
     cluster = make_cluster(3, regions=("eu", "us", "ap"), partitions=True)

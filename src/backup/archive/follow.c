@@ -376,6 +376,7 @@ static bool poll_next_generation(struct continuous_backup *f, int timeout_ms)
 {
     if (f->next == NULL)
         return !is_full_backup_due(f) || clock_ms() < f->retry_due_ms || begin_next_generation(f);
+    f->next->feed.retries_refused_streams = f->current != NULL;
     cluster_recorder_poll(f->next, timeout_ms);
     delete_abandoned_segments(f);
     if (f->next->state == RECORDER_RUNNING) return switch_to_next_if_restorable(f);
@@ -401,6 +402,8 @@ static bool poll_current_generation(struct continuous_backup *f, int timeout_ms)
         if (f->next == NULL) sleep_ms(WAIT_MS);
         return true;
     }
+    /* Once there is a full backup, an unreadable keyspace must not stop the others. */
+    f->current->feed.retries_refused_streams = true;
     cluster_recorder_poll(f->current, timeout_ms);
     print_durable_spans(f, &f->current->writer);
     return f->current->state == RECORDER_RUNNING ||

@@ -17,6 +17,7 @@ enum {
     BLOCK_MS = 50, /* An idle stream delays a cut by up to twice this time, plus round trips. */
     HURRIED_BLOCK_MS_MIN = 5,
     REPAIR_RETRY_MS = 200,
+    REFUSAL_RETRY_MS = 10000,
     MOVE_PAUSE_MS_MIN = 1000,
     MOVE_PAUSE_MS_MAX = 30000,
     STALL_MS = 10000, /* A closed time that stays the same for this long is a problem. */
@@ -201,7 +202,7 @@ static void follow_forced_failovers(struct cluster_feed *f, const struct cluster
 
 /* ---- entries ---- */
 
-static int64_t get_time_field(const struct feed_entry *e, const char *name)
+int64_t feed_entry_get_time(const struct feed_entry *e, const char *name)
 {
     int64_t time_ms;
 
@@ -214,9 +215,10 @@ static struct cluster_entry accept_entry(struct cluster_feed *f, struct cluster_
 {
     struct cluster_entry entry = {.id = e->id,
                                   .effects = e->data,
-                                  .commit_ms = get_time_field(e, "commit"),
+                                  .commit_ms = feed_entry_get_time(e, "commit"),
                                   .begins_snapshot = bytes_equal(e->snapshot, BYTES_OF("begin")),
                                   .is_txn_part = row_get_text(e->fields, "txn").len > 0,
+                                  .txn_shards = row_get_text(e->fields, "shards"),
                                   .ends_stream = e->next.len > 0,
                                   .precedes_snapshots = announces_snapshots(e->next),
                                   .adopted = row_get_text(e->fields, "adopted"),
@@ -231,12 +233,12 @@ static struct cluster_entry accept_entry(struct cluster_feed *f, struct cluster_
         entry.commit_ms = max_i64(entry.commit_ms, s->closed_ms);
     entry.ends_snapshot = entry.commit_ms != 0 && s->snapshot_ms == INT64_MAX;
     if (entry.ends_snapshot) s->snapshot_ms = entry.commit_ms;
-    entry.closed_ms = s->closed_ms = max_i64(s->closed_ms, get_time_field(e, "closed"));
+    entry.closed_ms = s->closed_ms = max_i64(s->closed_ms, feed_entry_get_time(e, "closed"));
     entry.is_state = entry.commit_ms != 0 && row_get_text(e->fields, "current").len > 0;
     /* In MODE paxos, the closed time is the proof. Version 0.4.0 has no better one in any mode. */
     if (entry.is_state &&
         !completeness_parse(row_get_text(e->fields, "complete"), &entry.completeness))
-        entry.completeness.time_ms = get_time_field(e, "closed");
+        entry.completeness.time_ms = feed_entry_get_time(e, "closed");
     return entry;
 }
 
@@ -291,7 +293,7 @@ static void handle_entries(struct cluster_feed *f, const struct feed_event *even
         if ((entry.is_txn_part || entry.ends_snapshot) &&
             (progress.earliest_part_ms == 0 || entry.commit_ms < progress.earliest_part_ms))
             progress.earliest_part_ms = entry.commit_ms;
-        progress.promised_ms = get_time_field(e, "promised");
+        progress.promised_ms = feed_entry_get_time(e, "promised");
         attach_successors(f, e->next);
         if (s->feed->shard == CATALOG_SHARD) {
             add_announced_streams(f, row_get_text(e->fields, "streams"), &entry);
@@ -326,6 +328,10 @@ static void handle_failure(struct cluster_feed *f, const struct feed_event *e)
     } else if (is_gap || has_error_code(e->reply, "NOKEYSPACE")) {
         s->failure = feed_copy_text(bytes_of_str(e->error));
         if (f->repair_due_ms == 0) f->repair_due_ms = clock_ms() + REPAIR_RETRY_MS;
+    } else if (f->retries_refused_streams) {
+        f->sink.on_problem(f->sink.context, s, e->error);
+        feed_stream_rewind(e->stream, bytes_of_str(e->stream->id));
+        e->stream->due_ms = clock_ms() + REFUSAL_RETRY_MS;
     } else {
         if (f->state == CLUSTER_FEED_RUNNING) f->failed_keyspace = e->stream->keyspace;
         stop(f, CLUSTER_FEED_FAILED, "shard %u of keyspace %s: %s", e->stream->shard,
@@ -488,7 +494,6 @@ int64_t cluster_feed_closed_time(const struct cluster_feed *f, const struct clus
 bool cluster_feed_has_stall(const struct cluster_feed *f)
 {
     for (uint32_t i = 0; i < f->reader.n_streams; i++)
-        if (((const struct cluster_stream *)f->reader.streams[i]->context)->stall.is_reported)
-            return true;
+        if (cluster_stream_is_stalled(f->reader.streams[i]->context)) return true;
     return false;
 }

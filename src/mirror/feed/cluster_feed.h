@@ -72,6 +72,7 @@ struct cluster_entry {
     /* A snapshot may begin again, for example after a failover. Its first effect is a flush. */
     bool begins_snapshot, ends_snapshot;
     bool is_txn_part;
+    struct bytes txn_shards; /* Of a part: all shards, or its own and the hub, with commas. */
     bool ends_stream;        /* A resharding or a DROP has ended the stream. */
     bool precedes_snapshots; /* The streams that continue this one start with snapshots. */
     /* In the catalog stream: the keyspace that has adopted its keys from `default`, or empty. */
@@ -129,6 +130,8 @@ struct cluster_feed {
     struct feed_reader reader;
     char catalog_name[64]; /* The name of the catalog stream, which identifies the cluster. */
     int feature_level;     /* From the catalog's entries. 0 stands for level 5. */
+    /* The sink may set this. A shard's permanent error is then a problem that the feed retries. */
+    bool retries_refused_streams;
 
     /* The remaining fields are private. */
     struct cluster_feed_options options;
@@ -161,6 +164,8 @@ struct stream_position cluster_stream_position(const struct cluster_stream *s);
 enum cluster_feed_state cluster_feed_poll(struct cluster_feed *f, struct pollfd *caller_fds,
                                           size_t n_caller_fds, int timeout_ms);
 
+/* Returns a field such as `closed`, or 0 if the entry lacks it. */
+int64_t feed_entry_get_time(const struct feed_entry *e, const char *name);
 /* Updates `feature_level` from the fields of a catalog entry. */
 void cluster_feed_note_feature_level(struct cluster_feed *f, const struct resp_value *fields);
 
@@ -172,6 +177,11 @@ void cluster_feed_set_hurry(struct cluster_feed *f, bool hurries);
  * catalog stream forms a cut at the earliest of their closed times, if that time is after each
  * stream's `snapshot_ms`. The result may decrease, but earlier cuts stay valid. */
 int64_t cluster_feed_closed_time(const struct cluster_feed *f, const struct cluster_stream *s);
-/* Returns whether a stream's closed time has not changed since on_problem() reported its stall.
+/* Returns whether the stream's closed time has not changed since on_problem() reported its stall.
  * Cuts may still advance, but without that stream's new writes. */
+static inline bool cluster_stream_is_stalled(const struct cluster_stream *s)
+{
+    return s->stall.is_reported;
+}
+/* Returns whether any stream is stalled. */
 bool cluster_feed_has_stall(const struct cluster_feed *f);

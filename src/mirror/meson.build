@@ -46,6 +46,7 @@ mirror_sources = files(
     'standby/setup.c',
     'standby/source.c',
     'standby/streams.c',
+    'standby/suspension.c',
     'standby/switchover.c',
     'standby/target.c',
     'standby/target_keyspace.c',

@@ -1,16 +1,19 @@
 # SPDX-License-Identifier: Apache-2.0
 """One keyspace does not stop a standby, and a standby that has stopped stays a problem."""
+import re
 import threading
+from datetime import datetime
 
 import pytest
 
 import releases
 from cluster import SENNIT, run, wait_until
+from continuous_backup import moment
 from live_migration import Link, address
 from mirror_process import Mirror, dump, run_mirror
-from test_cluster_jobs import jobs, wait_job, wait_problem, wait_status
+from test_cluster_jobs import info, jobs, wait_job, wait_problem, wait_status
 from test_mirror_diff import create, send, set_mirror
-from test_standby import keyspace, promote, wait_arrived
+from test_standby import LIBRARY, keyspace, promote, wait_arrived
 
 
 @pytest.fixture
@@ -101,6 +104,29 @@ def test_a_standby_follows_again_after_each_drill(make_cluster):
         assert all(a.ask("GET", f"{name}:b{drill}") == b"1" for name in names)
         wait_running(source, standby)
         assert list(jobs(standby)) == ["mirror-from"]
+
+
+@pytest.mark.slow
+def test_the_job_awaits_a_switch_back_without_a_restart_delay(make_cluster):
+    source = make_cluster(1)
+    standby = start_standby(make_cluster, source)
+    a, b = source[0], standby[0]
+    run_mirror(a, b, "--all", "--switch", code=0)
+    wait_problem(standby, "mirror-from", "remove the setting")
+    may_promote = threading.Event()
+
+    def hold_promotion(data, _):
+        if b"FENCE" in data:
+            may_promote.wait(60)
+    with Link(a) as link:
+        link.watch = hold_promotion
+        with Mirror(b, link, "--all", "--replace", "--switch") as switch_back:
+            wait_problem(standby, "mirror-from", "has been promoted, but is read-only")
+            pid = info(b, "mirror_from_pid")
+            may_promote.set()
+            assert switch_back.wait() == 0
+    wait_arrived(a, b)
+    assert info(b, "mirror_from_pid") == pid
 
 
 @pytest.mark.slow
@@ -239,3 +265,118 @@ def test_a_process_continues_if_another_has_just_created_its_keyspace(pair):
             may_continue.set()
             slow.wait_for("following the source")
             wait_arrived(a, b, "k:2")
+
+
+# ---- the loss of `default`, and unavailable shards ----
+
+@pytest.mark.slow
+def test_the_others_follow_after_default_is_promoted(make_cluster):
+    source = make_cluster(1)
+    a = source[0]
+    for mode in ("raft", "multi"):
+        create(a, mode, mode)
+    standby = start_standby(make_cluster, source)
+    b = standby[0]
+    wait_arrived(a, b, "multi:1")
+    promote(b, "default")
+    send(b, [("SET", "only", "standby")])
+    create(a, "later", "raft")
+    send(a, [("SET", "only", "source"), ("FUNCTION", "LOAD", LIBRARY % ("new", "f"))])
+    for mode in ("raft", "multi"):
+        wait_arrived(a, b, f"{mode}:2")
+    for cluster in (source, standby):
+        wait_status(cluster, "keyspace default has stopped: the target has been promoted")
+    assert b.ask("GET", "only") == b"standby" and b.ask("FUNCTION", "LIST") == []
+    promote(b)
+    wait_problem(standby, "mirror-from", "remove the setting")
+
+
+def make_source(make_cluster, *names):
+    """Each keyspace in `names` depends on the third server."""
+    source = make_cluster(3, regions=("eu", "us", "ap"))
+    for name, mode in names:
+        verb = ("ALTER", name) if name == "default" else ("CREATE", name, "MODE", mode)
+        keyspace(source[0], *verb, "REGIONS", "ap:1")
+    for name in ("bank", "till", "free"):
+        keyspace(source[0], "CREATE", name, "MODE", "raft", "SHARDS", 2, "REGIONS", "eu:1")
+    for name, _ in names:
+        wait_until(lambda: {row["name"] for row in source.shard_rows(source[0], name)} ==
+                   {source[2].name}, 60)
+    return source
+
+
+def times_in(text):
+    found = re.findall(r"(\w+)(?::[a-z' ]+before| is complete until) (20\S+Z)", text)
+    return {name: datetime.fromisoformat(time).timestamp() * 1000 for name, time in found}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name, mode", [("far", "raft"), ("far", "multi"), ("far", "paxos"),
+                                        ("default", "raft")])
+def test_an_unavailable_shard_delays_only_its_keyspace(make_cluster, name, mode):
+    source, b = make_source(make_cluster, (name, mode)), make_cluster(1)[0]
+    a, key = source[0], "k" if name == "default" else f"{name}:k"
+    with Mirror(a, b, "--all", "--no-regions") as mirror:
+        mirror.wait_for("following the source", len(a.ask("KEYSPACE", "LIST")))
+        wait_arrived(a, b, key)
+        source[2].kill9()
+        lost_ms = moment(a)
+        for restarts in (False, True):
+            if restarts:
+                mirror.kill()
+                mirror.start()
+            send(a, [("MSET", "bank:{a}", restarts + 1, "bank:{b}", 1, "till:1", 1)])
+            wait_arrived(a, b, "bank:k")
+            wait_status(source, f"{name} is complete until")
+            [job] = jobs(source).values()
+            assert job["time_ms"] <= times_in(job["problem"])[name] <= lost_ms
+        if name != "default":  # KEYSPACE CREATE needs `default`.
+            keyspace(a, "CREATE", "later", "MODE", "raft", "REGIONS", "eu:1")
+        keyspace(a, "DROP", "till")
+        wait_arrived(a, b, "free:k")
+        source.restart(source[2])
+        source.wait_writes(a, key)
+        for marker in (key, "later:k", "till:k"):
+            wait_arrived(a, b, marker)
+        wait_job(source, *jobs(source), lambda job: job["state"] == "running")
+        run_mirror(a, b, "--all", "--compare", code=0)
+
+
+@pytest.mark.slow
+def test_a_transaction_with_a_suspended_keyspace_stays_whole(make_cluster):
+    source, b = make_source(make_cluster, ("far", "raft")), make_cluster(1)[0]
+    a = source[0]
+    with Mirror(a, b, "--all", "--no-regions") as mirror:
+        mirror.wait_for("following the source", 5)
+        wait_arrived(a, b, "far:k")
+        mirror.kill()
+        send(a, [("MSET", "far:1", 1, "bank:1", 1), ("MSET", "bank:2", 1, "till:2", 1)])
+        source[2].kill9()
+        lost_ms = moment(a)
+        mirror.start()
+        wait_arrived(a, b, "free:k")
+        wait_status(source, "till is complete until")
+        times = times_in(promote(b))
+    assert b.ask("EXISTS", "far:1", "bank:1", "bank:2", "till:2") == 0
+    assert max(times[name] for name in ("far", "bank", "till")) < lost_ms < times["free"]
+
+
+@pytest.mark.slow
+def test_dropping_a_suspended_keyspace_ends_its_delay(make_cluster):
+    source, b = make_source(make_cluster, ("far", "raft")), make_cluster(1)[0]
+    a = source[0]
+    with Mirror(source[2], b, "--all", "--no-regions") as mirror:
+        mirror.wait_for("following the source", 5)
+        wait_arrived(a, b, "far:old")
+        source[2].kill9()
+        wait_status(source, "far is complete until")
+        # The mirror reads these entries again when `far` resumes, and must not repeat them.
+        keyspace(a, "CREATE", "brief", "MODE", "raft", "REGIONS", "eu:1", "ADOPT")
+        keyspace(a, "DROP", "brief")
+        wait_arrived(a, b, "brief:k")
+        wait_until(lambda: a.ask("KEYSPACE", "DROP", "far") == "OK" or
+                   b"far" not in a.ask("KEYSPACE", "LIST"), 90)
+        source.wait_writes(a, "far:new")
+        wait_arrived(a, b, "far:new")
+        wait_job(source, *jobs(source), lambda job: job["state"] == "running")
+        assert sorted(b.ask("KEYS", "*")) == [b"brief:k", b"far:new"]

@@ -8,6 +8,7 @@
 #include "mirror/standby/limits.h"
 #include "mirror/standby/options.h"
 #include "mirror/standby/session.h"
+#include "mirror/standby/suspension.h"
 
 #define CARRIED_USER "user/"
 
@@ -71,6 +72,10 @@ static void plan_drop(struct session *s, struct followed_keyspace *k, int64_t ti
     const struct bytes name = bytes_of_str(k->name);
 
     /* Only `default` needs the DROP, because it gets the keys with that prefix. */
+    if (standby_is_suspended(s->standby, BYTES_OF("default"))) {
+        suspension_add_dependent(s, k);
+        return;
+    }
     if (home == NULL) {
         (void)session_fail(s, k->name, MIRROR_FAILED,
                            "source: NOKEYSPACE the keyspace has been dropped; the target is "
@@ -130,8 +135,11 @@ static void plan_keyspace_change(struct session *s, const struct catalog_item *i
                                  const struct released_entry *e)
 {
     struct followed_keyspace *k = session_find_keyspace(s, item->name);
+    const struct followed_keyspace *home = session_find_keyspace(s, BYTES_OF("default"));
 
     if (k == NULL) {
+        if (item->is_deleted && home != NULL && standby_is_suspended(s->standby, item->name))
+            suspension_add_dependent(s, home);
         if (!item->is_deleted && has_stream(s, item->name)) plan_create(s, item, e);
     } else if (feed_id_compare(e->id, buf_bytes(&k->catalog_id)) <= 0) {
         /* After this DROP, `default` had keys that the new snapshot's keyspace now owns. */
@@ -310,7 +318,7 @@ void catalog_plan_entry(struct session *s, const struct released_entry *e)
 
     for (struct cursor in = cursor_of(e->effects); catalog_next(&in, CATALOG_KEYSPACE, &item);)
         plan_keyspace_change(s, &item, e);
-    if (!standby_follows_all(s->standby) ||
+    if (!standby_follows_all(s->standby) || home == NULL ||
         feed_id_compare(e->id, buf_bytes(&home->catalog_id)) <= 0)
         return;
     plan_functions(s, e->effects);

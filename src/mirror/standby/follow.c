@@ -8,6 +8,7 @@
 #include "mirror/standby/limits.h"
 #include "mirror/standby/options.h"
 #include "mirror/standby/session.h"
+#include "mirror/standby/suspension.h"
 
 enum {
     POLL_MS = 100,
@@ -231,7 +232,7 @@ static bool has_loading_keyspace(const struct session *s)
     return false;
 }
 
-static bool has_copying_keyspace(const struct session *s)
+bool session_has_copying_keyspace(const struct session *s)
 {
     const struct followed_keyspace *k;
 
@@ -243,7 +244,7 @@ static bool has_copying_keyspace(const struct session *s)
 /* After a snapshot, all keyspaces are verified again. */
 static void update_verifier(struct session *s)
 {
-    const bool is_copying = has_copying_keyspace(s);
+    const bool is_copying = session_has_copying_keyspace(s);
     struct buf names = buf_new(&s->mem);
     const struct followed_keyspace *k;
 
@@ -320,13 +321,13 @@ static enum mirror_result run_iteration(struct session *s, struct loop *l)
 
     /* A report without a problem ends the state `failing`, so it needs a stored cut. */
     if (clock_ms() >= l->report_due_ms &&
-        (l->heartbeat_time_ms != 0 || s->problem[0] != 0 || has_copying_keyspace(s)) &&
+        (l->heartbeat_time_ms != 0 || s->problem[0] != 0 || session_has_copying_keyspace(s)) &&
         !MUTATED(tool_mutant == MUTANT_standby_unreported)) {
         update_verifier(s);
         session_report(s, session_oldest_cut(s));
         l->report_due_ms = clock_ms() + HEARTBEAT_MS;
     }
-    if (clock_ms() >= l->size_check_due_ms && !has_copying_keyspace(s)) {
+    if (clock_ms() >= l->size_check_due_ms && !session_has_copying_keyspace(s)) {
         limits_warn_about_sizes(s);
         l->size_check_due_ms = clock_ms() + SIZE_CHECK_MS;
     }
@@ -338,11 +339,12 @@ static enum mirror_result run_iteration(struct session *s, struct loop *l)
     if (result != MIRROR_OK) return result;
     l->batch = cut_queue_release(&s->queue, !is_busy && s->queue.bytes > 2 * (size_t)QUEUE_BYTES,
                                  plan_entry, s);
-    if (s->result != MIRROR_OK) return s->result;
+    if (s->result != MIRROR_OK || suspension_update(s, l->batch.time_ms) != MIRROR_OK)
+        return s->result;
     sweep_streams(s);
     result = apply_batch(s, l);
     if (result == MIRROR_OK && s->standby->n_stopped > 0 && !s->is_staging &&
-        !has_copying_keyspace(s))
+        !session_has_copying_keyspace(s))
         result = session_retry_stopped_keyspaces(s);
     return result == MIRROR_OK ? session_follow_shards(s) : result;
 }
@@ -352,9 +354,10 @@ enum mirror_result session_follow(struct session *s)
     /* A process that stands by does not compete while the source is idle. */
     const bool waits = s->standby->is_standing_by && !s->standby->options->is_switchover;
     /* A report needs a connection of its own, so a restarted process catches up first. */
-    struct loop l = {.heartbeat_due_ms = waits ? clock_ms() + HEARTBEAT_MS : 0,
-                     .report_due_ms = has_copying_keyspace(s) ? 0 : clock_ms() + FIRST_REPORT_MS,
-                     .hurry_until_ms = clock_ms() + HURRY_MS};
+    struct loop l = {
+        .heartbeat_due_ms = waits ? clock_ms() + HEARTBEAT_MS : 0,
+        .report_due_ms = session_has_copying_keyspace(s) ? 0 : clock_ms() + FIRST_REPORT_MS,
+        .hurry_until_ms = clock_ms() + HURRY_MS};
     enum mirror_result result;
 
     do {

@@ -3,17 +3,20 @@
  * the logs that the stored positions need. See session.h. */
 #include <stdio.h>
 
+#include "base/minmax.h"
 #include "base/text.h"
 #include "libclient/job_mode.h"
 #include "libclient/report.h"
 #include "meta/registration/registration.h"
 #include "mirror/feed/completeness_text.h"
 #include "mirror/standby/session.h"
+#include "mirror/standby/suspension.h"
 
 enum { LEVEL_CHECK_MS = 10000 };
 
 struct report {
     char name[MIRROR_RECORD_NAME_MAX], warning[WARNING_TEXT_MAX], exception[EXCEPTION_TEXT_SIZE];
+    char suspension[256];
     struct verification verification;
     struct job_report fields;
     struct job_report_command command;
@@ -77,20 +80,24 @@ static void build_report(const struct session *s, int64_t time_ms, const char *p
                          struct report *r)
 {
     const struct standby *p = s->standby;
-    const struct completeness stored = session_stored_completeness(s);
+    struct completeness stored = session_stored_completeness(s);
+    const char *lasting = p->suspended != NULL
+                              ? suspension_describe(p, r->suspension, sizeof r->suspension)
+                              : p->problem;
 
+    suspension_limit_completeness(p, &stored);
     verifier_get_result(p->verifier, &r->verification);
     standby_registration_name(s->standby, s->target.cluster, r->name);
     r->fields = (struct job_report){
         .name = r->name,
         .kind = "standby",
-        .time_ms = time_ms,
+        .time_ms = min_i64(time_ms, stored.time_ms),
         .exception = describe_exception(&stored, r->exception),
-        .problem = problem[0] != 0 ? problem : p->problem,
+        .problem = problem[0] != 0 ? problem : lasting,
         .warning = choose_warning(s, r),
         .verify = p->options->is_switchover ? NULL : &p->options->verify,
         .difference = r->verification.difference,
-        .verified_ms = p->problem[0] == 0 ? r->verification.verified_ms : 0};
+        .verified_ms = lasting[0] == 0 ? r->verification.verified_ms : 0};
     job_report_format(&r->fields, s->feed.feature_level, &r->command);
 }
 

@@ -14,6 +14,7 @@
 #include "host/os/memory.h"
 #include "libclient/job_mode.h"
 #include "libclient/report.h"
+#include "mirror/standby/suspension.h"
 
 enum { RETRY_MS = 200, FOREIGN_KEY_RESTARTS_MAX = 3 };
 /* The first pause before a stopped keyspace is tried again, and how often that pause doubles. */
@@ -120,6 +121,11 @@ bool standby_has_stopped(const struct standby *p, struct bytes name)
     return false;
 }
 
+bool standby_leaves_out(const struct standby *p, struct bytes name)
+{
+    return standby_has_stopped(p, name) || standby_is_suspended(p, name);
+}
+
 void standby_registration_name(const struct standby *p, const char *target_cluster,
                                char out[MIRROR_RECORD_NAME_MAX])
 {
@@ -139,7 +145,7 @@ static enum mirror_result open_session(struct standby *p, struct session *s)
                           .result = MIRROR_OK};
     s->queue = (struct cut_queue){.mem = &s->mem, .batch_bytes = JOURNAL_PAGE_BYTES};
     s->keyspaces = hmap_new(&s->mem);
-    s->carried = s->atomic_changes = buf_new(&s->mem);
+    s->carried = s->atomic_changes = s->foreign_shards = buf_new(&s->mem);
     const enum mirror_result result = target_open(&s->target, &p->options->to);
     return result == MIRROR_OK ? session_set_up(s) : result;
 }
@@ -159,11 +165,14 @@ static void close_session(struct session *s)
     if (s->queue.catalog != NULL)
         session_remove_stream(s, FOLLOWED_STREAM_OF(&s->queue.catalog->link));
     if (s->is_feed_open) cluster_feed_close(&s->feed);
+    if (s->feed.catalog_name[0] != 0) *s->standby->source_link = s->feed.reader.link;
     for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL; at = 0)
         session_remove_keyspace(s, k);
     hmap_free(&s->keyspaces);
     buf_free(&s->carried);
     buf_free(&s->atomic_changes);
+    buf_free(&s->foreign_shards);
+    feed_reader_close(&s->probes);
     link_close(&s->resharder);
     journal_close(&s->journal);
     target_close(&s->target);
@@ -189,15 +198,30 @@ static const struct target_keyspace *find_cached_copy(const struct session *s, c
     return k;
 }
 
-/* With --all, `default` has the journal and the catalog's position. That position must not pass the
- * creation of a keyspace, because no later session would create the keyspace. */
+static bool has_copy_to_continue(const struct session *s)
+{
+    const struct target_keyspace *k;
+
+    for (uint64_t at = 0; (k = target_next(&s->target, &at)) != NULL;)
+        if (k->is_mirror && k->record.state == RECORD_AT_CUT &&
+            !standby_has_stopped(s->standby, bytes_of_str(k->name)))
+            return true;
+    return false;
+}
+
+/* With --all, `default` has the catalog's position. That position must not pass the creation of a
+ * keyspace, because no later session would create the keyspace. Without `default`, only the
+ * keyspaces that have a copy continue, which is not enough for a switchover or for --replace. */
 static bool can_follow_all_others(const struct session *s)
 {
     const struct target_keyspace *home = find_cached_copy(s, "default");
     const struct target_keyspace *failed = find_cached_copy(s, s->failed_keyspace);
 
-    return home != NULL && home->is_mirror && home->record.state == RECORD_AT_CUT &&
-           failed != NULL && failed != home && failed->record.state != RECORD_NONE;
+    if (failed == NULL || failed->record.state == RECORD_NONE) return false;
+    if (standby_leaves_out(s->standby, BYTES_OF("default")))
+        return !s->standby->options->is_switchover && !s->standby->is_replacing &&
+               has_copy_to_continue(s);
+    return home != NULL && home->is_mirror && home->record.state == RECORD_AT_CUT;
 }
 
 /* Takes a keyspace out of the mirror. Returns whether other keyspaces continue. */

@@ -21,7 +21,8 @@ enum {
 /* What a process remembers between its sessions. */
 struct standby {
     const struct mirror_options *options;
-    struct cluster_link *source_link; /* Open until the first session takes it over. */
+    /* Open until the first session takes it over. Keeps the source's servers between sessions. */
+    struct cluster_link *source_link;
     /* The names of the keyspaces that have stopped, while the others continue. */
     char stopped[CLI_ARGS_MAX][KEYSPACE_NAME_SIZE];
     uint32_t n_stopped;
@@ -29,6 +30,7 @@ struct standby {
     /* When the job of mirror-from tries those keyspaces again, and how often it has done so. */
     uint64_t retry_due_ms;
     uint32_t n_retries;
+    struct suspended_keyspace *suspended; /* A list, or NULL (suspension.h). */
     /* The names of the keyspaces that need a snapshot after a resharding. */
     char resharded[CLI_ARGS_MAX][KEYSPACE_NAME_SIZE];
     uint32_t n_resharded;
@@ -69,10 +71,11 @@ struct followed_stream {
     struct cut_stream cut;
     struct cluster_stream *source; /* NULL once the feed has removed the stream. */
     char *name, *keyspace_name;
-    uint32_t epoch;
+    uint32_t shard, epoch;
     bool skips_flush;  /* The target has none of the keys that the first snapshot would delete. */
     bool is_discarded; /* The stream's keyspace has been dropped. */
     char *gap;         /* The error of a gap that has just been reported, or NULL. */
+    uint64_t suspend_due_ms; /* While the stream fails: when to suspend its keyspace. */
     struct followed_stream *next_new;
 };
 
@@ -105,6 +108,10 @@ struct session {
     /* The connection on which the target is being resharded, and when to check the shards. */
     struct cluster_link resharder;
     uint64_t reshard_due_ms;
+    /* For suspension.c. */
+    struct feed_reader probes;
+    uint64_t probe_due_ms;
+    struct buf foreign_shards;
 };
 
 static inline bool standby_follows_all(const struct standby *p)
@@ -122,6 +129,8 @@ int standby_follow(struct standby *p, struct session *s);
 enum mirror_result session_retry_stopped_keyspaces(struct session *s);
 /* Returns whether the keyspace has stopped. */
 bool standby_has_stopped(const struct standby *p, struct bytes name);
+/* Returns whether the keyspace has stopped or is suspended. */
+bool standby_leaves_out(const struct standby *p, struct bytes name);
 /* Records a failure, which concerns only `keyspace` unless that is NULL. Returns `result`. */
 PRINTF_LIKE(4, 5)
 enum mirror_result session_fail(struct session *s, const char *keyspace, enum mirror_result result,
@@ -224,6 +233,8 @@ enum mirror_result session_commit(struct session *s, int64_t time_ms, bool is_cu
 struct completeness session_stored_completeness(const struct session *s);
 /* Returns the time of session_stored_completeness(). */
 int64_t session_oldest_cut(const struct session *s);
+/* Returns whether the snapshot of any keyspace is incomplete. */
+bool session_has_copying_keyspace(const struct session *s);
 /* Follows the source. The result is never MIRROR_OK. */
 enum mirror_result session_follow(struct session *s);
 

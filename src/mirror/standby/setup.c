@@ -14,6 +14,7 @@
 #include "mirror/standby/options.h"
 #include "mirror/standby/rewind.h"
 #include "mirror/standby/session.h"
+#include "mirror/standby/suspension.h"
 
 enum { WATCH_MS = 250, IDLE_TAKEOVER_MS = 1000 };
 
@@ -61,6 +62,12 @@ static enum mirror_result open_source(struct setup *u)
                                                  u->p->source_link};
     const struct cluster_feed_sink sink = session_make_sink(s);
 
+    /* The server of --from may be the one that has just failed. */
+    if (u->p->has_started) {
+        options.link->current = 0;
+        if (!link_reconnect(options.link) && !options.link->is_denied)
+            return session_fail(s, NULL, MIRROR_RETRY, "source: %s", options.link->error);
+    }
     s->is_feed_open = true;
     if (cluster_feed_open(&s->feed, &options, &sink) != CLUSTER_FEED_RUNNING)
         return fail_in_source(s, s->feed.error);
@@ -99,17 +106,26 @@ static struct member *find_member(const struct setup *u, struct bytes name)
     return NULL;
 }
 
+/* Returns whether `default` will follow the source's CREATE and DROP in a later session. */
+static bool awaits_default(const struct standby *p)
+{
+    return standby_follows_all(p) ? standby_leaves_out(p, BYTES_OF("default"))
+                                  : standby_is_suspended(p, BYTES_OF("default"));
+}
+
 static enum mirror_result add_member(struct setup *u, struct bytes name)
 {
     struct catalog_item item;
+    struct keyspace_state state;
     struct member m = {0};
 
-    if (standby_has_stopped(u->p, name) || find_member(u, name) != NULL) return MIRROR_OK;
+    if (standby_leaves_out(u->p, name) || find_member(u, name) != NULL) return MIRROR_OK;
     const enum mirror_result result = target_get(&u->s->target, name, &m.copy);
     if (result != MIRROR_OK) return result;
-    m.policy = feed_copy_text(catalog_find(u->catalog.effects, CATALOG_KEYSPACE, name, &item)
-                                  ? item.value
-                                  : BYTES_OF(""));
+    const bool is_in_source = catalog_find(u->catalog.effects, CATALOG_KEYSPACE, name, &item);
+    if (awaits_default(u->p) && !(is_in_source && get_saved_state(m.copy, &state)))
+        return MIRROR_OK;
+    m.policy = feed_copy_text(is_in_source ? item.value : BYTES_OF(""));
     m.was_writable = m.copy->exists && !m.copy->is_mirror;
     buf_put(&u->members, &m, sizeof m);
     u->with_default = find_member(u, BYTES_OF("default"));
@@ -140,11 +156,18 @@ static enum mirror_result list_members(struct setup *u)
     for (struct cursor in = cursor_of(u->catalog.effects);
          result == MIRROR_OK && names->n == 0 && catalog_next(&in, CATALOG_KEYSPACE, &item);)
         result = add_member(u, item.name);
-    if (result != MIRROR_OK || u->with_default == NULL) return result;
+    if (result != MIRROR_OK || (u->with_default == NULL && !awaits_default(u->p))) return result;
     result = target_get_all(t);
     for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(t, &at)) != NULL;)
         if (is_implied_member(u, k)) result = add_member(u, bytes_of_str(k->name));
     return result;
+}
+
+static enum mirror_result check_any_member(struct setup *u)
+{
+    if (u->members.len > 0) return MIRROR_OK;
+    if (u->p->suspended != NULL) return suspension_resume_all(u->s);
+    return session_fail(u->s, NULL, MIRROR_FAILED, "%s", u->p->problem);
 }
 
 /* Returns whether the target keyspace has followed the source's number of shards so far. Otherwise
@@ -194,6 +217,9 @@ static enum mirror_result open_journal(struct setup *u)
     const struct member *owner = u->with_default;
     bool has_leader = owner != NULL, replaces = false;
 
+    if (awaits_default(u->p))
+        return journal_open(&u->s->journal, &u->s->target, BYTES_OF("default"), BYTES_OF("default"),
+                            u->s->id);
     FOR_MEMBERS(u, m)
     {
         const bool can_be_home = options_have_leader(
@@ -609,6 +635,15 @@ static enum mirror_result start_streams(struct setup *u)
 
 /* ---- preparing snapshots ---- */
 
+/* A snapshot may contain a part of a transaction with a suspended keyspace. */
+static enum mirror_result check_suspended(struct setup *u)
+{
+    FOR_MEMBERS(u, m)
+    if (u->p->suspended != NULL && m->start != START_RESUME && !starts_later(u, m))
+        return suspension_resume_all(u->s);
+    return MIRROR_OK;
+}
+
 static enum mirror_result find_difference(struct setup *u, struct member *m)
 {
     const struct difference *d = &m->difference;
@@ -833,23 +868,14 @@ static enum mirror_result prepare_target(struct setup *u)
 
 enum mirror_result session_set_up(struct session *s)
 {
-    static enum mirror_result (*const steps[])(struct setup * u) = {open_source,
-                                                                    check_clusters,
-                                                                    list_members,
-                                                                    open_journal,
-                                                                    stand_by,
-                                                                    finish_journals,
-                                                                    check_accepted_source,
-                                                                    check_resharded_members,
-                                                                    check_limits,
-                                                                    check_disks,
-                                                                    admit_members,
-                                                                    check_history,
-                                                                    register_with_source,
-                                                                    find_differences,
-                                                                    create_members,
-                                                                    start_streams,
-                                                                    prepare_target};
+    static enum mirror_result (*const steps[])(struct setup * u) = {
+        open_source,      check_clusters,        list_members,
+        check_any_member, open_journal,          stand_by,
+        finish_journals,  check_accepted_source, check_resharded_members,
+        check_limits,     check_disks,           admit_members,
+        check_suspended,  check_history,         register_with_source,
+        find_differences, create_members,        start_streams,
+        prepare_target};
     struct setup u = {.s = s, .p = s->standby, .members = buf_new(&s->mem)};
     enum mirror_result result = MIRROR_OK;
 

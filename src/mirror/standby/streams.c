@@ -10,6 +10,7 @@
 #include "mirror/feed/streams.h"
 #include "mirror/standby/rewind.h"
 #include "mirror/standby/session.h"
+#include "mirror/standby/suspension.h"
 
 /* ---- the set of streams ---- */
 
@@ -39,6 +40,7 @@ static void on_add(void *context, struct cluster_stream *source)
     stream->source = source;
     stream->name = feed_copy_text(bytes_of_str(source->feed->name));
     stream->keyspace_name = feed_copy_text(bytes_of_str(source->feed->keyspace));
+    stream->shard = source->feed->shard;
     stream->epoch = source->feed->epoch;
     stream->cut.keyspace = bytes_of_str(stream->keyspace_name);
     stream->cut.first_slot = source->first_slot;
@@ -90,11 +92,11 @@ static bool is_announcement_wanted(const struct session *s, const struct followe
                                    struct bytes id)
 {
     const struct followed_keyspace *k = session_find_keyspace(s, stream->cut.keyspace);
+    const struct followed_keyspace *home = session_find_keyspace(s, BYTES_OF("default"));
 
-    if (k != NULL && feed_id_compare(id, buf_bytes(&k->catalog_id)) <= 0) return false;
     /* Without `default`, a keyspace stops when it is dropped. */
-    return session_find_keyspace(s, BYTES_OF("default")) != NULL &&
-           !standby_has_stopped(s->standby, stream->cut.keyspace);
+    return home != NULL && !standby_leaves_out(s->standby, stream->cut.keyspace) &&
+           feed_id_compare(id, buf_bytes(&(k != NULL ? k : home)->catalog_id)) > 0;
 }
 
 static void enqueue_new_streams(struct session *s, const struct followed_stream *origin,
@@ -127,6 +129,7 @@ static void on_entry(void *context, struct cluster_stream *source, const struct 
     if (stream == NULL) return;
     if (e->precedes_snapshots) session_restart_with_snapshots(s, stream->keyspace_name);
     if (e->omitted.len > 0 && standby_follows_all(s->standby)) (void)session_retry_quietly(s);
+    suspension_note_entry(s, stream, e);
     cut_queue_push(&s->queue, &stream->cut, e);
 }
 

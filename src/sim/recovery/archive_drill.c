@@ -210,7 +210,7 @@ static int64_t restore_and_check(struct drill *d, int64_t time_ms)
         t = drill_start_tool(d, "restore", run_restore, &options);
         if (drill_await_tool(d, t) == 0) {
             time_ms = drill_find_time(t, "restoring the state at ");
-            struct copy_times times = {time_ms, drill_find_completeness(t)};
+            struct copy_times times = {time_ms, .writes = drill_find_completeness(t)};
             if (times.writes.time_ms == 0) times.writes.time_ms = time_ms;
             ledger_check_keys(d->ledger, d->console, &times);
             return time_ms;

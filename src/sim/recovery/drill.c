@@ -35,6 +35,7 @@ struct world *drill_new_target(struct world *source, uint8_t salt)
 void drill_run(struct world *source, struct world *target)
 {
     const bool is_leaderless = source->plan->workload == &workload_ledger_leaderless;
+    const bool has_outages = source->plan->drill == standby_outage_drill;
     struct console *console = console_new(source);
     struct drill d = {source, target, console_new(target), console,
                       .prng = prng_for_stream(source->seed, PRNG_CLIENTS + 5301)};
@@ -42,13 +43,14 @@ void drill_run(struct world *source, struct world *target)
     (void)console_call(console, "KEYSPACE CREATE scratch MODE raft SHARDS 1");
     const char *mode = prng_chance(&d.prng, 500) ? "raft" : "primary ACK 1";
     if (is_leaderless) mode = source->seed % 4 == 0 ? "paxos REPLICAS 3" : "multi REPLICAS 3";
+    if (has_outages) mode = "raft REPLICAS 1";
     (void)console_call(console, "KEYSPACE CREATE z MODE %s SHARDS 2", mode);
     workload_begin(source);
     d.ledger = ledger_of(source);
     drill_wait_randomly(&d, 1000);
     faults_schedule_all(source);
     /* The checker reads one replica, which a fault could keep from the target's last writes. */
-    if (!is_leaderless) faults_schedule_all(target);
+    if (!is_leaderless && !has_outages) faults_schedule_all(target);
     source->plan->drill(&d);
 }
 

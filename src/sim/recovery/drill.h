@@ -25,6 +25,8 @@ extern const struct workload workload_ledger_leaderless;
 
 /* The drills, for the field `drill` of a plan. See standby_drill.c and archive_drill.c. */
 void standby_drill(struct drill *d);
+/* Works like standby_drill(), but the keyspace `z` has one replica, and so may be suspended. */
+void standby_outage_drill(struct drill *d);
 void archive_drill(struct drill *d);
 
 /* Returns the address of a random server of a cluster. */

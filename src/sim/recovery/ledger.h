@@ -12,7 +12,7 @@
  *  DR4  The copy has every write that was acknowledged before the time that the tool reports as
  *       complete, unless the tool names the server that has acknowledged it. There is no tolerance:
  *       a write is before a time if no server's clock had reached that time. The copy has no write
- *       after its cut.
+ *       after its cut. A keyspace that the standby has suspended has a time of its own.
  *
  * A promoted standby must also have what the source had stored with those writes:
  *
@@ -35,6 +35,10 @@ struct ledger;
 struct copy_times {
     int64_t cut_ms;             /* Applies to MODE raft and primary. */
     struct completeness writes; /* Applies to all modes. */
+    /* If not NULL, returns a keyspace's own time, or 0. That time is earlier than `writes` if the
+     * standby has suspended the keyspace, and then replaces both times. */
+    int64_t (*find_own_time)(void *context, struct bytes keyspace);
+    void *context;
 };
 
 enum ledger_activity { LEDGER_ALL = 0, LEDGER_WITHOUT_OPERATOR, LEDGER_PAUSED };

@@ -130,38 +130,63 @@ static void check_has_write(const struct ledger *l, uint32_t write, int64_t time
                    write, l->world->machines[x->machine].name, time_ms - x->replied_ms);
 }
 
+/* Returns the time before which a report guarantees this write. */
+static int64_t reported_time(const struct ledger *l, const struct ledger_write *x,
+                             const struct completeness *writes)
+{
+    /* With fewer replicas than servers, the server that replies may not have made the write. */
+    const bool is_excepted =
+        x->accounts >> LOCK_ACCOUNTS != 0 &&
+        (l->changes_modes ||
+         completeness_excepts(writes, bytes_of_str(l->world->machines[x->machine].name)));
+
+    return is_excepted ? completeness_floor_ms(writes) : writes->time_ms;
+}
+
 void ledger_check_report(const struct ledger *l, const struct completeness *writes)
 {
-    for (uint32_t i = 1; i < l->next_write; i++) {
-        const struct ledger_write *x = &l->writes[i];
-        /* With fewer replicas than servers, the server that replies may not have made the write. */
-        const bool is_excepted =
-            x->accounts >> LOCK_ACCOUNTS != 0 &&
-            (l->changes_modes ||
-             completeness_excepts(writes, bytes_of_str(l->world->machines[x->machine].name)));
-        check_has_write(l, i, is_excepted ? completeness_floor_ms(writes) : writes->time_ms);
-    }
+    for (uint32_t i = 1; i < l->next_write; i++)
+        check_has_write(l, i, reported_time(l, &l->writes[i], writes));
+}
+
+/* Returns the time of the account's keyspace if that keyspace is behind, or else INT64_MAX. */
+static int64_t find_account_limit(const struct copy_times *times, uint32_t account)
+{
+    const char *prefix = account_prefixes[account];
+
+    if (times->find_own_time == NULL) return INT64_MAX;
+    int64_t time_ms = times->find_own_time(
+        times->context, (struct bytes){(const uint8_t *)prefix, strcspn(prefix, ":")});
+    if (time_ms == 0) time_ms = times->find_own_time(times->context, BYTES_OF("default"));
+    return time_ms != 0 && time_ms < times->writes.time_ms ? time_ms : INT64_MAX;
 }
 
 void ledger_check_keys(struct ledger *l, struct console *copy, const struct copy_times *times)
 {
     const bool has_states = (l->changes_modes || l->is_leaderless) && is_z_leaderless(copy);
+    int64_t limits_ms[ACCOUNTS];
 
     if (l->is_leaderless) console_wait(copy, REPLICATION_MS);
     for (uint32_t i = 1; i < l->next_write; i++)
         l->writes[i].in_copy = 0;
-    for (uint32_t account = 0; account < ACCOUNTS; account++)
+    for (uint32_t account = 0; account < ACCOUNTS; account++) {
         check_account(l, copy, account);
+        limits_ms[account] = find_account_limit(times, account);
+    }
     for (uint32_t i = 1; i < l->next_write; i++) {
         const struct ledger_write *x = &l->writes[i];
         if (x->in_copy != 0 && x->in_copy != x->accounts)
             world_fail(l->world, "the copy has only a part of write %u (DR1)", i);
-        if (!has_states || x->accounts >> LOCK_ACCOUNTS == 0) check_has_write(l, i, times->cut_ms);
+        int64_t limit_ms = 0;
+        for (uint32_t account = 0; account < ACCOUNTS; account++)
+            if (x->accounts >> account & 1) limit_ms = max_i64(limit_ms, limits_ms[account]);
+        if (!has_states || x->accounts >> LOCK_ACCOUNTS == 0)
+            check_has_write(l, i, min_i64(limit_ms, times->cut_ms));
+        check_has_write(l, i, min_i64(limit_ms, reported_time(l, x, &times->writes)));
         if (x->in_copy != 0 && times->cut_ms != 0 && x->sent_ms - CLOCK_ERROR_MS > times->cut_ms)
             world_fail(l->world, "the copy has write %u, from %" PRId64 " ms later (DR4)", i,
                        x->sent_ms - times->cut_ms);
     }
-    ledger_check_report(l, &times->writes);
     l->world->report.marks[MARK_checked_copies] += l->last_in_copy[0] != 0;
 }
 

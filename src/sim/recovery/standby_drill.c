@@ -20,6 +20,7 @@
 
 enum {
     JOURNAL_WAIT_MS = 1500,
+    OUTAGE_MS = 14000,
     MIRRORS = 2,
     ROUNDS = 2,
     ATTEMPTS_MAX = 30,
@@ -29,6 +30,7 @@ enum {
 
 struct standby_drill {
     struct drill *d;
+    bool has_outages;
     struct tool *mirrors[MIRRORS];
 };
 
@@ -242,6 +244,16 @@ static struct tool *promote(struct drill *d, bool may_be_incomplete)
     world_fail(d->target, "the promotion keeps failing (SB2): %s", tool_output(t));
 }
 
+/* Returns the time that a promotion has printed for a keyspace, or 0. */
+static int64_t find_promotion_time(void *tool, struct bytes keyspace)
+{
+    char label[96];
+
+    snprintf(label, sizeof label, "%.*s: promoted with the source's writes before ",
+             (int)keyspace.len, (const char *)keyspace.at);
+    return drill_find_time(tool, label);
+}
+
 static void promote_and_check(struct standby_drill *s, bool may_be_incomplete)
 {
     struct drill *d = s->d;
@@ -256,11 +268,30 @@ static void promote_and_check(struct standby_drill *s, bool may_be_incomplete)
         d->source->report.marks[MARK_finished_journals] += has_printed(t, "finishing the last cut");
         const struct completeness writes = drill_find_completeness(t);
         const int64_t cut_ms = max_i64(writes.time_ms, drill_find_time(t, "later writes up to "));
-        ledger_check_keys(d->ledger, d->console, &(struct copy_times){cut_ms, writes});
+        ledger_check_keys(d->ledger, d->console,
+                          &(struct copy_times){cut_ms, writes, find_promotion_time, t});
         drill_check_reports(d);
         ledger_check_locks_and_ids(d->ledger, d->console);
     }
     kill_mirrors(s);
+}
+
+static void start_stopped_servers(struct world *w)
+{
+    for (uint32_t i = 0; i < w->plan->machines; i++)
+        if (w->machines[i].process == NULL) world_start_server(w, i);
+}
+
+/* Kills a server of the source for long enough that the mirror suspends keyspaces. */
+static void cause_outage(struct drill *d)
+{
+    struct machine *m = &d->source->machines[prng_below(&d->prng, d->source->plan->machines)];
+
+    world_kill_server(d->source, m->index, false);
+    m->should_restart = false;
+    console_wait(d->console, OUTAGE_MS);
+    if (prng_chance(&d->prng, 400)) start_stopped_servers(d->source);
+    drill_wait_randomly(d, 3000);
 }
 
 static void run_round(struct standby_drill *s, int round)
@@ -281,17 +312,27 @@ static void run_round(struct standby_drill *s, int round)
     }
     /* Longer than it takes for an unreachable replica to become an exception. */
     drill_wait_randomly(d, d->source->plan->workload == &workload_ledger_leaderless ? 8000 : 1200);
+    if (s->has_outages && !may_be_incomplete) cause_outage(d);
     if (prng_chance(&d->prng, 500)) kill_mirrors_in_journal(s);
     if (round == ROUNDS - 1) drill_destroy_source(d);
     promote_and_check(s, may_be_incomplete);
+    if (s->has_outages && round < ROUNDS - 1) start_stopped_servers(d->source);
     if (!may_be_incomplete && round < ROUNDS - 1 && prng_chance(&d->prng, 400))
         check_difference_is_found(d);
 }
 
-void standby_drill(struct drill *d)
+static void run_rounds(struct standby_drill s)
 {
-    struct standby_drill s = {.d = d};
-
     for (int round = 0; round < ROUNDS; round++)
         run_round(&s, round);
+}
+
+void standby_drill(struct drill *d)
+{
+    run_rounds((struct standby_drill){.d = d});
+}
+
+void standby_outage_drill(struct drill *d)
+{
+    run_rounds((struct standby_drill){.d = d, .has_outages = true});
 }

@@ -69,6 +69,13 @@ static const struct plan plans[] = {
         .marks = {MARK_checked_copies}, .n_marks = 1,
     },
     {
+        .name = "standby-outages",
+        .about = "a standby suspends a keyspace whose only replica is down, and is promoted",
+        DRILL_FIELDS, .drill = standby_outage_drill, .faults_ms = 1000,
+        .workload = &workload_ledger, .faults = {{FAULT_DISCONNECT, 0, 4, 0, 0, 0, 0}},
+        .marks = {MARK_checked_copies}, .n_marks = 1,
+    },
+    {
         .name = "archive-partitions",
         .about = "the times that a backup reports while MODE multi or paxos is partitioned",
         DRILL_FIELDS, .drill = archive_drill, .faults_ms = 14000,

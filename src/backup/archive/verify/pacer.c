@@ -17,8 +17,13 @@ static bool poll_if_due(struct pacer *p)
 
 bool pacer_charge(struct pacer *p, uint64_t bytes)
 {
+    return pacer_charge_since(p, bytes, bytes > 0 ? clock_ms() : 0);
+}
+
+bool pacer_charge_since(struct pacer *p, uint64_t bytes, uint64_t began_ms)
+{
     /* Time in which nothing was read is not saved up for a burst. */
-    p->paid_until_us = max_u64(p->paid_until_us, clock_ms() * 1000);
+    p->paid_until_us = max_u64(p->paid_until_us, began_ms * 1000);
     if (p->bytes_per_s != 0) p->paid_until_us += bytes * 1000000 / p->bytes_per_s;
     while (poll_if_due(p) && p->paid_until_us / 1000 > clock_ms() + POLL_MS)
         sleep_ms(POLL_MS);

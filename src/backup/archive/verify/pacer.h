@@ -19,5 +19,7 @@ struct pacer {
 
 /* Waits for as long as `bytes` take at the rate. Returns false if the verification must end. */
 MUST_USE bool pacer_charge(struct pacer *p, uint64_t bytes);
+/* Works like pacer_charge(), but counts the time since `began_ms` as a part of the wait. */
+MUST_USE bool pacer_charge_since(struct pacer *p, uint64_t bytes, uint64_t began_ms);
 /* Waits for a few minutes at most, and returns whether a time after `time_ms` is durable. */
 MUST_USE bool pacer_await_durable(struct pacer *p, int64_t time_ms);

@@ -44,6 +44,7 @@ static bool find_window_start(struct source_reader *r, const struct source_keysp
 
 static bool read_entry(struct source_reader *r, struct source_keyspace *k, struct scan *scan)
 {
+    const uint64_t began_ms = clock_ms();
     struct bytes keys;
 
     if (!scan_next_entry(&r->scanner, scan)) return false;
@@ -53,7 +54,8 @@ static bool read_entry(struct source_reader *r, struct source_keyspace *k, struc
     if (k->is_leaderless) k->digests.expired_ms = r->pacer->durable.to_ms;
     if (!key_digests_add(&k->digests, SIDE_SOURCE, keys, r->out->recent))
         return scanner_fail(&r->scanner, "unexpected hashes of keyspace %s", k->name);
-    return pacer_charge(r->pacer, scan_cost_take_bytes(&r->scanner.cost, scan->commit_ms != 0));
+    return pacer_charge_since(
+        r->pacer, scan_cost_take_bytes(&r->scanner.cost, scan->commit_ms != 0), began_ms);
 }
 
 static bool read_shard(struct source_reader *r, struct source_keyspace *k,

@@ -57,7 +57,8 @@ class VerifiedMirror(Mirror):
                          f"no alert for {self.stray_key}: {self.process.text[-2000:]}")
         if self.stray_key is not None:
             self.eventually(has_alert)
-            self.ask_standby("DEL", self.stray_key)
+            if self.ask_standby("DEL", self.stray_key):
+                self.testbed.log(f"{self.stray_key} has raised an alert")
         since_ms = time.time() * 1000
         self.eventually(lambda: retry_unless(
             (self.check_reports().get("verified_ms") or 0) > since_ms,

@@ -112,6 +112,8 @@ static enum verdict verify(struct run *r, uint32_t n_changing, uint64_t *n_equal
         r->keys[SIDE_TARGET][i] = r->keys[SIDE_SOURCE][i];
         if (i < n_changing + 2) race_with_write(r, &d, i);
     }
+    /* A change of another key in the same group has this effect. */
+    if (n_changing % 2 == 1) key_digests_exempt(&d, name_of(0, name));
     for (uint32_t i = 0; i < N_SIDES * KEYS; i++)
         add_key(r, &d, (enum side)(i / KEYS), i % KEYS, recent);
     for (uint32_t i = 0; i < KEYS && r->mutant == EXEMPTS_ALL; i++)

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "crdt/creations.h"
 #include "crdt/renewal.h"
 
 enum {
@@ -14,6 +15,7 @@ enum {
      * most one per replica. */
     MERGED_VERSIONS_MAX = 16,
     STRING_BITS_LOG2_MAX = 33, /* A string has fewer than 2^33 bits. */
+    HAS_CREATIONS = 128,
 };
 
 struct editor {
@@ -34,6 +36,7 @@ struct bitmap_edit {
 
 struct edit_history {
     uint64_t base;
+    struct bytes creations; /* Empty after a SET, for a chunk, and below feature level 6. */
     struct editor editors[SERVERS_MAX];
     uint8_t n_editors;
     struct cursor edits;
@@ -55,6 +58,9 @@ static bool history_decode_header(struct bytes rule, struct edit_history *h)
     if (merge_rule_kind(rule) != MERGE_BITS) return false;
     h->edits = (struct cursor){rule.at + 1, rule.at + rule.len};
     if (!get_u64(&h->edits, &h->base) || !get_u8(&h->edits, &h->n_editors)) return false;
+    h->creations = (struct bytes){h->edits.at, 0};
+    if (h->n_editors >= HAS_CREATIONS && !get_blob(&h->edits, &h->creations)) return false;
+    h->n_editors %= HAS_CREATIONS;
     if (h->n_editors > SERVERS_MAX) return false;
     for (struct editor *e = h->editors; e < h->editors + h->n_editors; e++)
         if (!get_u32(&h->edits, &e->server) || !decode_timestamp(&h->edits, &e->last_edit_time) ||
@@ -85,7 +91,7 @@ bool merge_rule_is_valid(struct bytes rule)
     if (rule_is_origin(rule) || rule_is_renewal(rule)) return true;
     if (merge_rule_kind(rule) != MERGE_BITS)
         return rule.len == 1 && rule.at[0] > MERGE_NONE && rule.at[0] < MERGE_END;
-    if (!history_decode_header(rule, &h)) return false;
+    if (!history_decode_header(rule, &h) || !creations_are_valid(h.creations)) return false;
     for (uint32_t n = 0; cursor_remaining(&h.edits) > 0; n++)
         if (n == EDITS_MAX || !history_next_edit(&h, &e)) return false;
     return true;
@@ -117,6 +123,12 @@ static bool has_seen_dropped_edits(const struct edit_history *h, const struct ed
     return true;
 }
 
+static bool have_same_base(const struct edit_history *a, const struct edit_history *b)
+{
+    return a->base == b->base && !creations_precede(a->creations, b->creations) &&
+           !creations_precede(b->creations, a->creations);
+}
+
 static bool bit_ranges_overlap(struct bit_range a, struct bit_range b)
 {
     return a.from < b.from + b.n && b.from < a.from + a.n;
@@ -127,6 +139,7 @@ static bool bit_ranges_overlap(struct bit_range a, struct bit_range b)
 struct bitmap_merge {
     struct edit_history histories[MERGED_VERSIONS_MAX];
     struct bytes values[MERGED_VERSIONS_MAX];
+    struct dot dots[MERGED_VERSIONS_MAX];
     uint32_t n;
     struct buf edits_buf; /* The buffer that holds the array `edits`. */
     struct bitmap_edit *edits;
@@ -136,7 +149,7 @@ struct bitmap_merge {
 static bool can_merge_history(const struct bitmap_merge *m, const struct edit_history *h)
 {
     for (const struct edit_history *x = m->histories; x < m->histories + m->n; x++)
-        if (x->base != h->base || !has_seen_dropped_edits(x, h) || !has_seen_dropped_edits(h, x))
+        if (!have_same_base(x, h) || !has_seen_dropped_edits(x, h) || !has_seen_dropped_edits(h, x))
             return false;
     return true;
 }
@@ -183,6 +196,7 @@ static void init_bitmap_merge(struct bitmap_merge *m, struct bitmap_versions ver
             e.version = m->n;
             append_edit(m, &e);
         }
+        m->dots[m->n] = versions.at[i]->dot;
         m->values[m->n++] = versions.at[i]->value;
     }
     if (m->n > 1 && m->n_edits > 1) qsort(m->edits, m->n_edits, sizeof e, compare_edits_by_time);
@@ -280,7 +294,15 @@ bool edits_have_same_base(struct bytes a, struct bytes b)
 {
     struct edit_history x, y;
 
-    return history_decode_header(a, &x) && history_decode_header(b, &y) && x.base == y.base;
+    return history_decode_header(a, &x) && history_decode_header(b, &y) && have_same_base(&x, &y);
+}
+
+bool edits_have_creations_of(struct bytes rule, struct bytes other)
+{
+    struct edit_history x, y;
+
+    return history_decode_header(rule, &x) && history_decode_header(other, &y) &&
+           creations_include(x.creations, y.creations);
 }
 
 bool edits_history_has_write(struct bytes rule, const struct value_version *v)
@@ -364,7 +386,8 @@ static void encode_history(struct buf *out, struct bitmap_merge *m, struct edit_
 
     buf_put_u8(out, MERGE_BITS);
     buf_put_u64(out, h->base);
-    buf_put_u8(out, h->n_editors);
+    buf_put_u8(out, h->n_editors | (h->creations.len > 0 ? HAS_CREATIONS : 0));
+    if (h->creations.len > 0) buf_put_blob(out, h->creations);
     for (uint8_t i = 0; i < h->n_editors; i++) {
         buf_put_u32(out, h->editors[i].server);
         buf_put_u64(out, (uint64_t)h->editors[i].last_edit_time);
@@ -391,11 +414,49 @@ static uint64_t base_version_hash(const struct bitmap_merge *m, struct bitmap_ve
     return hash64_seed((struct bytes){writer, sizeof writer}, set.n);
 }
 
+/* Adds the vector of a write that finds no key. An expired string is not deleted, because a
+ * concurrent TTL extension can bring it back. So the write takes over that string's vector. */
+static void add_creation_vector(struct creations *c, const struct edit_replica *replica)
+{
+    struct edit_history expired;
+
+    for (uint32_t i = 0; i < replica->reg->n; i++) {
+        const struct value_version *v = &replica->reg->at[i];
+
+        if (v->is_tombstone || !history_decode_header(v->rule, &expired) || expired.base != 0)
+            continue;
+        creations_add_encoded(c, expired.creations, true);
+        return;
+    }
+    creations_add_vector(c, replica->seen);
+}
+
+/* Appends the creations of a string that descends from no SET, after the write `dot`. A version
+ * from below feature level 6 counts as the creation of its string. */
+static void encode_creations(struct buf *out, const struct bitmap_merge *m, struct dot dot,
+                             const struct edit_replica *replica)
+{
+    struct creations c;
+
+    c.n = 0;
+    if (replica != NULL && m->n == 0) {
+        creations_add_dot(&c, replica->seen, dot);
+        add_creation_vector(&c, replica);
+    }
+    for (uint32_t i = 0; i < m->n; i++) {
+        creations_add_encoded(&c, m->histories[i].creations, false);
+        if (replica != NULL && m->histories[i].creations.len == 0)
+            creations_add_dot(&c, replica->seen, m->dots[i]);
+    }
+    creations_encode(out, &c);
+}
+
 void edits_encode_merge_rule(struct buf *rule, struct bitmap_versions versions,
                              const struct value_version *next, const struct bit_range *ranges,
-                             uint32_t n_ranges)
+                             uint32_t n_ranges, const struct edit_replica *replica)
 {
     const uint32_t server = (uint32_t)(next->dot.writer >> 32);
+    struct buf creations = buf_new(versions.mem);
     struct bitmap_merge m;
 
     check(n_ranges > 0);
@@ -407,6 +468,9 @@ void edits_encode_merge_rule(struct buf *rule, struct bitmap_versions versions,
             fits = fits && advance_editor_times(&h, m.histories[i].editors[k]);
     for (uint32_t i = 0; i < n_ranges; i++)
         add_edit(&m, (struct bitmap_edit){.server = server, .time = next->time, .bits = ranges[i]});
+    if (h.base == 0) encode_creations(&creations, &m, next->dot, replica);
+    h.creations = buf_bytes(&creations);
     if (fits) encode_history(rule, &m, &h);
+    buf_free(&creations);
     buf_free(&m.edits_buf);
 }

@@ -11,12 +11,12 @@
  * The history is limited. An edit that only sets bits can be dropped, because the OR
  * covers it. If any other edit is dropped before a concurrent version has seen it, the
  * two versions cannot be merged. Versions that descend from different SETs cannot be
- * merged either.
+ * merged either, nor can a deleted string and its successor (creations.h).
  *
  * A history is encoded as:
  *
  *    u64  hash of the dot of the SET that the version descends from; 0 if there was none
- *    u8   number of servers
+ *    u8   number of servers, plus 128 if a blob with the string's creations follows
  *    for each server: u32 server id, i64 time of its last edit, i64 time of its last
  *        dropped edit
  *    for each edit, oldest first: u8 index of its server, varint age relative to that
@@ -42,14 +42,20 @@ struct bitmap_versions {
     uint32_t n;
 };
 
+/* What a write needs to record the creation of a string, from feature level 6. */
+struct edit_replica {
+    const struct reg *reg; /* All versions of the string, including expired ones. */
+    const struct version_vector *seen;
+};
+
 /* Appends to `rule` the data that other replicas need to merge `next`, a new version of a
  * bitmap, with concurrent versions: the byte MERGE_BITS and the history of recently
  * changed bit ranges. `next` was made by merging the concurrent `versions` and changing
  * the bits in `ranges`. Appends nothing if more servers have changed the bitmap than a
- * history can list. */
+ * history can list. If `replica` is NULL, the write only passes on known creations. */
 void edits_encode_merge_rule(struct buf *rule, struct bitmap_versions versions,
                              const struct value_version *next, const struct bit_range *ranges,
-                             uint32_t n_ranges);
+                             uint32_t n_ranges, const struct edit_replica *replica);
 /* Merges the concurrent `versions` of a bitmap and appends the result to `out`. Versions
  * that cannot be merged with the latest version are left out. */
 void edits_merge_versions(struct buf *out, struct bitmap_versions versions);
@@ -58,7 +64,10 @@ void edits_merge_versions(struct buf *out, struct bitmap_versions versions);
 bool edits_merge_is_lossless(struct bitmap_versions versions);
 /* Returns true if edits_merge_versions() leaves out none of the `versions`. */
 bool edits_can_merge_all(struct bitmap_versions versions);
-/* Returns whether two encoded rules are histories of versions that descend from the same SET. */
+/* Returns whether two encoded rules are histories of versions that descend from the same SET, or
+ * from creations that merge. */
 bool edits_have_same_base(struct bytes a, struct bytes b);
+/* Returns whether the history `rule` has the creations of the history `other`. */
+bool edits_have_creations_of(struct bytes rule, struct bytes other);
 /* Returns whether the encoded rule is a history that includes the write of the version `v`. */
 bool edits_history_has_write(struct bytes rule, const struct value_version *v);

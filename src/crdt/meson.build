@@ -1,5 +1,6 @@
 core_sources += files(
     'cell.c', 'counter.c', 'expiry_set.c', 'dot.c', 'edits.c', 'bulk_write.c', 'reg.c',
+    'creations.c',
     'lifetime.c',
     'renewal.c',
 )

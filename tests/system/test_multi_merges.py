@@ -41,6 +41,8 @@ CASES = {
     "same range": Case("SET k zzz", "A SETRANGE k 0 ab; B SETRANGE k 1 cd", "GET k", "acd", "abz",
                        ("crdt", "lww", "siblings")),
     "SET and SETRANGE": Case("SET k zz", "A SET k new; B SETRANGE k 0 a", "GET k", "az", "new"),
+    "new bitmap": Case("SETBIT k 9 1", "A DEL k; B SETBIT k 1 1; A SETBIT k 2 1", "BITCOUNT k", "1",
+                       "@@", ("crdt", "lww", "siblings")),
     "ZADD GT": Case("ZADD k 1 m", "A ZADD k GT 9 m; B ZADD k GT 5 m", "ZSCORE k m", "9"),
     "ZADD LT": Case("", "A ZADD k LT 2 m; B ZADD k LT 5 m", "ZSCORE k m", "2"),
     "ZADD": Case("", "A ZADD k 9 m; B ZADD k 5 m", "ZSCORE k m", "5", "9 m"),

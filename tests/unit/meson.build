@@ -10,7 +10,7 @@ store_suite = ['store/store_suite.c', 'store/suite_engine.c', 'store/suite_fixtu
 laws = ['wal/wal_disk.c', 'shard/shard_world.c', 'shard/multi/laws/chunked_edit.c']
 foreach name : ['client', 'document_ttls', 'history', 'laws', 'observe', 'observe_document',
     'reports', 'rows', 'rows_json', 'rows_streams', 'rows_ttls', 'rows_values', 'run', 'samples',
-    'search', 'state', 'laws_test']
+    'search', 'state', 'deleted_strings', 'laws_test']
     laws += 'shard/multi/laws/' + name + '.c'
 endforeach
 unit_tests = [

@@ -60,6 +60,13 @@ void site_set_merge_rule(void *ctx, enum merge_rule rule, const struct bit_range
         buf_put(&intent->bit_ranges, bits, sizeof *bits);
 }
 
+static bool records_creations(const struct shard *s)
+{
+    const struct meta *m = s->config.meta;
+
+    return m == NULL || m->cluster.feature_level >= META_FEATURE_MERGE_LAWS;
+}
+
 /* Appends to `rule` the history of the bit ranges that the write `w`, such as a SETBIT,
  * and its predecessors have changed. Replicas use that history to combine concurrent
  * changes to different bits. */
@@ -68,6 +75,7 @@ static void encode_bit_edits(struct shard *s, const struct cell *c, const struct
 {
     const struct buf *ranges = &s->site->intent.bit_ranges;
     const uint32_t n = (uint32_t)(ranges->len / sizeof(struct bit_range));
+    const struct edit_replica replica = {&c->reg, causal_logged_vector(s->site->causal)};
     struct mem *mem = s->config.mem;
     struct visible_state shown;
 
@@ -78,7 +86,8 @@ static void encode_bit_edits(struct shard *s, const struct cell *c, const struct
         rule,
         (struct bitmap_versions){mem, at, reg_unexpired_versions(&c->reg, s->site->now.ms, at)},
         &(struct value_version){.dot = w->dot, .time = w->time},
-        (const struct bit_range *)(const void *)ranges->at, n);
+        (const struct bit_range *)(const void *)ranges->at, n,
+        records_creations(s) ? &replica : NULL);
     mem_free(mem, at, c->reg.n * sizeof *at);
 }
 

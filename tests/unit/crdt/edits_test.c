@@ -55,7 +55,7 @@ static void set_bit(struct replica_pair *p, struct replica *r, uint32_t bit, boo
     struct buf rule = buf_new(&p->mem);
 
     edits_encode_merge_rule(&rule, (struct bitmap_versions){&p->mem, &old, 1}, &next,
-                            &(struct bit_range){bit, 1, on}, 1);
+                            &(struct bit_range){bit, 1, on}, 1, NULL);
     r->value[bit / 8] = (uint8_t)(on ? r->value[bit / 8] | mask : r->value[bit / 8] & ~mask);
     r->version = next;
     set_merge_rule(r, rule);
@@ -144,6 +144,92 @@ static void edits_of_different_base_values_do_not_merge(void **state)
     pair_free(&p);
 }
 
+/* Replaces the replica's version by a new string that has only this bit. The write gets the
+ * sequence number after the one in `seen`. */
+static void create(struct replica_pair *p, struct replica *r, uint64_t writer, uint32_t bit,
+                   struct version_vector *seen)
+{
+    const struct reg empty = reg_new(&p->mem, false);
+    struct buf rule = buf_new(&p->mem);
+
+    r->version.dot = (struct dot){writer, version_vector_get(seen, writer) + 1};
+    r->version.time = ++p->time;
+    memset(r->value, 0, VALUE_BYTES);
+    r->value[bit / 8] = (uint8_t)(0x80u >> bit % 8);
+    edits_encode_merge_rule(&rule, (struct bitmap_versions){&p->mem, NULL, 0}, &r->version,
+                            &(struct bit_range){bit, 1, true}, 1,
+                            &(struct edit_replica){&empty, seen});
+    set_merge_rule(r, rule);
+}
+
+/* Server A has had many writers, and creates the string with the change 11 of its writer 50. */
+static void creations_merge_only_if_concurrent(void **state)
+{
+    const uint64_t a = UINT64_C(1) << 32, b = UINT64_C(2) << 32;
+    const struct {
+        struct dot received[2]; /* By B, in addition to the old writers. */
+        bool merges;
+    } cases[] = {
+        {{{a + 1, 9}, {a + 1, 9}}, true},
+        {{{a + 50, 10}, {b, 7}}, true},
+        {{{a + 50, 11}, {b, 7}}, false},
+        {{{a + 50, 12}, {a + 51, 1}}, false}, /* A has restarted since. */
+        {{{a + 1, 900}, {b, 7}}, true},       /* A has lost changes, */
+        {{{a + 49, 900}, {b, 7}}, true},      /* or a whole writer. */
+    };
+    (void)state;
+
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        struct replica_pair p;
+
+        pair_init(&p, 0);
+        struct version_vector at_a = version_vector_new(&p.mem);
+        for (uint64_t old = 1; old < 1000; old += old == 1 ? 99 : 1)
+            version_vector_advance(&at_a, (struct dot){a + old, 9});
+        struct version_vector at_b = version_vector_copy(&p.mem, &at_a);
+        version_vector_advance(&at_a, (struct dot){a + 50, 10});
+        version_vector_advance(&at_b, cases[i].received[0]);
+        version_vector_advance(&at_b, cases[i].received[1]);
+        create(&p, &p.a, a + 50, 0, &at_a);
+        create(&p, &p.b, b, 1, &at_b);
+        set_bit(&p, &p.a, 2, true);
+        set_bit(&p, &p.b, 3, true);
+        expect_merge(&p, cases[i].merges, cases[i].merges ? 0xf0 : 0x50, 0);
+        assert_in_range(p.b.rule.len, 1, 70);
+        version_vector_free(&at_a);
+        version_vector_free(&at_b);
+        pair_free(&p);
+    }
+}
+
+static void a_string_from_below_level_6_stays_out_of_its_successor(void **state)
+{
+    struct replica_pair p;
+    (void)state;
+
+    pair_init(&p, 0);
+    struct version_vector seen = version_vector_new(&p.mem);
+    const struct value_version *old = &p.a.version;
+    const struct bit_range bit = {0, 1, true};
+
+    p.a.value[0] = 0x80;
+    for (uint32_t n = 0; n < 2; n++) {
+        const struct value_version next = {
+            .dot = {UINT64_C(1) << 32, n + 1}, .time = ++p.time, .value = old->value};
+        struct buf rule = buf_new(&p.mem);
+
+        edits_encode_merge_rule(&rule, (struct bitmap_versions){&p.mem, &old, n}, &next, &bit, 1,
+                                n == 0 ? NULL : &(struct edit_replica){NULL, &seen});
+        p.a.version = next;
+        set_merge_rule(&p.a, rule);
+        if (n == 0) version_vector_advance(&seen, next.dot);
+    }
+    create(&p, &p.b, UINT64_C(2) << 32, 1, &seen);
+    expect_merge(&p, false, 0x40, 0);
+    version_vector_free(&seen);
+    pair_free(&p);
+}
+
 static void malformed_merge_rules_are_rejected(void **state)
 {
     struct replica_pair p;
@@ -168,6 +254,8 @@ int main(void)
         cmocka_unit_test(later_edit_of_same_bit_wins_and_is_a_conflict),
         cmocka_unit_test(dropped_edits_prevent_merge_only_if_unseen),
         cmocka_unit_test(edits_of_different_base_values_do_not_merge),
+        cmocka_unit_test(creations_merge_only_if_concurrent),
+        cmocka_unit_test(a_string_from_below_level_6_stays_out_of_its_successor),
         cmocka_unit_test(malformed_merge_rules_are_rejected),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -110,7 +110,7 @@ static void encode_chunk_rule(struct extent_write *w, struct cell_name name)
         &w->rule, (struct bitmap_versions){w->rule.mem, at, reg_unexpired_versions(r, 0, at)},
         &(struct value_version){.dot = site->stamp.dot, .time = site->stamp.time},
         (const struct bit_range *)(const void *)w->ranges.at,
-        (uint32_t)(w->ranges.len / sizeof(struct bit_range)));
+        (uint32_t)(w->ranges.len / sizeof(struct bit_range)), NULL);
     mem_free(w->rule.mem, at, r->n * sizeof *at);
 }
 
@@ -406,6 +406,20 @@ static bool continue_list(struct extent_write *w)
     return true;
 }
 
+/* Returns whether `v` has the creations of all versions that merge with `shown`. Only then may the
+ * merged string go into the extent of `v`. Otherwise a deleted string and its successor could both
+ * merge with `v`, at different replicas, and would then share its extent. */
+static bool has_all_creations(const struct cell *c, const struct value_version *v,
+                              const struct value_version *shown, int64_t now_ms)
+{
+    for (const struct value_version *other = c->reg.at; other < c->reg.at + c->reg.n; other++)
+        if (cell_version_expires_at_ms(c, other) >= now_ms &&
+            edits_have_same_base(other->rule, shown->rule) &&
+            !edits_have_creations_of(v->rule, other->rule))
+            return false;
+    return true;
+}
+
 /* Takes the list with the lowest shared extent among the versions that merge with the visible one.
  * Returns false if there is none, or if this writer must not use that list. */
 static bool take_list_to_share(struct extent_write *w)
@@ -418,6 +432,7 @@ static bool take_list_to_share(struct extent_write *w)
         if (version_has_extents(v, EXTENTS_EDITED) && extents_len(v->value) <= w->old_len &&
             cell_version_expires_at_ms(c, v) >= site->now.ms &&
             edits_have_same_base(v->rule, shown->rule) &&
+            has_all_creations(c, v, shown, site->now.ms) &&
             (best == NULL || extents_last(v->value).id < extents_last(best->value).id))
             best = v;
     if (best == NULL) return false;

@@ -4,6 +4,7 @@
 
 #include <stdlib.h>
 
+#include "shard/multi/laws/deleted_strings.h"
 #include "shard/multi/laws/document_ttls.h"
 #include "shard/multi/laws/reports.h"
 
@@ -187,6 +188,7 @@ static bool is_from_deleted_container(const struct key_history *k, struct place 
 
 static void check_nothing_is_invented(const struct key_history *k, struct verdict *v)
 {
+    if (mixes_deleted_string(k)) violate(v, 3, place_of_key(PLACE_STRING));
     FOR_FACTS (f, &k->merged)
         if (place_holds_data(f->place) &&
             (!was_written(k, f) ||

@@ -114,6 +114,50 @@ static void strings_in_chunks_obey_the_laws(void **state)
     chunks_all_strings = false;
 }
 
+/* Runs short strings, and then strings in chunks, to which law 6 does not apply. */
+static void a_deleted_string_stays_out_of_its_successor(void **state)
+{
+    static const struct {
+        const char *start, *a, *b, *merged;
+    } histories[] = {
+        {"SETRANGE K 0 old", "SETRANGE K 0 O", "DEL K; SETRANGE K 0 n", "string n"},
+        {"SETRANGE K 0 old", "DEL K; SETRANGE K 0 n", "SETRANGE K 1 L", "string oLd"},
+        {"SETRANGE K 0 old", "SETRANGE K 0 O", "DEL K; c; @3 SETRANGE K 0 n; !", "string n"},
+        {"SETRANGE K 0 old", "SETRANGE K 0 O", "SET K x; DEL K; SETRANGE K 0 n", "string n"},
+        {"SETRANGE K 0 old", "DEL K; SETRANGE K 0 n", "DEL K; SETRANGE K 1 w", "string nw"},
+        {"", "SETRANGE K 0 old; DEL K; SETRANGE K 0 n", "SETRANGE K 1 w", "string nw"},
+        {"", "SETRANGE K 0 old; b; @3 SETRANGE K 0 O; DEL K; SETRANGE K 0 n", "SETRANGE K 1 w; !",
+         "string nw"},
+        {"", "@2 SETRANGE K 1 w; SETRANGE K 0 old; c; b; @3 SETRANGE K 0 O",
+         "@1 DEL K; @1 SETRANGE K 0 n; !", "string n"},
+        /* Both strings merge with a third one, which either replica 1 or 2 creates first. */
+        {"", "@2 SETRANGE K 1 w; SETRANGE K 2 old; b; DEL K; SETRANGE K 0 n; c; a",
+         "@3 SETRANGE K 3 L; @1 SETRANGE K 0 N; !", "string Nw"},
+        {"", "SETRANGE K 1 w; @2 SETRANGE K 2 old; c; @2 DEL K; @2 SETRANGE K 0 n; b; a",
+         "@3 SETRANGE K 3 L; SETRANGE K 0 N; !", "string Nw"},
+        {"SETRANGE K 0 old; EXPIRE K 1000", "PERSIST K", "~SETRANGE K 3 n", "string oldn"},
+    };
+    (void)state;
+
+    for (int in_chunks = 0; in_chunks < 2; in_chunks++) {
+        struct search s = {.family = "bitmap",
+                           .commands = {"DEL K", "SETBIT K 30"},
+                           .laws = in_chunks ? ~(1U << 6) : 0,
+                           .n_printed_max = 1,
+                           .every = unit_is_quick() ? 40 : 3};
+
+        chunks_all_strings = in_chunks;
+        search_triples(&s);
+        assert_int_equal(search_report(&s), 0);
+        for (size_t i = 0; i < sizeof histories / sizeof *histories; i++)
+            assert_true(
+                search_example(&s, &(struct row){"successor", NULL, false, CONFLICT_CRDT,
+                                                 histories[i].start, histories[i].a, histories[i].b,
+                                                 histories[i].merged, "yes or no"}));
+    }
+    chunks_all_strings = false;
+}
+
 /* A deletes the document. Each history runs in every order in which the links can heal. */
 static void saves_do_not_depend_on_the_heal_order(void **state)
 {
@@ -314,6 +358,7 @@ int main(int argc, char **argv)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(pairs_obey_the_laws_and_every_exception_occurs),
         cmocka_unit_test(strings_in_chunks_obey_the_laws),
+        cmocka_unit_test(a_deleted_string_stays_out_of_its_successor),
         cmocka_unit_test(saves_do_not_depend_on_the_heal_order),
         cmocka_unit_test(whole_documents_expire_as_strings_do),
         cmocka_unit_test(each_law_catches_a_mutant),

@@ -31,4 +31,6 @@ bool some_order_agrees(const struct key_history *k, struct place p);
 double number_at(const struct state *s, struct place p);
 bool is_chosen_locally(const struct key_history *k, struct place p);
 /* Returns whether each bit of the merged string is that of one of the steps. */
+bool has_only_bits_of(const struct key_history *k, struct place p, uint32_t steps);
+/* Like has_only_bits_of(), but false unless there are several steps, and one changes bits. */
 bool has_bits_of(const struct key_history *k, struct place p, uint32_t steps);

@@ -290,11 +290,8 @@ static unsigned byte_at(const char *text, size_t i)
     return 0;
 }
 
-bool has_bits_of(const struct key_history *k, struct place p, uint32_t steps)
+bool has_only_bits_of(const struct key_history *k, struct place p, uint32_t steps)
 {
-    if (p.kind != PLACE_STRING || merged(k, p) == NULL || steps_count(steps) < 2 ||
-        (steps & steps_with(k, COMBINES)) == 0 || strncmp(merged(k, p), "hll", 3) == 0)
-        return false;
     for (size_t at = 0; at < STRING_BYTES_MAX; at++) {
         unsigned unexplained = 0xff;
 
@@ -303,6 +300,13 @@ bool has_bits_of(const struct key_history *k, struct place p, uint32_t steps)
         if (unexplained != 0) return false;
     }
     return true;
+}
+
+bool has_bits_of(const struct key_history *k, struct place p, uint32_t steps)
+{
+    return p.kind == PLACE_STRING && merged(k, p) != NULL && steps_count(steps) >= 2 &&
+           (steps & steps_with(k, COMBINES)) != 0 && strncmp(merged(k, p), "hll", 3) != 0 &&
+           has_only_bits_of(k, p, steps);
 }
 
 static bool bit_at(const char *text, unsigned long bit)

@@ -289,7 +289,8 @@ static const struct sample flushes[] = {
 const struct family families[] = {
     {"string", STARTS("", "SET K old"), "SET J other", strings, true, false},
     {"counter", STARTS("", "SET K 10", "INCRBY K 10"), "SET J 7000000", counters, true, false},
-    {"bitmap", STARTS("", "SET K aa", "SETBIT K 1 1"), "SET J bd", bitmaps, true, false},
+    {"bitmap", STARTS("", "SET K aa", "SETBIT K 1 1", "SETRANGE K 2 s", "BITFIELD K SET u8 0 97",
+                      "APPEND K aa"), "SET J bd", bitmaps, true, false},
     {"hyperloglog", STARTS("", "PFADD K a"), "PFADD J h i j k l m n o", hyperloglogs, true, false},
     {"hash", STARTS("", "HSET K a 1 b 2", "HSET K a 1 b 2; HEXPIRE K 1000 FIELDS 1 a"),
      "HSET J a 900000 j 9", hashes, true, false},

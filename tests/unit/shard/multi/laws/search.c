@@ -7,7 +7,7 @@
 
 #include "base/prng.h"
 
-enum { BATCH_MAX = 192, STARTS_MAX = 8, FAMILIES_MAX = 20, PLACE_KINDS = PLACE_UNREAD + 1 };
+enum { BATCH_MAX = 192, STARTS_MAX = 12, FAMILIES_MAX = 20, PLACE_KINDS = PLACE_UNREAD + 1 };
 
 /* The histories that wait to run together. */
 static struct history batch[BATCH_MAX];
@@ -229,7 +229,7 @@ bool search_example(struct search *s, const struct row *row)
     bool is_right = row->merged == NULL || has_result(row, batch->keys);
     count_rows(s, &v);
     for (uint32_t law = 0; law < N_LAWS; law++)
-        if (v.violations[law].name != NULL) {
+        if (v.violations[law].name != NULL && (s->laws == 0 || (s->laws >> law & 1) != 0)) {
             printf("law %u is violated at %s\n", law, place_format(v.violations[law]));
             is_right = false;
         }

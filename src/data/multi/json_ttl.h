@@ -7,9 +7,10 @@
  * with the TTL of another, or outlive its own. So each version of the head names its document.
  *
  * A document gets an id when a command creates the key, and edits keep that id. Under DOCUMENTS
- * whole, the id is the creation time. Otherwise the id is the root's generation, which documents
- * that merge have in common. Each write of the root also renews the head (crdt/renewal.h), which
- * links that version of the root to its document, and keeps the TTL through a concurrent delete.
+ * whole, the id is the creation time. Otherwise only documents that merge have the same id: an
+ * object's id is its generation, an array's is the complement of its generation, and a scalar's is
+ * unique. Each write of the root also renews the head (crdt/renewal.h), which links that version of
+ * the root to its document, and keeps the TTL through a concurrent delete.
  *
  *  T1  A document has the longest TTL among its ordinary versions of the head, or else the TTL of
  *      its latest renewal. If the root's version has no link, all versions of the head count.

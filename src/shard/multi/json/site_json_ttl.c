@@ -57,20 +57,27 @@ static void put_head(struct shard *s, struct store_crdt_collection *sb, struct j
         site_json_replace_versions(s, sb, HEAD.field, e, replaced);
 }
 
-void site_json_create_head(struct shard *s, struct store_crdt_collection *sb)
+/* Returns the id of the document that the current log entry has created. */
+static uint64_t new_document_id(struct shard *s, struct store_crdt_collection *sb)
 {
     struct tree_element root;
     struct json_node node;
     uint64_t order;
 
+    if (s->site->has_whole_documents) return (uint64_t)s->site->stamp.time;
+    if (!tree_find(crdt_json_tree(&sb->crdt), JSON_ROOT_KEY, &root) || root.value.at == NULL ||
+        !json_node_decode(root.value, &node, &order) || !json_is_container(&node))
+        return json_head_link(s->site->stamp.dot);
+    return node.kind == JSON_OBJECT ? node.unsigned_integer : ~node.unsigned_integer;
+}
+
+void site_json_create_head(struct shard *s, struct store_crdt_collection *sb)
+{
     site_stamp_entry(s);
     const struct stamp *stamp = &s->site->stamp;
-    struct json_head h = {INT64_MAX, stamp->time, 0, json_head_link(stamp->dot), 0};
-    if (s->site->has_whole_documents)
-        h.document = (uint64_t)stamp->time;
-    else if (tree_find(crdt_json_tree(&sb->crdt), JSON_ROOT_KEY, &root) && root.value.at != NULL &&
-             json_node_decode(root.value, &node, &order) && json_is_container(&node))
-        h.document = node.unsigned_integer;
+    const struct json_head h = {INT64_MAX, stamp->time, new_document_id(s, sb),
+                                json_head_link(stamp->dot), 0};
+
     put_head(s, sb, h, NULL);
 }
 

@@ -254,6 +254,29 @@ static void whole_documents_expire_as_strings_do(void **state)
                 compare_with_strings(rules[rule], schedules[i], start);
 }
 
+/* Roots of different types do not merge, and neither do two scalars. */
+static void a_winning_root_has_its_own_ttl(void **state)
+{
+    static const char *const roots[] = {"{\"x\":1}", "[1]", "\"old\"", "\"new\"", "7"};
+    static const char *const ttls[][3] = {{"", "; EXPIRE K 500", " ttl=500"},
+                                          {"; EXPIRE K 2000", "; EXPIRE K 500", " ttl=500"},
+                                          {"; EXPIRE K 500", "", ""}};
+    enum { N = sizeof roots / sizeof *roots };
+    struct search s = {0};
+    (void)state;
+
+    for (uint32_t c = 0; c < N * N * 3; c++) {
+        const char *loser = roots[c % N], *winner = roots[c / N % N], *const *ttl = ttls[c / N / N];
+
+        if (loser == winner) continue;
+        assert_true(
+            search_example(&s, &(struct row){"root", NULL, false, rules[c % 4], "",
+                                             intern_format("JSON.SET K $ %s%s", loser, ttl[0]),
+                                             intern_format("JSON.SET K $ %s%s", winner, ttl[1]),
+                                             intern_format("%s%s", winner, ttl[2]), "yes"}));
+    }
+}
+
 static void each_law_catches_a_mutant(void **state)
 {
     static const struct {
@@ -361,6 +384,7 @@ int main(int argc, char **argv)
         cmocka_unit_test(a_deleted_string_stays_out_of_its_successor),
         cmocka_unit_test(saves_do_not_depend_on_the_heal_order),
         cmocka_unit_test(whole_documents_expire_as_strings_do),
+        cmocka_unit_test(a_winning_root_has_its_own_ttl),
         cmocka_unit_test(each_law_catches_a_mutant),
     };
 

@@ -450,6 +450,17 @@ struct dot write_first_seen_version(const struct cell_write *w)
     return (struct dot){0, 0};
 }
 
+struct dot write_reset_increment(const struct cell_write *w, uint32_t i)
+{
+    struct cursor in = cursor_of(w->seen);
+    struct seen_element x = {0};
+
+    while (decode_seen_element(&in, w, &x))
+        if ((1 << x.kind & SEEN_ROW_KINDS) != 0 && i-- == 0)
+            return (struct dot){x.row.writer, x.row.n};
+    return (struct dot){0, 0};
+}
+
 struct bytes write_merge_rule(const struct cell_write *w)
 {
     struct cursor in = cursor_of(w->seen);

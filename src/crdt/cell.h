@@ -199,6 +199,9 @@ uint64_t write_last_reset_seq(const struct cell_write *w, struct dot row);
 /* Returns the id of the first value version that the write `w` lists as seen. The id has
  * n = 0 if there is none. */
 struct dot write_first_seen_version(const struct cell_write *w);
+/* Returns the id of the last increment that the write `w` resets in its `i`-th row, counted from 0.
+ * The id has n = 0 if there is no such row. */
+struct dot write_reset_increment(const struct cell_write *w, uint32_t i);
 /* Decodes the options of an increment `w` that begins a new per-writer sum (counter row). Stores in
  * `retained` the ids of the writer's older rows that the increment does not replace, and returns
  * their number. Sets `*ttl_source` to the id of the value version or row whose TTL the new row

@@ -26,14 +26,15 @@ struct site_delete {
     /* Hash of the deleted key, its data type and, in a collection, the element's name. */
     uint64_t hash;
     struct dot dot;
-    /* Id of one of the versions that the delete removed. A write from another replica
-     * that replaces the same version is concurrent with the delete. */
+    /* Id of one of the versions that the delete removed, or of a popped row's last increment. A
+     * write from another replica that replaces the same one is concurrent with the delete. */
     struct dot removed;
     /* The latest wall-clock time at which some replica is known not to have received this
      * delete. */
     int64_t unreplicated_at_us;
     bool popped;       /* A client of this replica received the removed element. */
     bool moved;        /* A JSON.SET has written the element again at another position. */
+    bool is_counter;   /* `removed` is an increment. */
     uint32_t previous; /* The number of the previous delete in the same bucket. */
 };
 
@@ -77,9 +78,11 @@ static void remember(struct shard *s, uint64_t hash, const struct cell_write *w,
         site->recent_deletes = mem_alloc_zeroed(s->config.mem, sizeof *site->recent_deletes);
     struct site_recent_deletes *all = site->recent_deletes;
     uint32_t *bucket = &all->buckets[hash % RECENT_DELETES_MAX];
+    struct dot removed = write_first_seen_version(w);
+    const bool is_counter = removed.n == 0 && popped;
+    if (is_counter) removed = write_reset_increment(w, 0);
     all->ring[++all->last % RECENT_DELETES_MAX] = (struct site_delete){
-        hash,   w->dot, write_first_seen_version(w), w->time, popped, site->intent.moves_element,
-        *bucket};
+        hash, w->dot, removed, w->time, popped, site->intent.moves_element, is_counter, *bucket};
     *bucket = all->last;
 }
 
@@ -106,12 +109,23 @@ static struct site_delete *find_delete(const struct shard *s, const struct site_
     return d != NULL && d->removed.n != 0 ? d : NULL;
 }
 
+/* A write that resets the same row further does not count, because it may follow the delete. */
+static bool resets_up_to(const struct cell_write *w, struct dot increment)
+{
+    struct dot last;
+
+    for (uint32_t i = 0; (last = write_reset_increment(w, i)).n != 0; i++)
+        if (dot_equal(last, increment)) return true;
+    return false;
+}
+
 /* Returns whether `w` replaces or removes the value that `d` has removed. A renewal gives a JSON
  * value a new dot, so two deletes may name different versions. The removal mark of `d` then shows
  * that `w` is concurrent. */
 static bool affects_deleted_value(const struct site_named_cell *at, const struct cell_write *w,
                                   const struct site_delete *d)
 {
+    if (d->is_counter) return resets_up_to(w, d->removed);
     return write_has_seen(w, d->removed) ||
            (at->name.type == ITEM_JSON && w->kind == WRITE_REMOVE &&
             reg_find_version(&at->cell->reg, d->dot) != NULL);

@@ -40,6 +40,8 @@ static void check_long_histories(struct search *s)
          "EXPIRE K 2000; @1 SETBIT K 7 1; SETBIT K 6 1", "string c ttl=2000", "yes"},
         {"counters that existed together", NULL, false, CONFLICT_CRDT, "",
          "INCRBY K 100; EXPIRE K 1000", "INCR K; EXPIRE K 2000", "string 101 ttl=2000", "no"},
+        {"pop of a later increment", NULL, false, CONFLICT_CRDT, "INCR K", "INCR K",
+         "GETDEL K; .; @1 GETDEL K", "none", "no"},
         {"increment of an expired string", NULL, false, CONFLICT_CRDT, "SET K 10 EX 1000", "INCR K",
          "~INCRBY K 100", "string 100", "no"},
         {"increment of an expired field", NULL, false, CONFLICT_CRDT,

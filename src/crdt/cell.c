@@ -206,7 +206,7 @@ static bool decode_write(const struct cell_write *w, bool lww, struct lifetime_w
     }
     if (w->removes_only_seen && w->kind != WRITE_REMOVE) return false;
     if (w->kind == WRITE_ADD) return n >= 1 && n <= CELL_RETAINED_MAX + 2;
-    return n > 0 || w->kind != WRITE_EXPIRY;
+    return w->kind != WRITE_EXPIRY || w->seen.len > 0;
 }
 
 bool write_is_valid(const struct cell_write *w, bool lww)
@@ -322,13 +322,26 @@ static void list_new_row_options(struct buf *seen, const struct cell *c, const s
     if (ttl_source.n > 0) encode_seen_dot(seen, w, SEEN_EXPIRY, ttl_source);
 }
 
-/* Returns whether the increment begins a row. */
+/* Returns whether the row has a lifetime, and has kept a TTL that is not the current one. */
+NOT_INLINED static bool keeps_outdated_ttl(const struct cell *c, const struct cell_write *w,
+                                           const struct counter_row *row)
+{
+    if (LIKELY((c->reg.expiries.n | c->row_expiries.n | c->lifetime_expiries.n) == 0)) return false;
+    if (row->lifetime == 0 || w->ttl != WRITE_KEEPS_TTL) return false;
+    if (!w->is_hash_field) return row_own_expires_at_ms(c, row) != cell_row_expires_at_ms(c, row);
+    const int64_t kept_ms = expiry_set_latest_field_ttl_ms(&c->row_expiries, counter_row_dot(row));
+    return (kept_ms < INT64_MAX ? kept_ms : 0) != cell_field_expiry_ms(c);
+}
+
+/* Returns whether the increment gives its row the key's TTL, because the row is new or has kept
+ * another TTL. */
 static bool prepare_increment(struct buf *seen, const struct cell *c, struct cell_write *w,
                               struct amount more, int64_t now_ms)
 {
     const struct dot dot = w->dot;
     struct increment_sum t = {dot.writer, dot.n, dot.n, more};
     struct visible_state visible;
+    bool copies_ttl = true;
 
     /* Add the increment to this writer's existing sum of increments (counter row), unless
      * that row has expired or a SET or DEL has reset all of it. In those cases the
@@ -336,15 +349,16 @@ static bool prepare_increment(struct buf *seen, const struct cell *c, struct cel
     for (uint32_t i = 0; i < c->counter.n; i++) {
         const struct counter_row *row = &c->counter.at[i];
 
-        if (row->total.writer == dot.writer && now_ms <= cell_row_expires_at_ms(c, row))
-            t = counter_next_sum(row, dot, more);
+        if (row->total.writer != dot.writer || now_ms > cell_row_expires_at_ms(c, row)) continue;
+        t = counter_next_sum(row, dot, more);
+        copies_ttl = t.since == t.n || keeps_outdated_ttl(c, w, row);
     }
     w->expires_at_ms = 0;
-    if (t.since == t.n && cell_visible_state(c, now_ms, &visible))
+    if (copies_ttl && cell_visible_state(c, now_ms, &visible))
         w->expires_at_ms = visible.expires_at_ms;
     encode_seen_row(seen, w, &t);
     if (t.since == t.n && w->retain_expired_from_ms != 0) list_new_row_options(seen, c, w, now_ms);
-    return t.since == t.n;
+    return copies_ttl;
 }
 
 static void list_part_with_expiries(struct buf *seen, const struct cell_write *w,
@@ -372,6 +386,7 @@ static void list_unexpired_parts(struct buf *seen, const struct cell *c, const s
     for (uint32_t i = 0; i < c->counter.n; i++) {
         const struct counter_row *row = &c->counter.at[i];
 
+        if (row->lifetime != 0 && w->ttl != WRITE_TTL_OF_PARTS) continue;
         if (now_ms <= cell_row_expires_at_ms(c, row) &&
             matches_expiry_filter(w, cell_row_expires_at_ms(c, row)))
             list_part_with_expiries(seen, w, SEEN_ROW, counter_row_dot(row), &c->row_expiries);
@@ -596,6 +611,22 @@ static void set_row_expiry(struct cell *c, const struct part_expiry *d, const st
     if (has_row(c, d->part)) expiry_set_put(&c->row_expiries, d, replaced, n_replaced);
 }
 
+/* Replaces the TTL that a row has kept. Only the row's writer sets that TTL, so there is at most
+ * one. */
+NOT_INLINED static void update_kept_ttl(struct cell *c, const struct cell_write *w,
+                                        const struct lifetime_write *g, struct dot row)
+{
+    struct part_expiry d = {row, w->dot, w->time,
+                            w->expires_at_ms != 0 ? w->expires_at_ms : INT64_MAX};
+    struct dot old = w->dot;
+
+    if ((g->lifetime & LIFETIME_OF_FIELD) != 0)
+        d.expires_at_ms = expiry_from_field_ttl(g->field_ttl_ms);
+    for (uint32_t i = 0; i < c->row_expiries.n; i++)
+        if (expiries_share_register(&c->row_expiries.at[i], &d)) old = c->row_expiries.at[i].dot;
+    set_row_expiry(c, &d, &old, 1);
+}
+
 static void apply_increment(struct cell *c, const struct cell_write *w,
                             const struct lifetime_write *g)
 {
@@ -618,6 +649,7 @@ static void apply_increment(struct cell *c, const struct cell_write *w,
     if (row != NULL && begins_row) row->ttl_source = ttl_source;
     if (row != NULL && begins_row) row->lifetime = g->lifetime;
     remove_orphan_row_expiries(c);
+    if (!begins_row && g->lifetime != 0) update_kept_ttl(c, w, g, x.dot);
     if (!begins_row || new_part_expiry_ms(w, g) == 0) return;
     const struct part_expiry d = {x.dot, w->dot, w->time, new_part_expiry_ms(w, g)};
     set_row_expiry(c, &d, NULL, 0);

@@ -94,8 +94,8 @@ struct cell_write {
      * empty. */
     struct bytes value;
     /* The last millisecond in which the value is visible, or 0 for no TTL. For WRITE_ADD,
-     * this applies only if the increment begins a new per-writer sum (counter row). A
-     * WRITE_EXPIRY may have the result of expiry_from_field_ttl() instead. */
+     * this applies only if the increment begins a new per-writer sum (counter row) or has a
+     * TTL section. A WRITE_EXPIRY may have the result of expiry_from_field_ttl() instead. */
     int64_t expires_at_ms;
     /* The value versions and counter increments that the writing replica had seen, as
      * encoded by cell_prepare_write(). */
@@ -159,7 +159,7 @@ struct version_context {
  *                 for each older row that is retained, and a dot of kind 3 for the version or
  *                 row whose TTL the new row inherits.
  *    EXPIRY       For each unexpired version or row: dot, then the dot of each replaced
- *                 expiry time.
+ *                 expiry time. The TTL section replaces the rows that have a lifetime.
  *    all kinds    From feature level 6, a TTL section may follow (lifetime.h).
  *
  *    dot          varint m * 8 + kind * 2 + other, then u64 writer if `other` is 1.

@@ -53,6 +53,24 @@ static bool has_part(const struct cell *c, uint64_t lifetime)
     return parts_expire_at_ms(c, lifetime) != INT64_MIN;
 }
 
+static bool is_delete_mark(const struct part_expiry *d)
+{
+    return d->expires_at_ms == 0;
+}
+
+static bool mark_covers(const struct part_expiry *mark, const struct part_expiry *d)
+{
+    return is_delete_mark(mark) && d->part.n < mark->part.n &&
+           is_of_field(d->part.n) == is_of_field(mark->part.n);
+}
+
+static bool began_before_delete(const struct cell *c, const struct part_expiry *d)
+{
+    for (uint32_t i = 0; i < c->lifetime_expiries.n; i++)
+        if (mark_covers(&c->lifetime_expiries.at[i], d)) return true;
+    return false;
+}
+
 /* An infinite time cannot apply without a part, because the cell could never remove that time. */
 static bool applies_without_part(const struct part_expiry *d)
 {
@@ -141,7 +159,8 @@ static void collect_claims(struct claims *all, const struct cell *c)
         const int64_t parts_ms = parts_expire_at_ms(c, d->part.n);
         const bool is_stated = all->is_field ? parts_ms == INT64_MAX : parts_ms != INT64_MIN;
 
-        if (is_of_field(d->part.n) == all->is_field && (is_stated || applies_without_part(d)))
+        if (is_of_field(d->part.n) != all->is_field || is_delete_mark(d)) continue;
+        if (is_stated || (applies_without_part(d) && !began_before_delete(c, d)))
             add_claim(all, (struct claim){d->part.n, is_stated ? RANK_STATED : RANK_WITHOUT_PART,
                                           until_ms_of(d), d->time, NULL});
     }
@@ -193,6 +212,7 @@ static struct claim resolve_groups(const struct cell *c, bool is_field, bool upd
         end = from;
         const struct claim *best = next_lifetime_claim(&all, &end);
 
+        if (best->rank == RANK_WITHOUT_PART && !c->reg.lww) continue;
         while (end < all.n && begin_ms(all.at[end].lifetime) <= best->until_ms) {
             const struct claim *next = next_lifetime_claim(&all, &end);
 
@@ -224,13 +244,24 @@ int64_t lifetime_field_expiry_ms(const struct cell *c)
     return cell_has_lifetimes(c) ? resolve_groups(c, true, false).until_ms : 0;
 }
 
-int64_t lifetime_needed_until_ms(const struct cell *c, const struct part_expiry *d)
+static int64_t expiry_needed_until_ms(const struct cell *c, const struct part_expiry *d)
 {
     const int64_t of_parts = parts_expire_at_ms(c, d->part.n);
     const int64_t own = applies_without_part(d) ? until_ms_of(d) : INT64_MIN;
     const int64_t last = of_parts > own ? of_parts : own;
 
     return last > d->time / 1000 ? last : d->time / 1000;
+}
+
+int64_t lifetime_needed_until_ms(const struct cell *c, const struct part_expiry *d)
+{
+    if (!is_delete_mark(d)) return expiry_needed_until_ms(c, d);
+    int64_t last = d->time / 1000;
+
+    for (const struct part_expiry *x = c->lifetime_expiries.at; x < d; x++)
+        if (mark_covers(d, x) && applies_without_part(x) && expiry_needed_until_ms(c, x) > last)
+            last = expiry_needed_until_ms(c, x);
+    return last;
 }
 
 /* ---- preparing a write ---- */
@@ -312,6 +343,11 @@ static void prepare_kept_ttl(struct buf *seen, const struct cell *c, const struc
     const int64_t time = !is_field && w->time / 1000 < now_ms ? now_ms * 1000 : w->time;
     begin_section(seen, lifetime_at(time, false, is_field) | flag, 0);
     list_replaced_expiries(seen, c, is_field, now_ms);
+    for (uint32_t i = 0; i < c->reg.n; i++) {
+        if (!c->reg.at[i].is_tombstone) continue;
+        buf_put_varint(seen, lifetime_at(c->reg.at[i].time, false, is_field));
+        buf_put_varint(seen, 0);
+    }
 }
 
 void lifetime_prepare_write(struct buf *seen, const struct cell *c, const struct cell_write *w,
@@ -342,7 +378,14 @@ bool lifetime_next_element(struct cursor *in, uint64_t *lifetime, struct dot *do
 static bool is_valid_expiry(uint64_t lifetime, int64_t stored_ms)
 {
     return lifetime != 0 && stored_ms != INT64_MIN &&
-           is_of_field(lifetime) == expiry_is_field_ttl(stored_ms);
+           (stored_ms == 0 || is_of_field(lifetime) == expiry_is_field_ttl(stored_ms));
+}
+
+/* Returns the time that the write `w` stores for the lifetimes that it names. */
+static int64_t stored_expiry_ms(const struct cell_write *w)
+{
+    if (w->kind == WRITE_PUT) return 0;
+    return w->expires_at_ms != 0 ? w->expires_at_ms : INT64_MAX;
 }
 
 bool lifetime_decode_write(struct bytes section, const struct cell_write *w,
@@ -362,7 +405,8 @@ bool lifetime_decode_write(struct bytes section, const struct cell_write *w,
     out->elements = (struct bytes){in.at, cursor_remaining(&in)};
     while (cursor_remaining(&in) > 0) {
         if (!lifetime_next_element(&in, &lifetime, &dot)) return false;
-        if (dot.n == 0 && (w->kind != WRITE_EXPIRY || !is_valid_expiry(lifetime, w->expires_at_ms)))
+        if (dot.n != 0 || w->kind == WRITE_PUT) continue;
+        if (w->kind != WRITE_EXPIRY || !is_valid_expiry(lifetime, stored_expiry_ms(w)))
             return false;
     }
     return true;
@@ -372,9 +416,7 @@ bool lifetime_apply_write(struct cell *c, const struct cell_write *w,
                           const struct lifetime_write *g)
 {
     struct expiry_set *set = &c->lifetime_expiries;
-    struct part_expiry d = {.dot = w->dot,
-                            .time = w->time,
-                            .expires_at_ms = w->expires_at_ms != 0 ? w->expires_at_ms : INT64_MAX};
+    struct part_expiry d = {.dot = w->dot, .time = w->time, .expires_at_ms = stored_expiry_ms(w)};
     bool has_found_part = false;
     struct dot replaced;
 
@@ -384,7 +426,7 @@ bool lifetime_apply_write(struct cell *c, const struct cell_write *w,
 
         if (replaced.n == 0) {
             expiry_set_put(set, &d, NULL, 0);
-            has_found_part = has_found_part || has_part(c, d.part.n);
+            has_found_part = has_found_part || (!is_delete_mark(&d) && has_part(c, d.part.n));
             continue;
         }
         for (uint32_t i = 0; i < set->n; i++)

@@ -16,8 +16,14 @@
  *  1. The expiry times of lifetimes that have a part, and those of values that SET wrote.
  *  2. The time that a version has kept from a SET. Against earlier lifetimes, this counts as 1.
  *  3. The finite expiry time of a lifetime that began without a SET and has no part left. A
- *     concurrent creation of the key has replaced those parts.
- *  4. The time that any other part has kept, which may be none.
+ *     write in a concurrently created lifetime has replaced those parts.
+ *  4. The time that any other part has kept, which may be none. A row keeps the time that its last
+ *     increment has seen. EXPIRE does not change that time, so a DEL leaves nothing of an EXPIRE.
+ *
+ * Source 3 must not apply to a key that was created after a delete. Without `lww`, that source
+ * never begins a group, because a write that replaces several lifetimes without a TTL joins the
+ * first. Under `lww`, a creation that replaces a tombstone stores a "delete mark", which disables
+ * source 3 for the lifetimes that began before the delete.
  *
  * A part from below level 6 has no lifetime, and keeps its own expiry time.
  * tests/model/multi/lifetimes.py is the model. */
@@ -34,7 +40,8 @@ enum {
 /* The first byte of the TTL section, which ends cell_write.seen. No dot begins with this byte.
  *
  *    u8 1, varint lifetime of the new part or 0, varint kept field TTL or 0, and then elements:
- *    varint lifetime, varint 0                an EXPIRY sets the time of this lifetime
+ *    varint lifetime, varint 0                an EXPIRY sets the time of this lifetime, and a PUT
+ *                                             stores a delete mark, which has the time 0
  *    varint lifetime, varint n, u64 writer    the write removes the time that this dot has set
  *
  * The lifetime of a new version may include VERSION_HAS_EXTENTS (reg.h). */
@@ -48,7 +55,7 @@ struct lifetime_write {
     size_t section_len;
 };
 /* Appends the TTL section of the write `w`, if it needs one. `begins_part` is true if `w` adds a
- * version or a row. */
+ * version or a row, or updates the time that a row has kept. */
 void lifetime_prepare_write(struct buf *seen, const struct cell *c, const struct cell_write *w,
                             bool begins_part, int64_t now_ms);
 /* Decodes the TTL section of `w`. Returns false if the section is malformed. */

@@ -59,6 +59,7 @@ unit_tests = [
     ['crdt/counter', ['crdt/history.c', 'crdt/counter_test.c']],
     ['crdt/dot', ['crdt/dot_test.c']],
     ['crdt/edits', ['crdt/edits_test.c']],
+    ['crdt/lifetime', ['crdt/lifetime_test.c']],
     ['crdt/reg', ['crdt/history.c', 'crdt/reg_model.c', 'crdt/reg_test.c']],
     ['crdt/reg_laws', ['crdt/history.c', 'crdt/reg_model.c', 'crdt/reg_laws_test.c']],
     ['data/bits', ['data/test_db.c', 'data/bits_test.c']],

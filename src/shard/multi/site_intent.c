@@ -31,6 +31,18 @@ static bool uses_lifetimes(const struct shard *s, const struct cell *c)
            !MUTATED(s->config.site_bugs.repeats_ttls);
 }
 
+/* Returns whether a VSET or VDEL replaces all parts, as SET and DEL do. */
+static bool context_covers_cell(const struct shard *s, const struct cell *c, const struct effect *e)
+{
+    struct site_context named;
+
+    if (c->counter.n > 0 || !site_context_parse(s, e->key, e->context, &named)) return false;
+    site_context_resolve(&named, &c->reg);
+    for (uint32_t i = 0; i < c->reg.n; i++)
+        if (!dot_is_in_array(c->reg.at[i].dot, named.dots, named.n)) return false;
+    return true;
+}
+
 void site_set_write_ttl(struct shard *s, const struct cell *c, const struct effect *e,
                         struct cell_write *w)
 {
@@ -45,7 +57,7 @@ void site_set_write_ttl(struct shard *s, const struct cell *c, const struct effe
     if (MUTATED(s->config.site_bugs.increment_drops_field_ttl) && w->is_hash_field) return;
     if (w->kind == WRITE_ADD || (adds_part && s->site->intent.keeps_ttl))
         w->ttl = WRITE_KEEPS_TTL;
-    else if (e->has_context)
+    else if (e->has_context && !context_covers_cell(s, c, e))
         w->ttl = w->expires_at_ms != 0 ? WRITE_ADDS_TTL : WRITE_TTL_OF_PARTS;
     else if (w->kind != WRITE_REMOVE || c->lifetime_expiries.n > 0)
         w->ttl = WRITE_REPLACES_TTL;

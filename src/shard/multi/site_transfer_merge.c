@@ -60,7 +60,8 @@ static void store_merged_collection_cell(struct shard *s, struct site_receiver *
         crdt_collection_queue_reset(&sb.crdt, at->name);
     if (is_element && at->cell->reg.expiries.n + at->cell->row_expiries.n > 0)
         site_queue_restore(s, &sb, type);
-    if (is_first || at->cell->reg.expiries.n + at->cell->row_expiries.n > 0)
+    if (is_first ||
+        at->cell->reg.expiries.n + at->cell->row_expiries.n + at->cell->lifetime_expiries.n > 0)
         site_queue_hidden_types(s, &sb);
     if (type == ITEM_TOMBSTONE) site_queue_key_for_restore(s, at->key);
     if (type == ITEM_CHUNKED_STRING) site_on_merged_chunk(s, at->key, at->name);

@@ -6,7 +6,8 @@ EXPIRE names lifetimes. All parts that were alive together expire together (src/
 
 This runs all stories of N lines. The reference is the same commands on one server: if all orders
 agree, the merged key has that TTL. Time must not change the merged value, nor bring back an
-increment that has expired. Each rule is then switched off, and some story must fail.
+increment that has expired. A DEL leaves only the TTL that a concurrent increment has seen. Each
+rule is then switched off, and some story must fail.
 """
 import sys
 from itertools import permutations, product
@@ -18,10 +19,11 @@ RULES = {
     "kept is weak": "An increment that has seen no TTL removes a concurrent one.",
     "together": "Some increments expire before the others.",
     "apart": "The TTL of a new counter brings back the increments of an expired one.",
+    "deleted": "An increment gets a TTL that was set and deleted concurrently.",
 }
 FOREVER, PAUSE = 10**6, 500
 LINES = [f"{site} {what}" for site in "AB" for what in
-         ("INCR", "SET 0", "SET 200", "EXPIRE 100", "EXPIRE 300", "EXPIRE 0", "hears")]
+         ("INCR", "DEL", "SET 0", "SET 200", "EXPIRE 100", "EXPIRE 300", "EXPIRE 0", "hears")]
 
 
 class Write(NamedTuple):
@@ -42,10 +44,11 @@ class Story:
             self.do(line)
 
     def expiries(self, seen: frozenset[int]) -> dict[Write, int]:
-        """Returns the expiry time of each value and increment that no SET has replaced."""
+        """Returns the expiry time of each value and increment that no SET or DEL has removed."""
         writes = [self.log[time] for time in sorted(seen)]
-        left = [w for w in writes if not any(w.time in by.seen and by.kind == "SET"
-                                             for by in writes)]
+        left = [w for w in writes if w.kind != "DEL" and not any(
+            w.time in by.seen and (by.kind == "SET" or by.kind == "DEL" and (
+                w.kind != "EXPIRE" or self.off != "deleted")) for by in writes)]
         left = [w for w in left if w.kind == "INCR" or not any(
             w.kind == by.kind and w.time in by.seen and w.lifetimes & by.lifetimes
             for by in left)]
@@ -73,7 +76,7 @@ class Story:
         until = self.now + int(ttl[0]) if ttl and ttl[0] != "0" else FOREVER
         if what == "hears":
             self.seen[name] = frozenset(self.log)
-        if what == "hears" or (what == "EXPIRE" and not alive):
+        if what == "hears" or (what in ("EXPIRE", "DEL") and not alive):
             return
         if what == "INCR" and alive:
             until, lifetimes = max(alive.values()), frozenset({min(lifetimes)})
@@ -89,11 +92,21 @@ class Story:
                 results.add(([FOREVER] + [w.until for w in order if w.kind != "INCR"])[-1])
         return results
 
+    def deleted_expiries(self) -> set[int]:
+        """Returns the times that a DEL has removed, and that no remaining part has seen."""
+        parts = self.alive(frozenset(self.log))
+        return {w.until for w in self.log.values() for by in self.log.values()
+                if by.kind == "DEL" and w.kind != "INCR" and w.time in by.seen
+                and not any(w.time in part.seen for part in parts)} - {FOREVER}
+
     def failure(self) -> str:
         merged, serial = set(self.alive(frozenset(self.log)).values()), self.serial_expiries()
         if len(merged) > 1:
             return "time changes the value"
-        if merged and len(serial) == 1 and merged != serial:
+        if merged & self.deleted_expiries():
+            return "the key has a deleted TTL"
+        has_del = any(w.kind == "DEL" for w in self.log.values())
+        if merged and len(serial) == 1 and merged != serial and not has_del:
             return f"the key expires at {merged} instead of {serial}"
         if not merged or FOREVER in merged:
             return ""

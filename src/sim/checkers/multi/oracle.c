@@ -194,14 +194,31 @@ static int64_t expiry_or_max_ms(const struct recorded_change *d)
     return d->change.expires_at_ms == 0 ? INT64_MAX : d->change.expires_at_ms;
 }
 
+/* Returns the expiry time in the last TTL section among the increments of the row `part`. */
+static int64_t kept_expiry_ms(const struct key_query *q, uint32_t part)
+{
+    const struct recorded_change *last = &q->o->changes[part];
+
+    for (uint32_t i = 0; i < q->key->n; i++) {
+        const struct recorded_change *d = change_at(q, i);
+
+        if (d->change.kind == ORACLE_ADD && d->part == part && d->ttl.lifetime != 0 &&
+            is_change_seen(q, d))
+            last = d;
+    }
+    return expiry_or_max_ms(last);
+}
+
 /* Returns the expiry time of one SET value, or of one writer's run of increments. `part`
  * is the index in `oracle.changes` of the SET or of the first increment. Of several
  * concurrent TTL changes, the longest TTL wins. Under last-writer-wins, the latest change
  * wins instead. */
 static int64_t own_expiry_ms(const struct key_query *q, uint32_t part)
 {
-    const struct recorded_change *last = NULL;
+    const struct recorded_change *last = NULL, *first = &q->o->changes[part];
 
+    if (first->change.kind == ORACLE_ADD && first->ttl.lifetime != 0)
+        return kept_expiry_ms(q, part);
     for (uint32_t i = 0; i < q->key->n; i++) {
         const struct recorded_change *d = change_at(q, i);
         bool replaced = d->change.kind != ORACLE_SET_EXPIRY || d->part != part ||
@@ -216,7 +233,7 @@ static int64_t own_expiry_ms(const struct key_query *q, uint32_t part)
                                           : expiry_or_max_ms(d) > expiry_or_max_ms(last)))
             last = d;
     }
-    return expiry_or_max_ms(last != NULL ? last : &q->o->changes[part]);
+    return expiry_or_max_ms(last != NULL ? last : first);
 }
 
 /* Returns whether the increment `d` is no longer part of the counter's value because its
@@ -330,6 +347,22 @@ static bool is_expiry_replaced(const struct key_query *q, uint32_t i, uint64_t l
     return false;
 }
 
+/* Returns whether a delete mark covers `lifetime`. */
+static bool began_before_delete(const struct key_query *q, uint64_t lifetime)
+{
+    for (uint32_t i = 0; i < q->key->n; i++) {
+        const struct recorded_change *d = change_at(q, i);
+        struct cursor in = cursor_of(d->ttl.elements);
+        struct dot dot;
+        uint64_t mark;
+
+        if (d->change.kind != ORACLE_PUT || !is_change_seen(q, d)) continue;
+        while (lifetime_next_element(&in, &mark, &dot))
+            if (dot.n == 0 && lifetime < mark && !is_expiry_replaced(q, i, mark)) return true;
+    }
+    return false;
+}
+
 static void add_expiry_claims(const struct key_query *q, struct ttl_claims *all, uint32_t i)
 {
     const struct recorded_change *d = change_at(q, i);
@@ -346,7 +379,8 @@ static void add_expiry_claims(const struct key_query *q, struct ttl_claims *all,
             x->is_member = true;
             c.source = 1;
         }
-        if (c.source == 1 || (!(c.lifetime & LIFETIME_BY_SET) && c.expiry_ms != INT64_MAX))
+        if (c.source == 1 || (!(c.lifetime & LIFETIME_BY_SET) && c.expiry_ms != INT64_MAX &&
+                              !began_before_delete(q, c.lifetime)))
             add_claim(all, c);
     }
 }
@@ -383,10 +417,12 @@ static void find_group_members(struct key_query *q)
 
             for (; end < all.at + all.n && end->lifetime == own->lifetime; end++)
                 if (claim_wins(q, end, own)) own = end;
+            if (best == NULL && own->source == 3 && !q->o->is_lww) break;
             struct ttl_claim newer = *own;
             if (newer.source == 2) newer.source = 1;
             if (best == NULL || claim_wins(q, &newer, best)) best = own;
         }
+        if (best == NULL) first = end;
         for (; first < end; first++) {
             q->members[q->n_members].part = first->part;
             q->members[q->n_members].expiry_ms = best->expiry_ms;

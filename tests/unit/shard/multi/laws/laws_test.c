@@ -40,6 +40,12 @@ static void check_long_histories(struct search *s)
          "EXPIRE K 2000; @1 SETBIT K 7 1; SETBIT K 6 1", "string c ttl=2000", "yes"},
         {"counters that existed together", NULL, false, CONFLICT_CRDT, "",
          "INCRBY K 100; EXPIRE K 1000", "INCR K; EXPIRE K 2000", "string 101 ttl=2000", "no"},
+        {"TTL of the first of two creations", NULL, false, CONFLICT_CRDT, "", "APPEND K a; b",
+         "APPEND K b; c; APPEND K c; @1 EXPIRE K 500", "string bc ttl=500", "yes"},
+        {"TTL of the second of two creations", NULL, false, CONFLICT_CRDT, "", "@2 APPEND K b",
+         "@1 APPEND K a; b; c; APPEND K c; @1 EXPIRE K 500", "string ac ttl=500", "yes"},
+        {"TTL before a VDEL", NULL, false, CONFLICT_SIBLINGS, "SET K a", "APPEND K b",
+         "EXPIRE K 500; VDEL K <context>", "string ab", "yes"},
         {"pop of a later increment", NULL, false, CONFLICT_CRDT, "INCR K", "INCR K",
          "GETDEL K; .; @1 GETDEL K", "none", "no"},
         {"increment of an expired string", NULL, false, CONFLICT_CRDT, "SET K 10 EX 1000", "INCR K",
@@ -256,6 +262,68 @@ static void whole_documents_expire_as_strings_do(void **state)
                 compare_with_strings(rules[rule], schedules[i], start);
 }
 
+enum { N_COUNTER_SAMPLES = 6 };
+
+/* Runs each history of three commands on two equal start values, and compares the results. */
+static void compare_starts(enum policy_conflict rule, const char *schedule,
+                           const struct sample *samples, const char *const starts[2])
+{
+    enum { N = N_COUNTER_SAMPLES, CASES = N * N * N };
+    static struct history h[2][CASES];
+
+    for (uint32_t start = 0; start < 2; start++) {
+        for (uint32_t c = 0; c < CASES; c++)
+            history_init(&h[start][c], families, rule, schedule, starts[start],
+                         (const struct sample *[]){&samples[c % N], &samples[c / N % N],
+                                                   &samples[c / N / N]});
+        run_histories(h[start], CASES, &(struct run_options){0});
+    }
+    for (uint32_t c = 0; c < CASES; c++) {
+        const struct key_history *a = h[0][c].keys, *b = h[1][c].keys;
+        /* The row kept_ttl_and_new_value of rows.def describes this difference. */
+        const bool may_differ = rule == CONFLICT_SIBLINGS && strstr(starts[0], "1000") != NULL &&
+                                steps_count(steps_with(a, ADDS)) == 2 &&
+                                steps_with(a, REMOVES) != 0;
+        bool is_equal = state_equal(&a->merged, &b->merged);
+
+        for (uint32_t i = 0; i < h[0][c].n_later && i < h[1][c].n_later; i++)
+            is_equal &= state_equal(&a->later[i], &b->later[i]);
+        if (!a->has_diverged && !b->has_diverged && (is_equal || may_differ)) continue;
+        history_print(a);
+        history_print(b);
+        fail_msg("the result depends on the command that created the counter");
+    }
+}
+
+static void counters_merge_alike_however_they_were_created(void **state)
+{
+    static const char *const schedules[] = {"221", "211", "112", "121", "2.21"};
+    static const struct sample samples[2][N_COUNTER_SAMPLES] = {
+        {{"INCR K", ADDS},
+         {"DEL K", REMOVES},
+         {"SET K 500", REPLACES},
+         {"EXPIREAT K 3000", ONLY_TTL},
+         {"PEXPIREAT K 1500000", ONLY_TTL},
+         {"PERSIST K", ONLY_TTL}},
+        {{"HINCRBY K a 1", ADDS},
+         {"HDEL K a", REMOVES},
+         {"DEL K", REMOVES},
+         {"HSET K a 500", 0},
+         {"HEXPIREAT K 3000 FIELDS 1 a", ONLY_TTL},
+         {"HPERSIST K FIELDS 1 a", ONLY_TTL}}};
+    static const char *const starts[4][2] = {
+        {"SET K 10", "INCRBY K 10"},
+        {"SET K 10 EX 1000", "INCRBY K 10; EXPIRE K 1000"},
+        {"HSET K a 10", "HINCRBY K a 10"},
+        {"HSETEX K EX 1000 FIELDS 1 a 10", "HINCRBY K a 10; HEXPIRE K 1000 FIELDS 1 a"}};
+    (void)state;
+
+    for (size_t i = 0; i < (unit_is_quick() ? 2 : sizeof schedules / sizeof *schedules); i++)
+        for (uint32_t rule = 0; rule < 3; rule++)
+            for (uint32_t start = 0; start < 4; start++)
+                compare_starts(rules[rule], schedules[i], samples[start / 2], starts[start]);
+}
+
 /* Roots of different types do not merge, and neither do two scalars. */
 static void a_winning_root_has_its_own_ttl(void **state)
 {
@@ -386,6 +454,7 @@ int main(int argc, char **argv)
         cmocka_unit_test(a_deleted_string_stays_out_of_its_successor),
         cmocka_unit_test(saves_do_not_depend_on_the_heal_order),
         cmocka_unit_test(whole_documents_expire_as_strings_do),
+        cmocka_unit_test(counters_merge_alike_however_they_were_created),
         cmocka_unit_test(a_winning_root_has_its_own_ttl),
         cmocka_unit_test(each_law_catches_a_mutant),
     };

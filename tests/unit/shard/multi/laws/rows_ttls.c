@@ -68,8 +68,9 @@ bool row_ttl_and_change(const struct key_history *k, struct place p)
     const uint32_t keeping = steps_surviving(k, value) & ~steps_replacing(k);
     const uint32_t setting = steps_changing(k, p) | steps_with(k, SETS_TTL) |
                              (steps_writing(k, p) & steps_replacing(k));
+    const uint32_t deleted = steps_seen_by(k, steps_removing(k, owner_of(p)));
 
-    FOR_STEPS (i, steps_concurrent(k, keeping) & setting)
+    FOR_STEPS (i, steps_concurrent(k, keeping) & setting & ~deleted)
         if (merged(k, p) == state_get(&k->after[i], p)) return true;
     return false;
 }

@@ -156,7 +156,8 @@ void search_pairs(struct search *s)
 
 void search_triples(struct search *s)
 {
-    static const char *const schedules[] = {"112", "121", "211", "1.12", "1.21"};
+    /* Replica 1 has written the start value, so its increment can continue a counter row. */
+    static const char *const schedules[] = {"112", "121", "211", "221", "1.12", "1.21"};
 
     for (size_t i = 0; i < sizeof schedules / sizeof *schedules; i++)
         search_schedule(s, schedules[i], CORE);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Compares random keyspaces with their copies, and judges each result by the keys themselves. */
+/* Compares random keyspaces with their copies, and checks each result against the keys themselves. */
 #include "backup/archive/verify/key_digests.h"
 
 #include <stdio.h>
@@ -19,12 +19,12 @@ struct key {
 enum fault { NO_FAULT, LOST_KEY, EXTRA_KEY, WRONG_ELEMENT, WRONG_TTL, SWAPPED_KEYS, FAULTS };
 
 /* Deliberate bugs in the comparer's input, which the checker must notice. */
-enum mutant { NO_MUTANT, OMITS_TTL, OMITS_EXEMPTION, EXEMPTS_ALL, FORGETS_SUSPECTS, MUTANTS };
+enum bug { NO_BUG, OMITS_TTL, OMITS_EXEMPTION, EXEMPTS_ALL, FORGETS_SUSPECTS, BUGS };
 
 struct run {
     struct mem mem;
     struct prng prng;
-    enum mutant mutant;
+    enum bug bug;
     struct key keys[N_SIDES][KEYS];
     struct suspects suspects;
 };
@@ -56,7 +56,7 @@ static void add_key(struct run *r, struct key_digests *d, enum side side, uint32
     for (uint8_t n = 0; n < k->n_elements; n++) {
         struct effect e = {EFFECT_PUT, .type = ITEM_STRING, .key = name_of(i, name),
                            .value = {(const uint8_t[]){n, k->elements[n]}, 2},
-                           .expires_at_ms = r->mutant == OMITS_TTL ? 0 : k->expires_at_ms};
+                           .expires_at_ms = r->bug == OMITS_TTL ? 0 : k->expires_at_ms};
         effect_encode(&effects, &e);
         if (n + 1U < k->n_elements && prng_chance(&r->prng, 500)) continue;
         struct feed_hasher h = {
@@ -91,7 +91,7 @@ static void race_with_write(struct run *r, struct key_digests *d, uint32_t i)
     if (prng_chance(&r->prng, 300)) {
         r->keys[SIDE_SOURCE][i].expires_at_ms = NOW_MS; /* The copy has removed the key. */
         r->keys[SIDE_TARGET][i].n_elements = 0;
-    } else if (r->mutant != OMITS_EXEMPTION) {
+    } else if (r->bug != OMITS_EXEMPTION) {
         key_digests_exempt(d, name_of(i, name));
     }
 }
@@ -116,10 +116,10 @@ static enum verdict verify(struct run *r, uint32_t n_changing, uint64_t *n_equal
     if (n_changing % 2 == 1) key_digests_exempt(&d, name_of(0, name));
     for (uint32_t i = 0; i < N_SIDES * KEYS; i++)
         add_key(r, &d, (enum side)(i / KEYS), i % KEYS, recent);
-    for (uint32_t i = 0; i < KEYS && r->mutant == EXEMPTS_ALL; i++)
+    for (uint32_t i = 0; i < KEYS && r->bug == EXEMPTS_ALL; i++)
         key_digests_exempt(&d, name_of(i, name));
     const bool differs = key_digests_compare(&d, &c);
-    if (r->mutant != FORGETS_SUSPECTS) r->suspects = found;
+    if (r->bug != FORGETS_SUSPECTS) r->suspects = found;
     *n_equal = c.n_equal;
     key_digests_free(&d);
     mem_free(&r->mem, recent, sizeof *recent);
@@ -128,9 +128,9 @@ static enum verdict verify(struct run *r, uint32_t n_changing, uint64_t *n_equal
 
 /* Returns whether the verdicts are right. A correct copy is always equal. A wrong one is suspected
  * while no client writes, is never equal after that, and is different in the end. */
-static bool run_seed(uint64_t seed, enum mutant mutant)
+static bool run_seed(uint64_t seed, enum bug bug)
 {
-    struct run r = {mem_for_test(), prng_seed(seed), .mutant = mutant};
+    struct run r = {mem_for_test(), prng_seed(seed), .bug = bug};
     const enum fault fault = (enum fault)(seed % FAULTS);
     uint64_t n_equal;
 
@@ -150,15 +150,15 @@ static void verdicts_match_the_keys(void **state)
 {
     (void)state;
     for (uint64_t seed = 0; seed < unit_seeds(SEEDS); seed++)
-        if (!run_seed(seed, NO_MUTANT)) fail_msg("seed %llu", (unsigned long long)seed);
+        if (!run_seed(seed, NO_BUG)) fail_msg("seed %llu", (unsigned long long)seed);
 }
 
 static void the_checker_catches_each_mutant(void **state)
 {
     (void)state;
-    for (enum mutant mutant = NO_MUTANT + 1; mutant < MUTANTS; mutant++)
-        for (uint64_t seed = 0; run_seed(seed, mutant); seed++)
-            if (seed == 2 * FAULTS) fail_msg("mutant %d has survived", (int)mutant);
+    for (enum bug bug = NO_BUG + 1; bug < BUGS; bug++)
+        for (uint64_t seed = 0; run_seed(seed, bug); seed++)
+            if (seed == 2 * FAULTS) fail_msg("mutant %d has survived", (int)bug);
 }
 
 int main(void)

@@ -298,7 +298,7 @@ static void fill_row_from_report(const struct shard_summary *a, const struct rep
     if (p.snapshotting)
         out->problem = BYTES_OF("receiving a snapshot");
     else if (p.needs_repair)
-        out->problem = BYTES_OF("the log is corrupt and is being repaired");
+        out->problem = BYTES_OF("the replica counts in no quorum until it has caught up");
 }
 
 /* Fills in the SHARD LIST row of a replica whose server sent no report about it. A server

@@ -525,6 +525,7 @@ bool shard_is_syncing(const struct shard *s)
 
 const char *shard_describe_problem(const struct shard *s)
 {
+    struct raft_hard_state vote;
     struct raft_info info;
     raft_info(s->raft, &info);
     if (shard_integrity(s) == INTEGRITY_REBUILDING)
@@ -534,6 +535,8 @@ const char *shard_describe_problem(const struct shard *s)
     if (info.rebooted)
         return "the machine lost power; the replica counts in no quorum until it has "
                "caught up";
+    if (info.needs_repair && raft_get_hard_state(s->raft, &vote))
+        return "the replica has returned, and counts in no quorum until it has caught up";
     if (info.needs_repair) return INTEGRITY_LOG_CORRUPT;
     if (s->storage.disk_full) return "no disk space for a checkpoint; only deletes are accepted";
     if (s->snapshot.install.active) return "receiving a snapshot";

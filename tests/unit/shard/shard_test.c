@@ -447,6 +447,25 @@ static void failed_checkpoint_is_retried(void **state)
 
 /* ---- replicas that need repair ---- */
 
+static void returning_replica_is_not_reported_as_corrupt(void **state)
+{
+    struct shard_world *w = shards_new(3, 3);
+    const uint32_t follower = shards_follower(w, shards_await_leader(w), 0);
+    struct buf vote = buf_new(&w->mem);
+    const struct shard_config config = w->replicas[follower].shard->config;
+    (void)state;
+
+    shard_save_hard_state(w->replicas[follower].shard, &vote);
+    struct shard *returned = shard_new(&config, w->now);
+    shard_restore_hard_state(returned, buf_bytes(&vote));
+    assert_non_null(strstr(shard_describe_problem(returned), "has returned"));
+    shard_mark_needs_repair(returned);
+    assert_non_null(strstr(shard_describe_problem(returned), "log is corrupt"));
+    shard_free(returned);
+    buf_free(&vote);
+    shards_free(w);
+}
+
 static void replica_awaiting_repair_counts_only_after_repair(void **state)
 {
     struct shard_world *w = shards_new(3, 3);
@@ -573,6 +592,7 @@ int main(void)
         cmocka_unit_test(R41_restart_applies_each_entry_after_checkpoint_once),
         cmocka_unit_test(writes_are_throttled_when_wal_backlog_is_full),
         cmocka_unit_test(failed_checkpoint_is_retried),
+        cmocka_unit_test(returning_replica_is_not_reported_as_corrupt),
         cmocka_unit_test(replica_awaiting_repair_counts_only_after_repair),
         cmocka_unit_test(sole_replica_awaiting_repair_serves_only_read_any),
         cmocka_unit_test(lag_limit_allows_for_clock_drift),

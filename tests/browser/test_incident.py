@@ -27,7 +27,7 @@ def test_the_dashboard_explains_an_alert_and_its_commands_end_it(
     wait_until(lambda: alerts() == {"SennitNoLeader", "SennitDown"}, 60, every_s=0.2)
 
     browser.open(survivor.http_url, ignoreHTTPSErrors=True)  # The test has its own authority.
-    print(browser.wait_text("#health", "have failed since"))
+    print(browser.wait_text("#health", "reads and writes to default fail"))
     look("incident")
     assert "sennit bench" not in browser.text("body")
     with contextlib.ExitStack() as started:

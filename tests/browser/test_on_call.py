@@ -71,6 +71,8 @@ def test_a_new_page_shows_the_earlier_traffic_of_a_failed_server(
     assert browser.eval("document.querySelector('#servers .failed').getBoundingClientRect().bottom"
                         ) < PHONE["height"]
     assert "lost" not in browser.text("#topology")
+    assert browser.text("#health").count("cannot tolerate") == 1
+    assert browser.texts("#conflicts, #compare") == []
     look("server-down")
     browser.check_clean()
 
@@ -112,3 +114,11 @@ def test_stopped_jobs_and_differing_settings_appear(browser, make_cluster, look)
     browser.wait_text("#health h2", "Needs attention")
     look("stopped-jobs")
     browser.check_clean()
+
+
+@pytest.mark.slow
+def test_an_earlier_gap_is_not_the_reason_for_a_failure(browser, make_cluster):  # noqa: F811
+    server = make_cluster(1, http=True)[0]
+    assert server.ask("BACKUP", "REPORT", "daily", "backup", 0, "access denied", "a gap") == "OK"
+    browser.open(server.http_url)
+    assert browser.texts("#backups small") == ["access denied"]

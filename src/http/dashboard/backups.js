@@ -51,7 +51,8 @@ function mirrorJobs({ name: keyspace, mirror }) {
 /** @param {Job} job */
 function jobRow(job) {
   const { label, tone } = STATES[job.state];
-  const notes = [job.problem, job.warning, job.except && `May lack ${job.except}`];
+  // A warning describes an earlier event, so it is not the reason for a failure.
+  const notes = [job.problem, tone !== 'error' && job.warning, job.except && `May lack ${job.except}`];
   return h('tr', { key: `${job.kind} ${job.name}`, class: tone === 'error' && 'failed' },
     h('th.prose', { scope: 'row' }, name(job.name), ' ', h('span.mode', {}, job.kind)),
     h('td.prose.wide', {},

@@ -5,6 +5,7 @@
 
 import { EventFeed, HttpError, fetchHistory, fetchStatus } from './api.js';
 import { backupsSection } from './backups.js';
+import { peak } from './chart.js';
 import { compareSection } from './compare.js';
 import { h, render, visible } from './dom.js';
 import { compareNames, time } from './format.js';
@@ -114,18 +115,24 @@ function sections(page) {
   const { servers, keyspaces, cluster_id: clusterId, feature_level: featureLevel } = page.status;
   // A server that is starting or waits for `sennit cluster init` has only its health to report.
   if (keyspaces.length === 0) return [healthSection(page), ...problemSections(page)];
+  // During an outage, the page omits the cards that have nothing to report.
+  const isCalm = page.status.health.level !== 'unavailable' && servers.every((server) => server.reachable);
+  const lists = [
+    (isCalm || page.status.slow_commands.length > 0) && slowSection(page),
+    (isCalm || page.status.conflicts.length > 0) && conflictsSection(page),
+  ].filter(Boolean);
   return [
     healthSection(page),
     serversSection(page),
     ...problemSections(page),
-    overviewSection(page),
+    (isCalm || peak(history.cluster().points('requests')) > 0) && overviewSection(page),
     keyspacesSection(page),
     regionsSection(page),
     backupsSection(page),
     h('div.pair', { key: 'layout', class: servers.length > NARROW_TOPOLOGY_SERVERS ? 'stacked' : 'uneven' },
       topologySection(page), timelineSection(page)),
-    h('div.pair', { key: 'keys' }, slowSection(page), conflictsSection(page)),
-    compareSection(page),
+    lists.length > 0 && h('div.pair', { key: 'keys', class: lists.length === 1 && 'stacked' }, lists),
+    isCalm && compareSection(page),
     h('p.colophon', {},
       `Cluster ${clusterId} · feature level ${featureLevel} · times in ${Intl.DateTimeFormat().resolvedOptions().timeZone} · `,
       h('a', { href: 'metrics' }, 'Prometheus metrics'), ' · ', h('a', { href: 'api/status' }, 'JSON')),

@@ -51,7 +51,7 @@ export function headline(status) {
  * @param {string} help
  */
 function advice(status, help) {
-  const [, text, command] = /^(.*: )(sennit [^;]* --[^;]*)$/.exec(help) ?? [];
+  const [, text, command] = /^(.*: )((?:sennit|sudo|ssh|docker|kubectl) [^;]* --[^;]*)$/.exec(help) ?? [];
   if (!command) return h('p.help', {}, asSentence(status, help));
   return h('p.help', {}, asSentence(status, text).slice(0, -1), commandCode(command));
 }
@@ -66,13 +66,10 @@ export function healthSection(page) {
     page.isStale ? `Last known state: ${label}` : label,
     !page.isStale && age >= 2000 && h('span.quiet', {}, ` for ${duration(age)}`),
   ];
-  const summary = asSentence(status, health.summary);
-  const repeatsHealth = health.level === 'healthy' && health.headline !== health.summary;
   const problems = listProblems(status).filter(({ severity }) => severity !== 'info').length;
   const [main, ...details] = sentence.split('; ');
   const clauses = [asSentence(status, main), details.length > 0 && h('span', {}, ` ${asSentence(status, details.join('; '))}`)];
   return banner('health', tone, title, clauses,
-    summary !== sentence && !repeatsHealth && h('p.summary', {}, summary),
     health.help && advice(status, health.help),
     health.command && commandBox(page, health.command),
     problems > 0 && h('p.help', {}, h('a', { href: '#problems' }, `See ${plural(problems, 'problem')} below`)));

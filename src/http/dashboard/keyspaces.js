@@ -101,25 +101,34 @@ function lagCell({ lag_ms: ms, lag_entries: entries }) {
 }
 
 /**
- * @param {Page} page
+ * Returns the cause in a keyspace's summary, which has the form "effect: cause; details".
  * @param {Keyspace} keyspace
  */
-function row({ history, status }, keyspace) {
+function causeOf({ health: { level, summary } }) {
+  return level !== 'healthy' && summary.replace(/^.*?: /, '').split('; ')[0];
+}
+
+/**
+ * @param {Page} page
+ * @param {Keyspace} keyspace
+ * @param {Keyspace[]} listed Only the first of these keyspaces with a given cause shows that cause.
+ */
+function row({ history, status }, keyspace, listed) {
   const series = history.keyspace(keyspace.name);
   const now = series.mean();
   const isIdle = !now || requestRate(now) === 0;
-  const { level, summary } = keyspace.health;
-  // A summary has the form "effect: cause; details". The banner may already name the cause.
-  const cause = summary.replace(/^.*?: /, '').split('; ')[0];
-  const problem = level !== 'healthy' && !status.health.summary.includes(cause) && cause;
+  const { level } = keyspace.health;
+  const cause = causeOf(keyspace);
+  const problem = cause && !status.health.headline.includes(cause)
+    && listed.find((other) => causeOf(other) === cause) === keyspace && cause;
   return h('tr', { key: keyspace.name, class: level === 'unavailable' && 'failed' },
     nameCell(keyspace),
     h('td', {}, h('span.mode', {}, keyspace.mode)),
     h('td.prose', {}, keyspace.guarantee, problem && h('small', { class: LEVELS[level].tone }, problem)),
     h('td.number', { class: isIdle && 'quiet' },
-      h('div.trend', {}, sparkline(series.points('requests')), h('span', {}, rate(series.current('requests'))))),
+      h('div.trend', {}, h('span', {}, rate(series.current('requests'))), sparkline(series.points('requests')))),
     h('td.number', { class: isIdle && 'quiet' },
-      h('div.trend', {}, sparkline(series.points('p99_us')), h('span', {}, latency(series.current('p99_us'))))),
+      h('div.trend', {}, h('span', {}, latency(series.current('p99_us'))), sparkline(series.points('p99_us')))),
     h('td.number', { class: errorTone(now) ?? 'quiet' }, rate(now?.errors)),
     toleranceCell(keyspace),
     lagCell(keyspace),
@@ -169,7 +178,7 @@ export function keyspacesSection(page) {
   return section('keyspaces', { title: 'Keyspaces', note, tools },
     status.resharding && reshardingProgress(status.resharding),
     keyspaces.length > 0
-      ? table('Keyspace list', COLUMNS, keyspaces.map((keyspace) => row(page, keyspace)))
+      ? table('Keyspace list', COLUMNS, keyspaces.map((keyspace) => row(page, keyspace, keyspaces)))
       : h('p.empty', {}, 'No keyspace matches the filter.'),
     more,
     lastMinute && requestRate(lastMinute) === 0 && maySuggestBench(status) && h('div.hint', {},

@@ -76,7 +76,7 @@ function figureCells({ history, status }, server, info) {
   return [
     h('td.number', {}, rate(series.current('requests'))),
     h('td.number', { class: (sync ?? 0) > SLOW_SYNC_US && 'warning' },
-      h('div.trend', {}, sparkline(series.points('sync_p99_us')), h('span', {}, latency(sync)))),
+      h('div.trend', {}, h('span', {}, latency(sync)), sparkline(series.points('sync_p99_us')))),
     ...usageCells(info),
     h('td.number', { class: (info.clock_state ?? 'ok') !== 'ok' && 'warning' }, `${(offset ?? 0) > 0 ? '+' : ''}${duration(offset)}`),
     h('td.number', {}, server.name === status.server ? UNKNOWN : latency(server.round_trip_us)),

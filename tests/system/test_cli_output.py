@@ -107,10 +107,11 @@ def test_bench_accepts_both_placeholder_names(cluster, word):
         assert c("GET", f"{word}key") == b"9"
 
 
-def test_a_problem_is_shown_in_full(cluster):
+def test_the_status_fits_on_one_screen_while_a_server_is_down(cluster):
     """This test runs last, because it kills a server of the shared cluster."""
     os.kill(cluster.pids()[2], signal.SIGKILL)
-    wait_until(lambda: "s3 is unreachable" in sennit(cluster, "status"), 30)
-    text = sennit(cluster, "status")
-    for column in ("APPLIED", "BACKLOG", "BALLOTS"):
-        assert column in text
+    text = wait_until(lambda: "s3 is unreachable" in (text := sennit(cluster, "status")) and
+                      "--all shows shards" in text and text, 30)
+    assert len(text.splitlines()) <= 24 and text.count("cannot tolerate") == 1
+    details = sennit(cluster, "status", "--all")
+    assert "BALLOTS" in details and not re.search(r" (site|acceptor) ", details)

@@ -49,7 +49,8 @@ def test_losses_one_after_the_other(make_cluster):
     wait_until(lambda: health(first) == (WEAK, 1, 1, 0), 20)
     assert is_written(first, "a")
     text = run("status", "--server", f"127.0.0.1:{first.port}").stdout
-    assert "cannot tolerate a server failure: 1 of 3 replicas is unreachable (s3)" in text
+    assert "s3 is unreachable: default and stale cannot tolerate another failure" in text
+    assert "server failure: 1 of 3 replicas is unreachable (s3)" in look(first)["summary"]
     assert "restart s3" in text and "healthy: " not in text
 
     second.kill9()

@@ -1,9 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """What `sennit status` and /api/status say during an incident: the headline, the remaining
 tolerance, jobs that have stopped, and settings that differ."""
+import base64
 import json
+import os
 import re
 import shlex
+import subprocess
 
 import pytest
 
@@ -213,3 +216,38 @@ def test_a_killed_import_and_a_killed_mirror_are_problems(make_cluster, redis):
         assert {p["kind"] for p in document(server)["problems"]} == {kind}
         assert report(server)["attention"][0].startswith(kind)
         print(screen(server))
+
+
+def test_a_standby_does_not_claim_to_be_writable(make_cluster):
+    cluster = make_cluster(3, http=True)
+    s = cluster[0]
+    create(s, "copy", "MODE raft SHARDS 1 MIRROR yes")
+    wait_headline(s, "(healthy: )?all keyspaces except the mirrors are writable, and .*")
+    assert s.ask("KEYSPACE", "ALTER", "default", "MIRROR", "yes") == "OK"
+    wait_headline(s, "(healthy: )?every keyspace is a read-only mirror, and .*")
+    assert re.search(r"^  default +yes +no ", screen(s), re.M)
+    cluster[2].kill9()
+    wait_headline(s, "server s3 is unreachable: .*")
+    assert not re.search("writable|can be written", json.dumps(report(s)["attention"]))
+
+
+def test_the_commands_of_the_document_work_on_a_cluster_with_users(make_cluster):
+    cluster = make_cluster(3, http=True)
+    s = cluster[0]
+    create(s, "single", "MODE raft REPLICAS 1")
+    assert s.ask("ACL", "SETUSER", "monitor", "on", ">secret", "+info", "+slowlog|get",
+                 "%R~*") == "OK"
+    assert s.ask("ACL", "SETUSER", "default", "off") == "OK"
+    login = {"Authorization": "Basic " + base64.b64encode(b"monitor:secret").decode()}
+
+    def shown():
+        return json.loads(s.http_get("/api/status", headers=login).text)
+
+    def paste(command):
+        path = f"{os.path.dirname(os.path.abspath(SENNIT))}:{os.environ['PATH']}"
+        return subprocess.run(command, shell=True, check=True, capture_output=True, text=True,
+                              timeout=60, env={**os.environ, "PATH": path}).stdout
+    paste(wait_until(lambda: "REPLICAS 3" in (c := shown()["health"]["command"] or "") and c,
+                     every_s=0.2))
+    wait_until(lambda: shown()["health"]["level"] == "healthy", every_s=0.2)
+    assert paste(shown()["redis_cli"] + " KEYSPACE CREATE more MODE raft") == "OK\n"

@@ -129,8 +129,7 @@ static const struct {
                       "a part of the cluster metadata cannot be read"},
     [AT_RISK] = {"", " cannot tolerate another failure", " cannot tolerate another failure",
                  "the cluster metadata cannot tolerate another failure"},
-    [DEGRADED] = {"", " has fewer working replicas", " have fewer working replicas",
-                  "every keyspace is writable"},
+    [DEGRADED] = {"", " has fewer working replicas", " have fewer working replicas", NULL},
 };
 
 static enum effect_on_keyspace effect_of(const struct health_row *row)
@@ -162,7 +161,9 @@ static void put_effects(const struct headline_facts *f, struct buf *out)
                      names.n > 1 ? effect_texts[effect].after_several
                                  : effect_texts[effect].after_one);
         } else if (has_meta && out->len == start) {
-            buf_putf(out, "%s", effect_texts[effect].meta);
+            buf_putf(out, "%s",
+                     effect == DEGRADED ? health_describe_writability(f->rows, f->n_rows)
+                                        : effect_texts[effect].meta);
         }
     }
 }
@@ -196,5 +197,8 @@ void headline_append(const struct headline_facts *facts, const char *summary, st
         is_writable = is_writable && facts->rows[i].writable;
     if (is_writable) put_outage(facts, out);
     if (is_writable && out->len == start && facts->n_failed_jobs > 0) put_failed_jobs(facts, out);
-    buf_putf(out, "%s", out->len > start ? ", but every keyspace is writable" : summary);
+    if (out->len > start)
+        buf_putf(out, ", but %s", health_describe_writability(facts->rows, facts->n_rows));
+    else
+        buf_putf(out, "%s", summary);
 }

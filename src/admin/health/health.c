@@ -781,6 +781,7 @@ static void complete_health_row(struct health *h)
     snprintf(h->row.name, sizeof h->row.name, "%.*s", META_NAME_MAX, name);
     h->row.cause_hash = h->reason[0] == 0 ? 0 : hash64(bytes_of_str(h->reason));
     h->row.has_advice = h->advice[0] != 0;
+    h->row.is_mirror = h->keyspace != NULL && h->keyspace->policy.mirror;
 }
 
 struct health health_of_shard(struct server *s, const struct gather *g,

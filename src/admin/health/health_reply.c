@@ -23,7 +23,7 @@ void health_append_sentence(const struct health *h, struct wall_time now, struct
 {
     const struct health_row *row = &h->row;
     const char *name = h->keyspace == NULL ? "Cluster metadata" : row->name;
-    const char *verb = h->keyspace == NULL ? "changed" : "written";
+    const char *verb = h->keyspace == NULL ? "changed" : row->is_mirror ? "read" : "written";
     char time[UTC_TEXT_MAX];
     const char *since = row->since.ms == 0 ? NULL : format_utc_time(row->since, now, time);
 
@@ -64,11 +64,11 @@ static void reply_keyspace_health(struct server *s, const struct gather *g, stru
         reply_bulk(r, buf_bytes(&text));
         reply_map_field_str(r, "why", h->reason);
         text.len = 0;
-        remedy_append_advice(s, h->advice, &text);
+        remedy_append_advice(s, READER_CLI, h->advice, &text);
         reply_bulk_str(r, "help");
         reply_bulk(r, buf_bytes(&text));
         text.len = 0;
-        remedy_append_shell_command(s, g, h->keyspace, &h->remedy, &text);
+        remedy_append_shell_command(s, READER_CLI, g, h->keyspace, &h->remedy, &text);
         reply_bulk_str(r, "command");
         reply_bulk(r, buf_bytes(&text));
         reply_map_field_int(r, "since_ms", h->row.since.ms != 0 ? h->row.since.ms : -1);

@@ -59,16 +59,28 @@ void health_describe_problem(const struct health_row *rows, uint32_t n, struct b
         snprintf(out + len, HEALTH_SUMMARY_MAX - len, " and %u more", others - NAMES_SHOWN);
 }
 
+const char *health_describe_writability(const struct health_row *rows, uint32_t n)
+{
+    bool has_mirror = false, has_other = false;
+
+    for (uint32_t i = 0; i < n; i++) {
+        has_mirror |= rows[i].is_mirror;
+        has_other |= !rows[i].is_mirror && strcmp(rows[i].name, HEALTH_META_NAME) != 0;
+    }
+    return !has_mirror ? "every keyspace is writable"
+           : has_other ? "all keyspaces except the mirrors are writable"
+                       : "every keyspace is a read-only mirror";
+}
+
 void health_summarize_cluster(const struct health_row *rows, uint32_t n, struct bytes sentence,
                               char out[HEALTH_SUMMARY_MAX])
 {
     if (rows[0].level != HEALTH_OK)
         health_describe_problem(rows, n, sentence, out);
     else
-        snprintf(out, HEALTH_SUMMARY_MAX,
-                 "every keyspace is writable, and the cluster tolerates %d more server "
-                 "failure%s",
-                 rows[0].failures_left, rows[0].failures_left == 1 ? "" : "s");
+        snprintf(out, HEALTH_SUMMARY_MAX, "%s, and the cluster tolerates %d more server failure%s",
+                 health_describe_writability(rows, n), rows[0].failures_left,
+                 rows[0].failures_left == 1 ? "" : "s");
 }
 
 /* Even a healthy cluster may have an unreachable server. Only some rows then have advice about that

@@ -29,6 +29,7 @@ struct health_row {
     uint32_t keyspace; /* The keyspace id, or 0 for the meta shard. */
     enum health_level level;
     bool readable, writable, has_advice;
+    bool is_mirror; /* `writable` then refers to the writes of the source, not those of clients. */
     /* Number of further servers, whichever they are, that can fail while writes continue.
      * -1 if unknown. */
     int32_t failures_left;
@@ -55,6 +56,8 @@ bool health_is_same(const struct health_row *a, const struct health_row *b);
  * among the `n` rows that have the same problem. */
 void health_describe_problem(const struct health_row *rows, uint32_t n, struct bytes sentence,
                              char out[HEALTH_SUMMARY_MAX]);
+/* Returns a clause that says which keyspaces clients can write to, given that all `rows` work. */
+const char *health_describe_writability(const struct health_row *rows, uint32_t n);
 /* Writes the summary of a cluster. `rows` is sorted and not empty, and `sentence`
  * describes rows[0]. */
 void health_summarize_cluster(const struct health_row *rows, uint32_t n, struct bytes sentence,

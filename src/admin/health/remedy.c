@@ -29,11 +29,6 @@ static bool put_options_for_address(struct server *s, struct bytes address, stru
            shell_put_operand(out, bytes_of_str(path));
 }
 
-static bool put_connection_options(struct server *s, struct buf *out)
-{
-    return put_options_for_address(s, s->config.advertise_client, out);
-}
-
 /* Appends `command`, so that the command runs on the machine of server `id`. A server with
  * a loopback address can only be on the operator's machine. */
 static bool put_command_on_machine(struct server *s, struct server_id id, struct bytes command,
@@ -101,6 +96,79 @@ static bool put_lines_as_words(struct buf *out, struct bytes lines)
     return ok;
 }
 
+/* Appends `command`, so that the command sees the files of server `id`. */
+static bool put_command_beside_server(struct server *s, struct server_id id, struct bytes command,
+                                      struct buf *out)
+{
+    struct bytes arguments = status_server_profile(s, id).launch;
+    const struct launcher *launcher = parse_launcher(&arguments);
+
+    if (launcher == NULL || launcher->exec_prefix == NULL)
+        return put_command_on_machine(s, id, command, out);
+    buf_putf(out, "%s", launcher->exec_prefix);
+    const bool ok = put_lines_as_words(out, arguments);
+    buf_putf(out, "%s %.*s", launcher->exec_suffix, (int)command.len, (const char *)command.at);
+    return ok;
+}
+
+/* ---- commands that need a login ---- */
+
+/* Appends `words`, `option` and the admin socket of server `id`, if the reader needs that socket.
+ * Otherwise appends nothing and returns false. */
+static bool put_admin_socket_command(struct server *s, enum remedy_reader reader,
+                                     struct server_id id, struct bytes words, const char *option,
+                                     struct buf *out)
+{
+    const struct status_profile profile = status_server_profile(s, id);
+    const size_t start = out->len;
+
+    if (reader == READER_CLI || !users_require_login(s) || s->config.password.len > 0) return false;
+    struct buf command = buf_new(s->mem);
+    buf_putf(&command, "%s%.*s %s", bytes_start_with(profile.launch, "systemd\n") ? "sudo " : "",
+             (int)words.len, (const char *)words.at, option);
+    bool ok = shell_put_operand(&command, profile.data_directory);
+    buf_putf(&command, "/admin.sock");
+    ok = ok && put_command_beside_server(s, id, buf_bytes(&command), out);
+    buf_free(&command);
+    if (!ok) out->len = start;
+    return ok;
+}
+
+/* Appends the sennit command `words`, with the options that connect to server `id`. */
+static bool put_sennit_command(struct server *s, enum remedy_reader reader, struct server_id id,
+                               struct bytes words, struct buf *out)
+{
+    const struct meta_server *server = meta_server(&s->meta, id);
+
+    if (put_admin_socket_command(s, reader, id, words, "--server", out)) return true;
+    buf_put(out, words.at, words.len);
+    if (id.v == s->identity.server.v)
+        return put_options_for_address(s, s->config.advertise_client, out);
+    return server != NULL &&
+           put_options_for_address(s, meta_text_bytes(&server->client_address), out);
+}
+
+void remedy_append_redis_cli(struct server *s, struct buf *out)
+{
+    put_admin_socket_command(s, READER_DASHBOARD, s->identity.server, BYTES_OF("redis-cli"), "-s",
+                             out);
+}
+
+static bool put_redis_cli(struct server *s, enum remedy_reader reader, struct server_id id,
+                          struct buf *out)
+{
+    struct host_port at;
+
+    if (put_admin_socket_command(s, reader, id, BYTES_OF("redis-cli"), "-s", out)) return true;
+    admin_client_address(s, id, &at);
+    buf_putf(out, "redis-cli -h");
+    if (!shell_put_operand(out, bytes_of_str(at.host))) return false;
+    buf_putf(out, " -p %lld", (long long)at.port);
+    shell_put_tls_options(s, out);
+    if (users_require_login(s)) buf_putf(out, " --askpass");
+    return true;
+}
+
 /* ---- the commands ---- */
 
 static bool put_start_command(struct server *s, const struct gather *g, struct server_id id,
@@ -138,20 +206,11 @@ static bool put_start_any_command(struct server *s, const struct gather *g,
 
 static bool put_show_disk_command(struct server *s, struct server_id id, struct buf *out)
 {
-    const struct status_profile profile = status_server_profile(s, id);
-    struct bytes arguments = profile.launch;
-    const struct launcher *launcher = parse_launcher(&arguments);
     struct buf command = buf_new(s->mem);
 
     buf_putf(&command, "df -h");
-    bool ok = shell_put_operand(&command, profile.data_directory);
-    if (launcher != NULL && launcher->exec_prefix != NULL) {
-        buf_putf(out, "%s", launcher->exec_prefix);
-        ok = ok && put_lines_as_words(out, arguments);
-        buf_putf(out, "%s %.*s", launcher->exec_suffix, (int)command.len, (const char *)command.at);
-    } else {
-        ok = ok && put_command_on_machine(s, id, buf_bytes(&command), out);
-    }
+    const bool ok = shell_put_operand(&command, status_server_profile(s, id).data_directory) &&
+                    put_command_beside_server(s, id, buf_bytes(&command), out);
     buf_free(&command);
     return ok;
 }
@@ -168,82 +227,84 @@ static uint64_t raised_limit_mb(const struct status_profile *p)
 }
 
 /* Every replica stores the same data, so the followers need the memory too. */
-static bool put_raise_memory_command(struct server *s, const struct server_set *servers,
-                                     struct buf *out)
+static bool put_raise_memory_command(struct server *s, enum remedy_reader reader,
+                                     const struct server_set *servers, struct buf *out)
 {
     const size_t start = out->len;
 
     for (uint32_t i = 0; i < servers->n; i++) {
         const struct status_profile profile = status_server_profile(s, servers->ids[i]);
         const uint64_t mb = raised_limit_mb(&profile);
-        struct host_port at;
         /* Raising the other limits is useless unless the first server's can be raised. */
         if (mb == 0 && i == 0) return false;
         if (mb == 0) continue;
-        admin_client_address(s, servers->ids[i], &at);
-        buf_putf(out, "%sredis-cli -h", out->len > start ? " && " : "");
-        if (!shell_put_operand(out, bytes_of_str(at.host))) return false;
-        buf_putf(out, " -p %lld", (long long)at.port);
-        shell_put_tls_options(s, out);
-        buf_putf(out, "%s CONFIG SET maxmemory %llumb", users_require_login(s) ? " --askpass" : "",
-                 (unsigned long long)mb);
+        if (out->len > start) buf_putf(out, " && ");
+        if (!put_redis_cli(s, reader, servers->ids[i], out)) return false;
+        buf_putf(out, " CONFIG SET maxmemory %llumb", (unsigned long long)mb);
     }
     return true;
 }
 
-/* The command must run on server `id`, because only that server's replicas accept the loss. */
-static bool put_accept_log_loss_command(struct server *s, const struct meta_keyspace *k,
-                                        struct server_id id, struct buf *out)
+/* Appends the sennit command that consists of `before`, the quoted `name` if any, and `after`. */
+static bool put_command_with_name(struct server *s, enum remedy_reader reader, struct server_id id,
+                                  const char *before, const char *name, const char *after,
+                                  struct buf *out)
 {
-    const struct meta_server *server = meta_server(&s->meta, id);
+    struct buf words = buf_new(s->mem);
 
-    buf_putf(out, "sennit cluster failover");
-    if (server == NULL || !shell_put_operand(out, meta_text_bytes(&k->name))) return false;
-    buf_putf(out, " --force");
-    return put_options_for_address(s, meta_text_bytes(&server->client_address), out);
+    buf_putf(&words, "sennit %s", before);
+    bool ok = name == NULL || shell_put_operand(&words, bytes_of_str(name));
+    buf_putf(&words, "%s", after);
+    ok = ok && put_sennit_command(s, reader, id, buf_bytes(&words), out);
+    buf_free(&words);
+    return ok;
 }
 
-static bool put_remedy_command(struct server *s, const struct gather *g,
+static bool put_remedy_command(struct server *s, enum remedy_reader reader, const struct gather *g,
                                const struct meta_keyspace *k, const struct remedy *r,
                                struct buf *out)
 {
-    const struct server_id first = r->servers.ids[0];
+    const struct server_id first = r->servers.ids[0], self = s->identity.server;
 
     switch (r->kind) {
     case REMEDY_NONE: return false;
     case REMEDY_START: return put_start_any_command(s, g, &r->servers, out);
-    case REMEDY_RAISE_MEMORY: return put_raise_memory_command(s, &r->servers, out);
+    case REMEDY_RAISE_MEMORY: return put_raise_memory_command(s, reader, &r->servers, out);
     case REMEDY_SHOW_DISK: return put_show_disk_command(s, first, out);
     case REMEDY_REMOVE:
-        buf_putf(out, "sennit cluster remove");
-        return shell_put_operand(out, bytes_of_str(meta_server_name(&s->meta, first))) &&
-               put_connection_options(s, out);
+        return put_command_with_name(s, reader, self, "cluster remove",
+                                     meta_server_name(&s->meta, first), "", out);
     case REMEDY_ADD_REPLICAS:
-        buf_putf(out, "sennit keyspace alter");
-        if (!shell_put_operand(out, meta_text_bytes(&k->name))) return false;
-        buf_putf(out, " REPLICAS 3");
-        return put_connection_options(s, out);
+        return put_command_with_name(s, reader, self, "keyspace alter", k->name.at, " REPLICAS 3",
+                                     out);
     case REMEDY_EXPLAIN_RECOVER: buf_putf(out, "sennit recover --help"); return true;
-    case REMEDY_ACCEPT_LOG_LOSS: return put_accept_log_loss_command(s, k, first, out);
-    case REMEDY_INIT: buf_putf(out, "sennit cluster init"); return put_connection_options(s, out);
+    /* Only the replicas of the server that gets the command accept the loss. */
+    case REMEDY_ACCEPT_LOG_LOSS:
+        return put_command_with_name(s, reader, first, "cluster failover", k->name.at, " --force",
+                                     out);
+    case REMEDY_INIT: return put_command_with_name(s, reader, self, "cluster init", NULL, "", out);
     }
     return false;
 }
 
-void remedy_append_advice(struct server *s, const char *advice, struct buf *out)
+void remedy_append_advice(struct server *s, enum remedy_reader reader, const char *advice,
+                          struct buf *out)
 {
-    buf_putf(out, "%s", advice);
-    const size_t end = out->len;
+    const size_t start = out->len, len = health_find_advice_command(advice);
 
-    if (advice[health_find_advice_command(advice)] != 0 && !put_connection_options(s, out))
-        out->len = end;
+    buf_putf(out, "%.*s", (int)len, advice);
+    if (advice[len] == 0 ||
+        put_sennit_command(s, reader, s->identity.server, bytes_of_str(advice + len), out))
+        return;
+    out->len = start;
+    buf_putf(out, "%s", advice);
 }
 
-void remedy_append_shell_command(struct server *s, const struct gather *g,
-                                 const struct meta_keyspace *k, const struct remedy *remedy,
-                                 struct buf *out)
+void remedy_append_shell_command(struct server *s, enum remedy_reader reader,
+                                 const struct gather *g, const struct meta_keyspace *k,
+                                 const struct remedy *remedy, struct buf *out)
 {
     const size_t start = out->len;
 
-    if (!put_remedy_command(s, g, k, remedy, out)) out->len = start;
+    if (!put_remedy_command(s, reader, g, k, remedy, out)) out->len = start;
 }

@@ -24,6 +24,10 @@ enum remedy_kind {
     REMEDY_INIT,
 };
 
+/* `sennit status` adds its own login to a command. The dashboard knows no login that may
+ * administer the cluster, so its commands use the admin socket if the cluster has users. */
+enum remedy_reader { READER_CLI, READER_DASHBOARD };
+
 struct server_set {
     struct server_id ids[META_REPLICAS_MAX];
     uint32_t n;
@@ -35,10 +39,14 @@ struct remedy {
 };
 
 /* Appends `advice`. If it ends with a command, adds the options that connect to this server. */
-void remedy_append_advice(struct server *s, const char *advice, struct buf *out);
+void remedy_append_advice(struct server *s, enum remedy_reader reader, const char *advice,
+                          struct buf *out);
+/* Appends the dashboard's redis-cli command for the admin socket of this server, to which a Redis
+ * command can be added. Appends nothing if the client port is enough. */
+void remedy_append_redis_cli(struct server *s, struct buf *out);
 /* Appends the command for `remedy`, or nothing if no command is known. `k` is the
  * keyspace that the remedy is for, and `g` has the reports from which it was derived.
  * Both may be NULL for REMEDY_INIT. */
-void remedy_append_shell_command(struct server *s, const struct gather *g,
-                                 const struct meta_keyspace *k, const struct remedy *remedy,
-                                 struct buf *out);
+void remedy_append_shell_command(struct server *s, enum remedy_reader reader,
+                                 const struct gather *g, const struct meta_keyspace *k,
+                                 const struct remedy *remedy, struct buf *out);

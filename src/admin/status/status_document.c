@@ -44,8 +44,8 @@ void status_write_health_json(struct server *s, const struct gather *g,
 {
     struct buf command = buf_new(s->mem), advice = buf_new(s->mem);
 
-    remedy_append_advice(s, health->advice_keyspace.advice, &advice);
-    remedy_append_shell_command(s, g, health->advice_keyspace.keyspace,
+    remedy_append_advice(s, READER_DASHBOARD, health->advice_keyspace.advice, &advice);
+    remedy_append_shell_command(s, READER_DASHBOARD, g, health->advice_keyspace.keyspace,
                                 &health->advice_keyspace.remedy, &command);
     json_add_str(out, "level",
                  health->level == HEALTH_OK        ? "healthy"
@@ -216,7 +216,7 @@ static void put_recent_records(const struct server *s, const struct gather *g, c
 
 /* ---- the document ---- */
 
-static void put_tls_options(struct server *s, struct buf *out)
+static void put_connection_options(struct server *s, struct buf *out)
 {
     struct buf options = buf_new(s->mem);
 
@@ -224,6 +224,9 @@ static void put_tls_options(struct server *s, struct buf *out)
     /* Leave out the leading space. */
     json_add_text(out, "tls_options",
                   options.len > 0 ? (struct bytes){options.at + 1, options.len - 1} : BYTES_OF(""));
+    options.len = 0;
+    remedy_append_redis_cli(s, &options);
+    json_add_text_or_null(out, "redis_cli", buf_bytes(&options));
     buf_free(&options);
 }
 
@@ -242,7 +245,7 @@ static void put_document_head(struct server *s, const struct gather *g, struct w
     json_add_str(out, "cluster_id", s->identity.cluster.v != 0 ? cluster : NULL);
     json_add_int_or_null(out, "feature_level", s->meta.has_cluster, s->meta.cluster.feature_level);
     json_add_bool(out, "password", users_require_login(s));
-    put_tls_options(s, out);
+    put_connection_options(s, out);
     json_open(out, "health", '{');
     json_add_text(out, "headline", headline);
     status_write_health_json(s, g, health, out);

@@ -303,7 +303,7 @@ static void add_server_problems(struct cluster_snapshot *snap, const struct snap
         cluster_snapshot_add_problem(snap, STYLE_ERROR, "%.*s is unreachable at %.*s",
                                      (int)s->name.len, (const char *)s->name.at,
                                      (int)s->address.len, (const char *)s->address.at)
-            ->is_in_server_table = true;
+            ->is_in_tables = true;
     if (state.len > 0 && !bytes_equal(state, BYTES_OF("active")) &&
         !bytes_equal(state, BYTES_OF("drained")))
         cluster_snapshot_add_problem(snap, STYLE_WARNING, "%.*s is %.*s, %lld shards left to move",
@@ -577,17 +577,20 @@ bool cluster_snapshot_has_majority(const struct cluster_snapshot *snap)
     return meta == NULL || row_get_integer(meta, "writable") == 1;
 }
 
-static struct health_row parse_health_row(const struct resp_value *v)
+static struct health_row parse_health_row(const struct cluster_snapshot *snap,
+                                          const struct resp_value *v)
 {
     const struct bytes name = row_get_text(v, "name"), why = row_get_text(v, "why"),
                        cause = row_get_text(v, "cause");
-    struct health_row row = {.level = (enum health_level)row_get_integer(v, "level"),
-                             .readable = row_get_integer(v, "readable") == 1,
-                             .writable = row_get_integer(v, "writable") == 1,
-                             .has_advice = row_get_text(v, "help").len > 0,
-                             .failures_left = (int32_t)row_get_integer(v, "failures_left"),
-                             .failures_max = (int32_t)row_get_integer(v, "failures_most"),
-                             .cause_hash = why.len == 0 ? 0 : hash64(why)};
+    struct health_row row = {
+        .level = (enum health_level)row_get_integer(v, "level"),
+        .readable = row_get_integer(v, "readable") == 1,
+        .writable = row_get_integer(v, "writable") == 1,
+        .has_advice = row_get_text(v, "help").len > 0,
+        .is_mirror = row_get_text(find_keyspace_info(snap, name), "mirror").len > 0,
+        .failures_left = (int32_t)row_get_integer(v, "failures_left"),
+        .failures_max = (int32_t)row_get_integer(v, "failures_most"),
+        .cause_hash = why.len == 0 ? 0 : hash64(why)};
 
     snprintf(row.name, sizeof row.name, "%.*s", (int)name.len, (const char *)name.at);
     snprintf(row.cause, sizeof row.cause, "%.*s", (int)cause.len, (const char *)cause.at);
@@ -642,7 +645,9 @@ static void add_health_problems(struct cluster_snapshot *snap, const struct heal
         if (first < i) continue;
         health_describe_problem(rows + i, n - i, row_get_text(v, "summary"), text);
         cluster_snapshot_add_problem(
-            snap, rows[i].level == HEALTH_UNWRITABLE ? STYLE_ERROR : STYLE_WARNING, "%s", text);
+            snap, rows[i].level == HEALTH_UNWRITABLE ? STYLE_ERROR : STYLE_WARNING, "%s", text)
+            ->is_in_tables = rows[i].writable &&
+                             strcmp(rows[i].cause, HEALTH_CAUSE_UNREACHABLE) == 0;
     }
 }
 
@@ -673,7 +678,7 @@ static void summarize_health(struct cluster_snapshot *snap)
 
     check(rows != NULL);
     for (uint32_t i = 0; i < n; i++, v += v->span)
-        rows[i] = parse_health_row(v);
+        rows[i] = parse_health_row(snap, v);
     snap->code = (enum status_exit_code)rows[0].level;
     health_summarize_cluster(rows, n, row_get_text(worst, "summary"), snap->summary);
     const struct resp_value *advice = value_array_at(snap->health.reply,

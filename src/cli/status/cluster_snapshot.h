@@ -48,7 +48,7 @@ struct snapshot_server {
 /* A problem to show to the operator. */
 struct snapshot_problem {
     enum text_style style;
-    bool is_in_server_table; /* The screen does not repeat such a problem. */
+    bool is_in_tables; /* The tables show the problem, so the screen does not repeat it. */
     char text[STATUS_TEXT_MAX];
 };
 

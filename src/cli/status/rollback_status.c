@@ -87,7 +87,7 @@ void rollback_status_report_discarded(struct cluster_snapshot *snap)
         if (server_info_number(&snap->servers[i], "rollback_files") > 0)
             name_list_add(&servers, snap->servers[i].name);
     if (servers.n == 0 || snap->summary_style != STYLE_PLAIN) return;
-    buf_putf(&text, "every keyspace is writable, but discarded writes are in rollback/ on ");
+    buf_putf(&text, "discarded writes are in rollback/ on ");
     name_list_append(&servers, &text);
     replace_headline(snap, &text,
                      "resend the writes that you still need, then delete the files; see "

@@ -2,9 +2,9 @@
 /* Implements `sennit status`, which prints the cluster's state (cluster_snapshot.h) as
  * text or JSON, once or repeatedly.
  *
- * A healthy cluster gets the compact screen, which has only the summary, the servers and
- * the keyspaces. With --all, or if there is any problem, the screen also has the shards
- * and the MODE multi and MODE paxos tables. */
+ * The compact screen has only the summary, the servers and the keyspaces. With --all, or if a
+ * running replica has a problem, the screen also has the shards and the MODE multi and MODE paxos
+ * tables. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -36,7 +36,7 @@ enum {
     /* Timeout for each additional server that is queried when the first server cannot
      * reach a majority. The timeout is short, because those servers may well be down. */
     OTHER_SERVER_TIMEOUT_MS = 1000,
-    /* In the short output for a healthy cluster, tables omit optional columns to fit this
+    /* On the compact screen, tables omit optional columns to fit this
      * width, even if the output is a pipe. */
     COMPACT_WIDTH = 100,
     /* If the cluster has more replicas than this, the shard table lists the healthy
@@ -49,8 +49,8 @@ static const char help[] =
     "\n"
     "  Shows whether every keyspace is writable, how many more servers may fail, and\n"
     "  what to do about each problem, with a command to run if one helps. Then lists\n"
-    "  the servers and keyspaces. Shard and replication details appear if there is a\n"
-    "  problem, or with --all. Red text needs action; yellow text is a warning.\n"
+    "  the servers and keyspaces. Shard and replication details appear with --all, or\n"
+    "  if a running replica has a problem. Red text needs action; yellow is a warning.\n"
     "\n"
     "  --watch [SECONDS]        refresh every SECONDS (default 1) until Ctrl-C; if\n"
     "                           the queried server fails, query another server\n"
@@ -224,7 +224,8 @@ static bool print_servers(FILE *out, const struct cluster_snapshot *snap,
 
 /* ---- keyspaces ---- */
 
-static void add_health_cells(struct text_table *table, const struct resp_value *health)
+static void add_health_cells(struct text_table *table, const struct resp_value *health,
+                             bool is_mirror)
 {
     const int64_t failures_left = row_get_integer(health, "failures_left"),
                   failures_max = row_get_integer(health, "failures_most");
@@ -240,7 +241,7 @@ static void add_health_cells(struct text_table *table, const struct resp_value *
     }
     text_table_add(table, is_readable ? BYTES_OF("yes") : BYTES_OF("no"),
                    is_readable ? STYLE_PLAIN : STYLE_ERROR);
-    text_table_add(table, is_writable ? BYTES_OF("yes") : BYTES_OF("no"),
+    text_table_add(table, is_writable && !is_mirror ? BYTES_OF("yes") : BYTES_OF("no"),
                    is_writable ? STYLE_PLAIN : STYLE_ERROR);
     text_table_add(table, failures_left >= 0 ? row_get_text(health, "failures_left") : BYTES_OF(""),
                    failures_left == 0 && failures_max > 0 ? STYLE_WARNING : STYLE_PLAIN);
@@ -267,6 +268,7 @@ static void add_keyspace_row(struct text_table *table, const struct cluster_snap
     const bool primary = bytes_equal(row_get_text(info, "mode"), BYTES_OF("primary"));
     const bool multi = bytes_equal(row_get_text(info, "mode"), BYTES_OF("multi"));
     const bool paxos = bytes_equal(row_get_text(info, "mode"), BYTES_OF("paxos"));
+    const bool is_mirror = row_get_text(info, "mirror").len > 0;
     const struct bytes state = row_get_text(info, "state");
     const int64_t maxlag = row_get_integer(info, "maxlag"),
                   learners = row_get_integer(info, "learners"),
@@ -274,7 +276,8 @@ static void add_keyspace_row(struct text_table *table, const struct cluster_snap
     char text[UNIT_TEXT_MAX];
 
     text_table_add(table, row_get_text(info, "name"), STYLE_PLAIN);
-    add_health_cells(table, cluster_snapshot_health_row(snap, row_get_text(info, "name")));
+    add_health_cells(table, cluster_snapshot_health_row(snap, row_get_text(info, "name")),
+                     is_mirror);
     text_table_add(table, row_get_text(info, "mode"), STYLE_PLAIN);
     text_table_add(table,
                    primary ? row_get_text(info, "ack")
@@ -300,9 +303,7 @@ static void add_keyspace_row(struct text_table *table, const struct cluster_snap
     if (!bytes_equal(state, BYTES_OF("active")))
         text_table_add(table, state, STYLE_WARNING);
     else
-        text_table_add(
-            table, bytes_of_str(row_get_text(info, "mirror").len > 0 ? "mirror (read-only)" : ""),
-            STYLE_PLAIN);
+        text_table_add(table, bytes_of_str(is_mirror ? "mirror (read-only)" : ""), STYLE_PLAIN);
 }
 
 static bool print_keyspaces(FILE *out, const struct cluster_snapshot *snap,
@@ -376,6 +377,8 @@ static void add_replica_row(struct text_table *table, const struct cluster_snaps
                             const struct resp_value *row)
 {
     const struct bytes role = row_get_text(row, "role");
+    const bool is_leaderless = bytes_equal(role, BYTES_OF("site")) ||
+                               bytes_equal(role, BYTES_OF("acceptor"));
     const bool is_lagging = row_get_integer(row, "lag") >= LAG_WARN_ENTRIES;
     char text[UNIT_TEXT_MAX];
 
@@ -383,7 +386,10 @@ static void add_replica_row(struct text_table *table, const struct cluster_snaps
     text_table_add(table, row_get_text(row, "name"), STYLE_PLAIN);
     text_table_add(table, row_get_text(row, "keyspace"), STYLE_PLAIN);
     text_table_add(table, row_get_text(row, "slots"), STYLE_PLAIN);
-    text_table_add(table, is_on_unreachable_server(snap, row) ? BYTES_OF("unreachable") : role,
+    text_table_add(table,
+                   is_on_unreachable_server(snap, row) ? BYTES_OF("unreachable")
+                   : is_leaderless                     ? BYTES_OF("replica")
+                                                       : role,
                    bytes_equal(role, BYTES_OF("unknown")) ||
                            bytes_equal(role, BYTES_OF("candidate"))
                        ? STYLE_WARNING
@@ -452,8 +458,7 @@ static void print_problem_list(FILE *out, const struct cluster_snapshot *snap,
 
     for (uint32_t i = 0; i < snap->n_problems; i++) {
         char text[STATUS_TEXT_MAX + 8];
-        if (snap->problems[i].is_in_server_table ||
-            strcmp(snap->problems[i].text, snap->headline) == 0)
+        if (snap->problems[i].is_in_tables || strcmp(snap->problems[i].text, snap->headline) == 0)
             continue;
         if (shown++ == 0) fputc('\n', out);
         snprintf(text, sizeof text, "  ! %s", snap->problems[i].text);
@@ -532,16 +537,25 @@ static const char *dashboard_url(const struct cluster_snapshot *snap, char url[S
     return url;
 }
 
-/* Returns whether the snapshot has any problem, in which case the details are printed. */
-static bool has_problem(const struct cluster_snapshot *snap)
+/* Returns whether server `name` is down. The details of its replicas then add nothing. */
+static bool is_down(const struct cluster_snapshot *snap, struct bytes name)
+{
+    const struct snapshot_server *s = cluster_snapshot_find_server(snap, name);
+
+    return s != NULL && !s->connected && s->info.reply == NULL;
+}
+
+/* Returns whether a replica on a running server has a problem or lags. */
+static bool needs_details(const struct cluster_snapshot *snap)
 {
     const struct resp_value *shards = snap->shards.reply;
 
-    if (snap->summary_style != STYLE_PLAIN || snap->n_problems > 0) return true;
     for (const struct resp_value *row = shards + 1; row != shards + shards->span; row += row->span)
-        if (!is_replica_healthy(row)) return true;
+        if (!is_replica_healthy(row) && !is_down(snap, row_get_text(row, "name"))) return true;
     for (uint32_t i = 0; i < snap->sites.n; i++)
-        if (snap->sites.pairs[i].lag_ms >= SITE_LAG_WARN_MS) return true;
+        if (snap->sites.pairs[i].lag_ms >= SITE_LAG_WARN_MS &&
+            !is_down(snap, snap->sites.pairs[i].to))
+            return true;
     return false;
 }
 
@@ -572,7 +586,7 @@ static void print_status_screen(FILE *out, const struct options *opts,
         print_styled_line(out, opts, STYLE_PLAIN, 2, text);
     }
     fputc('\n', out);
-    const bool compact = !opts->all && !has_problem(snap);
+    const bool compact = !opts->all && !needs_details(snap);
     bool shows_all_columns = print_servers(out, snap, before, opts, compact);
     print_problem_list(out, snap, opts);
     differing_settings_print(out, snap);

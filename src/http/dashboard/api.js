@@ -125,6 +125,7 @@
  * @property {string | null} cluster_id
  * @property {number} feature_level
  * @property {boolean} password Whether clients need a password.
+ * @property {string | null} redis_cli The command that opens the admin socket, if a login needs a user.
  * @property {string} tls_options The quoted TLS options for sennit and redis-cli.
  * @property {Health & {headline: string}} health
  * @property {{severity: 'error' | 'warning', text: string}[]} problems

@@ -84,7 +84,7 @@ export function createCommand(status, example, mode) {
   let name = example;
   for (let i = 2; taken.has(name); i++) name = `${example}${i}`;
   const [, host = '127.0.0.1', port = '6379'] = /^\[?(.*?)\]?:(\d+)$/.exec(clientAddress(status)) ?? [];
-  const connect = connectCommand(status, [
+  const connect = status.redis_cli ?? connectCommand(status, [
     'redis-cli',
     ...(host === '127.0.0.1' ? [] : ['-h', host]),
     ...(port === '6379' ? [] : ['-p', port]),

@@ -406,7 +406,7 @@ static void restart_command_matches_launch_method(void **state)
         set_reports(r, "LF.", "");
         r->parts[2].state = cases[i].state;
         const struct health h = health_of(r, "default");
-        remedy_append_shell_command(&r->s, &r->gather, h.keyspace, &h.remedy, &text);
+        remedy_append_shell_command(&r->s, READER_CLI, &r->gather, h.keyspace, &h.remedy, &text);
         buf_put_u8(&text, 0);
         assert_string_equal((const char *)text.at, cases[i].command);
     }

@@ -83,7 +83,7 @@ static bool status_reports_healthy(struct world *w, const struct server *s, stru
     check(json_get_bytes(json_get(document, "health"), "summary", &summary));
     buf_put_u8(&summary, 0);
     const char *text = (const char *)summary.at;
-    const bool healthy = strstr(text, "every keyspace is writable") != NULL ||
+    const bool healthy = strstr(text, ", and the cluster tolerates ") != NULL ||
                          reports_configured_limit(&s->meta, text);
     if (!healthy && w->is_quiet_period)
         world_log(w, "     server %u reports: %s", s->identity.server.v, text);

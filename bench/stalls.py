@@ -42,6 +42,7 @@ HUNG_TIMEOUT_S = 3
 FLAGS = "--request-timeout 5m --busy-reply-threshold 5m --hang-timeout 0 --wal-keep 1mb".split()
 CHECKPOINT_SETTINGS = {"memtable-bytes-max": "64mb", "log-bytes-checkpoint": "128mb"}
 ERROR = re.compile(rb"\n-[A-Z]{3}[ -~]*\r\n")
+QUADRATIC_IN_REDIS = {"watch"}  # A million keys would take longer than TIMEOUT_S.
 LEADER_CHANGED = "the leader changed during the command"
 SLOW_DISK = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../tests/system/slow_disk.c")
 
@@ -387,7 +388,8 @@ def measure_all(args: argparse.Namespace, directory: str) -> Iterator[Row]:
     @functools.cache
     def run_redis(data: DataSet, case: Case, state: str, n: int) -> Result | None:
         names = command_names(";".join((data.fill, case.setup, case.commands)))
-        if redis is None or any("|" not in name and name not in redis.commands for name in names):
+        if redis is None or names & QUADRATIC_IN_REDIS or \
+                any("|" not in name and name not in redis.commands for name in names):
             return None
         return run_case(redis, data, case, state, "leader", n)
 

@@ -46,7 +46,7 @@ add_project_arguments(
 xxhash = dependency('libxxhash').partial_dependency(compile_args: true, includes: true)
 libuv = dependency('libuv')
 liburing = dependency('liburing')
-# Lua is linked statically so that the linker can replace its string hashing: src/script/internals.h.
+# Lua is linked statically so that the linker can replace two of its functions: src/script/internals.h.
 lua = declare_dependency(
     dependencies: [
         dependency('lua5.1', include_type: 'system').partial_dependency(compile_args: true),
@@ -54,7 +54,7 @@ lua = declare_dependency(
         cc.find_library('lua5.1', static: true),
         cc.find_library('m'),
     ],
-    link_args: '-Wl,--wrap=luaS_newlstr',
+    link_args: '-Wl,--wrap=luaS_newlstr,--wrap=luaC_step',
 )
 lmdb = cc.find_library('lmdb', has_headers: 'lmdb.h')
 rocksdb = cc.find_library('rocksdb', has_headers: 'rocksdb/c.h')

@@ -156,6 +156,7 @@ void meta_eval_function_command(const struct meta *m, struct script_cache *s,
                                .incoming = {.mem = s->mem},
                                .error_text = buf_new(s->mem)};
 
+    s->loads_without_collection = m->cluster.feature_level < SANDBOX_COLLECTION_FEATURE_LEVEL;
     if (m->cluster.feature_level < META_FEATURE_FUNCTION) {
         reply_error(reply, error_by_code(ERROR_NO_FUNCTIONS)->text);
     } else if (parse_library_change(&c, id) && check_libraries_fit(&c)) {

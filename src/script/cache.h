@@ -67,6 +67,9 @@ struct script_cache {
      * (scripts_must_yield()), so further scripts had to wait. The loop has since sent its
      * network messages, and the waiting scripts may run. */
     bool has_yielded;
+    /* Garbage counts against the memory limit of a new library, because servers of an older release
+     * must be able to load that library too. */
+    bool loads_without_collection;
     struct hmap by_sha;
     struct script *oldest, *newest;
     size_t bytes;

@@ -25,17 +25,29 @@ struct vm_table { /* Mirrors Lua's Table. */
     int array_slots;
 };
 
-struct vm_string_table { /* Mirrors the first member of Lua's global_State. */
-    struct vm_string **buckets;
+enum { MODE_METAMETHOD = 3 };
+
+struct vm_global {              /* Mirrors Lua's global_State. */
+    struct vm_string **buckets; /* The string table. */
     uint32_t n_strings;
     int n_buckets; /* Always a power of two. */
+    void *allocator, *allocator_ctx;
+    uint8_t white, collector_phase;
+    int swept_buckets;
+    void *object_lists[6], *buffer;
+    size_t buffer_len, buffer_cap;
+    struct vm_memory memory;
+    size_t estimate, debt;
+    int pause, step_size;
+    void *panic, *registry[2], *main_thread, *open_upvalues[5], *type_metatables[9];
+    const struct vm_string *metamethod_names[MODE_METAMETHOD + 1];
 };
 
 struct vm_state { /* Mirrors lua_State. */
     void *next;
     uint8_t type, color, status;
     void *top, *base;
-    struct vm_string_table *strings;
+    struct vm_global *global;
     void *call;
     const uint32_t *pc;
 };
@@ -47,9 +59,9 @@ static const struct vm_state *vm_state_of(lua_State *L)
 
 static struct vm_string **string_table_bucket(lua_State *L, unsigned hash)
 {
-    const struct vm_string_table *strings = vm_state_of(L)->strings;
+    const struct vm_global *global = vm_state_of(L)->global;
 
-    return &strings->buckets[hash & ((unsigned)strings->n_buckets - 1)];
+    return &global->buckets[hash & ((unsigned)global->n_buckets - 1)];
 }
 
 /* Replaces the string's stored hash and moves the string to the matching bucket. Lua
@@ -69,7 +81,7 @@ static void rehash_string(lua_State *L, struct vm_string *string, unsigned hash)
 }
 
 /* Lua's own lookup must check whether the garbage collector is about to free the string
- * that it found. A sandbox never collects garbage, so that check is not needed here. */
+ * that it found. A sandbox runs no script during a collection, so that check is not needed here. */
 void *internals_intern_string(lua_State *L, const char *text, size_t len, size_t *compared_bytes)
 {
     const unsigned hash = (unsigned)hash64((struct bytes){(const uint8_t *)text, len});
@@ -82,6 +94,32 @@ void *internals_intern_string(lua_State *L, const char *text, size_t len, size_t
     struct vm_string *created = internals_intern_sampled(L, text, len);
     rehash_string(L, created, hash);
     return created;
+}
+
+struct vm_memory *internals_memory(lua_State *L)
+{
+    return &vm_state_of(L)->global->memory;
+}
+
+bool internals_is_collecting(lua_State *L)
+{
+    return vm_state_of(L)->global->collector_phase != 0;
+}
+
+void internals_pin_string(lua_State *L, const char *text)
+{
+    enum { FIXED_BIT = 1 << 5 };
+    struct vm_string *string = internals_intern_sampled(L, text, strlen(text));
+
+    string->color |= FIXED_BIT;
+}
+
+/* Lua compares strings by address, so no key of a metatable equals this name. */
+void internals_disable_weak_tables(lua_State *L)
+{
+    static const struct vm_string unused_name;
+
+    vm_state_of(L)->global->metamethod_names[MODE_METAMETHOD] = &unused_name;
 }
 
 size_t internals_table_capacity(lua_State *L, int at)
@@ -120,6 +158,8 @@ int internals_verify_layout(lua_State *L)
     while (found != NULL && found != string)
         found = found->next;
     check(found == string);
+    check(internals_memory(L)->used_bytes / 1024 == (size_t)lua_gc(L, LUA_GCCOUNT, 0));
+    check(strcmp(vm_state_of(L)->global->metamethod_names[MODE_METAMETHOD]->text, "__mode") == 0);
     lua_createtable(L, 3, 2);
     check(internals_table_capacity(L, -1) == 3 + 2);
     return 0;

@@ -10,6 +10,9 @@
  * all strings through sandbox_create_string() in sandbox.c, which passes long strings to
  * internals_intern_string().
  *
+ * `--wrap=luaC_step` likewise replaces the function that Lua calls when a garbage collection is
+ * due. Lua does so only at points where all objects in use are reachable.
+ *
  * The struct layouts are those of Lua 5.1.5, the final release of 5.1. internals_verify_layout()
  * checks them. */
 #pragma once
@@ -31,6 +34,24 @@ void *internals_intern_sampled(lua_State *L, const char *text,
  * compared with the text to `*compared_bytes`. */
 void *internals_intern_string(lua_State *L, const char *text, size_t len, size_t *compared_bytes);
 
+/* The part of Lua's global_State that decides when to collect garbage. */
+struct vm_memory {
+    size_t collect_at_bytes; /* Lua calls luaC_step() once `used_bytes` has reached this value. */
+    size_t used_bytes;       /* Total size of all objects, including garbage. */
+};
+
+struct vm_memory *internals_memory(lua_State *L);
+/* Does the next part of a garbage collection, using Lua's original luaC_step(). */
+void internals_collect_step(lua_State *L) __asm__("__real_luaC_step");
+/* Returns whether a garbage collection has begun and is not finished. */
+bool internals_is_collecting(lua_State *L);
+/* Raises a Lua error. The status LUA_ERRMEM has the same effect as a failed allocation. */
+_Noreturn void internals_throw(lua_State *L, int status) __asm__("luaD_throw");
+/* Creates a string that the garbage collector never frees. */
+void internals_pin_string(lua_State *L, const char *text);
+/* Makes the garbage collector ignore `__mode`, so that a script cannot observe a collection. */
+void internals_disable_weak_tables(lua_State *L);
+
 /* Returns the number of slots, used or free, of the table at stack index `at`. */
 size_t internals_table_capacity(lua_State *L, int at);
 
@@ -48,6 +69,6 @@ struct string_operation {
  * hook. */
 struct string_operation internals_decode_next_instruction(lua_State *L);
 
-/* Aborts if Lua's strings or tables do not have the memory layout that internals.c
+/* Aborts if Lua's private structs do not have the memory layout that internals.c
  * expects. This is a lua_CFunction. */
 int internals_verify_layout(lua_State *L);

@@ -8,6 +8,7 @@
 #include <lualib.h>
 #include <string.h>
 
+#include "script/internals.h"
 #include "script/pattern.h"
 #include "script/sandbox.h"
 
@@ -178,6 +179,8 @@ static int wrap_string_rep(lua_State *L)
 {
     charge_element_moves(L, lua_tonumber(L, 2));
     charge_number_parsing(L, 2);
+    if (lua_type(L, 1) == LUA_TSTRING)
+        sandbox_require_space(L, (lua_Number)lua_objlen(L, 1) * (int)lua_tointeger(L, 2));
     if (lua_type(L, 1) != LUA_TSTRING || lua_objlen(L, 1) > 0 || !lua_isnumber(L, 2))
         return call_original(L);
     lua_settop(L, 1);
@@ -372,7 +375,7 @@ int library_open_deterministic(lua_State *L)
     /* When an error handler fails, Lua creates this message outside of any protected
      * call, where a failed allocation would be fatal. Lua keeps one copy of each string,
      * so creating the string now avoids that allocation. */
-    lua_pushliteral(L, "error in error handling");
+    internals_pin_string(L, "error in error handling");
     return 0;
 }
 
@@ -449,15 +452,17 @@ static int gcinfo_kilobytes_used(lua_State *L)
     return 1;
 }
 
-/* Implements collectgarbage(). A sandbox never collects garbage, so this function only
- * returns the results that Lua would give if there were nothing to collect. */
-static int collectgarbage_stub(lua_State *L)
+/* Implements collectgarbage(). The sandbox decides when to collect, so the options that tune or
+ * stop the collector have no effect. */
+static int metered_collectgarbage(lua_State *L)
 {
-    enum { COUNT, STEP, SET_PAUSE, SET_STEP_SIZE, LUA_DEFAULT_GC_PERCENT = 200 };
+    enum { COUNT, STEP, SET_PAUSE, SET_STEP_SIZE, COLLECT, LUA_DEFAULT_GC_PERCENT = 200 };
     static const char *const options[] = {"count",   "step", "setpause", "setstepmul",
                                           "collect", "stop", "restart",  NULL};
+    const int option = luaL_checkoption(L, 1, "collect", options);
 
-    switch (luaL_checkoption(L, 1, "collect", options)) {
+    if (option == COLLECT) sandbox_collect_garbage(L);
+    switch (option) {
     case COUNT:
         lua_pushnumber(L, lua_gc(L, LUA_GCCOUNT, 0) + lua_gc(L, LUA_GCCOUNTB, 0) / 1024.0);
         break;
@@ -500,7 +505,7 @@ int library_open_nondeterministic(lua_State *L)
     lua_pushcclosure(L, unsorted_pairs, 1);
     lua_setglobal(L, "pairs");
     lua_register(L, "xpcall", sandbox_xpcall);
-    lua_register(L, "collectgarbage", collectgarbage_stub);
+    lua_register(L, "collectgarbage", metered_collectgarbage);
     lua_register(L, "gcinfo", gcinfo_kilobytes_used);
     lua_pushvalue(L, LUA_GLOBALSINDEX);
     lua_setglobal(L, "_G");

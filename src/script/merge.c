@@ -4,6 +4,7 @@
 
 #include <lauxlib.h>
 
+#include "script/internals.h"
 #include "script/sandbox.h"
 
 /* The Lua chunk name. Error messages start with this name and a line number. */
@@ -12,7 +13,7 @@
 struct merge_function {
     struct mem *mem;
     struct sandbox *sandbox;
-    bool legacy;
+    bool legacy, collects;
 };
 
 struct merge_args {
@@ -30,7 +31,8 @@ static struct merge_function *compile_merge_function(struct mem *mem, struct byt
         return NULL;
     }
     struct merge_function *m = mem_alloc(mem, sizeof *m);
-    *m = (struct merge_function){mem, legacy ? sandbox_new_legacy(mem) : sandbox_new(mem), legacy};
+    *m = (struct merge_function){mem, legacy ? sandbox_new_legacy(mem) : sandbox_new(mem), legacy,
+                                 !legacy};
     if (sandbox_compile(m->sandbox, CHUNK_NAME, text, why)) return m;
     merge_function_free(m);
     return NULL;
@@ -52,6 +54,11 @@ bool merge_function_is_legacy(const struct merge_function *m)
     return m->legacy;
 }
 
+void merge_function_set_collection(struct merge_function *m, bool collects)
+{
+    m->collects = collects;
+}
+
 void merge_function_free(struct merge_function *m)
 {
     if (m == NULL) return;
@@ -69,6 +76,7 @@ static int call_merge_script(lua_State *L)
     const struct merge_args *r = lua_touserdata(L, 1);
     size_t len;
 
+    internals_disable_weak_tables(L);
     lua_createtable(L, (int)r->n, 0);
     for (uint32_t i = 0; i < r->n; i++) {
         push_bytes(L, r->values[i]);
@@ -92,7 +100,8 @@ bool merge_function_run(struct merge_function *m, struct bytes key, const struct
                         uint32_t n, struct buf *out, struct buf *why)
 {
     struct merge_args r = {key, values, n, out};
-    struct sandbox_limits limits = {MERGE_STEPS_MAX, MERGE_BYTES_MAX + key.len};
+    struct sandbox_limits limits = {.steps = MERGE_STEPS_MAX, .bytes = MERGE_BYTES_MAX + key.len};
+    const size_t before = out->len;
 
     for (uint32_t i = 0; i < n; i++)
         limits.bytes += values[i].len;
@@ -100,5 +109,9 @@ bool merge_function_run(struct merge_function *m, struct bytes key, const struct
      * function can copy and parse values of any length. */
     if (!m->legacy)
         limits.steps += (limits.bytes - MERGE_BYTES_MAX) / SANDBOX_PARSED_BYTES_PER_STEP * 2;
-    return sandbox_run(m->sandbox, limits, call_merge_script, &r, why);
+    /* Collect only at the limit, so that a run that succeeds without collections stays the same. */
+    if (m->collects) limits.collect_after_bytes = limits.bytes;
+    if (sandbox_run(m->sandbox, limits, call_merge_script, &r, why)) return true;
+    out->len = before; /* A collection can still stop the run after the script has returned. */
+    return false;
 }

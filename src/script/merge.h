@@ -13,8 +13,7 @@
  *
  * A script has at most MERGE_TEXT_MAX bytes. One run may use MERGE_STEPS_MAX steps (Lua
  * instructions or equivalent library work) plus an allowance for long values. A run may
- * allocate MERGE_BYTES_MAX in addition to the key and values; memory that has become
- * garbage still counts.
+ * hold MERGE_BYTES_MAX in addition to the key and values.
  *
  * A typical run takes 2 us, and a run that uses all steps takes up to 0.2 s. A struct
  * merge needs 100 KB. Only the event loop thread may call these functions. */
@@ -40,6 +39,9 @@ struct merge_function *merge_function_new_legacy(struct mem *mem, struct bytes t
                                                  struct buf *why);
 /* Returns whether `m` was created by merge_function_new_legacy(). */
 bool merge_function_is_legacy(const struct merge_function *m);
+/* Sets whether later runs collect their garbage, which a new function does unless it is legacy. If
+ * not, garbage counts against the memory limit, as in releases before feature level 6. */
+void merge_function_set_collection(struct merge_function *m, bool collects);
 void merge_function_free(struct merge_function *m); /* Frees a merge function. Accepts NULL. */
 /* Runs the Lua merge function on the `n` concurrently written values of `key`, and
  * appends the combined value to `out`. On failure, returns false and appends the Lua

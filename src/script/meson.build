@@ -1,6 +1,7 @@
 core_sources += files(
     'cache.c',
     'functions.c',
+    'heap.c',
     'internals.c',
     'json.c',
     'library.c',

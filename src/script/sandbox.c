@@ -1,21 +1,20 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The Lua sandbox: an arena allocator whose contents are restored after each run, and the
- * enforcement of limits. See sandbox.h. */
+/* Runs Lua scripts, collects their garbage and enforces their limits; see sandbox.h. */
 #include "script/sandbox.h"
 
 #include <lauxlib.h>
-#include <stdalign.h>
 #include <stdio.h>
 
 #include "base/ids.h"
+#include "script/heap.h"
 #include "script/internals.h"
 #include "script/library.h"
 #include "script/meter.h"
 
 enum {
-    /* Size of a chunk of the Lua state's memory. One chunk holds the standard library and
-     * the allocations of a small script. */
-    ARENA_CHUNK_BYTES = 64 * 1024,
+    COLLECTION_INTERVAL_BYTES_MIN = 1 << 20,
+    /* Lua's "step multiplier". One step of a collection then takes about a millisecond. */
+    COLLECTION_STEP_SIZE = 20000,
     /* Cost of one pcall() in Lua instructions, including catching an error. */
     STEPS_PER_PCALL = 20,
     /* Maximum number of times that xpcall() calls an error handler that keeps failing.
@@ -28,43 +27,56 @@ enum {
     ERROR_TEXT_MAX = 250,
 };
 
-#define TIMEOUT_ERROR_FORMAT                                                                       \
-    "the script ran for more than %d ms; split the work, or raise busy-reply-threshold"
-
-/* One chunk of the arena that holds the Lua state. Memory is allocated from front to back, and
- * single allocations are never freed. */
-struct arena_chunk {
-    struct arena_chunk *prev;
-    size_t size, used;
-    /* Number of bytes at the start of this chunk of Lua memory that belong to the
-     * sandbox's initial state. Those bytes are restored from `saved` after each script
-     * run. */
-    size_t saved_bytes;
-    uint8_t *saved;
-    alignas(max_align_t) uint8_t at[];
-};
+static const struct sandbox_limits setup_limits = {.steps = SIZE_MAX, .bytes = LOAD_BYTES_MAX};
 
 struct sandbox {
-    struct mem *mem;
-    struct arena_chunk *top;
+    struct script_heap heap;
     struct script_meter meter;
-    size_t bytes_left;
-    /* An allocation was refused because time ran out. Lua reports that as "not enough
-     * memory", so the error text must be replaced. */
-    bool allocation_timed_out;
+    struct sandbox_limits limits;
+    struct vm_memory *memory;
+    size_t full_bytes; /* The value of memory->used_bytes at which the run is at its limit. */
+    /* The first limits.bytes of a run's allocations cost no steps. This is the remainder. */
+    size_t uncharged_bytes;
+    /* An allocation or a collection reached the limit on steps or time. Lua reports that as "not
+     * enough memory", so the error text must be replaced. */
+    bool is_out_of_work;
     lua_State *lua;
 };
 
-static void *arena_alloc(struct sandbox *b, size_t size)
+/* Marks the run as stopped by the memory limit, or by another limit if `is_out_of_work` is set.
+ * Returns false. */
+static bool refuse_memory(struct sandbox *b, bool is_out_of_work)
 {
-    size = (size + alignof(max_align_t) - 1) & ~(alignof(max_align_t) - 1);
-    if (b->top == NULL || b->top->size - b->top->used < size) {
-        struct arena_chunk *p = mem_alloc(b->mem, sizeof *p + ARENA_CHUNK_BYTES + size);
-        *p = (struct arena_chunk){.prev = b->top, .size = ARENA_CHUNK_BYTES + size};
-        b->top = p;
+    b->meter.steps_left = 0;
+    b->is_out_of_work = is_out_of_work || b->meter.timed_out;
+    return false;
+}
+
+/* Returns whether a run may allocate `size` bytes after it has used up `uncharged_bytes`. Lua
+ * cannot collect during an allocation, so the run may exceed its limit until the next collection.
+ * Freed small blocks serve only blocks of the same size, so their chunks need a limit too. */
+static bool has_space_with_garbage(const struct sandbox *b, size_t size)
+{
+    const size_t limit = b->limits.bytes;
+
+    return b->limits.collect_after_bytes > 0 && size <= limit &&
+           b->memory->used_bytes + size <= b->full_bytes + limit &&
+           b->heap.added_shared_bytes <= 4 * limit + HEAP_CHUNK_BYTES;
+}
+
+static bool charge_allocation(struct sandbox *b, size_t size_old, size_t size)
+{
+    if (size <= b->uncharged_bytes) {
+        b->uncharged_bytes -= size;
+    } else {
+        if (!has_space_with_garbage(b, size)) return refuse_memory(b, false);
+        b->uncharged_bytes = 0;
+        /* A run that is already stopped still allocates its error text. */
+        if (!sandbox_was_aborted(b) &&
+            !meter_charge_steps(&b->meter, (size - size_old) / SANDBOX_COLLECTED_BYTES_PER_STEP))
+            return refuse_memory(b, true);
     }
-    b->top->used += size;
-    return b->top->at + b->top->used - size;
+    return meter_record_allocation(&b->meter, size) || refuse_memory(b, true);
 }
 
 /* The allocator callback for Lua. Lua requires that shrinking never fails. */
@@ -72,16 +84,8 @@ static void *sandbox_realloc(void *ctx, void *old, size_t size_old, size_t size)
 {
     struct sandbox *b = ctx;
 
-    if (size <= size_old) return size > 0 ? old : NULL;
-    if (size > b->bytes_left || !meter_record_allocation(&b->meter, size)) {
-        b->meter.steps_left = 0;
-        b->allocation_timed_out = b->meter.timed_out;
-        return NULL;
-    }
-    b->bytes_left -= size;
-    void *allocated = arena_alloc(b, size);
-    if (size_old > 0) memcpy(allocated, old, size_old);
-    return allocated;
+    if (size > size_old && !charge_allocation(b, size_old, size)) return NULL;
+    return script_heap_resize(&b->heap, old, size_old, size);
 }
 
 static struct sandbox *sandbox_of(lua_State *L)
@@ -108,6 +112,59 @@ void *sandbox_create_string(lua_State *L, const char *text, size_t len)
     return string;
 }
 
+/* Lets the memory double before the next collection, but not grow beyond the limit. Close to the
+ * limit, a sixteenth of the limit is allowed, so that collections do not follow each other. */
+static void schedule_collection(struct sandbox *b)
+{
+    const size_t used = b->memory->used_bytes, min = b->limits.bytes / 16;
+    size_t interval = used > COLLECTION_INTERVAL_BYTES_MIN ? used : COLLECTION_INTERVAL_BYTES_MIN;
+
+    if (interval > b->full_bytes - used) interval = b->full_bytes - used;
+    if (interval < min && used + min > b->full_bytes) interval = min;
+    b->memory->collect_at_bytes = used + interval;
+}
+
+/* Ends the run in the same way as a refused allocation. */
+static void throw_refusal(lua_State *L, bool is_out_of_work)
+{
+    refuse_memory(sandbox_of(L), is_out_of_work);
+    internals_throw(L, LUA_ERRMEM);
+}
+
+void sandbox_require_space(lua_State *L, lua_Number bytes)
+{
+    if (bytes > (lua_Number)sandbox_of(L)->limits.bytes) throw_refusal(L, false);
+}
+
+/* The script does not run between the steps of a collection. The order of Lua's steps depends on
+ * addresses, so an incremental collection would free different objects on each replica. */
+void sandbox_collect_garbage(lua_State *L)
+{
+    struct sandbox *b = sandbox_of(L);
+
+    if (sandbox_was_aborted(b) || b->limits.collect_after_bytes == 0) return;
+    do {
+        if (!meter_has_time_left(&b->meter)) throw_refusal(L, true);
+        internals_collect_step(L);
+    } while (internals_is_collecting(L));
+    if (b->memory->used_bytes > b->full_bytes) throw_refusal(L, false);
+    /* The script has paid for the freed objects when it created them. */
+    if (!meter_charge_steps(&b->meter, b->memory->used_bytes / SANDBOX_COLLECTED_BYTES_PER_STEP))
+        throw_refusal(L, true);
+    schedule_collection(b);
+}
+
+/* The linker makes Lua call this function instead of luaC_step(); see internals.h. */
+__attribute__((used)) void sandbox_on_collection_due(lua_State *L) __asm__("__wrap_luaC_step");
+
+void sandbox_on_collection_due(lua_State *L)
+{
+    if (lua_getallocf(L, NULL) == sandbox_realloc)
+        sandbox_collect_garbage(L);
+    else
+        internals_collect_step(L);
+}
+
 bool sandbox_is_legacy(lua_State *L)
 {
     return sandbox_of(L)->meter.legacy;
@@ -132,14 +189,21 @@ bool sandbox_was_aborted(const struct sandbox *b)
     return b->meter.steps_left == 0;
 }
 
+/* Writes the error text for a run that has reached its limit on steps or time, and returns it. */
+static const char *describe_work_limit(const struct script_meter *m, char why[ERROR_TEXT_MAX])
+{
+    if (!m->timed_out) return "too many steps";
+    snprintf(why, ERROR_TEXT_MAX,
+             "the script ran for more than %d ms; split the work, or raise busy-reply-threshold",
+             (int)(m->timer.limit_ns / NS_PER_MS));
+    return why;
+}
+
 static void stop_at_limit(lua_State *L)
 {
-    const struct script_meter *m = &sandbox_of(L)->meter;
-    char why[ERROR_TEXT_MAX] = "too many steps";
+    char why[ERROR_TEXT_MAX];
 
-    if (m->timed_out)
-        snprintf(why, sizeof why, TIMEOUT_ERROR_FORMAT, (int)(m->timer.limit_ns / NS_PER_MS));
-    sandbox_abort_script(L, why);
+    sandbox_abort_script(L, describe_work_limit(&sandbox_of(L)->meter, why));
 }
 
 void sandbox_charge_steps(lua_State *L, size_t steps)
@@ -176,8 +240,12 @@ void sandbox_enforce_time_limit(lua_State *L)
 
 static void on_instruction_hook(lua_State *L, lua_Debug *frame)
 {
-    sandbox_charge_steps(L, meter_hook_steps(&sandbox_of(L)->meter, frame));
+    const struct sandbox *b = sandbox_of(L);
+
+    sandbox_charge_steps(L, meter_hook_steps(&b->meter, frame));
     sandbox_enforce_time_limit(L);
+    /* Lua itself does not start a collection in a loop that only grows tables. */
+    if (b->memory->used_bytes >= b->memory->collect_at_bytes) sandbox_collect_garbage(L);
 }
 
 /* Makes a protected Lua call. Returns false if the call failed, with the error on top of
@@ -232,30 +300,7 @@ int sandbox_xpcall(lua_State *L)
 static void save_state(struct sandbox *b)
 {
     meter_save_baseline(&b->meter);
-    for (struct arena_chunk *p = b->top; p != NULL; p = p->prev) {
-        p->saved = mem_resize(b->mem, p->saved, p->saved_bytes, p->used);
-        p->saved_bytes = p->used;
-        memcpy(p->saved, p->at, p->saved_bytes);
-    }
-}
-
-static void free_top_chunk(struct sandbox *b)
-{
-    struct arena_chunk *p = b->top;
-
-    b->top = p->prev;
-    mem_free(b->mem, p->saved, p->saved_bytes);
-    mem_free(b->mem, p, sizeof *p + p->size);
-}
-
-static void restore_state(struct sandbox *b)
-{
-    while (b->top->saved_bytes == 0)
-        free_top_chunk(b);
-    for (struct arena_chunk *p = b->top; p != NULL; p = p->prev) {
-        memcpy(p->at, p->saved, p->saved_bytes);
-        p->used = p->saved_bytes;
-    }
+    script_heap_save(&b->heap);
 }
 
 /* Appends the Lua error on top of the stack to `why`. This function runs outside of a
@@ -275,18 +320,25 @@ static void append_error(lua_State *L, struct buf *why)
 
 static void begin_run(struct sandbox *b, struct sandbox_limits limits)
 {
-    b->bytes_left = limits.bytes;
-    b->allocation_timed_out = false;
+    const size_t used = b->memory->used_bytes, first = limits.collect_after_bytes;
+
+    b->limits = limits;
+    b->uncharged_bytes = limits.bytes;
+    b->full_bytes = used + limits.bytes;
+    b->memory->collect_at_bytes = first > 0 ? used + first + 1 : SIZE_MAX;
+    b->is_out_of_work = false;
     meter_begin_run(&b->meter, limits.steps);
 }
 
 static bool call_with_limits(struct sandbox *b, struct sandbox_limits limits, lua_CFunction f,
                              void *arg, struct buf *why)
 {
+    char text[ERROR_TEXT_MAX];
+
     begin_run(b, limits);
     if (lua_cpcall(b->lua, f, arg) == 0) return true;
-    if (b->allocation_timed_out)
-        buf_putf(why, TIMEOUT_ERROR_FORMAT, (int)(b->meter.timer.limit_ns / NS_PER_MS));
+    if (b->is_out_of_work)
+        buf_putf(why, "%s", describe_work_limit(&b->meter, text));
     else
         append_error(b->lua, why);
     return false;
@@ -296,7 +348,7 @@ bool sandbox_run(struct sandbox *b, struct sandbox_limits limits, lua_CFunction 
                  struct buf *why)
 {
     const bool ok = call_with_limits(b, limits, f, arg, why);
-    restore_state(b);
+    script_heap_restore(&b->heap);
     return ok;
 }
 
@@ -305,7 +357,7 @@ static bool save_or_restore(struct sandbox *b, bool ok)
     if (ok)
         save_state(b);
     else
-        restore_state(b);
+        script_heap_restore(&b->heap);
     return ok;
 }
 
@@ -366,8 +418,7 @@ bool sandbox_compile(struct sandbox *b, const char *name, struct bytes text, str
 {
     struct compile_args l = {name, text};
 
-    return save_or_restore(b, call_with_limits(b, (struct sandbox_limits){SIZE_MAX, LOAD_BYTES_MAX},
-                                               compile_chunk, &l, why));
+    return save_or_restore(b, call_with_limits(b, setup_limits, compile_chunk, &l, why));
 }
 
 static int on_panic(lua_State *L)
@@ -380,13 +431,15 @@ static struct sandbox *create_sandbox(struct mem *mem, bool legacy)
 {
     struct sandbox *b = mem_alloc_zeroed(mem, sizeof *b);
 
-    b->mem = mem;
+    b->heap = script_heap_new(mem);
     b->meter = (struct script_meter){.hook = on_instruction_hook, .legacy = legacy};
-    begin_run(b, (struct sandbox_limits){SIZE_MAX, LOAD_BYTES_MAX});
+    b->uncharged_bytes = LOAD_BYTES_MAX;
     b->lua = lua_newstate(sandbox_realloc, b);
     check(b->lua != NULL);
     lua_atpanic(b->lua, on_panic);
-    lua_gc(b->lua, LUA_GCSTOP, 0);
+    lua_gc(b->lua, LUA_GCSETSTEPMUL, COLLECTION_STEP_SIZE);
+    b->memory = internals_memory(b->lua);
+    begin_run(b, setup_limits);
     check(lua_cpcall(b->lua, internals_verify_layout, NULL) == 0);
     check(lua_cpcall(b->lua, library_open_deterministic, NULL) == 0);
     b->meter.lua = b->lua;
@@ -411,7 +464,7 @@ void sandbox_set_timer(struct sandbox *b, struct sandbox_timer timer)
 
 void sandbox_add_globals(struct sandbox *b, lua_CFunction f)
 {
-    begin_run(b, (struct sandbox_limits){SIZE_MAX, LOAD_BYTES_MAX});
+    begin_run(b, setup_limits);
     check(lua_cpcall(b->lua, f, NULL) == 0);
     save_state(b);
 }
@@ -419,7 +472,6 @@ void sandbox_add_globals(struct sandbox *b, lua_CFunction f)
 void sandbox_free(struct sandbox *b)
 {
     if (b == NULL) return;
-    while (b->top != NULL)
-        free_top_chunk(b);
-    mem_free(b->mem, b, sizeof *b);
+    script_heap_free(&b->heap);
+    mem_free(b->heap.mem, b, sizeof *b);
 }

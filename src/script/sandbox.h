@@ -8,9 +8,8 @@
  *          if (sandbox_run(b, limits, call_sum, &job, &why)) ...    result in `job`
  *
  * After each run, the memory of the Lua state is restored byte for byte. A run therefore leaves
- * nothing behind, even after an error, and Lua's garbage collector is turned off. Every allocation
- * counts against the memory limit, even after becoming garbage, so the memory limit also restricts
- * the work of copying.
+ * nothing behind, even after an error, and collects its garbage at the same points whatever ran
+ * before. README.md describes the collection.
  *
  * A function with a `why` parameter reports failure by returning false and appending the error text
  * to `why`. The text usually includes the script's line number. The `arg` and `text` parameters are
@@ -28,9 +27,14 @@ struct sandbox;
 enum {
     SANDBOX_COMPARED_BYTES_PER_STEP = 256,
     SANDBOX_COPIED_BYTES_PER_STEP = 64,
+    SANDBOX_COLLECTED_BYTES_PER_STEP = 256,
     /* Bytes per step (Lua instruction) when a string is converted to a number. */
     SANDBOX_PARSED_BYTES_PER_STEP = 16,
 };
+
+/* From this feature level, garbage is also collected in the scripts that must have the same result
+ * on every server. Older releases count garbage against the memory limit. */
+enum { SANDBOX_COLLECTION_FEATURE_LEVEL = 6 };
 
 struct sandbox_timer {
     uint64_t (*run_time_ns)(void); /* The clock to read, or NULL for no time limit. */
@@ -39,7 +43,10 @@ struct sandbox_timer {
 
 struct sandbox_limits {
     size_t steps; /* Maximum Lua instructions, including equivalent library work. */
-    size_t bytes; /* Maximum total size of all allocations. */
+    size_t bytes; /* Maximum size of the objects that the run adds and still references. */
+    /* The first garbage collection begins when the run has added more than this. With 0, nothing is
+     * collected, and `bytes` limits the total size of all allocations. */
+    size_t collect_after_bytes;
 };
 
 /* Returns a new sandbox with the deterministic standard library (library.h). */
@@ -92,6 +99,10 @@ size_t sandbox_number_parse_steps(lua_State *L, int at);
 /* Stops the script if it has exceeded its time limit. Call this after work whose cost in
  * instructions can only be estimated. */
 void sandbox_enforce_time_limit(lua_State *L);
+/* Frees all unreachable objects and charges that work. Ends the run if it has reached a limit. */
+void sandbox_collect_garbage(lua_State *L);
+/* Ends the run if an object of this size alone would exceed the memory limit. */
+void sandbox_require_space(lua_State *L, lua_Number bytes);
 /* Ends the run with the error text `why`. As with a limit, the script cannot catch the
  * error. This function does not return. */
 int sandbox_abort_script(lua_State *L, const char *why);

@@ -34,12 +34,28 @@ CHEAP = {
     "maps in the reply": (ROWS + "for i = 1, #r do r[i] = {map = {}} end return r", [[]] * 10000),
     "an empty string repeated": ("return #(''):rep(2e9)", 0),
 }
+GARBAGE = {  # Each script allocates more than 64 MB. s is a string of 50,000 bytes.
+    "a growing string": ("s = '' for i = 1, 5000 do s = s .. ('%9d,'):format(i) end n = #s", 50000),
+    "tables": ("for i = 1, 1e6 do n = n + #{i} end", 10**6),
+    "a queue": ("local t = {} for i = 1, 3000 do t[-i] = i t[1024 - i] = nil n = n + 1 end", 3000),
+    "replies": ("for i = 1, 1500 do n = n + #redis.call('GETRANGE', 'k', i, -1) end",
+                sum(range(48500, 50000))),
+    "cjson": ("for i = 1, 400 do n = n + #cjson.decode(cjson.encode({s, i}))[1] end", 20_000_000),
+    "cmsgpack": ("for i = 1, 600 do n = n + cmsgpack.unpack(cmsgpack.pack({s, i}))[2] end", 180300),
+    "struct": ("for i = 1, 600 do n = n + struct.unpack('i', struct.pack('is', i, s)) end", 180300),
+}
 
 
 @pytest.fixture(scope="module")
 def strict():
     """A server that stops scripts after 50 ms."""
     with Cluster(1, args=["--lua-time-limit", "50"]) as cluster:
+        yield cluster[0]
+
+
+@pytest.fixture(scope="module")
+def patient():
+    with Cluster(1, args=["--busy-reply-threshold", "60s"]) as cluster:
         yield cluster[0]
 
 
@@ -66,6 +82,38 @@ def test_cheap_work_is_not_stopped(one, script, expected):
     document = ",".join(f'{{"id":{i},"name":"user{i}","ok":true}}' for i in range(8000))
     with scaled_script_limit(one):
         assert one[0].ask("EVAL", script, 0, f"[{document}]") == expected
+
+
+@pytest.mark.parametrize("body,expected", GARBAGE.values(), ids=GARBAGE)
+def test_garbage_does_not_count_against_the_memory_limit(patient, body, expected):
+    assert patient.ask("SET", "k", "x" * 50_000) == "OK"
+    script = f"local s, n = redis.call('GET', 'k'), 0 {body} return n"
+    assert patient.ask("EVAL", script, 0) == expected
+    code = f"#!lua name=lib\nredis.register_function('f', function() {script} end)"
+    assert patient.ask("FUNCTION", "LOAD", "REPLACE", code) == b"lib"
+    assert patient.ask("FCALL", "f", 0) == expected
+
+
+def test_the_memory_limit_applies_to_what_a_script_holds(patient):
+    script = ("local t = {} redis.call('SET', 'held', ARGV[1]) "
+              "for i = 1, ARGV[1] do t[i] = (ARGV[2] .. i):sub(2) end return #t")
+    assert patient.ask("EVAL", script, 0, 600, "x" * 100_000) == 600
+    assert patient.ask("EVAL", script, 0, 720, "x" * 100_000) == STOPPED + "not enough memory"
+    assert patient.ask("GET", "held") == b"600"
+
+
+def test_a_library_may_make_garbage_while_it_loads(patient):
+    code = """#!lua name=report
+        local s = ''
+        for i = 1, 1000 do
+            s = s .. ('%9d,'):format(i)
+            if i % 2 == 0 then
+                redis.register_function{function_name = i, description = -i,
+                                        callback = function() return #s end}
+            end
+        end"""
+    assert patient.ask("FUNCTION", "LOAD", code) == b"report"
+    assert [patient.ask("FCALL", i, 0) for i in (2, 1000)] == [10000, 10000]
 
 
 def test_similar_long_strings_do_not_collide(make_cluster):

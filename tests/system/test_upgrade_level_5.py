@@ -2,6 +2,7 @@
 """A cluster of 0.4.0 is upgraded one server at a time, and can return until the last one."""
 import pytest
 
+import sites
 from cluster import SENNIT, wait_until
 from releases import level_5
 from test_upgrade import level_of
@@ -69,3 +70,37 @@ def test_a_rolling_upgrade_under_load_keeps_all_data(make_cluster):
     collections.add_at_every_server()
     collections.check()
     assert all(7200 < s.ask("TTL", "multi:bits") <= 10800 for s in cluster)
+
+
+def test_garbage_counts_in_merge_scripts_and_libraries_until_level_6(make_cluster):
+    cluster = make_cluster(2, binary=level_5(), args=sites.ARGS, partitions=True)
+    merge = ("local s, t = ('x'):rep(1e4), {} for i = 1, values[1] do "
+             "t[{}] = i t[i % 50] = s .. i end return 1")
+    library = ("#!lua name=lib\nlocal s = '' for i = 1, 1000 do s = s .. '0123456789' end "
+               "redis.register_function('f', function() return #s end)")
+    sites.create(cluster, "m", "CONFLICT", "merge", "SCRIPT", merge)
+    sites.alone(cluster)
+    for server in cluster:
+        for rounds in (1627, 1628):  # With 0.4.0, the merge script fails from 1628 rounds.
+            assert server.ask("SET", f"m:{rounds}", rounds) == "OK"
+    cluster.heal()
+    sites.meet(cluster, ["m"])
+
+    def upgrade(server):
+        assert server.terminate() == 0
+        server.binary = SENNIT
+        cluster.restart(server)
+        sites.meet(cluster, ["m"])
+
+    def merged():
+        return {(s.ask("GET", "m:1627"), s.ask("GET", "m:1628")) for s in cluster}
+
+    upgrade(cluster[0])
+    assert merged() == {(b"1", b"1628")}
+    for server in cluster:
+        wait_until(lambda: "not enough memory" in str(server.ask("FUNCTION", "LOAD", library)))
+    upgrade(cluster[1])
+    wait_until(lambda: all(level_of(cluster, s) == 6 for s in cluster))
+    assert merged() == {(b"1", b"1")}
+    assert cluster[0].ask("FUNCTION", "LOAD", library) == b"lib"
+    assert [server.ask("FCALL", "f", 0) for server in cluster] == [10000, 10000]

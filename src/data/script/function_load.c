@@ -58,8 +58,10 @@ void function_push_callback(lua_State *L, struct bytes name)
 
 /* ---- redis.register_function ---- */
 
-/* Stack index of the callback, for both positional and named arguments. */
-enum { CALLBACK_INDEX = 2 };
+/* Stack indexes. The callback has the same index for positional and named arguments. The name and
+ * the description stay on the stack, because a string that was converted from a number has no other
+ * reference. */
+enum { CALLBACK_INDEX = 2, NAME_INDEX, DESCRIPTION_INDEX, KEY_INDEX };
 
 static int raise_lua_error(lua_State *L, const char *why)
 {
@@ -72,8 +74,8 @@ static void require_or_raise(lua_State *L, bool holds, const char *why)
     if (!holds) raise_lua_error(L, why);
 }
 
-/* Returns the string at stack index `at`, or raises the error `why`. The bytes stay
- * valid, because the sandbox does not collect garbage. */
+/* Returns the string at stack index `at`, or raises the error `why`. The bytes are
+ * valid while the string is on the stack. */
 static struct bytes check_string_arg(lua_State *L, int at, const char *why)
 {
     struct bytes b;
@@ -109,17 +111,19 @@ static void parse_named_arguments(lua_State *L, struct library_function *f)
     require_or_raise(L, lua_istable(L, 1),
                      "calling redis.register_function with a single argument is only applicable "
                      "to Lua table (representing named arguments).");
-    lua_settop(L, CALLBACK_INDEX);
+    lua_settop(L, KEY_INDEX - 1);
     sandbox_charge_traversal(L, 1);
-    for (lua_pushnil(L); lua_next(L, 1) != 0; lua_settop(L, CALLBACK_INDEX + 1)) {
+    for (lua_pushnil(L); lua_next(L, 1) != 0; lua_settop(L, KEY_INDEX)) {
         const struct bytes key = check_string_arg(
             L, -2, "named argument key" REGISTER_ERROR_SUFFIX " is not a string");
         if (bytes_equal_nocase(key, "function_name")) {
             f->name = check_string_arg(
                 L, -1, "function_name argument" REGISTER_ERROR_SUFFIX " must be a string");
+            lua_replace(L, NAME_INDEX);
         } else if (bytes_equal_nocase(key, "description")) {
             f->description = check_string_arg(
                 L, -1, "description argument" REGISTER_ERROR_SUFFIX " must be a string");
+            lua_replace(L, DESCRIPTION_INDEX);
         } else if (bytes_equal_nocase(key, "flags")) {
             f->flags = parse_function_flags(L);
         } else {
@@ -240,10 +244,9 @@ static int run_library_code(lua_State *L)
 }
 
 static struct sandbox *load_code_in_new_sandbox(struct script_cache *s, struct bytes code,
-                                                size_t steps_max, struct buf *record,
+                                                struct sandbox_limits limits, struct buf *record,
                                                 struct buf *why)
 {
-    const struct sandbox_limits limits = {steps_max, LOAD_BYTES_MAX};
     const struct command_call call = {.scripts = s};
     struct library_load l = {.run = {.call = &call}, .record = record};
     struct sandbox *sandbox = sandbox_new(s->mem);
@@ -269,11 +272,11 @@ static struct sandbox *load_code_in_new_sandbox(struct script_cache *s, struct b
 struct sandbox *function_library_sandbox(struct script_cache *s, struct function_library *library,
                                          struct buf *why)
 {
+    const struct sandbox_limits limits = {STORED_STEPS_MAX, LOAD_BYTES_MAX, LOAD_BYTES_MAX};
     struct buf unused = buf_new(s->mem);
 
     if (library->sandbox == NULL)
-        library->sandbox = load_code_in_new_sandbox(s, library->code, STORED_STEPS_MAX, &unused,
-                                                    why);
+        library->sandbox = load_code_in_new_sandbox(s, library->code, limits, &unused, why);
     buf_free(&unused);
     return library->sandbox;
 }
@@ -324,13 +327,15 @@ bool function_names_are_unused(struct cursor functions, const struct library_set
 bool function_load_library(struct script_cache *s, struct bytes code, struct library_set *set,
                            struct buf *why)
 {
+    const struct sandbox_limits limits = {LOAD_STEPS_MAX, LOAD_BYTES_MAX,
+                                          s->loads_without_collection ? 0 : LOAD_BYTES_MAX};
     struct buf record = buf_new(s->mem);
     struct bytes name;
 
     if (!parse_unused_library_name(code, set, &name, why)) return false;
     library_encode_header(&record, name, code);
     const size_t head = record.len;
-    struct sandbox *sandbox = load_code_in_new_sandbox(s, code, LOAD_STEPS_MAX, &record, why);
+    struct sandbox *sandbox = load_code_in_new_sandbox(s, code, limits, &record, why);
     const struct cursor functions = {record.at + head, record.at + record.len};
     const bool ok = sandbox != NULL && function_names_are_unused(functions, set, why) &&
                     function_check_library_limits(set->n + 1, set->bytes + record.len, why);

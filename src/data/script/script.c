@@ -7,7 +7,12 @@
 #include "base/text.h"
 #include "data/script/function.h"
 
-enum { ERROR_MAX = 1000, FIRST_KEY = 3 };
+enum {
+    ERROR_MAX = 1000,
+    FIRST_KEY = 3,
+    /* Most scripts end before they have allocated this much, and so need no collection. */
+    FIRST_COLLECTION_BYTES = 8 << 20,
+};
 
 /* ---- Running a script ---- */
 
@@ -74,7 +79,7 @@ static int call_script_body(lua_State *L)
 static bool run_within_time_limit(struct script_run *r, struct sandbox *sandbox, struct buf *why)
 {
     struct script_cache *s = r->call->scripts;
-    struct sandbox_limits limits = {SIZE_MAX, SCRIPT_BYTES_MAX};
+    struct sandbox_limits limits = {SIZE_MAX, SCRIPT_BYTES_MAX, FIRST_COLLECTION_BYTES};
 
     if (s->run_time_ns == NULL) {
         limits.steps = *s->limit_ns / SCRIPT_NS_PER_STEP;

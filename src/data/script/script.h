@@ -26,7 +26,7 @@ enum {
     /* Maximum total size of a script's writes and pub/sub messages. The same limit
      * applies separately to the script's reply. */
     SCRIPT_OUTPUT_MAX = 128 << 20,
-    SCRIPT_BYTES_MAX = 64 << 20, /* Limit on a script's memory, including garbage. */
+    SCRIPT_BYTES_MAX = 64 << 20, /* Limit on the memory that a script holds. */
     SCRIPT_BYTES_PER_STEP = 8,   /* Copying this many bytes counts as one instruction. */
 };
 

@@ -5,6 +5,7 @@
 #include "data/multi/extents.h"
 #include "data/multi/merged.h"
 #include "meta/meta.h"
+#include "script/sandbox.h"
 #include "shard/multi/site.h"
 #include "store/multi/crdt_collections.h"
 
@@ -69,18 +70,22 @@ bool site_load_cell(struct shard *s, struct bytes key, struct item *item)
 
 /* Compiles the keyspace's Lua merge script if necessary. The script has an instruction
  * limit, and all replicas must stop it at the same point. So the cluster's feature level,
- * not this server's version, decides how instructions are counted. */
+ * not this server's version, decides how instructions and memory are counted. */
 void site_compile_merge_script(struct shard *s, struct buf *why)
 {
     struct site *site = s->site;
     const struct meta *m = s->config.meta;
-    const bool legacy = m != NULL && m->cluster.feature_level < META_FEATURE_MERGE_COST;
+    const uint32_t level = m != NULL ? m->cluster.feature_level : META_FEATURE_LEVEL_MAX;
+    const bool legacy = level < META_FEATURE_MERGE_COST;
 
-    if (site->merge_script != NULL && merge_function_is_legacy(site->merge_script) == legacy)
-        return;
-    merge_function_free(site->merge_script);
-    site->merge_script = (legacy ? merge_function_new_legacy : merge_function_new)(
-        s->config.mem, buf_bytes(&site->merge_source), why);
+    if (site->merge_script == NULL || merge_function_is_legacy(site->merge_script) != legacy) {
+        merge_function_free(site->merge_script);
+        site->merge_script = (legacy ? merge_function_new_legacy : merge_function_new)(
+            s->config.mem, buf_bytes(&site->merge_source), why);
+    }
+    if (site->merge_script != NULL)
+        merge_function_set_collection(site->merge_script,
+                                      level >= SANDBOX_COLLECTION_FEATURE_LEVEL);
 }
 
 /* Runs the keyspace's Lua merge script on the key's concurrent versions that are neither

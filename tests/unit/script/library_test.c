@@ -8,7 +8,7 @@
 #include "script/library.h"
 #include "script/sandbox.h"
 
-static const struct sandbox_limits test_limits = {1000 * 1000, 16 << 20};
+static const struct sandbox_limits test_limits = {1000 * 1000, 16 << 20, 1 << 20};
 
 struct fixture {
     struct mem mem;
@@ -114,7 +114,7 @@ static void cjson_settings_cannot_lift_sandbox_limits(void **state)
                   "test:1: stack overflow (too many nested tables)");
     expect_result(f, "cjson.decode_max_depth(2^31 - 1) cjson.decode(('['):rep(1e5))",
                   "test:1: stack overflow (too many nested tables)");
-    expect_abort(f, "while true do cjson.new() end", "not enough memory");
+    expect_abort(f, "local t = {} while true do t[#t + 1] = cjson.new() end", "not enough memory");
 }
 
 static void xpcall_passes_errors_to_its_handler(void **state)
@@ -139,16 +139,20 @@ static void xpcall_cannot_catch_or_delay_abort(void **state)
                  "not enough memory");
 }
 
-static void collectgarbage_counts_and_frees_nothing(void **state)
+static void collectgarbage_frees_unreachable_objects(void **state)
 {
     struct fixture *f = *state;
     expect_result(f,
-                  "local before = gcinfo() ; ('x'):rep(1e6) collectgarbage('restart') "
-                  "collectgarbage() repeat until collectgarbage('step') "
-                  "return collectgarbage('count') - before > 900",
-                  "true");
-    expect_abort(f, "for i = 1, 99 do ('x'):rep(1e3 + i):rep(1e3) collectgarbage() end",
-                 "not enough memory");
+                  "local before, s = gcinfo(), ('x'):rep(1e5) "
+                  "repeat until collectgarbage('step') collectgarbage() "
+                  "local held = collectgarbage('count') - before "
+                  "s = nil collectgarbage() return held > 90, gcinfo() - before < 50",
+                  "true true");
+    expect_result(f,
+                  "local t = setmetatable({{}, type}, {__mode = 'v'}) collectgarbage() "
+                  "return t[1], t[2]",
+                  "nil function");
+    expect_abort(f, "while true do pcall(collectgarbage) end", "too many steps");
 }
 
 static void globals_are_restored_after_each_run(void **state)
@@ -179,7 +183,7 @@ int main(void)
         TEST(cjson_settings_cannot_lift_sandbox_limits),
         TEST(xpcall_passes_errors_to_its_handler),
         TEST(xpcall_cannot_catch_or_delay_abort),
-        TEST(collectgarbage_counts_and_frees_nothing),
+        TEST(collectgarbage_frees_unreachable_objects),
         TEST(globals_are_restored_after_each_run),
         TEST(table_maxn_is_charged_per_element),
     };

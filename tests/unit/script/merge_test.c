@@ -199,6 +199,74 @@ static void runaway_programs_hit_a_limit(void **state)
                  "merge:1: pattern has more than 60 repeated items");
 }
 
+static const char report_program[] =
+    "local s = '' for i = 1, 5000 do s = s .. string.format('%9d\\n', i) end return #s";
+
+static void garbage_counts_only_without_collection(void **state)
+{
+    struct fixture *f = *state;
+    struct merge_function *m = compile_merge(f, report_program);
+
+    expect_result(f, report_program, "", "50000");
+    merge_function_set_collection(m, false);
+    assert_false(run_merge(f, m));
+    expect_text(&f->error, "not enough memory");
+    merge_function_free(m);
+}
+
+static void a_merge_cannot_observe_a_collection(void **state)
+{
+    expect_result(*state,
+                  "local weak, s = setmetatable({{}}, {__mode = 'v'}), ('x'):rep(1e5) "
+                  "for i = 1, 400 do local garbage = s .. i end return type(weak[1])",
+                  "", "table");
+}
+
+static void making_garbage_costs_steps(void **state)
+{
+    struct fixture *f = *state;
+
+    expect_error(f, "local s = ('x'):rep(1e3):rep(1e3) for i = 1, 400 do local x = s .. i end",
+                 "too many steps");
+    /* Each new key rebuilds the full table, and no object becomes garbage. */
+    expect_error(f,
+                 "local t = {} for i = 1, 4096 do t[-i] = i end "
+                 "for i = 4097, 2e4 do t[4096 - i] = nil t[-i] = i end",
+                 "too many steps");
+}
+
+/* Returns whether a merge that makes `rounds` strings of 10 KB succeeds. */
+static bool merge_rounds(struct fixture *f, struct merge_function *m, int rounds)
+{
+    char text[16];
+
+    snprintf(text, sizeof text, "%d", rounds);
+    set_values(f, text);
+    return run_merge(f, m);
+}
+
+/* The last round that succeeds is part of the protocol between replicas. The number without
+ * collection was measured with 0.4.0. */
+static void replicas_stop_a_merge_at_the_same_round(void **state)
+{
+    static const char program[] = "local s, t = ('x'):rep(1e4), {} for i = 1, values[1] do "
+                                  "t[{}] = i t[i % 50] = s .. i end return 1";
+    static const int rounds_max[] = {1627, 13025};
+    struct fixture *f = *state;
+
+    for (int collects = 0; collects < 2; collects++) {
+        struct merge_function *a = compile_merge(f, program), *b = compile_merge(f, program);
+        merge_function_set_collection(a, collects);
+        merge_function_set_collection(b, collects);
+        assert_true(merge_rounds(f, a, rounds_max[collects]));
+        assert_false(merge_rounds(f, a, rounds_max[collects] + 1));
+        assert_false(merge_rounds(f, b, rounds_max[collects] + 1));
+        assert_true(merge_rounds(f, b, rounds_max[collects]));
+        merge_function_free(a);
+        merge_function_free(b);
+    }
+}
+
 static void input_values_do_not_count_against_memory_limit(void **state)
 {
     struct fixture *f = *state;
@@ -350,6 +418,10 @@ int main(void)
         CASE(errors_name_the_line),
         CASE(bytecode_and_oversized_programs_are_refused),
         CASE(runaway_programs_hit_a_limit),
+        CASE(garbage_counts_only_without_collection),
+        CASE(a_merge_cannot_observe_a_collection),
+        CASE(making_garbage_costs_steps),
+        CASE(replicas_stop_a_merge_at_the_same_round),
         CASE(input_values_do_not_count_against_memory_limit),
         CASE(unsafe_and_nondeterministic_functions_are_absent),
         CASE(no_state_persists_between_runs),

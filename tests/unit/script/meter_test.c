@@ -128,8 +128,15 @@ static uint64_t counting_clock(void)
     return ++clock_reads * 1000 * 1000; /* Each read advances the clock by 1 ms. */
 }
 
+static int collect(lua_State *L)
+{
+    sandbox_collect_garbage(L);
+    return 0;
+}
+
 static int call_program(lua_State *L)
 {
+    lua_register(L, "collect", collect);
     lua_getfield(L, LUA_REGISTRYINDEX, "test");
     lua_call(L, 0, 0);
     return 0;
@@ -144,7 +151,7 @@ static bool ends_in_time(const char *program)
 
     assert_true(sandbox_compile(sandbox, "test", bytes_of_str(program), &error));
     sandbox_set_timer(sandbox, (struct sandbox_timer){counting_clock, 200 * 1000 * 1000});
-    const bool done = sandbox_run(sandbox, (struct sandbox_limits){SIZE_MAX, 64 << 20},
+    const bool done = sandbox_run(sandbox, (struct sandbox_limits){SIZE_MAX, 64 << 20, 8 << 20},
                                   call_program, NULL, &error);
     buf_put_u8(&error, 0);
     assert_int_equal(sandbox_was_aborted(sandbox), !done);
@@ -164,6 +171,16 @@ static void the_clock_is_read_more_often_as_objects_grow(void **state)
         ends_in_time("local s = 'a' for i = 1, 22 do s = s .. s end for i = 1, 10000 do end"));
 }
 
+static void a_collection_is_stopped_at_the_time_limit(void **state)
+{
+    (void)state;
+    /* Building the list reads the clock 100 times. Each step of a collection reads it again. */
+    assert_true(ends_in_time("local t for i = 1, 2e4 do t = {t} end"));
+    assert_false(ends_in_time("local t for i = 1, 2e4 do t = {t} end "
+                              "for i = 1, 20 do collect() end"));
+    assert_true(ends_in_time("for i = 1, 20 do collect() end"));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -172,6 +189,7 @@ int main(void)
         cmocka_unit_test(a_legacy_merge_stops_at_the_same_step_as_level_3),
         cmocka_unit_test(similar_long_strings_are_distinct_and_found_again),
         cmocka_unit_test(the_clock_is_read_more_often_as_objects_grow),
+        cmocka_unit_test(a_collection_is_stopped_at_the_time_limit),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -6,7 +6,7 @@
 #include "mem_test_alloc.h"
 #include "script/sandbox.h"
 
-static const struct sandbox_limits high_limits = {1000 * 1000, 16 << 20};
+static const struct sandbox_limits high_limits = {1000 * 1000, 16 << 20, 0};
 
 struct fixture {
     struct mem mem;
@@ -74,13 +74,93 @@ static void every_allocation_failure_is_a_clean_error(void **state)
     size_t bytes = 0;
 
     setup(&f, allocating_program);
-    while (!run_program(&f, (struct sandbox_limits){high_limits.steps, bytes}, &result)) {
+    while (!run_program(&f, (struct sandbox_limits){high_limits.steps, bytes, 0}, &result)) {
         assert_true(error_ends_with(&f, "not enough memory"));
         bytes += 8;
     }
     assert_true(result == 100 + 32 + 71 + 2);
     assert_in_range(bytes, 10000, 100000);
     teardown(&f);
+}
+
+static void a_collection_at_any_point_keeps_the_result(void **state)
+{
+    (void)state;
+    struct fixture f;
+
+    setup(&f, allocating_program);
+    const size_t used = f.mem.used;
+    for (size_t bytes = 1; bytes < 40000; bytes += 16) {
+        lua_Number result = 0;
+        assert_true(run_program(&f, (struct sandbox_limits){SIZE_MAX, 1 << 20, bytes}, &result));
+        assert_true(result == 100 + 32 + 71 + 2);
+        assert_int_equal(f.mem.used, used);
+        if (!run_program(&f, (struct sandbox_limits){SIZE_MAX, bytes, bytes}, &result))
+            assert_true(error_ends_with(&f, "not enough memory"));
+        assert_true(result == 100 + 32 + 71 + 2);
+        buf_free(&f.error);
+    }
+    teardown(&f);
+}
+
+static size_t peak_bytes;
+
+static int record_peak(lua_State *L)
+{
+    const struct mem *mem = lua_touserdata(L, lua_upvalueindex(1));
+
+    if (mem->used > peak_bytes) peak_bytes = mem->used;
+    return 0;
+}
+
+static int call_program_with_probe(lua_State *L)
+{
+    lua_pushcclosure(L, record_peak, 1);
+    lua_setglobal(L, "probe");
+    lua_getfield(L, LUA_REGISTRYINDEX, "test");
+    lua_call(L, 0, 0);
+    return 0;
+}
+
+/* Runs a program with a memory limit of 2 MB. Returns the most memory that the sandbox had taken
+ * from the server at a call of probe(). */
+static size_t peak_memory(const char *program, bool succeeds)
+{
+    const struct sandbox_limits limits = {SIZE_MAX, 2 << 20, 1 << 20};
+    struct fixture f;
+
+    setup(&f, program);
+    peak_bytes = 0;
+    assert_int_equal(sandbox_run(f.sandbox, limits, call_program_with_probe, &f.mem, &f.error),
+                     succeeds);
+    assert_true(succeeds || error_ends_with(&f, "not enough memory"));
+    teardown(&f);
+    return peak_bytes;
+}
+
+static void collected_memory_is_reused(void **state)
+{
+    (void)state;
+    assert_in_range(peak_memory("for i = 1, 2e5 do local t = {i} probe() end", true), 1, 2 << 20);
+    assert_in_range(
+        peak_memory("local s = '' for i = 1, 3e3 do s = s .. '0123456789' probe() end", true), 1,
+        2 << 20);
+    /* Each round leaves 1 MB of free blocks that the later rounds cannot use. */
+    assert_in_range(peak_memory("for n = 8, 216, 16 do local t, s = {}, ('x'):rep(n) "
+                                "for i = 1, 1.2e6 / (n + 70) do t[i] = s .. i probe() end end",
+                                false),
+                    1, 10 << 20);
+}
+
+static void memory_that_is_held_reaches_the_limit(void **state)
+{
+    (void)state;
+    peak_memory("local t = {} for i = 1, 19 do t[i] = ('x'):rep(1e5) .. i end", true);
+    peak_memory("local t = {} for i = 1, 23 do t[i] = ('x'):rep(1e5) .. i end", false);
+    peak_memory("local a, b, c = {}, {}, {} for i = 1, 6e4 do a[i], b[i], c[i] = i, i, i end "
+                "a, b, c = nil",
+                false);
+    peak_memory("pcall(function() local t while true do t = {t} end end)", false);
 }
 
 static void step_limit_counts_lua_instructions(void **state)
@@ -91,7 +171,7 @@ static void step_limit_counts_lua_instructions(void **state)
     size_t steps = 0;
 
     setup(&f, "local n = 0 for i = 1, 20000 do n = n + i end return n");
-    while (!run_program(&f, (struct sandbox_limits){steps, high_limits.bytes}, &result)) {
+    while (!run_program(&f, (struct sandbox_limits){steps, high_limits.bytes, 0}, &result)) {
         assert_true(error_ends_with(&f, "too many steps"));
         steps += 1000;
     }
@@ -167,13 +247,14 @@ static void an_overflow_within_an_overflow_is_an_error(void **state)
               "deep(19995)\n");
     while (high - low > 1) {
         const size_t bytes = (low + high) / 2;
-        assert_false(run_program(&f, (struct sandbox_limits){high_limits.steps, bytes}, &result));
+        assert_false(
+            run_program(&f, (struct sandbox_limits){high_limits.steps, bytes, 0}, &result));
         if (error_ends_with(&f, "not enough memory"))
             low = bytes;
         else
             high = bytes;
     }
-    assert_false(run_program(&f, (struct sandbox_limits){high_limits.steps, high}, &result));
+    assert_false(run_program(&f, (struct sandbox_limits){high_limits.steps, high, 0}, &result));
     assert_true(error_ends_with(&f, "error in error handling"));
     teardown(&f);
 }
@@ -182,6 +263,9 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(every_allocation_failure_is_a_clean_error),
+        cmocka_unit_test(a_collection_at_any_point_keeps_the_result),
+        cmocka_unit_test(collected_memory_is_reused),
+        cmocka_unit_test(memory_that_is_held_reaches_the_limit),
         cmocka_unit_test(step_limit_counts_lua_instructions),
         cmocka_unit_test(compile_adds_program_and_keeps_earlier_ones),
         cmocka_unit_test(program_too_slow_to_compile_is_refused),

@@ -363,9 +363,9 @@ tests:
     interval: 1m
     input_series:
       - {series: 'sennit_wal_retained_bytes{instance="s1"}', values: 500+100x5}
-      - {series: 'sennit_wal_retained_limit_bytes{instance="s1"}', values: 1000x5}
+      - {series: 'sennit_problems{instance="s1", code="retention_near_limit"}', values: 0x2 1x2}
       - {series: 'sennit_wal_retained_bytes{instance="s2"}', values: 0x5}
-      - {series: 'sennit_wal_retained_limit_bytes{instance="s2"}', values: 0x5}
+      - {series: 'sennit_problems{instance="s2", code="retention_near_limit"}', values: 0x5}
     promql_expr_test:
       - {expr: *firing, eval_time: 3m, exp_samples: []}
       - expr: *firing

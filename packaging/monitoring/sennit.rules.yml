@@ -261,7 +261,9 @@ groups:
           runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitbackupunverified
 
       - alert: SennitRetentionNearLimit
-        expr: sennit_wal_retained_bytes > 0.75 * sennit_wal_retained_limit_bytes
+        expr: |
+          sennit_wal_retained_bytes
+          and ignoring (code) sennit_problems{code="retention_near_limit"} > 0
         for: 1m
         labels:
           severity: warning

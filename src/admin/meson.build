@@ -10,6 +10,7 @@ core_sources += files(
     'config.c',
     'status/event_exchange.c',
     'eviction.c',
+    'health/diagnosis.c',
     'health/headline.c',
     'health/health.c',
     'health/health_reply.c',

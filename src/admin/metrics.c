@@ -18,6 +18,7 @@
 #include "admin/status/mirror_status.h"
 #include "admin/status/registration_status.h"
 #include "admin/status/reshard_status.h"
+#include "admin/status/status.h"
 #include "base/stats/counters.h"
 #include "shard/evict/limit.h"
 #include "shard/mirror/mirror_apply.h"

@@ -47,7 +47,6 @@ cli_sources = files(
     'status/multi_status.c',
     'status/paxos_status.c',
     'status/region_status.c',
-    'status/rollback_status.c',
     'status/reshard_status.c',
     'status/secret_status.c',
     'status/setting_status.c',

@@ -185,7 +185,7 @@ def test_a_failed_reload_and_an_expiring_certificate_are_listed(browser, make_cl
                           "tls-key-file", leaf.key) == "OK"
     os.remove(leaf.key)
     browser.wait_text("#problems", f"{MARKUP}.key cannot be read")
-    browser.wait_text("#problems", "The certificate of s1 expires in 3")
+    browser.wait_text("#problems", "The certificate of s1 expires on")
     assert browser.texts("main img") == []
     look("certificates")
 

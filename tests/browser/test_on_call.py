@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """What the dashboard shows to somebody who opens it after an alert."""
 import json
+import shutil
 
 import pytest
 
@@ -122,3 +123,14 @@ def test_an_earlier_gap_is_not_the_reason_for_a_failure(browser, make_cluster): 
     assert server.ask("BACKUP", "REPORT", "daily", "backup", 0, "access denied", "a gap") == "OK"
     browser.open(server.http_url)
     assert browser.texts("#backups small") == ["access denied"]
+
+
+@pytest.mark.slow
+def test_a_server_without_data_is_not_called_unreachable(browser, make_cluster):  # noqa: F811
+    first, _, empty = make_cluster(3, http=True)
+    empty.kill9()
+    shutil.rmtree(empty.data)
+    empty.start(join=first.advertised)
+    browser.open(first.http_url)
+    browser.wait_text("#servers", "Running without data")
+    assert "sennit cluster replace s3" in browser.wait_text("#health", "running without data")

@@ -11,6 +11,7 @@ import threading
 import pytest
 
 from cluster import Cluster, run, wait_until
+from remedies import remedied
 
 ALL = "connection,admin,write,read"
 
@@ -184,9 +185,9 @@ def test_a_full_file_is_rotated_without_a_broken_or_lost_line(make_cluster, tmp_
         assert wait_until(lambda: s.info().get("audit_error")) == "File too large"
         assert "cannot write its audit log" in run("status", "--server",
                                                    f"127.0.0.1:{s.port}").stdout
-        path.rename(rotated)
-        s.process.send_signal(signal.SIGHUP)
-        wait_until(lambda: "audit_error" not in s.info())
+        with remedied(s, "audit_log_failing"):
+            path.rename(rotated)
+            s.process.send_signal(signal.SIGHUP)
         c.pipeline([("SET", i, 1) for i in range(100, 200)])
     assert s.terminate() == 0
     with open(rotated, "rb") as f:

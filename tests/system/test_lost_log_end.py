@@ -8,6 +8,7 @@ import pytest
 
 import walfile
 from cluster import run, wait_until
+from remedies import remedied
 from test_one_voter import create, read, wait_repaired, write
 from test_one_voter_log import kill_and_corrupt
 from test_store_damage import status as run_status
@@ -123,7 +124,8 @@ def test_unsent_writes_of_mode_multi_are_reported_as_lost(make_cluster, loss):
         server.start()
     wait_loss_reported(others[0], "multi")
     marker, = pathlib.Path(victim.data, "rollback").glob("*")
-    marker.unlink()
+    with remedied(others[0], "writes_lost"):
+        marker.unlink()
     wait_until(lambda: run_status(others[0]).stdout.startswith("healthy"), 30)
 
 

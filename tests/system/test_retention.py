@@ -7,6 +7,7 @@ import pytest
 
 from cluster import is_retryable, run, wait_until
 from feed_reader import Model, Stream, checked, read_keys
+from remedies import remedied
 from test_feed import code_of, create, fill, tail
 from test_feed_failures import SHORT_LOG, catch_up, first_index, overwrite
 from test_full import small_disk  # noqa: F401 (a fixture)
@@ -131,7 +132,7 @@ def test_a_difference_lasts_until_the_next_verification_succeeds(make_cluster):
     assert report("VERIFIED", cut + 1, "EXCEPT", "writes at s3")[:3] == ["running", None,
                                                                          "writes at s3"]
     assert (metric("has_difference"), metric("has_warning")) == (0, 1)
-    assert "standby 'far' may lack writes at s3" in status_of(server)["attention"]
+    assert "standby 'far' may lack writes at s3;" in "".join(status_of(server)["attention"])
     assert [report()[2], report(time_ms=cut + 5)[2]] == ["writes at s3", None]
     wait_until(lambda: report("VERIFY-EVERY", 1)[4])
     assert metric("verification_overdue") == 1
@@ -293,7 +294,8 @@ def test_a_cursor_survives_the_removal_of_the_only_replica(make_cluster, mode, r
     catch_up(stream)
     assert stream.model.contents() == read_keys(c, f"{keyspace}:*")
     assert old.is_running and len(c("SERVER", "LIST")) == 2
-    assert c("BACKUP", "UNREGISTER", "job") == 1
+    with remedied(new, "moved_logs_kept"):
+        assert c("BACKUP", "UNREGISTER", "job") == 1
     wait_until(lambda: len(c("SERVER", "LIST")) == 1)
 
 

@@ -192,8 +192,10 @@ def test_a_failing_backup_is_the_headline_and_imports_leave_it_space(make_cluste
     assert s.ask("BACKUP", "REPORT", "daily", "backup", 0, "access denied") == "OK"
     wait_headline(s, "backup 'daily' is not working, but every keyspace is writable")
     assert document(s)["health"]["help"] == report(s)["help"] == ""  # Not "no action is required".
-    assert document(s)["problems"] == [
-        {"severity": "error", "kind": "backup", "text": "backup 'daily' reports: access denied"}]
+    problem, = document(s)["problems"]
+    assert report(s)["problems"] == [problem]
+    assert (problem["severity"], problem["kind"], problem["text"]) == (
+        "error", "backup", f"backup 'daily' reports: access denied; {problem['remedy']}")
 
 
 @pytest.mark.long

@@ -57,7 +57,8 @@ static void put_outage(const struct headline_facts *f, struct buf *out)
         const struct headline_server *s = &f->servers[i];
         if (s->is_reachable) continue;
         are_running = are_running && s->is_running;
-        are_empty = are_empty && s->is_empty;
+        are_empty = are_empty &&
+                    diagnosis_find(f->diagnosis, PROBLEM_server_empty, s->name) != NULL;
         if (!is_region_down(f, s->region))
             name_list_add(&servers, s->name);
         else if (is_first_of_region(f, i))
@@ -103,13 +104,19 @@ static void put_causes(const struct headline_facts *f, struct buf *out)
     }
 }
 
-static void put_failed_jobs(const struct headline_facts *f, struct buf *out)
+/* Appends the jobs that have stopped or are failing, if there are any. */
+static void put_failed_jobs(const struct diagnosis *d, struct buf *out)
 {
-    buf_putf(out, "%.*s '%.*s'", (int)f->job_kind.len, (const char *)f->job_kind.at,
-             (int)f->job_name.len, (const char *)f->job_name.at);
-    if (f->n_failed_jobs > 1)
-        buf_putf(out, " and %u more job%s", f->n_failed_jobs - 1, f->n_failed_jobs > 2 ? "s" : "");
-    buf_putf(out, " %s not working", f->n_failed_jobs > 1 ? "are" : "is");
+    uint32_t n = 0;
+
+    for (uint32_t i = 0; i < d->n_problems; i++) {
+        const struct problem *p = &d->problems[i];
+        if (p->is_error && strcmp(problem_types[p->code].subject, "job") == 0 && n++ == 0)
+            buf_putf(out, "%.*s '%.*s'", (int)p->kind.len, (const char *)p->kind.at,
+                     (int)p->name.len, (const char *)p->name.at);
+    }
+    if (n > 1) buf_putf(out, " and %u more job%s", n - 1, n > 2 ? "s" : "");
+    if (n > 0) buf_putf(out, " %s not working", n > 1 ? "are" : "is");
 }
 
 /* ---- effects ---- */
@@ -168,13 +175,6 @@ static void put_effects(const struct headline_facts *f, struct buf *out)
     }
 }
 
-void headline_add_failed_job(struct headline_facts *facts, struct bytes kind, struct bytes name)
-{
-    if (facts->n_failed_jobs++ > 0) return;
-    facts->job_kind = kind;
-    facts->job_name = name;
-}
-
 bool headline_hides_advice(struct bytes headline, const char *summary,
                            const struct health_row *worst)
 {
@@ -196,7 +196,7 @@ void headline_append(const struct headline_facts *facts, const char *summary, st
     for (uint32_t i = 0; i < facts->n_rows; i++)
         is_writable = is_writable && facts->rows[i].writable;
     if (is_writable) put_outage(facts, out);
-    if (is_writable && out->len == start && facts->n_failed_jobs > 0) put_failed_jobs(facts, out);
+    if (is_writable && out->len == start) put_failed_jobs(facts->diagnosis, out);
     if (out->len > start)
         buf_putf(out, ", but %s", health_describe_writability(facts->rows, facts->n_rows));
     else

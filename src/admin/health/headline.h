@@ -7,13 +7,12 @@
  * The function needs no server state, so the server and `sennit status` share it. */
 #pragma once
 
-#include "admin/health/health_summary.h"
+#include "admin/health/diagnosis.h"
 
 struct headline_server {
     struct bytes name, region;
     bool is_reachable;
     bool is_running; /* The server is unreachable, but is known to reply to clients. */
-    bool is_empty;   /* The server has started without its data, and waits to join. */
 };
 
 struct headline_facts {
@@ -22,14 +21,9 @@ struct headline_facts {
     uint32_t n_servers;
     const struct health_row *rows; /* Sorted by health_row_compare(), and not empty. */
     uint32_t n_rows;
-    /* The backups, standbys, imports and mirrors that have stopped or are failing. The kind and the
-     * name are those of the first. */
-    uint32_t n_failed_jobs;
-    struct bytes job_kind, job_name;
+    const struct diagnosis *diagnosis;
 };
 
-/* Counts a job that has stopped or is failing. The texts must outlive `facts`. */
-void headline_add_failed_job(struct headline_facts *facts, struct bytes kind, struct bytes name);
 /* Returns whether the advice of the `worst` row does not belong under `headline`. Such advice says
  * that no action is required, while the headline reports a failure. */
 bool headline_hides_advice(struct bytes headline, const char *summary,

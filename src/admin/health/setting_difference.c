@@ -34,7 +34,8 @@ static bool find_value(struct bytes list, const char *name, struct bytes *value)
 }
 
 bool setting_describe_difference(const struct setting *setting,
-                                 const struct server_settings *servers, uint32_t n, struct buf *out)
+                                 const struct diagnosis_server *servers, uint32_t n,
+                                 struct buf *out)
 {
     /* The last group collects the servers with any further values. */
     struct value_group groups[VALUES_SHOWN + 1] = {0};
@@ -43,11 +44,11 @@ bool setting_describe_difference(const struct setting *setting,
     for (uint32_t i = 0; setting->is_shared && i < n; i++) {
         struct bytes value;
         uint32_t at = 0;
-        if (!find_value(servers[i].values, setting->name, &value)) continue;
+        if (!find_value(servers[i].shared_settings, setting->name, &value)) continue;
         while (at < n_values && !bytes_equal(groups[at].value, value))
             at++;
         if (at == n_values && at < VALUES_SHOWN) groups[n_values++].value = value;
-        name_list_add(&groups[at].servers, servers[i].server);
+        name_list_add(&groups[at].servers, servers[i].name);
     }
     if (n_values < 2) return false;
     groups[VALUES_SHOWN].value = BYTES_OF("other values");
@@ -65,7 +66,7 @@ bool setting_describe_difference(const struct setting *setting,
     return true;
 }
 
-void setting_differences_put_json(const struct server_settings *servers, uint32_t n,
+void setting_differences_put_json(const struct diagnosis_server *servers, uint32_t n,
                                   struct buf *out)
 {
     struct buf text = buf_new(out->mem);

@@ -16,8 +16,6 @@ struct mirror_summary {
 
 enum { MIRROR_INFO_PAIRS = 6 };
 
-#define MIRROR_STOPPED_ADVICE "check that the source is available and that the mirror is running"
-
 /* Adds one shard to a summary, which starts as all zeros. */
 void mirror_summary_add(struct mirror_summary *sum, struct group_id group,
                         struct mirror_progress progress);

@@ -79,6 +79,25 @@ void registration_status_write_json(const struct server *s, struct buf *out)
     json_close(out, ']');
 }
 
+void registration_status_add_jobs(const struct server *s, struct diagnosis *d)
+{
+    const struct registration_set *set = registrations_latest(s);
+
+    for (const struct registration *r = set->at; r < set->at + set->n; r++)
+        diagnosis_add_job(
+            d, &(struct diagnosis_job){
+                   .kind = bytes_of_str(registration_kind_name(r)),
+                   .name = meta_text_bytes(&r->name),
+                   .problem = private_names_copy_for(registration_problem(r), VIEWER_OPERATOR),
+                   .warning = private_names_copy_for(&r->warning, VIEWER_OPERATOR),
+                   .exception = private_names_copy_for(&r->exception, VIEWER_OPERATOR),
+                   .is_stopped = registration_is_stopped(r, s->wall),
+                   .is_unverified = registration_is_unverified(r, s->wall),
+                   .report_age_ms = report_age_ms(s, r),
+                   .lag_ms = lag_ms(s, r),
+                   .retain_from_ms = r->retain_from_ms});
+}
+
 static void write_sample(const struct server *s, struct prometheus *p, const struct registration *r,
                          enum registration_metric metric)
 {

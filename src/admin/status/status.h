@@ -41,3 +41,6 @@ void status_init(struct server *s);
 bool status_on_iteration(struct server *s);
 /* Frees the state. All requests must have been closed. */
 void status_free(struct server *s);
+struct prometheus;
+/* Writes the samples of the metric sennit_problems. */
+void status_write_problem_metric(struct server *s, struct prometheus *p);

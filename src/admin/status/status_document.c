@@ -266,7 +266,7 @@ static void put_capped_list(struct buf *out, const char *name, const struct buf 
 }
 
 /* Appends the fields from the end of the "servers" array that all viewers share. */
-static void put_shared_fields(const struct server *s, const struct gather *g,
+static void put_shared_fields(const struct server *s, const struct diagnosis *d,
                               const struct status_lists *lists, struct buf *out)
 {
     json_close(out, ']');
@@ -275,7 +275,7 @@ static void put_shared_fields(const struct server *s, const struct gather *g,
     put_capped_list(out, "shards", &lists->shards, lists->n_shards, s->meta.n_shards);
     reshard_status_write_json(s, out);
     registration_status_write_json(s, out);
-    status_write_problems_json(s, g, out);
+    status_write_problems_json(d, out);
 }
 
 void status_write_document_end(const struct server *s, const struct gather *g, struct viewer viewer,
@@ -293,15 +293,21 @@ void status_write_document(struct server *s, const struct health_check *c,
 {
     struct buf headline = buf_new(s->mem);
     struct cluster_health shown = *health;
+    struct diagnosis d = status_diagnose(s, c->gather);
+    const char *advice = diagnosis_find_better_advice(&d, health->level,
+                                                      health->advice_keyspace.advice);
 
-    status_append_headline(s, c, health->summary, &headline);
-    if (headline_hides_advice(buf_bytes(&headline), health->summary, &health->advice_keyspace.row))
+    status_append_headline(s, c, &d, health->summary, &headline);
+    if (advice != NULL ||
+        headline_hides_advice(buf_bytes(&headline), health->summary, &health->advice_keyspace.row))
         shown.advice_keyspace = (struct health){.keyspace = NULL};
+    if (advice != NULL) snprintf(shown.advice_keyspace.advice, HEALTH_TEXT_MAX, "%s", advice);
     put_document_head(s, c->gather, c->started_at_wall, &shown, buf_bytes(&headline), out);
     buf_free(&headline);
     for (uint32_t i = 0; i < s->meta.n_servers; i++)
         put_server(s, s->meta.servers[i], gather_find_part(c->gather, s->meta.servers[i]->id), out);
-    put_shared_fields(s, c->gather, &c->lists, out);
+    put_shared_fields(s, &d, &c->lists, out);
+    diagnosis_free(&d);
 }
 
 /* Explains why a server is not a running member yet. */
@@ -342,7 +348,9 @@ void status_write_startup_document(struct server *s, struct buf *out)
     status_encode_server_stats(s, &part.records);
     put_document_head(s, NULL, s->wall, &health, bytes_of_str(health.summary), out);
     put_server(s, &self, &part, out);
-    put_shared_fields(s, &none, &(struct status_lists){0}, out);
+    struct diagnosis d = status_diagnose(s, &none);
+    put_shared_fields(s, &d, &(struct status_lists){0}, out);
+    diagnosis_free(&d);
     status_write_document_end(s, &none, VIEWER_OPERATOR, out);
     buf_free(&part.records);
 }

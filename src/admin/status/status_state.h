@@ -17,6 +17,7 @@
  * HTTP address (struct status_profile). */
 #pragma once
 
+#include "admin/health/diagnosis.h"
 #include "admin/health/health.h"
 #include "admin/status/status.h"
 #include "admin/status/traffic_history.h"
@@ -171,11 +172,13 @@ void status_write_keyspace_json(struct server *s, const struct gather *g,
                                 const struct health *health, struct status_lists *lists);
 
 /* ---- problems.c ---- */
+/* Returns the problems in the reports `g`. The caller frees the result. */
+struct diagnosis status_diagnose(const struct server *s, const struct gather *g);
 /* Appends the headline (health/headline.h) for the finished check `c`. */
-void status_append_headline(struct server *s, const struct health_check *c, const char *summary,
-                            struct buf *out);
+void status_append_headline(struct server *s, const struct health_check *c,
+                            const struct diagnosis *d, const char *summary, struct buf *out);
 /* Appends the fields "problems" and "differing_settings". */
-void status_write_problems_json(const struct server *s, const struct gather *g, struct buf *out);
+void status_write_problems_json(const struct diagnosis *d, struct buf *out);
 
 /* ---- status_document.c ---- */
 /* The health of the whole cluster. */

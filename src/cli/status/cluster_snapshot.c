@@ -9,15 +9,13 @@
 #include <string.h>
 #include <time.h>
 
+#include "admin/health/headline.h"
 #include "base/hash.h"
 #include "base/text.h"
 #include "cli/status/backup_status.h"
 #include "cli/status/mirror_status.h"
 #include "cli/status/region_status.h"
-#include "cli/status/rollback_status.h"
-#include "cli/status/secret_status.h"
 #include "host/os/memory.h"
-#include "host/tls/certificate.h"
 #include "libclient/output/units.h"
 
 enum { INFO_TIMEOUT_MS = 1000, ALL_SERVERS_TIMEOUT_MS = 2000 };
@@ -220,21 +218,50 @@ static void count_leaders_and_connected(struct cluster_snapshot *snap)
         snap->n_connected += snap->servers[i].connected;
 }
 
-/* An empty server accepts no clients, so only the member that it asks to join knows of it. */
-static void find_empty_servers(struct cluster_snapshot *snap)
+/* ---- the diagnosis ---- */
+
+static struct bytes keyspace_of_shard(const void *ctx, int64_t shard)
 {
-    for (uint32_t i = 0; i < snap->n_servers; i++) {
-        struct bytes names = server_info_text(&snap->servers[i], "empty_servers");
-        while (names.len > 0) {
-            const uint8_t *space = memchr(names.at, ' ', names.len);
-            const size_t len = space != NULL ? (size_t)(space - names.at) : names.len;
-            struct snapshot_server *s = cluster_snapshot_find_server(snap,
-                                                                     (struct bytes){names.at, len});
-            if (s != NULL) s->is_empty = !s->connected;
-            names = (struct bytes){names.at + len + (space != NULL),
-                                   names.len - len - (space != NULL)};
-        }
-    }
+    const struct resp_value *rows = ctx;
+
+    for (const struct resp_value *row = rows + 1; row != rows + rows->span; row += row->span)
+        if (row_get_integer(row, "shard") == shard) return row_get_text(row, "keyspace");
+    return BYTES_OF("");
+}
+
+static void diagnose(struct cluster_snapshot *snap)
+{
+    static struct mem mem; /* Snapshots are copied, so the allocator cannot be a field. */
+    static bool has_allocator;
+    struct diagnosis *d = &snap->diagnosis;
+
+    if (!has_allocator) mem = memory_new_allocator(0);
+    has_allocator = true;
+    *d = diagnosis_new(&mem, (struct wall_time){(int64_t)time(NULL) * 1000});
+    d->keyspace_of_shard = keyspace_of_shard;
+    d->ctx = snap->shards.reply;
+    for (const struct snapshot_server *s = snap->servers; s < snap->servers + snap->n_servers; s++)
+        diagnosis_add_server(d, s->name, s->connected, value_text(s->info.reply));
+    backup_status_add_jobs(snap);
+    mirror_status_add_jobs(snap);
+    diagnosis_run(d);
+    for (struct snapshot_server *s = snap->servers; s < snap->servers + snap->n_servers; s++)
+        s->is_empty = diagnosis_find(d, PROBLEM_server_empty, s->name) != NULL;
+}
+
+void cluster_snapshot_put_in_headline(struct cluster_snapshot *snap, const struct problem *p)
+{
+    const bool has_other = snap->summary_style != STYLE_PLAIN;
+    char other[STATUS_TEXT_MAX];
+
+    memcpy(other, snap->headline, sizeof other);
+    snprintf(snap->headline, sizeof snap->headline, "%.*s%s%.*s", (int)p->remedy_at - 2, p->text,
+             has_other ? "; also, " : "", has_other ? STATUS_TEXT_MAX / 2 : 0, other);
+    if (!has_other) snap->summary_style = STYLE_WARNING;
+    if (has_other && snap->help[0] != 0 && strstr(snap->help, "no action is required") == NULL)
+        return;
+    snprintf(snap->help, sizeof snap->help, "%s", p->text + p->remedy_at);
+    snap->command.len = 0;
 }
 
 /* ---- MODE multi replication backlog ---- */
@@ -280,26 +307,20 @@ static void add_server_problems(struct cluster_snapshot *snap, const struct snap
 {
     const struct bytes state = row_get_text(s->row, "state"),
                        problem = row_get_text(s->row, "trouble");
-    const unsigned long long discarded = server_info_number(s, "rollback_entries"),
-                             files = server_info_number(s, "rollback_files");
     const struct bytes tls_error = row_get_text(s->row, "tls-error");
 
     if (!s->connected && tls_error.len > 0)
         cluster_snapshot_add_problem(snap, STYLE_ERROR, "%.*s is disconnected: %.*s",
                                      (int)s->name.len, (const char *)s->name.at, (int)tls_error.len,
                                      (const char *)tls_error.at);
-    else if (s->is_empty)
-        cluster_snapshot_add_problem(
-            snap, STYLE_ERROR, "%.*s has started with an empty data directory, and waits to join",
-            (int)s->name.len, (const char *)s->name.at);
-    else if (!s->connected && s->info.reply != NULL)
+    else if (!s->connected && !s->is_empty && s->info.reply != NULL)
         cluster_snapshot_add_problem(
             snap, STYLE_ERROR,
             "%.*s is partitioned: it replies to clients at %.*s, but the other servers "
             "cannot reach it",
             (int)s->name.len, (const char *)s->name.at, (int)s->address.len,
             (const char *)s->address.at);
-    else if (!s->connected)
+    else if (!s->connected && !s->is_empty)
         cluster_snapshot_add_problem(snap, STYLE_ERROR, "%.*s is unreachable at %.*s",
                                      (int)s->name.len, (const char *)s->name.at,
                                      (int)s->address.len, (const char *)s->address.at)
@@ -314,101 +335,25 @@ static void add_server_problems(struct cluster_snapshot *snap, const struct snap
         cluster_snapshot_add_problem(snap, STYLE_WARNING, "%.*s: %.*s", (int)s->name.len,
                                      (const char *)s->name.at, (int)problem.len,
                                      (const char *)problem.at);
-    if (files > 0)
-        cluster_snapshot_add_problem(
-            snap, STYLE_WARNING,
-            "%.*s has discarded writes in %llu file%s in its rollback/ directory (%llu "
-            "log entries discarded since it started)",
-            (int)s->name.len, (const char *)s->name.at, files, files == 1 ? "" : "s", discarded);
 }
 
-/* Adds a problem for each INFO field FILE_reload_error, which exists only while a file is
- * invalid. */
-static void add_reload_problems(struct cluster_snapshot *snap, const struct snapshot_server *s)
+/* Adds the problems of the diagnosis. Lost writes also raise the exit code. */
+static void add_diagnosed_problems(struct cluster_snapshot *snap)
 {
-    struct bytes text = value_text(s->info.reply);
+    const struct diagnosis *d = &snap->diagnosis;
+    const struct problem *lost = diagnosis_find(d, PROBLEM_writes_lost, BYTES_OF(""));
+    const char *advice = diagnosis_find_better_advice(d, (enum health_level)snap->code, snap->help);
 
-    while (text.len > 0) {
-        struct bytes line = pop_until_delimiter(&text, '\n');
-        if (!glob_match(BYTES_OF("*_reload_error"), pop_until_delimiter(&line, ':'))) continue;
-        const struct bytes error = pop_until_delimiter(&line, '\r');
-        cluster_snapshot_add_problem(
-            snap, STYLE_WARNING, "%.*s failed to reload a file and keeps its old content: %.*s",
-            (int)s->name.len, (const char *)s->name.at, (int)error.len, (const char *)error.at);
+    for (uint32_t i = 0; i < d->n_problems; i++)
+        cluster_snapshot_add_problem(snap, d->problems[i].is_error ? STYLE_ERROR : STYLE_WARNING,
+                                     "%s", d->problems[i].text);
+    if (advice != NULL) {
+        snprintf(snap->help, sizeof snap->help, "%s", advice);
+        snap->command.len = 0;
     }
-}
-
-/* Adds a problem if the renewal of a certificate is overdue. `file` is the middle part of the names
- * of the INFO fields. */
-static void add_cert_expiry_problem(struct cluster_snapshot *snap, const struct snapshot_server *s,
-                                    const char *file, const char *what)
-{
-    char field[64];
-
-    snprintf(field, sizeof field, "tls_%s_expiry_timestamp_seconds", file);
-    const int64_t expiry_s = (int64_t)server_info_number(s, field), left_s = expiry_s - time(NULL);
-    snprintf(field, sizeof field, "tls_%s_renewal_timestamp_seconds", file);
-    const int64_t renewal_s = (int64_t)server_info_number(s, field);
-    /* A server of version 0.3.0 does not report when the renewal is overdue. */
-    const int64_t warning_s = renewal_s != 0 ? expiry_s - renewal_s
-                                             : (int64_t)CERTIFICATE_WARNING_DAYS * DAY_S;
-
-    if (expiry_s == 0 || left_s > warning_s) return;
-    cluster_snapshot_add_problem(snap, left_s > 0 ? STYLE_WARNING : STYLE_ERROR,
-                                 "%s of %.*s %s on %s; replace it", what, (int)s->name.len,
-                                 (const char *)s->name.at, left_s > 0 ? "expires" : "expired",
-                                 certificate_format_time(expiry_s).at);
-}
-
-static void add_audit_log_problem(struct cluster_snapshot *snap, const struct snapshot_server *s)
-{
-    const struct bytes error = server_info_text(s, "audit_error");
-    const unsigned long long lost = server_info_number(s, "audit_lines_lost");
-
-    if (error.len > 0)
-        cluster_snapshot_add_problem(snap, STYLE_WARNING,
-                                     "%.*s cannot write its audit log: %.*s (%llu lines lost)",
-                                     (int)s->name.len, (const char *)s->name.at, (int)error.len,
-                                     (const char *)error.at, lost);
-}
-
-static void add_security_problems(struct cluster_snapshot *snap, const struct snapshot_server *s)
-{
-    char text[STATUS_TEXT_MAX];
-
-    if (secrets_find_mismatch(snap, s, text))
-        cluster_snapshot_add_problem(snap, STYLE_WARNING, "%s", text);
-    add_audit_log_problem(snap, s);
-    add_reload_problems(snap, s);
-    add_cert_expiry_problem(snap, s, "certificate", "the certificate");
-    add_cert_expiry_problem(snap, s, "authority", "a certificate authority");
-    add_cert_expiry_problem(snap, s, "peer_certificate", "the peer certificate");
-    add_cert_expiry_problem(snap, s, "peer_authority", "a peer certificate authority");
-}
-
-/* Adds a problem if client buffers take much of the server's memory. Deleting keys would
- * then not help, so this also replaces the advice for a full memory. */
-static void add_client_buffer_problem(struct cluster_snapshot *snap,
-                                      const struct snapshot_server *s)
-{
-    static const char advice[] = "CLIENT LIST shows the clients with much unread output (omem) or "
-                                 "input (qbuf, multi-mem); fix those programs, or use CLIENT KILL";
-    const unsigned long long used = server_info_number(s, "mem_clients_normal"),
-                             limit = server_info_number(s, "maxmemory_clients"),
-                             memory_limit = server_info_number(s, "memory_limit");
-    /* Before version 0.4.0, that field is called maxmemory. */
-    const unsigned long long memory = memory_limit > 0 ? memory_limit
-                                                       : server_info_number(s, "maxmemory");
-    const bool is_at_limit = limit > 0 && used > limit / 2;
-    const bool fills_memory = memory > 0 && used > memory / 2;
-
-    if (!is_at_limit && !fills_memory) return;
-    cluster_snapshot_add_problem(snap, STYLE_WARNING,
-                                 "%.*s uses %llu MB for client buffers (see maxmemory-clients): %s",
-                                 (int)s->name.len, (const char *)s->name.at, used >> 20, advice);
-    if (!fills_memory || strstr(snap->help, "--memory") == NULL) return;
-    snprintf(snap->help, sizeof snap->help, "%s", advice);
-    snap->command.len = 0;
+    if (lost == NULL) return;
+    cluster_snapshot_put_in_headline(snap, lost);
+    if (snap->code == STATUS_HEALTHY) snap->code = STATUS_AT_RISK;
 }
 
 /* Adds a problem to the status output for each broken link of server `s`. Both ends
@@ -597,12 +542,15 @@ static struct health_row parse_health_row(const struct cluster_snapshot *snap,
     return row;
 }
 
-/* Sets the headline. A server of version 0.3.0 or older reports no causes, so its summary is used. */
+/* Sets the headline. Version 0.3.0 and older report no causes, so their summary is used. */
 static void build_headline(struct cluster_snapshot *snap, const struct health_row *rows, uint32_t n)
 {
     struct headline_server *servers = calloc(snap->n_servers + 1, sizeof *servers);
-    struct headline_facts facts = {
-        .servers = servers, .n_servers = snap->n_servers, .rows = rows, .n_rows = n};
+    struct headline_facts facts = {.servers = servers,
+                                   .n_servers = snap->n_servers,
+                                   .rows = rows,
+                                   .n_rows = n,
+                                   .diagnosis = &snap->diagnosis};
     struct mem mem = memory_new_allocator(0);
     struct buf text = buf_new(&mem);
 
@@ -610,11 +558,9 @@ static void build_headline(struct cluster_snapshot *snap, const struct health_ro
     for (uint32_t i = 0; i < snap->n_servers; i++) {
         const struct snapshot_server *s = &snap->servers[i];
         servers[i] = (struct headline_server){s->name, row_get_text(s->row, "region"), s->connected,
-                                              s->info.reply != NULL, s->is_empty};
+                                              s->info.reply != NULL};
         if (bytes_start_with(s->flags, "myself")) facts.queried = s->name;
     }
-    backup_status_add_failed_jobs(snap, &facts);
-    mirror_status_add_failed_jobs(snap, &facts);
     if (value_map_get(first_health_row(snap), "cause") != NULL)
         headline_append(&facts, snap->summary, &text);
     else
@@ -651,23 +597,6 @@ static void add_health_problems(struct cluster_snapshot *snap, const struct heal
     }
 }
 
-/* The cluster advises a restart of an unreachable server, which does not help an empty one. A
- * keyspace that is not writable keeps its advice, because a replacement is then not enough. */
-static void advise_on_empty_server(struct cluster_snapshot *snap)
-{
-    for (const struct snapshot_server *s = snap->servers; s < snap->servers + snap->n_servers;
-         s++) {
-        if (!s->is_empty || snap->code == STATUS_UNAVAILABLE) continue;
-        snprintf(snap->help, sizeof snap->help,
-                 "check that the disk of %.*s is mounted; if its data is permanently lost, let "
-                 "the server join again: sennit cluster replace %.*s",
-                 (int)s->name.len, (const char *)s->name.at, (int)s->name.len,
-                 (const char *)s->name.at);
-        snap->command.len = 0;
-        return;
-    }
-}
-
 /* Sets the exit code, the summary and the advice from KEYSPACE HEALTH, whose first row
  * describes the least healthy keyspace. */
 static void summarize_health(struct cluster_snapshot *snap)
@@ -690,7 +619,6 @@ static void summarize_health(struct cluster_snapshot *snap)
     if (snap->code != STATUS_HEALTHY && !health_is_limited_by_config(&rows[0]))
         snap->summary_style = snap->code == STATUS_UNAVAILABLE ? STYLE_ERROR : STYLE_WARNING;
     build_headline(snap, rows, n);
-    advise_on_empty_server(snap);
     add_health_problems(snap, rows, n);
     free(rows);
 }
@@ -761,7 +689,7 @@ bool cluster_snapshot_fetch(struct cluster_snapshot *snap, struct cluster_link *
     fetch_server_infos(snap, link);
     backup_status_fetch(snap, link);
     count_leaders_and_connected(snap);
-    find_empty_servers(snap);
+    diagnose(snap);
     fetch_multi_backlogs(snap, link);
     if (reply_row_count(&snap->health) > 0)
         summarize_health(snap);
@@ -771,17 +699,12 @@ bool cluster_snapshot_fetch(struct cluster_snapshot *snap, struct cluster_link *
         add_server_problems(snap, &snap->servers[i]);
     for (uint32_t i = 0; i < snap->n_servers; i++)
         add_broken_link_problems(snap, &snap->servers[i]);
-    for (uint32_t i = 0; i < snap->n_servers; i++)
-        add_client_buffer_problem(snap, &snap->servers[i]);
-    for (uint32_t i = 0; i < snap->n_servers; i++)
-        add_security_problems(snap, &snap->servers[i]);
+    add_diagnosed_problems(snap);
     add_shard_problems(snap);
     add_region_problems(snap);
-    backup_status_add_problems(snap);
-    mirror_status_add_problems(snap);
+    backup_status_check_list(snap);
     for (uint32_t i = 0; i < snap->n_keyspaces; i++)
         add_tombstone_problem(snap, row_get_text(snap->keyspace_infos[i].reply, "name"));
-    rollback_status_report_unreadable(snap);
     snap->took_ms = clock_ms() - snap->taken_at_ms;
     return true;
 }
@@ -793,6 +716,7 @@ void cluster_snapshot_free(struct cluster_snapshot *snap)
     for (uint32_t i = 0; i < snap->n_servers; i++)
         owned_reply_free(&snap->servers[i].own_shard_list);
     site_backlogs_free(&snap->sites);
+    diagnosis_free(&snap->diagnosis);
     for (uint32_t i = 0; i < snap->n_keyspaces; i++)
         owned_reply_free(&snap->keyspace_infos[i]);
     owned_reply_free(&snap->nodes);

@@ -13,7 +13,7 @@
  * All texts point into replies that the snapshot owns. */
 #pragma once
 
-#include "admin/health/health_summary.h"
+#include "admin/health/diagnosis.h"
 #include "cli/status/multi_status.h"
 #include "libclient/cluster_link.h"
 #include "libclient/output/text_table.h"
@@ -59,6 +59,7 @@ struct cluster_snapshot {
         *keyspace_infos;
     struct owned_reply backups; /* The reply to BACKUP LIST, or empty if that command fails. */
     struct site_backlogs sites;
+    struct diagnosis diagnosis;
     struct snapshot_server *servers;
     uint32_t n_servers, n_connected, n_keyspaces, n_shards;
     enum status_exit_code code;
@@ -84,6 +85,8 @@ PRINTF_LIKE(3, 4)
 struct snapshot_problem *cluster_snapshot_add_problem(struct cluster_snapshot *snap,
                                                       enum text_style style, const char *format,
                                                       ...);
+/* Starts the headline with `p`. Another failure stays in the headline, and keeps its advice. */
+void cluster_snapshot_put_in_headline(struct cluster_snapshot *snap, const struct problem *p);
 /* Returns whether the queried server can reach a majority of the meta shard. If not,
  * another server may have a better view of the cluster. */
 bool cluster_snapshot_has_majority(const struct cluster_snapshot *snap);

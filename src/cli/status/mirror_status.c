@@ -2,7 +2,6 @@
 /* Prints the lag and the last contact of each keyspace that mirrors another cluster. */
 #include "cli/status/mirror_status.h"
 
-#include "admin/status/mirror_status.h"
 #include "libclient/output/text_table.h"
 #include "libclient/output/units.h"
 
@@ -20,29 +19,18 @@ static bool is_stopped(const struct resp_value *info)
     return row_get_integer(info, "mirror_stopped") == 1;
 }
 
-void mirror_status_add_problems(struct cluster_snapshot *snap)
+void mirror_status_add_jobs(struct cluster_snapshot *snap)
 {
-    char age[UNIT_TEXT_MAX];
-
     for (uint32_t i = 0; i < snap->n_keyspaces; i++) {
         const struct resp_value *info = snap->keyspace_infos[i].reply;
-        const struct bytes name = row_get_text(info, "name");
-        if (!is_stopped(info)) continue;
-        cluster_snapshot_add_problem(
-            snap, STYLE_ERROR, "mirror '%.*s' has had no contact with its source for %s; %s",
-            (int)name.len, (const char *)name.at,
-            format_human_duration((uint64_t)row_get_integer(info, "mirror_contact_ms"), age),
-            MIRROR_STOPPED_ADVICE);
+        if (row_get_text(info, "mirror_state").len == 0) continue;
+        diagnosis_add_job(
+            &snap->diagnosis,
+            &(struct diagnosis_job){.kind = BYTES_OF("mirror"),
+                                    .name = row_get_text(info, "name"),
+                                    .is_stopped = is_stopped(info),
+                                    .report_age_ms = row_get_integer(info, "mirror_contact_ms")});
     }
-}
-
-void mirror_status_add_failed_jobs(const struct cluster_snapshot *snap,
-                                   struct headline_facts *facts)
-{
-    for (uint32_t i = 0; i < snap->n_keyspaces; i++)
-        if (is_stopped(snap->keyspace_infos[i].reply))
-            headline_add_failed_job(facts, BYTES_OF("mirror"),
-                                    row_get_text(snap->keyspace_infos[i].reply, "name"));
 }
 
 static void add_mirror_row(struct text_table *table, const struct resp_value *info)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Compares and prints the fingerprints of the cluster secrets. See secret_status.h. */
+/* Prints the fingerprints of the cluster secrets. See secret_status.h. */
 #include "cli/status/secret_status.h"
 
 #include "libclient/output/json_print.h"
@@ -19,33 +19,6 @@ static unsigned long long second_secret_connections(const struct snapshot_server
     return server_info_number(s, "cluster_secret_second_connections");
 }
 
-static bool refuses_secret_of(const struct snapshot_server *by, const struct snapshot_server *s)
-{
-    return first_secret_fingerprint(by).len > 0 && first_secret_fingerprint(s).len > 0 &&
-           !bytes_equal(first_secret_fingerprint(s), first_secret_fingerprint(by)) &&
-           !bytes_equal(first_secret_fingerprint(s), second_secret_fingerprint(by));
-}
-
-bool secrets_find_mismatch(const struct cluster_snapshot *snap, const struct snapshot_server *s,
-                           char out[STATUS_TEXT_MAX])
-{
-    const struct snapshot_server *first = NULL;
-    char others[48] = "";
-    uint32_t n = 0;
-
-    for (uint32_t i = 0; i < snap->n_servers; i++)
-        if (refuses_secret_of(&snap->servers[i], s) && n++ == 0) first = &snap->servers[i];
-    if (first == NULL) return false;
-    if (n > 1) snprintf(others, sizeof others, " and %u more", n - 1);
-    snprintf(out, STATUS_TEXT_MAX,
-             "cluster secrets differ: %.*s uses %.*s, which %.*s%s will refuse; correct "
-             "cluster-secret-file or second-cluster-secret-file",
-             (int)s->name.len, (const char *)s->name.at, (int)first_secret_fingerprint(s).len,
-             (const char *)first_secret_fingerprint(s).at, (int)first->name.len,
-             (const char *)first->name.at, others);
-    return true;
-}
-
 void secrets_print_table(FILE *out, const struct cluster_snapshot *snap, bool only_rotation,
                          bool coloured)
 {
@@ -54,7 +27,6 @@ void secrets_print_table(FILE *out, const struct cluster_snapshot *snap, bool on
                                                  {"ALSO ACCEPTS", COLUMN_TEXT},
                                                  {"CONNECTIONS ON IT", COLUMN_NUMBER}};
     struct text_table table = text_table_new(columns, sizeof columns / sizeof columns[0]);
-    char warning[STATUS_TEXT_MAX];
     bool is_shown = false;
 
     for (uint32_t i = 0; i < snap->n_servers; i++) {
@@ -67,7 +39,9 @@ void secrets_print_table(FILE *out, const struct cluster_snapshot *snap, bool on
         text_table_add(&table,
                        first_secret_fingerprint(s).len > 0 ? first_secret_fingerprint(s)
                                                            : BYTES_OF("unknown"),
-                       secrets_find_mismatch(snap, s, warning) ? STYLE_WARNING : STYLE_PLAIN);
+                       diagnosis_find(&snap->diagnosis, PROBLEM_secrets_differ, s->name) != NULL
+                           ? STYLE_WARNING
+                           : STYLE_PLAIN);
         text_table_add(&table, has_two ? second_secret_fingerprint(s) : BYTES_OF(""), STYLE_PLAIN);
         if (has_two)
             text_table_addf(&table, STYLE_PLAIN, "%llu", second_secret_connections(s));

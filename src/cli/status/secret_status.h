@@ -6,9 +6,6 @@
 
 #include "cli/status/cluster_snapshot.h"
 
-/* Writes a warning and returns true if other servers do not accept the secret of `s`. */
-bool secrets_find_mismatch(const struct cluster_snapshot *snap, const struct snapshot_server *s,
-                           char out[STATUS_TEXT_MAX]);
 /* Prints an empty line and the table of fingerprints, if any server has a secret. With
  * `only_rotation`, prints them only while a server accepts two different secrets. */
 void secrets_print_table(FILE *out, const struct cluster_snapshot *snap, bool only_rotation,

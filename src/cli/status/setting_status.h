@@ -6,5 +6,3 @@
 
 /* Prints one note for each such setting. */
 void differing_settings_print(FILE *out, const struct cluster_snapshot *snap);
-/* Appends the field "differing_settings". */
-void differing_settings_add_json(struct buf *doc, const struct cluster_snapshot *snap);

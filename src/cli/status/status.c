@@ -10,6 +10,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "admin/health/setting_difference.h"
 #include "base/text.h"
 #include "cli/cli.h"
 #include "cli/status/backup_status.h"
@@ -19,7 +20,6 @@
 #include "cli/status/paxos_status.h"
 #include "cli/status/region_status.h"
 #include "cli/status/reshard_status.h"
-#include "cli/status/rollback_status.h"
 #include "cli/status/secret_status.h"
 #include "cli/status/setting_status.h"
 #include "cli/status/watch.h"
@@ -503,10 +503,13 @@ static void print_summary(FILE *out, const struct options *opts,
                           const struct cluster_snapshot *original)
 {
     struct cluster_snapshot shown = *original, *snap = &shown;
+    const struct problem *discarded = diagnosis_find(&snap->diagnosis, PROBLEM_writes_discarded,
+                                                     BYTES_OF(""));
     char text[STATUS_TEXT_MAX + 32];
 
     /* This changes only the screen, because --json keeps its headline and advice. */
-    rollback_status_report_discarded(snap);
+    if (discarded != NULL && snap->summary_style == STYLE_PLAIN)
+        cluster_snapshot_put_in_headline(snap, discarded);
     snprintf(text, sizeof text, "%s%.*s",
              snap->code == STATUS_HEALTHY && snap->n_problems == 0 ? "healthy: " : "",
              STATUS_TEXT_MAX, snap->headline);
@@ -682,11 +685,15 @@ static void print_status_json(FILE *out, const struct cluster_snapshot *snap)
     for (uint32_t i = 0; i < snap->n_problems; i++)
         json_add_str(&doc, NULL, snap->problems[i].text);
     json_close(&doc, ']');
+    json_open(&doc, "problems", '[');
+    for (uint32_t i = 0; i < snap->diagnosis.n_problems; i++)
+        problem_put_json(&snap->diagnosis.problems[i], &doc);
+    json_close(&doc, ']');
     json_add_rows(&doc, "shards", snap->shards.reply);
     site_backlogs_add_json(&doc, "sites", &snap->sites);
     site_backlogs_add_json(&doc, "replication", &snap->sites);
     backup_status_add_json(&doc, snap);
-    differing_settings_add_json(&doc, snap);
+    setting_differences_put_json(snap->diagnosis.servers, snap->diagnosis.n_servers, &doc);
     json_add_int(&doc, "code", snap->code);
     json_add_str(&doc, "summary", snap->summary);
     json_add_str(&doc, "headline", snap->headline);

@@ -128,7 +128,7 @@
  * @property {string | null} redis_cli The command that opens the admin socket, if a login needs a user.
  * @property {string} tls_options The quoted TLS options for sennit and redis-cli.
  * @property {Health & {headline: string}} health
- * @property {{severity: 'error' | 'warning', text: string}[]} problems
+ * @property {{code: string, severity: 'error' | 'warning', subject: string, text: string, remedy: string}[]} problems
  * @property {{name: string, text: string}[]} differing_settings
  * @property {number[]} bucket_limits_us
  * @property {Server[]} servers

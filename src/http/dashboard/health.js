@@ -41,7 +41,7 @@ export function headline(status) {
   const problem = listProblems(status).find(({ severity }) => severity !== 'info');
   const sentence = asSentence(status, phrase);
   if (level !== 'healthy' || !problem) return { ...LEVELS[level], sentence };
-  // The server's headline covers stopped jobs, but not the problems that the page finds.
+  // The server's headline covers stopped jobs, but not the other problems.
   return { label: 'Needs attention', tone: 'warning', sentence: phrase === summary ? problem.text : sentence };
 }
 

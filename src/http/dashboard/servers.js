@@ -6,6 +6,7 @@ import { bar, sparkline } from './chart.js';
 import { h } from './dom.js';
 import { UNKNOWN, bytes, count, duration, latency, plural, rate, time } from './format.js';
 import { LIVE_MS } from './history.js';
+import { isEmptyServer } from './problems.js';
 import { dashboardUrl, expander, icon, name, section, table } from './widgets.js';
 
 /**
@@ -86,11 +87,13 @@ function figureCells({ history, status }, server, info) {
   ];
 }
 
-/** @param {Server} server */
-function missingCell({ reachable, last_seen_ms: lastSeen }) {
-  const text = reachable
-    ? 'Reachable, but reported no figures. The server is busy or runs an older version.'
-    : `Unreachable${lastSeen ? ` since ${time(lastSeen)}` : ''}`;
+/**
+ * @param {Page} page
+ * @param {Server} server
+ */
+function missingCell({ status }, { name: server, reachable, last_seen_ms: lastSeen }) {
+  const failure = isEmptyServer(status, server) ? 'Running without data' : `Unreachable${lastSeen ? ` since ${time(lastSeen)}` : ''}`;
+  const text = reachable ? 'Reachable, but reported no figures. The server is busy or runs an older version.' : failure;
   return h('td.missing', { colspan: COLUMNS.length - 1, class: reachable ? 'quiet' : 'error' }, text);
 }
 
@@ -101,7 +104,7 @@ export function serversSection(page) {
   const rows = sorted.slice(0, allServers ? Infinity : FIRST_ROWS).map((server) =>
     h('tr', { key: server.name, class: server.reachable ? !allServerFigures && 'brief' : 'failed' },
       nameCell(server, server.name === own),
-      server.info ? figureCells(page, server, server.info) : missingCell(server)));
+      server.info ? figureCells(page, server, server.info) : missingCell(page, server)));
   const note = `${servers.filter((server) => server.reachable).length} of ${servers.length} reachable`;
   // A phone shows only the figures that need attention, so that the whole list is short.
   const tools = h('label.phone-only', {},

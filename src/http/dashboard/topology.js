@@ -7,6 +7,7 @@ import { ofServer } from './api.js';
 import { h } from './dom.js';
 import { count, plural } from './format.js';
 import { listedKeyspaces } from './keyspaces.js';
+import { isEmptyServer } from './problems.js';
 import { icon, name, scroller, section } from './widgets.js';
 
 /**
@@ -151,21 +152,25 @@ function keyspaceRows({ status, choices, choose }, servers, keyspace) {
 }
 
 /**
+ * @param {Page} page
  * @param {Server} server
  * @param {boolean} startsZone
  */
-function serverHeader(server, startsZone) {
+function serverHeader({ status }, server, startsZone) {
   const broken = server.broken_links ?? [];
   const classes = [!server.reachable && 'failed', startsZone && 'zone-start'];
   return h('th.server', { key: server.name, scope: 'col', class: classes.filter(Boolean).join(' ') },
     name(server.name),
-    !server.reachable && h('small.error', {}, 'unreachable'),
+    !server.reachable && h('small.error', {}, isEmptyServer(status, server.name) ? 'empty' : 'unreachable'),
     server.state !== 'active' && h('small', {}, server.state),
     server.reachable && broken.length > 0 && h('small.warning', {}, `no link to ${broken.join(', ')}`));
 }
 
-/** @param {Server[]} servers Sorted by region and zone. */
-function header(servers) {
+/**
+ * @param {Page} page
+ * @param {Server[]} servers Sorted by region and zone.
+ */
+function header(page, servers) {
   const starts = servers.flatMap((_, i) => (startsGroup(servers, i) ? [i] : []));
   const sizes = starts.map((start, i) => (starts[i + 1] ?? servers.length) - start);
   const hasGroups = servers.some((server) => server.region || server.zone);
@@ -177,7 +182,7 @@ function header(servers) {
         h('th.zone-start', { scope: 'colgroup', colspan: sizes[i] }, groupLabel(servers[start])))),
       h('tr', {},
         h('th', { scope: 'col' }, 'Keyspace'),
-        servers.map((server, i) => serverHeader(server, startsGroup(servers, i))))),
+        servers.map((server, i) => serverHeader(page, server, startsGroup(servers, i))))),
   ];
 }
 
@@ -199,7 +204,7 @@ export function topologySection(page) {
   if (keyspaces.length === 0) return section('topology', { title: 'Topology' }, h('p.empty', {}, 'No keyspace to show.'));
   return section('topology', { title: 'Topology', note },
     scroller('Replicas by server', h('table', { 'aria-label': 'Replicas by server' },
-      header(servers),
+      header(page, servers),
       keyspaces.map((keyspace) => h('tbody', { key: keyspace.name }, keyspaceRows(page, servers, keyspace))))),
     more,
     legend(keyspaces));

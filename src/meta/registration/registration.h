@@ -34,9 +34,6 @@ enum {
 #define REGISTRATION_BACKUP_TO "backup-to"
 #define REGISTRATION_MIRROR_FROM "mirror-from"
 
-#define REGISTRATION_UNVERIFIED_TEXT                                                               \
-    "is overdue for verification; raise verify-rate or verify-every"
-
 enum registration_kind { REGISTRATION_BACKUP = 1, REGISTRATION_STANDBY, REGISTRATION_IMPORT };
 
 /* All times are Unix times in milliseconds. */

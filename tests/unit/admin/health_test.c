@@ -364,7 +364,8 @@ static void headline_names_cause_and_keyspaces(void **state)
                                              .servers = servers,
                                              .n_servers = 3,
                                              .rows = rows,
-                                             .n_rows = 3};
+                                             .n_rows = 3,
+                                             .diagnosis = &(struct diagnosis){.n_problems = 0}};
         headline_append(&facts, "summary", &text);
         buf_put_u8(&text, 0);
         assert_string_equal((const char *)text.at, cases[i].headline);

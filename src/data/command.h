@@ -305,6 +305,8 @@ struct command_call {
     /* Maximum number of keys that one SCAN or RANDOMKEY call examines. The limit for KEYS
      * is a multiple of this. */
     uint32_t scan_keys_max;
+    /* RANDOMKEY may reply 0 instead of searching for long. The caller then uses SCAN. */
+    bool may_give_up_search;
     /* The keyspace has the MODE multi option STRICT. Commands that write only if a key is
      * absent, such as SETNX, are then refused, because another replica may be creating
      * the key concurrently. */

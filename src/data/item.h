@@ -44,6 +44,25 @@ struct key_position {
 /* Returns the position of a user's key in the shard's iteration order. */
 struct key_position key_position_of(struct bytes key);
 
+/* A budget for passing deleted keys that takes a few milliseconds. */
+enum { WALK_STEPS = 2048 };
+#define WALK_UNLIMITED INT64_MAX
+
+/* An iteration over the items in the order of their positions. Deleted items remain in the store
+ * for a while, and any number of them can lie between two keys. A walk therefore has a budget for
+ * passing them, and *pauses* at a later position when that budget is used up. */
+struct key_walk {
+    /* The position of the item found last, or the position at which a paused walk continues. */
+    struct key_position at;
+    /* The number of items at `at` to skip. Reset this after deleting the item found last. */
+    uint32_t skip;
+    /* The walk ends before this position. If 0, the walk ends with the position_kind of `at`. */
+    struct key_position end;
+    int64_t steps;            /* The remaining budget. A deleted item costs at least one step. */
+    bool includes_tombstones; /* MODE multi tombstones are found, instead of counting as deleted. */
+    bool is_paused;           /* The last call found no item, but more items may follow. */
+};
+
 /* Identifies a collection (collection.h) permanently within its shard. `entry` is the
  * index of the log entry that created the collection, and `nth` distinguishes the
  * collections that the same entry created. */
@@ -105,6 +124,13 @@ struct key_position system_item_position(struct bytes key);
 /* Returns the position in the shard's iteration order at which the system items of this
  * kind begin. */
 struct key_position system_kind_start(uint8_t kind);
+/* Returns a walk over the system items of this kind, which never pauses. */
+static inline struct key_walk system_kind_walk(uint8_t kind)
+{
+    return (struct key_walk){.at = system_kind_start(kind),
+                             .end = system_kind_start((uint8_t)(kind + 1)),
+                             .steps = WALK_UNLIMITED};
+}
 /* Returns the position in the shard's iteration order at which the deduplication records
  * (SYSTEM_PAXOS_DEDUP) of this hash slot begin. */
 struct key_position system_paxos_dedup_start(uint32_t slot);
@@ -223,13 +249,8 @@ struct view {
     /* Records an effect (a state change to be logged). Later reads through this struct
      * view see the change immediately. */
     void (*emit)(void *ctx, const struct effect *effect);
-    /* Iterates over the keys in the order of their positions (struct key_position). Several keys
-     * can share a position, so the iterator's state is a position and a count. Finds the first
-     * position at or after `from` that has keys, and skips `skip` keys from there. To visit all
-     * keys, increase `skip` until `*position` changes, then continue from the new position. Returns
-     * false at the end. */
-    bool (*next_key)(void *ctx, struct key_position from, uint32_t skip,
-                     struct key_position *position, struct bytes *key, struct item *out);
+    /* Finds the next key of the walk. Returns false if the walk has ended or paused. */
+    bool (*next_key)(void *ctx, struct key_walk *walk, struct bytes *key, struct item *out);
     /* Returns the number of keys, including expired keys that are still stored. */
     uint64_t (*count_keys)(void *ctx);
     /* Appends `len` bytes, starting at offset `from`, of a large value that the last

@@ -185,6 +185,7 @@ enum {
     META_FEATURE_LIFETIMES = 6,      /* One TTL for a MODE multi key (crdt/lifetime.h). */
     /* The size estimate before a resharding, and the cause RESHARD_FAILURE_OVER_LIMIT. */
     META_FEATURE_ADMISSION = 6,
+    META_FEATURE_RANDOMKEY_SCAN = 6, /* A shard may reply 0 to RANDOMKEY (route/fanout.c). */
     /* Generations and saved copies of JSON documents (data/multi/crdt_json.h), and DOCUMENTS. */
     META_FEATURE_JSON_GENERATIONS = 6,
     META_FEATURE_JOIN_VERSIONS = 6, /* The list meta_shard.joins. */

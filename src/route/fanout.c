@@ -88,9 +88,9 @@ struct fanout {
     uint32_t n_shards, shard_index, first_shard_index;
     struct slot_set slots; /* Only keys in these hash slots are reported. */
     uint64_t scan_position, scan_count;
-    /* DBSIZE is scanning the current shard to count its keys, or RANDOMKEY is scanning for
-     * a key that the client's user may access. */
+    /* DBSIZE is scanning the current shard to count its keys, or RANDOMKEY to find a key. */
     bool is_scanning;
+    bool scans_all_shards; /* The scan of RANDOMKEY has started at the first shard's first key. */
     /* The keys collected so far, as RESP bulk strings. */
     struct buf keys;
     uint64_t n_keys;
@@ -533,7 +533,29 @@ static bool continue_mirror_command(struct server *s, struct fanout *f)
     return true;
 }
 
-/* Continues the scan with which RANDOMKEY looks for a permitted key. */
+static bool scan_all_shards_for_key(struct server *s, struct fanout *f)
+{
+    f->is_scanning = f->scans_all_shards = true;
+    f->scan_position = f->shard_index = 0;
+    submit_next_shard_request(s, f);
+    return false;
+}
+
+/* Starts a scan at a random position of the current shard, which has given up its own search. */
+static bool scan_shard_for_key(struct server *s, struct fanout *f)
+{
+    const struct meta_shard *shard = meta_shard(&s->meta, f->shards[f->shard_index].group);
+
+    if (shard == NULL) return scan_all_shards_for_key(s, f);
+    f->is_scanning = true;
+    f->scan_position = scan_position_of_slot(shard->slot_first) +
+                       prng_below(&s->prng,
+                                  scan_position_of_slot(1u + shard->slot_last - shard->slot_first));
+    submit_next_shard_request(s, f);
+    return false;
+}
+
+/* Continues the scan with which RANDOMKEY looks for a key. */
 static bool continue_randomkey_scan(struct server *s, struct fanout *f)
 {
     struct reply r = fanout_reply_writer(f);
@@ -555,6 +577,7 @@ static bool continue_randomkey_scan(struct server *s, struct fanout *f)
         return false;
     }
     if (f->shard_index + 1 < f->n_shards) return visit_next_shard(s, f);
+    if (!f->scans_all_shards) return scan_all_shards_for_key(s, f);
     reply_null(&r);
     return true;
 }
@@ -564,6 +587,7 @@ static bool continue_randomkey(struct server *s, struct fanout *f)
     struct reply r = fanout_reply_writer(f);
 
     if (f->is_scanning) return continue_randomkey_scan(s, f);
+    if (bytes_equal(f->task.last_result.bytes, BYTES_OF(":0\r\n"))) return scan_shard_for_key(s, f);
     if (!bytes_equal(f->task.last_result.bytes, BYTES_OF("$-1\r\n")))
         return task_reply_with_last_result(&f->task);
     if (f->task.n_requests < f->n_shards) {
@@ -571,14 +595,10 @@ static bool continue_randomkey(struct server *s, struct fanout *f)
         submit_next_shard_request(s, f);
         return false;
     }
-    if (!client_may_see_all_keys(f->task.reply->client_ctx, COMMAND_RANDOMKEY)) {
-        /* No shard returned a key, but each has examined only a sample, which may have had no key
-         * that the user may access. Fall back to a scan. */
-        f->is_scanning = true;
-        f->shard_index = 0;
-        submit_next_shard_request(s, f);
-        return false;
-    }
+    /* Below META_FEATURE_RANDOMKEY_SCAN, a shard also replies null if its sample has no key that
+     * the user may access. */
+    if (!client_may_see_all_keys(f->task.reply->client_ctx, COMMAND_RANDOMKEY))
+        return scan_all_shards_for_key(s, f);
     reply_null(&r);
     return true;
 }
@@ -845,7 +865,7 @@ static void restart_fanout(struct server *s, struct fanout *f)
     f->shards = NULL;
     f->n_shards = f->shard_index = f->task.n_requests = 0;
     f->keys.len = f->n_keys = f->scan_position = f->scan_count = 0;
-    f->is_scanning = false;
+    f->is_scanning = f->scans_all_shards = false;
 }
 
 static bool shards_contain_group(const struct fanout_shard *shards, uint32_t n,

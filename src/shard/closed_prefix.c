@@ -80,17 +80,13 @@ void closed_prefix_rebuild(struct shard *s)
 
 bool closed_prefix_set_is_valid(const struct shard *s)
 {
-    const struct key_position end = system_kind_start(SYSTEM_CLOSED_PREFIX + 1);
-    struct key_position from = system_kind_start(SYSTEM_CLOSED_PREFIX), at;
+    struct key_walk w = system_kind_walk(SYSTEM_CLOSED_PREFIX);
     struct bytes key;
     struct item item;
-    uint32_t skip = 0;
 
-    while (store_next_key(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
+    while (store_walk(s->store, &w, &key, &item)) {
         const uint64_t hash = hash64((struct bytes){key.at + 1, key.len - 1});
         if (hmap_find(&s->maybe_closed, hash) == NULL) return false;
-        skip = at.v == from.v ? skip + 1 : 1;
-        from = at;
     }
     return true;
 }
@@ -172,15 +168,15 @@ bool shard_find_closed_prefix(struct shard *s, struct bytes name, struct shard_c
 bool shard_next_closed_prefix(struct shard *s, struct key_position *place, uint32_t *skip,
                               struct bytes *name, struct shard_closed_prefix *out)
 {
-    const struct key_position end = system_kind_start(SYSTEM_CLOSED_PREFIX + 1);
-    struct key_position from = *place, at;
+    struct key_walk w = system_kind_walk(SYSTEM_CLOSED_PREFIX);
     struct bytes key;
     struct item item;
 
-    if (from.v == 0) from = system_kind_start(SYSTEM_CLOSED_PREFIX);
-    if (!store_next_key(s->store, from, *skip, &at, &key, &item) || at.v >= end.v) return false;
-    *skip = at.v == place->v ? *skip + 1 : 1;
-    *place = at;
+    if (place->v != 0) w.at = *place;
+    w.skip = *skip;
+    if (!store_walk(s->store, &w, &key, &item)) return false;
+    *skip = w.skip;
+    *place = w.at;
     *name = (struct bytes){key.at + 1, key.len - 1};
     decode_closed_item(&item, out);
     return true;
@@ -229,23 +225,14 @@ static void count_key_if_prefixed(struct bytes key, const struct item *item, str
 void shard_count_prefix(struct shard *s, struct bytes name, struct wall_time now, uint32_t steps,
                         struct shard_prefix_count *c)
 {
-    struct key_position at;
+    struct key_walk w = {.at = c->place, .steps = steps};
     struct bytes key;
     struct item item;
-    uint32_t skip = 0;
 
-    for (uint32_t i = 0; store_next_key(s->store, c->place, skip, &at, &key, &item); i++) {
-        /* Keys are ordered by hash, and several keys may share a hash position (`place`).
-         * Stop only between positions. Resuming within one would require knowing which of
-         * its keys were deleted meanwhile. */
-        if (at.v != c->place.v && i >= steps) {
-            c->place = at;
-            return;
-        }
-        skip = at.v == c->place.v ? skip + 1 : 1;
-        c->place = at;
+    for (; store_walk(s->store, &w, &key, &item); w.steps--)
         count_key_if_prefixed(key, &item, name, now, c);
-    }
+    c->place = w.at;
+    if (w.is_paused) return;
     /* A held lock counts as a key, because the new keyspace would grant it again. */
     c->keys += lock_count_prefix(s, name);
     c->done = true;

@@ -15,6 +15,7 @@
 #include "shard/keyspace_error.h"
 #include "shard/mirror/mirror.h"
 #include "shard/multi/site.h"
+#include "shard/paxos/acceptor.h"
 #include "shard/reshard/hooks.h"
 #include "shard/time/entry_time.h"
 #include "store/disk/verification.h"
@@ -281,13 +282,26 @@ static void view_emit(void *ctx, const struct effect *e)
     shard_emit_effect(s, e);
 }
 
-static bool view_walk(void *ctx, struct key_position from, uint32_t skip,
-                      struct key_position *place, struct bytes *key, struct item *out)
+/* Keeps a paused walk within the shard's hash slots. A cursor outside them would make the client's
+ * scan repeat or skip another shard's keys. */
+static void clamp_paused_walk(const struct shard *s, struct key_walk *w)
+{
+    uint32_t first = 0, last = SLOTS - 1;
+
+    acceptor_clamp_to_shard(s, &first, &last);
+    if (w->at.v < acceptor_slot_start(first).v) w->at = acceptor_slot_start(first);
+    w->is_paused = acceptor_slot_at(w->at) <= last;
+}
+
+static bool view_walk(void *ctx, struct key_walk *w, struct bytes *key, struct item *out)
 {
     struct shard *s = ctx;
-    const bool found = store_next_key(s->store, from, skip, place, key, out);
+    const struct key_position from = w->at;
+    const bool found = store_walk(s->store, w, key, out);
+    if (w->is_paused) clamp_paused_walk(s, w);
     evaluation_record_read(s, false, NULL);
-    if (HAS_HOOK(s, record_scan)) s->mode->hooks.record_scan(s, from, found ? place : NULL);
+    if (HAS_HOOK(s, record_scan))
+        s->mode->hooks.record_scan(s, from, found || w->is_paused ? &w->at : NULL);
     return found && (s->site == NULL || store_try_read(s->store, run_site_show,
                                                        &(struct site_lookup){s, *key, out, NULL}));
 }

@@ -29,15 +29,13 @@ bool shard_is_scrubbing(const struct shard *s)
 
 void corruption_check_system_items(struct shard *s)
 {
-    const struct key_position end = system_kind_start(SYSTEM_TXN + 1);
-    struct key_position from = system_kind_start(SYSTEM_TXN), at;
+    struct key_walk w = system_kind_walk(SYSTEM_TXN);
     struct bytes key;
     struct item item;
 
     /* Read every transaction record. The store halts itself if one of them is corrupt. */
-    for (uint32_t skip = 0; store_next_key(s->store, from, skip, &at, &key, &item) && at.v < end.v;
-         from = at)
-        skip = at.v == from.v ? skip + 1 : 1;
+    while (store_walk(s->store, &w, &key, &item))
+        continue;
 }
 
 bool corruption_was_encountered(const struct shard *s)

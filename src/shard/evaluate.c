@@ -7,6 +7,7 @@
 #include "data/collection/field_ttl.h"
 #include "data/json/path/path.h"
 #include "data/usage/usage.h"
+#include "meta/meta.h"
 #include "script/cache.h"
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
@@ -366,6 +367,10 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
             .is_in_compound_write = is_compound,
             .is_import = q->is_import,
             .scan_keys_max = 4096,
+            .may_give_up_search = q->commands[i]->id == COMMAND_RANDOMKEY && !q->is_exec &&
+                                  !q->is_cross_shard && s->config.meta != NULL &&
+                                  s->config.meta->cluster.feature_level >=
+                                      META_FEATURE_RANDOMKEY_SCAN,
             .strict = s->site != NULL && s->site->strict && !q->is_import,
             .is_multi_master = s->site != NULL,
             .scripts = s->config.scripts,

@@ -84,15 +84,23 @@ static bool peek_expiry_index(struct store *s, int64_t *expires_at_ms, struct da
         struct bytes key, value;
         struct engine_key scratch;
         const struct kv_ops *ops = s->config.kv.ops;
-        bool any = ops->seek_in(s->reader, expiry_cursor_key(s, &scratch), GEN_PREFIX_BYTES, &key,
-                                &value);
+        int64_t steps = 0;
+        bool any = kv_seek_with_gaps(ops, s->reader, expiry_cursor_key(s, &scratch),
+                                     GEN_PREFIX_BYTES, &steps, &key, &value);
 
         /* Skip unreadable entries of the expiry index. Their keys still expire when a command reads
          * them. */
         while (any && engine_key_has_prefix(key, 'T', s->root.gen) &&
+               !kv_is_at_gap(ops, s->reader) &&
                (kv_is_corrupt(value) || !expiry_key_decode(key, expires_at_ms, at)))
             any = ops->next(s->reader, &key, &value);
         if (s->deferral.has_deferred) return false;
+        if (any && kv_is_at_gap(ops, s->reader)) {
+            /* Continue after these deleted entries in a later call, as after a deferred read. */
+            set_expiry_cursor(s, key);
+            s->deferral.has_deferred = true;
+            return false;
+        }
         if (any && engine_key_has_prefix(key, 'T', s->root.gen)) {
             set_expiry_cursor(s, key);
             s->expiry_cursor_state = EXPIRY_CURSOR_FOUND;
@@ -306,10 +314,12 @@ uint64_t store_count_expired(struct store *s, struct wall_time now, uint64_t n_m
     if (s->root.gen == 0 || (s->frozen != NULL && s->frozen->wiped)) return n;
     struct engine_key scratch;
     const struct kv_deferral outer = store_begin_deferral(s, true);
-    bool more = kv->seek_in(s->reader, expiry_cursor_key(s, &scratch), GEN_PREFIX_BYTES, &key,
-                            &value);
-    for (; more && n < n_max && engine_key_has_prefix(key, 'T', s->root.gen); n++) {
+    int64_t steps = WALK_STEPS;
+    bool more = kv_seek_with_gaps(kv, s->reader, expiry_cursor_key(s, &scratch), GEN_PREFIX_BYTES,
+                                  &steps, &key, &value);
+    while (more && n < n_max && steps > 0 && engine_key_has_prefix(key, 'T', s->root.gen)) {
         if (expiry_key_decode(key, &expires_at_ms, &at) && expires_at_ms > now.ms) break;
+        n += !kv_is_at_gap(kv, s->reader);
         more = kv->next(s->reader, &key, &value);
     }
     (void)store_end_deferral(s, outer);

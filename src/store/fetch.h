@@ -65,9 +65,8 @@ uint64_t store_take_page_fetch(struct store *s);
 struct kv_deferral store_begin_deferral(struct store *s, bool is_allowed);
 /* Restores the state `outer`. Returns whether a read was deferred since store_begin_deferral(). */
 bool store_end_deferral(struct store *s, struct kv_deferral outer);
-/* Like store_next_key() and store_find_deleted_tree(), for background work. After a temporary disk
+/* Like store_walk() and store_find_deleted_tree(), for background work. After a temporary disk
  * error, these functions set *is_deferred and return false, even for system items. */
-bool store_try_next_key(struct store *s, struct key_position from, uint32_t skip,
-                        struct key_position *position, struct bytes *key, struct item *out,
-                        bool *is_deferred);
+bool store_try_walk(struct store *s, struct key_walk *walk, struct bytes *key, struct item *out,
+                    bool *is_deferred);
 bool store_try_find_deleted_tree(struct store *s, struct bytes *key, bool *is_deferred);

@@ -14,6 +14,7 @@ enum { LAYERS_MAX = 4 };
 
 struct layer_iter {
     bool is_valid;
+    bool is_gap; /* The storage engine has no further record before `position` (KV_GAP). */
     uint64_t position;
     struct bytes suffix;
     /* The current in-memory key, or NULL when iterating over the storage engine. */
@@ -34,11 +35,12 @@ struct merge_iter {
     struct store *s;
     /* For a scan: prefetching iterators for the two memtables. Otherwise NULL. */
     struct memtable_prefetch_iter *prefetch_iters;
+    int64_t *steps; /* The caller's work budget. */
     uint32_t n_layers;
     bool has_engine;
     /* For a scan: the result of the engine's next step, if that step has been taken already. */
     struct {
-        bool is_read, exists;
+        bool is_read, exists, is_gap;
         struct bytes key, record;
     } ahead;
     /* One iterator for each source of keys, newest first: uncommitted changes, memtable,
@@ -50,28 +52,29 @@ static void set_current_node(struct layer_iter *l, const struct node *n)
 {
     l->is_valid = n != NULL;
     if (n == NULL) return;
+    l->is_gap = false;
     l->node = n;
     l->position = n->position;
     l->suffix = engine_key_suffix(node_key(n), l->suffix_buf);
 }
 
-static void set_current_record(const struct merge_iter *m, struct layer_iter *l, bool any,
-                               struct bytes key, struct bytes record)
+static void set_current_record(const struct merge_iter *m, struct layer_iter *l)
 {
     struct data_key at = {0};
 
-    l->is_valid = any && engine_key_has_prefix(key, 'D', m->s->root.gen);
+    l->is_valid = m->ahead.exists && engine_key_has_prefix(m->ahead.key, 'D', m->s->root.gen);
     if (!l->is_valid) return;
-    if (!data_key_decode(key, &at)) record = KV_CORRUPT_VALUE;
+    l->is_gap = m->ahead.is_gap;
+    l->record = data_key_decode(m->ahead.key, &at) ? m->ahead.record : KV_CORRUPT_VALUE;
     l->position = at.position;
     l->suffix = at.suffix;
-    l->record = record;
 }
 
 static void read_ahead(struct merge_iter *m)
 {
     if (m->ahead.is_read) return;
     m->ahead.exists = m->s->config.kv.ops->next(m->s->reader, &m->ahead.key, &m->ahead.record);
+    m->ahead.is_gap = m->ahead.exists && kv_is_at_gap(m->s->config.kv.ops, m->s->reader);
     m->ahead.is_read = true;
 }
 
@@ -80,7 +83,7 @@ static void advance_layer(struct merge_iter *m, struct layer_iter *l)
     if (l->node == NULL) {
         read_ahead(m);
         m->ahead.is_read = false;
-        set_current_record(m, l, m->ahead.exists, m->ahead.key, m->ahead.record);
+        set_current_record(m, l);
         return;
     }
     if (l->memtable != NULL) {
@@ -129,15 +132,16 @@ static void add_memtable_layer(struct merge_iter *m, const struct memtable *memt
 static void add_engine_layer(struct merge_iter *m, uint64_t from)
 {
     struct layer_iter *l = &m->layers[m->n_layers];
+    const struct kv_ops *ops = m->s->config.kv.ops;
     struct engine_key at;
-    struct bytes key, record;
 
     if (m->s->root.gen == 0) return;
     engine_key_for_item(&at, m->s->root.gen, from, (struct bytes){NULL, 0});
-    const bool any = m->s->config.kv.ops->seek_in(m->s->reader, engine_key_bytes(&at),
-                                                  GEN_PREFIX_BYTES, &key, &record);
+    m->ahead.exists = kv_seek_with_gaps(ops, m->s->reader, engine_key_bytes(&at), GEN_PREFIX_BYTES,
+                                        m->steps, &m->ahead.key, &m->ahead.record);
+    m->ahead.is_gap = kv_is_at_gap(ops, m->s->reader);
     l->node = NULL;
-    set_current_record(m, l, any, key, record);
+    set_current_record(m, l);
     m->n_layers++;
     m->has_engine = true;
 }
@@ -167,6 +171,7 @@ static void open_merge_iter(struct merge_iter *m, struct store *s, uint64_t from
 static int compare_layers(const struct layer_iter *a, const struct layer_iter *b)
 {
     if (a->position != b->position) return a->position < b->position ? -1 : 1;
+    if (a->is_gap != b->is_gap) return a->is_gap ? -1 : 1;
     return bytes_compare(a->suffix, b->suffix);
 }
 
@@ -187,7 +192,9 @@ static void advance_past_key(struct merge_iter *m, struct layer_iter *best)
 {
     for (uint32_t i = 0; i < m->n_layers; i++) {
         struct layer_iter *l = &m->layers[i];
-        if (l != best && l->is_valid && compare_layers(l, best) == 0) advance_layer(m, l);
+        if (l == best || !l->is_valid || compare_layers(l, best) != 0) continue;
+        if (l->node == NULL) *m->steps -= (int64_t)(l->record.len / SCAN_BYTES_PER_STEP);
+        advance_layer(m, l);
     }
     advance_layer(m, best);
 }
@@ -224,7 +231,7 @@ static bool get_current_item(struct store *s, const struct layer_iter *l, bool i
                              struct bytes *key, struct item *out)
 {
     if (l->node == NULL) {
-        if (!get_current_record(s, l, key, out)) return false;
+        if (l->is_gap || !get_current_record(s, l, key, out)) return false;
     } else {
         if (l->node->kind != NODE_RECORD) return false;
         *key = node_key(l->node);
@@ -252,76 +259,92 @@ static void check_lost_ranges(const struct merge_iter *m, uint64_t from, uint64_
         (void)lost_ranges_fail_if_overlap(m->s, from, to < last_key ? to : last_key);
 }
 
-static bool find_next_item(struct store *s, struct key_position from, uint32_t skip,
-                           bool includes_tombstones, struct key_position *position,
-                           struct bytes *key, struct item *out)
+/* Returns whether the iterator's item is past the end of a walk. User keys, system items and pages
+ * occupy separate ranges of the sort order, and a walk stays in the range where it started. */
+static bool is_past_end(const struct key_walk *w, const struct layer_iter *l)
 {
-    struct merge_iter m;
-    bool begun = false;
-    uint64_t first = 0;
+    return key_position_kind((struct key_position){l->position}) != key_position_kind(w->at) ||
+           (w->end.v != 0 && l->position >= w->end.v);
+}
 
+static bool find_next_item(struct store *s, struct key_walk *w, struct bytes *key, struct item *out)
+{
+    const uint64_t from = w->at.v;
+    uint64_t passed = from, first = UINT64_MAX;
+    uint32_t skip = w->skip;
+    struct merge_iter m;
+
+    w->is_paused = false;
     m.prefetch_iters = NULL;
-    open_merge_iter(&m, s, from.v, true);
-    for (struct layer_iter *l; (l = find_lowest_layer(&m)) != NULL; advance_past_key(&m, l)) {
-        if (key_position_kind((struct key_position){l->position}) != key_position_kind(from))
-            /* User keys, internal records (system items) and B+tree pages occupy separate
-             * ranges of the sort order. An iteration stays in the range where it
-             * started. */
-            break;
+    m.steps = &w->steps;
+    open_merge_iter(&m, s, from, true);
+    for (struct layer_iter *l; (l = find_lowest_layer(&m)) != NULL && !is_past_end(w, l);
+         advance_past_key(&m, l)) {
         struct bytes name;
         struct item item;
-        if (!get_current_item(s, l, includes_tombstones, &name, &item)) continue;
-        if (!begun) first = l->position;
-        begun = true;
-        if (l->position == first && skip > 0) {
-            skip--;
+        /* Pause only between positions, and only after some progress. */
+        w->is_paused = w->steps <= 0 && l->position != passed;
+        passed = l->position;
+        if (w->is_paused) {
+            w->skip = 0;
+        } else if (!get_current_item(s, l, w->includes_tombstones, &name, &item)) {
+            w->steps--;
             continue;
+        } else {
+            if (first == UINT64_MAX) first = l->position;
+            if (l->position == first && skip-- > 0) continue;
+            w->skip = l->position == from ? w->skip + 1 : 1;
+            *key = name;
+            *out = item;
         }
-        position->v = l->position;
-        *key = name;
-        *out = item;
-        check_lost_ranges(&m, from.v, l->position);
-        return true;
+        w->at.v = l->position;
+        check_lost_ranges(&m, from, l->position);
+        return !w->is_paused;
     }
-    check_lost_ranges(&m, from.v, UINT64_MAX);
+    check_lost_ranges(&m, from, w->end.v - 1);
     return false;
 }
 
-static bool walk_to_next_item(struct store *s, struct key_position from, uint32_t skip,
-                              bool includes_tombstones, struct key_position *position,
-                              struct bytes *key, struct item *out)
+bool store_walk(struct store *s, struct key_walk *walk, struct bytes *key, struct item *out)
 {
-    if (!key_position_is_system(from))
-        return find_next_item(s, from, skip, includes_tombstones, position, key, out);
+    if (!key_position_is_system(walk->at)) return find_next_item(s, walk, key, out);
     const struct kv_deferral outer = store_begin_deferral(s, false);
-    const bool found = find_next_item(s, from, skip, includes_tombstones, position, key, out);
+    const bool found = find_next_item(s, walk, key, out);
     (void)store_end_deferral(s, outer);
     return found;
 }
 
-bool store_next_key(struct store *s, struct key_position from, uint32_t skip,
-                    struct key_position *position, struct bytes *key, struct item *out)
-{
-    return walk_to_next_item(s, from, skip, false, position, key, out);
-}
-
-bool store_try_next_key(struct store *s, struct key_position from, uint32_t skip,
-                        struct key_position *position, struct bytes *key, struct item *out,
-                        bool *is_deferred)
+bool store_try_walk(struct store *s, struct key_walk *walk, struct bytes *key, struct item *out,
+                    bool *is_deferred)
 {
     const uint64_t failures = s->n_read_failures;
     const struct kv_deferral outer = store_begin_deferral(s, true);
-    const bool found = find_next_item(s, from, skip, false, position, key, out);
+    const bool found = find_next_item(s, walk, key, out);
 
     *is_deferred = store_end_deferral(s, outer);
     if (*is_deferred) s->n_read_failures = failures;
     return found && !*is_deferred;
 }
 
+bool store_next_key(struct store *s, struct key_position from, uint32_t skip,
+                    struct key_position *position, struct bytes *key, struct item *out)
+{
+    struct key_walk w = {.at = from, .skip = skip, .steps = WALK_UNLIMITED};
+
+    if (!store_walk(s, &w, key, out)) return false;
+    *position = w.at;
+    return true;
+}
+
 bool store_next_key_or_tombstone(struct store *s, struct key_position from, uint32_t skip,
                                  struct key_position *position, struct bytes *key, struct item *out)
 {
-    return walk_to_next_item(s, from, skip, true, position, key, out);
+    struct key_walk w = {
+        .at = from, .skip = skip, .steps = WALK_UNLIMITED, .includes_tombstones = true};
+
+    if (!store_walk(s, &w, key, out)) return false;
+    *position = w.at;
+    return true;
 }
 
 /* Visits the iterator's current item unless it is deleted. Returns false if the scan should
@@ -361,6 +384,7 @@ bool store_scan(struct store *s, struct store_scan *scan)
     struct merge_iter m;
 
     m.prefetch_iters = prefetch_iters;
+    m.steps = &scan->steps;
     const struct kv_deferral outer = store_begin_deferral(s, true);
     open_merge_iter(&m, s, scan->from.v, !scan->omits_staged || s->n_staged_wipes > 0);
     if (store_end_deferral(s, outer)) {

@@ -461,14 +461,14 @@ void store_stage_tree_delete(struct store *s, struct log_index index, struct tre
 static bool find_deleted_tree_from(struct store *s, struct key_position from, struct bytes *key,
                                    bool *is_deferred)
 {
-    struct key_position position;
+    struct key_walk w = system_kind_walk(SYSTEM_DELETED_TREE);
     struct item item;
-    const bool found = is_deferred != NULL
-                           ? store_try_next_key(s, from, 0, &position, key, &item, is_deferred)
-                           : store_next_key(s, from, 0, &position, key, &item);
 
-    if (!found || key->at[0] != SYSTEM_DELETED_TREE) return false;
-    s->deleted_tree_cursor = position;
+    w.at = from;
+    if (!(is_deferred != NULL ? store_try_walk(s, &w, key, &item, is_deferred)
+                              : store_walk(s, &w, key, &item)))
+        return false;
+    s->deleted_tree_cursor = w.at;
     return true;
 }
 
@@ -506,9 +506,8 @@ void store_stage_page_sweep(struct store *s, struct log_index index, struct byte
     uint8_t key[PAGE_KEY_BYTES] = {0}, next[sizeof(uint64_t)];
     const struct bytes page = {key, sizeof key};
     struct item item;
-    struct key_position from, at;
     struct bytes found;
-    uint32_t n = 0, skip = 0;
+    uint32_t n = 0;
     bool more;
 
     if (deleted_key.len != STORE_DELETED_TREE_KEY_BYTES ||
@@ -516,21 +515,21 @@ void store_stage_page_sweep(struct store *s, struct log_index index, struct byte
         return;
     memcpy(key, deleted_key.at + 1, deleted_key.len - 1);
     const uint64_t first = page_position_of(page).v;
-    from.v = item.value.len == sizeof next ? load_u64le(item.value.at) : first;
-    while ((more = store_next_key(s, from, skip, &at, &found, &item) &&
-                   page_positions_share_tree(at.v, first)) &&
-           n < PAGES_MAX) {
-        const bool same = memcmp(found.at, key, deleted_key.len - 1) == 0;
-        skip = same ? 0 : at.v == from.v ? skip + 1 : 1;
-        from = at;
-        if (!same) continue;
+    uint64_t from = item.value.len == sizeof next ? load_u64le(item.value.at) : first;
+    /* All replicas must remove the same pages, so the walk cannot pause. */
+    struct key_walk w = {
+        .at = {from}, .end = {page_position_at(first, UINT64_MAX) + 1}, .steps = WALK_UNLIMITED};
+    while ((more = store_walk(s, &w, &found, &item)) && n < PAGES_MAX) {
+        from = w.at.v;
+        if (memcmp(found.at, key, deleted_key.len - 1) != 0) continue;
+        w.skip = 0;
         memcpy(key, found.at, sizeof key);
         store_stage_node(
             s, &(struct node_content){
-                   .kind = NODE_DELETED, .position = at.v, .key = page, .changed_at_index = index});
+                   .kind = NODE_DELETED, .position = from, .key = page, .changed_at_index = index});
         n++;
     }
-    store_u64le(next, from.v);
+    store_u64le(next, from);
     if (!more && s->deleted_trees_max > 0) s->deleted_trees_max--;
     store_stage(s, index,
                 &(struct effect){.kind = more ? EFFECT_PUT : EFFECT_DELETE,

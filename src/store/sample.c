@@ -39,8 +39,9 @@ static void set_engine_key(const struct store *s, struct sample_layers *l, bool 
     l->suffix = item.suffix;
 }
 
-static void open_layers(struct sample_layers *l, struct store *s, uint64_t from)
+static void open_layers(struct sample_layers *l, struct store *s, struct store_scan *scan)
 {
+    const uint64_t from = scan->from.v;
     const struct memtable *memtables[] = {s->memtable, s->memtable->wiped ? NULL : s->frozen};
     bool is_wiped = false;
     struct bytes key;
@@ -58,8 +59,8 @@ static void open_layers(struct sample_layers *l, struct store *s, uint64_t from)
     if (is_wiped || s->root.gen == 0) return;
     engine_key_for_item(&first, s->root.gen, from, (struct bytes){NULL, 0});
     l->current[ENGINE_LAYER].position.v = from;
-    const bool exists = s->config.kv.ops->seek_in(s->reader, engine_key_bytes(&first),
-                                                  GEN_PREFIX_BYTES, &key, &l->record);
+    const bool exists = kv_seek_with_gaps(s->config.kv.ops, s->reader, engine_key_bytes(&first),
+                                          GEN_PREFIX_BYTES, &scan->steps, &key, &l->record);
     set_engine_key(s, l, exists, key);
 }
 
@@ -91,7 +92,7 @@ static bool sample_until_deferred(struct store *s, struct store_scan *scan,
 {
     struct sample_layers l;
 
-    open_layers(&l, s, scan->from.v);
+    open_layers(&l, s, scan);
     while (!s->deferral.has_deferred) {
         const struct key_ref *lowest = &l.current[0];
         for (uint32_t i = 1; i < LAYERS; i++)
@@ -100,7 +101,8 @@ static bool sample_until_deferred(struct store *s, struct store_scan *scan,
         scan->from = lowest->position;
         if (sample->n == sample->n_max || scan->steps <= 0) return true;
         if (lowest->memtable == NULL) {
-            key_sample_add(sample, lowest->position, current_engine_key(&l));
+            if (!kv_is_at_gap(s->config.kv.ops, s->reader))
+                key_sample_add(sample, lowest->position, current_engine_key(&l));
         } else {
             /* Avoid branching on this value: the branch would often be mispredicted, and only after
              * a cache miss. */
@@ -109,7 +111,8 @@ static bool sample_until_deferred(struct store *s, struct store_scan *scan,
             sample->n += !is_deleted;
             scan->n_deleted += is_deleted;
         }
-        scan->steps -= advance_layers(&l, s, scan->from.v);
+        const int64_t steps = advance_layers(&l, s, scan->from.v); /* Also charges `scan`. */
+        scan->steps -= steps;
     }
     scan->steps = 0;
     return true;

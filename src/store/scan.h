@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Scans a range of adjacent items with a single seek. In contrast, store_next_key() seeks in all
- * layers again for each item, and may skip an unlimited number of deleted items. */
+/* Scans a range of adjacent items with a single seek. In contrast, store_walk() seeks in all
+ * layers again for each item. */
 #pragma once
 
 #include "store/store.h"

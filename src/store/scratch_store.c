@@ -58,10 +58,9 @@ static void on_view_emit(void *ctx, const struct effect *e)
     store_stage(w->store, (struct log_index){1}, e);
 }
 
-static bool on_view_next_key(void *ctx, struct key_position from, uint32_t skip,
-                             struct key_position *position, struct bytes *key, struct item *out)
+static bool on_view_next_key(void *ctx, struct key_walk *walk, struct bytes *key, struct item *out)
 {
-    return store_next_key(store_from_ctx(ctx), from, skip, position, key, out);
+    return store_walk(store_from_ctx(ctx), walk, key, out);
 }
 
 static uint64_t on_view_count(void *ctx)

@@ -179,10 +179,11 @@ void store_finish_prefetch(struct store *s);
  * pieces, and lookups and walks return only its length. */
 void store_read_value(struct store *s, struct bytes key, uint64_t from, uint64_t len,
                       struct buf *out);
-/* Finds the first key whose sort position is at or after `from`. Several keys can share a position,
- * so the first `skip` keys of the first position found are skipped. Sets *position, *key and *out
- * to the key's position, name and item. Includes uncommitted changes and omits MODE multi
- * tombstones. Returns false at the end. */
+/* Sets *key and *out to the next item of the walk, including uncommitted changes. Returns false if
+ * the walk has ended or paused. Where a walk pauses differs between replicas. */
+bool store_walk(struct store *s, struct key_walk *walk, struct bytes *key, struct item *out);
+/* Takes one step of a walk that is at `from` and `skip`, and sets *position to the item's position.
+ * This passes any number of deleted items, so the event loop should use store_walk(). */
 bool store_next_key(struct store *s, struct key_position from, uint32_t skip,
                     struct key_position *position, struct bytes *key, struct item *out);
 /* Like store_next_key(), but includes MODE multi tombstones. */

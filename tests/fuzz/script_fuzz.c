@@ -19,10 +19,9 @@ static enum error_code refuse_key(void *ctx, struct bytes key, bool writes)
     return ERROR_LUA_KEY_APART;
 }
 
-static bool no_next_key(void *ctx, struct key_position from, uint32_t skip,
-                        struct key_position *position, struct bytes *key, struct item *out)
+static bool no_next_key(void *ctx, struct key_walk *walk, struct bytes *key, struct item *out)
 {
-    (void)ctx, (void)from, (void)skip, (void)position, (void)key, (void)out;
+    (void)ctx, (void)walk, (void)key, (void)out;
     return false;
 }
 

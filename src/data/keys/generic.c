@@ -289,12 +289,14 @@ static void flush_key_batch(const struct command_call *call, struct key_position
      * iteration finds the same key and deletes more, until no element is left. */
     enum { KEYS_MAX = 500, ELEMENTS_MAX = 8 };
     const struct view *view = call->view;
+    struct key_walk w = {.at = position, .steps = WALK_STEPS};
     struct buf copy = eval_scratch_buf(call);
     struct item item;
     struct bytes key;
     uint32_t n = 0;
 
-    while (n < KEYS_MAX && view->next_key(view->ctx, position, 0, &position, &key, &item)) {
+    while (n < KEYS_MAX && view->next_key(view->ctx, &w, &key, &item)) {
+        w.skip = 0;
         copy.len = 0;
         /* Copy the key, because emit() invalidates the result of next_key(). */
         buf_put(&copy, key.at, key.len);
@@ -306,10 +308,10 @@ static void flush_key_batch(const struct command_call *call, struct key_position
     buf_free(&copy);
     /* This effect is not logged. It only invalidates the clients' caches, as Redis does. */
     if (n > 0) eval_emit_repetition(call, &(struct effect){.kind = EFFECT_FLUSH});
-    if (n < KEYS_MAX)
+    if (n < KEYS_MAX && !w.is_paused)
         reply_ok(call->reply);
     else
-        reply_int(call->reply, (int64_t)position.v);
+        reply_int(call->reply, (int64_t)w.at.v);
 }
 
 /* Implements FLUSHALL for this shard. FLUSHDB and KEYSPACE FLUSH are sent to shards as

@@ -6,6 +6,7 @@
  * turn every scan into a log write. They also skip the keys that the client's user may not access,
  * and the old copies of keys that another keyspace has adopted. */
 #include "base/check.h"
+#include "base/coroutine.h"
 #include "base/glob/glob.h"
 #include "base/text.h"
 #include "data/caller.h"
@@ -23,34 +24,31 @@ enum {
     KEYS_LIMIT_FACTOR = 4,
     /* RANDOMKEY starts at a random position, and then skips up to this many keys. */
     RANDOMKEY_SKIP_MAX = 16,
+    WORK_PER_STEP = 16, /* Converts the steps of a walk to the units of coroutine_charge(). */
 };
 
 static_assert(SCAN_COUNT_DEFAULT > 0, "each call must make progress");
 
-struct key_iterator {
-    const struct command_call *call;
-    /* `position` belongs to the key returned last. */
-    struct key_position from, position;
-    uint32_t skip;
-};
-
-static struct key_iterator iterate_keys_from(const struct command_call *call, uint64_t from)
+static struct key_walk walk_from(uint64_t from)
 {
-    return (struct key_iterator){.call = call, .from = {from}};
+    return (struct key_walk){.at = {from}, .steps = WALK_STEPS};
 }
 
-static bool iterate_next_key(struct key_iterator *w, struct bytes *key, struct item *item)
+static bool next_key(const struct command_call *call, struct key_walk *w, struct bytes *key,
+                     struct item *item)
 {
-    const struct view *view = w->call->view;
-    struct key_position position;
+    return call->view->next_key(call->view->ctx, w, key, item);
+}
 
-    if (!view->next_key(view->ctx, w->from, w->skip, &position, key, item)) return false;
-    if (w->skip > 0 && position.v == w->position.v) {
-        w->skip++;
-    } else {
-        w->from = position;
-        w->position = position;
-        w->skip = 1;
+/* Like next_key(), for a command that cannot return a cursor. A paused walk continues, which may
+ * suspend the command. */
+static bool next_key_or_end(const struct command_call *call, struct key_walk *w, struct bytes *key,
+                            struct item *item)
+{
+    while (!next_key(call, w, key, item)) {
+        if (!w->is_paused || call->may_give_up_search) return false;
+        coroutine_charge(eval_scratch_allocator(call), WALK_STEPS * WORK_PER_STEP);
+        w->steps = WALK_STEPS;
     }
     return true;
 }
@@ -92,30 +90,33 @@ static bool matches_scan_filter(const struct scan_options *s, struct glob *glob,
 /* Replies to SCAN with [next position, [key ...]], where a position is a point in the
  * shard's iteration order. The client's cursor keeps only the high bits of a position, so
  * several keys can have the same cursor. The call never stops between two such keys,
- * because a key could then be returned twice or missed.
+ * because a key could then be returned twice or missed. After many deleted keys, the call returns
+ * a position even if it has found no key.
  *
  * Keys that the user may not access do not count toward COUNT. Otherwise a small COUNT
  * would return many empty pages, with a cursor for each such key. */
 static void scan_and_reply(const struct command_call *call, const struct scan_options *s)
 {
-    struct key_iterator w = iterate_keys_from(call, s->from);
+    struct key_walk w = walk_from(s->from);
     struct buf found_buf = eval_scratch_buf(call);
     struct reply found = {&found_buf, call->reply->version};
     struct glob glob = glob_compile(found_buf.mem, s->pattern);
-    uint64_t n_examined = 0, hidden = 0, n_found = 0, last = 0;
+    uint64_t n_examined = 0, hidden = 0, n_found = 0;
+    uint64_t last = s->from >> SCAN_CURSOR_DROPPED_BITS;
     struct bytes key;
     struct item item;
     bool end = true;
 
-    while (iterate_next_key(&w, &key, &item)) {
-        const uint64_t cursor = w.position.v >> SCAN_CURSOR_DROPPED_BITS;
+    while (next_key(call, &w, &key, &item) || w.is_paused) {
+        const uint64_t cursor = w.at.v >> SCAN_CURSOR_DROPPED_BITS;
         const bool enough = n_examined >= s->count || found_buf.len >= FOUND_BYTES_MAX ||
                             glob.steps >= GLOB_BATCH_STEPS ||
                             (hidden > 0 && n_examined + hidden >= call->scan_keys_max);
-        if (enough && cursor != last) {
+        if ((enough || w.is_paused) && cursor != last) {
             end = false;
             break;
         }
+        if (w.is_paused) continue;
         last = cursor;
         if (!may_return_key(call, key, &glob.steps)) {
             hidden++;
@@ -131,7 +132,8 @@ static void scan_and_reply(const struct command_call *call, const struct scan_op
     if (end)
         reply_bulk_str(call->reply, "end");
     else
-        reply_bulk_int(call->reply, (int64_t)((last + 1) << SCAN_CURSOR_DROPPED_BITS));
+        reply_bulk_int(call->reply,
+                       (int64_t)(w.at.v >> SCAN_CURSOR_DROPPED_BITS << SCAN_CURSOR_DROPPED_BITS));
     reply_array(call->reply, n_found);
     buf_put(call->reply->out, found_buf.at, found_buf.len);
     scripts_charge_glob_time(call->scripts, glob.steps);
@@ -196,7 +198,7 @@ void eval_scan(const struct command_call *call)
  * to then executes KEYS in several steps instead. */
 void eval_keys(const struct command_call *call)
 {
-    struct key_iterator w = iterate_keys_from(call, 0);
+    struct key_walk w = walk_from(0);
     const struct scan_options s = {.has_pattern = !bytes_equal(call->args[1], BYTES_OF("*")),
                                    .pattern = call->args[1]};
     struct buf found = eval_scratch_buf(call);
@@ -207,7 +209,7 @@ void eval_keys(const struct command_call *call)
     bool fits = call->view->count_keys(call->view->ctx) <=
                 (uint64_t)KEYS_LIMIT_FACTOR * call->scan_keys_max;
 
-    while (fits && iterate_next_key(&w, &key, &item)) {
+    while (fits && next_key_or_end(call, &w, &key, &item)) {
         if (is_unexpired(call, &item) && matches_scan_filter(&s, &glob, key, &item) &&
             may_return_key(call, key, &glob.steps)) {
             reply_bulk(&(struct reply){&found, call->reply->version}, key);
@@ -228,56 +230,63 @@ void eval_keys(const struct command_call *call)
     buf_free(&found);
 }
 
-/* Returns a random position in the shard's iteration order between the first key (at
- * `first`) and the last key. The position of the last key is unknown, so each random
- * position that turns out to be past the last key becomes the upper limit for the next
- * attempt. A few attempts suffice for any range of hash slots. */
-static uint64_t random_key_position(const struct command_call *call, uint64_t first)
+/* Moves the walk `w` from the first key to a random position before the last key. The position of
+ * the last key is unknown, so each random position that turns out to be past the last key becomes
+ * the upper limit for the next attempt. A few attempts suffice for any range of hash slots. */
+static void move_to_random_position(const struct command_call *call, struct key_walk *w)
 {
+    const uint64_t first = w->at.v;
     uint64_t end = UINT64_C(1) << KEY_POSITION_BITS;
+    struct bytes key;
+    struct item item;
 
-    for (int draw = 0; draw < 2 * KEY_POSITION_BITS; draw++) {
+    for (int draw = 0; draw < 2 * KEY_POSITION_BITS && end > first && !w->is_paused; draw++) {
         const uint64_t at = first + prng_below(call->prng, end - first);
-        struct key_iterator w = iterate_keys_from(call, at);
-        struct bytes key;
-        struct item item;
-
-        if (iterate_next_key(&w, &key, &item)) return at;
+        *w = (struct key_walk){.at = {at}, .end = {end}, .steps = w->steps};
+        if (next_key_or_end(call, w, &key, &item)) break;
         end = at;
-        if (end == first) break;
     }
-    return first;
+    w->end.v = w->skip = 0;
 }
 
 /* Implements RANDOMKEY. Taking the first key after a random position in the iteration
  * order would favor keys that follow a wide gap, and would almost never pick the first
- * key. Skipping a random number of further keys reduces that bias. */
+ * key. Skipping a random number of further keys reduces that bias.
+ *
+ * If the search passes too many deleted, expired or hidden keys, a client's server continues it
+ * with SCAN. */
 void eval_randomkey(const struct command_call *call)
 {
-    struct key_iterator w = iterate_keys_from(call, 0);
+    struct key_walk w = walk_from(0);
     struct buf picked = eval_scratch_buf(call);
     struct bytes key;
     struct item item;
-    uint64_t steps = 0;
+    uint64_t steps = 0, left = 0, n_laps = 0;
     bool found = false;
+    const bool has_keys = next_key_or_end(call, &w, &key, &item);
 
-    if (iterate_next_key(&w, &key, &item)) {
-        uint64_t left = prng_below(call->prng, RANDOMKEY_SKIP_MAX);
-        w = iterate_keys_from(call, random_key_position(call, w.position.v));
-        for (uint32_t step = 0; step < call->scan_keys_max && steps < GLOB_BATCH_STEPS; step++) {
-            if (!iterate_next_key(&w, &key, &item)) {
-                w = iterate_keys_from(call, 0);
-                continue;
-            }
-            if (!is_unexpired(call, &item) || !may_return_key(call, key, &steps)) continue;
-            picked.len = 0;
-            buf_put(&picked, key.at, key.len);
-            found = true;
-            if (left-- == 0) break;
+    if (has_keys) {
+        left = prng_below(call->prng, RANDOMKEY_SKIP_MAX);
+        move_to_random_position(call, &w);
+    }
+    for (uint64_t n = 0; has_keys && !w.is_paused && (found || n_laps < 2); n++) {
+        if (n >= call->scan_keys_max || steps >= GLOB_BATCH_STEPS) break;
+        if (!next_key_or_end(call, &w, &key, &item)) {
+            if (w.is_paused) break;
+            w = (struct key_walk){.steps = w.steps};
+            n_laps++;
+            continue;
         }
+        if (!is_unexpired(call, &item) || !may_return_key(call, key, &steps)) continue;
+        picked.len = 0;
+        buf_put(&picked, key.at, key.len);
+        found = true;
+        if (left-- == 0) break;
     }
     if (found)
         reply_bulk(call->reply, buf_bytes(&picked));
+    else if (call->may_give_up_search && (has_keys || w.is_paused) && n_laps < 2)
+        reply_int(call->reply, 0);
     else
         reply_null(call->reply);
     buf_free(&picked);

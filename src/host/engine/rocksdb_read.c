@@ -16,6 +16,13 @@
 #include "store/disk/record.h"
 
 enum { BLOCK_CACHE_TIER = 1, FILTER_STEP_BYTES = 16 << 20 };
+enum {
+    /* One move of a cursor with gaps passes at most this many deleted or replaced records. */
+    SKIPS_MAX = 1024,
+    SKIPS_PER_STEP = 4,
+    PROBE_STEPS = 32,   /* The cost of creating an iterator and seeking. */
+    GAP_KEY_BYTES = 16, /* The length of a gap's placeholder, without the cursor's prefix. */
+};
 
 struct rocks_iterator {
     rocksdb_iterator_t *it;
@@ -27,6 +34,13 @@ struct rocks_iterator {
     bool is_valid; /* The iterator is on the record that was returned last. */
     /* No record exists from `from` up to the iterator's position. */
     struct engine_key from;
+    /* The remaining fields are for a cursor with gaps (seek_with_gaps() in kv.h). */
+    rocksdb_perfcontext_t *counters; /* NULL for a cursor without gaps. */
+    int64_t *steps;
+    uint32_t prefix_len;
+    /* No record exists from `from` up to `gap_end`, which was returned last, or up to `end`. */
+    bool is_at_gap, is_at_end;
+    struct engine_key gap_end;
 };
 
 struct kv_reader {
@@ -38,6 +52,7 @@ struct kv_reader {
     struct held_records held;
     struct engine_key *absent;    /* The last key that is_cached() has not found, or NULL. */
     struct kv_deferral *deferral; /* May be NULL. */
+    uint32_t gap_bits;            /* Determines the range of the next probe; see pass_gap(). */
 };
 
 /* ---- snapshots ---- */
@@ -288,30 +303,47 @@ static void close_iterator(struct kv_reader *r)
     if (r->iterator == NULL) return;
     rocksdb_iter_destroy(r->iterator->it);
     rocksdb_readoptions_destroy(r->iterator->options);
+    if (r->iterator->counters != NULL) rocksdb_perfcontext_destroy(r->iterator->counters);
     mem_free(&r->mem, r->iterator, sizeof *r->iterator);
     r->iterator = NULL;
 }
 
-/* Returns an iterator over the keys with `prefix`. A scan with an empty prefix reads much data only
- * once, so it does not fill the block cache. */
-static struct rocks_iterator *iterator_for_prefix(struct kv_reader *r, struct bytes prefix)
+/* Returns the options for an iterator that ends before `end`, which must outlive the options. */
+static rocksdb_readoptions_t *iterator_options(const struct kv_reader *r, struct bytes end,
+                                               bool has_gaps)
+{
+    rocksdb_readoptions_t *options = rocksdb_readoptions_create();
+
+    rocksdb_readoptions_set_snapshot(options, r->snapshot->handle);
+    rocksdb_readoptions_set_iterate_upper_bound(options, bytes_as_chars(end), end.len);
+    /* Before version 8.5.1, an iterator that applies range deletions drops the error if it cannot
+     * read the start of a level's next file, and skips the rest of that level. */
+    rocksdb_readoptions_set_ignore_range_deletions(options, true);
+    rocksdb_readoptions_set_max_skippable_internal_keys(options, has_gaps ? SKIPS_MAX : 0);
+    return options;
+}
+
+/* Returns an iterator over the keys with `prefix`, which has gaps unless `steps` is NULL. A scan
+ * with an empty prefix reads much data only once, so it does not fill the block cache. */
+static struct rocks_iterator *iterator_for_prefix(struct kv_reader *r, struct bytes prefix,
+                                                  int64_t *steps)
 {
     const struct rocks_prefix end = prefix.len > 0 ? rocks_prefix_end(prefix)
                                                    : (struct rocks_prefix){{ENGINE_KEY_BYTE}, 1};
     struct rocks_iterator *i = r->iterator;
 
-    if (i != NULL && i->end.len == end.len && memcmp(i->end.at, end.at, end.len) == 0) return i;
-    close_iterator(r);
-    i = r->iterator = mem_alloc_zeroed(&r->mem, sizeof *i);
-    i->end = end;
-    i->options = rocksdb_readoptions_create();
-    rocksdb_readoptions_set_snapshot(i->options, r->snapshot->handle);
-    rocksdb_readoptions_set_iterate_upper_bound(i->options, (const char *)i->end.at, end.len);
-    rocksdb_readoptions_set_fill_cache(i->options, prefix.len > 0);
-    /* Before version 8.5.1, an iterator that applies range deletions drops the error if it cannot
-     * read the start of a level's next file, and skips the rest of that level. */
-    rocksdb_readoptions_set_ignore_range_deletions(i->options, true);
-    i->it = rocksdb_create_iterator(r->e->db, i->options);
+    if (i == NULL || i->end.len != end.len || memcmp(i->end.at, end.at, end.len) != 0 ||
+        (i->counters == NULL) != (steps == NULL)) {
+        close_iterator(r);
+        i = r->iterator = mem_alloc_zeroed(&r->mem, sizeof *i);
+        i->end = end;
+        i->options = iterator_options(r, (struct bytes){i->end.at, end.len}, steps != NULL);
+        rocksdb_readoptions_set_fill_cache(i->options, prefix.len > 0);
+        i->it = rocksdb_create_iterator(r->e->db, i->options);
+        if (steps != NULL) i->counters = rocksdb_perfcontext_create();
+    }
+    i->steps = steps;
+    i->prefix_len = (uint32_t)prefix.len;
     return i;
 }
 
@@ -324,7 +356,26 @@ static struct bytes iterator_key(const struct rocks_iterator *i)
     return key;
 }
 
-enum iterator_status { ITERATOR_AT_RECORD, ITERATOR_AT_END, ITERATOR_FAILED };
+enum iterator_status { ITERATOR_AT_RECORD, ITERATOR_AT_END, ITERATOR_AT_GAP, ITERATOR_FAILED };
+
+/* Returns the number of records that this thread's iterators have passed without returning them. */
+static uint64_t count_skips(const struct rocks_iterator *i)
+{
+    if (i->counters == NULL) return 0;
+    return rocksdb_perfcontext_metric(i->counters, rocksdb_internal_key_skipped_count) +
+           rocksdb_perfcontext_metric(i->counters, rocksdb_internal_delete_skipped_count);
+}
+
+static void charge_skips_since(const struct rocks_iterator *i, uint64_t before)
+{
+    if (i->steps != NULL) *i->steps -= (int64_t)((count_skips(i) - before) / SKIPS_PER_STEP);
+}
+
+/* Returns whether an iterator's error `text`, which may be NULL, reports too many skips. */
+static bool is_skip_limit(const char *text)
+{
+    return text != NULL && strstr(text, "Too many internal keys skipped") != NULL;
+}
 
 /* Moves the iterator to the first key >= i->from. */
 static void seek_iterator(struct rocks_iterator *i)
@@ -332,12 +383,15 @@ static void seek_iterator(struct rocks_iterator *i)
     uint8_t mirror[KV_KEY_MAX + 1];
     const struct bytes from = engine_key_bytes(&i->from);
     const struct bytes key = i->is_mirror ? make_mirror_key(from, mirror) : from;
+    const uint64_t skips = count_skips(i);
 
+    i->is_at_gap = i->is_at_end = false;
     rocksdb_iter_seek(i->it, bytes_as_chars(key), key.len);
+    charge_skips_since(i, skips);
 }
 
 /* After a temporary error, repeats the last step with a new iterator, because an iterator of
- * RocksDB keeps its error. */
+ * RocksDB keeps its error. After ITERATOR_AT_GAP, the caller must call pass_gap(). */
 static enum iterator_status check_iterator_status(struct kv_reader *r)
 {
     struct rocks_iterator *i = r->iterator;
@@ -347,6 +401,10 @@ static enum iterator_status check_iterator_status(struct kv_reader *r)
         i->is_valid = rocksdb_iter_valid(i->it);
         if (i->is_valid) return ITERATOR_AT_RECORD;
         rocksdb_iter_get_error(i->it, &text);
+        if (is_skip_limit(text)) {
+            rocksdb_free(text);
+            return ITERATOR_AT_GAP;
+        }
         const enum read_result result = check_read_error(r->e, r->deferral, text, attempt);
         if (result != READ_AGAIN) return result == READ_DONE ? ITERATOR_AT_END : ITERATOR_FAILED;
         rocksdb_iter_destroy(i->it);
@@ -355,13 +413,95 @@ static enum iterator_status check_iterator_status(struct kv_reader *r)
     }
 }
 
+/* Sets *end to the first key after all keys that share the cursor's prefix and `bits` further bits
+ * with i->from. Returns false if that key would not have the prefix. */
+static bool get_probe_end(const struct rocks_iterator *i, uint32_t bits, struct engine_key *end)
+{
+    uint8_t *rest = end->at + i->prefix_len;
+
+    end->len = i->prefix_len + GAP_KEY_BYTES;
+    memset(end->at, 0, end->len);
+    memcpy(end->at, i->from.at, i->from.len < end->len ? i->from.len : end->len);
+    for (uint32_t bit = bits; bit < 8 * GAP_KEY_BYTES; bit++)
+        rest[bit / 8] |= (uint8_t)(0x80 >> bit % 8);
+    for (uint32_t n = GAP_KEY_BYTES; n > 0; n--)
+        if (++rest[n - 1] != 0) return true;
+    return false;
+}
+
+/* Looks for a record from i->from up to `end` with a temporary iterator. If there is one, moves
+ * i->from to that record. ITERATOR_AT_GAP means that the range has too many deleted records. */
+static enum iterator_status probe_range(struct kv_reader *r, struct bytes end)
+{
+    struct rocks_iterator *i = r->iterator;
+    rocksdb_readoptions_t *options = iterator_options(r, end, true);
+    struct rocks_iterator probe = {.it = rocksdb_create_iterator(r->e->db, options)};
+    const uint64_t skips = count_skips(i);
+    char *text = NULL;
+
+    rocksdb_iter_seek(probe.it, (const char *)i->from.at, i->from.len);
+    rocksdb_iter_get_error(probe.it, &text);
+    const enum iterator_status status = rocksdb_iter_valid(probe.it) ? ITERATOR_AT_RECORD
+                                        : text == NULL               ? ITERATOR_AT_END
+                                        : is_skip_limit(text)        ? ITERATOR_AT_GAP
+                                                                     : ITERATOR_FAILED;
+    if (status == ITERATOR_AT_RECORD) engine_key_set(&i->from, iterator_key(&probe));
+    *i->steps -= PROBE_STEPS + (status == ITERATOR_AT_GAP ? SKIPS_MAX / SKIPS_PER_STEP : 0);
+    if (status != ITERATOR_AT_GAP) charge_skips_since(i, skips);
+    rocksdb_free(text);
+    rocksdb_iter_destroy(probe.it);
+    rocksdb_readoptions_destroy(options);
+    return status;
+}
+
+/* Replaces the cursor's iterator with one that has no gaps, and seeks to the same key. */
+static enum iterator_status seek_without_gaps(struct kv_reader *r)
+{
+    const struct engine_key from = r->iterator->from;
+    const struct bytes prefix = {from.at, r->iterator->prefix_len};
+    struct rocks_iterator *i = iterator_for_prefix(r, prefix, NULL);
+
+    i->from = from;
+    seek_iterator(i);
+    return check_iterator_status(r);
+}
+
+/* Moves the cursor past some of the many deleted records at i->from. RocksDB's C API does not
+ * report where an iterator has reached its skip limit. So this function narrows a range that starts
+ * at i->from until a probe reaches a record or the range's end. The next call first tries twice
+ * that range. An iterator without gaps handles errors, and ranges that cannot be narrowed. */
+static enum iterator_status pass_gap(struct kv_reader *r)
+{
+    struct rocks_iterator *i = r->iterator;
+    enum iterator_status status = ITERATOR_AT_GAP;
+    const struct engine_key from = i->from;
+    bool has_end = false;
+
+    for (uint32_t bits = r->gap_bits, more = 1; status == ITERATOR_AT_GAP;
+         bits += more, more *= 2) {
+        if (bits > 8 * GAP_KEY_BYTES && r->gap_bits == 8 * GAP_KEY_BYTES) break;
+        r->gap_bits = bits < 8 * GAP_KEY_BYTES ? bits : 8 * GAP_KEY_BYTES;
+        has_end = get_probe_end(i, r->gap_bits, &i->gap_end);
+        status = probe_range(r, has_end ? engine_key_bytes(&i->gap_end)
+                                        : (struct bytes){i->end.at, i->end.len});
+    }
+    r->gap_bits -= r->gap_bits > 0;
+    i->is_at_gap = status == ITERATOR_AT_END && has_end;
+    if (status == ITERATOR_AT_END) return has_end ? ITERATOR_AT_GAP : status;
+    if (status != ITERATOR_AT_RECORD) return seek_without_gaps(r);
+    seek_iterator(i);
+    status = check_iterator_status(r);
+    i->from = from;
+    return status == ITERATOR_AT_GAP ? seek_without_gaps(r) : status;
+}
+
 /* Continues a scan of one kind of control record in the records' duplicates (mirrors, see
  * rocksdb_state.h). */
 static enum iterator_status seek_mirror(struct kv_reader *r)
 {
     const struct engine_key from = r->iterator->from;
     const uint8_t prefix[] = {MIRROR_BYTE, from.at[0]};
-    struct rocks_iterator *i = iterator_for_prefix(r, (struct bytes){prefix, sizeof prefix});
+    struct rocks_iterator *i = iterator_for_prefix(r, (struct bytes){prefix, sizeof prefix}, NULL);
 
     i->is_mirror = true;
     i->from = from;
@@ -375,11 +515,19 @@ static bool return_current_record(struct kv_reader *r, enum iterator_status stat
     const struct held_record *held;
     struct bytes stored;
 
+    if (status == ITERATOR_AT_GAP && !r->iterator->is_at_gap) status = pass_gap(r);
     if (status == ITERATOR_FAILED && r->iterator->end.len == 1 &&
         r->iterator->end.at[0] != ENGINE_KEY_BYTE &&
         kv_is_control_key(engine_key_bytes(&r->iterator->from)))
         status = seek_mirror(r);
+    r->iterator->is_at_end = status == ITERATOR_AT_END && r->iterator->steps != NULL;
     if (status == ITERATOR_AT_END) return false;
+    if (status == ITERATOR_AT_GAP) {
+        r->last_check = KV_GAP;
+        *key = engine_key_bytes(&r->iterator->gap_end);
+        *value = KV_CORRUPT_VALUE;
+        return true;
+    }
     if (status == ITERATOR_FAILED) {
         held = held_records_add_lost(&r->held, engine_key_bytes(&r->iterator->from));
         /* Discard the iterator, because after a failure it may skip records. */
@@ -400,19 +548,25 @@ static enum iterator_status advance_iterator(struct kv_reader *r)
 
     engine_key_set(&i->from, iterator_key(i));
     if (i->from.len < KV_KEY_MAX) i->from.at[i->from.len++] = 0;
+    const uint64_t skips = count_skips(i);
     rocksdb_iter_next(i->it);
+    charge_skips_since(i, skips);
     return check_iterator_status(r);
 }
 
 /* A seek searches every level of the database. Walks often seek to the current or the next
  * record, so those two are tried first. */
-static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t prefix_len,
-                           struct bytes *key, struct bytes *value)
+static bool reader_seek_with_gaps(struct kv_reader *r, struct bytes from, uint32_t prefix_len,
+                                  int64_t *steps, struct bytes *key, struct bytes *value)
 {
     if (from.len == 0 || from.at[0] <= MIRROR_BYTE) from = BYTES_OF("\x02");
-    struct rocks_iterator *i = iterator_for_prefix(r, (struct bytes){from.at, prefix_len});
+    struct rocks_iterator *i = iterator_for_prefix(r, (struct bytes){from.at, prefix_len}, steps);
+    const bool is_ahead = bytes_compare(engine_key_bytes(&i->from), from) <= 0;
 
-    if (i->is_valid && bytes_compare(engine_key_bytes(&i->from), from) <= 0) {
+    if (is_ahead && i->is_at_end) return false;
+    if (is_ahead && i->is_at_gap && bytes_compare(from, engine_key_bytes(&i->gap_end)) < 0)
+        return return_current_record(r, ITERATOR_AT_GAP, key, value);
+    if (is_ahead && i->is_valid) {
         const enum iterator_status status = bytes_compare(iterator_key(i), from) >= 0
                                                 ? ITERATOR_AT_RECORD
                                                 : advance_iterator(r);
@@ -420,12 +574,18 @@ static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t pref
             (status == ITERATOR_AT_RECORD && bytes_compare(iterator_key(i), from) >= 0))
             return return_current_record(r, status, key, value);
         if (status == ITERATOR_FAILED) close_iterator(r);
-        i = iterator_for_prefix(r, (struct bytes){from.at, prefix_len});
+        i = iterator_for_prefix(r, (struct bytes){from.at, prefix_len}, steps);
     }
     engine_key_set(&i->from, from);
     if (is_deferring(r->deferral)) return return_current_record(r, ITERATOR_FAILED, key, value);
     seek_iterator(i);
     return return_current_record(r, check_iterator_status(r), key, value);
+}
+
+static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t prefix_len,
+                           struct bytes *key, struct bytes *value)
+{
+    return reader_seek_with_gaps(r, from, prefix_len, NULL, key, value);
 }
 
 static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *key,
@@ -436,6 +596,11 @@ static bool reader_seek(struct kv_reader *r, struct bytes from, struct bytes *ke
 
 static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *value)
 {
+    if (r->iterator != NULL && r->iterator->is_at_gap) {
+        r->iterator->from = r->iterator->gap_end;
+        r->iterator->is_at_gap = false;
+        return return_current_record(r, ITERATOR_AT_GAP, key, value);
+    }
     return r->iterator != NULL && r->iterator->is_valid &&
            return_current_record(r, advance_iterator(r), key, value);
 }
@@ -530,6 +695,7 @@ void rocks_set_read_ops(struct kv_ops *ops)
     ops->is_cached = reader_is_cached;
     ops->seek = reader_seek;
     ops->seek_in = reader_seek_in;
+    ops->seek_with_gaps = reader_seek_with_gaps;
     ops->next = reader_next;
     ops->last_check = reader_last_check;
 }

@@ -108,15 +108,12 @@ static void emit_system_item(struct shard *s, struct bytes key, struct bytes val
  * resharding, they would refuse a promotion. A resharding does not pass on deletes of cursors. */
 static void clear_partial_cursors(struct shard *s)
 {
-    struct key_position from = system_kind_start(SYSTEM_MIRROR), at;
+    struct key_walk w = system_kind_walk(SYSTEM_MIRROR);
     struct buf keys = buf_new(s->config.mem);
     struct bytes key;
     struct item item;
 
-    for (uint32_t skip = 0;
-         store_next_key(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_MIRROR;
-         from = at) {
-        skip = at.v == from.v ? skip + 1 : 1;
+    while (store_walk(s->store, &w, &key, &item)) {
         if (mirror_cursor_name_shard_count((struct bytes){key.at + 1, key.len - 1}) != 0 &&
             item.value.len > 0 && mirror_cursor_is_partial(item.value))
             buf_put_blob(&keys, key);
@@ -229,16 +226,13 @@ static void read_last_contact(struct shard *s, struct bytes name, struct wall_ti
 struct mirror_progress shard_mirror_progress(struct shard *s, struct wall_time now)
 {
     struct mirror_progress progress = {MIRROR_NONE, -1, -1};
-    struct key_position from = system_kind_start(SYSTEM_MIRROR), at;
+    struct key_walk w = system_kind_walk(SYSTEM_MIRROR);
     uint8_t name[MIRROR_NAME_MAX];
     size_t name_len = 0;
     struct bytes key;
     struct item item;
 
-    for (uint32_t skip = 0;
-         store_next_key(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_MIRROR;
-         from = at) {
-        skip = at.v == from.v ? skip + 1 : 1;
+    while (store_walk(s->store, &w, &key, &item)) {
         const uint32_t n = mirror_cursor_name_shard_count((struct bytes){key.at + 1, key.len - 1});
         const bool is_current = n == count_shards(s);
         if (n == 0 || key.len > sizeof name || item.value.len == 0) continue;

@@ -225,13 +225,15 @@ void site_feed_on_wal_read(struct shard *s)
  * changed. */
 static void revalidate_scan_position(struct store *store, struct site_feed_scan *scan)
 {
-    struct key_position place;
+    struct key_walk w = {.at = scan->place,
+                         .skip = scan->skip - 1,
+                         .end = {scan->place.v + 1},
+                         .includes_tombstones = true};
     struct bytes key;
     struct item item;
 
     if (scan->skip == 0) return;
-    if (store_next_key_or_tombstone(store, scan->place, scan->skip - 1, &place, &key, &item) &&
-        place.v == scan->place.v) {
+    if (store_walk(store, &w, &key, &item)) {
         const struct hash128 hash = hash128(key);
         if (hash.lo == scan->last_key.lo && hash.hi == scan->last_key.hi) return;
     }
@@ -239,18 +241,16 @@ static void revalidate_scan_position(struct store *store, struct site_feed_scan 
 }
 
 /* Finds the scan's next item. In the full form, the request ids follow the keys. */
-static bool find_scanned_item(struct site_feed_builder *b, struct key_position *place,
-                              struct bytes *key, struct item *item)
+static bool find_scanned_item(struct site_feed_builder *b, struct key_walk *w, struct bytes *key,
+                              struct item *item)
 {
-    const struct site_feed_scan *scan = &b->cursor.scan;
-    struct store *store = b->shard->store;
-    bool found = store_next_key_or_tombstone(store, scan->place, scan->skip, place, key, item);
-
-    if (key_position_kind(scan->place) == POSITION_KEY) {
-        if (found || !b->is_full) return found;
-        found = store_next_key(store, system_kind_start(SYSTEM_DEDUP), 0, place, key, item);
+    if (key_position_kind(w->at) == POSITION_KEY) {
+        if (store_walk(b->shard->store, w, key, item)) return true;
+        if (w->is_paused) return false;
+        *w = (struct key_walk){.at = system_kind_start(SYSTEM_DEDUP), .steps = w->steps};
     }
-    return found && b->is_full && key->at[0] == SYSTEM_DEDUP;
+    w->end = system_kind_start(SYSTEM_DEDUP + 1);
+    return b->is_full && store_walk(b->shard->store, w, key, item);
 }
 
 /* Reports the next keys of the snapshot. The scan also visits tombstones, so that they count
@@ -258,16 +258,19 @@ static bool find_scanned_item(struct site_feed_builder *b, struct key_position *
 static void report_scanned_keys(struct site_feed_builder *b)
 {
     struct site_feed_scan *scan = &b->cursor.scan;
-    struct key_position place;
+    struct key_walk w = {.steps = WALK_STEPS, .includes_tombstones = true};
     struct bytes key;
     struct item item;
 
     revalidate_scan_position(b->shard->store, scan);
     while (scan->place.v != SITE_FEED_SCAN_END) {
-        if (!find_scanned_item(b, &place, &key, &item)) place.v = SITE_FEED_SCAN_END;
+        w.at = scan->place;
+        w.skip = scan->skip;
+        const bool found = find_scanned_item(b, &w, &key, &item);
+        const struct key_position place = {found || w.is_paused ? w.at.v : SITE_FEED_SCAN_END};
         if (place.v != scan->place.v) scan->skip = 0;
         scan->place = place;
-        if (place.v == SITE_FEED_SCAN_END || !can_add_more(b)) return;
+        if (!found || !can_add_more(b)) return;
         scan->skip++;
         scan->last_key = hash128(key);
         b->units_left--;

@@ -655,13 +655,11 @@ static bool is_in_invisible_document(const struct site_feed_key *k, const struct
 static void report_strings_at(struct site_feed_builder *b, struct key_position place,
                               struct dot dot)
 {
-    struct key_position found;
+    struct key_walk w = {.at = place, .end = {place.v + 1}};
     struct bytes key;
     struct item item;
 
-    for (uint32_t skip = 0;
-         store_next_key(b->shard->store, place, skip, &found, &key, &item) && found.v == place.v;
-         skip++) {
+    while (store_walk(b->shard->store, &w, &key, &item)) {
         if (meta_is_crdt_collection(item.meta) || can_omit_key(b, key, dot)) continue;
         open_key(b, key);
         report_entire_key(b, true);

@@ -65,13 +65,11 @@ void acceptor_save(struct shard *s, struct buf *out)
 /* Loads each hash slot's Paxos state from the store's system items. */
 static void load_slot_states(struct shard *s)
 {
-    const struct key_position end = system_kind_start(SYSTEM_ACCEPTOR + 1);
-    struct key_position from = system_kind_start(SYSTEM_ACCEPTOR), at;
-    uint32_t skip = 0;
+    struct key_walk w = system_kind_walk(SYSTEM_ACCEPTOR);
     struct bytes key;
     struct item item;
 
-    while (store_next_key(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
+    while (store_walk(s->store, &w, &key, &item)) {
         const bool ok = key.len == 3 &&
                         paxos_restore_slot(s->acceptor->core, acceptor_slot_of_system_key(key),
                                            item.value);
@@ -79,8 +77,6 @@ static void load_slot_states(struct shard *s)
          * decode. */
         check(ok);
         s->acceptor->n_slot_records++;
-        skip = at.v == from.v ? skip + 1 : 1;
-        from = at;
     }
 }
 

@@ -333,38 +333,35 @@ struct slot_item {
 struct slot_walk {
     struct shard *s;
     uint32_t slot;
-    struct key_position at;
-    uint32_t skip;
+    struct key_walk keys;
     struct slot_item current;
 };
 
 static struct slot_walk slot_walk_begin(struct shard *s, uint32_t slot)
 {
     s->acceptor->work += SLOT_WORK;
-    return (struct slot_walk){.s = s, .slot = slot, .at = acceptor_slot_start(slot)};
+    return (struct slot_walk){.s = s, .slot = slot, .keys = {.at = acceptor_slot_start(slot)}};
 }
 
 static bool slot_walk_next_before(struct slot_walk *w, struct key_position end)
 {
     struct slot_item *k = &w->current;
 
-    *k = (struct slot_item){.is_system = key_position_is_system(w->at)};
-    if (!store_next_key(w->s->store, w->at, w->skip, &k->place, &k->key, &k->item) ||
-        k->place.v >= end.v)
-        return false;
-    w->s->acceptor->work++;
+    *k = (struct slot_item){.is_system = key_position_is_system(w->keys.at)};
+    w->keys.end = end;
+    w->keys.steps = WALK_UNLIMITED;
+    const bool found = store_walk(w->s->store, &w->keys, &k->key, &k->item);
+    w->s->acceptor->work += (uint32_t)(WALK_UNLIMITED - w->keys.steps) + found;
     k->meta = k->item.meta;
-    w->skip = k->place.v == w->at.v ? w->skip + 1 : 1;
-    w->at = k->place;
-    return true;
+    k->place = w->keys.at;
+    return found;
 }
 
 static bool slot_walk_next(struct slot_walk *w)
 {
-    if (!key_position_is_system(w->at)) {
+    if (!key_position_is_system(w->keys.at)) {
         if (slot_walk_next_before(w, acceptor_slot_start(w->slot + 1))) return true;
-        w->at = system_paxos_dedup_start(w->slot);
-        w->skip = 0;
+        w->keys = (struct key_walk){.at = system_paxos_dedup_start(w->slot)};
     }
     return slot_walk_next_before(w, system_paxos_dedup_start(w->slot + 1));
 }

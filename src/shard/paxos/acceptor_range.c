@@ -112,48 +112,65 @@ static struct key_position flush_start_place(const struct shard_request *q)
     return (struct key_position){0};
 }
 
-/* Returns whether a step that starts at `at` would skip a corrupt key. Such a key would
- * survive the flush on the other replicas. */
-static bool would_skip_corrupt_key(struct shard *s, struct key_position at)
+static struct key_walk walk_slot(uint32_t slot)
+{
+    return (struct key_walk){.at = acceptor_slot_start(slot),
+                             .end = acceptor_slot_start(slot + 1),
+                             .steps = WALK_UNLIMITED};
+}
+
+/* Advances *slot to the next hash slot with keys, to the slot in which *steps are used up, or to
+ * PAXOS_SLOTS. Returns false if a step in that slot would skip a corrupt key, which would survive
+ * the flush on the other replicas. */
+static bool find_slot_to_flush(struct shard *s, uint32_t *slot, int64_t *steps)
 {
     const uint64_t failures = store_read_failure_count(s->store);
-    uint32_t first = PAXOS_SLOTS, skip = 0;
-    struct key_position next;
+    struct key_walk w = {.at = acceptor_slot_start(*slot), .steps = *steps};
     struct bytes key;
     struct item item;
 
-    for (uint32_t n = 0;
-         n <= FLUSHED_PER_ENTRY && store_next_key(s->store, at, skip, &next, &key, &item); n++) {
-        if (n == 0) first = key_slot(key);
-        if (key_slot(key) != first) break;
-        skip = next.v == at.v ? skip + 1 : 1;
-        at = next;
-    }
-    return store_clear_failures_since(s->store, failures);
+    const bool has_more = *slot < PAXOS_SLOTS &&
+                          (store_walk(s->store, &w, &key, &item) || w.is_paused);
+    *steps = w.steps;
+    *slot = has_more ? acceptor_slot_at(w.at) : PAXOS_SLOTS;
+    w = walk_slot(*slot);
+    for (uint32_t n = 0; has_more && n <= FLUSHED_PER_ENTRY; n++)
+        if (!store_walk(s->store, &w, &key, &item)) break;
+    return !store_clear_failures_since(s->store, failures);
+}
+
+static uint32_t flush_first_slot(const struct shard *s, const struct shard_request *q,
+                                 uint32_t *last)
+{
+    uint32_t first = acceptor_slot_at(flush_start_place(q));
+
+    *last = PAXOS_SLOTS - 1;
+    acceptor_clamp_to_shard(s, &first, last);
+    return first;
 }
 
 bool acceptor_flush_hits_corruption(struct shard *s, const struct shard_request *q)
 {
-    return would_skip_corrupt_key(s, flush_start_place(q));
+    int64_t steps = WALK_STEPS;
+    uint32_t last;
+
+    s->acceptor->slot = flush_first_slot(s, q, &last);
+    return !find_slot_to_flush(s, &s->acceptor->slot, &steps);
 }
 
+/* Uses the hash slot that acceptor_flush_hits_corruption() has found. */
 bool acceptor_flush_skip_empty_slots(struct shard *s, const struct shard_request *q,
                                      struct reply *reply, struct shard_reply_condition *condition)
 {
-    struct key_position at = flush_start_place(q);
-    struct bytes key;
-    struct item item;
+    uint32_t last;
+    const uint32_t first = flush_first_slot(s, q, &last), next = s->acceptor->slot;
 
-    uint32_t first = acceptor_slot_at(at), last = PAXOS_SLOTS - 1;
-    acceptor_clamp_to_shard(s, &first, &last);
-    const bool found = first <= last && store_next_key(s->store, at, 0, &at, &key, &item);
-    if (!found) {
+    if (next > last) {
         reply_ok(reply);
-    } else if (key_slot(key) > first) {
-        last = key_slot(key) - 1u;
-        reply_int(reply, (int64_t)acceptor_slot_start(key_slot(key)).v);
+    } else if (next > first) {
+        last = next - 1;
+        reply_int(reply, (int64_t)acceptor_slot_start(next).v);
     } else {
-        s->acceptor->slot = key_slot(key);
         return false;
     }
     acceptor_confirm_range(s, q, first, last, condition);
@@ -165,14 +182,13 @@ bool acceptor_flush_skip_empty_slots(struct shard *s, const struct shard_request
 static uint32_t delete_slot_keys(struct shard *s, uint32_t slot)
 {
     struct acceptor *a = s->acceptor;
-    struct key_position at = acceptor_slot_start(slot);
+    struct key_walk w = walk_slot(slot);
     struct bytes key;
     struct item item;
     uint32_t n = 0;
 
-    for (; n < FLUSHED_PER_ENTRY && store_next_key(s->store, at, 0, &at, &key, &item) &&
-           key_slot(key) == slot;
-         n++) {
+    for (; n < FLUSHED_PER_ENTRY && store_walk(s->store, &w, &key, &item); n++) {
+        w.skip = 0;
         a->lookups.len = 0;
         /* Copy the key, because the store's pointer is valid only until the next store
          * call. */
@@ -200,16 +216,12 @@ void acceptor_flush_next_slots(struct shard *s)
 {
     struct acceptor *a = s->acceptor;
     uint32_t slot = a->slot, keys = 0;
-    struct key_position at;
-    struct bytes key;
-    struct item item;
+    int64_t steps = WALK_STEPS;
 
     for (uint32_t n = 0; n < AHEAD_SLOTS && keys < AHEAD_KEYS; n++) {
         if (++slot == PAXOS_SLOTS || raft_may_propose(s->raft) != RAFT_PROPOSED ||
-            would_skip_corrupt_key(s, acceptor_slot_start(slot)) ||
-            !store_next_key(s->store, acceptor_slot_start(slot), 0, &at, &key, &item))
+            !find_slot_to_flush(s, &slot, &steps) || slot == PAXOS_SLOTS || steps <= 0)
             return;
-        slot = key_slot(key);
         if (!paxos_prefetch_slot(a->core, slot, s->now) || !paxos_owns_slot(a->core, slot))
             continue;
         acceptor_begin_proposal(s, s->wall, slot);

@@ -18,17 +18,15 @@ void acceptor_encode_source_items(struct shard *s, uint32_t slot, struct buf *ou
 {
     const struct meta *m = s->config.meta;
     const struct meta_shard *record = m != NULL ? meta_shard(m, s->config.group) : NULL;
-    struct key_position from = system_kind_start(SYSTEM_RESHARD), at;
+    struct key_walk w = system_kind_walk(SYSTEM_RESHARD);
     struct bytes key;
     struct item item;
 
     if (record == NULL || slot != record->slot_first ||
         m->cluster.feature_level < META_FEATURE_SOURCE_ITEMS)
         return;
-    for (uint32_t skip = 0;
-         store_next_key(s->store, from, skip, &at, &key, &item) && key.at[0] <= SYSTEM_FORMER_LOG;
-         from = at) {
-        skip = at.v == from.v ? skip + 1 : 1;
+    w.end = system_kind_start(SYSTEM_FORMER_LOG + 1);
+    while (store_walk(s->store, &w, &key, &item)) {
         /* The mark of an ADOPT (reshard/seal.c) describes only this replica. */
         if (!reshard_is_inherited_item(key) || load_u32le(key.at + 1) == s->config.group.v)
             continue;

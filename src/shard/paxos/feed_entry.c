@@ -269,20 +269,21 @@ static void report_scanned_keys(struct paxos_feed_entry *e, struct shard *s)
 {
     const struct key_position request_ids = system_kind_start(SYSTEM_PAXOS_DEDUP);
     const size_t bytes_max = e->keys.bytes + ENTRY_BYTES;
-    struct key_position *at = &e->next.scan_position, found;
+    struct key_position *at = &e->next.scan_position;
+    struct key_walk w = {.at = *at, .end = scan_end(), .steps = WALK_STEPS};
     struct bytes key;
     struct item item;
 
-    for (uint32_t skip = 0, work = 0; at->v < scan_end().v; work += KEY_WORK) {
-        if (!store_next_key(s->store, *at, skip, &found, &key, &item) || found.v >= scan_end().v) {
-            *at = at->v < request_ids.v && e->wants_request_ids ? request_ids : scan_end();
-            skip = 0;
+    for (uint32_t work = 0; at->v < scan_end().v; work += KEY_WORK) {
+        if (!store_walk(s->store, &w, &key, &item) && !w.is_paused) {
+            *at = w.at = at->v < request_ids.v && e->wants_request_ids ? request_ids : scan_end();
+            w.skip = 0;
             continue;
         }
-        const struct feed_key k = {key, key_position_is_system(found)};
-        if (found.v != at->v) skip = 0;
-        *at = found;
-        if (skip++ == 0 && (work >= work_max(s) || e->keys.bytes >= bytes_max)) return;
+        *at = w.at;
+        if (w.is_paused || (w.skip == 1 && (work >= work_max(s) || e->keys.bytes >= bytes_max)))
+            return;
+        const struct feed_key k = {key, key_position_is_system(w.at)};
         if (!is_reported(e, k)) continue;
         compare_slot(e, s, feed_key_slot(k));
         feed_keys_add(&e->keys, s, k);

@@ -179,6 +179,7 @@ enum source_pause source_copy_items(struct shard *s, int64_t *budget_bytes)
                                       : copy->record.len > 0 ? copy_page(copy)
                                                              : copy_item(s);
         if (result == ITEM_READ_END) return PAUSE_DONE;
+        if (result == ITEM_READ_PAUSED) return PAUSE_BUDGET;
         if (result == ITEM_READ_CORRUPT) src->failure = RESHARD_FAILURE_CORRUPT;
         if (src->failure != RESHARD_FAILURE_NONE) return PAUSE_EVENT;
         copy->unmetered_bytes += src->totals.queued_bytes - before;

@@ -37,16 +37,13 @@ struct stream_summary {
 
 static struct stream_summary summarize_streams(struct shard *s)
 {
-    struct key_position from = system_kind_start(SYSTEM_RESHARD), at;
+    struct key_walk w = system_kind_walk(SYSTEM_RESHARD);
     struct stream_summary sum = {0};
     struct stream_record record;
     struct bytes key;
     struct item item;
 
-    for (uint32_t skip = 0;
-         store_next_key(s->store, from, skip, &at, &key, &item) && key.at[0] == SYSTEM_RESHARD;
-         from = at) {
-        skip = at.v == from.v ? skip + 1 : 1;
+    while (store_walk(s->store, &w, &key, &item)) {
         if (!stream_record_decode(key, item.value, &record)) continue;
         sum.n_streams++;
         sum.requests += record.request_ids_max;

@@ -54,14 +54,11 @@ void former_log_send_history(struct shard *s)
 void former_log_send_inherited(struct shard *s)
 {
     struct reshard_source *src = s->reshard.source;
-    struct key_position from = system_kind_start(SYSTEM_FORMER_LOG), at;
+    struct key_walk w = system_kind_walk(SYSTEM_FORMER_LOG);
     struct effect e = {.kind = EFFECT_PUT, .flags = EFFECT_SYSTEM, .type = ITEM_STRING};
     struct item item;
 
-    for (uint32_t skip = 0; store_next_key(s->store, from, skip, &at, &e.key, &item) &&
-                            e.key.at[0] == SYSTEM_FORMER_LOG;
-         from = at) {
-        skip = at.v == from.v ? skip + 1 : 1;
+    while (store_walk(s->store, &w, &e.key, &item)) {
         e.value = item.value;
         for (uint32_t i = 0; i < src->n_streams && former_log_is_needed(s, e.key); i++)
             reshard_stream_add_effect(&src->streams[i], &e, src->streams[i].record.position);

@@ -307,21 +307,19 @@ static void search_keys(struct search_step *x)
 static void search_locks(struct search_step *x)
 {
     struct suitability_search *search = x->search;
-    struct key_position found;
+    struct key_walk w = {.at = {search->position},
+                         .skip = (uint32_t)search->rank,
+                         .end = system_kind_start(SYSTEM_LOCK + 1),
+                         .steps = WALK_STEPS};
     struct bytes key;
     struct item item;
 
     for (uint32_t units = 0; units < STEP_UNITS; units += LOCK_UNITS) {
-        if (!wants(x, OBSTACLE_LOCK) ||
-            !store_next_key(x->shard->store, (struct key_position){search->position},
-                            (uint32_t)search->rank, &found, &key, &item) ||
-            key.at[0] != SYSTEM_LOCK) {
-            search->position = SUITABILITY_COMPLETE;
-            return;
-        }
+        const bool found = wants(x, OBSTACLE_LOCK) && store_walk(x->shard->store, &w, &key, &item);
+        search->rank = w.skip;
+        search->position = found || w.is_paused ? w.at.v : SUITABILITY_COMPLETE;
+        if (!found) return;
         const struct bytes name = {key.at + 1, key.len - 1};
-        search->rank = found.v == search->position ? search->rank + 1 : 1;
-        search->position = found.v;
         if (is_moving(x, name)) report(x, OBSTACLE_LOCK, name);
     }
 }

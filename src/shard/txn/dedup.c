@@ -240,8 +240,7 @@ void dedup_remove_old_ids(struct shard *s)
 {
     const uint64_t end = system_kind_start(dedup_item_kind(s) + 1).v;
     uint64_t steps = SWEEP_STEPS_MIN + shard_count_dedup_items(s) / SWEEP_CALLS;
-    uint32_t n_removed = 0, skip = 0;
-    struct key_position place;
+    uint32_t n_removed = 0;
     struct bytes key;
     struct item item;
 
@@ -252,19 +251,18 @@ void dedup_remove_old_ids(struct shard *s)
         s->reshard.sweeps_inherited = s->reshard.last_record_index.v <=
                                       s->cleanup.applied_samples.expired_upto.v;
     }
+    struct key_walk w = {.at = s->cleanup.dedup_cursor, .end = {end}, .steps = WALK_STEPS};
     while (steps-- > 0 && n_removed < SWEEP_ENTRY_MAX) {
         bool is_deferred;
-        const bool found = store_try_next_key(s->store, s->cleanup.dedup_cursor, skip, &place, &key,
-                                              &item, &is_deferred);
+        const bool found = store_try_walk(s->store, &w, &key, &item, &is_deferred);
         if (is_deferred) return;
-        if (!found || place.v >= end) {
+        s->cleanup.dedup_cursor = w.at;
+        if (w.is_paused) return;
+        if (!found) {
             s->cleanup.dedup_cursor.v = 0;
             if (s->reshard.sweeps_inherited) s->reshard.inherited_requests = 0;
             return;
         }
-        if (place.v != s->cleanup.dedup_cursor.v) skip = 0;
-        s->cleanup.dedup_cursor = place;
-        skip++;
         if (item.changed_at_index.v > s->cleanup.applied_samples.expired_upto.v) continue;
         uint8_t copy[SYSTEM_KEY_MAX];
         /* Copy the key, because the pointer that the store returned is valid only until
@@ -278,7 +276,7 @@ void dedup_remove_old_ids(struct shard *s)
         shard_emit_effect(s, &e);
         /* `skip` counts the items already visited at this position in the store's key
          * order. The deleted item no longer appears in the scan, so do not count it. */
-        skip--;
+        w.skip--;
         n_removed++;
     }
     /* The store orders request ids by hash. Let the next call continue at the next hash

@@ -241,15 +241,15 @@ void lock_free_state(struct shard *s)
 static bool next_lock(const struct shard *s, struct key_position *from, uint32_t *skip,
                       struct bytes *name, struct lock_record *lock)
 {
-    struct key_position place;
+    struct key_walk w = system_kind_walk(SYSTEM_LOCK);
     struct bytes key;
     struct item item;
 
-    if (!store_next_key(s->store, *from, *skip, &place, &key, &item) ||
-        place.v >= system_kind_start(SYSTEM_LOCK + 1).v)
-        return false;
-    *skip = place.v == from->v ? *skip + 1 : 1;
-    *from = place;
+    w.at = *from;
+    w.skip = *skip;
+    if (!store_walk(s->store, &w, &key, &item)) return false;
+    *skip = w.skip;
+    *from = w.at;
     *name = (struct bytes){key.at + 1, key.len - 1};
     *lock = decode_stored_lock(item.value);
     return true;

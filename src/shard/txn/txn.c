@@ -375,19 +375,15 @@ void txn_on_effect(struct shard *s, struct log_index index, const struct effect 
 
 void txn_rebuild_state(struct shard *s)
 {
-    const struct key_position end = system_kind_start(SYSTEM_TXN + 1);
-    struct key_position from = system_kind_start(SYSTEM_TXN), at;
-    uint32_t skip = 0;
+    struct key_walk w = system_kind_walk(SYSTEM_TXN);
     struct bytes key;
     struct item item;
 
     txn_free_state(s);
-    while (store_next_key(s->store, from, skip, &at, &key, &item) && at.v < end.v) {
+    while (store_walk(s->store, &w, &key, &item)) {
         const struct log_index change = item.changed_at_index;
         struct txn_record_key record_key;
         uint32_t part;
-        skip = at.v == from.v ? skip + 1 : 1;
-        from = at;
         if (!txn_parse_item_key(key, &record_key, &part) || part != 0) continue;
         claims_init(s);
         add_open_txn(s, record_key, BYTES_OF(""), change, true);

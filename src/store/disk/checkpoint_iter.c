@@ -7,7 +7,7 @@
 struct checkpoint_iter checkpoint_iter_new(struct kv kv, uint32_t gen)
 {
     return (struct checkpoint_iter){
-        .kv = kv, .reader = kv.ops->reader_open(kv.engine), .root.gen = gen};
+        .kv = kv, .reader = kv.ops->reader_open(kv.engine), .root.gen = gen, .steps = WALK_STEPS};
 }
 
 bool checkpoint_iter_open(struct checkpoint_iter *it, struct kv kv, struct mem *mem,
@@ -61,6 +61,30 @@ enum item_read checkpoint_iter_next(struct checkpoint_iter *it, struct checkpoin
     it->kv.ops->release(it->reader, NULL, 0);
     if (!it->kv.ops->next(it->reader, &out->key, &out->value)) return ITEM_READ_END;
     return enter_record(it, out);
+}
+
+enum item_read checkpoint_iter_next_or_pause(struct checkpoint_iter *it,
+                                             struct checkpoint_record *out)
+{
+    const struct kv_ops *ops = it->kv.ops;
+    struct engine_key from = it->key;
+
+    if (it->root.gen == 0 || ops->seek_with_gaps == NULL) return checkpoint_iter_next(it, out);
+    if (from.len == 0)
+        engine_key_for_prefix(&from, 'D', it->root.gen);
+    else if (!it->must_seek && from.len < KV_KEY_MAX)
+        from.at[from.len++] = 0;
+    ops->release(it->reader, NULL, 0);
+    bool more = ops->seek_with_gaps(it->reader, engine_key_bytes(&from), 0, &it->steps, &out->key,
+                                    &out->value);
+    while (more && kv_is_at_gap(ops, it->reader) && it->steps > 0)
+        more = ops->next(it->reader, &out->key, &out->value);
+    if (!more || !engine_key_has_prefix(out->key, 'D', it->root.gen)) return ITEM_READ_END;
+    it->must_seek = it->steps <= 0 && ops->last_check(it->reader) != KV_KEY_LOST;
+    if (!it->must_seek) return enter_record(it, out);
+    engine_key_set(&it->key, out->key);
+    it->steps = WALK_STEPS;
+    return ITEM_READ_PAUSED;
 }
 
 bool checkpoint_iter_try_next(struct checkpoint_iter *it, bool may_defer,

@@ -14,7 +14,7 @@
 
 #include "store/disk/record.h"
 
-enum item_read { ITEM_READ_OK = 1, ITEM_READ_END, ITEM_READ_CORRUPT };
+enum item_read { ITEM_READ_OK = 1, ITEM_READ_END, ITEM_READ_CORRUPT, ITEM_READ_PAUSED };
 
 struct checkpoint_iter {
     struct kv kv;
@@ -24,6 +24,7 @@ struct checkpoint_iter {
     uint32_t next_piece;   /* The number of pieces that were read of the current record's value. */
     uint64_t length;       /* The length of that value. */
     bool must_seek;        /* A read was deferred, and `key` is where the iteration continues. */
+    int64_t steps;         /* The budget that remains until the next ITEM_READ_PAUSED. */
 };
 
 /* The bytes are valid until the iterator moves. */
@@ -57,6 +58,10 @@ enum item_read checkpoint_iter_next(struct checkpoint_iter *it, struct checkpoin
  * error. The iterator then has no current record, and the next call repeats the read. */
 MUST_USE bool checkpoint_iter_try_next(struct checkpoint_iter *it, bool may_defer,
                                        struct checkpoint_record *out, enum item_read *result);
+/* Like checkpoint_iter_next(), but returns ITEM_READ_PAUSED whenever it has passed many deleted
+ * records. Only checkpoint_iter_seek() may be mixed with this function. */
+enum item_read checkpoint_iter_next_or_pause(struct checkpoint_iter *it,
+                                             struct checkpoint_record *out);
 /* Moves to the first record whose key is at least `from`. */
 enum item_read checkpoint_iter_seek(struct checkpoint_iter *it, const struct engine_key *from,
                                     struct checkpoint_record *out);

@@ -35,7 +35,8 @@ struct log_index item_reader_log_index(const struct item_reader *r);
 /* Returns the number of user keys in the checkpoint. */
 uint64_t item_reader_key_count(const struct item_reader *r);
 
-/* Reads the next user key. The system items follow the last user key. */
+/* Reads the next user key. The system items follow the last user key. After
+ * ITEM_READ_PAUSED, call this function again in a later event loop iteration. */
 enum item_read item_reader_next(struct item_reader *r, struct stored_item *out);
 /* Reads the next page of the collection `id`. The first call after item_reader_next()
  * reads the first page. */

@@ -51,6 +51,9 @@ enum kv_check_result {
     /* The next records are unreadable, and their keys are unknown. The returned key is a
      * placeholder that sorts where they were. The iteration may end here. */
     KV_KEY_LOST,
+    /* A cursor from seek_with_gaps() has passed only deleted records. The returned key is a
+     * placeholder, which is valid until the cursor moves. The next record is at or after it. */
+    KV_GAP,
 };
 
 #define KV_CORRUPT_VALUE ((struct bytes){NULL, 0})
@@ -116,6 +119,11 @@ struct kv_ops {
      * bytes of `from`. It therefore never has to skip other shards' deleted records. */
     bool (*seek_in)(struct kv_reader *reader, struct bytes from, uint32_t prefix_len,
                     struct bytes *key, struct bytes *value);
+    /* Like seek_in(), but this call and each following next() pass a limited number of deleted
+     * records, and may return a KV_GAP. They subtract that work from *steps, in units of about a
+     * microsecond. NULL if the engine keeps no deleted records. */
+    bool (*seek_with_gaps)(struct kv_reader *reader, struct bytes from, uint32_t prefix_len,
+                           int64_t *steps, struct bytes *key, struct bytes *value);
     bool (*next)(struct kv_reader *reader, struct bytes *key, struct bytes *value);
     /* Returns the state of the record that the cursor has returned last. */
     enum kv_check_result (*last_check)(const struct kv_reader *reader);
@@ -154,6 +162,22 @@ struct kv {
     const struct kv_ops *ops;
     void *engine;
 };
+
+/* Calls seek_with_gaps(), or seek_in() if the engine has no gaps. */
+static inline bool kv_seek_with_gaps(const struct kv_ops *ops, struct kv_reader *reader,
+                                     struct bytes from, uint32_t prefix_len, int64_t *steps,
+                                     struct bytes *key, struct bytes *value)
+{
+    return ops->seek_with_gaps != NULL
+               ? ops->seek_with_gaps(reader, from, prefix_len, steps, key, value)
+               : ops->seek_in(reader, from, prefix_len, key, value);
+}
+
+/* Returns whether the cursor has returned a KV_GAP last. */
+static inline bool kv_is_at_gap(const struct kv_ops *ops, const struct kv_reader *reader)
+{
+    return ops->seek_with_gaps != NULL && ops->last_check(reader) == KV_GAP;
+}
 
 /* Work for the background job thread. The job's owner embeds this struct. */
 struct kv_job {

@@ -55,6 +55,7 @@ static void handle_check_result(struct scrub_step *step, enum kv_check_result re
         break;
     case KV_CORRUPT:
     case KV_KEY_LOST: buf_put_blob(&step->corrupt, key); break;
+    case KV_GAP: break;
     }
 }
 

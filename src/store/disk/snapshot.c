@@ -158,6 +158,7 @@ static void put_next_item(struct store_snapshot *snap, bool may_defer)
     case ITEM_READ_OK: put_item(snap, &item); break;
     case ITEM_READ_CORRUPT: handle_corrupt_record(snap, item.key); break;
     case ITEM_READ_END: put_end(snap); break;
+    case ITEM_READ_PAUSED: break;
     }
 }
 

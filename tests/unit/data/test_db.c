@@ -130,15 +130,17 @@ static const struct test_db_entry *nth_key_from(const struct test_db *db, uint64
     return NULL;
 }
 
-static bool on_next_key(void *ctx, struct key_position from, uint32_t skip,
-                        struct key_position *position, struct bytes *key, struct item *out)
+static bool on_next_key(void *ctx, struct key_walk *w, struct bytes *key, struct item *out)
 {
     struct test_db *db = ctx;
 
     free_borrowed(db);
-    const struct test_db_entry *e = nth_key_from(db, from.v, skip);
+    const struct test_db_entry *e = nth_key_from(db, w->at.v, w->skip);
     if (e == NULL) return false;
-    position->v = scan_position(db, e->key);
+    const uint64_t position = scan_position(db, e->key);
+    if (w->end.v != 0 && position >= w->end.v) return false;
+    w->skip = position == w->at.v ? w->skip + 1 : 1;
+    w->at.v = position;
     *key = make_borrowed_copy(db, 0, e->key);
     item_of(db, e, out);
     return true;

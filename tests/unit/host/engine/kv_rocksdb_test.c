@@ -335,6 +335,83 @@ static void a_seek_finds_the_same_key_from_any_cursor_position(void **state)
     kv.ops->reader_close(engine, reader);
 }
 
+enum { NUMBERED_RECORDS = 60000 };
+
+/* The numbers differ in the last of 16 bytes, like the expiry index for a single expiry time. */
+static struct bytes numbered_key(uint8_t key[18], uint64_t number)
+{
+    memcpy(key, "Tx12345678", 10);
+    store_u64be(key + 10, number * 3);
+    return (struct bytes){key, 18};
+}
+
+static bool is_number_kept(uint64_t number)
+{
+    return number == 20000 || (number >= 40000 && number < 50000 && number % 300 == 0);
+}
+
+static int put_numbered(struct kv_job *job, struct kv_txn *txn)
+{
+    uint8_t key[18];
+
+    for (uint64_t i = 0; i < NUMBERED_RECORDS; i++)
+        assert_int_equal(job->ops->put(txn, numbered_key(key, i), BYTES_OF("v")), 0);
+    return 0;
+}
+
+static int remove_most_numbered(struct kv_job *job, struct kv_txn *txn)
+{
+    uint8_t key[18];
+
+    for (uint64_t i = 0; i < NUMBERED_RECORDS; i++)
+        if (!is_number_kept(i)) assert_int_equal(job->ops->remove(txn, numbered_key(key, i)), 0);
+    return 0;
+}
+
+/* Reads all numbered records with next(), or with a new seek for each step. */
+static void read_numbered_with_gaps(bool seeks_again)
+{
+    enum { SKIPS_PER_MOVE_MAX = 12000 };
+    struct kv_reader *reader = kv.ops->reader_open(engine);
+    rocksdb_perfcontext_t *counters = rocksdb_perfcontext_create();
+    struct engine_key from = {2, "Tx"};
+    struct bytes key, value;
+    uint64_t expected = 0, n_moves = 0;
+    int64_t steps = 0;
+    uint8_t name[18];
+
+    for (bool more = true; more; n_moves++) {
+        rocksdb_perfcontext_reset(counters);
+        more = seeks_again || n_moves == 0 ? kv.ops->seek_with_gaps(reader, engine_key_bytes(&from),
+                                                                    2, &steps, &key, &value)
+                                           : kv.ops->next(reader, &key, &value);
+        assert_in_range(rocksdb_perfcontext_metric(counters, rocksdb_internal_delete_skipped_count),
+                        0, SKIPS_PER_MOVE_MAX);
+        while (expected < NUMBERED_RECORDS && !is_number_kept(expected))
+            expected++;
+        if (more) engine_key_set(&from, key);
+        if (!more || kv_is_at_gap(kv.ops, reader)) continue;
+        assert_true(bytes_equal(key, numbered_key(name, expected++)));
+        from.at[from.len++] = 0;
+    }
+    assert_int_equal(expected, NUMBERED_RECORDS);
+    assert_in_range(-steps, NUMBERED_RECORDS / 4, 4 * NUMBERED_RECORDS);
+    rocksdb_perfcontext_destroy(counters);
+    kv.ops->reader_close(engine, reader);
+}
+
+static void a_cursor_with_gaps_passes_deleted_records_in_steps(void **state)
+{
+    (void)state;
+    assert_int_equal(run_write_job(put_numbered), 0);
+    /* This reader keeps a compaction from removing the deleted records. */
+    struct kv_reader *older = kv.ops->reader_open(engine);
+    assert_int_equal(run_write_job(remove_most_numbered), 0);
+    read_numbered_with_gaps(false);
+    read_numbered_with_gaps(true);
+    kv.ops->reader_close(engine, older);
+}
+
 static void release_keeps_named_records_and_cursor(void **state)
 {
     (void)state;
@@ -613,6 +690,7 @@ int main(void)
         TEST(a_failed_write_reports_its_cause_and_can_be_repeated),
         TEST(remove_prefix_leaves_neighbours_and_older_readers),
         TEST(a_seek_finds_the_same_key_from_any_cursor_position),
+        TEST(a_cursor_with_gaps_passes_deleted_records_in_steps),
         TEST(release_keeps_named_records_and_cursor),
         TEST(a_fetch_brings_a_record_into_the_cache),
         TEST(a_fetch_does_not_change_what_another_snapshot_sees),

@@ -186,6 +186,7 @@ enum {
     /* The size estimate before a resharding, and the cause RESHARD_FAILURE_OVER_LIMIT. */
     META_FEATURE_ADMISSION = 6,
     META_FEATURE_RANDOMKEY_SCAN = 6, /* A shard may reply 0 to RANDOMKEY (route/fanout.c). */
+    META_FEATURE_WAITER_RESYNC = 6,  /* A MODE paxos replica resyncs the slots of its waiters. */
     /* Generations and saved copies of JSON documents (data/multi/crdt_json.h), and DOCUMENTS. */
     META_FEATURE_JSON_GENERATIONS = 6,
     META_FEATURE_JOIN_VERSIONS = 6, /* The list meta_shard.joins. */

@@ -768,6 +768,14 @@ struct paxos_info shard_paxos_info(const struct shard *s, struct instant now);
 bool shard_has_caught_up(struct shard *s, struct instant since);
 /* Returns whether a MODE paxos replica may still lack writes from before its start. */
 bool shard_awaits_first_resync(const struct shard *s);
+/* Returns whether a MODE paxos replica is able to fetch the writes that it has missed. */
+bool shard_can_resync_slots(const struct shard *s);
+/* Returns whether a MODE paxos replica with waiters should call shard_resync_slots() now. */
+bool shard_is_slot_resync_due(const struct shard *s, struct instant now);
+/* Starts to fetch the missed writes of the hash slots from `first` to `last` that have a bit in the
+ * bitmap `slots`. The callback of shard_set_staged_callback() receives the changes. */
+void shard_resync_slots(struct shard *s, uint32_t first, uint32_t last, const uint8_t *slots,
+                        struct instant now);
 /* Returns ERROR_NONE if the blocking command `q` may wait for an element of this type.
  * Call this before shard_has_request_id() and shard_confirm_keys(). */
 enum error_code shard_check_can_block(struct shard *s, const struct shard_request *q,

@@ -155,6 +155,7 @@ sim_sources = files(
     'workloads/leaderless/paxos_contention.c',
     'workloads/leaderless/paxos_expiry.c',
     'workloads/leaderless/paxos_missed_writes.c',
+    'workloads/leaderless/paxos_waiters.c',
     'workloads/leaderless/paxos_sweeps.c',
     'workloads/commands/pubsub.c',
     'workloads/feed/feed_reader.c',

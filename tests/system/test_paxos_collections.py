@@ -6,6 +6,7 @@ import pytest
 
 from cluster import Cluster, run, wait_until
 from test_paxos import APART, create, members
+from test_upgrade import level_of
 from test_waiting import wait_queued
 from wire import Error, table
 
@@ -133,6 +134,23 @@ def test_each_element_wakes_one_of_the_clients_blocked_at_different_servers(agre
     assert sorted(c.read()[1] for c in workers) == [b"0", b"1", b"2"]
     assert workers[0]("BZPOPMIN", "p:{q}none", 0.01) is None
     assert APART in workers[0]("BLMOVE", "p:a", "p:b", "LEFT", "LEFT", 0)
+
+
+def test_idle_waiters_cause_no_reads(agreed):
+    wait_until(lambda: all(level_of(agreed, s) >= 6 for s in agreed))
+    workers = [agreed[0].conn() for _ in range(20)]
+    for i, c in enumerate(workers):
+        c.send("BLPOP", f"p:idle{i}", 0)
+    wait_queued(agreed, len(workers))
+    with agreed[0].conn() as c:
+        # The first renewal of the lease may check each waiter once more.
+        assert c("BLPOP", "p:clock", 1.5) is None
+        before = counter(agreed, "paxos_reads")
+        assert c("BLPOP", "p:clock", 2.5) is None
+    assert counter(agreed, "paxos_reads") - before < 1.5 * len(workers)
+    for i, c in enumerate(workers):
+        assert agreed[i % 3].ask("RPUSH", f"p:idle{i}", i) == 1
+        assert c.read() == [b"p:idle%d" % i, b"%d" % i]
 
 
 def test_a_blocking_pop_finds_an_element_that_its_server_has_missed(make_cluster):

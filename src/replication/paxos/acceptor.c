@@ -217,6 +217,7 @@ bool paxos_handle_request(struct paxos *p, const struct paxos_message *m)
         on_read(p, m, state);
         return true;
     }
+    p->last_risk_of_miss = p->now;
     if (is_implausible_round(state, m->kind == PAXOS_MSG_FILL ? m->ballot.round : m->round))
         return false;
     if (m->kind == PAXOS_MSG_TURN_REQUEST) {

@@ -264,6 +264,13 @@ bool paxos_is_fenced(const struct paxos *p)
     return p->fence.epoch != 0 && p->epoch_known <= p->fence.epoch;
 }
 
+struct instant paxos_last_risk_of_miss(const struct paxos *p, struct instant now)
+{
+    for (uint32_t i = 0; i < p->n_members; i++)
+        if (i != p->self && !p->members[i].is_connected) return now;
+    return p->last_risk_of_miss;
+}
+
 bool paxos_is_peer_connected(const struct paxos *p, struct server_id peer)
 {
     const uint32_t i = paxos_member_index(p, peer);
@@ -284,6 +291,7 @@ void paxos_on_peer_connected(struct paxos *p, struct server_id peer)
     const uint32_t member = paxos_member_index(p, peer);
 
     if (member == p->n_members || member == p->self || p->members[member].is_connected) return;
+    p->last_risk_of_miss = p->now;
     p->members[member].is_connected = true;
     p->members[member].connection = ++p->n_connections;
     /* Report progress, so that the caller retries the reads of many hash slots (such as

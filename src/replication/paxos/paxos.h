@@ -305,6 +305,7 @@ struct paxos_range_read {
     /* Nothing was read. The survey repairs only the hash slots in which this server is behind and
      * receives no writes, and then reports PAXOS_AGREED. */
     bool is_resync;
+    const uint8_t *only_slots; /* A bitmap of the hash slots to compare, or NULL for all. */
 };
 /* Returns true if the caller may now start to confirm a read of a range of hash slots
  * with paxos_confirm_range_read(). That requires that a majority is connected, and that the limits
@@ -388,6 +389,9 @@ enum { PAXOS_WINDOW_MAX = 2048 };
 uint32_t paxos_acquire_window(const struct paxos *p);
 /* Returns true if this server and the members that it is connected to form a quorum. */
 bool paxos_is_connected_to_quorum(const struct paxos *p);
+/* Returns the last time at which this server may have missed a write: another member was writing
+ * or acquiring a hash slot, or was disconnected. */
+struct instant paxos_last_risk_of_miss(const struct paxos *p, struct instant now);
 /* Returns true if received messages are waiting for a later event loop iteration. */
 bool paxos_has_backlog(const struct paxos *p);
 /* Returns true if this server has logged a promise or a write for the hash slot. */

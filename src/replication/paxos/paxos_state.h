@@ -288,6 +288,7 @@ struct paxos {
     struct paxos_config config;
     struct mem *mem;
     struct instant now;
+    struct instant last_risk_of_miss; /* See paxos_last_risk_of_miss(). */
     struct prng prng;
     /* The timeouts of struct paxos_config, adapted to the round-trip time. */
     uint64_t resend_ns, backoff_ns;

@@ -51,7 +51,8 @@ struct surveyed_slot {
     /* Bit mask of the other members that have accepted a higher ballot than the one that
      * the local read saw. */
     uint32_t ahead;
-    bool is_listed; /* Another member has a promise or a write for this hash slot. */
+    bool is_listed;  /* Another member has a promise or a write for this hash slot. */
+    bool is_ignored; /* The hash slot is not in paxos_range_read.only_slots. */
 };
 
 struct paxos_survey {
@@ -135,8 +136,12 @@ static struct paxos_survey *survey_new(struct paxos *p, struct paxos_ticket *t,
     v->ticket = t;
     v->range = (struct paxos_catch_up){read->first, read->last, p->epoch, p->now};
     v->next_slot = read->first;
-    for (uint32_t i = 0; i < n; i++)
-        v->slots[i].read = paxos_accepted_ballot(p, read->first + i);
+    for (uint32_t i = 0, slot = read->first; i < n; i++, slot++) {
+        if (read->only_slots == NULL || (read->only_slots[slot / 8] >> slot % 8 & 1) != 0)
+            v->slots[i].read = paxos_accepted_ballot(p, slot);
+        else
+            v->slots[i].is_ignored = true;
+    }
     v->next = p->surveys;
     p->surveys = v;
     p->n_surveys++;
@@ -236,6 +241,7 @@ bool paxos_on_ballots(struct paxos *p, const struct paxos_message *m)
             !ballot_get(&in, &accepted) || !ballot_get(&in, &previous))
             return false;
         struct surveyed_slot *b = &v->slots[slot - v->range.first];
+        if (b->is_ignored) continue;
         b->is_listed = true;
         if (ballot_includes(accepted, b->read) || ballot_includes(previous, b->read))
             b->holders |= member_bit(m->from);

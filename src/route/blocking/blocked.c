@@ -645,9 +645,10 @@ static void on_lease_renewed(struct server *s, struct request *r, const struct f
     shard->renewal = NULL;
     if (!parse_queued_reply(reply, error, &p) && cluster_error_of(reply, error) != ERROR_NONE)
         return;
-    /* In MODE paxos, a replica can miss a list push if the writing server fails. So check every
-     * blocked command for an available element. */
-    const bool checks_all = has_slot_owners(s, r->group);
+    /* In MODE paxos, a replica can miss a list push if the writing server fails. An older
+     * release does not look for such pushes, so check every blocked command for an element. */
+    const bool checks_all = has_slot_owners(s, r->group) &&
+                            s->meta.cluster.feature_level < META_FEATURE_WAITER_RESYNC;
     if (p.lease_id == shard->lease_id && !shard->needs_recheck && !checks_all) return;
     shard->lease_id = p.lease_id;
     shard->needs_recheck = false;

@@ -46,6 +46,7 @@ struct awaited_key {
     struct dlist_link changed_link;
     struct shard_waiters *owner;
     uint64_t hash;
+    uint32_t slot; /* The key's hash slot. */
     struct dlist queues;
 };
 
@@ -133,7 +134,7 @@ static struct awaited_key *find_or_add_awaited_key(struct shard_waiters *owner, 
 
     if (key != NULL) return key;
     key = mem_alloc(owner->server->mem, sizeof *key);
-    *key = (struct awaited_key){.owner = owner, .hash = hash};
+    *key = (struct awaited_key){.owner = owner, .hash = hash, .slot = key_slot(name)};
     hmap_put(&owner->keys, hash, key);
     return key;
 }
@@ -680,15 +681,25 @@ static enum shard_refusal evaluate_try(struct server *s, struct try_context *t)
     return enqueue_waiter(s, t, order >= POP_AFTER_OTHERS);
 }
 
+/* Returns whether `shard` is a MODE paxos replica that must look for the pushes it has missed.
+ * Below that feature level, the clients' servers check each blocked command once per second. */
+static bool resyncs_for_waiters(const struct server *s, const struct shard *shard)
+{
+    return shard_has_capability(shard, CAPABILITY_SLOT_OWNERS) &&
+           s->meta.cluster.feature_level >= META_FEATURE_WAITER_RESYNC;
+}
+
 /* Handles the periodic request with which another server keeps its blocked commands
  * queued at this leader (a lease renewal). The server reports that it has `n` such
  * commands. If the leader has queued more for that server, the server has restarted or a
  * WAITER_CANCEL message was lost. The leader then drops all commands of that server and
- * issues a new lease, which makes the server queue its commands again. */
+ * issues a new lease, which makes the server queue its commands again. So does a MODE paxos replica
+ * that cannot fetch missed pushes, because the commands may then reach another replica. */
 static void handle_lease_renewal(struct server *s, struct try_context *t, const struct request *r,
                                  uint64_t n)
 {
-    if (t->lease->by_ticket.count > n) {
+    if (t->lease->by_ticket.count > n ||
+        (resyncs_for_waiters(s, t->gs->shard) && !shard_can_resync_slots(t->gs->shard))) {
         lease_revoke(s, t->lease);
         t->lease = lease_renew(s, t->gs, r);
     }
@@ -754,6 +765,24 @@ static void expire_shard_leases(struct server *s, const struct shard_waiters *ow
     }
 }
 
+static void resync_awaited_slots(struct server *s, const struct shard_waiters *owner)
+{
+    uint8_t slots[SLOTS / 8] = {0};
+    uint32_t first = SLOTS, last = 0;
+    uint64_t at = 0, hash;
+    void *value;
+
+    while (hmap_next(&owner->keys, &at, &hash, &value)) {
+        const uint32_t slot = ((const struct awaited_key *)value)->slot;
+        slots[slot / 8] |= (uint8_t)(1u << slot % 8);
+        if (slot < first) first = slot;
+        if (slot > last) last = slot;
+    }
+    if (first > last || MUTATED(s->config.mutant == MUTANT_paxos_waiter_sleeps)) return;
+    shard_resync_slots(owner->gs->shard, first, last, slots, s->now);
+    group_state_mark_dirty(s, owner->gs);
+}
+
 void waiters_expire_leases(struct server *s)
 {
     struct waiters *waiters = &s->route->waiters;
@@ -770,6 +799,9 @@ void waiters_expire_leases(struct server *s)
         expire_shard_leases(s, owner);
         if (owner->leases.first == NULL || !still_leads_in_term(owner))
             shard_waiters_free(s, owner);
+        else if (resyncs_for_waiters(s, owner->gs->shard) &&
+                 shard_is_slot_resync_due(owner->gs->shard, s->now))
+            resync_awaited_slots(s, owner);
     }
 }
 

@@ -94,6 +94,7 @@ bool waiters_notify_next_key(struct server *s);
 /* Returns whether waiters_notify_next_key() has work. */
 bool waiters_have_keys_to_check(const struct server *s);
 /* Drops the blocked commands of servers whose lease has expired or that did not respond
- * to a notification. Also frees the queues of shards that this server no longer leads. */
+ * to a notification. Also frees the queues of shards that this server no longer leads, and lets
+ * MODE paxos replicas look for missed pushes. */
 void waiters_expire_leases(struct server *s);
 void waiters_free(struct server *s);

@@ -497,7 +497,8 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     /* Run another iteration to write new entries to the WAL, or to check the result of a quorum
      * read of a slot range (survey). */
     if (raft_last_index(s->raft).v > logged.v || p.wants_catch_up ||
-        (p.progressed && (a->catch_up.target.ns != 0 || a->resync.ticket != 0 || a->sweep.active)))
+        (p.progressed && (a->catch_up.target.ns != 0 || a->resync.ticket != 0 ||
+                          a->resync.slots_ticket != 0 || a->sweep.active)))
         out->wake = s->now;
     if (s->config.counts != NULL) add_paxos_counts(s);
     if (p.n_msgs > a->out_msgs_cap) {

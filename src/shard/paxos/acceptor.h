@@ -60,6 +60,8 @@ struct acceptor_resync {
     bool is_requested, has_finished;
     struct instant waits_since, start_at; /* 0 until the wait for the owners has reached them. */
     uint64_t ticket;                      /* The running survey, or 0. */
+    uint64_t slots_ticket;                /* The running survey of shard_resync_slots(), or 0. */
+    struct instant slots_started_at;
 };
 
 /* The state of acceptor_seal.c. */

@@ -4,14 +4,26 @@
  * The owner of a hash slot resends missed writes, but not after it has restarted or given up the
  * slot. So each new connection starts a "resync": a survey that repairs only the hash slots for
  * which no owner sends anything. A repair preempts the owner, who may then not learn the outcome of
- * its pending writes. So the resync first waits until the owners have connected and resent. */
+ * its pending writes. So the resync first waits until the owners have connected and resent.
+ *
+ * A blocked client sends no request that would reveal a missed push. So a replica with waiters also
+ * resyncs their hash slots: once per second while a write may be missed, and otherwise rarely. One
+ * survey serves any number of waiters. */
 #include "base/mutation.h"
 #include "meta/reshard.h"
+#include "shard/corruption.h"
 #include "shard/multi/site_budget.h"
 #include "shard/paxos/acceptor.h"
 #include "shard/rtt.h"
 
 enum { CONNECT_WAIT_MS = 3000, RESEND_ROUND_TRIPS = 4, POLL_MS = 20, PAUSE_POLL_MS = 200 };
+enum {
+    SLOTS_INTERVAL_MS = 1000,
+    /* A write that this replica has refused or lost may reach a majority this much later. */
+    RISK_MS = 5000,
+    /* The interval if no miss is suspected. A member may have failed without notice. */
+    SLOTS_IDLE_INTERVAL_MS = 10000,
+};
 
 void acceptor_request_resync(struct shard *s)
 {
@@ -71,11 +83,45 @@ static bool is_disabled_by_mutant(const struct shard *s)
            MUTATED(s->config.paxos.disabled_rule == RULE_CENSUS_EMPTY);
 }
 
+bool shard_can_resync_slots(const struct shard *s)
+{
+    return s->is_ready && !shard_is_halted(s) && acceptor_supports_surveys(s) &&
+           (s->config.budget == NULL || !s->config.budget->is_log_full) &&
+           paxos_is_connected_to_quorum(s->acceptor->core) && !paxos_is_fenced(s->acceptor->core);
+}
+
+bool shard_is_slot_resync_due(const struct shard *s, struct instant now)
+{
+    const struct paxos *core = s->acceptor->core;
+    const struct acceptor_resync *r = &s->acceptor->resync;
+    const bool is_at_risk = r->slots_started_at.ns <
+                            paxos_last_risk_of_miss(core, now).ns + RISK_MS * NS_PER_MS;
+    const uint64_t interval_ms = is_at_risk ? SLOTS_INTERVAL_MS : SLOTS_IDLE_INTERVAL_MS;
+
+    return r->slots_ticket == 0 && now.ns >= r->slots_started_at.ns + interval_ms * NS_PER_MS &&
+           shard_can_resync_slots(s) && paxos_may_confirm_range_read(core);
+}
+
+void shard_resync_slots(struct shard *s, uint32_t first, uint32_t last, const uint8_t *slots,
+                        struct instant now)
+{
+    const struct paxos_range_read read = {
+        .first = first, .last = last, .arrived = now, .is_resync = true, .only_slots = slots};
+
+    s->acceptor->resync.slots_started_at = now;
+    s->acceptor->resync.slots_ticket = paxos_confirm_range_read(s->acceptor->core, &read, now);
+}
+
 struct instant acceptor_resync_on_iteration(struct shard *s)
 {
     struct paxos *core = s->acceptor->core;
     struct acceptor_resync *r = &s->acceptor->resync;
 
+    if (r->slots_ticket != 0 && (paxos_ticket_outcome(core, r->slots_ticket) != PAXOS_PENDING ||
+                                 !shard_can_resync_slots(s))) {
+        paxos_ticket_release(core, r->slots_ticket);
+        r->slots_ticket = 0;
+    }
     if (r->ticket != 0) {
         const enum paxos_outcome outcome = paxos_ticket_outcome(core, r->ticket);
         if (outcome == PAXOS_PENDING && !must_pause(s)) return (struct instant){0};
@@ -93,7 +139,8 @@ struct instant acceptor_resync_on_iteration(struct shard *s)
 
     struct paxos_range_read all = {.last = PAXOS_SLOTS - 1, .arrived = s->now, .is_resync = true};
     acceptor_clamp_to_shard(s, &all.first, &all.last);
-    *r = (struct acceptor_resync){.has_finished = r->has_finished,
-                                  .ticket = paxos_confirm_range_read(core, &all, s->now)};
+    r->is_requested = false;
+    r->waits_since.ns = r->start_at.ns = 0;
+    r->ticket = paxos_confirm_range_read(core, &all, s->now);
     return (struct instant){0};
 }

@@ -191,6 +191,8 @@ extern const struct workload workload_paxos_hot, workload_paxos_stalls, workload
 extern const struct workload workload_paxos_feed, workload_paxos_fence;
 /* Tests reads of missed writes in MODE paxos. See paxos_missed_writes.c. */
 extern const struct workload workload_paxos_missed;
+/* Tests the wake-up of blocked clients in MODE paxos. See paxos_waiters.c. */
+extern const struct workload workload_paxos_waiters;
 /* Tests background expiry in MODE paxos. See paxos_expiry.c. */
 extern const struct workload workload_paxos_expiry;
 /* Tests that MODE paxos discards no client's write while one replica acquires every hash slot. */

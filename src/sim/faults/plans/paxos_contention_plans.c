@@ -65,6 +65,20 @@ static const struct plan plans[] = {
         .policies = {"MODE paxos"},
     },
     {
+        .name = "paxos-waiters",
+        .about = "clients wait in BLPOP at MODE paxos replicas that miss the pushes",
+        .machines = 3, .shards = 1, .faults_ms = 30000, .workload = &workload_paxos_waiters,
+        LATENCIES,
+        .faults = {
+            {FAULT_PARTITION, 0, 1, 1000, 8000, 0, 0},
+            {FAULT_PARTITION_ONEWAY, 0, 1, 1000, 8000, 0, 0},
+            {FAULT_KILL, 1, 2, 100, 4000, 0, 0}, {FAULT_DISCONNECT, 0, 3, 0, 0, 0, 0},
+        },
+        .marks = {MARK_jobs_popped, MARK_kills},
+        .n_marks = 2,
+        .policies = {"MODE paxos"},
+    },
+    {
         .name = "paxos-expiry",
         .about = "MODE paxos removes expired keys that different servers own, while servers restart",
         .machines = 3, .shards = 1, .faults_ms = 8000, .workload = &workload_paxos_expiry,

@@ -40,7 +40,6 @@ struct coroutine {
     struct context own, caller;
     void (*run)(void *arg); /* NULL once the function has returned. */
     void *arg;
-    uint64_t work_left;
 };
 
 struct coroutine *coroutine_new(struct mem *mem)
@@ -130,16 +129,20 @@ void coroutine_start(struct coroutine *c, void (*run)(void *arg), void *arg)
     WITH_TSAN(c->own.tsan_fiber = __tsan_create_fiber(0));
 }
 
+static void yield_when_spent(void *c)
+{
+    coroutine_yield(c);
+}
+
 bool coroutine_resume(struct coroutine *c, uint64_t work_max)
 {
     struct mem *const shared_temporary = c->mem->temporary;
 
-    check(c->run != NULL && mem_temporary(c->mem)->coroutine == NULL);
-    c->work_left = work_max;
+    check(c->run != NULL && mem_temporary(c->mem)->on_work_spent == NULL);
     c->mem->temporary = c->temporary;
-    c->temporary->coroutine = c;
+    coroutine_limit_caller(c->mem, work_max < INT64_MAX ? (int64_t)work_max : INT64_MAX,
+                           yield_when_spent, c);
     switch_context(&c->caller, &c->own);
-    c->temporary->coroutine = NULL;
     c->mem->temporary = shared_temporary;
     return c->run == NULL;
 }
@@ -151,11 +154,11 @@ void coroutine_yield(struct coroutine *c)
 
 void coroutine_lift_limit(struct coroutine *c)
 {
-    c->work_left = UINT64_MAX;
+    c->temporary->work_left = INT64_MAX;
 }
 
-void coroutine_add_work(struct coroutine *c, uint64_t work)
+void coroutine_on_work_spent(struct mem *temporary)
 {
-    if (c->work_left == 0) coroutine_yield(c);
-    c->work_left -= work < c->work_left ? work : c->work_left;
+    temporary->work_left = INT64_MAX;
+    if (temporary->on_work_spent != NULL) temporary->on_work_spent(temporary->work_arg);
 }

@@ -37,14 +37,39 @@ void coroutine_reset(struct coroutine *c);
 void coroutine_yield(struct coroutine *c);
 /* Lets the function continue to its end, regardless of the work that it charges. */
 void coroutine_lift_limit(struct coroutine *c);
-/* Implements coroutine_charge(). */
-void coroutine_add_work(struct coroutine *c, uint64_t work);
 
-/* Reports `work` units of work, and may suspend the caller. Does nothing unless a coroutine of the
- * allocator `mem` is running. */
+/* ---- reporting work ---- */
+
+/* Makes coroutine_charge() outside a coroutine call on_spent(arg) after `work_max` units of work. A
+ * function can thus start on the caller's stack, and be abandoned if it turns out to be long. */
+static inline void coroutine_limit_caller(struct mem *mem, int64_t work_max,
+                                          void (*on_spent)(void *arg), void *arg)
+{
+    mem = mem_temporary(mem);
+    mem->work_left = work_max;
+    mem->on_work_spent = on_spent;
+    mem->work_arg = arg;
+}
+
+/* Undoes coroutine_limit_caller(). */
+static inline void coroutine_unlimit_caller(struct mem *mem)
+{
+    mem_temporary(mem)->on_work_spent = NULL;
+}
+
+/* Reports work in code that must not be suspended. The next coroutine_charge() acts on it. */
+static inline void coroutine_add_work(struct mem *mem, uint64_t work)
+{
+    mem_temporary(mem)->work_left -= (int64_t)work;
+}
+
+/* Implements coroutine_charge(). */
+void coroutine_on_work_spent(struct mem *temporary);
+
+/* Reports `work` units of work, and may suspend the caller. */
 static inline void coroutine_charge(struct mem *mem, uint64_t work)
 {
-    struct coroutine *c = mem_temporary(mem)->coroutine;
-
-    if (UNLIKELY(c != NULL)) coroutine_add_work(c, work);
+    mem = mem_temporary(mem);
+    if (UNLIKELY(mem->work_left <= 0)) coroutine_on_work_spent(mem);
+    mem->work_left -= (int64_t)work;
 }

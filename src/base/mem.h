@@ -11,6 +11,7 @@
 
 #include <stdbool.h>
 #include <stddef.h>
+#include <stdint.h>
 
 /* An allocation of exactly this size is one huge page, if the machine supports them.
  * Touching 512 normal pages for the first time costs up to 40 times as much. */
@@ -35,8 +36,10 @@ struct mem {
     size_t reclaimable;
     struct mem *temporary; /* See mem_temporary(). May be NULL. */
     struct mem *parent;    /* Set only in a temporary allocator, which has no own limit. */
-    /* Set only in the temporary allocator of a running coroutine (coroutine.h). */
-    struct coroutine *coroutine;
+    /* The work that may still be charged, and what happens afterwards (coroutine.h). */
+    int64_t work_left;
+    void (*on_work_spent)(void *arg); /* May be NULL. */
+    void *work_arg;
 };
 
 /* Returns the allocator for buffers that are freed within the event loop iteration. Such buffers do

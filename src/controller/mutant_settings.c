@@ -109,6 +109,7 @@ static const size_t flag_offsets[MUTANT_END] = {
     SETS(site_stream_ids_collide, site_bugs.stream_ids_collide),
     SETS(site_stream_skips_late, site_bugs.stream_skips_late),
     SETS(site_cancel_keeps_changes, site_bugs.keeps_cancelled_changes),
+    SETS(leader_cancel_keeps_changes, site_bugs.keeps_cancelled_changes),
     SETS(site_json_keeps_orphans, site_bugs.json_keeps_orphans),
     SETS(site_json_removes_headers, site_bugs.json_removes_headers),
     SETS(site_json_rewrites_all, site_bugs.json_rewrites_all),

@@ -167,13 +167,13 @@ static inline struct mem *eval_scratch_allocator(const struct command_call *call
     return mem_temporary(call->reply->out->mem);
 }
 
-/* Reports that the command has handled one element in memory. MODE multi may suspend a large
- * command here. Loops that read pages or emit effects need no such call. */
+/* Reports that the command has handled one element in memory. A large command may be
+ * suspended here. Loops that read pages or emit effects need no such call. */
 static inline void eval_count_element(const struct command_call *call)
 {
     enum { ELEMENT_WORK = 4 };
 
-    if (UNLIKELY(call->is_multi_master)) coroutine_charge(call->reply->out->mem, ELEMENT_WORK);
+    if (UNLIKELY(call->view->is_in_steps)) coroutine_charge(call->reply->out->mem, ELEMENT_WORK);
 }
 
 /* Returns an empty buffer that the command must free before it returns. Data that a command

@@ -324,6 +324,7 @@ struct view {
     /* The shard is in MODE paxos, which limits the size of collections, and has no
      * streams. */
     bool in_paxos;
+    bool is_in_steps;    /* The command runs in a coroutine (shard/steps.h). */
     bool orders_hashes;  /* New hashes store the order of their fields (hash_order.h). */
     bool allows_batches; /* Commands may emit batch effects (collection/batch.h). */
     bool limits_names;   /* Field names and members may have at most SHORT_NAME_MAX bytes. */

@@ -82,8 +82,8 @@ static bool find_key(struct shard *s, struct bytes key, struct item *out)
 {
     bool found = false;
 
+    coroutine_charge(s->config.mem, WORK_KEY);
     if (s->site == NULL) return store_find(s->store, key, out);
-    coroutine_charge(s->config.mem, SITE_WORK_KEY);
     if (s->eval.request != NULL) return site_find_key_lazily(s, key, out);
     return store_try_read(s->store, run_site_find, &(struct site_lookup){s, key, out, &found}) &&
            found;
@@ -280,6 +280,11 @@ static void view_emit(void *ctx, const struct effect *e)
          ((e->flags & EFFECT_EXPIRED) == 0 && !e->is_field_expiry)))
         event_record_effect(s->notify.events, e);
     shard_emit_effect(s, e);
+    /* MODE multi charges for each element. The elements of a batch are charged by their size. */
+    if (s->site == NULL)
+        coroutine_charge(s->config.mem,
+                         WORK_PLAIN_EFFECT +
+                             (e->field.len > 0 ? e->field.len + e->value.len : 0) / 2);
 }
 
 /* Keeps a paused walk within the shard's hash slots. A cursor outside them would make the client's
@@ -325,7 +330,7 @@ static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, 
 static struct bytes view_page(void *ctx, struct tree_id id, uint64_t number)
 {
     const struct shard *s = ctx;
-    if (UNLIKELY(s->eval.is_in_steps)) coroutine_charge(s->config.mem, SITE_WORK_PAGE);
+    coroutine_charge(s->config.mem, s->site != NULL ? WORK_PAGE : WORK_PLAIN_PAGE);
     return store_get_page(s->store, id, number);
 }
 
@@ -335,7 +340,7 @@ static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct
     const size_t before = out->len;
 
     store_read_page(s->store, id, number, out);
-    coroutine_charge(s->config.mem, (out->len - before) / SITE_UNIT_BYTES * SITE_WORK_PER_UNIT);
+    coroutine_charge(s->config.mem, (out->len - before) / SITE_UNIT_BYTES * WORK_PER_UNIT);
 }
 
 static struct bytes view_peek_page(void *ctx, struct tree_id id, uint64_t number)

@@ -2,6 +2,7 @@
 /* Evaluates requests on the leader. This file decides whether a request may run, runs the
  * commands on the newest state, proposes their effects as a log entry, and sets the reply
  * condition. shard.h defines these terms. */
+#include "base/coroutine.h"
 #include "base/hash.h"
 #include "base/mutation.h"
 #include "data/collection/field_ttl.h"
@@ -37,6 +38,7 @@ enum {
 
 static enum shard_refusal check_can_serve(const struct shard *s)
 {
+    if (UNLIKELY(s->steps.is_suspended) && s->is_ready) return SHARD_BUSY;
     if (HAS_HOOK(s, check_can_serve)) {
         const enum shard_refusal refusal = s->mode->hooks.check_can_serve(s);
         if (refusal != SHARD_ACCEPTED) return refusal;
@@ -220,7 +222,7 @@ static enum error_code out_of_space_error(const struct shard *s, const struct sh
  * again (store/fetch.h). */
 static struct kv_deferral begin_deferral(struct shard *s)
 {
-    return store_begin_deferral(s->store, !s->eval.is_in_steps && s->eval.borrowed_block == NULL);
+    return store_begin_deferral(s->store, !s->view.is_in_steps && s->eval.borrowed_block == NULL);
 }
 
 static void end_deferral(struct shard *s, struct kv_deferral outer)
@@ -230,10 +232,10 @@ static void end_deferral(struct shard *s, struct kv_deferral outer)
 
 static enum shard_refusal failed_read_refusal(const struct shard *s)
 {
-    return s->eval.has_deferred_read ? SHARD_BUSY : SHARD_CORRUPT;
+    return s->eval.has_deferred_read || s->eval.is_too_large ? SHARD_BUSY : SHARD_CORRUPT;
 }
 
-/* Undoes a request whose read has failed, and refuses it. Its replies begin at
+/* Undoes a request whose read has failed or that was abandoned, and refuses it. Its replies begin at
  * offset `start`, and its effects at offset `entry_len` of a shared entry. */
 static NOT_INLINED void refuse_corrupt_request(struct shard *s, const struct shard_request *q,
                                                struct reply *reply, size_t start, size_t entry_len)
@@ -351,6 +353,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
     if (q->is_exec) reply_array(reply, q->n_commands);
     fetch_begin_pages(s, q);
     const struct kv_deferral outer = begin_deferral(s);
+    if (mode_has(s, CAPABILITY_LEADER) || UNLIKELY(s->view.is_in_steps)) steps_limit_request(s);
     for (uint32_t i = 0; i < q->n_commands && !stopped && !corruption_was_encountered(s); i++) {
         const size_t at = reply->out->len;
         const struct command_call call = {
@@ -385,6 +388,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
         if (UNLIKELY(s->notify.events != NULL)) event_begin_command(s->notify.events);
         if (s->evict.access_history != NULL) access_begin_command(s);
         command_run(&call);
+        if (UNLIKELY(s->eval.is_too_large)) break;
         stopped |= fails_import(q, reply->out, at) || aborts_request(&call, at);
         /* A command in a shared entry stops only to wait, and has then changed
          * nothing. The entry's other requests must not be undone. */
@@ -394,12 +398,16 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
             rollback_request(s, q, reply->out, start, at);
     }
     end_deferral(s, outer);
-    if (UNLIKELY(s->eval.is_in_steps)) site_large_await_retry(s);
+    if (UNLIKELY(s->view.is_in_steps))
+        steps_await_retry(s);
+    else if (mode_has(s, CAPABILITY_LEADER))
+        coroutine_unlimit_caller(s->config.mem);
     const bool awaits_page = fetch_end_pages(s, q);
     if (HAS_HOOK(s, check_limits) && !stopped && !corruption_was_encountered(s))
         stopped = refuse_if_over_limit(s, q, reply, start);
-    if (corruption_was_encountered(s)) {
+    if (UNLIKELY(s->eval.is_too_large) || corruption_was_encountered(s)) {
         refuse_corrupt_request(s, q, reply, start, entry_len);
+        s->eval.is_too_large = false;
         stopped = true;
     }
     const uint64_t reply_bytes = command_reply_bytes(reply, q->external) - from;
@@ -498,6 +506,7 @@ void evaluation_flush_shared_entry(struct shard *s)
 
 void evaluation_begin_entry(struct shard *s, struct wall_time now)
 {
+    if (UNLIKELY(s->steps.is_suspended)) steps_cancel(s);
     evaluation_flush_shared_entry(s);
     if (HAS_HOOK(s, finish_entry)) s->mode->hooks.finish_entry(s);
     s->next_entry.index.v = raft_last_index(s->raft).v + 1;
@@ -609,7 +618,7 @@ static bool is_simple_command(const struct shard_request *q)
  * by entry index. A script cannot share, because it may have to be undone alone. */
 static bool can_share_entry(struct shard *s, const struct shard_request *q)
 {
-    if (q->borrowed_block != NULL || q->n_watches > 0 || s->eval.is_in_steps ||
+    if (q->borrowed_block != NULL || q->n_watches > 0 || s->view.is_in_steps ||
         UNLIKELY(shard_is_corrupt(s)))
         return false;
     return HAS_HOOK(s, can_share_entry) ? s->mode->hooks.can_share_entry(s, q)
@@ -861,8 +870,7 @@ static enum shard_refusal run_request(struct shard *s, const struct shard_reques
      * time here, or a lease that expired during the pause would still look valid. */
     if (q->monotonic_now.ns > s->now.ns) s->now = q->monotonic_now;
     enum shard_refusal refusal = check_can_run(s, q);
-    if (refusal == SHARD_BUSY && s->site != NULL)
-        return site_large_complete(s, q, reply, condition);
+    if (refusal == SHARD_BUSY) return steps_complete(s, q, reply, condition);
     if (refusal != SHARD_ACCEPTED) return refusal;
     if (evaluation_must_yield(s, q)) return SHARD_BUSY;
     if (HAS_HOOK(s, run_request)) return s->mode->hooks.run_request(s, q, reply, condition);
@@ -877,9 +885,12 @@ static enum shard_refusal run_request(struct shard *s, const struct shard_reques
     }
     if (HAS_HOOK(s, remove_corrupt_keys) && may_write_now && UNLIKELY(shard_is_corrupt(s)))
         s->mode->hooks.remove_corrupt_keys(s, q);
-    if (s->site != NULL && site_large_is_needed(s, q))
-        return site_large_start(s, q, reply, condition, may_write_now);
-    return evaluation_run_admitted(s, q, reply, condition, may_write_now);
+    if ((s->site != NULL || UNLIKELY(s->steps.large_command != NULL)) && steps_are_needed(s, q))
+        return steps_start(s, q, reply, condition, may_write_now);
+    refusal = evaluation_run_admitted(s, q, reply, condition, may_write_now);
+    if (UNLIKELY(refusal == SHARD_BUSY) && s->site == NULL && steps_are_needed(s, q))
+        return steps_start(s, q, reply, condition, may_write_now);
+    return refusal;
 }
 
 enum shard_refusal shard_run_request(struct shard *s, const struct shard_request *q,
@@ -913,7 +924,8 @@ const struct view *shard_uncommitted_view(struct shard *s, struct wall_time now)
 
 bool shard_has_uncommitted_view(const struct shard *s)
 {
-    return s->site == NULL || s->mode->hooks.check_can_serve(s) == SHARD_ACCEPTED;
+    return !s->steps.is_suspended &&
+           (s->site == NULL || s->mode->hooks.check_can_serve(s) == SHARD_ACCEPTED);
 }
 
 enum error_code shard_blocking_refusal(struct shard *s, const struct shard_request *q)

@@ -48,7 +48,9 @@ bool shard_remove_expired(struct shard *s, struct wall_time now, struct instant 
 {
     dedup_sample_applied(s, at);
     if (s->cleanup.index.v <= s->applied.v) s->cleanup.index.v = 0;
-    if (!s->is_ready || raft_may_propose(s->raft) != RAFT_PROPOSED) return false;
+    if (!s->is_ready || (s->steps.is_suspended && s->site == NULL) ||
+        raft_may_propose(s->raft) != RAFT_PROPOSED)
+        return false;
     if (reshard_is_key_frozen(s, BYTES_OF("")) || seal_stops_cleanup(s)) return false;
     return s->mode->remove_expired(s, now);
 }

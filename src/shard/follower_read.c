@@ -8,8 +8,18 @@
 #include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
 
+enum shard_refusal evaluation_run_local_read(struct shard *s, const struct shard_request *q,
+                                             struct reply *reply)
+{
+    evaluation_begin_entry(s, q->now);
+    (void)evaluation_run_commands(s, q, reply, false);
+    check(s->next_entry.buf.len == 0);
+    return s->eval.refusal;
+}
+
 bool shard_read_locally(struct shard *s, const struct shard_request *q, struct reply *reply)
 {
+    if (UNLIKELY(s->steps.is_suspended)) return steps_complete(s, q, reply, NULL) == SHARD_ACCEPTED;
     if (UNLIKELY(s->is_withheld)) return false;
     if (UNLIKELY(shard_is_halted(s) || (s->relog != NULL && relog_is_pending(s)))) return false;
     if (shard_has_partial_entry(s) && !MUTATED(s->config.bug_partial_read)) return false;
@@ -18,10 +28,13 @@ bool shard_read_locally(struct shard *s, const struct shard_request *q, struct r
     if (!MUTATED(s->config.txn_bugs.follower_ignores_locks) && txn_delays_request(s, q))
         return false;
     if (fetch_delays_request(s, q)) return false;
-    evaluation_begin_entry(s, q->now);
-    (void)evaluation_run_commands(s, q, reply, false);
-    check(s->next_entry.buf.len == 0);
-    return s->eval.refusal == SHARD_ACCEPTED;
+    const bool is_follower = s->leader_term.v == 0 && mode_has(s, CAPABILITY_LEADER);
+    if (!is_follower || !steps_are_needed(s, q)) {
+        const enum shard_refusal refusal = evaluation_run_local_read(s, q, reply);
+        if (refusal != SHARD_BUSY || !is_follower || !steps_are_needed(s, q))
+            return refusal == SHARD_ACCEPTED;
+    }
+    return steps_start(s, q, reply, NULL, false) == SHARD_ACCEPTED;
 }
 
 uint64_t shard_request_read_index(struct shard *s, struct instant now)

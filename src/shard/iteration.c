@@ -30,6 +30,7 @@ static void on_role_change(struct shard *s)
     raft_info(s->raft, &info);
     const bool leads = info.role == RAFT_LEADER;
     if (s->leader_term.v != 0 && (!leads || info.term.v != s->leader_term.v)) {
+        steps_cancel(s);
         /* The rest of a partly applied entry must not be dropped. */
         apply_finish_partial_entry(s);
         const bool had_staged = store_has_staged(s->store);
@@ -306,6 +307,8 @@ void shard_take_discarded(struct shard *s, struct shard_out *out)
  * sends these entries in this iteration. */
 static void propose_background_entries(struct shard *s, struct wal *wal, struct shard_out *out)
 {
+    /* MODE multi eviction and resharding wait for a suspended request by themselves. */
+    if (UNLIKELY(s->steps.is_suspended) && s->site == NULL) return;
     lock_on_iteration(s);
     lock_handoff_on_iteration(s);
     evict_on_iteration(s, wal, out);
@@ -338,11 +341,11 @@ static void handle_raft_output(struct shard *s, const struct raft_out *r, struct
 }
 
 /* Returns whether applying the next entries would move pages that a suspended command has open (L2
- * in multi/site_large.h). Entries that are already in the memtable move nothing. */
+ * in steps.h). Entries that are already in the memtable move nothing. */
 static bool awaits_unpinning(const struct shard *s)
 {
     return UNLIKELY(store_is_pinned(s->store)) &&
-           s->site->memtable_index.v < raft_last_index(s->raft).v;
+           (s->site == NULL || s->site->memtable_index.v < raft_last_index(s->raft).v);
 }
 
 static void apply_and_acknowledge(struct shard *s, const struct raft_out *r, struct instant now)
@@ -476,6 +479,7 @@ void shard_end_iteration(struct shard *s, struct wal *wal, struct instant now,
             (struct instant){now.ns + (is_role_stable ? APPLIED_DELAY_MS * NS_PER_MS : 0)});
     out->wake = earlier_wake(out->wake, earlier_wake(lock_wake_time(s), lock_handoff_wake_time(s)));
     if (!mode_has(s, CAPABILITY_LEADER)) seal_exchange_on_iteration(s, out);
+    steps_on_iteration(s, out);
     if (HAS_HOOK(s, on_iteration)) s->mode->hooks.on_iteration(s, wal, out);
     if (UNLIKELY(s->relog != NULL)) relog_on_iteration(s, out);
     if (!mode_has(s, CAPABILITY_LEADER)) seal_exchange_add_messages(s, out);

@@ -32,8 +32,8 @@ bool shard_request_early_checkpoint(struct shard *s)
 
 void shard_free_buffers(struct shard *s)
 {
-    /* A MODE multi entry stays in the buffer while it is applied in several steps. */
-    if (s->site != NULL && site_has_partial_entry(s)) return;
+    /* An entry stays in the buffer while it is built or applied in several steps. */
+    if (site_budget_blocks_requests(s)) return;
     if (!s->next_entry.is_open) buf_free(&s->next_entry.buf);
     raft_free_spare_buffers(s->raft);
     store_free_buffers(s->store);

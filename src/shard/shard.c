@@ -80,6 +80,7 @@ struct shard *shard_new(const struct shard_config *config, struct instant now)
 void shard_free(struct shard *s)
 {
     struct mem *mem = s->config.mem;
+    steps_free(s);
     transfer_end_all(s);
     reshard_free(s);
     backup_hold_end(s);

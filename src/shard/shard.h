@@ -437,8 +437,8 @@ struct shard_request {
      * locked keys (SHARD_KEYS_LOCKED), shard_next_wakeup() returns this id when the request may be
      * retried. 0 if the caller will not retry. */
     uint64_t ticket;
-    /* The caller retries the request after SHARD_BUSY, always with the same nonzero ticket. MODE
-     * multi may then evaluate the request in steps (multi/site_large.h). */
+    /* The caller retries the request after SHARD_BUSY, always with the same nonzero ticket. The
+     * replica may then evaluate the request in steps (steps.h). */
     bool may_run_in_steps;
     /* The request is this shard's part of a cross-shard transaction and is to be prepared
      * (txn/txn.h). `expected_replies`, `origins` and `txn_fingerprint` apply only to such
@@ -479,6 +479,8 @@ struct shard_watch {
 bool shard_is_evaluating(const struct shard *s, uint64_t ticket);
 /* Returns whether that evaluation has run all commands, so that a retry completes the request. */
 bool shard_awaits_retry(const struct shard *s, uint64_t ticket);
+/* Returns whether a large request must wait, because another one is running or has just ended. */
+bool shard_delays_large_requests(const struct shard *s);
 /* Undoes the evaluation that is running in steps, if there is one. */
 void shard_cancel_evaluation(struct shard *s);
 /* Evaluates a request on the leader's newest state. Appends the replies to `reply` and

@@ -252,6 +252,9 @@ enum shard_refusal evaluation_run_admitted(struct shard *s, const struct shard_r
                                            struct reply *reply,
                                            struct shard_reply_condition *condition,
                                            bool may_write_now);
+/* Does the same for shard_read_locally(). */
+enum shard_refusal evaluation_run_local_read(struct shard *s, const struct shard_request *q,
+                                             struct reply *reply);
 /* Undoes a request whose evaluation is suspended and will not be resumed. `out` has its replies. */
 void evaluation_undo_suspended(struct shard *s, const struct shard_request *q, struct buf *out);
 /* Proposes the current log entry if it contains changes. Sets `condition` to what must
@@ -368,7 +371,7 @@ void site_save(struct shard *s, struct buf *out);
  * of the previous entry, such as whether that entry was local. */
 void site_begin_entry(struct shard *s, struct wall_time now);
 /* Returns whether another replica's entry is only partly applied (multi/site_remote.c), or a
- * request is only partly evaluated (multi/site_large.h). Requests must wait meanwhile. */
+ * request is only partly evaluated (steps.h). Requests must wait meanwhile. */
 bool site_has_partial_entry(const struct shard *s);
 /* Completes a partly applied entry immediately, regardless of the budget. */
 void site_finish_entry(struct shard *s);

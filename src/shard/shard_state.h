@@ -26,6 +26,7 @@
 #include "base/hmap.h"
 #include "shard/resend_window.h"
 #include "shard/shard.h"
+#include "shard/steps.h"
 
 /* A batch of log writes that becomes durable when the WAL is synced up to `lsn`. A `lazy`
  * batch counts as durable once written, without a sync. */
@@ -326,7 +327,8 @@ struct shard_evaluation {
     /* The current reply depends on who holds a lock, so a majority must confirm this
      * server's leadership before the reply is sent. */
     bool must_confirm_leader;
-    bool is_in_steps; /* The request runs in a coroutine (multi/site_large.h). */
+    /* The request was abandoned, because it is too large for one step (steps.h). */
+    bool is_too_large;
 };
 
 /* Lets EXEC notice that a watched key was created and deleted again (absent_keys.c). */
@@ -455,6 +457,13 @@ struct shard {
     bool is_ready;       /* This replica leads and can evaluate requests. */
     bool is_withheld;    /* The replica awaits repair and serves no requests (repair.h). */
     uint8_t mode_column; /* A copy of mode->column, so that requests can check the mode quickly. */
+
+    struct shard_steps steps;
+    /* The replica's links in the queue of struct site_budget. */
+    struct site_queue_link {
+        bool is_queued;
+        struct shard *prev, *next;
+    } queue_link;
 
     struct view view; /* The interface through which commands read and write. */
     /* Hashes of the key prefixes that the shard refuses or once refused (closed_prefix.c). */

@@ -22,6 +22,7 @@ enum { UNCOMMITTED_ENTRIES_MAX = 2000 };
 
 void uncommitted_drop_entries(struct shard *s)
 {
+    steps_cancel(s);
     if (s->uncommitted.last_index.v > s->applied.v) store_discard_staged(s->store);
     s->uncommitted = (struct shard_uncommitted){.term = s->uncommitted.term};
 }
@@ -105,7 +106,7 @@ void shard_set_read_visibility(struct shard *s, enum policy_read read)
     const struct log_index last = raft_verified_index(s->raft);
     struct raft_entry entry;
 
-    if (s->leader_term.v != 0) return;
+    if (s->leader_term.v != 0 || s->steps.is_suspended) return;
     uncommitted_drop_if_new_leader(s);
     if (read != READ_ANY || !raft_is_ack_async(s->raft)) {
         uncommitted_drop_entries(s);

@@ -6,6 +6,7 @@
 #include <string.h>
 
 #include "base/check.h"
+#include "base/coroutine.h"
 #include "base/mutation.h"
 #include "base/temporary.h"
 #include "data/multi/crdt_collection.h"
@@ -22,6 +23,7 @@
 enum {
     POOL_CHUNKS_PER_CALL = 2,
     POOL_SIZE_DIVISOR = 8,
+    ENGINE_READ_WORK = 512, /* In the units of base/coroutine.h. */
     SMALL_POOL_BYTES_MAX = 8 << 20,
     SMALL_POOL_MEMORY_DIVISOR = 64
 };
@@ -302,6 +304,7 @@ bool store_find_record_in_engine(struct store *s, uint64_t position, struct byte
         return false;
     }
     s->coldness = COLDNESS_MAX;
+    coroutine_add_work(s->config.mem, ENGINE_READ_WORK);
     if (UNLIKELY(!record_decode(value, out)) ||
         (UNLIKELY(s->quarantine != NULL) && quarantine_has_record(s, &item))) {
         quarantine_add_failed_read(s, &item);

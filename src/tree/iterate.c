@@ -40,6 +40,7 @@ static bool move_to_adjacent_leaf(struct tree_iter *w, bool is_forward)
         if (s == w->path) return false;
         s--;
     } while (s->child == (is_forward ? s->page.n - 1 : 0));
+    if (w->tree->pages->on_next_leaf != NULL) w->tree->pages->on_next_leaf(w->tree->pages->ctx);
     s->child = is_forward ? s->child + 1 : s->child - 1;
     for (; s < leaf; s++) {
         descend_to_child(w->tree, s);

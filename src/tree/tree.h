@@ -91,6 +91,9 @@ struct tree_pages {
     /* If not NULL, this replaces search_cache->last. An owner that changes two trees in turn needs
      * a path for each. */
     struct tree_cached_path *own_path;
+    /* Called before an iterator moves to another leaf, so that the owner can count the work. This
+     * callback may be NULL. */
+    void (*on_next_leaf)(void *ctx);
 };
 
 struct tree {

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""MODE multi evaluates a large command or transaction in steps: src/shard/multi/site_large.h.
+"""MODE multi evaluates a large command or transaction in steps: src/shard/steps.h.
 
 The tests count event loop iterations and compare data. bench/heavy.py measures the time.
 """

@@ -26,6 +26,14 @@ static struct bytes find_page(void *ctx, uint64_t number)
     return view->get_page(view->ctx, e->c.id, number);
 }
 
+static void charge_leaf(void *ctx)
+{
+    enum { LEAF_WORK = 256 };
+    const struct elements *e = ctx;
+
+    coroutine_charge(e->call->reply->out->mem, LEAF_WORK);
+}
+
 static struct bytes peek_page(void *ctx, uint64_t number)
 {
     const struct elements *e = ctx;
@@ -153,7 +161,7 @@ bool elements_open(struct elements *e, const struct command_call *call, struct b
         eval_reply_error(call, ERROR_WRONGTYPE);
         return false;
     }
-    e->pages = (struct tree_pages){.find = find_page, .ctx = e};
+    e->pages = (struct tree_pages){.find = find_page, .ctx = e, .on_next_leaf = charge_leaf};
     if (call->view->peek_page != NULL) e->pages.peek = peek_page;
     if (call->view->search_cache != NULL)
         e->pages.search_cache = call->view->search_cache(call->view->ctx);

@@ -687,6 +687,8 @@ bool request_read_local_replica(struct server *s, struct group_state *gs, struct
         if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.external = &external;
         q.verification = &r->verification;
         q.fetch_tag = fetch_wait_tag_ptr(s, r);
+        q.may_run_in_steps = shard_has_capability(gs->shard, CAPABILITY_LEADER) &&
+                             request_local_leader_term(gs).v == 0;
         was_served = !request_predates_adoption(&s->meta, r->group, &d) &&
                      shard_read_locally(gs->shard, &q, &reply);
         /* The read may need a large value from disk, so schedule the shard to do its
@@ -701,7 +703,9 @@ bool request_read_local_replica(struct server *s, struct group_state *gs, struct
                                        .bytes = buf_bytes(&bytes),
                                        .position = position_to_wire(seen),
                                        .external = external};
-    const bool waits = !was_served && (value_wait_is_pending(r) || r->fetch.tag != 0);
+    r->replica_read.awaits_steps = !was_served && shard_delays_large_requests(gs->shard);
+    const bool waits = !was_served && (value_wait_is_pending(r) || r->fetch.tag != 0 ||
+                                       r->replica_read.awaits_steps);
     if (r->fetch.tag != 0) fetch_wait_begin(s, gs, r);
     if (waits) {
         value_wait_begin_read(s, r);
@@ -996,6 +1000,12 @@ bool request_try_dispatch(struct server *s, struct group_state *gs, struct reque
     if (value_wait_is_pending(r) && value_wait_continue(s, gs, r)) return false;
     if (r->fetch.tag != 0 && fetch_wait_is_pending(s, r)) return false;
     if (gs->shard != NULL && shard_is_evaluating(gs->shard, r->serial)) return false;
+    if (UNLIKELY(r->replica_read.awaits_steps) && request_has_local_replica(s, gs)) {
+        /* The follower's state was recent enough when the evaluation began. */
+        if (shard_awaits_retry(gs->shard, r->serial)) return request_read_local_replica(s, gs, r);
+        if (shard_delays_large_requests(gs->shard)) return false;
+    }
+    r->replica_read.awaits_steps = false;
     if (reply_flow_must_wait(s, r)) return false;
     switch (check_session_positions(s, r)) {
     case POSITION_REACHED: return evaluate_or_forward(s, gs, r);

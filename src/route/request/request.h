@@ -107,6 +107,7 @@ struct request_replica_read {
     enum { NEARBY_UNUSED = 0, NEARBY_SENT, NEARBY_REFUSED } nearby_state;
     /* This read must go to the leader, not to the local follower replica. */
     bool needs_leader;
+    bool awaits_steps; /* The local follower is busy with this or another large read. */
     /* The command must read at the leader in whichever shard it is routed to, so rerouting keeps
      * `needs_leader` set. */
     bool command_needs_leader;

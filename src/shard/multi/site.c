@@ -108,8 +108,6 @@ void site_free(struct shard *s)
 {
     struct site *site = s->site;
 
-    site_large_free(s);
-    site_budget_dequeue(s);
     s->config.budget->n_links -= count_peers(s);
     s->config.budget->buffered_bytes -= site->remote.buffered_bytes;
     site_remote_free(s);
@@ -461,7 +459,7 @@ struct shard_position shard_session_position(struct shard *s)
 {
     struct shard_reply_condition condition;
 
-    if (s->site != NULL && s->site->large.is_suspended && has_current_position(s))
+    if (s->site != NULL && s->steps.is_suspended && has_current_position(s))
         return dot_to_position(s, causal_last_own_dot(s->site->causal));
     if (s->site != NULL) site_finish_entry(s);
     if (s->site == NULL || !site_can_append(s)) return (struct shard_position){0};
@@ -749,7 +747,6 @@ void site_on_iteration(struct shard *s, struct wal *wal, struct shard_out *out)
     if (!site->has_started) return;
     site_unsent_on_iteration(s, wal, out);
     site_remote_on_iteration(s, out);
-    site_large_on_iteration(s, out);
     site_feed_on_iteration(s, out);
     if (!shard_is_halted(s)) {
         site_transfer_on_iteration(s, out);
@@ -760,8 +757,8 @@ void site_on_iteration(struct shard *s, struct wal *wal, struct shard_out *out)
     causal_set_rtt(site->causal, shard_rtt_ns(s));
     const bool has_cleanup_due = (store_next_expiry_time(s->store, &due) && due.ms <= s->wall.ms) ||
                                  site->hidden_types.len > 0;
-    /* A suspended request will log its entry with its own time (L3 in site_large.h). */
-    const struct wall_time wall = site->large.is_suspended ? site->now : s->wall;
+    /* A suspended request will log its entry with its own time (L3 in steps.h). */
+    const struct wall_time wall = s->steps.is_suspended ? site->now : s->wall;
     causal_end_iteration(site->causal, s->now, wall, has_cleanup_due, &c);
     emit_messages(s, &c, out);
     update_flow_stats(s, &c);

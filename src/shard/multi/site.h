@@ -38,7 +38,6 @@
 #include "script/merge.h"
 #include "shard/multi/recovery/site_unsent.h"
 #include "shard/multi/site_budget.h"
-#include "shard/multi/site_large.h"
 #include "shard/shard_internal.h"
 #include "store/multi/cell_decoder.h"
 #include "store/multi/crdt_collections.h"
@@ -78,12 +77,6 @@ struct site_remote {
     bool has_malformed;
     struct buf bulk_writes;  /* The bulk writes that the validation has found, as effects. */
     uint64_t buffered_bytes; /* This replica's part of site_budget.buffered_bytes. */
-};
-
-/* A replica's links in the queue of struct site_budget. */
-struct site_queue_link {
-    bool is_queued;
-    struct shard *prev, *next;
 };
 
 /* Number of recent conflicts that a replica keeps for the CONFLICTS command. */
@@ -221,8 +214,6 @@ struct site {
     } replicated;
     struct site_holdings *holdings; /* NULL unless this replica is being removed. */
     struct site_remote remote;
-    struct site_large large;
-    struct site_queue_link queue_link;
     /* The memtable contains the log entries up to this index, even if they are not yet
      * durable. That is safe because this replica is the only writer of its local log and
      * never discards entries. But a checkpoint must contain only durable entries. So
@@ -731,6 +722,10 @@ void site_budget_spend(struct shard *s, uint64_t units);
 void site_budget_enqueue(struct shard *s);
 /* Removes the replica from the queue of those with work left. */
 void site_budget_dequeue(struct shard *s);
+
+/* ---- site_request_size.c ---- */
+/* Returns whether the request may visit more than `limit` elements. */
+bool site_request_may_exceed(struct shard *s, const struct shard_request *q, uint64_t limit);
 
 /* ---- site.c ---- */
 /* Creates the replication state machine (struct causal) from the output of causal_save().

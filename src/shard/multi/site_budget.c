@@ -57,11 +57,11 @@ void site_budget_spend(struct shard *s, uint64_t units)
 void site_budget_dequeue(struct shard *s)
 {
     struct site_budget *b = s->config.budget;
-    struct site_queue_link *q = &s->site->queue_link;
+    struct site_queue_link *q = &s->queue_link;
 
     if (!q->is_queued) return;
-    *(q->prev != NULL ? &q->prev->site->queue_link.next : &b->first) = q->next;
-    *(q->next != NULL ? &q->next->site->queue_link.prev : &b->last) = q->prev;
+    *(q->prev != NULL ? &q->prev->queue_link.next : &b->first) = q->next;
+    *(q->next != NULL ? &q->next->queue_link.prev : &b->last) = q->prev;
     *q = (struct site_queue_link){0};
     b->n_queued--;
 }
@@ -70,22 +70,23 @@ void site_budget_dequeue(struct shard *s)
 void site_budget_enqueue(struct shard *s)
 {
     struct site_budget *b = s->config.budget;
-    struct site_queue_link *q = &s->site->queue_link;
-    const bool is_urgent = site_is_applying_entry(s);
+    struct site_queue_link *q = &s->queue_link;
+    const bool is_urgent = s->site != NULL && site_is_applying_entry(s);
 
     if (is_urgent) site_budget_dequeue(s);
     if (q->is_queued) return;
     *q = is_urgent ? (struct site_queue_link){true, NULL, b->first}
                    : (struct site_queue_link){true, b->last, NULL};
-    *(q->prev != NULL ? &q->prev->site->queue_link.next : &b->first) = s;
-    *(q->next != NULL ? &q->next->site->queue_link.prev : &b->last) = s;
+    *(q->prev != NULL ? &q->prev->queue_link.next : &b->first) = s;
+    *(q->next != NULL ? &q->next->queue_link.prev : &b->last) = s;
     b->n_queued++;
 }
 
 static bool site_has_runnable_work(const struct shard *s)
 {
-    if (site_large_can_work(s)) return true;
-    return !shard_is_halted(s) && (site_remote_can_work(s) || site_transfer_can_work(s));
+    if (steps_can_work(s)) return true;
+    return s->site != NULL && !shard_is_halted(s) &&
+           (site_remote_can_work(s) || site_transfer_can_work(s));
 }
 
 /* A state transfer goes before new entries. The transfer must replay every new entry, and
@@ -94,10 +95,11 @@ static void run_queued_site(struct site_budget *b, struct shard *s)
 {
     b->running = s;
     evaluation_flush_shared_entry(s);
-    while (!shard_is_halted(s) && site_transfer_can_work(s) && site_budget_allows_step(s))
+    while (s->site != NULL && !shard_is_halted(s) && site_transfer_can_work(s) &&
+           site_budget_allows_step(s))
         if (!corruption_site_state_step(s)) break;
-    if (!shard_is_halted(s)) site_remote_apply_entries(s);
-    site_large_step(s);
+    if (s->site != NULL && !shard_is_halted(s)) site_remote_apply_entries(s);
+    steps_step(s);
     b->running = NULL;
     b->on_worked(b->ctx, s);
 }
@@ -110,7 +112,8 @@ void site_budget_run_queue(struct site_budget *b)
 
         site_budget_dequeue(s);
         if (site_has_runnable_work(s)) run_queued_site(b, s);
-        if (s->site->remote.has_declined_entry || site_has_runnable_work(s)) site_budget_enqueue(s);
+        if ((s->site != NULL && s->site->remote.has_declined_entry) || site_has_runnable_work(s))
+            site_budget_enqueue(s);
     }
 }
 
@@ -119,19 +122,19 @@ bool site_budget_end_iteration(struct site_budget *b)
     if (b->replication_units > b->replication_units_peak)
         b->replication_units_peak = b->replication_units;
     b->replication_units = b->cleanup_units = 0;
-    for (const struct shard *s = b->first; s != NULL; s = s->site->queue_link.next)
+    for (const struct shard *s = b->first; s != NULL; s = s->queue_link.next)
         if (site_has_runnable_work(s)) return true;
     return false;
 }
 
 bool site_budget_blocks_requests(const struct shard *s)
 {
-    return site_has_partial_entry(s);
+    return s->site != NULL ? site_has_partial_entry(s) : s->steps.is_suspended;
 }
 
 void site_budget_list_blocked(const struct site_budget *b, uint32_t n_max, struct buf *groups)
 {
-    for (const struct shard *s = b->first; s != NULL; s = s->site->queue_link.next)
+    for (const struct shard *s = b->first; s != NULL; s = s->queue_link.next)
         if (site_budget_blocks_requests(s) && groups->len / sizeof(uint32_t) < n_max)
             buf_put_u32(groups, s->config.group.v);
 }

@@ -8,7 +8,8 @@
  * `work_max` units. Work is done in steps of about half that amount, so an iteration exceeds the
  * limit by at most one step. A site with work left joins a queue, and the queued sites take turns
  * in the next iterations. Tombstone removal has a second budget of the same size, so that neither
- * kind of work can starve the other.
+ * kind of work can starve the other. The large requests of all modes (steps.h) use the first budget
+ * and the queue too.
  *
  * Memory. A link is a pair of a site on this server and one of the site's peers. The
  * links share 1/16 of the memory limit equally. A link's share is its window: the bytes
@@ -40,7 +41,7 @@ struct site_budget {
     struct shard *running; /* The site that was taken from the queue and is working. */
     uint32_t n_links;
     uint64_t window_bytes;
-    /* Kept for the next large request (site_large.h), or NULL. */
+    /* Kept for the next large request (steps.h), or NULL. */
     struct coroutine *spare_coroutine;
 
     /* ---- statistics ---- */
@@ -50,8 +51,9 @@ struct site_budget {
     uint64_t total_units; /* Units spent on replication since the server started. */
     /* Received entries that were dropped because the buffer was full, and duplicate entries. */
     uint64_t n_dropped, n_duplicates;
-    uint64_t n_split; /* Received entries that were applied in several steps. */
-    /* Requests whose evaluation took several steps, and those of them that were cancelled. */
+    uint64_t n_split;          /* Received entries that were applied in several steps. */
+    uint64_t n_requests_split; /* Requests of any mode whose evaluation took several steps. */
+    /* Those of MODE multi, and those of them that were cancelled. */
     uint64_t n_large, n_large_cancelled;
 };
 

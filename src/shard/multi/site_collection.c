@@ -297,8 +297,7 @@ static void remove_range(struct shard *s, struct store_crdt_collection *sb, enum
     while (options.elements_max-- > 0 &&
            crdt_collection_first_in_range(&sb->crdt, type, cut->field, cut->value, &field)) {
         write_cell(s, sb, (struct cell_name){type, buf_bytes(&field)}, e);
-        coroutine_charge(s->config.mem,
-                         SITE_WORK_ELEMENT * crdt_collection_work_units(&sb->crdt, 1));
+        coroutine_charge(s->config.mem, WORK_ELEMENT * crdt_collection_work_units(&sb->crdt, 1));
     }
     buf_free(&field);
 }

@@ -66,7 +66,6 @@ static enum shard_refusal check_can_serve(const struct shard *s)
 {
     if (s->site->is_switching_store || UNLIKELY(site_recovery_delays_requests(s)))
         return SHARD_NOT_READY;
-    if (s->site->large.is_suspended) return SHARD_BUSY;
     if (site_is_applying_entry(s) && !MUTATED(s->config.site_bugs.finishes_partial_entry))
         return SHARD_BUSY;
     return SHARD_ACCEPTED;

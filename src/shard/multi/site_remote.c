@@ -96,7 +96,7 @@ bool site_is_applying_entry(const struct shard *s)
 
 bool site_has_partial_entry(const struct shard *s)
 {
-    return site_is_applying_entry(s) || s->site->large.is_suspended;
+    return site_is_applying_entry(s) || s->steps.is_suspended;
 }
 
 /* Merges the next changes of the entry, and logs the entry after its last change. */
@@ -163,7 +163,7 @@ static void continue_remote_entry(struct shard *s, uint64_t units)
 
 void site_finish_entry(struct shard *s)
 {
-    site_large_cancel(s);
+    steps_cancel(s);
     if (site_is_applying_entry(s)) continue_remote_entry(s, UINT64_MAX);
 }
 
@@ -178,7 +178,7 @@ static bool can_accept_entry(const struct shard *s)
 
     return site_can_append(s) && site_budget_has_space(s) &&
            !site->remote.has_finished_split_entry && !fetch_delays_entries(s) &&
-           site->large.staged_index.v <= s->applied.v &&
+           s->steps.staged_index.v <= s->applied.v &&
            !(site->memtable_is_paused && site_memtable_is_ahead_of_wal(s));
 }
 

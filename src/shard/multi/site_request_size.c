@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Estimates how many elements a request reads or writes, before the request runs (site_large.h).
+/* Estimates how many elements a request reads or writes, before the request runs (steps.h).
  * An estimate that is too high costs a few microseconds and a separate log entry. So the common
  * commands on large collections have their own estimates, and any other command is assumed to visit
  * all elements of its keys. */

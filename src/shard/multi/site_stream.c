@@ -139,7 +139,7 @@ static void remove_orphans(struct stream_write *w, struct bytes group)
     while (crdt_stream_next_consumer_cell(&w->stored->crdt, group, &field)) {
         (void)site_stream_remove_orphan(w->shard, w->stored,
                                         (struct cell_name){ITEM_STREAM, buf_bytes(&field)});
-        coroutine_charge(w->shard->config.mem, SITE_WORK_ELEMENT);
+        coroutine_charge(w->shard->config.mem, WORK_ELEMENT);
     }
     buf_free(&field);
 }
@@ -201,7 +201,7 @@ static void remove_scope(struct stream_write *w, struct stream_key scope)
         stream_walk_end(&walk);
         if (key.part == PART_OWNED) key.part = PART_PENDING;
         if (found) remove_cell(w, key);
-        coroutine_charge(w->shard->config.mem, 2 * SITE_WORK_ELEMENT);
+        coroutine_charge(w->shard->config.mem, 2 * WORK_ELEMENT);
     }
     buf_free(&consumer);
 }
@@ -301,7 +301,7 @@ static void cover_delivered_entries(struct stream_write *w, struct group_change 
     while (stream_walk_next(&walk) && !stream_id_less(to, walk.key.id)) {
         struct dot dot = crdt_stream_entry_dot(w->visible, &walk.element);
 
-        coroutine_charge(w->shard->config.mem, SITE_WORK_KEY);
+        coroutine_charge(w->shard->config.mem, WORK_KEY);
         if (stream_position_covers(old, walk.key.id, dot)) continue;
         dot.n = max_u64(dot.n, stream_position_find_cursor(old, dot.writer).upto.n);
         stream_position_raise_cursor(&g->position, &g->cursors, (struct stream_cursor){dot, to});

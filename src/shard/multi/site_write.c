@@ -94,7 +94,7 @@ void site_on_entry_logged(struct shard *s, struct log_index at, struct bytes pay
 
 bool site_keeps_entries_staged(const struct shard *s)
 {
-    return s->site->memtable_is_paused || s->site->large.staged_index.v > s->applied.v;
+    return s->site->memtable_is_paused || s->steps.staged_index.v > s->applied.v;
 }
 
 bool site_memtable_is_ahead_of_wal(const struct shard *s)
@@ -231,9 +231,9 @@ void site_emit_effect(struct shard *s, const struct effect *e)
         emit_local_write(s, &own);
     }
     /* The charge comes last, because the effect may point to data that other reads overwrite. */
-    if (UNLIKELY(s->eval.is_in_steps)) {
+    if (UNLIKELY(s->view.is_in_steps)) {
         const uint64_t units = (e->field.len + e->value.len) / SITE_UNIT_BYTES;
-        coroutine_charge(s->config.mem, SITE_WORK_ELEMENT + units * SITE_WORK_PER_UNIT);
+        coroutine_charge(s->config.mem, WORK_ELEMENT + units * WORK_PER_UNIT);
     }
 }
 

@@ -93,8 +93,9 @@ static bool has_entry_times(const struct shard *s)
  * entry has when it is proposed. */
 static bool needs_cut_times(const struct shard *s)
 {
-    return s->commit_clock.next_ms != s->next_entry.time.ms || !shard_is_time_agreed(s) ||
-           s->reshard.may_be_sealed || (s->txns != NULL && txn_oldest_prepare_ms(s) != INT64_MAX);
+    return s->view.is_in_steps || s->commit_clock.next_ms != s->next_entry.time.ms ||
+           !shard_is_time_agreed(s) || s->reshard.may_be_sealed ||
+           (s->txns != NULL && txn_oldest_prepare_ms(s) != INT64_MAX);
 }
 
 void entry_time_encode(const struct shard *s, struct buf *out, const struct entry_time *resolved)

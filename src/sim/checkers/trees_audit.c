@@ -178,6 +178,8 @@ static bool audit_replica(const struct machine *m, struct shard *s, struct hmap 
 {
     /* Collections of MODE multi have another layout, which sites_elements.c checks. */
     if (shard_is_leaderless(s) && !shard_is_acceptor(s)) return true;
+    /* No client can read a half-built or half-applied entry. */
+    if (s->steps.is_suspended || shard_has_partial_entry(s)) return false;
     struct tree_audit a = {.world = m->world,
                            .machine = m,
                            .shard = s,

@@ -425,6 +425,8 @@ struct plan {
     /* The time that a server takes to produce or apply one effect (sim/world/work.h). If
      * 0, work takes no time. */
     uint32_t work_us;
+    /* Suspended requests (shard/steps.h) are cancelled at random, as after a change of members. */
+    bool cancels_requests;
     /* Some commands of the workload in heavy_commands.c take longer than busy-timeout. */
     bool endless_commands;
     /* Odd seeds set hang-timeout to 0, because hang detection hides the slower timeouts. */

@@ -37,7 +37,7 @@ bool site_json_has_saves(const struct shard *s)
 static void charge_node(const struct document_writer *w)
 {
     coroutine_charge(w->shard->config.mem,
-                     SITE_WORK_ELEMENT * crdt_collection_work_units(&w->sb->crdt, 1));
+                     WORK_ELEMENT * crdt_collection_work_units(&w->sb->crdt, 1));
 }
 
 static void put_element(const struct document_writer *w, struct bytes key, struct bytes value)
@@ -342,7 +342,7 @@ bool site_json_can_remove_each_node(const struct shard *s, const struct store_cr
     const uint64_t removals = crdt_collection_count(&sb->crdt, ITEM_JSON) *
                               (1 + sb->key.len / KEY_BYTES_PER_REMOVAL);
 
-    return s->eval.is_in_steps && keeps_headers(s) && !sb->crdt.cells.c.tree.has_long_keys &&
+    return s->view.is_in_steps && keeps_headers(s) && !sb->crdt.cells.c.tree.has_long_keys &&
            s->site->n_removed + removals <= REMOVALS_MAX;
 }
 

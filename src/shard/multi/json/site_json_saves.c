@@ -117,7 +117,7 @@ static void renew_contents(struct shard *s, struct store_crdt_collection *sb,
             if (key.len > container.len && crdt_json_find_container(b, buf_bytes(&key), &child))
                 buf_put(&stack, &child, sizeof child);
             renew_element(s, sb, buf_bytes(&key));
-            coroutine_charge(s->config.mem, SITE_WORK_ELEMENT * crdt_collection_work_units(b, 1));
+            coroutine_charge(s->config.mem, WORK_ELEMENT * crdt_collection_work_units(b, 1));
             from.len = 0;
             buf_put(&from, key.at, key.len);
             buf_put_u8(&from, 0);
@@ -205,7 +205,7 @@ void site_json_remove_marks(struct shard *s, struct store_crdt_collection *sb,
            name.type == ITEM_JSON && name.field.len >= start.len &&
            memcmp(name.field.at, start.at, start.len) == 0) {
         (void)site_json_remove_hidden(s, sb, name.field);
-        coroutine_charge(s->config.mem, SITE_WORK_ELEMENT * crdt_collection_work_units(b, 1));
+        coroutine_charge(s->config.mem, WORK_ELEMENT * crdt_collection_work_units(b, 1));
         from.len = 0;
         buf_put(&from, name.field.at, name.field.len);
         buf_put_u8(&from, 0);

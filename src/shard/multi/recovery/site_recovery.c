@@ -52,7 +52,7 @@ static void record_new_writer(struct shard *s, struct shard_out *out)
     const struct site *site = s->site;
 
     if (s->wal.may_lose_commits || causal_last_own_dot(site->causal).n > 0 || !site->ready ||
-        s->is_withheld || site->large.is_suspended || !site_can_append(s) ||
+        s->is_withheld || s->steps.is_suspended || !site_can_append(s) ||
         shard_unsent_state(s) != UNSENT_NONE)
         return;
     if (shard_session_position(s).index.v != 0) out->wake = s->now;

@@ -138,7 +138,7 @@ static void write_chunk(struct extent_write *w, uint64_t number, struct bytes va
                         .type = ITEM_LIST,
                         .value = w->rule.len > 0 ? value : without_trailing_zeros(value)});
     w->s->site->intent.chunk_rule.len = 0;
-    coroutine_charge(w->s->config.mem, SITE_WORK_ELEMENT);
+    coroutine_charge(w->s->config.mem, WORK_ELEMENT);
 }
 
 static struct bytes chunk_of(struct bytes string, uint64_t number)
@@ -375,10 +375,10 @@ static const struct cell *peek_string(struct extent_write *w)
     return &site->cell;
 }
 
-/* Ends the step of a large request (site_large.h) if a pass over `bytes` fills it. */
+/* Ends the step of a large request (steps.h) if a pass over `bytes` fills it. */
 static void charge_pass(struct extent_write *w, uint64_t bytes)
 {
-    coroutine_charge(w->s->config.mem, bytes / SITE_UNIT_BYTES * SITE_WORK_PER_UNIT);
+    coroutine_charge(w->s->config.mem, bytes / SITE_UNIT_BYTES * WORK_PER_UNIT);
 }
 
 /* Continues the extent list of the visible version. Returns false if the string must be copied. */

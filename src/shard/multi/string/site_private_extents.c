@@ -158,7 +158,7 @@ static void remove_first_cell(struct shard *s, struct store_crdt_collection *sb,
     check(crdt_collection_cell_at_rank(&sb->crdt, extent_chunk_rank(&sb->crdt, id, 0), scratch,
                                        &name, &bytes));
     site_collection_clean_element(s, sb, name);
-    coroutine_charge(s->config.mem, SITE_WORK_ELEMENT);
+    coroutine_charge(s->config.mem, WORK_ELEMENT);
 }
 
 static void queue_release(struct shard *s, struct bytes key, struct release r)
@@ -278,7 +278,7 @@ static bool release_in_group(struct shard *s, struct store_crdt_collection *sb,
             for (uint64_t n = count_cells(b, id, id); n > 0; n--)
                 remove_first_cell(s, sb, id, &scratch);
         rank = extent_chunk_rank(b, id, EXTENT_MARKER + 1);
-        coroutine_charge(s->config.mem, SITE_WORK_ELEMENT);
+        coroutine_charge(s->config.mem, WORK_ELEMENT);
     }
     buf_free(&scratch);
     return count_cells(b, first, last) <= chunks_max(request);

@@ -880,7 +880,7 @@ bool sites_after_iteration(struct world *w, uint32_t machine, struct shard *shar
      * but is not in the log yet. Clients cannot see the replica meanwhile. */
     const bool is_applying = site_has_partial_entry(shard);
     w->report.marks[MARK_multi_step_applies] += site_is_applying_entry(shard);
-    w->report.marks[MARK_multi_step_requests] += shard->site->large.is_suspended;
+    w->report.marks[MARK_multi_step_requests] += shard->steps.is_suspended;
     if (!is_applying) {
         w->report.marks[MARK_write_conflicts] += n_conflicts - log->n_conflicts;
         log->n_conflicts = n_conflicts;

@@ -168,6 +168,10 @@ static void check_replica(struct world *w, uint32_t machine, struct shard *s)
         world_fail(w, "s%u, group %" PRIu32 ": knows no voter after a snapshot (K21)", machine + 1,
                    g->group.v);
     coverage_count_replica_events(w, machine, g, r, &info);
+    if (w->plan->cancels_requests && shard_delays_large_requests(s)) {
+        w->report.marks[MARK_multi_step_requests]++;
+        if (prng_chance(&w->fault_prng, 100)) shard_cancel_evaluation(s);
+    }
     coverage_trigger_checkpoint_faults(w, machine, r, s);
     replica_check_idle_has_leader(w, machine, g->group, r, &info);
     committed_log_check_stale_epoch(w, machine, g, r, &info);

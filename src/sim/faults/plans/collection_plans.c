@@ -23,6 +23,22 @@ static const struct plan plans[] = {
         .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
     },
     {
+        .name = "trees-steps",
+        .about = "collections with so small a budget that most requests are suspended and some "
+                 "are cancelled, during kills, partitions and failovers",
+        .machines = 3, .shards = 1, .faults_ms = 12000, .collection_clients = true,
+        .traits = PLAN_SHORT_LOGS | PLAN_CHECKPOINTS | PLAN_ANY_POLICY,
+        .multi_work_max = 2, .work_us = 200, .cancels_requests = true,
+        .net_min_us = 100, .net_max_us = 4000, .sync_min_us = 100, .sync_max_us = 5000,
+        .faults = {
+            {FAULT_KILL, 1, 3, 50, 3000, 0, 0}, {FAULT_PARTITION, 1, 3, 500, 3000, 0, 0},
+            {FAULT_FAILOVER, 2, 6, 0, 0, 0, 0}, {FAULT_DISCONNECT, 4, 12, 0, 0, 0, 0},
+        },
+        .marks = {MARK_collection_txns, MARK_multi_step_requests, MARK_elections},
+        .n_marks = 3,
+        .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
+    },
+    {
         .name = "trees-long",
         .about = "fields and members of more than 64 KB: kills, power cuts, cut links and "
                  "snapshots",

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* A workload (workload.h) for MODE multi requests that are evaluated in steps
- * (shard/multi/site_large.h). The plan's budget makes a few elements large.
+ * (shard/steps.h). The plan's budget makes a few elements large.
  *
  * Each client runs the commands of `steps` on new keys, which is called a round. Every command
  * creates or removes a whole collection, and is sent once. Between the commands, the client reads

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Evaluates a large request in steps. See site_large.h. */
-#include "shard/multi/site_large.h"
+/* Evaluates a large request in steps. See steps.h. */
+#include "shard/steps.h"
 
 #include "base/coroutine.h"
 #include "base/mutation.h"
@@ -15,6 +15,8 @@ enum {
     RETRY_ITERATIONS_MAX = 64,
     /* After this many cancellations a request is evaluated in one piece, so that it ends. */
     CANCELLATIONS_MAX = 3,
+    /* A request may do the work of this many steps before it is abandoned. */
+    UNINTERRUPTED_STEPS = 3,
 };
 
 struct large_request {
@@ -23,10 +25,11 @@ struct large_request {
     struct shard_request q; /* The copy of the request, which refers to `arrays` and `strings`. */
     struct buf arrays, strings;
     bool may_write_now, was_mirror;
-    bool has_steps;        /* The evaluation did not end in its first step. */
-    bool awaits_retry;     /* All commands have run. */
-    uint32_t n_iterations; /* The iterations that have passed since `awaits_retry` was set. */
-    bool has_deferred_job; /* The shard's storage job has ended, with `job_error`. */
+    struct term leader_term; /* 0 for a read on a follower. */
+    bool has_steps;          /* The evaluation did not end in its first step. */
+    bool awaits_retry;       /* All commands have run. */
+    uint32_t n_iterations;   /* The iterations that have passed since `awaits_retry` was set. */
+    bool has_deferred_job;   /* The shard's storage job has ended, with `job_error`. */
     int job_error;
 
     /* ---- the results ---- */
@@ -46,12 +49,13 @@ struct large_request {
 /* ---- which requests are evaluated in steps ---- */
 
 /* Returns whether the command needs state that the server shares among all requests: the Lua state,
- * or the permissions of a restricted user, against which SORT checks the keys of its patterns. */
+ * the queues of lock waiters, or the permissions of a restricted user, against which SORT checks the
+ * keys of its patterns. */
 static bool needs_shared_state(const struct shard_request *q, uint32_t i)
 {
     const struct command *c = q->commands[i];
 
-    if (command_is_script(c)) return true;
+    if (command_is_script(c) || (c->flags & CF_LOCK) != 0) return true;
     if (q->caller == NULL) return false;
     for (uint32_t k = 2; (c->flags & CF_KEY_PATTERNS) != 0 && k < q->n_args[i]; k++)
         if (q->args[i][k].len > 0 && memchr(q->args[i][k].at, '*', q->args[i][k].len) != NULL)
@@ -59,21 +63,58 @@ static bool needs_shared_state(const struct shard_request *q, uint32_t i)
     return (c->flags & CF_FANOUT) != 0;
 }
 
-static bool was_cancelled(const struct site_large *l, const struct shard_request *q)
+static bool was_cancelled(const struct shard_steps *l, const struct shard_request *q)
 {
     return l->n_cancellations > 0 && l->cancelled_ticket == q->ticket;
 }
 
-bool site_large_is_needed(struct shard *s, const struct shard_request *q)
+static bool can_run_in_steps(const struct shard *s, const struct shard_request *q)
 {
-    const struct site_large *l = &s->site->large;
-
-    if (LIKELY(!site_request_may_exceed(s, q, site_budget_step_units(s))) || !q->may_run_in_steps ||
-        q->is_import || shard_is_corrupt(s))
-        return false;
+    if (!q->may_run_in_steps || q->is_import || shard_is_corrupt(s)) return false;
     for (uint32_t i = 0; i < q->n_commands; i++)
         if (needs_shared_state(q, i)) return false;
-    return !was_cancelled(l, q) || l->n_cancellations < CANCELLATIONS_MAX;
+    return !was_cancelled(&s->steps, q) || s->steps.n_cancellations < CANCELLATIONS_MAX;
+}
+
+bool steps_are_needed(struct shard *s, const struct shard_request *q)
+{
+    const bool is_large = s->site != NULL
+                              ? site_request_may_exceed(s, q, site_budget_step_units(s))
+                              : q->n_commands > 0 && q->commands[0] == s->steps.large_command;
+
+    return UNLIKELY(is_large) && can_run_in_steps(s, q);
+}
+
+static void abandon_request(void *arg)
+{
+    struct shard *s = arg;
+    const struct shard_request *q = s->eval.request;
+
+    if (!can_run_in_steps(s, q) || evaluation_has_overwritten_request(s)) return;
+    s->steps.large_command = q->commands[0];
+    s->eval.is_too_large = true;
+    if (s->config.counts != NULL) {
+        s->config.counts->hits = s->steps.hits;
+        s->config.counts->misses = s->steps.misses;
+    }
+    store_unwind(s->store);
+}
+
+void steps_limit_request(struct shard *s)
+{
+    if (UNLIKELY(s->view.is_in_steps)) {
+        mem_temporary(s->config.mem)->work_left = (int64_t)site_budget_step_units(s) *
+                                                  WORK_PER_UNIT;
+        return;
+    }
+    if (s->config.counts != NULL) {
+        s->steps.hits = s->config.counts->hits;
+        s->steps.misses = s->config.counts->misses;
+    }
+    coroutine_limit_caller(s->config.mem,
+                           (int64_t)s->config.budget->work_max *
+                               (UNINTERRUPTED_STEPS * WORK_PER_UNIT / 2),
+                           abandon_request, s);
 }
 
 /* ---- the copy of the request ---- */
@@ -139,6 +180,7 @@ static struct large_request *large_request_new(struct shard *s, const struct sha
     r->events = event_collector_new(mem);
     if (s->config.notifications != NULL) r->events.flags = s->config.notifications->events.flags;
     r->was_mirror = s->evict.options.is_mirror;
+    r->leader_term = s->leader_term;
     r->q = *q;
     r->q.borrowed_block = NULL;
     r->q.external = NULL;
@@ -157,7 +199,7 @@ static struct large_request *large_request_new(struct shard *s, const struct sha
 
 static void large_request_free(struct shard *s)
 {
-    struct large_request *r = s->site->large.request;
+    struct large_request *r = s->steps.request;
     struct site_budget *b = s->config.budget;
 
     coroutine_reset(r->coroutine);
@@ -170,7 +212,7 @@ static void large_request_free(struct shard *s)
     buf_free(&r->reply_bytes);
     buf_free(&r->messages);
     mem_free(s->config.mem, r, sizeof *r);
-    s->site->large.request = NULL;
+    s->steps.request = NULL;
 }
 
 /* ---- steps ---- */
@@ -179,8 +221,11 @@ static void evaluate_request(void *arg)
 {
     struct large_request *r = arg;
 
-    r->refusal = evaluation_run_admitted(r->shard, &r->q, &r->reply, &r->condition,
-                                         r->may_write_now);
+    /* Only commands are suspended. The checks before them, as of WATCH, can end the request. */
+    coroutine_lift_limit(r->coroutine);
+    r->refusal = r->leader_term.v == 0 ? evaluation_run_local_read(r->shard, &r->q, &r->reply)
+                                       : evaluation_run_admitted(r->shard, &r->q, &r->reply,
+                                                                 &r->condition, r->may_write_now);
 }
 
 static void swap_shared_state(struct shard *s, struct large_request *r)
@@ -199,7 +244,7 @@ static void swap_shared_state(struct shard *s, struct large_request *r)
 
 static void set_suspended(struct shard *s, bool is_suspended)
 {
-    s->site->large.is_suspended = is_suspended;
+    s->steps.is_suspended = is_suspended;
     store_set_pinned(s->store, is_suspended);
 }
 
@@ -208,10 +253,10 @@ static bool run_step(struct shard *s, struct large_request *r)
 {
     set_suspended(s, false);
     swap_shared_state(s, r);
-    s->eval.is_in_steps = true;
+    s->view.is_in_steps = true;
     const bool has_ended = coroutine_resume(r->coroutine,
-                                            site_budget_step_units(s) * SITE_WORK_PER_UNIT);
-    s->eval.is_in_steps = false;
+                                            site_budget_step_units(s) * WORK_PER_UNIT);
+    s->view.is_in_steps = false;
     swap_shared_state(s, r);
     set_suspended(s, !has_ended);
     return has_ended;
@@ -220,7 +265,8 @@ static bool run_step(struct shard *s, struct large_request *r)
 /* Frees the evaluation that has ended or was undone, and lets the work continue that has waited. */
 static void end_evaluation(struct shard *s)
 {
-    struct site_large *l = &s->site->large;
+    struct shard_steps *l = &s->steps;
+    const bool is_local_read = l->request->leader_term.v == 0;
     const bool has_steps = l->request->has_steps, has_job = l->request->has_deferred_job;
     const int error = l->request->job_error;
 
@@ -228,6 +274,7 @@ static void end_evaluation(struct shard *s)
     if (!has_steps) return;
     /* The request may have been undone after its retry, for example at a corrupt record. */
     if (l->staged_index.v > raft_last_index(s->raft).v) l->staged_index.v = 0;
+    if (is_local_read) l->staged_index = shard_raft_status(s).commit;
     l->is_resting = l->wakes_requests = true;
     site_budget_enqueue(s);
     if (has_job) shard_on_job_done(s, s->storage.job, error, s->now);
@@ -238,7 +285,7 @@ static enum shard_refusal deliver_results(struct shard *s, const struct shard_re
                                           struct reply *reply,
                                           struct shard_reply_condition *condition)
 {
-    struct large_request *r = s->site->large.request;
+    struct large_request *r = s->steps.request;
     const enum shard_refusal refusal = r->refusal;
 
     if (reply->out->len == 0 && reply->out->mem == r->reply_bytes.mem) {
@@ -250,14 +297,14 @@ static enum shard_refusal deliver_results(struct shard *s, const struct shard_re
     }
     if (q->outbox != NULL) buf_put(q->outbox->messages, r->messages.at, r->messages.len);
     if (q->fetch_tag != NULL) *q->fetch_tag = r->fetch_tag;
-    *condition = r->condition;
+    if (condition != NULL) *condition = r->condition;
     end_evaluation(s);
     return refusal;
 }
 
 static void undo_evaluation(struct shard *s)
 {
-    struct large_request *r = s->site->large.request;
+    struct large_request *r = s->steps.request;
 
     set_suspended(s, false);
     if (!MUTATED(s->config.site_bugs.keeps_cancelled_changes))
@@ -265,22 +312,25 @@ static void undo_evaluation(struct shard *s)
     end_evaluation(s);
 }
 
-enum shard_refusal site_large_start(struct shard *s, const struct shard_request *q,
-                                    struct reply *reply, struct shard_reply_condition *condition,
-                                    bool may_write_now)
+enum shard_refusal steps_start(struct shard *s, const struct shard_request *q, struct reply *reply,
+                               struct shard_reply_condition *condition, bool may_write_now)
 {
-    struct site_large *l = &s->site->large;
+    struct shard_steps *l = &s->steps;
 
-    if (l->is_resting || l->staged_index.v > s->applied.v) return SHARD_BUSY;
-    /* So many arguments take several steps, for which the request needs a ticket. */
-    if (q->ticket == 0 && q->n_args[0] / 2 > site_budget_step_units(s)) return SHARD_BUSY;
+    if (shard_delays_large_requests(s)) return SHARD_BUSY;
+    /* The request is known to take several steps, for which it needs a ticket. */
+    if (q->ticket == 0 && (s->site == NULL || q->n_args[0] / 2 > site_budget_step_units(s)))
+        return SHARD_BUSY;
     /* SESSION does not cancel the evaluation again if the replica already has a position. */
-    if (was_cancelled(l, q) && may_write_now) (void)shard_session_position(s);
+    if (was_cancelled(l, q) && may_write_now && s->site != NULL) (void)shard_session_position(s);
     evaluation_flush_shared_entry(s);
     struct large_request *r = l->request = large_request_new(s, q, reply);
     r->may_write_now = may_write_now;
     coroutine_start(r->coroutine, evaluate_request, r);
-    if (run_step(s, r)) return deliver_results(s, q, reply, condition);
+    if (run_step(s, r)) {
+        if (r->refusal == SHARD_ACCEPTED) l->large_command = NULL;
+        return deliver_results(s, q, reply, condition);
+    }
     r->has_steps = true;
     /* A request gets its ticket only when it has to wait, so it must start again. */
     if (q->ticket == 0) {
@@ -289,42 +339,52 @@ enum shard_refusal site_large_start(struct shard *s, const struct shard_request 
     }
     /* Waiting for a page that is on disk would undo all steps so far. */
     store_allow_page_fetch(s->store, false);
-    s->config.budget->n_large++;
+    s->config.budget->n_large += s->site != NULL;
+    s->config.budget->n_requests_split++;
     site_budget_enqueue(s);
     return SHARD_BUSY;
 }
 
-void site_large_await_retry(struct shard *s)
+void steps_await_retry(struct shard *s)
 {
     struct site *site = s->site;
-    struct large_request *r = site->large.request;
+    struct large_request *r = s->steps.request;
 
     if (r->has_steps) {
-        r->awaits_retry = site->large.wakes_requests = true;
+        r->awaits_retry = s->steps.wakes_requests = true;
         coroutine_yield(r->coroutine);
-        if (site->is_stamped) causal_restore_stamp(site->causal, &site->stamp);
+        if (site != NULL && site->is_stamped) causal_restore_stamp(site->causal, &site->stamp);
         if (s->next_entry.buf.len > 0 || s->next_entry.block != NULL)
-            site->large.staged_index = s->next_entry.index;
+            s->steps.staged_index = s->next_entry.index;
     }
     coroutine_lift_limit(r->coroutine);
+}
+
+/* Returns whether the replica still has the role in which the evaluation began, and a leader's log
+ * has no new entry, such as a change of the members. */
+static bool is_still_valid(const struct shard *s, const struct large_request *r)
+{
+    if (r->leader_term.v != s->leader_term.v) return false;
+    if (r->leader_term.v == 0) return !s->snapshot.install.active && !shard_is_halted(s);
+    return s->is_ready && raft_last_index(s->raft).v + 1 == s->next_entry.index.v;
 }
 
 /* Returns whether nothing has happened since the first step that would have refused the request. */
 static bool may_complete(struct shard *s, const struct large_request *r)
 {
-    return s->is_ready && !s->is_withheld && s->evict.options.is_mirror == r->was_mirror &&
+    return is_still_valid(s, r) && !s->is_withheld && s->evict.options.is_mirror == r->was_mirror &&
            reshard_refusal(s, &r->q) == SHARD_ACCEPTED &&
            (!r->may_write_now || raft_may_propose(s->raft) == RAFT_PROPOSED);
 }
 
-enum shard_refusal site_large_complete(struct shard *s, const struct shard_request *q,
-                                       struct reply *reply, struct shard_reply_condition *condition)
+enum shard_refusal steps_complete(struct shard *s, const struct shard_request *q,
+                                  struct reply *reply, struct shard_reply_condition *condition)
 {
-    struct large_request *r = s->site->large.request;
+    struct large_request *r = s->steps.request;
 
     if (!q->may_run_in_steps || !shard_awaits_retry(s, q->ticket)) return SHARD_BUSY;
-    if (!may_complete(s, r)) {
-        site_large_cancel(s);
+    if ((condition == NULL) != (r->leader_term.v == 0) || !may_complete(s, r)) {
+        steps_cancel(s);
         return SHARD_BUSY;
     }
     r->q.reply_space = q->reply_space;
@@ -335,26 +395,31 @@ enum shard_refusal site_large_complete(struct shard *s, const struct shard_reque
 
 bool shard_is_evaluating(const struct shard *s, uint64_t ticket)
 {
-    const struct large_request *r = s->site != NULL ? s->site->large.request : NULL;
+    const struct large_request *r = s->steps.request;
 
     return r != NULL && r->q.ticket == ticket && !r->awaits_retry;
 }
 
 bool shard_awaits_retry(const struct shard *s, uint64_t ticket)
 {
-    const struct large_request *r = s->site != NULL ? s->site->large.request : NULL;
+    const struct large_request *r = s->steps.request;
 
     return r != NULL && r->q.ticket == ticket && r->awaits_retry;
 }
 
-bool site_large_can_work(const struct shard *s)
+bool shard_delays_large_requests(const struct shard *s)
 {
-    return s->site->large.is_suspended || s->site->large.is_resting;
+    return steps_can_work(s) || (s->steps.staged_index.v > s->applied.v && !shard_is_halted(s));
 }
 
-void site_large_step(struct shard *s)
+bool steps_can_work(const struct shard *s)
 {
-    struct site_large *l = &s->site->large;
+    return s->steps.is_suspended || s->steps.is_resting;
+}
+
+void steps_step(struct shard *s)
+{
+    struct shard_steps *l = &s->steps;
     struct large_request *r = l->request;
 
     if (l->is_resting) {
@@ -365,29 +430,29 @@ void site_large_step(struct shard *s)
         const bool has_ended = run_step(s, r);
         check(!has_ended);
     } else if (r != NULL && ++r->n_iterations > RETRY_ITERATIONS_MAX) {
-        site_large_cancel(s);
+        steps_cancel(s);
     }
 }
 
-void site_large_cancel(struct shard *s)
+void steps_cancel(struct shard *s)
 {
-    struct site_large *l = &s->site->large;
+    struct shard_steps *l = &s->steps;
 
     if (LIKELY(!l->is_suspended)) return;
     l->n_cancellations = was_cancelled(l, &l->request->q) ? l->n_cancellations + 1 : 1;
     l->cancelled_ticket = l->request->q.ticket;
-    s->config.budget->n_large_cancelled++;
+    s->config.budget->n_large_cancelled += s->site != NULL;
     undo_evaluation(s);
 }
 
 void shard_cancel_evaluation(struct shard *s)
 {
-    if (s->site != NULL) site_large_cancel(s);
+    steps_cancel(s);
 }
 
-bool site_large_defers_job(struct shard *s, int error)
+bool steps_defer_job(struct shard *s, int error)
 {
-    struct large_request *r = s->site->large.request;
+    struct large_request *r = s->steps.request;
 
     if (r == NULL) return false;
     r->has_deferred_job = true;
@@ -395,18 +460,21 @@ bool site_large_defers_job(struct shard *s, int error)
     return true;
 }
 
-void site_large_on_iteration(struct shard *s, struct shard_out *out)
+void steps_on_iteration(struct shard *s, struct shard_out *out)
 {
-    struct site_large *l = &s->site->large;
+    struct shard_steps *l = &s->steps;
 
-    if (!s->is_ready) site_large_cancel(s);
+    if (l->is_suspended && !is_still_valid(s, l->request)) steps_cancel(s);
+    if (l->staged_index.v > raft_last_index(s->raft).v) l->staged_index.v = 0;
     out->progressed |= l->wakes_requests;
     l->wakes_requests = false;
 }
 
-void site_large_free(struct shard *s)
+void steps_free(struct shard *s)
 {
-    if (s->site->large.request == NULL) return;
-    s->site->large.request->has_steps = false;
-    undo_evaluation(s);
+    if (s->steps.request != NULL) {
+        s->steps.request->has_steps = false;
+        undo_evaluation(s);
+    }
+    if (s->queue_link.is_queued) site_budget_dequeue(s);
 }

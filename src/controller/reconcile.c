@@ -154,7 +154,6 @@ static struct causal_config make_causal_config(const struct server *s)
     };
 }
 
-/* Returns the settings for a replica of a MODE paxos shard. */
 /* Limits the gap for numbers that have fewer bits than a term: the rounds of Paxos, and the epochs
  * that jobs derive from the meta shard's term (controller/retention/cluster_job.h). */
 static uint32_t short_gap_max(const struct server *s)
@@ -162,6 +161,7 @@ static uint32_t short_gap_max(const struct server *s)
     return (uint32_t)min_u64(s->config.limits.term_gap_max, 1000);
 }
 
+/* Returns the settings for a replica of a MODE paxos shard. */
 static struct paxos_config make_paxos_config(struct server *s)
 {
     return (struct paxos_config){

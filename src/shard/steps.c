@@ -91,12 +91,15 @@ static void abandon_request(void *arg)
     const struct shard_request *q = s->eval.request;
 
     if (!can_run_in_steps(s, q) || evaluation_has_overwritten_request(s)) return;
+    s->eval.borrowed_block = NULL; /* The retry needs the request's bytes. */
     s->steps.large_command = q->commands[0];
     s->eval.is_too_large = true;
     if (s->config.counts != NULL) {
         s->config.counts->hits = s->steps.hits;
         s->config.counts->misses = s->steps.misses;
     }
+    /* An inner guard may catch the exit. The command's next charge then repeats it. */
+    mem_temporary(s->config.mem)->work_left = 0;
     store_unwind(s->store);
 }
 

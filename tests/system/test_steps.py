@@ -1,5 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """MODE raft and primary evaluate a large request in steps: src/shard/steps.h."""
+import json
+
 import pytest
 
 from cluster import Cluster, wait_until
@@ -60,3 +62,12 @@ def test_a_changed_watch_ends_a_large_transaction(make_cluster):
             assert server.ask("SET", keys[-1], 2) == "OK"
             assert c.transaction(write) is None
             assert c("GET", keys[-1]) == b"2"
+
+
+def test_documents_around_the_size_of_a_step_are_stored_completely(make_cluster):
+    server = make_cluster(1)[0]
+    with server.conn(timeout=120) as c:
+        for n in 300, 1000, 3000, 10_000, 30_000:
+            document = {f"m{i}": [i] for i in range(n)}
+            assert c("JSON.SET", n, "$", json.dumps(document)) == "OK"
+            assert json.loads(c("JSON.GET", n)) == document

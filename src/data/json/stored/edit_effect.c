@@ -382,6 +382,11 @@ void json_apply_effect(struct collection *c, const struct effect *e)
         /* A removal carries no type, so it may have been meant for a key of another type. */
         if (e->field.at[0] == PART_JSON) collection_apply_plain(c, e);
     } else if (json_edit_decode(e, &edit) && json_key_decode(edit.tree_key, &key)) {
+        /* Sorting charges work, but the store must not be left in the middle of an effect. */
+        const int64_t work_left = mem_temporary(mem)->work_left;
+
+        mem_temporary(mem)->work_left = INT64_MAX;
         (edit.kind == JSON_EDIT_REMOVE ? apply_removal : apply_write)(&c->tree, &edit, &key, mem);
+        mem_temporary(mem)->work_left = work_left;
     }
 }

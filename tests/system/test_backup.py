@@ -385,7 +385,7 @@ def test_keys_of_others_are_neither_replaced_nor_hidden(make_cluster, source, co
     some = sorted(k for k in source[1] if k.startswith(b"cache:"))
     with cluster[0].conn() as c:
         assert c("SET", some[0], "mine") == "OK"
-    told(restore(cluster[0], copy, "--continue"), "KEYSEXIST 1 keys in keyspace 'default'")
+    told(restore(cluster[0], copy, "--continue"), "'default' has keys that start with 'cache:'")
     with cluster[0].conn() as c:
         assert c("DEL", some[0]) == 1
         assert c("KEYSPACE", "CREATE", "cache", "MODE", "raft") == "OK"

@@ -107,7 +107,7 @@ def test_losses_one_after_the_other(three):
     second.kill9()
     wait_until(lambda: health(first, "px") == (REFUSES, 0, 0, 0), 20)
     assert "UTC: s1 (the server queried) cannot reach" in look(first)["summary"]
-    assert re.search(r"s1 +px +none", screen(first, "status"))
+    assert re.search(r"s1 +px +none", screen(first, "status", "--all"))
     three.restart(second)
     wait_until(lambda: health(first, "px") == (WEAK, 1, 1, 0), 20)
     assert first.ask("GET", "px:a") == b"1"

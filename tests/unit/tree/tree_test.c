@@ -184,7 +184,8 @@ static struct fixture *fixture_new(uint64_t seed)
                                    seed % 2 == 0 ? storage_edit_page : NULL,
                                    seed % 3 != 0 ? &p->search_cache : NULL,
                                    storage_peek_page,
-                                   seed % 5 == 0 ? &p->own_path : NULL};
+                                   seed % 5 == 0 ? &p->own_path : NULL,
+                                   NULL};
     p->stored = buf_new(&p->mem);
     p->prng = prng_seed(seed);
     return p;

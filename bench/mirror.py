@@ -194,7 +194,8 @@ def measure_turn(run: Run, jobs: dict[Server, list[str]]) -> list[tuple[float, f
         time.sleep(seconds)
         used = [(source.cpu_s() - cpu_s, count_commands(source) - n)
                 for source, (cpu_s, n) in zip(jobs, before)]
-        return [(cpu_s / n, n / (time.monotonic() - began)) for cpu_s, n in used]
+        elapsed_s = time.monotonic() - began
+    return [(cpu_s / n, n / elapsed_s) for cpu_s, n in used]
 
 
 def measure_verification(run: Run) -> None:

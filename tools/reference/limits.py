@@ -48,8 +48,10 @@ DATA = "## Keys and values\n\n" + limits(
 COMMAND = """
 ## Work of one command
 
-As in Redis, a server executes one command at a time, so a command on millions of elements delays
-other clients for seconds. A command that exceeds a limit fails and changes nothing. So does the
+A shard executes one command at a time, so a command on millions of elements delays that shard's
+other clients for seconds. The server's other shards keep serving, except during a script, a
+transaction across shards, or while the server parses a command with very many arguments.
+A command that exceeds a limit fails and changes nothing. So does the
 script or the writing transaction that contains the command.
 
 """ + limits(

@@ -208,7 +208,7 @@ def test_a_killed_import_and_a_killed_mirror_are_problems(make_cluster, redis):
             Import(redis, importing, "--follow") as follower:
         wait_until(lambda: target.ask("GET", "a") == importing.ask("GET", "a") == b"1")
         follower.kill()
-        wait_headline(importing, "import '.*' is not working, but every keyspace is writable")
+        wait_headline(importing, "import '.*' is not working, but .* is a read-only mirror")
         # The mirror has been idle for as long as the import has been dead.
         assert document(target)["problems"] == report(target)["attention"] == []
         mirror.kill()

@@ -197,7 +197,9 @@ def test_the_status_has_a_remedy_if_no_replica_can_take_over(make_cluster, fault
                          " ".join(health(learner)["two"]["help"].split()))
     remedy = wait_until(find_remedy, 60, "the remedy", 0.3)
     done = run(*remedy[1].split(), "--yes")
-    assert done.returncode == 0 and "too few" not in done.stdout, done.stdout + done.stderr
+    assert done.returncode == 0, done.stdout + done.stderr
+    # A voter with a detached log first saves that log to rollback/, and may report too late.
+    assert fault is lose_store_and_old_log or "too few" not in done.stdout, done.stdout
     wait_repaired(cluster, voter, ["two"])
     assert read(cluster, voter, list(shared)) == shared
     if fault is lose_store_and_old_log:

@@ -63,8 +63,9 @@ static void report_promotion(const struct mirror_options *options, const char *n
 static enum mirror_result await_handback(const struct mirror_options *options, const char *name,
                                          struct target *t, struct target_keyspace *home)
 {
+    const char *const problem = READ_ONLY_TEXT;
     const char *const report[] = {"BACKUP",  "REPORT", REGISTRATION_MIRROR_FROM,
-                                  "standby", "0",      READ_ONLY_TEXT};
+                                  "standby", "0",      problem};
     enum mirror_result result = MIRROR_OK;
     uint64_t report_due_ms = 0;
     bool has_changed = false;

@@ -37,7 +37,7 @@ static int check_round_trip(lua_State *L)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
-    const struct sandbox_limits limits = {100 * 1000 * 1000, 1 << 30};
+    const struct sandbox_limits limits = {100 * 1000 * 1000, 1 << 30, 0};
     struct mem mem = mem_for_test();
     struct sandbox *sandbox = sandbox_new(&mem);
     struct buf error = buf_new(&mem);

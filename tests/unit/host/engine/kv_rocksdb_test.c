@@ -340,7 +340,9 @@ enum { NUMBERED_RECORDS = 60000 };
 /* The numbers differ in the last of 16 bytes, like the expiry index for a single expiry time. */
 static struct bytes numbered_key(uint8_t key[18], uint64_t number)
 {
-    memcpy(key, "Tx12345678", 10);
+    const struct bytes prefix = BYTES_OF("Tx12345678");
+
+    memcpy(key, prefix.at, prefix.len);
     store_u64be(key + 10, number * 3);
     return (struct bytes){key, 18};
 }

@@ -163,15 +163,15 @@ void suspension_note_entry(struct session *s, const struct followed_stream *stre
 static void suspend_dependents(struct session *s, int64_t time_ms)
 {
     struct foreign_shard *all = (void *)s->foreign_shards.at;
-    size_t n_kept = 0;
+    size_t n_retained = 0;
 
     for (size_t i = 0; i < s->foreign_shards.len / sizeof *all; i++) {
         const struct followed_keyspace *k = session_find_keyspace(s, bytes_of_str(all[i].keyspace));
         if (follows_shard(s, all[i].shard)) continue;
         if (k != NULL && all[i].commit_ms < time_ms) suspension_add_dependent(s, k);
-        all[n_kept++] = all[i];
+        all[n_retained++] = all[i];
     }
-    s->foreign_shards.len = n_kept * sizeof *all;
+    s->foreign_shards.len = n_retained * sizeof *all;
 }
 
 /* ---- stalled streams ---- */

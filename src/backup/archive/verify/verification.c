@@ -50,7 +50,7 @@ PRINTF_LIKE(2, 3) static bool give_up(struct read_back *b, const char *format, .
     return false;
 }
 
-static bool give_up_on_temp_dir(struct read_back *b, const char *error)
+static bool abandon_temp_dir(struct read_back *b, const char *error)
 {
     return give_up(b, "cannot rebuild the keys in %.60s: %.80s; set TMPDIR to another directory",
                    extract_work_dir(NULL), error);
@@ -66,14 +66,14 @@ static bool has_free_space(struct read_back *b, size_t bytes)
     b->applied_bytes += bytes;
     if (b->applied_bytes > 0 && b->applied_bytes - b->checked_bytes < SPACE_CHECK_BYTES)
         return true;
-    if (statvfs(extract_work_dir(NULL), &disk) != 0) return give_up_on_temp_dir(b, strerror(errno));
+    if (statvfs(extract_work_dir(NULL), &disk) != 0) return abandon_temp_dir(b, strerror(errno));
     b->checked_bytes = b->applied_bytes;
     const uint64_t needed = bytes + 2 * SPACE_CHECK_BYTES +
                             min_u64(2 * b->applied_bytes, UNWRITTEN_BYTES_MAX);
     const uint64_t reserve = min_u64(disk.f_blocks / 10 * disk.f_frsize,
                                      (uint64_t)RESERVE_MB_MAX << 20);
     return disk.f_bavail * disk.f_frsize > reserve + needed ||
-           give_up_on_temp_dir(b, "too little free space");
+           abandon_temp_dir(b, "too little free space");
 }
 
 static void exempt_changed_keys(struct read_back *b, struct source_keyspace *k,
@@ -144,7 +144,7 @@ static bool hash_stores(struct read_back *b)
         if ((b->hashed = b->compared[i]) == NULL) continue;
         if (b->hashed->is_leaderless) b->hashed->digests.expired_ms = b->x.time_ms;
         if (!replay_read_effects(&b->replay, i, hash_effects, b))
-            return give_up_on_temp_dir(b, b->replay.io_error);
+            return abandon_temp_dir(b, b->replay.io_error);
     }
     return true;
 }
@@ -194,7 +194,7 @@ static void describe_success(struct read_back *b, const struct digest_comparison
 }
 
 /* Returns whether functions or users are missing, although the options have not excluded them. */
-static bool lacks_catalog_part(const struct read_back *b)
+static bool is_catalog_part_missing(const struct read_back *b)
 {
     const struct archive_options *o = b->v->options;
     const uint32_t excluded = o->without_users ? CATALOG_OMITS_USERS : 0;
@@ -205,7 +205,7 @@ static bool lacks_catalog_part(const struct read_back *b)
 
 static enum verification_result compare(struct read_back *b)
 {
-    const bool is_incomplete = lacks_catalog_part(b);
+    const bool is_incomplete = is_catalog_part_missing(b);
     struct suspects found = {0};
     struct digest_comparison c = {.earlier = b->v->suspects, .suspects = &found};
     const bool differs = compare_keyspaces(b, &c) ||
@@ -234,7 +234,7 @@ static enum verification_result compare(struct read_back *b)
 static enum verification_result classify_failure(struct read_back *b, bool is_corrupt)
 {
     if (b->replay.io_error[0] != 0)
-        (void)give_up_on_temp_dir(b, b->replay.io_error);
+        (void)abandon_temp_dir(b, b->replay.io_error);
     else if (!b->v->pacer.is_cancelled &&
              (is_corrupt || !object_location_is_s3(b->v->options->dir)))
         return VERIFICATION_CORRUPT;
@@ -272,10 +272,10 @@ static void open_stores(struct read_back *b)
     }
     if (b->is_undecided || !has_free_space(b, 0)) return;
     if (!extract_create_temp_dir(&b->x, NULL, &b->dir))
-        (void)give_up_on_temp_dir(b, "no directory can be created there");
+        (void)abandon_temp_dir(b, "no directory can be created there");
     else if (!replay_open(&b->replay, &b->dir, 1, b->n_stores,
                           object_store_is_encrypted(b->x.archive.store)))
-        (void)give_up_on_temp_dir(b, b->replay.io_error);
+        (void)abandon_temp_dir(b, b->replay.io_error);
     b->replay.io_error[0] = 0; /* A later failure is the backup's. */
 }
 

@@ -40,7 +40,14 @@ struct coroutine {
     struct context own, caller;
     void (*run)(void *arg); /* NULL once the function has returned. */
     void *arg;
+    coroutine_observer_fn *observer; /* May be NULL. */
+    void *observer_arg;
 };
+
+static void notify_observer(const struct coroutine *c, enum coroutine_event event)
+{
+    if (c->observer != NULL) c->observer(c->observer_arg, event);
+}
 
 struct coroutine *coroutine_new(struct mem *mem)
 {
@@ -56,6 +63,8 @@ struct coroutine *coroutine_new(struct mem *mem)
 
 void coroutine_reset(struct coroutine *c)
 {
+    notify_observer(c, COROUTINE_ABANDONED);
+    c->observer = NULL;
     if (c->own.tsan_fiber != NULL) WITH_TSAN(__tsan_destroy_fiber(c->own.tsan_fiber));
     c->own.tsan_fiber = NULL;
     /* The frames that never returned have left their red zones on the stack. */
@@ -149,7 +158,31 @@ bool coroutine_resume(struct coroutine *c, uint64_t work_max)
 
 void coroutine_yield(struct coroutine *c)
 {
+    notify_observer(c, COROUTINE_SUSPENDED);
     switch_context(&c->own, &c->caller);
+    notify_observer(c, COROUTINE_RESUMED);
+}
+
+/* Returns NULL outside a coroutine. */
+static struct coroutine *running_coroutine(struct mem *mem)
+{
+    mem = mem_temporary(mem);
+    return mem->on_work_spent == yield_when_spent ? mem->work_arg : NULL;
+}
+
+void coroutine_observe(struct mem *mem, coroutine_observer_fn *observer, void *arg)
+{
+    struct coroutine *c = running_coroutine(mem);
+
+    if (c == NULL) return;
+    c->observer = observer;
+    c->observer_arg = arg;
+}
+
+bool coroutine_end_step(struct mem *mem)
+{
+    coroutine_on_work_spent(mem_temporary(mem));
+    return running_coroutine(mem) != NULL;
 }
 
 void coroutine_lift_limit(struct coroutine *c)

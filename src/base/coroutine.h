@@ -38,6 +38,15 @@ void coroutine_yield(struct coroutine *c);
 /* Lets the function continue to its end, regardless of the work that it charges. */
 void coroutine_lift_limit(struct coroutine *c);
 
+enum coroutine_event { COROUTINE_SUSPENDED, COROUTINE_RESUMED, COROUTINE_ABANDONED };
+typedef void coroutine_observer_fn(void *arg, enum coroutine_event event);
+
+/* Makes the running coroutine report its events to observer(arg), for code that holds more than
+ * temporary buffers. NULL removes the observer. Does nothing outside a coroutine. */
+void coroutine_observe(struct mem *mem, coroutine_observer_fn *observer, void *arg);
+/* Acts as if the work of this step were used up. Returns false if the caller was not suspended. */
+bool coroutine_end_step(struct mem *mem);
+
 /* ---- reporting work ---- */
 
 /* Makes coroutine_charge() outside a coroutine call on_spent(arg) after `work_max` units of work. A

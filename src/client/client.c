@@ -28,6 +28,7 @@
 #include "client/unauthenticated.h"
 #include "feed/feed.h"
 #include "peer/clock_sync.h"
+#include "route/authorize.h"
 #include "route/backpressure/pipeline_window.h"
 #include "route/publish.h"
 #include "route/reshard/reroute.h"
@@ -127,6 +128,7 @@ static void client_remove(struct server *s, struct client *c)
 
     c->client_ctx.is_disconnected = true;
     if (audit_is_on(s)) audit_client_connection(s, c);
+    caller_remove_client(s, &c->client_ctx);
     if (c->prev != NULL)
         c->prev->next = c->next;
     else

@@ -27,6 +27,9 @@ struct caller_permissions {
     /* Returns the number of glob matching steps (base/glob/glob.h) that the permission checks have
      * taken so far. */
     uint64_t (*match_steps)(const struct caller_permissions *caller);
+    /* Returns a copy for an evaluation that outlives the current call. free_copy() frees it. */
+    const struct caller_permissions *(*copy)(const struct caller_permissions *caller);
+    void (*free_copy)(const struct caller_permissions *copy);
 };
 
 /* Returns whether the evaluation of a command depends on the caller's permissions. */

@@ -27,6 +27,7 @@ void notify_apply_interests(struct server *s)
      * MONITOR clients must still see the scripts that run here. */
     all.wants_script_commands |= monitor_has_clients(s);
     s->scripts->monitor = all.wants_script_commands ? monitor_script_command : NULL;
+    s->scripts->monitor_lines = &s->channel->script_lines;
 }
 
 /* Publishes `message` on the channel whose name is `name` concatenated with `rest`.

@@ -24,6 +24,9 @@ struct principal {
     struct server *server;
     const struct acl_user *user;
     const struct client_ctx *client_ctx; /* NULL if the client is on another server. */
+    /* ---- only in a copy ---- */
+    struct acl_user *own_user;
+    struct principal *next;
 };
 
 struct cached_user {
@@ -37,6 +40,7 @@ struct caller_cache {
     /* A cache of decoded ACL users, indexed by a hash of their encoding. Decoding the rules costs
      * more than most commands do. */
     struct cached_user users[CACHED_USERS];
+    struct principal *copies; /* The list of copies that refer to a client. */
 };
 
 /* ---- the check ---- */
@@ -218,6 +222,46 @@ static uint64_t principal_match_steps(const struct caller_permissions *caller)
     return acl_glob_match_steps(principal_of(caller)->user);
 }
 
+static const struct caller_permissions *principal_copy_new(const struct caller_permissions *caller)
+{
+    const struct principal *p = principal_of(caller);
+    struct principal *copy = mem_alloc(p->server->mem, sizeof *copy);
+
+    *copy = *p;
+    copy->user = copy->own_user = acl_user_copy(p->user);
+    if (p->client_ctx != NULL) {
+        copy->next = p->server->route->callers->copies;
+        p->server->route->callers->copies = copy;
+    }
+    return &copy->caller;
+}
+
+static void detach_copy_from_client(struct principal *copy)
+{
+    struct principal **link = &copy->server->route->callers->copies;
+
+    while (*link != copy)
+        link = &(*link)->next;
+    *link = copy->next;
+    copy->client_ctx = NULL;
+}
+
+static void principal_copy_free(const struct caller_permissions *caller)
+{
+    struct principal *copy = (struct principal *)(uintptr_t)caller;
+
+    if (copy->client_ctx != NULL) detach_copy_from_client(copy);
+    acl_user_free(copy->own_user);
+    mem_free(copy->server->mem, copy, sizeof *copy);
+}
+
+void caller_remove_client(struct server *s, const struct client_ctx *c)
+{
+    if (s->route->callers == NULL) return;
+    for (struct principal *copy = s->route->callers->copies; copy != NULL; copy = copy->next)
+        if (copy->client_ctx == c) detach_copy_from_client(copy);
+}
+
 static struct caller_cache *get_caller_cache(struct server *s)
 {
     if (s->route->callers == NULL) {
@@ -233,11 +277,13 @@ static const struct caller_permissions *caller_for_user(struct server *s,
 {
     struct principal *p = &get_caller_cache(s)->current;
 
-    *p = (struct principal){{principal_may_run, principal_may_see_key, principal_may_read_extra_key,
-                             principal_match_steps},
-                            s,
-                            user,
-                            c};
+    *p = (struct principal){
+        .caller = {principal_may_run, principal_may_see_key, principal_may_read_extra_key,
+                   principal_match_steps, principal_copy_new, principal_copy_free},
+        .server = s,
+        .user = user,
+        .client_ctx = c,
+    };
     return &p->caller;
 }
 
@@ -304,6 +350,8 @@ void caller_cache_free(struct server *s)
     struct caller_cache *cache = s->route->callers;
 
     if (cache == NULL) return;
+    while (cache->copies != NULL)
+        detach_copy_from_client(cache->copies);
     for (uint32_t i = 0; i < CACHED_USERS; i++)
         cached_user_free(&cache->users[i]);
     buf_free(&cache->outgoing);

@@ -86,4 +86,6 @@ const struct caller_permissions *caller_of_client(struct server *s, const struct
 const struct caller_permissions *caller_decode_permissions(struct server *s,
                                                            const struct client_ctx *c,
                                                            struct bytes encoded);
+/* Removes a disconnected client from the permissions of suspended evaluations. */
+void caller_remove_client(struct server *s, const struct client_ctx *c);
 void caller_cache_free(struct server *s);

@@ -9,6 +9,7 @@
 #include <stdio.h>
 
 #include "base/hash.h"
+#include "script/sandbox.h"
 
 void script_sha(struct bytes text, char out[SCRIPT_SHA_LEN + 1])
 {
@@ -85,14 +86,17 @@ static struct sandbox *compile_in_new_sandbox(const struct script_cache *s, stru
 
 struct sandbox *script_get_sandbox(struct script_cache *s, struct script *script)
 {
-    if (script->sandbox != NULL) return script->sandbox;
+    if (script->sandbox != NULL && !sandbox_is_borrowed(script->sandbox)) return script->sandbox;
     struct buf why = buf_new(s->mem);
     struct sandbox *sandbox = compile_in_new_sandbox(s, script->text, &why);
     /* Compiling cannot fail, because script_cache_add() has compiled the same text before. */
     check(sandbox != NULL);
     buf_free(&why);
-    assign_sandbox(s, script, sandbox);
-    return sandbox;
+    if (script->sandbox == NULL)
+        assign_sandbox(s, script, sandbox);
+    else
+        sandbox_free(script->sandbox);
+    return script->sandbox = sandbox;
 }
 
 struct script *script_cache_find(struct script_cache *s, struct bytes sha)
@@ -165,6 +169,7 @@ struct script_cache *script_cache_new(struct mem *mem, lua_CFunction add_globals
 
 void script_cache_free(struct script_cache *s)
 {
+    check(s->n_executions == 0);
     script_cache_clear(s);
     library_set_clear(&s->functions);
     hmap_free(&s->by_sha);

@@ -13,7 +13,8 @@
  * scripts have a sandbox, which typically takes 0.2 MB. The other scripts are compiled again when
  * needed.
  *
- * A pointer to a script is valid until the next call of script_cache_add() or script_cache_clear().
+ * A pointer to a script is valid until the next call of script_cache_add() or script_cache_clear(),
+ * which other clients can cause while a script is suspended (execution.h).
  * Only the event loop thread may use the cache. */
 #pragma once
 
@@ -36,6 +37,8 @@ enum {
 
 #define SCRIPT_LIMIT_DEFAULT_NS (400 * NS_PER_MS)
 
+struct lua_State;
+
 struct script {
     struct bytes text;
     char sha[SCRIPT_SHA_LEN + 1];
@@ -48,12 +51,14 @@ struct script {
 
 struct script_cache {
     struct mem *mem;
-    lua_CFunction add_globals; /* Called in each new sandbox to add globals, such as `redis`. */
+    /* Called in each new sandbox to add globals, such as `redis`. */
+    int (*add_globals)(struct lua_State *L);
     /* Receives the level and text of each redis.log() call. May be NULL. */
     void (*log)(void *ctx, int level, struct bytes text);
     /* Receives each command that a script executes, for MONITOR. NULL if no server has a
      * MONITOR client. */
     void (*monitor)(void *ctx, uint8_t database, const struct bytes *args, uint32_t n_args);
+    struct buf *monitor_lines; /* The buffer to which monitor() appends. May be NULL. */
     void *ctx;
     /* The clock for the run time limit. NULL in the simulator, which limits the number of
      * Lua instructions instead. */
@@ -70,6 +75,8 @@ struct script_cache {
     /* Garbage counts against the memory limit of a new library, because servers of an older release
      * must be able to load that library too. */
     bool loads_without_collection;
+    struct script_execution *executions; /* The list of running scripts (execution.h). */
+    uint32_t n_executions, n_large_executions;
     struct hmap by_sha;
     struct script *oldest, *newest;
     size_t bytes;
@@ -87,7 +94,7 @@ struct script_cache {
 };
 
 /* Returns an empty cache. `add_globals` is called in each new sandbox. */
-struct script_cache *script_cache_new(struct mem *mem, lua_CFunction add_globals);
+struct script_cache *script_cache_new(struct mem *mem, int (*add_globals)(struct lua_State *L));
 /* Frees the cache with all scripts and function libraries. */
 void script_cache_free(struct script_cache *s);
 /* Returns the cached script with this text, compiling and adding the script if necessary.
@@ -96,7 +103,8 @@ struct script *script_cache_add(struct script_cache *s, struct bytes text, struc
 /* Returns the script with this hexadecimal SHA1 and marks the script as recently used.
  * Returns NULL if the script is not cached. */
 struct script *script_cache_find(struct script_cache *s, struct bytes sha);
-/* Returns the script's sandbox, compiling the script again if the sandbox was evicted. */
+/* Returns the script's sandbox, compiling the script again if the sandbox was evicted or is
+ * borrowed. */
 struct sandbox *script_get_sandbox(struct script_cache *s, struct script *script);
 void script_cache_clear(struct script_cache *s); /* Removes all scripts from the cache. */
 

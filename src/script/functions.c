@@ -4,6 +4,7 @@
 #include "script/functions.h"
 
 #include "base/hash.h"
+#include "script/sandbox.h"
 
 /* Setting LOWERCASE_BIT converts a letter to lowercase. Among the bytes allowed in names, only the
  * two cases of a letter become equal that way. */

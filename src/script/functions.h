@@ -11,8 +11,8 @@
  * Pointers to a library and its functions are valid until the set changes. */
 #pragma once
 
+#include "base/buf.h"
 #include "base/hmap.h"
-#include "script/sandbox.h"
 
 enum {
     LIBRARIES_MAX = 128,

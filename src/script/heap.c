@@ -110,6 +110,14 @@ void script_heap_save(struct script_heap *h)
     reset_free_blocks(h);
 }
 
+size_t script_heap_free_new_chunk(struct script_heap *h)
+{
+    const size_t size = h->newest->saved_bytes == 0 ? h->newest->size : 0;
+
+    if (size > 0) free_chunk(h, h->newest);
+    return size;
+}
+
 void script_heap_restore(struct script_heap *h)
 {
     while (h->newest->saved_bytes == 0)

@@ -31,5 +31,8 @@ void script_heap_free(struct script_heap *h);
 void *script_heap_resize(struct script_heap *h, void *old, size_t size_old, size_t size);
 /* Copies the contents of all blocks, for script_heap_restore(). */
 void script_heap_save(struct script_heap *h);
+/* Does a part of script_heap_restore(), by freeing one chunk. Returns its size, or 0 if no chunk is
+ * newer than the saved state. */
+size_t script_heap_free_new_chunk(struct script_heap *h);
 /* Frees the blocks that are newer than the last script_heap_save(), and restores all others. */
 void script_heap_restore(struct script_heap *h);

@@ -14,6 +14,7 @@
 #include "script/string_builder.h"
 
 enum { BYTES_PER_STEP = 8, STEPS_PER_VALUE = 16 };
+enum { STRING_PIECE_BYTES = 4096 }; /* A script can be suspended after each piece of a string. */
 
 /* ---- settings ---- */
 
@@ -133,6 +134,7 @@ static void encode_json_string(struct string_builder *t, int at)
     string_builder_append(t, "\"", 1);
     for (size_t i = 0; i < len; i++) {
         const uint8_t c = (uint8_t)s[i];
+        if ((i + 1) % STRING_PIECE_BYTES == 0) sandbox_report_work(t->L, STRING_PIECE_BYTES / 2);
         if (c >= ' ' && c != '"' && c != '\\' && c != '/' && c != 127) continue;
         string_builder_append(t, s + done, i - done);
         encode_escaped_char(t, c);
@@ -385,6 +387,7 @@ static enum json_token parse_json_string(struct json_parser *s)
         ['f'] = '\f', ['n'] = '\n',  ['r'] = '\r', ['t'] = '\t',
     };
     const char *at = s->at + 1, *quote = at;
+    size_t n_chars = 0;
 
     while (quote < s->end && *quote != '"')
         quote += *quote == '\\' ? 2 : 1;
@@ -392,6 +395,7 @@ static enum json_token parse_json_string(struct json_parser *s)
     char *decoded = lua_newuserdata(s->L, (size_t)(quote - at) + 1), *to = decoded;
     while (*at != '"') {
         if (at == s->end) return invalid_token(s, at, "unexpected end of string");
+        if (++n_chars % STRING_PIECE_BYTES == 0) sandbox_report_work(s->L, STRING_PIECE_BYTES / 2);
         if (*at != '\\') {
             *to++ = *at++;
         } else if (at[1] == 'u') {

@@ -1,5 +1,6 @@
 core_sources += files(
     'cache.c',
+    'execution.c',
     'functions.c',
     'heap.c',
     'internals.c',

@@ -5,6 +5,7 @@
 #include <lauxlib.h>
 #include <stdio.h>
 
+#include "base/coroutine.h"
 #include "base/ids.h"
 #include "script/heap.h"
 #include "script/internals.h"
@@ -27,6 +28,17 @@ enum {
     ERROR_TEXT_MAX = 250,
 };
 
+/* Work in the units of base/coroutine.h. One step is one unit. Unlike steps, this work has no
+ * effect on a script's result. */
+enum {
+    WORK_PER_CHARGE = 2,
+    WORK_PER_ALLOCATION = 4,
+    WORK_PER_COLLECTION_STEP = 32 * 1024,
+    BYTES_PER_WORK = 32,
+    UNREPORTED_WORK_MAX = 256,
+    FILLED_BYTES_MAX = 256 << 10, /* A larger block is filled in pieces of this size. */
+};
+
 static const struct sandbox_limits setup_limits = {.steps = SIZE_MAX, .bytes = LOAD_BYTES_MAX};
 
 struct sandbox {
@@ -41,7 +53,32 @@ struct sandbox {
      * enough memory", so the error text must be replaced. */
     bool is_out_of_work;
     lua_State *lua;
+
+    sandbox_work_fn *on_work; /* NULL unless the sandbox is borrowed. */
+    void *work_arg;
+    size_t unreported_work;
+    bool is_running;
+    bool is_freed; /* sandbox_free() was called while the sandbox was borrowed. */
 };
+
+/* Reports the work so far, before an allocation of `size` bytes. No other code uses this Lua state,
+ * and an abandoned state is restored, so the run may be suspended or abandoned even inside Lua. */
+static void flush_work(struct sandbox *b, size_t size)
+{
+    const size_t work = b->unreported_work;
+
+    b->unreported_work = 0;
+    if (b->on_work == NULL)
+        coroutine_add_work(b->heap.mem, work);
+    else if (!b->on_work(b->work_arg, work, b->memory->used_bytes + size))
+        b->meter.steps_left = 0;
+}
+
+static void report_work(struct sandbox *b, size_t work)
+{
+    b->unreported_work += work;
+    if (b->unreported_work > UNREPORTED_WORK_MAX) flush_work(b, 0);
+}
 
 /* Marks the run as stopped by the memory limit, or by another limit if `is_out_of_work` is set.
  * Returns false. */
@@ -79,12 +116,35 @@ static bool charge_allocation(struct sandbox *b, size_t size_old, size_t size)
     return meter_record_allocation(&b->meter, size) || refuse_memory(b, true);
 }
 
+/* Touching new pages takes milliseconds, so this function does that in pieces, before Lua does. */
+static void *grow_large_block(struct sandbox *b, void *old, size_t size_old, size_t size)
+{
+    flush_work(b, size);
+    uint8_t *block = script_heap_resize(&b->heap, NULL, 0, size);
+
+    for (size_t at = 0, n; at < size; at += n) {
+        const size_t left = (at < size_old ? size_old : size) - at;
+        n = left < FILLED_BYTES_MAX ? left : FILLED_BYTES_MAX;
+        if (at < size_old)
+            memcpy(block + at, (uint8_t *)old + at, n);
+        else
+            memset(block + at, 0, n);
+        report_work(b, n / BYTES_PER_WORK);
+    }
+    (void)script_heap_resize(&b->heap, old, size_old, 0);
+    return block;
+}
+
 /* The allocator callback for Lua. Lua requires that shrinking never fails. */
 static void *sandbox_realloc(void *ctx, void *old, size_t size_old, size_t size)
 {
     struct sandbox *b = ctx;
 
-    if (size > size_old && !charge_allocation(b, size_old, size)) return NULL;
+    if (size > size_old) {
+        if (!charge_allocation(b, size_old, size)) return NULL;
+        if (size > FILLED_BYTES_MAX) return grow_large_block(b, old, size_old, size);
+        report_work(b, WORK_PER_ALLOCATION + size / BYTES_PER_WORK);
+    }
     return script_heap_resize(&b->heap, old, size_old, size);
 }
 
@@ -109,6 +169,7 @@ void *sandbox_create_string(lua_State *L, const char *text, size_t len)
         return internals_intern_sampled(L, text, len);
     void *string = internals_intern_string(L, text, len, &compared_bytes);
     meter_charge_string_lookup(&sandbox_of(L)->meter, len, compared_bytes);
+    report_work(sandbox_of(L), len / BYTES_PER_WORK);
     return string;
 }
 
@@ -146,6 +207,7 @@ void sandbox_collect_garbage(lua_State *L)
     do {
         if (!meter_has_time_left(&b->meter)) throw_refusal(L, true);
         internals_collect_step(L);
+        report_work(b, WORK_PER_COLLECTION_STEP);
     } while (internals_is_collecting(L));
     if (b->memory->used_bytes > b->full_bytes) throw_refusal(L, false);
     /* The script has paid for the freed objects when it created them. */
@@ -208,7 +270,20 @@ static void stop_at_limit(lua_State *L)
 
 void sandbox_charge_steps(lua_State *L, size_t steps)
 {
-    if (!meter_charge_steps(&sandbox_of(L)->meter, steps)) stop_at_limit(L);
+    struct sandbox *b = sandbox_of(L);
+
+    if (!meter_charge_steps(&b->meter, steps)) stop_at_limit(L);
+    report_work(b, WORK_PER_CHARGE + steps);
+}
+
+void sandbox_report_work(lua_State *L, size_t work)
+{
+    report_work(sandbox_of(L), work);
+}
+
+void sandbox_extend_time_limit(struct sandbox *b, uint64_t ns)
+{
+    meter_extend_limits(&b->meter, 0, ns);
 }
 
 void sandbox_extend_limits(lua_State *L, size_t steps, uint64_t ns)
@@ -240,9 +315,11 @@ void sandbox_enforce_time_limit(lua_State *L)
 
 static void on_instruction_hook(lua_State *L, lua_Debug *frame)
 {
-    const struct sandbox *b = sandbox_of(L);
+    struct sandbox *b = sandbox_of(L);
 
     sandbox_charge_steps(L, meter_hook_steps(&b->meter, frame));
+    /* The hook runs often if single instructions can be slow. The receiver then reads the clock. */
+    if (b->meter.timer.run_time_ns != NULL) flush_work(b, 0);
     sandbox_enforce_time_limit(L);
     /* Lua itself does not start a collection in a loop that only grows tables. */
     if (b->memory->used_bytes >= b->memory->collect_at_bytes) sandbox_collect_garbage(L);
@@ -347,9 +424,35 @@ static bool call_with_limits(struct sandbox *b, struct sandbox_limits limits, lu
 bool sandbox_run(struct sandbox *b, struct sandbox_limits limits, lua_CFunction f, void *arg,
                  struct buf *why)
 {
+    size_t freed_bytes;
+
+    b->is_running = true;
     const bool ok = call_with_limits(b, limits, f, arg, why);
+    while ((freed_bytes = script_heap_free_new_chunk(&b->heap)) > 0)
+        report_work(b, freed_bytes / SANDBOX_COLLECTED_BYTES_PER_STEP);
     script_heap_restore(&b->heap);
+    b->is_running = false;
     return ok;
+}
+
+void sandbox_borrow(struct sandbox *b, sandbox_work_fn *on_work, void *arg)
+{
+    check(!sandbox_is_borrowed(b));
+    b->on_work = on_work;
+    b->work_arg = arg;
+}
+
+void sandbox_return(struct sandbox *b)
+{
+    if (b->is_running) script_heap_restore(&b->heap);
+    b->is_running = false;
+    b->on_work = NULL;
+    if (b->is_freed) sandbox_free(b);
+}
+
+bool sandbox_is_borrowed(const struct sandbox *b)
+{
+    return b->on_work != NULL;
 }
 
 static bool save_or_restore(struct sandbox *b, bool ok)
@@ -472,6 +575,8 @@ void sandbox_add_globals(struct sandbox *b, lua_CFunction f)
 void sandbox_free(struct sandbox *b)
 {
     if (b == NULL) return;
+    b->is_freed = true;
+    if (sandbox_is_borrowed(b)) return;
     script_heap_free(&b->heap);
     mem_free(b->heap.mem, b, sizeof *b);
 }

@@ -61,10 +61,24 @@ bool sandbox_is_legacy(lua_State *L);
 /* Sets a run time limit for all later script runs, in addition to their instruction and
  * memory limits. */
 void sandbox_set_timer(struct sandbox *b, struct sandbox_timer timer);
-void sandbox_free(struct sandbox *b); /* Frees a sandbox. Accepts NULL. */
+/* Raises the time limit of the current run. */
+void sandbox_extend_time_limit(struct sandbox *b, uint64_t ns);
+/* Frees a sandbox, or makes sandbox_return() free a borrowed one. Accepts NULL. */
+void sandbox_free(struct sandbox *b);
 /* Calls f(L) and keeps the changes for all later runs, for example to add globals. `f`
  * must not raise an error. */
 void sandbox_add_globals(struct sandbox *b, lua_CFunction f);
+
+/* Receives a run's work (base/coroutine.h), and the memory that the sandbox is about to use. The
+ * function may suspend the run or leave it by a non-local exit. The result false stops the run. */
+typedef bool sandbox_work_fn(void *arg, size_t work, size_t used_bytes);
+
+/* Makes the runs report their work to on_work(arg), until sandbox_return(). The runs of a sandbox
+ * that is not borrowed only call coroutine_add_work(), and are never suspended. */
+void sandbox_borrow(struct sandbox *b, sandbox_work_fn *on_work, void *arg);
+/* Undoes sandbox_borrow(), and restores the Lua state if a run was abandoned. */
+void sandbox_return(struct sandbox *b);
+bool sandbox_is_borrowed(const struct sandbox *b);
 
 /* Compiles `text`, and stores the resulting function in the Lua registry under `name` for
  * all later runs. Returns false if the text cannot be compiled. */
@@ -85,6 +99,8 @@ bool sandbox_was_aborted(const struct sandbox *b);
 /* Charges `steps` against the script's instruction limit, for work done by a C function
  * that the script called. Raises a Lua error if the run has reached a limit. */
 void sandbox_charge_steps(lua_State *L, size_t steps);
+/* Lets a C function be suspended in a long loop whose steps it has charged in advance. */
+void sandbox_report_work(lua_State *L, size_t work);
 /* Raises the limits of the running script by `steps` and by `ns` of run time. */
 void sandbox_extend_limits(lua_State *L, size_t steps, uint64_t ns);
 /* Like sandbox_charge_steps(), but does nothing in a sandbox that imitates older sennit releases

@@ -5,6 +5,7 @@
 #include "base/coroutine.h"
 #include "base/mutation.h"
 #include "base/unwind.h"
+#include "data/caller.h"
 #include "shard/corruption.h"
 #include "shard/multi/site.h"
 #include "shard/reshard/hooks.h"
@@ -48,19 +49,11 @@ struct large_request {
 
 /* ---- which requests are evaluated in steps ---- */
 
-/* Returns whether the command needs state that the server shares among all requests: the Lua state,
- * the queues of lock waiters, or the permissions of a restricted user, against which SORT checks the
- * keys of its patterns. */
+/* Returns whether the command needs state that the server shares among all requests: the queues of
+ * lock waiters. */
 static bool needs_shared_state(const struct shard_request *q, uint32_t i)
 {
-    const struct command *c = q->commands[i];
-
-    if (command_is_script(c) || (c->flags & CF_LOCK) != 0) return true;
-    if (q->caller == NULL) return false;
-    for (uint32_t k = 2; (c->flags & CF_KEY_PATTERNS) != 0 && k < q->n_args[i]; k++)
-        if (q->args[i][k].len > 0 && memchr(q->args[i][k].at, '*', q->args[i][k].len) != NULL)
-            return true;
-    return (c->flags & CF_FANOUT) != 0;
+    return (q->commands[i]->flags & CF_LOCK) != 0;
 }
 
 static bool was_cancelled(const struct shard_steps *l, const struct shard_request *q)
@@ -188,7 +181,7 @@ static struct large_request *large_request_new(struct shard *s, const struct sha
     r->q.borrowed_block = NULL;
     r->q.external = NULL;
     r->q.verification = NULL;
-    r->q.caller = NULL;
+    if (q->caller != NULL) r->q.caller = q->caller->copy(q->caller);
     r->q.lock_queues = NULL;
     if (q->fetch_tag != NULL) r->q.fetch_tag = &r->fetch_tag;
     if (q->outbox != NULL) {
@@ -209,6 +202,7 @@ static void large_request_free(struct shard *s)
     coroutine_free(b->spare_coroutine);
     b->spare_coroutine = r->coroutine;
     s->view.scratch = mem_temporary(s->config.mem);
+    if (r->q.caller != NULL) r->q.caller->free_copy(r->q.caller);
     event_collector_free(&r->events);
     buf_free(&r->arrays);
     buf_free(&r->strings);

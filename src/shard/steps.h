@@ -24,8 +24,8 @@
  *  L3  In MODE multi, the clock that the replica reports to the others stands still. They would
  *      otherwise remove tombstones that are newer than the entry (replication/multi/stability.c).
  *
- * Scripts are evaluated in one piece, because all shards share one Lua state. So are the requests
- * of MODE paxos, the parts of cross-shard transactions, and imports. */
+ * The requests of MODE paxos, the parts of cross-shard transactions, and imports are evaluated in
+ * one piece. */
 #pragma once
 
 #include "shard/shard.h"

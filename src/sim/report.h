@@ -139,6 +139,7 @@ enum { REPORT_FD = 3, REPORT_TEXT_MAX = 6000 };
     MARK(collection_txns, "collection transactions that matched the model")                        \
     MARK(scripts_aborted, "scripts aborted and rolled back")                                       \
     MARK(script_step_limits, "scripts that reached the step limit")                                \
+    MARK(scripts_cancelled, "suspended scripts that were cancelled")                               \
     MARK(scripts_failed, "failed scripts whose writes were visible")                               \
     MARK(out_of_line_values, "large element values stored in their own page")                      \
     MARK(chunked_strings, "strings stored in chunks")                                              \

@@ -339,13 +339,14 @@ class Cluster:
 
     def __init__(self, n=1, zones=None, args=(), partitions=False, directory=None,
                  password=None, network=None, binary=SENNIT, http=False, tls=False,
-                 regions=None, rtt_ms=0, mbit=0, flips=False):
+                 regions=None, rtt_ms=0, mbit=0, flips=False, env=None):
         self.own_directory = directory is None
         self.directory = directory or tempfile.mkdtemp(prefix="sennit-test-")
         self.args = list(args)
         self.password = password
         self.http = http
         self.flips = flips
+        self.env = env or {}
         self.binary = binary
         if regions is not None and network is None:
             network = DistantNetwork(rtt_ms, mbit)
@@ -405,6 +406,7 @@ class Cluster:
                    self.args if args is None else args, self.network, self.binary,
                    self.http)
         s.region = region
+        s.env.update(self.env)
         if self.flips:
             allow_flips(s)
         if isinstance(self.network, DistantNetwork):

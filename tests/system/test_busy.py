@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A long command delays the other clients of its server, but causes no election and no error."""
+"""A long command delays other clients, but causes no election and no error."""
 
 import time
 
@@ -7,12 +7,19 @@ import pytest
 
 import netns
 from cluster import Cluster, wait_until
+from preload import build_preload
 from test_broken_link import wait_relayed
 from wire import Error
 
-SPIN = ("EVAL", "while true do end", 1, "spin")
+SPIN = "math.tanh(ARGV[1]) while true do end"
 KEYSPACES = {"p": ("MODE", "primary"), "m": ("MODE", "multi", "CONFLICT", "crdt"),
              "x": ("MODE", "paxos")}
+
+
+@pytest.fixture(scope="module")
+def busy_loop(tmp_path_factory):
+    """The environment of a server whose event loop begin_spinning() blocks."""
+    return {"LD_PRELOAD": build_preload(tmp_path_factory, "busy_loop")}
 
 
 def terms(cluster):
@@ -28,19 +35,22 @@ def steady_terms(cluster):
     return wait_until(unchanged, 40, "stable leaders")
 
 
-def begin_spinning(server, script=SPIN):
+def begin_spinning(server, ms, command="EVAL", key="spin"):
     c = server.conn(timeout=120)
     used_s = server.cpu_s()
-    c.send(*script)
+    c.send(command, SPIN, 1, key, ms)
     wait_until(lambda: server.cpu_s() > used_s + 0.1, 20, "the script to start")
     return c
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("spin, timeout", [("2500", "1s"),
-                                           pytest.param("12s", "5s", marks=pytest.mark.long)])
-def test_a_long_command_causes_no_election_and_no_error(make_cluster, spin, timeout):
-    cluster = make_cluster(3, args=["--busy-reply-threshold", spin])
+@pytest.mark.parametrize("blocks", [False, True], ids=["suspended", "blocking"])
+@pytest.mark.parametrize("spin, timeout", [(2500, "1s"),
+                                           pytest.param(12000, "5s", marks=pytest.mark.long)])
+def test_a_long_command_causes_no_election_and_no_error(make_cluster, request, spin, timeout,
+                                                        blocks):
+    cluster = make_cluster(3, args=["--busy-reply-threshold", str(spin)],
+                           env=request.getfixturevalue("busy_loop") if blocks else None)
     for name, options in KEYSPACES.items():
         assert cluster[0].ask("KEYSPACE", "CREATE", name, *options) == "OK"
     cluster.wait_ready()
@@ -54,7 +64,7 @@ def test_a_long_command_causes_no_election_and_no_error(make_cluster, spin, time
     blocked.send("BLPOP", "queue", 0)
     logged = [len(server.log_text()) for server in cluster]
 
-    with begin_spinning(leader) as spinner:
+    with begin_spinning(leader, spin) as spinner:
         for c, command in clients:
             c.send(*command)
         assert "the script ran for more than" in spinner.read()
@@ -72,20 +82,20 @@ def test_a_long_command_causes_no_election_and_no_error(make_cluster, spin, time
 
 
 @pytest.mark.slow
-def test_a_server_that_is_busy_beyond_the_limit_is_replaced(make_cluster):
-    cluster = make_cluster(3, args=["--busy-reply-threshold", "10m", "--busy-timeout", "300"])
+def test_a_server_that_is_busy_beyond_the_limit_is_replaced(make_cluster, busy_loop):
+    cluster = make_cluster(3, args=["--busy-timeout", "300"], env=busy_loop)
     leader = cluster.wait_leader()
     follower = cluster.followers()[0]
-    with begin_spinning(leader):
+    with begin_spinning(leader, 600_000):
         cluster.wait_writes(follower)
         leader.kill9()
 
 
-def test_a_server_that_is_stopped_during_a_long_command_is_replaced(make_cluster):
-    cluster = make_cluster(3, args=["--busy-reply-threshold", "10m", "--busy-timeout", "10m"])
+def test_a_server_that_is_stopped_during_a_long_command_is_replaced(make_cluster, busy_loop):
+    cluster = make_cluster(3, args=["--busy-timeout", "10m"], env=busy_loop)
     leader = cluster.wait_leader()
     follower = cluster.followers()[0]
-    with begin_spinning(leader):
+    with begin_spinning(leader, 600_000):
         time.sleep(0.4)
         leader.pause()
         cluster.wait_writes(follower)
@@ -94,8 +104,8 @@ def test_a_server_that_is_stopped_during_a_long_command_is_replaced(make_cluster
 
 @pytest.mark.long
 @pytest.mark.parametrize("busy", ["leader", "relay"])
-def test_a_long_command_causes_no_election_across_a_broken_link(make_cluster, busy):
-    cluster = make_cluster(3, args=["--busy-reply-threshold", "7s"], partitions=True)
+def test_a_long_command_causes_no_election_across_a_broken_link(make_cluster, busy_loop, busy):
+    cluster = make_cluster(3, args=["--busy-reply-threshold", "7s"], partitions=True, env=busy_loop)
     leader = cluster.wait_leader()
     far, relay = cluster.followers()
     assert leader.ask("KEYSPACE", "CREATE", "any", "MODE", "raft", "READ", "any") == "OK"
@@ -105,8 +115,8 @@ def test_a_long_command_causes_no_election_across_a_broken_link(make_cluster, bu
     before = steady_terms(cluster)
     logged = len(far.log_text())
 
-    spin = SPIN if busy == "leader" else ("EVAL_RO", SPIN[1], 1, "any:spin")
-    with begin_spinning(leader if busy == "leader" else relay, spin) as spinner:
+    spin = (leader, 7000) if busy == "leader" else (relay, 7000, "EVAL_RO", "any:spin")
+    with begin_spinning(*spin) as spinner:
         with far.conn(timeout=120) as c:
             assert c("INCR", "n") == 1
         assert "the script ran for more than" in spinner.read()

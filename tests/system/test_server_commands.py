@@ -7,6 +7,7 @@ import time
 import pytest
 
 from cluster import Cluster, wait_until
+from preload import build_preload
 from retries import retry_unless
 from wire import Closed, Conn, Error, table, text
 
@@ -610,8 +611,8 @@ def test_latency_tells_what_was_very_slow(make_cluster):
         assert text(c("LATENCY", "DOCTOR")).startswith("Latency monitoring is disabled")
 
 
-def test_slow_iterations_are_counted_and_the_worst_is_logged(make_cluster):
-    s = make_cluster(1)[0]
+def test_slow_iterations_are_counted_and_the_worst_is_logged(make_cluster, tmp_path_factory):
+    s = make_cluster(1, env={"LD_PRELOAD": build_preload(tmp_path_factory, "busy_loop")})[0]
     bounds = ("100us", "1ms", "10ms", "100ms", "longer")
 
     def turns():
@@ -622,7 +623,7 @@ def test_slow_iterations_are_counted_and_the_worst_is_logged(make_cluster):
         assert c("CONFIG", "SET", "latency-monitor-threshold", "10") == "OK"
         before = turns()
         for _ in range(3):
-            c.pipeline([("EVAL", "while true do end", 0)])
+            c.pipeline([("EVAL", "math.tanh(400)", 0)])
         after = turns()
         assert sum(after[:3]) > sum(before[:3])
         assert sum(after[3:]) >= sum(before[3:]) + 3

@@ -21,6 +21,7 @@ from cluster import Cluster, run, wait_until
 from load import Load, Workers, fill
 from releases import level_3
 from test_broken_link import wait_relayed
+from preload import build_preload
 from test_busy import begin_spinning, steady_terms, terms
 from test_snapshot import KEEP, snapshots
 from wire import Closed, encode
@@ -32,7 +33,7 @@ MB = 1 << 20
 @pytest.fixture(scope="module")
 def secure():
     """Three servers that require TLS."""
-    with Cluster(3, tls=True, http=True, args=["--busy-reply-threshold", "2500ms"]) as cluster:
+    with Cluster(3, tls=True, http=True) as cluster:
         yield cluster
 
 
@@ -243,12 +244,14 @@ def test_a_client_beyond_maxclients_gets_the_error_through_tls(mutual):
 
 
 @pytest.mark.slow
-def test_a_long_command_causes_no_election(secure):
+def test_a_long_command_causes_no_election(make_cluster, tmp_path_factory):
     """The busy thread encrypts its notices, between the records of the event loop."""
+    secure = make_cluster(3, tls=True,
+                          env={"LD_PRELOAD": build_preload(tmp_path_factory, "busy_loop")})
     before = steady_terms(secure)
     leader = secure.wait_leader()
     failures = [count(server, "tls_failures_protocol") for server in secure]
-    with secure.followers()[0].conn() as c, begin_spinning(leader) as spinner:
+    with secure.followers()[0].conn() as c, begin_spinning(leader, 2500) as spinner:
         c.send("INCR", "during")
         assert "the script ran for more than" in spinner.read()
         assert c.read() == 1

@@ -169,6 +169,7 @@ unit_tests = [
     ['script/merge', ['script/merge_test.c']],
     ['script/meter', ['script/meter_test.c']],
     ['script/pattern', ['script/pattern_test.c']],
+    ['script/execution', ['script/execution_test.c']],
     ['script/cache', ['script/cache_test.c']],
     ['sim/workloads/reply', ['../../src/sim/workloads/reply.c', 'sim/workloads/reply_test.c']],
     ['sim/world/disk', ['../../src/sim/world/disk.c', 'sim/world/disk_test.c']],

@@ -8,6 +8,7 @@
 #include "data/eval.h"
 #include "data/rdb/dump.h"
 #include "data/rdb/file_writer.h"
+#include "script/execution.h"
 
 enum { QUOTED_ARG_MAX = 128 };
 
@@ -118,6 +119,28 @@ void eval_function_list(const struct command_call *call)
     buf_free(&name_buf);
 }
 
+/* Replies with the function that has run longest. Its keys and arguments are omitted, because they
+ * may belong to another user. */
+static void reply_running_function(struct reply *r, const struct script_cache *s)
+{
+    const struct script_execution *oldest = NULL;
+
+    for (const struct script_execution *e = s->executions; e != NULL; e = e->next)
+        if (e->fcall_name != NULL) oldest = e;
+    if (oldest == NULL) {
+        reply_null(r);
+        return;
+    }
+    const struct script_execution copy = *oldest; /* Writing the reply may suspend the caller. */
+    reply_map(r, 3);
+    reply_map_field_str(r, "name", copy.name);
+    reply_bulk_str(r, "command");
+    reply_array(r, 2);
+    reply_bulk_str(r, copy.fcall_name);
+    reply_bulk_str(r, copy.name);
+    reply_map_field_uint(r, "duration_ms", copy.run_ns / NS_PER_MS);
+}
+
 void eval_function_stats(const struct command_call *call)
 {
     const struct library_set *set = &call->scripts->functions;
@@ -128,7 +151,7 @@ void eval_function_stats(const struct command_call *call)
         functions += set->libraries[i]->by_name.count;
     reply_map(r, 2);
     reply_bulk_str(r, "running_script");
-    reply_null(r);
+    reply_running_function(r, call->scripts);
     reply_bulk_str(r, "engines");
     reply_map(r, 1);
     reply_bulk_str(r, "LUA");

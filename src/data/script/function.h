@@ -15,6 +15,7 @@
 #pragma once
 
 #include "script/cache.h"
+#include "script/sandbox.h"
 
 #define FUNCTION_CHUNK_NAME "user_function" /* The source name in Lua error messages. */
 
@@ -33,8 +34,8 @@ MUST_USE bool function_names_are_unused(struct cursor functions, const struct li
  * `bytes`. If not, appends the error text to `why`. */
 MUST_USE bool function_check_library_limits(uint32_t libraries, size_t bytes, struct buf *why);
 
-/* Returns the Lua sandbox in which the library's code has run, creating it on first use.
- * Returns NULL on failure. */
+/* Returns the Lua sandbox in which the library's code has run, creating it on first use and
+ * while the previous one is borrowed. Returns NULL on failure. */
 struct sandbox *function_library_sandbox(struct script_cache *s, struct function_library *library,
                                          struct buf *why);
 /* Pushes the registered function with this name onto the stack of a library's sandbox. */

@@ -275,8 +275,10 @@ struct sandbox *function_library_sandbox(struct script_cache *s, struct function
     const struct sandbox_limits limits = {STORED_STEPS_MAX, LOAD_BYTES_MAX, LOAD_BYTES_MAX};
     struct buf unused = buf_new(s->mem);
 
-    if (library->sandbox == NULL)
+    if (library->sandbox == NULL || sandbox_is_borrowed(library->sandbox)) {
+        sandbox_free(library->sandbox);
         library->sandbox = load_code_in_new_sandbox(s, library->code, limits, &unused, why);
+    }
     buf_free(&unused);
     return library->sandbox;
 }

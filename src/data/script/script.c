@@ -74,61 +74,75 @@ static int call_script_body(lua_State *L)
     return 0;
 }
 
-/* Runs the script within the time limit, and adds the elapsed time to the total for this
- * event loop iteration. */
-static bool run_within_time_limit(struct script_run *r, struct sandbox *sandbox, struct buf *why)
+static void run_in_sandbox(const void *arg)
 {
-    struct script_cache *s = r->call->scripts;
+    struct script_run *r = *(struct script_run *const *)arg;
+    const struct script_cache *s = r->call->scripts;
     struct sandbox_limits limits = {SIZE_MAX, SCRIPT_BYTES_MAX, FIRST_COLLECTION_BYTES};
 
-    if (s->run_time_ns == NULL) {
-        limits.steps = *s->limit_ns / SCRIPT_NS_PER_STEP;
-        return sandbox_run(sandbox, limits, call_script_body, r, why);
-    }
-    const uint64_t start_ns = s->run_time_ns();
-    sandbox_set_timer(sandbox, (struct sandbox_timer){s->run_time_ns, *s->limit_ns});
-    const bool ok = sandbox_run(sandbox, limits, call_script_body, r, why);
-    s->spent_ns += s->run_time_ns() - start_ns;
-    return ok;
+    if (s->run_time_ns == NULL) limits.steps = *s->limit_ns / SCRIPT_NS_PER_STEP;
+    r->has_failed = !sandbox_run(r->execution.sandbox, limits, call_script_body, r, &r->why);
 }
 
-static void run_script(struct script_run *r, struct sandbox *sandbox)
+static void reply_with_failure(struct script_run *r)
 {
     const struct command_call *call = r->call;
-    struct buf why = eval_scratch_buf(call);
-    const size_t before = call->reply->out->len;
+    const struct buf why = r->why;
 
-    r->last_reply = eval_scratch_buf(call);
-    r->matched_keys = eval_scratch_buf(call);
-    r->error = eval_scratch_buf(call);
-    r->output_before = script_output_bytes(call);
-    script_begin_usage(r);
-    const bool ok = run_within_time_limit(r, sandbox, &why);
-    if (!ok) call->reply->out->len = before;
-    if (!ok && r->is_refused) {
+    if (r->execution.is_killed) {
+        *call->aborted = true;
+        reply_errorf(call->reply, "ERR Script killed by user with %s KILL; nothing was applied",
+                     command_is_fcall(call->command) ? "FUNCTION" : "SCRIPT");
+    } else if (r->is_refused) {
         *call->aborted = true;
         buf_put(call->reply->out, r->last_reply.at, r->last_reply.len);
-    } else if (!ok && sandbox_was_aborted(sandbox)) {
+    } else if (sandbox_was_aborted(r->execution.sandbox)) {
         *call->aborted = true;
         reply_errorf(call->reply, "%s: %.*s",
                      r->abort_error != ERROR_NONE
                          ? error_by_code(r->abort_error)->text
                          : "ERR the script was stopped, and nothing is applied",
                      (int)why.len, (const char *)why.at);
-    } else if (!ok) {
+    } else {
         if (call->view->mutants.script_undone) *call->aborted = true;
         /* on_script_error() normally formats the error text. The text is empty if Lua ran out of
          * memory before on_script_error() could run. */
         if (r->error.len == 0) buf_putf(&r->error, "ERR %.*s", (int)why.len, (const char *)why.at);
         buf_put_u8(&r->error, 0);
         reply_error(call->reply, (const char *)r->error.at);
+    }
+}
+
+/* `name` and `sandbox` belong to a script or library, which may be removed during the run. */
+static void run_script(struct script_run *r, struct bytes name, struct sandbox *sandbox)
+{
+    const struct command_call *call = r->call;
+    struct script_execution *e = &r->execution;
+    struct buf *monitor_lines = call->scripts->monitor_lines;
+    const size_t before = call->reply->out->len;
+    const size_t monitored_bytes = monitor_lines != NULL ? monitor_lines->len : 0;
+
+    r->name = (struct bytes){memcpy(e->name, name.at, name.len), name.len};
+    r->last_reply = r->matched_keys = r->error = r->why = eval_scratch_buf(call);
+    r->output_before = script_output_bytes(call);
+    script_begin_usage(r);
+    script_execution_begin(e, call->scripts, sandbox);
+    const bool has_ended = view_run_guarded(call->view, run_in_sandbox, &r);
+    if (!has_ended || r->has_failed || e->is_killed) call->reply->out->len = before;
+    if (!has_ended) {
+        /* The script will start again, and MONITOR should show its commands once. */
+        if (monitor_lines != NULL && !e->was_suspended) monitor_lines->len = monitored_bytes;
+        eval_reply_error(call, ERROR_CORRUPT); /* As in command_run(). */
+    } else if (r->has_failed || e->is_killed) {
+        reply_with_failure(r);
     } else if (r->abort_error != ERROR_NONE) {
         eval_reply_error(call, r->abort_error);
     }
+    script_execution_end(e);
     buf_free(&r->last_reply);
     buf_free(&r->matched_keys);
     buf_free(&r->error);
-    buf_free(&why);
+    buf_free(&r->why);
 }
 
 /* ---- Commands ---- */
@@ -207,6 +221,7 @@ void eval_script(const struct command_call *call)
     const bool by_sha = id == COMMAND_EVALSHA || id == COMMAND_EVALSHA_RO;
     struct script_run r;
 
+    script_execution_await_start(call->scripts);
     if (!parse_script_keys_and_args(call, &r)) return;
     struct script *script = by_sha ? script_cache_find(call->scripts, call->args[1])
                                    : compile_and_cache_script(call, call->args[1]);
@@ -214,9 +229,8 @@ void eval_script(const struct command_call *call)
         if (by_sha) eval_reply_error(call, ERROR_NOSCRIPT);
         return;
     }
-    r.name = (struct bytes){(const uint8_t *)script->sha, SCRIPT_SHA_LEN};
     if (apply_script_flags(&r, script->flags))
-        run_script(&r, script_get_sandbox(call->scripts, script));
+        run_script(&r, bytes_of_str(script->sha), script_get_sandbox(call->scripts, script));
 }
 
 void eval_fcall(const struct command_call *call)
@@ -225,16 +239,17 @@ void eval_fcall(const struct command_call *call)
     struct script_run r;
     int64_t n;
 
+    script_execution_await_start(call->scripts);
     const bool found = library_set_find_function(&call->scripts->functions, call->args[1], &f);
     if (!found || !parse_i64(call->args[2], &n)) {
         eval_reply_error(call, found ? ERROR_FCALL_NUMKEYS : ERROR_NO_FUNCTION);
         return;
     }
     if (!parse_script_keys_and_args(call, &r) || !apply_script_flags(&r, f.flags)) return;
-    r.name = f.name;
+    r.execution.fcall_name = call->command->name;
     struct buf why = eval_scratch_buf(call);
     struct sandbox *sandbox = function_library_sandbox(call->scripts, f.library, &why);
-    if (sandbox != NULL) run_script(&r, sandbox);
+    if (sandbox != NULL) run_script(&r, f.name, sandbox);
     /* The library failed to load. That happens if a different sennit version accepted the
      * library in FUNCTION LOAD, but this version cannot load it. */
     else
@@ -272,7 +287,12 @@ void eval_script_subcommand(const struct command_call *call)
     case COMMAND_SCRIPT_EXISTS: handle_script_exists(call); break;
     case COMMAND_SCRIPT_FLUSH: handle_script_flush(call); break;
     case COMMAND_FUNCTION_KILL:
-    case COMMAND_SCRIPT_KILL: eval_reply_error(call, ERROR_SCRIPT_IDLE); break;
+    case COMMAND_SCRIPT_KILL:
+        if (script_executions_kill(call->scripts, call->command->id == COMMAND_FUNCTION_KILL))
+            reply_ok(call->reply);
+        else
+            eval_reply_error(call, ERROR_SCRIPT_IDLE);
+        break;
     case COMMAND_SCRIPT_DEBUG: eval_reply_error(call, ERROR_SCRIPT_DEBUG); break;
     }
 }

@@ -12,12 +12,13 @@
  * script_value.c converts between RESP replies and Lua values.
  *
  * A Lua error jumps out of C functions with longjmp, so those functions must not hold
- * memory that needs freeing. Such memory belongs in struct script_run. */
+ * memory that needs freeing. Such memory belongs in struct script_run. The script can be suspended
+ * or abandoned in any call into Lua (script/execution.h). */
 #pragma once
 
 #include "data/eval.h"
 #include "data/usage/usage.h"
-#include "script/cache.h"
+#include "script/execution.h"
 
 enum {
     /* Assumed duration of one Lua instruction. The simulator gives scripts no clock, so
@@ -26,13 +27,13 @@ enum {
     /* Maximum total size of a script's writes and pub/sub messages. The same limit
      * applies separately to the script's reply. */
     SCRIPT_OUTPUT_MAX = 128 << 20,
-    SCRIPT_BYTES_MAX = 64 << 20, /* Limit on the memory that a script holds. */
-    SCRIPT_BYTES_PER_STEP = 8,   /* Copying this many bytes counts as one instruction. */
+    SCRIPT_BYTES_PER_STEP = 8, /* Copying this many bytes counts as one instruction. */
 };
 
 struct script_run {
     const struct command_call *call; /* The EVAL or FCALL call. */
-    struct bytes name;               /* The SHA1 of the script, or the name of the function. */
+    struct script_execution execution;
+    struct bytes name; /* Refers to execution.name. */
     const struct bytes *keys, *args;
     uint32_t n_keys, n_args;
     uint32_t last_key; /* Index in `keys` of the key that a command used last. */
@@ -47,7 +48,9 @@ struct script_run {
     uint64_t output_before;
     struct buf last_reply;   /* The reply to the script's last command. */
     struct buf matched_keys; /* The matches of the running KEYS or SCAN. */
-    struct buf error;        /* The error text for the reply if the script fails. */
+    struct buf why;          /* The error that the sandbox reports. */
+    bool has_failed;
+    struct buf error; /* The error text for the reply if the script fails. */
     /* The error code if sennit stopped the script or cannot return its result. Otherwise
      * ERROR_NONE. */
     enum error_code abort_error;
@@ -72,6 +75,9 @@ void script_begin_usage(struct script_run *r);
 /* Returns the size of the writes and pub/sub messages that the request has produced so
  * far. */
 uint64_t script_output_bytes(const struct command_call *call);
+
+/* Evaluates one of the script's commands. If that abandons the request, abandons the script too. */
+void script_run_command(const struct command_call *call);
 
 /* Returns whether the command is KEYS, SCAN, DBSIZE or RANDOMKEY. */
 bool script_is_key_listing_command(const struct command *c);

@@ -6,6 +6,7 @@
 #include <lua-bitop.h>
 #include <math.h>
 
+#include "base/coroutine.h"
 #include "base/hash.h"
 #include "data/caller.h"
 #include "data/script/script.h"
@@ -199,6 +200,12 @@ static void record_script_usage(struct script_run *r, const struct command_call 
     usage_record(call->usage, script->command->id, USAGE_SCRIPT_WRITES);
 }
 
+void script_run_command(const struct command_call *call)
+{
+    command_run(call);
+    coroutine_charge(call->scripts->mem, 0); /* Repeats an exit that command_run() has caught. */
+}
+
 /* Evaluates a command for the script. Returns the command's cost, including its writes,
  * as the number of Lua instructions (steps) to charge to the script's limit. */
 static size_t run_command_for_script(lua_State *L, struct script_run *r, const struct command *c,
@@ -225,7 +232,7 @@ static size_t run_command_for_script(lua_State *L, struct script_run *r, const s
     if (script_is_key_listing_command(c))
         script_list_keys(L, r, &call);
     else
-        command_run(&call);
+        script_run_command(&call);
     /* Extend the script's limits for each removed element. Otherwise a script could never trim a
      * collection that has grown too large. Each element can be removed only once, so the extra time
      * is limited. */

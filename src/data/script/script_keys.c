@@ -56,8 +56,9 @@ static enum error_code parse_scan_args(const struct command_call *call, struct k
     return ERROR_NONE;
 }
 
-/* Examines the next `count` keys of the shard, and appends the matches to r->matched_keys. */
-static void scan_key_batch(struct script_run *r, const struct command_call *call,
+/* Examines the next `count` keys of the shard, and appends the matches to r->matched_keys.
+ * Returns false if r->last_reply holds an error instead. */
+static bool scan_key_batch(struct script_run *r, const struct command_call *call,
                            struct key_listing *l, uint64_t count)
 {
     char from_text[I64_TEXT_MAX], count_text[I64_TEXT_MAX];
@@ -78,7 +79,8 @@ static void scan_key_batch(struct script_run *r, const struct command_call *call
     scan_call.command = &as_scan;
     scan_call.args = args;
     scan_call.n_args = l->type != NULL ? 8 : 6;
-    command_run(&scan_call);
+    script_run_command(&scan_call);
+    if (r->last_reply.at[0] == '-') return false;
     struct cursor in = cursor_of(buf_bytes(&r->last_reply));
     check(reply_read_header(&in, '*', &n) && reply_read_bulk(&in, &position) &&
           reply_read_header(&in, '*', &n));
@@ -88,6 +90,7 @@ static void scan_key_batch(struct script_run *r, const struct command_call *call
     l->n_found += (uint64_t)n;
     buf_put(&r->matched_keys, in.at, cursor_remaining(&in));
     r->last_reply.len = 0;
+    return true;
 }
 
 /* Replies to a script's KEYS or SCAN. The keys are examined in batches, and the script's
@@ -98,7 +101,7 @@ static void reply_matching_keys(lua_State *L, struct script_run *r, const struct
     r->matched_keys.len = 0;
     while (l->count > 0 && l->from < l->end.v) {
         const uint64_t count = l->count < call->scan_keys_max ? l->count : call->scan_keys_max;
-        scan_key_batch(r, call, l, count);
+        if (!scan_key_batch(r, call, l, count)) return;
         l->count -= count;
         sandbox_charge_steps(L, count * STEPS_PER_KEY);
         sandbox_enforce_time_limit(L);
@@ -144,5 +147,5 @@ void script_list_keys(lua_State *L, struct script_run *r, const struct command_c
     else if (id == COMMAND_KEYS || id == COMMAND_SCAN)
         reply_matching_keys(L, r, call, &l);
     else
-        command_run(call);
+        script_run_command(call);
 }

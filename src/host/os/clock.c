@@ -26,20 +26,14 @@ uint64_t clock_coarse_ns(void)
  * advances. */
 uint64_t clock_script_time_ns(void)
 {
-    enum { GAP_MAX_MS = 200 };
-    static _Thread_local uint64_t last_ns, last_cpu_ns, total_ns;
-    const uint64_t now_ns = clock_coarse_ns(), gap_ns = now_ns - last_ns;
+    static _Thread_local uint64_t last_ns, cpu_ns;
+    const uint64_t now_ns = clock_coarse_ns();
     struct timespec t;
 
-    if (gap_ns == 0) return total_ns;
+    if (now_ns == last_ns) return cpu_ns;
     check(clock_gettime(CLOCK_THREAD_CPUTIME_ID, &t) == 0);
-    const uint64_t cpu_ns = (uint64_t)t.tv_sec * NS_PER_SEC + (uint64_t)t.tv_nsec;
-    const uint64_t min_ns = (gap_ns < GAP_MAX_MS * NS_PER_MS ? gap_ns : GAP_MAX_MS * NS_PER_MS) *
-                            2 / 3;
-    total_ns += cpu_ns - last_cpu_ns > min_ns ? cpu_ns - last_cpu_ns : min_ns;
     last_ns = now_ns;
-    last_cpu_ns = cpu_ns;
-    return total_ns;
+    return cpu_ns = (uint64_t)t.tv_sec * NS_PER_SEC + (uint64_t)t.tv_nsec;
 }
 
 struct wall_time clock_wall(void)

@@ -221,6 +221,7 @@ static uint64_t count_visited_elements(const struct sized_command *c, uint64_t l
     case COMMAND_ZREVRANGE:
     case COMMAND_ZREMRANGEBYRANK: return count_range(c, false);
     }
+    if (command_is_script(c->command)) return limit + 1;
     if (c->command->id >= COMMAND_JSON_SET && c->command->id <= COMMAND_JSON_RESP)
         return count_json_nodes(c, limit);
     return (c->command->flags & CF_FAST) != 0 ? 0 : count_all_elements(c, limit);

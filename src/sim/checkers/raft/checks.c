@@ -6,6 +6,7 @@
 #include <inttypes.h>
 
 #include "context/context.h"
+#include "script/cache.h"
 #include "sim/checkers/feed/feed_log.h"
 #include "sim/checkers/feed/full_disk.h"
 #include "sim/checkers/multi/sites.h"
@@ -146,6 +147,17 @@ static void check_server_id(struct world *w, uint32_t machine)
 
 /* ---- after each event loop iteration ---- */
 
+/* Also flushes the script cache, which the suspended scripts of other shards must survive. */
+static void cancel_evaluation(struct world *w, uint32_t machine, struct shard *s)
+{
+    struct script_cache *scripts = w->machines[machine].process->server->scripts;
+    const uint32_t n_before = scripts->n_executions;
+
+    shard_cancel_evaluation(s);
+    w->report.marks[MARK_scripts_cancelled] += n_before - scripts->n_executions;
+    if (scripts->n_executions > 0) script_cache_clear(scripts);
+}
+
 static void check_replica(struct world *w, uint32_t machine, struct shard *s)
 {
     const uint32_t at = find_or_add_group(w, machine, shard_group(s));
@@ -170,7 +182,7 @@ static void check_replica(struct world *w, uint32_t machine, struct shard *s)
     coverage_count_replica_events(w, machine, g, r, &info);
     if (w->plan->cancels_requests && shard_delays_large_requests(s)) {
         w->report.marks[MARK_multi_step_requests]++;
-        if (prng_chance(&w->fault_prng, 100)) shard_cancel_evaluation(s);
+        if (prng_chance(&w->fault_prng, 100)) cancel_evaluation(w, machine, s);
     }
     coverage_trigger_checkpoint_faults(w, machine, r, s);
     replica_check_idle_has_leader(w, machine, g->group, r, &info);

@@ -24,8 +24,8 @@ static const struct plan plans[] = {
     },
     {
         .name = "trees-steps",
-        .about = "collections with so small a budget that most requests are suspended and some "
-                 "are cancelled, during kills, partitions and failovers",
+        .about = "collections with so small a budget that most requests and scripts are suspended "
+                 "and some are cancelled, during kills, partitions and failovers",
         .machines = 3, .shards = 1, .faults_ms = 12000, .collection_clients = true,
         .traits = PLAN_SHORT_LOGS | PLAN_CHECKPOINTS | PLAN_ANY_POLICY,
         .multi_work_max = 2, .work_us = 200, .cancels_requests = true,
@@ -34,8 +34,9 @@ static const struct plan plans[] = {
             {FAULT_KILL, 1, 3, 50, 3000, 0, 0}, {FAULT_PARTITION, 1, 3, 500, 3000, 0, 0},
             {FAULT_FAILOVER, 2, 6, 0, 0, 0, 0}, {FAULT_DISCONNECT, 4, 12, 0, 0, 0, 0},
         },
-        .marks = {MARK_collection_txns, MARK_multi_step_requests, MARK_elections},
-        .n_marks = 3,
+        .marks = {MARK_collection_txns, MARK_multi_step_requests, MARK_elections,
+                  MARK_scripts_cancelled},
+        .n_marks = 4,
         .policies = {"MODE raft", "MODE primary ACK 1 READ any", "MODE raft SHARDS 4"},
     },
     {

@@ -4,6 +4,9 @@
 #include "sim/faults/plan.h"
 #include "sim/workloads/workload.h"
 
+/* With this budget, the long scripts of heavy_commands.c are never suspended. */
+enum { UNINTERRUPTED_WORK = 1 << 20 };
+
 /* clang-format off */
 static const struct plan plans[] = {
     {
@@ -11,7 +14,8 @@ static const struct plan plans[] = {
         .about = "commands keep the servers of a healthy cluster busy for seconds",
         .no_feed_reader = "the simulator's tiny chunks make a snapshot take minutes",
         .machines = 4, .shards = 1, .faults_ms = 20000, .workload = &workload_heavy_commands,
-        .work_us = 4000, .traits = PLAN_ANY_POLICY | PLAN_LEASE,
+        .work_us = 4000, .multi_work_max = UNINTERRUPTED_WORK,
+        .traits = PLAN_ANY_POLICY | PLAN_LEASE,
         .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 5000,
         .marks = {MARK_busy_notices, MARK_apply_steps},
         .n_marks = 2,
@@ -33,7 +37,8 @@ static const struct plan plans[] = {
         .about = "busy servers are paused, or stay busy beyond busy-timeout",
         .no_feed_reader = "the simulator's tiny chunks make a snapshot take minutes",
         .machines = 3, .shards = 1, .faults_ms = 30000, .workload = &workload_heavy_commands,
-        .work_us = 4000, .endless_commands = true, .traits = PLAN_LEASE,
+        .work_us = 4000, .multi_work_max = UNINTERRUPTED_WORK, .endless_commands = true,
+        .traits = PLAN_LEASE,
         .net_min_us = 100, .net_max_us = 3000, .sync_min_us = 100, .sync_max_us = 5000,
         .faults = {{FAULT_PAUSE, 0, 2, 3000, 7000, 1, 1}},
         .marks = {MARK_busy_notices, MARK_hung_server_checks},

@@ -70,7 +70,7 @@ void sandbox_free(struct sandbox *b);
 void sandbox_add_globals(struct sandbox *b, lua_CFunction f);
 
 /* Receives a run's work (base/coroutine.h), and the memory that the sandbox is about to use. The
- * function may suspend the run or leave it by a non-local exit. The result false stops the run. */
+ * function may suspend the run or leave it by a non-local exit. The result false ends the run. */
 typedef bool sandbox_work_fn(void *arg, size_t work, size_t used_bytes);
 
 /* Makes the runs report their work to on_work(arg), until sandbox_return(). The runs of a sandbox

@@ -115,7 +115,7 @@ TRANSACTIONS = "## Transactions, sessions and locks\n\n" + limits(
 SCRIPTS = "## Scripts and functions\n\n" + limits(
     ("Run time of a script (`busy-reply-threshold`)",
      f"{constant(DEFAULTS, 'script_limit_ns') // 1000000} ms"),
-    ("Memory of a running script", size("data/script/script.h", "SCRIPT_BYTES_MAX")),
+    ("Memory of a running script", size("script/execution.h", "SCRIPT_BYTES_MAX")),
     ("Length of a script", size("script/cache.h", "SCRIPT_TEXT_MAX")),
     ("Size of the script cache of one server", size("script/cache.h", "SCRIPT_CACHE_BYTES_MAX")),
     ("Function libraries in a cluster", count(FUNCTIONS, "LIBRARIES_MAX")),

@@ -6,6 +6,7 @@
 
 #include "mem_test_alloc.h"
 #include "script/cache.h"
+#include "script/sandbox.h"
 
 static int open_nothing(lua_State *L)
 {

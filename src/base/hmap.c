@@ -105,3 +105,11 @@ bool hmap_next(const struct hmap *map, uint64_t *at, uint64_t *key, void **value
     }
     return false;
 }
+
+void *hmap_next_value(const struct hmap *map, uint64_t *at)
+{
+    uint64_t key;
+    void *value;
+
+    return hmap_next(map, at, &key, &value) ? value : NULL;
+}

@@ -36,3 +36,5 @@ void *hmap_remove(struct hmap *map, uint64_t key);
 /* Gets the next entry of an iteration, or returns false at the end. Start with `*at` set
  * to 0, and do not change the map during the iteration. */
 bool hmap_next(const struct hmap *map, uint64_t *at, uint64_t *key, void **value);
+/* Works like hmap_next(), but returns the next value, or NULL at the end. */
+void *hmap_next_value(const struct hmap *map, uint64_t *at);

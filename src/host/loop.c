@@ -157,8 +157,8 @@ static void log_slow_iteration(struct loop *loop, uint64_t now_ns, bool flush)
  * stops when the last connection has closed. */
 static void begin_exit(struct loop *loop, const struct server_action *a)
 {
-    uint64_t at = 0, id;
-    void *value;
+    uint64_t at = 0;
+    struct host_conn *c;
 
     loop->is_exiting = loop->net.is_stopped = true;
     loop->exit_code = a->code;
@@ -168,8 +168,7 @@ static void begin_exit(struct loop *loop, const struct server_action *a)
         log_line(loop->log, a->code == 0 ? LOG_INFO : LOG_ERROR, a->text);
     /* Closing a connection removes it from loop->net.conns, which invalidates the scan
      * position. So the scan restarts after each close. */
-    while (hmap_next(&loop->net.conns, &at, &id, &value)) {
-        struct host_conn *c = value;
+    while ((c = hmap_next_value(&loop->net.conns, &at)) != NULL) {
         if (c->state != CONN_LINGERING) {
             conn_close_gracefully(c);
             at = 0;

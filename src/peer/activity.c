@@ -61,16 +61,14 @@ void peers_check_connections(struct server *s)
 {
     struct peers *peers = s->peer;
     const bool trims = s->now.ns >= peers->trim_at.ns;
-    uint64_t at = 0, key;
-    void *value;
+    struct peer_conn *c;
 
     if (s->now.ns < peers->check_at.ns) return;
     peers->check_at.ns = s->now.ns + peer_scan_interval_ms(s, CHECK_MS) * NS_PER_MS;
     if (trims) peers->trim_at.ns = s->now.ns + TRIM_MS * NS_PER_MS;
     peers_close_timed_out(s);
     peers->n_conn_visits += peers->conns.count;
-    while (hmap_next(&peers->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
+    for (uint64_t at = 0; (c = hmap_next_value(&peers->conns, &at)) != NULL;) {
         if (trims) trim_if_quiet(s, c);
         if (s->now.ns >= c->ping_at.ns || c->transmit.has_window) peer_conn_activate(s, c);
     }

@@ -62,14 +62,11 @@ static bool has_own_address_changed(const struct server *s)
 
 static void forward_address(struct server *s, const struct peer *moved)
 {
-    uint64_t at = 0, key;
-    void *value;
+    const struct peer *p;
 
-    while (hmap_next(&s->peer->by_id, &at, &key, &value)) {
-        const struct peer *p = value;
+    for (uint64_t at = 0; (p = hmap_next_value(&s->peer->by_id, &at)) != NULL;)
         if (p != moved && p->send_conn != NULL)
             send_address(s, p->id, moved->id, meta_text_bytes(&moved->address));
-    }
 }
 
 static bool is_address_dialed(const struct server *s, struct bytes address)
@@ -91,10 +88,9 @@ static bool is_address_dialed(const struct server *s, struct bytes address)
 
 static bool has_unreachable_peer(const struct server *s)
 {
-    uint64_t at = 0, key;
     void *value;
 
-    while (hmap_next(&s->peer->by_id, &at, &key, &value))
+    for (uint64_t at = 0; (value = hmap_next_value(&s->peer->by_id, &at)) != NULL;)
         if (((const struct peer *)value)->send_conn == NULL) return true;
     return s->peer->by_id.count == 0;
 }
@@ -155,16 +151,14 @@ static void log_address_conflict(struct server *s)
 
 void peers_announce_addresses(struct server *s)
 {
-    uint64_t at = 0, key;
-    void *value;
+    const struct peer *p;
 
     if (s->now.ns < s->peer->announce_addresses_at.ns) return;
     s->peer->announce_addresses_at.ns = s->now.ns + ANNOUNCE_INTERVAL_MS * NS_PER_MS;
     dial_join_address_if_leaderless(s);
     log_address_conflict(s);
     const bool moved = has_own_address_changed(s);
-    while (hmap_next(&s->peer->by_id, &at, &key, &value)) {
-        const struct peer *p = value;
+    for (uint64_t at = 0; (p = hmap_next_value(&s->peer->by_id, &at)) != NULL;) {
         if (moved && p->send_conn != NULL)
             send_address(s, p->id, s->identity.server, s->config.advertise_peer);
         if (p->has_announced_address && strcmp(p->address.at, p->meta_address.at) != 0)

@@ -74,13 +74,12 @@ static bool queue_delays_requests(const struct server *s, const struct send_queu
 static void collect_backlogged_groups(const struct server *s, const struct peer_conn *c,
                                       struct buf *groups)
 {
-    uint64_t at = 0, key;
-    void *value;
+    uint64_t at = 0;
+    const struct send_queue *q;
 
     if (s->now.ns >= c->queues.last_progress_at.ns + backlog_valid_ns(s)) return;
     while (groups->len / sizeof(uint32_t) < GROUPS_MAX &&
-           hmap_next(&c->queues.by_key, &at, &key, &value)) {
-        const struct send_queue *q = value;
+           (q = hmap_next_value(&c->queues.by_key, &at)) != NULL) {
         if (queue_delays_requests(s, q, c->id)) buf_put_u32(groups, q->group.v);
     }
 }

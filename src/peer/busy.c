@@ -71,12 +71,11 @@ static void postpone_peer_timers(struct server *s, struct peer *p, uint64_t tota
 
 void server_was_busy(struct server *s, uint64_t ns)
 {
-    uint64_t at = 0, key;
     void *value;
 
     if (ns > s->config.limits.busy_timeout_ns) return;
     if (MUTATED(s->config.mutant == MUTANT_busy_blames_peers)) return;
-    while (hmap_next(&s->peer->by_id, &at, &key, &value))
+    for (uint64_t at = 0; (value = hmap_next_value(&s->peer->by_id, &at)) != NULL;)
         postpone_connection_timers(s, value, ns);
     postpone_group_timers(s, s->identity.server, ns, ns);
 }
@@ -119,11 +118,9 @@ void busy_prepare_notices(struct server *s)
  * peer's relay to the busy server, the notice is forwarded to that peer. */
 static void apply_notice_to_tunnels(struct server *s, struct server_id busy, uint64_t total_ns)
 {
-    uint64_t at = 0, key;
-    void *value;
+    struct peer *p;
 
-    while (hmap_next(&s->peer->by_id, &at, &key, &value)) {
-        struct peer *p = value;
+    for (uint64_t at = 0; (p = hmap_next_value(&s->peer->by_id, &at)) != NULL;) {
         if (p->send_conn == NULL) continue;
         if (p->send_conn->tunnel.relay.v == busy.v) {
             postpone_peer_timers(s, p, total_ns);

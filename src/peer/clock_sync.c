@@ -345,8 +345,7 @@ const struct clock *clock_sync_local_clock(const struct server *s)
 void clock_sync_on_iteration(struct server *s)
 {
     const struct clock before = s->peer->clock;
-    uint64_t at = 0, key;
-    void *value;
+    const struct peer *p;
 
     if (s->peer->clock.is_agreed && s->now.ns < s->peer->send_clock_at.ns) return;
     update_cluster_time(s);
@@ -357,8 +356,6 @@ void clock_sync_on_iteration(struct server *s)
                                                                       : STARTUP_SEND_INTERVAL_MS) *
                                                 NS_PER_MS;
     save_cluster_time(s);
-    while (hmap_next(&s->peer->by_id, &at, &key, &value)) {
-        const struct peer *p = value;
+    for (uint64_t at = 0; (p = hmap_next_value(&s->peer->by_id, &at)) != NULL;)
         if (p->send_conn != NULL) clock_sync_send_reading(s, p->id);
-    }
 }

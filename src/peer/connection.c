@@ -194,13 +194,10 @@ void peer_notify_up(struct server *s, struct server_id id)
 
 void peers_report_connected_to_shard(struct server *s, struct shard *shard)
 {
-    uint64_t at = 0, key;
-    void *value;
+    const struct peer_conn *c;
 
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        const struct peer_conn *c = value;
+    for (uint64_t at = 0; (c = hmap_next_value(&s->peer->conns, &at)) != NULL;)
         if (c->state == PEER_UP && c->id.v != 0) (void)shard_on_peer_up(shard, c->id, s->now);
-    }
 }
 
 /* Returns the newest connection on which server `id` sends to this server, or NULL. That
@@ -316,14 +313,12 @@ static bool is_unidentified(const struct peer_conn *c)
 static void limit_unidentified_conns(struct server *s)
 {
     struct peer_conn *oldest = NULL;
-    uint64_t at = 0, key;
     const uint32_t conns_max = UNIDENTIFIED_CONNS_MAX + peers_count(s);
     uint32_t n = 0;
-    void *value;
+    struct peer_conn *c;
 
     if (++s->peer->n_unidentified_estimate <= conns_max) return;
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
+    for (uint64_t at = 0; (c = hmap_next_value(&s->peer->conns, &at)) != NULL;) {
         if (!is_unidentified(c)) continue;
         n++;
         if (oldest == NULL || c->conn.v < oldest->conn.v) oldest = c;
@@ -417,15 +412,13 @@ static uint64_t dial_interval_ns(const struct server *s, const struct peer *p)
 
 void peers_dial_due(struct server *s)
 {
-    uint64_t at = 0, key;
-    void *value;
+    struct peer *p;
 
     if (s->peer->dial_at.ns == 0 || s->now.ns < s->peer->dial_at.ns) return;
     s->peer->dial_at.ns = 0;
     s->peer->last_dial_scan_at = s->now;
     s->peer->n_conn_visits += s->peer->by_id.count;
-    while (hmap_next(&s->peer->by_id, &at, &key, &value)) {
-        struct peer *p = value;
+    for (uint64_t at = 0; (p = hmap_next_value(&s->peer->by_id, &at)) != NULL;) {
         if (p->address.len == 0 || peer_is_dialed_directly(p)) continue;
         const bool is_due = s->now.ns >= p->dial_at.ns;
         /* If the attempt fails, on_conn_lost() schedules the retry instead. */
@@ -461,10 +454,9 @@ void peer_report_no_handshake(struct server *s, const struct peer_conn *c)
 
 void peers_close_timed_out(struct server *s)
 {
-    uint64_t at = 0, key;
-    void *value;
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
+    uint64_t at = 0;
+    struct peer_conn *c;
+    while ((c = hmap_next_value(&s->peer->conns, &at)) != NULL) {
         if (!has_timed_out(s, c)) continue;
         peer_report_no_handshake(s, c);
         peer_conn_close(s, c, "timed out");

@@ -141,15 +141,12 @@ void peer_send_hello(struct server *s, struct peer_conn *c)
 
 static struct peer_conn *conn_of_other_incarnation(struct server *s, const struct peer_conn *c)
 {
-    uint64_t at = 0, key;
-    void *value;
+    struct peer_conn *other;
 
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *other = value;
+    for (uint64_t at = 0; (other = hmap_next_value(&s->peer->conns, &at)) != NULL;)
         if (other != c && other->id.v == c->id.v && other->state == PEER_UP &&
             other->incarnation.v != c->incarnation.v)
             return other;
-    }
     return NULL;
 }
 
@@ -436,10 +433,9 @@ bool peer_on_proof(struct server *s, struct peer_conn *c, const struct frame *f)
 void peers_refuse_outdated(struct server *s)
 {
     s->peer->lowered_feature = 0;
-    uint64_t at = 0, key;
-    void *value;
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
+    uint64_t at = 0;
+    struct peer_conn *c;
+    while ((c = hmap_next_value(&s->peer->conns, &at)) != NULL) {
         if (c->state != PEER_UP || c->id.v == 0) continue;
         /* Activate the connection, because the new feature level may allow busy notices (busy.h) on
          * it. */

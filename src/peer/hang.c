@@ -132,15 +132,13 @@ void hang_check_peers(struct server *s)
     struct hang_checks *checks = &s->peer->hang;
     struct instant next_check = {0};
     struct server_id unwatched = {0};
-    uint64_t at = 0, key;
-    void *value;
+    struct peer *p;
 
     if (s->now.ns < checks->checked_at.ns + CHECK_PAUSE_MS * NS_PER_MS &&
         s->now.ns < checks->check_at.ns)
         return;
     checks->n_hung = 0;
-    while (hmap_next(&checks->watched, &at, &key, &value)) {
-        struct peer *p = value;
+    for (uint64_t at = 0; (p = hmap_next_value(&checks->watched, &at)) != NULL;) {
         if (p->send_conn == NULL || !p->send_conn->keepalives.are_arriving) {
             set_hung(s, p, false);
             unwatched = p->id;

@@ -136,13 +136,11 @@ void idle_heartbeat_on_append_sent(struct server *s, struct group_state *gs,
 
 void idle_heartbeat_remove_group(struct server *s, struct group_state *gs)
 {
-    uint64_t at = 0, key;
-    void *value;
+    struct peer_conn *c;
 
     if (!gs->announced_idle) return;
     gs->announced_idle = false;
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
+    for (uint64_t at = 0; (c = hmap_next_value(&s->peer->conns, &at)) != NULL;) {
         if (!set_remove(&c->idle_groups_out, gs->group)) continue;
         /* WAKE informs the follower that the group is no longer idle. If the message is
          * lost, the checksum in the next idle heartbeat will not match the follower's, so
@@ -156,16 +154,13 @@ void idle_heartbeat_remove_group(struct server *s, struct group_state *gs)
  * not learn of the new term. */
 void idle_heartbeat_on_follower_woken(struct server *s, struct group_state *gs)
 {
-    uint64_t at = 0, key;
-    void *value;
+    const struct peer_conn *c;
 
     if (!gs->leader_announced_idle) return;
     gs->leader_announced_idle = false;
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        const struct peer_conn *c = value;
+    for (uint64_t at = 0; (c = hmap_next_value(&s->peer->conns, &at)) != NULL;)
         if (hmap_find(&c->idle_groups_in.terms, gs->group.v) != NULL)
             (void)send_idle_message(s, c->id, gs->group, IDLE_MSG_DENY, 1);
-    }
 }
 
 /* ---- receiving ---- */
@@ -298,12 +293,10 @@ static bool has_heartbeat_timed_out(const struct server *s, const struct peer_co
 
 void idle_heartbeat_check_timeouts(struct server *s)
 {
-    uint64_t at = 0, key;
-    void *value;
+    struct peer_conn *c;
 
     if (!is_timer_due(s)) return;
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
+    for (uint64_t at = 0; (c = hmap_next_value(&s->peer->conns, &at)) != NULL;) {
         /* Before the first BEAT, only the replies to pings arrived on the connection. */
         if (!set_is_empty(&c->idle_groups_out) && has_heartbeat_timed_out(s, c, c->last_contact) &&
             has_heartbeat_timed_out(s, c, c->heartbeats_started_at))
@@ -341,14 +334,12 @@ static void send_heartbeat_if_due(struct server *s, struct peer_conn *c)
 
 void idle_heartbeat_send_due(struct server *s)
 {
-    uint64_t at = 0, key;
-    void *value;
+    struct peer_conn *c;
 
     if (!is_timer_due(s)) return;
     s->peer->idle_heartbeat_at.ns = 0;
     s->peer->n_conn_visits += s->peer->conns.count;
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
+    for (uint64_t at = 0; (c = hmap_next_value(&s->peer->conns, &at)) != NULL;) {
         if (!set_is_empty(&c->idle_groups_out)) send_heartbeat_if_due(s, c);
         if (!set_is_empty(&c->idle_groups_in))
             peer_set_timer_if_earlier(&s->peer->idle_heartbeat_at,
@@ -360,26 +351,21 @@ void idle_heartbeat_send_due(struct server *s)
  * sending. */
 static void verify_leader(const struct server *s)
 {
-    uint64_t at = 0, key;
-    void *value;
+    const struct peer_conn *c;
 
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        const struct peer_conn *c = value;
+    for (uint64_t at = 0; (c = hmap_next_value(&s->peer->conns, &at)) != NULL;)
         check(set_is_empty(&c->idle_groups_out) || peer_find(s, c->id)->send_conn == c);
-    }
 }
 
 void idle_heartbeat_verify(const struct server *s, const struct group_state *gs)
 {
-    uint64_t at = 0, key;
-    void *value;
+    const struct peer_conn *c;
     bool found = false;
 
     if (gs->announced_idle) verify_leader(s);
     const struct raft_info info = shard_raft_status(gs->shard);
     if (!info.is_idle || info.role == RAFT_LEADER || group_state_replica(gs) == NULL) return;
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        const struct peer_conn *c = value;
+    for (uint64_t at = 0; (c = hmap_next_value(&s->peer->conns, &at)) != NULL;) {
         const void *term = hmap_find(&c->idle_groups_in.terms, gs->group.v);
         found = found || (c->id.v == info.leader.v && term != NULL &&
                           pointer_to_term(term).v == info.term.v);

@@ -63,14 +63,13 @@ static void update_request(struct server *s, const struct peer *p)
 static void update_requests_if_due(struct server *s)
 {
     struct keepalive_requests *k = &s->peer->keepalives;
-    uint64_t at = 0, key;
     void *value;
 
     if (s->now.ns < k->update_at.ns || s->meta.cluster.feature_level < META_FEATURE_KEEPALIVE)
         return;
     k->update_at.ns = s->now.ns + peer_scan_interval_ms(s, UPDATE_MS) * NS_PER_MS;
     if (k->meta_version != s->meta.version) find_fellow_voters(s);
-    while (hmap_next(&s->peer->by_id, &at, &key, &value))
+    for (uint64_t at = 0; (value = hmap_next_value(&s->peer->by_id, &at)) != NULL;)
         if (peer_is_dialed_directly(value)) update_request(s, value);
 }
 

@@ -8,10 +8,9 @@
 
 static void refuse_removed_servers(struct server *s)
 {
-    uint64_t at = 0, key;
-    void *value;
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
+    uint64_t at = 0;
+    struct peer_conn *c;
+    while ((c = hmap_next_value(&s->peer->conns, &at)) != NULL) {
         if (c->dialed || c->state != PEER_UP || !meta_server_was_removed(&s->meta, c->id)) continue;
         peer_refuse_with_code(s, c, REFUSED_REMOVED,
                               "the refused server was removed from the cluster");
@@ -25,10 +24,9 @@ static void refuse_removed_servers(struct server *s)
  * been reused. */
 void peers_remove_non_members(struct server *s)
 {
-    uint64_t at = 0, key;
-    void *value;
-    while (hmap_next(&s->peer->by_id, &at, &key, &value)) {
-        const struct peer *p = value;
+    uint64_t at = 0;
+    const struct peer *p;
+    while ((p = hmap_next_value(&s->peer->by_id, &at)) != NULL) {
         const bool known = p->address.len > 0 || meta_server_was_removed(&s->meta, p->id);
         if (!known || meta_server(&s->meta, p->id) != NULL) continue;
         peer_remove(s, p->id);

@@ -264,23 +264,19 @@ bool proof_of_refusal_is_valid(const struct server *s, const struct peer_conn *c
 
 static void renew_proofs(struct server *s)
 {
-    uint64_t at = 0, key;
-    void *value;
+    struct peer_conn *c;
 
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
+    for (uint64_t at = 0; (c = hmap_next_value(&s->peer->conns, &at)) != NULL;)
         if (c->proofs.is_sent && uses_bound_proofs(c) && c->id.v != 0)
             send_proof_with_secret(s, c, s->config.secret);
-    }
 }
 
 static void close_untrusted_conns(struct server *s)
 {
-    uint64_t at = 0, key;
-    void *value;
+    uint64_t at = 0;
+    struct peer_conn *c;
 
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
+    while ((c = hmap_next_value(&s->peer->conns, &at)) != NULL) {
         if (!c->proofs.is_accepted || conn_secret(s, c) != MATCHES_NONE) continue;
         peer_refuse(s, c, "the connection's cluster secret is no longer accepted");
         /* Closing the connection has modified the hash table, so restart the
@@ -302,15 +298,12 @@ void server_set_cluster_secrets(struct server *s, struct bytes first, struct byt
 
 uint32_t peers_count_using_second_secret(const struct server *s)
 {
-    uint64_t at = 0, key;
     uint32_t n = 0;
-    void *value;
+    const struct peer_conn *c;
 
     if (s->config.secret_second.len == 0) return 0;
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        const struct peer_conn *c = value;
+    for (uint64_t at = 0; (c = hmap_next_value(&s->peer->conns, &at)) != NULL;)
         n += c->proofs.is_accepted && conn_secret(s, c) == MATCHES_SECOND;
-    }
     return n;
 }
 

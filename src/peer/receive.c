@@ -313,14 +313,11 @@ void peer_conn_handle_frames(struct server *s, struct peer_conn *c)
 static struct peer_conn *next_deferred_conn(const struct server *s)
 {
     struct peer_conn *next = NULL;
-    uint64_t at = 0, key;
-    void *value;
+    struct peer_conn *c;
 
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
+    for (uint64_t at = 0; (c = hmap_next_value(&s->peer->conns, &at)) != NULL;)
         if (c->is_deferred && (next == NULL || c->last_contact.ns < next->last_contact.ns))
             next = c;
-    }
     return next;
 }
 
@@ -336,14 +333,12 @@ void peers_receive_deferred(struct server *s)
 
 void receive_end_iteration(struct server *s)
 {
-    uint64_t at = 0, key;
-    void *value;
+    struct peer_conn *c;
 
     s->peer->decompressed_bytes = 0;
     if (!s->peer->any_deferred) return;
     s->peer->any_deferred = false;
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        struct peer_conn *c = value;
+    for (uint64_t at = 0; (c = hmap_next_value(&s->peer->conns, &at)) != NULL;) {
         s->peer->any_deferred |= c->is_deferred;
         if (c->is_paused == c->is_deferred) continue;
         c->is_paused = c->is_deferred;

@@ -55,13 +55,11 @@ static void free_first_message(struct server *s, struct queued_message_list *lis
 
 void send_queues_free(struct server *s, struct send_queues *queues)
 {
-    uint64_t at = 0, key;
-    void *value;
+    struct send_queue *q;
 
     while (queues->large.first != NULL)
         free_first_message(s, &queues->large);
-    while (hmap_next(&queues->by_key, &at, &key, &value)) {
-        struct send_queue *q = value;
+    for (uint64_t at = 0; (q = hmap_next_value(&queues->by_key, &at)) != NULL;) {
         while (q->messages.first != NULL)
             free_first_message(s, &q->messages);
         mem_free(s->mem, q, sizeof *q);

@@ -50,13 +50,10 @@ static void send_changed_keys(struct server *s, struct pubsub_peer *o, bool all,
 
 static void broadcast_changed_keys(struct server *s, bool all, struct bytes changed)
 {
-    uint64_t at = 0, key;
-    void *value;
+    struct pubsub_peer *o;
 
-    while (hmap_next(&s->channel->peers, &at, &key, &value)) {
-        struct pubsub_peer *o = value;
+    for (uint64_t at = 0; (o = hmap_next_value(&s->channel->peers, &at)) != NULL;)
         if (o->interests.wants_changed_keys) send_changed_keys(s, o, all, changed);
-    }
 }
 
 void changed_keys_flush(struct server *s)

@@ -243,12 +243,11 @@ static uint64_t count_cluster_subscribers(const struct server *s, enum subscript
                                           const struct pubsub_scope *scope, struct bytes name)
 {
     const struct pubsub_channel *c = channel_table_find(&s->channel->local_channels, kind, name);
-    uint64_t at = 0, key, n = 0;
-    void *value;
+    uint64_t at = 0, n = 0;
+    const struct pubsub_peer *o;
 
     if (c != NULL && pubsub_scope_includes(scope, s->identity.server, c)) n = c->n_subscribers;
-    while (hmap_next(&s->channel->peers, &at, &key, &value)) {
-        const struct pubsub_peer *o = value;
+    while ((o = hmap_next_value(&s->channel->peers, &at)) != NULL) {
         c = channel_table_find(&o->subscriptions, kind, name);
         if (c != NULL && peer_send_conn_id(s, o->id).v != 0 &&
             pubsub_scope_includes(scope, o->id, c))

@@ -222,11 +222,9 @@ void pubsub_deliver_to_channel(struct server *s, const struct pubsub_channel *ch
                                                                  : COMMAND_SUBSCRIBE;
     const uint32_t ports = receiving_ports(s, d);
     struct external_section frames[2] = {{0}, {0}};
-    uint64_t at = 0, key;
-    void *value;
+    struct subscription *l;
 
-    while (hmap_next(&channel->local_subscriptions, &at, &key, &value)) {
-        struct subscription *l = value;
+    for (uint64_t at = 0; (l = hmap_next_value(&channel->local_subscriptions, &at)) != NULL;) {
         struct client_ctx *c = l->client_ctx;
         if (UNLIKELY((ports >> c->port & 1) == 0)) continue;
         if (UNLIKELY(c->is_restricted) && !notify_is_visible(c, via, d->name, &d->payload))

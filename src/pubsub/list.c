@@ -87,16 +87,13 @@ static void list_all_tables(const struct server *s, struct channel_listing *l,
 {
     const uint64_t n_max = s->channel->peers.count + 1;
     struct server_table *sets = mem_alloc(s->mem, n_max * sizeof *sets);
-    uint64_t at = 0, key;
     uint32_t n = 0;
-    void *value;
+    const struct pubsub_peer *o;
 
     sets[n++] = (struct server_table){s->identity.server, &s->channel->local_channels};
-    while (hmap_next(&s->channel->peers, &at, &key, &value)) {
-        const struct pubsub_peer *o = value;
+    for (uint64_t at = 0; (o = hmap_next_value(&s->channel->peers, &at)) != NULL;)
         if (peer_send_conn_id(s, o->id).v != 0)
             sets[n++] = (struct server_table){o->id, &o->subscriptions};
-    }
     for (uint32_t i = 0; i < n; i++)
         list_table_channels(l, sets, i, scope, s->channel->match_queue.budget_steps);
     mem_free(s->mem, sets, n_max * sizeof *sets);

@@ -39,16 +39,14 @@ static bool must_queue(const struct server *s, enum subscription_kind kind, size
                        bool is_origin)
 {
     const struct match_queue *q = &s->channel->match_queue;
-    uint64_t at = 0, key;
-    void *value;
+    uint64_t at = 0;
+    const struct pubsub_peer *o;
 
     if (q->first != NULL) return !MUTATED(s->config.mutant == MUTANT_publish_overtakes_queue);
     if (kind != CHANNEL_NAME) return false;
     uint64_t steps = channel_table_estimate_steps(&s->channel->local_channels, name_len);
-    while (is_origin && hmap_next(&s->channel->peers, &at, &key, &value)) {
-        const struct pubsub_peer *o = value;
+    while (is_origin && (o = hmap_next_value(&s->channel->peers, &at)) != NULL)
         steps += channel_table_estimate_steps(&o->subscriptions, name_len);
-    }
     return steps > 0 && q->spent_steps + steps > q->budget_steps;
 }
 
@@ -102,11 +100,11 @@ void match_queue_free(struct server *s)
 
 static void begin_message(struct server *s, struct queued_message *m)
 {
-    uint64_t at = 0, key;
+    uint64_t at = 0;
     void *value;
 
     m->has_begun = true;
-    while (m->is_origin && hmap_next(&s->channel->peers, &at, &key, &value))
+    while (m->is_origin && (value = hmap_next_value(&s->channel->peers, &at)) != NULL)
         buf_put(&m->servers, &((struct pubsub_peer *)value)->id, sizeof(struct server_id));
 }
 

@@ -77,10 +77,9 @@ static void send_lines(struct server *s, struct client_ctx *monitor, struct byte
 
 void monitor_deliver(struct server *s, struct private_values lines)
 {
-    uint64_t at = 0, conn;
     void *monitor;
 
-    while (hmap_next(&s->channel->monitors, &at, &conn, &monitor)) {
+    for (uint64_t at = 0; (monitor = hmap_next_value(&s->channel->monitors, &at)) != NULL;) {
         const struct viewer viewer = client_viewer(monitor, COMMAND_MONITOR);
         if (viewer.level == SEES_VALUES) send_lines(s, monitor, private_values_for(lines, viewer));
     }
@@ -91,12 +90,11 @@ void monitor_client_command(struct server *s, const struct client_ctx *c,
                             uint32_t n_args)
 {
     struct buf with_names = buf_new(s->mem), with_values = buf_new(s->mem);
-    uint64_t at = 0, conn;
     void *monitor;
 
     if ((command->flags & CF_ADMIN) != 0) return;
     monitor_flush(s);
-    while (hmap_next(&s->channel->monitors, &at, &conn, &monitor)) {
+    for (uint64_t at = 0; (monitor = hmap_next_value(&s->channel->monitors, &at)) != NULL;) {
         const struct viewer viewer = client_viewer_of_command(monitor, COMMAND_MONITOR, args,
                                                               n_args);
         struct buf *line = viewer.level == SEES_VALUES ? &with_values : &with_names;

@@ -9,11 +9,9 @@
 void notify_apply_interests(struct server *s)
 {
     struct pubsub_interests all = s->channel->interests;
-    uint64_t at = 0, key;
-    void *value;
+    const struct pubsub_peer *o;
 
-    while (hmap_next(&s->channel->peers, &at, &key, &value)) {
-        const struct pubsub_peer *o = value;
+    for (uint64_t at = 0; (o = hmap_next_value(&s->channel->peers, &at)) != NULL;) {
         if (peer_find(s, o->id) == NULL) continue; /* The server has left the cluster. */
         all.events |= o->interests.events;
         all.wants_changed_keys |= o->interests.wants_changed_keys;

@@ -233,12 +233,10 @@ static void discard_peer_subscriptions(struct server *s, struct pubsub_peer *o)
 void pubsub_on_peer_up(struct server *s)
 {
     struct pubsub *pubsub = s->channel;
-    uint64_t at = 0, key;
-    void *value;
+    struct pubsub_peer *o;
 
     if (pubsub->last_change > 0) pubsub->has_unsent = true;
-    while (hmap_next(&pubsub->peers, &at, &key, &value)) {
-        struct pubsub_peer *o = value;
+    for (uint64_t at = 0; (o = hmap_next_value(&pubsub->peers, &at)) != NULL;) {
         const struct peer *p = peer_find(s, o->id);
         if (p == NULL || p->incarnation.v == o->incarnation.v) continue;
         o->incarnation = p->incarnation;
@@ -284,15 +282,13 @@ static void free_removed_server(struct server *s)
 void pubsub_sweep(struct server *s)
 {
     struct pubsub *pubsub = s->channel;
-    uint64_t at = 0, key;
-    void *value;
+    struct pubsub_peer *o;
 
     (void)channel_table_clear(&pubsub->discarded_channels, CLEARED_PER_SWEEP);
     free_removed_server(s);
     pubsub_update_interests(s);
     changed_keys_sweep(s);
-    while (hmap_next(&pubsub->peers, &at, &key, &value)) {
-        struct pubsub_peer *o = value;
+    for (uint64_t at = 0; (o = hmap_next_value(&pubsub->peers, &at)) != NULL;) {
         if (o->out_of_order.len > 0 &&
             s->now.ns >= o->out_of_order_since.ns + REORDER_WAIT_MS * NS_PER_MS)
             (void)deliver_out_of_order_parts(s, o, true);
@@ -403,37 +399,30 @@ void pubsub_publish_to_peer(struct server *s, struct pubsub_peer *o, unsigned ki
 void pubsub_publish_to_peers(struct server *s, enum subscription_kind kind, struct bytes name,
                              struct bytes message)
 {
-    uint64_t at = 0, key;
-    void *value;
+    struct pubsub_peer *o;
 
-    while (hmap_next(&s->channel->peers, &at, &key, &value)) {
-        struct pubsub_peer *o = value;
+    for (uint64_t at = 0; (o = hmap_next_value(&s->channel->peers, &at)) != NULL;)
         if (channel_table_count_subscribers(&o->subscriptions, kind, name,
                                             &s->channel->match_queue.spent_steps) > 0)
             pubsub_publish_to_peer(s, o, kind, name, message);
-    }
 }
 
 void pubsub_send_to_monitors(struct server *s, struct bytes lines)
 {
-    uint64_t at = 0, key;
-    void *value;
+    struct pubsub_peer *o;
 
-    while (hmap_next(&s->channel->peers, &at, &key, &value)) {
-        struct pubsub_peer *o = value;
+    for (uint64_t at = 0; (o = hmap_next_value(&s->channel->peers, &at)) != NULL;)
         if (o->interests.wants_script_commands)
             pubsub_publish_to_peer(s, o, PART_KIND_MONITOR, BYTES_OF(""), lines);
-    }
 }
 
 uint64_t pubsub_count_remote_subscribers(const struct server *s, enum subscription_kind kind,
                                          struct bytes name)
 {
-    uint64_t at = 0, key, sum = 0;
-    void *value;
+    uint64_t at = 0, sum = 0;
+    const struct pubsub_peer *o;
 
-    while (hmap_next(&s->channel->peers, &at, &key, &value)) {
-        const struct pubsub_peer *o = value;
+    while ((o = hmap_next_value(&s->channel->peers, &at)) != NULL) {
         if (peer_send_conn_id(s, o->id).v == 0) continue;
         sum += channel_table_count_subscribers(&o->subscriptions, kind, name,
                                                &s->channel->match_queue.spent_steps);

@@ -120,15 +120,13 @@ void pubsub_init(struct server *s)
 void pubsub_free(struct server *s)
 {
     struct pubsub *pubsub = s->channel;
-    uint64_t at = 0, key;
-    void *value;
+    struct pubsub_peer *o;
 
     match_queue_free(s);
     (void)channel_table_clear(&pubsub->local_channels, UINT32_MAX);
     (void)channel_table_clear(&pubsub->sentinel_channels, UINT32_MAX);
     (void)channel_table_clear(&pubsub->discarded_channels, UINT32_MAX);
-    while (hmap_next(&pubsub->peers, &at, &key, &value)) {
-        struct pubsub_peer *o = value;
+    for (uint64_t at = 0; (o = hmap_next_value(&pubsub->peers, &at)) != NULL;) {
         (void)channel_table_clear(&o->subscriptions, UINT32_MAX);
         buf_free(&o->partial_message);
         buf_free(&o->out_of_order);

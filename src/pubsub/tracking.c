@@ -254,16 +254,13 @@ void tracking_invalidate_key(struct server *s, struct bytes key, uint64_t writer
 {
     struct tracking *tracking = &s->channel->tracking;
     struct tracked_key *k = hmap_find(&tracking->table, hash_tracked_key(s, key));
-    uint64_t at = 0, id;
-    void *value;
+    struct tracker *t;
 
     if (k != NULL) invalidate_and_untrack(s, k, writer);
-    while (hmap_next(&tracking->broadcast, &at, &id, &value)) {
-        struct tracker *t = value;
+    for (uint64_t at = 0; (t = hmap_next_value(&tracking->broadcast, &at)) != NULL;)
         if (!is_noloop_writer(t, writer) && matches_bcast_prefix(t, key) &&
             client_may_see_key(t->client_ctx, COMMAND_NONE, key, EXPOSES_NAME))
             send_invalidation(s, t, &key, t->last_read);
-    }
 }
 
 void tracking_invalidate_client(struct server *s, struct tracker *t)
@@ -276,10 +273,9 @@ void tracking_invalidate_client(struct server *s, struct tracker *t)
  * invalidation. */
 void tracking_invalidate_all_clients(struct server *s)
 {
-    uint64_t at = 0, id;
     void *value;
 
-    while (hmap_next(&s->channel->tracking.trackers, &at, &id, &value))
+    for (uint64_t at = 0; (value = hmap_next_value(&s->channel->tracking.trackers, &at)) != NULL;)
         tracking_invalidate_client(s, value);
 }
 
@@ -351,15 +347,12 @@ void tracking_disable(struct server *s, struct client_ctx *c)
 
 void tracking_remove_client(struct server *s, struct client_ctx *c)
 {
-    uint64_t at = 0, id;
-    void *value;
+    struct tracker *t;
 
     tracking_disable(s, c);
     if (!c->is_disconnected || !c->is_redirect_target) return;
-    while (hmap_next(&s->channel->tracking.trackers, &at, &id, &value)) {
-        struct tracker *t = value;
+    for (uint64_t at = 0; (t = hmap_next_value(&s->channel->tracking.trackers, &at)) != NULL;)
         if (t->target == c) t->target = NULL;
-    }
 }
 
 struct tracking tracking_new(struct mem *mem)

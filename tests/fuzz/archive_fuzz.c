@@ -81,9 +81,9 @@ static void check_catalog(const struct archive_catalog *c)
     const struct catalog_stream *s;
     char text[TIMESTAMP_TEXT_MAX];
 
-    for (uint64_t at = 0; (k = catalog_next_value(&c->keyspaces, &at)) != NULL;)
+    for (uint64_t at = 0; (k = hmap_next_value(&c->keyspaces, &at)) != NULL;)
         check(catalog_find_keyspace(c, bytes_of_str(k->name)) == k);
-    for (uint64_t at = 0; (s = catalog_next_value(&c->streams, &at)) != NULL;) {
+    for (uint64_t at = 0; (s = hmap_next_value(&c->streams, &at)) != NULL;) {
         check(catalog_find_keyspace(c, bytes_of_str(s->keyspace->name)) == s->keyspace);
         check(s->slot_first <= s->slot_last && s->slot_last < SLOTS);
     }

@@ -65,10 +65,9 @@ void restored_writes_finish(struct restored_writes *w, int64_t time_ms, bool pri
 {
     char time[TIMESTAMP_TEXT_MAX], text[EXCEPTION_TEXT_SIZE];
     struct completeness all = {.time_ms = time_ms};
-    uint64_t shard;
     void *c;
 
-    for (uint64_t at = 0; hmap_next(&w->shards, &at, &shard, &c);) {
+    for (uint64_t at = 0; (c = hmap_next_value(&w->shards, &at)) != NULL;) {
         completeness_merge(&all, c);
         mem_free(w->shards.mem, c, sizeof all);
     }

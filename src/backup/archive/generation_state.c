@@ -28,14 +28,6 @@ struct generation_state generation_state_new(struct mem *mem)
                                      .changes = buf_new(mem)};
 }
 
-static struct buf *next_saved_stream(const struct generation_state *s, uint64_t *at)
-{
-    uint64_t shard;
-    void *saved;
-
-    return hmap_next(&s->streams, at, &shard, &saved) ? saved : NULL;
-}
-
 static void free_saved_stream(struct generation_state *s, struct buf *saved)
 {
     if (saved == NULL) return;
@@ -47,7 +39,7 @@ void generation_state_free(struct generation_state *s)
 {
     struct buf *saved;
 
-    for (uint64_t at = 0; (saved = next_saved_stream(s, &at)) != NULL;)
+    for (uint64_t at = 0; (saved = hmap_next_value(&s->streams, &at)) != NULL;)
         free_saved_stream(s, saved);
     hmap_free(&s->streams);
     buf_free(&s->gaps);
@@ -86,7 +78,7 @@ void generation_state_update_stream(struct generation_state *s, const struct seg
 bool generation_state_next_stream(const struct generation_state *s, uint64_t *at,
                                   struct segment_record *out)
 {
-    const struct buf *saved = next_saved_stream(s, at);
+    const struct buf *saved = hmap_next_value(&s->streams, at);
 
     if (saved == NULL) return false;
     struct cursor in = cursor_of(buf_bytes(saved));
@@ -351,7 +343,7 @@ void generation_state_encode_head(const struct generation_state *s, uint32_t fla
     const struct buf *saved;
 
     check(s->changes.len == 0);
-    for (uint64_t at = 0; (saved = next_saved_stream(s, &at)) != NULL;)
+    for (uint64_t at = 0; (saved = hmap_next_value(&s->streams, &at)) != NULL;)
         buf_put(&state, saved->at, saved->len);
     encode_gaps(s, &state);
     for (size_t i = 0; i < span_list_count(&s->spans); i++) {

@@ -288,7 +288,6 @@ static enum segment_read_result replay_segments(struct segment_replay *x)
 static enum segment_read_result run_pass(struct segment_replay x)
 {
     struct mem *mem = x.plan->archive->mem;
-    uint64_t shard;
     void *stream;
 
     x.streams = hmap_new(mem);
@@ -299,7 +298,7 @@ static enum segment_read_result run_pass(struct segment_replay x)
     enum segment_read_result result = replay_segments(&x);
     if (result == SEGMENT_READ_RECORD && !complete_adoptions(&x, INT64_MAX))
         result = SEGMENT_READ_FAILED;
-    for (uint64_t at = 0; hmap_next(&x.streams, &at, &shard, &stream);) {
+    for (uint64_t at = 0; (stream = hmap_next_value(&x.streams, &at)) != NULL;) {
         buf_free(&((struct replayed_stream *)stream)->undecided);
         mem_free(mem, stream, sizeof(struct replayed_stream));
     }

@@ -111,10 +111,9 @@ static bool decode_reshard_progress(struct bytes reply, uint32_t *staging,
 
 static void clear_reports(struct server *s, struct reshard_reporter *reporter)
 {
-    uint64_t at = 0, group;
     void *report;
 
-    while (hmap_next(&reporter->reports, &at, &group, &report))
+    for (uint64_t at = 0; (report = hmap_next_value(&reporter->reports, &at)) != NULL;)
         mem_free(s->mem, report, sizeof(struct reshard_report));
     hmap_free(&reporter->reports);
     reporter->reports = hmap_new(s->mem);
@@ -227,11 +226,10 @@ static void send_reports(struct server *s, struct reshard_reporter *reporter)
 {
     const struct meta_shard *full = find_full_destination(s);
     struct buf encoded = buf_new(s->mem);
-    uint64_t at = 0, group;
     int64_t time_ms = 0;
     void *report;
 
-    while (hmap_next(&reporter->reports, &at, &group, &report)) {
+    for (uint64_t at = 0; (report = hmap_next_value(&reporter->reports, &at)) != NULL;) {
         if (!leads_in_reported_term(s, report)) continue;
         encode_reshard_report(&encoded, report);
         time_ms = max_i64(time_ms, end_time_ms(s, report));

@@ -152,10 +152,9 @@ void io_proxy_close(struct io_proxy *p, struct conn_id id)
 
 void io_proxy_close_all(struct io_proxy *p)
 {
-    uint64_t id;
     void *c;
 
-    for (uint64_t at = 0; hmap_next(&p->clients, &at, &id, &c);)
+    for (uint64_t at = 0; (c = hmap_next_value(&p->clients, &at)) != NULL;)
         mark_client_closed(p, c);
 }
 
@@ -470,7 +469,6 @@ bool io_proxy_start(struct io_proxy *p)
 
 void io_proxy_free(struct io_proxy *p)
 {
-    uint64_t id;
     void *c;
 
     for (uint32_t i = 0; i < p->n_threads; i++) {
@@ -487,7 +485,7 @@ void io_proxy_free(struct io_proxy *p)
         }
         io_worker_free(t->worker);
     }
-    for (uint64_t at = 0; hmap_next(&p->clients, &at, &id, &c); at = 0)
+    for (uint64_t at = 0; (c = hmap_next_value(&p->clients, &at)) != NULL; at = 0)
         free_proxy_client(p, c);
     hmap_free(&p->clients);
     buf_free(&p->copied_sends);

@@ -590,11 +590,10 @@ void net_init(struct net *net, const struct net_events *events, uv_loop_t *uv, i
 
 void net_close_all(struct net *net)
 {
-    uint64_t id;
     void *c;
 
     /* A removal invalidates the scan position, so the scan restarts after each close. */
-    for (uint64_t at = 0; hmap_next(&net->conns, &at, &id, &c); at = 0)
+    for (uint64_t at = 0; (c = hmap_next_value(&net->conns, &at)) != NULL; at = 0)
         conn_close(c);
 }
 

@@ -13,10 +13,7 @@ struct key_table key_table_new(struct mem *mem)
 
 struct key_row *key_table_next(const struct key_table *t, uint64_t *at)
 {
-    uint64_t hash;
-    void *value;
-
-    return hmap_next(&t->rows, at, &hash, &value) ? value : NULL;
+    return hmap_next_value(&t->rows, at);
 }
 
 void key_table_free(struct key_table *t)

@@ -55,14 +55,6 @@ struct verifier {
     uint64_t resume_us[N_SIDES]; /* When the rate allows the next entry. */
 };
 
-static struct verified_keyspace *next_keyspace(const struct verifier *v, uint64_t *at)
-{
-    uint64_t hash;
-    void *value;
-
-    return hmap_next(&v->keyspaces, at, &hash, &value) ? value : NULL;
-}
-
 static uint64_t delay_ms(const struct verifier *v, uint32_t n_failures)
 {
     return min_u64(v->options.verify.every_ms, (uint64_t)SOON_MS << min_u64(n_failures, 16));
@@ -205,7 +197,7 @@ static int64_t choose_keyspace(struct verifier *v)
     const struct verified_keyspace *k, *first = NULL;
 
     pthread_mutex_lock(&v->lock);
-    for (uint64_t at = 0; !v->is_paused && (k = next_keyspace(v, &at)) != NULL;)
+    for (uint64_t at = 0; !v->is_paused && (k = hmap_next_value(&v->keyspaces, &at)) != NULL;)
         if (k->due_ms <= clock_ms() && (first == NULL || k->due_ms < first->due_ms)) first = k;
     if (first != NULL) {
         memcpy(v->current, first->name, sizeof v->current);
@@ -311,11 +303,11 @@ void verifier_resume(struct verifier *v, struct bytes keyspaces, int64_t time_ms
     pthread_mutex_lock(&v->lock);
     v->is_paused = false;
     v->time_ms = time_ms;
-    for (uint64_t at = 0; (k = next_keyspace(v, &at)) != NULL;)
+    for (uint64_t at = 0; (k = hmap_next_value(&v->keyspaces, &at)) != NULL;)
         k->is_listed = false;
     for (struct cursor in = cursor_of(keyspaces); get_blob(&in, &name);)
         list_keyspace(v, name);
-    for (uint64_t at = 0; (k = next_keyspace(v, &at)) != NULL;) {
+    for (uint64_t at = 0; (k = hmap_next_value(&v->keyspaces, &at)) != NULL;) {
         if (k->is_listed) continue;
         if (strcmp(k->name, v->current) == 0) v->is_interrupted = true;
         hmap_remove(&v->keyspaces, hash64(bytes_of_str(k->name)));
@@ -351,7 +343,7 @@ void verifier_get_result(struct verifier *v, struct verification *out)
     *out = (struct verification){0};
     if (v == NULL) return;
     pthread_mutex_lock(&v->lock);
-    for (uint64_t at = 0; (k = next_keyspace(v, &at)) != NULL;) {
+    for (uint64_t at = 0; (k = hmap_next_value(&v->keyspaces, &at)) != NULL;) {
         oldest_ms = min_i64(oldest_ms, k->result.verified_ms);
         if (k->result.difference[0] != 0)
             memcpy(out->difference, k->result.difference, sizeof out->difference);

@@ -44,10 +44,7 @@ struct followed_keyspace *session_find_keyspace(const struct session *s, struct 
 
 struct followed_keyspace *session_next_keyspace(const struct session *s, uint64_t *at)
 {
-    uint64_t hash;
-    void *value;
-
-    return hmap_next(&s->keyspaces, at, &hash, &value) ? value : NULL;
+    return hmap_next_value(&s->keyspaces, at);
 }
 
 void followed_keyspace_set_policy(struct followed_keyspace *k, struct bytes policy)

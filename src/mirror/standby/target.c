@@ -48,11 +48,9 @@ enum mirror_result target_open(struct target *t, const struct cli_target *addres
 
 void target_close(struct target *t)
 {
-    uint64_t at = 0, hash;
-    void *value;
+    struct target_keyspace *k;
 
-    while (hmap_next(&t->keyspaces, &at, &hash, &value)) {
-        struct target_keyspace *k = value;
+    for (uint64_t at = 0; (k = hmap_next_value(&t->keyspaces, &at)) != NULL;) {
         for (uint32_t i = 0; i < k->n_shards; i++)
             buf_free(&k->shards[i].effects);
         if (k->n_shards > 0) mem_free(&t->mem, k->shards, k->n_shards * sizeof *k->shards);

@@ -11,14 +11,6 @@ struct archive_catalog catalog_new(struct mem *mem)
         .mem = mem, .keyspaces = hmap_new(mem), .streams = hmap_new(mem), .spans = buf_new(mem)};
 }
 
-void *catalog_next_value(const struct hmap *map, uint64_t *at)
-{
-    uint64_t key;
-    void *value;
-
-    return hmap_next(map, at, &key, &value) ? value : NULL;
-}
-
 static void free_stream(struct archive_catalog *c, struct catalog_stream *s)
 {
     buf_free(&s->name);
@@ -36,9 +28,9 @@ void catalog_free(struct archive_catalog *c)
 {
     void *item;
 
-    for (uint64_t at = 0; (item = catalog_next_value(&c->streams, &at)) != NULL;)
+    for (uint64_t at = 0; (item = hmap_next_value(&c->streams, &at)) != NULL;)
         free_stream(c, item);
-    for (uint64_t at = 0; (item = catalog_next_value(&c->keyspaces, &at)) != NULL;)
+    for (uint64_t at = 0; (item = hmap_next_value(&c->keyspaces, &at)) != NULL;)
         free_keyspace(c, item);
     hmap_free(&c->streams);
     hmap_free(&c->keyspaces);
@@ -110,7 +102,7 @@ static bool apply_drop_record(struct archive_catalog *c, struct bytes name)
     struct catalog_stream *s;
 
     if (k == NULL) return false;
-    for (uint64_t at = 0; (s = catalog_next_value(&c->streams, &at)) != NULL;) {
+    for (uint64_t at = 0; (s = hmap_next_value(&c->streams, &at)) != NULL;) {
         if (s->keyspace == k)
             free_stream(c, s);
         else

@@ -45,8 +45,6 @@ MUST_USE bool catalog_apply_record(struct archive_catalog *c, const struct archi
 struct catalog_keyspace *catalog_find_keyspace(const struct archive_catalog *c, struct bytes name);
 /* Returns the stream of this shard, or NULL. */
 struct catalog_stream *catalog_find_stream(const struct archive_catalog *c, uint32_t shard);
-/* Iterates over `keyspaces` or `streams`, and returns NULL at the end. Start with *at 0. */
-void *catalog_next_value(const struct hmap *map, uint64_t *at);
 /* Returns the record that describes a stream. */
 struct archive_record catalog_stream_record(const struct catalog_stream *s);
 /* Returns the number of spans. */

@@ -33,7 +33,7 @@ static void add_record_to_cut(struct format1_extraction *x, const struct archive
 
     if (is_change_entry(r)) restore_cut_add_entry(&x->cut, &r->entry);
     if (r->kind == ARCHIVE_DROP)
-        for (uint64_t at = 0; (s = catalog_next_value(&c->streams, &at)) != NULL;)
+        for (uint64_t at = 0; (s = hmap_next_value(&c->streams, &at)) != NULL;)
             if (s->keyspace == catalog_find_keyspace(c, r->name))
                 restore_cut_remove_shard(&x->cut, s->shard);
     if (r->kind != ARCHIVE_HORIZON) return;
@@ -56,7 +56,7 @@ static bool compute_restore_cut(struct format1_extraction *x)
         if (!generation_apply_record(g, &r)) return false;
     } while (r.kind != ARCHIVE_HORIZON || !span_contains(r.span, x->time_ms));
     x->n_records = g->catalog.n_records;
-    for (uint64_t at = 0; (s = catalog_next_value(&g->catalog.streams, &at)) != NULL;)
+    for (uint64_t at = 0; (s = hmap_next_value(&g->catalog.streams, &at)) != NULL;)
         for (struct cursor in = cursor_of(buf_bytes(&s->sources)); get_u32(&in, &source);)
             restore_cut_add_successor(&x->cut, source, s->shard);
     restore_cut_finish(&x->cut);
@@ -73,7 +73,7 @@ static void add_feed_keyspaces(struct format1_extraction *x, const struct arg_li
 {
     const struct catalog_stream *s;
 
-    for (uint64_t at = 0; (s = catalog_next_value(&x->generation.catalog.streams, &at)) != NULL;) {
+    for (uint64_t at = 0; (s = hmap_next_value(&x->generation.catalog.streams, &at)) != NULL;) {
         const struct catalog_keyspace *k = s->keyspace;
         if (!is_keyspace_selected(wanted, k->name) ||
             manifest_find_keyspace(m, bytes_of_str(k->name)) < m->n_keyspaces)

@@ -278,11 +278,11 @@ static bool write_catalog_records(struct archive_generation *g)
     const struct catalog_stream *s;
     bool ok = true;
 
-    for (uint64_t at = 0; ok && (k = catalog_next_value(&c->keyspaces, &at)) != NULL;)
+    for (uint64_t at = 0; ok && (k = hmap_next_value(&c->keyspaces, &at)) != NULL;)
         ok = write_record(g, &(struct archive_record){.kind = ARCHIVE_KEYSPACE,
                                                       .name = bytes_of_str(k->name),
                                                       .policy = buf_bytes(&k->policy)});
-    for (uint64_t at = 0; ok && (s = catalog_next_value(&c->streams, &at)) != NULL;) {
+    for (uint64_t at = 0; ok && (s = hmap_next_value(&c->streams, &at)) != NULL;) {
         const struct archive_record r = catalog_stream_record(s);
         ok = write_record(g, &r);
     }

@@ -239,7 +239,7 @@ static void write_horizon_record(struct feed_recorder *r)
     struct buf limits = buf_new(c->mem);
     const struct horizon_stream *s;
 
-    for (uint64_t at = 0; (s = catalog_next_value(&r->horizon.streams, &at)) != NULL;) {
+    for (uint64_t at = 0; (s = hmap_next_value(&r->horizon.streams, &at)) != NULL;) {
         if (s->limit == catalog_find_stream(c, s->shard)->limit) continue;
         buf_put_u32(&limits, s->shard);
         buf_put_u64(&limits, s->limit);
@@ -306,7 +306,7 @@ static void resume_generation(struct feed_recorder *r)
     r->state = RECORDER_RUNNING;
     r->horizon.to_ms = catalog_last_span(c).to_ms;
     if (c->is_span_open) r->horizon.from_ms = catalog_last_span(c).from_ms;
-    for (uint64_t at = 0; (s = catalog_next_value(&c->streams, &at)) != NULL;)
+    for (uint64_t at = 0; (s = hmap_next_value(&c->streams, &at)) != NULL;)
         recorder_start_stream(r, s);
 }
 

@@ -14,7 +14,7 @@ void recorder_drop_keyspace(struct feed_recorder *r, const struct catalog_keyspa
 {
     const struct catalog_stream *s;
 
-    for (uint64_t at = 0; (s = catalog_next_value(&r->generation.catalog.streams, &at)) != NULL;) {
+    for (uint64_t at = 0; (s = hmap_next_value(&r->generation.catalog.streams, &at)) != NULL;) {
         if (s->keyspace != k) continue;
         struct feed_stream *stream = feed_reader_find_stream(&r->reader, buf_bytes(&s->name));
         if (stream != NULL) feed_reader_remove_stream(&r->reader, stream);

@@ -58,10 +58,9 @@ static void create_file(struct read_cache *c, const char *dir)
 
 static void remove_file(struct read_cache *c)
 {
-    uint64_t hash;
     void *cached;
 
-    for (uint64_t at = 0; hmap_next(&c->index, &at, &hash, &cached);)
+    for (uint64_t at = 0; (cached = hmap_next_value(&c->index, &at)) != NULL;)
         mem_free(c->mem, cached, sizeof(struct cached_range));
     hmap_free(&c->index);
     if (c->fd >= 0) close(c->fd);

@@ -226,7 +226,7 @@ static enum step_result fail_temporarily(struct backup_run *r, const struct resp
 {
     if (reply != NULL)
         snprintf(r->download_link->error, sizeof r->download_link->error, "%.*s",
-                 (int)reply->text.len, (const char *)reply->text.at);
+                 BYTES_ARGS(reply->text));
     return STEP_RETRY;
 }
 

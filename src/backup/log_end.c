@@ -21,7 +21,7 @@ static void make_key_in_shard(const struct resp_value *row, const char *prefix,
     const struct bytes range = row_get_text(row, "slots");
     char text[24], *dash;
 
-    snprintf(text, sizeof text, "%.*s", (int)range.len, (const char *)range.at);
+    snprintf(text, sizeof text, "%.*s", BYTES_ARGS(range));
     const unsigned long first = strtoul(text, &dash, 10);
     const unsigned long last = *dash == '-' ? strtoul(dash + 1, NULL, 10) : first;
     for (unsigned tag = 0; tag < 110000; tag++) {
@@ -82,7 +82,7 @@ bool query_leader_last_index(struct cluster_link *link, const struct resp_value 
     char name[CONFIG_NAME_MAX + 1], prefix[CONFIG_NAME_MAX + 2] = "", key[KEY_TEXT_MAX];
     int64_t database;
 
-    snprintf(name, sizeof name, "%.*s", (int)keyspace.len, (const char *)keyspace.at);
+    snprintf(name, sizeof name, "%.*s", BYTES_ARGS(keyspace));
     if (!query_database_number(link, name, &database)) return false;
     if (database < 0 && strcmp(name, "default") != 0) {
         /* A keyspace without a database number is selected by its key prefix, within the

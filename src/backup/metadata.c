@@ -31,8 +31,7 @@ static const struct resp_value *call_once(struct cluster_link *l, struct mem *me
         link_close(l);
         reply = NULL;
     } else if (reply->kind == VALUE_ERROR) {
-        snprintf(l->error, sizeof l->error, "%.*s", (int)reply->text.len,
-                 (const char *)reply->text.at);
+        snprintf(l->error, sizeof l->error, "%.*s", BYTES_ARGS(reply->text));
     }
     buf_free(&request);
     return reply;
@@ -125,7 +124,7 @@ bool metadata_restore_users(struct cluster_link *l, const struct buf *dump, bool
     if (skipped_users == NULL) return false;
     for (uint32_t i = 1; i <= skipped_users->n; i++)
         print_problem("warning: the user '%.*s' differs from the backup and was kept; %s",
-                      (int)skipped_users[i].text.len, (const char *)skipped_users[i].text.at,
+                      BYTES_ARGS(skipped_users[i].text),
                       replace ? "a restore never lets clients in without a password as that user"
                               : "--overwrite replaces existing users");
     return true;

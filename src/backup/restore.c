@@ -242,8 +242,7 @@ static bool check_keyspace_writable(struct restore_run *r, const struct manifest
         if (retry_wait(&retry)) continue;
         const struct bytes why = row_get_text(health, "summary"),
                            advice = row_get_text(health, "help");
-        print_problem("%.*s; %.*s", (int)why.len, (const char *)why.at, (int)advice.len,
-                      (const char *)advice.at);
+        print_problem("%.*s; %.*s", BYTES_ARGS(why), BYTES_ARGS(advice));
         return false;
     }
 }
@@ -366,8 +365,7 @@ static bool check_key_stays_in_keyspace(struct restore_run *r,
     progress_hide(&r->progress);
     print_problem("key '%s' of keyspace %s would belong to keyspace %.*s in this cluster; "
                   "restore into a cluster with the same keyspaces",
-                  load_format_key(key, text), original->name, (int)new_keyspace.len,
-                  (const char *)new_keyspace.at);
+                  load_format_key(key, text), original->name, BYTES_ARGS(new_keyspace));
     return false;
 }
 
@@ -521,7 +519,7 @@ static bool report_taken_prefix(struct restore_run *r, int n, const char *const 
             "        %.*s\n"
             "sennit: then repeat the restore with --continue to keep their values, or with "
             "--overwrite to prefer the backup's values\n",
-            (int)adapted.len, (const char *)adapted.at);
+            BYTES_ARGS(adapted));
     buf_free(&command);
     return false;
 }
@@ -547,8 +545,7 @@ static bool send_keyspace_command(struct restore_run *r, const char *verb,
         is_outcome_unknown = is_outcome_unknown || reply == NULL ||
                              has_error_code(reply, "UNCERTAIN");
         if (reply != NULL)
-            snprintf(r->link.error, sizeof r->link.error, "%.*s", (int)reply->text.len,
-                     (const char *)reply->text.at);
+            snprintf(r->link.error, sizeof r->link.error, "%.*s", BYTES_ARGS(reply->text));
         if (!is_transient && is_outcome_unknown && keyspace_exists(r, k)) return true;
         if (!is_transient || !retry_wait(&retry)) break;
     }

@@ -109,8 +109,7 @@ static enum attempt_result handle_sibling_error(struct key_loader *l,
     if (!has_error_code(reply, "ERR")) return load_handle_error_reply(l, reply, b->key);
     progress_hide(l->progress);
     fprintf(stderr, "sennit: key '%s': not all of its %llu sibling values were restored: %.*s\n",
-            load_format_key(b->key, text), (unsigned long long)b->n, (int)reply->text.len,
-            (const char *)reply->text.at);
+            load_format_key(b->key, text), (unsigned long long)b->n, BYTES_ARGS(reply->text));
     l->counts->conflicts++;
     return ATTEMPT_DONE;
 }

@@ -47,7 +47,7 @@ static const struct resp_value *receive_from_server(struct snapshot_set *h, stru
 
 static void set_error_from_reply(struct snapshot_set *h, const struct resp_value *reply)
 {
-    snprintf(h->error, sizeof h->error, "%.*s", (int)reply->text.len, (const char *)reply->text.at);
+    snprintf(h->error, sizeof h->error, "%.*s", BYTES_ARGS(reply->text));
 }
 
 /* Records that the server on connection number `link` leads each shard that its reply to

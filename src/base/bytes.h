@@ -30,6 +30,9 @@ struct bytes {
 /* Makes a slice of a string literal, without the terminating zero. */
 #define BYTES_OF(literal) ((struct bytes){(const uint8_t *)(literal), sizeof(literal) - 1})
 
+/* Expands to the arguments of the format "%.*s" for a slice or a buf. Evaluates `b` twice. */
+#define BYTES_ARGS(b) (int)(b).len, (const char *)(b).at
+
 /* Returns a slice of the C string `s`, without the terminating zero. */
 static inline struct bytes bytes_of_str(const char *s)
 {

@@ -25,7 +25,7 @@ static const char *parse_socket_path(struct bytes text, struct endpoint *out)
     struct sockaddr_un at;
     int dir_fd; /* Stays open until the process exits, because `at` may refer to it. */
 
-    snprintf(path, sizeof path, "%.*s", (int)text.len, (const char *)text.at);
+    snprintf(path, sizeof path, "%.*s", BYTES_ARGS(text));
     if (!unix_socket_make_address(path, &at, &dir_fd)) {
         snprintf(problem, sizeof problem, "%s: %s", path, strerror(errno));
         return problem;

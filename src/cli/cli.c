@@ -316,7 +316,7 @@ int print_error_reply(const struct resp_value *reply)
 {
     const char *advice = advice_for_error(reply->text);
 
-    print_problem("%.*s", (int)reply->text.len, (const char *)reply->text.at);
+    print_problem("%.*s", BYTES_ARGS(reply->text));
     if (advice == NULL) return 1;
     fprintf(stderr, "        %s\n", advice);
     hints_print(stderr, advice);

@@ -325,16 +325,14 @@ static void warn_if_stuck(struct cluster_link *link, const struct options *o)
             print_problem("keyspace %.*s has a shard that is unavailable without the lost data "
                           "of %s; `sennit cluster failover %.*s --force` continues with the "
                           "other replicas, and loses acknowledged writes that only %s had",
-                          (int)keyspace.len, (const char *)keyspace.at, name, (int)keyspace.len,
-                          (const char *)keyspace.at, name);
+                          BYTES_ARGS(keyspace), name, BYTES_ARGS(keyspace), name);
             continue;
         }
         print_problem("%s is unreachable, and keyspace %.*s has a shard that is unavailable "
                       "without that server; start the server, or, if its data is permanently "
                       "lost, run `sennit cluster failover %.*s --force` to continue with the "
                       "other replicas",
-                      name, (int)keyspace.len, (const char *)keyspace.at, (int)keyspace.len,
-                      (const char *)keyspace.at);
+                      name, BYTES_ARGS(keyspace), BYTES_ARGS(keyspace));
     }
 }
 
@@ -520,7 +518,7 @@ static void warn_of_unreplicated_writes(struct cluster_link *link, const char *n
         print_problem("warning: %s is unreachable, and keyspace %.*s is MODE multi: writes that %s "
                       "has acknowledged but not replicated will be lost; to keep them, reconnect "
                       "%s first",
-                      name, (int)keyspace.len, (const char *)keyspace.at, name, name);
+                      name, BYTES_ARGS(keyspace), name, name);
     }
 }
 

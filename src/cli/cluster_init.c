@@ -29,7 +29,7 @@ struct init_state {
 
 static void set_problem(struct init_state *state, struct bytes text)
 {
-    snprintf(state->problem, sizeof state->problem, "%.*s", (int)text.len, (const char *)text.at);
+    snprintf(state->problem, sizeof state->problem, "%.*s", BYTES_ARGS(text));
 }
 
 /* Sends SERVER INIT once, to link.servers[server_index]. */

@@ -132,8 +132,7 @@ static void print_map(const struct resp_value *map)
     for (uint32_t i = 0; i + 1 < map->n; i += 2) {
         const struct bytes name = value_text(value_array_at(map, i));
         const struct bytes text = value_text(value_array_at(map, i + 1));
-        printf("  %-12.*s %.*s\n", (int)name.len, (const char *)name.at, (int)text.len,
-               (const char *)text.at);
+        printf("  %-12.*s %.*s\n", BYTES_ARGS(name), BYTES_ARGS(text));
     }
 }
 
@@ -149,7 +148,7 @@ static void print_conflicts_and_tombstones(const struct multi_keyspace_totals *t
                  "tombstones", format_human_count((uint64_t)totals->tombstones, keys),
                  format_human_duration((uint64_t)totals->tombstone_age_ms, time),
                  totals->waits_for.len > 0 ? "; removal waits for " : "",
-                 (int)totals->waits_for.len, (const char *)totals->waits_for.at);
+                 BYTES_ARGS(totals->waits_for));
         print_wrapped(stdout, terminal_width(), 15, text);
         putchar('\n');
     }
@@ -315,7 +314,7 @@ static int run_list_subcommand(struct resp_client *c, const struct options *o)
     for (uint32_t i = 0; i < names.reply->n && code == 0; i++) {
         char name[CONFIG_NAME_MAX + 1];
         const struct bytes text = value_text(value_array_at(names.reply, i));
-        snprintf(name, sizeof name, "%.*s", (int)text.len, (const char *)text.at);
+        snprintf(name, sizeof name, "%.*s", BYTES_ARGS(text));
         const char *const args[] = {"KEYSPACE", "INFO", name};
         if (!resp_client_call(c, 3, args, &reply)) code = print_problem("%s", c->error);
         /* An error reply means that the keyspace was dropped after KEYSPACE LIST. */
@@ -397,8 +396,7 @@ static void warn_if_unwritable(struct resp_client *c, const char *name)
     }
     const struct bytes summary = value_text(value_map_get(health, "summary")),
                        help = value_text(value_map_get(health, "help"));
-    print_problem("%.*s; %.*s", (int)summary.len, (const char *)summary.at, (int)help.len,
-                  (const char *)help.at);
+    print_problem("%.*s; %.*s", BYTES_ARGS(summary), BYTES_ARGS(help));
 }
 
 static int run_subcommand(struct resp_client *c, const struct options *o)

@@ -12,9 +12,6 @@
 
 enum { LINE_MAX_BYTES = 2048 };
 
-/* Expands to the arguments of the format "%.*s" for a field of a map. */
-#define FIELD(map, name) (int)row_get_text(map, name).len, (const char *)row_get_text(map, name).at
-
 /* ---- text ---- */
 
 PRINTF_LIKE(2, 3)
@@ -33,8 +30,8 @@ static void print_line(uint32_t indent, const char *format, ...)
 static void print_comparison(const struct resp_value *preview, const char *title, const char *field)
 {
     printf("\n%s\n", title);
-    print_line(9, "  now    %.*s", FIELD(value_map_get(preview, "before"), field));
-    print_line(9, "  after  %.*s", FIELD(value_map_get(preview, "after"), field));
+    print_line(9, "  now    %.*s", ROW_TEXT_ARGS(value_map_get(preview, "before"), field));
+    print_line(9, "  after  %.*s", ROW_TEXT_ARGS(value_map_get(preview, "after"), field));
 }
 
 static void print_obstacles(const struct resp_value *rows)
@@ -44,8 +41,8 @@ static void print_obstacles(const struct resp_value *rows)
         const struct resp_value *row = value_array_at(rows, i);
         const struct resp_value *examples = value_map_get(row, "examples");
 
-        print_line(4, "  %.*s %.*s; %.*s", FIELD(row, "count"), FIELD(row, "description"),
-                   FIELD(row, "remedy"));
+        print_line(4, "  %.*s %.*s; %.*s", ROW_TEXT_ARGS(row, "count"),
+                   ROW_TEXT_ARGS(row, "description"), ROW_TEXT_ARGS(row, "remedy"));
         for (uint32_t k = 0; examples != NULL && k < examples->n; k++) {
             printf("    ");
             print_escaped(stdout, value_text(value_array_at(examples, k)));
@@ -60,12 +57,12 @@ static void print_command(const struct resp_value *row)
     const int64_t calls = row_get_integer(row, "calls");
     char name[64];
 
-    snprintf(name, sizeof name, "%.*s", FIELD(row, "command"));
+    snprintf(name, sizeof name, "%.*s", ROW_TEXT_ARGS(row, "command"));
     for (char *c = name; *c != '\0'; c++)
         *c = *c == '|' ? ' ' : (char)toupper((unsigned char)*c);
     print_line(4, "  %s%s%.*s (%lld call%s) %.*s: %.*s", name, script.len > 0 ? " in script " : "",
-               FIELD(row, "script"), (long long)calls, calls == 1 ? "" : "s", FIELD(row, "result"),
-               FIELD(row, "reason"));
+               ROW_TEXT_ARGS(row, "script"), (long long)calls, calls == 1 ? "" : "s",
+               ROW_TEXT_ARGS(row, "result"), ROW_TEXT_ARGS(row, "reason"));
 }
 
 static void print_commands(const struct resp_value *preview)
@@ -84,7 +81,7 @@ static void print_commands(const struct resp_value *preview)
     for (uint32_t i = 0; i < unreachable->n; i++) {
         const struct bytes name = value_text(value_array_at(unreachable, i));
         print_line(2, "  The list lacks the commands of server %.*s, which did not reply.",
-                   (int)name.len, (const char *)name.at);
+                   BYTES_ARGS(name));
     }
 }
 
@@ -104,7 +101,8 @@ static void print_latency(const struct resp_value *preview)
         const struct resp_value *row = value_array_at(rows, i);
         print_line(4, "  from %s%.*s: %s now, %s after",
                    row_get_text(row, "region").len > 0 ? "region " : "servers without a region",
-                   FIELD(row, "region"), format_latency(row_get_integer(row, "before_us"), before),
+                   ROW_TEXT_ARGS(row, "region"),
+                   format_latency(row_get_integer(row, "before_us"), before),
                    format_latency(row_get_integer(row, "after_us"), after));
     }
     if (bytes_equal(row_get_text(value_map_get(preview, "after"), "mode"), BYTES_OF("paxos")))
@@ -115,7 +113,7 @@ static void print_latency(const struct resp_value *preview)
 static void print_preview(const struct resp_value *preview)
 {
     print_line(0, "Dry run for keyspace %.*s; nothing was changed. The change %s the keys.",
-               FIELD(preview, "keyspace"),
+               ROW_TEXT_ARGS(preview, "keyspace"),
                row_get_integer(preview, "copies_keys") != 0 ? "would copy" : "need not copy");
     print_comparison(preview, "Options", "options");
     print_obstacles(value_map_get(preview, "obstacles"));
@@ -180,11 +178,11 @@ static int print_result(struct resp_client *c, const struct resp_value *preview,
     for (uint32_t i = 0; !json && i < warnings->n; i++) {
         const struct bytes text = value_text(value_array_at(warnings, i));
         if (i == 0) printf("\nWarnings\n");
-        print_line(4, "  %.*s", (int)text.len, (const char *)text.at);
+        print_line(4, "  %.*s", BYTES_ARGS(text));
     }
     fflush(stdout);
     if (row_get_text(preview, "error").len == 0) return 0;
-    return print_problem("the change would be refused: %.*s", FIELD(preview, "error"));
+    return print_problem("the change would be refused: %.*s", ROW_TEXT_ARGS(preview, "error"));
 }
 
 int run_keyspace_preview(const struct cli_target *target, const struct arg_list *words, bool json)

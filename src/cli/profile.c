@@ -84,7 +84,7 @@ static int report_invalid_line(const struct profile *p, struct bytes line, unsig
     if (!config_split_line(line, &parsed) || parsed.name.len == 0 ||
         parsed.name.len >= sizeof name || text_trim(parsed.value).len == 0)
         return usage_error("%s:%u: a line must be `name = value`, or a # comment", p->path, number);
-    snprintf(name, sizeof name, "%.*s", (int)parsed.name.len, (const char *)parsed.name.at);
+    snprintf(name, sizeof name, "%.*s", BYTES_ARGS(parsed.name));
     name[strcspn(name, " \t")] = 0;
     const char *similar = strcmp(name, "password") == 0
                               ? field_names[PROFILE_PASSWORD_FILE]
@@ -116,7 +116,7 @@ static int store_value(struct profile *p, enum profile_field field, struct bytes
         value = (struct bytes){value.at + 2, value.len - 2};
     }
     const int len = snprintf(p->values[field], PATH_MAX, "%s%s%.*s", dir, is_relative ? "/" : "",
-                             (int)value.len, (const char *)value.at);
+                             BYTES_ARGS(value));
     return len < PATH_MAX ? 0 : report_field(p, field, "the value is too long: at most 4095 bytes");
 }
 

@@ -17,11 +17,6 @@ enum {
     SITE_IN_FLIGHT_ALLOWANCE = 1000,
 };
 
-/* Expands to the two printf arguments that "%.*s" needs to print the text field `name` of
- * a reply row. */
-#define FIELD_PRINTF_ARGS(row, name)                                                               \
-    (int)row_get_text(row, name).len, (const char *)row_get_text(row, name).at
-
 struct replica_baseline {
     int64_t shard, server;
     /* The log index that is used to decide whether the replica has caught up. This is the
@@ -111,10 +106,10 @@ static void check_servers_reachable(struct safe_stop *s, const struct resp_value
             continue;
         if (source == NULL)
             message_list_add(&s->blockers, "server %.*s is unreachable",
-                             FIELD_PRINTF_ARGS(row, "name"));
+                             ROW_TEXT_ARGS(row, "name"));
         else
             message_list_add(&s->blockers, "server %.*s cannot reach server %.*s",
-                             FIELD_PRINTF_ARGS(source, "name"), FIELD_PRINTF_ARGS(row, "name"));
+                             ROW_TEXT_ARGS(source, "name"), ROW_TEXT_ARGS(row, "name"));
     }
 }
 
@@ -127,8 +122,7 @@ static void check_broken_links(struct safe_stop *s, const struct resp_value *ser
         const struct resp_value *links = value_map_get(row, "broken-links");
         if (links == NULL || links->n == 0) continue;
         message_list_add(&s->blockers, "server %.*s cannot reach server %.*s directly",
-                         FIELD_PRINTF_ARGS(row, "name"),
-                         FIELD_PRINTF_ARGS(value_array_at(links, 0), "to"));
+                         ROW_TEXT_ARGS(row, "name"), ROW_TEXT_ARGS(value_array_at(links, 0), "to"));
     }
 }
 
@@ -151,13 +145,12 @@ static bool check_server_links(struct safe_stop *s, const struct cluster_link *l
     c.strict_timeout = true;
     if (!open || !resp_client_call(&c, 2, (const char *const[]){"SERVER", "LIST"}, &reply))
         message_list_add(&s->warnings, "the links of server %.*s were not checked: %s",
-                         FIELD_PRINTF_ARGS(server, "name"), c.error);
+                         ROW_TEXT_ARGS(server, "name"), c.error);
     else if (reply->kind == VALUE_ARRAY)
         check_servers_reachable(s, reply, server);
     else
         message_list_add(&s->warnings, "the links of server %.*s were not checked: %.*s",
-                         FIELD_PRINTF_ARGS(server, "name"), (int)reply->text.len,
-                         (const char *)reply->text.at);
+                         ROW_TEXT_ARGS(server, "name"), BYTES_ARGS(reply->text));
     resp_client_close(&c);
     return true;
 }
@@ -183,8 +176,8 @@ static void add_replica_blocker(struct safe_stop *s, const struct resp_value *ro
                                 struct bytes text)
 {
     message_list_add(&s->blockers, "shard %lld of %.*s on server %.*s: %.*s",
-                     (long long)row_get_integer(row, "shard"), FIELD_PRINTF_ARGS(row, "keyspace"),
-                     FIELD_PRINTF_ARGS(row, "name"), (int)text.len, (const char *)text.at);
+                     (long long)row_get_integer(row, "shard"), ROW_TEXT_ARGS(row, "keyspace"),
+                     ROW_TEXT_ARGS(row, "name"), BYTES_ARGS(text));
 }
 
 /* Returns why a replica cannot take part in its shard yet, or an empty text. */
@@ -210,10 +203,10 @@ static void check_shard_replicas(struct safe_stop *s, const struct resp_value *s
 
     if (shard->leader == NULL && !shard_row_is_authoritative(first))
         message_list_add(&s->blockers, "shard %lld of %.*s has no leader", id,
-                         FIELD_PRINTF_ARGS(first, "keyspace"));
+                         ROW_TEXT_ARGS(first, "keyspace"));
     if (row_get_integer(first, "settled") == 0)
         message_list_add(&s->blockers, "shard %lld of %.*s is changing its replicas or its policy",
-                         id, FIELD_PRINTF_ARGS(first, "keyspace"));
+                         id, ROW_TEXT_ARGS(first, "keyspace"));
     for (const struct resp_value *row = first; row != shard->end; row += row->span) {
         const struct bytes problem = replica_problem(shard, row);
         if (problem.len > 0 && !is_server_drained(servers, row_get_integer(row, "server")))
@@ -232,7 +225,7 @@ static void check_resharding(struct safe_stop *s, struct cluster_link *link,
         if (field_equals(shard.first, "keyspace", name) ||
             row_get_integer(shard.first, "shard") == META_GROUP)
             continue;
-        snprintf(name, sizeof name, "%.*s", FIELD_PRINTF_ARGS(shard.first, "keyspace"));
+        snprintf(name, sizeof name, "%.*s", ROW_TEXT_ARGS(shard.first, "keyspace"));
         const struct resp_value *info = link_call_checked(
             link, 3, (const char *const[]){"KEYSPACE", "INFO", name});
         if (info == NULL)
@@ -240,7 +233,7 @@ static void check_resharding(struct safe_stop *s, struct cluster_link *link,
                              "the check for a running resharding failed: %s", link->error);
         else if (reshard_format_progress(info, progress))
             message_list_add(&s->blockers, "keyspace %.*s is being resharded: %s",
-                             FIELD_PRINTF_ARGS(info, "reshard_keyspace"), progress);
+                             ROW_TEXT_ARGS(info, "reshard_keyspace"), progress);
         else
             continue;
         return;
@@ -322,10 +315,10 @@ static void check_site_lag(struct safe_stop *s, const struct resp_value *row, in
         const int64_t writes = row_get_integer(to, "writes");
         if (writes < 0)
             snprintf(text, sizeof text, "server %.*s has not reported which writes it has",
-                     FIELD_PRINTF_ARGS(to, "to"));
+                     ROW_TEXT_ARGS(to, "to"));
         else if (writes > unsent_max || row_get_integer(to, "behind-ms") > (int64_t)elapsed_ms)
             snprintf(text, sizeof text, "%lld writes have not reached server %.*s",
-                     (long long)writes, FIELD_PRINTF_ARGS(to, "to"));
+                     (long long)writes, ROW_TEXT_ARGS(to, "to"));
         else
             continue;
         add_replica_blocker(s, row, bytes_of_str(text));
@@ -366,7 +359,7 @@ static void warn_of_outages(struct safe_stop *s, struct cluster_link *link)
             s->may_cause_outage = true;
             message_list_add(&s->warnings,
                              "writes to keyspace %.*s can fail while a server is stopped: %.*s",
-                             FIELD_PRINTF_ARGS(row, "name"), FIELD_PRINTF_ARGS(row, "why"));
+                             ROW_TEXT_ARGS(row, "name"), ROW_TEXT_ARGS(row, "why"));
         }
 }
 

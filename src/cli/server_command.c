@@ -23,7 +23,7 @@ static void print_help(bool shows_all)
             &flags,
             "\n`sennit server --help-all` also lists the other options, such as those for TLS.\n");
     }
-    printf("usage: sennit server [options]\n\n%.*s\n", (int)flags.len, (const char *)flags.at);
+    printf("usage: sennit server [options]\n\n%.*s\n", BYTES_ARGS(flags));
     fputs("Every option is also a line of the config file (`log-level = debug`) and an\n"
           "environment variable (SENNIT_LOG_LEVEL=debug). An option overrides the\n"
           "variable, which overrides the file.\n"

@@ -82,8 +82,7 @@ static void add_problem(char list[PROBE_TEXT_MAX], const struct probe *p, const 
 {
     const size_t len = strlen(list);
     const int added = snprintf(list + len, PROBE_TEXT_MAX - len, "%s%.*s %s%s", len > 0 ? "; " : "",
-                               (int)p->address.len, (const char *)p->address.at, description,
-                               detail);
+                               BYTES_ARGS(p->address), description, detail);
 
     if (len + (size_t)added >= PROBE_TEXT_MAX)
         memcpy(list + PROBE_TEXT_MAX - sizeof "...", "...", sizeof "...");
@@ -232,8 +231,7 @@ static void format_wait_status(const struct server *s, const struct bootstrap *b
                  "waiting for a cluster: this server has no data. If the cluster is new, "
                  "start all servers in --join and run `sennit cluster init --server "
                  "%.*s`%s%s",
-                 (int)s->config.advertise_client.len, (const char *)s->config.advertise_client.at,
-                 separator, b->problem);
+                 BYTES_ARGS(s->config.advertise_client), separator, b->problem);
 }
 
 /* Updates s->bootstrap_wait_reason, and logs a new text. A refused join request is logged by

@@ -125,8 +125,7 @@ static void evaluate_join(struct server *s, const struct meta_command *command,
         j.cluster = s->identity.cluster;
         j.server = id;
         server_log(s, LOG_INFO, "server '%.*s' is joining from %.*s with id %u",
-                   (int)command->name.len, (const char *)command->name.at, (int)command->peer.len,
-                   (const char *)command->peer.at, id.v);
+                   BYTES_ARGS(command->name), BYTES_ARGS(command->peer), id.v);
     }
     j.text = buf_bytes(&why);
     join_reply_encode(reply->out, &j);

@@ -297,7 +297,7 @@ static const char *on_config_reload_all(void *ctx, uint64_t *request)
     const bool has_failed = errors.len > 0;
     if (has_failed)
         snprintf(h->reload_error, sizeof h->reload_error, "ERR %.*sthe previous state stays in use",
-                 (int)errors.len, (const char *)errors.at);
+                 BYTES_ARGS(errors));
     buf_free(&errors);
     return has_failed ? h->reload_error : "OK";
 }

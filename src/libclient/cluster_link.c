@@ -245,8 +245,7 @@ const struct resp_value *link_call_checked(struct cluster_link *l, int n, const 
                  "--user");
         return NULL;
     }
-    snprintf(l->error, sizeof l->error, "%s: %.*s", args[0], (int)reply->text.len,
-             (const char *)reply->text.at);
+    snprintf(l->error, sizeof l->error, "%s: %.*s", args[0], BYTES_ARGS(reply->text));
     return NULL;
 }
 
@@ -271,8 +270,7 @@ bool policy_from_keyspace_info(const struct resp_value *info, struct buf *out)
         const struct bytes v = value_text(value_map_get(info, o->info_name));
         if (v.len == 0 || o->flags & omitted || o->kind == OPTION_IS_SCRIPT) continue;
         if (memchr(v.at, ' ', v.len) != NULL) return false;
-        buf_putf(out, "%s%s %.*s", out->len > 0 ? " " : "", o->name, (int)v.len,
-                 (const char *)v.at);
+        buf_putf(out, "%s%s %.*s", out->len > 0 ? " " : "", o->name, BYTES_ARGS(v));
     }
     const struct bytes script = value_text(value_map_get(info, "SCRIPT"));
     if (script.len > 0) {
@@ -286,7 +284,7 @@ bool policy_from_keyspace_info(const struct resp_value *info, struct buf *out)
 static bool set_layout_changing_error(struct cluster_link *l, struct bytes name)
 {
     snprintf(l->error, sizeof l->error, "keyspace %.*s is being created or dropped; try again",
-             (int)name.len, (const char *)name.at);
+             BYTES_ARGS(name));
     l->is_layout_changing = true;
     return false;
 }

@@ -209,8 +209,7 @@ void hints_print(FILE *out, const char *text)
     if (denial != NULL) append_missing_acl_rule(&lines, denial);
     if (mentions_sennit_command(text)) append_sennit_options(&options, !strstr(text, "--server"));
     if (options.len > 0)
-        buf_putf(&lines, "        add to that command:%.*s\n", (int)options.len,
-                 (const char *)options.at);
+        buf_putf(&lines, "        add to that command:%.*s\n", BYTES_ARGS(options));
     if (lines.len > 0) fwrite(lines.at, 1, lines.len, out);
     buf_free(&lines);
     buf_free(&options);

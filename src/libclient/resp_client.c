@@ -122,7 +122,7 @@ static bool authenticate(struct resp_client *c)
                                      "omit --password-file, or add --user NAME");
     }
     if (!starts_with(reply->text, "WRONGPASS")) {
-        snprintf(why, sizeof why, "%.*s", (int)reply->text.len, (const char *)reply->text.at);
+        snprintf(why, sizeof why, "%.*s", BYTES_ARGS(reply->text));
         return set_error(c, "AUTH: ", why);
     }
     snprintf(why, sizeof why,
@@ -244,7 +244,7 @@ static bool open_tunnel(struct resp_client *c, const struct endpoint *to, unsign
     c->is_tunneled = reply->kind != VALUE_ERROR;
     if (c->is_tunneled) return true;
     c->is_denied = starts_with(reply->text, "ERR");
-    snprintf(c->error, sizeof c->error, "%.*s", (int)reply->text.len, (const char *)reply->text.at);
+    snprintf(c->error, sizeof c->error, "%.*s", BYTES_ARGS(reply->text));
     return false;
 }
 

@@ -144,6 +144,8 @@ struct bytes value_text(const struct resp_value *v);
 /* Returns the text of field `name` in a reply row. The text is empty if the field is
  * missing or `row` is NULL. */
 struct bytes row_get_text(const struct resp_value *row, const char *name);
+/* Expands to the two arguments of the format "%.*s" for that text. */
+#define ROW_TEXT_ARGS(row, name) BYTES_ARGS(row_get_text(row, name))
 /* Returns the integer field `name` of a reply row, or -1 if the field is missing or `row`
  * is NULL. */
 int64_t row_get_integer(const struct resp_value *row, const char *name);

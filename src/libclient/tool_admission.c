@@ -51,7 +51,7 @@ bool tool_admit_move(struct mem *mem, const struct move *move)
     const bool is_admitted = admission_check(move, &a);
 
     tool_print_admission_warnings(&a);
-    if (!is_admitted) print_problem("%.*s", (int)a.refusal.len, (const char *)a.refusal.at);
+    if (!is_admitted) print_problem("%.*s", BYTES_ARGS(a.refusal));
     admission_free(&a);
     return is_admitted;
 }

@@ -19,7 +19,7 @@ bool print_dry_run_warnings(struct resp_client *c, int n, const char *const *arg
     if (!resp_client_call(c, n + 1, dry_run, &reply) || reply->kind != VALUE_ARRAY) return false;
     for (uint32_t i = 0; i < reply->n; i++) {
         const struct bytes text = value_text(value_array_at(reply, i));
-        print_problem("warning: %.*s", (int)text.len, (const char *)text.at);
+        print_problem("warning: %.*s", BYTES_ARGS(text));
     }
     return reply->n > 0;
 }

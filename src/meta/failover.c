@@ -188,7 +188,7 @@ static bool check_region_can_lead(const struct meta *m, const struct meta_observ
             buf_putf(error_text,
                      "ERR region '%.*s' has no reachable replica of shard %u; SHARD LIST "
                      "shows the replicas",
-                     (int)region.len, (const char *)region.at, s->group.v);
+                     BYTES_ARGS(region), s->group.v);
         else if (!force && meta_shard_is_unstarted(s))
             buf_putf(error_text, "ERR a shard of the keyspace has not started yet; try again");
         else if (!force && count_reachable_servers(m, observer, s->voters, s->n_voters, NULL) <=
@@ -259,7 +259,7 @@ void meta_move_home_region(const struct meta *m, const struct meta_observer *obs
     struct buf error_text = buf_new(m->mem);
     if (!set_home_region(&k, region, &error_text) ||
         !check_region_can_lead(m, observer, old, region, force, &error_text)) {
-        reply_errorf(reply, "%.*s", (int)error_text.len, (const char *)error_text.at);
+        reply_errorf(reply, "%.*s", BYTES_ARGS(error_text));
         buf_free(&error_text);
         return;
     }

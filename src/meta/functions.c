@@ -166,7 +166,7 @@ void meta_eval_function_command(const struct meta *m, struct script_cache *s,
         else
             reply_ok(reply);
     } else {
-        reply_errorf(reply, "ERR %.*s", (int)c.error_text.len, (const char *)c.error_text.at);
+        reply_errorf(reply, "ERR %.*s", BYTES_ARGS(c.error_text));
     }
     library_set_clear(&c.incoming);
     buf_free(&c.error_text);

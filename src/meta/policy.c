@@ -251,8 +251,7 @@ static bool check_merge_script(struct bytes script, struct buf *error_text)
     struct merge_function *merge = merge_function_new(error_text->mem, script, &error);
 
     if (merge == NULL)
-        buf_putf(error_text, "BADPOLICY SCRIPT can't be run: %.*s", (int)error.len,
-                 (const char *)error.at);
+        buf_putf(error_text, "BADPOLICY SCRIPT can't be run: %.*s", BYTES_ARGS(error));
     merge_function_free(merge);
     buf_free(&error);
     return merge != NULL;

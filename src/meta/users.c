@@ -166,7 +166,7 @@ static bool eval_acl_setuser(struct users_change *c, struct bytes name, const st
         copy_remaining_users(c, in);
         reply_ok(&(struct reply){&c->result, 2});
     } else {
-        reply_errorf(c->reply, "ERR %.*s", (int)text.len, (const char *)text.at);
+        reply_errorf(c->reply, "ERR %.*s", BYTES_ARGS(text));
     }
     buf_free(&text);
     acl_user_free(user);

@@ -51,10 +51,10 @@ bool import_libraries_check(struct import_libraries *f, struct cluster_link *lin
         ok = library_check_against_existing(f->check, buf_bytes(&dump), overwrite, &why);
     make_printable(&why);
     if (!ok)
-        print_problem(
-            "cannot import the function libraries: %.*s%s", (int)why.len, (const char *)why.at,
-            dump.len > 0 && !overwrite ? "; --overwrite replaces libraries with the same name"
-                                       : "");
+        print_problem("cannot import the function libraries: %.*s%s", BYTES_ARGS(why),
+                      dump.len > 0 && !overwrite
+                          ? "; --overwrite replaces libraries with the same name"
+                          : "");
     dump_put_footer(&f->dump, KIND_STRING, crc64(0, buf_bytes(&f->dump)));
     buf_free(&dump);
     buf_free(&why);

@@ -135,7 +135,7 @@ static void check_redis_version(struct bytes version, struct source_info *out)
     snprintf(out->unsupported_reason, sizeof out->unsupported_reason,
              "version %.*s is too old: --from requires at least Redis 6.0; run SAVE "
              "there, and import the file",
-             (int)version.len, (const char *)version.at);
+             BYTES_ARGS(version));
 }
 
 /* Parses a replica's line, such as "ip=10.0.0.2,port=6379,state=online,offset=14,lag=0". */

@@ -46,7 +46,7 @@ static bool parse_other_node(struct bytes line, struct endpoint *out)
 {
     char text[1024], address[CONFIG_ENDPOINT_TEXT_MAX], flags[128], slots[2];
 
-    snprintf(text, sizeof text, "%.*s", (int)line.len, (const char *)line.at);
+    snprintf(text, sizeof text, "%.*s", BYTES_ARGS(line));
     if (sscanf(text, "%*s %255[^@]%*s %127s %*s %*s %*s %*s %*s %1s", address, flags, slots) != 2 ||
         strstr(flags, "handshake") != NULL)
         return false;

@@ -253,8 +253,7 @@ static bool check_record(void *checker, const struct rdb_record *r)
                       r->module_type);
     } else if (r->kind == RDB_FUNCTION) {
         if (!import_libraries_add(c->v->libraries, r->value, &c->cause))
-            refuse_record(c, r, "cannot load this function library: %.*s", (int)c->cause.len,
-                          (const char *)c->cause.at);
+            refuse_record(c, r, "cannot load this function library: %.*s", BYTES_ARGS(c->cause));
     } else if (bytes_equal(r->key, BYTES_OF("aof-base")) && bytes_equal(r->value, BYTES_OF("1"))) {
         print_problem("warning: %s is the base of an append-only file (AOF), and lacks the "
                       "writes in the .incr.aof files; to import those too, " ADVICE_AOF,
@@ -280,8 +279,7 @@ static bool check_server_feature_levels(struct cluster_link *link, bool *limits_
         if (level->integer >= FEATURE_LEVEL_NEEDED) continue;
         print_problem("server %.*s has feature level %lld, but an import needs level %d; "
                       "upgrade all servers first",
-                      (int)name.len, (const char *)name.at, (long long)level->integer,
-                      FEATURE_LEVEL_NEEDED);
+                      BYTES_ARGS(name), (long long)level->integer, FEATURE_LEVEL_NEEDED);
         return false;
     }
     return true;

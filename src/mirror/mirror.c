@@ -61,7 +61,7 @@ static bool open_and_probe(struct cluster_link *l, const struct cli_target *addr
         sleep_ms(PROBE_PAUSE_MS);
     }
     if (ok && (has_error_code(reply, "NOPERM") || has_error_code(reply, "NOAUTH"))) {
-        print_problem("%s: %.*s", side, (int)reply->text.len, (const char *)reply->text.at);
+        print_problem("%s: %.*s", side, BYTES_ARGS(reply->text));
         ok = false;
     }
     *has_level_5 = ok && reply->kind == VALUE_ARRAY;

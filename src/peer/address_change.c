@@ -145,8 +145,7 @@ static void log_address_conflict(struct server *s)
                "server advertises %.*s and %.*s; give each server its own --advertise-client "
                "and --advertise-peer",
                other->name.at, other->client_address.at, other->peer_address.at,
-               (int)s->config.advertise_client.len, (const char *)s->config.advertise_client.at,
-               (int)s->config.advertise_peer.len, (const char *)s->config.advertise_peer.at);
+               BYTES_ARGS(s->config.advertise_client), BYTES_ARGS(s->config.advertise_peer));
 }
 
 void peers_announce_addresses(struct server *s)

@@ -363,8 +363,7 @@ static void refuse_other_cluster(struct server *s, struct peer_conn *c, const ch
         peer_refuse_with_code(s, c, REFUSED_OTHER, why);
         return;
     }
-    snprintf(address, sizeof address, "%.*s", (int)s->config.advertise_peer.len,
-             (const char *)s->config.advertise_peer.at);
+    snprintf(address, sizeof address, "%.*s", BYTES_ARGS(s->config.advertise_peer));
     peer_refuse_with_code(s, c, REFUSED_OTHER_CLUSTER, address);
 }
 

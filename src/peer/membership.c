@@ -74,8 +74,8 @@ void peer_log_waiting_joiner(struct server *s, struct conn_id conn, struct bytes
     if (c == NULL || c->incarnation.v == s->peer->logged_joiner.v) return;
     if (bytes_start_with(why, "ERR ")) return;
     s->peer->logged_joiner = c->incarnation;
-    server_log(s, LOG_WARNING, "join request from %s is waiting: %.*s", c->address, (int)why.len,
-               (const char *)why.at);
+    server_log(s, LOG_WARNING, "join request from %s is waiting: %.*s", c->address,
+               BYTES_ARGS(why));
 }
 
 static void refuse_outdated_joiner(struct server *s, const struct peer_conn *c)

@@ -280,6 +280,6 @@ void pubsub_channels(struct server *s, struct client_ctx *c, enum subscription_k
     reply_errorf(&error,
                  "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try "
                  "PUBSUB HELP.",
-                 (int)args[1].len, (const char *)args[1].at);
+                 BYTES_ARGS(args[1]));
     immediate_reply_end(s, c);
 }

@@ -39,7 +39,7 @@ static void print_nearest_restorable_times(const struct extract_options *o,
         if (span_contains(s->times, o->time_ms))
             print_problem("at %s, the backup lacks these keyspaces: %.*s; restore the others with "
                           "--keyspace",
-                          time, (int)s->excluded.len, (const char *)s->excluded.at);
+                          time, BYTES_ARGS(s->excluded));
         if (!span_has_keyspaces(buf_bytes(&s->excluded), o->keyspaces)) continue;
         if (s->times.to_ms < o->time_ms) gap.from_ms = max_i64(gap.from_ms, s->times.to_ms);
         if (s->times.from_ms > o->time_ms) gap.to_ms = min_i64(gap.to_ms, s->times.from_ms);
@@ -88,8 +88,7 @@ static void print_later_partial_span(const struct archive_extraction *x,
     if (last->times.to_ms > x->time_ms)
         fprintf(stderr,
                 "sennit: --keyspace can restore times up to %s, except for these keyspaces: %.*s\n",
-                timestamp_format(last->times.to_ms, time), (int)last->excluded.len,
-                (const char *)last->excluded.at);
+                timestamp_format(last->times.to_ms, time), BYTES_ARGS(last->excluded));
 }
 
 /* Sets x->time_ms to the latest time. Fails if damage may hide a later one. Generations overlap, so
@@ -147,7 +146,7 @@ static void print_base_times(const struct format1_extraction *x, const struct ex
         fprintf(stderr,
                 "sennit: keyspace %s is MODE %.*s, and is restored as of the full backup at "
                 "%s\n",
-                m->keyspaces[i].name, (int)mode.len, (const char *)mode.at, time);
+                m->keyspaces[i].name, BYTES_ARGS(mode), time);
     }
     if (has_functions || has_users)
         fprintf(stderr, "sennit: %s are restored as of the full backup at %s\n",

@@ -245,12 +245,12 @@ static void print_bad_entry(const struct replay_entry *e, bool is_invalid)
     if (is_invalid)
         print_problem("the backup has a change to keyspace %.*s at %s that is invalid, or that "
                       "needs a newer sennit version; choose an earlier time with --to",
-                      (int)e->keyspace.len, (const char *)e->keyspace.at, time);
+                      BYTES_ARGS(e->keyspace), time);
     else
         print_problem(
             "warning: a change to keyspace %.*s at %s does not match the earlier data, so "
             "a replica may have lost a key; the change was applied as far as possible",
-            (int)e->keyspace.len, (const char *)e->keyspace.at, time);
+            BYTES_ARGS(e->keyspace), time);
 }
 
 bool replay_apply_entry(struct archive_replay *r, uint32_t i, const struct replay_entry *e)

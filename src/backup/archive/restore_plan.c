@@ -206,10 +206,10 @@ void restore_plan_print_omissions(const struct restore_plan *p, bool without_use
             fprintf(stderr,
                     "sennit: keyspace %.*s is not restored, because the backup's --keyspace "
                     "options leave it out\n",
-                    (int)name.len, (const char *)name.at);
+                    BYTES_ARGS(name));
         else if (find_mirror_option(item) != NULL)
-            fprintf(stderr, "sennit: keyspace %.*s is restored without MIRROR yes\n", (int)name.len,
-                    (const char *)name.at);
+            fprintf(stderr, "sennit: keyspace %.*s is restored without MIRROR yes\n",
+                    BYTES_ARGS(name));
     }
     if (p->wanted->n == 0 && (p->omissions & CATALOG_OMITS_FUNCTIONS) != 0)
         fputs("sennit: functions are not restored, because the backup has left them out\n", stderr);

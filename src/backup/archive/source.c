@@ -105,8 +105,7 @@ struct earlier_report backup_source_fetch_report(struct backup_source *s, const 
         const struct bytes problem = row_get_text(row, "problem");
         if (!bytes_equal(row_get_text(row, "name"), bytes_of_str(name))) continue;
         if (problem.len > 0)
-            snprintf(report.problem, sizeof report.problem, "%.*s", (int)problem.len,
-                     (const char *)problem.at);
+            snprintf(report.problem, sizeof report.problem, "%.*s", BYTES_ARGS(problem));
         report.verified_ms = (int64_t)row_get_count(row, "verified_ms");
     }
     end_call(s, s->link.is_open);

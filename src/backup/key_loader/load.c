@@ -190,8 +190,7 @@ enum attempt_result load_handle_error_reply(struct key_loader *l, const struct r
 {
     char text[LOAD_KEY_TEXT_MAX];
 
-    snprintf(l->link->error, sizeof l->link->error, "%.*s", (int)reply->text.len,
-             (const char *)reply->text.at);
+    snprintf(l->link->error, sizeof l->link->error, "%.*s", BYTES_ARGS(reply->text));
     if (l->waits_for_space ? is_transient_or_full_error(reply) : is_transient_error(reply))
         return ATTEMPT_RETRY;
     progress_hide(l->progress);

@@ -157,7 +157,7 @@ static int add_keyspace_option(struct bench_options *p, struct bytes word)
     if (word.len == 0 || word.len > CONFIG_NAME_MAX || memchr(word.at, ':', word.len))
         return usage_error(
             "bench: --keyspace takes names of at most %d bytes without ':', not '%.*s'",
-            CONFIG_NAME_MAX, (int)word.len, (const char *)word.at);
+            CONFIG_NAME_MAX, BYTES_ARGS(word));
     memcpy(p->keyspaces[p->n_keyspaces++], word.at, word.len);
     return 0;
 }

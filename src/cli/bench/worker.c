@@ -373,8 +373,7 @@ static bool handle_greeting_reply(struct bench_worker *w, struct bench_conn *c,
 {
     if (reply == REPLY_SCAN_ERROR) {
         char text[REPLY_LINE_MAX];
-        snprintf(text, sizeof text, "%.*s", (int)c->scanner.error.len,
-                 (const char *)c->scanner.error.at);
+        snprintf(text, sizeof text, "%.*s", BYTES_ARGS(c->scanner.error));
         close_connection(w, c, text);
         return false;
     }

@@ -153,8 +153,7 @@ static bool add_saved_stream(const struct cursor_file *f, struct feed_reader *r,
     const struct bytes theirs = is_same_keyspace ? saved.cluster : saved.keyspace;
     const struct bytes ours = is_same_keyspace ? current->cluster : current->keyspace;
     print_problem("the cursor file %s belongs to %s '%.*s', not to '%.*s'" ADVICE, f->name,
-                  is_same_keyspace ? "cluster" : "keyspace", (int)theirs.len,
-                  (const char *)theirs.at, (int)ours.len, (const char *)ours.at);
+                  is_same_keyspace ? "cluster" : "keyspace", BYTES_ARGS(theirs), BYTES_ARGS(ours));
     return false;
 }
 

@@ -200,13 +200,13 @@ static bool inherit_line(struct setup *s, const char *folder, struct bytes line,
     if (bytes_start_with(text_trim(line), "#") || !config_split_line(line, &parsed) ||
         is_own_setting(parsed.name))
         return true;
-    snprintf(name, sizeof name, "%.*s", (int)parsed.name.len, (const char *)parsed.name.at);
+    snprintf(name, sizeof name, "%.*s", BYTES_ARGS(parsed.name));
     setup_find_setting(line, name, value, sizeof value);
     const char *file = bytes_start_with(bytes_of_str(value), from) ? value + strlen(from) : "";
     if (file[0] != 0 && strcmp(from, to) != 0)
         buf_putf(out, "%s = %s%s\n", name, to, file);
     else
-        buf_putf(out, "%.*s\n", (int)line.len, (const char *)line.at);
+        buf_putf(out, "%.*s\n", BYTES_ARGS(line));
     return file[0] == 0 || strchr(file, '/') != NULL || !setup_source_has_file(s, folder, file) ||
            copy_source_file(s, folder, file);
 }

@@ -54,7 +54,7 @@ static void read_saved_regions(const struct local_cluster *up, char list[REGION_
     struct bytes lines = {text, len}, line;
     if (!text_next_line(&lines, &line)) return;
     line = text_trim(line);
-    snprintf(list, REGION_LIST_MAX + 1, "%.*s", (int)line.len, (const char *)line.at);
+    snprintf(list, REGION_LIST_MAX + 1, "%.*s", BYTES_ARGS(line));
 }
 
 int up_choose_regions(struct local_cluster *up, const char *list)

@@ -250,7 +250,7 @@ static uint32_t configured_replica_count(const struct local_cluster *up, struct 
     struct resp_client c;
     uint32_t wanted = up->n_servers;
 
-    snprintf(name, sizeof name, "%.*s", (int)keyspace.len, (const char *)keyspace.at);
+    snprintf(name, sizeof name, "%.*s", BYTES_ARGS(keyspace));
     if (!connect_to_server(up, up_first_member(up), &c)) return wanted;
     if (resp_client_call(&c, 3, args, &reply)) {
         const struct resp_value *replicas = value_map_get(reply, "replicas");

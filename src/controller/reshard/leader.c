@@ -385,8 +385,8 @@ static bool do_destinations_fit(struct server *s, const struct reshard_leader *l
     const bool fits = admission_check(&move, &a);
 
     if (!fits)
-        server_log(s, LOG_WARNING, "resharding stopped by a size limit: %.*s", (int)a.refusal.len,
-                   (const char *)a.refusal.at);
+        server_log(s, LOG_WARNING, "resharding stopped by a size limit: %.*s",
+                   BYTES_ARGS(a.refusal));
     admission_free(&a);
     return fits;
 }

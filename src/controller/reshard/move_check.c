@@ -116,7 +116,7 @@ bool move_check_reply_if_refused(const struct move_check *c, struct reply *reply
     const struct admission *a = &c->admission;
 
     if (a->code == NULL) return false;
-    reply_errorf(reply, "%s %.*s", a->code, (int)a->refusal.len, (const char *)a->refusal.at);
+    reply_errorf(reply, "%s %.*s", a->code, BYTES_ARGS(a->refusal));
     return true;
 }
 

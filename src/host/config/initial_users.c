@@ -77,7 +77,7 @@ static bool define_once(struct users_parser *p, struct bytes name, struct config
             return config_error_set(why,
                                     "the user '%.*s' is also defined on line %u; rename one of "
                                     "the users, or put all the rules on one line",
-                                    (int)name.len, (const char *)name.at, all[i].line);
+                                    BYTES_ARGS(name), all[i].line);
     buf_put(&p->defined, &user, sizeof user);
     return true;
 }

@@ -108,7 +108,7 @@ static void hash_score(struct key_probe *p, struct bytes text)
 {
     char copy[WORD_TEXT_MAX];
 
-    snprintf(copy, sizeof copy, "%.*s", (int)text.len, (const char *)text.at);
+    snprintf(copy, sizeof copy, "%.*s", BYTES_ARGS(text));
     const double score = strtod(copy, NULL) + 0.0; /* Turns -0 into 0. */
     p->out->value_hash = hash64_seed((struct bytes){(const uint8_t *)&score, sizeof score},
                                      p->out->value_hash);
@@ -312,8 +312,7 @@ static void on_expiry_reply(struct key_probe *p, const struct resp_value *reply)
 
 static void on_type_reply(struct key_probe *p, const struct resp_value *reply)
 {
-    snprintf(p->out->type, sizeof p->out->type, "%.*s", (int)reply->text.len,
-             (const char *)reply->text.at);
+    snprintf(p->out->type, sizeof p->out->type, "%.*s", BYTES_ARGS(reply->text));
     p->out->is_skipped = p->reader->skips_type != NULL && p->reader->skips_type(reply->text);
     if (p->out->is_skipped) strcpy(p->out->type, "none");
     if (p->reader->only_type || strcmp(p->out->type, "none") == 0) return;

@@ -146,7 +146,7 @@ void print_success_reply(FILE *out, bool json, const struct resp_value *reply)
     const struct bytes text = value_text(reply);
 
     if (!json) {
-        fprintf(out, "%.*s\n", (int)text.len, (const char *)text.at);
+        fprintf(out, "%.*s\n", BYTES_ARGS(text));
         return;
     }
     struct buf doc = json_begin();

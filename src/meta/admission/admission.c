@@ -103,7 +103,7 @@ static void describe_obstacle(struct buf *out, enum obstacle kind,
     buf_putf(out, "%llu %s", (unsigned long long)sum->count,
              sum->count == 1 ? text->singular : text->plural);
     for (; n < EXAMPLES_SHOWN_MAX && get_blob(&in, &key); n++)
-        buf_putf(out, "%s'%.*s'", n == 0 ? " (" : ", ", (int)key.len, (const char *)key.at);
+        buf_putf(out, "%s'%.*s'", n == 0 ? " (" : ", ", BYTES_ARGS(key));
     if (n > 0) buf_putf(out, "%s)", sum->count > n ? ", ..." : "");
 }
 
@@ -166,7 +166,7 @@ static void describe_file_region(const struct move *m, struct buf *out)
         buf_putf(out,
                  ", but the %s would be in region '%.*s'; store the %s in those regions, or "
                  "pass --no-regions instead of --region",
-                 file, (int)m->region.len, (const char *)m->region.at, file);
+                 file, BYTES_ARGS(m->region), file);
 }
 
 /* Refuses to store keys outside their REGIONS. */

@@ -73,8 +73,8 @@ struct bytes feed_name_format(const struct feed_name *name, char out[FEED_NAME_M
     static const char *const suffixes[] = {
         [FEED_JSON] = "", [FEED_RAW] = ":raw", [FEED_FULL] = ":full"};
 
-    snprintf(out, FEED_NAME_MAX, "__feed__:{%.*s}:%u:%08x%s", (int)name->keyspace.len,
-             (const char *)name->keyspace.at, name->group.v, name->cluster, suffixes[name->form]);
+    snprintf(out, FEED_NAME_MAX, "__feed__:{%.*s}:%u:%08x%s", BYTES_ARGS(name->keyspace),
+             name->group.v, name->cluster, suffixes[name->form]);
     return bytes_of_str(out);
 }
 

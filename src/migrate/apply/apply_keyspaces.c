@@ -71,7 +71,7 @@ enum apply_result apply_visit_targets(struct applier *a, target_visitor *visit, 
     for (uint32_t i = 0; ok && i < list.reply->n; i++) {
         const struct bytes text = value_text(value_array_at(list.reply, i));
         char name[KEYSPACE_NAME_TEXT_MAX];
-        snprintf(name, sizeof name, "%.*s", (int)text.len, (const char *)text.at);
+        snprintf(name, sizeof name, "%.*s", BYTES_ARGS(text));
         if (strcmp(name, a->position_keyspace) != 0)
             ok = apply_visit_if_target(a, name, visit, result);
     }
@@ -305,7 +305,7 @@ static enum apply_result scan_pages(struct applier *a, const struct key_filter *
                                                     pattern, "COUNT", "1000");
         if (reply == NULL) return APPLY_FAILED;
         const struct bytes next = value_text(value_array_at(reply, 0));
-        snprintf(cursor, sizeof cursor, "%.*s", (int)next.len, (const char *)next.at);
+        snprintf(cursor, sizeof cursor, "%.*s", BYTES_ARGS(next));
         result = handle_scanned_keys(a, f, value_array_at(reply, 1));
         if (result == APPLY_OK && f->sweep != NULL && !f->sweep->after_page(f->sweep->context))
             break;

@@ -326,6 +326,6 @@ bool apply_fetch_position(struct applier *a, char text[POSITION_TEXT_MAX], bool 
     a->position_database = database != NULL ? (unsigned)database->integer : 0;
     reply = APPLY_CALL(a, a->position_database, "MIRROR", "POSITION", a->position_name);
     if (reply == NULL) return false;
-    snprintf(text, POSITION_TEXT_MAX, "%.*s", (int)reply->text.len, (const char *)reply->text.at);
+    snprintf(text, POSITION_TEXT_MAX, "%.*s", BYTES_ARGS(reply->text));
     return true;
 }

@@ -50,7 +50,7 @@ static bool check_followers(struct applier *a, const char *keyspace)
         if (n_unreachable > 0 && (bytes_equal(ack, BYTES_OF("all")) ||
                                   (parse_i64(ack, &needed) && n_followers < needed))) {
             (void)apply_fail(a, "shard %" PRId64 " reaches too few replicas for ACK %.*s", shard,
-                             (int)ack.len, (const char *)ack.at);
+                             BYTES_ARGS(ack));
             return false;
         }
     }
@@ -89,8 +89,7 @@ static bool check_size_limit(struct applier *a, const char *keyspace)
     struct admission result = admission_new(&a->mem);
     const bool fits = admission_check(&move, &result);
 
-    if (!fits)
-        (void)apply_fail(a, "%.*s", (int)result.refusal.len, (const char *)result.refusal.at);
+    if (!fits) (void)apply_fail(a, "%.*s", BYTES_ARGS(result.refusal));
     admission_free(&result);
     buf_free(&options);
     return fits;

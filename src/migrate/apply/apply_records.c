@@ -21,7 +21,7 @@ static bool read_record(struct applier *a, const char *name, char value[RECORD_V
                                                 name);
 
     if (reply == NULL) return false;
-    snprintf(value, RECORD_VALUE_MAX, "%.*s", (int)reply->text.len, (const char *)reply->text.at);
+    snprintf(value, RECORD_VALUE_MAX, "%.*s", BYTES_ARGS(reply->text));
     return true;
 }
 
@@ -123,7 +123,7 @@ static bool compare_epoch(struct applier *a, const struct resp_value *row, bool 
     const struct bytes text = row_get_text(row, "keyspace");
     char name[RECORD_NAME_MAX], value[RECORD_VALUE_MAX], keyspace[MANIFEST_NAME_MAX + 1];
 
-    snprintf(keyspace, sizeof keyspace, "%.*s", (int)text.len, (const char *)text.at);
+    snprintf(keyspace, sizeof keyspace, "%.*s", BYTES_ARGS(text));
     /* Skip the meta shard, and the temporary keyspace of a resharding. */
     if (epoch == 0 || strpbrk(keyspace, "(~") != NULL) return true;
     snprintf(name, sizeof name, "%s epoch %" PRIu64, a->position_name, row_get_count(row, "shard"));

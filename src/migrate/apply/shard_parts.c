@@ -64,7 +64,7 @@ static bool read_position(struct applier *a, const struct shard_part *p,
     const struct resp_value *reply = APPLY_CALL(a, p->database, "MIRROR", "POSITION", p->name);
 
     if (reply == NULL) return false;
-    snprintf(text, POSITION_TEXT_MAX, "%.*s", (int)reply->text.len, (const char *)reply->text.at);
+    snprintf(text, POSITION_TEXT_MAX, "%.*s", BYTES_ARGS(reply->text));
     return true;
 }
 

@@ -366,7 +366,7 @@ static bool scan_and_compare(struct comparison *c, const struct fingerprint_read
         }
         resp_client_take_reply(side->client, &page);
         const struct bytes next = value_text(value_array_at(page.reply, 0));
-        snprintf(cursor, sizeof cursor, "%.*s", (int)next.len, (const char *)next.at);
+        snprintf(cursor, sizeof cursor, "%.*s", BYTES_ARGS(next));
         ok = compare_scan_page(c, value_array_at(page.reply, 1), side == &c->sennit);
         owned_reply_free(&page);
         if (strcmp(cursor, "0") == 0) break;

@@ -107,14 +107,14 @@ static void append_prefixed_lines(struct buf *out, const char *prefix, const str
     struct bytes rest = buf_bytes(lines), line;
 
     while (text_next_line(&rest, &line))
-        buf_putf(out, "%s%.*s\n", prefix, (int)line.len, (const char *)line.at);
+        buf_putf(out, "%s%.*s\n", prefix, BYTES_ARGS(line));
 }
 
 static void append_config_file(const struct config_conversion *c, const char *path, struct buf *out)
 {
     buf_putf(out, "# Translated by `sennit config convert` from ");
     convert_append_printable(out, path);
-    buf_putf(out, "\n\n%.*s", (int)c->settings.len, (const char *)c->settings.at);
+    buf_putf(out, "\n\n%.*s", BYTES_ARGS(c->settings));
     if (c->warnings.len > 0) {
         buf_putf(out, "# ---- Differences from Redis ----\n");
         append_prefixed_lines(out, "# ", &c->warnings);

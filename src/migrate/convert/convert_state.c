@@ -60,7 +60,7 @@ void convert_fail(struct config_conversion *c, const struct redis_conf_line *lin
     va_start(args, format);
     append_message(&text, line, format, args);
     va_end(args);
-    usage_error("%.*s", (int)text.len, (const char *)text.at);
+    usage_error("%.*s", BYTES_ARGS(text));
     buf_free(&text);
 }
 

@@ -68,7 +68,7 @@ static struct acl_user *build_user(struct user_conversion *u, const struct redis
 
     if (user == NULL) {
         convert_warn(c, line, "%s is disabled, because a rule cannot be translated: %.*s",
-                     conf_line_arg(line, 0), (int)why.len, (const char *)why.at);
+                     conf_line_arg(line, 0), BYTES_ARGS(why));
         user = acl_user_new(c->mem, line->args[0]);
     } else if (dropped > 0) {
         convert_warn(c, line,
@@ -159,8 +159,7 @@ static bool create_secret_file(const char *path, struct bytes content)
     const int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
 
     if (fd < 0) return false;
-    const bool ok = dprintf(fd, "%.*s\n", (int)content.len, (const char *)content.at) > 0 &&
-                    fsync(fd) == 0;
+    const bool ok = dprintf(fd, "%.*s\n", BYTES_ARGS(content)) > 0 && fsync(fd) == 0;
     const int error = errno;
     close(fd);
     if (!ok) unlink(path);
@@ -298,7 +297,7 @@ static void convert_default_user(struct user_conversion *u, const struct redis_c
     if (u->denies_acl) convert_warn(c, NULL, "default " USER_RULES_RESTRICTED);
     buf_putf(&c->acl_commands, "ACL SETUSER default");
     selector_grants_write_denials(&grants, &c->acl_commands);
-    buf_putf(&c->acl_commands, "%.*s\n", (int)u->deny_rules.len, (const char *)u->deny_rules.at);
+    buf_putf(&c->acl_commands, "%.*s\n", BYTES_ARGS(u->deny_rules));
 }
 
 /* Returns whether a `user` line has a valid name that no later line repeats. */

@@ -102,8 +102,7 @@ bool user_rules_write(const struct acl_user *user, const struct redis_commands *
         const bool ends_selector = in_selector && word.at[word.len - 1] == ')';
         word.len -= ends_selector;
         if (!bytes_equal_nocase(word, "sanitize-payload"))
-            buf_putf(out, " %.*s%s", (int)word.len, (const char *)word.at,
-                     user_rule_extra_denials(word));
+            buf_putf(out, " %.*s%s", BYTES_ARGS(word), user_rule_extra_denials(word));
         if (source != NULL)
             selector_grants_apply(
                 &grants, source,

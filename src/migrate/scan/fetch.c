@@ -292,7 +292,7 @@ static bool fetch_database(struct fetcher *f, uint32_t database, bool (*after_ba
                                          BYTES_OF(""));
         resp_client_take_reply(&f->source.client, &page);
         const struct bytes next = value_text(value_array_at(page.reply, 0));
-        snprintf(cursor, sizeof cursor, "%.*s", (int)next.len, (const char *)next.at);
+        snprintf(cursor, sizeof cursor, "%.*s", BYTES_ARGS(next));
         ok = fetch_page(f, database, value_array_at(page.reply, 1), after_batch);
         owned_reply_free(&page);
     } while (ok && strcmp(cursor, "0") != 0);

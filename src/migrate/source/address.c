@@ -52,8 +52,7 @@ static bool parse_host_and_port(struct bytes text, uint16_t default_port, struct
     char with_port[CONFIG_ENDPOINT_TEXT_MAX + 8];
 
     if (text.len >= CONFIG_ENDPOINT_TEXT_MAX) return false;
-    snprintf(with_port, sizeof with_port, "%.*s:%u", (int)text.len, (const char *)text.at,
-             (unsigned)default_port);
+    snprintf(with_port, sizeof with_port, "%.*s:%u", BYTES_ARGS(text), (unsigned)default_port);
     return endpoint_parse(text, out) || endpoint_parse(bytes_of_str(with_port), out);
 }
 

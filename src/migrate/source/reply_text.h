@@ -36,5 +36,5 @@ static inline uint64_t parse_number_or_zero(struct bytes text)
 
 static inline void copy_text(char *out, size_t size, struct bytes text)
 {
-    snprintf(out, size, "%.*s", (int)text.len, (const char *)text.at);
+    snprintf(out, size, "%.*s", BYTES_ARGS(text));
 }

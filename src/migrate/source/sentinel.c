@@ -35,7 +35,7 @@ static bool parse_endpoint(struct bytes host, struct bytes port, struct endpoint
     char text[CONFIG_ENDPOINT_TEXT_MAX + 32];
 
     snprintf(text, sizeof text, text_contains(host, ":") ? "[%.*s]:%llu" : "%.*s:%llu",
-             (int)host.len, (const char *)host.at, (unsigned long long)parse_number_or_zero(port));
+             BYTES_ARGS(host), (unsigned long long)parse_number_or_zero(port));
     return endpoint_parse(bytes_of_str(text), out);
 }
 

@@ -42,7 +42,7 @@ static bool read_catalog(struct scanner *side, char catalog_name[64], struct buf
     if (list == NULL) return scanner_fail(side, "%s", side->link.error);
     const struct bytes name = value_text(list->kind == VALUE_ARRAY && list->n > 0 ? list + 1
                                                                                   : list);
-    snprintf(catalog_name, 64, "%.*s:full", (int)name.len, (const char *)name.at);
+    snprintf(catalog_name, 64, "%.*s:full", BYTES_ARGS(name));
     list = scanner_read(side, bytes_of_str(catalog_name), BYTES_OF("0"), NULL, 0);
     if (list == NULL) return false;
     for (struct cursor in = cursor_of(row_get_text(value_array_at(list + 1, 1), "effects"));
@@ -108,8 +108,7 @@ void compare_print_result(const char *name, const struct comparison *result)
     for (struct cursor in = cursor_of(buf_bytes(&result->listed));
          comparison_next_key(&in, &difference, &key); quoted.len = 0) {
         json_put_text(&quoted, key);
-        printf("%s: %.*s %s\n", name, (int)quoted.len, (const char *)quoted.at,
-               differences[difference].text);
+        printf("%s: %.*s %s\n", name, BYTES_ARGS(quoted), differences[difference].text);
     }
     buf_free(&quoted);
     if (result->exists[SIDE_SOURCE] != result->exists[SIDE_TARGET])
@@ -163,7 +162,7 @@ static int compare_all(struct comparer *c, struct bytes names, bool prints_json)
     json_add_bool(&json, "equal", is_equal);
     json_add_bool(&json, "mirror_stalled", c->is_stalled);
     json_close(&json, '}');
-    if (ok && prints_json) printf("%.*s\n", (int)json.len, (const char *)json.at);
+    if (ok && prints_json) printf("%.*s\n", BYTES_ARGS(json));
     if (c->is_stalled)
         print_problem("warning: the target has not advanced for %llu seconds, so it lacks the "
                       "latest changes; is `sennit mirror` running?",

@@ -87,7 +87,7 @@ static const struct resp_value *call(struct scanner *c, const struct bytes *args
         if (c->on_progress != NULL) c->on_progress(c->context);
         reply = send_once(c, buf_bytes(&request));
         if (reply != NULL && reply->kind == VALUE_ERROR)
-            (void)scanner_fail(c, "%.*s", (int)reply->text.len, (const char *)reply->text.at);
+            (void)scanner_fail(c, "%.*s", BYTES_ARGS(reply->text));
         if (reply != NULL && is_transient_or_full_error(reply)) reply = NULL;
         if (reply == NULL) mirror_avoid_server(&c->link);
     } while (reply == NULL && !c->is_cancelled && retry_wait(&retry));
@@ -190,7 +190,7 @@ const struct resp_value *scanner_read_catalog(struct scanner *c)
     const struct bytes stream = reply->kind == VALUE_ARRAY && reply->n == 1 ? value_text(reply + 1)
                                                                             : BYTES_OF("");
     struct buf name = buf_new(c->mem);
-    buf_putf(&name, "%.*s:full", (int)stream.len, (const char *)stream.at);
+    buf_putf(&name, "%.*s:full", BYTES_ARGS(stream));
     reply = scanner_read(c, buf_bytes(&name), BYTES_OF("0"), NULL, 0);
     buf_free(&name);
     return reply != NULL ? value_array_at(reply + 1, 1) : NULL;

@@ -417,8 +417,7 @@ static void find_catalog_stream(struct cluster_feed *f)
                !parse_feed_stream_name(value_text(names + 1), &parts)) {
         stop_on_unexpected_reply(f);
     } else {
-        snprintf(f->catalog_name, sizeof f->catalog_name, "%.*s:full", (int)names[1].text.len,
-                 (const char *)names[1].text.at);
+        snprintf(f->catalog_name, sizeof f->catalog_name, "%.*s:full", BYTES_ARGS(names[1].text));
     }
 }
 

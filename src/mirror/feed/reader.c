@@ -82,8 +82,7 @@ static void skip_owed_reply(struct feed_reader *r)
     if (!resp_client_receive(&l->client, &reply) || is_transient_error(reply))
         avoid_server(l, l->current);
     else if (reply->kind == VALUE_ERROR)
-        snprintf(r->notify_error, sizeof r->notify_error, "%.*s", (int)reply->text.len,
-                 (const char *)reply->text.at);
+        snprintf(r->notify_error, sizeof r->notify_error, "%.*s", BYTES_ARGS(reply->text));
 }
 
 void feed_reader_notify(struct feed_reader *r, int n, const char *const *args)

@@ -64,8 +64,7 @@ bool feed_reader_add_keyspace(struct feed_reader *r, const char *keyspace, const
     for (uint32_t i = 0; ok && i < names->n; i++) {
         const struct bytes text = value_text(value_array_at(names, i));
         char name[512];
-        snprintf(name, sizeof name, "%.*s%s", (int)text.len, (const char *)text.at,
-                 r->options.is_raw ? ":raw" : "");
+        snprintf(name, sizeof name, "%.*s%s", BYTES_ARGS(text), r->options.is_raw ? ":raw" : "");
         ok = feed_reader_find_stream(r, bytes_of_str(name)) != NULL ||
              feed_reader_add_stream(r, bytes_of_str(name), bytes_of_str(id), BYTES_OF("")) != NULL;
     }

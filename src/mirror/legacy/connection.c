@@ -83,7 +83,7 @@ enum mirror_result mirror_call(struct mirror *m, struct cluster_link *l, struct 
     else if (reply->kind == VALUE_ERROR)
         result = mirror_set_error(
             m, is_transient_or_full_error(reply) ? MIRROR_RETRY : MIRROR_FAILED, "%s: %s %s: %.*s",
-            side, args[0], args[1], (int)reply->text.len, (const char *)reply->text.at);
+            side, args[0], args[1], BYTES_ARGS(reply->text));
     if (reply != NULL && out != NULL) resp_client_take_reply(&l->client, out);
     if (result == MIRROR_RETRY) mirror_avoid_server(l);
     return result;

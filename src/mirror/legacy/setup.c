@@ -32,7 +32,7 @@ static enum mirror_result fetch_keyspace_side(struct mirror *m, struct cluster_l
     if (!bytes_equal(mode, BYTES_OF("raft")) && !bytes_equal(mode, BYTES_OF("primary")))
         return mirror_set_error(m, MIRROR_FAILED,
                                 "the %s is MODE %.*s; a mirror requires MODE raft or primary", name,
-                                (int)mode.len, (const char *)mode.at);
+                                BYTES_ARGS(mode));
     if (bytes_equal(row_get_text(side->info.reply, "state"), BYTES_OF("creating")))
         return mirror_set_error(m, MIRROR_RETRY, "the %s is still being created", name);
     result = MIRROR_CALL(m, l, &side->streams, "KEYSPACE", "FEED", m->keyspace);
@@ -75,7 +75,7 @@ static enum mirror_result create_target(struct mirror *m, const struct resp_valu
     for (size_t i = 0; i < OPTION_END; i++) {
         const struct bytes value = row_get_text(info, policy_options[i].info_name);
         if (value.len == 0 || policy_options[i].flags & OPTION_NOT_MIRRORED) continue;
-        snprintf(values[i], sizeof values[i], "%.*s", (int)value.len, (const char *)value.at);
+        snprintf(values[i], sizeof values[i], "%.*s", BYTES_ARGS(value));
         args[n++] = policy_options[i].info_name;
         args[n++] = values[i];
     }
@@ -256,8 +256,7 @@ static enum mirror_result start_snapshots(struct mirror *m, const struct resp_va
     char cursor[MIRROR_CURSOR_MAX + 1];
 
     for (uint32_t i = 0; i < streams->n && result == MIRROR_OK; i++, stream += stream->span) {
-        snprintf(cursor, sizeof cursor, "%.*s:raw 0", (int)stream->text.len,
-                 (const char *)stream->text.at);
+        snprintf(cursor, sizeof cursor, "%.*s:raw 0", BYTES_ARGS(stream->text));
         result = store_cursor(m, i, streams->n, cursor,
                               may_keep_cursors ? OVERWRITE_OTHER_STREAM : OVERWRITE_ALWAYS);
     }

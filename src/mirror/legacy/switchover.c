@@ -23,7 +23,7 @@ static enum mirror_result add_goal_cursor(struct legacy_switch *w, struct bytes 
     struct mirror_switch *m = &w->base;
     char name[MIRROR_CURSOR_MAX + 1];
 
-    snprintf(name, sizeof name, "%.*s:raw", (int)stream.len, (const char *)stream.at);
+    snprintf(name, sizeof name, "%.*s:raw", BYTES_ARGS(stream));
     const struct resp_value *info = feed_reader_query(
         &m->source, 3, (const char *const[]){"XINFO", "STREAM", name});
     if (info == NULL) {
@@ -34,7 +34,7 @@ static enum mirror_result add_goal_cursor(struct legacy_switch *w, struct bytes 
     if (is_final && row_get_integer(info, "prepared") != 0)
         return target_set_error(&m->target, MIRROR_RETRY, "the source has prepared transactions");
     const struct bytes id = row_get_text(info, "last-generated-id");
-    buf_putf(&w->goal_cursors, "%s %.*s\n", name, (int)id.len, (const char *)id.at);
+    buf_putf(&w->goal_cursors, "%s %.*s\n", name, BYTES_ARGS(id));
     return MIRROR_OK;
 }
 

@@ -92,8 +92,7 @@ static void add_batch(struct mirror_writer *w, const struct feed_entry *entries,
     const struct bytes time = newest != NULL ? row_get_text(newest->fields, "time") : BYTES_OF("");
 
     if (newest != NULL)
-        snprintf(b->cursor, sizeof b->cursor, "%s %.*s", w->stream->name, (int)newest->id.len,
-                 (const char *)newest->id.at);
+        snprintf(b->cursor, sizeof b->cursor, "%s %.*s", w->stream->name, BYTES_ARGS(newest->id));
     else
         memcpy(b->cursor, old, sizeof b->cursor);
     b->command = buf_new(&w->m->mem);
@@ -165,8 +164,7 @@ static enum mirror_result schedule_reconnect(struct mirror_writer *w, struct byt
     const uint64_t pause_ms = (uint64_t)w->n_failures++ * RETRY_STEP_MS;
 
     if (w->n_failures == 1)
-        print_problem("%s: target: %.*s; retrying", w->m->keyspace, (int)why.len,
-                      (const char *)why.at);
+        print_problem("%s: target: %.*s; retrying", w->m->keyspace, BYTES_ARGS(why));
     disconnect_writer(w);
     if (w->m->target.current == w->server_index) mirror_avoid_server(&w->m->target);
     w->due_ms = clock_ms() + (pause_ms < RETRY_MAX_MS ? pause_ms : RETRY_MAX_MS);
@@ -250,8 +248,7 @@ static enum mirror_result handle_target_reply(struct mirror_writer *w,
     if (is_transient_or_full_error(reply)) return schedule_reconnect(w, reply->text);
     if (reply->kind == VALUE_ERROR)
         return mirror_set_error(
-            w->m, MIRROR_FAILED, "target: %.*s%s", (int)reply->text.len,
-            (const char *)reply->text.at,
+            w->m, MIRROR_FAILED, "target: %.*s%s", BYTES_ARGS(reply->text),
             mirror_reply_is_error(reply, ERROR_EFFECTS_CONFLICT) ? "; use --replace" : "");
     w->due_ms = clock_ms() + CALL_TIMEOUT_MS;
     if (w->state == WRITER_FETCHING_CURSOR) return handle_stored_cursor(w, reply->text);

@@ -155,7 +155,7 @@ enum mirror_result admit_keyspace(struct session *s, struct target_keyspace *k, 
                             "the source is MODE %.*s, but a standby needs keyspace default in MODE "
                             "raft or primary; the target is unchanged; change the source's mode "
                             "back, or name the other keyspaces",
-                            (int)mode.len, (const char *)mode.at);
+                            BYTES_ARGS(mode));
     /* The source has changed its mode, or the whole cluster is being replaced. The keyspace is then
      * dropped and created again. */
     if (k->is_mirror && *out != START_CURSORS &&
@@ -165,5 +165,5 @@ enum mirror_result admit_keyspace(struct session *s, struct target_keyspace *k, 
     return session_fail(s, k->name, MIRROR_FAILED,
                         "the source is MODE %.*s, but the target has another mode; drop the "
                         "keyspace on the target",
-                        (int)mode.len, (const char *)mode.at);
+                        BYTES_ARGS(mode));
 }

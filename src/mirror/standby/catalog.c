@@ -234,7 +234,7 @@ static void warn_if_login_differs(struct session *s, const struct meta_user *use
         return;
     print_warning("the user '%.*s' differs from the source's and is not mirrored, because "
                   "this process logs in to the target with it; use a separate --to-user",
-                  (int)user->name.len, (const char *)user->name.at);
+                  BYTES_ARGS(user->name));
 }
 
 static void plan_user_deletions(struct session *s, struct bytes users)
@@ -265,7 +265,7 @@ static void warn_of_own_users(struct session *s, struct bytes users)
             !bytes_equal(user.name, standby_target_user(s->standby->options)) &&
             !bytes_equal(user.name, META_USER_DEFAULT))
             print_warning("the target keeps its user '%.*s', which the source does not have",
-                          (int)user.name.len, (const char *)user.name.at);
+                          BYTES_ARGS(user.name));
 }
 
 /* Never changes the user as which this process logs in, because that could lock the process out. */

@@ -32,9 +32,7 @@ static enum mirror_result admit_move(struct target *t, struct move move)
         move.size.limit_bytes = 0;
     const bool is_admitted = admission_check(&move, &a);
     tool_print_admission_warnings(&a);
-    if (!is_admitted)
-        (void)target_set_error(t, MIRROR_FAILED, "%.*s", (int)a.refusal.len,
-                               (const char *)a.refusal.at);
+    if (!is_admitted) (void)target_set_error(t, MIRROR_FAILED, "%.*s", BYTES_ARGS(a.refusal));
     admission_free(&a);
     return is_admitted ? MIRROR_OK : MIRROR_FAILED;
 }

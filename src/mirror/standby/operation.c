@@ -84,8 +84,8 @@ static enum mirror_result create_replacement(struct target *t, const char *name,
            options_reduce_own(&own)) {
         print_warning("keyspace %s keeps %s of its own options on the target (%.*s), because the "
                       "new mode refuses them: %s",
-                      name, own.len > 1 ? "only a part" : "none", (int)old.own_options.len,
-                      (const char *)old.own_options.at, t->refusal_text);
+                      name, own.len > 1 ? "only a part" : "none", BYTES_ARGS(old.own_options),
+                      t->refusal_text);
         result = send_create(t, name, policy, false, (const char *)own.at);
     }
     buf_free(&list);
@@ -133,7 +133,7 @@ static enum mirror_result create_in_journal(struct journal *j, const struct oper
     if (result != MIRROR_FAILED || !j->is_for_promotion || (op->flags & OP_REPLACES) != 0)
         return result;
     print_problem("warning: promoting without keyspace %.*s of the source: %s",
-                  (int)op->keyspace.len, (const char *)op->keyspace.at, j->target->error);
+                  BYTES_ARGS(op->keyspace), j->target->error);
     return MIRROR_OK;
 }
 

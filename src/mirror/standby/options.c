@@ -108,7 +108,7 @@ void options_put_own(struct buf *out, const char *source, const char *target, bo
         if (value.len == 0 && id == OPTION_MAXMEMORY) value = BYTES_OF("0");
         if (is_kept && is_own && value.len > 0)
             buf_putf(out, "%s%s %.*s", out->len > 0 ? " " : "", policy_options[id].name,
-                     (int)value.len, (const char *)value.at);
+                     BYTES_ARGS(value));
     }
 }
 
@@ -119,10 +119,10 @@ bool options_reduce_own(struct buf *own)
     struct bytes home;
 
     if (next_region(&(struct cursor){regions.at, regions.at + regions.len}, &home)) {
-        buf_putf(&less, "REGIONS %.*s", (int)regions.len, (const char *)regions.at);
+        buf_putf(&less, "REGIONS %.*s", BYTES_ARGS(regions));
         if (less.len + 1 == own->len) {
             less.len = 0;
-            buf_putf(&less, "REGIONS %.*s:3", (int)home.len, (const char *)home.at);
+            buf_putf(&less, "REGIONS %.*s:3", BYTES_ARGS(home));
         }
     }
     buf_put_u8(&less, 0);

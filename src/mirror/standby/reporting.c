@@ -32,8 +32,7 @@ static int fetch_target_level(struct cluster_link *link)
     int64_t level;
 
     if (reply == NULL || reply->kind != VALUE_ARRAY || reply->n != 1) return 0;
-    snprintf(name, sizeof name, "%.*s:full", (int)reply[1].text.len,
-             (const char *)reply[1].text.at);
+    snprintf(name, sizeof name, "%.*s:full", BYTES_ARGS(reply[1].text));
     reply = link_call_checked(link, 4, (const char *const[]){"XREAD", "STREAMS", name, "0"});
     if (reply == NULL || (reply = source_find_first_entry(reply)) == NULL) return 0;
     return parse_i64(row_get_text(value_array_at(reply, 1), "level"), &level)

@@ -16,8 +16,8 @@ static bool has_command_ended(struct session *s)
     if (!s->resharder.is_open) return true;
     if (resp_client_try_receive(&s->resharder.client, &reply) && reply == NULL) return false;
     if (reply != NULL && reply->kind == VALUE_ERROR && !is_transient_error(reply)) {
-        print_warning("the target keeps its number of shards for now: %.*s", (int)reply->text.len,
-                      (const char *)reply->text.at);
+        print_warning("the target keeps its number of shards for now: %.*s",
+                      BYTES_ARGS(reply->text));
         s->reshard_due_ms = clock_ms() + RETRY_MS;
     }
     link_close(&s->resharder);

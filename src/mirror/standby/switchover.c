@@ -241,7 +241,7 @@ static enum mirror_result set_different(struct standby_switch *w, const char *ki
     return target_set_error(&w->base.target, MIRROR_FAILED,
                             "the two sides differ in the %s '%.*s'; make them equal, or promote "
                             "with --promote",
-                            kind, (int)name.len, (const char *)name.at);
+                            kind, BYTES_ARGS(name));
 }
 
 static bool has_library(const struct resp_value *list, struct bytes code)
@@ -363,8 +363,7 @@ static enum mirror_result inspect_cluster(struct standby_switch *w)
         &w->base.source, 3, (const char *const[]){"KEYSPACE", "FEED", "*"});
 
     if (names == NULL || names->n != 1) return mirror_switch_fail_in_source(&w->base);
-    snprintf(w->catalog_name, sizeof w->catalog_name, "%.*s:full", (int)names[1].text.len,
-             (const char *)names[1].text.at);
+    snprintf(w->catalog_name, sizeof w->catalog_name, "%.*s:full", BYTES_ARGS(names[1].text));
     return visit_keyspaces(w, inspect_source);
 }
 

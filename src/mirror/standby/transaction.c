@@ -195,7 +195,7 @@ static void choose_cursor(const struct attempt *a, struct target_shard *s, bool 
         is_found = stream.first_slot <= s->first_slot && s->first_slot <= stream.last_slot;
     if (!is_found) stream.name = BYTES_OF("journal");
     const int len = snprintf(s->next_cursor, sizeof s->next_cursor / 2, "%.*s ",
-                             (int)stream.name.len, (const char *)stream.name.at);
+                             BYTES_ARGS(stream.name));
     char *id = s->next_cursor + (len < MIRROR_CURSOR_MAX / 2 ? len : 0);
     if (is_found && !is_partial)
         copy_text(id, MIRROR_CURSOR_MAX / 2, stream.position.id);

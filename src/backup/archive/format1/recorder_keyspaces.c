@@ -74,7 +74,7 @@ static bool add_keyspace(struct feed_recorder *r, const char *name,
     for (uint32_t i = 0; i < streams->n && r->state == RECORDER_RUNNING; i++) {
         const struct bytes text = value_text(value_array_at(streams, i));
         raw.len = 0;
-        buf_putf(&raw, "%.*s:raw", (int)text.len, (const char *)text.at);
+        buf_putf(&raw, "%.*s:raw", BYTES_ARGS(text));
         const struct archive_record stream = {ARCHIVE_STREAM, .name = buf_bytes(&raw),
                                               .position.flags = ARCHIVE_SNAPSHOT};
         if (recorder_append_record(r, &stream) && parse_feed_stream_name(stream.name, &parsed))

@@ -24,7 +24,7 @@ static void describe_item(struct bytes key, char *part, size_t part_size)
              kind == CATALOG_KEY_KEYSPACE   ? "the options of keyspace"
              : kind == CATALOG_KEY_FUNCTION ? "function library"
                                             : "the",
-             (int)name.len, (const char *)name.at);
+             BYTES_ARGS(name));
 }
 
 bool catalog_compare(struct bytes effects, const struct restore_plan *plan,

@@ -170,9 +170,7 @@ static bool compare_keyspaces(struct read_back *b, struct digest_comparison *c)
         differs = item->created_ms < b->v->began_ms &&
                   source_digests_find(&b->source, name) == NULL &&
                   digest_comparison_suspect(c, (uint64_t)item->created_ms);
-    if (differs)
-        snprintf(b->v->text, sizeof b->v->text, "keyspace %.*s", (int)name.len,
-                 (const char *)name.at);
+    if (differs) snprintf(b->v->text, sizeof b->v->text, "keyspace %.*s", BYTES_ARGS(name));
     return differs;
 }
 

@@ -118,7 +118,7 @@ static struct bytes profile_endpoint(const struct profile *p)
     const struct bytes name = profile_value(p, "services");
     char section[256];
 
-    snprintf(section, sizeof section, "services %.*s", (int)name.len, (const char *)name.at);
+    snprintf(section, sizeof section, "services %.*s", BYTES_ARGS(name));
     return first_of(s3_profile_value(buf_bytes(&p->config_file), section, "endpoint_url"),
                     profile_value(p, "endpoint_url"));
 }

@@ -49,7 +49,7 @@ static void put_header(struct buf *lines, struct bytes name, struct bytes value)
 {
     for (size_t i = 0; i < name.len; i++)
         buf_put_u8(lines, (uint8_t)tolower(name.at[i]));
-    buf_putf(lines, ": %.*s%c", (int)value.len, (const char *)value.at, 0);
+    buf_putf(lines, ": %.*s%c", BYTES_ARGS(value), 0);
 }
 
 static int compare_header_names(const void *a, const void *b)
@@ -127,15 +127,15 @@ void s3_sign_request(const struct s3_unsigned_request *request,
     if (credentials->token[0] != 0)
         put_header(lines, BYTES_OF("x-amz-security-token"), bytes_of_str(credentials->token));
 
-    buf_putf(&canonical, "%s\n%.*s\n%s\n", request->method, (int)url.path.len,
-             (const char *)url.path.at, (const char *)url.query.at);
+    buf_putf(&canonical, "%s\n%.*s\n%s\n", request->method, BYTES_ARGS(url.path),
+             (const char *)url.query.at);
     put_canonical_headers(buf_bytes(lines), &canonical, &names);
-    buf_putf(&canonical, "\n%.*s\n", (int)names.len, (const char *)names.at);
+    buf_putf(&canonical, "\n%.*s\n", BYTES_ARGS(names));
     buf_put(&canonical, body_hash.at, body_hash.len);
 
     buf_putf(lines,
              "Authorization: AWS4-HMAC-SHA256 Credential=%s/%s, SignedHeaders=%.*s, Signature=",
-             credentials->id, scope, (int)names.len, (const char *)names.at);
+             credentials->id, scope, BYTES_ARGS(names));
     put_signature(lines, buf_bytes(&canonical), time, scope, credentials->secret);
     buf_put_u8(lines, 0);
     secret_free(&canonical);

@@ -108,7 +108,7 @@ bool s3_json_text(struct bytes json, const char *name, char *out, size_t size, s
               member.kind == JSON_STRING && member.string.len < size;
     for (size_t i = 0; ok && i < member.string.len; i++)
         ok = member.string.at[i] >= ' ' && member.string.at[i] < 0x7f;
-    if (ok) snprintf(out, size, "%.*s", (int)member.string.len, (const char *)member.string.at);
+    if (ok) snprintf(out, size, "%.*s", BYTES_ARGS(member.string));
     if (value.unescaped.len > 0) explicit_bzero(value.unescaped.at, value.unescaped.len);
     json_value_free(&value);
     return ok;

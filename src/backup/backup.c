@@ -547,7 +547,7 @@ static bool is_leaderless_mode(const char *policy)
 {
     const struct bytes mode = manifest_policy_option(policy, "MODE");
 
-    return bytes_equal(mode, BYTES_OF("multi")) || bytes_equal(mode, BYTES_OF("paxos"));
+    return bytes_equal_str(mode, "multi") || bytes_equal_str(mode, "paxos");
 }
 
 /* Returns whether shard `s` is backed up on its own, without a snapshot that is

@@ -252,7 +252,7 @@ static bool has_server_in_region(const struct resp_value *servers, struct bytes 
     for (uint32_t i = 0; i < servers->n; i++) {
         const struct resp_value *row = value_array_at(servers, i);
         if (bytes_equal(row_get_text(row, "region"), region) &&
-            bytes_equal(row_get_text(row, "state"), BYTES_OF("active")))
+            row_text_equals(row, "state", "active"))
             return true;
     }
     return false;
@@ -360,7 +360,7 @@ static bool check_key_stays_in_keyspace(struct restore_run *r,
     const struct bytes new_keyspace = keyspace_name_after_restore(r, key);
     char text[LOAD_KEY_TEXT_MAX];
 
-    if (bytes_equal(new_keyspace, bytes_of_str(original->name)) || is_numbered_database(original))
+    if (bytes_equal_str(new_keyspace, original->name) || is_numbered_database(original))
         return true;
     progress_hide(&r->progress);
     print_problem("key '%s' of keyspace %s would belong to keyspace %.*s in this cluster; "

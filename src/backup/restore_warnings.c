@@ -14,7 +14,7 @@ static struct bytes find_user(const struct buf *dump, const char *name)
     struct meta_user user;
 
     for (struct cursor in = meta_users_cursor(buf_bytes(dump)); meta_users_next(&in, &user);)
-        if (bytes_equal(user.name, bytes_of_str(name))) return user.encoded;
+        if (bytes_equal_str(user.name, name)) return user.encoded;
     return BYTES_OF("");
 }
 
@@ -29,7 +29,7 @@ static bool is_default_user_passwordless(struct cluster_link *l)
 
     if (flags == NULL) return l->target.credentials->password.len == 0;
     for (uint32_t i = 0; i < flags->n; i++)
-        if (bytes_equal(value_text(value_array_at(flags, i)), BYTES_OF("nopass"))) return true;
+        if (bytes_equal_str(value_text(value_array_at(flags, i)), "nopass")) return true;
     return false;
 }
 

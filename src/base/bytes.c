@@ -65,3 +65,23 @@ bool get_blob(struct cursor *c, struct bytes *out)
     c->at = start;
     return false;
 }
+
+bool bytes_skip_prefix(struct bytes *b, const char *prefix)
+{
+    const size_t len = strlen(prefix);
+
+    if (!bytes_start_with(*b, prefix)) return false;
+    *b = (struct bytes){b->at + len, b->len - len};
+    return true;
+}
+
+bool bytes_pop_until(struct bytes *b, char delimiter, struct bytes *out)
+{
+    const uint8_t *end = b->len > 0 ? memchr(b->at, delimiter, b->len) : NULL;
+
+    if (end == NULL) return false;
+    const size_t len = (size_t)(end - b->at);
+    *out = (struct bytes){b->at, len};
+    *b = (struct bytes){end + 1, b->len - len - 1};
+    return true;
+}

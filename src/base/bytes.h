@@ -45,6 +45,12 @@ static inline bool bytes_equal(struct bytes a, struct bytes b)
     return a.len == b.len && (a.len == 0 || memcmp(a.at, b.at, a.len) == 0);
 }
 
+/* Returns whether `b` equals the C string `text`. */
+static inline bool bytes_equal_str(struct bytes b, const char *text)
+{
+    return bytes_equal(b, bytes_of_str(text));
+}
+
 /* Returns whether `b` starts with the C string `prefix`. */
 static inline bool bytes_start_with(struct bytes b, const char *prefix)
 {
@@ -52,6 +58,12 @@ static inline bool bytes_start_with(struct bytes b, const char *prefix)
 
     return b.len >= len && memcmp(b.at, prefix, len) == 0;
 }
+
+/* Removes the C string `prefix` from the start of *b. Returns false if *b starts differently. */
+bool bytes_skip_prefix(struct bytes *b, const char *prefix);
+/* Removes the bytes up to and including the first `delimiter` from *b, and sets *out to those
+ * before it. Returns false, and changes nothing, if *b has no such delimiter. */
+bool bytes_pop_until(struct bytes *b, char delimiter, struct bytes *out);
 
 /* Compares two slices lexicographically and returns a negative number, 0 or a positive
  * number, like memcmp(). A prefix sorts before the longer slice. */

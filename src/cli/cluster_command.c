@@ -158,9 +158,9 @@ static int64_t count_led_shards(const struct resp_value *shards, struct bytes na
     int64_t n = 0;
 
     for (uint32_t i = 0; i < shards->n; i++, row += row->span)
-        n += bytes_equal(row_get_text(row, "role"), BYTES_OF("leader")) &&
+        n += row_text_equals(row, "role", "leader") &&
              bytes_equal(row_get_text(row, "name"), name) &&
-             !bytes_equal(row_get_text(row, "keyspace"), BYTES_OF("(meta)"));
+             !row_text_equals(row, "keyspace", "(meta)");
     return n;
 }
 
@@ -179,12 +179,12 @@ static void print_server_table(const struct resp_value *servers, const struct re
 
     for (uint32_t i = 0; i < servers->n; i++) {
         const struct resp_value *row = value_array_at(servers, i);
-        const bool is_active = bytes_equal(row_get_text(row, "state"), BYTES_OF("active"));
+        const bool is_active = row_text_equals(row, "state", "active");
         for (size_t k = 0; k < KEYS; k++) {
             struct bytes text = row_get_text(row, keys[k]);
             enum text_style tone = STYLE_PLAIN;
             if (strcmp(keys[k], "reachable") == 0) {
-                const bool up = bytes_equal(text, BYTES_OF("1"));
+                const bool up = bytes_equal_str(text, "1");
                 text = up ? BYTES_OF("yes") : BYTES_OF("no");
                 tone = up ? STYLE_PLAIN : STYLE_ERROR;
             }
@@ -214,7 +214,7 @@ static void print_servers_json(const struct resp_value *servers, const struct re
         for (uint32_t k = 0; k + 1 < row->n; k += 2) {
             const struct resp_value *name = value_array_at(row, k);
             json_put_field_name(&doc, name);
-            if (bytes_equal(value_text(name), BYTES_OF("leads")))
+            if (bytes_equal_str(value_text(name), "leads"))
                 json_add_int(&doc, NULL, count_led_shards(shards, row_get_text(row, "name")));
             else
                 json_add_value(&doc, NULL, value_array_at(row, k + 1));
@@ -259,7 +259,7 @@ static const struct resp_value *find_server_row(const struct resp_value *servers
 {
     for (uint32_t i = 0; i < servers->n; i++) {
         const struct resp_value *row = value_array_at(servers, i);
-        if (bytes_equal(row_get_text(row, "name"), bytes_of_str(name))) return row;
+        if (row_text_equals(row, "name", name)) return row;
     }
     return NULL;
 }
@@ -450,8 +450,8 @@ static int wait_for_drain_or_removal(struct cluster_link *link, const struct opt
             return print_completion(o, is_replace_in_place(o) ? "has rejoined the cluster"
                                                               : "was removed from the cluster");
         const struct bytes state = row_get_text(row, "state");
-        const bool is_active = bytes_equal(state, BYTES_OF("active"));
-        if (bytes_equal(state, BYTES_OF("drained")))
+        const bool is_active = bytes_equal_str(state, "active");
+        if (bytes_equal_str(state, "drained"))
             return d->is_draining_first ? 0 : print_completion(o, "is drained");
         if (is_active && !is_replace_in_place(o))
             return print_problem("%s was activated again, which cancelled the operation", name);
@@ -510,8 +510,7 @@ static void warn_of_unreplicated_writes(struct cluster_link *link, const char *n
     const struct resp_value *row = rows + 1;
     for (uint32_t i = 0; i < rows->n; i++, row += row->span) {
         const struct bytes keyspace = row_get_text(row, "keyspace");
-        if (!bytes_equal(row_get_text(row, "role"), BYTES_OF("site")) ||
-            !bytes_equal(row_get_text(row, "name"), bytes_of_str(name)) ||
+        if (!row_text_equals(row, "role", "site") || !row_text_equals(row, "name", name) ||
             row_integer_or_zero(row, "applied") >= 0 || bytes_equal(keyspace, warned))
             continue;
         warned = keyspace;
@@ -581,7 +580,7 @@ static int prepare_departure(struct cluster_link *link, const struct options *o,
     d->id = departing_server_id(reply, o);
     if (d->id == 0 || o->no_wait || is_subcommand(o, "drain") || is_replace_in_place(o)) return 0;
     const struct bytes state = row_get_text(find_server_row_by_id(reply, d->id), "state");
-    const bool may_drain = is_subcommand(o, "remove") && !bytes_equal(state, BYTES_OF("leaving"));
+    const bool may_drain = is_subcommand(o, "remove") && !bytes_equal_str(state, "leaving");
     d->is_local = is_admin_socket_of(link, d->id);
     return d->is_local && may_drain ? drain_before_removal(link, o, d) : 0;
 }

@@ -56,12 +56,12 @@ static enum init_status send_server_init(struct init_state *state, uint32_t serv
         return strncmp(state->problem, unknown, sizeof unknown - 1) == 0 ? INIT_READY : INIT_FAILED;
     }
     const struct bytes cluster_state = row_get_text(reply, "state");
-    const bool forming = bytes_equal(cluster_state, BYTES_OF("forming"));
+    const bool forming = bytes_equal_str(cluster_state, "forming");
     set_problem(state, row_get_text(reply, "problem"));
     state->is_new_cluster = state->is_new_cluster || forming ||
-                            bytes_equal(cluster_state, BYTES_OF("creating"));
-    state->cluster_exists = forming || bytes_equal(cluster_state, BYTES_OF("joining"));
-    return bytes_equal(cluster_state, BYTES_OF("ready")) ? INIT_READY : INIT_PENDING;
+                            bytes_equal_str(cluster_state, "creating");
+    state->cluster_exists = forming || bytes_equal_str(cluster_state, "joining");
+    return bytes_equal_str(cluster_state, "ready") ? INIT_READY : INIT_PENDING;
 }
 
 static void print_progress(struct init_state *state)

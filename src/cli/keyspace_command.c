@@ -204,8 +204,7 @@ static int run_info_subcommand(struct resp_client *c, const struct options *o)
     if (!resp_client_call(c, 3, info_args, &reply)) return print_problem("%s", c->error);
     if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
     const struct bytes mode = value_text(value_map_get(reply, "mode"));
-    const bool multi = bytes_equal(mode, BYTES_OF("multi")),
-               paxos = bytes_equal(mode, BYTES_OF("paxos"));
+    const bool multi = bytes_equal_str(mode, "multi"), paxos = bytes_equal_str(mode, "paxos");
     struct buf doc = json_begin();
     if (o->json) {
         json_open(&doc, NULL, '{');
@@ -284,7 +283,7 @@ static void add_keyspace_row(struct text_table *table, const struct list_layout 
         struct bytes text = value_text(v);
         char formatted[UNIT_TEXT_MAX];
         const bool warns = k == PENDING_COLUMN ||
-                           (k == STATE_COLUMN && !bytes_equal(text, BYTES_OF("active")));
+                           (k == STATE_COLUMN && !bytes_equal_str(text, "active"));
         if (v != NULL && v->kind == VALUE_INTEGER && v->integer == 0 &&
             o != &policy_options[OPTION_DATABASE])
             text.len = 0;

@@ -105,7 +105,7 @@ static void print_latency(const struct resp_value *preview)
                    format_latency(row_get_integer(row, "before_us"), before),
                    format_latency(row_get_integer(row, "after_us"), after));
     }
-    if (bytes_equal(row_get_text(value_map_get(preview, "after"), "mode"), BYTES_OF("paxos")))
+    if (row_text_equals(value_map_get(preview, "after"), "mode", "paxos"))
         print_line(2, "  A write takes two or three times as long if another server wrote last to "
                       "its hash slot.");
 }

@@ -47,11 +47,6 @@ void message_list_add(struct message_list *m, const char *format, ...)
 
 /* ---- replies ---- */
 
-static bool field_equals(const struct resp_value *row, const char *name, const char *text)
-{
-    return bytes_equal(row_get_text(row, name), bytes_of_str(text));
-}
-
 static const struct resp_value *array_end(const struct resp_value *array)
 {
     return array + array->span;
@@ -78,7 +73,7 @@ static bool next_shard(const struct resp_value *shards, struct shard_rows *shard
     *shard = (struct shard_rows){.first = row};
     const int64_t id = row_get_integer(row, "shard");
     for (; row != array_end(shards) && row_get_integer(row, "shard") == id; row += row->span) {
-        if (field_equals(row, "role", "leader")) shard->leader = row;
+        if (row_text_equals(row, "role", "leader")) shard->leader = row;
         shard->n++;
     }
     shard->end = row;
@@ -90,7 +85,7 @@ static bool next_shard(const struct resp_value *shards, struct shard_rows *shard
 static bool is_server_drained(const struct resp_value *servers, int64_t id)
 {
     for (const struct resp_value *row = servers + 1; row != array_end(servers); row += row->span)
-        if (row_get_integer(row, "id") == id) return field_equals(row, "state", "drained");
+        if (row_get_integer(row, "id") == id) return row_text_equals(row, "state", "drained");
     return false;
 }
 
@@ -102,7 +97,7 @@ static void check_servers_reachable(struct safe_stop *s, const struct resp_value
                                     const struct resp_value *source)
 {
     for (const struct resp_value *row = servers + 1; row != array_end(servers); row += row->span) {
-        if (row_get_integer(row, "reachable") == 1 || field_equals(row, "state", "drained"))
+        if (row_get_integer(row, "reachable") == 1 || row_text_equals(row, "state", "drained"))
             continue;
         if (source == NULL)
             message_list_add(&s->blockers, "server %.*s is unreachable",
@@ -163,7 +158,7 @@ static void check_all_links(struct safe_stop *s, const struct cluster_link *link
     bool are_all_queried = true;
 
     for (const struct resp_value *row = servers + 1; row != array_end(servers); row += row->span)
-        if (!field_equals(row, "state", "drained") && !check_server_links(s, link, row))
+        if (!row_text_equals(row, "state", "drained") && !check_server_links(s, link, row))
             are_all_queried = false;
     if (!are_all_queried)
         message_list_add(&s->warnings, "until all servers are upgraded, a link between two other "
@@ -222,7 +217,7 @@ static void check_resharding(struct safe_stop *s, struct cluster_link *link,
     char name[META_NAME_MAX + 1] = "", progress[RESHARD_TEXT_MAX];
 
     for (struct shard_rows shard = {0}; next_shard(shards, &shard);) {
-        if (field_equals(shard.first, "keyspace", name) ||
+        if (row_text_equals(shard.first, "keyspace", name) ||
             row_get_integer(shard.first, "shard") == META_GROUP)
             continue;
         snprintf(name, sizeof name, "%.*s", ROW_TEXT_ARGS(shard.first, "keyspace"));
@@ -250,7 +245,7 @@ static int64_t query_catch_up_index(struct safe_stop *s, struct cluster_link *li
 {
     int64_t index = row_get_integer(leader, "commit");
 
-    if (!field_equals(leader, "ack", "async") || query_leader_last_index(link, leader, &index))
+    if (!row_text_equals(leader, "ack", "async") || query_leader_last_index(link, leader, &index))
         return index;
     add_replica_blocker(s, leader, bytes_of_str(link->error));
     return -1;
@@ -334,11 +329,11 @@ static void check_replica_lag(struct safe_stop *s, const struct resp_value *serv
     for (uint32_t i = 0; i < shards->n; i++, row += row->span) {
         const int64_t missing = s->baseline[i].index - row_get_integer(row, "applied");
         if (is_server_drained(servers, row_get_integer(row, "server"))) continue;
-        if (field_equals(row, "role", "site")) {
+        if (row_text_equals(row, "role", "site")) {
             check_site_lag(s, row, s->baseline[i].index, elapsed_ms);
-        } else if (missing > 0 && !field_equals(row, "role", "acceptor")) {
+        } else if (missing > 0 && !row_text_equals(row, "role", "acceptor")) {
             snprintf(text, sizeof text, "%lld log entries are not %s yet", (long long)missing,
-                     field_equals(row, "role", "leader") ? "committed" : "applied");
+                     row_text_equals(row, "role", "leader") ? "committed" : "applied");
             add_replica_blocker(s, row, bytes_of_str(text));
         }
     }
@@ -355,7 +350,7 @@ static void warn_of_outages(struct safe_stop *s, struct cluster_link *link)
 
     if (rows == NULL) return;
     for (const struct resp_value *row = rows + 1; row != array_end(rows); row += row->span)
-        if (row_get_integer(row, "failures_most") == 0 && !field_equals(row, "name", "(meta)")) {
+        if (row_get_integer(row, "failures_most") == 0 && !row_text_equals(row, "name", "(meta)")) {
             s->may_cause_outage = true;
             message_list_add(&s->warnings,
                              "writes to keyspace %.*s can fail while a server is stopped: %.*s",

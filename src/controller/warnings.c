@@ -117,23 +117,12 @@ static void finish_warning_check(struct server *s, struct warning_check *c)
     warnings_for_activity(&c->transition, &c->activity, &c->text);
 }
 
-/* Removes the first warning from `rest` and sets `line` to it. Returns false at the end. */
-static bool next_warning(struct bytes *rest, struct bytes *line)
-{
-    const uint8_t *end = rest->len > 0 ? memchr(rest->at, '\n', rest->len) : NULL;
-
-    if (end == NULL) return false;
-    *line = (struct bytes){rest->at, (size_t)(end - rest->at)};
-    *rest = (struct bytes){end + 1, rest->len - line->len - 1};
-    return true;
-}
-
 void warning_check_log(struct server *s, struct warning_check *c)
 {
     struct bytes line;
 
     finish_warning_check(s, c);
-    for (struct bytes rest = buf_bytes(&c->text); next_warning(&rest, &line);) {
+    for (struct bytes rest = buf_bytes(&c->text); bytes_pop_until(&rest, '\n', &line);) {
         const char *text = (const char *)line.at;
         server_log(s, LOG_WARNING, "side effect of an administrative command: %.*s", (int)line.len,
                    text);
@@ -173,10 +162,10 @@ static bool dry_run_step(struct server *s, struct task *t)
     if (!warning_check_is_ready(s, c)) return false;
     if (d->move != NULL) move_check_append_warnings(d->move, &c->text);
     finish_warning_check(s, c);
-    for (struct bytes rest = buf_bytes(&c->text); next_warning(&rest, &line);)
+    for (struct bytes rest = buf_bytes(&c->text); bytes_pop_until(&rest, '\n', &line);)
         n++;
     reply_array(&reply, n);
-    for (struct bytes rest = buf_bytes(&c->text); next_warning(&rest, &line);)
+    for (struct bytes rest = buf_bytes(&c->text); bytes_pop_until(&rest, '\n', &line);)
         reply_bulk(&reply, line);
     return true;
 }

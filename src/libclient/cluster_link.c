@@ -298,7 +298,7 @@ static bool check_keyspace_active(struct cluster_link *l, const struct resp_valu
         return strstr(l->error, "NOKEYSPACE ") != NULL &&
                set_layout_changing_error(l, bytes_of_str(name));
     const struct bytes state = row_get_text(info, "state");
-    return state.len == 0 || bytes_equal(state, BYTES_OF("active")) ||
+    return state.len == 0 || bytes_equal_str(state, "active") ||
            set_layout_changing_error(l, bytes_of_str(name));
 }
 
@@ -349,8 +349,8 @@ bool shard_row_is_authoritative(const struct resp_value *row)
 {
     const struct bytes role = row_get_text(row, "role");
 
-    return bytes_equal(role, BYTES_OF("leader")) || bytes_equal(role, BYTES_OF("site")) ||
-           bytes_equal(role, BYTES_OF("acceptor"));
+    return bytes_equal_str(role, "leader") || bytes_equal_str(role, "site") ||
+           bytes_equal_str(role, "acceptor");
 }
 
 /* Adds one SHARD LIST row to the manifest. Relies on the rows of a shard being
@@ -363,7 +363,7 @@ static bool add_shard_row_to_manifest(struct cluster_link *l, const struct resp_
     const uint32_t at = manifest_find_keyspace(m, keyspace);
     struct manifest_shard *s = m->n_shards == 0 ? NULL : &m->shards[m->n_shards - 1];
 
-    if (bytes_equal(keyspace, BYTES_OF("(meta)"))) return true;
+    if (bytes_equal_str(keyspace, "(meta)")) return true;
     /* Skip the temporary keyspace of a running resharding, which is the only kind with a '~' in its
      * name. */
     if (keyspace.len > 0 && memchr(keyspace.at, '~', keyspace.len) != NULL) return true;

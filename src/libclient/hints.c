@@ -100,11 +100,6 @@ static void append_word(struct buf *out, struct bytes word)
     buf_put(out, word.at, word.len);
 }
 
-static bool word_equals(struct bytes word, const char *text)
-{
-    return bytes_equal(word, bytes_of_str(text));
-}
-
 /* Returns whether `word` is an option that the running command's options replace. If so,
  * removes the option's value from *rest. */
 static bool skip_replaced_option(struct bytes word, struct bytes *rest, bool replaces_all)
@@ -112,12 +107,12 @@ static bool skip_replaced_option(struct bytes word, struct bytes *rest, bool rep
     const bool replaces_tls = replaces_all || current.completed.tls;
     const bool replaces_login = replaces_all || logs_in();
 
-    if ((replaces_tls && word_equals(word, "--tls")) ||
-        (replaces_login && word_equals(word, "--askpass")))
+    if ((replaces_tls && bytes_equal_str(word, "--tls")) ||
+        (replaces_login && bytes_equal_str(word, "--askpass")))
         return true;
-    if ((replaces_tls && (word_equals(word, "--cacert") || word_equals(word, "--cert") ||
-                          word_equals(word, "--key"))) ||
-        (replaces_login && word_equals(word, "--password-file"))) {
+    if ((replaces_tls && (bytes_equal_str(word, "--cacert") || bytes_equal_str(word, "--cert") ||
+                          bytes_equal_str(word, "--key"))) ||
+        (replaces_login && bytes_equal_str(word, "--password-file"))) {
         pop_shell_word(rest);
         return true;
     }
@@ -130,10 +125,10 @@ struct bytes hints_adapt_command(struct bytes command)
     static struct buf out;
     struct bytes rest = command;
     const struct bytes program = pop_shell_word(&rest);
-    const bool is_redis_cli = word_equals(program, "redis-cli");
+    const bool is_redis_cli = bytes_equal_str(program, "redis-cli");
     const bool replaces_address = !is_redis_cli && current.is_address_fixed;
 
-    if (!is_redis_cli && !word_equals(program, "sennit")) return command;
+    if (!is_redis_cli && !bytes_equal_str(program, "sennit")) return command;
     if (out.mem == NULL) {
         mem = memory_new_allocator(0);
         out = buf_new(&mem);
@@ -145,7 +140,7 @@ struct bytes hints_adapt_command(struct bytes command)
     while (rest.len > 0) {
         const struct bytes word = pop_shell_word(&rest);
         if (skip_replaced_option(word, &rest, replaces_address)) continue;
-        if (!word_equals(word, is_redis_cli ? "-p" : "--server")) {
+        if (!bytes_equal_str(word, is_redis_cli ? "-p" : "--server")) {
             append_word(&out, word);
             continue;
         }

@@ -77,7 +77,7 @@ uint32_t manifest_find_keyspace(const struct manifest *m, struct bytes name)
 {
     uint32_t i = 0;
 
-    while (i < m->n_keyspaces && !bytes_equal(bytes_of_str(m->keyspaces[i].name), name))
+    while (i < m->n_keyspaces && !bytes_equal_str(name, m->keyspaces[i].name))
         i++;
     return i;
 }
@@ -175,19 +175,6 @@ struct manifest_line {
     uint32_t n;
 };
 
-/* Sets *out to the bytes before the next delimiter, and advances *in past the delimiter. Returns
- * false if there is no delimiter. */
-static bool next_token(struct bytes *in, char delimiter, struct bytes *out)
-{
-    const uint8_t *end = in->len > 0 ? memchr(in->at, delimiter, in->len) : NULL;
-    if (end == NULL) return false;
-
-    const size_t len = (size_t)(end - in->at);
-    *out = (struct bytes){in->at, len};
-    *in = (struct bytes){in->at + len + 1, in->len - len - 1};
-    return true;
-}
-
 /* Splits a line at single spaces. Returns false if a word is empty or there are too many
  * words. */
 static bool split_words(struct bytes text, struct manifest_line *out)
@@ -195,7 +182,7 @@ static bool split_words(struct bytes text, struct manifest_line *out)
     out->n = 0;
     for (;;) {
         struct bytes word = text;
-        const bool more = next_token(&text, ' ', &word);
+        const bool more = bytes_pop_until(&text, ' ', &word);
         if (word.len == 0 || out->n == LINE_WORDS_MAX) return false;
         out->words[out->n++] = word;
         if (!more) return true;
@@ -204,7 +191,7 @@ static bool split_words(struct bytes text, struct manifest_line *out)
 
 static bool word_equals(const struct manifest_line *l, uint32_t i, const char *word)
 {
-    return i < l->n && bytes_equal(l->words[i], bytes_of_str(word));
+    return i < l->n && bytes_equal_str(l->words[i], word);
 }
 
 static bool parse_nonnegative(struct bytes text, uint64_t *out)
@@ -290,7 +277,7 @@ static bool parse_slot_range(struct bytes text, struct manifest_shard *s)
     struct bytes first;
     uint64_t a, b;
 
-    if (!next_token(&text, '-', &first)) return false;
+    if (!bytes_pop_until(&text, '-', &first)) return false;
     if (!parse_nonnegative(first, &a) || !parse_nonnegative(text, &b) || a > b || b >= SLOTS)
         return false;
     s->slot_first = (uint32_t)a;
@@ -350,11 +337,11 @@ static bool parse_manifest_lines(struct bytes text, struct manifest *m)
     uint64_t checksum;
 
     /* Skip the first line, which manifest_parse() has already checked. */
-    if (!next_token(&rest, '\n', &line_text)) return false;
+    if (!bytes_pop_until(&rest, '\n', &line_text)) return false;
     for (uint32_t n = 0;; n++) {
         const size_t before = (size_t)(rest.at - begin);
         struct manifest_line l;
-        if (!next_token(&rest, '\n', &line_text) || !split_words(line_text, &l)) return false;
+        if (!bytes_pop_until(&rest, '\n', &line_text) || !split_words(line_text, &l)) return false;
         if (n > 0 && word_equals(&l, 0, "end"))
             return l.n == 3 && parse_hex_field(&l, 1, "xxh3", &checksum) && rest.len == 0 &&
                    checksum == hash64((struct bytes){begin, before});
@@ -370,7 +357,8 @@ enum manifest_result manifest_parse(struct mem *mem, struct bytes text, struct m
 
     *out = manifest_new(mem);
     if (text.len > MANIFEST_BYTES_MAX) return MANIFEST_UNRECOGNIZED;
-    if (!next_token(&rest, '\n', &first) || !split_words(first, &l)) return MANIFEST_UNRECOGNIZED;
+    if (!bytes_pop_until(&rest, '\n', &first) || !split_words(first, &l))
+        return MANIFEST_UNRECOGNIZED;
     if (l.n != 2 || !parse_number_field(&l, 0, "sennit-backup", INT64_MAX, &format))
         return MANIFEST_UNRECOGNIZED;
     if (format > MANIFEST_FORMAT_COMPRESSED_EXCEPTION) return MANIFEST_NEWER_FORMAT;

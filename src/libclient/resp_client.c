@@ -95,11 +95,6 @@ static int connect_with_timeout(const struct addrinfo *to, unsigned timeout_ms)
     return -1;
 }
 
-static bool starts_with(struct bytes text, const char *prefix)
-{
-    return text.len >= strlen(prefix) && memcmp(text.at, prefix, strlen(prefix)) == 0;
-}
-
 /* Sends AUTH. A user without a password sends the empty password, which `nopass`
  * accepts. */
 static bool authenticate(struct resp_client *c)
@@ -115,13 +110,13 @@ static bool authenticate(struct resp_client *c)
     if (!resp_client_call(c, credentials->user != NULL ? 3 : 2, args, &reply)) return false;
     c->is_logged_in = reply->kind != VALUE_ERROR;
     if (c->is_logged_in) return true;
-    if (starts_with(reply->text, "ERR AUTH") && credentials->user == NULL) {
+    if (bytes_start_with(reply->text, "ERR AUTH") && credentials->user == NULL) {
         if (credentials->is_login_from_env) return true;
         return set_credentials_error(c,
                                      "the password was refused, because the default user has none; "
                                      "omit --password-file, or add --user NAME");
     }
-    if (!starts_with(reply->text, "WRONGPASS")) {
+    if (!bytes_start_with(reply->text, "WRONGPASS")) {
         snprintf(why, sizeof why, "%.*s", BYTES_ARGS(reply->text));
         return set_error(c, "AUTH: ", why);
     }
@@ -243,7 +238,7 @@ static bool open_tunnel(struct resp_client *c, const struct endpoint *to, unsign
     c->address = *to;
     c->is_tunneled = reply->kind != VALUE_ERROR;
     if (c->is_tunneled) return true;
-    c->is_denied = starts_with(reply->text, "ERR");
+    c->is_denied = bytes_start_with(reply->text, "ERR");
     snprintf(c->error, sizeof c->error, "%.*s", BYTES_ARGS(reply->text));
     return false;
 }
@@ -253,7 +248,7 @@ static bool is_login_sufficient(struct resp_client *c)
 {
     const struct resp_value *reply = call_with_timeout(c, 1, (const char *const[]){"PING"});
 
-    return reply != NULL && (!starts_with(reply->text, "NOAUTH") ||
+    return reply != NULL && (!bytes_start_with(reply->text, "NOAUTH") ||
                              set_credentials_error(c, "the server requires a password (NOAUTH); "
                                                       "see --user and --password-file"));
 }
@@ -659,6 +654,11 @@ struct bytes value_text(const struct resp_value *v)
 struct bytes row_get_text(const struct resp_value *row, const char *name)
 {
     return value_text(row == NULL ? NULL : value_map_get(row, name));
+}
+
+bool row_text_equals(const struct resp_value *row, const char *name, const char *text)
+{
+    return bytes_equal_str(row_get_text(row, name), text);
 }
 
 int64_t row_get_integer(const struct resp_value *row, const char *name)

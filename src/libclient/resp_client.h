@@ -146,6 +146,8 @@ struct bytes value_text(const struct resp_value *v);
 struct bytes row_get_text(const struct resp_value *row, const char *name);
 /* Expands to the two arguments of the format "%.*s" for that text. */
 #define ROW_TEXT_ARGS(row, name) BYTES_ARGS(row_get_text(row, name))
+/* Returns whether the field `name` of a reply row has this text. */
+bool row_text_equals(const struct resp_value *row, const char *name, const char *text);
 /* Returns the integer field `name` of a reply row, or -1 if the field is missing or `row`
  * is NULL. */
 int64_t row_get_integer(const struct resp_value *row, const char *name);

@@ -110,7 +110,7 @@ bool tool_is_in_regions(struct mem *mem, const struct file_region *region, const
     else if (!is_inside && region->server != NULL)
         (void)fetch_server_region(region->server, &name);
     for (uint32_t i = 0; i < p.n_regions; i++)
-        is_inside |= bytes_equal(buf_bytes(&name), bytes_of_str(p.regions[i].name));
+        is_inside |= bytes_equal_str(buf_bytes(&name), p.regions[i].name);
     buf_free(&name);
     return is_inside;
 }

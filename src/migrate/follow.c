@@ -126,8 +126,7 @@ static uint32_t read_snapshot_stream_db(struct live_import *f, int fd, size_t si
     rdb_file_open(&file, (struct bytes){map, size}, &f->mem);
     file.is_validated = true;
     while (rdb_file_next(&file, &record) && record.kind == RDB_AUX)
-        if (bytes_equal(record.key, BYTES_OF("repl-stream-db")) &&
-            parse_i64(record.value, &database))
+        if (bytes_equal_str(record.key, "repl-stream-db") && parse_i64(record.value, &database))
             break;
     rdb_file_close(&file);
     munmap(map, size);

@@ -10,16 +10,6 @@ static enum psync_event protocol_error(struct bytes *data, const char *cause)
     return PSYNC_PROTOCOL_ERROR;
 }
 
-/* Removes `prefix` from the start of *text. Returns false if the prefix is absent. */
-static bool skip_prefix(struct bytes *text, const char *prefix)
-{
-    const size_t len = strlen(prefix);
-
-    if (text->len < len || memcmp(text->at, prefix, len) != 0) return false;
-    *text = (struct bytes){text->at + len, text->len - len};
-    return true;
-}
-
 /* Moves the replication id at the start of *text into the decoder. */
 static bool read_replication_id(struct psync_decoder *d, struct bytes *text)
 {
@@ -44,18 +34,18 @@ static bool parse_nonnegative(struct bytes text, uint64_t *out)
 
 static enum psync_event decode_psync_reply(struct psync_decoder *d, struct bytes *line)
 {
-    if (skip_prefix(line, "-")) return PSYNC_REFUSED;
-    if (skip_prefix(line, "+FULLRESYNC ")) {
-        if (!read_replication_id(d, line) || !skip_prefix(line, " ") ||
+    if (bytes_skip_prefix(line, "-")) return PSYNC_REFUSED;
+    if (bytes_skip_prefix(line, "+FULLRESYNC ")) {
+        if (!read_replication_id(d, line) || !bytes_skip_prefix(line, " ") ||
             !parse_nonnegative(*line, &d->offset))
             return protocol_error(line, "FULLRESYNC lacks a valid replication id and offset");
         d->state = PSYNC_AT_SNAPSHOT_HEADER;
         return PSYNC_FULL_RESYNC;
     }
-    if (!skip_prefix(line, "+CONTINUE"))
+    if (!bytes_skip_prefix(line, "+CONTINUE"))
         return protocol_error(line, "the reply to PSYNC is neither FULLRESYNC nor CONTINUE");
     if (line->len > 0 &&
-        (!skip_prefix(line, " ") || !read_replication_id(d, line) || line->len > 0))
+        (!bytes_skip_prefix(line, " ") || !read_replication_id(d, line) || line->len > 0))
         return protocol_error(line, "CONTINUE has an invalid replication id");
     d->state = PSYNC_IN_COMMANDS;
     return PSYNC_CONTINUE;
@@ -63,14 +53,15 @@ static enum psync_event decode_psync_reply(struct psync_decoder *d, struct bytes
 
 static enum psync_event decode_snapshot_header(struct psync_decoder *d, struct bytes *line)
 {
-    if (skip_prefix(line, "-")) return PSYNC_REFUSED;
-    if (skip_prefix(line, "$EOF:")) {
+    if (bytes_skip_prefix(line, "-")) return PSYNC_REFUSED;
+    if (bytes_skip_prefix(line, "$EOF:")) {
         if (line->len != PSYNC_MARKER_BYTES)
             return protocol_error(line, "the snapshot's end marker does not have 40 bytes");
         memcpy(d->eof_marker, line->at, PSYNC_MARKER_BYTES);
         d->state = PSYNC_IN_MARKED_SNAPSHOT;
     } else {
-        if (!skip_prefix(line, "$") || !parse_nonnegative(*line, &d->snapshot_remaining_bytes))
+        if (!bytes_skip_prefix(line, "$") ||
+            !parse_nonnegative(*line, &d->snapshot_remaining_bytes))
             return protocol_error(line, "the snapshot does not start with a valid length");
         d->state = PSYNC_IN_SIZED_SNAPSHOT;
     }

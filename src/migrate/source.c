@@ -147,9 +147,9 @@ static void parse_replica(struct bytes line, struct source_info *out)
     while (line.len > 0) {
         struct bytes value = next_token(&line, ',');
         const struct bytes name = next_token(&value, '=');
-        if (text_equals(name, "ip")) copy_text(address.host, sizeof address.host, value);
-        if (text_equals(name, "port")) address.port = (uint16_t)parse_number_or_zero(value);
-        if (text_equals(name, "state")) is_online = text_equals(value, "online");
+        if (bytes_equal_str(name, "ip")) copy_text(address.host, sizeof address.host, value);
+        if (bytes_equal_str(name, "port")) address.port = (uint16_t)parse_number_or_zero(value);
+        if (bytes_equal_str(name, "state")) is_online = bytes_equal_str(value, "online");
     }
     out->has_replicas |= address.port != 0;
     if (address.port != 0 && is_online && out->n_online_replicas < SOURCE_REPLICAS_MAX)
@@ -160,39 +160,41 @@ static void parse_replica(struct bytes line, struct source_info *out)
 static void parse_link_field(struct bytes name, struct bytes value, struct source_info *out)
 {
     if (glob_match(BYTES_OF("slave[0-9]*"), name)) parse_replica(value, out);
-    if (text_equals(name, "run_id")) copy_text(out->run_id, sizeof out->run_id, value);
-    if (text_equals(name, "second_repl_offset"))
+    if (bytes_equal_str(name, "run_id")) copy_text(out->run_id, sizeof out->run_id, value);
+    if (bytes_equal_str(name, "second_repl_offset"))
         out->previous_id_end_offset = parse_number_or_zero(value);
-    if (text_equals(name, "total_net_repl_input_bytes"))
-        out->was_never_replica = text_equals(value, "0");
-    if (text_equals(name, "master_link_status")) out->is_linked = text_equals(value, "up");
-    if (text_equals(name, "loading")) out->is_loading = text_equals(value, "1");
-    if (text_equals(name, "shutdown_in_milliseconds")) out->is_shutting_down = true;
-    if (text_equals(name, "master_failover_state"))
-        out->awaits_failover = text_equals(value, "waiting-for-sync");
+    if (bytes_equal_str(name, "total_net_repl_input_bytes"))
+        out->was_never_replica = bytes_equal_str(value, "0");
+    if (bytes_equal_str(name, "master_link_status")) out->is_linked = bytes_equal_str(value, "up");
+    if (bytes_equal_str(name, "loading")) out->is_loading = bytes_equal_str(value, "1");
+    if (bytes_equal_str(name, "shutdown_in_milliseconds")) out->is_shutting_down = true;
+    if (bytes_equal_str(name, "master_failover_state"))
+        out->awaits_failover = bytes_equal_str(value, "waiting-for-sync");
     /* INFO has this field only with min-replicas-to-write, and after the role. */
-    if (text_equals(name, "min_slaves_good_slaves")) out->counts_replicas = !out->is_replica;
+    if (bytes_equal_str(name, "min_slaves_good_slaves")) out->counts_replicas = !out->is_replica;
 }
 
 static void parse_info_field(struct bytes name, struct bytes value, struct source_info *out)
 {
     parse_link_field(name, value, out);
-    if (text_equals(name, "redis_version")) check_redis_version(value, out);
-    if (text_equals(name, "cluster_enabled")) out->is_cluster = text_equals(value, "1");
-    if (text_equals(name, "role")) out->is_replica = !text_equals(value, "master");
-    if (text_equals(name, "slave_read_only")) out->is_read_only = text_equals(value, "1");
-    if (text_equals(name, "master_host"))
+    if (bytes_equal_str(name, "redis_version")) check_redis_version(value, out);
+    if (bytes_equal_str(name, "cluster_enabled")) out->is_cluster = bytes_equal_str(value, "1");
+    if (bytes_equal_str(name, "role")) out->is_replica = !bytes_equal_str(value, "master");
+    if (bytes_equal_str(name, "slave_read_only")) out->is_read_only = bytes_equal_str(value, "1");
+    if (bytes_equal_str(name, "master_host"))
         copy_text(out->master.host, sizeof out->master.host, value);
-    if (text_equals(name, "master_port")) out->master.port = (uint16_t)parse_number_or_zero(value);
-    if (text_equals(name, "master_replid"))
+    if (bytes_equal_str(name, "master_port"))
+        out->master.port = (uint16_t)parse_number_or_zero(value);
+    if (bytes_equal_str(name, "master_replid"))
         copy_text(out->replication_id, sizeof out->replication_id, value);
-    if (text_equals(name, "master_replid2"))
+    if (bytes_equal_str(name, "master_replid2"))
         copy_text(out->previous_replication_id, sizeof out->previous_replication_id, value);
-    if (text_equals(name, "master_repl_offset")) out->offset = parse_number_or_zero(value);
-    if (text_equals(name, "module")) out->has_redisjson |= bytes_start_with(value, "name=ReJSON,");
-    if (text_equals(name, "valkey_version"))
+    if (bytes_equal_str(name, "master_repl_offset")) out->offset = parse_number_or_zero(value);
+    if (bytes_equal_str(name, "module"))
+        out->has_redisjson |= bytes_start_with(value, "name=ReJSON,");
+    if (bytes_equal_str(name, "valkey_version"))
         out->has_valkey_format = parse_number_or_zero(next_token(&value, '.')) >= 9;
-    if (text_equals(name, "sennit_version"))
+    if (bytes_equal_str(name, "sennit_version"))
         snprintf(out->unsupported_reason, sizeof out->unsupported_reason,
                  "this is a sennit server; --from names Redis, and --server names sennit");
 }
@@ -208,8 +210,8 @@ bool source_read_info(struct import_source *s, struct source_info *out)
         struct bytes line = next_token(&text, '\n');
         const struct bytes name = next_token(&line, ':'), value = next_token(&line, '\r');
         parse_info_field(name, value, out);
-        has_version |= text_equals(name, "redis_version");
-        is_sentinel |= text_equals(name, "sentinel_masters");
+        has_version |= bytes_equal_str(name, "redis_version");
+        is_sentinel |= bytes_equal_str(name, "sentinel_masters");
     }
     if (out->replication_id[0] == 0) out->psync_obstacle = "INFO has no replication id";
     if (is_sentinel)
@@ -263,7 +265,7 @@ static struct bytes client_list_field(struct bytes line, const char *name)
 {
     while (line.len > 0) {
         struct bytes field = next_token(&line, ' ');
-        if (text_equals(next_token(&field, '='), name)) return field;
+        if (bytes_equal_str(next_token(&field, '='), name)) return field;
     }
     return line;
 }
@@ -300,7 +302,7 @@ bool source_fence_old_connections(struct import_source *s, const char *name)
     bool ok = true;
     for (struct bytes text = value_text(clients.reply); ok && text.len > 0;) {
         const struct bytes line = next_token(&text, '\n');
-        if (!text_equals(client_list_field(line, "name"), name)) continue;
+        if (!bytes_equal_str(client_list_field(line, "name"), name)) continue;
         copy_text(id, sizeof id, client_list_field(line, "id"));
         ok = SOURCE_CALL(s, "CLIENT", "KILL", "ID", id, "SKIPME", "yes") != NULL;
     }

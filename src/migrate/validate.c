@@ -254,7 +254,7 @@ static bool check_record(void *checker, const struct rdb_record *r)
     } else if (r->kind == RDB_FUNCTION) {
         if (!import_libraries_add(c->v->libraries, r->value, &c->cause))
             refuse_record(c, r, "cannot load this function library: %.*s", BYTES_ARGS(c->cause));
-    } else if (bytes_equal(r->key, BYTES_OF("aof-base")) && bytes_equal(r->value, BYTES_OF("1"))) {
+    } else if (bytes_equal_str(r->key, "aof-base") && bytes_equal_str(r->value, "1")) {
         print_problem("warning: %s is the base of an append-only file (AOF), and lacks the "
                       "writes in the .incr.aof files; to import those too, " ADVICE_AOF,
                       c->v->scan->name);
@@ -293,8 +293,7 @@ static bool check_keyspace_writable(const struct rdb_validation *v, const struct
     const char *const args[] = {"KEYSPACE", "INFO", k->exists ? k->name : "default"};
     const struct resp_value *info = link->is_open ? link_call(link, 3, args) : NULL;
 
-    if (v->load->keep_expired || info == NULL ||
-        !bytes_equal(row_get_text(info, "mirror"), BYTES_OF("yes")))
+    if (v->load->keep_expired || info == NULL || !row_text_equals(info, "mirror", "yes"))
         return true;
     print_problem("keyspace %s has MIRROR yes, so only `sennit import --follow` may write to it",
                   args[2]);

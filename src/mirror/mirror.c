@@ -26,8 +26,7 @@ void mirror_print(const char *keyspace, const char *format, ...)
 
 bool mirror_reply_is_error(const struct resp_value *reply, enum error_code code)
 {
-    return reply->kind == VALUE_ERROR &&
-           bytes_equal(reply->text, bytes_of_str(error_by_code(code)->text));
+    return reply->kind == VALUE_ERROR && bytes_equal_str(reply->text, error_by_code(code)->text);
 }
 
 bool mirror_has_target_changed(const struct resp_value *reply)

@@ -20,7 +20,7 @@ static inline enum catalog_key catalog_key_parse(struct bytes key, struct bytes 
 
     *name = key;
     if (!is_keyspace && !bytes_start_with(key, "function/"))
-        return bytes_equal(key, BYTES_OF("users")) ? CATALOG_KEY_USERS : CATALOG_KEY_OTHER;
+        return bytes_equal_str(key, "users") ? CATALOG_KEY_USERS : CATALOG_KEY_OTHER;
     *name = (struct bytes){key.at + PREFIX_BYTES, key.len - PREFIX_BYTES};
     return is_keyspace ? CATALOG_KEY_KEYSPACE : CATALOG_KEY_FUNCTION;
 }

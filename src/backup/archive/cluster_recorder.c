@@ -47,7 +47,7 @@ static struct cluster_stream *stream_at(const struct cluster_recorder *r, uint32
 
 static bool is_in_keyspace(const struct cluster_stream *s, struct bytes keyspace)
 {
-    return bytes_equal(bytes_of_str(s->feed->keyspace), keyspace);
+    return bytes_equal_str(keyspace, s->feed->keyspace);
 }
 
 /* ---- the catalog ---- */

@@ -162,8 +162,7 @@ void generation_state_close_gaps(struct generation_state *s, struct bytes keyspa
     struct keyspace_gap *gaps = get_gaps(&s->gaps, &n);
 
     for (struct keyspace_gap *g = gaps; g < gaps + n; g++) {
-        if (g->times.to_ms != INT64_MAX || !bytes_equal(bytes_of_str(g->keyspace), keyspace))
-            continue;
+        if (g->times.to_ms != INT64_MAX || !bytes_equal_str(keyspace, g->keyspace)) continue;
         const int64_t tolerance_ms = g->is_leaderless ? STATE_INTERVAL_MS_MAX : 0;
         g->times.to_ms = dropped_ms - g->times.from_ms < tolerance_ms ? 0 : dropped_ms;
     }

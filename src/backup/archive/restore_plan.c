@@ -137,7 +137,7 @@ void restore_plan_free(struct restore_plan *p)
 static bool is_wanted(const struct restore_plan *p, struct bytes name)
 {
     for (int i = 0; i < p->wanted->n; i++)
-        if (bytes_equal(name, bytes_of_str(p->wanted->items[i]))) return true;
+        if (bytes_equal_str(name, p->wanted->items[i])) return true;
     return p->wanted->n == 0;
 }
 

@@ -66,7 +66,7 @@ static struct replayed_stream *get_stream(struct segment_replay *x, const struct
 
     if (s != NULL) return s;
     s = mem_alloc(x->streams.mem, sizeof *s);
-    *s = (struct replayed_stream){.is_default = bytes_equal(r->keyspace, BYTES_OF("default")),
+    *s = (struct replayed_stream){.is_default = bytes_equal_str(r->keyspace, "default"),
                                   .undecided = buf_new(x->streams.mem)};
     s->store = s->is_default ? x->default_store : find_store(x->plan, r->keyspace, r->created_ms);
     (void)hmap_put(&x->streams, r->shard, s);

@@ -103,7 +103,7 @@ struct earlier_report backup_source_fetch_report(struct backup_source *s, const 
     for (uint32_t i = 0; list != NULL && list->kind == VALUE_ARRAY && i < list->n; i++) {
         const struct resp_value *row = value_array_at(list, i);
         const struct bytes problem = row_get_text(row, "problem");
-        if (!bytes_equal(row_get_text(row, "name"), bytes_of_str(name))) continue;
+        if (!row_text_equals(row, "name", name)) continue;
         if (problem.len > 0)
             snprintf(report.problem, sizeof report.problem, "%.*s", BYTES_ARGS(problem));
         report.verified_ms = (int64_t)row_get_count(row, "verified_ms");

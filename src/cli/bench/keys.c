@@ -14,11 +14,11 @@ bool distribution_parse(struct bytes text, struct key_distribution *out)
     char number[DISTRIBUTION_TEXT_MAX];
     char *end;
 
-    if (bytes_equal(text, BYTES_OF("uniform"))) {
+    if (bytes_equal_str(text, "uniform")) {
         *out = (struct key_distribution){.kind = KEYS_UNIFORM};
         return true;
     }
-    if (bytes_equal(text, BYTES_OF("sequential"))) {
+    if (bytes_equal_str(text, "sequential")) {
         *out = (struct key_distribution){.kind = KEYS_SEQUENTIAL};
         return true;
     }

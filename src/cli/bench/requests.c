@@ -30,7 +30,7 @@ const char mix_operation_names[] = "get, set, incr, del";
 static bool set_operation_weight(struct operation_mix *m, struct bytes name, int64_t weight)
 {
     for (uint32_t i = 0; i < N_MIX_OPERATIONS; i++) {
-        if (!bytes_equal(name, bytes_of_str(operations[i].name))) continue;
+        if (!bytes_equal_str(name, operations[i].name)) continue;
         if (m->weights[i] > 0 || weight < 1 || weight > MIX_WEIGHT_MAX) return false;
         m->weights[i] = (uint32_t)weight;
         m->sum += (uint32_t)weight;
@@ -202,10 +202,9 @@ static void compile_word(struct template_writer *w, struct bytes word)
 
     if (bytes_equal(word, data_placeholder))
         add_placeholder(w, PLACEHOLDER_DATA);
-    else if (bytes_equal(word, BYTES_OF("__number__")))
+    else if (bytes_equal_str(word, "__number__"))
         add_placeholder(w, PLACEHOLDER_NUMBER);
-    else if (bytes_equal(word, BYTES_OF("__number_plus_9__")) ||
-             bytes_equal(word, BYTES_OF("__ninth__")))
+    else if (bytes_equal_str(word, "__number_plus_9__") || bytes_equal_str(word, "__ninth__"))
         add_placeholder(w, PLACEHOLDER_NUMBER_PLUS_9);
     else if (key != NULL && key < word.at + word.len)
         compile_key_word(w, word, key);

@@ -125,7 +125,7 @@ static bool strip_header_and_checksum(const struct cursor_file *f, struct bytes 
 
     if (!bytes_equal(feed_pop_word(&first), BYTES_OF(MAGIC)))
         return report_unusable_file(f, "was not written by `sennit feed`" ADVICE);
-    if (!bytes_equal(first, BYTES_OF(" 1")))
+    if (!bytes_equal_str(first, " 1"))
         return report_unusable_file(f,
                                     "has a format that this version of sennit cannot read" ADVICE);
     if (text->len > CHECKSUM_LINE_BYTES) {

@@ -153,7 +153,7 @@ void setup_find_setting(struct bytes text, const char *name, char *out, size_t o
     out[0] = 0;
     while (text_next_line(&text, &line))
         if (line.len <= sizeof value && config_split_line(line, &parsed) &&
-            bytes_equal(text_trim(parsed.name), bytes_of_str(name)) &&
+            bytes_equal_str(text_trim(parsed.name), name) &&
             text_parse_value(parsed.value, value, &len) == NULL)
             snprintf(out, out_bytes, "%.*s", (int)len, (const char *)value);
 }
@@ -161,6 +161,6 @@ void setup_find_setting(struct bytes text, const char *name, char *out, size_t o
 bool setup_text_has_line(struct bytes text, const char *wanted)
 {
     for (struct bytes line; text_next_line(&text, &line);)
-        if (bytes_equal(text_trim(line), bytes_of_str(wanted))) return true;
+        if (bytes_equal_str(text_trim(line), wanted)) return true;
     return false;
 }

@@ -46,8 +46,7 @@ static void put_updated_profile(const struct setup *s, struct bytes old, struct 
     struct config_line parsed;
 
     for (struct bytes line; text_next_line(&old, &line); buf_put_u8(out, '\n')) {
-        if (config_split_line(line, &parsed) &&
-            bytes_equal(text_trim(parsed.name), BYTES_OF("server"))) {
+        if (config_split_line(line, &parsed) && bytes_equal_str(text_trim(parsed.name), "server")) {
             buf_putf(out, "server = ");
             setup_put_endpoints(s, s->n_hosts, SETUP_CLIENT_PORT, out);
         } else {

@@ -114,7 +114,7 @@ static bool is_from_same_region(const struct local_cluster *up, uint32_t target,
         !hello_decode(frame.body, &hello))
         return false;
     for (uint32_t i = 0; i < up->n_servers; i++)
-        if (bytes_equal(hello.name, bytes_of_str(up->servers[i].name)))
+        if (bytes_equal_str(hello.name, up->servers[i].name))
             return i % up->n_regions == target % up->n_regions;
     return false;
 }

@@ -87,8 +87,7 @@ static bool is_in_server_list(const struct local_cluster *up, const struct up_se
     if (!connect_to_server(up, up_first_member(up), &c)) return false;
     if (resp_client_call(&c, 2, list, &reply))
         for (uint32_t i = 0; !found && i < reply->n; i++)
-            found = bytes_equal(row_get_text(value_array_at(reply, i), "name"),
-                                bytes_of_str(s->name));
+            found = row_text_equals(value_array_at(reply, i), "name", s->name);
     resp_client_close(&c);
     return found;
 }
@@ -264,8 +263,7 @@ static uint32_t configured_replica_count(const struct local_cluster *up, struct 
 
 static bool is_voter(const struct resp_value *replica)
 {
-    return shard_row_is_authoritative(replica) ||
-           bytes_equal(row_get_text(replica, "role"), BYTES_OF("follower"));
+    return shard_row_is_authoritative(replica) || row_text_equals(replica, "role", "follower");
 }
 
 /* Returns whether every shard in a SHARD LIST reply has its expected number of voters.

@@ -201,7 +201,7 @@ static void request_stream_entries(struct key_probe *p);
 static bool advance_to_entry(struct key_probe *p, const struct resp_value *entry)
 {
     const struct resp_value *id = value_array_at(entry, 0);
-    const bool is_new = !bytes_equal(value_text(id), bytes_of_str(p->cursor));
+    const bool is_new = !bytes_equal_str(value_text(id), p->cursor);
 
     set_cursor(p, id);
     return is_new;
@@ -341,7 +341,7 @@ static bool receive_probe_reply(struct key_probe *p)
     if (reply->kind != VALUE_ERROR)
         on_reply(p, reply);
     else if (has_error_code(reply, "WRONGTYPE") || has_error_code(reply, "NOGROUP") ||
-             bytes_equal(reply->text, BYTES_OF("ERR no such key")) ||
+             bytes_equal_str(reply->text, "ERR no such key") ||
              bytes_start_with(reply->text, "Existing key has wrong Redis type"))
         p->out->has_changed = true;
     else

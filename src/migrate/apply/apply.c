@@ -239,7 +239,7 @@ static enum apply_result swap_databases(struct applier *a, const struct bytes *a
                                          ? APPLY_OK
                                          : store_swap_intent(a, databases);
     if (result != APPLY_OK || !parse_swap_intent(a, from, name)) return result;
-    const struct bytes to = args[bytes_equal(args[1], bytes_of_str(from)) ? 2 : 1];
+    const struct bytes to = args[bytes_equal_str(args[1], from) ? 2 : 1];
     const struct bytes swap[] = {BYTES_OF("MIRROR"), BYTES_OF("SWAPDB"), bytes_of_str(from), to,
                                  bytes_of_str(name)};
     shard_parts_clear(a);

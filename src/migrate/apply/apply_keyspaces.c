@@ -47,8 +47,8 @@ bool apply_visit_if_target(struct applier *a, const char *name, target_visitor *
     const struct resp_value *number = value_map_get(info, "database");
     const int64_t database = number != NULL ? number->integer : -1;
     const bool is_mirror = value_map_get(info, "mirror") != NULL;
-    if (!is_target_keyspace(a, name, database) || bytes_equal(mode, BYTES_OF("paxos"))) return true;
-    bool is_target = !bytes_equal(mode, BYTES_OF("multi")) || is_mirror ||
+    if (!is_target_keyspace(a, name, database) || bytes_equal_str(mode, "paxos")) return true;
+    bool is_target = !bytes_equal_str(mode, "multi") || is_mirror ||
                      is_named_by_rule(a, name, database) || strcmp(name, a->position_keyspace) == 0;
     if (!is_target && !multi_target_is_marked(
                           a, name, database < 0,
@@ -212,11 +212,6 @@ struct key_filter {
     const struct apply_sweep *sweep; /* Selects only the keys that it does not keep. May be NULL. */
 };
 
-static bool has_prefix(struct bytes key, const char *prefix)
-{
-    return key.len >= strlen(prefix) && memcmp(key.at, prefix, strlen(prefix)) == 0;
-}
-
 bool apply_slots_contain_key(const uint8_t *slots, struct bytes key)
 {
     const uint16_t slot = key_slot(key);
@@ -246,7 +241,7 @@ static bool is_multi_target(const struct applier *a, const char *keyspace)
     struct bytes name;
 
     for (struct cursor in = cursor_of(buf_bytes(&a->target_names)); get_blob(&in, &name);)
-        if (bytes_equal(name, bytes_of_str(keyspace))) return true;
+        if (bytes_equal_str(name, keyspace)) return true;
     return false;
 }
 
@@ -382,9 +377,9 @@ static bool client_list_has_other_loader(const struct applier *a, struct bytes c
     format_client_name_prefix(a, prefix);
     for (size_t i = 0; i < clients.len; i++) {
         const struct bytes rest = {clients.at + i, clients.len - i};
-        if (has_prefix(rest, prefix) &&
-            !has_prefix((struct bytes){rest.at + strlen(prefix), rest.len - strlen(prefix)},
-                        a->loader_id))
+        if (bytes_start_with(rest, prefix) &&
+            !bytes_start_with((struct bytes){rest.at + strlen(prefix), rest.len - strlen(prefix)},
+                              a->loader_id))
             return true;
     }
     return false;

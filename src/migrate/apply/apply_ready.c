@@ -44,11 +44,11 @@ static bool check_followers(struct applier *a, const char *keyspace)
         const struct bytes ack = row_get_text(row, "ack");
         int64_t n_followers = 0, n_unreachable = 0, needed;
         for (; row < end && row_get_integer(row, "shard") == shard; row += row->span) {
-            n_followers += bytes_equal(row_get_text(row, "role"), BYTES_OF("follower"));
-            n_unreachable += bytes_equal(row_get_text(row, "role"), BYTES_OF("unknown"));
+            n_followers += row_text_equals(row, "role", "follower");
+            n_unreachable += row_text_equals(row, "role", "unknown");
         }
-        if (n_unreachable > 0 && (bytes_equal(ack, BYTES_OF("all")) ||
-                                  (parse_i64(ack, &needed) && n_followers < needed))) {
+        if (n_unreachable > 0 &&
+            (bytes_equal_str(ack, "all") || (parse_i64(ack, &needed) && n_followers < needed))) {
             (void)apply_fail(a, "shard %" PRId64 " reaches too few replicas for ACK %.*s", shard,
                              BYTES_ARGS(ack));
             return false;
@@ -63,7 +63,7 @@ static bool check_shards(struct applier *a, const char *keyspace)
     const struct resp_value *info = APPLY_CALL(a, 0, "KEYSPACE", "INFO", keyspace);
 
     if (info == NULL) return false;
-    return bytes_equal(row_get_text(info, "mode"), BYTES_OF("multi")) ||
+    return row_text_equals(info, "mode", "multi") ||
            (probe_shards(a, keyspace) && check_followers(a, keyspace));
 }
 
@@ -112,8 +112,7 @@ static bool check_meta_leader(struct applier *a)
 
     for (; (rows = APPLY_CALL(a, 0, "SHARD", "LIST")) != NULL; sleep_ms(META_POLL_MS)) {
         for (const struct resp_value *row = rows + 1; row < rows + rows->span; row += row->span)
-            if (bytes_equal(row_get_text(row, "keyspace"), BYTES_OF("(meta)")) &&
-                shard_row_is_authoritative(row))
+            if (row_text_equals(row, "keyspace", "(meta)") && shard_row_is_authoritative(row))
                 return true;
         if (clock_ms() < deadline_ms) continue;
         (void)apply_fail(a, "the cluster metadata has no leader; see `sennit status`");

@@ -69,7 +69,7 @@ static bool is_same_in_valkey(const struct command *c, const struct bytes *args,
     /* A write below the root is skipped if it fails. */
     case COMMAND_JSON_MSET:
         for (uint32_t i = 2; i + 1 < n_args; i += 3)
-            if ((!bytes_equal(args[i], BYTES_OF("$")) && !bytes_equal(args[i], BYTES_OF("."))) ||
+            if ((!bytes_equal_str(args[i], "$") && !bytes_equal_str(args[i], ".")) ||
                 json_text_has_rounded_number(args[i + 1], mem))
                 return false;
         return true;

@@ -37,7 +37,7 @@ bool is_module_type_name(struct bytes type)
         "none", "string", "list", "set", "zset", "hash", "stream", "array", RDB_JSON_TYPE_NAME};
 
     for (size_t i = 0; i < sizeof built_in / sizeof *built_in; i++)
-        if (bytes_equal(type, bytes_of_str(built_in[i]))) return false;
+        if (bytes_equal_str(type, built_in[i])) return false;
     return true;
 }
 
@@ -119,7 +119,7 @@ static bool describes_module_command(const struct resp_value *reply)
     if (info->kind != VALUE_ARRAY || info->n <= FIELDS_OF_REDIS_6) return true;
     const struct resp_value *flags = value_array_at(info, FLAGS);
     for (uint32_t i = 0; i < flags->n; i++)
-        if (bytes_equal(value_text(value_array_at(flags, i)), BYTES_OF("module"))) return true;
+        if (bytes_equal_str(value_text(value_array_at(flags, i)), "module")) return true;
     return false;
 }
 
@@ -130,7 +130,7 @@ static bool copy_unless_module_key(struct module_commands *m, struct translation
     if (*seen != KEYS_ORDINARY) {
         const struct resp_value *type = ASK_SOURCE(m, database, &key, 1, "TYPE");
         if (type == NULL) return false;
-        const bool exists = type->kind != VALUE_ERROR && !bytes_equal(type->text, BYTES_OF("none"));
+        const bool exists = type->kind != VALUE_ERROR && !bytes_equal_str(type->text, "none");
         if (exists && is_module_type_name(type->text)) {
             *seen = KEYS_OF_MODULE_OR_NONE;
             return true;

@@ -93,8 +93,8 @@ static uint64_t parse_offset(struct bytes info, const char *id)
     while (info.len > 0) {
         struct bytes line = next_token(&info, '\n');
         const struct bytes name = next_token(&line, ':'), value = next_token(&line, '\r');
-        if (text_equals(name, "master_replid")) has_id = text_equals(value, id);
-        if (text_equals(name, "master_repl_offset")) offset = parse_number_or_zero(value);
+        if (bytes_equal_str(name, "master_replid")) has_id = bytes_equal_str(value, id);
+        if (bytes_equal_str(name, "master_repl_offset")) offset = parse_number_or_zero(value);
     }
     return has_id ? offset : 0;
 }

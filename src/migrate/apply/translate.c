@@ -116,10 +116,8 @@ static uint32_t count_stream_option_args(const struct bytes *args, uint32_t n_ar
 
     if (word.len == 0 || word.at[0] <= '9') return 0;
     if (bytes_equal_nocase(word, "maxlen") || bytes_equal_nocase(word, "minid"))
-        return n_args > 1 &&
-                       (bytes_equal(args[1], BYTES_OF("=")) || bytes_equal(args[1], BYTES_OF("~")))
-                   ? 3
-                   : 2;
+        return n_args > 1 && (bytes_equal_str(args[1], "=") || bytes_equal_str(args[1], "~")) ? 3
+                                                                                              : 2;
     if (bytes_equal_nocase(word, "idmp")) return 3;
     return bytes_equal_nocase(word, "idmpauto") || bytes_equal_nocase(word, "limit") ? 2 : 1;
 }
@@ -150,7 +148,7 @@ static const char *translate_xadd_or_xtrim(struct translation *t, const struct b
             add_args(t, (const struct bytes[]){word, args[at + n - 1]}, 2);
     }
     /* A master replaces `*` with the new id, unless the entry was a duplicate. */
-    if (at < n_args && bytes_equal(args[at], BYTES_OF("*"))) return NULL;
+    if (at < n_args && bytes_equal_str(args[at], "*")) return NULL;
     t->needs_copy = has_replaced_id && examines_groups;
     add_args(t, args + at, n_args - at);
     return finish_command(t);

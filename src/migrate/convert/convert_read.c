@@ -116,7 +116,7 @@ static void handle_directive(struct config_conversion *c, const struct conf_posi
 
     /* A single unknown word is not quoted in a warning, because it may be a password. */
     if (!is_directive_name(words[0]) || (n == 1 && redis_directive_find(words[0]) == NULL) ||
-        (n > 2 && bytes_equal(words[1], BYTES_OF("=")))) {
+        (n > 2 && bytes_equal_str(words[1], "="))) {
         convert_fail(c, &here, "a line of a Redis config file must be `name value`");
         return;
     }

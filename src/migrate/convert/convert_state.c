@@ -188,7 +188,7 @@ static bool is_valid_setting_value(struct config_conversion *c, const char *name
     struct config scratch;
 
     convert_append_printable(&shown, value);
-    const bool is_text = bytes_equal(buf_bytes(&shown), bytes_of_str(value));
+    const bool is_text = bytes_equal_str(buf_bytes(&shown), value);
     buf_free(&shown);
     if (!is_text) return config_error_set(why, "--%s must be UTF-8 text on one line", name);
     config_init_defaults(&scratch);

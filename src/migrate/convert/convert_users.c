@@ -333,7 +333,7 @@ void convert_users(struct config_conversion *c)
             break;
         }
         if (!check_user_name(c, l)) continue;
-        if (bytes_equal(l->args[0], BYTES_OF("default"))) {
+        if (bytes_equal_str(l->args[0], "default")) {
             default_line = l;
             continue;
         }

@@ -319,7 +319,7 @@ static void skip_older_siblings(struct export_writer *w, const char *policy, uin
     if (w->in.failed || has_expired(w, r.expires_at_ms)) return;
     w->job->counts.without_siblings++;
     if (!w->job->options->latest_sibling &&
-        !bytes_equal(manifest_policy_option(policy, "CONFLICT"), BYTES_OF("crdt")))
+        !bytes_equal_str(manifest_policy_option(policy, "CONFLICT"), "crdt"))
         fail_on_key(w, "has concurrent values (siblings), but Redis stores one value; "
                        "resolve them with VGET and VSET, or keep only the latest value "
                        "with --latest-sibling");

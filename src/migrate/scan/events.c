@@ -57,11 +57,11 @@ static void handle_event(struct key_events *e, struct bytes channel, struct byte
     const struct bytes rest = {end + 3, channel.len - start - number.len - 3};
     const struct bytes event = names_key ? message : rest;
     if (e->ignores_expiry &&
-        (bytes_equal(event, BYTES_OF("expired")) || bytes_equal(event, BYTES_OF("hexpired"))))
+        (bytes_equal_str(event, "expired") || bytes_equal_str(event, "hexpired")))
         return;
     /* The import's own DUMP of a deleted key causes the event "keymiss". */
     if (parse_i64(number, &database) && database >= 0 && database <= INT32_MAX &&
-        !bytes_equal(event, BYTES_OF("keymiss")))
+        !bytes_equal_str(event, "keymiss"))
         key_set_add(&e->changed, (uint32_t)database, names_key ? rest : message);
 }
 

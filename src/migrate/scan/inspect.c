@@ -76,9 +76,10 @@ static void read_history_field(struct server_state *out, struct bytes name, stru
 {
     int64_t number;
 
-    if (IS_ONE_OF(name, "role")) out->identity.is_replica = text_equals(value, "slave");
-    if (IS_ONE_OF(name, "master_link_status")) out->identity.is_linked = text_equals(value, "up");
-    if (IS_ONE_OF(name, "loading")) out->is_loading = text_equals(value, "1");
+    if (IS_ONE_OF(name, "role")) out->identity.is_replica = bytes_equal_str(value, "slave");
+    if (IS_ONE_OF(name, "master_link_status"))
+        out->identity.is_linked = bytes_equal_str(value, "up");
+    if (IS_ONE_OF(name, "loading")) out->is_loading = bytes_equal_str(value, "1");
     if (bytes_start_with(name, "db") && bytes_start_with(value, "keys=")) out->has_keys = true;
     if (!parse_i64(value, &number) || number < 0) return;
     if (IS_ONE_OF(name, "master_repl_offset")) out->offset = (uint64_t)number;
@@ -102,7 +103,7 @@ bool inspect_read_state(struct import_source *s, struct server_state *out)
         if (IS_ONE_OF(name, "master_replid2") && !bytes_start_with(value, "0000000000000000"))
             out->identity.previous_replication_id = inspect_hash_id(value);
         if (IS_ONE_OF(name, "total_net_repl_input_bytes"))
-            out->identity.was_never_replica = text_equals(value, "0");
+            out->identity.was_never_replica = bytes_equal_str(value, "0");
         if (IS_ONE_OF(name, "rdb_changes_since_last_save") && parse_i64(value, &number))
             out->n_unsaved_writes = number;
         if (IS_ONE_OF(name, "rdb_last_save_time", "rdb_saves"))
@@ -136,11 +137,11 @@ bool inspect_read_silent_writes(struct import_source *s, struct silent_writes *o
     *out = (struct silent_writes){0};
     if (result != CALL_OK) return result == CALL_REFUSED;
     for (struct bytes text = value_text(reply); next_field(&text, &name, &value);) {
-        if (!bytes_equal(next_token(&name, '_'), BYTES_OF("cmdstat"))) continue;
+        if (!bytes_equal_str(next_token(&name, '_'), "cmdstat")) continue;
         uint64_t *counter = silent_write_counter(out, name);
         const struct bytes calls = next_token(&value, ',');
         out->is_known = true;
-        if (counter != NULL && !bytes_equal(calls, BYTES_OF("calls=0")))
+        if (counter != NULL && !bytes_equal_str(calls, "calls=0"))
             *counter += hash64_pair(name, calls, 0);
     }
     return true;

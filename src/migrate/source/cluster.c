@@ -16,7 +16,7 @@ static bool parse_node(const struct import_source *s, const struct resp_value *n
     if (node->kind != VALUE_ARRAY || node->n < 3) return false;
     const struct bytes host = value_text(value_array_at(node, 0));
 
-    *is_own = text_equals(value_text(value_array_at(node, 2)), own_id);
+    *is_own = bytes_equal_str(value_text(value_array_at(node, 2)), own_id);
     *address = s->target.server;
     if (*is_own) return true;
     address->port = (uint16_t)value_array_at(node, 1)->integer;

@@ -17,11 +17,6 @@ static inline struct bytes next_token(struct bytes *text, char separator)
     return part;
 }
 
-static inline bool text_equals(struct bytes text, const char *word)
-{
-    return bytes_equal(text, bytes_of_str(word));
-}
-
 static inline bool text_contains(struct bytes text, const char *word)
 {
     return text.len > 0 && memmem(text.at, text.len, word, strlen(word)) != NULL;

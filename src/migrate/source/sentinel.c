@@ -59,7 +59,7 @@ static bool read_view(struct import_source *s, const char *name, struct sentinel
         .quorum = parse_number_or_zero(row_get_text(reply, "quorum")),
         .is_failing_over = text_contains(flags, "failover_in_progress"),
         .is_master_up = !text_contains(flags, "s_down") &&
-                        text_equals(row_get_text(reply, "role-reported"), "master")};
+                        row_text_equals(reply, "role-reported", "master")};
 
     reply = SOURCE_CALL(s, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", name);
     if (reply == NULL) return false;

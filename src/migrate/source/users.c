@@ -180,8 +180,8 @@ static bool needs_no_password(struct bytes rules)
 
     while (rules.len > 0) {
         const struct bytes word = next_token(&rules, ' ');
-        is_on |= text_equals(word, "on");
-        is_nopass |= text_equals(word, "nopass");
+        is_on |= bytes_equal_str(word, "on");
+        is_nopass |= bytes_equal_str(word, "nopass");
     }
     return is_on && is_nopass;
 }

@@ -169,7 +169,7 @@ bool scanner_describe(struct scanner *c, struct bytes keyspace, struct keyspace_
     if (reply->kind == VALUE_ERROR) return has_error_code(reply, "NOKEYSPACE");
     const struct bytes mode = row_get_text(reply, "mode");
     out->exists = true;
-    out->has_leader = bytes_equal(mode, BYTES_OF("raft")) || bytes_equal(mode, BYTES_OF("primary"));
+    out->has_leader = bytes_equal_str(mode, "raft") || bytes_equal_str(mode, "primary");
     reply = call_for_keyspace(c, "KEYSPACE", "FEED", keyspace);
     if (reply == NULL || reply->kind == VALUE_ERROR) return false;
     if (reply->kind != VALUE_ARRAY || reply->n == 0) return fail_as_unexpected(c);
@@ -252,7 +252,7 @@ bool scan_next_entry(struct scanner *c, struct scan *s)
                                     format_number(seed, c->options.seed),
                                     BYTES_OF("EPOCH"),
                                     format_number(epoch, s->epoch)};
-    const bool is_first = bytes_equal(buf_bytes(&s->id), BYTES_OF("0"));
+    const bool is_first = bytes_equal_str(buf_bytes(&s->id), "0");
     int64_t size;
 
     if (c->before_entry != NULL && !c->before_entry(c->context, c)) return false;
@@ -260,7 +260,7 @@ bool scan_next_entry(struct scanner *c, struct scan *s)
     if (list == NULL) return false;
     const struct bytes id = value_text(value_array_at(list + 1, 0));
     const struct resp_value *fields = value_array_at(list + 1, 1);
-    if (!is_first && bytes_equal(row_get_text(fields, "snapshot"), BYTES_OF("begin")))
+    if (!is_first && row_text_equals(fields, "snapshot", "begin"))
         return scanner_fail(c, "a snapshot was interrupted, for example by a failover");
     s->id.len = 0;
     buf_put(&s->id, id.at, id.len);

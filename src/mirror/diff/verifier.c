@@ -330,7 +330,7 @@ void verifier_note_change(struct verifier *v, struct bytes keyspace, struct byte
 {
     if (v == NULL) return;
     pthread_mutex_lock(&v->lock);
-    if (v->watched != NULL && bytes_equal(keyspace, bytes_of_str(v->current)))
+    if (v->watched != NULL && bytes_equal_str(keyspace, v->current))
         (void)key_table_mark_changes(v->watched, effects);
     pthread_mutex_unlock(&v->lock);
 }

@@ -111,8 +111,7 @@ static void attach_successors(struct cluster_feed *f, struct bytes next)
                                           .last_slot = item.last_slot};
         if (feed != NULL && feed->context == NULL)
             attach_stream(f, feed, &p)->is_leaderless_successor =
-                bytes_equal(item.mode, BYTES_OF("multi")) ||
-                bytes_equal(item.mode, BYTES_OF("paxos"));
+                bytes_equal_str(item.mode, "multi") || bytes_equal_str(item.mode, "paxos");
     }
 }
 
@@ -120,7 +119,7 @@ static bool announces_snapshots(struct bytes next)
 {
     struct feed_successor item;
 
-    return feed_parse_next_successor(&next, &item) && bytes_equal(item.id, BYTES_OF("0"));
+    return feed_parse_next_successor(&next, &item) && bytes_equal_str(item.id, "0");
 }
 
 /* ---- the catalog stream ---- */
@@ -130,7 +129,7 @@ static bool is_selected(const struct cluster_feed *f, struct bytes keyspace)
     const struct arg_list *names = f->options.keyspaces;
 
     for (int i = 0; i < names->n; i++)
-        if (bytes_equal(keyspace, bytes_of_str(names->items[i]))) return true;
+        if (bytes_equal_str(keyspace, names->items[i])) return true;
     return names->n == 0;
 }
 
@@ -216,7 +215,7 @@ static struct cluster_entry accept_entry(struct cluster_feed *f, struct cluster_
     struct cluster_entry entry = {.id = e->id,
                                   .effects = e->data,
                                   .commit_ms = feed_entry_get_time(e, "commit"),
-                                  .begins_snapshot = bytes_equal(e->snapshot, BYTES_OF("begin")),
+                                  .begins_snapshot = bytes_equal_str(e->snapshot, "begin"),
                                   .is_txn_part = row_get_text(e->fields, "txn").len > 0,
                                   .txn_shards = row_get_text(e->fields, "shards"),
                                   .ends_stream = e->next.len > 0,
@@ -225,7 +224,7 @@ static struct cluster_entry accept_entry(struct cluster_feed *f, struct cluster_
                                   .omitted = row_get_text(e->fields, "omitted")};
 
     /* A snapshot of one entry is marked only with `end`. */
-    entry.begins_snapshot |= bytes_equal(previous_id, BYTES_OF("0"));
+    entry.begins_snapshot |= bytes_equal_str(previous_id, "0");
     if (entry.begins_snapshot) await_snapshot(f, s);
     /* In MODE multi and MODE paxos, the previous entry may come from a replica with a faster
      * clock. */
@@ -344,7 +343,7 @@ static bool is_listed(struct bytes streams, const char *name)
     struct feed_successor item;
 
     while (feed_parse_next_successor(&streams, &item))
-        if (bytes_equal(item.stream, bytes_of_str(name))) return true;
+        if (bytes_equal_str(item.stream, name)) return true;
     return false;
 }
 

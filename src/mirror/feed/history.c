@@ -10,7 +10,7 @@
 /* The ids of a snapshot, and the start of a log, fit any history. */
 static bool names_log_entry(struct bytes id)
 {
-    return !bytes_start_with(id, "0") && !bytes_equal(id, BYTES_OF("1-0"));
+    return !bytes_start_with(id, "0") && !bytes_equal_str(id, "1-0");
 }
 
 enum source_history history_check_position(struct feed_reader *r, struct bytes stream,

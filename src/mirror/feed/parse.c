@@ -30,16 +30,6 @@ static struct bytes pop_span(struct bytes *rest, const char *set, bool is_in)
     return pop_bytes(rest, len);
 }
 
-/* Removes `prefix` and returns true, if the text starts with that prefix. */
-static bool skip_prefix(struct bytes *rest, const char *prefix)
-{
-    const size_t len = strlen(prefix);
-
-    if (rest->len < len || memcmp(rest->at, prefix, len) != 0) return false;
-    pop_bytes(rest, len);
-    return true;
-}
-
 struct bytes feed_pop_word(struct bytes *rest)
 {
     pop_span(rest, " \t", true);
@@ -52,31 +42,31 @@ bool parse_feed_stream_name(struct bytes text, struct stream_name_parts *out)
 {
     int64_t shard;
 
-    if (!skip_prefix(&text, "__feed__:{")) return false;
+    if (!bytes_skip_prefix(&text, "__feed__:{")) return false;
     const bool is_catalog = bytes_start_with(text, "*");
     out->keyspace = is_catalog ? pop_bytes(&text, 1) : pop_span(&text, NAME_BYTES, true);
-    if (!skip_prefix(&text, "}:") || !parse_i64(pop_span(&text, DIGITS, true), &shard) ||
-        shard > UINT32_MAX || !skip_prefix(&text, ":"))
+    if (!bytes_skip_prefix(&text, "}:") || !parse_i64(pop_span(&text, DIGITS, true), &shard) ||
+        shard > UINT32_MAX || !bytes_skip_prefix(&text, ":"))
         return false;
     out->shard = (uint32_t)shard;
     out->cluster = pop_span(&text, HEX_DIGITS, true);
-    out->is_raw = skip_prefix(&text, ":raw");
-    if (!out->is_raw) skip_prefix(&text, ":full");
+    out->is_raw = bytes_skip_prefix(&text, ":raw");
+    if (!out->is_raw) bytes_skip_prefix(&text, ":full");
     return text.len == 0 && out->cluster.len == CLUSTER_ID_BYTES && out->keyspace.len > 0 &&
            out->keyspace.len <= KEYSPACE_BYTES_MAX;
 }
 
 bool feed_id_is_valid(struct bytes id)
 {
-    if (bytes_equal(id, BYTES_OF("0")) || bytes_equal(id, BYTES_OF("$"))) return true;
-    return pop_span(&id, DIGITS, true).len > 0 && skip_prefix(&id, "-") &&
+    if (bytes_equal_str(id, "0") || bytes_equal_str(id, "$")) return true;
+    return pop_span(&id, DIGITS, true).len > 0 && bytes_skip_prefix(&id, "-") &&
            pop_span(&id, DIGITS, true).len > 0 && id.len == 0;
 }
 
 /* Removes one number of an id, and returns its digits without leading zeros. */
 static struct bytes pop_id_number(struct bytes *id)
 {
-    skip_prefix(id, "-");
+    bytes_skip_prefix(id, "-");
     pop_span(id, "0", true);
     return pop_span(id, DIGITS, true);
 }
@@ -98,14 +88,15 @@ int feed_id_compare(struct bytes a, struct bytes b)
 /* Reads a JSON string. Names and ids contain no character that needs an escape. */
 static bool pop_json_string(struct bytes *rest, struct bytes *out)
 {
-    if (!skip_prefix(rest, "\"")) return false;
+    if (!bytes_skip_prefix(rest, "\"")) return false;
     *out = pop_span(rest, "\"", false);
-    return skip_prefix(rest, "\"");
+    return bytes_skip_prefix(rest, "\"");
 }
 
 bool feed_parse_next_source(struct bytes *rest, struct bytes *name)
 {
-    return (skip_prefix(rest, "[") || skip_prefix(rest, ",")) && pop_json_string(rest, name);
+    return (bytes_skip_prefix(rest, "[") || bytes_skip_prefix(rest, ",")) &&
+           pop_json_string(rest, name);
 }
 
 static uint32_t parse_slot(struct bytes text)
@@ -120,22 +111,22 @@ bool feed_parse_next_successor(struct bytes *rest, struct feed_successor *out)
     struct bytes name, value;
 
     *out = (struct feed_successor){.id.len = 0};
-    if (!skip_prefix(rest, "[{") && !skip_prefix(rest, ",{")) return false;
+    if (!bytes_skip_prefix(rest, "[{") && !bytes_skip_prefix(rest, ",{")) return false;
     do {
-        if (!pop_json_string(rest, &name) || !skip_prefix(rest, ":")) return false;
+        if (!pop_json_string(rest, &name) || !bytes_skip_prefix(rest, ":")) return false;
         if (!pop_json_string(rest, &value)) {
             const bool is_array = rest->len > 0 && rest->at[0] == '[';
             value = pop_span(rest, is_array ? "]" : ",}", false);
-            if (is_array && !skip_prefix(rest, "]")) return false;
+            if (is_array && !bytes_skip_prefix(rest, "]")) return false;
         }
-        if (bytes_equal(name, BYTES_OF("stream"))) out->stream = value;
-        if (bytes_equal(name, BYTES_OF("id"))) out->id = value;
-        if (bytes_equal(name, BYTES_OF("after"))) out->sources = value;
-        if (bytes_equal(name, BYTES_OF("mode"))) out->mode = value;
-        if (bytes_equal(name, BYTES_OF("first_slot"))) out->first_slot = parse_slot(value);
-        if (bytes_equal(name, BYTES_OF("last_slot"))) out->last_slot = parse_slot(value);
-    } while (skip_prefix(rest, ","));
-    return skip_prefix(rest, "}");
+        if (bytes_equal_str(name, "stream")) out->stream = value;
+        if (bytes_equal_str(name, "id")) out->id = value;
+        if (bytes_equal_str(name, "after")) out->sources = value;
+        if (bytes_equal_str(name, "mode")) out->mode = value;
+        if (bytes_equal_str(name, "first_slot")) out->first_slot = parse_slot(value);
+        if (bytes_equal_str(name, "last_slot")) out->last_slot = parse_slot(value);
+    } while (bytes_skip_prefix(rest, ","));
+    return bytes_skip_prefix(rest, "}");
 }
 
 bool feed_next_field_is_valid(struct bytes next)
@@ -144,7 +135,7 @@ bool feed_next_field_is_valid(struct bytes next)
     struct stream_name_parts parts;
     struct bytes source;
 
-    if (bytes_equal(next, BYTES_OF("[]"))) return true;
+    if (bytes_equal_str(next, "[]")) return true;
     do {
         if (!feed_parse_next_successor(&next, &successor) ||
             !parse_feed_stream_name(successor.stream, &parts) || !feed_id_is_valid(successor.id))
@@ -152,6 +143,6 @@ bool feed_next_field_is_valid(struct bytes next)
         while (feed_parse_next_source(&successor.sources, &source))
             if (!parse_feed_stream_name(source, &parts)) return false;
         if (successor.sources.len > 0) return false;
-    } while (!bytes_equal(next, BYTES_OF("]")));
+    } while (!bytes_equal_str(next, "]"));
     return true;
 }

@@ -30,7 +30,7 @@ static void replace_text(char **text, struct bytes with)
 struct feed_stream *feed_reader_find_stream(const struct feed_reader *r, struct bytes name)
 {
     for (uint32_t i = 0; i < r->n_streams; i++)
-        if (bytes_equal(name, bytes_of_str(r->streams[i]->name))) return r->streams[i];
+        if (bytes_equal_str(name, r->streams[i]->name)) return r->streams[i];
     return NULL;
 }
 

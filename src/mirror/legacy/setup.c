@@ -29,11 +29,11 @@ static enum mirror_result fetch_keyspace_side(struct mirror *m, struct cluster_l
 
     if (result != MIRROR_OK) return result;
     const struct bytes mode = row_get_text(side->info.reply, "mode");
-    if (!bytes_equal(mode, BYTES_OF("raft")) && !bytes_equal(mode, BYTES_OF("primary")))
+    if (!bytes_equal_str(mode, "raft") && !bytes_equal_str(mode, "primary"))
         return mirror_set_error(m, MIRROR_FAILED,
                                 "the %s is MODE %.*s; a mirror requires MODE raft or primary", name,
                                 BYTES_ARGS(mode));
-    if (bytes_equal(row_get_text(side->info.reply, "state"), BYTES_OF("creating")))
+    if (row_text_equals(side->info.reply, "state", "creating"))
         return mirror_set_error(m, MIRROR_RETRY, "the %s is still being created", name);
     result = MIRROR_CALL(m, l, &side->streams, "KEYSPACE", "FEED", m->keyspace);
     if (result != MIRROR_OK) return result;

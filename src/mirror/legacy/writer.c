@@ -135,7 +135,7 @@ void mirror_writer_add_heartbeat(struct mirror_writer *w)
     /* Send no heartbeat while the stream waits for a new snapshot. The stream's id then differs
      * from the stored cursor's. */
     if (w->first == NULL && mirror_cursor_parse(bytes_of_str(w->stored_cursor), &cursor) &&
-        bytes_equal(cursor.id, bytes_of_str(w->stream->id)))
+        bytes_equal_str(cursor.id, w->stream->id))
         add_batch(w, NULL, 0, 0);
 }
 
@@ -202,7 +202,7 @@ static enum mirror_result connect_target(struct mirror_writer *w)
 static bool has_batch_for(const struct mirror_writer *w, struct bytes cursor)
 {
     for (const struct apply_batch *b = w->first; b != NULL; b = b->next)
-        if (bytes_equal(cursor, bytes_of_str(b->cursor))) return true;
+        if (bytes_equal_str(cursor, b->cursor)) return true;
     return false;
 }
 
@@ -210,12 +210,11 @@ static enum mirror_result handle_stored_cursor(struct mirror_writer *w, struct b
 {
     struct mirror_cursor cursor;
 
-    if (!mirror_cursor_parse(text, &cursor) ||
-        !bytes_equal(cursor.stream, bytes_of_str(w->stream->name)))
+    if (!mirror_cursor_parse(text, &cursor) || !bytes_equal_str(cursor.stream, w->stream->name))
         return mirror_set_error(w->m, MIRROR_RETRY, "%s", "");
     while (has_batch_for(w, text))
         acknowledge_first_batch(w);
-    if (!bytes_equal(text, bytes_of_str(w->stored_cursor))) {
+    if (!bytes_equal_str(text, w->stored_cursor)) {
         if (!w->is_standing_by)
             mirror_print_status(w->m, "another process is copying shard %u; standing by",
                                 w->stream->shard);

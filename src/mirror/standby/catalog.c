@@ -56,7 +56,7 @@ void catalog_plan_alter(struct session *s, struct followed_keyspace *k, const ch
 static void check_default_precedes(struct session *s, const char *keyspace, int64_t time_ms)
 {
     for (struct dlist_link *l = s->queue.streams.first; l != NULL; l = l->next) {
-        if (!bytes_equal(CUT_STREAM_OF(l)->keyspace, BYTES_OF("default")) ||
+        if (!bytes_equal_str(CUT_STREAM_OF(l)->keyspace, "default") ||
             cut_stream_position(CUT_STREAM_OF(l)).floor_ms <= time_ms ||
             !session_find_keyspace(s, BYTES_OF("default"))->is_copying)
             continue;

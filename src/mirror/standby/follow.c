@@ -78,7 +78,7 @@ static void encode_keyspace(const struct session *s, const struct followed_keysp
 {
     const struct bytes read_id = cut_stream_position(s->queue.catalog).id;
     const struct bytes own_id = buf_bytes(&k->catalog_id), name = bytes_of_str(k->name);
-    const bool is_default = bytes_equal(name, BYTES_OF("default"));
+    const bool is_default = bytes_equal_str(name, "default");
     const bool has_completeness = s->target_level >= META_FEATURE_COMPLETENESS;
     const struct keyspace_state state = {
         .catalog_name = bytes_of_str(s->feed.catalog_name),
@@ -122,7 +122,7 @@ static void finish_copying(struct session *s, struct followed_keyspace *k)
 {
     k->is_loading = k->is_copying = false;
     for (struct dlist_link *l = s->queue.streams.first; l != NULL; l = l->next)
-        if (bytes_equal(CUT_STREAM_OF(l)->keyspace, bytes_of_str(k->name)))
+        if (bytes_equal_str(CUT_STREAM_OF(l)->keyspace, k->name))
             CUT_STREAM_OF(l)->is_loading = false;
     mirror_print(k->name, "following the source");
 }

@@ -122,7 +122,7 @@ static struct target_disk *find_or_add_disk(struct buf *disks, struct bytes serv
     struct target_disk *d = (void *)disks->at;
 
     for (size_t i = 0; i < disks->len / sizeof *d; i++)
-        if (bytes_equal(bytes_of_str(d[i].server), server)) return &d[i];
+        if (bytes_equal_str(server, d[i].server)) return &d[i];
     d = memset(buf_extend(disks, sizeof *d), 0, sizeof *d);
     copy_text(d->server, sizeof d->server, server);
     return d;

@@ -35,12 +35,12 @@ bool options_have_leader(const char *policy)
 {
     const struct bytes mode = get_option(policy, OPTION_MODE);
 
-    return bytes_equal(mode, BYTES_OF("raft")) || bytes_equal(mode, BYTES_OF("primary"));
+    return bytes_equal_str(mode, "raft") || bytes_equal_str(mode, "primary");
 }
 
 bool options_have_prefix(struct bytes name, const char *policy)
 {
-    return get_option(policy, OPTION_DATABASE).len == 0 && !bytes_equal(name, BYTES_OF("default"));
+    return get_option(policy, OPTION_DATABASE).len == 0 && !bytes_equal_str(name, "default");
 }
 
 uint8_t options_database(const char *policy)
@@ -102,7 +102,7 @@ void options_put_own(struct buf *out, const char *source, const char *target, bo
                              !(id == OPTION_SHARDS && follows_shards);
         struct bytes value = get_option(target, id);
         const bool is_own = is_mirrored(id) ? source[0] != 0 && !is_same(source, target, id)
-                                            : value.len > 0 && !bytes_equal(value, BYTES_OF("0"));
+                                            : value.len > 0 && !bytes_equal_str(value, "0");
 
         if (value.len == 0 && id == OPTION_EVICT) value = BYTES_OF("none");
         if (value.len == 0 && id == OPTION_MAXMEMORY) value = BYTES_OF("0");

@@ -129,7 +129,7 @@ static enum mirror_result move_spans(struct journal *j, struct bytes rest, struc
         p->to = j->head.size + (size_t)(in.at - rest.at);
         p->from = p->to - op.payload.len;
         result = choose_host(j, &op, &p->host);
-        p->is_guest = p->host != NULL && !bytes_equal(op.keyspace, bytes_of_str(p->host->name));
+        p->is_guest = p->host != NULL && !bytes_equal_str(op.keyspace, p->host->name);
         move_span(j, page, parts);
     }
     return result;

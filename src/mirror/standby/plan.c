@@ -78,7 +78,7 @@ static bool commands_depend_on(struct bytes commands, struct bytes keyspace)
 
     for (struct cursor in = cursor_of(commands); plan_next(&in, &op);)
         if (bytes_equal(op.keyspace, keyspace) ||
-            (op.kind == OP_CREATE && bytes_equal(keyspace, BYTES_OF("default"))))
+            (op.kind == OP_CREATE && bytes_equal_str(keyspace, "default")))
             return true;
     return false;
 }

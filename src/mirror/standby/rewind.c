@@ -137,8 +137,7 @@ enum mirror_result rewind_stop_session(struct session *s)
     for (uint64_t at = 0;
          result == MIRROR_OK && (k = next_named_mirror(&t, &options->keyspaces, &at)) != NULL;) {
         struct keyspace_state state;
-        if (get_saved_state(k, &state) &&
-            bytes_equal(state.catalog_name, bytes_of_str(s->feed.catalog_name)))
+        if (get_saved_state(k, &state) && bytes_equal_str(state.catalog_name, s->feed.catalog_name))
             result = set_flag(&t, k, KEYSPACE_SAW_REWIND);
     }
     if (result != MIRROR_OK) print_problem("cannot record the reason for stopping: %s", t.error);

@@ -114,7 +114,7 @@ void session_restart_with_snapshots(struct session *s, const char *keyspace)
 bool standby_has_stopped(const struct standby *p, struct bytes name)
 {
     for (uint32_t i = 0; i < p->n_stopped; i++)
-        if (bytes_equal(name, bytes_of_str(p->stopped[i]))) return true;
+        if (bytes_equal_str(name, p->stopped[i])) return true;
     return false;
 }
 
@@ -259,7 +259,7 @@ static bool has_other_copy(const struct session *s)
         if ((standby_follows_all(p) || arg_list_contains(&p->options->keyspaces, k->name)) &&
             strcmp(k->name, s->failed_keyspace) != 0 && k->is_mirror &&
             k->record.state != RECORD_PROMOTED && get_saved_state(k, &state) &&
-            bytes_equal(state.catalog_name, bytes_of_str(s->feed.catalog_name)))
+            bytes_equal_str(state.catalog_name, s->feed.catalog_name))
             return true;
     return false;
 }

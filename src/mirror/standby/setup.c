@@ -91,7 +91,7 @@ static enum mirror_result check_clusters(struct setup *u)
     if (result != MIRROR_OK) return result;
     session_check_versions(s);
     check(parse_feed_stream_name(bytes_of_str(s->feed.catalog_name), &source));
-    if (!bytes_equal(source.cluster, bytes_of_str(s->target.cluster))) return handback_admit(s);
+    if (!bytes_equal_str(source.cluster, s->target.cluster)) return handback_admit(s);
     return session_fail(s, NULL, MIRROR_FAILED,
                         "--from and --to are the same cluster; a mirror needs an independent "
                         "cluster");
@@ -102,7 +102,7 @@ static enum mirror_result check_clusters(struct setup *u)
 static struct member *find_member(const struct setup *u, struct bytes name)
 {
     FOR_MEMBERS(u, m)
-    if (bytes_equal(name, bytes_of_str(m->copy->name))) return m;
+    if (bytes_equal_str(name, m->copy->name)) return m;
     return NULL;
 }
 
@@ -139,7 +139,7 @@ static bool is_implied_member(const struct setup *u, const struct target_keyspac
 
     if (standby_follows_all(u->p) && u->p->is_replacing && k->is_mirror) return true;
     return get_saved_state(k, &state) &&
-           bytes_equal(state.catalog_name, bytes_of_str(u->s->feed.catalog_name)) &&
+           bytes_equal_str(state.catalog_name, u->s->feed.catalog_name) &&
            (standby_follows_all(u->p) || (state.flags & KEYSPACE_IS_ADOPTED) != 0);
 }
 

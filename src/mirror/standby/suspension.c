@@ -41,7 +41,7 @@ struct foreign_shard {
 bool standby_is_suspended(const struct standby *p, struct bytes keyspace)
 {
     for (const struct suspended_keyspace *k = p->suspended; k != NULL; k = k->next)
-        if (bytes_equal(keyspace, bytes_of_str(k->name))) return true;
+        if (bytes_equal_str(keyspace, k->name)) return true;
     return false;
 }
 

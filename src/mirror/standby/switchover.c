@@ -106,7 +106,7 @@ static enum mirror_result check_promoted(struct standby_switch *w, const struct 
     struct saved_stream s;
     struct source_entry e;
     bool is_complete = get_saved_state(k->copy, &state) &&
-                       bytes_equal(state.catalog_name, bytes_of_str(w->catalog_name));
+                       bytes_equal_str(state.catalog_name, w->catalog_name);
 
     while (is_complete && saved_stream_next(&state.streams, &s)) {
         const bool has_entry = source_read_entry(&w->base.source, s.name, s.position.id, &e);
@@ -146,7 +146,7 @@ static bool get_cut(const struct standby_switch *w, const struct keyspace_pair *
                     struct keyspace_state *out)
 {
     return k->copy->record.state == RECORD_AT_CUT && get_saved_state(k->copy, out) &&
-           bytes_equal(out->catalog_name, bytes_of_str(w->catalog_name));
+           bytes_equal_str(out->catalog_name, w->catalog_name);
 }
 
 static enum mirror_result check_recent(struct standby_switch *w, const struct keyspace_pair *k)
@@ -283,9 +283,8 @@ static enum mirror_result compare_users(struct standby_switch *w)
                                                   WORDS(BYTES_OF("ACL"), BYTES_OF("DUMP")));
     if (result != MIRROR_OK) return result;
     for (struct cursor in = meta_users_cursor(users.value); meta_users_next(&in, &user);) {
-        const bool is_needed = is_all ||
-                               !(bytes_equal(user.name, META_USER_DEFAULT) ||
-                                 bytes_equal(user.name, bytes_of_str(login != NULL ? login : "")));
+        const bool is_needed = is_all || !(bytes_equal(user.name, META_USER_DEFAULT) ||
+                                           bytes_equal_str(user.name, login != NULL ? login : ""));
         const bool exists = dump_find_user(w->base.target.reply->text, user.name, &encoded);
         if (is_needed && (!exists || (is_all && !bytes_equal(encoded, user.encoded))))
             return set_different(w, "user", user.name);

@@ -57,7 +57,7 @@ static enum mirror_result fetch_options(struct target *t, struct target_keyspace
     while ((result = target_call(
                 t, -1, WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("INFO"), bytes_of_str(k->name)))) ==
                MIRROR_OK &&
-           !bytes_equal(row_get_text(t->reply, "state"), BYTES_OF("active"))) {
+           !row_text_equals(t->reply, "state", "active")) {
         result = target_set_error(t, MIRROR_RETRY,
                                   "target: keyspace %s is being created or dropped", k->name);
         if (!target_wait_to_retry(t)) break;
@@ -71,7 +71,7 @@ static enum mirror_result fetch_options(struct target *t, struct target_keyspace
     k->is_mirror = row_get_text(t->reply, "mirror").len > 0;
     k->is_resharding = row_get_text(t->reply, "reshard_phase").len > 0;
     k->has_leader = options_have_leader((const char *)k->policy.at);
-    k->is_paxos = bytes_equal(row_get_text(t->reply, "mode"), BYTES_OF("paxos"));
+    k->is_paxos = row_text_equals(t->reply, "mode", "paxos");
     return MIRROR_OK;
 }
 

@@ -142,7 +142,7 @@ static void record_feed_entry(struct feed_recorder *r, uint32_t shard, const str
 
     if (!parse_feed_entry_id(e->id, p)) fail_on_unexpected_reply(r, "XREAD");
     if (p->term == 0) p->flags |= ARCHIVE_SNAPSHOT;
-    if (bytes_equal(e->snapshot, BYTES_OF("end"))) {
+    if (bytes_equal_str(e->snapshot, "end")) {
         /* The last entry of a snapshot has both snapshot data and a log position, so write it as
          * two records. */
         const struct archive_position in_log = *p;

@@ -95,7 +95,7 @@ static bool update_keyspace(struct feed_recorder *r, const char *name, struct bu
     if (info == NULL || !policy_from_keyspace_info(info, policy)) return false;
     const struct bytes state = row_get_text(info, "state");
     const struct bytes mode = row_get_text(info, "MODE");
-    if (state.len > 0 && !bytes_equal(state, BYTES_OF("active"))) {
+    if (state.len > 0 && !bytes_equal_str(state, "active")) {
         *is_active = false;
         return true;
     }

@@ -236,7 +236,7 @@ struct source_keyspace *source_digests_find(const struct source_digests *s, stru
     struct source_keyspace *k;
 
     for (size_t i = 0; (k = source_digests_at(s, i)) != NULL; i++)
-        if (bytes_equal(bytes_of_str(k->name), name)) break;
+        if (bytes_equal_str(name, k->name)) break;
     return k;
 }
 

@@ -141,7 +141,7 @@ struct bytes s3_profile_value(struct bytes file, const char *section, const char
         if (indent <= service_indent || text.at[0] == '[') service.len = 0;
         if (text.at[0] == '[') {
             is_in_section = split_line(skip(text, 1), "]", &left, &right) &&
-                            bytes_equal(left, bytes_of_str(section));
+                            bytes_equal_str(left, section);
         } else if (!is_in_section || !split_line(text, "=", &left, &right)) {
             continue;
         } else if (service.len > 0) {

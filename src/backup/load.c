@@ -45,8 +45,7 @@ static struct bytes shift_field_ttls(const struct backup_loader *b, struct field
     if (b->ttl_shift_ms == 0 || s->length < HEADER_BYTES + DUMP_FOOTER_BYTES) return piece;
     const uint64_t crc_offset = s->length - CRC_BYTES;
     const size_t n_covered = min_u64(piece.len, crc_offset - min_u64(crc_offset, s->offset));
-    s->piece.len = 0;
-    buf_put(&s->piece, piece.at, piece.len);
+    buf_set(&s->piece, piece);
     if (s->offset == 0)
         store_u64le(s->piece.at + 1,
                     (uint64_t)backup_load_expiry_ms(b, (int64_t)load_u64le(piece.at + 1)));

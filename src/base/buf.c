@@ -35,6 +35,18 @@ void buf_put(struct buf *b, const void *at, size_t len)
     memcpy(buf_extend(b, len), at, len);
 }
 
+void buf_set(struct buf *b, struct bytes v)
+{
+    b->len = 0;
+    buf_put(b, v.at, v.len);
+}
+
+void buf_put_line(struct buf *b, struct bytes v)
+{
+    buf_put(b, v.at, v.len);
+    buf_put_u8(b, '\n');
+}
+
 void buf_put_u16(struct buf *b, uint16_t v)
 {
     store_u16le(buf_extend(b, sizeof v), v);

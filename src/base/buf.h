@@ -62,6 +62,10 @@ static inline void buf_free(struct buf *b)
 
 /* Appends `len` bytes from `at`. */
 void buf_put(struct buf *b, const void *at, size_t len);
+/* Replaces the contents with a copy of `v`, which must not point into the buffer. */
+void buf_set(struct buf *b, struct bytes v);
+/* Appends `v` and a newline. */
+void buf_put_line(struct buf *b, struct bytes v);
 /* These three functions append a little-endian integer. */
 void buf_put_u16(struct buf *b, uint16_t v);
 void buf_put_u32(struct buf *b, uint32_t v);

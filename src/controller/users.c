@@ -19,8 +19,7 @@ bool users_apply_effect(struct server *s, const struct effect *e)
         reconcile_exit_on_newer_meta(s);
         return true;
     }
-    s->users->committed.len = 0;
-    buf_put(&s->users->committed, e->value.at, e->value.len);
+    buf_set(&s->users->committed, e->value);
     return true;
 }
 

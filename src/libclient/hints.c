@@ -133,8 +133,7 @@ struct bytes hints_adapt_command(struct bytes command)
         mem = memory_new_allocator(0);
         out = buf_new(&mem);
     }
-    out.len = 0;
-    buf_put(&out, program.at, program.len);
+    buf_set(&out, program);
     /* Insert the current connection options after each server address, where admin/health/remedy.c
      * puts them too. */
     while (rest.len > 0) {

@@ -59,8 +59,7 @@ bool links_on_message(struct server *s, const struct peer_message *message)
     if (message->body.len % LINK_BYTES != 0 || message->body.len / LINK_BYTES > META_SERVERS_MAX)
         return false;
     if (p == NULL) return true;
-    p->broken_links.len = 0;
-    buf_put(&p->broken_links, message->body.at, message->body.len);
+    buf_set(&p->broken_links, message->body);
     p->broken_links_at = s->now;
     return true;
 }

@@ -126,8 +126,7 @@ bool tls_failure_on_message(struct server *s, const struct peer_message *message
     if (message->body.len % ENTRY_BYTES != 0 || message->body.len / ENTRY_BYTES > META_SERVERS_MAX)
         return false;
     if (p == NULL) return true;
-    p->tls_report.len = 0;
-    buf_put(&p->tls_report, message->body.at, message->body.len);
+    buf_set(&p->tls_report, message->body);
     p->tls_report_at = s->now;
     return true;
 }

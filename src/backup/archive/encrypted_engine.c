@@ -99,8 +99,7 @@ static const struct held_record *hold_record(struct kv_reader *r, struct bytes k
 
     if (kv_is_corrupt(encrypted) || encrypted.len < NONCE_BYTES)
         return held_records_add_lost(&r->held, key);
-    scratch->len = 0;
-    buf_put(scratch, encrypted.at, encrypted.len);
+    buf_set(scratch, encrypted);
     convert_scratch(r->e);
     const struct bytes stored = {scratch->at + NONCE_BYTES, scratch->len - NONCE_BYTES};
     return is_transient ? held_records_add_transient(&r->held, key, stored)

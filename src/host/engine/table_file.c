@@ -222,8 +222,7 @@ static void index_lost_blocks(struct table *t, struct bytes last_key)
 {
     struct block_builder empty = block_builder_new(t);
 
-    t->last_key.len = 0;
-    buf_put(&t->last_key, last_key.at, last_key.len);
+    buf_set(&t->last_key, last_key);
     buf_put_u64(&t->last_key, KEY_TYPE_VALUE);
     add_handle(&t->index, buf_bytes(&t->last_key), append_block(t, &empty));
     t->file.at[t->file.len - 1] ^= 1;

@@ -20,8 +20,7 @@ static bool has_name(struct bytes names, struct bytes name)
 static void add_name(struct buf *names, struct bytes name)
 {
     if (name.len == 0 || has_name(buf_bytes(names), name)) return;
-    buf_put(names, name.at, name.len);
-    buf_put_u8(names, '\n');
+    buf_put_line(names, name);
 }
 
 /* Adds the names in `from` that are not in `except`. */

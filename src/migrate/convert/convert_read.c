@@ -153,8 +153,7 @@ static void parse_conf_line(struct config_conversion *c, const struct conf_posit
 
     /* The space keeps a line that starts with '*' from being read as RESP. */
     buf_put_u8(&command, ' ');
-    buf_put(&command, text.at, text.len);
-    buf_put_u8(&command, '\n');
+    buf_put_line(&command, text);
     resp_parser_init(&parser, c->mem);
     const enum resp_result result = resp_parse(&parser, &limits, buf_bytes(&command), &parsed);
     if (result == RESP_COMMAND)

@@ -281,8 +281,7 @@ static void write_key_value(struct export_writer *w, const struct backup_record 
 
     if (is_first) end_key(w);
     /* Reading the value can overwrite r->key. */
-    w->key.len = 0;
-    buf_put(&w->key, r->key.at, r->key.len);
+    buf_set(&w->key, r->key);
     if (!is_string) export_input_read(in, &kind, 1);
     if (is_first) w->kind = kind;
     if (is_first) begin_key(w, r->expires_at_ms);
@@ -312,8 +311,7 @@ static void skip_older_siblings(struct export_writer *w, const char *policy, uin
     struct backup_record r = {0};
 
     for (; n > 1 && export_input_next_record(&w->in, &r); n--) {
-        w->key.len = 0;
-        buf_put(&w->key, r.key.at, r.key.len);
+        buf_set(&w->key, r.key);
         export_input_copy(&w->in, r.length, NULL);
     }
     if (w->in.failed || has_expired(w, r.expires_at_ms)) return;

@@ -35,8 +35,7 @@ static bool read_new_name(struct export_stream *s, struct export_input *in, stru
     s->name.len = 0;
     export_input_read(in, buf_extend(&s->name, len), len);
     if (is_open && bytes_equal(buf_bytes(&s->name), buf_bytes(current))) return false;
-    current->len = 0;
-    buf_put(current, s->name.at, s->name.len);
+    buf_set(current, buf_bytes(&s->name));
     return true;
 }
 

@@ -189,8 +189,7 @@ static bool copy_changed_libraries(struct scan_follower *f)
                      copy_libraries(&f->copier, buf_bytes(&s->libraries), buf_bytes(&now)));
 
     if (ok && !s->fetcher.are_libraries_refused) {
-        s->libraries.len = 0;
-        buf_put(&s->libraries, now.at, now.len);
+        buf_set(&s->libraries, buf_bytes(&now));
     }
     buf_free(&now);
     return ok;

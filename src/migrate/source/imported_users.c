@@ -118,12 +118,6 @@ bool imported_users_set_ended(struct imported_users *u, bool has_ended)
 
 /* ---- changing the users ---- */
 
-static void add_name(struct buf *names, struct bytes name)
-{
-    buf_put(names, name.at, name.len);
-    buf_put_u8(names, '\n');
-}
-
 /* Sends ACL RESTORE with the users of `wanted` that `names` lists, in the same order. */
 static bool restore_users(struct imported_users *u, struct bytes wanted, struct bytes names,
                           bool replace)
@@ -153,7 +147,7 @@ static bool create_users(struct imported_users *u, struct bytes wanted)
     for (struct cursor in = meta_users_cursor(wanted); meta_users_next(&in, &user);) {
         if (find_user(buf_bytes(&u->existing), user.name, &unused)) continue;
         put_entry(&u->entries, (struct entry){user.name, 0, hash64(user.encoded)});
-        add_name(&u->created, user.name);
+        buf_put_line(&u->created, user.name);
     }
     return u->created.len == 0 ||
            (store_entries(u) && restore_users(u, wanted, buf_bytes(&u->created), false) &&
@@ -168,7 +162,7 @@ static bool replace_users(struct imported_users *u, struct bytes wanted)
 
     for (struct cursor in = meta_users_cursor(wanted); meta_users_next(&in, &user);)
         if (find_entry(u, user.name, &e) && e.definition != hash64(user.encoded))
-            add_name(&u->replaced, user.name);
+            buf_put_line(&u->replaced, user.name);
     if (u->replaced.len == 0) return true;
     for (struct cursor in = cursor_of(buf_bytes(&u->entries)); next_entry(&in, &e);) {
         if (find_user(wanted, e.name, &user)) e.definition = hash64(user.encoded);
@@ -190,7 +184,7 @@ static bool delete_users(struct imported_users *u, struct bytes wanted)
         if (find_user(wanted, e.name, &unused)) continue;
         if (!metadata_delete_user(u->link, u->entries.mem, e.name))
             return !print_problem("cannot delete a user: %s", u->link->error);
-        add_name(&u->deleted, e.name);
+        buf_put_line(&u->deleted, e.name);
     }
     return true;
 }

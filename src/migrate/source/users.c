@@ -30,12 +30,6 @@ struct user_migration {
 
 /* ---- lists of lines ---- */
 
-static void add_line(struct buf *lines, struct bytes line)
-{
-    buf_put(lines, line.at, line.len);
-    buf_put_u8(lines, '\n');
-}
-
 static bool has_line(const struct buf *lines, struct bytes line)
 {
     for (struct bytes rest = buf_bytes(lines); rest.len > 0;)
@@ -136,7 +130,7 @@ bool source_users_read(struct source_users *u, struct import_source *s,
     if (reply == NULL) memcpy(u->error, s->error, sizeof u->error);
     for (uint32_t i = 0; reply != NULL && i < reply->n; i++) {
         const struct bytes line = value_text(reply + 1 + i);
-        if (!has_line(&u->lines, line)) add_line(&u->lines, line);
+        if (!has_line(&u->lines, line)) buf_put_line(&u->lines, line);
     }
     if (options->users && !u->has_commands) read_commands(&u->commands, s);
     u->has_commands = true;
@@ -244,7 +238,7 @@ static void add_user(struct user_migration *m, struct bytes name, struct bytes s
         warn_about_user(m, name,
                         "is not migrated, because a rule cannot be translated: ", buf_bytes(&why));
     } else if (!find_user_rules(&m->existing, name, &unused)) {
-        add_line(&m->names, name);
+        buf_put_line(&m->names, name);
         for (struct bytes rest = buf_bytes(&notes); rest.len > 0;)
             warn_about_user(m, name, "", next_token(&rest, '\n'));
     }
@@ -273,7 +267,7 @@ static bool read_existing_users(struct user_migration *m)
     struct bytes rules;
 
     for (uint32_t i = 0; reply != NULL && i < reply->n; i++)
-        add_line(&m->existing, value_text(reply + 1 + i));
+        buf_put_line(&m->existing, value_text(reply + 1 + i));
     m->is_open = find_user_rules(&m->existing, META_USER_DEFAULT, &rules) &&
                  needs_no_password(rules);
     return reply != NULL;
@@ -284,7 +278,7 @@ static void translate_users(struct user_migration *m, const struct buf *lines)
     for (struct bytes rest = buf_bytes(lines), rules, unused; rest.len > 0;) {
         const struct bytes line = next_token(&rest, '\n'), name = split_user_line(line, &rules);
         const bool is_repeated = find_user_rules(&m->added, name, &unused);
-        add_line(&m->added, line);
+        buf_put_line(&m->added, line);
         if (is_repeated)
             warn_about_user(m, name, "differs between the masters; ",
                             BYTES_OF("the first master's definition counts"));
@@ -331,7 +325,7 @@ static void warn_about_extra_users(const struct user_migration *m)
 
     for (struct bytes rest = buf_bytes(&m->existing), unused; rest.len > 0;) {
         const struct bytes name = split_user_line(next_token(&rest, '\n'), &unused);
-        if (!find_user_rules(&m->added, name, &unused)) add_line(&names, name);
+        if (!find_user_rules(&m->added, name, &unused)) buf_put_line(&names, name);
     }
     print_names("warning: sennit has users that the source lacks", &names,
                 "; no record shows whether they were imported; ACL DELUSER removes a user");

@@ -23,8 +23,7 @@ static void set_id(struct buf *id, const struct resp_value *entry)
 {
     const struct bytes text = value_text(value_array_at(entry, 0));
 
-    id->len = 0;
-    buf_put(id, text.at, text.len);
+    buf_set(id, text);
 }
 
 static int64_t get_latest_time(const struct resp_value *entry)
@@ -172,8 +171,7 @@ bool log_mark_advance(struct scanner *source, const struct keyspace_summary *k,
     bool ok = true;
 
     while (ok && get_blob(&in, &r.name) && get_blob(&in, &id)) {
-        r.id.len = 0;
-        buf_put(&r.id, id.at, id.len);
+        buf_set(&r.id, id);
         ok = read_log(source, &r);
         buf_put_blob(&advanced, r.name);
         buf_put_blob(&advanced, buf_bytes(&r.id));

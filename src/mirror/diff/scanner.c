@@ -262,8 +262,7 @@ bool scan_next_entry(struct scanner *c, struct scan *s)
     const struct resp_value *fields = value_array_at(list + 1, 1);
     if (!is_first && row_text_equals(fields, "snapshot", "begin"))
         return scanner_fail(c, "a snapshot was interrupted, for example by a failover");
-    s->id.len = 0;
-    buf_put(&s->id, id.at, id.len);
+    buf_set(&s->id, id);
     if (!parse_i64(row_get_text(fields, "commit"), &s->commit_ms)) s->commit_ms = 0;
     if (!parse_i64(row_get_text(fields, "size"), &size) || size < 0) size = USUAL_ENTRY_BYTES;
     scan_cost_add_entry(&c->cost, (uint64_t)size, is_first);

@@ -17,12 +17,6 @@ struct queued_entry {
     uint8_t storage[];
 };
 
-static void set_text(struct buf *b, struct bytes text)
-{
-    b->len = 0;
-    buf_put(b, text.at, text.len);
-}
-
 /* ---- streams ---- */
 
 static bool share_keys(const struct cut_stream *a, const struct cut_stream *b)
@@ -44,8 +38,8 @@ void cut_queue_add(struct cut_queue *q, struct cut_stream *s, const struct cut_p
 {
     s->id = buf_new(q->mem);
     s->ahead_id = buf_new(q->mem);
-    set_text(&s->id, position->id);
-    if (!MUTATED(q->bug_forgets_ahead)) set_text(&s->ahead_id, position->ahead_id);
+    buf_set(&s->id, position->id);
+    if (!MUTATED(q->bug_forgets_ahead)) buf_set(&s->ahead_id, position->ahead_id);
     s->before_ms = position->before_ms;
     s->floor_ms = position->floor_ms;
     s->is_early = position->floor_ms == INT64_MAX;
@@ -87,7 +81,7 @@ void cut_queue_remove(struct cut_queue *q, struct cut_stream *s)
 void cut_queue_mark_gap(struct cut_queue *q, struct cut_stream *s)
 {
     drop_all_entries(q, s);
-    set_text(&s->id, BYTES_OF("0"));
+    buf_set(&s->id, BYTES_OF("0"));
     s->ahead_id.len = 0;
     s->floor_ms = INT64_MAX;
     s->completeness = (struct completeness){0};
@@ -279,7 +273,7 @@ static void advance_completeness(struct cut_stream *s, const struct queued_entry
 static void drop_done_entries(struct cut_queue *q, struct cut_stream *s)
 {
     for (; s->first != NULL && s->first->is_done; drop_first_entry(q, s)) {
-        set_text(&s->id, s->first->entry.id);
+        buf_set(&s->id, s->first->entry.id);
         s->has_ended |= s->first->ends_stream;
         advance_completeness(s, s->first);
         if (bytes_equal(s->first->entry.id, buf_bytes(&s->ahead_id))) s->ahead_id.len = 0;
@@ -312,7 +306,7 @@ static void release_timed_entries(struct release *r, struct cut_stream *s, int64
         if (has_skipped && e->is_done && e->entry.effects.len > 0) ahead = e;
         if (e->closed_ms >= time_ms && s != r->q->catalog) break;
     }
-    if (ahead != NULL) set_text(&s->ahead_id, ahead->entry.id);
+    if (ahead != NULL) buf_set(&s->ahead_id, ahead->entry.id);
     s->before_ms = max_i64(s->before_ms, time_ms);
     drop_done_entries(r->q, s);
 }

@@ -49,8 +49,7 @@ struct followed_keyspace *session_next_keyspace(const struct session *s, uint64_
 
 void followed_keyspace_set_policy(struct followed_keyspace *k, struct bytes policy)
 {
-    k->policy.len = 0;
-    buf_put(&k->policy, policy.at, policy.len);
+    buf_set(&k->policy, policy);
     buf_put_u8(&k->policy, 0);
 }
 

@@ -138,8 +138,7 @@ enum mirror_result target_reload_record(struct target *t, struct target_keyspace
         t, database, WORDS(BYTES_OF("MIRROR"), BYTES_OF("LOAD"), bytes_of_str(name)));
 
     if (result != MIRROR_OK) return result;
-    k->stored.len = 0;
-    buf_put(&k->stored, t->reply->text.at, t->reply->text.len);
+    buf_set(&k->stored, t->reply->text);
     if (!mirror_record_decode(buf_bytes(&k->stored), &k->record))
         return target_set_error(t, MIRROR_FAILED,
                                 "target: the record of keyspace %s has an unknown format; use the "

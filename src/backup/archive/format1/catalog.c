@@ -90,8 +90,7 @@ static bool apply_keyspace_record(struct archive_catalog *c, const struct archiv
         c->is_span_open = false;
     }
     if (bytes_equal(buf_bytes(&k->policy), r->policy)) return true;
-    k->policy.len = 0;
-    buf_put(&k->policy, r->policy.at, r->policy.len);
+    buf_set(&k->policy, r->policy);
     return true;
 }
 

@@ -135,8 +135,7 @@ static bool bucket_list(struct object_store *s, const struct object_listing *lis
 
     while ((ok = request_page(s, listing, token))) {
         /* The page is copied, because the visitor may send requests. */
-        page.len = 0;
-        buf_put(&page, b->client.reply.body.at, b->client.reply.body.len);
+        buf_set(&page, buf_bytes(&b->client.reply.body));
         const struct bytes xml = buf_bytes(&page);
         s3_xml_text(xml, "IsTruncated", is_truncated, sizeof is_truncated);
         s3_xml_text(xml, "NextContinuationToken", next, sizeof next);

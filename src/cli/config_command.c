@@ -114,14 +114,13 @@ static void print_settings_table(const struct config *c)
 
 static int check_config(int n, const char *const *args)
 {
-    const char **flags = calloc((size_t)n + 2, sizeof *flags);
+    const char **flags = calloc_or_exit((size_t)n + 2, sizeof *flags);
     struct config_problems problems = {0};
     struct config_secrets secrets;
     struct config config;
     bool print = false;
     int n_flags = 0;
 
-    exit_unless_allocated(flags);
     for (int i = 0; i < n; i++) {
         if (strcmp(args[i], "--print") == 0) {
             print = true;

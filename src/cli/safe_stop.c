@@ -8,6 +8,7 @@
 
 #include "backup/log_end.h"
 #include "cli/status/reshard_status.h"
+#include "host/os/allocation.h"
 #include "meta/meta.h"
 
 enum {
@@ -254,8 +255,7 @@ static int64_t query_catch_up_index(struct safe_stop *s, struct cluster_link *li
 static void start_catch_up_round(struct safe_stop *s, struct cluster_link *link,
                                  const struct resp_value *shards)
 {
-    s->baseline = realloc(s->baseline, shards->n * sizeof *s->baseline);
-    check(s->baseline != NULL);
+    s->baseline = realloc_or_exit(s->baseline, shards->n * sizeof *s->baseline);
     s->n_baseline = 0;
     for (struct shard_rows shard = {0}; next_shard(shards, &shard);) {
         const int64_t catch_up_index = shard.leader == NULL

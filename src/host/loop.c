@@ -712,9 +712,8 @@ static bool open_ports(struct loop *loop, const struct config *c, char why[LOOP_
 
 struct loop *loop_new(const struct loop_config *config, char why[LOOP_ERROR_MAX])
 {
-    struct loop *loop = calloc(1, sizeof *loop);
+    struct loop *loop = calloc_or_exit(1, sizeof *loop);
 
-    exit_unless_allocated(loop);
     const int error = open_loop_descriptors(loop);
     if (error != 0) {
         snprintf(why, LOOP_ERROR_MAX, "cannot create the event loop: %s; %s", strerror(error),

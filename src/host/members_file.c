@@ -121,10 +121,9 @@ static bool read_members_file(struct members_file *f, struct config_error *why)
 struct members_file *members_file_open(const char *path, const struct endpoint *own, bool has_data,
                                        const struct log *log)
 {
-    struct members_file *f = calloc(1, sizeof *f);
+    struct members_file *f = calloc_or_exit(1, sizeof *f);
     struct config_error why;
 
-    exit_unless_allocated(f);
     f->path = path;
     f->log = log;
     endpoint_format(own, f->own_address);

@@ -99,8 +99,7 @@ static void run_iteration(struct recover_host *host)
 
     server_set_time(host->server, (struct instant){clock_monotonic_ns()}, clock_wall());
     server_end_iteration(host->server, &out);
-    struct server_action *list = malloc((out.n + 1) * sizeof *list);
-    exit_unless_allocated(list);
+    struct server_action *list = malloc_or_exit((out.n + 1) * sizeof *list);
     const uint32_t n = out.n;
     for (uint32_t i = 0; i < n; i++) {
         list[i] = out.at[i];

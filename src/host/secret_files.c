@@ -33,9 +33,8 @@ struct secret_files {
 static struct loaded_secrets *loaded_secrets_new(const struct secret_file_pair *pair,
                                                  const struct config *c)
 {
-    struct loaded_secrets *l = calloc(1, sizeof *l);
+    struct loaded_secrets *l = calloc_or_exit(1, sizeof *l);
 
-    exit_unless_allocated(l);
     for (size_t i = 0; i < 2; i++)
         config_format_value(c, pair->ids[i], l->paths[i], sizeof l->paths[i]);
     return l;
@@ -121,9 +120,8 @@ static void register_secret_reloader(struct secret_file_pair *pair,
 struct secret_files *secret_files_new(struct reload *reload, struct server *server,
                                       const struct config_secrets *secrets, const struct log *log)
 {
-    struct secret_files *files = malloc(sizeof *files);
+    struct secret_files *files = malloc_or_exit(sizeof *files);
 
-    exit_unless_allocated(files);
     *files = (struct secret_files){
         {{SETTING_PASSWORD_FILE, SETTING_SECOND_PASSWORD_FILE}, set_passwords, NULL, server, log},
         {{SETTING_CLUSTER_SECRET_FILE, SETTING_SECOND_CLUSTER_SECRET_FILE},

@@ -17,6 +17,7 @@
 #include <unistd.h>
 
 #include "base/text.h"
+#include "host/os/allocation.h"
 #include "libclient/job_mode.h"
 #include "resp/reply.h"
 
@@ -299,8 +300,7 @@ static struct resp_value *add_value(struct resp_client *c)
 {
     if (c->n_values == c->values_cap) {
         c->values_cap = c->values_cap == 0 ? 256 : c->values_cap * 2;
-        c->values = realloc(c->values, c->values_cap * sizeof *c->values);
-        check(c->values != NULL);
+        c->values = realloc_or_exit(c->values, c->values_cap * sizeof *c->values);
     }
     struct resp_value *v = &c->values[c->n_values++];
     *v = (struct resp_value){.span = 1};
@@ -425,8 +425,7 @@ bool resp_client_send_command(struct resp_client *c, int n, const char *const *a
 
     for (int i = 0; i < n; i++)
         capacity += strlen(args[i]) + 32;
-    char *out = malloc(capacity);
-    check(out != NULL);
+    char *out = malloc_or_exit(capacity);
     len = (size_t)snprintf(out, capacity, "*%d\r\n", n);
     for (int i = 0; i < n; i++)
         len += (size_t)snprintf(out + len, capacity - len, "$%zu\r\n%s\r\n", strlen(args[i]),
@@ -476,8 +475,7 @@ static bool reserve_input_space(struct resp_client *c)
     if (c->cap - c->len >= 16384) return true;
     if (c->cap >= reply_size_limit(c)) return set_error(c, "the reply is too long", "");
     c->cap = c->cap == 0 ? 65536 : c->cap * 2;
-    c->input = realloc(c->input, c->cap);
-    check(c->input != NULL);
+    c->input = realloc_or_exit(c->input, c->cap);
     return true;
 }
 

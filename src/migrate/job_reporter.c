@@ -9,6 +9,7 @@
 #include <time.h>
 
 #include "base/text.h"
+#include "host/os/allocation.h"
 
 enum { REPORT_INTERVAL_S = 5, REPORT_TIMEOUT_MS = 3000, JOB_NAME_MAX = 200 };
 
@@ -98,9 +99,8 @@ static void *reporter_thread_main(void *reporter)
 
 struct job_reporter *job_reporter_start(const struct import_options *options)
 {
-    struct job_reporter *r = calloc(1, sizeof *r);
+    struct job_reporter *r = calloc_or_exit(1, sizeof *r);
 
-    check(r != NULL);
     if (options->action == IMPORT_FILE) {
         const char *slash = strrchr(options->file, '/');
         snprintf(r->name, JOB_NAME_MAX, "%s", slash != NULL ? slash + 1 : options->file);

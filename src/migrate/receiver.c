@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "base/file_error.h"
+#include "host/os/allocation.h"
 #include "migrate/follow_report.h"
 #include "migrate/handshake.h"
 #include "migrate/psync_decoder.h"
@@ -299,9 +300,8 @@ static void *receiver_thread_main(void *receiver)
 struct psync_receiver *receiver_start(const struct import_options *options,
                                       const struct import_position *position, bool resumes)
 {
-    struct psync_receiver *r = calloc(1, sizeof *r);
+    struct psync_receiver *r = calloc_or_exit(1, sizeof *r);
 
-    check(r != NULL);
     r->options = options;
     r->partial_fd = r->snapshot.snapshot_fd = -1;
     r->handshake = (struct handshake){.history = &r->history,

@@ -8,6 +8,7 @@
 
 #include "base/text.h"
 #include "base/utf8.h"
+#include "host/os/allocation.h"
 #include "migrate/source/cluster.h"
 #include "migrate/source/reply_text.h"
 
@@ -245,10 +246,9 @@ static bool read_cluster_masters(struct import_source *s, struct source_master *
 struct source_master *source_list_masters(struct import_source *s, const struct source_info *info,
                                           uint32_t *n)
 {
-    struct source_master *masters = calloc(info->is_cluster ? SOURCE_MASTERS_MAX : 1,
-                                           sizeof *masters);
+    struct source_master *masters = calloc_or_exit(info->is_cluster ? SOURCE_MASTERS_MAX : 1,
+                                                   sizeof *masters);
 
-    check(masters != NULL);
     *n = 0;
     if (!info->is_cluster)
         masters[(*n)++] = (struct source_master){

@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "host/os/allocation.h"
 #include "libclient/report.h"
 #include "migrate/scan/position.h"
 #include "migrate/source/cluster.h"
@@ -66,8 +67,8 @@ static bool open_other_nodes(struct switch_session *s)
     for (struct bytes text = value_text(reply); text.len > 0;) {
         struct cli_target target = {.credentials = s->options->source.credentials};
         if (!parse_other_node(next_token(&text, '\n'), &target.server)) continue;
-        s->other_nodes = realloc(s->other_nodes, (s->n_other_nodes + 1) * sizeof *s->other_nodes);
-        check(s->other_nodes != NULL);
+        s->other_nodes = realloc_or_exit(s->other_nodes,
+                                         (s->n_other_nodes + 1) * sizeof *s->other_nodes);
         struct import_source *node = &s->other_nodes[s->n_other_nodes++];
         if (!source_open(node, &target) || !source_fence_old_connections(node, CONNECTION_NAME))
             source_close(node);
@@ -88,8 +89,7 @@ bool switch_open(struct switch_session *s, const struct import_options *options)
     source_close(&source);
     if (found == NULL) return source_print_error(&source);
     s->is_cluster = info.is_cluster;
-    s->masters = calloc(n, sizeof *s->masters);
-    check(s->masters != NULL);
+    s->masters = calloc_or_exit(n, sizeof *s->masters);
 
     bool ok = link_open(&s->link, &options->target, CALL_TIMEOUT_MS);
     if (!ok) print_problem("%s", s->link.error);

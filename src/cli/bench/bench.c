@@ -15,6 +15,7 @@
 #include <unistd.h>
 
 #include "cli/bench/report.h"
+#include "host/os/allocation.h"
 #include "host/os/clock.h"
 #include "host/os/memory.h"
 #include "libclient/cluster_link.h"
@@ -303,8 +304,7 @@ static void create_workers(struct bench *b)
 {
     const struct bench_options *p = b->options;
 
-    b->workers = calloc(p->threads, sizeof(struct bench_worker *));
-    check(b->workers != NULL);
+    b->workers = calloc_or_exit(p->threads, sizeof(struct bench_worker *));
     for (uint32_t i = 0; i < p->threads; i++) {
         const uint32_t first = p->clients * i / p->threads, end = p->clients * (i + 1) / p->threads;
         b->workers[i] = bench_worker_new((struct connection_range){first, end - first, p->clients},
@@ -353,8 +353,7 @@ int command_bench(int n, const char *const *args)
     if (code != 0) return code;
 
     const uint32_t n_measurements = options.n_keyspaces > 0 ? options.n_keyspaces : 1;
-    b.measurements = calloc(n_measurements, sizeof *b.measurements);
-    check(b.measurements != NULL);
+    b.measurements = calloc_or_exit(n_measurements, sizeof *b.measurements);
     create_workers(&b);
     code = benchmark_all_keyspaces(&b, n_measurements);
     for (uint32_t i = 0; i < options.threads; i++)

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "base/text.h"
+#include "host/os/allocation.h"
 
 enum {
     KEY_DIGITS = 12,
@@ -237,9 +238,8 @@ static struct request_template compile_template(const char *commands, const char
  * in a server or file system. */
 static uint8_t *make_random_value(uint64_t len, struct prng *prng)
 {
-    uint8_t *value = malloc(len + 1);
+    uint8_t *value = malloc_or_exit(len + 1);
 
-    check(value != NULL);
     for (uint64_t i = 0; i < len; i++)
         value[i] = (uint8_t)('a' + prng_below(prng, 26));
     return value;

@@ -16,6 +16,7 @@
 #include <unistd.h>
 
 #include "base/minmax.h"
+#include "host/os/allocation.h"
 #include "host/os/clock.h"
 
 enum {
@@ -155,8 +156,7 @@ static void send_or_buffer(struct bench_worker *w, struct bench_conn *c, struct 
     if (n < 0) n = 0;
     c->unsent_len = bytes.len - (size_t)n;
     c->unsent_offset = 0;
-    c->unsent = malloc(c->unsent_len);
-    check(c->unsent != NULL);
+    c->unsent = malloc_or_exit(c->unsent_len);
     memcpy(c->unsent, bytes.at + n, c->unsent_len);
     set_epoll_events(w, c, EPOLL_CTL_MOD, EPOLLIN | EPOLLOUT);
 }
@@ -492,8 +492,7 @@ void bench_worker_assign_phase(struct bench_worker *w, struct bench_phase *phase
                                             share_for_clients(w, phase->requests, s->first);
     w->result = (struct bench_result){.misses = 0};
     request_generator_init(&w->requests, &phase->traffic, clock_monotonic_ns(), first_key);
-    w->out = malloc(phase->pipeline * traffic_request_bytes_max(&phase->traffic));
-    check(w->out != NULL);
+    w->out = malloc_or_exit(phase->pipeline * traffic_request_bytes_max(&phase->traffic));
 }
 
 /* Computes this worker's schedule and sleeps until the common start time. With a rate,
@@ -616,9 +615,8 @@ void bench_worker_join(struct bench_worker *w)
 struct bench_worker *bench_worker_new(struct connection_range share,
                                       const struct bench_server *servers, uint32_t n_servers)
 {
-    struct bench_worker *w = calloc(1, sizeof *w);
+    struct bench_worker *w = calloc_or_exit(1, sizeof *w);
 
-    check(w != NULL);
     w->share = share;
     w->servers = servers;
     w->epoll = epoll_create1(EPOLL_CLOEXEC);

@@ -18,6 +18,7 @@
 #include <unistd.h>
 
 #include "cli/up/up.h"
+#include "host/os/allocation.h"
 #include "host/os/clock.h"
 #include "wire/frame.h"
 
@@ -132,8 +133,7 @@ static void read_and_queue_chunk(const struct local_cluster *up, struct proxy_co
         c->is_identified = true;
         if (is_from_same_region(up, c->target, (struct bytes){input, len})) c->delay_ns = 0;
     }
-    struct delayed_chunk *chunk = malloc(sizeof *chunk + len);
-    check(chunk != NULL);
+    struct delayed_chunk *chunk = malloc_or_exit(sizeof *chunk + len);
     *chunk = (struct delayed_chunk){.send_at_ns = clock_monotonic_ns() + c->delay_ns, .len = len};
     memcpy(chunk->bytes, input, len);
     *(e->last != NULL ? &e->last->next : &e->first) = chunk;

@@ -33,10 +33,9 @@ bool config_read_file(const char *path, uint8_t *into, size_t capacity, size_t *
 
 const char *config_read_text_file(const char *path, struct buf *out)
 {
-    uint8_t *raw = malloc(CONFIG_FILE_MAX);
+    uint8_t *raw = malloc_or_exit(CONFIG_FILE_MAX);
     size_t len = 0;
 
-    exit_unless_allocated(raw);
     const char *problem = config_read_file(path, raw, CONFIG_FILE_MAX, &len) ? NULL
                                                                              : strerror(errno);
     if (problem == NULL) {
@@ -51,12 +50,11 @@ const char *config_read_text_file(const char *path, struct buf *out)
 /* Applies the config file. Returns false if the file cannot be read. */
 static bool load_config_file(struct config *c, struct config_problems *problems)
 {
-    uint8_t *raw = malloc(CONFIG_FILE_MAX), *text = malloc(TEXT_DECODED_BYTES_MAX(CONFIG_FILE_MAX));
+    uint8_t *raw = malloc_or_exit(CONFIG_FILE_MAX),
+            *text = malloc_or_exit(TEXT_DECODED_BYTES_MAX(CONFIG_FILE_MAX));
     char location[CONFIG_LOCATION_MAX];
     size_t len = 0;
 
-    exit_unless_allocated(raw);
-    exit_unless_allocated(text);
     const char *problem = config_read_file(c->config_file, raw, CONFIG_FILE_MAX, &len)
                               ? text_file_decode((struct bytes){raw, len}, text, &len)
                               : strerror(errno);
@@ -131,8 +129,7 @@ bool config_load_changes(struct config *c, const bool may_change[SETTINGS],
     struct stat st;
 
     if (stat(c->config_file, &st) != 0 || !S_ISREG(st.st_mode)) return true;
-    struct config_problems *problems = calloc(1, sizeof *problems);
-    exit_unless_allocated(problems);
+    struct config_problems *problems = calloc_or_exit(1, sizeof *problems);
     config_init_defaults(&file);
     memcpy(file.config_file, c->config_file, sizeof file.config_file);
     bool ok = load_config_file(&file, problems) && problems->n_errors == 0;

@@ -187,9 +187,8 @@ void config_rewrite_record_change(struct config_rewrite *r, enum setting_id id, 
 
 struct config_rewrite *config_rewrite_new(const struct config *c, const struct log *log)
 {
-    struct config_rewrite *r = calloc(1, sizeof *r);
+    struct config_rewrite *r = calloc_or_exit(1, sizeof *r);
 
-    exit_unless_allocated(r);
     r->config = c;
     r->log = log;
     for (enum setting_id id = 0; id < SETTINGS; id++)

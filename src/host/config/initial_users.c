@@ -153,11 +153,10 @@ bool initial_users_load(const char *path, struct initial_users *out, struct conf
 static void *check_file(void *ctx, const struct config *c, struct config_error *why)
 {
     const char *path = c->initial_users_file;
-    struct initial_users *users = malloc(sizeof *users);
+    struct initial_users *users = malloc_or_exit(sizeof *users);
     struct stat st;
 
     (void)ctx;
-    exit_unless_allocated(users);
     if (stat(path, &st) != 0 || !S_ISREG(st.st_mode) || access(path, R_OK) != 0 ||
         initial_users_load(path, users, why))
         return users;

@@ -332,9 +332,8 @@ void reload_register(struct reload *r, enum reload_kind kind, const struct reloa
 struct reload *reload_new(const struct config *c, const struct log *log, void (*wake)(void *ctx),
                           void *ctx)
 {
-    struct reload *r = calloc(1, sizeof *r);
+    struct reload *r = calloc_or_exit(1, sizeof *r);
 
-    exit_unless_allocated(r);
     r->config = *c;
     for (enum setting_id id = 0; id < SETTINGS; id++)
         r->follows_file[id] = settings[id].reloads == RELOAD_JOBS &&

@@ -221,8 +221,7 @@ bool data_dir_list_wal_files(struct data_dir *d, struct data_dir_error *why)
         }
         if (d->n_wal_files == cap) {
             cap = cap == 0 ? 64 : cap * 2;
-            d->wal_files = realloc(d->wal_files, cap * sizeof *d->wal_files);
-            exit_unless_allocated(d->wal_files);
+            d->wal_files = realloc_or_exit(d->wal_files, cap * sizeof *d->wal_files);
         }
         d->wal_files[d->n_wal_files++] = (struct wal_file){file, (uint64_t)st.st_size};
     }

@@ -33,8 +33,7 @@ static void job_queue_push(struct job_queue *q, struct job_result v)
 {
     if (q->len == q->cap) {
         q->cap = q->cap == 0 ? 16 : q->cap * 2;
-        q->at = realloc(q->at, q->cap * sizeof *q->at);
-        exit_unless_allocated(q->at);
+        q->at = realloc_or_exit(q->at, q->cap * sizeof *q->at);
     }
     q->at[q->len++] = v;
 }
@@ -82,9 +81,8 @@ static void job_thread_free(struct job_thread *t)
 
 struct job_thread *job_thread_start(struct job_engine engine, void (*notify)(void *ctx), void *ctx)
 {
-    struct job_thread *t = calloc(1, sizeof *t);
+    struct job_thread *t = calloc_or_exit(1, sizeof *t);
 
-    exit_unless_allocated(t);
     t->engine = engine;
     t->notify = notify;
     t->ctx = ctx;

@@ -124,9 +124,8 @@ static int run_rollback_job(struct kv_job *job, struct kv_txn *txn)
 struct kv_job *rollback_job_new(const char *dir, struct group_id group, const char *name,
                                 struct bytes entries)
 {
-    struct rollback_job *r = malloc(sizeof *r + entries.len);
+    struct rollback_job *r = malloc_or_exit(sizeof *r + entries.len);
 
-    exit_unless_allocated(r);
     *r = (struct rollback_job){
         .job = {.run = run_rollback_job}, .group = group, .len = entries.len};
     snprintf(r->dir, sizeof r->dir, "%s", dir);

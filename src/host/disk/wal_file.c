@@ -34,8 +34,7 @@ void wal_dir_init(struct wal_dir *d, const char *path)
     snprintf(d->path, sizeof d->path, "%s", path);
     for (size_t i = 0; i < WAL_FDS_MAX; i++)
         d->fds[i].fd = -1;
-    d->zeros = calloc(1, WAL_ZEROS_BYTES);
-    exit_unless_allocated(d->zeros);
+    d->zeros = calloc_or_exit(1, WAL_ZEROS_BYTES);
     struct statfs fs;
     d->is_copy_on_write = statfs(path, &fs) == 0 &&
                           (fs.f_type == BTRFS_SUPER_MAGIC || fs.f_type == ZFS_MAGIC ||

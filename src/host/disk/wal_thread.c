@@ -69,8 +69,7 @@ static void append_wal_ops(struct wal_op_array *v, const struct wal_op *op, size
 {
     if (v->cap - v->len < n) {
         v->cap = (v->cap + n) * 2;
-        v->at = realloc(v->at, v->cap * sizeof *v->at);
-        exit_unless_allocated(v->at);
+        v->at = realloc_or_exit(v->at, v->cap * sizeof *v->at);
     }
     for (size_t i = 0; i < n; i++)
         v->at[v->len++] = op[i];
@@ -81,8 +80,7 @@ static void append_wal_results(struct wal_result_array *v, const struct wal_op_r
 {
     if (v->cap - v->len < n) {
         v->cap = (v->cap + n) * 2;
-        v->at = realloc(v->at, v->cap * sizeof *v->at);
-        exit_unless_allocated(v->at);
+        v->at = realloc_or_exit(v->at, v->cap * sizeof *v->at);
     }
     for (size_t i = 0; i < n; i++)
         v->at[v->len++] = done[i];
@@ -159,9 +157,8 @@ static void wal_thread_free(struct wal_thread *t)
 struct wal_thread *wal_thread_start(const char *dir, bool is_low_priority,
                                     void (*notify)(void *ctx), void *ctx)
 {
-    struct wal_thread *t = calloc(1, sizeof *t);
+    struct wal_thread *t = calloc_or_exit(1, sizeof *t);
 
-    exit_unless_allocated(t);
     t->is_low_priority = is_low_priority;
     t->notify = notify;
     t->ctx = ctx;

@@ -44,9 +44,8 @@ struct fetch_results {
 
 struct fetch_results *fetch_results_new(void)
 {
-    struct fetch_results *f = calloc(1, sizeof *f);
+    struct fetch_results *f = calloc_or_exit(1, sizeof *f);
 
-    exit_unless_allocated(f);
     return f;
 }
 

@@ -135,9 +135,8 @@ static void *fetch_thread_main(void *arg)
 
 struct fetch_threads *fetch_threads_start(struct fetch_config config)
 {
-    struct fetch_threads *t = malloc(sizeof *t);
+    struct fetch_threads *t = malloc_or_exit(sizeof *t);
 
-    exit_unless_allocated(t);
     *t = (struct fetch_threads){.config = config, .mem = memory_malloc_allocator()};
     t->queue = t->done = t->taken = buf_new(&t->mem);
     check(pthread_mutex_init(&t->lock, NULL) == 0);

@@ -63,9 +63,8 @@ bool lmdb_check_found(int rc)
 static struct kv_reader *reader_open(void *engine)
 {
     const struct kv_lmdb *l = engine;
-    struct kv_reader *r = calloc(1, sizeof *r);
+    struct kv_reader *r = calloc_or_exit(1, sizeof *r);
 
-    exit_unless_allocated(r);
     check(lmdb_check_found(mdb_txn_begin(l->env, NULL, MDB_RDONLY, &r->txn)) &&
           lmdb_check_found(mdb_cursor_open(r->txn, l->dbi, &r->cursor.cursor)));
     return r;
@@ -188,10 +187,9 @@ int kv_lmdb_run_job(void *engine, struct kv_job *job)
 
 struct kv_lmdb *kv_lmdb_open(const char *path, uint64_t create_bytes, const char **why)
 {
-    struct kv_lmdb *l = calloc(1, sizeof *l);
+    struct kv_lmdb *l = calloc_or_exit(1, sizeof *l);
     MDB_txn *txn;
 
-    exit_unless_allocated(l);
     check(sigaction(SIGBUS, &(struct sigaction){.sa_handler = on_bus_error}, NULL) == 0);
     int rc = mdb_env_create(&l->env);
     /* LMDB enlarges a map that is smaller than the file's data. */

@@ -365,10 +365,9 @@ static void copy_optional_path(char out[KV_ROCKSDB_PATH_MAX], const char *path)
 struct kv_rocksdb *kv_rocksdb_open(const struct kv_rocksdb_config *config,
                                    struct kv_rocksdb_error *error)
 {
-    struct kv_rocksdb *e = calloc(1, sizeof *e);
+    struct kv_rocksdb *e = calloc_or_exit(1, sizeof *e);
     pthread_t starter;
 
-    exit_unless_allocated(e);
     report_failed_allocations();
     *error = (struct kv_rocksdb_error){0};
     /* Exceeding the file size limit must return EFBIG instead of killing the process. */
@@ -464,8 +463,7 @@ struct engine_key *kv_rocksdb_list_file_bounds(const struct kv_rocksdb *e, size_
     const rocksdb_livefiles_t *files = rocksdb_livefiles(e->db);
 
     *n = 2 * (size_t)rocksdb_livefiles_count(files);
-    struct engine_key *keys = calloc(*n + 1, sizeof *keys);
-    exit_unless_allocated(keys);
+    struct engine_key *keys = calloc_or_exit(*n + 1, sizeof *keys);
     for (size_t i = 0; i < *n; i++) {
         struct bytes key;
         key.at = (const uint8_t *)(i % 2 == 0 ? rocksdb_livefiles_smallestkey

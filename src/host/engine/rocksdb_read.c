@@ -89,9 +89,8 @@ static struct rocks_snapshot *snapshot_ref_newest(struct kv_rocksdb *e)
 
 void rocks_publish_snapshot(struct kv_rocksdb *e)
 {
-    struct rocks_snapshot *s = malloc(sizeof *s), *previous = e->newest;
+    struct rocks_snapshot *s = malloc_or_exit(sizeof *s), *previous = e->newest;
 
-    exit_unless_allocated(s);
     *s = (struct rocks_snapshot){.older = previous,
                                  .handle = rocksdb_create_snapshot(e->db),
                                  .blocking = rocksdb_readoptions_create(),
@@ -614,9 +613,8 @@ static enum kv_check_result reader_last_check(const struct kv_reader *r)
 
 static struct kv_reader *reader_open(void *engine)
 {
-    struct kv_reader *r = malloc(sizeof *r);
+    struct kv_reader *r = malloc_or_exit(sizeof *r);
 
-    exit_unless_allocated(r);
     *r = (struct kv_reader){
         .e = engine, .snapshot = snapshot_ref_newest(engine), .mem = memory_malloc_allocator()};
     r->held = held_records_new(&r->mem, false);

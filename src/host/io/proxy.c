@@ -92,10 +92,9 @@ static void open_client_in_core(struct io_proxy *p, struct proxy_client *c, bool
 void io_proxy_add_client(struct io_proxy *p, struct conn_id id, int fd, const char *address,
                          enum client_port port)
 {
-    struct proxy_client *c = calloc(1, sizeof *c);
+    struct proxy_client *c = calloc_or_exit(1, sizeof *c);
     struct io_thread *t = p->threads;
 
-    exit_unless_allocated(c);
     for (uint32_t i = 1; i < p->n_threads; i++)
         if (p->threads[i].n_sockets < t->n_sockets) t = &p->threads[i];
     *c = (struct proxy_client){
@@ -412,9 +411,8 @@ struct io_proxy *io_proxy_new(struct loop *loop, const struct config *config,
                               enum io_mutant mutant)
 {
     const size_t n_threads = config->io_threads - 1;
-    struct io_proxy *p = calloc(1, sizeof *p + n_threads * sizeof *p->threads);
+    struct io_proxy *p = calloc_or_exit(1, sizeof *p + n_threads * sizeof *p->threads);
 
-    exit_unless_allocated(p);
     p->loop = loop;
     p->mem = memory_malloc_allocator();
     p->clients = hmap_new(&p->mem);

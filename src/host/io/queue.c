@@ -14,8 +14,7 @@ static void io_buffer_reserve(struct io_buffer *b, size_t extra_bytes)
 {
     if (LIKELY(extra_bytes <= b->cap - b->len)) return;
     b->cap = b->len + extra_bytes > 2 * b->cap ? b->len + extra_bytes : 2 * b->cap;
-    b->at = realloc(b->at, b->cap);
-    exit_unless_allocated(b->at);
+    b->at = realloc_or_exit(b->at, b->cap);
 }
 
 static void io_buffer_clear(struct io_buffer *b)

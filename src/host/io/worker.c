@@ -235,10 +235,9 @@ static void adopt_connection(struct io_worker *w, struct conn_id id, int fd)
 
 static void on_conn_ready(struct host_conn *c)
 {
-    struct worker_client *client = calloc(1, sizeof *client);
+    struct worker_client *client = calloc_or_exit(1, sizeof *client);
     uint8_t user[TLS_USER_NAME_BYTES];
 
-    exit_unless_allocated(client);
     client->backlog = buf_new(&c->net->mem);
     c->owner_state = client;
     conn_open(c);

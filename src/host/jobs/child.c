@@ -26,8 +26,7 @@ static char **filter_environment(void)
 
     while (environ[n] != NULL)
         n++;
-    char **filtered = calloc(n + 1, sizeof *filtered);
-    exit_unless_allocated(filtered);
+    char **filtered = calloc_or_exit(n + 1, sizeof *filtered);
     n = 0;
     for (char **at = environ; *at != NULL; at++)
         if (!bytes_start_with(bytes_of_str(*at), CONFIG_VARIABLE_PREFIX) &&

@@ -236,10 +236,9 @@ static void init_process(struct rdb_jobs *j, struct rdb_process *p, const char *
 
 struct rdb_jobs *rdb_jobs_new(struct loop *loop, const struct config *config)
 {
-    struct rdb_jobs *j = calloc(1, sizeof *j);
+    struct rdb_jobs *j = calloc_or_exit(1, sizeof *j);
     struct stat file;
 
-    exit_unless_allocated(j);
     j->loop = loop;
     j->log = loop->log;
     j->config = config;

@@ -226,10 +226,9 @@ static void on_timer(uv_timer_t *timer)
 
 static void *load_files_hashes(void *ctx, const struct config *c, struct config_error *why)
 {
-    uint64_t *hashes = calloc(JOB_KINDS, sizeof *hashes);
+    uint64_t *hashes = calloc_or_exit(JOB_KINDS, sizeof *hashes);
 
     (void)ctx, (void)why;
-    exit_unless_allocated(hashes);
     for (enum cluster_job_kind kind = 0; kind < JOB_KINDS; kind++)
         hashes[kind] = job_files_hash(c, kind);
     return hashes;
@@ -263,9 +262,8 @@ static bool install_settings(void *ctx, void *loaded)
 
 struct supervisor *supervisor_new(struct loop *loop)
 {
-    struct supervisor *v = calloc(1, sizeof *v);
+    struct supervisor *v = calloc_or_exit(1, sizeof *v);
 
-    exit_unless_allocated(v);
     v->loop = loop;
     for (enum cluster_job_kind kind = 0; kind < JOB_KINDS; kind++)
         v->jobs[kind] = (struct job){kind, .child.label = cluster_job_name(kind)};

@@ -150,9 +150,8 @@ static void busy_thread_free(struct busy_thread *t)
 
 struct busy_thread *busy_thread_start(void)
 {
-    struct busy_thread *t = calloc(1, sizeof *t);
+    struct busy_thread *t = calloc_or_exit(1, sizeof *t);
 
-    exit_unless_allocated(t);
     check(pthread_getcpuclockid(pthread_self(), &t->loop_cpu_clock) == 0);
     check(pthread_mutex_init(&t->lock, NULL) == 0);
     check(pthread_cond_init(&t->stop, NULL) == 0);
@@ -183,8 +182,7 @@ static void add_target(struct busy_thread *t, struct target_list *list, struct h
     check(notice.len <= sizeof target.notice);
     memcpy(target.notice, notice.at, notice.len);
     busy_thread_lock(t);
-    list->at = realloc(list->at, (list->n + 1) * sizeof *list->at);
-    exit_unless_allocated(list->at);
+    list->at = realloc_or_exit(list->at, (list->n + 1) * sizeof *list->at);
     list->at[list->n++] = target;
     busy_thread_unlock(t);
 }

@@ -117,9 +117,8 @@ static bool is_accepted_peer(const struct host_conn *c)
 
 struct host_conn *conn_new(struct net *net, struct conn_id id, enum conn_kind kind)
 {
-    struct host_conn *c = calloc(1, sizeof *c);
+    struct host_conn *c = calloc_or_exit(1, sizeof *c);
 
-    exit_unless_allocated(c);
     c->net = net;
     c->id = id;
     c->kind = kind;
@@ -306,9 +305,8 @@ void conn_fail_later(struct host_conn *c, int error)
     c->error = error;
     if (net->n_failed == net->failed_cap) {
         net->failed_cap = net->failed_cap == 0 ? 64 : net->failed_cap * 2;
-        net->failed_conns = realloc(net->failed_conns,
-                                    net->failed_cap * sizeof(struct host_conn *));
-        exit_unless_allocated(net->failed_conns);
+        net->failed_conns = realloc_or_exit(net->failed_conns,
+                                            net->failed_cap * sizeof(struct host_conn *));
     }
     net->failed_conns[net->n_failed++] = c;
 }
@@ -349,8 +347,7 @@ int conn_write_copy(struct host_conn *c, struct bytes bytes)
 {
     check(c->out == NULL);
     check(bytes.len > 0);
-    c->out = malloc(bytes.len);
-    exit_unless_allocated(c->out);
+    c->out = malloc_or_exit(bytes.len);
     memcpy(c->out, bytes.at, bytes.len);
 
     const uv_buf_t buf = {.base = (char *)c->out, .len = bytes.len};
@@ -382,9 +379,8 @@ void conn_record_send_result(struct host_conn *c, struct bytes bytes, size_t n_s
     if (c->unsent.len > 0) c->must_report_writable = true;
     if (net->n_send_results == net->send_results_cap) {
         net->send_results_cap = net->send_results_cap == 0 ? 256 : net->send_results_cap * 2;
-        net->send_results = realloc(net->send_results,
-                                    net->send_results_cap * sizeof *net->send_results);
-        exit_unless_allocated(net->send_results);
+        net->send_results = realloc_or_exit(net->send_results,
+                                            net->send_results_cap * sizeof *net->send_results);
     }
     net->send_results[net->n_send_results++] = (struct send_result){c->id, n_sent};
 }
@@ -467,17 +463,15 @@ static uv_buf_t copy_final_output(struct host_conn *c, struct bytes bytes)
         const struct tls_output out = tls_conn_encrypt_final_output(c, bytes);
         return (uv_buf_t){.base = (char *)out.at, .len = out.len};
     }
-    char *copy = malloc(bytes.len);
-    exit_unless_allocated(copy);
+    char *copy = malloc_or_exit(bytes.len);
     return (uv_buf_t){.base = memcpy(copy, bytes.at, bytes.len), .len = bytes.len};
 }
 
 static void write_final_output(struct host_conn *c, struct bytes bytes)
 {
     const uv_buf_t buf = copy_final_output(c, bytes);
-    struct final_write *final = malloc(sizeof *final);
+    struct final_write *final = malloc_or_exit(sizeof *final);
 
-    exit_unless_allocated(final);
     final->conn = c;
     final->write.data = final;
     final->at = (uint8_t *)buf.base;
@@ -582,8 +576,7 @@ void net_init(struct net *net, const struct net_events *events, uv_loop_t *uv, i
     net->conns = hmap_new(&net->mem);
     net->events_max = SOCKET_BATCH_MAX;
     net->batch = socket_batch_new();
-    net->read_slices = malloc((size_t)SOCKET_BATCH_MAX * NET_SLICE_BYTES);
-    exit_unless_allocated(net->read_slices);
+    net->read_slices = malloc_or_exit((size_t)SOCKET_BATCH_MAX * NET_SLICE_BYTES);
     check(uv_timer_init(uv, &net->deadline_timer) == 0);
     net->deadline_timer.data = net;
 }

@@ -117,10 +117,9 @@ static void on_lookup_finished(uv_async_t *handle)
 struct name_lookup *name_lookup_start(uv_loop_t *uv, const char *host, uint16_t port,
                                       name_lookup_done_fn *done, void *ctx)
 {
-    struct name_lookup *l = calloc(1, sizeof *l + strlen(host) + 1);
+    struct name_lookup *l = calloc_or_exit(1, sizeof *l + strlen(host) + 1);
     struct addrinfo *addresses = NULL;
 
-    exit_unless_allocated(l);
     check(uv_async_init(uv, &l->finished, on_lookup_finished) == 0);
     check(pthread_mutex_init(&l->mutex, NULL) == 0);
     atomic_init(&l->references, 1);

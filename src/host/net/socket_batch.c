@@ -22,9 +22,8 @@ struct socket_batch {
 
 struct socket_batch *socket_batch_new(void)
 {
-    struct socket_batch *b = calloc(1, sizeof *b);
+    struct socket_batch *b = calloc_or_exit(1, sizeof *b);
 
-    exit_unless_allocated(b);
     b->has_ring = uring_is_usable() && io_uring_queue_init(SOCKET_BATCH_MAX, &b->ring, 0) == 0;
     return b;
 }

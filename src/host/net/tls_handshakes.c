@@ -552,9 +552,8 @@ static enum tls_role tls_role_of_conn(const struct host_conn *c)
 bool tls_handshake_begin(struct host_conn *c)
 {
     if (c->kind == CONN_ADMIN || tls_mode_of_conn(c) == TLS_OFF || c->has_fallen_back) return false;
-    struct tls_handshake *h = calloc(1, sizeof *h);
+    struct tls_handshake *h = calloc_or_exit(1, sizeof *h);
 
-    exit_unless_allocated(h);
     h->conn = c;
     h->role = tls_role_of_conn(c);
     while (is_at_handshake_limit(c->net, h->role))
@@ -612,6 +611,5 @@ void tls_handshakes_init(struct net *net, const struct config *config,
     t->resume_timer.data = net;
     if (t->client_mode == TLS_OFF && t->peer_mode == TLS_OFF) return;
     check(t->credentials != NULL);
-    t->in = malloc(TLS_RECEIVE_BYTES);
-    exit_unless_allocated(t->in);
+    t->in = malloc_or_exit(TLS_RECEIVE_BYTES);
 }

@@ -329,10 +329,9 @@ static void audit_file_free(struct audit_file *f)
 struct audit_file *audit_file_open(const char *path, const struct log *log,
                                    char why[AUDIT_ERROR_MAX])
 {
-    struct audit_file *f = calloc(1, sizeof *f);
+    struct audit_file *f = calloc_or_exit(1, sizeof *f);
     struct stat st;
 
-    exit_unless_allocated(f);
     f->path = path;
     f->log = *log;
     f->fd = -1;

@@ -139,10 +139,9 @@ static struct tls_credentials *credentials_new(const struct config *c,
                                                const struct tls_server_files *files,
                                                struct config_problems *problems)
 {
-    struct tls_credentials *out = calloc(1, sizeof *out);
+    struct tls_credentials *out = calloc_or_exit(1, sizeof *out);
     struct config_error why;
 
-    exit_unless_allocated(out);
     for (unsigned role = 0; role < TLS_ROLES; role++) {
         out->contexts[role] = role_context_new(c, files, (enum tls_role)role, &why);
         if (out->contexts[role] != NULL) continue;

@@ -32,9 +32,8 @@ struct loaded_credentials {
 static struct loaded_credentials *load_credentials_once(const struct config *c,
                                                         struct config_error *why)
 {
-    struct loaded_credentials *l = calloc(1, sizeof *l);
+    struct loaded_credentials *l = calloc_or_exit(1, sizeof *l);
 
-    exit_unless_allocated(l);
     l->interval_ms = c->tls_auto_reload_ns / NS_PER_MS;
     l->credentials = tls_credentials_load(c, &l->problems);
     if (l->credentials != NULL) return l;
@@ -142,9 +141,8 @@ static bool install_credentials(void *ctx, void *loaded)
 
 struct tls_reload *tls_reload_new(struct loop *loop, struct tls_credentials *credentials)
 {
-    struct tls_reload *r = calloc(1, sizeof *r);
+    struct tls_reload *r = calloc_or_exit(1, sizeof *r);
 
-    exit_unless_allocated(r);
     r->loop = loop;
     r->credentials = credentials;
     check(uv_timer_init(&loop->uv, &r->timer) == 0);

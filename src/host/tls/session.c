@@ -53,8 +53,7 @@ static void tls_output_append(struct tls_output *out, const void *from, size_t l
 {
     if (len > out->cap - out->len) {
         out->cap = out->len + len > 2 * out->cap ? out->len + len : 2 * out->cap;
-        out->at = realloc(out->at, out->cap);
-        exit_unless_allocated(out->at);
+        out->at = realloc_or_exit(out->at, out->cap);
     }
     if (len > 0) memcpy(out->at + out->len, from, len);
     out->len += len;
@@ -91,9 +90,8 @@ static void create_bio_method(void)
 static struct tls_session *session_new(SSL_CTX *context)
 {
     static pthread_once_t once = PTHREAD_ONCE_INIT;
-    struct tls_session *s = calloc(1, sizeof *s);
+    struct tls_session *s = calloc_or_exit(1, sizeof *s);
 
-    exit_unless_allocated(s);
     check(pthread_once(&once, create_bio_method) == 0);
     s->ssl = SSL_new(context);
     exit_unless_allocated(s->ssl);

@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #include "base/utf8.h"
+#include "host/os/allocation.h"
 
 enum { COLUMN_GAP = 2 }; /* Spaces before each column. */
 
@@ -31,14 +32,12 @@ void text_table_add(struct text_table *table, struct bytes text, enum text_style
 {
     if (table->n_cells == table->cells_cap) {
         table->cells_cap = table->cells_cap == 0 ? 64 : table->cells_cap * 2;
-        table->cells = realloc(table->cells, table->cells_cap * sizeof *table->cells);
-        check(table->cells != NULL);
+        table->cells = realloc_or_exit(table->cells, table->cells_cap * sizeof *table->cells);
     }
     const size_t escaped_max = text.len * UTF8_ESCAPE_BYTES;
     if (table->text_cap - table->text_len < escaped_max) {
         table->text_cap = (table->text_len + escaped_max) * 2;
-        table->text = realloc(table->text, table->text_cap);
-        check(table->text != NULL);
+        table->text = realloc_or_exit(table->text, table->text_cap);
     }
     const size_t len = escaped_max == 0
                            ? 0

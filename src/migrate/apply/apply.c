@@ -11,6 +11,7 @@
 #include "backup/load.h"
 #include "base/text.h"
 #include "data/rdb/file.h"
+#include "host/os/allocation.h"
 #include "host/os/memory.h"
 #include "libclient/report.h"
 #include "migrate/apply/imported_libraries.h"
@@ -51,9 +52,8 @@ static void choose_position_keyspace(struct applier *a, const char *source)
 struct applier *apply_open(const struct import_options *options, const char *source,
                            const uint8_t *slots)
 {
-    struct applier *a = calloc(1, sizeof *a);
+    struct applier *a = calloc_or_exit(1, sizeof *a);
 
-    check(a != NULL);
     a->mem = memory_malloc_allocator();
     a->queue = a->commands = a->request = a->parts.list = a->parts.rest = buf_new(&a->mem);
     a->target_names = buf_new(&a->mem);

@@ -9,6 +9,7 @@
 #include "base/hash.h"
 #include "base/text.h"
 #include "data/rdb/module.h"
+#include "host/os/allocation.h"
 #include "migrate/follow_report.h"
 #include "migrate/source/locator.h"
 
@@ -43,9 +44,8 @@ bool is_module_type_name(struct bytes type)
 
 struct module_commands *module_commands_new(const struct import_options *options, struct mem *mem)
 {
-    struct module_commands *m = calloc(1, sizeof *m);
+    struct module_commands *m = calloc_or_exit(1, sizeof *m);
 
-    check(m != NULL);
     m->options = options;
     m->request = buf_new(mem);
     return m;

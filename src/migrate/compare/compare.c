@@ -18,6 +18,7 @@
 
 #include "backup/load.h"
 #include "base/hash.h"
+#include "host/os/allocation.h"
 #include "host/os/memory.h"
 #include "libclient/compare/fingerprint.h"
 #include "libclient/output/json_print.h"
@@ -559,9 +560,8 @@ static bool compare_and_print(struct comparison *c)
 struct comparison *compare_open(const struct import_options *options,
                                 struct compare_request *request)
 {
-    struct comparison *c = calloc(1, sizeof *c);
+    struct comparison *c = calloc_or_exit(1, sizeof *c);
 
-    check(c != NULL);
     c->options = *options;
     /* The admin socket has the port 0, and also leads to the other servers. */
     if (request->server != NULL && options->target.server.port != 0)

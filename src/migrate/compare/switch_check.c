@@ -6,6 +6,7 @@
 #include <stdlib.h>
 
 #include "backup/load.h"
+#include "host/os/allocation.h"
 #include "host/os/memory.h"
 #include "libclient/output/json_print.h"
 #include "libclient/report.h"
@@ -52,8 +53,7 @@ static bool open_masters(struct switch_check *k)
     struct switch_session *s = k->session;
 
     k->mem = memory_malloc_allocator();
-    k->masters = calloc(s->n_masters, sizeof *k->masters);
-    check(k->masters != NULL);
+    k->masters = calloc_or_exit(s->n_masters, sizeof *k->masters);
     for (struct switch_master *from = s->masters; k->n_masters < s->n_masters; from++) {
         struct checked_master *m = &k->masters[k->n_masters++];
         const struct endpoint server = apply_current_server(from->applier);

@@ -51,8 +51,7 @@ static struct redis_conf_line *add_line(struct config_conversion *c, const struc
 
     for (uint32_t i = 0; i < n; i++)
         size += words[i].len + 1;
-    struct redis_conf_line *line = malloc(size);
-    exit_unless_allocated(line);
+    struct redis_conf_line *line = malloc_or_exit(size);
     char *next = (char *)line + head, *name = next;
     *line = (struct redis_conf_line){.directive = redis_directive_find(words[0]),
                                      .line_number = at->line_number,
@@ -167,10 +166,9 @@ static void parse_conf_line(struct config_conversion *c, const struct conf_posit
 static void parse_acl_line(struct config_conversion *c, const struct conf_position *at,
                            struct bytes text)
 {
-    struct bytes *words = calloc(text.len, sizeof *words);
+    struct bytes *words = calloc_or_exit(text.len, sizeof *words);
     uint32_t n = 0;
 
-    exit_unless_allocated(words);
     for (size_t start = 0, end = 0; end <= text.len; end++) {
         if (end < text.len && text.at[end] != ' ' && text.at[end] != '\t') continue;
         if (end > start) words[n++] = (struct bytes){text.at + start, end - start};

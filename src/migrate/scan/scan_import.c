@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "host/os/allocation.h"
 #include "host/os/memory.h"
 #include "libclient/report.h"
 #include "migrate/follow_report.h"
@@ -61,9 +62,8 @@ static bool open_source(struct scan_import *s)
 
 int scan_import_main(const struct import_options *options)
 {
-    struct scan_import *s = calloc(1, sizeof *s);
+    struct scan_import *s = calloc_or_exit(1, sizeof *s);
 
-    check(s != NULL);
     s->options = options;
     s->mem = memory_new_allocator(0);
     s->table.directory = options->spool_dir;

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 
 #include "base/hash.h"
+#include "host/os/allocation.h"
 #include "migrate/source/reply_text.h"
 
 /* ---- CLUSTER SLOTS ---- */
@@ -109,11 +110,10 @@ uint64_t redis_cluster_hash_layout(const struct source_master *masters, uint32_t
 static bool read_slot_owner(struct import_source *s, const struct source_master *wanted,
                             struct source_master *owner, struct address_list *nodes)
 {
-    struct source_master *masters = calloc(SOURCE_MASTERS_MAX, sizeof *masters);
+    struct source_master *masters = calloc_or_exit(SOURCE_MASTERS_MAX, sizeof *masters);
     const uint32_t slot = redis_cluster_first_slot(wanted);
     uint32_t n, i = 0;
 
-    check(masters != NULL);
     const bool has_read = redis_cluster_read_masters(s, masters, &n, nodes);
     while (i < n && (masters[i].slots[slot / 8] >> slot % 8 & 1) == 0)
         i++;

@@ -7,6 +7,7 @@
 #include <stdlib.h>
 #include <time.h>
 
+#include "host/os/allocation.h"
 #include "migrate/source/cluster.h"
 #include "migrate/source/sentinel.h"
 
@@ -161,9 +162,8 @@ bool source_check_current(struct import_source *s, const struct import_options *
 
 struct source_locator *source_locator_new(const struct import_options *options)
 {
-    struct source_locator *l = calloc(1, sizeof *l);
+    struct source_locator *l = calloc_or_exit(1, sizeof *l);
 
-    check(l != NULL);
     l->options = options;
     l->state.master.address = options->source.server;
     pthread_mutex_init(&l->lock, NULL);

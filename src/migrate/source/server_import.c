@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "host/os/allocation.h"
 #include "host/os/memory.h"
 #include "libclient/report.h"
 #include "migrate/import.h"
@@ -133,10 +134,9 @@ static int run_for_master(const void *all, uint32_t index)
 static bool run_for_all_masters(const struct server_import *all)
 {
     const struct import_options *options = all->options;
-    struct worker *workers = calloc(all->n_masters, sizeof *workers);
+    struct worker *workers = calloc_or_exit(all->n_masters, sizeof *workers);
     bool ok = true;
 
-    check(workers != NULL);
     for (uint32_t i = 0; i < all->n_masters; i++) {
         workers[i] = (struct worker){.run = run_for_master, .context = all, .index = i};
         endpoint_format(&all->masters[i].address, workers[i].label);
@@ -214,9 +214,8 @@ int import_server_main(const struct import_options *options)
 {
     struct mem mem = memory_malloc_allocator();
     struct source_users users = {.lines = buf_new(&mem)};
-    struct server_import *all = calloc(1, sizeof *all);
+    struct server_import *all = calloc_or_exit(1, sizeof *all);
 
-    check(all != NULL);
     all->options = options;
     all->n_masters = 1;
     const int exit_code = !options->all_masters || find_masters(all) ? run_with_users(all, &users)

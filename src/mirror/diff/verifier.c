@@ -250,8 +250,7 @@ struct verifier *verifier_start(const struct mirror_options *options, const char
     sigset_t all, before;
 
     if (options->verify.every_ms == 0) return NULL;
-    struct verifier *v = calloc(1, sizeof *v);
-    exit_unless_allocated(v);
+    struct verifier *v = calloc_or_exit(1, sizeof *v);
     v->options = *options;
     snprintf(v->catalog_name, sizeof v->catalog_name, "%s", catalog_name);
     check(pthread_mutex_init(&v->lock, NULL) == 0);

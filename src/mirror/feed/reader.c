@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "host/os/allocation.h"
 #include "libclient/job_mode.h"
 #include "mirror/feed/parse.h"
 #include "mirror/feed/streams.h"
@@ -266,8 +267,7 @@ static bool parse_entries(struct feed_reader *r, const struct resp_value *reply,
     if (list->kind != VALUE_ARRAY) return false;
     if (list->n > r->entries_cap) {
         r->entries_cap = list->n;
-        r->entries = realloc(r->entries, list->n * sizeof *r->entries);
-        check(r->entries != NULL);
+        r->entries = realloc_or_exit(r->entries, list->n * sizeof *r->entries);
     }
     for (; *n < list->n; ++*n, v += v->span)
         if (!parse_entry(v, &r->entries[*n])) return false;
@@ -391,8 +391,7 @@ static void poll_streams_and_caller_fds(struct feed_reader *r, struct pollfd *ca
 
     if (n > r->fds_cap) {
         r->fds_cap = n;
-        r->fds = realloc(r->fds, n * sizeof *r->fds);
-        check(r->fds != NULL);
+        r->fds = realloc_or_exit(r->fds, n * sizeof *r->fds);
     }
     for (uint32_t i = 0; i < r->n_streams; i++) {
         struct feed_stream *s = r->streams[i];

@@ -7,14 +7,14 @@
 #include <stdlib.h>
 
 #include "base/buf.h"
+#include "host/os/allocation.h"
 #include "host/os/memory.h"
 #include "mirror/feed/parse.h"
 
 char *feed_copy_text(struct bytes text)
 {
-    char *copy = calloc(1, text.len + 1);
+    char *copy = calloc_or_exit(1, text.len + 1);
 
-    check(copy != NULL);
     if (text.len > 0) memcpy(copy, text.at, text.len);
     return copy;
 }

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <unistd.h>
 
+#include "host/os/allocation.h"
 #include "libclient/report.h"
 #include "mirror/legacy/legacy.h"
 
@@ -92,11 +93,10 @@ static int run_all_mirrors(struct mirror *mirrors, uint32_t n)
 int legacy_mirror_run(const struct mirror_options *options)
 {
     const struct arg_list *keyspaces = &options->keyspaces;
-    struct mirror *mirrors = calloc((size_t)keyspaces->n, sizeof *mirrors);
+    struct mirror *mirrors = calloc_or_exit((size_t)keyspaces->n, sizeof *mirrors);
     uint32_t n_open = 0;
     int code = 0;
 
-    check(mirrors != NULL);
     for (; n_open < (uint32_t)keyspaces->n && code == 0; n_open++)
         code = open_keyspace_mirror(&mirrors[n_open], options, keyspaces->items[n_open]);
     if (code == 0) code = run_all_mirrors(mirrors, n_open);

@@ -7,6 +7,7 @@
 
 #include "base/minmax.h"
 #include "base/text.h"
+#include "host/os/allocation.h"
 #include "libclient/report.h"
 #include "mirror/feed/completeness_text.h"
 #include "mirror/feed/parse.h"
@@ -67,9 +68,9 @@ const char *suspension_describe(const struct standby *p, char *out, size_t size)
 
 static struct suspended_keyspace *suspend(struct session *s, const struct followed_keyspace *k)
 {
-    struct suspended_keyspace *added = calloc(1, sizeof *added), **end = &s->standby->suspended;
+    struct suspended_keyspace *added = calloc_or_exit(1, sizeof *added),
+                              **end = &s->standby->suspended;
 
-    check(added != NULL);
     memcpy(added->name, k->name, sizeof k->name);
     added->completeness.time_ms = k->cut_ms;
     if (k->completeness.time_ms != 0) completeness_merge(&added->completeness, &k->completeness);

@@ -182,9 +182,8 @@ static bool detect_keyspace_changes(struct backup_run *r, struct cluster_link *l
 
     if (names == NULL) return false;
     r->is_outdated = names->n != r->layout.n_keyspaces;
-    for (uint32_t i = 0; i < names->n; i++)
-        r->is_outdated |= manifest_find_keyspace(&r->layout,
-                                                 value_text(value_array_at(names, i))) ==
+    FOR_ELEMENTS (element, names)
+        r->is_outdated |= manifest_find_keyspace(&r->layout, value_text(element)) ==
                           r->layout.n_keyspaces;
     return true;
 }

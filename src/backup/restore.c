@@ -249,12 +249,10 @@ static bool check_keyspace_writable(struct restore_run *r, const struct manifest
 
 static bool has_server_in_region(const struct resp_value *servers, struct bytes region)
 {
-    for (uint32_t i = 0; i < servers->n; i++) {
-        const struct resp_value *row = value_array_at(servers, i);
+    FOR_ELEMENTS (row, servers)
         if (bytes_equal(row_get_text(row, "region"), region) &&
             row_text_equals(row, "state", "active"))
             return true;
-    }
     return false;
 }
 

@@ -28,8 +28,8 @@ static bool is_default_user_passwordless(struct cluster_link *l)
                                          : NULL;
 
     if (flags == NULL) return l->target.credentials->password.len == 0;
-    for (uint32_t i = 0; i < flags->n; i++)
-        if (bytes_equal_str(value_text(value_array_at(flags, i)), "nopass")) return true;
+    FOR_ELEMENTS (element, flags)
+        if (bytes_equal_str(value_text(element), "nopass")) return true;
     return false;
 }
 

@@ -76,8 +76,8 @@ static void remove_excess_siblings(struct key_siblings *b)
 
 static bool contains_value(const struct resp_value *existing, struct bytes value)
 {
-    for (uint32_t i = 0; i < existing->n; i++)
-        if (bytes_equal(value_text(value_array_at(existing, i)), value)) return true;
+    FOR_ELEMENTS (element, existing)
+        if (bytes_equal(value_text(element), value)) return true;
     return false;
 }
 

@@ -154,10 +154,9 @@ static bool query_server_list(struct resp_client *c, const struct resp_value **r
  * preferred leader. */
 static int64_t count_led_shards(const struct resp_value *shards, struct bytes name)
 {
-    const struct resp_value *row = shards + 1;
     int64_t n = 0;
 
-    for (uint32_t i = 0; i < shards->n; i++, row += row->span)
+    FOR_ELEMENTS (row, shards)
         n += row_text_equals(row, "role", "leader") &&
              bytes_equal(row_get_text(row, "name"), name) &&
              !row_text_equals(row, "keyspace", "(meta)");
@@ -177,8 +176,7 @@ static void print_server_table(const struct resp_value *servers, const struct re
     enum { KEYS = sizeof keys / sizeof *keys };
     struct text_table g = text_table_new(columns, KEYS);
 
-    for (uint32_t i = 0; i < servers->n; i++) {
-        const struct resp_value *row = value_array_at(servers, i);
+    FOR_ELEMENTS (row, servers) {
         const bool is_active = row_text_equals(row, "state", "active");
         for (size_t k = 0; k < KEYS; k++) {
             struct bytes text = row_get_text(row, keys[k]);
@@ -205,11 +203,10 @@ static void print_server_table(const struct resp_value *servers, const struct re
  * server currently leads. */
 static void print_servers_json(const struct resp_value *servers, const struct resp_value *shards)
 {
-    const struct resp_value *row = servers + 1;
     struct buf doc = json_begin();
 
     json_open(&doc, NULL, '[');
-    for (uint32_t i = 0; i < servers->n; i++, row += row->span) {
+    FOR_ELEMENTS (row, servers) {
         json_open(&doc, NULL, '{');
         for (uint32_t k = 0; k + 1 < row->n; k += 2) {
             const struct resp_value *name = value_array_at(row, k);
@@ -257,10 +254,8 @@ static int run_list_subcommand(struct resp_client *c, const struct options *o)
  * member. */
 static const struct resp_value *find_server_row(const struct resp_value *servers, const char *name)
 {
-    for (uint32_t i = 0; i < servers->n; i++) {
-        const struct resp_value *row = value_array_at(servers, i);
+    FOR_ELEMENTS (row, servers)
         if (row_text_equals(row, "name", name)) return row;
-    }
     return NULL;
 }
 
@@ -296,11 +291,9 @@ static bool query_server_list_anywhere(struct cluster_link *link, const struct r
 
 static bool shard_has_leader(const struct resp_value *rows, struct bytes shard)
 {
-    for (uint32_t i = 0; i < rows->n; i++) {
-        const struct resp_value *row = value_array_at(rows, i);
+    FOR_ELEMENTS (row, rows)
         if (bytes_equal(row_get_text(row, "shard"), shard) && shard_row_is_authoritative(row))
             return true;
-    }
     return false;
 }
 
@@ -315,8 +308,7 @@ static void warn_if_stuck(struct cluster_link *link, const struct options *o)
     struct bytes warned = {0};
 
     if (rows == NULL || rows->kind != VALUE_ARRAY) return;
-    for (uint32_t i = 0; i < rows->n; i++) {
-        const struct resp_value *row = value_array_at(rows, i);
+    FOR_ELEMENTS (row, rows) {
         const struct bytes keyspace = row_get_text(row, "keyspace");
         if (bytes_equal(keyspace, warned) || shard_has_leader(rows, row_get_text(row, "shard")))
             continue;
@@ -347,9 +339,8 @@ static int64_t row_integer_or_zero(const struct resp_value *row, const char *nam
 
 static const struct resp_value *find_server_row_by_id(const struct resp_value *servers, int64_t id)
 {
-    for (uint32_t i = 0; i < servers->n; i++)
-        if (row_integer_or_zero(value_array_at(servers, i), "id") == id)
-            return value_array_at(servers, i);
+    FOR_ELEMENTS (row, servers)
+        if (row_integer_or_zero(row, "id") == id) return row;
     return NULL;
 }
 
@@ -507,8 +498,7 @@ static void warn_of_unreplicated_writes(struct cluster_link *link, const char *n
     struct bytes warned = {0};
 
     if (rows == NULL || rows->kind != VALUE_ARRAY) return;
-    const struct resp_value *row = rows + 1;
-    for (uint32_t i = 0; i < rows->n; i++, row += row->span) {
+    FOR_ELEMENTS (row, rows) {
         const struct bytes keyspace = row_get_text(row, "keyspace");
         if (!row_text_equals(row, "role", "site") || !row_text_equals(row, "name", name) ||
             row_integer_or_zero(row, "applied") >= 0 || bytes_equal(keyspace, warned))

@@ -25,8 +25,7 @@ int run_keyspace_check(struct resp_client *c, const char *name, bool json, bool 
     if (!resp_client_call(c, 3, args, &reply)) return print_problem("%s", c->error);
     if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
     struct text_table table = text_table_new(columns, COLUMNS);
-    const struct resp_value *row = reply + 1;
-    for (uint32_t i = 0; i < reply->n; i++, row += row->span) {
+    FOR_ELEMENTS (row, reply) {
         const bool has_problem = row_get_text(row, "problem").len > 0;
         problems += has_problem;
         for (size_t k = 0; k < COLUMNS; k++)

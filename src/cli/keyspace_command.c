@@ -344,8 +344,7 @@ static int64_t count_keyspace_keys(struct resp_client *c, const char *name)
     int64_t keys = 0, shard_keys_max = 0, shard = -1;
 
     if (!resp_client_call(c, 3, args, &reply) || reply->kind != VALUE_ARRAY) return -1;
-    const struct resp_value *row = reply + 1;
-    for (uint32_t i = 0; i < reply->n; i++, row += row->span) {
+    FOR_ELEMENTS (row, reply) {
         const struct resp_value *row_keys = value_map_get(row, "keys"),
                                 *row_shard = value_map_get(row, "shard");
         if (!shard_row_is_authoritative(row) || row_keys == NULL || row_shard == NULL) continue;

@@ -37,8 +37,7 @@ static void print_comparison(const struct resp_value *preview, const char *title
 static void print_obstacles(const struct resp_value *rows)
 {
     printf("\nKeys and locks that prevent the change\n%s", rows->n == 0 ? "  none\n" : "");
-    for (uint32_t i = 0; i < rows->n; i++) {
-        const struct resp_value *row = value_array_at(rows, i);
+    FOR_ELEMENTS (row, rows) {
         const struct resp_value *examples = value_map_get(row, "examples");
 
         print_line(4, "  %.*s %.*s; %.*s", ROW_TEXT_ARGS(row, "count"),
@@ -78,8 +77,8 @@ static void print_commands(const struct resp_value *preview)
         print_command(value_array_at(rows, i));
     if (row_get_integer(preview, "truncated") != 0)
         print_line(2, "  The list is incomplete, because there are too many different scripts.");
-    for (uint32_t i = 0; i < unreachable->n; i++) {
-        const struct bytes name = value_text(value_array_at(unreachable, i));
+    FOR_ELEMENTS (element, unreachable) {
+        const struct bytes name = value_text(element);
         print_line(2, "  The list lacks the commands of server %.*s, which did not reply.",
                    BYTES_ARGS(name));
     }
@@ -97,14 +96,12 @@ static void print_latency(const struct resp_value *preview)
     char before[UNIT_TEXT_MAX], after[UNIT_TEXT_MAX];
 
     printf("\nWrite latency from measured round trips, without the disk sync\n");
-    for (uint32_t i = 0; i < rows->n; i++) {
-        const struct resp_value *row = value_array_at(rows, i);
+    FOR_ELEMENTS (row, rows)
         print_line(4, "  from %s%.*s: %s now, %s after",
                    row_get_text(row, "region").len > 0 ? "region " : "servers without a region",
                    ROW_TEXT_ARGS(row, "region"),
                    format_latency(row_get_integer(row, "before_us"), before),
                    format_latency(row_get_integer(row, "after_us"), after));
-    }
     if (row_text_equals(value_map_get(preview, "after"), "mode", "paxos"))
         print_line(2, "  A write takes two or three times as long if another server wrote last to "
                       "its hash slot.");

@@ -34,9 +34,8 @@ static void print_lock_table(const struct resp_value *locks, bool coloured)
         {"TTL", COLUMN_NUMBER}, {"WAITING", COLUMN_NUMBER},
     };
     struct text_table table = text_table_new(columns, sizeof columns / sizeof columns[0]);
-    const struct resp_value *row = locks + 1;
 
-    for (uint32_t i = 0; i < locks->n; i++, row += row->span) {
+    FOR_ELEMENTS (row, locks) {
         char ttl[UNIT_TEXT_MAX], name[LOAD_KEY_TEXT_MAX], owner[LOAD_KEY_TEXT_MAX];
         const bool has_waiters = row_get_integer(row, "waiting") > 0;
         text_table_addf(&table, STYLE_PLAIN, "%s",

@@ -85,7 +85,7 @@ static bool next_shard(const struct resp_value *shards, struct shard_rows *shard
  * switched off without affecting safety. */
 static bool is_server_drained(const struct resp_value *servers, int64_t id)
 {
-    for (const struct resp_value *row = servers + 1; row != array_end(servers); row += row->span)
+    FOR_ELEMENTS (row, servers)
         if (row_get_integer(row, "id") == id) return row_text_equals(row, "state", "drained");
     return false;
 }
@@ -97,7 +97,7 @@ static bool is_server_drained(const struct resp_value *servers, int64_t id)
 static void check_servers_reachable(struct safe_stop *s, const struct resp_value *servers,
                                     const struct resp_value *source)
 {
-    for (const struct resp_value *row = servers + 1; row != array_end(servers); row += row->span) {
+    FOR_ELEMENTS (row, servers) {
         if (row_get_integer(row, "reachable") == 1 || row_text_equals(row, "state", "drained"))
             continue;
         if (source == NULL)
@@ -114,7 +114,7 @@ static void check_servers_reachable(struct safe_stop *s, const struct resp_value
  * cluster. */
 static void check_broken_links(struct safe_stop *s, const struct resp_value *servers)
 {
-    for (const struct resp_value *row = servers + 1; row != array_end(servers); row += row->span) {
+    FOR_ELEMENTS (row, servers) {
         const struct resp_value *links = value_map_get(row, "broken-links");
         if (links == NULL || links->n == 0) continue;
         message_list_add(&s->blockers, "server %.*s cannot reach server %.*s directly",
@@ -158,7 +158,7 @@ static void check_all_links(struct safe_stop *s, const struct cluster_link *link
 {
     bool are_all_queried = true;
 
-    for (const struct resp_value *row = servers + 1; row != array_end(servers); row += row->span)
+    FOR_ELEMENTS (row, servers)
         if (!row_text_equals(row, "state", "drained") && !check_server_links(s, link, row))
             are_all_queried = false;
     if (!are_all_queried)
@@ -306,7 +306,7 @@ static void check_site_lag(struct safe_stop *s, const struct resp_value *row, in
     char text[MESSAGE_TEXT_MAX];
 
     if (sends == NULL) return;
-    for (const struct resp_value *to = sends + 1; to != array_end(sends); to += to->span) {
+    FOR_ELEMENTS (to, sends) {
         const int64_t writes = row_get_integer(to, "writes");
         if (writes < 0)
             snprintf(text, sizeof text, "server %.*s has not reported which writes it has",
@@ -349,7 +349,7 @@ static void warn_of_outages(struct safe_stop *s, struct cluster_link *link)
                                                       (const char *const[]){"KEYSPACE", "HEALTH"});
 
     if (rows == NULL) return;
-    for (const struct resp_value *row = rows + 1; row != array_end(rows); row += row->span)
+    FOR_ELEMENTS (row, rows)
         if (row_get_integer(row, "failures_most") == 0 && !row_text_equals(row, "name", "(meta)")) {
             s->may_cause_outage = true;
             message_list_add(&s->warnings,

@@ -309,8 +309,8 @@ static bool fetch_keyspaces(struct cluster_link *l, struct manifest *m)
     if (names == NULL) return false;
     if (names->kind != VALUE_ARRAY) return set_unexpected_reply_error(l, "KEYSPACE LIST");
 
-    for (uint32_t i = 0; i < names->n; i++) {
-        const struct bytes name = value_text(value_array_at(names, i));
+    FOR_ELEMENTS (element, names) {
+        const struct bytes name = value_text(element);
         if (name.len == 0 || name.len > MANIFEST_NAME_MAX)
             return set_unexpected_reply_error(l, "KEYSPACE LIST");
         manifest_add_keyspace(m, name, (struct bytes){NULL, 0});

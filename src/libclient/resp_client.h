@@ -133,6 +133,11 @@ void resp_client_set_blocking(struct resp_client *c, bool is_blocking);
  * or TLS may have buffered further replies. */
 MUST_USE bool resp_client_try_receive(struct resp_client *c, const struct resp_value **reply);
 
+/* Loops over the elements of `array`. Other kinds of value have no elements. */
+#define FOR_ELEMENTS(element, array)                                                               \
+    for (const struct resp_value *element = (array) + 1; element < (array) + (array)->span;        \
+         element += element->span)
+
 /* Returns element i of an array. */
 const struct resp_value *value_array_at(const struct resp_value *array, uint32_t i);
 /* Looks up `name` (ignoring case) in a RESP2 map, which is an array of alternating names

@@ -17,8 +17,8 @@ bool print_dry_run_warnings(struct resp_client *c, int n, const char *const *arg
     memcpy(dry_run, args, (size_t)n * sizeof *args);
     dry_run[n] = "DRYRUN";
     if (!resp_client_call(c, n + 1, dry_run, &reply) || reply->kind != VALUE_ARRAY) return false;
-    for (uint32_t i = 0; i < reply->n; i++) {
-        const struct bytes text = value_text(value_array_at(reply, i));
+    FOR_ELEMENTS (element, reply) {
+        const struct bytes text = value_text(element);
         print_problem("warning: %.*s", BYTES_ARGS(text));
     }
     return reply->n > 0;

@@ -134,8 +134,8 @@ static bool start_new_snapshot(struct feed_job *job, struct feed_stream *s)
     const struct resp_value *names = feed_reader_query(&job->reader, 3, args);
 
     if (names == NULL) return print_problem("%s", job->reader.link.error) == 0;
-    for (uint32_t i = 0; i < names->n; i++) {
-        if (!bytes_equal_str(value_text(value_array_at(names, i)), s->name)) continue;
+    FOR_ELEMENTS (element, names) {
+        if (!bytes_equal_str(value_text(element), s->name)) continue;
         feed_stream_rewind(s, BYTES_OF("0"));
         s->wants_info = job->is_once;
         return true;

@@ -242,9 +242,7 @@ static void request_pending_entries(struct key_probe *p)
 
 static void on_consumer_groups_reply(struct key_probe *p, const struct resp_value *reply)
 {
-    const struct resp_value *group = reply + 1;
-
-    for (uint32_t i = 0; i < reply->n; i++, group += group->span) {
+    FOR_ELEMENTS (group, reply) {
         hash_reply(p, value_map_get(group, "name"));
         hash_reply(p, value_map_get(group, "last-delivered-id"));
         buf_put_blob(&p->names, row_get_text(group, "name"));

@@ -64,8 +64,7 @@ void json_add_value(struct buf *doc, const char *name, const struct resp_value *
         json_add_int(doc, name, v->integer);
     } else if (v->kind == VALUE_ARRAY) {
         json_open(doc, name, '[');
-        for (uint32_t i = 0; i < v->n; i++) {
-            const struct resp_value *element = value_array_at(v, i);
+        FOR_ELEMENTS (element, v) {
             if (element->kind == VALUE_ARRAY)
                 json_add_map(doc, NULL, element);
             else

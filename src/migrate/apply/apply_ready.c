@@ -111,7 +111,7 @@ static bool check_meta_leader(struct applier *a)
     const struct resp_value *rows;
 
     for (; (rows = APPLY_CALL(a, 0, "SHARD", "LIST")) != NULL; sleep_ms(META_POLL_MS)) {
-        for (const struct resp_value *row = rows + 1; row < rows + rows->span; row += row->span)
+        FOR_ELEMENTS (row, rows)
             if (row_text_equals(row, "keyspace", "(meta)") && shard_row_is_authoritative(row))
                 return true;
         if (clock_ms() < deadline_ms) continue;

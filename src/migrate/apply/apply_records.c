@@ -137,10 +137,9 @@ static bool compare_epoch(struct applier *a, const struct resp_value *row, bool 
 /* Returns a hash of the shards with an epoch above 0, or 0 if there are none. */
 static uint64_t hash_epochs(const struct resp_value *rows)
 {
-    const struct resp_value *row = rows + 1;
     uint64_t sum = 0;
 
-    for (uint32_t i = 0; i < rows->n; i++, row += row->span) {
+    FOR_ELEMENTS (row, rows) {
         const uint64_t pair[] = {row_get_count(row, "shard"), row_get_count(row, "epoch")};
         if (pair[1] > 0) sum += hash64((struct bytes){(const uint8_t *)pair, sizeof pair});
     }

@@ -118,8 +118,8 @@ static bool describes_module_command(const struct resp_value *reply)
     const struct resp_value *info = value_array_at(reply, 0);
     if (info->kind != VALUE_ARRAY || info->n <= FIELDS_OF_REDIS_6) return true;
     const struct resp_value *flags = value_array_at(info, FLAGS);
-    for (uint32_t i = 0; i < flags->n; i++)
-        if (bytes_equal_str(value_text(value_array_at(flags, i)), "module")) return true;
+    FOR_ELEMENTS (element, flags)
+        if (bytes_equal_str(value_text(element), "module")) return true;
     return false;
 }
 

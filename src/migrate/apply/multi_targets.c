@@ -94,7 +94,7 @@ static bool await_shard(struct applier *a, const char *keyspace, const struct ma
     uint32_t n_replicas = 0;
 
     if (rows == NULL) return false;
-    for (const struct resp_value *row = rows + 1; row < rows + rows->span; row += row->span)
+    FOR_ELEMENTS (row, rows)
         n_replicas += row_get_count(row, "shard") == shard->shard;
     if (n_replicas == 0) n_replicas = 1;
     const struct resp_value *reply = write_probe(a, shard, n_replicas - 1);

@@ -322,8 +322,7 @@ bool fetch_libraries(struct fetcher *f, struct buf *out)
         follow_log("warning: function libraries are not imported: %s", f->source.error);
     if (result != CALL_FAILED) f->are_libraries_refused = result == CALL_REFUSED;
     if (result != CALL_OK) return result == CALL_REFUSED;
-    const struct resp_value *library = reply + 1;
-    for (uint32_t i = 0; i < reply->n; i++, library += library->span) {
+    FOR_ELEMENTS (library, reply) {
         buf_put_blob(out, row_get_text(library, "library_name"));
         buf_put_blob(out, row_get_text(library, "library_code"));
     }

@@ -77,8 +77,7 @@ bool redis_cluster_read_masters(struct import_source *s, struct source_master *m
     reply = SOURCE_CALL(s, "CLUSTER", "SLOTS");
     if (reply == NULL) return false;
 
-    const struct resp_value *range = reply + 1;
-    for (uint32_t i = 0; i < reply->n; i++, range += range->span) {
+    FOR_ELEMENTS (range, reply) {
         if (!add_slot_range(s, range, own_id, masters, n))
             return source_set_error(s, "",
                                     BYTES_OF("the reply to CLUSTER SLOTS is malformed, or has "

@@ -95,8 +95,7 @@ static bool add_known_sentinels(struct import_source *s, const char *name, struc
     const struct resp_value *reply = SOURCE_CALL(s, "SENTINEL", "SENTINELS", name);
 
     if (reply == NULL) return false;
-    for (uint32_t i = 0; i < reply->n; i++) {
-        const struct resp_value *row = value_array_at(reply, i);
+    FOR_ELEMENTS (row, reply) {
         struct endpoint address;
         if (!parse_endpoint(row_get_text(row, "ip"), row_get_text(row, "port"), &address) ||
             !source_add_address(all, &address))

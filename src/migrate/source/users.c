@@ -82,8 +82,8 @@ static void add_command(struct redis_commands *out, const struct resp_value *inf
     uint32_t categories = 0;
 
     if (c == NULL) return;
-    for (uint32_t i = 0; i < names->n; i++) {
-        struct bytes name = value_text(value_array_at(names, i));
+    FOR_ELEMENTS (element, names) {
+        struct bytes name = value_text(element);
         next_token(&name, '@');
         if (category_find(name) < CATEGORY_END) categories |= UINT32_C(1) << category_find(name);
     }
@@ -105,14 +105,13 @@ static void read_commands(struct redis_commands *out, struct import_source *s)
         redis_commands_assume(out);
         return;
     }
-    const struct resp_value *info = reply + 1;
-    for (uint32_t i = 0; i < reply->n; i++, info += info->span) {
+    FOR_ELEMENTS (info, reply) {
         const bool lists_subcommands = info->kind == VALUE_ARRAY && info->n > FIELD_SUBCOMMANDS;
         add_command(out, info, !lists_subcommands);
         if (!lists_subcommands) continue;
         const struct resp_value *subcommands = value_array_at(info, FIELD_SUBCOMMANDS);
-        for (uint32_t k = 0; k < subcommands->n; k++)
-            add_command(out, value_array_at(subcommands, k), false);
+        FOR_ELEMENTS (element, subcommands)
+            add_command(out, element, false);
     }
 }
 

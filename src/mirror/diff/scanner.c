@@ -103,10 +103,8 @@ static bool is_pair(const struct resp_value *v)
 
 static bool is_entry_list(const struct resp_value *list)
 {
-    const struct resp_value *entry = list + 1;
-
     if (list->kind != VALUE_ARRAY || list->n == 0) return false;
-    for (uint32_t i = 0; i < list->n; i++, entry += entry->span)
+    FOR_ELEMENTS (entry, list)
         if (!is_pair(entry)) return false;
     return true;
 }
@@ -148,7 +146,7 @@ uint64_t scanner_estimate_keys(struct scanner *c, struct bytes keyspace)
 
     c->is_error_permanent = false;
     if (list == NULL || list->kind != VALUE_ARRAY) return 0;
-    for (const struct resp_value *row = list + 1; row < list + list->span; row += row->span) {
+    FOR_ELEMENTS (row, list) {
         if (row_get_count(row, "shard") != shard) {
             sum += shard_keys;
             shard_keys = 0;

@@ -17,10 +17,9 @@ struct mirror_follower {
 
 static bool is_stream_listed(const struct resp_value *streams, const struct feed_stream *s)
 {
-    const struct resp_value *v = streams + 1;
     struct stream_name_parts name;
 
-    for (uint32_t i = 0; i < streams->n; i++, v += v->span)
+    FOR_ELEMENTS (v, streams)
         if (parse_feed_stream_name(value_text(v), &name) && name.shard == s->shard) return true;
     return false;
 }

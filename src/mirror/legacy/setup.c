@@ -136,10 +136,9 @@ static struct target_contents inspect_target_contents(const struct resp_value *s
                                                       struct bytes cluster)
 {
     struct target_contents c = {0};
-    const struct resp_value *row = shards + 1;
     struct mirror_cursor cursor;
 
-    for (uint32_t i = 0; i < shards->n; i++, row += row->span) {
+    FOR_ELEMENTS (row, shards) {
         const struct bytes text = row_get_text(row, "cursor");
         const bool has_keys = row_get_integer(row, "keys") > 0;
         c.has_keys |= has_keys;

@@ -246,9 +246,7 @@ static enum mirror_result set_different(struct standby_switch *w, const char *ki
 
 static bool has_library(const struct resp_value *list, struct bytes code)
 {
-    const struct resp_value *row = list + 1;
-
-    for (uint32_t i = 0; i < list->n; i++, row += row->span)
+    FOR_ELEMENTS (row, list)
         if (bytes_equal(row_get_text(row, "library_code"), code)) return true;
     return false;
 }

@@ -136,8 +136,7 @@ bool recorder_refresh_keyspaces(struct feed_recorder *r)
     struct buf names = buf_new(r->generation.catalog.mem);
 
     if (list == NULL) return false;
-    const struct resp_value *name = list + 1;
-    for (uint32_t i = 0; i < list->n; i++, name += name->span) {
+    FOR_ELEMENTS (name, list) {
         buf_put(&names, name->text.at, name->text.len);
         buf_put_u8(&names, 0);
     }

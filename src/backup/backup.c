@@ -177,8 +177,7 @@ static int verify_backup(struct backup_run *r)
  * backup started. Returns false if the server has not replied. */
 static bool detect_keyspace_changes(struct backup_run *r, struct cluster_link *l)
 {
-    const struct resp_value *names = link_call_checked(l, 2,
-                                                       (const char *const[]){"KEYSPACE", "LIST"});
+    const struct resp_value *names = link_call_checked(l, COMMAND_WORDS("KEYSPACE", "LIST"));
 
     if (names == NULL) return false;
     r->is_outdated = names->n != r->layout.n_keyspaces;
@@ -295,9 +294,9 @@ static enum step_result begin_shard_download(struct backup_run *r, struct manife
     char number[16];
 
     snprintf(number, sizeof number, "%u", s->shard);
-    const char *const args[] = {"BACKUP", "BEGIN", number};
     for (int n_redirects = 0; n_redirects < REDIRECTS_MAX; n_redirects++) {
-        const struct resp_value *reply = link_call(r->download_link, 3, args);
+        const struct resp_value *reply = link_call(r->download_link,
+                                                   COMMAND_WORDS("BACKUP", "BEGIN", number));
         if (reply == NULL) return STEP_RETRY;
         if (reply->kind != VALUE_ERROR) return parse_begin_reply(r, reply, s);
         if (is_transient_or_full_error(reply) || has_error_code(reply, "ERR no such shard;"))
@@ -359,9 +358,8 @@ static bool validate_received_piece(struct backup_run *r, struct shard_download 
 
 static bool send_backup_next(struct backup_run *r)
 {
-    static const char *const args[] = {"BACKUP", "NEXT"};
-
-    if (resp_client_send_command(&r->download_link->client, 2, args)) return true;
+    if (resp_client_send_command(&r->download_link->client, COMMAND_WORDS("BACKUP", "NEXT")))
+        return true;
     snprintf(r->download_link->error, sizeof r->download_link->error, "%s",
              r->download_link->client.error);
     return false;
@@ -724,7 +722,7 @@ static int create_backup(struct backup_run *r)
     if (back_up_until_layout_stable(r)) {
         if (r->opts->is_temporary) return 0;
         /* The backup is complete even if this fails. Older servers lack the command. */
-        (void)link_call(&r->link, 2, (const char *const[]){"BACKUP", "DONE"});
+        (void)link_call(&r->link, COMMAND_WORDS("BACKUP", "DONE"));
         return print_result(r, "backed up");
     }
     const bool is_discarded = backup_dir_discard(&r->dir);

@@ -49,8 +49,7 @@ static bool decode_session_token(struct bytes token, int64_t shard, int64_t *ind
 
 static bool query_session_index(struct cluster_link *link, int64_t shard, int64_t *index)
 {
-    const struct resp_value *reply = link_call_checked(link, 2,
-                                                       (const char *const[]){"SESSION", "TOKEN"});
+    const struct resp_value *reply = link_call_checked(link, COMMAND_WORDS("SESSION", "TOKEN"));
     if (reply == NULL) return false;
 
     struct mem mem = memory_new_allocator(0);
@@ -68,8 +67,8 @@ static bool query_session_index(struct cluster_link *link, int64_t shard, int64_
 static bool query_database_number(struct cluster_link *link, const char *keyspace,
                                   int64_t *database)
 {
-    const struct resp_value *info = link_call_checked(
-        link, 3, (const char *const[]){"KEYSPACE", "INFO", keyspace});
+    const struct resp_value *info = link_call_checked(link,
+                                                      COMMAND_WORDS("KEYSPACE", "INFO", keyspace));
 
     *database = row_get_integer(info, "database");
     return info != NULL;
@@ -97,6 +96,6 @@ bool query_leader_last_index(struct cluster_link *link, const struct resp_value 
     link->database = database < 0 ? 0 : (unsigned)database;
     const bool connected = link_connect_by_index(link, link->current);
     link->database = 0;
-    return connected && link_call_checked(link, 2, (const char *const[]){"WATCH", key}) != NULL &&
+    return connected && link_call_checked(link, COMMAND_WORDS("WATCH", key)) != NULL &&
            query_session_index(link, row_get_integer(row, "shard"), index);
 }

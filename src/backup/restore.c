@@ -225,13 +225,13 @@ static const char *policy_after_restore(const struct restore_run *r,
  * WRITABLE_TIMEOUT_MS, which is longer than an election takes. */
 static bool check_keyspace_writable(struct restore_run *r, const struct manifest_keyspace_entry *k)
 {
-    const char *const args[] = {"KEYSPACE", "HEALTH", k->name};
     const struct retry retry = retry_begin(WRITABLE_TIMEOUT_MS, RETRY_PAUSE_MS);
 
     if (find_keyspace_in_layout(&r->initial_layout, k) == r->initial_layout.n_keyspaces)
         return true;
     for (;;) {
-        const struct resp_value *reply = link_call_checked(&r->link, 3, args);
+        const struct resp_value *reply = link_call_checked(
+            &r->link, COMMAND_WORDS("KEYSPACE", "HEALTH", k->name));
         if (reply == NULL || reply->kind != VALUE_ARRAY || reply->n == 0)
             /* Older servers do not support KEYSPACE HEALTH, so skip the check as long as
              * the cluster is reachable. */
@@ -282,8 +282,7 @@ static bool check_regions_exist(const struct restore_run *r,
 
 static bool check_cluster_requirements(struct restore_run *r)
 {
-    static const char *const list[] = {"SERVER", "LIST"};
-    const struct resp_value *servers = link_call_checked(&r->link, 2, list);
+    const struct resp_value *servers = link_call_checked(&r->link, COMMAND_WORDS("SERVER", "LIST"));
     if (servers == NULL || servers->kind != VALUE_ARRAY) return report_failure(r, r->link.error);
     const uint32_t n = servers->n;
 
@@ -473,11 +472,11 @@ static int build_keyspace_args(struct restore_run *r, const char *verb,
  * lost. Preserves link.error. */
 static bool keyspace_exists(struct restore_run *r, const struct manifest_keyspace_entry *k)
 {
-    const char *const args[] = {"KEYSPACE", "INFO", k->name};
     char error[LINK_ERROR_MAX];
 
     memcpy(error, r->link.error, sizeof error);
-    const bool exists = link_call_checked(&r->link, 3, args) != NULL;
+    const bool exists = link_call_checked(&r->link, COMMAND_WORDS("KEYSPACE", "INFO", k->name)) !=
+                        NULL;
     memcpy(r->link.error, error, sizeof error);
     return exists;
 }

@@ -21,8 +21,8 @@ static struct bytes find_user(const struct buf *dump, const char *name)
 /* Returns whether the cluster lets clients in as `default` without a password. */
 static bool is_default_user_passwordless(struct cluster_link *l)
 {
-    static const char *const args[] = {"ACL", "GETUSER", "default"};
-    const struct resp_value *user = l->is_open ? link_call_checked(l, 3, args) : NULL;
+    const struct resp_value *user =
+        l->is_open ? link_call_checked(l, COMMAND_WORDS("ACL", "GETUSER", "default")) : NULL;
     const struct resp_value *flags = user != NULL && user->kind == VALUE_ARRAY
                                          ? value_map_get(user, "flags")
                                          : NULL;

@@ -151,15 +151,13 @@ enum snapshot_set_result snapshot_set_create(struct snapshot_set *h, struct mem 
 
 void snapshot_set_keep_alive(struct snapshot_set *h, const struct cluster_link *download_link)
 {
-    static const char *const args[] = {"BACKUP", "FIX"};
-
     if (clock_ms() - h->keep_alive_sent_ms < KEEP_ALIVE_INTERVAL_MS) return;
     h->keep_alive_sent_ms = clock_ms();
     for (uint32_t i = 0; i < h->n_links; i++)
         /* Errors of the keep-alive are ignored, because the later BACKUP BEGIN detects a
          * lost server. */
         if (&h->links[i] != download_link && h->links[i].is_open)
-            (void)link_call(&h->links[i], 2, args);
+            (void)link_call(&h->links[i], COMMAND_WORDS("BACKUP", "FIX"));
 }
 
 struct cluster_link *snapshot_set_shard_link(struct snapshot_set *h, uint32_t i)

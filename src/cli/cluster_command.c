@@ -143,9 +143,7 @@ static int explain_how_to_join(const char *member)
 
 static bool query_server_list(struct resp_client *c, const struct resp_value **reply)
 {
-    static const char *const args[] = {"SERVER", "LIST"};
-
-    if (!resp_client_call(c, 2, args, reply)) return false;
+    if (!resp_client_call(c, COMMAND_WORDS("SERVER", "LIST"), reply)) return false;
     return (*reply)->kind == VALUE_ARRAY;
 }
 
@@ -231,14 +229,13 @@ static int report_server_list_error(const struct resp_client *c, const struct re
 
 static int run_list_subcommand(struct resp_client *c, const struct options *o)
 {
-    static const char *const shard_list_args[] = {"SHARD", "LIST"};
     const struct resp_value *reply;
     struct owned_reply servers;
 
     if (!query_server_list(c, &reply)) return report_server_list_error(c, reply);
     resp_client_take_reply(c, &servers);
     int code = 0;
-    if (!resp_client_call(c, 2, shard_list_args, &reply))
+    if (!resp_client_call(c, COMMAND_WORDS("SHARD", "LIST"), &reply))
         code = print_problem("SHARD LIST: %s", c->error);
     else if (reply->kind != VALUE_ARRAY)
         code = print_error_reply(reply);
@@ -303,8 +300,7 @@ static bool shard_has_leader(const struct resp_value *rows, struct bytes shard)
 static void warn_if_stuck(struct cluster_link *link, const struct options *o)
 {
     const char *name = o->args.items[1];
-    static const char *const list[] = {"SHARD", "LIST"};
-    const struct resp_value *rows = link_call_checked(link, 2, list);
+    const struct resp_value *rows = link_call_checked(link, COMMAND_WORDS("SHARD", "LIST"));
     struct bytes warned = {0};
 
     if (rows == NULL || rows->kind != VALUE_ARRAY) return;
@@ -397,7 +393,7 @@ static bool is_admin_socket_of(struct cluster_link *link, int64_t id)
 
     snprintf(prefix, sizeof prefix, "%08llx", (unsigned long long)id);
     return link->servers[link->current].port == 0 &&
-           resp_client_call(&link->client, 2, (const char *const[]){"CLUSTER", "MYID"}, &reply) &&
+           resp_client_call(&link->client, COMMAND_WORDS("CLUSTER", "MYID"), &reply) &&
            bytes_start_with(value_text(reply), prefix);
 }
 
@@ -493,8 +489,7 @@ static int build_command(const struct options *o, const char *args[8])
  * the writes that only that server has. */
 static void warn_of_unreplicated_writes(struct cluster_link *link, const char *name)
 {
-    static const char *const list[] = {"SHARD", "LIST"};
-    const struct resp_value *rows = link_call_checked(link, 2, list);
+    const struct resp_value *rows = link_call_checked(link, COMMAND_WORDS("SHARD", "LIST"));
     struct bytes warned = {0};
 
     if (rows == NULL || rows->kind != VALUE_ARRAY) return;

@@ -35,12 +35,11 @@ static void set_problem(struct init_state *state, struct bytes text)
 /* Sends SERVER INIT once, to link.servers[server_index]. */
 static enum init_status send_server_init(struct init_state *state, uint32_t server_index)
 {
-    static const char *const args[] = {"SERVER", "INIT"};
     static const char unknown[] = "ERR unknown subcommand";
     struct cluster_link *link = &state->link;
     const bool open = (link->is_open && link->current == server_index) ||
                       link_connect_by_index(link, server_index);
-    const struct resp_value *reply = open ? link_call(link, 2, args) : NULL;
+    const struct resp_value *reply = open ? link_call(link, COMMAND_WORDS("SERVER", "INIT")) : NULL;
 
     if (reply == NULL) {
         set_problem(state, bytes_of_str(link->error));
@@ -93,10 +92,10 @@ static enum init_status poll_until_ready(struct init_state *state,
  * use any of them next. Skips the servers that this machine cannot reach. */
 static void wait_for_other_servers(struct init_state *state)
 {
-    static const char *const nodes[] = {"CLUSTER", "NODES"};
     const struct retry retry = retry_begin(PROBLEM_GRACE_MS, POLL_MS);
 
-    link_add_servers(&state->link, value_text(link_call_checked(&state->link, 2, nodes)));
+    link_add_servers(&state->link, value_text(link_call_checked(
+                                       &state->link, COMMAND_WORDS("CLUSTER", "NODES"))));
     for (uint32_t at = 1; at < state->link.n_servers; at++)
         while (!retry_has_expired(&retry) && send_server_init(state, at) == INIT_PENDING)
             sleep_ms(retry.pause_ms);

@@ -28,10 +28,10 @@ static int reload_with_sighup(const struct resp_client *c)
 
 static int request_reload(struct resp_client *c)
 {
-    static const char *const args[] = {"CONFIG", "RELOAD"};
     const struct resp_value *reply;
 
-    if (!resp_client_call(c, 2, args, &reply)) return print_problem("%s", c->error);
+    if (!resp_client_call(c, COMMAND_WORDS("CONFIG", "RELOAD"), &reply))
+        return print_problem("%s", c->error);
     if (reply->kind == VALUE_ERROR)
         return bytes_start_with(reply->text, "ERR unknown subcommand") ? reload_with_sighup(c)
                                                                        : print_error_reply(reply);

@@ -18,11 +18,11 @@ int run_keyspace_check(struct resp_client *c, const char *name, bool json, bool 
                                                         {"RESULT", COLUMN_TEXT},
                                                         {"PROBLEM", COLUMN_TEXT}};
     static const char *const keys[COLUMNS] = {"shard", "name", "found", "result", "problem"};
-    const char *const args[] = {"KEYSPACE", "CHECK", name};
     const struct resp_value *reply;
     uint32_t problems = 0;
 
-    if (!resp_client_call(c, 3, args, &reply)) return print_problem("%s", c->error);
+    if (!resp_client_call(c, COMMAND_WORDS("KEYSPACE", "CHECK", name), &reply))
+        return print_problem("%s", c->error);
     if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
     struct text_table table = text_table_new(columns, COLUMNS);
     FOR_ELEMENTS (row, reply) {

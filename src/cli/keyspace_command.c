@@ -197,11 +197,10 @@ static void report_paxos_info(const struct options *o, const struct resp_value *
 
 static int run_info_subcommand(struct resp_client *c, const struct options *o)
 {
-    const char *const info_args[] = {"KEYSPACE", "INFO", o->args.items[1]};
-    const char *const shard_list_args[] = {"SHARD", "LIST", o->args.items[1]};
     const struct resp_value *reply;
 
-    if (!resp_client_call(c, 3, info_args, &reply)) return print_problem("%s", c->error);
+    if (!resp_client_call(c, COMMAND_WORDS("KEYSPACE", "INFO", o->args.items[1]), &reply))
+        return print_problem("%s", c->error);
     if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
     const struct bytes mode = value_text(value_map_get(reply, "mode"));
     const bool multi = bytes_equal_str(mode, "multi"), paxos = bytes_equal_str(mode, "paxos");
@@ -212,7 +211,8 @@ static int run_info_subcommand(struct resp_client *c, const struct options *o)
     } else {
         print_map(reply);
     }
-    const bool ok = (!multi && !paxos) || resp_client_call(c, 3, shard_list_args, &reply);
+    const bool ok = (!multi && !paxos) ||
+                    resp_client_call(c, COMMAND_WORDS("SHARD", "LIST", o->args.items[1]), &reply);
     if (multi && ok) report_multi_info(o, reply, &doc);
     if (paxos && ok) report_paxos_info(o, reply, &doc);
     if (o->json) {
@@ -298,7 +298,6 @@ static void add_keyspace_row(struct text_table *table, const struct list_layout 
 
 static int run_list_subcommand(struct resp_client *c, const struct options *o)
 {
-    static const char *const list_args[] = {"KEYSPACE", "LIST"};
     const struct list_layout layout = build_list_layout();
     struct text_table table = text_table_new(layout.columns, layout.n_columns);
     const struct resp_value *reply;
@@ -306,7 +305,8 @@ static int run_list_subcommand(struct resp_client *c, const struct options *o)
     struct buf doc = json_begin();
     int code = 0;
 
-    if (!resp_client_call(c, 2, list_args, &reply)) return print_problem("%s", c->error);
+    if (!resp_client_call(c, COMMAND_WORDS("KEYSPACE", "LIST"), &reply))
+        return print_problem("%s", c->error);
     if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
     resp_client_take_reply(c, &names);
     if (o->json) json_open(&doc, NULL, '[');
@@ -314,8 +314,8 @@ static int run_list_subcommand(struct resp_client *c, const struct options *o)
         char name[CONFIG_NAME_MAX + 1];
         const struct bytes text = value_text(value_array_at(names.reply, i));
         snprintf(name, sizeof name, "%.*s", BYTES_ARGS(text));
-        const char *const args[] = {"KEYSPACE", "INFO", name};
-        if (!resp_client_call(c, 3, args, &reply)) code = print_problem("%s", c->error);
+        if (!resp_client_call(c, COMMAND_WORDS("KEYSPACE", "INFO", name), &reply))
+            code = print_problem("%s", c->error);
         /* An error reply means that the keyspace was dropped after KEYSPACE LIST. */
         if (code != 0 || reply->kind != VALUE_ARRAY) continue;
         if (o->json) json_add_map(&doc, NULL, reply);
@@ -339,11 +339,12 @@ static int run_list_subcommand(struct resp_client *c, const struct options *o)
  * replica. */
 static int64_t count_keyspace_keys(struct resp_client *c, const char *name)
 {
-    const char *const args[] = {"SHARD", "LIST", name};
     const struct resp_value *reply;
     int64_t keys = 0, shard_keys_max = 0, shard = -1;
 
-    if (!resp_client_call(c, 3, args, &reply) || reply->kind != VALUE_ARRAY) return -1;
+    if (!resp_client_call(c, COMMAND_WORDS("SHARD", "LIST", name), &reply) ||
+        reply->kind != VALUE_ARRAY)
+        return -1;
     FOR_ELEMENTS (row, reply) {
         const struct resp_value *row_keys = value_map_get(row, "keys"),
                                 *row_shard = value_map_get(row, "shard");
@@ -379,12 +380,12 @@ static bool confirm_deletion(struct resp_client *c, const struct options *o, boo
  * new shard may still be electing its leader. */
 static void warn_if_unwritable(struct resp_client *c, const char *name)
 {
-    const char *const args[] = {"KEYSPACE", "HEALTH", name};
     const struct resp_value *reply, *health = NULL;
 
     for (int attempt = 0; attempt < 3; attempt++) {
         if (attempt > 0) sleep_ms(HEALTH_RETRY_MS);
-        if (!resp_client_call(c, 3, args, &reply) || reply->kind != VALUE_ARRAY || reply->n == 0)
+        if (!resp_client_call(c, COMMAND_WORDS("KEYSPACE", "HEALTH", name), &reply) ||
+            reply->kind != VALUE_ARRAY || reply->n == 0)
             /* The query failed, for example because an older server does not support
              * KEYSPACE HEALTH. Skip the warning. */
             return;

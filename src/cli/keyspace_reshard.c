@@ -81,11 +81,10 @@ static bool has_requested_options(const struct reshard_watcher *w, const struct 
 /* Queries any server for the state of the resharding, and updates the progress line. */
 static enum reshard_poll_state poll_reshard_state(struct reshard_watcher *w)
 {
-    const char *const args[] = {"KEYSPACE", "INFO", w->name};
     char text[RESHARD_TEXT_MAX];
 
     if (!w->link.is_open && !link_reconnect(&w->link)) return STATE_UNKNOWN;
-    const struct resp_value *info = link_call(&w->link, 3, args);
+    const struct resp_value *info = link_call(&w->link, COMMAND_WORDS("KEYSPACE", "INFO", w->name));
     if (info == NULL || (info->kind != VALUE_ARRAY && !has_error_code(info, "NOKEYSPACE")))
         return STATE_UNKNOWN;
     if (info->kind == VALUE_ARRAY && reshard_format_progress(info, text)) {

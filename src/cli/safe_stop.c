@@ -56,8 +56,7 @@ static const struct resp_value *array_end(const struct resp_value *array)
 static bool query_rows(struct cluster_link *link, const char *command, const char *subcommand,
                        struct owned_reply *out)
 {
-    if (link_call_checked(link, 2, (const char *const[]){command, subcommand}) == NULL)
-        return false;
+    if (link_call_checked(link, COMMAND_WORDS(command, subcommand)) == NULL) return false;
     resp_client_take_reply(&link->client, out);
     if (out->reply->kind == VALUE_ARRAY && out->reply->n > 0) return true;
     snprintf(link->error, sizeof link->error, "%s %s returned no rows", command, subcommand);
@@ -139,7 +138,7 @@ static bool check_server_links(struct safe_stop *s, const struct cluster_link *l
         return false;
     }
     c.strict_timeout = true;
-    if (!open || !resp_client_call(&c, 2, (const char *const[]){"SERVER", "LIST"}, &reply))
+    if (!open || !resp_client_call(&c, COMMAND_WORDS("SERVER", "LIST"), &reply))
         message_list_add(&s->warnings, "the links of server %.*s were not checked: %s",
                          ROW_TEXT_ARGS(server, "name"), c.error);
     else if (reply->kind == VALUE_ARRAY)
@@ -222,8 +221,8 @@ static void check_resharding(struct safe_stop *s, struct cluster_link *link,
             row_get_integer(shard.first, "shard") == META_GROUP)
             continue;
         snprintf(name, sizeof name, "%.*s", ROW_TEXT_ARGS(shard.first, "keyspace"));
-        const struct resp_value *info = link_call_checked(
-            link, 3, (const char *const[]){"KEYSPACE", "INFO", name});
+        const struct resp_value *info = link_call_checked(link,
+                                                          COMMAND_WORDS("KEYSPACE", "INFO", name));
         if (info == NULL)
             message_list_add(link->is_open ? &s->warnings : &s->blockers,
                              "the check for a running resharding failed: %s", link->error);
@@ -345,8 +344,7 @@ static void check_replica_lag(struct safe_stop *s, const struct resp_value *serv
  * KEYSPACE HEALTH, so an error is ignored. */
 static void warn_of_outages(struct safe_stop *s, struct cluster_link *link)
 {
-    const struct resp_value *rows = link_call_checked(link, 2,
-                                                      (const char *const[]){"KEYSPACE", "HEALTH"});
+    const struct resp_value *rows = link_call_checked(link, COMMAND_WORDS("KEYSPACE", "HEALTH"));
 
     if (rows == NULL) return;
     FOR_ELEMENTS (row, rows)

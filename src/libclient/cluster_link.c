@@ -27,7 +27,7 @@ static enum ping_result ping_server(const struct endpoint *address,
     const bool is_open = resp_client_open(c, address, PING_TIMEOUT_MS, credentials);
 
     c->strict_timeout = true;
-    if (is_open && resp_client_call(c, 1, (const char *const[]){"PING"}, &reply))
+    if (is_open && resp_client_call(c, COMMAND_WORDS("PING"), &reply))
         result = has_error_code(reply, "LOADING") ? PING_LOADING : PING_READY;
     resp_client_close(c);
     return result;
@@ -69,10 +69,10 @@ static void close_connection(struct cluster_link *l)
  * ignored, because the next command reveals any real problem. */
 static bool send_lib_name(struct cluster_link *l)
 {
-    static const char *const args[] = {"CLIENT", "SETINFO", "LIB-NAME", "sennit"};
     const struct resp_value *reply;
 
-    return resp_client_call(&l->client, 4, args, &reply);
+    return resp_client_call(&l->client, COMMAND_WORDS("CLIENT", "SETINFO", "LIB-NAME", "sennit"),
+                            &reply);
 }
 
 static bool select_database(struct cluster_link *l)
@@ -80,7 +80,7 @@ static bool select_database(struct cluster_link *l)
     char number[16];
 
     snprintf(number, sizeof number, "%u", l->database);
-    return link_call_checked(l, 2, (const char *const[]){"SELECT", number}) != NULL;
+    return link_call_checked(l, COMMAND_WORDS("SELECT", number)) != NULL;
 }
 
 bool link_connect_by_index(struct cluster_link *l, uint32_t server_index)
@@ -164,8 +164,7 @@ void link_add_servers(struct cluster_link *l, struct bytes text)
 
 static bool discover_servers(struct cluster_link *l)
 {
-    static const char *const nodes[] = {"CLUSTER", "NODES"};
-    const struct resp_value *reply = link_call_checked(l, 2, nodes);
+    const struct resp_value *reply = link_call_checked(l, COMMAND_WORDS("CLUSTER", "NODES"));
 
     if (reply != NULL) link_add_servers(l, value_text(reply));
     return reply != NULL;
@@ -193,7 +192,7 @@ bool link_open_at_least_one(struct cluster_link *l, const struct cli_target *tar
 
 bool link_enable_import(struct cluster_link *l)
 {
-    return link_call_checked(l, 3, (const char *const[]){"CLIENT", "IMPORT", "ON"}) != NULL;
+    return link_call_checked(l, COMMAND_WORDS("CLIENT", "IMPORT", "ON")) != NULL;
 }
 
 void link_close(struct cluster_link *l)
@@ -304,8 +303,7 @@ static bool check_keyspace_active(struct cluster_link *l, const struct resp_valu
 
 static bool fetch_keyspaces(struct cluster_link *l, struct manifest *m)
 {
-    static const char *const list[] = {"KEYSPACE", "LIST"};
-    const struct resp_value *names = link_call_checked(l, 2, list);
+    const struct resp_value *names = link_call_checked(l, COMMAND_WORDS("KEYSPACE", "LIST"));
     if (names == NULL) return false;
     if (names->kind != VALUE_ARRAY) return set_unexpected_reply_error(l, "KEYSPACE LIST");
 
@@ -319,8 +317,8 @@ static bool fetch_keyspaces(struct cluster_link *l, struct manifest *m)
     bool ok = true;
     for (uint32_t i = 0; ok && i < m->n_keyspaces; i++) {
         struct manifest_keyspace_entry *k = &m->keyspaces[i];
-        const char *const info[] = {"KEYSPACE", "INFO", k->name};
-        const struct resp_value *reply = link_call_checked(l, 3, info);
+        const struct resp_value *reply = link_call_checked(
+            l, COMMAND_WORDS("KEYSPACE", "INFO", k->name));
         ok = check_keyspace_active(l, reply, k->name) &&
              (policy_from_keyspace_info(reply, &policy) ||
               set_unexpected_reply_error(l, "KEYSPACE INFO"));
@@ -404,12 +402,12 @@ static bool covers_all_slots(struct cluster_link *l, const struct manifest *m)
 
 static bool try_fetch_layout(struct cluster_link *l, struct mem *mem, struct manifest *out)
 {
-    static const char *const shards[] = {"SHARD", "LIST"};
-
     l->is_layout_changing = false;
     *out = manifest_new(mem);
     const bool has_keyspaces = fetch_keyspaces(l, out);
-    const struct resp_value *rows = has_keyspaces ? link_call_checked(l, 2, shards) : NULL;
+    const struct resp_value *rows = has_keyspaces
+                                        ? link_call_checked(l, COMMAND_WORDS("SHARD", "LIST"))
+                                        : NULL;
     bool ok = rows != NULL && rows->kind == VALUE_ARRAY;
     const struct resp_value *row = ok ? rows + 1 : NULL;
     for (uint32_t i = 0; ok && i < rows->n; i++, row += row->span)
@@ -433,8 +431,7 @@ bool link_fetch_layout(struct cluster_link *l, struct mem *mem, struct manifest 
 int link_fetch_feature_level(struct cluster_link *link)
 {
     static const char field[] = "\ncluster_feature_level:";
-    const struct resp_value *info = link_call_checked(link, 2,
-                                                      (const char *const[]){"INFO", "cluster"});
+    const struct resp_value *info = link_call_checked(link, COMMAND_WORDS("INFO", "cluster"));
     const struct bytes text = info != NULL ? value_text(info) : BYTES_OF("");
     const uint8_t *at = text.len > 0 ? memmem(text.at, text.len, field, sizeof field - 1) : NULL;
     int level = 0;

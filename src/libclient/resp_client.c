@@ -234,7 +234,7 @@ static bool open_tunnel(struct resp_client *c, const struct endpoint *to, unsign
     snprintf(port, sizeof port, "%u", (unsigned)to->port);
     if (!connect_transport(c, credentials->admin_socket, timeout_ms, credentials)) return false;
     const struct resp_value *reply = call_with_timeout(
-        c, 4, (const char *const[]){"CLIENT", "TUNNEL", to->host, port});
+        c, COMMAND_WORDS("CLIENT", "TUNNEL", to->host, port));
     if (reply == NULL) return false;
     c->address = *to;
     c->is_tunneled = reply->kind != VALUE_ERROR;
@@ -247,7 +247,7 @@ static bool open_tunnel(struct resp_client *c, const struct endpoint *to, unsign
 /* Returns whether the server executes commands on this direct connection. */
 static bool is_login_sufficient(struct resp_client *c)
 {
-    const struct resp_value *reply = call_with_timeout(c, 1, (const char *const[]){"PING"});
+    const struct resp_value *reply = call_with_timeout(c, COMMAND_WORDS("PING"));
 
     return reply != NULL && (!bytes_start_with(reply->text, "NOAUTH") ||
                              set_credentials_error(c, "the server requires a password (NOAUTH); "
@@ -439,7 +439,6 @@ bool resp_client_send_command(struct resp_client *c, int n, const char *const *a
  * including NOAUTH. */
 static bool server_is_alive(const struct resp_client *c)
 {
-    static const char *const ping[] = {"PING"};
     const unsigned timeout_ms = c->timeout_ms < PING_TIMEOUT_MS ? c->timeout_ms : PING_TIMEOUT_MS;
     const struct resp_value *reply;
     struct resp_client ping_client;
@@ -447,7 +446,7 @@ static bool server_is_alive(const struct resp_client *c)
                                                                        timeout_ms, c->credentials);
 
     ping_client.strict_timeout = true;
-    is_alive = is_alive && resp_client_call(&ping_client, 1, ping, &reply);
+    is_alive = is_alive && resp_client_call(&ping_client, COMMAND_WORDS("PING"), &reply);
     resp_client_close(&ping_client);
     return is_alive;
 }

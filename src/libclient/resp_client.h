@@ -92,6 +92,11 @@ MUST_USE bool resp_client_open(struct resp_client *c, const struct endpoint *to,
                                unsigned timeout_ms, const struct cli_credentials *credentials);
 /* Closes the connection and frees the buffers. */
 void resp_client_close(struct resp_client *c);
+/* Expands to the arguments `n` and `args` of the functions that send a command. */
+#define COMMAND_WORDS(...)                                                                         \
+    (int)(sizeof((const char *[]){__VA_ARGS__}) / sizeof(const char *)),                           \
+        ((const char *const[]){__VA_ARGS__})
+
 /* Sends a command of n arguments and waits for the reply. Returns false on failure. */
 MUST_USE bool resp_client_call(struct resp_client *c, int n, const char *const *args,
                                const struct resp_value **reply);

@@ -62,8 +62,7 @@ static bool fetch_server_region(const struct cli_target *server, struct buf *out
     static const char field[] = "\nserver_region:";
     struct cluster_link l;
     const struct resp_value *info = link_open_at_least_one(&l, server, CALL_TIMEOUT_MS)
-                                        ? link_call_checked(&l, 2,
-                                                            (const char *const[]){"INFO", "server"})
+                                        ? link_call_checked(&l, COMMAND_WORDS("INFO", "server"))
                                         : NULL;
     const struct bytes text = info != NULL ? value_text(info) : BYTES_OF("");
     const uint8_t *start = text.len > 0 ? memmem(text.at, text.len, field, strlen(field)) : NULL;

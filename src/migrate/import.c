@@ -24,7 +24,7 @@ static bool is_unavailable(const struct cli_target *target, struct resp_client *
     *is_loading = false;
     if (!resp_client_open(c, &target->server, CALL_TIMEOUT_MS, target->credentials)) {
         is_temporary = is_transient_connect_error(c->error);
-    } else if (resp_client_call(c, 1, (const char *const[]){"PING"}, &reply)) {
+    } else if (resp_client_call(c, COMMAND_WORDS("PING"), &reply)) {
         /* A source that --switch has frozen may reply MASTERDOWN for good. */
         is_temporary = is_transient_error(reply) && !has_error_code(reply, "MASTERDOWN");
         *is_loading = has_error_code(reply, "LOADING");

@@ -43,7 +43,7 @@ static const struct resp_value *call(struct job_reporter *r, int n, const char *
 /* Returns the cluster time, so that the lag does not depend on this machine's clock. */
 static int64_t cluster_time_ms(struct job_reporter *r)
 {
-    const struct resp_value *reply = call(r, 1, (const char *const[]){"TIME"});
+    const struct resp_value *reply = call(r, COMMAND_WORDS("TIME"));
     int64_t seconds, micros;
 
     if (reply == NULL || reply->kind != VALUE_ARRAY || reply->n != 2 ||
@@ -62,7 +62,7 @@ static void send_report(struct job_reporter *r, int64_t lag_ms, const char *prob
     snprintf(time_ms, sizeof time_ms, "%lld",
              lag_ms < 0 ? 0 : (long long)(cluster_time_ms(r) - lag_ms));
     const struct resp_value *reply = call(
-        r, 6, (const char *const[]){"BACKUP", "REPORT", r->name, "import", time_ms, problem});
+        r, COMMAND_WORDS("BACKUP", "REPORT", r->name, "import", time_ms, problem));
     /* After ERR, the name may belong to another job, which the import must not unregister. */
     r->is_refused = reply != NULL &&
                     (has_error_code(reply, "NOPERM") || has_error_code(reply, "ERR"));
@@ -143,7 +143,7 @@ void job_reporter_finish(struct job_reporter *r, bool has_succeeded)
         send_report(r, r->state.lag_ms,
                     "the import has failed; the output of sennit import says why");
     else if (!r->is_refused)
-        (void)call(r, 3, (const char *const[]){"BACKUP", "UNREGISTER", r->name});
+        (void)call(r, COMMAND_WORDS("BACKUP", "UNREGISTER", r->name));
     link_close(&r->link);
     pthread_cond_destroy(&r->changed);
     pthread_mutex_destroy(&r->lock);

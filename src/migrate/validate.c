@@ -267,8 +267,8 @@ static bool check_record(void *checker, const struct rdb_record *r)
 /* Returns false if a server is too old for any import. Also sets *limits_names. */
 static bool check_server_feature_levels(struct cluster_link *link, bool *limits_names)
 {
-    static const char *const args[] = {"SERVER", "LIST"};
-    const struct resp_value *rows = link->is_open ? link_call(link, 2, args) : NULL;
+    const struct resp_value *rows = link->is_open ? link_call(link, COMMAND_WORDS("SERVER", "LIST"))
+                                                  : NULL;
 
     for (uint32_t i = 0; rows != NULL && i < rows->n; i++) {
         const struct resp_value *row = value_array_at(rows, i),

@@ -21,7 +21,7 @@ static bool call_source(const struct mirror_options *options, int n, const char 
 /* Lets the source drop the log that it retains for this standby. */
 static int unregister_from_source(const struct mirror_options *options, const char *name)
 {
-    if (!call_source(options, 3, (const char *const[]){"BACKUP", "UNREGISTER", name}))
+    if (!call_source(options, COMMAND_WORDS("BACKUP", "UNREGISTER", name)))
         mirror_print("source",
                      "cannot unregister; if the source returns, send it BACKUP UNREGISTER \"%s\"",
                      name);
@@ -54,8 +54,7 @@ static bool is_partly_promoted(const struct target *t, const struct target_keysp
 static void report_promotion(const struct mirror_options *options, const char *name)
 {
     (void)call_source(
-        options, 6,
-        (const char *const[]){"BACKUP", "REPORT", name, "standby", "0", STANDBY_PROMOTED_TEXT});
+        options, COMMAND_WORDS("BACKUP", "REPORT", name, "standby", "0", STANDBY_PROMOTED_TEXT));
 }
 
 /* Waits while `default` is promoted but read-only, as it is during a switch back. Exiting instead

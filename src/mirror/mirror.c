@@ -47,13 +47,14 @@ void mirror_avoid_server(struct cluster_link *l)
 static bool open_and_probe(struct cluster_link *l, const struct cli_target *address,
                            const char *side, bool *has_level_5)
 {
-    const char *const args[] = {"KEYSPACE", "FEED", "*"};
     const struct resp_value *reply = NULL;
     bool ok = link_open_at_least_one(l, address, CALL_TIMEOUT_MS);
 
     if (!ok) print_problem("%s: %s", side, l->is_denied ? l->error : l->client.error);
     for (bool has_warned = false; ok; has_warned = true) {
-        reply = l->is_open || link_reconnect(l) ? link_call(l, 3, args) : NULL;
+        reply = l->is_open || link_reconnect(l)
+                    ? link_call(l, COMMAND_WORDS("KEYSPACE", "FEED", "*"))
+                    : NULL;
         if (reply != NULL && !is_transient_error(reply)) break;
         if (!has_warned) print_problem("%s: the cluster is not ready; retrying", side);
         mirror_avoid_server(l);

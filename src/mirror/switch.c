@@ -19,8 +19,8 @@ enum mirror_result mirror_switch_fail_in_source(struct mirror_switch *m)
 enum mirror_result mirror_switch_inspect(struct mirror_switch *m, const char *keyspace,
                                          bool is_promoted, bool *is_read_only)
 {
-    const struct resp_value *info = feed_reader_query(
-        &m->source, 3, (const char *const[]){"KEYSPACE", "INFO", keyspace});
+    const struct resp_value *info = feed_reader_query(&m->source,
+                                                      COMMAND_WORDS("KEYSPACE", "INFO", keyspace));
     const int64_t contact_ms = row_get_integer(info, "mirror_contact_ms");
     const bool is_mirror = row_get_text(info, "mirror").len > 0;
 

@@ -358,7 +358,7 @@ static bool switch_to_next_if_restorable(struct continuous_backup *f)
     if (f->is_corrupt) f->repair_due_ms = clock_ms() + REPAIR_INTERVAL_MS;
     f->is_corrupt = false;
     f->retry_due_ms = f->report_due_ms = 0;
-    backup_source_notify(&f->source, 2, (const char *const[]){"BACKUP", "DONE"});
+    backup_source_notify(&f->source, COMMAND_WORDS("BACKUP", "DONE"));
     return true;
 }
 

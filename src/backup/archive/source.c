@@ -25,7 +25,7 @@ static uint64_t find_number(const struct resp_value *reply, const char *field, i
 
 static bool read_cluster_info(struct backup_source *s)
 {
-    const struct resp_value *info = link_call_checked(&s->link, 1, (const char *const[]){"INFO"});
+    const struct resp_value *info = link_call_checked(&s->link, COMMAND_WORDS("INFO"));
     const uint64_t cluster = find_number(info, "cluster_id:", 16);
 
     if (cluster != 0 && (s->cluster == 0 || cluster == s->cluster)) {
@@ -97,8 +97,8 @@ struct earlier_report backup_source_fetch_report(struct backup_source *s, const 
 
     s->link.timeout_ms = NOTIFY_TIMEOUT_MS;
     const struct resp_value *list = link_reconnect(&s->link)
-                                        ? link_call_checked(&s->link, 2,
-                                                            (const char *const[]){"BACKUP", "LIST"})
+                                        ? link_call_checked(&s->link,
+                                                            COMMAND_WORDS("BACKUP", "LIST"))
                                         : NULL;
     for (uint32_t i = 0; list != NULL && list->kind == VALUE_ARRAY && i < list->n; i++) {
         const struct resp_value *row = value_array_at(list, i);

@@ -23,9 +23,10 @@ enum capacity_stage { ALL_INPUT = 1, ALL_INPUT_AND_EXISTING, MISSING_KEYS, LOADE
 /* Returns false, and leaves *out unchanged, if the cluster does not reply. */
 static bool fetch_fill(struct cluster_link *link, const char *keyspace, struct keyspace_fill *out)
 {
-    const char *const args[] = {"KEYSPACE", "INFO", keyspace};
-    const struct resp_value *info = link->is_open || link_reconnect(link) ? link_call(link, 3, args)
-                                                                          : NULL;
+    const struct resp_value *info = link->is_open || link_reconnect(link)
+                                        ? link_call(link,
+                                                    COMMAND_WORDS("KEYSPACE", "INFO", keyspace))
+                                        : NULL;
 
     if (info == NULL) return false;
     /* The first write to a numbered database creates its keyspace. */

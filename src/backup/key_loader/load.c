@@ -231,8 +231,9 @@ bool load_select_database(struct key_loader *l, unsigned database)
 /* Returns a size setting of the server, or 0 if the user may not read the setting. */
 static uint64_t read_size_setting(struct cluster_link *link, const char *name)
 {
-    const char *const args[] = {"CONFIG", "GET", name};
-    const struct resp_value *reply = link->is_open ? link_call(link, 3, args) : NULL;
+    const struct resp_value *reply = link->is_open
+                                         ? link_call(link, COMMAND_WORDS("CONFIG", "GET", name))
+                                         : NULL;
     uint64_t size;
 
     return reply != NULL && parse_size(row_get_text(reply, name), &size) ? size : 0;
@@ -240,7 +241,7 @@ static uint64_t read_size_setting(struct cluster_link *link, const char *name)
 
 static const struct resp_value *send_import_restore(struct cluster_link *link)
 {
-    return link_call(link, 3, (const char *const[]){"CLIENT", "IMPORT", "RESTORE"});
+    return link_call(link, COMMAND_WORDS("CLIENT", "IMPORT", "RESTORE"));
 }
 
 /* Implements cluster_link.on_connect. A server of version 0.4.0 refuses the command, but normally
@@ -281,7 +282,6 @@ struct load_value_limit load_lift_value_limit(struct cluster_link *link)
 
 bool load_begin(struct key_loader *l)
 {
-    static const char *const args[] = {"TIME"};
     const struct resp_value *reply = NULL;
     int64_t s, us;
 
@@ -289,7 +289,8 @@ bool load_begin(struct key_loader *l)
     l->filling = load_batch_new(l->mem);
     l->sent = load_batch_new(l->mem);
     l->parts = load_parts_new(l->mem);
-    while (!l->link->is_open || (reply = link_call_checked(l->link, 1, args)) == NULL) {
+    while (!l->link->is_open ||
+           (reply = link_call_checked(l->link, COMMAND_WORDS("TIME"))) == NULL) {
         if (l->link->is_open) return load_report_error(l, l->link->error);
         if (!load_wait_before_retry(l)) return false;
     }

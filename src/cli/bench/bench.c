@@ -85,7 +85,6 @@ static int check_and_resolve_server(const struct endpoint *server,
                                     const struct cli_credentials *credentials,
                                     struct bench_server *out)
 {
-    static const char *const ping[] = {"PING"};
     const struct cli_target target = {*server, credentials, NULL};
     const struct resp_value *reply;
     struct resp_client client;
@@ -102,7 +101,7 @@ static int check_and_resolve_server(const struct endpoint *server,
     if (getpeername(client.transport.fd, (struct sockaddr *)&out->address, &out->address_len) != 0)
         out->address_len = 0;
     /* A user who has logged in needs no permission for PING. */
-    if (!client.is_logged_in && !resp_client_call(&client, 1, ping, &reply))
+    if (!client.is_logged_in && !resp_client_call(&client, COMMAND_WORDS("PING"), &reply))
         code = print_problem("%s", client.error);
     else if (out->address_len == 0)
         code = print_problem("%s: the connection was lost immediately after it was opened",

@@ -130,8 +130,8 @@ static bool finish_start_from_now(struct feed_job *job)
  * replaced the stream. */
 static bool start_new_snapshot(struct feed_job *job, struct feed_stream *s)
 {
-    const char *const args[] = {"KEYSPACE", "FEED", job->keyspace};
-    const struct resp_value *names = feed_reader_query(&job->reader, 3, args);
+    const struct resp_value *names = feed_reader_query(
+        &job->reader, COMMAND_WORDS("KEYSPACE", "FEED", job->keyspace));
 
     if (names == NULL) return print_problem("%s", job->reader.link.error) == 0;
     FOR_ELEMENTS (element, names) {

@@ -63,13 +63,13 @@ static bool connect_to_server(const struct local_cluster *up, const struct up_se
  * members. */
 static bool is_server_ready(const struct local_cluster *up, const struct up_server *s)
 {
-    static const char *const nodes[] = {"CLUSTER", "NODES"};
     const struct resp_value *reply;
     struct resp_client c;
     uint32_t n_connected = 0;
 
     if (!connect_to_server(up, s, &c)) return false;
-    if (resp_client_call(&c, 2, nodes, &reply) && reply->kind == VALUE_BULK)
+    if (resp_client_call(&c, COMMAND_WORDS("CLUSTER", "NODES"), &reply) &&
+        reply->kind == VALUE_BULK)
         for (size_t at = 0; at + 10 <= reply->text.len; at++)
             n_connected += memcmp(reply->text.at + at, " connected", 10) == 0;
     resp_client_close(&c);
@@ -79,13 +79,12 @@ static bool is_server_ready(const struct local_cluster *up, const struct up_serv
 /* Returns whether the cluster already has a member with the name of server `s`. */
 static bool is_in_server_list(const struct local_cluster *up, const struct up_server *s)
 {
-    static const char *const list[] = {"SERVER", "LIST"};
     const struct resp_value *reply;
     struct resp_client c;
     bool found = false;
 
     if (!connect_to_server(up, up_first_member(up), &c)) return false;
-    if (resp_client_call(&c, 2, list, &reply))
+    if (resp_client_call(&c, COMMAND_WORDS("SERVER", "LIST"), &reply))
         for (uint32_t i = 0; !found && i < reply->n; i++)
             found = row_text_equals(value_array_at(reply, i), "name", s->name);
     resp_client_close(&c);
@@ -122,11 +121,11 @@ static bool can_continue_startup(const struct local_cluster *up)
  * why. The caller then need not wait for the timeout. */
 static bool refuses_credentials(const struct local_cluster *up, const struct up_server *s)
 {
-    static const char *const nodes[] = {"CLUSTER", "NODES"};
     const struct resp_value *reply;
     struct resp_client c;
 
-    const bool replied = connect_to_server(up, s, &c) && resp_client_call(&c, 2, nodes, &reply);
+    const bool replied = connect_to_server(up, s, &c) &&
+                         resp_client_call(&c, COMMAND_WORDS("CLUSTER", "NODES"), &reply);
     const bool refused = replied &&
                          (has_error_code(reply, "NOAUTH") || has_error_code(reply, "NOPERM"));
     if (refused) print_error_reply(reply);
@@ -180,12 +179,12 @@ int up_wait_port_open(struct local_cluster *up, const struct up_server *s)
 
 static bool has_keyspace(const struct local_cluster *up, const char *name)
 {
-    const char *const args[] = {"KEYSPACE", "INFO", name};
     const struct resp_value *reply;
     struct resp_client c;
 
     if (!connect_to_server(up, up_first_member(up), &c)) return false;
-    const bool found = resp_client_call(&c, 3, args, &reply) && reply->kind == VALUE_ARRAY;
+    const bool found = resp_client_call(&c, COMMAND_WORDS("KEYSPACE", "INFO", name), &reply) &&
+                       reply->kind == VALUE_ARRAY;
     resp_client_close(&c);
     return found;
 }
@@ -244,14 +243,13 @@ uint32_t up_expected_voters(uint32_t servers)
 static uint32_t configured_replica_count(const struct local_cluster *up, struct bytes keyspace)
 {
     char name[CONFIG_NAME_MAX + 1];
-    const char *const args[] = {"KEYSPACE", "INFO", name};
     const struct resp_value *reply;
     struct resp_client c;
     uint32_t wanted = up->n_servers;
 
     snprintf(name, sizeof name, "%.*s", BYTES_ARGS(keyspace));
     if (!connect_to_server(up, up_first_member(up), &c)) return wanted;
-    if (resp_client_call(&c, 3, args, &reply)) {
+    if (resp_client_call(&c, COMMAND_WORDS("KEYSPACE", "INFO", name), &reply)) {
         const struct resp_value *replicas = value_map_get(reply, "replicas");
         if (replicas != NULL && replicas->kind == VALUE_INTEGER && replicas->integer >= 0 &&
             replicas->integer < wanted)
@@ -291,12 +289,11 @@ static bool shards_have_voters(const struct local_cluster *up, const struct resp
 
 static bool query_is_fully_replicated(const struct local_cluster *up)
 {
-    static const char *const list[] = {"SHARD", "LIST"};
     const struct resp_value *reply;
     struct resp_client c;
 
     if (!connect_to_server(up, up_first_member(up), &c)) return false;
-    const bool is_fully_replicated = resp_client_call(&c, 2, list, &reply) &&
+    const bool is_fully_replicated = resp_client_call(&c, COMMAND_WORDS("SHARD", "LIST"), &reply) &&
                                      shards_have_voters(up, reply);
     resp_client_close(&c);
     return is_fully_replicated;

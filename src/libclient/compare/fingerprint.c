@@ -376,7 +376,7 @@ static bool select_database(const struct fingerprint_reader *r)
     char number[16];
 
     snprintf(number, sizeof number, "%u", r->database);
-    return resp_client_call(r->client, 2, (const char *const[]){"SELECT", number}, &reply) &&
+    return resp_client_call(r->client, COMMAND_WORDS("SELECT", number), &reply) &&
            (reply->kind != VALUE_ERROR || fail_with_error_reply(r->client, reply));
 }
 

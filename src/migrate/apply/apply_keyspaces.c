@@ -140,13 +140,12 @@ bool apply_count_mirrors(struct applier *a, struct mirror_census *out)
 static bool begin_promotion(struct applier *a, const char *name, bool is_mirror, bool *is_complete)
 {
     const struct cluster_link *l = &a->target.link;
-    const char *const args[] = {"KEYSPACE", "ALTER", name, "MIRROR", "no"};
 
     (void)is_mirror;
     if (a->n_promotions < PROMOTIONS_MAX) {
         struct resp_client *c = &a->promotion_clients[a->n_promotions];
         if (resp_client_open(c, &l->servers[l->current], CALL_TIMEOUT_MS, l->target.credentials) &&
-            resp_client_send_command(c, 5, args)) {
+            resp_client_send_command(c, COMMAND_WORDS("KEYSPACE", "ALTER", name, "MIRROR", "no"))) {
             a->n_promotions++;
             return true;
         }
@@ -367,7 +366,7 @@ bool apply_set_client_name(struct cluster_link *l)
 
     format_client_name_prefix(a, prefix);
     snprintf(name, sizeof name, "%s%s", prefix, a->loader_id);
-    return link_call_checked(l, 3, (const char *const[]){"CLIENT", "SETNAME", name}) != NULL;
+    return link_call_checked(l, COMMAND_WORDS("CLIENT", "SETNAME", name)) != NULL;
 }
 
 static bool client_list_has_other_loader(const struct applier *a, struct bytes clients)
@@ -401,7 +400,7 @@ static enum apply_result become_only_loader(struct applier *a)
         const struct resp_value *reply;
         struct resp_client c;
         found = resp_client_open(&c, &l->servers[i], CALL_TIMEOUT_MS, l->target.credentials) &&
-                resp_client_call(&c, 2, (const char *const[]){"CLIENT", "LIST"}, &reply) &&
+                resp_client_call(&c, COMMAND_WORDS("CLIENT", "LIST"), &reply) &&
                 client_list_has_other_loader(a, value_text(reply));
         resp_client_close(&c);
     }

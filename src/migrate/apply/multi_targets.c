@@ -142,11 +142,11 @@ void multi_targets_claim(const struct applier *a)
     if (!shard_parts_are_used(a)) return;
     bool ok = resp_client_open(&c, &l->servers[l->current], CALL_TIMEOUT_MS,
                                l->target.credentials) &&
-              resp_client_call(&c, 3, (const char *const[]){"CLIENT", "IMPORT", "ON"}, &reply);
+              resp_client_call(&c, COMMAND_WORDS("CLIENT", "IMPORT", "ON"), &reply);
     for (uint32_t i = 0; ok && i < a->target.n_keyspaces; i++) {
         const struct target_keyspace *k = &a->target.keyspaces[i];
         if (k->mode == TARGET_MULTI && shard_parts_have_keyspace(a, k->name))
-            ok = resp_client_call(&c, 3, (const char *const[]){"MIRROR", "CLAIM", k->name}, &reply);
+            ok = resp_client_call(&c, COMMAND_WORDS("MIRROR", "CLAIM", k->name), &reply);
     }
     resp_client_close(&c);
 }

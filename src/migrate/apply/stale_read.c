@@ -33,8 +33,8 @@ static bool connect_to_source(struct stale_keys *s, const struct import_options 
     s->source.client.reply_max = 2 * (size_t)VALUE_MAX;
     /* READONLY lets a replica of a Redis Cluster serve reads. Other servers refuse the command. A
      * server that has PEXPIRETIME reports the missing argument. */
-    if (!resp_client_call(&s->source.client, 1, (const char *const[]){"READONLY"}, &reply) ||
-        !resp_client_call(&s->source.client, 1, (const char *const[]){"PEXPIRETIME"}, &reply))
+    if (!resp_client_call(&s->source.client, COMMAND_WORDS("READONLY"), &reply) ||
+        !resp_client_call(&s->source.client, COMMAND_WORDS("PEXPIRETIME"), &reply))
         return source_close_on_error(&s->source);
     s->has_pexpiretime = !text_contains(reply->text, "unknown command");
     return true;

@@ -351,14 +351,15 @@ static bool compare_scan_page(struct comparison *c, const struct resp_value *pag
 static bool scan_and_compare(struct comparison *c, const struct fingerprint_reader *side)
 {
     char cursor[32] = "0", pattern[sizeof c->destination.prefix + 1], text[LOAD_KEY_TEXT_MAX];
-    const char *const args[] = {"SCAN", cursor, "MATCH", pattern, "COUNT", "1000"};
     const struct resp_value *reply;
     bool ok = read_fingerprints(c, side, NULL, 0, NULL); /* Selects the database. */
 
     snprintf(pattern, sizeof pattern, "%s*", side->prefix);
     while (ok) {
         struct owned_reply page;
-        if (!resp_client_call(side->client, 6, args, &reply))
+        if (!resp_client_call(side->client,
+                              COMMAND_WORDS("SCAN", cursor, "MATCH", pattern, "COUNT", "1000"),
+                              &reply))
             return report_read_error(c, side->client);
         if (reply->n != 2) {
             snprintf(side->client->error, sizeof side->client->error, "SCAN failed: %s",

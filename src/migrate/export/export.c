@@ -45,14 +45,12 @@ static void warn_about_locks_and_users(const struct cli_target *target)
         print_problem("warning: cannot check for locks and users: %s", link.error);
         return;
     }
-    const struct resp_value *reply = link_call_checked(&link, 2,
-                                                       (const char *const[]){"LOCK", "LIST"});
+    const struct resp_value *reply = link_call_checked(&link, COMMAND_WORDS("LOCK", "LIST"));
     if (reply == NULL)
         print_problem("warning: cannot check for locks, which are not exported: %s", link.error);
     else
         warn_if_nonzero(reply->n, "held locks (LOCK ACQUIRE) that are not exported");
-    reply = link.is_open ? link_call_checked(&link, 2, (const char *const[]){"ACL", "USERS"})
-                         : NULL;
+    reply = link.is_open ? link_call_checked(&link, COMMAND_WORDS("ACL", "USERS")) : NULL;
     if (reply != NULL && reply->n > 1)
         print_problem("warning: users are not exported; save ACL LIST as the aclfile of Redis");
     link_close(&link);

@@ -108,7 +108,7 @@ void events_receive_all(struct key_events *e)
 {
     if (!e->link.is_open) return;
     e->has_pong = false;
-    if (resp_client_send_command(&e->link.client, 1, (const char *const[]){"PING"}))
+    if (resp_client_send_command(&e->link.client, COMMAND_WORDS("PING")))
         receive_until(e, clock_ms() + CALL_TIMEOUT_MS, true);
     if (!e->has_pong) source_close(&e->link);
 }

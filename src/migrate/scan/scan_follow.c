@@ -277,7 +277,7 @@ static void warn_of_extra_libraries(struct scan_import *s)
     char text[LOAD_KEY_TEXT_MAX];
 
     if (s->fetcher.are_libraries_refused || !link_reconnect(link)) return;
-    const struct resp_value *list = link_call(link, 2, (const char *const[]){"FUNCTION", "LIST"});
+    const struct resp_value *list = link_call(link, COMMAND_WORDS("FUNCTION", "LIST"));
     for (uint32_t i = 0; list != NULL && i < list->n; i++) {
         const struct bytes name = row_get_text(value_array_at(list, i), "library_name");
         if (copy_find_library(buf_bytes(&s->libraries), name).len == 0)

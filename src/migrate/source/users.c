@@ -261,8 +261,7 @@ static void explain_default_user(const struct user_migration *m, struct bytes ru
 
 static bool read_existing_users(struct user_migration *m)
 {
-    const char *const args[] = {"ACL", "LIST"};
-    const struct resp_value *reply = link_call_checked(&m->link, 2, args);
+    const struct resp_value *reply = link_call_checked(&m->link, COMMAND_WORDS("ACL", "LIST"));
     struct bytes rules;
 
     for (uint32_t i = 0; reply != NULL && i < reply->n; i++)

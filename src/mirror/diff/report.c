@@ -35,8 +35,8 @@ static bool contains_name(struct bytes names, struct bytes name)
 /* Adds the names of a cluster's keyspaces to a list of blobs. */
 static bool read_catalog(struct scanner *side, char catalog_name[64], struct buf *names)
 {
-    const struct resp_value *list = link_call_checked(
-        &side->link, 3, (const char *const[]){"KEYSPACE", "FEED", "*"});
+    const struct resp_value *list = link_call_checked(&side->link,
+                                                      COMMAND_WORDS("KEYSPACE", "FEED", "*"));
     struct catalog_item item;
 
     if (list == NULL) return scanner_fail(side, "%s", side->link.error);

@@ -389,8 +389,8 @@ static struct bytes get_listed_streams(const struct resp_value *v)
 
 static void repair_failed_streams(struct cluster_feed *f)
 {
-    const char *const args[] = {"XREAD", "STREAMS", f->catalog_name, "0"};
-    const struct bytes streams = get_listed_streams(feed_reader_query(&f->reader, 4, args));
+    const struct bytes streams = get_listed_streams(
+        feed_reader_query(&f->reader, COMMAND_WORDS("XREAD", "STREAMS", f->catalog_name, "0")));
 
     f->repair_due_ms = streams.len > 0 ? 0 : clock_ms() + REPAIR_RETRY_MS;
     if (streams.len == 0) f->sink.on_problem(f->sink.context, NULL, f->reader.link.error);
@@ -404,8 +404,8 @@ static void repair_failed_streams(struct cluster_feed *f)
 
 static void find_catalog_stream(struct cluster_feed *f)
 {
-    const struct resp_value *names = feed_reader_query(
-        &f->reader, 3, (const char *const[]){"KEYSPACE", "FEED", "*"});
+    const struct resp_value *names = feed_reader_query(&f->reader,
+                                                       COMMAND_WORDS("KEYSPACE", "FEED", "*"));
     const struct cluster_link *l = &f->reader.link;
     struct stream_name_parts parts;
 

@@ -213,19 +213,17 @@ static bool send_xread(const struct feed_reader *r, struct feed_stream *s)
 /* Sends the stream's next request. After a failure, the stream has no outstanding request. */
 static bool send_next_request(struct feed_reader *r, struct feed_stream *s)
 {
-    const char *const info[] = {"XINFO", "STREAM", s->name};
-    const char *const nodes[] = {"CLUSTER", "NODES"};
     const uint64_t now = clock_ms();
     bool sent;
 
     s->is_gathering = false;
     if (s->wants_info) {
         s->request = FEED_REQUEST_INFO;
-        sent = resp_client_send_command(&s->client, 3, info);
+        sent = resp_client_send_command(&s->client, COMMAND_WORDS("XINFO", "STREAM", s->name));
     } else if (now >= r->nodes_due_ms) {
         r->nodes_due_ms = now + NODES_INTERVAL_MS;
         s->request = FEED_REQUEST_NODES;
-        sent = resp_client_send_command(&s->client, 2, nodes);
+        sent = resp_client_send_command(&s->client, COMMAND_WORDS("CLUSTER", "NODES"));
     } else {
         s->request = FEED_REQUEST_READ;
         sent = send_xread(r, s);

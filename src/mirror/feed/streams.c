@@ -56,8 +56,8 @@ struct feed_stream *feed_reader_add_stream(struct feed_reader *r, struct bytes n
 
 bool feed_reader_add_keyspace(struct feed_reader *r, const char *keyspace, const char *id)
 {
-    const char *const args[] = {"KEYSPACE", "FEED", keyspace};
-    const struct resp_value *names = feed_reader_query(r, 3, args);
+    const struct resp_value *names = feed_reader_query(r,
+                                                       COMMAND_WORDS("KEYSPACE", "FEED", keyspace));
     if (names == NULL) return false;
 
     bool ok = names->kind == VALUE_ARRAY && names->n > 0;

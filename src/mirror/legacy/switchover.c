@@ -24,8 +24,8 @@ static enum mirror_result add_goal_cursor(struct legacy_switch *w, struct bytes 
     char name[MIRROR_CURSOR_MAX + 1];
 
     snprintf(name, sizeof name, "%.*s:raw", BYTES_ARGS(stream));
-    const struct resp_value *info = feed_reader_query(
-        &m->source, 3, (const char *const[]){"XINFO", "STREAM", name});
+    const struct resp_value *info = feed_reader_query(&m->source,
+                                                      COMMAND_WORDS("XINFO", "STREAM", name));
     if (info == NULL) {
         const enum mirror_result result = mirror_switch_fail_in_source(m);
         /* GONE means that a resharding has just ended the stream. */
@@ -45,7 +45,7 @@ static enum mirror_result fetch_goal_cursors(struct legacy_switch *w, const char
     enum mirror_result result = MIRROR_OK;
     struct owned_reply streams;
 
-    if (feed_reader_query(source, 3, (const char *const[]){"KEYSPACE", "FEED", keyspace}) == NULL)
+    if (feed_reader_query(source, COMMAND_WORDS("KEYSPACE", "FEED", keyspace)) == NULL)
         return mirror_switch_fail_in_source(&w->base);
     resp_client_take_reply(&source->link.client, &streams);
     for (uint32_t i = 0; result == MIRROR_OK && i < streams.reply->n; i++)

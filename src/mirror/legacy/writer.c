@@ -175,8 +175,7 @@ static enum mirror_result request_stored_cursor(struct mirror_writer *w)
 {
     w->state = WRITER_FETCHING_CURSOR;
     w->due_ms = clock_ms() + CALL_TIMEOUT_MS;
-    if (resp_client_send_command(&w->client, 3,
-                                 (const char *const[]){"MIRROR", "POSITION", w->cursor_name}))
+    if (resp_client_send_command(&w->client, COMMAND_WORDS("MIRROR", "POSITION", w->cursor_name)))
         return MIRROR_OK;
     return schedule_reconnect(w, bytes_of_str(w->client.error));
 }

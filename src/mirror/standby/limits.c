@@ -61,8 +61,8 @@ static enum mirror_result use_regions_of_servers(struct target *t, struct policy
 /* Returns the size of the source's keyspace, which is 0 without MAXMEMORY and EVICT. */
 static uint64_t fetch_source_bytes(struct session *s, const char *name)
 {
-    const char *const args[] = {"KEYSPACE", "INFO", name};
-    const struct resp_value *info = feed_reader_query(&s->feed.reader, 3, args);
+    const struct resp_value *info = feed_reader_query(&s->feed.reader,
+                                                      COMMAND_WORDS("KEYSPACE", "INFO", name));
 
     return info != NULL ? row_get_count(info, "data_size") : 0;
 }
@@ -106,8 +106,8 @@ struct target_disk {
 /* Returns the disk space of one replica of each shard of the source's keyspace, or 0 if unknown. */
 static uint64_t fetch_source_disk_bytes(struct session *s, const char *name)
 {
-    const char *const args[] = {"KEYSPACE", "INFO", name, "DISK"};
-    const struct resp_value *rows = feed_reader_query(&s->feed.reader, 4, args);
+    const struct resp_value *rows = feed_reader_query(
+        &s->feed.reader, COMMAND_WORDS("KEYSPACE", "INFO", name, "DISK"));
     uint64_t bytes = 0, n_hash_slots = 0;
 
     for (uint32_t i = 0; rows != NULL && i < rows->n; i++) {

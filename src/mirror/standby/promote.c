@@ -327,11 +327,11 @@ static void begin_alter(struct target *t, const struct target_keyspace *k,
                         struct pending_alter *out)
 {
     struct cluster_link *l = &t->link;
-    const char *const args[] = {"KEYSPACE", "ALTER", k->name, "MIRROR", "no"};
 
     out->keyspace = k;
     out->is_sent = (l->is_open || link_reconnect(l)) &&
-                   resp_client_send_command(&l->client, 5, args);
+                   resp_client_send_command(
+                       &l->client, COMMAND_WORDS("KEYSPACE", "ALTER", k->name, "MIRROR", "no"));
     if (!out->is_sent) link_close(l);
     out->client = l->client;
     l->is_open = false;

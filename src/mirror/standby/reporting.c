@@ -26,14 +26,14 @@ struct report {
  * be allowed to run INFO. */
 static int fetch_target_level(struct cluster_link *link)
 {
-    const struct resp_value *reply = link_call_checked(
-        link, 3, (const char *const[]){"KEYSPACE", "FEED", "*"});
+    const struct resp_value *reply = link_call_checked(link,
+                                                       COMMAND_WORDS("KEYSPACE", "FEED", "*"));
     char name[80];
     int64_t level;
 
     if (reply == NULL || reply->kind != VALUE_ARRAY || reply->n != 1) return 0;
     snprintf(name, sizeof name, "%.*s:full", BYTES_ARGS(reply[1].text));
-    reply = link_call_checked(link, 4, (const char *const[]){"XREAD", "STREAMS", name, "0"});
+    reply = link_call_checked(link, COMMAND_WORDS("XREAD", "STREAMS", name, "0"));
     if (reply == NULL || (reply = source_find_first_entry(reply)) == NULL) return 0;
     return parse_i64(row_get_text(value_array_at(reply, 1), "level"), &level)
                ? (int)level

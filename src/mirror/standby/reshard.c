@@ -34,8 +34,8 @@ static void start_resharding(struct session *s, const struct followed_keyspace *
     l->is_open = false;
     l->client = (struct resp_client){0};
     if (link_reconnect(l) &&
-        resp_client_send_command(
-            &l->client, 5, (const char *const[]){"KEYSPACE", "ALTER", k->name, "SHARDS", number}))
+        resp_client_send_command(&l->client,
+                                 COMMAND_WORDS("KEYSPACE", "ALTER", k->name, "SHARDS", number)))
         resp_client_set_blocking(&l->client, false);
     else
         link_close(l);

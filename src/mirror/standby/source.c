@@ -24,8 +24,8 @@ bool source_read_entry(struct feed_reader *r, struct bytes stream, struct bytes 
                        struct source_entry *out)
 {
     char *name = feed_copy_text(stream), *after = feed_copy_text(id);
-    const char *const args[] = {"XREAD", "COUNT", "1", "STREAMS", name, after};
-    const bool has_reply = feed_reader_query(r, 6, args) != NULL;
+    const bool has_reply = feed_reader_query(r, COMMAND_WORDS("XREAD", "COUNT", "1", "STREAMS",
+                                                              name, after)) != NULL;
 
     free(name);
     free(after);

@@ -201,8 +201,8 @@ static enum mirror_result check_at_end(struct standby_switch *w, struct bytes st
 static enum mirror_result check_no_prepared(struct standby_switch *w, struct bytes stream)
 {
     char *name = feed_copy_text(stream);
-    const struct resp_value *info = feed_reader_query(
-        &w->base.source, 3, (const char *const[]){"XINFO", "STREAM", name});
+    const struct resp_value *info = feed_reader_query(&w->base.source,
+                                                      COMMAND_WORDS("XINFO", "STREAM", name));
 
     free(name);
     if (info == NULL)
@@ -356,8 +356,8 @@ static enum mirror_result promote_target(struct standby_switch *w)
 
 static enum mirror_result inspect_cluster(struct standby_switch *w)
 {
-    const struct resp_value *names = feed_reader_query(
-        &w->base.source, 3, (const char *const[]){"KEYSPACE", "FEED", "*"});
+    const struct resp_value *names = feed_reader_query(&w->base.source,
+                                                       COMMAND_WORDS("KEYSPACE", "FEED", "*"));
 
     if (names == NULL || names->n != 1) return mirror_switch_fail_in_source(&w->base);
     snprintf(w->catalog_name, sizeof w->catalog_name, "%.*s:full", BYTES_ARGS(names[1].text));

@@ -109,8 +109,7 @@ enum mirror_result target_send_once(struct target *t, const struct pipeline *p)
                                 l->error);
     /* Other commands may have selected a database since the pipeline was begun. */
     const bool selects = p->starts_in_zero && t->has_selected;
-    bool ok = (!selects ||
-               resp_client_send_command(&l->client, 2, (const char *const[]){"SELECT", "0"})) &&
+    bool ok = (!selects || resp_client_send_command(&l->client, COMMAND_WORDS("SELECT", "0"))) &&
               resp_client_send(&l->client, buf_bytes(&p->bytes));
     for (uint32_t i = 0; ok && i < p->n_commands + selects; i++)
         if ((ok = resp_client_receive(&l->client, &t->reply))) keep_first_error(t, t->reply);

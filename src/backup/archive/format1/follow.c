@@ -122,7 +122,7 @@ static bool publish_next_if_restorable(struct format1_backup *f)
     f->next = NULL;
     f->next_number = 0;
     f->should_retry = true;
-    (void)feed_reader_query(&f->current->reader, 2, (const char *const[]){"BACKUP", "DONE"});
+    (void)feed_reader_query(&f->current->reader, COMMAND_WORDS("BACKUP", "DONE"));
     return true;
 }
 

@@ -60,8 +60,7 @@ static bool add_keyspace(struct feed_recorder *r, const char *name,
                          const struct archive_record *keyspace)
 {
     const struct archive_catalog *c = &r->generation.catalog;
-    const struct resp_value *streams = query_cluster(
-        r, 3, (const char *const[]){"KEYSPACE", "FEED", name});
+    const struct resp_value *streams = query_cluster(r, COMMAND_WORDS("KEYSPACE", "FEED", name));
     struct buf raw = buf_new(c->mem);
     struct stream_name_parts parsed;
 
@@ -89,8 +88,7 @@ static bool add_keyspace(struct feed_recorder *r, const char *name,
 static bool update_keyspace(struct feed_recorder *r, const char *name, struct buf *policy,
                             bool *is_active)
 {
-    const struct resp_value *info = query_cluster(r, 3,
-                                                  (const char *const[]){"KEYSPACE", "INFO", name});
+    const struct resp_value *info = query_cluster(r, COMMAND_WORDS("KEYSPACE", "INFO", name));
 
     if (info == NULL || !policy_from_keyspace_info(info, policy)) return false;
     const struct bytes state = row_get_text(info, "state");
@@ -132,7 +130,7 @@ static bool update_keyspaces(struct feed_recorder *r, const struct buf *names)
 
 bool recorder_refresh_keyspaces(struct feed_recorder *r)
 {
-    const struct resp_value *list = query_cluster(r, 2, (const char *const[]){"KEYSPACE", "LIST"});
+    const struct resp_value *list = query_cluster(r, COMMAND_WORDS("KEYSPACE", "LIST"));
     struct buf names = buf_new(r->generation.catalog.mem);
 
     if (list == NULL) return false;

@@ -563,12 +563,10 @@ static bool select_keyspaces(struct backup_run *r)
 
     for (int i = 0; i < r->opts->keyspaces.n; i++)
         if (manifest_find_keyspace(layout, bytes_of_str(r->opts->keyspaces.items[i])) ==
-            layout->n_keyspaces) {
-            print_problem("there is no keyspace '%s'; `sennit keyspace list` shows the "
-                          "existing keyspaces",
-                          r->opts->keyspaces.items[i]);
-            return false;
-        }
+            layout->n_keyspaces)
+            return print_failure("there is no keyspace '%s'; `sennit keyspace list` shows the "
+                                 "existing keyspaces",
+                                 r->opts->keyspaces.items[i]);
     for (uint32_t k = 0; k < layout->n_keyspaces; k++) {
         if (!is_keyspace_selected(r->opts, layout->keyspaces[k].name)) continue;
         if (r->opts->is_base && !is_leaderless_mode(layout->keyspaces[k].policy)) continue;
@@ -613,10 +611,8 @@ static bool back_up_users(struct backup_run *r)
     bool is_denied;
 
     if (r->opts->keyspaces.n > 0 || r->opts->without_users) return true;
-    if (!metadata_dump_users(&r->link, &r->manifest.users, &is_denied)) {
-        print_problem("cannot back up the users: %s", r->link.error);
-        return false;
-    }
+    if (!metadata_dump_users(&r->link, &r->manifest.users, &is_denied))
+        return print_failure("cannot back up the users: %s", r->link.error);
     if (is_denied)
         print_problem("warning: the backup has no users, because this user may not run ACL DUMP; "
                       "grant +acl|dump, or pass --no-users");
@@ -642,23 +638,18 @@ static bool try_back_up_cluster(struct backup_run *r)
     if (!tool_admit_manifest(r->opts->kind, &r->opts->region, &r->manifest)) return false;
     if (!download_all_shards(r)) return false;
     progress_hide(&r->progress);
-    if ((!r->link.is_open && !link_reconnect(&r->link)) || !detect_keyspace_changes(r, &r->link)) {
-        print_problem("%s", r->link.error);
-        return false;
-    }
+    if ((!r->link.is_open && !link_reconnect(&r->link)) || !detect_keyspace_changes(r, &r->link))
+        return print_failure("%s", r->link.error);
     if (r->is_outdated) return false;
-    if (r->opts->keyspaces.n == 0 && !metadata_dump_functions(&r->link, &r->manifest.functions)) {
-        print_problem("cannot back up the function libraries: %s", r->link.error);
-        return false;
-    }
+    if (r->opts->keyspaces.n == 0 && !metadata_dump_functions(&r->link, &r->manifest.functions))
+        return print_failure("cannot back up the function libraries: %s", r->link.error);
     if (!back_up_users(r)) return false;
     if (r->manifest.n_shards == 0) {
         r->manifest.time_ms = clock_wall().ms;
         snprintf(r->manifest.version, sizeof r->manifest.version, "%s", SENNIT_VERSION);
     }
     if (write_manifest(r)) return true;
-    print_problem("%s", r->dir.error);
-    return false;
+    return print_failure("%s", r->dir.error);
 }
 
 /* Discards an outdated attempt, and reads the cluster's layout again. */
@@ -666,10 +657,7 @@ static bool restart_backup(struct backup_run *r)
 {
     progress_hide(&r->progress);
     fputs("sennit: restarting the backup: the keyspaces or their shards have changed\n", stderr);
-    if (!backup_dir_restart(&r->dir)) {
-        print_problem("%s", r->dir.error);
-        return false;
-    }
+    if (!backup_dir_restart(&r->dir)) return print_failure("%s", r->dir.error);
     manifest_free(&r->manifest);
     manifest_free(&r->layout);
     r->layout = r->manifest = manifest_new(&r->mem);
@@ -678,8 +666,7 @@ static bool restart_backup(struct backup_run *r)
     link_close(&r->link);
     sleep_ms(RETRY_PAUSE_MS);
     if (link_reconnect(&r->link) && link_fetch_layout(&r->link, &r->mem, &r->layout)) return true;
-    print_problem("%s", r->link.error);
-    return false;
+    return print_failure("%s", r->link.error);
 }
 
 static bool back_up_until_layout_stable(struct backup_run *r)
@@ -688,10 +675,9 @@ static bool back_up_until_layout_stable(struct backup_run *r)
         if (!r->is_outdated) return false;
         if (attempt == ATTEMPTS_MAX) {
             progress_hide(&r->progress);
-            print_problem("a keyspace was created, dropped or resharded during each of %d "
-                          "attempts; run the backup again",
-                          ATTEMPTS_MAX);
-            return false;
+            return print_failure("a keyspace was created, dropped or resharded during each of %d "
+                                 "attempts; run the backup again",
+                                 ATTEMPTS_MAX);
         }
         if (!restart_backup(r)) return false;
     }

@@ -102,10 +102,8 @@ bool export_dir_open(struct export_dir *d, const char *file, bool overwrite)
     if (snprintf(d->path, sizeof d->path, "%s.partial", file) >= (int)sizeof d->path)
         return export_dir_report_error(d, ENAMETOOLONG);
     if (lstat(file, &st) == 0) {
-        if (!S_ISREG(st.st_mode)) {
-            print_problem("%s exists and is not a regular file; choose another name", file);
-            return false;
-        }
+        if (!S_ISREG(st.st_mode))
+            return print_failure("%s exists and is not a regular file; choose another name", file);
         if (!overwrite) return export_dir_report_error(d, EEXIST);
     }
     /* The sticky bit marks the directory as ours, so a backup that happens to have this

@@ -69,8 +69,7 @@ struct restore_run {
 static bool report_failure(struct restore_run *r, const char *text)
 {
     progress_hide(&r->progress);
-    print_problem("%s", text);
-    return false;
+    return print_failure("%s", text);
 }
 
 static bool is_keyspace_selected(const struct restore_run *r, uint32_t keyspace)
@@ -115,8 +114,8 @@ static bool check_selected_keyspaces_exist(const struct restore_run *r)
     for (int i = 0; i < r->opts->keyspaces.n; i++) {
         const struct bytes name = bytes_of_str(r->opts->keyspaces.items[i]);
         if (manifest_find_keyspace(&r->manifest, name) < r->manifest.n_keyspaces) continue;
-        print_problem("backup %s has no keyspace '%s'", r->opts->dir, r->opts->keyspaces.items[i]);
-        return false;
+        return print_failure("backup %s has no keyspace '%s'", r->opts->dir,
+                             r->opts->keyspaces.items[i]);
     }
     return true;
 }
@@ -150,10 +149,10 @@ static bool check_target_keyspaces_empty(struct restore_run *r)
         const uint64_t keys = count_keyspace_keys(&r->initial_layout, k);
         if (!is_keyspace_selected(r, i) || keys == 0 || r->opts->resume || r->opts->overwrite)
             continue;
-        print_problem("keyspace %s already holds %llu keys; use --continue to resume an "
-                      "interrupted restore, or --overwrite to replace keys with the same name",
-                      k->name, (unsigned long long)keys);
-        return false;
+        return print_failure(
+            "keyspace %s already holds %llu keys; use --continue to resume an "
+            "interrupted restore, or --overwrite to replace keys with the same name",
+            k->name, (unsigned long long)keys);
     }
     return true;
 }
@@ -198,13 +197,13 @@ static bool check_database_matches(const struct restore_run *r,
                           manifest_keyspace_has_prefix(k) == manifest_keyspace_has_prefix(existing);
         if (strcmp(k->name, existing->name) == 0 ? same : !same || manifest_keyspace_has_prefix(k))
             continue;
-        print_problem("keyspace %s is %sdatabase %u in the backup, but %s is %sdatabase %u in this "
-                      "cluster; resolve the mismatch with SWAPDB or `sennit keyspace drop`",
-                      k->name, manifest_keyspace_has_prefix(k) ? "a prefix in " : "",
-                      target_database_number(r, k), existing->name,
-                      manifest_keyspace_has_prefix(existing) ? "a prefix in " : "",
-                      target_database_number(r, existing));
-        return false;
+        return print_failure(
+            "keyspace %s is %sdatabase %u in the backup, but %s is %sdatabase %u in this "
+            "cluster; resolve the mismatch with SWAPDB or `sennit keyspace drop`",
+            k->name, manifest_keyspace_has_prefix(k) ? "a prefix in " : "",
+            target_database_number(r, k), existing->name,
+            manifest_keyspace_has_prefix(existing) ? "a prefix in " : "",
+            target_database_number(r, existing));
     }
     return true;
 }
@@ -242,8 +241,7 @@ static bool check_keyspace_writable(struct restore_run *r, const struct manifest
         if (retry_wait(&retry)) continue;
         const struct bytes why = row_get_text(health, "summary"),
                            advice = row_get_text(health, "help");
-        print_problem("%.*s; %.*s", BYTES_ARGS(why), BYTES_ARGS(advice));
-        return false;
+        return print_failure("%.*s; %.*s", BYTES_ARGS(why), BYTES_ARGS(advice));
     }
 }
 
@@ -269,12 +267,11 @@ static bool check_regions_exist(const struct restore_run *r,
         return true;
     for (at += sizeof option - 1;; at++) {
         const int len = (int)strcspn(at, ":, ");
-        if (!has_server_in_region(servers, (struct bytes){(const uint8_t *)at, (size_t)len})) {
-            print_problem("keyspace %s has replicas in region '%.*s', but this cluster has no "
-                          "server there; add one, or pass --no-regions",
-                          k->name, len, at);
-            return false;
-        }
+        if (!has_server_in_region(servers, (struct bytes){(const uint8_t *)at, (size_t)len}))
+            return print_failure(
+                "keyspace %s has replicas in region '%.*s', but this cluster has no "
+                "server there; add one, or pass --no-regions",
+                k->name, len, at);
         at += strcspn(at, ", ");
         if (*at != ',') return true;
     }
@@ -295,13 +292,11 @@ static bool check_cluster_requirements(struct restore_run *r)
         const struct manifest_keyspace_entry *k = &r->manifest.keyspaces[i];
         const unsigned acks = policy_option_number(policy_after_restore(r, k), "ACK");
         if (!is_keyspace_selected(r, i)) continue;
-        if (acks >= n) {
-            print_problem("keyspace %s needs %u servers for each write (ACK %u), but this "
-                          "cluster has %u; add servers, or set a smaller ACK with `sennit "
-                          "keyspace create` or `alter`",
-                          k->name, acks + 1, acks, n);
-            return false;
-        }
+        if (acks >= n)
+            return print_failure("keyspace %s needs %u servers for each write (ACK %u), but this "
+                                 "cluster has %u; add servers, or set a smaller ACK with `sennit "
+                                 "keyspace create` or `alter`",
+                                 k->name, acks + 1, acks, n);
         if (!check_database_matches(r, k) || !check_keyspace_writable(r, k)) return false;
     }
     return true;
@@ -360,10 +355,9 @@ static bool check_key_stays_in_keyspace(struct restore_run *r,
     if (bytes_equal_str(new_keyspace, original->name) || is_numbered_database(original))
         return true;
     progress_hide(&r->progress);
-    print_problem("key '%s' of keyspace %s would belong to keyspace %.*s in this cluster; "
-                  "restore into a cluster with the same keyspaces",
-                  load_format_key(key, text), original->name, BYTES_ARGS(new_keyspace));
-    return false;
+    return print_failure("key '%s' of keyspace %s would belong to keyspace %.*s in this cluster; "
+                         "restore into a cluster with the same keyspaces",
+                         load_format_key(key, text), original->name, BYTES_ARGS(new_keyspace));
 }
 
 /* Counts the key whose records have been read, unless the restore will skip it as expired. */
@@ -492,7 +486,7 @@ static bool report_taken_prefix(struct restore_run *r, int n, const char *const 
                   "no key was restored",
                   args[2], args[2]);
     /* ADOPT would move keys that are in use into a keyspace that is usually dropped again. */
-    if (r->opts->new_name != NULL) return !print_problem("give --as another name");
+    if (r->opts->new_name != NULL) return print_failure("give --as another name");
     struct buf command = buf_new(&r->mem);
     buf_putf(&command, "sennit keyspace create");
     for (int i = 2; i < n; i++) {
@@ -546,8 +540,7 @@ static bool send_keyspace_command(struct restore_run *r, const char *verb,
         if (!is_transient && is_outcome_unknown && keyspace_exists(r, k)) return true;
         if (!is_transient || !retry_wait(&retry)) break;
     }
-    print_problem("keyspace %s: %s", k->name, r->link.error);
-    return false;
+    return print_failure("keyspace %s: %s", k->name, r->link.error);
 }
 
 static bool create_or_alter_keyspace(struct restore_run *r, const struct manifest_keyspace_entry *k)
@@ -638,10 +631,9 @@ static bool verify_key_counts(struct restore_run *r)
         const uint64_t keys = count_keyspace_keys(&layout, k);
         const uint64_t expected = r->tallies[mismatched].written + r->tallies[mismatched].identical;
         manifest_free(&layout);
-        print_problem("keyspace %s holds %llu keys, but %llu were restored; either another "
-                      "client is writing to it, or keys were lost",
-                      k->name, (unsigned long long)keys, (unsigned long long)expected);
-        return false;
+        return print_failure("keyspace %s holds %llu keys, but %llu were restored; either another "
+                             "client is writing to it, or keys were lost",
+                             k->name, (unsigned long long)keys, (unsigned long long)expected);
     }
 }
 
@@ -700,10 +692,10 @@ static bool restore_functions(struct restore_run *r)
     if (r->manifest.functions.len == 0 || r->opts->keyspaces.n > 0) return true;
     if (metadata_restore_functions(&r->link, &r->manifest.functions, r->opts->overwrite))
         return true;
-    print_problem("cannot restore the function libraries: %s; --overwrite replaces libraries "
-                  "with the same name, and --keyspace skips all libraries",
-                  r->link.error);
-    return false;
+    return print_failure(
+        "cannot restore the function libraries: %s; --overwrite replaces libraries "
+        "with the same name, and --keyspace skips all libraries",
+        r->link.error);
 }
 
 static bool should_restore_users(const struct restore_run *r)
@@ -718,9 +710,8 @@ static bool check_can_restore_users(struct restore_run *r)
     const struct buf no_users = buf_new(&r->mem);
 
     if (!should_restore_users(r) || metadata_restore_users(&r->link, &no_users, false)) return true;
-    print_problem("cannot restore the backup's users: %s; --no-users restores only the data",
-                  r->link.error);
-    return false;
+    return print_failure("cannot restore the backup's users: %s; --no-users restores only the data",
+                         r->link.error);
 }
 
 static bool restore_users(struct restore_run *r)
@@ -729,8 +720,7 @@ static bool restore_users(struct restore_run *r)
     if (!should_restore_users(r) ||
         metadata_restore_users(&r->link, &r->manifest.users, r->opts->overwrite))
         return true;
-    print_problem("cannot restore the users: %s", r->link.error);
-    return false;
+    return print_failure("cannot restore the users: %s", r->link.error);
 }
 
 /* Prints the side effects of restoring keyspace `i`. Returns whether there are any. */
@@ -785,9 +775,8 @@ static bool can_send_longest_value(struct restore_run *r)
     if (r->longest_value_bytes <= LOAD_ALWAYS_ALLOWED_BYTES) return true;
     const struct load_value_limit limit = load_lift_value_limit(&r->link);
     if (r->longest_value_bytes <= limit.bytes) return true;
-    print_problem("a value of %llu bytes exceeds %s", (unsigned long long)r->longest_value_bytes,
-                  limit.cause);
-    return false;
+    return print_failure("a value of %llu bytes exceeds %s",
+                         (unsigned long long)r->longest_value_bytes, limit.cause);
 }
 
 /* Checks that the verified keys suit their modes and limits. */
@@ -848,8 +837,7 @@ static bool open_backup(struct restore_run *r)
     } else if (!open_one_time_backup(r)) {
         return report_failure(r, r->dir.error);
     } else if (opts->time_ms != 0) {
-        print_problem("%s is not a continuous backup; omit --to", opts->dir);
-        return false;
+        return print_failure("%s is not a continuous backup; omit --to", opts->dir);
     }
     if (!check_selected_keyspaces_exist(r)) return false;
     warn_about_backup_exception(&r->manifest.completeness);

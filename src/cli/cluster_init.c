@@ -101,8 +101,8 @@ static void wait_for_other_servers(struct init_state *state)
             sleep_ms(retry.pause_ms);
 }
 
-static int print_failure(const struct init_state *state, const struct cluster_init_options *o,
-                         enum init_status status)
+static int print_init_failure(const struct init_state *state, const struct cluster_init_options *o,
+                              enum init_status status)
 {
     const char *why = state->problem[0] != 0 ? state->problem : "timed out";
     const char *outcome = status != INIT_PENDING   ? "cannot initialize the cluster"
@@ -144,7 +144,7 @@ int cluster_init(const struct cli_target *target, const struct cluster_init_opti
     const enum init_status status = poll_until_ready(&state, options, timeout_ns / NS_PER_MS);
     if (status == INIT_READY && state.is_new_cluster) wait_for_other_servers(&state);
     link_close(&state.link);
-    if (status != INIT_READY) return print_failure(&state, options, status);
+    if (status != INIT_READY) return print_init_failure(&state, options, status);
     if (options->json) {
         struct buf doc = json_begin();
         json_open(&doc, NULL, '{');

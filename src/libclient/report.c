@@ -32,20 +32,35 @@ int usage_error(const char *format, ...)
     return 2;
 }
 
-int print_problem(const char *format, ...)
+PRINTF_LIKE(1, 0) static void print_with_hints(const char *format, va_list args)
 {
-    va_list args;
     char *text;
 
-    va_start(args, format);
-    const int len = vasprintf(&text, format, args);
-    va_end(args);
-    check(len >= 0);
+    check(vasprintf(&text, format, args) >= 0);
     fprintf(stderr, "sennit: %s\n", text);
     hints_print(stderr, text);
     hints_print_notes(stderr);
     free(text);
+}
+
+int print_problem(const char *format, ...)
+{
+    va_list args;
+
+    va_start(args, format);
+    print_with_hints(format, args);
+    va_end(args);
     return 1;
+}
+
+bool print_failure(const char *format, ...)
+{
+    va_list args;
+
+    va_start(args, format);
+    print_with_hints(format, args);
+    va_end(args);
+    return false;
 }
 
 void print_warning(const char *format, ...)
@@ -90,6 +105,5 @@ bool confirm_action(bool yes, const char *format, ...)
     if (bytes_equal_nocase(bytes_of_str(input), "y") ||
         bytes_equal_nocase(bytes_of_str(input), "yes"))
         return true;
-    print_problem("nothing was changed");
-    return false;
+    return print_failure("nothing was changed");
 }

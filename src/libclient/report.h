@@ -13,6 +13,8 @@ PRINTF_LIKE(1, 2) int usage_error(const char *format, ...);
 /* Prints an error or warning to stderr, followed by any hints (hints.h), and returns exit
  * code 1. */
 PRINTF_LIKE(1, 2) int print_problem(const char *format, ...);
+/* Works like print_problem(), but returns false. */
+PRINTF_LIKE(1, 2) bool print_failure(const char *format, ...);
 /* Prints "warning: " and the text, which recent_warning() then returns. Is thread-safe. */
 PRINTF_LIKE(1, 2) void print_warning(const char *format, ...);
 /* Returns the start of the last hour's latest warning, or an empty text. A continuous backup or a

@@ -61,7 +61,7 @@ static enum switch_result run_until(struct switchover *w, enum switch_step step,
     else if (w->reason[0] != 0 && (result == SWITCH_FAILED || result == SWITCH_RESTART))
         print_problem("%s", w->reason);
     else if (has_signal && step != STEP_INSPECT && step < STEP_PROMOTE)
-        return switch_done_if(!print_problem("the switch was interrupted"));
+        return switch_done_if(print_failure("the switch was interrupted"));
     return result == SWITCH_PENDING ? SWITCH_FAILED : result;
 }
 
@@ -128,7 +128,7 @@ static enum switch_result freeze_and_verify(struct switchover *w)
             result = compare_changes(w, (struct pass_limits){until_ms, until_ms});
         if (result == SWITCH_DONE) result = run_until(w, STEP_CONFIRM, end_ms);
     }
-    return result == SWITCH_REPEAT ? switch_done_if(!print_problem("%s", w->reason)) : result;
+    return result == SWITCH_REPEAT ? switch_done_if(print_failure("%s", w->reason)) : result;
 }
 
 bool switchover_run(struct switchover *w)

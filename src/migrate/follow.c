@@ -176,8 +176,7 @@ static bool prepare_for_snapshot(void *context)
     f->replaces_promoted = f->ignores_position = f->has_lost_writes = false;
     load->target.link.on_connect = link_enable_import;
     if (link_reconnect(&load->target.link)) return import_target_refresh(&load->target);
-    print_problem("%s", load->target.link.error);
-    return false;
+    return print_failure("%s", load->target.link.error);
 }
 
 /* Checks that the hash slots have not moved while the snapshot was made. With --follow, the
@@ -415,7 +414,7 @@ static bool open_appliers(struct live_import *f, struct import_source *s,
     if (f->observer == NULL || !check_stored_position(f)) return false;
     if (info->has_redisjson) apply_expect_redisjson(f->applier);
     if (info->is_cluster && apply_use_slot_layout(f->applier, layout) != APPLY_OK)
-        return !print_problem("%s", apply_error(f->applier));
+        return print_failure("%s", apply_error(f->applier));
     /* Only warn, because the operator may keep Sentinel running until just before `sennit import
      * --switch`. */
     if (f->options->sentinel_master == NULL && !source_check_no_sentinel(s) && !s->is_permanent)

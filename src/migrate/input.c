@@ -126,9 +126,8 @@ static bool read_gzip_chunk(struct input_reader *r, struct bytes *chunk)
     }
     *chunk = (struct bytes){out, len};
     if (r->gzip.error == NULL && (len == sizeof out || gzip_is_complete(&r->gzip))) return true;
-    print_problem("cannot decompress %s: %s; copy the file again", r->name,
-                  r->gzip.error != NULL ? r->gzip.error : "the gzip data is truncated");
-    return false;
+    return print_failure("cannot decompress %s: %s; copy the file again", r->name,
+                         r->gzip.error != NULL ? r->gzip.error : "the gzip data is truncated");
 }
 
 /* Sets *chunk to the next bytes of the contents, which are empty at the end. Returns false after

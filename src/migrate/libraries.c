@@ -65,6 +65,5 @@ bool import_libraries_load(struct import_libraries *f, struct cluster_link *link
 {
     /* After import_libraries_check(), replacing a library is either allowed or harmless. */
     if (f->n_libraries == 0 || metadata_restore_functions(link, &f->dump, true)) return true;
-    print_problem("cannot import the function libraries: %s", link->error);
-    return false;
+    return print_failure("cannot import the function libraries: %s", link->error);
 }

@@ -144,9 +144,9 @@ static bool check_no_conflicts(const struct import_run *r)
 
     if (n == 0) return true;
     load_print_conflicts(&r->load);
-    print_problem("%llu %s with a different value or TTL; --overwrite replaces existing keys",
-                  (unsigned long long)n, n == 1 ? "key already exists" : "keys already exist");
-    return false;
+    return print_failure(
+        "%llu %s with a different value or TTL; --overwrite replaces existing keys",
+        (unsigned long long)n, n == 1 ? "key already exists" : "keys already exist");
 }
 
 /* Runs the steps that write nothing, and fills in the result of a dry run. */
@@ -192,10 +192,10 @@ static bool load_keys(struct import_run *r)
         if (!run_load_pass(r, false) || !import_target_refresh(r->target)) return false;
         if (import_target_hash_primary_terms(r->target, newest) == terms) return true;
     }
-    print_problem("the leader of a MODE primary keyspace changed during each of %d attempts, "
-                  "which may have lost keys; see `sennit status`",
-                  PASSES_MAX);
-    return false;
+    return print_failure(
+        "the leader of a MODE primary keyspace changed during each of %d attempts, "
+        "which may have lost keys; see `sennit status`",
+        PASSES_MAX);
 }
 
 static bool run_import_steps(struct import_run *r, struct import_result *out)
@@ -212,7 +212,7 @@ static bool run_import_steps(struct import_run *r, struct import_result *out)
     if (request->on_validated != NULL && !request->on_validated(request->context)) return false;
     if (request->applier != NULL &&
         imported_libraries_replace(request->applier, buf_bytes(&r->libraries.names)) != APPLY_OK)
-        return !print_problem("%s", apply_error(request->applier));
+        return print_failure("%s", apply_error(request->applier));
     /* The keyspaces of a live migration have MIRROR yes, and evict nothing. */
     r->is_watching = !request->keep_expired;
     if (!import_libraries_load(&r->libraries, &r->target->link) || !load_keys(r) ||
@@ -227,9 +227,8 @@ static bool run_import_steps(struct import_run *r, struct import_result *out)
     out->imported = r->tally.written + r->tally.identical - out->already_present;
     out->expired = r->tally.expired;
     if (check_no_conflicts(r)) return true;
-    print_problem("all other keys were imported; another client may have written those keys "
-                  "during the import");
-    return false;
+    return print_failure("all other keys were imported; another client may have written those keys "
+                         "during the import");
 }
 
 /* Returns whether waiting for space is worthwhile: a keyspace evicts, or the import is a live

@@ -42,10 +42,8 @@ bool rdb_scan_open(struct rdb_scan *s, int fd, const char *name, struct mem *mem
     *s = (struct rdb_scan){.fd = fd, .name = name, .mem = mem};
     if (fstat(fd, &s->file_stat) == 0)
         at = mmap(NULL, (size_t)s->file_stat.st_size, PROT_READ, MAP_SHARED, fd, 0);
-    if (at == MAP_FAILED) {
-        print_problem("cannot map %s into memory: %s", name, strerror(errno));
-        return false;
-    }
+    if (at == MAP_FAILED)
+        return print_failure("cannot map %s into memory: %s", name, strerror(errno));
     s->contents = (struct bytes){at, (size_t)s->file_stat.st_size};
     madvise(at, s->contents.len, MADV_SEQUENTIAL);
     signal(SIGBUS, exit_on_bus_error);
@@ -74,8 +72,7 @@ bool rdb_scan_check_unchanged(struct rdb_scan *s)
         now.st_mtim.tv_nsec == s->file_stat.st_mtim.tv_nsec)
         return true;
     progress_hide(&s->progress);
-    print_problem("%s changed during the import; " ADVICE_CHANGED, s->name);
-    return false;
+    return print_failure("%s changed during the import; " ADVICE_CHANGED, s->name);
 }
 
 void rdb_scan_report_error(struct rdb_scan *s, uint64_t offset, const struct rdb_record *record,

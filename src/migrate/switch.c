@@ -33,11 +33,11 @@ enum {
 
 static bool refuse_rollback(const struct switch_session *s)
 {
-    print_problem("cannot roll back: sennit has accepted writes that %s does not have; to move "
-                  "back, stop the writers, run `sennit export dump.rdb`, and start Redis with "
-                  "that file",
-                  s->masters->source.address);
-    return false;
+    return print_failure(
+        "cannot roll back: sennit has accepted writes that %s does not have; to move "
+        "back, stop the writers, run `sennit export dump.rdb`, and start Redis with "
+        "that file",
+        s->masters->source.address);
 }
 
 static bool roll_back(struct switch_session *s)
@@ -52,9 +52,9 @@ static bool roll_back(struct switch_session *s)
         if (written && switch_promote_sennit(s)) return refuse_rollback(s);
         if (!written && switch_forget(s) && switch_unfreeze_masters(s)) return true;
     }
-    print_problem("the rollback is incomplete, and both sides may be read-only; run --rollback "
-                  "again, or --switch to make sennit writable");
-    return false;
+    return print_failure(
+        "the rollback is incomplete, and both sides may be read-only; run --rollback "
+        "again, or --switch to make sennit writable");
 }
 
 /* Checks that sennit has loaded the data of each master, and that no master is a replica of a
@@ -204,7 +204,7 @@ bool switch_undo(struct switch_session *s)
     if (!s->is_frozen && !s->is_cluster && !s->is_scanned)
         return !s->is_paused || switch_unpause_writers(s);
     if (!(s->has_begun ? roll_back(s) : switch_unfreeze_masters(s)))
-        return !s->has_begun && !print_problem(SWITCH_INCOMPLETE);
+        return !s->has_begun && print_failure(SWITCH_INCOMPLETE);
     print_problem("the source accepts writes, and sennit is read-only%s",
                   s->has_begun ? "; check that the import with --follow is still running" : "");
     s->has_begun = false;
@@ -232,9 +232,9 @@ static bool check_no_other_promotion(struct switch_session *s)
 
     return m->position.phase != APPLY_PHASE_PROMOTED || s->has_begun ||
            (!s->is_scanned && switch_is_replica_of_sennit(s, m)) ||
-           !print_problem("sennit was made writable without --switch, and may lack writes of %s; "
-                          "start the import again with --follow and --overwrite",
-                          m->source.address);
+           print_failure("sennit was made writable without --switch, and may lack writes of %s; "
+                         "start the import again with --follow and --overwrite",
+                         m->source.address);
 }
 
 static enum switch_result run_step(void *context, enum switch_step step)

@@ -164,9 +164,9 @@ bool switch_check_nodes(const struct switch_session *s)
     for (uint32_t i = 0; i < s->n_other_nodes; i++) {
         if (s->other_nodes[i].is_open) continue;
         source_print_error(&s->other_nodes[i]);
-        print_problem("this node of the Redis Cluster could accept writes after the switch; start "
-                      "the node, or remove it with CLUSTER FORGET");
-        return false;
+        return print_failure(
+            "this node of the Redis Cluster could accept writes after the switch; start "
+            "the node, or remove it with CLUSTER FORGET");
     }
     return true;
 }
@@ -183,10 +183,10 @@ bool switch_check_no_lost_writes(struct switch_session *s, uint32_t n_masters)
         bool is_lost;
         if (!check_apply_result(m, apply_check_lost_writes(m->applier, &is_lost))) return false;
         if (!is_lost) continue;
-        print_problem("a forced failover of sennit may have lost writes of %s; wait until the "
-                      "import with --follow has loaded a new snapshot",
-                      m->source.address);
-        return false;
+        return print_failure(
+            "a forced failover of sennit may have lost writes of %s; wait until the "
+            "import with --follow has loaded a new snapshot",
+            m->source.address);
     }
     return true;
 }

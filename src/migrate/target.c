@@ -69,10 +69,8 @@ static bool build_keyspace_array(struct import_target *t)
     const struct manifest *m = &t->layout;
     const uint32_t fallback = manifest_find_keyspace(m, BYTES_OF("default"));
 
-    if (fallback == m->n_keyspaces) {
-        print_problem("the cluster has no keyspace 'default' yet; see `sennit status`");
-        return false;
-    }
+    if (fallback == m->n_keyspaces)
+        return print_failure("the cluster has no keyspace 'default' yet; see `sennit status`");
     t->keyspaces = mem_alloc_zeroed(t->mem, keyspace_array_bytes(t));
     t->n_keyspaces = m->n_keyspaces;
     memset(t->keyspace_of_database, 0xff, sizeof t->keyspace_of_database);
@@ -115,11 +113,10 @@ static bool resolve_database_rule(const struct import_target *t, const struct da
         out->database = (unsigned)number;
         return true;
     }
-    print_problem("--db %llu=%s: the cluster has no keyspace with this name; create it with "
-                  "`sennit keyspace create`, or give a database number from 0 to %d",
-                  (unsigned long long)rule->source_database, rule->destination,
-                  N_TARGET_DATABASES - 1);
-    return false;
+    return print_failure("--db %llu=%s: the cluster has no keyspace with this name; create it with "
+                         "`sennit keyspace create`, or give a database number from 0 to %d",
+                         (unsigned long long)rule->source_database, rule->destination,
+                         N_TARGET_DATABASES - 1);
 }
 
 static void free_keyspaces(struct import_target *t)
@@ -155,8 +152,7 @@ bool import_target_open(struct import_target *t, const struct import_options *op
 {
     *t = (struct import_target){.options = options, .mem = mem, .layout = manifest_new(mem)};
     if (link_open(&t->link, &options->target, CALL_TIMEOUT_MS)) return import_target_refresh(t);
-    print_problem("%s", t->link.error);
-    return false;
+    return print_failure("%s", t->link.error);
 }
 
 void import_target_close(struct import_target *t)

@@ -219,11 +219,10 @@ static void report_module_data(struct record_checker *c, const struct rdb_record
 static bool check_no_module_data(const struct record_checker *c)
 {
     if (c->n_with_module_data == 0 || c->v->target->options->skip_module_keys) return true;
-    print_problem("%llu %s data of a module other than JSON; delete that data, or "
-                  "leave it out with --skip-module-keys",
-                  (unsigned long long)c->n_with_module_data,
-                  c->n_with_module_data == 1 ? "key has" : "keys have");
-    return false;
+    return print_failure("%llu %s data of a module other than JSON; delete that data, or "
+                         "leave it out with --skip-module-keys",
+                         (unsigned long long)c->n_with_module_data,
+                         c->n_with_module_data == 1 ? "key has" : "keys have");
 }
 
 /* ---- records ---- */
@@ -277,10 +276,9 @@ static bool check_server_feature_levels(struct cluster_link *link, bool *limits_
         if (level == NULL || level->integer <= 0) continue;
         *limits_names |= level->integer < FEATURE_LEVEL_LONG_NAMES;
         if (level->integer >= FEATURE_LEVEL_NEEDED) continue;
-        print_problem("server %.*s has feature level %lld, but an import needs level %d; "
-                      "upgrade all servers first",
-                      BYTES_ARGS(name), (long long)level->integer, FEATURE_LEVEL_NEEDED);
-        return false;
+        return print_failure("server %.*s has feature level %lld, but an import needs level %d; "
+                             "upgrade all servers first",
+                             BYTES_ARGS(name), (long long)level->integer, FEATURE_LEVEL_NEEDED);
     }
     return true;
 }
@@ -295,9 +293,8 @@ static bool check_keyspace_writable(const struct rdb_validation *v, const struct
 
     if (v->load->keep_expired || info == NULL || !row_text_equals(info, "mirror", "yes"))
         return true;
-    print_problem("keyspace %s has MIRROR yes, so only `sennit import --follow` may write to it",
-                  args[2]);
-    return false;
+    return print_failure(
+        "keyspace %s has MIRROR yes, so only `sennit import --follow` may write to it", args[2]);
 }
 
 bool validate_rdb_file(struct rdb_validation *v)

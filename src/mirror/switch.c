@@ -110,9 +110,9 @@ bool mirror_switch_open(struct mirror_switch *m, const struct mirror_options *op
                                     .context = m,
                                     .timeout_ms = options->timeout_ms,
                                     .skips_comparison = options->skips_comparison};
-    if (!is_open) return !print_problem("%s", m->target.error);
+    if (!is_open) return print_failure("%s", m->target.error);
     return feed_reader_open(&m->source, &options->from, &reading) ||
-           !print_problem("source: %s", m->source.link.error);
+           print_failure("source: %s", m->source.link.error);
 }
 
 void mirror_switch_close(struct mirror_switch *m)

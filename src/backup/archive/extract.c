@@ -227,8 +227,7 @@ bool extract_create_temp_dir(struct archive_extraction *x, const char *work_dir,
     x->has_temp_dir = export_dir_open(&x->temp_dir, x->temp_name, false);
     if (!x->has_temp_dir) return false;
     if (backup_dir_create_temporary(dir, x->archive.mem, x->temp_dir.path)) return true;
-    print_problem("%s", dir->error);
-    return false;
+    return print_failure("%s", dir->error);
 }
 
 bool extract_write_shard_files(struct archive_extraction *x, const char *work_dir,

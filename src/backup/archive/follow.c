@@ -512,9 +512,8 @@ static bool check_format_is_supported(const struct continuous_backup *f)
     if (f->source.has_cluster_feed ||
         (f->options.key_file == NULL && !object_location_is_s3(f->options.dir)))
         return true;
-    print_problem("a continuous backup %s needs feature level 5; finish the upgrade first",
-                  f->options.key_file != NULL ? "with --key-file" : "to S3");
-    return false;
+    return print_failure("a continuous backup %s needs feature level 5; finish the upgrade first",
+                         f->options.key_file != NULL ? "with --key-file" : "to S3");
 }
 
 static bool resume_generations(struct continuous_backup *f, struct stored_generation g[2])

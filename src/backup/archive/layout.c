@@ -20,8 +20,7 @@
 
 bool archive_report_error(const struct archive *a)
 {
-    print_problem("%s", object_store_error(a->store));
-    return false;
+    return print_failure("%s", object_store_error(a->store));
 }
 
 int archive_report_incomplete(const char *location)

@@ -64,8 +64,7 @@ bool backup_source_open(struct backup_source *s, const struct cli_target *target
 {
     *s = (struct backup_source){.target = *target};
     if (link_open(&s->link, target, CALL_TIMEOUT_MS) && backup_source_refresh(s)) return true;
-    print_problem("%s", s->link.error);
-    return false;
+    return print_failure("%s", s->link.error);
 }
 
 bool backup_source_notify(struct backup_source *s, int n, const char *const *args)

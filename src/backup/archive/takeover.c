@@ -65,9 +65,9 @@ static bool check_predecessor_has_stopped(const struct writer_claim *c, struct a
     if (writer_claim_try_lock(c)) return true;
     if (!read_newest_time(a, g->objects.number, &time_ms)) return false;
     if (time_ms <= span_list_last_complete(&g->state.spans).to_ms) return true;
-    print_problem("another server is still writing this backup; if this cluster is a clone, give "
-                  "it another backup-to");
-    return false;
+    return print_failure(
+        "another server is still writing this backup; if this cluster is a clone, give "
+        "it another backup-to");
 }
 
 bool takeover_check(struct writer_claim *c, struct archive *a,

@@ -21,8 +21,7 @@
 
 static bool report_io_error(const char *what, const char *path)
 {
-    print_problem("cannot %s %s: %s", what, path, strerror(errno));
-    return false;
+    return print_failure("cannot %s %s: %s", what, path, strerror(errno));
 }
 
 static bool lock_directory(struct writer_claim *c, const struct archive_options *options)
@@ -37,8 +36,7 @@ static bool lock_directory(struct writer_claim *c, const struct archive_options 
         return report_io_error("create", path);
     if (flock(c->lock_fd, LOCK_EX | LOCK_NB) == 0 || options->epoch != 0) return true;
     if (errno != EWOULDBLOCK) return report_io_error("lock", path);
-    print_problem("another `sennit backup --follow` is writing to %s", path);
-    return false;
+    return print_failure("another `sennit backup --follow` is writing to %s", path);
 }
 
 bool writer_claim_try_lock(const struct writer_claim *c)
@@ -75,11 +73,9 @@ bool writer_claim_prepare(struct writer_claim *c, struct archive *a,
 {
     if (!object_location_is_s3(a->location) && !lock_directory(c, options)) return false;
     if (!archive_list(a)) return false;
-    if (!a->is_continuous_backup && !a->is_empty) {
-        print_problem("%s is not empty and is not a continuous backup; choose a new directory",
-                      a->location);
-        return false;
-    }
+    if (!a->is_continuous_backup && !a->is_empty)
+        return print_failure(
+            "%s is not empty and is not a continuous backup; choose a new directory", a->location);
     return writer_claim_check_cluster(a, a->cluster, cluster) && archive_check_key(a);
 }
 
@@ -89,11 +85,9 @@ bool writer_claim_take(struct writer_claim *c, struct archive *a,
 {
     highest_epoch = max_u64(highest_epoch, a->epoch);
     if (options->epoch != 0 && !c->outranks_epochs &&
-        highest_epoch / EPOCH_OPTION_FACTOR > options->epoch) {
-        print_problem("a backup with epoch %" PRIu64 " has replaced this one in %s",
-                      highest_epoch / EPOCH_OPTION_FACTOR, a->location);
-        return false;
-    }
+        highest_epoch / EPOCH_OPTION_FACTOR > options->epoch)
+        return print_failure("a backup with epoch %" PRIu64 " has replaced this one in %s",
+                             highest_epoch / EPOCH_OPTION_FACTOR, a->location);
     c->epoch = max_u64(highest_epoch + 1, options->epoch * EPOCH_OPTION_FACTOR);
     return archive_claim(a, c->epoch, cluster);
 }
@@ -107,8 +101,8 @@ bool writer_claim_confirm(const struct writer_claim *c, struct archive *a)
 bool writer_claim_is_current(const struct writer_claim *c, const struct archive *a)
 {
     if (a->epoch <= c->epoch) return true;
-    print_problem("another `sennit backup --follow` has replaced this one in %s", a->location);
-    return false;
+    return print_failure("another `sennit backup --follow` has replaced this one in %s",
+                         a->location);
 }
 
 bool writer_claim_renew(const struct writer_claim *c, struct archive *a, uint64_t cluster)

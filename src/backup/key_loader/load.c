@@ -31,8 +31,7 @@ const char *load_format_key(struct bytes key, char text[LOAD_KEY_TEXT_MAX])
 bool load_report_error(struct key_loader *l, const char *text)
 {
     progress_hide(l->progress);
-    print_problem("%s", text);
-    return false;
+    return print_failure("%s", text);
 }
 
 void load_count_key(struct key_loader *l, uint64_t *counter, bool may_expire)

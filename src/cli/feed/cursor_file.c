@@ -24,14 +24,12 @@ enum { FILE_BYTES_MAX = 64 << 20 };
 
 static bool report_file_error(const struct cursor_file *f, const char *action, int error)
 {
-    print_problem("cannot %s the cursor file %s: %s", action, f->name, strerror(error));
-    return false;
+    return print_failure("cannot %s the cursor file %s: %s", action, f->name, strerror(error));
 }
 
 static bool report_unusable_file(const struct cursor_file *f, const char *why)
 {
-    print_problem("the cursor file %s %s", f->name, why);
-    return false;
+    return print_failure("the cursor file %s %s", f->name, why);
 }
 
 bool cursor_file_open(struct cursor_file *f, const char *name)
@@ -152,9 +150,9 @@ static bool add_saved_stream(const struct cursor_file *f, struct feed_reader *r,
     if (is_same_keyspace && bytes_equal(saved.cluster, current->cluster)) return true;
     const struct bytes theirs = is_same_keyspace ? saved.cluster : saved.keyspace;
     const struct bytes ours = is_same_keyspace ? current->cluster : current->keyspace;
-    print_problem("the cursor file %s belongs to %s '%.*s', not to '%.*s'" ADVICE, f->name,
-                  is_same_keyspace ? "cluster" : "keyspace", BYTES_ARGS(theirs), BYTES_ARGS(ours));
-    return false;
+    return print_failure("the cursor file %s belongs to %s '%.*s', not to '%.*s'" ADVICE, f->name,
+                         is_same_keyspace ? "cluster" : "keyspace", BYTES_ARGS(theirs),
+                         BYTES_ARGS(ours));
 }
 
 bool cursor_file_load(const struct cursor_file *f, struct feed_reader *r)

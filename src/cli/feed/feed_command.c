@@ -101,7 +101,7 @@ static void remove_all_streams(struct feed_job *job)
 static bool add_keyspace_streams(struct feed_job *job, const char *id)
 {
     return feed_reader_add_keyspace(&job->reader, job->keyspace, id) ||
-           print_problem("%s", job->reader.link.error) == 0;
+           print_failure("%s", job->reader.link.error);
 }
 
 static bool save_position(struct feed_job *job)
@@ -133,7 +133,7 @@ static bool start_new_snapshot(struct feed_job *job, struct feed_stream *s)
     const struct resp_value *names = feed_reader_query(
         &job->reader, COMMAND_WORDS("KEYSPACE", "FEED", job->keyspace));
 
-    if (names == NULL) return print_problem("%s", job->reader.link.error) == 0;
+    if (names == NULL) return print_failure("%s", job->reader.link.error);
     FOR_ELEMENTS (element, names) {
         if (!bytes_equal_str(value_text(element), s->name)) continue;
         feed_stream_rewind(s, BYTES_OF("0"));
@@ -187,7 +187,7 @@ static bool print_entries(struct feed_job *job, const struct feed_event *e)
 static bool handle_retry(struct feed_job *job, const struct feed_event *e)
 {
     if (job->is_once && e->stream->n_failures >= ONCE_FAILURES_MAX)
-        return print_problem("cannot read shard %u: %s", e->stream->shard, e->error) == 0;
+        return print_failure("cannot read shard %u: %s", e->stream->shard, e->error);
     if (clock_ms() < job->warning_due_ms) return true;
     job->warning_due_ms = clock_ms() + WARNING_INTERVAL_MS;
     print_problem("warning: cannot read shard %u, retrying: %s", e->stream->shard, e->error);
@@ -272,7 +272,7 @@ static bool start_feed_job(struct feed_job *job, const struct cli_target *target
     if (fcntl(STDOUT_FILENO, F_GETFD) < 0) return feed_lines_report_error(errno);
     if (job->file.name != NULL && !cursor_file_open(&job->file, job->file.name)) return false;
     if (!feed_reader_open(&job->reader, target, &options))
-        return print_problem("%s", job->reader.link.error) == 0;
+        return print_failure("%s", job->reader.link.error);
     if (!add_keyspace_streams(job, is_from_now ? "$" : "0")) return false;
     install_signal_handlers();
     if (job->file.fd >= 0) return cursor_file_load(&job->file, &job->reader);

@@ -54,9 +54,8 @@ void feed_lines_format(struct buf *out, uint32_t shard, const struct feed_entry 
 
 bool feed_lines_report_error(int error)
 {
-    print_problem("cannot write to standard output: %s",
-                  error == EINTR ? "the consumer does not read" : strerror(error));
-    return false;
+    return print_failure("cannot write to standard output: %s",
+                         error == EINTR ? "the consumer does not read" : strerror(error));
 }
 
 static bool is_stdout_regular_file(struct stat *st)

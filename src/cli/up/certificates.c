@@ -19,8 +19,7 @@ static bool issue_certificate(const struct cert_request *request)
     struct config_error why;
 
     if (cert_issue(request, &why)) return true;
-    print_problem("up: %s", why.text);
-    return false;
+    return print_failure("up: %s", why.text);
 }
 
 static bool is_file_missing(const char *path)
@@ -50,10 +49,8 @@ bool up_prepare_certificates(struct local_cluster *up)
     char dir[PATH_MAX];
 
     /* Use an absolute path, so that the printed commands also run in another directory. */
-    if (realpath(up->dir, dir) == NULL) {
-        print_problem("up: cannot find --dir %s: %s", up->dir, strerror(errno));
-        return false;
-    }
+    if (realpath(up->dir, dir) == NULL)
+        return print_failure("up: cannot find --dir %s: %s", up->dir, strerror(errno));
     snprintf(up->certs_dir, sizeof up->certs_dir, "%.4000s/certs", dir);
     snprintf(up->ca_file, sizeof up->ca_file, "%s/ca.crt", up->certs_dir);
     if (up->credential_options.cacert == NULL) up->credential_options.cacert = up->ca_file;

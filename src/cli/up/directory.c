@@ -87,9 +87,8 @@ bool up_choose_http_ports(struct local_cluster *up)
         }
         s->http_port = (uint16_t)(up->http_port + i);
         if (port_is_available(s->http_port)) continue;
-        print_problem("up: port %u is in use; choose other HTTP ports with --http",
-                      (unsigned)s->http_port);
-        return false;
+        return print_failure("up: port %u is in use; choose other HTTP ports with --http",
+                             (unsigned)s->http_port);
     }
     return true;
 }
@@ -102,11 +101,11 @@ bool up_ports_are_free(const struct local_cluster *up)
                                   up_peer_port(up, i / 3)};
         const uint16_t port = ports[i % 3];
         if (port_is_available(port)) continue;
-        print_problem("up: port %u is in use; stop the program that uses it, or choose other "
-                      "ports with --port (%u servers need that many consecutive client ports, "
-                      "and peer ports %d higher)",
-                      port, up->n_servers, CONFIG_PEER_PORT_OFFSET);
-        return false;
+        return print_failure(
+            "up: port %u is in use; stop the program that uses it, or choose other "
+            "ports with --port (%u servers need that many consecutive client ports, "
+            "and peer ports %d higher)",
+            port, up->n_servers, CONFIG_PEER_PORT_OFFSET);
     }
     return true;
 }

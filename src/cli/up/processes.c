@@ -84,10 +84,7 @@ bool up_start_server(struct local_cluster *up, struct up_server *s, const struct
     const pid_t pid = fork();
 
     if (pid == 0) exec_server(up, s, join, parent);
-    if (pid < 0) {
-        print_problem("up: cannot start a process: %s", strerror(errno));
-        return false;
-    }
+    if (pid < 0) return print_failure("up: cannot start a process: %s", strerror(errno));
     s->pid = pid;
     return true;
 }

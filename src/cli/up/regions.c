@@ -84,8 +84,7 @@ bool up_save_regions(const struct local_cluster *up)
     for (uint32_t i = 0; f != NULL && i < up->n_regions; i++)
         fprintf(f, "%s%c", up->regions[i], i + 1 < up->n_regions ? ',' : '\n');
     if (f != NULL && fclose(f) == 0) return true;
-    print_problem("up: cannot write %s: %s", path, strerror(errno));
-    return false;
+    return print_failure("up: cannot write %s: %s", path, strerror(errno));
 }
 
 const char *up_server_region(const struct local_cluster *up, const struct up_server *s)

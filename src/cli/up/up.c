@@ -63,15 +63,11 @@ static bool prepare_dir_and_ports(struct local_cluster *up, uint32_t n_requested
 {
     const ssize_t len = readlink("/proc/self/exe", up->program, sizeof up->program - 1);
 
-    if (len <= 0) {
-        print_problem("up: cannot find this program in /proc: %s", strerror(errno));
-        return false;
-    }
+    if (len <= 0)
+        return print_failure("up: cannot find this program in /proc: %s", strerror(errno));
     up->program[len] = 0;
-    if (mkdir(up->dir, 0700) != 0 && errno != EEXIST) {
-        print_problem("up: cannot create --dir %s: %s", up->dir, strerror(errno));
-        return false;
-    }
+    if (mkdir(up->dir, 0700) != 0 && errno != EEXIST)
+        return print_failure("up: cannot create --dir %s: %s", up->dir, strerror(errno));
     for (uint32_t i = 0; i < UP_NODES_MAX; i++) {
         struct up_server *s = &up->servers[i];
         s->port = (uint16_t)(up->port + i);

@@ -71,7 +71,7 @@ struct key_set tracker_take_keys(struct change_tracker *t)
 
 static bool fail_tracking(const struct change_tracker *t, const char *why)
 {
-    return !print_problem("cannot compare with %s: %s", t->source->address, why);
+    return print_failure("cannot compare with %s: %s", t->source->address, why);
 }
 
 static bool check_no_overflow(const struct change_tracker *t)

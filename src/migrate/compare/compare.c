@@ -129,7 +129,7 @@ static void print_difference(struct comparison *c, struct bytes key, enum key_di
 static bool report_read_error(struct comparison *c, const struct resp_client *client)
 {
     c->request->is_denied = strstr(client->error, "NOPERM") != NULL;
-    if (client != &c->source.client) return !print_problem("%s", client->error);
+    if (client != &c->source.client) return print_failure("%s", client->error);
     snprintf(c->source.error, sizeof c->source.error, "the source: %s", client->error);
     return source_print_error(&c->source);
 }
@@ -159,7 +159,7 @@ static bool wait_for_scan_import(struct comparison *c)
 {
     const enum round_wait result = position_wait_for_round(c->applier, NULL);
 
-    if (result == ROUND_FAILED) return !print_problem("%s", apply_error(c->applier));
+    if (result == ROUND_FAILED) return print_failure("%s", apply_error(c->applier));
     return result == ROUND_COMPLETE || stop_waiting(c);
 }
 
@@ -172,7 +172,7 @@ bool compare_wait_for_import(struct comparison *c)
     if (!source_read_info(&c->source, &info)) return source_print_error(&c->source);
     while (c->applier != NULL) {
         if (apply_read_position(c->applier, &state) != APPLY_OK)
-            return !print_problem("%s", apply_error(c->applier));
+            return print_failure("%s", apply_error(c->applier));
         if (state.phase == APPLY_PHASE_FOLLOWING && position_is_scan(&state))
             return wait_for_scan_import(c);
         if (state.phase == APPLY_PHASE_FOLLOWING ? state.offset >= info.offset
@@ -403,9 +403,9 @@ static bool choose_database(struct comparison *c, uint32_t database)
 static bool compare_database(struct comparison *c, uint32_t database, bool has_keys)
 {
     if (!choose_database(c, database))
-        return !has_keys || !print_problem("the source has keys in database %u, but sennit has "
-                                           "only 16 databases; give it a keyspace with --db",
-                                           database);
+        return !has_keys || print_failure("the source has keys in database %u, but sennit has "
+                                          "only 16 databases; give it a keyspace with --db",
+                                          database);
     return (!has_keys || scan_and_compare(c, &c->redis)) &&
            (!is_exclusive_destination(c, database) || scan_and_compare(c, &c->sennit)) &&
            recheck_suspects(c);

@@ -45,7 +45,7 @@ static bool on_batch(void *context)
 
     FOR_EACH_MASTER (m, k)
         if (!tracker_poll(&m->tracker)) return false;
-    return !switchover_is_interrupted() || !print_problem("the comparison was interrupted");
+    return !switchover_is_interrupted() || print_failure("the comparison was interrupted");
 }
 
 static bool open_masters(struct switch_check *k)

@@ -117,7 +117,7 @@ static bool write_result(const void *bytes, size_t len)
 {
     for (size_t done = 0; done < len;) {
         const ssize_t n = write(CHILD_RESULT_FD, (const uint8_t *)bytes + done, len - done);
-        if (n < 0 && errno != EINTR) return !print_problem("cannot send: %s", strerror(errno));
+        if (n < 0 && errno != EINTR) return print_failure("cannot send: %s", strerror(errno));
         if (n > 0) done += (size_t)n;
     }
     return true;
@@ -140,7 +140,7 @@ static bool send_file(int fd)
     for (off_t offset = 0; offset < file.st_size;) {
         const ssize_t n = sendfile(CHILD_RESULT_FD, fd, &offset, (size_t)(file.st_size - offset));
         if (n == 0 || (n < 0 && errno != EINTR))
-            return !print_problem("cannot send: %s", strerror(n == 0 ? EIO : errno));
+            return print_failure("cannot send: %s", strerror(n == 0 ? EIO : errno));
     }
     return true;
 }

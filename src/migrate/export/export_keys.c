@@ -88,10 +88,10 @@ static bool resolve_database_rules(struct export_writer *w)
         } else if (parse_i64(bytes_of_str(rule->destination), &n) && n >= 0 && n < N_DATABASES) {
             w->origins[n].database = rule->source_database;
         } else {
-            print_problem("--db %llu=%s: there is no such keyspace or database; `sennit keyspace "
-                          "list` shows the keyspaces",
-                          (unsigned long long)rule->source_database, rule->destination);
-            return false;
+            return print_failure(
+                "--db %llu=%s: there is no such keyspace or database; `sennit keyspace "
+                "list` shows the keyspaces",
+                (unsigned long long)rule->source_database, rule->destination);
         }
     }
     return true;

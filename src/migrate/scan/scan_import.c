@@ -36,10 +36,10 @@ static bool import_once(struct scan_import *s)
     import_print_result(s->options, &result);
     fflush(stdout);
     if (s->options->dry_run || (is_compared && compare_is_equal(&comparison.counts))) return true;
-    print_problem(is_compared ? "the copy differs from the source; stop the source's writers and "
-                                "import again into empty keyspaces, or use --follow --overwrite"
-                              : "the keys were imported, but not compared; run --compare");
-    return false;
+    return print_failure(is_compared
+                             ? "the copy differs from the source; stop the source's writers and "
+                               "import again into empty keyspaces, or use --follow --overwrite"
+                             : "the keys were imported, but not compared; run --compare");
 }
 
 static bool open_source(struct scan_import *s)

@@ -100,7 +100,7 @@ static bool read_source_with_retries(struct scan_import *s, struct server_identi
     for (unsigned attempt = 1; !read_source(s, server); attempt++) {
         if (source->is_denied || (s->applier == NULL && attempt == ATTEMPTS_MAX)) {
             source_print_error(source);
-            return !print_problem("nothing was imported");
+            return print_failure("nothing was imported");
         }
         follow_log("reading the keys again: %s", source->error);
         source_close(source);
@@ -114,11 +114,11 @@ static bool prepare_target(void *context)
     struct scan_import *s = context;
 
     if (s->applier != NULL && apply_begin_snapshot(s->applier) != APPLY_OK)
-        return !print_problem("%s", apply_error(s->applier));
+        return print_failure("%s", apply_error(s->applier));
     if (s->reporter == NULL) s->reporter = job_reporter_start(s->options);
     if (s->applier == NULL) return true;
     s->target.link.on_connect = link_enable_import;
-    if (!link_reconnect(&s->target.link)) return !print_problem("%s", s->target.link.error);
+    if (!link_reconnect(&s->target.link)) return print_failure("%s", s->target.link.error);
     return import_target_refresh(&s->target);
 }
 

@@ -77,7 +77,7 @@ static enum switch_result check_no_writes(struct switch_session *s, bool is_conc
         if (now.saves != m->state.saves)
             is_conclusive = false;
         else if (now.n_unsaved_writes != m->state.n_unsaved_writes)
-            return switch_done_if(!print_problem(
+            return switch_done_if(print_failure(
                 "%s still changes; stop all clients that write to it, and run --switch again",
                 m->source.address));
     }

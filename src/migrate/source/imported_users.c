@@ -57,7 +57,7 @@ static bool match_entries(struct imported_users *u)
 
     u->existing.len = 0;
     if (!metadata_dump_users(u->link, &u->existing, &is_denied))
-        return !print_problem("cannot read sennit's users: %s", u->link->error);
+        return print_failure("cannot read sennit's users: %s", u->link->error);
     u->is_available &= !is_denied && meta_users_is_valid(buf_bytes(&u->existing));
     for (struct cursor in = cursor_of(buf_bytes(&u->entries));
          u->is_available && u->entries.len > 0 && next_entry(&in, &e);)
@@ -183,7 +183,7 @@ static bool delete_users(struct imported_users *u, struct bytes wanted)
     for (struct cursor in = cursor_of(buf_bytes(&u->entries)); next_entry(&in, &e);) {
         if (find_user(wanted, e.name, &unused)) continue;
         if (!metadata_delete_user(u->link, u->entries.mem, e.name))
-            return !print_problem("cannot delete a user: %s", u->link->error);
+            return print_failure("cannot delete a user: %s", u->link->error);
         buf_put_line(&u->deleted, e.name);
     }
     return true;

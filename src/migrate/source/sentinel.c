@@ -190,11 +190,11 @@ static bool resume_failovers(const struct import_options *options, const struct 
 
     source_close(&s);
     if (is_master && visit_sentinels(options, restore_quorum, NULL)) return true;
-    print_problem("Sentinel's failovers may still be suspended; --rollback resumes them; if the "
-                  "master is lost and sennit is read-only, subtract %d from each Sentinel's quorum "
-                  "with SENTINEL SET",
-                  SENTINEL_QUORUM_SUSPENDED);
-    return false;
+    return print_failure(
+        "Sentinel's failovers may still be suspended; --rollback resumes them; if the "
+        "master is lost and sennit is read-only, subtract %d from each Sentinel's quorum "
+        "with SENTINEL SET",
+        SENTINEL_QUORUM_SUSPENDED);
 }
 
 static int run_switch(const struct import_options *options, const struct cli_target *master,

@@ -293,7 +293,7 @@ static bool add_missing_users(struct user_migration *m)
     if (m->record.len == 0) return true;
     const struct resp_value *kept = metadata_add_users(&m->link, &m->record, false);
 
-    if (kept == NULL) return !print_problem("cannot create the users: %s", m->link.error);
+    if (kept == NULL) return print_failure("cannot create the users: %s", m->link.error);
     for (uint32_t i = 1; i <= kept->n; i++)
         if (!imported_users_contain(&m->imported, kept[i].text) ||
             m->options->action == IMPORT_SNAPSHOT)
@@ -337,7 +337,7 @@ static bool open_migration(struct user_migration *m, const struct import_options
     *m = (struct user_migration){.options = options, .mem = mem};
     m->existing = m->record = m->added = m->names = buf_new(mem);
     if (!link_open(&m->link, &options->target, CALL_TIMEOUT_MS))
-        return !print_problem("cannot read sennit's users: %s", m->link.error);
+        return print_failure("cannot read sennit's users: %s", m->link.error);
     return options->dry_run || imported_users_open(&m->imported, &m->link, options, mem);
 }
 
@@ -353,8 +353,7 @@ static void close_migration(struct user_migration *m)
 
 static bool prepare_users(struct user_migration *m, const struct source_users *u)
 {
-    if (!read_existing_users(m))
-        return !print_problem("cannot create the users: %s", m->link.error);
+    if (!read_existing_users(m)) return print_failure("cannot create the users: %s", m->link.error);
     m->commands = &u->commands;
     m->is_quiet = u->has_warned;
     translate_users(m, &u->lines);

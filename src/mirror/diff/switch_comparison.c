@@ -211,7 +211,7 @@ static bool conclude(struct switch_comparison *c)
         is_equal &= k->result.n_different == 0;
     }
     return is_equal ||
-           !print_problem("keys differ; repair the target with --replace, or add --no-compare");
+           print_failure("keys differ; repair the target with --replace, or add --no-compare");
 }
 
 static bool compare_whole_keyspace(struct switch_comparison *c, struct compared_keyspace *k)
@@ -231,9 +231,9 @@ static bool compare_whole_keyspace(struct switch_comparison *c, struct compared_
         (void)set_obstacle(k, comparer->error);
         return true;
     }
-    return !print_problem("%s: the comparison has %s; run this command again, or add --no-compare",
-                          k->name,
-                          comparer->is_stalled ? "waited too long for the mirror" : "failed");
+    return print_failure("%s: the comparison has %s; run this command again, or add --no-compare",
+                         k->name,
+                         comparer->is_stalled ? "waited too long for the mirror" : "failed");
 }
 
 bool switch_comparison_begin(struct switch_comparison *c, const struct mirror_options *options,
@@ -241,13 +241,13 @@ bool switch_comparison_begin(struct switch_comparison *c, const struct mirror_op
 {
     struct comparer *comparer = &c->comparer;
 
-    if (!comparer_open(comparer, options)) return !print_problem("%s", comparer->error);
+    if (!comparer_open(comparer, options)) return print_failure("%s", comparer->error);
     snprintf(comparer->catalog_name, sizeof comparer->catalog_name, "%s", catalog_name);
     comparer->is_target_current = true;
     comparer->sides[SIDE_SOURCE].before_entry = keep_up_with_logs;
     comparer->sides[SIDE_SOURCE].context = c;
     if (!scanner_open(&c->logs, c->mem, SIDE_SOURCE, &options->from))
-        return !print_problem("%s", c->logs.error);
+        return print_failure("%s", c->logs.error);
     for (struct compared_keyspace *k = c->first; k != NULL; k = k->next)
         if (!compare_whole_keyspace(c, k)) return false;
     return conclude(c);

@@ -18,8 +18,7 @@
 
 static bool report_io_error(const char *what, const char *path)
 {
-    print_problem("cannot %s %s: %s", what, path, strerror(errno));
-    return false;
+    return print_failure("cannot %s %s: %s", what, path, strerror(errno));
 }
 
 const char *archive_dir_generation_path(const struct archive_dir *d, uint32_t number,

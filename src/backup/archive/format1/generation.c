@@ -30,8 +30,7 @@ static const char *segment_name(uint64_t segment, char name[SEGMENT_NAME_MAX])
 
 static bool report_io_error(const struct archive_generation *g, const char *what, const char *file)
 {
-    print_problem("cannot %s %s/%s: %s", what, g->path, file, strerror(errno));
-    return false;
+    return print_failure("cannot %s %s/%s: %s", what, g->path, file, strerror(errno));
 }
 
 static bool report_segment_io_error(const struct archive_generation *g, const char *what)
@@ -45,9 +44,8 @@ static bool report_corruption(const struct archive_generation *g, const char *wh
 {
     char name[SEGMENT_NAME_MAX];
 
-    print_problem("%s/%s is corrupt: %s at byte %" PRIu64, g->path,
-                  segment_name(g->position.segment, name), why, g->position.offset);
-    return false;
+    return print_failure("%s/%s is corrupt: %s at byte %" PRIu64, g->path,
+                         segment_name(g->position.segment, name), why, g->position.offset);
 }
 
 bool generation_open(struct archive_generation *g, struct mem *mem, const char *path)
@@ -95,8 +93,7 @@ static bool read_end_file(struct archive_generation *g)
         }
         sleep_ms(1);
     }
-    print_problem("%s/end is corrupt: invalid size or checksum mismatch", g->path);
-    return false;
+    return print_failure("%s/end is corrupt: invalid size or checksum mismatch", g->path);
 }
 
 static bool begin_reading_segment(struct archive_generation *g, uint64_t segment)
@@ -147,10 +144,9 @@ static bool check_segment_header(struct archive_generation *g, const struct arch
     if (g->prev_segment_checksum == 0 || r->head.prev_checksum == g->prev_segment_checksum)
         return true;
     char name[SEGMENT_NAME_MAX];
-    print_problem("%s/%s is corrupt: the file is truncated, or the next segment belongs to "
-                  "another backup",
-                  g->path, segment_name(g->position.segment - 1, name));
-    return false;
+    return print_failure("%s/%s is corrupt: the file is truncated, or the next segment belongs to "
+                         "another backup",
+                         g->path, segment_name(g->position.segment - 1, name));
 }
 
 bool generation_read_record(struct archive_generation *g, struct archive_record *out)
@@ -168,12 +164,11 @@ bool generation_read_record(struct archive_generation *g, struct archive_record 
     if (checksum != load_u64le(body.at + len)) return report_corruption(g, "checksum mismatch");
 
     const enum archive_decode_result decoding = archive_record_decode(body, out);
-    if (decoding == ARCHIVE_NEWER_FORMAT) {
-        print_problem("%s has a newer format than this version supports; use the sennit version "
-                      "that made the backup, or a newer one",
-                      g->path);
-        return false;
-    }
+    if (decoding == ARCHIVE_NEWER_FORMAT)
+        return print_failure(
+            "%s has a newer format than this version supports; use the sennit version "
+            "that made the backup, or a newer one",
+            g->path);
     if (decoding != ARCHIVE_DECODED) return report_corruption(g, "invalid record");
     if (g->position.offset == 0 && !check_segment_header(g, out)) return false;
     g->buffer_offset += FRAME_BYTES + len;
@@ -237,8 +232,8 @@ bool generation_append_record(struct archive_generation *g, const struct archive
 {
     if (!write_record(g, r)) return false;
     if (catalog_apply_record(&g->catalog, r)) return true;
-    print_problem("unexpected data in the change feed; the server may run an incompatible version");
-    return false;
+    return print_failure(
+        "unexpected data in the change feed; the server may run an incompatible version");
 }
 
 /* Overwrites the file `end` and syncs it. The file is smaller than a disk sector, so a crash leaves

@@ -83,9 +83,10 @@ void peer_refuse_with_code(struct server *s, struct peer_conn *c, enum refusal_r
     peer_conn_close(s, c, "refused");
 }
 
-void peer_refuse(struct server *s, struct peer_conn *c, const char *why)
+bool peer_refuse(struct server *s, struct peer_conn *c, const char *why)
 {
     peer_refuse_with_code(s, c, REFUSED_OTHER, why);
+    return false;
 }
 
 /* The text with which every version refuses a server whose feature level is more than one
@@ -370,10 +371,7 @@ static void refuse_other_cluster(struct server *s, struct peer_conn *c, const ch
 bool peer_on_hello(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     struct hello h;
-    if (c->has_hello || !hello_decode(f->body, &h)) {
-        peer_refuse(s, c, "malformed handshake");
-        return false;
-    }
+    if (c->has_hello || !hello_decode(f->body, &h)) return peer_refuse(s, c, "malformed handshake");
     /* A --join list may contain this server under a name that it does not recognize. */
     if (f->cluster.v != 0 && f->incarnation.v == s->incarnation.v) {
         peer_conn_close(s, c, "connected to itself");
@@ -422,11 +420,10 @@ bool peer_on_proof(struct server *s, struct peer_conn *c, const struct frame *f)
         c->refusal_is_proved = true;
         return true;
     }
-    peer_refuse(s, c,
-                c->proofs.has_tls ? "wrong cluster secret, or a proxy between the "
-                                    "servers terminates TLS"
-                                  : "wrong cluster secret");
-    return false;
+    return peer_refuse(s, c,
+                       c->proofs.has_tls ? "wrong cluster secret, or a proxy between the "
+                                           "servers terminates TLS"
+                                         : "wrong cluster secret");
 }
 
 void peers_refuse_outdated(struct server *s)

@@ -89,16 +89,12 @@ static void refuse_outdated_joiner(struct server *s, const struct peer_conn *c)
 bool peer_on_join_request(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     struct join_request j;
-    if (c->has_join_request || c->id.v != 0 || !join_request_decode(f->body, &j)) {
-        peer_refuse(s, c, "malformed join request");
-        return false;
-    }
-    if (s->phase != PHASE_RUNNING) {
-        peer_refuse(s, c,
-                    "the refusing server is not a cluster member yet; try again, or join "
-                    "through another member");
-        return false;
-    }
+    if (c->has_join_request || c->id.v != 0 || !join_request_decode(f->body, &j))
+        return peer_refuse(s, c, "malformed join request");
+    if (s->phase != PHASE_RUNNING)
+        return peer_refuse(s, c,
+                           "the refusing server is not a cluster member yet; try again, or join "
+                           "through another member");
     c->has_join_request = true;
     if (peer_conn_is_outdated(s, c)) {
         refuse_outdated_joiner(s, c);
@@ -111,10 +107,8 @@ bool peer_on_join_request(struct server *s, struct peer_conn *c, const struct fr
 bool peer_on_join_reply(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     struct join_reply j;
-    if (c != s->peer->join_conn || !join_reply_decode(f->body, &j)) {
-        peer_refuse(s, c, "unexpected or malformed join reply");
-        return false;
-    }
+    if (c != s->peer->join_conn || !join_reply_decode(f->body, &j))
+        return peer_refuse(s, c, "unexpected or malformed join reply");
     s->peer->join_conn = NULL;
     s->peer->events->on_join_reply(s, &j);
     peer_conn_close(s, c, "joined");

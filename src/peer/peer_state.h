@@ -314,8 +314,9 @@ void ping_on_empty_batch(struct server *s, struct peer_conn *c);
 void peer_refuse_with_code(struct server *s, struct peer_conn *c, enum refusal_reason what,
                            const char *why);
 /* Logs the refusal, sends a REFUSED frame with the generic code REFUSED_OTHER and the
- * text `why`, and closes and frees the connection. */
-void peer_refuse(struct server *s, struct peer_conn *c, const char *why);
+ * text `why`, and closes and frees the connection. Returns false, as a frame handler
+ * does for a closed connection. */
+bool peer_refuse(struct server *s, struct peer_conn *c, const char *why);
 /* Adjusts the feature level that this server announces, if a refusal was caused by that
  * level. Returns true if the next HELLO will use a different level. */
 bool peer_adjust_announced_level(struct server *s, const struct peer_conn *c,

@@ -86,10 +86,8 @@ bool ping_on_frame(struct server *s, struct peer_conn *c, struct bytes body)
     uint8_t kind;
 
     if (!get_u8(&in, &kind) || !get_u64(&in, &sent.ns) || cursor_remaining(&in) != 0 ||
-        kind > PING_REPLY || (kind == PING_REPLY && sent.ns > s->now.ns)) {
-        peer_refuse(s, c, "malformed ping");
-        return false;
-    }
+        kind > PING_REPLY || (kind == PING_REPLY && sent.ns > s->now.ns))
+        return peer_refuse(s, c, "malformed ping");
     if (kind == PING_REQUEST) {
         send_ping(s, c, PING_REPLY, sent.ns);
     } else if (c->ping_sent_at.ns != 0 && sent.ns >= c->ping_sent_at.ns) {

@@ -195,10 +195,8 @@ bool probe_on_request(struct server *s, struct peer_conn *c, const struct frame 
     struct probe_body request, reply = {.list_hash = 0};
     char objection[PROBE_TEXT_MAX];
 
-    if (c->dialed || c->has_join_request || c->id.v != 0 || !probe_decode(f->body, &request)) {
-        peer_refuse(s, c, "unexpected or malformed probe");
-        return false;
-    }
+    if (c->dialed || c->has_join_request || c->id.v != 0 || !probe_decode(f->body, &request))
+        return peer_refuse(s, c, "unexpected or malformed probe");
     if (probes != NULL) {
         reply.list_hash = probes->list_hash;
         reply.flag = knows_cluster(s, objection);

@@ -112,17 +112,14 @@ static bool on_batch(struct server *s, struct peer_conn *c, struct bytes body, s
         }
     }
     if (got == MESSAGE_END) return true;
-    peer_refuse(s, c, "malformed message");
-    return false;
+    return peer_refuse(s, c, "malformed message");
 }
 
 static bool on_piece(struct server *s, struct peer_conn *c, struct bytes body)
 {
     struct piece p;
-    if (!piece_decode(body, &p) || p.total > LARGE_MESSAGE_BYTES_MAX) {
-        peer_refuse(s, c, "malformed piece");
-        return false;
-    }
+    if (!piece_decode(body, &p) || p.total > LARGE_MESSAGE_BYTES_MAX)
+        return peer_refuse(s, c, "malformed piece");
     struct partial_message *m = &c->partial[p.stream % 2];
     if (p.offset == 0) {
         m->bytes.len = 0;
@@ -162,10 +159,7 @@ static bool on_data_frame(struct server *s, struct peer_conn *c, const struct fr
     struct peer *p = c->id.v == 0 ? NULL : peer_find(s, c->id);
     const char *error = f.kind == FRAME_COMPRESSED ? decompress_frame(s, c, &f) : NULL;
 
-    if (error != NULL) {
-        peer_refuse(s, c, error);
-        return false;
-    }
+    if (error != NULL) return peer_refuse(s, c, error);
     if (p != NULL) p->traffic[PEER_RECEIVED] += FRAME_HEADER_BYTES + received->body.len;
     if (p != NULL) p->traffic[PEER_RECEIVED_UNCOMPRESSED] += FRAME_HEADER_BYTES + f.body.len;
     if (c->id.v == 0) return true;
@@ -176,32 +170,27 @@ static bool on_data_frame(struct server *s, struct peer_conn *c, const struct fr
 static bool on_mark_or_receipt(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     if (transmit_on_mark_or_receipt(s, c, f)) return true;
-    peer_refuse(s, c, "malformed mark or receipt");
-    return false;
+    return peer_refuse(s, c, "malformed mark or receipt");
 }
 
 static bool on_busy_notice(struct server *s, struct peer_conn *c, struct bytes body)
 {
     if (c->id.v == 0 || busy_on_notice(s, c, body)) return true;
-    peer_refuse(s, c, "malformed busy notice");
-    return false;
+    return peer_refuse(s, c, "malformed busy notice");
 }
 
 static bool on_keepalive(struct server *s, struct peer_conn *c, struct bytes body)
 {
     if (keepalive_on_frame(s, c, body)) return true;
-    peer_refuse(s, c, "malformed keepalive");
-    return false;
+    return peer_refuse(s, c, "malformed keepalive");
 }
 
 static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *f)
 {
     if (c->probe != NULL) return probe_on_frame(s, c, f);
     if (f->kind == FRAME_REFUSED) return peer_on_refused(s, c, f);
-    if (peer_conn_is_tunnel(c) && f->from.v != c->tunnel.remote.v) {
-        peer_refuse(s, c, "the frame is not from the other end of the tunnel");
-        return false;
-    }
+    if (peer_conn_is_tunnel(c) && f->from.v != c->tunnel.remote.v)
+        return peer_refuse(s, c, "the frame is not from the other end of the tunnel");
     /* Busy notices and keepalives do not show that the sender's event loop works. A busy notice
      * counts as contact with the sender for a limited time, which busy.c decides. */
     const bool is_notice = f->kind == FRAME_BUSY || f->kind == FRAME_KEEPALIVE;
@@ -209,10 +198,9 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
     if (c->has_hello) {
         if (f->from.v != c->id.v || f->incarnation.v != c->incarnation.v ||
             (f->cluster.v != s->identity.cluster.v && f->cluster.v != 0 &&
-             s->identity.cluster.v != 0 && !c->is_foreign_claim)) {
-            peer_refuse(s, c, "the frame is from a different sender, cluster or incarnation");
-            return false;
-        }
+             s->identity.cluster.v != 0 && !c->is_foreign_claim))
+            return peer_refuse(s, c,
+                               "the frame is from a different sender, cluster or incarnation");
         struct peer *p = c->id.v == 0 || is_notice ? NULL : peer_find(s, c->id);
         if (p != NULL) p->last_contact = s->now;
         if (p != NULL) p->busy_since.ns = 0;
@@ -235,10 +223,8 @@ static bool on_frame(struct server *s, struct peer_conn *c, const struct frame *
     case FRAME_REFUSED:
     case FRAME_KIND_END: check(false);
     }
-    if (c->state != PEER_UP) {
-        peer_refuse(s, c, "received a message before the handshake was complete");
-        return false;
-    }
+    if (c->state != PEER_UP)
+        return peer_refuse(s, c, "received a message before the handshake was complete");
     if (f->kind == FRAME_KEEPALIVE) return on_keepalive(s, c, f->body);
     if (f->kind == FRAME_BUSY) return on_busy_notice(s, c, f->body);
     if (f->kind == FRAME_PING) return ping_on_frame(s, c, f->body);

@@ -670,8 +670,7 @@ static void print_result(const struct restore_run *r, double seconds)
                (unsigned long long)sum.expired);
         return;
     }
-    struct buf doc = json_begin();
-    json_open(&doc, NULL, '{');
+    struct buf doc = json_begin_object();
     json_open(&doc, "keyspaces", '[');
     for (uint32_t i = 0; i < r->manifest.n_keyspaces; i++) {
         if (!is_keyspace_selected(r, i)) continue;
@@ -683,8 +682,7 @@ static void print_result(const struct restore_run *r, double seconds)
     json_close(&doc, ']');
     add_tally_json(&doc, &sum);
     json_add_fixed(&doc, "seconds", 3, seconds);
-    json_close(&doc, '}');
-    json_print_line(stdout, &doc);
+    json_print_object(&doc);
 }
 
 static bool restore_functions(struct restore_run *r)

@@ -261,11 +261,9 @@ static const struct resp_value *find_server_row(const struct resp_value *servers
 static int print_completion(const struct options *o, const char *outcome)
 {
     if (o->json) {
-        struct buf doc = json_begin();
-        json_open(&doc, NULL, '{');
+        struct buf doc = json_begin_object();
         json_add_bool(&doc, "ok", true);
-        json_close(&doc, '}');
-        json_print_line(stdout, &doc);
+        json_print_object(&doc);
     } else {
         printf("%s %s\n", o->args.items[1], outcome);
     }

@@ -112,12 +112,10 @@ static int print_init_failure(const struct init_state *state, const struct clust
                                                      "joined it";
 
     if (o->json) {
-        struct buf doc = json_begin();
-        json_open(&doc, NULL, '{');
+        struct buf doc = json_begin_object();
         json_add_bool(&doc, "ok", false);
         json_add_str(&doc, "error", why);
-        json_close(&doc, '}');
-        json_print_line(stdout, &doc);
+        json_print_object(&doc);
     }
     print_problem("%s: %s", outcome, why);
     if (status != INIT_FAILED)
@@ -146,12 +144,10 @@ int cluster_init(const struct cli_target *target, const struct cluster_init_opti
     link_close(&state.link);
     if (status != INIT_READY) return print_init_failure(&state, options, status);
     if (options->json) {
-        struct buf doc = json_begin();
-        json_open(&doc, NULL, '{');
+        struct buf doc = json_begin_object();
         json_add_bool(&doc, "ok", true);
         json_add_bool(&doc, "created", state.is_new_cluster);
-        json_close(&doc, '}');
-        json_print_line(stdout, &doc);
+        json_print_object(&doc);
     } else {
         puts(state.is_new_cluster ? "the cluster was created, and all its servers have joined"
                                   : "the cluster already exists; nothing was changed");

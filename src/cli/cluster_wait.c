@@ -123,15 +123,13 @@ static void print_result(const struct wait_state *w, enum wait_exit_code code)
     char waited[UNIT_TEXT_MAX];
 
     if (w->json) {
-        struct buf doc = json_begin();
-        json_open(&doc, NULL, '{');
+        struct buf doc = json_begin_object();
         json_add_bool(&doc, "ok", code == WAIT_SAFE);
         json_add_int(&doc, "code", code);
         json_add_uint(&doc, "waited_ms", waited_ms);
         add_messages_json(&doc, "waiting_for", &w->safety.blockers);
         add_messages_json(&doc, "warnings", &w->safety.warnings);
-        json_close(&doc, '}');
-        json_print_line(stdout, &doc);
+        json_print_object(&doc);
     } else if (code == WAIT_SAFE) {
         print_messages(stdout, "warning: ", &w->safety.warnings);
         puts(describe_success(&w->safety));

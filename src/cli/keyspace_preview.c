@@ -124,9 +124,8 @@ static void print_preview(const struct resp_value *preview)
 
 static void print_json(const struct resp_value *preview, const struct resp_value *warnings)
 {
-    struct buf doc = json_begin();
+    struct buf doc = json_begin_object();
 
-    json_open(&doc, NULL, '{');
     json_add_text(&doc, "keyspace", row_get_text(preview, "keyspace"));
     json_add_bool(&doc, "ok", row_get_text(preview, "error").len == 0);
     json_add_text_or_null(&doc, "error", row_get_text(preview, "error"));
@@ -140,8 +139,7 @@ static void print_json(const struct resp_value *preview, const struct resp_value
     json_add_value(&doc, "unreachable", value_map_get(preview, "unreachable"));
     json_add_rows(&doc, "latency", value_map_get(preview, "latency"));
     json_add_value(&doc, "warnings", warnings);
-    json_close(&doc, '}');
-    json_print_line(stdout, &doc);
+    json_print_object(&doc);
 }
 
 /* ---- the command ---- */

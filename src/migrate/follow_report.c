@@ -74,16 +74,14 @@ static void print_progress(const char *state, const struct follow_stats *f, bool
         return;
     }
     if (json) {
-        struct buf doc = json_begin();
-        json_open(&doc, NULL, '{');
+        struct buf doc = json_begin_object();
         json_add_str(&doc, "state", state);
         json_add_uint(&doc, "snapshot_bytes", f->snapshot_bytes);
         json_add_uint(&doc, "offset", f->offset);
         json_add_uint(&doc, "lag_bytes", f->lag_bytes);
         json_add_uint(&doc, "lag_ms", f->lag_ms);
         json_add_fixed(&doc, "commands_per_second", 0, f->commands_per_s);
-        json_close(&doc, '}');
-        json_print_line(stdout, &doc);
+        json_print_object(&doc);
     } else {
         print_progress_text(stdout, state, f);
         putchar('\n');

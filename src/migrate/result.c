@@ -11,9 +11,8 @@
 
 static void print_result_json(const struct import_options *options, const struct import_result *r)
 {
-    struct buf doc = json_begin();
+    struct buf doc = json_begin_object();
 
-    json_open(&doc, NULL, '{');
     json_add_bool(&doc, "dry_run", options->dry_run);
     json_add_uint(&doc, "imported", r->imported);
     json_add_uint(&doc, "already_present", r->already_present);
@@ -36,8 +35,7 @@ static void print_result_json(const struct import_options *options, const struct
         json_close(&doc, '}');
     }
     json_close(&doc, ']');
-    json_close(&doc, '}');
-    json_print_line(stdout, &doc);
+    json_print_object(&doc);
 }
 
 static void print_database_table(const struct import_result *r)

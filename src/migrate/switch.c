@@ -86,11 +86,9 @@ int import_rollback_main(const struct import_options *options)
     const bool ok = switch_open(&s, options) && check_masters(&s) && roll_back(&s);
 
     if (ok && options->json) {
-        struct buf doc = json_begin();
-        json_open(&doc, NULL, '{');
+        struct buf doc = json_begin_object();
         json_add_str(&doc, "state", "rolled back");
-        json_close(&doc, '}');
-        json_print_line(stdout, &doc);
+        json_print_object(&doc);
     } else if (ok) {
         printf("rolled back: %s accepts writes, and sennit is read-only\n"
                "To prepare another switch, run the import with --follow again.\n",
@@ -258,15 +256,13 @@ static void print_result(const struct switch_session *s, const struct switch_che
     const uint64_t paused_ms = has_paused ? clock_ms() - s->driver.freeze_ms : 0;
 
     if (s->options->json) {
-        struct buf doc = json_begin();
-        json_open(&doc, NULL, '{');
+        struct buf doc = json_begin_object();
         json_add_str(&doc, "state", "switched");
         json_add_uint(&doc, "paused_ms", paused_ms);
         if (s->is_scanned) json_add_str(&doc, "method", "scan");
         if (s->is_scanned) json_add_bool(&doc, "source_read_only", s->is_frozen);
         switch_check_report(k, &doc);
-        json_close(&doc, '}');
-        json_print_line(stdout, &doc);
+        json_print_object(&doc);
         return;
     }
     switch_check_report(k, NULL);

@@ -41,9 +41,8 @@ static void add_span_json(struct buf *doc, const struct listed_span *span)
 
 static void print_json(const struct inspection *in)
 {
-    struct buf doc = json_begin();
+    struct buf doc = json_begin_object();
 
-    json_open(&doc, NULL, '{');
     json_add_uint(&doc, "full_backups", in->n_complete);
     for (int is_partial = 0; is_partial <= 1; is_partial++) {
         json_open(&doc, is_partial ? "partial_spans" : "spans", '[');
@@ -53,8 +52,7 @@ static void print_json(const struct inspection *in)
         json_close(&doc, ']');
     }
     completeness_add_periods_json(&doc, &in->periods, span_list_last_complete(&in->spans).to_ms);
-    json_close(&doc, '}');
-    json_print_line(stdout, &doc);
+    json_print_object(&doc);
 }
 
 /* The last line's fourth and last word is the newest time with all keyspaces, which scripts use. */

@@ -50,6 +50,20 @@ void json_print_line(FILE *out, struct buf *doc)
     json_print(out, doc);
 }
 
+struct buf json_begin_object(void)
+{
+    struct buf doc = json_begin();
+
+    json_open(&doc, NULL, '{');
+    return doc;
+}
+
+void json_print_object(struct buf *doc)
+{
+    json_close(doc, '}');
+    json_print_line(stdout, doc);
+}
+
 void json_add_fixed(struct buf *doc, const char *name, int decimals, double v)
 {
     json_put_name(doc, name);

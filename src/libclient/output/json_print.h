@@ -15,6 +15,11 @@ void json_print(FILE *out, struct buf *doc);
 /* Works like json_print(), and ends the line. */
 void json_print_line(FILE *out, struct buf *doc);
 
+/* Returns a document with an open object. json_print_object() closes the object, prints the
+ * document as a line of stdout, and frees it. */
+struct buf json_begin_object(void);
+void json_print_object(struct buf *doc);
+
 /* Appends a number with `decimals` digits after the point. */
 void json_add_fixed(struct buf *doc, const char *name, int decimals, double v);
 /* Appends a value as null, a number, a string or an array. Within an array, nested arrays

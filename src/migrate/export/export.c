@@ -77,8 +77,7 @@ static void print_result(const struct export_job *job)
                seconds, (unsigned long long)n->expired);
         return;
     }
-    struct buf doc = json_begin();
-    json_open(&doc, NULL, '{');
+    struct buf doc = json_begin_object();
     json_add_str(&doc, "format", oldest_server_name(job));
     json_add_uint(&doc, "keys", n->keys);
     json_add_uint(&doc, "expired", n->expired);
@@ -87,8 +86,7 @@ static void print_result(const struct export_job *job)
     json_add_uint(&doc, "without_siblings", n->without_siblings);
     json_add_uint(&doc, "without_active_times", n->without_active_times);
     json_add_fixed(&doc, "seconds", 3, seconds);
-    json_close(&doc, '}');
-    json_print_line(stdout, &doc);
+    json_print_object(&doc);
 }
 
 /* ---- the export ---- */

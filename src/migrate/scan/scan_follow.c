@@ -70,9 +70,8 @@ static void catch_signals(bool catches)
 /* The object has all fields of follow_report.h. Those about the replication stream are 0. */
 static void print_progress_json(const struct live_scan *l, uint64_t lag_ms, double keys_per_s)
 {
-    struct buf doc = json_begin();
+    struct buf doc = json_begin_object();
 
-    json_open(&doc, NULL, '{');
     json_add_str(&doc, "state", l->shown_state);
     json_add_uint(&doc, "snapshot_bytes", 0);
     json_add_uint(&doc, "offset", 0);
@@ -81,8 +80,7 @@ static void print_progress_json(const struct live_scan *l, uint64_t lag_ms, doub
     json_add_fixed(&doc, "commands_per_second", 0, keys_per_s);
     json_add_str(&doc, "method", "scan");
     json_add_bool(&doc, "repeats_passes", l->follower.missing_events != NULL);
-    json_close(&doc, '}');
-    json_print_line(stdout, &doc);
+    json_print_object(&doc);
 }
 
 static void show_progress(struct live_scan *l)
@@ -338,12 +336,10 @@ static bool compare_after_stop(const struct scan_import *s)
     follow_log("import stopped: sennit stays read-only; comparing all keys");
     if (!compare_run(options, &comparison)) return false;
     if (options->json) {
-        struct buf doc = json_begin();
-        json_open(&doc, NULL, '{');
+        struct buf doc = json_begin_object();
         json_add_str(&doc, "state", "stopped");
         compare_add_json(&doc, &comparison.counts);
-        json_close(&doc, '}');
-        json_print_line(stdout, &doc);
+        json_print_object(&doc);
     } else {
         compare_print_counts(&comparison.counts);
     }

@@ -22,6 +22,16 @@ int print_problem(const char *format, ...)
     return 1;
 }
 
+bool print_failure(const char *format, ...)
+{
+    va_list args;
+
+    va_start(args, format);
+    check(vsnprintf(NULL, 0, format, args) > 0);
+    va_end(args);
+    return false;
+}
+
 void log_linef(const struct log *log, enum server_log_level level, const char *format, ...)
 {
     va_list args;

@@ -27,6 +27,12 @@ int print_problem(const char *format, ...)
     return 1;
 }
 
+bool print_failure(const char *format, ...)
+{
+    (void)format;
+    return false;
+}
+
 /* The step `at` returns `result` for `n_times`, and raises `signal` unless that is 0. */
 struct fake_source {
     enum switch_step at;

@@ -159,3 +159,22 @@ const char *format_human_size(uint64_t bytes, char text[UNIT_TEXT_MAX])
     snprintf(text, UNIT_TEXT_MAX, i == 0 ? "%.0f %s" : "%.1f %s", v, units[i]);
     return text;
 }
+
+bool parse_nonnegative_i64(struct bytes b, uint64_t *out)
+{
+    int64_t v;
+
+    if (!parse_i64(b, &v) || v < 0) return false;
+    *out = (uint64_t)v;
+    return true;
+}
+
+struct bytes format_i64_as_bytes(char text[I64_TEXT_MAX], int64_t v)
+{
+    return (struct bytes){(const uint8_t *)text, format_i64(text, v)};
+}
+
+void copy_to_str(char *out, size_t size, struct bytes text)
+{
+    snprintf(out, size, "%.*s", (int)text.len, text.len > 0 ? (const char *)text.at : "");
+}

@@ -10,6 +10,8 @@
  * is malformed or the number overflows. */
 MUST_USE bool parse_i64(struct bytes b, int64_t *out);
 
+/* Works like parse_i64(), but refuses a negative number. */
+MUST_USE bool parse_nonnegative_i64(struct bytes b, uint64_t *out);
 /* Parses a size in bytes, such as 512, 64k, 1.5gb or 2Gi. The units k, m, g and t may be followed
  * by b, i or ib, and are always powers of 1024. Returns false if the text is malformed or the size
  * overflows. */
@@ -26,6 +28,10 @@ MUST_USE bool parse_count_or_duration(struct bytes b, uint64_t unit_ns, int64_t 
 enum { I64_TEXT_MAX = 21 };
 /* Writes `v` in decimal, without a terminating zero, and returns the length. */
 size_t format_i64(char text[I64_TEXT_MAX], int64_t v);
+/* Works like format_i64(), but returns the text as a slice. */
+struct bytes format_i64_as_bytes(char text[I64_TEXT_MAX], int64_t v);
+/* Copies as much of `text` as fits into a C string of `size` bytes. */
+void copy_to_str(char *out, size_t size, struct bytes text);
 
 /* Returns whether `text` matches the Redis glob `pattern` (* ? [abc] [^a] [a-z] \x). The
  * matcher does not recurse, and even a hostile pattern takes only O(pattern * text)

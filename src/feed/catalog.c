@@ -92,8 +92,8 @@ static void put_epoch(const struct catalog_writer *w, const struct meta_shard *s
 {
     char group[I64_TEXT_MAX], epoch[I64_TEXT_MAX];
 
-    put_key(w, "epoch/", (struct bytes){(const uint8_t *)group, format_i64(group, shard->group.v)},
-            (struct bytes){(const uint8_t *)epoch, format_i64(epoch, shard->epoch)});
+    put_key(w, "epoch/", format_i64_as_bytes(group, shard->group.v),
+            format_i64_as_bytes(epoch, shard->epoch));
 }
 
 static void put_stream(const struct catalog_writer *w, const struct meta_keyspace *k,

@@ -8,9 +8,7 @@
 void feed_fields_add_number(struct feed_entry_fields *fields, const char *name, int64_t value,
                             char text[I64_TEXT_MAX])
 {
-    if (value != 0)
-        feed_fields_add(fields, name,
-                        (struct bytes){(const uint8_t *)text, format_i64(text, value)});
+    if (value != 0) feed_fields_add(fields, name, format_i64_as_bytes(text, value));
 }
 
 void feed_job_begin_encoder(const struct feed_job *job, struct feed_encoder *encoder,

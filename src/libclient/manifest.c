@@ -194,21 +194,12 @@ static bool word_equals(const struct manifest_line *l, uint32_t i, const char *w
     return i < l->n && bytes_equal_str(l->words[i], word);
 }
 
-static bool parse_nonnegative(struct bytes text, uint64_t *out)
-{
-    int64_t v;
-
-    if (!parse_i64(text, &v) || v < 0) return false;
-    *out = (uint64_t)v;
-    return true;
-}
-
 /* Parses "name <number>" starting at word i. Returns false on a mismatch, or if the number exceeds
  * `max`. */
 static bool parse_number_field(const struct manifest_line *l, uint32_t i, const char *name,
                                uint64_t max, uint64_t *out)
 {
-    return word_equals(l, i, name) && i + 1 < l->n && parse_nonnegative(l->words[i + 1], out) &&
+    return word_equals(l, i, name) && i + 1 < l->n && parse_nonnegative_i64(l->words[i + 1], out) &&
            *out <= max;
 }
 
@@ -278,7 +269,8 @@ static bool parse_slot_range(struct bytes text, struct manifest_shard *s)
     uint64_t a, b;
 
     if (!bytes_pop_until(&text, '-', &first)) return false;
-    if (!parse_nonnegative(first, &a) || !parse_nonnegative(text, &b) || a > b || b >= SLOTS)
+    if (!parse_nonnegative_i64(first, &a) || !parse_nonnegative_i64(text, &b) || a > b ||
+        b >= SLOTS)
         return false;
     s->slot_first = (uint32_t)a;
     s->slot_last = (uint32_t)b;

@@ -23,21 +23,12 @@ static bool read_replication_id(struct psync_decoder *d, struct bytes *text)
     return true;
 }
 
-static bool parse_nonnegative(struct bytes text, uint64_t *out)
-{
-    int64_t number;
-
-    if (!parse_i64(text, &number) || number < 0) return false;
-    *out = (uint64_t)number;
-    return true;
-}
-
 static enum psync_event decode_psync_reply(struct psync_decoder *d, struct bytes *line)
 {
     if (bytes_skip_prefix(line, "-")) return PSYNC_REFUSED;
     if (bytes_skip_prefix(line, "+FULLRESYNC ")) {
         if (!read_replication_id(d, line) || !bytes_skip_prefix(line, " ") ||
-            !parse_nonnegative(*line, &d->offset))
+            !parse_nonnegative_i64(*line, &d->offset))
             return protocol_error(line, "FULLRESYNC lacks a valid replication id and offset");
         d->state = PSYNC_AT_SNAPSHOT_HEADER;
         return PSYNC_FULL_RESYNC;
@@ -61,7 +52,7 @@ static enum psync_event decode_snapshot_header(struct psync_decoder *d, struct b
         d->state = PSYNC_IN_MARKED_SNAPSHOT;
     } else {
         if (!bytes_skip_prefix(line, "$") ||
-            !parse_nonnegative(*line, &d->snapshot_remaining_bytes))
+            !parse_nonnegative_i64(*line, &d->snapshot_remaining_bytes))
             return protocol_error(line, "the snapshot does not start with a valid length");
         d->state = PSYNC_IN_SIZED_SNAPSHOT;
     }

@@ -148,7 +148,7 @@ static void parse_replica(struct bytes line, struct source_info *out)
     while (line.len > 0) {
         struct bytes value = next_token(&line, ',');
         const struct bytes name = next_token(&value, '=');
-        if (bytes_equal_str(name, "ip")) copy_text(address.host, sizeof address.host, value);
+        if (bytes_equal_str(name, "ip")) copy_to_str(address.host, sizeof address.host, value);
         if (bytes_equal_str(name, "port")) address.port = (uint16_t)parse_number_or_zero(value);
         if (bytes_equal_str(name, "state")) is_online = bytes_equal_str(value, "online");
     }
@@ -161,7 +161,7 @@ static void parse_replica(struct bytes line, struct source_info *out)
 static void parse_link_field(struct bytes name, struct bytes value, struct source_info *out)
 {
     if (glob_match(BYTES_OF("slave[0-9]*"), name)) parse_replica(value, out);
-    if (bytes_equal_str(name, "run_id")) copy_text(out->run_id, sizeof out->run_id, value);
+    if (bytes_equal_str(name, "run_id")) copy_to_str(out->run_id, sizeof out->run_id, value);
     if (bytes_equal_str(name, "second_repl_offset"))
         out->previous_id_end_offset = parse_number_or_zero(value);
     if (bytes_equal_str(name, "total_net_repl_input_bytes"))
@@ -183,13 +183,13 @@ static void parse_info_field(struct bytes name, struct bytes value, struct sourc
     if (bytes_equal_str(name, "role")) out->is_replica = !bytes_equal_str(value, "master");
     if (bytes_equal_str(name, "slave_read_only")) out->is_read_only = bytes_equal_str(value, "1");
     if (bytes_equal_str(name, "master_host"))
-        copy_text(out->master.host, sizeof out->master.host, value);
+        copy_to_str(out->master.host, sizeof out->master.host, value);
     if (bytes_equal_str(name, "master_port"))
         out->master.port = (uint16_t)parse_number_or_zero(value);
     if (bytes_equal_str(name, "master_replid"))
-        copy_text(out->replication_id, sizeof out->replication_id, value);
+        copy_to_str(out->replication_id, sizeof out->replication_id, value);
     if (bytes_equal_str(name, "master_replid2"))
-        copy_text(out->previous_replication_id, sizeof out->previous_replication_id, value);
+        copy_to_str(out->previous_replication_id, sizeof out->previous_replication_id, value);
     if (bytes_equal_str(name, "master_repl_offset")) out->offset = parse_number_or_zero(value);
     if (bytes_equal_str(name, "module"))
         out->has_redisjson |= bytes_start_with(value, "name=ReJSON,");
@@ -303,7 +303,7 @@ bool source_fence_old_connections(struct import_source *s, const char *name)
     for (struct bytes text = value_text(clients.reply); ok && text.len > 0;) {
         const struct bytes line = next_token(&text, '\n');
         if (!bytes_equal_str(client_list_field(line, "name"), name)) continue;
-        copy_text(id, sizeof id, client_list_field(line, "id"));
+        copy_to_str(id, sizeof id, client_list_field(line, "id"));
         ok = SOURCE_CALL(s, "CLIENT", "KILL", "ID", id, "SKIPME", "yes") != NULL;
     }
     owned_reply_free(&clients);

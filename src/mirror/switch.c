@@ -2,6 +2,7 @@
 /* Implements switch.h. */
 #include "mirror/switch.h"
 
+#include "base/text.h"
 #include "libclient/report.h"
 #include "mirror/standby/session.h"
 
@@ -70,7 +71,7 @@ static enum mirror_result unfreeze_all(struct mirror_switch *m)
     struct bytes text;
 
     for (struct cursor in = cursor_of(buf_bytes(&m->frozen)); get_blob(&in, &text);) {
-        copy_text(name, sizeof name, text);
+        copy_to_str(name, sizeof name, text);
         const enum mirror_result result = set_read_only(m, name, false);
         if (result == MIRROR_RETRY) buf_put_blob(&remaining, text);
         m->stays_frozen |= result == MIRROR_FAILED;

@@ -359,8 +359,7 @@ static void write_rdb_header(struct export_job *job)
     else
         rdb_put_header(out, job->options->format == EXPORT_REDIS_7_4 ? 12 : 10);
     rdb_put_aux(out, BYTES_OF("ctime"),
-                (struct bytes){(const uint8_t *)seconds,
-                               format_i64(seconds, job->manifest->time_ms / 1000)});
+                format_i64_as_bytes(seconds, job->manifest->time_ms / 1000));
     require_version_of(job, functions->len > DUMP_FOOTER_BYTES ? OPCODE_FUNCTION : KIND_STRING);
     /* The payload of FUNCTION DUMP consists of RDB records. */
     if (functions->len > DUMP_FOOTER_BYTES)

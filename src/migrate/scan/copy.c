@@ -22,16 +22,12 @@ static bool add_command(struct copier *c, const struct bytes *args, uint32_t n)
     add_command(c, (const struct bytes[]){__VA_ARGS__},                                            \
                 sizeof((const struct bytes[]){__VA_ARGS__}) / sizeof(struct bytes))
 
-static struct bytes number_text(char text[I64_TEXT_MAX], int64_t number)
-{
-    return (struct bytes){(const uint8_t *)text, format_i64(text, number)};
-}
-
 static void begin_key(struct copier *c, uint32_t database)
 {
     char text[I64_TEXT_MAX];
 
-    if (c->database != database) ADD_COMMAND(c, BYTES_OF("SELECT"), number_text(text, database));
+    if (c->database != database)
+        ADD_COMMAND(c, BYTES_OF("SELECT"), format_i64_as_bytes(text, database));
     c->database = database;
     c->n_keys++;
 }
@@ -65,7 +61,7 @@ static bool restore_part(void *context, struct bytes payload, uint64_t n_before)
                                  payload,
                                  BYTES_OF("ABSTTL"),
                                  n_before == 0 ? BYTES_OF("REPLACE") : BYTES_OF("AT"),
-                                 number_text(text, (int64_t)n_before)};
+                                 format_i64_as_bytes(text, (int64_t)n_before)};
 
     return add_command(k->copier, args, n_before == 0 ? 6 : 7);
 }
@@ -74,7 +70,7 @@ static void copy_key(struct copier *c, struct rdb_file *file, const struct rdb_r
                      struct buf *value)
 {
     char text[I64_TEXT_MAX];
-    struct key_copy k = {c, record->key, number_text(text, record->expiry_ms)};
+    struct key_copy k = {c, record->key, format_i64_as_bytes(text, record->expiry_ms)};
 
     begin_key(c, (uint32_t)record->database);
     if (record->has_rounded_number)

@@ -21,7 +21,7 @@ static bool parse_node(const struct import_source *s, const struct resp_value *n
     *address = s->target.server;
     if (*is_own) return true;
     address->port = (uint16_t)value_array_at(node, 1)->integer;
-    if (host.len > 0) copy_text(address->host, sizeof address->host, host);
+    if (host.len > 0) copy_to_str(address->host, sizeof address->host, host);
     return address->port != 0;
 }
 
@@ -73,7 +73,7 @@ bool redis_cluster_read_masters(struct import_source *s, struct source_master *m
 
     *n = 0;
     if (reply == NULL) return false;
-    copy_text(own_id, sizeof own_id, value_text(reply));
+    copy_to_str(own_id, sizeof own_id, value_text(reply));
     reply = SOURCE_CALL(s, "CLUSTER", "SLOTS");
     if (reply == NULL) return false;
 
@@ -179,7 +179,7 @@ bool redis_cluster_read_served_slots(struct import_source *s,
     if (reply == NULL) return false;
     struct bytes line = find_node_line(value_text(reply), FIELD_FLAGS, "myself"), rest = line;
     for (uint32_t i = 0; i <= FIELD_MASTER_ID; i++)
-        copy_text(master_id, sizeof master_id, next_token(&rest, ' '));
+        copy_to_str(master_id, sizeof master_id, next_token(&rest, ' '));
     if (strlen(master_id) > strlen("-"))
         line = find_node_line(value_text(reply), FIELD_ID, master_id);
     if (line.len == 0)

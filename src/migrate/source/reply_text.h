@@ -28,8 +28,3 @@ static inline uint64_t parse_number_or_zero(struct bytes text)
 
     return parse_i64(text, &number) && number > 0 ? (uint64_t)number : 0;
 }
-
-static inline void copy_text(char *out, size_t size, struct bytes text)
-{
-    snprintf(out, size, "%.*s", BYTES_ARGS(text));
-}

@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "base/json.h"
+#include "base/text.h"
 #include "libclient/report.h"
 #include "mirror/diff/compare.h"
 #include "mirror/standby/source.h"
@@ -150,7 +151,7 @@ static int compare_all(struct comparer *c, struct bytes names, bool prints_json)
     json_open(&json, NULL, '{');
     json_open(&json, "keyspaces", '[');
     for (struct cursor in = cursor_of(names); get_blob(&in, &next);) {
-        copy_text(name, sizeof name, next);
+        copy_to_str(name, sizeof name, next);
         if (!(ok = compare_with_retries(c, name, &result))) break;
         is_equal &= result.n_different == 0;
         if (prints_json)

@@ -236,20 +236,15 @@ static bool decode_runs(struct scanner *c, struct scan *s, struct bytes encoded)
     return true;
 }
 
-static struct bytes format_number(char text[I64_TEXT_MAX], uint64_t n)
-{
-    return (struct bytes){(const uint8_t *)text, format_i64(text, (int64_t)n)};
-}
-
 bool scan_next_entry(struct scanner *c, struct scan *s)
 {
     char bits[I64_TEXT_MAX], seed[I64_TEXT_MAX], epoch[I64_TEXT_MAX];
     const struct bytes options[] = {bytes_of_str(c->options.is_exact ? "EXACTHASH" : "HASH"),
-                                    format_number(bits, c->options.bits),
+                                    format_i64_as_bytes(bits, c->options.bits),
                                     BYTES_OF("SEED"),
-                                    format_number(seed, c->options.seed),
+                                    format_i64_as_bytes(seed, (int64_t)c->options.seed),
                                     BYTES_OF("EPOCH"),
-                                    format_number(epoch, s->epoch)};
+                                    format_i64_as_bytes(epoch, s->epoch)};
     const bool is_first = bytes_equal_str(buf_bytes(&s->id), "0");
     int64_t size;
 

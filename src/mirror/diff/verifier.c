@@ -10,6 +10,7 @@
 
 #include "base/hash.h"
 #include "base/minmax.h"
+#include "base/text.h"
 #include "host/os/allocation.h"
 #include "host/os/memory.h"
 #include "libclient/job_mode.h"
@@ -286,7 +287,7 @@ static void list_keyspace(struct verifier *v, struct bytes name)
 
     if (k == NULL) {
         k = mem_alloc_zeroed(&v->mem, sizeof *k);
-        copy_text(k->name, sizeof k->name, name);
+        copy_to_str(k->name, sizeof k->name, name);
         k->due_ms = clock_ms() + delay_ms(v, 0);
         hmap_put(&v->keyspaces, hash64(name), k);
     }

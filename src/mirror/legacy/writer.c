@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <stdio.h>
 
+#include "base/text.h"
 #include "libclient/report.h"
 #include "resp/reply.h"
 
@@ -30,11 +31,6 @@ struct apply_batch {
     char cursor[MIRROR_CURSOR_MAX + 1]; /* The cursor after the batch. */
 };
 
-static void copy_text(char *out, size_t size, struct bytes text)
-{
-    snprintf(out, size, "%.*s", (int)text.len, text.len > 0 ? (const char *)text.at : "");
-}
-
 enum mirror_result mirror_writer_open(struct mirror_writer *w, struct mirror *m,
                                       const struct resp_value *row)
 {
@@ -45,8 +41,8 @@ enum mirror_result mirror_writer_open(struct mirror_writer *w, struct mirror *m,
                                 .state = WRITER_DISCONNECTED,
                                 .queued_bytes_max = share < SHARD_BYTES_MAX ? share
                                                                             : SHARD_BYTES_MAX};
-    copy_text(w->cursor_name, sizeof w->cursor_name, row_get_text(row, "name"));
-    copy_text(w->stored_cursor, sizeof w->stored_cursor, row_get_text(row, "cursor"));
+    copy_to_str(w->cursor_name, sizeof w->cursor_name, row_get_text(row, "name"));
+    copy_to_str(w->stored_cursor, sizeof w->stored_cursor, row_get_text(row, "cursor"));
     if (mirror_cursor_parse(bytes_of_str(w->stored_cursor), &cursor))
         w->stream = feed_reader_add_stream(&m->source, cursor.stream, cursor.id, BYTES_OF(""));
     if (w->stream == NULL)
@@ -218,7 +214,7 @@ static enum mirror_result handle_stored_cursor(struct mirror_writer *w, struct b
             mirror_print_status(w->m, "another process is copying shard %u; standing by",
                                 w->stream->shard);
         drop_all_batches(w);
-        copy_text(w->stored_cursor, sizeof w->stored_cursor, text);
+        copy_to_str(w->stored_cursor, sizeof w->stored_cursor, text);
         w->is_standing_by = true;
         w->state = WRITER_STANDBY;
         w->due_ms = clock_ms() +

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "base/minmax.h"
+#include "base/text.h"
 #include "libclient/tool_mutant.h"
 
 #define NAME_MIDDLE ":{0}journal/"
@@ -70,7 +71,7 @@ enum mirror_result journal_open(struct journal *j, struct target *t, struct byte
 {
     *j = (struct journal){.target = t, .last_stamp = (uint64_t)session << 32};
     j->plan = j->hosts = j->dropped = buf_new(&t->mem);
-    copy_text(j->owner, sizeof j->owner, owner);
+    copy_to_str(j->owner, sizeof j->owner, owner);
     const enum mirror_result result = target_get(t, home, &j->home);
     if (result != MIRROR_OK) return result;
     journal_page_name(j, j->home, 0, j->name);
@@ -82,7 +83,7 @@ enum mirror_result journal_open_by_name(struct journal *j, struct target *t, str
 {
     char text[MIRROR_RECORD_NAME_MAX];
 
-    copy_text(text, sizeof text, name);
+    copy_to_str(text, sizeof text, name);
     const size_t len = strcspn(text, ":");
     const char *owner = bytes_start_with(bytes_of_str(text + len), NAME_MIDDLE)
                             ? text + len + strlen(NAME_MIDDLE)

@@ -7,6 +7,7 @@
 
 #include "base/hash.h"
 #include "base/minmax.h"
+#include "base/text.h"
 #include "libclient/tool_admission.h"
 #include "meta/meta.h"
 #include "meta/region_option.h"
@@ -53,7 +54,7 @@ static enum mirror_result use_regions_of_servers(struct target *t, struct policy
             to->n_regions = 0;
             break;
         }
-        copy_text(to->regions[to->n_regions++].name, sizeof to->regions[0].name, region);
+        copy_to_str(to->regions[to->n_regions++].name, sizeof to->regions[0].name, region);
     }
     return result == MIRROR_FAILED ? MIRROR_OK : result;
 }
@@ -124,7 +125,7 @@ static struct target_disk *find_or_add_disk(struct buf *disks, struct bytes serv
     for (size_t i = 0; i < disks->len / sizeof *d; i++)
         if (bytes_equal_str(server, d[i].server)) return &d[i];
     d = memset(buf_extend(disks, sizeof *d), 0, sizeof *d);
-    copy_text(d->server, sizeof d->server, server);
+    copy_to_str(d->server, sizeof d->server, server);
     return d;
 }
 

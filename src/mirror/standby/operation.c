@@ -311,7 +311,7 @@ static enum mirror_result delete_matching_keys(struct journal *j, const struct t
         if (result != MIRROR_OK) return result;
         if (t->reply->kind != VALUE_ARRAY || t->reply->n != 2 || t->reply[2].kind != VALUE_ARRAY)
             return target_set_error(t, MIRROR_FAILED, "target: unexpected reply to SCAN");
-        copy_text(cursor, sizeof cursor, t->reply[1].text);
+        copy_to_str(cursor, sizeof cursor, t->reply[1].text);
         result = delete_listed_keys(j, k, flush, t->reply + 2);
     } while (result == MIRROR_OK && strcmp(cursor, "0") != 0);
     return result;

@@ -5,6 +5,7 @@
  * The DROP deletes the keyspace's record, which names the journal, and the operator's own options. One
  * record in `default` keeps both, for a process that must finish the journal. That record has three
  * blobs for each keyspace: its name, the journal's name, and those options. */
+#include "base/text.h"
 #include "mirror/standby/journal.h"
 #include "mirror/standby/options.h"
 
@@ -16,8 +17,8 @@ bool replacement_next(struct cursor *in, struct replacement *out)
 
     if (!get_blob(in, &keyspace) || !get_blob(in, &journal) || !get_blob(in, &out->own_options))
         return false;
-    copy_text(out->keyspace, sizeof out->keyspace, keyspace);
-    copy_text(out->journal, sizeof out->journal, journal);
+    copy_to_str(out->keyspace, sizeof out->keyspace, keyspace);
+    copy_to_str(out->journal, sizeof out->journal, journal);
     return true;
 }
 

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Runs the search for a difference (diff/difference.h) during a session's setup. See session.h. */
+#include "base/text.h"
 #include "mirror/standby/session.h"
 
 enum { ATTEMPTS_MAX = 3 };
@@ -53,7 +54,7 @@ enum mirror_result session_find_difference(struct session *s,
     char name[KEYSPACE_NAME_SIZE];
 
     r->s = s;
-    copy_text(name, sizeof name, request->keyspace);
+    copy_to_str(name, sizeof name, request->keyspace);
     mirror_print(name, request->skips_keys ? "copying the locks and request ids"
                                            : "comparing the target with the source");
     const struct scanner *failed = open_scanners(r);

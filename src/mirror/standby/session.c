@@ -10,6 +10,7 @@
 
 #include "base/hash.h"
 #include "base/minmax.h"
+#include "base/text.h"
 #include "host/os/entropy.h"
 #include "host/os/memory.h"
 #include "libclient/job_mode.h"
@@ -58,7 +59,7 @@ struct followed_keyspace *session_add_keyspace(struct session *s, struct bytes n
 {
     struct followed_keyspace *k = mem_alloc_zeroed(&s->mem, sizeof *k);
 
-    copy_text(k->name, sizeof k->name, name);
+    copy_to_str(k->name, sizeof k->name, name);
     k->policy = k->catalog_id = buf_new(&s->mem);
     followed_keyspace_set_policy(k, policy);
     buf_put(&k->catalog_id, catalog_id.at, catalog_id.len);

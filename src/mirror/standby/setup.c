@@ -469,9 +469,7 @@ static uint32_t find_epoch(const struct setup *u, uint32_t shard)
     struct catalog_item item;
     int64_t epoch;
 
-    return catalog_find(u->catalog.effects, "epoch/",
-                        (struct bytes){(const uint8_t *)number, format_i64(number, shard)},
-                        &item) &&
+    return catalog_find(u->catalog.effects, "epoch/", format_i64_as_bytes(number, shard), &item) &&
                    parse_i64(item.value, &epoch)
                ? (uint32_t)epoch
                : 0;

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 
 #include "base/minmax.h"
+#include "base/text.h"
 #include "libclient/report.h"
 #include "libclient/tool_mutant.h"
 #include "mirror/feed/parse.h"
@@ -163,7 +164,7 @@ static void on_problem(void *context, struct cluster_stream *source, const char 
                           ? source->feed->keyspace
                           : "the catalog",
                       error);
-    copy_text(s->problem, sizeof s->problem, bytes_of_str(error));
+    copy_to_str(s->problem, sizeof s->problem, bytes_of_str(error));
 }
 
 struct cluster_feed_sink session_make_sink(struct session *s)

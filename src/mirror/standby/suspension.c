@@ -150,7 +150,7 @@ void suspension_note_entry(struct session *s, const struct followed_stream *stre
     if (applied.ahead_id.len > 0 && feed_id_compare(e->id, applied.ahead_id) <= 0 &&
         e->commit_ms < applied.before_ms)
         return;
-    copy_text(named.keyspace, sizeof named.keyspace, stream->cut.keyspace);
+    copy_to_str(named.keyspace, sizeof named.keyspace, stream->cut.keyspace);
     for (size_t from = 0, to = 0; to <= e->txn_shards.len; to++) {
         if (to < e->txn_shards.len && e->txn_shards.at[to] != ',') continue;
         if (!parse_i64((struct bytes){e->txn_shards.at + from, to - from}, &named.shard))

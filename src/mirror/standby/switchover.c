@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/text.h"
 #include "meta/users.h"
 #include "mirror/diff/switch_comparison.h"
 #include "mirror/feed/streams.h"
@@ -90,7 +91,7 @@ static enum mirror_result visit_keyspaces(struct standby_switch *w, keyspace_ste
     if (w->start_ms == 0) w->start_ms = w->catalog.commit_ms;
     for (struct cursor in = cursor_of(w->catalog.effects);
          result == MIRROR_OK && catalog_next(&in, CATALOG_KEYSPACE, &item);) {
-        copy_text(name, sizeof name, item.name);
+        copy_to_str(name, sizeof name, item.name);
         if (may_imply || arg_list_contains(names, name)) result = visit_keyspace(w, &item, step);
     }
     return result;

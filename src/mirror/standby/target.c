@@ -7,15 +7,11 @@
 
 #include "base/hash.h"
 #include "base/minmax.h"
+#include "base/text.h"
 #include "host/os/memory.h"
 #include "libclient/report.h"
 
 enum { CONNECT_TIMEOUT_MS = 2000, RETRY_STEP_MS = 50, RETRY_MAX_MS = 1000 };
-
-void copy_text(char *out, size_t size, struct bytes text)
-{
-    snprintf(out, size, "%.*s", (int)text.len, text.len > 0 ? (const char *)text.at : "");
-}
 
 enum mirror_result target_set_error(struct target *t, enum mirror_result result, const char *format,
                                     ...)
@@ -93,7 +89,7 @@ static void keep_first_error(struct target *t, const struct resp_value *reply)
 {
     for (uint32_t i = 0; i < reply->span && t->refusal.kind != VALUE_ERROR; i++) {
         if (reply[i].kind != VALUE_ERROR) continue;
-        copy_text(t->refusal_text, sizeof t->refusal_text, reply[i].text);
+        copy_to_str(t->refusal_text, sizeof t->refusal_text, reply[i].text);
         t->refusal = (struct resp_value){VALUE_ERROR, bytes_of_str(t->refusal_text), .span = 1};
     }
 }

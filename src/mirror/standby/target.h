@@ -140,6 +140,3 @@ struct bytes target_key_in_slot(struct target *t, const struct target_keyspace *
                                 char out[MIRROR_NAME_MAX]);
 /* Returns the value for record.cursor_sum, with the next cursors where there are any. */
 uint64_t target_cursor_sum(const struct target_keyspace *k);
-
-/* Copies a text, which is cut if it is too long. */
-void copy_text(char *out, size_t size, struct bytes text);

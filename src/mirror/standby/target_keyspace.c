@@ -45,7 +45,7 @@ enum mirror_result target_identify(struct target *t)
     if (t->reply->kind != VALUE_ARRAY || t->reply->n != 1 ||
         !parse_feed_stream_name(value_text(t->reply + 1), &name))
         return set_unexpected(t, "KEYSPACE FEED");
-    copy_text(t->cluster, sizeof t->cluster, name.cluster);
+    copy_to_str(t->cluster, sizeof t->cluster, name.cluster);
     return MIRROR_OK;
 }
 
@@ -115,8 +115,8 @@ static enum mirror_result fetch_cursors(struct target *t, struct target_keyspace
         k->has_keys |= row_get_count(row, "keys") > 0;
         k->was_written |= row_get_count(row, "written") > 0;
         if (!has_moved && !replaces) continue;
-        copy_text(k->shards[i].name, MIRROR_NAME_MAX, row_get_text(row, "name"));
-        copy_text(k->shards[i].cursor, MIRROR_CURSOR_MAX + 1, row_get_text(row, "cursor"));
+        copy_to_str(k->shards[i].name, MIRROR_NAME_MAX, row_get_text(row, "name"));
+        copy_to_str(k->shards[i].cursor, MIRROR_CURSOR_MAX + 1, row_get_text(row, "cursor"));
     }
     return MIRROR_OK;
 }
@@ -219,7 +219,7 @@ static enum mirror_result get_keyspace(struct target *t, struct bytes name,
 
     if (k != NULL) return MIRROR_OK;
     k = *out = mem_alloc_zeroed(&t->mem, sizeof *k);
-    copy_text(k->name, sizeof k->name, name);
+    copy_to_str(k->name, sizeof k->name, name);
     k->policy = k->stored = k->next_stored = buf_new(&t->mem);
     hmap_put(&t->keyspaces, hash64(name), k);
     return target_refresh(t, k, &has_moved);
@@ -292,8 +292,7 @@ struct bytes target_key_in_slot(struct target *t, const struct target_keyspace *
     if (t->slot_tags == NULL) {
         t->slot_tags = mem_alloc(&t->mem, SLOTS * sizeof *t->slot_tags);
         for (uint32_t tag = 0; tag < TAGS; tag++)
-            t->slot_tags[key_slot((struct bytes){(const uint8_t *)text, format_i64(text, tag)})] =
-                tag;
+            t->slot_tags[key_slot(format_i64_as_bytes(text, tag))] = tag;
     }
     snprintf(out, MIRROR_NAME_MAX, "%s:{%u}", k->name, t->slot_tags[slot]);
     return bytes_of_str(out);

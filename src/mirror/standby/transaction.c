@@ -170,10 +170,8 @@ static void add_shard_writes(struct attempt *a, const struct target_keyspace *k,
     if (record != NULL && transaction_reports_progress(k, record) &&
         keyspace_state_decode((struct bytes){record->payload.at + 1, record->payload.len - 1},
                               &saved))
-        time = (struct bytes){(const uint8_t *)text,
-                              format_i64(text, record->payload.at[0] == RECORD_LOADING
-                                                   ? 0
-                                                   : find_progress_time(k, &saved))};
+        time = format_i64_as_bytes(
+            text, record->payload.at[0] == RECORD_LOADING ? 0 : find_progress_time(k, &saved));
     for (const struct target_shard *s = k->shards; s < k->shards + k->n_shards; s++) {
         if (s->effects.len > 0 || (k->is_token_new && !k->is_paxos))
             add_write(a, k, s->first_slot, buf_bytes(&s->effects), BYTES_OF(""));
@@ -198,7 +196,7 @@ static void choose_cursor(const struct attempt *a, struct target_shard *s, bool 
                              BYTES_ARGS(stream.name));
     char *id = s->next_cursor + (len < MIRROR_CURSOR_MAX / 2 ? len : 0);
     if (is_found && !is_partial)
-        copy_text(id, MIRROR_CURSOR_MAX / 2, stream.position.id);
+        copy_to_str(id, MIRROR_CURSOR_MAX / 2, stream.position.id);
     else
         snprintf(id, MIRROR_CURSOR_MAX / 2, "%d-%llu", !is_partial, (unsigned long long)a->stamp);
 }

@@ -19,6 +19,7 @@
 #include "backup/backup_dir.h"
 #include "backup/metadata.h"
 #include "backup/snapshot_set.h"
+#include "base/hex.h"
 #include "base/text.h"
 #include "host/os/clock.h"
 #include "host/os/memory.h"
@@ -237,24 +238,6 @@ static bool read_number_field(const struct resp_value *map, const char *name, ui
     return true;
 }
 
-static bool parse_cluster_id(struct bytes hex, uint64_t *out)
-{
-    uint64_t v = 0;
-
-    if (hex.len != 16) return false;
-    for (size_t i = 0; i < hex.len; i++) {
-        const uint8_t c = hex.at[i];
-        if (c >= '0' && c <= '9')
-            v = v << 4 | (uint64_t)(c - '0');
-        else if (c >= 'a' && c <= 'f')
-            v = v << 4 | (uint64_t)(c - 'a' + 10);
-        else
-            return false;
-    }
-    *out = v;
-    return true;
-}
-
 /* Parses the reply to BACKUP BEGIN, which gives the snapshot's log position, time and
  * cluster id. Fails if the cluster id differs from that of earlier shards. */
 static enum step_result parse_begin_reply(struct backup_run *r, const struct resp_value *map,
@@ -265,7 +248,7 @@ static enum step_result parse_begin_reply(struct backup_run *r, const struct res
 
     if (map->kind != VALUE_ARRAY || !read_number_field(map, "term", &s->term.v) ||
         !read_number_field(map, "index", &s->index.v) || !read_number_field(map, "time", &time) ||
-        !parse_cluster_id(row_get_text(map, "cluster"), &cluster) || version.len == 0 ||
+        !hex_parse_number(row_get_text(map, "cluster"), 16, &cluster) || version.len == 0 ||
         version.len > MANIFEST_VERSION_MAX)
         return fail_permanently(
             r, "unexpected reply to BACKUP; the server may run an incompatible version");

@@ -28,3 +28,17 @@ bool hex_decode(struct bytes text, struct buf *out)
     }
     return true;
 }
+
+bool hex_parse_number(struct bytes text, size_t n_digits, uint64_t *out)
+{
+    uint64_t v = 0;
+
+    if (text.len != n_digits) return false;
+    for (size_t i = 0; i < text.len; i++) {
+        const int digit = hex_digit_value(text.at[i]);
+        if (digit < 0) return false;
+        v = v << 4 | (uint64_t)digit;
+    }
+    *out = v;
+    return true;
+}

@@ -206,20 +206,7 @@ static bool parse_number_field(const struct manifest_line *l, uint32_t i, const 
 static bool parse_hex_field(const struct manifest_line *l, uint32_t i, const char *name,
                             uint64_t *out)
 {
-    uint64_t v = 0;
-
-    if (!word_equals(l, i, name) || i + 1 >= l->n || l->words[i + 1].len != 16) return false;
-    for (size_t k = 0; k < 16; k++) {
-        const uint8_t c = l->words[i + 1].at[k];
-        if (c >= '0' && c <= '9')
-            v = v << 4 | (uint64_t)(c - '0');
-        else if (c >= 'a' && c <= 'f')
-            v = v << 4 | (uint64_t)(c - 'a' + 10);
-        else
-            return false;
-    }
-    *out = v;
-    return true;
+    return word_equals(l, i, name) && i + 1 < l->n && hex_parse_number(l->words[i + 1], 16, out);
 }
 
 bool manifest_is_valid_name(struct bytes name)

@@ -4,6 +4,7 @@
 
 #include <stdio.h>
 
+#include "base/hex.h"
 #include "base/text.h"
 #include "meta/former_shard.h"
 #include "meta/reshard.h"
@@ -31,13 +32,11 @@ static struct bytes read_until(struct cursor *in, uint8_t end)
 
 static bool parse_cluster_prefix(struct bytes text, uint32_t *out)
 {
-    *out = 0;
-    for (size_t i = 0; i < text.len; i++) {
-        const uint8_t c = text.at[i];
-        if ((c < '0' || c > '9') && (c < 'a' || c > 'f')) return false;
-        *out = *out << 4 | (uint32_t)(c <= '9' ? c - '0' : c - 'a' + 10);
-    }
-    return text.len == CLUSTER_DIGITS;
+    uint64_t prefix;
+
+    if (!hex_parse_number(text, CLUSTER_DIGITS, &prefix)) return false;
+    *out = (uint32_t)prefix;
+    return true;
 }
 
 bool feed_name_parse_text(struct bytes text, struct feed_name *out)

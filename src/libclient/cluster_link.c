@@ -58,7 +58,7 @@ bool target_choose_server(struct cli_target *t, struct resp_client *c)
     return false;
 }
 
-static void close_connection(struct cluster_link *l)
+void link_close(struct cluster_link *l)
 {
     if (l->is_open) resp_client_close(&l->client);
     l->is_open = false;
@@ -85,7 +85,7 @@ static bool select_database(struct cluster_link *l)
 
 bool link_connect_by_index(struct cluster_link *l, uint32_t server_index)
 {
-    close_connection(l);
+    link_close(l);
     if (!resp_client_open(&l->client, &l->servers[server_index], l->timeout_ms,
                           l->target.credentials) ||
         !send_lib_name(l)) {
@@ -97,8 +97,8 @@ bool link_connect_by_index(struct cluster_link *l, uint32_t server_index)
     l->is_open = true;
     l->is_denied = false;
     l->current = server_index;
-    if (l->database != 0 && !select_database(l)) close_connection(l);
-    if (l->is_open && l->on_connect != NULL && !l->on_connect(l)) close_connection(l);
+    if (l->database != 0 && !select_database(l)) link_close(l);
+    if (l->is_open && l->on_connect != NULL && !l->on_connect(l)) link_close(l);
     return l->is_open;
 }
 
@@ -134,32 +134,21 @@ static bool parse_unbracketed_ipv6(struct bytes address, struct endpoint *out)
  * servers. */
 static void add_server_from_nodes_line(struct cluster_link *l, struct bytes line)
 {
-    const uint8_t *space = line.len > 0 ? memchr(line.at, ' ', line.len) : NULL;
-    if (space == NULL) return;
-
-    const size_t consumed = (size_t)(space - line.at) + 1;
-    struct bytes address = {line.at + consumed, line.len - consumed};
-    const uint8_t *at_sign = address.len > 0 ? memchr(address.at, '@', address.len) : NULL;
+    struct bytes id, address;
     struct endpoint e;
-    if (at_sign == NULL) return;
-    address.len = (size_t)(at_sign - address.at);
+
+    if (!bytes_pop_until(&line, ' ', &id) || !bytes_pop_until(&line, '@', &address)) return;
     if (endpoint_parse(address, &e) || parse_unbracketed_ipv6(address, &e))
         find_or_add_server(l, &e);
 }
 
 void link_add_servers(struct cluster_link *l, struct bytes text)
 {
-    if (job_mode_is_enabled() && l->target.server.port == 0) {
-        l->has_unused_servers = text.len > 0 && memchr(text.at, '\n', text.len - 1) != NULL;
-        return;
-    }
-    while (text.len > 0) {
-        const uint8_t *end = memchr(text.at, '\n', text.len);
-        const size_t len = end == NULL ? text.len : (size_t)(end - text.at);
-        add_server_from_nodes_line(l, (struct bytes){text.at, len});
-        const size_t consumed = end == NULL ? len : len + 1;
-        text = (struct bytes){text.at + consumed, text.len - consumed};
-    }
+    /* A job reaches its own cluster only through the admin socket (job_mode.h). */
+    if (job_mode_is_enabled() && l->target.server.port == 0) return;
+    for (struct bytes line; bytes_pop_until(&text, '\n', &line);)
+        add_server_from_nodes_line(l, line);
+    add_server_from_nodes_line(l, text);
 }
 
 static bool discover_servers(struct cluster_link *l)
@@ -195,11 +184,6 @@ bool link_enable_import(struct cluster_link *l)
     return link_call_checked(l, COMMAND_WORDS("CLIENT", "IMPORT", "ON")) != NULL;
 }
 
-void link_close(struct cluster_link *l)
-{
-    close_connection(l);
-}
-
 bool link_reconnect(struct cluster_link *l)
 {
     const uint32_t first = l->current;
@@ -228,7 +212,7 @@ const struct resp_value *link_call(struct cluster_link *l, int n, const char *co
 
     if (resp_client_call(&l->client, n, args, &reply)) return reply;
     snprintf(l->error, sizeof l->error, "%s: %s", args[0], l->client.error);
-    close_connection(l);
+    link_close(l);
     return NULL;
 }
 
@@ -328,21 +312,6 @@ static bool fetch_keyspaces(struct cluster_link *l, struct manifest *m)
     return ok;
 }
 
-static bool parse_slot_range(struct bytes text, uint32_t *first, uint32_t *last)
-{
-    const uint8_t *dash = text.len > 0 ? memchr(text.at, '-', text.len) : NULL;
-    int64_t a, b;
-
-    if (dash == NULL) return false;
-    const size_t len = (size_t)(dash - text.at);
-    if (!parse_i64((struct bytes){text.at, len}, &a)) return false;
-    if (!parse_i64((struct bytes){dash + 1, text.len - len - 1}, &b)) return false;
-    if (a < 0 || a > b || b >= SLOTS) return false;
-    *first = (uint32_t)a;
-    *last = (uint32_t)b;
-    return true;
-}
-
 bool shard_row_is_authoritative(const struct resp_value *row)
 {
     const struct bytes role = row_get_text(row, "role");
@@ -371,7 +340,7 @@ static bool add_shard_row_to_manifest(struct cluster_link *l, const struct resp_
         s = manifest_add_shard(m);
         s->shard = (uint32_t)shard;
         s->keyspace = at;
-        if (!parse_slot_range(row_get_text(row, "slots"), &s->slot_first, &s->slot_last))
+        if (!manifest_parse_slot_range(row_get_text(row, "slots"), s))
             return set_unexpected_reply_error(l, "SHARD LIST");
     }
     const int64_t epoch = row_get_integer(row, "epoch"), term = row_get_integer(row, "term");

@@ -44,7 +44,6 @@ struct cluster_link {
     struct endpoint servers[LINK_SERVERS_MAX];
     /* `current` is the index in `servers` of the current or most recent connection. */
     uint32_t n_servers, current;
-    bool has_unused_servers; /* The cluster has servers that this job cannot use (job_mode.h). */
     unsigned timeout_ms;
     unsigned database; /* Database to SELECT on every new connection. */
     /* If not NULL, prepares every new connection with link_call_checked(), after the SELECT.

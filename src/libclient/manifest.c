@@ -250,7 +250,7 @@ static bool parse_keyspace_line(const struct manifest_line *l, struct manifest *
     return true;
 }
 
-static bool parse_slot_range(struct bytes text, struct manifest_shard *s)
+bool manifest_parse_slot_range(struct bytes text, struct manifest_shard *s)
 {
     struct bytes first;
     uint64_t a, b;
@@ -274,7 +274,7 @@ static bool parse_shard_line(const struct manifest_line *l, struct manifest *m)
     if (!word_equals(l, 2, "keyspace") || !word_equals(l, 4, "slots")) return false;
     s.shard = (uint32_t)shard;
     s.keyspace = manifest_find_keyspace(m, l->words[3]);
-    if (s.keyspace == m->n_keyspaces || !parse_slot_range(l->words[5], &s)) return false;
+    if (s.keyspace == m->n_keyspaces || !manifest_parse_slot_range(l->words[5], &s)) return false;
     if (!parse_number_field(l, 6, "epoch", (1u << 20) - 1, &epoch)) return false;
     if (!parse_number_field(l, 8, "term", term_max, &term)) return false;
     if (!parse_number_field(l, 10, "index", INT64_MAX, &s.index.v)) return false;

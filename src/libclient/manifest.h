@@ -82,6 +82,8 @@ struct manifest_shard *manifest_add_shard(struct manifest *m);
 /* Returns the index of keyspace `name`, or m->n_keyspaces if there is no such
  * keyspace. */
 uint32_t manifest_find_keyspace(const struct manifest *m, struct bytes name);
+/* Parses a range of hash slots, such as "0-8191", into *s. */
+MUST_USE bool manifest_parse_slot_range(struct bytes text, struct manifest_shard *s);
 /* Returns whether a manifest can hold `name` as a keyspace name. */
 bool manifest_is_valid_name(struct bytes name);
 /* Returns the value of `option`, such as "ACK", in a policy. Returns an empty text if the

@@ -27,23 +27,11 @@ struct held_entry {
 /* Reads a RESP line such as "$5\r\n". */
 static bool get_length_line(struct cursor *in, char type, uint64_t *len)
 {
-    const uint8_t *end = in->at < in->end ? memchr(in->at, '\r', cursor_remaining(in)) : NULL;
     int64_t n;
 
-    if (end == NULL || in->end - end < 2 || in->at[0] != type ||
-        !parse_i64((struct bytes){in->at + 1, (size_t)(end - in->at) - 1}, &n) || n < 0)
-        return false;
-    in->at = end + 2;
+    if (!reply_read_header(in, type, &n) || n < 0) return false;
     *len = (uint64_t)n;
     return true;
-}
-
-static bool get_bulk(struct cursor *in, struct bytes *out)
-{
-    struct bytes line_end;
-    uint64_t len;
-
-    return get_length_line(in, '$', &len) && get_bytes(in, len, out) && get_bytes(in, 2, &line_end);
 }
 
 /* `effects` is the value that `text` omits, or is empty. */
@@ -53,12 +41,12 @@ static bool parse_entry(struct held_entry *e, struct bytes text, struct bytes ef
     struct bytes skipped;
     uint64_t n;
 
-    if (!get_length_line(&in, '*', &n) || !get_bulk(&in, &e->id) ||
-        !get_length_line(&in, '*', &e->n_field_items) || !get_bulk(&in, &e->first_name))
+    if (!get_length_line(&in, '*', &n) || !reply_read_bulk(&in, &e->id) ||
+        !get_length_line(&in, '*', &e->n_field_items) || !reply_read_bulk(&in, &e->first_name))
         return false;
     e->effects = effects;
     if (effects.len > 0 ? !get_length_line(&in, '$', &n) || !get_bytes(&in, 2, &skipped)
-                        : !get_bulk(&in, &e->effects))
+                        : !reply_read_bulk(&in, &e->effects))
         return false;
     e->tail = (struct bytes){in.at, cursor_remaining(&in)};
     return true;

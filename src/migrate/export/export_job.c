@@ -19,6 +19,7 @@
 #include "data/rdb/file_writer.h"
 #include "host/jobs/child.h"
 #include "host/os/memory.h"
+#include "libclient/publish_file.h"
 #include "libclient/report.h"
 #include "store/disk/kv.h"
 
@@ -115,12 +116,8 @@ static bool open_guarded_dir(const char *file)
 
 static bool write_result(const void *bytes, size_t len)
 {
-    for (size_t done = 0; done < len;) {
-        const ssize_t n = write(CHILD_RESULT_FD, (const uint8_t *)bytes + done, len - done);
-        if (n < 0 && errno != EINTR) return print_failure("cannot send: %s", strerror(errno));
-        if (n > 0) done += (size_t)n;
-    }
-    return true;
+    return write_fully(CHILD_RESULT_FD, (struct bytes){bytes, len}) ||
+           print_failure("cannot send: %s", strerror(errno));
 }
 
 static bool write_size(uint64_t size)

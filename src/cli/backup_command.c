@@ -130,8 +130,7 @@ static int parse_backup_options(struct backup_options *opts, int n, const char *
                                            NULL};
     struct arg_list words;
 
-    const int exit_code = cli_parse_args(&grammar, n, args, &words);
-    if (exit_code != 0) return exit_code;
+    if (cli_parse_args(&grammar, n, args, &words) != 0) return 2;
     if (words.n == 0 && !opts->list && !opts->verify)
         return usage_error("backup: missing directory; see `sennit backup --help`");
     if (words.n > 1) return usage_error("backup: too many arguments: expected one directory");
@@ -169,10 +168,7 @@ int command_backup(int n, const char *const *args)
 {
     struct backup_options opts = {.target = cli_target_default(), .kind = MOVE_BACKUP};
 
-    if (has_help_flag(n, args)) {
-        fputs(help, stdout);
-        return 0;
-    }
+    if (print_help_if_requested(help, n, args)) return 0;
     const int exit_code = parse_backup_options(&opts, n, args);
     if (exit_code != 0) return exit_code;
 

@@ -75,6 +75,13 @@ bool has_help_flag(int n, const char *const *args)
     return false;
 }
 
+bool print_help_if_requested(const char *help, int n, const char *const *args)
+{
+    if (!has_help_flag(n, args)) return false;
+    fputs(help, stdout);
+    return true;
+}
+
 int report_unknown_flag(const char *command, const char *flag, const char *const *flags, size_t n)
 {
     const char *suggestion = config_find_similar_name(flag, flags, n);
@@ -305,10 +312,8 @@ static const char *advice_for_error(struct bytes text)
         {"LOADING ", "the server is starting; try again in a moment"},
     };
 
-    for (size_t i = 0; i < sizeof all / sizeof all[0]; i++) {
-        const size_t len = strlen(all[i].code);
-        if (text.len >= len && memcmp(text.at, all[i].code, len) == 0) return all[i].advice;
-    }
+    for (size_t i = 0; i < sizeof all / sizeof all[0]; i++)
+        if (bytes_start_with(text, all[i].code)) return all[i].advice;
     return NULL;
 }
 
@@ -321,6 +326,19 @@ int print_error_reply(const struct resp_value *reply)
     fprintf(stderr, "        %s\n", advice);
     hints_print(stderr, advice);
     return 1;
+}
+
+const struct resp_value *cli_query_array(struct resp_client *c, int n, const char *const *args)
+{
+    const struct resp_value *reply;
+
+    if (!resp_client_call(c, n, args, &reply))
+        print_problem("%s", c->error);
+    else if (reply->kind != VALUE_ARRAY)
+        print_error_reply(reply);
+    else
+        return reply;
+    return NULL;
 }
 
 bool color_is_supported(void)

@@ -124,6 +124,8 @@ int database_rule_add(const char *command, const char *text, struct database_rul
 
 /* Returns whether any argument is --help or -h. */
 bool has_help_flag(int n, const char *const *args);
+/* Works like has_help_flag(), and prints `help` if the result is true. */
+bool print_help_if_requested(const char *help, int n, const char *const *args);
 /* Prints the errors and warnings of a server's configuration to stderr. */
 void print_config_problems(const struct config_problems *p);
 /* Reports an unknown argument and returns exit code 2. Suggests the most similar of the n
@@ -150,6 +152,9 @@ MUST_USE bool cli_target_connect(const struct cli_target *t, struct resp_client 
 /* Prints a server's error reply, with advice for well-known error codes. Returns exit
  * code 1. */
 int print_error_reply(const struct resp_value *reply);
+/* Sends a command, and returns the reply if that is an array. Otherwise prints the error and
+ * returns NULL. */
+const struct resp_value *cli_query_array(struct resp_client *c, int n, const char *const *args);
 /* Returns whether stdout is a terminal and neither NO_COLOR nor TERM disables colour. */
 bool color_is_supported(void);
 /* Sets *coloured from `when`, the value of --color (NULL means auto). Returns 0, or 2

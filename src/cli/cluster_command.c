@@ -522,16 +522,6 @@ static bool confirm_request(const struct options *o)
                                        name);
 }
 
-/* Returns whether the error comes from version 0.1.0, whose SERVER REPLACE requires two
- * names. That version has no specific error code for this case. */
-static bool is_old_version_error(const struct resp_value *reply)
-{
-    static const char prefix[] = "ERR wrong number of arguments";
-
-    return reply->text.len >= sizeof prefix - 1 &&
-           memcmp(reply->text.at, prefix, sizeof prefix - 1) == 0;
-}
-
 /* Drains the local server, and returns 0 or the exit code. A removed server exits without a last
  * reply, and a hardened cluster accepts no other connection. If SERVER REMOVE moved the replicas,
  * the command therefore could not distinguish the removal from a crash with unmoved replicas. */
@@ -588,7 +578,9 @@ static int run_subcommand(struct cluster_link *link, const struct options *o)
     const int code = moves_replicas ? prepare_departure(link, o, &departing) : 0;
     if (code != 0) return code;
     if (!resp_client_call(c, n_args, args, &reply)) return print_problem("%s", c->error);
-    if (reply->kind == VALUE_ERROR && is_replace_in_place(o) && is_old_version_error(reply))
+    /* Version 0.1.0 requires two names for SERVER REPLACE, and has no error code for this case. */
+    if (reply->kind == VALUE_ERROR && is_replace_in_place(o) &&
+        bytes_start_with(reply->text, "ERR wrong number of arguments"))
         return print_problem("a server runs an older version of sennit that does not support "
                              "this command; upgrade the other servers, then try again");
     if (reply->kind == VALUE_ERROR) return print_error_reply(reply);
@@ -640,9 +632,8 @@ int command_cluster(int n, const char *const *args)
 
     if (n > 0 && strcmp(args[0], "setup") == 0) return command_cluster_setup(n - 1, args + 1);
     if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
-    int rc = cli_parse_args(&syntax, n, args, &o.args);
-    if (rc == 0) rc = parse_color_option("cluster", color, &o.coloured);
-    if (rc != 0) return rc;
+    if (cli_parse_args(&syntax, n, args, &o.args) != 0) return 2;
+    if (parse_color_option("cluster", color, &o.coloured) != 0) return 2;
     o.subcommand = find_subcommand(&subcommand_table, &o.args);
     if (o.subcommand == NULL || check_flags(&o) != 0) return 2;
     if (is_subcommand(&o, "setup"))

@@ -172,8 +172,7 @@ int command_config(int n, const char *const *args)
     if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
     if (n > 0 && strcmp(args[0], "check") == 0) return check_config(n - 1, args + 1);
     if (n > 0 && strcmp(args[0], "reload") == 0) return config_reload_main(n - 1, args + 1);
-    const int rc = cli_parse_args(&syntax, n, args, &positional);
-    if (rc != 0) return rc;
+    if (cli_parse_args(&syntax, n, args, &positional) != 0) return 2;
     if (find_subcommand(&subcommand_table, &positional) == NULL) return 2;
     return positional.n == 2 ? config_convert_main(positional.items[1], &convert) : print_sample();
 }

@@ -87,10 +87,7 @@ int command_export(int n, const char *const *args)
 {
     struct export_options options = {.target = cli_target_default()};
 
-    if (has_help_flag(n, args)) {
-        fputs(help, stdout);
-        return 0;
-    }
+    if (print_help_if_requested(help, n, args)) return 0;
     const int exit_code = parse_export_options(&options, n, args);
     if (exit_code != 0) return exit_code;
     options.kind = MOVE_EXPORT;

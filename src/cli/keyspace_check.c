@@ -18,12 +18,10 @@ int run_keyspace_check(struct resp_client *c, const char *name, bool json, bool 
                                                         {"RESULT", COLUMN_TEXT},
                                                         {"PROBLEM", COLUMN_TEXT}};
     static const char *const keys[COLUMNS] = {"shard", "name", "found", "result", "problem"};
-    const struct resp_value *reply;
     uint32_t problems = 0;
 
-    if (!resp_client_call(c, COMMAND_WORDS("KEYSPACE", "CHECK", name), &reply))
-        return print_problem("%s", c->error);
-    if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
+    const struct resp_value *reply = cli_query_array(c, COMMAND_WORDS("KEYSPACE", "CHECK", name));
+    if (reply == NULL) return 1;
     struct text_table table = text_table_new(columns, COLUMNS);
     FOR_ELEMENTS (row, reply) {
         const bool has_problem = row_get_text(row, "problem").len > 0;

@@ -197,11 +197,9 @@ static void report_paxos_info(const struct options *o, const struct resp_value *
 
 static int run_info_subcommand(struct resp_client *c, const struct options *o)
 {
-    const struct resp_value *reply;
-
-    if (!resp_client_call(c, COMMAND_WORDS("KEYSPACE", "INFO", o->args.items[1]), &reply))
-        return print_problem("%s", c->error);
-    if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
+    const struct resp_value *reply = cli_query_array(
+        c, COMMAND_WORDS("KEYSPACE", "INFO", o->args.items[1]));
+    if (reply == NULL) return 1;
     const struct bytes mode = value_text(value_map_get(reply, "mode"));
     const bool multi = bytes_equal_str(mode, "multi"), paxos = bytes_equal_str(mode, "paxos");
     struct buf doc = json_begin();
@@ -225,12 +223,11 @@ static int run_info_subcommand(struct resp_client *c, const struct options *o)
 static int run_conflicts_subcommand(struct resp_client *c, const struct options *o)
 {
     const char *args[CLI_ARGS_MAX] = {"CONFLICTS"};
-    const struct resp_value *reply;
 
     for (int i = 1; i < o->args.n; i++)
         args[i] = o->args.items[i];
-    if (!resp_client_call(c, o->args.n, args, &reply)) return print_problem("%s", c->error);
-    if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
+    const struct resp_value *reply = cli_query_array(c, o->args.n, args);
+    if (reply == NULL) return 1;
     if (o->json)
         conflicts_print_json(reply, stdout);
     else
@@ -300,14 +297,12 @@ static int run_list_subcommand(struct resp_client *c, const struct options *o)
 {
     const struct list_layout layout = build_list_layout();
     struct text_table table = text_table_new(layout.columns, layout.n_columns);
-    const struct resp_value *reply;
     struct owned_reply names;
     struct buf doc = json_begin();
     int code = 0;
 
-    if (!resp_client_call(c, COMMAND_WORDS("KEYSPACE", "LIST"), &reply))
-        return print_problem("%s", c->error);
-    if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
+    const struct resp_value *reply = cli_query_array(c, COMMAND_WORDS("KEYSPACE", "LIST"));
+    if (reply == NULL) return 1;
     resp_client_take_reply(c, &names);
     if (o->json) json_open(&doc, NULL, '[');
     for (uint32_t i = 0; i < names.reply->n && code == 0; i++) {
@@ -438,9 +433,8 @@ int command_keyspace(int n, const char *const *args)
     struct resp_client client;
 
     if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
-    int rc = cli_parse_args(&syntax, n, args, &o.args);
-    if (rc == 0) rc = parse_color_option("keyspace", color, &o.coloured);
-    if (rc != 0) return rc;
+    if (cli_parse_args(&syntax, n, args, &o.args) != 0) return 2;
+    if (parse_color_option("keyspace", color, &o.coloured) != 0) return 2;
     if (find_subcommand(&subcommand_table, &o.args) == NULL) return 2;
     if (o.args.n > 2 && bytes_equal_nocase(bytes_of_str(o.args.items[o.args.n - 1]), "dryrun"))
         return usage_error("keyspace %s: DRYRUN is for other clients; this command shows "

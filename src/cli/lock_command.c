@@ -56,10 +56,9 @@ static int run_lock_list(struct resp_client *c, const struct arg_list *words, bo
                          bool coloured)
 {
     const char *const list_args[] = {"LOCK", "LIST", words->items[1]};
-    const struct resp_value *reply;
 
-    if (!resp_client_call(c, 1 + words->n, list_args, &reply)) return print_problem("%s", c->error);
-    if (reply->kind != VALUE_ARRAY) return print_error_reply(reply);
+    const struct resp_value *reply = cli_query_array(c, 1 + words->n, list_args);
+    if (reply == NULL) return 1;
     if (json)
         json_print_rows(stdout, reply);
     else
@@ -80,9 +79,8 @@ int command_lock(int n, const char *const *args)
     struct resp_client client;
 
     if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
-    int rc = cli_parse_args(&syntax, n, args, &words);
-    if (rc == 0) rc = parse_color_option("lock", color, &coloured);
-    if (rc != 0) return rc;
+    if (cli_parse_args(&syntax, n, args, &words) != 0) return 2;
+    if (parse_color_option("lock", color, &coloured) != 0) return 2;
     if (find_subcommand(&subcommand_table, &words) == NULL) return 2;
 
     if (!cli_target_connect(&target, &client)) return 1;

@@ -185,10 +185,7 @@ int command_mirror(int n, const char *const *args)
     struct mirror_options options = {0};
     bool promotes = false;
 
-    if (has_help_flag(n, args)) {
-        fputs(help, stdout);
-        return 0;
-    }
+    if (print_help_if_requested(help, n, args)) return 0;
     const int code = parse_mirror_options(n, args, sides, &options, &promotes);
     if (code != 0) return code;
     if (job_mode_is_enabled()) return mirror_run_job(&options);

@@ -166,10 +166,7 @@ int command_probe(int n, const char *const *args)
     struct endpoint address;
     struct arg_list words;
 
-    if (has_help_flag(n, args)) {
-        fputs(help, stdout);
-        return 0;
-    }
+    if (print_help_if_requested(help, n, args)) return 0;
     int code = cli_parse_args(&syntax, n, args, &words);
     if (code != 0) return code;
     const bool live = arg_list_contains(&words, "live");

@@ -34,12 +34,8 @@ int command_recover(int n, const char *const *args)
     const struct command_syntax syntax = {"recover", options, 2, NULL};
     struct arg_list words;
 
-    if (has_help_flag(n, args)) {
-        fputs(help, stdout);
-        return 0;
-    }
-    const int rc = cli_parse_args(&syntax, n, args, &words);
-    if (rc != 0) return rc;
+    if (print_help_if_requested(help, n, args)) return 0;
+    if (cli_parse_args(&syntax, n, args, &words) != 0) return 2;
     if (words.n > 0)
         return usage_error("recover: unknown argument '%s'; pass the data directory with --data",
                            words.items[0]);

@@ -102,8 +102,7 @@ static int parse_restore_options(struct restore_options *opts, int n, const char
                                            NULL};
     struct arg_list words;
 
-    const int exit_code = cli_parse_args(&grammar, n, args, &words);
-    if (exit_code != 0) return exit_code;
+    if (cli_parse_args(&grammar, n, args, &words) != 0) return 2;
     if (connection_load(&connection, &opts->target) != 0) return 2;
     if (opts->patterns.n > 0 && opts->keyspaces.n == 0)
         return usage_error("restore: --match needs --keyspace");
@@ -126,10 +125,7 @@ int command_restore(int n, const char *const *args)
 {
     struct restore_options opts = {.target = cli_target_default()};
 
-    if (has_help_flag(n, args)) {
-        fputs(help, stdout);
-        return 0;
-    }
+    if (print_help_if_requested(help, n, args)) return 0;
     const int exit_code = parse_restore_options(&opts, n, args);
     if (exit_code != 0) return exit_code;
     return restore_backup(&opts);

@@ -103,8 +103,7 @@ int command_store(int n, const char *const *args)
     int64_t number;
 
     if (print_subcommand_help_if_requested(&subcommand_table, n, args)) return 0;
-    const int rc = cli_parse_args(&syntax, n, args, &words);
-    if (rc != 0) return rc;
+    if (cli_parse_args(&syntax, n, args, &words) != 0) return 2;
     if (words.n == 1 && strcmp(words.items[0], "downgrade") == 0)
         return shard == NULL ? run_on_data_dir(data, 0)
                              : usage_error("store downgrade: --shard does not apply");

@@ -341,10 +341,7 @@ int command_bench(int n, const char *const *args)
     static struct bench_options options;
     static struct bench b;
 
-    if (has_help_flag(n, args)) {
-        fputs(bench_help, stdout);
-        return 0;
-    }
+    if (print_help_if_requested(bench_help, n, args)) return 0;
     int code = bench_options_parse(&options, n, args);
     if (code != 0) return code;
     b.options = &options;

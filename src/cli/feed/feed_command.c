@@ -299,12 +299,8 @@ int command_feed(int n, const char *const *args)
     const struct command_syntax syntax = {"feed", options, sizeof options / sizeof *options,
                                           &target};
 
-    if (has_help_flag(n, args)) {
-        fputs(help, stdout);
-        return 0;
-    }
-    const int rc = cli_parse_args(&syntax, n, args, &words);
-    if (rc != 0) return rc;
+    if (print_help_if_requested(help, n, args)) return 0;
+    if (cli_parse_args(&syntax, n, args, &words) != 0) return 2;
     if (is_catalog && words.n != 0) return usage_error("feed: --catalog takes no keyspace");
     if (!is_catalog && words.n != 1)
         return usage_error("feed: expected one keyspace; see `sennit feed --help`");

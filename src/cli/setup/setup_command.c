@@ -132,8 +132,7 @@ static int parse_options(struct setup *s, int n, const char *const *args)
                                           .options = options,
                                           .n_options = sizeof options / sizeof *options};
 
-    const int code = cli_parse_args(&syntax, n, args, &s->host_args);
-    if (code != 0) return code;
+    if (cli_parse_args(&syntax, n, args, &s->host_args) != 0) return 2;
     if (strlen(s->dir) > CONFIG_PATH_MAX)
         return usage_error("cluster setup: --dir is too long: at most %d bytes", CONFIG_PATH_MAX);
     return check_options(s) ? 0 : usage_error("cluster setup: %s", s->why.text);
@@ -162,10 +161,7 @@ int command_cluster_setup(int n, const char *const *args)
 {
     static struct setup s = {.dir = "sennit-setup"}; /* Too large for the stack. */
 
-    if (has_help_flag(n, args)) {
-        fputs(help, stdout);
-        return 0;
-    }
+    if (print_help_if_requested(help, n, args)) return 0;
     s.mem = memory_malloc_allocator();
     s.s3_credentials = buf_new(&s.mem);
     int code = parse_options(&s, n, args);

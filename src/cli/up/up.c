@@ -231,10 +231,7 @@ int command_up(int n, const char *const *args)
     struct arg_list words;
     int64_t nodes = 0, port, http_port = 0;
 
-    if (has_help_flag(n, args)) {
-        fputs(help, stdout);
-        return 0;
-    }
+    if (print_help_if_requested(help, n, args)) return 0;
     int rc = cli_parse_args(&syntax, n, args, &words);
     if (rc != 0) return rc;
     if (words.n > 0) return usage_error("up: unknown argument '%s'", words.items[0]);

@@ -77,7 +77,7 @@ static enum mirror_result await_handback(const struct mirror_options *options, c
             report_due_ms = clock_ms() + HEARTBEAT_MS;
         }
         sleep_ms(HANDBACK_POLL_MS);
-        result = target_refresh(t, home, &has_changed);
+        result = target_refresh(t, home);
         if (result == MIRROR_OK) result = target_reload_record(t, home, &has_changed);
     }
     return result;

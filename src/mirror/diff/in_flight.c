@@ -102,11 +102,10 @@ enum wait_result log_mark_await(const struct log_mark *mark, struct target *t,
                                 uint64_t timeout_ms)
 {
     struct target_keyspace *k;
-    bool has_moved = false;
     struct completeness stored;
 
     t->deadline_ms = clock_ms() + timeout_ms;
-    if (target_get(t, keyspace, &k) != MIRROR_OK || target_refresh(t, k, &has_moved) != MIRROR_OK)
+    if (target_get(t, keyspace, &k) != MIRROR_OK || target_refresh(t, k) != MIRROR_OK)
         return WAIT_FAILED;
     /* A mirror of `default` may be about to create the keyspace. */
     if (!k->exists && target_get(t, BYTES_OF("default"), &k) != MIRROR_OK) return WAIT_FAILED;

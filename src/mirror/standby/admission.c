@@ -66,13 +66,12 @@ static enum mirror_result fail_as_promoted(struct session *s, const struct targe
 static enum mirror_result set_read_only(struct target *t, struct target_keyspace *k,
                                         const char *value)
 {
-    bool has_moved = false;
     const enum mirror_result result = target_call(t, -1,
                                                   WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("ALTER"),
                                                         bytes_of_str(k->name), BYTES_OF("MIRROR"),
                                                         bytes_of_str(value)));
 
-    return result == MIRROR_OK ? target_refresh(t, k, &has_moved) : result;
+    return result == MIRROR_OK ? target_refresh(t, k) : result;
 }
 
 /* Handles a target with MIRROR no, such as the keyspace `default` of a new cluster. */

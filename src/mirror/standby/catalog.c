@@ -19,11 +19,10 @@ static void follow_shards(struct session *s, struct followed_keyspace *k, const 
 {
     const char *policy = (const char *)k->policy.at;
     struct target_keyspace *copy;
-    bool has_moved = false;
 
     if (options_shards(old) == options_shards(policy) || !options_have_leader(policy)) return;
     enum mirror_result result = target_get(&s->target, bytes_of_str(k->name), &copy);
-    if (result == MIRROR_OK) result = target_refresh(&s->target, copy, &has_moved);
+    if (result == MIRROR_OK) result = target_refresh(&s->target, copy);
     if (result != MIRROR_OK)
         (void)session_fail(s, NULL, result, "%s", s->target.error);
     else if (k->wanted_shards != 0 || k->gets_source_shards ||

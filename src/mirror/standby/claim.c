@@ -36,13 +36,12 @@ static enum mirror_result claim_keyspace(struct journal *j, struct target_keyspa
 {
     struct target *t = j->target;
     enum mirror_result result = confirm_ownership(j, k);
-    bool has_moved = false;
 
     if (result != MIRROR_OK) return result;
     result = target_call(t, -1,
                          WORDS(BYTES_OF("MIRROR"), BYTES_OF("CLAIM"), bytes_of_str(k->name)));
     if (result == MIRROR_FAILED && mirror_has_target_changed(&t->refusal))
-        return target_refresh(t, k, &has_moved);
+        return target_refresh(t, k);
     if (result != MIRROR_OK) return result;
     const int64_t token = t->reply->integer;
     result = confirm_ownership(j, k);

@@ -24,12 +24,11 @@ static enum mirror_result warn_if_refused(struct target *t, enum mirror_result r
 static enum mirror_result refresh_all(struct target *t)
 {
     struct target_keyspace *k;
-    bool has_moved = false;
     enum mirror_result result = target_get(t, BYTES_OF("default"), &k);
 
-    if (result == MIRROR_OK) result = target_refresh(t, k, &has_moved);
+    if (result == MIRROR_OK) result = target_refresh(t, k);
     for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(t, &at)) != NULL;)
-        result = target_refresh(t, k, &has_moved);
+        result = target_refresh(t, k);
     return result;
 }
 
@@ -98,10 +97,9 @@ enum mirror_result operation_create(struct target *t, const struct operation *op
     const bool adopts = (op->flags & OP_ADOPTS) != 0;
     struct target_keyspace *k;
     char error[sizeof t->error];
-    bool has_moved = false;
     enum mirror_result result = target_get(t, op->keyspace, &k);
 
-    if (result == MIRROR_OK) result = target_refresh(t, k, &has_moved);
+    if (result == MIRROR_OK) result = target_refresh(t, k);
     if (result != MIRROR_OK) return result;
     if (k->exists && k->is_mirror && k->has_keys && !adopts)
         return target_set_error(t, MIRROR_FAILED,
@@ -117,7 +115,7 @@ enum mirror_result operation_create(struct target *t, const struct operation *op
     if (result == MIRROR_RETRY) return result;
     /* An earlier attempt or another process may have created the keyspace. */
     memcpy(error, t->error, sizeof error);
-    const enum mirror_result outcome = target_refresh(t, k, &has_moved);
+    const enum mirror_result outcome = target_refresh(t, k);
     if (outcome != MIRROR_OK || k->exists) return outcome;
     return result == MIRROR_OK ? target_retry_quietly(t)
                                : target_set_error(t, MIRROR_FAILED, "%s", error);
@@ -141,7 +139,6 @@ static enum mirror_result drop_keyspace(struct target *t, struct target_keyspace
 {
     char name[MIRROR_RECORD_NAME_MAX];
     const uint8_t database = target_record_name(t, k, name);
-    bool has_moved = false;
     enum mirror_result result = MIRROR_OK;
 
     if (!k->has_leader)
@@ -152,7 +149,7 @@ static enum mirror_result drop_keyspace(struct target *t, struct target_keyspace
                              WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("DROP"), bytes_of_str(k->name)));
     if (result != MIRROR_OK && !has_error_code(&t->refusal, "NOKEYSPACE")) return result;
     mirror_print(k->name, "dropped the target keyspace");
-    return target_refresh(t, k, &has_moved);
+    return target_refresh(t, k);
 }
 
 static enum mirror_result move_to_database(struct target *t, struct target_keyspace *k,
@@ -176,7 +173,7 @@ static enum mirror_result move_to_database(struct target *t, struct target_keysp
 static enum mirror_result send_alter(struct target *t, struct target_keyspace *k, const char *old,
                                      const char *new)
 {
-    for (bool has_moved = false;;) {
+    for (;;) {
         struct buf args = begin_keyspace_command(t, "ALTER", k->name);
         const size_t empty_len = args.len;
         const uint64_t deadline_ms = t->deadline_ms;
@@ -190,7 +187,7 @@ static enum mirror_result send_alter(struct target *t, struct target_keyspace *k
         if (!has_options || (sent == MIRROR_RETRY && !target_wait_to_retry(t))) return sent;
         if (sent == MIRROR_FAILED)
             return warn_if_refused(t, sent, "the options of keyspace ", k->name);
-        const enum mirror_result result = target_refresh(t, k, &has_moved);
+        const enum mirror_result result = target_refresh(t, k);
         if (result != MIRROR_OK || sent == MIRROR_OK) return result;
     }
 }
@@ -356,14 +353,13 @@ enum mirror_result operation_execute(struct journal *j, const struct operation *
 {
     struct target *t = j->target;
     struct target_keyspace *k;
-    bool has_moved = false;
     enum mirror_result result = journal_confirm(j);
 
     if (result != MIRROR_OK) return result;
     if (op->kind == OP_COMMAND) return run_command(t, op);
     if (op->kind == OP_CREATE) return create_in_journal(j, op);
     result = target_get(t, op->keyspace, &k);
-    if (result == MIRROR_OK) result = target_refresh(t, k, &has_moved);
+    if (result == MIRROR_OK) result = target_refresh(t, k);
     if (result != MIRROR_OK || !k->is_mirror) return result;
     if (op->kind == OP_DROP && (op->flags & OP_REPLACES) != 0) result = replacement_store(j, k, op);
     if (op->kind == OP_DROP) return result == MIRROR_OK ? drop_keyspace(t, k) : result;

@@ -102,7 +102,7 @@ static enum mirror_result wait_for_replacement(struct promotion *p, const struct
         journal_close(&j);
         const bool is_committed = result == MIRROR_OK && j.head.state == RECORD_IN_JOURNAL;
         if (is_committed) result = finish_abandoned_journal(p, k, bytes_of_str(r->journal));
-        if (result == MIRROR_OK) result = target_refresh(p->t, k, &has_changed);
+        if (result == MIRROR_OK) result = target_refresh(p->t, k);
         if (result == MIRROR_OK && k->exists) result = target_reload_record(p->t, k, &has_changed);
         if (!is_committed) break;
         sleep_ms(FENCE_PAUSE_MS);
@@ -135,7 +135,7 @@ static enum mirror_result reload_keyspaces(struct promotion *p)
 
     t->deadline_ms = clock_ms() + COMMAND_TIMEOUT_MS;
     for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(t, &at)) != NULL;)
-        result = target_refresh(t, k, &has_changed);
+        result = target_refresh(t, k);
     if (result == MIRROR_OK && p->names->n == 0) result = target_get_all(t);
     if (result == MIRROR_OK && arg_list_contains(p->names, "default"))
         result = target_get_by_prefix(t, "db");

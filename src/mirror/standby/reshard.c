@@ -45,7 +45,6 @@ enum mirror_result session_follow_shards(struct session *s)
 {
     struct followed_keyspace *k;
     struct target_keyspace *copy;
-    bool has_moved = false;
 
     if (clock_ms() < s->reshard_due_ms || s->is_staging) return MIRROR_OK;
     s->reshard_due_ms = clock_ms() + CHECK_MS;
@@ -53,7 +52,7 @@ enum mirror_result session_follow_shards(struct session *s)
     for (uint64_t at = 0; (k = session_next_keyspace(s, &at)) != NULL;) {
         if (k->wanted_shards == 0) continue;
         enum mirror_result result = target_get(&s->target, bytes_of_str(k->name), &copy);
-        if (result == MIRROR_OK) result = target_refresh(&s->target, copy, &has_moved);
+        if (result == MIRROR_OK) result = target_refresh(&s->target, copy);
         /* A cluster runs one resharding at a time. */
         if (result != MIRROR_OK || copy->is_resharding || !copy->is_mirror) return result;
         if (copy->n_shards != k->wanted_shards) {

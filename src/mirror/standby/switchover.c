@@ -56,7 +56,7 @@ static enum mirror_result visit_keyspace(struct standby_switch *w, const struct 
     bool has_changed = false;
     enum mirror_result result = target_get(&w->base.target, item->name, &k.copy);
 
-    if (result == MIRROR_OK) result = target_refresh(&w->base.target, k.copy, &has_changed);
+    if (result == MIRROR_OK) result = target_refresh(&w->base.target, k.copy);
     if (result == MIRROR_OK && k.copy->exists)
         result = target_reload_record(&w->base.target, k.copy, &has_changed);
     if (result != MIRROR_OK || !is_switched(w, k.copy)) return result;
@@ -296,7 +296,6 @@ static enum mirror_result compare_keyspaces(struct standby_switch *w)
 {
     struct catalog_item item;
     struct target_keyspace *k;
-    bool has_moved = false;
     enum mirror_result result = standby_follows_all(w->p) ? target_get_all(&w->base.target)
                                                           : MIRROR_OK;
 
@@ -304,7 +303,7 @@ static enum mirror_result compare_keyspaces(struct standby_switch *w)
                           (k = target_next(&w->base.target, &at)) != NULL;) {
         if (catalog_find(w->catalog.effects, CATALOG_KEYSPACE, bytes_of_str(k->name), &item))
             continue;
-        result = target_refresh(&w->base.target, k, &has_moved);
+        result = target_refresh(&w->base.target, k);
         if (result == MIRROR_OK && k->exists && !target_is_unused_database(k))
             return set_different(w, "keyspace", bytes_of_str(k->name));
     }

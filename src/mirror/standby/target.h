@@ -110,9 +110,8 @@ enum mirror_result target_identify(struct target *t);
  * until target_close(). */
 enum mirror_result target_get(struct target *t, struct bytes name, struct target_keyspace **out);
 /* Fetches the keyspace again. Keeps the cached cursors if the shards are the same, and the cached
- * record if the keyspace still exists. Sets *has_moved if its shards or its database have
- * changed. */
-enum mirror_result target_refresh(struct target *t, struct target_keyspace *k, bool *has_moved);
+ * record if the keyspace still exists. */
+enum mirror_result target_refresh(struct target *t, struct target_keyspace *k);
 /* Fetches the options of an existing keyspace again, unless they are less than a second old. */
 enum mirror_result target_refresh_options(struct target *t, struct target_keyspace *k);
 /* Fetches all keyspaces that are not in the cache. */

@@ -180,9 +180,8 @@ static void forget_keyspace(struct target *t, struct target_keyspace *k)
     k->record = (struct mirror_record){.state = RECORD_NONE};
 }
 
-enum mirror_result target_refresh(struct target *t, struct target_keyspace *k, bool *has_moved)
+enum mirror_result target_refresh(struct target *t, struct target_keyspace *k)
 {
-    const uint32_t first_shard = k->first_shard, database = k->database;
     const bool existed = k->exists;
     bool has_changed = false;
     enum mirror_result result = fetch_options(t, k);
@@ -198,31 +197,27 @@ enum mirror_result target_refresh(struct target *t, struct target_keyspace *k, b
         forget_keyspace(t, k);
         result = MIRROR_OK;
     }
-    *has_moved |= k->first_shard != first_shard || k->database != database;
     return result;
 }
 
 enum mirror_result target_refresh_options(struct target *t, struct target_keyspace *k)
 {
-    bool has_moved = false;
-
     if (!k->exists || clock_ms() < k->fetched_ms + OPTIONS_FRESH_MS) return MIRROR_OK;
     const enum mirror_result result = fetch_options(t, k);
-    return result == MIRROR_FAILED ? target_refresh(t, k, &has_moved) : result;
+    return result == MIRROR_FAILED ? target_refresh(t, k) : result;
 }
 
 static enum mirror_result get_keyspace(struct target *t, struct bytes name,
                                        struct target_keyspace **out)
 {
     struct target_keyspace *k = *out = find_cached(t, name);
-    bool has_moved = false;
 
     if (k != NULL) return MIRROR_OK;
     k = *out = mem_alloc_zeroed(&t->mem, sizeof *k);
     copy_to_str(k->name, sizeof k->name, name);
     k->policy = k->stored = k->next_stored = buf_new(&t->mem);
     hmap_put(&t->keyspaces, hash64(name), k);
-    return target_refresh(t, k, &has_moved);
+    return target_refresh(t, k);
 }
 
 enum mirror_result target_get(struct target *t, struct bytes name, struct target_keyspace **out)
@@ -237,14 +232,13 @@ enum mirror_result target_get_by_prefix(struct target *t, const char *prefix)
 {
     struct owned_reply names = {0};
     struct target_keyspace *k;
-    bool has_moved = false;
     enum mirror_result result = target_call(t, -1, WORDS(BYTES_OF("KEYSPACE"), BYTES_OF("LIST")));
 
     if (result == MIRROR_OK) resp_client_take_reply(&t->link.client, &names);
     for (uint32_t i = 0; result == MIRROR_OK && i < names.reply->n; i++) {
         if (!bytes_start_with(value_text(names.reply + 1 + i), prefix)) continue;
         result = target_get(t, value_text(names.reply + 1 + i), &k);
-        if (result == MIRROR_OK && !k->exists) result = target_refresh(t, k, &has_moved);
+        if (result == MIRROR_OK && !k->exists) result = target_refresh(t, k);
     }
     owned_reply_free(&names);
     return result;

@@ -396,14 +396,25 @@ static enum mirror_result send_attempt(struct attempt *a)
     return result == MIRROR_OK ? target_send_once(a->t, &a->multi) : result;
 }
 
+/* Sets *has_moved if the keyspace's shards or its database have changed. */
+static enum mirror_result refresh_keyspace(struct target *t, struct target_keyspace *k,
+                                           bool *has_moved)
+{
+    const uint32_t first_shard = k->first_shard, database = k->database;
+    const enum mirror_result result = target_refresh(t, k);
+
+    *has_moved |= k->first_shard != first_shard || k->database != database;
+    return result;
+}
+
 static enum mirror_result refresh_keyspaces(struct attempt *a, bool *has_moved)
 {
     struct target_keyspace *k;
     enum mirror_result result = target_get(a->t, BYTES_OF("default"), &k);
 
-    if (result == MIRROR_OK) result = target_refresh(a->t, k, has_moved);
+    if (result == MIRROR_OK) result = refresh_keyspace(a->t, k, has_moved);
     for (uint64_t at = 0; result == MIRROR_OK && (k = target_next(a->t, &at)) != NULL;)
-        if (k->is_touched || k == a->j->home) result = target_refresh(a->t, k, has_moved);
+        if (k->is_touched || k == a->j->home) result = refresh_keyspace(a->t, k, has_moved);
     return result == MIRROR_OK && !a->j->home->exists ? target_retry_quietly(a->t) : result;
 }
 

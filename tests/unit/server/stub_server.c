@@ -412,6 +412,12 @@ void exec_steps_free(struct server *s, struct client *c)
 }
 
 /* These tests have no pub/sub subscribers and no client-side caching. */
+void caller_remove_client(struct server *s, const struct client_ctx *c)
+{
+    (void)s;
+    (void)c;
+}
+
 void pubsub_remove_client(struct server *s, struct client_ctx *c)
 {
     (void)s;

@@ -9,20 +9,9 @@
 
 enum { PREFETCH_REQUESTS_MAX = 1024 };
 
-static bool has_waited_half_timeout(const struct server *s, const struct request *r)
-{
-    return s->now.ns >= r->created_at.ns / 2 + r->deadline.ns / 2;
-}
-
 bool fetch_wait_is_pending(const struct server *s, const struct request *r)
 {
-    return store_fetch_is_running(&s->stores, r->fetch.tag) && !has_waited_half_timeout(s, r);
-}
-
-uint64_t *fetch_wait_tag_ptr(const struct server *s, struct request *r)
-{
-    return r->fetch.count < FETCH_ROUNDS_MAX && !has_waited_half_timeout(s, r) ? &r->fetch.tag
-                                                                               : NULL;
+    return store_fetch_is_running(&s->stores, r->fetch.tag);
 }
 
 static void start_key_fetches(struct server *s, struct group_state *gs, struct request *r)
@@ -30,7 +19,7 @@ static void start_key_fetches(struct server *s, struct group_state *gs, struct r
     struct forward f;
     struct decoded_request d;
 
-    r->fetch.has_prefetched_keys = true;
+    r->has_prefetched_keys = true;
     if ((r->kind != FORWARD_COMMANDS && r->kind != FORWARD_EXEC) ||
         !forward_decode(buf_bytes(&r->body), &f))
         return;
@@ -49,17 +38,15 @@ void fetch_wait_begin(struct server *s, struct group_state *gs, struct request *
 {
     struct request *later = r->queue_next;
 
-    r->fetch.count++;
-    r->fetch.has_prefetched_keys = true;
-    for (uint32_t n = 0;
-         later != NULL && !later->fetch.has_prefetched_keys && n < PREFETCH_REQUESTS_MAX;
+    r->has_prefetched_keys = true;
+    for (uint32_t n = 0; later != NULL && !later->has_prefetched_keys && n < PREFETCH_REQUESTS_MAX;
          n++, later = later->queue_next)
         if (later->reads_only || group_state_is_leader(gs)) start_key_fetches(s, gs, later);
 }
 
 void fetch_wait_prefetch_keys(struct server *s, struct group_state *gs, struct request *r)
 {
-    if (gs->shard == NULL || r->fetch.has_prefetched_keys ||
+    if (gs->shard == NULL || r->has_prefetched_keys ||
         !store_has_keys_on_disk(shard_store(gs->shard)))
         return;
     if (r->state == REQUEST_READ_INDEX ||

@@ -114,6 +114,7 @@ void engine_maintenance_submit_fetches(struct server *s)
 {
     struct buf *fetches = &s->stores.new_fetches;
 
+    s->stores.now = s->now;
     if (LIKELY(fetches->len == 0)) return;
     const struct bytes copy = server_copy_for_action(s, buf_bytes(fetches));
     server_add_action(s, SERVER_FETCH)->bytes = copy;

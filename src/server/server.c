@@ -175,8 +175,7 @@ void server_free(struct server *s)
     heap_free(&s->expiry_heap);
     free_all_groups(s);
     coroutine_free(s->site_budget.spare_coroutine);
-    hmap_free(&s->stores.fetching);
-    buf_free(&s->stores.new_fetches);
+    store_shared_free(&s->stores);
     scrub_free(s);
     startup_free(s);
     recover_free(s);
@@ -305,6 +304,7 @@ void server_on_fetch_done(struct server *s, uint64_t tag)
 {
     if (s->phase == PHASE_ENDED) return;
     struct group_state *gs = server_group_state_find(s, store_finish_fetch(&s->stores, tag));
+    s->route->disks.reads_stalled_ns = 0;
     if (gs != NULL) group_state_schedule_retry(s, gs);
 }
 

@@ -14,6 +14,7 @@
 #include "shard/term_history.h"
 #include "shard/time/commit_clock.h"
 #include "store/disk/export.h"
+#include "store/fetch.h"
 #include "store/thaw.h"
 #include "wal/wal_time.h"
 
@@ -64,7 +65,7 @@ struct store_export *shard_open_export(struct shard *s)
     if (final.v != 0 && final.v <= s->applied.v) return NULL;
     struct store_export *x = store_export_open(c->mem, c->kv, c->group);
 
-    if (x != NULL) store_export_allow_deferral(x);
+    if (x != NULL) store_export_allow_deferral(x, store_fetcher(s->store));
     if (x != NULL) seal_filter_export(s, x);
     if (x != NULL && HAS_HOOK(s, prepare_export)) s->mode->hooks.prepare_export(s, x);
     return x;

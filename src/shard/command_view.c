@@ -3,6 +3,7 @@
  * Reads record which log entries the reply depends on. Writes append effects to the
  * current log entry and stage them in the store's overlay. */
 #include "base/coroutine.h"
+#include "base/minmax.h"
 #include "base/mutation.h"
 #include "data/collection/field_ttl.h"
 #include "data/multi/crdt_collection.h"
@@ -45,48 +46,126 @@ void evaluation_record_read(struct shard *s, bool found, const struct item *item
     if (!found) s->eval.reply_index = s->applied;
 }
 
-static void count_hit_or_miss(const struct shard *s, bool found, const struct item *item)
+static void count_hit_or_miss(struct shard *s, bool found, const struct item *item)
 {
     struct shard_counts *counts = s->config.counts;
     if (s->eval.read_time.ms == 0 || counts == NULL) return;
-    if (found && (item->expires_at_ms == 0 || item->expires_at_ms >= s->eval.read_time.ms))
+    if (found && (item->expires_at_ms == 0 || item->expires_at_ms >= s->eval.read_time.ms)) {
         counts->hits++;
-    else
+        s->eval.n_hits++;
+    } else {
         counts->misses++;
+        s->eval.n_misses++;
+    }
 }
 
-/* The arguments and the result of site_find_key() or site_resolve_value(), for store_try_read().
- * Both may read pages, also outside a command. */
-struct site_lookup {
+/* The arguments and results of a read that can be repeated. Each kind of read uses a few fields. */
+struct repeatable_read {
     struct shard *s;
     struct bytes key;
     struct item *item;
     bool *found;
+    const struct key_walk *from;
+    struct key_walk *walk;
+    struct tree_id id;
+    uint64_t at, len;
+    struct bytes *bytes;
+    struct buf *out;
 };
 
-static void run_site_find(const void *arg)
+/* Performs a read of a request that runs in a coroutine. If the read is deferred, waits for the
+ * fetch and repeats the read. */
+static NOT_INLINED void read_and_await(void (*run)(const void *arg),
+                                       const struct repeatable_read *r)
 {
-    const struct site_lookup *l = arg;
+    struct store *store = r->s->store;
+    const size_t len = r->out != NULL ? r->out->len : 0;
 
-    *l->found = site_find_key_lazily(l->s, l->key, l->item);
+    for (;;) {
+        const uint64_t failures = store_read_failure_count(store);
+        const struct kv_deferral outer = store_begin_deferral(store, true);
+        const bool has_returned = store_try_read(store, run, r);
+
+        if (!store_end_deferral(store, outer)) {
+            if (!has_returned && r->s->eval.request != NULL) store_unwind(store);
+            return;
+        }
+        (void)store_clear_failures_since(store, failures);
+        if (r->out != NULL) r->out->len = len;
+        steps_await_fetch(r->s, store_awaited_fetch(store));
+    }
+}
+
+static void run_find(const void *arg)
+{
+    const struct repeatable_read *r = arg;
+
+    *r->found = r->s->site != NULL ? site_find_key_lazily(r->s, r->key, r->item)
+                                   : store_find(r->s->store, r->key, r->item);
 }
 
 static void run_site_show(const void *arg)
 {
-    const struct site_lookup *l = arg;
+    const struct repeatable_read *r = arg;
 
-    site_resolve_value(l->s, l->key, l->item);
+    site_resolve_value(r->s, r->key, r->item);
+}
+
+static void run_walk(const void *arg)
+{
+    const struct repeatable_read *r = arg;
+
+    *r->walk = *r->from;
+    *r->found = store_walk(r->s->store, r->walk, r->bytes, r->item);
+}
+
+static void run_get_page(const void *arg)
+{
+    const struct repeatable_read *r = arg;
+
+    *r->bytes = store_get_page(r->s->store, r->id, r->at);
+}
+
+static void run_read_page(const void *arg)
+{
+    const struct repeatable_read *r = arg;
+
+    store_read_page(r->s->store, r->id, r->at, r->out);
+}
+
+static void run_read_value(const void *arg)
+{
+    const struct repeatable_read *r = arg;
+
+    store_read_value(r->s->store, r->key, r->at, r->len, r->out);
+}
+
+/* A lookup in MODE multi may read pages, and so needs a guard even outside a command. */
+static NOT_INLINED bool find_guarded(struct shard *s, struct bytes key, struct item *out)
+{
+    bool found = false;
+    const struct repeatable_read r = {s, key, out, .found = &found};
+
+    if (s->view.is_in_steps)
+        read_and_await(run_find, &r);
+    else
+        (void)store_try_read(s->store, run_find, &r);
+    return found;
 }
 
 static bool find_key(struct shard *s, struct bytes key, struct item *out)
 {
-    bool found = false;
-
     coroutine_charge(s->config.mem, WORK_KEY);
+    if (UNLIKELY(s->view.is_in_steps)) return find_guarded(s, key, out);
     if (s->site == NULL) return store_find(s->store, key, out);
-    if (s->eval.request != NULL) return site_find_key_lazily(s, key, out);
-    return store_try_read(s->store, run_site_find, &(struct site_lookup){s, key, out, &found}) &&
-           found;
+    return s->eval.request != NULL ? site_find_key_lazily(s, key, out) : find_guarded(s, key, out);
+}
+
+/* Leaves a command whose read was deferred, because the request will be undone. */
+static void stop_if_deferred(struct shard *s)
+{
+    if (UNLIKELY(store_has_deferred_read(s->store)) && s->eval.request != NULL)
+        store_unwind(s->store);
 }
 
 /* Aborts the running command if it has read a corrupt record and shares its log entry with other
@@ -124,6 +203,7 @@ static bool view_find(void *ctx, struct bytes key, struct item *out)
 {
     struct shard *s = ctx;
     const bool found = find_key(s, key, out);
+    if (!found) stop_if_deferred(s);
     evaluation_record_read(s, found, out);
     count_hit_or_miss(s, found, out);
     if (found && notifications_is_tracking(s)) track_expiry(s, key, out);
@@ -270,9 +350,11 @@ static void view_emit(void *ctx, const struct effect *e)
     struct shard *s = ctx;
 
     stop_if_corrupt(s);
-    store_allow_page_fetch(s->store, false);
     /* A MODE multi write in a shared entry cannot be undone, so it must not fail from here on. */
-    if (s->site != NULL && s->next_entry.is_shared) (void)store_begin_deferral(s->store, false);
+    if (mode_has(s, CAPABILITY_MERGES_WRITES) && s->next_entry.is_shared) {
+        (void)store_begin_deferral(s->store, false);
+        coroutine_unlimit_caller(s->config.mem);
+    }
     /* In MODE multi the `expired` event is sent when the key is removed, not each time
      * that the expired key is read. */
     if (UNLIKELY(s->notify.events != NULL) &&
@@ -280,11 +362,8 @@ static void view_emit(void *ctx, const struct effect *e)
          ((e->flags & EFFECT_EXPIRED) == 0 && !e->is_field_expiry)))
         event_record_effect(s->notify.events, e);
     shard_emit_effect(s, e);
-    /* MODE multi charges for each element. The elements of a batch are charged by their size. */
-    if (s->site == NULL)
-        coroutine_charge(s->config.mem,
-                         WORK_PLAIN_EFFECT +
-                             (e->field.len > 0 ? e->field.len + e->value.len : 0) / 2);
+    /* MODE multi charges for each element. */
+    if (!mode_has(s, CAPABILITY_MERGES_WRITES)) steps_charge_effect(s, e);
 }
 
 /* Keeps a paused walk within the shard's hash slots. A cursor outside them would make the client's
@@ -301,14 +380,23 @@ static void clamp_paused_walk(const struct shard *s, struct key_walk *w)
 static bool view_walk(void *ctx, struct key_walk *w, struct bytes *key, struct item *out)
 {
     struct shard *s = ctx;
-    const struct key_position from = w->at;
-    const bool found = store_walk(s->store, w, key, out);
+    const struct key_walk from = *w;
+    bool found;
+    const struct repeatable_read r = {s,         .item = out, .found = &found, .from = &from,
+                                      .walk = w, .bytes = key};
+
+    if (s->view.is_in_steps)
+        read_and_await(run_walk, &r);
+    else
+        run_walk(&r);
+    stop_if_deferred(s);
     if (w->is_paused) clamp_paused_walk(s, w);
     evaluation_record_read(s, false, NULL);
     if (HAS_HOOK(s, record_scan))
-        s->mode->hooks.record_scan(s, from, found || w->is_paused ? &w->at : NULL);
-    return found && (s->site == NULL || store_try_read(s->store, run_site_show,
-                                                       &(struct site_lookup){s, *key, out, NULL}));
+        s->mode->hooks.record_scan(s, from.at, found || w->is_paused ? &w->at : NULL);
+    return found &&
+           (s->site == NULL || store_try_read(s->store, run_site_show,
+                                              &(struct repeatable_read){s, *key, .item = out}));
 }
 
 static uint64_t view_count(void *ctx)
@@ -323,23 +411,49 @@ static void view_read(void *ctx, struct bytes key, uint64_t from, uint64_t len, 
 {
     struct shard *s = ctx;
 
-    if (s->site == NULL || !site_read_extents(s, key, from, len, out))
-        store_read_value(s->store, key, from, len, out);
+    if (s->site != NULL && site_read_extents(s, key, from, len, out)) return;
+    buf_reserve(out, len);
+    for (struct repeatable_read r = {s, key, .at = from, .out = out}; r.at < from + len;
+         r.at += r.len) {
+        r.len = min_u64(from + len - r.at, STORE_PIECE_BYTES - r.at % STORE_PIECE_BYTES);
+        coroutine_charge(s->config.mem, r.len / SITE_UNIT_BYTES * WORK_PER_UNIT);
+        if (s->view.is_in_steps)
+            read_and_await(run_read_value, &r);
+        else
+            run_read_value(&r);
+    }
+}
+
+static NOT_INLINED struct bytes await_page(struct shard *s, struct tree_id id, uint64_t number)
+{
+    struct bytes page = store_peek_page(s->store, id, number);
+
+    if (page.at == NULL)
+        read_and_await(run_get_page,
+                       &(struct repeatable_read){s, .id = id, .at = number, .bytes = &page});
+    return page;
 }
 
 static struct bytes view_page(void *ctx, struct tree_id id, uint64_t number)
 {
-    const struct shard *s = ctx;
-    coroutine_charge(s->config.mem, s->site != NULL ? WORK_PAGE : WORK_PLAIN_PAGE);
-    return store_get_page(s->store, id, number);
+    struct shard *s = ctx;
+
+    coroutine_charge(s->config.mem,
+                     mode_has(s, CAPABILITY_MERGES_WRITES) ? WORK_PAGE : WORK_PLAIN_PAGE);
+    return UNLIKELY(s->view.is_in_steps) ? await_page(s, id, number)
+                                         : store_get_page(s->store, id, number);
 }
 
 static void view_read_page(void *ctx, struct tree_id id, uint64_t number, struct buf *out)
 {
-    const struct shard *s = ctx;
+    struct shard *s = ctx;
     const size_t before = out->len;
 
-    store_read_page(s->store, id, number, out);
+    if (UNLIKELY(s->view.is_in_steps))
+        read_and_await(run_read_page,
+                       &(struct repeatable_read){s, .id = id, .at = number, .out = out});
+    else
+        store_read_page(s->store, id, number, out);
     coroutine_charge(s->config.mem, (out->len - before) / SITE_UNIT_BYTES * WORK_PER_UNIT);
 }
 

@@ -34,6 +34,7 @@ enum {
     ENTRY_RETAINED_BYTES_MAX = 1 << 20,
     /* A write with a reply of up to this size never waits for space in the client buffers. */
     WRITE_REPLY_UNCHECKED_BYTES = 256 << 10,
+    OVERTAKING_ARGS_MAX = 128,
 };
 
 static enum shard_refusal check_can_serve(const struct shard *s)
@@ -203,7 +204,6 @@ static void rollback_request(struct shard *s, const struct shard_request *q, str
 
 void evaluation_undo_suspended(struct shard *s, const struct shard_request *q, struct buf *out)
 {
-    store_allow_page_fetch(s->store, false);
     s->eval.read_time.ms = 0;
     rollback_request(s, q, out, 0, out->len);
     if (s->next_entry.buf.cap > ENTRY_RETAINED_BYTES_MAX) buf_free(&s->next_entry.buf);
@@ -218,11 +218,13 @@ static enum error_code out_of_space_error(const struct shard *s, const struct sh
     return q->is_cross_shard && !(q->pressure & PRESSURE_FULL) ? ERROR_NONE : ERROR_FULL_MEMORY;
 }
 
-/* Lets the reads of a request fail after a temporary disk error, if the request can be evaluated
- * again (store/fetch.h). */
-static struct kv_deferral begin_deferral(struct shard *s)
+/* Lets the reads of a request be deferred (store/fetch.h) if the request can be evaluated again. A
+ * request in a coroutine defers and repeats each read separately (command_view.c). */
+static struct kv_deferral begin_deferral(struct shard *s, const struct shard_request *q)
 {
-    return store_begin_deferral(s->store, !s->view.is_in_steps && s->eval.borrowed_block == NULL);
+    return store_begin_deferral(s->store,
+                                !s->view.is_in_steps && s->eval.borrowed_block == NULL &&
+                                    (q->fetch == NULL || q->fetch->count <= FETCH_ROUNDS_MAX));
 }
 
 static void end_deferral(struct shard *s, struct kv_deferral outer)
@@ -230,9 +232,10 @@ static void end_deferral(struct shard *s, struct kv_deferral outer)
     s->eval.has_deferred_read |= store_end_deferral(s->store, outer);
 }
 
-static enum shard_refusal failed_read_refusal(const struct shard *s)
+enum shard_refusal evaluation_failed_read_refusal(struct shard *s, const struct shard_request *q)
 {
-    return s->eval.has_deferred_read || s->eval.is_too_large ? SHARD_BUSY : SHARD_CORRUPT;
+    if (s->eval.is_too_large) return SHARD_BUSY;
+    return s->eval.has_deferred_read ? fetch_refuse_request(s, q) : SHARD_CORRUPT;
 }
 
 /* Undoes a request whose read has failed or that was abandoned, and refuses it. Its replies begin at
@@ -250,10 +253,14 @@ static NOT_INLINED void refuse_corrupt_request(struct shard *s, const struct sha
         return;
     }
     /* In a cross-shard transaction, an error reply is this shard's vote to abort. */
-    if (q->is_cross_shard)
+    s->eval.refusal = evaluation_failed_read_refusal(s, q);
+    if (q->is_cross_shard && s->eval.refusal == SHARD_CORRUPT) {
+        s->eval.refusal = SHARD_ACCEPTED;
         shard_reply_error(s, reply, ERROR_CORRUPT, NULL);
-    else
-        s->eval.refusal = failed_read_refusal(s);
+    } else if (s->config.counts != NULL) {
+        s->config.counts->hits -= s->eval.n_hits;
+        s->config.counts->misses -= s->eval.n_misses;
+    }
     if (!s->next_entry.is_shared) rollback_request(s, q, reply->out, start, start);
     if (s->next_entry.is_shared && wrote) corruption_truncate_entry(s, entry_len);
     notifications_begin(s);
@@ -351,9 +358,9 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
     if (may_write_now && UNLIKELY(shard_is_corrupt(s))) corruption_replace_keys(s, q);
     if (UNLIKELY(s->notify.events != NULL)) s->notify.events->origins = cursor_of(q->origins);
     if (q->is_exec) reply_array(reply, q->n_commands);
-    fetch_begin_pages(s, q);
-    const struct kv_deferral outer = begin_deferral(s);
-    if (mode_has(s, CAPABILITY_LEADER) || UNLIKELY(s->view.is_in_steps)) steps_limit_request(s);
+    s->eval.n_hits = s->eval.n_misses = 0;
+    const struct kv_deferral outer = begin_deferral(s, q);
+    steps_limit_request(s);
     for (uint32_t i = 0; i < q->n_commands && !stopped && !corruption_was_encountered(s); i++) {
         const size_t at = reply->out->len;
         const struct command_call call = {
@@ -375,7 +382,7 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
                                   s->config.meta->cluster.feature_level >=
                                       META_FEATURE_RANDOMKEY_SCAN,
             .strict = s->site != NULL && s->site->strict && !q->is_import,
-            .is_multi_master = s->site != NULL,
+            .is_multi_master = mode_has(s, CAPABILITY_MERGES_WRITES),
             .scripts = s->config.scripts,
             .outbox = q->outbox,
             .caller = q->caller,
@@ -400,20 +407,20 @@ static bool run_commands(struct shard *s, const struct shard_request *q, struct 
     end_deferral(s, outer);
     if (UNLIKELY(s->view.is_in_steps))
         steps_await_retry(s);
-    else if (mode_has(s, CAPABILITY_LEADER))
+    else
         coroutine_unlimit_caller(s->config.mem);
-    const bool awaits_page = fetch_end_pages(s, q);
-    if (HAS_HOOK(s, check_limits) && !stopped && !corruption_was_encountered(s))
+    if (HAS_HOOK(s, check_limits) && !stopped && !s->eval.is_too_large &&
+        !corruption_was_encountered(s))
         stopped = refuse_if_over_limit(s, q, reply, start);
-    if (UNLIKELY(s->eval.is_too_large) || corruption_was_encountered(s)) {
+    if (UNLIKELY(s->eval.is_too_large || s->eval.has_deferred_read) ||
+        corruption_was_encountered(s)) {
         refuse_corrupt_request(s, q, reply, start, entry_len);
         s->eval.is_too_large = false;
         stopped = true;
     }
     const uint64_t reply_bytes = command_reply_bytes(reply, q->external) - from;
-    if (UNLIKELY(reply_bytes > WRITE_REPLY_UNCHECKED_BYTES) && !stopped && !awaits_page)
+    if (UNLIKELY(reply_bytes > WRITE_REPLY_UNCHECKED_BYTES) && !stopped)
         stopped = undo_if_reply_must_wait(s, q, reply, start, reply_bytes);
-    if (UNLIKELY(awaits_page)) s->eval.refusal = SHARD_FETCHING;
     s->eval.read_time.ms = 0;
     s->eval.request = NULL;
     if (UNLIKELY(s->notify.events != NULL) && !may_write_now) notifications_queue_events(s, false);
@@ -448,14 +455,14 @@ bool evaluation_run_commands(struct shard *s, const struct shard_request *q, str
 bool evaluation_run_checked(struct shard *s, const struct shard_request *q, struct reply *reply,
                             bool may_write_now)
 {
-    const struct kv_deferral outer = begin_deferral(s);
+    const struct kv_deferral outer = begin_deferral(s, q);
     const enum error_code fence_error = lock_check_fences(s, q);
     const bool may_run = fence_error == ERROR_NONE && watch_keys_are_unchanged(s, q);
 
     end_deferral(s, outer);
     if (may_run) return evaluation_run_commands(s, q, reply, may_write_now);
     if (corruption_was_encountered(s))
-        s->eval.refusal = failed_read_refusal(s);
+        s->eval.refusal = evaluation_failed_read_refusal(s, q);
     else if (fence_error != ERROR_NONE)
         shard_reply_error(s, reply, fence_error, "fence");
     else
@@ -554,10 +561,12 @@ static void set_read_condition(struct shard *s, enum policy_read read,
 void evaluation_end_entry(struct shard *s, enum policy_read read,
                           struct shard_reply_condition *condition)
 {
+    if (UNLIKELY(s->view.is_in_steps)) steps_await_retry(s);
     *condition = (struct shard_reply_condition){.term = s->leader_term};
     if (has_effects(s)) {
         propose_entry(s);
         set_write_condition(s, condition);
+        s->view.is_in_steps = false; /* A request that has logged its entry cannot be cancelled. */
     } else {
         set_read_condition(s, read, condition);
     }
@@ -588,28 +597,31 @@ bool evaluation_may_roll_back(const struct shard_request *q, uint32_t i)
            json_path_may_nest(q->args[i][2]);
 }
 
-/* Returns whether the request is a single command that changes little data and is never
- * undone. */
-static bool is_simple_command(const struct shard_request *q)
+bool evaluation_is_point_write(const struct command *c)
 {
-    if (q->is_exec || q->n_commands != 1) return false;
-    const struct command *c = q->commands[0];
     switch ((int)c->id) {
     case COMMAND_SET:
     case COMMAND_SETEX:
     case COMMAND_PSETEX:
-    case COMMAND_RESTORE:
     case COMMAND_LMOVE:
     case COMMAND_RPOPLPUSH:
     case COMMAND_BLPOP:
     case COMMAND_BRPOP:
     case COMMAND_BLMOVE:
     case COMMAND_BRPOPLPUSH: return true;
-    case COMMAND_JSON_MERGE: return !evaluation_may_roll_back(q, 0);
-    default:
-        return (c->flags & (CF_FAST | CF_SHARES_ENTRY)) != 0 &&
-               (c->flags & (CF_LOCK | CF_FANOUT)) == 0;
+    default: return false;
     }
+}
+
+/* Returns whether the request is a single command that usually changes little data. */
+static bool is_simple_command(const struct shard_request *q)
+{
+    if (q->is_exec || q->n_commands != 1) return false;
+    const struct command *c = q->commands[0];
+    if (UNLIKELY(c->id == COMMAND_JSON_MERGE)) return !evaluation_may_roll_back(q, 0);
+    if ((c->flags & (CF_FAST | CF_SHARES_ENTRY)) != 0)
+        return (c->flags & (CF_LOCK | CF_FANOUT)) == 0;
+    return evaluation_is_point_write(c) || c->id == COMMAND_RESTORE;
 }
 
 /* Returns whether the request may share a log entry with other requests of this event
@@ -805,10 +817,10 @@ bool evaluation_must_yield(const struct shard *s, const struct shard_request *q)
     return false;
 }
 
-enum shard_refusal evaluation_check_can_run(struct shard *s, const struct shard_request *q)
+static inline enum shard_refusal check_keys_are_available(struct shard *s,
+                                                          const struct shard_request *q)
 {
-    enum shard_refusal refusal = check_can_serve(s);
-    if (refusal == SHARD_ACCEPTED) refusal = reshard_refusal(s, q);
+    enum shard_refusal refusal = reshard_refusal(s, q);
     if (refusal == SHARD_ACCEPTED) refusal = check_client_position(s, q);
     if (refusal == SHARD_ACCEPTED && UNLIKELY(mirror_applies_to_request(s, q)))
         refusal = mirror_check_request(s, q);
@@ -817,6 +829,13 @@ enum shard_refusal evaluation_check_can_run(struct shard *s, const struct shard_
     if (calls_stale_function(s, q)) return SHARD_BEHIND;
     if (txn_delays_request(s, q)) return SHARD_KEYS_LOCKED;
     return fetch_delays_request(s, q) ? SHARD_FETCHING : SHARD_ACCEPTED;
+}
+
+enum shard_refusal evaluation_check_can_run(struct shard *s, const struct shard_request *q)
+{
+    const enum shard_refusal refusal = check_can_serve(s);
+
+    return refusal == SHARD_ACCEPTED ? check_keys_are_available(s, q) : refusal;
 }
 
 /* Like evaluation_check_can_run(), but ignores transaction locks if the simulator has enabled
@@ -837,6 +856,7 @@ enum shard_refusal evaluation_run_admitted(struct shard *s, const struct shard_r
                                            struct shard_reply_condition *condition,
                                            bool may_write_now)
 {
+    if (HAS_HOOK(s, run_request)) return s->mode->hooks.run_request(s, q, reply, condition);
     if (q->request_id.len > 0 && has_write_command(q))
         return run_deduplicated(s, q, reply, condition);
     if (lock_acquire_must_wait(s, q)) return SHARD_AWAITS_LOCK;
@@ -863,6 +883,53 @@ enum shard_refusal evaluation_run_admitted(struct shard *s, const struct shard_r
     return SHARD_ACCEPTED;
 }
 
+/* Returns whether the request is a short read whose keys have no uncommitted changes. */
+static bool may_overtake_suspended(struct shard *s, const struct shard_request *q)
+{
+    if (!mode_has(s, CAPABILITY_LEADER) || !is_simple_command(q) || q->n_watches > 0 ||
+        (q->commands[0]->flags & CF_WRITE) != 0 || q->n_args[0] > OVERTAKING_ARGS_MAX ||
+        is_too_late_to_read(s, q->read))
+        return false;
+    const struct bytes *args = q->args[0];
+    for (uint32_t at = 0; (at = command_next_key(q->commands[0], at, args, q->n_args[0])) != 0;)
+        if (args[at].len > KEY_MAX || store_is_key_staged(s->store, args[at])) return false;
+    return true;
+}
+
+/* Evaluates a read while another request is suspended. The read takes effect before that request. */
+static NOT_INLINED enum shard_refusal run_overtaking_read(struct shard *s,
+                                                          const struct shard_request *q,
+                                                          struct reply *reply,
+                                                          struct shard_reply_condition *condition)
+{
+    if (!may_overtake_suspended(s, q)) return SHARD_BUSY;
+    const struct shard_evaluation eval = s->eval;
+    const struct shard_next_entry entry = s->next_entry;
+    const struct view view = s->view;
+    struct event_collector *const events = s->notify.events;
+    const uint64_t failures = store_read_failure_count(s->store);
+    enum shard_refusal refusal = check_keys_are_available(s, q);
+
+    if (refusal == SHARD_ACCEPTED && shard_request_has_expired_key(s, q)) refusal = SHARD_BUSY;
+    if (refusal == SHARD_ACCEPTED) {
+        s->eval = (struct shard_evaluation){.failures_before = failures};
+        s->next_entry = (struct shard_next_entry){.index = entry.index, .is_shared = true};
+        s->view.scratch = mem_temporary(s->config.mem);
+        s->view.search_cache = NULL;
+        notifications_begin(s);
+        (void)evaluation_run_commands(s, q, reply, false);
+        refusal = s->eval.refusal;
+        *condition = (struct shard_reply_condition){.term = s->leader_term};
+    }
+    if (refusal == SHARD_ACCEPTED) set_read_condition(s, q->read, condition);
+    (void)store_clear_failures_since(s->store, failures);
+    s->eval = eval;
+    s->next_entry = entry;
+    s->view = view;
+    s->notify.events = events;
+    return refusal == SHARD_CORRUPT ? SHARD_BUSY : refusal;
+}
+
 static enum shard_refusal run_request(struct shard *s, const struct shard_request *q,
                                       struct reply *reply, struct shard_reply_condition *condition)
 {
@@ -870,10 +937,15 @@ static enum shard_refusal run_request(struct shard *s, const struct shard_reques
      * time here, or a lease that expired during the pause would still look valid. */
     if (q->monotonic_now.ns > s->now.ns) s->now = q->monotonic_now;
     enum shard_refusal refusal = check_can_run(s, q);
-    if (refusal == SHARD_BUSY) return steps_complete(s, q, reply, condition);
-    if (refusal != SHARD_ACCEPTED) return refusal;
+    if (UNLIKELY(refusal != SHARD_ACCEPTED)) {
+        if (!s->steps.is_suspended || !s->is_ready) return refusal;
+        if (shard_awaits_retry(s, q->ticket)) return steps_complete(s, q, reply, condition);
+        if (s->is_withheld || shard_is_evaluating(s, q->ticket)) return refusal;
+        return run_overtaking_read(s, q, reply, condition);
+    }
     if (evaluation_must_yield(s, q)) return SHARD_BUSY;
-    if (HAS_HOOK(s, run_request)) return s->mode->hooks.run_request(s, q, reply, condition);
+    if (HAS_HOOK(s, run_request))
+        return steps_run(s, q, reply, condition, true, evaluation_run_admitted);
     if (HAS_HOOK(s, is_behind_request) && s->mode->hooks.is_behind_request(s, q))
         return SHARD_BEHIND;
     bool may_write_now = true;
@@ -885,12 +957,10 @@ static enum shard_refusal run_request(struct shard *s, const struct shard_reques
     }
     if (HAS_HOOK(s, remove_corrupt_keys) && may_write_now && UNLIKELY(shard_is_corrupt(s)))
         s->mode->hooks.remove_corrupt_keys(s, q);
-    if ((s->site != NULL || UNLIKELY(s->steps.large_command != NULL)) && steps_are_needed(s, q))
-        return steps_start(s, q, reply, condition, may_write_now);
-    refusal = evaluation_run_admitted(s, q, reply, condition, may_write_now);
-    if (UNLIKELY(refusal == SHARD_BUSY) && s->site == NULL && steps_are_needed(s, q))
-        return steps_start(s, q, reply, condition, may_write_now);
-    return refusal;
+    if (UNLIKELY(q->n_watches > 0 || q->is_txn_read))
+        return watch_run_request(s, q, reply, condition, may_write_now,
+                                 q->is_txn_read ? watch_run_txn_read : evaluation_run_admitted);
+    return steps_run(s, q, reply, condition, may_write_now, evaluation_run_admitted);
 }
 
 enum shard_refusal shard_run_request(struct shard *s, const struct shard_request *q,

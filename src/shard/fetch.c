@@ -37,27 +37,25 @@ uint64_t shard_fetch_keys(struct shard *s, const struct shard_request *q)
     return last;
 }
 
+static bool make_request_wait(const struct shard_request *q, uint64_t tag)
+{
+    q->fetch->tag = tag;
+    q->fetch->count += tag != 0;
+    return tag != 0;
+}
+
 bool fetch_delays_request(struct shard *s, const struct shard_request *q)
 {
     store_release_records(s->store);
-    if (q->fetch_tag == NULL || !store_has_keys_on_disk(s->store)) return false;
-    *q->fetch_tag = shard_fetch_keys(s, q);
-    return *q->fetch_tag != 0;
+    return q->fetch != NULL && store_has_keys_on_disk(s->store) &&
+           q->fetch->count < FETCH_ROUNDS_MAX && make_request_wait(q, shard_fetch_keys(s, q));
 }
 
-void fetch_begin_pages(struct shard *s, const struct shard_request *q)
+enum shard_refusal fetch_refuse_request(struct shard *s, const struct shard_request *q)
 {
-    store_allow_page_fetch(s->store, q->fetch_tag != NULL && q->n_commands == 1 && !q->is_exec &&
-                                         !q->is_cross_shard && !command_is_script(q->commands[0]));
-}
-
-bool fetch_end_pages(struct shard *s, const struct shard_request *q)
-{
-    const uint64_t tag = store_take_page_fetch(s->store);
-
-    store_allow_page_fetch(s->store, false);
-    if (tag != 0) *q->fetch_tag = tag;
-    return tag != 0;
+    if (q->fetch == NULL || (q->fetch->count >= FETCH_ROUNDS_MAX && steps_mark_large(s, q)))
+        return SHARD_BUSY;
+    return make_request_wait(q, store_awaited_fetch(s->store)) ? SHARD_FETCHING : SHARD_BUSY;
 }
 
 /* ---- log entries ---- */

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Makes requests and log entries wait until their records are in memory (store/fetch.h).
  *
- * The keys that a request names are fetched before the request is evaluated. The pages of a
- * collection are unknown until the command reads them. A single command is therefore cut short
- * at a page that is not in memory, provided that the command has not produced an effect yet. */
+ * The keys that a request names are fetched concurrently, before the request is evaluated. Any other
+ * read that misses the cache undoes the request, so that the shard serves other requests during the
+ * fetch. A large request waits in its coroutine instead (steps.h), and so does a request that has
+ * begun FETCH_ROUNDS_MAX times. */
 #pragma once
 
 #include "shard/shard.h"
@@ -14,13 +15,10 @@
 uint64_t shard_fetch_keys(struct shard *s, const struct shard_request *q);
 
 /* ---- for use within src/shard ---- */
-/* Returns whether the request must wait for a disk read, and then sets *q->fetch_tag. */
+/* Returns whether the request must wait for a disk read, and then sets q->fetch. */
 bool fetch_delays_request(struct shard *s, const struct shard_request *q);
-/* Makes the next request stop at a collection page that is only on disk, instead of blocking. */
-void fetch_begin_pages(struct shard *s, const struct shard_request *q);
-/* Undoes fetch_begin_pages(). Returns whether the request has stopped at such a page, and then sets
- * *q->fetch_tag. */
-bool fetch_end_pages(struct shard *s, const struct shard_request *q);
+/* Returns the refusal for a request that was undone after a deferred read. */
+enum shard_refusal fetch_refuse_request(struct shard *s, const struct shard_request *q);
 /* Returns the highest index, at most `commit`, that can be applied without waiting for the disk.
  * Starts background reads for the later entries. */
 struct log_index fetch_apply_limit(struct shard *s, struct log_index commit);

@@ -8,11 +8,14 @@
 #include "shard/reshard/hooks.h"
 #include "shard/shard_internal.h"
 
-enum shard_refusal evaluation_run_local_read(struct shard *s, const struct shard_request *q,
-                                             struct reply *reply)
+static enum shard_refusal run_local_read(struct shard *s, const struct shard_request *q,
+                                         struct reply *reply,
+                                         struct shard_reply_condition *condition,
+                                         bool may_write_now)
 {
+    (void)condition;
     evaluation_begin_entry(s, q->now);
-    (void)evaluation_run_commands(s, q, reply, false);
+    (void)evaluation_run_commands(s, q, reply, may_write_now);
     check(s->next_entry.buf.len == 0);
     return s->eval.refusal;
 }
@@ -28,13 +31,7 @@ bool shard_read_locally(struct shard *s, const struct shard_request *q, struct r
     if (!MUTATED(s->config.txn_bugs.follower_ignores_locks) && txn_delays_request(s, q))
         return false;
     if (fetch_delays_request(s, q)) return false;
-    const bool is_follower = s->leader_term.v == 0 && mode_has(s, CAPABILITY_LEADER);
-    if (!is_follower || !steps_are_needed(s, q)) {
-        const enum shard_refusal refusal = evaluation_run_local_read(s, q, reply);
-        if (refusal != SHARD_BUSY || !is_follower || !steps_are_needed(s, q))
-            return refusal == SHARD_ACCEPTED;
-    }
-    return steps_start(s, q, reply, NULL, false) == SHARD_ACCEPTED;
+    return steps_run(s, q, reply, NULL, false, run_local_read) == SHARD_ACCEPTED;
 }
 
 uint64_t shard_request_read_index(struct shard *s, struct instant now)

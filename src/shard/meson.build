@@ -88,7 +88,6 @@ core_sources += files(
     'multi/site_rejoin.c',
     'multi/site_remote.c',
     'multi/site_replicated.c',
-    'multi/site_request_size.c',
     'multi/site_stream.c',
     'multi/site_transfer.c',
     'multi/site_transfer_merge.c',

@@ -48,11 +48,9 @@ struct shard_hooks {
     enum shard_refusal (*check_can_serve)(const struct shard *s);
     /* Returns whether the request names data that this replica has not received yet. */
     bool (*is_behind_request)(const struct shard *s, const struct shard_request *q);
-    /* These replace shard_run_request() and shard_watch(), after their common checks. */
+    /* Replaces shard_run_request(), after its common checks. */
     enum shard_refusal (*run_request)(struct shard *s, const struct shard_request *q,
                                       struct reply *reply, struct shard_reply_condition *condition);
-    enum shard_refusal (*watch)(struct shard *s, const struct shard_request *q,
-                                struct log_index *changes, struct shard_reply_condition *condition);
     /* Logs the removal of the request's corrupt keys, instead of corruption_replace_keys(). */
     void (*remove_corrupt_keys)(struct shard *s, const struct shard_request *q);
     /* Returns whether the request may share a log entry with other requests. */
@@ -63,6 +61,8 @@ struct shard_hooks {
     bool (*supports_collections)(const struct shard *s);
     /* Returns whether a script that lists keys must be evaluated again later. */
     bool (*delay_listing)(struct shard *s);
+    /* Prepares a suspended request (steps.h) to be logged. Returns false if it must start again. */
+    bool (*resume_request)(struct shard *s);
     /* Called after the changes of a request were undone. */
     void (*on_rollback)(struct shard *s, struct wall_time now);
     /* Emits the changes of MIRROR WRITE, whose encoded `effects` are not validated yet. If the

@@ -159,7 +159,7 @@ enum shard_refusal {
     /* LOCK ACQUIRE has to wait, usually because the lock is held. shard_last_lock_wait() returns
      * what the request waits for. */
     SHARD_AWAITS_LOCK,
-    /* A record is being read from the disk. shard_request.fetch_tag names the fetch. */
+    /* A record is being read from the disk. shard_request.fetch names the fetch. */
     SHARD_FETCHING,
 };
 
@@ -368,6 +368,12 @@ void shard_free(struct shard *s);
 /* ---- requests ---- */
 enum { SHARD_REQUEST_ID_MAX = 128 };
 
+/* The fetches (store/fetch.h) that a request has waited for. */
+struct shard_fetch_wait {
+    uint64_t tag; /* The last fetch, or 0. */
+    uint32_t count;
+};
+
 /* A request to evaluate: one command, or the commands of an EXEC. */
 struct shard_request {
     /* The `n_commands` commands. Their changes form one log entry. */
@@ -407,7 +413,7 @@ struct shard_request {
         const void *ctx;
     } reply_space;
     /* If not NULL, the request may be refused with SHARD_FETCHING (fetch.h). */
-    uint64_t *fetch_tag;
+    struct shard_fetch_wait *fetch;
     /* Collects the messages that the request's PUBLISH commands send. The buffer outbox->messages
      * must be empty when the request is passed to the shard. */
     const struct pubsub_outbox *outbox;
@@ -440,6 +446,11 @@ struct shard_request {
     /* The caller retries the request after SHARD_BUSY, always with the same nonzero ticket. The
      * replica may then evaluate the request in steps (steps.h). */
     bool may_run_in_steps;
+    /* The request is this shard's part of a cross-shard read, and `watches` lists its keys. The
+     * reply starts with a u64 for how many nanoseconds all keys have been unchanged, and a u64 with
+     * each key's change index. */
+    bool is_txn_read;
+    bool skips_lock_queue; /* The caller does not retry after SHARD_KEYS_LOCKED. */
     /* The request is this shard's part of a cross-shard transaction and is to be prepared
      * (txn/txn.h). `expected_replies`, `origins` and `txn_fingerprint` apply only to such
      * requests. */
@@ -575,15 +586,15 @@ bool shard_request_has_expired_key(struct shard *s, const struct shard_request *
  * shard's last delete of any key. If that index is unchanged later, the key cannot have
  * been created and deleted in between. */
 #define SHARD_CHANGE_ABSENT (UINT64_C(1) << 63)
-/* Executes WATCH on the leader. For each key in request->watches, stores the log index of
- * its last change in `changes`, or 0 if the key is absent. request->position is the
+/* Executes WATCH on the leader. For each key in request->watches, appends a u64 to `changes`: the
+ * log index of the key's last change, or a SHARD_CHANGE_ABSENT value. request->position is the
  * position that the client's earlier WATCH commands saw. If a failover has discarded that
  * position, every result is SHARD_CHANGE_NEVER. */
 MUST_USE enum shard_refusal shard_watch(struct shard *s, const struct shard_request *request,
-                                        struct log_index *changes,
+                                        struct buf *changes,
                                         struct shard_reply_condition *condition);
 /* Returns, in ns, a lower bound on how long a key has been unchanged and free of
- * transaction locks. `*change` is the key's result from shard_watch(); a 0 is replaced by
+ * transaction locks. `*change` is the index of the key's last change; a 0 is replaced by
  * a SHARD_CHANGE_ABSENT value. Call this only on the leader. */
 uint64_t shard_key_unchanged_ns(const struct shard *s, struct log_index *change);
 /* Proposes already encoded effects as one entry on the leader, for example changes of the

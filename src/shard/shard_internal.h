@@ -225,6 +225,12 @@ bool watch_keys_are_unchanged(struct shard *s, const struct shard_request *q);
  * client's position does not advance. The client learns of the loss on its next read. */
 void watch_set_condition(const struct shard *s, const struct shard_request *q,
                          struct shard_reply_condition *condition);
+/* Like steps_run(), for a request whose watched keys may need steps too. */
+enum shard_refusal watch_run_request(struct shard *s, const struct shard_request *q,
+                                     struct reply *reply, struct shard_reply_condition *condition,
+                                     bool may_write_now, steps_fn *evaluate);
+/* Evaluates a request with shard_request.is_txn_read. */
+steps_fn watch_run_txn_read;
 /* Records the applied index with the current time, from which shard_key_unchanged_ns() computes how
  * long a key has been unchanged. `applied` is the index from before this event loop iteration. */
 void evaluation_sample_applied(struct shard *s, struct log_index applied);
@@ -252,9 +258,22 @@ enum shard_refusal evaluation_run_admitted(struct shard *s, const struct shard_r
                                            struct reply *reply,
                                            struct shard_reply_condition *condition,
                                            bool may_write_now);
-/* Does the same for shard_read_locally(). */
-enum shard_refusal evaluation_run_local_read(struct shard *s, const struct shard_request *q,
-                                             struct reply *reply);
+/* Calls `evaluate`, in a coroutine if the request is large (steps.h). */
+static inline enum shard_refusal steps_run(struct shard *s, const struct shard_request *q,
+                                           struct reply *reply,
+                                           struct shard_reply_condition *condition,
+                                           bool may_write_now, steps_fn *evaluate)
+{
+    if (LIKELY(s->steps.large_command == NULL) || !steps_are_needed(s, q)) {
+        const enum shard_refusal refusal = evaluate(s, q, reply, condition, may_write_now);
+        if (LIKELY(refusal != SHARD_BUSY) || !steps_are_needed(s, q)) return refusal;
+    }
+    return steps_start(s, q, reply, condition, may_write_now, evaluate);
+}
+/* Returns the refusal for a request that was abandoned, or whose read has failed. */
+enum shard_refusal evaluation_failed_read_refusal(struct shard *s, const struct shard_request *q);
+/* Returns whether the command is SET, or a command without CF_FAST that moves one list element. */
+bool evaluation_is_point_write(const struct command *c);
 /* Undoes a request whose evaluation is suspended and will not be resumed. `out` has its replies. */
 void evaluation_undo_suspended(struct shard *s, const struct shard_request *q, struct buf *out);
 /* Proposes the current log entry if it contains changes. Sets `condition` to what must
@@ -342,10 +361,6 @@ bool acceptor_exceeds_limits(struct shard *s);
 enum shard_refusal acceptor_run_request(struct shard *s, const struct shard_request *q,
                                         struct reply *reply,
                                         struct shard_reply_condition *condition);
-/* Implements shard_watch() for MODE paxos. */
-enum shard_refusal acceptor_watch(struct shard *s, const struct shard_request *q,
-                                  struct log_index *changes,
-                                  struct shard_reply_condition *condition);
 /* Implements shard_check_reply_condition() for MODE paxos. */
 enum shard_condition_state acceptor_check_reply_condition(
     const struct shard *s, const struct shard_reply_condition *condition);

@@ -318,6 +318,8 @@ struct shard_evaluation {
     /* Evaluation time while a read-only command runs; otherwise 0. Used to count hits and
      * misses. */
     struct wall_time read_time;
+    uint32_t n_hits, n_misses; /* The current request's share of those counts. */
+    struct txn_call *txn_call; /* The arguments of the running call in txn/txn.c, or NULL. */
     /* Newest log entry, possibly uncommitted, whose changes the current request has read.
      * The reply must wait for this entry. */
     struct log_index read_dependency;

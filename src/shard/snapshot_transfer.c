@@ -215,7 +215,7 @@ static void fill_send_buffer(struct shard *s, struct outgoing_snapshot *x)
         const size_t before = x->send_buffer.len;
         store_snapshot_read(x->snapshot, stream_offset(x), piece, &x->send_buffer,
                             &x->has_read_all);
-        if (x->send_buffer.len == before) return; /* The disk has reported a temporary error. */
+        if (x->send_buffer.len == before) return; /* The read was deferred. */
     }
 }
 

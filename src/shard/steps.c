@@ -18,6 +18,8 @@ enum {
     CANCELLATIONS_MAX = 3,
     /* A request may do the work of this many steps before it is abandoned. */
     UNINTERRUPTED_STEPS = 3,
+    /* An evaluation is cancelled if a fetch takes this long, so that a hung disk frees the shard. */
+    FETCH_WAIT_MS_MAX = 200,
 };
 
 struct large_request {
@@ -25,35 +27,39 @@ struct large_request {
     struct coroutine *coroutine;
     struct shard_request q; /* The copy of the request, which refers to `arrays` and `strings`. */
     struct buf arrays, strings;
+    steps_fn *evaluate;
     bool may_write_now, was_mirror;
+    bool has_caller;         /* The current step runs within a call by the request's owner. */
     struct term leader_term; /* 0 for a read on a follower. */
     bool has_steps;          /* The evaluation did not end in its first step. */
     bool awaits_retry;       /* All commands have run. */
     uint32_t n_iterations;   /* The iterations that have passed since `awaits_retry` was set. */
-    bool has_deferred_job;   /* The shard's storage job has ended, with `job_error`. */
+    uint64_t awaited_fetch;  /* The tag of the fetch that the evaluation waits for, or 0. */
+    struct instant awaits_since;
+    bool has_deferred_job; /* The shard's storage job has ended, with `job_error`. */
     int job_error;
 
     /* ---- the results ---- */
     struct buf reply_bytes, messages;
     struct reply reply;
     struct pubsub_outbox outbox;
-    uint64_t fetch_tag;
     struct shard_reply_condition condition;
     enum shard_refusal refusal;
 
     /* ---- state that other code uses between the steps, and that each step swaps in ---- */
     struct event_collector events;
     struct unwind unwind;
+    struct kv_deferral deferral;
     const struct shard_request *evaluated;
 };
 
 /* ---- which requests are evaluated in steps ---- */
 
-/* Returns whether the command needs state that the server shares among all requests: the queues of
- * lock waiters. */
-static bool needs_shared_state(const struct shard_request *q, uint32_t i)
+static uint64_t step_work(const struct shard *s)
 {
-    return (q->commands[i]->flags & CF_LOCK) != 0;
+    const struct site_budget *b = s->config.budget;
+
+    return b->step_work != 0 ? b->step_work : (uint64_t)b->work_max * (WORK_PER_UNIT / 2);
 }
 
 static bool was_cancelled(const struct shard_steps *l, const struct shard_request *q)
@@ -63,54 +69,61 @@ static bool was_cancelled(const struct shard_steps *l, const struct shard_reques
 
 static bool can_run_in_steps(const struct shard *s, const struct shard_request *q)
 {
-    if (!q->may_run_in_steps || q->is_import || shard_is_corrupt(s)) return false;
-    for (uint32_t i = 0; i < q->n_commands; i++)
-        if (needs_shared_state(q, i)) return false;
+    if (!q->may_run_in_steps || shard_is_corrupt(s)) return false;
     return !was_cancelled(&s->steps, q) || s->steps.n_cancellations < CANCELLATIONS_MAX;
 }
 
-bool steps_are_needed(struct shard *s, const struct shard_request *q)
+bool steps_are_needed(const struct shard *s, const struct shard_request *q)
 {
-    const bool is_large = s->site != NULL
-                              ? site_request_may_exceed(s, q, site_budget_step_units(s))
-                              : q->n_commands > 0 && q->commands[0] == s->steps.large_command;
+    return q->n_commands > 0 && q->commands[0] == s->steps.large_command && can_run_in_steps(s, q);
+}
 
-    return UNLIKELY(is_large) && can_run_in_steps(s, q);
+bool steps_are_advised(const struct shard *s, const struct shard_request *q, uint64_t work)
+{
+    return work > step_work(s) && can_run_in_steps(s, q);
+}
+
+bool steps_mark_large(struct shard *s, const struct shard_request *q)
+{
+    if (q->n_commands == 0 || !can_run_in_steps(s, q)) return false;
+    s->steps.large_command = q->commands[0];
+    return true;
 }
 
 static void abandon_request(void *arg)
 {
     struct shard *s = arg;
-    const struct shard_request *q = s->eval.request;
 
-    if (!can_run_in_steps(s, q) || evaluation_has_overwritten_request(s)) return;
+    if (evaluation_has_overwritten_request(s) || !steps_mark_large(s, s->eval.request)) return;
     s->eval.borrowed_block = NULL; /* The retry needs the request's bytes. */
-    s->steps.large_command = q->commands[0];
     s->eval.is_too_large = true;
-    if (s->config.counts != NULL) {
-        s->config.counts->hits = s->steps.hits;
-        s->config.counts->misses = s->steps.misses;
-    }
     /* An inner guard may catch the exit. The command's next charge then repeats it. */
     mem_temporary(s->config.mem)->work_left = 0;
     store_unwind(s->store);
 }
 
+bool steps_require(struct shard *s)
+{
+    if (!s->view.is_in_steps && s->eval.request != NULL && !s->next_entry.is_shared)
+        abandon_request(s);
+    return s->view.is_in_steps;
+}
+
 void steps_limit_request(struct shard *s)
 {
     if (UNLIKELY(s->view.is_in_steps)) {
-        mem_temporary(s->config.mem)->work_left = (int64_t)site_budget_step_units(s) *
-                                                  WORK_PER_UNIT;
+        mem_temporary(s->config.mem)->work_left = (int64_t)step_work(s);
         return;
     }
-    if (s->config.counts != NULL) {
-        s->steps.hits = s->config.counts->hits;
-        s->steps.misses = s->config.counts->misses;
-    }
-    coroutine_limit_caller(s->config.mem,
-                           (int64_t)s->config.budget->work_max *
-                               (UNINTERRUPTED_STEPS * WORK_PER_UNIT / 2),
+    coroutine_limit_caller(s->config.mem, (int64_t)step_work(s) * UNINTERRUPTED_STEPS,
                            abandon_request, s);
+}
+
+void steps_charge_effect(struct shard *s, const struct effect *e)
+{
+    /* The elements of a batch are charged by their size. */
+    coroutine_charge(s->config.mem,
+                     WORK_PLAIN_EFFECT + (e->field.len > 0 ? e->field.len + e->value.len : 0) / 2);
 }
 
 /* ---- the copy of the request ---- */
@@ -132,7 +145,7 @@ static void copy_string(struct large_request *r, struct bytes *string)
 static void copy_request(struct large_request *r)
 {
     struct shard_request *q = &r->q;
-    size_t n_args = 0, n_bytes = q->request_id.len + 1;
+    size_t n_args = 0, n_bytes = q->request_id.len + q->origins.len + 1;
 
     for (uint32_t i = 0; i < q->n_watches; i++)
         n_bytes += q->watches[i].key.len;
@@ -159,6 +172,7 @@ static void copy_request(struct large_request *r)
     q->commands = append_copy(&r->arrays, q->commands, q->n_commands * sizeof(void *));
     q->n_args = append_copy(&r->arrays, q->n_args, q->n_commands * sizeof *q->n_args);
     copy_string(r, &q->request_id);
+    copy_string(r, &q->origins);
 }
 
 static struct large_request *large_request_new(struct shard *s, const struct shard_request *q,
@@ -182,11 +196,11 @@ static struct large_request *large_request_new(struct shard *s, const struct sha
     r->q.external = NULL;
     r->q.verification = NULL;
     if (q->caller != NULL) r->q.caller = q->caller->copy(q->caller);
-    r->q.lock_queues = NULL;
-    if (q->fetch_tag != NULL) r->q.fetch_tag = &r->fetch_tag;
+    r->q.fetch = NULL;
+    r->q.reservation = NULL;
     if (q->outbox != NULL) {
-        r->outbox = (struct pubsub_outbox){&r->messages, q->outbox->count_subscribers,
-                                           q->outbox->ctx};
+        r->outbox = (struct pubsub_outbox){q->outbox->messages != NULL ? &r->messages : NULL,
+                                           q->outbox->count_subscribers, q->outbox->ctx};
         r->q.outbox = &r->outbox;
     }
     copy_request(r);
@@ -218,11 +232,8 @@ static void evaluate_request(void *arg)
 {
     struct large_request *r = arg;
 
-    /* Only commands are suspended. The checks before them, as of WATCH, can end the request. */
-    coroutine_lift_limit(r->coroutine);
-    r->refusal = r->leader_term.v == 0 ? evaluation_run_local_read(r->shard, &r->q, &r->reply)
-                                       : evaluation_run_admitted(r->shard, &r->q, &r->reply,
-                                                                 &r->condition, r->may_write_now);
+    r->refusal = r->evaluate(r->shard, &r->q, &r->reply, &r->condition, r->may_write_now);
+    steps_await_retry(r->shard);
 }
 
 static void swap_shared_state(struct shard *s, struct large_request *r)
@@ -232,7 +243,7 @@ static void swap_shared_state(struct shard *s, struct large_request *r)
 
     s->eval.request = r->evaluated;
     r->evaluated = evaluated;
-    store_swap_unwind(s->store, &r->unwind);
+    store_swap_call_state(s->store, &r->unwind, &r->deferral);
     if (n == NULL) return;
     const struct event_collector events = n->events;
     n->events = r->events;
@@ -246,13 +257,15 @@ static void set_suspended(struct shard *s, bool is_suspended)
 }
 
 /* Runs the evaluation for one step. Returns true if the evaluation has ended. */
-static bool run_step(struct shard *s, struct large_request *r)
+static bool run_step(struct shard *s, struct large_request *r, bool has_caller)
 {
+    r->has_caller = has_caller;
+    r->awaits_retry = false;
+    r->awaited_fetch = 0;
     set_suspended(s, false);
     swap_shared_state(s, r);
     s->view.is_in_steps = true;
-    const bool has_ended = coroutine_resume(r->coroutine,
-                                            site_budget_step_units(s) * WORK_PER_UNIT);
+    const bool has_ended = coroutine_resume(r->coroutine, step_work(s));
     s->view.is_in_steps = false;
     swap_shared_state(s, r);
     set_suspended(s, !has_ended);
@@ -285,15 +298,14 @@ static enum shard_refusal deliver_results(struct shard *s, const struct shard_re
     struct large_request *r = s->steps.request;
     const enum shard_refusal refusal = r->refusal;
 
-    if (reply->out->len == 0 && reply->out->mem == r->reply_bytes.mem) {
+    if (reply->out->len == 0 && reply->out->mem == r->reply_bytes.mem && r->reply_bytes.len > 0) {
         const struct buf empty = *reply->out;
         *reply->out = r->reply_bytes;
         r->reply_bytes = empty;
     } else {
         buf_put(reply->out, r->reply_bytes.at, r->reply_bytes.len);
     }
-    if (q->outbox != NULL) buf_put(q->outbox->messages, r->messages.at, r->messages.len);
-    if (q->fetch_tag != NULL) *q->fetch_tag = r->fetch_tag;
+    if (r->messages.len > 0) buf_put(q->outbox->messages, r->messages.at, r->messages.len);
     if (condition != NULL) *condition = r->condition;
     end_evaluation(s);
     return refusal;
@@ -310,33 +322,31 @@ static void undo_evaluation(struct shard *s)
 }
 
 enum shard_refusal steps_start(struct shard *s, const struct shard_request *q, struct reply *reply,
-                               struct shard_reply_condition *condition, bool may_write_now)
+                               struct shard_reply_condition *condition, bool may_write_now,
+                               steps_fn *evaluate)
 {
     struct shard_steps *l = &s->steps;
 
     if (shard_delays_large_requests(s)) return SHARD_BUSY;
-    /* The request is known to take several steps, for which it needs a ticket. */
-    if (q->ticket == 0 && (s->site == NULL || q->n_args[0] / 2 > site_budget_step_units(s)))
+    /* A request gets its ticket only when it has to wait. */
+    if (q->ticket == 0) return SHARD_BUSY;
+    if (q->ticket == l->stalled_ticket &&
+        store_fetch_is_running(s->config.shared, l->stalled_fetch))
         return SHARD_BUSY;
     /* SESSION does not cancel the evaluation again if the replica already has a position. */
-    if (was_cancelled(l, q) && may_write_now && s->site != NULL) (void)shard_session_position(s);
+    if (was_cancelled(l, q) && may_write_now && mode_has(s, CAPABILITY_MERGES_WRITES))
+        (void)shard_session_position(s);
     evaluation_flush_shared_entry(s);
     struct large_request *r = l->request = large_request_new(s, q, reply);
+    r->evaluate = evaluate;
     r->may_write_now = may_write_now;
     coroutine_start(r->coroutine, evaluate_request, r);
-    if (run_step(s, r)) {
+    if (run_step(s, r, true)) {
         if (r->refusal == SHARD_ACCEPTED) l->large_command = NULL;
         return deliver_results(s, q, reply, condition);
     }
     r->has_steps = true;
-    /* A request gets its ticket only when it has to wait, so it must start again. */
-    if (q->ticket == 0) {
-        undo_evaluation(s);
-        return SHARD_BUSY;
-    }
-    /* Waiting for a page that is on disk would undo all steps so far. */
-    store_allow_page_fetch(s->store, false);
-    s->config.budget->n_large += s->site != NULL;
+    s->config.budget->n_large += mode_has(s, CAPABILITY_MERGES_WRITES);
     s->config.budget->n_requests_split++;
     site_budget_enqueue(s);
     return SHARD_BUSY;
@@ -344,17 +354,28 @@ enum shard_refusal steps_start(struct shard *s, const struct shard_request *q, s
 
 void steps_await_retry(struct shard *s)
 {
-    struct site *site = s->site;
     struct large_request *r = s->steps.request;
 
-    if (r->has_steps) {
+    if (!r->has_caller) {
         r->awaits_retry = s->steps.wakes_requests = true;
+        r->n_iterations = 0;
         coroutine_yield(r->coroutine);
-        if (site != NULL && site->is_stamped) causal_restore_stamp(site->causal, &site->stamp);
-        if (s->next_entry.buf.len > 0 || s->next_entry.block != NULL)
-            s->steps.staged_index = s->next_entry.index;
     }
+    if (r->has_steps && (s->next_entry.buf.len > 0 || s->next_entry.block != NULL) &&
+        s->next_entry.index.v > raft_last_index(s->raft).v)
+        s->steps.staged_index = s->next_entry.index;
     coroutine_lift_limit(r->coroutine);
+}
+
+void steps_await_fetch(struct shard *s, uint64_t tag)
+{
+    struct large_request *r = s->steps.request;
+
+    /* The cold reads of different clients overlap only outside a coroutine. */
+    if (!r->has_steps) s->steps.large_command = NULL;
+    r->awaited_fetch = tag;
+    r->awaits_since = s->now;
+    coroutine_yield(r->coroutine);
 }
 
 /* Returns whether the replica still has the role in which the evaluation began, and a leader's log
@@ -371,7 +392,8 @@ static bool may_complete(struct shard *s, const struct large_request *r)
 {
     return is_still_valid(s, r) && !s->is_withheld && s->evict.options.is_mirror == r->was_mirror &&
            reshard_refusal(s, &r->q) == SHARD_ACCEPTED &&
-           (!r->may_write_now || raft_may_propose(s->raft) == RAFT_PROPOSED);
+           (!r->may_write_now || raft_may_propose(s->raft) == RAFT_PROPOSED) &&
+           (!HAS_HOOK(s, resume_request) || s->mode->hooks.resume_request(s));
 }
 
 enum shard_refusal steps_complete(struct shard *s, const struct shard_request *q,
@@ -385,9 +407,8 @@ enum shard_refusal steps_complete(struct shard *s, const struct shard_request *q
         return SHARD_BUSY;
     }
     r->q.reply_space = q->reply_space;
-    const bool has_ended = run_step(s, r);
-    check(has_ended);
-    return deliver_results(s, q, reply, condition);
+    r->q.expected_replies = q->expected_replies;
+    return run_step(s, r, true) ? deliver_results(s, q, reply, condition) : SHARD_BUSY;
 }
 
 bool shard_is_evaluating(const struct shard *s, uint64_t ticket)
@@ -406,12 +427,18 @@ bool shard_awaits_retry(const struct shard *s, uint64_t ticket)
 
 bool shard_delays_large_requests(const struct shard *s)
 {
-    return steps_can_work(s) || (s->steps.staged_index.v > s->applied.v && !shard_is_halted(s));
+    return s->steps.is_suspended || s->steps.is_resting ||
+           (s->steps.staged_index.v > s->applied.v && !shard_is_halted(s));
+}
+
+static bool awaits_fetch(const struct shard *s)
+{
+    return store_fetch_is_running(s->config.shared, s->steps.request->awaited_fetch);
 }
 
 bool steps_can_work(const struct shard *s)
 {
-    return s->steps.is_suspended || s->steps.is_resting;
+    return (s->steps.is_suspended && !awaits_fetch(s)) || s->steps.is_resting;
 }
 
 void steps_step(struct shard *s)
@@ -422,11 +449,13 @@ void steps_step(struct shard *s)
     if (l->is_resting) {
         l->is_resting = false;
         l->wakes_requests = true;
-    } else if (r != NULL && !r->awaits_retry) {
+    } else if (r == NULL || awaits_fetch(s)) {
+        return;
+    } else if (!r->awaits_retry) {
         site_budget_spend(s, site_budget_step_units(s));
-        const bool has_ended = run_step(s, r);
+        const bool has_ended = run_step(s, r, false);
         check(!has_ended);
-    } else if (r != NULL && ++r->n_iterations > RETRY_ITERATIONS_MAX) {
+    } else if (++r->n_iterations > RETRY_ITERATIONS_MAX) {
         steps_cancel(s);
     }
 }
@@ -438,7 +467,7 @@ void steps_cancel(struct shard *s)
     if (LIKELY(!l->is_suspended)) return;
     l->n_cancellations = was_cancelled(l, &l->request->q) ? l->n_cancellations + 1 : 1;
     l->cancelled_ticket = l->request->q.ticket;
-    s->config.budget->n_large_cancelled += s->site != NULL;
+    s->config.budget->n_large_cancelled += mode_has(s, CAPABILITY_MERGES_WRITES);
     undo_evaluation(s);
 }
 
@@ -457,11 +486,27 @@ bool steps_defer_job(struct shard *s, int error)
     return true;
 }
 
+/* Cancels an evaluation whose fetch is too slow. Otherwise schedules the next check. */
+static void limit_fetch_wait(struct shard *s, struct shard_out *out)
+{
+    const struct large_request *r = s->steps.request;
+    const struct instant deadline = {r->awaits_since.ns + FETCH_WAIT_MS_MAX * NS_PER_MS};
+
+    if (s->now.ns < deadline.ns) {
+        if (out->wake.ns == 0 || deadline.ns < out->wake.ns) out->wake = deadline;
+        return;
+    }
+    s->steps.stalled_ticket = r->q.ticket;
+    s->steps.stalled_fetch = r->awaited_fetch;
+    undo_evaluation(s);
+}
+
 void steps_on_iteration(struct shard *s, struct shard_out *out)
 {
     struct shard_steps *l = &s->steps;
 
     if (l->is_suspended && !is_still_valid(s, l->request)) steps_cancel(s);
+    if (l->is_suspended && awaits_fetch(s)) limit_fetch_wait(s, out);
     if (l->staged_index.v > raft_last_index(s->raft).v) l->staged_index.v = 0;
     out->progressed |= l->wakes_requests;
     l->wakes_requests = false;

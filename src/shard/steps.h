@@ -6,10 +6,10 @@
  * produces the same reply and the same log entry as it would in one piece:
  *
  *  1. A request starts on the event loop's stack, so a small request pays nothing. If the request
- *     does too much work there, the replica abandons it, as it does after a failed read. A MODE
- *     multi replica cannot undo a write in a shared entry, and estimates the size instead.
+ *     does too much work there, the replica abandons it, as it does after a failed read.
  *  2. The replica copies a large request and refuses it with SHARD_BUSY. The evaluation then runs
- *     one step in each event loop iteration. The changes stay in the store's overlay.
+ *     one step in each event loop iteration. The changes stay in the store's overlay. A read that
+ *     misses the cache suspends the evaluation until its fetch has ended (store/fetch.h).
  *  3. After the last command, the replica waits until the request is retried with the same ticket.
  *     That retry logs the entry and gets the reply. If no retry comes, the replica cancels the
  *     evaluation, so a refusal still means that nothing was applied.
@@ -17,17 +17,17 @@
  *
  * A follower evaluates a large read in the same way. While the evaluation is suspended:
  *
- *  L1  The replica serves no other request and logs nothing. Code that cannot wait cancels the
- *      evaluation, and the request starts again. So does a change of the leader or of the members.
+ *  L1  The replica logs nothing. Code that cannot wait cancels the evaluation, and the request starts
+ *      again. So does a change of the leader or of the members, and a fetch that takes too long.
+ *      The only other requests that run are a leader's short reads of unchanged keys.
  *  L2  The store neither moves nor frees data, because the command holds pointers to pages. So the
  *      store is pinned, no entry is applied, and no storage job starts or ends.
  *  L3  In MODE multi, the clock that the replica reports to the others stands still. They would
  *      otherwise remove tombstones that are newer than the entry (replication/multi/stability.c).
- *
- * The requests of MODE paxos, the parts of cross-shard transactions, and imports are evaluated in
- * one piece. */
+ *  L4  In MODE paxos, the replica holds the messages of the others, as if its server were paused. */
 #pragma once
 
+#include "base/coroutine.h"
 #include "shard/shard.h"
 
 /* The work that a command is charged for one unit of site_budget.h, for looking up a key, for
@@ -50,11 +50,11 @@ struct shard_steps {
     /* The first command of the last large request, or NULL. The next request with that command
      * starts in a coroutine, so that a series of large requests wastes no work. */
     const struct command *large_command;
-    /* The counts of hits and misses before the current request, which may be abandoned. */
-    uint64_t hits, misses;
     /* The last request whose evaluation was cancelled, and how often that has happened. */
     uint64_t cancelled_ticket;
     uint32_t n_cancellations;
+    /* The last request that was cancelled at a slow fetch, and that fetch. */
+    uint64_t stalled_ticket, stalled_fetch;
     bool is_suspended;
     /* No large request starts, because replication and checkpoints have not had an iteration since
      * the previous one. */
@@ -65,19 +65,36 @@ struct shard_steps {
 /* Makes the commands of the current request stop, and set s->eval.is_too_large, after the work that
  * is allowed outside a coroutine. coroutine_unlimit_caller() ends this. */
 void steps_limit_request(struct shard *s);
-/* Returns whether the request is expected to be large, and can be evaluated in steps. */
-bool steps_are_needed(struct shard *s, const struct shard_request *q);
-/* Starts to evaluate a request that has passed the shard's checks. The parameters and the result
- * are those of evaluation_run_admitted(). `condition` is NULL for a read on a follower. */
+/* Marks the request's command as large, and returns true, if the request can run in steps. */
+bool steps_mark_large(struct shard *s, const struct shard_request *q);
+/* Returns whether the request's command is marked as large, and the request can run in steps. */
+bool steps_are_needed(const struct shard *s, const struct shard_request *q);
+/* Returns true in a coroutine. Otherwise abandons the running request, so that it starts again in a
+ * coroutine, or returns false if that is impossible. */
+bool steps_require(struct shard *s);
+/* Returns whether `work` exceeds one step, and the request can run in steps. */
+bool steps_are_advised(const struct shard *s, const struct shard_request *q, uint64_t work);
+/* Charges for an effect that was emitted outside MODE multi. */
+void steps_charge_effect(struct shard *s, const struct effect *e);
+
+/* Evaluates a request that has passed the shard's checks, like shard_run_request(). `condition` is
+ * NULL for a read on a follower. `may_write_now` is false for a read while writes are refused. */
+typedef enum shard_refusal steps_fn(struct shard *s, const struct shard_request *q,
+                                    struct reply *reply, struct shard_reply_condition *condition,
+                                    bool may_write_now);
+/* Calls `evaluate` in a coroutine. Returns SHARD_BUSY unless the first step is the only one. */
 enum shard_refusal steps_start(struct shard *s, const struct shard_request *q, struct reply *reply,
-                               struct shard_reply_condition *condition, bool may_write_now);
+                               struct shard_reply_condition *condition, bool may_write_now,
+                               steps_fn *evaluate);
 /* Completes the suspended evaluation if `q` is its request and all commands have run. Otherwise
  * returns SHARD_BUSY. */
 enum shard_refusal steps_complete(struct shard *s, const struct shard_request *q,
                                   struct reply *reply, struct shard_reply_condition *condition);
-/* Suspends the running evaluation until its request is retried, unless the evaluation is still in
- * its first step. Called after the last command. */
+/* Suspends the running evaluation until its request is retried, unless the request's caller is
+ * already waiting for this step. The evaluation must call this before it logs its entry. */
 void steps_await_retry(struct shard *s);
+/* Suspends the running evaluation until the fetch `tag` has ended, or briefly if `tag` is 0. */
+void steps_await_fetch(struct shard *s, uint64_t tag);
 /* Returns whether steps_step() has work. */
 bool steps_can_work(const struct shard *s);
 /* Runs the next step, and charges it to the budget. */

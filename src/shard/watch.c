@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Executes WATCH on the leader, and decides whether a key has changed since it was watched. */
+#include "base/minmax.h"
 #include "shard/absent_keys.h"
 #include "shard/corruption.h"
 #include "shard/shard_internal.h"
@@ -55,36 +56,13 @@ void watch_set_condition(const struct shard *s, const struct shard_request *q,
 /* Refuses WATCH if a watched key has expired and the key's removal cannot be logged now.
  * Without a logged removal, a new leader whose clock is behind ours would return the
  * expired value again, and EXEC would not notice a change. */
-static enum shard_refusal check_watched_keys_expiry(struct shard *s, const struct shard_request *q)
+static enum shard_refusal check_expired_keys(struct shard *s, const struct shard_request *q)
 {
-    for (uint32_t i = 0; mode_has(s, CAPABILITY_LOGS_EXPIRY) && i < q->n_watches; i++)
-        if (evaluation_is_key_expired(s, q->watches[i].key, q->now))
-            return shard_check_can_write(s, q);
-    return SHARD_ACCEPTED;
-}
+    const enum shard_refusal refusal = shard_check_can_write(s, q);
 
-enum shard_refusal shard_watch(struct shard *s, const struct shard_request *q,
-                               struct log_index *changes, struct shard_reply_condition *condition)
-{
-    const enum shard_refusal refusal = shard_check_can_run(s, q);
-    if (refusal != SHARD_ACCEPTED) return refusal;
-    if (HAS_HOOK(s, watch)) return s->mode->hooks.watch(s, q, changes, condition);
-    if (!raft_may_confirm_reads(s->raft)) return SHARD_BUSY;
-    const enum shard_refusal expiry_refusal = check_watched_keys_expiry(s, q);
-    if (expiry_refusal != SHARD_ACCEPTED) return expiry_refusal;
-    evaluation_begin_entry(s, q->now);
-    for (uint32_t i = 0;
-         mode_has(s, CAPABILITY_LOGS_EXPIRY) && !s->evict.options.is_mirror && i < q->n_watches;
-         i++)
-        (void)command_delete_if_expired(&s->view, q->watches[i].key, q->now);
-    const bool lost = is_watch_position_lost(s, q);
-    for (uint32_t i = 0; i < q->n_watches; i++)
-        changes[i] = lost ? (struct log_index){SHARD_CHANGE_NEVER}
-                          : evaluation_key_change_index(s, q->watches[i].key, q->now);
-    const bool waits = corruption_delays_request(s);
-    evaluation_end_entry(s, READ_LINEARIZABLE, condition);
-    watch_set_condition(s, q, condition);
-    return waits ? SHARD_BUSY : SHARD_ACCEPTED;
+    for (uint32_t i = 0; refusal != SHARD_ACCEPTED && i < q->n_watches; i++)
+        if (evaluation_is_key_expired(s, q->watches[i].key, q->now)) return refusal;
+    return SHARD_ACCEPTED;
 }
 
 uint64_t shard_key_unchanged_ns(const struct shard *s, struct log_index *change)
@@ -96,6 +74,98 @@ uint64_t shard_key_unchanged_ns(const struct shard *s, struct log_index *change)
         if (last.v <= s->unchanged_samples[i].applied.v)
             return s->now.ns - s->unchanged_samples[i].at.ns;
     return 0;
+}
+
+/* Appends each watched key's change index to `out`. For a cross-shard read, `unchanged_ns` is
+ * lowered to the time for which all keys have been unchanged. For WATCH it is NULL. */
+static enum shard_refusal put_change_indexes(struct shard *s, const struct shard_request *q,
+                                             struct buf *out,
+                                             struct shard_reply_condition *condition,
+                                             uint64_t *unchanged_ns)
+{
+    /* In MODE paxos the indexes are local, so WATCH needs no messages to other acceptors. */
+    const bool is_local = mode_has(s, CAPABILITY_SLOT_OWNERS);
+    const bool removes_expired = !is_local && mode_has(s, CAPABILITY_LOGS_EXPIRY);
+    const bool is_lost = !is_local && is_watch_position_lost(s, q);
+
+    if (!is_local && !raft_may_confirm_reads(s->raft)) return SHARD_BUSY;
+    const enum shard_refusal refusal = removes_expired ? check_expired_keys(s, q) : SHARD_ACCEPTED;
+    if (refusal != SHARD_ACCEPTED) return refusal;
+    evaluation_begin_entry(s, q->now);
+    for (uint32_t i = 0; i < q->n_watches; i++) {
+        const struct bytes key = q->watches[i].key;
+
+        if (removes_expired && !s->evict.options.is_mirror)
+            (void)command_delete_if_expired(&s->view, key, q->now);
+        struct log_index change = is_lost ? (struct log_index){SHARD_CHANGE_NEVER}
+                                          : evaluation_key_change_index(s, key, q->now);
+        if (unchanged_ns != NULL)
+            *unchanged_ns = min_u64(*unchanged_ns, shard_key_unchanged_ns(s, &change));
+        else if (change.v == 0)
+            change = absent_keys_watch(s, key);
+        buf_put_u64(out, change.v);
+    }
+    const bool waits = corruption_delays_request(s);
+    *condition = (struct shard_reply_condition){0};
+    if (!is_local) {
+        evaluation_end_entry(s, READ_LINEARIZABLE, condition);
+        watch_set_condition(s, q, condition);
+    }
+    return waits ? SHARD_BUSY : SHARD_ACCEPTED;
+}
+
+static enum shard_refusal run_watch(struct shard *s, const struct shard_request *q,
+                                    struct reply *reply, struct shard_reply_condition *condition,
+                                    bool may_write_now)
+{
+    const size_t start = reply->out->len;
+    const enum shard_refusal refusal = put_change_indexes(s, q, reply->out, condition, NULL);
+
+    (void)may_write_now;
+    if (refusal != SHARD_ACCEPTED) reply->out->len = start;
+    return refusal;
+}
+
+enum shard_refusal shard_watch(struct shard *s, const struct shard_request *q, struct buf *changes,
+                               struct shard_reply_condition *condition)
+{
+    struct reply reply = {changes, 2};
+
+    if (shard_awaits_retry(s, q->ticket)) return steps_complete(s, q, &reply, condition);
+    const enum shard_refusal refusal = shard_check_can_run(s, q);
+    if (refusal != SHARD_ACCEPTED) return refusal;
+    return watch_run_request(s, q, &reply, condition, shard_check_can_write(s, q) == SHARD_ACCEPTED,
+                             run_watch);
+}
+
+/* The commands read the same state as the loop over the keys did, so their reply condition covers
+ * the change indexes too. */
+enum shard_refusal watch_run_txn_read(struct shard *s, const struct shard_request *q,
+                                      struct reply *reply, struct shard_reply_condition *condition,
+                                      bool may_write_now)
+{
+    const size_t start = reply->out->len;
+    struct shard_request commands = *q;
+    uint64_t unchanged_ns = UINT64_MAX;
+
+    if (is_watch_position_lost(s, q)) return SHARD_POSITION_LOST;
+    commands.n_watches = 0;
+    buf_put_u64(reply->out, 0);
+    enum shard_refusal refusal = put_change_indexes(s, q, reply->out, condition, &unchanged_ns);
+    store_u64le(reply->out->at + start, unchanged_ns);
+    if (refusal == SHARD_ACCEPTED)
+        refusal = evaluation_run_admitted(s, &commands, reply, condition, may_write_now);
+    if (refusal != SHARD_ACCEPTED) reply->out->len = start;
+    return refusal;
+}
+
+enum shard_refusal watch_run_request(struct shard *s, const struct shard_request *q,
+                                     struct reply *reply, struct shard_reply_condition *condition,
+                                     bool may_write_now, steps_fn *evaluate)
+{
+    if (steps_are_advised(s, q, (uint64_t)q->n_watches * WORK_KEY))
+        return steps_start(s, q, reply, condition, may_write_now, evaluate);
+    return steps_run(s, q, reply, condition, may_write_now, evaluate);
 }
 
 void evaluation_sample_applied(struct shard *s, struct log_index applied)

@@ -212,6 +212,25 @@ static bool is_candidate_current(struct store *s, const struct expiry_candidate 
     return matches && (LIKELY(s->quarantine == NULL) || store_is_key_readable(s, key));
 }
 
+/* Starts the fetches for the next expired keys in the expiry index, so that their reads overlap. */
+static void fetch_next_candidates(struct store *s, struct wall_time now)
+{
+    enum { CANDIDATES_MAX = 128 };
+    const struct kv_ops *ops = s->config.kv.ops;
+    const struct kv_deferral outer = store_begin_deferral(s, true);
+    struct bytes key, value;
+    struct data_key at;
+    int64_t expires_at_ms, steps = CANDIDATES_MAX;
+
+    for (bool more = kv_seek_with_gaps(ops, s->reader, buf_bytes(&s->expiry_cursor),
+                                       GEN_PREFIX_BYTES, &steps, &key, &value);
+         more && steps-- > 0 && !kv_is_corrupt(value) &&
+         expiry_key_decode(key, &expires_at_ms, &at) && expires_at_ms <= now.ms;
+         more = ops->next(s->reader, &key, &value))
+        (void)store_fetch_record(s, &at);
+    (void)store_end_deferral(s, outer);
+}
+
 static bool find_expired_key(struct store *s, struct wall_time now, uint32_t *steps,
                              struct bytes *key)
 {
@@ -226,6 +245,7 @@ static bool find_expired_key(struct store *s, struct wall_time now, uint32_t *st
 
         const bool current = get_candidate_key(s, &c, &at) &&
                              is_candidate_current(s, &c, position, at);
+        if (s->deferral.has_deferred && c.memtable == NULL) fetch_next_candidates(s, now);
         if (s->deferral.has_deferred) return false;
         if (current) {
             store_find_staged_node(s, position, at, &is_definitive);

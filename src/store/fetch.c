@@ -8,31 +8,95 @@
 #include "data/type.h"
 #include "store/quarantine.h"
 
-enum { RUNNING_FETCHES_MAX = 1 << 16 };
+enum {
+    RUNNING_FETCHES_MAX = 1 << 16,
+    ENDED_FETCHES = 1021,
+    /* The page cache is assumed to hold fetched records for this long. */
+    PAGE_CACHE_SECONDS = 10,
+};
+
+struct ended_fetch {
+    uint64_t tag;
+    struct instant at;
+};
+
+void store_shared_free(struct store_shared *shared)
+{
+    if (shared->ended != NULL)
+        mem_free(shared->fetching.mem, shared->ended, ENDED_FETCHES * sizeof *shared->ended);
+    hmap_free(&shared->fetching);
+    buf_free(&shared->new_fetches);
+}
 
 struct group_id store_finish_fetch(struct store_shared *shared, uint64_t tag)
 {
+    if (shared->ended == NULL)
+        shared->ended = mem_alloc_zeroed(shared->fetching.mem,
+                                         ENDED_FETCHES * sizeof *shared->ended);
+    shared->ended[tag % ENDED_FETCHES] = (struct ended_fetch){tag, shared->now};
     return (struct group_id){(uint32_t)((uintptr_t)hmap_remove(&shared->fetching, tag) - 1)};
 }
 
-static uint64_t fetch_record(struct store *s, uint64_t position, struct bytes key)
+static bool has_just_ended(const struct store_shared *shared, uint64_t tag)
 {
-    struct store_shared *shared = s->config.shared;
-    uint8_t suffix[KEY_SUFFIX_MAX];
+    const struct ended_fetch *e = shared->ended != NULL ? &shared->ended[tag % ENDED_FETCHES]
+                                                        : NULL;
+
+    return e != NULL && e->tag == tag &&
+           shared->now.ns < e->at.ns + PAGE_CACHE_SECONDS * NS_PER_SEC;
+}
+
+static uint64_t fetch_tag(struct bytes key, enum kv_fetch_kind kind)
+{
+    return (hash64(key) & ~(uint64_t)KV_FETCH_KIND_MASK) | kind;
+}
+
+/* Implements kv_fetcher.start. If too many fetches are running, the read is deferred without one. */
+static bool start_fetch(struct kv_fetcher *f, struct bytes key, enum kv_fetch_kind kind)
+{
+    struct store_shared *shared = f->shared;
+    const uint64_t tag = fetch_tag(key, kind);
+
+    if (shared == NULL || has_just_ended(shared, tag)) return false;
+    f->tag = tag;
+    if (store_fetch_is_running(shared, tag) || shared->fetching.count >= RUNNING_FETCHES_MAX)
+        return true;
+    (void)hmap_put(&shared->fetching, tag, (void *)((uintptr_t)f->group + 1));
+    buf_put_u64(&shared->new_fetches, tag);
+    buf_put_blob(&shared->new_fetches, key);
+    shared->n_fetches++;
+    return true;
+}
+
+void store_init_deferral(struct store *s)
+{
+    s->fetcher = (struct kv_fetcher){start_fetch, s->config.shared, s->config.group.v, 0};
+    s->deferral.fetcher = s->config.shared != NULL ? &s->fetcher : NULL;
+    s->config.kv.ops->set_deferral(s->reader, &s->deferral);
+}
+
+struct kv_fetcher store_fetcher(const struct store *s)
+{
+    return s->fetcher;
+}
+
+uint64_t store_awaited_fetch(const struct store *s)
+{
+    return store_fetch_is_running(s->config.shared, s->fetcher.tag) ? s->fetcher.tag : 0;
+}
+
+uint64_t store_fetch_record(struct store *s, const struct data_key *item)
+{
     struct engine_key at;
 
-    if (shared == NULL || s->root.gen == 0) return 0;
-    engine_key_for_item(&at, s->root.gen, position, engine_key_suffix(key, suffix));
-    const uint64_t tag = hash64(engine_key_bytes(&at)) | 1;
-    if (store_fetch_is_running(shared, tag)) return tag;
-    if (shared->fetching.count >= RUNNING_FETCHES_MAX ||
-        s->config.kv.ops->is_cached(s->reader, engine_key_bytes(&at)))
-        return 0;
-    (void)hmap_put(&shared->fetching, tag, (void *)((uintptr_t)s->config.group.v + 1));
-    buf_put_u64(&shared->new_fetches, tag);
-    buf_put_blob(&shared->new_fetches, engine_key_bytes(&at));
-    shared->n_fetches++;
-    return tag;
+    if (s->config.shared == NULL || s->root.gen == 0) return 0;
+    engine_key_for_item(&at, s->root.gen, item->position, item->suffix);
+    const struct bytes key = engine_key_bytes(&at);
+    const bool is_cached = !store_fetch_is_running(s->config.shared,
+                                                   fetch_tag(key, KV_FETCH_RECORD)) &&
+                           s->config.kv.ops->is_cached(s->reader, key);
+    return !is_cached && start_fetch(&s->fetcher, key, KV_FETCH_RECORD) ? store_awaited_fetch(s)
+                                                                        : 0;
 }
 
 bool store_has_keys_on_disk(const struct store *s)
@@ -43,35 +107,12 @@ bool store_has_keys_on_disk(const struct store *s)
 uint64_t store_fetch_key(struct store *s, struct bytes key)
 {
     const uint64_t position = key_position_of(key).v;
+    uint8_t suffix[KEY_SUFFIX_MAX];
     bool is_in_memory;
 
     (void)store_find_newest_node(s, position, key, &is_in_memory);
-    return is_in_memory ? 0 : fetch_record(s, position, key);
-}
-
-/* ---- pages ---- */
-
-void store_allow_page_fetch(struct store *s, bool is_allowed)
-{
-    s->allows_page_fetch = is_allowed;
-}
-
-uint64_t store_take_page_fetch(struct store *s)
-{
-    const uint64_t tag = s->page_fetch;
-
-    s->page_fetch = 0;
-    return tag;
-}
-
-void store_fetch_page_or_unwind(struct store *s, uint64_t position, struct bytes key)
-{
-    const uint64_t tag = s->allows_page_fetch ? fetch_record(s, position, key) : 0;
-
-    if (tag == 0) return;
-    s->page_fetch = tag;
-    s->n_read_failures++;
-    store_unwind(s);
+    if (is_in_memory) return 0;
+    return store_fetch_record(s, &(struct data_key){position, engine_key_suffix(key, suffix)});
 }
 
 /* ---- effects ---- */
@@ -116,11 +157,10 @@ uint64_t store_fetch_effect(struct store *s, const struct effect *e, bool merges
     const uint64_t tag = store_fetch_key(s, e->key), failures = s->n_read_failures;
     if (tag != 0 || merges || e->field.len == 0) return tag;
 
-    s->allows_page_fetch = true;
+    const struct kv_deferral outer = store_begin_deferral(s, true);
     (void)store_try_read(s, search_element, &(struct element_search){s, e, {0}});
-    s->allows_page_fetch = false;
     s->n_read_failures = failures;
-    return store_take_page_fetch(s);
+    return store_end_deferral(s, outer) ? store_awaited_fetch(s) : 0;
 }
 
 bool store_recently_read_engine(struct store *s)
@@ -130,20 +170,27 @@ bool store_recently_read_engine(struct store *s)
     return true;
 }
 
-/* ---- temporary errors ---- */
+/* ---- deferred reads ---- */
 
 struct kv_deferral store_begin_deferral(struct store *s, bool is_allowed)
 {
-    const struct kv_deferral outer = s->deferral;
+    const struct kv_deferral outer = {s->deferral.is_allowed, s->deferral.has_deferred, NULL};
 
-    s->deferral = (struct kv_deferral){.is_allowed = is_allowed};
+    s->deferral.is_allowed = is_allowed;
+    s->deferral.has_deferred = false;
     return outer;
+}
+
+bool store_has_deferred_read(const struct store *s)
+{
+    return s->deferral.has_deferred;
 }
 
 bool store_end_deferral(struct store *s, struct kv_deferral outer)
 {
     const bool has_deferred = s->deferral.has_deferred;
 
-    s->deferral = outer;
+    s->deferral.is_allowed = outer.is_allowed;
+    s->deferral.has_deferred = outer.has_deferred;
     return has_deferred;
 }

@@ -1,18 +1,17 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Keeps the event loop from waiting for the disk.
  *
- * A *fetch* makes the host read one record on another thread. The caller receives no result.
- * The storage engine keeps the record in memory, where the next lookup finds it. Work
- * that needs a record which is not in memory starts a fetch, waits for its end, and begins
- * again. A lookup without a fetch, or after the cache has dropped the record, reads the disk
- * itself. No result therefore depends on a fetch.
+ * A *fetch* makes the host read a record, or a range of records, on another thread. The caller
+ * receives no result. The storage engine keeps the records in its cache, where the next read finds
+ * them. A fetch is named by a nonzero *tag*: the hash of its key, with its kind in the lowest bits.
  *
- * A fetch is named by a nonzero *tag*, the hash of the record's key.
+ * A caller that can repeat a read allows the read to be *deferred*. A read that misses the cache
+ * then starts a fetch, and fails like that of a corrupt record (corruption.h), but puts nothing
+ * into quarantine. So does a read that meets a temporary disk error. The caller undoes its work,
+ * and repeats that work when the fetch has ended. If the cache has dropped the record by then, the
+ * read goes to the operating system's page cache. No result therefore depends on a fetch.
  *
- * A read that meets a temporary disk error waits until the error has passed, unless its caller
- * allows it to be *deferred*. The read then fails like that of a corrupt record (corruption.h), but
- * puts nothing into quarantine. The caller undoes its work, and repeats that work later. Reads of
- * system items are not deferred, because their users keep state that cannot be undone. */
+ * Reads of system items are not deferred, because their users keep state that cannot be undone. */
 #pragma once
 
 #include "base/hmap.h"
@@ -25,12 +24,14 @@ struct store_shared {
     /* The fetches that the host has yet to start, each as a u64 tag and a blob with the key. */
     struct buf new_fetches;
     uint64_t n_fetches;
+    /* The latest fetches that have ended, indexed by their tags. NULL before the first fetch. */
+    struct ended_fetch *ended;
+    struct instant now; /* The time of the last event loop iteration. */
     /* Increases whenever store_sweep_job() may have new obsolete data to delete. */
     uint64_t garbage_epoch;
 };
 
-/* After waiting for this many background fetches in a row, an operation reads the disk
- * synchronously. */
+/* An operation begins again after a fetch at most this many times. */
 enum { FETCH_ROUNDS_MAX = 16 };
 
 /* Returns whether the background read `tag`, which may be 0, is in progress. */
@@ -38,6 +39,7 @@ static inline bool store_fetch_is_running(const struct store_shared *shared, uin
 {
     return tag != 0 && hmap_find(&shared->fetching, tag) != NULL;
 }
+void store_shared_free(struct store_shared *shared);
 /* Ends the background read `tag`, and returns the group that started it. */
 struct group_id store_finish_fetch(struct store_shared *shared, uint64_t tag);
 
@@ -54,19 +56,18 @@ uint64_t store_fetch_effect(struct store *s, const struct effect *e, bool merges
  * store_fetch_effect(), which is too slow to call when all data is in memory. */
 bool store_recently_read_engine(struct store *s);
 
-/* Sets whether a read of a collection's page may start a fetch instead of waiting. Such a read
- * fails like that of a corrupt page (corruption.h), but puts nothing into quarantine. */
-void store_allow_page_fetch(struct store *s, bool is_allowed);
-/* If a page read has failed because it started a background fetch, returns that fetch's tag and
- * clears it. Otherwise returns 0. */
-uint64_t store_take_page_fetch(struct store *s);
-
 /* Sets whether reads may be deferred, and returns the previous state for store_end_deferral(). */
 struct kv_deferral store_begin_deferral(struct store *s, bool is_allowed);
 /* Restores the state `outer`. Returns whether a read was deferred since store_begin_deferral(). */
 bool store_end_deferral(struct store *s, struct kv_deferral outer);
-/* Like store_walk() and store_find_deleted_tree(), for background work. After a temporary disk
- * error, these functions set *is_deferred and return false, even for system items. */
+/* Returns a fetcher for another reader of the store's records. */
+struct kv_fetcher store_fetcher(const struct store *s);
+/* Returns whether a read was deferred since store_begin_deferral(). */
+bool store_has_deferred_read(const struct store *s);
+/* Returns the tag of the fetch for the last deferred read, or 0 if that fetch is not running. */
+uint64_t store_awaited_fetch(const struct store *s);
+/* Like store_walk() and store_find_deleted_tree(), for background work. After a deferred
+ * read, these functions set *is_deferred and return false, even for system items. */
 bool store_try_walk(struct store *s, struct key_walk *walk, struct bytes *key, struct item *out,
                     bool *is_deferred);
 bool store_try_find_deleted_tree(struct store *s, struct bytes *key, bool *is_deferred);

@@ -97,7 +97,6 @@ static NOT_INLINED struct bytes find_required_page(struct store *s, struct tree_
     if (n != NULL) return node_value(n);
     page_key_encode(key, id, number);
     const uint64_t position = store_page_position(s, id, number);
-    store_fetch_page_or_unwind(s, position, (struct bytes){key, sizeof key});
     if (!store_find_item_in_engine(s, position, (struct bytes){key, sizeof key}, &item))
         quarantine_and_unwind(s, position, (struct bytes){key, sizeof key});
     return item.value;

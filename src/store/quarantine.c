@@ -114,12 +114,16 @@ bool store_try_read(struct store *s, void (*run)(const void *arg), const void *a
     return unwind_try(&owning_store(s)->unwind, run, arg);
 }
 
-void store_swap_unwind(struct store *s, struct unwind *other)
+void store_swap_call_state(struct store *s, struct unwind *unwind, struct kv_deferral *deferral)
 {
-    const struct unwind own = s->unwind;
+    const struct unwind own_unwind = s->unwind;
+    const struct kv_deferral own_deferral = s->deferral;
 
-    s->unwind = *other;
-    *other = own;
+    s->unwind = *unwind;
+    s->deferral.is_allowed = deferral->is_allowed;
+    s->deferral.has_deferred = deferral->has_deferred;
+    *unwind = own_unwind;
+    *deferral = own_deferral;
 }
 
 void store_unwind(struct store *s)
@@ -261,7 +265,7 @@ void store_accept_orphan_pages(struct store *s)
 void quarantine_count_failure(struct store *s)
 {
     s->n_read_failures++;
-    if (s->owner != NULL) store_halt(s);
+    if (s->owner != NULL && !s->deferral.has_deferred) store_halt(s);
 }
 
 void quarantine_add_failed_read(struct store *s, const struct data_key *at)

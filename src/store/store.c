@@ -50,7 +50,7 @@ struct store *store_open(const struct store_config *config, bool *found)
 
     s->config = *config;
     s->reader = config->kv.ops->reader_open(config->kv.engine);
-    config->kv.ops->set_deferral(s->reader, &s->deferral);
+    store_init_deferral(s);
     s->chunk_pool.mem = mem;
     s->small_chunk_pool.mem = mem;
     s->staging = (struct arena){.pool = &s->small_chunk_pool, .is_short_lived = true};
@@ -271,6 +271,14 @@ struct node *store_find_staged_node(const struct store *s, uint64_t position, st
 
     *is_definitive = n != NULL || (s->n_staged_wipes > 0 && is_removed_by_wipe(position));
     return n;
+}
+
+bool store_is_key_staged(struct store *s, struct bytes key)
+{
+    bool is_staged;
+
+    (void)store_find_staged_node(s, key_position_of(key).v, key, &is_staged);
+    return is_staged;
 }
 
 struct node *store_find_committed_node(struct store *s, uint64_t position, struct bytes key,
@@ -760,7 +768,6 @@ static void stage_effect(struct store *s, struct log_index index, const struct e
 {
     const struct stage_args a = {s, index, e, is_final};
 
-    s->allows_page_fetch = false;
     /* Staging does not add to the pools, so it only continues to trim pools that are too large. */
     if (UNLIKELY(s->unused_bytes > 0 || s->small_chunk_pool.bytes > SMALL_POOL_BYTES_MAX))
         store_trim_chunk_pools(s);

@@ -140,9 +140,11 @@ void store_set_pinned(struct store *s, bool is_pinned);
 /* Returns whether the store is pinned. */
 bool store_is_pinned(const struct store *s);
 struct unwind;
-/* Exchanges the store's active store_try_read() calls with those in `other`. Call this when
- * switching to or from a coroutine. */
-void store_swap_unwind(struct store *s, struct unwind *other);
+/* Exchanges the store's active store_try_read() calls and deferral (fetch.h) with the given ones.
+ * Call this when switching to or from a coroutine. */
+void store_swap_call_state(struct store *s, struct unwind *unwind, struct kv_deferral *deferral);
+/* Returns whether an uncommitted change may have affected `key`. */
+bool store_is_key_staged(struct store *s, struct bytes key);
 /* Frees some unused memory, and evicts some of the read cache if the cache is over its
  * limit. Each write does a little of this too. Returns true if more work remains. */
 bool store_trim_memory(struct store *s);

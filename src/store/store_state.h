@@ -422,9 +422,8 @@ struct store {
     struct store_scrub *scrub; /* The scrub that store_scrub_start() began, or NULL. */
 
     /* Background reads (fetch.h). `coldness` is above 0 if recent lookups read from disk. */
-    bool allows_page_fetch;
     struct kv_deferral deferral; /* Belongs to `reader`. */
-    uint64_t page_fetch;
+    struct kv_fetcher fetcher;
     uint32_t coldness;
     /* 1 + the value of store_shared.garbage_epoch when store_sweep_job() last found nothing to
      * delete. */
@@ -569,9 +568,10 @@ void store_stage_page_sweep(struct store *s, struct log_index index, struct byte
 
 /* Returns true if the result of the effect `e` depends on stored data. */
 bool effect_reads_data(const struct effect *e);
-/* If store_allow_page_fetch() permits it and the page is not cached, starts a background fetch and
- * jumps out to the enclosing store_try_read(), which returns false. */
-void store_fetch_page_or_unwind(struct store *s, uint64_t position, struct bytes key);
+/* Connects the store's reader with `deferral` and `fetcher`. */
+void store_init_deferral(struct store *s);
+/* Like store_fetch_key(), for an item that is not in memory. */
+uint64_t store_fetch_record(struct store *s, const struct data_key *item);
 /* Makes all stores search again for obsolete data to delete (store_sweep_job()). */
 void store_notify_garbage(struct store *s);
 

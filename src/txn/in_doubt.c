@@ -116,7 +116,8 @@ static void decide_locally(struct server *s, struct group_state *gs, const struc
     const struct txn_id id = o->txn.id; /* The decision frees `o`. */
     struct shard_reply_condition condition;
 
-    if (shard_txn_resolve(gs->shard, &id, end, o->latest_ms, &condition) != SHARD_ACCEPTED) return;
+    if (shard_txn_resolve(gs->shard, &id, end, o->latest_ms, 0, &condition) != SHARD_ACCEPTED)
+        return;
     group_state_mark_dirty(s, gs);
 }
 

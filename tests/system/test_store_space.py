@@ -229,7 +229,6 @@ def test_deletes_empty_a_disk_that_the_server_has_filled(make_cluster, small_dis
 
 def start_cold(make_cluster, library, mode):
     """Returns a server that has only the key k:hot in memory, and whose table files hang."""
-    # After half of the timeout, a request would read the disk in the event loop.
     cluster = make_cluster(0, args=["--request-timeout", "60s"])
     server, disk = start(cluster, mode, library)
     assert server.ask("HSET", "k:hash", *(x for n in range(64) for x in (n, value(n)[:500]))) == 64

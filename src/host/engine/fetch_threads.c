@@ -100,7 +100,8 @@ static void run_next_fetch(struct fetch_threads *t)
     wake_thread_if_needed(t, false);
     check(pthread_mutex_unlock(&t->lock) == 0);
     const uint64_t start_ns = clock_monotonic_ns();
-    t->config.fetch(t->config.engine, engine_key_bytes(&key));
+    t->config.fetch(t->config.engine, engine_key_bytes(&key),
+                    (enum kv_fetch_kind)(tag & KV_FETCH_KIND_MASK));
     const bool is_slow = clock_monotonic_ns() - start_ns >= SLOW_READ_NS;
     check(pthread_mutex_lock(&t->lock) == 0);
     t->slow_countdown = is_slow ? FAST_READS_TO_RECOVER

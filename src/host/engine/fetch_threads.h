@@ -7,11 +7,12 @@
 #pragma once
 
 #include "base/buf.h"
+#include "store/disk/kv.h"
 
 struct fetch_threads;
 
 struct fetch_config {
-    void (*fetch)(void *engine, struct bytes key);
+    void (*fetch)(void *engine, struct bytes key, enum kv_fetch_kind kind);
     void *engine;
     void (*notify)(void *ctx); /* Called when fetch_threads_take_results() has results. */
     void *ctx;

@@ -56,8 +56,8 @@ struct kv kv_rocksdb_as_kv(struct kv_rocksdb *e);
 /* Runs a job on the calling thread. `engine` is a struct kv_rocksdb. Returns 0 once the job's
  * transaction is durable, or an errno after the transaction was rolled back. */
 int kv_rocksdb_run_job(void *engine, struct kv_job *job);
-/* Reads the record with this key into the engine's cache. `engine` is a struct kv_rocksdb. */
-void kv_rocksdb_fetch(void *engine, struct bytes key);
+/* Reads records from `key` on into the engine's cache. `engine` is a struct kv_rocksdb. */
+void kv_rocksdb_fetch(void *engine, struct bytes key, enum kv_fetch_kind kind);
 
 /* Returns the number of the last commit, or 0 if there is none or if an earlier commit is
  * missing. Each copy of a store starts a new range of KV_ROCKSDB_COPY_COMMITS numbers. */

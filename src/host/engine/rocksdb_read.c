@@ -22,6 +22,11 @@ enum {
     SKIPS_PER_STEP = 4,
     PROBE_STEPS = 32,   /* The cost of creating an iterator and seeking. */
     GAP_KEY_BYTES = 16, /* The length of a gap's placeholder, without the cursor's prefix. */
+    /* An iterator that had to read the disk itself continues to do so for this many records. */
+    BLOCKING_MOVES = 64,
+    FETCH_SEEK_BYTES = 16 << 10,
+    FETCH_SCAN_BYTES = 1 << 20,
+    FETCH_SKIPS_MAX = 32 * SKIPS_MAX,
 };
 
 struct rocks_iterator {
@@ -31,7 +36,10 @@ struct rocks_iterator {
     /* The iterator reads the duplicates of control records (rocksdb_state.h), and strips their
      * one-byte key prefix. */
     bool is_mirror;
-    bool is_valid; /* The iterator is on the record that was returned last. */
+    bool is_cache_only;            /* The iterator fails instead of reading the disk. */
+    uint32_t blocking_moves;       /* The moves until the iterator may become cache-only again. */
+    enum kv_fetch_kind fetch_kind; /* The fetch for a miss of the last move. */
+    bool is_valid;                 /* The iterator is on the record that was returned last. */
     /* No record exists from `from` up to the iterator's position. */
     struct engine_key from;
     /* The remaining fields are for a cursor with gaps (seek_with_gaps() in kv.h). */
@@ -202,42 +210,22 @@ static bool is_known_absent(const struct kv_reader *r, struct bytes key)
            (r->absent != NULL && bytes_equal(engine_key_bytes(r->absent), key));
 }
 
-static bool get_record(struct kv_reader *r, struct bytes key, struct bytes *value,
-                       bool is_transient)
+static const struct held_record *hold_slice(struct kv_reader *r, struct bytes key,
+                                            rocksdb_pinnableslice_t *slice, bool is_transient)
 {
-    const struct held_record *held = held_records_find(&r->held, key);
-    bool is_corrupt;
+    const struct bytes stored = rocks_slice_bytes(slice);
+    const struct held_record *held = is_transient
+                                         ? held_records_add_transient(&r->held, key, stored)
+                                         : held_records_add(&r->held, key, stored);
 
-    if (held == NULL) {
-        if (is_known_absent(r, key)) return false;
-        *value = KV_CORRUPT_VALUE;
-        if (is_deferring(r->deferral)) return true;
-        rocksdb_pinnableslice_t *slice =
-            kv_is_control_key(key)
-                ? rocks_get(r->e, r->snapshot->blocking, key, &is_corrupt)
-                : look_up(r->e, r->snapshot->blocking, r->deferral, key, &is_corrupt);
-        if (slice == NULL) return is_corrupt;
-        held = (is_transient ? held_records_add_transient
-                             : held_records_add)(&r->held, key, rocks_slice_bytes(slice));
-        rocksdb_pinnableslice_destroy(slice);
-    }
-    *value = held->value;
-    return true;
+    rocksdb_pinnableslice_destroy(slice);
+    return held;
 }
 
-static bool reader_get(struct kv_reader *r, struct bytes key, struct bytes *value)
-{
-    return get_record(r, key, value, false);
-}
-
-static bool reader_get_transient(struct kv_reader *r, struct bytes key, struct bytes *value)
-{
-    return get_record(r, key, value, true);
-}
-
-/* The result is kept for the get_record() that follows. For a block that is not cached, RocksDB
- * returns either an error or an empty value. */
-static bool search_block_cache(struct kv_reader *r, struct bytes key)
+/* Returns false if the lookup needs the disk. Otherwise sets *held, to NULL if the key is absent.
+ * For a block that is not cached, RocksDB returns either an error or an empty value. */
+static bool search_block_cache(struct kv_reader *r, struct bytes key, bool is_transient,
+                               const struct held_record **held)
 {
     char *text = NULL;
     rocksdb_pinnableslice_t *slice = rocksdb_get_pinned(r->e->db, r->snapshot->cached_only,
@@ -250,38 +238,58 @@ static bool search_block_cache(struct kv_reader *r, struct bytes key)
     if (slice == NULL) {
         if (r->absent == NULL) r->absent = mem_alloc(&r->mem, sizeof *r->absent);
         engine_key_set(r->absent, key);
-        return true;
+    } else if (rocks_slice_bytes(slice).len == 0) {
+        rocksdb_pinnableslice_destroy(slice);
+        return false;
     }
-    const struct bytes stored = rocks_slice_bytes(slice);
-    if (stored.len > 0) (void)held_records_add(&r->held, key, stored);
-    rocksdb_pinnableslice_destroy(slice);
-    return stored.len > 0;
+    *held = slice != NULL ? hold_slice(r, key, slice, is_transient) : NULL;
+    return true;
+}
+
+static bool get_record(struct kv_reader *r, struct bytes key, struct bytes *value,
+                       bool is_transient)
+{
+    const struct held_record *held = held_records_find(&r->held, key);
+    struct kv_deferral *d = r->deferral;
+    bool is_corrupt;
+
+    if (held == NULL && is_known_absent(r, key)) return false;
+    *value = KV_CORRUPT_VALUE;
+    if (held == NULL && is_deferring(d)) return true;
+    if (held == NULL && !(kv_may_fetch(d) && search_block_cache(r, key, is_transient, &held))) {
+        if (kv_defer_miss(d, key, KV_FETCH_RECORD)) return true;
+        rocksdb_pinnableslice_t *slice =
+            kv_is_control_key(key) ? rocks_get(r->e, r->snapshot->blocking, key, &is_corrupt)
+                                   : look_up(r->e, r->snapshot->blocking, d, key, &is_corrupt);
+        if (slice == NULL) return is_corrupt;
+        held = hold_slice(r, key, slice, is_transient);
+    }
+    if (held != NULL) *value = held->value;
+    return held != NULL;
+}
+
+static bool reader_get(struct kv_reader *r, struct bytes key, struct bytes *value)
+{
+    return get_record(r, key, value, false);
+}
+
+static bool reader_get_transient(struct kv_reader *r, struct bytes key, struct bytes *value)
+{
+    return get_record(r, key, value, true);
 }
 
 static bool reader_is_cached(struct kv_reader *r, struct bytes key)
 {
     struct fetch_results *fetched = r->e->fetched;
+    const struct held_record *held;
 
     if (is_known_absent(r, key) || held_records_find(&r->held, key) != NULL ||
         fetch_results_take(fetched, r->snapshot->serial, key, &r->held))
         return true;
     if (!fetch_results_should_search(fetched, key)) return false;
-    const bool is_hit = search_block_cache(r, key);
+    const bool is_hit = search_block_cache(r, key, false, &held);
     fetch_results_record_search(fetched, key, is_hit);
     return is_hit;
-}
-
-void kv_rocksdb_fetch(void *engine, struct bytes key)
-{
-    struct kv_rocksdb *e = engine;
-    struct rocks_snapshot *s = snapshot_ref_newest(e);
-    bool is_corrupt;
-    rocksdb_pinnableslice_t *slice = rocks_get(e, s->blocking, key, &is_corrupt);
-    const struct bytes stored = slice != NULL ? rocks_slice_bytes(slice) : BYTES_OF("");
-
-    fetch_results_add(e->fetched, s->serial, key, slice != NULL ? &stored : NULL);
-    if (slice != NULL) rocksdb_pinnableslice_destroy(slice);
-    snapshot_unref(e, s);
 }
 
 /* ---- iterators ---- */
@@ -308,18 +316,29 @@ static void close_iterator(struct kv_reader *r)
 }
 
 /* Returns the options for an iterator that ends before `end`, which must outlive the options. */
-static rocksdb_readoptions_t *iterator_options(const struct kv_reader *r, struct bytes end,
-                                               bool has_gaps)
+static rocksdb_readoptions_t *iterator_options(const struct rocks_snapshot *s, struct bytes end,
+                                               uint64_t skips_max)
 {
     rocksdb_readoptions_t *options = rocksdb_readoptions_create();
 
-    rocksdb_readoptions_set_snapshot(options, r->snapshot->handle);
+    rocksdb_readoptions_set_snapshot(options, s->handle);
     rocksdb_readoptions_set_iterate_upper_bound(options, bytes_as_chars(end), end.len);
     /* Before version 8.5.1, an iterator that applies range deletions drops the error if it cannot
      * read the start of a level's next file, and skips the rest of that level. */
     rocksdb_readoptions_set_ignore_range_deletions(options, true);
-    rocksdb_readoptions_set_max_skippable_internal_keys(options, has_gaps ? SKIPS_MAX : 0);
+    rocksdb_readoptions_set_max_skippable_internal_keys(options, skips_max);
     return options;
+}
+
+/* Replaces RocksDB's iterator with a new one, which has no position yet. */
+static void recreate_iterator(struct kv_reader *r, bool is_cache_only)
+{
+    struct rocks_iterator *i = r->iterator;
+
+    if (i->it != NULL) rocksdb_iter_destroy(i->it);
+    i->is_cache_only = is_cache_only;
+    rocksdb_readoptions_set_read_tier(i->options, is_cache_only ? BLOCK_CACHE_TIER : 0);
+    i->it = rocksdb_create_iterator(r->e->db, i->options);
 }
 
 /* Returns an iterator over the keys with `prefix`, which has gaps unless `steps` is NULL. A scan
@@ -336,9 +355,10 @@ static struct rocks_iterator *iterator_for_prefix(struct kv_reader *r, struct by
         close_iterator(r);
         i = r->iterator = mem_alloc_zeroed(&r->mem, sizeof *i);
         i->end = end;
-        i->options = iterator_options(r, (struct bytes){i->end.at, end.len}, steps != NULL);
+        i->options = iterator_options(r->snapshot, (struct bytes){i->end.at, end.len},
+                                      steps != NULL ? SKIPS_MAX : 0);
         rocksdb_readoptions_set_fill_cache(i->options, prefix.len > 0);
-        i->it = rocksdb_create_iterator(r->e->db, i->options);
+        recreate_iterator(r, kv_may_fetch(r->deferral));
         if (steps != NULL) i->counters = rocksdb_perfcontext_create();
     }
     i->steps = steps;
@@ -385,12 +405,13 @@ static void seek_iterator(struct rocks_iterator *i)
     const uint64_t skips = count_skips(i);
 
     i->is_at_gap = i->is_at_end = false;
+    i->fetch_kind = KV_FETCH_SEEK;
     rocksdb_iter_seek(i->it, bytes_as_chars(key), key.len);
     charge_skips_since(i, skips);
 }
 
-/* After a temporary error, repeats the last step with a new iterator, because an iterator of
- * RocksDB keeps its error. After ITERATOR_AT_GAP, the caller must call pass_gap(). */
+/* After a temporary error or a cache miss, repeats the last step with a new iterator, because an
+ * iterator of RocksDB keeps its error. After ITERATOR_AT_GAP, the caller must call pass_gap(). */
 static enum iterator_status check_iterator_status(struct kv_reader *r)
 {
     struct rocks_iterator *i = r->iterator;
@@ -404,10 +425,17 @@ static enum iterator_status check_iterator_status(struct kv_reader *r)
             rocksdb_free(text);
             return ITERATOR_AT_GAP;
         }
-        const enum read_result result = check_read_error(r->e, r->deferral, text, attempt);
+        enum read_result result = READ_AGAIN;
+        if (text == NULL || !i->is_cache_only) {
+            result = check_read_error(r->e, r->deferral, text, attempt);
+        } else {
+            rocksdb_free(text);
+            if (kv_defer_miss(r->deferral, engine_key_bytes(&i->from), i->fetch_kind))
+                result = READ_FAILED;
+            i->blocking_moves = BLOCKING_MOVES;
+        }
         if (result != READ_AGAIN) return result == READ_DONE ? ITERATOR_AT_END : ITERATOR_FAILED;
-        rocksdb_iter_destroy(i->it);
-        i->it = rocksdb_create_iterator(r->e->db, i->options);
+        recreate_iterator(r, false);
         seek_iterator(i);
     }
 }
@@ -430,10 +458,11 @@ static bool get_probe_end(const struct rocks_iterator *i, uint32_t bits, struct 
 
 /* Looks for a record from i->from up to `end` with a temporary iterator. If there is one, moves
  * i->from to that record. ITERATOR_AT_GAP means that the range has too many deleted records. */
-static enum iterator_status probe_range(struct kv_reader *r, struct bytes end)
+static enum iterator_status probe_range(struct kv_reader *r, struct bytes end, bool is_cache_only)
 {
     struct rocks_iterator *i = r->iterator;
-    rocksdb_readoptions_t *options = iterator_options(r, end, true);
+    rocksdb_readoptions_t *options = iterator_options(r->snapshot, end, SKIPS_MAX);
+    if (is_cache_only) rocksdb_readoptions_set_read_tier(options, BLOCK_CACHE_TIER);
     struct rocks_iterator probe = {.it = rocksdb_create_iterator(r->e->db, options)};
     const uint64_t skips = count_skips(i);
     char *text = NULL;
@@ -481,8 +510,12 @@ static enum iterator_status pass_gap(struct kv_reader *r)
         if (bits > 8 * GAP_KEY_BYTES && r->gap_bits == 8 * GAP_KEY_BYTES) break;
         r->gap_bits = bits < 8 * GAP_KEY_BYTES ? bits : 8 * GAP_KEY_BYTES;
         has_end = get_probe_end(i, r->gap_bits, &i->gap_end);
-        status = probe_range(r, has_end ? engine_key_bytes(&i->gap_end)
-                                        : (struct bytes){i->end.at, i->end.len});
+        const struct bytes end = has_end ? engine_key_bytes(&i->gap_end)
+                                         : (struct bytes){i->end.at, i->end.len};
+        status = probe_range(r, end, kv_may_fetch(r->deferral));
+        if (status != ITERATOR_FAILED || !kv_may_fetch(r->deferral)) continue;
+        if (kv_defer_miss(r->deferral, engine_key_bytes(&from), KV_FETCH_SCAN)) return status;
+        status = probe_range(r, end, false);
     }
     r->gap_bits -= r->gap_bits > 0;
     i->is_at_gap = status == ITERATOR_AT_END && has_end;
@@ -515,7 +548,7 @@ static bool return_current_record(struct kv_reader *r, enum iterator_status stat
     struct bytes stored;
 
     if (status == ITERATOR_AT_GAP && !r->iterator->is_at_gap) status = pass_gap(r);
-    if (status == ITERATOR_FAILED && r->iterator->end.len == 1 &&
+    if (status == ITERATOR_FAILED && !is_deferring(r->deferral) && r->iterator->end.len == 1 &&
         r->iterator->end.at[0] != ENGINE_KEY_BYTE &&
         kv_is_control_key(engine_key_bytes(&r->iterator->from)))
         status = seek_mirror(r);
@@ -547,9 +580,15 @@ static enum iterator_status advance_iterator(struct kv_reader *r)
 
     engine_key_set(&i->from, iterator_key(i));
     if (i->from.len < KV_KEY_MAX) i->from.at[i->from.len++] = 0;
-    const uint64_t skips = count_skips(i);
-    rocksdb_iter_next(i->it);
-    charge_skips_since(i, skips);
+    if (!i->is_cache_only && kv_may_fetch(r->deferral) && i->blocking_moves-- == 0) {
+        recreate_iterator(r, true);
+        seek_iterator(i);
+    } else {
+        const uint64_t skips = count_skips(i);
+        rocksdb_iter_next(i->it);
+        charge_skips_since(i, skips);
+    }
+    i->fetch_kind = KV_FETCH_SCAN;
     return check_iterator_status(r);
 }
 
@@ -577,6 +616,7 @@ static bool reader_seek_with_gaps(struct kv_reader *r, struct bytes from, uint32
     }
     engine_key_set(&i->from, from);
     if (is_deferring(r->deferral)) return return_current_record(r, ITERATOR_FAILED, key, value);
+    if (!i->is_cache_only && kv_may_fetch(r->deferral)) recreate_iterator(r, true);
     seek_iterator(i);
     return return_current_record(r, check_iterator_status(r), key, value);
 }
@@ -607,6 +647,51 @@ static bool reader_next(struct kv_reader *r, struct bytes *key, struct bytes *va
 static enum kv_check_result reader_last_check(const struct kv_reader *r)
 {
     return r->last_check;
+}
+
+/* ---- fetches ---- */
+
+static void fetch_record(struct kv_rocksdb *e, const struct rocks_snapshot *s, struct bytes key)
+{
+    bool is_corrupt;
+    rocksdb_pinnableslice_t *slice = rocks_get(e, s->blocking, key, &is_corrupt);
+    const struct bytes stored = slice != NULL ? rocks_slice_bytes(slice) : BYTES_OF("");
+
+    fetch_results_add(e->fetched, s->serial, key, slice != NULL ? &stored : NULL);
+    if (slice != NULL) rocksdb_pinnableslice_destroy(slice);
+}
+
+/* Reads records into the cache. The reader that repeats the read handles any error. */
+static void fetch_range(struct kv_rocksdb *e, const struct rocks_snapshot *s, struct bytes from,
+                        size_t bytes_max)
+{
+    const struct rocks_prefix end = rocks_prefix_end(
+        (struct bytes){from.at, from.len < GEN_PREFIX_BYTES ? from.len : GEN_PREFIX_BYTES});
+    rocksdb_readoptions_t *options = iterator_options(s, (struct bytes){end.at, end.len},
+                                                      FETCH_SKIPS_MAX);
+    rocksdb_iterator_t *it = rocksdb_create_iterator(e->db, options);
+    size_t key_len, value_len;
+
+    rocksdb_iter_seek(it, bytes_as_chars(from), from.len);
+    for (size_t bytes = 0; rocksdb_iter_valid(it) && bytes < bytes_max; rocksdb_iter_next(it)) {
+        (void)rocksdb_iter_key(it, &key_len);
+        (void)rocksdb_iter_value(it, &value_len);
+        bytes += key_len + value_len;
+    }
+    rocksdb_iter_destroy(it);
+    rocksdb_readoptions_destroy(options);
+}
+
+void kv_rocksdb_fetch(void *engine, struct bytes key, enum kv_fetch_kind kind)
+{
+    struct kv_rocksdb *e = engine;
+    struct rocks_snapshot *s = snapshot_ref_newest(e);
+
+    if (kind == KV_FETCH_RECORD)
+        fetch_record(e, s, key);
+    else
+        fetch_range(e, s, key, kind == KV_FETCH_SCAN ? FETCH_SCAN_BYTES : FETCH_SEEK_BYTES);
+    snapshot_unref(e, s);
 }
 
 /* ---- readers ---- */

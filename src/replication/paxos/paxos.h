@@ -282,6 +282,8 @@ void paxos_yield_slot(struct paxos *p, uint32_t slot, struct instant now);
 /* Returns the log entry header, with the next ballot, for a write to a hash slot that
  * this server owns. */
 struct paxos_stamp paxos_next_stamp(const struct paxos *p, uint32_t slot);
+/* Returns whether a write may still be logged with `stamp`, an earlier result of that function. */
+bool paxos_may_propose(const struct paxos *p, const struct paxos_stamp *stamp);
 /* Sends a write to the other members (Phase 2). Returns a handle (ticket) for
  * paxos_ticket_outcome(). The caller must already have logged the write and called
  * paxos_on_logged(). */

@@ -336,6 +336,18 @@ static void on_promise(struct paxos *p, const struct paxos_message *m,
 
 /* ---- writing ---- */
 
+bool paxos_may_propose(const struct paxos *p, const struct paxos_stamp *stamp)
+{
+    const struct paxos_slot *state = hmap_find(&p->slots, stamp->slot);
+
+    if (p->is_paused || p->epoch != stamp->epoch || state == NULL || state->proposer == NULL ||
+        state->proposer->phase != PROPOSER_OWNER || state->in_doubt != NULL)
+        return false;
+    const struct paxos_stamp next = paxos_next_stamp(p, stamp->slot);
+    return ballot_compare(next.ballot, stamp->ballot) == 0 &&
+           ballot_compare(next.base, stamp->base) == 0;
+}
+
 struct paxos_stamp paxos_next_stamp(const struct paxos *p, uint32_t slot)
 {
     const struct paxos_slot *state = hmap_find(&p->slots, slot);

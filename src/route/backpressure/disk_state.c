@@ -39,6 +39,7 @@ static void measure_disk_stalls(struct server *s)
 
     d->wal_stalled_ns = awaits_wal ? d->wal_stalled_ns + elapsed_ns : 0;
     d->store_stalled_ns = awaits_store ? d->store_stalled_ns + elapsed_ns : 0;
+    d->reads_stalled_ns = s->stores.fetching.count > 0 ? d->reads_stalled_ns + elapsed_ns : 0;
     d->updated_at = s->now;
 }
 
@@ -47,7 +48,9 @@ static enum disk_state classify_own_disk(const struct server *s)
     const struct disk_states *d = &s->route->disks;
     const uint64_t hung_ns = HUNG_AFTER_ELECTION_TIMEOUTS * s->config.limits.election_ns;
 
-    if (d->wal_stalled_ns >= hung_ns || d->store_stalled_ns >= hung_ns) return DISK_HUNG;
+    if (d->wal_stalled_ns >= hung_ns || d->store_stalled_ns >= hung_ns ||
+        d->reads_stalled_ns >= hung_ns)
+        return DISK_HUNG;
     if (s->wal_errno != 0 && !s->wal_allows_deletes) return DISK_LOG_FULL;
     if (out_of_space_is_active(s)) return DISK_FULL;
     return d->own != DISK_OK && s->now.ns < d->failed_at.ns + RECOVERING_MS * NS_PER_MS
@@ -59,15 +62,18 @@ static void log_disk_hang(struct server *s, bool is_hung)
 {
     const struct disk_states *d = &s->route->disks;
     const char *name = s->identity.name;
-    const char *component = d->wal_stalled_ns >= d->store_stalled_ns ? "write-ahead log" : "store";
+    const bool is_read = d->reads_stalled_ns > d->wal_stalled_ns + d->store_stalled_ns;
+    const char *component = !is_read && d->wal_stalled_ns >= d->store_stalled_ns ? "write-ahead log"
+                                                                                 : "store";
 
     if (is_hung) {
         server_log(s, LOG_ERROR,
-                   "disk does not respond: writing the %s makes no progress; other "
+                   "disk does not respond: %s the %s makes no progress; other "
                    "replicas take over where they can; check the disk",
-                   component);
+                   is_read ? "reading" : "writing", component);
         event_log_add(s, CLUSTER_EVENT_DISK_FULL, bytes_of_str(name), BYTES_OF(""),
-                      "%s cannot write its %s: the disk does not respond", name, component);
+                      "%s cannot %s its %s: the disk does not respond", name,
+                      is_read ? "read" : "write", component);
         return;
     }
     server_log(s, LOG_INFO, "disk responds again");

@@ -30,9 +30,9 @@ struct disk_states {
     /* The disk is hung, and this server only forwards requests instead of executing them. Its
      * clients' writes then need not wait for this server to free memory. */
     bool only_forwards;
-    /* How long pending work on the write-ahead log, and on the storage engine, has made no
-     * progress. */
-    uint64_t wal_stalled_ns, store_stalled_ns;
+    /* How long pending work on the write-ahead log, on the storage engine's jobs and on its
+     * fetches has made no progress. */
+    uint64_t wal_stalled_ns, store_stalled_ns, reads_stalled_ns;
     struct instant updated_at, failed_at;
 };
 

@@ -303,7 +303,7 @@ bool request_evaluate(struct server *s, struct group_state *gs, struct request *
     case FORWARD_BLOCK:
         *refusal = evaluate_blocking_request(s, gs, r, f, required_position(r), a, &condition);
         break;
-    case FORWARD_RESOLVE: *refusal = evaluate_txn_resolve(gs, f, a, &condition); break;
+    case FORWARD_RESOLVE: *refusal = evaluate_txn_resolve(gs, r, f, a, &condition); break;
     case FORWARD_TXN_STATUS: *refusal = evaluate_txn_status(s, gs, f, a, &condition); break;
     case FORWARD_POSITIONS: *refusal = evaluate_source_positions(s, gs, r, f, &condition); break;
     case FORWARD_WAIT:
@@ -686,7 +686,7 @@ bool request_read_local_replica(struct server *s, struct group_state *gs, struct
         struct shard_request q = request_to_shard_request(s, &d, r);
         if (r->origin == FROM_CLIENT || r->origin == FROM_PEER) q.external = &external;
         q.verification = &r->verification;
-        q.fetch_tag = fetch_wait_tag_ptr(s, r);
+        q.fetch = &r->fetch;
         q.may_run_in_steps = shard_has_capability(gs->shard, CAPABILITY_LEADER) &&
                              request_local_leader_term(gs).v == 0;
         was_served = !request_predates_adoption(&s->meta, r->group, &d) &&
@@ -872,7 +872,8 @@ static bool fail_if_term_ended(struct server *s, struct group_state *gs, struct 
     struct term term;
 
     if (r->required_term.v == 0 || refusal == SHARD_KEYS_LOCKED) return false;
-    if ((refusal == SHARD_ACCEPTED || refusal == SHARD_FETCHING) &&
+    if ((refusal == SHARD_ACCEPTED || refusal == SHARD_FETCHING ||
+         (refusal == SHARD_BUSY && shard_delays_large_requests(gs->shard))) &&
         request_get_leader_term(s, r->group, &term) && term.v == r->required_term.v)
         return false;
     if (r->origin == FROM_PEER)

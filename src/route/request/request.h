@@ -162,15 +162,6 @@ struct request_reply_flow {
     struct forward_flow forward;
 };
 
-/* The request's background disk reads (fetch_wait.h). */
-struct request_fetch {
-    /* The id of the read that the request waits for, or 0, and the number of reads that the request
-     * has waited for. */
-    uint64_t tag;
-    uint32_t count;
-    bool has_prefetched_keys; /* Background disk reads for the request's keys have been started. */
-};
-
 /* The request's share in the write throttle (throttle.h). */
 struct request_throttle {
     uint64_t queued_bytes; /* The request's part of the throttle's `queued_bytes`. */
@@ -250,7 +241,8 @@ struct request {
     struct request_replica_read replica_read;
     struct request_paxos paxos;
     struct request_reply_flow reply_flow;
-    struct request_fetch fetch;
+    struct shard_fetch_wait fetch;
+    bool has_prefetched_keys; /* The fetches of the request's keys have started (fetch_wait.h). */
     struct request_throttle throttle;
     struct request_timeout timeout;
 };

@@ -146,7 +146,7 @@ static inline enum shard_refusal run_command_locally(struct server *s,
     struct group_state *gs = call->gs;
     struct reply reply = {&a->bytes, c->resp};
     struct shard_reply_condition condition;
-    uint64_t fetch;
+    struct shard_fetch_wait fetch = {0};
     const struct shard_request q = {
         .commands = &call->command,
         .args = &call->args,
@@ -167,7 +167,7 @@ static inline enum shard_refusal run_command_locally(struct server *s,
         .borrowed_block = s->route->borrowed_block,
         .borrowed_offset = s->route->borrowed_offset,
         .may_run_in_steps = call->withheld_bytes != NULL,
-        .fetch_tag = call->withheld_bytes != NULL ? &fetch : NULL,
+        .fetch = call->withheld_bytes != NULL ? &fetch : NULL,
         .external = a->external.block == NULL ? &a->external : NULL,
         .reply_space = {local_write_reply_fits, call},
         .pressure = request_memory_pressure(s, gs),

@@ -10,7 +10,6 @@
 #include "route/request/request_wait.h"
 #include "route/reshard/cutover.h"
 #include "route/route.h"
-#include "shard/absent_keys.h"
 
 /* MODE paxos: a read whose result a majority has failed to confirm this many times is
  * executed as a write that changes nothing. */
@@ -242,7 +241,7 @@ enum shard_refusal evaluate_commands(struct server *s, struct group_state *gs, s
         const struct reply_flow_write write = {s, r};
         q.reply_space = (struct shard_reply_space){reply_flow_write_fits, &write};
         q.verification = &r->verification;
-        q.fetch_tag = fetch_wait_tag_ptr(s, r);
+        q.fetch = &r->fetch;
         q.request_id = f.dedup_id;
         q.position = position;
         q.may_run_in_steps = true;
@@ -265,7 +264,6 @@ enum shard_refusal evaluate_watch(struct server *s, struct group_state *gs, cons
     const uint32_t n = f.n_watches;
     enum shard_refusal refusal = SHARD_ACCEPTED;
     struct shard_watch *watches = mem_alloc_zeroed(s->mem, n * sizeof *watches);
-    struct log_index *changes = mem_alloc_zeroed(s->mem, n * sizeof *changes);
     for (uint32_t i = 0; i < n; i++) {
         struct forward_watch w;
         forward_next_watch(&f, &w);
@@ -276,14 +274,10 @@ enum shard_refusal evaluate_watch(struct server *s, struct group_state *gs, cons
                                     .n_watches = n,
                                     .position = position,
                                     .now = s->wall,
-                                    .ticket = r->serial};
-    if (refusal == SHARD_ACCEPTED) refusal = shard_watch(gs->shard, &q, changes, condition);
-    for (uint32_t i = 0; refusal == SHARD_ACCEPTED && i < n; i++) {
-        if (changes[i].v == 0) changes[i] = absent_keys_watch(gs->shard, watches[i].key);
-        buf_put_u64(&a->bytes, changes[i].v);
-    }
+                                    .ticket = r->serial,
+                                    .may_run_in_steps = true};
+    if (refusal == SHARD_ACCEPTED) refusal = shard_watch(gs->shard, &q, &a->bytes, condition);
     mem_free(s->mem, watches, n * sizeof *watches);
-    mem_free(s->mem, changes, n * sizeof *changes);
     return refusal;
 }
 

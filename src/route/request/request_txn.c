@@ -116,10 +116,6 @@ enum shard_refusal evaluate_txn_prepare(struct server *s, struct group_state *gs
     if (!pop_prepare_header(&f, head) || !txn_decode(head[0], &txn) ||
         !parse_i64(head[1], &wait_ms))
         return SHARD_NOT_LEADER;
-    /* The transaction's coordinator sets how long this PREPARE may wait for keys that
-     * other transactions have locked. */
-    if (wait_ms > 0 && !r->wait.hit_key_lock)
-        r->deadline.ns = s->now.ns + (uint64_t)wait_ms * NS_PER_MS;
     enum shard_refusal refusal = SHARD_NOT_LEADER;
     if (request_decode(s, f, &d)) {
         struct shard_request q = request_to_shard_request(s, &d, r);
@@ -136,9 +132,10 @@ enum shard_refusal evaluate_txn_prepare(struct server *s, struct group_state *gs
          * be copies rather than references to the receive buffer. */
         q.borrowed_block = NULL;
         q.is_cross_shard = true;
-        q.fetch_tag = fetch_wait_tag_ptr(s, r);
+        q.fetch = &r->fetch;
         q.outbox = &s->route->counting_outbox;
-        if (wait_ms <= 0) q.ticket = 0;
+        q.skips_lock_queue = wait_ms <= 0;
+        q.may_run_in_steps = true;
         buf_put_u8(&a->bytes, TXN_VOTE_YES);
         refusal = request_keys_belong_to_group(s, r->group, &d)
                       ? shard_txn_prepare(gs->shard, &q, &txn, &reply, condition, &vote)
@@ -153,34 +150,15 @@ enum shard_refusal evaluate_txn_prepare(struct server *s, struct group_state *gs
      * coordinator fails. */
     if (vote == TXN_VOTE_RESERVED) group_state_mark_active(s, gs);
     if (refusal != SHARD_KEYS_LOCKED) return refusal;
+    /* The transaction's coordinator sets how long this PREPARE may wait for keys that
+     * other transactions have locked. */
+    if (wait_ms > 0 && !r->wait.hit_key_lock)
+        r->deadline.ns = s->now.ns + (uint64_t)wait_ms * NS_PER_MS;
     const bool is_held = shard_is_held_for_backup(gs->shard);
     if (wait_ms > 0 && !is_held) return refusal;
     const bool reports_hold = s->meta.cluster.feature_level >= META_FEATURE_VOTE_HELD;
     buf_put_u8(&a->bytes, is_held && reports_hold ? TXN_VOTE_BACKUP_HOLD : TXN_VOTE_KEYS_LOCKED);
     return SHARD_ACCEPTED;
-}
-
-/* Writes the start of the reply to FORWARD_TXN_READ: how long all keys have been unchanged, and the
- * log index of each key's last change. */
-static enum shard_refusal write_key_versions(struct group_state *gs, const struct shard_request *q,
-                                             struct buf *out,
-                                             struct shard_reply_condition *condition)
-{
-    const size_t size = q->n_watches * sizeof(struct log_index);
-    struct log_index *changes = mem_alloc_zeroed(out->mem, size);
-    uint64_t unchanged_ns = UINT64_MAX;
-    const enum shard_refusal refusal = shard_watch(gs->shard, q, changes, condition);
-
-    for (uint32_t i = 0; refusal == SHARD_ACCEPTED && i < q->n_watches; i++) {
-        const uint64_t ns = shard_key_unchanged_ns(gs->shard, &changes[i]);
-        if (ns < unchanged_ns) unchanged_ns = ns;
-    }
-    buf_put_u8(out, TXN_VOTE_YES);
-    buf_put_u64(out, unchanged_ns);
-    for (uint32_t i = 0; i < q->n_watches; i++)
-        buf_put_u64(out, changes[i].v);
-    mem_free(out->mem, changes, size);
-    return refusal;
 }
 
 enum shard_refusal evaluate_txn_read(struct server *s, struct group_state *gs, struct request *r,
@@ -197,24 +175,20 @@ enum shard_refusal evaluate_txn_read(struct server *s, struct group_state *gs, s
         q.position = position;
         q.is_exec = true;
         q.usage = NULL; /* The client's server has recorded the whole request. */
-        q.fetch_tag = fetch_wait_tag_ptr(s, r);
+        q.fetch = &r->fetch;
+        q.is_txn_read = q.may_run_in_steps = true;
+        buf_put_u8(&a->bytes, TXN_VOTE_YES);
         refusal = request_keys_belong_to_group(s, r->group, &d)
-                      ? write_key_versions(gs, &q, &a->bytes, condition)
+                      ? shard_run_request(gs->shard, &q, &reply, condition)
                       : SHARD_PREFIX_CLOSED;
-        q.n_watches = 0;
-        /* shard_run_request() reads the same state as write_key_versions() did. So the condition
-         * that shard_run_request() sets for sending the reply, such as the commit of a log entry,
-         * covers the output of both calls. */
-        if (refusal == SHARD_ACCEPTED)
-            refusal = shard_run_request(gs->shard, &q, &reply, condition);
         if (refusal != SHARD_ACCEPTED) a->bytes.len = 0;
     }
     decoded_request_free(s, &d);
     return refusal;
 }
 
-enum shard_refusal evaluate_txn_resolve(struct group_state *gs, struct forward f,
-                                        struct pending_reply *a,
+enum shard_refusal evaluate_txn_resolve(struct group_state *gs, const struct request *r,
+                                        struct forward f, struct pending_reply *a,
                                         struct shard_reply_condition *condition)
 {
     struct bytes args[3];
@@ -227,7 +201,7 @@ enum shard_refusal evaluate_txn_resolve(struct group_state *gs, struct forward f
     if (!txn_decode(args[0], &txn)) return SHARD_NOT_LEADER;
     if (!parse_i64(args[1], &end) || end < TXN_ABORT || end > TXN_IN_DOUBT) return SHARD_NOT_LEADER;
     const enum shard_refusal refusal = shard_txn_resolve(gs->shard, &txn.id, (enum txn_decision)end,
-                                                         commit_ms, condition);
+                                                         commit_ms, r->serial, condition);
     if (refusal == SHARD_ACCEPTED) buf_put_u8(&a->bytes, 1);
     return refusal;
 }

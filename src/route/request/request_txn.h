@@ -73,8 +73,8 @@ enum shard_refusal evaluate_txn_read(struct server *s, struct group_state *gs, s
                                      struct pending_reply *a,
                                      struct shard_reply_condition *condition);
 /* Evaluates FORWARD_RESOLVE, which passes the outcome of a transaction to the shard. */
-enum shard_refusal evaluate_txn_resolve(struct group_state *gs, struct forward f,
-                                        struct pending_reply *a,
+enum shard_refusal evaluate_txn_resolve(struct group_state *gs, const struct request *r,
+                                        struct forward f, struct pending_reply *a,
                                         struct shard_reply_condition *condition);
 /* Evaluates FORWARD_TXN_STATUS, which queries what this shard knows about transactions whose
  * outcome the sender does not know. */

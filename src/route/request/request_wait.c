@@ -753,6 +753,11 @@ void request_on_timer(struct server *s, struct request *r)
     }
     switch (r->state) {
     case REQUEST_WAITING:
+        if (store_fetch_is_running(&s->stores, r->fetch.tag) && r->origin != FROM_PEER &&
+            (r->kind == FORWARD_COMMANDS || r->kind == FORWARD_EXEC)) {
+            request_finish(s, r, NULL, ERROR_DISK_SLOW);
+            return;
+        }
         if (s->now.ns >= r->deadline.ns && !r->wait.keys_are_moving && !r->replica_read.is_stale)
             outage_on_leader_timeout(s, gs);
         if (r->kind == FORWARD_PREPARE && r->wait.hit_key_lock)

@@ -177,7 +177,7 @@ enum shard_refusal evaluate_source_positions(struct server *s, struct group_stat
     if (r->position.index.v != 0 && !shard_has_capability(gs->shard, CAPABILITY_QUORUM_READS))
         return check_own_position(s, gs, r);
     if (shard_is_leaderless(gs->shard)) return cover_leaderless_replica(gs->shard, condition);
-    return shard_watch(gs->shard, &q, NULL, condition);
+    return shard_watch(gs->shard, &q, &(struct buf){0}, condition);
 }
 
 /* ---- the state of a session ---- */

@@ -93,7 +93,7 @@ static bool has_score_min(const struct shard *s, uint32_t hash, uint64_t rank)
 
 /* Sets *out and returns true if the key is eligible, has at least the rank `rank_min`, and has the
  * score that the search requires. */
-/* Looks up a key. After a temporary disk error, returns false so that another key is evicted. */
+/* Looks up a key. After a deferred read, returns false so that another key is evicted. */
 static bool find_unless_deferred(struct shard *s, struct bytes key, struct item *out)
 {
     const uint64_t failures = store_read_failure_count(s->store);

@@ -723,10 +723,6 @@ void site_budget_enqueue(struct shard *s);
 /* Removes the replica from the queue of those with work left. */
 void site_budget_dequeue(struct shard *s);
 
-/* ---- site_request_size.c ---- */
-/* Returns whether the request may visit more than `limit` elements. */
-bool site_request_may_exceed(struct shard *s, const struct shard_request *q, uint64_t limit);
-
 /* ---- site.c ---- */
 /* Creates the replication state machine (struct causal) from the output of causal_save().
  * Returns NULL if `saved` is malformed. */

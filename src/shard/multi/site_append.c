@@ -56,7 +56,6 @@ void site_close_appends(struct shard *s)
     if (a->batch.entries.len == 0) return;
     s->site->has_found = false;
     /* The caller could not continue after a delayed read of a page. */
-    store_allow_page_fetch(s->store, false);
     const struct kv_deferral outer = store_begin_deferral(s->store, false);
     /* A corrupt key gets the logged entries when it is repaired, as for a received write. */
     if (store_is_key_readable(s->store, buf_bytes(&a->key)))

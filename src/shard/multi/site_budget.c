@@ -112,7 +112,8 @@ void site_budget_run_queue(struct site_budget *b)
 
         site_budget_dequeue(s);
         if (site_has_runnable_work(s)) run_queued_site(b, s);
-        if ((s->site != NULL && s->site->remote.has_declined_entry) || site_has_runnable_work(s))
+        if ((s->site != NULL && s->site->remote.has_declined_entry) || s->steps.is_suspended ||
+            site_has_runnable_work(s))
             site_budget_enqueue(s);
     }
 }

@@ -27,8 +27,9 @@ struct shard;
 struct site_budget {
     /* ---- set by the server ---- */
     uint32_t work_max;
-    bool log_has_space;     /* The write-ahead log and the memory can take more entries. */
-    bool is_log_full;       /* The disk has no space to extend the write-ahead log. */
+    uint32_t step_work; /* Unless 0, the work of a request's step (steps.h). For the simulator. */
+    bool log_has_space; /* The write-ahead log and the memory can take more entries. */
+    bool is_log_full;   /* The disk has no space to extend the write-ahead log. */
     bool announces_windows; /* All servers understand WINDOW messages. */
     /* Reports that the shard has worked, and needs shard_end_iteration(). */
     void (*on_worked)(void *ctx, struct shard *s);

@@ -79,17 +79,67 @@ static bool is_behind_request(const struct shard *s, const struct shard_request 
     return site_is_missing_context_version(s, q);
 }
 
-/* Most single commands can share a log entry. VSET and VDEL cannot, because all writes of one entry
+/* Returns whether the write visits only the elements that its arguments name. */
+static bool ignores_key_size(const struct command *c, const struct bytes *args, uint32_t n_args)
+{
+    switch ((int)c->id) {
+    case COMMAND_SPOP:
+    case COMMAND_LPOP:
+    case COMMAND_RPOP:
+    case COMMAND_ZPOPMIN:
+    case COMMAND_ZPOPMAX: return n_args == 2;
+    /* An entry's ID starts with a digit or an asterisk, and an option with a letter. */
+    case COMMAND_XADD: return args[2].len > 0 && args[2].at[0] <= '9';
+    case COMMAND_APPEND:
+    case COMMAND_MOVE:
+    case COMMAND_RENAMENX:
+    case COMMAND_RESTORE:
+    case COMMAND_UNLINK:
+    case COMMAND_XAUTOCLAIM: return false;
+    default: return (c->flags & CF_FAST) != 0 || evaluation_is_point_write(c);
+    }
+}
+
+/* Returns whether the write certainly fits into one step (steps.h). */
+static bool is_small_write(struct shard *s, const struct shard_request *q)
+{
+    enum { BYTES_PER_ELEMENT = 4, STRING_BYTES_PER_ELEMENT = 4096 };
+    const struct bytes *args = q->args[0];
+    const uint64_t limit = site_budget_step_units(s);
+    uint64_t count = q->n_args[0] / 2;
+    struct item item;
+
+    if (count > limit || ignores_key_size(q->commands[0], args, q->n_args[0]))
+        return count <= limit;
+    for (uint32_t i = 2; i < q->n_args[0]; i++)
+        count += args[i].len / BYTES_PER_ELEMENT;
+    for (uint32_t at = 0; (at = command_next_key(q->commands[0], at, args, q->n_args[0])) != 0;) {
+        if (args[at].len > KEY_MAX || !store_find(s->store, args[at], &item)) continue;
+        if (meta_is_crdt_collection(item.meta)) return false;
+        count += item.value.len / STRING_BYTES_PER_ELEMENT;
+    }
+    return count <= limit;
+}
+
+/* A write in a shared entry cannot be undone, so it must be small. VSET and VDEL cannot share, because all writes of one entry
  * get the same version id (dot), and clients identify concurrent versions by that id. */
 static bool can_share_entry(struct shard *s, const struct shard_request *q)
 {
     if (UNLIKELY(q->is_import || q->is_exec)) return false; /* These may have to be undone. */
+    if (q->n_commands > 0 && (q->commands[0]->flags & CF_WRITE) != 0 && !is_small_write(s, q))
+        return false;
     for (uint32_t i = 0; i < q->n_commands; i++)
         if (UNLIKELY((q->commands[i]->flags & CF_MAY_ROLL_BACK) != 0) &&
             evaluation_may_roll_back(q, i))
             return false;
     return !evaluation_may_use_undeclared_keys(q) && lock_check_fences(s, q) == ERROR_NONE &&
            (!site_request_has_vset_or_vdel(q) || MUTATED(s->config.site_bugs.shares_dot));
+}
+
+static bool resume_request(struct shard *s)
+{
+    if (s->site->is_stamped) causal_restore_stamp(s->site->causal, &s->site->stamp);
+    return true;
 }
 
 /* ---- positions ---- */
@@ -205,12 +255,12 @@ const struct shard_mode shard_multi_mode = {
         check_can_serve,             /* check_can_serve */
         is_behind_request,           /* is_behind_request */
         NULL,                        /* run_request */
-        NULL,                        /* watch */
         corruption_remove_site_keys, /* remove_corrupt_keys */
         can_share_entry,             /* can_share_entry */
         NULL,                        /* check_limits */
         NULL,                        /* supports_collections */
         NULL,                        /* delay_listing */
+        resume_request,              /* resume_request */
         site_begin_entry,            /* on_rollback */
         site_mirror_write,           /* write_mirrored */
         NULL,                        /* record_lookup */

@@ -231,7 +231,7 @@ void site_emit_effect(struct shard *s, const struct effect *e)
         emit_local_write(s, &own);
     }
     /* The charge comes last, because the effect may point to data that other reads overwrite. */
-    if (UNLIKELY(s->view.is_in_steps)) {
+    if (!s->next_entry.is_shared) {
         const uint64_t units = (e->field.len + e->value.len) / SITE_UNIT_BYTES;
         coroutine_charge(s->config.mem, WORK_ELEMENT + units * WORK_PER_UNIT);
     }

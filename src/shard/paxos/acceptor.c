@@ -15,6 +15,7 @@
 
 enum {
     SAVED_ACCEPTOR = 2, /* Format byte in a checkpoint. MODE multi uses 1. */
+    HELD_MESSAGES_BYTES_MAX = 16 << 20,
 };
 
 /* ---- creation, saving and membership ---- */
@@ -34,7 +35,7 @@ void acceptor_new(struct shard *s)
     a->grown_keys = buf_new(mem);
     a->size_bounds = hmap_new(mem);
     a->lookups = buf_new(mem);
-    a->scratch = buf_new(mem);
+    a->scratch = a->held_messages = buf_new(mem);
     s->acceptor = a;
     mode_select(s, &shard_paxos_mode);
 }
@@ -51,6 +52,7 @@ void acceptor_free(struct shard *s)
     hmap_free(&a->size_bounds);
     buf_free(&a->lookups);
     buf_free(&a->scratch);
+    buf_free(&a->held_messages);
     mem_free(s->config.mem, a->out_msgs, a->out_msgs_cap * sizeof *a->out_msgs);
     mem_free(s->config.mem, a, sizeof *a);
     s->acceptor = NULL;
@@ -177,7 +179,7 @@ bool acceptor_is_in_request_slot(const struct shard *s, struct bytes key)
 bool shard_acquire_slot_early(struct shard *s, struct bytes key, struct instant now)
 {
     if (now.ns > s->now.ns) s->now = now;
-    return paxos_prefetch_slot(s->acceptor->core, key_slot(key), s->now);
+    return !s->steps.is_suspended && paxos_prefetch_slot(s->acceptor->core, key_slot(key), s->now);
 }
 
 static enum shard_refusal accept_with_error(struct shard *s, struct reply *reply,
@@ -391,19 +393,6 @@ enum shard_condition_state acceptor_check_reply_condition(
     return CONDITION_LOST;
 }
 
-/* WATCH records the local log index of each key's last change, so it needs no messages to
- * other acceptors. */
-enum shard_refusal acceptor_watch(struct shard *s, const struct shard_request *q,
-                                  struct log_index *changes,
-                                  struct shard_reply_condition *condition)
-{
-    *condition = (struct shard_reply_condition){0};
-    evaluation_begin_entry(s, q->now);
-    for (uint32_t i = 0; i < q->n_watches; i++)
-        changes[i] = evaluation_key_change_index(s, q->watches[i].key, q->now);
-    return corruption_delays_request(s) ? SHARD_BUSY : SHARD_ACCEPTED;
-}
-
 void shard_release_reply_condition(struct shard *s, const struct shard_reply_condition *condition)
 {
     if (condition->is_paxos) paxos_ticket_release(s->acceptor->core, condition->round);
@@ -413,11 +402,36 @@ void shard_release_reply_condition(struct shard *s, const struct shard_reply_con
 
 void acceptor_on_peer_change(struct shard *s, struct server_id peer, bool lost, bool up)
 {
+    buf_free(&s->acceptor->held_messages);
     if (lost) paxos_on_peer_disconnected(s->acceptor->core, peer);
     const bool was_connected = paxos_is_peer_connected(s->acceptor->core, peer);
     if (up) paxos_on_peer_connected(s->acceptor->core, peer);
     if (!was_connected && paxos_is_peer_connected(s->acceptor->core, peer))
         acceptor_request_resync(s);
+}
+
+static bool deliver_message(struct shard *s, struct server_id from, struct bytes body,
+                            struct block *block)
+{
+    struct acceptor *a = s->acceptor;
+
+    a->is_refusing = !a->had_space;
+    const bool ok = paxos_receive(a->core, from, body, block, s->now);
+    a->is_refusing = false;
+    return ok;
+}
+
+static void deliver_held_messages(struct shard *s)
+{
+    struct buf *held = &s->acceptor->held_messages;
+    struct server_id from;
+    struct bytes body;
+
+    if (LIKELY(held->len == 0)) return;
+    for (struct cursor in = cursor_of(buf_bytes(held));
+         get_u32(&in, &from.v) && get_blob(&in, &body);)
+        (void)deliver_message(s, from, body, NULL);
+    buf_free(held);
 }
 
 bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
@@ -430,10 +444,16 @@ bool acceptor_receive(struct shard *s, struct server_id from, struct bytes body,
     if (!s->is_ready) return true;
     if (UNLIKELY(!a->seal.has_loaded_fence)) acceptor_load_fence(s);
     a->had_space = has_space;
-    a->is_refusing = !has_space;
-    const bool ok = paxos_receive(a->core, from, body, block, s->now);
-    a->is_refusing = false;
-    return ok;
+    if (LIKELY(!s->steps.is_suspended)) {
+        deliver_held_messages(s);
+        return deliver_message(s, from, body, block);
+    }
+    /* The Paxos core would log entries, and send the suspended request's changes to its peers. */
+    if (a->held_messages.len + body.len <= HELD_MESSAGES_BYTES_MAX) {
+        buf_put_u32(&a->held_messages, from.v);
+        buf_put_blob(&a->held_messages, body);
+    }
+    return true;
 }
 
 static void add_paxos_counts(struct shard *s)
@@ -473,8 +493,9 @@ void acceptor_on_iteration(struct shard *s, struct shard_out *out)
     struct acceptor *a = s->acceptor;
     struct paxos_out p;
 
-    if (!s->is_ready) return;
+    if (!s->is_ready || s->steps.is_suspended) return;
     const struct log_index logged = raft_last_index(s->raft);
+    deliver_held_messages(s);
     const struct meta *m = s->config.meta;
     const struct paxos_network network = {
         .rtt_ns = shard_rtt_ns(s),

@@ -91,6 +91,9 @@ struct acceptor {
     struct paxos *core;
     bool is_refusing; /* Refuse other servers' entries because there is no free space. */
     bool had_space;   /* There was free space when the last message arrived. */
+    /* The messages that arrived while a request was suspended (steps.h), each as a u32 sender and
+     * a blob. */
+    struct buf held_messages;
     /* The work on whole hash slots in this event loop iteration: one unit for each key,
      * element and kilobyte. */
     uint64_t work;

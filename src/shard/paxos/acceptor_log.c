@@ -166,7 +166,8 @@ void acceptor_replay_entry(struct shard *s, const struct raft_entry *entry)
 
 static bool can_log_remote_entry(const struct shard *s)
 {
-    return s->is_ready && !s->acceptor->is_refusing && raft_may_propose(s->raft) == RAFT_PROPOSED;
+    return s->is_ready && !s->acceptor->is_refusing && !s->steps.is_suspended &&
+           raft_may_propose(s->raft) == RAFT_PROPOSED;
 }
 
 static void end_remote_entry(struct shard *s)

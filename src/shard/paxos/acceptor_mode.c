@@ -53,6 +53,22 @@ static bool delay_listing(struct shard *s)
     return s->acceptor->is_recording_lookups;
 }
 
+/* The members, or the owner of the hash slot, may have changed during the evaluation. */
+static bool resume_request(struct shard *s)
+{
+    const struct acceptor *a = s->acceptor;
+
+    if (!a->has_stamp)
+        return a->scanned_first > a->scanned_last || paxos_may_confirm_range_read(a->core);
+    return paxos_may_propose(a->core, &a->stamp);
+}
+
+static void on_rollback(struct shard *s, struct wall_time now)
+{
+    (void)now;
+    s->acceptor->is_recording_lookups = false;
+}
+
 struct limits_call {
     struct shard *s;
     bool *exceeds;
@@ -125,13 +141,13 @@ const struct shard_mode shard_paxos_mode = {
         check_can_serve,                  /* check_can_serve */
         NULL,                             /* is_behind_request */
         acceptor_run_request,             /* run_request */
-        acceptor_watch,                   /* watch */
         NULL,                             /* remove_corrupt_keys */
         NULL,                             /* can_share_entry */
         check_limits,                     /* check_limits */
         acceptor_supports_collections,    /* supports_collections */
         delay_listing,                    /* delay_listing */
-        NULL,                             /* on_rollback */
+        resume_request,                   /* resume_request */
+        on_rollback,                      /* on_rollback */
         acceptor_write_mirrored,          /* write_mirrored */
         acceptor_record_lookup,           /* record_lookup */
         acceptor_record_scan,             /* record_scan */

@@ -390,6 +390,7 @@ enum paxos_feed_result paxos_feed_step(struct paxos_feed_entry *e, struct shard 
                                        struct instant now, struct wall_time wall)
 {
     e->work = 0;
+    if (s->steps.is_suspended) return PAXOS_FEED_PENDING;
     if (e->is_local) {
         const enum paxos_feed_result result = read_keys(e, s, now);
         if (result == PAXOS_FEED_ENTRY) finish_entry(e, s);

@@ -146,7 +146,7 @@ struct txn_record_head txn_record_open(struct txn_record_reader *r, struct shard
 {
     struct txn_record_head h = {.id = key.id};
 
-    *r = (struct txn_record_reader){s, key, buf_new(s->config.mem), .n_parts = 1,
+    *r = (struct txn_record_reader){s, key, buf_new(mem_temporary(s->config.mem)), .n_parts = 1,
                                     .n_loaded = first_part.len > 0};
     buf_put(&r->bytes, first_part.at, first_part.len);
     const uint32_t format = txn_record_read_number(r, 1), state = txn_record_read_number(r, 1);

@@ -527,7 +527,7 @@ bool txn_queue_if_blocked(struct shard *s, const struct shard_request *q)
     struct buf claims = buf_new(s->config.mem);
     struct key_waiter *w = waiter_new(s, q, &claims);
     waits = waits || has_earlier_waiter(c, w);
-    if (waits && q->ticket != 0)
+    if (waits && q->ticket != 0 && !q->skips_lock_queue)
         waiter_enqueue(s, w);
     else
         waiter_free(s, w);
@@ -540,7 +540,7 @@ static bool queue_for_claim(struct shard *s, uint64_t claim)
 {
     const struct shard_request *q = s->eval.request;
 
-    if (s->leader_term.v == 0 || q->ticket == 0) return true;
+    if (s->leader_term.v == 0 || q->ticket == 0 || q->skips_lock_queue) return true;
     struct buf claims = buf_new(s->config.mem);
     buf_put_u64(&claims, claim);
     (void)shard_cancel_key_wait(s, q->ticket);
@@ -632,26 +632,42 @@ static bool is_id_blocked(const struct shard *s, const struct txn_id *id)
     return s->txns != NULL && hmap_find(&s->txns->blocked_ids, txn_id_hash(id)) != NULL;
 }
 
-static void prepare_txn(struct shard *s, const struct shard_request *q, const struct txn *txn,
-                        struct reply *reply, struct shard_reply_condition *condition,
-                        enum txn_vote *vote)
+/* The arguments of shard_txn_prepare() or shard_txn_resolve(). An evaluation in steps (steps.h) may
+ * use them before its first suspension, and after steps_await_retry(). */
+struct txn_call {
+    const struct txn *txn;
+    enum txn_vote *vote;
+    const struct txn_id *id;
+    bool commits;
+    int64_t commit_ms;
+};
+
+/* Implements steps_fn for shard_txn_prepare(). */
+static enum shard_refusal prepare_txn(struct shard *s, const struct shard_request *q,
+                                      struct reply *reply, struct shard_reply_condition *condition,
+                                      bool may_write_now)
 {
     const size_t before = reply->out->len;
     struct buf claims = buf_new(s->config.mem), effects = buf_new(s->config.mem);
+    enum txn_vote vote = evaluation_vote_on_txn(s, q, reply, &effects);
 
-    claims_collect(s, q, &claims);
+    (void)may_write_now;
+    if (s->eval.refusal != SHARD_ACCEPTED) return s->eval.refusal;
     *condition = (struct shard_reply_condition){0};
-    *vote = evaluation_vote_on_txn(s, q, reply, &effects);
-    if (*vote != TXN_VOTE_YES) evaluation_end_entry(s, READ_LINEARIZABLE, condition);
-    if (claims.len + effects.len > txn_bytes_max(s)) *vote = TXN_VOTE_TOO_LARGE;
-    if (*vote == TXN_VOTE_YES) {
-        emit_prepared_record(s, txn, buf_bytes(&claims), buf_bytes(&effects), q->now);
+    if (vote != TXN_VOTE_YES) evaluation_end_entry(s, READ_LINEARIZABLE, condition);
+    claims_collect(s, q, &claims);
+    if (claims.len + effects.len > txn_bytes_max(s)) vote = TXN_VOTE_TOO_LARGE;
+    if (vote == TXN_VOTE_YES) {
+        emit_prepared_record(s, s->eval.txn_call->txn, buf_bytes(&claims), buf_bytes(&effects),
+                             q->now);
         evaluation_end_entry(s, READ_ANY, condition);
-    } else if (*vote == TXN_VOTE_WATCH_CHANGED || *vote == TXN_VOTE_TOO_LARGE) {
+    } else if (vote == TXN_VOTE_WATCH_CHANGED || vote == TXN_VOTE_TOO_LARGE) {
         reply->out->len = before;
     }
     buf_free(&claims);
     buf_free(&effects);
+    *s->eval.txn_call->vote = vote;
+    return vote != TXN_VOTE_YES && corruption_delays_request(s) ? SHARD_BUSY : SHARD_ACCEPTED;
 }
 
 static enum shard_refusal check_can_prepare(struct shard *s, const struct shard_request *q,
@@ -672,14 +688,19 @@ enum shard_refusal shard_txn_prepare(struct shard *s, const struct shard_request
 
     if (q->monotonic_now.ns > s->now.ns) s->now = q->monotonic_now;
     if (own != NULL) reservation_suspend(s, own);
+    struct txn_call call = {.txn = txn, .vote = vote};
     enum shard_refusal refusal = check_can_prepare(s, q, &txn->id);
-    if (refusal == SHARD_ACCEPTED && claims_to_reserve(q).len > 0) {
+    s->eval.txn_call = &call;
+    if (shard_awaits_retry(s, q->ticket)) {
+        if (is_id_blocked(s, &txn->id) || shard_is_held_for_backup(s)) steps_cancel(s);
+        refusal = steps_complete(s, q, reply, condition);
+    } else if (refusal == SHARD_ACCEPTED && claims_to_reserve(q).len > 0) {
         *vote = TXN_VOTE_RESERVED;
         reservation_grant(s, q, reply, condition);
     } else if (refusal == SHARD_ACCEPTED) {
-        prepare_txn(s, q, txn, reply, condition, vote);
-        if (*vote != TXN_VOTE_YES && corruption_delays_request(s)) refusal = SHARD_BUSY;
+        refusal = steps_run(s, q, reply, condition, true, prepare_txn);
     }
+    s->eval.txn_call = NULL;
     if (own == NULL) return refusal;
     reservation_resume(s, own);
     if (refusal == SHARD_ACCEPTED && *vote == TXN_VOTE_YES)
@@ -746,38 +767,37 @@ static void emit_prepared_effects(struct shard *s, const struct txn_record_reade
                                            .prepared_ms = prepare.time_ms,
                                            .prepared_index = prepared_index});
     in = entry_effects_cursor(effects, NULL);
-    while ((result = effect_decode(&in, &e)) == EFFECT_OK)
+    while ((result = effect_decode(&in, &e)) == EFFECT_OK) {
         (effect_is_portable(&e) ? mirror_store_portable : shard_emit_effect)(s, &e);
+        steps_charge_effect(s, &e);
+    }
     check(result == EFFECT_END);
 }
 
-enum shard_refusal shard_txn_resolve(struct shard *s, const struct txn_id *id,
-                                     enum txn_decision decision, int64_t commit_ms,
-                                     struct shard_reply_condition *condition)
+/* Implements steps_fn for shard_txn_resolve(). */
+static enum shard_refusal resolve_txn(struct shard *s, const struct shard_request *q,
+                                      struct reply *reply, struct shard_reply_condition *condition,
+                                      bool may_write_now)
 {
-    reservation_release(s, id);
-    const enum shard_refusal refusal = check_can_log(s);
-    if (refusal != SHARD_ACCEPTED) return refusal;
-    *condition = (struct shard_reply_condition){0};
-    struct open_txn *o = shard_txn_find(s, id);
-    if (o != NULL && decision == TXN_IN_DOUBT) o->is_in_doubt = true;
-    if (o == NULL || o->state != TXN_PREPARED || decision == TXN_IN_DOUBT) return SHARD_ACCEPTED;
-
-    const bool commit = decision == TXN_COMMIT;
+    const struct open_txn *o = shard_txn_find(s, s->eval.txn_call->id);
+    const bool commit = s->eval.txn_call->commits;
+    const int64_t commit_ms = s->eval.txn_call->commit_ms;
     const uint32_t parts = o->n_parts;
     const struct txn_record_key key = txn_record_key_of(o);
     struct txn_record_reader prepared;
-    if (commit && !open_complete_record(&prepared, s, key)) return check_can_log(s);
 
-    struct buf done = buf_new(s->config.mem);
+    (void)reply, (void)may_write_now;
+    if (commit && !open_complete_record(&prepared, s, key)) return check_can_log(s);
+    struct buf done = buf_new(mem_temporary(s->config.mem));
     txn_record_encode_header(&done, &o->txn, TXN_DONE, key.number != 0);
     if (commit_ms != 0) buf_put_u64(&done, (uint64_t)commit_ms);
-    evaluation_begin_entry(s, s->wall);
+    evaluation_begin_entry(s, q->now);
     if (commit) {
         if (!MUTATED(s->config.time_bugs.ignores_resolved)) commit_clock_observe(s, commit_ms);
         emit_prepared_effects(s, &prepared, o->change, commit_ms);
         buf_free(&prepared.bytes);
     }
+    if (s->view.is_in_steps) steps_await_retry(s);
     if (commit && !MUTATED(s->config.txn_bugs.omits_done_record))
         txn_record_emit(s, key, &done, parts);
     else
@@ -787,6 +807,34 @@ enum shard_refusal shard_txn_resolve(struct shard *s, const struct txn_id *id,
         s->txns->commit_indexes[condition->index.v % COMMIT_INDEXES_MAX] = condition->index.v;
     buf_free(&done);
     return SHARD_ACCEPTED;
+}
+
+enum shard_refusal shard_txn_resolve(struct shard *s, const struct txn_id *id,
+                                     enum txn_decision decision, int64_t commit_ms, uint64_t ticket,
+                                     struct shard_reply_condition *condition)
+{
+    const struct shard_request q = {
+        .now = s->wall, .ticket = ticket, .may_run_in_steps = ticket != 0};
+    struct txn_call call = {.id = id, .commits = decision == TXN_COMMIT, .commit_ms = commit_ms};
+    struct buf no_bytes = buf_new(s->config.mem);
+    struct reply no_reply = {&no_bytes, 2};
+
+    reservation_release(s, id);
+    if (shard_awaits_retry(s, ticket)) return steps_complete(s, &q, &no_reply, condition);
+    enum shard_refusal refusal = check_can_log(s);
+    if (refusal != SHARD_ACCEPTED) return refusal;
+    *condition = (struct shard_reply_condition){0};
+    struct open_txn *o = shard_txn_find(s, id);
+    if (o != NULL && decision == TXN_IN_DOUBT) o->is_in_doubt = true;
+    if (o == NULL || o->state != TXN_PREPARED || decision == TXN_IN_DOUBT) return SHARD_ACCEPTED;
+
+    const uint64_t work = (uint64_t)(o->n_parts - 1) * SYSTEM_VALUE_MAX / 2 + o->claims.len;
+    s->eval.txn_call = &call;
+    refusal = call.commits && steps_are_advised(s, &q, work)
+                  ? steps_start(s, &q, &no_reply, condition, true, resolve_txn)
+                  : resolve_txn(s, &q, &no_reply, condition, true);
+    s->eval.txn_call = NULL;
+    return refusal;
 }
 
 bool txn_is_commit_entry(const struct shard *s, struct log_index index)

@@ -142,9 +142,11 @@ MUST_USE enum shard_refusal shard_txn_prepare(struct shard *s, const struct shar
                                               enum txn_vote *vote);
 /* Commits or aborts a prepared transaction, or marks it as in doubt (TXN_IN_DOUBT). Does
  * nothing if the transaction is not PREPARED here. If `id` names a reservation, ends that
- * reservation. `commit_ms` is the commit time (C5), or 0 if there is none. */
+ * reservation. `commit_ms` is the commit time (C5), or 0 if there is none. `ticket` is as in
+ * struct shard_request. */
 MUST_USE enum shard_refusal shard_txn_resolve(struct shard *s, const struct txn_id *id,
                                               enum txn_decision decision, int64_t commit_ms,
+                                              uint64_t ticket,
                                               struct shard_reply_condition *condition);
 /* Sets `state` to the transaction's state in this shard, for another shard that asks. The
  * result is valid once `condition` is met. `prepared` means that the asking shard is

@@ -425,7 +425,7 @@ struct plan {
     /* The time that a server takes to produce or apply one effect (sim/world/work.h). If
      * 0, work takes no time. */
     uint32_t work_us;
-    /* Suspended requests (shard/steps.h) are cancelled at random, as after a change of members. */
+    /* Suspended requests (shard/steps.h) are cancelled at random, and their steps have random sizes. */
     bool cancels_requests;
     /* Some commands of the workload in heavy_commands.c take longer than busy-timeout. */
     bool endless_commands;

@@ -90,7 +90,8 @@ enum item_read checkpoint_iter_next_or_pause(struct checkpoint_iter *it,
 bool checkpoint_iter_try_next(struct checkpoint_iter *it, bool may_defer,
                               struct checkpoint_record *out, enum item_read *result)
 {
-    struct kv_deferral deferral = {.is_allowed = may_defer};
+    struct kv_deferral deferral = {may_defer, false,
+                                   it->fetcher.shared != NULL ? &it->fetcher : NULL};
 
     it->kv.ops->set_deferral(it->reader, &deferral);
     *result = checkpoint_iter_next(it, out);

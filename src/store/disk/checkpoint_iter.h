@@ -25,6 +25,7 @@ struct checkpoint_iter {
     uint64_t length;       /* The length of that value. */
     bool must_seek;        /* A read was deferred, and `key` is where the iteration continues. */
     int64_t steps;         /* The budget that remains until the next ITEM_READ_PAUSED. */
+    struct kv_fetcher fetcher; /* A copy of the store's fetcher, or all zeros. */
 };
 
 /* The bytes are valid until the iterator moves. */
@@ -54,8 +55,8 @@ void checkpoint_iter_close(struct checkpoint_iter *it, struct mem *mem);
 
 /* Moves to the next record, or to the first record in the first call. */
 enum item_read checkpoint_iter_next(struct checkpoint_iter *it, struct checkpoint_record *out);
-/* Like checkpoint_iter_next(), but if `may_defer` is set, returns false after a temporary disk
- * error. The iterator then has no current record, and the next call repeats the read. */
+/* Like checkpoint_iter_next(), but if `may_defer` is set, returns false after a deferred
+ * read. The iterator then has no current record, and the next call repeats the read. */
 MUST_USE bool checkpoint_iter_try_next(struct checkpoint_iter *it, bool may_defer,
                                        struct checkpoint_record *out, enum item_read *result);
 /* Like checkpoint_iter_next(), but returns ITEM_READ_PAUSED whenever it has passed many deleted

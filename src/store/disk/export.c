@@ -137,9 +137,10 @@ void store_export_omit_prefix(struct store_export *x,
     buf_put(&x->omitted_prefix, prefix.at, prefix.len);
 }
 
-void store_export_allow_deferral(struct store_export *x)
+void store_export_allow_deferral(struct store_export *x, struct kv_fetcher fetcher)
 {
     x->may_defer = true;
+    x->from.iter.fetcher = fetcher;
 }
 
 /* ---- the stream ---- */

@@ -35,9 +35,9 @@ void store_export_close(struct store_export *x);
 struct store_base store_export_base(const struct store_export *x);
 /* Returns the number of keys in the exported checkpoint, including omitted keys. */
 uint64_t store_export_key_count(const struct store_export *x);
-/* Lets the two read functions return early, even without data, instead of waiting for the next key
- * after a temporary disk error. A later call continues at that key. */
-void store_export_allow_deferral(struct store_export *x);
+/* Lets the two read functions return early, even without data, instead of waiting for the disk
+ * to read the next key. A later call continues at that key. */
+void store_export_allow_deferral(struct store_export *x, struct kv_fetcher fetcher);
 /* Appends the next complete records of the backup stream to `out`, at most `bytes_max`
  * bytes. `bytes_max` must be at least BACKUP_RECORD_MAX. Returns false at the end of
  * the stream. */

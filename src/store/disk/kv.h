@@ -72,13 +72,44 @@ static inline bool kv_is_control_key(struct bytes key)
     return key.at[0] != 'D' && key.at[0] != 'P' && key.at[0] != 'T';
 }
 
-/* Lets a reader's owner repeat a read later if the disk reports a temporary error. Otherwise the
- * read waits until the error has passed. A *deferred* read returns the same result as a read of a
- * corrupt file, and so may all later reads while both flags are set. */
-struct kv_deferral {
-    bool is_allowed;   /* Set by the owner. */
-    bool has_deferred; /* Set by the reader, and cleared by the owner. */
+/* How much a fetch (store/fetch.h) reads into the engine's cache. */
+enum kv_fetch_kind {
+    KV_FETCH_RECORD = 1,
+    KV_FETCH_SEEK, /* The first few records from a key on. */
+    KV_FETCH_SCAN, /* About 1 MB of records from a key on. */
+    KV_FETCH_KIND_MASK = 3,
 };
+
+/* Starts fetches for a reader. The fields other than `start` belong to that function. */
+struct kv_fetcher {
+    /* Returns false if the reader should read the disk itself. */
+    bool (*start)(struct kv_fetcher *f, struct bytes key, enum kv_fetch_kind kind);
+    void *shared;
+    uint32_t group;
+    uint64_t tag;
+};
+
+/* Lets a reader's owner repeat a read later if the read misses the cache, or if the disk reports a
+ * temporary error. Otherwise the read waits. A *deferred* read returns the same result as a read of
+ * a corrupt file, and so may all later reads while both flags are set. */
+struct kv_deferral {
+    bool is_allowed;            /* Set by the owner. */
+    bool has_deferred;          /* Set by the reader, and cleared by the owner. */
+    struct kv_fetcher *fetcher; /* NULL if only errors defer a read. */
+};
+
+/* Returns whether a reader with the deferral `d`, which may be NULL, should avoid the disk. */
+static inline bool kv_may_fetch(const struct kv_deferral *d)
+{
+    return d != NULL && d->is_allowed && d->fetcher != NULL;
+}
+
+/* Handles a read of `key` that has missed the cache. Returns true if the read is deferred. */
+static inline bool kv_defer_miss(struct kv_deferral *d, struct bytes key, enum kv_fetch_kind kind)
+{
+    if (!kv_may_fetch(d) || !d->fetcher->start(d->fetcher, key, kind)) return false;
+    return d->has_deferred = true;
+}
 
 /* The engine reserves free disk space for a compaction: the size of its files, but at most this. */
 enum { KV_RESERVE_BYTES_MAX = 512 << 20 };

@@ -310,20 +310,28 @@ static void reader_set_deferral(struct kv_reader *r, struct kv_deferral *deferra
     r->deferral = deferral;
 }
 
-/* Simulates a temporary disk error. Long scans must still succeed, so the error is rare. As in the
- * RocksDB engine, a lookup of a record that the reader holds does not read the disk. `key` is empty
- * for a step of the cursor. */
-static bool is_read_deferred(const struct kv_reader *r, struct bytes key)
+static bool reader_is_cached(struct kv_reader *r, struct bytes key)
 {
-    enum { MISSES_PER_ERROR = 64 };
     struct kv_memory *m = r->m;
 
-    if (LIKELY(m->misses_per_mille == 0) || r->deferral == NULL || !r->deferral->is_allowed)
-        return false;
-    r->deferral->has_deferred |= prng_chance(&m->misses, m->misses_per_mille) &&
-                                 prng_next(&m->misses) % MISSES_PER_ERROR == 0 &&
-                                 (key.len == 0 || held_records_find(&r->held, key) == NULL);
-    return r->deferral->has_deferred;
+    if (m->misses_per_mille == 0 || held_records_find(&r->held, key) != NULL) return true;
+    const uint64_t hash = hash64(key);
+    return m->fetched[hash % CACHE_SLOTS] == hash || !prng_chance(&m->misses, m->misses_per_mille);
+}
+
+/* Simulates cache misses and temporary disk errors. Long scans must still succeed, so an error is
+ * rare, and so is a miss of the cursor. */
+static bool is_read_deferred(struct kv_reader *r, struct bytes key, enum kv_fetch_kind kind)
+{
+    enum { MISSES_PER_ERROR = 64, RECORDS_PER_BLOCK = 16 };
+    struct kv_deferral *d = r->deferral;
+
+    if (LIKELY(r->m->misses_per_mille == 0) || d == NULL || !d->is_allowed) return false;
+    if (d->has_deferred || reader_is_cached(r, key)) return d->has_deferred;
+    const uint64_t n = prng_next(&r->m->misses) % MISSES_PER_ERROR;
+    d->has_deferred = n == 1;
+    return d->has_deferred ||
+           ((kind == KV_FETCH_RECORD || n % RECORDS_PER_BLOCK == 0) && kv_defer_miss(d, key, kind));
 }
 
 static struct bytes held_record_value(const struct kv_reader *r, const struct held_record *held)
@@ -337,7 +345,7 @@ static struct bytes held_record_value(const struct kv_reader *r, const struct he
 static bool get_record(struct kv_reader *r, struct bytes key, struct bytes *value,
                        bool is_transient)
 {
-    if (is_read_deferred(r, key) || overlaps_corrupt_range(r->m, key, key)) {
+    if (is_read_deferred(r, key, KV_FETCH_RECORD) || overlaps_corrupt_range(r->m, key, key)) {
         *value = KV_CORRUPT_VALUE;
         return true;
     }
@@ -356,15 +364,6 @@ static bool reader_get(struct kv_reader *r, struct bytes key, struct bytes *valu
 static bool reader_get_transient(struct kv_reader *r, struct bytes key, struct bytes *value)
 {
     return get_record(r, key, value, true);
-}
-
-static bool reader_is_cached(struct kv_reader *r, struct bytes key)
-{
-    struct kv_memory *m = r->m;
-
-    if (m->misses_per_mille == 0 || held_records_find(&r->held, key) != NULL) return true;
-    const uint64_t hash = hash64(key);
-    return m->fetched[hash % CACHE_SLOTS] == hash || !prng_chance(&m->misses, m->misses_per_mille);
 }
 
 /* Positions the cursor after `key`. The cursor stores a key instead of a pointer, because
@@ -394,7 +393,7 @@ static bool reader_seek_in(struct kv_reader *r, struct bytes from, uint32_t pref
         *key = (struct bytes){end, sizeof end};
     }
     r->prefix_len = prefix_len;
-    if (is_read_deferred(r, BYTES_OF("")) || overlaps_corrupt_range(r->m, from, *key)) {
+    if (is_read_deferred(r, from, KV_FETCH_SCAN) || overlaps_corrupt_range(r->m, from, *key)) {
         held = held_records_add_lost(&r->held, from);
         r->cursor_len = 0;
     } else if (v != NULL) {

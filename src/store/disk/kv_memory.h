@@ -26,7 +26,7 @@ uint8_t *kv_memory_raw_record(struct kv_memory *m, struct bytes key, size_t *len
 void kv_memory_corrupt_range(struct kv_memory *m, struct bytes from, struct bytes to);
 bool kv_memory_has_corrupt_range(const struct kv_memory *m);
 /* Makes is_cached() randomly return false, at this rate, for keys not fetched recently. Reads that
- * may be deferred are deferred at a fraction of that rate. */
+ * may be deferred then miss the cache too, and sometimes meet a temporary error. */
 void kv_memory_set_miss_rate(struct kv_memory *m, uint32_t per_mille, uint64_t seed);
 /* Completes a fetch of `key` (store/fetch.h). */
 void kv_memory_fetch(struct kv_memory *m, struct bytes key);

@@ -49,7 +49,9 @@ struct store_snapshot *store_snapshot_open(struct store *s)
         return NULL;
 
     struct store_snapshot *snap = store_snapshot_open_lenient(s);
-    if (snap != NULL) snap->omits_corrupt = false;
+    if (snap == NULL) return NULL;
+    snap->omits_corrupt = false;
+    snap->iter.fetcher = s->fetcher;
     return snap;
 }
 

@@ -49,7 +49,7 @@ static struct entry_time resolve(struct shard_world *w, uint32_t id, const struc
     struct shard_reply_condition condition;
 
     assert_int_equal(
-        shard_txn_resolve(w->replicas[id].shard, &txn->id, decision, commit_ms, &condition),
+        shard_txn_resolve(w->replicas[id].shard, &txn->id, decision, commit_ms, 0, &condition),
         SHARD_ACCEPTED);
     shards_run(w, 200);
     return entry_time_decode(last_payload(w, id));

@@ -127,7 +127,8 @@ static void txn_decision_is_reported_only_after_commit(void **state)
 
     w->txn = &txn;
     shards_expect(w, id, "INCR n", ":2\r\n");
-    assert_int_equal(shard_txn_resolve(s, &txn.id, TXN_COMMIT, 0, &w->condition), SHARD_ACCEPTED);
+    assert_int_equal(shard_txn_resolve(s, &txn.id, TXN_COMMIT, 0, 0, &w->condition),
+                     SHARD_ACCEPTED);
     assert_int_equal(shard_txn_query_state(s, &txn.id, false, &reported, &w->condition),
                      SHARD_ACCEPTED);
     assert_int_equal(reported, TXN_PREPARED);

@@ -511,7 +511,14 @@ enum shard_refusal shards_watch(struct shard_world *w, uint32_t id, struct bytes
                                     .position = w->position,
                                     .now = replica_wall_time(w, &w->replicas[id])};
 
-    return shard_watch(w->replicas[id].shard, &q, change, &w->condition);
+    struct buf changes = buf_new(&w->mem);
+    const enum shard_refusal refusal = shard_watch(w->replicas[id].shard, &q, &changes,
+                                                   &w->condition);
+
+    if (refusal == SHARD_ACCEPTED) change->v = load_u64le(changes.at);
+    if (change->v != SHARD_CHANGE_NEVER && (change->v & SHARD_CHANGE_ABSENT) != 0) change->v = 0;
+    buf_free(&changes);
+    return refusal;
 }
 
 enum shard_condition_state shards_condition(const struct shard_world *w, uint32_t id)

@@ -72,8 +72,7 @@ static int tear_down(void **state)
     (void)state;
     store_free(store);
     kv_memory_free(engine);
-    hmap_free(&shared.fetching);
-    buf_free(&shared.new_fetches);
+    store_shared_free(&shared);
     assert_int_equal(mem.used, 0);
     return 0;
 }
@@ -153,6 +152,31 @@ static void element_write_fetches_key_and_then_pages(void **state)
     assert_int_equal(store_corruption_status(store).count, 0);
 }
 
+static bool find_or_defer(bool *is_deferred)
+{
+    const struct kv_deferral outer = store_begin_deferral(store, true);
+    struct item item;
+    const bool found = store_find(store, STRING_KEY, &item);
+
+    *is_deferred = store_end_deferral(store, outer);
+    return found;
+}
+
+static void deferred_lookup_succeeds_even_if_the_cache_drops_the_record(void **state)
+{
+    (void)state;
+    bool is_deferred = true;
+    uint32_t attempts = 0;
+
+    while (!find_or_defer(&is_deferred)) {
+        assert_true(is_deferred && ++attempts < 4);
+        if (store_awaited_fetch(store) != 0)
+            (void)store_finish_fetch(&shared, store_awaited_fetch(store));
+    }
+    assert_int_equal(shared.n_fetches, 1);
+    assert_int_equal(store_corruption_status(store).count, 0);
+}
+
 #define TEST(name) cmocka_unit_test_setup_teardown(name, set_up, tear_down)
 
 int main(void)
@@ -163,6 +187,7 @@ int main(void)
         TEST(lookup_succeeds_before_fetch_completes),
         TEST(replacing_effect_needs_fetch_only_to_merge),
         TEST(element_write_fetches_key_and_then_pages),
+        TEST(deferred_lookup_succeeds_even_if_the_cache_drops_the_record),
     };
 
     return cmocka_run_group_tests_name("fetch", tests, NULL, NULL);

@@ -335,15 +335,17 @@ void site_json_end_removal(struct shard *s, struct store_crdt_collection *sb,
     buf_free(&value);
 }
 
-bool site_json_can_remove_each_node(const struct shard *s, const struct store_crdt_collection *sb)
+bool site_json_can_remove_each_node(struct shard *s, const struct store_crdt_collection *sb)
 {
     /* Each removal logs the document's key and a tree key, and the entry must fit into memory. */
     enum { REMOVALS_MAX = 100000, KEY_BYTES_PER_REMOVAL = 128 };
     const uint64_t removals = crdt_collection_count(&sb->crdt, ITEM_JSON) *
                               (1 + sb->key.len / KEY_BYTES_PER_REMOVAL);
 
-    return s->view.is_in_steps && keeps_headers(s) && !sb->crdt.cells.c.tree.has_long_keys &&
-           s->site->n_removed + removals <= REMOVALS_MAX;
+    return keeps_headers(s) && !sb->crdt.cells.c.tree.has_long_keys &&
+           s->site->n_removed + removals <= REMOVALS_MAX &&
+           site_needs_bulk_write(s, &sb->crdt, crdt_collection_count(&sb->crdt, ITEM_JSON)) &&
+           steps_require(s);
 }
 
 bool site_json_remove_document(struct shard *s, struct store_crdt_collection *sb, bool is_by_client)

@@ -29,7 +29,7 @@ void site_json_end_removal(struct shard *s, struct store_crdt_collection *sb,
                            uint64_t next_generation);
 /* Returns whether a large document can be removed node by node instead of by a bulk write. A bulk
  * write also removes the headers, which CONFLICTS needs for the paths of lost edits. */
-bool site_json_can_remove_each_node(const struct shard *s, const struct store_crdt_collection *sb);
+bool site_json_can_remove_each_node(struct shard *s, const struct store_crdt_collection *sb);
 /* Removes all nodes of the document that a path reaches. Returns false, with nothing changed, if
  * the caller must remove every element instead, because no conflict needs to be reported. */
 MUST_USE bool site_json_remove_document(struct shard *s, struct store_crdt_collection *sb,

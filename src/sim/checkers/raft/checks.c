@@ -158,6 +158,22 @@ static void cancel_evaluation(struct world *w, uint32_t machine, struct shard *s
     if (scripts->n_executions > 0) script_cache_clear(scripts);
 }
 
+/* Suspends requests after a random amount of work, and cancels some of them (shard/steps.h). */
+static void disturb_requests(struct world *w, uint32_t machine, struct shard *s)
+{
+    enum { SEEDS_FIRST = 500000, SEEDS_LAST = 599999, SEEDS_PERIOD = 1000000, WORK_BITS_MAX = 11 };
+    const uint64_t seed = w->seed % SEEDS_PERIOD;
+    const bool is_plan = w->plan->cancels_requests;
+
+    if (!is_plan && (seed < SEEDS_FIRST || seed > SEEDS_LAST)) return;
+    w->machines[machine].process->server->site_budget.step_work =
+        1 + (uint32_t)prng_below(&w->fault_prng,
+                                 1u << prng_range(&w->fault_prng, 3, is_plan ? 6 : WORK_BITS_MAX));
+    if (!shard_delays_large_requests(s)) return;
+    w->report.marks[MARK_multi_step_requests]++;
+    if (prng_chance(&w->fault_prng, is_plan ? 100 : 10)) cancel_evaluation(w, machine, s);
+}
+
 static void check_replica(struct world *w, uint32_t machine, struct shard *s)
 {
     const uint32_t at = find_or_add_group(w, machine, shard_group(s));
@@ -180,10 +196,7 @@ static void check_replica(struct world *w, uint32_t machine, struct shard *s)
         world_fail(w, "s%u, group %" PRIu32 ": knows no voter after a snapshot (K21)", machine + 1,
                    g->group.v);
     coverage_count_replica_events(w, machine, g, r, &info);
-    if (w->plan->cancels_requests && shard_delays_large_requests(s)) {
-        w->report.marks[MARK_multi_step_requests]++;
-        if (prng_chance(&w->fault_prng, 100)) cancel_evaluation(w, machine, s);
-    }
+    disturb_requests(w, machine, s);
     coverage_trigger_checkpoint_faults(w, machine, r, s);
     replica_check_idle_has_leader(w, machine, g->group, r, &info);
     committed_log_check_stale_epoch(w, machine, g, r, &info);

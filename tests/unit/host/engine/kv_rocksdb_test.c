@@ -451,10 +451,50 @@ static void a_fetch_brings_a_record_into_the_cache(void **state)
     assert_false(kv.ops->is_cached(reader, engine_key_bytes(&cold)));
     for (uint32_t n = 0; n < SAMPLE_RECORDS; n++) {
         const struct engine_key key = sample_key(n);
-        kv_rocksdb_fetch(engine, engine_key_bytes(&key));
+        kv_rocksdb_fetch(engine, engine_key_bytes(&key), KV_FETCH_RECORD);
         assert_true(kv.ops->is_cached(reader, engine_key_bytes(&key)));
     }
     kv.ops->reader_close(engine, reader);
+}
+
+/* Runs every other fetch immediately, and makes the reader read the disk itself for the rest. */
+static bool fetch_sometimes(struct kv_fetcher *f, struct bytes key, enum kv_fetch_kind kind)
+{
+    if (f->tag++ % 2 == 1) return false;
+    kv_rocksdb_fetch(engine, key, kind);
+    return true;
+}
+
+static void a_scan_that_misses_the_cache_returns_every_record(void **state)
+{
+    (void)state;
+    struct kv_fetcher fetcher = {.start = fetch_sometimes};
+    struct kv_deferral deferral = {.is_allowed = true, .fetcher = &fetcher};
+    struct engine_key from = {0};
+    struct bytes key, value;
+    uint32_t n = 0, n_deferred = 0;
+
+    kv.ops->enable_checksums(engine);
+    write_rounds(0, SAMPLE_ROUNDS);
+    reopen_engine();
+    struct kv_reader *reader = kv.ops->reader_open(engine), *blocking = kv.ops->reader_open(engine);
+    kv.ops->set_deferral(reader, &deferral);
+    engine_key_set(&from, BYTES_OF("D"));
+    for (; kv.ops->seek_in(reader, engine_key_bytes(&from), 1, &key, &value);
+         deferral.has_deferred = false) {
+        n_deferred += deferral.has_deferred;
+        if (deferral.has_deferred) continue;
+        assert_false(kv_is_corrupt(value));
+        engine_key_set(&from, key);
+        from.at[from.len++] = 0;
+        n++;
+    }
+    for (bool more = kv.ops->seek_in(blocking, BYTES_OF("D"), 1, &key, &value); more; n--)
+        more = kv.ops->next(blocking, &key, &value);
+    assert_int_equal(n, 0);
+    assert_true(n_deferred > 0 && fetcher.tag > n_deferred);
+    kv.ops->reader_close(engine, reader);
+    kv.ops->reader_close(engine, blocking);
 }
 
 static void a_fetch_does_not_change_what_another_snapshot_sees(void **state)
@@ -462,12 +502,12 @@ static void a_fetch_does_not_change_what_another_snapshot_sees(void **state)
     (void)state;
     assert_int_equal(run_write_job(put_small), 0);
     struct kv_reader *old = kv.ops->reader_open(engine);
-    kv_rocksdb_fetch(engine, BYTES_OF("Da1"));
+    kv_rocksdb_fetch(engine, BYTES_OF("Da1"), KV_FETCH_RECORD);
     assert_int_equal(run_write_job(remove_first_key), 0);
     struct kv_reader *reader = kv.ops->reader_open(engine);
     (void)kv.ops->is_cached(reader, BYTES_OF("Da1"));
     assert_false(has_record(reader, "Da1"));
-    kv_rocksdb_fetch(engine, BYTES_OF("Da1"));
+    kv_rocksdb_fetch(engine, BYTES_OF("Da1"), KV_FETCH_RECORD);
     (void)kv.ops->is_cached(old, BYTES_OF("Da1"));
     expect_record(old, "Da1", "one");
     kv.ops->reader_close(engine, reader);
@@ -695,6 +735,7 @@ int main(void)
         TEST(a_cursor_with_gaps_passes_deleted_records_in_steps),
         TEST(release_keeps_named_records_and_cursor),
         TEST(a_fetch_brings_a_record_into_the_cache),
+        TEST(a_scan_that_misses_the_cache_returns_every_record),
         TEST(a_fetch_does_not_change_what_another_snapshot_sees),
         TEST(is_cached_does_not_change_get_result),
         TEST(the_key_filter_hides_no_key_from_any_reader),

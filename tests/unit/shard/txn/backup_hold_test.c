@@ -30,8 +30,9 @@ static void commit(struct shard_world *w, uint32_t id, const struct txn *txn)
 {
     struct shard_reply_condition condition;
 
-    assert_int_equal(shard_txn_resolve(w->replicas[id].shard, &txn->id, TXN_COMMIT, 0, &condition),
-                     SHARD_ACCEPTED);
+    assert_int_equal(
+        shard_txn_resolve(w->replicas[id].shard, &txn->id, TXN_COMMIT, 0, 0, &condition),
+        SHARD_ACCEPTED);
 }
 
 static void expect_key_in_export(struct store_export *export, const char *key, const char *value)

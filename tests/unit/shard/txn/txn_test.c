@@ -39,7 +39,7 @@ static void resolve_test_txn(struct shard_world *w, uint32_t id, const struct tx
 {
     struct shard_reply_condition condition;
 
-    assert_int_equal(shard_txn_resolve(w->replicas[id].shard, &txn->id, decision, 0, &condition),
+    assert_int_equal(shard_txn_resolve(w->replicas[id].shard, &txn->id, decision, 0, 0, &condition),
                      SHARD_ACCEPTED);
 }
 
@@ -603,7 +603,7 @@ static void read_by_commit(struct shard *s, struct wall_time now)
     struct shard_reply_condition condition;
 
     (void)now;
-    assert_int_equal(shard_txn_resolve(s, &first_txn.id, TXN_COMMIT, 0, &condition), SHARD_BUSY);
+    assert_int_equal(shard_txn_resolve(s, &first_txn.id, TXN_COMMIT, 0, 0, &condition), SHARD_BUSY);
 }
 
 static void read_by_state_query(struct shard *s, struct wall_time now)

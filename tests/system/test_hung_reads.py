@@ -1,0 +1,89 @@
+# SPDX-License-Identifier: Apache-2.0
+"""No request blocks the event loop while it reads the disk: src/store/fetch.h."""
+import random
+import select
+
+import pytest
+
+from cluster import wait_until
+from test_failed_disk import HANGS
+from test_store_space import (MODES, checkpoint, key, keys_for, library, start,  # noqa: F401
+                              store, value)
+from wire import encode
+
+MEMBERS = [b"%06d" % i + b"." * 60 for i in range(8000)]
+LARGE = random.Random(1).randbytes(3 << 20)
+HUGE = random.Random(2).randbytes(20 << 20)
+KEYS = sorted(key(n).encode() for n in keys_for(2))
+READS = {
+    "keys": ([("KEYS", "k:[0-9]*")], lambda replies: sorted(replies[0]) == KEYS),
+    "large": ([("GET", "k:large")], lambda replies: replies == [LARGE]),
+    "huge": ([("GET", "k:huge")], lambda replies: replies == [HUGE]),
+    "range": ([("GETRANGE", "k:huge", 1, -1)], lambda replies: replies == [HUGE[1:]]),
+    "list": ([("LRANGE", "k:{l}", 0, -1)], lambda replies: replies == [MEMBERS]),
+    "multi": ([("MULTI",), ("INCR", "k:{l}n"), ("LINDEX", "k:{l}", 4000), ("EXEC",)],
+              lambda replies: replies[-1] == [1, MEMBERS[4000]]),
+    "script": ([("EVAL", "redis.call('INCR', KEYS[2]); return {redis.call('GET', KEYS[2]), "
+                 "redis.call('LINDEX', KEYS[1], 4000)}", 2, "k:{l}", "k:{l}n")],
+               lambda replies: replies == [[b"1", MEMBERS[4000]]]),
+}
+
+
+def start_cold(make_cluster, preload, mode, timeout):
+    """Returns a server whose table files hang. Only k:hot and the list's record are in memory."""
+    cluster = make_cluster(0, args=["--request-timeout", timeout])
+    server, disk = start(cluster, mode, preload)
+    with server.conn(timeout=60) as c:
+        assert c("RPUSH", "k:{l}", *MEMBERS) == len(MEMBERS)
+        assert c("SET", "k:large", LARGE) == "OK" and c("SET", "k:huge", HUGE) == "OK"
+    store(server, keys_for(2))
+    assert server.terminate() == 0
+    cluster.restart(server)
+    cluster.wait_writes(server, "k:hot")
+    assert server.ask("EXISTS", "k:{l}", "k:{l}n") == 1
+    assert server.ask("STRLEN", "k:large") == len(LARGE)
+    assert server.ask("STRLEN", "k:huge") == len(HUGE)
+    disk.order(HANGS, ".sst", "read")
+    return server, disk
+
+
+@pytest.mark.parametrize("mode", MODES)
+@pytest.mark.parametrize("name", READS)
+@pytest.mark.long_except("keys-raft", "range-primary", "script-multi", "multi-paxos")
+def test_other_clients_go_on_while_a_read_hangs(make_cluster, library, mode, name):  # noqa: F811
+    commands, is_correct = READS[name]
+    server, disk = start_cold(make_cluster, library, mode, "60s")
+    with server.conn(timeout=60) as waiting, server.conn() as other:
+        waiting.send_raw(b"".join(encode(*command) for command in commands))
+        wait_until(lambda: int(server.info()["store_fetches_running"]) > 0, what="a fetch")
+        for n in range(20):
+            assert other("SET", "k:hot", n) == "OK"
+            assert other("GET", "k:hot") == b"%d" % n
+        disk.order(0)
+        assert is_correct([waiting.read() for _ in commands])
+
+
+def test_a_large_request_frees_its_shard_when_a_read_hangs(make_cluster, library):  # noqa: F811
+    server, disk = start_cold(make_cluster, library, "raft", "60s")
+    fields = [word for n in range(30_000) for word in (n, n)]
+    commands = [("MULTI",), ("HSET", "k:{l}n", *fields), ("LINDEX", "k:{l}", 4000), ("EXEC",)]
+    with server.conn(timeout=60) as waiting, server.conn() as other:
+        waiting.send_raw(b"".join(encode(*command) for command in commands))
+        assert [waiting.read() for _ in range(3)] == ["OK", "QUEUED", "QUEUED"]
+        wait_until(lambda: int(server.info()["store_fetches_running"]) > 0, what="a fetch")
+        assert int(server.info()["requests_split"]) > 0
+        assert other("INCR", "k:hot") == 2 and other("HLEN", "k:{l}n") == 0
+        assert select.select([waiting.sock], [], [], 0)[0] == []
+        disk.order(0)
+        assert waiting.read() == [30_000, MEMBERS[4000]]
+
+
+def test_a_hung_read_times_out_and_is_reported(make_cluster, library):  # noqa: F811
+    server, disk = start_cold(make_cluster, library, "raft", "2s")
+    with server.conn(timeout=60) as c:
+        assert "the disk has not returned" in str(c("GET", key(10)))
+        wait_until(lambda: "reading the store makes no progress" in server.log_text())
+        assert c("GET", "k:hot") == b"1"
+        disk.order(0)
+        assert c("GET", key(10)) == value(10)
+    checkpoint(server)

@@ -1,0 +1,57 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Every kind of large request is evaluated in steps: src/shard/steps.h."""
+import select
+
+import pytest
+
+from cluster import wait_until
+from test_steps import cluster, counters, in_steps  # noqa: F401 (a fixture)
+from wire import encode
+
+N = 30_000
+
+
+def pairs(keys, value):
+    return [word for key in keys for word in (key, value)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name, options, tag", [
+    ("x", "MODE paxos", "{t}"), ("m", "MODE multi", ""), ("s", "MODE raft SHARDS 2", "")])
+def test_requests_with_many_keys(cluster, name, options, tag):  # noqa: F811
+    keys = [f"{name}:{tag}{i}" for i in range(N)]
+    assert cluster[0].ask("KEYSPACE", "CREATE", name, *options.split()) == "OK"
+    cluster.wait_ready()
+    with cluster[0].conn(timeout=120) as c:
+        assert in_steps(cluster, lambda: c("MSET", *pairs(keys, 1))) == "OK"
+        assert in_steps(cluster, lambda: c("MGET", *keys)) == [b"1"] * N
+        assert in_steps(cluster, lambda: c("WATCH", *keys)) == "OK"
+        assert c.transaction(["MSET", *pairs(keys, 2)]) == ["OK"]
+    for server in cluster:
+        with server.conn(timeout=120) as c:
+            wait_until(lambda: c("MGET", *keys) == [b"2"] * N)
+    cluster.wait_equal_digests(name)
+
+
+def test_short_reads_overtake_a_large_request_and_see_none_of_its_changes(make_cluster):
+    server = make_cluster(1)[0]
+    assert server.ask("MSET", "other", 1, "first", 0) == "OK"
+    fields = pairs(range(N), 1)
+
+    def overtakes():
+        before, count = counters([server], "requests_split"), int(reader("GET", "first"))
+        writer.send_raw(b"".join(encode(*command) for command in (
+            ["MULTI"], ["INCR", "first"], *(["HSET", n, *fields] for n in range(4)), ["EXEC"])))
+        assert [writer.read() for _ in range(6)] == ["OK"] + ["QUEUED"] * 5
+        while counters([server], "requests_split") == before:
+            pass
+        assert reader("GET", "other") == b"1"
+        was_running = select.select([writer.sock], [], [], 0)[0] == []
+        # The transaction has changed this key, so the read waits for the transaction.
+        assert int(reader("GET", "first")) == count + 1
+        assert writer.read()[0] == count + 1
+        assert reader("DEL", *range(4)) == 4
+        return was_running
+
+    with server.conn(timeout=120) as writer, server.conn(timeout=120) as reader:
+        assert any(overtakes() for _ in range(10))

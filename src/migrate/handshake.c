@@ -9,7 +9,7 @@
 static bool fail_handshake(struct import_source *s, bool is_permanent, const char *why)
 {
     s->is_permanent = is_permanent;
-    return source_set_error(s, "", bytes_of_str(why));
+    return source_fail(s, why);
 }
 
 /* Sends a command of two words and a number without waiting for a reply. */

@@ -100,7 +100,7 @@ static enum step_result on_snapshot_begin(struct psync_receiver *r)
 
     /* A replica may have replaced its data since the handshake checked its history. */
     if (info->is_replica && strcmp(r->decoder.id, info->replication_id) != 0) {
-        source_set_error(&r->source, "", BYTES_OF("the replication id has just changed"));
+        source_fail(&r->source, "the replication id has just changed");
         return STEP_RETRY;
     }
     remember_history(r, r->decoder.id);

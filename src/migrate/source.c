@@ -27,6 +27,11 @@ bool source_set_error(struct import_source *s, const char *what, struct bytes te
     return false;
 }
 
+bool source_fail(struct import_source *s, const char *text)
+{
+    return source_set_error(s, "", bytes_of_str(text));
+}
+
 bool source_print_error(const struct import_source *s)
 {
     fprintf(stderr, "sennit: %s\n", s->error);
@@ -97,13 +102,11 @@ const struct resp_value *source_call(struct import_source *s, int n, const char 
     s->is_denied = has_error_code(reply, "NOAUTH") || has_error_code(reply, "NOPERM");
     snprintf(what, sizeof what, "%s failed: ", args[0]);
     if (has_error_code(reply, "NOAUTH") && s->kind == SOURCE_SENTINEL)
-        source_set_error(s, "",
-                         BYTES_OF("the Sentinel requires a password (NOAUTH); see "
-                                  "--from-sentinel-password-file and --from-sentinel-user"));
+        source_fail(s, "the Sentinel requires a password (NOAUTH); see "
+                       "--from-sentinel-password-file and --from-sentinel-user");
     else if (has_error_code(reply, "NOAUTH"))
-        source_set_error(s, "",
-                         BYTES_OF("the server requires a password (NOAUTH); see "
-                                  "--from-password-file and --from-user"));
+        source_fail(s, "the server requires a password (NOAUTH); see "
+                       "--from-password-file and --from-user");
     else
         source_set_error(s, what, reply->text);
     return NULL;
@@ -215,19 +218,16 @@ bool source_read_info(struct import_source *s, struct source_info *out)
         is_sentinel |= bytes_equal_str(name, "sentinel_masters");
     }
     if (out->replication_id[0] == 0) out->psync_obstacle = "INFO has no replication id";
-    if (is_sentinel)
-        return source_set_error(s, "", BYTES_OF("this is a Sentinel; add --from-sentinel NAME"));
+    if (is_sentinel) return source_fail(s, "this is a Sentinel; add --from-sentinel NAME");
     return has_version || out->replication_id[0] != 0 || out->unsupported_reason[0] != 0 ||
-           source_set_error(s, "",
-                            BYTES_OF("INFO has no redis_version; --from must name a Redis or "
-                                     "Valkey server, and not a proxy"));
+           source_fail(s, "INFO has no redis_version; --from must name a Redis or "
+                          "Valkey server, and not a proxy");
 }
 
 bool source_check_importable(struct import_source *s, struct source_info *out)
 {
     return source_read_info(s, out) &&
-           (out->unsupported_reason[0] == 0 ||
-            source_set_error(s, "", bytes_of_str(out->unsupported_reason)));
+           (out->unsupported_reason[0] == 0 || source_fail(s, out->unsupported_reason));
 }
 
 /* ---- Redis Cluster ---- */
@@ -238,9 +238,8 @@ static bool read_cluster_masters(struct import_source *s, struct source_master *
     if (!redis_cluster_read_masters(s, masters, n, NULL)) return false;
     for (uint32_t i = 0; i < *n; i++)
         if (masters[i].is_source) return true;
-    return source_set_error(s, "",
-                            BYTES_OF("this node of a Redis Cluster has no hash slots; give "
-                                     "--from a master that has some, or add --all-masters"));
+    return source_fail(s, "this node of a Redis Cluster has no hash slots; give "
+                          "--from a master that has some, or add --all-masters");
 }
 
 struct source_master *source_list_masters(struct import_source *s, const struct source_info *info,
@@ -278,11 +277,10 @@ bool source_check_no_sentinel(struct import_source *s)
     for (struct bytes text = value_text(reply); text.len > 0;) {
         const struct bytes line = next_token(&text, '\n');
         if (glob_match(BYTES_OF("sentinel-*"), client_list_field(line, "name")))
-            return source_set_error(
-                s, "",
-                BYTES_OF("Sentinel monitors this server, and would promote an old "
-                         "replica after the switch; use --from-sentinel, or before --switch, run "
-                         "SENTINEL REMOVE for this master on every Sentinel"));
+            return source_fail(
+                s, "Sentinel monitors this server, and would promote an old "
+                   "replica after the switch; use --from-sentinel, or before --switch, run "
+                   "SENTINEL REMOVE for this master on every Sentinel");
     }
     return true;
 }
@@ -296,7 +294,7 @@ bool source_fence_old_connections(struct import_source *s, const char *name)
         SOURCE_CALL(s, "CLIENT", "LIST", "TYPE", "normal") == NULL)
         return false;
     if (s->client.consumed != s->client.len)
-        return source_set_error(s, "", BYTES_OF("the server sent an unexpected reply"));
+        return source_fail(s, "the server sent an unexpected reply");
     resp_client_take_reply(&s->client, &clients);
 
     bool ok = true;

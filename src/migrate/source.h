@@ -79,6 +79,8 @@ MUST_USE bool source_open_kind(struct import_source *s, const struct cli_target 
 void source_close(struct import_source *s);
 /* Sets `error` to the server's address, `what` and the escaped `text`. Returns false. */
 bool source_set_error(struct import_source *s, const char *what, struct bytes text);
+/* Works like source_set_error() for a message of one part. */
+bool source_fail(struct import_source *s, const char *text);
 /* Closes the connection after a failed call on `client`, and sets `error`. Returns false. */
 bool source_close_on_error(struct import_source *s);
 /* Prints `error`, without the hints of print_problem(), which refer to sennit. Returns false. */

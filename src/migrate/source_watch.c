@@ -46,11 +46,11 @@ bool source_watch_poll(struct source_watch *w, struct import_source *link, uint6
     if (w->has_failed) return true;
     if (info.awaits_failover && !info.has_replicas) abort_failover(w);
     if (info.is_shutting_down && received >= info.offset)
-        return source_set_error(link, "", BYTES_OF("the server is shutting down"));
+        return source_fail(link, "the server is shutting down");
     if (link->relayed_master.port != 0 && !info.is_linked && received >= info.offset)
-        return source_set_error(link, "", BYTES_OF("the replica has lost its master"));
+        return source_fail(link, "the replica has lost its master");
     if (info.counts_replicas)
-        return source_set_error(link, "", BYTES_OF("min-replicas-to-write would count the import"));
+        return source_fail(link, "min-replicas-to-write would count the import");
     return true;
 }
 

@@ -46,15 +46,13 @@ bool history_check(struct history *h, struct scan_position *p, struct import_sou
     struct server_state now;
 
     if (!inspect_read_state(s, &now)) return false;
-    if (now.is_loading) return source_set_error(s, "", BYTES_OF("the server is loading its data"));
+    if (now.is_loading) return source_fail(s, "the server is loading its data");
     if (!position_check_server(p, &now.identity, s)) return false;
     p->is_rewound = has_sample && has_gone_back(h, &now);
     if (p->is_rewound) return position_check_server(p, &now.identity, s);
-    if (has_sample && is_behind(&h->last, &now))
-        return source_set_error(s, "", BYTES_OF(REPLICA_IS_BEHIND));
+    if (has_sample && is_behind(&h->last, &now)) return source_fail(s, REPLICA_IS_BEHIND);
     /* Loading a snapshot publishes no keyspace events, and hides the keys meanwhile. */
     const bool must_read_again = has_sample && has_synchronized(&h->last, &now);
     *h = (struct history){now, start_ms};
-    return !must_read_again ||
-           source_set_error(s, "", BYTES_OF("the replica has synchronized with its master again"));
+    return !must_read_again || source_fail(s, "the replica has synchronized with its master again");
 }

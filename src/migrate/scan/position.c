@@ -81,7 +81,7 @@ bool position_check_server(const struct scan_position *p, const struct server_id
     /* A replica that has restarted has the ids of its RDB file, however old that file is. */
     if (!p->is_rewound && server->is_replica && !server->is_linked && p->run_id != 0 &&
         p->run_id != server->run_id)
-        return source_set_error(s, "", BYTES_OF(REPLICA_IS_BEHIND));
+        return source_fail(s, REPLICA_IS_BEHIND);
     return (!p->is_rewound && is_same_server(p, server)) ||
            inspect_fail_for_good(
                s, "",

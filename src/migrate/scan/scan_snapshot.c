@@ -64,7 +64,7 @@ static bool check_same_history(struct history *h, struct import_source *source)
     if (history_check(h, &p, source)) return true;
     if (!source->is_denied) return false;
     source->is_denied = false;
-    return source_set_error(source, "", BYTES_OF("the server has replaced its data"));
+    return source_fail(source, "the server has replaced its data");
 }
 
 static bool read_source(struct scan_import *s, struct server_identity *server)

@@ -79,9 +79,8 @@ bool redis_cluster_read_masters(struct import_source *s, struct source_master *m
 
     FOR_ELEMENTS (range, reply) {
         if (!add_slot_range(s, range, own_id, masters, n))
-            return source_set_error(s, "",
-                                    BYTES_OF("the reply to CLUSTER SLOTS is malformed, or has "
-                                             "more than 256 masters"));
+            return source_fail(s, "the reply to CLUSTER SLOTS is malformed, or has "
+                                  "more than 256 masters");
         if (nodes != NULL) add_range_nodes(s, range, own_id, nodes);
     }
     return true;
@@ -118,8 +117,7 @@ static bool read_slot_owner(struct import_source *s, const struct source_master 
         i++;
     if (i < n) *owner = masters[i];
     free(masters);
-    if (has_read && i == n)
-        source_set_error(s, "", BYTES_OF("no master serves the hash slots of this import"));
+    if (has_read && i == n) source_fail(s, "no master serves the hash slots of this import");
     return has_read && i < n;
 }
 
@@ -150,8 +148,7 @@ bool redis_cluster_check_slots(struct import_source *s, const struct source_mast
     if (!check_no_migration(s) || !read_slot_owner(s, expected, &owner, NULL)) return false;
     if (memcmp(owner.slots, expected->slots, sizeof owner.slots) != 0)
         return fail_moved_slots(s, "hash slots have been moved");
-    return owner.is_source || !must_be_owner ||
-           source_set_error(s, "", BYTES_OF("the node is no longer a master"));
+    return owner.is_source || !must_be_owner || source_fail(s, "the node is no longer a master");
 }
 
 /* Returns the first line of CLUSTER NODES whose field number `field` contains `word`. A line is
@@ -182,8 +179,7 @@ bool redis_cluster_read_served_slots(struct import_source *s,
         copy_to_str(master_id, sizeof master_id, next_token(&rest, ' '));
     if (strlen(master_id) > strlen("-"))
         line = find_node_line(value_text(reply), FIELD_ID, master_id);
-    if (line.len == 0)
-        return source_set_error(s, "", BYTES_OF("the reply to CLUSTER NODES lacks the master"));
+    if (line.len == 0) return source_fail(s, "the reply to CLUSTER NODES lacks the master");
     memset(slots, 0, APPLY_SLOT_BITMAP_BYTES);
     for (uint32_t i = 0; line.len > 0; i++) {
         struct bytes range = next_token(&line, ' ');

@@ -49,9 +49,8 @@ static bool read_view(struct import_source *s, const char *name, struct sentinel
         return source_set_error(
             s, "no master has the name given to --from-sentinel: ", bytes_of_str(name));
     if (reply == NULL && strstr(s->error, "unknown command") != NULL)
-        return source_set_error(
-            s, "",
-            BYTES_OF("this is not a Sentinel; with --from-sentinel, --from lists Sentinels"));
+        return source_fail(s,
+                           "this is not a Sentinel; with --from-sentinel, --from lists Sentinels");
     if (reply == NULL) return false;
     const struct bytes flags = row_get_text(reply, "flags");
     *out = (struct sentinel_view){
@@ -66,7 +65,7 @@ static bool read_view(struct import_source *s, const char *name, struct sentinel
     return (reply->kind == VALUE_ARRAY && reply->n == 2 &&
             parse_endpoint(value_text(value_array_at(reply, 0)),
                            value_text(value_array_at(reply, 1)), &out->master)) ||
-           source_set_error(s, "", BYTES_OF("the reply has no valid address of the master"));
+           source_fail(s, "the reply has no valid address of the master");
 }
 
 bool sentinel_find_master(struct import_source *s, const struct import_options *options,
@@ -99,9 +98,8 @@ static bool add_known_sentinels(struct import_source *s, const char *name, struc
         struct endpoint address;
         if (!parse_endpoint(row_get_text(row, "ip"), row_get_text(row, "port"), &address) ||
             !source_add_address(all, &address))
-            return source_set_error(s, "",
-                                    BYTES_OF("the reply to SENTINEL SENTINELS is malformed, or has "
-                                             "more than 256 Sentinels"));
+            return source_fail(s, "the reply to SENTINEL SENTINELS is malformed, or has "
+                                  "more than 256 Sentinels");
     }
     return true;
 }
@@ -152,9 +150,8 @@ static bool check_no_failover(struct import_source *s, const char *name, const v
 
     return read_view(s, name, &view) &&
            ((!view.is_failing_over && source_same_address(&view.master, master)) ||
-            source_set_error(s, "",
-                             BYTES_OF("a failover is in progress, or the Sentinels report "
-                                      "different masters; run --switch again later")));
+            source_fail(s, "a failover is in progress, or the Sentinels report "
+                           "different masters; run --switch again later"));
 }
 
 static bool restore_quorum(struct import_source *s, const char *name, const void *unused)
@@ -168,7 +165,7 @@ static bool restore_quorum(struct import_source *s, const char *name, const void
         if (view.quorum <= SENTINEL_QUORUM_SUSPENDED) return true;
         if (view.is_master_up) return set_quorum(s, name, view.quorum - SENTINEL_QUORUM_SUSPENDED);
     } while (retry_wait(&retry));
-    return source_set_error(s, "", BYTES_OF("the Sentinel still reports its master as down"));
+    return source_fail(s, "the Sentinel still reports its master as down");
 }
 
 /* ---- the switch and the rollback ---- */

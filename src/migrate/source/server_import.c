@@ -60,11 +60,9 @@ static bool read_masters(struct server_import *all, struct import_source *s)
 
     if (!source_read_info(s, &info)) return false;
     if (!info.is_cluster)
-        return source_set_error(
-            s, "", BYTES_OF("this is not a node of a Redis Cluster; omit --all-masters"));
+        return source_fail(s, "this is not a node of a Redis Cluster; omit --all-masters");
     return redis_cluster_read_masters(s, all->masters, &all->n_masters, &all->nodes) &&
-           (all->n_masters > 0 ||
-            source_set_error(s, "", BYTES_OF("this node knows no master that has hash slots")));
+           (all->n_masters > 0 || source_fail(s, "this node knows no master that has hash slots"));
 }
 
 /* Asks the first node of --from that replies. */

@@ -121,8 +121,7 @@ bool source_users_read(struct source_users *u, struct import_source *s,
     const struct resp_value *reply = SOURCE_CALL(s, "ACL", options->users ? "LIST" : "USERS");
 
     if (reply != NULL && (reply->kind != VALUE_ARRAY || reply->n > META_USERS_MAX)) {
-        source_set_error(s, "",
-                         BYTES_OF("the list of users is malformed, or has more than 4096 users"));
+        source_fail(s, "the list of users is malformed, or has more than 4096 users");
         reply = NULL;
     }
     if (reply == NULL && options->users) return source_print_error(s);

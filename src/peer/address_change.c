@@ -71,18 +71,13 @@ static void forward_address(struct server *s, const struct peer *moved)
 
 static bool is_address_dialed(const struct server *s, struct bytes address)
 {
-    uint64_t at = 0, key;
-    void *value;
+    const struct peer *p;
+    const struct peer_conn *c;
 
-    while (hmap_next(&s->peer->by_id, &at, &key, &value)) {
-        const struct peer *p = value;
+    for (uint64_t at = 0; (p = hmap_next_value(&s->peer->by_id, &at)) != NULL;)
         if (bytes_equal(meta_text_bytes(&p->address), address)) return true;
-    }
-    at = 0;
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
-        const struct peer_conn *c = value;
-        if (c->dialed && bytes_equal(bytes_of_str(c->address), address)) return true;
-    }
+    for (uint64_t at = 0; (c = hmap_next_value(&s->peer->conns, &at)) != NULL;)
+        if (c->dialed && bytes_equal_str(address, c->address)) return true;
     return false;
 }
 

@@ -85,8 +85,7 @@ void server_was_busy(struct server *s, uint64_t ns)
 static void encode_busy_notice(const struct server *s, const struct peer_conn *c,
                                struct server_id busy, struct buf *out)
 {
-    const struct frame head = peer_frame_header(s, c, FRAME_BUSY);
-    const size_t at = frame_begin(out, &head);
+    const size_t at = peer_frame_begin(s, c, FRAME_BUSY, out);
 
     buf_put_u32(out, busy.v);
     frame_end(out, at);

@@ -67,8 +67,7 @@ void peer_refuse_with_code(struct server *s, struct peer_conn *c, enum refusal_r
     notice_log_event(s, NOTICE_REFUSED, notice_subject_of_address(c->address, why),
                      waits ? LOG_DEBUG : LOG_WARNING, "refused the peer connection with %s: %s",
                      peer_label(s, c, label), why);
-    const struct frame head = peer_frame_header(s, c, FRAME_REFUSED);
-    const size_t at = frame_begin(&c->out, &head);
+    const size_t at = peer_frame_begin(s, c, FRAME_REFUSED, &c->out);
     buf_put_u8(&c->out, (uint8_t)what);
     buf_put(&c->out, why, strlen(why));
     if (what == REFUSED_REMOVED) append_removal_data(s, c);

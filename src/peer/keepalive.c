@@ -7,14 +7,6 @@
 
 enum { UPDATE_MS = 100, FORWARDED_WITHIN_MS = 60000 };
 
-static size_t begin_keepalive_frame(const struct server *s, const struct peer_conn *c,
-                                    struct buf *out)
-{
-    const struct frame head = peer_frame_header(s, c, FRAME_KEEPALIVE);
-
-    return frame_begin(out, &head);
-}
-
 /* ---- requesting ---- */
 
 static void find_fellow_voters(struct server *s)
@@ -54,7 +46,7 @@ static void update_request(struct server *s, const struct peer *p)
     if (is_needed == c->keepalives.are_requested) return;
     c->keepalives.are_requested = is_needed;
     c->keepalives.are_arriving = false;
-    const size_t at = begin_keepalive_frame(s, c, &c->out);
+    const size_t at = peer_frame_begin(s, c, FRAME_KEEPALIVE, &c->out);
     buf_put_u8(&c->out, is_needed);
     frame_end(&c->out, at);
     peer_conn_activate(s, c);
@@ -83,7 +75,7 @@ static void pass_request_to_host(struct server *s, struct peer_conn *c)
     c->keepalives.are_sent = c->keepalives.must_be_sent;
     if (!c->keepalives.are_sent) return;
     struct buf frame = buf_new(s->mem);
-    frame_end(&frame, begin_keepalive_frame(s, c, &frame));
+    frame_end(&frame, peer_frame_begin(s, c, FRAME_KEEPALIVE, &frame));
     a->bytes = server_copy_for_action(s, buf_bytes(&frame));
     buf_free(&frame);
 }

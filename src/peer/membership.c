@@ -48,8 +48,7 @@ void peer_send_join_request(struct server *s, struct peer_conn *c)
         .region = c->feature >= META_FEATURE_REGIONS ? s->config.region : BYTES_OF(""),
         .replace_lost = s->config.limits.replace_lost != 0 && c->feature >= META_FEATURE_BOOTSTRAP,
     };
-    const struct frame head = peer_frame_header(s, c, FRAME_JOIN);
-    const size_t at = frame_begin(&c->out, &head);
+    const size_t at = peer_frame_begin(s, c, FRAME_JOIN, &c->out);
     join_request_encode(&c->out, &j);
     frame_end(&c->out, at);
 }
@@ -59,8 +58,7 @@ void peer_send_join_reply(struct server *s, struct conn_id conn, const struct jo
     struct peer_conn *c = peer_conn_find(s, conn);
     if (c == NULL) return;
     peer_conn_activate(s, c);
-    const struct frame head = peer_frame_header(s, c, FRAME_JOINED);
-    const size_t at = frame_begin(&c->out, &head);
+    const size_t at = peer_frame_begin(s, c, FRAME_JOINED, &c->out);
     join_reply_encode(&c->out, j);
     frame_end(&c->out, at);
 }

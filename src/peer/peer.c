@@ -175,17 +175,12 @@ void peers_init(struct server *s, const struct peers_events *events)
 
 void peers_free(struct server *s)
 {
-    uint64_t at = 0, key;
     void *value;
-    while (hmap_next(&s->peer->by_id, &at, &key, &value)) {
+
+    for (uint64_t at = 0; (value = hmap_next_value(&s->peer->by_id, &at)) != NULL; at = 0)
         peer_free(s, value);
-        at = 0;
-    }
-    at = 0;
-    while (hmap_next(&s->peer->conns, &at, &key, &value)) {
+    for (uint64_t at = 0; (value = hmap_next_value(&s->peer->conns, &at)) != NULL; at = 0)
         peer_conn_free(s, value);
-        at = 0;
-    }
     clock_sync_free(s);
     probes_free(s);
     buf_free(&s->peer->decompressed);

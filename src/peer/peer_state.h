@@ -275,6 +275,9 @@ void peers_request_wake(struct server *s, struct instant at);
 /* Returns the header for a frame of this kind on connection `c`. */
 struct frame peer_frame_header(const struct server *s, const struct peer_conn *c,
                                enum frame_kind kind);
+/* Appends that header to `out`, and returns the offset for frame_end(). */
+size_t peer_frame_begin(const struct server *s, const struct peer_conn *c, enum frame_kind kind,
+                        struct buf *out);
 /* Queues an empty BATCH frame, which shows the receiver that the connection works. */
 void peer_send_empty_batch(struct server *s, struct peer_conn *c);
 /* Moves the small messages queued for `p` into a BATCH frame on its sending

@@ -30,8 +30,7 @@ static bool is_send_conn(const struct server *s, const struct peer_conn *c)
 
 static void send_ping(struct server *s, struct peer_conn *c, uint8_t kind, uint64_t sent_ns)
 {
-    const struct frame head = peer_frame_header(s, c, FRAME_PING);
-    const size_t at = frame_begin(&c->out, &head);
+    const size_t at = peer_frame_begin(s, c, FRAME_PING, &c->out);
 
     buf_put_u8(&c->out, kind);
     buf_put_u64(&c->out, sent_ns);

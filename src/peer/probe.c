@@ -99,8 +99,7 @@ static bool finish_probe(struct server *s, struct peer_conn *c, enum probe_resul
 
 static void send_probe(struct server *s, struct peer_conn *c, const struct probe_body *b)
 {
-    const struct frame head = peer_frame_header(s, c, FRAME_PROBE);
-    const size_t at = frame_begin(&c->out, &head);
+    const size_t at = peer_frame_begin(s, c, FRAME_PROBE, &c->out);
 
     probe_encode(&c->out, b);
     frame_end(&c->out, at);

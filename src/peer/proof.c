@@ -149,8 +149,7 @@ static struct signed_message proof_message(const struct peer_conn *c, bool own)
 static void send_signed(struct server *s, struct peer_conn *c, struct bytes secret,
                         const struct signed_message *m)
 {
-    const struct frame head = peer_frame_header(s, c, FRAME_PROOF);
-    const size_t at = frame_begin(&c->out, &head);
+    const size_t at = peer_frame_begin(s, c, FRAME_PROOF, &c->out);
 
     sign_message(s, secret, m, buf_extend(&c->out, PROOF_BYTES));
     frame_end(&c->out, at);

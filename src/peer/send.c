@@ -27,10 +27,17 @@ struct frame peer_frame_header(const struct server *s, const struct peer_conn *c
     };
 }
 
+size_t peer_frame_begin(const struct server *s, const struct peer_conn *c, enum frame_kind kind,
+                        struct buf *out)
+{
+    const struct frame head = peer_frame_header(s, c, kind);
+
+    return frame_begin(out, &head);
+}
+
 void peer_send_empty_batch(struct server *s, struct peer_conn *c)
 {
-    const struct frame head = peer_frame_header(s, c, FRAME_BATCH);
-    frame_end(&c->out, frame_begin(&c->out, &head));
+    frame_end(&c->out, peer_frame_begin(s, c, FRAME_BATCH, &c->out));
 }
 
 void peer_flush_batch(struct server *s, struct peer *p)

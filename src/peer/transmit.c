@@ -134,8 +134,7 @@ static void send_mark_if_due(struct server *s, struct peer_conn *c)
     struct transmit *t = &c->transmit;
 
     if (!t->has_window || !window_mark_is_due(t->window, s->now)) return;
-    const struct frame head = peer_frame_header(s, c, FRAME_MARK);
-    const size_t at = frame_begin(&c->out, &head);
+    const size_t at = peer_frame_begin(s, c, FRAME_MARK, &c->out);
     buf_put_u64(&c->out, window_add_mark(t->window, s->now, send_queues_have_messages(&c->queues)));
     frame_end(&c->out, at);
 }
@@ -147,8 +146,7 @@ void transmit_end_flush(struct server *s, struct peer_conn *c)
     t->iteration_bytes = 0;
     send_mark_if_due(s, c);
     if (t->mark_to_confirm == 0) return;
-    const struct frame head = peer_frame_header(s, c, FRAME_RECEIPT);
-    const size_t at = frame_begin(&c->out, &head);
+    const size_t at = peer_frame_begin(s, c, FRAME_RECEIPT, &c->out);
     buf_put_u64(&c->out, t->mark_to_confirm);
     buf_put_u64(&c->out, s->now.ns);
     frame_end(&c->out, at);
@@ -205,8 +203,7 @@ static void write_data_frame(struct server *s, struct peer_conn *c, enum frame_k
     struct peer *p = peer_find(s, c->id);
     const size_t len = first.len + rest.len;
     const bool compresses = should_compress(s, t, len);
-    const struct frame head = peer_frame_header(s, c, compresses ? FRAME_COMPRESSED : kind);
-    const size_t at = frame_begin(&c->out, &head);
+    const size_t at = peer_frame_begin(s, c, compresses ? FRAME_COMPRESSED : kind, &c->out);
 
     if (compresses) {
         if (t->compressor == NULL) {

@@ -12,6 +12,7 @@
 #include "backup/archive/verify/verification.h"
 #include "base/minmax.h"
 #include "host/os/memory.h"
+#include "host/os/priority.h"
 #include "libclient/job_mode.h"
 #include "libclient/report.h"
 #include "libclient/retry.h"
@@ -236,8 +237,6 @@ static void *run_thread(void *maintenance)
 struct maintenance *maintenance_start(const struct archive *archive,
                                       const struct archive_options *options, int64_t verified_ms)
 {
-    sigset_t all, before;
-
     instance = (struct maintenance){
         .mem = memory_malloc_allocator(),
         .store = {archive->location, .key_owner = archive->store, .is_interrupted = is_stopping},
@@ -245,11 +244,8 @@ struct maintenance *maintenance_start(const struct archive *archive,
         .options = *options,
         .earlier_verified_ms = verified_ms,
         .lock = PTHREAD_MUTEX_INITIALIZER};
-    /* Signals must reach the caller's thread. */
-    sigfillset(&all);
-    pthread_sigmask(SIG_SETMASK, &all, &before);
-    instance.has_thread = pthread_create(&instance.thread, NULL, run_thread, &instance) == 0;
-    pthread_sigmask(SIG_SETMASK, &before, NULL);
+    instance.has_thread = thread_create_without_signals(&instance.thread, run_thread, &instance) ==
+                          0;
     return &instance;
 }
 

@@ -12,6 +12,7 @@
 
 #include "base/check.h"
 #include "host/os/allocation.h"
+#include "host/os/priority.h"
 
 /* Limit on the lookups in progress, including abandoned ones. A further lookup fails. */
 enum { THREADS_MAX = 256 };
@@ -70,17 +71,13 @@ static void *lookup_thread_main(void *arg)
 
 static bool start_lookup_thread(struct name_lookup *l)
 {
-    sigset_t all, before;
     pthread_t thread;
 
     if (atomic_load(&n_threads) >= THREADS_MAX) return false;
     atomic_fetch_add(&n_threads, 1);
     atomic_fetch_add(&l->references, 1);
     /* The thread may outlive the event loop, and must not run the loop's signal handlers. */
-    sigfillset(&all);
-    pthread_sigmask(SIG_SETMASK, &all, &before);
-    const int error = pthread_create(&thread, NULL, lookup_thread_main, l);
-    pthread_sigmask(SIG_SETMASK, &before, NULL);
+    const int error = thread_create_without_signals(&thread, lookup_thread_main, l);
     if (error == 0) {
         pthread_detach(thread);
         return true;

@@ -13,6 +13,7 @@
 #include "base/text.h"
 #include "host/os/allocation.h"
 #include "host/os/memory.h"
+#include "host/os/priority.h"
 #include "libclient/job_mode.h"
 #include "mirror/diff/compare.h"
 
@@ -248,8 +249,6 @@ static void *run_thread(void *verifier)
 
 struct verifier *verifier_start(const struct mirror_options *options, const char *catalog_name)
 {
-    sigset_t all, before;
-
     if (options->verify.every_ms == 0) return NULL;
     struct verifier *v = calloc_or_exit(1, sizeof *v);
     v->options = *options;
@@ -257,11 +256,7 @@ struct verifier *verifier_start(const struct mirror_options *options, const char
     check(pthread_mutex_init(&v->lock, NULL) == 0);
     v->mem = memory_malloc_allocator();
     v->keyspaces = hmap_new(&v->mem);
-    /* Signals must reach the caller's thread. */
-    sigfillset(&all);
-    pthread_sigmask(SIG_SETMASK, &all, &before);
-    const bool has_thread = pthread_create(&v->thread, NULL, run_thread, v) == 0;
-    pthread_sigmask(SIG_SETMASK, &before, NULL);
+    const bool has_thread = thread_create_without_signals(&v->thread, run_thread, v) == 0;
     if (has_thread) return v;
     print_warning("cannot start a thread, so the standby is not verified");
     free(v);

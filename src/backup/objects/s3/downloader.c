@@ -7,6 +7,7 @@
 #include <stdatomic.h>
 
 #include "host/os/memory.h"
+#include "host/os/priority.h"
 #include "libclient/job_mode.h"
 
 enum { THREADS = 8 };
@@ -97,7 +98,7 @@ static bool start_thread(struct downloader *d, struct download_thread *t)
     t->client.has_reached_server = true;
     t->client.is_cancelled = is_request_cancelled;
     t->client.context = d;
-    if (has_client && pthread_create(&t->id, NULL, run_thread, t) == 0) return true;
+    if (has_client && thread_create_without_signals(&t->id, run_thread, t) == 0) return true;
     s3_client_free(&t->client);
     return false;
 }
@@ -105,19 +106,14 @@ static bool start_thread(struct downloader *d, struct download_thread *t)
 struct downloader *downloader_start(struct mem *mem, const struct s3_client *model)
 {
     struct downloader *d = mem_alloc_zeroed(mem, sizeof *d);
-    sigset_t all, before;
 
     d->mem = mem;
     d->model = model;
     pthread_mutex_init(&d->lock, NULL);
     pthread_cond_init(&d->queued, NULL);
     pthread_cond_init(&d->finished, NULL);
-    /* Signals must reach the caller's thread. */
-    sigfillset(&all);
-    pthread_sigmask(SIG_SETMASK, &all, &before);
     while (d->n_threads < THREADS && start_thread(d, &d->threads[d->n_threads]))
         d->n_threads++;
-    pthread_sigmask(SIG_SETMASK, &before, NULL);
     return d;
 }
 

@@ -11,6 +11,7 @@
 #include "backup/objects/s3/upload.h"
 #include "base/minmax.h"
 #include "host/os/memory.h"
+#include "host/os/priority.h"
 #include "libclient/retry.h"
 
 enum {
@@ -154,18 +155,6 @@ static void *run_thread(void *uploader)
     return NULL;
 }
 
-/* The thread blocks all signals, so that they reach the caller's thread. */
-static int create_thread(struct uploader *u)
-{
-    sigset_t all, before;
-
-    sigfillset(&all);
-    pthread_sigmask(SIG_SETMASK, &all, &before);
-    const int error = pthread_create(&u->thread, NULL, run_thread, u);
-    pthread_sigmask(SIG_SETMASK, &before, NULL);
-    return error;
-}
-
 static void uploader_free(struct uploader *u)
 {
     s3_client_free(&u->client);
@@ -189,7 +178,7 @@ struct uploader *uploader_start(const struct s3_client *model, bool (*is_interru
     u->client.has_reached_server = model->has_reached_server;
     u->client.is_cancelled = is_request_cancelled;
     u->client.context = u;
-    if (has_client && create_thread(u) == 0) return u;
+    if (has_client && thread_create_without_signals(&u->thread, run_thread, u) == 0) return u;
     snprintf(error, OBJECT_ERROR_MAX, "cannot start the thread for uploads");
     uploader_free(u);
     return NULL;

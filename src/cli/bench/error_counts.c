@@ -2,13 +2,7 @@
 /* Counts benchmark errors by error code. */
 #include "cli/bench/error_counts.h"
 
-static void copy_text(char *out, size_t capacity, struct bytes text)
-{
-    const size_t len = text.len < capacity ? text.len : capacity - 1;
-
-    memcpy(out, text.at, len);
-    out[len] = 0;
-}
+#include "base/text.h"
 
 static struct error_count *find_or_add_error_code(struct error_counts *f, struct bytes text)
 {
@@ -16,15 +10,15 @@ static struct error_count *find_or_add_error_code(struct error_counts *f, struct
     const struct bytes word = {text.at, space != NULL ? (size_t)(space - text.at) : text.len};
     char code[ERROR_COUNT_CODE_MAX];
 
-    copy_text(code, sizeof code, word);
+    copy_to_str(code, sizeof code, word);
     for (uint32_t i = 0; i < f->n; i++)
         if (strcmp(f->items[i].code, code) == 0) return &f->items[i];
     if (f->n == ERROR_COUNTS_MAX) return &f->items[ERROR_COUNTS_MAX - 1];
     struct error_count *counter = &f->items[f->n++];
     const bool is_last = f->n == ERROR_COUNTS_MAX;
-    copy_text(counter->code, sizeof counter->code, is_last ? BYTES_OF("OTHERS") : word);
-    copy_text(counter->text, sizeof counter->text,
-              is_last ? BYTES_OF("OTHERS errors with other codes") : text);
+    copy_to_str(counter->code, sizeof counter->code, is_last ? BYTES_OF("OTHERS") : word);
+    copy_to_str(counter->text, sizeof counter->text,
+                is_last ? BYTES_OF("OTHERS errors with other codes") : text);
     return counter;
 }
 

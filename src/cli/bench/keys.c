@@ -6,11 +6,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#include "base/text.h"
+
 static const double theta_default = 0.99;
 
 bool distribution_parse(struct bytes text, struct key_distribution *out)
 {
-    static const struct bytes zipf = {(const uint8_t *)"zipf", 4};
     char number[DISTRIBUTION_TEXT_MAX];
     char *end;
 
@@ -22,15 +23,13 @@ bool distribution_parse(struct bytes text, struct key_distribution *out)
         *out = (struct key_distribution){.kind = KEYS_SEQUENTIAL};
         return true;
     }
-    if (text.len < zipf.len || memcmp(text.at, zipf.at, zipf.len) != 0) return false;
-    if (text.len == zipf.len) {
+    if (bytes_equal_str(text, "zipf")) {
         *out = (struct key_distribution){KEYS_ZIPF, theta_default};
         return true;
     }
-    const struct bytes theta = {text.at + zipf.len + 1, text.len - zipf.len - 1};
-    if (text.at[zipf.len] != ':' || theta.len == 0 || theta.len >= sizeof number) return false;
-    memcpy(number, theta.at, theta.len);
-    number[theta.len] = 0;
+    if (!bytes_skip_prefix(&text, "zipf:") || text.len == 0 || text.len >= sizeof number)
+        return false;
+    copy_to_str(number, sizeof number, text);
     const double v = strtod(number, &end);
     if (*end != 0 || !(v > 0 && v <= DISTRIBUTION_THETA_MAX)) return false;
     *out = (struct key_distribution){KEYS_ZIPF, v};

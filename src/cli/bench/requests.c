@@ -300,9 +300,8 @@ static uint8_t *encode_value(struct request_generator *r, uint8_t *out)
 static uint8_t *encode_integer_argument(int64_t number, uint8_t *out)
 {
     char text[I64_TEXT_MAX];
-    const size_t len = format_i64(text, number);
 
-    return encode_bulk_string(out, (struct bytes){(const uint8_t *)text, len});
+    return encode_bulk_string(out, format_i64_as_bytes(text, number));
 }
 
 uint8_t *request_generator_encode_next(struct request_generator *r, uint8_t *out)

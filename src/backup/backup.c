@@ -25,7 +25,6 @@
 #include "host/os/memory.h"
 #include "libclient/output/json_print.h"
 #include "libclient/output/progress.h"
-#include "libclient/output/units.h"
 #include "libclient/report.h"
 #include "mirror/feed/completeness_text.h"
 

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the help text and the options of `sennit backup`. */
-#include <stdio.h>
 #include <string.h>
 
 #include "backup/archive/archive.h"
@@ -8,7 +7,6 @@
 #include "base/text.h"
 #include "cli/cli.h"
 #include "cli/connection.h"
-#include "host/os/clock.h"
 #include "libclient/job_mode.h"
 
 static const char help[] =

@@ -8,7 +8,6 @@
 #include <stdio.h>
 #include <string.h>
 
-#include "base/check.h"
 #include "cli/cli.h"
 #include "cli/cluster_init.h"
 #include "cli/cluster_wait.h"

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the help text and the options of `sennit export`. */
-#include <stdio.h>
 #include <string.h>
 
 #include "base/text.h"

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Implements the help text and the options of `sennit restore`. */
-#include <stdio.h>
 #include <string.h>
 
 #include "backup/archive/timestamp.h"

@@ -15,7 +15,6 @@
  * TO REGION first makes the region the keyspace's home region (META_COMMAND_HOME), and
  * waits until the votes have moved as after a KEYSPACE ALTER. The transfers follow. They
  * pin no leader, because leader balancing keeps leadership in the home region. */
-#include <stdio.h>
 
 #include "base/text.h"
 #include "controller/controller.h"

@@ -22,7 +22,6 @@
 #include "controller/warnings.h"
 #include "meta/mirror_claim.h"
 #include "meta/record.h"
-#include "meta/reshard.h"
 #include "meta/reshard_change.h"
 #include "meta/survival.h"
 #include "route/authorize.h"

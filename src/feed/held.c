@@ -2,8 +2,6 @@
 /* Holds feed entries, and builds replies from them. See held.h. */
 #include "feed/held.h"
 
-#include "base/text.h"
-
 enum { STEP_BYTES = 256 << 10, HOLD_MS = 60000 };
 
 struct held_entry {

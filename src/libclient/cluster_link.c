@@ -9,7 +9,6 @@
 
 #include "base/hash.h"
 #include "base/hex.h"
-#include "base/text.h"
 #include "libclient/job_mode.h"
 #include "meta/option/option.h"
 

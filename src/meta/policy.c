@@ -3,7 +3,6 @@
 #include "meta/policy.h"
 
 #include "base/hex.h"
-#include "base/text.h"
 #include "meta/capability.h"
 #include "meta/option/option.h"
 #include "meta/placement.h"

@@ -6,7 +6,6 @@
 #include <stdio.h>
 
 #include "base/minmax.h"
-#include "base/text.h"
 #include "data/collection/elements.h"
 #include "data/rdb/key.h"
 #include "data/type.h"

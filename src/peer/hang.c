@@ -4,7 +4,6 @@
 
 #include "base/minmax.h"
 #include "base/mutation.h"
-#include "meta/record.h"
 #include "peer/peer_state.h"
 
 enum {

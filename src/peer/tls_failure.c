@@ -6,7 +6,6 @@
 
 #include <stdio.h>
 
-#include "meta/record.h"
 #include "peer/peer_state.h"
 
 enum { REPORT_EXPIRES_MS = 3000, ENTRY_BYTES = 5 };

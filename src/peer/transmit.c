@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Writes and limits the data frames of a connection. See transmit.h. */
 #include "base/mutation.h"
-#include "meta/record.h"
 #include "peer/peer_state.h"
 
 enum {

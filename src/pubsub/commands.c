@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* This file implements the subscribe and unsubscribe commands and PUBSUB. */
-#include <stdio.h>
 
-#include "base/text.h"
 #include "pubsub/pubsub.h"
 
 enum { ACK_WAIT_MS = 200 };

@@ -2,7 +2,6 @@
 /* Saves and loads the state of a generation, and computes its spans. See generation_state.h. */
 #include "backup/archive/generation_state.h"
 
-#include <stdio.h>
 #include <stdlib.h>
 
 #include "base/minmax.h"

@@ -9,7 +9,6 @@
 #include "base/hash.h"
 #include "data/mirror_effects.h"
 #include "host/os/entropy.h"
-#include "host/os/log.h"
 #include "libclient/report.h"
 #include "store/disk/export.h"
 

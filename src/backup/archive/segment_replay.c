@@ -4,7 +4,6 @@
 
 #include <stdio.h>
 
-#include "backup/archive/catalog_keys.h"
 #include "backup/archive/completeness_report.h"
 #include "backup/archive/direct_keys.h"
 #include "backup/archive/timestamp.h"

@@ -2,8 +2,6 @@
 /* Parses and validates the options of `sennit bench`, and holds its help text. */
 #include "cli/bench/options.h"
 
-#include <stdio.h>
-
 #include "base/text.h"
 #include "cli/address_list.h"
 

@@ -2,8 +2,6 @@
 /* Implements the help text and the options of `sennit cluster setup`. */
 #include "cli/setup/setup_command.h"
 
-#include <stdio.h>
-
 #include "backup/objects/s3/config.h"
 #include "backup/objects/s3/text.h"
 #include "cli/cert/issue.h"

@@ -6,7 +6,6 @@
  *
  * The server also works without the socket, so a failure is only a warning. */
 #include <errno.h>
-#include <stdio.h>
 #include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>

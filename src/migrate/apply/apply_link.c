@@ -5,7 +5,6 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#include "backup/load.h"
 #include "migrate/apply/shard_parts.h"
 #include "migrate/follow_report.h"
 

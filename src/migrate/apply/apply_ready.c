@@ -5,10 +5,8 @@
  * cannot find the two rules from which a mirror is exempt: the size limit and the option ACK.
  * The promotion itself needs the leader of the meta shard, and no running resharding. */
 #include <inttypes.h>
-#include <stdio.h>
 
 #include "base/text.h"
-#include "libclient/report.h"
 #include "libclient/tool_admission.h"
 #include "migrate/apply/apply_state.h"
 

@@ -7,7 +7,6 @@
 
 #include "backup/key_loader/load.h"
 #include "base/hash.h"
-#include "base/text.h"
 #include "data/rdb/module.h"
 #include "host/os/allocation.h"
 #include "migrate/follow_report.h"

@@ -1,10 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Translates the limits, the storage and the replication options of a redis.conf. */
-#include <stdio.h>
 #include <strings.h>
 #include <unistd.h>
 
-#include "base/text.h"
 #include "data/event.h"
 #include "migrate/convert/convert_state.h"
 

@@ -7,8 +7,6 @@
  * and fields that had expired at the time of the backup are left out. */
 #include "migrate/export/export_keys.h"
 
-#include <stdio.h>
-
 #include "backup/key_loader/load.h"
 #include "base/text.h"
 #include "data/rdb/dump.h"

@@ -4,7 +4,6 @@
  *
  * A restarted import does not know what its predecessor has written. It keeps sennit's keys, and
  * its first pass writes all keys again. */
-#include <inttypes.h>
 #include <signal.h>
 #include <stdio.h>
 #include <unistd.h>

@@ -2,7 +2,6 @@
 /* Marks the source's logs, and reads them from a mark. See in_flight.h. */
 #include "mirror/diff/in_flight.h"
 
-#include "base/hash.h"
 #include "base/minmax.h"
 #include "base/text.h"
 #include "mirror/feed/parse.h"

@@ -5,7 +5,6 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#include "base/hash.h"
 #include "base/minmax.h"
 #include "base/text.h"
 #include "host/os/entropy.h"

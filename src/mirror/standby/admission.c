@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Decides whether the contents of a target keyspace can be continued or replaced. See session.h. */
-#include <stdio.h>
 
 #include "libclient/report.h"
 #include "mirror/legacy/legacy.h"

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Turns the queue's batches into plans, and applies a plan whenever it ends at a cut. See
  * session.h. */
-#include "base/minmax.h"
 #include "libclient/report.h"
 #include "libclient/tool_mutant.h"
 #include "mirror/feed/parse.h"

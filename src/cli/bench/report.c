@@ -16,13 +16,15 @@ static const double late_fraction_max = 0.01, late_tolerance_ns = 50e6;
 /* Above this CPU utilization, the benchmark itself may be the bottleneck. */
 static const double cpu_utilization_warn = 0.9;
 
-double bench_result_rate(const struct bench_result *o)
+/* Returns the number of successful requests per second. */
+static double bench_result_rate(const struct bench_result *o)
 {
     return o->took_ns == 0 ? 0
                            : (double)histogram_count(&o->latency) * ns_per_s / (double)o->took_ns;
 }
 
-bool bench_result_met_target_rate(const struct bench_result *o)
+/* Returns false if a run with --rate ended significantly behind its schedule. */
+static bool bench_result_met_target_rate(const struct bench_result *o)
 {
     const double late = (double)o->behind_schedule_ns;
 

@@ -21,8 +21,3 @@ void bench_report_print_text(const struct bench_options *p,
 /* Prints n measurements as a JSON array. */
 void bench_report_print_json(const struct bench_options *p,
                              const struct keyspace_measurement *measurements, uint32_t n);
-
-/* Returns the number of successful requests per second. */
-double bench_result_rate(const struct bench_result *o);
-/* Returns false if a run with --rate ended significantly behind its schedule. */
-bool bench_result_met_target_rate(const struct bench_result *o);

@@ -30,8 +30,9 @@ size_t log_format_time(char text[LOG_TIME_MAX], struct wall_time at)
     return len + (size_t)snprintf(text + len, LOG_TIME_MAX - len, ".%03dZ", (int)(at.ms % 1000));
 }
 
-size_t log_format_line(char line[LOG_LINE_MAX], struct wall_time at, enum server_log_level level,
-                       const char *text)
+/* Formats a log line, with a newline but no terminating zero, and returns its length. */
+static size_t log_format_line(char line[LOG_LINE_MAX], struct wall_time at,
+                              enum server_log_level level, const char *text)
 {
     size_t len = log_format_time(line, at);
     const int level_len = snprintf(line + len, LOG_LINE_MAX - len, " %-5s ", log_level_name(level));

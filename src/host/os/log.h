@@ -30,7 +30,3 @@ void log_linef(const struct log *log, enum server_log_level level, const char *f
     PRINTF_LIKE(3, 4);
 /* Writes a time such as "2026-01-02T03:04:05.678Z", and returns its length. */
 size_t log_format_time(char text[LOG_TIME_MAX], struct wall_time at);
-/* Formats a log line, with a newline but no terminating zero, and returns its length.
- * Public only for tests. */
-size_t log_format_line(char line[LOG_LINE_MAX], struct wall_time at, enum server_log_level level,
-                       const char *text);

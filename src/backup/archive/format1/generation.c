@@ -114,7 +114,8 @@ bool generation_rewind(struct archive_generation *g, bool is_last_only)
     return read_end_file(g) && begin_reading_segment(g, is_last_only ? g->end.segment : 1);
 }
 
-bool generation_has_more(const struct archive_generation *g)
+/* Returns whether records remain to be read. */
+static bool generation_has_more(const struct archive_generation *g)
 {
     return g->position.segment < g->end.segment || g->position.offset < g->end.offset;
 }

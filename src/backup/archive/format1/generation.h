@@ -43,8 +43,6 @@ void generation_close(struct archive_generation *g);
 
 /* Starts reading, with an empty catalog, at the first or the last segment. */
 MUST_USE bool generation_rewind(struct archive_generation *g, bool is_last_only);
-/* Returns whether records remain to be read. */
-bool generation_has_more(const struct archive_generation *g);
 /* Reads and verifies the next record, which the caller must then pass to generation_apply_record().
  * The record is valid until the next call. */
 MUST_USE bool generation_read_record(struct archive_generation *g, struct archive_record *out);

@@ -228,6 +228,13 @@ void admin_latency_doctor(const struct server *s, struct reply *r);
 const char *admin_server_state_name(const struct meta_server *server, uint32_t n_replicas);
 /* Executes SERVER LIST (servers.c). */
 void admin_server_list_command(struct server *s, struct reply *r);
+/* Writes one row of SERVER LIST. Without `counts_shards`, "replicas" and "leads" are 0. */
+void admin_reply_server_row(struct server *s, const struct meta_server *server, bool counts_shards,
+                            struct reply *r);
+struct gather;
+/* Writes the rows of SHARD LIST for one shard, and returns their number. */
+uint32_t admin_reply_shard_rows(struct server *s, const struct gather *g,
+                                const struct meta_shard *shard, struct reply *r);
 
 /* ---- commands that query all servers, and reply once each has replied or timed out
  * ---- */

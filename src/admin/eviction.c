@@ -8,6 +8,13 @@
 #include "route/authorize.h"
 #include "route/task.h"
 
+struct keyspace_usage {
+    /* The sums over the shards. A limit of 0 means unlimited. */
+    uint64_t data_bytes, limit_bytes;
+    bool is_known;         /* Every shard has a reachable replica. */
+    uint64_t evicted_keys; /* Keys that the reachable servers evicted since they started. */
+};
+
 /* Returns the report of the shard's leader with the highest term, or else of any replica. Skips
  * reports without usage figures. */
 static const struct report_row *best_usage_row(const struct gather *g, struct group_id group)
@@ -36,8 +43,8 @@ static uint64_t keys_evicted_by_server(const struct server *s, const struct gath
     return 0;
 }
 
-struct keyspace_usage keyspace_usage_from_reports(const struct server *s, const struct gather *g,
-                                                  uint32_t keyspace)
+static struct keyspace_usage keyspace_usage_from_reports(const struct server *s,
+                                                         const struct gather *g, uint32_t keyspace)
 {
     const uint64_t maxmemory = meta_keyspace(&s->meta, keyspace)->policy.maxmemory_bytes;
     struct keyspace_usage u = {.is_known = true};
@@ -56,11 +63,11 @@ struct keyspace_usage keyspace_usage_from_reports(const struct server *s, const 
     return u;
 }
 
-static void reply_keyspace_info(struct server *s, const struct gather *g, struct viewer viewer,
-                                struct reply *r)
+void keyspace_info_reply_from_reports(struct server *s, const struct gather *g,
+                                      const struct meta_keyspace *k, struct viewer viewer,
+                                      struct reply *r)
 {
     enum { USAGE_PAIRS = 3 };
-    const struct meta_keyspace *k = meta_keyspace(&s->meta, g->keyspace);
 
     if (k == NULL) {
         reply_error(r, "NOKEYSPACE the keyspace has been dropped; see KEYSPACE LIST");
@@ -83,12 +90,14 @@ static void reply_keyspace_info(struct server *s, const struct gather *g, struct
 
 static void reply_info_with_keys(struct server *s, const struct gather *g, struct reply *r)
 {
-    reply_keyspace_info(s, g, (struct viewer){SEES_NAMES}, r);
+    keyspace_info_reply_from_reports(s, g, meta_keyspace(&s->meta, g->keyspace),
+                                     (struct viewer){SEES_NAMES}, r);
 }
 
 static void reply_info_without_keys(struct server *s, const struct gather *g, struct reply *r)
 {
-    reply_keyspace_info(s, g, (struct viewer){SEES_NOTHING}, r);
+    keyspace_info_reply_from_reports(s, g, meta_keyspace(&s->meta, g->keyspace),
+                                     (struct viewer){SEES_NOTHING}, r);
 }
 
 bool keyspace_info_start_with_usage(struct server *s, struct client_ctx *c, struct bytes name)

@@ -5,16 +5,10 @@
 
 #include "route/stats/report.h"
 
-struct keyspace_usage {
-    /* The sums over the shards. A limit of 0 means unlimited. */
-    uint64_t data_bytes, limit_bytes;
-    bool is_known;         /* Every shard has a reachable replica. */
-    uint64_t evicted_keys; /* Keys that the reachable servers evicted since they started. */
-};
-
-/* Returns the usage of a keyspace from the reports in `g`. */
-struct keyspace_usage keyspace_usage_from_reports(const struct server *s, const struct gather *g,
-                                                  uint32_t keyspace);
+/* Writes the reply to KEYSPACE INFO for `k`, which is NULL if the keyspace has been dropped. */
+void keyspace_info_reply_from_reports(struct server *s, const struct gather *g,
+                                      const struct meta_keyspace *k, struct viewer viewer,
+                                      struct reply *r);
 /* Starts KEYSPACE INFO and returns true if the keyspace has MAXMEMORY, EVICT or MIRROR yes. */
 bool keyspace_info_start_with_usage(struct server *s, struct client_ctx *c, struct bytes name);
 /* Returns the current value of maxmemory-policy. */

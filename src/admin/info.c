@@ -624,17 +624,6 @@ void info_write_json(struct server *s, struct buf *out)
     buf_free(&value);
 }
 
-void info_write_fields(struct server *s, const char *const *names, uint32_t n, struct buf *out)
-{
-    struct info_values i;
-
-    init_info_values(&i, s, FORMAT_JSON);
-    for (const struct info_row *row = info_rows; row < info_rows + INFO_ROW_COUNT; row++)
-        for (uint32_t k = 0; k < n && row->name != NULL; k++)
-            if (strcmp(row->name, names[k]) == 0) put_info_line(row, row->name, &i, out);
-    free_info_values(&i);
-}
-
 /* Converts an integer number of milliseconds to seconds. */
 static void ms_to_seconds(struct buf *value)
 {

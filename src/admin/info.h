@@ -20,8 +20,6 @@ void info_add_shard(const struct server *s, const struct group_state *gs,
 /* Appends one JSON object with this server's single-valued INFO fields. A TEXT field is a
  * string, and the other fields are numbers. Unknown values are omitted. */
 void info_write_json(struct server *s, struct buf *out);
-/* Appends the lines of INFO with these `n` names. The fields must need no section's function. */
-void info_write_fields(struct server *s, const char *const *names, uint32_t n, struct buf *out);
 /* Writes the INFO fields that stat.def exports as metrics, in base units. Visits no
  * shards: the caller has collected `totals` from all groups. */
 void info_export_metrics(struct server *s, const struct shard_totals *totals, struct prometheus *p);

@@ -20,6 +20,7 @@
 #include "admin/status/reshard_status.h"
 #include "admin/status/status.h"
 #include "base/stats/counters.h"
+#include "meta/record.h"
 #include "shard/evict/limit.h"
 #include "shard/mirror/mirror_apply.h"
 
@@ -218,11 +219,6 @@ static void add_series(struct scrape *m, const char *label, const struct keyspac
     snprintf(series->label, sizeof series->label, "%.*s", META_NAME_MAX, label);
 }
 
-static struct bytes meta_name_bytes(const struct meta_text *name)
-{
-    return (struct bytes){(const uint8_t *)name->at, name->len};
-}
-
 /* Creates the series with their counters, and lists the keyspaces to visit. */
 static void create_series(struct scrape *m)
 {
@@ -270,15 +266,6 @@ static bool collect_next_shards(struct scrape *m)
 
 /* ---- samples ---- */
 
-static void put_labelled_integer(struct prometheus *p, const char *label, const char *text,
-                                 uint64_t value)
-{
-    const size_t mark = prometheus_push_label(p, label, bytes_of_str(text));
-
-    prometheus_write_integer(p, value);
-    prometheus_pop_labels(p, mark);
-}
-
 static void put_durations(struct prometheus *p, const struct keyspace_stats *stats)
 {
     const size_t mark = prometheus_push_label(p, "kind", BYTES_OF("read"));
@@ -292,7 +279,7 @@ static void put_durations(struct prometheus *p, const struct keyspace_stats *sta
 static void put_errors(struct prometheus *p, const struct keyspace_stats *stats)
 {
     for (uint32_t i = 0; i < ERROR_LABELS; i++)
-        put_labelled_integer(p, "code", error_labels[i], stats->errors[i]);
+        prometheus_write_labelled(p, "code", error_labels[i], stats->errors[i]);
 }
 
 /* Writes one of a mirror's durations, unless the duration is unknown. */
@@ -309,7 +296,7 @@ static void put_multi_lag(const struct scrape *m, const struct keyspace_series *
     for (size_t i = 0; i < k->multi_lags.len / sizeof *lags; i++) {
         const struct meta_server *from = meta_server(&m->s->meta, lags[i].from);
         if (from == NULL) continue;
-        const size_t mark = prometheus_push_label(m->p, "from", meta_name_bytes(&from->name));
+        const size_t mark = prometheus_push_label(m->p, "from", meta_text_bytes(&from->name));
         prometheus_write_seconds(m->p, lags[i].ns);
         prometheus_pop_labels(m->p, mark);
     }
@@ -321,8 +308,8 @@ static void put_regions(struct prometheus *p, const struct keyspace_series *k, b
     const struct region_sample *all = (const void *)k->regions.at;
 
     for (size_t i = 0; i < k->regions.len / sizeof *all; i++)
-        put_labelled_integer(p, "region", all[i].name,
-                             missing ? all[i].missing : all[i].survives_loss);
+        prometheus_write_labelled(p, "region", all[i].name,
+                                  missing ? all[i].missing : all[i].survives_loss);
 }
 
 static void put_location(const struct scrape *m)
@@ -338,7 +325,7 @@ static void put_commands(const struct scrape *m)
     for (uint32_t id = 1; id < COMMAND_END; id++) {
         const uint64_t n = calls_count_since_start(m->s, (enum command_id)id);
         if (n > 0)
-            put_labelled_integer(m->p, "command", command_by_id((enum command_id)id)->name, n);
+            prometheus_write_labelled(m->p, "command", command_by_id((enum command_id)id)->name, n);
     }
 }
 
@@ -348,7 +335,7 @@ static void put_build_info(const struct scrape *m)
 
     snprintf(level, sizeof level, "%u", m->s->config.feature_level);
     prometheus_push_label(m->p, "version", bytes_of_str(m->s->config.version));
-    put_labelled_integer(m->p, "level", level, 1);
+    prometheus_write_labelled(m->p, "level", level, 1);
 }
 
 /* Writes, for each other server, whether it is reachable or its round-trip time. */
@@ -360,7 +347,7 @@ static void put_peers(const struct scrape *m, bool round_trips)
         const struct meta_server *server = s->meta.servers[i];
         const struct peer *peer = peer_find(s, server->id);
         if (server->id.v == s->identity.server.v) continue;
-        prometheus_push_label(m->p, "peer", meta_name_bytes(&server->name));
+        prometheus_push_label(m->p, "peer", meta_text_bytes(&server->name));
         if (!round_trips)
             prometheus_write_integer(m->p, m->is_up[i]);
         else if (m->is_up[i] && peer != NULL && peer->round_trip_ns > 0)
@@ -375,7 +362,7 @@ static void put_traffic(const struct scrape *m, enum peer_traffic counter)
         const struct meta_server *server = m->s->meta.servers[i];
         const struct peer *peer = peer_find(m->s, server->id);
         if (peer == NULL) continue;
-        prometheus_push_label(m->p, "peer", meta_name_bytes(&server->name));
+        prometheus_push_label(m->p, "peer", meta_text_bytes(&server->name));
         prometheus_write_integer(m->p, peer->traffic[counter]);
         prometheus_pop_labels(m->p, 0);
     }

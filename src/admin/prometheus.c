@@ -137,3 +137,12 @@ void prometheus_write_histogram(struct prometheus *p, const struct duration_hist
     put_sample_line(p, BYTES_OF("_sum"), seconds_text(text, h->sum_ns));
     put_sample_line(p, BYTES_OF("_count"), integer_text(text, count));
 }
+
+void prometheus_write_labelled(struct prometheus *p, const char *label, const char *text,
+                               uint64_t value)
+{
+    const size_t mark = prometheus_push_label(p, label, bytes_of_str(text));
+
+    prometheus_write_integer(p, value);
+    prometheus_pop_labels(p, mark);
+}

@@ -44,6 +44,9 @@ static inline void prometheus_pop_labels(struct prometheus *p, size_t mark)
 void prometheus_write_sample(struct prometheus *p, struct bytes value);
 /* Writes a sample with an integer value. */
 void prometheus_write_integer(struct prometheus *p, uint64_t value);
+/* Writes a sample with an integer value and one more label. */
+void prometheus_write_labelled(struct prometheus *p, const char *label, const char *text,
+                               uint64_t value);
 /* Writes a sample with a duration, converted to seconds. */
 void prometheus_write_seconds(struct prometheus *p, uint64_t ns);
 /* Writes the buckets, the sum and the count of a histogram. */

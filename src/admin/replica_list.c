@@ -506,8 +506,8 @@ static void reply_paxos_replica_row(const struct server *s, const struct gather 
 
 /* ---- SHARD LIST: the command ---- */
 
-static uint32_t write_shard_list_rows(struct server *s, const struct gather *g,
-                                      const struct meta_shard *shard, struct reply *r)
+uint32_t admin_reply_shard_rows(struct server *s, const struct gather *g,
+                                const struct meta_shard *shard, struct reply *r)
 {
     struct replica_servers h;
     list_replica_servers(s, g, shard, &h);
@@ -539,7 +539,7 @@ static uint32_t write_shard_list_rows(struct server *s, const struct gather *g,
 
 static void reply_shard_list(struct server *s, const struct gather *g, struct reply *r)
 {
-    reply_with_shard_rows(s, g, r, write_shard_list_rows);
+    reply_with_shard_rows(s, g, r, admin_reply_shard_rows);
 }
 
 void admin_query_replicas(struct server *s, struct client_ctx *c, const struct bytes *args,

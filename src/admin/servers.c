@@ -53,7 +53,7 @@ static void reply_broken_links(const struct server *s, struct server_id id, stru
         n += links_relay_between(s, id, m->servers[i]->id).v != 0;
     reply_bulk_str(r, "broken-links");
     reply_array(r, n);
-    for (uint32_t i = 0; i < m->n_servers; i++) {
+    for (uint32_t i = 0; i < m->n_servers && n > 0; i++) {
         const struct server_id relay = links_relay_between(s, id, m->servers[i]->id);
         if (relay.v == 0) continue;
         struct tls_failure_text tls;
@@ -65,49 +65,53 @@ static void reply_broken_links(const struct server *s, struct server_id id, stru
     }
 }
 
+void admin_reply_server_row(struct server *s, const struct meta_server *server, bool counts_shards,
+                            struct reply *r)
+{
+    const struct assigned_shards h = counts_shards ? count_assigned_shards(s, server->id)
+                                                   : (struct assigned_shards){0};
+    const uint32_t remaining = server->state == SERVER_ACTIVE
+                                   ? 0
+                                   : meta_count_server_replicas(&s->meta, server->id);
+    char problem[CLOCK_PROBLEM_TEXT_MAX];
+    struct tls_failure_text tls;
+    const bool is_tls = tls_failure_between(s, s->identity.server, server->id, &tls);
+
+    reply_map(r, 18u + is_tls);
+    reply_map_field_int(r, "id", server->id.v);
+    reply_text_field(r, "name", &server->name);
+    reply_map_field_str(r, "state", admin_server_state_name(server, remaining));
+    reply_map_field_int(r, "reachable", admin_is_server_up(s, server->id));
+    reply_text_field(r, "zone", &server->zone);
+    reply_text_field(r, "client", &server->client_address);
+    reply_text_field(r, "peer", &server->peer_address);
+    reply_map_field_int(r, "replicas", h.n_replicas);
+    reply_map_field_int(r, "leads", h.n_preferred_leader);
+    /* Number of shards that must still move off the server. 0 for an active
+     * server. */
+    reply_map_field_int(r, "to-go", remaining);
+    /* The highest feature level that the server supports, or 0 if the server is
+     * unreachable. */
+    reply_map_field_int(r, "level", peer_feature_level(s, server->id));
+    /* The id of the server that replaces this one. The server's own id means the next
+     * server that joins with the same name, and 0 means any suitable server. */
+    reply_map_field_int(r, "successor", server->successor.v);
+    clock_sync_describe_problem(s, server->id, problem);
+    reply_map_field_str(r, "trouble", problem);
+    reply_broken_links(s, server->id, r);
+    reply_bulk_str(r, "http");
+    reply_bulk(r, status_http_address(s, server->id));
+    /* These fields repeat "trouble" and "to-go" under their documented names. The old
+     * names remain for existing programs. */
+    reply_map_field_str(r, "problem", problem);
+    reply_map_field_int(r, "shards-remaining", remaining);
+    reply_text_field(r, "region", &server->region);
+    if (is_tls) reply_map_field_str(r, "tls-error", tls.cause);
+}
+
 void admin_server_list_command(struct server *s, struct reply *r)
 {
     reply_array(r, s->meta.n_servers);
-    for (uint32_t i = 0; i < s->meta.n_servers; i++) {
-        const struct meta_server *server = s->meta.servers[i];
-        const uint32_t held = meta_count_server_replicas(&s->meta, server->id);
-        const struct assigned_shards h = count_assigned_shards(s, server->id);
-        const uint32_t remaining = server->state == SERVER_ACTIVE ? 0 : held;
-        char problem[CLOCK_PROBLEM_TEXT_MAX];
-        struct tls_failure_text tls;
-        const bool is_tls = tls_failure_between(s, s->identity.server, server->id, &tls);
-
-        reply_map(r, 18u + is_tls);
-        reply_map_field_int(r, "id", server->id.v);
-        reply_text_field(r, "name", &server->name);
-        reply_bulk_str(r, "state");
-        reply_bulk_str(r, admin_server_state_name(server, held));
-        reply_map_field_int(r, "reachable", admin_is_server_up(s, server->id));
-        reply_text_field(r, "zone", &server->zone);
-        reply_text_field(r, "client", &server->client_address);
-        reply_text_field(r, "peer", &server->peer_address);
-        reply_map_field_int(r, "replicas", h.n_replicas);
-        reply_map_field_int(r, "leads", h.n_preferred_leader);
-        /* Number of shards that must still move off the server. 0 for an active
-         * server. */
-        reply_map_field_int(r, "to-go", remaining);
-        /* The highest feature level that the server supports, or 0 if the server is
-         * unreachable. */
-        reply_map_field_int(r, "level", peer_feature_level(s, server->id));
-        /* The id of the server that replaces this one. The server's own id means the next
-         * server that joins with the same name, and 0 means any suitable server. */
-        reply_map_field_int(r, "successor", server->successor.v);
-        clock_sync_describe_problem(s, server->id, problem);
-        reply_bulk_str(r, "trouble");
-        reply_bulk_str(r, problem);
-        reply_broken_links(s, server->id, r);
-        reply_bulk_str(r, "http");
-        reply_bulk(r, status_http_address(s, server->id));
-        /* These fields repeat "trouble" and "to-go" under their documented names. The old
-         * names remain for existing programs. */
-        reply_map_field_str(r, "problem", problem);
-        reply_map_field_int(r, "shards-remaining", remaining);
-        reply_text_field(r, "region", &server->region);
-        if (is_tls) reply_map_field_str(r, "tls-error", tls.cause);
-    }
+    for (uint32_t i = 0; i < s->meta.n_servers; i++)
+        admin_reply_server_row(s, s->meta.servers[i], true, r);
 }

@@ -152,7 +152,6 @@ static void print_conflicts_and_tombstones(const struct multi_keyspace_totals *t
         print_wrapped(stdout, terminal_width(), 15, text);
         putchar('\n');
     }
-    putchar('\n');
 }
 
 /* These two functions print the details of a mode. With --json, they add the details to `doc`. */
@@ -176,7 +175,7 @@ static void report_multi_info(const struct options *o, const struct resp_value *
         site_backlogs_add_json(doc, "replication", &sites);
     } else {
         print_conflicts_and_tombstones(&totals);
-        site_backlogs_print(&sites, stdout, true, o->coloured);
+        site_backlogs_print(&sites, &(struct screen){stdout, o->coloured, .all = true});
     }
     site_backlogs_free(&sites);
 }
@@ -184,15 +183,10 @@ static void report_multi_info(const struct options *o, const struct resp_value *
 static void report_paxos_info(const struct options *o, const struct resp_value *shards,
                               struct buf *doc)
 {
-    struct acceptor_summaries acceptors = acceptor_summaries_collect(shards);
-
-    if (o->json) {
+    if (o->json)
         json_add_rows(doc, "acceptors", shards);
-    } else {
-        putchar('\n');
-        acceptor_summaries_print(&acceptors, stdout, true, o->coloured);
-    }
-    acceptor_summaries_free(&acceptors);
+    else
+        acceptor_table_print(shards, &(struct screen){stdout, o->coloured, .all = true});
 }
 
 static int run_info_subcommand(struct resp_client *c, const struct options *o)

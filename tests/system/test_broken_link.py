@@ -8,6 +8,7 @@ import pytest
 
 from cluster import run, wait_until
 from load import Load
+from remedies import remedied
 from wire import table
 
 KEYSPACES = {"idle": ("MODE", "raft", "SHARDS", 4), "p": ("MODE", "primary"),
@@ -67,7 +68,7 @@ def check_status_names_the_link(a, b, relay):
 @pytest.mark.parametrize("direction", ["both", pytest.param("to-leader", marks=pytest.mark.long),
                                        pytest.param("from-leader", marks=pytest.mark.long)])
 def test_a_follower_serves_its_clients_through_the_third_server(make_cluster, direction):
-    cluster = make_cluster(3, partitions=True)
+    cluster = make_cluster(3, partitions=True, http=True)
     for name, policy in KEYSPACES.items():
         assert cluster[0].ask("KEYSPACE", "CREATE", name, *policy) == "OK"
     cluster.wait_ready()
@@ -89,7 +90,8 @@ def test_a_follower_serves_its_clients_through_the_third_server(make_cluster, di
 
     with Load([follower], threads=1) as load:
         load.wait_acked(20)
-        cluster.heal()
+        with remedied(relay, "link_broken"):
+            cluster.heal()
         wait_until(lambda: not any(broken_links(s) for s in cluster.servers), 30)
         if direction != "both":
             time.sleep(10)  # the tunnel is closed meanwhile

@@ -269,26 +269,6 @@ def test_watch_on_a_terminal_stays_in_the_window_and_puts_it_right(three):
     assert text.startswith("\033[?25l") and text.rstrip().endswith("\033[?25h")
 
 
-def test_status_shows_what_was_discarded(make_cluster):
-    """An ACK async primary that was replaced has kept what it had alone."""
-    cluster = make_cluster(3, partitions=True)
-    assert cluster[0].ask("KEYSPACE", "CREATE", "p", "MODE", "primary", "ACK", "async") == "OK"
-    cluster.wait_ready()
-    leader = cluster.wait_leader("p")
-    other = cluster.others(leader)[0]
-    cluster.isolate(leader)
-    assert leader.ask("SET", "p:alone", "1") == "OK"
-    cluster.wait_leader("p", server=other, other_than=leader)
-    wait_until(lambda: other.ask("SET", "p:new", "1") == "OK", 20)
-    cluster.heal()
-
-    def told():
-        look = json.loads(run("status", "--json", "--server", f"127.0.0.1:{other.port}").stdout)
-        return [a for a in look["attention"]
-                if f"{leader.name} has discarded writes in 1 file" in a]
-    wait_until(told, 20, every_s=0.3)
-
-
 def grid_rows(text):
     """The first grid of a screen: its rows by their heads, which no cell with blanks upsets."""
     lines = text.splitlines()

@@ -8,13 +8,14 @@ import time
 import pytest
 
 from cluster import run, wait_until
+from remedies import remedied
 
 HOURS = [5, -5]
 
 
 def three(make_cluster, wall_clock, *first):
     """Three servers with clocks of their own; the first begins so many hours off."""
-    cluster = make_cluster(0)
+    cluster = make_cluster(0, http=True)
     clocks = []
     for hours in [*first, 0, 0, 0][:3]:
         s = cluster.new_server()
@@ -74,9 +75,9 @@ def test_a_leader_whose_clock_jumps_removes_nothing_and_hands_over(make_cluster,
     said = [line for line in leader.log_text().splitlines() if "clock is" in line]
     assert len(said) == 1 and f"{way} the other servers'" in said[0]
 
-    clock.jump(-hours * 3600)
-    wait_until(lambda: state(leader) == "ok", 10)
-    wait_until(lambda: not any("clock" in n for n in status(other)), 10)
+    with remedied(other, "clock_wrong"):
+        clock.jump(-hours * 3600)
+        wait_until(lambda: state(leader) == "ok", 10)
 
 
 @pytest.mark.slow

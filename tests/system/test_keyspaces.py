@@ -1,13 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Keyspaces come and go while their keys are in use: none is hidden, none reappears."""
-import json
 import random
 import threading
 import time
 
 import pytest
 
-from cluster import Cluster, run, wait_until
+from cluster import Cluster, wait_until
+from remedies import remedied
 from retries import retry_unless
 from wire import Closed, Conn, Error
 
@@ -284,7 +284,7 @@ def unsettled(server, name):
 def test_the_rules_in_force_are_told_while_an_alter_goes_on(make_cluster):
     """Of five servers three hold the keyspace; with two of those away the change is decided by
     the meta shard, and cannot come into force."""
-    cluster = make_cluster(5, args=["--request-timeout", "1s"])
+    cluster = make_cluster(5, args=["--request-timeout", "1s"], http=True)
     assert cluster[0].ask("KEYSPACE", "CREATE", "p", "MODE", "primary", "ACK", "async",
                           "DURABILITY", "memory") == "OK"
     cluster.voters["p"] = 3
@@ -309,11 +309,11 @@ def test_the_rules_in_force_are_told_while_an_alter_goes_on(make_cluster):
     wait_until(altered, 60, "the change is decided")
     assert rules(cluster, bare, "p") == ("", "", -1, 0)
     assert rules(cluster, leader, "p")[3] == 0
-    told = json.loads(run("status", "--json", "--server", f"127.0.0.1:{leader.port}").stdout)
-    assert any("of p uses ACK" in a and "until ACK 1, DURABILITY fsync takes effect" in a
-               for a in told["attention"]), told["attention"]
-    for s in followers:
-        s.resume()
+    with remedied(leader, "policy_pending") as problem:
+        assert "of p uses ACK" in problem["text"]
+        assert "until ACK 1, DURABILITY fsync takes effect" in problem["text"]
+        for s in followers:
+            s.resume()
     for s in cluster.servers:
         wait_until(lambda s=s: rules(cluster, s, "p") == ("1", "fsync", 2, 1), 20,
                    "the new rules are in force")

@@ -17,6 +17,7 @@ from cryptography.hazmat.primitives import hashes
 
 from certs import PEM, Authority, Certificate, replace
 from cluster import Cluster, run, wait_until
+from remedies import remedied
 from test_certificates import check, is_refused, metric, presented_serial, settings, status
 from test_cluster_jobs import wait_past
 
@@ -293,11 +294,12 @@ def test_an_authority_mismatch_is_not_reported_as_a_network_fault(make_cluster, 
     s3.kill9()
     wait_until(lambda: "not trust" not in status(s1), 30, "a stopped server has no TLS failure")
     s3.start()
-    both = ca.pem + new.pem
-    replace(ca.cert, both)
-    replace(new.cert, both)
-    wait_until(lambda: s3.ask("PING"))
-    for server in cluster.servers:
-        os.kill(server.pid, signal.SIGHUP)
+    with remedied(s1, "tls_failure"):
+        both = ca.pem + new.pem
+        replace(ca.cert, both)
+        replace(new.cert, both)
+        wait_until(lambda: s3.ask("PING"))
+        for server in cluster.servers:
+            os.kill(server.pid, signal.SIGHUP)
     cluster.wait_ready()
     wait_until(lambda: "not trust" not in status(s1))

@@ -8,6 +8,7 @@ import time
 import pytest
 
 from cluster import run, wait_until
+from remedies import remedied
 from test_cli import Up, ports_for
 from test_metrics import Metrics
 from wire import Conn
@@ -43,8 +44,10 @@ def test_status_says_what_the_loss_of_each_region_means(make_cluster):
     assert metrics("sennit_survives_region_loss", keyspace="home", region="eu") == 0
     assert metrics("sennit_survives_region_loss", keyspace="cart", region="eu") == 1
 
-    cluster.add(region="us")
-    cluster.add(region="ap")
+    with remedied(s, "region_replicas_missing"):
+        cluster.add(region="us")
+    with remedied(s, "region_has_majority"):
+        cluster.add(region="ap")
     wait_until(lambda: losses(s)["home"]["eu"] == "needs-force" and "lacks" not in status(s), 40)
     screen = status(s)
     assert "third region" not in screen

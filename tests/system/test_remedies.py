@@ -4,6 +4,7 @@ that are hard to cause have their test beside the other tests of their topic."""
 import contextlib
 import json
 import pathlib
+import random
 import re
 import shlex
 import shutil
@@ -17,7 +18,7 @@ from certs import replace
 from cluster import run, wait_until
 from mirror_process import Mirror
 from releases import level_5
-from remedies import SCOPES, remedied, status_problems
+from remedies import OBSERVERS, remedied, status_problems
 from wire import encode
 
 
@@ -40,14 +41,65 @@ def report_job(server, *details, age_ms=0):
 
 def test_every_problem_has_a_test_of_its_remedy():
     sources = "".join(path.read_text() for path in pathlib.Path(__file__).parent.glob("test_*.py"))
-    assert set(re.findall(r'with remedied\([^,]+, "(\w+)"\)', sources)) == set(SCOPES) != set()
+    tested = set(re.findall(r'(?:with|,) remedied\([^,]+, "(\w+)"\)', sources))
+    assert tested == set(OBSERVERS) != set()
 
 
 @pytest.mark.long
 def test_status_finds_the_problems_of_version_0_4(make_cluster):
-    server = make_cluster(1, binary=level_5())[0]
+    cluster = make_cluster(3, binary=level_5(), regions=["eu", "eu", "us"])
+    server = cluster[0]
+    assert server.ask(*"KEYSPACE CREATE home MODE raft REGIONS eu:2,us:2".split()) == "OK"
     report_job(server, "access denied")
     assert "access denied" in status_problems(server, "job_failing")[0]["text"]
+    cluster[2].kill9()
+    for code in ("keyspace_degraded", "server_unreachable", "region_replicas_missing",
+                 "region_has_majority"):
+        wait_until(lambda: status_problems(server, code), what=code, every_s=0.2)
+    done = run("status", "--server", f"127.0.0.1:{server.port}")
+    assert done.returncode == 1 and done.stdout.startswith("region us is down: "), done.stdout
+
+
+# ---- keyspaces and replicas ----
+
+@pytest.mark.long
+def test_slow_replicas_catch_up_and_move_by_themselves(make_cluster):
+    cluster = make_cluster(3, http=True, regions=["eu", "us", "ap"])
+    source, target, third = cluster.servers
+    assert source.ask(*"KEYSPACE CREATE far MODE raft REGIONS eu:1,us:1".split()) == "OK"
+    cluster.net.distance(mbit=1)
+    with source.conn(timeout=120) as c:
+        for _ in range(3000):
+            assert c("SET", "far:a", random.randbytes(8000)) == "OK"
+    with remedied(third, "replica_lagging"):
+        cluster.net.distance(mbit=0)
+    assert source.ask("KEYSPACE", "DROP", "far") == "OK"
+
+    configure(source, "wal-keep", 0)
+    assert source.ask(*"KEYSPACE CREATE k MODE raft REGIONS eu:1".split()) == "OK"
+    assert source.ask("SET", "k:large", random.randbytes(2_000_000)) == "OK"
+    cluster.digests("k")  # Writes a checkpoint, so that a new replica needs a snapshot.
+    configure(source, "transfer-rate", "1kb")
+    with source.conn() as altering, source.conn() as draining:
+        altering.send("KEYSPACE", "ALTER", "k", "REGIONS", "us:1")
+        with remedied(source, "replicas_misplaced"):
+            draining.send("SERVER", "DRAIN", source.name, "SHRINK")
+            with remedied(source, "server_draining"), remedied(source, "replica_impaired"):
+                configure(source, "transfer-rate", 0)
+    assert cluster.wait_leader("k") is target
+
+
+@pytest.mark.long
+def test_tombstones_are_removed_when_the_last_server_returns(make_cluster):
+    cluster = make_cluster(3, http=True)
+    server, absent = cluster[0], cluster[2]
+    assert server.ask("KEYSPACE", "CREATE", "m", "MODE", "multi", "CONFLICT", "lww") == "OK"
+    assert server.ask("SET", "m:a", 1) == "OK"
+    absent.kill9()
+    assert server.ask("DEL", "m:a") == 1
+    with remedied(server, "tombstones_kept") as problem:
+        assert f"until {absent.name} reports" in problem["text"]
+        absent.start()
 
 
 # ---- servers ----
@@ -78,7 +130,8 @@ def test_discarded_writes_are_reported_until_their_files_are_deleted(make_cluste
     cluster.wait_leader("p", other, other_than=primary)
     cluster.wait_writes(other, "p:kept")
     cluster.heal()
-    with remedied(primary, "writes_discarded"):
+    with remedied(other, "writes_discarded") as problem:
+        assert f"{primary.name} has discarded writes in 1 file" in problem["text"]
         for path in pathlib.Path(primary.data, "rollback").iterdir():
             path.unlink()
 
@@ -174,3 +227,6 @@ def test_later_reports_of_a_job_end_its_warnings(server):
     report_job(server, "", "", "VERIFY-EVERY", 1)
     with remedied(server, "job_unverified"):
         report_job(server, "", "", "VERIFY-EVERY", 3_600_000)
+    assert server.ask("ACL", "SETUSER", "default", "-backup|list") == "OK"
+    with remedied(server, "jobs_unlisted"):
+        assert server.ask("ACL", "SETUSER", "default", "+backup|list") == "OK"

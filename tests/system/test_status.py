@@ -8,6 +8,7 @@ import pytest
 
 import walfile
 from cluster import free_port, run, wait_until
+from remedies import remedied
 from retries import retry_unless
 from terminal import on_a_terminal
 from test_damage import group_of, write_some
@@ -36,7 +37,7 @@ def is_written(server, key):
 
 
 def test_losses_one_after_the_other(make_cluster):
-    cluster = make_cluster(3)
+    cluster = make_cluster(3, http=True)
     first, second, third = cluster.servers
     assert first.ask("KEYSPACE", "CREATE", "stale", "MODE", "raft", "READ", "any") == "OK"
     assert first.ask("SET", "stale:a", "1") == "OK"
@@ -61,9 +62,11 @@ def test_losses_one_after_the_other(make_cluster):
     assert "partitioned" in seen["summary"] and seen["help"]
     wait_until(lambda: look(first)["members"]["writable"] == 0)  # The meta shard has its own timer.
 
-    second.start()
+    with remedied(first, "keyspace_unwritable"):
+        second.start()
     wait_until(lambda: health(first) == (WEAK, 1, 1, 0), 20)
-    third.start()
+    with remedied(first, "keyspace_degraded"), remedied(first, "server_unreachable"):
+        third.start()
     wait_until(lambda: health(first) == (WELL, 1, 1, 1) and look(first)["attention"] == [], 30)
 
 
@@ -129,7 +132,8 @@ def test_who_is_cut_off_does_not_call_the_others_dead(make_cluster):
     assert any(f"{lone.name} is partitioned" in a for a in seen["attention"])
     assert "127.0.0.1:%d is unreachable or has no majority" % lone.port in \
         " ".join(run("status", "--server", f"127.0.0.1:{lone.port}").stdout.split())
-    cluster.heal()
+    with remedied(lone, "server_partitioned"):
+        cluster.heal()
     wait_until(lambda: health(lone)[0] == WELL, 30)
 
 

@@ -1,13 +1,16 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Finds the problems of problem.def: those of servers and jobs, as opposed to the health of
- * keyspaces (health.h).
+/* Diagnoses a cluster: finds the problems of problem.def, and reaches a verdict with a headline.
  *
- * The caller adds facts, calls diagnosis_run(), and reads the problems. A server does so for
- * /api/status and /metrics. `sennit status` does so with the replies to INFO and BACKUP LIST, which
- * also covers older and partitioned servers. */
+ * The facts are the replies to SERVER LIST, INFO, KEYSPACE HEALTH, KEYSPACE INFO, SHARD LIST and
+ * BACKUP LIST (facts.h). The caller adds facts, calls diagnosis_run(), and prints the result. A
+ * server writes those replies for itself, for /api/status and /metrics. `sennit status` passes on
+ * the replies that it receives, so the same rules also cover older and partitioned servers. */
 #pragma once
 
+#include "admin/health/facts.h"
 #include "admin/health/health_summary.h"
+
+enum { PROBLEMS_LISTED_MAX = 200 };
 
 enum problem_code {
 #define PROBLEM(code, ...) PROBLEM_##code,
@@ -17,7 +20,7 @@ enum problem_code {
 
 struct problem_type {
     const char *code, *subject, *text, *remedy;
-    bool is_error, is_local;
+    bool is_error, is_client_only;
 };
 extern const struct problem_type problem_types[PROBLEM_CODES];
 
@@ -25,9 +28,10 @@ struct problem {
     enum problem_code code;
     bool is_error;
     bool fills_memory;       /* The problem explains why the server is at its memory limit. */
+    bool is_in_tables;       /* The tables of servers and keyspaces already show the problem. */
     struct bytes kind, name; /* The subject, such as "backup" and "daily". */
     /* The text, then "; ", then the remedy, which starts at the offset `remedy_at`. */
-    char text[HEALTH_SUMMARY_MAX];
+    char text[2 * HEALTH_SUMMARY_MAX];
     uint32_t remedy_at;
 };
 
@@ -49,50 +53,79 @@ struct problem {
 /* clang-format on */
 
 struct diagnosis_server {
-    struct bytes name;
+    struct buf storage;
+    struct bytes row, name, region; /* `row` is from SERVER LIST. */
     bool is_reachable;
-    struct buf info; /* Storage for the fields. Empty if the server's INFO is unknown. */
+    bool has_info; /* If the server is unreachable, it has replied to the client directly. */
 #define DECLARE_FIELD(field) struct bytes field;
     DIAGNOSIS_FIELDS(DECLARE_FIELD)
 #undef DECLARE_FIELD
 };
 
-/* A row of BACKUP LIST, or a keyspace of the kind "mirror". */
-struct diagnosis_job {
-    struct bytes kind, name, problem, warning, exception;
-    bool is_stopped, is_unverified;
-    int64_t report_age_ms, lag_ms, retain_from_ms;
+struct diagnosis_keyspace {
+    struct buf storage;
+    struct bytes health, info; /* The rows from KEYSPACE HEALTH and KEYSPACE INFO. */
+};
+
+/* The health of a keyspace or of the whole cluster, and what to do about it. */
+struct verdict {
+    enum health_level level;
+    int64_t since_ms; /* When this level began, or -1. */
+    char summary[HEALTH_SUMMARY_MAX], help[HEALTH_SUMMARY_MAX];
+    struct bytes command; /* The shell command that helps, or empty. */
 };
 
 struct diagnosis {
+    /* The caller sets these facts. */
     struct wall_time now;
+    struct bytes queried; /* The name of the server whose view this is. */
     /* Returns the name of a shard's keyspace, or an empty text if the shard no longer exists. */
     struct bytes (*keyspace_of_shard)(const void *ctx, int64_t shard);
     const void *ctx;
-    struct buf server_array, job_array, problem_array;
-    /* diagnosis_run() sets these. Errors precede warnings in `problems`. */
+    struct buf jobs; /* The reply to BACKUP LIST. */
+    bool has_unlisted_jobs;
+    /* Rows of SHARD LIST, without the array's header. A healthy shard may be omitted. */
+    struct buf replicas;
+
+    struct buf server_array, keyspace_array, row_array, problem_array;
     const struct diagnosis_server *servers;
-    const struct diagnosis_job *jobs;
+    /* `rows[i]` is the parsed form of `keyspaces[i].health`. */
+    const struct diagnosis_keyspace *keyspaces;
+    const struct health_row *rows;
+    uint32_t n_servers, n_keyspaces;
+
+    /* diagnosis_run() sets the remaining fields. Errors precede warnings in `problems`, which has
+     * at most PROBLEMS_LISTED_MAX of each code. */
     const struct problem *problems;
-    uint32_t n_servers, n_jobs, n_problems;
+    uint32_t n_problems, counts[PROBLEM_CODES];
+    struct verdict verdict;
+    char headline[HEALTH_SUMMARY_MAX]; /* See headline.h. */
+    bool has_failure;                  /* The headline reports a failure. */
+    bool is_help_from_table;           /* `verdict.help` still lacks the connection options. */
 };
 
-/* Returns a diagnosis without facts. The caller sets `keyspace_of_shard` and `ctx`. */
+/* ---- diagnosis.c ---- */
+/* Returns a diagnosis without facts. */
 struct diagnosis diagnosis_new(struct mem *mem, struct wall_time now);
 void diagnosis_free(struct diagnosis *d);
-/* Adds a server. `info` has lines of the form "field:value", and is copied. */
-void diagnosis_add_server(struct diagnosis *d, struct bytes name, bool is_reachable,
+/* Adds a copy of a server's facts. `info` has lines of the form "field:value", or is empty. */
+void diagnosis_add_server(struct diagnosis *d, struct bytes row, bool is_reachable,
                           struct bytes info);
-/* Adds a job, whose texts must outlive `d`. */
-void diagnosis_add_job(struct diagnosis *d, const struct diagnosis_job *job);
-/* Evaluates all rules. */
+/* Adds a copy of a keyspace's facts. Call this in the order of KEYSPACE HEALTH. */
+void diagnosis_add_keyspace(struct diagnosis *d, struct bytes health, struct bytes info);
+/* Evaluates all rules, and sets the verdict and the headline. */
 void diagnosis_run(struct diagnosis *d);
 /* Returns the first problem with `code` whose subject is `name`, or NULL. An empty name matches any
  * subject. */
 const struct problem *diagnosis_find(const struct diagnosis *d, enum problem_code code,
                                      struct bytes name);
-/* Returns the remedy that replaces `advice`, the advice of a keyspace, or NULL if there is none. */
-const char *diagnosis_find_better_advice(const struct diagnosis *d, enum health_level level,
-                                         const char *advice);
-/* Appends `p` as a JSON object. */
-void problem_put_json(const struct problem *p, struct buf *out);
+/* Starts the headline with `p`. Another failure stays in the headline, and keeps its advice. */
+void diagnosis_put_in_headline(struct diagnosis *d, const struct problem *p);
+/* Returns the verdict in a row of KEYSPACE HEALTH. */
+struct verdict verdict_of_row(struct bytes health);
+/* Appends the fields "problems", "differing_settings" and "backups" to a JSON object. */
+void diagnosis_put_json(const struct diagnosis *d, struct buf *out);
+
+/* ---- problem_rules.c ---- */
+/* Appends the problems in the facts to `problem_array`, and counts them. */
+void problem_rules_evaluate(struct diagnosis *d);

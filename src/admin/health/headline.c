@@ -11,17 +11,17 @@ enum { CAUSES_SHOWN = 2 };
 /* ---- unreachable servers and regions ---- */
 
 /* Returns whether all servers of a named region are unreachable. */
-static bool is_region_down(const struct headline_facts *f, struct bytes region)
+static bool is_region_down(const struct diagnosis *d, struct bytes region)
 {
-    for (uint32_t i = 0; i < f->n_servers; i++)
-        if (f->servers[i].is_reachable && bytes_equal(f->servers[i].region, region)) return false;
+    for (uint32_t i = 0; i < d->n_servers; i++)
+        if (d->servers[i].is_reachable && bytes_equal(d->servers[i].region, region)) return false;
     return region.len > 0;
 }
 
-static bool is_first_of_region(const struct headline_facts *f, uint32_t server)
+static bool is_first_of_region(const struct diagnosis *d, uint32_t server)
 {
     for (uint32_t i = 0; i < server; i++)
-        if (bytes_equal(f->servers[i].region, f->servers[server].region)) return false;
+        if (bytes_equal(d->servers[i].region, d->servers[server].region)) return false;
     return true;
 }
 
@@ -30,11 +30,11 @@ static bool is_meta_row(const struct health_row *row)
     return strcmp(row->name, HEALTH_META_NAME) == 0;
 }
 
-static bool has_majority(const struct headline_facts *f)
+static bool has_majority(const struct diagnosis *d)
 {
-    for (uint32_t i = 0; i < f->n_rows; i++)
-        if (is_meta_row(&f->rows[i]))
-            return f->rows[i].writable || strcmp(f->rows[i].cause, HEALTH_CAUSE_UNREACHABLE) != 0;
+    for (uint32_t i = 0; i < d->n_keyspaces; i++)
+        if (is_meta_row(&d->rows[i]))
+            return d->rows[i].writable || strcmp(d->rows[i].cause, HEALTH_CAUSE_UNREACHABLE) != 0;
     return true;
 }
 
@@ -48,20 +48,19 @@ static void put_named_list(struct buf *out, const char *noun, const struct name_
 
 /* Appends the unreachable regions and servers, if there are any. A server without a majority may
  * be the one that is partitioned, so it does not claim that the others are down. */
-static void put_outage(const struct headline_facts *f, struct buf *out)
+static void put_outage(const struct diagnosis *d, struct buf *out)
 {
     struct name_list regions = {.n = 0}, servers = {.n = 0};
     bool are_running = true, are_empty = true;
 
-    for (uint32_t i = 0; i < f->n_servers; i++) {
-        const struct headline_server *s = &f->servers[i];
+    for (uint32_t i = 0; i < d->n_servers; i++) {
+        const struct diagnosis_server *s = &d->servers[i];
         if (s->is_reachable) continue;
-        are_running = are_running && s->is_running;
-        are_empty = are_empty &&
-                    diagnosis_find(f->diagnosis, PROBLEM_server_empty, s->name) != NULL;
-        if (!is_region_down(f, s->region))
+        are_running = are_running && s->has_info;
+        are_empty = are_empty && diagnosis_find(d, PROBLEM_server_empty, s->name) != NULL;
+        if (!is_region_down(d, s->region))
             name_list_add(&servers, s->name);
-        else if (is_first_of_region(f, i))
+        else if (is_first_of_region(d, i))
             name_list_add(&regions, s->region);
     }
     if (regions.n + servers.n == 0) return;
@@ -71,8 +70,8 @@ static void put_outage(const struct headline_facts *f, struct buf *out)
     buf_putf(out, regions.n + servers.n > 1 ? " are " : " is ");
     if (are_empty)
         buf_putf(out, "running without data");
-    else if (!has_majority(f))
-        buf_putf(out, "unreachable from %.*s", (int)f->queried.len, (const char *)f->queried.at);
+    else if (!has_majority(d))
+        buf_putf(out, "unreachable from %.*s", (int)d->queried.len, (const char *)d->queried.at);
     else
         buf_putf(out, are_running ? "partitioned" : servers.n > 0 ? "unreachable" : "down");
 }
@@ -80,14 +79,14 @@ static void put_outage(const struct headline_facts *f, struct buf *out)
 /* ---- causes ---- */
 
 /* Appends the distinct causes of the least healthy keyspaces. */
-static void put_causes(const struct headline_facts *f, struct buf *out)
+static void put_causes(const struct diagnosis *d, struct buf *out)
 {
     const char *shown[CAUSES_SHOWN];
     const size_t start = out->len;
     uint32_t n = 0;
 
-    for (uint32_t i = 0; i < f->n_rows; i++) {
-        const char *cause = f->rows[i].cause;
+    for (uint32_t i = 0; i < d->n_keyspaces; i++) {
+        const char *cause = d->rows[i].cause;
         bool is_new = cause[0] != 0;
         for (uint32_t k = 0; k < n; k++)
             is_new = is_new && strcmp(shown[k], cause) != 0;
@@ -99,7 +98,7 @@ static void put_causes(const struct headline_facts *f, struct buf *out)
         shown[n++] = cause;
         if (out->len > start) buf_putf(out, ", and ");
         const size_t before = out->len;
-        if (strcmp(cause, HEALTH_CAUSE_UNREACHABLE) == 0) put_outage(f, out);
+        if (strcmp(cause, HEALTH_CAUSE_UNREACHABLE) == 0) put_outage(d, out);
         if (out->len == before) buf_putf(out, "%s", cause);
     }
 }
@@ -149,14 +148,14 @@ static enum effect_on_keyspace effect_of(const struct health_row *row)
 
 /* Appends one clause for each effect. The meta shard is mentioned only if no keyspace is affected
  * as badly. */
-static void put_effects(const struct headline_facts *f, struct buf *out)
+static void put_effects(const struct diagnosis *d, struct buf *out)
 {
     const size_t start = out->len;
 
     for (enum effect_on_keyspace effect = UNAVAILABLE; effect < UNAFFECTED; effect++) {
         struct name_list names = {.n = 0};
         bool has_meta = false;
-        for (const struct health_row *row = f->rows; row < f->rows + f->n_rows; row++) {
+        for (const struct health_row *row = d->rows; row < d->rows + d->n_keyspaces; row++) {
             if (effect_of(row) != effect) continue;
             has_meta |= is_meta_row(row);
             if (!is_meta_row(row)) name_list_add(&names, bytes_of_str(row->name));
@@ -169,36 +168,27 @@ static void put_effects(const struct headline_facts *f, struct buf *out)
                                  : effect_texts[effect].after_one);
         } else if (has_meta && out->len == start) {
             buf_putf(out, "%s",
-                     effect == DEGRADED ? health_describe_writability(f->rows, f->n_rows)
+                     effect == DEGRADED ? health_describe_writability(d->rows, d->n_keyspaces)
                                         : effect_texts[effect].meta);
         }
     }
 }
 
-bool headline_hides_advice(struct bytes headline, const char *summary,
-                           const struct health_row *worst)
-{
-    return health_is_limited_by_config(worst) && worst->cause[0] == 0 &&
-           !bytes_equal(headline, bytes_of_str(summary));
-}
-
-void headline_append(const struct headline_facts *facts, const char *summary, struct buf *out)
+void headline_append(const struct diagnosis *d, struct buf *out)
 {
     const size_t start = out->len;
     bool is_writable = true;
 
-    put_causes(facts, out);
+    put_causes(d, out);
     if (out->len > start) {
         buf_putf(out, ": ");
-        put_effects(facts, out);
+        put_effects(d, out);
         return;
     }
-    for (uint32_t i = 0; i < facts->n_rows; i++)
-        is_writable = is_writable && facts->rows[i].writable;
-    if (is_writable) put_outage(facts, out);
-    if (is_writable && out->len == start) put_failed_jobs(facts->diagnosis, out);
+    for (uint32_t i = 0; i < d->n_keyspaces; i++)
+        is_writable = is_writable && d->rows[i].writable;
+    if (is_writable) put_outage(d, out);
+    if (is_writable && out->len == start) put_failed_jobs(d, out);
     if (out->len > start)
-        buf_putf(out, ", but %s", health_describe_writability(facts->rows, facts->n_rows));
-    else
-        buf_putf(out, "%s", summary);
+        buf_putf(out, ", but %s", health_describe_writability(d->rows, d->n_keyspaces));
 }

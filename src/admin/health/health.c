@@ -780,7 +780,6 @@ static void complete_health_row(struct health *h)
 
     snprintf(h->row.name, sizeof h->row.name, "%.*s", META_NAME_MAX, name);
     h->row.cause_hash = h->reason[0] == 0 ? 0 : hash64(bytes_of_str(h->reason));
-    h->row.has_advice = h->advice[0] != 0;
     h->row.is_mirror = h->keyspace != NULL && h->keyspace->policy.mirror;
 }
 
@@ -870,7 +869,7 @@ static struct health health_from_worst_shard(struct server *s, const struct gath
         return changing_keyspace_health(k);
     struct health h = health_of_shard(s, g, worst);
 
-    if (k == NULL && !h.row.has_advice) advise_on_unused_server(s, g, &h);
+    if (k == NULL && h.advice[0] == 0) advise_on_unused_server(s, g, &h);
     return h;
 }
 

@@ -2,8 +2,8 @@
 /* Assesses the health of each keyspace: whether it can be read and written, how many more
  * server failures it tolerates, and what the operator should do.
  *
- *    reports from all servers ─► health_of_all_keyspaces() ─► KEYSPACE HEALTH ─► sennit status
- *    (route/stats/report.h)   └► health_of_keyspace() ─► /api/status (health_check.c)
+ *    reports from all servers ─► health_of_all_keyspaces() ─► KEYSPACE HEALTH ─► diagnosis.h
+ *    (route/stats/report.h)   └► health_of_keyspace() ─► health_check.c ───────┘
  *
  * The assessment uses what each server reports about its own replicas. A keyspace is
  * writable if each of its shards has a leader that accepts writes. A shard tolerates as
@@ -58,3 +58,6 @@ struct bytes health_write_blocking_problem(const struct report_row *row);
 /* Appends a one-sentence summary that names the keyspace, such as "Reads and writes to
  * orders have failed since 03:02 UTC: 2 of 3 replicas are unreachable (s2, s3)". */
 void health_append_sentence(const struct health *h, struct wall_time now, struct buf *out);
+/* Writes the row of KEYSPACE HEALTH for `h`, which was derived from the reports `g`. */
+void health_reply_row(struct server *s, const struct gather *g, const struct health *h,
+                      enum remedy_reader reader, struct reply *r);

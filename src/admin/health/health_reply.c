@@ -42,40 +42,45 @@ void health_append_sentence(const struct health *h, struct wall_time now, struct
         buf_putf(out, "; at risk since %s", since);
 }
 
+void health_reply_row(struct server *s, const struct gather *g, const struct health *h,
+                      enum remedy_reader reader, struct reply *r)
+{
+    struct buf text = buf_new(s->mem);
+
+    health_append_sentence(h, s->wall, &text);
+    reply_map(r, 14);
+    reply_map_field_str(r, "name", h->row.name);
+    reply_map_field_int(r, "level", h->row.level);
+    reply_map_field_int(r, "readable", h->row.readable);
+    reply_map_field_int(r, "writable", h->row.writable);
+    reply_map_field_int(r, "failures_left", h->row.failures_left);
+    reply_map_field_int(r, "failures_most", h->row.failures_max);
+    reply_bulk_str(r, "summary");
+    reply_bulk(r, buf_bytes(&text));
+    reply_map_field_str(r, "why", h->reason);
+    text.len = 0;
+    remedy_append_advice(s, reader, h->advice, &text);
+    reply_bulk_str(r, "help");
+    reply_bulk(r, buf_bytes(&text));
+    text.len = 0;
+    remedy_append_shell_command(s, reader, g, h->keyspace, &h->remedy, &text);
+    reply_bulk_str(r, "command");
+    reply_bulk(r, buf_bytes(&text));
+    reply_map_field_int(r, "since_ms", h->row.since.ms != 0 ? h->row.since.ms : -1);
+    regions_write_health_fields(s, g, h->keyspace, r);
+    reply_map_field_str(r, "cause", h->row.cause);
+    buf_free(&text);
+}
+
 static void reply_keyspace_health(struct server *s, const struct gather *g, struct reply *r)
 {
     struct health_list l = health_of_all_keyspaces(s, g);
-    struct buf text = buf_new(s->mem);
 
     reply_array(r, l.n);
     for (uint32_t i = 0; i < l.n; i++) {
-        struct health *h = &l.items[i];
-        health_history_set_since(s, &h->row, s->wall);
-        text.len = 0;
-        health_append_sentence(h, s->wall, &text);
-        reply_map(r, 14);
-        reply_map_field_str(r, "name", h->row.name);
-        reply_map_field_int(r, "level", h->row.level);
-        reply_map_field_int(r, "readable", h->row.readable);
-        reply_map_field_int(r, "writable", h->row.writable);
-        reply_map_field_int(r, "failures_left", h->row.failures_left);
-        reply_map_field_int(r, "failures_most", h->row.failures_max);
-        reply_bulk_str(r, "summary");
-        reply_bulk(r, buf_bytes(&text));
-        reply_map_field_str(r, "why", h->reason);
-        text.len = 0;
-        remedy_append_advice(s, READER_CLI, h->advice, &text);
-        reply_bulk_str(r, "help");
-        reply_bulk(r, buf_bytes(&text));
-        text.len = 0;
-        remedy_append_shell_command(s, READER_CLI, g, h->keyspace, &h->remedy, &text);
-        reply_bulk_str(r, "command");
-        reply_bulk(r, buf_bytes(&text));
-        reply_map_field_int(r, "since_ms", h->row.since.ms != 0 ? h->row.since.ms : -1);
-        regions_write_health_fields(s, g, h->keyspace, r);
-        reply_map_field_str(r, "cause", h->row.cause);
+        health_history_set_since(s, &l.items[i].row, s->wall);
+        health_reply_row(s, g, &l.items[i], READER_CLI, r);
     }
-    buf_free(&text);
     health_list_free(s, &l);
 }
 

@@ -83,15 +83,6 @@ void health_summarize_cluster(const struct health_row *rows, uint32_t n, struct 
                  rows[0].failures_left == 1 ? "" : "s");
 }
 
-/* Even a healthy cluster may have an unreachable server. Only some rows then have advice about that
- * server. */
-uint32_t health_find_advice_row(const struct health_row *rows, uint32_t n)
-{
-    for (uint32_t i = 0; i < n; i++)
-        if (rows[i].has_advice) return i;
-    return 0;
-}
-
 size_t health_find_advice_command(const char *advice)
 {
     const size_t len = strlen(advice);

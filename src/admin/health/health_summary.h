@@ -1,9 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Builds the one sentence that summarizes the health of a cluster.
- *
- * The server uses these functions for /api/status, and `sennit status` uses them on the
- * rows of KEYSPACE HEALTH, so both show the same sentence. The functions need no server
- * state, so `sennit status` can also use them with older servers. */
+/* Builds the one sentence that summarizes the health of a cluster, for the diagnosis and the event
+ * log. */
 #pragma once
 
 #include "meta/meta.h"
@@ -28,7 +25,7 @@ struct health_row {
     char name[META_NAME_MAX + 1];
     uint32_t keyspace; /* The keyspace id, or 0 for the meta shard. */
     enum health_level level;
-    bool readable, writable, has_advice;
+    bool readable, writable;
     bool is_mirror; /* `writable` then refers to the writes of the source, not those of clients. */
     /* Number of further servers, whichever they are, that can fail while writes continue.
      * -1 if unknown. */
@@ -62,8 +59,6 @@ const char *health_describe_writability(const struct health_row *rows, uint32_t 
  * describes rows[0]. */
 void health_summarize_cluster(const struct health_row *rows, uint32_t n, struct bytes sentence,
                               char out[HEALTH_SUMMARY_MAX]);
-/* Returns the index of the row whose advice belongs under the summary. */
-uint32_t health_find_advice_row(const struct health_row *rows, uint32_t n);
 
 /* Returns the offset of the `sennit cluster` or `sennit keyspace` command with which `advice` ends.
  * Returns the length of `advice` if there is no such command that connects to a server. */

@@ -4,7 +4,6 @@
 
 #include "admin/admin.h"
 #include "admin/health/health.h"
-#include "base/json.h"
 #include "meta/record.h"
 
 static const char *const loss_names[] = {
@@ -61,12 +60,6 @@ static bool is_region_down(const struct server *s, const struct gather *g, struc
     return has_server;
 }
 
-static const char *normal_loss_name(const struct server *s, const struct meta_keyspace *k,
-                                    struct bytes region)
-{
-    return loss_names[meta_region_loss_impact(&s->meta, k, region, NULL)];
-}
-
 uint32_t regions_build_rows(const struct server *s, const struct gather *g,
                             const struct meta_keyspace *k, struct region_row rows[REGION_ROWS_MAX])
 {
@@ -94,11 +87,6 @@ bool region_loss_is_survived(enum region_loss loss)
     return loss <= REGION_LOSS_RECENT_WRITES;
 }
 
-static uint32_t count_misplaced_shards(const struct meta *m, const struct meta_keyspace *k)
-{
-    return k == NULL ? 0 : meta_count_misplaced_shards(m, k);
-}
-
 void regions_write_health_fields(const struct server *s, const struct gather *g,
                                  const struct meta_keyspace *k, struct reply *r)
 {
@@ -114,29 +102,10 @@ void regions_write_health_fields(const struct server *s, const struct gather *g,
         reply_map_field_int(r, "replicas_wanted", rows[i].wanted);
         reply_map_field_int(r, "replicas_missing", rows[i].missing);
         reply_map_field_str(r, "if_lost", loss_names[rows[i].loss]);
-        reply_map_field_str(r, "if_lost_normally", normal_loss_name(s, k, rows[i].name));
+        reply_map_field_str(r, "if_lost_normally",
+                            loss_names[meta_region_loss_impact(&s->meta, k, rows[i].name, NULL)]);
         reply_map_field_int(r, "down", is_region_down(s, g, rows[i].name));
     }
-    reply_map_field_int(r, "misplaced_shards", count_misplaced_shards(&s->meta, k));
-}
-
-void regions_put_json(const struct server *s, const struct gather *g, const struct meta_keyspace *k,
-                      struct buf *out)
-{
-    struct region_row rows[REGION_ROWS_MAX];
-    const uint32_t n = regions_build_rows(s, g, k, rows);
-
-    json_open(out, "regions", '[');
-    for (uint32_t i = 0; i < n; i++) {
-        json_open(out, NULL, '{');
-        json_add_text(out, "name", rows[i].name);
-        json_add_uint(out, "replicas_wanted", rows[i].wanted);
-        json_add_uint(out, "replicas_missing", rows[i].missing);
-        json_add_str(out, "if_lost", loss_names[rows[i].loss]);
-        json_add_str(out, "if_lost_normally", normal_loss_name(s, k, rows[i].name));
-        json_add_bool(out, "down", is_region_down(s, g, rows[i].name));
-        json_close(out, '}');
-    }
-    json_close(out, ']');
-    json_add_uint(out, "misplaced_shards", count_misplaced_shards(&s->meta, k));
+    reply_map_field_int(r, "misplaced_shards",
+                        k == NULL ? 0 : meta_count_misplaced_shards(&s->meta, k));
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reports, for one keyspace, what the loss of each region would mean and where replicas
- * are missing. KEYSPACE HEALTH, /api/status and /metrics all use these rows. */
+ * are missing. KEYSPACE HEALTH and /metrics both use these rows. */
 #pragma once
 
 #include "meta/survival.h"
@@ -27,6 +27,3 @@ bool region_loss_is_survived(enum region_loss loss);
 /* Writes the fields "regions" and "misplaced_shards" of a KEYSPACE HEALTH row. */
 void regions_write_health_fields(const struct server *s, const struct gather *g,
                                  const struct meta_keyspace *k, struct reply *r);
-/* Appends the same two fields to a JSON object. */
-void regions_put_json(const struct server *s, const struct gather *g, const struct meta_keyspace *k,
-                      struct buf *out);

@@ -63,22 +63,10 @@ static const struct launcher {
     {"kubernetes", "kubectl describe pod", true, "kubectl exec", " --"},
 };
 
-static struct bytes pop_line(struct bytes *text)
-{
-    const uint8_t *end = text->len > 0 ? memchr(text->at, '\n', text->len) : NULL;
-    const struct bytes line = {text->at, end != NULL ? (size_t)(end - text->at) : text->len};
-
-    if (end != NULL)
-        *text = (struct bytes){end + 1, text->len - line.len - 1};
-    else
-        text->len = 0;
-    return line;
-}
-
 /* Returns the launcher that `*launch` names, or NULL. Leaves its arguments in `*launch`. */
 static const struct launcher *parse_launcher(struct bytes *launch)
 {
-    const struct bytes name = pop_line(launch);
+    const struct bytes name = pop_item(launch, '\n');
 
     for (size_t i = 0; i < sizeof launchers / sizeof *launchers; i++)
         if (bytes_equal(name, bytes_of_str(launchers[i].name))) return &launchers[i];
@@ -91,7 +79,7 @@ static bool put_lines_as_words(struct buf *out, struct bytes lines)
 
     while (ok && lines.len > 0) {
         buf_put_u8(out, ' ');
-        ok = shell_put_word(out, pop_line(&lines));
+        ok = shell_put_word(out, pop_item(&lines, '\n'));
     }
     return ok;
 }

@@ -2,8 +2,6 @@
 /* Compares the servers' shared settings. See setting_difference.h. */
 #include "admin/health/setting_difference.h"
 
-#include <string.h>
-
 #include "admin/health/name_list.h"
 #include "base/json.h"
 #include "base/text.h"
@@ -18,17 +16,10 @@ struct value_group {
 /* Sets *value to the value of the setting `name` in `list`. Returns false if there is none. */
 static bool find_value(struct bytes list, const char *name, struct bytes *value)
 {
-    const size_t name_len = strlen(name);
-
-    for (size_t at = 0; at < list.len;) {
-        const uint8_t *comma = memchr(list.at + at, ',', list.len - at);
-        const struct bytes pair = {list.at + at,
-                                   (comma != NULL ? (size_t)(comma - list.at) : list.len) - at};
-        if (pair.len > name_len && pair.at[name_len] == '=' && bytes_start_with(pair, name)) {
-            *value = (struct bytes){pair.at + name_len + 1, pair.len - name_len - 1};
+    while (list.len > 0) {
+        *value = pop_item(&list, ',');
+        if (bytes_equal(pop_item(value, '='), bytes_of_str(name)))
             return value->len <= VALUE_BYTES_MAX;
-        }
-        at += pair.len + 1;
     }
     return false;
 }

@@ -131,6 +131,7 @@ static void start_health_check(struct server *s, enum report_kind kind)
     health_check_stop(s);
     c->step = CHECK_GATHER;
     c->gather = gather_start(s, kind, REPORT_ALL);
+    c->diagnosis = diagnosis_new(s->mem, s->wall);
     c->started_at = s->now;
     c->started_at_wall = s->wall;
     c->has_changed = false;
@@ -143,7 +144,8 @@ void health_check_stop(struct server *s)
     if (c->gather != NULL) gather_release(s, c->gather);
     c->gather = NULL;
     c->step = CHECK_IDLE;
-    c->next = c->lists.n_keyspaces = c->lists.n_shards = 0;
+    c->next = c->lists.n_keyspaces = c->lists.n_shards = c->lists.n_diagnosed_shards = 0;
+    diagnosis_free(&c->diagnosis);
     buf_free(&c->rows);
     buf_free(&c->lists.keyspaces);
     buf_free(&c->lists.shards);
@@ -180,7 +182,7 @@ static void assess_next_keyspaces(struct server *s, struct health_check *c)
     c->step = CHECK_WRITE;
 }
 
-/* Adds the next keyspaces to the document's lists. Returns true when they are complete. */
+/* Adds the next keyspaces to the diagnosis and the lists. Returns true after the last one. */
 static bool write_next_keyspaces(struct server *s, struct health_check *c)
 {
     const uint32_t fit = KEYSPACE_SERVER_PAIRS_MAX / c->gather->n_parts;
@@ -188,69 +190,65 @@ static bool write_next_keyspaces(struct server *s, struct health_check *c)
     uint32_t work = 0, n;
     const struct health_row *rows = health_rows_in(&c->rows, &n);
 
-    while (c->next < n && c->lists.n_keyspaces < listed_max) {
+    while (c->next < n) {
         struct health h;
         if (work >= SHARDS_PER_ITERATION) return false;
         if (!health_explain_row(s, c->gather, &rows[c->next++], &h)) continue;
-        status_write_keyspace_json(s, c->gather, &h, &c->lists);
+        status_describe_keyspace(s, c, &h, c->lists.n_keyspaces < listed_max);
         work += KEYSPACE_WRITE_COST + (h.keyspace == NULL ? 1u : h.keyspace->policy.shards);
     }
     return true;
 }
 
-/* Summarizes the rows. Returns false if a keyspace that the summary needs was dropped
- * during the check. */
-static bool summarize_cluster_health(struct server *s, const struct health_check *c,
-                                     struct cluster_health *out)
+/* Records since when the cluster is healthy, which is when its last keyspace recovered. */
+static void update_healthy_since(struct health_history *h, const struct health_row *rows,
+                                 uint32_t n)
 {
-    struct health_history *history = &s->admin->status->history;
-    uint32_t n;
-    const struct health_row *rows = health_rows_in(&c->rows, &n);
-    struct buf sentence = buf_new(s->mem);
-    struct health worst;
+    if (rows[0].level != HEALTH_OK) h->healthy_since.ms = 0;
+    for (uint32_t i = 0; rows[0].level == HEALTH_OK && h->seen.level != HEALTH_OK && i < n; i++)
+        if (rows[i].since.ms > h->healthy_since.ms) h->healthy_since = rows[i].since;
+}
 
-    if (!health_explain_row(s, c->gather, &rows[0], &worst) ||
-        !health_explain_row(s, c->gather, &rows[health_find_advice_row(rows, n)],
-                            &out->advice_keyspace))
-        return false;
-    health_append_sentence(&worst, s->wall, &sentence);
-    health_summarize_cluster(rows, n, buf_bytes(&sentence), out->summary);
-    buf_free(&sentence);
-    out->level = rows[0].level;
-    if (out->level != HEALTH_OK) history->healthy_since.ms = 0;
-    /* The cluster became healthy when its last unhealthy keyspace recovered. */
-    for (uint32_t i = 0; out->level == HEALTH_OK && history->seen.level != HEALTH_OK && i < n; i++)
-        if (rows[i].since.ms > history->healthy_since.ms) history->healthy_since = rows[i].since;
-    out->since = out->level == HEALTH_OK ? history->healthy_since : rows[0].since;
-    return true;
+static void publish_document(struct server *s, struct health_check *c)
+{
+    struct status_state *status = s->admin->status;
+    struct diagnosis *d = &c->diagnosis;
+
+    status_diagnose(s, c->gather, d);
+    if (d->verdict.level == HEALTH_OK) d->verdict.since_ms = status->history.healthy_since.ms;
+    memcpy(status->problem_counts, d->counts, sizeof d->counts);
+    status->document.len = 0;
+    status_write_document(s, c, &status->document);
+    status->names_end_at = status->document.len;
+    status_write_document_end(s, c->gather, (struct viewer){SEES_NAMES}, &status->document);
+    status->values_end_at = status->document.len;
+    status_write_document_end(s, c->gather, (struct viewer){SEES_VALUES}, &status->document);
+    status->document_at = s->now;
+    status->n_documents++;
+    status->is_requested = false;
 }
 
 static void finish_health_check(struct server *s, struct health_check *c)
 {
-    struct status_state *status = s->admin->status;
-    struct cluster_health health;
     uint32_t n;
     const struct health_row *rows = health_rows_in(&c->rows, &n);
+    struct buf sentence = buf_new(s->mem);
+    char summary[HEALTH_SUMMARY_MAX];
+    struct health worst;
 
-    if (!summarize_cluster_health(s, c, &health)) {
+    if (!health_explain_row(s, c->gather, &rows[0], &worst)) { /* The keyspace was dropped. */
         start_health_check(s, c->gather->kind);
         return;
     }
+    health_append_sentence(&worst, s->wall, &sentence);
+    health_summarize_cluster(rows, n, buf_bytes(&sentence), summary);
+    buf_free(&sentence);
+    update_healthy_since(&s->admin->status->history, rows, n);
     c->has_problem = false;
     for (uint32_t i = 0; i < n; i++)
         c->has_problem |= rows[i].level != HEALTH_OK && !health_is_limited_by_config(&rows[i]);
-    log_health_change(s, &rows[0], health.summary);
-    if (c->gather->kind == REPORT_GET_STATUS) {
-        status->document.len = 0;
-        status_write_document(s, c, &health, &status->document);
-        status->names_end_at = status->document.len;
-        status_write_document_end(s, c->gather, (struct viewer){SEES_NAMES}, &status->document);
-        status->values_end_at = status->document.len;
-        status_write_document_end(s, c->gather, (struct viewer){SEES_VALUES}, &status->document);
-        status->document_at = s->now;
-        status->n_documents++;
-        status->is_requested = false;
-    }
+    log_health_change(s, &rows[0], summary);
+    if (c->gather->kind == REPORT_GET_STATUS) publish_document(s, c);
     health_check_stop(s);
 }
 
@@ -265,7 +263,7 @@ static bool is_health_check_due(const struct server *s, const struct health_chec
            s->now.ns >= c->started_at.ns + pause_ns * (c->has_changed ? 1 : PROBLEM_PAUSES);
 }
 
-static bool is_watcher(const struct server *s)
+bool health_check_is_watcher(const struct server *s)
 {
     uint32_t before = 0;
 
@@ -283,7 +281,7 @@ static void start_background_check(struct server *s, const struct health_check *
 {
     struct health_history *h = &s->admin->status->history;
 
-    if (is_watcher(s)) {
+    if (health_check_is_watcher(s)) {
         start_health_check(s, REPORT_GET_REPLICAS);
     } else if (s->now.ns >= c->started_at.ns + HISTORY_RETENTION_MS * NS_PER_MS) {
         h->rows.len = 0;

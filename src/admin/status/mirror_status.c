@@ -2,9 +2,8 @@
 /* Summarizes the progress of a mirror's shards. See mirror_status.h. */
 #include "admin/status/mirror_status.h"
 
-#include "base/json.h"
-
-/* An idle mirror records a contact every 5 seconds. A source may need longer to begin a snapshot. */
+/* An idle mirror records a contact every 5 seconds. A source may need longer to begin a
+ * snapshot. */
 enum { STOPPED_AFTER_MS = 20000, SNAPSHOT_STOPPED_AFTER_MS = 60000 };
 
 void mirror_summary_add(struct mirror_summary *sum, struct group_id group,
@@ -60,7 +59,7 @@ struct mirror_summary mirror_summary_from_reports(const struct server *s, const 
 }
 
 /* During a snapshot, a shard may wait for the others, so a contact of any shard is enough. */
-bool mirror_summary_is_stopped(const struct mirror_summary *sum)
+static bool mirror_summary_is_stopped(const struct mirror_summary *sum)
 {
     if (sum->worst.state == MIRROR_SNAPSHOT)
         return sum->newest_contact_ms > SNAPSHOT_STOPPED_AFTER_MS;
@@ -75,26 +74,4 @@ void mirror_summary_reply(const struct mirror_summary *sum, struct reply *r)
     reply_map_field_int(r, "mirror_contact_ms", sum->worst.contact_ms);
     reply_map_field_uint(r, "mirror_stalest_shard", sum->stalest.v);
     reply_map_field_uint(r, "mirror_stopped", mirror_summary_is_stopped(sum));
-}
-
-void mirror_status_write_json(const struct server *s, const struct gather *g,
-                              const struct meta_keyspace *k, struct buf *out)
-{
-    const struct mirror_summary sum = k != NULL && k->policy.mirror
-                                          ? mirror_summary_from_reports(s, g, k->id)
-                                          : (struct mirror_summary){0};
-    const struct mirror_progress *worst = &sum.worst;
-
-    if (worst->state == MIRROR_NONE) {
-        json_add_null(out, "mirror");
-        return;
-    }
-    json_open(out, "mirror", '{');
-    json_add_str(out, "state", mirror_state_name(worst->state));
-    json_add_uint(out, "snapshot_shards", sum.shards_in_snapshot);
-    json_add_int_or_null(out, "lag_ms", worst->lag_ms >= 0, worst->lag_ms);
-    json_add_int_or_null(out, "contact_ms", worst->contact_ms >= 0, worst->contact_ms);
-    json_add_uint(out, "stalest_shard", sum.stalest.v);
-    json_add_bool(out, "stopped", mirror_summary_is_stopped(&sum));
-    json_close(out, '}');
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
 /* Reports how well a keyspace follows another cluster (shard/mirror/mirror_apply.h), for KEYSPACE
- * INFO, /api/status and /metrics. */
+ * INFO and /metrics. */
 #pragma once
 
 #include "route/stats/report.h"
@@ -22,10 +22,5 @@ void mirror_summary_add(struct mirror_summary *sum, struct group_id group,
 /* Returns the summary of a keyspace from the reports in `g`. */
 struct mirror_summary mirror_summary_from_reports(const struct server *s, const struct gather *g,
                                                   uint32_t keyspace);
-/* Returns whether the mirror has had no contact with its source for too long. */
-bool mirror_summary_is_stopped(const struct mirror_summary *sum);
 /* Writes the MIRROR_INFO_PAIRS fields of KEYSPACE INFO. */
 void mirror_summary_reply(const struct mirror_summary *sum, struct reply *r);
-/* Appends the field "mirror" of a keyspace in /api/status. `k` may be NULL. */
-void mirror_status_write_json(const struct server *s, const struct gather *g,
-                              const struct meta_keyspace *k, struct buf *out);

@@ -2,7 +2,6 @@
 /* Describes the registered backups and standbys. See registration_status.h. */
 #include "admin/status/registration_status.h"
 
-#include "base/json.h"
 #include "controller/retention/registrations.h"
 #include "meta/record.h"
 
@@ -51,51 +50,6 @@ void registration_list_command(const struct server *s, struct viewer viewer, str
         reply_map_field_int(reply, "verified_ms", r->verified_ms);
         reply_map_field_int(reply, "verification_overdue", registration_is_unverified(r, s->wall));
     }
-}
-
-void registration_status_write_json(const struct server *s, struct buf *out)
-{
-    const struct registration_set *set = registrations_latest(s);
-
-    json_open(out, "backups", '[');
-    for (const struct registration *r = set->at; r < set->at + set->n; r++) {
-        json_open(out, NULL, '{');
-        json_add_str(out, "name", r->name.at);
-        json_add_str(out, "kind", registration_kind_name(r));
-        json_add_str(out, "state", state_name(s, r));
-        json_add_int_or_null(out, "time_ms", r->time_ms != 0, r->time_ms);
-        json_add_int_or_null(out, "lag_ms", r->time_ms != 0, lag_ms(s, r));
-        json_add_int(out, "report_age_ms", report_age_ms(s, r));
-        json_add_int(out, "retain_from_ms", r->retain_from_ms);
-        json_add_text_or_null(out, "problem",
-                              private_names_copy_for(registration_problem(r), VIEWER_OPERATOR));
-        json_add_text_or_null(out, "warning", private_names_copy_for(&r->warning, VIEWER_OPERATOR));
-        json_add_text_or_null(out, "except",
-                              private_names_copy_for(&r->exception, VIEWER_OPERATOR));
-        json_add_int_or_null(out, "verified_ms", r->verified_ms != 0, r->verified_ms);
-        json_add_bool(out, "verification_overdue", registration_is_unverified(r, s->wall));
-        json_close(out, '}');
-    }
-    json_close(out, ']');
-}
-
-void registration_status_add_jobs(const struct server *s, struct diagnosis *d)
-{
-    const struct registration_set *set = registrations_latest(s);
-
-    for (const struct registration *r = set->at; r < set->at + set->n; r++)
-        diagnosis_add_job(
-            d, &(struct diagnosis_job){
-                   .kind = bytes_of_str(registration_kind_name(r)),
-                   .name = meta_text_bytes(&r->name),
-                   .problem = private_names_copy_for(registration_problem(r), VIEWER_OPERATOR),
-                   .warning = private_names_copy_for(&r->warning, VIEWER_OPERATOR),
-                   .exception = private_names_copy_for(&r->exception, VIEWER_OPERATOR),
-                   .is_stopped = registration_is_stopped(r, s->wall),
-                   .is_unverified = registration_is_unverified(r, s->wall),
-                   .report_age_ms = report_age_ms(s, r),
-                   .lag_ms = lag_ms(s, r),
-                   .retain_from_ms = r->retain_from_ms});
 }
 
 static void write_sample(const struct server *s, struct prometheus *p, const struct registration *r,

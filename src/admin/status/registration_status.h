@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* Reports the registered backups and standbys, for BACKUP LIST, /api/status and /metrics. All three
+/* Reports the registered backups and standbys, for BACKUP LIST and /metrics. Both
  * use this server's copy, so they work without a quorum. */
 #pragma once
 
-#include "admin/health/diagnosis.h"
 #include "admin/prometheus.h"
 #include "context/context.h"
 
@@ -20,10 +19,6 @@ enum registration_metric {
 
 /* Writes the reply to BACKUP LIST. */
 void registration_list_command(const struct server *s, struct viewer viewer, struct reply *reply);
-/* Appends the field "backups" of /api/status. */
-void registration_status_write_json(const struct server *s, struct buf *out);
-/* Adds each registration to the facts of `d`. */
-void registration_status_add_jobs(const struct server *s, struct diagnosis *d);
 /* Writes one sample for each registration that has the metric. */
 void registration_status_write_metric(const struct server *s, struct prometheus *p,
                                       enum registration_metric metric);

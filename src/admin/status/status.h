@@ -42,5 +42,7 @@ bool status_on_iteration(struct server *s);
 /* Frees the state. All requests must have been closed. */
 void status_free(struct server *s);
 struct prometheus;
-/* Writes the samples of the metric sennit_problems. */
+/* Writes the samples of sennit_problems, and starts the health check for the next scrape. */
 void status_write_problem_metric(struct server *s, struct prometheus *p);
+/* Writes the samples of sennit_threshold. */
+void status_write_threshold_metric(struct prometheus *p);

@@ -9,8 +9,7 @@
 #include <string.h>
 
 #include "admin/admin.h"
-#include "admin/health/headline.h"
-#include "admin/status/registration_status.h"
+#include "admin/health/threshold.h"
 #include "admin/status/reshard_status.h"
 #include "admin/status/status_state.h"
 #include "base/json.h"
@@ -39,24 +38,26 @@ void status_write_histogram_json(struct buf *out, const char *name,
     json_close(out, ']');
 }
 
-void status_write_health_json(struct server *s, const struct gather *g,
-                              const struct cluster_health *health, struct buf *out)
+void status_set_advice(struct server *s, const char *advice, struct verdict *v)
 {
-    struct buf command = buf_new(s->mem), advice = buf_new(s->mem);
+    struct buf text = buf_new(s->mem);
 
-    remedy_append_advice(s, READER_DASHBOARD, health->advice_keyspace.advice, &advice);
-    remedy_append_shell_command(s, READER_DASHBOARD, g, health->advice_keyspace.keyspace,
-                                &health->advice_keyspace.remedy, &command);
+    remedy_append_advice(s, READER_DASHBOARD, advice, &text);
+    buf_put_u8(&text, 0);
+    snprintf(v->help, sizeof v->help, "%s", (const char *)text.at);
+    buf_free(&text);
+}
+
+void status_write_verdict_json(const struct verdict *v, struct buf *out)
+{
     json_add_str(out, "level",
-                 health->level == HEALTH_OK        ? "healthy"
-                 : health->level == HEALTH_AT_RISK ? "at-risk"
-                                                   : "unavailable");
-    json_add_str(out, "summary", health->summary);
-    json_add_text(out, "help", buf_bytes(&advice));
-    json_add_text_or_null(out, "command", buf_bytes(&command));
-    json_add_int_or_null(out, "since_ms", health->since.ms != 0, health->since.ms);
-    buf_free(&command);
-    buf_free(&advice);
+                 v->level == HEALTH_OK        ? "healthy"
+                 : v->level == HEALTH_AT_RISK ? "at-risk"
+                                              : "unavailable");
+    json_add_str(out, "summary", v->summary);
+    json_add_str(out, "help", v->help);
+    json_add_text_or_null(out, "command", v->command);
+    json_add_int_or_null(out, "since_ms", v->since_ms > 0, v->since_ms);
 }
 
 /* ---- servers ---- */
@@ -231,9 +232,8 @@ static void put_connection_options(struct server *s, struct buf *out)
 }
 
 /* Appends the document up to the start of the "servers" array. */
-static void put_document_head(struct server *s, const struct gather *g, struct wall_time time,
-                              const struct cluster_health *health, struct bytes headline,
-                              struct buf *out)
+static void put_document_head(struct server *s, struct wall_time time,
+                              const struct verdict *verdict, const char *headline, struct buf *out)
 {
     char cluster[17];
 
@@ -247,8 +247,12 @@ static void put_document_head(struct server *s, const struct gather *g, struct w
     json_add_bool(out, "password", users_require_login(s));
     put_connection_options(s, out);
     json_open(out, "health", '{');
-    json_add_text(out, "headline", headline);
-    status_write_health_json(s, g, health, out);
+    json_add_str(out, "headline", headline);
+    status_write_verdict_json(verdict, out);
+    json_close(out, '}');
+    json_open(out, "thresholds", '{');
+#define PUT_THRESHOLD(name, value) json_add_uint(out, #name, value);
+    THRESHOLDS(PUT_THRESHOLD)
     json_close(out, '}');
     json_open(out, "bucket_limits_us", '[');
     for (uint32_t i = 0; i + 1 < HISTOGRAM_BUCKETS; i++)
@@ -274,8 +278,7 @@ static void put_shared_fields(const struct server *s, const struct diagnosis *d,
                     s->meta.n_keyspaces + s->meta.has_cluster);
     put_capped_list(out, "shards", &lists->shards, lists->n_shards, s->meta.n_shards);
     reshard_status_write_json(s, out);
-    registration_status_write_json(s, out);
-    status_write_problems_json(d, out);
+    diagnosis_put_json(d, out);
 }
 
 void status_write_document_end(const struct server *s, const struct gather *g, struct viewer viewer,
@@ -288,31 +291,17 @@ void status_write_document_end(const struct server *s, const struct gather *g, s
     buf_putf(out, "}\n");
 }
 
-void status_write_document(struct server *s, const struct health_check *c,
-                           const struct cluster_health *health, struct buf *out)
+void status_write_document(struct server *s, const struct health_check *c, struct buf *out)
 {
-    struct buf headline = buf_new(s->mem);
-    struct cluster_health shown = *health;
-    struct diagnosis d = status_diagnose(s, c->gather);
-    const char *advice = diagnosis_find_better_advice(&d, health->level,
-                                                      health->advice_keyspace.advice);
-
-    status_append_headline(s, c, &d, health->summary, &headline);
-    if (advice != NULL ||
-        headline_hides_advice(buf_bytes(&headline), health->summary, &health->advice_keyspace.row))
-        shown.advice_keyspace = (struct health){.keyspace = NULL};
-    if (advice != NULL) snprintf(shown.advice_keyspace.advice, HEALTH_TEXT_MAX, "%s", advice);
-    put_document_head(s, c->gather, c->started_at_wall, &shown, buf_bytes(&headline), out);
-    buf_free(&headline);
+    put_document_head(s, c->started_at_wall, &c->diagnosis.verdict, c->diagnosis.headline, out);
     for (uint32_t i = 0; i < s->meta.n_servers; i++)
         put_server(s, s->meta.servers[i], gather_find_part(c->gather, s->meta.servers[i]->id), out);
-    put_shared_fields(s, &d, &c->lists, out);
-    diagnosis_free(&d);
+    put_shared_fields(s, &c->diagnosis, &c->lists, out);
 }
 
-/* Explains why a server is not a running member yet. */
-static void explain_startup_state(const struct server *s, const char *name,
-                                  struct cluster_health *out)
+/* Explains why a server is not a running member yet. `command` stores out->command. */
+static void explain_startup_state(struct server *s, const char *name, struct buf *command,
+                                  struct verdict *out)
 {
     const char *state = s->bootstrap_wait_reason != NULL ? s->bootstrap_wait_reason
                         : s->phase == PHASE_JOINING      ? "joining a cluster"
@@ -324,17 +313,22 @@ static void explain_startup_state(const struct server *s, const char *name,
         len++;
     snprintf(out->summary, sizeof out->summary, "%s serves no requests yet: it is %.*s",
              name[0] != 0 ? name : "This server", len, state);
-    snprintf(out->advice_keyspace.advice, sizeof out->advice_keyspace.advice, "%s",
-             state[len] != 0 ? state + len + 1 + (state[len + 1] == ' ')
-                             : "wait; if this persists, the server log shows why");
+    status_set_advice(s,
+                      state[len] != 0 ? state + len + 1 + (state[len + 1] == ' ')
+                                      : "wait; if this persists, the server log shows why",
+                      out);
     if (s->bootstrap_wait_reason != NULL && s->identity.server.v == 0 &&
         probes_get(s)->member_address.len == 0)
-        out->advice_keyspace.remedy.kind = REMEDY_INIT;
+        remedy_append_shell_command(s, READER_DASHBOARD, NULL, NULL,
+                                    &(struct remedy){.kind = REMEDY_INIT}, command);
+    out->command = buf_bytes(command);
 }
 
 void status_write_startup_document(struct server *s, struct buf *out)
 {
-    struct cluster_health health = {.level = HEALTH_UNWRITABLE, .since = s->started_wall};
+    struct verdict verdict = {.level = HEALTH_UNWRITABLE, .since_ms = s->started_wall.ms};
+    struct diagnosis d = diagnosis_new(s->mem, s->wall);
+    struct buf command = buf_new(s->mem);
     struct meta_server self = {.id = s->identity.server, .state = SERVER_ACTIVE};
     struct gather_part part = {.state = PART_RECEIVED, .records = buf_new(s->mem)};
     const struct gather none = {.n_parts = 0};
@@ -344,13 +338,14 @@ void status_write_startup_document(struct server *s, struct buf *out)
     meta_text_set(&self.region, s->config.region);
     meta_text_set(&self.zone, s->config.zone);
     meta_text_set(&self.client_address, s->config.advertise_client);
-    explain_startup_state(s, self.name.at, &health);
+    explain_startup_state(s, self.name.at, &command, &verdict);
     status_encode_server_stats(s, &part.records);
-    put_document_head(s, NULL, s->wall, &health, bytes_of_str(health.summary), out);
+    put_document_head(s, s->wall, &verdict, verdict.summary, out);
     put_server(s, &self, &part, out);
-    struct diagnosis d = status_diagnose(s, &none);
+    status_diagnose(s, &none, &d);
     put_shared_fields(s, &d, &(struct status_lists){0}, out);
     diagnosis_free(&d);
     status_write_document_end(s, &none, VIEWER_OPERATOR, out);
     buf_free(&part.records);
+    buf_free(&command);
 }

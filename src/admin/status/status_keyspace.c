@@ -4,9 +4,7 @@
 #include <string.h>
 
 #include "admin/admin.h"
-#include "admin/eviction.h"
-#include "admin/health/regions.h"
-#include "admin/status/mirror_status.h"
+#include "admin/health/threshold.h"
 #include "admin/status/status_state.h"
 #include "base/json.h"
 #include "base/minmax.h"
@@ -15,7 +13,6 @@
 enum {
     ALL_SHARDS_MAX = 48, /* A cluster with more shards lists only the unhealthy ones. */
     SHARDS_LISTED_MAX = 200,
-    LAG_UNHEALTHY = 1000, /* In log entries, as in `sennit status`. */
     POLICY_TEXT_MAX = 1024,
 };
 
@@ -143,6 +140,7 @@ struct keyspace_view {
     /* The sums over the shards, and the largest lag of any replica. */
     uint64_t keys, conflicts, lag;
     bool is_key_count_partial; /* A shard has no reachable replica. */
+    bool needs_diagnosis; /* The current shard may have a problem besides unreachable servers. */
 };
 
 static enum replica_role determine_replica_role(const struct meta_shard *shard,
@@ -172,6 +170,7 @@ static uint64_t add_multi_backlog(struct keyspace_view *v, const struct report_r
     struct report_peer_progress send;
 
     if (row->role != REPORT_SITE || !report_decode_site(row->mode_stats, &site)) return 0;
+    v->needs_diagnosis |= site.oldest_tombstone_ms >= THRESHOLD_tombstone_age_ms;
     while (report_next_peer_progress(&site, &send)) {
         const struct gather_part *to = gather_find_part(v->g, send.to);
         if (to == NULL || send.missing_writes == REPORT_UNKNOWN) continue;
@@ -189,6 +188,7 @@ static bool add_shard_to_view(struct keyspace_view *v, const struct meta_shard *
     struct term newest = {0};
     bool healthy = true, serves = false, reported = false;
 
+    v->needs_diagnosis = !shard->settled;
     for (uint32_t i = 0; i < v->g->n_parts; i++) {
         const struct report_row *row = gather_find_row(&v->g->parts[i], shard->group);
         v->servers[i].row = row;
@@ -213,7 +213,10 @@ static bool add_shard_to_view(struct keyspace_view *v, const struct meta_shard *
         const struct server_replica_state *h = &v->servers[i];
         if (h->role == ROLE_NONE) continue;
         v->lag = max_u64(v->lag, h->lag);
-        healthy = healthy && h->row != NULL && h->row->problem.len == 0 && h->lag < LAG_UNHEALTHY;
+        const bool works = h->row != NULL && h->row->problem.len == 0 &&
+                           h->lag < THRESHOLD_replica_lag_entries;
+        healthy = healthy && works;
+        v->needs_diagnosis |= !works && h->role != ROLE_LOST;
     }
     v->keys += keys;
     v->conflicts += conflicts;
@@ -246,7 +249,7 @@ static void put_shard_problem(const struct keyspace_view *v, const struct meta_s
         else if (h->row->problem.len > 0)
             buf_putf(out, "%s reports: %.*s", name, (int)h->row->problem.len,
                      (const char *)h->row->problem.at);
-        else if (h->lag >= LAG_UNHEALTHY)
+        else if (h->lag >= THRESHOLD_replica_lag_entries)
             buf_putf(out, "%s lags by %llu log entries", name, (unsigned long long)h->lag);
     }
 }
@@ -333,68 +336,103 @@ static void put_traffic(const struct keyspace_view *v, uint32_t keyspace, struct
 
 /* ---- the keyspace ---- */
 
-static void put_usage(const struct server *s, const struct gather *g, const struct meta_keyspace *k,
-                      struct buf *out)
+/* Appends a number from a row, or null if the number is unknown. */
+static void put_number(struct buf *out, const char *name, struct bytes row, const char *field)
 {
-    const bool has_usage = k != NULL && policy_has_memory_options(&k->policy);
-    const struct keyspace_usage u = has_usage ? keyspace_usage_from_reports(s, g, k->id)
-                                              : (struct keyspace_usage){0};
-
-    json_add_int_or_null(out, "data_bytes", u.is_known, (int64_t)u.data_bytes);
-    json_add_int_or_null(out, "data_limit_bytes", u.is_known && u.limit_bytes > 0,
-                         (int64_t)u.limit_bytes);
-    json_add_uint(out, "evicted_keys", u.evicted_keys);
+    json_add_int_or_null(out, name, fact_number(row, field) >= 0, fact_number(row, field));
 }
 
-static void put_health(struct server *s, const struct gather *g, const struct health *h,
-                       struct buf *out)
+static void put_usage(struct bytes info, struct buf *out)
 {
-    struct cluster_health health = {
-        .level = h->row.level, .since = h->row.since, .advice_keyspace = *h};
-    struct buf sentence = buf_new(s->mem);
+    const int64_t limit = fact_number(info, "data_limit");
 
-    health_append_sentence(h, s->wall, &sentence);
-    health_describe_problem(&h->row, 1, buf_bytes(&sentence), health.summary);
-    json_open(out, "health", '{');
-    status_write_health_json(s, g, &health, out);
-    json_add_bool(out, "readable", h->row.readable);
-    json_add_bool(out, "writable", h->row.writable);
-    json_add_int_or_null(out, "failures_tolerated", h->row.failures_left >= 0,
-                         h->row.failures_left);
+    put_number(out, "data_bytes", info, "data_size");
+    json_add_int_or_null(out, "data_limit_bytes", fact_number(info, "data_size") >= 0 && limit > 0,
+                         limit);
+    json_add_int(out, "evicted_keys", max_i64(fact_number(info, "evicted_keys"), 0));
+}
+
+static void put_mirror(struct bytes info, struct buf *out)
+{
+    if (fact_is(info, "mirror_state", "")) {
+        json_add_null(out, "mirror");
+        return;
+    }
+    json_open(out, "mirror", '{');
+    json_add_text(out, "state", fact_text(info, "mirror_state"));
+    put_number(out, "snapshot_shards", info, "mirror_snapshot_shards");
+    put_number(out, "lag_ms", info, "mirror_lag_ms");
+    put_number(out, "contact_ms", info, "mirror_contact_ms");
+    put_number(out, "stalest_shard", info, "mirror_stalest_shard");
+    json_add_bool(out, "stopped", fact_number(info, "mirror_stopped") == 1);
     json_close(out, '}');
-    buf_free(&sentence);
 }
 
-void status_write_keyspace_json(struct server *s, const struct gather *g,
-                                const struct health *health, struct status_lists *lists)
+static void put_health(struct bytes health, struct buf *out)
+{
+    const struct verdict verdict = verdict_of_row(health);
+
+    json_open(out, "health", '{');
+    status_write_verdict_json(&verdict, out);
+    json_add_bool(out, "readable", fact_number(health, "readable") == 1);
+    json_add_bool(out, "writable", fact_number(health, "writable") == 1);
+    put_number(out, "failures_tolerated", health, "failures_left");
+    json_close(out, '}');
+    json_open(out, "regions", '[');
+    FOR_EACH_FACT (region, fact_find(health, "regions")) {
+        json_open(out, NULL, '{');
+        json_add_text(out, "name", fact_text(region, "name"));
+        put_number(out, "replicas_wanted", region, "replicas_wanted");
+        put_number(out, "replicas_missing", region, "replicas_missing");
+        json_add_text(out, "if_lost", fact_text(region, "if_lost"));
+        json_add_text(out, "if_lost_normally", fact_text(region, "if_lost_normally"));
+        json_add_bool(out, "down", fact_number(region, "down") == 1);
+        json_close(out, '}');
+    }
+    json_close(out, ']');
+    put_number(out, "misplaced_shards", health, "misplaced_shards");
+}
+
+static void put_keyspace(const struct keyspace_view *v, const struct health *health,
+                         const struct diagnosis_keyspace *facts, struct buf *out)
+{
+    json_open(out, NULL, '{');
+    json_add_str(out, "name", health->row.name);
+    put_guarantee(v->s, health->keyspace, out);
+    json_add_int_or_null(out, "keys", !v->is_key_count_partial, (int64_t)v->keys);
+    put_usage(facts->info, out);
+    put_mirror(facts->info, out);
+    put_health(facts->health, out);
+    json_add_uint(out, "lag_entries", v->lag);
+    json_add_uint(out, "conflicts", v->conflicts);
+    put_placement(v, out);
+    put_traffic(v, health->row.keyspace, out);
+    json_close(out, '}');
+}
+
+void status_describe_keyspace(struct server *s, struct health_check *c, const struct health *health,
+                              bool is_listed)
 {
     const struct health_row *row = &health->row;
-    struct keyspace_view v = {.s = s, .g = g};
-    struct buf *out = &lists->keyspaces;
+    struct keyspace_view v = {.s = s, .g = c->gather};
+    struct status_lists *lists = &c->lists;
+    struct diagnosis *d = &c->diagnosis;
     const struct meta_shard *shard;
 
-    v.servers = mem_alloc_zeroed(s->mem, g->n_parts * sizeof *v.servers);
+    status_add_keyspace_facts(s, v.g, health, d);
+    v.servers = mem_alloc_zeroed(s->mem, v.g->n_parts * sizeof *v.servers);
     for (uint32_t i = 0; (shard = meta_keyspace_shard_at(&s->meta, row->keyspace, i)) != NULL;
          i++) {
         const bool healthy = add_shard_to_view(&v, shard);
-        if ((healthy && s->meta.n_shards > ALL_SHARDS_MAX) || lists->n_shards == SHARDS_LISTED_MAX)
+        if (v.needs_diagnosis && lists->n_diagnosed_shards++ < SHARDS_LISTED_MAX)
+            admin_reply_shard_rows(s, v.g, shard, &(struct reply){&d->replicas, 2});
+        if (!is_listed || (healthy && s->meta.n_shards > ALL_SHARDS_MAX) ||
+            lists->n_shards == SHARDS_LISTED_MAX)
             continue;
         put_shard(&v, row->name, shard, healthy, &lists->shards);
         lists->n_shards++;
     }
-    json_open(out, NULL, '{');
-    json_add_str(out, "name", row->name);
-    put_guarantee(s, health->keyspace, out);
-    json_add_int_or_null(out, "keys", !v.is_key_count_partial, (int64_t)v.keys);
-    put_usage(s, g, health->keyspace, out);
-    mirror_status_write_json(s, g, health->keyspace, out);
-    put_health(s, g, health, out);
-    json_add_uint(out, "lag_entries", v.lag);
-    json_add_uint(out, "conflicts", v.conflicts);
-    put_placement(&v, out);
-    regions_put_json(s, g, health->keyspace, out);
-    put_traffic(&v, row->keyspace, out);
-    json_close(out, '}');
-    lists->n_keyspaces++;
-    mem_free(s->mem, v.servers, g->n_parts * sizeof *v.servers);
+    if (is_listed) put_keyspace(&v, health, &d->keyspaces[d->n_keyspaces - 1], &lists->keyspaces);
+    lists->n_keyspaces += is_listed;
+    mem_free(s->mem, v.servers, v.g->n_parts * sizeof *v.servers);
 }

@@ -5,9 +5,10 @@
  *    event_exchange.c   exchanges events and profiles with the other servers
  *    health_check.c     queries all servers and assesses every keyspace
  *    status_stats.c     collects this server's statistics for such a query
- *    status_document.c, status_keyspace.c, problems.c   write the JSON
+ *    status_document.c, status_keyspace.c   write the JSON
+ *    problems.c         writes the facts for the diagnosis
  *
- * A health check runs when /api/status is requested. To know when a failure began, a
+ * A health check runs when /api/status or /metrics is requested. To know when a failure began, a
  * check also runs without a request: after anything has happened that can change the
  * health, and every few seconds while there is a problem. A healthy cluster in which
  * nothing happens runs no checks. In a large cluster, only 16 servers (the watchers) check
@@ -74,7 +75,7 @@ struct event_exchange {
 /* Counts what a document lists, and holds the lists that are written in several steps. */
 struct status_lists {
     struct buf keyspaces, shards;
-    uint32_t n_keyspaces, n_shards;
+    uint32_t n_keyspaces, n_shards, n_diagnosed_shards;
 };
 
 struct health_check {
@@ -86,6 +87,7 @@ struct health_check {
     struct buf rows;
     uint32_t next; /* The next keyspace id to assess, or the next row to write. */
     struct status_lists lists;
+    struct diagnosis diagnosis; /* Gets its facts in CHECK_WRITE, if a document is written. */
     /* Something has happened since the last check began, or the last check found a
      * problem. */
     bool has_changed, has_problem;
@@ -123,6 +125,7 @@ struct status_state {
     size_t names_end_at, values_end_at;
     struct instant document_at;
     uint64_t n_documents;
+    uint32_t problem_counts[PROBLEM_CODES]; /* From the diagnosis of the last document. */
     uint32_t n_requests;
     bool is_requested; /* A request waits for the next document. */
 };
@@ -156,6 +159,8 @@ void event_exchange_handle_message(struct server *s, struct server_id from, cons
 /* Starts a check if one is due, and does one step of a running check. Returns true if the
  * next step need not wait, or a document has become ready. */
 bool health_check_step(struct server *s);
+/* Returns whether this server is one of those that run checks without a request. */
+bool health_check_is_watcher(const struct server *s);
 /* Stops a running check. */
 void health_check_stop(struct server *s);
 /* Sets row->since, the time at which the health state began, from the earlier checks. `at` is the
@@ -167,36 +172,27 @@ void health_history_set_since(struct server *s, struct health_row *row, struct w
 void status_encode_server_stats(struct server *s, struct buf *out);
 
 /* ---- status_keyspace.c ---- */
-/* Adds a keyspace and its shards to `lists`. `health` describes the keyspace. */
-void status_write_keyspace_json(struct server *s, const struct gather *g,
-                                const struct health *health, struct status_lists *lists);
+/* Adds a keyspace and its shards to the diagnosis of `c`, and to the lists if `is_listed`. */
+void status_describe_keyspace(struct server *s, struct health_check *c, const struct health *health,
+                              bool is_listed);
 
 /* ---- problems.c ---- */
-/* Returns the problems in the reports `g`. The caller frees the result. */
-struct diagnosis status_diagnose(const struct server *s, const struct gather *g);
-/* Appends the headline (health/headline.h) for the finished check `c`. */
-void status_append_headline(struct server *s, const struct health_check *c,
-                            const struct diagnosis *d, const char *summary, struct buf *out);
-/* Appends the fields "problems" and "differing_settings". */
-void status_write_problems_json(const struct diagnosis *d, struct buf *out);
+/* Adds the keyspace that `h` describes to `d`. */
+void status_add_keyspace_facts(struct server *s, const struct gather *g, const struct health *h,
+                               struct diagnosis *d);
+/* Adds the servers in the reports `g` and the jobs to `d`, and runs the diagnosis. */
+void status_diagnose(struct server *s, const struct gather *g, struct diagnosis *d);
 
 /* ---- status_document.c ---- */
-/* The health of the whole cluster. */
-struct cluster_health {
-    enum health_level level;
-    struct wall_time since;
-    char summary[HEALTH_SUMMARY_MAX];
-    struct health advice_keyspace; /* The keyspace whose advice and command are shown. */
-};
+/* Sets v->help to `advice`, with the options that connect a final command to this server. */
+void status_set_advice(struct server *s, const char *advice, struct verdict *v);
 /* Appends the fields of a "health" object that the cluster and a keyspace both have. */
-void status_write_health_json(struct server *s, const struct gather *g,
-                              const struct cluster_health *health, struct buf *out);
+void status_write_verdict_json(const struct verdict *v, struct buf *out);
 /* Appends a histogram as an array. */
 void status_write_histogram_json(struct buf *out, const char *name,
                                  const uint64_t buckets[STATUS_BUCKETS]);
 /* Appends the part of /api/status that all viewers share, for the finished check `c`. */
-void status_write_document(struct server *s, const struct health_check *c,
-                           const struct cluster_health *health, struct buf *out);
+void status_write_document(struct server *s, const struct health_check *c, struct buf *out);
 /* Appends the rest of the document: the slow commands and the conflicts. */
 void status_write_document_end(const struct server *s, const struct gather *g, struct viewer viewer,
                                struct buf *out);

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* A cluster snapshot holds the state of a cluster at one moment, and the problems found
- * in that state. `sennit status` prints it. (It is unrelated to Raft snapshots.)
+/* A cluster snapshot holds the state of a cluster at one moment, and the diagnosis
+ * of that state. `sennit status` prints it. (It is unrelated to Raft snapshots.)
  *
  * One server, the queried server, replies to SERVER LIST, SHARD LIST, KEYSPACE HEALTH and
  * KEYSPACE INFO, for which it collects reports from its peers. The CLI also sends INFO
@@ -14,20 +14,11 @@
 #pragma once
 
 #include "admin/health/diagnosis.h"
+#include "admin/health/threshold.h"
 #include "cli/status/multi_status.h"
 #include "libclient/cluster_link.h"
-#include "libclient/output/text_table.h"
 
 enum { STATUS_TEXT_MAX = HEALTH_SUMMARY_MAX };
-
-/* The exit codes of `sennit status`. They equal the health levels in admin/health/health.h. */
-enum status_exit_code {
-    /* Every keyspace is writable and tolerates a server failure. */
-    STATUS_HEALTHY = 0,
-    /* Every keyspace is writable, but some tolerate no server failure. */
-    STATUS_AT_RISK = 1,
-    STATUS_UNAVAILABLE = 3, /* A keyspace is not writable, or no server replies. */
-};
 
 struct snapshot_server {
     /* Why the server refused this command's credentials or permissions, or empty. */
@@ -39,17 +30,9 @@ struct snapshot_server {
     uint32_t n_led_shards;        /* Number of data shards that the server leads. */
     /* The server's INFO reply. Empty if the CLI cannot reach the client address. */
     struct owned_reply info;
-    bool is_empty; /* The server has started without its data, and waits to join. */
     /* The server's own SHARD LIST reply. Fetched only from a partitioned server, whose
      * MODE multi backlog no other server knows. */
     struct owned_reply own_shard_list;
-};
-
-/* A problem to show to the operator. */
-struct snapshot_problem {
-    enum text_style style;
-    bool is_in_tables; /* The tables show the problem, so the screen does not repeat it. */
-    char text[STATUS_TEXT_MAX];
 };
 
 struct cluster_snapshot {
@@ -62,15 +45,6 @@ struct cluster_snapshot {
     struct diagnosis diagnosis;
     struct snapshot_server *servers;
     uint32_t n_servers, n_connected, n_keyspaces, n_shards;
-    enum status_exit_code code;
-    /* A one-sentence health summary, and advice on what to do. */
-    char summary[STATUS_TEXT_MAX], help[STATUS_TEXT_MAX];
-    char headline[STATUS_TEXT_MAX]; /* See admin/health/headline.h. */
-    struct bytes command;           /* The shell command that helps, or empty. */
-    int64_t since_ms;               /* When the problem in the summary began, or -1. */
-    enum text_style summary_style;
-    struct snapshot_problem *problems; /* The most severe problem is first. */
-    uint32_t n_problems;
     uint64_t taken_at_ms, took_ms;
 };
 
@@ -79,14 +53,6 @@ struct cluster_snapshot {
 MUST_USE bool cluster_snapshot_fetch(struct cluster_snapshot *snap, struct cluster_link *link);
 /* Frees the snapshot and resets it to empty. */
 void cluster_snapshot_free(struct cluster_snapshot *snap);
-/* Adds a problem with printf-style text to snap->problems. Returns the problem, which is valid
- * until the next call. */
-PRINTF_LIKE(3, 4)
-struct snapshot_problem *cluster_snapshot_add_problem(struct cluster_snapshot *snap,
-                                                      enum text_style style, const char *format,
-                                                      ...);
-/* Starts the headline with `p`. Another failure stays in the headline, and keeps its advice. */
-void cluster_snapshot_put_in_headline(struct cluster_snapshot *snap, const struct problem *p);
 /* Returns whether the queried server can reach a majority of the meta shard. If not,
  * another server may have a better view of the cluster. */
 bool cluster_snapshot_has_majority(const struct cluster_snapshot *snap);
@@ -98,11 +64,8 @@ const struct resp_value *cluster_snapshot_health_row(const struct cluster_snapsh
 struct snapshot_server *cluster_snapshot_find_server(const struct cluster_snapshot *snap,
                                                      struct bytes name);
 /* Returns the cluster's feature level, or 0 if the server did not report a level. */
-uint64_t cluster_snapshot_feature_level(const struct cluster_snapshot *snap);
-/* Returns a numeric field of the server's INFO reply, or 0 if the field is missing. */
-uint64_t server_info_number(const struct snapshot_server *s, const char *field);
+int64_t cluster_snapshot_feature_level(const struct cluster_snapshot *snap);
+/* Returns a numeric field of the server's INFO reply, or -1 if the field is missing. */
+int64_t server_info_number(const struct snapshot_server *s, const char *field);
 /* Returns a field of the server's INFO reply, or an empty text if the field is missing. */
 struct bytes server_info_text(const struct snapshot_server *s, const char *field);
-/* Warning thresholds: a replica's lag in log entries, and the age of the oldest tombstone
- * that awaits removal. */
-enum { LAG_WARN_ENTRIES = 1000, TOMBSTONE_WARN_MS = 60000 };

@@ -7,10 +7,10 @@
 #include <string.h>
 #include <time.h>
 
+#include "admin/health/threshold.h"
 #include "base/minmax.h"
 #include "host/os/memory.h"
 #include "libclient/output/json_print.h"
-#include "libclient/output/units.h"
 
 enum { PAIRS_SHOWN_MAX = 12, VALUE_SHOWN_BYTES = 40 };
 
@@ -40,18 +40,11 @@ static void accumulate_backlog(struct site_backlog *p, const struct resp_value *
 void site_backlogs_collect(struct site_backlogs *s, const struct resp_value *shards,
                            struct bytes only_server)
 {
-    const uint32_t n = shards->kind == VALUE_ARRAY ? shards->n : 0;
-    const struct resp_value *row = shards + 1;
-
-    for (uint32_t i = 0; i < n; i++, row += row->span) {
-        const struct resp_value *sends = value_map_get(row, "sends");
+    FOR_EACH_ROW (row, shards) {
         const struct bytes from = row_get_text(row, "name");
-        if (sends == NULL || sends->kind != VALUE_ARRAY) continue;
         if (only_server.len > 0 && !bytes_equal(from, only_server)) continue;
-        for (uint32_t k = 0; k < sends->n; k++) {
-            const struct resp_value *send = value_array_at(sends, k);
+        FOR_EACH_ROW (send, value_map_get(row, "sends"))
             accumulate_backlog(find_or_add_pair(s, from, row_get_text(send, "to")), send);
-        }
     }
 }
 
@@ -61,46 +54,34 @@ void site_backlogs_free(struct site_backlogs *s)
     *s = (struct site_backlogs){NULL, 0};
 }
 
-static void add_backlog_row(struct text_table *table, const struct site_backlog *p)
+static void add_backlog_row(struct cell_table *t, const struct site_backlog *p)
 {
-    const enum text_style style = p->lag_ms >= SITE_LAG_WARN_MS ? STYLE_WARNING : STYLE_PLAIN;
+    const unsigned flags = COLUMN_NUMBER | WARN_IF(p->lag_ms >= THRESHOLD_replica_lag_ms);
     char text[UNIT_TEXT_MAX];
 
-    text_table_add(table, p->from, STYLE_PLAIN);
-    text_table_add(table, p->to, STYLE_PLAIN);
-    text_table_addf(table, style, "%s",
-                    p->writes < 0 ? "?" : format_human_count((uint64_t)p->writes, text));
-    text_table_add(table,
-                   p->lag_ms > 0 ? bytes_of_str(format_human_duration((uint64_t)p->lag_ms, text))
-                                 : BYTES_OF(""),
-                   style);
-    text_table_addf(table, STYLE_PLAIN, "%s", format_human_size((uint64_t)p->bytes_sent, text));
+    cell_text(t, "FROM", 0, p->from);
+    cell_text(t, "TO", 0, p->to);
+    cell_printf(t, "BACKLOG", flags, "%s",
+                p->writes < 0 ? "?" : format_human_count((uint64_t)p->writes, text));
+    cell_with_unit(t, "LAG", flags, unless_zero(p->lag_ms), format_human_duration);
+    cell_with_unit(t, "SENT", 0, p->bytes_sent, format_human_size);
 }
 
-bool site_backlogs_print(const struct site_backlogs *s, FILE *out, bool all, bool coloured)
+void site_backlogs_print(const struct site_backlogs *s, struct screen *screen)
 {
-    static const struct text_column columns[] = {{"FROM", COLUMN_TEXT},
-                                                 {"TO", COLUMN_TEXT},
-                                                 {"BACKLOG", COLUMN_NUMBER},
-                                                 {"LAG", COLUMN_NUMBER},
-                                                 {"SENT", COLUMN_NUMBER}};
-    struct text_table table = text_table_new(columns, 5);
+    struct cell_table t = cell_table_new(2);
     uint32_t n_omitted = 0;
 
-    table.show_all = all;
-    table.n_id_columns = 2;
     for (uint32_t i = 0; i < s->n; i++) {
-        if (s->n > PAIRS_SHOWN_MAX && !all && s->pairs[i].writes == 0)
+        if (s->n > PAIRS_SHOWN_MAX && !screen->all && s->pairs[i].writes == 0)
             n_omitted++;
         else
-            add_backlog_row(&table, &s->pairs[i]);
+            add_backlog_row(&t, &s->pairs[i]);
     }
-    const bool shows_all_columns = n_omitted == s->n || text_table_print(&table, out, coloured);
+    cell_table_finish(&t, "\n", screen);
     if (n_omitted > 0)
-        fprintf(out, "  %u of %u server pairs have no backlog and are not shown\n", n_omitted,
-                s->n);
-    text_table_free(&table);
-    return shows_all_columns;
+        fprintf(screen->out, "%s  %u of %u server pairs have no backlog and are not shown\n",
+                n_omitted == s->n ? "\n" : "", n_omitted, s->n);
 }
 
 void site_backlogs_add_json(struct buf *doc, const char *name, const struct site_backlogs *s)
@@ -126,12 +107,10 @@ void site_backlogs_add_json(struct buf *doc, const char *name, const struct site
 struct multi_keyspace_totals sum_conflicts_and_tombstones(const struct resp_value *shards,
                                                           struct bytes keyspace)
 {
-    const uint32_t n = shards->kind == VALUE_ARRAY ? shards->n : 0;
-    const struct resp_value *row = shards + 1;
     struct multi_keyspace_totals sum = {0}, shard_max = {0};
     int64_t shard = -1;
 
-    for (uint32_t i = 0; i < n; i++, row += row->span) {
+    FOR_EACH_ROW (row, shards) {
         if (!bytes_equal(row_get_text(row, "keyspace"), keyspace)) continue;
         if (row_get_integer(row, "shard") != shard) shard_max = (struct multi_keyspace_totals){0};
         shard = row_get_integer(row, "shard");
@@ -181,50 +160,40 @@ static void append_conflict_version(struct buf *out, const struct resp_value *ve
     buf_putf(out, " (%.*s)", (int)site.len, (const char *)site.at);
 }
 
-static void add_conflict_cells(struct text_table *table, struct buf *text,
-                               const struct resp_value *conflict)
+static void add_conflict_row(struct cell_table *t, struct buf *text,
+                             const struct resp_value *conflict)
 {
-    const struct resp_value *other_values = value_map_get(conflict, "aside");
+    const time_t seconds = (time_t)(row_get_integer(conflict, "time-ms") / 1000);
+    char when[32] = "";
+    struct tm tm;
 
+    if (gmtime_r(&seconds, &tm) != NULL) strftime(when, sizeof when, "%Y-%m-%dT%H:%M:%SZ", &tm);
+    cell_text(t, "TIME", 0, bytes_of_str(when));
     text->len = 0;
     append_display_text(text, row_get_text(conflict, "key"));
-    text_table_add(table, buf_bytes(text), STYLE_PLAIN);
-    text_table_add(table, row_get_text(conflict, "policy"), STYLE_PLAIN);
+    cell_text(t, "KEY", 0, buf_bytes(text));
+    cell_text(t, "POLICY", 0, row_get_text(conflict, "policy"));
     text->len = 0;
     append_conflict_version(text, value_map_get(conflict, "kept"));
-    text_table_add(table, buf_bytes(text), STYLE_PLAIN);
+    cell_text(t, "WINNER", 0, buf_bytes(text));
     text->len = 0;
-    for (uint32_t i = 0; other_values != NULL && i < other_values->n; i++)
-        append_conflict_version(text, value_array_at(other_values, i));
-    text_table_add(table, buf_bytes(text), STYLE_PLAIN);
-    text_table_add(table, row_get_text(conflict, "error"), STYLE_WARNING);
+    FOR_EACH_ROW (version, value_map_get(conflict, "aside"))
+        append_conflict_version(text, version);
+    cell_text(t, "OTHER VALUES", 0, buf_bytes(text));
+    cell_text(t, "ERROR", CELL_WARNING, row_get_text(conflict, "error"));
 }
 
 void conflicts_print_table(const struct resp_value *conflicts, FILE *out, bool coloured)
 {
-    static const struct text_column columns[] = {
-        {"TIME", COLUMN_TEXT},   {"KEY", COLUMN_TEXT},          {"POLICY", COLUMN_TEXT},
-        {"WINNER", COLUMN_TEXT}, {"OTHER VALUES", COLUMN_TEXT}, {"ERROR", COLUMN_TEXT}};
     struct mem mem = memory_new_allocator(0);
-    struct text_table table = text_table_new(columns, 6);
+    struct cell_table t = cell_table_new(2);
     struct buf text = buf_new(&mem);
 
-    table.n_id_columns = 2;
-    for (uint32_t i = 0; i < conflicts->n; i++) {
-        const struct resp_value *conflict = value_array_at(conflicts, i);
-        const time_t seconds = (time_t)(row_get_integer(conflict, "time-ms") / 1000);
-        char when[32] = "";
-        struct tm tm;
-        if (gmtime_r(&seconds, &tm) != NULL) strftime(when, sizeof when, "%Y-%m-%dT%H:%M:%SZ", &tm);
-        text_table_add(&table, bytes_of_str(when), STYLE_PLAIN);
-        add_conflict_cells(&table, &text, conflict);
-    }
-    if (conflicts->n > 0)
-        text_table_print(&table, out, coloured);
-    else
-        fputs("no conflicts since the servers started\n", out);
+    FOR_EACH_ROW (conflict, conflicts)
+        add_conflict_row(&t, &text, conflict);
+    cell_table_finish(&t, "", &(struct screen){.out = out, .coloured = coloured});
+    if (conflicts->n == 0) fputs("no conflicts since the servers started\n", out);
     buf_free(&text);
-    text_table_free(&table);
 }
 
 static void add_version_json(struct buf *doc, const char *name, const struct resp_value *version)
@@ -242,8 +211,8 @@ static void add_version_json(struct buf *doc, const char *name, const struct res
 static void add_versions_json(struct buf *doc, const char *name, const struct resp_value *versions)
 {
     json_open(doc, name, '[');
-    for (uint32_t i = 0; versions != NULL && i < versions->n; i++)
-        add_version_json(doc, NULL, value_array_at(versions, i));
+    FOR_EACH_ROW (version, versions)
+        add_version_json(doc, NULL, version);
     json_close(doc, ']');
 }
 
@@ -252,8 +221,7 @@ void conflicts_print_json(const struct resp_value *conflicts, FILE *out)
     struct buf doc = json_begin();
 
     json_open(&doc, NULL, '[');
-    for (uint32_t i = 0; i < conflicts->n; i++) {
-        const struct resp_value *conflict = value_array_at(conflicts, i);
+    FOR_EACH_ROW (conflict, conflicts) {
         const struct resp_value *other_values = value_map_get(conflict, "aside");
         json_open(&doc, NULL, '{');
         json_add_int(&doc, "time_ms", row_get_integer(conflict, "time-ms"));

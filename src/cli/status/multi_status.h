@@ -10,11 +10,7 @@
 #pragma once
 
 #include "base/buf.h"
-#include "libclient/output/text_table.h"
-#include "libclient/resp_client.h"
-
-/* Replication lag of at least this many milliseconds is shown as a problem. */
-enum { SITE_LAG_WARN_MS = 10000 };
+#include "cli/status/table.h"
 
 struct site_backlog {
     struct bytes from, to;
@@ -37,10 +33,9 @@ void site_backlogs_collect(struct site_backlogs *s, const struct resp_value *sha
                            struct bytes only_server);
 /* Frees the list of server pairs that site_backlogs_collect() built. */
 void site_backlogs_free(struct site_backlogs *s);
-/* Prints a table of the MODE multi replication backlog between each pair of servers. If
- * there are many pairs and `all` is false, pairs without a backlog are omitted. Returns
- * false if columns were omitted. */
-bool site_backlogs_print(const struct site_backlogs *s, FILE *out, bool all, bool coloured);
+/* Prints an empty line and a table of the backlogs, if there are any. If there are many pairs,
+ * those without a backlog need `screen->all`. */
+void site_backlogs_print(const struct site_backlogs *s, struct screen *screen);
 /* Appends the MODE multi replication backlogs to a JSON document, as an array. */
 void site_backlogs_add_json(struct buf *doc, const char *name, const struct site_backlogs *s);
 

@@ -25,9 +25,6 @@
  * @property {number} maxmemory
  * @property {number} [disk_free_bytes]
  * @property {number} [disk_size_bytes]
- * @property {number} [wal_retained_bytes]
- * @property {number} [wal_retained_limit_bytes]
- * @property {number} [former_replicas]
  * @property {number} [clock_offset_ms]
  * @property {string} [clock_state]
  * @property {number} [tls_certificate_expiry_timestamp_seconds]
@@ -119,6 +116,8 @@
  * @property {number} attempt
  * @property {string | null} last_failure
  *
+ * @typedef {Record<'replica_lag_entries' | 'replica_lag_ms' | 'job_lag_ms' | 'mirror_delay_ms' | 'sync_us' | 'used_percent' | 'errors_percent', number>} Thresholds
+ *
  * @typedef {object} Status
  * @property {number} time_ms
  * @property {string} server The server that serves the page.
@@ -128,6 +127,7 @@
  * @property {string | null} redis_cli The command that opens the admin socket, if a login needs a user.
  * @property {string} tls_options The quoted TLS options for sennit and redis-cli.
  * @property {Health & {headline: string}} health
+ * @property {Thresholds} thresholds The limits beyond which a figure is marked.
  * @property {{code: string, severity: 'error' | 'warning', subject: string, text: string, remedy: string}[]} problems
  * @property {{name: string, text: string}[]} differing_settings
  * @property {number[]} bucket_limits_us

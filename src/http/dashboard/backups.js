@@ -7,14 +7,12 @@ import { UNKNOWN, duration } from './format.js';
 import { icon, name, section, table, timestamp } from './widgets.js';
 
 /**
- * @import {Backup, Keyspace} from './api.js'
+ * @import {Backup, Keyspace, Thresholds} from './api.js'
  * @import {Page} from './dashboard.js'
  * @import {Tone} from './widgets.js'
  * @typedef {Omit<Backup, 'kind' | 'report_age_ms'> & {kind: string, report_age_ms: number | null}} Job
  */
 
-/** `sennit status` and the alerts use the same threshold. */
-const LAG_WARNING_MS = 60_000;
 const COLUMNS = ['Job', 'State', 'Complete up to', '>Lag', '>Last report', 'Verified'];
 
 /** @type {Record<Backup['state'], {label: string, tone: Tone}>} */
@@ -48,8 +46,11 @@ function mirrorJobs({ name: keyspace, mirror }) {
   }];
 }
 
-/** @param {Job} job */
-function jobRow(job) {
+/**
+ * @param {Job} job
+ * @param {Thresholds} thresholds
+ */
+function jobRow(job, thresholds) {
   const { label, tone } = STATES[job.state];
   // A warning describes an earlier event, so it is not the reason for a failure.
   const notes = [job.problem, tone !== 'error' && job.warning, job.except && `May lack ${job.except}`];
@@ -60,7 +61,7 @@ function jobRow(job) {
         h('span.state', { class: tone }, icon(tone)),
         h('div', {}, label, notes.map((text) => text && h('small', {}, name(text)))))),
     h('td', {}, job.time_ms ? timestamp(job.time_ms) : UNKNOWN),
-    h('td.number', { class: (job.lag_ms ?? 0) > LAG_WARNING_MS && 'warning' }, duration(job.lag_ms)),
+    h('td.number', { class: (job.lag_ms ?? 0) > thresholds.job_lag_ms && 'warning' }, duration(job.lag_ms)),
     h('td.number', {}, job.report_age_ms === null ? UNKNOWN : `${duration(job.report_age_ms)} ago`),
     h('td', { class: job.verification_overdue && 'warning' }, job.verified_ms ? timestamp(job.verified_ms) : UNKNOWN));
 }
@@ -69,5 +70,5 @@ function jobRow(job) {
 export function backupsSection({ status }) {
   const jobs = [...status.backups, ...status.keyspaces.flatMap(mirrorJobs)];
   if (jobs.length === 0) return null;
-  return section('backups', { title: 'Backups, mirrors and imports' }, table('Job list', COLUMNS, jobs.map(jobRow)));
+  return section('backups', { title: 'Backups, mirrors and imports' }, table('Job list', COLUMNS, jobs.map((job) => jobRow(job, status.thresholds))));
 }

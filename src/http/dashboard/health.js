@@ -38,11 +38,11 @@ function banner(id, tone, label, sentence, ...content) {
  */
 export function headline(status) {
   const { level, headline: phrase, summary } = status.health;
-  const problem = listProblems(status).find(({ severity }) => severity !== 'info');
+  const problem = listProblems(status).at(0);
   const sentence = asSentence(status, phrase);
   if (level !== 'healthy' || !problem) return { ...LEVELS[level], sentence };
   // The server's headline covers stopped jobs, but not the other problems.
-  return { label: 'Needs attention', tone: 'warning', sentence: phrase === summary ? problem.text : sentence };
+  return { label: 'Needs attention', tone: 'warning', sentence: phrase === summary ? asSentence(status, problem.text) : sentence };
 }
 
 /**
@@ -66,7 +66,7 @@ export function healthSection(page) {
     page.isStale ? `Last known state: ${label}` : label,
     !page.isStale && age >= 2000 && h('span.quiet', {}, ` for ${duration(age)}`),
   ];
-  const problems = listProblems(status).filter(({ severity }) => severity !== 'info').length;
+  const problems = listProblems(status).length;
   const [main, ...details] = sentence.split('; ');
   const clauses = [asSentence(status, main), details.length > 0 && h('span', {}, ` ${asSentence(status, details.join('; '))}`)];
   return banner('health', tone, title, clauses,

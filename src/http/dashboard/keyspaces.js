@@ -11,14 +11,11 @@ import { chartSpan, errorTone } from './overview.js';
 import { LEVELS, expander, icon, name, section, table } from './widgets.js';
 
 /**
- * @import {Keyspace} from './api.js'
+ * @import {Keyspace, Thresholds} from './api.js'
  * @import {Page} from './dashboard.js'
  */
 
 const FIRST_ROWS = 10;
-const LAG_WARNING_MS = 10_000; // The threshold of the alert Lagging.
-// An idle mirror records its contact every 5 seconds.
-const MIRROR_WARNING_MS = 15000;
 const COLUMNS = ['Keyspace', 'Mode', 'Guarantee', '>Requests/s', '>p99', '>Errors/s', '>May fail', '>Lag', '>Conflicts'];
 
 /**
@@ -61,19 +58,23 @@ function usage({ data_bytes: size, data_limit_bytes: limit, evicted_keys: evicte
 /**
  * Describes how far a mirror of another cluster is behind its source.
  * @param {Keyspace} keyspace
+ * @param {Thresholds} thresholds
  */
-function mirrorProgress({ mirror }) {
+function mirrorProgress({ mirror }, thresholds) {
   if (!mirror) return null;
   const { snapshot_shards: copying, lag_ms: lag, contact_ms: contact } = mirror;
   if (mirror.stopped) return h('small.error', {}, 'mirror: stopped');
-  const isBehind = copying > 0 || Math.max(lag ?? 0, contact ?? 0) > MIRROR_WARNING_MS;
+  const isBehind = copying > 0 || Math.max(lag ?? 0, contact ?? 0) > thresholds.mirror_delay_ms;
   return h('small', { class: isBehind && 'warning' },
     copying ? `mirror: copying ${plural(copying, 'shard')}` : `mirror: lag ${duration(lag)}`,
     contact === null ? null : `, contact ${duration(contact)} ago`);
 }
 
-/** @param {Keyspace} keyspace */
-function nameCell(keyspace) {
+/**
+ * @param {Keyspace} keyspace
+ * @param {Thresholds} thresholds
+ */
+function nameCell(keyspace, thresholds) {
   const { label, tone } = LEVELS[keyspace.health.level];
   const size = keyspace.name === META
     ? 'cluster metadata'
@@ -81,7 +82,7 @@ function nameCell(keyspace) {
   return h('th', { scope: 'row' },
     h('div.subject', {},
       h('span.state', { class: tone, role: 'img', 'aria-label': label, title: label }, icon(tone)),
-      h('div', {}, name(keyspace.name), h('small', {}, size), usage(keyspace), mirrorProgress(keyspace))));
+      h('div', {}, name(keyspace.name), h('small', {}, size), usage(keyspace), mirrorProgress(keyspace, thresholds))));
 }
 
 /** @param {Keyspace} keyspace */
@@ -91,11 +92,14 @@ function toleranceCell({ health: { writable, failures_tolerated: tolerated } }) 
   return h('td.number', { class: tolerated === 0 && 'warning' }, tolerated === 0 ? 'none' : plural(tolerated, 'server'));
 }
 
-/** @param {Keyspace} keyspace */
-function lagCell({ lag_ms: ms, lag_entries: entries }) {
+/**
+ * @param {Keyspace} keyspace
+ * @param {Thresholds} thresholds
+ */
+function lagCell({ lag_ms: ms, lag_entries: entries }, thresholds) {
   // A replica that is down reports no lag in time, but the others know how many entries it lacks.
   if (!ms && entries) return h('td.number', {}, plural(entries, 'entry', 'entries'));
-  return h('td.number', { class: (ms ?? 0) > LAG_WARNING_MS ? 'warning' : !ms && 'quiet' },
+  return h('td.number', { class: (ms ?? 0) > thresholds.replica_lag_ms ? 'warning' : !ms && 'quiet' },
     duration(ms),
     entries ? h('small', {}, plural(entries, 'entry', 'entries')) : null);
 }
@@ -122,16 +126,16 @@ function row({ history, status }, keyspace, listed) {
   const problem = cause && !status.health.headline.includes(cause)
     && listed.find((other) => causeOf(other) === cause) === keyspace && cause;
   return h('tr', { key: keyspace.name, class: level === 'unavailable' && 'failed' },
-    nameCell(keyspace),
+    nameCell(keyspace, status.thresholds),
     h('td', {}, h('span.mode', {}, keyspace.mode)),
     h('td.prose', {}, keyspace.guarantee, problem && h('small', { class: LEVELS[level].tone }, problem)),
     h('td.number', { class: isIdle && 'quiet' },
       h('div.trend', {}, h('span', {}, rate(series.current('requests'))), sparkline(series.points('requests')))),
     h('td.number', { class: isIdle && 'quiet' },
       h('div.trend', {}, h('span', {}, latency(series.current('p99_us'))), sparkline(series.points('p99_us')))),
-    h('td.number', { class: errorTone(now) ?? 'quiet' }, rate(now?.errors)),
+    h('td.number', { class: errorTone(now, status.thresholds) ?? 'quiet' }, rate(now?.errors)),
     toleranceCell(keyspace),
-    lagCell(keyspace),
+    lagCell(keyspace, status.thresholds),
     h('td.number', { class: !keyspace.conflicts && 'quiet' },
       keyspace.mode === 'multi' || keyspace.conflicts ? count(keyspace.conflicts) : UNKNOWN,
       Boolean(now?.conflicts) && h('small', {}, `${rate(now?.conflicts)}/s`)));

@@ -12,12 +12,13 @@ import { requestRate } from './history.js';
  */
 
 /**
- * Returns the class that marks errors. The alert WritesRefused also uses the threshold of 1 %.
+ * Returns the class that marks errors.
  * @param {Rates | null} rates
+ * @param {import('./api.js').Thresholds} thresholds
  */
-export function errorTone(rates) {
+export function errorTone(rates, thresholds) {
   if (!rates?.errors) return null;
-  return rates.errors > 0.01 * requestRate(rates) ? 'error' : 'warning';
+  return 100 * rates.errors > thresholds.errors_percent * requestRate(rates) ? 'error' : 'warning';
 }
 
 /**
@@ -30,7 +31,7 @@ export function chartSpan({ chartMs }) {
 }
 
 /** @param {Page} page */
-export function overviewSection({ history }) {
+export function overviewSection({ history, status }) {
   const series = history.cluster();
   const span = chartSpan(history);
   /**
@@ -53,5 +54,5 @@ export function overviewSection({ history }) {
       tile('Requests/s', 'requests', rate),
       tile('Write latency, p99', 'write_p99_us', latency),
       tile('Read latency, p99', 'read_p99_us', latency),
-      tile('Errors/s', 'errors', rate, errorTone(series.mean()))));
+      tile('Errors/s', 'errors', rate, errorTone(series.mean(), status.thresholds))));
 }

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The problems of servers and jobs that the server reports, and the settings that differ between
- * servers. */
+/* The problems that the server reports, and the settings that differ between servers. */
 
 import { h } from './dom.js';
 import { asSentence } from './format.js';
@@ -9,42 +8,38 @@ import { icon, section } from './widgets.js';
 /**
  * @import {Status} from './api.js'
  * @import {Page} from './dashboard.js'
- * @typedef {{severity: 'error' | 'warning' | 'info', text: string}} Problem
  */
 
+/** The banner and the tables already show these problems. */
+const SHOWN_ELSEWHERE = ['keyspace_unwritable', 'keyspace_degraded', 'server_unreachable'];
+
 /**
- * Returns the problems as sentences, the most severe first.
+ * Returns the problems for the list, the most severe first.
  * @param {Status} status
- * @returns {Problem[]}
  */
 export function listProblems(status) {
-  /** @type {Problem[]} */
-  const problems = [
-    ...status.problems,
-    ...status.differing_settings.map(({ text }) => /** @type {Problem} */ ({ severity: 'info', text })),
-  ];
-  return problems.map(({ severity, text }) => ({ severity, text: asSentence(status, text) }));
+  return status.problems.filter(({ code }) => !SHOWN_ELSEWHERE.includes(code));
 }
 
 /**
+ * @param {Status} status
  * @param {string} id
  * @param {{title: string, note?: string}} heading
- * @param {Problem[]} problems
+ * @param {{severity?: 'error' | 'warning' | 'info', text: string}[]} items
  */
-function listSection(id, heading, problems) {
-  return problems.length > 0 && section(id, heading,
-    h('ul.problems', {}, problems.map(({ severity, text }) => h('li', {},
+function listSection(status, id, heading, items) {
+  return items.length > 0 && section(id, heading,
+    h('ul.problems', {}, items.map(({ severity = 'info', text }) => h('li', {},
       h('span.state', { class: severity, role: 'img', 'aria-label': severity }, icon(severity)),
-      h('p', {}, text)))));
+      h('p', {}, asSentence(status, text))))));
 }
 
 /** @param {Page} page */
 export function problemSections({ status }) {
-  const all = listProblems(status);
   return [
-    listSection('problems', { title: 'Problems' }, all.filter(({ severity }) => severity !== 'info')),
-    listSection('settings', { title: 'Settings that differ', note: 'These should be equal on all servers.' },
-      all.filter(({ severity }) => severity === 'info')),
+    listSection(status, 'problems', { title: 'Problems' }, listProblems(status)),
+    listSection(status, 'settings', { title: 'Settings that differ', note: 'These should be equal on all servers.' },
+      status.differing_settings),
   ];
 }
 

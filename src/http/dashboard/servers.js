@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0 */
-/* The table of servers, with the unreachable ones first. A value is marked when it passes the
- * threshold of the matching alert. */
+/* The table of servers, with the unreachable ones first. */
 
 import { bar, sparkline } from './chart.js';
 import { h } from './dom.js';
@@ -15,8 +14,6 @@ import { dashboardUrl, expander, icon, name, section, table } from './widgets.js
  */
 
 const FIRST_ROWS = 10;
-const SLOW_SYNC_US = 100_000;
-const NEARLY_FULL = 0.9;
 const COLUMNS = ['Server', '>Requests/s', '>Sync p99', 'Disk', 'Memory', '>Clock offset', '>Round trip', '>Clients', '>Uptime', '>Version'];
 
 /**
@@ -45,22 +42,26 @@ function nameCell(server, servesPage) {
 }
 
 /**
+ * @param {number} fullPercent
  * @param {number} fraction
  * @param {string} value
  * @param {string} limit
  */
-function usageCell(fraction, value, limit) {
-  return h('td.usage', { class: fraction > NEARLY_FULL && 'warning' },
+function usageCell(fullPercent, fraction, value, limit) {
+  return h('td.usage', { class: 100 * fraction > fullPercent && 'warning' },
     value, h('span.quiet', {}, ` ${limit}`), bar(fraction));
 }
 
-/** @param {Info} info */
-function usageCells({ disk_free_bytes: free, disk_size_bytes: size, used_memory: used, maxmemory: limit }) {
+/**
+ * @param {number} fullPercent
+ * @param {Info} info
+ */
+function usageCells(fullPercent, { disk_free_bytes: free, disk_size_bytes: size, used_memory: used, maxmemory: limit }) {
   return [
     size && typeof free === 'number'
-      ? usageCell(1 - free / size, `${Math.round(100 * (1 - free / size))} % used,`, `${bytes(free)} free`)
+      ? usageCell(fullPercent, 1 - free / size, `${Math.round(100 * (1 - free / size))} % used,`, `${bytes(free)} free`)
       : h('td.quiet', {}, UNKNOWN),
-    usageCell(limit ? used / limit : 0, bytes(used), limit ? `of ${bytes(limit)}` : 'no limit'),
+    usageCell(fullPercent, limit ? used / limit : 0, bytes(used), limit ? `of ${bytes(limit)}` : 'no limit'),
   ];
 }
 
@@ -76,9 +77,9 @@ function figureCells({ history, status }, server, info) {
   const hasMixedVersions = status.servers.some((other) => other.version && other.version !== server.version);
   return [
     h('td.number', {}, rate(series.current('requests'))),
-    h('td.number', { class: (sync ?? 0) > SLOW_SYNC_US && 'warning' },
+    h('td.number', { class: (sync ?? 0) > status.thresholds.sync_us && 'warning' },
       h('div.trend', {}, h('span', {}, latency(sync)), sparkline(series.points('sync_p99_us')))),
-    ...usageCells(info),
+    ...usageCells(status.thresholds.used_percent, info),
     h('td.number', { class: (info.clock_state ?? 'ok') !== 'ok' && 'warning' }, `${(offset ?? 0) > 0 ? '+' : ''}${duration(offset)}`),
     h('td.number', {}, server.name === status.server ? UNKNOWN : latency(server.round_trip_us)),
     h('td.number', {}, count(info.connected_clients)),

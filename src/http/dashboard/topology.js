@@ -11,7 +11,7 @@ import { isEmptyServer } from './problems.js';
 import { icon, name, scroller, section } from './widgets.js';
 
 /**
- * @import {Keyspace, Role, Server, Shard} from './api.js'
+ * @import {Keyspace, Role, Server, Shard, Status} from './api.js'
  * @import {Page} from './dashboard.js'
  * @import {Content, View} from './dom.js'
  */
@@ -27,8 +27,6 @@ const ROLES = {
 };
 const ROLE_NAMES = /** @type {Role[]} */ (Object.keys(ROLES));
 
-/** Under load, a healthy replica is always a few entries behind. `sennit status` has the same limit. */
-const NOTABLE_LAG_ENTRIES = 1000;
 /** Up to this number of shards, the server lists every shard. */
 const LISTED_SHARDS_MAX = 48;
 const FIRST_UNHEALTHY_SHARDS = 5;
@@ -91,11 +89,12 @@ function keyspaceLabel(keyspace, detail) {
 }
 
 /**
+ * @param {Status} status
  * @param {Server[]} servers
  * @param {Shard} shard
  * @param {Keyspace | null} keyspace Set if this row names the keyspace.
  */
-function shardRow(servers, shard, keyspace) {
+function shardRow({ thresholds }, servers, shard, keyspace) {
   const number = h('span.shard', {}, `shard ${shard.shard}`);
   const isProblemVisible = Object.values(shard.replicas).some((replica) => replica.role === 'lost');
   return h('tr', { key: shard.shard },
@@ -108,7 +107,7 @@ function shardRow(servers, shard, keyspace) {
       const replica = ofServer(shard.replicas, server);
       if (!replica) return [];
       const lag = replica.lag_entries ?? 0;
-      const isLagging = lag >= NOTABLE_LAG_ENTRIES && replica.role !== 'lost';
+      const isLagging = lag >= thresholds.replica_lag_entries && replica.role !== 'lost';
       return [marker(replica.role, isLagging ? `${replica.role}, ${count(lag)} behind` : roleLabel(replica.role), isLagging)];
     }));
 }
@@ -137,13 +136,13 @@ function keyspaceRows({ status, choices, choose }, servers, keyspace) {
   const shards = status.shards.filter((shard) => shard.keyspace === keyspace.name).sort((a, b) => a.shard - b.shard);
   const isSmallCluster = status.shards.length + status.shards_omitted <= LISTED_SHARDS_MAX;
   if (shards.length > 0 && (isSmallCluster || keyspace.shards === 1)) {
-    return shards.map((shard, i) => shardRow(servers, shard, i === 0 ? keyspace : null));
+    return shards.map((shard, i) => shardRow(status, servers, shard, i === 0 ? keyspace : null));
   }
   const isExpanded = choices.expandedKeyspace === keyspace.name;
   const onclick = () => choose({ expandedKeyspace: isExpanded ? null : keyspace.name });
   return [
     summaryRow(servers, keyspace),
-    ...shards.slice(0, isExpanded ? Infinity : FIRST_UNHEALTHY_SHARDS).map((shard) => shardRow(servers, shard, null)),
+    ...shards.slice(0, isExpanded ? Infinity : FIRST_UNHEALTHY_SHARDS).map((shard) => shardRow(status, servers, shard, null)),
     shards.length > FIRST_UNHEALTHY_SHARDS && h('tr', { key: 'more' },
       h('td.more', {}, h('button', { type: 'button', onclick },
         isExpanded ? 'Show fewer' : `Show ${plural(shards.length - FIRST_UNHEALTHY_SHARDS, 'more shard')}`)),

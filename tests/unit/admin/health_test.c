@@ -329,7 +329,7 @@ static void headline_names_cause_and_keyspaces(void **state)
     static const struct {
         const char *roles, *regions, *problem, *headline;
     } cases[] = {
-        {"LFF", "", "", "summary"},
+        {"LFF", "", "", ""},
         {"LF.", "", "", "server n3 is unreachable: default and k cannot tolerate another failure"},
         {"LF.", "aab", "", "region b is down: default and k cannot tolerate another failure"},
         {"LF.", "abb", "",
@@ -349,24 +349,23 @@ static void headline_names_cause_and_keyspaces(void **state)
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         struct fixture *r = fixture_new(3, "KEYSPACE CREATE k MODE raft");
         struct buf text = buf_new(&r->world.mem);
-        struct headline_server servers[3];
+        struct diagnosis_server servers[3];
         struct health_row rows[3];
         set_reports(r, cases[i].roles, cases[i].problem);
         for (uint32_t k = 0; k < 3; k++) {
             const bool has_region = cases[i].regions[0] != 0;
             rows[k] = health_of(r, (const char *[]){"default", "k", "(meta)"}[k]).row;
-            servers[k] = (struct headline_server){
+            servers[k] = (struct diagnosis_server){
                 .name = bytes_of_str(r->world.meta.servers[k]->name.at),
                 .region = {(const uint8_t *)cases[i].regions + (has_region ? k : 0), has_region},
                 .is_reachable = cases[i].roles[k] != '.'};
         }
-        const struct headline_facts facts = {.queried = BYTES_OF("n1"),
-                                             .servers = servers,
-                                             .n_servers = 3,
-                                             .rows = rows,
-                                             .n_rows = 3,
-                                             .diagnosis = &(struct diagnosis){.n_problems = 0}};
-        headline_append(&facts, "summary", &text);
+        const struct diagnosis d = {.queried = BYTES_OF("n1"),
+                                    .servers = servers,
+                                    .n_servers = 3,
+                                    .rows = rows,
+                                    .n_keyspaces = 3};
+        headline_append(&d, &text);
         buf_put_u8(&text, 0);
         assert_string_equal((const char *)text.at, cases[i].headline);
         buf_free(&text);

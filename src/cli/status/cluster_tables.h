@@ -1,0 +1,13 @@
+/* SPDX-License-Identifier: Apache-2.0 */
+/* Prints the tables of servers, keyspaces and replicas of `sennit status`. */
+#pragma once
+
+#include "cli/status/cluster_snapshot.h"
+
+/* `before` is the previous snapshot, from which rates are computed, or NULL. */
+void server_table_print(struct screen *screen, const struct cluster_snapshot *snap,
+                        const struct cluster_snapshot *before);
+void keyspace_table_print(struct screen *screen, const struct cluster_snapshot *snap);
+void replica_table_print(struct screen *screen, const struct cluster_snapshot *snap);
+/* Returns whether a replica on a running server has a problem or lags. */
+bool replicas_need_details(const struct cluster_snapshot *snap);

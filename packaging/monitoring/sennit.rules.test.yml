@@ -70,6 +70,7 @@ tests:
   - name: SennitNoLeader fires once per cluster, lists the keyspaces, and keeps namespaces apart
     interval: 1m
     input_series:
+      - {series: 'sennit_threshold{name="replica_lag_ms"}', values: 10000x10}
       - {series: 'sennit_shards_leaderless{job="a", namespace="x", instance="s1", keyspace="k"}',
          values: 0 3x9}
       - {series: 'sennit_shards_leaderless{job="a", namespace="x", instance="s2", keyspace="k"}',
@@ -101,6 +102,7 @@ tests:
   - name: a lost majority causes one critical alert, also while the cluster recovers
     interval: 1m
     input_series:
+      - {series: 'sennit_threshold{name="errors_percent"}', values: 1x30}
       - {series: 'up{job="sennit", instance="s1"}', values: 1x30}
       - {series: 'up{job="sennit", instance="s2"}', values: 1x2 0x14 1x12}
       - {series: 'up{job="sennit", instance="s3"}', values: 1x2 0x14 1x12}
@@ -153,6 +155,7 @@ tests:
   - name: SennitWritesRefused ignores one failover, rare errors and the errors of clients
     interval: 15s
     input_series:
+      - {series: 'sennit_threshold{name="errors_percent"}', values: 1x40}
       - {series: 'sennit_request_duration_seconds_count{job="a", keyspace="k"}', values: 0+1000x40}
       - {series: 'sennit_errors_total{job="a", keyspace="k", code="FULL"}', values: 0+20x40}
       - {series: 'sennit_request_duration_seconds_count{job="b", keyspace="k"}', values: 0+1000x40}
@@ -184,6 +187,7 @@ tests:
   - name: SennitLagging covers followers and MODE multi
     interval: 1m
     input_series:
+      - {series: 'sennit_threshold{name="replica_lag_ms"}', values: 10000x5}
       - {series: 'sennit_replica_lag_seconds{instance="s1", keyspace="k"}', values: 11x5}
       - {series: 'sennit_replica_lag_seconds{instance="s2", keyspace="k"}', values: 9x5}
       - {series: 'sennit_multi_lag_seconds{instance="s2", keyspace="m", from="s1"}', values: 20x5}
@@ -216,6 +220,7 @@ tests:
   - name: SennitSlowDisk needs more than 1 % of syncs above the limit
     interval: 1m
     input_series:
+      - {series: 'sennit_threshold{name="sync_us"}', values: 102400x12}
       - {series: 'sennit_wal_sync_duration_seconds_bucket{job="a", le="0.1024"}', values: 0+98x12}
       - {series: 'sennit_wal_sync_duration_seconds_bucket{job="a", le="0.2048"}', values: 0+100x12}
       - {series: 'sennit_wal_sync_duration_seconds_bucket{job="a", le="+Inf"}', values: 0+100x12}
@@ -232,6 +237,7 @@ tests:
   - name: SennitDiskFilling reports little free space, and a trend after two hours
     interval: 1m
     input_series:
+      - {series: 'sennit_threshold{name="used_percent"}', values: 90x150}
       - {series: 'sennit_disk_size_bytes{instance="low"}', values: 10000x150}
       - {series: 'sennit_disk_free_bytes{instance="low"}', values: 900x150}
       - {series: 'sennit_disk_size_bytes{instance="fast"}', values: 10000x150}
@@ -302,6 +308,7 @@ tests:
   - name: SennitBackupStopped fires alone for a dead job, but not for a partitioned server
     interval: 1m
     input_series:
+      - {series: 'sennit_threshold{name="job_lag_ms"}', values: 60000x15}
       - {series: 'sennit_backup_report_age_seconds{name="dead"}', values: 3+60x15}
       - {series: 'sennit_backup_restorable_timestamp_seconds{name="dead"}', values: 0x15}
       - {series: 'sennit_backup_report_age_seconds{name="alive", instance="s1"}', values: 3x15}
@@ -318,6 +325,7 @@ tests:
   - name: SennitBackupBehind fires for a job that runs, but lags or fails
     interval: 1m
     input_series:
+      - {series: 'sennit_threshold{name="job_lag_ms"}', values: 60000x15}
       - {series: 'sennit_backup_restorable_timestamp_seconds{name="current"}', values: 0+60x12}
       - {series: 'sennit_backup_restorable_timestamp_seconds{name="stuck"}', values: 0x12}
       - {series: 'sennit_standby_lag_seconds{name="slow"}', values: 0 90x11}
@@ -362,10 +370,11 @@ tests:
   - name: SennitRetentionNearLimit fires before the limit, and not without a job
     interval: 1m
     input_series:
+      - {series: 'sennit_threshold{name="retention_percent"}', values: 75x5}
       - {series: 'sennit_wal_retained_bytes{instance="s1"}', values: 500+100x5}
-      - {series: 'sennit_problems{instance="s1", code="retention_near_limit"}', values: 0x2 1x2}
+      - {series: 'sennit_wal_retained_limit_bytes{instance="s1"}', values: 1000x5}
       - {series: 'sennit_wal_retained_bytes{instance="s2"}', values: 0x5}
-      - {series: 'sennit_problems{instance="s2", code="retention_near_limit"}', values: 0x5}
+      - {series: 'sennit_wal_retained_limit_bytes{instance="s2"}', values: 0x5}
     promql_expr_test:
       - {expr: *firing, eval_time: 3m, exp_samples: []}
       - expr: *firing
@@ -376,6 +385,7 @@ tests:
   - name: SennitMirrorBehind fires for a stalled or lagging mirror, but not for a short outage
     interval: 1m
     input_series:
+      - {series: 'sennit_threshold{name="job_lag_ms"}', values: 60000x15}
       - {series: 'sennit_mirror_last_contact_seconds{keyspace="stalled"}', values: 3+60x9}
       - {series: 'sennit_mirror_lag_seconds{keyspace="stalled"}', values: 0x9}
       - {series: 'sennit_mirror_last_contact_seconds{keyspace="slow"}', values: 0x9}
@@ -389,7 +399,7 @@ tests:
           - {labels: '{alertname="SennitMirrorBehind", keyspace="stalled"}', value: 1}
           - {labels: '{alertname="SennitMirrorBehind", keyspace="slow"}', value: 1}
 
-  - name: SennitCertificateExpiring fires 14 days ahead and after the expiry, until the renewal
+  - name: SennitCertificateExpiring fires before and after the expiry, until the renewal
     interval: 1m
     input_series:
       - {series: 'sennit_certificate_expiry_timestamp_seconds{instance="s1", use="server"}',
@@ -398,6 +408,10 @@ tests:
          values: 9000000x20}
       - {series: 'sennit_certificate_expiry_timestamp_seconds{instance="s2", use="authority"}',
          values: 9000000x14 60x5}
+      - {series: 'sennit_certificate_renewal_timestamp_seconds{instance="s1", use="server"}',
+         values: 330x9 8000000x10}
+      - {series: 'sennit_certificate_renewal_timestamp_seconds{instance="s2", use="authority"}',
+         values: 8000000x14 30x5}
     promql_expr_test:
       - {expr: *firing, eval_time: 5m, exp_samples: []}
       - expr: *firing
@@ -436,3 +450,17 @@ tests:
         exp_samples:
           - {labels: '{alertname="SennitReloadFailed", instance="lasting"}', value: 1}
       - {expr: *firing, eval_time: 11m, exp_samples: []}
+
+  - name: SennitProblem fires once for a lasting problem, but not for a drain
+    interval: 1m
+    input_series:
+      - {series: 'sennit_problems{job="a", instance="s1", code="writes_lost"}', values: 1x10}
+      - {series: 'sennit_problems{job="a", instance="s2", code="writes_lost"}', values: 1x10}
+      - {series: 'sennit_problems{job="b", code="link_broken"}', values: 1x5 0x4}
+      - {series: 'sennit_problems{job="c", code="server_draining"}', values: 1x10}
+    promql_expr_test:
+      - {expr: *firing, eval_time: 9m, exp_samples: []}
+      - expr: *firing
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="SennitProblem", job="a"}', value: 1}

@@ -13,6 +13,14 @@ groups:
           up{job=~".*sennit.*"}
           or (up and on (job, instance) present_over_time(sennit_build_info[1d]))
 
+      # The servers define the limits that `sennit status` and the dashboard also use. To change
+      # a limit for an alert, replace its scalar() with a number. Servers of version 0.4.0 report no
+      # limits, and SennitWritesRefused must not be silent then.
+      - record: sennit:threshold
+        expr: |
+          min by (name) (sennit_threshold)
+          or label_replace(vector(0), "name", "errors_percent", "", "")
+
       # The other alerts need metrics, so they are silent when every server is down.
       - alert: SennitClusterDown
         expr: max by (job, namespace, cluster) (sennit:up) == 0
@@ -59,7 +67,7 @@ groups:
           / sum by (job, namespace, cluster, keyspace) (
             rate(sennit_request_duration_seconds_count[2m])
           )
-          > 0.01
+          > scalar(sennit:threshold{name="errors_percent"}) / 100
         for: 2m
         labels:
           severity: critical
@@ -93,7 +101,8 @@ groups:
       # Replicas without a leader always lag, and SennitNoLeader reports them.
       - alert: SennitLagging
         expr: |
-          max without (from) (sennit_replica_lag_seconds or sennit_multi_lag_seconds) > 10
+          max without (from) (sennit_replica_lag_seconds or sennit_multi_lag_seconds)
+          > scalar(sennit:threshold{name="replica_lag_ms"}) / 1000
           unless sennit_shards_leaderless > 0
         for: 5m
         labels:
@@ -127,9 +136,10 @@ groups:
             15 minutes.
           runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitunstableleader
 
-      # The limit is a bucket boundary. With 0.1, interpolation would report syncs of 52 ms.
       - alert: SennitSlowDisk
-        expr: histogram_quantile(0.99, rate(sennit_wal_sync_duration_seconds_bucket[5m])) > 0.1024
+        expr: |
+          histogram_quantile(0.99, rate(sennit_wal_sync_duration_seconds_bucket[5m]))
+          > scalar(sennit:threshold{name="sync_us"}) / 1e6
         for: 10m
         labels:
           severity: warning
@@ -141,7 +151,8 @@ groups:
       # The trend counts only after two hours, because a new server first receives its data.
       - alert: SennitDiskFilling
         expr: |
-          sennit_disk_free_bytes / sennit_disk_size_bytes < 0.1
+          sennit_disk_free_bytes / sennit_disk_size_bytes
+          < 1 - scalar(sennit:threshold{name="used_percent"}) / 100
           or (
             sennit_disk_free_bytes / sennit_disk_size_bytes
             and predict_linear(sennit_disk_free_bytes[6h], 24 * 3600) < 0
@@ -216,13 +227,15 @@ groups:
         expr: |
           (
             min by (job, namespace, cluster, kind, name) (sennit_backup_has_problem) == 1
-            or min by (job, namespace, cluster, kind, name) (sennit_standby_lag_seconds) > 60
+            or min by (job, namespace, cluster, kind, name) (sennit_standby_lag_seconds)
+            > scalar(sennit:threshold{name="job_lag_ms"}) / 1000
             or time() - max by (job, namespace, cluster, kind, name) (
               sennit_backup_restorable_timestamp_seconds
-            ) > 180
+            ) > 3 * scalar(sennit:threshold{name="job_lag_ms"}) / 1000
           )
-          unless
-          min by (job, namespace, cluster, kind, name) (sennit_backup_report_age_seconds) > 60
+          unless on (job, namespace, cluster, kind, name) ALERTS{alertname="SennitBackupStopped"}
+          unless on (job, namespace, cluster)
+          ALERTS{alertname="SennitNoLeader", alertstate="firing"}
         for: 5m
         labels:
           severity: warning
@@ -263,7 +276,9 @@ groups:
       - alert: SennitRetentionNearLimit
         expr: |
           sennit_wal_retained_bytes
-          and ignoring (code) sennit_problems{code="retention_near_limit"} > 0
+          >= sennit_wal_retained_limit_bytes *
+          scalar(sennit:threshold{name="retention_percent"}) / 100
+          and sennit_wal_retained_bytes > 0
         for: 1m
         labels:
           severity: warning
@@ -276,8 +291,10 @@ groups:
       # A stalled mirror cannot measure its lag, so the time since its last contact counts too.
       - alert: SennitMirrorBehind
         expr: |
-          max by (job, namespace, cluster, keyspace) (sennit_mirror_last_contact_seconds) > 60
-          or max by (job, namespace, cluster, keyspace) (sennit_mirror_lag_seconds) > 60
+          max by (job, namespace, cluster, keyspace) (sennit_mirror_last_contact_seconds)
+          > scalar(sennit:threshold{name="job_lag_ms"}) / 1000
+          or max by (job, namespace, cluster, keyspace) (sennit_mirror_lag_seconds)
+          > scalar(sennit:threshold{name="job_lag_ms"}) / 1000
         for: 2m
         labels:
           severity: warning
@@ -286,12 +303,10 @@ groups:
             The mirror {{ $labels.keyspace }} is {{ $value | humanizeDuration }} behind its source.
           runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitmirrorbehind
 
-      # The renewal is overdue once a fifth of the lifetime is left, and at most 14 days. Servers
-      # of version 0.3.0 do not report that time, so the 14 days apply to them.
       - alert: SennitCertificateExpiring
         expr: |
-          (sennit_certificate_expiry_timestamp_seconds - time()) / 86400 < 14
-          unless sennit_certificate_renewal_timestamp_seconds > time()
+          (sennit_certificate_expiry_timestamp_seconds - time()) / 86400
+          and sennit_certificate_renewal_timestamp_seconds <= time()
         labels:
           severity: warning
         annotations:
@@ -311,3 +326,18 @@ groups:
             Server {{ $labels.instance }} cannot reload its {{ $labels.file }} files, and may fail
             to start with them.
           runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitreloadfailed
+
+      # These are the problems that need an operator and that no other alert covers.
+      - alert: SennitProblem
+        expr: |
+          max by (job, namespace, cluster, code) (
+            sennit_problems{code=~"server_empty|writes_lost|tls_failure|link_broken|clock_wrong"}
+            or sennit_problems{code=~"secrets_differ|audit_log_failing|region_replicas_missing"}
+            or sennit_problems{code=~"job_settings_differ|backup_directory_unshared"}
+          ) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $labels.job }} has the problem {{ $labels.code }}; see sennit status.'
+          runbook_url: file:///usr/share/doc/sennit/operations/runbook.md#sennitproblem

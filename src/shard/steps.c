@@ -20,6 +20,7 @@ enum {
     UNINTERRUPTED_STEPS = 3,
     /* An evaluation is cancelled if a fetch takes this long, so that a hung disk frees the shard. */
     FETCH_WAIT_MS_MAX = 200,
+    REFUSAL_REST_MS = 10,
 };
 
 struct large_request {
@@ -307,6 +308,9 @@ static enum shard_refusal deliver_results(struct shard *s, const struct shard_re
     }
     if (r->messages.len > 0) buf_put(q->outbox->messages, r->messages.at, r->messages.len);
     if (condition != NULL) *condition = r->condition;
+    /* A request that waits for memory or a lock would otherwise start again immediately. */
+    if (refusal != SHARD_ACCEPTED && r->has_steps)
+        s->steps.rests_until.ns = s->now.ns + REFUSAL_REST_MS * NS_PER_MS;
     end_evaluation(s);
     return refusal;
 }
@@ -438,7 +442,8 @@ static bool awaits_fetch(const struct shard *s)
 
 bool steps_can_work(const struct shard *s)
 {
-    return (s->steps.is_suspended && !awaits_fetch(s)) || s->steps.is_resting;
+    return (s->steps.is_suspended && !awaits_fetch(s)) ||
+           (s->steps.is_resting && s->now.ns >= s->steps.rests_until.ns);
 }
 
 void steps_step(struct shard *s)
@@ -446,11 +451,10 @@ void steps_step(struct shard *s)
     struct shard_steps *l = &s->steps;
     struct large_request *r = l->request;
 
+    if (!steps_can_work(s)) return;
     if (l->is_resting) {
         l->is_resting = false;
         l->wakes_requests = true;
-    } else if (r == NULL || awaits_fetch(s)) {
-        return;
     } else if (!r->awaits_retry) {
         site_budget_spend(s, site_budget_step_units(s));
         const bool has_ended = run_step(s, r, false);
@@ -486,6 +490,11 @@ bool steps_defer_job(struct shard *s, int error)
     return true;
 }
 
+static void wake_by(struct shard_out *out, struct instant at)
+{
+    if (out->wake.ns == 0 || at.ns < out->wake.ns) out->wake = at;
+}
+
 /* Cancels an evaluation whose fetch is too slow. Otherwise schedules the next check. */
 static void limit_fetch_wait(struct shard *s, struct shard_out *out)
 {
@@ -493,7 +502,7 @@ static void limit_fetch_wait(struct shard *s, struct shard_out *out)
     const struct instant deadline = {r->awaits_since.ns + FETCH_WAIT_MS_MAX * NS_PER_MS};
 
     if (s->now.ns < deadline.ns) {
-        if (out->wake.ns == 0 || deadline.ns < out->wake.ns) out->wake = deadline;
+        wake_by(out, deadline);
         return;
     }
     s->steps.stalled_ticket = r->q.ticket;
@@ -507,6 +516,10 @@ void steps_on_iteration(struct shard *s, struct shard_out *out)
 
     if (l->is_suspended && !is_still_valid(s, l->request)) steps_cancel(s);
     if (l->is_suspended && awaits_fetch(s)) limit_fetch_wait(s, out);
+    if (l->is_resting && s->now.ns < l->rests_until.ns)
+        wake_by(out, l->rests_until);
+    else if (l->is_resting)
+        site_budget_enqueue(s);
     if (l->staged_index.v > raft_last_index(s->raft).v) l->staged_index.v = 0;
     out->progressed |= l->wakes_requests;
     l->wakes_requests = false;

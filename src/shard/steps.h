@@ -59,6 +59,7 @@ struct shard_steps {
     /* No large request starts, because replication and checkpoints have not had an iteration since
      * the previous one. */
     bool is_resting;
+    struct instant rests_until;
     bool wakes_requests; /* The waiting requests should be retried. */
 };
 

@@ -165,7 +165,9 @@ static void disturb_requests(struct world *w, uint32_t machine, struct shard *s)
     const uint64_t seed = w->seed % SEEDS_PERIOD;
     const bool is_plan = w->plan->cancels_requests;
 
-    if (!is_plan && (seed < SEEDS_FIRST || seed > SEEDS_LAST)) return;
+    /* The plans without faults check latencies, which assume that small requests need one step. */
+    if (!is_plan && (seed < SEEDS_FIRST || seed > SEEDS_LAST || w->plan->faults[0].kind == 0))
+        return;
     w->machines[machine].process->server->site_budget.step_work =
         1 + (uint32_t)prng_below(&w->fault_prng,
                                  1u << prng_range(&w->fault_prng, 3, is_plan ? 6 : WORK_BITS_MAX));

@@ -8,6 +8,7 @@
 
 #include "base/hash.h"
 #include "base/text.h"
+#include "context/context.h"
 #include "data/error_code.h"
 #include "shard/txn/txn.h"
 #include "sim/checkers/reshard_check.h"
@@ -512,6 +513,10 @@ bool cross_shard_is_cleaned_up(struct world *w)
         const struct shard *s;
         for (uint32_t k = 0; m->process != NULL;) {
             if ((s = server_next_replica(m->process->server, &k)) == NULL) break;
+            /* A former replica that remains for a feed reader receives no further entries. */
+            const struct server *server = m->process->server;
+            const struct meta_shard *record = meta_shard(&server->meta, shard_group(s));
+            if (record != NULL && !meta_shard_has_member(record, server->identity.server)) continue;
             if (shard_txn_count(s, &prepared) > 0) return false;
         }
     }

@@ -227,7 +227,8 @@ static void check_witness(struct world *w, const struct paxos_reader *r, struct 
     char name[32];
     struct item item;
 
-    if (!has_log_of_witness(replica, witness)) return;
+    /* A suspended request may have deleted a key without logging that yet. */
+    if (!has_log_of_witness(replica, witness) || shard_delays_large_requests(replica)) return;
     for (uint32_t i = 0; i < COUNTERS; i++) {
         snprintf(name, sizeof name, "own:{%u}%u", i, r->counters[i].n);
         if (r->counters[i].has_key[r->counters[i].n] &&

@@ -502,6 +502,8 @@ static void limit_fetch_wait(struct shard *s, struct shard_out *out)
     const struct instant deadline = {r->awaits_since.ns + FETCH_WAIT_MS_MAX * NS_PER_MS};
 
     if (s->now.ns < deadline.ns) {
+        /* Most other work of the replica cannot continue, but asks for the next iteration. */
+        if (out->wake.ns != 0 && out->wake.ns <= s->now.ns) out->wake.ns = s->now.ns + NS_PER_MS;
         wake_by(out, deadline);
         return;
     }

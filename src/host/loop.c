@@ -340,8 +340,7 @@ static void submit_wal_ops(struct loop *loop, const struct server_actions *actio
         const struct wal_op *op = &actions->at[i].wal_op;
         if (actions->at[i].kind == SERVER_WAL) wal_thread_push(wal_thread_for_op(loop, op), op);
     }
-    loop->writes_wal_inline = wal_thread_can_write_inline(loop->wal);
-    if (!loop->writes_wal_inline) wal_thread_submit(loop->wal);
+    wal_thread_submit(loop->wal);
     wal_thread_submit(loop->wal_syncer);
     wal_thread_submit(loop->segment_creator);
 }
@@ -371,7 +370,6 @@ static void report_action_results(struct loop *loop)
 {
     bool has_work = loop->has_more_output;
 
-    if (loop->writes_wal_inline) deliver_wal_results(loop, loop->wal);
     for (size_t i = 0; i < loop->net.n_send_results && !loop->is_exiting; i++) {
         const struct send_result *sent = &loop->net.send_results[i];
         struct host_conn *c = hmap_find(&loop->net.conns, sent->conn.v);
@@ -425,10 +423,6 @@ static void end_iteration(struct loop *loop)
     /* A worker must get a connection's last send and its close together, so that the worker
      * copies the bytes that the socket does not accept. */
     if (loop->io != NULL) io_proxy_publish(loop->io);
-    if (loop->writes_wal_inline) {
-        wal_thread_write_inline(loop->wal);
-        stopwatch_begin_step(&loop->stopwatch, "writing the log", clock_coarse_ns());
-    }
     if (!loop->is_exiting) {
         const struct instant now = loop_now(loop);
         schedule_wakeup(loop, actions.wake_at, now);
@@ -580,10 +574,6 @@ static void run_loop_once(struct loop *loop)
     if (poll_events(loop) || uv_backend_timeout(&loop->uv) == 0)
         (void)uv_run(&loop->uv, UV_RUN_NOWAIT);
     if (loop->has_pending_work) end_iteration(loop);
-    if (loop->has_pending_work && loop->writes_wal_inline)
-        /* The event loop has just written to the WAL itself. Replies may be waiting for
-         * that write, so end another iteration now to send them. */
-        end_iteration(loop);
     if (loop->net.tls.has_runnable_handshakes) tls_handshakes_run(&loop->net);
     if (loop->io != NULL) io_proxy_publish(loop->io);
 }

@@ -114,9 +114,6 @@ struct loop {
     /* True if the server core has more output queued after the bytes that were just sent,
      * so that another iteration should follow soon. */
     bool has_more_output;
-    /* True if the event loop's thread performs this iteration's write-ahead log writes
-     * itself, instead of waking the WAL thread. */
-    bool writes_wal_inline;
 
     /* True if an event loop iteration has begun, which means that server_set_time() has
      * passed the current time to the server core. */

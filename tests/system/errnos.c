@@ -3,8 +3,7 @@
  * named by ERRNOS_FILE selects the failure and may change while the process runs. That
  * file holds an i32 errno (0 disables failures), 12 bytes for the name of the call, and
  * 48 bytes for a substring of the path. The errno HANGS blocks the call until the errno
- * changes. The call "loop-write" selects only the writes of the event loop, "other-write"
- * only those of other threads, and "merge-write" only those of RocksDB's compactions. */
+ * changes. The call "merge-write" selects only the writes of RocksDB's compactions. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -51,10 +50,8 @@ static int is_selected(const char *call)
     const char *selected = (const char *)fault->call;
 
     if (strcmp(selected, call) == 0) return 1;
-    if (strcmp(selected, "merge-write") == 0)
-        return strcmp(call, "write") == 0 && is_compaction_thread();
-    return strcmp(call, "write") == 0 &&
-           strcmp(selected, gettid() == getpid() ? "loop-write" : "other-write") == 0;
+    return strcmp(selected, "merge-write") == 0 && strcmp(call, "write") == 0 &&
+           is_compaction_thread();
 }
 
 /* Sleeps until the errno changes. Polling would use CPU time, so the server would report that its

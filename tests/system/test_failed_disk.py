@@ -117,7 +117,7 @@ FAULTS = {
     "full-log": (errno.ENOSPC, WAL, "write", "cannot extend", "no free space"),
     "full-store": (errno.ENOSPC, STORE, "write", "cannot write the store", "no free space"),
     "hung-log-sync": (HANGS, WAL, "sync", "disk does not respond", "does not respond"),
-    "hung-log-write": (HANGS, WAL, "other-write", "disk does not respond", "does not respond"),
+    "hung-log-write": (HANGS, WAL, "write", "disk does not respond", "does not respond"),
     "hung-store": (HANGS, STORE, "sync", "disk does not respond", "does not respond"),
 }
 
@@ -159,29 +159,25 @@ def test_one_failed_disk_stops_nothing(make_cluster, library, fault):
 
 
 @pytest.mark.long
-def test_the_others_continue_while_a_write_blocks_the_event_loop(make_cluster, library, tmp_path):
-    """The event loop performs small log writes itself, if they need no sync."""
-    cluster, disks = start(make_cluster, library, 4, KEYSPACES, ["--busy-timeout", "300s"])
+def test_all_servers_continue_while_an_unsynced_write_hangs(make_cluster, library, tmp_path):
+    cluster, disks = start(make_cluster, library, 4, KEYSPACES)
     cluster.wait_ready()
     failed = cluster[0]
     wait_until(lambda: {"(meta)", "raft"} <= led_by(failed, cluster))
+    assert failed.ask("SET", "multi:cached", 1) == "OK"
+    disks[0].order(HANGS, WAL, "write")
+    with failed.conn() as writer, failed.conn(timeout=30) as c:
+        writer.send_raw(b"SET multi:pending 1\r\n")
 
-    def is_blocked():
-        try:
-            with failed.conn(timeout=3) as c:
-                c("SET", f"multi:{next(numbers)}", 1)
-        except TimeoutError:
-            return True
-        return False
-    disks[0].order(HANGS, WAL, "loop-write")
-    wait_until(is_blocked)
-    for server in cluster.others(failed):
-        with server.conn() as c:
+        def has_noticed():
+            assert c("PING") == "PONG" and b"uptime_in_seconds" in c("INFO")
+            assert c("GET", "multi:cached") == b"1"
+            return "disk does not respond" in failed.log_text()
+        wait_until(has_noticed, 30)
+    for server in cluster:
+        with server.conn(timeout=30) as c:
             wait_until(lambda: check_everything_works(c), 30)
     check_feed_and_backup(cluster[1], tmp_path / "backup")
-    status = run("status", "--server", f"127.0.0.1:{cluster[1].port}").stdout
-    assert f"server {failed.name} is unreachable" in status
-    assert is_blocked()
 
     disks[0].order(0)
     with failed.conn() as c:

@@ -33,7 +33,7 @@ def test_a_returning_server_waits_for_the_writes_that_it_missed(make_cluster, tm
     wait_until(lambda: returning[-1].ask("GET", "m:kept") == b"7")
     assert cluster.digests("m")  # Writes a checkpoint.
     for disk in disks:
-        disk.order(HANGS, "store/db/", "other-write")  # The server cannot delete its replica.
+        disk.order(HANGS, "store/db/", "write")  # The server cannot delete its replica.
     with first.conn() as c:
         c.send("KEYSPACE", "ALTER", "m", "REGIONS", "us:1")
         wait_until(lambda: members() == {successor.name: 1}, 60, "the shard has moved")

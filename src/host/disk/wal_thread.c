@@ -6,24 +6,11 @@
 #include <errno.h>
 #include <pthread.h>
 #include <stdlib.h>
-#include <sys/resource.h>
 
 #include "host/disk/wal_file.h"
 #include "host/os/allocation.h"
 #include "host/os/clock.h"
 #include "host/os/priority.h"
-
-/* Maximum total size of a batch of log writes that the event loop performs itself,
- * instead of waking the WAL thread. Copying this many bytes to the page cache takes a few
- * microseconds. */
-enum { INLINE_WRITE_BYTES_MAX = 16 << 10 };
-#define SLOW_WRITE_NS (1 * NS_PER_MS)
-/* When a WAL write on the event loop's thread is slow, the loop monitors its writes for this many
- * times the duration of that write. A second slow write in that period makes the loop pass all
- * writes to the WAL thread, for the same multiple of its duration. A write that was slow only
- * because of preemption does not count. Slow writes thus take at most about 2% of the loop's
- * time. */
-enum { SLOW_WRITE_BACKOFF_FACTOR = 100 };
 
 struct wal_op_array {
     struct wal_op *at;
@@ -36,23 +23,16 @@ struct wal_result_array {
 };
 
 struct wal_thread {
-    /* Only the event loop's thread uses the fields from here to `watch_until_ns`. */
+    /* Only the event loop's thread uses the fields from here to `taken_results`. */
     struct wal_op_array unsubmitted;
     struct wal_result_array taken_results;
-    /* Until this time, the event loop passes even small log writes to the WAL thread,
-     * because a write that the loop performed itself was slow. */
-    uint64_t no_inline_until_ns;
-    /* Until this time, the event loop determines why a write was slow, which costs a system
-     * call for each write. */
-    uint64_t watch_until_ns;
 
-    /* Both threads use the fields from here to `is_busy`, which `lock` protects. */
+    /* Both threads use the fields from here to `is_stopping`, which `lock` protects. */
     pthread_mutex_t lock;
     pthread_cond_t has_work;
     struct wal_op_array queue;
     struct wal_result_array results;
     bool is_stopping;
-    bool is_busy; /* The thread is performing a batch. */
 
     /* The fields from here on belong to the WAL thread. */
     struct wal_dir dir;
@@ -86,11 +66,10 @@ static void append_wal_results(struct wal_result_array *v, const struct wal_op_r
         v->at[v->len++] = done[i];
 }
 
-static void publish_wal_results(struct wal_thread *t, bool is_last)
+static void publish_wal_results(struct wal_thread *t)
 {
     check(pthread_mutex_lock(&t->lock) == 0);
     append_wal_results(&t->results, t->unreported.at, t->unreported.len);
-    if (is_last) t->is_busy = false;
     check(pthread_mutex_unlock(&t->lock) == 0);
     t->unreported.len = 0;
     t->notify(t->ctx);
@@ -115,7 +94,7 @@ static void perform_wal_batch(struct wal_thread *t)
         const bool sync_follows = op->kind == WAL_OP_WRITE && done.error == 0 && next != NULL &&
                                   next->kind == WAL_OP_SYNC;
         append_wal_results(&t->unreported, &done, 1);
-        if (!sync_follows) publish_wal_results(t, next == NULL);
+        if (!sync_follows) publish_wal_results(t);
     }
     t->batch.len = 0;
 }
@@ -132,7 +111,6 @@ static void *wal_thread_main(void *arg)
         const struct wal_op_array batch = t->queue;
         t->queue = t->batch;
         t->batch = batch;
-        t->is_busy = batch.len > 0;
         check(pthread_mutex_unlock(&t->lock) == 0);
 
         if (t->batch.len == 0) return NULL;
@@ -185,75 +163,6 @@ void wal_thread_submit(struct wal_thread *t)
     check(pthread_mutex_unlock(&t->lock) == 0);
     /* Signal after unlocking, or the thread would wake up only to wait for the lock. */
     check(pthread_cond_signal(&t->has_work) == 0);
-    t->unsubmitted.len = 0;
-}
-
-bool wal_thread_can_write_inline(struct wal_thread *t)
-{
-    size_t bytes = 0;
-
-    /* On a copy-on-write file system such as btrfs, a write can block on the file's lock while
-     * another thread syncs the file. The event loop must not block, so leave all writes to the WAL
-     * thread there. */
-    if (t->unsubmitted.len == 0 || t->dir.is_copy_on_write) return false;
-    for (size_t i = 0; i < t->unsubmitted.len; i++) {
-        if (t->unsubmitted.at[i].kind != WAL_OP_WRITE || t->unsubmitted.at[i].releases_space)
-            return false;
-        bytes += t->unsubmitted.at[i].data.len;
-    }
-    if (bytes > INLINE_WRITE_BYTES_MAX || clock_monotonic_ns() < t->no_inline_until_ns)
-        return false;
-    check(pthread_mutex_lock(&t->lock) == 0);
-    const bool idle = t->queue.len == 0 && !t->is_busy;
-    check(pthread_mutex_unlock(&t->lock) == 0);
-    return idle;
-}
-
-static struct rusage get_thread_rusage(void)
-{
-    struct rusage usage = {0};
-
-    (void)getrusage(RUSAGE_THREAD, &usage);
-    return usage;
-}
-
-/* Returns true if this thread has been preempted since `before`, and has not slept. A long
- * write then shows that the CPUs are busy, not that the disk is slow. Waking the WAL thread
- * for later writes would only add to their load. */
-static bool was_only_preempted(const struct rusage *before)
-{
-    const struct rusage now = get_thread_rusage();
-
-    return now.ru_nivcsw != before->ru_nivcsw && now.ru_nvcsw == before->ru_nvcsw;
-}
-
-static struct wal_op_result perform_inline_write(struct wal_thread *t, const struct wal_op *op)
-{
-    const bool is_watching = clock_monotonic_ns() < t->watch_until_ns;
-    const struct rusage before = is_watching ? get_thread_rusage() : (struct rusage){0};
-    const struct wal_op_result done = perform_timed_op(t, op);
-
-    if (done.duration_ns <= SLOW_WRITE_NS) return done;
-    const uint64_t backoff_ns = SLOW_WRITE_BACKOFF_FACTOR * done.duration_ns;
-    t->watch_until_ns = clock_monotonic_ns() + backoff_ns;
-    if (is_watching && !was_only_preempted(&before)) {
-        t->no_inline_until_ns = t->watch_until_ns;
-        t->watch_until_ns += backoff_ns;
-    }
-    return done;
-}
-
-/* Runs on the event loop's thread, but uses fields that belong to the WAL thread. That is
- * safe, because the WAL thread is asleep and only the event loop can wake it. */
-void wal_thread_write_inline(struct wal_thread *t)
-{
-    for (size_t i = 0; i < t->unsubmitted.len; i++) {
-        const struct wal_op_result done = perform_inline_write(t, &t->unsubmitted.at[i]);
-
-        check(pthread_mutex_lock(&t->lock) == 0);
-        append_wal_results(&t->results, &done, 1);
-        check(pthread_mutex_unlock(&t->lock) == 0);
-    }
     t->unsubmitted.len = 0;
 }
 

@@ -10,9 +10,8 @@
  * by a sync is reported together with that sync. The write alone is of no use to the
  * core, and this saves one wake-up of the loop in the latency of every write.
  *
- * Writing a few KB to the page cache takes less time than waking a thread. The loop
- * therefore performs small writes without a sync itself, as long as the thread is idle
- * and such writes stay fast.
+ * Even a small write without a sync goes to the thread, because any write can block, for
+ * example on a frozen file system.
  *
  * Each operation reports its own errno. A failed WAL_OP_CREATE leaves no file behind. The
  * queues need no limit, because src/wal has at most one batch in progress and limits its
@@ -44,14 +43,6 @@ void wal_thread_push(struct wal_thread *t, const struct wal_op *op);
 /* Passes the operations that wal_thread_push() has collected to the WAL thread, and wakes
  * that thread. */
 void wal_thread_submit(struct wal_thread *t);
-/* Returns whether the caller should itself perform the operations that wal_thread_push()
- * has collected. That is the case if they are only small writes and the WAL thread is
- * idle. */
-bool wal_thread_can_write_inline(struct wal_thread *t);
-/* Performs the operations that wal_thread_push() has collected on the calling thread,
- * without calling the `notify` callback. Allowed only if wal_thread_can_write_inline() has
- * returned true. */
-void wal_thread_write_inline(struct wal_thread *t);
 /* Sets *done to the operations that finished since the last call, and returns their
  * number. The array is valid until the next call. */
 size_t wal_thread_take_results(struct wal_thread *t, const struct wal_op_result **done);

@@ -137,43 +137,6 @@ static void recreated_file_contains_zeros(void **state)
     assert_int_equal(fx->results[5].error, ENOENT);
 }
 
-static void inline_write_needs_short_data_and_idle_thread(void **state)
-{
-    struct fixture *fx = *state;
-    static uint8_t data[1 << 20];
-    uint8_t read_back[4] = {0};
-    const struct wal_op_result *done;
-    struct wal_op write = {.kind = WAL_OP_WRITE, .file = 1, .data = make_bytes(data, 4)};
-
-    memcpy(data, (char[]){'h', 'e', 'r', 'e'}, 4);
-    assert_false(wal_thread_can_write_inline(fx->thread)); /* No operation is queued. */
-    push_op(fx, (struct wal_op){.kind = WAL_OP_CREATE, .file = 1, .length = FILE_BYTES});
-    assert_false(wal_thread_can_write_inline(fx->thread));
-    submit_and_wait(fx);
-
-    push_op(fx, write);
-    assert_true(wal_thread_can_write_inline(fx->thread));
-    wal_thread_write_inline(fx->thread);
-    assert_int_equal(wal_thread_take_results(fx->thread, &done), 1);
-    assert_int_equal(done->op, fx->next_id);
-    assert_int_equal(done->error, 0);
-    fx->results[fx->n_results++] = *done;
-
-    push_op(fx, write);
-    push_op(fx, (struct wal_op){.kind = WAL_OP_SYNC, .file = 1});
-    assert_false(wal_thread_can_write_inline(fx->thread));
-    submit_and_wait(fx);
-    write.data.len = sizeof data;
-    push_op(fx, write);
-    assert_false(wal_thread_can_write_inline(fx->thread));
-    wal_thread_submit(fx->thread);
-    /* The thread is either still writing, or has finished and its result has not been
-     * collected yet. */
-    push_op(fx, (struct wal_op){.kind = WAL_OP_READ, .file = 1, .length = 4, .into = read_back});
-    submit_and_wait(fx);
-    assert_memory_equal(read_back, "here", 4);
-}
-
 static void failed_op_is_reported_and_later_ops_run(void **state)
 {
     struct fixture *fx = *state;
@@ -266,7 +229,6 @@ int main(void)
     const struct CMUnitTest tests[] = {
         TEST(written_data_is_read_back),
         TEST(recreated_file_contains_zeros),
-        TEST(inline_write_needs_short_data_and_idle_thread),
         TEST(failed_op_is_reported_and_later_ops_run),
         TEST(more_files_than_descriptors_are_served),
         TEST(ops_complete_in_submission_order),
